@@ -98,10 +98,9 @@ func (l *layout) evenOut(load func(*plannedNode) int64, least int64, reduce func
 }
 
 // canMove reports whether a unit's replicas fit on another node, and can go there without using
-// fewer racks or undoing scatter.
+// fewer racks.
 func (u unit) canMove(from, to *plannedNode) bool {
-	return u.isOn(from) && !u.isOn(to) && u.neighbors(to, from) <= u.neighbors(from, nil) && u.fits(to, optional) &&
-		u.staysSpread(from, to)
+	return u.isOn(from) && !u.isOn(to) && u.neighbors(to, from) <= u.neighbors(from, nil) && u.fits(to, optional)
 }
 
 // shiftReplicas moves replicas until one of two nodes has the mean count, and at least one. Each
@@ -130,7 +129,7 @@ func (l *layout) shiftReplicas(units []unit, from, to *plannedNode) (moved bool)
 			// A unit that is larger than half the difference would only reverse it.
 			closer := 2*len(u) <= from.replicas-to.replicas
 			due := anyTopic || 2*quota[u[0].quotaKey()] >= len(u)
-			if left > 0 && closer && due && u.withinLimit(to) && u.canMove(from, to) {
+			if left > 0 && closer && due && u.withinLimit(to) && u.canMove(from, to) && u.staysSpread(from, to) {
 				u.move(from, to)
 				quota[u[0].quotaKey()] -= len(u)
 				left -= len(u)
@@ -162,17 +161,19 @@ func swapReplicas(units []unit, from, to *plannedNode) (swapped bool) {
 	}
 
 	for _, large := range slices.Backward(bySize(from, to)) {
-		if len(byCount[len(large)]) == 0 {
+		candidates := byCount[len(large)]
+		at := slices.IndexFunc(candidates, func(u unit) bool { return large.swapStaysSpread(u, from, to) })
+		if at < 0 {
 			continue
 		}
-		small := byCount[len(large)][0]
+		small := candidates[at]
 		gain := large.bytes() - small.bytes()
 
 		// The earlier swaps have taken some of the room.
 		if gain > 0 && gain <= (from.bytes-to.bytes)/2 && large.canMove(from, to) && small.canMove(to, from) {
 			large.move(from, to)
 			small.move(to, from)
-			byCount[len(large)], swapped = byCount[len(large)][1:], true
+			byCount[len(large)], swapped = slices.Delete(candidates, at, at+1), true
 		}
 	}
 	return swapped

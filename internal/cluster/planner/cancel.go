@@ -66,7 +66,18 @@ func (u unit) isStuckOn(n *plannedNode) bool {
 // to spare, so that a copy does not go back and forth.
 func Redirect(c Cluster) []metadata.Move {
 	l := newLayout(c)
-	for _, whole := range unitsOf(l.partitions) {
+
+	// A partition that an operator has placed or is moving does not follow the rest of its topic.
+	var chosen, others []*partition
+	for _, p := range l.partitions {
+		if p.placement.Pinned || p.placement.Previous != nil && p.placement.Reason == metadata.ByOperator {
+			chosen = append(chosen, p)
+		} else {
+			others = append(others, p)
+		}
+	}
+
+	for _, whole := range append(unitsOf(others), unit(chosen).singles()...) {
 		for _, u := range l.splitIfTooLarge(whole, whole.countNodes(whole.isStuckOn), optional) {
 			for _, from := range u.nodes() {
 				if !u.isStuckOn(from) {

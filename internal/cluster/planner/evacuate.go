@@ -8,7 +8,9 @@ import (
 
 // Evacuate moves replicas from decommissioning and dead nodes to spare ones, pinned ones too, and
 // replaces dead voters of the metadata group. A replica stays if there is no spare node. It also
-// stays on a dead node if its partition has no majority: nothing can be copied until that returns.
+// stays on a dead node if no partition of its unit has a majority, since nothing can be copied.
+// Otherwise the partitions without one get the new nodes too. That is safe, because only their next
+// leader can change their members: they wait like a move that has lost its majority on the way.
 //
 // A partition moves only if it can leave all its decommissioning nodes. The metadata rejects a move
 // that names one, and with it all the other moves of the plan.

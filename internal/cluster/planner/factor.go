@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
@@ -35,7 +34,10 @@ func ChangeFactor(c Cluster, topic *metadata.Topic, factor int) ([]metadata.Move
 
 	for _, whole := range unitsOf(changed) {
 		for _, u := range whole.splitIfFaulty(factor) {
-			if err := l.resize(u, factor); err != nil {
+			u.shrink(factor)
+		}
+		for _, u := range l.splitIfTooLarge(whole, factor-len(whole.nodes()), required) {
+			if err := l.extend(u, factor); err != nil {
 				return nil, err
 			}
 		}
@@ -44,33 +46,59 @@ func ChangeFactor(c Cluster, topic *metadata.Topic, factor int) ([]metadata.Move
 	return l.moves(metadata.ByOperator), nil
 }
 
-// splitIfFaulty returns the unit, or its singles if it cannot shrink to factor nodes on which all
-// its replicas are intact. Each partition must then keep its own intact ones.
+// splitIfFaulty returns the unit, or its parts that have the same faulty replicas if one of them
+// would keep better nodes by itself. A replica that is faulty in one partition must not cost the
+// others an intact one, or a rack.
 func (u unit) splitIfFaulty(factor int) []unit {
-	if surplus := len(u.nodes()) - factor; surplus > 0 && u.countNodes(u.isFaultyOn) > surplus {
-		return u.singles()
+	parts := groupTogether[unit](u, func(p *partition) string { return fmt.Sprint(slices.Sorted(slices.Values(p.faulty))) })
+	shared := u.remaining(factor)
+	for _, part := range parts {
+		own := part.remaining(factor)
+		if part.risk(shared...) > part.risk(own...) || countRacks(shared) < countRacks(own) {
+			return parts
+		}
 	}
 	return []unit{u}
+}
+
+// remaining returns the nodes that shrink would keep.
+func (u unit) remaining(factor int) []*plannedNode {
+	defer u.set(u.nodes())
+	u.shrink(factor)
+	return u.nodes()
+}
+
+// risk rates the unit's replicas on some nodes, and is 0 if all are usable. A faulty one, which
+// could not replace the others, is worse than one on a node that leaves or is down.
+func (u unit) risk(nodes ...*plannedNode) (risk int) {
+	for _, n := range nodes {
+		switch {
+		case u.isFaultyOn(n):
+			risk += 2
+		case !n.Up || !n.staying:
+			risk++
+		}
+	}
+	return risk
 }
 
 func (u unit) isFaultyOn(n *plannedNode) bool {
 	return slices.ContainsFunc(u, func(p *partition) bool { return slices.Contains(p.faulty, n.id) })
 }
 
-func (l *layout) resize(u unit, factor int) error {
+func (u unit) shrink(factor int) {
 	for len(u.nodes()) > factor {
 		surplus := u.surplus()
 		u.set(slices.DeleteFunc(slices.Clone(u.nodes()), func(n *plannedNode) bool { return n == surplus }))
 	}
+}
+
+func (l *layout) extend(u unit, factor int) error {
 	for len(u.nodes()) < factor {
 		to := l.spare(u, nil, required)
 		if u[0].lacksSpace {
-			what := fmt.Sprint("partition ", u[0].id.Partition)
-			if len(u) > 1 {
-				what = fmt.Sprintf("%d partitions that %s keeps together", len(u), settings.PlacementSetting)
-			}
-			return fmt.Errorf("%w: %d, but no node has the disk space for another replica of %s; see `oncemq node list`",
-				metadata.ErrInvalidReplication, factor, what)
+			return fmt.Errorf("%w: %d, but no node has the disk space for another replica of partition %d; see `oncemq node list`",
+				metadata.ErrInvalidReplication, factor, u[0].id.Partition)
 		}
 		if to == nil {
 			return fmt.Errorf("%w: %d, but too few nodes are up and below their partition limit; see `oncemq node list`",
@@ -81,21 +109,11 @@ func (l *layout) resize(u unit, factor int) error {
 	return nil
 }
 
-// surplus returns the replica to remove: a faulty one, which could not replace the others, else one
-// on a node that leaves or is down, else one that is still being copied, else in a shared rack, else
-// on the fullest node.
+// surplus returns the replica to remove: the one with the highest risk, else one that is still
+// being copied, else in a shared rack, else on the fullest node.
 func (u unit) surplus() *plannedNode {
-	unusable := func(n *plannedNode) int {
-		switch {
-		case u.isFaultyOn(n):
-			return 2
-		case !n.Up || !n.staying:
-			return 1
-		}
-		return 0
-	}
 	return slices.MaxFunc(u.nodes(), func(a, b *plannedNode) int {
-		return cmp.Or(cmp.Compare(unusable(a), unusable(b)), cmp.Compare(u.copiesTo(a), u.copiesTo(b)),
+		return cmp.Or(cmp.Compare(u.risk(a), u.risk(b)), cmp.Compare(u.copiesTo(a), u.copiesTo(b)),
 			cmp.Compare(u.neighbors(a, nil), u.neighbors(b, nil)),
 			cmp.Compare(a.replicas, b.replicas), cmp.Compare(a.id, b.id))
 	})

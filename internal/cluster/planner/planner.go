@@ -10,11 +10,10 @@
 //     limit and has room for it.
 //  2. Only ChangeFactor and Grow change the number of a partition's replicas.
 //  3. Balance leaves alone the partitions that are pinned, are moving, or have a replica that is
-//     faulty or on a node that is down. It puts one on fewer racks only to gather its topic on the
-//     best nodes that have room.
+//     faulty or on a node that is down. It puts no partition on fewer racks.
 //  4. Partitions that have the same nodes keep having the same if their topic is kept together
 //     (settings.PlaceTogether). They part only for lack of room, for faulty replicas, or because an
-//     operator pins some or cancels a move. Balance then gathers them again.
+//     operator pins or moves some or cancels a move. Balance then gathers them again.
 package planner
 
 import (

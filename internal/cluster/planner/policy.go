@@ -10,8 +10,8 @@ import (
 // This file holds the steps of Balance that bring a topic to its dedup.placement.
 
 // gather gives the partitions of each topic that is kept together the nodes of one of them: those
-// on the most racks, and then those that take the fewest copies. A topic stays apart if no such
-// nodes have room for it.
+// that share the fewest racks, and then those that take the fewest copies. A topic stays apart if
+// all such nodes lack room for it, or would cost one of its partitions a rack.
 func gather(partitions []*partition) {
 	for _, topic := range groupTogether[[]*partition](partitions, func(p *partition) int { return len(p.nodes) }) {
 		if len(topic) == 1 {
@@ -39,6 +39,11 @@ type gathering struct {
 
 func gatheringAt(host unit, topic []*partition) (g gathering, fits bool) {
 	g.nodes = host.nodes()
+	racks := countRacks(g.nodes)
+	if slices.ContainsFunc(topic, func(p *partition) bool { return countRacks(p.nodes) > racks }) {
+		return g, false
+	}
+
 	for _, n := range g.nodes {
 		absent := unit(slices.DeleteFunc(slices.Clone(topic), func(p *partition) bool { return p.isOn(n) }))
 		if len(absent) > 0 && (!absent.withinLimit(n) || !absent.fits(n, optional)) {
@@ -81,4 +86,10 @@ func (l *layout) scatter(units []unit) {
 func (u unit) staysSpread(from, to *plannedNode) bool {
 	topic := u[0].id.Topic
 	return u[0].policy != settings.PlaceSpread || from.byTopic[topic].Replicas > to.byTopic[topic].Replicas
+}
+
+// swapStaysSpread reports whether a replica on from can be exchanged for one of other on to without
+// undoing scatter. An exchange within a topic changes none of its counts.
+func (u unit) swapStaysSpread(other unit, from, to *plannedNode) bool {
+	return u[0].id.Topic == other[0].id.Topic || u.staysSpread(from, to) && other.staysSpread(to, from)
 }

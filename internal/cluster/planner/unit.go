@@ -77,6 +77,17 @@ func (u unit) neighbors(n, except *plannedNode) int {
 	return count
 }
 
+// countRacks returns the number of racks that nodes are in. A node without a rack counts as its
+// own rack.
+func countRacks(nodes []*plannedNode) (racks int) {
+	for i, n := range nodes {
+		if n.rack == "" || !slices.ContainsFunc(nodes[:i], func(other *plannedNode) bool { return other.rack == n.rack }) {
+			racks++
+		}
+	}
+	return racks
+}
+
 // bytes returns the size of one replica of each partition.
 func (u unit) bytes() (bytes int64) {
 	for _, p := range u {

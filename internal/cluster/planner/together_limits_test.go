@@ -1,0 +1,189 @@
+package planner
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/copyspace"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// These tests check that replicas, racks and an operator's choices come before dedup.placement.
+
+func (c *testCluster) countRacks(nodes []int32) int {
+	racks := map[any]bool{}
+	for _, id := range nodes {
+		if b, _ := c.state.View().Broker(id); b.Rack != "" {
+			racks[b.Rack] = true
+		} else {
+			racks[id] = true
+		}
+	}
+	return len(racks)
+}
+
+// The same request for the same topic with dedup.placement=auto is the reference.
+func TestKeepingTogetherCostsAFactorChangeNoReplica(t *testing.T) {
+	for seed := range uint64(600) {
+		rng := rand.New(rand.NewPCG(seed, 2))
+		c := newRandomCluster(t, rng)
+		topic := c.create("d", 6, 1, 2, 3)
+		disks, faulty := map[int32]Disk{}, map[uint64][]int32{}
+		for _, p := range topic.Partitions {
+			c.bytes[p.Group] = 100
+			if rng.IntN(5) == 0 {
+				faulty[p.Group] = []int32{1 + rng.Int32N(3)}
+			}
+		}
+		for node, load := range c.state.View().Loads() {
+			c.nodes[node] = Node{Up: rng.IntN(5) > 0, PartitionsMax: load.Replicas + 1 + rng.IntN(9)}
+			disks[node] = Disk{Room: rng.Int64N(900)}
+		}
+		if seed%4 == 0 {
+			c.apply(&metadata.SetNodeState{Node: 3, State: metadata.NodeDecommissioning})
+		}
+
+		factor := []int{1, 2, 4, 5}[rng.IntN(4)]
+		change := func() ([]metadata.Move, error) {
+			cluster := c.cluster()
+			cluster.Disks, cluster.Faulty = disks, faulty
+			return ChangeFactor(cluster, topic, factor)
+		}
+		apart, err := change()
+		if err != nil {
+			continue
+		}
+		c.place("d", settings.PlaceTogether)
+		together, err := change()
+		if err != nil {
+			t.Fatalf("seed %d: factor %d fails only for a topic that is kept together: %v", seed, factor, err)
+		}
+
+		for i, p := range topic.Partitions {
+			usable := func(m metadata.Move) int {
+				return len(slices.DeleteFunc(slices.Clone(m.Nodes), func(node int32) bool {
+					return !c.nodes[node].Up || seed%4 == 0 && node == 3 || slices.Contains(faulty[p.Group], node)
+				}))
+			}
+			losesRack := factor < 3 && c.countRacks(together[i].Nodes) < c.countRacks(apart[i].Nodes)
+			if usable(together[i]) < usable(apart[i]) || losesRack {
+				t.Fatalf("seed %d: partition %d gets the nodes %v, and alone the better %v", seed, i, together[i].Nodes, apart[i].Nodes)
+			}
+		}
+	}
+}
+
+func TestLowerFactorKeepsATopicTogetherIfThatHarmsNoPartition(t *testing.T) {
+	c := newTestCluster(t, "", "", "")
+	topic := c.createTogether("a", 6, 1, 2, 3)
+	cluster := c.cluster()
+	cluster.Faulty = map[uint64][]int32{topic.Partitions[5].Group: {1}}
+	moves, err := ChangeFactor(cluster, topic, 2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.complete(moves)
+	c.wantLists("a", "[2 3]:6")
+}
+
+func TestRedirectLeavesAnOperatorsPartitionsAlone(t *testing.T) {
+	for seed := range uint64(100) {
+		rng := rand.New(rand.NewPCG(seed, 3))
+		c := newTestCluster(t, "", "", "", "", "")
+		topic := c.createTogether("a", 6, 1, 2, 3)
+
+		// All partitions go to the same nodes, and the automatic copy of partition 0 is stuck.
+		var moves []metadata.Move
+		for i := range int32(6) {
+			m := metadata.Move{PartitionID: metadata.PartitionID{Topic: topic.ID, Partition: i}, Nodes: []int32{1, 2, 4}, Reason: metadata.ForBalance}
+			if i > 0 && rng.IntN(2) == 0 {
+				m.Reason, m.Pinned = metadata.ByOperator, rng.IntN(2) == 0
+			}
+			moves = append(moves, m)
+		}
+		c.apply(&metadata.Reassign{Moves: moves})
+		arrived := 1 + rng.IntN(6)
+		c.arrive(func(partition int) bool { return partition >= arrived })
+
+		cluster := c.cluster()
+		cluster.Disks = map[int32]Disk{4: {Waiting: copyspace.Waiting{seglog.GroupID(topic.Partitions[0].Group): 1}}}
+		redirected := Redirect(cluster)
+		for i, m := range moves {
+			want := !m.Pinned && (m.Reason != metadata.ByOperator || i >= arrived)
+			if got := slices.ContainsFunc(redirected, func(r metadata.Move) bool { return r.PartitionID == m.PartitionID }); got != want {
+				t.Fatalf("seed %d: move %+v is redirected: %v, want %v", seed, m, got, want)
+			}
+		}
+	}
+}
+
+func TestBalanceTakesNoRackFromAPartition(t *testing.T) {
+	for seed := range uint64(300) {
+		rng := rand.New(rand.NewPCG(seed, 4))
+		c := newRandomCluster(t, rng)
+		assignment := make([][]int32, 4)
+		for i := range assignment {
+			for _, n := range rng.Perm(6)[:3] {
+				assignment[i] = append(assignment[i], int32(n+1))
+			}
+		}
+		c.apply(&metadata.CreateTopic{Name: "d", ID: metadata.ID{'d'}, Partitions: assignment})
+		c.place("d", settings.PlaceTogether)
+		for node, load := range c.state.View().Loads() {
+			c.nodes[node] = Node{Up: true, PartitionsMax: load.Replicas + rng.IntN(6)}
+		}
+
+		for _, m := range Balance(c.cluster(), metadata.ForBalance) {
+			p, _ := c.state.View().Placement(m.PartitionID)
+			if before := metadata.NodesOf(p.Wanted); c.countRacks(m.Nodes) < c.countRacks(before) {
+				t.Fatalf("seed %d: a partition moves from %v to %v, which are on fewer racks", seed, before, m.Nodes)
+			}
+		}
+	}
+}
+
+func TestBalanceEvensOutTheBytesOfOneTopic(t *testing.T) {
+	for _, placement := range []settings.Placement{settings.PlaceAuto, settings.PlaceSpread} {
+		c := newTestCluster(t, "", "")
+		assignment := slices.Repeat([][]int32{{1}, {2}}, 4)
+		for _, p := range c.apply(&metadata.CreateTopic{Name: "a", ID: metadata.ID{'a'}, Partitions: assignment}).Topic.Partitions {
+			if p.Replicas[0] == 1 {
+				c.bytes[p.Group] = 10 << 30
+			}
+		}
+		c.place("a", placement)
+		c.complete(Balance(c.cluster(), metadata.ForBalance))
+		c.wantLists("a", "[1]:4 [2]:4")
+		c.wantBalanced()
+
+		bytes := map[int32]int64{}
+		for _, p := range c.topic("a").Partitions {
+			bytes[p.Replicas[0]] += c.bytes[p.Group]
+		}
+		if bytes[1] != bytes[2] {
+			t.Errorf("%v: bytes by node = %v, want the same", placement, bytes)
+		}
+	}
+}
+
+func TestEvacuationKeepsTheVotersOfAPartitionWithoutAMajority(t *testing.T) {
+	c := newTestCluster(t, "", "", "", "", "", "")
+	topic := c.createTogether("a", 2, 1, 2, 3)
+	c.nodes[3] = Node{Dead: true}
+	c.apply(&metadata.Reassign{Moves: Evacuate(c.cluster())})
+	c.arrive(func(partition int) bool { return partition == 1 })
+
+	// Partition 0 still has its voters on nodes 1 to 3, of which only one is up.
+	c.nodes[2] = Node{Dead: true}
+	c.apply(&metadata.Reassign{Moves: Evacuate(c.cluster())})
+	c.wantLists("a", "[1 5 4]:2")
+	after := c.topic("a").Partitions[0].Placement()
+	for _, voter := range topic.Partitions[0].Placement().Voters {
+		if live, _ := after.On(voter.Node()); live != voter || !slices.Contains(after.Voters, voter) {
+			t.Errorf("voter %x is gone from %+v", voter, after)
+		}
+	}
+}
