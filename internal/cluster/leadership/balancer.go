@@ -119,6 +119,12 @@ func (b *Balancer) Run(ctx context.Context) {
 		postponements = 0
 
 		if !b.cfg.Draining() {
+			// No event announces that partition 0 has a leader again, or that its leader has joined
+			// an ISR, so the rounds repeat until one finds the leaders together.
+			if b.cfg.Transfers.hasSplitLeaders() {
+				b.Wake()
+			}
+
 			due := b.withoutUnfitPeers(ctx, b.cfg.Transfers.planBalance())
 			b.cfg.Transfers.transferAll(ctx, due, balanceConcurrency)
 		}

@@ -150,6 +150,24 @@ func (t *Transfers) planBalance() []transfer {
 	return list
 }
 
+// hasSplitLeaders reports whether a local partition of a topic that is kept together has no leader,
+// or another one than partition 0 although it has the same replicas.
+func (t *Transfers) hasSplitLeaders() bool {
+	for slot := range t.Placer.Slots() {
+		topic := slot.Topic()
+		first := &topic.Partitions[0]
+		if !slices.Equal(slot.Partition().Replicas, first.Replicas) || settings.TopicPlacement(topic.Settings) != settings.PlaceTogether {
+			continue
+		}
+
+		leader, _ := t.Leaders.Leader(slot.Group())
+		if leader != t.Leaders.Leadership(first).Leader {
+			return true
+		}
+	}
+	return false
+}
+
 // transferees returns the nodes that can take over from a local leader: in the ISR, connected and
 // not draining. It returns nil if the local replica does not lead.
 func (t *Transfers) transferees(l raftgroup.Leadership) []int32 {
