@@ -82,36 +82,94 @@ func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 	if err := n.checkReplicas(t, view.StayingBrokers()); err != nil {
 		return nil, err
 	}
-	loads, candidates := n.pending.loads(view, key), view.StayingBrokers()
+
+	loads := n.pending.loads(view, key)
+	partitions, err := n.assignWithinLimits(t, view.StayingBrokers(), loads, metadata.Assign)
+	if t.Assignment == nil && settings.TopicPlacement(t.Settings) == settings.PlaceTogether {
+		// Replicas and racks matter more than keeping a topic together.
+		together, togetherErr := n.assignWithinLimits(t, view.StayingBrokers(), loads, assignTogether)
+		asGood := func(spread []int32) bool { return n.isAsSafe(view, together[0], spread) }
+		switch {
+		case togetherErr == nil && (err != nil || slices.ContainsFunc(partitions, asGood)):
+			partitions, err = together, nil
+		case err == nil:
+			n.events.Warn("spreading new partitions, because keeping them together would exceed a limit or cost a replica or a rack",
+				"topic", t.Name, "partitions", len(partitions))
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	n.pending.add(key, loadsOf(partitions))
+	return partitions, nil
+}
+
+// assignFunc is metadata.Assign or assignTogether.
+type assignFunc func(brokers []metadata.Broker, loads metadata.Loads, partitions int32, replication int16) ([][]int32, error)
+
+// assignTogether gives all partitions the nodes that metadata.Assign chooses for one.
+func assignTogether(brokers []metadata.Broker, loads metadata.Loads, partitions int32, replication int16) ([][]int32, error) {
+	first, err := metadata.Assign(brokers, loads, 1, replication)
+	return slices.Repeat(first, int(partitions)), err
+}
+
+// isAsSafe reports whether nodes are in as many racks as others, and as many of them can store
+// records now.
+func (n *Node) isAsSafe(view *metadata.View, nodes, others []int32) bool {
+	count := func(nodes []int32) (usable, racks int) {
+		seen := map[string]bool{}
+		for _, id := range nodes {
+			if n.Available(id) && !n.diskFullOn(id) {
+				usable++
+			}
+			if b, _ := view.Broker(id); b.Rack == "" || !seen[b.Rack] {
+				seen[b.Rack] = true
+				racks++
+			}
+		}
+		return usable, racks
+	}
+
+	usable, racks := count(nodes)
+	otherUsable, otherRacks := count(others)
+	return usable >= otherUsable && racks >= otherRacks
+}
+
+// assignWithinLimits repeats assign without the candidates that would exceed their partition limit,
+// as long as the others suffice. It modifies candidates.
+func (n *Node) assignWithinLimits(t NewTopic, candidates []metadata.Broker, loads metadata.Loads, choose assignFunc) ([][]int32, error) {
 	for {
-		partitions, err := n.assign(t, candidates, loads)
+		partitions, err := n.assign(t, candidates, loads, choose)
 		if err != nil {
 			return nil, err
 		}
-		added := metadata.Loads{}
-		for _, replicas := range partitions {
-			added.Add(replicas, 1)
-		}
+
+		added := loadsOf(partitions)
 		full, err := n.CheckPartitionLimits(loads, added)
 		if err != nil && t.Assignment == nil && len(candidates) > int(n.replication(t)) {
 			candidates = slices.DeleteFunc(candidates, func(b metadata.Broker) bool { return b.ID == full })
 			continue
 		}
-		if err == nil {
-			err = n.checkDiskSpace(t.Name, partitions, added[n.NodeID()].Replicas)
-		}
 		if err != nil {
 			return nil, err
 		}
-		n.pending.add(key, added)
-		return partitions, nil
+		return partitions, n.checkDiskSpace(t.Name, partitions, added[n.NodeID()].Replicas)
 	}
+}
+
+func loadsOf(partitions [][]int32) metadata.Loads {
+	loads := metadata.Loads{}
+	for _, replicas := range partitions {
+		loads.Add(replicas, 1)
+	}
+	return loads
 }
 
 // assign places new partitions on the candidates. As long as enough remain, it leaves out those
 // that are unavailable, and then those whose disks are full. Nodes that are down create their
 // replicas when they return.
-func (n *Node) assign(t NewTopic, candidates []metadata.Broker, loads metadata.Loads) ([][]int32, error) {
+func (n *Node) assign(t NewTopic, candidates []metadata.Broker, loads metadata.Loads, choose assignFunc) ([][]int32, error) {
 	if t.Assignment != nil {
 		return t.Assignment, nil
 	}
@@ -125,11 +183,7 @@ func (n *Node) assign(t NewTopic, candidates []metadata.Broker, loads metadata.L
 	if len(withSpace) >= int(replication) {
 		candidates = withSpace
 	}
-	if settings.TopicPlacement(t.Settings) != settings.PlaceTogether {
-		return metadata.Assign(candidates, loads, t.Partitions, replication)
-	}
-	first, err := metadata.Assign(candidates, loads, 1, replication)
-	return slices.Repeat(first, int(t.Partitions)), err
+	return choose(candidates, loads, t.Partitions, replication)
 }
 
 // withDefaultPlacement returns the settings of a new topic, which keep its partitions together if

@@ -88,6 +88,40 @@ func TestTopicsThatAreKeptTogetherGetDifferentLeaders(t *testing.T) {
 	})
 }
 
+func TestNewTopicIsSpreadIfKeepingItTogetherCostsMore(t *testing.T) {
+	for name, test := range map[string]struct {
+		limits   []int // by node
+		racks    string
+		lastDown bool
+		together bool
+	}{
+		"no node has room":      {limits: []int{6, 6, 6, 6}, racks: "abcd"},
+		"two nodes have room":   {limits: []int{6, 6, 20, 20}, racks: "abcd", together: true},
+		"room only in one rack": {limits: []int{6, 6, 20, 20}, racks: "aabb"},
+		"room on a down node":   {limits: []int{6, 6, 20, 20}, racks: "abcd", lastDown: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			nodetest.InBubble(t, func(t *testing.T) {
+				c := nodetest.StartClusterWith(t, 4, func(cfg *node.Config) {
+					i := slices.Index(cfg.Founders, cfg.PeerAddress)
+					cfg.PartitionsMax, cfg.Rack = test.limits[i], test.racks[i:i+1]
+				})
+				defer c.StopAll()
+				nodetest.Advance(leadership.RebalanceDelay) // until the nodes know each other's limits
+				if test.lastDown {
+					c.Stop(3)
+					nodetest.Eventually(t, "node 4 down", func() bool { return !c.Nodes[0].Available(4) })
+				}
+
+				topic := c.Create(0, node.NewTopic{Name: "payments", Partitions: 8, Replication: 2, Settings: keysIn("topic", "")})
+				if lists := countReplicaLists(topic); (lists == 1) != test.together {
+					t.Errorf("%d replica lists, want together: %v", lists, test.together)
+				}
+			})
+		})
+	}
+}
+
 // Which of the other nodes wins each election is left to chance, so the test parts the leaders itself.
 func TestLeadersReuniteWhileThePreferredOneIsDown(t *testing.T) {
 	for name, fail := range map[string]func(*nodetest.Cluster){
@@ -110,10 +144,22 @@ func TestLeadersReuniteWhileThePreferredOneIsDown(t *testing.T) {
 
 				fail(c)
 				nodetest.Eventually(t, "new leaders", func() bool { return slices.Min(leaders()) > 1 })
-				if before := leaders(); slices.Min(before) == slices.Max(before) {
-					other := 5 - before[5]
-					nodetest.MustSucceed(t, c.Nodes[before[5]-1].Transfer(seglog.GroupID(topic.Partitions[5].Group), other))
-					nodetest.Eventually(t, "split leaders", func() bool { return leaders()[5] == other })
+				split := func() {
+					if before := leaders(); slices.Min(before) == slices.Max(before) {
+						other := 5 - before[5]
+						nodetest.MustSucceed(t, c.Nodes[before[5]-1].Transfer(seglog.GroupID(topic.Partitions[5].Group), other))
+						nodetest.Eventually(t, "split leaders", func() bool { return leaders()[5] == other })
+					}
+				}
+				split()
+
+				// Undoing each round stands for all the reasons why one can leave the leaders split.
+				for range 3 {
+					waited := nodetest.Eventually(t, "one leader", func() bool { return slices.Min(leaders()) > 1 && slices.Min(leaders()) == slices.Max(leaders()) })
+					if waited > 2*leadership.RebalanceDelay {
+						t.Fatalf("the leaders were split for %v", waited)
+					}
+					split()
 				}
 
 				nodetest.Advance(2 * leadership.RebalanceDelay)
