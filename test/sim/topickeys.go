@@ -4,6 +4,8 @@ import "context"
 
 const (
 	keyRoundFile = "internal/replication/keyround/round.go"
+	keyQueryFile = "internal/replication/keyround/query.go"
+	meetingsFile = "internal/replication/keyround/meetings.go"
 	keyAskFile   = partitionDir + "keyask.go"
 	keyReplyFile = partitionDir + "keyreply.go"
 )
@@ -34,8 +36,26 @@ var topicKeyBugs = []replicaBug{
 		{"return Busy", "return Stored"},
 	}, 200},
 	{"topic keys: a leader replies without confirmation", keyReplyFile, []edit{
-		{" || !in.confirmed", ""},
+		{"in.confirming = true\n\tsm.raft.ReadIndex(", "in.confirmed = true\n(func(func() bool, func(error)) {})("},
 	}, 500},
+	{"topic keys: an unconfirmed leader reports a stored key", keyReplyFile, []edit{
+		{"reply.Unconfirmed && reply.HasStored()", "false"},
+	}, 500},
+	{"topic keys: the term of a query is ignored", keyReplyFile, []edit{
+		{"k.meetings.NoteQuery(q)", ""},
+	}, 500},
+	{"topic keys: an unconfirmed reply of any term counts", meetingsFile, []edit{
+		{"case known.met && reply.Term == known.term:", "case true:"},
+	}, 500},
+	{"topic keys: meetings outlive their term", keyStateFile, []edit{
+		{"sm.keys.meetings = keyround.Meetings{}", ""},
+	}, 500},
+	{"topic keys: a leader with older settings replies unconfirmed", keyQueryFile, []edit{
+		{" || revision < q.Revision", ""},
+	}, 500},
+	{"topic keys: fingerprints of another secret are used", keyReplyFile, []edit{
+		{"case q.Secret == in.scheme.SecretID():", "case q.Term > 0:"},
+	}, 200},
 	{"topic keys: a new leader replies before it has applied its log", keyReplyFile, []edit{
 		{"if err := sm.raft.CheckReady(); err != nil {", `early := sm.raft.TermStart() > 0 && !sm.raft.CaughtUp()
 		if err := sm.raft.CheckReady(); early { sm.resetPendingKeys() } else if err != nil {`},

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
 
 // docs/design/formats.md has the layout of the messages.
@@ -38,7 +39,7 @@ type replyMessage struct {
 	keyround.Reply
 }
 
-func appendNumber[N ~uint8 | ~int | ~int32 | ~int64](b []byte, n N) []byte {
+func appendNumber[N ~uint8 | ~int | ~int32 | ~uint32 | ~int64](b []byte, n N) []byte {
 	return binary.AppendUvarint(b, uint64(n))
 }
 
@@ -59,7 +60,7 @@ func (e envelope) begin(size int) []byte {
 }
 
 func (m queryMessage) encode(e envelope) []byte {
-	size := 32 + len(m.Agreement.Header) + 2*len(m.partitions)
+	size := 64 + len(m.Agreement.Header) + 2*len(m.partitions) + len(m.Fingerprints)*len(keyindex.Fingerprint{})
 	for _, key := range m.Keys {
 		size += 2 + len(key)
 	}
@@ -84,6 +85,18 @@ func (m queryMessage) encode(e envelope) []byte {
 		b = appendNumber(b, len(key))
 		b = append(b, key...)
 	}
+
+	// A query without a term must keep the bytes of cluster version 3.
+	if m.Term == 0 {
+		return b
+	}
+	b = appendNumber(b, m.Term)
+	b = binary.AppendUvarint(b, m.Revision)
+	b = appendBool(b, m.Met)
+	b = append(b, m.Secret[:]...)
+	for i := range m.Fingerprints {
+		b = append(b, m.Fingerprints[i][:]...)
+	}
 	return b
 }
 
@@ -102,7 +115,12 @@ func (m replyMessage) encode(e envelope) []byte {
 		}
 	}
 
-	// A reply without a secret must keep the bytes of cluster version 3.
+	// A reply without a term must keep the bytes of cluster version 3.
+	if m.Term == 0 {
+		return b
+	}
+	b = appendNumber(b, m.Term)
+	b = appendBool(b, m.Unconfirmed)
 	if m.ChecksumSecret != (keyrules.Secret{}) {
 		b = append(b, m.ChecksumSecret[:]...)
 	}
@@ -134,6 +152,12 @@ func (d *decoder) number(limit int64) int64 {
 func (d *decoder) length(limit int) int { return int(d.number(int64(min(limit, len(d.rest))))) }
 
 func (d *decoder) partition() int32 { return int32(d.number(metadata.PartitionsPerTopicMax - 1)) }
+
+func (d *decoder) term() batch.Term {
+	term := batch.Term(d.number(math.MaxUint32))
+	d.require(term > 0)
+	return term
+}
 
 func (d *decoder) bytes(n int) []byte {
 	d.require(n <= len(d.rest))
@@ -177,6 +201,18 @@ func (d *decoder) query() (m queryMessage) {
 		m.Keys[i] = d.bytes(d.length(room))
 		room -= len(m.Keys[i])
 	}
+
+	if len(d.rest) == 0 {
+		return m
+	}
+	m.Term = d.term()
+	m.Revision = uint64(d.number(math.MaxInt64))
+	m.Met = d.number(1) == 1
+	m.Secret = keyrules.SecretID(d.bytes(len(m.Secret)))
+	m.Fingerprints = make([]keyindex.Fingerprint, len(m.Keys))
+	for i := range m.Fingerprints {
+		m.Fingerprints[i] = keyindex.Fingerprint(d.bytes(len(keyindex.Fingerprint{})))
+	}
 	return m
 }
 
@@ -201,6 +237,12 @@ func (d *decoder) reply() (m replyMessage) {
 		}
 	}
 
+	if len(d.rest) > 0 {
+		m.Term = d.term()
+		m.Unconfirmed = d.number(1) == 1
+		d.require(m.OK)
+		d.require(!m.Unconfirmed || !m.HasStored())
+	}
 	if len(d.rest) > 0 {
 		m.ChecksumSecret = keyrules.Secret(d.bytes(len(m.ChecksumSecret)))
 		d.require(len(m.Findings) > 0 && m.ChecksumSecret != keyrules.Secret{})

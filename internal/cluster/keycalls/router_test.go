@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
 
 var (
@@ -303,23 +304,50 @@ func TestMessagesHaveTheDocumentedBytes(t *testing.T) {
 	}
 }
 
-// A reply without the secret has the bytes of cluster version 3, and the secret only follows them.
-func TestReplyCarriesTheChecksumSecret(t *testing.T) {
-	m := replyMessage{1, replyOf(1)}
-	without := m.encode(replyEnvelope)
-	m.ChecksumSecret = keyrules.Secret{1, 31: 2}
-	with := m.encode(replyEnvelope)
+// A message without a term has the bytes of cluster version 3, and the newer fields only follow them.
+func TestFieldsOfClusterVersion4FollowTheOthers(t *testing.T) {
+	oldQuery := queryMessage{topic, []int32{0, 3}, query}
+	newQuery := oldQuery
+	newQuery.Term, newQuery.Revision, newQuery.Met, newQuery.Secret = 7, 1<<32, true, keyrules.SecretID{1, 15: 2}
+	newQuery.Fingerprints = slices.Repeat([]keyindex.Fingerprint{{3, 15: 4}}, len(query.Keys))
 
-	if want := append(bytes.Clone(without), m.ChecksumSecret[:]...); !bytes.Equal(with, want) {
-		t.Errorf("message = %x, want %x", with, want)
-	}
-	if again, ok := reencode(with); !ok || !bytes.Equal(again, with) {
-		t.Errorf("message %x is decoded as %x, %v", with, again, ok)
-	}
-	for _, invalid := range [][]byte{with[:len(with)-1], append(with, 0), append(without, make([]byte, 32)...)} {
-		if _, ok := reencode(invalid); ok {
-			t.Errorf("message %x was accepted", invalid)
+	oldReply, free := replyMessage{1, replyOf(1)}, replyMessage{1, keyround.Reply{OK: true}}
+	stored, unconfirmed := oldReply, free
+	stored.Term, stored.ChecksumSecret = 7, keyrules.Secret{1, 31: 2}
+	unconfirmed.Term, unconfirmed.Unconfirmed = 7, true
+
+	for _, test := range []struct {
+		message  any
+		old, new []byte
+	}{
+		{newQuery, oldQuery.encode(queryEnvelope), newQuery.encode(queryEnvelope)},
+		{stored, oldReply.encode(replyEnvelope), stored.encode(replyEnvelope)},
+		{unconfirmed, free.encode(replyEnvelope), unconfirmed.encode(replyEnvelope)},
+	} {
+		if !bytes.HasPrefix(test.new, test.old) {
+			t.Errorf("message %x does not start with %x", test.new, test.old)
 		}
+
+		var decoded any
+		if d := (decoder{rest: test.new}); d.envelope().kind == kindQuery {
+			decoded = d.query()
+		} else {
+			decoded = d.reply()
+		}
+		if !reflect.DeepEqual(decoded, test.message) {
+			t.Errorf("message %+v is decoded as %+v", test.message, decoded)
+		}
+
+		for _, invalid := range [][]byte{test.new[:len(test.new)-1], append(test.new, 0), append(test.old, 0, 0)} {
+			if _, ok := reencode(invalid); ok {
+				t.Errorf("message %x was accepted", invalid)
+			}
+		}
+	}
+
+	stored.Unconfirmed = true
+	if _, ok := reencode(stored.encode(replyEnvelope)); ok {
+		t.Error("an unconfirmed reply with a stored key was accepted")
 	}
 }
 
@@ -328,6 +356,7 @@ func TestLargestMessagesFitIntoANotification(t *testing.T) {
 	for partition := range int32(metadata.PartitionsPerTopicMax) {
 		q.partitions = append(q.partitions, partition)
 	}
+	q.Term, q.Fingerprints = math.MaxUint32, make([]keyindex.Fingerprint, keyround.QueryKeysMax)
 	for key := range int32(keyround.QueryKeysMax) {
 		q.Keys = append(q.Keys, make([]byte, keyround.QueryBytesMax/keyround.QueryKeysMax))
 		r.OK, r.Findings = true, append(r.Findings, keyround.Finding{Key: key, State: keyround.Stored, Offset: math.MaxInt64})

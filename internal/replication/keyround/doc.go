@@ -4,8 +4,8 @@
 // # A round
 //
 // Before a leader stores new keys, it adds them to a [Round]. From then on it has an intent for
-// each. It sends them in a [Query] to the leaders of all other partitions. Each of those confirms
-// that it still leads, and then replies for every key with the first of these that applies:
+// each. It sends them in a [Query] to the leaders of all other partitions. Each of those replies
+// for every key with the first of these that applies:
 //
 //	the key is committed on min.insync.replicas   Stored
 //	it is on fewer, and the ISR is too small      Unavailable
@@ -20,6 +20,12 @@
 // key stored in a later one. No leader keeps an intent while it waits for another intent, and the
 // lowest partition waits only for proposals, so there is neither a deadlock nor a livelock.
 //
+// # Deposed leaders
+//
+// A reply counts if a majority has confirmed its sender since the query arrived. [Meetings] explains
+// when an earlier confirmation is enough. It never is for Stored, because a record is dropped on the
+// strength of that reply, and a successor may have lost the original in a forced recovery.
+//
 // # Invariants
 //
 //  1. A key is Free only if every other partition has said so in this round, and the intent has
@@ -28,4 +34,6 @@
 //  3. A round ends with its leader's term, and with any change of the settings.
 //  4. A leader replies only if it has committed the query's keyrules.Agreement. So a new partition
 //     stores no key before all others durably know that they must ask it.
+//  5. An unconfirmed reply counts only if its sender was confirmed in both leaders' current terms,
+//     and no successor of its sender has got a reply.
 package keyround

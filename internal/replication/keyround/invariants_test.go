@@ -3,6 +3,8 @@ package keyround
 import (
 	"flag"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 var fullModel = flag.Bool("model.full", false, "also explore three partitions with all kinds of faults")
@@ -13,6 +15,7 @@ type violation string
 const (
 	storedTwice            violation = "two partitions hold the key"
 	droppedWithoutOriginal violation = "a copy is dropped before an original is committed"
+	missesKey              violation = "a key is added that was stored before its round, under older settings"
 	neverDecided           violation = "a batch is never stored or dropped"
 )
 
@@ -26,6 +29,11 @@ const (
 	proposalIsStored       weakness = "a proposal counts as stored"
 	intentIsStored         weakness = "an intent counts as stored"
 	noConfirmation         weakness = "leadership is not confirmed"
+	ignoresQueryTerms      weakness = "the term of a query is ignored"
+	ignoresReplyTerms      weakness = "an unconfirmed reply of any term counts"
+	meetsOldTerm           weakness = "an overtaken reply makes a meeting"
+	meetingsOutliveTerm    weakness = "meetings outlive their term"
+	ignoresRevision        weakness = "a leader with older settings replies unconfirmed"
 	repliesBeforeApplying  weakness = "a leader replies before it has applied its log"
 	noTermCheck            weakness = "a round outlives its term"
 	countsEarlierRound     weakness = "replies of an earlier round count"
@@ -39,8 +47,14 @@ const (
 
 func TestModelKeepsInvariants(t *testing.T) {
 	scenarios := []scenario{
-		{copies: []int8{2, 2}, added: 1, faults: faults{elections: 2, timeouts: 1, expiries: 1}},
+		{copies: []int8{2, 2}, added: 1, faults: faults{elections: 1, timeouts: 1, expiries: 1}},
+		{copies: []int8{1, 1}, faults: faults{elections: 3}},
 		{copies: []int8{1, 1, 1}, added: 1},
+	}
+	if testsize.Pick(false, true) {
+		scenarios = append(scenarios,
+			scenario{copies: []int8{2, 2}, added: 1, faults: faults{elections: 2, timeouts: 1, expiries: 1}},
+			scenario{copies: []int8{1, 1}, switchesScope: true, faults: faults{elections: 1}})
 	}
 	if *fullModel {
 		scenarios = append(scenarios,
@@ -66,6 +80,11 @@ func TestModelBreaksInvariantWithWeakenedRule(t *testing.T) {
 		{proposalIsStored, droppedWithoutOriginal, scenario{copies: once}},
 		{intentIsStored, droppedWithoutOriginal, scenario{copies: once}},
 		{noConfirmation, storedTwice, scenario{copies: once, faults: faults{elections: 1}}},
+		{ignoresQueryTerms, storedTwice, scenario{copies: once, faults: faults{elections: 1}}},
+		{ignoresReplyTerms, storedTwice, scenario{copies: once, faults: faults{elections: 1}}},
+		{meetsOldTerm, storedTwice, scenario{copies: once, faults: faults{elections: 2}}},
+		{meetingsOutliveTerm, storedTwice, scenario{copies: once, faults: faults{elections: 2}}},
+		{ignoresRevision, missesKey, scenario{copies: once, switchesScope: true, faults: faults{elections: 1}}},
 		{repliesBeforeApplying, storedTwice, scenario{copies: once, faults: faults{elections: 1}}},
 		{noTermCheck, storedTwice, scenario{copies: once, faults: faults{elections: 2}}},
 		{countsEarlierRound, storedTwice, scenario{copies: once, faults: faults{timeouts: 1}}},
@@ -77,7 +96,9 @@ func TestModelBreaksInvariantWithWeakenedRule(t *testing.T) {
 		{intentAlwaysCancels, neverDecided, scenario{copies: once}},
 	} {
 		t.Run(string(test.weakened), func(t *testing.T) {
-			mustKeepInvariants(t, test.scenario)
+			if !test.scenario.switchesScope { // TestModelKeepsInvariants has that large one
+				mustKeepInvariants(t, test.scenario)
+			}
 			states, broken, trace := explore(test.scenario, test.weakened)
 			t.Logf("after %d states:\n%s", states, trace)
 			if broken != test.want {

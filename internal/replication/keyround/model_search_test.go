@@ -14,23 +14,27 @@ import (
 type action uint8
 
 const (
-	asks action = iota
-	serves
+	serves action = iota
 	servesLate
+	// From here on, only faults concern another partition.
+	asks
 	collects
 	decides
 	commits
-	learnsCount
-	// The remaining actions are faults.
+	learnsSettings
+	stepsDown
+	// The remaining actions need not happen, and count as faults.
 	elects
+	meets
 	expires
 	timesOut
 	takesLateReply
 )
 
 var actionNames = [...]string{
-	"starts a round", "works on the query of", "works on a late query of", "records the replies", "decides",
-	"commits an entry", "proposes the new partition count", "elects a leader", "proposes the key's expiry",
+	"works on the query of", "works on a late query of", "starts a round", "records the replies", "decides",
+	"commits an entry", "proposes new settings", "loses its deposed leader", "elects a leader",
+	"meets the leader of", "proposes the key's expiry",
 	"times out on", "takes a late reply of",
 }
 
@@ -50,10 +54,14 @@ func (s *step) String() string {
 
 // bit identifies the step in a set of steps. It is 0 for a fault.
 func (s *step) bit() uint64 {
-	if s.action >= elects {
+	switch {
+	case s.action >= elects:
 		return 0
+	case s.action >= asks:
+		return 1 << ((int(asks)*maxPartitions+int(s.action-asks))*maxPartitions + s.partition)
+	default:
+		return 1 << ((int(s.action)*maxPartitions+s.partition)*maxPartitions + s.other)
 	}
-	return 1 << ((int(s.action)*maxPartitions+s.partition)*maxPartitions + s.other)
 }
 
 // component summarizes the visited part of a strongly connected component.
@@ -84,6 +92,7 @@ func explore(sc scenario, weakened weakness) (states int, broken violation, trac
 }
 
 func (s *search) visit(w *world) component {
+	s.forget(w)
 	hash := maphash.Comparable(s.seed, *w)
 	if position, seen := s.positions[hash]; seen {
 		return component{lowest: position, alwaysPossible: math.MaxUint64}

@@ -3,13 +3,14 @@ package keyround
 import (
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 )
 
 // This file models a topic whose partitions all get copies of one key. Intents and replies go
-// through a real Round. The rest follows keyask.go, keydecide.go and keyreply.go of package
-// partition, but has no clock: producers retry forever, and a leader learns of added partitions at
-// any time.
+// through a real Round and real Meetings. The rest follows keyask.go, keydecide.go and keyreply.go
+// of package partition, but has no clock: producers retry forever, a leader learns of new settings at
+// any time, and a deposed leader can stay unaware for as long as it likes.
 
 const maxPartitions = 3
 
@@ -17,7 +18,22 @@ const maxPartitions = 3
 type scenario struct {
 	copies []int8 // how many batches with the key each partition gets
 	added  int8   // how many of those partitions are added while the others work
+	// switchesScope lets the topic change to partition scope and back.
+	switchesScope bool
 	faults
+}
+
+// counts returns the partition count in each revision of the settings. In partition scope it is 1.
+func (sc scenario) counts() []int8 {
+	all := int8(len(sc.copies))
+	switch {
+	case sc.switchesScope:
+		return []int8{all, 1, all}
+	case sc.added > 0:
+		return []int8{all - sc.added, all}
+	default:
+		return []int8{all}
+	}
 }
 
 // faults limits the steps that need not happen.
@@ -31,24 +47,42 @@ type world struct {
 
 type partition struct {
 	log        log
+	term       int8
 	recovering bool // the leader has yet to commit the entries of its predecessor
+	meetings   meetings
 	attempt    attempt
 	// calls has the queries of the attempt by recipient, and lateCalls those that nobody waits for.
 	calls, lateCalls [maxPartitions]call
-	// What the previous leader remembers. Only weakened rules use it.
-	deposedLog     log
+	// deposed is the previous leader while it still replies. At worst it has given up its intent.
+	deposed struct {
+		log  log
+		term int8
+	}
+	// deposedAttempt is what the previous leader remembers. Only a weakened rule uses it.
 	deposedAttempt attempt
+}
+
+// meetings is a Meetings as a comparable value.
+type meetings [maxPartitions]struct {
+	term int8
+	met  bool
 }
 
 // log has the committed contents of a partition, followed by those after each proposed entry.
 type log struct {
-	after    [5]contents
+	after    [6]contents
 	proposed int8
 }
 
 type contents struct {
-	partitions      int8 // the count in the settings; 0 in a partition that is being added
-	holdsKey        bool
+	partitions int8 // the count in the settings; 0 in a partition that is being added
+	revision   int8
+	holdsKey   bool
+	// keyRevision is the revision under which the key was stored, and unasked means that this was in
+	// partition scope.
+	keyRevision     int8
+	unasked         bool
+	missedKey       bool // the key was stored by an attempt with heldElsewhere
 	stored, dropped int8
 }
 
@@ -76,13 +110,25 @@ func (l *log) truncate(proposed int8) {
 type attempt struct {
 	running, intent bool
 	state           State
+	// heldElsewhere means that another partition held the key when the attempt began, and had stored
+	// it under settings that are not newer.
+	heldElsewhere bool
 }
 
 type call struct {
-	phase      phase
-	partitions int8 // the query's Agreement
-	ok         bool // the reply
-	state      State
+	phase phase
+	// The query.
+	partitions, revision int8
+	met                  bool
+	// The reply.
+	ok, unconfirmed bool
+	state           State
+	// term is that of the query, and then that of the reply.
+	term int8
+}
+
+func (c call) reply() Reply {
+	return Reply{OK: c.ok, Term: batch.Term(c.term), Unconfirmed: c.unconfirmed, Findings: []Finding{{State: c.state}}}
 }
 
 func (c call) inFlight() bool { return c.phase == sent || c.phase == confirmed }
@@ -101,6 +147,7 @@ type model struct {
 	scenario
 	weakened weakness
 	round    *Round
+	meetings Meetings
 	steps    []step // the stack of the search
 }
 
@@ -121,12 +168,49 @@ func (m *model) restore(a attempt) *Round {
 	return m.round
 }
 
+// withMeetings calls use with the Meetings of a leader, and keeps its changes.
+func (m *model) withMeetings(p *partition, use func(*Meetings)) {
+	for i, l := range p.meetings {
+		m.meetings.set(int32(i), leader{term: batch.Term(l.term), met: l.met})
+	}
+	use(&m.meetings)
+	for i := range p.meetings {
+		l := m.meetings.leaders[int32(i)]
+		p.meetings[i].term, p.meetings[i].met = int8(l.term), l.met
+	}
+}
+
+// initial returns a topic whose first leaders have met each other over other keys. Leaders that have
+// not met arise from elections and added partitions.
 func (m *model) initial() world {
-	w, founders := world{remaining: m.faults}, int8(len(m.copies))-m.added
+	w, founders := world{remaining: m.faults}, m.counts()[0]
 	for i := range founders {
-		w.partitions[i].log.after[0].partitions = founders
+		p := &w.partitions[i]
+		p.log.after[0].partitions = founders
+		for other := range founders {
+			p.meetings[other].met = other != i
+		}
 	}
 	return w
+}
+
+// forget clears what can have no effect anymore, so that fewer states differ. A leader without an
+// undecided batch never asks again, and a deposed leader matters only while another one asks.
+func (m *model) forget(w *world) {
+	var unfinished int8
+	for i := range m.copies {
+		unfinished += m.undecided(i, w.partitions[i].log.committed())
+	}
+
+	for i := range m.copies {
+		p := &w.partitions[i]
+		if m.undecided(i, p.log.pending()) == 0 && m.weakened != meetingsOutliveTerm {
+			p.meetings = meetings{}
+		}
+		if m.undecided(i, p.log.committed()) == unfinished {
+			p.deposed = partition{}.deposed
+		}
+	}
 }
 
 // fork adds a step, and returns a copy of w for the caller to turn into its result.
@@ -149,7 +233,12 @@ func (m *model) addSteps(w *world) {
 			m.addQueueSteps(w, i)
 			m.addMaintenanceSteps(w, i)
 		}
+		if p.deposed.log != (log{}) {
+			_, next := m.fork(w, stepsDown, i, i)
+			next.deposed = partition{}.deposed
+		}
 		for to := range m.copies {
+			m.addMeeting(w, i, to)
 			m.addReplySteps(w, i, to)
 			m.addNetworkSteps(w, i, to)
 		}
@@ -170,12 +259,7 @@ func (m *model) addQueueSteps(w *world, i int) {
 	case pending.partitions == 0 || m.undecided(i, pending) == 0 || waiting:
 	case !p.attempt.running && pending.partitions > 1:
 		_, next := m.fork(w, asks, i, i)
-		next.attempt = attempt{running: true, intent: !pending.holdsKey}
-		for to := range int(pending.partitions) {
-			if to != i && next.attempt.intent {
-				next.calls[to] = call{phase: sent, partitions: pending.partitions}
-			}
-		}
+		m.ask(w, next, i)
 	case p.calls != [maxPartitions]call{}:
 		_, next := m.fork(w, collects, i, i)
 		m.collect(next)
@@ -190,12 +274,69 @@ func (m *model) addQueueSteps(w *world, i int) {
 	}
 }
 
+// ask starts an attempt of p, which is partition i.
+func (m *model) ask(w *world, p *partition, i int) {
+	pending := p.log.pending()
+	p.attempt = attempt{running: true, intent: !pending.holdsKey}
+	if !p.attempt.intent {
+		return
+	}
+
+	to := make([]int32, 0, maxPartitions)
+	for other := range int32(pending.partitions) {
+		if int(other) != i {
+			to = append(to, other)
+			c := w.partitions[other].log.committed()
+			p.attempt.heldElsewhere = p.attempt.heldElsewhere || c.unasked && c.keyRevision <= pending.revision
+		}
+	}
+
+	query := call{phase: sent, partitions: pending.partitions, revision: pending.revision, term: p.term}
+	m.withMeetings(p, func(meetings *Meetings) { query.met = meetings.MetAll(to) })
+	for _, other := range to {
+		p.calls[other] = query
+	}
+}
+
+// addMeeting lets the leader of partition from meet that of partition to in a round for other keys.
+func (m *model) addMeeting(w *world, from, to int) {
+	asker, asked := &w.partitions[from], &w.partitions[to]
+	idle := !asker.recovering && !asked.recovering && !asker.attempt.running && m.undecided(from, asker.log.pending()) > 0
+	agree := asker.log.pending().partitions == asked.log.committed().partitions
+	if from == to || !idle || !agree || int(asker.log.pending().partitions) <= max(from, to) || asker.meetings[to].met {
+		return
+	}
+
+	next, p := m.fork(w, meets, from, to)
+	m.noteQuery(&next.partitions[to], from, p.term)
+	m.accept(p, to, Reply{OK: true, Term: batch.Term(asked.term)})
+}
+
+func (m *model) noteQuery(p *partition, from int, term int8) {
+	if m.weakened != ignoresQueryTerms {
+		m.withMeetings(p, func(meetings *Meetings) { meetings.NoteQuery(Query{From: int32(from), Term: batch.Term(term)}) })
+	}
+}
+
+func (m *model) accept(p *partition, from int, reply Reply) (counts bool) {
+	if m.weakened == meetsOldTerm && reply.OK && !reply.Unconfirmed {
+		p.meetings[from].term = 0
+	}
+	m.withMeetings(p, func(meetings *Meetings) { counts = meetings.Accept(int32(from), reply) })
+	return counts || m.weakened == ignoresReplyTerms && reply.OK
+}
+
 func (m *model) collect(p *partition) {
 	round := m.restore(p.attempt)
 	for to, c := range p.calls {
-		if c.phase == replied {
-			round.Record(int32(to), Reply{OK: c.ok, Findings: []Finding{{State: c.state}}})
+		if c.phase != replied {
+			continue
 		}
+		reply := c.reply()
+		if !m.accept(p, to, reply) {
+			reply = Reply{}
+		}
+		round.Record(int32(to), reply)
 	}
 	p.attempt.state, _ = round.State(modelKeys)
 	clear(p.calls[:])
@@ -210,6 +351,11 @@ func (m *model) decide(p *partition) bool {
 		entry := p.log.propose()
 		entry.holdsKey = true
 		entry.stored++
+		if m.switchesScope {
+			entry.keyRevision = entry.revision
+			entry.unasked = entry.partitions == 1
+			entry.missedKey = p.attempt.heldElsewhere
+		}
 	default:
 		return false
 	}
@@ -218,10 +364,13 @@ func (m *model) decide(p *partition) bool {
 
 func (m *model) addMaintenanceSteps(w *world, i int) {
 	pending := w.partitions[i].log.pending()
-	if count := int8(len(m.copies)); pending.partitions < count {
-		_, p := m.fork(w, learnsCount, i, i)
-		p.log.propose().partitions = count
-		m.endAttempt(p, i)
+	for revision, count := range m.counts() {
+		if int8(revision) > pending.revision { // a leader can miss a revision
+			_, p := m.fork(w, learnsSettings, i, i)
+			entry := p.log.propose()
+			entry.revision, entry.partitions = int8(revision), count
+			m.endAttempt(p, i)
+		}
 	}
 	if pending.holdsKey && w.remaining.expiries > 0 {
 		next, p := m.fork(w, expires, i, i)
@@ -237,16 +386,34 @@ func (m *model) addReplySteps(w *world, from, to int) {
 		return
 	}
 	next, p := m.fork(w, serves, to, from)
-	if c := &next.partitions[from].calls[to]; query.phase == sent && !p.recovering {
+	if c := &next.partitions[from].calls[to]; query.phase == sent && !p.recovering && m.mustConfirm(query, p.log) {
 		c.phase = confirmed
 	} else {
 		*c = m.reply(query, p, from, to)
 	}
-	if p.deposedLog != (log{}) {
-		next, p = m.fork(w, serves, to, from)
-		next.partitions[from].calls[to] = m.reply(query, &partition{log: p.deposedLog}, from, to)
-		p.deposedLog = log{} // it steps down
+
+	// A deposed leader gets no confirmation, so it replies only where it needs none.
+	deposed := w.partitions[to].deposed
+	if deposed.log == (log{}) || query.phase != sent {
+		return
 	}
+	if m.mustConfirm(query, deposed.log) {
+		if m.weakened != noConfirmation {
+			return
+		}
+		query.phase = confirmed
+	}
+	next, _ = m.fork(w, serves, to, from)
+	next.partitions[from].calls[to] = m.reply(query, &partition{log: deposed.log, term: deposed.term}, from, to)
+}
+
+// mustConfirm reports whether a leader with this log confirms its leadership for a query.
+func (m *model) mustConfirm(query call, l log) bool {
+	q := Query{Met: query.met, Revision: uint64(query.revision)}
+	if m.weakened == ignoresRevision {
+		q.Revision = 0
+	}
+	return q.NeedsConfirmation(uint64(l.committed().revision), true) || l.committed().holdsKey
 }
 
 func (m *model) reply(query call, p *partition, from, own int) call {
@@ -264,7 +431,8 @@ func (m *model) reply(query call, p *partition, from, own int) call {
 		return call{phase: replied}
 	}
 	changing := slices.ContainsFunc(known.after[:known.proposed+1], func(c contents) bool { return c.holdsKey != committed.holdsKey })
-	reply := call{phase: replied, ok: true}
+	m.noteQuery(p, from, query.term)
+	reply := call{phase: replied, ok: true, term: p.term, unconfirmed: query.phase != confirmed && !p.recovering}
 	switch {
 	case changing && m.weakened == proposalIsStored:
 		reply.state = Stored
@@ -324,7 +492,7 @@ func (m *model) addNetworkSteps(w *world, from, to int) {
 func (m *model) abandon(p *partition, from, to int) {
 	switch c := p.calls[to]; {
 	case c.inFlight() && from < to:
-		p.lateCalls[to] = call{phase: sent, partitions: c.partitions}
+		p.lateCalls[to] = call{phase: sent, partitions: c.partitions, term: c.term}
 	case c.phase == replied && m.weakened == countsEarlierRound:
 		p.lateCalls[to] = c
 	}
@@ -347,15 +515,20 @@ func (m *model) addElection(w *world, i int, kept int8) {
 	} else {
 		m.endAttempt(p, i)
 	}
-	if m.weakened == noConfirmation {
-		p.deposedLog = p.log
+	p.deposed = partition{}.deposed
+	if !p.recovering {
+		p.deposed.log, p.deposed.term = p.log, p.term
 	}
 	// The deposed leader still replies to the queries that it has confirmed, from its stale log. At
 	// worst it has given up its intent by then.
 	for from := range m.copies {
 		if c := &next.partitions[from].calls[i]; c.phase == confirmed {
-			*c = m.reply(*c, &partition{log: p.log}, from, i)
+			*c = m.reply(*c, &partition{log: p.log, term: p.term}, from, i)
 		}
+	}
+	p.term++
+	if m.weakened != meetingsOutliveTerm {
+		p.meetings = meetings{}
 	}
 	p.log.truncate(kept)
 	p.recovering = kept > 0
@@ -366,7 +539,10 @@ func (m *model) check(w *world) (broken violation, finished bool) {
 	var holders, stored, dropped, undecided int8
 	for i := range m.copies {
 		c := w.partitions[i].log.committed()
-		if c.holdsKey {
+		if c.missedKey {
+			return missesKey, false
+		}
+		if c.holdsKey && !c.unasked {
 			holders++
 		}
 		stored, dropped, undecided = stored+c.stored, dropped+c.dropped, undecided+m.undecided(i, c)

@@ -12,9 +12,10 @@ import (
 // until Next returns nothing. A nil Round has no keys, and supports the methods that
 // read the result.
 type Round struct {
-	positions map[keyindex.Fingerprint]int32 // in keys and outcomes
-	keys      [][]byte
-	outcomes  []outcome
+	positions    map[keyindex.Fingerprint]int32 // in the next three
+	keys         [][]byte
+	fingerprints []keyindex.Fingerprint
+	outcomes     []outcome
 	// holders has the partitions that hold a key. There are several only after a change of the
 	// scope or a loss of records.
 	holders map[keyindex.Fingerprint][]holder
@@ -32,17 +33,17 @@ type holder struct {
 }
 
 type outcome struct {
-	fingerprint keyindex.Fingerprint
-	state       State
-	partition   int32 // the one that has caused the state
+	state     State
+	partition int32 // the one that has caused the state
 }
 
 // New returns an empty round with room for this many keys.
 func New(keys int) *Round {
 	return &Round{
-		positions: make(map[keyindex.Fingerprint]int32, keys),
-		keys:      make([][]byte, 0, keys),
-		outcomes:  make([]outcome, 0, keys),
+		positions:    make(map[keyindex.Fingerprint]int32, keys),
+		keys:         make([][]byte, 0, keys),
+		fingerprints: make([]keyindex.Fingerprint, 0, keys),
+		outcomes:     make([]outcome, 0, keys),
 	}
 }
 
@@ -51,12 +52,13 @@ func (r *Round) Add(fp keyindex.Fingerprint, key []byte) {
 	if _, added := r.positions[fp]; !added {
 		r.positions[fp] = int32(len(r.keys))
 		r.keys = append(r.keys, key)
-		r.outcomes = append(r.outcomes, outcome{fingerprint: fp})
+		r.fingerprints = append(r.fingerprints, fp)
+		r.outcomes = append(r.outcomes, outcome{})
 	}
 }
 
-// Next returns the keys of the next query, or none if all have been sent.
-func (r *Round) Next() [][]byte {
+// Next returns the keys of the next query and their fingerprints, or none if all have been sent.
+func (r *Round) Next() ([][]byte, []keyindex.Fingerprint) {
 	r.start = r.end
 	limit := min(len(r.keys), r.start+QueryKeysMax)
 
@@ -66,7 +68,7 @@ func (r *Round) Next() [][]byte {
 			break
 		}
 	}
-	return r.keys[r.start:r.end:r.end]
+	return r.keys[r.start:r.end:r.end], r.fingerprints[r.start:r.end:r.end]
 }
 
 // Record takes a partition's reply to the latest query. Its findings must name keys of that query.
@@ -77,8 +79,7 @@ func (r *Round) Record(partition int32, reply Reply) {
 	}
 
 	for _, f := range reply.Findings {
-		o := &r.outcomes[r.start:r.end][f.Key]
-		o.raise(partition, f.State)
+		r.outcomes[r.start:r.end][f.Key].raise(partition, f.State)
 		if f.State != Stored {
 			continue
 		}
@@ -86,7 +87,8 @@ func (r *Round) Record(partition int32, reply Reply) {
 		if r.holders == nil {
 			r.holders = make(map[keyindex.Fingerprint][]holder)
 		}
-		r.holders[o.fingerprint] = append(r.holders[o.fingerprint], holder{
+		fp := r.fingerprints[r.start:r.end][f.Key]
+		r.holders[fp] = append(r.holders[fp], holder{
 			partition: partition,
 			offset:    f.Offset,
 			checksum:  f.Checksum,
@@ -160,8 +162,8 @@ func (r *Round) State(keys []keyrules.Key) (state State, partition int32) {
 }
 
 // MissingChecksums returns the checksums that Holder needs for keys and that known lacks, by
-// ascending offset delta. Each partition has its own secret, so the checksum in a Key says nothing
-// about a row elsewhere.
+// ascending offset delta. Another partition may have another secret, and the checksum in a Key then
+// says nothing about its rows.
 func (r *Round) MissingChecksums(keys []keyrules.Key, known keyrules.Checksums) (missing []keyrules.ChecksumRequest) {
 	if r == nil || len(r.secrets) == 0 {
 		return nil

@@ -19,8 +19,14 @@ import (
 )
 
 // Secret is a partition's random HMAC key. Without it nobody can craft two idempotency keys with
-// one fingerprint.
+// one fingerprint. The partitions of a topic may have the same one.
 type Secret [32]byte
+
+// SecretID tells whether two partitions have the same Secret, and reveals nothing else about it.
+type SecretID [16]byte
+
+// secretIDLabel derives a SecretID from its Secret.
+const secretIDLabel = "secret ID"
 
 // Format implements fmt.Formatter for every verb, and hides the secret.
 func (Secret) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, secret.Hidden) }
@@ -37,6 +43,7 @@ type Scheme struct {
 	hashed                 bool
 	// The secrets are pointers, because fmt prints unexported fields without their methods.
 	secret, checksumSecret *Secret
+	secretID               SecretID
 	hashers                sync.Pool // of *hasher, whose padded keys are already hashed
 }
 
@@ -46,6 +53,7 @@ func NewScheme(settings Settings, secret Secret) *Scheme {
 		return nil
 	}
 
+	id := secret.derive(secretIDLabel)
 	return &Scheme{
 		by:             settings.By,
 		header:         settings.Header,
@@ -54,6 +62,7 @@ func NewScheme(settings Settings, secret Secret) *Scheme {
 		hashed:         settings.Hashed,
 		secret:         &secret,
 		checksumSecret: new(secret.derive(checksumLabel)),
+		secretID:       SecretID(id[:len(SecretID{})]),
 	}
 }
 
@@ -73,6 +82,9 @@ func (s *Scheme) ChecksumSecret() Secret {
 	}
 	return *s.checksumSecret
 }
+
+// SecretID identifies the secret of the fingerprints.
+func (s *Scheme) SecretID() SecretID { return s.secretID }
 
 // Hashed reports whether the scheme has Settings.Hashed.
 func (s *Scheme) Hashed() bool { return s != nil && s.hashed }

@@ -92,9 +92,13 @@ func (s *State) Reconfigure(want Settings, revision uint64, next batch.Offset, n
 	// before it reached this log, because other partitions may have seen it.
 	newSource := !want.SameSource(c.Settings) || want.Enabled() && want.SourceRevision > c.Revision
 
+	// With topic scope the log records every revision. A leader whose log has an older one than a
+	// query must confirm its leadership for it.
+	newRevision := want.Partitions > 0 && want.Hashed && revision > c.Revision
+
 	// At the same revision the leader's settings win, because a release can change a default.
 	want = want.canonical()
-	if want == c.Settings && !newSource || revision < c.Revision {
+	if want == c.Settings && !newSource && !newRevision || revision < c.Revision {
 		return Change{}, false
 	}
 	if err := want.Check(); err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
 
 // This file holds what the first batch of the queue needs from other partitions: their consent to
@@ -203,8 +204,36 @@ func (sm *stateMachine) startRound(now time.Time) {
 	sm.sendQuery(now)
 }
 
-func (sm *stateMachine) newQuery(keys [][]byte) keyround.Query {
-	return keyround.Query{From: sm.host.Partition(), Agreement: sm.keys.pending.Settings().Agreement(), Keys: keys}
+// newQuery returns a query that makes its recipients confirm their leadership.
+func (sm *stateMachine) newQuery(keys [][]byte, fingerprints []keyindex.Fingerprint) keyround.Query {
+	pending := sm.keys.pending
+	q := keyround.Query{From: sm.host.Partition(), Agreement: pending.Settings().Agreement(), Keys: keys}
+
+	// The log decides on the format, and not this node's metadata. Other leaders rely on the terms
+	// once a predecessor of this one has committed settings of cluster version 4.
+	if pending.Settings().Hashed {
+		q.Term = sm.raft.Term()
+		q.Revision = pending.Revision()
+		q.Fingerprints = fingerprints
+		q.Secret = pending.Scheme().SecretID()
+	}
+	return q
+}
+
+// query sends q to partitions, and calls done on the loop goroutine unless the settings or the
+// leadership have changed. A reply that may come from a deposed leader counts as missing.
+func (sm *stateMachine) query(q keyround.Query, to []int32, done func(time.Time, []keyround.Reply)) {
+	a := sm.keys.asking
+	sm.host.QueryKeys(q, to, func(replies []keyround.Reply) {
+		sm.resumeQueue(a, func(now time.Time) {
+			for i, partition := range to {
+				if !sm.keys.meetings.Accept(partition, replies[i]) {
+					replies[i] = keyround.Reply{}
+				}
+			}
+			done(now, replies)
+		})
+	})
 }
 
 // sendQuery sends the round's next query. If none is left, it clears asking.waiting, so that the
@@ -228,19 +257,18 @@ func (sm *stateMachine) sendQuery(sent time.Time) {
 		}
 	}
 
-	sm.host.QueryKeys(query, to, func(replies []keyround.Reply) {
-		sm.resumeQueue(a, func(now time.Time) {
-			probing := len(a.failing) > 0
-			for i, partition := range to {
-				a.round.Record(partition, replies[i])
-				a.recordResult(partition, replies[i].OK, sent)
-			}
-			if !probing && len(a.failing) > 0 {
-				sm.probePartitions()
-			}
+	query.Met = query.Term > 0 && sm.keys.meetings.MetAll(to)
+	sm.query(query, to, func(now time.Time, replies []keyround.Reply) {
+		probing := len(a.failing) > 0
+		for i, partition := range to {
+			a.round.Record(partition, replies[i])
+			a.recordResult(partition, replies[i].OK, sent)
+		}
+		if !probing && len(a.failing) > 0 {
+			sm.probePartitions()
+		}
 
-			sm.sendQuery(now)
-		})
+		sm.sendQuery(now)
 	})
 }
 
@@ -323,17 +351,15 @@ func (sm *stateMachine) probePartitions() {
 	a := sm.keys.asking
 	to := slices.Sorted(maps.Keys(a.failing))
 
-	sm.host.QueryKeys(sm.newQuery(nil), to, func(replies []keyround.Reply) {
-		sm.resumeQueue(a, func(time.Time) {
-			for i, partition := range to {
-				if replies[i].OK {
-					delete(a.failing, partition)
-				}
+	sm.query(sm.newQuery(nil, nil), to, func(_ time.Time, replies []keyround.Reply) {
+		for i, partition := range to {
+			if replies[i].OK {
+				delete(a.failing, partition)
 			}
-			if len(a.failing) > 0 {
-				sm.resumeQueueAfter(probeInterval, sm.probePartitions)
-			}
-		})
+		}
+		if len(a.failing) > 0 {
+			sm.resumeQueueAfter(probeInterval, sm.probePartitions)
+		}
 	})
 }
 

@@ -3,6 +3,7 @@ package partition
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -20,8 +21,10 @@ type testTopic struct {
 	findings map[int32]map[string]keyround.Finding // by partition and key; all other keys are free
 	secrets  map[int32]keyrules.Secret             // of the partitions with keyed checksums
 	silent   map[int32]bool
-	asked    []string // the keys of each query that has some
-	probes   int      // the queries without keys
+	terms    map[int32]batch.Term // of the leaders that reply
+	last     keyround.Query       // the latest one with keys
+	asked    []string             // the keys of each query that has some
+	probes   int                  // the queries without keys
 	letters  []Conflicts
 	// letterErr is the result of writing dead letters, and of their probes unless probesPass is set.
 	letterErr  error
@@ -43,17 +46,21 @@ func (n *clusterNode) After(d time.Duration, f func()) { n.c.After(d, f) }
 func (h *testTopic) QueryKeys(q keyround.Query, to []int32, done func([]keyround.Reply)) {
 	if len(q.Keys) > 0 {
 		h.asked = append(h.asked, fmt.Sprintf("%s", q.Keys))
+		h.last = q
 	} else {
 		h.probes++
 	}
 	replies := make([]keyround.Reply, len(to))
 	for i, partition := range to {
 		replies[i].OK = !h.silent[partition]
+		replies[i].Term = h.terms[partition]
+		replies[i].Unconfirmed = q.Met
 		for j, key := range q.Keys {
 			if f, found := h.findings[partition][string(key)]; found {
 				f.Key = int32(j)
 				replies[i].Findings = append(replies[i].Findings, f)
 				replies[i].ChecksumSecret = h.secrets[partition]
+				replies[i].Unconfirmed = false
 			}
 		}
 	}
@@ -137,6 +144,62 @@ func TestOneRoundAsksForTheNewKeysOfAllQueuedBatches(t *testing.T) {
 	wantAck(t, copies.ack, NoOffset, 3)
 	l.wantAsked("[b]", "[c x]")
 	wantAck(t, l.send("x=1"), NoOffset, 1)
+}
+
+func TestLeadersMeetOnceForEachPairOfTerms(t *testing.T) {
+	c, l := topicCluster(t, nil)
+	wantRound := func(record string, base batch.Offset, queries int, met bool) {
+		t.Helper()
+		l.asked = nil
+		wantAck(t, l.send(record), base, 0)
+		if len(l.asked) != queries || l.last.Met != met {
+			t.Fatalf("%d queries, the last with Met = %t, want %d and %t", len(l.asked), l.last.Met, queries, met)
+		}
+	}
+	wantRound("b=1", 1, 1, true)
+
+	// The first reply of a new leader is unconfirmed, and does not count. The probe meets it.
+	l.terms = map[int32]batch.Term{2: 5}
+	wantRound("c=1", 2, 2, true)
+
+	// A new leader announces itself with a query.
+	l.terms[2] = 6
+	l.checkQuery(keyround.Query{From: 2, Term: 6}, "z")
+	wantRound("d=1", 3, 1, false)
+	wantRound("e=1", 4, 1, true)
+
+	// After a forced recovery the term can be lower, and then every reply is confirmed.
+	l.terms[2] = 3
+	wantRound("f=1", 5, 2, false)
+	wantRound("g=1", 6, 1, false)
+
+	// Meetings end with the term, even if the same replica leads again.
+	l.terms[2] = 6
+	wantRound("h=1", 7, 1, false)
+	follower, _ := c.others(l)
+	for _, transfer := range [][2]*clusterNode{{l, follower}, {follower, l}} {
+		transfer[0].p.TransferLeadership(transfer[1].ReplicaID())
+		c.Until("the transfer", func() bool { return transfer[1].p.Status().Ready })
+	}
+	wantRound("i=1", 8, 1, false)
+}
+
+func TestQueriesOfClusterVersion3AreAllConfirmed(t *testing.T) {
+	c, l := keysCluster(t, func(s *Settings) { s.Keys.Partitions = 3 })
+	for _, n := range c.nodes {
+		n.version3.Store(true)
+	}
+	wantAck(t, l.send("a=1"), 0, 0)
+	wantAck(t, l.send("b=1"), 1, 0)
+	want := keyround.Query{From: 1, Agreement: l.last.Agreement, Keys: [][]byte{[]byte("b")}}
+	if !reflect.DeepEqual(l.last, want) {
+		t.Errorf("query = %+v, want %+v", l.last, want)
+	}
+
+	// This leader's successor may not send its term, so no other leader can rely on a meeting.
+	l.version3.Store(false)
+	wantReply(t, l.checkQuery(keyround.Query{Term: 1, Met: true}, "c"), "ok")
+	wantReply(t, l.checkQuery(keyround.Query{Term: 1, Met: true}, "c"), "unconfirmed")
 }
 
 func TestConflictNeedsEveryHolderToDiffer(t *testing.T) {

@@ -13,9 +13,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// This file tells other partitions and clients which keys a leader holds. The leader confirms its
-// leadership and searches its runs at the same time, and then responds within one turn. It never
-// waits for its own queue, because that may be waiting for the partition that asks.
+// This file tells other partitions and clients which keys a leader holds. The leader searches its
+// runs, confirms its leadership meanwhile if that is needed, and then responds within one turn. It
+// never waits for its own queue, because that may be waiting for the partition that asks.
 
 const (
 	// maxInquiryBytes limits the inquiries that wait in one partition. Each counts inquiryBytes, and
@@ -29,9 +29,10 @@ const (
 
 // inquiry is a call of CheckKeys or LookUpKey.
 type inquiry struct {
-	keys [][]byte
-	// respond is called in every turn once the inquiry is confirmed and searched, until it returns
-	// true. Otherwise fail is called.
+	// query has only Keys for a lookup.
+	query keyround.Query
+	// respond is called in every turn in which the inquiry is searched and awaits no confirmation,
+	// until it returns true. Otherwise fail is called.
 	respond func(*inquiry) bool
 	fail    func(error)
 
@@ -41,8 +42,8 @@ type inquiry struct {
 	lookup       *keyindex.Lookup
 	fingerprints []keyindex.Fingerprint
 
-	confirmed, searched, ended bool
-	err                        error
+	confirming, confirmed, searched, ended bool
+	err                                    error
 }
 
 // replying holds a leader's inquiries, which all end when it steps down.
@@ -66,18 +67,26 @@ type replying struct {
 func (r *Replica) CheckKeys(q keyround.Query, done func(keyround.Reply)) {
 	sm := r.sm
 	r.inquire(&inquiry{
-		keys: q.Keys,
+		query: q,
 		respond: func(in *inquiry) bool {
-			done(sm.reply(q, in))
+			reply := sm.reply(in)
+			if reply.Unconfirmed && reply.HasStored() {
+				in.confirming = true
+				sm.raft.Defer(func(time.Time) { sm.confirmInquiry(in) }) // this turn sends nothing more
+				return false
+			}
+
+			done(reply)
 			return true
 		},
 		fail: func(error) { done(keyround.Reply{}) },
 	})
 }
 
-// reply returns the state of each key of a query whose inquiry is confirmed and searched.
-func (sm *stateMachine) reply(q keyround.Query, in *inquiry) keyround.Reply {
+// reply returns the state of each key of a query that is searched.
+func (sm *stateMachine) reply(in *inquiry) keyround.Reply {
 	k := sm.keys
+	q := in.query
 
 	// The settings must be committed here, and not about to change. They include the number of
 	// partitions, so a new partition stores no key before this one durably knows that it must ask
@@ -86,7 +95,14 @@ func (sm *stateMachine) reply(q keyround.Query, in *inquiry) keyround.Reply {
 		return keyround.Reply{}
 	}
 
-	reply := keyround.Reply{OK: true}
+	// The other leader may store keys after this reply, which its predecessor would not find.
+	k.meetings.NoteQuery(q)
+
+	reply := keyround.Reply{OK: true, Unconfirmed: !in.confirmed}
+	if in.scheme.Hashed() {
+		reply.Term = sm.raft.Term()
+	}
+
 	own := sm.host.Partition()
 	for i, fp := range in.fingerprints {
 		f := sm.findInLog(in, i)
@@ -168,7 +184,7 @@ func (r *Replica) LookUpKey(ctx context.Context, key []byte) (*HeldKey, error) {
 		return true
 	}
 	r.inquire(&inquiry{
-		keys:    [][]byte{slices.Clone(key)},
+		query:   keyround.Query{Keys: [][]byte{slices.Clone(key)}},
 		respond: respond,
 		fail:    func(err error) { ended <- err },
 	})
@@ -189,7 +205,7 @@ func (r *Replica) inquire(in *inquiry) {
 	}
 
 	in.bytes = inquiryBytes
-	for _, key := range in.keys {
+	for _, key := range in.query.Keys {
 		in.bytes += inquiryKeyBytes + len(key)
 	}
 	if r.postedInquiryBytes.Load() >= maxInquiryBytes {
@@ -210,7 +226,7 @@ func (r *Replica) inquire(in *inquiry) {
 	}
 }
 
-// admitInquiry starts the two things that a response waits for: the search for the keys, and the
+// admitInquiry starts the two things that a response waits for: the search for the keys, and any
 // confirmation of this leader. serveInquiries goes on from there.
 func (sm *stateMachine) admitInquiry(now time.Time, in *inquiry) error {
 	sm.raft.SetNow(now)
@@ -236,21 +252,37 @@ func (sm *stateMachine) admitInquiry(now time.Time, in *inquiry) error {
 	in.admitted = now
 	in.scheme = k.pending.Scheme()
 	in.lookup = k.index.NewLookup()
-	if in.bytes <= maxLoopInquiryBytes {
-		in.fingerprints = in.scheme.Fingerprints(in.keys)
 
-		// A probe waits behind a running search, or it would report a hung disk as available.
-		in.searched = (len(in.keys) > 0 || !k.replying.searching) && in.lookup.TryInMemory(in.fingerprints)
+	q := &in.query
+	switch {
+	case q.Secret == in.scheme.SecretID():
+		in.fingerprints = q.Fingerprints
+	case in.bytes <= maxLoopInquiryBytes:
+		in.fingerprints = in.scheme.Fingerprints(q.Keys)
+	}
+
+	// A probe waits behind a running search, or it would report a hung disk as available.
+	if len(in.fingerprints) == len(q.Keys) && (len(q.Keys) > 0 || !k.replying.searching) {
+		in.searched = in.lookup.TryInMemory(in.fingerprints)
 	}
 
 	// A deposed leader would call a key free that its successor has stored.
+	if q.NeedsConfirmation(k.applied.Revision(), k.applied.Settings().Hashed) {
+		sm.confirmInquiry(in)
+	}
+	return nil
+}
+
+// confirmInquiry holds back the response until a majority has confirmed this leader.
+func (sm *stateMachine) confirmInquiry(in *inquiry) {
+	in.confirming = true
 	sm.raft.ReadIndex(func() bool { return !in.ended }, func(err error) {
+		in.confirming = false
 		in.confirmed = err == nil
 		if err != nil {
 			in.err = err
 		}
 	})
-	return nil
 }
 
 // serveInquiries responds to the inquiries that are ready, and starts the search for the others. It
@@ -278,7 +310,7 @@ func (sm *stateMachine) serveInquiries() {
 		case !in.searched && !rp.searching:
 			unsearched = append(unsearched, in)
 			return false
-		case !in.searched || !in.confirmed || !in.respond(in):
+		case !in.searched || in.confirming || !in.respond(in):
 			return false
 		}
 		rp.end(in)
@@ -342,7 +374,7 @@ func (sm *stateMachine) startSearch(inquiries []*inquiry) {
 		var err error
 		for _, in := range inquiries {
 			if in.fingerprints == nil {
-				in.fingerprints = in.scheme.Fingerprints(in.keys)
+				in.fingerprints = in.scheme.Fingerprints(in.query.Keys)
 			}
 			if err = in.lookup.Run(in.fingerprints); err != nil {
 				break

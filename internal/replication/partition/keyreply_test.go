@@ -12,11 +12,19 @@ import (
 
 // check sends a query with the latest settings, and lets no time pass. The result describes the reply.
 func (n *clusterNode) check(from int32, keys string) *string {
+	return n.checkQuery(keyround.Query{From: from}, keys)
+}
+
+// checkQuery is check for a query with further fields.
+func (n *clusterNode) checkQuery(q keyround.Query, keys string) *string {
 	reply := new("waiting")
-	agreement := keyrules.Agreement{By: keyrules.ByKey, Partitions: n.p.latestSettings().Keys.Partitions}
-	q := keyround.Query{From: from, Agreement: agreement, Keys: bytes.Fields([]byte(keys))}
+	q.Agreement = keyrules.Agreement{By: keyrules.ByKey, Partitions: n.p.latestSettings().Keys.Partitions}
+	q.Keys = bytes.Fields([]byte(keys))
 	n.p.CheckKeys(q, func(r keyround.Reply) {
 		*reply = map[bool]string{true: "ok", false: "failed"}[r.OK]
+		if r.Unconfirmed {
+			*reply = "unconfirmed"
+		}
 		for _, f := range r.Findings {
 			*reply += fmt.Sprintf(" %s:%v", q.Keys[f.Key], []any{keyround.Busy: "busy", keyround.Unavailable: "unavailable", keyround.Stored: f.Offset}[f.State])
 		}
@@ -94,6 +102,38 @@ func TestOnlyAConfirmedLeaderWithCommittedSettingsReplies(t *testing.T) {
 	reply := l.check(0, "a")
 	c.Until("the reply", func() bool { return *reply != "waiting" })
 	wantReply(t, reply, "failed")
+}
+
+func TestLeaderThatWasMetConfirmsOnlyStoredKeysAndNewerSettings(t *testing.T) {
+	c, l := topicCluster(t, nil)
+	met := keyround.Query{Term: 1, Met: true, Revision: l.p.latestSettings().KeysRevision}
+	wantReply(t, l.checkQuery(met, "b"), "unconfirmed")
+	wantReply(t, l.checkQuery(met, "a b"), "ok a:0")
+
+	// A change of any setting reaches the log, after which confirmations are no longer needed.
+	met.Revision++
+	wantReply(t, l.checkQuery(met, "b"), "ok")
+	c.changeKeys(func(*keyrules.Settings) {}, c.nodes...)
+	wantReply(t, l.checkQuery(met, "b"), "ok")
+	wantReply(t, l.checkQuery(met, "b"), "unconfirmed")
+
+	l.Isolate(true)
+	wantReply(t, l.checkQuery(met, "b"), "unconfirmed")
+	stored := l.checkQuery(met, "a")
+	c.Until("the reply", func() bool { return *stored != "waiting" })
+	wantReply(t, stored, "failed")
+}
+
+func TestFingerprintsCountOnlyWithTheSameSecret(t *testing.T) {
+	_, l := topicCluster(t, nil)
+	scheme := l.p.Status().KeyScheme
+
+	// The fingerprint is that of another key, so the reply shows which of the two was used.
+	q := keyround.Query{Term: 1, Secret: scheme.SecretID(), Fingerprints: scheme.Fingerprints([][]byte{[]byte("a")})}
+	wantReply(t, l.checkQuery(q, "b"), "ok b:0")
+	q.Secret[0]++
+	wantReply(t, l.checkQuery(q, "b"), "ok")
+	wantReply(t, l.checkQuery(q, "a"), "ok a:0")
 }
 
 func TestKeyIsStoredOnlyOnMinInSyncReplicas(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
@@ -80,6 +81,7 @@ type keyState struct {
 
 	asking   *asking
 	replying replying
+	meetings keyround.Meetings
 
 	conflictLog, spellingLog, failureLog, askLog loglimit.Limiter
 }
@@ -147,6 +149,7 @@ func (sm *stateMachine) stopServingKeys() {
 	if sm.keys != nil {
 		sm.rejectQueued(raftgroup.ErrNotLeader)
 		sm.keys.replying.failInquiries(raftgroup.ErrNotLeader)
+		sm.keys.meetings = keyround.Meetings{}
 		sm.resetPendingKeys()
 		sm.keys.index.DropTags()
 	}

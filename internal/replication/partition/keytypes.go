@@ -120,7 +120,8 @@ type KeyHost interface {
 	KeyBudget() *keyindex.Budget
 	// KeyCodecs returns the codecs of the KeyRewrite and KeyCompare jobs.
 	KeyCodecs() *keyrules.Codecs
-	// NewKeySecret returns an unpredictable secret for a partition's fingerprints.
+	// NewKeySecret returns an unpredictable secret for a partition's fingerprints. Queries are cheaper
+	// between partitions that get the same one.
 	NewKeySecret() keyrules.Secret
 	// CountKeys adds to the node's counters.
 	CountKeys(KeyCounts)

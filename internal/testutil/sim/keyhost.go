@@ -191,10 +191,15 @@ func (h *host) KeyBudget() *keyindex.Budget {
 	return p.keyBudget
 }
 
-// NewKeySecret implements partition.KeyHost.
+// NewKeySecret implements partition.KeyHost. With topic scope, most partitions share one.
 func (h *host) NewKeySecret() (secret keyrules.Secret) {
+	w := h.member.process.node.world
+	if w.sharingKeys() && w.chance(700) {
+		return keyrules.Secret{1}
+	}
+
 	for i := range secret {
-		secret[i] = byte(h.member.process.node.world.rng.Uint32())
+		secret[i] = byte(w.rng.Uint32())
 	}
 	return secret
 }

@@ -44,6 +44,8 @@ type keyModel struct {
 	anonymous []*anonymousFrame
 	// consents has the event of the latest query that got each consent.
 	consents map[consent]int
+	// outdated has the consents that a deposed leader has given.
+	outdated map[consent]bool
 }
 
 // storedKey is a committed record with an idempotency key.
@@ -102,7 +104,8 @@ func (v *verdict) rejected() bool {
 func newKeyModel(w *world, spec *groupSpec) *keyModel {
 	return &keyModel{
 		world: w, ledger: spec.ledger, table: spec.ledger.machine.(*table), partition: spec.id().Partition,
-		byIdentity: map[batch.Identity]*keyedSend{}, byText: map[string][]*storedKey{}, consents: map[consent]int{},
+		byIdentity: map[batch.Identity]*keyedSend{}, byText: map[string][]*storedKey{},
+		consents: map[consent]int{}, outdated: map[consent]bool{},
 	}
 }
 

@@ -127,6 +127,9 @@ const (
 	intentsKept        = "queries that met the intent of a lower partition"
 	intentsCanceled    = "queries that met the intent of a higher partition"
 	deposedAsked       = "queries that reached a deposed leader"
+	deposedReplied     = "unconfirmed replies of a deposed leader"
+	secretsShared      = "queries with the secret of their recipient"
+	secretsDiffer      = "queries with the fingerprints of another secret"
 	countsStale        = "queries rejected with a stale partition count"
 	runsSearched       = "searches of key runs for a query or a lookup"
 	callsCut           = "queries and replies lost on a broken link"
@@ -153,7 +156,7 @@ var topicSituations = []string{
 	roundsShared, roundsStruck, intentsKept, intentsCanceled, deposedAsked, countsStale, runsSearched, callsCut, callsTimedOut,
 	repliesLate, holdersBelowMinISR, partitionsLeftOut, keysUnchecked, gapsAcross, droppedWhileEmpty, heldBeforeSwitch,
 	heldBeforeGrowth, heldInOtherCase, movedAfterExpiry, movedAfterEviction, lettersAcross, lettersOversized, lookupsFound,
-	lookupsMissed, topicDrills,
+	lookupsMissed, topicDrills, deposedReplied, secretsShared, secretsDiffer,
 }
 
 // Counters of the situations of transactions that some seeds must reach.

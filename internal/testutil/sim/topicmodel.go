@@ -69,8 +69,11 @@ func (k *keyModel) checkAdded(s *keyedSend, key *storedKey) error {
 		return nil
 	}
 	for _, other := range k.elsewhere(keyText(at.settings, key.raw), 0, at.step) {
-		// With partition scope, the other partition may have added the key after its reply.
-		binding := other.at.settings.Partitions > 0 || other.at.step < s.step && other.partition < at.settings.Partitions
+		// With partition scope, the other partition may have added the key after its reply. If that
+		// scope is newer than this leader knows, the reply may also have come from a deposed leader.
+		asked := other.at.step < s.step && other.partition < at.settings.Partitions
+		outdated := k.outdated[consent{other.partition, string(key.raw), at.term, at.settings.Agreement()}]
+		binding := other.at.settings.Partitions > 0 || asked && (!outdated || other.at.revision <= at.revision)
 		if binding && other.removed > at.step {
 			return fmt.Errorf("send %d adds the key %q, which partition %d holds at offset %d", s.number, key.raw, other.partition, other.Offset)
 		}
@@ -120,6 +123,15 @@ func (c *keyCall) checkReply(m *member, reply keyround.Reply) {
 	if r := k.ledger.at(m.log.AppliedIndex()); r != nil && r.agreement != c.Agreement {
 		w.fail("group %d replies to a query under %v, but has committed %v", m.spec.group, c.Agreement, r.agreement)
 	}
+	if c.Term > 0 {
+		shared := c.Secret == m.partition.Status().KeyScheme.SecretID()
+		w.countIf(secretsShared, shared)
+		w.countIf(secretsDiffer, !shared)
+	}
+
+	// A deposed leader cannot know the newest keys. checkAdded shows whether its reply does harm.
+	outdated := reply.Unconfirmed && m.deposed()
+	w.countIf(deposedReplied, outdated)
 	for i, key := range c.Keys {
 		own := m.watched.call
 		contested := own != nil && own.done != nil && slices.ContainsFunc(own.Keys, func(k []byte) bool { return bytes.Equal(k, key) })
@@ -127,7 +139,11 @@ func (c *keyCall) checkReply(m *member, reply keyround.Reply) {
 		switch f := finding(reply, i); f.State {
 		case keyround.Free:
 			w.countIf(intentsCanceled, contested && k.partition > c.From)
-			m.checkAbsent(text, c.step)
+			if outdated {
+				c.asker.spec.ledger.keys.outdated[consent{k.partition, string(key), c.term, c.Agreement}] = true
+			} else {
+				m.checkAbsent(text, c.step)
+			}
 		case keyround.Busy:
 			w.countIf(intentsKept, contested && k.partition < c.From)
 		case keyround.Unavailable:
