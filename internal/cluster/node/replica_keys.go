@@ -92,8 +92,15 @@ func (h *keyHost) KeyBudget() *keyindex.Budget { return h.keys.budget }
 // KeyCodecs implements partition.KeyHost.
 func (h *keyHost) KeyCodecs() *keyrules.Codecs { return &h.keys.codecs }
 
-// NewKeySecret implements partition.KeyHost. Without randomness the node cannot go on.
+// NewKeySecret implements partition.KeyHost. It prefers the topic's secret. Without randomness the
+// node cannot go on.
 func (h *keyHost) NewKeySecret() (s keyrules.Secret) {
+	if t, ok := h.metadata.View().ByID(h.slot.ID().Topic); ok {
+		if shared, ok := topicKeySecret(t); ok {
+			return shared
+		}
+	}
+
 	if _, err := io.ReadFull(h.random, s[:]); err != nil {
 		h.fatal(fmt.Errorf("generate the secret of idempotency keys: %w", err))
 	}

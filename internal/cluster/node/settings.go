@@ -154,7 +154,11 @@ func (n *Node) AlterTopic(ctx context.Context, topic *metadata.Topic, change met
 	if current, exists := n.Topics().ByID(topic.ID); exists {
 		topic = current
 	}
-	err := n.Execute(ctx, &metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: noteKeySource(topic, change)})
+	noted, err := n.noteKeySecret(topic.Settings, noteKeySource(topic, change))
+	if err != nil {
+		return err
+	}
+	err = n.Execute(ctx, &metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: noted})
 	if err != nil || !n.cluster.multiNode() || !touchesKeys(topic, change) {
 		return err
 	}

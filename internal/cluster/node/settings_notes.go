@@ -2,23 +2,31 @@ package node
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"strconv"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 )
 
 // A note is a fact that the metadata stores among the settings of a node, the cluster or a topic,
 // under a name with a colon. Every release replicates such a name and ignores it, so a note needs
-// no cluster version. Clients can neither see nor change it. The node writes settings.ExpiryNote
-// and keySourceNote, and package metadata marks the dead letter topic with one.
+// no cluster version. Clients can neither see nor change it. The node writes settings.ExpiryNote,
+// keySourceNote and keySecretNote, and package metadata marks the dead letter topic with one.
 
 // keySourceNote holds a topic's keyrules.Settings.SourceRevision.
 const keySourceNote = "since:dedup.by"
+
+// keySecretNote holds the keyrules.Secret, in hexadecimal, that a topic's partitions take when they
+// first use idempotency keys. A key is then hashed once, and not by each partition that is asked for
+// it. A partition keeps the secret that it has, so losing the note costs only speed.
+const keySecretNote = "secret:dedup.by"
 
 // withNote returns a copy of a change that also sets a note, unless its value is empty.
 func withNote(change metadata.Change, name, value string) metadata.Change {
@@ -105,4 +113,29 @@ func noteKeySource(topic *metadata.Topic, change metadata.Change) metadata.Chang
 func keySourceRevision(topic *metadata.Topic) uint64 {
 	revision, _ := strconv.ParseUint(topic.Settings[keySourceNote], 10, 64)
 	return revision
+}
+
+// noteKeySecret returns a change of a topic's stored settings that keeps the keySecretNote, or adds
+// one if the topic then has idempotency keys. Below cluster version 4, no query could make use of it.
+func (n *Node) noteKeySecret(stored metadata.Settings, change metadata.Change) (metadata.Change, error) {
+	after, _ := change.Apply(stored) // the metadata rejects an invalid change
+	hasKeys := settings.TopicKeys(after).By != settings.KeyByNone
+	if stored[keySecretNote] != "" || !hasKeys || n.Topics().Version() < metadata.Version4 {
+		return keepingNote(change, stored, keySecretNote), nil
+	}
+
+	var secret keyrules.Secret
+	if _, err := io.ReadFull(n.env.Random, secret[:]); err != nil {
+		return change, fmt.Errorf("generate the secret of idempotency keys: %w", err)
+	}
+	return withNote(change, keySecretNote, hex.EncodeToString(secret[:])), nil
+}
+
+// topicKeySecret returns the value of a topic's keySecretNote, if it has one.
+func topicKeySecret(topic *metadata.Topic) (secret keyrules.Secret, ok bool) {
+	decoded, err := hex.DecodeString(topic.Settings[keySecretNote])
+	if err != nil || len(decoded) != len(secret) {
+		return secret, false
+	}
+	return keyrules.Secret(decoded), true
 }

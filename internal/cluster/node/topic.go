@@ -131,7 +131,11 @@ func (n *Node) planTopic(t NewTopic) (command *metadata.CreateTopic, err error) 
 		return nil, err
 	}
 	t.Settings = withDefaultPlacement(t, n.Topics().Version())
-	command = &metadata.CreateTopic{Name: t.Name, Rules: newestRules(n.Topics()), Settings: t.Settings, DeletedSince: n.deletedSince()}
+	noted, err := n.noteKeySecret(nil, metadata.Change{Set: t.Settings})
+	if err != nil {
+		return nil, err
+	}
+	command = &metadata.CreateTopic{Name: t.Name, Rules: newestRules(n.Topics()), Settings: noted.Set, DeletedSince: n.deletedSince()}
 	if _, err := io.ReadFull(n.env.Random, command.ID[:]); err != nil {
 		return nil, fmt.Errorf("generate topic ID: %w", err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -202,6 +203,40 @@ func TestKeysAreForgottenExactlyWhenTheirSourceChanged(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestPartitionsOfATopicShareTheSecretOfTheirKeys(t *testing.T) {
+	t.Parallel()
+	n := nodetest.Open(t, memfs.New(), 1)
+	defer nodetest.Close(t, n)
+	keys := metadata.Settings{"dedup.by": "key"}
+	secretOf := func(topic *metadata.Topic, index int32) keyrules.SecretID {
+		replica, _ := n.Partition(topic.ID, index)
+		_, err := replica.LookUpKey(t.Context(), []byte("key"))
+		nodetest.MustSucceed(t, err)
+		return replica.Status().KeyScheme.SecretID()
+	}
+	alter := func(topic *metadata.Topic, change metadata.Change) {
+		nodetest.MustSucceed(t, n.AlterTopic(t.Context(), topic, change))
+	}
+
+	created, err := n.CreateTopic(t.Context(), node.NewTopic{Name: "created", Partitions: 3, Replication: 1, Settings: keys}, false)
+	nodetest.MustSucceed(t, err)
+	altered := nodetest.Create(t, n, "altered", 3)
+	alter(altered, metadata.Change{Set: keys})
+
+	// Each partition takes the secret when it is first used, and no change in between may replace it.
+	for _, topic := range []*metadata.Topic{created, altered} {
+		first := secretOf(topic, 0)
+		for i, change := range []metadata.Change{{Set: keys}, {Set: keys, Replace: true}} {
+			if alter(topic, change); secretOf(topic, int32(i+1)) != first {
+				t.Errorf("topic %s has another secret after the change %+v", topic.Name, change)
+			}
+		}
+	}
+	if secretOf(created, 0) == secretOf(altered, 0) {
+		t.Error("two topics have the same secret")
 	}
 }
 
