@@ -36,7 +36,7 @@ var topicKeyBugs = []replicaBug{
 		{"return Busy", "return Stored"},
 	}, 200},
 	{"topic keys: a leader replies without confirmation", keyReplyFile, []edit{
-		{"in.confirming = true\n\tsm.raft.ReadIndex(", "in.confirmed = true\n(func(func() bool, func(error)) {})("},
+		{"in.confirming = true\n\tsm.raft.ReadIndex(", "in.confirming, in.confirmed = false, true\n(func(func() bool, func(error)) {})("},
 	}, 500},
 	{"topic keys: an unconfirmed leader reports a stored key", keyReplyFile, []edit{
 		{"reply.Unconfirmed && reply.HasStored()", "false"},

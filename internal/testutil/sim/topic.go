@@ -28,6 +28,8 @@ type topicState struct {
 	lastQuery  time.Duration
 	// silent is a partition that no query reaches, or nil.
 	silent *groupSpec
+	// misleading gets all queries to its partition, unless it is nil.
+	misleading *member
 	// Until these times, writes of dead letters fail or hang.
 	lettersFail, lettersHang time.Duration
 	// lockstep makes all queries and replies arrive at multiples of lockstepTime.

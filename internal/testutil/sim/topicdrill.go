@@ -49,7 +49,7 @@ func (w *world) drillTopic() {
 	w.counts[topicDrills]++
 	d.store()
 	d.race()
-	for _, sequence := range []func(){d.outage, d.leadAgain, d.shrinkISR, d.grow, d.expire, d.evict, d.leaveTopicScope} {
+	for _, sequence := range []func(){d.outage, d.leadAgain, d.askDeposed, d.shrinkISR, d.grow, d.expire, d.evict, d.leaveTopicScope} {
 		if w.chance(500) && !w.failed() {
 			sequence()
 		}
@@ -109,6 +109,54 @@ func (d *topicDrill) leadAgain() {
 	d.expect("a key that an earlier leader has asked for", nil, promptly, d.send(d.other, m))
 	d.transfer(d.own, first)
 	d.expect("a key from the leader's earlier term", nil, promptly, d.send(d.own, m))
+}
+
+// askDeposed lets a new leader store a key, and sends a copy to a partition that has met the old
+// leader and still reaches it.
+func (d *topicDrill) askDeposed() {
+	w := d.world
+	if len(d.other.nodes) < 3 || w.swarm.MinInSync > 2 {
+		return
+	}
+	d.store()
+	m := d.newMessage()
+	old, asker := w.leader(d.other), w.leader(d.own).process.node.id
+
+	// In two of three runs, the asking leader gets no query from the new one. It does not lead at
+	// that time, or the topic has partition scope.
+	away, rescoped := false, false
+	switch w.rng.IntN(3) {
+	case 0:
+		away = true
+		d.transfer(d.own, d.own.nodeAfter(asker))
+	case 1:
+		rescoped = true
+	}
+
+	w.deafen(old)
+	w.runUntil(w.now+drillMax, func() bool { return w.leader(d.other) != old && w.leader(d.other) != nil })
+	if rescoped {
+		d.settings.Partitions = 0
+		d.announce()
+	}
+	d.expect("a key at a new leader", nil, keyround.Timeout, d.send(d.other, m))
+	if rescoped {
+		d.settings.Partitions = int32(len(w.partitions))
+		d.announce()
+	}
+	if away {
+		w.transferTo(d.own, asker)
+		w.runUntil(w.now+promptly, func() bool { return w.leader(d.own) != nil && w.leader(d.own).process.node.id == asker })
+		w.runUntil(w.now+drillMax, func() bool { return w.leader(d.own) != nil })
+	}
+
+	w.topic.misleading = old
+	resend := d.send(d.own, m)
+	d.wait(tickTime)
+	w.topic.misleading = nil
+	d.expect("a copy whose query has reached a deposed leader", nil, drillMax, resend)
+	w.runUntil(w.now+drillMax, func() bool { return d.other.deaf == 0 })
+	d.awaitISR()
 }
 
 // shrinkISR commits a key on fewer than min.insync.replicas replicas, and sends a copy elsewhere.

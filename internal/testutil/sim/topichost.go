@@ -110,6 +110,9 @@ func (c *keyCall) end() {
 // route returns the replica that a caller takes for a partition's leader, or nil. It is often a
 // deposed leader if there is one, and sometimes any replica.
 func (w *world) route(spec *groupSpec) *member {
+	if m := w.topic.misleading; m != nil && m.spec == spec {
+		return m
+	}
 	for _, id := range spec.nodes {
 		if m := w.replica(spec, id); m != nil && m.deposed() && w.fault(300) {
 			return m

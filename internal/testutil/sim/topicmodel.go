@@ -149,6 +149,9 @@ func (c *keyCall) checkReply(m *member, reply keyround.Reply) {
 		case keyround.Unavailable:
 			w.countIf(holdersBelowMinISR, k.heldSince(text, c.step) != nil) // otherwise its proposal has stalled
 		case keyround.Stored:
+			if outdated {
+				w.fail("node %d group %d reports the key %q as stored, but is deposed", m.process.node.id, m.spec.group, key)
+			}
 			m.checkHeld(key, c.step, f.Offset)
 		}
 	}
