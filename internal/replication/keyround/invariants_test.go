@@ -34,6 +34,7 @@ const (
 	meetsOldTerm           weakness = "an overtaken reply makes a meeting"
 	meetingsOutliveTerm    weakness = "meetings outlive their term"
 	ignoresRevision        weakness = "a leader with older settings replies unconfirmed"
+	ignoresVersion         weakness = "a leader of cluster version 3 replies unconfirmed"
 	repliesBeforeApplying  weakness = "a leader replies before it has applied its log"
 	noTermCheck            weakness = "a round outlives its term"
 	countsEarlierRound     weakness = "replies of an earlier round count"
@@ -58,6 +59,7 @@ func TestModelKeepsInvariants(t *testing.T) {
 	}
 	if *fullModel {
 		scenarios = append(scenarios,
+			scenario{copies: []int8{1, 1}, upgrades: true, faults: faults{elections: 3, timeouts: 1}},
 			scenario{copies: []int8{1, 2, 1}, faults: faults{elections: 2, timeouts: 1, expiries: 1}},
 			scenario{copies: []int8{1, 1, 1}, added: 1, faults: faults{elections: 1, timeouts: 1, expiries: 1}})
 	}
@@ -85,6 +87,7 @@ func TestModelBreaksInvariantWithWeakenedRule(t *testing.T) {
 		{meetsOldTerm, storedTwice, scenario{copies: once, faults: faults{elections: 2}}},
 		{meetingsOutliveTerm, storedTwice, scenario{copies: once, faults: faults{elections: 2}}},
 		{ignoresRevision, missesKey, scenario{copies: once, switchesScope: true, faults: faults{elections: 1}}},
+		{ignoresVersion, storedTwice, scenario{copies: once, upgrades: true, faults: faults{elections: 1}}},
 		{repliesBeforeApplying, storedTwice, scenario{copies: once, faults: faults{elections: 1}}},
 		{noTermCheck, storedTwice, scenario{copies: once, faults: faults{elections: 2}}},
 		{countsEarlierRound, storedTwice, scenario{copies: once, faults: faults{timeouts: 1}}},

@@ -58,8 +58,7 @@ func (m *Meetings) Accept(partition int32, reply Reply) bool {
 	case known.met && reply.Term == known.term:
 		return true
 	default:
-		// The next query asks for a confirmation. That also helps if a forced recovery has left the
-		// partition with a lower term than the known one.
+		// The sender is new or deposed, so the next query asks for a confirmation.
 		m.set(partition, leader{term: known.term})
 		return false
 	}

@@ -20,6 +20,8 @@ type scenario struct {
 	added  int8   // how many of those partitions are added while the others work
 	// switchesScope lets the topic change to partition scope and back.
 	switchesScope bool
+	// upgrades starts at cluster version 3, and lets each leader learn of version 4 at any time.
+	upgrades bool
 	faults
 }
 
@@ -62,6 +64,14 @@ type partition struct {
 	deposedAttempt attempt
 }
 
+// sentTerm returns the term in the leader's queries and replies.
+func (p *partition) sentTerm() int8 {
+	if p.log.pending().version3 {
+		return 0
+	}
+	return p.term
+}
+
 // meetings is a Meetings as a comparable value.
 type meetings [maxPartitions]struct {
 	term int8
@@ -82,6 +92,7 @@ type contents struct {
 	// partition scope.
 	keyRevision     int8
 	unasked         bool
+	version3        bool // queries and replies have no terms
 	missedKey       bool // the key was stored by an attempt with heldElsewhere
 	stored, dropped int8
 }
@@ -187,6 +198,7 @@ func (m *model) initial() world {
 	for i := range founders {
 		p := &w.partitions[i]
 		p.log.after[0].partitions = founders
+		p.log.after[0].version3 = m.upgrades
 		for other := range founders {
 			p.meetings[other].met = other != i
 		}
@@ -291,8 +303,8 @@ func (m *model) ask(w *world, p *partition, i int) {
 		}
 	}
 
-	query := call{phase: sent, partitions: pending.partitions, revision: pending.revision, term: p.term}
-	m.withMeetings(p, func(meetings *Meetings) { query.met = meetings.MetAll(to) })
+	query := call{phase: sent, partitions: pending.partitions, revision: pending.revision, term: p.sentTerm()}
+	m.withMeetings(p, func(meetings *Meetings) { query.met = !pending.version3 && meetings.MetAll(to) })
 	for _, other := range to {
 		p.calls[other] = query
 	}
@@ -308,8 +320,8 @@ func (m *model) addMeeting(w *world, from, to int) {
 	}
 
 	next, p := m.fork(w, meets, from, to)
-	m.noteQuery(&next.partitions[to], from, p.term)
-	m.accept(p, to, Reply{OK: true, Term: batch.Term(asked.term)})
+	m.noteQuery(&next.partitions[to], from, p.sentTerm())
+	m.accept(p, to, Reply{OK: true, Term: batch.Term(asked.sentTerm())})
 }
 
 func (m *model) noteQuery(p *partition, from int, term int8) {
@@ -372,6 +384,11 @@ func (m *model) addMaintenanceSteps(w *world, i int) {
 			m.endAttempt(p, i)
 		}
 	}
+	if pending.version3 {
+		_, p := m.fork(w, learnsSettings, i, i)
+		p.log.propose().version3 = false
+		m.endAttempt(p, i)
+	}
 	if pending.holdsKey && w.remaining.expiries > 0 {
 		next, p := m.fork(w, expires, i, i)
 		next.remaining.expiries--
@@ -413,7 +430,8 @@ func (m *model) mustConfirm(query call, l log) bool {
 	if m.weakened == ignoresRevision {
 		q.Revision = 0
 	}
-	return q.NeedsConfirmation(uint64(l.committed().revision), true) || l.committed().holdsKey
+	sendsTerms := !l.committed().version3 || m.weakened == ignoresVersion
+	return q.NeedsConfirmation(uint64(l.committed().revision), sendsTerms) || l.committed().holdsKey
 }
 
 func (m *model) reply(query call, p *partition, from, own int) call {
@@ -432,7 +450,7 @@ func (m *model) reply(query call, p *partition, from, own int) call {
 	}
 	changing := slices.ContainsFunc(known.after[:known.proposed+1], func(c contents) bool { return c.holdsKey != committed.holdsKey })
 	m.noteQuery(p, from, query.term)
-	reply := call{phase: replied, ok: true, term: p.term, unconfirmed: query.phase != confirmed && !p.recovering}
+	reply := call{phase: replied, ok: true, term: p.sentTerm(), unconfirmed: query.phase != confirmed && !p.recovering}
 	switch {
 	case changing && m.weakened == proposalIsStored:
 		reply.state = Stored

@@ -12,7 +12,7 @@ import (
 // until Next returns nothing. A nil Round has no keys, and supports the methods that
 // read the result.
 type Round struct {
-	positions    map[keyindex.Fingerprint]int32 // in the next three
+	positions    map[keyindex.Fingerprint]int32 // in keys, fingerprints and outcomes
 	keys         [][]byte
 	fingerprints []keyindex.Fingerprint
 	outcomes     []outcome

@@ -168,7 +168,7 @@ func TestLeadersMeetOnceForEachPairOfTerms(t *testing.T) {
 	wantRound("d=1", 3, 1, false)
 	wantRound("e=1", 4, 1, true)
 
-	// After a forced recovery the term can be lower, and then every reply is confirmed.
+	// A reply from a lower term counts only if it is confirmed, and makes no meeting.
 	l.terms[2] = 3
 	wantRound("f=1", 5, 2, false)
 	wantRound("g=1", 6, 1, false)

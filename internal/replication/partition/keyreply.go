@@ -364,7 +364,8 @@ func (rp *replying) failInquiries(err error) {
 	*rp = replying{searching: rp.searching}
 }
 
-// startSearch starts a job that searches the runs. It owns the inquiries' fingerprints meanwhile.
+// startSearch starts a job that searches the runs. It computes the fingerprints that an inquiry
+// lacks, which the loop must not read meanwhile. Those of a query are shared, and never modified.
 func (sm *stateMachine) startSearch(inquiries []*inquiry) {
 	k := sm.keys
 	index := sm.keys.index

@@ -150,6 +150,10 @@ func (d *topicDrill) askDeposed() {
 		w.runUntil(w.now+drillMax, func() bool { return w.leader(d.own) != nil })
 	}
 
+	if !away && !rescoped && w.chance(500) {
+		d.store() // so that the asking leader has met the new one too
+	}
+
 	w.topic.misleading = old
 	resend := d.send(d.own, m)
 	d.wait(tickTime)
