@@ -395,9 +395,6 @@ func (n *Node) planPartitions(topic *metadata.Topic, count int32, assignment [][
 		return nil, fmt.Errorf("%w: topic %q has replication factor %d, but the assignment has %d",
 			metadata.ErrInvalidAssignment, topic.Name, replication, len(assignment[0]))
 	}
-	if assignment == nil {
-		assignment = joinOthers(topic, more, n.Topics().StayingBrokers())
-	}
 	partitions, err := n.assignPending(NewTopic{
 		Name: topic.Name, Partitions: int32(more), Replication: int16(replication), Assignment: assignment, Settings: topic.Settings,
 	}, have)

@@ -87,7 +87,11 @@ func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 	partitions, err := n.assignWithinLimits(t, view.StayingBrokers(), loads, metadata.Assign)
 	if t.Assignment == nil && settings.TopicPlacement(t.Settings) == settings.PlaceTogether {
 		// Replicas and racks matter more than keeping a topic together.
-		together, togetherErr := n.assignWithinLimits(t, view.StayingBrokers(), loads, assignTogether)
+		joining := t
+		if topic, ok := view.ByName(t.Name); ok {
+			joining.Assignment = joinOthers(topic, int(t.Partitions), view.StayingBrokers())
+		}
+		together, togetherErr := n.assignWithinLimits(joining, view.StayingBrokers(), loads, assignTogether)
 		asGood := func(spread []int32) bool { return n.isAsSafe(view, together[0], spread) }
 		switch {
 		case togetherErr == nil && (err != nil || slices.ContainsFunc(partitions, asGood)):
@@ -199,12 +203,8 @@ func withDefaultPlacement(t NewTopic, version metadata.Version) map[string]strin
 }
 
 // joinOthers returns the assignment that puts more partitions on the wanted nodes of a topic that is
-// kept together. It returns nil for other topics, and if one of those nodes is leaving the cluster.
+// kept together. It returns nil if one of those nodes is leaving the cluster.
 func joinOthers(topic *metadata.Topic, more int, staying []metadata.Broker) [][]int32 {
-	if settings.TopicPlacement(topic.Settings) != settings.PlaceTogether {
-		return nil
-	}
-
 	// An operator may have pinned some partitions away from the rest.
 	unpinned := slices.IndexFunc(topic.Partitions, func(p metadata.Partition) bool { return !p.Placement().Pinned })
 	nodes := metadata.NodesOf(topic.Partitions[max(unpinned, 0)].Placement().Wanted)

@@ -122,6 +122,32 @@ func TestNewTopicIsSpreadIfKeepingItTogetherCostsMore(t *testing.T) {
 	}
 }
 
+func TestAddedPartitionsAreSpreadIfTheTopicsNodesCannotTakeThem(t *testing.T) {
+	for name, limit := range map[string]int{"at their limit": 4, "one is down": 20} {
+		t.Run(name, func(t *testing.T) {
+			nodetest.InBubble(t, func(t *testing.T) {
+				c := nodetest.StartClusterWith(t, 4, func(cfg *node.Config) { cfg.PartitionsMax = limit })
+				defer c.StopAll()
+				n := c.Nodes[0]
+				topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: slices.Repeat([][]int32{{1, 4}}, 4), Settings: keysIn("topic", "")})
+				nodetest.Advance(leadership.RebalanceDelay) // until the nodes know each other's limits
+				if name == "one is down" {
+					c.Stop(3)
+					nodetest.Eventually(t, "node 4 down", func() bool { return !n.Available(4) })
+				}
+
+				nodetest.MustSucceed(t, n.AddPartitions(t.Context(), topic, 6, nil, false))
+				topic, _ = n.Topics().ByID(topic.ID)
+				for _, p := range topic.Partitions[4:] {
+					if slices.Contains(p.Replicas, 4) {
+						t.Errorf("an added partition is on %v, want it off node 4", p.Replicas)
+					}
+				}
+			})
+		})
+	}
+}
+
 // Which of the other nodes wins each election is left to chance, so the test parts the leaders itself.
 func TestLeadersReuniteWhileThePreferredOneIsDown(t *testing.T) {
 	for name, fail := range map[string]func(*nodetest.Cluster){
