@@ -154,7 +154,7 @@ func (n *Node) AlterTopic(ctx context.Context, topic *metadata.Topic, change met
 	if current, exists := n.Topics().ByID(topic.ID); exists {
 		topic = current
 	}
-	noted, err := n.noteKeySecret(topic.Settings, noteKeySource(topic, change))
+	noted, err := n.noteKeySecret(topic, noteKeySource(topic, change))
 	if err != nil {
 		return err
 	}

@@ -116,13 +116,14 @@ func keySourceRevision(topic *metadata.Topic) uint64 {
 	return revision
 }
 
-// noteKeySecret returns a change of a topic's stored settings that keeps the keySecretNote, or adds
-// one if the topic then has idempotency keys. Below cluster version 4, no query could make use of it.
-func (n *Node) noteKeySecret(stored metadata.Settings, change metadata.Change) (metadata.Change, error) {
-	after, _ := change.Apply(stored) // the metadata rejects an invalid change
+// noteKeySecret returns a change of a topic that keeps the keySecretNote, or adds one if the topic
+// then has idempotency keys. No query could use it in an internal topic, or below cluster version 4.
+func (n *Node) noteKeySecret(topic *metadata.Topic, change metadata.Change) (metadata.Change, error) {
+	after, _ := change.Apply(topic.Settings) // the metadata rejects an invalid change
 	hasKeys := settings.TopicKeys(after).By != settings.KeyByNone
-	if stored[keySecretNote] != "" || !hasKeys || n.Topics().Version() < metadata.Version4 {
-		return keepingNote(change, stored, keySecretNote), nil
+	useful := hasKeys && !topic.Internal() && n.Topics().Version() >= metadata.Version4
+	if topic.Settings[keySecretNote] != "" || !useful {
+		return keepingNote(change, topic.Settings, keySecretNote), nil
 	}
 
 	var secret keyrules.Secret

@@ -131,7 +131,7 @@ func (n *Node) planTopic(t NewTopic) (command *metadata.CreateTopic, err error) 
 		return nil, err
 	}
 	t.Settings = withDefaultPlacement(t, n.Topics().Version())
-	noted, err := n.noteKeySecret(nil, metadata.Change{Set: t.Settings})
+	noted, err := n.noteKeySecret(&metadata.Topic{Name: t.Name, Settings: t.Settings}, metadata.Change{Set: t.Settings})
 	if err != nil {
 		return nil, err
 	}
