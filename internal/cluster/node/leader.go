@@ -1,6 +1,7 @@
 package node
 
 import (
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -64,4 +65,21 @@ func (n *Node) Leader(topic [16]byte, partition int32) (node int32, term batch.T
 		return 0, 0
 	}
 	return n.leaders.Leader(seglog.GroupID(t.Partitions[partition].Group))
+}
+
+// balanceIfReordered wakes leader balancing if a topic with a placement has new preferred leaders. A
+// rebalance that only reorders replicas has no move whose end would do that.
+func (n *Node) balanceIfReordered(t *metadata.Topic) {
+	slot, known := n.placer.Find(t.ID, 0)
+	if !known || !n.metadataOpen.Load() || settings.TopicPlacement(t.Settings) == settings.PlaceAuto {
+		return
+	}
+
+	before := slot.Topic().Partitions
+	for i := range min(len(before), len(t.Partitions)) {
+		if before[i].Replicas[0] != t.Partitions[i].Replicas[0] {
+			n.balancer.Wake()
+			return
+		}
+	}
 }

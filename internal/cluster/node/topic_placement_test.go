@@ -214,3 +214,23 @@ func TestChangeOfScopeKeepsThePlacement(t *testing.T) {
 		}
 	})
 }
+
+// On three nodes, gathering or spreading a topic only reorders its replicas.
+func TestLeadersFollowReorderedReplicasSoon(t *testing.T) {
+	for _, placement := range []string{"together", "spread"} {
+		t.Run(placement, func(t *testing.T) {
+			nodetest.InBubble(t, func(t *testing.T) {
+				c := nodetest.StartCluster(t, 3)
+				defer c.StopAll()
+				topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}, Settings: keysIn("topic", placement)})
+				nodetest.Advance(2 * leadership.RebalanceDelay) // past the balancing that the start causes
+
+				nodetest.Reassign(t, c.Nodes[0], topic, 3, 2, 1)
+				nodetest.Advance(2 * leadership.RebalanceDelay)
+				if leader := c.Nodes[0].Leadership(topic, 0).Leader; leader != 3 {
+					t.Errorf("leader = %d, want 3", leader)
+				}
+			})
+		})
+	}
+}
