@@ -60,7 +60,7 @@ var topicKeyBugs = []replicaBug{
 		{"if err := sm.raft.CheckReady(); err != nil {", `early := sm.raft.TermStart() > 0 && !sm.raft.CaughtUp()
 		if err := sm.raft.CheckReady(); early { sm.resetPendingKeys() } else if err != nil {`},
 		{"!sm.host.MetadataStale()", "!early"},
-		{"in.confirmed = err == nil", "if early { err = nil }\nin.confirmed = err == nil"},
+		{"in.confirmed = err == nil", "if sm.raft.TermStart() > 0 && !sm.raft.CaughtUp() { err = nil }\nin.confirmed = err == nil"},
 		{"!sm.raft.Ready()", "sm.raft.TermStart() == 0"},
 	}, 500},
 	{"topic keys: a reply is made after the term of its confirmation", keyReplyFile, []edit{
