@@ -17,7 +17,7 @@ var unheldCopies = []edit{{"HoldsNewReplica(group seglog.GroupID) bool {", "Hold
 var outageBugs = []drillBug{
 	{"dead node with full disks", "plain", nodeBug{"nodes: outage: an evacuation ignores disk space", overlay{
 		copyGate:                            unheldCopies,
-		"internal/cluster/planner/space.go": {{"u urgency) bool {", "u urgency) bool {\nreturn true"}},
+		"internal/cluster/planner/space.go": {{"urgent urgency) bool {", "urgent urgency) bool {\nreturn true"}},
 	}, diskFilled, 10}},
 	{"disk shrinks during a copy", "plain", nodeBug{"nodes: outage: only the plan checks that a copy fits", overlay{
 		copyGate: unheldCopies,
