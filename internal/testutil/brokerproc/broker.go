@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -25,9 +26,12 @@ const outputBytesMax = 64 << 10
 // inside the module. Call it from a test, not from TestMain: see touchSources.
 func Build(ctx context.Context, dir string) (string, error) { return build(ctx, dir, "cmd/oncemq") }
 
-// BuildWithDiskFaults is Build for the binary that ClusterConfig.DiskFaults needs.
+// FaultBroker is the package of the binary that ClusterConfig.DiskFaults needs.
+const FaultBroker = "./internal/testutil/brokerproc/faultbroker"
+
+// BuildWithDiskFaults is Build for FaultBroker.
 func BuildWithDiskFaults(ctx context.Context, dir string) (string, error) {
-	return build(ctx, dir, "internal/testutil/brokerproc/faultbroker")
+	return build(ctx, dir, path.Clean(FaultBroker))
 }
 
 func build(ctx context.Context, dir, pkg string) (string, error) {

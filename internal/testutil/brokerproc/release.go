@@ -20,11 +20,13 @@ func BuildFirstRelease(ctx context.Context, dir string) (string, error) {
 	return BuildCommit(ctx, FirstRelease, dir)
 }
 
-// BuildCommit is BuildFirstRelease for any commit.
-func BuildCommit(ctx context.Context, commit, dir string) (string, error) {
+// BuildCommit is BuildFirstRelease for any commit. It also builds the given packages of that commit
+// into dir.
+func BuildCommit(ctx context.Context, commit, dir string, packages ...string) (string, error) {
 	const script = `set -eo pipefail; mkdir -p "$2"; git -C "$(git rev-parse --show-toplevel)" archive "$1" | tar -x -C "$2"
-		cd "$2"; go build -o oncemq ./cmd/oncemq`
-	if out, err := exec.CommandContext(ctx, "bash", "-c", script, "build", commit, dir).CombinedOutput(); err != nil {
+		cd "$2"; go build -o . ./cmd/oncemq "${@:3}"`
+	args := append([]string{"-c", script, "build", commit, dir}, packages...)
+	if out, err := exec.CommandContext(ctx, "bash", args...).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build %s: %w\n%s", commit, err, out)
 	}
 	return filepath.Join(dir, "oncemq"), nil

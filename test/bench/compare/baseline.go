@@ -16,10 +16,11 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/bench"
 )
 
-// buildBaseline builds a commit as the baseline, unless the session has one.
-func (s *session) buildBaseline(ctx context.Context, commit string) (err error) {
+// buildBaseline builds a commit as the baseline, with further programs beside it, unless the
+// session has one.
+func (s *session) buildBaseline(ctx context.Context, commit string, programs ...string) (err error) {
 	if s.cfg.baseline == "" {
-		s.cfg.baseline, err = brokerproc.BuildCommit(ctx, commit, filepath.Join(s.dir, "baseline"))
+		s.cfg.baseline, err = brokerproc.BuildCommit(ctx, commit, filepath.Join(s.dir, "baseline"), programs...)
 	}
 	return err
 }

@@ -17,7 +17,7 @@ var clusterLoads = []struct {
 	name, title string
 	load
 }{
-	{"three-partitions", "1,000 records/s, 1,000 partitions", manyPartitions.at(1000)},
+	{"three-partitions", "500 records/s, 1,000 partitions", manyPartitions.at(500)},
 	{"three-latency", "1,000 records/s, 6 partitions", lightLoad},
 	{"three-producers", "2,000 records/s from 50 producers, 6 partitions", manyProducers.at(2000)},
 	{"three-small", "7,500 records/s, 100 partitions, 16 KiB batches", smallBatches.at(7500)},
@@ -30,7 +30,8 @@ const minRateShare = 0.95
 // threeNodeRows compares the CPU time of three nodes with Kafka's.
 func threeNodeRows() (all []row) {
 	for _, l := range clusterLoads {
-		all = append(all, row{name: l.name, title: "three nodes, " + l.title, section: threeNodes, measure: l.onThreeNodes,
+		all = append(all, row{name: l.name, title: "three nodes, " + l.title, section: threeNodes,
+			measure: l.onThreeNodes, withoutKafka: l.alone(replicas),
 			targets: []target{atMost("CPU", ratio(cpuPerRecord, kafka), 0.5, "× Kafka")}})
 	}
 	return all

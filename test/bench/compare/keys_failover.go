@@ -18,17 +18,19 @@ import (
 // failoverPoll is the time between two checks of a failover's progress.
 const failoverPoll = 2 * time.Millisecond
 
-// nodeFaults are the ways in which a node fails. Each measure is the time from the last election
-// until a new key is stored.
+// These measures are the time from the last election until a new key is stored.
+const storedAfterKill, storedAfterFreeze = "ms after a kill", "ms after a freeze"
+
+// nodeFaults are the ways in which a node fails.
 var nodeFaults = []struct {
 	measure string
 	inject  func(*brokerproc.Broker) error
-}{{"ms after a kill", (*brokerproc.Broker).Kill}, {"ms after a freeze", (*brokerproc.Broker).Pause}}
+}{{storedAfterKill, (*brokerproc.Broker).Kill}, {storedAfterFreeze, (*brokerproc.Broker).Pause}}
 
 // failoverRow measures each fault with both placements of topic scope.
 func (b *scopeSuite) failoverRow() row {
 	r := row{name: "scope-failover", title: "from a failover's last election until a new key is stored", section: scopes}
-	subjects := []string{topicScope, spreadScope}
+	subjects := slices.DeleteFunc(slices.Clone(b.subjects), func(s string) bool { return s != topicScope && s != spreadScope })
 	for _, fault := range nodeFaults {
 		r.published = append(r.published, fault.measure)
 		for _, subject := range subjects {

@@ -28,9 +28,17 @@ import (
 const beforeTopicScope = "e31fe24a"
 
 // The subjects of the section scopes.
-const noKeys, partitionScope, topicScope, spreadScope = "no keys", "partition scope", "topic scope", "topic scope, spread"
+const (
+	noKeys         = "no keys"
+	partitionScope = "partition scope"
+	// oneLeader has the placement of topicScope without its queries, so it shows the best that
+	// topic scope could reach.
+	oneLeader   = "partition scope, together"
+	topicScope  = "topic scope"
+	spreadScope = "topic scope, spread"
+)
 
-var scopeSubjects = []string{noKeys, partitionScope, topicScope, spreadScope}
+var scopeSubjects = []string{noKeys, partitionScope, oneLeader, topicScope, spreadScope}
 
 // The measures that only the section scopes has.
 const roundTrips, ofPartitionScope = "round trips", "× partition scope"
@@ -43,20 +51,23 @@ func scopeConfigs(subject string) map[string]string {
 		return nil
 	case partitionScope:
 		return map[string]string{settings.KeyBySetting: configs[settings.KeyBySetting]}
+	case oneLeader:
+		return map[string]string{settings.KeyBySetting: configs[settings.KeyBySetting], settings.PlacementSetting: "together"}
 	case spreadScope:
 		configs[settings.PlacementSetting] = "spread"
 	}
 	return configs
 }
 
-// scopeSuite holds the flags of the suite scope.
+// scopeSuite holds the subjects and the flags of the suite scope.
 type scopeSuite struct {
+	subjects   []string
 	batchBytes int
 	profiles   string
 }
 
 // publishedScopes is what the pages show, and the default of the suite.
-var publishedScopes = scopeSuite{batchBytes: 64 << 10}
+var publishedScopes = scopeSuite{subjects: scopeSubjects, batchBytes: 64 << 10}
 
 // scopeRows returns the rows of the pages with flags that vary them, and one more.
 func scopeRows(flags *flag.FlagSet) []row {
@@ -136,7 +147,7 @@ func (b *scopeSuite) compare(name, title string, l scopeLoad, targets ...target)
 	measure := func(s *session, ctx context.Context, v values) error {
 		err := s.withNodes(ctx, l.nodes(s), func(n *nodes) error {
 			var contenders []contender
-			for _, subject := range scopeSubjects {
+			for _, subject := range b.subjects {
 				contenders = append(contenders, contender{subject, func() (sample, error) {
 					got, err := b.run(ctx, s, n, name, subject, l)
 					return got, errors.Join(err, n.endpoint().deleteTopic(topicName), n.endpoint().settle(ctx))
@@ -145,8 +156,10 @@ func (b *scopeSuite) compare(name, title string, l scopeLoad, targets ...target)
 			return s.alternate(ctx, v, contenders...)
 		})
 
-		for _, subject := range []string{noKeys, topicScope, spreadScope} {
-			v.add(subject, sample{ofPartitionScope: pairedRatio(l.measure, subject, partitionScope)(v)})
+		for _, subject := range b.subjects {
+			if subject != partitionScope {
+				v.add(subject, sample{ofPartitionScope: pairedRatio(l.measure, subject, partitionScope)(v)})
+			}
 		}
 		return err
 	}

@@ -16,8 +16,8 @@
 // limit of 20,000 and 10 GiB of disk.
 //
 // A first argument selects a suite of other rows: cluster, follower, idle, startup, tls, keys,
-// scope, compaction, transactions or search. A suite prints its results and saves nothing. It has
-// further flags, which -h lists.
+// scope, compaction, transactions, search or release. A suite prints its results and saves nothing.
+// It has further flags, which -h lists.
 //
 //	go run ./test/bench/compare keys --only held --keys 1000000 --check
 package main
@@ -70,6 +70,7 @@ var suites = map[string]suite{
 	"scope":        {scopeRows, 3, 4 * time.Second},
 	"compaction":   {compactionRows, 5, 3 * time.Second},
 	"transactions": {transactionsRows, 5, 400 * time.Millisecond},
+	"release":      {releaseRows, 3, 2 * time.Second},
 	"search":       {searchRows, 3, 5 * time.Second},
 }
 
@@ -92,7 +93,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	flags.BoolVar(&cfg.check, "check", false, "fail unless all targets of the measured rows hold")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
 	flags.StringVar(&cfg.faultBinary, "fault-binary", "", "replaces --binary in runs with disk faults (default: build ./internal/testutil/brokerproc/faultbroker)")
-	flags.StringVar(&cfg.baseline, "baseline", "", "binary that a suite compares with (default: build the commit before its feature)")
+	flags.StringVar(&cfg.baseline, "baseline", "", "binary that a suite compares with (default: build the commit before its feature); release also needs faultbroker beside it")
 	flags.StringVar(&cfg.dir, "dir", "", "parent of the working directory, on the disk to measure (default: the temporary directory)")
 	flags.StringVar(&cfg.docs, "docs", "docs", "directory of benchmarks.json, evidence.md and design/benchmarks.md")
 	if err := runner.Parse(flags, args); err != nil {
@@ -168,14 +169,13 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	for _, r := range cfg.rows {
 		started := time.Now()
 		fmt.Fprintf(out, "%s: %s\n", r.name, r.title)
-		res := result{Conditions: s.conditions, Values: values{}}
-		err := s.measure(ctx, r, res.Values)
+		res, err := s.measure(ctx, r)
 		if ctx.Err() != nil {
 			return errors.Join(append(failures, ctx.Err())...) // the row keeps its saved result
 		}
 		if err != nil {
 			fmt.Fprintf(out, "  FAILED: %v\n", err)
-			res.Failed, failures = true, append(failures, fmt.Errorf("%s: %w", r.name, err))
+			failures = append(failures, fmt.Errorf("%s: %w", r.name, err))
 		}
 		if !cfg.publish {
 			fmt.Fprintln(out, "  medians:")
@@ -188,7 +188,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 				failures = append(failures, fmt.Errorf("%s: %s is %s, want %s", r.name, t.name, measured, t.bound()))
 			}
 		}
-		fmt.Fprintf(out, "  took %.0f s\n", time.Since(started).Seconds())
+		fmt.Fprintf(out, "  took %.0f s, in which the host took %d %% of the CPU time\n", time.Since(started).Seconds(), res.StolenPercent)
 		if !cfg.publish {
 			continue
 		}

@@ -209,7 +209,7 @@ func scopeTable(saved results) string {
 			lines, title = append(lines, append(cells, targetCell(res, measure, r.targets...))), ""
 		}
 	}
-	return table([]string{"Load", "Measure", "No keys", "Partition scope", "`--idempotency-keys`", "The same, spread", "Target"}, lines)
+	return table([]string{"Load", "Measure", "No keys", "Partition scope", "The same, together", "`--idempotency-keys`", "The same, spread", "Target"}, lines)
 }
 
 // lossTable has the worst ratio of each measure in which either configuration of Kafka is better.
@@ -258,11 +258,13 @@ func scalingTable(saved results) string {
 // hardware lists the rows by how they were measured, since the pages can combine several runs.
 func hardware(saved results) string {
 	groups := make(map[string][]string)
+	stolen := make(map[string]int)
 	for _, r := range rows() {
 		if res, ok := saved[r.name]; ok {
 			c := res.Conditions
 			run := res.label(fmt.Sprintf("- %s, %s, on %s", c.Date, c.Build, c.Machine)) + ":\n  `go run ./test/bench/compare " + c.Flags
 			groups[run] = append(groups[run], r.name)
+			stolen[run] = max(stolen[run], res.StolenPercent)
 		}
 	}
 	var text strings.Builder
@@ -271,7 +273,7 @@ func hardware(saved results) string {
 		if len(groups[run]) < len(rows()) {
 			text.WriteString(" --only " + strings.Join(groups[run], ","))
 		}
-		text.WriteString("`\n")
+		fmt.Fprintf(&text, "`.\n  The host took up to %d %% of a row's CPU time.\n", stolen[run])
 	}
 	return text.String()
 }

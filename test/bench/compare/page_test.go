@@ -127,10 +127,10 @@ func TestScopeTableJudgesOnlyWhatHasATarget(t *testing.T) {
 		"scope-32":       {Values: values{topicScope: {ofPartitionScope: {0.7}}}},
 		"scope-failover": {Values: values{topicScope: {"ms after a kill": {10}}, spreadScope: {"ms after a kill": {101}}}},
 	}),
-		"| flat out, 6 partitions | MiB/s | – | 50.0 | 45.0 | 25.0 | – |\n|  | × partition scope | – | – | 0.900 | 0.500 | ≥ 0.85 |",
+		"| flat out, 6 partitions | MiB/s | – | 50.0 | – | 45.0 | 25.0 | – |\n|  | × partition scope | – | – | – | 0.900 | 0.500 | ≥ 0.85 |",
 		"| 0.700 | – | ≥ 0.75, missed |",
-		"| flat out, 100 partitions | MiB/s | – | – | – | – | – |",
-		"| ms after a kill | – | – | 10.0 | 101 | ≤ 100, missed |")
+		"| flat out, 100 partitions | MiB/s | – | – | – | – | – | – |",
+		"| ms after a kill | – | – | – | 10.0 | 101 | ≤ 100, missed |")
 }
 
 func TestThreeNodeTableCountsNeitherCompilersNorSlowRuns(t *testing.T) {

@@ -17,8 +17,10 @@ type row struct {
 	section     section
 	// measure adds its runs to the values, also those before an error.
 	measure func(*session, context.Context, values) error
-	targets []target
-	points  []int // of a row of the section scaling
+	// withoutKafka, in a row that compares with Kafka, measures OnceMQ alone.
+	withoutKafka func(*session, context.Context, values) error
+	targets      []target
+	points       []int // of a row of the section scaling
 	// published lists the measures that the page shows for a row of the sections paths, delays
 	// and scopes.
 	published []string
@@ -68,25 +70,25 @@ func oneNodeRows() []row {
 	const kafkas = "× Kafka"
 	return []row{
 		{name: "many-partitions", title: "10,000 records/s, 1,000 partitions", section: againstKafka,
-			measure: manyPartitions.onOneNode, targets: []target{
+			measure: manyPartitions.onOneNode, withoutKafka: manyPartitions.alone(1), targets: []target{
 				atMost("p50", ratio(p50, kafka), 1, kafkas),
 				atMost("p99", own(p99), 5, "ms").or(atMost("p99", ratio(p99, kafka), 1, kafkas)),
 				atMost("CPU", ratio(cpuPerGiB, kafka), 0.7, kafkas)}},
 		{name: "latency", title: "1,000 records/s, 6 partitions", section: againstKafka,
-			measure: lightLoad.onOneNode, targets: []target{
+			measure: lightLoad.onOneNode, withoutKafka: lightLoad.alone(1), targets: []target{
 				atMost("p99", ratio(p99, kafka), 1.1, kafkas),
 				atMost("CPU", ratio(cpuPerGiB, kafka), 1.1, kafkas)}},
 		{name: "many-producers", title: "5,000 records/s from 50 producers, 6 partitions", section: againstKafka,
-			measure: manyProducers.onOneNode, targets: []target{
+			measure: manyProducers.onOneNode, withoutKafka: manyProducers.alone(1), targets: []target{
 				atMost("p50", ratio(p50, kafka), 1.2, kafkas),
 				atMost("p99", ratio(p99, kafka), 1, kafkas),
 				atMost("CPU", ratio(cpuPerGiB, kafka), 0.9, kafkas)}},
 		{name: "small-batches", title: "flat out, 100 partitions, 16 KiB batches", section: againstKafka,
-			measure: smallBatches.onOneNode, targets: []target{
+			measure: smallBatches.onOneNode, withoutKafka: smallBatches.alone(1), targets: []target{
 				atLeast("throughput", ratio(throughput, kafka), 0.8, kafkas),
 				atMost("CPU per GiB", ratio(cpuPerGiB, kafka), 0.9, kafkas)}},
 		{name: "large-batches", title: "flat out, 6 partitions, 64 KiB batches", section: againstKafka,
-			measure: largeBatches.onOneNode, targets: []target{
+			measure: largeBatches.onOneNode, withoutKafka: largeBatches.alone(1), targets: []target{
 				atLeast("throughput", ratio(throughput, rawDisk), 0.9, "× raw disk"),
 				atMost("CPU per GiB", ratio(cpuPerGiB, kafka), 1.2, kafkas)}},
 	}

@@ -61,17 +61,29 @@ func newSession(ctx context.Context, cfg config, out io.Writer) (*session, error
 }
 
 // measure runs a row. Only the brokers that the row needs are running meanwhile.
-func (s *session) measure(ctx context.Context, r row, v values) error {
+func (s *session) measure(ctx context.Context, r row) (result, error) {
+	res := result{Conditions: s.conditions, Values: values{}, Failed: true}
 	if r.section != againstKafka && r.section != threeNodes {
 		if err := s.stopPair(); err != nil {
-			return err
+			return res, err
 		}
 	}
-	err := r.measure(s, ctx, v)
-	if err != nil { // the next row must not inherit a dead or overloaded broker
-		err = errors.Join(err, s.stopPair())
+
+	before, err := readCPUTicks()
+	if err != nil {
+		return res, err
 	}
-	return err
+	if err := r.measure(s, ctx, res.Values); err != nil {
+		return res, errors.Join(err, s.stopPair()) // the next row must not inherit a dead or overloaded broker
+	}
+	after, err := readCPUTicks()
+	if err != nil {
+		return res, err
+	}
+
+	res.StolenPercent = after.stolenPercent(before)
+	res.Failed = false
+	return res, nil
 }
 
 // contender is a subject and one run of it.

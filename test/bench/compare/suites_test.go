@@ -69,6 +69,63 @@ func TestCheckFailsOnEachMissedTarget(t *testing.T) {
 	}
 }
 
+func TestRegressionCountsOnlyWhatExceedsTheNoise(t *testing.T) {
+	flatOut, atRate := row{title: "flat out", section: againstKafka}, row{title: "1,000 records/s"}
+	for name, test := range map[string]struct {
+		row
+		measure     string
+		before, now []float64
+		want        string
+	}{
+		"overlapping ranges":          {atRate, p50, []float64{1, 2}, []float64{2, 9}, "1.00"},
+		"higher latency":              {atRate, p50, []float64{1, 2}, []float64{3, 4}, "1.50"},
+		"lower throughput":            {flatOut, throughput, []float64{40, 50}, []float64{10, 20}, "2.00"},
+		"higher throughput":           {flatOut, throughput, []float64{10, 20}, []float64{40, 50}, "0.200"},
+		"only the release has a run":  {atRate, p50, []float64{1}, nil, "–"},
+		"latency of a load at a peak": {flatOut, p50, []float64{1}, []float64{9}, "–"},
+	} {
+		v := values{ofRelease + oncemq: {test.measure: test.before}, oncemq: {test.measure: test.now}}
+		if got := number(test.regression(v)); got != test.want {
+			t.Errorf("%s: regression = %s, want %s", name, got, test.want)
+		}
+	}
+}
+
+func TestReleaseAlternatesTheBuilds(t *testing.T) {
+	var order []string
+	r := row{withoutKafka: func(s *session, _ context.Context, v values) error {
+		order = append(order, fmt.Sprint(s.cfg.binary, ",", s.cfg.faultBinary, ",", s.cfg.rounds))
+		v.add(oncemq, sample{p50: float64(len(order))})
+		return nil
+	}}
+	s := &session{cfg: config{rounds: 2, binary: "new", faultBinary: "faults", baseline: "old/oncemq"}}
+
+	v := values{}
+	err := s.againstRelease(t.Context(), v, r, "")
+
+	const now, before = "new,faults,1", "old/oncemq,old/faultbroker,1"
+	if want := []string{now, before, before, now}; err != nil || !slices.Equal(order, want) {
+		t.Errorf("ran %q with error %v, want %q", order, err, want)
+	}
+	if !slices.Equal(v[oncemq][p50], []float64{1, 4}) || !slices.Equal(v[ofRelease+oncemq][p50], []float64{2, 3}) {
+		t.Errorf("values = %v, want each run under its build", v)
+	}
+}
+
+func TestStolenPercent(t *testing.T) {
+	before, err := parseCPUTicks("cpu  10 0 10 100 0 0 0 5 7 0\ncpu0 1 2 3\n")
+	if err != nil {
+		t.Fatal(err)
+	}
+	after, err := parseCPUTicks("cpu  30 1 20 140 2 1 1 30 9 0\n")
+	if got := after.stolenPercent(before); err != nil || got != 25 {
+		t.Errorf("stolenPercent = %d, %v, want 25", got, err)
+	}
+	if _, err := parseCPUTicks("cpu 1 2 3\n"); err == nil {
+		t.Error("a line without stolen time was accepted")
+	}
+}
+
 // A bad second shows despite a good mean.
 func TestSummarizeFindsWorstSecond(t *testing.T) {
 	got := summarizePhase(&bench.Result{DurationMs: 2500, RecordBytes: 1 << 10, Produce: &bench.Stream{

@@ -1,0 +1,137 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"io"
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+)
+
+// This file has the suite release, which measures the rows of the pages on this build and on the
+// latest release. Two separate runs could not be compared, because a VM changes its speed.
+
+// ofRelease is the prefix of a subject on the release.
+const ofRelease = "release: "
+
+// maxRegression is how much worse than every run of the release all runs of a measure may be.
+const maxRegression = 1.1
+
+// comparedMeasures are the results of a row. Its other measures only describe a run.
+var comparedMeasures = []string{
+	throughput, p50, p99, readP50, cpuPerGiB, cpuPerRecord, setupCPU, readyTime, resident,
+	storedAfterKill, storedAfterFreeze,
+}
+
+// releaseRows returns the rows of the pages without Kafka, and without the placements that the
+// release lacks.
+func releaseRows(flags *flag.FlagSet) []row {
+	commit := flags.String("baseline-commit", brokerproc.ThirdRelease, "commit to compare with")
+	scopes := publishedScopes
+	scopes.subjects = []string{noKeys, partitionScope, topicScope}
+
+	var all []row
+	for _, r := range slices.Concat(oneNodeRows(), threeNodeRows(), ownRows(), scopes.rows()) {
+		all = append(all, row{
+			name: r.name, title: r.title,
+			measure: func(s *session, ctx context.Context, v values) error { return s.againstRelease(ctx, v, r, *commit) },
+			targets: []target{atMost("worst measure beyond the noise", r.regression, maxRegression, "× the release")},
+		})
+	}
+	return all
+}
+
+// againstRelease runs one round of a row on each build in turn.
+func (s *session) againstRelease(ctx context.Context, v values, r row, commit string) error {
+	if err := s.buildBaseline(ctx, commit, brokerproc.FaultBroker); err != nil {
+		return err
+	}
+	current, release := *s, *s
+	release.cfg.binary = s.cfg.baseline
+	release.cfg.faultBinary = filepath.Join(filepath.Dir(s.cfg.baseline), "faultbroker")
+
+	measure := r.measure
+	if r.withoutKafka != nil {
+		measure = r.withoutKafka
+	}
+	builds := []struct {
+		*session
+		prefix string
+	}{{&current, ""}, {&release, ofRelease}}
+
+	for round := range s.cfg.rounds {
+		for turn := range builds {
+			b := builds[(round+turn)%len(builds)]
+			b.cfg.rounds = 1
+			b.out = io.Discard
+
+			got := values{}
+			if err := measure(b.session, ctx, got); err != nil {
+				return fmt.Errorf("%sround %d: %w", b.prefix, round+1, err)
+			}
+			for subject, measures := range got {
+				for name, runs := range measures {
+					v.add(b.prefix+subject, sample{name: median(runs)})
+				}
+			}
+		}
+	}
+
+	s.cfg.faultBinary = current.cfg.faultBinary // it is built on first use
+	return nil
+}
+
+// regression returns the highest factor by which the best run of a measure is worse than the
+// release's worst run. It is at most 1 if all their ranges overlap, and NaN if there is nothing to
+// compare or only the release has a result.
+func (r row) regression(v values) float64 {
+	var factors []float64
+	for name, measures := range v {
+		subject, isRelease := strings.CutPrefix(name, ofRelease)
+		for _, measure := range comparedMeasures {
+			before, now := measures[measure], v[subject][measure]
+			switch {
+			case !isRelease || len(before) == 0:
+			case r.section == againstKafka && !r.shows(measure):
+			case len(now) == 0:
+				return math.NaN()
+			case measure == throughput:
+				factors = append(factors, slices.Min(before)/slices.Max(now))
+			default:
+				factors = append(factors, slices.Min(now)/slices.Max(before))
+			}
+		}
+	}
+
+	if len(factors) == 0 {
+		return math.NaN()
+	}
+	return slices.Max(factors)
+}
+
+// alone returns a measurement of the load on count new nodes, without Kafka.
+func (l load) alone(count int) func(*session, context.Context, values) error {
+	return func(s *session, ctx context.Context, v values) error {
+		return s.withNodes(ctx, brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: count}, func(n *nodes) error {
+			e := n.endpoint()
+			if _, err := e.createTopic(ctx, topicName, l.partitions, nil); err != nil {
+				return err
+			}
+			if err := e.settle(ctx); err != nil {
+				return err
+			}
+
+			// The long warm-up lets a new node prepare the files of its WAL.
+			return s.alternate(ctx, v, contender{oncemq, func() (sample, error) {
+				return l.produce(ctx, e, topicName, s.cfg.duration, s.cfg.duration)
+			}})
+		})
+	}
+}
