@@ -33,8 +33,8 @@ func Balance(c Cluster, reason metadata.Reason) []metadata.Move {
 		}
 
 		gather(movable)
+		l.spreadRacks(movable)
 		units := unitsOf(movable)
-		l.spreadRacks(units)
 		l.scatter(units)
 		l.evenOut(func(n *plannedNode) int64 { return int64(n.replicas) }, 1, func(from, to *plannedNode) bool { return l.shiftReplicas(units, from, to) })
 		l.evenOut(func(n *plannedNode) int64 { return n.bytes }, bytesToleranceMin, func(from, to *plannedNode) bool { return swapReplicas(units, from, to) })
@@ -45,8 +45,8 @@ func Balance(c Cluster, reason metadata.Reason) []metadata.Move {
 	return l.moves(reason)
 }
 
-// movable returns the partitions that Balance may move. A topic that is kept together waits for all
-// its partitions but the pinned ones.
+// movable returns the partitions that Balance may move. A topic that is kept together is left out
+// while any of its partitions that are not pinned is moving or unhealthy.
 func (l *layout) movable(includePinned bool) []*partition {
 	unpinned := slices.DeleteFunc(slices.Clone(l.partitions), func(p *partition) bool { return p.placement.Pinned && !includePinned })
 	busy := func(p *partition) bool {
@@ -70,8 +70,10 @@ func CountWithoutSpace(c Cluster, planned []metadata.Move) int {
 	return max(len(Balance(c, metadata.ForBalance))-len(planned), 0)
 }
 
-func (l *layout) spreadRacks(units []unit) {
-	for _, u := range units {
+// spreadRacks moves replicas out of the racks that they share. Whole units go first, so a topic is
+// split only for a rack that lacks the room for all of it.
+func (l *layout) spreadRacks(partitions []*partition) {
+	for _, u := range slices.Concat(unitsOf(partitions), unit(partitions).singles()) {
 		for _, from := range slices.Backward(u.nodes()) {
 			if to := l.spare(u, from, optional); to != nil && u.neighbors(to, from) < u.neighbors(from, nil) {
 				u.move(from, to)

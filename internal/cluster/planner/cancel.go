@@ -12,32 +12,35 @@ func Withdraw(c Cluster) []metadata.Move {
 	l := newLayout(c)
 	var moves []metadata.Move
 	for _, u := range unitsOf(l.partitions) {
+		stuck := slices.ContainsFunc(u.nodes(), u.isStuckOn)
 		var canceled []metadata.Move
 		for _, p := range u {
-			if l.isObsolete(p, u) && c.View.CheckMove(p.cancellation()) == nil {
+			if l.isObsolete(p, stuck) && c.View.CheckMove(p.cancellation()) == nil {
 				canceled = append(canceled, p.cancellation())
 			}
 		}
-		if len(canceled) > 0 && !l.mustGoOn(u, len(canceled)) {
+		if len(canceled) > 0 && !l.continuesWhole(u, len(canceled)) {
 			moves = append(moves, canceled...)
 		}
 	}
 	return moves
 }
 
-// mustGoOn reports whether a unit continues its move although some of its partitions could go back.
-// That would part them from the others, which have usually arrived. It is still better than a copy
-// that is stuck for good, because Redirect finds no node for the unit.
-func (l *layout) mustGoOn(u unit, returning int) bool {
-	parts := returning < len(u) ||
+// continuesWhole reports whether a unit continues its move although some of its partitions could go
+// back, which would separate them from those that have arrived. They do go back if a copy is stuck
+// and Redirect would find no other node for the unit.
+func (l *layout) continuesWhole(u unit, returning int) bool {
+	separates := returning < len(u) ||
 		slices.ContainsFunc(u, func(p *partition) bool { return !slices.Equal(p.placement.Previous, u[0].placement.Previous) })
 
-	return parts && !slices.ContainsFunc(u.nodes(), func(n *plannedNode) bool {
+	return separates && !slices.ContainsFunc(u.nodes(), func(n *plannedNode) bool {
 		return u.isStuckOn(n) && l.spare(u, n, optional) == nil
 	})
 }
 
-func (l *layout) isObsolete(p *partition, u unit) bool {
+// isObsolete reports whether a partition's move has lost its reason. stuck says whether a copy of
+// its unit is held back.
+func (l *layout) isObsolete(p *partition, stuck bool) bool {
 	reason := p.placement.Reason
 	if reason != metadata.ForEvacuation && reason != metadata.ForBalance {
 		return false
@@ -52,7 +55,7 @@ func (l *layout) isObsolete(p *partition, u unit) bool {
 		back = back && n.Steady && n.disk.Room >= 0 && !slices.Contains(p.faulty, n.id)
 	}
 
-	return reason == metadata.ForEvacuation && back || slices.ContainsFunc(p.nodes, u.isStuckOn)
+	return reason == metadata.ForEvacuation && back || stuck
 }
 
 // isStuckOn reports whether a node that an automatic move adds holds back one of the unit's copies.
@@ -78,7 +81,7 @@ func Redirect(c Cluster) []metadata.Move {
 	}
 
 	for _, whole := range append(unitsOf(others), unit(chosen).singles()...) {
-		for _, u := range l.splitIfTooLarge(whole, whole.countNodes(whole.isStuckOn), optional) {
+		for _, u := range l.splitIfTooLarge(whole, whole.isStuckOn, 0, optional) {
 			for _, from := range u.nodes() {
 				if !u.isStuckOn(from) {
 					continue

@@ -68,10 +68,46 @@ func TestKeepingTogetherCostsAFactorChangeNoReplica(t *testing.T) {
 					return !c.nodes[node].Up || seed%4 == 0 && node == 3 || slices.Contains(faulty[p.Group], node)
 				}))
 			}
-			losesRack := factor < 3 && c.countRacks(together[i].Nodes) < c.countRacks(apart[i].Nodes)
+			losesRack := c.countRacks(together[i].Nodes) < c.countRacks(apart[i].Nodes)
 			if usable(together[i]) < usable(apart[i]) || losesRack {
 				t.Fatalf("seed %d: partition %d gets the nodes %v, and alone the better %v", seed, i, together[i].Nodes, apart[i].Nodes)
 			}
+		}
+	}
+}
+
+// In each case the third rack has two nodes with room for half of the topic, and a node of the
+// first rack has room for all of it.
+func TestPlansSplitATopicToReachAnotherRack(t *testing.T) {
+	for name, test := range map[string]struct {
+		nodes []int32
+		plan  func(*testCluster) []metadata.Move
+	}{
+		"dead node": {[]int32{1, 2, 3}, func(c *testCluster) []metadata.Move {
+			c.nodes[3] = Node{Dead: true}
+			return Evacuate(c.cluster())
+		}},
+		"decommission": {[]int32{1, 2, 3}, func(c *testCluster) []metadata.Move {
+			c.apply(&metadata.SetNodeState{Node: 3, State: metadata.NodeDecommissioning})
+			return Evacuate(c.cluster())
+		}},
+		"higher factor": {[]int32{1, 2}, func(c *testCluster) []metadata.Move {
+			c.nodes[3] = Node{}
+			moves, _ := ChangeFactor(c.cluster(), c.topic("a"), 3)
+			return moves
+		}},
+		"balance": {[]int32{1, 2, 4}, func(c *testCluster) []metadata.Move {
+			c.nodes[3] = Node{}
+			return Balance(c.cluster(), metadata.ForBalance)
+		}},
+	} {
+		c := newTestCluster(t, "x", "y", "z", "x", "z", "z")
+		c.createTogether("a", 6, test.nodes...)
+		c.nodes[5], c.nodes[6] = Node{Up: true, PartitionsMax: 3}, Node{Up: true, PartitionsMax: 3}
+
+		moves := slices.DeleteFunc(test.plan(c), func(m metadata.Move) bool { return m.PartitionID == metadata.MetadataGroup })
+		if len(moves) != 6 || slices.ContainsFunc(moves, func(m metadata.Move) bool { return c.countRacks(m.Nodes) != 3 }) {
+			t.Errorf("%s: moves = %+v, want three racks for each of 6 partitions", name, moves)
 		}
 	}
 }

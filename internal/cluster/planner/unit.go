@@ -98,15 +98,6 @@ func (u unit) bytes() (bytes int64) {
 
 func compareBytes(a, b unit) int { return cmp.Compare(a.bytes(), b.bytes()) }
 
-func (u unit) countNodes(selected func(*plannedNode) bool) (count int) {
-	for _, n := range u.nodes() {
-		if selected(n) {
-			count++
-		}
-	}
-	return count
-}
-
 // copiesTo returns how many copies it takes to have all replicas on a node.
 func (u unit) copiesTo(n *plannedNode) (copies int) {
 	for _, p := range u {
@@ -138,25 +129,27 @@ func (u unit) hasMajority(c Cluster) bool {
 // singles returns a unit for each partition.
 func (u unit) singles() []unit { return slices.Collect(slices.Chunk(u, 1)) }
 
-// splitIfTooLarge returns the unit, or its singles if it needs more spare nodes than can take it
-// whole, and further ones can take a part. Replicas matter more than the speed of a topic.
-func (l *layout) splitIfTooLarge(u unit, needed int, urgent urgency) []unit {
+// splitIfTooLarge returns the unit, or its singles if they can get more replicas or racks than the
+// unit as a whole, which matters more than the speed of a topic. The unit needs a spare node for
+// each of its nodes that is leaving, and added further ones. leaving may be nil.
+func (l *layout) splitIfTooLarge(u unit, leaving func(*plannedNode) bool, added int, urgent urgency) []unit {
+	kept := slices.DeleteFunc(slices.Clone(u.nodes()), func(n *plannedNode) bool { return leaving != nil && leaving(n) })
+	needed := len(u.nodes()) - len(kept) + added
 	if len(u) == 1 || needed == 0 {
 		return []unit{u}
 	}
 
-	singles, whole, partly := u.singles(), 0, 0
-	for _, n := range l.targets {
-		takes := func(u unit) bool { return u.withinLimit(n) && u.fits(n, urgent) }
-		switch {
-		case u.isOn(n):
-		case takes(u):
-			whole++
-		case slices.ContainsFunc(singles, takes):
-			partly++
-		}
+	// reach returns how many replicas and racks a unit can gain from the nodes that take any part.
+	reach := func(parts ...unit) (replicas, racks int) {
+		spares := slices.DeleteFunc(slices.Clone(l.targets), func(n *plannedNode) bool {
+			return u.isOn(n) || !slices.ContainsFunc(parts, func(part unit) bool { return part.withinLimit(n) && part.fits(n, urgent) })
+		})
+		return min(len(spares), needed), min(countRacks(slices.Concat(kept, spares))-countRacks(kept), needed)
 	}
-	if whole < needed && partly > 0 {
+
+	singles := u.singles()
+	wholeReplicas, wholeRacks := reach(u)
+	if replicas, racks := reach(singles...); replicas > wholeReplicas || racks > wholeRacks {
 		return singles
 	}
 	return []unit{u}
