@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/planner"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -69,12 +68,7 @@ func (a *Admin) PlanReplicationFactor(ctx context.Context, topic *metadata.Topic
 	}
 
 	a.measure(ctx, &cluster)
-	moves, err := planner.ChangeFactor(cluster, topic, factor)
-	apart := slices.ContainsFunc(moves, func(m metadata.Move) bool { return !slices.Equal(m.Nodes, moves[0].Nodes) })
-	if apart && settings.TopicPlacement(topic.Settings) == settings.PlaceTogether {
-		a.node.Events().Warn("planned replication factor change cannot keep the topic's partitions together", "topic", topic.Name, "factor", factor)
-	}
-	return moves, err
+	return planner.ChangeFactor(cluster, topic, factor)
 }
 
 // requireVersion2 confirms the metadata and checks its version.

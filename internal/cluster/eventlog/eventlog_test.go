@@ -36,6 +36,34 @@ func TestAddedPartitionsAreWarnedAboutOnlyInPartitionScope(t *testing.T) {
 	}
 }
 
+func TestSplitOfATopicThatIsKeptTogetherIsWarnedAboutOnce(t *testing.T) {
+	on := func(placement string, second ...int32) *metadata.Topic {
+		partitions := []metadata.Partition{{Replicas: []int32{1, 2}}, {Replicas: second}}
+		return &metadata.Topic{Settings: metadata.Settings{"dedup.placement": placement}, Partitions: partitions}
+	}
+	for name, test := range map[string]struct {
+		versions []*metadata.Topic
+		want     int
+	}{
+		"created whole":   {[]*metadata.Topic{on("together", 1, 2)}, 0},
+		"created split":   {[]*metadata.Topic{on("together", 1, 3)}, 1},
+		"split by a move": {[]*metadata.Topic{on("together", 1, 2), on("together", 1, 3), on("together", 4, 3)}, 1},
+		"new placement":   {[]*metadata.Topic{on("spread", 1, 3), on("together", 1, 3)}, 1},
+		"spread":          {[]*metadata.Topic{on("spread", 1, 2), on("spread", 1, 3)}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var logs logtest.Buffer
+			var m Metadata
+			m.init(logs.Logger())
+			m.Live.Store(true)
+			for _, topic := range test.versions {
+				m.TopicChanged(topic)
+			}
+			logtest.WantCounts(t, logs.String(), map[string]int{"WARN": test.want, "kept together": test.want})
+		})
+	}
+}
+
 // ledBy returns a replica's view of a leader. Only a leader knows the ISR.
 func ledBy(leader int32, term batch.Term, isr ...int32) raftgroup.Leadership {
 	l := raftgroup.Leadership{Leader: metadata.ReplicaID(leader, metadata.FirstIncarnation), Term: term, Ready: len(isr) > 0}

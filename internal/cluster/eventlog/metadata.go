@@ -35,6 +35,11 @@ func (m *Metadata) TopicChanged(t *metadata.Topic) {
 	if !m.Live.Load() {
 		return
 	}
+	if isSplit(t) && (old == nil || !isSplit(old)) {
+		m.log.Warn("partitions of a topic that is kept together have different replicas", "topic", t.Name,
+			"hint", "oncemq cluster rebalance gathers them, unless that would exceed a limit or cost a rack")
+	}
+
 	if old == nil {
 		attrs := append(topicAttrs(t), "replication_factor", len(t.Partitions[0].Replicas))
 		if len(t.Settings) > 0 {
@@ -53,6 +58,18 @@ func (m *Metadata) TopicChanged(t *metadata.Topic) {
 		m.log.Info("topic config changed", "topic", t.Name, "config", name,
 			"value", configValue(after, name, settings.Topic), "previous", configValue(before, name, settings.Topic))
 	}
+}
+
+// isSplit reports whether a topic should be kept together, and its partitions want different nodes.
+func isSplit(t *metadata.Topic) bool {
+	if settings.TopicPlacement(t.Settings) != settings.PlaceTogether {
+		return false
+	}
+
+	first := metadata.NodesOf(t.Partitions[0].Placement().Wanted)
+	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool {
+		return !slices.Equal(metadata.NodesOf(p.Placement().Wanted), first)
+	})
 }
 
 // warnIfKeysMove warns about new partitions of a topic whose idempotency keys hold per partition.

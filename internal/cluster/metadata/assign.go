@@ -38,16 +38,35 @@ func (l Loads) Add(replicas []int32, n int) {
 // Broker IDs must be distinct, and a broker missing from load has none. The result is
 // deterministic. Errors wrap ErrInvalidReplication or ErrInvalidPartitions.
 func Assign(brokers []Broker, load Loads, partitions int32, replication int16) ([][]int32, error) {
+	return newAssigner(brokers, load).assign(partitions, replication)
+}
+
+// AssignSpread is Assign for a topic that is balanced by itself. own is the load of the topic's
+// existing partitions, and the load of the cluster only breaks ties.
+func AssignSpread(brokers []Broker, load, own Loads, partitions int32, replication int16) ([][]int32, error) {
+	p := newAssigner(brokers, own)
+	slices.SortStableFunc(p.nodes, func(a, b *candidate) int {
+		return cmp.Or(cmp.Compare(load[a.id].Replicas, load[b.id].Replicas), cmp.Compare(load[a.id].Leaders, load[b.id].Leaders))
+	})
+	for i, c := range p.nodes {
+		c.position = i
+	}
+	p.turn = 0
+
+	return p.assign(partitions, replication)
+}
+
+func (p *assigner) assign(partitions int32, replication int16) ([][]int32, error) {
 	switch {
 	case replication < 1:
 		return nil, fmt.Errorf("%w: replication factor: %d, must be larger than 0", ErrInvalidReplication, replication)
-	case int(replication) > len(brokers):
+	case int(replication) > len(p.nodes):
 		return nil, fmt.Errorf("%w: replication factor: %d larger than available brokers: %d",
-			ErrInvalidReplication, replication, len(brokers))
+			ErrInvalidReplication, replication, len(p.nodes))
 	case partitions < 1 || partitions > PartitionsPerTopicMax:
 		return nil, fmt.Errorf("%w: %d, must be 1 to %d", ErrInvalidPartitions, partitions, PartitionsPerTopicMax)
 	}
-	p := newAssigner(brokers, load)
+
 	chosen := make([][]*candidate, partitions)
 	for i := range chosen {
 		chosen[i] = p.choose(int(replication))

@@ -84,7 +84,7 @@ func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 	}
 
 	loads := n.pending.loads(view, key)
-	partitions, err := n.assignWithinLimits(t, view.StayingBrokers(), loads, metadata.Assign)
+	partitions, err := n.assignWithinLimits(t, view.StayingBrokers(), loads, assignApart(t, view))
 	if t.Assignment == nil && settings.TopicPlacement(t.Settings) == settings.PlaceTogether {
 		// Replicas and racks matter more than keeping a topic together.
 		joining := t
@@ -93,12 +93,8 @@ func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 		}
 		together, togetherErr := n.assignWithinLimits(joining, view.StayingBrokers(), loads, assignTogether)
 		asGood := func(spread []int32) bool { return n.isAsSafe(view, together[0], spread) }
-		switch {
-		case togetherErr == nil && (err != nil || slices.ContainsFunc(partitions, asGood)):
+		if togetherErr == nil && (err != nil || slices.ContainsFunc(partitions, asGood)) {
 			partitions, err = together, nil
-		case err == nil:
-			n.events.Warn("spreading new partitions, because keeping them together would exceed a limit or cost a replica or a rack",
-				"topic", t.Name, "partitions", len(partitions))
 		}
 	}
 	if err != nil {
@@ -109,8 +105,25 @@ func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 	return partitions, nil
 }
 
-// assignFunc is metadata.Assign or assignTogether.
+// assignFunc has the signature of metadata.Assign.
 type assignFunc func(brokers []metadata.Broker, loads metadata.Loads, partitions int32, replication int16) ([][]int32, error)
+
+// assignApart returns the function that places each of a topic's new partitions by itself.
+func assignApart(t NewTopic, view *metadata.View) assignFunc {
+	if settings.TopicPlacement(t.Settings) != settings.PlaceSpread {
+		return metadata.Assign
+	}
+
+	own := metadata.Loads{}
+	if topic, exists := view.ByName(t.Name); exists {
+		for _, p := range topic.Partitions {
+			own.Add(metadata.NodesOf(p.Placement().Wanted), 1)
+		}
+	}
+	return func(brokers []metadata.Broker, loads metadata.Loads, partitions int32, replication int16) ([][]int32, error) {
+		return metadata.AssignSpread(brokers, loads, own, partitions, replication)
+	}
+}
 
 // assignTogether gives all partitions the nodes that metadata.Assign chooses for one.
 func assignTogether(brokers []metadata.Broker, loads metadata.Loads, partitions int32, replication int16) ([][]int32, error) {
@@ -190,13 +203,13 @@ func (n *Node) assign(t NewTopic, candidates []metadata.Broker, loads metadata.L
 	return choose(candidates, loads, t.Partitions, replication)
 }
 
-// withDefaultPlacement returns the settings of a new topic, which keep its partitions together if
-// it has dedup.scope=topic and its creator has not spread them. Below Version4 nothing changes,
+// withDefaultPlacement returns the settings of a new topic, whose default placement is together if
+// it has dedup.scope=topic and no manual assignment spreads it. Below Version4 nothing changes,
 // because an operator could not choose otherwise, and older nodes would move the partitions apart.
 func withDefaultPlacement(t NewTopic, version metadata.Version) map[string]string {
 	keys := settings.TopicKeys(t.Settings)
 	apart := slices.ContainsFunc(t.Assignment, func(nodes []int32) bool { return !slices.Equal(nodes, t.Assignment[0]) })
-	if version < metadata.Version4 || !keys.AcrossPartitions() || keys.Placement == settings.PlaceSpread || apart {
+	if version < metadata.Version4 || !keys.AcrossPartitions() || apart {
 		return t.Settings
 	}
 	return settings.WithTogetherAsDefault(t.Settings)

@@ -88,6 +88,33 @@ func TestTopicsThatAreKeptTogetherGetDifferentLeaders(t *testing.T) {
 	})
 }
 
+func TestSpreadTopicIsEvenAlthoughOtherTopicsAreNot(t *testing.T) {
+	for _, nodes := range []int{3, 4} {
+		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
+			nodetest.InBubble(t, func(t *testing.T) {
+				c := nodetest.StartCluster(t, nodes)
+				defer c.StopAll()
+				n := c.Nodes[0]
+				c.Create(0, node.NewTopic{Name: "large", Partitions: 20, Replication: 3, Settings: keysIn("topic", "")})
+
+				topic := c.Create(0, node.NewTopic{Name: "spread", Partitions: int32(nodes + 1), Replication: 3, Settings: keysIn("topic", "spread")})
+				nodetest.MustSucceed(t, n.AddPartitions(t.Context(), topic, int32(2*nodes), nil, false))
+
+				topic, _ = n.Topics().ByID(topic.ID)
+				own := metadata.Loads{}
+				for _, p := range topic.Partitions {
+					own.Add(p.Replicas, 1)
+				}
+				for id := range int32(nodes) {
+					if want := (metadata.Load{Replicas: 6, Leaders: 2}); own[id+1] != want {
+						t.Errorf("loads of the topic = %v, want %v for each", own, want)
+					}
+				}
+			})
+		})
+	}
+}
+
 func TestNewTopicIsSpreadIfKeepingItTogetherCostsMore(t *testing.T) {
 	for name, test := range map[string]struct {
 		limits   []int // by node
