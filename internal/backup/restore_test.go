@@ -3,6 +3,7 @@ package backup
 import (
 	"bytes"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -55,6 +56,23 @@ func TestRestoreKeepsEverythingInANewCluster(t *testing.T) {
 		again := memfs.New()
 		restored.backUp(again)
 		restored.wantRestores(again)
+	}
+}
+
+func TestRestoreKeepsTheSecretAndPlacementOfATopic(t *testing.T) {
+	n, disk := startFilledNode(t, func(*broker.Config) {}), memfs.New()
+	_, err := n.admin.CreateTopic(t.Context(), 2, 1, map[string]*string{"dedup.by": new("header"), "dedup.scope": new("topic")}, "payments")
+	noError(t, err)
+	before, _ := n.Node().Topics().ByName("payments")
+	if before.Settings["secret:dedup.by"] == "" || settings.TopicPlacement(before.Settings) != settings.PlaceTogether {
+		t.Fatalf("settings = %v, want a secret and the placement together", before.Settings)
+	}
+
+	n.backUp(disk)
+	restored, _ := startRestored(t, disk)
+
+	if after, _ := restored.Node().Topics().ByName("payments"); !maps.Equal(after.Settings, before.Settings) {
+		t.Errorf("restored settings = %v, want %v", after.Settings, before.Settings)
 	}
 }
 

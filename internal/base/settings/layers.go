@@ -68,7 +68,7 @@ func (l Layers) ResolveTopic(s Setting, own map[string]string) []Value {
 	if followed, ok := find(brokers, s.Fallback); ok {
 		return append(values, l.Resolve(followed)...)
 	}
-	return append(values, Value{s.Name, s.Default, FromDefault})
+	return append(values, Value{s.Name, s.TopicDefault(own), FromDefault})
 }
 
 // ResolveGroup is Resolve for a setting of a consumer group. own holds the group's overrides.

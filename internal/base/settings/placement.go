@@ -37,6 +37,15 @@ func TopicPlacement(stored map[string]string) Placement {
 	return placement
 }
 
+// TopicDefault returns the default of a topic setting for a topic with the given stored settings.
+// Only that of PlacementSetting differs between topics.
+func (s Setting) TopicDefault(stored map[string]string) string {
+	if s.Name == PlacementSetting && stored[togetherNote] != "" {
+		return PlaceTogether.String()
+	}
+	return s.Default
+}
+
 // WithTogetherAsDefault returns a copy of a new topic's settings, under which dedup.placement=auto
 // means together. own must not be nil.
 func WithTogetherAsDefault(own map[string]string) map[string]string {

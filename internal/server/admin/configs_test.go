@@ -59,6 +59,24 @@ func formatConfig(row *kmsg.DescribeConfigsResponseResource, name string) string
 	return "missing"
 }
 
+func TestDescribeConfigsShowsEachTopicsDefaultPlacement(t *testing.T) {
+	node := fakenode.New()
+	node.Mu.Lock()
+	node.PlaceTopic("plain", [][]int32{{fakenode.ID}}, metadata.Settings{"retention.ms": "5"})
+	node.PlaceTopic("keys", [][]int32{{fakenode.ID}}, settings.WithTogetherAsDefault(settings.RecommendedKeys()))
+	node.Mu.Unlock()
+
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		finalize(t, h)
+		for topic, want := range map[string]string{"plain": "auto 5:dedup.placement=auto", "keys": "together 5:dedup.placement=together"} {
+			resp := kafkatest.Ask[*kmsg.DescribeConfigsResponse](c, describeRequest(4, configResource{ofTopic, topic}))
+			if got := formatConfig(&resp.Resources[0], settings.PlacementSetting); got != want {
+				t.Errorf("placement of topic %s = %q, want %q", topic, got, want)
+			}
+		}
+	})
+}
+
 func TestDescribeConfigs(t *testing.T) {
 	node := fakenode.New()
 	node.AddTopic("plain", 1)
