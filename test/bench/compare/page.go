@@ -209,7 +209,8 @@ func scopeTable(saved results) string {
 			lines, title = append(lines, append(cells, targetCell(res, measure, r.targets...))), ""
 		}
 	}
-	return table([]string{"Load", "Measure", "No keys", "Partition scope", "The same, together", "`--idempotency-keys`", "The same, spread", "Target"}, lines)
+	return table([]string{"Load", "Measure", "No keys", "Partition scope", "Partition scope, one leader", "`--idempotency-keys`",
+		"Topic scope, spread", "Target"}, lines)
 }
 
 // lossTable has the worst ratio of each measure in which either configuration of Kafka is better.
@@ -273,7 +274,7 @@ func hardware(saved results) string {
 		if len(groups[run]) < len(rows()) {
 			text.WriteString(" --only " + strings.Join(groups[run], ","))
 		}
-		fmt.Fprintf(&text, "`.\n  The host took up to %d %% of a row's CPU time.\n", stolen[run])
+		fmt.Fprintf(&text, "`.\n  During a row, the VM's host took up to %d %% of the time of all CPUs.\n", stolen[run])
 	}
 	return text.String()
 }

@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"path/filepath"
 	"slices"
@@ -30,12 +31,12 @@ var comparedMeasures = []string{
 	storedAfterKill, storedAfterFreeze,
 }
 
-// releaseRows returns the rows of the pages without Kafka, and without the placements that the
-// release lacks.
+// releaseRows returns the rows of the pages without Kafka. The release spreads every topic, so
+// both placements of topic scope are compared with that.
 func releaseRows(flags *flag.FlagSet) []row {
 	commit := flags.String("baseline-commit", brokerproc.ThirdRelease, "commit to compare with")
 	scopes := publishedScopes
-	scopes.subjects = []string{noKeys, partitionScope, topicScope}
+	scopes.subjects = []string{noKeys, partitionScope, topicScope, spreadScope}
 
 	var all []row
 	for _, r := range slices.Concat(oneNodeRows(), threeNodeRows(), ownRows(), scopes.rows()) {
@@ -54,6 +55,7 @@ func (s *session) againstRelease(ctx context.Context, v values, r row, commit st
 		return err
 	}
 	current, release := *s, *s
+	release.lacksPlacement = true
 	release.cfg.binary = s.cfg.baseline
 	release.cfg.faultBinary = filepath.Join(filepath.Dir(s.cfg.baseline), "faultbroker")
 
@@ -85,7 +87,18 @@ func (s *session) againstRelease(ctx context.Context, v values, r row, commit st
 	}
 
 	s.cfg.faultBinary = current.cfg.faultBinary // it is built on first use
+	addRatiosToRelease(v)
 	return nil
+}
+
+// addRatiosToRelease adds the median of each round's ratio, which also shows a difference that is
+// smaller than the noise.
+func addRatiosToRelease(v values) {
+	for _, subject := range slices.Collect(maps.Keys(v)) {
+		for _, measure := range comparedMeasures {
+			v.add(subject, sample{measure + " ÷ release": pairedRatio(measure, subject, ofRelease+subject)(v)})
+		}
+	}
 }
 
 // regression returns the highest factor by which the best run of a measure is worse than the

@@ -37,6 +37,8 @@ type session struct {
 	syncDisk   func()
 
 	pair *pair // started on first use
+	// lacksPlacement is set if the binary is older than dedup.placement.
+	lacksPlacement bool
 }
 
 func newSession(ctx context.Context, cfg config, out io.Writer) (*session, error) {

@@ -110,6 +110,9 @@ func TestReleaseAlternatesTheBuilds(t *testing.T) {
 	if !slices.Equal(v[oncemq][p50], []float64{1, 4}) || !slices.Equal(v[ofRelease+oncemq][p50], []float64{2, 3}) {
 		t.Errorf("values = %v, want each run under its build", v)
 	}
+	if got := number(v.median(oncemq, p50+" ÷ release")); got != "0.917" {
+		t.Errorf("median of the ratios 1/2 and 4/3 = %s, want 0.917", got)
+	}
 }
 
 func TestStolenPercent(t *testing.T) {
