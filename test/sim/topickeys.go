@@ -8,6 +8,7 @@ const (
 	meetingsFile = "internal/replication/keyround/meetings.go"
 	keyAskFile   = partitionDir + "keyask.go"
 	keyReplyFile = partitionDir + "keyreply.go"
+	freeKeysFile = partitionDir + "fastpath_freekeys.go"
 )
 
 // topicKeyBug is a replicaBug that only the seeds with dedup.scope=topic can detect: one in seven.
@@ -55,6 +56,15 @@ var topicKeyBugs = []replicaBug{
 	}, 500},
 	{"topic keys: fingerprints of another secret are used", keyReplyFile, []edit{
 		{"case q.Secret == in.scheme.SecretID():", "case q.Term > 0:"},
+	}, 200},
+	{"topic keys: the fast path ignores stored keys", freeKeysFile, []edit{
+		{"if stored ||", "if stored && false ||"},
+	}, 200},
+	{"topic keys: the fast path ignores proposals", freeKeysFile, []edit{
+		{"|| proposed ||", "|| proposed && false ||"},
+	}, 200},
+	{"topic keys: the fast path ignores intents", freeKeysFile, []edit{
+		{" || k.asking.round.Has(fp)", ""},
 	}, 200},
 	{"topic keys: a new leader replies before it has applied its log", keyReplyFile, []edit{
 		{"if err := sm.raft.CheckReady(); err != nil {", `early := sm.raft.TermStart() > 0 && !sm.raft.CaughtUp()

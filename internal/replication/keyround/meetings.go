@@ -34,9 +34,12 @@ func (m *Meetings) MetAll(partitions []int32) bool {
 	return true
 }
 
-// NoteQuery must be called for each query, before its reply is sent.
+// HasNoted reports whether NoteQuery would change nothing.
+func (m *Meetings) HasNoted(q *Query) bool { return q.Term <= m.leaders[q.From].term }
+
+// NoteQuery must be called for each query before its reply is sent, unless HasNoted is true.
 func (m *Meetings) NoteQuery(q Query) {
-	if q.Term > m.leaders[q.From].term {
+	if !m.HasNoted(&q) {
 		m.set(q.From, leader{term: q.Term})
 	}
 }

@@ -130,6 +130,9 @@ func (r *Round) find(fp keyindex.Fingerprint) *outcome {
 	return nil
 }
 
+// Has reports whether a key was added.
+func (r *Round) Has(fp keyindex.Fingerprint) bool { return r.find(fp) != nil }
+
 // Contest returns the reply of the round's partition, own, to another one that wants to store a key.
 // own must neither hold the key nor have proposed it. If both intend to store it, the lower one wins.
 func (r *Round) Contest(fp keyindex.Fingerprint, own, other int32) State {

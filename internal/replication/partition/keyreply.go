@@ -65,6 +65,11 @@ type replying struct {
 // once, on the loop goroutine or before it returns, and done must not block either. A slow disk can
 // delay that without limit.
 func (r *Replica) CheckKeys(q keyround.Query, done func(keyround.Reply)) {
+	if reply := r.peekReply(&q); reply.OK {
+		done(reply)
+		return
+	}
+
 	sm := r.sm
 	r.inquire(&inquiry{
 		query: q,

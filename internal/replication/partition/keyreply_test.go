@@ -3,6 +3,7 @@ package partition
 import (
 	"bytes"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -122,6 +123,63 @@ func TestLeaderThatWasMetConfirmsOnlyStoredKeysAndNewerSettings(t *testing.T) {
 	stored := l.checkQuery(met, "a")
 	c.Until("the reply", func() bool { return *stored != "waiting" })
 	wantReply(t, stored, "failed")
+}
+
+func TestOnlyAQueryThatChangesNothingGetsItsReplyWithoutATurn(t *testing.T) {
+	for name, test := range map[string]struct {
+		keys    string
+		prepare func(*cluster, *clusterNode)
+		change  func(*keyround.Query)
+		want    bool
+	}{
+		"new keys":     {keys: "b c", want: true},
+		"stored key":   {keys: "b a"},
+		"probe":        {keys: ""},
+		"many keys":    {keys: strings.Repeat("b ", maxPeekedLookups)},
+		"proposed key": {keys: "c b", prepare: func(c *cluster, l *clusterNode) { c.freeze(true); l.begin("b=1") }},
+		"intended key": {keys: "c b", prepare: func(_ *cluster, l *clusterNode) { l.holding = true; l.begin("b=1") }},
+		"deposed": {keys: "b", prepare: func(c *cluster, l *clusterNode) {
+			l.Isolate(true)
+			c.Until("the step-down", func() bool { return !l.p.sm.raft.Ready() })
+		}},
+		"newer term":      {keys: "b", change: func(q *keyround.Query) { q.Term++ }},
+		"not met":         {keys: "b", change: func(q *keyround.Query) { q.Met = false }},
+		"newer settings":  {keys: "b", change: func(q *keyround.Query) { q.Revision++ }},
+		"more partitions": {keys: "b", change: func(q *keyround.Query) { q.Agreement.Partitions++ }},
+		"another secret":  {keys: "b", change: func(q *keyround.Query) { q.Secret[0]++ }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, l := topicCluster(t, nil)
+			scheme, settings := l.p.Status().KeyScheme, l.p.latestSettings()
+			q := keyround.Query{Term: 100, Met: true, Revision: settings.KeysRevision, Secret: scheme.SecretID()}
+			l.checkQuery(q, "")
+			if test.prepare != nil {
+				test.prepare(c, l)
+			}
+
+			q.Agreement = keyrules.Agreement{By: keyrules.ByKey, Partitions: settings.Keys.Partitions}
+			q.Keys = bytes.Fields([]byte(test.keys))
+			q.Fingerprints = scheme.Fingerprints(q.Keys)
+			if test.change != nil {
+				test.change(&q)
+			}
+			if got := l.p.peekReply(&q); got.OK != test.want {
+				t.Errorf("reply without a turn = %+v, want one: %t", got, test.want)
+			}
+
+			// A query that arrives during a turn must wait for its end.
+			duringTurn := keyround.Reply{OK: true}
+			l.p.loop.Post(func(time.Time) { duringTurn = l.p.peekReply(&q) })
+			c.freeze(false)
+			if duringTurn.OK {
+				t.Error("the replica's state was read during a turn")
+			}
+
+			if l.holding {
+				l.release()
+			}
+		})
+	}
 }
 
 func TestFingerprintsCountOnlyWithTheSameSecret(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -42,6 +43,9 @@ type Loop[S any] struct {
 	published Leadership // last value reported to the host
 	drain     func()     // runs the remaining turns of a stepped replica
 	spare     mail[S]    // the previous turn's mail, reused
+
+	// owned is locked while the loop may change the Core or its state machine; see Peek.
+	owned sync.RWMutex
 
 	sleep          sleep
 	recordedCommit seglog.Index // see recordCommit
@@ -162,11 +166,18 @@ func (l *Loop[S]) Done() <-chan struct{} { return l.done }
 
 // run opens the Core and runs its turns.
 func (l *Loop[S]) run() {
+	l.open()
+	l.runTurns()
+}
+
+// open opens the Core and runs the first turn.
+func (l *Loop[S]) open() {
+	l.owned.Lock()
 	l.core.open(l.clock.Now(), l.preferred)
+	l.owned.Unlock()
 
 	// The first turn needs no mail. It applies what is known to be committed.
 	l.work(&l.spare)
-	l.runTurns()
 }
 
 // runTurns runs turns until the mailbox is closed and the Core has settled. The replica is then
@@ -197,8 +208,7 @@ func (l *Loop[S]) steps() func() bool {
 	return func() (some bool) {
 		if !begun {
 			begun = true
-			l.core.open(l.clock.Now(), l.preferred)
-			l.work(&l.spare)
+			l.open()
 			return true
 		}
 
@@ -212,6 +222,9 @@ func (l *Loop[S]) steps() func() bool {
 
 // work runs one turn, publishes its result and starts what the turn has requested.
 func (l *Loop[S]) work(in *mail[S]) {
+	l.owned.Lock()
+	defer l.owned.Unlock()
+
 	l.box.backlog.beginTurn(in.backlogBytes, in.responses)
 	l.turn(in)
 	l.box.backlog.endTurn(l.core.offline != nil, l.core.download.queuedBytes())
@@ -231,6 +244,9 @@ func (l *Loop[S]) work(in *mail[S]) {
 
 // finish takes the replica offline and fails the remaining submissions.
 func (l *Loop[S]) finish() {
+	l.owned.Lock()
+	defer l.owned.Unlock()
+
 	if l.core.offline == nil {
 		l.core.takeOffline(ErrStopped)
 		l.unschedule()

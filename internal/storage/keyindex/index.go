@@ -30,7 +30,8 @@ type Options struct {
 // Index holds the keys of one replica.
 //
 // Flush, Merge, Lookup.Run and the functions that Seal and Close return wait for the disk, and may
-// run on any goroutine. All other methods belong to one goroutine, the loop.
+// run on any goroutine. All other methods belong to one goroutine, the loop. While the loop calls
+// none, other goroutines may use lookups of their own.
 type Index struct {
 	keys         *prefix.Keys
 	budget       *Budget

@@ -1,0 +1,64 @@
+package partition
+
+import "github.com/oncemq/oncemq/internal/replication/keyround"
+
+// This file replies to the usual query of another partition without a turn of the loop. Each batch
+// causes a query to every partition, and nearly always all its keys are new. Waking the loops for
+// that would cost more than the lookups.
+//
+// The reply is the one that a turn at this moment would give, and such a turn would change nothing.
+// Any other query becomes an inquiry; see keyreply.go.
+
+// maxPeekedLookups limits the lookups of one query in all partitions together, which take the
+// caller's goroutine about 2 ms.
+const maxPeekedLookups = 16 << 10
+
+// peekReply returns the reply to a query, or the zero Reply if that needs an inquiry.
+func (r *Replica) peekReply(q *keyround.Query) (reply keyround.Reply) {
+	// A probe has no keys, and must wait behind a running search.
+	lookups := len(q.Keys) * int(q.Agreement.Partitions)
+	if r.loop == nil || lookups == 0 || lookups > maxPeekedLookups {
+		return reply
+	}
+
+	r.loop.Peek(func() {
+		if sm := r.sm; sm.repliesUnconfirmed(q) && sm.keys.lacksAll(q) {
+			reply = keyround.Reply{OK: true, Term: sm.raft.Term(), Unconfirmed: true}
+		}
+	})
+	return reply
+}
+
+// repliesUnconfirmed reports whether this replica may reply to q at once, and learns nothing from it.
+func (sm *stateMachine) repliesUnconfirmed(q *keyround.Query) bool {
+	k := sm.keys
+	if !sm.raft.Ready() || !sm.pendingKeys().Scheme().Hashed() {
+		return false
+	}
+
+	applied := k.applied.Settings()
+	agrees := q.Agreement == applied.Agreement() && q.Agreement == k.pending.Settings().Agreement()
+	return agrees && !q.NeedsConfirmation(k.applied.Revision(), applied.Hashed) && k.meetings.HasNoted(q)
+}
+
+// lacksAll reports whether memory alone shows that no key of q is stored, proposed or intended.
+func (k *keyState) lacksAll(q *keyround.Query) bool {
+	if q.Secret != k.pending.Scheme().SecretID() || len(q.Fingerprints) != len(q.Keys) {
+		return false
+	}
+
+	lookup := k.index.NewLookup()
+	defer lookup.Close()
+	if !lookup.TryInMemory(q.Fingerprints) {
+		return false
+	}
+
+	for i, fp := range q.Fingerprints {
+		_, stored := lookup.Find(i, fp)
+		_, proposed := k.head[fp]
+		if stored || proposed || k.asking.round.Has(fp) {
+			return false
+		}
+	}
+	return true
+}
