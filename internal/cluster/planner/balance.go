@@ -70,16 +70,26 @@ func CountWithoutSpace(c Cluster, planned []metadata.Move) int {
 	return max(len(Balance(c, metadata.ForBalance))-len(planned), 0)
 }
 
-// spreadRacks moves replicas out of the racks that they share. Whole units go first, so a topic is
-// split only for a rack that lacks the room for all of it.
+// spreadRacks moves replicas out of the racks that they share.
 func (l *layout) spreadRacks(partitions []*partition) {
-	for _, u := range slices.Concat(unitsOf(partitions), unit(partitions).singles()) {
-		for _, from := range slices.Backward(u.nodes()) {
-			if to := l.spare(u, from, optional); to != nil && u.neighbors(to, from) < u.neighbors(from, nil) {
-				u.move(from, to)
+	spread := func(units []unit, newRackOnly bool) {
+		for _, u := range units {
+			for _, from := range slices.Backward(u.nodes()) {
+				to := l.spare(u, from, optional)
+				if to == nil || newRackOnly && u.neighbors(to, from) > 0 {
+					continue
+				}
+				if u.neighbors(to, from) < u.neighbors(from, nil) {
+					u.move(from, to)
+				}
 			}
 		}
 	}
+	spread(unitsOf(partitions), false)
+
+	// A topic is split only for a new rack that lacks the room for all of it. gather would undo any
+	// other split, and Balance would never end.
+	spread(unit(partitions).singles(), true)
 }
 
 // evenOut calls reduce for pairs of nodes whose loads differ by more than the tolerance and by more

@@ -81,7 +81,7 @@ func Redirect(c Cluster) []metadata.Move {
 	}
 
 	for _, whole := range append(unitsOf(others), unit(chosen).singles()...) {
-		for _, u := range l.splitIfTooLarge(whole, whole.isStuckOn, 0, optional) {
+		for _, u := range l.splitIfSafer(whole, whole.isStuckOn, 0, optional) {
 			for _, from := range u.nodes() {
 				if !u.isStuckOn(from) {
 					continue

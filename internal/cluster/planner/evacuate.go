@@ -28,12 +28,12 @@ func (l *layout) evacuate(c Cluster) {
 	decommissioning := func(n *plannedNode) bool { return !n.staying }
 	dead := func(n *plannedNode) bool { return n.Dead && !n.awaited }
 	for _, whole := range smallestFirst {
-		for _, u := range l.splitIfTooLarge(whole, decommissioning, 0, required) {
+		for _, u := range l.splitIfSafer(whole, decommissioning, 0, required) {
 			before := u.nodes()
 			if !l.leave(u, required, decommissioning) {
 				u.set(before)
 			} else if u.hasMajority(c) {
-				for _, part := range l.splitIfTooLarge(u, dead, 0, optional) {
+				for _, part := range l.splitIfSafer(u, dead, 0, optional) {
 					l.leave(part, optional, dead)
 				}
 			}

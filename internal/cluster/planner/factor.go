@@ -36,7 +36,7 @@ func ChangeFactor(c Cluster, topic *metadata.Topic, factor int) ([]metadata.Move
 		for _, u := range whole.splitIfFaulty(factor) {
 			u.shrink(factor)
 		}
-		for _, u := range l.splitIfTooLarge(whole, nil, factor-len(whole.nodes()), required) {
+		for _, u := range l.splitIfSafer(whole, nil, factor-len(whole.nodes()), required) {
 			if err := l.extend(u, factor); err != nil {
 				return nil, err
 			}

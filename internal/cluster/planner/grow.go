@@ -51,7 +51,7 @@ func (l *layout) grow(c Cluster) {
 	for len(ordered) > 0 {
 		var unfinished []unit
 		for _, whole := range ordered {
-			for _, u := range l.splitIfTooLarge(whole, nil, 1, required) {
+			for _, u := range l.splitIfSafer(whole, nil, 1, required) {
 				to := l.spare(u, nil, required)
 				if to == nil {
 					continue

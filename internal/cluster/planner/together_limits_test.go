@@ -181,6 +181,28 @@ func TestBalanceTakesNoRackFromAPartition(t *testing.T) {
 	}
 }
 
+// Gathering a topic and spreading it over racks must not undo each other.
+func TestBalanceEndsWhenOnlyAPartOfATopicFitsInAnotherRack(t *testing.T) {
+	for seed := range uint64(300) {
+		rng := rand.New(rand.NewPCG(seed, 5))
+		var racks []string
+		for range 6 {
+			racks = append(racks, []string{"x", "y", "z"}[rng.IntN(2+int(seed%2))])
+		}
+		c := newTestCluster(t, racks...)
+		c.createTogether("a", 6, []int32{1, 2, 3, 4, 5}[:2+rng.IntN(4)]...)
+		loads := c.state.View().Loads()
+		for node := int32(1); node <= 6; node++ {
+			c.nodes[node] = Node{Up: true, PartitionsMax: loads[node].Replicas + 1 + rng.IntN(7)}
+		}
+
+		c.complete(Balance(c.cluster(), metadata.ForBalance))
+		if again := Balance(c.cluster(), metadata.ForBalance); len(again) > 0 {
+			t.Fatalf("seed %d: a second plan has the moves %+v, want none", seed, again)
+		}
+	}
+}
+
 func TestBalanceEvensOutTheBytesOfOneTopic(t *testing.T) {
 	for _, placement := range []settings.Placement{settings.PlaceAuto, settings.PlaceSpread} {
 		c := newTestCluster(t, "", "")

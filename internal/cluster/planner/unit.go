@@ -129,10 +129,10 @@ func (u unit) hasMajority(c Cluster) bool {
 // singles returns a unit for each partition.
 func (u unit) singles() []unit { return slices.Collect(slices.Chunk(u, 1)) }
 
-// splitIfTooLarge returns the unit, or its singles if they can get more replicas or racks than the
+// splitIfSafer returns the unit, or its singles if they can get more replicas or racks than the
 // unit as a whole, which matters more than the speed of a topic. The unit needs a spare node for
-// each of its nodes that is leaving, and added further ones. leaving may be nil.
-func (l *layout) splitIfTooLarge(u unit, leaving func(*plannedNode) bool, added int, urgent urgency) []unit {
+// each of its nodes that is leaving, plus added more. leaving may be nil.
+func (l *layout) splitIfSafer(u unit, leaving func(*plannedNode) bool, added int, urgent urgency) []unit {
 	kept := slices.DeleteFunc(slices.Clone(u.nodes()), func(n *plannedNode) bool { return leaving != nil && leaving(n) })
 	needed := len(u.nodes()) - len(kept) + added
 	if len(u) == 1 || needed == 0 {
