@@ -36,8 +36,8 @@ func (m *Metadata) TopicChanged(t *metadata.Topic) {
 		return
 	}
 	if isSplit(t) && (old == nil || !isSplit(old)) {
-		m.log.Warn("partitions of a topic that is kept together have different replicas", "topic", t.Name,
-			"hint", "oncemq cluster rebalance gathers them, unless that would exceed a limit or cost a rack")
+		m.log.Warn("partitions of a topic that is kept together have different replicas or preferred leaders", "topic", t.Name,
+			"hint", "oncemq cluster rebalance --include-pinned gathers them, unless that would exceed a limit or cost a rack")
 	}
 
 	if old == nil {

@@ -84,17 +84,14 @@ func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 	}
 
 	loads := n.pending.loads(view, key)
-	partitions, err := n.assignWithinLimits(t, view.StayingBrokers(), loads, assignApart(t, view))
-	if t.Assignment == nil && settings.TopicPlacement(t.Settings) == settings.PlaceTogether {
-		// Replicas and racks matter more than keeping a topic together.
-		joining := t
-		if topic, ok := view.ByName(t.Name); ok {
-			joining.Assignment = joinOthers(topic, int(t.Partitions), view.StayingBrokers())
-		}
-		together, togetherErr := n.assignWithinLimits(joining, view.StayingBrokers(), loads, assignTogether)
-		asGood := func(spread []int32) bool { return n.isAsSafe(view, together[0], spread) }
-		if togetherErr == nil && (err != nil || slices.ContainsFunc(partitions, asGood)) {
-			partitions, err = together, nil
+	partitions, err := n.assignWithinLimits(t, view.StayingBrokers(), loads, metadata.Assign)
+
+	// Limits, replicas and racks matter more than the placement, which applies only if it costs none.
+	if placed, choose := withPlacement(t, view); choose != nil {
+		preferred, preferredErr := n.assignWithinLimits(placed, view.StayingBrokers(), loads, choose)
+		asSafe := func(others []int32) bool { return n.isAsSafe(view, preferred[0], others) }
+		if preferredErr == nil && (err != nil || slices.ContainsFunc(partitions, asSafe)) {
+			partitions, err = preferred, nil
 		}
 	}
 	if err != nil {
@@ -108,19 +105,28 @@ func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 // assignFunc has the signature of metadata.Assign.
 type assignFunc func(brokers []metadata.Broker, loads metadata.Loads, partitions int32, replication int16) ([][]int32, error)
 
-// assignApart returns the function that places each of a topic's new partitions by itself.
-func assignApart(t NewTopic, view *metadata.View) assignFunc {
-	if settings.TopicPlacement(t.Settings) != settings.PlaceSpread {
-		return metadata.Assign
+// withPlacement returns the request and the function that give new partitions their topic's
+// dedup.placement. The function is nil if that is auto, or if the assignment is manual.
+func withPlacement(t NewTopic, view *metadata.View) (NewTopic, assignFunc) {
+	topic, exists := view.ByName(t.Name)
+
+	switch placement := settings.TopicPlacement(t.Settings); {
+	case t.Assignment != nil || placement == settings.PlaceAuto:
+		return t, nil
+	case placement == settings.PlaceTogether:
+		if exists {
+			t.Assignment = joinOthers(topic, int(t.Partitions), view.StayingBrokers())
+		}
+		return t, assignTogether
 	}
 
 	own := metadata.Loads{}
-	if topic, exists := view.ByName(t.Name); exists {
+	if exists {
 		for _, p := range topic.Partitions {
 			own.Add(metadata.NodesOf(p.Placement().Wanted), 1)
 		}
 	}
-	return func(brokers []metadata.Broker, loads metadata.Loads, partitions int32, replication int16) ([][]int32, error) {
+	return t, func(brokers []metadata.Broker, loads metadata.Loads, partitions int32, replication int16) ([][]int32, error) {
 		return metadata.AssignSpread(brokers, loads, own, partitions, replication)
 	}
 }

@@ -115,6 +115,20 @@ func TestSpreadTopicIsEvenAlthoughOtherTopicsAreNot(t *testing.T) {
 	}
 }
 
+func TestSpreadTopicIsUnevenIfTheLimitsPermitNothingElse(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartClusterWith(t, 4, func(cfg *node.Config) { cfg.PartitionsMax = 10 })
+		defer c.StopAll()
+		nodetest.Advance(leadership.RebalanceDelay) // until the nodes know each other's limits
+		c.Create(0, node.NewTopic{Name: "large", Assignment: slices.Repeat([][]int32{{1, 2, 3}}, 6)})
+
+		c.Create(0, node.NewTopic{Name: "spread", Partitions: 6, Replication: 3, Settings: keysIn("topic", "spread")})
+		if loads := c.Nodes[0].Topics().Loads(); loads[4].Replicas != 6 {
+			t.Errorf("loads = %v, want all 6 partitions on node 4", loads)
+		}
+	})
+}
+
 func TestNewTopicIsSpreadIfKeepingItTogetherCostsMore(t *testing.T) {
 	for name, test := range map[string]struct {
 		limits   []int // by node
