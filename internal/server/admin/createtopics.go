@@ -141,6 +141,7 @@ func (t *topicCreation) execute(ctx context.Context, h *Handler, validateOnly bo
 		return
 	}
 	t.spec.Replication = int16(len(topic.Partitions[0].Replicas))
+	t.spec.Settings = topic.Settings // which decide the topic's default placement
 	if !validateOnly {
 		t.id = topic.ID
 	}

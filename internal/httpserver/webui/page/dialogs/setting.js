@@ -81,7 +81,7 @@ export function openResetSetting(topic, config, described) {
       h(
         "p",
         {},
-        "The broker's default replaces ",
+        "The default replaces ",
         h("code", {}, name(config.value ?? "")),
         " at once.",
       ),
