@@ -6,11 +6,11 @@ import "github.com/oncemq/oncemq/internal/replication/keyround"
 // causes a query to every partition, and nearly always all its keys are new. Waking the loops for
 // that would cost more than the lookups.
 //
-// The reply is the one that a turn at this moment would give, and such a turn would change nothing.
-// Any other query becomes an inquiry; see keyreply.go.
+// The reply is the one that a turn would give if the node's newest settings had not reached it yet,
+// which the protocol allows for. Any other query becomes an inquiry; see keyreply.go.
 
 // maxPeekedLookups limits the lookups of one query in all partitions together, which take the
-// caller's goroutine about 2 ms.
+// caller's goroutine a few milliseconds.
 const maxPeekedLookups = 16 << 10
 
 // peekReply returns the reply to a query, or the zero Reply if that needs an inquiry.
@@ -49,9 +49,6 @@ func (k *keyState) lacksAll(q *keyround.Query) bool {
 
 	lookup := k.index.NewLookup()
 	defer lookup.Close()
-	if !lookup.TryInMemory(q.Fingerprints) {
-		return false
-	}
 
 	for i, fp := range q.Fingerprints {
 		_, stored := lookup.Find(i, fp)
@@ -60,5 +57,7 @@ func (k *keyState) lacksAll(q *keyround.Query) bool {
 			return false
 		}
 	}
-	return true
+
+	// The runs come last, because the metrics count the keys of a successful search.
+	return lookup.TryInMemory(q.Fingerprints)
 }

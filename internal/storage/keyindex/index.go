@@ -30,8 +30,8 @@ type Options struct {
 // Index holds the keys of one replica.
 //
 // Flush, Merge, Lookup.Run and the functions that Seal and Close return wait for the disk, and may
-// run on any goroutine. All other methods belong to one goroutine, the loop. While the loop calls
-// none, other goroutines may use lookups of their own.
+// run on any goroutine. All other methods belong to one goroutine, the loop. Between the loop's
+// calls, other goroutines may open and use their own Lookup.
 type Index struct {
 	keys         *prefix.Keys
 	budget       *Budget
@@ -39,7 +39,7 @@ type Index struct {
 	runRows      int64
 	tagMask      uint16
 
-	// Only the loop uses these fields.
+	// Only the loop changes these fields.
 	active   *memtable    // nil or not empty
 	added    batch.Offset // all rows below it have been added
 	lastFull bool         // the previous memtable was full, so the next one starts at full size

@@ -52,7 +52,7 @@ func (l *Lookup) Close() {
 }
 
 // Find returns the newest row of fp at or above the key floor. fp is element i of the fingerprints
-// for which TryInMemory or Run has succeeded.
+// for which TryInMemory or Run has succeeded. Before that, Find searches only the memtables.
 func (l *Lookup) Find(i int, fp Fingerprint) (Row, bool) {
 	x := l.index
 
