@@ -44,22 +44,28 @@ type Waiting map[seglog.GroupID]int64
 // Gate decides which copies on a node may continue. Its methods do not block, and are safe for
 // concurrent use.
 type Gate struct {
-	disk    Disk
-	waiting atomic.Pointer[Waiting]
+	disk Disk
+	last atomic.Pointer[review]
 	// downloading is set if HoldsDownload has seen a download since the last Review.
 	downloading atomic.Bool
+}
+
+// review is the result of Gate.Review.
+type review struct {
+	waiting Waiting
+	room    int64 // Disk.CopyRoom at that time
 }
 
 // NewGate returns a Gate that holds copies only at the copy margin until its first Review.
 func NewGate(disk Disk) *Gate {
 	g := &Gate{disk: disk}
-	g.waiting.Store(&Waiting{})
+	g.last.Store(&review{waiting: Waiting{}})
 	return g
 }
 
 // HoldsNewReplica reports whether a replica that does not vote yet must take no more records.
 func (g *Gate) HoldsNewReplica(group seglog.GroupID) bool {
-	return g.disk.Within(g.disk.Margin()) || g.Waiting()[group] > 0
+	return g.disk.Within(g.disk.Margin()) || g.lacksRoom(group)
 }
 
 // HoldsDownload reports whether a voter must take no more of a snapshot of which it lacks bytesLeft.
@@ -69,7 +75,16 @@ func (g *Gate) HoldsDownload(group seglog.GroupID, bytesLeft int64) bool {
 	}
 
 	g.downloading.Store(true)
-	return g.HalfMarginUsed() || bytesLeft > g.disk.CopyRoom()+g.halfMargin() || g.Waiting()[group] > 0
+	return g.HalfMarginUsed() || bytesLeft > g.disk.CopyRoom()+g.halfMargin() || g.lacksRoom(group)
+}
+
+// lacksRoom reports whether the last Review has held a copy, and what it lacked has not been freed
+// since. The next Review can be late, because the node first asks the leaders for their sizes, and a
+// voter that is held can be needed for a majority.
+func (g *Gate) lacksRoom(group seglog.GroupID) bool {
+	last := g.last.Load()
+	missing := last.waiting[group]
+	return missing > 0 && g.disk.CopyRoom() < last.room+missing
 }
 
 // halfMargin is the part of the copy margin that may be used for a while. A download may take it,
@@ -91,8 +106,9 @@ func (g *Gate) Review(copies []Copy) {
 		return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(a.BytesLeft, b.BytesLeft), cmp.Compare(a.Group, b.Group))
 	})
 
+	result := review{waiting: Waiting{}, room: g.disk.CopyRoom()}
+	room := result.room
 	var held []Copy
-	room := g.disk.CopyRoom()
 	for _, c := range copies {
 		if c.BytesLeft <= room || c.Download && c.BytesLeft <= room+g.halfMargin() {
 			room -= c.BytesLeft
@@ -101,16 +117,15 @@ func (g *Gate) Review(copies []Copy) {
 		}
 	}
 
-	waiting := Waiting{}
 	for _, c := range held {
 		room -= c.BytesLeft
-		waiting[c.Group] = -room
+		result.waiting[c.Group] = -room
 	}
-	g.waiting.Store(&waiting)
+	g.last.Store(&result)
 }
 
 // Waiting returns the result of the last Review. The caller must not modify it.
-func (g *Gate) Waiting() Waiting { return *g.waiting.Load() }
+func (g *Gate) Waiting() Waiting { return g.last.Load().waiting }
 
 func (c Copy) rank() int {
 	if c.Download || c.Repair {

@@ -52,6 +52,26 @@ func TestReviewAdmitsWholeCopies(t *testing.T) {
 	}
 }
 
+// A leader that does not respond delays the next review for seconds.
+func TestFreedSpaceReleasesCopiesWithoutReview(t *testing.T) {
+	for _, download := range []bool{false, true} {
+		disk := new(roomOf(0))
+		g := NewGate(disk)
+		g.Review([]Copy{{Group: 1, BytesLeft: 20, Download: download}, {Group: 2, BytesLeft: 30, Download: download}})
+
+		for room, want := range map[roomOf][2]bool{29: {true, true}, 30: {false, true}, 59: {false, true}, 60: {false, false}} {
+			*disk = room
+			held := [2]bool{g.HoldsNewReplica(1), g.HoldsNewReplica(2)}
+			if download {
+				held = [2]bool{g.HoldsDownload(1, 20), g.HoldsDownload(2, 30)}
+			}
+			if held != want {
+				t.Errorf("download %t with %d bytes of room: held = %v, want %v", download, room, held, want)
+			}
+		}
+	}
+}
+
 func TestMarginHoldsWithoutReview(t *testing.T) {
 	if !NewGate(roomOf(9)).HoldsNewReplica(1) || NewGate(roomOf(10)).HoldsNewReplica(1) {
 		t.Error("a new replica must be held exactly when the disk is within the copy margin")
