@@ -89,7 +89,8 @@ func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 	// Limits, replicas and racks matter more than the placement, which applies only if it costs none.
 	if placed, choose := withPlacement(t, view); choose != nil {
 		preferred, preferredErr := n.assignWithinLimits(placed, view.StayingBrokers(), loads, choose)
-		asSafe := func(others []int32) bool { return n.isAsSafe(view, preferred[0], others) }
+		joinsOthers := placed.Assignment != nil
+		asSafe := func(others []int32) bool { return n.isAsSafe(view, preferred[0], others, joinsOthers) }
 		if preferredErr == nil && (err != nil || slices.ContainsFunc(partitions, asSafe)) {
 			partitions, err = preferred, nil
 		}
@@ -138,8 +139,9 @@ func assignTogether(brokers []metadata.Broker, loads metadata.Loads, partitions 
 }
 
 // isAsSafe reports whether nodes are in as many racks as others, and as many of them can store
-// records now.
-func (n *Node) isAsSafe(view *metadata.View, nodes, others []int32) bool {
+// records now. If they already hold the topic, a majority suffices. Otherwise a node's restart would
+// split the topic, which would still depend on that node.
+func (n *Node) isAsSafe(view *metadata.View, nodes, others []int32, holdTopic bool) bool {
 	count := func(nodes []int32) (usable, racks int) {
 		seen := map[string]bool{}
 		for _, id := range nodes {
@@ -156,7 +158,8 @@ func (n *Node) isAsSafe(view *metadata.View, nodes, others []int32) bool {
 
 	usable, racks := count(nodes)
 	otherUsable, otherRacks := count(others)
-	return usable >= otherUsable && racks >= otherRacks
+	hasMajority := usable > len(nodes)/2
+	return (usable >= otherUsable || holdTopic && hasMajority) && racks >= otherRacks
 }
 
 // assignWithinLimits repeats assign without the candidates that would exceed their partition limit,

@@ -189,6 +189,25 @@ func TestAddedPartitionsAreSpreadIfTheTopicsNodesCannotTakeThem(t *testing.T) {
 	}
 }
 
+func TestAddedPartitionsJoinTheOthersWhileOneOfThreeNodesIsDown(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartClusterWith(t, 4, func(*node.Config) {})
+		defer c.StopAll()
+		n, nodes := c.Nodes[0], []int32{1, 2, 4}
+		topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: slices.Repeat([][]int32{nodes}, 4), Settings: keysIn("topic", "")})
+		c.Stop(3)
+		nodetest.Eventually(t, "node 4 down", func() bool { return !n.Available(4) })
+
+		nodetest.MustSucceed(t, n.AddPartitions(t.Context(), topic, 6, nil, false))
+		topic, _ = n.Topics().ByID(topic.ID)
+		for _, p := range topic.Partitions[4:] {
+			if !slices.Equal(p.Replicas, nodes) {
+				t.Errorf("an added partition is on %v, want %v", p.Replicas, nodes)
+			}
+		}
+	})
+}
+
 // Which of the other nodes wins each election is left to chance, so the test parts the leaders itself.
 func TestLeadersReuniteWhileThePreferredOneIsDown(t *testing.T) {
 	for name, fail := range map[string]func(*nodetest.Cluster){
