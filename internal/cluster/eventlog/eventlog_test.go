@@ -64,6 +64,23 @@ func TestSplitOfATopicThatIsKeptTogetherIsWarnedAboutOnce(t *testing.T) {
 	}
 }
 
+func TestSplitWarningSuggestsIncludePinnedOnlyForAPinnedPartition(t *testing.T) {
+	for pinned, want := range map[bool]int{false: 0, true: 1} {
+		var logs logtest.Buffer
+		var m Metadata
+		m.init(logs.Logger())
+		m.Live.Store(true)
+
+		apart := metadata.Partition{Replicas: []int32{2}}
+		placement := apart.Placement()
+		placement.Pinned = pinned
+		partitions := []metadata.Partition{{Replicas: []int32{1}}, apart.WithPlacement(placement)}
+		m.TopicChanged(&metadata.Topic{Settings: metadata.Settings{"dedup.placement": "together"}, Partitions: partitions})
+
+		logtest.WantCounts(t, logs.String(), map[string]int{"cluster rebalance": 1, "--include-pinned": want})
+	}
+}
+
 // ledBy returns a replica's view of a leader. Only a leader knows the ISR.
 func ledBy(leader int32, term batch.Term, isr ...int32) raftgroup.Leadership {
 	l := raftgroup.Leadership{Leader: metadata.ReplicaID(leader, metadata.FirstIncarnation), Term: term, Ready: len(isr) > 0}

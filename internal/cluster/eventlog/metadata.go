@@ -36,8 +36,7 @@ func (m *Metadata) TopicChanged(t *metadata.Topic) {
 		return
 	}
 	if isSplit(t) && (old == nil || !isSplit(old)) {
-		m.log.Warn("partitions of a topic that is kept together have different replicas or preferred leaders", "topic", t.Name,
-			"hint", "oncemq cluster rebalance --include-pinned gathers them, unless that would exceed a limit or cost a rack")
+		m.warnOfSplit(t)
 	}
 
 	if old == nil {
@@ -70,6 +69,18 @@ func isSplit(t *metadata.Topic) bool {
 	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool {
 		return !slices.Equal(metadata.NodesOf(p.Placement().Wanted), first)
 	})
+}
+
+// warnOfSplit names the command that gathers a topic. It suggests --include-pinned only if the
+// topic needs it, because that flag also undoes an operator's choices for other topics.
+func (m *Metadata) warnOfSplit(t *metadata.Topic) {
+	command := "oncemq cluster rebalance"
+	if slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return p.Placement().Pinned }) {
+		command += " --include-pinned"
+	}
+
+	m.log.Warn("partitions of a topic that is kept together have different replicas or preferred leaders", "topic", t.Name,
+		"hint", command+" gathers them, unless that would exceed partition.max.per.node, fill a disk or cost a rack")
 }
 
 // warnIfKeysMove warns about new partitions of a topic whose idempotency keys hold per partition.
