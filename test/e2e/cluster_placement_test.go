@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
@@ -42,6 +44,9 @@ func TestOperatorSpreadsAndGathersATopicWithKeys(t *testing.T) {
 			}
 			return len(leaders) == want && len(lists) == want, out
 		})
+		if out := run("topic describe " + topic); strings.Contains(out, "leaders are on several nodes") != (want > 1) {
+			t.Errorf("description with leaders on %d nodes:\n%s", want, out)
+		}
 		mustRun(t, c.Node(0), "paid\n", "produce", topic, "-p", fmt.Sprint(stage), "-H", "idempotency-key=a")
 		stage++
 	}
@@ -53,7 +58,10 @@ func TestOperatorSpreadsAndGathersATopicWithKeys(t *testing.T) {
 		t.Errorf("the topic has an override that nobody has set:\n%s", out)
 	}
 
-	run("topic alter --config dedup.placement=spread " + topic)
+	altered := runCLI(t, c.Node(0), nil, "topic", "alter", "--config", "dedup.placement=spread", topic)
+	if altered.code != 0 || !strings.Contains(altered.stderr, "oncemq cluster rebalance") {
+		t.Errorf("topic alter = %+v, want success and the advice to rebalance", altered)
+	}
 	run("cluster rebalance")
 	wantLeaders(3)
 
@@ -65,5 +73,28 @@ func TestOperatorSpreadsAndGathersATopicWithKeys(t *testing.T) {
 	wantLeaders(1)
 	if got := run("consume -e -o beginning " + topic); got != "paid\n" {
 		t.Errorf("records = %q, want one", got)
+	}
+}
+
+func TestCreateTopicsReportsTheDefaultPlacement(t *testing.T) {
+	t.Parallel()
+	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 1})
+	admin := kadm.NewClient(newFranz(t, c.Node(0)))
+
+	for scope, want := range map[string]string{"partition": "auto", "topic": "together"} {
+		topic := freshName()
+		configs := map[string]*string{"dedup.by": new("header"), "dedup.scope": new(scope)}
+
+		validated, err := admin.ValidateCreateTopics(t.Context(), 2, 1, configs, topic)
+		noError(t, err)
+		created, err := admin.CreateTopics(t.Context(), 2, 1, configs, topic)
+		noError(t, err)
+
+		for request, response := range map[string]kadm.CreateTopicResponse{"validation": validated[topic], "creation": created[topic]} {
+			noError(t, response.Err)
+			if placement := response.Configs["dedup.placement"]; placement.MaybeValue() != want {
+				t.Errorf("%s with dedup.scope=%s: placement = %q, want %q", request, scope, placement.MaybeValue(), want)
+			}
+		}
 	}
 }

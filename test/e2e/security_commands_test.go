@@ -163,3 +163,15 @@ func TestSecureConnectionsOfCommands(t *testing.T) {
 	w.expect(0, "ls -l oncemq/profiles | grep -c '^-rw-------' | grep -x 3")
 	w.expect(exitFailure, "oncemq profile delete admin && oncemq topic list -b $BROKER", "deleted profile admin", "the port requires TLS")
 }
+
+// Without DESCRIBE_CONFIGS, the broker's response has no partition count.
+func TestUserWhoMayOnlyCreateSeesNoWrongPartitionCount(t *testing.T) {
+	t.Parallel()
+	w := newWorkstation(t)
+	w.expect(0, "oncemq user create app --generate --save-profile app")
+	w.expect(0, "oncemq acl allow app --operation create --cluster")
+
+	w.expect(0, "oncemq topic create a -p 4 --profile app", "with 4 partitions")
+	w.expect(0, "oncemq topic create b -p 4 --profile app --json", `"partition_count":4`)
+	w.expect(0, "oncemq topic create c --profile app", "with the broker's default number of partitions")
+}

@@ -45,6 +45,9 @@ records. A majority is always required.
 
 ` + keysHelp + `
 
+From cluster version 4 on, all partitions of such a topic get the same replicas and the same leader,
+unless you add --config dedup.placement=spread.
+
 --like TOPIC copies the partition count, replication factor and topic-level settings of an existing
 topic, but no records. The other flags override them.
 
@@ -110,10 +113,12 @@ func createCommand() *cobra.Command {
 
 // createdTopic is the output of `topic create`.
 type createdTopic struct {
-	Topic      string `json:"topic"`
-	Partitions int    `json:"partition_count"` // the number of partitions
-	Created    bool   `json:"created"`         // false if it already existed, or with --dry-run
-	DryRun     bool   `json:"dry_run"`         // true if this is only a preview
+	Topic string `json:"topic"`
+	// Partitions is the number of partitions. It is -1 if the broker chose it, and the user lacks
+	// DESCRIBE_CONFIGS on the topic.
+	Partitions int  `json:"partition_count"`
+	Created    bool `json:"created"` // false if it already existed, or with --dry-run
+	DryRun     bool `json:"dry_run"` // true if this is only a preview
 	// Configs holds the new topic's settings by name. It is present only with --idempotency-keys.
 	Configs map[string]string `json:"configs,omitempty"`
 }
@@ -143,7 +148,8 @@ func (o createOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 	if !ok {
 		response.Err = cmp.Or(adminclient.Simplify(err), adminclient.ErrMissingResult)
 	}
-	made := createdTopic{Topic: o.name, Partitions: int(response.NumPartitions), Created: !o.dryRun, DryRun: o.dryRun}
+	partitions := max(response.NumPartitions, o.partitions) // the response has none without DESCRIBE_CONFIGS
+	made := createdTopic{Topic: o.name, Partitions: int(partitions), Created: !o.dryRun, DryRun: o.dryRun}
 	switch {
 	case errors.Is(response.Err, kerr.TopicAlreadyExists) && o.ifNotExists:
 		detail, err := c.LookupTopic(ctx, o.name)
@@ -166,8 +172,7 @@ func (o createOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 	default:
 		minimum := response.Configs[minInSync]
 		warnAboutReplication(n, int(response.ReplicationFactor), minimum.MaybeValue())
-		partitions := max(made.Partitions, int(o.partitions)) // the response has none without DESCRIBE_CONFIGS
-		keyChange{topic: o.name, set: o.configs, after: settings.TopicKeys(o.configs), partitions: partitions}.warn(n)
+		keyChange{topic: o.name, set: o.configs, after: settings.TopicKeys(o.configs), partitions: made.Partitions}.warn(n)
 		if o.keys {
 			made.Configs = o.configs
 		}
@@ -218,6 +223,11 @@ func (t createdTopic) print(w io.Writer, asJSON, existed bool) error {
 	case t.DryRun:
 		text = "topic %s can be created, with %s"
 	}
-	with := append([]string{cmdutil.FormatPartitions(t.Partitions)}, formatConfigs(t.Configs)...)
+
+	partitions := cmdutil.FormatPartitions(t.Partitions)
+	if t.Partitions == brokerDefault {
+		partitions = "the broker's default number of partitions"
+	}
+	with := append([]string{partitions}, formatConfigs(t.Configs)...)
 	return escape.Linef(w, text, t.Topic, strings.Join(with, ", "))
 }

@@ -48,8 +48,9 @@ func describeCommand() *cobra.Command {
 If a partition has an open transaction, a line gives its last stable offset, at which read_committed
 consumers wait.
 
-For a topic with dedup.by, a line says where its keys hold (dedup.scope). A warning names a header
-that a leader has ignored in the last 24 hours only because of its case. There is a second table:
+For a topic with dedup.by, a line says where its keys hold (dedup.scope). With topic scope, another
+line appears while the leaders are on several nodes. A warning names a header that a leader has
+ignored in the last 24 hours only because of its case. There is a second table:
 
   KEYS HELD         Idempotency keys that the partition knows.
   EFFECTIVE WINDOW  dedup.window.ms, or less if dedup.keys.max has evicted keys early.
@@ -198,6 +199,7 @@ func printDescribedTopics(w io.Writer, list []adminclient.Topic, asJSON bool) er
 		}
 		_ = rows.Print(out)
 		printKeyScope(out, t.Topic, settings.TopicKeys(t.Configs))
+		printSplitLeaders(out, t)
 		printKeys(out, t.Partitions)
 		printKeyTotals(out, t.Partitions)
 		for _, p := range t.Partitions {
@@ -236,6 +238,20 @@ func printKeyScope(out io.Writer, topic string, keys settings.Keys) {
 		where += "; with dedup.scope=topic they hold in all partitions"
 	}
 	_ = escape.Linef(out, "idempotency keys hold %s", where) // the caller's buffer keeps the error
+}
+
+// printSplitLeaders prints a line if the leaders of a topic with topic scope are on several nodes.
+func printSplitLeaders(out io.Writer, t adminclient.Topic) {
+	leaders := map[int32]bool{}
+	for _, p := range t.Partitions {
+		if p.Leader != nil {
+			leaders[*p.Leader] = true
+		}
+	}
+
+	if len(leaders) > 1 && settings.TopicKeys(t.Configs).AcrossPartitions() {
+		_ = escape.Linef(out, "the leaders are on several nodes, so new keys are checked over the network; see dedup.placement") // the caller's buffer keeps the error
+	}
 }
 
 // printKeys prints a table of the partitions' idempotency keys, if any has some.
