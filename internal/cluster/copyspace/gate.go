@@ -45,27 +45,28 @@ type Waiting map[seglog.GroupID]int64
 // concurrent use.
 type Gate struct {
 	disk Disk
-	last atomic.Pointer[review]
+	last atomic.Pointer[division]
 	// downloading is set if HoldsDownload has seen a download since the last Review.
 	downloading atomic.Bool
 }
 
-// review is the result of Gate.Review.
-type review struct {
+// division says which of the copies do not fit in the room. It never changes.
+type division struct {
+	copies  []Copy
+	room    int64
 	waiting Waiting
-	room    int64 // Disk.CopyRoom at that time
 }
 
 // NewGate returns a Gate that holds copies only at the copy margin until its first Review.
 func NewGate(disk Disk) *Gate {
 	g := &Gate{disk: disk}
-	g.last.Store(&review{waiting: Waiting{}})
+	g.last.Store(&division{waiting: Waiting{}})
 	return g
 }
 
 // HoldsNewReplica reports whether a replica that does not vote yet must take no more records.
 func (g *Gate) HoldsNewReplica(group seglog.GroupID) bool {
-	return g.disk.Within(g.disk.Margin()) || g.lacksRoom(group)
+	return g.disk.Within(g.disk.Margin()) || g.Waiting()[group] > 0
 }
 
 // HoldsDownload reports whether a voter must take no more of a snapshot of which it lacks bytesLeft.
@@ -75,16 +76,7 @@ func (g *Gate) HoldsDownload(group seglog.GroupID, bytesLeft int64) bool {
 	}
 
 	g.downloading.Store(true)
-	return g.HalfMarginUsed() || bytesLeft > g.disk.CopyRoom()+g.halfMargin() || g.lacksRoom(group)
-}
-
-// lacksRoom reports whether the last Review has held a copy, and what it lacked has not been freed
-// since. The next Review can be late, because the node first asks the leaders for their sizes, and a
-// voter that is held can be needed for a majority.
-func (g *Gate) lacksRoom(group seglog.GroupID) bool {
-	last := g.last.Load()
-	missing := last.waiting[group]
-	return missing > 0 && g.disk.CopyRoom() < last.room+missing
+	return g.HalfMarginUsed() || bytesLeft > g.disk.CopyRoom()+g.halfMargin() || g.Waiting()[group] > 0
 }
 
 // halfMargin is the part of the copy margin that may be used for a while. A download may take it,
@@ -106,8 +98,13 @@ func (g *Gate) Review(copies []Copy) {
 		return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(a.BytesLeft, b.BytesLeft), cmp.Compare(a.Group, b.Group))
 	})
 
-	result := review{waiting: Waiting{}, room: g.disk.CopyRoom()}
-	room := result.room
+	g.last.Store(g.divide(slices.Clone(copies), g.disk.CopyRoom()))
+}
+
+// divide gives the room to the copies that fit, in their order.
+func (g *Gate) divide(copies []Copy, room int64) *division {
+	d := &division{copies: copies, room: room, waiting: Waiting{}}
+
 	var held []Copy
 	for _, c := range copies {
 		if c.BytesLeft <= room || c.Download && c.BytesLeft <= room+g.halfMargin() {
@@ -119,13 +116,26 @@ func (g *Gate) Review(copies []Copy) {
 
 	for _, c := range held {
 		room -= c.BytesLeft
-		result.waiting[c.Group] = -room
+		d.waiting[c.Group] = -room
 	}
-	g.last.Store(&result)
+	return d
 }
 
-// Waiting returns the result of the last Review. The caller must not modify it.
-func (g *Gate) Waiting() Waiting { return g.last.Load().waiting }
+// Waiting returns the copies of the last Review that do not fit. The caller must not modify it.
+//
+// If space has been freed since, it divides the room again. The next Review can be seconds late,
+// because the node first asks the leaders for their sizes, and a majority may need a held voter.
+func (g *Gate) Waiting() Waiting {
+	last := g.last.Load()
+	if len(last.waiting) == 0 {
+		return last.waiting
+	}
+
+	if room := g.disk.CopyRoom(); room > last.room {
+		g.last.CompareAndSwap(last, g.divide(last.copies, room))
+	}
+	return g.last.Load().waiting
+}
 
 func (c Copy) rank() int {
 	if c.Download || c.Repair {

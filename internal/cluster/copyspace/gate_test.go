@@ -54,20 +54,24 @@ func TestReviewAdmitsWholeCopies(t *testing.T) {
 
 // A leader that does not respond delays the next review for seconds.
 func TestFreedSpaceReleasesCopiesWithoutReview(t *testing.T) {
-	for _, download := range []bool{false, true} {
-		disk := new(roomOf(0))
-		g := NewGate(disk)
-		g.Review([]Copy{{Group: 1, BytesLeft: 20, Download: download}, {Group: 2, BytesLeft: 30, Download: download}})
+	disk := new(roomOf(0))
+	g := NewGate(disk)
+	g.Review([]Copy{{Group: 1, BytesLeft: 20, Download: true}, {Group: 2, BytesLeft: 30}})
 
-		for room, want := range map[roomOf][2]bool{29: {true, true}, 30: {false, true}, 59: {false, true}, 60: {false, false}} {
-			*disk = room
-			held := [2]bool{g.HoldsNewReplica(1), g.HoldsNewReplica(2)}
-			if download {
-				held = [2]bool{g.HoldsDownload(1, 20), g.HoldsDownload(2, 30)}
-			}
-			if held != want {
-				t.Errorf("download %t with %d bytes of room: held = %v, want %v", download, room, held, want)
-			}
+	for _, step := range []struct {
+		name string
+		disk roomOf
+		want Waiting
+	}{
+		{"too little is freed", 24, Waiting{1: 6, 2: 36}},
+		{"the download fits with half of the margin", 25, Waiting{2: 35}},
+		{"the download writes", 20, Waiting{2: 35}},
+		{"both fit", 60, Waiting{}},
+		{"both write", 40, Waiting{}},
+	} {
+		*disk = step.disk
+		if g.HoldsDownload(1, 1) != (step.want[1] > 0) || g.HoldsNewReplica(2) != (step.want[2] > 0) || !maps.Equal(g.Waiting(), step.want) {
+			t.Errorf("%s: waiting = %v, want exactly %v to be held", step.name, g.Waiting(), step.want)
 		}
 	}
 }
