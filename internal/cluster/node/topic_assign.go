@@ -139,8 +139,8 @@ func assignTogether(brokers []metadata.Broker, loads metadata.Loads, partitions 
 }
 
 // isAsSafe reports whether nodes are in as many racks as others, and as many of them can store
-// records now. If they already hold the topic, a majority suffices. Otherwise a node's restart would
-// split the topic, which would still depend on that node.
+// records now. If they already hold the topic, a minority may be down. Otherwise a node's restart
+// would split the topic, which would still depend on that node.
 func (n *Node) isAsSafe(view *metadata.View, nodes, others []int32, holdTopic bool) bool {
 	count := func(nodes []int32) (usable, racks int) {
 		seen := map[string]bool{}
@@ -158,8 +158,8 @@ func (n *Node) isAsSafe(view *metadata.View, nodes, others []int32, holdTopic bo
 
 	usable, racks := count(nodes)
 	otherUsable, otherRacks := count(others)
-	hasMajority := usable > len(nodes)/2
-	return (usable >= otherUsable || holdTopic && hasMajority) && racks >= otherRacks
+	onlyMinorityIsDown := usable > len(nodes)/2 && !slices.ContainsFunc(nodes, n.diskFullOn)
+	return (usable >= otherUsable || holdTopic && onlyMinorityIsDown) && racks >= otherRacks
 }
 
 // assignWithinLimits repeats assign without the candidates that would exceed their partition limit,

@@ -208,6 +208,29 @@ func TestAddedPartitionsJoinTheOthersWhileOneOfThreeNodesIsDown(t *testing.T) {
 	})
 }
 
+func TestAddedPartitionsAvoidAFullDiskOfTheTopicsNodes(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c, disk := nodetest.NewCluster(t, 4), smallDisk()
+		c.Configure = func(cfg *node.Config) { cfg.Settings = smallDiskConfig().Settings }
+		c.FS[3] = disk
+		c.StartAll()
+		defer c.StopAll()
+		n := c.Nodes[0]
+		topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 4}}, Settings: keysIn("topic", "")})
+
+		filler := nodetest.DiskFiller{Mem: disk}
+		filler.Fill(t, 40<<10)
+		nodetest.Eventually(t, "node 4 full", c.Nodes[3].DiskFull)
+		nodetest.Advance(leadership.RebalanceDelay) // until the other nodes know
+
+		nodetest.MustSucceed(t, n.AddPartitions(t.Context(), topic, 2, nil, false))
+		topic, _ = n.Topics().ByID(topic.ID)
+		if added := topic.Partitions[1].Replicas; slices.Contains(added, 4) {
+			t.Errorf("the added partition is on %v, want it off node 4", added)
+		}
+	})
+}
+
 // Which of the other nodes wins each election is left to chance, so the test parts the leaders itself.
 func TestLeadersReuniteWhileThePreferredOneIsDown(t *testing.T) {
 	for name, fail := range map[string]func(*nodetest.Cluster){
