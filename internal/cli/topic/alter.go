@@ -209,7 +209,7 @@ func (o alterOptions) apply(ctx context.Context, env cmdutil.Env, c *cmdutil.Con
 	}
 	keys.warn(n)
 	if _, set := o.set[settings.PlacementSetting]; set || slices.Contains(o.reset, settings.PlacementSetting) {
-		n.Printf("note: a change of %s moves nothing until the next `oncemq cluster rebalance`", settings.PlacementSetting)
+		n.Printf("note: a change of %s applies at the next rebalance; `oncemq cluster rebalance` starts one", settings.PlacementSetting)
 	}
 	if o.dryRun {
 		return plan, nil

@@ -45,8 +45,8 @@ records. A majority is always required.
 
 ` + keysHelp + `
 
-From cluster version 4 on, all partitions of such a topic get the same replicas and the same leader,
-unless you add --config dedup.placement=spread.
+From cluster version 4 on, the partitions of a new topic with dedup.scope=topic get the same replicas
+and leader, if racks and limits allow that. --config dedup.placement=spread spreads them.
 
 --like TOPIC copies the partition count, replication factor and topic-level settings of an existing
 topic, but no records. The other flags override them.
