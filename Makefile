@@ -190,7 +190,7 @@ soak-cleaner:
 
 # Needs the git history, an idle machine and 25 GiB of disk.
 soak-keys: tools
-	$(SOAK_TEST) -v ./internal/replication/keyround -run ModelKeeps -model.full
+	$(SOAK_TEST) -timeout 60m -v ./internal/replication/keyround -run ModelKeeps -model.full
 	$(SOAK_TEST) ./internal/storage/keyindex -run MatchesAMap -seeds 3000
 	$(SOAK_TEST) -timeout 30m ./internal/testutil/sim -run TestSeeds -sim.keys -sim.seeds 2000
 	go test ./internal/replication/keyrules -run NONE -fuzz FuzzParsers -fuzztime 30s

@@ -7,7 +7,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
-var fullModel = flag.Bool("model.full", false, "also explore three partitions with all kinds of faults")
+var fullModel = flag.Bool("model.full", false, "also explore an upgrade, and three partitions with faults")
 
 // violation is a broken invariant.
 type violation string
@@ -60,8 +60,11 @@ func TestModelKeepsInvariants(t *testing.T) {
 	if *fullModel {
 		scenarios = append(scenarios,
 			scenario{copies: []int8{1, 1}, upgrades: true, faults: faults{elections: 3, timeouts: 1}},
-			scenario{copies: []int8{1, 2, 1}, faults: faults{elections: 2, timeouts: 1, expiries: 1}},
-			scenario{copies: []int8{1, 1, 1}, added: 1, faults: faults{elections: 1, timeouts: 1, expiries: 1}})
+			// Three partitions have too many states for a copy in each and all faults at once.
+			scenario{copies: []int8{1, 0, 1}, faults: faults{elections: 2, timeouts: 1, expiries: 1}},
+			scenario{copies: []int8{1, 0, 1}, added: 1, faults: faults{elections: 1, timeouts: 1, expiries: 1}},
+			scenario{copies: []int8{1, 2, 1}, faults: faults{timeouts: 1, expiries: 1}},
+			scenario{copies: []int8{1, 1, 1}, faults: faults{elections: 1, timeouts: 1}})
 	}
 	for _, sc := range scenarios {
 		t.Logf("%+v: %d states", sc, mustKeepInvariants(t, sc))
