@@ -110,3 +110,14 @@ func TestRejectionsString(t *testing.T) {
 		t.Errorf("printed\n%swant\n%s", got, want)
 	}
 }
+
+// A run against Kafka has no compacted topic, and no other test reaches its report.
+func TestKafkaReportEndsWithTheHistoryCheck(t *testing.T) {
+	c := newKafkaFixture(t)
+	var out strings.Builder
+	c.Out = &out
+
+	if err := c.kafkaReport(); err != nil || !strings.Contains(out.String(), "0 lost") {
+		t.Errorf("kafkaReport = %v, want the result of the history check in:\n%s", err, &out)
+	}
+}

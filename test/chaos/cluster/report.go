@@ -128,7 +128,7 @@ func (c *chaosTest) report(replicas string) {
 	for _, f := range c.externals {
 		fmt.Fprintf(c.Out, "%s: %d records acknowledged\n", f.title, len(f.sent)-f.unacked)
 	}
-	if k := c.compacted; k.removed != math.MaxInt {
+	if k := c.compacted; k != nil && k.removed != math.MaxInt {
 		fmt.Fprintf(c.Out, "%s: %d records acknowledged, at least %d removed from each replica\n", compactedTopic, k.model.End(), k.removed)
 	}
 	var times string
