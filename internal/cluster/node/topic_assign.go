@@ -86,7 +86,7 @@ func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 	loads := n.pending.loads(view, key)
 	partitions, err := n.assignWithinLimits(t, view.StayingBrokers(), loads, metadata.Assign)
 
-	// Limits, replicas and racks matter more than the placement, which applies only if it costs none.
+	// Limits, replicas and racks matter more than the placement; see isAsSafe.
 	if placed, choose := withPlacement(t, view); choose != nil {
 		preferred, preferredErr := n.assignWithinLimits(placed, view.StayingBrokers(), loads, choose)
 		joinsOthers := placed.Assignment != nil
