@@ -90,11 +90,14 @@ func (w *testNetwork) dialAs(t *testing.T, address string, h hello) (net.Conn, *
 func TestPeerLearnsOfFinalization(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestNetwork(true)
-		a, b := w.newMember(t, 1, "a", founder(2, "b")), w.newMember(t, 2, "b", founder(1, "a"))
+		a, b := w.newMember(t, 1, "a"), w.newMember(t, 2, "b", founder(1, "a"))
 		a.config.RequireProtocol, b.config.RequireProtocol = 0, 0
 		a.join()
 		a.transport.RequireProtocol(Protocol2)
 		a.transport.RequireProtocol(Protocol1) // has no effect
+
+		// Node 1 gets its peer only now, because an earlier dial would announce the old version.
+		a.transport.SetPeers([]Peer{founder(2, "b")})
 		b.join()
 		wantConnected(t, true, a, b)
 		if a.transport.PeerRequiresMore(2) || !b.transport.PeerRequiresMore(1) {
