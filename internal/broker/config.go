@@ -129,7 +129,7 @@ func CheckSettings(static map[string]string) error {
 			return fmt.Errorf("invalid value %q for %s: %w", value, name, err)
 		}
 	}
-	return settings.CheckStatic(static)
+	return nil
 }
 
 // resolve validates c and returns a copy with the defaults filled in.

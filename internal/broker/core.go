@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"path/filepath"
 	"sync"
@@ -51,6 +52,9 @@ type CoreConfig struct {
 	Audit func(audit.Event)
 	// ConnectionsMax caps max.connections, for example by the file descriptor limit. 0: no cap.
 	ConnectionsMax int
+
+	// initialTransactions is transactions.enable, if resolveSettings has taken it out of Settings.
+	initialTransactions *bool
 }
 
 // Core is a broker without sockets or an HTTP server: a node, its coordinators and the request
@@ -138,6 +142,14 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 
 // resolveSettings sets the node's static settings, and names one that needs cluster version 2.
 func (cfg *CoreConfig) resolveSettings() error {
+	// Only the cluster's value of transactions.enable counts, so the node must neither inherit nor
+	// describe the static one.
+	if _, set := cfg.Settings[settings.TransactionsSetting]; set {
+		cfg.initialTransactions = new(settings.Defaults().With(cfg.Settings).TransactionsEnabled)
+		cfg.Settings = maps.Clone(cfg.Settings)
+		delete(cfg.Settings, settings.TransactionsSetting)
+	}
+
 	// The operator's settings override those that follow from the memory limit.
 	v := settings.Defaults().With(cfg.Node.Memory.Settings()).With(cfg.Settings)
 	if err := v.Check(); err != nil {
@@ -160,6 +172,12 @@ func (cfg *CoreConfig) prepareCluster(ctx context.Context, env node.Env, n *node
 	if cfg.Node.Settings.LogAppendTime && n.Topics().Version() < metadata.Version2 {
 		return fmt.Errorf("log.message.timestamp.type=LogAppendTime: %w; start without the setting until then",
 			metadata.ErrNotFinalized)
+	}
+
+	if cfg.initialTransactions != nil {
+		if err := applyTransactionsSetting(ctx, *cfg.initialTransactions, n, env.Logger); err != nil {
+			return err
+		}
 	}
 
 	if err := cfg.FirstAdmin.create(ctx, env, n); err != nil {

@@ -298,7 +298,7 @@ var table = []Setting{
 		clamped(64<<10, math.MaxInt32, putNumber(func(v *Values) *int64 { return &v.TransactionsSegmentBytes }))},
 	{"transactional.id.expiration.ms", integer, "604800000", 1, math.MaxInt32, static, "", "Idle time after which a transactional ID without an open transaction expires.",
 		putDuration(func(v *Values) *time.Duration { return &v.TransactionalIDExpiration }, time.Millisecond)},
-	{TransactionsSetting, boolean, "false", 0, 0, dynamic, "", "Whether producers may use transactions. Can only be set for the whole cluster while it runs. Open transactions can still end after it is turned off.",
+	{TransactionsSetting, boolean, "false", 0, 0, dynamic, "", "Whether producers may use transactions. Applies to the whole cluster. At startup, true sets the initial value of a cluster that never had one; `oncemq transaction enable` and `disable` change it later. Open transactions can still end after it is turned off.",
 		func(v *Values, n int64) { v.TransactionsEnabled = n == 1 }},
 	{"unclean.leader.election.enable", boolean, "false", 0, 0, static, "", "A replica that lacks acknowledged records never becomes the leader.", nil},
 	{"wal.bytes", long, "268435456", 0, 1 << 36, static, "", "Maximum size of the write-ahead log, in which small writes of all partitions share one fsync. Capped at 5% of the disk. A value below 16384 turns it off, and each partition then fsyncs its own writes.",

@@ -162,7 +162,7 @@ func (c *Config) commandLine() (layer, error) {
 	})
 	assignments, err := c.flags.GetStringArray(SetFlag)
 	if err == nil {
-		err = checkSettings(assignments)
+		_, err = settings.ParseMap(assignments)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("--%s: %w", SetFlag, err)
@@ -172,15 +172,6 @@ func (c *Config) commandLine() (layer, error) {
 		l[settingsPrefix+name] = entry{value, "--" + SetFlag}
 	}
 	return l, c.addListenerArguments(l)
-}
-
-// checkSettings validates NAME=VALUE assignments of static settings.
-func checkSettings(assignments []string) error {
-	given, err := settings.ParseMap(assignments)
-	if err != nil {
-		return err
-	}
-	return settings.CheckStatic(given)
 }
 
 // overlay merges in a layer that takes precedence over all earlier ones.
@@ -209,7 +200,7 @@ func (c *Config) validate(key string, t entry) error {
 	if !ok {
 		return nil // Load validates it by setting the flag
 	}
-	err := checkSettings([]string{name + "=" + t.value})
+	_, err := settings.ParseMap([]string{name + "=" + t.value})
 	if err == nil {
 		return nil
 	}

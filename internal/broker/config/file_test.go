@@ -157,15 +157,15 @@ func TestNoSourcePrintsASecret(t *testing.T) {
 	check("f.toml", "", "--listener a.oauth-jwks="+url+" --listener a.oauth-jwks="+url+"3", "")
 }
 
-func TestStaticTransactionsSettingNamesItsCommand(t *testing.T) {
+func TestEverySourceSetsTransactions(t *testing.T) {
 	for _, c := range []struct{ name, content, command, environment string }{
 		{"f.toml", "[broker]\ntransactions.enable = true", "", ""},
 		{"s.properties", "transactions.enable=true", "", ""},
 		{"f.toml", "", "--set transactions.enable=true", ""},
 		{"f.toml", "", "", "ONCEMQ_BROKER_TRANSACTIONS_ENABLE=true"},
 	} {
-		if _, _, err := loadFile(t, c.name, c.content, c.command, c.environment); err == nil || !strings.Contains(err.Error(), "`oncemq transaction enable`") {
-			t.Errorf("%+v: error = %v, want the command that sets it", c, err)
+		if values, _, err := loadFile(t, c.name, c.content, c.command, c.environment); err != nil || !strings.Contains(values, "transactions.enable=true") {
+			t.Errorf("%+v: values = %q, error = %v, want the setting", c, values, err)
 		}
 	}
 }

@@ -26,10 +26,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/broker"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/node"
 )
 
 var (
@@ -95,34 +92,13 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 	for i := range c.cfg.Nodes {
 		c.processes = append(c.processes, c.startNode(i+1))
 	}
-	err = c.await(ctx, "start cluster", func(processes []*process) (bool, error) {
+	return c.await(ctx, "start cluster", func(processes []*process) (bool, error) {
 		for i, p := range processes {
 			if !p.alive() {
 				return false, startError(i+1, p)
 			}
 		}
 		return settled(processes), nil
-	})
-	if err != nil || !c.cfg.transactions {
-		return err
-	}
-	return c.enableTransactions(ctx)
-}
-
-// enableTransactions sets transactions.enable, and waits until all nodes know it.
-func (c *Cluster) enableTransactions(ctx context.Context) error {
-	const operation = "enable transactions"
-	err := c.atAnyNode(ctx, operation, func(ctx context.Context, n *node.Node) error {
-		return n.AlterNodes(ctx, metadata.AllNodes, metadata.Change{Set: metadata.Settings{settings.TransactionsSetting: "true"}})
-	})
-	if err != nil {
-		return err
-	}
-	return c.await(ctx, operation, func(processes []*process) (bool, error) {
-		return !slices.ContainsFunc(processes, func(p *process) bool {
-			b := p.serving()
-			return b != nil && !b.Node().Topics().TransactionsEnabled()
-		}), nil
 	})
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/panics"
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -39,7 +38,7 @@ type Config struct {
 	// Panics is broker.Config.Panics, for all nodes.
 	Panics *panics.Guard
 	// Settings are static broker settings by Kafka name, for all nodes. They override
-	// defaultSettings. transactions.enable, which cannot be static, is set once the nodes run.
+	// defaultSettings.
 	Settings map[string]string
 	// Memory sizes the memory budgets of each node.
 	Memory memlimit.Plan
@@ -59,8 +58,7 @@ type Config struct {
 	// DropProduceResponse, so they do not affect what replaces those.
 	Configure func(node int, cfg *broker.Config)
 
-	fs           vfs.FS // nil: the operating system's
-	transactions bool   // transactions.enable, which resolve takes out of Settings
+	fs vfs.FS // nil: the operating system's
 }
 
 // defaultSettings replace the defaults that suit only a long-lived broker with a disk of its own.
@@ -116,13 +114,6 @@ func (c Config) resolve() (Config, error) {
 	given := c.Settings
 	c.Settings = maps.Clone(defaultSettings)
 	maps.Copy(c.Settings, given)
-	if value, set := given[settings.TransactionsSetting]; set {
-		delete(c.Settings, settings.TransactionsSetting)
-		var err error
-		if c.transactions, err = settings.ParseBool(value); err != nil {
-			return c, fmt.Errorf("invalid value %q for %s: %w", value, settings.TransactionsSetting, err)
-		}
-	}
 	if err := broker.CheckSettings(c.Settings); err != nil {
 		return c, err
 	}

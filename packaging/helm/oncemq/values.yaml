@@ -24,6 +24,7 @@ storage:
   className: ""
 
 # Broker settings, such as `log.retention.ms: 30d`. See docs/reference/settings.md.
+# `transactions.enable: true` starts a cluster with transactions.
 settings: {}
 # Further arguments of `oncemq serve`, such as --log-format=json. $(POD_NAME) is expanded.
 extraArgs: []
