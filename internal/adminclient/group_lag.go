@@ -16,9 +16,10 @@ type GroupPartition struct {
 	// Committed is the offset at which the group resumes, or null if it has none.
 	Committed *int64 `json:"committed_offset"`
 	End       *int64 `json:"end_offset"` // the offset of the next record
-	Lag       *int64 `json:"lag"`        // the offsets left to read, or null without a commit
-	// Missed is the number of offsets after the commit that are deleted, or null without a commit.
+	Lag       *int64 `json:"lag"`        // the records left to read, or null without a commit
+	// Missed is the number of records after the commit that are deleted, or null without a commit.
 	Missed *int64  `json:"missed"`
+	Start  int64   `json:"-"`         // the log start offset, if Missed is set
 	Member *string `json:"member_id"` // the assigned member, or null
 	Reader *Member `json:"-"`         // the assigned member, or nil
 	// LastStable is where an open transaction holds read_committed consumers. It is absent if they
@@ -94,7 +95,7 @@ func (l *Leaders) MeasureLag(ctx context.Context, groups []Group, checkTopic fun
 	}
 	// Do not wait for a failed leader twice.
 	partitions = slices.DeleteFunc(partitions, func(p TopicPartition) bool { return ends[p].Err != nil })
-	starts := l.Offsets(ctx, partitions, LogStart)
+	starts := l.Starts(ctx, partitions)
 	for _, p := range partitions {
 		missing.Add(starts[p].Err, "get the start offset of %v", p)
 	}
@@ -126,9 +127,9 @@ func (g *Group) SetPartitions(committed kadm.OffsetResponses) {
 	})
 }
 
-// SetLag fills in the end offsets, the lag and the missed offsets. A total stays unknown if any part
+// SetLag fills in the end offsets, the lag and the missed records. A total stays unknown if any part
 // of it is.
-func (g *Group) SetLag(starts, ends Results[TopicPartition, int64]) {
+func (g *Group) SetLag(starts Results[TopicPartition, Start], ends Results[TopicPartition, int64]) {
 	var lag, missed int64
 	known := g.HasCommitted()
 	for i := range g.Partitions {
@@ -140,8 +141,9 @@ func (g *Group) SetLag(starts, ends Results[TopicPartition, int64]) {
 		case r.End == nil || start == nil:
 			known = false
 		default:
-			next := max(*r.Committed, *start) // either may be newer than the end offset
-			r.Lag, r.Missed = new(max(*r.End-next, 0)), new(next-*r.Committed)
+			r.Lag = new(start.Lag(*r.Committed, *r.End))
+			r.Missed = new(start.Missed(*r.Committed))
+			r.Start = start.Offset
 			lag, missed = lag+*r.Lag, missed+*r.Missed
 		}
 	}

@@ -35,7 +35,7 @@ type Group struct {
 	Coordinator  int32  `json:"coordinator"` // the coordinator's node ID
 	// Lag is the total lag, or null if it is unknown or nothing is committed.
 	Lag *int64 `json:"lag"`
-	// Missed is the total of the missed offsets, or null if the lag is.
+	// Missed is the total of the missed records, or null if the lag is.
 	Missed  *int64   `json:"missed"`
 	Members []Member `json:"members"`
 	// Partitions holds the partitions with a committed offset or an assigned member.

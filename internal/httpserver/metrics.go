@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/transaction/txncalls"
@@ -145,6 +146,8 @@ var (
 	partitions               = gauge("kafka_topic_partitions", "Partition count of a topic. Reported by the leader of partition 0.", "topic")
 	currentOffset            = gauge("kafka_topic_partition_current_offset", "High watermark of a partition. Reported by the leader.", "topic", "partition")
 	oldestOffset             = gauge("kafka_topic_partition_oldest_offset", "Log start offset of a partition. Reported by the leader.", "topic", "partition")
+	recordsEnd               = gauge("oncemq_partition_records_end_offset", "Offset after the last record of a partition that has had transaction markers or dropped duplicates. Reported by the leader.", "topic", "partition")
+	deletedEnd               = gauge("oncemq_partition_deleted_end_offset", "Offset after the last deleted record of such a partition. Reported by the leader.", "topic", "partition")
 	inSync                   = gauge("kafka_topic_partition_in_sync_replica", "Size of a partition's ISR. Reported by the leader.", "topic", "partition")
 	partitionUnderReplicated = gauge("kafka_topic_partition_under_replicated_partition", "1 if a partition lacks a replica or has one outside the ISR, else 0. Reported by the leader.", "topic", "partition")
 )
@@ -160,7 +163,7 @@ var nodeMetrics = []metric{
 	replicas, replicasOffline, replicasCorrupt, replicasDiverged, leading, underReplicated, leaderless, unlisted,
 	reassigning, reassigningBytes, replicasAdding, replicasRetired,
 	patched, patchedEntries, scrubbedBytes, scrubFindings, scrubCompleted, writesHung,
-	brokers, partitions, currentOffset, oldestOffset, inSync, partitionUnderReplicated,
+	brokers, partitions, currentOffset, oldestOffset, recordsEnd, deletedEnd, inSync, partitionUnderReplicated,
 }
 
 // AddNode registers the metrics of an open node.
@@ -293,6 +296,10 @@ func (t *totals) addTopic(n *node.Node, topic *metadata.Topic, s sink) {
 		number := strconv.Itoa(i)
 		s.put(currentOffset, int64(status.HighWatermark), topic.Name, number)
 		s.put(oldestOffset, int64(status.LogStart), topic.Name, number)
+		if len(status.Gaps) > 0 {
+			s.put(recordsEnd, int64(status.Gaps.RecordsEnd(status.HighWatermark)), topic.Name, number)
+			s.put(deletedEnd, int64(status.Gaps.RecordsEnd(status.LogStart)), topic.Name, number)
+		}
 		s.put(inSync, int64(len(known.InSync)), topic.Name, number)
 		s.put(partitionUnderReplicated, boolToInt(outOfSync), topic.Name, number)
 	}
@@ -485,9 +492,9 @@ func (c groupCollector) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// lag returns the offsets that the local replica has after a commit. known is false unless
+// lag returns the records that the local replica has after a commit. known is false unless
 // that replica is in sync, because a lagging replica would understate consumer lag.
-func (c groupCollector) lag(name string, index int32, committed int64) (offsets int64, known bool) {
+func (c groupCollector) lag(name string, index int32, committed int64) (records int64, known bool) {
 	topic, ok := c.node.Topics().ByName(name)
 	if !ok || index < 0 || int(index) >= len(topic.Partitions) {
 		return 0, false
@@ -497,5 +504,5 @@ func (c groupCollector) lag(name string, index int32, committed int64) (offsets 
 		return 0, false
 	}
 	status := p.Status()
-	return max(int64(status.HighWatermark)-max(committed, int64(status.LogStart)), 0), status.Offline == nil
+	return status.Gaps.Records(max(batch.Offset(committed), status.LogStart), status.HighWatermark), status.Offline == nil
 }

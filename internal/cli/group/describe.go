@@ -32,14 +32,16 @@ func describeCommand() *cobra.Command {
 
   COMMITTED              Offset at which the group resumes; "-" if it has none.
   END                    Offset of the next record.
-  LAG                    Offsets from COMMITTED to END that are not deleted.
+  LAG                    Records from COMMITTED to END that are not deleted.
   CLIENT, HOST, MEMBER   Assigned member; "-" if there is none.
 
 A "missed" line names the offsets that retention or a trim deleted before the group committed them.
 It is shown until the group commits a later offset.
 
-Transaction markers and aborted records count as lag. If a partition has an open transaction, a line
-gives its last stable offset, at which read_committed consumers wait.
+Transaction markers, aborted records and dropped duplicates are neither lag nor missed. A partition
+remembers its last 128 such gaps, from cluster version 4. Older ones count as records, and so do
+offsets that compaction has removed. If a partition has an open transaction, a line gives its last
+stable offset, at which read_committed consumers wait.
 
 Members without partitions are listed last. Unavailable values are "?", or null in JSON, and cause
 exit code 1 unless the partition does not exist.
@@ -125,7 +127,7 @@ func printDescribedGroups(env cmdutil.Env, list []adminclient.Group, asJSON bool
 			}
 			if p.Missed != nil && *p.Missed > 0 {
 				_ = escape.Linef(out, "missed: offsets %d to %d of %s/%d were deleted before the group committed them",
-					*p.Committed, *p.Committed+*p.Missed-1, escape.Name(p.Topic), p.Partition)
+					*p.Committed, p.Start-1, escape.Name(p.Topic), p.Partition)
 			}
 		}
 	}

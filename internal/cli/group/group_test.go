@@ -42,7 +42,7 @@ func TestParseGroupStates(t *testing.T) {
 // partitions.
 func TestDescribeGroupListsPartitionsAndIdleMembers(t *testing.T) {
 	var committed kadm.OffsetResponses
-	starts := adminclient.Results[adminclient.TopicPartition, int64]{{Topic: "a"}: {Value: 5}, {Topic: "a", Partition: 1}: {}}
+	starts := adminclient.Results[adminclient.TopicPartition, adminclient.Start]{{Topic: "a"}: {Value: adminclient.Start{Offset: 5}}, {Topic: "a", Partition: 1}: {}}
 	ends := make(adminclient.Results[adminclient.TopicPartition, int64])
 	commit := func(topic string, partition int32, at int64) {
 		committed.Add(kadm.OffsetResponse{Offset: kadm.Offset{Topic: topic, Partition: partition, At: at}})

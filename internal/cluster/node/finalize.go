@@ -201,8 +201,11 @@ func (n *Node) checkStartVersion(ctx context.Context) error {
 
 // newestRules returns the newest version of the deduplication rules that the cluster version allows.
 func newestRules(view *metadata.View) uint16 {
-	if view.Version() < metadata.Version2 {
+	switch {
+	case view.Version() < metadata.Version2:
 		return dedupe.Rules1
+	case view.Version() < metadata.Version4:
+		return dedupe.Rules2
 	}
-	return dedupe.Rules2
+	return dedupe.Rules3
 }

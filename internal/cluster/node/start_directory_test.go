@@ -165,7 +165,7 @@ func TestTopicWithNewerRulesFailsWithNewerFormat(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	newer := &metadata.CreateTopic{Name: "payments", ID: metadata.ID{1}, Partitions: [][]int32{{1}}, Rules: dedupe.Rules2 + 1}
+	newer := &metadata.CreateTopic{Name: "payments", ID: metadata.ID{1}, Partitions: [][]int32{{1}}, Rules: dedupe.RulesVersion + 1}
 	if result, err := n.Parts().Controller.Propose(t.Context(), newer); err != nil || result.Rejected != nil {
 		t.Fatal(err, result.Rejected)
 	}

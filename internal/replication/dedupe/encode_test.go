@@ -160,7 +160,7 @@ func TestParseRejectsInvalidClockInEmptyTable(t *testing.T) {
 
 func TestParseRejectsNewerRules(t *testing.T) {
 	data := sample().AppendTo(nil)
-	data[1] = byte(Rules2 + 1)
+	data[1] = byte(RulesVersion + 1)
 	if _, err := Parse(data); !errors.Is(err, ErrUnknownRules) {
 		t.Errorf("err = %v, want ErrUnknownRules", err)
 	}

@@ -14,12 +14,14 @@ const (
 	Rules1 uint16 = 1
 	// Rules2 adds the reason BeforeLeaderChange, log append times and dropped batches.
 	Rules2 uint16 = 2
+	// Rules3 decides like Rules2. From cluster version 4, it lets a partition remember its gaps.
+	Rules3 uint16 = 3
 	// RulesVersion is the newest version.
-	RulesVersion = Rules2
+	RulesVersion = Rules3
 )
 
 // SupportsRules reports whether this build implements a rules version.
-func SupportsRules(version uint16) bool { return version >= Rules1 && version <= Rules2 }
+func SupportsRules(version uint16) bool { return version >= Rules1 && version <= RulesVersion }
 
 // Table is the producer state of one partition. Apart from the arrivals, it depends only on the
 // partition's committed entries. It is not safe for concurrent use.
@@ -37,7 +39,7 @@ type Table struct {
 // blocks below floor count as possibly expired and may start at any sequence.
 func New(rules uint16, floor uint32) *Table {
 	if !SupportsRules(rules) {
-		invariant.Bug("new table with rules version %d, this build supports %d", rules, Rules2)
+		invariant.Bug("new table with rules version %d, this build supports %d", rules, RulesVersion)
 	}
 	return &Table{rules: rules, clock: -1, watermarks: expiryWatermarks{floor: floor}}
 }

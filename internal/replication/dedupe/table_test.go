@@ -127,7 +127,7 @@ func TestProposalsDoNotTouchTheTable(t *testing.T) {
 
 func TestRules(t *testing.T) {
 	table := New(Rules2, 0)
-	if err := table.SetRules(Rules2 + 1); !errors.Is(err, ErrUnknownRules) {
+	if err := table.SetRules(RulesVersion + 1); !errors.Is(err, ErrUnknownRules) {
 		t.Errorf("err = %v, want ErrUnknownRules", err)
 	}
 	if err := table.SetRules(Rules1); err != nil || table.Rules() != Rules2 {
@@ -141,7 +141,7 @@ func TestContractViolationsPanic(t *testing.T) {
 		name string
 		do   func(*Table, *PendingState)
 	}{
-		{"unknown rules", func(*Table, *PendingState) { New(Rules2+1, 0) }},
+		{"unknown rules", func(*Table, *PendingState) { New(RulesVersion+1, 0) }},
 		{"record a duplicate", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, Last: 4}, 20, 0) }},
 		{"record a gap", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 7, First: 6, Last: 6}, 20, 0) }},
 		{"record a gap of an unknown producer", func(t *Table, _ *PendingState) { t.Record(batch.Identity{ID: 8, First: 1, Last: 1}, 20, 0) }},

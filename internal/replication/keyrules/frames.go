@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/gaps"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
 
@@ -235,6 +236,28 @@ func (f KeysFrame) Len() int { return len(f.keys) / keyBytes }
 func (f KeysFrame) Belongs(h batch.Header) bool {
 	return f.base == h.BaseOffset && f.crc == h.CRC && f.gaps == h.HasGaps() &&
 		f.lastDelta <= h.LastOffsetDelta && f.Len() <= int(h.Count)
+}
+
+// Dropped returns the offsets of the duplicates that were dropped from the frame's batch, which has
+// the header h. It returns none if a record of the batch has no key, because the frame then lacks
+// that record's offset.
+func (f KeysFrame) Dropped(h batch.Header) (dropped []gaps.Range) {
+	if !f.gaps || !f.Belongs(h) || f.Len() != int(h.Count) {
+		return nil
+	}
+
+	next := f.base
+	skipTo := func(offset batch.Offset) {
+		if offset > next {
+			dropped = append(dropped, gaps.Range{First: next, Next: offset})
+		}
+		next = offset + 1
+	}
+	for key := range slices.Chunk(f.keys, keyBytes) {
+		skipTo(f.base + batch.Offset(order.Uint32(key[20:])))
+	}
+	skipTo(h.NextOffset())
+	return dropped
 }
 
 // AppendRows appends the frame's keys to dst, by ascending offset, and returns the result.

@@ -86,6 +86,7 @@ func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss raftlog.Lo
 	s.table.RaiseAllWatermarks()
 	s.Keys = s.Keys.Rewind(start, replayedKeys, counted)
 	s.Transactions = s.Transactions.Rewind(start)
+	s.Gaps = s.Gaps.Rewind(start)
 	return s, nil
 }
 

@@ -1,6 +1,7 @@
 package lossrules
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -24,9 +25,8 @@ type state struct {
 	sections.State
 	table *dedupe.Table
 	next  batch.Offset
-	// frameKeys and frameCounts are those of the previous entry, if that is a keys frame.
-	frameKeys   int
-	frameCounts keyrules.Counts
+	// frame is the previous entry if that is a keys frame, and otherwise zero.
+	frame keyrules.KeysFrame
 }
 
 // Load implements raftlog.LossRules.
@@ -49,8 +49,8 @@ func (s *state) Encode(snap *snapshot.Snapshot) {
 
 // Apply implements raftlog.ReplayedState. A replica has applied the entries before, so they are valid.
 func (s *state) Apply(e seglog.Entry, h batch.Header) error {
-	added, counts := s.frameKeys, s.frameCounts
-	s.frameKeys, s.frameCounts = 0, keyrules.Counts{}
+	frame := s.frame
+	s.frame = keyrules.KeysFrame{}
 	switch e.Kind {
 	case seglog.KindBatch:
 		if err := s.checkAppends(h.Identity()); err != nil {
@@ -58,11 +58,14 @@ func (s *state) Apply(e seglog.Entry, h batch.Header) error {
 		}
 		s.table.Record(h.Identity(), h.BaseOffset, h.AppendTime())
 		s.next = h.NextOffset()
-		s.Keys.AddKeys(s.table.Clock(), added, s.next)
-		s.Keys.Count(counts)
+		s.Keys.AddKeys(s.table.Clock(), frame.Len(), s.next)
+		s.Keys.Count(frame.Counts)
 		if h.Transactional() {
-			return s.Transactions.ApplyBatch(h, e.Data)
+			if err := s.Transactions.ApplyBatch(h, e.Data); err != nil {
+				return err
+			}
 		}
+		sections.NoteGaps(&s.Gaps, s.table.Rules(), h, e.Data, &frame)
 	case seglog.KindBegin, seglog.KindAborted, seglog.KindLogStart:
 		return s.applyTransactionCommand(e)
 	case seglog.KindKeySettings, seglog.KindKeys, seglog.KindDuplicates:
@@ -121,7 +124,9 @@ func (s *state) applyTransactionCommand(e seglog.Entry) error {
 		}
 		s.Transactions.ApplyFrame(frame)
 	case len(e.Data) == 8:
-		s.Transactions.DropBefore(batch.Offset(binary.BigEndian.Uint64(e.Data)))
+		logStart := batch.Offset(binary.BigEndian.Uint64(e.Data))
+		s.Transactions.DropBefore(logStart)
+		s.Gaps.SetLogStart(logStart)
 	}
 	return nil
 }
@@ -138,8 +143,8 @@ func (s *state) applyKeyCommand(e seglog.Entry) error {
 		}
 		s.Keys.Apply(change)
 	case seglog.KindKeys:
-		frame, err := keyrules.ParseKeys(e.Data)
-		s.frameKeys, s.frameCounts = frame.Len(), frame.Counts
+		var err error
+		s.frame, err = keyrules.ParseKeys(bytes.Clone(e.Data)) // the frame outlasts the entry
 		return err
 	default:
 		frame, err := keyrules.ParseDuplicates(e.Data)

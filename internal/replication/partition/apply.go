@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -88,6 +89,7 @@ func (sm *stateMachine) applyBatch(now time.Time, e *pb.Entry, frame *keyrules.K
 	sm.table.NoteArrival(id.ID, sm.logTime(now))
 	sm.gaps.Applied(id)
 
+	sections.NoteGaps(&sm.offsetGaps, sm.table.Rules(), h, e.GetData(), frame)
 	sm.highWatermark = h.NextOffset()
 	sm.next = max(sm.next, sm.highWatermark) // a leader's proposals may be further ahead
 	if sm.segmentClock < 0 {

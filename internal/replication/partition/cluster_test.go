@@ -63,7 +63,7 @@ func newStoppedCluster(t *testing.T, seed uint64, change func(*cluster)) *cluste
 	if change != nil {
 		change(c)
 	}
-	c.InitialState = dedupe.New(cmp.Or(c.rules, dedupe.Rules2), c.expired).AppendTo(nil)
+	c.InitialState = dedupe.New(cmp.Or(c.rules, dedupe.RulesVersion), c.expired).AppendTo(nil)
 
 	for range 3 {
 		n := &clusterNode{testHost: &testHost{}, c: c}

@@ -402,7 +402,8 @@ func TestApplyAcceptsOnlyValidCommands(t *testing.T) {
 	}{
 		{seglog.KindRules, []byte{0, 1}, nil},
 		{seglog.KindRules, []byte{0, 2}, nil},
-		{seglog.KindRules, []byte{0, 3}, dedupe.ErrUnknownRules},
+		{seglog.KindRules, []byte{0, 3}, nil},
+		{seglog.KindRules, []byte{0, 4}, dedupe.ErrUnknownRules},
 		{seglog.KindLeaderChange, make([]byte, 8), nil},
 		{seglog.KindLeaderChange, []byte{1}, raftgroup.ErrNewerLog},
 		{seglog.KindRules, []byte{1}, raftgroup.ErrNewerLog},

@@ -167,6 +167,7 @@ func (c logStartCommand) apply(sm *stateMachine, _ time.Time) error {
 	}
 	sm.logStart = max(sm.logStart, c.offset)
 	sm.txns.applied.DropBefore(c.offset)
+	sm.offsetGaps.SetLogStart(c.offset)
 	sm.startMoved = true
 	return nil
 }

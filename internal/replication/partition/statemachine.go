@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/gaps"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/reorder"
@@ -41,6 +42,8 @@ type stateMachine struct {
 	logStart, proposedLogStart, firstRetained batch.Offset
 	// compaction comes from the latest applied compact entry.
 	compaction sections.Compaction
+	// offsetGaps has the applied offsets without a record.
+	offsetGaps gaps.State
 	// installs counts the installed snapshots. A running pass reads it.
 	installs atomic.Uint32
 	// leaderStart is the high watermark at which this replica last took over from another leader.
@@ -272,6 +275,7 @@ func (sm *stateMachine) appliedSections() sections.State {
 		Compaction:   sm.compaction,
 		Keys:         sm.appliedKeys(),
 		Transactions: sm.txns.applied,
+		Gaps:         sm.offsetGaps,
 	}
 }
 
@@ -280,6 +284,7 @@ func (sm *stateMachine) restoreSections(s sections.State) {
 	sm.compaction = s.Compaction
 	sm.compactionChanged = true
 	sm.txns.applied = s.Transactions
+	sm.offsetGaps = s.Gaps
 	sm.restoreKeys(s.Keys)
 }
 
@@ -339,6 +344,7 @@ func (sm *stateMachine) status() Status {
 		HighWatermark:    sm.highWatermark,
 		NextOffset:       sm.next,
 		LastStable:       sm.lastStable(),
+		Gaps:             sm.offsetGaps.List(),
 		OpenTransactions: sm.txns.applied.Len(),
 		aborted:          sm.txns.applied.Aborted(),
 		Producers:        sm.pending.Producers(),

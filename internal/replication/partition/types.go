@@ -7,6 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/gaps"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
@@ -181,6 +182,8 @@ type Status struct {
 	// at least LogStart. OpenTransactions counts those of the applied state.
 	LastStable       batch.Offset
 	OpenTransactions int
+	// Gaps has the newest offsets below HighWatermark that have no record. It must not be modified.
+	Gaps gaps.List
 	// LogEnd is the offset after a follower's last record, committed or not. It is set only with
 	// Following.
 	LogEnd batch.Offset

@@ -13,6 +13,7 @@ package sections
 
 import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/kafka/gaps"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -23,6 +24,7 @@ type State struct {
 	Compaction   Compaction
 	Keys         *keyrules.State
 	Transactions txnstate.State
+	Gaps         gaps.State
 }
 
 // TransactionsTag is for the readers of a corrupt log, which must not depend on other sections.
@@ -64,6 +66,14 @@ var table = []section{
 		encode: func(s *State) []byte { return s.Transactions.AppendTo(nil) },
 		decode: func(s *State, data []byte) (err error) {
 			s.Transactions, err = txnstate.Parse(data)
+			return err
+		},
+	},
+	{
+		tag:    5, // from cluster version 4
+		encode: func(s *State) []byte { return s.Gaps.AppendTo(nil) },
+		decode: func(s *State, data []byte) (err error) {
+			s.Gaps, err = gaps.ParseState(data)
 			return err
 		},
 	},

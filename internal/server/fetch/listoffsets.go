@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/gaps"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -61,6 +62,7 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 	size := response
 	partitions := 0
 	wantsKeys := wire.RequestsKeyStats(req)
+	wantsGaps := wire.RequestsGaps(req)
 	for i := range req.Topics {
 		size += topic + len(req.Topics[i].Topic) + len(req.Topics[i].Partitions)*partition
 		partitions += len(req.Topics[i].Partitions)
@@ -93,11 +95,16 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 				hidden:        find.Failure(found, errcode.NotLeaderOrFollower),
 				requested:     &req.Topics[i].Partitions[j],
 				readCommitted: req.IsolationLevel != readUncommitted,
+				wantsGaps:     wantsGaps,
 			})
 		}
 	}
 
 	h.runLookups(ctx, c, lookups, key, byKey)
+	for i := range lookups {
+		size += wire.GapsBytes(lookups[i].gaps)
+	}
+
 	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrListOffsetsResponse()
 		resp.Topics = make([]kmsg.ListOffsetsResponseTopic, len(req.Topics))
@@ -110,6 +117,7 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 				if byKey && lookups[j].code == errcode.None {
 					wire.SetKeyWindow(&topic.Partitions[j], lookups[j].keyWindow)
 				}
+				wire.SetGaps(&topic.Partitions[j], lookups[j].gaps)
 				if wantsKeys {
 					h.addKeyStats(&topic.Partitions[j], &lookups[j])
 				}
@@ -125,6 +133,7 @@ type lookup struct {
 	topic         *metadata.Topic // nil if not found
 	hidden        errcode.Code    // set if the topic was not found but may exist
 	readCommitted bool
+	wantsGaps     bool
 	requested     *kmsg.ListOffsetsRequestTopicPartition
 	leader        request.Partition
 	code          errcode.Code
@@ -133,6 +142,7 @@ type lookup struct {
 	// From the confirmed status. end is the first offset that the client may not read yet.
 	logStart, end batch.Offset
 	term          batch.Term
+	gaps          gaps.List
 }
 
 // offsetResult is a record's offset, timestamp and leader epoch. All are -1 if there is no record.
@@ -164,8 +174,9 @@ func (h *Handler) runLookups(
 			continue
 		}
 
-		// A search reads a batch, so it is allowed once per partition and request.
-		if t := l.requested.Timestamp; byKey || t >= 0 || t == timestampNewest {
+		// A search reads a batch, and gaps take up to 2 KiB, so both are allowed once per partition
+		// and request.
+		if t := l.requested.Timestamp; byKey || l.wantsGaps || t >= 0 || t == timestampNewest {
 			key := lookupKey{topic: l.topic.ID, index: l.requested.Partition}
 			if searched[key] {
 				l.code = errcode.InvalidRequest
@@ -203,6 +214,9 @@ func (l *lookup) confirm(ctx context.Context, h *Handler, version int16) {
 	l.logStart = status.LogStart
 	l.end = status.HighWatermark
 	l.term = status.Term
+	if l.wantsGaps {
+		l.gaps = status.Gaps
+	}
 	if l.readCommitted {
 		l.end = status.LastStable
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/kafka/gaps"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/sections"
@@ -23,6 +24,7 @@ func Example(t testing.TB) sections.State {
 		Keys:       keyrules.NewState(),
 	}
 	s.Keys.Apply(keyrules.Change{Settings: keyrules.Settings{By: keyrules.ByKey, Window: time.Hour, KeysMax: 10}})
+	s.Gaps.Add([]gaps.Range{{First: 1, Next: 2}})
 	begin := txnstate.Begin{Pair: txn.Pair{ID: 5, Epoch: 6}, Ref: txn.Ref{Number: 7}}
 	if err := s.Transactions.Begin(begin, 0); err != nil {
 		t.Fatal(err)

@@ -1,7 +1,10 @@
 package sim
 
 import (
+	"slices"
+
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -30,6 +33,19 @@ func (w *world) checkFinalState() {
 	w.checkProducerStates()
 }
 
+// checkGaps checks that no gap hides a record, which would understate what a group has missed.
+func (w *world) checkGaps(p *groupSpec, s partition.Status) {
+	for _, gap := range s.Gaps {
+		for at := gap.First; at < gap.Next; at++ {
+			if log := p.ledger.keyed; !p.ledger.decoded || log.records[at].end >= 0 && !log.hidden(at) {
+				w.fail("group %d: the gap %v has a record at offset %d", p.group, gap, at)
+				return
+			}
+		}
+		w.counts[gapsChecked]++
+	}
+}
+
 // checkPartition reads the whole partition and compares its replicas.
 func (w *world) checkPartition(p *groupSpec) {
 	m := w.leader(p)
@@ -46,10 +62,14 @@ func (w *world) checkPartition(p *groupSpec) {
 		if other.HighWatermark != s.HighWatermark || other.LogStart < s.LogStart || other.Term != s.Term || other.Leader != s.Leader {
 			w.fail("group %d: node %d is at %+v, the leader at %+v", p.group, id, other, s)
 		}
+		if !slices.Equal(other.Gaps, s.Gaps) {
+			w.fail("group %d: node %d has the gaps %v, the leader %v", p.group, id, other.Gaps, s.Gaps)
+		}
 	}
 	if w.moving() && s.LogStart > p.ledger.logStart {
 		w.fail("group %d starts at offset %d, but only the records before %d were deleted", p.group, s.LogStart, p.ledger.logStart)
 	}
+	w.checkGaps(p, s)
 	p.history.Trim(s.LogStart)
 	for next := s.LogStart; next < s.HighWatermark; {
 		after := w.consume(m, next, 1<<20)

@@ -520,7 +520,7 @@ func (h *host) Rules() uint16 {
 	if n.world.now < n.world.swarm.Upgrade*time.Duration(n.id) {
 		return dedupe.Rules1
 	}
-	return dedupe.Rules2
+	return dedupe.RulesVersion
 }
 
 // CountProducers implements partition.Host.

@@ -28,7 +28,7 @@ func (p *groupSpec) switchRules(cfg seglog.Config) error {
 }
 
 // newer reports whether the partition's log uses rules that this version does not know.
-func (p *groupSpec) newer() bool { return p.rules > dedupe.Rules2 }
+func (p *groupSpec) newer() bool { return p.rules > dedupe.RulesVersion }
 
 // checkNewer checks that no replica serves a partition with a newer log, and counts those that
 // report it.

@@ -162,6 +162,7 @@ var topicSituations = []string{
 // Counters of the situations of transactions that some seeds must reach.
 const (
 	txnsCommitted      = "transactions committed"
+	gapsChecked        = "gaps that the model confirmed"
 	txnsAborted        = "transactions aborted"
 	txnsTimedOut       = "transactions timed out"
 	txnsInherited      = "leaders elected with open transactions"
@@ -190,7 +191,7 @@ const (
 var txnVerdicts = [...]string{txnrules.Committed: txnsCommitted, txnrules.Aborted: txnsAborted, txnrules.TimedOut: txnsTimedOut}
 
 var txnSituations = []string{
-	txnsCommitted, txnsAborted, txnsTimedOut, txnsInherited, txnsInstalled, txnRecordsLost, txnDeposedAsked,
+	gapsChecked, txnsCommitted, txnsAborted, txnsTimedOut, txnsInherited, txnsInstalled, txnRecordsLost, txnDeposedAsked,
 	txnWaitsEnded, txnEndsRefused, txnZombiesFenced, txnEpochsExhausted, txnIDsExpired, txnJoinsOvertaken, txnJoinsOutlived,
 	txnMarkersRepeated, txnMarkersLate, txnMarkersFetched, txnOrphansAborted, txnBeginsDeleted, txnRepeatsRejected,
 	txnBatchesStrayed, txnFramesRead, txnFollowerReads, txnTargetsHeld,

@@ -69,7 +69,7 @@ type Swarm struct {
 	Producers, Anonymous   int // idempotent and other producers per partition
 	// rules version that the last partition switches to, or 0
 	Rules                           uint16
-	Upgrade                         time.Duration // node n may use dedupe.Rules2 from n times this on; 0 for a new cluster
+	Upgrade                         time.Duration // node n may use the newest rules from n times this on; 0 for a new cluster
 	Wrap                            bool          // producers start just below the sequence wrap
 	Untimed                         bool          // batches have no timestamps, and only the retention time deletes them
 	Think                           time.Duration // mean time between two actions of a client
@@ -214,7 +214,7 @@ func (d drawer) faults(s *Swarm) {
 	}
 	s.Wrap = d.IntN(4) == 0
 	if d.IntN(8) == 0 {
-		s.Rules = dedupe.Rules2 + uint16(d.IntN(2))
+		s.Rules = dedupe.RulesVersion + uint16(d.IntN(2))
 	}
 	if d.IntN(4) == 0 {
 		s.Flush *= 20
