@@ -86,7 +86,7 @@ func TestResumeNeverSkipsRecords(t *testing.T) {
 		"below the log start":           {at{Epoch: 2, Offset: 9}, &at{Epoch: 2, Offset: 50}, logStart},
 		"past the log end":              {at{Epoch: noEpoch, Offset: 111}, nil, logStart},
 	} {
-		got, reason := resumeAt(c.committed, c.epochEnd, log)
+		got, reason := resumeAt(c.committed, bounds{log: log, start: adminclient.Start{Offset: log.begin}, epochEnd: c.epochEnd})
 		if got != c.want || (reason != "") != (c.want != c.committed) {
 			t.Errorf("%s: resumes at %v (%q), want %v", name, got, reason, c.want)
 		}

@@ -77,9 +77,10 @@ func chosenPartitions(topics kadm.TopicDetails, numbers []int32) ([]topicPartiti
 // bounds holds the offsets of a partition that decide where to start and stop.
 type bounds struct {
 	log      span
-	from     int64            // first offset at or after Range.From
-	end      int64            // the log end, the last stable offset, or the offset of Range.Until
-	epochEnd *kgo.EpochOffset // where the epoch of the committed offset ends; nil if there is none
+	start    adminclient.Start // has the gaps around log.begin
+	from     int64             // first offset at or after Range.From
+	end      int64             // the log end, the last stable offset, or the offset of Range.Until
+	epochEnd *kgo.EpochOffset  // where the epoch of the committed offset ends; nil if there is none
 }
 
 // listBounds returns the bounds of every partition or an error, because reading only some of them
@@ -95,7 +96,7 @@ func (c *consumer) listBounds(ctx context.Context, l *adminclient.Leaders, parti
 		}
 		return l.Offsets(ctx, partitions, max(t.UnixMilli(), 0))
 	}
-	begins, ends := l.Offsets(ctx, partitions, adminclient.LogStart), l.EpochOffsets(ctx, partitions, adminclient.LogEnd)
+	begins, ends := l.Starts(ctx, partitions), l.EpochOffsets(ctx, partitions, adminclient.LogEnd)
 	var stable adminclient.Results[topicPartition, int64] // read after ends, so only a transaction keeps it lower
 	if c.o.committedOnly() {
 		stable = l.Offsets(ctx, slices.DeleteFunc(slices.Clone(partitions), func(at topicPartition) bool { return ends[at].Err != nil }), adminclient.LastStable)
@@ -112,7 +113,7 @@ func (c *consumer) listBounds(ctx context.Context, l *adminclient.Leaders, parti
 	all := make(map[topicPartition]bounds, len(partitions))
 	for _, at := range partitions {
 		missing.Add(cmp.Or(begins[at].Err, ends[at].Err, stable[at].Err, from[at].Err, until[at].Err), "list offsets of %v", at)
-		log := span{begins[at].Value, ends[at].Value.Offset, ends[at].Value.Epoch}
+		log := span{begins[at].Value.Offset, ends[at].Value.Offset, ends[at].Value.Epoch}
 		orLogEnd := func(offsets adminclient.Results[topicPartition, int64]) int64 {
 			if offset := offsets.Known(at); offset != nil && *offset >= 0 {
 				return *offset
@@ -126,7 +127,7 @@ func (c *consumer) listBounds(ctx context.Context, l *adminclient.Leaders, parti
 				c.reporter.Printf("%s", adminclient.DescribeHold(at, held))
 			}
 		}
-		all[at] = bounds{log, orLogEnd(from), max(end, log.begin), epochEnds[at]}
+		all[at] = bounds{log: log, start: begins[at].Value, from: orLogEnd(from), end: max(end, log.begin), epochEnd: epochEnds[at]}
 	}
 	return all, missing.Err()
 }
@@ -154,7 +155,7 @@ func (c *consumer) startOffsets(ctx context.Context, l *adminclient.Leaders, par
 		commit, resumed := committed[partition]
 		if resumed {
 			var reason string
-			if start, reason = resumeAt(commit, b.epochEnd, b.log); reason != "" {
+			if start, reason = resumeAt(commit, b); reason != "" {
 				c.reporter.Printf("%v: committed offset %d of group %s %s; resuming at offset %d",
 					partition, commit.Offset, c.o.Group, reason, start.Offset)
 			}
@@ -226,9 +227,10 @@ func fetchEpochEnds(ctx context.Context, c *cmdutil.Connection, committed map[to
 }
 
 // resumeAt returns where a group continues in a partition, and the reason if that is not the
-// committed offset. epochEnd is nil if the commit has no leader epoch. When the log does not match
-// the commit, resumeAt repeats records rather than skip any.
-func resumeAt(committed kgo.EpochOffset, epochEnd *kgo.EpochOffset, log span) (at kgo.EpochOffset, reason string) {
+// committed offset and records are repeated or lost. When the log does not match the commit, resumeAt
+// repeats records rather than skip any.
+func resumeAt(committed kgo.EpochOffset, b bounds) (at kgo.EpochOffset, reason string) {
+	log, epochEnd := b.log, b.epochEnd
 	at, logStart := committed, kgo.EpochOffset{Epoch: noEpoch, Offset: log.begin}
 	switch {
 	case epochEnd == nil:
@@ -238,6 +240,8 @@ func resumeAt(committed kgo.EpochOffset, epochEnd *kgo.EpochOffset, log span) (a
 		at, reason = *epochEnd, "is past a log truncation"
 	}
 	switch {
+	case at.Offset < log.begin && b.start.Missed(at.Offset) == 0:
+		return logStart, reason
 	case at.Offset < log.begin:
 		return logStart, "is below the log start, so unread records were deleted"
 	case at.Offset > log.end:

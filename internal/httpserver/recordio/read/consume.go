@@ -250,12 +250,29 @@ func (c *consumer) resetOutside(ctx context.Context, spans []*scan.Span) (moved 
 			outside = append(outside, sp.Partition)
 		}
 	}
-	starts := c.bounds(ctx, outside, adminclient.LogStart)
+	if len(outside) == 0 {
+		return nil, nil
+	}
+
+	l := c.Leaders()
+	l.SkipLeaderless = true
+	starts := l.Starts(ctx, adminclient.PartitionsOf(c.Metadata.Name, outside))
 	for _, sp := range spans {
-		start, ok := starts[sp.Partition]
+		found, ok := starts[adminclient.TopicPartition{Topic: c.Metadata.Name, Partition: sp.Partition}]
 		if !ok {
 			continue
 		}
+		if found.Err != nil {
+			sp.Err = found.Err
+			continue
+		}
+
+		start := found.Value.Offset
+		if sp.Next < start && found.Value.Missed(sp.Next) == 0 { // only markers or gaps were deleted
+			sp.Next, sp.Err, moved = start, nil, append(moved, sp)
+			continue
+		}
+
 		problem := fmt.Sprintf("offset %d of partition %d is beyond the end of the log", sp.Next, sp.Partition)
 		if sp.Next < start {
 			problem = fmt.Sprintf("offsets %d to %d of partition %d were deleted before the group read them",
