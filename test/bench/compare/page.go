@@ -18,10 +18,13 @@ const evidencePage, designPage = "evidence.md", "design/benchmarks.md"
 // pages holds the generated parts of each page, by the names in their markers.
 var pages = map[string]map[string]func(results) string{
 	evidencePage: {
-		"produce": produceTable, "delays": delayTable, "losses": lossTable, "resources": resourceTable,
+		"produce": produceTable, "losses": lossTable, "resources": resourceTable,
 		"three-nodes": threeNodeTable, "scopes": scopeTable, "hardware": hardware,
 	},
-	designPage: {"costs": costTable, "references": referenceTable, "paths": pathTable, "scaling": scalingTable},
+	designPage: {
+		"delays": delayTable, "targets": targetTable, "costs": costTable, "references": referenceTable,
+		"paths": pathTable, "scaling": scalingTable, "runs": runList,
+	},
 }
 
 // markers returns the lines around a generated part.
@@ -127,9 +130,9 @@ func threeNodeTable(saved results) string {
 		for _, subject := range []string{oncemq, kafka, bareWAL} {
 			cells = append(cells, cell(res.Values, subject, cpuPerRecord))
 		}
-		lines = append(lines, append(cells, number(t.figure(res.Values)), targetCell(res, t.unit, t)))
+		lines = append(lines, append(cells, number(t.figure(res.Values))))
 	}
-	return table([]string{"Load", oncemq, kafka, "Bare WAL", "OnceMQ ÷ Kafka", "Target"}, lines)
+	return table([]string{"Load", oncemq, kafka, "Bare WAL", "OnceMQ ÷ Kafka"}, lines)
 }
 
 func costTable(saved results) string {
@@ -168,7 +171,7 @@ func delayTable(saved results) string {
 		title := res.label(r.title)
 		for _, t := range r.targets {
 			measured, _ := t.judge(res)
-			lines, title = append(lines, []string{title, t.name, measured, targetCell(res, t.unit, t)}), ""
+			lines, title = append(lines, []string{title, t.name, measured, targetCell(res, t)}), ""
 		}
 		for _, measure := range r.published {
 			for _, subject := range slices.Sorted(maps.Keys(res.Values)) {
@@ -179,20 +182,26 @@ func delayTable(saved results) string {
 	return table([]string{"Delay", "Load", "Result", "Target"}, lines)
 }
 
-// targetCell has the bound of the targets with the given unit, which they must share, and says
-// whether any of them is missed.
-func targetCell(res result, unit string, targets ...target) string {
-	bound := "–"
-	for _, t := range targets {
-		if t.unit != unit {
-			continue
-		}
-		bound = strings.TrimSuffix(t.bound(), " "+unit)
-		if _, verdict := t.judge(res); verdict == missed {
-			return bound + ", missed"
-		}
+// targetCell has the bound of a target, and says whether it is missed.
+func targetCell(res result, t target) string {
+	bound := strings.TrimSuffix(t.bound(), " "+t.unit)
+	if _, verdict := t.judge(res); verdict == missed {
+		return bound + ", missed"
 	}
 	return bound
+}
+
+// targetTable judges the figures of threeNodeTable and scopeTable, which users read without targets.
+func targetTable(saved results) string {
+	var lines [][]string
+	for _, r := range rowsOf(threeNodes, scopes) {
+		res := saved[r.name]
+		title := res.label(r.title)
+		for _, t := range r.targets {
+			lines, title = append(lines, []string{title, t.name + ", " + t.unit, targetCell(res, t)}), ""
+		}
+	}
+	return table([]string{"Load", "Measure", "Target"}, lines)
 }
 
 // scopeTable has a line for each published measure, also before it is measured.
@@ -206,11 +215,11 @@ func scopeTable(saved results) string {
 			for _, subject := range scopeSubjects {
 				cells = append(cells, cell(res.Values, subject, measure))
 			}
-			lines, title = append(lines, append(cells, targetCell(res, measure, r.targets...))), ""
+			lines, title = append(lines, cells), ""
 		}
 	}
 	return table([]string{"Load", "Measure", "No keys", "Partition scope", "Partition scope, one leader", "`--idempotency-keys`",
-		"Topic scope, spread", "Target"}, lines)
+		"Topic scope, spread"}, lines)
 }
 
 // lossTable has the worst ratio of each measure in which either configuration of Kafka is better.
@@ -256,8 +265,17 @@ func scalingTable(saved results) string {
 	return table(header, lines)
 }
 
-// hardware lists the rows by how they were measured, since the pages can combine several runs.
+// hardware lists the machines on which the rows were measured.
 func hardware(saved results) string {
+	machines := make(map[string]bool)
+	for _, res := range saved {
+		machines["- "+res.Conditions.Machine+"\n"] = true
+	}
+	return strings.Join(slices.Sorted(maps.Keys(machines)), "")
+}
+
+// runList lists the rows by how they were measured, since the pages can combine several runs.
+func runList(saved results) string {
 	groups := make(map[string][]string)
 	stolen := make(map[string]int)
 	for _, r := range rows() {

@@ -118,19 +118,20 @@ func TestDelayTableCountsInMeasuredDelays(t *testing.T) {
 		"(RUN FAILED) | 200 records/s, 6 partitions | 1.50 syncs | ≤ 1.35 |")
 }
 
-func TestScopeTableJudgesOnlyWhatHasATarget(t *testing.T) {
-	wantLines(t, scopeTable(results{
+func TestScopeTableLeavesItsTargetsToTheDesignPage(t *testing.T) {
+	saved := results{
 		"scope-6": {Values: values{
 			partitionScope: {throughput: {50}}, topicScope: {throughput: {45}, ofPartitionScope: {0.9}},
 			spreadScope: {throughput: {25}, ofPartitionScope: {0.5}},
 		}},
 		"scope-32":       {Values: values{topicScope: {ofPartitionScope: {0.7}}}},
 		"scope-failover": {Values: values{topicScope: {"ms after a kill": {10}}, spreadScope: {"ms after a kill": {101}}}},
-	}),
-		"| flat out, 6 partitions | MiB/s | – | 50.0 | – | 45.0 | 25.0 | – |\n|  | × partition scope | – | – | – | 0.900 | 0.500 | ≥ 0.85 |",
-		"| 0.700 | – | ≥ 0.75, missed |",
-		"| flat out, 100 partitions | MiB/s | – | – | – | – | – | – |",
-		"| ms after a kill | – | – | – | 10.0 | 101 | ≤ 100, missed |")
+	}
+	wantLines(t, scopeTable(saved),
+		"| flat out, 6 partitions | MiB/s | – | 50.0 | – | 45.0 | 25.0 |\n|  | × partition scope | – | – | – | 0.900 | 0.500 |\n",
+		"| flat out, 100 partitions | MiB/s | – | – | – | – | – |\n",
+		"| ms after a kill | – | – | – | 10.0 | 101 |\n")
+	wantLines(t, targetTable(saved), "| ≥ 0.85 |", "| ≥ 0.75, missed |", "| ≤ 100, missed |")
 }
 
 func TestThreeNodeTableCountsNeitherCompilersNorSlowRuns(t *testing.T) {
@@ -142,7 +143,7 @@ func TestThreeNodeTableCountsNeitherCompilersNorSlowRuns(t *testing.T) {
 	v.add(oncemq, run(940, 100*time.Millisecond, 0))
 	v.add(kafka, run(990, 900*time.Millisecond, 400*time.Millisecond))
 	v.add(bareWAL, run(500, 100*time.Millisecond, 0))
-	wantLines(t, threeNodeTable(results{"three-latency": {Values: v}}), "| 1,000 records/s, 6 partitions | 300 | 500 | – | 0.600 | ≤ 0.5, missed |")
+	wantLines(t, threeNodeTable(results{"three-latency": {Values: v}}), "| 1,000 records/s, 6 partitions | 300 | 500 | – | 0.600 |\n")
 }
 
 func TestOneRecordFasterThanTheDelayFailsTheRun(t *testing.T) {
