@@ -76,8 +76,8 @@ func shellExamples(t *testing.T, markdown string) []shellExample {
 			examples = append(examples, shellExample{script: body})
 		case language == "text" && i > 0 && blocks[i-1][1] == "sh":
 			examples[len(examples)-1].output = body
-		case language != "java" && language != "promql":
-			t.Fatalf("got this block, want sh, text after sh, java or promql:\n%s", block[0])
+		case language != "java" && language != "promql" && language != "python":
+			t.Fatalf("got this block, want sh, text after sh, java, python or promql:\n%s", block[0])
 		}
 	}
 	if len(examples) == 0 || strings.Count(markdown, "```")+strings.Count(markdown, "~~~") != 2*len(blocks) {

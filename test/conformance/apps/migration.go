@@ -273,8 +273,12 @@ func (m *migration) cutOver(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := output(ctx, "bash", "-ec", `oncemq() { "$0" "$@"; }; `+strings.Join(commands, ""), m.f.binary); err != nil {
+	printed, err := output(ctx, "bash", "-ec", `oncemq() { "$0" "$@"; }; `+strings.Join(commands, ""), m.f.binary)
+	if err != nil {
 		return err
+	}
+	if !slices.Contains(strings.Split(printed, "\n"), "same") {
+		return fmt.Errorf("%w: the manual's check finds different last records:\n%s", errWrongResult, printed)
 	}
 	return m.mirror.kill()
 }

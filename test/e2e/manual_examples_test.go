@@ -1,0 +1,141 @@
+//go:build integration
+
+package e2e
+
+import (
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+)
+
+// firstBlock returns a page's first code block in a language.
+func firstBlock(t *testing.T, page, language string) string {
+	t.Helper()
+	block := regexp.MustCompile("(?s)```" + language + "\n(.*?)```").FindStringSubmatch(readPage(t, page))
+	if block == nil {
+		t.Fatalf("%s has no %s block", page, language)
+	}
+	return block[1]
+}
+
+// The manual's Python programs run as they are printed, with confluent-kafka from PyPI.
+func TestManualPythonExamples(t *testing.T) {
+	t.Parallel()
+	environment := t.TempDir()
+	python := filepath.Join(environment, "bin", "python")
+	for _, command := range [][]string{
+		{"python3", "-m", "venv", environment},
+		{python, "-m", "pip", "install", "-q", "--no-compile", "--require-hashes", "-r", "../conformance/python/requirements.txt"},
+	} {
+		if out, err := exec.CommandContext(t.Context(), command[0], command[1:]...).CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v\n%s", command, err, out)
+		}
+	}
+
+	b := ownBroker(t, brokerproc.Config{
+		Data: t.TempDir() + "/data",
+		Set:  append([]string{"auto.create.topics.enable=false", "transaction.state.log.num.partitions=1"}, quickGroups...),
+	})
+	mustRun(t, b, "", "transaction", "enable")
+	mustRun(t, b, "", "topic", "create", "receipts")
+	mustRun(t, b, "", "topic", "create", "payments", "-p", "3", "--idempotency-keys", "--config", "dedup.conflict=reject")
+	program := func(page string, replacements ...string) *exec.Cmd {
+		replacer := strings.NewReplacer(append(replacements, "localhost:9092", b.Addr())...)
+		return exec.CommandContext(t.Context(), python, "-c", replacer.Replace(firstBlock(t, page, "python")))
+	}
+
+	// A payment that is sent twice is stored once, and a rejected one raises an exception.
+	for range 2 {
+		if out, err := program("docs/duplicates.md").CombinedOutput(); err != nil {
+			t.Fatalf("payment: %v\n%s", err, out)
+		}
+	}
+	if out, err := program("docs/duplicates.md", "40.00", "99.00").CombinedOutput(); err == nil || !strings.Contains(string(out), "INVALID_RECORD") {
+		t.Errorf("conflicting payment: error %v, want INVALID_RECORD\n%s", err, out)
+	}
+	if got := mustRun(t, b, "", "consume", "payments", "-e", "-f", `%k %s %h\n`); got != "customer-7 40.00 idempotency-key=invoice-1\n" {
+		t.Fatalf("payments:\n%s", got)
+	}
+
+	checkReceipts(t, b, program)
+}
+
+// checkReceipts kills the consume-transform-produce loop between each two steps of a transaction,
+// and expects one receipt for each payment.
+func checkReceipts(t *testing.T, b *brokerproc.Broker, program func(page string, replacements ...string) *exec.Cmd) {
+	want := []string{"paid 40.00\n"}
+	for i := range 10 {
+		mustRun(t, b, fmt.Sprintln(i), "produce", "payments", "-H", fmt.Sprint("idempotency-key=", i))
+		want = append(want, fmt.Sprintln("paid", i))
+	}
+	slices.Sort(want)
+
+	const kill = "producer.flush(); import os; os.kill(os.getpid(), 9)"
+	for _, step := range [][]string{
+		{"position = ", kill + "; position = "},
+		{"producer.commit_transaction()", kill},
+		{"producer.commit_transaction()", "producer.commit_transaction(); " + kill},
+	} {
+		if out, err := program("docs/clients.md", step...).CombinedOutput(); err == nil || err.Error() != "signal: killed" {
+			t.Fatalf("loop with %q: error %v, want a kill\n%s", step[1], err, out)
+		}
+	}
+
+	loop := program("docs/clients.md")
+	loop.Stderr = t.Output()
+	if err := loop.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		_ = loop.Process.Kill()
+		_ = loop.Wait()
+	}()
+
+	// The receipts are complete only when the group has nothing left to process.
+	eventually(t, func() (bool, string) {
+		receipts := mustRun(t, b, "", "consume", "receipts", "-e", "--isolation-level", "read_committed")
+		group := mustRun(t, b, "", "group", "describe", "receipts")
+		return strings.Contains(group, "lag 0") && slices.Equal(slices.Sorted(strings.Lines(receipts)), want), group + receipts
+	})
+	if got := strings.Count(mustRun(t, b, "", "consume", "receipts", "-e"), "\n"); got != len(want)+2 {
+		t.Errorf("%d receipts with the aborted ones, want %d", got, len(want)+2)
+	}
+}
+
+// The check before a cut-over passes only if it has read the same records from both clusters.
+func TestManualComparisonOfLastRecords(t *testing.T) {
+	t.Parallel()
+	old := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
+	mirror := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
+	script := strings.NewReplacer("old-1:9092", old.Addr(), "new-1:9092", mirror.Addr()).Replace(firstBlock(t, "docs/from-kafka.md", "bash"))
+	expect := func(situation string, same bool) {
+		t.Helper()
+		out, err := pageShell(t, t.TempDir(), script).Output()
+		if (string(out) == "same\n") != same || (err == nil) != same {
+			t.Errorf("%s: output %q and error %v, want the same records: %t", situation, out, err, same)
+		}
+	}
+
+	const record = `{"payload":"40.00","ts":1000}` + "\n"
+	expect("without the topic", false)
+	for _, b := range []*brokerproc.Broker{old, mirror} {
+		mustRun(t, b, "", "topic", "create", "payments", "--config", "retention.ms=-1")
+	}
+	mustRun(t, old, record, "produce", "payments", "--json")
+	expect("before the copy", false)
+	mustRun(t, mirror, record, "produce", "payments", "--json")
+	expect("after the copy", true)
+
+	for _, b := range []*brokerproc.Broker{old, mirror} {
+		mustRun(t, b, "", "acl", "mode", "audit")
+		mustRun(t, b, "", "acl", "allow", "ANONYMOUS", "--operation", "all", "--cluster")
+		mustRun(t, b, "", "acl", "mode", "enforce")
+	}
+	expect("when both clusters deny the read", false)
+}
