@@ -93,12 +93,14 @@ func (s *selector) examine(ctx context.Context, r *kgo.Record) (examined, error)
 
 // try is one attempt of examine. An unavailable registry takes precedence over other errors.
 func (s *selector) try(ctx context.Context, r *kgo.Record) (e examined, err error) {
+	s.record = r
 	if e.matches, err = s.match(ctx, r); !e.matches || s.decoder == nil {
 		return e, err
 	}
+	encoded := schemaregistry.NewRecord(r.Topic, r.Key, r.Value, s.headers)
 	var keyErr, valueErr error
-	e.key, keyErr = recordjson.Decode(ctx, s.decoder, r.Key)
-	e.value, valueErr = recordjson.Decode(ctx, s.decoder, r.Value)
+	e.key, keyErr = recordjson.Decode(ctx, s.decoder, encoded.Key)
+	e.value, valueErr = recordjson.Decode(ctx, s.decoder, encoded.Value)
 	switch {
 	case valueErr != nil && !errors.Is(keyErr, schemaregistry.ErrUnavailable):
 		return e, fmt.Errorf("decode value: %w", valueErr)
@@ -112,8 +114,7 @@ func (s *selector) match(ctx context.Context, r *kgo.Record) (bool, error) {
 	if s.filter == nil {
 		return true, nil
 	}
-	s.record = r
-	matches, err := s.filter.Match(ctx, r.Key, r.Value, s.headers)
+	matches, err := s.filter.Match(ctx, recordfilter.Record{Topic: r.Topic, Key: r.Key, Value: r.Value, Headers: s.headers})
 	if !errors.Is(err, recordfilter.ErrNoDecoder) {
 		return matches, err
 	}

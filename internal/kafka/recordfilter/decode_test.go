@@ -11,11 +11,11 @@ import (
 )
 
 func TestWireFormatIsMatchedAsDecoded(t *testing.T) {
-	const stringID, longID, forbiddenID = 4, 5, 6
+	const stringID, longID, failingID = 4, 5, 6
 	frame := func(id int32, payload string) string { return string(fakeregistry.Frame(id, []byte(payload))) }
 	// In Avro, the amount is the byte "9".
 	paid := fakeregistry.Payment{ID: "p-1", Customer: 7, Amount: -29, Note: "say \"hi\"\n"}
-	avro, binary, forbidden := string(paid.Avro()), frame(fakeregistry.UnknownID, "abc"), frame(forbiddenID, "abc")
+	avro, binary, failing := string(paid.Avro()), frame(fakeregistry.UnknownID, "abc"), frame(failingID, "abc")
 	unknownSchema, unavailable := schemaregistry.ErrUnknownSchema, schemaregistry.ErrUnavailable
 	customer7 := []string{"customer.id=7"}
 	for name, c := range map[string]struct {
@@ -43,7 +43,7 @@ func TestWireFormatIsMatchedAsDecoded(t *testing.T) {
 		"excluded by a decoded key": {Spec{Key: new("8"), Fields: customer7}, frame(longID, "\x0e"), avro, false, nil, 1},
 		"text in a plain key":       {Spec{Text: "k"}, "k", avro, true, nil, 0},
 		"no condition on the key":   {Spec{Fields: customer7}, binary, avro, true, nil, 1},
-		"small integer key":         {Spec{Text: "x"}, "\x00\x00\x00\x00\x00\x00\x00\x07", "", false, nil, 0},
+		"small integer key":         {Spec{Text: "x"}, "\x00\x00\x00\x00\x00\x00\x00\x07", "", false, nil, 1},
 
 		"binary key as stored":      {Spec{Key: &binary}, binary, "", true, nil, 0},
 		"binary with the text":      {Spec{Text: "abc"}, "k", binary, true, nil, 1},
@@ -52,8 +52,8 @@ func TestWireFormatIsMatchedAsDecoded(t *testing.T) {
 		"binary key, text in value": {Spec{Text: "p-1"}, binary, avro, true, nil, 2},
 		"binary key, text nowhere":  {Spec{Text: "x"}, binary, avro, false, unknownSchema, 2},
 		"binary key, wrong field":   {Spec{Key: new("k"), Fields: []string{"id=x"}}, binary, avro, false, nil, 2},
-		"unavailable for the key":   {Spec{Text: "x"}, forbidden, binary, false, unavailable, 2},
-		"unavailable for the value": {Spec{Text: "x"}, binary, forbidden, false, unavailable, 2},
+		"unavailable for the key":   {Spec{Text: "x"}, failing, binary, false, unavailable, 1},
+		"unavailable for the value": {Spec{Text: "x"}, binary, failing, false, unavailable, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			registry, front := fakeregistry.New(), fakeregistry.New()
@@ -61,7 +61,7 @@ func TestWireFormatIsMatchedAsDecoded(t *testing.T) {
 			registry.Register("long", fakeregistry.Schema{Text: `"long"`})
 			front.Intercept(func(w http.ResponseWriter, r *http.Request) {
 				if r.URL.Path == "/schemas/ids/6" {
-					w.WriteHeader(http.StatusForbidden)
+					w.WriteHeader(http.StatusServiceUnavailable)
 				} else {
 					registry.ServeHTTP(w, r)
 				}
@@ -75,7 +75,7 @@ func TestWireFormatIsMatchedAsDecoded(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			got, err := f.Match(t.Context(), []byte(c.key), []byte(c.value), nil)
+			got, err := f.Match(t.Context(), Record{Key: []byte(c.key), Value: []byte(c.value)})
 			if got != c.want || !errors.Is(err, c.err) || front.Requests() != c.lookups {
 				t.Errorf("Match = %v, %v after %d lookups; want %v, %v after %d", got, err, front.Requests(), c.want, c.err, c.lookups)
 			}
@@ -90,12 +90,12 @@ func TestLateSchemaOfTheKeyTakesPrecedence(t *testing.T) {
 	decoder, _ := schemaregistry.New(schemaregistry.Config{URL: "http://registry.invalid", Transport: registry})
 	defer decoder.Close()
 	corrupt := fakeregistry.Frame(fakeregistry.AvroID, nil)
-	decoder.Decode(t.Context(), corrupt) // caches the schema
+	decoder.Decode(t.Context(), schemaregistry.NewRecord("", nil, corrupt, nil).Value) // caches the schema
 	registry.Intercept(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	f, _ := New(Spec{Text: "x"}, decoder)
-	if _, err := f.Match(ctx, fakeregistry.Payment{ID: "x"}.Protobuf(), corrupt, nil); !errors.Is(err, context.Canceled) {
+	if _, err := f.Match(ctx, Record{Key: fakeregistry.Payment{ID: "x"}.Protobuf(), Value: corrupt}); !errors.Is(err, context.Canceled) {
 		t.Errorf("got the error %v, want that of the context", err)
 	}
 }
@@ -117,7 +117,7 @@ func TestWireFormatWithoutADecoderIsNoMismatch(t *testing.T) {
 		"big-endian long":         {Spec{Text: "x"}, "k", "\x00\x00\x00\x00\x01\x02\x03\x04", false, nil},
 		"other binary data":       {Spec{Text: "x"}, "k", "\x00\x41\x42\x43\x44\x45", false, nil},
 	} {
-		if got, err := mustNew(t, c.spec).Match(t.Context(), []byte(c.key), []byte(c.value), nil); got != c.want || !errors.Is(err, c.err) {
+		if got, err := mustNew(t, c.spec).Match(t.Context(), Record{Key: []byte(c.key), Value: []byte(c.value)}); got != c.want || !errors.Is(err, c.err) {
 			t.Errorf("%s: Match = %v, %v; want %v, %v", name, got, err, c.want, c.err)
 		}
 	}

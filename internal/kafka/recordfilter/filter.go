@@ -96,32 +96,40 @@ func New(spec Spec, decoder *schemaregistry.Decoder) (*Filter, error) {
 	return &Filter{spec: spec, text: newNeedle(spec.Text), decoder: decoder}, nil
 }
 
-// Match reports whether a record satisfies all conditions. headers may be nil.
+// Record is what a filter examines.
+type Record struct {
+	Topic      string
+	Key, Value []byte
+	Headers    iter.Seq2[[]byte, []byte] // may be nil
+}
+
+// Match reports whether a record satisfies all conditions.
 //
 // An error means that the record could not be examined, and may match: its key or value could not
 // be decoded, or is JSON that is nested too deeply. It is ErrNoDecoder or wraps the decoder's
 // errors, such as schemaregistry.ErrUnavailable.
-func (f *Filter) Match(ctx context.Context, key, value []byte, headers iter.Seq2[[]byte, []byte]) (bool, error) {
+func (f *Filter) Match(ctx context.Context, r Record) (bool, error) {
 	m := matchers.Get().(*matcher)
-	m.filter, m.key, m.value = f, f.newPart(key), f.newPart(value)
+	m.filter, m.stored = f, schemaregistry.NewRecord(r.Topic, r.Key, r.Value, nil)
 	result := no
-	if m.scanHeaders(headers) {
+	if m.scanHeaders(r.Headers) {
+		m.key, m.value = f.newPart(m.stored.Key), f.newPart(m.stored.Value)
 		result = m.evaluate()
 	}
 	// The key goes first: it is small, and may save decoding the value.
 	if result == unknown && m.key.encoded && (f.spec.Key != nil || !m.textSeen) {
-		m.key.decode(ctx, f.decoder, "key")
+		m.key.decode(ctx, f.decoder, m.stored.Key, "key")
 		result = m.evaluate()
 	}
 	if result == unknown && m.value.encoded && (len(f.spec.Fields) > 0 || !m.textSeen) {
-		m.value.decode(ctx, f.decoder, "value")
+		m.value.decode(ctx, f.decoder, m.stored.Value, "value")
 		result = m.evaluate()
 	}
 	var err error
 	if result == unknown {
 		err = m.failure()
 	}
-	m.filter, m.key, m.value = nil, part{}, part{}
+	m.filter, m.stored, m.key, m.value = nil, schemaregistry.Record{}, part{}, part{}
 	matchers.Put(m)
 	return result == yes, err
 }
@@ -152,22 +160,23 @@ type part struct {
 	err     error // why data could not be examined
 }
 
-func (f *Filter) newPart(data []byte) part {
-	id, framed := schemaregistry.SchemaID(data)
-	if framed && f.decoder == nil && schemaregistry.LikelyFramed(id, data) {
-		return part{data: data, err: ErrNoDecoder}
+func (f *Filter) newPart(stored schemaregistry.Data) part {
+	p := part{data: stored.Bytes, encoded: f.decoder.Handles(stored)}
+	if !p.encoded && stored.LikelyFramed() && !stored.IsJSONObject() {
+		p.err = ErrNoDecoder
 	}
-	return part{data: data, encoded: framed && f.decoder != nil}
+	return p
 }
 
-func (p *part) decode(ctx context.Context, decoder *schemaregistry.Decoder, name string) {
+func (p *part) decode(ctx context.Context, decoder *schemaregistry.Decoder, stored schemaregistry.Data, name string) {
 	p.encoded = false
-	decoded, err := decoder.Decode(ctx, p.data)
-	if err != nil {
+	decoded, err := decoder.Decode(ctx, stored)
+	switch {
+	case decoded != nil:
+		p.data, p.decoded = decoded.JSON, true
+	case err != nil && !stored.IsJSONObject(): // with its schema in a header, JSON is stored as it is
 		p.err = fmt.Errorf("decode %s: %w", name, err)
 		p.pending = errors.Is(err, schemaregistry.ErrUnavailable) || errors.Is(err, ctx.Err())
-	} else if decoded != nil {
-		p.data, p.decoded = decoded.JSON, true
 	}
 }
 
@@ -183,6 +192,7 @@ func (p *part) miss() verdict {
 // iterator moves to the heap with all that it refers to.
 type matcher struct {
 	filter      *Filter
+	stored      schemaregistry.Record
 	key, value  part
 	headersSeen uint64 // bit i: Spec.Headers[i] holds
 	textSeen    bool
@@ -200,13 +210,14 @@ var matchers = sync.Pool{New: func() any {
 func (m *matcher) scanHeaders(headers iter.Seq2[[]byte, []byte]) bool {
 	spec := &m.filter.spec
 	m.headersSeen, m.textSeen = 0, spec.Text == ""
-	if headers != nil && (len(spec.Headers) > 0 || !m.textSeen) {
+	if headers != nil {
 		headers(m.visit)
 	}
 	return m.headersSeen == 1<<len(spec.Headers)-1
 }
 
 func (m *matcher) visitHeader(name, value []byte) bool {
+	m.stored.ReadHeader(name, value)
 	for i, condition := range m.filter.spec.Headers {
 		rest, ok := cutPrefix(condition, name)
 		if ok && (rest == "" || rest[0] == '=' && value != nil && rest[1:] == string(value)) {

@@ -69,7 +69,7 @@ func TestKeysHeadersAndText(t *testing.T) {
 		{Spec{Key: new("k"), Headers: []string{"trace"}, Text: "x", Fields: []string{"a=1", "b=y"}}, "k", `{"a":1,"b":"x"}`, false},
 		{Spec{Text: "y", Fields: []string{"a=1"}}, "k", `{"a":1}`, false},
 	} {
-		if got, err := mustNew(t, c.spec).Match(t.Context(), orNull(c.key), orNull(c.value), headers); got != c.want || err != nil {
+		if got, err := mustNew(t, c.spec).Match(t.Context(), Record{Key: orNull(c.key), Value: orNull(c.value), Headers: headers}); got != c.want || err != nil {
 			t.Errorf("%+v with key %q and value %q = %v, %v; want %v", c.spec, c.key, c.value, got, err, c.want)
 		}
 	}
@@ -106,7 +106,7 @@ func TestMatchDoesNotAllocate(t *testing.T) {
 	fewest := 1.0
 	for range 50 {
 		fewest = min(fewest, testing.AllocsPerRun(1, func() {
-			if ok, err := f.Match(ctx, key, value, headers); !ok {
+			if ok, err := f.Match(ctx, Record{Key: key, Value: value, Headers: headers}); !ok {
 				t.Fatalf("Match = false, %v", err)
 			}
 		}))
@@ -137,7 +137,7 @@ func BenchmarkMatch(b *testing.B) {
 	}{{"text", Spec{Text: "customer-7"}}, {"key", Spec{Key: new("pay-7")}}, {"field", Spec{Fields: []string{"customer.id=7"}}}} {
 		f, ctx := mustNew(b, c.spec), b.Context()
 		run(c.name, func() bool {
-			ok, _ := f.Match(ctx, key, value, headers)
+			ok, _ := f.Match(ctx, Record{Key: key, Value: value, Headers: headers})
 			return ok
 		})
 	}

@@ -37,7 +37,7 @@ func TestFieldMatches(t *testing.T) {
 	} {
 		for want, values := range map[bool][]string{true: c.hit, false: c.not} {
 			for _, value := range values {
-				if got, err := mustNew(t, Spec{Fields: []string{c.field}}).Match(t.Context(), nil, []byte(value), nil); got != want || err != nil {
+				if got, err := mustNew(t, Spec{Fields: []string{c.field}}).Match(t.Context(), Record{Value: []byte(value)}); got != want || err != nil {
 					t.Errorf("%s in %q = %v, %v; want %v", c.field, value, got, err, want)
 				}
 			}
@@ -50,11 +50,11 @@ func TestDeepJSONIsNotExamined(t *testing.T) {
 	nested := func(depth int) []byte {
 		return []byte(strings.Repeat("[", depth-1) + `{"id":7}` + strings.Repeat("]", depth-1))
 	}
-	if got, err := f.Match(t.Context(), nil, nested(depthMax), nil); !got || err != nil {
+	if got, err := f.Match(t.Context(), Record{Value: nested(depthMax)}); !got || err != nil {
 		t.Errorf("at the limit: Match = %v, %v; want true", got, err)
 	}
 	for _, value := range [][]byte{nested(depthMax + 1), nested(5_000_000), []byte(`{"id":7,"a":` + string(nested(20_000)) + "}")} {
-		if got, err := f.Match(t.Context(), nil, value, nil); got || !errors.Is(err, errTooDeep) {
+		if got, err := f.Match(t.Context(), Record{Value: value}); got || !errors.Is(err, errTooDeep) {
 			t.Errorf("%d bytes: Match = %v, %v; want errTooDeep", len(value), got, err)
 		}
 	}
@@ -92,7 +92,7 @@ func TestTextIsFoundThroughEscapes(t *testing.T) {
 			}
 		}
 		for part, want := range map[string]bool{text: true, "x" + text + "y": true, text + "z": false} {
-			if got, err := mustNew(t, Spec{Text: part}).Match(t.Context(), nil, []byte(value+`y"}`), nil); got != want || err != nil {
+			if got, err := mustNew(t, Spec{Text: part}).Match(t.Context(), Record{Value: []byte(value + `y"}`)}); got != want || err != nil {
 				rt.Fatalf("%q in %s = %v, %v", part, value[len(window{})-30:], got, err)
 			}
 		}
@@ -110,7 +110,7 @@ func FuzzMatch(f *testing.F) {
 			if err != nil {
 				continue
 			}
-			found, _ := filter.Match(t.Context(), nil, value, nil)
+			found, _ := filter.Match(t.Context(), Record{Value: value})
 			if found && spec.Fields != nil && !json.Valid(trimStart(value)) {
 				t.Errorf("found %s in %q", condition, value)
 			}

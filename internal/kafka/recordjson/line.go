@@ -2,6 +2,7 @@ package recordjson
 
 import (
 	"context"
+	"errors"
 
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/invariant"
@@ -46,26 +47,28 @@ func (l *Line) Append(dst []byte) []byte {
 	return append(append(dst, escape.JSON(string(text[:len(text)-1]))...), '\n')
 }
 
-// Decoded is a key or value in a schema registry's wire format. It has either JSON or Error.
+// Decoded is a key or value that has a schema. It has either JSON or Error.
 type Decoded struct {
-	SchemaID int32  `json:"schema_id"`        // the schema's ID in the registry
-	Format   string `json:"format,omitempty"` // avro, protobuf or json
-	JSON     Text   `json:"json,omitempty"`   // the data as a JSON value
-	Error    string `json:"error,omitempty"`  // why the data could not be decoded
+	SchemaID   int32  `json:"schema_id"`             // the schema's ID in the registry, or 0 if the record has none
+	SchemaGUID string `json:"schema_guid,omitempty"` // the schema's GUID, if the record has that instead
+	Format     string `json:"format,omitempty"`      // avro, protobuf or json
+	JSON       Text   `json:"json,omitempty"`        // the data as a JSON value
+	Error      string `json:"error,omitempty"`       // why the data could not be decoded
 }
 
-// Decode decodes a key or value. It returns nil, nil if decoder is nil or data is not in the wire
-// format. With an error, which is that of the decoder, it returns a Decoded that describes it.
-func Decode(ctx context.Context, decoder *schemaregistry.Decoder, data []byte) (*Decoded, error) {
+// Decode decodes a key or value. It returns nil, nil if decoder is nil or data has no schema. With
+// an error, which is that of the decoder, it returns a Decoded that describes it.
+func Decode(ctx context.Context, decoder *schemaregistry.Decoder, data schemaregistry.Data) (*Decoded, error) {
 	decoded, err := decoder.Decode(ctx, data)
-	if err != nil {
-		id, _ := schemaregistry.SchemaID(data)
-		return &Decoded{SchemaID: id, Error: err.Error()}, err
-	}
-	if decoded == nil {
+	if decoded == nil && err == nil || errors.Is(err, schemaregistry.ErrOtherFormat) {
 		return nil, nil
 	}
-	return &Decoded{SchemaID: decoded.SchemaID, Format: decoded.Format, JSON: Text(escape.JSON(string(decoded.JSON)))}, nil
+
+	id, guid := data.Schema()
+	if err != nil {
+		return &Decoded{SchemaID: id, SchemaGUID: guid, Error: err.Error()}, err
+	}
+	return &Decoded{SchemaID: id, SchemaGUID: guid, Format: decoded.Format, JSON: Text(escape.JSON(string(decoded.JSON)))}, nil
 }
 
 // Text is valid JSON on one line, without characters that a terminal would act on or hide.

@@ -18,8 +18,8 @@ type avroReader struct {
 
 func (t *avroType) decode(payload []byte, l *limits) ([]byte, error) {
 	r := avroReader{writer: newWriter(payload, l), data: payload}
-	if t.kind == "bytes" && t.logical == "" {
-		r.bytes(payload) // Confluent's serializers omit the length if the whole schema is bytes
+	if t.kind == "bytes" {
+		r.binary(t, payload) // Confluent's serializers omit the length if the whole schema is bytes
 		return r.result()
 	}
 	r.value(t)
@@ -183,7 +183,7 @@ func (r *avroReader) binary(t *avroType, b []byte) {
 		r.fail(inner.err)
 		r.decimal(unscaled, scale)
 	case t.logical == "uuid" && len(b) == 16:
-		r.out = fmt.Appendf(r.out, `"%x-%x-%x-%x-%x"`, b[:4], b[4:6], b[6:8], b[8:10], b[10:])
+		r.raw(`"` + formatUUID(b) + `"`)
 	case t.logical == "duration" && len(b) == 12:
 		part := binary.LittleEndian.Uint32
 		r.out = fmt.Appendf(r.out, `{"months":%d,"days":%d,"milliseconds":%d}`, part(b), part(b[4:]), part(b[8:]))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"math"
 	"strings"
 
 	"github.com/twmb/avro"
@@ -50,7 +51,7 @@ func parseAvro(sources []source) (*schema, error) {
 		return nil, err
 	}
 	root := linkAvro(parsed.Root()).children[len(sources)-1]
-	return &schema{format: FormatAvro, decode: root.decode, memoryBytes: 10 * len(text)}, nil
+	return &schema{format: FormatAvro, decode: root.decode, avro: root, memoryBytes: 10 * len(text)}, nil
 }
 
 // simplifyAvro keeps the attributes of a type or field that decoding needs. Registries accept
@@ -76,15 +77,18 @@ func simplifyAvro(tree any, namespace string, defined map[string]bool) (_ any, e
 			defined[name] = true
 			namespace = avroNamespace(name)
 		}
+		keys := []string{"name", "namespace", "symbols", "size"}
+		if hasValidLogicalType(node) {
+			keys = append(keys, "logicalType")
+			if node["logicalType"] == "decimal" {
+				keys = append(keys, "precision", "scale")
+			}
+		}
 		kept := make(map[string]any)
-		for _, key := range []string{"name", "namespace", "symbols", "size", "logicalType", "precision", "scale"} {
+		for _, key := range keys {
 			if value := node[key]; value != nil {
 				kept[key] = value
 			}
-		}
-		precision, _ := node["precision"].(float64)
-		if scale, _ := node["scale"].(float64); node["logicalType"] == "decimal" && (scale < 0 || precision < max(scale, 1)) {
-			delete(kept, "logicalType") // Avro says to ignore an invalid one
 		}
 		for _, key := range []string{"type", "fields", "items", "values"} {
 			if value := node[key]; value != nil && err == nil {
@@ -94,6 +98,37 @@ func simplifyAvro(tree any, namespace string, defined map[string]bool) (_ any, e
 		return kept, err
 	}
 	return tree, err
+}
+
+// hasValidLogicalType reports whether a type has a known logical type that fits it. Avro's
+// specification says to ignore any other.
+func hasValidLogicalType(node map[string]any) bool {
+	kind, _ := node["type"].(string)
+	size, _ := node["size"].(float64)
+	switch logical, _ := node["logicalType"].(string); logical {
+	case "date", "time-millis":
+		return kind == "int"
+	case "time-micros", "timestamp-millis", "timestamp-micros", "timestamp-nanos",
+		"local-timestamp-millis", "local-timestamp-micros", "local-timestamp-nanos":
+		return kind == "long"
+	case "uuid":
+		return kind == "string" || kind == "fixed" && size == 16
+	case "duration":
+		return kind == "fixed" && size == 12
+	case "big-decimal":
+		return kind == "bytes"
+	case "decimal":
+		return kind == "bytes" && isValidDecimal(node, math.MaxInt32) ||
+			kind == "fixed" && isValidDecimal(node, (8*size-1)*math.Log10(2))
+	}
+	return false
+}
+
+func isValidDecimal(node map[string]any, precisionMax float64) bool {
+	precision, _ := node["precision"].(float64)
+	scale, isNumber := node["scale"].(float64)
+	whole := precision == math.Trunc(precision) && scale == math.Trunc(scale)
+	return whole && (isNumber || node["scale"] == nil) && scale >= 0 && max(scale, 1) <= precision && precision <= precisionMax
 }
 
 func fullAvroName(name, namespace string) string {

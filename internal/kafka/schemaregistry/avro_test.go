@@ -43,10 +43,14 @@ func avroExamples() []example {
 		{"infinity", `"double"`, "\x00\x00\x00\x00\x00\x00\xf0\xff", `"-Infinity"`},
 		{"blocks with sizes", `{"type":"array","items":"int"}`, longs(-2, 2, 1, 2, 1, 3, 0), "[1,2,3]"},
 		{"map", `{"type":"map","values":"null"}`, longs(2, 1) + "{" + longs(0, 0), `{"{":null,"":null}`},
-		{"small decimal", decimal(4), longs(1) + "\xfb", "-0.0005"},
-		{"zero decimal", decimal(2), longs(1) + "\x00", "0.00"},
-		{"whole decimal", decimal(0), longs(2) + "\x00\x80", "128"},
-		{"big-decimal", logical("bytes", "big-decimal"), longs(3, 1) + "\x0c" + longs(-2), "1200"},
+		{"small decimal", decimal(4), "\xfb", "-0.0005"},
+		{"zero decimal", decimal(2), "\x00", "0.00"},
+		{"decimal that begins like a length", decimal(2), "\x04\x1e\xb0", "2700.00"},
+		{"decimal in a union", "[" + decimal(2) + "]", longs(0, 2) + "\x1e\xb0", "78.56"},
+		{"bytes with an unknown logical type", logical("bytes", "image"), "\x04ab", `"BGFi"`},
+		{"bytes with an invalid decimal", logical("bytes", "decimal"), "\x04ab", `"BGFi"`},
+		{"whole decimal", decimal(0), "\x00\x80", "128"},
+		{"big-decimal", logical("bytes", "big-decimal"), longs(1) + "\x0c" + longs(-2), "1200"},
 		{"nanoseconds", logical("long", "timestamp-nanos"), longs(-1), `"1969-12-31T23:59:59.999999999Z"`},
 		{"local time", logical("long", "local-timestamp-millis"), longs(1500), `"1970-01-01T00:00:01.5"`},
 		{"time of day", logical("long", "time-micros"), longs(1), `"00:00:00.000001"`},
@@ -80,8 +84,38 @@ func avroExamples() []example {
 		{"record that contains itself", record("R", `"R"`, `"R"`), "", "error: nested more than"},
 		{"billion nulls", `{"type":"array","items":"null"}`, longs(1e9, 0), "error: above the limit"},
 		{"huge scale", decimal(6e4), longs(1) + "\x01", "error: limit of 1000 digits"},
-		{"huge negative scale", logical("bytes", "big-decimal"), longs(7, 1) + "\x01" + longs(-2e9), "error: limit of 1000 digits"},
+		{"huge negative scale", logical("bytes", "big-decimal"), longs(1) + "\x01" + longs(-2e9), "error: limit of 1000 digits"},
 	}
+}
+
+func TestInvalidLogicalTypesAreIgnored(t *testing.T) {
+	const fixed = `{"type":"fixed","name":"F","size":1,"logicalType":`
+	var examples []example
+	for _, c := range []struct{ schema, payload, want string }{
+		{logical("string", "date"), longs(1) + "x", `"x"`},
+		{logical("string", "timestamp-millis"), longs(1) + "x", `"x"`},
+		{logical("int", "timestamp-millis"), longs(5), "5"},
+		{logical("long", "time-millis"), longs(5), "5"},
+		{logical("long", "uuid"), longs(5), "5"},
+		{logical("bytes", "duration"), longs(12) + "abcabcabcabc", `"YWJjYWJjYWJjYWJj"`},
+		{`{"type":"long","logicalType":7}`, longs(5), "5"},
+		{`{"type":"long","logicalType":{"name":"date"}}`, longs(5), "5"},
+		{`{"type":"long","logicalType":"decimal","precision":9,"scale":2}`, longs(5), "5"},
+		{`{"type":"long","precision":"high","scale":[]}`, longs(5), "5"},
+		{`{"type":"bytes","logicalType":"decimal","precision":"9","scale":2}`, longs(1) + "a", `"YQ=="`},
+		{`{"type":"bytes","logicalType":"decimal","precision":9,"scale":"2"}`, longs(1) + "a", `"YQ=="`},
+		{`{"type":"bytes","logicalType":"decimal","precision":9.5}`, longs(1) + "a", `"YQ=="`},
+		{`{"type":"bytes","logicalType":"decimal","precision":1e12}`, longs(1) + "a", `"YQ=="`},
+		{`{"type":"bytes","logicalType":"decimal","precision":2,"scale":3}`, longs(1) + "a", `"YQ=="`},
+		{fixed + `"decimal","precision":3}`, "a", `"YQ=="`},
+		{fixed + `"decimal","precision":2}`, "a", "97"},
+		{fixed + `"uuid"}`, "a", `"YQ=="`},
+		{fixed + `"duration"}`, "a", `"YQ=="`},
+		{`{"type":"array","items":"int","logicalType":"map"}`, longs(0), "[]"},
+	} {
+		examples = append(examples, example{c.schema, record("R", c.schema), c.payload, `{"a":` + c.want + "}"})
+	}
+	checkExamples(t, "", examples)
 }
 
 func TestAvro(t *testing.T) {

@@ -30,9 +30,9 @@ var (
 	errNotLookedUp = errors.New("the data seems to be in another format, and its schema ID was not looked up because many others were unknown")
 )
 
-// entry is the result of an ID's last lookup.
+// entry is the result of a schema's last lookup.
 type entry struct {
-	id      int32
+	key     schemaKey
 	schema  *schema
 	err     error
 	expires time.Time
@@ -72,7 +72,7 @@ func (b *failureBudget) charge(now time.Time, took time.Duration) {
 
 // cache keeps the most recently used schemas and failures, and decides when to ask the registry.
 type cache struct {
-	load     func(context.Context, int32) (*schema, error)
+	load     func(context.Context, schemaKey) (*schema, error)
 	bytesMax int
 	now      func() time.Time
 	running  context.Context // ends at close
@@ -80,10 +80,10 @@ type cache struct {
 	loading  sync.WaitGroup
 
 	mu          sync.Mutex
-	entries     map[int32]*list.Element
+	entries     map[schemaKey]*list.Element
 	byUse       list.List // of *entry, the most recently used first
 	memoryBytes int
-	lookups     map[int32]*lookup
+	lookups     map[schemaKey]*lookup
 
 	outage  error // of the last lookup, or nil
 	probeAt time.Time
@@ -91,11 +91,11 @@ type cache struct {
 	// Binary data that begins with a zero byte yields endless IDs, which exhaust the first budget.
 	// The second is for IDs that are likely to be real, or that recur while they are still in refused.
 	budget, reserve failureBudget
-	refused         [251]int32
+	refused         [251]schemaKey
 }
 
-func newCache(load func(context.Context, int32) (*schema, error), bytesMax int, now func() time.Time) *cache {
-	c := &cache{load: load, bytesMax: bytesMax, now: now, entries: make(map[int32]*list.Element), lookups: make(map[int32]*lookup)}
+func newCache(load func(context.Context, schemaKey) (*schema, error), bytesMax int, now func() time.Time) *cache {
+	c := &cache{load: load, bytesMax: bytesMax, now: now, entries: make(map[schemaKey]*list.Element), lookups: make(map[schemaKey]*lookup)}
 	c.running, c.stop = context.WithCancel(context.Background())
 	return c
 }
@@ -107,9 +107,9 @@ func (c *cache) close() {
 	c.loading.Wait()
 }
 
-// get returns the schema of id. likely is the result of LikelyFramed.
-func (c *cache) get(ctx context.Context, id int32, likely bool) (*schema, error) {
-	s, l, err := c.find(id, likely)
+// get returns the schema of key. likely is the result of Data.LikelyFramed.
+func (c *cache) get(ctx context.Context, key schemaKey, likely bool) (*schema, error) {
+	s, l, err := c.find(key, likely)
 	if l == nil {
 		return s, err
 	}
@@ -122,30 +122,30 @@ func (c *cache) get(ctx context.Context, id int32, likely bool) (*schema, error)
 }
 
 // find returns a schema, a lookup to wait for, or an error.
-func (c *cache) find(id int32, likely bool) (*schema, *lookup, error) {
+func (c *cache) find(key schemaKey, likely bool) (*schema, *lookup, error) {
 	now := c.now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if element := c.entries[id]; element != nil {
+	if element := c.entries[key]; element != nil {
 		c.byUse.MoveToFront(element)
 		switch e := element.Value.(*entry); {
 		case now.Before(e.expires):
 			return e.schema, nil, e.err
 		case e.schema != nil:
-			_, _ = c.start(id, likely, now) // if refused, a later call refreshes the schema
+			_, _ = c.start(key, likely, now) // if refused, a later call refreshes the schema
 			return e.schema, nil, nil
 		}
 	}
-	l, err := c.start(id, likely, now)
+	l, err := c.start(key, likely, now)
 	return nil, l, err
 }
 
-// start returns the lookup of id, which it starts if necessary. The cache must be locked.
-func (c *cache) start(id int32, likely bool, now time.Time) (*lookup, error) {
-	if l := c.lookups[id]; l != nil {
+// start returns the lookup of key, which it starts if necessary. The cache must be locked.
+func (c *cache) start(key schemaKey, likely bool, now time.Time) (*lookup, error) {
+	if l := c.lookups[key]; l != nil {
 		return l, nil
 	}
-	budget, refused := &c.budget, &c.refused[int(id)%len(c.refused)]
+	budget, refused := &c.budget, &c.refused[(int(key.id)+int(key.guid[0]))%len(c.refused)]
 	switch {
 	case c.running.Err() != nil:
 		return nil, outageError{"the decoder is closed"}
@@ -154,16 +154,16 @@ func (c *cache) start(id int32, likely bool, now time.Time) (*lookup, error) {
 	case len(c.lookups) == lookupsMax:
 		return nil, errBusy
 	case budget.allows(now):
-	case c.reserve.allows(now) && (likely || *refused == id):
+	case c.reserve.allows(now) && (likely || *refused == key):
 		budget = &c.reserve
 	case likely:
 		return nil, errThrottled
 	default:
-		*refused = id
+		*refused = key
 		return nil, errNotLookedUp
 	}
 	l := &lookup{released: make(chan struct{})}
-	c.lookups[id] = l
+	c.lookups[key] = l
 	outage := c.outage
 	c.probeAt = now.Add(retryInterval)
 	c.loading.Go(func() {
@@ -174,35 +174,36 @@ func (c *cache) start(id int32, likely bool, now time.Time) (*lookup, error) {
 				l.release(nil, outage)
 			}).Stop()
 		}
-		s, err := c.load(c.running, id)
-		c.finish(id, s, err, budget, now)
+		s, err := c.load(c.running, key)
+		c.finish(key, s, err, budget, now)
 	})
 	return l, nil
 }
 
-func (c *cache) finish(id int32, s *schema, err error, budget *failureBudget, started time.Time) {
+func (c *cache) finish(key schemaKey, s *schema, err error, budget *failureBudget, started time.Time) {
 	now := c.now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	l := c.lookups[id]
-	delete(c.lookups, id)
+	l := c.lookups[key]
+	delete(c.lookups, key)
 	if outage, ok := errors.AsType[outageError](err); ok {
 		c.outage, c.probeAt = outage, now.Add(retryInterval)
 		l.release(nil, outage)
 		return
 	}
 	c.outage = nil
-	e := &entry{id: id, schema: s, expires: now.Add(refreshInterval)}
+	e := &entry{key: key, schema: s, expires: now.Add(refreshInterval)}
 	if err != nil {
 		budget.charge(now, now.Sub(started))
-		e.err, e.expires = fmt.Errorf("schema %d: %w", id, err), now.Add(retryInterval)
+		e.err, e.expires = fmt.Errorf("schema %v: %w", key, err), now.Add(retryInterval)
 	}
-	if element := c.entries[id]; element != nil {
-		if old := c.remove(element); old.schema != nil && errors.Is(err, ErrUnavailable) {
+	if element := c.entries[key]; element != nil {
+		_, rejected := errors.AsType[rejection](err)
+		if old := c.remove(element); old.schema != nil && (rejected || errors.Is(err, ErrUnavailable)) {
 			e.schema, e.err = old.schema, nil
 		}
 	}
-	c.entries[id] = c.byUse.PushFront(e)
+	c.entries[key] = c.byUse.PushFront(e)
 	if e.schema != nil {
 		c.memoryBytes += e.schema.memoryBytes
 	}
@@ -214,7 +215,7 @@ func (c *cache) finish(id int32, s *schema, err error, budget *failureBudget, st
 
 func (c *cache) remove(element *list.Element) *entry {
 	e := c.byUse.Remove(element).(*entry)
-	delete(c.entries, e.id)
+	delete(c.entries, e.key)
 	if e.schema != nil {
 		c.memoryBytes -= e.schema.memoryBytes
 	}

@@ -31,7 +31,7 @@ func TestCallersShareALookupThatOutlivesTheFirst(t *testing.T) {
 		registry.Intercept(respondAfter(time.Second))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		if _, err := d.Decode(ctx, payment.Avro()); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := d.Decode(ctx, valueOf(payment.Avro())); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("the first caller got %v, want its context's error", err)
 		}
 		var callers sync.WaitGroup
@@ -53,7 +53,7 @@ func TestHangingRegistryCostsOneTimeout(t *testing.T) {
 		waitFor := func(records int32) time.Duration {
 			start := time.Now()
 			for id := range records {
-				if _, err := d.Decode(t.Context(), fakeregistry.Frame(100+id, nil)); !errors.Is(err, ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
+				if _, err := d.Decode(t.Context(), valueOf(fakeregistry.Frame(100+id, nil))); !errors.Is(err, ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
 					t.Fatalf("got the error %v, want ErrUnavailable", err)
 				}
 			}
@@ -86,8 +86,8 @@ func TestSlowReferencesDoNotStopOtherSchemas(t *testing.T) {
 			fmt.Fprintf(w, `{"schema":"1","references":[{"subject":"s","version":%d}]}`, registry.Requests())
 		})
 		start := time.Now()
-		if _, err := d.Decode(t.Context(), payment.Avro()); !errors.Is(err, ErrUnavailable) || time.Since(start) > lookupTimeout+time.Second {
-			t.Errorf("got the error %v after %v, want ErrUnavailable", err, time.Since(start))
+		if _, err := d.Decode(t.Context(), valueOf(payment.Avro())); err == nil || errors.Is(err, ErrUnavailable) || time.Since(start) > lookupTimeout+time.Second {
+			t.Errorf("got the error %v after %v, want one that lets a reader go on", err, time.Since(start))
 		}
 		registry.Intercept(nil)
 		checkDecode(t, "another schema", d, payment.JSON(), payment.Decoded())
@@ -99,7 +99,7 @@ func TestUnknownIDIsAskedForAgainLater(t *testing.T) {
 		d, registry := newDecoder(t)
 		data := fakeregistry.Frame(4, nil)
 		for range 3 {
-			if _, err := d.Decode(t.Context(), data); !errors.Is(err, ErrUnknownSchema) || registry.Requests() != 1 {
+			if _, err := d.Decode(t.Context(), valueOf(data)); !errors.Is(err, ErrUnknownSchema) || registry.Requests() != 1 {
 				t.Errorf("got the error %v after %d requests, want ErrUnknownSchema after one", err, registry.Requests())
 			}
 		}
@@ -114,18 +114,20 @@ func TestSchemaIsRefreshedButSurvivesAServerError(t *testing.T) {
 		d, registry := newDecoder(t)
 		data := fakeregistry.Frame(registry.Register("s", fakeregistry.Schema{Text: `"int"`}), []byte{0})
 		checkDecode(t, "at first", d, data, "0")
+		before := "0"
 		for _, c := range []struct {
 			status int
 			want   string
-		}{{500, "0"}, {200, "false"}} {
+		}{{403, "0"}, {200, "false"}, {500, "false"}} {
 			registry.Intercept(func(w http.ResponseWriter, _ *http.Request) {
 				w.WriteHeader(c.status)
 				io.WriteString(w, `{"schema":"\"boolean\""}`)
 			})
 			time.Sleep(refreshInterval)
-			checkDecode(t, "during the refresh", d, data, "0")
+			checkDecode(t, "during the refresh", d, data, before)
 			synctest.Wait()
 			checkDecode(t, "after the refresh", d, data, c.want)
+			before = c.want
 		}
 	})
 }
@@ -139,11 +141,11 @@ func TestEndlessIDsNeitherFloodTheRegistryNorHideARealOne(t *testing.T) {
 			const seconds = 30
 			start, found := time.Now(), 0
 			for id := range int32(1000 * seconds) {
-				if _, err := d.Decode(t.Context(), fakeregistry.Frame(1000+id, []byte("abc"))); err == nil || errors.Is(err, ErrUnavailable) {
+				if _, err := d.Decode(t.Context(), valueOf(fakeregistry.Frame(1000+id, []byte("abc")))); err == nil || errors.Is(err, ErrUnavailable) {
 					t.Fatalf("got the error %v, want one that lets a search go on", err)
 				}
 				if id%100 == 99 {
-					if _, err := d.Decode(t.Context(), payment.Avro()); err == nil {
+					if _, err := d.Decode(t.Context(), valueOf(payment.Avro())); err == nil {
 						found++
 					}
 					time.Sleep(100 * time.Millisecond)
@@ -161,9 +163,9 @@ func TestFailedLookupsOnlyDelayAValidRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, registry := newDecoder(t)
 		for id := range int32(1000) {
-			d.Decode(t.Context(), fakeregistry.Frame(1000+id/2, nil))
+			d.Decode(t.Context(), valueOf(fakeregistry.Frame(1000+id/2, nil)))
 		}
-		if _, err := d.Decode(t.Context(), payment.Avro()); !errors.Is(err, ErrUnavailable) {
+		if _, err := d.Decode(t.Context(), valueOf(payment.Avro())); !errors.Is(err, ErrUnavailable) {
 			t.Errorf("got the error %v after %d requests, want ErrUnavailable", err, registry.Requests())
 		}
 		time.Sleep(time.Second)
@@ -178,7 +180,7 @@ func TestLookupsInFlightAreLimited(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		for id := range int32(1000) {
-			d.Decode(ctx, fakeregistry.Frame(1+id, nil))
+			d.Decode(ctx, valueOf(fakeregistry.Frame(1+id, nil)))
 		}
 		synctest.Wait()
 		start := time.Now()
@@ -191,13 +193,13 @@ func TestLookupsInFlightAreLimited(t *testing.T) {
 func TestCacheEvictsTheLeastRecentlyUsed(t *testing.T) {
 	for memoryBytes, want := range map[int]int{1: cacheEntriesMax, cacheBytesMax / 4: 4} {
 		loads := 0
-		c := newCache(func(context.Context, int32) (*schema, error) {
+		c := newCache(func(context.Context, schemaKey) (*schema, error) {
 			loads++
 			return &schema{memoryBytes: memoryBytes}, nil
 		}, cacheBytesMax, func() time.Time { return time.Time{} })
 		for id := range int32(want + 10) {
-			c.get(t.Context(), 1+id, true)
-			c.get(t.Context(), 1, true)
+			c.get(t.Context(), schemaKey{id: 1 + id}, true)
+			c.get(t.Context(), schemaKey{id: 1}, true)
 		}
 		if c.close(); len(c.entries) != want || loads != want+10 {
 			t.Errorf("schemas of %d bytes: %d entries after %d loads, want %d after %d", memoryBytes, len(c.entries), loads, want, want+10)

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 	"time"
 
@@ -23,8 +24,23 @@ type outageError struct{ reason string }
 func (e outageError) Error() string { return ErrUnavailable.Error() + ": " + e.reason }
 func (outageError) Unwrap() error   { return ErrUnavailable }
 
+// rejection is a response without a schema that concerns only its request.
+type rejection struct {
+	reason string
+	// ambiguous means that a registry also responds like this when it serves no request at all.
+	ambiguous bool
+}
+
+func (e rejection) Error() string { return "the schema registry did not return it: " + e.reason }
+
 // document is a schema as the registry's REST API returns it.
 type document struct {
+	// Subject has its context, if that is not the default one. ID and Version are set only in the
+	// response for a version of a subject.
+	Subject string `json:"subject"`
+	ID      int32  `json:"id"`
+	Version int32  `json:"version"`
+
 	Schema     string      `json:"schema"`
 	Type       string      `json:"schemaType"` // empty for Avro
 	References []reference `json:"references"`
@@ -35,6 +51,18 @@ type reference struct {
 	Name    string `json:"name"` // in Protobuf, the path of the import
 	Subject string `json:"subject"`
 	Version int32  `json:"version"`
+}
+
+// within returns the subject of r, which is in its parent's context unless it names another.
+func (r reference) within(parentSubject string) string {
+	const contextStart = ":."
+	name, qualified := strings.CutPrefix(parentSubject, contextStart)
+	name, _, _ = strings.Cut(name, ":")
+	subject := strings.TrimPrefix(r.Subject, contextStart+":") // the default context
+	if !qualified || name == "" || strings.HasPrefix(subject, contextStart) {
+		return r.Subject
+	}
+	return contextStart + name + ":" + subject
 }
 
 // client calls the registry's REST API.
@@ -83,21 +111,60 @@ func newClient(cfg Config) (*client, error) {
 	return c, nil
 }
 
-func (c *client) byID(ctx context.Context, id int32) (document, error) {
-	return c.get(ctx, fmt.Sprintf("/schemas/ids/%d", id))
+// byKey sends the subject with an ID, as Confluent's deserializers do. The registry then prefers the
+// context in which that subject has the ID.
+func (c *client) byKey(ctx context.Context, key schemaKey) (document, error) {
+	if key.byGUID {
+		return c.get(ctx, "/schemas/guids/"+key.String())
+	}
+	return c.get(ctx, fmt.Sprintf("/schemas/ids/%d?subject=%s", key.id, url.QueryEscape(key.subject())))
 }
 
-// byReference also finds a soft-deleted version, since old records still need it.
-func (c *client) byReference(ctx context.Context, r reference) (document, error) {
+// latestVersion stands for the newest version of a subject.
+const latestVersion = -1
+
+// byVersion returns a version of a subject. With deleted, it also finds a soft-deleted one.
+func (c *client) byVersion(ctx context.Context, subject string, version int32, deleted bool) (document, error) {
 	// A server would resolve a subject of dots as a relative path, even if it is escaped.
-	if r.Subject == "" || r.Subject == "." || r.Subject == ".." || len(r.Subject) > 2*nameBytesMax {
+	if subject == "" || subject == "." || subject == ".." || len(subject) > 2*nameBytesMax {
 		return document{}, errors.New("invalid subject")
 	}
-	return c.get(ctx, fmt.Sprintf("/subjects/%s/versions/%d?deleted=true", url.PathEscape(r.Subject), r.Version))
+
+	name := strconv.Itoa(int(version))
+	if version == latestVersion {
+		name = "latest"
+	}
+	path := "/subjects/" + url.PathEscape(subject) + "/versions/" + name
+	if deleted {
+		path += "?deleted=true"
+	}
+
+	doc, err := c.get(ctx, path)
+	if doc.Subject == "" {
+		doc.Subject = subject
+	}
+	return doc, err
 }
 
-// get requests one schema. Its errors quote no response body, which could repeat the credentials.
+// get requests one schema. An error wraps ErrUnavailable only if the registry serves no other
+// request either, so that one schema cannot hold up a reader for good.
 func (c *client) get(ctx context.Context, path string) (document, error) {
+	doc, err := c.request(ctx, path)
+	failure, _ := errors.AsType[rejection](err)
+	if !failure.ambiguous {
+		return doc, err
+	}
+
+	// The list of schema types is no schema, so even a working registry yields a rejection.
+	_, err = c.request(ctx, "/schemas/types")
+	if control, _ := errors.AsType[rejection](err); control.ambiguous || errors.Is(err, ErrUnavailable) {
+		return document{}, outageError{failure.reason}
+	}
+	return c.request(ctx, path) // the registry may have just recovered
+}
+
+// request sends one request. Its errors quote no response body, which could repeat the credentials.
+func (c *client) request(ctx context.Context, path string) (document, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, c.base+path, nil)
 	if err != nil {
 		return document{}, outage(err)
@@ -139,19 +206,19 @@ func parseResponse(status int, body []byte) (document, error) {
 	case status == http.StatusOK && valid && parsed.Schema != "":
 		return parsed.document, nil
 	case status == http.StatusOK:
-		return document{}, fmt.Errorf("%w: the response is not a schema; check the registry's URL", ErrUnavailable)
+		return document{}, rejection{reason: "the response is not a schema; check the registry's URL"}
 	case status == http.StatusNotFound && parsed.ErrorCode/100 == http.StatusNotFound:
 		return document{}, ErrUnknownSchema
 	case status == http.StatusNotFound:
-		return document{}, fmt.Errorf("%w: %s; check the registry's URL", ErrUnavailable, text)
+		return document{}, rejection{reason: text + "; check the registry's URL"}
 	case status == http.StatusUnauthorized:
-		return document{}, outageError{text + "; check the registry's user and password"}
+		return document{}, rejection{reason: text + "; check the registry's user and password", ambiguous: true}
 	case status/100 == 3:
-		return document{}, outageError{text + "; redirects are not followed"}
-	case status == http.StatusTooManyRequests || status > http.StatusInternalServerError:
+		return document{}, rejection{reason: text + "; redirects are not followed", ambiguous: true}
+	case status == http.StatusRequestTimeout || status == http.StatusTooManyRequests || status > http.StatusInternalServerError:
 		return document{}, outageError{text}
 	}
-	return document{}, fmt.Errorf("%w: %s", ErrUnavailable, text) // may concern only this schema
+	return document{}, rejection{reason: text, ambiguous: status == http.StatusInternalServerError}
 }
 
 // outage describes a failed request without its URL. It does not wrap err, so that a caller cannot

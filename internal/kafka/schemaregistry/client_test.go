@@ -57,7 +57,7 @@ func TestRequestHasCredentialsAndPathOverTLS(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = d.Decode(t.Context(), payment.Avro())
+		_, err = d.Decode(t.Context(), valueOf(payment.Avro()))
 		d.Close()
 		if text := fmt.Sprint(err); !strings.Contains(text, c.want) || strings.Contains(text, "hunter2") {
 			t.Errorf("%s: got the error %v, want %q without the password", c.cfg.URL, err, c.want)
@@ -65,34 +65,58 @@ func TestRequestHasCredentialsAndPathOverTLS(t *testing.T) {
 	}
 }
 
+// Only a failure that every request has may make a reader wait.
 func TestUnusableResponses(t *testing.T) {
 	for _, c := range []struct {
-		status      int
-		body, want  string
-		unavailable bool
+		status     int
+		body, want string
+		// Whether the registry counts as unavailable, if it responds like this for all or for one ID.
+		forAll, forOne bool
 	}{
-		{302, "", "redirects are not followed", true},
-		{200, "<html>", "not a schema", true},
-		{200, "{}", "not a schema", true},
-		{200, strings.Repeat("[", 1e5), "not a schema", true},
-		{404, "<html>", "check the registry's URL", true},
-		{404, `{"error_code":404}`, "check the registry's URL", true},
-		{404, `{"error_code":40403}`, "schema 1: not found", false},
-		{403, "", "403 Forbidden", true},
-		{503, "", "503", true},
-		{200, strings.Repeat(" ", 2*schemaBytesMax+1), "above the limit", false},
+		{302, "", "redirects are not followed", true, false},
+		{401, "", "user and password", true, false},
+		{500, `{"error_code":50001}`, "500", true, false},
+		{408, "", "408", true, true},
+		{429, "", "429", true, true},
+		{503, "", "503", true, true},
+		{200, "<html>", "not a schema", false, false},
+		{200, "{}", "not a schema", false, false},
+		{200, strings.Repeat("[", 1e5), "not a schema", false, false},
+		{200, strings.Repeat(" ", 2*schemaBytesMax+1), "above the limit", false, false},
+		{400, "", "400", false, false},
+		{403, "", "403 Forbidden", false, false},
+		{404, "<html>", "check the registry's URL", false, false},
+		{404, `{"error_code":404}`, "check the registry's URL", false, false},
+		{404, `{"error_code":40403}`, "schema 1: not found", false, false},
+		{422, "", "422", false, false},
 	} {
-		d, registry := newDecoder(t)
-		registry.Intercept(func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("Location", "/elsewhere")
-			w.WriteHeader(c.status)
-			io.WriteString(w, c.body)
-		})
-		for range 2 {
-			_, err := d.Decode(t.Context(), payment.Avro())
-			if !strings.Contains(fmt.Sprint(err), c.want) || errors.Is(err, ErrUnavailable) != c.unavailable || registry.Requests() != 1 {
-				t.Errorf("%d %.20s: got the error %v after %d requests, want %q after one", c.status, c.body, err, registry.Requests(), c.want)
+		for path, unavailable := range map[string]bool{"/": c.forAll, "/schemas/ids/1": c.forOne} {
+			d, registry := newDecoder(t)
+			registry.Intercept(func(w http.ResponseWriter, r *http.Request) {
+				if !strings.HasPrefix(r.URL.Path, path) {
+					fakeregistry.New().ServeHTTP(w, r)
+					return
+				}
+				w.Header().Set("Location", "/elsewhere")
+				w.WriteHeader(c.status)
+				io.WriteString(w, c.body)
+			})
+
+			for range 5 {
+				_, err := d.Decode(t.Context(), valueOf(payment.Avro()))
+				if !strings.Contains(fmt.Sprint(err), c.want) || errors.Is(err, ErrUnavailable) != unavailable || registry.Requests() > 3 {
+					t.Errorf("%d %.20s below %s: got the error %v after %d requests, want %q", c.status, c.body, path, err, registry.Requests(), c.want)
+				}
 			}
 		}
 	}
+}
+
+func TestSingleServerErrorIsRetried(t *testing.T) {
+	d, registry := newDecoder(t)
+	registry.Intercept(func(w http.ResponseWriter, _ *http.Request) {
+		registry.Intercept(nil)
+		w.WriteHeader(http.StatusInternalServerError)
+	})
+	checkDecode(t, "after one error", d, payment.Avro(), payment.Decoded())
 }

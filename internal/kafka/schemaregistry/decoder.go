@@ -1,8 +1,10 @@
 // Package schemaregistry decodes keys and values in Confluent's wire format into JSON.
 //
 // The wire format is a zero byte, a schema ID of four bytes, and a payload in Avro, Protobuf or
-// JSON. Libraries parse the schemas. This package walks the payloads itself, because the libraries'
-// decoders build a whole value in memory before its size can be checked.
+// JSON. The ID may instead be a GUID, and may be in a header. Schemas are resolved as Confluent's
+// Java deserializers resolve them. Libraries parse the schemas. This package walks the payloads
+// itself, because the libraries' decoders build a whole value in memory before its size can be
+// checked.
 //
 // Invariants:
 //
@@ -12,15 +14,15 @@
 //     follow that of the process.
 //  4. An ID has at most one lookup in flight, and no caller's cancellation ends it.
 //  5. Failed lookups are rate-limited, so data that only resembles the wire format is cheap. For
-//     data that is likely to be in that format, the limit only causes a delay; see LikelyFramed.
+//     data that is likely to be in that format, the limit only causes a delay; see Data.LikelyFramed.
 //  6. There is no goroutine or connection before the first lookup.
+//  7. No schema is unavailable for good while the registry serves other requests.
 package schemaregistry
 
 import (
 	"cmp"
 	"context"
 	"crypto/x509"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net/http"
@@ -39,7 +41,6 @@ const (
 )
 
 const (
-	headerBytes = 5
 	// At most largeDecodesMax payloads above smallPayloadBytesMax are decoded at once. A smaller one
 	// yields at most 512 KiB.
 	largeDecodesMax      = 4
@@ -47,11 +48,15 @@ const (
 )
 
 var (
-	// ErrUnavailable means that the registry could not be asked. A later call may succeed.
+	// ErrUnavailable means that the registry is down or busy, or rejects the credentials. A later
+	// call may succeed.
 	ErrUnavailable = errors.New("schema registry unavailable")
 	// ErrUnknownSchema means that the registry has no schema with the ID. The data may be binary
 	// that only begins with a zero byte.
 	ErrUnknownSchema = errors.New("not found in the schema registry")
+	// ErrOtherFormat means that data could not be decoded, but most likely names no schema at all.
+	// It should be shown as it is stored, without an error.
+	ErrOtherFormat = errors.New("the data seems to be in another format")
 )
 
 // Config configures a Decoder. Only URL is required.
@@ -75,8 +80,7 @@ type Config struct {
 
 // Decoded is a decoded key or value.
 type Decoded struct {
-	SchemaID int32
-	Format   string
+	Format string
 	// JSON is one compact value in valid UTF-8, of at most JSONBytesMax bytes. The caller owns it.
 	// Its numbers are exact, so they may not fit a float64. Bytes are in base64.
 	JSON []byte
@@ -86,6 +90,7 @@ type Decoded struct {
 // decodes nothing.
 type Decoder struct {
 	client *client
+	loader *loader
 	cache  *cache
 	limits *limits
 	guard  *panics.Guard
@@ -103,12 +108,12 @@ func New(cfg Config) (*Decoder, error) {
 	}
 
 	schemas := newLoader(c)
-	load := func(ctx context.Context, id int32) (s *schema, err error) {
-		panicked := cfg.Panics.Run(panics.Schema, func() { s, err = schemas.load(ctx, id) }, "schema", id)
+	load := func(ctx context.Context, key schemaKey) (s *schema, err error) {
+		panicked := cfg.Panics.Run(panics.Schema, func() { s, err = schemas.load(ctx, key) }, "schema", key.String())
 		return s, cmp.Or(panicked, err)
 	}
 	return &Decoder{
-		client: c, cache: newCache(load, c.limits.cacheBytes, cfg.Now),
+		client: c, loader: schemas, cache: newCache(load, c.limits.cacheBytes, cfg.Now),
 		limits: c.limits, guard: cfg.Panics, large: make(chan struct{}, largeDecodesMax),
 	}, nil
 }
@@ -122,43 +127,44 @@ func (d *Decoder) Close() {
 	}
 }
 
-// SchemaID returns the schema ID of data, and whether data is in the wire format. Registries count
-// from 1, so a small big-endian integer, which would have the ID 0, is not in the wire format.
-func SchemaID(data []byte) (id int32, ok bool) {
-	if len(data) < headerBytes || data[0] != 0 {
-		return 0, false
-	}
-	id = int32(binary.BigEndian.Uint32(data[1:]))
-	return id, id > 0
-}
-
-// LikelyFramed reports whether data with a schema ID is more likely to be in the wire format than to
-// resemble it. Registries count from 1, or from 100,001. Look-alikes are mostly big-endian longs,
-// and random bytes, which yield a large ID.
-func LikelyFramed(id int32, data []byte) bool { return id < 1<<20 && len(data) != 8 }
+// Handles reports whether Decode would try to decode data.
+func (d *Decoder) Handles(data Data) bool { return d != nil && data.Framed() }
 
 // Decode decodes a key or a value. It returns nil, nil if d is nil or data is not in the wire format.
+// ctx limits only the wait for a schema, so known schemas work after its end.
 //
-// An error is that of ctx, wraps ErrUnavailable or ErrUnknownSchema, or says why the data cannot be
-// decoded. It is fit to show to a user, but may quote the schema.
-func (d *Decoder) Decode(ctx context.Context, data []byte) (*Decoded, error) {
-	id, ok := SchemaID(data)
-	if d == nil || !ok {
+// An error is that of ctx, wraps ErrUnavailable, ErrUnknownSchema or ErrOtherFormat, or says why
+// the data cannot be decoded. It is fit to show to a user, but may quote the schema.
+func (d *Decoder) Decode(ctx context.Context, data Data) (*Decoded, error) {
+	f := data.frame()
+	switch {
+	case d == nil || f.evidence == unframed:
 		return nil, nil
+	case f.err != nil:
+		return nil, f.err
 	}
-	s, err := d.cache.get(ctx, id, LikelyFramed(id, data))
-	if err != nil {
+
+	s, err := d.cache.get(ctx, f.key, f.evidence == likely)
+	switch {
+	case err != nil && errors.Is(err, ctx.Err()):
 		return nil, err
+	case err != nil:
+		return nil, f.explain(err)
 	}
-	if len(data) > headerBytes+smallPayloadBytesMax {
+
+	text, err := d.convert(f, func() ([]byte, error) { return s.decodeFrame(f, d.limits) })
+	if err != nil {
+		return nil, f.explain(fmt.Errorf("cannot decode with %s schema %v: %w", s.format, f.key, err))
+	}
+	return &Decoded{Format: s.format, JSON: text}, nil
+}
+
+// convert runs decode within the limit on large payloads, and turns its panic into an error.
+func (d *Decoder) convert(f frame, decode func() ([]byte, error)) (text []byte, err error) {
+	if len(f.payload) > smallPayloadBytesMax {
 		d.large <- struct{}{} // the holders wait for nothing
 		defer func() { <-d.large }()
 	}
-
-	var text []byte
-	panicked := d.guard.Run(panics.Schema, func() { text, err = s.decode(data[headerBytes:], d.limits) }, "schema", id)
-	if err := cmp.Or(panicked, err); err != nil {
-		return nil, fmt.Errorf("cannot decode with %s schema %d: %w", s.format, id, err)
-	}
-	return &Decoded{SchemaID: id, Format: s.format, JSON: text}, nil
+	panicked := d.guard.Run(panics.Schema, func() { text, err = decode() }, "schema", f.key.id)
+	return text, cmp.Or(panicked, err)
 }

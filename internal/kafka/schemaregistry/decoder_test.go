@@ -25,27 +25,30 @@ func newDecoder(t testing.TB) (*Decoder, *fakeregistry.Registry) {
 	return d, registry
 }
 
+// valueOf returns data as the value of a record without headers in the topic t.
+func valueOf(data []byte) Data { return NewRecord("t", nil, data, nil).Value }
+
 func TestDecodesEachFormat(t *testing.T) {
 	d, _ := newDecoder(t)
 	for format, data := range map[string][]byte{FormatAvro: payment.Avro(), FormatProtobuf: payment.Protobuf(), FormatJSON: payment.JSON()} {
-		got, err := d.Decode(t.Context(), data)
+		got, err := d.Decode(t.Context(), valueOf(data))
 		if err != nil {
 			t.Fatalf("%s: %v", format, err)
 		}
-		if got.Format != format || got.SchemaID != int32(data[4]) || string(got.JSON) != payment.Decoded() {
-			t.Errorf("%s: got %s %d %s, want %s", format, got.Format, got.SchemaID, got.JSON, payment.Decoded())
+		if id, _ := valueOf(data).Schema(); got.Format != format || id != int32(data[4]) || string(got.JSON) != payment.Decoded() {
+			t.Errorf("%s: got %s %d %s, want %s", format, got.Format, id, got.JSON, payment.Decoded())
 		}
 	}
 }
 
 func TestOtherDataIsNotDecoded(t *testing.T) {
 	d, registry := newDecoder(t)
-	for _, data := range []string{"", `{"id":7}`, "\x00\x00\x00\x01", "\x01\x00\x00\x00\x01\x00", "\x00\x00\x00\x00\x00\x00\x00\x07", "\x00\x80\x00\x00\x01"} {
-		if got, err := d.Decode(t.Context(), []byte(data)); got != nil || err != nil || registry.Requests() > 0 {
+	for _, data := range []string{"", `{"id":7}`, "\x00\x00\x00\x01", "\x01\x00\x00\x00\x01\x00", "\x00\x80\x00\x00\x01"} {
+		if got, err := d.Decode(t.Context(), valueOf([]byte(data))); got != nil || err != nil || registry.Requests() > 0 {
 			t.Errorf("%q: got %v, %v after %d requests, want nothing", data, got, err, registry.Requests())
 		}
 	}
-	if got, err := (*Decoder)(nil).Decode(t.Context(), payment.Avro()); got != nil || err != nil {
+	if got, err := (*Decoder)(nil).Decode(t.Context(), valueOf(payment.Avro())); got != nil || err != nil {
 		t.Errorf("a nil decoder returned %v, %v", got, err)
 	}
 }
@@ -64,13 +67,18 @@ func checkExamples(t *testing.T, schemaType string, examples []example) {
 
 func checkDecode(t *testing.T, name string, d *Decoder, data []byte, want string) {
 	t.Helper()
+	checkData(t, name, d, valueOf(data), want)
+}
+
+func checkData(t *testing.T, name string, d *Decoder, data Data, want string) {
+	t.Helper()
 	got, err := d.Decode(t.Context(), data)
 	if part, ok := strings.CutPrefix(want, "error: "); ok {
 		if err == nil || !strings.Contains(err.Error(), part) || errors.Is(err, ErrUnavailable) || errors.Is(err, ErrUnknownSchema) {
 			t.Errorf("%s: got the error %v, want a lasting one with %q", name, err, part)
 		}
-	} else if err != nil {
-		t.Errorf("%s: %v", name, err)
+	} else if got == nil {
+		t.Errorf("%s: not decoded: %v", name, err)
 	} else if string(got.JSON) != want {
 		t.Errorf("%s:\n got %.2000s\nwant %.2000s", name, got.JSON, want)
 	}
@@ -154,7 +162,7 @@ func TestLimitsFollowTheMemoryLimit(t *testing.T) {
 		data := fakeregistry.Frame(registry.Register("s", fakeregistry.Schema{Type: c.schemaType, Text: c.schema}), []byte(c.payload))
 		for _, limit := range []int64{0, 256 << 20} {
 			d, _ := New(Config{URL: "http://registry.invalid", Transport: registry, Memory: memlimit.Plan{Limit: limit}})
-			_, err := d.Decode(t.Context(), data)
+			_, err := d.Decode(t.Context(), valueOf(data))
 			if d.Close(); (err == nil) != (limit == 0) || err != nil && !strings.Contains(err.Error(), c.want) {
 				t.Errorf("with a memory limit of %d: got the error %v, want %q only with a limit", limit, err, c.want)
 			}
@@ -190,7 +198,7 @@ func BenchmarkDecode(b *testing.B) {
 		b.Run(format, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				if _, err := d.Decode(b.Context(), data); err != nil {
+				if _, err := d.Decode(b.Context(), valueOf(data)); err != nil {
 					b.Fatal(err)
 				}
 			}

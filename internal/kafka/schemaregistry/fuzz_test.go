@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 )
 
-var schemaURL = regexp.MustCompile(`^http://registry\.invalid/base/(schemas/ids/1|subjects/[^/?#]+/versions/-?\d+\?deleted=true)$`)
+var schemaURL = regexp.MustCompile(`^http://registry\.invalid/base/(schemas/types|schemas/ids/1\?subject=t-value|subjects/[^/?#]+/versions/(latest|-?\d+)\?deleted=true)$`)
 
 // scriptedRegistry is a transport that responds with each body in turn, and then repeats the last.
 type scriptedRegistry struct {
@@ -58,7 +58,7 @@ func FuzzRegistryResponses(f *testing.F) {
 		}
 		defer d.Close()
 
-		got, err := d.Decode(t.Context(), append([]byte{0, 0, 0, 0, 1}, payload...))
+		got, err := d.Decode(t.Context(), valueOf(append([]byte{0, 0, 0, 0, 1}, payload...)))
 		switch {
 		case registry.requests > 1+referencesMax:
 			t.Errorf("one lookup sent %d requests", registry.requests)

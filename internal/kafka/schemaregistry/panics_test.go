@@ -30,22 +30,21 @@ func TestPanicFailsOnlyItsRecord(t *testing.T) {
 	defer d.Close()
 
 	large := append(payment.Avro(), make([]byte, smallPayloadBytesMax)...)
-	id, _ := SchemaID(large)
-	s, err := d.cache.get(t.Context(), id, true)
+	s, err := d.cache.get(t.Context(), valueOf(large).frame().key, true)
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.decode = func([]byte, *limits) ([]byte, error) { panic("planted") }
 
 	for name, data := range map[string][]byte{"lookup": {0, 0, 0, 0, 99}, "decoding": large} {
-		if _, err := d.Decode(t.Context(), data); err == nil || !strings.Contains(err.Error(), "internal error: planted") {
+		if _, err := d.Decode(t.Context(), valueOf(data)); err == nil || !strings.Contains(err.Error(), "internal error: planted") {
 			t.Errorf("%s: error = %v, want the panic", name, err)
 		}
 	}
 	if n := guard.Count(panics.Schema); n != 2 || len(d.large) != 0 {
 		t.Errorf("counted %d panics, and %d turns are still taken; want 2 and 0", n, len(d.large))
 	}
-	if _, err := d.Decode(t.Context(), payment.Protobuf()); err != nil {
+	if _, err := d.Decode(t.Context(), valueOf(payment.Protobuf())); err != nil {
 		t.Errorf("a record of another schema: %v", err)
 	}
 }

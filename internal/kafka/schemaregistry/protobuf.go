@@ -49,31 +49,45 @@ type protobufReader struct {
 	fields, rereadBytes, unwrapped int // counted against their limits
 }
 
-// decode reads the message indexes, which are the path to the payload's type in the file, and then
-// the message. An empty path stands for the first message.
+// decode reads the message indexes and then the message.
 func (s *protobufSchema) decode(payload []byte, l *limits) ([]byte, error) {
-	count, size := binary.Varint(payload)
-	if size <= 0 || count < 0 {
-		return nil, errors.New("invalid message indexes")
+	message, data, err := s.cutIndexes(payload)
+	if err != nil {
+		return nil, err
 	}
-	data, candidates := payload[size:], s.messages
-	var message *protoType
+	return s.decodeMessage(message, data, l)
+}
+
+func (s *protobufSchema) decodeMessage(message *protoType, data []byte, l *limits) ([]byte, error) {
+	r := protobufReader{writer: newWriter(data, l), schema: s, limits: l}
+	r.message(message, data)
+	return r.result()
+}
+
+var errInvalidIndexes = errors.New("invalid message indexes")
+
+// cutIndexes reads the message indexes, which are the path to the payload's type in the file. An
+// empty path stands for the first message.
+func (s *protobufSchema) cutIndexes(data []byte) (message *protoType, rest []byte, _ error) {
+	count, size := binary.Varint(data)
+	if size <= 0 || count < 0 {
+		return nil, nil, errInvalidIndexes
+	}
+	data, candidates := data[size:], s.messages
 	for range max(count, 1) {
 		var index int64
 		if count > 0 {
 			if index, size = binary.Varint(data); size <= 0 {
-				return nil, errors.New("invalid message indexes")
+				return nil, nil, errInvalidIndexes
 			}
 			data = data[size:]
 		}
 		if message = messageAt(candidates, index); message == nil {
-			return nil, fmt.Errorf("message index %d is not in the schema", index)
+			return nil, nil, fmt.Errorf("message index %d is not in the schema", index)
 		}
 		candidates = message.messages
 	}
-	r := protobufReader{writer: newWriter(payload, l), schema: s, limits: l}
-	r.message(message, data)
-	return r.result()
+	return message, data, nil
 }
 
 // messageAt returns a message by its index, or nil. Confluent's Java serializer counts the messages
@@ -200,9 +214,12 @@ func (r *protobufReader) unknown(values wireFields) {
 
 // field writes the value of a field from all its occurrences.
 func (r *protobufReader) field(f *protoField, values wireFields) {
-	if len(values) == 0 && !f.list && (f.presence || f.kind == 0) {
+	switch absent := len(values) == 0 && !f.list; {
+	case absent && f.defaultData != nil:
+		r.scalar(f, f.defaultData)
+	case absent && (f.presence || f.kind == 0):
 		r.raw("null")
-	} else {
+	default:
 		r.value(f, values)
 	}
 }

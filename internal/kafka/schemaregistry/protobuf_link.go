@@ -23,7 +23,8 @@ type protoType struct {
 	depth   int                   // the number of its ancestors
 	members map[string]*protoType // by name
 
-	values map[int32]string // of an enum; the first of its aliases
+	values  map[int32]string // of an enum; the first of its aliases
+	numbers map[string]int32 // of an enum, with all aliases
 
 	fields   []*protoField // in the order of their declaration
 	byNumber map[protowire.Number]*protoField
@@ -40,6 +41,10 @@ type protoField struct {
 	oneof          int32 // counts from 1; 0 outside a oneof
 	list, isMap    bool
 	presence       bool // an absent field differs from its default
+
+	// defaultText is the declared default, or nil. defaultData is that value as on the wire.
+	defaultText *string
+	defaultData []byte
 }
 
 // declare adds a member. It replaces an earlier type of that name, because some serializers
@@ -96,7 +101,7 @@ func link(root *protoType, file *descriptorpb.FileDescriptorProto) (messages []*
 			return nil, err
 		}
 	}
-	presence := hasPresence(file.Options.GetUninterpretedOption(), file.GetSyntax() != "proto3")
+	presence := hasPresence(file.Options, file.GetSyntax() != "proto3")
 	if messages, err = scope.declareAll(file.MessageType, file.EnumType, presence); err == nil {
 		resolveFields(messages)
 	}
@@ -111,7 +116,9 @@ func (t *protoType) declareAll(messages []*descriptorpb.DescriptorProto, enums [
 			return nil, err
 		}
 		e.values = make(map[int32]string)
+		e.numbers = make(map[string]int32)
 		for _, v := range from.Value {
+			e.numbers[v.GetName()] = v.GetNumber()
 			if e.values[v.GetNumber()] == "" {
 				e.values[v.GetNumber()] = v.GetName()
 			}
@@ -141,8 +148,9 @@ func (t *protoType) declareAll(messages []*descriptorpb.DescriptorProto, enums [
 func newProtoField(from *descriptorpb.FieldDescriptorProto, presence bool) *protoField {
 	f := &protoField{
 		name: from.GetName(), typeName: from.GetTypeName(), number: protowire.Number(from.GetNumber()),
-		list:     from.GetLabel() == descriptorpb.FieldDescriptorProto_LABEL_REPEATED,
-		presence: from.OneofIndex != nil || hasPresence(from.Options.GetUninterpretedOption(), presence),
+		list:        from.GetLabel() == descriptorpb.FieldDescriptorProto_LABEL_REPEATED,
+		presence:    from.OneofIndex != nil || hasPresence(from.Options, presence),
+		defaultText: declaredDefault(from),
 	}
 	if f.typeName == "" {
 		f.kind = protoreflect.Kind(from.GetType())
@@ -153,9 +161,18 @@ func newProtoField(from *descriptorpb.FieldDescriptorProto, presence bool) *prot
 	return f
 }
 
+// protoOptions are the options of a file or a field. Those of a text are uninterpreted.
+type protoOptions interface {
+	GetFeatures() *descriptorpb.FeatureSet
+	GetUninterpretedOption() []*descriptorpb.UninterpretedOption
+}
+
 // hasPresence applies the option features.field_presence of an edition.
-func hasPresence(options []*descriptorpb.UninterpretedOption, inherited bool) bool {
-	for _, o := range options {
+func hasPresence(options protoOptions, inherited bool) bool {
+	if presence := options.GetFeatures().GetFieldPresence(); presence != descriptorpb.FeatureSet_FIELD_PRESENCE_UNKNOWN {
+		return presence != descriptorpb.FeatureSet_IMPLICIT
+	}
+	for _, o := range options.GetUninterpretedOption() {
 		if len(o.Name) == 2 && o.Name[0].GetNamePart() == "features" && o.Name[1].GetNamePart() == "field_presence" {
 			return o.GetIdentifierValue() != "IMPLICIT"
 		}
@@ -174,6 +191,9 @@ func resolveFields(messages []*protoType) {
 			default:
 				f.kind, f.message, f.presence = t.kind, t, true
 				f.isMap = f.list && t.parent == m && isEntry(t, f.name)
+			}
+			if f.defaultText != nil {
+				f.defaultData = encodeDefault(f, *f.defaultText)
 			}
 		}
 	}

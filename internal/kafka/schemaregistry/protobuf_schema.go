@@ -17,6 +17,9 @@ import (
 // protoElementBytes is the most memory that a parsed schema was found to keep for each element.
 const protoElementBytes = 700
 
+// descriptorProtoBytes is a high estimate of the memory for the types of descriptor.proto.
+const descriptorProtoBytes = 128 << 10
+
 // builtins declares the types that schemas may import without a reference, in one file for each
 // package. As text, they cost nothing at startup.
 //
@@ -46,12 +49,24 @@ func parseProtobuf(sources []source, elementsMax int) (*schema, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, file := range slices.Concat(imported, files) {
-		if s.messages, err = link(&s.types, file); err != nil {
+	for _, file := range imported {
+		if _, err = link(&s.types, file); err != nil {
 			return nil, err
 		}
 	}
-	return &schema{format: FormatProtobuf, decode: s.decode, memoryBytes: s.textBytes + protoElementBytes*s.elements}, nil
+
+	messagesOf := make(map[string][]*protoType)
+	for i, file := range files {
+		if s.messages, err = link(&s.types, file); err != nil {
+			return nil, err
+		}
+		// In a file that only passes another one on, the message indexes refer to that other file.
+		if len(file.MessageType)+len(file.EnumType) == 0 && len(file.Dependency) == 1 && len(file.PublicDependency) == 1 {
+			s.messages = messagesOf[file.Dependency[0]]
+		}
+		messagesOf[sources[i].name] = s.messages
+	}
+	return &schema{format: FormatProtobuf, decode: s.decode, protobuf: s, memoryBytes: s.textBytes + protoElementBytes*s.elements}, nil
 }
 
 // parseBuiltins returns the built-in packages that the files import from.
@@ -60,7 +75,12 @@ func (s *protobufSchema) parseBuiltins(files []*descriptorpb.FileDescriptorProto
 	for _, file := range files {
 		for _, dependency := range file.Dependency {
 			imported[strings.ReplaceAll(path.Dir(dependency), "/", ".")] = true
+			imported[dependency] = true
 		}
+	}
+	if imported["google/protobuf/descriptor.proto"] {
+		parsed = append(parsed, descriptorProto())
+		s.textBytes += descriptorProtoBytes
 	}
 	imported["google.protobuf"] = imported["google.protobuf"] || imported["google.type"] // which uses it
 	for _, name := range []string{"google.protobuf", "google.type", "confluent.type"} {
@@ -80,13 +100,25 @@ func (s *protobufSchema) parseBuiltins(files []*descriptorpb.FileDescriptorProto
 // parseFile parses a file, and leaves its names unresolved.
 func (s *protobufSchema) parseFile(from source) (*descriptorpb.FileDescriptorProto, error) {
 	depth, elements := measure([]byte(from.text))
+	compiled := compiledFile(from.text)
+	if compiled != nil {
+		elements = len(compiled) / descriptorElementBytes
+	}
 	s.elements, s.textBytes = s.elements+elements, s.textBytes+len(from.text)
 	switch {
 	case depth > depthMax:
 		return nil, errTooDeep
 	case s.elements > s.elementsMax:
 		return nil, fmt.Errorf("more than %d brackets and separators, with its references", s.elementsMax)
+	case compiled != nil:
+		file, err := parseDescriptor(compiled)
+		if err != nil {
+			return nil, fmt.Errorf("neither a .proto file nor a descriptor in base64: %w", err)
+		}
+		countMapEntries(file.MessageType)
+		return file, nil
 	}
+
 	handler := reporter.NewHandler(nil)
 	tree, err := parser.Parse(fmt.Sprintf("%.100s", cmp.Or(from.name, "schema")), strings.NewReader(from.text), handler)
 	if err != nil {

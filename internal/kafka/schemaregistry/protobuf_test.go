@@ -54,7 +54,7 @@ func protobufExamples() []example {
 		{
 			"proto2", `message M { required int32 a = 1; optional int32 b = 2 [default = 5]; optional group G = 3 { optional int32 c = 4; }
 				extensions 9 to 10; } extend M { optional int32 e = 9; }`,
-			first + varint(1, 0) + "\x1b" + varint(4, 1) + "\x1c" + varint(9, 2), `{"a":0,"b":null,"g":{"c":1},"#9":[2]}`,
+			first + varint(1, 0) + "\x1b" + varint(4, 1) + "\x1c" + varint(9, 2), `{"a":0,"b":5,"g":{"c":1},"#9":[2]}`,
 		},
 		{
 			"edition", `edition = "2023"; option features.field_presence = IMPLICIT;

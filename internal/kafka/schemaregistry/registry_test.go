@@ -74,7 +74,7 @@ func TestRecordsOfConfluentSerializers(t *testing.T) {
 		payload, _ := hex.DecodeString(record.Payload)
 		checkDecode(t, name, d, fakeregistry.Frame(ids[record.Subject], payload), want)
 	}
-	if _, err := d.Decode(t.Context(), fakeregistry.Frame(1<<30, nil)); !errors.Is(err, ErrUnknownSchema) {
+	if _, err := d.Decode(t.Context(), valueOf(fakeregistry.Frame(1<<30, nil))); !errors.Is(err, ErrUnknownSchema) {
 		t.Errorf("an unknown ID: got the error %v, want ErrUnknownSchema", err)
 	}
 }

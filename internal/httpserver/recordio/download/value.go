@@ -5,7 +5,6 @@
 package download
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -95,12 +94,13 @@ func DecodeValue(ctx context.Context, source *scan.Source, caller *scan.Caller, 
 	end()
 	for waited, reserved := false, false; ; {
 		var d *render.Decoded
-		var header []byte
+		var header schemaregistry.Data
 		var valueErr error
 		err := sc.Find(ctx, at.Topic, at.Partition, at.Offset, func(_ *scan.Span, e *scan.Entry) bool {
 			if valueErr = checkValue(e); valueErr == nil {
-				d = render.Decode(ended, schemas, e.Value, schemaregistry.JSONBytesMax)
-				header = bytes.Clone(e.Value[:min(len(e.Value), 5)])
+				value := render.Encoded(at.Topic, &e.Record).Value
+				d = render.Decode(ended, schemas, value, schemaregistry.JSONBytesMax)
+				header = value.WithoutPayload()
 			}
 			return false
 		})

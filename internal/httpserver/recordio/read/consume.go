@@ -330,7 +330,7 @@ func (c *consumer) complete(ctx context.Context, q Query) error {
 func (c *consumer) decode(ctx context.Context, q Query) error {
 	c.endBefore(decodePage(ctx, c.now, q, len(c.records), func(ctx context.Context, i int) int {
 		w := c.records[i]
-		w.Decode(ctx, q.Schemas, w.Source.Key, w.Source.Value)
+		w.Decode(ctx, q.Schemas, render.Encoded(q.Topic, w.Source))
 		if w.Unavailable() != nil {
 			return render.PageBytesMax + 1
 		}
@@ -347,7 +347,7 @@ func (c *consumer) decode(ctx context.Context, q Query) error {
 		if err := c.from.Reserve(int64(size)); err != nil {
 			return err
 		}
-		w.Decode(ctx, q.Schemas, w.Source.Key, w.Source.Value)
+		w.Decode(ctx, q.Schemas, render.Encoded(q.Topic, w.Source))
 	}
 	if err := w.Unavailable(); err != nil {
 		return fmt.Errorf("decode offset %d of partition %d: %w", w.Offset, w.Partition, err)

@@ -32,12 +32,12 @@ func TestPageWaitsForASlowRegistryOnlyOnceAndYields(t *testing.T) {
 			schemas, _ := schemaregistry.New(schemaregistry.Config{URL: "http://registry.invalid", Transport: slowRegistry{fakeregistry.New()}})
 			defer schemas.Close()
 			var p fakeregistry.Payment
-			render.Decode(t.Context(), schemas, p.Avro(), 0)
+			render.Decode(t.Context(), schemas, schemaregistry.NewRecord("t", nil, p.Avro(), nil).Value, 0)
 			values := [][]byte{p.JSON(), fakeregistry.Frame(11, nil), p.Protobuf(), p.Avro()}
 			got, began := make([]render.Preview, len(values)), time.Now()
 			q := Query{Schemas: schemas, Yield: func() bool { return contended }}
 			n := decodePage(t.Context(), time.Now, q, len(values), func(ctx context.Context, i int) int {
-				got[i].Decode(ctx, schemas, nil, values[i])
+				got[i].Decode(ctx, schemas, schemaregistry.NewRecord("t", nil, values[i], nil))
 				return got[i].Size()
 			})
 			if waited := time.Since(began); n != len(values) || waited != want || got[2].DecodedValue.Unavailable() == nil || got[3].DecodedValue.JSON == nil {

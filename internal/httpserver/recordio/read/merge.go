@@ -89,6 +89,7 @@ type merger struct {
 	keys wire.KeySource
 	// decoding keeps what Preview.DecodeWire needs.
 	decoding bool
+	topic    string
 }
 
 func newMerger(limit int, keys wire.KeySource) *merger {
@@ -101,7 +102,7 @@ func (m *merger) add(s *scan.Span, e *scan.Entry) bool {
 	return m.offer(s, e, func(previous int64) int64 { return max(previous, e.Timestamp) }, func() *render.Preview {
 		p := render.NewPreview(s.Partition, e, m.keys)
 		if m.decoding {
-			p.KeepWire(e)
+			p.KeepWire(m.topic, e)
 		}
 		return p
 	})

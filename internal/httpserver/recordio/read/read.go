@@ -155,6 +155,7 @@ func (r *reader) pass(ctx context.Context, q Query, wait time.Duration) (*Page, 
 
 	m := newMerger(q.Limit, r.Metadata.Keys)
 	m.decoding = q.Schemas != nil
+	m.topic = q.Topic
 	r.Renew()
 	r.Scan(ctx, spans, wait, m.add)
 	r.Scan(ctx, r.PassDeleted(ctx, spans), 0, m.add)

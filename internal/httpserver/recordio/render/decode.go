@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
@@ -22,8 +23,10 @@ const (
 
 // Decoded is a key or a value in the wire format of a schema registry. It has either JSON or Error.
 type Decoded struct {
-	SchemaID int32   `json:"schema_id"`
-	Format   *string `json:"format"`
+	// SchemaID is 0 if the record names its schema in another way, such as by SchemaGUID.
+	SchemaID   int32   `json:"schema_id"`
+	SchemaGUID string  `json:"schema_guid,omitempty"`
+	Format     *string `json:"format"`
 	// JSON is sent as a string, because it may be cut, and so that no parser rounds its numbers.
 	JSON      recordjson.Bytes `json:"json"`
 	Truncated bool             `json:"truncated"`
@@ -41,27 +44,46 @@ var ErrNoSchemaYet = fmt.Errorf("%w: it has not responded yet", schemaregistry.E
 // Decode returns data with at most limit bytes of JSON, or nil if there is no registry or data is
 // not in the wire format. ctx limits only the wait for a schema, so known schemas work after its
 // end.
-func Decode(ctx context.Context, schemas *schemaregistry.Decoder, data []byte, limit int) *Decoded {
-	id, ok := schemaregistry.SchemaID(data)
-	if schemas == nil || !ok {
-		return nil
-	}
+func Decode(ctx context.Context, schemas *schemaregistry.Decoder, data schemaregistry.Data, limit int) *Decoded {
 	result, err := schemas.Decode(ctx, data)
-	if err != nil {
-		if errors.Is(err, ctx.Err()) {
-			err = ErrNoSchemaYet
-		}
-		return undecoded(id, err)
+	switch {
+	case result == nil && err == nil, errors.Is(err, schemaregistry.ErrOtherFormat):
+		return nil
+	case err != nil && errors.Is(err, ctx.Err()):
+		return undecoded(data, ErrNoSchemaYet)
+	case err != nil:
+		return undecoded(data, err)
 	}
-	d := &Decoded{SchemaID: id, Format: new(result.Format), JSON: result.JSON, Truncated: len(result.JSON) > limit}
+
+	d := &Decoded{Format: new(result.Format), JSON: result.JSON, Truncated: len(result.JSON) > limit}
+	d.SchemaID, d.SchemaGUID = data.Schema()
 	if d.Truncated {
 		d.JSON = bytes.Clone(prefix(d.JSON, limit))
 	}
 	return d
 }
 
-func undecoded(id int32, err error) *Decoded {
-	return &Decoded{SchemaID: id, Error: new(fmt.Sprintf("%.*s", decodeErrorCharsMax, err)), err: err}
+func undecoded(data schemaregistry.Data, err error) *Decoded {
+	d := &Decoded{Error: new(fmt.Sprintf("%.*s", decodeErrorCharsMax, err)), err: err}
+	d.SchemaID, d.SchemaGUID = data.Schema()
+	return d
+}
+
+// Encoded returns the key and the value of a record of the topic, as a decoder takes them.
+func Encoded(topic string, r *record.Record) schemaregistry.Record {
+	encoded := schemaregistry.NewRecord(topic, r.Key, r.Value, nil)
+	for name, value := range r.Headers() {
+		encoded.ReadHeader(name, value)
+	}
+	return encoded
+}
+
+// writeSchema begins a field with an object, and writes the members that name the schema.
+func (d *Decoded) writeSchema(out io.Writer, name string) {
+	fmt.Fprintf(out, `,%q:{"schema_id":%d`, name, d.SchemaID)
+	if d.SchemaGUID != "" {
+		fmt.Fprintf(out, `,"schema_guid":%q`, d.SchemaGUID)
+	}
 }
 
 // Unavailable returns the error of d, which may be nil, if a later attempt may succeed.

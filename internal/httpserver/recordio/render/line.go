@@ -27,7 +27,7 @@ func (d *Decoded) writeInLine(out *bufio.Writer, name string) {
 	if d == nil {
 		return
 	}
-	fmt.Fprintf(out, `,%q:{"schema_id":%d`, name, d.SchemaID)
+	d.writeSchema(out, name)
 	if d.Error != nil {
 		writeBytes(out, `,"error":`, []byte(*d.Error))
 	} else {

@@ -55,8 +55,8 @@ type Preview struct {
 	DecodedKey   *Decoded `json:"decoded_key,omitempty"`
 	DecodedValue *Decoded `json:"decoded_value,omitempty"`
 
-	// wireKey and wireValue are the copies that KeepWire made for DecodeWire.
-	wireKey, wireValue []byte
+	// wire has the copies that KeepWire made for DecodeWire.
+	wire schemaregistry.Record
 }
 
 // Header is a header of a Preview.
@@ -109,15 +109,15 @@ func NewPreview(partition int32, e *scan.Entry, keys wire.KeySource) *Preview {
 
 // Decode adds the decoded forms of the record's whole key and value to p. ctx limits only the wait
 // for a schema. A failure becomes the error of that form.
-func (p *Preview) Decode(ctx context.Context, schemas *schemaregistry.Decoder, key, value []byte) {
-	p.DecodedKey = cmp.Or(Decode(ctx, schemas, key, valueBytesMax), p.DecodedKey)
-	p.DecodedValue = cmp.Or(Decode(ctx, schemas, value, valueBytesMax), p.DecodedValue)
-	p.wireKey, p.wireValue = nil, nil
+func (p *Preview) Decode(ctx context.Context, schemas *schemaregistry.Decoder, r schemaregistry.Record) {
+	p.DecodedKey = cmp.Or(Decode(ctx, schemas, r.Key, valueBytesMax), p.DecodedKey)
+	p.DecodedValue = cmp.Or(Decode(ctx, schemas, r.Value, valueBytesMax), p.DecodedValue)
+	p.wire = schemaregistry.Record{}
 }
 
 // DecodeWire is Decode for the copies that KeepWire made.
 func (p *Preview) DecodeWire(ctx context.Context, schemas *schemaregistry.Decoder) {
-	p.Decode(ctx, schemas, p.wireKey, p.wireValue)
+	p.Decode(ctx, schemas, p.wire)
 }
 
 // wirePages is how many times PageBytesMax a page may hold for DecodeWire.
@@ -127,18 +127,20 @@ var errTooLargeForPreview = errors.New("too large to decode in a preview")
 
 // KeepWire copies the key and the value of e if they are in the wire format. They can then be
 // decoded once the page is chosen, and without holding a batch during a wait for the registry.
-func (p *Preview) KeepWire(e *scan.Entry) {
-	keep := func(data []byte) ([]byte, *Decoded) {
-		switch id, ok := schemaregistry.SchemaID(data); {
-		case !ok || e.Unreadable:
-			return nil, nil
-		case len(data) > wirePages*PageBytesMax:
-			return nil, undecoded(id, errTooLargeForPreview)
+func (p *Preview) KeepWire(topic string, e *scan.Entry) {
+	keep := func(data schemaregistry.Data) (kept schemaregistry.Data, _ *Decoded) {
+		switch {
+		case e.Unreadable || !data.Framed():
+			return kept, nil
+		case data.Size() > wirePages*PageBytesMax:
+			return kept, undecoded(data, errTooLargeForPreview)
 		}
-		return bytes.Clone(data), nil
+		return data.Clone(), nil
 	}
-	p.wireKey, p.DecodedKey = keep(e.Key)
-	p.wireValue, p.DecodedValue = keep(e.Value)
+
+	r := Encoded(topic, &e.Record)
+	p.wire.Key, p.DecodedKey = keep(r.Key)
+	p.wire.Value, p.DecodedValue = keep(r.Value)
 }
 
 func timestampType(e *scan.Entry) string { return recordjson.TimestampType(e.Batch.AppendTime() != 0) }
@@ -175,7 +177,7 @@ const recordBytes = 256
 func (p *Preview) Size() int {
 	const perHeader = 48
 	size := recordBytes + len(p.Key) + len(p.Value) + len(p.IdempotencyKey)
-	size += p.DecodedKey.size() + p.DecodedValue.size() + (len(p.wireKey)+len(p.wireValue))/wirePages
+	size += p.DecodedKey.size() + p.DecodedValue.size() + (p.wire.Key.Size()+p.wire.Value.Size())/wirePages
 	for _, h := range p.Headers {
 		size += perHeader + len(h.Name) + len(h.Value)
 	}

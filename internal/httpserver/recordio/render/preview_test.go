@@ -14,9 +14,9 @@ func TestPreviewDoesNotHoldAHugeValueToDecodeIt(t *testing.T) {
 	var p Preview
 	e := new(scan.Entry)
 	e.Value = fakeregistry.Frame(fakeregistry.AvroID, make([]byte, wirePages*PageBytesMax))
-	p.KeepWire(e)
-	held := len(p.wireValue)
-	if p.Decode(t.Context(), new(schemaregistry.Decoder), p.wireKey, p.wireValue); held > 0 || p.DecodedValue.err != errTooLargeForPreview {
+	p.KeepWire("t", e)
+	held := p.wire.Value.Size()
+	if p.DecodeWire(t.Context(), new(schemaregistry.Decoder)); held > 0 || p.DecodedValue.err != errTooLargeForPreview {
 		t.Errorf("%d bytes held, and the result is %+v", held, p.DecodedValue)
 	}
 }

@@ -50,9 +50,9 @@ func (w *Whole) Size() int {
 }
 
 // Decode adds the decoded forms of the record's key and value. ctx limits only the wait for a schema.
-func (w *Whole) Decode(ctx context.Context, schemas *schemaregistry.Decoder, key, value []byte) {
-	w.decodedKey = Decode(ctx, schemas, key, schemaregistry.JSONBytesMax)
-	w.decodedValue = Decode(ctx, schemas, value, schemaregistry.JSONBytesMax)
+func (w *Whole) Decode(ctx context.Context, schemas *schemaregistry.Decoder, r schemaregistry.Record) {
+	w.decodedKey = Decode(ctx, schemas, r.Key, schemaregistry.JSONBytesMax)
+	w.decodedValue = Decode(ctx, schemas, r.Value, schemaregistry.JSONBytesMax)
 }
 
 // DropDecoded frees what Decode has added.
@@ -86,14 +86,15 @@ func (w *Whole) WriteJSON(out *bufio.Writer) {
 
 // writeDecoded writes a field as encoding/json would, unless d is nil.
 func writeDecoded(out *bufio.Writer, name string, d *Decoded) {
-	switch {
-	case d == nil:
+	if d == nil {
 		return
-	case d.Error != nil:
-		fmt.Fprintf(out, `,%q:{"schema_id":%d,"format":null,"json":null`, name, d.SchemaID)
+	}
+	d.writeSchema(out, name)
+	if d.Error != nil {
+		out.WriteString(`,"format":null,"json":null`)
 		writeBytes(out, `,"error":`, []byte(*d.Error))
-	default:
-		fmt.Fprintf(out, `,%q:{"schema_id":%d,"format":%q,"error":null`, name, d.SchemaID, *d.Format)
+	} else {
+		fmt.Fprintf(out, `,"format":%q,"error":null`, *d.Format)
 		writeBytes(out, `,"json":`, d.JSON)
 	}
 	out.WriteString(`,"truncated":false}`)

@@ -81,7 +81,7 @@ func (d *matchDownload) copyStep(ctx context.Context) error {
 // collect is a collector. It copies a record only if that fits.
 func (d *matchDownload) collect(ctx context.Context, _ *recordio.Topic, partition int32, e *scan.Entry) (keep, error) {
 	w := render.NewWhole(partition, e, 0)
-	w.Decode(ctx, d.Schemas, e.Key, e.Value)
+	w.Decode(ctx, d.Schemas, render.Encoded(d.Topic, &e.Record))
 	if err := w.Unavailable(); err != nil { // any other error is part of the line
 		return nil, err
 	}

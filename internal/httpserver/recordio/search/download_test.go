@@ -52,8 +52,8 @@ func TestDownloadedLineIsThatOfConsume(t *testing.T) {
 		out := bufio.NewWriter(&got)
 		d.matches[0].WriteLine(out, "t")
 		want := recordjson.Line{Topic: "t", TimestampType: "create", Timestamp: d.matches[0].Source.Timestamp, Key: r[0], Payload: r[1]}
-		want.DecodedKey, _ = recordjson.Decode(t.Context(), schemas, r[0])
-		want.DecodedValue, _ = recordjson.Decode(t.Context(), schemas, r[1])
+		want.DecodedKey, _ = recordjson.Decode(t.Context(), schemas, schemaregistry.NewRecord("t", r[0], nil, nil).Key)
+		want.DecodedValue, _ = recordjson.Decode(t.Context(), schemas, schemaregistry.NewRecord("t", nil, r[1], nil).Value)
 		if out.Flush(); got.String() != string(want.Append(nil)) {
 			t.Errorf("got %s, want %s", &got, want.Append(nil))
 		}

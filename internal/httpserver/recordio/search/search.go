@@ -103,7 +103,7 @@ func (r *Runner) Search(ctx context.Context, caller *scan.Caller, q Query, from 
 
 	collect := func(ctx context.Context, t *recordio.Topic, partition int32, e *scan.Entry) (keep, error) {
 		p := render.NewPreview(partition, e, t.Keys)
-		p.Decode(ctx, q.Schemas, e.Key, e.Value)
+		p.Decode(ctx, q.Schemas, render.Encoded(q.Topic, &e.Record))
 		return func() (kept, full bool) {
 			page.Records, bytes = append(page.Records, p), bytes+p.Size()
 			return true, len(page.Records) >= limit || bytes >= render.PageBytesMax

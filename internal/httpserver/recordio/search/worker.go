@@ -154,7 +154,9 @@ func (w *worker) examine(sp *scan.Span, e *scan.Entry) bool {
 	if to.Kind == scan.StartTime && (e.Timestamp >= to.N || e.Timestamp < 0) {
 		return true
 	}
-	matches, err := s.Filter.Match(w.turn.waiting, e.Key, e.Value, e.Headers())
+
+	r := recordfilter.Record{Topic: s.Topic, Key: e.Key, Value: e.Value, Headers: e.Headers()}
+	matches, err := s.Filter.Match(w.turn.waiting, r)
 	if err != nil || !matches {
 		return err == nil || w.fail(sp, e, err)
 	}
