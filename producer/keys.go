@@ -31,7 +31,9 @@ const (
 // keyView is what the producer knew at one time of a topic with dedup.by. A record keeps the
 // view that was current when it was sent. Producer.mu guards ends, and the rest never changes.
 type keyView struct {
-	header     string
+	header string
+	// noHeader says why a record cannot have an IdempotencyKey. It is set only with FindDuplicates.
+	noHeader   error
 	topicScope bool // dedup.scope=topic
 	topicID    [16]byte
 	taken      time.Time
@@ -158,8 +160,6 @@ func (p *Producer) loadKeySettings(client *kgo.Client, name string) (*keyView, e
 	settings, err := describeTopic(p.closing, client, name, keysTimeout, producerconfig.DedupBy, producerconfig.DedupHeader, producerconfig.DedupScope)
 	view := &keyView{topicScope: settings[producerconfig.DedupScope] == "topic"}
 	switch {
-	case p.options.FindDuplicates: // only a warning depends on the settings
-		return view, nil
 	case errors.Is(err, kerr.UnknownTopicOrPartition):
 		return nil, fmt.Errorf("%w: the topic does not exist; run `oncemq topic create %s --idempotency-keys`: %w", ErrKeyIgnored, name, err)
 	case clientsecurity.Denied(err):
@@ -168,6 +168,9 @@ func (p *Producer) loadKeySettings(client *kgo.Client, name string) (*keyView, e
 		return nil, err
 	}
 	view.header, err = producerconfig.KeyHeader(name, settings[producerconfig.DedupBy], settings[producerconfig.DedupHeader])
+	if p.options.FindDuplicates { // the records without an IdempotencyKey need the view
+		view.noHeader, err = err, nil
+	}
 	return view, err
 }
 

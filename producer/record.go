@@ -105,6 +105,9 @@ func (r *Record) check() error {
 
 // newSend copies r and validates its size. keys is nil unless r has an idempotency key.
 func newSend(config *producerconfig.Config, r Record, keys *keyView) (*send, error) {
+	if keys != nil && keys.noHeader != nil {
+		return nil, keys.noHeader
+	}
 	// The broker would reject the record's whole batch, which fails the records behind it too.
 	if keys != nil && keys.topicScope && len(r.IdempotencyKey) > wire.TopicKeyBytesMax {
 		return nil, withReason(kerr.InvalidRecord,

@@ -23,6 +23,9 @@ import (
 // ErrEncoding is wrapped by every error about the encoding of the input.
 var ErrEncoding = errors.New("save it as UTF-8")
 
+// ErrGzip is the error for input that is compressed. It wraps ErrEncoding.
+var ErrGzip = fmt.Errorf("the input is compressed with gzip: decompress it and %w", ErrEncoding)
+
 // BOM is the byte order mark in UTF-8.
 const BOM = "\uFEFF"
 
@@ -35,8 +38,8 @@ const (
 func Decode(data []byte) ([]byte, error) { return io.ReadAll(NewReader(bytes.NewReader(data))) }
 
 // NewReader returns a reader that drops a leading UTF-8 BOM and converts UTF-16 with a BOM to
-// UTF-8. UTF-32, invalid UTF-16 and UTF-16 without a BOM are errors that wrap ErrEncoding. Any
-// other input passes through unchanged, including line ends and invalid UTF-8.
+// UTF-8. UTF-32, invalid UTF-16, UTF-16 without a BOM and gzip are errors that wrap ErrEncoding.
+// Any other input passes through unchanged, including line ends and invalid UTF-8.
 //
 // A complete line is returned without waiting for more input, so r may be a terminal or a pipe.
 func NewReader(r io.Reader) io.Reader { return &reader{source: r} }
@@ -86,6 +89,8 @@ func (r *reader) detect() {
 	}
 	begins := func(mark string) bool { return bytes.HasPrefix(r.raw, []byte(mark)) }
 	switch {
+	case begins("\x1f\x8b\x08"):
+		r.err = ErrGzip
 	case begins("\xff\xfe\x00\x00"), begins("\x00\x00\xfe\xff"):
 		r.err = fmt.Errorf("the text is UTF-32: %w", ErrEncoding)
 	case begins("\xff\xfe"):

@@ -1,6 +1,7 @@
 package produce
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/cli/recordfmt"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 )
 
 // jsonGrowth is the maximum factor by which JSON escaping expands a record.
@@ -50,25 +52,21 @@ func (p *produceRun) checkFile(in io.Reader) error {
 }
 
 // scan calls visit with the record of each line of in, and sets p.line to each line that it has
-// finished. It stops at the first error, which names the line.
+// finished. It stops at the first error, which names the line. Input without any record is an error.
 func (p *produceRun) scan(in io.Reader, visit func(*kgo.Record) error) error {
 	p.read.Store(0)
 	p.line = p.o.skipLines
 	in = countingReader{in, &p.read}
-	limit := p.sizeLimit
-	lines := &recordfmt.Splitter{Delimiter: p.o.delimiter, CRLF: p.o.text, Skip: p.o.skipLines, Max: limit.Bytes}
 	if p.o.text {
 		in = textfile.NewReader(in)
 	}
-	if p.o.input.JSON {
-		lines.Max *= jsonGrowth
-	}
-	lines.TooLong = func() error {
-		return fmt.Errorf("exceeds the maximum record size of %d bytes (%s)", limit.Bytes, limit.Name)
-	}
+
+	hasRecords := false
+	lines := p.newSplitter()
 	lines.Line = func(line []byte) error {
 		record, err := p.parse(line)
 		if record != nil {
+			hasRecords = true
 			err = visit(record)
 		}
 		if err == nil {
@@ -76,33 +74,93 @@ func (p *produceRun) scan(in io.Reader, visit func(*kgo.Record) error) error {
 		}
 		return err
 	}
-	err := cmdutil.ReadBlocks(p.stop, in, lines.Write)
+	objects := &recordfmt.JSONSplitter{Splitter: lines}
+	write, end := lines.Write, lines.End
+	if p.o.input.JSON {
+		write, end = objects.Write, objects.End
+	}
+
+	err := cmdutil.ReadBlocks(p.stop, in, write)
 	if err == nil && p.inBytes == 0 {
 		err = p.stop.Err() // Ctrl-C also ends the writer of a pipe, perhaps within a line
 	}
-	if err == nil {
-		err = lines.End()
+	if objects.Batch {
+		p.reportOnce("batch", `the input is {"records": [...]}, so each of its records counts as one line`)
 	}
-	return p.scanError(err, lines.Skip)
-}
+	if err == nil {
+		err = end()
+	}
 
-// scanError adds the position to the error that ended a scan. unskipped is the number of lines that
-// were still to be skipped.
-func (p *produceRun) scanError(err error, unskipped int64) error {
+	finished := p.line - lines.Skip
 	switch {
-	case err == nil && unskipped > 0:
-		return fmt.Errorf("cannot start at line %d: the input has only %s", p.o.skipLines+1, humanize.Count(p.line-unskipped, "line"))
-	case err == nil:
+	case err == nil && hasRecords:
 		return nil
+	case err == nil:
+		return p.noRecordsError(finished)
 	case p.stop.Err() != nil && errors.Is(err, context.Canceled):
 		return fmt.Errorf("%w after line %d", cmdutil.ErrInterrupted, p.line)
-	case p.o.input.JSON: // the advice below does not apply
-	case errors.Is(err, recordfmt.ErrCRLineEnds):
-		err = fmt.Errorf(`%w: use -D '\r' to split at CR, or -D '' for one record`, err)
-	case errors.Is(err, textfile.ErrEncoding):
-		err = fmt.Errorf(`%w, or use -D '\n' to send its bytes unchanged`, err)
+	case objects.Batch: // the error names the record
+		return err
 	}
-	return fmt.Errorf("line %d: %w", p.line-unskipped+1, err)
+	return fmt.Errorf("line %d: %w", finished+1, p.withInputAdvice(err))
+}
+
+// newSplitter returns a splitter that lacks only Line.
+func (p *produceRun) newSplitter() *recordfmt.Splitter {
+	limit := p.sizeLimit
+	lines := &recordfmt.Splitter{Delimiter: p.o.delimiter, CRLF: p.o.text, Skip: p.o.skipLines, Max: limit.Bytes}
+	lines.TooLong = func() error {
+		return fmt.Errorf("exceeds the maximum record size of %d bytes (%s)", limit.Bytes, limit.Name)
+	}
+
+	if p.o.input.JSON { // JSON has no CR within a string, so splitting there cuts no value
+		lines.Max *= jsonGrowth
+		lines.CROnly = true
+	}
+	if p.o.text {
+		lines.BareCR = func() {
+			p.reportOnce("CR", "warning: line %d has a CR without LF, which does not end the line", p.line-lines.Skip+1)
+		}
+	}
+	return lines
+}
+
+// noRecordsError describes an input with that many lines and no record to send. It returns nil for an
+// empty stdin, which is an ordinary result of the command that writes to it.
+func (p *produceRun) noRecordsError(lines int64) error {
+	switch {
+	case p.o.skipLines > 0 && lines <= p.o.skipLines:
+		return fmt.Errorf("cannot start at line %d: the input has only %s", p.o.skipLines+1, humanize.Count(lines, "line"))
+	case p.o.skipLines > 0:
+		return fmt.Errorf("the input has no record from line %d on", p.o.skipLines+1)
+	case p.read.Load() > 0 || p.o.fromFile:
+		return errors.New("the input has no record")
+	}
+	p.reporter.Printf("warning: the input is empty")
+	return nil
+}
+
+// withInputAdvice adds the flag that reads the input in another way.
+func (p *produceRun) withInputAdvice(err error) error {
+	switch crLines := errors.Is(err, recordfmt.ErrCRLineEnds); {
+	case p.o.input.JSON && crLines:
+		return fmt.Errorf(`%w: convert them with tr '\r' '\n'`, err)
+	case p.o.input.JSON: // it excludes -D
+		return err
+	case crLines:
+		return fmt.Errorf(`%w: use -D '\r' to split at CR, or -D '' for one record`, err)
+	case errors.Is(err, textfile.ErrEncoding):
+		return fmt.Errorf(`%w, or use -D '\n' to send its bytes unchanged`, err)
+	}
+	return err
+}
+
+// reportOnce prints a message unless the run has printed one of that kind.
+func (p *produceRun) reportOnce(kind, format string, args ...any) {
+	if !slices.Contains(p.reported, kind) {
+		p.reported = append(p.reported, kind)
+		p.reporter.Printf(format, args...)
+	}
 }
 
 // parse returns the record of a line, or nil for a line that is skipped, and sets p.key. The record
@@ -111,41 +169,56 @@ func (p *produceRun) parse(line []byte) (*kgo.Record, error) {
 	if p.o.text && p.o.input.Blank(line) {
 		return nil, nil
 	}
+
 	record := &p.record
 	*record = kgo.Record{Topic: p.o.topic, Partition: max(p.o.partition, 0)}
-	if err := p.o.input.Parse(line, record); err != nil {
+	extras, err := p.o.input.Parse(line, record)
+	if errors.Is(err, recordjson.ErrDownloadWarnings) {
+		p.reportOnce("download", "warning: line %d is skipped: it says that %v", p.line+1, err)
+		return nil, nil
+	}
+	if err != nil {
 		return nil, err
 	}
-	if !p.warnedOfCSV && p.o.input.LooksLikeCSV(record) {
-		p.warnedOfCSV = true
-		p.reporter.Printf("warning: line %d has a quoted field, but -K does not parse CSV: it splits at the first separator and keeps the quotes", p.line+1)
+
+	if p.o.input.LooksLikeCSV(record) {
+		p.reportOnce("CSV", "warning: line %d has a quoted field, but -K does not parse CSV: it splits at the first separator and keeps the quotes", p.line+1)
 	}
+	if extras.IgnoredPartition && p.o.partition == cmdutil.AnyPartition {
+		p.reportOnce("partition", "warning: line %d has a partition, which counts only with --keep-partitions", p.line+1)
+	}
+
+	record.Headers = append(record.Headers, p.o.headers...)
+	if p.key, err = p.idempotencyKey(record, extras.IdempotencyKey); err != nil {
+		return nil, err
+	}
+	if err := p.check(record, len(line)); err != nil {
+		return nil, err
+	}
+	return record, nil
+}
+
+// check returns an error for a record that the topic would reject.
+func (p *produceRun) check(record *kgo.Record, lineBytes int) error {
 	if int(record.Partition) >= p.partitions {
-		return nil, fmt.Errorf("topic %s has no partition %d", p.o.topic, record.Partition)
+		return fmt.Errorf("topic %s has no partition %d", p.o.topic, record.Partition)
 	}
 	if p.compacted && record.Key == nil {
-		return nil, fmt.Errorf("topic %s is compacted, so every record needs a key: see -K, -k and --json", p.o.topic)
+		return fmt.Errorf("topic %s is compacted, so every record needs a key: see -K, -k and --json", p.o.topic)
 	}
-	if err := p.checkTimestamp(record.Timestamp); err != nil {
-		return nil, err
+	if err := cmp.Or(p.checkTimestamp(record.Timestamp), p.keys.check(p.key)); err != nil {
+		return err
 	}
-	record.Headers = append(record.Headers, p.o.headers...)
+
 	sent := *record
-	if p.o.wantsKeys() {
-		var err error
-		if p.key, err = p.idempotencyKey(record.Value); err != nil {
-			return nil, err
-		}
-		if err = p.keys.check(p.key); err != nil {
-			return nil, err
-		}
+	if p.key != "" {
 		sent.Headers = append(slices.Clip(sent.Headers), kgo.RecordHeader{Key: p.keys.header, Value: []byte(p.key)})
 	}
 	if size, limit := producerconfig.BatchBytes(&sent), p.sizeLimit; size > limit.BatchBytesMax() {
-		return nil, fmt.Errorf("record too large: %d bytes take %d with their framing, and the limit is %d (%s)",
-			len(line), size+limit.Overhead, limit.Bytes, limit.Name)
+		return fmt.Errorf("record too large: %d bytes take %d with their framing, and the limit is %d (%s)",
+			lineBytes, size+limit.Overhead, limit.Bytes, limit.Name)
 	}
-	return record, nil
+	return nil
 }
 
 // countingReader adds the bytes that it reads to a counter.
@@ -161,10 +234,20 @@ func (c countingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// idempotencyKey returns the key of the next line, whose record has the given value.
-func (p *produceRun) idempotencyKey(value []byte) (string, error) {
-	if p.o.keyRun != "" {
+// idempotencyKey returns the key to send in a header of the next line's record, or "" for none. own is
+// the line's idempotency_key.
+func (p *produceRun) idempotencyKey(record *kgo.Record, own string) (string, error) {
+	switch {
+	case own != "" && p.o.wantsKeys():
+		return "", errors.New("the line has its own idempotency_key: remove that or the flag for idempotency keys")
+	case p.o.keyRun != "":
 		return p.o.keyRun + ":" + strconv.FormatInt(p.line+1, 10), nil
+	case p.o.input.KeyField != "":
+		return recordfmt.IdempotencyKey(record.Value, p.o.input.KeyField)
+	case own == "", p.keys.byRecordKey && own == string(record.Key):
+		return "", nil
+	case p.keys.byRecordKey:
+		return "", fmt.Errorf("topic %s has dedup.by=key, so idempotency_key must equal the record key", p.o.topic)
 	}
-	return recordfmt.IdempotencyKey(value, p.o.input.KeyField)
+	return own, p.keys.err
 }

@@ -19,7 +19,7 @@
 //     delivery.timeout.ms, and the counts are reported at the end.
 //  3. Memory is limited even for endless input: two input buffers, one line up to the maximum
 //     record size, the producer's buffer, the rechecker's copies, and the results that wait to be
-//     printed.
+//     printed. Only {"records": [...]} is held as a whole.
 //  4. Keys and values pass through unchanged, apart from the decoding of text input; see
 //     options.text and package recordfmt.
 package produce
@@ -56,9 +56,10 @@ A second Ctrl-C aborts the wait.
 
 Input
   A line ends at LF or CRLF. A leading byte order mark is dropped, and UTF-16 with one is converted
-  to UTF-8. Other UTF-16, UTF-32 and CR line ends are errors. Blank lines are skipped with -K and
-  --json; otherwise an empty line is an empty value. With -D a line ends at that delimiter and every
-  other byte is kept, so use -D '\n' for binary lines. With -D '' the whole input is one record.
+  to UTF-8. Other UTF-16, UTF-32 and gzip are errors, and so are CR line ends without --json. Blank
+  lines are skipped with -K and --json; otherwise an empty line is an empty value. With -D a line
+  ends at that delimiter and every other byte is kept, so use -D '\n' for binary lines. With -D ''
+  the whole input is one record. Input without a record to send is an error, except an empty stdin.
 
   A file is checked first, and nothing is sent if a line is invalid or too large. From a pipe, the
   lines before an invalid one are delivered. After any failure the error says which lines are
@@ -123,14 +124,15 @@ Keys and partitions
   and stay in order. Records without a key fill batches for one partition at a time.
 
 JSON
-  With --json each line is an object with payload and optional key, headers and ts, as printed by
-  "oncemq consume --json" and kcat -J. Topic and offset are ignored, and so is partition unless
-  --keep-partitions is given.
+  With --json each line is an object with value and optional key, headers, ts and idempotency_key,
+  as in the HTTP API and in the output of "oncemq consume --json" and kcat -J. Topic and offset are
+  ignored, and so is partition unless --keep-partitions is given. The whole input may also be
+  {"records": [...]}, of up to 64 MiB, in which each record counts as one line.
 
-    {"key": "invoice-1", "payload": "40.00", "headers": ["source", "till 3"], "ts": 1769817600000}
+    {"key": "customer-7", "value": "40.00", "headers": {"till": "3"}, "idempotency_key": "invoice-1"}
 
-  A null payload is a tombstone, invalid UTF-8 is {"base64": "..."}, and any other object, array or
-  number is sent as its JSON text. value is another name for payload, and headers may be an object.
+  A null value is a tombstone, invalid UTF-8 is {"base64": "..."}, and any other object, array or
+  number is sent as its JSON text. payload is another name for value, and headers may be an array.
   ts is in Unix milliseconds and defaults to now. Retention counts from ts, so the command warns
   about records that are already older than the topic's retention.ms. -v prints objects too: topic,
   partition, offset, and where they are true, duplicate, conflict and conflict_unknown.
@@ -159,6 +161,7 @@ type options struct {
 	// text reads the input as a text file: it is decoded by package textfile, CRLF ends a line, and
 	// blank lines are skipped where Input says so. Otherwise every byte is kept.
 	text      bool
+	fromFile  bool               // the input is not stdin
 	skipLines int64              // lines at the start of the input that are not sent
 	headers   []kgo.RecordHeader // appended to every record's own headers
 	// keyRun, if not empty, gives each line the idempotency key keyRun:LINE. It excludes
@@ -293,6 +296,7 @@ func produceFile(cmd *cobra.Command, file string, o options) error {
 		}
 		defer f.Close()
 		env.SetInput(f)
+		o.fromFile = true
 	}
 	// If the reader of -v's output exits, the records in flight must still be delivered. Let the
 	// write fail instead of dying of SIGPIPE.

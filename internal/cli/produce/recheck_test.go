@@ -26,7 +26,8 @@ func produceBatch(t *testing.T, cluster *oncemqtest.Cluster, input string, args 
 	err = cmd.ExecuteContext(cmdutil.WithEnv(t.Context(), env))
 
 	for line := range strings.Lines(out.String()) {
-		marks = append(marks, strings.Join(strings.Fields(line)[3:], " "))
+		fields := strings.Fields(line)
+		marks = append(marks, strings.Join(fields[min(3, len(fields)):], " ")) // JSON has one field
 	}
 	return marks, messages.String(), err
 }

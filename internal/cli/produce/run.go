@@ -33,13 +33,16 @@ type produceRun struct {
 	compacted  bool  // the topic accepts only records with a key
 	expired    int64 // records that were older than the topic's retention when they were sent
 
-	keys        keySettings // empty unless the lines get idempotency keys
+	keys        keySettings // for the lines that get idempotency keys
 	keysIgnored atomic.Bool // the topic stopped using them during the run
 	topicDedups bool        // the topic is known to have dedup.by
 	// keepsConflicts means that the topic is known to have dedup.conflict=dead-letter.
 	keepsConflicts bool
 
-	warnedOfSeconds, warnedOfCSV bool
+	// sentKeyed and sentUnkeyed mean that a line with an idempotency key, or without one, was sent.
+	sentKeyed, sentUnkeyed bool
+
+	reported []string // see reportOnce
 
 	inBytes int64 // total input size; 0 if unknown
 
@@ -142,6 +145,8 @@ func (p *produceRun) send(r *kgo.Record) error {
 		record.Partition = &r.Partition
 	}
 
+	p.sentKeyed = p.sentKeyed || p.key != ""
+	p.sentUnkeyed = p.sentUnkeyed || p.key == ""
 	p.tally.send(sent.bytes)
 	p.producer.SendAsyncWithReceipt(p.abort, record, p.rechecker.callback(sent, record))
 	if p.withdrawn {

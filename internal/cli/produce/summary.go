@@ -179,7 +179,9 @@ func (p *produceRun) explain(err error) error {
 }
 
 // mayRerun reports whether a second run of the whole input would store no line twice.
-func (p *produceRun) mayRerun() bool { return p.o.wantsKeys() && !p.keysIgnored.Load() }
+func (p *produceRun) mayRerun() bool {
+	return (p.o.wantsKeys() || p.sentKeyed && !p.sentUnkeyed) && !p.keysIgnored.Load()
+}
 
 // rerunAdvice returns the advice after a failed run that mayRerun.
 func (p *produceRun) rerunAdvice() error {

@@ -18,16 +18,13 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 )
 
-const (
-	// clockSkewMax is how far the clocks of client and broker may differ before a timestamp that the
-	// broker would accept is rejected here.
-	clockSkewMax = 24 * time.Hour
-	// A timestamp in this range is in early 1970, or between 1973 and 2286 if it is in seconds.
-	secondsMin, secondsMax = 100_000_000, 10_000_000_000
-)
+// clockSkewMax is how far the clocks of client and broker may differ before a timestamp that the
+// broker would accept is rejected here.
+const clockSkewMax = 24 * time.Hour
 
 // timeLimits holds a topic's settings for timestamps, in milliseconds. A negative one is unlimited
 // or unknown.
@@ -57,10 +54,8 @@ func (p *produceRun) loadTopic(ctx context.Context, c *cmdutil.Connection) (batc
 		}
 		return ""
 	}
-	if p.o.wantsKeys() {
-		if err := p.loadKeys(value, err); err != nil {
-			return 0, err
-		}
+	if p.keys.err = p.loadKeys(value, err); p.keys.err != nil && p.o.wantsKeys() {
+		return 0, p.keys.err
 	}
 	if err != nil && p.o.input.JSON { // a broker may let a client write to a topic but not read its settings
 		p.reporter.Printf("warning: cannot check for expired records: %v", err)
@@ -101,15 +96,12 @@ func (p *produceRun) loadTopic(ctx context.Context, c *cmdutil.Connection) (batc
 	return batchBytes, nil
 }
 
-// checkTimestamp rejects a timestamp that cannot be sent, or that the topic certainly rejects. A
-// zero t stands for the current time.
+// checkTimestamp rejects a timestamp that the topic certainly rejects. A zero t stands for the
+// current time.
 func (p *produceRun) checkTimestamp(t time.Time) error {
 	ms := t.UnixMilli()
 	if t.IsZero() || ms == -1 { // -1 means that the record has none
 		return nil
-	}
-	if ms > producerconfig.TimestampMax || ms < -producerconfig.TimestampMax {
-		return fmt.Errorf("ts %d is out of range: must be Unix milliseconds, not microseconds or nanoseconds", ms)
 	}
 	ahead, skew := ms-p.now().UnixMilli(), clockSkewMax.Milliseconds()
 	switch {
@@ -138,14 +130,17 @@ func (p *produceRun) checkExpiry(line int64, r *kgo.Record) {
 
 // checkSeconds warns at the first timestamp that is probably in seconds.
 func (p *produceRun) checkSeconds(line int64, r *kgo.Record) {
-	if ms := r.Timestamp.UnixMilli(); ms >= secondsMin && ms < secondsMax && !p.warnedOfSeconds {
-		p.warnedOfSeconds = true
-		p.reporter.Printf("warning: ts %d of line %d is in 1970: ts is in milliseconds, not seconds", ms, line)
+	if ms := r.Timestamp.UnixMilli(); recordjson.LooksLikeSeconds(ms) {
+		p.reportOnce("seconds", "warning: ts %d of line %d is in 1970: ts is in milliseconds, not seconds", ms, line)
 	}
 }
 
-// keySettings holds a topic's dedup.header, dedup.window.ms and dedup.scope.
-type keySettings struct{ header, window, scope string }
+// keySettings holds a topic's settings for idempotency keys.
+type keySettings struct {
+	header, window, scope string
+	byRecordKey           bool  // dedup.by=key
+	err                   error // why no line can have a key in a header
+}
 
 // check rejects an idempotency key that the topic would reject together with its whole batch.
 func (k keySettings) check(key string) error {
@@ -167,6 +162,7 @@ func (p *produceRun) loadKeys(setting func(name string) string, readErr error) (
 	case readErr != nil:
 		return readErr
 	}
+	p.keys.byRecordKey = setting(producerconfig.DedupBy) == "key"
 	if p.keys.header, err = producerconfig.KeyHeader(p.o.topic, setting(producerconfig.DedupBy), setting(producerconfig.DedupHeader)); err != nil {
 		return fmt.Errorf("topic %s: %w", p.o.topic, err)
 	}

@@ -9,5 +9,5 @@
 //     Invalid UTF-8 is base64-encoded, null differs from empty, and input that JSON decoding would
 //     alter is rejected.
 //  3. Unrecognized input is an error that states the valid form, never a guess.
-//  4. A Splitter holds at most one record and one block.
+//  4. A Splitter holds at most one record and one block. A JSONSplitter holds all of a batch.
 package recordfmt

@@ -2,12 +2,9 @@ package recordfmt
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"strconv"
-	"strings"
+	"math"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -18,7 +15,7 @@ import (
 
 // Input describes how an input line maps to a record.
 type Input struct {
-	// lines are objects as printed by JSON; Separator, Key and EmptyIsNull are ignored
+	// each line is a recordjson.Record; Separator, Key and EmptyIsNull are ignored
 	JSON          bool
 	KeepPartition bool   // with JSON: require the object's partition and use it for the record
 	Separator     []byte // between key and value; nil if lines have no key
@@ -53,26 +50,33 @@ func (in *Input) linesAreJSON() bool { return in.JSON || in.KeyField != "" && in
 // trimBOM removes the byte order mark that begins each part of concatenated files.
 func trimBOM(line []byte) []byte { return bytes.TrimPrefix(line, []byte(textfile.BOM)) }
 
+// Extras is what a line of JSON has besides a Kafka record.
+type Extras struct {
+	IdempotencyKey string
+	// IgnoredPartition means that the line asks for a partition, but KeepPartition is not set.
+	IgnoredPartition bool
+}
+
 // Parse sets the key and value of r, and for JSON its headers and timestamp. r may alias line.
-func (in *Input) Parse(line []byte, r *kgo.Record) error {
+func (in *Input) Parse(line []byte, r *kgo.Record) (Extras, error) {
 	if in.linesAreJSON() {
 		line = trimBOM(line)
 	}
 	if in.JSON {
-		return parseJSON(line, r, in.KeepPartition)
+		return in.parseJSON(line, r)
 	}
 	r.Key, r.Value = in.Key, line
 	if in.Separator != nil {
 		key, value, ok := bytes.Cut(line, in.Separator)
 		if !ok {
-			return fmt.Errorf("missing key separator %q", in.Separator)
+			return Extras{}, fmt.Errorf("missing key separator %q", in.Separator)
 		}
 		r.Key, r.Value = key[:len(key):len(key)], value
 	}
 	if in.EmptyIsNull {
 		r.Key, r.Value = nullWhenEmpty(r.Key), nullWhenEmpty(r.Value)
 	}
-	return nil
+	return Extras{}, nil
 }
 
 func nullWhenEmpty(b []byte) []byte {
@@ -91,77 +95,30 @@ func ParseHeader(text string) (kgo.RecordHeader, error) {
 	return kgo.RecordHeader{Key: string(name), Value: value}, nil
 }
 
-// inputEnvelope is a parsed recordjson.Line. Of the record's original position, only Partition is
-// used. The decoded forms are ignored, because Key and Payload have the stored bytes.
-type inputEnvelope struct {
-	Topic, Partition, Offset, TSType, Broker json.RawMessage
-
-	TS      *int64             `json:"ts"`
-	Headers recordjson.Headers `json:"headers"`
-	Key     recordjson.Bytes   `json:"key"`
-	Payload json.RawMessage    `json:"payload"` // nil if missing, as opposed to null
-	Value   json.RawMessage    `json:"value"`   // another name for Payload
-
-	DecodedKey   json.RawMessage `json:"decoded_key"`
-	DecodedValue json.RawMessage `json:"decoded_value"`
-}
-
-// parseJSON parses a recordjson.Line. Without ts, the client sets the current time.
-func parseJSON(line []byte, r *kgo.Record, keepPartition bool) error {
-	if err := recordjson.CheckText(line); err != nil {
-		return err
-	}
-	var e inputEnvelope
-	decoder := json.NewDecoder(bytes.NewReader(line))
-	decoder.DisallowUnknownFields()
-	err := decoder.Decode(&e)
-	if err == nil {
-		if _, end := decoder.Token(); !errors.Is(end, io.EOF) {
-			err = errors.New("unexpected data after the object")
-		}
-	}
-	if _, invalid := errors.AsType[recordjson.FieldError](err); invalid {
-		return err
+// parseJSON parses a recordjson.Record. Without ts, the client sets the current time.
+func (in *Input) parseJSON(line []byte, r *kgo.Record) (Extras, error) {
+	var parsed recordjson.Record
+	err := recordjson.ParseRecord(line, math.MaxInt, &parsed)
+	if errors.Is(err, recordjson.ErrNotAnObject) {
+		err = fmt.Errorf("%w; convert indented JSON with `jq -c .`, an array with `jq -c .[]`", err)
 	}
 	if err != nil {
-		return fmt.Errorf("%s (expected an object with payload and optional key, headers and ts)", describeDecodeError(err))
+		return Extras{}, err
 	}
-	if keepPartition {
-		n, err := strconv.ParseUint(string(e.Partition), 10, 31)
-		if err != nil {
-			return errors.New("partition is missing or not a partition number")
-		}
-		r.Partition = int32(n)
-	}
-	return e.record(r)
-}
 
-// describeDecodeError rewords a JSON decoding error without Go terms.
-func describeDecodeError(err error) string {
-	switch typeErr, _ := errors.AsType[*json.UnmarshalTypeError](err); {
-	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), typeErr != nil && typeErr.Field == "":
-		return "not a complete JSON object; convert indented JSON with `jq -c .`, an array with `jq -c .[]`"
-	case typeErr != nil:
-		return fmt.Sprintf("%s cannot be of type %s", typeErr.Field, typeErr.Value)
+	r.Key, r.Value, r.Headers = parsed.Key, parsed.Value, parsed.Headers
+	if parsed.Timestamp != nil {
+		r.Timestamp = time.UnixMilli(*parsed.Timestamp)
 	}
-	return strings.TrimPrefix(err.Error(), "json: ")
-}
 
-func (e *inputEnvelope) record(r *kgo.Record) error {
-	switch {
-	case e.Payload != nil && e.Value != nil:
-		return errors.New("payload and value are two names for one field: write only one")
-	case e.Value != nil:
-		e.Payload = e.Value
-	case e.Payload == nil:
-		return errors.New("missing payload: write \"payload\": null for a tombstone")
+	extras := Extras{IdempotencyKey: string(parsed.IdempotencyKey)}
+	switch partition, _ := parsed.Partition(); {
+	case !in.KeepPartition:
+		extras.IgnoredPartition = partition != nil && !parsed.Copied
+	case partition == nil:
+		return Extras{}, errors.New("partition is missing or not a partition number")
+	default:
+		r.Partition = *partition
 	}
-	if err := json.Unmarshal(e.Payload, (*recordjson.Bytes)(&r.Value)); err != nil {
-		return err
-	}
-	r.Key, r.Headers = e.Key, e.Headers
-	if e.TS != nil {
-		r.Timestamp = time.UnixMilli(*e.TS)
-	}
-	return nil
+	return extras, nil
 }

@@ -26,7 +26,7 @@ func TestVectors(t *testing.T) {
 			case "print":
 				record, formats, _ := strings.Cut(d.Input, "\n")
 				r := &kgo.Record{Topic: "payments", Partition: 3, Offset: 41}
-				if err := parseJSON([]byte(record), r, false); err != nil {
+				if _, err := new(Input).parseJSON([]byte(record), r); err != nil {
 					t.Fatalf("%s: %v", d.Pos, err)
 				}
 				for format := range strings.SplitSeq(formats, "\n") {
@@ -44,7 +44,7 @@ func TestVectors(t *testing.T) {
 				}
 				r := new(kgo.Record)
 				in := input(d)
-				if err := in.Parse([]byte(text), r); err != nil {
+				if _, err := in.Parse([]byte(text), r); err != nil {
 					return fmt.Sprintf("error: %v\n", err)
 				}
 				if r.Timestamp.IsZero() {
@@ -81,7 +81,7 @@ func anyBytes(name string, t *rapid.T) []byte {
 // Any record encodes to one line of JSON that parses back to the same record.
 func TestJSONIsLossless(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		want := &kgo.Record{Key: anyBytes("key", t), Value: anyBytes("value", t), Timestamp: time.UnixMilli(rapid.Int64Range(-1, 1<<53).Draw(t, "time"))}
+		want := &kgo.Record{Key: anyBytes("key", t), Value: anyBytes("value", t), Timestamp: time.UnixMilli(rapid.Int64Range(-1, 1<<43).Draw(t, "time"))}
 		for range rapid.IntRange(0, 3).Draw(t, "headers") {
 			want.Headers = append(want.Headers, kgo.RecordHeader{Key: string(anyBytes("name", t)), Value: anyBytes("header", t)})
 		}
@@ -90,7 +90,7 @@ func TestJSONIsLossless(t *testing.T) {
 			t.Fatalf("JSON = %q, want one line", line)
 		}
 		got := new(kgo.Record)
-		if err := (&Input{JSON: true}).Parse(line, got); err != nil {
+		if _, err := (&Input{JSON: true}).Parse(line, got); err != nil {
 			t.Fatalf("%s: %v", line, err)
 		}
 		same := func(a, b []byte) bool { return (a == nil) == (b == nil) && string(a) == string(b) }
@@ -107,12 +107,12 @@ func FuzzParse(f *testing.F) {
 	f.Add([]byte(`{"payload":"\ud83d\ude00 \ud83d"}`))
 	f.Fuzz(func(t *testing.T, line []byte) {
 		r := new(kgo.Record)
-		if (&Input{JSON: true}).Parse(line, r) != nil {
+		if _, err := (&Input{JSON: true}).Parse(line, r); err != nil {
 			return
 		}
 		again := new(kgo.Record)
 		text := JSON().AppendDecoded(nil, r, nil, nil)
-		if err := (&Input{JSON: true}).Parse(text, again); err != nil || string(JSON().AppendDecoded(nil, again, nil, nil)) != string(text) {
+		if _, err := (&Input{JSON: true}).Parse(text, again); err != nil || string(JSON().AppendDecoded(nil, again, nil, nil)) != string(text) {
 			t.Errorf("%q encodes to %s, which does not round-trip: %v", line, text, err)
 		}
 	})
@@ -227,6 +227,9 @@ func TestSplitterCRLFAndSkip(t *testing.T) {
 		{"a\r\nb\r", "a|b", 0, nil},
 		{"a\nb\r", "a|b\r", 0, nil},
 		{"a\rb\r", "", 0, ErrCRLineEnds},
+		{"a\rb\r", "", 1, ErrCRLineEnds},
+		{"a\rb\rmore than Max", "", 0, ErrCRLineEnds},
+		{"a\rb\rmore than Max", "", 1, ErrCRLineEnds},
 		{"\r\x00\r\x01", "\r\x00\r\x01", 0, nil},
 		{"far too long\r\nb\nc", "c", 2, nil},
 		{"a\nfar too long", "", 2, nil},
@@ -240,9 +243,14 @@ func TestSplitterCRLFAndSkip(t *testing.T) {
 			}
 			var err error
 			for block := range slices.Chunk([]byte(c.text), size) {
-				err = errors.Join(err, s.Write(block))
+				if err == nil {
+					err = s.Write(block)
+				}
 			}
-			if err = errors.Join(err, s.End()); strings.Join(lines, "|") != c.want || !errors.Is(err, c.err) || s.Skip != 0 {
+			if err == nil {
+				err = s.End()
+			}
+			if strings.Join(lines, "|") != c.want || !errors.Is(err, c.err) || err == nil && s.Skip != 0 {
 				t.Errorf("%q in blocks of %d: %q, %v, want %q, %v", c.text, size, lines, err, c.want, c.err)
 			}
 		}

@@ -12,19 +12,23 @@ var ErrCRLineEnds = errors.New("the lines end in CR without LF")
 type Splitter struct {
 	Delimiter []byte // if empty, the whole input is one line
 	CRLF      bool   // a CR before the delimiter belongs to the line end
+	// CROnly means that input without any delimiter is split at CR, if it has at most Max bytes.
+	CROnly bool
 	// receives each line without its delimiter, valid only during the call
 	Line    func(line []byte) error
 	TooLong func() error // called when a line exceeds Max bytes
-	Max     int
-	Skip    int64 // lines that are still to be discarded, whatever their length
+	// BareCR, if not nil, is called before a line with a CR is passed on or skipped.
+	BareCR func()
+	Max    int
+	Skip   int64 // lines that are still to be discarded, whatever their length
 
 	partial []byte // incomplete line from earlier blocks
 	split   bool   // a delimiter was found
 	hadCR   bool   // the last line ended in CRLF
 }
 
-// Write processes a block. It returns the first error from Line or TooLong, after which the
-// Splitter must not be used.
+// Write processes a block. It returns ErrCRLineEnds or the first error from Line or TooLong, after
+// which the Splitter must not be used.
 func (s *Splitter) Write(block []byte) error {
 	searched := max(0, len(s.partial)-len(s.Delimiter)+1) // a delimiter can span two blocks
 	s.partial = append(s.partial, block...)
@@ -43,10 +47,15 @@ func (s *Splitter) Write(block []byte) error {
 			return err
 		}
 	}
+
+	// A line to skip is kept up to the same size as any other, because it may be the whole input.
 	switch {
+	case len(bytes.TrimSuffix(rest, []byte{'\r'})) <= s.Max+max(len(s.Delimiter)-1, 0):
+	case s.hasCRLines(rest):
+		return ErrCRLineEnds
 	case s.Skip > 0:
 		rest = rest[max(0, len(rest)-len(s.Delimiter)-1):]
-	case len(bytes.TrimSuffix(rest, []byte{'\r'})) > s.Max+max(len(s.Delimiter)-1, 0):
+	default:
 		return s.TooLong()
 	}
 	s.partial = append(s.partial[:0], rest...)
@@ -59,7 +68,9 @@ func (s *Splitter) End() error {
 	switch {
 	case len(s.partial) == 0:
 		return nil
-	case s.CRLF && !s.split && hasCRLines(s.partial):
+	case s.CROnly && !s.split:
+		return s.emitCRLines()
+	case s.hasCRLines(s.partial):
 		return ErrCRLineEnds
 	case s.hadCR: // a shell's "$(cat FILE)" removes only the LF of the last line
 		return s.emit(bytes.TrimSuffix(s.partial, []byte{'\r'}))
@@ -67,13 +78,28 @@ func (s *Splitter) End() error {
 	return s.emit(s.partial)
 }
 
-// hasCRLines reports whether data is text with several CRs. In binary data a CR is no line end.
-func hasCRLines(data []byte) bool {
-	binary := bytes.ContainsFunc(data, func(c rune) bool { return c < ' ' && c != '\r' && c != '\t' })
-	return !binary && bytes.Count(data, []byte{'\r'}) > 1
+func (s *Splitter) emitCRLines() error {
+	cr := []byte{'\r'}
+	for line := range bytes.SplitSeq(bytes.TrimSuffix(s.partial, cr), cr) {
+		if err := s.emit(line); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hasCRLines reports whether data is the first line, and is text with several CRs. In binary data a
+// CR is no line end.
+func (s *Splitter) hasCRLines(data []byte) bool {
+	isBinary := func(c rune) bool { return c < ' ' && c != '\r' && c != '\t' }
+	return s.CRLF && !s.split && bytes.Count(data, []byte{'\r'}) > 1 && !bytes.ContainsFunc(data, isBinary)
 }
 
 func (s *Splitter) emit(line []byte) error {
+	if s.BareCR != nil && bytes.IndexByte(line, '\r') >= 0 {
+		s.BareCR()
+	}
+
 	switch {
 	case s.Skip > 0:
 		s.Skip--

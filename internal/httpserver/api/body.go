@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"math"
 	"mime"
@@ -92,6 +91,9 @@ func toUTF8(body []byte) ([]byte, error) {
 		return body, nil
 	}
 	text, err := textfile.Decode(body)
+	if errors.Is(err, textfile.ErrGzip) {
+		return nil, badRequest("invalid body: it is compressed: send it with Content-Encoding: gzip")
+	}
 	if err != nil {
 		return nil, badRequest("invalid body: %v", err)
 	}
@@ -99,19 +101,23 @@ func toUTF8(body []byte) ([]byte, error) {
 }
 
 // readBody returns the body, and reserves memory for that many copies of it until the call ends. A
-// body of unknown size is taken for a small one until it proves larger.
+// body of unknown size, such as a compressed one, is taken for a small one until it proves larger.
 func (c *call) readBody(bytesMax, copies int64) (body []byte, err error) {
 	if c.r.ContentLength > bytesMax {
 		return nil, tooLarge(bytesMax, "bytes")
 	}
-	if body, err = c.readUpTo(nil, headBytes); err != nil {
+	source, length, err := c.plainBody(bytesMax)
+	if err != nil {
+		return nil, err
+	}
+	if body, err = c.readUpTo(source, nil, headBytes); err != nil {
 		return nil, err
 	}
 	if len(body) < headBytes {
 		return body, c.await(c.api.smallBodies, copies*int64(len(body)))
 	}
-	sizes := []int64{c.r.ContentLength}
-	if c.r.ContentLength < 0 {
+	sizes := []int64{length}
+	if length < 0 {
 		sizes = slices.Compact([]int64{min(smallBodyBytesMax, bytesMax), bytesMax})
 	}
 	for _, size := range sizes {
@@ -122,15 +128,18 @@ func (c *call) readBody(bytesMax, copies int64) (body []byte, err error) {
 		if err := c.await(budget, copies*size); err != nil {
 			return nil, err
 		}
-		if body, err = c.readUpTo(body, size+1); err != nil || int64(len(body)) <= size {
+		if body, err = c.readUpTo(source, body, size+1); err != nil || int64(len(body)) <= size {
 			return body, err
 		}
+	}
+	if _, compressed := source.(*gzipBody); compressed {
+		return nil, tooLarge(bytesMax, "bytes after decompression")
 	}
 	return nil, tooLarge(bytesMax, "bytes")
 }
 
 // readUpTo continues a body that begins with start, until its end or until it has size bytes.
-func (c *call) readUpTo(start []byte, size int64) ([]byte, error) {
+func (c *call) readUpTo(source io.Reader, start []byte, size int64) ([]byte, error) {
 	control := http.NewResponseController(c.w)
 	_ = control.SetReadDeadline(c.api.cfg.Now().Add(bodyTimeout)) // else the read fails too
 	body := bytes.NewBuffer(append(make([]byte, 0, max(min(size, c.r.ContentLength), 0)+bytes.MinRead), start...))
@@ -140,10 +149,13 @@ func (c *call) readUpTo(start []byte, size int64) ([]byte, error) {
 		defer close(interrupted)
 		_ = control.SetReadDeadline(c.api.cfg.Now())
 	})
-	_, err := body.ReadFrom(io.LimitReader(c.r.Body, size-int64(len(start))))
+	_, err := body.ReadFrom(io.LimitReader(source, size-int64(len(start))))
 	if !stop() {
 		<-interrupted // control must not be used after the handler has returned
 		return nil, errShuttingDown
+	}
+	if invalid, ok := errors.AsType[*httpError](err); ok {
+		return nil, invalid
 	}
 	if err != nil {
 		// the client may retry a body that was too slow or cut off
@@ -168,28 +180,8 @@ func decodeObject(body []byte, into any) error {
 	if !bytes.HasPrefix(bytes.TrimSpace(body), []byte("{")) {
 		return badRequest("the body must be a JSON object")
 	}
-	if err := unmarshalStrict(body, into); err != nil {
+	if err := recordjson.UnmarshalStrict(body, into); err != nil {
 		return badRequest("invalid body: %v", err)
-	}
-	return nil
-}
-
-var errTrailingData = errors.New("data after the JSON object")
-
-// unmarshalStrict is json.Unmarshal without unknown fields, and with errors that name no Go type.
-func unmarshalStrict(text []byte, into any) error {
-	text = bytes.TrimSpace(text)
-	decoder := json.NewDecoder(bytes.NewReader(text))
-	decoder.DisallowUnknownFields()
-	err := decoder.Decode(into)
-	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return fmt.Errorf("%s cannot be a JSON %.100s", wrong.Field, wrong.Value)
-	}
-	if err != nil {
-		return errors.New(strings.TrimPrefix(err.Error(), "json: "))
-	}
-	if decoder.InputOffset() < int64(len(text)) {
-		return errTrailingData
 	}
 	return nil
 }

@@ -20,10 +20,11 @@ import (
 const codeOutcomeUnknown = "OUTCOME_UNKNOWN"
 
 func recordRoutes() []route {
+	produceParams := []string{"keep_partitions"}
 	return []route{
 		{http.MethodGet, "/v1/topics/{topic}/records", []string{"partition", "from", "cursor", "limit", "wait_ms", "isolation_level"}, readRecords},
-		{http.MethodPost, "/v1/topics/{topic}/records", nil, produceRecord},
-		{http.MethodPost, "/v1/topics/{topic}/records/batch", nil, produceBatch},
+		{http.MethodPost, "/v1/topics/{topic}/records", produceParams, produceRecord},
+		{http.MethodPost, "/v1/topics/{topic}/records/batch", produceParams, produceBatch},
 		{http.MethodGet, "/v1/topics/{topic}/partitions/{partition}/records/{offset}/value", []string{"isolation_level", "decode"}, downloadValue},
 	}
 }

@@ -24,7 +24,7 @@ const (
 	// A batch reserves batchCopies of its body twice. The first is for the body as received and as
 	// decoded. The second is for decoding, and then for Kafka batches and requests, and comes with
 	// these many bytes for each record and header.
-	batchCopies, batchRecordBytes, batchHeaderBytes = 2, 320, 96
+	batchCopies, batchRecordBytes, batchHeaderBytes = 2, 336, 96
 	// responseChunkBytes is how much of a batch's response is in memory. All of it can be far larger
 	// than the request.
 	responseChunkBytes = 32 << 10
@@ -38,18 +38,19 @@ func produceBatch(c *call) (any, error) {
 	if err := c.authorize(kmsg.Produce, acl.Write, acl.Topic(topic)); err != nil {
 		return nil, err
 	}
-	records, err := c.readBatch()
+	d, err := c.readBatch()
 	if err != nil {
 		return nil, err
 	}
 	began := c.api.cfg.Now()
-	results, err := c.api.writer.Produce(c.ctx, c.produceCaller(), topic, records)
+	results, err := c.api.writer.Produce(c.ctx, c.produceCaller(), topic, d.records)
 	if err != nil {
 		return nil, recordError(err)
 	}
 	c.leave()
 
 	s := summarize(results)
+	s.warnings = d.warnings
 	if errors.Is(c.ctx.Err(), context.DeadlineExceeded) && s.unfinished > 0 && s.unfinished < len(results) {
 		// A batch that has spent most of its time in an upload or a queue can succeed on a retry.
 		batching := c.api.cfg.Node.Batching(topic)
@@ -72,7 +73,11 @@ func tooSlowAdvice(batching produce.Batching) string {
 }
 
 // readBatch returns the records in the body, and reserves their memory until the call ends.
-func (c *call) readBatch() ([]produce.Record, error) {
+func (c *call) readBatch() (*recordDecoder, error) {
+	d, err := c.newRecordDecoder()
+	if err != nil {
+		return nil, err
+	}
 	kind, err := c.mediaType(jsonType, linesType, "application/jsonl")
 	if err != nil {
 		return nil, err
@@ -97,13 +102,13 @@ func (c *call) readBatch() ([]produce.Record, error) {
 	if body, err = toUTF8(body); err != nil {
 		return nil, err
 	}
-	d := batchDecoder{records: make([]produce.Record, 0, records)}
+	d.records = make([]produce.Record, 0, records)
 	if kind == jsonType {
 		err = d.object(body)
 	} else {
 		err = d.lines(body)
 	}
-	return d.records, err
+	return d, invalidRecords(err)
 }
 
 // summary counts the results of a batch.
@@ -120,6 +125,8 @@ type summary struct {
 	// tooSlow, if not empty, says what to do about a batch that ran out of time while it made progress.
 	// A retry of the whole body would spend its time on the same records, and never reach the rest.
 	tooSlow string
+	// warnings are about the body.
+	warnings []string
 }
 
 func summarize(results []produce.Result) (s summary) {
@@ -194,6 +201,9 @@ func writeResults(w http.ResponseWriter, topic string, s summary, results []prod
 			message += "; " + s.tooSlow
 		}
 		out = append(appendError(out, "BATCH_INCOMPLETE", message), ',')
+	}
+	if len(s.warnings) > 0 {
+		out = append(appendJSON(append(out, `"warnings":`...), s.warnings), ',')
 	}
 	out = append(s.appendCounts(out), `,"results":[`...)
 	w.Header().Set("Content-Type", jsonType)

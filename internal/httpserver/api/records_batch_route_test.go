@@ -147,7 +147,7 @@ func TestMalformedBatchStoresNothing(t *testing.T) {
 	check(linesType, strings.Repeat(`{"value":1,"headers":{`+strings.Repeat(`"":1,`, 9_999)+`"":1}}`+"\n", 26), 413, "250000 headers")
 	check(linesType, strings.Repeat(" ", 8<<20+1), 413, "bytes")
 	c.do(t, "POST", batchPath("no-batches"), `{"records":[`+good+`]}`).wantError(t, 404, "UNKNOWN_TOPIC_OR_PARTITION")
-	c.do(t, "POST", "/v1/topics/"+topic+"/records", `{"value":1,"idempotency_key":"a"}`).wantError(t, 400, "INVALID_REQUEST")
+	c.do(t, "POST", "/v1/topics/"+topic+"/records", `{"value":1,"idempotency_key":"a"}`, keyHeader, "b").wantError(t, 400, "INVALID_REQUEST")
 	c.wantValues(t, topic, "", "")
 }
 

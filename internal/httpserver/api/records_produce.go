@@ -1,13 +1,13 @@
 package api
 
 import (
-	"errors"
 	"net/http"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
+	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
@@ -17,8 +17,6 @@ const (
 	recordBodyBytesMax = 4 << 20
 	// headersMax limits the headers of a record, each of which costs far more than its JSON text.
 	headersMax = 10_000
-	// idempotencyKeyBytesMax is the longest key that a preview shows whole.
-	idempotencyKeyBytesMax = 1024
 )
 
 // produceRecord produces a batch of one record.
@@ -27,31 +25,37 @@ func produceRecord(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	topic, records := c.r.PathValue("topic"), make([]produce.Record, 1)
+	topic := c.r.PathValue("topic")
 	if err := c.authorize(kmsg.Produce, acl.Write, acl.Topic(topic)); err != nil {
 		return nil, err
 	}
-	err = c.withBody(recordBodyBytesMax, func(body []byte) error {
-		err := decodeRecord(body, &records[0])
-		if err == nil && records[0].IdempotencyKey != nil {
-			err = errors.New("idempotency_key is a field of the batch route: send the header Idempotency-Key")
-		}
-		return invalidRecord("", err)
-	})
+
+	d, err := c.newRecordDecoder()
 	if err != nil {
 		return nil, err
 	}
-	if key != "" {
-		records[0].IdempotencyKey = []byte(key)
+	if err := c.withBody(recordBodyBytesMax, func(body []byte) error { return invalidRecords(d.add(body)) }); err != nil {
+		return nil, err
 	}
-	results, err := c.api.writer.Produce(c.ctx, c.produceCaller(), topic, records)
+	switch r := &d.records[0]; {
+	case key == "":
+	case r.IdempotencyKey != nil && string(r.IdempotencyKey) != key:
+		return nil, badRequest("the header Idempotency-Key differs from the field idempotency_key: send only one")
+	default:
+		r.IdempotencyKey = []byte(key)
+	}
+
+	results, err := c.api.writer.Produce(c.ctx, c.produceCaller(), topic, d.records)
 	if err == nil {
 		err = results[0].Err
 	}
 	if err != nil {
 		return nil, recordError(err)
 	}
-	return results[0].Stored(topic), nil
+	return struct {
+		*produce.Stored
+		Warnings []string `json:"warnings,omitempty"`
+	}{results[0].Stored(topic), d.warnings}, nil
 }
 
 // idempotencyKey returns the key in the header Idempotency-Key, or "" if there is no such header.
@@ -74,8 +78,8 @@ func idempotencyKey(h http.Header) (string, error) {
 		return "", badRequest(`Idempotency-Key is not one quoted string: inside the quotes, only \" and \\ are escapes`)
 	case strings.TrimSpace(key) == "":
 		return "", badRequest("Idempotency-Key is empty")
-	case len(key) > idempotencyKeyBytesMax:
-		return "", badRequest("Idempotency-Key has %d bytes: must have at most %d", len(key), idempotencyKeyBytesMax)
+	case len(key) > recordjson.IdempotencyKeyBytesMax:
+		return "", badRequest("Idempotency-Key has %d bytes: must have at most %d", len(key), recordjson.IdempotencyKeyBytesMax)
 	case strings.ContainsFunc(key, func(r rune) bool { return r < ' ' || r > '~' }):
 		// Clients encode other characters differently, so one key could arrive as two.
 		return "", badRequest("Idempotency-Key must be printable ASCII")

@@ -67,7 +67,7 @@ func TestProduceStoresTheBody(t *testing.T) {
 	c := shared(t)
 	c.recordTopic(t, "bodies", [][]int32{{2}})
 	const path = "/v1/topics/bodies/records"
-	for _, body := range []string{`{}`, `{"value":1,"topic":"other"}`, `{"value":1,"partition":-1}`, `{"value":{"base64":"*"}}`, `{"value":"\ud800"}`,
+	for _, body := range []string{`{}`, `{"value":1,"amount":1}`, `{"value":1,"partition":-1}`, `{"value":{"base64":"*"}}`, `{"value":"\ud800"}`,
 		"{\"value\":\"\xff\"}", `{"value":1,"headers":["a"]}`, `{"value":1,"headers":[{"name":"a"}]}`, `{"value":1}{"value":2}`} {
 		c.do(t, "POST", path, body).wantError(t, 400, "INVALID_REQUEST")
 	}

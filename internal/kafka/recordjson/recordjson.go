@@ -1,5 +1,5 @@
 // Package recordjson has the JSON forms of a record and of its keys, values and headers, which the
-// commands and the HTTP API share.
+// commands and the HTTP API share. ParseRecord is the only parser of a record to produce.
 //
 // Invariants:
 //
@@ -14,7 +14,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"unicode/utf16"
@@ -47,12 +46,6 @@ func MarshalLine(v any) ([]byte, error) {
 	return b.Bytes(), err
 }
 
-// FieldError describes an invalid field of a well-formed object.
-type FieldError string
-
-// Error implements error.
-func (e FieldError) Error() string { return string(e) }
-
 // UnmarshalJSON implements json.Unmarshaler. Any value that MarshalJSON does not print stands for
 // its own JSON text, so a number keeps its digits and an object the order of its fields.
 func (d *Bytes) UnmarshalJSON(text []byte) error {
@@ -68,7 +61,7 @@ func (d *Bytes) UnmarshalJSON(text []byte) error {
 	}
 	if encoded, ok := base64Field(text); ok {
 		if json.Unmarshal(encoded, (*[]byte)(d)) != nil || *d == nil {
-			return FieldError(`{"base64": "..."} must hold standard base64 with padding`)
+			return errors.New(`{"base64": "..."} must hold standard base64 with padding`)
 		}
 		return nil
 	}
@@ -110,13 +103,10 @@ func exactFields(text []byte, names ...string) map[string]json.RawMessage {
 // name.
 type Headers []kgo.RecordHeader
 
-// UnmarshalJSON implements json.Unmarshaler.
-func (h *Headers) UnmarshalJSON(text []byte) error { return h.Parse(text, math.MaxInt) }
-
 // ErrTooManyHeaders means that Parse has stopped at its limit.
 var ErrTooManyHeaders = errors.New("too many headers")
 
-// Parse is UnmarshalJSON for at most limit headers.
+// Parse sets h from a JSON value with at most limit headers.
 func (h *Headers) Parse(text []byte, limit int) error {
 	const forms = `headers must be {"name": "value", ...} or ["name", "value", ...]`
 	*h = nil
@@ -126,7 +116,7 @@ func (h *Headers) Parse(text []byte, limit int) error {
 		return err
 	}
 	if first != json.Delim('{') && first != json.Delim('[') {
-		return FieldError(forms)
+		return errors.New(forms)
 	}
 	for decoder.More() {
 		if len(*h) == limit {
@@ -152,13 +142,13 @@ func (h *Headers) Parse(text []byte, limit int) error {
 				continue
 			}
 			if _, encoded := base64Field(raw); raw[0] != '"' && !encoded {
-				return FieldError("header name is not a string: " + forms)
+				return errors.New("header name is not a string: " + forms)
 			}
 			if err := name.UnmarshalJSON(raw); err != nil {
 				return err
 			}
 			if !decoder.More() {
-				return FieldError("headers must alternate names and values: the last value is missing")
+				return errors.New("headers must alternate names and values: the last value is missing")
 			}
 		}
 		var value Bytes

@@ -141,7 +141,7 @@ func (d *delivery) canRegroup() bool { return !d.uncertain || d.allKeyed() }
 // sent again apart. With idempotency keys, NOT_ENOUGH_REPLICAS may concern only the new records or
 // the conflicts, which must not hold up another call's duplicates.
 func (d *delivery) mustSeparate(err error) bool {
-	forContent := (errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.MessageTooLarge)) && len(d.postings()) > 1 ||
+	forContent := isInvalid(err) && len(d.postings()) > 1 ||
 		d.to.keyed && errors.Is(err, kerr.NotEnoughReplicas) && d.shared()
 	return forContent && d.canRegroup()
 }
@@ -253,17 +253,20 @@ func (d *delivery) attempt(ctx context.Context) (*produceResult, error) {
 
 // encode returns the batch.
 func (d *delivery) encode() []byte {
-	size := batch.HeaderSize
+	count, now := int32(len(d.postings())), d.writer.now().UnixMilli()
+	first := d.postings()[0].timestampAt(now)
+	size, newest := batch.HeaderSize, first
 	for _, p := range d.postings() {
 		size += p.size(d.to.keys)
+		newest = max(newest, p.timestampAt(now))
 	}
-	count, now := int32(len(d.postings())), d.writer.now().UnixMilli()
+
 	b := (&kmsg.RecordBatch{
-		Magic: 2, FirstTimestamp: now, MaxTimestamp: now, NumRecords: count, LastOffsetDelta: count - 1,
+		Magic: 2, FirstTimestamp: first, MaxTimestamp: newest, NumRecords: count, LastOffsetDelta: count - 1,
 		ProducerID: d.producer.id, ProducerEpoch: d.producer.epoch, FirstSequence: int32(d.producer.sequences[d.to.partition]),
 	}).AppendTo(make([]byte, 0, size))
 	for i, p := range d.postings() {
-		b = p.appendTo(b, int32(i), d.to.keys)
+		b = p.appendTo(b, int32(i), p.timestampAt(now)-first, d.to.keys)
 	}
 	batch.SetCodec(b, 0) // for the length and the CRC
 	return b

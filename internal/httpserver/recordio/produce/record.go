@@ -21,6 +21,16 @@ type Record struct {
 	Key, Value     []byte // nil for null
 	Headers        []kgo.RecordHeader
 	IdempotencyKey []byte // nil for none, and otherwise not empty
+	// Timestamp is in Unix milliseconds, or nil for the time at which the batch is built.
+	Timestamp *int64
+}
+
+// timestampAt returns the record's timestamp in a batch that is built at now.
+func (r *Record) timestampAt(now int64) int64 {
+	if r.Timestamp != nil {
+		return *r.Timestamp
+	}
+	return now
 }
 
 // checkKey returns ErrKeyIgnored unless t would read the record's IdempotencyKey.
@@ -92,14 +102,15 @@ func (r *Record) size(keys wire.KeySource) int {
 	return size
 }
 
-// appendTo appends the record as it is in a batch, with the batch's timestamp.
-func (r *Record) appendTo(dst []byte, offsetDelta int32, keys wire.KeySource) []byte {
+// appendTo appends the record as it is in a batch.
+func (r *Record) appendTo(dst []byte, offsetDelta int32, timestampDelta int64, keys wire.KeySource) []byte {
 	start, headers := len(dst), int32(len(r.Headers))
 	if r.addsHeader(keys) {
 		headers++
 	}
 	// The length comes first, and its own size is known only at the end. Two bytes suit most records.
-	dst = kbin.AppendVarint(append(dst, 0, 0, 0, 0), offsetDelta) // after attributes and timestamp delta
+	dst = append(dst, 0, 0, 0) // with the attributes
+	dst = kbin.AppendVarint(kbin.AppendVarlong(dst, timestampDelta), offsetDelta)
 	dst = kbin.AppendVarint(kbin.AppendVarintBytes(kbin.AppendVarintBytes(dst, r.Key), r.Value), headers)
 	for _, h := range r.Headers {
 		dst = kbin.AppendVarintBytes(kbin.AppendVarintString(dst, h.Key), h.Value)

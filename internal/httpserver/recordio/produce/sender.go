@@ -222,8 +222,11 @@ func (s *sender) deduplicated(e placement) bool {
 }
 
 // isOwnFault reports whether a record's error says nothing about the other records.
-func isOwnFault(err error) bool {
-	return errors.Is(err, ErrKeyConflict) || errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.MessageTooLarge)
+func isOwnFault(err error) bool { return errors.Is(err, ErrKeyConflict) || isInvalid(err) }
+
+// isInvalid reports whether a partition has rejected a batch for the content of some records.
+func isInvalid(err error) bool {
+	return errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.MessageTooLarge) || errors.Is(err, kerr.InvalidTimestamp)
 }
 
 // gravity orders errors by what a sender does next: go on at once, pause, or stop.

@@ -319,9 +319,9 @@ func TestRecordIsEncodedAsByFranzGo(t *testing.T) {
 	keys := wire.KeySource{By: recordio.ByHeader, Header: "id"}
 	for _, size := range []int{0, 40, 100, 10_000, 2 << 20} {
 		r := Record{Value: []byte(strings.Repeat("v", size)), Headers: []kgo.RecordHeader{{Key: "a"}}, IdempotencyKey: []byte("k")}
-		want := kmsg.Record{OffsetDelta: 300, Value: r.Value, Headers: []kmsg.Header{{Key: "a"}, {Key: "id", Value: []byte("k")}}}
+		want := kmsg.Record{OffsetDelta: 300, TimestampDelta64: -1 << 43, Value: r.Value, Headers: []kmsg.Header{{Key: "a"}, {Key: "id", Value: []byte("k")}}}
 		want.Length = int32(len(want.AppendTo(nil)) - 1)
-		if got := r.appendTo([]byte("x"), 300, keys); !slices.Equal(got, want.AppendTo([]byte("x"))) || len(got) > r.size(keys) {
+		if got := r.appendTo([]byte("x"), 300, -1<<43, keys); !slices.Equal(got, want.AppendTo([]byte("x"))) || len(got) > r.size(keys) {
 			t.Errorf("a value of %d bytes is encoded as %.40x", size, got)
 		}
 	}

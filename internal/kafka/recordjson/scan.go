@@ -1,4 +1,4 @@
-package api
+package recordjson
 
 import (
 	"bytes"
@@ -9,9 +9,6 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
-	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 )
 
 // This file is a fast path for decodeRecord, which would otherwise cost several times as much as
@@ -25,9 +22,9 @@ const scanDepthMax = 64
 
 // scanRecord sets r from the JSON object at the start of text, and returns the object's length. It
 // returns 0 to leave the record to decodeRecord. r may alias text.
-func scanRecord(text []byte, r *produce.Record) int {
-	*r = produce.Record{}
-	var hasValue bool
+func scanRecord(text []byte, headersMax int, r *Record) int {
+	*r = Record{}
+	var hasValue, hasPayload bool
 	end := skipObject(text, 0, 0, func(name, value []byte) (ok bool) {
 		switch string(name) {
 		case "key":
@@ -35,24 +32,33 @@ func scanRecord(text []byte, r *produce.Record) int {
 		case "value":
 			r.Value, ok = scanBytes(value)
 			hasValue = true
+		case "payload":
+			r.Value, ok = scanBytes(value)
+			hasPayload = true
 		case "headers":
-			r.Headers, ok = scanHeaders(value)
+			r.Headers, ok = scanHeaders(value, headersMax)
 		case "partition":
-			n, err := strconv.ParseUint(string(value), 10, 31)
-			r.Partition, ok = new(int32(n)), err == nil
+			r.partition, ok = value, true
+		case "ts":
+			n, err := strconv.ParseInt(string(value), 10, 64)
+			r.Timestamp, ok = new(n), err == nil && checkTimestamp(n) == nil
 		case "idempotency_key":
 			r.IdempotencyKey, ok = scanBytes(value)
-			ok = ok && (value[0] == 'n' || value[0] == '"' && checkIdempotencyKey(r.IdempotencyKey) == nil)
+			ok = ok && (value[0] == 'n' || value[0] == '"' && CheckIdempotencyKey(r.IdempotencyKey) == nil)
+		case "offset":
+			r.Copied, ok = !isNull(value), true
+		case "topic", "tstype", "decoded_key", "decoded_value":
+			ok = true
 		}
 		return ok
 	})
-	if !hasValue || recordjson.CheckText(text[:end]) != nil {
+	if hasValue == hasPayload || CheckText(text[:end]) != nil {
 		return 0
 	}
 	return end
 }
 
-// scanBytes is recordjson.Bytes.UnmarshalJSON for a valid JSON value.
+// scanBytes is Bytes.UnmarshalJSON for a valid JSON value.
 func scanBytes(value []byte) ([]byte, bool) {
 	switch value[0] {
 	case 'n':
@@ -76,7 +82,7 @@ func scanBytes(value []byte) ([]byte, bool) {
 	default:
 		return value, true
 	}
-	var plain recordjson.Bytes
+	var plain Bytes
 	err := plain.UnmarshalJSON(value)
 	return plain, err == nil
 }
@@ -104,8 +110,8 @@ func unescape(text []byte) (plain []byte, ok bool) {
 // shortEscapes are the characters besides u that may follow a backslash.
 const shortEscapes = `"\/bfnrt`
 
-// scanHeaders is recordjson.Headers.Parse for a valid JSON value.
-func scanHeaders(text []byte) (headers []kgo.RecordHeader, ok bool) {
+// scanHeaders is Headers.Parse for a valid JSON value.
+func scanHeaders(text []byte, headersMax int) (headers []kgo.RecordHeader, ok bool) {
 	end := skipObject(text, 0, 0, func(name, value []byte) bool {
 		plain, ok := scanBytes(value)
 		headers = append(headers, kgo.RecordHeader{Key: string(name), Value: plain})
@@ -114,7 +120,7 @@ func scanHeaders(text []byte) (headers []kgo.RecordHeader, ok bool) {
 	if end > 0 {
 		return headers, true
 	}
-	var parsed recordjson.Headers
+	var parsed Headers
 	err := parsed.Parse(text, headersMax)
 	return parsed, err == nil
 }

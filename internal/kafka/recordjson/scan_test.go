@@ -1,14 +1,13 @@
-package api
+package recordjson
 
 import (
-	"bytes"
 	"fmt"
 	"reflect"
 	"strings"
 	"testing"
-
-	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 )
+
+const headersMax = 100
 
 // ordinaryRecords must take the fast path.
 var ordinaryRecords = []string{
@@ -19,14 +18,16 @@ var ordinaryRecords = []string{
 	`{"value":{"b\u0061se64":"/w=="}}`, `{"value":{},"headers":{"a":"1","a":null,"":{"base64":"/w=="}}}`,
 	`{"value":[],"headers":{"\u0061":2}}`, `{"value":1,"headers":["a","1",{"name":"b","value":2}]}`,
 	`{"value":1,"value":2,"key":1,"key":null,"headers":{"a":1},"headers":null,"idempotency_key":"a","idempotency_key":null}`,
+	`{"topic":"t","partition":1,"offset":7,"tstype":"create","ts":-1,"key":null,"payload":"v","decoded_value":{"schema_id":1}}`,
+	`{"value":1,"ts":9000000000000,"offset":1,"offset":null,"partition":"x"}`,
 }
 
 // checkScan fails if the fast path accepts a record that decodeRecord rejects or reads differently.
 func checkScan(t *testing.T, text []byte) (accepted bool) {
-	var fast, plain produce.Record
-	size := scanRecord(text, &fast)
+	var fast, plain Record
+	size := scanRecord(text, headersMax, &fast)
 	if size > 0 {
-		if err := decodeChecked(text[:size], &plain); err != nil || !reflect.DeepEqual(fast, plain) {
+		if err := decodeRecord(text[:size], headersMax, &plain); err != nil || !reflect.DeepEqual(fast, plain) {
 			t.Fatalf("%q: scanned %+v, want %+v and error %v", text, fast, plain, err)
 		}
 	}
@@ -36,7 +37,7 @@ func checkScan(t *testing.T, text []byte) (accepted bool) {
 func FuzzScanRecord(f *testing.F) {
 	for _, text := range append([]string{
 		`{"value":{"base64":" /w=="}}`, `{"value":{"base64":null}}`, `{"value":"\ud800"}`, `{"value":1,"partition":2147483648}`,
-		`{"value":1,"idempotency_key":" "}`, `{"value":1,"idempotency_key":1}`, `{"Value":1}`, `{"value":1,"partition":1,"partition":null}`,
+		`{"value":1,"idempotency_key":" "}`, `{"value":1,"idempotency_key":1}`, `{"Value":1}`, `{"value":1,"payload":1}`, `{"value":1,"ts":1,"ts":null}`, `{"value":1,"partition":1,"partition":null}`,
 		`{"value":` + strings.Repeat("[", 10_001) + strings.Repeat("]", 10_001) + `}`,
 		`{"value":1,"headers":{` + strings.Repeat(`"":1,`, headersMax) + `"":1}}`,
 	}, ordinaryRecords...) {
@@ -61,31 +62,19 @@ func TestScanAgreesWithDecodeAfterAnyChangeOfOneByte(t *testing.T) {
 	}
 }
 
-func TestAppendStoredAgreesWithMarshal(t *testing.T) {
-	for _, r := range []produce.Result{{}, {Offset: -1, Partition: 7, Duplicate: true}, {Offset: 1 << 62, Duplicate: true, Conflict: true}} {
-		if got, want := appendStored(nil, []byte(`"t"`), &r), appendJSON(nil, r.Stored("t")); !bytes.Equal(got, want) {
-			t.Errorf("got %s, want %s", got, want)
-		}
-	}
-}
-
-// Each case is run on the fast path and the plain one.
-func BenchmarkRecordJSON(b *testing.B) {
-	var r produce.Record
-	var out []byte
-	result, topic := &produce.Result{Offset: 1234567}, []byte(`"payments"`)
-	run := func(name string, f func()) {
-		b.Run(name, func(b *testing.B) {
+func BenchmarkParseRecord(b *testing.B) {
+	var r Record
+	for _, fields := range []int{3, 32} {
+		text := []byte(`{"key":"1234","idempotency_key":"1234","value":{` + strings.Repeat(`"field":"some ordinary text 00",`, fields) + `"n":1}}`)
+		b.Run(fmt.Sprintf("bytes=%d/fast", len(text)), func(b *testing.B) {
 			for b.Loop() {
-				f()
+				scanRecord(text, headersMax, &r)
+			}
+		})
+		b.Run(fmt.Sprintf("bytes=%d/plain", len(text)), func(b *testing.B) {
+			for b.Loop() {
+				_ = decodeRecord(text, headersMax, &r)
 			}
 		})
 	}
-	for _, fields := range []int{3, 32} {
-		text := []byte(`{"key":"1234","idempotency_key":"1234","value":{` + strings.Repeat(`"field":"some ordinary text 00",`, fields) + `"n":1}}`)
-		run(fmt.Sprintf("decode/bytes=%d/fast", len(text)), func() { scanRecord(text, &r) })
-		run(fmt.Sprintf("decode/bytes=%d/plain", len(text)), func() { _ = decodeChecked(text, &r) })
-	}
-	run("encode/fast", func() { out = appendStored(out[:0], topic, result) })
-	run("encode/plain", func() { out = appendJSON(out[:0], result.Stored("payments")) })
 }

@@ -1,0 +1,89 @@
+package produce
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/oncemqtest"
+)
+
+func TestInputWithoutRecordsFails(t *testing.T) {
+	cluster := oncemqtest.Start(t)
+	cluster.CreateTopicWithConfigs("t", 1, nil)
+
+	for _, c := range []struct{ input, flags, message string }{
+		{"id\ra\rb\r", "--from-line 2", "lines end in CR"},
+		{"id\r" + strings.Repeat("a\r", 1<<20), "--from-line 2", "lines end in CR"},
+		{strings.Repeat("a\r", 1<<20), "", "lines end in CR"},
+		{"id\ra", "--from-line 2", "CR without LF"},
+		{"id\ra\rb\n", "--from-line 2", "CR without LF"},
+		{"a\nb\n", "--from-line 3", "has only 2 lines"},
+		{"a;b", "-D ; --from-line 3", "has only 2 lines"},
+		{"id\n\n", "-K : --from-line 2", "no record from line 2 on"},
+		{"\uFEFF\r\n \r\n", "--json", "has no record"},
+		{`{"records":[]}`, "--json", "has no record"},
+		{"\x1f\x8b\x08\x00\n", "", "gzip"},
+	} {
+		file := filepath.Join(t.TempDir(), "input")
+		if err := os.WriteFile(file, []byte(c.input), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		for _, source := range []string{"-", file} {
+			marks, stderr, err := produceBatch(t, cluster, c.input, append(strings.Fields(c.flags), "t", "-f", source)...)
+			if err == nil || len(marks) > 0 || !strings.Contains(stderr, c.message) {
+				t.Errorf("%.20q from %s with %s: %d records, stderr %q; want an error and %q", c.input, source, c.flags, len(marks), stderr, c.message)
+			}
+		}
+	}
+
+	if _, stderr, err := produceBatch(t, cluster, "", "t", "-f", os.DevNull); err == nil {
+		t.Errorf("an empty file succeeds with %q", stderr)
+	}
+	if _, stderr, err := produceBatch(t, cluster, "", "t"); err != nil || !strings.Contains(stderr, "warning: the input is empty") {
+		t.Errorf("an empty stdin: error %v and stderr %q, want only a warning", err, stderr)
+	}
+}
+
+func TestBatchFilesAreProduced(t *testing.T) {
+	const a, b = `{"key":"a","value":{"n": 1},"idempotency_key":"a"}`, `{"key":"b","payload":null,"idempotency_key":"b"}`
+	cluster := oncemqtest.Start(t)
+	for _, by := range []string{"header", "key", "none"} {
+		cluster.CreateTopicWithConfigs(by, 2, map[string]string{"dedup.by": by})
+	}
+
+	for _, topic := range []string{"header", "key"} {
+		for i, input := range []string{
+			a + "\n" + b, a + "\r" + b + "\r", `{"records":[` + a + "," + b + "]}",
+			"\uFEFF\r\n{\r\n  \"records\": [\r\n" + a + ",\r\n" + b + "\r\n]\r\n}\r\n",
+			a + "\n" + b + "\n" + `{"unexamined":1,"warnings":["w"]}`,
+		} {
+			want := "; 2 stored\n"
+			if i > 0 {
+				want = "nothing new"
+			}
+			if _, stderr, err := produceBatch(t, cluster, input, topic, "--json"); err != nil || !strings.Contains(stderr, want) {
+				t.Errorf("%s: %q: error %v and stderr %q, want %q", topic, input, err, stderr, want)
+			}
+		}
+	}
+
+	for _, c := range []struct {
+		input, args, message string
+		fails                bool
+	}{
+		{a, "none", "dedup.by=none", true},
+		{`{"key":"c","value":1,"idempotency_key":"d"}`, "key", "must equal the record key", true},
+		{a, "header --idempotency-run r", "its own idempotency_key", true},
+		{`{"records":[` + a + ",\n{}]}", "header", "records[1] on line 2: missing value", true},
+		{`{"records":[` + a + ",\n{}]}", "header", "run the same command again", true},
+		{`{"records":[{},` + b + "]}", "header --from-line 2", "1 record acknowledged", false},
+		{`{"value":1,"partition":1}`, "none", "only with --keep-partitions", false},
+	} {
+		_, stderr, err := produceBatch(t, cluster, c.input, append(strings.Fields(c.args), "--json")...)
+		if (err != nil) != c.fails || !strings.Contains(stderr, c.message) {
+			t.Errorf("%q to %s: error %v and stderr %q, want %q", c.input, c.args, err, stderr, c.message)
+		}
+	}
+}
