@@ -48,6 +48,9 @@ changed before partitions are added.
 
 ` + keysHelp + `
 
+A topic with idempotency keys rejects transactional records. If the topic has transactional writers,
+the command names them and asks before it turns keys on; without a terminal, --yes is then required.
+
 Changing dedup.by, or the dedup.header in use, makes the topic forget all its keys. Therefore
 --idempotency-keys does not replace dedup.by=key or content. Its other settings keep the keys.
 
@@ -149,7 +152,7 @@ func (o alterOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 		return err
 	}
 	cluster := cmdutil.NewClusterAdmin(c)
-	plan, err := o.apply(ctx, env, c, cluster, len(detail.Partitions))
+	plan, err := o.apply(ctx, env, c, cluster, detail)
 	if err != nil {
 		return fmt.Errorf("alter topic %s: %w", o.topic, err)
 	}
@@ -184,7 +187,8 @@ func (o alterOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 }
 
 // apply validates all changes and then, unless dryRun is set, makes them. It returns the moves.
-func (o alterOptions) apply(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection, cluster *cmdutil.ClusterAdmin, partitions int) (plan adminapi.Plan, err error) {
+func (o alterOptions) apply(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection, cluster *cmdutil.ClusterAdmin, detail kadm.TopicDetail) (plan adminapi.Plan, err error) {
+	partitions := len(detail.Partitions)
 	keys, err := o.planKeys(ctx, c, partitions)
 	if err != nil {
 		return plan, err
@@ -211,11 +215,16 @@ func (o alterOptions) apply(ctx context.Context, env cmdutil.Env, c *cmdutil.Con
 	if _, set := o.set[settings.PlacementSetting]; set || slices.Contains(o.reset, settings.PlacementSetting) {
 		n.Printf("note: a change of %s applies at the next rebalance; `oncemq cluster rebalance` starts one", settings.PlacementSetting)
 	}
+	if keys.before.By == settings.KeyByNone && settings.TopicKeys(o.set).By != settings.KeyByNone {
+		if err = o.confirmStoppingWriters(ctx, env, c, detail); err != nil {
+			return plan, err
+		}
+	}
 	if o.dryRun {
 		return plan, nil
 	}
 	if keys.moves() && !o.yes {
-		if err = pauseBeforeGrowing(ctx, n); err != nil {
+		if err = pauseBefore(ctx, n, "adding the partitions"); err != nil {
 			return plan, err
 		}
 	}

@@ -121,12 +121,12 @@ func (k keyChange) warn(n *cmdutil.Reporter) {
 	}
 }
 
-// pauseBeforeGrowing gives a user who sees the warnings on a terminal the time to cancel.
-func pauseBeforeGrowing(ctx context.Context, n *cmdutil.Reporter) error {
+// pauseBefore gives a user who sees the warnings on a terminal the time to cancel an action.
+func pauseBefore(ctx context.Context, n *cmdutil.Reporter, action string) error {
 	if !n.Terminal {
 		return nil
 	}
-	n.Printf("adding the partitions in %v; press Ctrl-C to cancel, or pass --yes to skip this wait", interruptWait)
+	n.Printf("%s in %v; press Ctrl-C to cancel, or pass --yes to skip this wait", action, interruptWait)
 	select {
 	case <-time.After(interruptWait):
 		return nil

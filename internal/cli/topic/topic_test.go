@@ -69,7 +69,7 @@ func TestPauseBeforeGrowingNeedsTerminal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for terminal, want := range map[bool]time.Duration{true: 10 * time.Second, false: 0} {
 			began := time.Now()
-			err := pauseBeforeGrowing(t.Context(), cmdutil.Env{Err: io.Discard, ErrTerminal: terminal}.Reporter())
+			err := pauseBefore(t.Context(), cmdutil.Env{Err: io.Discard, ErrTerminal: terminal}.Reporter(), "adding the partitions")
 			if got := time.Since(began); err != nil || got != want {
 				t.Errorf("terminal %t: waited %v with error %v, want %v", terminal, got, err, want)
 			}
