@@ -111,8 +111,11 @@ func (s *statefulSet) startPod(ordinal int) *localContainer {
 	var references []string // $(NAME) stands for an earlier variable
 	for _, v := range spec.Env {
 		value := strings.NewReplacer(references...).Replace(v.Value)
-		if v.ValueFrom.FieldRef["fieldPath"] == "metadata.name" {
+		switch v.ValueFrom.FieldRef["fieldPath"] {
+		case "metadata.name":
 			value = name
+		case "status.hostIP":
+			value = "127.0.0.1"
 		}
 		references, pod.env = append(references, "$("+v.Name+")", value), append(pod.env, v.Name+"="+value)
 	}
@@ -242,7 +245,8 @@ func testChartLifecycle(t *testing.T, network *localNetwork) {
 // The only founder must not create a second cluster when it loses its volume while alone.
 func testSinglePodGrows(t *testing.T, network *localNetwork) {
 	s := newStatefulSet(network)
-	s.apply("{replicas: 1, founders: 1, http: {console: false}}")
+	nodePorts := openExternal("type: NodePort")
+	s.apply("replicas: 1\nfounders: 1\nhttp: {console: false}\n" + nodePorts)
 	s.scaleUp()
 	if body, err := fetch(s.client, newGet(t, "http://"+s.address(s.pods[0].host, 9644)+"/")); err == nil {
 		t.Errorf("the console is on: %.100s", body)
@@ -250,8 +254,9 @@ func testSinglePodGrows(t *testing.T, network *localNetwork) {
 	id := s.pods[0].status().ClusterID
 	s.pods[0].produce("1")
 
-	s.apply(fmt.Sprintf("{replicas: 3, founders: 1, clusterId: %q}", id))
+	s.apply(fmt.Sprintf("replicas: 3\nfounders: 1\nclusterId: %q\n%s", id, nodePorts))
 	s.scaleUp()
+	s.checkNodePorts()
 	s.pods[0].exec("topic", "alter", "payments", "--replication-factor", "3", "--wait")
 	await(t, "three metadata voters", func() error {
 		q := s.pods[0].status().Quorum
@@ -278,11 +283,17 @@ func testSecuredChart(t *testing.T, network *localNetwork) {
 	ca.Server().Write(s.secrets["certificate"], "tls")
 	testcert.WriteFile(s.secrets["first-admin"], "password", []byte("correct horse"))
 	testcert.WriteFile(s.secrets["cluster-key"], "secret", []byte(network.container("").exec("secret", "new", "-")))
+	publicCA := testcert.NewCA()
+	s.secrets["public-certificate"] = t.TempDir()
+	publicCA.Server().Write(s.secrets["public-certificate"], "tls")
 	s.apply(securedValues)
+	balancers := s.startLoadBalancers("pay-oncemq-0.kafka.invalid:9094", "other.invalid:443", "pay-oncemq-2.kafka.invalid:9094")
 	s.scaleUp()
 
 	s.pods[0].produce("3")
 	s.pods[1].consume()
+	checkSecuredExternalAccess(t, balancers, publicCA.ClientConfig())
+
 	anonymous := s.container(s.pods[0].host)
 	anonymous.mount(s.secrets["certificate"], "/tls")
 	testcert.WriteFile(anonymous.root, "client.properties", []byte("security.protocol=SSL\nssl.ca.location="+anonymous.root+"/tls/tls.crt"))

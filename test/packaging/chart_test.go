@@ -24,8 +24,9 @@ tls: {secretName: certificate}
 sasl: {mechanisms: [SCRAM-SHA-512]}
 admin: {secretName: first-admin}
 http: {login: true}
-settings: {log.retention.ms: 2592000000, log.segment.bytes: 64MiB, auto.create.topics.enable: false}
+settings: {log.retention.ms: 2592000000, log.segment.bytes: 64MiB, auto.create.topics.enable: false, transactions.enable: true}
 extraArgs: ["--rack=$(POD_NAME)"]
+external: {enabled: true, domain: kafka.invalid, tlsSecretName: public-certificate, pods: [{}, {advertisedHost: other.invalid, advertisedPort: 443}]}
 monitoring:
   podMonitor: {enabled: true, caSecretName: certificate, loginSecretName: scraper}
   prometheusRule: {enabled: true}
@@ -35,14 +36,18 @@ monitoring:
 // chartObject has the fields that the tests read, of all kinds of Kubernetes objects.
 type chartObject struct {
 	Kind     string
-	Metadata struct{ Name string }
-	Data     map[string]string
-	Spec     struct {
+	Metadata struct {
+		Name        string
+		Annotations map[string]string
+	}
+	Data map[string]string
+	Spec struct {
 		Replicas                 int
-		ServiceName              string `yaml:"serviceName"`
-		PodManagementPolicy      string `yaml:"podManagementPolicy"`
-		ClusterIP                string `yaml:"clusterIP"`
-		PublishNotReadyAddresses bool   `yaml:"publishNotReadyAddresses"`
+		ServiceName              string      `yaml:"serviceName"`
+		PodManagementPolicy      string      `yaml:"podManagementPolicy"`
+		ClusterIP                string      `yaml:"clusterIP"`
+		PublishNotReadyAddresses bool        `yaml:"publishNotReadyAddresses"`
+		Service                  serviceSpec `yaml:",inline"`
 		Template                 yaml.Node
 		VolumeClaimTemplates     []struct{ Metadata struct{ Name string } } `yaml:"volumeClaimTemplates"`
 		Groups                   []struct{ Rules []alertRule }
@@ -80,7 +85,7 @@ func renderChart(t *testing.T, values string) map[string]chartObject {
 
 func TestChartPassesLint(t *testing.T) {
 	t.Parallel()
-	for _, values := range []string{"", securedValues} {
+	for _, values := range []string{"", securedValues, openExternal("type: NodePort")} {
 		if _, err := helm(t, values, "lint", "--strict"); err != nil {
 			t.Error(err)
 		}

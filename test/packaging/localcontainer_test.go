@@ -48,11 +48,11 @@ type localNetwork struct {
 
 func (n *localNetwork) address(host string, port any) string {
 	n.t.Helper()
-	if !n.resolves.MatchString(host) {
-		n.t.Fatalf("host name %q does not match %s, and would not resolve", host, n.resolves)
-	}
 	key := fmt.Sprint(host, ":", port)
 	if n.addresses[key] == "" {
+		if !n.resolves.MatchString(host) {
+			n.t.Fatalf("host name %q does not match %s, and would not resolve", host, n.resolves)
+		}
 		n.addresses[key] = freeAddr(n.t)
 	}
 	return n.addresses[key]
@@ -72,7 +72,7 @@ func (n *localNetwork) container(host string) *localContainer {
 }
 
 var (
-	containerAddress = regexp.MustCompile(`([a-z0-9.-]*):(\d+)`)
+	containerAddress = regexp.MustCompile(`([a-z0-9.-]*):([1-9]\d*)`)
 	containerPath    = regexp.MustCompile(`(^|=)/`)
 )
 

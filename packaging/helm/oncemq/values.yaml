@@ -56,6 +56,41 @@ http:
   # false turns the console and the HTTP API off.
   console: true
 
+# Access for Kafka clients outside Kubernetes. Each pod gets a Service, and a listener "external" that
+# advertises the pod's own address. Clients bootstrap from any of these. The console is not exposed.
+# A change of type, domain, port, firstNodePort or pods restarts the pods.
+external:
+  enabled: false
+  # LoadBalancer or NodePort.
+  type: LoadBalancer
+  # A pod advertises POD_NAME.DOMAIN, which your DNS must resolve to its load balancer or to a
+  # Kubernetes node. LoadBalancer needs this, or a host for each pod below. Without either, NodePort
+  # advertises the IP address of the pod's Kubernetes node (status.hostIP), which may be private.
+  domain: ""
+  # The port of each load balancer.
+  port: 9094
+  # With NodePort, the port of pod 0. The other pods get the following ones.
+  firstNodePort: 30094
+  # Overrides for pod 0, pod 1 and so on: advertisedHost, advertisedPort, nodePort, loadBalancerIP
+  # and annotations. Without a domain, advertisedHost defaults to loadBalancerIP. If your provider
+  # picks the addresses, install with any domain, and then set them as advertisedHost.
+  pods: []
+  # Added to each Service. $(POD_NAME) is expanded, as in
+  # `external-dns.alpha.kubernetes.io/hostname: $(POD_NAME).kafka.example.com`.
+  annotations: {}
+  # Local keeps the clients' IP addresses, which ACLs with a host and per-IP limits need. A node port
+  # then works only on the pod's own Kubernetes node.
+  externalTrafficPolicy: Cluster
+  loadBalancerSourceRanges: []
+  loadBalancerClass: ""
+  # A Secret like that of tls, whose certificate names the advertised hosts, such as *.DOMAIN.
+  # Empty: tls.secretName.
+  tlsSecretName: ""
+  # The listener has the mechanisms of sasl. Flags in extraArgs do not apply to it: repeat them as in
+  # --listener=external.tls-client-ca=FILE. The chart requires SASL and TLS unless these are true.
+  allowUnauthenticated: false
+  allowPlaintext: false
+
 monitoring:
   # Added to the PodMonitor and the PrometheusRule, for the selectors of your Prometheus.
   labels: {}

@@ -3,6 +3,14 @@
 {{- $host := printf "$(POD_NAME).%s" (include "oncemq.podDomain" .) -}}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secretName) -}}
 {{- $secrets := dict "cluster" .Values.clusterSecret.secretName "tls" .Values.tls.secretName "admin" .Values.admin.secretName -}}
+{{- $external := include "oncemq.external" . | fromYaml -}}
+{{- $_ := set $secrets "external-tls" ($external.tlsSecretName | default "") -}}
+{{- $annotations := .Values.podAnnotations -}}
+{{- if $external -}}
+  {{- /* A broker reads its addresses only at the start, so a change must restart the pods. */ -}}
+  {{- $addresses := pick .Values.external "type" "domain" "port" "firstNodePort" "pods" | toJson | sha256sum -}}
+  {{- $annotations = merge (dict "oncemq/external-addresses" $addresses) ($annotations | default dict) -}}
+{{- end -}}
 {{- $profile := or .Values.tls.secretName .Values.sasl.mechanisms -}}
 {{- /* With --reuse-values, a release from an older chart lacks this value. */ -}}
 {{- $strategy := .Values.updateStrategy | default "RollingUpdate" -}}
@@ -29,7 +37,7 @@ spec:
   template:
     metadata:
       labels: {{- merge (include "oncemq.selector" . | fromYaml) (dict "oncemq/anti-affinity" .Values.antiAffinity) .Values.podLabels | toYaml | nindent 8 }}
-      {{- with .Values.podAnnotations }}
+      {{- with $annotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
@@ -106,6 +114,20 @@ spec:
             - {{ printf "--bootstrap-user=%s" $.Values.admin.user | quote }}
             - --bootstrap-password-file=/etc/oncemq/admin/password
             {{- end }}
+            {{- if $external }}
+            - --config=/etc/oncemq/external/$(POD_NAME).toml
+            {{- if $external.useHostIP }}
+            # Port 0 stands for the port on which the pod listens, which is its node port.
+            - --listener=external.advertise=[$(HOST_IP)]:0
+            {{- end }}
+            {{- if $external.tlsSecretName }}
+            - --listener=external.tls-cert=/etc/oncemq/external-tls/tls.crt
+            - --listener=external.tls-key=/etc/oncemq/external-tls/tls.key
+            {{- end }}
+            {{- with .Values.sasl.mechanisms }}
+            - --listener=external.sasl={{ join "," . }}
+            {{- end }}
+            {{- end }}
             {{- if .Values.http.login }}
             - --http-auth
             {{- end }}
@@ -124,6 +146,12 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            {{- if $external.useHostIP }}
+            - name: HOST_IP
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.hostIP
+            {{- end }}
             # For `kubectl exec POD -- /oncemq ...`.
             - name: ONCEMQ_BOOTSTRAP
               value: {{ $host }}:9092
@@ -172,10 +200,13 @@ spec:
             {{- if $profile }}
             - {name: profile, mountPath: /etc/oncemq/profiles, readOnly: true}
             {{- end }}
+            {{- if $external }}
+            - {name: external, mountPath: /etc/oncemq/external, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-      {{- if or (values $secrets | compact) .Values.extraVolumes }}
+      {{- if or (values $secrets | compact) $external .Values.extraVolumes }}
       volumes:
         {{- range $volume, $secret := $secrets }}
         {{- if $secret }}
@@ -186,6 +217,10 @@ spec:
         {{- if $profile }}
         - name: profile
           configMap: {name: {{ $name }}-profile}
+        {{- end }}
+        {{- if $external }}
+        - name: external
+          configMap: {name: {{ $name }}-external}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
