@@ -1,4 +1,5 @@
-// Package secret holds passwords, keys and tokens in a type that never prints them.
+// Package secret holds passwords, keys and tokens in a type that never prints them. It also removes
+// secrets from URLs, and from errors that quote a user's input.
 //
 // Invariants:
 //
@@ -80,23 +81,3 @@ func (Value) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, Hidden) }
 
 // MarshalText implements encoding.TextMarshaler, which JSON and log/slog use.
 func (Value) MarshalText() ([]byte, error) { return []byte(Hidden), nil }
-
-// HideInURL replaces the query of a URL with Hidden, and likewise a user name, which may be a
-// token. If the URL may have a password, it replaces all but the scheme. The URL may be malformed.
-// Any other text is returned unchanged.
-func HideInURL(text string) string {
-	scheme, rest, isURL := strings.Cut(text, "://")
-	if !isURL {
-		return text
-	}
-	if user, host, hasUser := strings.Cut(rest, "@"); hasUser {
-		if strings.ContainsAny(user, ":/?#") || strings.Contains(host, "@") {
-			return scheme + "://" + Hidden // a password may contain any of these
-		}
-		rest = Hidden + "@" + host
-	}
-	if before, _, hasQuery := strings.Cut(rest, "?"); hasQuery {
-		rest = before + "?" + Hidden
-	}
-	return scheme + "://" + rest
-}

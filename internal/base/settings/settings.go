@@ -174,6 +174,9 @@ func ParseMap(assignments []string) (map[string]string, error) {
 		if err != nil && s.Type.Sensitive() {
 			return nil, fmt.Errorf("%s: %s", name, s.Help)
 		}
+		if err != nil && strings.HasSuffix(name, ".url") {
+			return nil, fmt.Errorf("invalid value %q for %s: %w", secret.HideInLocation(value), name, err)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("invalid value %q for %s: %w", secret.HideInURL(value), name, err)
 		}

@@ -23,6 +23,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
@@ -66,8 +67,10 @@ type entry struct{ value, source string }
 
 // Load sets the flags that are absent from the command line from environment (NAME=VALUE entries)
 // and the configuration file. An error is a usage error or comes from readFile.
-func Load(flags *pflag.FlagSet, environment []string, readFile func(name string) ([]byte, error)) (*Config, error) {
+func Load(flags *pflag.FlagSet, environment []string, readFile func(name string) ([]byte, error)) (_ *Config, err error) {
 	c := &Config{flags: flags, entries: layer{}, emptyVariables: map[string]string{}}
+	defer func() { err = c.Redact(err) }()
+
 	command, err := c.commandLine()
 	if err != nil {
 		return nil, err
@@ -118,6 +121,15 @@ func setFlag(flags *pflag.FlagSet, name string, t entry) error {
 		return fmt.Errorf("%s: %q is not a valid %s", t.source, t.value, flags.Lookup(name).Value.Type())
 	}
 	return nil
+}
+
+// Redact returns err without the secrets in the configuration's URLs.
+func (c *Config) Redact(err error) error {
+	var values []string
+	for _, t := range c.entries {
+		values = append(values, t.value)
+	}
+	return secret.Redact(err, values)
 }
 
 // Warnings returns what the caller must log.

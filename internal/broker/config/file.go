@@ -14,6 +14,7 @@ import (
 
 	"github.com/pelletier/go-toml/v2"
 
+	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/textfile"
 )
@@ -148,6 +149,8 @@ func (c *Config) addTable(l layer, file, path string, table map[string]any) erro
 			got := fmt.Sprintf("%#v", table[name])
 			if _, isArray := table[name].([]any); isArray { // its elements may be secrets
 				got = "[...]"
+			} else if text, isText := table[name].(string); isText {
+				got = fmt.Sprintf("%q", secret.HideInURL(text))
 			}
 			return fmt.Errorf("%s: must be %s, got %s", source, wantType, got)
 		}

@@ -120,7 +120,7 @@ func (c *Config) addListenerArguments(l layer) error {
 		name, value, assigns := strings.Cut(argument, "=")
 		name, value = strings.TrimSpace(name), strings.TrimSpace(value)
 		if !assigns {
-			return fmt.Errorf("--%s: %.100q is not NAME.KEY=VALUE, such as public.listen=:9094", ListenerFlag, secret.HideInURL(argument))
+			return fmt.Errorf("--%s: %.100q is not NAME.KEY=VALUE, such as public.listen=:9094", ListenerFlag, secret.HideInLocation(argument))
 		}
 		if !c.isKey(listenerPrefix + name) {
 			return c.listenerKeyError("--"+ListenerFlag, name)
@@ -131,7 +131,7 @@ func (c *Config) addListenerArguments(l layer) error {
 		}
 		if earlier, ok := l[key]; ok && earlier.value != value {
 			c.warnings = append(c.warnings, Warning{"a listener's key is given more than once; using the last value",
-				[]any{"key", name, "value", secret.HideInURL(value), "ignored", secret.HideInURL(earlier.value)}})
+				[]any{"key", name, "value", secret.HideInLocation(value), "ignored", secret.HideInLocation(earlier.value)}})
 		}
 		l[key] = entry{value, source}
 	}

@@ -54,8 +54,13 @@ func (c *Config) Values() []Value {
 		}
 	}
 	for i, v := range values {
-		if text, ok := v.Value.(string); ok {
-			values[i].Value = secret.HideInURL(text)
+		switch value := v.Value.(type) {
+		case string:
+			values[i].Value = secret.HideInURL(value)
+		case []string:
+			if joined := strings.Join(value, ","); secret.HideInURL(joined) != joined { // a password may have commas
+				values[i].Value = splitList(secret.HideInURL(joined))
+			}
 		}
 	}
 	return values

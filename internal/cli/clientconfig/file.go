@@ -17,6 +17,7 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
+	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/base/textfile"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
@@ -87,11 +88,18 @@ func matchesAny(name string, patterns []string) bool {
 // Parse parses the content of a properties file and checks what applies to every
 // command. It reads the files that the security properties name, at the paths that resolve returns.
 // Its errors are usage errors that begin with path.
-func Parse(path string, data []byte, resolve func(path string) (string, error)) (File, error) {
+func Parse(path string, data []byte, resolve func(path string) (string, error)) (_ File, err error) {
 	parsed, err := textfile.ParseProperties(data)
 	if err != nil {
 		return File{}, fmt.Errorf("%s: %w", path, err)
 	}
+
+	var values []string
+	for _, p := range parsed {
+		values = append(values, strings.TrimSpace(p.Value))
+	}
+	defer func() { err = secret.Redact(err, values) }()
+
 	c := File{assignments: make(map[string]assignment)}
 	for _, p := range parsed { // the last assignment wins, as in Java and kcat
 		a := newAssignment(p.Name, strings.TrimSpace(p.Value), fmt.Sprintf("%s: line %d: ", path, p.Line))

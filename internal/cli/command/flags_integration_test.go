@@ -35,6 +35,9 @@ func TestNoRepeatedFlagIsDroppedSilently(t *testing.T) {
 				t.Fatalf("%v --%s: exit code %d: %s", path, f.Name, code, stderr)
 			}
 			value, want := ran.Flag(name).Value.String(), fmt.Sprintf("--%s is given more than once: ignoring %q and using %q", name, first, second)
+			if strings.HasSuffix(name, "password-file") { // a name of no file may be the password
+				want = "--" + name + " is given more than once: using the last value"
+			}
 			if kept := strings.Contains(value, first); !strings.Contains(value, second) || kept == strings.Contains(stderr, want) {
 				t.Errorf("%v --%s: value %q, stderr %q; want both values or a warning", path, f.Name, value, stderr)
 			}

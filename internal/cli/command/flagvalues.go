@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/oncemq/oncemq/internal/base/escape"
-	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
 // useDecimalFlags makes leading zeros harmless in every integer flag of cmd and its subcommands.
@@ -87,7 +86,7 @@ func warnRepeatedFlags(cmd *cobra.Command, _ []string) {
 		}
 		for _, dropped := range replaced {
 			text := fmt.Sprintf("warning: --%s is given more than once: ignoring %q and using %q", f.Name, dropped, f.Value.String())
-			if f.Name == cmdutil.SchemaRegistryFlag && strings.Contains(text, "@") { // a URL has a password
+			if mayBeSecret(f, dropped) || mayBeSecret(f, f.Value.String()) {
 				text = fmt.Sprintf("warning: --%s is given more than once: using the last value", f.Name)
 			}
 			if takesList {

@@ -20,7 +20,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/cli/access"
 	"github.com/oncemq/oncemq/internal/cli/backupcmd"
 	"github.com/oncemq/oncemq/internal/cli/clustercmd"
@@ -61,7 +60,7 @@ func execute(ctx context.Context, root *cobra.Command, args []string) int {
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error { return flagError(cmd, args, err) })
 	cmd, err := root.ExecuteContextC(ctx)
 	if err != nil {
-		root.PrintErrln("oncemq: " + escape.Error(withDenialAdvice(cmd, err)))
+		root.PrintErrln("oncemq: " + errorMessage(cmd, args, withDenialAdvice(cmd, err)))
 	}
 	return exitCode(err)
 }

@@ -212,7 +212,7 @@ func (o *serveOptions) run(cmd *cobra.Command, process Process, check, asJSON bo
 
 	switch {
 	case err != nil:
-		return err
+		return cfg.Redact(err)
 	case check && asJSON:
 		return cmdutil.Failed(cmdutil.PrintJSON(cmd.OutOrStdout(), cfg.Values()...))
 	case asJSON:
@@ -223,7 +223,7 @@ func (o *serveOptions) run(cmd *cobra.Command, process Process, check, asJSON bo
 	}
 
 	o.useBothLoopbacks(cfg)
-	return cmdutil.Failed(serve(cmd.Context(), process, *o))
+	return cmdutil.Failed(cfg.Redact(serve(cmd.Context(), process, *o)))
 }
 
 // configFileBytesMax limits the size of the --config file.

@@ -7,11 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net/http"
 	"net/url"
 	"os"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/kafka/keystore"
 )
 
@@ -34,7 +36,7 @@ func newSource(cfg Config) (source, error) {
 		if cfg.CAFile != "" {
 			return source{}, errors.New("a CA file for the JWKS needs an https URL, not a file")
 		}
-		return source{location, true, func(context.Context) (io.ReadCloser, error) { return os.Open(location) }}, nil
+		return fileSource(location), nil
 	}
 	u, err := url.Parse(location)
 	if err != nil || u.Scheme != "https" || u.Hostname() == "" {
@@ -58,6 +60,20 @@ func newSource(cfg Config) (source, error) {
 	}
 	open := func(ctx context.Context) (io.ReadCloser, error) { return get(ctx, client, location) }
 	return source{name: "https://" + u.Host + u.EscapedPath(), open: open}, nil
+}
+
+// fileSource hides what would be secret in a URL, because path may be one that lacks its scheme.
+func fileSource(path string) source {
+	name := secret.HideInLocation(path)
+	open := func(context.Context) (io.ReadCloser, error) {
+		f, err := os.Open(path)
+		if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+			pathErr.Path = name
+			return nil, pathErr
+		}
+		return f, err
+	}
+	return source{name: name, local: true, open: open}
 }
 
 // readRoots returns nil, which selects the system's roots, if there is no file.
