@@ -86,7 +86,7 @@ func (b describedBatch) offsetOf(index int64) int64 {
 
 	// In a batch with new records, a dropped one leaves a gap, which says nothing about its original.
 	outcome := b.outcomes.Of(int(index))
-	if b.base < 0 || b.hasNew && (outcome == wire.OutcomeDuplicate || outcome == wire.OutcomeConflict) {
+	if b.base < 0 || b.hasNew && outcome != wire.OutcomeStored && outcome != wire.OutcomeUnknown {
 		return unknown
 	}
 	return b.base + index
@@ -118,6 +118,7 @@ func (p *Producer) settle(s *send) {
 	default:
 		s.duplicate = outcome != wire.OutcomeStored
 		s.conflict = outcome == wire.OutcomeConflict
+		s.conflictUnknown = outcome == wire.OutcomeDropped
 	}
 }
 

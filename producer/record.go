@@ -74,6 +74,9 @@ type Receipt struct {
 	// therefore be stored, a duplicate or a conflict. That happens after a retry. With acks=0 and with
 	// OnceMQ up to 0.3.0 it always does, but the field is then set only with an IdempotencyKey.
 	// Duplicate is still true if the offset is negative, or was committed before the record was sent.
+	//
+	// A broker also limits how many conflicts it reports to a user who may not read the topic. Beyond
+	// that limit, each dropped record has both Duplicate and ConflictUnknown.
 	ConflictUnknown bool
 }
 

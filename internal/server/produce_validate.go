@@ -287,6 +287,9 @@ func (k *produceCheck) checkRecords(
 	if header.Transactional() {
 		p.submission.Transaction = k.transaction
 	}
+	if source := k.req.KeySource; source != nil && source.Outcomes && !k.topics.Allows(acl.Read, acl.Topic(topic.Name)) {
+		p.writeOnly = k.topics.Client().Principal
+	}
 
 	switch {
 	case err == nil:

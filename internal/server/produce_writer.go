@@ -253,6 +253,9 @@ func (w *produceWriter) respond(call *produceCall) {
 			if wire.KeyProduce.HasLeader(e.Version) && result.Code != int16(errcode.None) {
 				result.Leader = leaders.For(topic.topic, result.Index, errcode.Code(result.Code))
 			}
+			if p.writeOnly != "" && len(result.Outcomes) > 0 {
+				w.c.server.disclosures.limit(&result, p.writeOnly, p.ack.Conflicts, w.c.server.Now())
+			}
 			e.Partition(result)
 			acknowledged = acknowledged || stored
 		}

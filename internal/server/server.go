@@ -45,7 +45,8 @@ type Server struct {
 	admin  *admin.Handler
 	apis   []api
 
-	throttling throttling
+	throttling  throttling
+	disclosures disclosures
 
 	produceCalls sync.Pool                   // of *produceCall
 	serving      atomic.Pointer[connections] // of the latest Serve; nil before the first

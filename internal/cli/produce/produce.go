@@ -109,8 +109,9 @@ Duplicates and conflicts
                       partition, which normally settles that.
   unknown             The record may be stored, a duplicate or a conflict. It is not sent again.
 
-  An outcome is unknown if the batch was a retry, or the broker runs release 0.3.0 or older. Also
-  without -v, stderr counts the stored and dropped records, and names the lines of the last three
+  An outcome is unknown if the batch was a retry, or the broker runs release 0.3.0 or older. A user
+  without READ on the topic gets "duplicate unknown" after 10 conflicts, and regains one a minute.
+  Also without -v, stderr counts the stored and dropped records, and names the lines of the last three
   kinds. "duplicate conflict" and "duplicate unknown" cause exit code 1, and "unknown" a warning.
 
 Keys and partitions

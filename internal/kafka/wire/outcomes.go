@@ -2,6 +2,7 @@ package wire
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -21,12 +22,15 @@ const (
 	// OutcomeConflict means that the record was dropped, and differs from its original in record key
 	// or value.
 	OutcomeConflict
-	// OutcomeUnknown, as the outcome of the first record, applies to the whole batch.
+	// OutcomeDropped stands for either of the last two, if the client must not learn which.
+	OutcomeDropped
+	// OutcomeUnknown applies only to a whole batch; see UnknownOutcomes.
 	OutcomeUnknown
 )
 
 // Outcomes holds the Outcome of each record of a batch in two bits, starting with the lowest bits of
-// the first byte. The records beyond its end were stored. Nil means that a response has none.
+// the first byte. The records beyond its end were stored, so the last byte is not zero, except in
+// UnknownOutcomes. Nil means that a response has none.
 //
 // Unlike Originals, this form is far smaller than the batch, so any client may ask for it.
 type Outcomes []byte
@@ -54,17 +58,31 @@ func NewOutcomes(dropped, conflicting []int32) Outcomes {
 
 // UnknownOutcomes returns the Outcomes of a retry. They tell the client that the topic has idempotency
 // keys, so that any of the records may have been dropped.
-func UnknownOutcomes() Outcomes { return Outcomes{byte(OutcomeUnknown)} }
+func UnknownOutcomes() Outcomes { return Outcomes{0} }
 
 // Of returns the outcome of the record with the given index in its batch.
 func (o Outcomes) Of(index int) Outcome {
-	if len(o) > 0 && Outcome(o[0])&outcomeMask == OutcomeUnknown {
+	if len(o) == 1 && o[0] == 0 {
 		return OutcomeUnknown
 	}
 	if index/outcomesPerByte >= len(o) {
 		return OutcomeStored
 	}
 	return Outcome(o[index/outcomesPerByte]>>(index%outcomesPerByte*outcomeBits)) & outcomeMask
+}
+
+// WithheldAfter returns o with OutcomeDropped for each dropped record after that many conflicts.
+func (o Outcomes) WithheldAfter(conflicts int) Outcomes {
+	withheld := slices.Clone(o)
+	for index := range len(o) * outcomesPerByte {
+		switch outcome := o.Of(index); {
+		case outcome == OutcomeConflict && conflicts > 0:
+			conflicts--
+		case conflicts == 0 && (outcome == OutcomeDuplicate || outcome == OutcomeConflict):
+			withheld[index/outcomesPerByte] |= byte(OutcomeDropped) << (index % outcomesPerByte * outcomeBits)
+		}
+	}
+	return withheld
 }
 
 // OutcomesOf returns the Outcomes of a response partition. It returns nil if they were not requested,

@@ -291,7 +291,7 @@ func (sm *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, 
 	// producer's sequence, and makes the response wait behind the originals.
 	if v.Outcome == keyrules.DuplicatesOnly {
 		sm.staged = append(sm.staged, s)
-		ack := Ack{Base: v.Response, Decision: d, Duplicates: int32(len(v.Dropped)), Outcomes: outcomes}
+		ack := Ack{Base: v.Response, Decision: d, Duplicates: int32(len(v.Dropped)), Conflicts: v.Conflicts, Outcomes: outcomes}
 		if s.unmixed() {
 			ack.Originals = v.Originals
 		}
@@ -315,6 +315,7 @@ func (sm *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, 
 	extracted := q.keys != s.Keys // before assignOffsets, which clears s.Keys
 	f := sm.assignOffsets(now, s, data, d)
 	f.response.ack.Duplicates = int32(len(v.Dropped))
+	f.response.ack.Conflicts = v.Conflicts
 	f.response.ack.Outcomes = outcomes
 
 	// The replicas take the keys from a frame directly before the batch. The frame names the

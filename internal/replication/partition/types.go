@@ -151,8 +151,8 @@ type Ack struct {
 	// Decision is set if Err is nil or ErrRejected. Its AppendTime is also set for a new batch.
 	Decision dedupe.Decision
 	// Duplicates is the number of records that were dropped for their idempotency keys. It is 0 for
-	// a retry.
-	Duplicates int32
+	// a retry. Conflicts is the number of those that differ from their originals.
+	Duplicates, Conflicts int32
 	// Originals has each record's original, if all were dropped and the submission has
 	// wire.KeySource.Unmixed. It is nil for a retry.
 	Originals []wire.Original

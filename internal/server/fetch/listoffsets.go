@@ -118,7 +118,7 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 					wire.SetKeyWindow(&topic.Partitions[j], lookups[j].keyWindow)
 				}
 				wire.SetGaps(&topic.Partitions[j], lookups[j].gaps)
-				if wantsKeys {
+				if wantsKeys && !isWriteOnly(&find.Guard, topic.Topic) {
 					h.addKeyStats(&topic.Partitions[j], &lookups[j])
 				}
 			}
@@ -273,6 +273,12 @@ func (l *lookup) row() kmsg.ListOffsetsResponseTopicPartition {
 		p.OldStyleOffsets = []int64{int64(l.found.offset)}
 	}
 	return p
+}
+
+// isWriteOnly reports whether the client may write to a topic but not read it. The counts of duplicates
+// and conflicts would tell it whether a guess at a stored record was right.
+func isWriteOnly(g *request.Guard, topic string) bool {
+	return !g.Allows(acl.Read, acl.Topic(topic)) && g.Allows(acl.Write, acl.Topic(topic))
 }
 
 // addKeyStats describes the idempotency keys of a partition, if its topic has any.

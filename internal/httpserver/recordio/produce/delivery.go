@@ -190,9 +190,10 @@ func (d *delivery) fail(postings []*posting, err error) {
 func (d *delivery) succeed(result *produceResult) {
 	postings, duplicate, originals := d.postings(), wire.IsDuplicate(result), wire.Originals(result)
 	anyPartition := result.BaseOffset < 0 && d.allKeyed() // may have the original
+	outcomes := wire.OutcomesOf(result)
 	for i, p := range postings {
 		p.result = Result{Partition: d.to.partition.index, Offset: -1, Duplicate: duplicate}
-		p.result.ConflictUnknown = duplicate && len(originals) != len(postings)
+		p.result.ConflictUnknown = duplicate && (len(originals) != len(postings) || outcomes.Of(i) == wire.OutcomeDropped)
 		switch {
 		case len(originals) == len(postings):
 			p.result.Offset, p.result.Conflict = int64(originals[i].Offset), originals[i].Conflict
@@ -247,6 +248,7 @@ func (d *delivery) attempt(ctx context.Context) (*produceResult, error) {
 	}}}
 	required := d.to.keys
 	required.Unmixed = d.to.keyed
+	required.Outcomes = d.to.keyed // the originals cannot say that a conflict is withheld
 	wire.RequireKeySource(req, required)
 	return d.send(ctx, leader, req)
 }
