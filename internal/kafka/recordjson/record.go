@@ -88,8 +88,8 @@ func TrimLine(line []byte) []byte {
 type recordFields struct {
 	Key, Value, Headers, Partition json.RawMessage
 	Payload                        json.RawMessage // kcat's name for Value
-	Timestamp                      *int64          `json:"ts"`
-	IdempotencyKey                 *string         `json:"idempotency_key"`
+	TS                             json.RawMessage
+	IdempotencyKey                 *string `json:"idempotency_key"`
 
 	// These describe a record that was read. Key and Value have the stored bytes of the decoded forms.
 	Topic, Offset, TSType, Broker json.RawMessage
@@ -116,7 +116,7 @@ func decodeRecord(text []byte, headersMax int, r *Record) error {
 		return errors.New(`missing value: write "value": null for a tombstone`)
 	}
 
-	*r = Record{Timestamp: f.Timestamp, Copied: !isNull(f.Offset), partition: f.Partition}
+	*r = Record{Copied: !isNull(f.Offset), partition: f.Partition}
 	err := (*Bytes)(&r.Value).UnmarshalJSON(f.Value)
 	if f.Key != nil {
 		err = cmp.Or(err, (*Bytes)(&r.Key).UnmarshalJSON(f.Key))
@@ -124,8 +124,8 @@ func decodeRecord(text []byte, headersMax int, r *Record) error {
 	if f.Headers != nil {
 		err = cmp.Or(err, (*Headers)(&r.Headers).Parse(f.Headers, headersMax))
 	}
-	if f.Timestamp != nil {
-		err = cmp.Or(err, checkTimestamp(*f.Timestamp))
+	if err == nil {
+		r.Timestamp, err = parseTimestamp(f.TS)
 	}
 	if f.IdempotencyKey != nil {
 		r.IdempotencyKey = []byte(*f.IdempotencyKey)
@@ -173,11 +173,20 @@ func UnmarshalStrict(text []byte, into any) error {
 	return nil
 }
 
-func checkTimestamp(timestamp int64) error {
-	if timestamp > timestampMax || timestamp < -timestampMax {
-		return fmt.Errorf("ts %d is out of range: must be Unix milliseconds, not microseconds or nanoseconds", timestamp)
+// parseTimestamp returns nil for a missing or null ts.
+func parseTimestamp(text []byte) (*int64, error) {
+	if isNull(text) {
+		return nil, nil
 	}
-	return nil
+
+	switch n, err := strconv.ParseInt(string(text), 10, 64); {
+	case err != nil:
+		return nil, fmt.Errorf("ts is %.40s: must be an integer of Unix milliseconds", text)
+	case n > timestampMax || n < -timestampMax:
+		return nil, fmt.Errorf("ts %d is out of range: must be Unix milliseconds, not microseconds or nanoseconds", n)
+	default:
+		return &n, nil
+	}
 }
 
 // CheckIdempotencyKey returns an error for a key that is blank or too long.

@@ -5,7 +5,6 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"math/bits"
-	"strconv"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -40,8 +39,8 @@ func scanRecord(text []byte, headersMax int, r *Record) int {
 		case "partition":
 			r.partition, ok = value, true
 		case "ts":
-			n, err := strconv.ParseInt(string(value), 10, 64)
-			r.Timestamp, ok = new(n), err == nil && checkTimestamp(n) == nil
+			timestamp, err := parseTimestamp(value)
+			r.Timestamp, ok = timestamp, err == nil
 		case "idempotency_key":
 			r.IdempotencyKey, ok = scanBytes(value)
 			ok = ok && (value[0] == 'n' || value[0] == '"' && CheckIdempotencyKey(r.IdempotencyKey) == nil)
