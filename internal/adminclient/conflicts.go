@@ -56,3 +56,52 @@ func (c *Client) ConflictsOrYield(ctx context.Context, a adminapi.ConflictsArgum
 	}
 	return page, err
 }
+
+// ErrNoDeadLetter means that a topic has no dead letter at a position.
+var ErrNoDeadLetter = errors.New("the topic has no dead letter at this position: " +
+	"it may have expired, or belong to an earlier topic of that name")
+
+// Conflict returns one dead letter of a topic. yield is as in ConflictsOrYield.
+func (c *Client) Conflict(ctx context.Context, topic string, position int64, yield func() bool) (adminapi.Conflict, error) {
+	a := adminapi.ConflictsArguments{Topic: topic, From: position, Limit: 1, MaxBytes: adminapi.ConflictBytesMax}
+	page, err := c.ConflictsOrYield(ctx, a, yield)
+	switch {
+	case err != nil:
+		return adminapi.Conflict{}, err
+	case len(page.Conflicts) == 0 || page.Conflicts[0].Position != position:
+		return adminapi.Conflict{}, ErrNoDeadLetter
+	}
+	return page.Conflicts[0], nil
+}
+
+// keyConflictsTimeout limits KeyConflicts, which must not hold up the lookup of a key for long.
+const keyConflictsTimeout = 3 * time.Second
+
+// KeyConflicts says whether an idempotency key has conflicts. Only its dead letters can show that.
+type KeyConflicts struct {
+	// Found is nil if that is not known, and Reason then says why.
+	Found  *bool  `json:"has_conflicts"`
+	Reason string `json:"conflicts_unknown_reason,omitempty"`
+}
+
+// KeyConflicts looks for a dead letter with a key. yield is as in ConflictsOrYield.
+func (c *Client) KeyConflicts(ctx context.Context, topic string, key []byte, yield func() bool) KeyConflicts {
+	ctx, cancel := context.WithTimeout(ctx, keyConflictsTimeout)
+	defer cancel()
+
+	for a := (adminapi.ConflictsArguments{Topic: topic, Key: key, Limit: 1, MaxBytes: 1}); ; {
+		page, err := c.ConflictsOrYield(ctx, a, yield)
+		switch {
+		case err != nil:
+			return KeyConflicts{Reason: "cannot search the dead letters: " + Simplify(err).Error()}
+		case len(page.Conflicts) > 0:
+			return KeyConflicts{Found: new(true)}
+		case page.More:
+			a.From = page.Next
+		case page.Incomplete != "":
+			return KeyConflicts{Reason: page.Incomplete}
+		default:
+			return KeyConflicts{Found: new(false)}
+		}
+	}
+}

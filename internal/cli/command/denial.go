@@ -27,6 +27,8 @@ func rightsOf(path string) rights {
 		return rights{topic: "--consume", group: "--consume"}
 	case "producers", "key get", "key conflicts":
 		return rights{topic: "--operation read"}
+	case "key resend":
+		return rights{topic: "--operation read,write"}
 	case "topic create":
 		return rights{topic: "--operation create,describe,describe_configs"}
 	case "topic describe":

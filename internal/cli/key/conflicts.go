@@ -24,6 +24,7 @@ const cellChars = 80
 // conflictsOptions is the command line of `key conflicts`.
 type conflictsOptions struct {
 	topic string
+	key   string
 	since time.Duration
 	json  bool
 }
@@ -37,6 +38,7 @@ func conflictsCommand() *cobra.Command {
 record that had a known idempotency key, but another record key or value. They are kept for 30 days.
 
   RECEIVED    When the dead letter was written.
+  POSITION    Identifies the dead letter for "oncemq key resend".
   PARTITION   Partition to which the record was sent.
   ORIGINAL    PARTITION:OFFSET of the stored record with that idempotency key,
               or "-" if it was not committed yet.
@@ -44,7 +46,7 @@ record that had a known idempotency key, but another record key or value. They a
               each record, with its headers.
 
 A dead letter is written before its batch, which can still fail. Compare it with the stored record
-(see "oncemq key get") before you send it again.
+(see "oncemq key get") before you resend it.
 
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq key conflicts payments
@@ -54,9 +56,13 @@ A dead letter is written before its batch, which can still fail. Compare it with
 	}
 	client := cmdutil.ClientFlags(cmd)
 	cmd.Flags().Var((*period)(&o.since), "since", "list only the dead letters of the last `DURATION`, such as 90m or 7d")
+	cmd.Flags().StringVar(&o.key, "key", "", "list only the dead letters with the idempotency `KEY`")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		o.topic = args[0]
+		if cmd.Flags().Changed("key") && o.key == "" {
+			return errors.New("--key: the key is empty")
+		}
 		return client.Run(o.run)
 	}
 	return cmd
@@ -86,7 +92,7 @@ func (p *period) Set(text string) error {
 
 // run prints each page as it arrives, since a topic can have more dead letters than fit in memory.
 func (o conflictsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
-	a := adminapi.ConflictsArguments{Topic: o.topic, Limit: adminapi.ConflictsMax, MaxBytes: adminapi.ConflictBytesMax}
+	a := adminapi.ConflictsArguments{Topic: o.topic, Key: []byte(o.key), Limit: adminapi.ConflictsMax, MaxBytes: adminapi.ConflictBytesMax}
 	if o.since > 0 {
 		a.Since = env.Now().Add(-o.since).UnixMilli()
 	}
@@ -116,13 +122,13 @@ func (o conflictsOptions) print(w io.Writer, conflicts []adminapi.Conflict, with
 	if o.json || len(conflicts) == 0 {
 		return cmdutil.PrintJSON(w, conflicts...)
 	}
-	table := cmdutil.NewTable("RECEIVED", "IDEMPOTENCY KEY", "PARTITION", "ORIGINAL", "KEY", "VALUE")
+	table := cmdutil.NewTable("RECEIVED", "POSITION", "IDEMPOTENCY KEY", "PARTITION", "ORIGINAL", "KEY", "VALUE")
 	for _, c := range conflicts {
 		original := "-"
 		if c.Original != nil {
 			original = fmt.Sprintf("%d:%d", c.Original.Partition, c.Original.Offset)
 		}
-		table.Add(time.UnixMilli(c.Received).UTC().Format(time.RFC3339), cell(c.IdempotencyKey), c.Partition, original, cell(c.Key), cell(c.Value))
+		table.Add(time.UnixMilli(c.Received).UTC().Format(time.RFC3339), c.Position, cell(c.IdempotencyKey), c.Partition, original, cell(c.Key), cell(c.Value))
 	}
 	var text bytes.Buffer
 	_ = table.Print(&text) // a buffer cannot fail

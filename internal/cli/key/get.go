@@ -5,10 +5,12 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/keylookup"
 )
@@ -36,6 +38,10 @@ dedup.by=key. With dedup.scope=partition, several partitions can hold the same k
                      has removed the record. The key outlasts its record.
   EXPIRES IN         Remaining time in which a copy is dropped; see dedup.window.ms.
                      It falls in steps, because keys expire in groups.
+  CONFLICTS          Whether the key has dead letters; see "oncemq key conflicts". It is
+                     "unknown" without dedup.conflict=dead-letter, and if they cannot be
+                     read or may have been deleted. A conflict from before the topic had
+                     that setting does not count.
 
 The exit code is 0 if a partition holds the key, 6 if none does, and 1 if that is unknown, for
 example because a partition stays unavailable for ` + keylookup.Timeout.String() + `. A key that is not found may have expired
@@ -72,26 +78,58 @@ or still be in flight, so send its record again only with the same key.
 
 func (o getOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	found, err := keylookup.Find(ctx, c.Kafka, o.topic, o.key)
+	var conflicts adminclient.KeyConflicts
+	if err == nil {
+		conflicts = c.KeyConflicts(ctx, o.topic, o.key, neverYield)
+	}
+	hasConflicts := conflicts.Found != nil && *conflicts.Found
+
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return cmdutil.ErrInterrupted
 	case err != nil:
 		return fmt.Errorf("topic %s: %w", o.topic, err)
+	case len(found.Holders) == 0 && hasConflicts:
+		return fmt.Errorf("%w in topic %s, but it has dead letters: see `oncemq key conflicts`", ErrNotFound, o.topic)
 	case len(found.Holders) == 0:
 		return fmt.Errorf("%w in topic %s: it was not stored, has expired, is still in flight, or was sent before the topic had dedup.by", ErrNotFound, o.topic)
 	case found.Incomplete != nil:
 		env.Reporter().Printf("warning: %v", found.Incomplete)
 	}
+
 	if o.json {
-		return cmdutil.PrintJSON(env.Out, found.Holders...)
+		return printHoldersJSON(env.Out, found.Holders, conflicts)
 	}
-	table := cmdutil.NewTable("PARTITION", "OFFSET", "TIMESTAMP", "EXPIRES IN")
-	for _, h := range found.Holders {
+	verdict := "no"
+	if hasConflicts {
+		verdict = "yes"
+	} else if conflicts.Found == nil {
+		verdict = "unknown"
+		env.Reporter().Printf("cannot tell whether the key has conflicts: %s", conflicts.Reason)
+	}
+	return printHolders(env.Out, found.Holders, verdict)
+}
+
+func printHoldersJSON(w io.Writer, holders []keylookup.Holder, conflicts adminclient.KeyConflicts) error {
+	type line struct {
+		keylookup.Holder
+		adminclient.KeyConflicts
+	}
+	lines := make([]line, len(holders))
+	for i, h := range holders {
+		lines[i] = line{h, conflicts}
+	}
+	return cmdutil.PrintJSON(w, lines...)
+}
+
+func printHolders(w io.Writer, holders []keylookup.Holder, conflicts string) error {
+	table := cmdutil.NewTable("PARTITION", "OFFSET", "TIMESTAMP", "EXPIRES IN", "CONFLICTS")
+	for _, h := range holders {
 		timestamp := "-"
 		if h.Timestamp != nil {
 			timestamp = time.UnixMilli(*h.Timestamp).UTC().Format("2006-01-02T15:04:05.000Z")
 		}
-		table.Add(h.Partition, h.Offset, timestamp, (time.Duration(h.RemainingMillis) * time.Millisecond).Truncate(time.Second))
+		table.Add(h.Partition, h.Offset, timestamp, (time.Duration(h.RemainingMillis) * time.Millisecond).Truncate(time.Second), conflicts)
 	}
-	return table.Print(env.Out)
+	return table.Print(w)
 }

@@ -32,7 +32,7 @@ type Log interface {
 // largest batch in that log, and fails like Log.Read.
 func ReadPage(log Log, topic metadata.ID, a adminapi.ConflictsArguments) (_ adminapi.ConflictPage, err error) {
 	status := log.Status()
-	p := page{topic: formatID(topic), limit: a.Limit, room: a.MaxBytes, conflicts: []adminapi.Conflict{}}
+	p := page{topic: formatID(topic), key: a.Key, limit: a.Limit, room: a.MaxBytes, conflicts: []adminapi.Conflict{}}
 	p.next = min(max(batch.Offset(a.From), status.LogStart), status.HighWatermark)
 
 	if a.Since > 0 {
@@ -47,9 +47,23 @@ func ReadPage(log Log, topic metadata.ID, a adminapi.ConflictsArguments) (_ admi
 	return adminapi.ConflictPage{Conflicts: p.conflicts, Next: int64(p.next), More: p.next < status.HighWatermark}, err
 }
 
+// MayHaveDeleted reports whether retention or an operator may have deleted a dead letter that was
+// written at or after a time, in Unix milliseconds. Deletion goes from the oldest on, so an older one
+// that is left rules that out.
+func MayHaveDeleted(log Log, since int64) bool {
+	status := log.Status()
+	if status.LogStart == 0 {
+		return false
+	}
+
+	first, err := log.FindTime(status.LogStart, status.HighWatermark, since)
+	return err != nil || first <= status.LogStart
+}
+
 // page collects the dead letters of one topic.
 type page struct {
 	topic       []byte // the value of headerTopicID
+	key         []byte // the value of headerKey, or empty for any
 	limit, room int    // in conflicts, and in bytes that are left
 	conflicts   []adminapi.Conflict
 	next        batch.Offset
@@ -87,7 +101,7 @@ func (p *page) addBatches(data []byte) error {
 			if err != nil {
 				return fmt.Errorf("%w: %w", partition.ErrCorrupt, err)
 			}
-			if r.Offset < p.next || !bytes.Equal(r.LastHeader(headerTopicID), p.topic) {
+			if r.Offset < p.next || !p.selects(&r) {
 				continue
 			}
 
@@ -105,6 +119,10 @@ func (p *page) addBatches(data []byte) error {
 		data = data[h.Size:]
 	}
 	return nil
+}
+
+func (p *page) selects(r *record.Record) bool {
+	return bytes.Equal(r.LastHeader(headerTopicID), p.topic) && (len(p.key) == 0 || bytes.Equal(r.LastHeader(headerKey), p.key))
 }
 
 // decode copies as much of a dead letter as the page has room for.

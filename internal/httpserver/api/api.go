@@ -195,6 +195,7 @@ func routes() []route {
 		consumeRoutes(),
 		withClient(transactionRoutes()),
 		withClient(topicRoutes()),
+		withClient(conflictRoutes()),
 		recordRoutes(),
 		searchRoutes(),
 	)

@@ -69,7 +69,7 @@ func (s nodeStats) MarshalJSON() ([]byte, error) {
 		return json.Marshal(plain(s))
 	}
 	return fmt.Appendf(nil, `{"node":%d,"time_ms":null,"started_ms":null,"stored_records":null,"stored_bytes":null,`+
-		`"fetched_records":null,"fetched_bytes":null,"produce_latency":null,"duplicates":null,"repairs":null}`, s.Node), nil
+		`"fetched_records":null,"fetched_bytes":null,"produce_latency":null,"duplicates":null,"conflicts":null,"repairs":null}`, s.Node), nil
 }
 
 var errNodeDown = errors.New("it is down")

@@ -77,6 +77,8 @@ func totals(t *testing.T, c *cluster) map[string]int64 {
 		sums["stored"] += n.StoredRecords
 		sums["fetched"] += n.FetchedRecords
 		sums["requests"] += n.ProduceLatency.Count
+		sums["conflicts"] += n.Conflicts.DroppedRecords
+		sums["rejected"] += n.Conflicts.RejectedBatches
 		for _, d := range n.Duplicates {
 			sums[d.Cause] += d.Records
 		}
@@ -92,9 +94,11 @@ func TestStatsCountRecordsAndKnownKeys(t *testing.T) {
 	must(t, err)
 	before := totals(t, c)
 	client := c.client(t, kgo.DefaultProduceTopic(topic), kgo.ConsumeTopics(topic))
-	for _, key := range []string{"a", "b", "a", "a", "b"} {
-		must(t, client.ProduceSync(testContext(t), kgo.KeyStringRecord(key, "v")).FirstErr())
+	for _, r := range []string{"av", "bv", "av", "aw", "bv"} {
+		must(t, client.ProduceSync(testContext(t), kgo.KeyStringRecord(r[:1], r[1:])).FirstErr())
 	}
+	c.setConfig(t, topic, "dedup.conflict", "reject")
+	c.do(t, "POST", "/v1/topics/stats/records", `{"key":"a","value":"x"}`).want(t, 422, nil)
 	for read := 0; read < 2; {
 		fetches := client.PollFetches(testContext(t))
 		must(t, fetches.Err())
@@ -107,5 +111,8 @@ func TestStatsCountRecordsAndKnownKeys(t *testing.T) {
 	})
 	if got := fmt.Sprint(after["stored"]-before["stored"], after["known_keys"]-before["known_keys"]); got != "2 3" {
 		t.Errorf("stored and dropped records = %s, want 2 3", got)
+	}
+	if got := fmt.Sprint(after["conflicts"]-before["conflicts"], after["rejected"]-before["rejected"]); got != "1 1" {
+		t.Errorf("dropped and rejected conflicts = %s, want 1 1", got)
 	}
 }

@@ -71,8 +71,13 @@ func (c *cluster) wantBatch(t *testing.T, topic string, status int, want string,
 // callBatch sends JSON Lines without a connection, so there is a response even if ctx ends.
 func (c *cluster) callBatch(ctx context.Context, t *testing.T, topic string, lines ...string) (status int, b batchResponse) {
 	t.Helper()
+	return c.callBatchAs(ctx, t, anonymous, topic, lines...)
+}
+
+func (c *cluster) callBatchAs(ctx context.Context, t *testing.T, s *request.Session, topic string, lines ...string) (status int, b batchResponse) {
+	t.Helper()
 	w := httptest.NewRecorder()
-	r := httptest.NewRequestWithContext(request.WithSession(ctx, anonymous), "POST", batchPath(topic), strings.NewReader(strings.Join(lines, "")))
+	r := httptest.NewRequestWithContext(request.WithSession(ctx, s), "POST", batchPath(topic), strings.NewReader(strings.Join(lines, "")))
 	r.Header.Set("Content-Type", linesType)
 	c.api.ServeHTTP(w, r)
 	must(t, json.Unmarshal(w.Body.Bytes(), &b))

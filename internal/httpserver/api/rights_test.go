@@ -74,6 +74,7 @@ func routeCases(group string) []routeCase {
 		{route: "GET /v1/topics/{topic}/producers", needs: onTopic(acl.Read), shows: `"producer_id"`},
 		{route: "GET /v1/topics/{topic}/idempotency-keys", query: "?key=k", needs: onTopic(acl.Read), shows: `"offset":0`},
 		{route: "GET /v1/topics/{topic}/conflicts", needs: onTopic(acl.Read), shows: `"conflicts":[`},
+		{route: "GET /v1/topics/{topic}/conflicts/{position}", needs: onTopic(acl.Read), shows: hiddenValue},
 		{route: "GET /v1/topics/{topic}/records", needs: onTopic(acl.Read), shows: hiddenValue},
 		{route: "GET /v1/topics/{topic}/search", query: "?text=hidden", needs: onTopic(acl.Read), shows: hiddenValue},
 		{route: "GET /v1/topics/{topic}/search/download", query: "?text=hidden", needs: onTopic(acl.Read), shows: hiddenValue},
@@ -81,6 +82,8 @@ func routeCases(group string) []routeCase {
 		{route: "GET /v1/groups/{group}/records", query: "?topic={topic}", needs: slices.Concat(onGroup(acl.Read), onTopic(acl.Read)), shows: `"committed_offset":1`},
 		{route: "POST /v1/topics/{topic}/records", body: `{"value":"new"}`, needs: onTopic(acl.Write), shows: `"offset":1`},
 		{route: "POST /v1/topics/{topic}/records/batch", body: `{"records":[{"value":"new"}]}`, needs: onTopic(acl.Write), shows: `"stored":1`},
+		{route: "POST /v1/topics/{topic}/conflicts/{position}/resend", body: `{"idempotency_key":"new"}`,
+			needs: slices.Concat(onTopic(acl.Read), onTopic(acl.Write)), shows: `"duplicate":false`},
 		{route: "POST /v1/groups/{group}/offsets", body: `{"topic":"{topic}","topic_id":"{topic_id}","offsets":[{"partition":0,"committed_offset":1,"offset":2}]}`,
 			needs: slices.Concat(onGroup(acl.Read), onTopic(acl.Read)), shows: `"duplicate":false`},
 		{route: "POST /v1/groups/{group}/reset", body: `{"topic":"{topic}","to":"start","execute":true}`,
@@ -104,12 +107,16 @@ func newRightsTest(t *testing.T) *rightsTest {
 	create.Topics = []kmsg.CreateTopicsRequestTopic{{
 		Topic: hiddenTopic, NumPartitions: -1, ReplicationFactor: -1,
 		ReplicaAssignment: []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: []int32{2, 3}}},
-		Configs:           []kmsg.CreateTopicsRequestTopicConfig{{Name: "retention.ms", Value: new(hiddenConfig)}, {Name: "dedup.by", Value: new("key")}},
+		Configs: []kmsg.CreateTopicsRequestTopicConfig{
+			{Name: "retention.ms", Value: new(hiddenConfig)},
+			{Name: "dedup.by", Value: new("key")}, {Name: "dedup.conflict", Value: new("dead-letter")},
+		},
 	}}
 	created, err := create.RequestWith(ctx, r.kafka)
 	must(t, err)
 	r.topicID = base64.RawURLEncoding.EncodeToString(created.Topics[0].TopicID[:])
 	must(t, r.kafka.ProduceSync(ctx, &kgo.Record{Topic: hiddenTopic, Key: []byte("k"), Value: []byte(hiddenValue)}).FirstErr())
+	must(t, r.kafka.ProduceSync(ctx, &kgo.Record{Topic: hiddenTopic, Key: []byte("k"), Value: []byte(hiddenValue + "-2")}).FirstErr())
 	attempt := 0
 	eventually(t, func() bool {
 		attempt++
@@ -131,7 +138,7 @@ func newRightsTest(t *testing.T) *rightsTest {
 // send sends the request of a case for the given names.
 func (r *rightsTest) send(t *testing.T, c routeCase, topic, group string, headers ...string) response {
 	t.Helper()
-	fill := strings.NewReplacer("{topic}", topic, "{topic_id}", r.topicID, "{group}", group, "{transactional_id}", group, "{partition}", "0", "{offset}", "0").Replace
+	fill := strings.NewReplacer("{topic}", topic, "{topic_id}", r.topicID, "{group}", group, "{transactional_id}", group, "{partition}", "0", "{offset}", "0", "{position}", "0").Replace
 	method, path, _ := strings.Cut(c.route, " ")
 	return r.do(t, method, fill(path+c.query), fill(c.body), headers...)
 }

@@ -32,7 +32,6 @@ func topicRoutes() []route {
 		{http.MethodPatch, "/v1/topics/{topic}/configs", nil, alterTopicConfigs},
 		{http.MethodGet, "/v1/topics/{topic}/producers", []string{"partition", "offset", "limit"}, listProducers},
 		{http.MethodGet, "/v1/topics/{topic}/idempotency-keys", []string{"key"}, lookUpKey},
-		{http.MethodGet, "/v1/topics/{topic}/conflicts", []string{"from", "since", "limit"}, listConflicts},
 	}
 }
 

@@ -2,14 +2,39 @@ package api
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"math"
+	"net/http"
+	"strconv"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/resend"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/keylookup"
+	"github.com/oncemq/oncemq/internal/kafka/recordjson"
+	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
-// conflictPageBytes is lower than the broker's limit, because each Kafka client of the pool can hold
-// a page.
-const conflictPageBytes = 128 << 10
+const (
+	// conflictPageBytes is lower than the broker's limit, because each Kafka client of the pool can
+	// hold a page.
+	conflictPageBytes = 128 << 10
+	// resendBodyBytesMax admits an idempotency key in which every byte is escaped.
+	resendBodyBytesMax = 8 << 10
+)
+
+func conflictRoutes() []route {
+	return []route{
+		{http.MethodGet, "/v1/topics/{topic}/conflicts", []string{"key", "from", "since", "limit"}, listConflicts},
+		{http.MethodGet, "/v1/topics/{topic}/conflicts/{position}", nil, getConflict},
+		{http.MethodPost, "/v1/topics/{topic}/conflicts/{position}/resend", nil, resendConflict},
+	}
+}
 
 func listConflicts(c *call) (any, error) {
 	from, fromErr := c.intParam("from", 0, 0, math.MaxInt64)
@@ -18,7 +43,106 @@ func listConflicts(c *call) (any, error) {
 	if err := cmp.Or(fromErr, sinceErr, limitErr); err != nil {
 		return nil, err
 	}
-	return c.admin().ConflictsOrYield(c.ctx, adminapi.ConflictsArguments{
-		Topic: c.r.PathValue("topic"), From: from, Since: since, Limit: int(limit), MaxBytes: conflictPageBytes,
+	key := []byte(c.query.Get("key"))
+	if err := keylookup.CheckKey(key); err != nil && c.query.Has("key") {
+		return nil, badRequest("invalid parameter key: %v", err)
+	}
+
+	page, err := c.admin().ConflictsOrYield(c.ctx, adminapi.ConflictsArguments{
+		Topic: c.r.PathValue("topic"), Key: key, From: from, Since: since, Limit: int(limit), MaxBytes: conflictPageBytes,
 	}, c.api.clients.turns.Contended)
+	page.Incomplete = "" // the key lookup reports that
+	return page, err
+}
+
+func getConflict(c *call) (any, error) {
+	position, err := c.awaitLetter()
+	if err != nil {
+		return nil, err
+	}
+	letter, err := c.admin().Conflict(c.ctx, c.r.PathValue("topic"), position, c.api.clients.turns.Contended)
+	if err != nil {
+		return nil, conflictError(err)
+	}
+
+	var key recordjson.Bytes
+	if !letter.Truncated {
+		key = resend.DefaultKey(&letter)
+	}
+	return struct {
+		adminapi.Conflict
+		ResendKey recordjson.Bytes `json:"resend_key"`
+	}{letter, key}, nil
+}
+
+func resendConflict(c *call) (any, error) {
+	topic := acl.Topic(c.r.PathValue("topic"))
+	if err := c.authorize(kmsg.Fetch, acl.Read, topic); err != nil {
+		return nil, err
+	}
+	if err := c.authorize(kmsg.Produce, acl.Write, topic); err != nil {
+		return nil, err
+	}
+
+	// The body is required although its fields are not, because a form on another site cannot send it.
+	var body struct {
+		Key     *string `json:"idempotency_key"`
+		TopicID string  `json:"topic_id"`
+	}
+	if err := c.decode(&body, resendBodyBytesMax); err != nil {
+		return nil, err
+	}
+	position, err := c.awaitLetter()
+	if err != nil {
+		return nil, err
+	}
+
+	request := resend.Request{Topic: topic.Name, TopicID: body.TopicID, Position: position}
+	if body.Key != nil {
+		request.Key = []byte(*body.Key)
+	}
+	sender := resend.Sender{Client: c.admin(), Visit: c.visitRecord, Yield: c.api.clients.turns.Contended, Now: c.api.cfg.Now}
+	result, err := sender.Send(c.ctx, request)
+	return result, conflictError(err)
+}
+
+// awaitLetter returns the position in the path, once there is memory for a whole dead letter.
+func (c *call) awaitLetter() (position int64, err error) {
+	n, err := strconv.ParseUint(c.r.PathValue("position"), 10, 62)
+	if err != nil {
+		return 0, badRequest("the position must be a number of at least 0")
+	}
+	return int64(n), c.await(c.api.largeBodies, bodyCopies*adminapi.ConflictBytesMax)
+}
+
+// visitRecord is resend.Sender.Visit.
+func (c *call) visitRecord(ctx context.Context, t recordio.Topic, at adminapi.RecordLocation, visit func(key, value []byte)) error {
+	scanner := c.api.source.NewScanner(c.scanCaller(), true)
+	defer scanner.Close()
+
+	err := scanner.Find(ctx, t.Name, at.Partition, at.Offset, func(_ *scan.Span, e *scan.Entry) bool {
+		if !e.Unreadable {
+			visit(e.Key, e.Value)
+		}
+		return false
+	})
+	if errors.Is(err, scan.ErrNoRecord) {
+		return nil
+	}
+	return err
+}
+
+// conflictError gives the errors of reading and resending a dead letter their status.
+func conflictError(err error) error {
+	switch {
+	case errors.Is(err, adminclient.ErrNoDeadLetter):
+		return newError(http.StatusNotFound, "DEAD_LETTER_NOT_FOUND", "%v", err)
+	case errors.Is(err, resend.ErrInvalidKey):
+		return badRequest("%v", err)
+	case errors.Is(err, resend.ErrTruncated):
+		return newError(http.StatusUnprocessableEntity, "DEAD_LETTER_TRUNCATED", "%v", err)
+	case errors.Is(err, resend.ErrAlreadyStored):
+		return newError(http.StatusConflict, "ALREADY_STORED", "%v", err)
+	}
+	return recordError(lookupError(err))
 }

@@ -15,6 +15,8 @@ const (
 // ConflictsArguments are the arguments of ReadConflicts.
 type ConflictsArguments struct {
 	Topic string `json:"topic"`
+	// Key, if not empty, selects the conflicts of one idempotency key. Release 0.3.0 rejects it.
+	Key []byte `json:"key,omitempty"`
 	// From is the lowest Conflict.Position, and Since the earliest Conflict.Received.
 	From  int64 `json:"from,omitempty"`
 	Since int64 `json:"since,omitempty"`
@@ -33,6 +35,8 @@ type ConflictPage struct {
 	// can be empty even then, because topics share the log that is searched.
 	Next int64 `json:"next"`
 	More bool  `json:"more"`
+	// Incomplete, on the last page for a Key, says why a conflict may have no dead letter.
+	Incomplete string `json:"incomplete,omitempty"`
 }
 
 // Conflict is a record that had a known idempotency key and another payload.

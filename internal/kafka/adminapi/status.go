@@ -134,13 +134,14 @@ type Counters struct {
 	Time    int64 `json:"time_ms"`
 	Started int64 `json:"started_ms"`
 	// Stored is what the node has stored as a leader, without duplicates.
-	StoredRecords  int64        `json:"stored_records"`
-	StoredBytes    int64        `json:"stored_bytes"`
-	FetchedRecords int64        `json:"fetched_records"`
-	FetchedBytes   int64        `json:"fetched_bytes"`
-	ProduceLatency Histogram    `json:"produce_latency"`
-	Duplicates     []Duplicates `json:"duplicates"`
-	Repairs        Repairs      `json:"repairs"`
+	StoredRecords  int64           `json:"stored_records"`
+	StoredBytes    int64           `json:"stored_bytes"`
+	FetchedRecords int64           `json:"fetched_records"`
+	FetchedBytes   int64           `json:"fetched_bytes"`
+	ProduceLatency Histogram       `json:"produce_latency"`
+	Duplicates     []Duplicates    `json:"duplicates"`
+	Conflicts      *ConflictCounts `json:"conflicts"` // nil from a node of release 0.3.0
+	Repairs        Repairs         `json:"repairs"`
 }
 
 // Histogram counts requests by their duration.
@@ -162,6 +163,15 @@ type Duplicates struct {
 	// Batches counts only those of which no record was stored.
 	Batches int64 `json:"batches"`
 	Records int64 `json:"records"`
+}
+
+// ConflictCounts counts what had a known idempotency key and another payload.
+type ConflictCounts struct {
+	// DroppedRecords were acknowledged, with or without a dead letter. They are among the records of
+	// the Duplicates with the cause known_keys.
+	DroppedRecords int64 `json:"dropped_records"`
+	// RejectedBatches failed because of dedup.conflict=reject.
+	RejectedBatches int64 `json:"rejected_batches"`
 }
 
 // Repairs counts the repairs of a node's own replicas.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -42,14 +43,14 @@ func (h *Handler) readConflicts(ctx context.Context, c *request.Call, encoded []
 	case topic == nil:
 		return h.replyAdmin(c, errcode.UnknownTopicOrPartition, "topic does not exist", nil)
 	case letters == nil:
-		return h.replyConflicts(c, adminapi.ConflictPage{Conflicts: []adminapi.Conflict{}})
+		return h.replyConflicts(c, adminapi.ConflictPage{Conflicts: []adminapi.Conflict{}, Incomplete: h.whyIncomplete(topic, nil, a)})
 	default:
-		return h.scanConflicts(ctx, c, letters, topic.ID, a)
+		return h.scanConflicts(ctx, c, letters, topic, a)
 	}
 }
 
-func (h *Handler) scanConflicts(ctx context.Context, c *request.Call, letters *metadata.Topic, topic metadata.ID, a adminapi.ConflictsArguments) error {
-	index := deadletter.PartitionOf(topic)
+func (h *Handler) scanConflicts(ctx context.Context, c *request.Call, letters, topic *metadata.Topic, a adminapi.ConflictsArguments) error {
+	index := deadletter.PartitionOf(topic.ID)
 	if leader := h.Node.Leadership(letters, index).Leader; leader > 0 && leader != h.Node.NodeID() {
 		return h.replyConflicts(c, adminapi.ConflictPage{Redirect: leader})
 	}
@@ -64,7 +65,10 @@ func (h *Handler) scanConflicts(ctx context.Context, c *request.Call, letters *m
 	release = sync.OnceFunc(release)
 	defer release()
 	work := c.Meter.StartWork()
-	page, err := deadletter.ReadPage(log, topic, a)
+	page, err := deadletter.ReadPage(log, topic.ID, a)
+	if !page.More {
+		page.Incomplete = h.whyIncomplete(topic, log, a)
+	}
 	work.End()
 	if errors.Is(err, partition.ErrOutOfRange) { // retention has overtaken the read, so a retry succeeds
 		err = raftgroup.ErrNotLeader
@@ -89,6 +93,18 @@ func (h *Handler) scanConflicts(ctx context.Context, c *request.Call, letters *m
 	}
 	release()
 	return h.replyAdmin(c, errcode.None, "", result)
+}
+
+// whyIncomplete returns ConflictPage.Incomplete. log is nil if no topic has had dead letters.
+func (h *Handler) whyIncomplete(topic *metadata.Topic, log deadletter.Log, a adminapi.ConflictsArguments) string {
+	switch keys := settings.TopicKeys(topic.Settings); {
+	case len(a.Key) == 0:
+	case keys.Conflict != settings.KeyConflictDeadLetter:
+		return "the topic keeps no record of its conflicts without dedup.conflict=dead-letter"
+	case log != nil && deadletter.MayHaveDeleted(log, h.Now().Add(-keys.Window).UnixMilli()):
+		return "dead letters from within the topic's dedup.window.ms may have been deleted"
+	}
+	return ""
 }
 
 func (h *Handler) replyConflicts(c *request.Call, page adminapi.ConflictPage) error {

@@ -44,6 +44,8 @@ type Metrics struct {
 	// The records of duplicate batches, by reason, and those with a known idempotency key.
 	retriedRecords  [len(reasonLabels)]atomic.Int64
 	knownKeyRecords atomic.Int64
+	// droppedConflicts is a part of knownKeyRecords.
+	droppedConflicts atomic.Int64
 }
 
 // apiMetrics holds the metrics of one API.
@@ -196,6 +198,12 @@ func (m *Metrics) Counters() adminapi.Counters {
 	for _, reason := range []dedupe.Reason{dedupe.InWindow, dedupe.BeforeLeaderChange} {
 		add(reasonLabels[reason], m.retriedRecords[reason].Load())
 	}
+
+	// The conflicts are counted last and read first, so they never exceed the known keys.
+	c.Conflicts = &adminapi.ConflictCounts{
+		DroppedRecords:  m.droppedConflicts.Load(),
+		RejectedBatches: valueOf(m.batches.WithLabelValues(keyConflict.verdict, keyConflict.cause)),
+	}
 	add(knownKeys, m.knownKeyRecords.Load())
 
 	latency := read(m.durations.WithLabelValues(wire.KeyProduce.String()).(prometheus.Metric)).GetHistogram()
@@ -254,7 +262,7 @@ var errorLabels = []struct {
 	{txn.ErrTooManyParticipants, batchLabels{"refused", "transactional"}},
 	{partition.ErrNotJoined, batchLabels{"postponed", "transaction_unconfirmed"}},
 	{partition.ErrKeyMissing, batchLabels{"refused", "missing_key"}},
-	{partition.ErrKeyConflict, batchLabels{"refused", "key_conflict"}},
+	{partition.ErrKeyConflict, keyConflict},
 	{partition.ErrTooManyKeys, batchLabels{"postponed", "too_many_keys"}},
 	{partition.ErrKeysBehind, batchLabels{"postponed", "keys_behind"}},
 	{partition.ErrKeysUnchecked, batchLabels{"postponed", "keys_unavailable"}},
@@ -291,6 +299,9 @@ var (
 
 // knownKeys labels a batch whose records all have known idempotency keys.
 var knownKeys = batchLabels{"duplicate", "known_keys"}
+
+// keyConflict labels a batch that dedup.conflict=reject has rejected.
+var keyConflict = batchLabels{"refused", "key_conflict"}
 
 // provoked labels a sequence or epoch error of `oncemq verify`, which must not trigger an alert.
 var provoked = batchLabels{"refused", "verify"}
@@ -369,6 +380,7 @@ func (m *Metrics) countReuse(ack *partition.Ack) {
 // count in proportion.
 func (m *Metrics) countDeduplicated(h batch.Header, ack *partition.Ack) {
 	m.knownKeyRecords.Add(int64(ack.Duplicates))
+	m.droppedConflicts.Add(int64(ack.Conflicts))
 	stored := h.Count - ack.Duplicates
 	if stored == 0 {
 		m.batches.WithLabelValues(knownKeys.verdict, knownKeys.cause).Inc()

@@ -72,7 +72,7 @@ def read() -> None:
     assert json.loads(records[1].decoded_value.json)["customer"] == {"id": 7}
     assert call("get_record_value", "payments", 0, 1).payload.read() == base64.b64decode(sys.argv[2])
     assert call("look_up_key", "payments", key="b").holders[0].offset == 1
-    assert call("list_conflicts", "payments").conflicts
+    assert call("look_up_key", "payments", key="a").has_conflicts
     assert call("list_producers", "payments").total > 0
 
     conditions = {"field": ["customer.id=7"], "header": ["idempotency-key"]}
@@ -97,6 +97,14 @@ def consume() -> None:
     assert call("delete_group", "billing").deleted
 
 
+def resolve() -> None:
+    position = call("list_conflicts", "payments", key="a").conflicts[0].position
+    key = call("get_conflict", "payments", position).resend_key
+    for duplicate in False, True:
+        resent = call("resend_conflict", "payments", position, body=models.ResendRequest())
+        assert (resent.offset, resent.duplicate, resent.idempotency_key) == (3, duplicate, key), resent
+
+
 def administer() -> None:
     assert b"openapi:" in call("get_description")
     assert call("get_session").schema_registry
@@ -118,5 +126,6 @@ def administer() -> None:
 produce()
 read()
 consume()
+resolve()
 administer()
 assert not uncalled, f"the round trip lacks {sorted(uncalled)}"

@@ -1,0 +1,141 @@
+package key
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/resend"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+)
+
+// fetchTimeout limits the read of the record with the old idempotency key.
+const fetchTimeout = 10 * time.Second
+
+// resendOptions is the command line of `key resend`.
+type resendOptions struct {
+	request resend.Request
+	json    bool
+}
+
+func resendCommand() *cobra.Command {
+	var o resendOptions
+	cmd := &cobra.Command{
+		Use:   "resend TOPIC POSITION",
+		Short: "Store a dead letter in its topic under a new idempotency key",
+		Long: `Store a dead letter in its topic under a new idempotency key. Use this if two different operations
+had the same key. POSITION is from "oncemq key conflicts". The original and the dead letter stay.
+
+Without --new-key, the key is made from the old key and the payload. Repeating the command with the
+same new key stores the record once, within the topic's dedup.window.ms. Another new key stores it
+again.
+
+The record keeps its partition, record key, value and headers, and gets the current time. The header
+oncemq.resent.from has the old key. A copy of that key within the value is not changed. With
+dedup.by=key, --new-key is required, and becomes the record key, which selects the partition.
+
+The command fails if the new key belongs to another payload, if the topic has stored this very record
+under the old key, or if the dead letter exceeds 2 MiB.
+
+` + cmdutil.ClientHelp,
+		Example: `  oncemq key resend payments 0
+  oncemq key resend payments 0 --new-key invoice-18`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) != 2 || args[0] == "" {
+				return fmt.Errorf("expected a topic and a position: %s (see --help)", cmd.UseLine())
+			}
+			return nil
+		},
+		ValidArgsFunction: cmdutil.FirstArgOnly(cmdutil.CompleteTopics),
+	}
+	client := cmdutil.ClientFlags(cmd)
+	key := cmd.Flags().String("new-key", "", "the new idempotency `KEY`")
+	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		position, err := strconv.ParseUint(args[1], 10, 62)
+		if err != nil {
+			return fmt.Errorf("invalid position %q: must be a POSITION from `oncemq key conflicts`", args[1])
+		}
+
+		o.request = resend.Request{Topic: args[0], Position: int64(position)}
+		if cmd.Flags().Changed("new-key") { // an unset shell variable must not select the default
+			o.request.Key = []byte(*key)
+		}
+		return client.Run(o.run)
+	}
+	return cmd
+}
+
+func (o resendOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
+	sender := resend.Sender{Client: c.Client, Visit: fetcher{c.Kafka}.visit, Yield: neverYield, Now: env.Now}
+	result, err := sender.Send(ctx, o.request)
+	if err != nil {
+		return fmt.Errorf("resend dead letter %d of topic %s: %w", o.request.Position, o.request.Topic, err)
+	}
+
+	for _, warning := range result.Warnings {
+		env.Reporter().Printf("warning: %s", warning)
+	}
+	if o.json {
+		return cmdutil.PrintJSON(env.Out, result)
+	}
+
+	verb, offset := "stored", "?"
+	if result.Duplicate {
+		verb = "already stored"
+	}
+	if result.Offset != nil {
+		offset = strconv.FormatInt(*result.Offset, 10)
+	}
+	return escape.Linef(env.Out, "%s at %s/%d @ %s with idempotency key %s",
+		verb, result.Topic, result.Partition, offset, escape.Name(string(result.IdempotencyKey)))
+}
+
+// neverYield is for a client that nobody else waits for.
+func neverYield() bool { return false }
+
+// fetcher reads single records.
+type fetcher struct{ client *kgo.Client }
+
+// visit is resend.Sender.Visit.
+func (f fetcher) visit(ctx context.Context, t recordio.Topic, at adminapi.RecordLocation, visit func(key, value []byte)) error {
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+	if err := t.CheckPartition(at.Partition); err != nil {
+		return err
+	}
+
+	// A broker returns the first batch whatever its size.
+	partition := kmsg.NewFetchRequestTopicPartition()
+	partition.Partition, partition.FetchOffset, partition.PartitionMaxBytes = at.Partition, at.Offset, 1
+	req := kmsg.NewPtrFetchRequest()
+	req.Topics = []kmsg.FetchRequestTopic{{Topic: t.Name, TopicID: t.ID, Partitions: []kmsg.FetchRequestTopicPartition{partition}}}
+	resp, err := req.RequestWith(ctx, f.client.Broker(int(t.Leaders[at.Partition])))
+	if err != nil {
+		return adminclient.Simplify(err)
+	}
+	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+		return adminclient.ErrMissingResult
+	}
+
+	options := kgo.ProcessFetchPartitionOpts{Offset: at.Offset}
+	fetched, _ := kgo.ProcessFetchPartition(options, &resp.Topics[0].Partitions[0], kgo.DefaultDecompressor(), nil)
+	if len(fetched.Records) > 0 && fetched.Records[0].Offset == at.Offset {
+		visit(fetched.Records[0].Key, fetched.Records[0].Value)
+	}
+	if errors.Is(fetched.Err, kerr.OffsetOutOfRange) {
+		return nil
+	}
+	return fetched.Err
+}

@@ -1,0 +1,210 @@
+package api_test
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/resend"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// letterPath returns the path of the first dead letter with an idempotency key.
+func (c *cluster) letterPath(t *testing.T, topic, key string) string {
+	t.Helper()
+	var page adminapi.ConflictPage
+	c.do(t, "GET", "/v1/topics/"+topic+"/conflicts?key="+key, "").want(t, 200, &page)
+	if len(page.Conflicts) == 0 || string(page.Conflicts[0].IdempotencyKey) != key {
+		t.Fatalf("dead letters of %s = %+v", key, page)
+	}
+	return fmt.Sprint("/v1/topics/", topic, "/conflicts/", page.Conflicts[0].Position)
+}
+
+// wantResent checks a resend's result, in the notation of batchResponse.String.
+func (c *cluster) wantResent(t *testing.T, letter, body, want string) (r resend.Result) {
+	t.Helper()
+	c.do(t, "POST", letter+"/resend", body).want(t, 200, &r)
+	if got := (batchResponse{Results: []outcome{{Stored: r.Stored}}}).String(); got != want {
+		t.Errorf("resend of %s with %s = %s, want %s", letter, body, got, want)
+	}
+	return r
+}
+
+func TestResendStoresADeadLetterOnce(t *testing.T) {
+	t.Parallel()
+	c := shared(t)
+	for _, scope := range []string{"partition", "topic"} {
+		topic := "resend-" + scope
+		c.recordTopic(t, topic, [][]int32{{2}, {3}}, "dedup.by=header", "dedup.conflict=dead-letter", "dedup.header.match=ignore-case", "dedup.scope="+scope)
+		c.wantBatch(t, topic, 200, "1@0 1@1", line(1, "a", "40"), line(1, "b", "50"))
+		c.wantBatch(t, topic, 200, "!1@0 !1@1", `{"partition":1,"key":"c7","value":"99","ts":5,"headers":{"h":null,"Idempotency-Key":"a"}}`+"\n", line(1, "b", "98"))
+		a, b := c.letterPath(t, topic, "a"), c.letterPath(t, topic, "b")
+
+		first := c.wantResent(t, a, `{}`, "1@2")
+		c.wantResent(t, a, `{}`, "=1@2")
+		var whole struct {
+			ResendKey string `json:"resend_key"`
+		}
+		c.do(t, "GET", a, "").want(t, 200, &whole)
+		// Another release must derive the same key.
+		if want := "resent-8884c147909bb30afee4da934a813b19"; whole.ResendKey != want || string(first.IdempotencyKey) != want || first.Warnings != nil {
+			t.Errorf("resend_key = %s and result = %+v, want the key %s", whole.ResendKey, first, want)
+		}
+		stored := c.wantValues(t, topic, "partition=1&from=2", "99").Records[0]
+		want := `[{"name":"h","value":null},{"name":"oncemq.resent.from","value":"a"},{"name":"idempotency-key","value":"` + whole.ResendKey + `"}]`
+		if got := asJSON(t, stored.Headers); got != want || string(stored.Key) != "c7" || stored.Timestamp == 5 {
+			t.Errorf("stored %+v with headers %s, want %s", stored, got, want)
+		}
+
+		for _, key := range []string{"b", "", " ", strings.Repeat("k", 1025)} {
+			c.do(t, "POST", b+"/resend", `{"idempotency_key":"`+key+`"}`).wantError(t, 400, "INVALID_REQUEST")
+		}
+		for _, mode := range []string{"dead-letter", "drop", "reject"} {
+			c.setConfig(t, topic, "dedup.conflict", mode)
+			c.do(t, "POST", b+"/resend", `{"idempotency_key":"a"}`).wantError(t, 422, "IDEMPOTENCY_KEY_CONFLICT")
+		}
+
+		// The partition stores the record, and its response is lost.
+		var lost atomic.Bool
+		lossy := c.withLosses(t, func(frame []byte) bool {
+			return bytes.Contains(frame, []byte("oncemq.resent.from")) && lost.CompareAndSwap(false, true)
+		})
+		lossy.wantResent(t, b, `{"idempotency_key":"b2"}`, "=1@3")
+		c.wantValues(t, topic, "partition=1", "40 50 99 98")
+	}
+
+	// The application has already sent the record under its new key, to another partition.
+	c.wantBatch(t, "resend-topic", 200, "0@0", line(0, "b3", "98"))
+	c.wantResent(t, c.letterPath(t, "resend-topic", "b"), `{"idempotency_key":"b3"}`, "=0@0")
+}
+
+func TestResendFollowsTheTopic(t *testing.T) {
+	t.Parallel()
+	const topic, conflict = "resend-by-key", `{"key":"a","value":"99"}`
+	c := shared(t)
+	create := func() string {
+		id := c.postTopic(t, topic, `,"partition_count":1,"configs":{"dedup.by":"key","dedup.conflict":"dead-letter","max.message.bytes":4000000}`)
+		c.wantStored(t, topic, `{"key":"a","value":"40"}`, 0, false)
+		return id
+	}
+	id := create()
+	c.wantStored(t, topic, conflict, 0, true)
+	letter := c.letterPath(t, topic, "a")
+
+	c.do(t, "POST", letter+"/resend", `{}`).wantError(t, 400, "INVALID_REQUEST")
+	c.wantResent(t, letter, `{"idempotency_key":"b","topic_id":"`+id+`"}`, "0@1")
+	c.wantHolders(t, topic, "b", "0@1")
+
+	c.wantStored(t, topic, `{"key":"b","value":"`+strings.Repeat("x", 2<<20)+`"}`, 1, true)
+	c.do(t, "POST", c.letterPath(t, topic, "b")+"/resend", `{"idempotency_key":"c"}`).wantError(t, 422, "DEAD_LETTER_TRUNCATED")
+
+	c.setConfig(t, topic, "dedup.by", "none")
+	c.do(t, "POST", letter+"/resend", `{"idempotency_key":"c"}`).wantError(t, 422, "IDEMPOTENCY_KEY_IGNORED")
+
+	// The topic has forgotten its keys, so the producer's next attempt has stored the conflict.
+	c.setConfig(t, topic, "dedup.by", "key")
+	c.wantStored(t, topic, conflict, 2, false)
+	c.do(t, "POST", letter+"/resend", `{"idempotency_key":"c"}`).wantError(t, 409, "ALREADY_STORED")
+
+	_, err := c.admin.DeleteRecords(testContext(t), kadm.OffsetsList{{Topic: topic, At: 3}}.Offsets())
+	must(t, err)
+	if r := c.wantResent(t, letter, `{"idempotency_key":"c"}`, "0@3"); len(r.Warnings) != 1 {
+		t.Errorf("warnings = %q, want one about the deleted record", r.Warnings)
+	}
+
+	c.do(t, "DELETE", "/v1/topics/"+topic, "").want(t, 200, nil)
+	c.do(t, "POST", letter+"/resend", `{}`).wantError(t, 404, "UNKNOWN_TOPIC_OR_PARTITION")
+	create()
+	c.do(t, "GET", letter, "").wantError(t, 404, "DEAD_LETTER_NOT_FOUND")
+	c.do(t, "POST", letter+"/resend", `{"idempotency_key":"c"}`).wantError(t, 404, "DEAD_LETTER_NOT_FOUND")
+	c.do(t, "POST", letter+"/resend", `{"idempotency_key":"c","topic_id":"`+id+`"}`).wantError(t, 409, "UNKNOWN_TOPIC_ID")
+	c.wantValues(t, topic, "", "40")
+}
+
+// The test deletes the dead letters of all topics, so it has a cluster of its own.
+func TestKeyLookupReportsConflicts(t *testing.T) {
+	t.Parallel()
+	const topic = "has-conflicts"
+	c := startCluster(t)
+	t.Cleanup(c.close)
+	c.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=key")
+	check := func(key, want string) {
+		t.Helper()
+		var got adminclient.KeyConflicts
+		c.lookUpKey(t, topic, key).want(t, 200, &got)
+		if text := asJSON(t, got); !strings.Contains(text, want) || (got.Found == nil) == (got.Reason == "") {
+			t.Errorf("key %s: %s, want %s", key, text, want)
+		}
+	}
+
+	c.sendBatches(t, topic, []*kgo.Record{kgo.KeyStringRecord("a", "1"), kgo.KeyStringRecord("ab", "1")})
+	check("a", "without dedup.conflict=dead-letter")
+
+	c.setConfig(t, topic, "dedup.conflict", "dead-letter")
+	c.sendBatches(t, topic, []*kgo.Record{kgo.KeyStringRecord("a", "1"), kgo.KeyStringRecord("ab", "2")})
+	check("a", "false")
+	check("ab", "true")
+	check("absent", "false")
+
+	c.setConfig(t, topic, "dedup.conflict", "drop")
+	check("a", "without dedup.conflict=dead-letter")
+	check("ab", "true")
+
+	c.setConfig(t, topic, "dedup.conflict", "dead-letter")
+	ends, err := c.admin.ListEndOffsets(testContext(t), adminclient.DeadLetterTopic)
+	must(t, err)
+	_, err = c.admin.DeleteRecords(testContext(t), ends.Offsets())
+	must(t, err)
+	check("ab", "may have been deleted")
+}
+
+func TestWriteOnlyCallerCannotGuessAStoredValue(t *testing.T) {
+	t.Parallel()
+	const topic, guesses, secret = "guessed", 20_000, 12_345
+	c := shared(t)
+	c.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header")
+	writer := c.grantTopic(t, "User:guesser", topic, kadm.OpWrite)
+	reader := c.grantTopic(t, "User:owner", topic, kadm.OpWrite, kadm.OpRead)
+	post := func(as []string, body string) (b batchResponse) {
+		session := request.NewHTTPSession(security.Principal(as[1]), anonymous.Address)
+		status, b := c.callBatchAs(t.Context(), t, session, topic, strings.SplitAfter(body, "\n")...)
+		if status != 200 {
+			t.Fatalf("status %d: %+v", status, b.Error)
+		}
+		return b
+	}
+
+	// An honest producer learns of its duplicates, however many, and of a conflict.
+	right := line(0, "pay", fmt.Sprint(secret))
+	if b := post(writer, strings.Repeat(right, 100)+line(0, "pay", "other")); b.Conflicts != 1 || strings.Contains(asJSON(t, b.Results), "unknown") {
+		t.Errorf("an honest batch gets %.500s", asJSON(t, b))
+	}
+
+	var body strings.Builder
+	for i := range guesses {
+		body.WriteString(line(0, "pay", fmt.Sprint(i)))
+	}
+	b := post(writer, body.String())
+	for i, r := range b.Results {
+		if known := i < b.Conflicts; !r.Duplicate || r.Conflict != known || r.ConflictUnknown == known || b.Conflicts > 50 {
+			t.Fatalf("guess %d gets %+v, with %d conflicts", i, r, b.Conflicts)
+		}
+	}
+	if b := post(reader, body.String()); b.Conflicts != guesses-1 || b.Results[secret].Conflict {
+		t.Errorf("a caller with READ gets %d conflicts", b.Conflicts)
+	}
+
+	for as, want := range map[string]bool{writer[1]: false, reader[1]: true} {
+		if got := c.do(t, "GET", "/v1/topics/"+topic, "", asHeader, as); bytes.Contains(got.body, []byte(`"conflicting"`)) != want {
+			t.Errorf("%s gets %s, want counts: %v", as, got.body, want)
+		}
+	}
+}

@@ -1,0 +1,144 @@
+// Package resend stores a dead letter in its topic under a new idempotency key. The HTTP API and
+// `oncemq key resend` share it. It is a Kafka client that needs READ and WRITE on the topic.
+//
+// Nothing records that a dead letter was resent. A repeat has the same idempotency key and goes to the
+// same partition, so the topic drops it as long as it remembers that key.
+//
+// Invariants:
+//
+//  1. The record is stored whole, only in the topic with the dead letter's topic ID, and only by a
+//     partition that reads the new key.
+//  2. A success means that the topic has this payload under the new key.
+//  3. A dead letter that is known to be stored under its own key is not sent.
+package resend
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/keylookup"
+	"github.com/oncemq/oncemq/internal/kafka/recordjson"
+)
+
+// timeout limits the retries of each step. It covers a failover.
+const timeout = 10 * time.Second
+
+// Errors of Sender.Send, besides those of packages recordio, produce, keylookup and adminclient. Only
+// produce.ErrOutcomeUnknown means that the record may be stored.
+var (
+	ErrInvalidKey    = errors.New("invalid new idempotency key")
+	ErrTruncated     = errors.New("the dead letter is too large to be read whole")
+	ErrAlreadyStored = errors.New("the topic already has this record under its own idempotency key")
+)
+
+// Sender resends dead letters.
+type Sender struct {
+	Client *adminclient.Client
+	// Visit passes the record key and value at a place to visit. It returns nil without calling visit
+	// if the topic no longer has that record.
+	Visit func(ctx context.Context, t recordio.Topic, at adminapi.RecordLocation, visit func(key, value []byte)) error
+	// Yield ends the retries when it returns true, because others need the client.
+	Yield func() bool
+	Now   func() time.Time
+}
+
+// Request names a dead letter.
+type Request struct {
+	Topic string
+	// TopicID, if not empty, must be that of the topic, as adminclient.FormatTopicID writes it.
+	TopicID  string
+	Position int64
+	// Key is the new idempotency key, or nil for DefaultKey.
+	Key []byte
+}
+
+// Result says where the record is. Duplicate means that an earlier attempt has stored it.
+type Result struct {
+	produce.Stored
+	IdempotencyKey recordjson.Bytes `json:"idempotency_key"`
+	Warnings       []string         `json:"warnings,omitempty"`
+}
+
+// Send resends one dead letter.
+func (s *Sender) Send(ctx context.Context, r Request) (Result, error) {
+	// The topic's ID is taken first, so the dead letter cannot belong to an earlier topic of that name.
+	t, err := s.lookUp(ctx, r.Topic)
+	if err != nil {
+		return Result{}, err
+	}
+	if r.TopicID != "" && r.TopicID != adminclient.FormatTopicID(t.ID) {
+		return Result{}, recordio.ErrRecreated
+	}
+
+	letter, err := s.Client.Conflict(ctx, r.Topic, r.Position, s.Yield)
+	if err != nil {
+		return Result{}, err
+	}
+	rec, err := newRecord(&letter, r.Key, t)
+	if err != nil {
+		return Result{}, err
+	}
+
+	certain, err := s.checkNotStored(ctx, t, &letter)
+	if err != nil {
+		return Result{}, err
+	}
+
+	result := Result{IdempotencyKey: rec.idempotencyKey}
+	result.Stored, err = s.store(ctx, t, rec)
+	if !certain && !result.Duplicate {
+		result.Warnings = []string{"the record with the old idempotency key could not be compared, because it or its key " +
+			"has expired: check that it is not this very record"}
+	}
+	return result, err
+}
+
+func (s *Sender) lookUp(ctx context.Context, name string) (recordio.Topic, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return recordio.LookUp(ctx, s.Client.Kafka, name, true)
+}
+
+// checkNotStored returns ErrAlreadyStored if the topic has the dead letter's own payload under the old
+// key. That happens if the original was in flight and then failed, or if its key has expired and the
+// producer has sent the conflict again. certain is false if the record to compare with is gone.
+func (s *Sender) checkNotStored(ctx context.Context, t recordio.Topic, letter *adminapi.Conflict) (certain bool, err error) {
+	if keylookup.CheckKey(letter.IdempotencyKey) != nil { // too long for a lookup
+		return letter.Original != nil, nil
+	}
+	found, err := keylookup.FindOrYield(ctx, s.Client.Kafka, t.Name, letter.IdempotencyKey, s.Yield)
+	if err != nil {
+		return false, fmt.Errorf("look up the old idempotency key: %w", err)
+	}
+
+	certain = letter.Original != nil || len(found.Holders) > 0
+	for _, holder := range found.Holders {
+		at := adminapi.RecordLocation{Partition: holder.Partition, Offset: holder.Offset}
+		if letter.Original != nil && at == *letter.Original { // the broker has compared these two
+			continue
+		}
+
+		var read, same bool
+		err := s.Visit(ctx, t, at, func(key, value []byte) {
+			read, same = true, equal(key, letter.Key) && equal(value, letter.Value)
+		})
+		if err != nil {
+			return false, fmt.Errorf("read the record with the old idempotency key: %w", err)
+		}
+		if same {
+			return true, fmt.Errorf("%w, at offset %d of partition %d", ErrAlreadyStored, at.Offset, at.Partition)
+		}
+		certain = certain && read
+	}
+	return certain, nil
+}
+
+// equal is bytes.Equal, except that null differs from empty.
+func equal(a, b []byte) bool { return bytes.Equal(a, b) && (a == nil) == (b == nil) }
