@@ -23,7 +23,8 @@ type Line struct {
 	Key     Bytes   `json:"key"` // the record key
 	// Payload is the record value, or null for a tombstone.
 	Payload Bytes `json:"payload"`
-	// DecodedKey is the decoded key, with a schema registry and a key in its wire format.
+	// DecodedKey is the decoded key, with a schema registry and a key in its wire format, or with
+	// a schema file.
 	DecodedKey *Decoded `json:"decoded_key,omitempty"`
 	// DecodedValue is the decoded payload, under the same conditions.
 	DecodedValue *Decoded `json:"decoded_value,omitempty"`
@@ -64,11 +65,16 @@ func Decode(ctx context.Context, decoder *schemaregistry.Decoder, data schemareg
 		return nil, nil
 	}
 
-	id, guid := data.Schema()
 	if err != nil {
+		id, guid := data.Schema()
 		return &Decoded{SchemaID: id, SchemaGUID: guid, Error: err.Error()}, err
 	}
-	return &Decoded{SchemaID: id, SchemaGUID: guid, Format: decoded.Format, JSON: Text(escape.JSON(string(decoded.JSON)))}, nil
+	return &Decoded{
+		SchemaID:   decoded.SchemaID,
+		SchemaGUID: decoded.SchemaGUID,
+		Format:     decoded.Format,
+		JSON:       Text(escape.JSON(string(decoded.JSON))),
+	}, nil
 }
 
 // Text is valid JSON on one line, without characters that a terminal would act on or hide.

@@ -146,8 +146,8 @@ func (c *client) byVersion(ctx context.Context, subject string, version int32, d
 	return doc, err
 }
 
-// get requests one schema. An error wraps ErrUnavailable only if the registry serves no other
-// request either, so that one schema cannot hold up a reader for good.
+// get requests one schema. A rejection wraps ErrUnavailable only if the registry rejects another
+// request too, so that one schema cannot hold up a reader for good.
 func (c *client) get(ctx context.Context, path string) (document, error) {
 	doc, err := c.request(ctx, path)
 	failure, _ := errors.AsType[rejection](err)

@@ -8,7 +8,8 @@
 //
 // Invariants:
 //
-//  1. Only the configured URL is asked. No redirect is followed, and no schema opens a file.
+//  1. Only the configured URL is asked. No redirect is followed, and no schema from a registry
+//     opens a file. Only LoadFile does.
 //  2. No error contains the credentials.
 //  3. The time, memory and stack that a schema or a record takes are limited, and the memory limits
 //     follow that of the process.
@@ -16,7 +17,7 @@
 //  5. Failed lookups are rate-limited, so data that only resembles the wire format is cheap. For
 //     data that is likely to be in that format, the limit only causes a delay; see Data.LikelyFramed.
 //  6. There is no goroutine or connection before the first lookup.
-//  7. No schema is unavailable for good while the registry serves other requests.
+//  7. A registry that rejects one schema and serves other requests does not count as unavailable.
 package schemaregistry
 
 import (
@@ -80,18 +81,25 @@ type Config struct {
 
 // Decoded is a decoded key or value.
 type Decoded struct {
-	Format string
+	// SchemaID and SchemaGUID are those of Data.Schema, or zero if the data names no schema.
+	SchemaID   int32
+	SchemaGUID string
+	Format     string
 	// JSON is one compact value in valid UTF-8, of at most JSONBytesMax bytes. The caller owns it.
 	// Its numbers are exact, so they may not fit a float64. Bytes are in base64.
 	JSON []byte
 }
 
-// Decoder decodes with the schemas of one registry. It is safe for concurrent use. A nil Decoder
-// decodes nothing.
+// Decoder decodes with the schemas of one registry, or with local files. It is safe for concurrent
+// use. A nil Decoder decodes nothing.
 type Decoder struct {
+	keyFile, valueFile *File
+
+	// These are nil without a registry.
 	client *client
 	loader *loader
 	cache  *cache
+
 	limits *limits
 	guard  *panics.Guard
 	large  chan struct{} // has an element for each large payload that is being decoded
@@ -121,24 +129,30 @@ func New(cfg Config) (*Decoder, error) {
 // Close ends the lookups in flight and closes the connections. It is optional in a process that is
 // about to exit.
 func (d *Decoder) Close() {
-	if d != nil {
+	if d != nil && d.cache != nil {
 		d.cache.close()
 		d.client.http.CloseIdleConnections()
 	}
 }
 
 // Handles reports whether Decode would try to decode data.
-func (d *Decoder) Handles(data Data) bool { return d != nil && data.Framed() }
+func (d *Decoder) Handles(data Data) bool {
+	return d.fileFor(data) != nil || d != nil && d.cache != nil && data.Framed()
+}
 
-// Decode decodes a key or a value. It returns nil, nil if d is nil or data is not in the wire format.
+// Decode decodes a key or a value. It returns nil, nil if d is nil or data has no schema.
 // ctx limits only the wait for a schema, so known schemas work after its end.
 //
 // An error is that of ctx, wraps ErrUnavailable, ErrUnknownSchema or ErrOtherFormat, or says why
 // the data cannot be decoded. It is fit to show to a user, but may quote the schema.
 func (d *Decoder) Decode(ctx context.Context, data Data) (*Decoded, error) {
+	if file := d.fileFor(data); file != nil {
+		return d.decodeWithFile(file, data)
+	}
+
 	f := data.frame()
 	switch {
-	case d == nil || f.evidence == unframed:
+	case d == nil || d.cache == nil || f.evidence == unframed:
 		return nil, nil
 	case f.err != nil:
 		return nil, f.err
@@ -152,19 +166,25 @@ func (d *Decoder) Decode(ctx context.Context, data Data) (*Decoded, error) {
 		return nil, f.explain(err)
 	}
 
-	text, err := d.convert(f, func() ([]byte, error) { return s.decodeFrame(f, d.limits) })
+	decoded, err := d.convert(f, s.format, func() ([]byte, error) { return s.decodeFrame(f, d.limits) })
 	if err != nil {
 		return nil, f.explain(fmt.Errorf("cannot decode with %s schema %v: %w", s.format, f.key, err))
 	}
-	return &Decoded{Format: s.format, JSON: text}, nil
+	return decoded, nil
 }
 
 // convert runs decode within the limit on large payloads, and turns its panic into an error.
-func (d *Decoder) convert(f frame, decode func() ([]byte, error)) (text []byte, err error) {
+func (d *Decoder) convert(f frame, format string, decode func() ([]byte, error)) (_ *Decoded, err error) {
 	if len(f.payload) > smallPayloadBytesMax {
 		d.large <- struct{}{} // the holders wait for nothing
 		defer func() { <-d.large }()
 	}
+
+	var text []byte
 	panicked := d.guard.Run(panics.Schema, func() { text, err = decode() }, "schema", f.key.id)
-	return text, cmp.Or(panicked, err)
+	if err := cmp.Or(panicked, err); err != nil {
+		return nil, err
+	}
+	id, guid := f.key.names()
+	return &Decoded{SchemaID: id, SchemaGUID: guid, Format: format, JSON: text}, nil
 }

@@ -95,13 +95,7 @@ func (d Data) Framed() bool { return d.frame().evidence != unframed }
 func (d Data) LikelyFramed() bool { return d.frame().evidence == likely }
 
 // Schema returns the ID or else the GUID of the schema that d names, or neither.
-func (d Data) Schema() (id int32, guid string) {
-	key := d.frame().key
-	if key.byGUID {
-		return 0, formatUUID(key.guid[:])
-	}
-	return key.id, ""
-}
+func (d Data) Schema() (id int32, guid string) { return d.frame().key.names() }
 
 // IsJSONObject reports whether the stored bytes are a JSON object, which needs no schema to be read.
 func (d Data) IsJSONObject() bool {
@@ -123,6 +117,13 @@ func (k schemaKey) subject() string {
 		return k.topic + "-key"
 	}
 	return k.topic + "-value"
+}
+
+func (k schemaKey) names() (id int32, guid string) {
+	if k.byGUID {
+		return 0, k.String()
+	}
+	return k.id, ""
 }
 
 func (k schemaKey) String() string {

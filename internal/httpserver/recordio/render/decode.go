@@ -55,8 +55,13 @@ func Decode(ctx context.Context, schemas *schemaregistry.Decoder, data schemareg
 		return undecoded(data, err)
 	}
 
-	d := &Decoded{Format: new(result.Format), JSON: result.JSON, Truncated: len(result.JSON) > limit}
-	d.SchemaID, d.SchemaGUID = data.Schema()
+	d := &Decoded{
+		SchemaID:   result.SchemaID,
+		SchemaGUID: result.SchemaGUID,
+		Format:     new(result.Format),
+		JSON:       result.JSON,
+		Truncated:  len(result.JSON) > limit,
+	}
 	if d.Truncated {
 		d.JSON = bytes.Clone(prefix(d.JSON, limit))
 	}

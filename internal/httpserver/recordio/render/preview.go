@@ -132,10 +132,12 @@ func (p *Preview) KeepWire(topic string, e *scan.Entry) {
 		switch {
 		case e.Unreadable || !data.Framed():
 			return kept, nil
-		case data.Size() > wirePages*PageBytesMax:
+		case data.Size() <= wirePages*PageBytesMax:
+			return data.Clone(), nil
+		case data.LikelyFramed():
 			return kept, undecoded(data, errTooLargeForPreview)
 		}
-		return data.Clone(), nil
+		return kept, nil
 	}
 
 	r := Encoded(topic, &e.Record)
