@@ -2,9 +2,11 @@ package api_test
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -89,5 +91,70 @@ func TestFailedRegistryStopsOnlyWhatMustBeDecoded(t *testing.T) {
 	}
 	if got := s.read(""); len(got.Records) != 2 {
 		t.Errorf("%d records without decode, want 2", len(got.Records))
+	}
+}
+
+// Each record is a payment of 400. None may be missed in silence, and none may block a read.
+func TestEveryReaderDecodesOrReportsEachRecord(t *testing.T) {
+	t.Parallel()
+	const topic = "framings"
+	backend := fakeregistry.New()
+	refund := fakeregistry.Schema{Text: `{"type":"record","name":"Refund","fields":[{"name":"amount","type":"int"}]}`}
+	backend.Import(":.eu:"+topic+"-value", fakeregistry.AvroID, refund)
+	backend.Import("imported", 0, refund)
+	c, registry := withRegistry(t)
+	registry.Intercept(func(w http.ResponseWriter, r *http.Request) {
+		if status, _ := strconv.Atoi(strings.TrimPrefix(r.URL.Path, "/schemas/ids/")); status > 400 {
+			w.WriteHeader(status)
+			return
+		}
+		backend.ServeHTTP(w, r)
+	})
+
+	payload := binary.AppendVarint(nil, 400)
+	globalID := []kgo.RecordHeader{{Key: "apicurio.value.globalId", Value: binary.BigEndian.AppendUint64(nil, 1)}}
+	s := c.newScript(t, topic, [][]int32{{1}})
+	c.sendBatches(t, topic, []*kgo.Record{
+		{Value: fakeregistry.Frame(403, payload)},
+		{Value: fakeregistry.Frame(404, payload)},
+		{Value: fakeregistry.Frame(500, payload)},
+		{Value: slices.Concat(make([]byte, 4), fakeregistry.Frame(1, payload))},
+		{Value: payload, Headers: globalID},
+		{Value: fakeregistry.Frame(fakeregistry.AvroID, payload)},
+		{Value: fakeregistry.Frame(0, payload)},
+		{Value: payload, Headers: []kgo.RecordHeader{{Key: "__value_schema_id", Value: fakeregistry.GUIDHeader(refund)}}},
+	})
+	const failing, decoded = 5, `{"amount":400}`
+
+	found := c.searchUntil(t, topic, "field=amount>=400", "", untilEnd)
+	if len(found.Records) != 3 || found.Unexamined != failing {
+		t.Errorf("search: %s, want 3 matches and %d unexamined", asJSON(t, found), failing)
+	}
+	lines := string(c.do(t, "GET", "/v1/topics/"+topic+"/search/download?field=amount>=400", "").body)
+	if strings.Count(lines, `"json":`+decoded) != 3 || !strings.Contains(lines, `"schema_guid":"`) || !strings.Contains(lines, `{"unexamined":5,`) {
+		t.Errorf("download = %s", lines)
+	}
+	if found := shared(t).searchUntil(t, topic, "field=amount=400", "", untilEnd); found.Unexamined != 8 {
+		t.Errorf("without a registry: %s, want all unexamined", asJSON(t, found))
+	}
+
+	for route, records := range map[string][]render.Preview{"topic": c.readAll(t, topic, 100), "group": s.read("decode=true").Records} {
+		if len(records) != 8 || records[7].DecodedValue == nil || records[7].DecodedValue.SchemaGUID == "" {
+			t.Fatalf("%s: %s, want all records, and a GUID in the last", route, asJSON(t, records))
+		}
+		for i, r := range records {
+			if got := describeDecoded(r.DecodedValue); strings.HasSuffix(got, " error") != (i < failing) || i >= failing && !strings.HasSuffix(got, decoded) {
+				t.Errorf("%s, offset %d: %s", route, i, got)
+			}
+		}
+	}
+
+	for offset := range 8 {
+		got := c.do(t, "GET", fmt.Sprintf("/v1/topics/%s/partitions/0/records/%d/value?decode=true", topic, offset), "")
+		if offset < failing {
+			got.wantError(t, http.StatusUnprocessableEntity, "NOT_DECODABLE")
+		} else if string(got.body) != decoded {
+			t.Errorf("the value of offset %d is %s", offset, got.body)
+		}
 	}
 }

@@ -32,7 +32,7 @@ import (
 const searchDownloadShare = downloadsMax / search.MatchDownloadsMax
 
 func searchRoutes() []route {
-	params := []string{"key", "header", "text", "field", "partition", "from", "to", "isolation_level"}
+	params := []string{"key", "header", "text", "field", "ignore_case", "partition", "from", "to", "isolation_level"}
 	return []route{
 		{http.MethodGet, "/v1/topics/{topic}/search", slices.Concat(params, []string{"limit", "cursor"}), searchRecords},
 		{http.MethodGet, "/v1/topics/{topic}/search/download", params, downloadMatches},
@@ -129,13 +129,14 @@ func (c *call) search() (q search.Query, err error) {
 	uncommitted, isolationErr := c.readsUncommitted()
 	from, fromErr := c.position("from", scan.Start{Kind: scan.StartFirst})
 	to, toErr := c.position("to", search.ToEnd)
-	if err := cmp.Or(partitionErr, isolationErr, fromErr, toErr); err != nil {
+	ignoreCase, caseErr := c.boolParam("ignore_case")
+	if err := cmp.Or(partitionErr, isolationErr, fromErr, toErr, caseErr); err != nil {
 		return q, err
 	}
 	if from.Kind == to.Kind && from.Kind != scan.StartLast && from.N > to.N {
 		return q, badRequest("from is after to")
 	}
-	spec := recordfilter.Spec{Headers: c.query["header"], Fields: c.query["field"], Text: c.query.Get("text")}
+	spec := recordfilter.Spec{Headers: c.query["header"], Fields: c.query["field"], Text: c.query.Get("text"), IgnoreCase: ignoreCase}
 	if c.query.Has("key") {
 		spec.Key = new(c.query.Get("key"))
 	}

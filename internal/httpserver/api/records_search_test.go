@@ -356,3 +356,23 @@ func TestSearchObeysTheFetchQuota(t *testing.T) {
 		t.Errorf("progress %+v, want the search to pause after the first of 2 batches", page.Progress)
 	}
 }
+
+func TestSearchIgnoresCaseWhereTheTopicOrTheCallerDoes(t *testing.T) {
+	t.Parallel()
+	const topic = "search-case"
+	c := shared(t)
+	c.recordTopic(t, topic, [][]int32{{1}}, "dedup.by=header", "dedup.header.match=ignore-case")
+	c.sendBatches(t, topic, []*kgo.Record{{Value: []byte("Paid"), Headers: []kgo.RecordHeader{{Key: "Idempotency-Key", Value: []byte("pay-1")}}}})
+
+	if found := c.wantMatches(t, topic, "header=idempotency-key=pay-1", "", "Paid"); string(found.Records[0].IdempotencyKey) != "pay-1" {
+		t.Errorf("the match has the idempotency key %q", found.Records[0].IdempotencyKey)
+	}
+	c.wantMatches(t, topic, "header=idempotency-key=PAY-1", "", "")
+	c.wantMatches(t, topic, "header=idempotency-key=PAY-1&text=paid&ignore_case=true", "", "Paid")
+	if got := c.do(t, "GET", "/v1/topics/"+topic+"/search/download?text=paid&ignore_case=true", ""); !bytes.Contains(got.body, []byte(`"Paid"`)) {
+		t.Errorf("download = %s, want the record", got.body)
+	}
+	for _, query := range []string{"ignore_case=maybe", "field=amount>=lots"} {
+		c.do(t, "GET", searchPath(topic, query, ""), "").want(t, http.StatusBadRequest, nil)
+	}
+}

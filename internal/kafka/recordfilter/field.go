@@ -3,7 +3,6 @@ package recordfilter
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -15,39 +14,31 @@ const depthMax = 1000
 
 var errTooDeep = fmt.Errorf("the value is JSON that is nested more than %d levels deep", depthMax)
 
-// checkField also rejects the habits of other query languages, which would silently match nothing.
-// JSON allows such names, but they are far rarer than these mistakes.
-func checkField(condition string) error {
-	path, value, ok := strings.Cut(condition, "=")
-	_, index, _ := strings.Cut(path, "[")
-	switch {
-	case !ok || path == "":
-		return errors.New("must be PATH=VALUE, such as customer.id=7")
-	case path[0] == '.' || strings.HasPrefix(path, "$."):
-		return errors.New("PATH begins with a name, as in customer.id=7")
-	case strings.HasPrefix(strings.TrimLeft(index, "0123456789-*"), "]"):
-		return errors.New("PATH takes no array index: items.id=7 matches any element of items")
-	case strings.HasPrefix(value, "=") || strings.ContainsAny(path[len(path)-1:], "!<> "):
-		return errors.New(`the only operator is a single = without spaces; put a VALUE that begins with = in double quotes`)
-	}
-	return nil
-}
-
-// hasFields reports whether data is JSON that satisfies all conditions of the form PATH=VALUE.
-func hasFields(data []byte, conditions []string, w *window) (bool, error) {
+// hasFields reports whether data is JSON that satisfies all field conditions. An error means that
+// none is known to fail, but one could not be decided.
+func (m *matcher) hasFields(data []byte) (bool, error) {
 	data = trimStart(data)
-	for _, condition := range conditions {
-		s := fieldScanner{rest: data, window: w}
-		s.scanValue(target{step: '.', rest: condition}, 0)
-		if s.tooDeep {
+	var undecided *condition
+	for i := range m.filter.fields {
+		c := &m.filter.fields[i]
+		s := fieldScanner{matcher: m, condition: c, rest: data}
+		s.scanValue(target{step: '.', rest: c.pattern}, 0)
+		switch {
+		case s.tooDeep:
 			return false, errTooDeep
-		}
-		if !s.found {
+		case m.work.stopped != nil || !s.found && !s.otherKind:
 			return false, nil
+		case !s.found:
+			undecided = c
 		}
 	}
+
 	// Validation is slower than the scan, so only matches pay for it.
-	return json.Valid(data), nil
+	valid := json.Valid(data)
+	if valid && undecided != nil {
+		return false, fmt.Errorf("field %.100q is not %s", strings.TrimSuffix(undecided.pattern, "="), undecided.kind())
+	}
+	return valid, nil
 }
 
 // trimStart removes a byte order mark and white space from the start of data.
@@ -68,19 +59,27 @@ type target struct {
 // fieldScanner looks for one condition in a single pass. It is correct for valid JSON, and ends
 // with an arbitrary result for other data.
 type fieldScanner struct {
+	*matcher
+	condition      *condition
 	rest           []byte
-	window         *window
 	found, tooDeep bool
+	// otherKind means that a comparison met a value that it cannot order, such as "n/a" for a number.
+	otherKind bool
 }
 
-// peek skips white space and separators, and returns the next byte, or 0 at the end.
+// peek skips white space and separators, and returns the next byte, or 0 at the end or
+// once the work is stopped.
 func (s *fieldScanner) peek() byte {
 	for i, c := range s.rest {
 		if c > ' ' && c != ',' && c != ':' {
 			s.rest = s.rest[i:]
+			if !s.work.spend(i) {
+				return 0
+			}
 			return c
 		}
 	}
+	s.work.spend(len(s.rest))
 	s.rest = nil
 	return 0
 }
@@ -91,12 +90,15 @@ func (s *fieldScanner) scanValue(t target, depth int) {
 	switch {
 	case first == 0:
 	case first != '{' && first != '[':
-		token := s.scanScalar()
-		s.found = s.found || t.step == '=' && s.window.equal(token, t.rest)
+		if token := s.scanScalar(); t.step == '=' && !s.found {
+			s.found = s.satisfies(token, t.rest)
+		}
 	case depth == depthMax:
 		s.rest, s.tooDeep = nil, true
 	default:
+		s.otherKind = s.otherKind || first == '{' && t.step == '=' && s.condition.operator != ""
 		s.rest = s.rest[1:]
+		s.work.spend(len("{}"))
 		for c := s.peek(); c != 0; c = s.peek() {
 			if c == '}' || c == ']' {
 				s.rest = s.rest[1:]
@@ -111,13 +113,36 @@ func (s *fieldScanner) scanValue(t target, depth int) {
 	}
 }
 
+// parseMomentBytes is the work that the parsing of a time counts for.
+const parseMomentBytes = 100
+
+// satisfies applies the condition to a scalar at its path. Null counts as absent in a comparison.
+func (s *fieldScanner) satisfies(token []byte, want string) bool {
+	c := s.condition
+	switch {
+	case c.operator == "":
+		return s.equal(token, want, &c.operand)
+	case string(token) == "null":
+		return false
+	case !c.isNumber:
+		s.work.spend(parseMomentBytes)
+	}
+
+	if escaped, ok := unquote(token); ok { // amounts are often strings, to keep them exact
+		token = s.window.content(escaped)
+	}
+	holds, sameKind := c.compare(token)
+	s.otherKind = s.otherKind || !sameKind
+	return holds
+}
+
 // scanName consumes the name of a field, and returns the target for its value.
 func (s *fieldScanner) scanName(t target) target {
 	name, ok := unquote(s.scanScalar())
 	if !ok {
 		s.rest = nil
 	} else if t.step == '.' {
-		if rest, ok := cutPrefix(t.rest, s.window.content(name)); ok && rest != "" {
+		if rest, ok := cutPrefix(t.rest, s.window.content(name), s.filter.spec.IgnoreCase); ok && rest != "" {
 			return target{step: rest[0], rest: rest[1:]}
 		}
 	}
@@ -142,6 +167,7 @@ func (s *fieldScanner) scanScalar() []byte {
 		}
 	}
 	s.rest = text[end:]
+	s.work.spend(end)
 	return text[:end]
 }
 
@@ -152,12 +178,20 @@ func unquote(token []byte) ([]byte, bool) {
 	return token[1 : len(token)-1], true
 }
 
-// equal reports whether a JSON value is the one that a user means by want; see Spec.Fields.
-func (w *window) equal(token []byte, want string) bool {
-	escaped, ok := unquote(token)
-	if !ok {
-		return string(token) == want || sameNumber(token, want)
+// equal reports whether a JSON value is the one that a user means by want; see Spec.Fields. parsed
+// is the end of want, or all of it.
+func (m *matcher) equal(token []byte, want string, parsed *operand) bool {
+	ignoreCase := m.filter.spec.IgnoreCase
+	if escaped, ok := unquote(token); ok {
+		text, last := m.window.content(escaped), len(want)-1
+		quoted := last > 0 && want[0] == '"' && want[last] == '"'
+		return sameText(want, text, ignoreCase) || quoted && sameText(want[1:last], text, ignoreCase)
 	}
-	text, last := w.content(escaped), len(want)-1
-	return string(text) == want || last > 0 && want[0] == '"' && want[last] == '"' && string(text) == want[1:last]
+
+	if parsed.isNumber && len(want) == len(parsed.text) {
+		if n, ok := parseNumber(token); ok {
+			return n.compare(parsed.number) == 0
+		}
+	}
+	return sameText(want, token, ignoreCase)
 }

@@ -10,10 +10,13 @@
 //
 //  1. A record is reported as not matching only if a condition is known to fail.
 //  2. Nothing is decoded if the headers and the data in other formats decide the result.
-//  3. Apart from decoding, Match allocates no memory for a record, and its stack is limited.
+//  3. Apart from decoding and parsing times, Match allocates no memory for a record, and its stack
+//     is limited.
+//  4. The work on a record is proportional to its size, is limited, and can be interrupted.
 package recordfilter
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +25,7 @@ import (
 	"sync"
 
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 const (
@@ -44,14 +48,21 @@ type Spec struct {
 	Headers []string
 	// Fields are PATH=VALUE, and apply to a value that is JSON. PATH is names joined by dots. Dots
 	// and equals signs within a name need no escape. Any element of an array and any occurrence of
-	// a repeated name may match. The syntax of jq and JSONPath, and operators, are rejected.
+	// a repeated name may match. The syntax of jq and JSONPath is rejected.
 	//
 	// VALUE matches a string with that text, a number of exactly that value, or true, false or
 	// null. So 7 matches 7, 7.0 and "7". In double quotes, it matches only a string.
+	//
+	// With <, <=, > or >= in place of =, VALUE is a number, a date or a time. A number is compared
+	// exactly, also with one in a string. A time without a zone is in UTC, and a date stands for its
+	// whole day in UTC. A field that is absent or null does not match. One of another kind, such
+	// as a number where VALUE is a date, makes Match fail.
 	Fields []string
-	// Text, if not empty, is a case-sensitive part of the key, the value or a header's value. JSON
-	// is searched both as it is written and with its escapes resolved.
+	// Text, if not empty, is a part of the key, the value or a header's value. JSON is searched
+	// both as it is written and with its escapes resolved.
 	Text string
+	// IgnoreCase applies Unicode's simple case folding to all names and values.
+	IgnoreCase bool
 }
 
 // Empty reports whether s has no conditions.
@@ -72,18 +83,15 @@ func (s Spec) check() error {
 			return fmt.Errorf("invalid header %q: must be NAME or NAME=VALUE", header)
 		}
 	}
-	for _, field := range s.Fields {
-		if err := checkField(field); err != nil {
-			return fmt.Errorf("invalid field %q: %w", field, err)
-		}
-	}
 	return nil
 }
 
 // Filter matches records against a Spec. It is safe for concurrent use.
 type Filter struct {
 	spec    Spec
+	key     operand
 	text    needle
+	fields  []condition
 	decoder *schemaregistry.Decoder
 }
 
@@ -93,27 +101,52 @@ func New(spec Spec, decoder *schemaregistry.Decoder) (*Filter, error) {
 	if err := spec.check(); err != nil {
 		return nil, err
 	}
-	return &Filter{spec: spec, text: newNeedle(spec.Text), decoder: decoder}, nil
+
+	f := &Filter{spec: spec, text: newNeedle(spec.Text, spec.IgnoreCase), decoder: decoder}
+	if spec.Key != nil {
+		f.key = newOperand(*spec.Key)
+	}
+	for _, field := range spec.Fields {
+		c, err := parseCondition(field)
+		if err != nil {
+			return nil, fmt.Errorf("invalid field %q: %w", field, err)
+		}
+		f.fields = append(f.fields, c)
+	}
+	return f, nil
 }
+
+// HasHeaders reports whether f has a header condition, for which Record.KeySource matters.
+func (f *Filter) HasHeaders() bool { return len(f.spec.Headers) > 0 }
 
 // Record is what a filter examines.
 type Record struct {
 	Topic      string
 	Key, Value []byte
 	Headers    iter.Seq2[[]byte, []byte] // may be nil
+	// KeySource is that of the topic. If it takes its idempotency key from a header in any case, a
+	// condition finds that header in any case too.
+	KeySource wire.KeySource
+	// Checkpoint is called now and then within a large record, and may pause the work or end it
+	// with an error. If it is nil, the end of the context ends the work.
+	Checkpoint func() error
 }
 
 // Match reports whether a record satisfies all conditions.
 //
 // An error means that the record could not be examined, and may match: its key or value could not
-// be decoded, or is JSON that is nested too deeply. It is ErrNoDecoder or wraps the decoder's
-// errors, such as schemaregistry.ErrUnavailable.
+// be decoded, is too large or nested too deeply, or has a field that cannot be compared. The error
+// may be ErrNoDecoder, that of ctx or of r.Checkpoint, or wrap one of the decoder, such as
+// schemaregistry.ErrUnavailable.
 func (f *Filter) Match(ctx context.Context, r Record) (bool, error) {
 	m := matchers.Get().(*matcher)
 	m.filter, m.stored = f, schemaregistry.NewRecord(r.Topic, r.Key, r.Value, nil)
+	m.keySource, m.work = r.KeySource, work{ctx: ctx, checkpoint: r.Checkpoint}
+	m.fieldsDone, m.fieldsErr = false, nil
+
 	result := no
 	if m.scanHeaders(r.Headers) {
-		m.key, m.value = f.newPart(m.stored.Key), f.newPart(m.stored.Value)
+		m.key, m.value = f.newPart(m.stored.Key, false), f.newPart(m.stored.Value, true)
 		result = m.evaluate()
 	}
 	// The key goes first: it is small, and may save decoding the value.
@@ -125,10 +158,16 @@ func (f *Filter) Match(ctx context.Context, r Record) (bool, error) {
 		m.value.decode(ctx, f.decoder, m.stored.Value, "value")
 		result = m.evaluate()
 	}
+
 	var err error
-	if result == unknown {
+	switch {
+	case m.work.stopped != nil:
+		result, err = unknown, m.work.stopped
+	case result == unknown:
 		err = m.failure()
 	}
+
+	m.work = work{}
 	m.filter, m.stored, m.key, m.value = nil, schemaregistry.Record{}, part{}, part{}
 	matchers.Put(m)
 	return result == yes, err
@@ -160,9 +199,12 @@ type part struct {
 	err     error // why data could not be examined
 }
 
-func (f *Filter) newPart(stored schemaregistry.Data) part {
+func (f *Filter) newPart(stored schemaregistry.Data, isValue bool) part {
 	p := part{data: stored.Bytes, encoded: f.decoder.Handles(stored)}
-	if !p.encoded && stored.LikelyFramed() && !stored.IsJSONObject() {
+
+	// Eight bytes may be a number or a short payload, but only the latter has fields.
+	mayHaveFields := len(f.fields) > 0 && len(p.data) == 8 && stored.Framed()
+	if !p.encoded && (stored.LikelyFramed() && !stored.IsJSONObject() || isValue && mayHaveFields) {
 		p.err = ErrNoDecoder
 	}
 	return p
@@ -191,13 +233,17 @@ func (p *part) miss() verdict {
 // matcher is the state of one call of Match. It is pooled, because a function that is passed to an
 // iterator moves to the heap with all that it refers to.
 type matcher struct {
-	filter      *Filter
-	stored      schemaregistry.Record
-	key, value  part
-	headersSeen uint64 // bit i: Spec.Headers[i] holds
-	textSeen    bool
-	visit       func(name, value []byte) bool // visitHeader
-	window      window
+	filter                 *Filter
+	stored                 schemaregistry.Record
+	key, value             part
+	headersSeen            uint64 // bit i: Spec.Headers[i] holds
+	textSeen               bool
+	fieldsDone, fieldsHold bool
+	fieldsErr              error // why the fields of a readable value are undecided
+	keySource              wire.KeySource
+	work                   work
+	visit                  func(name, value []byte) bool // visitHeader
+	window                 window
 }
 
 var matchers = sync.Pool{New: func() any {
@@ -218,14 +264,18 @@ func (m *matcher) scanHeaders(headers iter.Seq2[[]byte, []byte]) bool {
 
 func (m *matcher) visitHeader(name, value []byte) bool {
 	m.stored.ReadHeader(name, value)
-	for i, condition := range m.filter.spec.Headers {
-		rest, ok := cutPrefix(condition, name)
-		if ok && (rest == "" || rest[0] == '=' && value != nil && rest[1:] == string(value)) {
+
+	spec, keys := &m.filter.spec, &m.keySource
+	anyCase := spec.IgnoreCase || keys.IgnoreCase && keys.By == "header" && sameText(keys.Header, name, true)
+	for i, condition := range spec.Headers {
+		rest, ok := cutPrefix(condition, name, anyCase)
+		if ok && (rest == "" || rest[0] == '=' && value != nil && sameText(rest[1:], value, spec.IgnoreCase)) {
 			m.headersSeen |= 1 << i
 		}
 	}
-	m.textSeen = m.textSeen || m.filter.text.in(value, &m.window)
-	return true
+
+	m.textSeen = m.textSeen || m.hasText(value)
+	return m.work.spend(len(spec.Headers) * (1 + min(len(name)+len(value), ConditionBytesMax)))
 }
 
 // evaluate returns the verdict of all conditions but the headers, with what is decoded so far.
@@ -241,8 +291,9 @@ func (m *matcher) evaluate() verdict {
 }
 
 func (m *matcher) matchKey() verdict {
-	want, key := m.filter.spec.Key, &m.key
-	if want == nil || key.data != nil && string(key.data) == *want || key.decoded && m.window.equal(key.data, *want) {
+	spec, key := &m.filter.spec, &m.key
+	if spec.Key == nil || key.data != nil && sameText(*spec.Key, key.data, spec.IgnoreCase) ||
+		key.decoded && m.equal(key.data, *spec.Key, &m.filter.key) {
 		return yes
 	}
 	return key.miss()
@@ -250,39 +301,31 @@ func (m *matcher) matchKey() verdict {
 
 func (m *matcher) matchText() verdict {
 	// Encoded bytes are not searched until decoding has failed for good: in Avro, the byte "7" is -28.
-	has := func(p *part) bool { return !p.encoded && !p.pending && m.filter.text.in(p.data, &m.window) }
+	has := func(p *part) bool { return !p.encoded && !p.pending && m.hasText(p.data) }
 	m.textSeen = m.textSeen || has(&m.key) || has(&m.value)
 	return max(verdictOf(m.textSeen), m.key.miss(), m.value.miss())
 }
 
 func (m *matcher) matchFields() verdict {
-	fields, value := m.filter.spec.Fields, &m.value
-	if len(fields) == 0 {
+	value := &m.value
+	if len(m.filter.fields) == 0 {
 		return yes
 	}
-	if value.miss() == no {
-		found, err := hasFields(value.data, fields, &m.window)
-		if err == nil {
-			return verdictOf(found)
-		}
-		value.err = err
+	if value.miss() == no && !m.fieldsDone {
+		m.fieldsHold, m.fieldsErr = m.hasFields(value.data)
+		m.fieldsDone = true
 	}
-	return unknown
+	if value.miss() == unknown || m.fieldsErr != nil {
+		return unknown
+	}
+	return verdictOf(m.fieldsHold)
 }
 
 // failure returns why the verdict is unknown. A pending part takes precedence, because the caller
 // may want to retry or stop.
 func (m *matcher) failure() error {
-	if m.value.err == nil || m.key.pending {
+	if m.key.pending {
 		return m.key.err
 	}
-	return m.value.err
-}
-
-// cutPrefix is strings.CutPrefix for a prefix in bytes.
-func cutPrefix(s string, prefix []byte) (string, bool) {
-	if len(s) < len(prefix) || s[:len(prefix)] != string(prefix) {
-		return s, false
-	}
-	return s[len(prefix):], true
+	return cmp.Or(m.value.err, m.fieldsErr, m.key.err)
 }

@@ -81,10 +81,11 @@ func TestInvalidSpecsAreRejected(t *testing.T) {
 		"too long":       {{Key: &long}, {Text: long}, {Headers: []string{long}}, {Fields: []string{long}}},
 		"too many":       {{Headers: many}, {Fields: many}},
 		"NAME=VALUE":     {{Headers: []string{""}}, {Headers: []string{"=a"}}},
-		"be PATH=VALUE,": {{Fields: []string{""}}, {Fields: []string{"a.b"}}, {Fields: []string{"=7"}}},
+		"be PATH=VALUE,": {{Fields: []string{""}}, {Fields: []string{"a.b"}}, {Fields: []string{"=7"}}, {Fields: []string{">=7"}}},
 		"with a name":    {{Fields: []string{".customer.id=7"}}, {Fields: []string{"$.customer.id=7"}}},
 		"array index":    {{Fields: []string{"items[0].id=7"}}, {Fields: []string{"items[].id=7"}}, {Fields: []string{"$[*].id=7"}}},
-		"only operator":  {{Fields: []string{"id==7"}}, {Fields: []string{"id!=7"}}, {Fields: []string{"id>=7"}}, {Fields: []string{"id = 7"}}},
+		"only operator":  {{Fields: []string{"id==7"}}, {Fields: []string{"id!=7"}}, {Fields: []string{"id<>7"}}, {Fields: []string{"id = 7"}}, {Fields: []string{"id >= 7"}}},
+		"needs a number": {{Fields: []string{"id>"}}, {Fields: []string{"id>=abc"}}, {Fields: []string{"id<1,000"}}, {Fields: []string{"at<01/02/2026"}}, {Fields: []string{"at<2026-02-30"}}},
 	} {
 		for i, spec := range specs {
 			if _, err := New(spec, nil); err == nil || !strings.Contains(err.Error(), want) {
@@ -100,7 +101,7 @@ func payment(i int, note string) []byte {
 }
 
 func TestMatchDoesNotAllocate(t *testing.T) {
-	f := mustNew(t, Spec{Key: new("k"), Headers: []string{"a=b"}, Text: "Müller", Fields: []string{"amount=12.5"}})
+	f := mustNew(t, Spec{Key: new("k"), Headers: []string{"a=b"}, Text: "Müller", Fields: []string{"amount=12.5", "amount>12"}})
 	ctx, key, value, headers := t.Context(), []byte("k"), payment(7, `M\u00fcller`), headersOf("a", "b")
 	// Under the race detector the pools drop some items, so single runs do allocate.
 	fewest := 1.0

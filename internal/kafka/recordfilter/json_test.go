@@ -68,8 +68,8 @@ func TestNumbersCompareExactly(t *testing.T) {
 		for i, a := range texts {
 			values[i].SetString(a)
 			for j, b := range texts[:i+1] {
-				if got, want := sameNumber([]byte(a), b), values[i].Cmp(&values[j]) == 0; got != want {
-					t.Fatalf("sameNumber(%s, %s) = %v", a, b, got)
+				if got, want := newOperand(a).number.compare(newOperand(b).number), values[i].Cmp(&values[j]); got != want {
+					t.Fatalf("the order of %s and %s is %d, want %d", a, b, got, want)
 				}
 			}
 		}
@@ -103,9 +103,10 @@ func TestTextIsFoundThroughEscapes(t *testing.T) {
 func FuzzMatch(f *testing.F) {
 	for _, seed := range []string{`{"a":[1,"\u00e9",{"a":null}]}`, `{"a":"\`, `"\ud83d\u`, `{"a"`, `{"a":}`, `[}`, `{"`, `{,:`, `\`} {
 		f.Add("a=é", []byte(seed))
+		f.Add("a>=1", []byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, condition string, value []byte) {
-		for _, spec := range []Spec{{Text: condition}, {Fields: []string{condition}}} {
+		for _, spec := range []Spec{{Text: condition}, {Text: condition, IgnoreCase: true}, {Fields: []string{condition}}} {
 			filter, err := New(spec, nil)
 			if err != nil {
 				continue

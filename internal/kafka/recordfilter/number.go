@@ -1,44 +1,46 @@
 package recordfilter
 
-// sameNumber reports whether a and b are JSON numbers of the same value. It compares their digits,
-// because a float64 cannot tell 64-bit IDs apart.
-func sameNumber(a []byte, b string) bool {
-	x, ok := parseNumber(a)
-	if !ok {
-		return false
-	}
-	y, ok := parseNumber(b)
-	if !ok || x.negative != y.negative || x.exponent != y.exponent {
-		return false
-	}
-	i, j := x.from, y.from
-	for ; i < x.to && j < y.to; i, j = i+1, j+1 {
-		if a[i] == '.' {
-			i++
-		}
-		if b[j] == '.' {
-			j++
-		}
-		if a[i] != b[j] {
-			return false
-		}
-	}
-	return i == x.to && j == y.to
-}
+import "cmp"
 
 // number is a decimal number in scientific notation. Zero, with either sign, is the zero value.
 type number struct {
-	negative bool
-	// text[from:to] runs from the first to the last digit that is not 0, and may include the point.
-	from, to int
+	sign int // -1, 0 or 1
+	// digits run from the first to the last that is not 0, and may include the point.
+	digits   []byte
 	exponent int64 // of the first digit
+}
+
+// compare returns the order of two numbers. It compares their digits, because a float64 can tell
+// neither 64-bit IDs nor all amounts apart. It reads no further than the shorter number.
+func (n number) compare(other number) int {
+	if n.sign != other.sign {
+		return cmp.Compare(n.sign, other.sign)
+	}
+	if n.exponent != other.exponent {
+		return n.sign * cmp.Compare(n.exponent, other.exponent)
+	}
+
+	a, b := n.digits, other.digits
+	for ; len(a) > 0 && len(b) > 0; a, b = a[1:], b[1:] {
+		if a[0] == '.' {
+			a = a[1:]
+		}
+		if b[0] == '.' {
+			b = b[1:]
+		}
+		if a[0] != b[0] {
+			return n.sign * cmp.Compare(a[0], b[0])
+		}
+	}
+	return n.sign * cmp.Compare(len(a), len(b))
 }
 
 // exponentDigitsMax keeps an exponent from overflowing.
 const exponentDigitsMax = 18
 
-// parseNumber parses a number in JSON's grammar, so the code 007 is not a number.
-func parseNumber[T string | []byte](text T) (n number, ok bool) {
+// parseNumber parses a number in JSON's grammar, so the code 007 is not a number. The result
+// refers to text.
+func parseNumber(text []byte) (n number, ok bool) {
 	at := 0
 	skip := func(c byte) bool {
 		if at == len(text) || text[at] != c {
@@ -53,14 +55,18 @@ func parseNumber[T string | []byte](text T) (n number, ok bool) {
 		}
 		return count
 	}
-	n.negative = skip('-')
-	n.from = at
+
+	n.sign = 1
+	if skip('-') {
+		n.sign = -1
+	}
+	from := at
 	whole := digits()
 	point := at
-	if whole == 0 || whole > 1 && text[n.from] == '0' || skip('.') && digits() == 0 {
-		return n, false
+	if whole == 0 || whole > 1 && text[from] == '0' || skip('.') && digits() == 0 {
+		return number{}, false
 	}
-	n.to = at
+	to := at
 	if skip('e') || skip('E') {
 		sign := int64(1)
 		if !skip('+') && skip('-') {
@@ -68,23 +74,25 @@ func parseNumber[T string | []byte](text T) (n number, ok bool) {
 		}
 		count := digits()
 		if count == 0 || count > exponentDigitsMax {
-			return n, false
+			return number{}, false
 		}
 		for i := at - count; i < at; i++ {
 			n.exponent = 10*n.exponent + sign*int64(text[i]-'0')
 		}
 	}
-	for n.from < n.to && text[n.from] <= '0' { // 0 or the point
-		n.from++
+
+	for from < to && text[from] <= '0' { // 0 or the point
+		from++
 	}
-	for n.from < n.to && text[n.to-1] <= '0' {
-		n.to--
+	for from < to && text[to-1] <= '0' {
+		to--
 	}
-	if n.from == n.to {
+	if from == to {
 		return number{}, at == len(text)
 	}
-	n.exponent += int64(point - n.from)
-	if n.from < point {
+	n.digits = text[from:to]
+	n.exponent += int64(point - from)
+	if from < point {
 		n.exponent--
 	}
 	return n, at == len(text)

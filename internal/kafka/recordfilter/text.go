@@ -16,36 +16,77 @@ type needle struct {
 	escape []byte
 }
 
-func newNeedle(text string) needle {
+func newNeedle(text string, ignoreCase bool) needle {
 	n := needle{text: []byte(text), escape: []byte(`\u00`)}
-	if strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' || strings.ContainsRune(`"\/`, r) }) {
+	if ignoreCase {
+		n.text = fold(n.text)
+	}
+	if ignoreCase || strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' || strings.ContainsRune(`"\/`, r) }) {
 		n.escape = n.escape[:1]
 	}
 	return n
 }
 
-// in reports whether data contains the text, or begins like JSON and contains it once its escapes
-// are resolved. Python, for example, writes "Müller" as "M\u00fcller".
-func (n *needle) in(data []byte, w *window) bool {
+// hasText reports whether data contains the text, or begins like JSON and contains it once its
+// escapes are resolved. Python, for example, writes "Müller" as "M\u00fcller".
+func (m *matcher) hasText(data []byte) bool {
+	n := &m.filter.text
 	if len(data) < len(n.text) {
 		return false
 	}
-	if bytes.Contains(data, n.text) {
+	if m.hasStoredText(data) {
 		return true
 	}
+
 	if !bytes.Contains(data, n.escape) {
 		return false
 	}
-	if data = trimStart(data); data[0] != '{' && data[0] != '[' && data[0] != '"' {
-		return false
+	data = trimStart(data)
+	return (data[0] == '{' || data[0] == '[' || data[0] == '"') && m.searchWindows(data, true)
+}
+
+func (m *matcher) hasStoredText(data []byte) bool {
+	if m.filter.spec.IgnoreCase {
+		return m.searchWindows(data, false)
 	}
-	for kept := 0; len(data) > 0; {
-		var plain []byte
-		plain, data = w.unescape(kept, data)
-		if bytes.Contains(plain, n.text) {
+	text := m.filter.text.text
+	for at := 0; at < len(data); at += checkpointBytes {
+		part := data[at:min(at+checkpointBytes+len(text), len(data))]
+		if !m.work.spend(len(part)) {
+			return false
+		}
+		if bytes.Contains(part, text) {
 			return true
 		}
-		kept = copy(w[:], plain[max(0, len(plain)-len(n.text)):]) // a match may begin here
+	}
+	return false
+}
+
+// searchWindows looks for the text in one part of data after another, each copied to the window.
+func (m *matcher) searchWindows(data []byte, unescape bool) bool {
+	w, text := &m.window, m.filter.text.text
+	for kept := 0; len(data) > 0; {
+		var plain, rest []byte
+		if unescape {
+			plain, rest = w.unescape(kept, data)
+		} else {
+			n := copy(w[kept:], data)
+			plain, rest = w[:kept+n], data[n:]
+		}
+		if !m.work.spend(len(data) - len(rest)) {
+			return false
+		}
+
+		if m.filter.spec.IgnoreCase {
+			plain = fold(plain)
+		}
+		if bytes.Contains(plain, text) {
+			return true
+		}
+
+		// A match may begin in this part, and its last character here may be cut.
+		kept = copy(w[:], plain[max(0, len(plain)-len(text)-utf8.UTFMax):])
+		data = rest
 	}
 	return false
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/fakeleader"
 )
 
-// A download shares the memory for a large batch with producers, and gives way to them.
+// A batch that is too large for the memory of reads shares that of producers, and gives way to them.
 func TestStalledDownloadYieldsToProducer(t *testing.T) {
 	b := make([]byte, batch.HeaderSize)
 	b = record.Append(b, 0, nil, make([]byte, record.UsualBytesMax))
@@ -26,7 +26,7 @@ func TestStalledDownloadYieldsToProducer(t *testing.T) {
 	h, _ := batch.ParseHeader(b)
 	synctest.Test(t, func(t *testing.T) {
 		shared := request.NewDecompressors(memlimit.Plan{})
-		source := scan.NewSource(1, 160<<20, shared, time.Now)
+		source := scan.NewSource(1, 16<<20, shared, time.Now)
 		caller := &scan.Caller{Dial: fakeleader.Dial(t, b)}
 
 		var copying sync.WaitGroup

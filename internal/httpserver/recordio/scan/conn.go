@@ -32,7 +32,8 @@ type conn struct {
 	caller *Caller
 	memory *memory
 	nc     net.Conn // nil until the next request
-	// beforeRead, if set, may wait between the header of a response and the reservation for its body.
+	// beforeRead is set during a sweep. It may wait between the header of a response and the
+	// reservation for its body.
 	beforeRead func() error
 }
 
@@ -91,7 +92,7 @@ func (c *conn) roundTrip(
 			return nil, f, err
 		}
 	}
-	if f, err = c.memory.reserveFrame(ctx, size, req.Key() == kmsg.Fetch.Int16()); err != nil {
+	if f, err = c.memory.reserveFrame(ctx, size, req.Key() == kmsg.Fetch.Int16(), c.beforeRead != nil); err != nil {
 		return nil, f, err
 	}
 	for at := 0; at < size; at += readBytes {

@@ -3,6 +3,7 @@ package scan
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -31,6 +32,8 @@ type memory struct {
 	shared *request.Decompressors
 	// Without reuse, a search would make as much garbage as it reads.
 	frames request.FramePool
+	// waitingReads counts the waits for these budgets, except those of sweeps.
+	waitingReads atomic.Int32
 }
 
 func (m *memory) setLimits(bytes int64) {
@@ -54,14 +57,14 @@ type frame struct {
 }
 
 // reserveFrame returns a frame of size bytes. If reuse is set, its bytes are invalid after release.
-func (m *memory) reserveFrame(ctx context.Context, size int, reuse bool) (f frame, err error) {
+func (m *memory) reserveFrame(ctx context.Context, size int, reuse, sweeping bool) (f frame, err error) {
 	budget, held := &m.smallFrames, size
 	if size > smallFrameBytesMax {
 		budget, reuse = &m.largeFrames, false
 	} else if reuse {
 		held = request.BufferSize(size)
 	}
-	if f.reserved, err = reserve(ctx, budget, int64(held)); err != nil {
+	if f.reserved, err = m.reserve(ctx, budget, int64(held), sweeping); err != nil {
 		return f, err
 	}
 	if reuse {
@@ -81,7 +84,15 @@ func (f *frame) release() {
 	*f = frame{}
 }
 
-func reserve(ctx context.Context, b *memlimit.Budget, n int64) (memlimit.Reservation, error) {
+func (m *memory) reserve(ctx context.Context, b *memlimit.Budget, n int64, sweeping bool) (memlimit.Reservation, error) {
+	if reserved, ok := b.ReserveBelow(n, b.Limit()); ok {
+		return reserved, nil
+	}
+
+	if !sweeping {
+		m.waitingReads.Add(1)
+		defer m.waitingReads.Add(-1)
+	}
 	reserved, ok := b.Reserve(n, ctx.Done(), nil)
 	if !ok {
 		return reserved, errBusy
@@ -92,6 +103,7 @@ func reserve(ctx context.Context, b *memlimit.Budget, n int64) (memlimit.Reserva
 // decompressor decompresses the batches of one fetch response. It must be released.
 type decompressor struct {
 	memory        *memory
+	sweeping      bool
 	usual         *record.Decompressor // nil unless reserved is from memory.usual
 	reserved      memlimit.Reservation
 	releaseShared func() // nil unless reserved is from memory.large
@@ -105,7 +117,7 @@ func (d *decompressor) records(ctx context.Context, b []byte, h batch.Header) (p
 	}
 	if d.usual == nil {
 		d.release()
-		if d.reserved, err = reserve(ctx, &d.memory.usual, 1); err != nil {
+		if d.reserved, err = d.memory.reserve(ctx, &d.memory.usual, 1, d.sweeping); err != nil {
 			return nil, err
 		}
 		d.usual = record.NewDecompressor(request.DecompressedBytesUsual)
@@ -114,12 +126,20 @@ func (d *decompressor) records(ctx context.Context, b []byte, h batch.Header) (p
 		return plain, err
 	}
 	d.release()
-	if d.reserved, err = reserve(ctx, &d.memory.large, 1); err != nil {
+	if d.reserved, err = d.memory.reserve(ctx, &d.memory.large, 1, d.sweeping); err != nil {
 		return nil, err
 	}
 	plain, d.releaseShared, err = d.memory.shared.DecompressLargeContext(ctx, b, h)
 	if err != nil && errors.Is(err, ctx.Err()) {
 		return nil, errBusy
+	}
+
+	// The turn also stands for the memory of the result. If a budget has room for that, producers
+	// and other reads need not wait while the records are used.
+	frames := &d.memory.largeFrames
+	if reserved, ok := frames.ReserveBelow(int64(cap(plain)), frames.Limit()); ok {
+		d.release()
+		d.reserved = reserved
 	}
 	return plain, err
 }

@@ -72,8 +72,9 @@ type Scanner struct {
 // Node is the part of a scanner that belongs to one node.
 type Node struct {
 	conn
-	scanned     int // bytes; see scanBytesMax
-	uncommitted bool
+	scanned      int // bytes; see scanBytesMax
+	uncommitted  bool
+	decompressor decompressor // of the response that is being visited
 	// wide lets the first partition fill a response, which takes the fewest fetches to read all.
 	wide bool
 	// Halted is set by a visitor that wants no further batch of any span.
@@ -91,6 +92,16 @@ func (n *Node) Sweep(beforeRead func() error) (end func()) {
 		n.wide = false
 		n.Halted = false
 	}
+}
+
+// HoldsSharedTurn reports whether the batch that is being visited is so large that it still has the
+// broker's only turn for large batches. Its visitor must then wait for nothing.
+func (n *Node) HoldsSharedTurn() bool { return n.decompressor.releaseShared != nil }
+
+// Obstructs reports whether a producer, or a read other than a sweep, may be waiting for the memory
+// of the batch that is being visited. A sweep should then give that batch up.
+func (n *Node) Obstructs() bool {
+	return n.memory.waitingReads.Load() > 0 || n.HoldsSharedTurn() && n.memory.shared.LargeWanted()
 }
 
 // HasRoom reports whether the node may visit another batch.
@@ -230,8 +241,8 @@ func (n *Node) Fetch(
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(spans) {
 		return false, cmp.Or(kerr.ErrorForCode(resp.ErrorCode), adminclient.ErrMissingResult)
 	}
-	d := decompressor{memory: n.memory}
-	defer d.release()
+	n.decompressor = decompressor{memory: n.memory, sweeping: n.wide}
+	defer n.decompressor.release()
 	for i := range resp.Topics[0].Partitions {
 		p := &resp.Topics[0].Partitions[i]
 		at := slices.IndexFunc(spans, func(sp *Span) bool { return sp.Partition == p.Partition })
@@ -249,7 +260,7 @@ func (n *Node) Fetch(
 				sp.Until = min(sp.Until, p.LastStableOffset)
 			}
 		}
-		err = n.visitBatches(ctx, &d, sp, p.RecordBatches, abortedIn(p), visit)
+		err = n.visitBatches(ctx, &n.decompressor, sp, p.RecordBatches, abortedIn(p), visit)
 		moved = moved || sp.Next > from
 		if err != nil {
 			return moved, err

@@ -78,6 +78,33 @@ func TestReadStopsWaitingForALargeTurnAtItsDeadline(t *testing.T) {
 	})
 }
 
+// A search evaluates its conditions between records and release.
+func TestLargeBatchIsUsedWithoutTheTurnOfProducersOrOtherReads(t *testing.T) {
+	b := kafkatest.Zeros(codectest.Codecs[1], record.UsualBytesMax)
+	h, _ := batch.ParseHeader(b)
+	synctest.Test(t, func(t *testing.T) {
+		shared := request.NewDecompressors(memlimit.Plan{})
+		m := &NewSource(1, 160<<20, shared, nil).memory
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+
+		search, read := decompressor{memory: m, sweeping: true}, decompressor{memory: m}
+		_, searchErr := search.records(ctx, b, h)
+		_, readErr := read.records(ctx, b, h)
+		_, release, producerErr := shared.DecompressLargeContext(ctx, b, h)
+		release()
+		if err := errors.Join(searchErr, readErr, producerErr); err != nil || m.largeFrames.Reserved() < 2*record.UsualBytesMax {
+			t.Errorf("error = %v with %d bytes reserved, want none and both batches", err, m.largeFrames.Reserved())
+		}
+
+		search.release()
+		read.release()
+		if m.largeFrames.Reserved() != 0 {
+			t.Errorf("%d bytes are still reserved", m.largeFrames.Reserved())
+		}
+	})
+}
+
 func TestPanicOfVisitorReachesItsRequestAndReleasesMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := NewSource(1, 160<<20, nil, time.Now)

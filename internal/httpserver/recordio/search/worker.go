@@ -78,6 +78,7 @@ func (s *step) scanOpen(ctx context.Context) {
 			cancel: cancel,
 			turn:   cpuTurn{queue: s.search.runner.cpus, owner: s.Owner},
 		}
+		w.checkpoint = w.checkWithinRecord
 		nodes.Go(func() { w.run(led) })
 	}
 	nodes.Wait()
@@ -90,6 +91,8 @@ type worker struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	turn   cpuTurn
+	// checkpoint is checkWithinRecord, bound once instead of for each record.
+	checkpoint func() error
 }
 
 var errShortLog = errors.New("its leader has no records up to the end of the range yet")
@@ -136,9 +139,31 @@ func (w *worker) visit(sp *scan.Span, e *scan.Entry) bool {
 	}
 	passed := w.examine(sp, e)
 	if w.turn.expired.Load() && !w.node.Halted {
-		w.node.Halted = w.step.overdue() || w.turn.take(w.ctx) != nil
+		w.node.Halted = w.step.overdue() || w.continueTurn() != nil
 	}
 	return passed
+}
+
+var errGaveWay = errors.New("the search has given way to producers or other reads")
+
+// continueTurn follows an expired turn with another, unless others need the memory of the batch.
+func (w *worker) continueTurn() error {
+	switch {
+	case w.node.Obstructs():
+		return errGaveWay
+	case w.node.HoldsSharedTurn(): // at most one search runs without a turn
+		return nil
+	}
+	return w.turn.take(w.ctx)
+}
+
+// checkWithinRecord keeps a large record from outlasting its search or its turn. The step's deadline
+// does not apply, or the search would never get past that record.
+func (w *worker) checkWithinRecord() error {
+	if w.ctx.Err() != nil || !w.turn.expired.Load() {
+		return context.Cause(w.ctx)
+	}
+	return w.continueTurn()
 }
 
 // examine reports whether the search is done with a record.
@@ -155,7 +180,14 @@ func (w *worker) examine(sp *scan.Span, e *scan.Entry) bool {
 		return true
 	}
 
-	r := recordfilter.Record{Topic: s.Topic, Key: e.Key, Value: e.Value, Headers: e.Headers()}
+	r := recordfilter.Record{
+		Topic:      s.Topic,
+		Key:        e.Key,
+		Value:      e.Value,
+		Headers:    e.Headers(),
+		KeySource:  s.Metadata.Keys,
+		Checkpoint: w.checkpoint,
+	}
 	matches, err := s.Filter.Match(w.turn.waiting, r)
 	if err != nil || !matches {
 		return err == nil || w.fail(sp, e, err)
@@ -192,7 +224,10 @@ func (w *worker) fail(sp *scan.Span, e *scan.Entry, err error) bool {
 	case cause != nil || errors.Is(err, schemaregistry.ErrUnavailable):
 		sp.Err = cmp.Or(cause, err)
 		return false
-	case errors.Is(err, w.turn.waiting.Err()):
+	case errors.Is(err, errGaveWay), errors.Is(err, ErrSearchesBusy):
+		sp.Err, w.node.Halted = err, true
+		return false
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled): // the turn's wait
 		sp.Err, w.node.Halted = errSlowRegistry, true
 		return false
 	}
