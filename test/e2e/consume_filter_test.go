@@ -5,8 +5,10 @@ package e2e
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
@@ -40,6 +42,8 @@ func TestConsumeFilters(t *testing.T) {
 		{"--key= -e", "0"},
 		{"--header via=a,b -e", "1"},
 		{"--text declined -e", "23"},
+		{"--text DECLINED --ignore-case -e", "23"},
+		{"--field customer.id>7 -e", "0"},
 		{"--field customer.id=7 -c 2", "13"},
 		{"--field customer.id=7 -o e@1003", "1"},
 		{"--key k --field customer.id=7 --field state=declined -e", "3"},
@@ -55,7 +59,7 @@ func TestConsumeFilters(t *testing.T) {
 	startCLI(t, b, "consume", topic, "-G", "idle", "--text", "nowhere")
 	awaitCommit(t, b, "idle", 5)
 
-	for _, flags := range []string{"--field id", "--text=", "--schema-registry app:hunter2@host --schema-registry http://app:hunter2/@host"} {
+	for _, flags := range []string{"--field id", "--text=", "--ignore-case", "--value-message M", "--key-schema-file absent.avsc", "--schema-registry app:hunter2@host --schema-registry http://app:hunter2/@host"} {
 		if e := runCLI(t, b, nil, append([]string{"consume", topic, "-e"}, strings.Fields(flags)...)...); e.code != 2 || strings.Contains(e.stderr, "hunter2") {
 			t.Errorf("%s: %+v, want a usage error without the password", flags, e)
 		}
@@ -140,5 +144,49 @@ func TestConsumeDecodesWithASchemaRegistry(t *testing.T) {
 		if out, err := cmd.Output(); err != nil || string(out) != want+"\n" {
 			t.Errorf("with %s: printed %q, %v; want %q", variable, out, err, want)
 		}
+	}
+}
+
+func TestConsumeDecodesWithLocalFiles(t *testing.T) {
+	t.Parallel()
+	b, dir := sharedBroker(t), t.TempDir()
+	for name, text := range map[string]string{
+		"key.avsc":     `"string"`,
+		"shop.proto":   `syntax = "proto3"; import "amount.proto"; message Payment { Amount amount = 1; } message Refund {}`,
+		"amount.proto": `syntax = "proto3"; message Amount { int32 cents = 1; }`,
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	topic := topicOfLines(t, b,
+		recordjson.Line{Key: []byte("\x02a"), Payload: fakeregistry.Frame(9, []byte("\x00\x0a\x02\x08\x05"))},
+		recordjson.Line{Key: fakeregistry.Frame(8, []byte("\x02b")), Payload: []byte("\x0a\x02\x08\x07")},
+	)
+
+	args := []string{"consume", topic, "-e", "--key-schema-file", filepath.Join(dir, "key.avsc"), "--value-schema-file", filepath.Join(dir, "shop.proto")}
+	for flags, want := range map[string]result{ // stderr is a part
+		"--value-message Payment -f %k%s":                      {0, `"a"{"amount":{"cents":5}}"b"{"amount":{"cents":7}}`, ""},
+		"--value-message Payment --field amount.cents>5 -f %o": {0, "1", ""},
+		"--field amount.cents>=5 -f %o":                        {exitFailure, "0", "choose it with --value-message"},
+		"--value-message Invoice":                              {2, "", "which has Payment, Refund"},
+	} {
+		got := runCLI(t, b, nil, append(args, strings.Fields(flags)...)...)
+		if got.code != want.code || got.stdout != want.stdout || !strings.Contains(got.stderr, want.stderr) {
+			t.Errorf("%s: %#v, want %#v", flags, got, want)
+		}
+	}
+}
+
+func TestConsumeFindsTheIdempotencyKeyInAnyCase(t *testing.T) {
+	t.Parallel()
+	b := sharedBroker(t)
+	const topic = "header-in-any-case"
+	mustRun(t, b, "", "topic", "create", topic, "--idempotency-keys")
+	line := recordjson.Line{Timestamp: time.Now().UnixMilli(), Payload: []byte("paid"), Headers: []recordjson.Bytes{[]byte("Idempotency-Key"), []byte("pay-1")}}
+	mustRun(t, b, string(line.Append(nil)), "produce", topic, "--json")
+
+	if got := mustRun(t, b, "", "consume", topic, "-e", "--header", "idempotency-key=pay-1"); got != "paid\n" {
+		t.Errorf("printed %q, want the payment", got)
 	}
 }

@@ -55,22 +55,35 @@ such as 2026-01-31T15:04:00Z, or a time ago such as -15m, -12h or -1d.
 
 Filters (all must match)
   --key KEY              The whole key. '' is the empty key; a null key never matches.
-  --header NAME[=VALUE]  A header with this name, and with this value if one is given.
-  --text TEXT            A case-sensitive part of the key, the value or a header's value. It is also
-                         found where JSON has escaped it.
+  --header NAME[=VALUE]  A header with this name, and with this value if one is given. The header
+                         of the idempotency key is found in any case if its topic accepts that.
+  --text TEXT            A part of the key, the value or a header's value. It is also found where
+                         JSON has escaped it.
   --field PATH=VALUE     A field of a JSON value. customer.id=7 matches 7, 7.0 and "7", in any
                          element of an array on the way. Values that are not JSON do not match.
+  --field 'PATH>=VALUE'  Also <, <= and >. VALUE is a number, which is compared exactly, a time such
+                         as 2026-01-31T15:04:00Z, or a date, which stands for its whole day. Without
+                         a zone, both are in UTC. A record whose field is of another kind is skipped
+                         and reported.
+  --ignore-case          Applies to all names and values of the filters.
 
   The command reads every record in the range and filters it locally. -c counts the matches, but
   -o -N counts all records. With a filter and without --group, s@TIME and e@TIME apply to the
   timestamp of each record. Timestamps can be in any order, so e@TIME then reads to the end.
 
-Schema registry
+Schemas
   With --schema-registry, keys and values in Confluent's wire format (Avro, Protobuf or JSON Schema)
   are filtered and printed as JSON, also by %k and %s; %K, %S and %R are the lengths of that JSON.
   --json leaves key and payload as they are stored, and adds decoded_key and decoded_value, which
   "oncemq produce --json" ignores. ` + config.ConsumeSchemaRegistryEnv + ` sets a default URL, which
   --schema-registry '' turns off. The broker's variable has no effect on this command.
+  The schema ID may also be in the header __key_schema_id or __value_schema_id. Apicurio's headers
+  and 8-byte IDs cannot be resolved.
+
+  --value-schema-file and --key-schema-file decode with a local .avsc or .proto file instead. Imports
+  are found beside the file, or where its package's directories begin. Data may have the wire-format
+  prefix or not; if it fits both ways, it is reported until --value-prefix or --key-prefix decides.
+  Protobuf without a prefix needs --value-message or --key-message if the file has several messages.
 
   A record that cannot be decoded is printed as it is stored, or skipped if a filter cannot tell
   whether it matches. The command reports it on stderr, continues, and ends with a total and exit
@@ -144,6 +157,8 @@ const consumeExamples = `  # all existing records
   oncemq consume payments -e --json | jq -r .payload
   # the payments of customer 7 in the last 12 hours
   oncemq consume payments -o s@-12h -e --field customer.id=7
+  # large payments, in a topic with plain Protobuf
+  oncemq consume payments -e --value-schema-file shop.proto --value-message Payment --field 'amount>=400'
   # the first record with this header and this text
   oncemq consume payments -e -c 1 --header source=web --text declined
   # Avro, Protobuf or JSON Schema records, as JSON
@@ -345,6 +360,9 @@ func consume(stop context.Context, env cmdutil.Env, o options) error {
 	}
 	partitions, err := chosenPartitions(l.Topics, o.Partitions)
 	if err != nil {
+		return err
+	}
+	if err := run.selector.readKeySources(stop, c.Kafka, o.topics); err != nil {
 		return err
 	}
 	run.cluster, run.client = c, c.Kafka

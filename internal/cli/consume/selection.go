@@ -18,18 +18,21 @@ import (
 // as they are stored.
 type selection struct {
 	filter  *recordfilter.Filter    // nil: no conditions
-	decoder *schemaregistry.Decoder // nil: no registry
+	decoder *schemaregistry.Decoder // nil: no registry and no schema file
 }
 
-// selectionFlags adds the flags of the filters and the schema registry. The returned function sets
-// to after they are parsed.
+// selectionFlags adds the flags of the filters and the schemas. The returned function sets to after
+// they are parsed.
 func selectionFlags(cmd *cobra.Command, to *selection) (read func() error) {
 	var spec recordfilter.Spec
 	flags := cmd.Flags()
 	key := flags.String("key", "", "print only records with this `KEY`")
 	flags.StringArrayVar(&spec.Headers, "header", nil, "print only records with the header `NAME[=VALUE]`; may be repeated")
 	flags.StringVar(&spec.Text, "text", "", "print only records that contain `TEXT`")
-	flags.StringArrayVar(&spec.Fields, "field", nil, "print only records whose JSON value has `PATH=VALUE`; may be repeated")
+	flags.StringArrayVar(&spec.Fields, "field", nil, "print only records whose JSON value has `PATH=VALUE`, or a field that is <, <=, > or >= a number or time; may be repeated")
+	flags.BoolVar(&spec.IgnoreCase, "ignore-case", false, "ignore case in --key, --header, --text and --field")
+
+	loadKeyFile, loadValueFile := schemaFileFlags(cmd, "key"), schemaFileFlags(cmd, "value")
 	var registry cmdutil.SchemaRegistry
 	registry.AddFlags(flags)
 	return func() (err error) {
@@ -38,6 +41,15 @@ func selectionFlags(cmd *cobra.Command, to *selection) (read func() error) {
 		}
 		if flags.Changed("text") && spec.Text == "" {
 			return errors.New("--text: a text is required")
+		}
+		if spec.IgnoreCase && spec.Empty() {
+			return errors.New("--ignore-case has no effect without --key, --header, --text or --field")
+		}
+
+		keyFile, keyErr := loadKeyFile()
+		valueFile, valueErr := loadValueFile()
+		if err := errors.Join(keyErr, valueErr); err != nil {
+			return err
 		}
 		if !flags.Changed(cmdutil.SchemaRegistryFlag) {
 			registry.URL = os.Getenv(config.ConsumeSchemaRegistryEnv)
@@ -52,6 +64,8 @@ func selectionFlags(cmd *cobra.Command, to *selection) (read func() error) {
 		if err != nil {
 			return err
 		}
+		to.decoder = schemaregistry.WithFiles(to.decoder, keyFile, valueFile, guard)
+
 		if !spec.Empty() {
 			to.filter, err = recordfilter.New(spec, to.decoder)
 		}

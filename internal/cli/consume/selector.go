@@ -1,18 +1,23 @@
 package consume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/recordfilter"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 const (
@@ -32,6 +37,8 @@ type selector struct {
 	reporter *cmdutil.Reporter
 	now      func() time.Time
 	limiter  loglimit.Limiter
+	// keySources is by topic, and is read only for a header condition.
+	keySources map[string]wire.KeySource
 
 	record  *kgo.Record                               // the one being matched
 	headers func(yield func(name, value []byte) bool) // yields the headers of record
@@ -39,8 +46,9 @@ type selector struct {
 
 	skipped   int64 // records that the filter could not examine
 	undecoded int64 // records that were printed with a key or value that could not be decoded
-
-	advisedRegistry bool
+	// unfiltered counts the records that the filter could not examine for lack of a schema. They
+	// do not change the exit code, since binary data can look the same.
+	unfiltered int64
 }
 
 func newSelector(chosen selection, n *cmdutil.Reporter, now func() time.Time) *selector {
@@ -54,6 +62,43 @@ func newSelector(chosen selection, n *cmdutil.Reporter, now func() time.Time) *s
 		}
 	}
 	return s
+}
+
+// readKeySources finds the topics that accept the header of their idempotency key in any case.
+// Other brokers ignore the question.
+func (s *selector) readKeySources(ctx context.Context, client kmsg.Requestor, topics []string) error {
+	if s.filter == nil || !s.filter.HasHeaders() {
+		return nil
+	}
+
+	req := kmsg.NewPtrMetadataRequest()
+	for _, topic := range topics {
+		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &topic})
+	}
+	wire.RequestKeySources(req, false)
+	limited, cancel := context.WithTimeout(ctx, cmdutil.RequestTimeout)
+	defer cancel()
+	resp, err := adminclient.Hedged(limited, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
+		attempt := *req // the client sets the version
+		return attempt.RequestWith(ctx, client)
+	})
+	if ctx.Err() != nil {
+		return cmdutil.ErrInterrupted
+	}
+	if err != nil {
+		return fmt.Errorf("get the idempotency key settings: %w", err)
+	}
+
+	s.keySources = make(map[string]wire.KeySource)
+	for i := range resp.Topics {
+		topic := &resp.Topics[i]
+		name := *cmp.Or(topic.Topic, new(""))
+		if err := kerr.ErrorForCode(topic.ErrorCode); err != nil {
+			return fmt.Errorf("get the idempotency key settings of topic %s: %w", name, err)
+		}
+		s.keySources[name] = wire.KeySourceOf(topic)
+	}
+	return nil
 }
 
 // examined is what a selector has found out about a record.
@@ -114,12 +159,17 @@ func (s *selector) match(ctx context.Context, r *kgo.Record) (bool, error) {
 	if s.filter == nil {
 		return true, nil
 	}
-	matches, err := s.filter.Match(ctx, recordfilter.Record{Topic: r.Topic, Key: r.Key, Value: r.Value, Headers: s.headers})
+	matches, err := s.filter.Match(ctx, recordfilter.Record{
+		Topic:     r.Topic,
+		Key:       r.Key,
+		Value:     r.Value,
+		Headers:   s.headers,
+		KeySource: s.keySources[r.Topic],
+	})
 	if !errors.Is(err, recordfilter.ErrNoDecoder) {
 		return matches, err
 	}
-	if !s.advisedRegistry {
-		s.advisedRegistry = true
+	if s.unfiltered++; s.unfiltered == 1 {
 		s.reporter.Printf("warning: %s seems to be in a schema registry's wire format; pass --schema-registry to filter it as decoded", placeOf(r))
 	}
 	return false, nil
@@ -127,12 +177,16 @@ func (s *selector) match(ctx context.Context, r *kgo.Record) (bool, error) {
 
 func (s *selector) report(r *kgo.Record, outcome string, why error) {
 	if _, ok := s.limiter.AllowKey(s.now(), outcome); ok {
-		s.reporter.Printf("%s %s: %v", placeOf(r), outcome, why)
+		s.reporter.Printf("%s %s: %v", placeOf(r), outcome, withFlagAdvice(why))
 	}
 }
 
-// incomplete returns an error with the totals of the records that have failed, or nil.
+// incomplete returns an error with the totals of the records that have failed, or nil. It warns
+// of those that lacked a schema, if there were more than the one that it has named.
 func (s *selector) incomplete() (err error) {
+	if s.unfiltered > 1 {
+		s.reporter.Printf("warning: skipped %s that could not be examined without a schema and may match", cmdutil.FormatRecords(s.unfiltered))
+	}
 	if s.skipped > 0 {
 		err = fmt.Errorf("skipped %s that could not be examined and may match", cmdutil.FormatRecords(s.skipped))
 	}

@@ -2,6 +2,7 @@ package consume
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"net/http"
 	"strings"
@@ -90,6 +91,38 @@ func TestUnavailableRegistryNeverSkipsARecord(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// A long key of 100,000,000 looks like data with the schema ID 5.
+func TestRejectedSchemaDoesNotEndTheRun(t *testing.T) {
+	for _, status := range []int{http.StatusForbidden, http.StatusNotFound, http.StatusInternalServerError} {
+		synctest.Test(t, func(t *testing.T) {
+			run := newFilteredRun(t, recordfilter.Spec{})
+			run.registry.Intercept(func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == "/schemas/ids/5" {
+					w.WriteHeader(status)
+					return
+				}
+				fakeregistry.New().ServeHTTP(w, r)
+			})
+
+			commit, err := run.handle(t.Context(), binary.BigEndian.AppendUint64(nil, 100_000_000), fakeregistry.Payment{}.Avro())
+			if commit != 2 || err != nil || run.stdout.String() != "0 1 " || run.selector.undecoded != 1 {
+				t.Errorf("status %d: commits %d after printing %q, error = %v, stderr = %q", status, commit, run.stdout.String(), err, run.stderr.String())
+			}
+		})
+	}
+}
+
+func TestRecordsWithoutASchemaAreCounted(t *testing.T) {
+	run := newFilteredRun(t, recordfilter.Spec{})
+	run.selector.filter, _ = recordfilter.New(recordfilter.Spec{Fields: []string{"id=p"}}, nil)
+	avro := fakeregistry.Payment{}.Avro()
+
+	_, err := run.handle(t.Context(), avro, avro, avro)
+	if err = errors.Join(err, run.selector.incomplete()); err != nil || !strings.Contains(run.stderr.String(), "skipped 3 records") {
+		t.Errorf("error = %v, stderr = %q; want only a warning with the total", err, run.stderr.String())
 	}
 }
 
