@@ -106,7 +106,7 @@ func TestProduceBadLines(t *testing.T) {
 		{"", "short\n" + strings.Repeat("x", 1048577) + "\nshort\n", "line 2: record too large: 1048577 bytes", 1},
 		{"", strings.Repeat("x", 1048517) + "\n", "line 1: record too large: 1048517 bytes", 0},
 		{"", "short\nshort\n" + strings.Repeat("x", 3<<20) + "\n", "line 3: exceeds the maximum record size of 1048588 bytes", 2},
-		{"--json", `{"payload":"a"}` + "\nb\n", "line 2: invalid character 'b'", 1},
+		{"--json", `{"payload":"a"}` + "\nb\n", "line 2: a record must be a complete JSON object", 1},
 		{"--json", `{"payload":"a","headers":["a","` + strings.Repeat("x", 1<<20) + `"]}`, "record too large", 0},
 		{"-X max.request.size=2000", strings.Repeat("x", 1990) + "\n", "the limit is 2000 (max.request.size)", 0},
 		{"-X buffer.memory=200", "x\n" + strings.Repeat("x", 190) + "\n", "the limit is 200 (buffer.memory)", 1},

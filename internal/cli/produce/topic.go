@@ -54,7 +54,8 @@ func (p *produceRun) loadTopic(ctx context.Context, c *cmdutil.Connection) (batc
 		}
 		return ""
 	}
-	if p.keys.err = p.loadKeys(value, err); p.keys.err != nil && p.o.wantsKeys() {
+	p.keys.err = p.loadKeys(value, err)
+	if p.keys.err != nil && p.o.wantsKeys() {
 		return 0, p.keys.err
 	}
 	if err != nil && p.o.input.JSON { // a broker may let a client write to a topic but not read its settings
