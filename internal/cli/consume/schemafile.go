@@ -46,6 +46,9 @@ func schemaFileFlags(cmd *cobra.Command, part string) (load func() (*schemaregis
 		if err != nil {
 			return nil, fmt.Errorf("--%s: %w", fileFlag, withFlagAdvice(err))
 		}
+		for _, warning := range file.Warnings {
+			cmdutil.EnvOf(cmd).Reporter().Printf("warning: --%s: %s", fileFlag, warning)
+		}
 		return file, nil
 	}
 }

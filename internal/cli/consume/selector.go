@@ -169,7 +169,8 @@ func (s *selector) match(ctx context.Context, r *kgo.Record) (bool, error) {
 	if !errors.Is(err, recordfilter.ErrNoDecoder) {
 		return matches, err
 	}
-	if s.unfiltered++; s.unfiltered == 1 {
+	s.unfiltered++
+	if s.unfiltered == 1 {
 		s.reporter.Printf("warning: %s seems to be in a schema registry's wire format; pass --schema-registry to filter it as decoded", placeOf(r))
 	}
 	return false, nil

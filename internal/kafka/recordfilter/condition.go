@@ -48,7 +48,8 @@ func parseCondition(text string) (condition, error) {
 
 	c := condition{pattern: path + "=", operator: operator, operand: newOperand(value)}
 	var isMoment bool
-	if c.moment, isMoment = parseMoment([]byte(value)); !isMoment && !c.isNumber {
+	c.moment, isMoment = parseMoment([]byte(value))
+	if !isMoment && !c.isNumber {
 		return condition{}, errors.New("a comparison needs a number such as 400 or 12.50, a date such as 2026-01-31, " +
 			"or a time such as 2026-01-31T15:04:05Z")
 	}

@@ -13,6 +13,9 @@ import (
 // schemaDepthMax limits the brackets of a schema. A level of an Avro value takes up to four.
 const schemaDepthMax = 4 * depthMax
 
+// avroChildKeys are the attributes of a type or a field that contain other types or fields.
+var avroChildKeys = []string{"type", "fields", "items", "values"}
+
 // avroType is an Avro type whose names are resolved, so it may contain itself.
 type avroType struct {
 	kind, logical string
@@ -90,7 +93,7 @@ func simplifyAvro(tree any, namespace string, defined map[string]bool) (_ any, e
 				kept[key] = value
 			}
 		}
-		for _, key := range []string{"type", "fields", "items", "values"} {
+		for _, key := range avroChildKeys {
 			if value := node[key]; value != nil && err == nil {
 				kept[key], err = simplifyAvro(value, namespace, defined)
 			}

@@ -37,6 +37,9 @@ var (
 
 // File is a local schema, which decodes all keys or all values. It is immutable.
 type File struct {
+	// Warnings name the parts of the schema that are ignored.
+	Warnings []string
+
 	*schema
 	prefix  Prefix
 	message *protoType // the one that the user has chosen, or nil

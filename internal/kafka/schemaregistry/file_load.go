@@ -1,7 +1,6 @@
 package schemaregistry
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -77,14 +76,25 @@ func (l *fileLoader) read(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if l.textBytes += len(text); l.textBytes > l.limits.schemaBytes {
+	l.textBytes += len(text)
+	if l.textBytes > l.limits.schemaBytes {
 		return "", fmt.Errorf("the schema is %w", l.limits.schemaTooLarge())
 	}
 	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text)), nil
 }
 
 func (l *fileLoader) loadAvro(file *File, text string) (err error) {
-	sources := []source{{text: withoutComments(text)}}
+	text = withoutComments(text)
+	var tree any
+	if e, ok := errors.AsType[*json.SyntaxError](json.Unmarshal([]byte(text), &tree)); ok {
+		return fmt.Errorf("invalid avro schema: line %d: %w", 1+strings.Count(text[:e.Offset], "\n"), e)
+	}
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(ignoredLogicalTypes(tree)))) {
+		file.Warnings = append(file.Warnings, fmt.Sprintf("logical type %.100q is ignored where it is unknown, "+
+			"does not fit its type, or has an invalid precision or scale", name))
+	}
+
+	sources := []source{{text: text}}
 	if l.Message != "" {
 		name, _ := json.Marshal(l.Message) // a string always encodes
 		sources = append(sources, source{text: string(name)})
@@ -93,9 +103,27 @@ func (l *fileLoader) loadAvro(file *File, text string) (err error) {
 	return err
 }
 
+func ignoredLogicalTypes(tree any) (names []string) {
+	switch node := tree.(type) {
+	case []any:
+		for _, element := range node {
+			names = append(names, ignoredLogicalTypes(element)...)
+		}
+	case map[string]any:
+		if name := node["logicalType"]; name != nil && !hasValidLogicalType(node) {
+			names = append(names, fmt.Sprint(name))
+		}
+		for _, key := range avroChildKeys {
+			names = append(names, ignoredLogicalTypes(node[key])...)
+		}
+	}
+	return names
+}
+
 // withoutComments removes the comments that Avro's Java parser allows in JSON, such as a license.
+// It keeps their line ends.
 func withoutComments(text string) string {
-	var kept bytes.Buffer
+	var kept strings.Builder
 	for inString := false; text != ""; {
 		n := 1
 		switch {
@@ -105,9 +133,12 @@ func withoutComments(text string) string {
 			inString = !inString
 		case !inString && strings.HasPrefix(text, "//"):
 			_, text, _ = strings.Cut(text, "\n")
+			kept.WriteByte('\n')
 			continue
 		case !inString && strings.HasPrefix(text, "/*"):
-			_, text, _ = strings.Cut(text[2:], "*/")
+			var comment string
+			comment, text, _ = strings.Cut(text[2:], "*/")
+			kept.WriteString(" " + strings.Repeat("\n", strings.Count(comment, "\n")))
 			continue
 		}
 		kept.WriteString(text[:n])
@@ -155,7 +186,8 @@ func (l *fileLoader) loadProtobuf(file *File, text string) (err error) {
 // addProtobuf adds a file after its imports. It looks for those where its importers do, then beside
 // the file, and then in the directory at which its package begins, as in ROOT/shop/v1/payment.proto.
 func (l *fileLoader) addProtobuf(path string, from source, inherited []string) error {
-	if l.seen[filepath.Clean(path)] = true; len(l.seen) > 1+referencesMax {
+	l.seen[filepath.Clean(path)] = true
+	if len(l.seen) > 1+referencesMax {
 		return fmt.Errorf("more than %d imports", referencesMax)
 	}
 	parsed, err := (&protobufSchema{elementsMax: l.limits.protoElements}).parseFile(from)

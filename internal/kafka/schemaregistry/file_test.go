@@ -140,6 +140,15 @@ func TestFileEncodings(t *testing.T) {
 	}
 }
 
+func TestFileWarnsOfAnIgnoredLogicalType(t *testing.T) {
+	quoted := `{"type":"bytes","logicalType":"decimal","precision":"9","scale":"2"}`
+	for text, want := range map[string]int{record("R", decimal(2)): 0, record("R", quoted, `["null",`+quoted+`]`): 1} {
+		if file, err := (files{"s.avsc": text}).load(FileConfig{Path: "s.avsc"}); err != nil || len(file.Warnings) != want {
+			t.Errorf("%s: got %+v, %v; want %d warnings", text, file, err, want)
+		}
+	}
+}
+
 func TestInvalidFiles(t *testing.T) {
 	two := proto3("") + "message B {} enum E { X = 0; }"
 	for _, c := range []struct {
@@ -156,7 +165,8 @@ func TestInvalidFiles(t *testing.T) {
 		{FileConfig{Prefix: PrefixNone}, two, "several messages"},
 		{FileConfig{Message: "C"}, two, "which has M, B"},
 		{FileConfig{Message: "E"}, two, "which has M, B"},
-		{FileConfig{Path: "s.avsc"}, `{"type":`, "invalid avro schema"},
+		{FileConfig{Path: "s.avsc"}, "/*\n*/ // one\n" + `{"type":"int",}`, "invalid avro schema: line 3"},
+		{FileConfig{Path: "s.avsc"}, `{"type":`, "invalid avro schema: line 1"},
 		{FileConfig{Path: "s.avsc", Message: "Other"}, record("R"), "Other"},
 	} {
 		c.cfg.Path = cmp.Or(c.cfg.Path, "s.proto")
