@@ -37,7 +37,7 @@ var (
 
 // File is a local schema, which decodes all keys or all values. It is immutable.
 type File struct {
-	// Warnings name the parts of the schema that are ignored.
+	// Warnings name the parts of the schema that are ignored or may be misread.
 	Warnings []string
 
 	*schema

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -50,6 +51,7 @@ func LoadFile(cfg FileConfig) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
+	file.Warnings = l.warnings
 	return file, nil
 }
 
@@ -58,6 +60,7 @@ type fileLoader struct {
 	FileConfig
 	limits    *limits
 	textBytes int
+	warnings  []string
 
 	sources []source        // each after those that it imports
 	seen    map[string]bool // paths
@@ -80,6 +83,11 @@ func (l *fileLoader) read(path string) (string, error) {
 	if l.textBytes > l.limits.schemaBytes {
 		return "", fmt.Errorf("the schema is %w", l.limits.schemaTooLarge())
 	}
+
+	// Such bytes are mostly in comments, where they do no harm.
+	if !utf8.Valid(text) {
+		l.warnings = append(l.warnings, fmt.Sprintf("%q is not UTF-8, so its names and defaults may be shown wrongly", filepath.Base(path)))
+	}
 	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text)), nil
 }
 
@@ -90,7 +98,7 @@ func (l *fileLoader) loadAvro(file *File, text string) (err error) {
 		return fmt.Errorf("invalid avro schema: line %d: %w", 1+strings.Count(text[:e.Offset], "\n"), e)
 	}
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(ignoredLogicalTypes(tree)))) {
-		file.Warnings = append(file.Warnings, fmt.Sprintf("logical type %.100q is ignored where it is unknown, "+
+		l.warnings = append(l.warnings, fmt.Sprintf("logical type %.100q is ignored where it is unknown, "+
 			"does not fit its type, or has an invalid precision or scale", name))
 	}
 

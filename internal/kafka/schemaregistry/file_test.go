@@ -140,9 +140,9 @@ func TestFileEncodings(t *testing.T) {
 	}
 }
 
-func TestFileWarnsOfAnIgnoredLogicalType(t *testing.T) {
+func TestFileWarnsOfWhatItMayMisread(t *testing.T) {
 	quoted := `{"type":"bytes","logicalType":"decimal","precision":"9","scale":"2"}`
-	for text, want := range map[string]int{record("R", decimal(2)): 0, record("R", quoted, `["null",`+quoted+`]`): 1} {
+	for text, want := range map[string]int{record("R", decimal(2)): 0, "// K\xf6ln\n" + record("R"): 1, record("R", quoted, `["null",`+quoted+`]`): 1} {
 		if file, err := (files{"s.avsc": text}).load(FileConfig{Path: "s.avsc"}); err != nil || len(file.Warnings) != want {
 			t.Errorf("%s: got %+v, %v; want %d warnings", text, file, err, want)
 		}
