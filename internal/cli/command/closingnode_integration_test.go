@@ -33,6 +33,9 @@ func runClientCommands(t *testing.T, bootstrapFor func(t testing.TB, broker stri
 	withBroker(t, filepath.Join(dir, "data"), func(_ *rawclient.Client, addr string) {
 		setup := transactionTest{t, addr}
 		setup.want("topic create t --partitions 1", 0, "created")
+		setup.want("topic create conflicting --partitions 1 --config dedup.by=key --config dedup.conflict=dead-letter", 0, "created")
+		testcert.WriteFile(dir, "conflict", []byte("a:1\na:2\n"))
+		setup.want("produce conflicting -K : -f conflict", exitFailure, "conflicting lines: 2")
 		setup.want("transaction enable", 0, "enabled")
 		producer := setup.producer("open")
 		defer producer.Close()

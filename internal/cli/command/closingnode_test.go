@@ -9,8 +9,8 @@ import (
 )
 
 // clientCommandLines has a line for every command that connects to brokers. In this order, all
-// succeed on a single node with the topic t and an open transaction of the ID "open". They run in a
-// directory with the file "password".
+// succeed on a single node with the topic t, an open transaction of the ID "open", and a dead letter of
+// the topic "conflicting". They run in a directory with the file "password".
 var clientCommandLines = []string{
 	"topic create keyed --partitions 1 --config dedup.by=key",
 	"topic list",
@@ -20,6 +20,7 @@ var clientCommandLines = []string{
 	"producers t",
 	"key get keyed a",
 	"key conflicts keyed",
+	"key resend conflicting 0 --new-key b",
 
 	"transaction list",
 	"transaction describe open",
