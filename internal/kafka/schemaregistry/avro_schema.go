@@ -18,12 +18,15 @@ var avroChildKeys = []string{"type", "fields", "items", "values"}
 
 // avroType is an Avro type whose names are resolved, so it may contain itself.
 type avroType struct {
-	kind, logical string
-	size, scale   int
+	kind, logical          string
+	name                   string // the full name of a record, an enum or a fixed
+	size, precision, scale int
 	// names are a record's fields or an enum's symbols.
 	names []string
 	// children are a record's fields, a union's branches, or the elements of an array or a map.
 	children []*avroType
+	// defaults has the default of each field of a record as JSON, or "" for none.
+	defaults []string
 }
 
 func parseAvro(sources []source) (*schema, error) {
@@ -36,7 +39,12 @@ func parseAvro(sources []source) (*schema, error) {
 			return nil, errTooDeep
 		}
 		var tree any
-		if err := json.Unmarshal([]byte(s.text), &tree); err != nil {
+		if err := json.Unmarshal([]byte(s.text), new(json.RawMessage)); err != nil {
+			return nil, err
+		}
+		exact := json.NewDecoder(strings.NewReader(s.text))
+		exact.UseNumber() // a default may not fit a float64
+		if err := exact.Decode(&tree); err != nil {
 			return nil, err
 		}
 		tree, err := simplifyAvro(tree, "", defined)
@@ -57,7 +65,10 @@ func parseAvro(sources []source) (*schema, error) {
 	return &schema{format: FormatAvro, decode: root.decode, avro: root, memoryBytes: 10 * len(text)}, nil
 }
 
-// simplifyAvro keeps the attributes of a type or field that decoding needs. Registries accept
+// defaultProperty carries the text of a default past the parser, which would validate it.
+const defaultProperty = "oncemq.default"
+
+// simplifyAvro keeps the attributes of a type or field that this package needs. Registries accept
 // schemas that a strict parser rejects for the others, most often for an invalid default. A type
 // that is defined again, as by two references, becomes its name.
 func simplifyAvro(tree any, namespace string, defined map[string]bool) (_ any, err error) {
@@ -88,9 +99,15 @@ func simplifyAvro(tree any, namespace string, defined map[string]bool) (_ any, e
 			}
 		}
 		kept := make(map[string]any)
+		if value, ok := node["default"]; ok {
+			text, _ := json.Marshal(value) // it came from JSON
+			kept[defaultProperty] = string(text)
+		}
 		for _, key := range keys {
-			if value := node[key]; value != nil {
-				kept[key] = value
+			if n, ok := numberOf(node[key]); ok {
+				kept[key] = n // 2.0 is written as 2
+			} else if node[key] != nil {
+				kept[key] = node[key]
 			}
 		}
 		for _, key := range avroChildKeys {
@@ -107,7 +124,7 @@ func simplifyAvro(tree any, namespace string, defined map[string]bool) (_ any, e
 // specification says to ignore any other.
 func hasValidLogicalType(node map[string]any) bool {
 	kind, _ := node["type"].(string)
-	size, _ := node["size"].(float64)
+	size, _ := numberOf(node["size"])
 	switch logical, _ := node["logicalType"].(string); logical {
 	case "date", "time-millis":
 		return kind == "int"
@@ -128,10 +145,16 @@ func hasValidLogicalType(node map[string]any) bool {
 }
 
 func isValidDecimal(node map[string]any, precisionMax float64) bool {
-	precision, _ := node["precision"].(float64)
-	scale, isNumber := node["scale"].(float64)
+	precision, _ := numberOf(node["precision"])
+	scale, isNumber := numberOf(node["scale"])
 	whole := precision == math.Trunc(precision) && scale == math.Trunc(scale)
 	return whole && (isNumber || node["scale"] == nil) && scale >= 0 && max(scale, 1) <= precision && precision <= precisionMax
+}
+
+func numberOf(value any) (float64, bool) {
+	text, _ := value.(json.Number)
+	n, err := text.Float64()
+	return n, err == nil
 }
 
 func fullAvroName(name, namespace string) string {
@@ -151,7 +174,7 @@ func linkAvro(root *avro.SchemaNode) *avroType {
 	var uses []func()
 	var convert func(n *avro.SchemaNode, namespace string) *avroType
 	convert = func(n *avro.SchemaNode, namespace string) *avroType {
-		t := &avroType{kind: n.Type, logical: n.LogicalType, size: n.Size, scale: n.Scale}
+		t := &avroType{kind: n.Type, logical: n.LogicalType, size: n.Size, precision: n.Precision, scale: n.Scale}
 		switch n.Type {
 		case "null", "boolean", "int", "long", "float", "double", "bytes", "string":
 		case "array":
@@ -163,13 +186,16 @@ func linkAvro(root *avro.SchemaNode) *avroType {
 				t.children = append(t.children, convert(&n.Branches[i], namespace))
 			}
 		case "enum", "fixed":
-			names[fullAvroName(n.Name, n.Namespace)], t.names = t, n.Symbols
+			t.name, t.names = fullAvroName(n.Name, n.Namespace), n.Symbols
+			names[t.name] = t
 		case "record", "error":
-			name := fullAvroName(n.Name, n.Namespace)
-			names[name] = t
+			t.name = fullAvroName(n.Name, n.Namespace)
+			names[t.name] = t
 			for i := range n.Fields {
 				t.names = append(t.names, n.Fields[i].Name)
-				t.children = append(t.children, convert(&n.Fields[i].Type, avroNamespace(name)))
+				t.children = append(t.children, convert(&n.Fields[i].Type, avroNamespace(t.name)))
+				defaultText, _ := n.Fields[i].Props[defaultProperty].(string)
+				t.defaults = append(t.defaults, defaultText)
 			}
 		default:
 			uses = append(uses, func() {

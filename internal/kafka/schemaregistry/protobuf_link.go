@@ -25,6 +25,7 @@ type protoType struct {
 
 	values  map[int32]string // of an enum; the first of its aliases
 	numbers map[string]int32 // of an enum, with all aliases
+	closed  bool             // of an enum; see protoFeatures
 
 	fields   []*protoField // in the order of their declaration
 	byNumber map[protowire.Number]*protoField
@@ -40,7 +41,8 @@ type protoField struct {
 	message, enum  *protoType
 	oneof          int32 // counts from 1; 0 outside a oneof
 	list, isMap    bool
-	presence       bool // an absent field differs from its default
+	jsonName       string
+	protoFeatures
 
 	// defaultText is the declared default, or nil. defaultData is that value as on the wire.
 	defaultText *string
@@ -101,15 +103,14 @@ func link(root *protoType, file *descriptorpb.FileDescriptorProto) (messages []*
 			return nil, err
 		}
 	}
-	presence := hasPresence(file.Options, file.GetSyntax() != "proto3")
-	if messages, err = scope.declareAll(file.MessageType, file.EnumType, presence); err == nil {
+	if messages, err = scope.declareAll(file.MessageType, file.EnumType, fileFeatures(file)); err == nil {
 		resolveFields(messages)
 	}
 	return messages, err
 }
 
-// declareAll adds the types of a package or a message. presence is the default of their fields.
-func (t *protoType) declareAll(messages []*descriptorpb.DescriptorProto, enums []*descriptorpb.EnumDescriptorProto, presence bool) (declared []*protoType, _ error) {
+// declareAll adds the types of a package or a message. features are those of their file.
+func (t *protoType) declareAll(messages []*descriptorpb.DescriptorProto, enums []*descriptorpb.EnumDescriptorProto, features protoFeatures) (declared []*protoType, _ error) {
 	for _, from := range enums {
 		e, err := t.declare(from.GetName(), protoreflect.EnumKind)
 		if err != nil {
@@ -117,6 +118,7 @@ func (t *protoType) declareAll(messages []*descriptorpb.DescriptorProto, enums [
 		}
 		e.values = make(map[int32]string)
 		e.numbers = make(map[string]int32)
+		e.closed = features.with(from.Options).closed
 		for _, v := range from.Value {
 			e.numbers[v.GetName()] = v.GetNumber()
 			if e.values[v.GetNumber()] == "" {
@@ -131,13 +133,13 @@ func (t *protoType) declareAll(messages []*descriptorpb.DescriptorProto, enums [
 		}
 		m.mapEntry, m.byNumber = from.Options.GetMapEntry(), make(map[protowire.Number]*protoField)
 		for _, field := range from.Field {
-			f := newProtoField(field, presence)
+			f := newProtoField(field, features)
 			if m.byNumber[f.number] != nil {
 				return nil, fmt.Errorf("message %.100q has two fields with the number %d", m.name, f.number)
 			}
 			m.fields, m.byNumber[f.number] = append(m.fields, f), f
 		}
-		if m.messages, err = m.declareAll(from.NestedType, from.EnumType, presence); err != nil {
+		if m.messages, err = m.declareAll(from.NestedType, from.EnumType, features); err != nil {
 			return nil, err
 		}
 		declared = append(declared, m)
@@ -145,12 +147,13 @@ func (t *protoType) declareAll(messages []*descriptorpb.DescriptorProto, enums [
 	return declared, nil
 }
 
-func newProtoField(from *descriptorpb.FieldDescriptorProto, presence bool) *protoField {
+func newProtoField(from *descriptorpb.FieldDescriptorProto, features protoFeatures) *protoField {
 	f := &protoField{
 		name: from.GetName(), typeName: from.GetTypeName(), number: protowire.Number(from.GetNumber()),
-		list:        from.GetLabel() == descriptorpb.FieldDescriptorProto_LABEL_REPEATED,
-		presence:    from.OneofIndex != nil || hasPresence(from.Options, presence),
-		defaultText: declaredDefault(from),
+		list:          from.GetLabel() == descriptorpb.FieldDescriptorProto_LABEL_REPEATED,
+		protoFeatures: features.ofField(from),
+		jsonName:      jsonName(from),
+		defaultText:   declaredDefault(from),
 	}
 	if f.typeName == "" {
 		f.kind = protoreflect.Kind(from.GetType())
@@ -159,25 +162,6 @@ func newProtoField(from *descriptorpb.FieldDescriptorProto, presence bool) *prot
 		f.oneof = from.GetOneofIndex() + 1
 	}
 	return f
-}
-
-// protoOptions are the options of a file or a field. Those of a text are uninterpreted.
-type protoOptions interface {
-	GetFeatures() *descriptorpb.FeatureSet
-	GetUninterpretedOption() []*descriptorpb.UninterpretedOption
-}
-
-// hasPresence applies the option features.field_presence of an edition.
-func hasPresence(options protoOptions, inherited bool) bool {
-	if presence := options.GetFeatures().GetFieldPresence(); presence != descriptorpb.FeatureSet_FIELD_PRESENCE_UNKNOWN {
-		return presence != descriptorpb.FeatureSet_IMPLICIT
-	}
-	for _, o := range options.GetUninterpretedOption() {
-		if len(o.Name) == 2 && o.Name[0].GetNamePart() == "features" && o.Name[1].GetNamePart() == "field_presence" {
-			return o.GetIdentifierValue() != "IMPLICIT"
-		}
-	}
-	return inherited
 }
 
 func resolveFields(messages []*protoType) {
