@@ -236,10 +236,12 @@ groups:
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operate.md#compaction
 
       # The start offset is the older sample, because the two come from different nodes' scrapes.
+      # Where deleted offsets end with markers or gaps, the end of the deleted records replaces it.
       - alert: OnceMQGroupMissedRecords
         expr: >-
           sum by (job, consumergroup, topic) (
-          max by (job, topic, partition) (kafka_topic_partition_oldest_offset{job=~".*oncemq.*"} offset 2m)
+          max by (job, topic, partition) (oncemq_partition_deleted_end_offset offset 2m
+          or kafka_topic_partition_oldest_offset{job=~".*oncemq.*"} offset 2m)
           - on (job, topic, partition) group_right ()
           max by (job, consumergroup, topic, partition) (kafka_consumergroup_current_offset >= 0) > 0)
         labels: {severity: warning}

@@ -144,13 +144,23 @@ func startMonitoredCluster(t *testing.T) *monitoredCluster {
 	return c
 }
 
-// use causes the series that exist only after their first event: of a stored record, a committed
-// offset and an error.
+// use causes the series that exist only after their first event: of a stored record, a gap, a
+// committed offset and an error.
 func (c *monitoredCluster) use(t *testing.T) {
 	t.Helper()
-	if err := c.client.ProduceSync(t.Context(), kgo.KeyStringRecord("invoice-1", "10")).FirstErr(); err != nil {
+	oneBatch, err := kgo.NewClient(kgo.SeedBrokers(c.Addr(1)), kgo.DefaultProduceTopic("payments"), kgo.ManualFlushing())
+	if err != nil {
 		t.Fatal(err)
 	}
+	defer oneBatch.Close()
+	var sent kgo.FirstErrPromise
+	for range 2 {
+		oneBatch.Produce(t.Context(), kgo.KeyStringRecord("invoice-1", "10"), sent.Promise())
+	}
+	if err := errors.Join(oneBatch.Flush(t.Context()), sent.Err()); err != nil {
+		t.Fatal(err)
+	}
+
 	if err := c.client.ProduceSync(t.Context(), kgo.StringRecord("no key")).FirstErr(); !errors.Is(err, kerr.InvalidRecord) {
 		t.Fatalf("record without a key: error = %v, want INVALID_RECORD", err)
 	}

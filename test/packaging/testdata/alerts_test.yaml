@@ -118,6 +118,19 @@ tests:
         eval_time: 10m
         exp_samples: [{labels: '{alertname="OnceMQGroupMissedRecords", consumergroup="stopped"}', value: 1}]
 
+  - name: retention deletes the marker after a group's last record, and a record of another group
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq", instance="a"}', values: 1x10}
+      - {series: 'kafka_topic_partition_oldest_offset{job="oncemq", topic="t", partition="0"}', values: 6x10}
+      - {series: 'oncemq_partition_deleted_end_offset{job="oncemq", topic="t", partition="0"}', values: 5x10}
+      - {series: 'kafka_consumergroup_current_offset{job="oncemq", consumergroup="done", topic="t", partition="0"}', values: 5x10}
+      - {series: 'kafka_consumergroup_current_offset{job="oncemq", consumergroup="behind", topic="t", partition="0"}', values: 4x10}
+    promql_expr_test:
+      - expr: count by (alertname, consumergroup) (ALERTS)
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="OnceMQGroupMissedRecords", consumergroup="behind"}', value: 1}]
+
   - name: a transaction stalls across a change of coordinator, and another only briefly
     interval: 1m
     input_series:
