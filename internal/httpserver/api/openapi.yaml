@@ -228,7 +228,7 @@ paths:
         - name: decode
           in: query
           description: |
-            Add `decoded_key` and `decoded_value`. If the schema of the next record cannot be fetched,
+            Add `decoded_key` and `decoded_value`. If the registry is down when a record needs it,
             the response is 503 SCHEMA_REGISTRY_UNAVAILABLE. A node without a schema registry responds
             with 409 NO_SCHEMA_REGISTRY.
           schema: {type: boolean, default: false}
@@ -497,6 +497,7 @@ paths:
         - $ref: "#/components/parameters/searchHeader"
         - $ref: "#/components/parameters/searchText"
         - $ref: "#/components/parameters/searchField"
+        - $ref: "#/components/parameters/searchIgnoreCase"
         - $ref: "#/components/parameters/partitionFilter"
         - $ref: "#/components/parameters/searchFrom"
         - $ref: "#/components/parameters/searchTo"
@@ -522,6 +523,7 @@ paths:
         - $ref: "#/components/parameters/searchHeader"
         - $ref: "#/components/parameters/searchText"
         - $ref: "#/components/parameters/searchField"
+        - $ref: "#/components/parameters/searchIgnoreCase"
         - $ref: "#/components/parameters/partitionFilter"
         - $ref: "#/components/parameters/searchFrom"
         - $ref: "#/components/parameters/searchTo"
@@ -544,7 +546,7 @@ paths:
           description: |
             Return the value as JSON, decoded with the schema registry. A value that is not in the wire
             format or does not fit its schema gets 422 NOT_DECODABLE. The response is 503
-            SCHEMA_REGISTRY_UNAVAILABLE if the schema cannot be fetched, and 409 NO_SCHEMA_REGISTRY on a
+            SCHEMA_REGISTRY_UNAVAILABLE if the registry is down, and 409 NO_SCHEMA_REGISTRY on a
             node without a schema registry.
           schema: {type: boolean, default: false}
       responses:
@@ -565,12 +567,13 @@ components:
     topic: {name: topic, in: path, required: true, schema: {type: string}}
     partitionFilter: {name: partition, in: query, description: Only this partition., schema: {type: integer, format: int32, minimum: 0}}
     searchKey: {name: key, in: query, description: The whole key., allowEmptyValue: true, schema: {type: string}}
-    searchHeader: {name: header, in: query, description: "`NAME` or `NAME=VALUE`. It may be repeated.", schema: {type: array, maxItems: 32, items: {type: string}}}
-    searchText: {name: text, in: query, description: "A case-sensitive part of the key, the value or a header's value.", schema: {type: string}}
+    searchHeader: {name: header, in: query, description: "`NAME` or `NAME=VALUE`. The header of the idempotency key is found in any case if the topic accepts that. It may be repeated.", schema: {type: array, maxItems: 32, items: {type: string}}}
+    searchText: {name: text, in: query, description: "A part of the key, the value or a header's value.", schema: {type: string}}
+    searchIgnoreCase: {name: ignore_case, in: query, description: Ignore case in the names and values of all conditions., schema: {type: boolean, default: false}}
     searchField:
       name: field
       in: query
-      description: '`PATH=VALUE` in a JSON value, such as `customer.id=7`, which matches 7 and "7", also within arrays. PATH has no leading `.` or `$.`, and no array index. It may be repeated.'
+      description: '`PATH=VALUE` in a JSON value, such as `customer.id=7`, which matches 7 and "7", also within arrays. PATH has no leading `.` or `$.`, and no array index. `<`, `<=`, `>` and `>=` compare with a number, an RFC 3339 time or a date, as in `amount>=400`. A date is a whole day, and without a zone both are in UTC. A field of another kind makes its record unexamined. It may be repeated.'
       schema: {type: array, maxItems: 32, items: {type: string}}
     searchFrom:
       name: from
@@ -1332,7 +1335,7 @@ components:
         cursor: {type: string, nullable: true, description: Null once the search has finished.}
         progress: {$ref: "#/components/schemas/SearchProgress"}
         scanned_bytes: {type: integer, format: int64, description: The uncompressed bytes that this request has read.}
-        unexamined: {type: integer, format: int64, description: "The records that this request could not decode, and that might match. On a node without a schema registry, that includes those in the wire format."}
+        unexamined: {type: integer, format: int64, description: "The records that this request could not decode or compare, and that might match. On a node without a schema registry, that includes those in the wire format."}
         warnings: {type: array, items: {type: string}, description: "What this request has left out for good, such as deleted records or an open transaction. Later responses do not repeat it."}
         delays: {type: array, items: {type: string}, description: "What this request has left for a later one, such as a partition without a leader."}
     SearchProgress:
@@ -1389,10 +1392,11 @@ components:
         value: {$ref: "#/components/schemas/Bytes"}
     Decoded:
       type: object
-      description: A key or value in Confluent's wire format. It is absent for other data, and without a schema registry.
+      description: A key or value that names a schema, in a prefix or a header. It is absent for other data, and without a schema registry.
       required: [schema_id, format, json, truncated, error]
       properties:
-        schema_id: {type: integer, format: int32}
+        schema_id: {type: integer, format: int32, description: It is also 0 if the record names its schema in another way.}
+        schema_guid: {type: string, description: "The schema's GUID, if the record has that instead of an ID."}
         format: {type: string, nullable: true, description: "`avro`, `protobuf` or `json`. Null after an error."}
         json: {type: string, nullable: true, description: "JSON as text, so that large numbers stay exact. Null after an error."}
         truncated: {type: boolean, description: "Whether `json` is cut, which happens only in a Record."}
