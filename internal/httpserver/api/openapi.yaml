@@ -6,6 +6,9 @@ info:
     Every node serves this API on its HTTP port, for the whole cluster. A request needs the same
     ACLs as the Kafka requests that it stands for.
 
+    A body may have `Content-Encoding: gzip`, and its limit then also applies after decompression.
+    Any other encoding gets 415.
+
     Unknown parameters and body fields are errors. Responses may gain fields. Null means that a
     value is unknown, unless stated otherwise. Integers have up to 64 bits, and producer IDs can
     exceed 2^53.
@@ -387,11 +390,44 @@ paths:
         headers, and a larger record is truncated.
       parameters:
         - $ref: "#/components/parameters/topic"
+        - {name: key, in: query, description: Only the dead letters with this idempotency key., schema: {type: string}}
         - {name: from, in: query, description: "The `next` of the previous page.", schema: {type: integer, format: int64, minimum: 0}}
         - {name: since, in: query, description: "The earliest `received`.", schema: {type: integer, format: int64, minimum: 0}}
         - $ref: "#/components/parameters/limit"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ConflictPage"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/topics/{topic}/conflicts/{position}:
+    get:
+      operationId: getConflict
+      summary: One dead letter, with up to 2 MiB of keys, value and headers
+      description: Needs READ on the topic.
+      parameters:
+        - $ref: "#/components/parameters/topic"
+        - $ref: "#/components/parameters/position"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Conflict"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/topics/{topic}/conflicts/{position}/resend:
+    post:
+      operationId: resendConflict
+      summary: Store a dead letter under a new idempotency key
+      description: |
+        Needs READ and WRITE on the topic. A repeat with the same new key stores the record once within
+        `dedup.window.ms`, so retry after any 5xx. The record keeps its partition, and gets the current
+        time and the old key in the header `oncemq.resent.from`. The dead letter stays.
+
+        Nothing is stored after DEAD_LETTER_NOT_FOUND (404), DEAD_LETTER_TRUNCATED (422),
+        IDEMPOTENCY_KEY_IGNORED (422), IDEMPOTENCY_KEY_CONFLICT (422: the new key belongs to another
+        payload) and ALREADY_STORED (409: the topic has this very record under the old key).
+      parameters:
+        - $ref: "#/components/parameters/topic"
+        - $ref: "#/components/parameters/position"
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ResendRequest"}}}}
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ResentRecord"}}}}
         default: {$ref: "#/components/responses/Error"}
 
   /v1/topics/{topic}/records:
@@ -431,6 +467,7 @@ paths:
             `dedup.by=key` and an equal record key. The header has up to 1024 printable ASCII
             characters, bare or as a quoted string. A comma needs the quotes.
           schema: {type: string}
+        - $ref: "#/components/parameters/keepPartitions"
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/NewRecord"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ProducedRecord"}}}}
@@ -446,6 +483,7 @@ paths:
         The body is a JSON object, or JSON Lines with one record on each line that is not blank. It
         has up to 50,000 records and 8 MiB. A malformed body stores nothing, and the error names the
         line or index. The header `Idempotency-Key` is an error: each record has its own key.
+        The output of `oncemq consume --json` and the download of a search are valid JSON Lines.
 
         A batch is not atomic. The status is 200 only if every record is stored or a duplicate.
         Otherwise the error is BATCH_INCOMPLETE, and `results` says what became of each record. With
@@ -461,6 +499,8 @@ paths:
         own content does not affect records with other idempotency keys. After NOT_STORED or
         OUTCOME_UNKNOWN, no later record of that partition is stored, unless the failed record is a
         duplicate. Records without a partition, a key and an idempotency key all go to one partition.
+      parameters:
+        - $ref: "#/components/parameters/keepPartitions"
       requestBody:
         required: true
         content:
@@ -585,6 +625,8 @@ components:
       in: query
       description: The exclusive end of the range, by default `end`. `e@TIME` is the same as `s@TIME`. With a time, the partitions are still read to their ends, because timestamps can be in any order.
       schema: {$ref: "#/components/schemas/Position"}
+    position: {name: position, in: path, required: true, description: "The `position` of a dead letter.", schema: {type: integer, format: int64, minimum: 0}}
+    keepPartitions: {name: keep_partitions, in: query, description: "Whether `partition` also counts in a record with an `offset`, which was read from a topic.", schema: {type: boolean, default: false}}
     isolationLevel:
       name: isolation_level
       in: query
@@ -739,7 +781,7 @@ components:
     NodeStats:
       type: object
       description: All but `node` is null if the node did not respond.
-      required: [node, time_ms, started_ms, stored_records, stored_bytes, fetched_records, fetched_bytes, produce_latency, duplicates, repairs]
+      required: [node, time_ms, started_ms, stored_records, stored_bytes, fetched_records, fetched_bytes, produce_latency, duplicates, conflicts, repairs]
       properties:
         node: {type: integer, format: int32}
         time_ms: {type: integer, format: int64, nullable: true, description: "When the counters were read, by the node's clock."}
@@ -777,6 +819,14 @@ components:
                   idempotency key, even with another payload.
               batches: {type: integer, format: int64, description: Batches of which no record was stored.}
               records: {type: integer, format: int64}
+        conflicts:
+          type: object
+          nullable: true
+          description: What had a known idempotency key and another payload. Null from a node of release 0.3.0.
+          required: [dropped_records, rejected_batches]
+          properties:
+            dropped_records: {type: integer, format: int64, description: "With or without a dead letter. They are among the `records` of `known_keys`."}
+            rejected_batches: {type: integer, format: int64, description: "With `dedup.conflict=reject`."}
         repairs:
           type: object
           nullable: true
@@ -1234,8 +1284,16 @@ components:
         reset: {type: array, items: {type: string}}
     KeyHolders:
       type: object
-      required: [holders]
+      required: [holders, has_conflicts]
       properties:
+        has_conflicts:
+          type: boolean
+          nullable: true
+          description: |
+            Whether the key has dead letters. It is null instead of false without
+            `dedup.conflict=dead-letter`, and if they cannot be read or may have been deleted. A conflict
+            from before the topic had that setting does not count.
+        conflicts_unknown_reason: {type: string, description: "Why `has_conflicts` is null, if it is."}
         holders:
           type: array
           description: Sorted by partition. With `dedup.scope=partition`, several can hold the same key.
@@ -1283,6 +1341,22 @@ components:
               name: {$ref: "#/components/schemas/Bytes"}
               value: {$ref: "#/components/schemas/Bytes"}
         truncated: {type: boolean, description: "Whether the keys, the value or the headers are cut."}
+        resend_key: {type: string, nullable: true, description: "Present only for a single dead letter: the default key of a resend, or null if it is truncated. Look it up to learn whether that resend was made."}
+    ResendRequest:
+      type: object
+      properties:
+        idempotency_key: {type: string, nullable: true, description: "The new key. The default is the dead letter's `resend_key`. With `dedup.by=key` it is required, and becomes the record key."}
+        topic_id: {type: string, description: "If given, the request fails with 409 unless the topic has this ID."}
+    ResentRecord:
+      type: object
+      required: [topic, partition, offset, duplicate, idempotency_key]
+      properties:
+        topic: {type: string}
+        partition: {type: integer, format: int32}
+        offset: {type: integer, format: int64, nullable: true}
+        duplicate: {type: boolean, description: "Whether the topic already had this payload under the new key."}
+        idempotency_key: {type: string, description: The new key.}
+        warnings: {$ref: "#/components/schemas/Warnings"}
     ProducerList:
       type: object
       required: [producers, total]
@@ -1403,13 +1477,17 @@ components:
         error: {type: string, nullable: true, description: "Why the data was not decoded, or null."}
     NewRecord:
       type: object
-      description: The fields take the same forms as in a line of `oncemq produce --json`.
+      description: |
+        The same as a line of `oncemq produce --json`. `payload` is another name for `value`. `topic`,
+        `offset`, `tstype`, `broker`, `decoded_key` and `decoded_value` are ignored.
       required: [value]
       properties:
         key: {nullable: true, description: It takes the same forms as `value`.}
         value: {nullable: true, description: 'A string is sent as its text, `{"base64":"..."}` as those bytes, and null as null. Other JSON is sent as written.'}
         headers: {description: "An object, an array in which names and values alternate, or an array as in Record."}
         partition: {type: integer, format: int32}
+        ts: {type: integer, format: int64, nullable: true, description: "Unix milliseconds, from which retention counts. The default is now."}
+        idempotency_key: {type: string, nullable: true, description: "Like the header `Idempotency-Key`, but any text of up to 1024 bytes. Null means none."}
     NewBatch:
       type: object
       required: [records]
@@ -1417,14 +1495,15 @@ components:
         records: {type: array, maxItems: 50000, items: {$ref: "#/components/schemas/NewBatchRecord"}}
     NewBatchRecord:
       type: object
-      description: A NewRecord with its own idempotency key.
+      description: The same as NewRecord.
       required: [value]
       properties:
         key: {nullable: true, description: As in NewRecord.}
         value: {nullable: true, description: As in NewRecord.}
         headers: {description: As in NewRecord.}
         partition: {type: integer, format: int32}
-        idempotency_key: {type: string, nullable: true, description: "Like the header `Idempotency-Key` of a single record, but any text of up to 1024 bytes. Null means none."}
+        ts: {type: integer, format: int64, nullable: true, description: As in NewRecord.}
+        idempotency_key: {type: string, nullable: true, description: As in NewRecord.}
     ProducedBatch:
       type: object
       required: [stored, duplicates, conflicts, failed, results]
@@ -1435,6 +1514,7 @@ components:
         conflicts_unknown: {type: integer, format: int32, description: "The number of duplicates with `conflict_unknown`, if there are any."}
         failed: {type: integer, format: int32}
         results: {type: array, items: {$ref: "#/components/schemas/ProducedRecord"}, description: "One for each record, in order."}
+        warnings: {$ref: "#/components/schemas/BodyWarnings"}
     IncompleteBatch:
       type: object
       description: The fields besides `error` are present if its code is BATCH_INCOMPLETE.
@@ -1447,6 +1527,8 @@ components:
         conflicts_unknown: {type: integer, format: int32}
         failed: {type: integer, format: int32}
         results: {type: array, items: {$ref: "#/components/schemas/RecordResult"}, description: "One for each record, in order."}
+        warnings: {$ref: "#/components/schemas/BodyWarnings"}
+    BodyWarnings: {type: array, items: {type: string}, description: "What is probably wrong with the body, if anything."}
     RecordResult:
       type: object
       description: Either `error`, or the fields of ProducedRecord.
@@ -1479,5 +1561,7 @@ components:
           type: boolean
           description: |
             Present and true for a duplicate that may or may not be a conflict. That can happen below
-            cluster version 3, and if responses between nodes are lost repeatedly. Send the record again
-            later to find out.
+            cluster version 3, and if responses between nodes are lost repeatedly. It also happens to a
+            caller without READ on the topic after 10 conflicts, of which it regains one a minute. Send
+            the record again later to find out.
+        warnings: {$ref: "#/components/schemas/BodyWarnings"}
