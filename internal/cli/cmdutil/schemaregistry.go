@@ -19,14 +19,18 @@ import (
 // SchemaRegistryFlag is the flag of the registry's URL, which may have a password.
 const SchemaRegistryFlag = "schema-registry"
 
+// ToDecode is the purpose of a schema registry for a reader.
+const ToDecode = "to decode Avro, Protobuf and JSON Schema records"
+
 // SchemaRegistry holds the flags that name a schema registry.
 type SchemaRegistry struct {
 	URL, PasswordFile, CAFile string
 }
 
-// AddFlags adds --schema-registry, --schema-registry-password-file and --schema-registry-ca.
-func (r *SchemaRegistry) AddFlags(flags *pflag.FlagSet) {
-	flags.StringVar(&r.URL, SchemaRegistryFlag, "", "`URL` of a schema registry, http[s]://[USER[:PASSWORD]@]HOST[:PORT], to decode Avro, Protobuf and JSON Schema records")
+// AddFlags adds --schema-registry, --schema-registry-password-file and --schema-registry-ca. purpose
+// ends the help of the first.
+func (r *SchemaRegistry) AddFlags(flags *pflag.FlagSet, purpose string) {
+	flags.StringVar(&r.URL, SchemaRegistryFlag, "", "`URL` of a schema registry, http[s]://[USER[:PASSWORD]@]HOST[:PORT], "+purpose)
 	flags.StringVar(&r.PasswordFile, "schema-registry-password-file", "", "`FILE` with the password of the user in --schema-registry, which keeps it out of the process list")
 	flags.StringVar(&r.CAFile, "schema-registry-ca", "", "`FILE` with the CAs that verify --schema-registry, in PEM (default: the system's)")
 }

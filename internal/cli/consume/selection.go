@@ -34,7 +34,7 @@ func selectionFlags(cmd *cobra.Command, to *selection) (read func() error) {
 
 	loadKeyFile, loadValueFile := schemaFileFlags(cmd, "key"), schemaFileFlags(cmd, "value")
 	var registry cmdutil.SchemaRegistry
-	registry.AddFlags(flags)
+	registry.AddFlags(flags, cmdutil.ToDecode)
 	return func() (err error) {
 		if flags.Changed("key") {
 			spec.Key = key

@@ -113,10 +113,10 @@ func (p *produceRun) newSplitter() *recordfmt.Splitter {
 		return fmt.Errorf("exceeds the maximum record size of %d bytes (%s)", limit.Bytes, limit.Name)
 	}
 
-	if p.o.input.JSON { // JSON has no CR within a string, so splitting there cuts no value
+	if p.o.input.JSON || p.o.encoding.value.encoder != nil {
 		lines.Max *= jsonGrowth
-		lines.CROnly = true
 	}
+	lines.CROnly = p.o.input.JSON // JSON has no CR within a string, so splitting there cuts no value
 	if p.o.text {
 		lines.BareCR = func() {
 			p.reportOnce("CR", "warning: line %d has a CR without LF, which does not end the line", p.line-lines.Skip+1)
@@ -190,6 +190,9 @@ func (p *produceRun) parse(line []byte) (*kgo.Record, error) {
 
 	record.Headers = append(record.Headers, p.o.headers...)
 	if p.key, err = p.idempotencyKey(record, extras.IdempotencyKey); err != nil {
+		return nil, err
+	}
+	if err := p.o.encoding.apply(record); err != nil { // after the idempotency key is taken from the JSON
 		return nil, err
 	}
 	if err := p.check(record, len(line)); err != nil {

@@ -20,8 +20,8 @@
 //  3. Memory is limited even for endless input: two input buffers, one line up to the maximum
 //     record size, the producer's buffer, the rechecker's copies, and the results that wait to be
 //     printed. Only {"records": [...]} is held as a whole.
-//  4. Keys and values pass through unchanged, apart from the decoding of text input; see
-//     options.text and package recordfmt.
+//  4. Keys and values pass through unchanged, apart from the decoding of text input and an
+//     encoding that was asked for; see options.text and package recordfmt.
 package produce
 
 import (
@@ -138,6 +138,19 @@ JSON
   about records that are already older than the topic's retention.ms. -v prints objects too: topic,
   partition, offset, and where they are true, duplicate, conflict and conflict_unknown.
 
+Avro and Protobuf
+  With --schema-registry and --value-subject, each value is JSON, and is encoded with the subject's
+  latest schema in Confluent's wire format. --key-subject does the same for keys. No schema is
+  registered, blank lines are skipped, and a null stays null.
+
+    oncemq produce payments --schema-registry URL --value-subject payments-value -f payments.jsonl
+
+  The JSON is what "oncemq consume" prints: decimals as numbers, times in RFC 3339 and bytes in base64.
+  Avro's {"TYPE": value} for unions and Protobuf's JSON names work too, and an Avro string needs no
+  quotes. A missing field gets its default. An unknown field, or a number that is not a float and would
+  have to be rounded, is an error. Another version of the schema gives other bytes, which are a conflict
+  for a known idempotency key, so repeat a run with the --value-version that it has reported.
+
 Properties
   --property NAME=VALUE takes Kafka's producer properties, also under kcat's names, with Kafka's
   rules: acks=1, acks=0 or retries=0 turn idempotence off with a warning, and are errors with
@@ -168,6 +181,7 @@ type options struct {
 	// keyRun, if not empty, gives each line the idempotency key keyRun:LINE. It excludes
 	// Input.KeyField.
 	keyRun     string
+	encoding   encoding
 	properties *producerconfig.Config
 	verbose    bool // print each record's partition and offset, as JSON if the input is JSON
 }
@@ -201,7 +215,7 @@ func Command() *cobra.Command {
 	cmd.Args = func(cmd *cobra.Command, args []string) error { return cmdutil.ExactlyOne("topic")(cmd, topicsOf(args)) }
 	partition := flags.Int32P("partition", "p", 0, "send all records to partition `N`")
 	flags.StringVarP(&file, "file", "f", "-", "read lines from `FILE` (-: stdin)")
-	readInputFlags := inputFlags(cmd, &o)
+	readInputFlags, readEncodingFlags := inputFlags(cmd, &o), o.encoding.addFlags(cmd)
 	flags.StringVarP(&codec, "compression", "z", "", "compress with `CODEC`: gzip, snappy, lz4 or zstd; same as -X compression.type=CODEC")
 	flags.StringArrayVarP(&properties, "property", "X", nil, "Kafka producer property, `NAME=VALUE`; may be repeated")
 	flags.BoolVarP(&o.verbose, "verbose", "v", false, "print TOPIC/PARTITION @ OFFSET and the outcome of each acknowledged record")
@@ -213,6 +227,10 @@ func Command() *cobra.Command {
 		if err := readInputFlags(); err != nil {
 			return err
 		}
+		if err := readEncodingFlags(); err != nil {
+			return err
+		}
+		o.input.JSONValues = o.encoding.value.subject.Name != ""
 		if o.partition, err = cmdutil.OptionalInt(cmd, "partition", *partition, 0, cmdutil.AnyPartition); err != nil {
 			return err
 		}
@@ -321,6 +339,10 @@ func produce(stop, abort context.Context, env cmdutil.Env, o options) error {
 	for _, warning := range o.properties.Warnings {
 		n.Printf("%s", warning.Text)
 	}
+	if err := o.encoding.fetch(stop, n); err != nil {
+		return err
+	}
+
 	p := &produceRun{o: o, abort: abort, reporter: n, now: env.Now, inBytes: env.InBytes}
 	p.rejections = &rejectionReporter{reporter: n, retries: o.properties.Retries > 0}
 	option, err := p.prepare(stop, env.Random)

@@ -24,6 +24,8 @@ type Input struct {
 	EmptyIsNull bool
 	// KeyField, if not empty, means that values are JSON objects; see IdempotencyKey.
 	KeyField string
+	// JSONValues means that values are JSON for another reason.
+	JSONValues bool
 }
 
 // Blank reports whether line is only white space in a format in which a record has more than that.
@@ -45,7 +47,9 @@ func (in *Input) LooksLikeCSV(r *kgo.Record) bool {
 	return in.Separator != nil && bytes.HasPrefix(r.Key, quote) && !bytes.HasSuffix(r.Key, quote)
 }
 
-func (in *Input) linesAreJSON() bool { return in.JSON || in.KeyField != "" && in.Separator == nil }
+func (in *Input) linesAreJSON() bool {
+	return in.JSON || (in.JSONValues || in.KeyField != "") && in.Separator == nil
+}
 
 // trimBOM removes the byte order mark that begins each part of concatenated files.
 func trimBOM(line []byte) []byte { return bytes.TrimPrefix(line, []byte(textfile.BOM)) }

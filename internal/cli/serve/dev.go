@@ -85,7 +85,7 @@ func DevCommand(version string) *cobra.Command {
 	flags.IntVar(&cfg.Port, "port", 9092, "`PORT` of node 1; the other nodes use the following ports. 0: free ports")
 	flags.IntVar(&cfg.HTTPPort, "http-port", 9644, "like --port, for the `PORT` of the console; 0 if only --port is given")
 	flags.StringArrayVar(&assignments, config.SetFlag, nil, "broker setting, `NAME=VALUE`, as for serve; may be repeated")
-	registry.AddFlags(flags)
+	registry.AddFlags(flags, cmdutil.ToDecode)
 	flags.StringVar(&log.level, "log-level", "error", "minimum `LEVEL` of the brokers' log on stderr: debug, info, warn or error")
 	cmdutil.CompleteSetting(cmd, config.SetFlag, settings.Brokers(), "=")
 	cmdutil.CompleteWord(cmd, "log-level", logLevels...)

@@ -178,7 +178,7 @@ func Command(process Process) *cobra.Command {
 			"(default: that of the node with this peer address, or the next free one)")
 
 	o.protection.addFlags(cmd)
-	o.registry.AddFlags(flags)
+	o.registry.AddFlags(flags, cmdutil.ToDecode)
 	flags.StringVar(&o.rack, "rack", "",
 		"`NAME` of this node's rack or zone; a partition's replicas are spread across racks")
 	flags.StringVar(&o.log.format, "log-format", "text", "`FORMAT` of the log on stderr: text or json")

@@ -468,6 +468,12 @@ paths:
             characters, bare or as a quoted string. A comma needs the quotes.
           schema: {type: string}
         - $ref: "#/components/parameters/keepPartitions"
+        - $ref: "#/components/parameters/valueSubject"
+        - $ref: "#/components/parameters/valueVersion"
+        - $ref: "#/components/parameters/valueMessage"
+        - $ref: "#/components/parameters/keySubject"
+        - $ref: "#/components/parameters/keyVersion"
+        - $ref: "#/components/parameters/keyMessage"
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/NewRecord"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/ProducedRecord"}}}}
@@ -501,6 +507,12 @@ paths:
         duplicate. Records without a partition, a key and an idempotency key all go to one partition.
       parameters:
         - $ref: "#/components/parameters/keepPartitions"
+        - $ref: "#/components/parameters/valueSubject"
+        - $ref: "#/components/parameters/valueVersion"
+        - $ref: "#/components/parameters/valueMessage"
+        - $ref: "#/components/parameters/keySubject"
+        - $ref: "#/components/parameters/keyVersion"
+        - $ref: "#/components/parameters/keyMessage"
       requestBody:
         required: true
         content:
@@ -627,6 +639,20 @@ components:
       schema: {$ref: "#/components/schemas/Position"}
     position: {name: position, in: path, required: true, description: "The `position` of a dead letter.", schema: {type: integer, format: int64, minimum: 0}}
     keepPartitions: {name: keep_partitions, in: query, description: "Whether `partition` also counts in a record with an `offset`, which was read from a topic.", schema: {type: boolean, default: false}}
+    valueSubject:
+      name: value_subject
+      in: query
+      description: |
+        Encodes each value with this subject's Avro or Protobuf schema, in Confluent's wire format. The
+        value is JSON or a string with JSON, in the form that reads show. Null stays null. If one record
+        does not fit, the status is 400 and nothing is stored. Each request asks the node's schema
+        registry, so send many records in one batch.
+      schema: {type: string}
+    valueVersion: {name: value_version, in: query, description: "The subject's version, by default the latest. Set it with idempotency keys, because a retry with a newer schema is a conflict.", schema: {type: integer, format: int32, minimum: 1}}
+    valueMessage: {name: value_message, in: query, description: "The name of the Protobuf message, by default the first.", schema: {type: string}}
+    keySubject: {name: key_subject, in: query, description: "As `value_subject`, for record keys.", schema: {type: string}}
+    keyVersion: {name: key_version, in: query, description: "As `value_version`.", schema: {type: integer, format: int32, minimum: 1}}
+    keyMessage: {name: key_message, in: query, description: "As `value_message`.", schema: {type: string}}
     isolationLevel:
       name: isolation_level
       in: query
@@ -1504,6 +1530,15 @@ components:
         partition: {type: integer, format: int32}
         ts: {type: integer, format: int64, nullable: true, description: As in NewRecord.}
         idempotency_key: {type: string, nullable: true, description: As in NewRecord.}
+    UsedSchema:
+      type: object
+      description: The schema with which the request's keys or values were encoded, if it names a subject.
+      required: [subject, version, schema_id, format]
+      properties:
+        subject: {type: string}
+        version: {type: integer, format: int32}
+        schema_id: {type: integer, format: int32}
+        format: {type: string, enum: [avro, protobuf]}
     ProducedBatch:
       type: object
       required: [stored, duplicates, conflicts, failed, results]
@@ -1514,6 +1549,8 @@ components:
         conflicts_unknown: {type: integer, format: int32, description: "The number of duplicates with `conflict_unknown`, if there are any."}
         failed: {type: integer, format: int32}
         results: {type: array, items: {$ref: "#/components/schemas/ProducedRecord"}, description: "One for each record, in order."}
+        key_schema: {$ref: "#/components/schemas/UsedSchema"}
+        value_schema: {$ref: "#/components/schemas/UsedSchema"}
         warnings: {$ref: "#/components/schemas/BodyWarnings"}
     IncompleteBatch:
       type: object
@@ -1527,6 +1564,8 @@ components:
         conflicts_unknown: {type: integer, format: int32}
         failed: {type: integer, format: int32}
         results: {type: array, items: {$ref: "#/components/schemas/RecordResult"}, description: "One for each record, in order."}
+        key_schema: {$ref: "#/components/schemas/UsedSchema"}
+        value_schema: {$ref: "#/components/schemas/UsedSchema"}
         warnings: {$ref: "#/components/schemas/BodyWarnings"}
     BodyWarnings: {type: array, items: {type: string}, description: "What is probably wrong with the body, if anything."}
     RecordResult:
@@ -1564,4 +1603,6 @@ components:
             cluster version 3, and if responses between nodes are lost repeatedly. It also happens to a
             caller without READ on the topic after 10 conflicts, of which it regains one a minute. Send
             the record again later to find out.
+        key_schema: {$ref: "#/components/schemas/UsedSchema"}
+        value_schema: {$ref: "#/components/schemas/UsedSchema"}
         warnings: {$ref: "#/components/schemas/BodyWarnings"}

@@ -20,7 +20,7 @@ import (
 const codeOutcomeUnknown = "OUTCOME_UNKNOWN"
 
 func recordRoutes() []route {
-	produceParams := []string{"keep_partitions"}
+	produceParams := append([]string{"keep_partitions"}, encodingParams...)
 	return []route{
 		{http.MethodGet, "/v1/topics/{topic}/records", []string{"partition", "from", "cursor", "limit", "wait_ms", "isolation_level"}, readRecords},
 		{http.MethodPost, "/v1/topics/{topic}/records", produceParams, produceRecord},

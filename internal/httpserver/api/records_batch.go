@@ -42,6 +42,10 @@ func produceBatch(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := d.encoding.apply(c.ctx, d.records); err != nil {
+		return nil, err
+	}
+
 	began := c.api.cfg.Now()
 	results, err := c.api.writer.Produce(c.ctx, c.produceCaller(), topic, d.records)
 	if err != nil {
@@ -50,7 +54,7 @@ func produceBatch(c *call) (any, error) {
 	c.leave()
 
 	s := summarize(results)
-	s.warnings = d.warnings
+	s.warnings, s.encoding = d.warnings, d.encoding
 	if errors.Is(c.ctx.Err(), context.DeadlineExceeded) && s.unfinished > 0 && s.unfinished < len(results) {
 		// A batch that has spent most of its time in an upload or a queue can succeed on a retry.
 		batching := c.api.cfg.Node.Batching(topic)
@@ -127,6 +131,7 @@ type summary struct {
 	tooSlow string
 	// warnings are about the body.
 	warnings []string
+	encoding encoding
 }
 
 func summarize(results []produce.Result) (s summary) {
@@ -204,6 +209,12 @@ func writeResults(w http.ResponseWriter, topic string, s summary, results []prod
 	}
 	if len(s.warnings) > 0 {
 		out = append(appendJSON(append(out, `"warnings":`...), s.warnings), ',')
+	}
+	if s.encoding.Key != nil {
+		out = append(appendJSON(append(out, `"key_schema":`...), s.encoding.Key), ',')
+	}
+	if s.encoding.Value != nil {
+		out = append(appendJSON(append(out, `"value_schema":`...), s.encoding.Value), ',')
 	}
 	out = append(s.appendCounts(out), `,"results":[`...)
 	w.Header().Set("Content-Type", jsonType)

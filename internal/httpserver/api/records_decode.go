@@ -16,6 +16,8 @@ import (
 type recordDecoder struct {
 	// keepPartitions means that a record that was read from a topic goes to the same partition.
 	keepPartitions bool
+	// encoding is for the caller to apply to the records.
+	encoding encoding
 
 	records  []produce.Record
 	headers  int
@@ -27,7 +29,11 @@ type recordDecoder struct {
 // newRecordDecoder returns a decoder with the call's parameters.
 func (c *call) newRecordDecoder() (*recordDecoder, error) {
 	keep, err := c.boolParam("keep_partitions")
-	return &recordDecoder{keepPartitions: keep}, err
+	if err != nil {
+		return nil, err
+	}
+	encoding, err := c.encoding()
+	return &recordDecoder{keepPartitions: keep, encoding: encoding}, err
 }
 
 // add appends the record in text, within the limits of a batch.

@@ -37,6 +37,9 @@ func produceRecord(c *call) (any, error) {
 	if err := c.withBody(recordBodyBytesMax, func(body []byte) error { return invalidRecords(d.add(body)) }); err != nil {
 		return nil, err
 	}
+	if err := d.encoding.apply(c.ctx, d.records); err != nil {
+		return nil, err
+	}
 	switch r := &d.records[0]; {
 	case key == "":
 	case r.IdempotencyKey != nil && string(r.IdempotencyKey) != key:
@@ -54,8 +57,9 @@ func produceRecord(c *call) (any, error) {
 	}
 	return struct {
 		*produce.Stored
+		encoding
 		Warnings []string `json:"warnings,omitempty"`
-	}{results[0].Stored(topic), d.warnings}, nil
+	}{results[0].Stored(topic), d.encoding, d.warnings}, nil
 }
 
 // idempotencyKey returns the key in the header Idempotency-Key, or "" if there is no such header.

@@ -1,4 +1,5 @@
-// Package schemaregistry decodes keys and values in Confluent's wire format into JSON.
+// Package schemaregistry decodes keys and values in Confluent's wire format into JSON, and
+// encodes JSON in that format.
 //
 // The wire format is a zero byte, a schema ID of four bytes, and a payload in Avro, Protobuf or
 // JSON. The ID may instead be a GUID, and may be in a header. Schemas are resolved as Confluent's
@@ -173,16 +174,21 @@ func (d *Decoder) Decode(ctx context.Context, data Data) (*Decoded, error) {
 	return decoded, nil
 }
 
-// convert runs decode within the limit on large payloads, and turns its panic into an error.
-func (d *Decoder) convert(f frame, format string, decode func() ([]byte, error)) (_ *Decoded, err error) {
-	if len(f.payload) > smallPayloadBytesMax {
+// limit runs a conversion within the limit on large inputs, and turns its panic into an error.
+func (d *Decoder) limit(input []byte, schemaID int32, convert func() ([]byte, error)) (output []byte, err error) {
+	if len(input) > smallPayloadBytesMax {
 		d.large <- struct{}{} // the holders wait for nothing
 		defer func() { <-d.large }()
 	}
 
-	var text []byte
-	panicked := d.guard.Run(panics.Schema, func() { text, err = decode() }, "schema", f.key.id)
-	if err := cmp.Or(panicked, err); err != nil {
+	panicked := d.guard.Run(panics.Schema, func() { output, err = convert() }, "schema", schemaID)
+	return output, cmp.Or(panicked, err)
+}
+
+// convert runs decode for the payload of f.
+func (d *Decoder) convert(f frame, format string, decode func() ([]byte, error)) (*Decoded, error) {
+	text, err := d.limit(f.payload, f.key.id, decode)
+	if err != nil {
 		return nil, err
 	}
 	id, guid := f.key.names()

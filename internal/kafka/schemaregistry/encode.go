@@ -83,7 +83,7 @@ func (e *Encoder) Encode(text []byte) ([]byte, error) {
 		return nil, nil
 	}
 
-	encoded, err := e.decoder.convert(frame{payload: text}, func() ([]byte, error) { return e.encode(text) })
+	encoded, err := e.decoder.limit(text, e.SchemaID, func() ([]byte, error) { return e.encode(text) })
 	if err != nil {
 		return nil, fmt.Errorf("cannot encode with %s schema %d: %w", e.Format, e.SchemaID, err)
 	}
