@@ -41,6 +41,9 @@ func schemaFileFlags(cmd *cobra.Command, part string) (load func() (*schemaregis
 		if cfg.Path, err = cmdutil.AbsolutePath(*path); err != nil { // imports may be in a parent directory
 			return nil, fmt.Errorf("--%s: %w", fileFlag, err)
 		}
+		if !cmdutil.Exists(cfg.Path) { // the secrets of a URL are hidden only in the text as it was given
+			return nil, fmt.Errorf("--%s: open %s: no such file or directory", fileFlag, *path)
+		}
 
 		file, err := schemaregistry.LoadFile(cfg)
 		if err != nil {

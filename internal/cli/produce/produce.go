@@ -145,11 +145,12 @@ Avro and Protobuf
 
     oncemq produce payments --schema-registry URL --value-subject payments-value -f payments.jsonl
 
-  The JSON is what "oncemq consume" prints: decimals as numbers, times in RFC 3339 and bytes in base64.
-  Avro's {"TYPE": value} for unions and Protobuf's JSON names work too, and an Avro string needs no
-  quotes. A missing field gets its default. An unknown field, or a number that is not a float and would
-  have to be rounded, is an error. Another version of the schema gives other bytes, which are a conflict
-  for a known idempotency key, so repeat a run with the --value-version that it has reported.
+  The JSON is what "oncemq consume" prints: decimals as numbers, times in RFC 3339 and bytes in
+  base64. Avro's {"TYPE": value} for unions and Protobuf's JSON names work too, and an Avro string
+  needs no quotes. If several types of a union fit a value, name one in that way. A missing field
+  gets its default. An unknown field, or a number that is not a float and would have to be rounded,
+  is an error. Another version of the schema gives other bytes, which are a conflict for a known
+  idempotency key, so repeat a run with the --value-version that it has reported.
 
 Properties
   --property NAME=VALUE takes Kafka's producer properties, also under kcat's names, with Kafka's

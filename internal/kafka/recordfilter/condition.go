@@ -102,5 +102,5 @@ func (c *condition) kind() string {
 	case c.moment.isTimeOfDay:
 		return "a time of day"
 	}
-	return "a date or a time in RFC 3339"
+	return "a time in RFC 3339, or a date that is wholly on one side of the limit"
 }

@@ -28,6 +28,7 @@ func TestWireFormatIsMatchedAsDecoded(t *testing.T) {
 		"Avro field":        {Spec{Fields: customer7}, "k", avro, true, nil, 1},
 		"Protobuf field":    {Spec{Fields: customer7}, "k", string(paid.Protobuf()), true, nil, 1},
 		"JSON Schema field": {Spec{Fields: customer7}, "k", string(paid.JSON()), true, nil, 1},
+		"field after ID 0":  {Spec{Fields: customer7}, "k", frame(0, "abc"), false, schemaregistry.ErrOtherFormat, 1},
 		"another field":     {Spec{Fields: []string{"customer.id=8"}}, "k", avro, false, nil, 1},
 		"decoded text":      {Spec{Text: `"amount":-29`}, "k", avro, true, nil, 1},
 		"escaped text":      {Spec{Text: "say \"hi\"\n"}, "k", avro, true, nil, 1},
@@ -116,6 +117,7 @@ func TestWireFormatWithoutADecoderIsNoMismatch(t *testing.T) {
 		"no condition on the key": {Spec{Fields: field}, avro, "{}", false, nil},
 		"big-endian long":         {Spec{Text: "x"}, "k", "\x00\x00\x00\x00\x01\x02\x03\x04", false, nil},
 		"other binary data":       {Spec{Text: "x"}, "k", "\x00\x41\x42\x43\x44\x45", false, nil},
+		"field after a GUID":      {Spec{Fields: field}, "k", "\x010123456789abcdef\x02", false, ErrNoDecoder},
 	} {
 		if got, err := mustNew(t, c.spec).Match(t.Context(), Record{Key: []byte(c.key), Value: []byte(c.value)}); got != c.want || !errors.Is(err, c.err) {
 			t.Errorf("%s: Match = %v, %v; want %v, %v", name, got, err, c.want, c.err)

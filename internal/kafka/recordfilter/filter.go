@@ -197,14 +197,16 @@ type part struct {
 	decoded bool  // data is the decoder's JSON
 	pending bool  // err is temporary, so data may yet be decoded
 	err     error // why data could not be examined
+	// mayHaveFields means that a field condition is undecided unless data is decoded.
+	mayHaveFields bool
 }
 
 func (f *Filter) newPart(stored schemaregistry.Data, isValue bool) part {
 	p := part{data: stored.Bytes, encoded: f.decoder.Handles(stored)}
 
-	// Eight bytes may be a number or a short payload, but only the latter has fields.
-	mayHaveFields := len(f.fields) > 0 && len(p.data) == 8 && stored.Framed()
-	if !p.encoded && (stored.LikelyFramed() && !stored.IsJSONObject() || isValue && mayHaveFields) {
+	// What resembles a prefix may be a number or other binary data, but only a payload has fields.
+	p.mayHaveFields = isValue && len(f.fields) > 0 && stored.Framed()
+	if !p.encoded && (stored.LikelyFramed() || p.mayHaveFields) && !stored.IsJSONObject() {
 		p.err = ErrNoDecoder
 	}
 	return p
@@ -213,6 +215,10 @@ func (f *Filter) newPart(stored schemaregistry.Data, isValue bool) part {
 func (p *part) decode(ctx context.Context, decoder *schemaregistry.Decoder, stored schemaregistry.Data, name string) {
 	p.encoded = false
 	decoded, err := decoder.Decode(ctx, stored)
+	if decoded == nil && err == nil && p.mayHaveFields {
+		err = schemaregistry.ErrOtherFormat
+	}
+
 	switch {
 	case decoded != nil:
 		p.data, p.decoded = decoded.JSON, true

@@ -51,8 +51,12 @@ func parseMoment(b []byte) (m moment, ok bool) {
 }
 
 // compare returns the order of m relative to a limit, and false if only one of them has a date. A
-// limit that is a date stands for its whole day, so noon is not after that date.
+// limit that is a date stands for its whole day, so noon is not after that date. It is also false
+// for a date and a limit within that day.
 func (m moment) compare(limit moment) (order int, ok bool) {
+	if sinceMidnight := limit.at.Sub(m.at); m.isDate && sinceMidnight > 0 && sinceMidnight < 24*time.Hour {
+		return 0, false
+	}
 	if limit.isDate {
 		m.at = m.at.Truncate(24 * time.Hour)
 	}

@@ -17,11 +17,17 @@ type avroReader struct {
 }
 
 func (t *avroType) decode(payload []byte, l *limits) ([]byte, error) {
-	r := avroReader{writer: newWriter(payload, l), data: payload}
-	if t.kind == "bytes" {
-		r.binary(t, payload) // Confluent's serializers omit the length if the whole schema is bytes
-		return r.result()
+	if t.kind != "bytes" {
+		return t.decodeStandard(payload, l)
 	}
+	r := avroReader{writer: newWriter(payload, l)}
+	r.binary(t, payload) // Confluent's serializers omit the length if the whole schema is bytes
+	return r.result()
+}
+
+// decodeStandard is decode for data that no serializer of a registry has written.
+func (t *avroType) decodeStandard(payload []byte, l *limits) ([]byte, error) {
+	r := avroReader{writer: newWriter(payload, l), data: payload}
 	r.value(t)
 	if len(r.data) > 0 {
 		r.fail(fmt.Errorf("%d bytes follow the value", len(r.data)))

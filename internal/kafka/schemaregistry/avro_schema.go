@@ -152,6 +152,9 @@ func isValidDecimal(node map[string]any, precisionMax float64) bool {
 }
 
 func numberOf(value any) (float64, bool) {
+	if n, ok := value.(float64); ok {
+		return n, true
+	}
 	text, _ := value.(json.Number)
 	n, err := text.Float64()
 	return n, err == nil

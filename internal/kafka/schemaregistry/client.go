@@ -38,7 +38,7 @@ type document struct {
 	// Subject has its context, if that is not the default one. ID and Version are set only in the
 	// response for a version of a subject.
 	Subject string `json:"subject"`
-	ID      int32  `json:"id"`
+	ID      *int32 `json:"id"`
 	Version int32  `json:"version"`
 
 	Schema     string      `json:"schema"`

@@ -1,6 +1,7 @@
 package schemaregistry
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -60,8 +61,6 @@ func (d *Decoder) newEncoder(ctx context.Context, subject Subject) (*Encoder, er
 	}
 
 	switch {
-	case found.id <= 0:
-		return nil, errors.New("the registry's response has no schema ID")
 	case found.format == FormatJSON: // the record would look validated, although it is not
 		return nil, errors.New("it has a JSON Schema, and only Avro and Protobuf can be encoded")
 	case found.format == FormatAvro && subject.Message != "":
@@ -94,7 +93,7 @@ func (e *Encoder) encode(text []byte) ([]byte, error) {
 	l := e.decoder.limits
 	v, err := parseValue(text, l)
 	if root := e.schema.avro; root != nil && (root.kind == "string" || root.kind == "enum") {
-		if (err != nil || v.kind != jsonString) && utf8.Valid(text) {
+		if (err != nil || v.kind != jsonString) && utf8.Valid(text) && !bytes.HasPrefix(text, []byte(`"`)) {
 			v, err = value{kind: jsonString, text: string(text)}, nil
 		}
 	}

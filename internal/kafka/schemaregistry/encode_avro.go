@@ -198,35 +198,66 @@ func (w *avroWriter) duration(v value) (b []byte, _ error) {
 	return b, nil
 }
 
-// union writes the first branch that fits. Failing that, it reads {"BRANCH": value}, which is how
-// Avro's own JSON chooses a branch.
+// union writes the one branch that fits. The value may also be {"BRANCH": value}, which is how Avro's
+// own JSON chooses a branch. A guess among several could turn a refund into a charge, so it is left
+// to numbers, which keep their value, and to defaults, for which Avro prescribes the first.
 func (w *avroWriter) union(out []byte, t *avroType, v value) ([]byte, error) {
-	w.stepsLeft -= len(t.children)
+	var fitting []string
 	var failures []error
-	for _, i := range branchOrder(t, v, w.inDefault) {
-		result, err := w.value(binary.AppendVarint(out, int64(i)), t.children[i], v)
-		if err == nil || errors.Is(err, errTooComplex) {
-			return result, err
-		}
-		if t.children[i].kind != "null" {
+	var result []byte
+	try := func(i int, v value) error {
+		branch := t.children[i]
+		encoded, err := w.value(binary.AppendVarint(nil, int64(i)), branch, v)
+		switch {
+		case errors.Is(err, errTooComplex):
+			return err
+		case err == nil:
+			fitting, result = append(fitting, branch.branchName()), encoded
+		case branch.kind != "null":
 			failures = append(failures, err)
 		}
+		return nil
 	}
 
-	if v.kind == jsonObject && len(v.items) == 1 {
-		if i := slices.IndexFunc(t.children, func(b *avroType) bool { return b.branchName() == v.items[0].name }); i >= 0 {
-			return w.value(binary.AppendVarint(out, int64(i)), t.children[i], v.items[0])
+	w.stepsLeft -= len(t.children)
+	takesFirst := v.kind == jsonNumber || w.inDefault
+	for _, i := range branchOrder(t, v, w.inDefault) {
+		if err := try(i, v); err != nil {
+			return nil, err
+		}
+		if takesFirst && len(fitting) > 0 {
+			break
+		}
+	}
+	if i := namedBranch(t, v); i >= 0 && !w.inDefault {
+		failures = nil // those of the wrapper say nothing
+		if err := try(i, v.items[0]); err != nil {
+			return nil, err
 		}
 	}
 
-	if len(failures) == 1 {
+	switch {
+	case len(fitting) == 1:
+		return append(out, result...), nil
+	case len(fitting) > 1:
+		return nil, w.errorf(`%v fits both %.100s and %.100s: choose one, as in {"%.100s": VALUE}`, v, fitting[0], fitting[1], fitting[0])
+	case len(failures) == 1:
 		return nil, failures[0]
 	}
+
 	var names []string
 	for _, branch := range t.children[:min(len(t.children), 20)] {
 		names = append(names, branch.branchName())
 	}
 	return nil, w.mismatch(v, fmt.Sprintf("one of the types %.300s", strings.Join(names, ", ")))
+}
+
+// namedBranch returns the index of the branch that v names if it is {"BRANCH": value}, or else -1.
+func namedBranch(t *avroType, v value) int {
+	if v.kind != jsonObject || len(v.items) != 1 {
+		return -1
+	}
+	return slices.IndexFunc(t.children, func(branch *avroType) bool { return branch.branchName() == v.items[0].name })
 }
 
 // branchOrder returns the indexes of a union's branches. A branch that might round v comes last.

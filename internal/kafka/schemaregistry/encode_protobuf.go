@@ -190,6 +190,7 @@ func (w *protobufWriter) entries(out []byte, f *protoField, v value) ([]byte, er
 
 	keyField, valueField := f.message.fields[0], *f.message.fields[1]
 	valueField.group = false // whatever the file's features say
+	seen := make(map[string]bool, len(v.items))
 	for _, item := range v.items {
 		key := value{kind: jsonString, text: item.name}
 		if keyField.kind == protoreflect.BoolKind && (key.text == "true" || key.text == "false") {
@@ -198,6 +199,10 @@ func (w *protobufWriter) entries(out []byte, f *protoField, v value) ([]byte, er
 
 		w.enter(item.name)
 		entry, err := w.single(nil, keyField, key, true)
+		if err == nil && seen[string(entry)] { // such as "1" and "01", of which readers would keep one
+			err = w.errorf("the map has this key twice")
+		}
+		seen[string(entry)] = true
 		if err == nil {
 			entry, err = w.single(entry, &valueField, item, true)
 		}

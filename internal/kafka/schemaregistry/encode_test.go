@@ -68,6 +68,16 @@ func TestEncodingInvertsDecoding(t *testing.T) {
 	checkEncodings(t, "", again)
 }
 
+const events = `[{"type":"record","name":"Charged","fields":[{"name":"cents","type":"long"}]},
+	{"type":"record","name":"Refunded","fields":[{"name":"cents","type":"long"}]}]`
+
+func TestNamedBranchIsEncoded(t *testing.T) {
+	_, got, err := encodeWith(t, "", events, `{"Refunded":{"cents":5}}`)
+	if err != nil || string(got[headerBytes:]) != longs(1, 5) {
+		t.Errorf("got %x and the error %v, want the second branch", got, err)
+	}
+}
+
 func TestEncodeAvro(t *testing.T) {
 	const money = `{"type":"bytes","logicalType":"decimal","precision":6,"scale":2}`
 	account := avroRecord(`{"name":"id","type":"long"},{"name":"note","type":["null","string"]}`)
@@ -75,6 +85,11 @@ func TestEncodeAvro(t *testing.T) {
 	checkEncodings(t, "", []example{
 		{"missing null", account, `{"id":9007199254740993}`, `{"id":9007199254740993,"note":null}`},
 		{"Avro's own union", account, `{"note":{"string":"x"},"id":1e2}`, `{"id":100,"note":"x"}`},
+		{"two records", events, `{"cents":5}`, `error: fits both Charged and Refunded: choose one, as in {"Charged": VALUE}`},
+		{"named record", events, `{"Refunded":{"cents":"5"}}`, `error: field "cents": got the string`},
+		{"text or bytes", `["bytes","string"]`, `"paid"`, "error: fits both"},
+		{"name or map", `["string",{"type":"map","values":"string"}]`, `{"string":"x"}`, "error: fits both"},
+		{"stray quote", `"string"`, `"abc`, "error: not JSON"},
 		{"unknown field", account, `{"ID":1}`, `error: record R has no field "ID"`},
 		{"missing field", account, `{}`, `error: field "id": it is missing`},
 		{"repeated field", account, `{"id":1,"id":2}`, `error: "id" twice`},
@@ -186,6 +201,7 @@ func TestEncodeProtobuf(t *testing.T) {
 		message M { confluent.type.Decimal a = 1; google.protobuf.Any b = 2; }`
 	checkEncodings(t, "PROTOBUF", []example{
 		{"unknown field", proto3("int32 a = 1;"), `{"b":1}`, `error: no field "b"`},
+		{"repeated key", proto3("map<int32, int32> m = 1;"), `{"m":{"1":5,"01":6}}`, "error: this key twice"},
 		{"both names", proto3("int32 a_b = 1;"), `{"a_b":1,"aB":2}`, "error: given twice"},
 		{"oneof", proto3("oneof o { int32 a = 1; int32 b = 2; }"), `{"a":1,"b":2}`, "error: only one of"},
 		{"range", proto3("M m = 1; repeated uint32 a = 2;"), `{"m":{"a":[0,-1]}}`, `error: field "m.a.1": got -1, want the type uint32`},
@@ -202,6 +218,7 @@ func TestEncoderSelectsVersionAndMessage(t *testing.T) {
 	d, registry := newDecoder(t)
 	registry.Register("avro", fakeregistry.Schema{Text: `"int"`})
 	registry.Register("avro", fakeregistry.Schema{Text: `"boolean"`})
+	registry.Import("zero", 0, fakeregistry.Schema{Text: `"long"`})
 	registry.Register("json", fakeregistry.Schema{Type: "JSON", Text: `{}`})
 	registry.Register("proto", fakeregistry.Schema{Type: "PROTOBUF", Text: `syntax = "proto3"; package p;
 		message A { map<int32, int32> m = 1; message C { int32 ac = 1; } } message B { int32 b = 1; message C { int32 bc = 1; } }`})
@@ -211,6 +228,7 @@ func TestEncoderSelectsVersionAndMessage(t *testing.T) {
 		{Name: "avro", Version: 1}:        "7",
 		{Name: "avro", Version: 3}:        `error: version 3 of subject "avro": not found`,
 		{Name: "avro", Message: "A"}:      "error: no message to choose",
+		{Name: "zero"}:                    "1",
 		{Name: "absent"}:                  "error: not found",
 		{Name: "json"}:                    "error: only Avro and Protobuf",
 		{Name: "proto"}:                   `{"m":{"1":2}}`,

@@ -97,6 +97,9 @@ func (d *Decoder) decodeFrameWithFile(file *File, f frame) (*Decoded, error) {
 		return nil, errors.New("the data has no schema ID in Confluent's format")
 	}
 	return d.convert(f, file.format, func() ([]byte, error) {
+		if file.avro != nil && f.evidence == unframed {
+			return file.avro.decodeStandard(f.payload, d.limits)
+		}
 		if file.protobuf == nil {
 			return file.decode(f.payload, d.limits)
 		}

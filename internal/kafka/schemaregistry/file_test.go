@@ -38,12 +38,13 @@ func (f files) decoder(t *testing.T, cfg FileConfig) *Decoder {
 
 func TestFileDecodesWithAndWithoutAPrefix(t *testing.T) {
 	all := files{
-		"r.avsc":     record("R", `"long"`),
-		"zeros.avsc": record("R", `"int"`, `"int"`, `"int"`, `"int"`, `"int"`, `"int"`),
-		"bytes.avsc": decimal(2),
-		"types.avsc": "[" + record("n.A", `"int"`) + "," + record("n.B", `"A"`) + "]",
-		"one.proto":  proto3("int32 a = 1;"),
-		"two.proto":  `syntax = "proto3"; package shop; message A { int32 a = 1; } message B { int32 b = 1; }`,
+		"r.avsc":      record("R", `"long"`),
+		"zeros.avsc":  record("R", `"int"`, `"int"`, `"int"`, `"int"`, `"int"`, `"int"`),
+		"bytes.avsc":  decimal(2),
+		"either.avsc": `[{"type":"fixed","name":"F","size":5},"null"]`,
+		"types.avsc":  "[" + record("n.A", `"int"`) + "," + record("n.B", `"A"`) + "]",
+		"one.proto":   proto3("int32 a = 1;"),
+		"two.proto":   `syntax = "proto3"; package shop; message A { int32 a = 1; } message B { int32 b = 1; }`,
 	}
 	seven, second := varint(1, 7), longs(1, 1)
 	for _, c := range []struct {
@@ -59,9 +60,11 @@ func TestFileDecodesWithAndWithoutAPrefix(t *testing.T) {
 		{path: "r.avsc", prefix: PrefixNone, data: framed(9, longs(7)), want: "error: bytes follow"},
 		{path: "r.avsc", prefix: PrefixConfluent, data: longs(7), want: "error: no schema ID"},
 		{path: "zeros.avsc", data: longs(0, 0, 0, 0, 1, 2), want: `{"a":0,"b":0,"c":0,"d":0,"e":1,"f":2}`},
-		{path: "bytes.avsc", data: framed(1, "\x01"), want: "error: both with and without"},
+		{path: "bytes.avsc", data: longs(3) + "\x04\x1e\xb0", want: "2700.00"},
+		{path: "bytes.avsc", data: framed(1, "\x04\x1e\xb0"), want: "2700.00"},
+		{path: "either.avsc", data: framed(1, longs(1)), want: "error: both with and without"},
 		{path: "bytes.avsc", prefix: PrefixConfluent, data: framed(1, "\x01"), want: "0.01"},
-		{path: "bytes.avsc", prefix: PrefixNone, data: framed(1, "\x01"), want: "2.57"},
+		{path: "bytes.avsc", prefix: PrefixNone, data: framed(1, "\x01"), want: "error: bytes follow"},
 		{path: "types.avsc", message: "n.B", data: longs(7), want: `{"a":{"a":7}}`},
 
 		{path: "one.proto", data: seven, want: `{"a":7}`},

@@ -90,11 +90,14 @@ func (l *loader) loadVersion(ctx context.Context, subject string, version int32)
 	if err != nil {
 		return nil, err
 	}
+	if root.ID == nil {
+		return nil, errors.New("the registry's response has no schema ID")
+	}
 	s, sources, err := l.resolve(ctx, root)
 	if err != nil {
 		return nil, err
 	}
-	return &subjectVersion{schema: s, id: root.ID, version: root.Version, sources: sources}, nil
+	return &subjectVersion{schema: s, id: *root.ID, version: root.Version, sources: sources}, nil
 }
 
 // resolve fetches the references of a schema, and parses it.
