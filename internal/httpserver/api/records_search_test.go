@@ -332,15 +332,18 @@ func TestSearchEndsWhenItsClientHangsUp(t *testing.T) {
 func TestSearchObeysTheFetchQuota(t *testing.T) {
 	t.Parallel()
 	c := newSearchAPI(t, nil)
+
+	// The quota comes first, so a node that has the topic cannot learn of it between two fetches.
+	_, err := c.admin.AlterClientQuotas(testContext(t), []kadm.AlterClientQuotaEntry{{
+		Entity: kadm.ClientQuotaEntity{{Type: "user", Name: new("slow-searcher")}}, Ops: []kadm.AlterClientQuotaOp{{Key: "consumer_byte_rate", Value: 10_000}},
+	}})
+	must(t, err)
+
 	c.recordTopic(t, "search-quota", [][]int32{{2}})
 	for range 2 {
 		c.sendBatches(t, "search-quota", []*kgo.Record{{Value: make([]byte, 600<<10)}})
 	}
 	as := c.grantTopic(t, "User:slow-searcher", "search-quota", kadm.OpRead)
-	_, err := c.admin.AlterClientQuotas(testContext(t), []kadm.AlterClientQuotaEntry{{
-		Entity: kadm.ClientQuotaEntity{{Type: "user", Name: new("slow-searcher")}}, Ops: []kadm.AlterClientQuotaOp{{Key: "consumer_byte_rate", Value: 10_000}},
-	}})
-	must(t, err)
 	c.ahead.Add(int64(time.Minute)) // leaves the request no time to wait for the quota
 	var page searchPage
 	eventually(t, func() bool {
