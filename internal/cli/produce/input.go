@@ -52,7 +52,7 @@ func (p *produceRun) checkFile(in io.Reader) error {
 }
 
 // scan calls visit with the record of each line of in, and sets p.line to each line that it has
-// finished. It stops at the first error, which names the line. Input without any record is an error.
+// finished. It stops at the first error, which names the line.
 func (p *produceRun) scan(in io.Reader, visit func(*kgo.Record) error) error {
 	p.read.Store(0)
 	p.line = p.o.skipLines
@@ -125,18 +125,17 @@ func (p *produceRun) newSplitter() *recordfmt.Splitter {
 	return lines
 }
 
-// noRecordsError describes an input with that many lines and no record to send. It returns nil for an
-// empty stdin, which is an ordinary result of the command that writes to it.
+// noRecordsError checks an input with that many lines and no record to send. It only warns, as on a
+// day without payments, unless the user has evidently expected other lines.
 func (p *produceRun) noRecordsError(lines int64) error {
 	switch {
-	case p.o.skipLines > 0 && lines <= p.o.skipLines:
+	case p.o.skipLines > 0 && (lines < p.o.skipLines || slices.Contains(p.reported, "CR")):
 		return fmt.Errorf("cannot start at line %d: the input has only %s", p.o.skipLines+1, humanize.Count(lines, "line"))
 	case p.o.skipLines > 0:
-		return fmt.Errorf("the input has no record from line %d on", p.o.skipLines+1)
-	case p.read.Load() > 0 || p.o.fromFile:
-		return errors.New("the input has no record")
+		p.reportOnce("empty", "warning: the input has no record from line %d on", p.o.skipLines+1)
+	default:
+		p.reportOnce("empty", "warning: the input has no record")
 	}
-	p.reporter.Printf("warning: the input is empty")
 	return nil
 }
 
@@ -184,9 +183,7 @@ func (p *produceRun) parse(line []byte) (*kgo.Record, error) {
 	if p.o.input.LooksLikeCSV(record) {
 		p.reportOnce("CSV", "warning: line %d has a quoted field, but -K does not parse CSV: it splits at the first separator and keeps the quotes", p.line+1)
 	}
-	if extras.IgnoredPartition && p.o.partition == cmdutil.AnyPartition {
-		p.reportOnce("partition", "warning: line %d has a partition, which counts only with --keep-partitions", p.line+1)
-	}
+	p.choosePartition(record, extras)
 
 	record.Headers = append(record.Headers, p.o.headers...)
 	if p.key, err = p.idempotencyKey(record, extras.IdempotencyKey); err != nil {
@@ -199,6 +196,26 @@ func (p *produceRun) parse(line []byte) (*kgo.Record, error) {
 		return nil, err
 	}
 	return record, nil
+}
+
+// choosePartition sets p.pinned, and with it the record's partition. A line with an idempotency key
+// goes where the HTTP API would send it, or a file that is loaded in both ways would be stored twice.
+func (p *produceRun) choosePartition(record *kgo.Record, extras recordfmt.Extras) {
+	p.pinned = p.o.partition != cmdutil.AnyPartition || p.o.input.KeepPartition
+	if p.pinned {
+		return
+	}
+
+	inHeader := p.keys.inHeaders(record.Headers)
+	switch keyed := extras.IdempotencyKey != "" || len(inHeader) > 0; {
+	case extras.Partition != nil && keyed:
+		record.Partition, p.pinned = *extras.Partition, true
+	case extras.Partition != nil:
+		p.reportOnce("partition", "warning: line %d has a partition, which counts only with --keep-partitions or an idempotency key", p.line+1)
+	case record.Key == nil && len(inHeader) > 0 && extras.IdempotencyKey == "" && !p.o.wantsKeys():
+		hash := kgo.StickyKeyPartitioner(nil).ForTopic("")
+		record.Partition, p.pinned = int32(hash.Partition(&kgo.Record{Key: inHeader}, p.partitions)), true
+	}
 }
 
 // check returns an error for a record that the topic would reject.

@@ -1,15 +1,17 @@
 package produce
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/oncemq/oncemq/oncemqtest"
 )
 
-func TestInputWithoutRecordsFails(t *testing.T) {
+func TestInputWithoutRecordsIsReported(t *testing.T) {
 	cluster := oncemqtest.Start(t)
 	cluster.CreateTopicWithConfigs("t", 1, nil)
 
@@ -19,11 +21,13 @@ func TestInputWithoutRecordsFails(t *testing.T) {
 		{strings.Repeat("a\r", 1<<20), "", "lines end in CR"},
 		{"id\ra", "--from-line 2", "CR without LF"},
 		{"id\ra\rb\n", "--from-line 2", "CR without LF"},
-		{"a\nb\n", "--from-line 3", "has only 2 lines"},
-		{"a;b", "-D ; --from-line 3", "has only 2 lines"},
-		{"id\n\n", "-K : --from-line 2", "no record from line 2 on"},
-		{"\uFEFF\r\n \r\n", "--json", "has no record"},
-		{`{"records":[]}`, "--json", "has no record"},
+		{"a\nb\n", "--from-line 4", "has only 2 lines"},
+		{"a;b", "-D ; --from-line 4", "has only 2 lines"},
+		{"a\nb\n", "--from-line 3", "warning: the input has no record from line 3 on"},
+		{"id\n\n", "-K : --from-line 2", "warning: the input has no record from line 2 on"},
+		{"\uFEFF\r\n \r\n", "--json", "warning: the input has no record"},
+		{`{"records":[]}`, "--json", "warning: the input has no record"},
+		{"", "", "warning: the input has no record"},
 		{"\x1f\x8b\x08\x00\n", "", "gzip"},
 	} {
 		file := filepath.Join(t.TempDir(), "input")
@@ -32,17 +36,34 @@ func TestInputWithoutRecordsFails(t *testing.T) {
 		}
 		for _, source := range []string{"-", file} {
 			marks, stderr, err := produceBatch(t, cluster, c.input, append(strings.Fields(c.flags), "t", "-f", source)...)
-			if err == nil || len(marks) > 0 || !strings.Contains(stderr, c.message) {
-				t.Errorf("%.20q from %s with %s: %d records, stderr %q; want an error and %q", c.input, source, c.flags, len(marks), stderr, c.message)
+			if (err == nil) != strings.HasPrefix(c.message, "warning") || len(marks) > 0 || !strings.Contains(stderr, c.message) {
+				t.Errorf("%.20q from %s with %s: %d records, error %v, stderr %q; want %q", c.input, source, c.flags, len(marks), err, stderr, c.message)
 			}
 		}
 	}
+}
 
-	if _, stderr, err := produceBatch(t, cluster, "", "t", "-f", os.DevNull); err == nil {
-		t.Errorf("an empty file succeeds with %q", stderr)
+// The HTTP API chooses these partitions too, so a file can be loaded again with either.
+func TestKeyedLinesGoToThePartitionOfTheHTTPAPI(t *testing.T) {
+	cluster := oncemqtest.Start(t)
+	cluster.CreateTopicWithConfigs("t", 8, map[string]string{"dedup.by": "header"})
+
+	var named, inField, inHeader string
+	for i := range 20 {
+		named += fmt.Sprintf(`{"value":"named","partition":3,"idempotency_key":"n%d"}`+"\n", i)
+		inField += fmt.Sprintf(`{"value":"hashed","idempotency_key":"h%d"}`+"\n", i)
+		inHeader += fmt.Sprintf(`{"value":"hashed","headers":{"idempotency-key":"h%d"},"partition":0,"offset":0}`+"\n", i)
 	}
-	if _, stderr, err := produceBatch(t, cluster, "", "t"); err != nil || !strings.Contains(stderr, "warning: the input is empty") {
-		t.Errorf("an empty stdin: error %v and stderr %q, want only a warning", err, stderr)
+	for _, input := range []string{named + inField, inHeader} {
+		if _, stderr, err := produceBatch(t, cluster, input, "t", "--json"); err != nil {
+			t.Fatal(err, stderr)
+		}
+	}
+
+	records := cluster.Records("t")
+	elsewhere := slices.ContainsFunc(records, func(r oncemqtest.Record) bool { return string(r.Value) == "named" && r.Partition != 3 })
+	if len(records) != 40 || elsewhere {
+		t.Errorf("got %d records, want 40 with the named ones in partition 3: %v", len(records), records)
 	}
 }
 

@@ -59,7 +59,7 @@ Input
   to UTF-8. Other UTF-16, UTF-32 and gzip are errors, and so are CR line ends without --json. Blank
   lines are skipped with -K and --json; otherwise an empty line is an empty value. With -D a line
   ends at that delimiter and every other byte is kept, so use -D '\n' for binary lines. With -D ''
-  the whole input is one record. Input without a record to send is an error, except an empty stdin.
+  the whole input is one record. A --from-line beyond the end of the input is an error.
 
   A file is checked first, and nothing is sent if a line is invalid or too large. From a pipe, the
   lines before an invalid one are delivered. After any failure the error says which lines are
@@ -127,7 +127,8 @@ Keys and partitions
 JSON
   With --json each line is an object with value and optional key, headers, ts and idempotency_key,
   as in the HTTP API and in the output of "oncemq consume --json" and kcat -J. Topic and offset are
-  ignored, and so is partition unless --keep-partitions is given. The whole input may also be
+  ignored. partition counts with --keep-partitions, or in a line that has an idempotency key and no
+  offset, where dedup.scope=partition needs it. The whole input may also be
   {"records": [...]}, of up to 64 MiB, in which each record counts as one line.
 
     {"key": "customer-7", "value": "40.00", "headers": {"till": "3"}, "idempotency_key": "invoice-1"}
@@ -176,7 +177,6 @@ type options struct {
 	// text reads the input as a text file: it is decoded by package textfile, CRLF ends a line, and
 	// blank lines are skipped where Input says so. Otherwise every byte is kept.
 	text      bool
-	fromFile  bool               // the input is not stdin
 	skipLines int64              // lines at the start of the input that are not sent
 	headers   []kgo.RecordHeader // appended to every record's own headers
 	// keyRun, if not empty, gives each line the idempotency key keyRun:LINE. It excludes
@@ -316,7 +316,6 @@ func produceFile(cmd *cobra.Command, file string, o options) error {
 		}
 		defer f.Close()
 		env.SetInput(f)
-		o.fromFile = true
 	}
 	// If the reader of -v's output exits, the records in flight must still be delivered. Let the
 	// write fail instead of dying of SIGPIPE.

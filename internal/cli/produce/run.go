@@ -48,6 +48,7 @@ type produceRun struct {
 
 	record kgo.Record // of the current line, whose bytes it may alias
 	key    string     // that record's idempotency key, or empty
+	pinned bool       // that record goes to its Partition
 	tally  tally
 	read   atomic.Int64   // input bytes read
 	line   int64          // number of the last line sent or skipped, starting at 1
@@ -141,7 +142,7 @@ func (p *produceRun) send(r *kgo.Record) error {
 	for _, h := range r.Headers {
 		record.Headers = append(record.Headers, producer.Header(h))
 	}
-	if p.o.partition != cmdutil.AnyPartition || p.o.input.KeepPartition {
+	if p.pinned {
 		record.Partition = &r.Partition
 	}
 

@@ -16,9 +16,11 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 )
 
@@ -140,6 +142,7 @@ func (p *produceRun) checkSeconds(line int64, r *kgo.Record) {
 type keySettings struct {
 	header, window, scope string
 	byRecordKey           bool  // dedup.by=key
+	ignoreCase            bool  // in the name of the header
 	err                   error // why no line can have a key in a header
 }
 
@@ -149,6 +152,23 @@ func (k keySettings) check(key string) error {
 		return fmt.Errorf("idempotency key has %d bytes, and dedup.scope=topic allows %d", len(key), keyrules.TopicKeyBytesMax)
 	}
 	return nil
+}
+
+// inHeaders returns the idempotency key that the topic reads from headers. It is nil in topic scope,
+// where the partition does not matter.
+func (k keySettings) inHeaders(headers []kgo.RecordHeader) []byte {
+	if k.err != nil || k.scope == settings.TopicScope {
+		return nil
+	}
+
+	all := func(yield func(string, []byte) bool) {
+		for _, h := range headers {
+			if !yield(h.Key, h.Value) {
+				return
+			}
+		}
+	}
+	return recordio.KeyInHeaders(all, wire.KeySource{By: recordio.ByHeader, Header: k.header, IgnoreCase: k.ignoreCase})
 }
 
 // wantsKeys reports whether each line gets an idempotency key.
@@ -167,9 +187,9 @@ func (p *produceRun) loadKeys(setting func(name string) string, readErr error) (
 	if p.keys.header, err = producerconfig.KeyHeader(p.o.topic, setting(producerconfig.DedupBy), setting(producerconfig.DedupHeader)); err != nil {
 		return fmt.Errorf("topic %s: %w", p.o.topic, err)
 	}
-	ignoreCase := setting(settings.KeyHeaderMatchSetting) == settings.IgnoreCase
+	p.keys.ignoreCase = setting(settings.KeyHeaderMatchSetting) == settings.IgnoreCase
 	for _, h := range p.o.headers {
-		if h.Key == p.keys.header || ignoreCase && strings.EqualFold(h.Key, p.keys.header) {
+		if h.Key == p.keys.header || p.keys.ignoreCase && strings.EqualFold(h.Key, p.keys.header) {
 			return fmt.Errorf("--header %s conflicts with the idempotency keys, which topic %s reads from that header", h.Key, p.o.topic)
 		}
 	}

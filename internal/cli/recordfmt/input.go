@@ -57,8 +57,9 @@ func trimBOM(line []byte) []byte { return bytes.TrimPrefix(line, []byte(textfile
 // Extras is what a line of JSON has besides a Kafka record.
 type Extras struct {
 	IdempotencyKey string
-	// IgnoredPartition means that the line asks for a partition, but KeepPartition is not set.
-	IgnoredPartition bool
+	// Partition is the one that the line asks for, if KeepPartition is not set and the line is not a
+	// copy of a stored record.
+	Partition *int32
 }
 
 // Parse sets the key and value of r, and for JSON its headers and timestamp. r may alias line.
@@ -117,8 +118,9 @@ func (in *Input) parseJSON(line []byte, r *kgo.Record) (Extras, error) {
 
 	extras := Extras{IdempotencyKey: string(parsed.IdempotencyKey)}
 	switch partition, _ := parsed.Partition(); {
+	case !in.KeepPartition && parsed.Copied:
 	case !in.KeepPartition:
-		extras.IgnoredPartition = partition != nil && !parsed.Copied
+		extras.Partition = partition
 	case partition == nil:
 		return Extras{}, errors.New("partition is missing or not a partition number")
 	default:
