@@ -5,16 +5,20 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"regexp"
 	"strings"
 )
+
+// compressions matches the content codings that change a body.
+var compressions = regexp.MustCompile(`\b(gzip|br|deflate|zstd|compress|snappy|lz4)\b`)
 
 // plainBody returns the body without its Content-Encoding, and its size, which is negative if it is
 // not known. The caller must limit what it reads. bytesMax limits the body as it is sent.
 func (c *call) plainBody(bytesMax int64) (body io.Reader, size int64, err error) {
-	switch encoding := strings.Join(c.r.Header.Values("Content-Encoding"), ", "); strings.ToLower(encoding) {
-	case "", "identity":
+	switch encoding := strings.ToLower(strings.Join(c.r.Header.Values("Content-Encoding"), ", ")); {
+	case !compressions.MatchString(encoding): // many clients put a charset there
 		return c.r.Body, c.r.ContentLength, nil
-	case "gzip", "x-gzip":
+	case encoding == "gzip" || encoding == "x-gzip":
 		return &gzipBody{sent: sentBody{body: c.r.Body, bytesMax: bytesMax}}, -1, nil
 	default:
 		c.w.Header().Set("Accept-Encoding", "gzip")

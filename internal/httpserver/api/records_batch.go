@@ -42,7 +42,7 @@ func produceBatch(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := d.encoding.apply(c.ctx, d.records); err != nil {
+	if err := c.finishRecords(d, topic); err != nil {
 		return nil, err
 	}
 

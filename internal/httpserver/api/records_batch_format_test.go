@@ -48,6 +48,7 @@ func TestCompressedBodies(t *testing.T) {
 			{"corrupt", "gzip", badChecksum, 400, "cannot be decompressed"},
 			{"too large", "gzip", gzipped(t, record+strings.Repeat(" ", 8<<20)), 413, "after decompression"},
 			{"other", "zstd", small, 415, "must be gzip"},
+			{"charset", "UTF-8", "{", 400, "invalid body"},
 			{"twice", "gzip, gzip", gzipped(t, small), 415, "must be gzip"},
 		} {
 			got := c.do(t, "POST", path, tc.body, "Content-Type", kind, "Content-Encoding", tc.encoding)
@@ -93,6 +94,25 @@ func TestRecordsKeepTheirTimestamps(t *testing.T) {
 	for i, want := range []int64{now - 5, 1, -1, now, 1769817600} {
 		if ts := records[i].Timestamp; ts != want && (want != now || ts < now) {
 			t.Errorf("record %d has ts %d, want %d", i, ts, want)
+		}
+	}
+}
+
+func TestRecordsThatRetentionWillDeleteAreReported(t *testing.T) {
+	t.Parallel()
+	c := shared(t)
+	old := fmt.Sprintf(`{"key":"k","value":"v","ts":%d}`, time.Now().Add(-2*time.Hour).UnixMilli())
+	for config, warns := range map[string]bool{
+		"retention.ms=3600000": true, "retention.ms=-1": false, "retention.ms=86400000": false,
+		"cleanup.policy=compact,retention.ms=3600000": false, "message.timestamp.type=LogAppendTime,retention.ms=3600000": false,
+	} {
+		topic := "expiring-" + strings.NewReplacer("=", "-", ",", "-").Replace(config)
+		c.recordTopic(t, topic, [][]int32{{1}}, strings.Split(config, ",")...)
+		for path, body := range map[string]string{"": old, "/batch": `{"records":[{"key":"k","value":"v"},` + old + "]}"} {
+			got := c.do(t, "POST", "/v1/topics/"+topic+"/records"+path, body)
+			if got.want(t, 200, nil); strings.Contains(string(got.body), "can delete 1 record whose ts") != warns {
+				t.Errorf("%s%s: response %s, want a warning: %t", config, path, got.body, warns)
+			}
 		}
 	}
 }

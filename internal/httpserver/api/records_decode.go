@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 )
@@ -16,7 +18,7 @@ import (
 type recordDecoder struct {
 	// keepPartitions means that a record that was read from a topic goes to the same partition.
 	keepPartitions bool
-	// encoding is for the caller to apply to the records.
+	// encoding is applied by finishRecords.
 	encoding encoding
 
 	records  []produce.Record
@@ -72,6 +74,27 @@ func (d *recordDecoder) add(text []byte) error {
 		IdempotencyKey: parsed.IdempotencyKey,
 	})
 	return nil
+}
+
+// finishRecords encodes the records of d, and warns of those that retention is about to delete.
+func (c *call) finishRecords(d *recordDecoder, topic string) error {
+	var timed []int64
+	for _, r := range d.records {
+		if r.Timestamp != nil && *r.Timestamp >= 0 {
+			timed = append(timed, *r.Timestamp)
+		}
+	}
+
+	if len(timed) > 0 {
+		retention := c.api.cfg.Node.TimestampRetention(topic)
+		oldest := c.api.cfg.Now().Add(-retention).UnixMilli()
+		expired := slices.DeleteFunc(timed, func(ts int64) bool { return retention < 0 || ts >= oldest })
+		if len(expired) > 0 {
+			d.warnings = append(d.warnings, fmt.Sprintf(
+				"the next retention check can delete %s whose ts is older than the topic's retention.ms", humanize.Count(int64(len(expired)), "record")))
+		}
+	}
+	return d.encoding.apply(c.ctx, d.records)
 }
 
 // invalidRecords returns the response to an error of a recordDecoder, or nil for none.
