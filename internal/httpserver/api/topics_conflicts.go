@@ -12,11 +12,13 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/resend"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/keylookup"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
+	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
@@ -55,6 +57,14 @@ func listConflicts(c *call) (any, error) {
 	return page, err
 }
 
+// wholeLetter is a dead letter with the fields that a list leaves out.
+type wholeLetter struct {
+	adminapi.Conflict
+	ResendKey    recordjson.Bytes `json:"resend_key"`
+	DecodedKey   *render.Decoded  `json:"decoded_key,omitempty"`
+	DecodedValue *render.Decoded  `json:"decoded_value,omitempty"`
+}
+
 func getConflict(c *call) (any, error) {
 	position, err := c.awaitLetter()
 	if err != nil {
@@ -65,14 +75,23 @@ func getConflict(c *call) (any, error) {
 		return nil, conflictError(err)
 	}
 
-	var key recordjson.Bytes
-	if !letter.Truncated {
-		key = resend.DefaultKey(&letter)
+	whole := wholeLetter{Conflict: letter}
+	if letter.Truncated { // it may lack a part of its value, or the header that names its schema
+		return whole, nil
 	}
-	return struct {
-		adminapi.Conflict
-		ResendKey recordjson.Bytes `json:"resend_key"`
-	}{letter, key}, nil
+	whole.ResendKey = resend.DefaultKey(&letter)
+
+	c.release() // others can use the Kafka client during a wait for the registry
+	ctx, cancel := context.WithTimeout(c.ctx, render.RegistryWait)
+	defer cancel()
+
+	encoded := schemaregistry.NewRecord(c.r.PathValue("topic"), letter.Key, letter.Value, nil)
+	for _, h := range letter.Headers {
+		encoded.ReadHeader(h.Name, h.Value)
+	}
+	whole.DecodedKey = render.Decode(ctx, c.api.cfg.Schemas, encoded.Key, render.PageBytesMax)
+	whole.DecodedValue = render.Decode(ctx, c.api.cfg.Schemas, encoded.Value, render.PageBytesMax)
+	return whole, nil
 }
 
 func resendConflict(c *call) (any, error) {

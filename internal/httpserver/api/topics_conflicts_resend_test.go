@@ -11,10 +11,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/resend"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/fakeregistry"
 )
 
 // letterPath returns the path of the first dead letter with an idempotency key.
@@ -84,6 +87,42 @@ func TestResendStoresADeadLetterOnce(t *testing.T) {
 	// The application has already sent the record under its new key, to another partition.
 	c.wantBatch(t, "resend-topic", 200, "0@0", line(0, "b3", "98"))
 	c.wantResent(t, c.letterPath(t, "resend-topic", "b"), `{"idempotency_key":"b3"}`, "=0@0")
+}
+
+func TestDeadLetterIsDecoded(t *testing.T) {
+	t.Parallel()
+	const topic = "decoded-letters"
+	c, registry := withRegistry(t)
+	c.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header", "dedup.conflict=dead-letter")
+	text := fakeregistry.Schema{Text: `"string"`}
+	registry.Register("text", text)
+	payment := fakeregistry.Payment{ID: "p", Amount: 1<<53 + 1}
+
+	for key, test := range map[string]struct {
+		key, value, header []byte
+		want               string
+	}{
+		"prefix":  {key: payment.Protobuf(), value: payment.Avro(), want: "2 protobuf " + payment.Decoded() + ", 1 avro " + payment.Decoded()},
+		"header":  {value: []byte("\x02a"), header: fakeregistry.GUIDHeader(text), want: `absent, 0 avro "a"`},
+		"unknown": {value: fakeregistry.Frame(fakeregistry.UnknownID, nil), want: "absent, 999999 error"},
+		"plain":   {value: []byte("plain"), want: "absent, absent"},
+	} {
+		record := map[string]any{"idempotency_key": key, "key": recordjson.Bytes(test.key), "value": recordjson.Bytes(test.value)}
+		if test.header != nil {
+			record["headers"] = []any{"__value_schema_id", recordjson.Bytes(test.header)}
+		}
+		c.do(t, "POST", "/v1/topics/"+topic+"/records", `{"value":"40","idempotency_key":"`+key+`"}`).want(t, 200, nil)
+		c.do(t, "POST", "/v1/topics/"+topic+"/records", asJSON(t, record)).want(t, 200, nil)
+
+		var letter struct {
+			Key   *render.Decoded `json:"decoded_key"`
+			Value *render.Decoded `json:"decoded_value"`
+		}
+		c.do(t, "GET", c.letterPath(t, topic, key), "").want(t, 200, &letter)
+		if got := describeDecoded(letter.Key) + ", " + describeDecoded(letter.Value); got != test.want {
+			t.Errorf("%s: decoded key and value = %s, want %s", key, got, test.want)
+		}
+	}
 }
 
 func TestResendFollowsTheTopic(t *testing.T) {
