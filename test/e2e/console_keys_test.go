@@ -84,7 +84,8 @@ func (c *console) checkKeyLookup() {
 	c.mentions("#lookup .notice", "No partition holds "+injected)
 	c.screenshot("lookup-empty")
 	c.Fill("[name=lookup]", refundKey+string(browser.Enter))
-	c.shows("#lookup .notice", refundKey+" was stored.")
+	c.shows("#lookup .notice", refundKey+" was stored.",
+		"This key has conflicts: it was also sent with another payload. Show its dead letters.")
 	c.inspect("lookup")
 	c.Click("#lookup a", "partition 1, offset 0")
 	c.shows(".record pre", "40.00")
@@ -111,7 +112,7 @@ func (c *console) checkDeadLetters() {
 	c.shows(column("#letters", 3), "49")
 	c.Click("#letters .opener", "")
 	c.mentions(".compared", "the records are deleted")
-	c.shows(".compared pre", "49")
+	c.shows(".compared pre, .differences", "49")
 	c.screenshot("letters-deleted")
 	c.Click(".compared a", "Look up the key")
 	c.mentions(column("#lookup", 2), "Deleted")
@@ -128,6 +129,7 @@ func (c *console) checkDeadLetters() {
 		}, null`, nil)
 	c.visit("topics/refunds/dead-letters?from=51&open=51")
 	c.mentions(".compared .notice.warning", "has another idempotency key")
+	c.shows(".differences")
 	c.shows(".compared section:first-child h3", "Dead letter sent to partition 0") // not "Headers: None"
 	c.Eval(`window.fetch = realFetch, null`, nil)
 }
@@ -166,7 +168,7 @@ func (c *console) checkUnusualKeyStates() {
 		window.fetch = async (url, options) => {
 			if (url.includes("idempotency-keys")) return Response.json({ error: { message: "no leader" } }, { status: 503 });
 			const response = await realFetch(url, options);
-			const changes = new Map([["totals", undefined], ["cluster_version", 2], ["leader", null]]);
+			const changes = new Map([["totals", undefined], ["cluster_version", 2], ["leader", null], ["conflicts", null]]);
 			const change = (name, value) => (changes.has(name) ? changes.get(name) : value);
 			return Response.json(JSON.parse(await response.text(), change), response);
 		}, `+reload, nil)
@@ -175,6 +177,8 @@ func (c *console) checkUnusualKeyStates() {
 	c.shows("#lookup :is(.notice, .empty p)", "no leader")
 	c.mentions("#summary", "has no leader, so the topic accepts no new idempotency key")
 	c.screenshot("lookup-failed")
+	c.visit("")
+	c.mentions("#conflicts", "Nodes 1, 2, and 3 count conflicts as known keys until upgraded.")
 	c.visit("topics")
 	c.Click("button", "Create topic")
 	c.Click("[name=recommended]", "")

@@ -140,7 +140,7 @@ func (c *console) checkDeleteGroup() {
 	c.Click("#groups a", "img")
 	c.Click(".view > header button", "Delete")
 	c.mentions("dialog", "This deletes "+lateGroup+" and its committed offsets")
-	c.mentions("dialog", "the lag of 90 offsets")
+	c.mentions("dialog", "the lag of 90 records")
 	c.mentions("dialog .notice", "over HTTP is not a member")
 	c.mentions("#members", "may be in use")
 	c.inspect("delete-group")

@@ -22,7 +22,9 @@ var wantedPayment = fakeregistry.Payment{ID: "wanted", Customer: 7, Amount: 9007
 // largePayment exceeds a preview.
 var largePayment = fakeregistry.Payment{ID: "large", Customer: 10, Amount: 1, Note: strings.Repeat("long ", 10_000)}
 
-// TestConsoleSearch finds a customer's payment among Avro records, and reads it.
+var textSchema = fakeregistry.Schema{Text: `"string"`}
+
+// TestConsoleSearch finds a customer's payment among Avro records, reads it, and resolves a conflict.
 func TestConsoleSearch(t *testing.T) {
 	registry := fakeregistry.Start(t)
 	paid := time.Now().Add(-10 * time.Hour).Truncate(time.Second)
@@ -32,9 +34,11 @@ func TestConsoleSearch(t *testing.T) {
 			for _, topic := range []string{"payments", "many"} {
 				c.createTopic(topic, 2, 3)
 			}
-			c.addUser("support", "--operation read --topic payments --topic many")
+			c.createTopic("bookings", 1, 3, "dedup.by", "header", "dedup.conflict", "dead-letter")
+			c.addUser("support", "--operation read --topic payments --topic many --topic bookings", "--operation write --topic bookings")
+			c.addUser("reader", "--operation read --topic bookings")
 			c.addUser("watcher", "--operation describe --topic payments")
-			key := fakeregistry.Frame(registry.Register("key", fakeregistry.Schema{Text: `"string"`}), []byte("\x14customer-7"))
+			key := fakeregistry.Frame(registry.Register("key", textSchema), []byte("\x14customer-7"))
 			payment := func(id string, customer int64) fakeregistry.Payment {
 				return fakeregistry.Payment{ID: id, Customer: customer, Amount: 1250}
 			}
@@ -55,10 +59,25 @@ func TestConsoleSearch(t *testing.T) {
 			c.logIn("support", "topics/payments")
 			c.shows("#summary .notice", "The missing values need DESCRIBE on the cluster and DESCRIBE_CONFIGS on the topic.")
 			c.checkSearchForm(paid)
+			c.checkSearchComparisons()
 			c.checkDecodedRecords()
+			c.checkAvroConflict()
 			c.checkInterruptedSearch()
 		},
 		others: func(c *console) {
+			c.produce(&kgo.Record{Topic: "bookings", Value: []byte("\x02a"), Headers: []kgo.RecordHeader{
+				{Key: "__value_schema_id", Value: fakeregistry.GUIDHeader(textSchema)},
+			}})
+			c.logIn("reader", "topics/bookings/records?open=0-4")
+			guid := fakeregistry.GUID(textSchema)
+			c.mentions(".record h3 .badge", fmt.Sprintf("Avro, schema %x-", guid[:4]))
+			c.inspect("record-guid")
+			c.openLetter("bookings", "booking-mouse")
+			c.Click(".resend button", "Send again")
+			c.shows("dialog .notice", "This record was already sent again under the default key.")
+			c.submit("Send")
+			c.mentions("dialog [role=alert]", "AUTHORIZATION_FAILED")
+
 			c.logIn("watcher", "topics/payments/search?text=wanted")
 			c.shows("#records [role=status] p", "This needs READ on the topic.")
 			c.inspect("search-denied")
@@ -149,6 +168,27 @@ func (c *console) checkSearchForm(paid time.Time) {
 	c.shows(".outcome button")
 	c.Fill("[name=to]", "4"+enter)
 	c.shows(offsets, "3")
+}
+
+func (c *console) checkSearchComparisons() {
+	const enter = string(browser.Enter)
+	c.visit("topics/payments/search?partition=0&text=WANTED")
+	c.outcome("No match")
+	c.Click("label", "Ignore case")
+	c.Fill("[name=field]", "amount > 9007199254740992"+enter)
+	c.outcome("1 match")
+	c.Await(`location.hash.includes("ignore_case=true") && location.hash.includes("field=amount%3E9007199254740992")`)
+	c.inspect("search-comparison")
+	if got := c.download(".outcome a[download]"); strings.Count(got, "\n") != 1 {
+		c.t.Errorf("downloaded matches = %s, want the wanted payment", got)
+	}
+
+	c.Fill("[name=field]", "amount <= 2026-01-31T15:04:05+01:00"+enter)
+	c.outcome("Incomplete: no match")
+	c.mentions("#records [role=status]", "1 record could not be examined")
+	c.mentions("#records [role=status]", `field "amount" is not a time`)
+	c.Fill("[name=field]", "amount>=much"+enter)
+	c.mentions("#records [role=status]", "a comparison needs a number")
 }
 
 func (c *console) checkDecodedRecords() {

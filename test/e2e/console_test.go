@@ -39,6 +39,8 @@ func TestConsole(t *testing.T) {
 		{"recommended keys", c.checkRecommendedKeys},
 		{"key lookup", c.checkKeyLookup},
 		{"dead letters", c.checkDeadLetters},
+		{"differences", c.checkDifferences},
+		{"resend by key", c.checkResendByKey},
 		{"keys in partition scope", c.checkPartitionScope},
 		{"keys in unusual states", c.checkUnusualKeyStates},
 		{"record contents", c.checkRecordContents},

@@ -90,6 +90,8 @@ func (c *console) checkProduce() {
 	c.mentions("#keys header", "the header idempotency-key")
 	c.mentions("#keys", "Keys count per partition")
 	c.inspect("keys")
+	c.Fill("[name=lookup]", "invoice-1"+string(browser.Enter))
+	c.mentions("#lookup .table-note", "It is unknown whether this key has conflicts:")
 	c.Click(".tabs a", "Partitions")
 	c.shows(column("#partitions", 6), "0", "1", "0")
 	c.inspect("partitions")
@@ -145,6 +147,7 @@ func (c *console) checkProducersAndDuplicates() {
 	c.inspect("keys-off")
 	c.Click("button", "Turn on keys")
 	c.shows(".recommended li code", recommendedKeys...)
+	c.shows("dialog .notice:has(b)") // the cluster has no transactions yet
 	c.Click("[name=recommended]", "")
 	c.Click("[name=by] option", "By record key")
 	c.mentions("dialog", "later records are dropped")
@@ -155,11 +158,13 @@ func (c *console) checkProducersAndDuplicates() {
 	c.awaitSetting(topic.Name, "dedup.conflict", "reject")
 
 	c.Click("aside a", "Overview")
-	c.shows(".causes b", "2", "0", "2")
-	c.mentions("[data-cause=known_keys]", "or a conflict")
+	c.shows(".causes b", "2", "0", "1", "1")
+	c.mentions("#conflicts", "Not a duplicate")
 	c.Click("#throughput a", "Bytes")
 	c.mentions("#throughput .legend", "B/s")
 	c.inspect("overview")
+	c.Eval(`document.querySelector("#duplicates").scrollIntoView()`, nil)
+	c.inspect("overview-conflicts")
 }
 
 // checkPaging pages through a topic with 101 to 10,000 partitions.

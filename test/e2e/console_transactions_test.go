@@ -43,6 +43,27 @@ func (c *console) checkTransactions() {
 	noError(c.t, producer.EndTransaction(c.ctx, kgo.TryCommit))
 	c.Click("aside a", "Transactions")
 	c.shows(column("#transactions", 2), "CompleteCommit")
+	c.checkTransactionalWriters()
 	_, err = c.admin.DeleteTopic(c.ctx, "ledger") // later steps list the topics
 	noError(c.t, err)
+}
+
+// checkTransactionalWriters opens both dialogs that turn on keys, after the writer has committed.
+func (c *console) checkTransactionalWriters() {
+	const warning = "With idempotency keys, the topic rejects transactional producers. "
+	c.visit("topics/ledger/keys")
+	c.Click("button", "Turn on keys")
+	c.mentions("dialog .notice", warning+"This stops "+injected+".")
+	c.inspect("keys-stop-writers")
+	c.Click("dialog button", "Close")
+
+	c.visit("topics/ledger/settings?search=dedup.by")
+	c.Click(`[aria-label="Edit dedup.by"]`, "")
+	c.mentions("dialog .notice", warning+"This stops "+injected+".")
+	c.Click("dialog button", "Close")
+
+	c.visit("topics/contents/keys")
+	c.Click("button", "Turn on keys")
+	c.mentions("dialog .notice", warning+"None of its recent producers")
+	c.Click("dialog button", "Close")
 }

@@ -10,7 +10,7 @@ import untypedPlot from "../third_party/uplot-1.6.32/uPlot.esm.js";
 /**
  * @typedef {object} Series
  * @property {string} label
- * @property {"blue" | "green" | "orange" | "violet"} color
+ * @property {"blue" | "green" | "orange" | "violet" | "red"} color
  * @property {(number | null)[]} values one for each time; null leaves a gap
  */
 

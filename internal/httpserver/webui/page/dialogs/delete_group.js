@@ -34,7 +34,7 @@ export function openDeleteGroup({ group, member_count, lag }) {
         "A consumer that joins the group later starts where its ",
         h("code", {}, "auto.offset.reset"),
         " says. It either reads all records again, or skips ",
-        lag ? `the lag of ${plural(lag, "offset")} and ` : "",
+        lag ? `the lag of ${plural(lag, "record")} and ` : "",
         "all that is written until then.",
       ),
       notice(

@@ -6,9 +6,12 @@ import { closeDialog, openDialog } from "../components/dialog.js";
 import { partitionScopeRisk } from "../components/key_settings.js";
 import { notice } from "../components/layout.js";
 import { apiURL, send } from "../lib/api.js";
+import { useSession } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
+import { schemaFormats } from "../lib/format.js";
 import { parsePairs } from "../lib/pairs.js";
 import { link, linkToRecord } from "../lib/router.js";
+import { name } from "../lib/text.js";
 
 /** @typedef {import("../components/dialog.js").Values} Values */
 /**
@@ -18,7 +21,14 @@ import { link, linkToRecord } from "../lib/router.js";
  * @property {boolean} duplicate
  * @property {boolean} [conflict]
  * @property {boolean} [conflict_unknown]
+ * @property {Schema} [key_schema]
+ * @property {Schema} [value_schema]
  */
+/** @typedef {{ subject: string, version: number, schema_id: number, format: string }} Schema */
+/** @typedef {"key" | "value"} Part */
+
+/** @type {Part[]} */
+const parts = ["value", "key"];
 
 /** @param {import("../lib/schemas.js").Topic} topic */
 export function openProduce({ topic, partition_count, configs, dedup_scope }) {
@@ -39,7 +49,7 @@ export function openProduce({ topic, partition_count, configs, dedup_scope }) {
         {},
         field(
           "Key",
-          input("key", { placeholder: "None" }),
+          input("key", { placeholder: "None", required: encodes(values, "key") }),
           by === "key" && [
             "Also the idempotency key: a second record with this key is not stored. ",
             scope,
@@ -65,6 +75,11 @@ export function openProduce({ topic, partition_count, configs, dedup_scope }) {
         h("input", { type: "checkbox", name: "tombstone" }),
         "Null value (a tombstone)",
       ),
+      h(
+        "div.encodings",
+        {},
+        useSession()?.schema_registry && parts.map((part) => schemaFields(topic, values, part)),
+      ),
       field(
         "Headers",
         h("textarea", { ...area, name: "headers", rows: 2, placeholder: "source=console" }),
@@ -81,7 +96,10 @@ export function openProduce({ topic, partition_count, configs, dedup_scope }) {
           ["Makes it safe to send this form again. ", scope],
         ),
     ],
-    result: last?.values === values && outcome(topic, last.produced, configs),
+    result: last?.values === values && [
+      outcome(topic, last.produced, configs),
+      usedSchemas(last.produced),
+    ],
     async submit() {
       last = null;
       last = { values, produced: await produce(topic, values) };
@@ -90,11 +108,79 @@ export function openProduce({ topic, partition_count, configs, dedup_scope }) {
 }
 
 /**
+ * @param {Values} values
+ * @param {Part} part
+ */
+function encodes(values, part) {
+  return Boolean(values[`encode_${part}`]) && !(part === "value" && values.tombstone);
+}
+
+/**
+ * Returns the API's parameters that choose a schema, which are also the names of their fields.
+ *
+ * @param {string} topic
+ * @param {Values} values
+ * @param {Part} part
+ */
+function schemaParams(topic, values, part) {
+  return {
+    [`${part}_subject`]: values[`${part}_subject`] ?? `${topic}-${part}`,
+    [`${part}_version`]: values[`${part}_version`],
+    [`${part}_message`]: values[`${part}_message`],
+  };
+}
+
+/**
+ * @param {string} topic
+ * @param {Values} values
+ * @param {Part} part
+ */
+function schemaFields(topic, values, part) {
+  const params = schemaParams(topic, values, part);
+  /** @type {(param: string, props: import("../lib/dom.js").Props) => import("../lib/dom.js").Content} */
+  const control = (param, props) =>
+    input(`${part}_${param}`, { ...props, value: params[`${part}_${param}`] });
+  const disabled = part === "value" && Boolean(values.tombstone);
+  return [
+    h(
+      "label.check",
+      {},
+      h("input", { type: "checkbox", name: `encode_${part}`, disabled }),
+      `Encode the ${part}'s JSON as Avro or Protobuf`,
+    ),
+    encodes(values, part) &&
+      h(
+        "div.schema",
+        { role: "group", "aria-label": `Schema of the ${part}` },
+        field("Subject", control("subject", { required: true })),
+        field("Version", control("version", { type: "number", min: 1, placeholder: "Latest" })),
+        field("Protobuf message", control("message", { placeholder: "The first" })),
+      ),
+  ];
+}
+
+/** @param {Produced} produced */
+function usedSchemas(produced) {
+  return parts.map((part) => {
+    const schema = produced[`${part}_schema`];
+    if (!schema) return null;
+    return h(
+      "p.muted",
+      {},
+      `The ${part} was encoded as ${schemaFormats[schema.format]} with version ${schema.version} of `,
+      name(schema.subject),
+      ` (schema ${schema.schema_id}).`,
+    );
+  });
+}
+
+/**
  * @param {string} topic
  * @param {Values} values
  * @returns {Promise<Produced>}
  */
-function produce(topic, { key, partition, value = "", tombstone, headers, idempotency }) {
+function produce(topic, values) {
+  const { key, partition, value = "", tombstone, headers, idempotency } = values;
   const record = {
     key: key || null,
     value: tombstone ? null : value,
@@ -103,7 +189,9 @@ function produce(topic, { key, partition, value = "", tombstone, headers, idempo
   };
   // In the header, a key with a comma needs quotes.
   const header = idempotency ? { "Idempotency-Key": JSON.stringify(idempotency) } : undefined;
-  return send("POST", apiURL(["topics", topic, "records"]), record, header);
+  const schemas = parts.map((part) => encodes(values, part) && schemaParams(topic, values, part));
+  const url = apiURL(["topics", topic, "records"], Object.assign({}, ...schemas));
+  return send("POST", url, record, header);
 }
 
 /**

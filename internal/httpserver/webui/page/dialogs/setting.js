@@ -4,6 +4,7 @@
 import { field, input } from "../components/controls.js";
 import { openDialog } from "../components/dialog.js";
 import { keyWarnings } from "../components/key_settings.js";
+import { transactionsWarning } from "../components/transactional_writers.js";
 import { apiURL, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { bytes, duration } from "../lib/format.js";
@@ -33,6 +34,7 @@ export function inUnits(setting, value) {
  * @param {Described} described
  */
 export function openEditSetting(topic, config, described) {
+  const keysAreOff = config.name === "dedup.by" && config.value === "none";
   openDialog(
     ({ value }) => ({
       title: `Edit ${config.name}`,
@@ -40,6 +42,7 @@ export function openEditSetting(topic, config, described) {
       body: [
         config.documentation && h("p.muted", {}, config.documentation),
         field("Value", input("value", { value }), inUnits(config.name, value) || "\u00a0"),
+        keysAreOff && transactionsWarning(topic),
         warnings(described, config.name, value),
       ],
       async submit() {

@@ -8,6 +8,7 @@ import {
   keyWarnings,
   recommendedSettings,
 } from "../components/key_settings.js";
+import { transactionsWarning } from "../components/transactional_writers.js";
 import { apiURL, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 
@@ -22,6 +23,7 @@ export function openTurnOnKeys({ topic, configs, partition_count }) {
         title: hasKeys ? "Use the recommended settings" : "Turn on idempotency keys",
         action: hasKeys ? "Save" : "Turn on",
         body: [
+          !hasKeys && transactionsWarning(topic),
           hasKeys ? recommendedSettings(after) : keyFields(values, after),
           keyWarnings(configs ?? {}, after, partition_count),
           h(

@@ -32,7 +32,8 @@ export class APIError extends Error {
   /** Whether a change may have been made in spite of the error. */
   get outcomeUnknown() {
     if (this.code === "OUTCOME_UNKNOWN") return true;
-    return this.status === 0 || (this.status >= 500 && this.code !== "NOT_STORED");
+    if (["NOT_STORED", "SCHEMA_REGISTRY_UNAVAILABLE"].includes(this.code)) return false;
+    return this.status === 0 || this.status >= 500;
   }
 }
 
@@ -71,6 +72,18 @@ export function get(url, signal, timeoutMs = readTimeoutMs) {
 }
 
 /**
+ * As get, for a download.
+ *
+ * @param {string} url
+ * @param {AbortSignal} signal
+ * @returns {Promise<Uint8Array>}
+ */
+export function getBytes(url, signal) {
+  const limited = AbortSignal.any([signal, AbortSignal.timeout(readTimeoutMs)]);
+  return request(url, { signal: limited }, { raw: true });
+}
+
+/**
  * Sends a change. It throws only APIError.
  *
  * @param {"POST" | "PATCH" | "DELETE"} method
@@ -90,13 +103,15 @@ export function send(method, url, body, headers) {
 /**
  * @param {string} url
  * @param {RequestInit} options
+ * @param {{ raw?: boolean }} [format] raw returns the bytes of a successful response
  * @returns {Promise<any>}
  */
-async function request(url, options) {
+async function request(url, options, { raw } = {}) {
   const responsesBefore = responses;
   let response, text;
   try {
     response = await fetch(url, { ...options, cache: "no-store" });
+    if (raw && response.ok) return new Uint8Array(await response.arrayBuffer());
     text = await response.text();
   } catch {
     if (!options.signal?.aborted) throw new APIError(0, "", "The node cannot be reached.");

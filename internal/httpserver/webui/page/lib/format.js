@@ -3,6 +3,9 @@
 
 export const unknown = "–";
 
+/** @type {Record<string, string>} By the API's name for the format. */
+export const schemaFormats = { avro: "Avro", protobuf: "Protobuf", json: "JSON Schema" };
+
 const grouped = new Intl.NumberFormat("en-US");
 const rounded = new Intl.NumberFormat("en-US", { maximumSignificantDigits: 3 });
 const compact = new Intl.NumberFormat("en-US", {

@@ -4,6 +4,8 @@
 const token = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s"{}[\],:]+/g;
 /** Deeper levels are not indented further, so that the output grows linearly with the input. */
 const indentMax = 20;
+/** Deeper levels are compared as a whole, since each level is another pass over their tokens. */
+const comparedDepthMax = 16;
 
 /**
  * Parses JSON. An integer that a number cannot hold exactly becomes a string of its digits.
@@ -26,6 +28,16 @@ export function isJSON(text) {
   }
 }
 
+/** @param {string | undefined} t */
+function opens(t) {
+  return t === "{" || t === "[";
+}
+
+/** @param {string | undefined} t */
+function closes(t) {
+  return t === "}" || t === "]";
+}
+
 /** @typedef {{ text: string, kind: "key" | "string" | "literal" | "punctuation" }} Piece */
 
 /**
@@ -37,8 +49,6 @@ export function isJSON(text) {
 export function indentJSON(text) {
   // The last alternative is a string that a truncation has left open.
   const tokens = text.match(new RegExp(`${token.source}|".*`, "gs")) ?? [];
-  const opens = (/** @type {string | undefined} */ t) => t === "{" || t === "[";
-  const closes = (/** @type {string | undefined} */ t) => t === "}" || t === "]";
   let depth = 0;
   const newLine = () => "\n" + "  ".repeat(Math.min(Math.max(depth, 0), indentMax));
 
@@ -56,4 +66,65 @@ export function indentJSON(text) {
     if (t === ":") return { text: ": ", kind: "punctuation" };
     return { text: t, kind: "literal" };
   });
+}
+
+/** @typedef {{ path: string, values: (string | undefined)[] }} Field A value is JSON, or absent. */
+
+/**
+ * Yields the fields in which two valid JSON texts differ. Values are compared as they are written,
+ * so 1.0 differs from 1.00. White space and the order of an object's fields do not count.
+ *
+ * @param {string[]} texts
+ */
+export function differingFields(texts) {
+  const [a, b] = texts.map((text) => text.match(token) ?? []);
+  return differing(a, b, "", 0);
+}
+
+/**
+ * @param {string[] | undefined} a the tokens of a value
+ * @param {string[] | undefined} b
+ * @param {string} path
+ * @param {number} depth
+ * @returns {Generator<Field>}
+ */
+function* differing(a, b, path, depth) {
+  const values = [a?.join(""), b?.join("")];
+  if (values[0] === values[1]) return;
+  if (!a || !b || a[0] !== b[0] || depth === comparedDepthMax) {
+    yield { path: path.replace(/^\./, ""), values };
+    return;
+  }
+
+  const [inA, inB] = [members(a), members(b)];
+  for (const step of new Set([...inA.keys(), ...inB.keys()]))
+    yield* differing(inA.get(step), inB.get(step), path + step, depth + 1);
+}
+
+/**
+ * Returns the tokens of each member of an object or array, by its step in a path.
+ *
+ * @param {string[]} tokens
+ */
+function members(tokens) {
+  /** @type {Map<string, string[]>} */
+  const found = new Map();
+  let depth = 0;
+  let start = 1;
+  tokens.forEach((t, i) => {
+    if (opens(t)) depth++;
+    if (closes(t)) depth--;
+    const endsMember = i > start && (depth === 0 || (depth === 1 && t === ","));
+    if (!endsMember) return;
+
+    if (tokens[0] === "[") {
+      found.set(`[${found.size}]`, tokens.slice(start, i));
+    } else {
+      const name = JSON.parse(tokens[start]);
+      const step = /^[\p{L}\d_-]+$/u.test(name) ? `.${name}` : `[${JSON.stringify(name)}]`;
+      found.set(step, tokens.slice(start + 2, i));
+    }
+    start = i + 1;
+  });
+  return found;
 }

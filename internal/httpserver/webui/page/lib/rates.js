@@ -12,6 +12,7 @@
  * @property {number} fetchedRecords
  * @property {number} fetchedBytes
  * @property {Record<string, number>} duplicates records, by cause
+ * @property {number} conflicts dropped records
  * @property {number | null} p50 produce latency in milliseconds; null without requests
  * @property {number | null} p99
  */
@@ -75,7 +76,7 @@ function point(pairs) {
     );
   const duplicates = pairs[0][1].duplicates.map(({ cause }) => [
     cause,
-    rate((c) => duplicatesOf(c, cause).records),
+    rate((c) => duplicatesOf(c, cause)),
   ]);
   const requests = rate((c) => c.produce_latency.count);
   const buckets = pairs[0][1].produce_latency.buckets.map(({ le_ms }) => ({
@@ -88,17 +89,26 @@ function point(pairs) {
     fetchedRecords: rate((c) => c.fetched_records),
     fetchedBytes: rate((c) => c.fetched_bytes),
     duplicates: Object.fromEntries(duplicates),
+    conflicts: rate(conflictsOf),
     p50: requests > 0 ? valueAt(0.5 * requests, buckets) : null,
     p99: requests > 0 ? valueAt(0.99 * requests, buckets) : null,
   };
 }
 
 /**
+ * Returns a node's duplicate records with a cause. The API counts conflicts among the known keys.
+ *
  * @param {Counters} counters
  * @param {string} cause
  */
 export function duplicatesOf(counters, cause) {
-  return counters.duplicates.find((d) => d.cause === cause) ?? { batches: 0, records: 0 };
+  const records = counters.duplicates.find((d) => d.cause === cause)?.records ?? 0;
+  return cause === "known_keys" ? Math.max(0, records - conflictsOf(counters)) : records;
+}
+
+/** @param {Counters} counters */
+export function conflictsOf(counters) {
+  return counters.conflicts?.dropped_records ?? 0;
 }
 
 /**

@@ -8,14 +8,16 @@ import { param } from "./router.js";
  * A key or value in the wire format of a schema registry. It has either json or error.
  *
  * @typedef {object} Decoded
- * @property {number} schema_id
+ * @property {number} schema_id 0 if the record names its schema in another way
+ * @property {string} [schema_guid]
  * @property {string | null} format
  * @property {string | null} json
  * @property {boolean} truncated
  * @property {string | null} error
  */
 
-/** @typedef {import("./schemas.js").KafkaRecord & { decoded_key?: Decoded, decoded_value?: Decoded }} DecodedRecord */
+/** @typedef {{ decoded_key?: Decoded, decoded_value?: Decoded }} DecodedParts */
+/** @typedef {import("./schemas.js").KafkaRecord & DecodedParts} DecodedRecord */
 
 /**
  * @typedef {object} Page

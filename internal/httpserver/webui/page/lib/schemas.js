@@ -67,6 +67,8 @@
  * @property {number} fetched_bytes
  * @property {{ count: number, buckets: { le_ms: number, count: number }[] }} produce_latency
  * @property {{ cause: string, batches: number, records: number }[]} duplicates
+ * @property {{ dropped_records: number, rejected_batches: number } | null} conflicts null from a node
+ *   of release 0.3.0
  * @property {{ patched_ranges: number, patched_snapshots: number, rebuilt_replicas: number }} repairs
  */
 
@@ -159,6 +161,14 @@
 /** @typedef {Place & { ts: number | null, remaining_window_ms: number }} KeyHolder */
 /** @typedef {Pick<KafkaRecord, "ts" | "key" | "value" | "headers" | "idempotency_key" | "truncated">} Contents */
 /** @typedef {Contents & { position: number, received: number, partition: number, original: Place | null }} Conflict */
+/** @typedef {Conflict & import("./records.js").DecodedParts & { resend_key: string | null }} WholeConflict */
+
+/**
+ * @typedef {object} KeyLookup
+ * @property {KeyHolder[]} holders
+ * @property {boolean | null} has_conflicts
+ * @property {string} [conflicts_unknown_reason]
+ */
 
 /**
  * @typedef {object} ListedGroup

@@ -22,7 +22,16 @@ import { param } from "./router.js";
  */
 
 /** The route's parameters that define a search. They have the names of the API's. */
-export const searchParams = ["text", "key", "field", "header", "partition", "from", "to"];
+export const searchParams = [
+  "text",
+  "key",
+  "field",
+  "header",
+  "ignore_case",
+  "partition",
+  "from",
+  "to",
+];
 /** The matches that the page holds at once. */
 export const matchesMax = 500;
 const warningsMax = 5;

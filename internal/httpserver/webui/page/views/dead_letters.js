@@ -1,20 +1,19 @@
 // @ts-check
-// A topic's tab of dead letters. An open one is shown next to its original.
+// A topic's tab of dead letters. The route's parameter "key" selects those of one idempotency key.
 
 import { button, select } from "../components/controls.js";
 import { empty } from "../components/empty.js";
 import { icon } from "../components/icon.js";
-import { card, muted, notice } from "../components/layout.js";
+import { card } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
 import { opener, pageSize, table } from "../components/table.js";
 import { apiURL, get } from "../lib/api.js";
-import { toBytes, toHex } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { dateTime, plural } from "../lib/format.js";
-import { readPage } from "../lib/records.js";
 import { reloadAll, useLoader } from "../lib/resources.js";
-import { link, linkWith, navigate, param } from "../lib/router.js";
-import { comparable, preview, recordLink } from "./record.js";
+import { linkWith, navigate, param } from "../lib/router.js";
+import { letterDetail } from "./dead_letter.js";
+import { preview } from "./record.js";
 
 /** @typedef {import("../lib/schemas.js").Conflict} Conflict */
 /** @typedef {{ conflicts: Conflict[], next: number, more: boolean }} Page */
@@ -36,9 +35,10 @@ const requestsMax = 20;
 export function deadLettersTab(name, topic) {
   const [hours] = periods.find(([hours]) => hours === param("hours")) ?? periods[0];
   const from = param("from");
+  const key = param("key");
   const page = useLoader(
-    `dead letters ${name}?${hours} ${from}`,
-    (signal) => read(name, Number(hours), from, signal),
+    `dead letters ${name}?${hours} ${from} ${key}`,
+    (signal) => read(name, key, Number(hours), from, signal),
     Infinity,
   );
   const onchange = (/** @type {{ target: HTMLSelectElement }} */ { target }) =>
@@ -55,8 +55,17 @@ export function deadLettersTab(name, topic) {
         button("refresh", "Refresh", reloadAll),
       ),
     },
+    key &&
+      h(
+        "p.table-note.selection",
+        {},
+        ["Only the idempotency key ", preview(key), ". "],
+        h("a", { href: linkWith({ key: null, from: null, open: null }) }, "Show all keys"),
+      ),
     loaded(page, "READ on the topic", (data) => [
-      data.conflicts.length > 0 ? rows(name, data.conflicts) : nothing(data, topic.data?.configs),
+      data.conflicts.length > 0
+        ? rows(name, topic.data, data.conflicts)
+        : nothing(data, topic.data?.configs),
       footer(data),
     ]),
   );
@@ -64,16 +73,17 @@ export function deadLettersTab(name, topic) {
 
 /**
  * @param {string} topic
+ * @param {string} key "" for all
  * @param {number} hours 0 for any time
  * @param {string | number} from
  * @param {AbortSignal} signal
  * @returns {Promise<Page>}
  */
-async function read(topic, hours, from, signal) {
+async function read(topic, key, hours, from, signal) {
   const since = hours > 0 && Date.now() - hours * 3_600_000;
   for (let requests = 1; ; requests++) {
     const page = await get(
-      apiURL(["topics", topic, "conflicts"], { from, since, limit: pageSize }),
+      apiURL(["topics", topic, "conflicts"], { key, from, since, limit: pageSize }),
       signal,
     );
     if (page.conflicts.length > 0 || !page.more || requests === requestsMax) return page;
@@ -82,10 +92,11 @@ async function read(topic, hours, from, signal) {
 }
 
 /**
- * @param {string} topic
+ * @param {string} name
+ * @param {import("../lib/schemas.js").Topic | null} topic
  * @param {Conflict[]} letters
  */
-function rows(topic, letters) {
+function rows(name, topic, letters) {
   return table(
     [
       {
@@ -102,65 +113,8 @@ function rows(topic, letters) {
     ],
     letters,
     (l) => l.position,
-    (l) =>
-      String(l.position) === param("open") &&
-      h(
-        "div.record.compared",
-        {},
-        h(
-          "section",
-          {},
-          h("h3", {}, "Dead letter ", muted(`sent to partition ${l.partition}`)),
-          comparable(l),
-        ),
-        h(
-          "section",
-          {},
-          h("h3", {}, "Original ", l.original && recordLink(topic, l.original)),
-          original(topic, l),
-        ),
-      ),
+    (l) => String(l.position) === param("open") && letterDetail(name, topic, l),
   );
-}
-
-/**
- * @param {string} topic
- * @param {Conflict} letter
- */
-function original(topic, { original, idempotency_key: key }) {
-  const lookup =
-    typeof key === "string" &&
-    h("a", { href: link(["topics", topic, "keys"], { key }) }, "Look up the key.");
-  if (!original)
-    return notice("info", "The original was not committed yet, and may never have been. ", lookup);
-
-  const { partition, offset } = original;
-  const query = { topic, partition: String(partition), from: String(offset), limit: 1 };
-  const page = useLoader(
-    `original ${JSON.stringify(query)}`,
-    (signal) => readPage(query, signal),
-    Infinity,
-  );
-  return loaded(page, "READ on the topic", ({ records: [record], warnings }) => {
-    // A warning says that the record is deleted, or why it cannot be read.
-    if (record?.offset !== offset)
-      return warnings ? lookup : notice("info", "The topic no longer has this record. ", lookup);
-    // After a restore or a loss of data, another record can have the original's offset.
-    const other = key && record.idempotency_key && start(record.idempotency_key) !== start(key);
-    return [
-      other && notice("warning", "The record at this offset has another idempotency key. ", lookup),
-      comparable(record),
-    ];
-  });
-}
-
-/**
- * The part of an idempotency key that the API never truncates.
- *
- * @param {import("../lib/bytes.js").Present} key
- */
-function start(key) {
-  return toHex(toBytes(key).subarray(0, 1000));
 }
 
 /**
@@ -174,7 +128,7 @@ function nothing({ more }, configs) {
     return empty("search", "No dead letters in this period", "There may be earlier ones.");
   return empty(
     "key",
-    "No dead letters",
+    param("key") ? "No dead letters with this key" : "No dead letters",
     configs && configs["dedup.conflict"] !== "dead-letter"
       ? "This topic does not keep conflicts. That needs idempotency keys with dedup.conflict=dead-letter."
       : "A conflict stays here for 30 days by default.",

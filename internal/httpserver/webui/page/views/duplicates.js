@@ -1,13 +1,13 @@
 // @ts-check
-// The overview's duplicates prevented, by cause.
+// The overview's duplicates prevented, by cause, and its conflicts.
 
 import { Chart } from "../components/chart.js";
 import { card } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
 import { clusterRight, nodeList, rates } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
-import { approximate, count, sum } from "../lib/format.js";
-import { duplicatesOf } from "../lib/rates.js";
+import { approximate, count, plural, sum } from "../lib/format.js";
+import { conflictsOf, duplicatesOf } from "../lib/rates.js";
 import { perSecond } from "./traffic.js";
 
 /** @typedef {import("../components/chart.js").Series["color"]} Color */
@@ -33,7 +33,7 @@ const causes = [
     label: "Known idempotency key",
     short: "Known key",
     color: "violet",
-    text: "A resend, or a conflict: the same key with another payload.",
+    text: "An application sent a stored record again.",
   },
 ];
 
@@ -48,7 +48,7 @@ export function duplicatesCard(stats) {
       ` ${nodeList(missing)} did not respond and ${missing.length === 1 ? "is" : "are"} not counted.`,
   ];
   return card(
-    { id: "duplicates", title: "Duplicates prevented", note },
+    { id: "duplicates", title: "Duplicates prevented, and conflicts", note },
     loaded(stats, clusterRight, byCause),
   );
 }
@@ -60,7 +60,7 @@ function byCause({ nodes }) {
       "li",
       { class: color, "data-cause": cause },
       h("div", {}, h("h3", {}, label), h("p.muted", {}, text)),
-      h("b", {}, count(sum(nodes, (n) => duplicatesOf(n, cause).records))),
+      h("b", {}, count(sum(nodes, (n) => duplicatesOf(n, cause)))),
     ),
   );
   const series = causes.map(({ cause, short, color }) => ({
@@ -68,10 +68,30 @@ function byCause({ nodes }) {
     color,
     values: rates.values((p) => p.duplicates[cause] ?? 0),
   }));
+  series.push({ label: "Conflict", color: "red", values: rates.values((p) => p.conflicts) });
   return h(
     "div.columns",
     {},
-    h("ul.causes", {}, items),
+    h("ul.causes", {}, items, conflicts(nodes)),
     chart.draw(rates.times, series, perSecond(approximate), "Measuring…"),
+  );
+}
+
+/** @param {import("../lib/schemas.js").Counters[]} nodes */
+function conflicts(nodes) {
+  const rejected = sum(nodes, (n) => n.conflicts?.rejected_batches ?? 0) ?? 0;
+  const older = nodes.filter((n) => !n.conflicts).map((n) => n.node);
+  const text = [
+    "Not a duplicate: a known key came with another payload, which was not stored.",
+    rejected > 0 &&
+      ` Conflicts also caused ${plural(rejected, "rejected batch", "rejected batches")}.`,
+    older.length > 0 &&
+      ` ${nodeList(older)} ${older.length === 1 ? "counts" : "count"} conflicts as known keys until upgraded.`,
+  ];
+  return h(
+    "li.red",
+    { id: "conflicts" },
+    h("div", {}, h("h3", {}, "Conflict"), h("p.muted", {}, text)),
+    h("b", {}, count(sum(nodes, conflictsOf))),
   );
 }

@@ -92,7 +92,7 @@ function groupTable(list, topic) {
       {
         title: topic ? "Lag in this topic" : "Lag",
         class: "number",
-        hint: `Offsets that the group has yet to read${where}`,
+        hint: `Records that the group has yet to read${where}`,
         sort: "lag",
         cell: (g) =>
           g.committed_offsets?.partition_count === 0 ? muted("No commit") : groupLag(g),

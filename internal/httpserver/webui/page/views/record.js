@@ -8,7 +8,7 @@ import { apiURL } from "../lib/api.js";
 import { hexDump, schemaID, toBytes, toHex, toText } from "../lib/bytes.js";
 import { useSession } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
-import { bytes, count, dateTime, timeZone } from "../lib/format.js";
+import { bytes, count, dateTime, schemaFormats, timeZone } from "../lib/format.js";
 import { isolation } from "../lib/records.js";
 import { indentJSON, isJSON } from "../lib/json.js";
 import { linkToRecord, linkWith, param } from "../lib/router.js";
@@ -21,8 +21,8 @@ import { content, name } from "../lib/text.js";
 
 /** More characters than a row can show. */
 const previewLength = 160;
-/** @type {Record<string, string>} */
-const schemaFormats = { avro: "Avro", protobuf: "Protobuf", json: "JSON Schema" };
+/** The decoded JSON that is shown next to another record, in characters. */
+const comparableLength = 8192;
 
 /**
  * The start of a key or value, on one line.
@@ -165,7 +165,9 @@ function decodedKey({ decoded_key: decoded }) {
 /** @param {Decoded | undefined} decoded */
 function schemaBadge(decoded) {
   if (!decoded) return null;
-  const { format, schema_id: id } = decoded;
+  const { format, schema_id, schema_guid } = decoded;
+  const id = schema_guid ?? schema_id;
+  if (!format && !id) return null; // the error says how the record names its schema
   return [" ", badge("info", format ? `${schemaFormats[format]}, schema ${id}` : `Schema ${id}`)];
 }
 
@@ -217,20 +219,24 @@ export function recordLink(topic, place) {
  * A record for comparison with another. JSON is not indented, because white space can be all that
  * differs.
  *
- * @param {import("../lib/schemas.js").Contents} record
+ * @param {import("../lib/schemas.js").Contents & import("../lib/records.js").DecodedParts} record
  */
 export function comparable(record) {
-  const { value } = record;
+  const { decoded_value: decoded } = record;
+  const value = decoded?.json?.slice(0, comparableLength) ?? record.value;
   const binary = value !== null && typeof value !== "string";
+  const cut = decoded?.truncated || (decoded?.json?.length ?? 0) > comparableLength;
   return [
+    decoded && h("div", {}, schemaBadge(decoded)),
+    whyRaw("value", record.value, decoded),
     h(
       "pre",
       { class: binary && "hex", tabindex: 0 },
       binary ? hexDump(toBytes(value)) : value ? content(value) : inline(value),
     ),
-    record.truncated && notice("info", "This record is too large to be shown in full."),
+    (record.truncated || cut) && notice("info", "This record is too large to be shown in full."),
     pairs("properties", [
-      ["Key", inline(record.key)],
+      ["Key", inline(record.decoded_key?.json?.slice(0, comparableLength) ?? record.key)],
       ["Timestamp", timestamp(record)],
     ]),
     // A large value can leave no room for a dead letter's headers.

@@ -8,7 +8,7 @@
 import { button, field, filterBox, input, partitionBox, select } from "../components/controls.js";
 import { empty } from "../components/empty.js";
 import { icon } from "../components/icon.js";
-import { badge, card } from "../components/layout.js";
+import { badge, card, muted } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
 import { opener, table } from "../components/table.js";
 import { useSession } from "../lib/cluster.js";
@@ -182,6 +182,11 @@ export function recordTable(topic, records) {
       { title: `Timestamp (${timeZone})`, class: "time", cell: (r) => dateTime(r.ts) },
       { title: "Key", class: "key", cell: (r) => preview(r.key, r.decoded_key) },
       { title: "Value", class: "payload", cell: valuePreview },
+      records.some((r) => r.idempotency_key !== null) && {
+        title: "Idempotency key",
+        class: "key idempotency",
+        cell: (r) => (r.idempotency_key === null ? muted("None") : preview(r.idempotency_key)),
+      },
       {
         title: "Size",
         class: "number optional",

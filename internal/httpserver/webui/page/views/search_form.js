@@ -21,6 +21,8 @@ import { forgetSearch, searchParams } from "../lib/search.js";
 
 /** The conditions of each kind that the form offers. */
 const listMax = 5;
+const fieldHint =
+  "PATH=VALUE. Also <, <=, > and >= with a number, a date or a time: amount>=400, paid<2026-01-31. The default zone is UTC.";
 const hourMs = 3_600_000;
 
 /** @type {(ms: number) => () => [number]} */
@@ -65,7 +67,8 @@ function draftFromRoute(topic) {
   const offsets = ends.map((end) => (/^\d+$/.test(end) ? end : ""));
   const range = times.some(Boolean) ? "times" : offsets.some(Boolean) ? "offsets" : "all";
   const [from, to] = range === "times" ? times : offsets;
-  const plain = ["text", "key", "partition", "uncommitted"].map((name) => [name, param(name)]);
+  const names = ["text", "key", "ignore_case", "partition", "uncommitted"];
+  const plain = names.map((name) => [name, param(name)]);
   return {
     values: { ...Object.fromEntries(plain), range, from, to },
     lists: { field: param("field").split("\n"), header: param("header").split("\n") },
@@ -84,7 +87,8 @@ function submit(topic, draft) {
   const { range, from, to, ...others } = draft.values;
   const position = (/** @type {string} */ text) =>
     text && (range === "offsets" ? String(Number(text)) : `s@${Date.parse(text)}`);
-  const trimmed = (/** @type {string} */ field) => field.trim().replace(/\s*=\s*/, "=");
+  const trimmed = (/** @type {string} */ field) =>
+    field.trim().replace(/\s*([<>]?=|[<>])\s*/, "$1");
   forgetSearch();
   navigate(
     link(["topics", topic, "search"], {
@@ -116,13 +120,6 @@ export function searchForm(topic, partitionCount) {
     submit(topic, draft);
   };
   const partition = { type: "number", min: 0, max: partitionCount && partitionCount - 1 };
-  const uncommitted = {
-    type: "checkbox",
-    name: "uncommitted",
-    checked: values.uncommitted === "true",
-    onchange: (/** @type {{ target: HTMLInputElement }} */ { target }) =>
-      (values.uncommitted = target.checked ? "true" : ""),
-  };
   return h(
     "form.padded",
     { role: "search", onsubmit, oninput: redraw },
@@ -132,13 +129,13 @@ export function searchForm(topic, partitionCount) {
       field(
         "Text",
         bound(values, "text", { placeholder: "invoice-1042" }),
-        "In the key, the value or a header's value. Case matters.",
+        "In the key, the value or a header's value.",
       ),
       field("Key", bound(values, "key", { placeholder: "customer-7" }), "The whole key."),
-      list("JSON field", "field", lists.field, "PATH=VALUE, in the value.", {
+      list("JSON field", "field", lists.field, fieldHint, {
         placeholder: "customer.id=7",
-        pattern: "[^=]+=.*",
-        title: "PATH=VALUE, such as customer.id=7",
+        pattern: "[^=]+[=<>].*",
+        title: "PATH=VALUE, such as customer.id=7, or a comparison such as amount>=400",
       }),
       list("Header", "header", lists.header, "NAME or NAME=VALUE.", { placeholder: "source=web" }),
     ),
@@ -147,8 +144,8 @@ export function searchForm(topic, partitionCount) {
       {},
       rangeFields(values),
       field("Partition", bound(values, "partition", { ...partition, placeholder: "All" })),
-      useSession()?.transactions &&
-        h("label.check", {}, h("input", uncommitted), "Uncommitted records"),
+      checkbox(values, "ignore_case", "Ignore case"),
+      useSession()?.transactions && checkbox(values, "uncommitted", "Uncommitted records"),
       h("button.button.primary", {}, icon("search"), "Search"),
     ),
   );
@@ -163,6 +160,18 @@ function bound(values, name, props) {
   const oninput = (/** @type {{ target: HTMLInputElement }} */ { target }) =>
     (values[name] = target.value);
   return input(name, { ...props, value: values[name], oninput });
+}
+
+/**
+ * @param {Draft["values"]} values
+ * @param {string} name
+ * @param {string} label
+ */
+function checkbox(values, name, label) {
+  const oninput = (/** @type {{ target: HTMLInputElement }} */ { target }) =>
+    (values[name] = target.checked ? "true" : "");
+  const props = { type: "checkbox", name, checked: values[name] === "true", oninput };
+  return h("label.check", {}, h("input", props), label);
 }
 
 /**

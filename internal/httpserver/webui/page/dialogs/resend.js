@@ -1,0 +1,81 @@
+// @ts-check
+// The dialog that stores a dead letter under a new idempotency key. It stays open with the result.
+
+import { field, input } from "../components/controls.js";
+import { closeDialog, openDialog } from "../components/dialog.js";
+import { notice } from "../components/layout.js";
+import { apiURL, send } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { linkToRecord } from "../lib/router.js";
+import { content, name } from "../lib/text.js";
+
+/**
+ * @typedef {object} Resent
+ * @property {number} partition
+ * @property {number | null} offset
+ * @property {boolean} duplicate
+ * @property {string} idempotency_key
+ * @property {string[]} [warnings]
+ */
+
+/**
+ * @param {import("../lib/schemas.js").Topic} topic
+ * @param {import("../lib/schemas.js").WholeConflict} letter
+ * @param {boolean} resent whether the topic has it under its default key
+ */
+export function openResend({ topic, topic_id, configs }, letter, resent) {
+  // If the settings are unknown, the API says whether the key is required.
+  const byKey = configs?.["dedup.by"] === "key";
+  const url = apiURL(["topics", topic, "conflicts", letter.position, "resend"]);
+  /** @type {{ values: import("../components/dialog.js").Values, result: Resent } | null} */
+  let last = null;
+  openDialog((values) => ({
+    title: "Send the dead letter again",
+    action: "Send",
+    body: [
+      h(
+        "p",
+        {},
+        "Consumers will get this record in addition to the original. Send it only if it is an operation of its own. The dead letter stays in the list.",
+      ),
+      field(
+        "New idempotency key",
+        input("key", { required: byKey, placeholder: !byKey && letter.resend_key }),
+        [
+          byKey ? "It replaces the record key. " : "Leave it empty for the default. ",
+          "A repeat with the same key stores nothing while the topic remembers that key. Each other key stores another copy.",
+        ],
+      ),
+      resent && notice("warning", "This record was already sent again under the default key."),
+    ],
+    result: last?.values === values && outcome(topic, last.result),
+    async submit() {
+      last = null;
+      const result = await send("POST", url, { idempotency_key: values.key || null, topic_id });
+      last = { values, result };
+    },
+  }));
+}
+
+/**
+ * @param {string} topic
+ * @param {Resent} resent
+ */
+function outcome(topic, { partition, offset, duplicate, idempotency_key: key, warnings = [] }) {
+  const place =
+    offset === null
+      ? `partition ${partition}`
+      : h(
+          "a",
+          { href: linkToRecord(topic, { partition, offset }), onclick: closeDialog },
+          `partition ${partition} at offset ${offset}`,
+        );
+  return [
+    notice(
+      duplicate ? "info" : "good",
+      h("b", {}, duplicate ? "Already stored" : "Stored"),
+      [" in ", place, " under the key ", h("code", {}, name(key)), "."],
+    ),
+    warnings.map((warning) => notice("warning", content(warning))),
+  ];
+}

@@ -1,0 +1,107 @@
+// @ts-check
+// An open dead letter: how it differs from its original, both records, and its resend.
+
+import { button } from "../components/controls.js";
+import { muted, notice } from "../components/layout.js";
+import { errorText, loaded } from "../components/loaded.js";
+import { openResend } from "../dialogs/resend.js";
+import { apiURL } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { lookUpKey, readOriginal } from "../lib/original.js";
+import { use, useLoader } from "../lib/resources.js";
+import { link } from "../lib/router.js";
+import { differencesSection } from "./differences.js";
+import { comparable, recordLink } from "./record.js";
+
+/** @typedef {import("../lib/schemas.js").WholeConflict} Letter */
+/** @typedef {import("../lib/schemas.js").Topic} Topic */
+
+/**
+ * @param {string} name
+ * @param {Topic | null} topic
+ * @param {import("../lib/schemas.js").Conflict} listed is cut to a size that the page can show
+ */
+export function letterDetail(name, topic, listed) {
+  /** @type {import("../lib/resources.js").Resource<Letter>} */
+  const whole = use(apiURL(["topics", name, "conflicts", listed.position]), Infinity);
+  return loaded(whole, "READ on the topic", (letter) => {
+    // Each response is compared anew, because it may be the first that is decoded.
+    const original = useLoader(
+      `original ${name} ${letter.position}?${whole.loadedAt}`,
+      (signal) => readOriginal(name, letter, signal),
+      Infinity,
+    );
+    const { place, differences } = original.data ?? {};
+    return h(
+      "div.letter",
+      {},
+      differences && differencesSection(differences),
+      h(
+        "div.record.compared",
+        {},
+        h(
+          "section",
+          {},
+          h("h3", {}, "Dead letter ", muted(`sent to partition ${letter.partition}`)),
+          comparable({ ...letter, ...listed }),
+        ),
+        h(
+          "section",
+          {},
+          h("h3", {}, "Original ", place && recordLink(name, place)),
+          loaded(original, "READ on the topic", (data) => originalRecord(name, letter, data)),
+        ),
+      ),
+      topic && resendSection(topic, letter),
+    );
+  });
+}
+
+/**
+ * @param {string} topic
+ * @param {Letter} letter
+ * @param {import("../lib/original.js").Original} original
+ */
+function originalRecord(topic, letter, { place, record, differences, warnings }) {
+  const key = letter.idempotency_key;
+  const lookup =
+    typeof key === "string" &&
+    h("a", { href: link(["topics", topic, "keys"], { key }) }, "Look up the key.");
+  if (!place)
+    return notice("info", "The original was not committed yet, and may never have been. ", lookup);
+  if (!record) {
+    const gone = warnings ? "" : "The topic no longer has this record. ";
+    return notice("info", gone, "There is nothing to compare the dead letter with. ", lookup);
+  }
+
+  return [
+    !letter.original &&
+      notice("info", "The original was not committed yet. This record has the key now."),
+    !differences &&
+      notice("warning", "The record at this offset has another idempotency key. ", lookup),
+    comparable(record),
+  ];
+}
+
+/**
+ * @param {Topic} topic
+ * @param {Letter} letter
+ */
+function resendSection(topic, letter) {
+  const { resend_key: key } = letter;
+  if (key === null) return notice("info", "This dead letter is too large to be sent again here.");
+
+  const hasDefaultKey = !topic.configs || topic.configs["dedup.by"] === "header";
+  const found = hasDefaultKey
+    ? useLoader(`resent ${topic.topic} ${key}`, (s) => lookUpKey(topic.topic, key, s), Infinity)
+    : null;
+  const resent = found?.data?.holders.at(0);
+  return h(
+    "section.resend",
+    {},
+    resent && notice("good", "Already sent again: ", recordLink(topic.topic, resent), "."),
+    found?.error &&
+      notice("warning", "Cannot tell whether it was sent again: ", errorText(found.error)),
+    button("send", "Send again under a new key", () => openResend(topic, letter, Boolean(resent))),
+  );
+}
