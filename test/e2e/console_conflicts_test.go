@@ -54,8 +54,7 @@ func (c *console) checkDifferences() {
 		c.shows(".change", test.changes...)
 		c.mentions(".differences", "The record keys are equal. "+notCompared)
 		if test.key == "fields" || test.key == "spaces" {
-			c.Eval(`document.querySelector("#letters").scrollIntoView()`, nil)
-			c.inspect("differences-" + test.key)
+			c.inspectPart("differences-"+test.key, ".letter")
 		}
 	}
 
@@ -74,8 +73,7 @@ func (c *console) checkDifferences() {
 
 	c.visit("topics/conflicts/records?from=start")
 	c.shows(column("#records", 6), "fields", "spaces", "order", "text", "binary", "beyond-preview", "beyond-limit")
-	c.Eval(`document.querySelector("#records").scrollIntoView()`, nil)
-	c.inspect("records-idempotency-keys")
+	c.inspectPart("records-idempotency-keys", "#records")
 	c.checkComparisonLimits()
 }
 
@@ -161,8 +159,7 @@ func (c *console) checkAvroConflict() {
 	c.Click("#letters .opener", "")
 	c.mentions(".differences", "amount Dead letter 9007199254740993 Original 9007199254740992 The record keys differ.")
 	c.shows(".compared .badge", "Avro, schema 1", "Avro, schema 1")
-	c.Eval(`document.querySelector("#letters").scrollIntoView()`, nil)
-	c.inspect("differences-avro")
+	c.inspectPart("differences-avro", ".letter")
 
 	place := fmt.Sprintf("in partition 0 at offset %d under the key resent-", first+1)
 	c.Click(".resend button", "Send again")
@@ -175,4 +172,7 @@ func (c *console) checkAvroConflict() {
 	c.shows(".resend .notice", fmt.Sprintf("Already sent again: partition 0, offset %d.", first+1))
 	c.Click(".resend a", "offset")
 	c.mentions(".record pre", `"amount": 9007199254740993`)
+
+	c.visit("topics/bookings/search?header=idempotency-key=" + key)
+	c.shows(column("#records", 6), key)
 }

@@ -86,7 +86,7 @@ func (c *console) checkKeyLookup() {
 	c.Fill("[name=lookup]", refundKey+string(browser.Enter))
 	c.shows("#lookup .notice", refundKey+" was stored.",
 		"This key has conflicts: it was also sent with another payload. Show its dead letters.")
-	c.inspect("lookup")
+	c.inspectPart("lookup", "#lookup")
 	c.Click("#lookup a", "partition 1, offset 0")
 	c.shows(".record pre", "40.00")
 }

@@ -35,6 +35,8 @@ type console struct {
 	admin   *kadm.Client
 	// These are set by ask. input is "mouse" or "keyboard", and dir has the files for logging in.
 	input, dir string
+	// part, unless empty, selects the element to which screenshots scroll.
+	part string
 }
 
 // startConsole starts three nodes and a browser, and opens the overview.
@@ -146,6 +148,14 @@ func (c *console) inspect(name string) {
 	}
 }
 
+// inspectPart is inspect for a part of the view that may be below the first screen.
+func (c *console) inspectPart(name, selector string) {
+	c.t.Helper()
+	c.part = selector
+	c.inspect(name)
+	c.part = ""
+}
+
 func (c *console) mustFitPhone() {
 	c.t.Helper()
 	c.Await(fmt.Sprintf(`innerWidth === %d && [document.documentElement, document.querySelector("dialog")]
@@ -161,6 +171,9 @@ func (c *console) screenshot(name string) {
 
 func (c *console) writeImage(path string) {
 	c.t.Helper()
+	if c.part != "" {
+		c.Eval(fmt.Sprintf(`document.querySelector(%q).scrollIntoView()`, c.part), nil)
+	}
 	c.Eval(`new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)))`, nil)
 	noError(c.t, os.WriteFile(path, c.Screenshot(), 0o644))
 }

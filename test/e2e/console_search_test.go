@@ -71,7 +71,7 @@ func TestConsoleSearch(t *testing.T) {
 			c.logIn("reader", "topics/bookings/records?open=0-4")
 			guid := fakeregistry.GUID(textSchema)
 			c.mentions(".record h3 .badge", fmt.Sprintf("Avro, schema %x-", guid[:4]))
-			c.inspect("record-guid")
+			c.inspectPart("record-guid", ".record")
 			c.openLetter("bookings", "booking-mouse")
 			c.Click(".resend button", "Send again")
 			c.shows("dialog .notice", "This record was already sent again under the default key.")
@@ -81,6 +81,13 @@ func TestConsoleSearch(t *testing.T) {
 			c.logIn("watcher", "topics/payments/search?text=wanted")
 			c.shows("#records [role=status] p", "This needs READ on the topic.")
 			c.inspect("search-denied")
+
+			registry.Intercept(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
+			c.logIn("support", "topics/bookings")
+			c.Click("button", "Produce record")
+			c.Click("[name=encode_value]", "")
+			c.Fill("dialog [name=value_subject]", "new"+string(browser.Enter))
+			c.Await(textsOf("dialog [role=alert]") + `[0]?.endsWith("SCHEMA_REGISTRY_UNAVAILABLE")`) // no "may have taken effect"
 		},
 	})
 }
@@ -178,7 +185,7 @@ func (c *console) checkSearchComparisons() {
 	c.Fill("[name=field]", "amount > 9007199254740992"+enter)
 	c.outcome("1 match")
 	c.Await(`location.hash.includes("ignore_case=true") && location.hash.includes("field=amount%3E9007199254740992")`)
-	c.inspect("search-comparison")
+	c.inspectPart("search-comparison", "#search")
 	if got := c.download(".outcome a[download]"); strings.Count(got, "\n") != 1 {
 		c.t.Errorf("downloaded matches = %s, want the wanted payment", got)
 	}

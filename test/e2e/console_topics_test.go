@@ -163,8 +163,7 @@ func (c *console) checkProducersAndDuplicates() {
 	c.Click("#throughput a", "Bytes")
 	c.mentions("#throughput .legend", "B/s")
 	c.inspect("overview")
-	c.Eval(`document.querySelector("#duplicates").scrollIntoView()`, nil)
-	c.inspect("overview-conflicts")
+	c.inspectPart("overview-conflicts", "#duplicates")
 }
 
 // checkPaging pages through a topic with 101 to 10,000 partitions.
