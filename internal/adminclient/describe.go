@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -182,6 +183,20 @@ func spellingWarnings(selected []TopicPartition, keys map[TopicPartition]*KeySta
 		}
 	}
 	return warnings
+}
+
+// KeyWindow returns for how long a partition remembers idempotency keys, or 0 if it has none.
+func (c *Client) KeyWindow(ctx context.Context, now func() time.Time, at TopicPartition) (time.Duration, error) {
+	topic := c.LookupTopics(ctx, []string{at.Topic})[at.Topic]
+	if topic.Err != nil {
+		return 0, topic.Err
+	}
+
+	ends, keys := c.Leaders(now, topic.Value).logEnds(ctx, []TopicPartition{at})
+	if keys[at] == nil {
+		return 0, ends[at].Err
+	}
+	return time.Duration(keys[at].Window) * time.Millisecond, nil
 }
 
 // logEnds returns the log end offset of each partition, and the idempotency keys of those that have

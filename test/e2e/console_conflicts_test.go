@@ -114,8 +114,18 @@ func (c *console) checkResendByKey() {
 	c.Await(`document.querySelector("dialog [name=key]:invalid")`)
 	c.Fill("dialog [name=key]", "b"+string(browser.Enter))
 	c.mentions("dialog [role=alert]", "IDEMPOTENCY_KEY_CONFLICT")
+
+	// The broker wants a conflict from before its window to be forced.
+	c.Eval(`window.realFetch = fetch,
+		window.fetch = (url, options) => /resend$/.test(url) && !JSON.parse(options.body).force
+			? Response.json({ error: { code: "MAY_BE_RESENT", message: "too old" } }, { status: 409 })
+			: realFetch(url, options), null`, nil)
 	c.Fill("dialog [name=key]", injected+string(browser.Enter))
+	c.mentions("dialog [role=alert]", "MAY_BE_RESENT")
+	c.Click("dialog label.check", "Force")
+	c.submit("Send")
 	c.shows("dialog .notice", "Stored in partition 0 at offset 2 under the key "+injected+".")
+	c.Eval(`window.fetch = realFetch, null`, nil)
 	c.inspect("resend-by-key")
 	c.Click("dialog a", "offset 2")
 	c.shows("dialog, .record pre", "99")

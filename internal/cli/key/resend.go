@@ -38,8 +38,11 @@ func resendCommand() *cobra.Command {
 had the same key. POSITION is from "oncemq key conflicts". The original and the dead letter stay.
 
 Without --new-key, the key is made from the old key and the payload. Repeating the command with the
-same new key stores the record once, within the topic's dedup.window.ms. Another new key stores it
-again.
+same new key stores the record once. Another new key stores it again.
+
+If the conflict is older than the topic's dedup.window.ms, the topic may have forgotten an earlier
+resend, and the command fails. Look for one with "oncemq consume TOPIC -e --header
+oncemq.resent.from=OLD_KEY", and add --force if there is none.
 
 The record keeps its partition, record key, value and headers, and gets the current time. The header
 oncemq.resent.from has the old key. A copy of that key within the value is not changed. With
@@ -61,6 +64,7 @@ under the old key, or if the dead letter exceeds 2 MiB.
 	}
 	client := cmdutil.ClientFlags(cmd)
 	key := cmd.Flags().String("new-key", "", "the new idempotency `KEY`")
+	force := cmd.Flags().Bool("force", false, "send the record although the topic may have forgotten an earlier resend")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		position, err := strconv.ParseUint(args[1], 10, 62)
@@ -68,7 +72,7 @@ under the old key, or if the dead letter exceeds 2 MiB.
 			return fmt.Errorf("invalid position %q: must be a POSITION from `oncemq key conflicts`", args[1])
 		}
 
-		o.request = resend.Request{Topic: args[0], Position: int64(position)}
+		o.request = resend.Request{Topic: args[0], Position: int64(position), Force: *force}
 		if cmd.Flags().Changed("new-key") { // an unset shell variable must not select the default
 			o.request.Key = []byte(*key)
 		}
@@ -80,6 +84,9 @@ under the old key, or if the dead letter exceeds 2 MiB.
 func (o resendOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	sender := resend.Sender{Client: c.Client, Visit: fetcher{c.Kafka}.visit, Yield: neverYield, Now: env.Now}
 	result, err := sender.Send(ctx, o.request)
+	if errors.Is(err, resend.ErrMayBeResent) {
+		err = fmt.Errorf("%w, and add --force if no record has it", err)
+	}
 	if err != nil {
 		return fmt.Errorf("resend dead letter %d of topic %s: %w", o.request.Position, o.request.Topic, err)
 	}

@@ -402,7 +402,7 @@ paths:
     get:
       operationId: getConflict
       summary: One dead letter, with up to 2 MiB of keys, value and headers
-      description: Needs READ on the topic.
+      description: Needs READ on the topic. Unlike in the list, a dead letter that is not truncated has `decoded_key` and `decoded_value`, with up to 1 MiB each.
       parameters:
         - $ref: "#/components/parameters/topic"
         - $ref: "#/components/parameters/position"
@@ -415,13 +415,14 @@ paths:
       operationId: resendConflict
       summary: Store a dead letter under a new idempotency key
       description: |
-        Needs READ and WRITE on the topic. A repeat with the same new key stores the record once within
-        `dedup.window.ms`, so retry after any 5xx. The record keeps its partition, and gets the current
+        Needs READ and WRITE on the topic. A repeat with the same new key stores the record once,
+        so retry after any 5xx. If the conflict is older than `dedup.window.ms`, the topic may have
+        forgotten an earlier resend, and the request needs `force`. The record keeps its partition, and gets the current
         time and the old key in the header `oncemq.resent.from`. The dead letter stays.
 
         Nothing is stored after DEAD_LETTER_NOT_FOUND (404), DEAD_LETTER_TRUNCATED (422),
         IDEMPOTENCY_KEY_IGNORED (422), IDEMPOTENCY_KEY_CONFLICT (422: the new key belongs to another
-        payload) and ALREADY_STORED (409: the topic has this very record under the old key).
+        payload), MAY_BE_RESENT (409: `force` is needed) and ALREADY_STORED (409: the topic has this very record under the old key).
       parameters:
         - $ref: "#/components/parameters/topic"
         - $ref: "#/components/parameters/position"
@@ -1368,11 +1369,14 @@ components:
               value: {$ref: "#/components/schemas/Bytes"}
         truncated: {type: boolean, description: "Whether the keys, the value or the headers are cut."}
         resend_key: {type: string, nullable: true, description: "Present only for a single dead letter: the default key of a resend, or null if it is truncated. Look it up to learn whether that resend was made."}
+        decoded_key: {$ref: "#/components/schemas/Decoded"}
+        decoded_value: {$ref: "#/components/schemas/Decoded"}
     ResendRequest:
       type: object
       properties:
         idempotency_key: {type: string, nullable: true, description: "The new key. The default is the dead letter's `resend_key`. With `dedup.by=key` it is required, and becomes the record key."}
         topic_id: {type: string, description: "If given, the request fails with 409 unless the topic has this ID."}
+        force: {type: boolean, description: "Send the record although the topic may have forgotten an earlier resend. Search for its header `oncemq.resent.from` first."}
     ResentRecord:
       type: object
       required: [topic, partition, offset, duplicate, idempotency_key]
@@ -1499,7 +1503,7 @@ components:
         schema_guid: {type: string, description: "The schema's GUID, if the record has that instead of an ID."}
         format: {type: string, nullable: true, description: "`avro`, `protobuf` or `json`. Null after an error."}
         json: {type: string, nullable: true, description: "JSON as text, so that large numbers stay exact. Null after an error."}
-        truncated: {type: boolean, description: "Whether `json` is cut, which happens only in a Record."}
+        truncated: {type: boolean, description: "Whether `json` is cut, which happens only in a Record and a Conflict."}
         error: {type: string, nullable: true, description: "Why the data was not decoded, or null."}
     NewRecord:
       type: object

@@ -107,6 +107,7 @@ func resendConflict(c *call) (any, error) {
 	var body struct {
 		Key     *string `json:"idempotency_key"`
 		TopicID string  `json:"topic_id"`
+		Force   bool    `json:"force"`
 	}
 	if err := c.decode(&body, resendBodyBytesMax); err != nil {
 		return nil, err
@@ -116,7 +117,7 @@ func resendConflict(c *call) (any, error) {
 		return nil, err
 	}
 
-	request := resend.Request{Topic: topic.Name, TopicID: body.TopicID, Position: position}
+	request := resend.Request{Topic: topic.Name, TopicID: body.TopicID, Position: position, Force: body.Force}
 	if body.Key != nil {
 		request.Key = []byte(*body.Key)
 	}
@@ -160,6 +161,8 @@ func conflictError(err error) error {
 		return badRequest("%v", err)
 	case errors.Is(err, resend.ErrTruncated):
 		return newError(http.StatusUnprocessableEntity, "DEAD_LETTER_TRUNCATED", "%v", err)
+	case errors.Is(err, resend.ErrMayBeResent):
+		return newError(http.StatusConflict, "MAY_BE_RESENT", "%v, and set force if no record has it", err)
 	case errors.Is(err, resend.ErrAlreadyStored):
 		return newError(http.StatusConflict, "ALREADY_STORED", "%v", err)
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -87,6 +88,24 @@ func TestResendStoresADeadLetterOnce(t *testing.T) {
 	// The application has already sent the record under its new key, to another partition.
 	c.wantBatch(t, "resend-topic", 200, "0@0", line(0, "b3", "98"))
 	c.wantResent(t, c.letterPath(t, "resend-topic", "b"), `{"idempotency_key":"b3"}`, "=0@0")
+}
+
+func TestResendOfAnOldConflictMustBeForced(t *testing.T) {
+	t.Parallel()
+	const topic = "resend-late"
+	c := newSearchAPI(t, nil)
+	c.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header", "dedup.conflict=dead-letter", "dedup.window.ms=3600000")
+	c.wantBatch(t, topic, 200, "0@0", line(0, "a", "40"))
+	c.wantBatch(t, topic, 200, "!0@0", line(0, "a", "99"))
+	letter := c.letterPath(t, topic, "a")
+
+	c.ahead.Add(int64(time.Hour))
+	c.do(t, "POST", letter+"/resend", `{}`).wantError(t, 409, "MAY_BE_RESENT")
+	c.wantValues(t, topic, "partition=0", "40")
+
+	// While the topic has the new key, a repeat is safe at any age.
+	c.wantResent(t, letter, `{"force":true}`, "0@1")
+	c.wantResent(t, letter, `{}`, "=0@1")
 }
 
 func TestDeadLetterIsDecoded(t *testing.T) {

@@ -10,6 +10,7 @@
 //     partition that reads the new key.
 //  2. A success means that the topic has this payload under the new key.
 //  3. A dead letter that is known to be stored under its own key is not sent.
+//  4. Unless the caller forces it, nothing is sent if the topic may have forgotten an earlier resend.
 package resend
 
 import (
@@ -36,6 +37,7 @@ var (
 	ErrInvalidKey    = errors.New("invalid new idempotency key")
 	ErrTruncated     = errors.New("the dead letter is too large to be read whole")
 	ErrAlreadyStored = errors.New("the topic already has this record under its own idempotency key")
+	ErrMayBeResent   = errors.New("the dead letter may have been sent again already, under a key that has expired since")
 )
 
 // Sender resends dead letters.
@@ -57,6 +59,8 @@ type Request struct {
 	Position int64
 	// Key is the new idempotency key, or nil for DefaultKey.
 	Key []byte
+	// Force overrides ErrMayBeResent.
+	Force bool
 }
 
 // Result says where the record is. Duplicate means that an earlier attempt has stored it.
@@ -89,6 +93,12 @@ func (s *Sender) Send(ctx context.Context, r Request) (Result, error) {
 	certain, err := s.checkNotStored(ctx, t, &letter)
 	if err != nil {
 		return Result{}, err
+	}
+
+	if !r.Force {
+		if err := s.checkRepeatIsSafe(ctx, t.Name, &letter, rec); err != nil {
+			return Result{}, err
+		}
 	}
 
 	result := Result{IdempotencyKey: rec.idempotencyKey}

@@ -4,7 +4,7 @@
 import { field, input } from "../components/controls.js";
 import { closeDialog, openDialog } from "../components/dialog.js";
 import { notice } from "../components/layout.js";
-import { apiURL, send } from "../lib/api.js";
+import { APIError, apiURL, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { linkToRecord } from "../lib/router.js";
 import { content, name } from "../lib/text.js";
@@ -29,6 +29,7 @@ export function openResend({ topic, topic_id, configs }, letter, resent) {
   const url = apiURL(["topics", topic, "conflicts", letter.position, "resend"]);
   /** @type {{ values: import("../components/dialog.js").Values, result: Resent } | null} */
   let last = null;
+  let needsForce = false;
   openDialog((values) => ({
     title: "Send the dead letter again",
     action: "Send",
@@ -43,16 +44,28 @@ export function openResend({ topic, topic_id, configs }, letter, resent) {
         input("key", { required: byKey, placeholder: !byKey && letter.resend_key }),
         [
           byKey ? "It replaces the record key. " : "Leave it empty for the default. ",
-          "A repeat with the same key stores nothing while the topic remembers that key. Each other key stores another copy.",
+          "A repeat with the same key stores nothing. Each other key stores another copy.",
         ],
       ),
       resent && notice("warning", "This record was already sent again under the default key."),
+      needsForce &&
+        h(
+          "label.check",
+          {},
+          h("input", { type: "checkbox", name: "force" }),
+          "Force it: I have searched the topic, and this record was not sent again",
+        ),
     ],
     result: last?.values === values && outcome(topic, last.result),
     async submit() {
       last = null;
-      const result = await send("POST", url, { idempotency_key: values.key || null, topic_id });
-      last = { values, result };
+      const body = { idempotency_key: values.key || null, topic_id, force: Boolean(values.force) };
+      try {
+        last = { values, result: await send("POST", url, body) };
+      } catch (error) {
+        needsForce ||= error instanceof APIError && error.code === "MAY_BE_RESENT";
+        throw error;
+      }
     },
   }));
 }
