@@ -174,7 +174,8 @@ func TestResendFollowsTheTopic(t *testing.T) {
 
 	_, err := c.admin.DeleteRecords(testContext(t), kadm.OffsetsList{{Topic: topic, At: 3}}.Offsets())
 	must(t, err)
-	if r := c.wantResent(t, letter, `{"idempotency_key":"c"}`, "0@3"); len(r.Warnings) != 1 {
+	c.do(t, "POST", letter+"/resend", `{"idempotency_key":"b"}`).wantError(t, 409, "MAY_BE_RESENT") // b is forgotten too
+	if r := c.wantResent(t, letter, `{"idempotency_key":"c","force":true}`, "0@3"); len(r.Warnings) != 1 {
 		t.Errorf("warnings = %q, want one about the deleted record", r.Warnings)
 	}
 
