@@ -180,6 +180,7 @@ func (c *console) checkAvroConflict() {
 	c.mentions("dialog .notice", "Already stored "+place)
 	c.Press(browser.Escape)
 	c.shows(".resend .notice", fmt.Sprintf("Already sent again: partition 0, offset %d.", first+1))
+	c.Await(`document.querySelector(".resend a[href*='oncemq.resent.from']")`)
 	c.Click(".resend a", "offset")
 	c.mentions(".record pre", `"amount": 9007199254740993`)
 

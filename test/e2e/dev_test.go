@@ -112,7 +112,8 @@ func (d *devProcess) client(stdin string, args ...string) string {
 
 func TestDevAppliesFaultsFromStdin(t *testing.T) {
 	t.Parallel()
-	d := startDev(t, "--nodes", "3", "--port", "0", "--log-level", "warn")
+	d := startDev(t, "--nodes", "3", "--port", "0", "--log-level", "warn", "--set", "transactions.enable=true")
+	d.client("", "transaction", "list") // fails while transactions are off
 	d.client("", "topic", "create", "payments", "-p", "1")
 	if response, err := http.Get(d.console + "v1/cluster"); err != nil || response.Body.Close() != nil || response.StatusCode != http.StatusOK {
 		t.Errorf("GET %sv1/cluster = %v, %v", d.console, response, err)

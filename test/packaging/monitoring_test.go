@@ -23,6 +23,7 @@ import (
 	"github.com/oncemq/oncemq/internal/security/certfile"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 )
 
@@ -148,19 +149,8 @@ func startMonitoredCluster(t *testing.T) *monitoredCluster {
 // committed offset and an error.
 func (c *monitoredCluster) use(t *testing.T) {
 	t.Helper()
-	oneBatch, err := kgo.NewClient(kgo.SeedBrokers(c.Addr(1)), kgo.DefaultProduceTopic("payments"), kgo.ManualFlushing())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer oneBatch.Close()
-	var sent kgo.FirstErrPromise
-	for range 2 {
-		oneBatch.Produce(t.Context(), kgo.KeyStringRecord("invoice-1", "10"), sent.Promise())
-	}
-	if err := errors.Join(oneBatch.Flush(t.Context()), sent.Err()); err != nil {
-		t.Fatal(err)
-	}
-
+	payment := kgo.Record{Topic: "payments", Key: []byte("invoice-1"), Value: []byte("10")}
+	kafkatest.ProduceTogether(t, c.Addr(1), new(payment), new(payment))
 	if err := c.client.ProduceSync(t.Context(), kgo.StringRecord("no key")).FirstErr(); !errors.Is(err, kerr.InvalidRecord) {
 		t.Fatalf("record without a key: error = %v, want INVALID_RECORD", err)
 	}

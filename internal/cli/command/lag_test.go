@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 // Each writer adds four offsets, of which only the first has a record for a consumer.
@@ -28,13 +29,11 @@ var gapWriters = map[string]func(t transactionTest, value string){
 	},
 	"duplicates": func(t transactionTest, value string) {
 		t.want("topic alter t --config dedup.by=key", 0, "")
-		producer, _ := newClient(t.T, kgo.SeedBrokers(t.addr), kgo.DefaultProduceTopic("t"), kgo.ManualFlushing())
-		defer producer.Close()
-
-		for range 4 { // in one batch
-			producer.Produce(t.Context(), kgo.KeyStringRecord(value, value), nil)
+		var copies []*kgo.Record
+		for range 4 {
+			copies = append(copies, &kgo.Record{Topic: "t", Key: []byte(value), Value: []byte(value)})
 		}
-		t.must(producer.Flush(t.Context()))
+		kafkatest.ProduceTogether(t.T, t.addr, copies...)
 	},
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/oncemqtest"
 )
 
@@ -16,20 +17,14 @@ func TestResolveAConflict(t *testing.T) {
 	cluster := oncemqtest.Start(t)
 	cluster.CreateTopicWithConfigs("t", 1, map[string]string{"dedup.by": "header", "dedup.conflict": "dead-letter"})
 	cluster.CreateTopicWithConfigs("dropping", 1, map[string]string{"dedup.by": "header"})
-	client, err := kgo.NewClient(kgo.SeedBrokers(cluster.Addrs()...), kgo.ManualFlushing())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
 
 	// The conflict is in the batch of its original, so the resend has to read and compare that.
+	var records []*kgo.Record
 	for _, r := range [][3]string{{"t", "a", "40"}, {"t", "b", "50"}, {"t", "a", "99"}, {"dropping", "a", "40"}} {
 		headers := []kgo.RecordHeader{{Key: "idempotency-key", Value: []byte(r[1])}}
-		client.Produce(t.Context(), &kgo.Record{Topic: r[0], Headers: headers, Value: []byte(r[2])}, nil)
+		records = append(records, &kgo.Record{Topic: r[0], Headers: headers, Value: []byte(r[2])})
 	}
-	if err := client.Flush(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	kafkatest.ProduceTogether(t, cluster.Addrs()[0], records...)
 
 	for _, step := range []struct {
 		args, want string

@@ -417,7 +417,8 @@ paths:
       description: |
         Needs READ and WRITE on the topic. A repeat with the same new key stores the record once,
         so retry after any 5xx. If the conflict is older than `dedup.window.ms`, the topic may have
-        forgotten an earlier resend, and the request needs `force`. The record keeps its partition, and gets the current
+        forgotten an earlier resend, and the request needs `force`. The record keeps its partition
+        unless the topic has `dedup.by=key`, and gets the current
         time and the old key in the header `oncemq.resent.from`. The dead letter stays.
 
         Nothing is stored after DEAD_LETTER_NOT_FOUND (404), DEAD_LETTER_TRUNCATED (422),

@@ -198,7 +198,11 @@ func TestKeyLookupReportsConflicts(t *testing.T) {
 	check := func(key, want string) {
 		t.Helper()
 		var got adminclient.KeyConflicts
-		c.lookUpKey(t, topic, key).want(t, 200, &got)
+		eventually(t, func() bool { // a lookup does not wait long for the leader of the dead letters
+			got = adminclient.KeyConflicts{}
+			c.lookUpKey(t, topic, key).want(t, 200, &got)
+			return !strings.HasPrefix(got.Reason, "cannot search")
+		})
 		if text := asJSON(t, got); !strings.Contains(text, want) || (got.Found == nil) == (got.Reason == "") {
 			t.Errorf("key %s: %s, want %s", key, text, want)
 		}

@@ -164,7 +164,7 @@ func TestProtobufEncodingEqualsTheLibrarys(t *testing.T) {
 		},
 		`syntax = "proto2"; message M { required int32 a = 1; repeated int32 b = 2; repeated int32 c = 3 [packed = true];
 			optional group G = 4 { optional string d = 5 [default = "EUR"]; } }`: {`{"a":0,"b":[1,2],"c":[1,2],"g":{"d":""}}`},
-		`edition = "2023"; option features.message_encoding = DELIMITED; message M { M a = 1; int32 b = 2; map<string, M> c = 3;
+		`edition = "2023"; option features = {message_encoding:DELIMITED, enum_type:OPEN}; message M { M a = 1; int32 b = 2; map<string, M> c = 3;
 			repeated int32 d = 4 [features.repeated_field_encoding = EXPANDED]; }`: {`{"a":{"b":0},"c":{"x":{}},"d":[1,2]}`},
 	} {
 		resolver := &protocompile.SourceResolver{Accessor: protocompile.SourceAccessorFromMap(map[string]string{"m.proto": schema})}

@@ -51,6 +51,8 @@ func (f protoFeatures) with(options protoOptions) protoFeatures {
 		switch {
 		case len(o.Name) == 2 && o.Name[0].GetNamePart() == "features":
 			choices = append(choices, o.GetIdentifierValue())
+		case len(o.Name) == 1 && o.Name[0].GetNamePart() == "features": // { name: VALUE ... }
+			choices = append(choices, strings.Fields(o.GetAggregateValue())...)
 		case len(o.Name) == 1 && o.Name[0].GetNamePart() == "packed":
 			f.packed = o.GetIdentifierValue() == "true"
 		}

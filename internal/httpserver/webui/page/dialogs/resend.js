@@ -29,7 +29,8 @@ export function openResend({ topic, topic_id, configs }, letter, resent) {
   const url = apiURL(["topics", topic, "conflicts", letter.position, "resend"]);
   /** @type {{ values: import("../components/dialog.js").Values, result: Resent } | null} */
   let last = null;
-  let needsForce = false;
+  /** @type {string | null} The key for which the broker wants force. */
+  let refusedKey = null;
   openDialog((values) => ({
     title: "Send the dead letter again",
     action: "Send",
@@ -48,7 +49,7 @@ export function openResend({ topic, topic_id, configs }, letter, resent) {
         ],
       ),
       resent && notice("warning", "This record was already sent again under the default key."),
-      needsForce &&
+      refusedKey === (values.key ?? "") &&
         h(
           "label.check",
           {},
@@ -59,11 +60,16 @@ export function openResend({ topic, topic_id, configs }, letter, resent) {
     result: last?.values === values && outcome(topic, last.result),
     async submit() {
       last = null;
-      const body = { idempotency_key: values.key || null, topic_id, force: Boolean(values.force) };
+      const key = values.key ?? "";
+      const force = refusedKey === key && Boolean(values.force);
+      const body = { idempotency_key: key || null, topic_id, force };
       try {
         last = { values, result: await send("POST", url, body) };
       } catch (error) {
-        needsForce ||= error instanceof APIError && error.code === "MAY_BE_RESENT";
+        if (error instanceof APIError && error.code === "MAY_BE_RESENT") {
+          refusedKey = key;
+          values.force = ""; // each key needs its own confirmation
+        }
         throw error;
       }
     },

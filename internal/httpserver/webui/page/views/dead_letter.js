@@ -103,5 +103,25 @@ function resendSection(topic, letter) {
     found?.error &&
       notice("warning", "Cannot tell whether it was sent again: ", errorText(found.error)),
     button("send", "Send again under a new key", () => openResend(topic, letter, Boolean(resent))),
+    h(
+      "p",
+      {},
+      muted("A resend under a key of your own is not shown here. "),
+      h(
+        "a",
+        { href: link(["topics", topic.topic, "search"], { header: resentFrom(letter) }) },
+        "Search for earlier resends",
+      ),
+    ),
   );
+}
+
+/**
+ * Returns the header condition that finds the resends of a dead letter's key. A binary key cannot be
+ * part of a condition, so it finds all resends.
+ *
+ * @param {Letter} letter
+ */
+function resentFrom({ idempotency_key: key }) {
+  return typeof key === "string" ? `oncemq.resent.from=${key}` : "oncemq.resent.from";
 }

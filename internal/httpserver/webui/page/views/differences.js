@@ -54,7 +54,7 @@ function part(parts, difference) {
   }
 
   const { at, excerpts, hex, cut, equalFields } = difference;
-  const cause = hex ? "schema or encoding" : "white space, field order or notation";
+  const cause = hex ? "schema or encoding" : "white space, field order, notation or a repeated name";
   return say(
     [
       equalFields
