@@ -60,7 +60,8 @@ Filters (all must match)
   --text TEXT            A part of the key, the value or a header's value. It is also found where
                          JSON has escaped it.
   --field PATH=VALUE     A field of a JSON value. customer.id=7 matches 7, 7.0 and "7", in any
-                         element of an array on the way. Values that are not JSON do not match.
+                         element of an array on the way. Values that are not JSON do not match. Names
+                         are those that are printed, and strings, also times, compare as text.
   --field 'PATH>=VALUE'  Also <, <= and >. VALUE is a number, which is compared exactly, a time such
                          as 2026-01-31T15:04:00Z, or a date, which stands for its whole day. Without
                          a zone, both are in UTC. A record whose field is of another kind is skipped

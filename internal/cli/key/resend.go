@@ -41,8 +41,8 @@ Without --new-key, the key is made from the old key and the payload. Repeating t
 same new key stores the record once. Another new key stores it again.
 
 If the conflict is older than the topic's dedup.window.ms, the topic may have forgotten an earlier
-resend, and the command fails. Look for one with "oncemq consume TOPIC -e --header
-oncemq.resent.from=OLD_KEY", and add --force if there is none.
+resend. Unless it still has the new key, the command then fails. Run "oncemq consume TOPIC -e
+--header oncemq.resent.from=OLD_KEY", and add --force if no match has the dead letter's value.
 
 The record keeps its partition, record key, value and headers, and gets the current time. The header
 oncemq.resent.from has the old key. A copy of that key within the value is not changed. With
@@ -85,7 +85,7 @@ func (o resendOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 	sender := resend.Sender{Client: c.Client, Visit: fetcher{c.Kafka}.visit, Yield: neverYield, Now: env.Now}
 	result, err := sender.Send(ctx, o.request)
 	if errors.Is(err, resend.ErrMayBeResent) {
-		err = fmt.Errorf("%w, and add --force if no record has it", err)
+		err = fmt.Errorf("%w, and add --force if no match has this value", err)
 	}
 	if err != nil {
 		return fmt.Errorf("resend dead letter %d of topic %s: %w", o.request.Position, o.request.Topic, err)

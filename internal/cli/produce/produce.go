@@ -142,7 +142,8 @@ JSON
 Avro and Protobuf
   With --schema-registry and --value-subject, each value is JSON, and is encoded with the subject's
   latest schema in Confluent's wire format. --key-subject does the same for keys. No schema is
-  registered, blank lines are skipped, and a null stays null.
+  registered, blank lines are skipped, and a null stays null. Each value needs a line of its own, as
+  "jq -c" writes it. A number in an Avro date or time is stored as it is, in the schema's unit.
 
     oncemq produce payments --schema-registry URL --value-subject payments-value -f payments.jsonl
 

@@ -345,6 +345,9 @@ paths:
     patch:
       operationId: alterTopicConfigs
       summary: Set settings, or revert them to their defaults
+      description: |
+        With any `dedup.by` but `none`, the topic rejects transactional producers. Unlike the console
+        and `oncemq topic alter`, this route does not look for them first.
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ConfigChange"}}}}
       responses:
         "200": {description: The settings afterward, content: {application/json: {schema: {$ref: "#/components/schemas/Configs"}}}}

@@ -55,6 +55,10 @@ func searchRecords(c *call) (any, error) {
 	if err != nil {
 		return nil, searchError(err)
 	}
+	if !c.query.Has("cursor") {
+		page.Skipped = errors.Join(q.Filter.Warning(), page.Skipped)
+	}
+
 	var cursor *string
 	if page.Cursor != "" {
 		cursor = &page.Cursor

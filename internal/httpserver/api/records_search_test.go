@@ -371,6 +371,8 @@ func TestSearchIgnoresCaseWhereTheTopicOrTheCallerDoes(t *testing.T) {
 		t.Errorf("the match has the idempotency key %q", found.Records[0].IdempotencyKey)
 	}
 	c.wantMatches(t, topic, "header=idempotency-key=PAY-1", "", "")
+	c.wantMatches(t, topic, "field=amount=>400", "", "", `to compare, write "amount>=400"`)
+	c.wantMatches(t, topic, "field=html=<b>", "", "")
 	c.wantMatches(t, topic, "header=idempotency-key=PAY-1&text=paid&ignore_case=true", "", "Paid")
 	if got := c.do(t, "GET", "/v1/topics/"+topic+"/search/download?text=paid&ignore_case=true", ""); !bytes.Contains(got.body, []byte(`"Paid"`)) {
 		t.Errorf("download = %s, want the record", got.body)

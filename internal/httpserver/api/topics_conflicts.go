@@ -162,7 +162,7 @@ func conflictError(err error) error {
 	case errors.Is(err, resend.ErrTruncated):
 		return newError(http.StatusUnprocessableEntity, "DEAD_LETTER_TRUNCATED", "%v", err)
 	case errors.Is(err, resend.ErrMayBeResent):
-		return newError(http.StatusConflict, "MAY_BE_RESENT", "%v, and set force if no record has it", err)
+		return newError(http.StatusConflict, "MAY_BE_RESENT", "%v, and set force if no match has this value", err)
 	case errors.Is(err, resend.ErrAlreadyStored):
 		return newError(http.StatusConflict, "ALREADY_STORED", "%v", err)
 	}

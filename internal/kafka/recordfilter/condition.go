@@ -2,6 +2,7 @@ package recordfilter
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 )
 
@@ -56,6 +57,26 @@ func parseCondition(text string) (condition, error) {
 	return c, nil
 }
 
+// Warning returns an error for the first field condition that is valid but probably mistyped, or nil.
+// Release 0.3.0 reads amount=>400 as equality with the text ">400", so it cannot be rejected.
+func (f *Filter) Warning() error {
+	if f == nil {
+		return nil
+	}
+
+	for _, text := range f.spec.Fields {
+		path, operator, value := splitCondition(text)
+		if operator != "=" || !strings.HasPrefix(value, "<") && !strings.HasPrefix(value, ">") {
+			continue
+		}
+		meant := path + value[:1] + "=" + value[1:]
+		if _, err := parseCondition(meant); err == nil {
+			return fmt.Errorf("the condition %.200q looks for the text %.100q; to compare, write %.200q", text, value, meant)
+		}
+	}
+	return nil
+}
+
 // splitCondition returns an empty operator if there is none. An equals sign takes precedence, so
 // a>b=c is about the field "a>b".
 func splitCondition(text string) (path, operator, value string) {
@@ -102,5 +123,5 @@ func (c *condition) kind() string {
 	case c.moment.isTimeOfDay:
 		return "a time of day"
 	}
-	return "a time in RFC 3339, or a date that is wholly on one side of the limit"
+	return "a time in RFC 3339, or a date on another day"
 }

@@ -93,7 +93,7 @@ func (e *Encoder) encode(text []byte) ([]byte, error) {
 	l := e.decoder.limits
 	v, err := parseValue(text, l)
 	if root := e.schema.avro; root != nil && (root.kind == "string" || root.kind == "enum") {
-		if (err != nil || v.kind != jsonString) && utf8.Valid(text) && !bytes.HasPrefix(text, []byte(`"`)) {
+		if (err != nil || v.kind != jsonString) && utf8.Valid(text) && bytes.IndexAny(text, "\"\x00") != 0 {
 			v, err = value{kind: jsonString, text: string(text)}, nil
 		}
 	}

@@ -136,7 +136,7 @@ func (w *avroWriter) integer(t *avroType, v value) (int64, error) {
 	n, rest := n.QuoRem(n, big.NewInt(int64(form.unit)), new(big.Int))
 	if !ok || rest.Sign() != 0 || !n.IsInt64() {
 		example := time.Date(2026, 1, 31, 9, 30, 0, 0, time.UTC).Format(form.layout)
-		return 0, w.mismatch(v, fmt.Sprintf("a time such as %q that fits %s", example, t.logical))
+		return 0, w.mismatch(v, fmt.Sprintf("the type %s, such as %q", t.logical, example))
 	}
 	return n.Int64(), nil
 }

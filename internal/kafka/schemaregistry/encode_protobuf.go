@@ -142,8 +142,12 @@ func (w *protobufWriter) match(m *protoType, v value) (set []setField, _ error) 
 	}
 
 	for _, item := range v.items {
-		if _, unknown := members[item.name]; unknown {
-			return nil, w.errorf("message %.200s has no field %.100q, or it is given twice", m.fullName(), item.name)
+		switch _, unused := members[item.name]; {
+		case !unused:
+		case slices.ContainsFunc(m.fields, func(f *protoField) bool { return f.jsonName == item.name }):
+			return nil, w.errorf("field %.100q is given twice, also under its own name", item.name)
+		default:
+			return nil, w.errorf("message %.200s has no field %.100q", m.fullName(), item.name)
 		}
 	}
 	return set, nil

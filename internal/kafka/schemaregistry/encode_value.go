@@ -53,6 +53,8 @@ func (v value) String() string {
 // parseValue parses exactly one JSON value.
 func parseValue(text []byte, l *limits) (value, error) {
 	switch depth, elements := measure(text); {
+	case len(text) >= headerBytes && text[0] == 0:
+		return value{}, errors.New("not JSON: it seems to be encoded already, so send it without a subject")
 	case !utf8.Valid(text):
 		return value{}, errors.New("not JSON: invalid UTF-8")
 	case depth > depthMax:

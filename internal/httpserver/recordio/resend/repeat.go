@@ -41,7 +41,7 @@ func (s *Sender) checkRepeatIsSafe(ctx context.Context, topic string, letter *ad
 		return nil
 	}
 	return fmt.Errorf("%w: the key's first dead letter is %v old, and the topic remembers keys for %v; "+
-		"search the topic for the header %s with the old key", ErrMayBeResent, age.Round(time.Second), window.Round(time.Second), oldKeyHeader)
+		"search the topic for the header %s=%.100q", ErrMayBeResent, age.Round(time.Second), window.Round(time.Second), oldKeyHeader, []byte(letter.IdempotencyKey))
 }
 
 // firstReceived returns the time of the first dead letter with the idempotency key of letter. A
