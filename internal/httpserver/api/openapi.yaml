@@ -1018,7 +1018,7 @@ components:
               protocol_type: {type: string}
               member_count: {type: integer, format: int32, nullable: true}
               lag: {type: integer, format: int64, nullable: true, description: Also null if nothing is committed.}
-              missed: {type: integer, format: int64, nullable: true, description: Offsets that were deleted before the group committed them.}
+              missed: {type: integer, format: int64, nullable: true, description: Records that were deleted before the group committed them.}
               committed_offsets: {$ref: "#/components/schemas/OffsetSum"}
         total: {$ref: "#/components/schemas/Total"}
         warnings: {$ref: "#/components/schemas/Warnings"}
@@ -1073,7 +1073,7 @@ components:
               end_offset: {type: integer, format: int64, nullable: true}
               last_stable_offset: {$ref: "#/components/schemas/LastStableOffset"}
               lag: {type: integer, format: int64, nullable: true}
-              missed: {type: integer, format: int64, nullable: true, description: Offsets that were deleted before the group committed them. They are not lag.}
+              missed: {type: integer, format: int64, nullable: true, description: Records that were deleted before the group committed them. They are not lag.}
               member_id: {type: string, nullable: true, description: Null if the partition is unassigned.}
         total: {type: integer, format: int32, description: The number of partitions on all pages.}
         warnings: {$ref: "#/components/schemas/Warnings"}

@@ -116,6 +116,6 @@ export function groupState(state) {
 /** @param {{ lag: number | null, missed: number | null }} position of a group or in one partition */
 export function groupLag({ lag, missed }) {
   if (!missed) return count(lag);
-  const title = "Offsets that were deleted before the group committed them";
+  const title = "Records that were deleted before the group committed them";
   return [count(lag), " ", h("span", { title }, badge("warning", [count(missed), " missed"]))];
 }
