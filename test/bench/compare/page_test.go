@@ -164,8 +164,7 @@ func TestVerdictsArePrintedButNotPublished(t *testing.T) {
 			}
 		}
 	}, "--only", "many-partitions,start", "--binary", "true")
-	// These two tables show their own targets, also without results.
-	page = strings.NewReplacer(scopeTable(nil), "", threeNodeTable(nil), "").Replace(page)
+	page = strings.Replace(page, targetTable(nil), "", 1) // it shows its targets also without results
 	if err != nil || strings.Contains(page, "≤") {
 		t.Errorf("error %v; want pages without targets:\n%s", err, page)
 	}
