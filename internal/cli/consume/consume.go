@@ -158,8 +158,8 @@ const consumeExamples = `  # all existing records
   oncemq consume payments -e --json | jq -r .payload
   # the payments of customer 7 in the last 12 hours
   oncemq consume payments -o s@-12h -e --field customer.id=7
-  # large payments, in a topic with plain Protobuf
-  oncemq consume payments -e --value-schema-file shop.proto --value-message Payment --field 'amount>=400'
+  # large payments
+  oncemq consume payments -e --field 'amount>=400'
   # the first record with this header and this text
   oncemq consume payments -e -c 1 --header source=web --text declined
   # Avro, Protobuf or JSON Schema records, as JSON
