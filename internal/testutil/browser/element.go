@@ -3,6 +3,7 @@ package browser
 import (
 	"encoding/json"
 	"fmt"
+	"runtime"
 )
 
 // Literal returns a Go value as a JavaScript literal, for use in an expression.
@@ -53,6 +54,22 @@ func (b *Browser) Fill(selector, text string) {
 		b.tabTo(selector, "")
 	}
 	field := b.find(selector, "")
-	b.Eval(fmt.Sprintf(`((e) => (e.focus(), e.select()))(document.querySelector(%s))`, Literal(selector)), nil)
+	var hasText bool
+	b.Eval(fmt.Sprintf(`((e) => (e.focus(), e.select(), e.selectionEnd > 0))(document.querySelector(%s))`, Literal(selector)), &hasText)
+
+	// The driver moves the cursor to the end if the window lacks the focus, as it can after Tab has
+	// passed the last control. So the same command selects the text again.
+	if hasText {
+		text = selectAllKeys() + text
+	}
 	b.command(field+"/value", object{"text": text}, nil)
+}
+
+// selectAllKeys returns WebDriver's codes for Ctrl-A, or for Command-A on macOS.
+func selectAllKeys() string {
+	const control, command, release = "\ue009", "\ue03d", "\ue000"
+	if runtime.GOOS == "darwin" {
+		return command + "a" + release
+	}
+	return control + "a" + release
 }
