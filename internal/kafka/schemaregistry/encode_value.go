@@ -14,6 +14,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/oncemq/oncemq/internal/base/textfile"
 )
 
 type jsonKind uint8
@@ -61,7 +63,7 @@ func parseValue(text []byte, l *limits) (value, error) {
 		return value{}, errTooDeep
 	case elements > l.protobufFields:
 		return value{}, fmt.Errorf("more than %d brackets and separators", l.protobufFields)
-	case hasUnpairedSurrogate(text):
+	case textfile.UnpairedSurrogate(text) != "":
 		return value{}, errors.New("a string has an unpaired surrogate")
 	}
 
@@ -72,24 +74,6 @@ func parseValue(text []byte, l *limits) (value, error) {
 	tokens := json.NewDecoder(bytes.NewReader(text))
 	tokens.UseNumber()
 	return readValue(tokens)
-}
-
-// escapes matches the escapes of JSON. Its group is a surrogate that is not part of a pair.
-var escapes = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f])|\\.`)
-
-// hasUnpairedSurrogate reports whether package json would replace an escape with U+FFFD.
-func hasUnpairedSurrogate(text []byte) bool {
-	for {
-		at := bytes.IndexByte(text, '\\')
-		if at < 0 {
-			return false
-		}
-		match := escapes.FindSubmatchIndex(text[at:])
-		if match == nil || match[2] >= 0 {
-			return match != nil
-		}
-		text = text[at+match[1]:]
-	}
 }
 
 func readValue(tokens *json.Decoder) (value, error) {
