@@ -206,13 +206,18 @@ func (p *produceRun) choosePartition(record *kgo.Record, extras recordfmt.Extras
 		return
 	}
 
-	inHeader := p.keys.inHeaders(record.Headers)
+	// A line with a record key and only a header stays with its record key, as in release 0.3.0.
+	var inHeader []byte
+	if record.Key == nil {
+		inHeader = p.keys.inHeaders(record.Headers)
+	}
+
 	switch keyed := extras.IdempotencyKey != "" || len(inHeader) > 0; {
 	case extras.Partition != nil && keyed:
 		record.Partition, p.pinned = *extras.Partition, true
 	case extras.Partition != nil:
-		p.reportOnce("partition", "warning: line %d has a partition, which counts only with --keep-partitions or an idempotency key", p.line+1)
-	case record.Key == nil && len(inHeader) > 0 && extras.IdempotencyKey == "" && !p.o.wantsKeys():
+		p.reportOnce("partition", "warning: line %d has a partition, which counts only with --keep-partitions or idempotency_key", p.line+1)
+	case len(inHeader) > 0 && extras.IdempotencyKey == "" && !p.o.wantsKeys():
 		hash := kgo.StickyKeyPartitioner(nil).ForTopic("")
 		record.Partition, p.pinned = int32(hash.Partition(&kgo.Record{Key: inHeader}, p.partitions)), true
 	}

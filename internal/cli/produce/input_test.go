@@ -67,6 +67,21 @@ func TestKeyedLinesGoToThePartitionOfTheHTTPAPI(t *testing.T) {
 	}
 }
 
+// Release 0.3.0 ignores the partition of this line, so a run that is repeated after an upgrade must too.
+func TestRecordKeyPlacesALineWithItsKeyInAHeader(t *testing.T) {
+	cluster := oncemqtest.Start(t)
+	cluster.CreateTopicWithConfigs("t", 2, map[string]string{"dedup.by": "header"})
+	for partition := range 2 {
+		line := fmt.Sprintf(`{"key":"k","value":"v","headers":{"idempotency-key":"a"},"partition":%d}`, partition)
+		if _, stderr, err := produceBatch(t, cluster, line, "t", "--json"); err != nil || !strings.Contains(stderr, "has a partition") {
+			t.Fatalf("error %v and stderr %q, want only a warning", err, stderr)
+		}
+	}
+	if records := cluster.Records("t"); len(records) != 1 {
+		t.Errorf("got %v, want one record", records)
+	}
+}
+
 func TestBatchFilesAreProduced(t *testing.T) {
 	const a, b = `{"key":"a","value":{"n": 1},"idempotency_key":"a"}`, `{"key":"b","payload":null,"idempotency_key":"b"}`
 	cluster := oncemqtest.Start(t)

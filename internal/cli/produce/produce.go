@@ -127,8 +127,8 @@ Keys and partitions
 JSON
   With --json each line is an object with value and optional key, headers, ts and idempotency_key,
   as in the HTTP API and in the output of "oncemq consume --json" and kcat -J. Topic and offset are
-  ignored. partition counts with --keep-partitions, or in a line that has an idempotency key and no
-  offset, where dedup.scope=partition needs it. The whole input may also be
+  ignored. partition counts with --keep-partitions, or in a line that has idempotency_key and no
+  offset. The whole input may also be
   {"records": [...]}, of up to 64 MiB, in which each record counts as one line.
 
     {"key": "customer-7", "value": "40.00", "headers": {"till": "3"}, "idempotency_key": "invoice-1"}
