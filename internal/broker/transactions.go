@@ -64,7 +64,7 @@ func enableTransactionsOnce(ctx context.Context, n *node.Node) error {
 		})
 		now := n.Topics().Settings(metadata.AllNodes)
 		overtaken := now[initialTransactionsNote] != "" || now[name] != stored[name]
-		if err != nil && !overtaken && !errors.Is(err, controller.ErrOutcomeUnknown) {
+		if err != nil && !overtaken && (ctx.Err() != nil || !errors.Is(err, controller.ErrOutcomeUnknown)) {
 			return fmt.Errorf("set %s: %w", name, err)
 		}
 	}
