@@ -3,6 +3,7 @@ package broker_test
 import (
 	"crypto/tls"
 	"errors"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -140,8 +141,12 @@ func TestMetricsAndProfilesWithoutLogin(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if response.Body.Close(); response.StatusCode != tc.want {
-				t.Errorf("ACLs enforced = %v: %+v got %s", enforced, tc, response.Status)
+
+			// A scrape counts against the limit of concurrent ones until its response has ended.
+			_, err = io.Copy(io.Discard, response.Body)
+			response.Body.Close()
+			if err != nil || response.StatusCode != tc.want {
+				t.Errorf("ACLs enforced = %v: %+v got %s, error %v", enforced, tc, response.Status, err)
 			}
 		}
 	}
