@@ -21,6 +21,7 @@ var layers = []string{
 	"transaction",
 	"offline",
 	"backup",
+	"mirror",
 	"server",
 	"httpserver",
 	"broker",

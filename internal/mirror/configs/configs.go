@@ -1,0 +1,162 @@
+// Package configs decides which of a source topic's settings its mirror gets. It is pure.
+//
+// A mirror gets the effective values, including those that the source topic only inherits, because
+// the two clusters' broker defaults may differ.
+package configs
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+)
+
+// Plan divides the settings of one topic.
+type Plan struct {
+	// Copied has the values that the mirror must have, as OnceMQ describes them.
+	Copied map[string]string
+	// Skipped has the reason for each setting that the mirror does without.
+	Skipped map[string]string
+	// Rejected has an error for each invalid value or conflict. It is empty if the topic can be
+	// mirrored.
+	Rejected []error
+}
+
+// ReasonUnknown is the reason in Plan.Skipped for a setting that OnceMQ does not have.
+const ReasonUnknown = "OnceMQ does not have this setting"
+
+// Translate returns the plan for a topic. source has all values of its DescribeConfigs response,
+// including the defaults. overrides replace values of source and are never skipped. For an existing
+// mirror, they are its current values of the names in adminapi.Mirror.Overridden.
+func Translate(source, overrides map[string]string) Plan {
+	p := Plan{Copied: make(map[string]string), Skipped: make(map[string]string)}
+	wanted := withTimestampLimits(source)
+	maps.Copy(wanted, overrides)
+
+	for _, name := range slices.Sorted(maps.Keys(wanted)) {
+		_, overridden := overrides[name]
+		if reason := skipReason(name); reason != "" && !overridden {
+			p.Skipped[name] = reason
+			continue
+		}
+
+		value, err := canonical(name, wanted[name])
+		if err != nil {
+			p.Rejected = append(p.Rejected, err)
+			continue
+		}
+		p.Copied[name] = value
+	}
+
+	initial, defaults := p.Initial(), settings.Defaults()
+	for _, conflict := range []error{defaults.CheckKeys(initial), defaults.ForTopic(initial).CheckCompactionLags()} {
+		if conflict != nil {
+			p.Rejected = append(p.Rejected, conflict)
+		}
+	}
+	return p
+}
+
+// Err returns the rejected settings as one error of one line, or nil if there are none.
+func (p Plan) Err() error {
+	if len(p.Rejected) == 0 {
+		return nil
+	}
+	texts := make([]string, len(p.Rejected))
+	for i, err := range p.Rejected {
+		texts[i] = err.Error()
+	}
+	return errors.New(strings.Join(texts, "; "))
+}
+
+// Initial returns the configs with which the mirror is created. They omit a default value where no
+// broker setting could give the mirror another behavior.
+func (p Plan) Initial() map[string]string {
+	initial := maps.Clone(p.Copied)
+	maps.DeleteFunc(initial, func(name, value string) bool {
+		s, _ := settings.Topic(name) // Translate has found it
+		return value == s.Default && (s.Fallback == "" || !s.Effective())
+	})
+	return initial
+}
+
+// Changes returns what to alter on a mirror whose DescribeConfigs response has the values current.
+// A nil value deletes the config. There are no changes once they have been applied.
+func (p Plan) Changes(current map[string]string) map[string]*string {
+	changes := make(map[string]*string)
+	initial := p.Initial()
+	for name, value := range p.Copied {
+		_, explicit := initial[name]
+		switch {
+		case current[name] == value:
+		case name == settings.KeyWindowMinSetting && !explicit:
+			changes[name] = nil // its default may exceed dedup.window.ms, but a value that is set may not
+		default:
+			changes[name] = &value
+		}
+	}
+	return changes
+}
+
+func canonical(name, value string) (string, error) {
+	s, err := settings.Topic(name)
+	if err != nil {
+		return "", err
+	}
+	text, err := s.Canonical(value)
+	if err != nil {
+		return "", fmt.Errorf("%s=%.100s: %w", name, value, err)
+	}
+	return text, nil
+}
+
+// skipReason returns why a setting is not copied, or "" if it is.
+func skipReason(name string) string {
+	switch {
+	case name == "min.insync.replicas":
+		return "it depends on the replication factor, which is not copied"
+	case name == settings.LeaderThrottledReplicas, name == settings.FollowerThrottledReplicas:
+		return "it names the source's nodes"
+	case name == "unclean.leader.election.enable":
+		return "OnceMQ never elects a replica that lacks acknowledged records"
+	case strings.HasPrefix(name, "remote."), strings.HasPrefix(name, "local.retention."):
+		return "OnceMQ has no remote storage, and keeps all records on its own disks"
+	case name == timestampDifference:
+		return "it is copied as " + timestampBefore + " and " + timestampAfter
+	}
+	if _, err := settings.Topic(name); err != nil {
+		return ReasonUnknown
+	}
+	return ""
+}
+
+// Kafka 3.6 has split the first of these settings into the other two, and Kafka 4.0 has removed it.
+const (
+	timestampDifference = "message.timestamp.difference.max.ms"
+	timestampBefore     = "message.timestamp.before.max.ms"
+	timestampAfter      = "message.timestamp.after.max.ms"
+)
+
+// withTimestampLimits returns a copy of source in which the older setting supplies the newer ones
+// that are missing or unlimited, as in Kafka 3. Otherwise OnceMQ's default of one hour would reject
+// timestamps that the source accepts.
+func withTimestampLimits(source map[string]string) map[string]string {
+	values := make(map[string]string, len(source))
+	maps.Copy(values, source)
+
+	difference, ok := source[timestampDifference]
+	if !ok {
+		return values
+	}
+	for _, name := range []string{timestampBefore, timestampAfter} {
+		if values[name] == "" || values[name] == strconv.FormatInt(math.MaxInt64, 10) {
+			values[name] = difference
+		}
+	}
+	return values
+}
