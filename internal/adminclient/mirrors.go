@@ -1,0 +1,122 @@
+package adminclient
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+)
+
+// Mirror is a mirror with its checkpoints.
+type Mirror struct {
+	adminapi.Mirror
+	// Checkpoints has an entry for each partition, or is nil with CheckpointErr.
+	Checkpoints []Checkpoint
+	// CheckpointErr says why the checkpoints cannot be read, for example for lack of Describe on the
+	// group adminapi.CheckpointGroup.
+	CheckpointErr error
+}
+
+// Checkpoint is the last checkpoint of one partition of a mirror.
+type Checkpoint struct {
+	adminapi.Checkpoint
+	// Offset is the source's high watermark at the checkpoint, or -1 if nothing is committed.
+	Offset int64
+}
+
+// Mirrors returns the mirrors that the client may describe, ordered by name, or only the one named
+// topic if that is not empty. Apache Kafka and older releases have none. The client needs Options.
+func (c *Client) Mirrors(ctx context.Context, topic string) ([]Mirror, error) {
+	described, err := c.describeMirrors(ctx, topic)
+	if err != nil || len(described) == 0 {
+		return nil, err
+	}
+
+	committed := c.CommittedOffsets(ctx, GroupSet{AnyCoordinator: {adminapi.CheckpointGroup}})[adminapi.CheckpointGroup]
+	mirrors := make([]Mirror, len(described))
+	for i, m := range described {
+		mirrors[i].Mirror = m
+		if committed.Err != nil {
+			mirrors[i].CheckpointErr = fmt.Errorf("read the offsets of group %s: %w", adminapi.CheckpointGroup, Simplify(committed.Err))
+			continue
+		}
+
+		for partition := range m.Partitions {
+			checkpoint := Checkpoint{Offset: -1}
+			if o, ok := committed.Value.Lookup(m.Topic, partition); ok && o.At >= 0 {
+				checkpoint.Offset = o.At
+				if checkpoint.Checkpoint, err = adminapi.ParseCheckpoint(o.Metadata); err != nil {
+					checkpoint.Checkpoint = adminapi.Checkpoint{Fault: err.Error()}
+				}
+			}
+			mirrors[i].Checkpoints = append(mirrors[i].Checkpoints, checkpoint)
+		}
+	}
+	return mirrors, nil
+}
+
+// describeMirrors asks one node after another, so that one that is down or frozen does not fail it.
+func (c *Client) describeMirrors(ctx context.Context, topic string) ([]adminapi.Mirror, error) {
+	nodes := slices.Concat(c.Kafka.SeedBrokers(), c.Kafka.DiscoveredBrokers())
+	arguments := adminapi.DescribeMirrorsArguments{Topic: topic}
+	var attempts atomic.Int64
+	ask := func(ctx context.Context) ([]adminapi.Mirror, error) {
+		node := nodes[int(attempts.Add(1)-1)%len(nodes)]
+		return Call(ctx, node, adminapi.DescribeMirrors, arguments, c.Timeouts.Request)
+	}
+	mirrors, err := Retry(ctx, c.Timeouts.Request, func(ctx context.Context) ([]adminapi.Mirror, error) { return Hedged(ctx, ask) })
+
+	rejected, _ := errors.AsType[RejectedError](err)
+	switch {
+	case err == nil:
+		return mirrors, nil
+	case errors.Is(err, ErrNotOnceMQ), errors.Is(err, ErrOldRelease), rejected.code == kerr.UnsupportedVersion.Code:
+		return nil, nil
+	}
+	return nil, fmt.Errorf("list mirrors: %w", Simplify(err))
+}
+
+// MirrorStatus describes a topic that is a mirror.
+type MirrorStatus struct {
+	// State is "copying", or "sealed" during a promotion.
+	State           string `json:"state"`
+	SourceClusterID string `json:"source_cluster_id"` // the ID of the cluster that is copied
+	SourceTopicID   string `json:"source_topic_id"`   // the topic's ID in that cluster
+	// Checkpoint is the time of the oldest partition's checkpoint. The mirror has every record that
+	// the source had acknowledged by then. It is null if a partition has none, or if it is unknown.
+	Checkpoint *time.Time `json:"checkpoint"`
+	// CheckpointError says why the checkpoint is unknown.
+	CheckpointError string `json:"checkpoint_error,omitempty"`
+	// Fault says why the checkpoint does not advance.
+	Fault string `json:"fault,omitempty"`
+	// Warning says what the mirror may lack although it is being copied.
+	Warning string `json:"warning,omitempty"`
+}
+
+// Status summarizes the partitions. It has the first of their faults and of their warnings.
+func (m Mirror) Status() MirrorStatus {
+	s := MirrorStatus{State: string(m.State), SourceClusterID: m.Source.Cluster, SourceTopicID: FormatTopicID(m.Source.Topic)}
+	if m.CheckpointErr != nil {
+		s.CheckpointError = m.CheckpointErr.Error()
+	}
+
+	var oldest int64
+	for i, c := range m.Checkpoints {
+		if i == 0 || c.Time < oldest {
+			oldest = c.Time
+		}
+		s.Fault = cmp.Or(s.Fault, c.Fault)
+		s.Warning = cmp.Or(s.Warning, c.Warning)
+	}
+	if oldest > 0 {
+		s.Checkpoint = new(time.UnixMilli(oldest).UTC())
+	}
+	return s
+}
