@@ -45,6 +45,8 @@ type produceCall struct {
 	metrics *request.Metrics
 	// fromVerify means that the request has the client ID of `oncemq verify`.
 	fromVerify bool
+	// fromCopier means that it has the client ID of a mirror's copier.
+	fromCopier bool
 	// meter and mutes are those of the connection when the request was read.
 	meter *quota.Meter
 	mutes int
@@ -109,6 +111,13 @@ type producedPartition struct {
 	ack       partition.Ack
 	submitted atomic.Bool // the partition has accepted submission
 	acked     atomic.Bool // ack is set
+}
+
+// identify notes where a batch with a valid header goes.
+func (p *producedPartition) identify(topic *metadata.Topic, header batch.Header) {
+	p.topic = topic.Name
+	p.key = memlimit.Partition{Topic: topic.ID, Index: p.index}
+	p.id = header.Identity()
 }
 
 // markInvalid makes the partition reject the batch with r, unless it has stored the batch before.
@@ -325,6 +334,7 @@ func (c *connection) newProduceCall(f *request.Frame, size int) (validated *prod
 	call.acks = req.Acks
 	call.size = size
 	call.fromVerify = string(clientID) == adminapi.VerifyClientID
+	call.fromCopier = string(clientID) == adminapi.CopierClientID
 	call.recordErrors = 0
 
 	call.start = c.server.Now()

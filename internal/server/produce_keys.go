@@ -73,7 +73,7 @@ func (p *producedPartition) finishKeys(env *request.Env) {
 	}
 	k.late = false
 
-	if s.Keys == nil || s.Keys.Missing == 0 || !settings.TopicKeys(k.topic.Settings).RejectMissing {
+	if s.Keys == nil || s.Keys.Missing == 0 || p.call.fromCopier || !settings.TopicKeys(k.topic.Settings).RejectMissing {
 		return
 	}
 

@@ -47,7 +47,10 @@ func (c *connection) submit(call *produceCall) (err error) {
 			continue
 		}
 
-		if claim, ok := c.server.Budgets.Partitions.TryClaim(p.key, c.share, p.claimBytes()); ok {
+		// The batches of a copier's partition must stay in order.
+		if len(full) > 0 && full[len(full)-1].key == p.key {
+			full = append(full, p)
+		} else if claim, ok := c.server.Budgets.Partitions.TryClaim(p.key, c.share, p.claimBytes()); ok {
 			c.submitBatch(p, claim)
 		} else {
 			full = append(full, p)

@@ -78,7 +78,11 @@ func (k *produceCheck) run() {
 			p.call = k.call
 			p.index = entry.Index
 
-			if whole.code == errcode.None {
+			switch {
+			case whole.code != errcode.None:
+			case k.call.fromCopier:
+				k.checkCopy(p, found, entry.Records)
+			default:
 				whole = k.checkPartition(i, found, entry.Records)
 			}
 			if k.topics.Unconfirmed && (found == nil || whole.code == errcode.NotLeaderOrFollower) {
@@ -116,6 +120,10 @@ func invalidRecord(text string, logStart batch.Offset) rejection {
 
 // validateRequest checks the fields that apply to the whole request.
 func (k *produceCheck) validateRequest() rejection {
+	if k.call.fromCopier {
+		return k.validateCopierRequest()
+	}
+
 	req := &k.req
 	if req.Version < batchVersionMin {
 		return reject(errcode.UnsupportedVersion,
@@ -230,16 +238,27 @@ func (k *produceCheck) checkPartition(i int, topic *metadata.Topic, records []by
 		p.rejection = reject(errcode.UnsupportedCompressionType,
 			"zstd requires Produce version 7 or later: use a newer client or another codec")
 	default:
-		p.topic = topic.Name
-		p.key = memlimit.Partition{Topic: topic.ID, Index: p.index}
-		p.id = header.Identity()
-
-		p.rejection = k.owners.check(p)
+		p.identify(topic, header)
+		p.rejection = k.checkProducer(p, topic)
 		if p.rejection.code == errcode.None {
-			k.checkRecords(p, topic, replica, records, header)
+			status := replica.Status()
+			k.checkRecords(p, topic, replica, &status, records, header)
 		}
 	}
 	return rejection{}
+}
+
+// checkProducer rejects a batch for a mirror, or with a producer ID that its client may not use.
+func (k *produceCheck) checkProducer(p *producedPartition, topic *metadata.Topic) rejection {
+	code, text := k.topics.CheckWriter(topic, false, errcode.NotLeaderOrFollower)
+	if code == errcode.None {
+		return k.owners.check(p)
+	}
+
+	if code == errcode.NotLeaderOrFollower { // the mirror may just have been promoted
+		k.owners.c.noteFirstSkipped(p.key, p.id)
+	}
+	return reject(code, text)
 }
 
 // checkTransactional continues the validation of a transactional batch that came in size bytes. It
@@ -263,15 +282,15 @@ func (k *produceCheck) checkTransactional(header batch.Header, size int) (batch.
 // checkRecords validates the records of a batch with a valid header, and prepares its submission or
 // rejection.
 func (k *produceCheck) checkRecords(
-	p *producedPartition, topic *metadata.Topic, replica request.Partition, records []byte, header batch.Header,
+	p *producedPartition, topic *metadata.Topic, replica request.Partition, status *partition.Status,
+	records []byte, header batch.Header,
 ) {
 	// The same pass over the records computes the fingerprints, if the topic has idempotency keys.
-	status := replica.Status()
 	scheme := status.KeyScheme
 	if scheme != nil {
 		scheme = k.planKeys(p, topic, scheme, header)
 	}
-	v, err := k.server.ValidateRecords(k.call.meter, records, header, &status, scheme)
+	v, err := k.server.ValidateRecords(k.call.meter, records, header, status, scheme)
 
 	p.partition = replica
 	p.submission = partition.Submission{

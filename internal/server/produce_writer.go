@@ -353,7 +353,10 @@ func (c *connection) logRejection(topic string, p *producedPartition, result wir
 	case errcode.NotLeaderOrFollower, errcode.UnknownTopicOrPartition, errcode.UnknownTopicID:
 		// routine: the client refreshes its metadata
 		return
-	case errcode.TopicAuthorizationFailed:
+	case errcode.OffsetOutOfRange:
+		// routine: another copier, or an earlier attempt, was first
+		return
+	case errcode.TopicAuthorizationFailed, errcode.ClusterAuthorizationFailed:
 		// logged as a denial
 		return
 	}

@@ -44,8 +44,14 @@ func (m *Metadata) TopicChanged(t *metadata.Topic) {
 		if len(t.Settings) > 0 {
 			attrs = append(attrs, "configs", formatTopicConfigs(settings.Load(t.Settings)))
 		}
+		if t.IsMirror() {
+			attrs = append(attrs, "mirror_of_cluster", loglimit.Text(t.Mirror().Source.Cluster))
+		}
 		m.log.Info("topic created", attrs...)
 		return
+	}
+	if state := t.MirrorState(); state != old.MirrorState() {
+		m.log.Info("mirror state changed", "topic", t.Name, "state", string(state), "previous", string(old.MirrorState()))
 	}
 	m.partitionsMoved(old, t)
 	if len(t.Partitions) != len(old.Partitions) {

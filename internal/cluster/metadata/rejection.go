@@ -94,6 +94,7 @@ var rejectionCodes = []error{
 	25: acl.ErrInvalid,
 	26: ErrTooManyACLs,
 	27: ErrLockOut,
+	28: ErrMirror,
 }
 
 // EncodeRejection returns the code and text with which Result.Rejected is sent to another node. The

@@ -117,10 +117,16 @@ type AddPartitions struct {
 	From int `json:"from"`
 	// Partitions lists the nodes of each new partition, preferred leader first.
 	Partitions [][]int32 `json:"partitions"`
+	// Copier means that the command is rejected with ErrMirror unless the topic still accepts the
+	// copier. It needs Version4, as mirrors do.
+	Copier bool `json:"copier,omitempty"`
 }
 
 func (c *AddPartitions) apply(s *State) Result {
 	topic, err := s.view.find(c.Name, c.ID)
+	if err == nil && c.Copier {
+		err = topic.CheckWriter(true)
+	}
 	if err != nil {
 		return Result{Rejected: err}
 	}

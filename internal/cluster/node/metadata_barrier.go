@@ -21,7 +21,7 @@ import (
 // acknowledging records, and delete them when it returns. Its lease limits that to 5 s after the
 // commit. So the node that reports the deletion waits until each peer has either applied it, which
 // normally takes one round trip, or cannot hold a lease from before it. Creating a topic of the
-// same name, and changing a topic's idempotency keys, wait in the same way.
+// same name, changing a topic's idempotency keys, and promoting a mirror wait in the same way.
 //
 // The metadata leader knows when each node last asked for a lease, so a node that has been down for
 // longer than a lease delays nothing. Without that knowledge, the lease counts from the commit.
@@ -91,6 +91,17 @@ func (n *Node) Leased() bool {
 // takes up to 5.5 s after a node has become unreachable. Errors are ctx's and
 // raftgroup.ErrStopped.
 func (n *Node) AwaitDeletions(ctx context.Context) error { return n.awaitDeletion(ctx, anyTopic) }
+
+var errChangePending = clienterr.New("an unreachable node may still accept writes under the old metadata")
+
+// AwaitChanges waits until no node accepts writes under metadata that is older than Topics. It takes
+// as long, and fails in the same way, as AwaitDeletions.
+func (n *Node) AwaitChanges(ctx context.Context) error {
+	if !n.cluster.multiNode() {
+		return nil
+	}
+	return n.awaitBarrier(ctx, monotonic.Now().Add(barrierDelay), errChangePending)
+}
 
 // awaitDeletion waits until each peer has applied the deletions of a name, or its lease has
 // expired. A node that joined after the last applied entry is not waited for, since its

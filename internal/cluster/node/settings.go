@@ -67,6 +67,9 @@ func topicSettings(broker settings.Values, t *metadata.Topic) settings.Values {
 		// Otherwise a repeated conflict would be dropped in favor of a deleted dead letter.
 		v.Keys.Window = min(v.Keys.Window, max(v.Retention/2, keyrules.ShortestWindow))
 	}
+	if t.IsMirror() { // it follows its source's log start, so an outage of the source deletes nothing
+		v.Retention, v.RetentionBytes = -1, -1
+	}
 	if v.Keys.ForbidsCompaction() {
 		v.CleanupPolicy = withoutCompaction(v.CleanupPolicy)
 	}

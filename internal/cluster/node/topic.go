@@ -347,7 +347,8 @@ func (n *Node) topicDeleted(t *metadata.Topic) {
 // AddPartitions extends a topic from a View to count partitions, and returns when each new one has
 // a ready leader. assignment lists the nodes of each new partition, preferred leader first; if it
 // is nil, they are assigned as for a new topic, or join the others if those are kept together. With
-// validateOnly nothing is changed. Errors are those of CreateTopic and metadata.ErrUnknownTopic.
+// validateOnly nothing is changed. Errors are those of CreateTopic, metadata.ErrUnknownTopic, and
+// metadata.ErrMirror if the View had a mirror that has been sealed since.
 func (n *Node) AddPartitions(ctx context.Context, topic *metadata.Topic, count int32, assignment [][]int32, validateOnly bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -359,6 +360,7 @@ func (n *Node) AddPartitions(ctx context.Context, topic *metadata.Topic, count i
 	if err != nil {
 		return err
 	}
+	command.Copier = topic.IsMirror()
 	if !validateOnly {
 		err = n.proposePartitions(ctx, command.ID, command.Partitions, command)
 	}

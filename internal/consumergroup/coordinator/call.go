@@ -19,6 +19,9 @@ type Caller struct {
 	// groups, members or offsets that the request does not name. It may block to limit memory, and
 	// returns false to cancel the request.
 	Large func() bool
+	// Fence, if not nil, is called on the shard's goroutine before each step of a commit or a deletion
+	// of offsets. If it returns false, the request fails with ErrNotCoordinator. It must not block.
+	Fence func() bool
 }
 
 func (c Caller) cancel() coordination.Cancel { return coordination.Cancel{c.Stopping, c.Aborted} }
@@ -78,7 +81,13 @@ func executeRows(s *shard, caller Caller, n int, next func(first int) int, needs
 		confirm := func(a rowResults) bool {
 			return a.err != nil || end == n && (neededEarlier || needsReadIndex(a))
 		}
-		step := func(_ *consumer.Groups, _ store.Time, respond func(rowResults)) { handle(first, end, respond) }
+		step := func(_ *consumer.Groups, _ store.Time, respond func(rowResults)) {
+			if caller.Fence != nil && !caller.Fence() {
+				respond(rowResults{err: ErrNotCoordinator})
+				return
+			}
+			handle(first, end, respond)
+		}
 		a, err := executeOn(s, caller, confirm, step)
 		if err = cmp.Or(err, a.err); err != nil {
 			return nil, err

@@ -94,15 +94,10 @@ func (s *State) Decide(
 	invariant.Check(k.From(s.Scheme()), "decide on keys from another scheme")
 	settings := &s.last.Settings
 
-	switch {
-	case k.tooLong != nil:
-		return Verdict{}, k.tooLong
-	case k.TooMany && k.scheme.topicScope:
-		return Verdict{}, fmt.Errorf("%w: expected at most %d, with %d bytes together: send smaller batches",
-			ErrTooManyKeys, MaxKeysPerBatch, RawBytesPerBatchMax)
-	case k.TooMany:
-		return Verdict{}, fmt.Errorf("%w: expected at most %d: send smaller batches", ErrTooManyKeys, MaxKeysPerBatch)
-	case k.Missing > 0 && settings.Missing == MissingReject:
+	if err := k.CheckLimits(); err != nil {
+		return Verdict{}, err
+	}
+	if k.Missing > 0 && settings.Missing == MissingReject {
 		return Verdict{}, fmt.Errorf("%w: record %d of %d has %s, and dedup.missing=reject",
 			ErrMissingKey, k.firstMissing, k.Records, settings.lack())
 	}
@@ -121,6 +116,21 @@ func (s *State) Decide(
 	}
 	return v, fmt.Errorf("%w: record %d of %d differs from %s, and dedup.conflict=reject",
 		ErrConflict, v.FirstConflict, k.Records, original)
+}
+
+// CheckLimits returns an error that wraps ErrKeyTooLong or ErrTooManyKeys if k lacks the batch's keys
+// because they exceed a limit.
+func (k *Keys) CheckLimits() error {
+	switch {
+	case k.tooLong != nil:
+		return k.tooLong
+	case k.TooMany && k.scheme.topicScope:
+		return fmt.Errorf("%w: expected at most %d, with %d bytes together: send smaller batches",
+			ErrTooManyKeys, MaxKeysPerBatch, RawBytesPerBatchMax)
+	case k.TooMany:
+		return fmt.Errorf("%w: expected at most %d: send smaller batches", ErrTooManyKeys, MaxKeysPerBatch)
+	}
+	return nil
 }
 
 // lack describes a record without an idempotency key.

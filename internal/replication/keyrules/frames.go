@@ -128,7 +128,7 @@ func cutChange(b []byte) (c Change, rest []byte, err error) {
 
 // Flags of a keys frame.
 const (
-	flagGaps   = 1 // duplicates were removed from the batch
+	flagGaps   = 1 // the batch has fewer records than offsets
 	flagCounts = 2
 	flagDigest = 4
 )

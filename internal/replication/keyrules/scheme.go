@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/secret"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
@@ -126,10 +125,9 @@ func (s *Scheme) Fingerprints(keys [][]byte) []keyindex.Fingerprint {
 	return list
 }
 
-// Extract returns the idempotency keys of a batch that has passed batch.CheckProduce. plain is the
-// uncompressed data after the header, and is not retained. Extract fails only as record.Check does.
+// Extract returns the idempotency keys of a batch with a valid header. plain is the uncompressed
+// data after the header, and is not retained. Extract fails only as record.Check does.
 func (s *Scheme) Extract(plain []byte, h batch.Header) (Keys, error) {
-	invariant.Check(!h.HasGaps(), "extract the keys of a batch with gaps")
 	hasher := s.getHasher()
 	defer s.hashers.Put(hasher)
 
@@ -160,7 +158,7 @@ func (s *Scheme) Extract(plain []byte, h batch.Header) (Keys, error) {
 		}
 
 		if k.List == nil { // the count is not verified yet, and a record has at least 7 bytes
-			k.List = make([]Key, 0, min(int(h.Count-delta), len(plain)/7, MaxKeysPerBatch))
+			k.List = make([]Key, 0, min(int(h.Count-k.Missing), len(plain)/7, MaxKeysPerBatch))
 		}
 		if s.topicScope {
 			k.keepRaw(raw, len(plain))

@@ -158,6 +158,20 @@ func (s *State) Admit(logTime int64, added int) (evict Change, must bool, err er
 	return evict, must, nil
 }
 
+// AdmitCopied is Admit for a mirror, which evicts keys of any age. Their age starts at the copy, so
+// waiting for it would only delay the newer keys, which are those that the source still holds.
+func (s *State) AdmitCopied(added int) (evict Change, must bool) {
+	excess := min(s.held+int64(added)-s.last.Settings.KeysMax, s.held)
+
+	evict = s.last
+	for i := 0; excess > 0; i++ {
+		evict.Floor = s.span(i).end
+		excess -= s.span(i).keys
+		must = true
+	}
+	return evict, must
+}
+
 // Remaining returns the log time until the key of the record at offset expires.
 func (s *State) Remaining(offset batch.Offset, logTime int64) time.Duration {
 	i := sort.Search(s.spans(), func(i int) bool { return s.span(i).end > offset })

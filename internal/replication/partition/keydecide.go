@@ -81,11 +81,7 @@ func (sm *stateMachine) decideKeyed(now time.Time, q *queued, stale bool) keySte
 	}
 
 	// No clock entry may raise the key floor between the decision and its entry.
-	interval := sm.settings.clockInterval()
-	if k.pending.ClockDue(sm.pending.Clock(), sm.logTime(now)) {
-		interval = 0
-	}
-	sm.stageClock(now, interval)
+	sm.stageClockForKeys(now)
 
 	if q.invalid != nil {
 		sm.rejectInvalid(now, s, d, q.invalid)
@@ -95,6 +91,15 @@ func (sm *stateMachine) decideKeyed(now time.Time, q *queued, stale bool) keySte
 		return stepLookUp
 	}
 	return sm.decideLookedUp(now, q, d)
+}
+
+// stageClockForKeys stages any clock entry that is due before a batch with idempotency keys.
+func (sm *stateMachine) stageClockForKeys(now time.Time) {
+	interval := sm.settings.clockInterval()
+	if sm.keys.pending.ClockDue(sm.pending.Clock(), sm.logTime(now)) {
+		interval = 0
+	}
+	sm.stageClock(now, interval)
 }
 
 // decideLookedUp is the rest of decideKeyed, for a batch whose keys are looked up.
@@ -254,16 +259,18 @@ func (sm *stateMachine) stageKeySettings() {
 // stageKeyEviction raises the key floor if that is needed and allowed for adding this many keys.
 func (sm *stateMachine) stageKeyEviction(now time.Time, added int) (evicted bool, err error) {
 	c, must, err := sm.keys.pending.Admit(sm.logTime(now), added)
-	if !must {
-		return false, err
+	if must {
+		sm.stageEviction(c)
 	}
+	return must, err
+}
 
+func (sm *stateMachine) stageEviction(c keyrules.Change) {
 	// The number of evicted keys is known only once the command has changed the pending state.
 	held := sm.keys.pending.Held()
 	var removed int64
 	sm.stageCommand(keySettingsCommand{change: c, evicted: &removed})
 	removed = held - sm.keys.pending.Held()
-	return true, nil
 }
 
 // stageKeyed stages the entries of an accepted batch.

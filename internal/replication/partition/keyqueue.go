@@ -116,7 +116,11 @@ func (sm *stateMachine) decideQueued(now time.Time) {
 		if q.busy {
 			break
 		}
-		step = sm.decideKeyed(now, q, stale)
+		if q.s.Copy != nil {
+			step = sm.decideCopy(now, q, stale)
+		} else {
+			step = sm.decideKeyed(now, q, stale)
+		}
 		if step != stepDone {
 			break
 		}

@@ -127,6 +127,12 @@ func (r *Replica) runMaintenance(now time.Time) {
 // ErrOutOfRange if before is above the high watermark. After raftgroup.ErrStopped or the context's
 // error, the offset may still advance.
 func (r *Replica) DeleteRecords(ctx context.Context, before batch.Offset) (batch.Offset, error) {
+	return r.DeleteCopied(ctx, before, nil)
+}
+
+// DeleteCopied is DeleteRecords for a mirror's copier. It fails with raftgroup.ErrNotLeader if fence
+// is not nil and returns false.
+func (r *Replica) DeleteCopied(ctx context.Context, before batch.Offset, fence Fence) (batch.Offset, error) {
 	if r.loop == nil {
 		return -1, r.offline()
 	}
@@ -138,6 +144,7 @@ func (r *Replica) DeleteRecords(ctx context.Context, before batch.Offset) (batch
 	posted := r.loop.Post(func(time.Time) {
 		r.sm.deleteRecords(deletion{
 			before:   before,
+			fence:    fence,
 			done:     func(start batch.Offset, err error) { ended <- outcome{start, err} },
 			canceled: func() bool { return ctx.Err() != nil },
 		})

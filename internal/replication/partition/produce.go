@@ -44,8 +44,10 @@ func (sm *stateMachine) produce(now time.Time, subs []*Submission) {
 	sm.raft.SetNow(now)
 
 	for _, s := range subs {
-		inTransaction := s.marker != nil || s.Header.Transactional()
+		inTransaction := s.marker != nil || s.Header.Transactional() && s.Copy == nil
 		switch {
+		case s.Copy != nil && sm.keys == nil:
+			sm.decideCopy(now, &queued{s: s}, stale)
 		case !inTransaction && sm.keys == nil:
 			sm.decidePlain(now, s, stale)
 		case !inTransaction:

@@ -39,7 +39,9 @@ func (sm *stateMachine) assignOffsets(now time.Time, s *Submission, data []byte,
 		batch.ClearProducer(data)
 	}
 
-	d.AppendTime = sm.setAppendTime(now, data)
+	if s.Copy == nil { // a mirror keeps the timestamps of its source
+		d.AppendTime = sm.setAppendTime(now, data)
+	}
 	base := sm.next
 	batch.SetOffsetAndTerm(data, base, sm.raft.Term())
 

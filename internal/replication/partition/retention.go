@@ -87,6 +87,7 @@ func (s *Settings) expiredBefore(wall int64, segments []seglog.SegmentInfo) batc
 // deletion is a DeleteRecords call that waits for the log start offset to reach before.
 type deletion struct {
 	before   batch.Offset
+	fence    Fence // nil unless the copier asks
 	done     func(start batch.Offset, err error)
 	canceled func() bool // reports that the caller has stopped waiting
 }
@@ -100,6 +101,8 @@ func (sm *stateMachine) deleteRecords(d deletion) {
 	switch err := sm.raft.CheckReady(); {
 	case err != nil:
 		sm.finishDeletion(d, err)
+	case d.fence != nil && !d.fence():
+		sm.finishDeletion(d, errFenced)
 	case d.before < 0 || d.before > sm.highWatermark:
 		sm.finishDeletion(d, fmt.Errorf("%w: %d, the high watermark is %d", ErrOutOfRange, d.before, sm.highWatermark))
 	case d.before <= sm.LogStart():

@@ -46,8 +46,8 @@ var (
 	ErrTooManyProducers = errors.New("too many producers")
 	// ErrCorrupt means that a read found corrupt data (Kafka error code 56).
 	ErrCorrupt = errors.New("stored data is corrupt")
-	// ErrOutOfRange means that the offset is below the log start offset or above the log end (Kafka
-	// error code 1).
+	// ErrOutOfRange means that the offset is below the log start offset or above the log end, or that a
+	// copied batch does not start at the log end (Kafka error code 1).
 	ErrOutOfRange = errors.New("offset out of range")
 	// ErrNotEnoughReplicas means that the ISR is smaller than min.insync.replicas. The batch was
 	// not accepted (Kafka error code 19).
@@ -86,6 +86,11 @@ type Submission struct {
 	// raftgroup.ErrNotLeader. By it, a partition's only writer has no batch stored after one that
 	// was rejected.
 	End batch.Offset
+	// Copy, if not nil, means that the batch is copied into a mirror, and has passed batch.CheckCopy.
+	// It fails with ErrOutOfRange unless the log ends at its base offset, and with
+	// raftgroup.ErrNotLeader if Copy returns false. Of the fields below, only Keys, Done and Claim
+	// apply to it.
+	Copy Fence
 	// Keyless means that a record has no key, which a compacted topic does not allow.
 	Keyless bool
 	// Invalid means that the batch must not be stored. A retry of a stored batch is still

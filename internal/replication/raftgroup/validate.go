@@ -153,7 +153,6 @@ func validateEntries(m *pb.Message) error {
 	index := m.GetIndex()
 	term := m.GetLogTerm()
 	next := batch.Offset(-1) // unknown until the first batch
-	mayHaveGaps := true      // the entry before the message is unknown here
 
 	for _, e := range m.GetEntries() {
 		if e == nil || e.GetIndex() != index+1 || e.GetTerm() < term || e.GetTerm() > m.GetTerm() {
@@ -165,20 +164,16 @@ func validateEntries(m *pb.Message) error {
 		index = e.GetIndex()
 		term = e.GetTerm()
 
-		// Only a batch behind a keys frame may have fewer records than offsets.
-		data := e.GetData()
-		kind := raftlog.KindOf(e)
-		behindKeys := mayHaveGaps
-		mayHaveGaps = kind == seglog.KindKeys
-		if kind != seglog.KindBatch {
+		if raftlog.KindOf(e) != seglog.KindBatch {
 			continue
 		}
 
+		data := e.GetData()
 		h, ok := batch.ParseHeader(data)
 		switch {
 		case !ok || h.Size != len(data) || h.BaseOffset < 0 || h.LastOffsetDelta < 0 || uint64(h.Term) != term:
 			return fmt.Errorf("entry %d is neither a command nor a batch of its term", index)
-		case h.Count < 1 || h.Count-1 > h.LastOffsetDelta || h.HasGaps() && !behindKeys:
+		case h.Count < 1 || h.Count-1 > h.LastOffsetDelta:
 			return fmt.Errorf("entry %d has %d records for the offsets %d to %d",
 				index, h.Count, h.BaseOffset, h.LastOffset())
 		case next >= 0 && h.BaseOffset != next:

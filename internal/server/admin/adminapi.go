@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -39,9 +40,20 @@ const (
 type operation struct {
 	name   string
 	access access
-	needs  acl.Operation // on the cluster
+	needs  acl.Operation // on the cluster, or noClusterRight
 	run    func(ctx context.Context, arguments []byte) (result []byte, err error)
 }
+
+// noClusterRight is what an operation needs if its handler applies the ACLs itself.
+const noClusterRight acl.Operation = -1
+
+// rejection is an operation's error that has its code and its message for the client.
+type rejection struct {
+	code errcode.Code
+	text string
+}
+
+func (r rejection) Error() string { return r.text }
 
 // operationTable returns the operations for a call. A backup has all records and credentials, so no
 // ACL allows it.
@@ -65,6 +77,9 @@ func (h *Handler) operationTable(c *request.Call) []operation {
 		serve(adminapi.DescribeACLMode, reads, acl.Describe, aclModes{c}.describe),
 		serve(adminapi.DescribeDenials, reads, acl.Describe, h.describeDenials),
 		serve(adminapi.SetACLMode, changes, acl.Alter, aclModes{c}.set),
+		serve(adminapi.CreateMirror, changes, acl.Alter, mirrors{h, c}.create),
+		serve(adminapi.DescribeMirrors, reads, noClusterRight, mirrors{h, c}.describe),
+		serve(adminapi.SetMirrorState, changes, acl.Alter, mirrors{h, c}.setState),
 	}
 }
 
@@ -99,8 +114,10 @@ func (h *Handler) Admin(c *request.Call, req *wire.AdminRequest) error {
 			continue
 		}
 		guard := h.Guard(ctx, request.Access{Session: c.Session, Action: wire.KeyAdmin.String() + " " + o.name, Rule: request.Rule{Changes: o.access == changes}})
-		if code := guard.ClusterCode(o.needs); code != errcode.None {
-			return h.replyAdmin(c, code, clusterDenial(code, o.needs), nil)
+		if o.needs != noClusterRight {
+			if code := guard.ClusterCode(o.needs); code != errcode.None {
+				return h.replyAdmin(c, code, clusterDenial(code, o.needs), nil)
+			}
 		}
 		release, ok := h.admit(ctx, o.access)
 		if !ok {
@@ -108,11 +125,7 @@ func (h *Handler) Admin(c *request.Call, req *wire.AdminRequest) error {
 		}
 		defer release()
 		result, err := o.run(ctx, req.Arguments)
-		code, text := errcode.None, ""
-		if err != nil {
-			code = errcode.OfChange(err)
-			text = h.ErrorMessage(code, err)
-		}
+		code, text := h.outcome(err)
 		// Every backup reads the metadata. Its many reads of logs would flood the audit log.
 		if o.access == changes || o.name == string(adminapi.ReadMetadata) {
 			c.AuditChange(acl.Cluster.String(), errcode.Bound(o.name+" "+string(req.Arguments)), code)
@@ -121,6 +134,19 @@ func (h *Handler) Admin(c *request.Call, req *wire.AdminRequest) error {
 	}
 	text := fmt.Sprintf("node %d does not have the operation %q: upgrade the node", h.Node.NodeID(), req.Operation)
 	return h.replyAdmin(c, errcode.UnsupportedVersion, errcode.Bound(text), nil)
+}
+
+// outcome returns the code and message for an operation's error, which may be nil.
+func (h *Handler) outcome(err error) (errcode.Code, string) {
+	if err == nil {
+		return errcode.None, ""
+	}
+	if r, ok := errors.AsType[rejection](err); ok {
+		return r.code, r.text
+	}
+
+	code := errcode.OfChange(err)
+	return code, h.ErrorMessage(code, err)
 }
 
 // admit waits until fewer than operationsMax operations run. It returns false if ctx ends first.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -39,10 +40,16 @@ type alterations struct {
 	list    []alteration
 	index   map[resource]int
 	configs configParser
+	copier  bool // the request is from a mirror's copier
 }
 
-func (h *Handler) newAlterations(n int) *alterations {
-	return &alterations{list: make([]alteration, 0, n), index: make(map[resource]int, n), configs: configParser{layers: h.layers}}
+func (h *Handler) newAlterations(c *request.Call, n int) *alterations {
+	return &alterations{
+		list:    make([]alteration, 0, n),
+		index:   make(map[resource]int, n),
+		configs: configParser{layers: h.layers},
+		copier:  c.FromCopier,
+	}
 }
 
 // add registers a resource of the request. If the resource is a duplicate, add rejects its first
@@ -58,8 +65,20 @@ func (l *alterations) add(h *Handler, find *request.TopicResolver, r resource) *
 	var err error
 	if a.target, a.code, err = h.resolveResource(find, r, acl.AlterConfigs); err != nil {
 		a.text = err.Error()
+	} else if l.copier {
+		a.keepToMirror(find)
 	}
 	return a
+}
+
+// keepToMirror rejects a change by the copier unless it is for a mirror that is not sealed.
+func (a *alteration) keepToMirror(find *request.TopicResolver) {
+	if a.target.topic == nil {
+		a.reject(errcode.PolicyViolation, fmt.Errorf("the client ID %s can change only mirrors", adminapi.CopierClientID))
+		return
+	}
+
+	a.code, a.text = find.CheckWriter(a.target.topic, true, errcode.RequestTimedOut)
 }
 
 // execute applies the changes that were not rejected, and audits all.
@@ -76,6 +95,12 @@ func (l *alterations) execute(ctx context.Context, h *Handler, c *request.Call, 
 		if a.code != errcode.None || len(a.change.Set)+len(a.change.Unset) == 0 {
 			return
 		}
+		if l.copier { // the mirror may be sealed before the change is committed
+			condition := a.target.topic.MirrorCondition()
+			maps.Copy(condition, a.change.If)
+			a.change.If = condition
+		}
+
 		var err error
 		switch {
 		case a.target.topic != nil:
@@ -182,7 +207,7 @@ func (h *Handler) alterContext(c *request.Call, n int) (context.Context, context
 func (h *Handler) AlterConfigs(c *request.Call, req *kmsg.AlterConfigsRequest) error {
 	ctx, cancel := h.alterContext(c, len(req.Resources))
 	defer cancel()
-	find, all := c.ConfirmedResolver(ctx), h.newAlterations(len(req.Resources))
+	find, all := c.ConfirmedResolver(ctx), h.newAlterations(c, len(req.Resources))
 	for i := range req.Resources {
 		requested := &req.Resources[i]
 		a := all.add(h, &find, resource{requested.ResourceType, requested.ResourceName})
@@ -217,7 +242,7 @@ func (h *Handler) AlterConfigs(c *request.Call, req *kmsg.AlterConfigsRequest) e
 func (h *Handler) IncrementalAlterConfigs(c *request.Call, req *kmsg.IncrementalAlterConfigsRequest) error {
 	ctx, cancel := h.alterContext(c, len(req.Resources))
 	defer cancel()
-	find, all := c.ConfirmedResolver(ctx), h.newAlterations(len(req.Resources))
+	find, all := c.ConfirmedResolver(ctx), h.newAlterations(c, len(req.Resources))
 	for i := range req.Resources {
 		requested := &req.Resources[i]
 		a := all.add(h, &find, resource{requested.ResourceType, requested.ResourceName})

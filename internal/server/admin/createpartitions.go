@@ -40,6 +40,9 @@ func (h *Handler) CreatePartitions(c *request.Call, req *kmsg.CreatePartitionsRe
 		if g.topic == nil && find.Unconfirmed {
 			g.code, g.text = errcode.RequestTimedOut, errcode.MsgTopicUnconfirmed
 		}
+		if g.code == errcode.None {
+			g.code, g.text = find.CheckWriter(g.topic, c.FromCopier, errcode.RequestTimedOut)
+		}
 		if g.code == errcode.None && !quota.takePartitions(int(requested.Count)-len(g.topic.Partitions)) {
 			g.code, g.text = errcode.PolicyViolation, msgOverQuota
 		}

@@ -20,7 +20,7 @@ func (h *Handler) CreateTopics(c *request.Call, req *kmsg.CreateTopicsRequest) e
 	ctx, cancel := h.ChangeContext(c, req.TimeoutMillis)
 	defer cancel()
 	creations := listCreations(req)
-	check := creationCheck{h: h, find: c.ConfirmedResolver(ctx), names: make(map[string]string), configs: configParser{layers: h.layers}}
+	check := h.newCreationCheck(c.ConfirmedResolver(ctx))
 	for i := range creations {
 		if t := &creations[i]; t.code == errcode.None {
 			t.code, t.text = check.check(t)
@@ -77,6 +77,10 @@ type creationCheck struct {
 	quota   creationQuota
 	configs configParser
 	names   map[string]string // of the accepted topics, by the name with '.' replaced by '_'
+}
+
+func (h *Handler) newCreationCheck(find request.TopicResolver) *creationCheck {
+	return &creationCheck{h: h, find: find, names: make(map[string]string), configs: configParser{layers: h.layers}}
 }
 
 // check sets t.spec or returns an error. An existing topic is reported as such whatever else is

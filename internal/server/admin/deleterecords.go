@@ -30,11 +30,18 @@ func (h *Handler) DeleteRecords(c *request.Call, req *kmsg.DeleteRecordsRequest)
 	broker := h.layers(find.View).Values()
 	for i := range req.Topics {
 		found := find.ByName(req.Topics[i].Topic)
-		forbidden := found != nil && broker.ForTopic(found.Settings).CleanupPolicy == settings.PolicyCompact
+		d := recordDeletion{topic: found, code: find.Failure(found, errcode.RequestTimedOut)}
+		if found != nil {
+			d.code, _ = find.CheckWriter(found, c.FromCopier, errcode.RequestTimedOut)
+			d.forbidden = !c.FromCopier && broker.ForTopic(found.Settings).CleanupPolicy == settings.PolicyCompact
+			if c.FromCopier {
+				d.fence = h.Fence(found.ID)
+			}
+		}
+
 		for _, p := range req.Topics[i].Partitions {
-			deletions = append(deletions, recordDeletion{
-				topic: found, code: find.Failure(found, errcode.RequestTimedOut), index: p.Partition, before: batch.Offset(p.Offset), forbidden: forbidden,
-			})
+			d.index, d.before = p.Partition, batch.Offset(p.Offset)
+			deletions = append(deletions, d)
 		}
 	}
 	request.Parallel(len(deletions), func(i int) { deletions[i].execute(ctx, h) })
@@ -59,7 +66,9 @@ type recordDeletion struct {
 	topic  *metadata.Topic // nil if not found
 	index  int32
 	before batch.Offset
+	fence  partition.Fence // nil unless a mirror's copier asks
 	// forbidden means that the topic is only compacted. As in Kafka, an empty policy allows deletion.
+	// A mirror follows its source's log start offset whatever its policy.
 	forbidden bool
 	code      errcode.Code
 	logStart  batch.Offset
@@ -87,20 +96,27 @@ func (t *recordDeletion) execute(ctx context.Context, h *Handler) {
 		return
 	}
 	var err error
-	if t.logStart, err = replica.DeleteRecords(ctx, t.before); errors.Is(err, partition.ErrOutOfRange) {
+	if t.logStart, err = t.delete(ctx, replica); errors.Is(err, partition.ErrOutOfRange) {
 		// A deposed leader that has not noticed yet would reject offsets that it has not seen, so
 		// confirm leadership and retry.
 		_, t.code = h.ConfirmLeader(ctx, replica, t.topic, t.index, -1)
 		if t.code != errcode.None {
 			return
 		}
-		t.logStart, err = replica.DeleteRecords(ctx, t.before)
+		t.logStart, err = t.delete(ctx, replica)
 	}
 	if err == nil {
 		return
 	}
 	h.LogStorageError("delete records failed", t.topic, t.index, t.before, err)
 	t.code = errcode.OfRead(err)
+}
+
+func (t *recordDeletion) delete(ctx context.Context, replica request.Partition) (batch.Offset, error) {
+	if t.fence != nil {
+		return replica.DeleteCopied(ctx, t.before, t.fence)
+	}
+	return replica.DeleteRecords(ctx, t.before)
 }
 
 func (t *recordDeletion) row() kmsg.DeleteRecordsResponseTopicPartition {

@@ -191,6 +191,7 @@ var errorCodes = []struct {
 	{acl.ErrInvalid, InvalidRequest},
 	{metadata.ErrTooManyACLs, PolicyViolation},
 	{metadata.ErrLockOut, PolicyViolation},
+	{metadata.ErrMirror, PolicyViolation},
 	{ErrGroupDenied, GroupAuthorizationFailed},
 	{ErrTopicDenied, TopicAuthorizationFailed},
 	{session.ErrNotFound, FetchSessionIDNotFound},

@@ -186,14 +186,28 @@ func (h *Handler) OffsetDelete(c *request.Call, req *kmsg.OffsetDeleteRequest) e
 	resp := kmsg.NewPtrOffsetDeleteResponse()
 	resp.Topics = make([]kmsg.OffsetDeleteResponseTopic, len(req.Topics))
 	var partitions []store.Partition
+	var topics [][16]byte                               // of the partitions
 	var rows []*kmsg.OffsetDeleteResponseTopicPartition // parallel to partitions
 	for i, requested := range req.Topics {
 		known, out := find.ByName(requested.Topic), &resp.Topics[i]
 		out.Topic, out.Partitions = requested.Topic, make([]kmsg.OffsetDeleteResponseTopicPartition, len(requested.Partitions))
 		size += topic + len(requested.Topic) + partition*len(requested.Partitions)
+
+		// Other clients may delete a mirror's offsets, which the copier then commits again.
+		forbidden := errcode.None
+		if known != nil && c.FromCopier {
+			if forbidden, _ = find.CheckWriter(known, true, errcode.NotCoordinator); forbidden == errcode.None {
+				topics = append(topics, known.ID)
+			}
+		}
+
 		for j, p := range requested.Partitions {
 			row := &out.Partitions[j]
 			row.Partition = p.Partition
+			if forbidden != errcode.None {
+				row.ErrorCode = int16(forbidden)
+				continue
+			}
 			if known == nil || p.Partition < 0 || int(p.Partition) >= len(known.Partitions) {
 				row.ErrorCode = int16(find.NotFoundCode(errcode.UnknownTopicOrPartition, errcode.NotCoordinator))
 				continue
@@ -203,7 +217,7 @@ func (h *Handler) OffsetDelete(c *request.Call, req *kmsg.OffsetDeleteRequest) e
 	}
 	errs, err := []error(nil), coordinator.ErrNotCoordinator
 	if !find.Unconfirmed {
-		errs, err = h.coordinator.DeleteOffsets(callerOf(c), req.Group, partitions)
+		errs, err = h.coordinator.DeleteOffsets(h.writerOf(c, topics), req.Group, partitions)
 	}
 	resp.ErrorCode = errcode.OfGroup(err)
 	if err != nil {

@@ -36,6 +36,16 @@ func callerOf(c *request.Call) coordinator.Caller {
 	return coordinator.Caller{Stopping: c.Stopping, Aborted: c.Aborted}
 }
 
+// writerOf is callerOf for a request that changes offsets. If the copier sent it, those are offsets of
+// the given mirrors.
+func (h *Handler) writerOf(c *request.Call, mirrors [][16]byte) coordinator.Caller {
+	caller := callerOf(c)
+	if c.FromCopier {
+		caller.Fence = h.Fence(mirrors...)
+	}
+	return caller
+}
+
 // longWaitCallerOf is callerOf for a request that may wait for minutes and does not use its decoded
 // form afterward. It releases that memory before the wait, because the members it waits for may
 // need it.

@@ -19,12 +19,16 @@ func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) e
 	resp := kmsg.NewPtrOffsetCommitResponse()
 	resp.Topics = make([]kmsg.OffsetCommitResponseTopic, len(req.Topics))
 	var offsets []store.Commit
+	var topics [][16]byte                               // of the offsets
 	var rows []*kmsg.OffsetCommitResponseTopicPartition // parallel to offsets
 	for i := range req.Topics {
 		requested, out := &req.Topics[i], &resp.Topics[i]
 		target := resolveCommitTarget(&find, c.Version() >= topicIDOffsetsMin, requested.Topic, requested.TopicID, func(partitions int) bool {
 			return slices.ContainsFunc(requested.Partitions, func(p kmsg.OffsetCommitRequestTopicPartition) bool { return int(p.Partition) >= partitions })
 		})
+		if target.checkWriter(&find, c.FromCopier); c.FromCopier && target.missing == errcode.None {
+			topics = append(topics, target.topic.ID)
+		}
 		out.Topic, out.TopicID = requested.Topic, requested.TopicID
 		out.Partitions = make([]kmsg.OffsetCommitResponseTopicPartition, len(requested.Partitions))
 		size += commitTopicBytes + len(requested.Topic) + commitPartitionBytes*len(requested.Partitions)
@@ -39,7 +43,7 @@ func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) e
 		}
 	}
 	if len(offsets) > 0 {
-		errs, err := h.coordinator.Commit(callerOf(c), store.Membership{
+		errs, err := h.coordinator.Commit(h.writerOf(c, topics), store.Membership{
 			Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation,
 			BeforeV9: c.Version() < 9,
 		}, offsets)
@@ -71,6 +75,15 @@ func resolveCommitTarget(f *request.TopicResolver, byID bool, name string, id [1
 		t.topic, t.missing = resolveOffsetTopic(f, byID, name, id)
 	}
 	return t
+}
+
+// checkWriter rejects the copier's offsets for an ordinary topic, and other clients' for a mirror. A
+// consumer that tries a mirror out would otherwise move its group past records that it has not
+// processed at the source.
+func (t *commitTarget) checkWriter(f *request.TopicResolver, copier bool) {
+	if t.missing == errcode.None {
+		t.missing, _ = f.CheckWriter(t.topic, copier, errcode.NotCoordinator)
+	}
 }
 
 // code returns None if an offset may be committed for a partition.

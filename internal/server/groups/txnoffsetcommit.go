@@ -84,7 +84,9 @@ func resolveTxnTarget(find *request.TopicResolver, version int16, t *kmsg.TxnOff
 			return int(p.Partition) >= partitions
 		})
 	}
-	return resolveCommitTarget(find, version >= txnCommitTopicIDMin, t.Topic, t.TopicID, namesMoreThan)
+	target := resolveCommitTarget(find, version >= txnCommitTopicIDMin, t.Topic, t.TopicID, namesMoreThan)
+	target.checkWriter(find, false) // the copier uses no transactions
+	return target
 }
 
 // commitTransactional passes the valid offsets of a request to the coordinator, unless the request

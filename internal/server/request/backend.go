@@ -106,6 +106,8 @@ type Topics interface {
 	// AwaitDeletions waits until no node accepts writes to a topic that Topics shows as deleted. It
 	// fails with raftgroup.ErrStopped or a context error.
 	AwaitDeletions(ctx context.Context) error
+	// AwaitChanges is like AwaitDeletions for every change that Topics shows.
+	AwaitChanges(ctx context.Context) error
 	// AlterTopic applies a validated config change and returns once the local replicas use it. It
 	// fails with an error of package metadata or a context error.
 	AlterTopic(ctx context.Context, topic *metadata.Topic, change metadata.Change) error
@@ -136,6 +138,8 @@ type Partition interface {
 	// partition.ErrOutOfRange if before is above the high watermark or below -1. After a context
 	// error the offset may still advance.
 	DeleteRecords(ctx context.Context, before batch.Offset) (batch.Offset, error)
+	// DeleteCopied is DeleteRecords for a mirror's copier.
+	DeleteCopied(ctx context.Context, before batch.Offset, fence partition.Fence) (batch.Offset, error)
 	// ReadIndex returns nil if this replica was the serving leader at some point after the call.
 	// Status then reflects everything committed at that point.
 	ReadIndex(ctx context.Context) error

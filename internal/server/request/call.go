@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security/quota"
@@ -41,6 +42,7 @@ type Call struct {
 	// ClientID and Body point into Frame; see Decode.
 	ClientID, Body []byte
 	KeepsBytes     bool // the handler uses ClientID or byte fields of the request
+	FromCopier     bool // the request has adminapi.CopierClientID; set by Decode
 	RemoteAddr     net.Addr
 	Frame          *Frame               // released, and nil, once Body is decoded
 	DecodedMem     memlimit.Reservation // covers the decoded request
@@ -140,6 +142,8 @@ func (c *Call) Decode(req kmsg.Request) (bool, error) {
 			c.ClientID = nil
 		}
 	}()
+
+	c.FromCopier = string(c.ClientID) == adminapi.CopierClientID
 
 	// A decoded request can be far larger than its frame, so it is measured before anything is
 	// allocated for it.

@@ -267,6 +267,7 @@ var errorLabels = []struct {
 	{partition.ErrKeysBehind, batchLabels{"postponed", "keys_behind"}},
 	{partition.ErrKeysUnchecked, batchLabels{"postponed", "keys_unavailable"}},
 	{partition.ErrDeadLetters, batchLabels{"postponed", "dead_letters"}},
+	{partition.ErrOutOfRange, batchLabels{"postponed", "mirror_offset"}},
 	{raftgroup.ErrLeadershipLost, batchLabels{"uncertain", "leadership_lost"}},
 	{raftgroup.ErrStopped, batchLabels{"uncertain", "stopped"}},
 	{partition.ErrCanceled, batchLabels{"uncertain", "timed_out"}},
@@ -288,6 +289,7 @@ var rejectionLabels = map[errcode.Code]batchLabels{
 	errcode.UnknownTopicOrPartition:   {"refused", "unknown_partition"},
 	errcode.TopicAuthorizationFailed:  {"refused", "denied"},
 	errcode.UnknownTopicID:            {"refused", "unknown_partition"},
+	errcode.PolicyViolation:           {"refused", "mirror"},
 	errcode.NotLeaderOrFollower:       {"postponed", "not_leader"},
 }
 

@@ -191,12 +191,16 @@ func (p *pass) finishRound() error {
 	}
 	err := p.eachLogBatch(p.from, p.Target, func(h batch.Header, b []byte) error {
 		if p.superseded == nil {
-			p.superseded, p.supersededBase, p.unmapped = make([]uint64, h.LastOffsetDelta/64+1), h.BaseOffset, p.from
+			p.superseded, p.supersededBase, p.unmapped = []uint64{}, h.BaseOffset, p.from
 		}
 		defer p.filter.Release()
 		plain, _ := p.filter.Parse(b, h) // mapLog has parsed it
 		for r := range record.All(plain, h) {
 			if i := r.Offset - h.BaseOffset; r.Key != nil && p.keys.supersedes(r.Key, r.Offset) {
+				// The set grows with the records, because a mirror's batch can end far behind its last one.
+				for int(i/64) >= len(p.superseded) {
+					p.superseded = append(p.superseded, 0)
+				}
 				p.superseded[i/64] |= 1 << (i % 64)
 			}
 		}

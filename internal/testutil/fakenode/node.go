@@ -357,6 +357,9 @@ func (n *Node) AwaitDeletions(context.Context) error {
 	return n.FenceErr
 }
 
+// AwaitChanges implements request.Node.
+func (n *Node) AwaitChanges(ctx context.Context) error { return n.AwaitDeletions(ctx) }
+
 // DeleteTopic implements request.Node.
 func (n *Node) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {
 	n.Mu.Lock()

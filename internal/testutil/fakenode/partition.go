@@ -163,6 +163,14 @@ func (p *Partition) LookUpKey(ctx context.Context, key []byte) (held *partition.
 	return held, p.ReadIndex(ctx)
 }
 
+// DeleteCopied implements request.Partition.
+func (p *Partition) DeleteCopied(ctx context.Context, before batch.Offset, fence partition.Fence) (batch.Offset, error) {
+	if !fence() {
+		return -1, raftgroup.ErrNotLeader
+	}
+	return p.DeleteRecords(ctx, before)
+}
+
 // DeleteRecords implements request.Partition.
 func (p *Partition) DeleteRecords(ctx context.Context, before batch.Offset) (batch.Offset, error) {
 	p.Mu.Lock()

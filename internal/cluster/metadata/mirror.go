@@ -1,0 +1,103 @@
+package metadata
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+)
+
+// Hidden settings make a topic a mirror. Only its creation sets mirrorSourceNote, and only its
+// promotion removes it. So a node whose view has no such note is right, however stale that view is.
+const (
+	mirrorSourceNote     = "mirror:source"     // the topic ID in hexadecimal, "@" and the cluster ID
+	mirrorCreatedNote    = "mirror:created"    // in Unix milliseconds
+	mirrorOverriddenNote = "mirror:overridden" // names, separated by commas
+	// mirrorSealNote is the settings revision of the seal, which tells it from an earlier seal.
+	mirrorSealNote = "mirror:sealed"
+)
+
+// ErrMirror rejects a write that the topic's adminapi.MirrorState forbids.
+var ErrMirror = errors.New("write rejected")
+
+// MirrorNotes returns the hidden settings of a new mirror. created is in Unix milliseconds.
+func MirrorNotes(m adminapi.NewMirror, created int64) Settings {
+	notes := Settings{
+		mirrorSourceNote:  hex.EncodeToString(m.Source.Topic[:]) + "@" + m.Source.Cluster,
+		mirrorCreatedNote: strconv.FormatInt(created, 10),
+	}
+	if len(m.Overridden) > 0 {
+		notes[mirrorOverriddenNote] = strings.Join(m.Overridden, ",")
+	}
+	return notes
+}
+
+// IsMirror reports whether the topic is a mirror, sealed or not.
+func (t *Topic) IsMirror() bool { return t.Settings[mirrorSourceNote] != "" }
+
+// MirrorState returns adminapi.MirrorPromoted for every topic that is no mirror.
+func (t *Topic) MirrorState() adminapi.MirrorState {
+	switch {
+	case !t.IsMirror():
+		return adminapi.MirrorPromoted
+	case t.Settings[mirrorSealNote] != "":
+		return adminapi.MirrorSealed
+	default:
+		return adminapi.MirrorCopying
+	}
+}
+
+// Mirror describes a topic that is a mirror.
+func (t *Topic) Mirror() adminapi.Mirror {
+	m := adminapi.Mirror{Topic: t.Name, ID: t.ID, Partitions: int32(len(t.Partitions)), State: t.MirrorState()}
+
+	// MirrorNotes has written the values, so they parse.
+	topic, cluster, _ := strings.Cut(t.Settings[mirrorSourceNote], "@")
+	id, _ := hex.DecodeString(topic)
+	copy(m.Source.Topic[:], id)
+	m.Source.Cluster = cluster
+	m.Created, _ = strconv.ParseInt(t.Settings[mirrorCreatedNote], 10, 64)
+
+	if names := t.Settings[mirrorOverriddenNote]; names != "" {
+		m.Overridden = strings.Split(names, ",")
+	}
+	return m
+}
+
+// CheckWriter returns an error that wraps ErrMirror unless the copier, or else another client, may
+// write to the topic.
+func (t *Topic) CheckWriter(copier bool) error {
+	switch state := t.MirrorState(); {
+	case state == adminapi.MirrorSealed:
+		return fmt.Errorf("%w: topic %q is a mirror that is being promoted; if that was interrupted, "+
+			"run `oncemq mirror promote` again", ErrMirror, t.Name)
+	case state == adminapi.MirrorCopying && !copier:
+		return fmt.Errorf("%w: topic %q is a mirror, and is read-only until `oncemq mirror promote`", ErrMirror, t.Name)
+	case state == adminapi.MirrorPromoted && copier:
+		return fmt.Errorf("%w: topic %q is not a mirror, and the client ID %s can change only mirrors",
+			ErrMirror, t.Name, adminapi.CopierClientID)
+	}
+	return nil
+}
+
+// MirrorCondition returns the Change.If that holds while the topic stays in its MirrorState.
+func (t *Topic) MirrorCondition() Settings {
+	return Settings{mirrorSourceNote: t.Settings[mirrorSourceNote], mirrorSealNote: t.Settings[mirrorSealNote]}
+}
+
+// MirrorChange returns the change that takes a mirror from its current state to another.
+func (t *Topic) MirrorChange(to adminapi.MirrorState) Change {
+	change := Change{If: t.MirrorCondition()}
+	switch to {
+	case adminapi.MirrorCopying:
+		change.Unset = []string{mirrorSealNote}
+	case adminapi.MirrorSealed:
+		change.Set = Settings{mirrorSealNote: strconv.FormatUint(t.SettingsRevision+1, 10)}
+	case adminapi.MirrorPromoted:
+		change.Unset = []string{mirrorSourceNote, mirrorCreatedNote, mirrorOverriddenNote, mirrorSealNote}
+	}
+	return change
+}

@@ -1,0 +1,193 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// mirrors serves one call's operation on mirrors.
+type mirrors struct {
+	h *Handler
+	c *request.Call
+}
+
+// resolver returns a resolver on confirmed metadata, for an operation with the given rule.
+func (m mirrors) resolver(ctx context.Context, operation string, rule request.Rule) (request.TopicResolver, error) {
+	action := wire.KeyAdmin.String() + " " + operation
+	find := m.h.Resolver(ctx, request.Access{Session: m.c.Session, Action: action, Rule: rule})
+	if find.Confirm(); find.Unconfirmed {
+		return find, rejection{errcode.RequestTimedOut, msgUnconfirmed}
+	}
+	return find, nil
+}
+
+// create handles adminapi.CreateMirror.
+func (m mirrors) create(ctx context.Context, a adminapi.NewMirror) (none struct{}, err error) {
+	if err := checkNewMirror(a); err != nil {
+		return none, err
+	}
+	find, err := m.resolver(ctx, string(adminapi.CreateMirror), request.Rule{Topics: acl.Create, OrCluster: acl.Create})
+	if err != nil {
+		return none, err
+	}
+	if err := find.View.Version().Require(metadata.Version4); err != nil {
+		return none, fmt.Errorf("create a mirror: %w", err)
+	}
+
+	t := topicCreation{requested: asTopic(a)}
+	t.code, t.text = m.h.newCreationCheck(find).check(&t)
+	if t.code == errcode.None && !a.ValidateOnly && !m.c.AdmitMutation(int(t.spec.Partitions)) {
+		t.code, t.text = errcode.ThrottlingQuotaExceeded, request.MsgMutationQuota
+	}
+
+	stored := metadata.MirrorNotes(a, m.h.Now().UnixMilli())
+	maps.Copy(stored, t.spec.Settings)
+	t.spec.Settings = stored
+
+	if t.execute(ctx, m.h, a.ValidateOnly); t.code != errcode.None {
+		return none, rejection{t.code, t.text}
+	}
+	return none, nil
+}
+
+// checkNewMirror validates what CreateTopics does not know.
+func checkNewMirror(a adminapi.NewMirror) error {
+	switch {
+	case strings.HasPrefix(a.Topic, "__"):
+		return rejection{errcode.InvalidTopic, "a topic whose name starts with __ cannot be a mirror"}
+	case a.Source.Cluster == "" || a.Source.Topic == [16]byte{}:
+		return rejection{errcode.InvalidRequest, "a mirror needs the cluster ID and the topic ID of its source"}
+	}
+
+	for _, name := range a.Overridden {
+		if _, err := settings.Topic(name); err != nil {
+			return rejection{errcode.InvalidConfig, errcode.Bound(err.Error())}
+		}
+	}
+	return nil
+}
+
+// asTopic returns the request that would create the mirror as an ordinary topic.
+func asTopic(a adminapi.NewMirror) *kmsg.CreateTopicsRequestTopic {
+	t := &kmsg.CreateTopicsRequestTopic{Topic: a.Topic, NumPartitions: a.Partitions, ReplicationFactor: a.Replication}
+	if a.Replication == 0 {
+		t.ReplicationFactor = -1
+	}
+	for _, name := range slices.Sorted(maps.Keys(a.Configs)) {
+		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: new(a.Configs[name])})
+	}
+	return t
+}
+
+// describe handles adminapi.DescribeMirrors.
+func (m mirrors) describe(ctx context.Context, a adminapi.DescribeMirrorsArguments) ([]adminapi.Mirror, error) {
+	find, err := m.resolver(ctx, string(adminapi.DescribeMirrors), request.Rule{Topics: acl.Describe})
+	if err != nil {
+		return nil, err
+	}
+
+	var topics []*metadata.Topic
+	if a.Topic == "" {
+		topics = find.View.All()
+	} else if t, exists := find.View.ByName(a.Topic); exists {
+		topics = append(topics, t)
+	}
+
+	list := []adminapi.Mirror{}
+	for _, t := range topics {
+		if t.IsMirror() && find.ListsTopic(t.Name) {
+			list = append(list, t.Mirror())
+		}
+	}
+	slices.SortFunc(list, func(a, b adminapi.Mirror) int { return strings.Compare(a.Topic, b.Topic) })
+	return list, nil
+}
+
+// setState handles adminapi.SetMirrorState.
+//
+// No node may accept the copier once another accepts producers, or a copied batch could follow a
+// produced one. So a promotion first waits until every node has the seal or has lost its lease. The
+// call that sealed has waited too, but it may have failed or still be running.
+func (m mirrors) setState(ctx context.Context, a adminapi.MirrorChange) (none struct{}, err error) {
+	find, err := m.resolver(ctx, string(adminapi.SetMirrorState), request.Rule{})
+	if err != nil {
+		return none, err
+	}
+	topics, err := topicsToChange(find.View, a)
+	if err != nil {
+		return none, err
+	}
+
+	if a.State == adminapi.MirrorPromoted {
+		if err := m.h.Node.AwaitChanges(ctx); err != nil {
+			return none, err
+		}
+	}
+
+	errs := make([]error, len(topics))
+	request.Parallel(len(topics), func(i int) { errs[i] = m.change(ctx, topics[i], a.State) })
+	for _, err := range errs {
+		if err != nil {
+			return none, err
+		}
+	}
+	return none, m.h.Node.AwaitChanges(ctx)
+}
+
+// topicsToChange returns the mirrors that are not in the wanted state yet, or an error if one of the
+// topics cannot get there.
+func topicsToChange(view *metadata.View, a adminapi.MirrorChange) (topics []*metadata.Topic, _ error) {
+	states := []adminapi.MirrorState{adminapi.MirrorCopying, adminapi.MirrorSealed, adminapi.MirrorPromoted}
+	if !slices.Contains(states, a.State) || len(a.Topics) > adminapi.MirrorChangeTopicsMax {
+		text := fmt.Sprintf("expected one of the states %q, and at most %d topics", states, adminapi.MirrorChangeTopicsMax)
+		return nil, rejection{errcode.InvalidRequest, text}
+	}
+
+	for _, id := range a.Topics {
+		t, exists := view.ByID(id)
+		if !exists {
+			return nil, rejection{errcode.UnknownTopicID, fmt.Sprintf("the topic with ID %x does not exist", id)}
+		}
+
+		switch from := t.MirrorState(); {
+		case from == adminapi.MirrorPromoted && a.State == adminapi.MirrorCopying:
+			return nil, rejection{errcode.PolicyViolation, fmt.Sprintf("topic %q is not a mirror", t.Name)}
+		case from == adminapi.MirrorCopying && a.State == adminapi.MirrorPromoted:
+			return nil, rejection{errcode.PolicyViolation, fmt.Sprintf("mirror %q is not sealed", t.Name)}
+		case from != a.State && from != adminapi.MirrorPromoted:
+			topics = append(topics, t)
+		}
+	}
+	return topics, nil
+}
+
+// change commits the new state of one mirror. It fails if another call has changed the mirror to a
+// different state meanwhile.
+func (m mirrors) change(ctx context.Context, t *metadata.Topic, to adminapi.MirrorState) error {
+	err := m.h.Node.AlterTopic(ctx, t, t.MirrorChange(to))
+	if !errors.Is(err, metadata.ErrInvalidSetting) {
+		return err
+	}
+
+	if err := m.h.Node.Refresh(ctx); err != nil {
+		return rejection{errcode.RequestTimedOut, msgUnconfirmed}
+	}
+	if current, exists := m.h.Node.Topics().ByID(t.ID); exists && current.MirrorState() == to {
+		return nil
+	}
+	return rejection{errcode.PolicyViolation, fmt.Sprintf("another command has changed mirror %q: try again", t.Name)}
+}

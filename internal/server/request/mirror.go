@@ -1,0 +1,54 @@
+package request
+
+import (
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+)
+
+const msgCopierDenied = "the client ID " + adminapi.CopierClientID + " needs Alter on the cluster"
+
+// CheckWriter keeps the copier to mirrors, and other clients away from them. It returns errcode.None
+// if the client may write to the topic, and otherwise a code with its message. A rejection is final,
+// so the metadata is confirmed first. If that fails, the code is retriable.
+//
+// For other clients the result stays true, because no topic becomes a mirror. The copier's requests
+// also need a Fence.
+func (g *Guard) CheckWriter(topic *metadata.Topic, copier bool, retriable errcode.Code) (errcode.Code, string) {
+	if copier && !g.Authorize(acl.Alter, acl.Cluster) {
+		return g.DenialCode(errcode.ClusterAuthorizationFailed, retriable), msgCopierDenied
+	}
+	if topic.CheckWriter(copier) == nil {
+		return errcode.None, ""
+	}
+
+	g.refresh()
+	current, exists := g.View.ByID(topic.ID)
+	if g.Unconfirmed || !exists {
+		return retriable, errcode.MsgTopicUnconfirmed
+	}
+	if err := current.CheckWriter(copier); err != nil {
+		return errcode.PolicyViolation, err.Error()
+	}
+	return errcode.None, ""
+}
+
+// Fence returns a function that reports whether all of the topics still accept the copier. Once a seal
+// has passed the metadata barrier, it is false on every node.
+func (e *Env) Fence(topics ...[16]byte) partition.Fence {
+	return func() bool {
+		if !e.Node.Leased() { // first, because a lease says nothing about a view that was read earlier
+			return false
+		}
+
+		view := e.Node.Topics()
+		for _, id := range topics {
+			if topic, exists := view.ByID(id); !exists || topic.MirrorState() != adminapi.MirrorCopying {
+				return false
+			}
+		}
+		return true
+	}
+}
