@@ -167,6 +167,7 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"consumer.ErrCommitVersion":       {consumer.ErrCommitVersion, 35},
 		"consumer.ErrDisabled":            {consumer.ErrDisabled, 35},
 		"consumer.ErrNoTopics":            {consumer.ErrNoTopics, 14},
+		"metadata.ErrMirror":              {metadata.ErrMirror, 44},
 		"metadata.ErrLockOut":             {metadata.ErrLockOut, 44},
 		"metadata.ErrTooManyUsers":        {metadata.ErrTooManyUsers, 44},
 		"metadata.ErrDiskRetired":         {metadata.ErrDiskRetired, none}, // only between nodes
@@ -213,8 +214,8 @@ func wantLastValue(t *testing.T, beyond fmt.Stringer) {
 }
 
 func TestEveryFaultHasACode(t *testing.T) {
-	wantLastValue(t, batch.FaultTimestampType+1)
-	for f := batch.FaultNone + 1; f <= batch.FaultTimestampType; f++ {
+	wantLastValue(t, batch.FaultCopyProducer+1)
+	for f := batch.FaultNone + 1; f <= batch.FaultCopyProducer; f++ {
 		want := map[batch.FaultClass]Code{batch.ClassCorrupt: 2, batch.ClassInvalid: 87, batch.ClassTransactional: 53, batch.ClassTimestamp: 32}[f.Class()]
 		if got := OfFault(f); got != want || want == 0 {
 			t.Errorf("%s: code %d, want %d", f, got, want)

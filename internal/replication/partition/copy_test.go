@@ -1,0 +1,129 @@
+package partition
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+)
+
+func unsealed() bool { return true }
+
+// copyOf returns the records as a mirror's batch for the offsets from first to last.
+func copyOf(first, last batch.Offset, records string) []byte {
+	b := recordsOf(-1, 0, records)
+	batch.SetOffsetAndTerm(b, first, 0)
+	batch.MakeCopy(b, last)
+	return b
+}
+
+// submitCopy submits a copied batch without its keys, which a job must then extract.
+func (n *clusterNode) submitCopy(b []byte, fence Fence) *pending {
+	n.c.T.Helper()
+	h, fault := batch.CheckCopy(b)
+	if fault != batch.FaultNone {
+		n.c.T.Fatalf("invalid test batch: %v", fault)
+	}
+
+	p := newPending()
+	p.batch = b
+	must(n.c.T, n.p.Submit(&Submission{Batch: b, Header: h, Acks: -1, Copy: fence, Done: p}))
+	n.c.open = append(n.c.open, p)
+	return p
+}
+
+func (n *clusterNode) copy(b []byte) Ack {
+	n.c.T.Helper()
+	p := n.submitCopy(b, unsealed)
+	n.c.Until("a response", p.ended)
+	return p.ack
+}
+
+// withAndWithoutKeys runs a test on both paths that a copied batch can take.
+func withAndWithoutKeys(t *testing.T, test func(*testing.T, *cluster, *clusterNode)) {
+	for name, change := range map[string]func(*Settings){"keys": nil, "plain": func(s *Settings) { s.Keys = keyrules.Settings{} }} {
+		t.Run(name, func(t *testing.T) {
+			c, l := keysCluster(t, change)
+			test(t, c, l)
+		})
+	}
+}
+
+// The end of the log includes the proposals, and only as long as they can still be committed.
+func TestCopyIsStoredOnlyAtTheLogEnd(t *testing.T) {
+	withAndWithoutKeys(t, func(t *testing.T, c *cluster, l *clusterNode) {
+		wantAck(t, l.copy(copyOf(0, 2, "a=1")), 0, 0)
+		wantAck(t, l.copy(batch.NewFiller(3, 9)), 3, 0)
+
+		l.Isolate(true)
+		lost := l.submitCopy(copyOf(10, 10, "b=1"), unsealed)
+		retry := l.submitCopy(copyOf(10, 10, "b=1"), unsealed)
+		c.Until("the response to the retry", retry.ended)
+		wantAckError(t, retry, ErrOutOfRange)
+		wantWaiting(t, lost)
+
+		next, other := c.others(l)
+		c.Until("a new leader", func() bool { return next.p.Status().Ready || other.p.Status().Ready })
+		if other.p.Status().Ready {
+			next = other
+		}
+		if a := next.copy(copyOf(11, 11, "c=1")); !errors.Is(a.Err, ErrOutOfRange) {
+			t.Errorf("a batch behind the lost one got %+v", a)
+		}
+		wantAck(t, next.copy(copyOf(10, 12, "b=1 a=2")), 10, 0)
+
+		l.Isolate(false)
+		c.Until("the old leader's catch-up", func() bool { return l.p.Status().HighWatermark == 13 })
+	})
+}
+
+func TestFenceIsAskedWhenTheLoopDecides(t *testing.T) {
+	withAndWithoutKeys(t, func(t *testing.T, c *cluster, l *clusterNode) {
+		wantAck(t, l.copy(copyOf(0, 0, "a=1")), 0, 0)
+
+		sealed := false
+		fence := func() bool { return !sealed }
+		queued := l.submitCopy(copyOf(1, 1, "b=1"), fence)
+		var deleteErr error
+		l.p.loop.Post(func(time.Time) {
+			l.p.sm.deleteRecords(deletion{
+				before: 1, fence: fence, canceled: func() bool { return false },
+				done: func(_ batch.Offset, err error) { deleteErr = err },
+			})
+		})
+		sealed = true
+
+		c.Until("a response", queued.ended)
+		wantAckError(t, queued, raftgroup.ErrNotLeader)
+		if s := l.p.Status(); !errors.Is(deleteErr, raftgroup.ErrNotLeader) || s.LogStart != 0 || s.NextOffset != 1 {
+			t.Errorf("deletion error = %v, offsets %d to %d; want a retriable error, and 0 to 1", deleteErr, s.LogStart, s.NextOffset)
+		}
+	})
+}
+
+// A backlog can have more keys than dedup.keys.max, all younger than dedup.window.min.ms.
+func TestMirrorAtItsKeyLimitKeepsTheNewestKeys(t *testing.T) {
+	c, l := keysCluster(t, func(s *Settings) { s.Keys.KeysMax = 4 })
+	for i := range batch.Offset(40) {
+		wantAck(t, l.copy(copyOf(i, i, fmt.Sprintf("k%d=v", i))), i, 0)
+	}
+	if held := l.p.Status().KeysHeld; held != 4 {
+		t.Errorf("the mirror holds %d keys, want 4", held)
+	}
+	wantAck(t, l.send(numbered(36, 40)), 36, 4)
+
+	// One batch may exceed the limit, which is the source's business.
+	wantAck(t, l.copy(copyOf(40, 45, numbered(40, 46))), 40, 0)
+	wantAck(t, l.send(numbered(40, 46)), 40, 6)
+	c.compareKeys(l)
+
+	// Producers' new keys must wait until the copied ones are old enough.
+	if a := l.send("new=v"); !errors.Is(a.Err, keyrules.ErrFull) {
+		t.Errorf("a producer got %+v, want %v", a, keyrules.ErrFull)
+	}
+	c.changeKeys(func(s *keyrules.Settings) { s.KeysMax = 100 }, c.nodes...)
+}
