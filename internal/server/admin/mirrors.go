@@ -29,7 +29,8 @@ type mirrors struct {
 func (m mirrors) resolver(ctx context.Context, operation string, rule request.Rule) (request.TopicResolver, error) {
 	action := wire.KeyAdmin.String() + " " + operation
 	find := m.h.Resolver(ctx, request.Access{Session: m.c.Session, Action: action, Rule: rule})
-	if find.Confirm(); find.Unconfirmed {
+	find.Confirm()
+	if find.Unconfirmed {
 		return find, rejection{errcode.RequestTimedOut, msgUnconfirmed}
 	}
 	return find, nil
@@ -58,7 +59,8 @@ func (m mirrors) create(ctx context.Context, a adminapi.NewMirror) (none struct{
 	maps.Copy(stored, t.spec.Settings)
 	t.spec.Settings = stored
 
-	if t.execute(ctx, m.h, a.ValidateOnly); t.code != errcode.None {
+	t.execute(ctx, m.h, a.ValidateOnly)
+	if t.code != errcode.None {
 		return none, rejection{t.code, t.text}
 	}
 	return none, nil

@@ -26,7 +26,8 @@ func (h *Handler) OffsetCommit(c *request.Call, req *kmsg.OffsetCommitRequest) e
 		target := resolveCommitTarget(&find, c.Version() >= topicIDOffsetsMin, requested.Topic, requested.TopicID, func(partitions int) bool {
 			return slices.ContainsFunc(requested.Partitions, func(p kmsg.OffsetCommitRequestTopicPartition) bool { return int(p.Partition) >= partitions })
 		})
-		if target.checkWriter(&find, c.FromCopier); c.FromCopier && target.missing == errcode.None {
+		target.checkWriter(&find, c.FromCopier)
+		if c.FromCopier && target.missing == errcode.None {
 			topics = append(topics, target.topic.ID)
 		}
 		out.Topic, out.TopicID = requested.Topic, requested.TopicID
