@@ -10,6 +10,8 @@ package adminclient
 import (
 	"context"
 	"errors"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -96,6 +98,18 @@ func Call[A, R any](ctx context.Context, node *kgo.Broker, o adminapi.Operation[
 		return result, RejectedError{err, resp.ErrorCode}
 	}
 	return o.DecodeResult(resp.Result)
+}
+
+// ReadAnyNode sends an operation that changes nothing to one node after another, so that a node that
+// is down or frozen does not fail it.
+func ReadAnyNode[A, R any](ctx context.Context, c *Client, o adminapi.Operation[A, R], arguments A) (R, error) {
+	nodes := slices.Concat(c.Kafka.SeedBrokers(), c.Kafka.DiscoveredBrokers())
+	var attempts atomic.Int64
+	ask := func(ctx context.Context) (R, error) {
+		node := nodes[int(attempts.Add(1)-1)%len(nodes)]
+		return Call(ctx, node, o, arguments, c.Timeouts.Request)
+	}
+	return Retry(ctx, c.Timeouts.Request, func(ctx context.Context) (R, error) { return Hedged(ctx, ask) })
 }
 
 // explainUnsupported replaces the error of a request if the broker does not have the API.

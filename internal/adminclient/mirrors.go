@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -62,17 +60,8 @@ func (c *Client) Mirrors(ctx context.Context, topic string) ([]Mirror, error) {
 	return mirrors, nil
 }
 
-// describeMirrors asks one node after another, so that one that is down or frozen does not fail it.
 func (c *Client) describeMirrors(ctx context.Context, topic string) ([]adminapi.Mirror, error) {
-	nodes := slices.Concat(c.Kafka.SeedBrokers(), c.Kafka.DiscoveredBrokers())
-	arguments := adminapi.DescribeMirrorsArguments{Topic: topic}
-	var attempts atomic.Int64
-	ask := func(ctx context.Context) ([]adminapi.Mirror, error) {
-		node := nodes[int(attempts.Add(1)-1)%len(nodes)]
-		return Call(ctx, node, adminapi.DescribeMirrors, arguments, c.Timeouts.Request)
-	}
-	mirrors, err := Retry(ctx, c.Timeouts.Request, func(ctx context.Context) ([]adminapi.Mirror, error) { return Hedged(ctx, ask) })
-
+	mirrors, err := ReadAnyNode(ctx, c, adminapi.DescribeMirrors, adminapi.DescribeMirrorsArguments{Topic: topic})
 	rejected, _ := errors.AsType[RejectedError](err)
 	switch {
 	case err == nil:

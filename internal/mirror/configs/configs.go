@@ -27,9 +27,6 @@ type Plan struct {
 	Rejected []error
 }
 
-// ReasonUnknown is the reason in Plan.Skipped for a setting that OnceMQ does not have.
-const ReasonUnknown = "OnceMQ does not have this setting"
-
 // Translate returns the plan for a topic. source has all values of its DescribeConfigs response,
 // including the defaults. overrides replace values of source and are never skipped. For an existing
 // mirror, they are its current values of the names in adminapi.Mirror.Overridden.
@@ -130,7 +127,7 @@ func skipReason(name string) string {
 		return "it is copied as " + timestampBefore + " and " + timestampAfter
 	}
 	if _, err := settings.Topic(name); err != nil {
-		return ReasonUnknown
+		return "OnceMQ does not have this setting"
 	}
 	return ""
 }

@@ -1,0 +1,131 @@
+package access
+
+import (
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+)
+
+// parseACLs reads ACLs on one topic: +app allows User:app to write, and -app denies it.
+func parseACLs(text string) (acls []adminapi.ACL) {
+	for word := range strings.FieldsSeq(text) {
+		a := adminapi.ACL{Principal: "User:" + word[1:], Permission: kmsg.ACLPermissionTypeAllow, Operation: kmsg.ACLOperationWrite, Host: "*"}
+		a.ACLResource = adminapi.ACLResource{Type: kmsg.ACLResourceTypeTopic, Pattern: kmsg.ACLResourcePatternTypeLiteral, Name: "t"}
+		if word[0] == '-' {
+			a.Permission = kmsg.ACLPermissionTypeDeny
+		}
+		acls = append(acls, a)
+	}
+	return acls
+}
+
+func TestPlanACLs(t *testing.T) {
+	for _, c := range []struct {
+		name, seen, source, destination string
+		superUser                       bool
+		// The ACLs that are created and deleted to narrow access, and then to widen it.
+		want    [4]string
+		notes   []string
+		lockout bool
+	}{
+		{name: "denials come first", source: "+a -b +c", destination: "+c", want: [4]string{"-b", "", "+a", ""}},
+		{name: "revoked", seen: "+a -b +c", source: "+c", destination: "+a -b +c", want: [4]string{"", "+a", "", "-b"}},
+		{name: "never seen", source: "+c", destination: "+a +c", notes: []string{noteExtra}},
+		{name: "empty list", seen: "+a -b", destination: "+a -b", notes: []string{noteExtra, noteExtra}},
+		{name: "own", seen: "+me", source: "-me", destination: "+me", notes: []string{noteOwn}},
+		{name: "invalid", source: "+a\x00", notes: []string{noteRejected}},
+		{name: "denial for all", seen: "+b", source: "-*", destination: "+b +me", want: [4]string{"", "+b"}, lockout: true},
+		{name: "denial for all exists", source: "-* +a", destination: "-*", want: [4]string{"", "", "+a"}},
+		{name: "denial for all, super user", source: "-* -me", superUser: true, want: [4]string{"-* -me"}},
+		{name: "only right revoked", seen: "+*", source: "+a", destination: "+a +*", lockout: true},
+		{name: "right of all revoked", seen: "+*", source: "+a", destination: "+a +* +me", want: [4]string{"", "+*"}},
+	} {
+		self := "User:me"
+		if c.superUser {
+			self = ""
+		}
+		p := planACLs(parseACLs(c.source), parseACLs(c.destination), setOf(parseACLs(c.seen)), self)
+
+		for i, got := range [][]adminapi.ACL{p.narrowing.create, p.narrowing.delete, p.widening.create, p.widening.delete} {
+			if !slices.Equal(got, parseACLs(c.want[i])) {
+				t.Errorf("%s: changes %d = %v, want %q", c.name, i, got, c.want[i])
+			}
+		}
+		if !slices.EqualFunc(p.notes, c.notes, func(n note, message string) bool { return n.message == message }) {
+			t.Errorf("%s: notes = %v, want %q", c.name, p.notes, c.notes)
+		}
+		if (p.lockout != nil) != c.lockout {
+			t.Errorf("%s: lockout = %v, want one: %t", c.name, p.lockout, c.lockout)
+		}
+	}
+}
+
+// An ACL that was revoked and deleted is the destination's own if an operator creates it there again.
+func TestDeletedACLIsForgotten(t *testing.T) {
+	seen := map[adminapi.ACL]bool{}
+	for i, step := range []struct{ source, destination, deleted string }{
+		{"+a +b", "", ""},
+		{"", "+a +b", ""},
+		{"+b", "+a +b", "+a"},
+		{"+b", "+b", ""},
+		{"+b", "+a +b", ""},
+	} {
+		p := planACLs(parseACLs(step.source), parseACLs(step.destination), seen, "")
+		if !slices.Equal(p.narrowing.delete, parseACLs(step.deleted)) {
+			t.Errorf("pass %d deletes %v, want %q", i, p.narrowing.delete, step.deleted)
+		}
+	}
+}
+
+func TestPlanQuotas(t *testing.T) {
+	of := func(entityType, name string, rate float64) adminclient.EntityQuotas {
+		return adminclient.EntityQuotas{Entity: map[string]*string{entityType: &name}, Quotas: map[string]float64{"producer_byte_rate": rate}}
+	}
+	parse := func(list ...adminclient.EntityQuotas) rates {
+		valid, rejected := parseQuotas(list)
+		if len(rejected) > 0 {
+			t.Fatal(rejected)
+		}
+		return valid
+	}
+	seen := map[quotaKey]bool{}
+	planQuotas(parse(of("user", "removed", 1), of("user", "me", 1)), nil, seen, "User:me")
+
+	source := parse(of("user", "changed", 2), of("user", "same", 3), of("client-id", adminapi.CopierClientID, 1))
+	destination := parse(of("user", "changed", 1), of("user", "same", 3), of("user", "removed", 1), of("user", "me", 9), of("user", "local", 1))
+	changes, notes := planQuotas(source, destination, seen, "User:me")
+	if got, want := fmt.Sprint(changes), "map[producer_byte_rate of user=changed:2 producer_byte_rate of user=removed:0]"; got != want {
+		t.Errorf("changes = %s, want %s", got, want)
+	}
+	want := []note{{noteOwn, "producer_byte_rate of client-id=oncemq-mirror"}, {noteExtra, "producer_byte_rate of user=local"}}
+	if !slices.Equal(notes, want) {
+		t.Errorf("notes = %v, want %v", notes, want)
+	}
+
+	if rejected := CheckQuotas([]adminclient.EntityQuotas{of("tenant", "a", 1), of("ip", "::1", 1), of("user", "a", 0.5)}); len(rejected) != 3 {
+		t.Errorf("rejected quotas = %v, want all three", rejected)
+	}
+}
+
+func TestEachDifferenceIsLoggedOnce(t *testing.T) {
+	var log strings.Builder
+	c := NewCopier(nil, nil, slog.New(slog.NewTextHandler(&log, nil)))
+	notes := []note{{noteOwn, "own"}}
+	for i := range loggedMax + 1 {
+		notes = append(notes, note{noteExtra, fmt.Sprint(i)})
+	}
+
+	for _, want := range []int{loggedMax + 1, loggedMax + 2, loggedMax + 2} {
+		c.report(notes)
+		if lines := strings.Count(log.String(), "\n"); lines != want || c.Differences() != loggedMax+1 {
+			t.Fatalf("%d lines and %d differences, want %d and %d", lines, c.Differences(), want, loggedMax+1)
+		}
+	}
+}

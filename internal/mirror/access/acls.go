@@ -1,0 +1,192 @@
+package access
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/security/acl"
+)
+
+const allUsers = "User:*"
+
+// CheckACL returns an error if OnceMQ cannot take an ACL.
+func CheckACL(a adminapi.ACL) error {
+	return acl.ACL{
+		Resource:   acl.Resource{Type: acl.ResourceType(a.Type), Name: a.Name},
+		Pattern:    acl.PatternType(a.Pattern),
+		Principal:  security.Principal(a.Principal),
+		Host:       a.Host,
+		Operation:  acl.Operation(a.Operation),
+		Permission: acl.Permission(a.Permission),
+	}.Check()
+}
+
+// aclChanges are ACLs to create and to delete.
+type aclChanges struct{ create, delete []adminapi.ACL }
+
+// aclPlan is the work of one pass.
+type aclPlan struct {
+	// narrowing takes access away, and widening gives it. They are applied in this order, so that no
+	// client ever has more access than both before and after.
+	narrowing, widening aclChanges
+	// lockout is a narrowing change that is not made. Nothing may be widened without it.
+	lockout error
+	notes   []note
+}
+
+// planACLs compares both clusters' ACLs, and updates seen. self is the copier's principal on the
+// destination, or "" if it needs no ACLs.
+func planACLs(source, destination []adminapi.ACL, seen map[adminapi.ACL]bool, self string) (p aclPlan) {
+	wanted, present := setOf(source), setOf(destination)
+	for a := range seen {
+		if !wanted[a] && !present[a] {
+			delete(seen, a)
+		}
+	}
+
+	for _, a := range source {
+		seen[a] = true
+		switch err := CheckACL(a); {
+		case present[a]:
+		case err != nil:
+			p.notes = append(p.notes, note{noteRejected, fmt.Sprintf("%v: %v", a, err)})
+		case a.Principal == self:
+			p.notes = append(p.notes, note{noteOwn, a.String()})
+		case a.Permission == kmsg.ACLPermissionTypeAllow:
+			p.widening.create = append(p.widening.create, a)
+		case self != "" && mayApplyToCopier(a):
+			p.lockout = fmt.Errorf("the source's ACL %q could lock the copier out: create it on the destination yourself", a)
+		default:
+			p.narrowing.create = append(p.narrowing.create, a)
+		}
+	}
+
+	hasOwn := slices.ContainsFunc(destination, func(a adminapi.ACL) bool { return a.Principal == self })
+	for _, a := range destination {
+		switch {
+		case wanted[a], a.Principal == self:
+		case !seen[a], len(source) == 0:
+			p.notes = append(p.notes, note{noteExtra, a.String()})
+		case a.Permission == kmsg.ACLPermissionTypeDeny:
+			p.widening.delete = append(p.widening.delete, a)
+		case self != "" && !hasOwn && mayApplyToCopier(a):
+			p.lockout = fmt.Errorf("the source has revoked the ACL %q, which the copier may need: give %s its own ACLs on the destination", a, self)
+		default:
+			p.narrowing.delete = append(p.narrowing.delete, a)
+		}
+	}
+	return p
+}
+
+// mayApplyToCopier reports whether an ACL is for all users, on a type of resource that the copier uses.
+func mayApplyToCopier(a adminapi.ACL) bool {
+	used := []kmsg.ACLResourceType{kmsg.ACLResourceTypeCluster, kmsg.ACLResourceTypeTopic, kmsg.ACLResourceTypeGroup}
+	return a.Principal == allUsers && slices.Contains(used, a.Type)
+}
+
+func setOf(acls []adminapi.ACL) map[adminapi.ACL]bool {
+	set := make(map[adminapi.ACL]bool, len(acls))
+	for _, a := range acls {
+		set[a] = true
+	}
+	return set
+}
+
+func (c *Copier) copyACLs(ctx context.Context, self string) ([]note, error) {
+	source, enabled, err := ListACLs(ctx, c.source)
+	if err != nil {
+		return nil, fmt.Errorf("source: %w", err)
+	}
+	destination, _, err := ListACLs(ctx, c.destination)
+	if err != nil {
+		return nil, fmt.Errorf("destination: %w", err)
+	}
+
+	p := planACLs(source, destination, c.seenACLs, self)
+	if !enabled {
+		p.notes = append(p.notes, note{noteSource, "the source has no authorizer"})
+	}
+
+	if err := c.applyACLs(ctx, p.narrowing); err != nil {
+		return nil, err
+	}
+	if p.lockout != nil {
+		return nil, p.lockout
+	}
+	return p.notes, c.applyACLs(ctx, p.widening)
+}
+
+func (c *Copier) applyACLs(ctx context.Context, changes aclChanges) error {
+	for page := range slices.Chunk(changes.create, changesMax) {
+		if err := c.createACLs(ctx, page); err != nil {
+			return fmt.Errorf("destination: create ACLs: %w", err)
+		}
+	}
+	for page := range slices.Chunk(changes.delete, changesMax) {
+		if err := c.deleteACLs(ctx, page); err != nil {
+			return fmt.Errorf("destination: delete ACLs: %w", err)
+		}
+	}
+	return nil
+}
+
+func (c *Copier) createACLs(ctx context.Context, acls []adminapi.ACL) error {
+	req := kmsg.NewPtrCreateACLsRequest()
+	for _, a := range acls {
+		req.Creations = append(req.Creations, kmsg.CreateACLsRequestCreation{
+			ResourceType: a.Type, ResourceName: a.Name, ResourcePatternType: a.Pattern,
+			Principal: a.Principal, Host: a.Host, Operation: a.Operation, PermissionType: a.Permission,
+		})
+	}
+	resp, err := request[*kmsg.CreateACLsResponse](ctx, c.destination, req)
+	if err != nil {
+		return err
+	}
+	if len(resp.Results) != len(acls) {
+		return adminclient.ErrMissingResult
+	}
+
+	for i, r := range resp.Results {
+		if err := adminclient.CodeError(r.ErrorCode, r.ErrorMessage); err != nil {
+			return fmt.Errorf("%v: %w", acls[i], err)
+		}
+		c.log.Info("copied ACL", "acl", acls[i].String())
+	}
+	return nil
+}
+
+func (c *Copier) deleteACLs(ctx context.Context, acls []adminapi.ACL) error {
+	req := kmsg.NewPtrDeleteACLsRequest()
+	for _, a := range acls {
+		req.Filters = append(req.Filters, kmsg.DeleteACLsRequestFilter{
+			ResourceType: a.Type, ResourceName: &a.Name, ResourcePatternType: a.Pattern,
+			Principal: &a.Principal, Host: &a.Host, Operation: a.Operation, PermissionType: a.Permission,
+		})
+	}
+	resp, err := request[*kmsg.DeleteACLsResponse](ctx, c.destination, req)
+	if err != nil {
+		return err
+	}
+	if len(resp.Results) != len(acls) {
+		return adminclient.ErrMissingResult
+	}
+
+	for i, r := range resp.Results {
+		err := adminclient.CodeError(r.ErrorCode, r.ErrorMessage)
+		for _, match := range r.MatchingACLs {
+			err = errors.Join(err, adminclient.CodeError(match.ErrorCode, match.ErrorMessage))
+		}
+		if err != nil {
+			return fmt.Errorf("%v: %w", acls[i], err)
+		}
+		c.log.Info("deleted ACL that the source has revoked", "acl", acls[i].String())
+	}
+	return nil
+}
