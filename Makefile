@@ -98,6 +98,7 @@ conformance: all-tools
 	go run ./test/conformance --security
 	go run ./test/conformance --compacted --clients franz-go,sarama,kafka-go,kcat,java
 	go run ./test/conformance --keys --clients franz-go,sarama,kafka-go,kcat,java,confluent-kafka
+	go run ./test/conformance --mirror --clients franz-go,sarama,kafka-go,kcat,java
 	PATH="$${XDG_DATA_HOME:-$$HOME/.local/share}/oncemq-tools/node/bin:$$PATH" go run ./test/conformance --failover
 	go run ./test/conformance --consumers
 	go run ./test/conformance --transactions --clients franz-go,sarama

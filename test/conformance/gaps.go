@@ -1,11 +1,16 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
 // This file reads topics with offset gaps, whose partitions have the same records in different
@@ -23,19 +28,64 @@ func linesFrom(values []string, first int) (lines []string) {
 
 // expectRead requires a read from an offset to return want.
 func expectRead(p *program, topic string, partition, from int, want []string) error {
-	got, err := p.call(commandTimeout, "read", topic, partition, from, len(want))
-	if err != nil {
-		return fmt.Errorf("%s: from offset %d: %w", codecs[partition], from, err)
+	if err := readRecords(p, topic, partition, int64(from), want); err != nil {
+		return fmt.Errorf("%s: %w", codecs[partition], err)
 	}
+	return nil
+}
+
+// readRecords is expectRead for a partition that does not stand for a codec.
+func readRecords(p *program, topic string, partition int, from int64, want []string) error {
+	got, err := p.call(commandTimeout, "read", topic, partition, from, len(want))
+	if err == nil {
+		err = compareRecords(got, want)
+	}
+	if err != nil {
+		return fmt.Errorf("from offset %d: %w", from, err)
+	}
+	return nil
+}
+
+// compareRecords compares the lines of a read with want, which has no timestamps.
+func compareRecords(got, want []string) error {
 	for i, line := range got {
 		if words := strings.Fields(line); len(words) == 3 {
-			got[i] = words[0] + " " + words[2] // without the timestamp
+			got[i] = words[0] + " " + words[2]
 		}
 	}
 	if !slices.Equal(got, want) {
-		return fmt.Errorf("%s: from offset %d got %.12q, want %.12q", codecs[partition], from, got, want)
+		return fmt.Errorf("got %.16q, want %.16q", got, want)
 	}
 	return nil
+}
+
+// startFetchBroker returns a broker that is ready. If small is set, its fetches return a single batch.
+func startFetchBroker(ctx context.Context, binary, dir string, small bool) (*brokerproc.Broker, error) {
+	config := brokerproc.Config{Binary: binary, Data: filepath.Join(dir, "data"), Set: []string{noDelay}}
+	if small {
+		config.Set = append(config.Set, fmt.Sprint("fetch.max.bytes=", smallFetchBytes))
+	}
+	broker, err := brokerproc.Start(config)
+	if err != nil {
+		return nil, err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	if _, err := broker.AwaitReady(ctx); err != nil {
+		return nil, errors.Join(err, broker.Kill())
+	}
+	return broker, nil
+}
+
+// countFetches returns the number of fetches that a broker has answered.
+func countFetches(ctx context.Context, broker *brokerproc.Broker) (float64, error) {
+	metrics, err := broker.Metrics(ctx)
+	n, found := metrics.Sum("oncemq_request_duration_seconds_count", `api="Fetch"`)
+	if err == nil && !found {
+		err = errors.New("metrics have no count of fetches")
+	}
+	return n, err
 }
 
 // groupReader is the only member of a consumer group.

@@ -90,15 +90,11 @@ func (r *keyedRun) String() string {
 
 func (r *keyedRun) run(ctx context.Context, binary, dir string) (err error) {
 	r.dir = dir
-	config := brokerproc.Config{Binary: binary, Data: filepath.Join(dir, "data"), Set: []string{noDelay}}
-	if r.small {
-		config.Set = append(config.Set, fmt.Sprint("fetch.max.bytes=", smallFetchBytes))
-	}
-	if r.broker, err = brokerproc.Start(config); err != nil {
+	if r.broker, err = startFetchBroker(ctx, binary, dir, r.small); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.broker.Kill()) }()
-	if err := r.createTopic(ctx); err != nil {
+	if err := r.createTopic(); err != nil {
 		return err
 	}
 	for _, step := range []func(context.Context, *program) error{r.consumeToGap, r.resumeInGap, r.seekIntoGaps} {
@@ -114,12 +110,7 @@ func (r *keyedRun) run(ctx context.Context, binary, dir string) (err error) {
 	return nil
 }
 
-func (r *keyedRun) createTopic(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
-	defer cancel()
-	if _, err := r.broker.AwaitReady(ctx); err != nil {
-		return err
-	}
+func (r *keyedRun) createTopic() error {
 	conn, err := rawclient.Dial(r.broker.Config().Kafka, rawclient.Options{})
 	if err != nil {
 		return err
@@ -203,7 +194,7 @@ func (r *keyedRun) send(p *program, mode string, batches []string) error {
 
 // idle requires a consumer at the log end to wait in its fetches.
 func (r *keyedRun) idle(ctx context.Context, m *groupReader) error {
-	before, err := r.fetches(ctx)
+	before, err := countFetches(ctx, r.broker)
 	if err != nil {
 		return err
 	}
@@ -213,18 +204,9 @@ func (r *keyedRun) idle(ctx context.Context, m *groupReader) error {
 			return err
 		}
 	}
-	after, err := r.fetches(ctx)
+	after, err := countFetches(ctx, r.broker)
 	if took := time.Since(begin); err == nil && after-before > idleFetchesPerSecondMax*took.Seconds() {
 		return fmt.Errorf("the consumer spins at the log end: %v fetches in %v", after-before, took)
 	}
 	return err
-}
-
-func (r *keyedRun) fetches(ctx context.Context) (float64, error) {
-	metrics, err := r.broker.Metrics(ctx)
-	n, found := metrics.Sum("oncemq_request_duration_seconds_count", `api="Fetch"`)
-	if err == nil && !found {
-		err = errors.New("metrics have no count of fetches")
-	}
-	return n, err
 }

@@ -7,6 +7,7 @@
 //	go run ./test/conformance --security             # each login mechanism, under enforced ACLs
 //	go run ./test/conformance --compacted            # all clients read a compacted topic
 //	go run ./test/conformance --keys                 # all clients on a topic with idempotency keys
+//	go run ./test/conformance --mirror               # all clients read across the gaps of mirrors
 //	go run ./test/conformance --failover             # the advice of docs/clients.md, in crashes
 //	go run ./test/conformance --consumers            # group.protocol=consumer, on three nodes
 //	go run ./test/conformance --kgo                  # franz-go's tests, except those in kgo.go
@@ -40,9 +41,11 @@
 // Adding --clients or --tools selects only those.
 //
 // A client program gets the broker's HOST:PORT as its argument, and with --security the path of a
-// properties file in CLIENT_PROPERTIES. It reads one command per line, with words separated by
-// single spaces. It responds with any result lines, followed by `ok`, `error TEXT`, or
-// `unsupported` if the client lacks the feature:
+// properties file in CLIENT_PROPERTIES. With --mirror, READ_ISOLATION is the isolation level of read
+// and drain, whose fetches must then wait only briefly, because each delays the next command.
+//
+// The program reads one command per line, with words separated by single spaces. It responds with
+// any result lines, followed by `ok`, `error TEXT`, or `unsupported` if the client lacks the feature:
 //
 //	version                             the client's version
 //	repeats                             why the client may store duplicates; otherwise unsupported
@@ -59,6 +62,7 @@
 //	                                    idempotency-key, with a producer that outlives the command;
 //	                                    the IDs whose sends succeeded (only for --failover)
 //	read TOPIC PARTITION OFFSET COUNT   OFFSET TIMESTAMP VALUE of each record
+//	drain TOPIC PARTITION OFFSET        like read, until the client reports that it is at the log end
 //	offset TOPIC PARTITION AT           the offset at `earliest`, `latest` or a time in ms
 //	join GROUP TOPIC                    join a consumer group that starts at the earliest offset
 //	subscribe GROUP TOPICS              like join, only for --consumers; TOPICS is a comma-separated
@@ -104,6 +108,7 @@ type config struct {
 	security     bool
 	compacted    bool
 	keys         bool
+	mirror       bool
 	failover     bool
 	consumers    bool
 	transactions bool
@@ -124,6 +129,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	flags.BoolVar(&cfg.security, "security", false, "run only the tests of logins and ACLs, with the tools and "+strings.Join(secureClients, ", "))
 	flags.BoolVar(&cfg.compacted, "compacted", false, "run only the reads of a compacted topic, by default with all clients")
 	flags.BoolVar(&cfg.keys, "keys", false, "run only the tests of idempotency keys, by default with all clients")
+	flags.BoolVar(&cfg.mirror, "mirror", false, "run only the reads of mirrors, by default with all clients")
 	flags.BoolVar(&cfg.failover, "failover", false, "run only the advice of docs/clients.md while nodes crash, with "+strings.Join(advisedClients(), ", "))
 	flags.BoolVar(&cfg.consumers, "consumers", false, "run only the tests of the consumer protocol, with "+strings.Join(protocolClients, ", "))
 	flags.BoolVar(&cfg.transactions, "transactions", false, "run only the transaction tests of franz-go, sarama and librdkafka")
@@ -140,7 +146,10 @@ func parseFlags(args []string) (cfg config, err error) {
 	}
 	switch {
 	case cfg.failover:
-		cfg.clients, err = selectAdvised(flags, *names)
+		cfg.clients, err = selectClients(flags, "failover", *names, advisedClients())
+		return cfg, err
+	case cfg.mirror:
+		cfg.clients, err = selectClients(flags, "mirror", *names, clientNames(true))
 		return cfg, err
 	case cfg.transactions && (*all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.compacted || cfg.keys || cfg.consumers ||
 		!cfg.startsOnceMQ() || *names != "" && cfg.write != ""):
@@ -186,21 +195,21 @@ func parseFlags(args []string) (cfg config, err error) {
 	return cfg, nil
 }
 
-// selectAdvised returns the clients of a run with --failover.
-func selectAdvised(flags *flag.FlagSet, names string) (selected []string, err error) {
+// selectClients returns the clients of a run with the flag mode, which supports those in all.
+func selectClients(flags *flag.FlagSet, mode, names string, all []string) (selected []string, err error) {
 	flags.Visit(func(f *flag.Flag) {
-		if !slices.Contains([]string{"failover", "clients", "binary"}, f.Name) {
-			err = errors.New("--failover can be combined only with --clients and --binary")
+		if !slices.Contains([]string{mode, "clients", "binary"}, f.Name) {
+			err = fmt.Errorf("--%s can be combined only with --clients and --binary", mode)
 		}
 	})
 	if err != nil || names == "" {
-		return advisedClients(), err
+		return all, err
 	}
 
 	selected = strings.Split(names, ",")
 	for _, name := range selected {
-		if !slices.Contains(advisedClients(), name) {
-			return nil, fmt.Errorf("--clients: with --failover, %q must be one of %s", name, strings.Join(advisedClients(), ", "))
+		if !slices.Contains(all, name) {
+			return nil, fmt.Errorf("--clients: with --%s, %q must be one of %s", mode, name, strings.Join(all, ", "))
 		}
 	}
 	return selected, nil

@@ -61,6 +61,9 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if cfg.compacted {
 		return runCompacted(ctx, cfg, module, dir, out)
 	}
+	if cfg.mirror {
+		return runMirror(ctx, cfg, module, dir, out)
+	}
 	if cfg.failover {
 		return runFailover(ctx, cfg, module, dir, out)
 	}

@@ -38,7 +38,9 @@ class Client {
   Client(String broker) {
     this.broker = broker;
     this.admin = Admin.create(properties());
-    this.consumer = new KafkaConsumer<>(properties(), new StringDeserializer(), new StringDeserializer());
+    String isolation = System.getenv("READ_ISOLATION");
+    Properties reading = isolation == null ? properties() : properties("isolation.level", isolation, "fetch.max.wait.ms", "25");
+    this.consumer = new KafkaConsumer<>(reading, new StringDeserializer(), new StringDeserializer());
   }
 
   public static void main(String[] args) throws Exception {
@@ -86,6 +88,9 @@ class Client {
       }
       case "read" -> {
         return read(new TopicPartition(topic, Integer.parseInt(line[2])), Long.parseLong(line[3]), Integer.parseInt(line[4]));
+      }
+      case "drain" -> {
+        return drain(new TopicPartition(topic, Integer.parseInt(line[2])), Long.parseLong(line[3]));
       }
       case "offset" -> {
         return List.of("" + offset(new TopicPartition(topic, Integer.parseInt(line[2])), line[3]));
@@ -269,6 +274,17 @@ class Client {
       consumer.poll(Duration.ofSeconds(1)).forEach(r -> result.add(r.offset() + " " + r.timestamp() + " " + r.value()));
     }
     return result.subList(0, count);
+  }
+
+  List<String> drain(TopicPartition partition, long from) {
+    List<String> result = new ArrayList<>();
+    consumer.assign(List.of(partition));
+    consumer.seek(partition, from);
+    long end = consumer.endOffsets(List.of(partition)).get(partition);
+    while (consumer.position(partition) != end) {
+      consumer.poll(Duration.ofMillis(100)).forEach(r -> result.add(r.offset() + " " + r.timestamp() + " " + r.value()));
+    }
+    return result;
   }
 
   long offset(TopicPartition partition, String at) throws Exception {

@@ -3,6 +3,9 @@ import { readFileSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 
 export const brokers = process.argv[2].split(',')
+// The isolation level of read. If it is set, its fetches wait for shortFetchWait milliseconds.
+export const isolation = process.env.READ_ISOLATION
+export const shortFetchWait = 25
 const flushEvery = 100
 const sendBatch = 4
 

@@ -4,7 +4,7 @@ import zlib from 'node:zlib'
 import { promisify } from 'node:util'
 import { lz4Compress, lz4Decompress, snappyCompress, snappyDecompress } from '@platformatic/wasm-utils'
 import kafkajs from 'kafkajs'
-import { batches, brokers, deliverWith, PollAdapter, serve, values } from './dialogue.js'
+import { batches, brokers, deliverWith, isolation, PollAdapter, serve, shortFetchWait, values } from './dialogue.js'
 
 // kafkajs includes only gzip. The other codecs come from other packages.
 const { CompressionCodecs, CompressionTypes, ConfigResourceTypes } = kafkajs
@@ -91,7 +91,8 @@ async function deliver(topic, list, mode, pace) {
 
 // read uses a consumer group, because kafkajs has no standalone consumer.
 async function read(topic, partition, offset, count) {
-  const consumer = kafka.consumer({ groupId: `${topic}-${partition}-${offset}` })
+  const reading = isolation ? { readUncommitted: isolation === 'read_uncommitted', maxWaitTimeInMs: shortFetchWait } : {}
+  const consumer = kafka.consumer({ ...reading, groupId: `${topic}-${partition}-${offset}` })
   await consumer.connect()
   await consumer.subscribe({ topic })
   const records = []

@@ -1,8 +1,8 @@
 // Drives @platformatic/kafka for test/conformance.
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Admin, ConfigResourceTypes, Consumer, IncrementalAlterConfigOperationTypes, Producer, stringSerializers } from '@platformatic/kafka'
-import { batches, brokers, deliverWith, serve, values } from './dialogue.js'
+import { Admin, ConfigResourceTypes, Consumer, FetchIsolationLevels, IncrementalAlterConfigOperationTypes, Producer, stringSerializers } from '@platformatic/kafka'
+import { batches, brokers, deliverWith, isolation, serve, shortFetchWait, values } from './dialogue.js'
 
 const base = { clientId: 'conformance', bootstrapBrokers: brokers }
 const admin = new Admin(base)
@@ -47,7 +47,8 @@ function deliver(topic, list, pace) {
 
 // read needs a consumer group, although it commits nothing.
 async function read(topic, partition, offset, count) {
-  const consumer = new Consumer({ ...base, groupId: `${topic}-${partition}-${offset}` })
+  const reading = isolation ? { isolationLevel: FetchIsolationLevels[isolation.toUpperCase()], maxWaitTime: shortFetchWait } : {}
+  const consumer = new Consumer({ ...base, ...reading, groupId: `${topic}-${partition}-${offset}` })
   const offsets = [{ topic, partition: Number(partition), offset: BigInt(offset) }]
   const records = []
   for await (const record of await consumer.consume({ topics: [topic], mode: 'manual', offsets, autocommit: false })) {

@@ -10,14 +10,17 @@ from confluent_kafka import (Consumer, ConsumerGroupTopicPartitions, KafkaError,
                              TopicPartition)
 from confluent_kafka.admin import (AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic,
                                    OffsetSpec)
-from dialogue import SEND_BATCH, batches, serve, values
+from dialogue import ISOLATION, SEND_BATCH, SHORT_FETCH_WAIT_MS, batches, serve, values
 
 broker = {"bootstrap.servers": sys.argv[1]}
 if "CLIENT_PROPERTIES" in os.environ:
     with open(os.environ["CLIENT_PROPERTIES"]) as file:
         broker.update(line.rstrip("\n").split("=", 1) for line in file)
 admin = AdminClient(broker)
-consumer = Consumer({**broker, "group.id": "unused"})
+reading = {**broker, "group.id": "unused"}
+if ISOLATION:
+    reading |= {"isolation.level": ISOLATION, "fetch.wait.max.ms": SHORT_FETCH_WAIT_MS}
+consumer = Consumer(reading)
 member = None  # of a consumer group
 changes = []  # of its assignment
 
@@ -99,7 +102,24 @@ def read(topic, partition, start, count):
     records = []
     while len(records) < int(count):
         records += taken(consumer, int(count) - len(records), 60)
-    return [f"{r.offset()} {r.timestamp()[1]} {r.value().decode()}" for r in records]
+    return [format_record(r) for r in records]
+
+
+def drain(topic: str, partition: str, start: str) -> list[str]:
+    draining = Consumer({**reading, "enable.partition.eof": True, "enable.auto.commit": False})
+    draining.assign([TopicPartition(topic, int(partition), int(start))])
+    lines = []
+    while not (record := draining.poll()).error():
+        lines.append(format_record(record))
+    draining.close()
+
+    if record.error().code() != KafkaError._PARTITION_EOF:
+        raise RuntimeError(record.error())
+    return lines
+
+
+def format_record(record: Message) -> str:
+    return f"{record.offset()} {record.timestamp()[1]} {record.value().decode()}"
 
 
 def taken(consumer, most, within):
@@ -193,6 +213,7 @@ serve({
     "pay": pay,
     "deliver": deliver,
     "read": read,
+    "drain": drain,
     "offset": offset,
     "join": join,
     "subscribe": subscribe,

@@ -1,9 +1,13 @@
 """The line protocol between a Python client and test/conformance, which defines the commands."""
 
+import os
 import sys
 
 FLUSH_EVERY = 100
 SEND_BATCH = 4
+# The isolation level of read and drain, or None. If it is set, their fetches wait for SHORT_FETCH_WAIT_MS.
+ISOLATION = os.environ.get("READ_ISOLATION")
+SHORT_FETCH_WAIT_MS = 25
 
 
 def serve(commands):

@@ -4,14 +4,15 @@ import functools
 import sys
 
 import kafka
-from dialogue import batches, serve, values
+from dialogue import ISOLATION, SHORT_FETCH_WAIT_MS, batches, serve, values
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import ConfigResource
 from kafka.errors import InvalidRecordError
 
 broker = sys.argv[1]
 admin = KafkaAdminClient(bootstrap_servers=broker)
-consumer = KafkaConsumer(bootstrap_servers=broker)
+reading = {"isolation_level": ISOLATION, "fetch_max_wait_ms": SHORT_FETCH_WAIT_MS} if ISOLATION else {}
+consumer = KafkaConsumer(bootstrap_servers=broker, **reading)
 member = None  # of a consumer group
 
 
@@ -69,6 +70,17 @@ def read(topic, partition, start, count):
     return [f"{r.offset} {r.timestamp} {r.value.decode()}" for r in records[: int(count)]]
 
 
+def drain(topic: str, partition: str, start: str) -> list[str]:
+    at = TopicPartition(topic, int(partition))
+    consumer.assign([at])
+    consumer.seek(at, int(start))
+    end = consumer.end_offsets([at])[at]
+    records = []
+    while consumer.position(at) != end:
+        records += consumer.poll(timeout_ms=100).get(at, [])
+    return [f"{r.offset} {r.timestamp} {r.value.decode()}" for r in records]
+
+
 def offset(topic, partition, at):
     partition = TopicPartition(topic, int(partition))
     if at == "earliest":
@@ -119,6 +131,7 @@ serve({
     "send": send,
     "deliver": deliver,
     "read": read,
+    "drain": drain,
     "offset": offset,
     "join": join,
     "poll": poll,

@@ -30,8 +30,10 @@ import (
 
 const apiVersionsKey = 18
 
-// Options are the limits of a Client. Zero values select the defaults.
+// Options configure a Client. Zero values select the defaults.
 type Options struct {
+	// ClientID is sent in each request. Default "rawkafka".
+	ClientID string
 	// Timeout limits the dial and each write and read. Default 10 s.
 	Timeout time.Duration
 	// MaxFrameBytes limits a response, in bytes after the length field. Default 128 MiB.
@@ -39,6 +41,9 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
+	if o.ClientID == "" {
+		o.ClientID = "rawkafka"
+	}
 	if o.Timeout == 0 {
 		o.Timeout = 10 * time.Second
 	}
@@ -82,11 +87,12 @@ func Dial(addr string, opt Options) (*Client, error) {
 
 // New returns a Client that takes ownership of conn.
 func New(conn net.Conn, opt Options) *Client {
+	opt = opt.withDefaults()
 	return &Client{
 		conn:      conn,
 		reader:    bufio.NewReaderSize(conn, 64<<10),
-		opt:       opt.withDefaults(),
-		formatter: kmsg.NewRequestFormatter(kmsg.FormatterClientID("rawkafka")),
+		opt:       opt,
+		formatter: kmsg.NewRequestFormatter(kmsg.FormatterClientID(opt.ClientID)),
 		pending:   make(chan pending, maxPending),
 	}
 }

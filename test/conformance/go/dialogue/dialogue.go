@@ -92,6 +92,13 @@ func Pairs(path string) (pairs []Pair, err error) {
 // Brokers returns the program's bootstrap servers.
 func Brokers() []string { return strings.Split(os.Args[1], ",") }
 
+// Isolation is the isolation level of read and drain. If it is set, their fetches wait for at most
+// ShortFetchWait.
+var Isolation = os.Getenv("READ_ISOLATION")
+
+// ReadsCommitted reports whether Isolation is read_committed.
+func ReadsCommitted() bool { return Isolation == "read_committed" }
+
 // IDs splits the list of payments of the deliver command.
 func IDs(list string) [][]byte { return bytes.Split([]byte(list), []byte(",")) }
 
@@ -109,6 +116,8 @@ const (
 	SendBatch = 4
 	// KeyHeader is the header in which the send command repeats a record's key.
 	KeyHeader = "idempotency-key"
+	// ShortFetchWait is described at Isolation.
+	ShortFetchWait = 25 * time.Millisecond
 	// PollTimeout is how long a poll waits for records.
 	PollTimeout = time.Second
 	// MaxPollRecords limits the records that Poll returns.

@@ -192,7 +192,15 @@ func pay(ctx context.Context, args []string) (places []string, err error) {
 }
 
 func read(ctx context.Context, topic string, partition int32, from int64, count int) (result []string, err error) {
-	cl, err := client(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().At(from)}}))
+	opts := []kgo.Opt{kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().At(from)}})}
+	if dialogue.Isolation != "" {
+		opts = append(opts, kgo.FetchMaxWait(dialogue.ShortFetchWait))
+	}
+	if dialogue.ReadsCommitted() {
+		opts = append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	}
+
+	cl, err := client(opts...)
 	if err != nil {
 		return nil, err
 	}

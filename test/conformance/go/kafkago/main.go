@@ -158,7 +158,12 @@ func send(ctx context.Context, topic string, partition int, codec kafka.Compress
 }
 
 func read(ctx context.Context, topic string, partition int, from int64, count int) (result []string, err error) {
-	r := kafka.NewReader(kafka.ReaderConfig{Brokers: os.Args[1:2], Topic: topic, Partition: partition, MaxWait: fetchWait})
+	config := kafka.ReaderConfig{Brokers: os.Args[1:2], Topic: topic, Partition: partition, MaxWait: fetchWait}
+	if dialogue.ReadsCommitted() {
+		config.IsolationLevel = kafka.ReadCommitted
+	}
+
+	r := kafka.NewReader(config)
 	defer r.Close()
 	if err := r.SetOffset(from); err != nil {
 		return nil, err

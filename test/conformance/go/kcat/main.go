@@ -25,10 +25,9 @@ func main() {
 		"produce": produce,
 		"send":    send,
 		"deliver": deliver,
-		"read": func(args []string) ([]string, error) {
-			return kcat("-C", "-t", args[0], "-p", args[1], "-o", args[2], "-c", args[3], "-f", `%o %T %s\n`)
-		},
-		"offset": func(args []string) ([]string, error) { return offset(args[0], args[1], args[2]) },
+		"read":    func(args []string) ([]string, error) { return read(args, "-c", args[3]) },
+		"drain":   func(args []string) ([]string, error) { return read(args, "-e") },
+		"offset":  func(args []string) ([]string, error) { return offset(args[0], args[1], args[2]) },
 		// kcat commits automatically, every 5 s and on exit.
 		"join": func(args []string) (_ []string, err error) {
 			m, err = join(args[0], args[1])
@@ -80,6 +79,15 @@ func send(args []string) (offsets []string, err error) {
 		offsets = append(offsets, string(match[1]))
 	}
 	return offsets, nil
+}
+
+// read consumes from the TOPIC PARTITION OFFSET in args. options say when to stop.
+func read(args []string, options ...string) ([]string, error) {
+	if dialogue.Isolation != "" {
+		options = append(options, "-X", "isolation.level="+dialogue.Isolation,
+			"-X", fmt.Sprint("fetch.wait.max.ms=", dialogue.ShortFetchWait.Milliseconds()))
+	}
+	return kcat(append(options, "-C", "-t", args[0], "-p", args[1], "-o", args[2], "-f", `%o %T %s\n`)...)
 }
 
 func command(args ...string) *exec.Cmd {

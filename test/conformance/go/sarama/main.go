@@ -33,6 +33,18 @@ func idempotent() *sarama.Config {
 	return cfg
 }
 
+// readConfig returns the settings of the client that serves the read command and the admin requests.
+func readConfig() *sarama.Config {
+	cfg := newConfig()
+	if dialogue.Isolation != "" {
+		cfg.Consumer.MaxWaitTime = dialogue.ShortFetchWait
+	}
+	if dialogue.ReadsCommitted() {
+		cfg.Consumer.IsolationLevel = sarama.ReadCommitted
+	}
+	return cfg
+}
+
 func exitOn(err error) {
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "sarama:", err)
@@ -44,7 +56,7 @@ func main() {
 	var err error
 	security, err = dialogue.LoadSecurity()
 	exitOn(err)
-	cl, err := sarama.NewClient(dialogue.Brokers(), newConfig())
+	cl, err := sarama.NewClient(dialogue.Brokers(), readConfig())
 	exitOn(err)
 	admin, err := sarama.NewClusterAdminFromClient(cl)
 	exitOn(err)

@@ -33,7 +33,7 @@ struct Client {
 fn main() {
     let broker = std::env::args().nth(1).expect("HOST:PORT");
     let admin = config(&broker, &[]).create().expect("an admin client");
-    let consumer = config(&broker, &[("group.id", "unused")]).create().expect("a consumer");
+    let consumer = read_config(&broker).create().expect("a consumer");
     let mut client = Client { broker, admin, consumer, member: None };
     for line in io::stdin().lock().lines().map_while(Result::ok) {
         let words: Vec<&str> = line.split(' ').collect();
@@ -61,6 +61,20 @@ fn config(broker: &str, more: &[(&str, &str)]) -> ClientConfig {
         config.set(*name, *value);
     });
     config
+}
+
+/// read_config returns the settings of the commands read and drain.
+fn read_config(broker: &str) -> ClientConfig {
+    let mut config = config(broker, &[("group.id", "unused")]);
+    if let Ok(isolation) = std::env::var("READ_ISOLATION") {
+        config.set("isolation.level", isolation).set("fetch.wait.max.ms", "25");
+    }
+    config
+}
+
+fn format_record(record: &impl Message) -> String {
+    let value = String::from_utf8_lossy(record.payload().unwrap_or_default());
+    format!("{} {} {value}", record.offset(), record.timestamp().to_millis().unwrap_or(-1))
 }
 
 /// Deliveries keeps the offset or error of each record of a producer.
@@ -104,6 +118,7 @@ impl Client {
             ["produce", topic, partition, codec, path] => self.produce(topic, partition, codec, path),
             ["send", topic, partition, codec, path, mode] => self.send(topic, partition, codec, path, mode),
             ["read", topic, partition, offset, count] => self.read(topic, partition, offset, count),
+            ["drain", topic, partition, offset] => self.drain(topic, partition, offset),
             ["offset", topic, partition, at] => self.offset(topic, partition, at),
             ["join", group, topic] => self.join(group, topic),
             ["poll"] => self.poll(),
@@ -171,10 +186,22 @@ impl Client {
                 None | Some(Err(KafkaError::MessageConsumption(AllBrokersDown | BrokerTransportFailure))) => continue,
                 Some(record) => record?,
             };
-            let value = String::from_utf8_lossy(record.payload().unwrap_or_default());
-            records.push(format!("{} {} {value}", record.offset(), record.timestamp().to_millis().unwrap_or(-1)));
+            records.push(format_record(&record));
         }
         Ok(records)
+    }
+
+    fn drain(&self, topic: &str, at: &str, from: &str) -> Response {
+        let consumer: BaseConsumer = read_config(&self.broker).set("enable.partition.eof", "true").set("enable.auto.commit", "false").create()?;
+        consumer.assign(&partition(topic, at, Offset::Offset(from.parse()?))?)?;
+        let mut records = vec![];
+        loop {
+            match consumer.poll(TIMEOUT) {
+                None => continue,
+                Some(Err(KafkaError::PartitionEOF(_))) => return Ok(records),
+                Some(record) => records.push(format_record(&record?)),
+            }
+        }
     }
 
     fn offset(&self, topic: &str, at: &str, when: &str) -> Response {
