@@ -81,6 +81,9 @@ type RejectedError struct {
 
 func (e RejectedError) Unwrap() error { return e.error }
 
+// HasCode reports whether the response had the code of a Kafka error.
+func (e RejectedError) HasCode(of *kerr.Error) bool { return e.code == of.Code }
+
 // Call sends an operation to a node, once.
 func Call[A, R any](ctx context.Context, node *kgo.Broker, o adminapi.Operation[A, R], arguments A, timeout time.Duration) (result R, err error) {
 	req, err := o.Request(arguments, timeout)

@@ -1,0 +1,253 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/mirror/copyrules"
+)
+
+// check is the divergence check of one partition.
+type check struct {
+	at        topicPartition
+	mirror    *adminapi.Mirror
+	compacted bool
+	seam      batch.Offset // another offset at which to compare, or 0; see stream.rejected
+
+	// The results. Without an error, the source continues the mirror in the epoch of sourceLeader.
+	sourceLeader, mirrorLeader leader
+	start, end                 batch.Offset // of the mirror; -1 if unknown
+	sourceStart, sourceEnd     batch.Offset // -1 if unknown
+	err                        error
+}
+
+// check runs the checks, and calls done for each as soon as it has its results. The checks of
+// different pairs of leaders run concurrently, so a broker that is slow delays only its own.
+func (c clusters) check(ctx context.Context, checks []*check, done func(*check)) {
+	partitions := partitionsOf(checks)
+	source, err := c.source.metadata(ctx, partitions...)
+	var destination metadata
+	if err == nil {
+		destination, err = c.destination.metadata(ctx, partitions...)
+	}
+
+	byLeaders := make(map[[2]int32][]*check)
+	for _, k := range checks {
+		k.start, k.end, k.sourceStart, k.sourceEnd = -1, -1, -1, -1
+		k.err = err
+		if err == nil {
+			k.err = c.findLeaders(k, source, destination)
+		}
+		if k.err != nil {
+			done(k)
+			continue
+		}
+
+		leaders := [2]int32{k.sourceLeader.node, k.mirrorLeader.node}
+		byLeaders[leaders] = append(byLeaders[leaders], k)
+	}
+
+	var checkers sync.WaitGroup
+	for _, checks := range byLeaders {
+		r := checker{clusters: c, sourceMetadata: source, mirrorMetadata: destination, done: done}
+		checkers.Go(func() { r.run(ctx, checks) })
+	}
+	checkers.Wait()
+}
+
+func partitionsOf(checks []*check) []topicPartition {
+	partitions := make([]topicPartition, len(checks))
+	for i, k := range checks {
+		partitions[i] = k.at
+	}
+	return partitions
+}
+
+func (c clusters) findLeaders(k *check, source, destination metadata) (err error) {
+	if err := checkIDs(k.mirror, source); err != nil {
+		return err
+	}
+	if k.sourceLeader, err = source.leader(k.at); err != nil {
+		return c.source.failed("find the leader on", err)
+	}
+
+	k.mirrorLeader, err = destination.leader(k.at)
+	if err == nil && destination.topics[k.at.Topic].id != k.mirror.ID {
+		err = kerr.UnknownTopicID
+	}
+	return c.destination.failed("find the leader on", err)
+}
+
+// checkIDs returns an obstacle unless the source still has the topic that the mirror copies.
+func checkIDs(m *adminapi.Mirror, source metadata) error {
+	t, exists := source.topics[m.Topic]
+	switch {
+	case source.cluster != m.Source.Cluster:
+		return obstaclef("the source has the cluster ID %q, but the mirror copies cluster %q", source.cluster, m.Source.Cluster)
+	case !exists:
+		return obstaclef("the source has deleted the topic, or no longer allows Describe on it")
+	case t.err == nil && t.id != m.Source.Topic:
+		return obstaclef("the source has recreated the topic: its ID is %s, but the mirror copies %s",
+			adminclient.FormatTopicID(t.id), adminclient.FormatTopicID(m.Source.Topic))
+	}
+	return nil
+}
+
+// checker runs the checks that have the same two leaders.
+type checker struct {
+	clusters
+	sourceMetadata, mirrorMetadata metadata
+	done                           func(*check)
+}
+
+func (r checker) run(ctx context.Context, checks []*check) {
+	// The mirror comes first, because another copier may take it beyond an earlier high watermark.
+	checks = r.list(ctx, r.destination, r.mirrorMetadata, checks, adminclient.LogStart, func(k *check) *batch.Offset { return &k.start })
+	checks = r.list(ctx, r.destination, r.mirrorMetadata, checks, adminclient.LogEnd, func(k *check) *batch.Offset { return &k.end })
+	checks = r.list(ctx, r.source, r.sourceMetadata, checks, adminclient.LogStart, func(k *check) *batch.Offset { return &k.sourceStart })
+	checks = r.list(ctx, r.source, r.sourceMetadata, checks, adminclient.LogEnd, func(k *check) *batch.Offset { return &k.sourceEnd })
+
+	// After a failover, Kafka's high watermark can step back. ListOffsets then fails until it has
+	// recovered (KIP-207), so one that is too low means lost records.
+	var withSeam []*check
+	for _, k := range checks {
+		if k.sourceEnd < k.end {
+			k.err = obstaclef("the source has lost records: it ends at offset %d, but the mirror at %d", k.sourceEnd, k.end)
+		} else if k.seam > 0 && k.seam < k.end {
+			withSeam = append(withSeam, k)
+		}
+	}
+
+	r.compare(ctx, withSeam, func(k *check) batch.Offset { return k.seam }, func(*check) {})
+	r.compare(ctx, r.dropFailed(checks), func(k *check) batch.Offset { return k.end }, r.done)
+}
+
+// list sets one offset of each check, and returns the checks that have not failed.
+func (r checker) list(ctx context.Context, c *cluster, m metadata, checks []*check, which int64, field func(*check) *batch.Offset) []*check {
+	offsets := c.offsetsOnce(ctx, m, partitionsOf(checks), which)
+	for _, k := range checks {
+		k.err = offsets[k.at].Err
+		if k.err == nil {
+			*field(k) = offsets[k.at].Value.offset
+		}
+	}
+	return r.dropFailed(checks)
+}
+
+func (r checker) dropFailed(checks []*check) (left []*check) {
+	for _, k := range checks {
+		if k.err != nil {
+			r.done(k)
+		} else {
+			left = append(left, k)
+		}
+	}
+	return left
+}
+
+// compare compares the logs below an offset, and calls done for each check.
+func (r checker) compare(ctx context.Context, checks []*check, below func(*check) batch.Offset, done func(*check)) {
+	if len(checks) == 0 {
+		return
+	}
+	decompressor := record.NewDecompressor(record.WindowMax)
+
+	var onMirror, onSource []*scan
+	for _, k := range checks {
+		tail := copyrules.NewTail(k.start, below(k), decompressor)
+		onMirror = append(onMirror, &scan{
+			reader: tail,
+			read:   read{at: k.at, id: k.mirror.ID, epoch: k.mirrorLeader.epoch, bytesMax: scanBytes},
+			done: func(err error) {
+				if err != nil {
+					k.err = fmt.Errorf("read the mirror's last record: %w", err)
+					done(k)
+					return
+				}
+
+				// The source may be far ahead, and usually only the one batch is needed.
+				onSource = append(onSource, &scan{
+					reader: tail.Compare(k.sourceStart, k.compacted),
+					read:   read{at: k.at, id: k.mirror.Source.Topic, epoch: k.sourceLeader.epoch, bytesMax: tail.BatchSize() + 1<<10},
+					done: func(err error) {
+						k.err = err
+						done(k)
+					},
+				})
+			},
+		})
+	}
+
+	mirrorNode, sourceNode := checks[0].mirrorLeader.node, checks[0].sourceLeader.node
+	r.destination.scan(ctx, mirrorNode, onMirror)
+	r.source.scan(ctx, sourceNode, onSource)
+}
+
+// scanBytes is the usual limit for one partition in a fetch of a check.
+const scanBytes = 1 << 20
+
+// scan reads a partition until its reader is done.
+type scan struct {
+	reader interface {
+		Next() batch.Offset
+		Done() bool
+		Add(copyrules.Response) error
+	}
+	read read
+	done func(error)
+}
+
+// scan completes scans of partitions that one node leads.
+func (c *cluster) scan(ctx context.Context, node int32, scans []*scan) {
+	for {
+		scans = slices.DeleteFunc(scans, func(s *scan) bool {
+			finished := s.read.err != nil || s.reader.Done()
+			if finished {
+				s.done(s.read.err)
+			}
+			return finished
+		})
+		if len(scans) == 0 {
+			return
+		}
+
+		reads := make([]read, len(scans))
+		for i, s := range scans {
+			reads[i] = s.read
+			reads[i].offset = s.reader.Next()
+		}
+		c.fetch(ctx, c.Kafka.Broker(int(node)), reads, 0)
+
+		progressed := false
+		for i, s := range scans {
+			s.read.err = reads[i].err
+			if s.read.err == nil {
+				s.read.err = s.reader.Add(reads[i].response)
+			}
+			if s.reader.Next() != reads[i].offset {
+				s.read.bytesMax = max(s.read.bytesMax, scanBytes)
+				progressed = true
+			}
+		}
+
+		// The broker owes the first partition a batch. The others may just have had no room.
+		if first := scans[0]; !progressed && !first.reader.Done() {
+			first.read.err = cmp.Or(first.read.err, c.failed("fetch from", errNoBatch))
+		}
+
+		// A long scan must not take every response.
+		scans = append(scans[1:], scans[0])
+	}
+}
+
+var errNoBatch = errors.New("the response has no batch, although the log continues")

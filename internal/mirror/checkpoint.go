@@ -1,0 +1,299 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// refreshInterval is how often offsets are committed although they have not changed. The destination
+// would otherwise expire those that the source keeps for a group with members.
+const refreshInterval = time.Hour
+
+// checkpointer makes the checkpoints of a Copier.
+type checkpointer struct {
+	clusters
+	cfg  Config
+	flow *flow
+
+	survey    *survey           // the latest; nil until both clusters have answered
+	obstacles map[string]string // the logged ones, by topic
+	// pending is the oldest cut that the mirrors have not reached. Under load, a copier that is more than
+	// one interval behind would never reach the newest.
+	pending   *cut
+	refreshed time.Time
+
+	mu       sync.Mutex
+	progress Progress // without what the flow knows
+	warnings map[topicPartition]string
+}
+
+func (c *checkpointer) status() (Progress, map[topicPartition]string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.progress, c.warnings
+}
+
+func (c *checkpointer) run(ctx context.Context) error {
+	for {
+		tick, cancel := context.WithTimeout(ctx, c.cfg.Interval)
+		done, err := c.attempt(ctx, tick)
+		if is[misconfigured](err) && c.survey == nil {
+			cancel()
+			return err
+		}
+		if ctx.Err() == nil {
+			c.finish(ctx, done, err)
+		}
+
+		<-tick.Done()
+		cancel()
+		if ctx.Err() != nil {
+			return nil
+		}
+	}
+}
+
+// completed is a cut whose records and offsets are all on the destination.
+type completed struct {
+	*cut
+	groups int
+}
+
+// attempt does the first five steps of a checkpoint. It waits for the mirrors until tick ends.
+func (c *checkpointer) attempt(ctx, tick context.Context) (*completed, error) {
+	latest, err := c.takeCut(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if c.pending != nil && !c.pending.reachable(latest) {
+		c.pending = nil
+	}
+
+	reached := c.await(tick, latest)
+	logs := c.readMirrors(ctx, latest.partitions)
+	if reached != nil && !logs.reach(reached) {
+		reached = nil
+	}
+	if reached != nil {
+		c.pending = nil
+	}
+	if c.pending == nil && reached != latest && latest.incomplete == nil {
+		c.pending = latest
+	}
+
+	if reached == nil {
+		// Deleting records is what clears a full disk.
+		groups := c.compareGroups(ctx, latest.groups, latest.ends)
+		trimErr := c.trim(ctx, latest, logs, groups)
+		return nil, cmp.Or(latest.incomplete, c.explainWait(latest, logs), trimErr)
+	}
+
+	groups := c.compareGroups(ctx, reached.groups, reached.ends)
+	groupErr := c.copyGroups(ctx, reached, groups, latest.groups.onDestination)
+	trimErr := c.trim(ctx, reached, logs, groups)
+	if err := cmp.Or(latest.incomplete, reached.fault, groupErr, trimErr); err != nil {
+		return nil, err
+	}
+
+	copied := slices.DeleteFunc(groups, func(g groupChange) bool { return len(g.wanted) == 0 })
+	return &completed{cut: reached, groups: len(copied)}, nil
+}
+
+// await returns the latest cut as soon as the flow has reached it. Once tick has ended, it settles
+// for the pending one, or returns nil.
+func (c *checkpointer) await(tick context.Context, latest *cut) *cut {
+	for latest.incomplete == nil {
+		if c.flow.all(latest.partitions, latest.reachedBy) {
+			return latest
+		}
+		if !sleep(tick, max(c.cfg.Interval/250, time.Millisecond)) {
+			break
+		}
+	}
+
+	if c.pending != nil && c.flow.all(c.pending.partitions, c.pending.reachedBy) {
+		return c.pending
+	}
+	return nil
+}
+
+// mirrorLogs are the offsets of mirrors, as the destination reports them.
+type mirrorLogs struct {
+	metadata     metadata
+	starts, ends positions
+	err          error // the first
+}
+
+func (c *cluster) readLogs(ctx context.Context, partitions []topicPartition) (logs mirrorLogs) {
+	if logs.metadata, logs.err = c.metadata(ctx, partitions...); logs.err != nil {
+		return logs
+	}
+
+	logs.starts = c.offsets(ctx, logs.metadata, partitions, adminclient.LogStart)
+	logs.ends = c.offsets(ctx, logs.metadata, partitions, adminclient.LogEnd)
+	logs.err = cmp.Or(firstError(partitions, logs.starts), firstError(partitions, logs.ends))
+	return logs
+}
+
+func (l mirrorLogs) reach(k *cut) bool {
+	return l.err == nil && !slices.ContainsFunc(k.partitions, func(at topicPartition) bool {
+		return l.ends[at].Value.offset < k.ends[at].Value.offset
+	})
+}
+
+// readMirrors also restarts the partitions whose mirrors have lost records, for example in a restore.
+// Their streams would not notice before the source has new ones.
+func (c *checkpointer) readMirrors(ctx context.Context, partitions []topicPartition) mirrorLogs {
+	before := c.flow.snapshot()
+	logs := c.destination.readLogs(ctx, partitions)
+
+	for at, end := range logs.ends {
+		if p, tracked := before.partitions[at]; tracked && end.Err == nil && end.Value.offset < p.end {
+			c.flow.restart(at, end.Value.offset)
+		}
+	}
+	return logs
+}
+
+// errBehind means that the mirrors only need more time.
+var errBehind = errors.New("catching up")
+
+// explainWait returns the most serious reason why the mirrors have not reached a cut.
+func (c *checkpointer) explainWait(k *cut, logs mirrorLogs) error {
+	state := c.flow.snapshot()
+	var stopped, failing, undecided []error
+	var lag batch.Offset
+
+	for _, at := range k.partitions {
+		p, end := state.partitions[at], k.ends[at].Value.offset
+		switch {
+		case isObstacle(p.fault):
+			stopped = append(stopped, stoppedError(&p))
+		case p.fault != nil:
+			failing = append(failing, fmt.Errorf("%v: %w", at, p.fault))
+		case p.lastStable >= 0 && p.end >= p.lastStable && p.lastStable < min(end, p.sourceEnd):
+			undecided = append(undecided, fmt.Errorf("%v: a transaction is open on the source at offset %d", at, p.lastStable))
+		default:
+			lag += max(end-max(p.end, k.starts[at].Value.offset), 0)
+		}
+	}
+
+	return cmp.Or(summarize(stopped, "partition"), summarize(failing, "partition"), logs.err, summarize(undecided, "partition"),
+		k.fault, fmt.Errorf("%w: %d offsets behind the source", errBehind, lag))
+}
+
+func stoppedError(p *partition) error { return fmt.Errorf("%v is stopped: %w", p.at, p.fault) }
+
+// copyGroups commits and deletes offsets. It updates the current offsets of the groups that it copies.
+func (c *checkpointer) copyGroups(ctx context.Context, k *cut, groups []groupChange, onDestination groupList) error {
+	// A copier that is slow must not take the groups back behind the checkpoint of another.
+	stored, err := c.destination.checkpoints(ctx)
+	if err != nil {
+		return err
+	}
+	superseded := func(at topicPartition) bool { return stored[at].isBetween(k.time, c.cfg.Now()) }
+
+	refresh := k.time.Sub(c.refreshed).Abs() >= refreshInterval
+	errs := make([]error, len(groups))
+	inParallel(len(groups), func(i int) {
+		g := &groups[i]
+		errs[i] = g.err
+		if g.err == nil && onDestination.hasMembers(g.group) {
+			errs[i] = errMembersOnDestination(g.group)
+		}
+		if errs[i] == nil {
+			errs[i] = c.copyGroup(ctx, g, refresh, superseded)
+		}
+	})
+
+	err = summarize(errs, "group")
+	if refresh && err == nil {
+		c.refreshed = k.time
+	}
+	return err
+}
+
+func (c *checkpointer) copyGroup(ctx context.Context, g *groupChange, refresh bool, superseded func(topicPartition) bool) error {
+	offsets := g.changed()
+	if refresh {
+		offsets = maps.Clone(g.wanted)
+	}
+	maps.DeleteFunc(offsets, func(at topicPartition, _ commit) bool { return superseded(at) })
+
+	if err := c.destination.commit(ctx, g.group, offsets); err != nil {
+		return err
+	}
+	if err := c.destination.deleteOffsets(ctx, g.group, slices.DeleteFunc(g.deleted(), superseded)); err != nil {
+		return err
+	}
+	g.current = nil
+	return nil
+}
+
+// trim raises the mirrors' log start offsets to those of a cut. It stops at a mirror's end, and at the
+// current offsets of groups, which are those that are older than the cut.
+func (c *checkpointer) trim(ctx context.Context, k *cut, logs mirrorLogs, groups []groupChange) error {
+	if k.groups.destinationErr != nil || slices.ContainsFunc(groups, func(g groupChange) bool { return g.unknown }) {
+		return nil // that is the checkpoint's fault already
+	}
+
+	state := c.flow.snapshot()
+	starts := make(map[topicPartition]batch.Offset)
+	for at, start := range k.starts {
+		p, tracked := state.partitions[at]
+		if tracked && k.follows(&p) && start.Err == nil && logs.starts.Known(at) != nil && logs.ends.Known(at) != nil {
+			starts[at] = min(start.Value.offset, p.end, logs.ends[at].Value.offset)
+		}
+	}
+
+	for _, g := range groups {
+		for at, committed := range g.current {
+			if start, ok := starts[at]; ok && committed.offset >= logs.starts[at].Value.offset {
+				starts[at] = min(start, committed.offset)
+			}
+		}
+	}
+
+	maps.DeleteFunc(starts, func(at topicPartition, start batch.Offset) bool { return start <= logs.starts[at].Value.offset })
+	return c.destination.deleteRecords(ctx, logs.metadata, starts)
+}
+
+// finish does the last step of a checkpoint, and publishes the outcome.
+func (c *checkpointer) finish(ctx context.Context, done *completed, fault error) {
+	warnings, err := c.record(ctx, done, fault)
+	fault = cmp.Or(fault, err)
+	if ctx.Err() != nil {
+		return
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if warnings != nil {
+		c.warnings = warnings
+	}
+
+	if fault != nil {
+		if fault.Error() != c.progress.Fault && !errors.Is(fault, errBehind) {
+			c.cfg.Logger.Warn("checkpoint is held back", "error", fault)
+		}
+		c.progress.Fault = fault.Error()
+		return
+	}
+
+	if c.progress.Checkpoints == 0 || c.progress.Fault != "" {
+		c.cfg.Logger.Info("checkpoint completed", "checkpoint", done.time, "partitions", len(done.partitions), "groups", done.groups)
+	}
+	c.progress.Checkpoints++
+	c.progress.Checkpoint = done.time
+	c.progress.Groups = done.groups
+	c.progress.Fault = ""
+}

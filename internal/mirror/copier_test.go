@@ -1,0 +1,404 @@
+package mirror_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/mirror"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
+)
+
+func TestCopierCopiesCommittedRecordsAndOffsets(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("pay", 2)
+		source.produce("pay", 0, "a", "b")
+		source.begin("aborted", "pay", "x", "y")(kgo.TryAbort)
+		source.begin("committed", "pay", "c")(kgo.TryCommit)
+		source.produce("pay", 1, "d")
+		source.commit("billing", "pay", 2)
+		source.commit("ahead", "pay", 1000)
+		source.commit("ignored", "pay", 1)
+
+		c := w.startCopier(source, standby, selecting("", "billing|ahead"))
+		c.checkpoint()
+		standby.wantCopyOf(source, "pay")
+		standby.wantLog("pay", "[0,7) [0:a=a 1:b=b 5:c=c]")
+		standby.wantOffsets("ahead", "pay/0@7")
+		standby.wantOffsets("ignored", "")
+		standby.wantOffsets("oncemq-mirror", "pay/0@7 pay/1@1")
+
+		committed, err := standby.Admin.FetchOffsets(t.Context(), "billing")
+		w.must(err)
+		if o, _ := committed.Lookup("pay", 0); o.At != 2 || o.Metadata != "note" || o.LeaderEpoch != -1 {
+			t.Errorf("copied offset = %+v, want 2 with its metadata and without a leader epoch", o)
+		}
+
+		p := c.Progress()
+		want := []mirror.PartitionProgress{{Topic: "pay", End: 7, SourceEnd: 7}, {Topic: "pay", Partition: 1, End: 1, SourceEnd: 1}}
+		if !slices.Equal(p.Partitions, want) || p.Records != 4 || p.Bytes == 0 || p.Groups != 2 || p.Fault != "" {
+			t.Errorf("progress = %+v, want 4 records, 2 groups and the partitions %+v", p, want)
+		}
+
+		_, err = source.Admin.DeleteGroup(t.Context(), "ahead")
+		w.must(err)
+		source.deleteRecords("pay", 1)
+		c.checkpoint()
+		standby.wantOffsets("ahead", "")
+		standby.wantLog("pay", "[1,7) [1:b=b 5:c=c]")
+	})
+}
+
+func TestCopierFollowsTopicsPartitionsAndSettings(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1, brokertest.Settings("log.retention.hours=3")), w.startSite(1)
+		source.createTopic("pay", 1, "max.message.bytes=5000")
+		source.createTopic("payroll", 1)
+
+		c := w.startCopier(source, standby, selecting("pay|new", ""), func(cfg *mirror.Config) {
+			cfg.Overrides = map[string]string{"dedup.by": "key"}
+		})
+		c.checkpoint()
+		if got := standby.setting("pay", "retention.ms"); got != "10800000" {
+			t.Errorf("retention.ms = %s, want the source's broker default", got)
+		}
+
+		// A copier without the override must not reset it.
+		c.stop()
+		c = w.startCopier(source, standby, selecting("pay|new", ""))
+		source.createTopic("new", 1)
+		source.alterTopic("pay", "max.message.bytes=6000")
+		_, err := source.Admin.UpdatePartitions(t.Context(), 3, "pay")
+		w.must(err)
+		source.produce("pay", 2, "a")
+		source.produce("new", 0, "b")
+
+		c.checkpoint()
+		standby.wantCopyOf(source, "pay", "new")
+		standby.wantStates("new:copying pay:copying")
+		if got := standby.setting("pay", "max.message.bytes") + " " + standby.setting("pay", "dedup.by"); got != "6000 key" {
+			t.Errorf("max.message.bytes and dedup.by = %s, want 6000 key", got)
+		}
+
+		// This AlterConfigs replaces all settings.
+		altered, err := standby.Admin.AlterTopicConfigsState(t.Context(), []kadm.AlterConfig{{Name: "dedup.by", Value: new("key")}}, "pay")
+		w.must(errors.Join(err, altered[0].Err))
+		source.produce("pay", 0, "c")
+		c.checkpoint()
+		standby.wantCopyOf(source, "pay")
+		if got := standby.setting("pay", "max.message.bytes"); got != "6000" {
+			t.Errorf("max.message.bytes after AlterConfigs = %s, want 6000 again", got)
+		}
+	})
+}
+
+// A long poll returns a record at once, so no virtual time passes before the mirror has it.
+func TestRecordsAreCopiedWithoutWaitingForATimer(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("pay", 4)
+		var fetches atomic.Int64
+		c := w.startCopier(source, standby, func(cfg *mirror.Config) {
+			cfg.Source = append(cfg.Source, w.dialer("copier", func(key kmsg.Key, _ []byte) error {
+				if key == kmsg.Fetch {
+					fetches.Add(1)
+				}
+				return nil
+			}))
+		})
+		c.checkpoint()
+
+		for i := range int64(5) {
+			source.produce("pay", 0, "a")
+			w.pause(10 * time.Millisecond)
+			if end := c.Progress().Partitions[0].End; end != i+1 {
+				t.Fatalf("end = %d, want %d", end, i+1)
+			}
+		}
+
+		fetches.Store(0)
+		w.pause(10 * time.Second)
+		if n := fetches.Load(); n > 21 {
+			t.Errorf("an idle copier sent %d fetches in 10 s, want one every 500 ms", n)
+		}
+	})
+}
+
+func TestOpenTransactionHoldsBackCheckpoint(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("in", 1)
+		source.createTopic("out", 1)
+		source.produce("in", 0, "a", "b", "c")
+		source.commit("deriver", "in", 1)
+		c := w.startCopier(source, standby)
+		c.checkpoint()
+
+		// The group must not be ahead of its output, and its old offset must keep its record.
+		end := source.begin("deriver", "out", "B", "C")
+		source.commit("deriver", "in", 3)
+		source.deleteRecords("in", 3)
+		c.heldBack("out/0: a transaction is open on the source at offset 0")
+		standby.wantOffsets("deriver", "in/0@1")
+		standby.wantLog("in", "[1,3) [1:b=b 2:c=c]")
+		standby.wantLog("out", "[0,0) []")
+
+		end(kgo.TryCommit)
+		c.checkpoint()
+		standby.wantOffsets("deriver", "in/0@3")
+		standby.wantCopyOf(source, "in", "out")
+	})
+}
+
+// A group writes to a new topic while the copier reads the groups.
+func TestCheckpointCoversTopicCreatedAfterItsSurvey(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("in", 1)
+		source.produce("in", 0, "a")
+		source.commit("deriver", "in", 0)
+
+		derive := sync.OnceFunc(func() {
+			source.createTopic("out", 1)
+			source.produce("out", 0, "A")
+			source.commit("deriver", "in", 1)
+		})
+		c := w.startCopier(source, standby, func(cfg *mirror.Config) {
+			cfg.Interval = time.Hour
+			cfg.Source = append(cfg.Source, w.dialer("copier", func(key kmsg.Key, _ []byte) error {
+				if key == kmsg.OffsetFetch {
+					derive()
+				}
+				return nil
+			}))
+		})
+
+		w.await(func() string { return map[bool]string{false: "no checkpoint"}[c.Progress().Checkpoints == 1] })
+		standby.wantOffsets("deriver", "in/0@1")
+		standby.wantOffsets("oncemq-mirror", "in/0@1 out/0@1")
+	})
+}
+
+// With a delay of several intervals, the mirror never reaches the latest high watermark.
+func TestCheckpointsAdvanceWhileCopierLags(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startKafka(), w.startSite(1)
+		source.createTopic("pay")
+		source.setFetchDelay(3 * interval)
+		c := w.startCopier(source, standby)
+
+		for i := range 100 {
+			source.produce("pay", fmt.Sprint(i))
+			w.pause(interval / 4)
+		}
+		if p := c.Progress(); time.Since(p.Checkpoint) > 12*interval || p.Checkpoints < 3 {
+			t.Errorf("progress at %v = %+v, want recent checkpoints", time.Now(), p)
+		}
+	})
+}
+
+func TestTwoCopiersStoreEachRecordOnce(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("pay", 3)
+		first, second := w.startCopier(source, standby), w.startCopier(source, standby)
+
+		for i := range 90 {
+			source.produce("pay", int32(i%3), fmt.Sprint(i))
+			w.pause(40 * time.Millisecond)
+		}
+		source.commit("billing", "pay", 30)
+		first.checkpoint()
+		second.checkpoint()
+
+		standby.wantCopyOf(source, "pay")
+		standby.wantOffsets("billing", "pay/0@30")
+		if stored := first.Progress().Records + second.Progress().Records; stored != 90 {
+			t.Errorf("the copiers have stored %d records, want 90", stored)
+		}
+		if log := first.log.String() + second.log.String(); strings.Contains(log, "WARN") || strings.Contains(log, "ERROR") {
+			t.Errorf("a second copier is no fault, but they have logged:\n%s", log)
+		}
+	})
+}
+
+func TestCopiersOfDifferentTopicsShareGroups(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		for _, topic := range []string{"a", "b"} {
+			source.createTopic(topic, 1)
+			source.produce(topic, 0, "x", "y")
+			source.commit("shared", topic, 1)
+		}
+		standby.createTopic("local", 1)
+		standby.commit("shared", "local", 0)
+		standby.join("local-only", "local")
+
+		a, b := w.startCopier(source, standby, selecting("a", "")), w.startCopier(source, standby, selecting("b", ""))
+		a.checkpoint()
+		b.checkpoint()
+		standby.wantOffsets("shared", "a/0@1 b/0@1 local/0@0")
+
+		source.deleteTopic("b")
+		source.commit("shared", "a", 2)
+		b.heldBack("deleted the topic")
+		a.checkpoint()
+		standby.wantOffsets("shared", "a/0@2 b/0@1 local/0@0")
+		if status := standby.status("a"); status.Fault != "" {
+			t.Errorf("status of the healthy mirror = %+v", status)
+		}
+	})
+}
+
+func TestCopiersOfDifferentClustersLeaveEachOtherAlone(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		east, west, standby := w.startKafka(), w.startKafka(), w.startSite(1)
+		east.createTopic("east")
+		west.createTopic("west")
+		east.produce("east", "a")
+		west.produce("west", "b")
+
+		first, second := w.startCopier(east, standby), w.startCopier(west, standby)
+		for range 2 {
+			first.checkpoint()
+			second.checkpoint()
+		}
+		standby.wantCopyOf(east, "east")
+		standby.wantCopyOf(west, "west")
+	})
+}
+
+func TestManyPartitionsShareFewConnections(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		partitions := testsize.Pick[int32](60, 1100)
+		source.createTopic("pay", partitions)
+		var records []*kgo.Record
+		for i := range partitions {
+			records = append(records, &kgo.Record{Topic: "pay", Partition: i, Value: []byte("a")})
+		}
+		w.must(source.Kafka.ProduceSync(t.Context(), records...).FirstErr())
+
+		// The second copier has to check every partition's last record.
+		for range 2 {
+			var connections, fetches atomic.Int64
+			count := w.dialer("copier", func(key kmsg.Key, _ []byte) error {
+				switch key {
+				case kmsg.ApiVersions:
+					connections.Add(1)
+				case kmsg.Fetch:
+					fetches.Add(1)
+				}
+				return nil
+			})
+			c := w.startCopier(source, standby, func(cfg *mirror.Config) {
+				cfg.Source = append(cfg.Source, count)
+				cfg.Destination = append(cfg.Destination, count)
+			})
+			c.checkpoint()
+			c.stop()
+
+			if connections.Load() > 25 || fetches.Load() > 50 {
+				t.Errorf("%d connections and %d fetches for %d partitions", connections.Load(), fetches.Load(), partitions)
+			}
+		}
+		standby.wantCopyOf(source, "pay")
+	})
+}
+
+func TestHookIsToldWhetherANameIsTaken(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startKafka(), w.startSite(1)
+		source.createTopic("pay")
+		var taken, failing atomic.Bool
+		c := w.startCopier(source, standby, func(cfg *mirror.Config) {
+			cfg.OnCheckpoint = func(_ context.Context, nameTaken bool) error {
+				taken.Store(nameTaken)
+				return map[bool]error{true: errors.New("ACLs are not copied")}[failing.Load()]
+			}
+		})
+		c.checkpoint()
+
+		failing.Store(true)
+		c.heldBack("ACLs are not copied")
+		if taken.Load() {
+			t.Error("a name is taken, although there are only mirrors")
+		}
+
+		standby.createTopic("local", 1)
+		source.createTopic("local")
+		c.heldBack("its name is taken")
+		if !taken.Load() {
+			t.Error("no name is taken")
+		}
+	})
+}
+
+func TestCopierWaitsForSelectedTopics(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startKafka(), w.startSite(1)
+		source.createTopic("payments")
+		source.createTopic("__pay")
+		c := w.startCopier(source, standby, selecting("_*pay", ""))
+		c.heldBack("no topic of the source is selected")
+
+		source.createTopic("pay")
+		c.checkpoint()
+		standby.wantStates("pay:copying")
+	})
+}
+
+func TestRunRejectsWrongClusters(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		oncemq, kafka, old := w.startSite(1), w.startKafka(), w.startKafka()
+		old.change(func() { old.metadataVersion = 9 })
+
+		for want, cfg := range map[string]mirror.Config{
+			"are the same cluster":          w.config(oncemq, oncemq),
+			"the destination is not OnceMQ": w.config(oncemq, kafka),
+			"needs Kafka 2.8 or later":      w.config(old, oncemq),
+		} {
+			c, err := mirror.NewCopier(cfg)
+			w.must(err)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			wantText(t, "error of Run", fmt.Sprint(c.Run(ctx)), want)
+			cancel()
+		}
+
+		_, err := mirror.NewCopier(mirror.Config{Overrides: map[string]string{"dedup.by": "luck"}})
+		wantText(t, "error of NewCopier", fmt.Sprint(err), "dedup.by")
+	})
+}
+
+func TestSelectionMatchesWholeNames(t *testing.T) {
+	s, err := mirror.NewSelection("pay|.*log", ".*")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]bool{"pay": true, "changelog": true, "payroll": false, "repay": false, "__log": false} {
+		if s.Topic(name) != want {
+			t.Errorf("Topic(%q) = %t", name, !want)
+		}
+	}
+	if !s.Group("billing") || s.Group("oncemq-mirror") {
+		t.Error("all groups but that of the checkpoints must be selected")
+	}
+
+	for _, patterns := range [][2]string{{"a)|(b", ""}, {"", "["}} {
+		if _, err := mirror.NewSelection(patterns[0], patterns[1]); err == nil {
+			t.Errorf("NewSelection%q succeeded", patterns)
+		}
+	}
+}

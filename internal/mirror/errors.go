@@ -1,0 +1,77 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+	"github.com/oncemq/oncemq/internal/mirror/copyrules"
+)
+
+// obstacle is an error that retries are not expected to fix. It stops a partition, and fails a
+// planned promotion at once.
+type obstacle struct{ error }
+
+func (o obstacle) Unwrap() error { return o.error }
+
+func obstaclef(format string, args ...any) error { return obstacle{fmt.Errorf(format, args...)} }
+
+func isObstacle(err error) bool {
+	return is[obstacle](err) || is[copyrules.BadBatchError](err) || is[copyrules.DivergedError](err)
+}
+
+// misconfigured means that a cluster is of the wrong kind, or does not accept the connection's
+// security settings.
+type misconfigured struct{ error }
+
+func (m misconfigured) Unwrap() error { return m.error }
+
+func is[E error](err error) bool {
+	_, ok := errors.AsType[E](err)
+	return ok
+}
+
+// rejectedWith reports whether a node has rejected an operation with the code of a Kafka error.
+func rejectedWith(err error, code *kerr.Error) bool {
+	rejected, ok := errors.AsType[adminclient.RejectedError](err)
+	return ok && rejected.HasCode(code)
+}
+
+// failed returns the error of an operation on the cluster, such as "fetch from", or nil.
+func (c *cluster) failed(operation string, cause error) error {
+	if cause == nil {
+		return nil
+	}
+
+	rejected := errors.Is(cause, kerr.SaslAuthenticationFailed) || errors.Is(cause, kerr.UnsupportedSaslMechanism)
+	if rejected || new(clientsecurity.Config).Classify(cause) != nil {
+		return misconfigured{fmt.Errorf("connect to the %s: %w", c.role, cause)}
+	}
+	return fmt.Errorf("%s the %s: %w", operation, c.role, adminclient.Simplify(cause))
+}
+
+// withMessage replaces the general description of a Kafka error with the broker's message, if any.
+func withMessage(err error, message *string) error {
+	if err == nil || message == nil {
+		return err
+	}
+	return adminclient.BrokerError(err, *message)
+}
+
+// sleep reports whether d has passed before ctx ended.
+func sleep(ctx context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+
+	select {
+	case <-ctx.Done():
+		return false
+	case <-timer.C:
+		return true
+	}
+}

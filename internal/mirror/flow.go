@@ -1,0 +1,382 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/mirror/copyrules"
+)
+
+const (
+	// The pause before a partition's next check doubles from retryPauseMin with each failure, up to
+	// retryPauseMax, or for a stopped partition up to stoppedPauseMax.
+	retryPauseMin   = 25 * time.Millisecond
+	retryPauseMax   = time.Second
+	stoppedPauseMax = 30 * time.Second
+)
+
+// flow copies the records of the partitions that it is told to track. It has a fetcher for each
+// broker of the source and a sender for each node of the destination.
+type flow struct {
+	cfg      Config
+	clusters clusters
+	workers  sync.WaitGroup
+	wake     signal // a partition may be due for a check
+
+	// mu guards what follows, and the state of all partitions, streams, fetchers and senders. It is
+	// not held during a request or a conversion.
+	mu             sync.Mutex
+	partitions     map[topicPartition]*partition
+	fetchers       map[string]*fetcher // by address
+	senders        map[int32]*sender   // by node ID
+	checking       int                 // partitions that are being checked
+	serial         uint64              // counts the times that checks were started
+	bytes, records int64
+	logged         map[string]time.Time // when each error that is retried was last logged
+}
+
+// partition is the state of one partition of a mirror.
+type partition struct {
+	at        topicPartition
+	mirror    *adminapi.Mirror
+	compacted bool
+
+	// The next check starts once the partition is due and has no check, stream or unsettled batch.
+	checking  bool
+	stream    *stream
+	unsettled int
+	due       time.Time
+	failures  int // since the last progress
+	seam      batch.Offset
+
+	// verified means that the mirror up to end is a copy of the source's log in the given epoch, as
+	// found by the check with the given serial number.
+	verified bool
+	epoch    int32
+	serial   uint64
+
+	end, sourceEnd, lastStable batch.Offset // -1 if unknown
+	fault                      error
+
+	// diverged stays while the mirror ends at divergedEnd, even if the source removes the evidence.
+	diverged    error
+	divergedEnd batch.Offset
+}
+
+// stream is the copying of a partition from a successful check until the next error.
+type stream struct {
+	*partition
+	sourceID, mirrorID [16]byte
+	sourceEpoch        int32
+	sender             *sender
+	converter          *copyrules.Converter // only for the fetcher's goroutine
+
+	// rejected means that a batch was not stored, so the queued ones are not sent. One that is in flight
+	// is still stored if another copier has supplied those before it. They may be from a log that the
+	// source has lost since, so the next check also compares at that seam.
+	rejected bool
+}
+
+func (s *stream) ended() bool { return s.partition.stream != s }
+
+// signal wakes a goroutine, or ends its next wait.
+type signal chan struct{}
+
+func newSignal() signal { return make(signal, 1) }
+
+func (s signal) send() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}
+
+// wait reports whether the signal came before d passed or ctx ended.
+func (s signal) wait(ctx context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+
+	select {
+	case <-s:
+		return true
+	case <-ctx.Done():
+	case <-timer.C:
+	}
+	return false
+}
+
+func newFlow(cfg Config) *flow {
+	return &flow{
+		cfg:        cfg,
+		wake:       newSignal(),
+		partitions: make(map[topicPartition]*partition),
+		fetchers:   make(map[string]*fetcher),
+		senders:    make(map[int32]*sender),
+		logged:     make(map[string]time.Time),
+	}
+}
+
+// run starts the checks that are due until ctx ends, and then waits for all goroutines.
+func (f *flow) run(ctx context.Context) {
+	defer f.workers.Wait()
+
+	for ctx.Err() == nil {
+		idle := f.startChecks(ctx)
+
+		// The pause lets the partitions of a broker that has failed share their next requests.
+		sleep(ctx, retryPauseMin)
+		f.wake.wait(ctx, idle-retryPauseMin)
+	}
+}
+
+// startChecks returns the time until the next check is due.
+func (f *flow) startChecks(ctx context.Context) (idle time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	now := f.cfg.Now()
+	idle = stoppedPauseMax
+	var checks []*check
+	owners := make(map[*check]*partition)
+
+	for _, p := range f.partitions {
+		if p.checking || p.stream != nil || p.unsettled > 0 {
+			continue
+		}
+		if wait := p.due.Sub(now); wait > 0 && wait <= stoppedPauseMax { // a longer one is a clock that was set back
+			idle = min(idle, wait)
+			continue
+		}
+
+		k := &check{at: p.at, mirror: p.mirror, compacted: p.compacted, seam: p.seam}
+		checks = append(checks, k)
+		owners[k] = p
+		p.checking = true
+	}
+	if len(checks) == 0 {
+		return idle
+	}
+
+	f.checking += len(checks)
+	f.serial++
+	serial := f.serial
+	slices.SortFunc(checks, func(a, b *check) int { return comparePartitions(a.at, b.at) })
+	f.workers.Go(func() {
+		f.clusters.check(ctx, checks, func(k *check) { f.finishCheck(ctx, owners[k], k, serial) })
+	})
+	return idle
+}
+
+func (f *flow) finishCheck(ctx context.Context, p *partition, k *check, serial uint64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	p.checking = false
+	f.checking--
+	if f.partitions[p.at] != p || ctx.Err() != nil {
+		return
+	}
+
+	if is[copyrules.DivergedError](k.err) {
+		p.diverged = k.err
+		p.divergedEnd = k.end
+	} else if p.diverged != nil && (k.end < 0 || k.end == p.divergedEnd) {
+		k.err = p.diverged
+	}
+	if k.end >= 0 && k.end != p.end {
+		p.end = k.end
+		p.verified = false
+	}
+	if k.sourceEnd >= 0 {
+		p.sourceEnd = k.sourceEnd
+	}
+	if k.err != nil {
+		f.fail(p, k.err)
+		return
+	}
+
+	p.verified = true
+	p.epoch = k.sourceLeader.epoch
+	p.serial = serial
+	p.seam = 0
+	p.diverged = nil
+	f.startStream(ctx, p, k)
+}
+
+func (f *flow) startStream(ctx context.Context, p *partition, k *check) {
+	if k.sourceStart > k.end && p.failures <= 1 {
+		level := slog.LevelWarn
+		if k.end == 0 { // a new mirror has missed nothing
+			level = slog.LevelInfo
+		}
+		f.cfg.Logger.Log(ctx, level, "source deleted records before they were copied",
+			"topic", p.at.Topic, "partition", p.at.Partition, "first_offset", k.end, "last_offset", k.sourceStart-1)
+	}
+
+	fetcher, err := f.fetcherAt(ctx, k.sourceLeader.address)
+	if err != nil {
+		f.fail(p, err)
+		return
+	}
+
+	p.stream = &stream{
+		partition:   p,
+		sourceID:    p.mirror.Source.Topic,
+		mirrorID:    p.mirror.ID,
+		sourceEpoch: k.sourceLeader.epoch,
+		sender:      f.senderTo(ctx, k.mirrorLeader.node),
+		converter:   copyrules.NewConverter(k.end, k.sourceStart),
+	}
+	fetcher.streams = append(fetcher.streams, p.stream)
+	fetcher.wake.send()
+}
+
+// errOvertaken means that a mirror does not end where its stream does. That is no fault, since two
+// copiers may run at once.
+var errOvertaken = errors.New("the mirror ends at another offset")
+
+// fail ends the partition's stream, and schedules its next check. The caller holds f.mu.
+func (f *flow) fail(p *partition, err error) {
+	p.stream = nil
+	defer f.wake.send()
+
+	pauseMax := retryPauseMax
+	switch {
+	case errors.Is(err, errOvertaken):
+		p.fault = nil
+	case isObstacle(err):
+		f.stop(p, err)
+		pauseMax = stoppedPauseMax
+	default:
+		p.fault = err
+		f.logRetry(p)
+	}
+
+	p.due = f.cfg.Now().Add(min(retryPauseMin<<min(p.failures, 16), pauseMax))
+	p.failures++
+}
+
+func (f *flow) stop(p *partition, err error) {
+	// The first checks come soon, because stale metadata can look like an obstacle.
+	if !isObstacle(p.fault) {
+		p.failures = 0
+		f.cfg.Logger.Error("partition stopped", "topic", p.at.Topic, "partition", p.at.Partition, "error", err)
+	}
+	p.fault = err
+	p.verified = false
+}
+
+// logRetry logs an error once a minute, however many partitions have it.
+func (f *flow) logRetry(p *partition) {
+	const interval, textsMax = time.Minute, 1000
+
+	now, text := f.cfg.Now(), p.fault.Error()
+	if last, ok := f.logged[text]; ok && now.Sub(last) < interval {
+		return
+	}
+	if len(f.logged) >= textsMax {
+		clear(f.logged)
+	}
+	f.logged[text] = now
+	f.cfg.Logger.Warn("failed to copy; retrying", "topic", p.at.Topic, "partition", p.at.Partition, "error", text)
+}
+
+// recovered notes that a stream works. A successful check does not show that. The caller holds f.mu.
+func (f *flow) recovered(p *partition) {
+	if isObstacle(p.fault) {
+		f.cfg.Logger.Info("partition resumed", "topic", p.at.Topic, "partition", p.at.Partition, "offset", p.end)
+	}
+	p.fault = nil
+	p.failures = 0
+}
+
+// track makes the flow copy the mirrors among the topics that are not sealed, and no others.
+func (f *flow) track(topics []*topic) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	defer f.wake.send()
+
+	tracked := make(map[topicPartition]*partition, len(f.partitions))
+	for _, t := range topics {
+		if t.mirror == nil || t.mirror.State != adminapi.MirrorCopying {
+			continue
+		}
+		for _, at := range t.partitions() {
+			p := f.partitions[at]
+			if p == nil || p.mirror.ID != t.mirror.ID {
+				p = &partition{at: at, mirror: t.mirror, end: -1, sourceEnd: -1, lastStable: -1}
+			}
+			if t.settings != nil {
+				p.compacted = t.compacted()
+			}
+
+			// Kafka before 3.1 fetches by name, so the stream may not notice another topic ID.
+			if t.replaced && p.stream != nil {
+				f.fail(p, t.err)
+			}
+			tracked[at] = p
+		}
+	}
+
+	for at, p := range f.partitions {
+		if tracked[at] != p && p.stream != nil {
+			p.stream.rejected = true
+			p.stream = nil
+		}
+	}
+	f.partitions = tracked
+}
+
+// restart checks a partition again, because its mirror has lost the offsets from end on.
+func (f *flow) restart(at topicPartition, end batch.Offset) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	p := f.partitions[at]
+	if p == nil {
+		return
+	}
+	f.cfg.Logger.Warn("mirror has lost its end; copying it again", "topic", at.Topic, "partition", at.Partition, "end", end, "previous_end", p.end)
+
+	p.end = end
+	p.verified = false
+	if p.stream != nil {
+		p.stream.rejected = true
+		f.fail(p, errOvertaken)
+	}
+}
+
+// snapshot is a copy of the flow's state.
+type snapshot struct {
+	partitions     map[topicPartition]partition
+	serial         uint64
+	bytes, records int64
+}
+
+func (f *flow) snapshot() snapshot {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	s := snapshot{partitions: make(map[topicPartition]partition, len(f.partitions)), serial: f.serial, bytes: f.bytes, records: f.records}
+	for at, p := range f.partitions {
+		s.partitions[at] = *p
+	}
+	return s
+}
+
+// all reports whether the partitions are tracked and meet a condition.
+func (f *flow) all(partitions []topicPartition, condition func(*partition) bool) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	return !slices.ContainsFunc(partitions, func(at topicPartition) bool {
+		p := f.partitions[at]
+		return p == nil || !condition(p)
+	})
+}

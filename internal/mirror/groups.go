@@ -1,0 +1,280 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+)
+
+// commit is a committed offset.
+type commit struct {
+	offset   batch.Offset
+	metadata string
+}
+
+// commits are the committed offsets of one consumer group.
+type commits = map[topicPartition]commit
+
+type commitsByGroup = adminclient.Results[string, commits]
+
+// groupList has the selected groups of a cluster.
+type groupList map[string]adminclient.ListedGroup
+
+const shareGroupType = "share"
+
+// hasMembers reports whether a group is in use.
+func (l groupList) hasMembers(group string) bool {
+	g, listed := l[group]
+	return listed && g.State != "Empty" && g.State != "Dead"
+}
+
+// listGroups returns the selected groups. With an error, it returns those that it could list.
+func (c *cluster) listGroups(ctx context.Context, selection Selection) (groupList, error) {
+	var missing adminclient.Failures
+	list := make(groupList)
+	for _, g := range c.Leaders(c.now).ListGroups(ctx, nil, &missing) {
+		if selection.Group(g.Group) {
+			list[g.Group] = g
+		}
+	}
+
+	if all, ok := missing.Summary().(interface{ Unwrap() []error }); ok {
+		return list, fmt.Errorf("on the %s: %w", c.role, all.Unwrap()[0])
+	}
+	return list, nil
+}
+
+// committed returns the offsets of groups. With stable, a group with a pending offset gets
+// UNSTABLE_OFFSET_COMMIT.
+func (c *cluster) committed(ctx context.Context, groups []string, stable bool) commitsByGroup {
+	set := adminclient.GroupSet{adminclient.AnyCoordinator: groups}
+	results := adminclient.AskCoordinators(ctx, c.Client, set, func(ctx context.Context, page []string) (commitsByGroup, error) {
+		req := kmsg.NewPtrOffsetFetchRequest()
+		req.RequireStable = stable
+		for _, name := range page {
+			g := kmsg.NewOffsetFetchRequestGroup()
+			g.Group = name
+			req.Groups = append(req.Groups, g)
+		}
+
+		got := make(commitsByGroup, len(page))
+		for _, shard := range c.Kafka.RequestSharded(ctx, req) {
+			parseCommitted(shard, got)
+		}
+		return got, nil
+	})
+
+	for name, r := range results {
+		r.Err = c.failed(fmt.Sprintf("read the offsets of group %q on", name), r.Err)
+		results[name] = r
+	}
+	return results
+}
+
+func parseCommitted(shard kgo.ResponseShard, into commitsByGroup) {
+	resp, answered := shard.Resp.(*kmsg.OffsetFetchResponse)
+	if req, ok := shard.Req.(*kmsg.OffsetFetchRequest); ok && (!answered || shard.Err != nil) {
+		failure := adminclient.Result[commits]{Err: cmp.Or(shard.Err, adminclient.ErrMissingResult)}
+		for _, g := range req.Groups {
+			into[g.Group] = failure
+		}
+		if len(req.Groups) == 0 { // before v8
+			into[req.Group] = failure
+		}
+	}
+	if !answered || resp == nil {
+		return
+	}
+
+	for _, g := range resp.Groups {
+		offsets := make(commits)
+		err := ignore(kerr.ErrorForCode(g.ErrorCode), kerr.GroupIDNotFound)
+		for _, t := range g.Topics {
+			for _, p := range t.Partitions {
+				err = cmp.Or(err, kerr.ErrorForCode(p.ErrorCode))
+				if p.Offset < 0 {
+					continue
+				}
+				committed := commit{offset: batch.Offset(p.Offset)}
+				if p.Metadata != nil {
+					committed.metadata = *p.Metadata
+				}
+				offsets[topicPartition{Topic: t.Topic, Partition: p.Partition}] = committed
+			}
+		}
+		into[g.Group] = adminclient.Result[commits]{Value: offsets, Err: err}
+	}
+}
+
+// sourceGroups is what the source says about the selected groups.
+type sourceGroups struct {
+	listed, onDestination groupList
+	offsets               commitsByGroup
+	// err and destinationErr say why the lists may be incomplete.
+	err, destinationErr error
+}
+
+// readGroups reads the source's offsets of the groups that either cluster lists. The source does not
+// list a group that the user may not describe, so only its offsets can show that it is gone.
+func (c clusters) readGroups(ctx context.Context, selection Selection, stable bool) sourceGroups {
+	onDestination, destinationErr := c.destination.listGroups(ctx, selection)
+	listed, sourceErr := c.source.listGroups(ctx, selection)
+
+	all := maps.Clone(onDestination)
+	maps.Copy(all, listed)
+	maps.DeleteFunc(all, func(_ string, g adminclient.ListedGroup) bool { return g.Type == shareGroupType })
+
+	offsets := c.source.committed(ctx, slices.Sorted(maps.Keys(all)), stable)
+	return sourceGroups{listed: listed, onDestination: onDestination, offsets: offsets, err: sourceErr, destinationErr: destinationErr}
+}
+
+// groupChange says how a group on the destination differs from the source, in the copied partitions.
+type groupChange struct {
+	group   string
+	wanted  commits // all of the source's offsets
+	current commits
+	unknown bool  // current could not be read
+	err     error // why the group cannot be copied
+}
+
+// changed returns the offsets to commit.
+func (g groupChange) changed() commits {
+	changed := maps.Clone(g.wanted)
+	maps.DeleteFunc(changed, func(at topicPartition, wanted commit) bool {
+		current, exists := g.current[at]
+		return exists && current == wanted
+	})
+	return changed
+}
+
+// deleted returns the partitions whose offsets the source has deleted.
+func (g groupChange) deleted() (list []topicPartition) {
+	for at := range g.current {
+		if _, exists := g.wanted[at]; !exists {
+			list = append(list, at)
+		}
+	}
+	return list
+}
+
+// compareGroups returns the groups that have or may have an offset in the partitions of ends, on
+// either cluster, ordered by name. No wanted offset is above its partition's end.
+func (c clusters) compareGroups(ctx context.Context, source sourceGroups, ends positions) (changes []groupChange) {
+	within := func(all commits) commits {
+		kept := make(commits)
+		for at, committed := range all {
+			if _, copied := ends[at]; copied {
+				kept[at] = committed
+			}
+		}
+		return kept
+	}
+
+	var names []string
+	for _, name := range slices.Sorted(maps.Keys(source.offsets)) {
+		_, exists := source.onDestination[name]
+		if r := source.offsets[name]; exists || r.Err != nil || len(within(r.Value)) > 0 {
+			names = append(names, name)
+		}
+	}
+	current := c.destination.committed(ctx, names, false)
+
+	for _, name := range names {
+		g := groupChange{group: name, wanted: within(source.offsets[name].Value), current: within(current[name].Value)}
+		for at, wanted := range g.wanted {
+			wanted.offset = min(wanted.offset, ends[at].Value.offset)
+			g.wanted[at] = wanted
+		}
+
+		// The destination's own groups are no concern of the copier, which may lack the rights to them.
+		sourceErr, destinationErr := source.offsets[name].Err, current[name].Err
+		if _, listed := source.listed[name]; !listed && len(g.current) == 0 && clientsecurity.Denied(sourceErr) {
+			sourceErr = nil
+		}
+		if len(g.wanted) == 0 && clientsecurity.Denied(destinationErr) {
+			destinationErr = nil
+		}
+
+		g.unknown = destinationErr != nil
+		g.err = cmp.Or(sourceErr, destinationErr)
+		if g.err != nil || len(g.wanted) > 0 || len(g.current) > 0 {
+			changes = append(changes, g)
+		}
+	}
+	return changes
+}
+
+func errMembersOnDestination(group string) error {
+	return obstaclef("group %q has members on the destination", group)
+}
+
+type acknowledgments = adminclient.Results[topicPartition, struct{}]
+
+// commit commits offsets without a leader epoch. The source's could be above the mirror's, and Java
+// consumers would then ignore the destination's metadata.
+func (c *cluster) commit(ctx context.Context, group string, offsets commits) error {
+	partitions := slices.SortedFunc(maps.Keys(offsets), comparePartitions)
+	size := func(at topicPartition) int { return len(group) + len(at.Topic) + len(offsets[at].metadata) }
+
+	results := adminclient.AskInPages(ctx, c.commitPages(), partitions, size, func(ctx context.Context, page []topicPartition) (acknowledgments, error) {
+		req := kmsg.NewPtrOffsetCommitRequest()
+		req.Group = group
+		for _, t := range adminclient.ByTopic(page) {
+			topic := kmsg.OffsetCommitRequestTopic{Topic: t.Topic}
+			for _, index := range t.Partitions {
+				committed := offsets[topicPartition{Topic: t.Topic, Partition: index}]
+				p := kmsg.NewOffsetCommitRequestTopicPartition()
+				p.Partition = index
+				p.Offset = int64(committed.offset)
+				p.Metadata = &committed.metadata
+				topic.Partitions = append(topic.Partitions, p)
+			}
+			req.Topics = append(req.Topics, topic)
+		}
+
+		resp, err := req.RequestWith(ctx, c.Kafka)
+		if err != nil {
+			return nil, err
+		}
+		got := make(acknowledgments, len(page))
+		for _, t := range resp.Topics {
+			for _, p := range t.Partitions {
+				got[topicPartition{Topic: t.Topic, Partition: p.Partition}] = adminclient.Result[struct{}]{Err: kerr.ErrorForCode(p.ErrorCode)}
+			}
+		}
+		return got, nil
+	})
+	return c.failed(fmt.Sprintf("commit the offsets of group %q on", group), firstError(partitions, results))
+}
+
+func (c *cluster) deleteOffsets(ctx context.Context, group string, partitions []topicPartition) error {
+	results := c.AskInCommitPages(ctx, group, partitions, func(ctx context.Context, page []topicPartition) (acknowledgments, error) {
+		deleted, err := c.Admin.DeleteOffsets(ctx, group, adminclient.ByTopic(page).IntoSet())
+		got := make(acknowledgments, len(page))
+		deleted.EachError(func(topic string, index int32, err error) {
+			got[topicPartition{Topic: topic, Partition: index}] = adminclient.Result[struct{}]{Err: err}
+		})
+
+		// Another copier may have deleted the group's last offsets.
+		err = ignore(err, kerr.GroupIDNotFound)
+		for _, at := range page {
+			got[at] = adminclient.Result[struct{}]{Err: cmp.Or(err, got[at].Err)}
+		}
+		return got, err
+	})
+	return c.failed(fmt.Sprintf("delete offsets of group %q on", group), firstError(partitions, results))
+}
+
+func (c *cluster) commitPages() adminclient.Paging {
+	return adminclient.Paging{Items: adminclient.LongPageBytes / adminclient.ItemBytes, Bytes: adminclient.LongPageBytes, Timeout: c.Timeouts.Request}
+}

@@ -1,0 +1,270 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/mirror/copyrules"
+)
+
+// This file has the requests to the leaders of partitions, apart from Produce.
+
+const (
+	partitionsPerRequest = 1000
+	// fetchBytesMax limits a fetch response, unless its first batch is larger.
+	fetchBytesMax = 8 << 20
+	readCommitted = 1
+)
+
+// position is an offset, with the leader epoch in which it was read.
+type position struct {
+	offset batch.Offset
+	epoch  int32
+}
+
+type positions = adminclient.Results[topicPartition, position]
+
+// askLeaders sends the partitions in pages to the leaders that m names, once.
+func askLeaders[V any](
+	ctx context.Context, c *cluster, m metadata, partitions []topicPartition, ask adminclient.LeaderRequest[V],
+) adminclient.Results[topicPartition, V] {
+	leaderless := make(adminclient.Results[topicPartition, V])
+	byLeader := make(map[int32][]topicPartition)
+	for _, at := range partitions {
+		if l, err := m.leader(at); err != nil {
+			leaderless[at] = adminclient.Result[V]{Err: err}
+		} else {
+			byLeader[l.node] = append(byLeader[l.node], at)
+		}
+	}
+
+	pages := adminclient.Paging{Items: partitionsPerRequest, Bytes: adminclient.LongPageBytes, Timeout: c.Timeouts.Leader}
+	results := adminclient.AskNodes(byLeader, func(node int32, led []topicPartition) adminclient.Results[topicPartition, V] {
+		return adminclient.AskInPages(ctx, pages, led, topicBytes,
+			func(ctx context.Context, page []topicPartition) (adminclient.Results[topicPartition, V], error) {
+				return ask(ctx, c.Kafka.Broker(int(node)), page)
+			})
+	})
+	maps.Copy(results, leaderless)
+	return results
+}
+
+func topicBytes(at topicPartition) int { return len(at.Topic) }
+
+// offsetsOnce returns the offsets at adminclient.LogStart, LogEnd or LastStable, in the leader epochs
+// that m names.
+func (c *cluster) offsetsOnce(ctx context.Context, m metadata, partitions []topicPartition, which int64) positions {
+	results := askLeaders(ctx, c, m, partitions, func(ctx context.Context, node *kgo.Broker, page []topicPartition) (positions, error) {
+		resp, err := listOffsetsRequest(m, page, which).RequestWith(ctx, node)
+		if err != nil {
+			return nil, err
+		}
+
+		got := make(positions, len(page))
+		for _, t := range resp.Topics {
+			for _, p := range t.Partitions {
+				err := kerr.ErrorForCode(p.ErrorCode)
+				if err == nil && p.Offset < 0 {
+					err = kerr.OffsetNotAvailable
+				}
+				got[topicPartition{Topic: t.Topic, Partition: p.Partition}] = adminclient.Result[position]{Value: position{offset: batch.Offset(p.Offset)}, Err: err}
+			}
+		}
+		return got, nil
+	})
+
+	for at, r := range results {
+		l, _ := m.leader(at)
+		r.Value.epoch = l.epoch
+		r.Err = c.failed("list offsets on", r.Err)
+		results[at] = r
+	}
+	return results
+}
+
+func listOffsetsRequest(m metadata, partitions []topicPartition, which int64) *kmsg.ListOffsetsRequest {
+	req := kmsg.NewPtrListOffsetsRequest()
+	if which == adminclient.LastStable {
+		req.IsolationLevel = readCommitted
+		which = adminclient.LogEnd
+	}
+
+	for _, t := range adminclient.ByTopic(partitions) {
+		topic := kmsg.ListOffsetsRequestTopic{Topic: t.Topic}
+		for _, index := range t.Partitions {
+			p := kmsg.NewListOffsetsRequestTopicPartition()
+			p.Partition = index
+			p.CurrentLeaderEpoch = m.topics[t.Topic].leaders[index].epoch
+			p.Timestamp = which
+			topic.Partitions = append(topic.Partitions, p)
+		}
+		req.Topics = append(req.Topics, topic)
+	}
+	return req
+}
+
+// offsets is offsetsOnce with retries, which follow the leaders of the topics that m describes.
+func (c *cluster) offsets(ctx context.Context, m metadata, partitions []topicPartition, which int64) positions {
+	deadline := c.now().Add(failoverTime)
+	results := c.offsetsOnce(ctx, m, partitions, which)
+	for {
+		partitions = slices.DeleteFunc(slices.Clone(partitions), func(at topicPartition) bool {
+			err := results[at].Err
+			return err == nil || errors.Is(err, kerr.TopicAuthorizationFailed)
+		})
+		if len(partitions) == 0 || c.now().After(deadline) || !sleep(ctx, adminclient.RetryInterval) {
+			return results
+		}
+
+		current, err := c.metadata(ctx, partitions...)
+		if err != nil {
+			return results
+		}
+		maps.DeleteFunc(current.topics, func(name string, t topicMetadata) bool { return t.id != m.topics[name].id })
+		maps.Copy(results, c.offsetsOnce(ctx, current, partitions, which))
+	}
+}
+
+// deleteRecords raises log start offsets.
+func (c *cluster) deleteRecords(ctx context.Context, m metadata, starts map[topicPartition]batch.Offset) error {
+	type results = adminclient.Results[topicPartition, struct{}]
+	partitions := slices.SortedFunc(maps.Keys(starts), comparePartitions)
+
+	deleted := askLeaders(ctx, c, m, partitions, func(ctx context.Context, node *kgo.Broker, page []topicPartition) (results, error) {
+		req := kmsg.NewPtrDeleteRecordsRequest()
+		req.TimeoutMillis = c.brokerTimeoutMillis()
+		for _, at := range page {
+			p := kmsg.DeleteRecordsRequestTopicPartition{Partition: at.Partition, Offset: int64(starts[at])}
+			if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != at.Topic {
+				req.Topics = append(req.Topics, kmsg.DeleteRecordsRequestTopic{Topic: at.Topic})
+			}
+			topic := &req.Topics[len(req.Topics)-1]
+			topic.Partitions = append(topic.Partitions, p)
+		}
+
+		resp, err := req.RequestWith(ctx, node)
+		if err != nil {
+			return nil, err
+		}
+		got := make(results, len(page))
+		for _, t := range resp.Topics {
+			for _, p := range t.Partitions {
+				got[topicPartition{Topic: t.Topic, Partition: p.Partition}] = adminclient.Result[struct{}]{Err: kerr.ErrorForCode(p.ErrorCode)}
+			}
+		}
+		return got, nil
+	})
+	return c.failed("delete records on", firstError(partitions, deleted))
+}
+
+// brokerTimeoutMillis leaves a broker the time to report its own timeout, which names the cause.
+func (c *cluster) brokerTimeoutMillis() int32 { return int32(c.Timeouts.Request.Milliseconds() / 2) }
+
+// read is one partition of a fetch, and its result.
+type read struct {
+	at       topicPartition
+	id       [16]byte
+	epoch    int32
+	offset   batch.Offset
+	bytesMax int
+
+	response copyrules.Response
+	err      error
+}
+
+// fetch completes the reads with one read_committed request. It returns the size of their batches.
+func (c *cluster) fetch(ctx context.Context, node *kgo.Broker, reads []read, wait time.Duration) (size int) {
+	ctx, cancel := context.WithTimeout(ctx, wait+c.Timeouts.Request)
+	defer cancel()
+
+	resp, err := fetchRequest(reads, wait).RequestWith(ctx, node)
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	unanswered := c.failed("fetch from", cmp.Or(err, adminclient.ErrMissingResult))
+	for i := range reads {
+		reads[i].err = unanswered
+	}
+	if err != nil {
+		return 0
+	}
+
+	names := make(map[[16]byte]string)
+	requested := make(map[topicPartition]*read, len(reads))
+	for i := range reads {
+		names[reads[i].id] = reads[i].at.Topic
+		requested[reads[i].at] = &reads[i]
+	}
+
+	for _, t := range resp.Topics {
+		name := cmp.Or(t.Topic, names[t.TopicID])
+		for i := range t.Partitions {
+			p := &t.Partitions[i]
+			if r := requested[topicPartition{Topic: name, Partition: p.Partition}]; r != nil {
+				r.response = copyrules.Response{FetchResponseTopicPartition: p, First: size == 0}
+				r.err = c.fetchError(r.offset, p.ErrorCode)
+			}
+			size += len(p.RecordBatches)
+		}
+	}
+	return size
+}
+
+func (c *cluster) fetchError(offset batch.Offset, code int16) error {
+	err := kerr.ErrorForCode(code)
+	if errors.Is(err, kerr.CorruptMessage) {
+		return obstaclef("fetch offset %d from the %s: %w", offset, c.role, err)
+	}
+	return c.failed("fetch from", err)
+}
+
+// fetchRequest keeps the order of the reads, in which the broker fills the response.
+func fetchRequest(reads []read, wait time.Duration) *kmsg.FetchRequest {
+	req := kmsg.NewPtrFetchRequest()
+	req.IsolationLevel = readCommitted
+	req.MaxWaitMillis = int32(wait.Milliseconds())
+	req.MinBytes = 1
+	req.MaxBytes = fetchBytesMax
+
+	for i := range reads {
+		r := &reads[i]
+		if i == 0 || r.at.Topic != reads[i-1].at.Topic {
+			req.Topics = append(req.Topics, kmsg.FetchRequestTopic{Topic: r.at.Topic, TopicID: r.id})
+		}
+
+		p := kmsg.NewFetchRequestTopicPartition()
+		p.Partition = r.at.Partition
+		p.CurrentLeaderEpoch = r.epoch
+		p.FetchOffset = int64(r.offset)
+		p.PartitionMaxBytes = int32(r.bytesMax)
+
+		topic := &req.Topics[len(req.Topics)-1]
+		topic.Partitions = append(topic.Partitions, p)
+	}
+	return req
+}
+
+func comparePartitions(a, b topicPartition) int {
+	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+}
+
+// firstError returns the error of the first of the partitions that has one, and names it.
+func firstError[V any](partitions []topicPartition, results adminclient.Results[topicPartition, V]) error {
+	for _, at := range partitions {
+		if err := results[at].Err; err != nil {
+			return fmt.Errorf("%v: %w", at, err)
+		}
+	}
+	return nil
+}

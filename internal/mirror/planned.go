@@ -1,0 +1,263 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+)
+
+// difference is something that the source still does, or that a copier has yet to copy.
+type difference struct{ error }
+
+func differencef(format string, args ...any) error { return difference{fmt.Errorf(format, args...)} }
+
+// sealPlanned waits until the mirrors are sealed and equal to the source.
+func (p *promoter) sealPlanned(ctx context.Context) ([]*topic, Report, error) {
+	var reason error
+	first := true
+	for {
+		s, err := p.clusters.survey(ctx, p.cfg, p.cfg.Selection.Topic, nil)
+		var topics []*topic
+		var report Report
+		if err == nil {
+			topics, report, err = p.trySealing(ctx, s, first)
+			first = false
+		}
+
+		switch {
+		case err == nil || errors.Is(err, ErrNoMirrors):
+			return topics, report, err
+		case ctx.Err() != nil && !is[stillSealed](err):
+			return nil, Report{}, fmt.Errorf("%w: %w", ErrNotReady, cmp.Or(reason, err))
+		case ctx.Err() != nil || isObstacle(err) || is[misconfigured](err) || clientsecurity.Denied(err):
+			return nil, Report{}, fmt.Errorf("%w: %w", ErrNotReady, err)
+		}
+
+		if p.Waiting != nil && (reason == nil || reason.Error() != err.Error()) {
+			p.Waiting(err.Error())
+		}
+		reason = err
+		if !sleep(ctx, min(p.cfg.Interval, time.Second)) {
+			return nil, Report{}, fmt.Errorf("%w: %w", ErrNotReady, reason)
+		}
+	}
+}
+
+// stillSealed is an error after which the mirrors accept no writer.
+type stillSealed struct{ error }
+
+func (e stillSealed) Error() string {
+	return e.error.Error() + "; the mirrors may still be sealed, so promote them again"
+}
+
+func (e stillSealed) Unwrap() error { return e.error }
+
+// trySealing seals the mirrors of a survey if they are equal to the source both before and after.
+func (p *promoter) trySealing(ctx context.Context, s *survey, first bool) ([]*topic, Report, error) {
+	mirrors := slices.DeleteFunc(slices.Clone(s.topics), func(t *topic) bool { return t.mirror == nil })
+	if len(mirrors) == 0 {
+		return nil, Report{}, fmt.Errorf("%w that copies the source, whose cluster ID is %q", ErrNoMirrors, s.source.cluster)
+	}
+	p.resumed = allSealed(mirrors) && (first || p.resumed)
+
+	// The other topics of an interrupted promotion may be promoted, and in use.
+	if p.resumed {
+		s.topics = mirrors
+		report, err := p.compareSealed(ctx, s)
+		if err == nil {
+			return mirrors, report, nil
+		}
+		if !is[difference](err) && !isObstacle(err) {
+			return nil, Report{}, stillSealed{err}
+		}
+		return nil, Report{}, p.unseal(ctx, mirrors, err)
+	}
+
+	if _, err := p.compare(ctx, s); err != nil {
+		return nil, Report{}, p.unseal(ctx, slices.DeleteFunc(mirrors, func(t *topic) bool { return !t.sealed() }), err)
+	}
+
+	var report Report
+	err := p.setState(ctx, mirrors, adminapi.MirrorSealed)
+	if err == nil {
+		s, err = p.clusters.survey(ctx, p.cfg, p.cfg.Selection.Topic, s)
+	}
+	if err == nil {
+		report, err = p.compareSealed(ctx, s)
+	}
+	if err != nil {
+		return nil, Report{}, p.unseal(ctx, mirrors, err)
+	}
+	return s.topics, report, nil
+}
+
+// unseal lets the copier go on, even if ctx has ended, and returns the cause.
+func (p *promoter) unseal(ctx context.Context, mirrors []*topic, cause error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.cfg.Timeout)
+	defer cancel()
+
+	p.resumed = false
+	if err := p.setState(ctx, mirrors, adminapi.MirrorCopying); err != nil && !clientsecurity.Denied(err) {
+		p.cfg.Logger.Warn("failed to unseal mirrors", "error", err)
+		return stillSealed{cause}
+	}
+	return cause
+}
+
+// compareSealed is the final comparison.
+func (p *promoter) compareSealed(ctx context.Context, s *survey) (Report, error) {
+	groups, err := p.compare(ctx, s)
+	if err != nil {
+		return Report{}, err
+	}
+	if len(s.topics) == 0 || !allSealed(s.topics) {
+		return Report{}, differencef("the mirrors have changed since they were sealed")
+	}
+
+	report, err := p.report(ctx, s.topics)
+	for _, name := range slices.Sorted(maps.Keys(groups.listed)) {
+		if groups.listed[name].Type == shareGroupType {
+			report.warn("share group %q is not copied", name)
+		}
+	}
+	return report, err
+}
+
+// compare returns an error unless the source is idle and a checkpoint would find nothing to copy. It
+// reads in the order of a checkpoint, and prefers an obstacle to a reason to wait.
+func (p *promoter) compare(ctx context.Context, s *survey) (sourceGroups, error) {
+	reasons := compareTopics(s)
+	if i := slices.IndexFunc(reasons, isObstacle); i >= 0 {
+		return sourceGroups{}, reasons[i]
+	}
+
+	groups := p.readGroups(ctx, p.cfg.Selection, true)
+	ends, logReasons := p.compareLogs(ctx, s)
+	memberReasons, offsetReasons := p.compareOffsets(ctx, groups, ends)
+
+	reasons = slices.Concat(memberReasons, reasons, logReasons, offsetReasons)
+	if i := slices.IndexFunc(reasons, isObstacle); i >= 0 {
+		return groups, reasons[i]
+	}
+	return groups, cmp.Or(reasons...)
+}
+
+func compareTopics(s *survey) (reasons []error) {
+	for _, t := range s.topics {
+		switch {
+		case t.err != nil:
+			reasons = append(reasons, fmt.Errorf("topic %s: %w", t.name, t.err))
+		case t.create != nil:
+			reasons = append(reasons, differencef("topic %s has no mirror yet", t.name))
+		case t.outdated():
+			reasons = append(reasons, differencef("mirror %s lacks partitions or settings of the source", t.name))
+		}
+	}
+	return reasons
+}
+
+// compareLogs also returns the ends of the partitions that it could compare.
+func (p *promoter) compareLogs(ctx context.Context, s *survey) (ends positions, reasons []error) {
+	var checks []*check
+	for _, t := range s.topics {
+		for _, at := range t.partitions() {
+			checks = append(checks, &check{at: at, mirror: t.mirror, compacted: t.settings == nil || t.compacted()})
+		}
+	}
+	p.check(ctx, checks, func(*check) {})
+	stable := p.source.offsets(ctx, s.source, partitionsOf(checks), adminclient.LastStable)
+
+	// Without them, only the reasons are less exact.
+	stored, _ := p.destination.checkpoints(ctx)
+
+	ends = make(positions, len(checks))
+	for _, k := range checks {
+		if k.sourceEnd >= 0 {
+			ends[k.at] = adminclient.Result[position]{Value: position{offset: k.sourceEnd}}
+		}
+
+		lastStable := stable[k.at].Value.offset
+		var reason error
+		switch err := cmp.Or(k.err, stable[k.at].Err); {
+		case err != nil:
+			reason = fmt.Errorf("%v: %w", k.at, err)
+		case lastStable < k.sourceEnd:
+			reason = differencef("%v: a transaction is open on the source at offset %d", k.at, lastStable)
+		case k.end < lastStable && stored[k.at].Fault != "":
+			reason = differencef("%v is behind the source; the copier reports: %s", k.at, stored[k.at].Fault)
+		case k.end < lastStable:
+			reason = differencef("%v is behind the source: stop its producers, and keep a copier running", k.at)
+		case k.start < k.sourceStart:
+			reason = differencef("%v: the source's log start offset is not copied yet", k.at)
+		}
+		if reason != nil {
+			reasons = append(reasons, reason)
+		}
+	}
+	return ends, reasons
+}
+
+// compareOffsets returns the reasons that concern the groups' members, and those for their offsets.
+func (p *promoter) compareOffsets(ctx context.Context, groups sourceGroups, ends positions) (members, offsets []error) {
+	offsets = []error{groups.err, groups.destinationErr}
+	uncommitted := maps.Clone(groups.listed)
+
+	for _, g := range p.compareGroups(ctx, groups, ends) {
+		delete(uncommitted, g.group)
+		switch {
+		case groups.onDestination.hasMembers(g.group) && g.err == nil && !p.resumed:
+			members = append(members, errMembersOnDestination(g.group))
+		case groups.listed.hasMembers(g.group) && len(g.wanted) > 0:
+			members = append(members, errMembersOnSource(g.group))
+		case errors.Is(g.err, kerr.UnstableOffsetCommit):
+			offsets = append(offsets, differencef("group %q has offsets in an open transaction on the source", g.group))
+		case g.err != nil:
+			offsets = append(offsets, g.err)
+		case len(g.changed()) > 0 || len(g.deleted()) > 0:
+			offsets = append(offsets, differencef("the offsets of group %q are not copied yet", g.group))
+		}
+	}
+	return append(members, p.findNewConsumers(ctx, uncommitted, ends)), offsets
+}
+
+// findNewConsumers looks for members that read the partitions, in groups without offsets in them.
+func (p *promoter) findNewConsumers(ctx context.Context, groups groupList, partitions positions) error {
+	var active []adminclient.ListedGroup
+	for _, name := range slices.Sorted(maps.Keys(groups)) {
+		if groups.hasMembers(name) && groups[name].Type != shareGroupType {
+			active = append(active, groups[name])
+		}
+	}
+	described := p.source.GroupMembers(ctx, adminclient.ByCoordinator(active))
+
+	for _, g := range active {
+		if err := ignore(described[g.Group].Err, adminclient.ErrNoGroup); err != nil {
+			return p.source.failed(fmt.Sprintf("describe group %q on", g.Group), err)
+		}
+
+		reads := false
+		for _, m := range described[g.Group].Value.Members {
+			m.Assigned.Each(func(topic string, index int32) {
+				reads = reads || partitions.Known(topicPartition{Topic: topic, Partition: index}) != nil
+			})
+		}
+		if reads {
+			return errMembersOnSource(g.Group)
+		}
+	}
+	return nil
+}
+
+func errMembersOnSource(group string) error {
+	return differencef("group %q has members on the source", group)
+}

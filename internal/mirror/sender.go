@@ -1,0 +1,247 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/mirror/copyrules"
+)
+
+const (
+	// backlogBytesMax is the memory of a sender's batches at which their streams are no longer fetched.
+	backlogBytesMax = 64 << 20
+	// A request has at least one batch, and otherwise keeps within these limits.
+	produceBytesMax   = 2 << 20
+	produceBatchesMax = 4096
+	producesInFlight  = 5
+)
+
+// sender stores the batches of the streams whose mirror one node leads.
+type sender struct {
+	flow    *flow
+	node    int32
+	wake    signal // the queue has grown
+	queue   []parcel
+	backlog int // the charges of the parcels that are queued or in flight
+}
+
+// parcel is a batch on its way to a mirror.
+type parcel struct {
+	copyrules.Copy
+	stream *stream
+	charge int // the bytes that are freed with it
+}
+
+// senderTo returns the sender for a node, and starts it if necessary. The caller holds f.mu.
+func (f *flow) senderTo(ctx context.Context, node int32) *sender {
+	s := f.senders[node]
+	if s == nil {
+		s = &sender{flow: f, node: node, wake: newSignal()}
+		f.senders[node] = s
+		f.workers.Go(func() { s.run(ctx) })
+	}
+	return s
+}
+
+// full, enqueue and charge need the flow's mutex.
+func (s *sender) full() bool { return s.backlog >= backlogBytesMax }
+
+func (s *sender) enqueue(from *stream, copies []copyrules.Copy) {
+	for _, c := range copies {
+		s.queue = append(s.queue, parcel{Copy: c, stream: from, charge: c.Size + rowBytes})
+		s.backlog += c.Size + rowBytes
+	}
+	from.unsettled += len(copies)
+	s.wake.send()
+}
+
+// charge accounts for memory that stays in use until the queued batches are settled.
+func (s *sender) charge(bytes int) {
+	s.queue[len(s.queue)-1].charge += bytes
+	s.backlog += bytes
+}
+
+// run sends requests without waiting for the responses to earlier ones, and settles them in order.
+func (s *sender) run(ctx context.Context) {
+	slots := make(chan struct{}, producesInFlight)
+	previous := make(chan struct{})
+	close(previous)
+
+	for {
+		slots <- struct{}{}
+		parcels := s.take(ctx)
+		if parcels == nil {
+			return
+		}
+
+		before, settled, encoded := previous, make(chan struct{}), make(chan struct{})
+		s.flow.workers.Go(func() {
+			errs := s.produce(ctx, parcels, sync.OnceFunc(func() { close(encoded) }))
+			<-before
+			if ctx.Err() == nil {
+				s.settle(parcels, errs)
+			}
+			close(settled)
+			<-slots
+		})
+		previous = settled
+		<-encoded
+	}
+}
+
+// take waits for the batches of the next request. It returns nil once ctx has ended.
+func (s *sender) take(ctx context.Context) []parcel {
+	for ctx.Err() == nil {
+		if parcels := s.dequeue(); len(parcels) > 0 {
+			return parcels
+		}
+		select {
+		case <-s.wake:
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
+func (s *sender) dequeue() (parcels []parcel) {
+	s.flow.mu.Lock()
+	defer s.flow.mu.Unlock()
+
+	for size := 0; len(s.queue) > 0 && len(parcels) < produceBatchesMax; {
+		next := s.queue[0]
+		if next.stream.rejected {
+			s.release(next)
+		} else if len(parcels) == 0 || size+next.Size <= produceBytesMax {
+			parcels = append(parcels, next)
+			size += next.Size
+		} else {
+			break
+		}
+
+		s.queue[0] = parcel{}
+		s.queue = s.queue[1:]
+	}
+	return parcels
+}
+
+// orderedProduce calls encoded once the client has given the request its place on the connection.
+type orderedProduce struct {
+	*kmsg.ProduceRequest
+	encoded func()
+}
+
+func (r orderedProduce) AppendTo(dst []byte) []byte {
+	r.encoded()
+	return r.ProduceRequest.AppendTo(dst)
+}
+
+// produce returns the outcome for each parcel. It calls encoded when the next request may follow.
+func (s *sender) produce(ctx context.Context, parcels []parcel, encoded func()) []error {
+	defer encoded()
+	c := s.flow.clusters.destination
+	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
+	defer cancel()
+
+	req := kmsg.NewPtrProduceRequest()
+	req.Acks = -1
+	req.TimeoutMillis = c.brokerTimeoutMillis()
+	for i, p := range parcels {
+		if i == 0 || p.stream.mirrorID != parcels[i-1].stream.mirrorID {
+			req.Topics = append(req.Topics, kmsg.ProduceRequestTopic{TopicID: p.stream.mirrorID})
+		}
+		topic := &req.Topics[len(req.Topics)-1]
+		topic.Partitions = append(topic.Partitions, kmsg.ProduceRequestTopicPartition{Partition: p.stream.at.Partition, Records: p.Bytes})
+	}
+
+	resp, err := c.Kafka.Broker(int(s.node)).Request(ctx, orderedProduce{ProduceRequest: req, encoded: encoded})
+	var rows []kmsg.ProduceResponseTopicPartition
+	if err == nil {
+		for _, t := range resp.(*kmsg.ProduceResponse).Topics {
+			rows = append(rows, t.Partitions...)
+		}
+	}
+	if err == nil && len(rows) != len(parcels) {
+		err = adminclient.ErrMissingResult
+	}
+	if err != nil {
+		return slices.Repeat([]error{c.failed("produce to", err)}, len(parcels))
+	}
+
+	errs := make([]error, len(parcels))
+	for i, row := range rows {
+		errs[i] = c.produceError(parcels[i].Copy, row)
+	}
+	return errs
+}
+
+func (c *cluster) produceError(sent copyrules.Copy, row kmsg.ProduceResponseTopicPartition) error {
+	err := kerr.ErrorForCode(row.ErrorCode)
+	switch err {
+	case nil:
+		return nil
+	case kerr.OffsetOutOfRange:
+		return errOvertaken
+	case kerr.CorruptMessage, kerr.InvalidRecord, kerr.MessageTooLarge, kerr.RecordListTooLarge, kerr.InvalidTimestamp, kerr.UnsupportedCompressionType:
+		return copyrules.BadBatchError{Offset: sent.BaseOffset, Reason: "the destination rejects it: " + withMessage(err, row.ErrorMessage).Error()}
+	}
+	return c.failed("produce to", withMessage(err, row.ErrorMessage))
+}
+
+func (s *sender) settle(parcels []parcel, errs []error) {
+	f := s.flow
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	for i, p := range parcels {
+		from := p.stream
+		switch err := errs[i]; {
+		case err == nil:
+			f.bytes += int64(p.Size)
+			f.records += p.Records()
+			s.stored(p)
+		case !from.rejected:
+			from.rejected = true
+			if !from.ended() || !errors.Is(err, errOvertaken) {
+				f.fail(from.partition, err)
+			}
+		}
+		s.release(p)
+	}
+}
+
+func (s *sender) stored(p parcel) {
+	from := p.stream
+	if from.rejected {
+		if from.seam == 0 {
+			from.seam = p.BaseOffset
+		}
+		return
+	}
+
+	from.end = p.NextOffset()
+	if !from.ended() {
+		s.flow.recovered(from.partition)
+	}
+}
+
+// release ends a parcel's way. The caller holds the flow's mutex.
+func (s *sender) release(p parcel) {
+	p.stream.unsettled--
+	if p.stream.unsettled == 0 && p.stream.ended() {
+		s.flow.wake.send()
+	}
+
+	wasFull := s.full()
+	s.backlog -= p.charge
+	if wasFull && !s.full() {
+		for _, r := range s.flow.fetchers {
+			r.wake.send()
+		}
+	}
+}
