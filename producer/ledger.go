@@ -26,6 +26,9 @@ var batchErrors = []*kerr.Error{
 	kerr.PolicyViolation, kerr.RecordListTooLarge, kerr.UnsupportedCompressionType, kerr.UnsupportedForMessageFormat,
 }
 
+// vagueErrors are the batchErrors that have many causes, so that only the broker's reason helps.
+var vagueErrors = []*kerr.Error{kerr.InvalidRecord, kerr.PolicyViolation}
+
 // rejections are the errors that prove that an attempt stored nothing. Any other may follow the
 // append: Kafka returns even NOT_LEADER_OR_FOLLOWER for a batch that the next leader has.
 var rejections = slices.Concat(batchErrors, []*kerr.Error{
@@ -94,7 +97,7 @@ type attempts struct {
 	forgotten uint64            // the highest writtenBatch.doubtful that sweep has removed
 	stored    uint64            // lastSent when a batch was last stored
 	problem   error             // the last failure since then
-	invalid   error             // the last INVALID_RECORD, which the responses for later batches do not replace
+	vague     error             // the last of vagueErrors, which the responses for later batches do not replace
 	conflict  *rejectedConflict // until its record has failed
 }
 
@@ -369,8 +372,8 @@ func (l *ledger) noteResponse(partition partitionID, b *requestBatch, err *kerr.
 	}
 	problem := withReason(err, reason)
 	a.problem, l.problem = problem, problem
-	if err == kerr.InvalidRecord {
-		a.invalid = problem
+	if slices.Contains(vagueErrors, err) {
+		a.vague = problem
 	}
 }
 
@@ -427,15 +430,15 @@ func (l *ledger) partitionProblem(partition partitionName) error {
 	return nil
 }
 
-// invalidRecord returns the last INVALID_RECORD of a partition, with the broker's reason.
-func (l *ledger) invalidRecord(partition partitionName) error {
+// withLastReason returns err, which is one of vagueErrors, with the broker's last reason for it.
+func (l *ledger) withLastReason(partition partitionName, err error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	// A topic that was created again has a later entry.
 	for _, a := range slices.Backward(l.candidates(partition)) {
-		if a.invalid != nil {
-			return a.invalid
+		if code, ok := errors.AsType[*kerr.Error](a.vague); ok && errors.Is(err, code) {
+			return a.vague
 		}
 	}
-	return kerr.InvalidRecord
+	return err
 }

@@ -137,8 +137,8 @@ func (p *Producer) explain(s *send, err error) error {
 	switch {
 	case s.noPartition:
 		return fmt.Errorf("the topic has no partition %d: %w", s.partition, kerr.UnknownTopicOrPartition)
-	case errors.Is(err, kerr.InvalidRecord): // the code has many causes
-		return s.client.ledger.invalidRecord(s.partitionName())
+	case isOneOf(err, vagueErrors):
+		return s.client.ledger.withLastReason(s.partitionName(), err)
 	case isOneOf(err, batchErrors):
 		return err
 	case closed && s.client.closed == ErrClosed:
