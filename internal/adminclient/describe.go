@@ -30,8 +30,10 @@ type Topic struct {
 	Configs map[string]string `json:"configs"`
 	// KeyScope is where an idempotency key holds: "partition" or "topic". It is absent if the topic
 	// has no dedup.by, or its settings are unavailable.
-	KeyScope   string      `json:"dedup_scope,omitempty"`
-	Partitions []Partition `json:"partitions"`
+	KeyScope string `json:"dedup_scope,omitempty"`
+	// Mirror is present if the topic is a mirror, which is read-only until it is promoted.
+	Mirror     *MirrorStatus `json:"mirror,omitempty"`
+	Partitions []Partition   `json:"partitions"`
 }
 
 // SetConfigs sets Configs and KeyScope.
@@ -114,12 +116,22 @@ func (l *Leaders) Describe(ctx context.Context, moves Moves, selected []TopicPar
 	wg.Go(func() { configs = l.c.NonDefaultConfigs(ctx, ByTopic(selected).Topics()) })
 	var corrupt Results[string, map[int32][]int32]
 	wg.Go(func() { corrupt = l.c.corruptReplicas(ctx, ByTopic(selected).Topics()) })
+	var mirrors map[string]*MirrorStatus
+	var mirrorsErr error
+	// Without any leader there is probably no majority, and the request would only time out.
+	if slices.ContainsFunc(selected, func(at TopicPartition) bool { return l.Of(at) >= 0 }) {
+		wg.Go(func() { mirrors, mirrorsErr = l.c.MirrorStatuses(ctx, ByTopic(selected).Topics()...) })
+	}
 	partitions, warnings := l.DescribePartitions(ctx, selected, missing)
 	wg.Wait()
+	if mirrorsErr != nil {
+		warnings = append(warnings, "cannot "+mirrorsErr.Error())
+	}
 	for i, at := range selected {
 		if i == 0 || selected[i-1].Topic != at.Topic {
 			list = append(list, NewTopic(l.Topics[at.Topic], moves))
 			list[len(list)-1].SetConfigs(configs[at.Topic].Value)
+			list[len(list)-1].Mirror = mirrors[at.Topic]
 		}
 		t := &list[len(list)-1]
 		partitions[i].Corrupt = corrupt[at.Topic].Value[at.Partition]

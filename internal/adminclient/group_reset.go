@@ -188,6 +188,9 @@ func (c *Client) Commit(ctx context.Context, group string, list []ResetPartition
 		if errors.Is(r.Err, kerr.UnknownMemberID) {
 			r.Err = ErrMemberJoined
 		}
+		if errors.Is(r.Err, kerr.PolicyViolation) {
+			r.Err = ErrCommitToMirror
+		}
 		results[at] = r
 	}
 	return results

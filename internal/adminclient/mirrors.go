@@ -7,10 +7,14 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
+
+// ErrCommitToMirror explains kerr.PolicyViolation for OffsetCommit, whose response has no message.
+var ErrCommitToMirror error = codedError{"the topic is a mirror, and accepts no offsets until `oncemq mirror promote`", kerr.PolicyViolation}
 
 // Mirror is a mirror with its checkpoints.
 type Mirror struct {
@@ -37,18 +41,22 @@ func (c *Client) Mirrors(ctx context.Context, topic string) ([]Mirror, error) {
 		return nil, err
 	}
 
-	committed := c.CommittedOffsets(ctx, GroupSet{AnyCoordinator: {adminapi.CheckpointGroup}})[adminapi.CheckpointGroup]
+	committed, offsetsErr := Retry(ctx, c.Timeouts.Request, func(ctx context.Context) (kadm.OffsetResponses, error) {
+		r := c.CommittedOffsets(ctx, GroupSet{AnyCoordinator: {adminapi.CheckpointGroup}})[adminapi.CheckpointGroup]
+		return r.Value, r.Err
+	})
+
 	mirrors := make([]Mirror, len(described))
 	for i, m := range described {
 		mirrors[i].Mirror = m
-		if committed.Err != nil {
-			mirrors[i].CheckpointErr = fmt.Errorf("read the offsets of group %s: %w", adminapi.CheckpointGroup, Simplify(committed.Err))
+		if offsetsErr != nil {
+			mirrors[i].CheckpointErr = fmt.Errorf("read the offsets of group %s: %w", adminapi.CheckpointGroup, Simplify(offsetsErr))
 			continue
 		}
 
 		for partition := range m.Partitions {
 			checkpoint := Checkpoint{Offset: -1}
-			if o, ok := committed.Value.Lookup(m.Topic, partition); ok && o.At >= 0 {
+			if o, ok := committed.Lookup(m.Topic, partition); ok && o.At >= 0 {
 				checkpoint.Offset = o.At
 				if checkpoint.Checkpoint, err = adminapi.ParseCheckpoint(o.Metadata); err != nil {
 					checkpoint.Checkpoint = adminapi.Checkpoint{Fault: err.Error()}
@@ -69,7 +77,7 @@ func (c *Client) describeMirrors(ctx context.Context, topic string) ([]adminapi.
 	case errors.Is(err, ErrNotOnceMQ), errors.Is(err, ErrOldRelease), rejected.code == kerr.UnsupportedVersion.Code:
 		return nil, nil
 	}
-	return nil, fmt.Errorf("list mirrors: %w", Simplify(err))
+	return nil, fmt.Errorf("find out which topics are mirrors: %w", Simplify(err))
 }
 
 // MirrorStatus describes a topic that is a mirror.
@@ -87,6 +95,25 @@ type MirrorStatus struct {
 	Fault string `json:"fault,omitempty"`
 	// Warning says what the mirror may lack although it is being copied.
 	Warning string `json:"warning,omitempty"`
+}
+
+// MirrorStatuses returns the status of at least those topics that are mirrors, by name. It waits at
+// most Timeouts.Leader, because a topic's description can do without it.
+func (c *Client) MirrorStatuses(ctx context.Context, topics ...string) (map[string]*MirrorStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Leader)
+	defer cancel()
+
+	var only string
+	if len(topics) == 1 {
+		only = topics[0]
+	}
+	mirrors, err := c.Mirrors(ctx, only)
+
+	statuses := make(map[string]*MirrorStatus, len(mirrors))
+	for _, m := range mirrors {
+		statuses[m.Topic] = new(m.Status())
+	}
+	return statuses, err
 }
 
 // Status summarizes the partitions. It has the first of their faults and of their warnings.

@@ -51,6 +51,7 @@ func TestConsole(t *testing.T) {
 		{"reset offsets", c.checkResetOffsets},
 		{"missed offsets", c.checkMissedOffsets},
 		{"transactions", c.checkTransactions},
+		{"mirror", c.checkMirror},
 		{"reassignment", c.checkReassignment},
 		{"paging", func() { c.checkPaging(120) }},
 		{"delete topic", c.checkDeleteTopic},

@@ -6,6 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
 // ClientHelp ends the help text of every client command.
@@ -39,6 +41,26 @@ func ParseFlag[From, To any](flag string, text From, parse func(From) (To, error
 		err = fmt.Errorf("%s: %w", flag, err)
 	}
 	return v, err
+}
+
+// ParseTopicConfigs parses NAME=VALUE assignments and rejects duplicates. Durations and sizes with
+// units become plain numbers. It validates neither the names nor the values.
+func ParseTopicConfigs(assignments []string) (map[string]string, error) {
+	configs := make(map[string]string, len(assignments))
+	for _, a := range assignments {
+		name, value, err := settings.Cut(a)
+		if err != nil {
+			return nil, err
+		}
+		if _, duplicate := configs[name]; duplicate {
+			return nil, fmt.Errorf("%s is set more than once", name)
+		}
+		if configs[name], err = settings.Normalize(name, value); err != nil {
+			// The exit code is that of a value which the broker rejects.
+			return nil, Failed(fmt.Errorf("invalid value %q for %s: %w", value, name, err))
+		}
+	}
+	return configs, nil
 }
 
 // OptionalInt returns value, which must be at least lowest, if the flag was given, and none

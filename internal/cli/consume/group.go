@@ -146,6 +146,9 @@ func (c *consumer) commit(ctx context.Context) (err error) {
 				}
 			}
 		})
+	if errors.Is(err, kerr.PolicyViolation) {
+		return adminclient.ErrCommitToMirror
+	}
 	return err
 }
 

@@ -93,7 +93,7 @@ func alterCommand() *cobra.Command {
 		if o.partitions, err = cmdutil.OptionalInt(cmd, "partitions", partitions, 1, brokerDefault); err != nil {
 			return err
 		}
-		if o.set, err = cmdutil.ParseFlag("--config", configs, parseConfigs); err != nil {
+		if o.set, err = cmdutil.ParseFlag("--config", configs, cmdutil.ParseTopicConfigs); err != nil {
 			return err
 		}
 		if o.replication, err = replicationFlag(cmd, replication); err != nil {

@@ -100,7 +100,7 @@ func createCommand() *cobra.Command {
 		if o.replication, err = replicationFlag(cmd, replication); err != nil {
 			return err
 		}
-		if o.configs, err = cmdutil.ParseFlag("--config", configs, parseConfigs); err != nil {
+		if o.configs, err = cmdutil.ParseFlag("--config", configs, cmdutil.ParseTopicConfigs); err != nil {
 			return err
 		}
 		if o.keys {

@@ -46,7 +46,7 @@ func describeCommand() *cobra.Command {
   SIZE       Size of the leader's log on disk, including its idempotency keys.
 
 If a partition has an open transaction, a line gives its last stable offset, at which read_committed
-consumers wait.
+consumers wait. For a mirror, a line gives its source and its last checkpoint; see "oncemq mirror".
 
 For a topic with dedup.by, a line says where its keys hold (dedup.scope). With topic scope, another
 line appears while the leaders are on several nodes. A warning names a header that a leader has
@@ -186,6 +186,7 @@ func printDescribedTopics(w io.Writer, list []adminclient.Topic, asJSON bool) er
 			_ = out.WriteByte('\n')
 		}
 		_ = escape.Linef(out, "%s: %s, replication factor %d", escape.Name(t.Topic), cmdutil.FormatPartitions(t.PartitionCount), t.ReplicationFactor)
+		printMirror(out, t.Mirror)
 		for _, name := range slices.Sorted(maps.Keys(t.Configs)) {
 			_ = escape.Linef(out, "%s=%s", name, escape.Name(t.Configs[name]))
 		}
@@ -210,6 +211,28 @@ func printDescribedTopics(w io.Writer, list []adminclient.Topic, asJSON bool) er
 		}
 	}
 	return out.Flush()
+}
+
+// printMirror prints the source and the last checkpoint of a topic that is a mirror.
+func printMirror(out *bufio.Writer, m *adminclient.MirrorStatus) {
+	if m == nil {
+		return
+	}
+	checkpoint := "none yet"
+	switch {
+	case m.Checkpoint != nil:
+		checkpoint = m.Checkpoint.Format(time.RFC3339)
+	case m.CheckpointError != "":
+		checkpoint = "? (" + m.CheckpointError + ")"
+	}
+	_ = escape.Linef(out, "read-only mirror of cluster %s, %s; last checkpoint: %s", escape.Name(m.SourceClusterID), m.State, checkpoint)
+
+	if m.Fault != "" {
+		_ = escape.Linef(out, "mirror fault: %s", escape.Name(m.Fault))
+	}
+	if m.Warning != "" {
+		_ = escape.Linef(out, "mirror warning: %s", escape.Name(m.Warning))
+	}
 }
 
 // printCorruptReplicas prints a line for each corrupt replica of a partition.

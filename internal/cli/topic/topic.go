@@ -16,7 +16,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
@@ -49,26 +48,6 @@ func replicationFlag(cmd *cobra.Command, value int32) (int16, error) {
 		return 0, fmt.Errorf("--replication-factor: invalid value %d: must be at most %d", n, math.MaxInt16)
 	}
 	return int16(n), err
-}
-
-// parseConfigs parses NAME=VALUE assignments and rejects duplicates. Durations and sizes with units
-// become plain numbers. The broker validates the names and values.
-func parseConfigs(assignments []string) (map[string]string, error) {
-	configs := make(map[string]string, len(assignments))
-	for _, a := range assignments {
-		name, value, err := settings.Cut(a)
-		if err != nil {
-			return nil, err
-		}
-		if _, duplicate := configs[name]; duplicate {
-			return nil, fmt.Errorf("%s is set more than once", name)
-		}
-		if configs[name], err = settings.Normalize(name, value); err != nil {
-			// The exit code is that of a value which the broker rejects.
-			return nil, cmdutil.Failed(fmt.Errorf("invalid value %q for %s: %w", value, name, err))
-		}
-	}
-	return configs, nil
 }
 
 // changeTimeout limits the wait for a request that trims or deletes many partitions.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"sync"
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -116,6 +117,7 @@ func (o trimOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connec
 	partitions := adminclient.PartitionsOf(o.topic, chosen)
 	begins := adminclient.AskLeaders(ctx, c.Leaders(env.Now, detail), trimPages, partitions, o.deleteRecords)
 	list := make([]trimmedPartition, len(partitions))
+	forbidden := sync.OnceValue(func() error { return o.explainPolicy(ctx, c) })
 	var failed adminclient.Failures
 	for i, p := range partitions {
 		list[i] = trimmedPartition{Topic: o.topic, Partition: p.Partition, Begin: begins.Known(p)}
@@ -124,7 +126,7 @@ func (o trimOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connec
 			err = fmt.Errorf("offset %d is past the log end", o.before)
 		}
 		if errors.Is(err, kerr.PolicyViolation) {
-			err = errors.New("the topic is only compacted: send tombstones, or add delete to its cleanup.policy")
+			err = forbidden()
 		}
 		if err != nil {
 			list[i].Error = err.Error()
@@ -132,6 +134,17 @@ func (o trimOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connec
 		}
 	}
 	return errors.Join(printTrimmed(env, list, o.json), failed.Err())
+}
+
+// explainPolicy returns the reason for POLICY_VIOLATION, which the response does not have.
+func (o trimOptions) explainPolicy(ctx context.Context, c *cmdutil.Connection) error {
+	switch mirrors, err := c.MirrorStatuses(ctx, o.topic); {
+	case err != nil:
+		return errors.New("the topic is only compacted, or is a mirror")
+	case mirrors[o.topic] != nil:
+		return errors.New("the topic is a mirror: trim its source")
+	}
+	return errors.New("the topic is only compacted: send tombstones, or add delete to its cleanup.policy")
 }
 
 // deleteRecords is the LeaderRequest that trims partitions and returns their log start offsets.

@@ -1249,9 +1249,22 @@ components:
         replication_factor: {type: integer, format: int32}
         configs: {type: object, nullable: true, additionalProperties: {type: string}, description: The settings that are not defaults.}
         dedup_scope: {type: string, enum: [partition, topic], description: "Where an idempotency key holds. Absent without `dedup.by`, or if the settings are unavailable."}
+        mirror: {$ref: "#/components/schemas/Mirror"}
         partitions: {type: array, items: {$ref: "#/components/schemas/Partition"}}
         total: {$ref: "#/components/schemas/Total"}
         warnings: {$ref: "#/components/schemas/Warnings"}
+    Mirror:
+      type: object
+      description: Present if the topic is a mirror. Until it is promoted, records and offset commits get 400 with `POLICY_VIOLATION`.
+      required: [state, source_cluster_id, source_topic_id, checkpoint]
+      properties:
+        state: {type: string, enum: [copying, sealed], description: A mirror is sealed during a promotion.}
+        source_cluster_id: {type: string}
+        source_topic_id: {type: string}
+        checkpoint: {type: string, format: date-time, nullable: true, description: "The mirror has every record that the source had acknowledged by then. Null if a partition has no checkpoint, or with `checkpoint_error`."}
+        checkpoint_error: {type: string, description: Why the checkpoint is unknown. Reading it needs DESCRIBE on the group `oncemq-mirror`.}
+        fault: {type: string, description: Why the checkpoint does not advance.}
+        warning: {type: string, description: What the mirror may lack although it is being copied.}
     Partition:
       type: object
       required: [partition, leader, replicas, in_sync_replicas, begin_offset, end_offset, bytes, offline_replicas, corrupt_replicas]

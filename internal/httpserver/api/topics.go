@@ -57,6 +57,9 @@ func getTopic(c *call) (any, error) {
 	var wg panics.Group
 	wg.Go(func() { configs = c.optionalConfigs([]string{detail.Topic})[detail.Topic] })
 	wg.Go(func() { moves, movesErr = c.admin().MovesOf(c.ctx, detail) })
+	var mirrors map[string]*adminclient.MirrorStatus
+	var mirrorsErr error
+	wg.Go(func() { mirrors, mirrorsErr = c.admin().MirrorStatuses(c.ctx, detail.Topic) })
 	var missing adminclient.Failures
 	partitions, leaderless := c.admin().Leaders(c.api.cfg.Now, detail).DescribePartitions(c.ctx, paged(p, allPartitions(detail)), &missing)
 	wg.Wait()
@@ -66,6 +69,8 @@ func getTopic(c *call) (any, error) {
 		partitions[i].GrowsTo = moves[adminclient.TopicPartition{Topic: detail.Topic, Partition: p.Partition}].GrowsTo()
 	}
 	t := describedTopic{Topic: adminclient.NewTopic(detail, moves), Total: len(detail.Partitions)}
+	t.Mirror = mirrors[detail.Topic]
+	missing.AddError(mirrorsErr)
 	missing.Add(configs.Err, "read the settings")
 	if configs.Err == nil {
 		t.SetConfigs(nonDefault(configs.Value))

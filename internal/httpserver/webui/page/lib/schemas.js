@@ -113,8 +113,19 @@
  * @property {number} replication_factor
  * @property {Record<string, string> | null} configs
  * @property {Scope} [dedup_scope]
+ * @property {Mirror} [mirror]
  * @property {(Replicas & Log)[]} partitions
  * @property {number} total
+ */
+
+/**
+ * @typedef {object} Mirror
+ * @property {"copying" | "sealed"} state
+ * @property {string} source_cluster_id
+ * @property {string | null} checkpoint
+ * @property {string} [checkpoint_error]
+ * @property {string} [fault]
+ * @property {string} [warning]
  */
 
 /**

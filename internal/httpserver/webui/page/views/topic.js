@@ -10,7 +10,7 @@ import { openDeleteTopic } from "../dialogs/delete_topic.js";
 import { openProduce } from "../dialogs/produce.js";
 import { apiURL } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { bytes, count, sum, unknown } from "../lib/format.js";
+import { bytes, count, dateTime, sum, unknown } from "../lib/format.js";
 import { use } from "../lib/resources.js";
 import { link } from "../lib/router.js";
 import { deadLettersTab } from "./dead_letters.js";
@@ -23,6 +23,7 @@ import { searchTab } from "./search.js";
 import { settingsTab } from "./settings.js";
 
 /** @typedef {import("../lib/schemas.js").Topic} Topic */
+/** @typedef {import("../lib/schemas.js").Mirror} Mirror */
 /** @typedef {import("../lib/resources.js").Resource<Topic>} TopicResource */
 
 /** The tabs that are paged list partitions, from the same resource as the summary. */
@@ -60,7 +61,8 @@ export function topicView(name, tabID) {
     parent: { title: "Topics", href: link(["topics"]) },
     actions: data && [
       button("trash", "Delete", () => openDeleteTopic(data), { class: "risky" }),
-      button("send", "Produce record", () => openProduce(data), { class: "primary" }),
+      !data.mirror &&
+        button("send", "Produce record", () => openProduce(data), { class: "primary" }),
     ],
     body: [
       card(
@@ -81,10 +83,12 @@ export function topicView(name, tabID) {
 }
 
 /** @param {Topic} topic */
-function summary({ partition_count, replication_factor, partitions, configs, dedup_scope }) {
+function summary(topic) {
+  const { partition_count, replication_factor, partitions, configs, dedup_scope, mirror } = topic;
   const by = configs && (configs["dedup.by"] ?? "none");
   const leaderless = dedup_scope === "topic" && partitions.find((p) => p.leader === null);
   return [
+    mirror && mirrorNotice(mirror),
     leaderless &&
       notice(
         "warning",
@@ -100,6 +104,25 @@ function summary({ partition_count, replication_factor, partitions, configs, ded
         "Scope of keys",
         dedup_scope === "topic" ? "Whole topic" : "Partition",
       ],
+      mirror !== undefined && ["Last checkpoint", checkpointOf(mirror)],
     ]),
   ];
+}
+
+/** @param {Mirror} mirror */
+function mirrorNotice({ state, source_cluster_id, checkpoint_error, fault, warning }) {
+  return notice(
+    fault || warning ? "warning" : "info",
+    h("div", {}, `This topic is a read-only mirror of cluster ${source_cluster_id}.`),
+    state === "sealed" && h("div", {}, "It is sealed, because a promotion has begun."),
+    checkpoint_error !== undefined && h("div", {}, `Its checkpoint is unknown: ${checkpoint_error}`),
+    fault !== undefined && h("div", {}, `Fault: ${fault}`),
+    warning !== undefined && h("div", {}, `Warning: ${warning}`),
+  );
+}
+
+/** @param {Mirror} mirror */
+function checkpointOf({ checkpoint, checkpoint_error }) {
+  if (checkpoint) return dateTime(Date.parse(checkpoint)).slice(0, 19);
+  return checkpoint_error ? unknown : "None yet";
 }
