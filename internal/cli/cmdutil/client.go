@@ -134,7 +134,7 @@ func loadConnection(cmd *cobra.Command) (brokers Brokers, file clientconfig.File
 	if name != "" {
 		file, flags = file.Over(saved), append(flags, "--profile", name)
 	}
-	brokers = Brokers{Addresses: file.Brokers, Security: file.Security}
+	brokers = Brokers{Addresses: file.Brokers, Security: file.Security, profile: name}
 	if bootstrap := cmd.Flag("bootstrap"); bootstrap.Changed || file.Brokers == nil {
 		if brokers.Addresses, err = producerconfig.ParseBrokers(bootstrap.Value.String(), file.Security.Protocol()); err != nil {
 			return brokers, file, fmt.Errorf("--bootstrap: %w", err)

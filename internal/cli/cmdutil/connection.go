@@ -42,7 +42,29 @@ type Brokers struct {
 	// DialTimeout replaces clientsecurity.DialTimeout if it is not 0.
 	DialTimeout time.Duration
 
-	dial clientsecurity.DialFunc // Env.Dial
+	dial    clientsecurity.DialFunc // Env.Dial
+	profile string                  // the one that applies, if any
+}
+
+// Options returns the options with which a client reaches the brokers and logs in.
+func (b Brokers) Options() []kgo.Opt {
+	options := append(b.Security.Options(), kgo.SeedBrokers(b.Addresses...))
+	if b.dial != nil {
+		options = append(options, kgo.Dialer(b.dial))
+	} else if b.DialTimeout != 0 {
+		options = append(options, kgo.Dialer(b.Security.Dialer(b.DialTimeout)))
+	}
+	return options
+}
+
+// NewClient returns a client with adminclient.Options that has not connected yet. The caller closes
+// its Kafka.
+func (b Brokers) NewClient() (*adminclient.Client, error) {
+	client, err := kgo.NewClient(slices.Concat(b.Options(), adminclient.Options(), []kgo.Opt{kgo.MetadataMinAge(adminclient.RetryInterval)})...)
+	if err != nil {
+		return nil, fmt.Errorf("create client: %w", err)
+	}
+	return adminclient.New(client, timeouts), nil
 }
 
 // startingAt returns b with its addresses rotated, after node has responded at address i.
@@ -90,13 +112,8 @@ func Connect(ctx context.Context, brokers Brokers, n *Reporter, options ...kgo.O
 func newConnection(ctx context.Context, brokers Brokers, n *Reporter, options ...kgo.Opt) (*Connection, error) {
 	reach := &Reachability{reporter: n, security: brokers.Security, reachable: make(map[string]bool)}
 	// A retried metadata request must not be served from the client's cache.
-	options = append([]kgo.Opt{kgo.SeedBrokers(brokers.Addresses...), kgo.WithHooks(reach), kgo.MetadataMinAge(adminclient.RetryInterval)}, options...)
-	if brokers.dial != nil {
-		options = append(options, kgo.Dialer(brokers.dial))
-	} else if brokers.DialTimeout != 0 {
-		options = append(options, kgo.Dialer(brokers.Security.Dialer(brokers.DialTimeout)))
-	}
-	client, err := kgo.NewClient(append(brokers.Security.Options(), options...)...)
+	options = append([]kgo.Opt{kgo.WithHooks(reach), kgo.MetadataMinAge(adminclient.RetryInterval)}, options...)
+	client, err := kgo.NewClient(append(brokers.Options(), options...)...)
 	if err != nil {
 		return nil, fmt.Errorf("create client: %w", err)
 	}

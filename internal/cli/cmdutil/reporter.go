@@ -3,6 +3,8 @@ package cmdutil
 import (
 	"fmt"
 	"io"
+	"log/slog"
+	"strings"
 	"sync"
 	"time"
 
@@ -33,14 +35,29 @@ const (
 // Printf writes one escaped message line. Write errors are ignored, as there is nowhere to report
 // them.
 func (n *Reporter) Printf(format string, args ...any) {
+	n.printLine("oncemq: " + escape.Message(fmt.Sprintf(format, args...)))
+}
+
+func (n *Reporter) printLine(line string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	prefix := "oncemq: "
 	if n.shown {
-		prefix = eraseLine + prefix
+		line = eraseLine + line
 		n.shown = false
 	}
-	_, _ = io.WriteString(n.w, prefix+escape.Message(fmt.Sprintf(format, args...))+"\n")
+	_, _ = io.WriteString(n.w, line+"\n")
+}
+
+// Logger returns a logger whose lines appear above the status line.
+func (n *Reporter) Logger() *slog.Logger { return slog.New(slog.NewTextHandler(logWriter{n}, nil)) }
+
+// logWriter takes the output of package slog, which writes one whole line at a time.
+type logWriter struct{ reporter *Reporter }
+
+// Write implements io.Writer.
+func (w logWriter) Write(line []byte) (int, error) {
+	w.reporter.printLine(escape.Text(strings.TrimSuffix(string(line), "\n")))
+	return len(line), nil
 }
 
 // SetStatus replaces the status line. It does nothing unless the output is a terminal.

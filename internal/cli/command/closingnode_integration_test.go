@@ -14,6 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/testutil/brokershim"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -30,6 +31,10 @@ func runClientCommands(t *testing.T, bootstrapFor func(t testing.TB, broker stri
 	t.Setenv("XDG_CONFIG_HOME", dir)
 	testcert.WriteFile(dir, "password", []byte("correct horse"))
 
+	source := brokertest.Start(t, 1, smallInternalTopics).Addr(1)
+	mirrorTest{t}.want("topic create mirrored -b "+source, 0)
+	testcert.WriteFile(dir, "source", []byte("bootstrap.servers="+bootstrapFor(t, source)))
+
 	withBroker(t, filepath.Join(dir, "data"), func(_ *rawclient.Client, addr string) {
 		setup := transactionTest{t, addr}
 		setup.want("topic create t --partitions 1", 0, "created")
@@ -43,6 +48,11 @@ func runClientCommands(t *testing.T, bootstrapFor func(t testing.TB, broker stri
 
 		bootstrap := bootstrapFor(t, addr)
 		for _, line := range clientCommandLines {
+			if flags, isCopier := strings.CutPrefix(line, "mirror run "); isCopier {
+				defer mirrorTest{t}.startCopier(flags + " -b " + bootstrap).stop()
+				mirrorTest{t}.await("mirror status -b "+addr, 0)
+				continue
+			}
 			env := cmdutil.Env{In: strings.NewReader("a:1\n"), Out: io.Discard, Err: io.Discard, Now: time.Now, Random: rand.Float64}
 			if err := runIn(t.Context(), env, line, "-b", bootstrap); err != nil {
 				t.Errorf("%s: %v", line, err)

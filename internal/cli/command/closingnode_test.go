@@ -10,7 +10,8 @@ import (
 
 // clientCommandLines has a line for every command that connects to brokers. In this order, all
 // succeed on a single node with the topic t, an open transaction of the ID "open", and a dead letter of
-// the topic "conflicting". They run in a directory with the file "password".
+// the topic "conflicting". They run in a directory with the file "password", and with
+// the file "source" for a cluster that has the topic "mirrored".
 var clientCommandLines = []string{
 	"topic create keyed --partitions 1 --config dedup.by=key",
 	"topic list",
@@ -48,6 +49,10 @@ var clientCommandLines = []string{
 	"quota set --user app producer_byte_rate=1MiB",
 	"quota list",
 	"quota delete --user app",
+
+	"mirror run --from-config source",
+	"mirror status",
+	"mirror promote --from-config source",
 
 	"cluster status",
 	"cluster rebalance",

@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
@@ -49,6 +50,10 @@ func rightsOf(path string) rights {
 		return rights{cluster: "--operation alter_configs"}
 	case "transaction abort":
 		return rights{transactionalID: "--operation write"}
+	case "mirror run", "mirror promote": // on the destination
+		return rights{topic: "--operation all", group: "--operation read,delete", cluster: "--operation alter"}
+	case "mirror status":
+		return rights{topic: "--operation describe", group: "--operation describe"}
 	case "verify", "bench":
 		return rights{topic: "--operation all"}
 	case "node list", "cluster status", "user list", "acl list", "acl denials":
@@ -74,12 +79,17 @@ func withDenialAdvice(cmd *cobra.Command, err error) error {
 		return err
 	}
 	path := strings.TrimPrefix(cmd.CommandPath(), "oncemq ")
+	if strings.HasPrefix(path, "mirror ") && strings.Contains(err.Error(), "the source") { // which has another login
+		return fmt.Errorf("%w\n`oncemq mirror --help` lists the ACLs that are needed on the source", err)
+	}
 	needs, ofGroups := rightsOf(path), strings.HasPrefix(path, "group ")
 	var operations string
 	var resource []string
 	switch {
 	case ofTransaction:
 		operations, resource = needs.transactionalID, namedResources(cmd, "transactional-id", true)
+	case errors.Is(err, kerr.GroupAuthorizationFailed) && path == "mirror status":
+		operations, resource = needs.group, []string{"--group", adminapi.CheckpointGroup}
 	case errors.Is(err, kerr.GroupAuthorizationFailed):
 		operations, resource = needs.group, namedResources(cmd, "group", ofGroups)
 	case errors.Is(err, kerr.ClusterAuthorizationFailed) && needs.cluster != "":

@@ -20,6 +20,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/testutil/docgen"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
@@ -62,6 +63,8 @@ var batchCauses = map[string]string{
 	"transactional":           "Transactions are disabled, the transactional ID is denied, the producer is fenced, or the batch does not fit its transaction.",
 	"transaction_unconfirmed": "The transaction coordinator has not confirmed the batch's transaction.",
 	"invalid_request":         "The `acks` value, the Produce version or the topic is not allowed.",
+	"mirror":                  "The topic is a mirror and the client is not its copier, or the copier wrote to another topic.",
+	"mirror_offset":           "A copied batch does not begin at the mirror's end, as after a retry or with a second copier.",
 	"verify":                  "`oncemq verify --chaos` sent a sequence gap or a stale epoch to its own topic.",
 	"leadership_lost":         "The node lost its leadership before the batch was committed.",
 	"stopped":                 "The replica stopped before the batch was committed.",
@@ -91,19 +94,6 @@ func TestReferenceMetrics(t *testing.T) {
 	lines := func(pattern string) [][]string {
 		return regexp.MustCompile("(?m)^"+pattern).FindAllStringSubmatch(scrape, -1)
 	}
-	metrics := docgen.Header("Metric", "Type", "Labels", "Description")
-	for _, m := range lines(`# HELP (\w+) (.*)\n# TYPE \w+ (\w+)\n(.*)`) {
-		name, help, kind, series := m[1], m[2], m[3], m[4]
-		var labels []string
-		for _, label := range regexp.MustCompile(`[{,](\w+)="`).FindAllStringSubmatch(series, -1) {
-			if label[1] != "le" {
-				labels = append(labels, label[1])
-			}
-		}
-		if !strings.HasPrefix(name, "go_") && !strings.HasPrefix(name, "process_") {
-			metrics += docgen.Row(docgen.Code(name), kind, docgen.Code(labels...), help)
-		}
-	}
 	explain := func(meanings map[string]string, value string) string {
 		if meanings[value] == "" {
 			t.Errorf("label value %q has no explanation", value)
@@ -120,9 +110,35 @@ func TestReferenceMetrics(t *testing.T) {
 		size, _ := strconv.ParseFloat(m[2], 64)
 		budgets += docgen.Row(docgen.Code(m[1]), exactBytes(int64(size)), explain(memoryBudgets, m[1]))
 	}
-	docgen.Check(t, page, "metrics", metrics)
+	docgen.Check(t, page, "metrics", metricTable(scrape))
 	docgen.Check(t, page, "outcomes", docgen.Header("`verdict`", "`cause`", "Meaning")+strings.Join(outcomes, ""))
 	docgen.Check(t, page, "budgets", budgets)
+}
+
+func TestReferenceMetricsOfCopier(test *testing.T) {
+	t := mirrorTest{test}
+	source, destination := brokertest.Start(t, 1, smallInternalTopics).Addr(1), brokertest.Start(t, 1, smallInternalTopics).Addr(1)
+	t.want("topic create t -b "+source, 0)
+	scrape := t.startCopier("--from " + source + " -b " + destination).awaitMetrics(`topic="t"`)
+	docgen.Check(t, referenceDir+"metrics.md", "copier", metricTable(scrape))
+}
+
+// metricTable lists the metrics of a scrape, apart from those that every Go program has.
+func metricTable(scrape string) string {
+	table := docgen.Header("Metric", "Type", "Labels", "Description")
+	for _, m := range regexp.MustCompile(`(?m)^# HELP (\w+) (.*)\n# TYPE \w+ (\w+)\n(.*)`).FindAllStringSubmatch(scrape, -1) {
+		name, help, kind, series := m[1], m[2], m[3], m[4]
+		var labels []string
+		for _, label := range regexp.MustCompile(`[{,](\w+)="`).FindAllStringSubmatch(series, -1) {
+			if label[1] != "le" {
+				labels = append(labels, label[1])
+			}
+		}
+		if !strings.HasPrefix(name, "go_") && !strings.HasPrefix(name, "process_") {
+			table += docgen.Row(docgen.Code(name), kind, docgen.Code(labels...), help)
+		}
+	}
+	return table
 }
 
 // scrapeAllMetrics scrapes a broker that has used every feature with metrics of its own.

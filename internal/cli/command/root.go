@@ -27,6 +27,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/consume"
 	"github.com/oncemq/oncemq/internal/cli/group"
 	"github.com/oncemq/oncemq/internal/cli/key"
+	"github.com/oncemq/oncemq/internal/cli/mirrorcmd"
 	"github.com/oncemq/oncemq/internal/cli/offlinecmd"
 	"github.com/oncemq/oncemq/internal/cli/produce"
 	"github.com/oncemq/oncemq/internal/cli/serve"
@@ -89,7 +90,7 @@ fsyncs before it acknowledges, and replicates with Raft.
 	root.AddCommand(
 		serve.Command(process), serve.DevCommand(process.Version), serve.HealthCommand(),
 		topic.Command(), topic.ProducersCommand(), produce.Command(), consume.Command(), group.Command(), key.Command(),
-		transaction.Command(),
+		transaction.Command(), mirrorcmd.Command(),
 		clustercmd.NodeCommand(), clustercmd.Command(offlinecmd.RecoverCommand(), offlinecmd.ForkCommand()),
 		access.SecretCommand(), access.UserCommand(), access.ACLCommand(), access.QuotaCommand(),
 		backupcmd.Command(), backupcmd.RestoreCommand(), offlinecmd.CheckDataCommand(), offlinecmd.AcceptLossCommand(),

@@ -8,8 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 )
 
 func TestUserAndACLCommandsWorkWithApacheKafka(t *testing.T) {
@@ -21,6 +24,7 @@ func TestUserAndACLCommandsWorkWithApacheKafka(t *testing.T) {
 	}
 	kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: t.TempDir(), Nodes: 1, Brief: true, Set: []string{
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS",
+		"transaction.state.log.num.partitions=1", "transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1",
 	}})
 	if err != nil {
 		t.Fatal(err)
@@ -66,4 +70,32 @@ func TestUserAndACLCommandsWorkWithApacheKafka(t *testing.T) {
 	if text := out.String(); !strings.Contains(text, `"end_offset":0`) || strings.Contains(text, "dedup") {
 		t.Errorf("described topic = %q, %v; want its offsets and no idempotency keys", text, err)
 	}
+	checkMirrorCommandsWithKafka(mirrorTest{t}, kafka.Addr(0))
+}
+
+// checkMirrorCommandsWithKafka runs the commands that depend on how Kafka lists its settings, users,
+// transactional IDs, ACLs and quotas. Kafka has the topic t.
+func checkMirrorCommandsWithKafka(t mirrorTest, kafka string) {
+	at := " -b " + kafka
+	t.want("topic describe t"+at, 0, "!mirror")
+	t.want("mirror status"+at, exitFailure, "no selected topic is a mirror")
+	t.want("mirror check --from "+kafka, 0, "examined 1 topic", "no producer has used transactions")
+	t.want("topic describe __consumer_offsets __transaction_state"+at, exitFailure, "!PARTITION") // the check has created neither
+
+	t.want("produce t"+at+" < a", 0)
+	t.want("user create app"+at+" < p", 0)
+	t.want("acl allow app --produce --topic t"+at, 0)
+	t.want("quota set --user app producer_byte_rate=1000"+at, 0)
+	producer, _ := newClient(t.T, kgo.SeedBrokers(kafka), kgo.TransactionalID("payer"))
+	if _, _, err := producer.ProducerID(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	t.await("mirror check --from "+kafka, 0, "action +transactions: .*\n +payer\n", "action +users: .*\n +app\n", "batches read: 1")
+
+	to := " -b " + brokertest.Start(t, 1, smallInternalTopics).Addr(1)
+	t.want("acl mode audit"+to, 0)
+	t.startCopier("--acls --from " + kafka + to)
+	t.await("mirror status"+to, 0)
+	t.await("acl list"+to, 0, "User:app")
+	t.await("quota list"+to, 0, "1000")
 }

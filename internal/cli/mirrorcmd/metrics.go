@@ -1,0 +1,102 @@
+package mirrorcmd
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/oncemq/oncemq/internal/httpserver"
+)
+
+const (
+	// topicSeriesMax limits the topics that get their own series, in name order.
+	topicSeriesMax = 1000
+	// scrapesMax limits concurrent scrapes, each of which needs memory for every partition.
+	scrapesMax = 2
+)
+
+// totals are the metrics without labels. There is no oncemq_build_info, by which the alerts and the
+// dashboard recognize a broker.
+var totals = []struct {
+	name  string
+	kind  prometheus.ValueType
+	help  string
+	value func(summary) float64
+}{
+	{"oncemq_mirror_checkpoint_timestamp_seconds", prometheus.GaugeValue,
+		"Time of this copier's last complete checkpoint, or 0 before its first. The mirrors have every record that the source had acknowledged by then.",
+		func(s summary) float64 {
+			if s.Checkpoint == nil {
+				return 0
+			}
+			return float64(s.Checkpoint.UnixMilli()) / 1000
+		}},
+	{"oncemq_mirror_fault", prometheus.GaugeValue,
+		"1 while a fault holds back the checkpoint, else 0. The copier's log names it.",
+		func(s summary) float64 {
+			if s.Fault == "" {
+				return 0
+			}
+			return 1
+		}},
+	{"oncemq_mirror_lag_offsets", prometheus.GaugeValue,
+		"Offsets by which all mirrors are behind the source's high watermarks. It does not grow while the source is unreachable.",
+		func(s summary) float64 { return float64(s.Lag) }},
+	{"oncemq_mirror_partitions", prometheus.GaugeValue,
+		"Partitions of the copier's mirrors.",
+		func(s summary) float64 { return float64(s.Partitions) }},
+	{"oncemq_mirror_stopped_partitions", prometheus.GaugeValue,
+		"Partitions that need an operator, for example because the source has diverged or has a corrupt batch.",
+		func(s summary) float64 { return float64(s.Stopped) }},
+	{"oncemq_mirror_acl_differences", prometheus.GaugeValue,
+		"With --acls, the ACLs and quotas that only the destination has or that OnceMQ cannot take. The copier's log names them.",
+		func(s summary) float64 { return float64(s.Differences) }},
+	{"oncemq_mirror_copied_records_total", prometheus.CounterValue,
+		"Records that this copier has stored.",
+		func(s summary) float64 { return float64(s.Records) }},
+	{"oncemq_mirror_copied_bytes_total", prometheus.CounterValue,
+		"Bytes of the batches that this copier has stored.",
+		func(s summary) float64 { return float64(s.Bytes) }},
+}
+
+var topicLagMetric = prometheus.NewDesc("oncemq_mirror_topic_lag_offsets",
+	fmt.Sprintf("The part of oncemq_mirror_lag_offsets in one topic, for the first %d topics by name.", topicSeriesMax), []string{"topic"}, nil)
+
+// collector reads a copier's state at scrape time.
+func collector(summarize func() summary) prometheus.CollectorFunc {
+	return func(to chan<- prometheus.Metric) {
+		s := summarize()
+		for _, m := range totals {
+			to <- prometheus.MustNewConstMetric(prometheus.NewDesc(m.name, m.help, nil, nil), m.kind, m.value(s))
+		}
+		for _, t := range s.topicLags[:min(len(s.topicLags), topicSeriesMax)] {
+			// A name that is not UTF-8 can come only from a broken source, and has no mirror.
+			if metric, err := prometheus.NewConstMetric(topicLagMetric, prometheus.GaugeValue, float64(t.lag), t.topic); err == nil {
+				to <- metric
+			}
+		}
+	}
+}
+
+// serveMetrics serves GET /metrics in the background, until the returned server is closed.
+func serveMetrics(ctx context.Context, address string, summarize func() summary, log *slog.Logger, now func() time.Time) (*http.Server, error) {
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
+	if err != nil {
+		return nil, fmt.Errorf("--metrics-listen: %w", err)
+	}
+	log.Info("serving metrics", "url", "http://"+listener.Addr().String()+"/metrics")
+
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(collector(summarize), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+
+	routes := http.NewServeMux()
+	routes.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{MaxRequestsInFlight: scrapesMax}))
+	return httpserver.Serve(listener, routes, httpserver.Options{Log: log, Now: now}), nil
+}
