@@ -3,8 +3,6 @@ package mirror
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 	"sync"
 
@@ -13,8 +11,6 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/kafka/record"
-	"github.com/oncemq/oncemq/internal/mirror/copyrules"
 )
 
 // check is the divergence check of one partition.
@@ -23,6 +19,8 @@ type check struct {
 	mirror    *adminapi.Mirror
 	compacted bool
 	seam      batch.Offset // another offset at which to compare, or 0; see stream.rejected
+	// diverged is as in adminapi.Checkpoint. The check updates it.
+	diverged batch.Offset
 
 	// The results. Without an error, the source continues the mirror in the epoch of sourceLeader.
 	sourceLeader, mirrorLeader leader
@@ -119,16 +117,23 @@ func (r checker) run(ctx context.Context, checks []*check) {
 
 	// After a failover, Kafka's high watermark can step back. ListOffsets then fails until it has
 	// recovered (KIP-207), so one that is too low means lost records.
-	var withSeam []*check
 	for _, k := range checks {
+		if k.diverged > k.end { // the mirror has lost those records too
+			k.diverged = 0
+		}
 		if k.sourceEnd < k.end {
 			k.err = obstaclef("the source has lost records: it ends at offset %d, but the mirror at %d", k.sourceEnd, k.end)
-		} else if k.seam > 0 && k.seam < k.end {
-			withSeam = append(withSeam, k)
+			k.diverged = cmp.Or(k.diverged, k.end)
 		}
 	}
 
-	r.compare(ctx, withSeam, func(k *check) batch.Offset { return k.seam }, func(*check) {})
+	for _, below := range []func(*check) batch.Offset{
+		func(k *check) batch.Offset { return k.diverged },
+		func(k *check) batch.Offset { return min(k.seam, k.end) },
+	} {
+		checks = r.dropFailed(checks)
+		r.compare(ctx, slices.DeleteFunc(slices.Clone(checks), func(k *check) bool { return below(k) == 0 }), below, func(*check) {})
+	}
 	r.compare(ctx, r.dropFailed(checks), func(k *check) batch.Offset { return k.end }, r.done)
 }
 
@@ -154,100 +159,3 @@ func (r checker) dropFailed(checks []*check) (left []*check) {
 	}
 	return left
 }
-
-// compare compares the logs below an offset, and calls done for each check.
-func (r checker) compare(ctx context.Context, checks []*check, below func(*check) batch.Offset, done func(*check)) {
-	if len(checks) == 0 {
-		return
-	}
-	decompressor := record.NewDecompressor(record.WindowMax)
-
-	var onMirror, onSource []*scan
-	for _, k := range checks {
-		tail := copyrules.NewTail(k.start, below(k), decompressor)
-		onMirror = append(onMirror, &scan{
-			reader: tail,
-			read:   read{at: k.at, id: k.mirror.ID, epoch: k.mirrorLeader.epoch, bytesMax: scanBytes},
-			done: func(err error) {
-				if err != nil {
-					k.err = fmt.Errorf("read the mirror's last record: %w", err)
-					done(k)
-					return
-				}
-
-				// The source may be far ahead, and usually only the one batch is needed.
-				onSource = append(onSource, &scan{
-					reader: tail.Compare(k.sourceStart, k.compacted),
-					read:   read{at: k.at, id: k.mirror.Source.Topic, epoch: k.sourceLeader.epoch, bytesMax: tail.BatchSize() + 1<<10},
-					done: func(err error) {
-						k.err = err
-						done(k)
-					},
-				})
-			},
-		})
-	}
-
-	mirrorNode, sourceNode := checks[0].mirrorLeader.node, checks[0].sourceLeader.node
-	r.destination.scan(ctx, mirrorNode, onMirror)
-	r.source.scan(ctx, sourceNode, onSource)
-}
-
-// scanBytes is the usual limit for one partition in a fetch of a check.
-const scanBytes = 1 << 20
-
-// scan reads a partition until its reader is done.
-type scan struct {
-	reader interface {
-		Next() batch.Offset
-		Done() bool
-		Add(copyrules.Response) error
-	}
-	read read
-	done func(error)
-}
-
-// scan completes scans of partitions that one node leads.
-func (c *cluster) scan(ctx context.Context, node int32, scans []*scan) {
-	for {
-		scans = slices.DeleteFunc(scans, func(s *scan) bool {
-			finished := s.read.err != nil || s.reader.Done()
-			if finished {
-				s.done(s.read.err)
-			}
-			return finished
-		})
-		if len(scans) == 0 {
-			return
-		}
-
-		reads := make([]read, len(scans))
-		for i, s := range scans {
-			reads[i] = s.read
-			reads[i].offset = s.reader.Next()
-		}
-		c.fetch(ctx, c.Kafka.Broker(int(node)), reads, 0)
-
-		progressed := false
-		for i, s := range scans {
-			s.read.err = reads[i].err
-			if s.read.err == nil {
-				s.read.err = s.reader.Add(reads[i].response)
-			}
-			if s.reader.Next() != reads[i].offset {
-				s.read.bytesMax = max(s.read.bytesMax, scanBytes)
-				progressed = true
-			}
-		}
-
-		// The broker owes the first partition a batch. The others may just have had no room.
-		if first := scans[0]; !progressed && !first.reader.Done() {
-			first.read.err = cmp.Or(first.read.err, c.failed("fetch from", errNoBatch))
-		}
-
-		// A long scan must not take every response.
-		scans = append(scans[1:], scans[0])
-	}
-}
-
-var errNoBatch = errors.New("the response has no batch, although the log continues")

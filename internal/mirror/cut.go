@@ -147,8 +147,14 @@ func (c *checkpointer) copyTopics(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
+		// Records are copied even if the checkpoints' coordinator is down.
+		var stored map[topicPartition]storedCheckpoint
+		if slices.ContainsFunc(s.topics, c.isNew) {
+			stored, _ = c.destination.checkpoints(ctx)
+		}
 		c.survey = s
-		c.flow.track(s.topics)
+		c.flow.track(s.topics, stored)
 		c.logTopicErrors(s)
 
 		// A topic can also be outdated because the source has changed since the last survey.
@@ -169,6 +175,12 @@ func (c *checkpointer) copyTopics(ctx context.Context) error {
 		}
 		maps.Copy(failures, c.updateTopics(ctx, outdated))
 	}
+}
+
+// isNew reports whether the flow does not track a mirror yet.
+func (c *checkpointer) isNew(t *topic) bool {
+	before := c.survey.mirrorOf(t.name)
+	return t.mirror != nil && (before == nil || before.State != t.mirror.State)
 }
 
 // updatesMax limits how often one checkpoint updates the topics.

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/mirror/copyrules"
@@ -53,7 +55,8 @@ type partition struct {
 	unsettled int
 	due       time.Time
 	failures  int // since the last progress
-	seam      batch.Offset
+	// These are for the next check.
+	seam, diverged batch.Offset
 
 	// verified means that the mirror up to end is a copy of the source's log in the given epoch, as
 	// found by the check with the given serial number.
@@ -62,11 +65,8 @@ type partition struct {
 	serial   uint64
 
 	end, sourceEnd, lastStable batch.Offset // -1 if unknown
+	skipped                    batch.Offset // the end of the deleted records that were logged
 	fault                      error
-
-	// diverged stays while the mirror ends at divergedEnd, even if the source removes the evidence.
-	diverged    error
-	divergedEnd batch.Offset
 }
 
 // stream is the copying of a partition from a successful check until the next error.
@@ -154,7 +154,7 @@ func (f *flow) startChecks(ctx context.Context) (idle time.Duration) {
 			continue
 		}
 
-		k := &check{at: p.at, mirror: p.mirror, compacted: p.compacted, seam: p.seam}
+		k := &check{at: p.at, mirror: p.mirror, compacted: p.compacted, seam: p.seam, diverged: p.diverged}
 		checks = append(checks, k)
 		owners[k] = p
 		p.checking = true
@@ -183,12 +183,7 @@ func (f *flow) finishCheck(ctx context.Context, p *partition, k *check, serial u
 		return
 	}
 
-	if is[copyrules.DivergedError](k.err) {
-		p.diverged = k.err
-		p.divergedEnd = k.end
-	} else if p.diverged != nil && (k.end < 0 || k.end == p.divergedEnd) {
-		k.err = p.diverged
-	}
+	p.diverged = k.diverged
 	if k.end >= 0 && k.end != p.end {
 		p.end = k.end
 		p.verified = false
@@ -205,12 +200,12 @@ func (f *flow) finishCheck(ctx context.Context, p *partition, k *check, serial u
 	p.epoch = k.sourceLeader.epoch
 	p.serial = serial
 	p.seam = 0
-	p.diverged = nil
 	f.startStream(ctx, p, k)
 }
 
 func (f *flow) startStream(ctx context.Context, p *partition, k *check) {
-	if k.sourceStart > k.end && p.failures <= 1 {
+	if k.sourceStart > max(k.end, p.skipped) {
+		p.skipped = k.sourceStart
 		level := slog.LevelWarn
 		if k.end == 0 { // a new mirror has missed nothing
 			level = slog.LevelInfo
@@ -276,6 +271,11 @@ func (f *flow) stop(p *partition, err error) {
 func (f *flow) logRetry(p *partition) {
 	const interval, textsMax = time.Minute, 1000
 
+	// A new partition or a failover takes a few attempts.
+	if p.failures < 4 && (kerr.IsRetriable(p.fault) || errors.Is(p.fault, errNoLeader)) {
+		return
+	}
+
 	now, text := f.cfg.Now(), p.fault.Error()
 	if last, ok := f.logged[text]; ok && now.Sub(last) < interval {
 		return
@@ -296,8 +296,9 @@ func (f *flow) recovered(p *partition) {
 	p.failures = 0
 }
 
-// track makes the flow copy the mirrors among the topics that are not sealed, and no others.
-func (f *flow) track(topics []*topic) {
+// track makes the flow copy the mirrors among the topics that are not sealed, and no others. A new
+// partition inherits a divergence from its stored checkpoint.
+func (f *flow) track(topics []*topic, stored map[topicPartition]storedCheckpoint) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	defer f.wake.send()
@@ -311,10 +312,9 @@ func (f *flow) track(topics []*topic) {
 			p := f.partitions[at]
 			if p == nil || p.mirror.ID != t.mirror.ID {
 				p = &partition{at: at, mirror: t.mirror, end: -1, sourceEnd: -1, lastStable: -1}
+				p.diverged = batch.Offset(stored[at].Diverged)
 			}
-			if t.settings != nil {
-				p.compacted = t.compacted()
-			}
+			p.compacted = t.mayBeCompacted
 
 			// Kafka before 3.1 fetches by name, so the stream may not notice another topic ID.
 			if t.replaced && p.stream != nil {

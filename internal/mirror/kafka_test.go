@@ -37,6 +37,7 @@ type kafkaTopic struct {
 	id       [16]byte
 	settings map[string]*string
 	codes    map[kmsg.Key]*kerr.Error // for ListOffsets and Fetch
+	fetched  int64                    // the offset of the last fetch
 }
 
 type kafkaGroup struct {
@@ -272,6 +273,7 @@ func (k *kafka) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) (idle bo
 		case from.FetchOffset < t.Start || from.FetchOffset > t.End:
 			p.ErrorCode = kerr.OffsetOutOfRange.Code
 		default:
+			t.fetched = from.FetchOffset
 			p = t.Fetch(from.FetchOffset, max(min(int(from.PartitionMaxBytes), int(req.MaxBytes)-size), 0), size == 0)
 		}
 

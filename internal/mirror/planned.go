@@ -13,6 +13,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
@@ -168,17 +169,19 @@ func compareTopics(s *survey) (reasons []error) {
 
 // compareLogs also returns the ends of the partitions that it could compare.
 func (p *promoter) compareLogs(ctx context.Context, s *survey) (ends positions, reasons []error) {
+	stored, err := p.destination.checkpoints(ctx)
+	if err != nil {
+		reasons = append(reasons, err)
+	}
+
 	var checks []*check
 	for _, t := range s.topics {
 		for _, at := range t.partitions() {
-			checks = append(checks, &check{at: at, mirror: t.mirror, compacted: t.settings == nil || t.compacted()})
+			checks = append(checks, &check{at: at, mirror: t.mirror, compacted: t.mayBeCompacted, diverged: batch.Offset(stored[at].Diverged)})
 		}
 	}
 	p.check(ctx, checks, func(*check) {})
 	stable := p.source.offsets(ctx, s.source, partitionsOf(checks), adminclient.LastStable)
-
-	// Without them, only the reasons are less exact.
-	stored, _ := p.destination.checkpoints(ctx)
 
 	ends = make(positions, len(checks))
 	for _, k := range checks {

@@ -86,6 +86,7 @@ func (c *checkpointer) advance(s storedCheckpoint, p *partition, done *completed
 			s.offset = end.Value.offset
 			s.Time = done.time.UnixMilli()
 			s.Fault = ""
+			s.Diverged = 0
 		}
 		return s
 	}
@@ -95,6 +96,9 @@ func (c *checkpointer) advance(s storedCheckpoint, p *partition, done *completed
 		return s
 	}
 
+	if p.diverged > 0 {
+		s.Diverged = int64(p.diverged)
+	}
 	if isObstacle(p.fault) {
 		fault = stoppedError(p)
 	}
@@ -108,5 +112,5 @@ func (c *checkpointer) advance(s storedCheckpoint, p *partition, done *completed
 func (t *topic) mayLackTombstones(s storedCheckpoint, sourceEnd batch.Offset, now time.Time) bool {
 	retention, err := strconv.ParseInt(t.settings["delete.retention.ms"], 10, 64)
 	lag := now.UnixMilli() - max(s.Time, t.mirror.Created)
-	return t.compacted() && err == nil && sourceEnd > s.offset && lag > retention
+	return isCompacted(t.settings) && err == nil && sourceEnd > s.offset && lag > retention
 }

@@ -15,12 +15,14 @@ import (
 type Report struct {
 	// Partitions are ordered by topic and partition. The ends are final once the mirrors are sealed.
 	Partitions []PartitionEnd `json:"partitions"`
-	// Checkpoint is the time of the oldest checkpoint, or zero if a partition has none.
+	// Checkpoint is the time of the oldest checkpoint, and absent if a partition has none.
 	Checkpoint time.Time `json:"checkpoint,omitzero"`
 	// Groups are the selected groups that have offsets in the mirrors.
-	Groups     []string          `json:"groups"`
+	Groups []string `json:"groups"`
+	// BelowStart has the committed offsets whose records the mirrors do not have.
 	BelowStart []GroupBelowStart `json:"below_start,omitempty"`
-	Warnings   []string          `json:"warnings,omitempty"`
+	// Warnings say what the topics may lack, or what could not be found out.
+	Warnings []string `json:"warnings,omitempty"`
 	// Resumed means that an earlier promotion had sealed all these mirrors.
 	Resumed bool `json:"resumed,omitempty"`
 }
@@ -29,8 +31,8 @@ type Report struct {
 type PartitionEnd struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	Start     int64  `json:"start"`
-	End       int64  `json:"end"`
+	Start     int64  `json:"start"` // the log start offset
+	End       int64  `json:"end"`   // the offset of the next record
 }
 
 // GroupBelowStart is a committed offset whose record the mirror does not have.
@@ -38,8 +40,8 @@ type GroupBelowStart struct {
 	Group     string `json:"group"`
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	Offset    int64  `json:"offset"`
-	Start     int64  `json:"start"`
+	Offset    int64  `json:"offset"` // the group's committed offset
+	Start     int64  `json:"start"`  // the partition's log start offset
 }
 
 // report describes mirrors from what the destination knows. It fails only without their ends, so

@@ -27,6 +27,8 @@ type topic struct {
 	name     string
 	mirror   *adminapi.Mirror  // nil if there is none
 	settings map[string]string // of the mirror; nil if unknown
+	// mayBeCompacted is false only if neither the source nor the mirror compacts the topic.
+	mayBeCompacted bool
 
 	// What the copier has to do.
 	create  *adminapi.NewMirror
@@ -42,7 +44,9 @@ func (t *topic) outdated() bool { return t.create != nil || t.grow > 0 || len(t.
 
 func (t *topic) sealed() bool { return t.mirror != nil && t.mirror.State == adminapi.MirrorSealed }
 
-func (t *topic) compacted() bool { return strings.Contains(t.settings["cleanup.policy"], "compact") }
+func isCompacted(settings map[string]string) bool {
+	return strings.Contains(settings["cleanup.policy"], "compact")
+}
 
 // partitions returns those of the mirror.
 func (t *topic) partitions() (list []topicPartition) {
@@ -168,6 +172,7 @@ func (c clusters) compareSettings(ctx context.Context, cfg Config, s *survey) {
 		t.err = cmp.Or(t.err,
 			c.source.failed("read its settings on", wanted[t.name].Err),
 			c.destination.failed("read its settings on", current[t.name].Err))
+		t.mayBeCompacted = t.err != nil || isCompacted(t.settings) || isCompacted(wanted[t.name].Value)
 		if t.err == nil {
 			t.err = t.planSettings(cfg, s.source, wanted[t.name].Value)
 		}

@@ -101,6 +101,9 @@ type Checkpoint struct {
 	Fault string `json:"fault,omitempty"`
 	// Warning says what the mirror may lack although it is being copied.
 	Warning string `json:"warning,omitempty"`
+	// Diverged, unless 0, is an offset below which a copier has found that the source differs. The
+	// finding holds until the source has the mirror's last record below that offset.
+	Diverged int64 `json:"diverged,omitempty"`
 }
 
 // Encode returns the metadata of a committed offset.

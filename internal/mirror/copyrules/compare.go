@@ -25,16 +25,19 @@ func (e DivergedError) Error() string {
 const missingKeysMax = 1 << 20
 
 // Comparison checks a source against the Tail of its mirror. The mirror's last record must be equal
-// unless the source has removed it, and no committed record may follow it below the mirror's end.
+// unless it lies below the source's log start offset, and no committed record may follow it below the
+// mirror's end.
 //
-// With compaction, such a record may also be one that the mirror has removed, or that an earlier
-// leader of the source had. It is then a tombstone or has no key, or a later record has its key.
+// With compaction, the source may also have removed that last record. And a record may follow it
+// that the mirror has removed, or an earlier leader of the source. That record is then a tombstone or
+// has no key, or a later record has its key.
 type Comparison struct {
 	tail      *Tail
 	compacted bool
 	from      batch.Offset // the first offset that both logs have and that is compared
 	next      batch.Offset
 	missing   map[digest]batch.Offset // by key, the records that need a later one
+	matched   bool                    // the source has the mirror's last record
 }
 
 // Compare returns the Comparison for a Tail that is done, and a source whose log starts at start.
@@ -43,7 +46,24 @@ func (t *Tail) Compare(start batch.Offset, compacted bool) *Comparison {
 	return &Comparison{tail: t, compacted: compacted, from: from, next: from, missing: make(map[digest]batch.Offset)}
 }
 
-// Next returns the offset to fetch from the source.
+// Inconclusive reports whether the mirror has a last record that the source has removed. It is
+// meaningful once the Comparison is done.
+func (c *Comparison) Inconclusive() bool { return c.tail.last >= 0 && !c.matched }
+
+// Reverse returns a Tail for the source, below the record that it has removed. The source's last
+// record there is the next best thing to compare, with CompareRecord.
+func (c *Comparison) Reverse(sourceStart batch.Offset) *Tail {
+	return NewTail(max(sourceStart, c.tail.start), c.tail.last, c.tail.decompressor)
+}
+
+// CompareRecord returns a Comparison of only the Tail's record, if any, with a compacted log.
+func (t *Tail) CompareRecord() *Comparison {
+	only := *t
+	only.end = t.last + 1
+	return only.Compare(t.start, true)
+}
+
+// Next returns the offset to fetch.
 func (c *Comparison) Next() batch.Offset { return c.next }
 
 // Done reports whether the source is known to continue the mirror.
@@ -65,6 +85,8 @@ func (c *Comparison) Add(r Response) error {
 	}
 
 	switch {
+	case c.Done() && c.Inconclusive() && c.from == c.tail.last && !c.compacted:
+		return DivergedError{Offset: c.tail.last, Reason: "only the mirror has a record there"}
 	case c.Done():
 		return nil
 	case err != nil || c.next < r.lastStable():
@@ -80,7 +102,7 @@ func (c *Comparison) compare(b fetched) error {
 		// A source's fillers and gap markers stand for removed records, and have no real producer.
 		marker := b.Control() && b.ProducerID >= 0 && b.ProducerID != math.MaxInt64
 		if (b.aborted || marker) && b.BaseOffset <= c.tail.last && c.from == c.tail.last {
-			return DivergedError{Offset: c.tail.last, Reason: "it has a marker or an aborted record in place of the mirror's record"}
+			return DivergedError{Offset: c.tail.last, Reason: "one has a record, and the other a marker or an aborted record"}
 		}
 		return nil
 	}
@@ -104,6 +126,7 @@ func (c *Comparison) compareRecord(r record.Record) error {
 		if digestOf(r) != c.tail.digest {
 			return DivergedError{Offset: r.Offset, Reason: "the records differ"}
 		}
+		c.matched = true
 	case inMirror && (!c.compacted || len(c.missing) == missingKeysMax):
 		return missingRecord(r.Offset)
 	case r.Key == nil:

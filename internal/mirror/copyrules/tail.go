@@ -9,7 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 )
 
-// Tail finds a mirror's last record below an offset. Fillers and compaction can leave any number of
+// Tail finds a log's last record below an offset. Fillers and compaction can leave any number of
 // offsets after that record, and a log can only be read forward. So the Tail reads ever longer
 // ranges, each of which ends where the one before it began.
 type Tail struct {
@@ -24,7 +24,7 @@ type Tail struct {
 	batchSize int
 }
 
-// NewTail returns a Tail for the offsets from start, the mirror's log start offset, to before end.
+// NewTail returns a Tail for the offsets from start, which lies within the log, to before end.
 func NewTail(start, end batch.Offset, d *record.Decompressor) *Tail {
 	t := &Tail{decompressor: d, start: start, end: end, from: end, length: 1, last: -1}
 	t.stepBack()
@@ -38,7 +38,7 @@ func (t *Tail) stepBack() {
 	t.length = min(4*t.length, GapMax)
 }
 
-// Next returns the offset to fetch from the mirror.
+// Next returns the offset to fetch.
 func (t *Tail) Next() batch.Offset { return t.next }
 
 // Done reports whether the Tail has found the record, or that there is none.

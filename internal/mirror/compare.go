@@ -1,0 +1,177 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/mirror/copyrules"
+)
+
+// This file reads the records that a check compares. The partitions of a checker share their fetches.
+
+// compare compares the logs below an offset, and calls done for each check.
+func (r checker) compare(ctx context.Context, checks []*check, below func(*check) batch.Offset, done func(*check)) {
+	if len(checks) == 0 {
+		return
+	}
+	mirrorNode, sourceNode := checks[0].mirrorLeader.node, checks[0].sourceLeader.node
+
+	scans := &scanQueues{decompressor: record.NewDecompressor(record.WindowMax)}
+	for _, k := range checks {
+		c := comparison{check: k, below: below(k), scans: scans, done: done}
+		c.findLastRecord()
+	}
+
+	// Each scan queues the next step of its comparison.
+	for len(scans.mirror) > 0 || len(scans.source) > 0 {
+		onMirror := scans.mirror
+		scans.mirror = nil
+		r.destination.scan(ctx, mirrorNode, onMirror)
+
+		onSource := scans.source
+		scans.source = nil
+		r.source.scan(ctx, sourceNode, onSource)
+	}
+}
+
+// scanQueues are the next reads of the comparisons that run together.
+type scanQueues struct {
+	mirror, source []*scan
+	decompressor   *record.Decompressor
+}
+
+// comparison has the steps that compare one partition below an offset.
+type comparison struct {
+	*check
+	below batch.Offset
+	scans *scanQueues
+	done  func(*check)
+}
+
+func (c comparison) findLastRecord() {
+	tail := copyrules.NewTail(c.start, c.below, c.scans.decompressor)
+	c.readMirror(tail, func() { c.compareWithSource(tail) })
+}
+
+func (c comparison) compareWithSource(tail *copyrules.Tail) {
+	rules := tail.Compare(c.sourceStart, c.compacted)
+
+	// The source may be far ahead, and usually only the one batch is needed.
+	c.readSource(rules, tail.BatchSize()+1<<10, func() {
+		switch {
+		case !rules.Inconclusive():
+			c.finish(nil)
+		case c.below == c.diverged:
+			c.finish(obstaclef("the source had diverged from the mirror below offset %d, and has removed the record to compare", c.below))
+		default:
+			c.compareEarlierRecord(rules.Reverse(c.sourceStart))
+		}
+	})
+}
+
+func (c comparison) compareEarlierRecord(onSource *copyrules.Tail) {
+	c.readSource(onSource, scanBytes, func() {
+		c.readMirror(onSource.CompareRecord(), func() { c.finish(nil) })
+	})
+}
+
+func (c comparison) readMirror(r reader, next func()) {
+	from := read{at: c.at, id: c.mirror.ID, epoch: c.mirrorLeader.epoch, bytesMax: scanBytes}
+	c.scans.mirror = append(c.scans.mirror, &scan{reader: r, read: from, done: func(err error) {
+		if is[copyrules.BadBatchError](err) {
+			err = fmt.Errorf("read the mirror: %w", err)
+		}
+		c.proceed(err, next)
+	}})
+}
+
+func (c comparison) readSource(r reader, bytesMax int, next func()) {
+	from := read{at: c.at, id: c.mirror.Source.Topic, epoch: c.sourceLeader.epoch, bytesMax: bytesMax}
+	c.scans.source = append(c.scans.source, &scan{reader: r, read: from, done: func(err error) { c.proceed(err, next) }})
+}
+
+func (c comparison) proceed(err error, next func()) {
+	if err != nil {
+		c.finish(err)
+	} else {
+		next()
+	}
+}
+
+func (c comparison) finish(err error) {
+	switch {
+	case is[copyrules.DivergedError](err):
+		c.diverged = c.below
+	case err == nil && c.below == c.diverged:
+		c.diverged = 0
+	}
+	c.err = err
+	c.done(c.check)
+}
+
+// scanBytes is the usual limit for one partition in a fetch of a check.
+const scanBytes = 1 << 20
+
+// reader is a copyrules.Tail or a copyrules.Comparison.
+type reader interface {
+	Next() batch.Offset
+	Done() bool
+	Add(copyrules.Response) error
+}
+
+// scan reads a partition until its reader is done.
+type scan struct {
+	reader reader
+	read   read
+	done   func(error)
+}
+
+// scan completes scans of partitions that one node leads.
+func (c *cluster) scan(ctx context.Context, node int32, scans []*scan) {
+	for {
+		scans = slices.DeleteFunc(scans, func(s *scan) bool {
+			finished := s.read.err != nil || s.reader.Done()
+			if finished {
+				s.done(s.read.err)
+			}
+			return finished
+		})
+		if len(scans) == 0 {
+			return
+		}
+
+		reads := make([]read, len(scans))
+		for i, s := range scans {
+			reads[i] = s.read
+			reads[i].offset = s.reader.Next()
+		}
+		c.fetch(ctx, c.Kafka.Broker(int(node)), reads, 0)
+
+		progressed := false
+		for i, s := range scans {
+			s.read.err = reads[i].err
+			if s.read.err == nil {
+				s.read.err = s.reader.Add(reads[i].response)
+			}
+			if s.reader.Next() != reads[i].offset {
+				s.read.bytesMax = max(s.read.bytesMax, scanBytes)
+				progressed = true
+			}
+		}
+
+		// The broker owes the first partition a batch. The others may just have had no room.
+		if first := scans[0]; !progressed && !first.reader.Done() {
+			first.read.err = cmp.Or(first.read.err, c.failed("fetch from", errNoBatch))
+		}
+
+		// A long scan must not take every response.
+		scans = append(scans[1:], scans[0])
+	}
+}
+
+var errNoBatch = errors.New("the response has no batch, although the log continues")
