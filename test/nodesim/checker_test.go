@@ -136,6 +136,9 @@ func (c *checker) checkTopic(ops []*op) {
 		})
 		data := filter(ops, func(o *op) bool { return o.kind == produce || o.kind == fetch || o.kind == deleteRecords })
 		f := cmp.Or(c.features[t.name], plain)
+		if f.mirrored {
+			continue
+		}
 		f.rule(c, topicHistory{t, data, retention})
 		if slices.ContainsFunc(data, (*op).isAck) && slices.ContainsFunc(data, func(o *op) bool { return o.final }) {
 			c.counts[f.topicsChecked()]++

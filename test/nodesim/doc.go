@@ -15,6 +15,9 @@
 // Each episode runs on each feature: plain, compacted, keyed and transactional topics. Most
 // also run on four and five nodes.
 //
+// Three more features are mirrors of a scripted Kafka source, which two copiers fill throughout an
+// episode. Every read of a mirror is compared with the source, and the drill ends with a promotion.
+//
 // An outage drill adds disks of limited size, and probes whose waits are checked. A partition with a
 // healthy majority must accept writes and transactions, every transaction must end, and no copy may
 // take a node to its low-water mark.
@@ -24,6 +27,7 @@
 //	go test -tags integration ./test/nodesim -run TestPartialFailure -all-faults         # each partial failure
 //	go test -tags integration ./test/nodesim -run TestDrill -all-features -drill-seeds 5  # each drill on each feature
 //	go test -tags integration ./test/nodesim -run TestOutage -all-faults -drill-seeds 3  # each outage on each size
+//	go test -tags integration ./test/nodesim -run TestMirror -all-features -drill-seeds 5 # sources and promotions
 //	go run ./test/sim --planted --only nodes:                          # planted bugs must be found
 //
 // A seed fixes the random choices but not the goroutine schedule, so a failure may need several
@@ -46,5 +50,8 @@
 //	corruption, operator, plans     the storage faults, the operator, and what that operator confirms
 //	backup, changes                 episodes with backups, and with moves and changed settings
 //	outages, availability, disks    the episodes, probes and disks of outage drills
+//	source, sourcelog, sourceserver the source of mirrors: its applications, its logs and its protocol
+//	standby, audit, mirrorrules     the copiers, the reads of mirrors, and their rules
+//	mirror, promotion               the source's episodes, and the promotion that ends a drill
 //	watchdog                        explains a stop of virtual time
 package nodesim

@@ -76,6 +76,7 @@ type script struct {
 	extraAge  time.Duration     // of the segments of the feature's first topic
 	feature   *feature
 	scenes    []scene
+	failover  *failover // ends a drill with mirrors; nil: a random one
 }
 
 // scene is an episode, and the size of the cluster at its beginning.
@@ -125,6 +126,7 @@ type drill struct {
 	*cluster
 	d        rng
 	feature  *feature // of the topics that the episodes harm
+	standby  *standby // nil unless they are mirrors
 	members  []nodeID
 	settings staticSettings // with which the nodes start
 	// suspects are the nodes whose directory was corrupted or misused in this episode. No other node
@@ -151,6 +153,8 @@ type drillTopic struct {
 	// clients, and the foreground ones in drill.write.
 	feature                *feature
 	background, foreground []*application
+
+	mirror *mirrorState // nil unless the feature is mirrored
 }
 
 func (t *drillTopic) partitions() int32 { return int32(len(t.spec.replicas)) }
@@ -173,11 +177,18 @@ func runDrill(t *testing.T, run string, seed uint64, sc script) (counts map[stri
 				s.play(e.drillEpisode)
 			}
 		}
+		if s.standby != nil {
+			if s.passes() {
+				s.failOver(sc.failover)
+			}
+			s.standby.close()
+		}
+
 		counts = s.finish(t, run)
+		maps.Copy(counts, s.counts)
 		if (counts[recordsVerified] == 0 || counts[sc.feature.topicsChecked()] == 0) && !t.Failed() {
 			t.Errorf("%s verified nothing: %v", run, counts)
 		}
-		maps.Copy(counts, s.counts)
 	})
 	return counts
 }
@@ -209,6 +220,9 @@ func startDrill(seed uint64, sc script) *drill {
 	s.note("the feature is %s", f.name)
 	for key, value := range f.clusterConfigs {
 		s.alter(allBrokers, key, value)
+	}
+	if f.mirrored {
+		s.startStandby()
 	}
 	s.topics = []*drillTopic{
 		s.createWith(plain, stableTopic, topicSpec{extraAge: rarely, minInSync: 2, replicas: s.anyPlacement(1)}),
@@ -312,7 +326,11 @@ func (s *drill) onMember(what string, request func(to nodeID) *op) (last *op) {
 // createWith creates a topic with the settings, the applications and the rule of a feature.
 func (s *drill) createWith(f *feature, name string, spec topicSpec) *drillTopic {
 	spec.configs = f.configs
-	t := s.create(name, spec)
+	create := s.create
+	if f.mirrored {
+		create = s.createMirror
+	}
+	t := create(name, spec)
 
 	t.feature = f
 	t.background = s.newApplications(t, "app")
@@ -332,6 +350,11 @@ func (s *drill) create(name string, spec topicSpec) *drillTopic {
 		}
 		return &op{}
 	})
+	return s.awaitTopic(name, spec)
+}
+
+// awaitTopic returns a topic once it exists.
+func (s *drill) awaitTopic(name string, spec topicSpec) *drillTopic {
 	described := s.onMember(name+" is described", func(to nodeID) *op { return s.describeTopic(to, name) })
 	t := &drillTopic{route: &route{cluster: s.cluster, topic: topicRef{name, described.id}, asked: 1}, spec: spec}
 	for _, replicas := range spec.replicas {

@@ -50,7 +50,7 @@ func (w *writer) attempt() *op {
 		}
 		r := record{
 			producer: w.producer, sequence: w.sequence, value: w.value, timestamp: -oldAge,
-			key: w.key, tombstone: w.tombstone, padding: cmp.Or(w.padding, int(w.value%7*100)),
+			key: w.key, tombstone: w.tombstone, padding: cmp.Or(w.padding, usualPadding(w.value)),
 		}
 		if r.key == "" {
 			r.key = fmt.Sprint(r.value)
@@ -62,6 +62,8 @@ func (w *writer) attempt() *op {
 		return o
 	})
 }
+
+func usualPadding(value int64) int { return int(value % 7 * 100) }
 
 // write has a record acknowledged: a new one if value is 0, or else an earlier one again.
 func (w *writer) write(value int64) (ack *op) {
@@ -99,7 +101,7 @@ func (s *drill) startClients() {
 		for _, a := range t.background {
 			step := a.launch()
 			s.clients.repeat(s.d, 500*time.Millisecond, func(d rng) bool {
-				if step(d) && d.chance(5) {
+				if step(d) && t.mirror == nil && d.chance(5) {
 					t.scan(t.leader(a.partition), a.partition, notFinal)
 				}
 				return true
@@ -233,6 +235,11 @@ func (t *drillTopic) takeSnapshot(partitions int32) {
 // idempotency keys it first sends the lost records again, which must then be stored.
 func (s *drill) verify(topics ...*drillTopic) {
 	for _, t := range topics {
+		if t.mirror != nil {
+			s.verifyMirror(t)
+			continue
+		}
+
 		for partition := range t.partitions() {
 			if t.spec.configs["dedup.by"] == "" {
 				break
@@ -323,6 +330,9 @@ func (s *drill) readerPosition(topic string, partition int32) int64 {
 // checkPosition fails if readerGroup has committed an offset outside partition 0 of a topic, from
 // where it would skip records.
 func (s *drill) checkPosition(t *drillTopic) {
+	if t.mirror != nil {
+		return // only the source's groups have offsets in it
+	}
 	position := s.readerPosition(t.topic.name, 0)
 	read := s.onMember(t.subject(0)+" is read", func(to nodeID) *op { return t.scan(to, 0, notFinal) })
 	if read.ok() && (position > read.highWatermark || position >= 0 && position < read.logStart) {

@@ -96,6 +96,9 @@ func (s *drill) fill(t *drillTopic) { s.write(t, 12, 1300*time.Millisecond) }
 // log affects the first offset, and a loss at its end the last.
 func (s *drill) fillAndConsume(t *drillTopic) {
 	s.fill(t)
+	if t.mirror != nil {
+		return // only the source's groups have offsets in it
+	}
 	read := s.onMember(t.subject(0)+" is read", func(to nodeID) *op { return t.scan(to, 0, notFinal) })
 	s.commitPosition(t.topic.name, 0, pick(s.d, min(1, read.highWatermark), read.highWatermark))
 }
@@ -335,7 +338,8 @@ func (s *drill) floodWithDuplicates() {
 // shrinkCorruptTopic lowers the replication factor to 1 before anything has noticed that one replica
 // is corrupt. No command names a loss, so the replica that stays must be intact.
 func (s *drill) shrinkCorruptTopic() {
-	t := s.createWith(s.feature, "archive", topicSpec{replicas: s.anyPlacement(2)})
+	// Moving a mirror to chosen nodes would pin it, so that the cluster could not drop a corrupt replica.
+	t := s.createWith(s.feature, "archive", topicSpec{replicas: s.anyPlacement(2), automatic: s.feature.mirrored})
 	s.fill(t)
 
 	// Balancing may have moved the partition since its creation.

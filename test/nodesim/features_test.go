@@ -17,6 +17,9 @@ type feature struct {
 	workload func(*application) step
 	// rule checks what read_committed consumers got from one of its topics.
 	rule func(*checker, topicHistory)
+	// mirrored means that its topics are mirrors, and configs those of the source. It has no rule,
+	// because mirrors are compared with the source as they are read.
+	mirrored bool
 }
 
 // topicsChecked is the key of checkResult.counts for the feature's topics that were written and read.
@@ -34,6 +37,13 @@ var features = []*feature{
 	// A partition of this feature has every kind of file.
 	{name: "compacted with keys", configs: with(compactedConfigs, "dedup.by", "header"), workload: resendKeys, rule: (*checker).checkCompacted},
 	{name: "compacted with transactions", configs: compactedConfigs, clusterConfigs: transactionsOn, workload: transact, rule: (*checker).checkTransactions},
+}
+
+// mirrorFeatures have tests of their own, because their drills take three times as long.
+var mirrorFeatures = []*feature{
+	{name: "mirror", workload: writeAtSource, mirrored: true},
+	{name: "keyed mirror", configs: topicScope, workload: writeAtSource, mirrored: true},
+	{name: "compacted mirror with keys", configs: with(compactedConfigs, "dedup.by", "header"), workload: writeAtSource, mirrored: true},
 }
 
 var (
