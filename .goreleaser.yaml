@@ -34,6 +34,7 @@ archives:
       - { src: packaging/generated/completions/*, dst: completions, info: *file }
       - { src: packaging/oncemq.toml, strip_parent: true, info: *file }
       - { src: packaging/oncemq.service, dst: systemd/oncemq.service, info: *file }
+      - { src: packaging/oncemq-mirror.service, dst: systemd/oncemq-mirror.service, info: *file }
       - { src: packaging/oncemq.sysusers, dst: systemd/oncemq.sysusers, info: *file }
 
 nfpms:
@@ -61,6 +62,9 @@ nfpms:
         file_info: &content { mode: 0644, mtime: "{{ .CommitDate }}" }
       - src: packaging/generated/oncemq.service
         dst: /usr/lib/systemd/system/oncemq.service
+        file_info: *content
+      - src: packaging/generated/oncemq-mirror.service
+        dst: /usr/lib/systemd/system/oncemq-mirror.service
         file_info: *content
       - src: packaging/oncemq.sysusers
         dst: /usr/lib/sysusers.d/oncemq.conf

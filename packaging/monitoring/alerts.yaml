@@ -1,10 +1,11 @@
 # Prometheus alert rules for OnceMQ. Scrape each cluster in a job of its own, with "oncemq" in the
-# job's name. Critical: data is unavailable or at risk. Warning: act before it is.
+# job's name. Scrape the copiers of mirrors in jobs whose names begin with "oncemq-copier".
+# Critical: data is unavailable or at risk. Warning: act before it is.
 groups:
   - name: oncemq-availability
     rules:
       - alert: OnceMQNodeDown
-        expr: up{job=~".*oncemq.*"} == 0
+        expr: up{job=~".*oncemq.*", job!~"oncemq-copier.*"} == 0
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -24,7 +25,7 @@ groups:
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-node-is-down
 
       - alert: OnceMQNoTargets
-        expr: absent(up{job=~".*oncemq.*"})
+        expr: absent(up{job=~".*oncemq.*", job!~"oncemq-copier.*"})
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -345,6 +346,29 @@ groups:
           summary: Node {{ $labels.instance }} rejects new transactional IDs or transactions
           description: A partition of __transaction_state is full, and has no ID that it may evict.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-transaction-coordinator-is-full
+
+  - name: oncemq-mirrors
+    rules:
+      - alert: OnceMQMirrorBehind
+        # The time is 0 until the copier's first checkpoint, so a restart does not end the alert.
+        expr: time() - oncemq_mirror_checkpoint_timestamp_seconds > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The mirrors of copier {{ $labels.instance }} have no recent checkpoint
+          description: >-
+            A forced promotion would lose more than a minute of records. The copier is catching up,
+            or `oncemq mirror status` names its fault.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
+
+      - alert: OnceMQCopierDown
+        expr: up{job=~"oncemq-copier.*"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Copier {{ $labels.instance }} is down
+          description: Its mirrors fall behind, unless a second copier runs.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
   - name: oncemq-security
     rules:

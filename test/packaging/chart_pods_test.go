@@ -293,6 +293,7 @@ func testSecuredChart(t *testing.T, network *localNetwork) {
 	s.pods[0].produce("3")
 	s.pods[1].consume()
 	checkSecuredExternalAccess(t, balancers, publicCA.ClientConfig())
+	s.checkCopier()
 
 	anonymous := s.container(s.pods[0].host)
 	anonymous.mount(s.secrets["certificate"], "/tls")

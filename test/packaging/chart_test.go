@@ -27,6 +27,7 @@ http: {login: true}
 settings: {log.retention.ms: 2592000000, log.segment.bytes: 64MiB, auto.create.topics.enable: false, transactions.enable: true}
 extraArgs: ["--rack=$(POD_NAME)"]
 external: {enabled: true, domain: kafka.invalid, tlsSecretName: public-certificate, pods: [{}, {advertisedHost: other.invalid, advertisedPort: 443}]}
+mirror: {enabled: true, source: {secretName: old}, destination: {secretName: new}, topics: 'orders\..*', acls: true, extraArgs: [--interval=100ms]}
 monitoring:
   podMonitor: {enabled: true, caSecretName: certificate, loginSecretName: scraper}
   prometheusRule: {enabled: true}
@@ -85,7 +86,7 @@ func renderChart(t *testing.T, values string) map[string]chartObject {
 
 func TestChartPassesLint(t *testing.T) {
 	t.Parallel()
-	for _, values := range []string{"", securedValues, openExternal("type: NodePort")} {
+	for _, values := range []string{"", securedValues, openExternal("type: NodePort"), plaintextMirror} {
 		if _, err := helm(t, values, "lint", "--strict"); err != nil {
 			t.Error(err)
 		}
@@ -103,6 +104,9 @@ func TestChartRejectsUnsafeValues(t *testing.T) {
 		"admin: {secretName: a}":              "needs sasl",
 		"http: {login: true}":                 "needs tls",
 		"tls: {secretname: a}":                "secretname",
+		"mirror: {enabled: true}":             "needs mirror.source",
+		"{tls: {secretName: a}, mirror: {enabled: true, source: {secretName: b}}}": "needs mirror.destination",
+		"mirror: {source: {bootstrap: kafka}}":                                     "bootstrap",
 	} {
 		if _, err := helm(t, values, "template", "pay"); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: error = %v, want one with %q", values, err, want)

@@ -159,7 +159,7 @@ func (c *monitoredCluster) use(t *testing.T) {
 	await(t, "commit", func() error { return kadm.NewClient(c.client).CommitAllOffsets(t.Context(), "billing", offsets) })
 }
 
-func (c *monitoredCluster) scrape(t *testing.T) promSeries {
+func (c *monitoredCluster) scrape(t *testing.T) string {
 	t.Helper()
 	var all strings.Builder
 	for _, b := range c.Brokers() {
@@ -169,7 +169,7 @@ func (c *monitoredCluster) scrape(t *testing.T) promSeries {
 		}
 		all.WriteString(text)
 	}
-	return parsePromSeries(all.String())
+	return all.String()
 }
 
 // checkMonitoring returns what the dashboard and the alerts name, and series lacks.
@@ -202,10 +202,11 @@ func checkMonitoring(series promSeries, d dashboard, rules []alertRule) (err err
 func TestDashboardAndAlertsUseExistingMetrics(t *testing.T) {
 	c := startMonitoredCluster(t)
 	c.use(t)
+	copier := scrapeCopier(t, c.Addr(1))
 	d, rules := readDashboard(t), readAlertRules(t)
 	var series promSeries
 	await(t, "missing from /metrics", func() error { // nodes compare their clocks in the background
-		series = c.scrape(t)
+		series = parsePromSeries(c.scrape(t) + copier)
 		return checkMonitoring(series, d, rules)
 	})
 

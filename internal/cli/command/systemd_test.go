@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -69,6 +70,25 @@ func TestUnitChoosesDataDirectory(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The copier's unit needs only the two files that its comment names.
+func TestMirrorUnitRunsCopier(test *testing.T) {
+	t := mirrorTest{test}
+	start := regexp.MustCompile(`(?m)^ExecStart=\S+ mirror run (.*)$`).FindStringSubmatch(readPackagingFile(test, "oncemq-mirror.service"))
+	if start == nil {
+		t.Fatal("the unit does not run the copier")
+	}
+
+	t.Chdir(t.TempDir())
+	for _, side := range []string{"source", "destination"} {
+		createFile(test, side+".properties", "bootstrap.servers="+brokertest.Start(t, 1, smallInternalTopics).Addr(1))
+	}
+	t.want("topic create t -F source.properties", 0)
+
+	local := strings.NewReplacer("/etc/oncemq-mirror/", "", ":9645", ":0", "$MIRROR_OPTIONS", "")
+	t.startCopier(local.Replace(start[1])).awaitMetrics(`\noncemq_mirror_checkpoint_timestamp_seconds [1-9]`)
+	t.want("mirror status -F destination.properties", 0)
 }
 
 func readPackagingFile(t *testing.T, name string) string {

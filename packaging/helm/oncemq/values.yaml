@@ -91,8 +91,34 @@ external:
   allowUnauthenticated: false
   allowPlaintext: false
 
+# A Deployment of `oncemq mirror run`, which copies another cluster's topics into this one. Turn it
+# off after a promotion. Each Secret has Kafka client properties in the key client.properties. Its other
+# keys, such as ca.crt, are files in /etc/oncemq/source or /etc/oncemq/destination. The copier reads a
+# changed Secret when it restarts.
+mirror:
+  enabled: false
+  source:
+    # HOST:PORT[,...]. Empty: bootstrap.servers in the Secret.
+    bootstrap: ""
+    # Empty: plaintext without a login.
+    secretName: ""
+  destination:
+    # Required with tls or sasl. The copier connects to the client Service.
+    secretName: ""
+  # Regular expressions. Empty: all.
+  topics: ""
+  groups: ""
+  # Also copy ACLs and quotas.
+  acls: false
+  # Further arguments, such as --config=dedup.by=header.
+  extraArgs: []
+  resources:
+    requests:
+      cpu: 250m
+      memory: 256Mi
+
 monitoring:
-  # Added to the PodMonitor and the PrometheusRule, for the selectors of your Prometheus.
+  # Added to the PodMonitors and the PrometheusRule, for the selectors of your Prometheus.
   labels: {}
   podMonitor:
     enabled: false

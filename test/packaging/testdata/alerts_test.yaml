@@ -162,3 +162,28 @@ tests:
         exp_samples:
           - {labels: '{alertname="OnceMQTransactionalIDsNearLimit", instance="a"}', value: 1}
           - {labels: '{alertname="OnceMQTransactionCoordinatorFull", instance="b"}', value: 1}
+
+  - name: a copier is up to date, restarts, stalls, never catches up, or is down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq", instance="broker"}', values: 1x8}
+      - {series: 'up{job="oncemq-copier", instance="restarts"}', values: 1 1 1 1 1 1 0 1 1}
+      - {series: 'up{job="oncemq-copier", instance="down"}', values: 1 1 1 0x5}
+      - {series: 'oncemq_mirror_checkpoint_timestamp_seconds{job="oncemq-copier", instance="current"}', values: 0+60x8}
+      - {series: 'oncemq_mirror_checkpoint_timestamp_seconds{job="oncemq-copier", instance="restarts"}', values: 0+60x5 stale 0 480}
+      - {series: 'oncemq_mirror_checkpoint_timestamp_seconds{job="oncemq-copier", instance="stalls"}', values: 0 60 120x6}
+      - {series: 'oncemq_mirror_checkpoint_timestamp_seconds{job="oncemq-copier", instance="new"}', values: 0x8}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="OnceMQMirrorBehind", instance="stalls"}', value: 1}
+          - {labels: '{alertname="OnceMQMirrorBehind", instance="new"}', value: 1}
+          - {labels: '{alertname="OnceMQCopierDown", instance="down"}', value: 1}
+
+  - name: a copier does not count as a node
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq-copier", instance="a"}', values: 1x6}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 6m, exp_samples: [{labels: '{alertname="OnceMQNoTargets"}', value: 1}]}
