@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -21,11 +22,16 @@ import (
 func Request[Response kmsg.Response](ctx context.Context, node kmsg.Requestor, req kmsg.Request) (resp Response, err error) {
 	response, err := node.Request(ctx, req)
 	if err != nil {
-		if versions, failed := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, node); failed == nil &&
-			!slices.ContainsFunc(versions.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == req.Key() }) {
-			return resp, fmt.Errorf("the broker does not support %s: upgrade all nodes, then run `oncemq cluster finalize`", kmsg.NameForKey(req.Key()))
+		offered, failed := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, node)
+		if failed != nil || kversion.FromApiVersionsResponse(offered).HasKey(req.Key()) {
+			return resp, Simplify(err)
 		}
-		return resp, Simplify(err)
+
+		advice := ": upgrade all nodes, then run `oncemq cluster finalize`"
+		if kversion.FromApiVersionsResponse(offered).HasKey(int16(kmsg.EndTxn)) { // so it is no old release of OnceMQ
+			advice = ""
+		}
+		return resp, fmt.Errorf("the broker does not support %s%s", kmsg.NameForKey(req.Key()), advice)
 	}
 	return response.(Response), nil
 }
