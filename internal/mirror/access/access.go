@@ -16,6 +16,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -91,7 +92,7 @@ func (c *Copier) Copy(ctx context.Context, nameTaken bool) error {
 
 	aclNotes, aclErr := c.copyACLs(ctx, self)
 	quotaNotes, quotaErr := c.copyQuotas(ctx, mode.Principal)
-	if err := errors.Join(aclErr, quotaErr); err != nil {
+	if err := cmp.Or(aclErr, quotaErr); err != nil {
 		return err
 	}
 
