@@ -90,6 +90,7 @@ all-tools: tools
 # `make sim`, and test/lint to `make lint`.
 integration: all-tools
 	$(FULL_TEST) -timeout 30m $(filter-out ./test/nodesim/ ./test/lint/,$(call tests_with,^//go:build.*integration|testsize))
+	go run ./test/conformance/apps --only migration
 
 conformance: all-tools
 	go run ./test/conformance

@@ -195,6 +195,22 @@ func (c *Cluster) Addrs() []string {
 // Data returns a node's directory.
 func (c *Cluster) Data(i int) string { return c.nodes[i].dir }
 
+// SetFirstOffset makes a partition that is yet to be created start at an offset. Kafka has no
+// request for that, but it adopts an empty segment that it finds in a new partition's directory. All
+// nodes must be running, because one that starts removes such a directory.
+func (c *Cluster) SetFirstOffset(topic string, partition int32, offset int64) error {
+	for _, n := range c.nodes {
+		dir := filepath.Join(n.dir, "data", fmt.Sprint(topic, "-", partition))
+		if err := os.Mkdir(dir, 0o755); err != nil {
+			return err
+		}
+		if err := os.WriteFile(filepath.Join(dir, fmt.Sprintf("%020d.log", offset)), nil, 0o644); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // NodeID returns a node's broker ID.
 func (c *Cluster) NodeID(i int) int32 { return int32(i + 1) }
 

@@ -39,7 +39,7 @@ func activeActiveSteps(f *fixture) []step {
 }
 
 func (a *activeActive) startKafka(ctx context.Context) error {
-	kafka, err := a.f.startKafka(ctx)
+	_, kafka, err := a.f.startKafka(ctx, 1)
 	if err != nil {
 		return err
 	}

@@ -33,9 +33,12 @@ func (f *fixture) connect(addrs []string) (*cluster, error) {
 
 // newClient returns a client that finds a new leader quickly.
 func (c *cluster) newClient(opts ...kgo.Opt) (*kgo.Client, error) {
-	return kgo.NewClient(append(opts, kgo.SeedBrokers(c.addrs...), kgo.MetadataMinAge(pollInterval),
-		kgo.RetryBackoffFn(func(int) time.Duration { return pollInterval }), kgo.UnknownTopicRetries(-1),
-		kgo.ProducerBatchCompression(kgo.NoCompression()))...) // Faust reads snappy only with a further package
+	defaults := []kgo.Opt{
+		kgo.SeedBrokers(c.addrs...), kgo.MetadataMinAge(pollInterval), kgo.UnknownTopicRetries(-1),
+		kgo.RetryBackoffFn(func(int) time.Duration { return pollInterval }),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), // Faust reads snappy only with a further package
+	}
+	return kgo.NewClient(append(defaults, opts...)...)
 }
 
 // bootstrap returns the value of bootstrap.servers.
@@ -115,48 +118,6 @@ func (c *cluster) endOffsets(ctx context.Context, topic string) (map[int32]kadm.
 		return nil, fmt.Errorf("topic %s does not exist", topic)
 	}
 	return ends[topic], nil
-}
-
-// read returns a topic's committed records by partition, at least up to its present end.
-func (c *cluster) read(ctx context.Context, topic string) ([][]*kgo.Record, error) {
-	return c.readIsolated(ctx, topic, kgo.ReadCommitted())
-}
-
-// readIsolated is read with any isolation level.
-func (c *cluster) readIsolated(ctx context.Context, topic string, level kgo.IsolationLevel) ([][]*kgo.Record, error) {
-	ends, err := c.endOffsets(ctx, topic)
-	if err != nil {
-		return nil, err
-	}
-	unread := make(map[int32]kgo.Offset)
-	for partition, end := range ends {
-		if end.Offset > 0 {
-			unread[partition] = kgo.NewOffset().AtStart()
-		}
-	}
-	consumer, err := c.newClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: unread}),
-		kgo.FetchIsolationLevel(level), kgo.KeepControlRecords(), kgo.FetchMaxWait(pollInterval))
-	if err != nil {
-		return nil, err
-	}
-	defer consumer.Close()
-	partitions := make([][]*kgo.Record, len(ends))
-	for remaining := len(unread); remaining > 0; {
-		fetches := consumer.PollFetches(ctx)
-		if err := fetches.Err(); err != nil {
-			return nil, fmt.Errorf("read %s: %w", topic, err)
-		}
-		for _, r := range fetches.Records() {
-			if !r.Attrs.IsControl() {
-				partitions[r.Partition] = append(partitions[r.Partition], r)
-			}
-			if end := ends[r.Partition]; end.Offset > 0 && r.Offset >= end.Offset-1 {
-				delete(ends, r.Partition)
-				remaining--
-			}
-		}
-	}
-	return partitions, nil
 }
 
 // checkOpenTransaction fails unless a topic has records of an open transaction. It first asks the

@@ -73,13 +73,13 @@ func (e *exactlyOnce) createTopics(ctx context.Context) error {
 	if e.oneWord {
 		partitions = 1 // records without keys are in order only then
 	}
-	return errors.Join(e.f.oncemq.createTopic(ctx, textTopic, 3), e.f.oncemq.createTopic(ctx, e.output, partitions))
+	return errors.Join(e.f.active.createTopic(ctx, textTopic, 3), e.f.active.createTopic(ctx, e.output, partitions))
 }
 
 // restart starts the application, for the first time or after a kill.
 func (e *exactlyOnce) restart(ctx context.Context) (err error) {
 	if e.program != nil && len(e.groups) > 0 {
-		if err := e.f.oncemq.removeMembers(ctx, e.groups...); err != nil {
+		if err := e.f.active.removeMembers(ctx, e.groups...); err != nil {
 			return err
 		}
 	}
@@ -92,22 +92,22 @@ func (e *exactlyOnce) kill(context.Context) error { return e.program.kill() }
 // underLoad returns a function that sends inputs while an action runs, and then verifies all
 // results.
 func (e *exactlyOnce) underLoad(action func(context.Context) error) func(context.Context) error {
-	return func(ctx context.Context) error {
-		done := make(chan error, 1)
-		go func() { done <- action(ctx) }()
-		for {
-			if err := e.send(ctx, e.nextInputs()); err != nil {
-				e.f.abort(err)
-				return errors.Join(err, <-done)
-			}
-			select {
-			case err := <-done:
-				if err != nil {
-					return err
-				}
-				return e.verify(ctx)
-			case <-time.After(tick):
-			}
+	return sequence(func(ctx context.Context) error { return e.sendDuring(ctx, action) }, e.verify)
+}
+
+// sendDuring sends inputs while an action runs.
+func (e *exactlyOnce) sendDuring(ctx context.Context, action func(context.Context) error) error {
+	done := make(chan error, 1)
+	go func() { done <- action(ctx) }()
+	for {
+		if err := e.send(ctx, e.nextInputs()); err != nil {
+			e.f.abort(err)
+			return errors.Join(err, <-done)
+		}
+		select {
+		case err := <-done:
+			return err
+		case <-time.After(tick):
 		}
 	}
 }
@@ -143,7 +143,7 @@ func (e *exactlyOnce) sent() map[string]int {
 func (e *exactlyOnce) verify(ctx context.Context) error {
 	want := e.sent()
 	return await(ctx, func() error {
-		partitions, err := e.f.oncemq.read(ctx, e.output)
+		partitions, err := e.f.active.read(ctx, e.output)
 		if err != nil {
 			return err
 		}
@@ -157,7 +157,7 @@ func (e *exactlyOnce) pauseInTransaction(ctx context.Context) error {
 		if err := e.program.process.Pause(); err != nil {
 			return err
 		}
-		if err := e.f.oncemq.checkOpenTransaction(ctx, e.output); err != nil {
+		if err := e.f.active.checkOpenTransaction(ctx, e.output); err != nil {
 			return errors.Join(err, e.program.process.Resume())
 		}
 		return nil
@@ -228,12 +228,12 @@ func (e *exactlyOnce) killEverything(ctx context.Context) error {
 // aborted returns the number of results that only a read_uncommitted consumer gets.
 func (e *exactlyOnce) aborted(ctx context.Context) (n int, err error) {
 	err = await(ctx, func() error {
-		all, err := e.f.oncemq.readIsolated(ctx, e.output, kgo.ReadUncommitted())
+		all, err := e.f.active.readIsolated(ctx, e.output, kgo.ReadUncommitted())
 		if err != nil {
 			return err
 		}
 		// This read ends later, so it has each record of the first that is ever committed.
-		committed, err := e.f.oncemq.read(ctx, e.output)
+		committed, err := e.f.active.read(ctx, e.output)
 		if err != nil {
 			return err
 		}
@@ -257,7 +257,7 @@ func (f *fixture) sendAs(value func(input) string) func(context.Context, []input
 		for _, in := range inputs {
 			records = append(records, &kgo.Record{Topic: textTopic, Key: []byte(in.word), Value: []byte(value(in))})
 		}
-		return f.oncemq.produce(ctx, records...)
+		return f.active.produce(ctx, records...)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
@@ -35,6 +36,7 @@ type fixture struct {
 
 	nodes    *brokerproc.Cluster
 	oncemq   *cluster
+	active   *cluster // the one that applications use, which is oncemq except before a migration
 	cleanups []func() error
 }
 
@@ -48,7 +50,32 @@ func (f *fixture) startCluster(ctx context.Context) (err error) {
 		return err
 	}
 	f.oncemq, err = f.connect(f.nodes.Addrs())
+	f.active = f.oncemq
 	return err
+}
+
+// startKafka starts nodes of Apache Kafka, with further NAME=VALUE settings.
+func (f *fixture) startKafka(ctx context.Context, nodes int, settings ...string) (*apachekafka.Cluster, *cluster, error) {
+	lib, err := apachekafka.Download(ctx, filepath.Join(f.downloads, "kafka"))
+	if err != nil {
+		return nil, nil, err
+	}
+
+	settings = append(settings,
+		"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=3", "log.cleaner.dedupe.buffer.size=4000000",
+		"transaction.state.log.num.partitions=3", "transaction.state.log.min.isr=1",
+		fmt.Sprint("transaction.state.log.replication.factor=", nodes))
+	kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: f.dir, Nodes: nodes, Set: settings, Heap: "320m", Brief: true})
+	if err != nil {
+		return nil, nil, err
+	}
+	f.cleanups = append(f.cleanups, kafka.Close)
+
+	if _, err := kafka.AwaitReady(ctx); err != nil {
+		return nil, nil, err
+	}
+	client, err := f.connect(kafka.Addrs())
+	return kafka, client, err
 }
 
 // enableTransactions turns transactions on for the cluster. An application starts too slowly to
@@ -134,6 +161,11 @@ var errWrongResult = errors.New("wrong result")
 // await calls check until it returns nil or errWrongResult. If ctx ends first, the error includes
 // the last complete check's.
 func await(ctx context.Context, check func() error) error {
+	return awaitEvery(ctx, pollInterval, check)
+}
+
+// awaitEvery is await with another time between the checks.
+func awaitEvery(ctx context.Context, interval time.Duration, check func() error) error {
 	var last error
 	for {
 		err := check()
@@ -146,7 +178,7 @@ func await(ctx context.Context, check func() error) error {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("%w: %w", last, context.Cause(ctx))
-		case <-time.After(pollInterval):
+		case <-time.After(interval):
 		}
 	}
 }

@@ -2,7 +2,8 @@
 // OnceMQ nodes.
 //
 //	go run ./test/conformance/apps                           # all applications
-//	go run ./test/conformance/apps --only streams-eos-short  # as in CI
+//	go run ./test/conformance/apps --only streams-eos-short  # as in `make conformance`
+//	go run ./test/conformance/apps --only migration          # as in `make integration`
 //
 // Each application works until compaction has left gaps in its state topics, and goes on while
 // every node is killed in turn. Then it is killed itself, and must resume from those topics. It is
@@ -12,6 +13,9 @@
 // The checks of exactly-once modes (Flink's, and those with "eos" in their names) turn transactions
 // on. They kill nodes and the application under load, while a transaction is open, and each result
 // must still be committed once.
+//
+// The check "migration" moves from Apache Kafka to OnceMQ with `oncemq mirror`, and "way-back" moves
+// the other way with MirrorMaker.
 //
 // A failed run keeps its directory, with all logs.
 package main
@@ -51,6 +55,7 @@ var applications = []application{
 	{"spring", springSteps},
 	{"active-active", activeActiveSteps},
 	{"migration", migrationSteps},
+	{"way-back", wayBackSteps},
 	{"streams-eos", streamsExactlyOnceSteps},
 	{"streams-eos-short", streamsShortSteps},
 	{"flink-incrementing", flinkSteps("INCREMENTING")},

@@ -2,300 +2,277 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
-	"os"
-	"path/filepath"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
+	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 )
 
 const (
-	paymentsTopic = "payments"
-	balancesTopic = "balances" // compacted
-	drainedGroup  = "billing"  // has read everything at the cut-over
-	laggingGroup  = "audit"    // is behind at the cut-over
-
-	// MirrorMaker's group and state topics on the new cluster.
-	mirrorGroup       = "old-mm2"
-	mirrorOffsets     = "mm2-offsets.old.internal"
-	mirrorOffsetSyncs = "mm2-offset-syncs.old.internal"
-	mirrorCheckpoints = "old.checkpoints.internal"
+	// checkpointInterval is the copier's --interval.
+	checkpointInterval = time.Second
+	// roundsPerPhase is how much the ledger writes before and after each kill.
+	roundsPerPhase = 10
 )
 
-// migration follows docs/from-kafka.md from Apache Kafka to OnceMQ and back, with the page's own
-// MirrorMaker configuration and commands.
+// migratedTopics are the source's topics, with whether they are compacted.
+var migratedTopics = map[string]bool{
+	paymentsTopic: false, balancesTopic: true, stampedTopic: false, highTopic: false,
+	textTopic: false, countsTopic: false, streamsRepartition: false, streamsChangelog: true,
+}
+
+// migration moves from three nodes of Apache Kafka to OnceMQ with the commands of `oncemq mirror`.
+// A ledger and Kafka Streams write to Kafka, while a node on each side and the copier are killed.
 type migration struct {
-	f        *fixture
-	old, new *cluster
-	mirror   *program
-	rounds   int
+	f       *fixture
+	nodes   *apachekafka.Cluster
+	kafka   *cluster
+	ledger  *ledger
+	streams *exactlyOnce
+	copier  *program
 }
 
 func migrationSteps(f *fixture) []step {
-	m := &migration{f: f}
-	round := sequence(m.send, m.verify)
-	killEachNode := func(ctx context.Context) error { return f.killEachNode(ctx, m.send, m.verify) }
+	e := streamsExactlyOnce(f)
+	e.counts = make(map[string]int)
+	m := &migration{f: f, streams: e}
+
 	return []step{
-		{"start Apache Kafka, with topics and an aborted transaction", sequence(m.startKafka, m.createTopics, m.abortTransaction, m.send)},
-		{"to OnceMQ: copy records and topic settings", sequence(m.start, m.verify, m.verifySettings)},
-		{"work until the copy and MirrorMaker's state are compacted", m.workUntilCompacted},
-		{"kill each node", killEachNode},
-		{"kill MirrorMaker", m.kill},
-		{"restart: every record once", sequence(m.send, m.start, round)},
-		{"cut over: consumer groups skip nothing", m.cutOver},
-		{"go back: empty Apache Kafka, and write to OnceMQ", sequence(m.reverse, m.send)},
-		{"to Kafka: copy records and topic settings", sequence(m.start, m.verify, m.verifySettings)},
-		{"kill each node", killEachNode},
-		{"kill MirrorMaker", m.kill},
-		{"restart: every record once", sequence(m.send, m.start, round)},
-		{"cut over: consumer groups skip nothing", m.cutOver},
+		{"start three nodes of Apache Kafka", sequence(f.enableTransactions, m.startKafka)},
+		{"write until Kafka has compacted a topic, and start Kafka Streams", sequence(e.createTopics, e.restart, m.startLedger, e.underLoad(e.verify))},
+		{"mirror check", m.check},
+		{"mirror run: copy the backlog", e.underLoad(sequence(m.startCopier, m.awaitCheckpoint))},
+		{"kill a node of Kafka", e.underLoad(sequence(m.killKafkaNode, m.awaitCheckpoint))},
+		{"kill a node of OnceMQ", e.underLoad(m.killOnceMQNode)},
+		{"kill the copier", e.underLoad(m.killCopier)},
+		{"stop the clients, Kafka Streams in an open transaction", m.stopClients},
+		{"mirror promote", m.promote},
+		{"records and committed offsets are equal", sequence(m.compareRecords, m.compareOffsets)},
+		{"Kafka Streams continues on OnceMQ exactly once", sequence(m.switchClients, e.restart, e.underLoad(e.verify))},
 	}
 }
 
 func (m *migration) startKafka(ctx context.Context) (err error) {
-	m.new = m.f.oncemq
-	m.old, err = m.f.startKafka(ctx)
+	m.nodes, m.kafka, err = m.f.startKafka(ctx, 3,
+		"min.insync.replicas=2",
+		"broker.session.timeout.ms=5000", "broker.heartbeat.interval.ms=500",
+		"log.cleaner.backoff.ms=500", "log.initial.task.delay.ms=500",
+		"transaction.abort.timed.out.transaction.cleanup.interval.ms=500")
+	m.f.active = m.kafka
 	return err
 }
 
-var (
-	paymentsSettings = []string{"retention.ms=2592000000", "max.message.bytes=2000000"}
-	balancesSettings = append(eagerCompaction(""), "cleanup.policy=compact", "delete.retention.ms=3600000")
-)
-
-func (m *migration) createTopics(ctx context.Context) error {
-	return errors.Join(m.old.createTopic(ctx, paymentsTopic, 3, paymentsSettings...), m.old.createTopic(ctx, balancesTopic, 2, balancesSettings...))
-}
-
-// abortTransaction writes records that must not be copied. They also make the clusters' offsets
-// differ, so that copying a committed offset without translating it would skip records.
-func (m *migration) abortTransaction(ctx context.Context) error {
-	producer, err := m.old.newClient(kgo.TransactionalID("aborted"))
-	if err != nil {
+func (m *migration) startLedger(ctx context.Context) (err error) {
+	if m.ledger, err = startLedger(ctx, m.nodes, m.kafka); err != nil {
 		return err
 	}
-	defer producer.Close()
-	if err := producer.BeginTransaction(); err != nil {
-		return err
-	}
-	for i := range 100 {
-		producer.Produce(ctx, &kgo.Record{Topic: paymentsTopic, Key: []byte(strconv.Itoa(i)), Value: []byte("aborted")}, nil)
-	}
-	return errors.Join(producer.Flush(ctx), producer.EndTransaction(ctx, kgo.TryAbort))
+	m.f.cleanups = append(m.f.cleanups, m.ledger.stop)
+	return m.ledger.awaitHistory(ctx)
 }
 
-// reverse swaps the clusters, after deleting the topics that Kafka would get a second time.
-func (m *migration) reverse(ctx context.Context) error {
-	m.old, m.new = m.new, m.old
-	deleted, err := m.new.admin.DeleteTopics(ctx, paymentsTopic, balancesTopic)
-	return errors.Join(err, deleted.Error())
+// mirror returns a command of `oncemq mirror` whose destination is OnceMQ.
+func (m *migration) mirror(args ...string) []string {
+	return slices.Concat([]string{m.f.binary, "mirror"}, args, []string{"-b", m.f.oncemq.bootstrap()})
 }
 
-// manualBlocks returns the code blocks of docs/from-kafka.md in a language, with the clusters'
-// addresses in place of the page's.
-func (m *migration) manualBlocks(language string) ([]string, error) {
-	page, err := m.f.manual()
-	if err != nil {
-		return nil, err
+// check requires that nothing stands in the way, and that the transactional IDs are noticed.
+func (m *migration) check(ctx context.Context) error {
+	printed, err := output(ctx, m.f.binary, "mirror", "check", "--from", m.kafka.bootstrap())
+	if err == nil && !strings.Contains(printed, ledgerID) {
+		err = fmt.Errorf("the report lacks the transactional IDs that start with %s:\n%s", ledgerID, printed)
 	}
-	addresses := strings.NewReplacer("old-1:9092", m.old.bootstrap(), "new-1:9092", m.new.bootstrap())
-	var blocks []string
-	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(page, -1) {
-		blocks = append(blocks, addresses.Replace(match[1]))
-	}
-	if len(blocks) == 0 {
-		return nil, fmt.Errorf("docs/from-kafka.md has no %s block", language)
-	}
-	return blocks, nil
-}
-
-// manual returns the text of docs/from-kafka.md.
-func (f *fixture) manual() (string, error) {
-	page, err := os.ReadFile(filepath.Join(f.root, "docs", "from-kafka.md"))
-	return string(page), err
-}
-
-// command returns the command of MirrorMaker with the page's configuration, followed by shorter
-// intervals and extra properties.
-func (m *migration) command(ctx context.Context, extra ...string) ([]string, error) {
-	manual, err := m.manualBlocks("properties")
-	if err != nil {
-		return nil, err
-	}
-	return m.f.mirrorMaker(ctx, slices.Concat(manual, quickMirror("old", "new", len(m.new.addrs)), extra))
-}
-
-func (m *migration) start(ctx context.Context) error {
-	command, err := m.command(ctx)
-	if err != nil {
-		return err
-	}
-	m.mirror, err = m.f.start("mirrormaker", command...)
 	return err
 }
 
-// kill kills MirrorMaker once it has committed its position in every partition.
-func (m *migration) kill(ctx context.Context) error {
-	for _, topic := range []string{paymentsTopic, balancesTopic} {
-		if err := awaitMirrored(ctx, "old", m.old, m.new, topic); err != nil {
-			return err
-		}
-	}
-	if err := m.mirror.kill(); err != nil {
+func (m *migration) startCopier(context.Context) (err error) {
+	m.copier, err = m.f.start("copier", m.mirror("run", "--from", m.kafka.bootstrap(), "--interval", checkpointInterval.String())...)
+	return err
+}
+
+// awaitCheckpoint lets the ledger write, and waits until `mirror status` shows a later checkpoint
+// for every topic.
+func (m *migration) awaitCheckpoint(ctx context.Context) error {
+	if err := m.ledger.awaitRounds(ctx, roundsPerPhase); err != nil {
 		return err
 	}
-	return m.new.removeMembers(ctx, mirrorGroup)
-}
 
-// send writes payments and balances to the old cluster. Each round overwrites ten balances, adds
-// two, and deletes one of the previous round's.
-func (m *migration) send(ctx context.Context) error {
-	m.rounds++
-	balance := func(key string, value []byte) *kgo.Record {
-		return &kgo.Record{Topic: balancesTopic, Key: []byte(key), Value: value}
-	}
-	records := []*kgo.Record{
-		balance(fmt.Sprint("kept-", m.rounds), []byte("1")),
-		balance(fmt.Sprint("deleted-", m.rounds), []byte("1")),
-		balance(fmt.Sprint("deleted-", m.rounds-1), nil),
-	}
-	for i := range 30 {
-		value := fmt.Appendf(nil, "%d-%d", m.rounds, i)
-		records = append(records, balance(fmt.Sprint("account-", i%10), value), &kgo.Record{
-			Topic: paymentsTopic, Key: []byte(strconv.Itoa(i)), Value: value, Headers: []kgo.RecordHeader{{Key: "id", Value: value}},
-		})
-	}
-	return m.old.produce(ctx, records...)
-}
-
-// verify waits until both clusters have the same payments, and the same newest balances.
-func (m *migration) verify(ctx context.Context) error {
-	return await(ctx, func() error {
-		want, got, err := m.readBoth(ctx, paymentsTopic)
+	written := time.Now()
+	return awaitEvery(ctx, checkpointInterval/2, func() error {
+		printed, err := output(ctx, m.mirror("status", "--json")...)
 		if err != nil {
 			return err
 		}
-		for i := range want {
-			if err := compare(fmt.Sprintf("%s/%d", paymentsTopic, i), describe(got[i]), describe(want[i])); err != nil {
-				return err
+
+		behind := maps.Clone(migratedTopics)
+		for line := range strings.Lines(printed) {
+			if strings.HasPrefix(line, "oncemq: ") {
+				continue // a warning, such as that a node is down
+			}
+
+			var status struct {
+				Topic      string    `json:"topic"`
+				Checkpoint time.Time `json:"checkpoint"`
+			}
+			if err := json.Unmarshal([]byte(line), &status); err != nil {
+				return fmt.Errorf("%w: mirror status printed %q: %w", errWrongResult, line, err)
+			}
+			if status.Checkpoint.After(written) {
+				delete(behind, status.Topic)
 			}
 		}
-		if want, got, err = m.readBoth(ctx, balancesTopic); err != nil {
-			return err
-		}
-		if got, want := latestValues(got), latestValues(want); !maps.Equal(got, want) {
-			return fmt.Errorf("balances are %v, want %v", got, want)
+		if len(behind) > 0 {
+			return fmt.Errorf("no new checkpoint of %s:\n%s", slices.Sorted(maps.Keys(behind)), printed)
 		}
 		return nil
 	})
 }
 
-func (m *migration) readBoth(ctx context.Context, topic string) (original, copied [][]*kgo.Record, err error) {
-	if copied, err = m.new.read(ctx, topic); err != nil {
-		return nil, nil, err
-	}
-	if original, err = m.old.read(ctx, topic); err != nil {
-		return nil, nil, err
-	}
-	if len(copied) != len(original) {
-		return nil, nil, fmt.Errorf("%w: %s has %d partitions, want %d", errWrongResult, topic, len(copied), len(original))
-	}
-	return original, copied, nil
-}
+// killKafkaNode kills the first bootstrap server for good. Every node leads some partitions.
+func (m *migration) killKafkaNode(context.Context) error { return m.nodes.Node(0).Kill() }
 
-// verifySettings checks that the copies were created with their topics' settings, and get changes.
-// The manual warns that Kafka's log.retention.ms is not copied, so the default of 7 days applies.
-func (m *migration) verifySettings(ctx context.Context) error {
-	change := fmt.Sprint("retention.bytes=", m.rounds<<30)
-	return errors.Join(
-		m.new.awaitSettings(ctx, balancesTopic, balancesSettings...),
-		m.f.oncemq.awaitSettings(ctx, balancesTopic, "retention.ms=604800000"),
-		m.old.alterTopic(ctx, paymentsTopic, change),
-		m.new.awaitSettings(ctx, paymentsTopic, append([]string{change}, paymentsSettings...)...))
-}
-
-func (m *migration) workUntilCompacted(ctx context.Context) error {
-	for _, topic := range []string{mirrorOffsetSyncs, mirrorCheckpoints} { // MirrorMaker has no settings for these
-		if err := await(ctx, func() error { return m.new.alterTopic(ctx, topic, eagerCompaction("")...) }); err != nil {
-			return err
-		}
-	}
-	drain := func(ctx context.Context) error { return m.commitEnd(ctx, drainedGroup) }
-	return m.new.workUntilCompacted(ctx, sequence(m.send, m.verify, drain), balancesTopic, mirrorOffsets, mirrorOffsetSyncs, mirrorCheckpoints)
-}
-
-// commitEnd commits the end of paymentsTopic for a consumer group of the old cluster.
-func (m *migration) commitEnd(ctx context.Context, group string) error {
-	ends, err := m.old.endOffsets(ctx, paymentsTopic)
-	if err != nil {
+// killOnceMQNode kills the leader of a mirror, and starts it again once the copier has gone on.
+func (m *migration) killOnceMQNode(ctx context.Context) error {
+	var node int
+	err := await(ctx, func() error {
+		leader, _, err := m.f.oncemq.leader(ctx, highTopic, 0)
+		node = int(leader) - 1
 		return err
-	}
-	return await(ctx, func() error {
-		return m.old.admin.CommitAllOffsets(ctx, group, kadm.ListedOffsets{paymentsTopic: ends}.Offsets())
 	})
+	if err != nil {
+		return err
+	}
+
+	if err := m.f.nodes.Node(node).Kill(); err != nil {
+		return err
+	}
+	if err := m.awaitCheckpoint(ctx); err != nil {
+		return err
+	}
+	return m.f.restartNodes(ctx, node)
 }
 
-// cutOver checks that the drained group resumes at the end of the copy, and that the lagging group
-// resumes at or before its first unread record. It runs the page's commands and stops MirrorMaker.
-func (m *migration) cutOver(ctx context.Context) error {
-	read, err := m.new.endOffsets(ctx, paymentsTopic)
-	if err != nil {
+func (m *migration) killCopier(ctx context.Context) error {
+	if err := m.copier.kill(); err != nil {
 		return err
 	}
-	if err := m.commitEnd(ctx, laggingGroup); err != nil {
+	if err := m.ledger.awaitRounds(ctx, roundsPerPhase); err != nil {
 		return err
 	}
-	// A new group restarts the task that translates offsets. It then knows only the newest offset
-	// of each partition, from a compacted topic, so the group must fall behind after that.
-	if err := m.new.awaitCommitted(ctx, laggingGroup, paymentsTopic); err != nil {
-		return err
-	}
-	if err := sequence(m.send, m.verify)(ctx); err != nil {
-		return err
-	}
-	if err := m.commitEnd(ctx, drainedGroup); err != nil {
-		return err
-	}
-	if err := m.new.awaitCommitted(ctx, drainedGroup, paymentsTopic); err != nil {
-		return err
-	}
-	if err := await(ctx, func() error { return m.checkLaggingGroup(ctx, read) }); err != nil {
-		return err
-	}
-	commands, err := m.manualBlocks("bash")
-	if err != nil {
-		return err
-	}
-	printed, err := output(ctx, "bash", "-ec", `oncemq() { "$0" "$@"; }; `+strings.Join(commands, ""), m.f.binary)
-	if err != nil {
-		return err
-	}
-	if !slices.Contains(strings.Split(printed, "\n"), "same") {
-		return fmt.Errorf("%w: the manual's check finds different last records:\n%s", errWrongResult, printed)
-	}
-	return m.mirror.kill()
+	return sequence(m.startCopier, m.awaitCheckpoint)(ctx)
 }
 
-// checkLaggingGroup compares the group's translated offsets with the end of what it has read.
-func (m *migration) checkLaggingGroup(ctx context.Context, read map[int32]kadm.ListedOffset) error {
-	committed, err := m.new.admin.FetchOffsets(ctx, laggingGroup)
-	if err != nil {
+// stopClients leaves results that Kafka aborts when their transaction times out, and inputs that
+// only OnceMQ's clients will process.
+func (m *migration) stopClients(ctx context.Context) error {
+	e := m.streams
+	if err := m.ledger.stop(); err != nil {
 		return err
 	}
-	for partition, end := range read {
-		switch at := committed[paymentsTopic][partition].At; {
-		case at > end.Offset:
-			return fmt.Errorf("%w: %s resumes partition %d at offset %d, beyond %d", errWrongResult, laggingGroup, partition, at, end.Offset)
-		case at <= 0:
-			return fmt.Errorf("%s has no offset in partition %d", laggingGroup, partition)
+	if err := e.sendDuring(ctx, sequence(e.pauseInTransaction, e.kill)); err != nil {
+		return err
+	}
+	if err := e.send(ctx, e.nextInputs()); err != nil {
+		return err
+	}
+	return m.kafka.removeMembers(ctx, countGroup)
+}
+
+// promote leaves it to the command to wait for the open transactions and for the copier.
+func (m *migration) promote(ctx context.Context) error {
+	if _, err := output(ctx, m.mirror("promote", "--from", m.kafka.bootstrap())...); err != nil {
+		return err
+	}
+	return m.copier.kill()
+}
+
+func (m *migration) compareRecords(ctx context.Context) error {
+	for topic, compacted := range migratedTopics {
+		want, err := describeTopic(ctx, m.kafka, topic, kgo.ReadCommitted(), compacted)
+		if err != nil {
+			return fmt.Errorf("on Kafka: %w", err)
+		}
+
+		// A copy has no aborted record at either isolation level.
+		for _, level := range []kgo.IsolationLevel{kgo.ReadCommitted(), kgo.ReadUncommitted()} {
+			got, err := describeTopic(ctx, m.f.oncemq, topic, level, compacted)
+			if err != nil {
+				return fmt.Errorf("on OnceMQ: %w", err)
+			}
+			if err := compare(topic, got, want); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
+}
+
+// describeTopic returns the bounds of each partition, and all that its copy must keep of each record.
+// Each cluster compacts at its own pace, so of a compacted topic only each key's newest record counts.
+func describeTopic(ctx context.Context, c *cluster, topic string, level kgo.IsolationLevel, compacted bool) ([]string, error) {
+	starts, ends, err := c.bounds(ctx, topic)
+	if err != nil {
+		return nil, err
+	}
+	partitions, err := c.readIsolated(ctx, topic, level)
+	if err != nil {
+		return nil, err
+	}
+
+	var lines []string
+	for i, records := range partitions {
+		lines = append(lines, fmt.Sprintf("partition %d from offset %d to %d", i, starts[int32(i)].Offset, ends[int32(i)].Offset))
+
+		newest := make(map[string]*kgo.Record)
+		for _, r := range records {
+			newest[string(r.Key)] = r
+		}
+		for _, r := range records {
+			if !compacted || newest[string(r.Key)] == r {
+				lines = append(lines, fmt.Sprintf("offset %d: %q=%q, tombstone %t, headers %q, time %d of type %d, codec %d",
+					r.Offset, r.Key, r.Value, r.Value == nil, r.Headers, r.Timestamp.UnixMilli(), r.Attrs.TimestampType(), r.Attrs.CompressionType()))
+			}
+		}
+	}
+	return lines, nil
+}
+
+func (m *migration) compareOffsets(ctx context.Context) error {
+	for _, group := range []string{drainedGroup, countGroup} {
+		want, wantErr := describeOffsets(ctx, m.kafka, group)
+		got, gotErr := describeOffsets(ctx, m.f.oncemq, group)
+		if err := errors.Join(wantErr, gotErr); err != nil {
+			return err
+		}
+		if len(want) == 0 {
+			return fmt.Errorf("%s has no offsets on Kafka", group)
+		}
+		if err := compare("offsets of "+group, got, want); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func describeOffsets(ctx context.Context, c *cluster, group string) (lines []string, err error) {
+	committed, err := c.admin.FetchOffsets(ctx, group)
+	if err = errors.Join(err, committed.Error()); err != nil {
+		return nil, fmt.Errorf("fetch offsets of %s: %w", group, err)
+	}
+	for _, o := range committed.Sorted() {
+		lines = append(lines, fmt.Sprintf("%s/%d at %d with %q", o.Topic, o.Partition, o.At, o.Metadata))
+	}
+	return lines, nil
+}
+
+// switchClients gives the applications OnceMQ's addresses, and stops Kafka so that none can use it.
+func (m *migration) switchClients(context.Context) error {
+	m.f.active = m.f.oncemq
+	return m.nodes.Close()
 }

@@ -3,15 +3,15 @@ package main
 import (
 	"context"
 	"fmt"
-	"path/filepath"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 )
 
 // This file has what the checks of MirrorMaker 2 share.
+
+// mirrorGroup is the group of MirrorMaker's workers on the cluster with the alias new.
+const mirrorGroup = "old-mm2"
 
 // mirrorMaker writes MirrorMaker's properties and returns its command.
 func (f *fixture) mirrorMaker(ctx context.Context, properties []string) ([]string, error) {
@@ -62,26 +62,6 @@ func awaitMirrored(ctx context.Context, alias string, source, target *cluster, t
 		}
 		return nil
 	})
-}
-
-// startKafka starts one node of Apache Kafka.
-func (f *fixture) startKafka(ctx context.Context) (*cluster, error) {
-	lib, err := apachekafka.Download(ctx, filepath.Join(f.downloads, "kafka"))
-	if err != nil {
-		return nil, err
-	}
-	kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: f.dir, Nodes: 1, Set: []string{
-		"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=1",
-		"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1", "log.retention.ms=-1",
-	}})
-	if err != nil {
-		return nil, err
-	}
-	f.cleanups = append(f.cleanups, kafka.Close)
-	if _, err := kafka.AwaitReady(ctx); err != nil {
-		return nil, err
-	}
-	return f.connect(kafka.Addrs())
 }
 
 // describe returns what a copy must keep of each record.

@@ -8,19 +8,19 @@ import (
 
 // This file starts the word counts that wordCount checks.
 
-const streamsChangelog = "wordcount-totals-changelog"
+// The internal topics of the Kafka Streams program.
+const streamsChangelog, streamsRepartition = "wordcount-totals-changelog", "wordcount-words-repartition"
 
 func streamsSteps(f *fixture) []step {
-	const repartition = "wordcount-words-repartition"
 	w := &wordCount{
-		f: f, inputs: []string{textTopic, repartition}, changelog: streamsChangelog,
+		f: f, inputs: []string{textTopic, streamsRepartition}, changelog: streamsChangelog,
 		command: func(ctx context.Context) ([]string, error) { return f.streams(ctx) },
 	}
 	return append(w.steps(), step{"the repartition topic is purged", func(ctx context.Context) error {
 		return await(ctx, func() error {
-			starts, err := f.oncemq.admin.ListStartOffsets(ctx, repartition)
-			if err == nil && starts[repartition][0].Offset <= 0 {
-				err = fmt.Errorf("%s/0 still has its first record", repartition)
+			starts, err := f.oncemq.admin.ListStartOffsets(ctx, streamsRepartition)
+			if err == nil && starts[streamsRepartition][0].Offset <= 0 {
+				err = fmt.Errorf("%s/0 still has its first record", streamsRepartition)
 			}
 			return err
 		})
@@ -31,7 +31,7 @@ func streamsSteps(f *fixture) []step {
 // its command.
 func (f *fixture) streams(ctx context.Context, extra ...string) ([]string, error) {
 	properties := slices.Concat([]string{
-		"bootstrap.servers=" + f.oncemq.bootstrap(),
+		"bootstrap.servers=" + f.active.bootstrap(),
 		"application.id=" + countGroup,
 		"state.dir=" + f.path(stateDir),
 		"statestore.cache.max.bytes=0", // emit every count

@@ -26,7 +26,7 @@ func unsupportedSteps(f *fixture) []step {
 	}
 	mirror := func(ctx context.Context, extra ...string) ([]string, error) {
 		// The worker fails before it reads from the old cluster, so OnceMQ can stand in for it.
-		return (&migration{f: f, old: f.oncemq, new: f.oncemq}).command(ctx, extra...)
+		return (&wayBack{f: f, old: f.oncemq, new: f.oncemq}).command(ctx, extra...)
 	}
 	shareConsumer := func(ctx context.Context, _ ...string) ([]string, error) {
 		lib, err := apachekafka.Download(ctx, filepath.Join(f.downloads, "kafka"))
