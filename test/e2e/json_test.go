@@ -14,6 +14,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -40,12 +41,39 @@ var unprintedFields = map[string]string{
 	"consume":                "decoded_",
 	"group describe":         "members[]",
 	"group reset":            "error",
+	"mirror check":           "subject",
+	"mirror promote":         "below_start resumed warnings",
+	"mirror run":             "fault",
+	"mirror status":          "problem checkpoint_error fault warning partitions[].fault partitions[].warning",
 	"produce -v":             "duplicate conflict",
 	"profile list":           "mechanism user error",
 	"restore":                "lowered_offsets[] raised_offsets skipped_records[] forgotten_keys undecided_transactions older_values inherited_configs backup.transactions_may_be_torn",
-	"topic describe":         "partitions[].grows_to partitions[].dedup",
+	"topic describe":         "partitions[].grows_to partitions[].dedup mirror.checkpoint_error mirror.fault mirror.warning",
 	"user create":            "profile_path",
 	"verify":                 "evidence[] transactions.",
+}
+
+// printMirrorCommands mirrors a topic of another broker to b. It stops the copier as systemd does.
+func printMirrorCommands(t *testing.T, b *brokerproc.Broker, printed map[string]string) {
+	source := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
+	topic := createTopic(t, source, 1)
+	selection := []string{"--from", source.Addr(), "--json"}
+	findings, err := exec.CommandContext(t.Context(), oncemq(t), append([]string{"mirror", "check"}, selection...)...).Output()
+	noError(t, err)
+	printed["mirror check"] = string(findings)
+
+	copier := startCLI(t, b, append([]string{"mirror", "run"}, selection...)...)
+	for !strings.Contains(printed["mirror run"], `"checkpoint":"`) {
+		line, err := copier.stdout.ReadString('\n')
+		noError(t, err)
+		printed["mirror run"] += line
+	}
+	noError(t, copier.cmd.Process.Signal(syscall.SIGTERM))
+	copier.mustExit(0)
+
+	printed["mirror status"] = runCLI(t, b, nil, "mirror", "status", "--json").stdout
+	printed["topic describe"] = runCLI(t, b, nil, "topic", "describe", topic, "--json").stdout
+	printed["mirror promote"] = runCLI(t, b, nil, "mirror", "promote", "--force", "--yes", "--json").stdout
 }
 
 // The commands print exactly the fields and types that docs/reference/json.md is generated from.
@@ -68,6 +96,7 @@ func TestJSONOutputMatchesReference(t *testing.T) {
 	if err := errors.Join(producer.BeginTransaction(), producer.ProduceSync(t.Context(), kgo.StringRecord("open")).FirstErr()); err != nil {
 		t.Fatal(err)
 	}
+	printMirrorCommands(t, b, printed)
 	for _, args := range []string{
 		"group reset h --topic c --to beginning --execute", "group describe h", "topic describe c", "producers c",
 		"transaction list", "transaction describe open", "transaction abort open --yes",
