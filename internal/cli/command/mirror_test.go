@@ -220,7 +220,7 @@ func (t mirrorTest) checkCopiedAccess(copier *runningCopier, old, standby secure
 		t.want("acl deny "+denial+old.admin, 0)
 		t.await("mirror status"+standby.admin, exitFailure, fault)
 		copier.awaitMetrics("\noncemq_mirror_fault 1\n")
-		t.want("acl list"+standby.admin, 0, "!(?i)deny", "User:old-copier")
+		t.want("acl list"+standby.admin, 0, `!User:\*`, "User:old-copier")
 
 		t.want("acl delete --permission deny --yes "+denial+old.admin, 0)
 		t.await("mirror status"+standby.admin, 0)

@@ -55,8 +55,7 @@ Exit codes: 0 stopped by SIGINT or SIGTERM; 1 a failure that no retry can fix, s
 login at the start; 2 usage error.`,
 		Example: `  oncemq mirror run --from kafka1:9092 -b oncemq1:9092
   oncemq mirror run --from old --profile new --acls --metrics-listen 127.0.0.1:9645
-  # remember the idempotency keys of the copied records
-  oncemq mirror run --from-config kafka.properties --topics payments --config dedup.by=header`,
+  oncemq mirror run --from-config kafka.properties --topics payments --config retention.ms=-1`,
 		Args: cmdutil.NoArguments,
 	}
 	flags := cmd.Flags()

@@ -133,7 +133,8 @@ func (c *Copier) report(notes []note) {
 			differences++
 		}
 		if !c.reported[n] {
-			if logged[n.message]++; logged[n.message] > loggedMax {
+			logged[n.message]++
+			if logged[n.message] > loggedMax {
 				continue // the next pass logs it
 			}
 			c.log.Warn(n.message, "item", n.item)

@@ -110,7 +110,7 @@ mirror:
   groups: ""
   # Also copy ACLs and quotas.
   acls: false
-  # Further arguments, such as --config=dedup.by=header.
+  # Further arguments, such as --replication-factor=3.
   extraArgs: []
   resources:
     requests:
