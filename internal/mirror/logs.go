@@ -188,7 +188,9 @@ func (c *cluster) fetch(ctx context.Context, node *kgo.Broker, reads []read, wai
 	ctx, cancel := context.WithTimeout(ctx, wait+c.Timeouts.Request)
 	defer cancel()
 
-	resp, err := fetchRequest(reads, wait).RequestWith(ctx, node)
+	began := c.now()
+	resp, err := fetchRequest(reads, wait, c.fetches.limit(fetchBytesMax)).RequestWith(ctx, node)
+	c.fetches.observe(c.now().Sub(began)-wait, c.Timeouts.Request, err)
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
@@ -230,12 +232,12 @@ func (c *cluster) fetchError(offset batch.Offset, code int16) error {
 }
 
 // fetchRequest keeps the order of the reads, in which the broker fills the response.
-func fetchRequest(reads []read, wait time.Duration) *kmsg.FetchRequest {
+func fetchRequest(reads []read, wait time.Duration, bytesMax int) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
 	req.IsolationLevel = readCommitted
 	req.MaxWaitMillis = int32(wait.Milliseconds())
 	req.MinBytes = 1
-	req.MaxBytes = fetchBytesMax
+	req.MaxBytes = int32(bytesMax)
 
 	for i := range reads {
 		r := &reads[i]

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -127,6 +128,23 @@ func TestSilentBrokerDelaysOnlyItsPartitions(t *testing.T) {
 			c.checkpoint()
 			standby.wantCopyOf(source, "pay")
 		}
+	})
+}
+
+// Neither a full fetch response nor the produce requests in flight pass within the timeout.
+func TestSlowLinkStillMakesProgress(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startKafka(), w.startSite(1)
+		source.createTopic("pay")
+		c := w.startCopier(source, standby)
+		c.checkpoint()
+
+		for _, link := range []memnet.Link{{source.address, "copier"}, {"copier", standby.Addr(1)}} {
+			w.net.SetFault(memnet.Fault{Rate: 100 << 10}, link)
+			source.produce("pay", slices.Repeat([]string{strings.Repeat("x", 20<<10)}, 120)...)
+			c.checkpoint()
+		}
+		standby.wantCopyOf(source, "pay")
 	})
 }
 

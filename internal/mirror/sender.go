@@ -27,6 +27,7 @@ type sender struct {
 	flow    *flow
 	node    int32
 	wake    signal // the queue has grown
+	pace    pace
 	queue   []parcel
 	backlog int // the charges of the parcels that are queued or in flight
 }
@@ -117,7 +118,7 @@ func (s *sender) dequeue() (parcels []parcel) {
 		next := s.queue[0]
 		if next.stream.rejected {
 			s.release(next)
-		} else if len(parcels) == 0 || size+next.Size <= produceBytesMax {
+		} else if len(parcels) == 0 || size+next.Size <= s.pace.limit(produceBytesMax) {
 			parcels = append(parcels, next)
 			size += next.Size
 		} else {
@@ -159,7 +160,10 @@ func (s *sender) produce(ctx context.Context, parcels []parcel, encoded func()) 
 		topic.Partitions = append(topic.Partitions, kmsg.ProduceRequestTopicPartition{Partition: p.stream.at.Partition, Records: p.Bytes})
 	}
 
+	began := c.now()
 	resp, err := c.Kafka.Broker(int(s.node)).Request(ctx, orderedProduce{ProduceRequest: req, encoded: encoded})
+	s.pace.observe(c.now().Sub(began), c.Timeouts.Request, err)
+
 	var rows []kmsg.ProduceResponseTopicPartition
 	if err == nil {
 		for _, t := range resp.(*kmsg.ProduceResponse).Topics {
