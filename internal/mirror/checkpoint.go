@@ -14,8 +14,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// refreshInterval is how often offsets are committed although they have not changed. The destination
-// would otherwise expire those that the source keeps for a group with members.
+// refreshInterval is how often offsets are committed although they have not changed. The
+// destination would otherwise expire those that the source keeps for a group with members.
 const refreshInterval = time.Hour
 
 // checkpointer makes the checkpoints of a Copier.
@@ -26,8 +26,8 @@ type checkpointer struct {
 
 	survey    *survey           // the latest; nil until both clusters have answered
 	obstacles map[string]string // the logged ones, by topic
-	// pending is the oldest cut that the mirrors have not reached. Under load, a copier that is more than
-	// one interval behind would never reach the newest.
+	// pending is the oldest cut that the mirrors have not reached. Under load, a copier that is
+	// more than one interval behind would never reach the newest.
 	pending   *cut
 	refreshed time.Time
 
@@ -134,7 +134,8 @@ type mirrorLogs struct {
 }
 
 func (c *cluster) readLogs(ctx context.Context, partitions []topicPartition) (logs mirrorLogs) {
-	if logs.metadata, logs.err = c.metadata(ctx, partitions...); logs.err != nil {
+	logs.metadata, logs.err = c.metadata(ctx, partitions...)
+	if logs.err != nil {
 		return logs
 	}
 
@@ -150,8 +151,8 @@ func (l mirrorLogs) reach(k *cut) bool {
 	})
 }
 
-// readMirrors also restarts the partitions whose mirrors have lost records, for example in a restore.
-// Their streams would not notice before the source has new ones.
+// readMirrors also restarts the partitions whose mirrors have lost records, for example in a
+// restore. Their streams would not notice before the source has new ones.
 func (c *checkpointer) readMirrors(ctx context.Context, partitions []topicPartition) mirrorLogs {
 	before := c.flow.snapshot()
 	logs := c.destination.readLogs(ctx, partitions)
@@ -193,7 +194,8 @@ func (c *checkpointer) explainWait(k *cut, logs mirrorLogs) error {
 
 func stoppedError(p *partition) error { return fmt.Errorf("%v is stopped: %w", p.at, p.fault) }
 
-// copyGroups commits and deletes offsets. It updates the current offsets of the groups that it copies.
+// copyGroups commits and deletes offsets. It updates the current offsets of the groups that it
+// copies.
 func (c *checkpointer) copyGroups(ctx context.Context, k *cut, groups []groupChange, onDestination groupList) error {
 	// A copier that is slow must not take the groups back behind the checkpoint of another.
 	stored, err := c.destination.checkpoints(ctx)
@@ -239,8 +241,8 @@ func (c *checkpointer) copyGroup(ctx context.Context, g *groupChange, refresh bo
 	return nil
 }
 
-// trim raises the mirrors' log start offsets to those of a cut. It stops at a mirror's end, and at the
-// current offsets of groups, which are those that are older than the cut.
+// trim raises the mirrors' log start offsets to those of a cut. It stops at a mirror's end, and at
+// the current offsets of groups, which are those that are older than the cut.
 func (c *checkpointer) trim(ctx context.Context, k *cut, logs mirrorLogs, groups []groupChange) error {
 	if k.groups.destinationErr != nil || slices.ContainsFunc(groups, func(g groupChange) bool { return g.unknown }) {
 		return nil // that is the checkpoint's fault already

@@ -24,13 +24,13 @@ import (
 type topicPartition = adminclient.TopicPartition
 
 const (
-	// readerClientID is for the source, and for a promotion. Unlike adminapi.CopierClientID, it means
-	// nothing to a broker.
+	// readerClientID is for the source, and for a promotion. Unlike adminapi.CopierClientID, it
+	// means nothing to a broker.
 	readerClientID = "oncemq-copier"
 	// failoverTime is how long a request is retried before its error is reported.
 	failoverTime = 2 * time.Second
-	// responseBytesMax is franz-go's highest limit. A batch that is too large must arrive, so that it
-	// stops only its own partition.
+	// responseBytesMax is franz-go's highest limit. A batch that is too large must arrive, so that
+	// it stops only its own partition.
 	responseBytesMax = 1 << 30
 	// topicsPerRequest limits the topics that one request names.
 	topicsPerRequest = 500

@@ -12,7 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/mirror/copyrules"
 )
 
-// This file reads the records that a check compares. The partitions of a checker share their fetches.
+// This file reads the records that a check compares. The partitions of a checker share their
+// fetches.
 
 // compare compares the logs below an offset, and calls done for each check.
 func (r checker) compare(ctx context.Context, checks []*check, below func(*check) batch.Offset, done func(*check)) {

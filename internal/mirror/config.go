@@ -40,10 +40,10 @@ type Config struct {
 	Logger *slog.Logger
 	Now    func() time.Time
 
-	// OnCheckpoint, if not nil, runs in each checkpoint after the topics have been copied. nameTaken
-	// means that the name of a selected topic belongs to something else than its copying mirror. It
-	// does not run while that is unknown, or while no topic is selected. Its error becomes the
-	// checkpoint's fault.
+	// OnCheckpoint, if not nil, runs in each checkpoint after the topics have been copied.
+	// nameTaken means that the name of a selected topic belongs to something else than its copying
+	// mirror. It does not run while that is unknown, or while no topic is selected. Its error
+	// becomes the checkpoint's fault.
 	OnCheckpoint func(ctx context.Context, nameTaken bool) error
 }
 

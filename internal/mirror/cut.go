@@ -14,8 +14,8 @@ import (
 )
 
 // cut is the state of the source that one checkpoint copies. Its offsets were read in this order:
-// the log start offsets, the committed offsets, the high watermarks. So its groups are neither behind
-// deleted records that they had read, nor ahead of their input and output.
+// the log start offsets, the committed offsets, the high watermarks. So its groups are neither
+// behind deleted records that they had read, nor ahead of their input and output.
 type cut struct {
 	time       time.Time
 	survey     *survey
@@ -57,7 +57,8 @@ var errNothingSelected = errors.New("no topic of the source is selected: check t
 func (c *checkpointer) takeCut(ctx context.Context) (*cut, error) {
 	k := &cut{time: c.cfg.Now()}
 
-	// The topics come first as well, so that their records are copied even while a coordinator is slow.
+	// The topics come first as well, so that their records are copied even while a coordinator is
+	// slow.
 	if err := c.copyTopics(ctx); err != nil {
 		return nil, err
 	}
@@ -96,8 +97,8 @@ func copiedPartitions(s *survey) []topicPartition {
 	return partitionsOfTopics(slices.DeleteFunc(slices.Clone(s.topics), func(t *topic) bool { return t.replaced || t.sealed() }))
 }
 
-// topicErrors returns why the records of some topic are not copied, and why only the settings of some
-// other are not.
+// topicErrors returns why the records of some topic are not copied, and why only the settings of
+// some other are not.
 func topicErrors(s *survey) (records, settings error) {
 	var recordErrs, settingErrs []error
 	for _, t := range s.topics {
@@ -205,7 +206,8 @@ func (c *checkpointer) updateTopics(ctx context.Context, topics []*topic) map[st
 	return failures
 }
 
-// logTopicErrors logs each topic's obstacle once, because a checkpoint's fault names only the first.
+// logTopicErrors logs each topic's obstacle once, because a checkpoint's fault names only the
+// first.
 func (c *checkpointer) logTopicErrors(s *survey) {
 	obstacles := make(map[string]string)
 	for _, t := range s.topics {

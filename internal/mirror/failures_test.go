@@ -63,7 +63,8 @@ func TestKafkaLogIsCopiedWithItsGaps(t *testing.T) {
 	})
 }
 
-// divergences change a log with the records a and b, and an aborted transaction at the offsets 2 and 3.
+// divergences change a log with the records a and b, and an aborted transaction at the offsets 2
+// and 3.
 var divergences = map[string]struct {
 	change func(*kafka, *kafkaTopic)
 	want   string
@@ -213,7 +214,8 @@ func TestSourceThatHasCompactedTheLastRecordIsStillCompared(t *testing.T) {
 	}
 }
 
-// A delayed batch from the old leader lands first. It rejects one batch of the new log but not the next.
+// A delayed batch from the old leader lands first. It rejects one batch of the new log but not the
+// next.
 func TestBatchesOfTwoCopiersAreNotMixedUnnoticed(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startKafka(), w.startSite(1)
@@ -467,7 +469,8 @@ func TestCorruptionThatTheSourceReportsStopsThePartition(t *testing.T) {
 	})
 }
 
-// obstacles hold back the checkpoint of the topic "pay" and the group "billing" until they are removed.
+// obstacles hold back the checkpoint of the topic "pay" and the group "billing" until they are
+// removed.
 var obstacles = map[string]struct {
 	arrange func(*kafka, *site) (remove func())
 	want    string

@@ -77,9 +77,9 @@ type stream struct {
 	sender             *sender
 	converter          *copyrules.Converter // only for the fetcher's goroutine
 
-	// rejected means that a batch was not stored, so the queued ones are not sent. One that is in flight
-	// is still stored if another copier has supplied those before it. They may be from a log that the
-	// source has lost since, so the next check also compares at that seam.
+	// rejected means that a batch was not stored, so the queued ones are not sent. One that is in
+	// flight is still stored if another copier has supplied those before it. They may be from a log
+	// that the source has lost since, so the next check also compares at that seam.
 	rejected bool
 }
 
@@ -287,7 +287,8 @@ func (f *flow) logRetry(p *partition) {
 	f.cfg.Logger.Warn("failed to copy; retrying", "topic", p.at.Topic, "partition", p.at.Partition, "error", text)
 }
 
-// recovered notes that a stream works. A successful check does not show that. The caller holds f.mu.
+// recovered notes that a stream works. A successful check does not show that. The caller holds
+// f.mu.
 func (f *flow) recovered(p *partition) {
 	if isObstacle(p.fault) {
 		f.cfg.Logger.Info("partition resumed", "topic", p.at.Topic, "partition", p.at.Partition, "offset", p.end)

@@ -124,8 +124,8 @@ type sourceGroups struct {
 	err, destinationErr error
 }
 
-// readGroups reads the source's offsets of the groups that either cluster lists. The source does not
-// list a group that the user may not describe, so only its offsets can show that it is gone.
+// readGroups reads the source's offsets of the groups that either cluster lists. The source does
+// not list a group that the user may not describe, so only its offsets can show that it is gone.
 func (c clusters) readGroups(ctx context.Context, selection Selection, stable bool) sourceGroups {
 	onDestination, destinationErr := c.destination.listGroups(ctx, selection)
 	listed, sourceErr := c.source.listGroups(ctx, selection)
@@ -138,7 +138,8 @@ func (c clusters) readGroups(ctx context.Context, selection Selection, stable bo
 	return sourceGroups{listed: listed, onDestination: onDestination, offsets: offsets, err: sourceErr, destinationErr: destinationErr}
 }
 
-// groupChange says how a group on the destination differs from the source, in the copied partitions.
+// groupChange says how a group on the destination differs from the source, in the copied
+// partitions.
 type groupChange struct {
 	group   string
 	wanted  commits // all of the source's offsets
@@ -196,7 +197,8 @@ func (c clusters) compareGroups(ctx context.Context, source sourceGroups, ends p
 			g.wanted[at] = wanted
 		}
 
-		// The destination's own groups are no concern of the copier, which may lack the rights to them.
+		// The destination's own groups are no concern of the copier, which may lack the rights to
+		// them.
 		sourceErr, destinationErr := source.offsets[name].Err, current[name].Err
 		if _, listed := source.listed[name]; !listed && len(g.current) == 0 && clientsecurity.Denied(sourceErr) {
 			sourceErr = nil

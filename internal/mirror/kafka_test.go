@@ -17,8 +17,8 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/sourcelog"
 )
 
-// kafka is a scripted source with the versions of Kafka 2.8, which fetches by name. It has one broker,
-// and each topic has one partition.
+// kafka is a scripted source with the versions of Kafka 2.8, which fetches by name. It has one
+// broker, and each topic has one partition.
 type kafka struct {
 	*world
 	address string

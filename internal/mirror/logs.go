@@ -62,8 +62,8 @@ func askLeaders[V any](
 
 func topicBytes(at topicPartition) int { return len(at.Topic) }
 
-// offsetsOnce returns the offsets at adminclient.LogStart, LogEnd or LastStable, in the leader epochs
-// that m names.
+// offsetsOnce returns the offsets at adminclient.LogStart, LogEnd or LastStable, in the leader
+// epochs that m names.
 func (c *cluster) offsetsOnce(ctx context.Context, m metadata, partitions []topicPartition, which int64) positions {
 	results := askLeaders(ctx, c, m, partitions, func(ctx context.Context, node *kgo.Broker, page []topicPartition) (positions, error) {
 		resp, err := listOffsetsRequest(m, page, which).RequestWith(ctx, node)

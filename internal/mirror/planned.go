@@ -134,8 +134,8 @@ func (p *promoter) compareSealed(ctx context.Context, s *survey) (Report, error)
 	return report, err
 }
 
-// compare returns an error unless the source is idle and a checkpoint would find nothing to copy. It
-// reads in the order of a checkpoint, and prefers an obstacle to a reason to wait.
+// compare returns an error unless the source is idle and a checkpoint would find nothing to copy.
+// It reads in the order of a checkpoint, and prefers an obstacle to a reason to wait.
 func (p *promoter) compare(ctx context.Context, s *survey) (sourceGroups, error) {
 	reasons := compareTopics(s)
 	if i := slices.IndexFunc(reasons, isObstacle); i >= 0 {

@@ -11,7 +11,8 @@ type Progress struct {
 	Records int64 `json:"records"`
 	// Groups is the number of consumer groups in the last checkpoint.
 	Groups int `json:"groups"`
-	// Checkpoints counts those that this Copier has completed, and Checkpoint is the time of the last.
+	// Checkpoints counts those that this Copier has completed, and Checkpoint is the time of the
+	// last.
 	Checkpoints int64     `json:"checkpoints"`
 	Checkpoint  time.Time `json:"checkpoint,omitzero"`
 	// Fault says why Checkpoint does not advance.
@@ -22,7 +23,8 @@ type Progress struct {
 type PartitionProgress struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	// End is the mirror's end, and SourceEnd the source's high watermark. Each is -1 if it is unknown.
+	// End is the mirror's end, and SourceEnd the source's high watermark. Each is -1 if it is
+	// unknown.
 	End       int64 `json:"end"`
 	SourceEnd int64 `json:"source_end"`
 	// Lag is in offsets. It is never negative, and 0 if an end is unknown.

@@ -21,8 +21,8 @@ var (
 type Promotion struct {
 	// Force promotes without the source.
 	Force bool
-	// Confirm, if not nil, is called by a forced promotion before anything changes. Promote returns its
-	// error.
+	// Confirm, if not nil, is called by a forced promotion before anything changes. Promote returns
+	// its error.
 	Confirm func(Report) error
 	// Waiting, if not nil, is called by a planned promotion whenever its reason to wait changes.
 	Waiting func(reason string)
@@ -38,8 +38,8 @@ type promoter struct {
 
 // Promote makes the selected mirrors ordinary topics. It can be repeated after any failure.
 //
-// A planned promotion needs a running Copier. It waits until nothing is left to copy or ctx ends, and
-// fails at once for what waiting cannot fix.
+// A planned promotion needs a running Copier. It waits until nothing is left to copy or ctx ends,
+// and fails at once for what waiting cannot fix.
 func Promote(ctx context.Context, cfg Config, how Promotion) (_ Report, err error) {
 	p := &promoter{Promotion: how, cfg: cfg.withDefaults()}
 	if how.Force {

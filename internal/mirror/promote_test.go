@@ -309,7 +309,8 @@ func (p *payments) send(client *kgo.Client, number, partition int) {
 	p.must(client.ProduceSync(p.t.Context(), r).FirstErr())
 }
 
-// derive writes a receipt for each payment that the group "receipts" has not read, and then commits.
+// derive writes a receipt for each payment that the group "receipts" has not read, and then
+// commits.
 func derive(s *site) {
 	s.t.Helper()
 	committed, err := s.Admin.FetchOffsets(s.t.Context(), "receipts")
@@ -346,7 +347,8 @@ func TestResendAfterForcedPromotionStoresEachPaymentOnce(t *testing.T) {
 		c := w.startCopier(source, standby)
 		c.checkpoint()
 
-		// An open transaction holds back the receipts but not the payments. Then the link fails too.
+		// An open transaction holds back the receipts but not the payments. Then the link fails
+		// too.
 		p := &payments{world: w}
 		const total = 80
 		for number := range total {

@@ -16,7 +16,8 @@ const faultBytesMax = 600
 
 const tombstoneWarning = "tombstones may be missing: the mirror has lagged by more than delete.retention.ms"
 
-// storedCheckpoint is a partition's offset in the adminapi.CheckpointGroup. It is zero if there is none.
+// storedCheckpoint is a partition's offset in the adminapi.CheckpointGroup. It is zero if there is
+// none.
 type storedCheckpoint struct {
 	adminapi.Checkpoint
 	offset batch.Offset
@@ -40,8 +41,8 @@ func (c *cluster) checkpoints(ctx context.Context) (map[topicPartition]storedChe
 	return stored, offsets.Err
 }
 
-// record commits the checkpoints: those of done, or else the earlier ones with a fault. It returns the
-// warnings of the partitions.
+// record commits the checkpoints: those of done, or else the earlier ones with a fault. It returns
+// the warnings of the partitions.
 func (c *checkpointer) record(ctx context.Context, done *completed, fault error) (map[topicPartition]string, error) {
 	state := c.flow.snapshot()
 	if len(state.partitions) == 0 {
@@ -108,7 +109,8 @@ func (c *checkpointer) advance(s storedCheckpoint, p *partition, done *completed
 }
 
 // mayLackTombstones reports whether the source may have removed a tombstone that it got after a
-// checkpoint. The warning is never withdrawn, because catching up does not bring the tombstone back.
+// checkpoint. The warning is never withdrawn, because catching up does not bring the tombstone
+// back.
 func (t *topic) mayLackTombstones(s storedCheckpoint, sourceEnd batch.Offset, now time.Time) bool {
 	retention, err := strconv.ParseInt(t.settings["delete.retention.ms"], 10, 64)
 	lag := now.UnixMilli() - max(s.Time, t.mirror.Created)

@@ -13,7 +13,8 @@ import (
 
 // Report describes the mirrors of a promotion.
 type Report struct {
-	// Partitions are ordered by topic and partition. The ends are final once the mirrors are sealed.
+	// Partitions are ordered by topic and partition. The ends are final once the mirrors are
+	// sealed.
 	Partitions []PartitionEnd `json:"partitions"`
 	// Checkpoint is the time of the oldest checkpoint, and absent if a partition has none.
 	Checkpoint time.Time `json:"checkpoint,omitzero"`
@@ -138,8 +139,8 @@ func (p *promoter) reportGroups(ctx context.Context, r *Report, logs mirrorLogs)
 	}
 }
 
-// reportKeys warns of idempotency keys whose windows have started at the copy, which is later than on
-// the source.
+// reportKeys warns of idempotency keys whose windows have started at the copy, which is later than
+// on the source.
 func (p *promoter) reportKeys(ctx context.Context, r *Report, topics []*topic) {
 	var names []string
 	for _, t := range topics {

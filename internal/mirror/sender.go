@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// backlogBytesMax is the memory of a sender's batches at which their streams are no longer fetched.
+	// backlogBytesMax is the memory of a sender's batches at which their streams are no longer
+	// fetched.
 	backlogBytesMax = 64 << 20
 	// A request has at least one batch, and otherwise keeps within these limits.
 	produceBytesMax   = 2 << 20

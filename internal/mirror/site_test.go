@@ -47,8 +47,8 @@ func (w *world) newAddress() string {
 	return fmt.Sprint("127.0.0.1:", 9000+w.ports)
 }
 
-// dialer returns the option with which a client connects as the network's node from. onRequest, if not
-// nil, sees each request before it is sent, and can fail its connection.
+// dialer returns the option with which a client connects as the network's node from. onRequest, if
+// not nil, sees each request before it is sent, and can fail its connection.
 func (w *world) dialer(from string, onRequest func(key kmsg.Key, frame []byte) error) kgo.Opt {
 	return kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) {
 		conn, err := w.net.Dialer(from)(ctx, address)

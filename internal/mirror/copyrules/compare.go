@@ -25,12 +25,12 @@ func (e DivergedError) Error() string {
 const missingKeysMax = 1 << 20
 
 // Comparison checks a source against the Tail of its mirror. The mirror's last record must be equal
-// unless it lies below the source's log start offset, and no committed record may follow it below the
-// mirror's end.
+// unless it lies below the source's log start offset, and no committed record may follow it below
+// the mirror's end.
 //
 // With compaction, the source may also have removed that last record. And a record may follow it
-// that the mirror has removed, or an earlier leader of the source. That record is then a tombstone or
-// has no key, or a later record has its key.
+// that the mirror has removed, or an earlier leader of the source. That record then has no key, or
+// a later record has its key, or it is a tombstone where the mirror's compaction has left a hole.
 type Comparison struct {
 	tail      *Tail
 	compacted bool
@@ -130,7 +130,7 @@ func (c *Comparison) compareRecord(r record.Record) error {
 	case inMirror && (!c.compacted || len(c.missing) == missingKeysMax):
 		return missingRecord(r.Offset)
 	case r.Key == nil:
-	case inMirror && r.Value != nil:
+	case inMirror && (r.Value != nil || r.Offset >= c.tail.holesEnd):
 		c.missing[sha256.Sum256(r.Key)] = r.Offset
 	case len(c.missing) > 0:
 		delete(c.missing, sha256.Sum256(r.Key))

@@ -11,8 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 )
 
-// GapMax limits a gap in offsets. It takes a year to use that many at a million records a second, so
-// a longer gap is a corrupt base offset, whose fillers could use up the mirror's disk.
+// GapMax limits a gap in offsets. It takes a year to use that many at a million records a second,
+// so a longer gap is a corrupt base offset, whose fillers could use up the mirror's disk.
 const GapMax = 1 << 45
 
 // Copy is a batch for a mirror.
@@ -138,8 +138,8 @@ func (c *Converter) fill(copies []Copy, to batch.Offset) []Copy {
 
 // cut returns an uncompressed batch with the offsets of b from base on, or a batch without records.
 //
-// A mirror can end inside a batch of its source. For example, it has copied the batch from a replica
-// that had compacted it, and the next leader has not.
+// A mirror can end inside a batch of its source. For example, it has copied the batch from a
+// replica that had compacted it, and the next leader has not.
 func (b fetched) cut(base batch.Offset) (fetched, error) {
 	out := slices.Clone(b.bytes[:batch.HeaderSize])
 	kept := batch.Survivors{Last: b.LastOffset(), MaxTimestamp: math.MinInt64}

@@ -24,6 +24,12 @@ func fetch(l *sourcelog.Log, offset batch.Offset, maxBytes int, first bool) copy
 	return copyrules.Response{FetchResponseTopicPartition: new(l.Fetch(int64(offset), maxBytes, first)), First: first}
 }
 
+// The codecs are shared, because they take long to set up.
+var (
+	parser       = record.NewFilter(1 << 20)
+	decompressor = kgo.DefaultDecompressor()
+)
+
 // mirror is a log that takes batches on the broker's conditions.
 type mirror struct {
 	t       *testing.T
@@ -40,12 +46,12 @@ func (m *mirror) store(copies []copyrules.Copy) {
 		if fault != batch.FaultNone || h != c.Header || h.BaseOffset != m.end {
 			m.t.Fatalf("at the mirror's end %d: batch %+v with the header %+v: %v", m.end, h, c.Header, fault)
 		}
-		if _, err := record.NewFilter(1<<20).Parse(c.Bytes, h); err != nil {
+		if _, err := parser.Parse(c.Bytes, h); err != nil {
 			m.t.Fatalf("batch %+v: %v", h, err)
 		}
 
 		p := &kmsg.FetchResponseTopicPartition{RecordBatches: c.Bytes}
-		decoded, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: int64(m.end)}, p, kgo.DefaultDecompressor(), nil)
+		decoded, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: int64(m.end)}, p, decompressor, nil)
 		if decoded.Err != nil || int64(len(decoded.Records)) != c.Records() {
 			m.t.Fatalf("batch %+v has %d records: %v", h, len(decoded.Records), decoded.Err)
 		}
@@ -111,9 +117,9 @@ func (m *mirror) check(source *sourcelog.Log, compacted bool) (fetches int, _ er
 	return fetches, nil
 }
 
-// parseLog builds a log from words. Letters are a batch with those keys, of which an upper-case one is
-// a tombstone. "ab1" is a batch in a transaction of producer 1, which "+1" commits and "-1" aborts.
-// "_5" is a hole of five offsets, and "." an empty batch.
+// parseLog builds a log from words. Letters are a batch with those keys, of which an upper-case one
+// is a tombstone. "ab1" is a batch in a transaction of producer 1, which "+1" commits and "-1"
+// aborts. "_5" is a hole of five offsets, and "." an empty batch.
 func parseLog(text string) *sourcelog.Log {
 	l := new(sourcelog.Log)
 	for word := range strings.FieldsSeq(text) {
@@ -246,6 +252,7 @@ func TestComparisonFindsDivergence(t *testing.T) {
 	const none, undecided = -1, -2
 	for _, c := range []struct {
 		copied, source string
+		removed        [2]int // the batches that the mirror has compacted away
 		start          int64
 		compacted      bool
 		want           batch.Offset
@@ -266,13 +273,20 @@ func TestComparisonFindsDivergence(t *testing.T) {
 		{copied: "+1 +1", source: "b +1", want: 0},
 		{copied: "a +1 +1", source: "a b +1 b", want: 1},
 		{copied: "a +1 +1", source: "a b +1 c b", compacted: true, want: none},
-		{copied: "a +1 +1", source: "a b B", compacted: true, want: none},
+		{copied: "a +1 +1", source: "a b B", compacted: true, want: 2},
+		{copied: "a +1 +1", source: "a +1 A a", compacted: true, want: none},
+		{copied: "a b B +1", removed: [2]int{1, 3}, source: "a b B +1", compacted: true, want: none},
+		{copied: "a b c +1", removed: [2]int{1, 3}, source: "a b c +1", compacted: true, want: 1},
 		{copied: "a +1 +1", source: "a b c b c1 -1", compacted: true, want: 2},
 	} {
 		m := &mirror{t: t}
-		if err := m.copyAll(parseLog(c.copied)); err != nil {
-			t.Fatal(err)
+		words := strings.Fields(c.copied)
+		for _, end := range []int{c.removed[1], len(words)} {
+			if err := m.copyAll(parseLog(strings.Join(words[:end], " "))); err != nil {
+				t.Fatal(err)
+			}
 		}
+		m.batches = slices.Delete(m.batches, c.removed[0], c.removed[1])
 		source := parseLog(c.source)
 		source.Start = c.start
 
@@ -291,17 +305,13 @@ func TestComparisonFindsDivergence(t *testing.T) {
 func TestTailCrossesALongHoleInFewFetches(t *testing.T) {
 	l := parseLog("a b _1000000000 +1")
 	m := &mirror{t: t}
-	for _, part := range []string{"a b", "a b _1000000000"} {
-		l := parseLog(part)
-		l.Start = map[bool]int64{true: l.End}[m.end > 0]
-		if err := m.copyAll(l); err != nil {
-			t.Fatal(err)
-		}
+	if err := m.copyAll(parseLog("a b")); err != nil {
+		t.Fatal(err)
 	}
+	m.end = batch.Offset(l.End - 1)
 	if err := m.copyAll(l); err != nil {
 		t.Fatal(err)
 	}
-	m.batches = slices.Delete(m.batches, 2, 3)
 
 	l.Batches[1].Records[0].Value = "changed"
 	fetches, err := m.check(l, false)
@@ -334,7 +344,7 @@ func (c *choices) change(l *sourcelog.Log, removed map[int64]bool) {
 	case 0, 1, 2, 3:
 		pairs := slices.Repeat([]string{"key", fmt.Sprint(l.End)}, 1+c.below(4))
 		b := l.Append(sourcelog.Kind(kind%2), int64(c.below(3)), pairs...)
-		b.Codec = &codectest.Codecs[max(c.below(20)-14, 0)] // mostly none, which is faster
+		b.Codec = &codectest.Codecs[[]int{0, 0, 2, 3}[c.below(4)]] // none and snappy are fast
 		b.Horizon = c.below(4) == 0
 	case 4, 5, 6:
 		l.Append(sourcelog.Commit+sourcelog.Kind(kind%2), int64(c.below(3))).Horizon = c.below(4) == 0
@@ -421,7 +431,8 @@ func FuzzConverter(f *testing.F) {
 	})
 }
 
-// FuzzMalformedResponse requires that any bytes with a valid CRC give an error or contiguous batches.
+// FuzzMalformedResponse requires that any bytes with a valid CRC give an error or contiguous
+// batches.
 func FuzzMalformedResponse(f *testing.F) {
 	for _, b := range parseLog("_3 abc x1 -1 .").Batches {
 		f.Add(b.Encode(), int64(4))

@@ -15,8 +15,8 @@ import (
 // Response is one partition, without an error code, of the response to a read_committed fetch.
 type Response struct {
 	*kmsg.FetchResponseTopicPartition
-	// First means that no earlier partition of the response has records. A broker then returns a whole
-	// batch, whatever the request's limits (KIP-74).
+	// First means that no earlier partition of the response has records. A broker then returns a
+	// whole batch, whatever the request's limits (KIP-74).
 	First bool
 }
 
@@ -58,7 +58,8 @@ func (r Response) batches(from batch.Offset) ([]fetched, error) {
 			return list, BadBatchError{Offset: next, Reason: reason}
 		}
 
-		// The CRC does not cover the base offset, so either batch of an overlap may be the wrong one.
+		// The CRC does not cover the base offset, so either batch of an overlap may be the wrong
+		// one.
 		if h.LastOffset() < from || len(list) > 0 && h.BaseOffset < next {
 			reason := fmt.Sprintf("it has the offsets %d to %d, which overlap the previous batch", h.BaseOffset, h.LastOffset())
 			return list[:max(len(list)-1, 0)], BadBatchError{Offset: next, Reason: reason}
@@ -131,7 +132,8 @@ func (a *aborts) classify(b *fetched) error {
 		return nil
 	}
 
-	// The marker's type has no fixed position, because Kafka's cleaner can enlarge its timestamp delta.
+	// The marker's type has no fixed position, because Kafka's cleaner can enlarge its timestamp
+	// delta.
 	const abortType = 0
 	for r, err := range record.All(b.bytes[batch.HeaderSize:], b.Header) {
 		if err != nil {

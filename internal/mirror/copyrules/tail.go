@@ -19,6 +19,8 @@ type Tail struct {
 	next         batch.Offset
 	length       batch.Offset // of the next range
 
+	holesEnd batch.Offset // every offset from here to end lies within a batch
+
 	last      batch.Offset // -1 until a record is found
 	digest    digest
 	batchSize int
@@ -54,7 +56,12 @@ func (t *Tail) Add(r Response) error {
 		return err
 	}
 	t.from = min(t.from, batches[0].BaseOffset)
-	t.next = batches[len(batches)-1].NextOffset()
+	for _, b := range batches {
+		if b.BaseOffset > t.next && t.next < t.end {
+			t.holesEnd = max(t.holesEnd, b.BaseOffset)
+		}
+		t.next = b.NextOffset()
+	}
 
 	for _, b := range slices.Backward(batches) {
 		if !b.committed() || b.BaseOffset >= t.to {
@@ -96,8 +103,8 @@ func (t *Tail) search(b fetched) (found bool, _ error) {
 
 type digest [sha256.Size]byte
 
-// digestOf hashes all that a consumer sees of a record. The encoded record is not comparable, because
-// Kafka's cleaner changes its timestamp delta.
+// digestOf hashes all that a consumer sees of a record. The encoded record is not comparable,
+// because Kafka's cleaner changes its timestamp delta.
 func digestOf(r record.Record) digest {
 	h := sha256.New()
 	writeNumber := func(n int64) { h.Write(binary.AppendVarint(nil, n)) }

@@ -1,5 +1,5 @@
-// Package sourcelog models the log of a Kafka partition, as the source of a mirror. It can hold what
-// OnceMQ never writes, and shares no code with the copier.
+// Package sourcelog models the log of a Kafka partition, as the source of a mirror. It can hold
+// what OnceMQ never writes, and shares no code with the copier.
 package sourcelog
 
 import (
@@ -102,8 +102,8 @@ func (l *Log) Committed() (records []Record) {
 	return slices.DeleteFunc(records, func(r Record) bool { return r.Offset < l.Start })
 }
 
-// Fetch answers a read_committed fetch. It cuts the batches after maxBytes, but not the first if whole
-// is set.
+// Fetch answers a read_committed fetch. It cuts the batches after maxBytes, but not the first if
+// whole is set.
 func (l *Log) Fetch(offset int64, maxBytes int, whole bool) kmsg.FetchResponseTopicPartition {
 	p := kmsg.NewFetchResponseTopicPartition()
 	p.LogStartOffset = l.Start
