@@ -1,6 +1,7 @@
 package mirror_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -230,6 +231,58 @@ func TestTwoCopiersStoreEachRecordOnce(t *testing.T) {
 		}
 		if log := first.log.String() + second.log.String(); strings.Contains(log, "WARN") || strings.Contains(log, "ERROR") {
 			t.Errorf("a second copier is no fault, but they have logged:\n%s", log)
+		}
+	})
+}
+
+func TestSlowCopierDoesNotUndoALaterCheckpoint(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startDivergenceTest()
+		release := make(chan struct{})
+		slow := w.startCopier(source, standby, func(cfg *mirror.Config) {
+			cfg.Interval = time.Hour
+			cfg.OnCheckpoint = func(context.Context, bool) error { <-release; return nil }
+		})
+		slow.reaches("pay", 0, 4)
+		w.pause(interval)
+
+		source.commit("billing", "pay", 2)
+		fast := w.startCopier(source, standby)
+		fast.checkpoint()
+		fast.stop()
+		later := *standby.status("pay").Checkpoint
+
+		close(release)
+		w.await(func() string { return map[bool]string{false: "no checkpoint"}[slow.Progress().Checkpoints == 1] })
+		standby.wantOffsets("billing", "pay/0@2")
+		if got := *standby.status("pay").Checkpoint; !got.Equal(later) {
+			t.Errorf("the checkpoint went from %v to %v", later, got)
+		}
+	})
+}
+
+func TestUnchangedOffsetsAreCommittedOnceAnHour(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startDivergenceTest()
+		var commits, hours atomic.Int64
+		c := w.startCopier(source, standby, func(cfg *mirror.Config) {
+			cfg.Now = func() time.Time { return time.Now().Add(time.Duration(hours.Load()) * time.Hour) }
+			cfg.Destination = append(cfg.Destination, w.dialer("copier", func(key kmsg.Key, frame []byte) error {
+				if key == kmsg.OffsetCommit && bytes.Contains(frame, []byte("billing")) {
+					commits.Add(1)
+				}
+				return nil
+			}))
+		})
+		c.checkpoint()
+
+		for _, want := range []int64{0, 1} {
+			commits.Store(0)
+			hours.Store(want)
+			w.pause(5 * interval)
+			if got := commits.Load(); got != want {
+				t.Errorf("%d commits after %d hours, want %d", got, want, want)
+			}
 		}
 	})
 }

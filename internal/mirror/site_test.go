@@ -20,6 +20,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/mirror"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
@@ -290,6 +292,13 @@ func (l partitionLog) equal(other partitionLog) bool {
 	return l.start == other.start && l.end == other.end && slices.Equal(l.records, other.records)
 }
 
+// decompressor replaces franz-go's, whose finalizer closes a channel from outside the bubble.
+type decompressor struct{}
+
+func (decompressor) Decompress(compressed []byte, codec kgo.CompressionCodecType) ([]byte, error) {
+	return record.NewDecompressor(record.WindowMax).Decompress(batch.Header{Attributes: int16(codec)}, compressed)
+}
+
 // logs reads the partitions of a topic with franz-go's decoder.
 func (s *site) logs(topic string) []partitionLog {
 	s.t.Helper()
@@ -319,7 +328,7 @@ func (s *site) logs(topic string) []partitionLog {
 
 			var got kgo.FetchPartition
 			options := kgo.ProcessFetchPartitionOpts{Offset: next, IsolationLevel: kgo.ReadCommitted()}
-			got, next = kgo.ProcessFetchPartition(options, &resp.Topics[0].Partitions[0], kgo.DefaultDecompressor(), nil)
+			got, next = kgo.ProcessFetchPartition(options, &resp.Topics[0].Partitions[0], decompressor{}, nil)
 			s.must(got.Err)
 			for _, r := range got.Records {
 				l.records = append(l.records, sourcelog.Record{Offset: r.Offset, Timestamp: r.Timestamp.UnixMilli(), Key: string(r.Key), Value: string(r.Value)})
