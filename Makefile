@@ -120,7 +120,7 @@ chaos: tools
 	go run ./test/chaos/cluster --duration 45s --faults $(CI_FAULTS)
 	go run ./test/chaos/transactions --duration 10s
 
-# Rewrites the generated part of docs/evidence.md. Needs a JDK, Maven and an idle machine.
+# Rewrites the generated part of docs/evidence.md. Needs a JDK, Maven, the git history and an idle machine.
 # Without cgo, the broker is static like a release.
 bench:
 	CGO_ENABLED=0 go run ./test/bench/compare $(BENCH_FLAGS)

@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"maps"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,7 +20,7 @@ const evidencePage, designPage = "evidence.md", "design/benchmarks.md"
 var pages = map[string]map[string]func(results) string{
 	evidencePage: {
 		"produce": produceTable, "losses": lossTable, "resources": resourceTable,
-		"three-nodes": threeNodeTable, "scopes": scopeTable, "hardware": hardware,
+		"three-nodes": threeNodeTable, "scopes": scopeTable, "mirrors": mirrorTable, "hardware": hardware,
 	},
 	designPage: {
 		"delays": delayTable, "targets": targetTable, "costs": costTable, "references": referenceTable,
@@ -191,10 +192,11 @@ func targetCell(res result, t target) string {
 	return bound
 }
 
-// targetTable judges the figures of threeNodeTable and scopeTable, which users read without targets.
+// targetTable judges the figures of threeNodeTable, scopeTable and mirrorTable, which users read
+// without targets.
 func targetTable(saved results) string {
 	var lines [][]string
-	for _, r := range rowsOf(threeNodes, scopes) {
+	for _, r := range rowsOf(threeNodes, scopes, mirrors) {
 		res := saved[r.name]
 		title := res.label(r.title)
 		for _, t := range r.targets {
@@ -220,6 +222,29 @@ func scopeTable(saved results) string {
 	}
 	return table([]string{"Load", "Measure", "No keys", "Partition scope", "Partition scope, one leader", "`--idempotency-keys`",
 		"Topic scope, spread"}, lines)
+}
+
+// mirrorTable has a line for each comparison, also before it is measured.
+func mirrorTable(saved results) string {
+	mirror, others := saved["mirror"], saved["mirror-others"]
+	against := func(title, measure, other string, ratio figure) []string {
+		return []string{title, cell(mirror.Values, copier, measure), other + ": " + cell(mirror.Values, other, measure), number(ratio(mirror.Values))}
+	}
+
+	cpuRatio := number(math.NaN())
+	if extra := others.Values.median(producing, extraCPU); !math.IsNaN(extra) {
+		cpuRatio = fmt.Sprintf("%.3f ± %.3f", 1+extra/100, others.Values.median(producing, extraCPUMargin)/100)
+	}
+
+	return table([]string{"Measure", "Result", "Compared with", "Ratio"}, [][]string{
+		against(mirror.label("catch-up, MiB/s"), throughput, directProduce, catchUpToProduce),
+		against("", throughput, mirrorMaker, catchUpToMirrorMaker),
+		against("p99 lag at half that rate, ms", p99, directProduce, lagToProduce),
+		{
+			others.label("CPU of Produce to other topics, µs/record"), cell(others.Values, oncemq+": "+producing, cpuPerRecord),
+			"before mirrors: " + cell(others.Values, baseline+": "+producing, cpuPerRecord), cpuRatio,
+		},
+	})
 }
 
 // lossTable has the worst ratio of each measure in which either configuration of Kafka is better.

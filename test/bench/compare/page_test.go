@@ -134,6 +134,30 @@ func TestScopeTableLeavesItsTargetsToTheDesignPage(t *testing.T) {
 	wantLines(t, targetTable(saved), "| ≥ 0.85 |", "| ≥ 0.75, missed |", "| ≤ 100, missed |")
 }
 
+func TestMirrorTableComparesRunsOfTheSameRound(t *testing.T) {
+	saved := results{
+		"mirror": {Values: values{
+			copier:        {throughput: {70, 90, 80}, p99: {20}},
+			directProduce: {throughput: {100, 120, 160}, p99: {10}},
+			mirrorMaker:   {throughput: {35, 30, 40}},
+		}},
+		"mirror-others": {Values: values{producing: {extraCPU: {1.5}, extraCPUMargin: {0.4}}}},
+	}
+	wantLines(t, mirrorTable(saved),
+		"| catch-up, MiB/s | 80.0 | Produce: 120 (100 to 160) | 0.700 |\n|  | 80.0 | MirrorMaker 2: 35.0 | 2.00 |\n",
+		"| 20.0 | Produce: 10.0 | 2.00 |\n",
+		"| 1.015 ± 0.004 |\n")
+	wantLines(t, targetTable(saved), "× Produce | ≥ 0.8, missed |", "× MirrorMaker 2 | ≥ 1 |", "% more | ≤ 1, missed |")
+}
+
+func TestLagEndsWithTheFirstArrivalOfTheRecord(t *testing.T) {
+	at := func(end, ms int64) event { return event{end: end, at: time.UnixMilli(ms)} }
+	got := lagsOf([]event{at(1, 10), at(2, 11), at(3, 30)}, []event{at(0, 5), at(1, 14), at(1, 20), at(3, 29)})
+	if want := []time.Duration{4 * time.Millisecond, 18 * time.Millisecond, 0}; !slices.Equal(got, want) {
+		t.Errorf("lags = %v, want %v", got, want)
+	}
+}
+
 func TestThreeNodeTableCountsNeitherCompilersNorSlowRuns(t *testing.T) {
 	run := func(rate float64, used, compilers time.Duration) sample {
 		return lightLoad.costOf(&bench.Stream{RecordsPerSecond: rate, Latency: bench.Latency{Count: 1000}}, used, compilers)

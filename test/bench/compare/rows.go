@@ -45,6 +45,7 @@ const (
 	threeNodes
 	delays
 	scopes
+	mirrors
 	resources
 	paths
 	scaling
@@ -62,7 +63,7 @@ var (
 // rows returns the rows of the pages in the order in which they run. Those against Kafka are
 // adjacent, because they share its warm-up.
 func rows() []row {
-	return slices.Concat(oneNodeRows(), threeNodeRows(), ownRows(), publishedScopes.rows())
+	return slices.Concat(oneNodeRows(), threeNodeRows(), ownRows(), publishedScopes.rows(), mirrorRows())
 }
 
 // oneNodeRows compares one node with one of Kafka.

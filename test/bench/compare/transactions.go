@@ -53,7 +53,9 @@ func transactionsRows(flags *flag.FlagSet) []row {
 			atMost("transaction", medianOf(newProtocol.on(onLeader), inProduces), 3.5, produces),
 			atMost("with offsets", medianOf(newWithOffsets.on(onLeader), inProduces), 5.5, produces)}},
 		{name: "others", title: "three nodes without transactions, against the baseline",
-			measure: func(s *session, ctx context.Context, v values) error { return s.withoutTransactions(ctx, v, *commit) },
+			measure: func(s *session, ctx context.Context, v values) error {
+				return s.cpuAgainstCommit(ctx, v, *commit, s.cfg.rounds, 4*s.cfg.duration)
+			},
 			targets: []target{
 				atMost("CPU of produce beyond the noise", cpuBeyondNoise(producing), 1, "% more"),
 				atMost("CPU of fetch beyond the noise", cpuBeyondNoise(fetching), 1, "% more")}},

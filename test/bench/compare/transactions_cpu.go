@@ -115,9 +115,9 @@ func (p benchPartition) isolationCost(ctx context.Context, duration time.Duratio
 	return sample{usualCPU: usual, committedCPU: committed, extraCPU: 100 * (committed/usual - 1)}, nil
 }
 
-// withoutTransactions compares the CPU time of this build with that of a commit. Each round has new
+// cpuAgainstCommit compares the CPU time of this build with that of a commit. Each round has new
 // clusters, because two processes of the same binary can differ for as long as they run.
-func (s *session) withoutTransactions(ctx context.Context, v values, commit string) error {
+func (s *session) cpuAgainstCommit(ctx context.Context, v values, commit string, rounds int, duration time.Duration) error {
 	if err := s.buildBaseline(ctx, commit); err != nil {
 		return err
 	}
@@ -125,10 +125,10 @@ func (s *session) withoutTransactions(ctx context.Context, v values, commit stri
 		return brokerproc.ClusterConfig{Binary: binary, Nodes: replicas, Set: []string{"auto.leader.rebalance.enable=false"}}
 	}
 	extra := map[string][]float64{}
-	for range s.cfg.rounds {
+	for range rounds {
 		err := s.withNodes(ctx, cluster(s.cfg.baseline), func(before *nodes) error {
 			return s.withNodes(ctx, cluster(s.cfg.binary), func(now *nodes) error {
-				cpu, err := cpuInTurns(ctx, [2]endpoint{before.endpoint(), now.endpoint()}, 4*s.cfg.duration)
+				cpu, err := cpuInTurns(ctx, [2]endpoint{before.endpoint(), now.endpoint()}, duration)
 				for work, perRecord := range cpu {
 					s.record(v, baseline+": "+work, sample{cpuPerRecord: perRecord[0]})
 					s.record(v, oncemq+": "+work, sample{cpuPerRecord: perRecord[1]})

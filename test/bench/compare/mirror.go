@@ -1,0 +1,256 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+)
+
+const (
+	// beforeMirroring is the last commit without mirrors.
+	beforeMirroring = "f4a56ad4"
+	// backlogPerSecond is the number of records in a backlog, for each second of --duration.
+	backlogPerSecond = 64 << 10
+	// warmUpRounds come before the measured ones, so that the JVMs have compiled their code.
+	warmUpRounds = 2
+)
+
+// The subjects of the row mirror.
+const (
+	copier        = "oncemq mirror"
+	mirrorMaker   = "MirrorMaker 2"
+	directProduce = "Produce"
+)
+
+// The figures of the row mirror.
+var (
+	catchUpToProduce     = pairedRatio(throughput, copier, directProduce)
+	catchUpToMirrorMaker = pairedRatio(throughput, copier, mirrorMaker)
+	lagToProduce         = pairedRatio(p99, copier, directProduce)
+)
+
+func mirrorRows() []row {
+	return []row{
+		{name: "mirror", title: "a mirror of Kafka on three nodes", section: mirrors,
+			measure: (*session).mirror, targets: []target{
+				atLeast("catch-up", catchUpToProduce, 0.8, "× Produce"),
+				atLeast("catch-up", catchUpToMirrorMaker, 1, "× MirrorMaker 2"),
+				atMost("p99 lag", lagToProduce, 3, "× the p99 of Produce")}},
+		{name: "mirror-others", title: "other topics, against the build before mirrors", section: mirrors,
+			// The margin shrinks with the number of clusters, not with their time.
+			measure: func(s *session, ctx context.Context, v values) error {
+				return s.cpuAgainstCommit(ctx, v, beforeMirroring, 4*s.cfg.rounds, s.cfg.duration/2)
+			},
+			targets: []target{atMost("CPU of produce beyond the noise", cpuBeyondNoise(producing), 1, "% more")}},
+	}
+}
+
+// mirrorBench is one node of Kafka with the topic topicName, and the three nodes that copy it.
+type mirrorBench struct {
+	*session
+	source, destination           endpoint
+	sourceAdmin, destinationAdmin *kadm.Client
+	mirrorMaker                   *apachekafka.Process // paused between its turns
+}
+
+// mirror measures catch-up, and then the lag at half the rate of catch-up.
+func (s *session) mirror(ctx context.Context, v values) (err error) {
+	dir := filepath.Join(s.dir, "kafka")
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	source, err := s.startKafka(ctx, dir, 1)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, source.Close()) }()
+
+	return s.withNodes(ctx, brokerproc.ClusterConfig{Binary: s.cfg.binary, Nodes: replicas}, func(n *nodes) (err error) {
+		b := &mirrorBench{session: s, source: endpointOf(source), destination: n.endpoint()}
+		if b.sourceAdmin, err = b.source.newAdmin(); err != nil {
+			return err
+		}
+		defer b.sourceAdmin.Close()
+		if b.destinationAdmin, err = b.destination.newAdmin(); err != nil {
+			return err
+		}
+		defer b.destinationAdmin.Close()
+
+		if _, err := b.source.createTopic(ctx, topicName, largeBatches.partitions, nil); err != nil {
+			return err
+		}
+		if err := b.compareCatchUp(ctx, v); err != nil {
+			return err
+		}
+		return b.compareLag(ctx, v, int(v.median(copier, recordRate)/2))
+	})
+}
+
+// newAdmin returns a client that soon sees a new topic.
+func (e endpoint) newAdmin() (*kadm.Client, error) {
+	return kadm.NewOptClient(kgo.SeedBrokers(e.addrs...), kgo.MetadataMinAge(pollInterval))
+}
+
+// compareCatchUp gives the source a new backlog in each round, which both copy in turn.
+func (b *mirrorBench) compareCatchUp(ctx context.Context, v values) (err error) {
+	if b.mirrorMaker, err = b.startMirrorMaker(ctx); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, b.mirrorMaker.Kill()) }()
+	if err := b.mirrorMaker.Pause(); err != nil {
+		return err
+	}
+
+	records := int64(b.cfg.duration.Seconds() * backlogPerSecond)
+	fmt.Fprintln(b.out, "  warming up")
+	for round := -warmUpRounds; round < b.cfg.rounds; round++ {
+		backlog, err := b.replaceBacklog(ctx, records)
+		if err != nil {
+			return err
+		}
+
+		contenders := []contender{
+			{mirrorMaker, func() (sample, error) { return b.catchUpMirrorMaker(ctx, backlog) }},
+			{copier, func() (sample, error) { return b.catchUpCopier(ctx, backlog) }},
+			{directProduce, func() (sample, error) { return b.produceBacklog(ctx, records) }},
+		}
+		for turn := range contenders {
+			c := contenders[(round+warmUpRounds+turn)%len(contenders)]
+			b.syncDisk()
+			got, err := c.run()
+			if err != nil {
+				return fmt.Errorf("%s: %w", c.subject, err)
+			}
+			if round >= 0 {
+				b.record(v, c.subject, got)
+			}
+		}
+	}
+	return nil
+}
+
+// backlog is what the source has of each partition.
+type backlog struct{ starts, ends kadm.ListedOffsets }
+
+// copied returns how many of the backlog's records a copy with these end offsets has.
+func (l backlog) copied(ends map[int32]kadm.ListedOffset) (records int64) {
+	for partition, end := range ends {
+		records += max(end.Offset-l.starts[topicName][partition].Offset, 0)
+	}
+	return records
+}
+
+// replaceBacklog deletes the source's records, and writes new ones.
+func (b *mirrorBench) replaceBacklog(ctx context.Context, records int64) (l backlog, err error) {
+	if l.starts, err = b.sourceEnds(ctx); err != nil {
+		return l, err
+	}
+	deleted, err := b.sourceAdmin.DeleteRecords(ctx, l.starts.Offsets())
+	if err = errors.Join(err, deleted.Error()); err != nil {
+		return l, fmt.Errorf("delete the last backlog: %w", err)
+	}
+
+	if _, err := sendBacklog(ctx, b.source, topicName, records); err != nil {
+		return l, err
+	}
+	l.ends, err = b.sourceEnds(ctx)
+	return l, err
+}
+
+func (b *mirrorBench) sourceEnds(ctx context.Context) (kadm.ListedOffsets, error) {
+	ends, err := b.sourceAdmin.ListEndOffsets(ctx, topicName)
+	if err = errors.Join(err, ends.Error()); err != nil {
+		return nil, fmt.Errorf("list the source's offsets: %w", err)
+	}
+	return ends, nil
+}
+
+// sendBacklog produces at least a number of records, flat out.
+func sendBacklog(ctx context.Context, e endpoint, topic string, records int64) (sample, error) {
+	cfg := largeBatches.config(e, topic, 0, 0)
+	cfg.Records = records
+	r, err := measureOnce(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	return rateSample(r.Produce.RecordsPerSecond), nil
+}
+
+func rateSample(recordsPerSecond float64) sample {
+	return sample{recordRate: recordsPerSecond, throughput: recordsPerSecond * recordBytes / mib}
+}
+
+func (b *mirrorBench) produceBacklog(ctx context.Context, records int64) (sample, error) {
+	return b.withOrdinaryTopic(ctx, func(topic string) (sample, error) { return sendBacklog(ctx, b.destination, topic, records) })
+}
+
+// withOrdinaryTopic calls f with a new topic of the destination, and then deletes the topic.
+func (b *mirrorBench) withOrdinaryTopic(ctx context.Context, f func(topic string) (sample, error)) (sample, error) {
+	const topic = "ordinary"
+	if _, err := b.destination.createTopic(ctx, topic, largeBatches.partitions, nil); err != nil {
+		return nil, err
+	}
+	got, err := f(topic)
+	return got, errors.Join(err, b.destination.deleteTopic(topic), b.destination.settle(ctx))
+}
+
+func (b *mirrorBench) catchUpCopier(ctx context.Context, l backlog) (sample, error) {
+	return b.withCopier(ctx, func(p *apachekafka.Process) (sample, error) { return b.awaitCopy(ctx, p, topicName, l) })
+}
+
+// withCopier calls f while `oncemq mirror run` copies to a new mirror, and then deletes the mirror.
+func (b *mirrorBench) withCopier(ctx context.Context, f func(*apachekafka.Process) (sample, error)) (sample, error) {
+	p, err := apachekafka.StartProcess(filepath.Join(b.dir, "copier.log"), b.cfg.binary, "mirror", "run",
+		"--from", b.source.addrs[0], "--topics", topicName, "-b", strings.Join(b.destination.addrs, ","))
+	if err != nil {
+		return nil, err
+	}
+	got, err := f(p)
+	return got, errors.Join(err, p.Kill(), b.destination.deleteTopic(topicName), b.destination.settle(ctx))
+}
+
+func (b *mirrorBench) catchUpMirrorMaker(ctx context.Context, l backlog) (sample, error) {
+	if err := b.mirrorMaker.Resume(); err != nil {
+		return nil, err
+	}
+	got, err := b.awaitCopy(ctx, b.mirrorMaker, "source."+topicName, l)
+	return got, errors.Join(err, b.mirrorMaker.Pause())
+}
+
+// awaitCopy returns the rate at which a process copies a backlog to a topic. The time counts from the
+// last check that found none of its records, so it includes no process's start.
+func (b *mirrorBench) awaitCopy(ctx context.Context, p *apachekafka.Process, topic string, l backlog) (sample, error) {
+	total := l.copied(l.ends[topicName])
+	began := time.Now()
+	progressed := false
+
+	err := await(ctx, "the copy of the backlog", pollInterval, func() (bool, error) {
+		select {
+		case <-p.Done():
+			return false, errors.New("the process exited")
+		default:
+		}
+
+		checked := time.Now()
+		ends, _ := b.destinationAdmin.ListEndOffsets(ctx, topic) // it fails until the topic exists
+		copied := l.copied(ends[topic])
+		if progressed = progressed || copied > 0; !progressed {
+			began = checked
+		}
+		return copied >= total, nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("%w\n%s", err, p.Output())
+	}
+	return rateSample(float64(total) / time.Since(began).Seconds()), nil
+}
