@@ -144,43 +144,48 @@ func parseFlags(args []string) (cfg config, err error) {
 	if flags.NArg() != 0 {
 		return cfg, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	}
+	return cfg.resolve(flags, *names, *all)
+}
+
+// resolve checks the combination of flags, and adds what --clients and --all select.
+func (cfg config) resolve(flags *flag.FlagSet, names string, all bool) (_ config, err error) {
 	switch {
 	case cfg.failover:
-		cfg.clients, err = selectClients(flags, "failover", *names, advisedClients())
+		cfg.clients, err = selectClients(flags, "failover", names, advisedClients())
 		return cfg, err
 	case cfg.mirror:
-		cfg.clients, err = selectClients(flags, "mirror", *names, clientNames(true))
+		cfg.clients, err = selectClients(flags, "mirror", names, clientNames(true))
 		return cfg, err
-	case cfg.transactions && (*all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.compacted || cfg.keys || cfg.consumers ||
-		!cfg.startsOnceMQ() || *names != "" && cfg.write != ""):
+	case cfg.transactions && (all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.compacted || cfg.keys || cfg.consumers ||
+		!cfg.startsOnceMQ() || names != "" && cfg.write != ""):
 		return cfg, errors.New("--transactions can be combined only with --binary, and either --clients or --write")
 	case cfg.transactions:
-		cfg.clients, err = selectSuites(*names)
+		cfg.clients, err = selectSuites(names)
 		return cfg, err
-	case cfg.keys && (*all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.compacted || cfg.consumers || cfg.write != "" || !cfg.startsOnceMQ()):
+	case cfg.keys && (all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.compacted || cfg.consumers || cfg.write != "" || !cfg.startsOnceMQ()):
 		return cfg, errors.New("--keys can be combined only with --clients and --binary")
-	case cfg.consumers && (*all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.compacted || cfg.write != "" || !cfg.startsOnceMQ()):
+	case cfg.consumers && (all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.compacted || cfg.write != "" || !cfg.startsOnceMQ()):
 		return cfg, errors.New("--consumers can be combined only with --clients and --binary")
-	case cfg.consumers && *names == "":
+	case cfg.consumers && names == "":
 		cfg.clients = protocolClients
-	case cfg.compacted && (*all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.write != "" || !cfg.startsOnceMQ()):
+	case cfg.compacted && (all || cfg.tools || cfg.clusterTools || cfg.kgo || cfg.security || cfg.write != "" || !cfg.startsOnceMQ()):
 		return cfg, errors.New("--compacted can be combined only with --clients and --binary")
-	case (cfg.compacted || cfg.keys) && *names == "":
+	case (cfg.compacted || cfg.keys) && names == "":
 		cfg.clients = clientNames(true)
-	case cfg.security && (*all || cfg.clusterTools || cfg.kgo || !cfg.startsOnceMQ()):
+	case cfg.security && (all || cfg.clusterTools || cfg.kgo || !cfg.startsOnceMQ()):
 		return cfg, errors.New("--security can be combined only with --clients, --tools, --binary and --write")
-	case cfg.security && *names == "" && !cfg.tools:
+	case cfg.security && names == "" && !cfg.tools:
 		cfg.clients, cfg.tools = secureClients, true
 	case cfg.clusterTools:
-		if *names != "" || *all || cfg.tools || cfg.kgo || !cfg.startsOnceMQ() {
+		if names != "" || all || cfg.tools || cfg.kgo || !cfg.startsOnceMQ() {
 			return cfg, errors.New("--cluster-tools can be combined only with --binary")
 		}
-	case *names != "":
-		cfg.clients = strings.Split(*names, ",")
-	case *all || !cfg.tools && !cfg.kgo:
-		cfg.clients = clientNames(*all)
+	case names != "":
+		cfg.clients = strings.Split(names, ",")
+	case all || !cfg.tools && !cfg.kgo:
+		cfg.clients = clientNames(all)
 	}
-	cfg.tools, cfg.kgo = cfg.tools || *all, cfg.kgo || *all
+	cfg.tools, cfg.kgo = cfg.tools || all, cfg.kgo || all
 	for _, name := range cfg.clients {
 		if find(name) == nil {
 			return cfg, fmt.Errorf("--clients: unknown client %q, must be one of %s", name, strings.Join(clientNames(true), ", "))

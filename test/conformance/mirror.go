@@ -22,6 +22,8 @@ const (
 	// fetchesBeforeAppend is how many fetches show that a consumer has reached the end of a tail and
 	// has fetched there more than once.
 	fetchesBeforeAppend = 6
+	// tailIdleTime is how long a consumer is watched there at least.
+	tailIdleTime = 300 * time.Millisecond
 )
 
 // innerGaps is a log with every kind of gap between records. Its first record is above 2^32, and a
@@ -219,12 +221,12 @@ func (r *mirrorRun) readDuringAppend(ctx context.Context, log *mirrorLog, from b
 		return err
 	}
 
-	ctx, cancel := context.WithCancelCause(ctx)
+	ctx, cancel := context.WithCancel(ctx)
 	var readErr error
 	var reading sync.WaitGroup
 	reading.Go(func() {
 		readErr = r.read(log, from)
-		cancel(errors.New("the read ended before the append"))
+		cancel() // a client that has failed fetches no more
 	})
 
 	err = errors.Join(r.awaitIdle(ctx), log.write(batches))
@@ -232,20 +234,30 @@ func (r *mirrorRun) readDuringAppend(ctx context.Context, log *mirrorLog, from b
 	return errors.Join(err, readErr)
 }
 
-// awaitIdle returns once the client has fetched several times, and fails if it does not wait in its
-// fetches. That check lasts for a tenth of idleTime, and allows for the fetches that return data.
+// awaitIdle returns once the client has fetched several times and for tailIdleTime. It fails if the
+// client does not wait in its fetches, apart from the few that return data.
 func (r *mirrorRun) awaitIdle(ctx context.Context) error {
 	begin := time.Now()
 	before, err := countFetches(ctx, r.broker)
+	if err != nil {
+		return err
+	}
 
-	for fetches := 0.0; err == nil && (fetches < fetchesBeforeAppend || time.Since(begin) < idleTime/10); {
-		time.Sleep(idleTime / 20)
-		fetches, err = countFetches(ctx, r.broker)
-		fetches -= before
+	ticker := time.NewTicker(tailIdleTime / 2)
+	defer ticker.Stop()
+	for {
+		<-ticker.C
+		after, err := countFetches(ctx, r.broker)
+		if err != nil {
+			return err
+		}
 
-		if took := time.Since(begin); err == nil && fetches > fetchesBeforeAppend+idleFetchesPerSecondMax*took.Seconds() {
+		fetches, took := after-before, time.Since(begin)
+		if fetches > fetchesBeforeAppend+idleFetchesPerSecondMax*took.Seconds() {
 			return fmt.Errorf("the consumer spins at the log end: %v fetches in %v", fetches, took)
 		}
+		if fetches >= fetchesBeforeAppend && took >= tailIdleTime {
+			return nil
+		}
 	}
-	return err
 }
