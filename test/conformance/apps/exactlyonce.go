@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,7 +17,7 @@ import (
 // The load is inputsPerTick inputs every tick.
 const (
 	inputsPerTick = 4
-	tick          = 20 * time.Millisecond
+	defaultTick   = 20 * time.Millisecond
 )
 
 // An input is the count-th occurrence of a word. Its result has the word as its key, and the count
@@ -37,6 +38,8 @@ type exactlyOnce struct {
 	groups []string // in which a killed application leaves members
 	// oneWord makes every word empty, for an application whose results have no keys.
 	oneWord bool
+	// tick replaces defaultTick, unless it is 0.
+	tick time.Duration
 
 	program *program
 	mu      sync.Mutex
@@ -107,7 +110,7 @@ func (e *exactlyOnce) sendDuring(ctx context.Context, action func(context.Contex
 		select {
 		case err := <-done:
 			return err
-		case <-time.After(tick):
+		case <-time.After(cmp.Or(e.tick, defaultTick)):
 		}
 	}
 }

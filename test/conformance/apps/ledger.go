@@ -28,6 +28,8 @@ const (
 	trimmedOffset = 1
 	// ledgerID is the prefix of the ledger's transactional IDs.
 	ledgerID = "ledger-"
+	// roundInterval is the pause after each round.
+	roundInterval = 200 * time.Millisecond
 	// abortedValue is the value of every aborted record.
 	abortedValue = "aborted"
 )
@@ -84,7 +86,7 @@ func (l *ledger) run(ctx context.Context) {
 
 		select {
 		case <-ctx.Done():
-		case <-time.After(pollInterval):
+		case <-time.After(roundInterval):
 		}
 	}
 }

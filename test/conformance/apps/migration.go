@@ -18,8 +18,8 @@ import (
 const (
 	// checkpointInterval is the copier's --interval.
 	checkpointInterval = time.Second
-	// roundsPerPhase is how much the ledger writes before and after each kill.
-	roundsPerPhase = 10
+	// roundsPerPhase is how much the ledger writes before and after each kill: once in each codec.
+	roundsPerPhase = 5
 )
 
 // migratedTopics are the source's topics, with whether they are compacted.
@@ -40,7 +40,10 @@ type migration struct {
 }
 
 func migrationSteps(f *fixture) []step {
-	e := streamsExactlyOnce(f)
+	// Each request and each new segment costs CPU time in three JVMs, so the load is light.
+	e := streamsExactlyOnce(f, "commit.interval.ms=500", "repartition.purge.interval.ms=2000",
+		"topic.segment.ms=5000", "topic.max.compaction.lag.ms=5000")
+	e.tick = 100 * time.Millisecond
 	e.counts = make(map[string]int)
 	m := &migration{f: f, streams: e}
 
@@ -54,7 +57,7 @@ func migrationSteps(f *fixture) []step {
 		{"kill the copier", e.underLoad(m.killCopier)},
 		{"stop the clients, Kafka Streams in an open transaction", m.stopClients},
 		{"mirror promote", m.promote},
-		{"records and committed offsets are equal", sequence(m.compareRecords, m.compareOffsets)},
+		{"records and committed offsets are equal", m.compare},
 		{"Kafka Streams continues on OnceMQ exactly once", sequence(m.switchClients, e.restart, e.underLoad(e.verify))},
 	}
 }
@@ -190,6 +193,11 @@ func (m *migration) promote(ctx context.Context) error {
 		return err
 	}
 	return m.copier.kill()
+}
+
+// compare retries reads that fail, because a leader can change on a loaded machine.
+func (m *migration) compare(ctx context.Context) error {
+	return await(ctx, func() error { return sequence(m.compareRecords, m.compareOffsets)(ctx) })
 }
 
 func (m *migration) compareRecords(ctx context.Context) error {

@@ -23,12 +23,13 @@ func (f *fixture) starter(name string, command func(context.Context) ([]string, 
 }
 
 // streamsExactlyOnce counts words in a state store. A restart with the same state directory has the
-// same transactional ID, and so fences the killed process.
-func streamsExactlyOnce(f *fixture) *exactlyOnce {
+// same transactional ID, and so fences the killed process. extra are further properties.
+func streamsExactlyOnce(f *fixture, extra ...string) *exactlyOnce {
+	properties := append([]string{"processing.guarantee=exactly_once_v2", "producer.linger.ms=5"}, extra...)
 	return &exactlyOnce{
 		f: f, output: countsTopic, groups: []string{countGroup}, send: f.sendAs(func(in input) string { return in.word }),
 		start: f.starter("wordcount", func(ctx context.Context) ([]string, error) {
-			return f.streams(ctx, "processing.guarantee=exactly_once_v2", "producer.linger.ms=5")
+			return f.streams(ctx, properties...)
 		}),
 	}
 }
