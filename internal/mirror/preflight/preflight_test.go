@@ -6,6 +6,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -51,6 +52,9 @@ func TestExamineBatches(t *testing.T) {
 type troubledSource struct {
 	t    *testing.T
 	port int32
+	// start is the log start offset of partition 3, which moves after it is first listed. That of
+	// partition 4 moves all the time.
+	start *atomic.Int64
 }
 
 func (s troubledSource) respond(request kmsg.Request) kmsg.Response {
@@ -70,12 +74,19 @@ func (s troubledSource) respond(request kmsg.Request) kmsg.Response {
 			{Name: "segment.bytes", Value: new("100")}, {Name: "message.format.version", Value: new("0.10.2-IV0")},
 		}}}
 	case *kmsg.ListOffsetsResponse:
-		resp.Topics = []kmsg.ListOffsetsResponseTopic{{Topic: "old", Partitions: []kmsg.ListOffsetsResponseTopicPartition{{}, {Partition: 1}, {Partition: 2}}}}
+		resp.Topics = []kmsg.ListOffsetsResponseTopic{{Topic: "old", Partitions: []kmsg.ListOffsetsResponseTopicPartition{
+			{}, {Partition: 1}, {Partition: 2}, {Partition: 3, Offset: s.start.Swap(5)}, {Partition: 4},
+		}}}
 	case *kmsg.FetchResponse:
-		partition := request.(*kmsg.FetchRequest).Topics[0].Partitions[0].Partition
+		asked := request.(*kmsg.FetchRequest).Topics[0].Partitions[0]
+		outOfRange := kmsg.FetchResponseTopicPartition{ErrorCode: kerr.OffsetOutOfRange.Code}
+		moved := kmsg.FetchResponseTopicPartition{HighWatermark: 6, RecordBatches: oldMessage}
+		if asked.FetchOffset < s.start.Load() {
+			moved = outOfRange
+		}
 		resp.Topics = []kmsg.FetchResponseTopic{{Topic: "old", Partitions: []kmsg.FetchResponseTopicPartition{[]kmsg.FetchResponseTopicPartition{
-			{HighWatermark: 1, RecordBatches: oldMessage}, {HighWatermark: 1}, {ErrorCode: kerr.UnknownServerError.Code},
-		}[partition]}}}
+			{HighWatermark: 1, RecordBatches: oldMessage}, {HighWatermark: 1}, {ErrorCode: kerr.UnknownServerError.Code}, moved, outOfRange,
+		}[asked.Partition]}}}
 	case *kmsg.ListGroupsResponse:
 		resp.Groups = []kmsg.ListGroupsResponseGroup{{Group: "queue", GroupType: "Share"}, {Group: "app", GroupType: "Streams"}, {Group: "x", GroupType: "New"}}
 	case *kmsg.DescribeACLsResponse:
@@ -110,15 +121,18 @@ func (s troubledSource) describeTopics(req *kmsg.MetadataRequest, resp *kmsg.Met
 	for _, asked := range req.Topics {
 		topic := kmsg.MetadataResponseTopic{Topic: asked.Topic, ErrorCode: kerr.UnknownTopicOrPartition.Code}
 		if name := *asked.Topic; name == "old" || name == adminclient.TransactionsTopic {
-			topic = kmsg.MetadataResponseTopic{Topic: asked.Topic, Partitions: []kmsg.MetadataResponseTopicPartition{{}, {Partition: 1}, {Partition: 2}}}
+			topic = kmsg.MetadataResponseTopic{Topic: asked.Topic, Partitions: []kmsg.MetadataResponseTopicPartition{
+				{}, {Partition: 1}, {Partition: 2}, {Partition: 3}, {Partition: 4},
+			}}
 		}
 		resp.Topics = append(resp.Topics, topic)
 	}
 }
 
 func TestRunReportsProblemsOfOtherBrokers(t *testing.T) {
+	var start atomic.Int64
 	listener := kafkatest.Listen(t, func(conn net.Conn) {
-		source := troubledSource{t, int32(conn.LocalAddr().(*net.TCPAddr).Port)}
+		source := troubledSource{t, int32(conn.LocalAddr().(*net.TCPAddr).Port), &start}
 		for call := range kafkatest.Calls(t, conn) {
 			call.Respond(source.respond(call.Request))
 		}
@@ -143,6 +157,8 @@ func TestRunReportsProblemsOfOtherBrokers(t *testing.T) {
 		"error records old/0 it has records in a format older than v2",
 		"unchecked records old/1 the source returned no complete batch",
 		"unchecked records old/2 UNKNOWN_SERVER_ERROR",
+		"error records old/3 it has records in a format older than v2",
+		"unchecked records old/4 OFFSET_OUT_OF_RANGE",
 		"error groups queue OnceMQ has no share groups",
 		"error groups app OnceMQ does not have the Streams rebalance protocol",
 		"error groups x OnceMQ does not have the group protocol new",

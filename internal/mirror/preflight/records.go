@@ -22,6 +22,9 @@ import (
 // are at the start of a log, unless its format was ever lowered.
 const sampleBytes = 64 << 10
 
+// sampleAttemptsMax limits the reads of a partition whose log start offset moves meanwhile.
+const sampleAttemptsMax = 5
+
 // sample is what the start of a partition has shown.
 type sample struct {
 	batches int
@@ -61,7 +64,19 @@ func (e *examination) checkRecords(ctx context.Context) {
 		sampleBytes>>10, humanize.Count(sampled, "partition"), humanize.Int(batches))
 }
 
+// sampleAll reads a partition again if its first records were deleted before the fetch, as retention
+// and Kafka Streams do at any time.
 func (e *examination) sampleAll(ctx context.Context, partitions []adminclient.TopicPartition) adminclient.Results[adminclient.TopicPartition, sample] {
+	samples := make(adminclient.Results[adminclient.TopicPartition, sample])
+	unread := slices.Clone(partitions)
+	for attempt := 0; attempt < sampleAttemptsMax && len(unread) > 0; attempt++ {
+		maps.Copy(samples, e.sampleOnce(ctx, unread))
+		unread = slices.DeleteFunc(unread, func(at adminclient.TopicPartition) bool { return !errors.Is(samples[at].Err, kerr.OffsetOutOfRange) })
+	}
+	return samples
+}
+
+func (e *examination) sampleOnce(ctx context.Context, partitions []adminclient.TopicPartition) adminclient.Results[adminclient.TopicPartition, sample] {
 	starts := e.leaders.Offsets(ctx, partitions, adminclient.LogStart)
 
 	// A broker exceeds the size limit only for the first partition of a request.
