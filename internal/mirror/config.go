@@ -3,15 +3,10 @@ package mirror
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
-	"regexp"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
 // The defaults of Config.
@@ -51,41 +46,4 @@ func (c Config) withDefaults() Config {
 	c.Interval = cmp.Or(c.Interval, DefaultInterval)
 	c.Timeout = cmp.Or(c.Timeout, DefaultTimeout)
 	return c
-}
-
-// Selection says which topics and consumer groups are copied. The zero value selects all.
-type Selection struct{ topics, groups *regexp.Regexp }
-
-// NewSelection compiles two regular expressions, which must match whole names as in Kafka. An empty
-// one matches all names.
-func NewSelection(topics, groups string) (s Selection, err error) {
-	if s.topics, err = compileWhole(topics); err != nil {
-		return Selection{}, fmt.Errorf("invalid pattern for topics: %w", err)
-	}
-	if s.groups, err = compileWhole(groups); err != nil {
-		return Selection{}, fmt.Errorf("invalid pattern for groups: %w", err)
-	}
-	return s, nil
-}
-
-func compileWhole(pattern string) (*regexp.Regexp, error) {
-	if pattern == "" {
-		return nil, nil
-	}
-
-	// The pattern must be valid by itself, or "a)|(b" would escape from the anchors.
-	if _, err := regexp.Compile(pattern); err != nil {
-		return nil, err
-	}
-	return regexp.Compile("^(?:" + pattern + ")$")
-}
-
-// Topic reports whether a topic is selected. One whose name starts with "__" never is.
-func (s Selection) Topic(name string) bool {
-	return !strings.HasPrefix(name, "__") && (s.topics == nil || s.topics.MatchString(name))
-}
-
-// Group reports whether a consumer group is selected. The group of the checkpoints never is.
-func (s Selection) Group(name string) bool {
-	return name != adminapi.CheckpointGroup && (s.groups == nil || s.groups.MatchString(name))
 }

@@ -359,7 +359,7 @@ groups:
           description: >-
             A forced promotion would lose more than a minute of records. The copier is catching up,
             or `oncemq mirror status` names its fault.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-mirror-is-behind
 
       - alert: OnceMQCopierDown
         expr: up{job=~"oncemq-copier.*"} == 0
@@ -368,7 +368,7 @@ groups:
         annotations:
           summary: Copier {{ $labels.instance }} is down
           description: Its mirrors fall behind, unless a second copier runs.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-mirror-is-behind
 
   - name: oncemq-security
     rules:

@@ -25,8 +25,8 @@ is OnceMQ, or Kafka 2.8 or later. Promotion makes a mirror an ordinary topic.
 --from-config select the source, so neither cluster gets the other's credentials. An address alone
 means plaintext without a login.
 
---topics and --groups must match a whole name. Topics that start with __ and the group oncemq-mirror
-are never copied.
+A REGEX must match a whole name. Topics that start with __ and the group oncemq-mirror are never
+copied.
 
 "run" and "promote" need these ACLs:
 
@@ -39,29 +39,39 @@ are never copied.
 	return cmdutil.WithSubcommands(cmd, checkCommand(), runCommand(), statusCommand(), promoteCommand())
 }
 
-// selectionFlags are --topics and --groups.
-type selectionFlags struct{ topics, groups string }
+// selectionFlags are --topics and --groups, and their exclusions.
+type selectionFlags struct{ topics, groups, excludedTopics, excludedGroups string }
+
+func addPattern(cmd *cobra.Command, pattern *string, name, usage string) {
+	cmd.Flags().StringVar(pattern, name, "", usage)
+	_ = cmd.RegisterFlagCompletionFunc(name, cobra.NoFileCompletions)
+}
 
 func (f *selectionFlags) addTopics(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.topics, "topics", "", "select the topics that match `REGEX` (default: all)")
-	_ = cmd.RegisterFlagCompletionFunc("topics", cobra.NoFileCompletions)
+	addPattern(cmd, &f.topics, "topics", "select the topics that match `REGEX` (default: all)")
+	addPattern(cmd, &f.excludedTopics, "exclude-topics", "leave out the topics that match `REGEX`")
 }
 
 func (f *selectionFlags) addBoth(cmd *cobra.Command) {
 	f.addTopics(cmd)
-	cmd.Flags().StringVar(&f.groups, "groups", "", "select the consumer groups that match `REGEX` (default: all)")
-	_ = cmd.RegisterFlagCompletionFunc("groups", cobra.NoFileCompletions)
+	addPattern(cmd, &f.groups, "groups", "select the consumer groups that match `REGEX` (default: all)")
+	addPattern(cmd, &f.excludedGroups, "exclude-groups", "leave out the consumer groups that match `REGEX`")
 }
 
 // parse rejects a flag that is given but empty. That is usually an unset variable of a script, and
 // would select everything.
 func (f *selectionFlags) parse(cmd *cobra.Command) (mirror.Selection, error) {
-	for _, name := range []string{"topics", "groups"} {
+	for _, name := range []string{"topics", "groups", "exclude-topics", "exclude-groups"} {
 		if flag := cmd.Flag(name); flag != nil && flag.Changed && flag.Value.String() == "" {
 			return mirror.Selection{}, fmt.Errorf("--%s: a regular expression is required", name)
 		}
 	}
-	return mirror.NewSelection(f.topics, f.groups)
+
+	selection, err := mirror.NewSelection(f.topics, f.groups)
+	if err != nil {
+		return selection, err
+	}
+	return selection.Excluding(f.excludedTopics, f.excludedGroups)
 }
 
 // checkPositive validates the value of a flag.
