@@ -351,13 +351,17 @@ func (s *Span) visitRecords(plain []byte, h *batch.Header, visit Visitor) error 
 	return nil
 }
 
-// visitUnreadable offers an entry for each remaining offset of a batch that the broker stored without
+// visitUnreadable offers an entry for each remaining record of a batch that the broker stored without
 // checking its records, so that the batch neither vanishes nor blocks what follows it.
+//
+// A mirror's batch can have billions of offsets more than records. Their places are unknown, so they
+// count as its first offsets, and a span that starts behind those gets one entry.
 func (s *Span) visitUnreadable(h *batch.Header, reason error, visit Visitor) {
 	s.Unreadable = reason
 	e := Entry{Batch: h, Unreadable: true}
 	e.Offset, e.Timestamp = max(h.BaseOffset, batch.Offset(s.Next)), h.MaxTimestamp
-	for e.Offset <= h.LastOffset() && s.offer(&e, visit) {
+	last := min(max(h.BaseOffset+batch.Offset(h.Count)-1, e.Offset), h.LastOffset())
+	for e.Offset <= last && s.offer(&e, visit) {
 		e.Offset++
 	}
 }

@@ -44,6 +44,25 @@ func TestUndecodableBatchNeitherVanishesNorBlocks(t *testing.T) {
 	}
 }
 
+// A mirror's batch can cover billions of offsets without records.
+func TestUndecodableBatchHasNoEntriesForItsGap(t *testing.T) {
+	b := fakeleader.TwoRecords(0, 1)
+	batch.SetLastOffset(b, 999)
+
+	// A scan from within the batch cannot know whether a record follows, so it reports one.
+	for from, want := range map[int64]int{0: 2, 1: 1, 500: 1} {
+		var n Node
+		var got entries
+		d := decompressor{memory: &NewSource(1, 160<<20, nil, nil).memory}
+		sp := &Span{Next: from, Until: math.MaxInt64}
+		err := n.visitBatches(t.Context(), &d, sp, b, nil, got.add)
+		d.release()
+		if err != nil || len(got) != want || sp.Next != 1000 {
+			t.Errorf("from %d: %d entries up to offset %d, %v; want %d up to 1000", from, len(got), sp.Next, err, want)
+		}
+	}
+}
+
 func TestScanWithoutMemoryKeepsItsPosition(t *testing.T) {
 	var n Node
 	d := decompressor{memory: &NewSource(1, 160<<20, nil, nil).memory}
