@@ -10,7 +10,8 @@
 //  3. All else that only the destination has is kept and reported. It is the destination's own, or
 //     it was revoked while no copier ran, and only an operator can tell which.
 //  4. The copier never changes its own ACLs and quotas, and makes no change for all users that
-//     could lock it out. A super user needs no such care.
+//     could lock it out. A super user needs no such care. A default quota only slows it down, so that
+//     is copied and reported.
 //
 // A stale list from a lagging broker is corrected by the next pass.
 package access
@@ -55,11 +56,12 @@ type note struct{ message, item string }
 
 // The messages of notes.
 const (
-	noteExtra    = "the source does not have this ACL or quota; delete it here if it was revoked"
-	noteRejected = "OnceMQ cannot take this ACL or quota of the source"
-	noteOwn      = "not copying an ACL or quota of the copier itself"
-	noteSource   = "copying no ACLs"
-	noteMode     = "the destination does not enforce ACLs; see `oncemq acl mode`"
+	noteExtra     = "the source does not have this ACL or quota; delete it here if it was revoked"
+	noteRejected  = "OnceMQ cannot take this ACL or quota of the source"
+	noteOwn       = "not copying an ACL or quota of the copier itself"
+	noteThrottled = "a default quota of the source limits the copier; give its user a quota of its own here"
+	noteSource    = "copying no ACLs"
+	noteMode      = "the destination does not enforce ACLs; see `oncemq acl mode`"
 )
 
 // NewCopier returns a copier. The destination's client needs adminclient.Options.

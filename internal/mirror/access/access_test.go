@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/security/quota"
 )
 
 // parseACLs reads ACLs on one topic: +app allows User:app to write, and -app denies it.
@@ -111,6 +112,34 @@ func TestPlanQuotas(t *testing.T) {
 
 	if rejected := CheckQuotas([]adminclient.EntityQuotas{of("tenant", "a", 1), of("ip", "::1", 1), of("user", "a", 0.5)}); len(rejected) != 3 {
 		t.Errorf("rejected quotas = %v, want all three", rejected)
+	}
+}
+
+// A default quota can keep the copier from ever catching up, so the operator must learn of it.
+func TestDefaultQuotaThatSlowsTheCopierIsReported(t *testing.T) {
+	all, me := quota.Part{Default: true}, quota.Part{Name: "me"}
+	users := quotaKey{quota.Entity{User: all}, quota.ProducedBytes}
+	clients := quotaKey{quota.Entity{ClientID: all}, quota.RequestTime}
+	own := quotaKey{quota.Entity{User: me}, quota.ProducedBytes}
+	ownID := quotaKey{quota.Entity{ClientID: quota.Part{Name: adminapi.CopierClientID}}, quota.ProducedBytes}
+
+	for _, c := range []struct {
+		name                string
+		source, destination rates
+		reported            bool
+	}{
+		{"default user", rates{users: 1}, nil, true},
+		{"copied earlier", rates{users: 1}, rates{users: 1}, true},
+		{"default client ID", rates{clients: 1}, nil, true},
+		{"own quota", rates{users: 1}, rates{own: 9}, false},
+		{"own quota only on the source", rates{users: 1, own: 9}, nil, true},
+		{"own quota of lower precedence", rates{users: 1}, rates{ownID: 9}, true},
+		{"consumers", rates{{users.entity, quota.FetchedBytes}: 1}, nil, false},
+	} {
+		_, notes := planQuotas(c.source, c.destination, map[quotaKey]bool{}, "User:me")
+		if got := slices.ContainsFunc(notes, func(n note) bool { return n.message == noteThrottled }); got != c.reported {
+			t.Errorf("%s: notes = %v, want a report: %t", c.name, notes, c.reported)
+		}
 	}
 }
 

@@ -95,7 +95,28 @@ func planQuotas(source, destination rates, seen map[quotaKey]bool, self string) 
 			notes = append(notes, note{noteExtra, key.String()})
 		}
 	}
+
+	result := make(rates)
+	maps.Copy(result, destination)
+	maps.Copy(result, changes)
+	for _, kind := range []quota.Kind{quota.ProducedBytes, quota.RequestTime} {
+		if key := result.ofCopier(kind, self); source[key] != 0 && !key.limitsCopier(self) {
+			notes = append(notes, note{noteThrottled, key.String()})
+		}
+	}
 	return changes, notes
+}
+
+// ofCopier returns the quota of a kind that applies to the copier, or the zero value if none does.
+func (r rates) ofCopier(kind quota.Kind, self string) quotaKey {
+	for _, user := range []quota.Part{{Name: strings.TrimPrefix(self, "User:")}, {Default: true}, {}} {
+		for _, id := range []quota.Part{{Name: adminapi.CopierClientID}, {Default: true}, {}} {
+			if key := (quotaKey{quota.Entity{User: user, ClientID: id}, kind}); r[key] != 0 {
+				return key
+			}
+		}
+	}
+	return quotaKey{}
 }
 
 func (c *Copier) copyQuotas(ctx context.Context, self string) ([]note, error) {
