@@ -45,7 +45,7 @@ type cluster struct {
 	options []kgo.Opt
 	now     func() time.Time
 	calls   atomic.Uint32 // spreads operations over the nodes
-	fetches pace
+	scans   pace          // for the fetches of checks
 }
 
 // clusters are the two sides of a mirror.

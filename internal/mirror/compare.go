@@ -151,7 +151,7 @@ func (c *cluster) scan(ctx context.Context, node int32, scans []*scan) {
 			reads[i] = s.read
 			reads[i].offset = s.reader.Next()
 		}
-		c.fetch(ctx, c.Kafka.Broker(int(node)), reads, 0)
+		c.fetch(ctx, c.Kafka.Broker(int(node)), &c.scans, reads, 0)
 
 		progressed := false
 		for i, s := range scans {

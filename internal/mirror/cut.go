@@ -25,7 +25,7 @@ type cut struct {
 	ends       positions // those with an error are unknown
 	serial     uint64    // of the flow, after ends were read
 
-	// incomplete says why some records of the source are not covered. No offset is copied then,
+	// incomplete says why some records of the source may not be covered. No offset is copied then,
 	// because its group could be ahead of them.
 	incomplete error
 	// fault says what else was not copied.
@@ -81,13 +81,23 @@ func (c *checkpointer) takeCut(ctx context.Context) (*cut, error) {
 		return nil, err
 	}
 
+	// A divergence may be known only to the stored checkpoints. Without them, neither offsets nor
+	// log start offsets are copied.
+	stored, storedErr := c.destination.checkpoints(ctx)
+	if storedErr == nil {
+		c.flow.recall(stored)
+	} else {
+		k.starts = nil
+	}
+
 	k.survey = c.survey
 	k.partitions = copiedPartitions(k.survey)
 	k.ends = c.source.offsets(ctx, source, k.partitions, adminclient.LogEnd)
 	k.serial = c.flow.snapshot().serial
+	c.flow.leaveDeposed(k.ends)
 
 	incomplete, unsettled := topicErrors(k.survey)
-	k.incomplete = cmp.Or(incomplete, firstError(k.partitions, k.ends))
+	k.incomplete = cmp.Or(incomplete, firstError(k.partitions, k.ends), storedErr)
 	k.fault = cmp.Or(unsettled, k.groups.err, k.groups.destinationErr, c.runHook(ctx))
 	return k, nil
 }

@@ -185,6 +185,40 @@ func TestDivergenceOutlastsItsEvidence(t *testing.T) {
 	}
 }
 
+// The copier starts before it can read the checkpoints, as when the standby's site restarts.
+func TestDivergenceOutlastsAnOutageOfTheCheckpoints(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startDivergenceTest()
+		c := w.startCopier(source, standby)
+		c.checkpoint()
+		source.elect("pay", func(l *kafkaTopic) { divergences["other record"].change(source, l) })
+		c.heldBack(divergences["other record"].want)
+		c.stop()
+
+		source.edit("pay", func(l *kafkaTopic) {
+			l.produce("f", "g", "h", "i")
+			l.Start = 4
+		})
+		recovery := time.Now().Add(20 * interval)
+		c = w.startCopier(source, standby, func(cfg *mirror.Config) {
+			cfg.Destination = []kgo.Opt{standby.seeds(), w.dialer("copier", func(key kmsg.Key, frame []byte) error {
+				named := bytes.Count(frame, []byte(adminapi.CheckpointGroup)) > 1 // it is also the client ID
+				if key == kmsg.OffsetFetch && named && time.Now().Before(recovery) {
+					return errors.New("the coordinator is down")
+				}
+				return nil
+			})}
+		})
+
+		c.heldBack("had diverged")
+		w.wantNotReady(source, standby, "had diverged")
+		wantText(t, "log of the mirror", standby.logs("pay")[0].String(), "[0:a=a 1:b=b")
+		if n := c.Progress().Checkpoints; n > 0 {
+			t.Errorf("%d checkpoints have completed", n)
+		}
+	})
+}
+
 // The source's last record below the mirror's end is then the one to compare.
 func TestSourceThatHasCompactedTheLastRecordIsStillCompared(t *testing.T) {
 	for second, fault := range map[string]string{"b": "", "other": "at offset 1: the records differ"} {

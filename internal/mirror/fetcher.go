@@ -34,6 +34,7 @@ type fetcher struct {
 	flow    *flow
 	address string
 	client  *kgo.Client
+	pace    pace
 	wake    signal    // a stream was added, or a sender has room
 	streams []*stream // those that were served last are at the end
 }
@@ -100,7 +101,7 @@ func (r *fetcher) fetch(ctx context.Context, streams []*stream, wait time.Durati
 	}
 
 	began := r.flow.cfg.Now()
-	size := r.flow.clusters.source.fetch(ctx, r.client.SeedBrokers()[0], reads, wait)
+	size := r.flow.clusters.source.fetch(ctx, r.client.SeedBrokers()[0], &r.pace, reads, wait)
 	if ctx.Err() != nil {
 		return
 	}

@@ -57,6 +57,7 @@ type partition struct {
 	failures  int // since the last progress
 	// These are for the next check.
 	seam, diverged batch.Offset
+	recalled       batch.Offset // the divergence that the stored checkpoint had last
 
 	// verified means that the mirror up to end is a copy of the source's log in the given epoch, as
 	// found by the check with the given serial number.
@@ -67,6 +68,19 @@ type partition struct {
 	end, sourceEnd, lastStable batch.Offset // -1 if unknown
 	skipped                    batch.Offset // the end of the deleted records that were logged
 	fault                      error
+}
+
+func newPartition(at topicPartition, mirror *adminapi.Mirror, stored storedCheckpoint) *partition {
+	diverged := batch.Offset(stored.Diverged)
+	return &partition{at: at, mirror: mirror, diverged: diverged, recalled: diverged, end: -1, sourceEnd: -1, lastStable: -1}
+}
+
+// abandon ends the stream of a partition that is no longer tracked.
+func (p *partition) abandon() {
+	if p.stream != nil {
+		p.stream.rejected = true
+		p.stream = nil
+	}
 }
 
 // stream is the copying of a partition from a successful check until the next error.
@@ -312,8 +326,7 @@ func (f *flow) track(topics []*topic, stored map[topicPartition]storedCheckpoint
 		for _, at := range t.partitions() {
 			p := f.partitions[at]
 			if p == nil || p.mirror.ID != t.mirror.ID {
-				p = &partition{at: at, mirror: t.mirror, end: -1, sourceEnd: -1, lastStable: -1}
-				p.diverged = batch.Offset(stored[at].Diverged)
+				p = newPartition(at, t.mirror, stored[at])
 			}
 			p.compacted = t.mayBeCompacted
 
@@ -326,12 +339,47 @@ func (f *flow) track(topics []*topic, stored map[topicPartition]storedCheckpoint
 	}
 
 	for at, p := range f.partitions {
-		if tracked[at] != p && p.stream != nil {
-			p.stream.rejected = true
-			p.stream = nil
+		if tracked[at] != p {
+			p.abandon()
 		}
 	}
 	f.partitions = tracked
+}
+
+// recall starts a partition afresh if its stored checkpoint has a divergence that is new to it.
+// Another copier may have found it, or the checkpoints were unavailable to track.
+func (f *flow) recall(stored map[topicPartition]storedCheckpoint) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	for at, p := range f.partitions {
+		diverged := batch.Offset(stored[at].Diverged)
+		if diverged == 0 || diverged == p.recalled || p.diverged > 0 {
+			p.recalled = diverged
+			continue
+		}
+
+		// A check that is running does not know the divergence, so its result must not count.
+		p.abandon()
+		fresh := newPartition(at, p.mirror, stored[at])
+		fresh.compacted = p.compacted
+		f.partitions[at] = fresh
+		f.wake.send()
+	}
+}
+
+// leaveDeposed ends the streams of leaders that have a successor in ends. A Kafka broker that has
+// lost its controller keeps answering fetches, without new records or an error.
+func (f *flow) leaveDeposed(ends positions) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	for at, end := range ends {
+		if p := f.partitions[at]; p != nil && p.stream != nil && end.Err == nil && p.stream.sourceEpoch < end.Value.epoch {
+			p.verified = false
+			f.fail(p, f.clusters.source.failed("fetch from", kerr.FencedLeaderEpoch))
+		}
+	}
 }
 
 // restart checks a partition again, because its mirror has lost the offsets from end on.

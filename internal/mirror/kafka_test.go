@@ -30,6 +30,8 @@ type kafka struct {
 	topics          map[string]*kafkaTopic
 	groups          map[string]*kafkaGroup
 	fetchDelay      time.Duration
+	throttles       func(size int) bool // whether a fetch response exceeds the quota
+	deposed         bool                // the leaders of earlier epochs still answer fetches
 }
 
 type kafkaTopic struct {
@@ -268,6 +270,8 @@ func (k *kafka) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) (idle bo
 
 		p := kmsg.NewFetchResponseTopicPartition()
 		switch {
+		case k.deposed && code == kerr.FencedLeaderEpoch.Code:
+			p.HighWatermark, p.LastStableOffset = from.FetchOffset, from.FetchOffset
 		case t == nil:
 			p.ErrorCode = code
 		case from.FetchOffset < t.Start || from.FetchOffset > t.End:
@@ -280,6 +284,11 @@ func (k *kafka) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) (idle bo
 		size += len(p.RecordBatches)
 		failed = failed || p.ErrorCode != 0
 		resp.Topics = append(resp.Topics, kmsg.FetchResponseTopic{Topic: requested.Topic, Partitions: []kmsg.FetchResponseTopicPartition{p}})
+	}
+
+	if size > 0 && k.throttles != nil && k.throttles(size) {
+		resp.Topics = nil
+		resp.ThrottleMillis = 100
 	}
 	return size == 0 && !failed
 }

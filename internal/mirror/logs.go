@@ -184,13 +184,8 @@ type read struct {
 }
 
 // fetch completes the reads with one read_committed request. It returns the size of their batches.
-func (c *cluster) fetch(ctx context.Context, node *kgo.Broker, reads []read, wait time.Duration) (size int) {
-	ctx, cancel := context.WithTimeout(ctx, wait+c.Timeouts.Request)
-	defer cancel()
-
-	began := c.now()
-	resp, err := fetchRequest(reads, wait, c.fetches.limit(fetchBytesMax)).RequestWith(ctx, node)
-	c.fetches.observe(c.now().Sub(began)-wait, c.Timeouts.Request, err)
+func (c *cluster) fetch(ctx context.Context, node *kgo.Broker, pace *pace, reads []read, wait time.Duration) (size int) {
+	resp, err := c.fetchWithinQuota(ctx, node, pace, reads, wait)
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
@@ -221,6 +216,29 @@ func (c *cluster) fetch(ctx context.Context, node *kgo.Broker, reads []read, wai
 		}
 	}
 	return size
+}
+
+var errThrottled = errors.New("the broker throttles every fetch: raise the quota of the copier's user")
+
+// fetchWithinQuota repeats a fetch that Kafka has throttled, and thus answered without partitions.
+// Each attempt asks for less, because a large response may never fit into the quota.
+func (c *cluster) fetchWithinQuota(ctx context.Context, node *kgo.Broker, pace *pace, reads []read, wait time.Duration) (*kmsg.FetchResponse, error) {
+	deadline := c.now().Add(c.Timeouts.Request)
+	for bytesMax := pace.limit(fetchBytesMax); ; bytesMax = max(bytesMax/2, 1) {
+		attempt, cancel := context.WithTimeout(ctx, wait+c.Timeouts.Request)
+		began := c.now()
+		resp, err := fetchRequest(reads, wait, bytesMax).RequestWith(attempt, node)
+		cancel()
+		pace.observe(c.now().Sub(began)-wait, c.Timeouts.Request, err)
+		if err != nil || resp.ThrottleMillis <= 0 || len(resp.Topics) > 0 {
+			return resp, err
+		}
+
+		pause := min(time.Duration(resp.ThrottleMillis)*time.Millisecond, c.Timeouts.Request)
+		if c.now().After(deadline) || !sleep(ctx, pause) {
+			return nil, errThrottled
+		}
+	}
 }
 
 func (c *cluster) fetchError(offset batch.Offset, code int16) error {

@@ -148,6 +148,72 @@ func TestSlowLinkStillMakesProgress(t *testing.T) {
 	})
 }
 
+// The quick fetches from the other brokers say nothing about the slow one.
+func TestSlowLinkToOneBrokerStillMakesProgress(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(3), w.startSite(1)
+		source.createTopic("pay", 3)
+		c := w.startCopier(source, standby)
+		c.checkpoint()
+
+		link := memnet.Link{source.Addr(source.leaderOf("pay", 0)), "copier"}
+		w.net.SetFault(memnet.Fault{Rate: 100 << 10}, link)
+		for range 20 {
+			value := make([]byte, 50<<10)
+			rand.Read(value)
+			source.produce("pay", 0, string(value))
+		}
+		c.reaches("pay", 0, 20)
+	})
+}
+
+// Kafka answers a fetch that exceeds a quota without any partition.
+func TestThrottledFetchesAreNoFailures(t *testing.T) {
+	fetches := 0
+	for name, throttles := range map[string]func(size int) bool{
+		"two of three": func(int) bool { fetches++; return fetches%3 != 0 },
+		"large ones":   func(size int) bool { return size > 100<<10 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				source, standby := w.startKafka(), w.startSite(1)
+				source.createTopic("pay")
+				source.produce("pay", "a")
+				source.change(func() { source.throttles = throttles })
+				c := w.startCopier(source, standby)
+				c.checkpoint()
+
+				source.produce("pay", slices.Repeat([]string{strings.Repeat("x", 20<<10)}, 20)...)
+				c.checkpoint()
+				standby.wantCopyOf(source, "pay")
+				if log := c.log.String(); strings.Contains(log, "fetch from the source") {
+					t.Errorf("a fetch has failed:\n%s", log)
+				}
+
+				source.change(func() { source.throttles = func(int) bool { return true } })
+				source.produce("pay", "b")
+				c.heldBack("quota")
+			})
+		})
+	}
+}
+
+// A Kafka broker that has lost its controller does not learn that it no longer leads.
+func TestCopierLeavesADeposedLeaderThatStillAnswers(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startKafka(), w.startSite(1)
+		source.createTopic("pay")
+		source.produce("pay", "a")
+		c := w.startCopier(source, standby)
+		c.checkpoint()
+
+		source.change(func() { source.deposed = true })
+		source.elect("pay", func(l *kafkaTopic) { l.produce("b") })
+		c.checkpoint()
+		standby.wantCopyOf(source, "pay")
+	})
+}
+
 // The coordinators move as well, and the old ones never answer again.
 func TestCopierFollowsFailoversOnBothSides(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
@@ -396,9 +462,9 @@ func TestMissingRightsAreFaultsUntilGranted(t *testing.T) {
 				standby.allow(kadm.NewACLs().Clusters(), kadm.OpAlter)
 				standby.allow(topic(), kadm.OpCreate, kadm.OpRead, kadm.OpDescribeConfigs)
 			}},
+			{`group "oncemq-mirror" on the destination`, func() { standby.allow(kadm.NewACLs().Groups("oncemq-mirror"), kadm.OpRead) }},
 			{"fetch from the source: TOPIC_AUTHORIZATION_FAILED", func() { source.allow(topic(), kadm.OpRead) }},
 			{"produce to the destination", func() { standby.allow(topic(), kadm.OpWrite) }},
-			{`group "oncemq-mirror" on the destination`, func() { standby.allow(kadm.NewACLs().Groups("oncemq-mirror"), kadm.OpRead) }},
 			{"delete records on the destination", func() {
 				source.allow(kadm.NewACLs().Groups("billing"), kadm.OpDescribe)
 				standby.allow(topic(), kadm.OpDelete)
