@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -76,7 +77,7 @@ func (s *drill) cutOff(id nodeID, from ...nodeID) (heal func()) {
 }
 
 // windDownSource stops the source's applications. Its consumers leave a little later, and one
-// producer has been overlooked.
+// application has been overlooked.
 func (s *drill) windDownSource() {
 	s.stopClients()
 	source, d := s.standby.source, s.d.fork()
@@ -85,9 +86,15 @@ func (s *drill) windDownSource() {
 	source.running.Go(func() {
 		pause(d.between(0, 3*time.Second))
 		source.change(func() { source.members = false })
-		for range d.IntN(4) {
-			pause(d.between(0, 6*time.Second))
-			source.change(func() { source.writeBatch(t, t.logs[0], false) })
+		for range d.IntN(6) {
+			pause(d.between(time.Second, 7*time.Second))
+			source.change(func() {
+				if d.chance(25) {
+					source.writeBatch(t, t.logs[0], false)
+				} else {
+					source.commit(groupPartition{sourceGroups[1], t.name, 0}, t.logs[0])
+				}
+			})
 		}
 	})
 }
@@ -153,12 +160,28 @@ func (s *drill) promoteDuring(during *trouble, force bool) (report mirror.Report
 	end := during.begin(s, victim)
 	select {
 	case <-done:
+		s.counts["mirror: promotions that ended during the trouble"]++
+		s.copyToReportedEnds(report)
 		pause(time.Second)
 	case <-time.After(s.d.between(5*time.Second, 25*time.Second)):
 	}
 	end()
 	<-done
 	return report, ok
+}
+
+// copyToReportedEnds is a copier that has missed the promotion. It also tries the nodes that have.
+func (s *drill) copyToReportedEnds(report mirror.Report) {
+	asCopier := s.transportAs(adminapi.CopierClientID)
+	var requests sync.WaitGroup
+	for _, t := range s.standby.mirrors {
+		for _, p := range filter(report.Partitions, func(p mirror.PartitionEnd) bool { return p.Topic == t.topic.name }) {
+			for _, to := range s.members {
+				requests.Go(func() { t.requireRejected(asCopier, to, p.Partition, p.End) })
+			}
+		}
+	}
+	requests.Wait()
 }
 
 // anyMirrorLeader returns a member that leads a mirror's partition, if possible not the metadata too.
@@ -337,10 +360,7 @@ func (s *drill) checkPromoted(t *promotedTopic, report mirror.Report, force bool
 			if force {
 				return cmp.Or(c.records(), c.checkpoint(max(report.Checkpoint.Sub(s.began), 0), nil))
 			}
-			if err := t.offsetsDiffer(partition, read.end, offsets, sourceGroups[1:]); err != nil {
-				return findingOf(promotedEarly, "%v", err)
-			}
-			return cmp.Or(c.records(), c.reaches(promotedEarly, time.Duration(t.copyingAt.Load())))
+			return cmp.Or(c.records(), t.checkPlanned(c, partition, offsets))
 		})
 	}
 
@@ -348,6 +368,20 @@ func (s *drill) checkPromoted(t *promotedTopic, report mirror.Report, force bool
 		s.checkResends(t.drillTopic, ends)
 	}
 	s.counts[s.feature.topicsChecked()]++
+}
+
+// checkPlanned requires all that the source had before the seal. It needs the source's lock.
+func (t *promotedTopic) checkPlanned(c mirrorCheck, partition int32, offsets standbyOffsets) finding {
+	beforeSeal := time.Duration(t.copyingAt.Load())
+
+	// The applications have replaced the offsets of the first group.
+	group := sourceGroups[1]
+	if t.mirror.source.offsets[groupPartition{group, t.topic.name, partition}].at < beforeSeal {
+		if err := t.offsetsDiffer(partition, c.mirror.end, offsets, []string{group}); err != nil {
+			return findingOf(promotedEarly, "%v", err)
+		}
+	}
+	return c.reaches(promotedEarly, beforeSeal)
 }
 
 func (s *drill) readPromoted(t *drillTopic, partition int32) (read mirrorLog) {

@@ -96,8 +96,11 @@ func (s *source) work(t *sourceTopic, partition int32) {
 			s.writeBatch(t, l, s.d.chance(40))
 		}
 
-		if s.d.chance(40) {
-			s.commit(groupPartition{pick(s.d, sourceGroups...), t.name, partition}, l)
+		switch at := (groupPartition{pick(s.d, sourceGroups...), t.name, partition}); {
+		case s.d.chance(35):
+			s.commit(at, l)
+		case s.d.chance(5):
+			delete(s.offsets, at)
 		}
 		if t.compacted() && s.d.chance(20) && l.mayRemove() {
 			l.compact(s.cluster.now() - 5*time.Second)
@@ -110,7 +113,7 @@ func (s *source) work(t *sourceTopic, partition int32) {
 
 // writeBatch needs the lock. The transaction that it may begin ends on its own.
 func (s *source) writeBatch(t *sourceTopic, l *sourceLog, transactional bool) {
-	if s.d.chance(3) && l.mayRemove() {
+	if s.d.chance(3) && (l.mayRemove() || !t.compacted()) {
 		l.end += pick[int64](s.d, 1, 100, farOffset) // as if compaction had removed these offsets
 	}
 
@@ -151,13 +154,8 @@ func (s *source) newContent(t *sourceTopic, l *sourceLog) content {
 	return c
 }
 
-// commit needs the lock. It may also delete the offset, or commit one beyond the log.
+// commit needs the lock. The offset may be beyond the log.
 func (s *source) commit(at groupPartition, l *sourceLog) {
-	if s.d.chance(10) {
-		delete(s.offsets, at)
-		return
-	}
-
 	c := sourceCommit{
 		offset:   pick(s.d, l.lastStable(), l.lastStable(), l.end, l.start, l.end+2),
 		metadata: fmt.Sprint("commit ", s.cluster.serial.Add(1)),

@@ -59,6 +59,9 @@ func allBugs() (bugs []bug) {
 	for _, b := range outageBugs {
 		bugs = append(bugs, outageBug{b})
 	}
+	for _, b := range mirrorBugs {
+		bugs = append(bugs, b)
+	}
 	return bugs
 }
 

@@ -1,0 +1,56 @@
+package main
+
+import "context"
+
+// mirrorBug is a drillBug that a test of mirrors reveals. Its episode is a subtest of that test.
+type mirrorBug struct {
+	test string
+	drillBug
+}
+
+const (
+	mirrorEpisodes   = "TestMirrorEpisodes"
+	mirrorPromotions = "TestMirrorPromotions"
+
+	copyDecision = "internal/replication/partition/copy.go"
+	checkpointer = "internal/mirror/checkpoint.go"
+
+	copyWrong = "a mirror has a record that the source has not committed there"
+)
+
+// unverifiedEnds lets a checkpoint trust what the copier believes about the mirrors' ends.
+var unverifiedEnds = edit{"&& !logs.reach(reached)", "&& false"}
+
+// mirrorBugs each break one of the invariants of a mirror, or of its promotion.
+var mirrorBugs = []mirrorBug{
+	{mirrorEpisodes, drillBug{"moves under load", "mirror", nodeBug{"nodes: mirror: a copied batch need not start at the log end", overlay{
+		copyDecision: {{"if s.Header.BaseOffset != sm.next {", "if false {"}},
+	}, copyWrong, 5}}},
+	{mirrorEpisodes, drillBug{"source is down", "mirror", nodeBug{"nodes: mirror: retention applies before the promotion", overlay{
+		nodeDir + "settings.go": {{"if t.IsMirror() {", "if false {"}},
+	}, "a mirror lacks a record of the source", 5}}},
+	{mirrorEpisodes, drillBug{"moves under load", "keyed mirror", nodeBug{"nodes: mirror: a copied record adds no idempotency key", overlay{
+		copyDecision: {{"if s.Header.Control() ||", "if true ||"}},
+	}, "a mirror does not know the key of a copied record", 5}}},
+	{mirrorEpisodes, drillBug{"moves under load", "mirror", nodeBug{"nodes: mirror: offsets are committed before the records", overlay{
+		checkpointer: {{"if c.flow.all(latest.partitions, latest.reachedBy) {", "if true {"}, unverifiedEnds},
+	}, "a copied offset is ahead", 20}}},
+	{mirrorEpisodes, drillBug{"incremental backups", "mirror", nodeBug{"nodes: mirror: a copier does not notice that the standby has lost records", overlay{
+		checkpointer: {{"c.flow.restart(at, end.Value.offset)", ""}, unverifiedEnds},
+	}, "a checkpoint is ahead of its mirror", 50}}},
+
+	{mirrorPromotions, drillBug{"forced after an unclean election and a leader is down", "mirror", nodeBug{"nodes: mirror: a copier does not check for divergence", overlay{
+		"internal/mirror/copyrules/compare.go": {{"func (c *Comparison) Done() bool {", "func (c *Comparison) Done() bool { if true { return true };"}},
+	}, copyWrong, 20}}},
+	{mirrorPromotions, drillBug{"forced while the source works and a leader is down", "mirror", nodeBug{"nodes: mirror: a sealed mirror accepts its copier", overlay{
+		"internal/cluster/metadata/mirror.go": {{"case state == adminapi.MirrorSealed:", "case state == adminapi.MirrorSealed && !copier:"}},
+		"internal/server/request/mirror.go":   {{"topic.MirrorState() != adminapi.MirrorCopying", "!topic.IsMirror()"}},
+	}, "a mirror has another end than its promotion reported", 30}}},
+	{mirrorPromotions, drillBug{"planned and a leader is down", "mirror", nodeBug{"nodes: mirror: a planned promotion does not compare after sealing", overlay{
+		"internal/mirror/planned.go": {{"groups, err := p.compare(ctx, s)", "groups, err := sourceGroups{}, error(nil)"}},
+	}, "a planned promotion has left something behind", 100}}},
+}
+
+func (b mirrorBug) find(ctx context.Context, _ config, tmp string) (string, error) {
+	return b.findWith(ctx, b.subtestOf(b.test), tmp)
+}
