@@ -3,7 +3,6 @@ package mirror
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -30,6 +29,7 @@ type checkpointer struct {
 	// more than one interval behind would never reach the newest.
 	pending   *cut
 	refreshed time.Time
+	warned    bool // a fault was logged since the last checkpoint
 
 	mu       sync.Mutex
 	progress Progress // without what the flow knows
@@ -165,8 +165,8 @@ func (c *checkpointer) readMirrors(ctx context.Context, partitions []topicPartit
 	return logs
 }
 
-// errBehind means that the mirrors only need more time.
-var errBehind = errors.New("catching up")
+// waiting means that the mirrors only need more time.
+type waiting struct{ error }
 
 // explainWait returns the most serious reason why the mirrors have not reached a cut.
 func (c *checkpointer) explainWait(k *cut, logs mirrorLogs) error {
@@ -188,8 +188,8 @@ func (c *checkpointer) explainWait(k *cut, logs mirrorLogs) error {
 		}
 	}
 
-	return cmp.Or(summarize(stopped, "partition"), summarize(failing, "partition"), logs.err, summarize(undecided, "partition"),
-		k.fault, fmt.Errorf("%w: %d offsets behind the source", errBehind, lag))
+	wait := cmp.Or(summarize(undecided, "partition"), fmt.Errorf("catching up: %d offsets behind the source", lag))
+	return cmp.Or(summarize(stopped, "partition"), summarize(failing, "partition"), logs.err, k.fault, error(waiting{wait}))
 }
 
 func stoppedError(p *partition) error { return fmt.Errorf("%v is stopped: %w", p.at, p.fault) }
@@ -284,14 +284,16 @@ func (c *checkpointer) finish(ctx context.Context, done *completed, fault error)
 	}
 
 	if fault != nil {
-		if fault.Error() != c.progress.Fault && !errors.Is(fault, errBehind) {
+		if fault.Error() != c.progress.Fault && !is[waiting](fault) {
 			c.cfg.Logger.Warn("checkpoint is held back", "error", fault)
+			c.warned = true
 		}
 		c.progress.Fault = fault.Error()
 		return
 	}
 
-	if c.progress.Checkpoints == 0 || c.progress.Fault != "" {
+	if c.progress.Checkpoints == 0 || c.warned {
+		c.warned = false
 		c.cfg.Logger.Info("checkpoint completed", "checkpoint", done.time, "partitions", len(done.partitions), "groups", done.groups)
 	}
 	c.progress.Checkpoints++

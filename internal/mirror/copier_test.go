@@ -152,6 +152,10 @@ func TestOpenTransactionHoldsBackCheckpoint(t *testing.T) {
 		source.commit("deriver", "in", 3)
 		source.deleteRecords("in", 3)
 		c.heldBack("out/0: a transaction is open on the source at offset 0")
+		mirrors, err := standby.Mirrors(t.Context(), "out")
+		if err != nil || !mirrors[0].Checkpoints[0].Waiting {
+			t.Errorf("mirrors = %+v, %v; want a checkpoint that only waits", mirrors, err)
+		}
 		standby.wantOffsets("deriver", "in/0@1")
 		standby.wantLog("in", "[1,3) [1:b=b 2:c=c]")
 		standby.wantLog("out", "[0,0) []")

@@ -87,6 +87,7 @@ func (c *checkpointer) advance(s storedCheckpoint, p *partition, done *completed
 			s.offset = end.Value.offset
 			s.Time = done.time.UnixMilli()
 			s.Fault = ""
+			s.Waiting = false
 			s.Diverged = 0
 		}
 		return s
@@ -105,6 +106,7 @@ func (c *checkpointer) advance(s storedCheckpoint, p *partition, done *completed
 	}
 	text := fault.Error()
 	s.Fault = strings.ToValidUTF8(text[:min(len(text), faultBytesMax)], "")
+	s.Waiting = is[waiting](fault)
 	return s
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"math"
 	"net"
 
@@ -33,6 +34,7 @@ func runCommand() *cobra.Command {
 	var o runOptions
 	var selection selectionFlags
 	var overrides []string
+	var keys bool
 	var replication int32
 	cmd := &cobra.Command{
 		Use:   "run --from SOURCE",
@@ -44,7 +46,8 @@ It only reads the source, and stores nothing itself. So you can restart it at an
 The copier outlasts an outage of either cluster. One stopped partition holds back the checkpoint of
 all its topics, so give unrelated topics separate copiers. It logs to stderr.
 
---config applies when a mirror is created, and the source's value of that setting is never copied.
+--config and --idempotency-keys apply when a mirror is created, and the source's values of those
+settings are never copied.
 
 --acls copies all ACLs and quotas, whatever --topics and --groups select. It deletes one only if it
 has seen the source lose it. Others that only the destination has are logged and kept, so review them
@@ -55,7 +58,7 @@ Exit codes: 0 stopped by SIGINT or SIGTERM; 1 a failure that no retry can fix, s
 login at the start; 2 usage error.`,
 		Example: `  oncemq mirror run --from kafka1:9092 -b oncemq1:9092
   oncemq mirror run --from old --profile new --acls --metrics-listen 127.0.0.1:9645
-  oncemq mirror run --from-config kafka.properties --topics payments --config retention.ms=-1`,
+  oncemq mirror run --from-config kafka.properties --topics payments --idempotency-keys`,
 		Args: cmdutil.NoArguments,
 	}
 	flags := cmd.Flags()
@@ -63,6 +66,7 @@ login at the start; 2 usage error.`,
 	selection.addBoth(cmd)
 	flags.StringArrayVar(&overrides, "config", nil, "setting of new mirrors, `NAME=VALUE`, instead of the source's; may be repeated")
 	cmdutil.CompleteSetting(cmd, "config", settings.Topics(), "=")
+	flags.BoolVar(&keys, "idempotency-keys", false, `give new mirrors the settings of "topic create --idempotency-keys"`)
 	flags.Int32Var(&replication, "replication-factor", 0, "keep `N` replicas of each new mirror (default: the destination's default.replication.factor)")
 	flags.BoolVar(&o.acls, "acls", false, "also copy ACLs and quotas")
 	flags.DurationVar(&o.copier.Interval, "interval", mirror.DefaultInterval, "begin a checkpoint every `DURATION`")
@@ -75,6 +79,11 @@ login at the start; 2 usage error.`,
 		}
 		if o.copier.Overrides, err = cmdutil.ParseFlag("--config", overrides, parseOverrides); err != nil {
 			return err
+		}
+		if keys {
+			recommended := settings.RecommendedKeys()
+			maps.Copy(recommended, o.copier.Overrides)
+			o.copier.Overrides = recommended
 		}
 		if flags.Changed("replication-factor") && (replication < 1 || replication > math.MaxInt16) {
 			return fmt.Errorf("--replication-factor: invalid value %d: must be from 1 to %d", replication, math.MaxInt16)

@@ -40,7 +40,8 @@ the group oncemq-mirror.
   STATUS      "ok", or why the mirror is not up to date.
 
 The exit code is 1 if there is no mirror, or if one is sealed, or if a checkpoint is missing, older
-than --max-age or has a fault. The age is right only if this machine and the copier agree on the time.
+than --max-age or has a fault. A backlog or an open transaction counts only through the age, which is
+right only if this machine and the copier agree on the time.
 
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq mirror status
@@ -119,7 +120,12 @@ func (o statusOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 
 func (o statusOptions) judge(m adminclient.Mirror, now time.Time) mirrorStatus {
 	s := mirrorStatus{Topic: m.Topic, MirrorStatus: m.Status()}
+	var failure string // a fault that is more than a wait
 	for i, c := range m.Checkpoints {
+		if !c.Waiting {
+			failure = cmp.Or(failure, c.Fault)
+		}
+
 		p := partitionStatus{Partition: i, Fault: c.Fault, Warning: c.Warning}
 		if c.Time > 0 {
 			p.Offset = new(c.Offset)
@@ -133,12 +139,12 @@ func (o statusOptions) judge(m adminclient.Mirror, now time.Time) mirrorStatus {
 		s.Problem = "sealed by an unfinished promotion: run `oncemq mirror promote` again"
 	case m.CheckpointErr != nil:
 		s.Problem = "the checkpoint is unknown"
-	case s.Fault != "":
-		s.Problem = s.Fault
+	case failure != "":
+		s.Problem = failure
 	case s.Checkpoint == nil:
-		s.Problem = "no checkpoint yet: the copier is catching up, or is not running"
+		s.Problem = cmp.Or(s.Fault, "no checkpoint yet: the copier is catching up, or is not running")
 	case now.Sub(*s.Checkpoint) > o.maxAge:
-		s.Problem = fmt.Sprintf("the checkpoint is older than %v: the copier is behind, or is not running", o.maxAge)
+		s.Problem = cmp.Or(s.Fault, fmt.Sprintf("the checkpoint is older than %v: the copier is behind, or is not running", o.maxAge))
 	case s.Checkpoint.Sub(now) > o.maxAge:
 		s.Problem = "the checkpoint is in the future: compare the clocks of this machine and the copier"
 	default:

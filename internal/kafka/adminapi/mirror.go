@@ -99,6 +99,8 @@ type Checkpoint struct {
 	Time int64 `json:"time"`
 	// Fault says why Time does not advance.
 	Fault string `json:"fault,omitempty"`
+	// Waiting means that Fault is only a backlog or an open transaction, which end by themselves.
+	Waiting bool `json:"waiting,omitempty"`
 	// Warning says what the mirror may lack although it is being copied.
 	Warning string `json:"warning,omitempty"`
 	// Diverged, unless 0, is an offset below which a copier has found that the source differs. The
