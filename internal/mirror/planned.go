@@ -202,6 +202,9 @@ func (p *promoter) compareLogs(ctx context.Context, s *survey) (ends positions, 
 			reason = differencef("%v is behind the source: stop its producers, and keep a copier running", k.at)
 		case k.start < k.sourceStart:
 			reason = differencef("%v: the source's log start offset is not copied yet", k.at)
+		case k.start > k.sourceStart: // for example after accept-loss
+			reason = obstaclef("%v lacks the offsets %d to %d, which the source still has: "+
+				"stop all copiers, delete the mirror, and copy it again", k.at, k.sourceStart, k.start-1)
 		}
 		if reason != nil {
 			reasons = append(reasons, reason)

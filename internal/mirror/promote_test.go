@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -140,6 +141,22 @@ func TestPlannedPromotionNamesItsLastReasonAndShareGroups(t *testing.T) {
 		report, err := w.promote(w.config(source, standby), mirror.Promotion{})
 		w.must(err)
 		wantText(t, "warnings", fmt.Sprint(report.Warnings), `share group "queue" is not copied`)
+	})
+}
+
+// accept-loss and restore --skip-corrupt can remove a mirror's oldest records, and copying only appends.
+func TestPlannedPromotionRejectsAMirrorThatLostItsOldestRecords(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("pay", 1)
+		source.produce("pay", 0, "a", "b")
+		w.startCopier(source, standby).checkpoint()
+
+		copier := kadm.NewClient(standby.newClient(kgo.ClientID(adminapi.CopierClientID)))
+		deleted, err := copier.DeleteRecords(t.Context(), kadm.Offsets{"pay": {0: {Topic: "pay", At: 1}}})
+		w.must(errors.Join(err, deleted.Error()))
+
+		w.wantNotReady(source, standby, "pay/0 lacks the offsets 0 to 0")
 	})
 }
 

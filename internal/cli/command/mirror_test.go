@@ -237,9 +237,9 @@ func TestForcedPromotionAfterSourceIsLost(test *testing.T) {
 	}
 	t.want("mirror run --from "+old.Addr(1)+at, exitFailure, "source")
 
-	copier := t.startCopier("--json --topics a|b --config retention.ms=2d --from " + old.Addr(1) + to)
+	copier := t.startCopier("--json --exclude-topics un.* --idempotency-keys --config retention.ms=2d --from " + old.Addr(1) + to)
 	copier.awaitOutput(`\{"checkpoint":"20[^"]+Z","topics":2,"partitions":2,"stopped_partitions":0,"groups":0,"lag":0,"copied_records":4,`)
-	t.want("topic describe a --json"+to, 0, `"retention.ms":"172800000"`, `"mirror":\{"state":"copying",.*"checkpoint":"20`)
+	t.want("topic describe a --json"+to, 0, `"retention.ms":"172800000"`, `"dedup.scope":"topic"`, `"mirror":\{"state":"copying",.*"checkpoint":"20`)
 	t.want("mirror status --topics a --json"+to, 0, `^\{"topic":"a","healthy":true,.*"partitions":\[\{"partition":0,"offset":2,.*\n$`)
 	copier.stop()
 	old.Stop(1)
