@@ -71,7 +71,6 @@ func (p *promoter) run(ctx context.Context, seal func(context.Context) ([]*topic
 	if err := p.setState(ctx, topics, adminapi.MirrorPromoted); err != nil {
 		return Report{}, fmt.Errorf("%w; some mirrors may still be sealed, so promote them again", err)
 	}
-	p.cfg.Logger.Info("mirrors promoted", "topics", len(topics), "forced", p.Force)
 
 	if err := p.deleteCheckpoints(ctx); err != nil {
 		report.warn("the checkpoints were not deleted, and expire like other offsets: %v", err)

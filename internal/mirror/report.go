@@ -156,7 +156,8 @@ func (p *promoter) reportKeys(ctx context.Context, r *Report, topics []*topic) {
 
 		keys := settings.TopicKeys(described[t.name].Value)
 		if keys.By != settings.KeyByNone && p.cfg.Now().Sub(time.UnixMilli(t.mirror.Created)) < keys.Window {
-			r.warn("mirror %s is younger than its %s, so it may remember idempotency keys for longer than the source did", t.name, settings.KeyWindowSetting)
+			r.warn("mirror %s is younger than its %s, so it may remember idempotency keys for longer than the source did; "+
+				"that matters only if producers reuse keys", t.name, settings.KeyWindowSetting)
 		}
 	}
 }

@@ -141,7 +141,8 @@ func (c clusters) identify(t *topic, source, destination metadata) {
 		t.replaced = t.err != nil
 		t.taken = t.replaced && (inSource || source.cluster != t.mirror.Source.Cluster)
 	} else if inDestination {
-		t.err = obstaclef("its name is taken by a topic of the destination that is not a mirror")
+		t.err = obstaclef("its name is taken by a topic of the destination that is not a mirror; " +
+			"if you have promoted it, or have swapped the clusters, stop the copier")
 		t.taken = true
 	}
 	t.err = cmp.Or(t.err, c.source.failed("read the metadata of", original.err))

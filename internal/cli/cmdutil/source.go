@@ -58,7 +58,7 @@ func (s *Source) readProperties(isAddress bool) (file clientconfig.File, err err
 		return file, errors.New("--from-config conflicts with a profile in --from")
 	case isProfile:
 		if file, err = ParseFlag("--from", s.from, ReadProfile); err != nil {
-			err = fmt.Errorf("%w; an address needs a port", err)
+			err = fmt.Errorf("%w; an address needs a port, and a file needs --from-config", err)
 		}
 		return file, err
 	case s.config != "":

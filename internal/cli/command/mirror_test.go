@@ -214,7 +214,7 @@ func (t mirrorTest) checkCopiedAccess(copier *runningCopier, old, standby secure
 
 	// Neither a denial for all users nor a denied list changes the standby. Both are faults.
 	for denial, fault := range map[string]string{
-		"* --operation write --topic payments":      "could lock the copier out",
+		"* --operation alter --topic payments":      "could lock the copier out",
 		"old-copier --operation describe --cluster": "source: get ACLs",
 	} {
 		t.want("acl deny "+denial+old.admin, 0)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/humanize"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/mirror/preflight"
 )
@@ -19,12 +20,14 @@ import (
 type checkOptions struct {
 	source         cmdutil.Brokers
 	topics, groups preflight.Filter
+	overrides      map[string]string
 	json           bool
 }
 
 func checkCommand() *cobra.Command {
 	var o checkOptions
 	var selection selectionFlags
+	var overrides []string
 	cmd := &cobra.Command{
 		Use:   "check --from SOURCE",
 		Short: "Report what would not work on OnceMQ",
@@ -52,6 +55,8 @@ not describe, so without --topics and --groups it also needs Describe on all top
 	}
 	source := cmdutil.SourceFlags(cmd)
 	selection.addBoth(cmd)
+	cmd.Flags().StringArrayVar(&overrides, "config", nil, "assume that the copier overrides a setting with `NAME=VALUE`; may be repeated")
+	cmdutil.CompleteSetting(cmd, "config", settings.Topics(), "=")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -62,6 +67,9 @@ not describe, so without --topics and --groups it also needs Describe on all top
 		o.topics = preflight.Filter{Selects: selected.Topic, All: selection.topics == ""}
 		o.groups = preflight.Filter{Selects: selected.Group, All: selection.groups == ""}
 
+		if o.overrides, err = cmdutil.ParseFlag("--config", overrides, parseOverrides); err != nil {
+			return err
+		}
 		if o.source, err = source.Load(); err != nil {
 			return err
 		}
@@ -79,7 +87,7 @@ func (o checkOptions) run(ctx context.Context, env cmdutil.Env) error {
 	defer c.Close()
 
 	findings := preflight.Run(ctx, c.Client, preflight.Options{
-		Topics: o.topics, Groups: o.groups, Now: env.Now,
+		Topics: o.topics, Groups: o.groups, Overrides: o.overrides, Now: env.Now,
 		Progress: func(check string) { n.SetStatus("checking " + check) },
 	})
 	n.ClearStatus()

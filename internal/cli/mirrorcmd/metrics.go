@@ -56,7 +56,7 @@ var totals = []struct {
 		"Partitions that need an operator, for example because the source has diverged or has a corrupt batch.",
 		func(s summary) float64 { return float64(s.Stopped) }},
 	{"oncemq_mirror_acl_differences", prometheus.GaugeValue,
-		"With --acls, the ACLs and quotas that only the destination has or that OnceMQ cannot take. The copier's log names them.",
+		"With --acls, the ACLs and quotas that only the destination has or that are not copied. The copier's log names them.",
 		func(s summary) float64 { return float64(s.Differences) }},
 	{"oncemq_mirror_copied_records_total", prometheus.CounterValue,
 		"Records that this copier has stored.",

@@ -36,9 +36,9 @@ func promoteCommand() *cobra.Command {
 be undone. Restart the clients afterward. If the command is interrupted, run it again.
 
 With --from, nothing is lost. First stop the source's clients and deny them Write there, because nothing
-else keeps them out. If the copier has --acls, restart it without that before the denial. Keep it
-running, and give both commands the same topics and groups. The command waits until the source has
-no open transaction and no member in a copied group, and until everything is copied.
+else keeps them out. Keep the copier running, and give both commands the same topics and groups. The
+command waits until the source has no open transaction and no member in a copied group, and until
+everything is copied.
 
 --force is for a source that is lost. It shows the log ends and the oldest checkpoint, and asks for
 confirmation; without a terminal, --yes is required. What the source had acknowledged after that

@@ -52,7 +52,8 @@ settings are never copied.
 --acls copies all ACLs and quotas, whatever --topics and --groups select. It deletes one only if it
 has seen the source lose it. Others that only the destination has are logged and kept, so review them
 after the copier was down. It leaves the copier's own alone, and stops rather than make a change for
-User:* that could lock the copier out. It copies no passwords.
+User:* that could lock the copier out. It copies no passwords, and no denial of Write for User:*, which
+a cut-over puts on the source.
 
 Exit codes: 0 stopped by SIGINT or SIGTERM; 1 a failure that no retry can fix, such as a rejected
 login at the start; 2 usage error.`,

@@ -12,6 +12,7 @@
 //  4. The copier never changes its own ACLs and quotas, and makes no change for all users that
 //     could lock it out. A super user needs no such care. A default quota only slows it down, so that
 //     is copied and reported.
+//  5. A denial of Write for all users is reported and not copied, because a cut-over has one.
 //
 // A stale list from a lagging broker is corrected by the next pass.
 package access
@@ -58,6 +59,7 @@ type note struct{ message, item string }
 const (
 	noteExtra     = "the source does not have this ACL or quota; delete it here if it was revoked"
 	noteRejected  = "OnceMQ cannot take this ACL or quota of the source"
+	noteCutOver   = "not copying a denial of all writes; create it here yourself unless it is that of a cut-over"
 	noteOwn       = "not copying an ACL or quota of the copier itself"
 	noteThrottled = "a default quota of the source limits the copier; give its user a quota of its own here"
 	noteSource    = "copying no ACLs"
@@ -102,7 +104,7 @@ func (c *Copier) Copy(ctx context.Context, nameTaken bool) error {
 	if mode.Mode != "enforce" {
 		notes = append(notes, note{noteMode, "mode " + mode.Mode})
 	}
-	c.report(notes)
+	c.report(ctx, notes)
 	return nil
 }
 
@@ -126,12 +128,12 @@ func (c *Copier) checkCluster(ctx context.Context) error {
 }
 
 // report logs the notes that the last pass did not have.
-func (c *Copier) report(notes []note) {
+func (c *Copier) report(ctx context.Context, notes []note) {
 	current := make(map[note]bool, len(notes))
 	logged := make(map[string]int)
 	var differences int64
 	for _, n := range notes {
-		if n.message == noteExtra || n.message == noteRejected {
+		if n.message == noteExtra || n.message == noteRejected || n.message == noteCutOver {
 			differences++
 		}
 		if !c.reported[n] {
@@ -139,7 +141,11 @@ func (c *Copier) report(notes []note) {
 			if logged[n.message] > loggedMax {
 				continue // the next pass logs it
 			}
-			c.log.Warn(n.message, "item", n.item)
+			level := slog.LevelWarn
+			if n.message == noteOwn { // the copier usually has other rights on each side
+				level = slog.LevelInfo
+			}
+			c.log.Log(ctx, level, n.message, "item", n.item)
 		}
 		current[n] = true
 	}

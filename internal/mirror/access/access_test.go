@@ -14,13 +14,17 @@ import (
 	"github.com/oncemq/oncemq/internal/security/quota"
 )
 
-// parseACLs reads ACLs on one topic: +app allows User:app to write, and -app denies it.
+// parseACLs reads ACLs on one topic: +app allows User:app to read, and -app denies it. !app denies
+// it to write.
 func parseACLs(text string) (acls []adminapi.ACL) {
 	for word := range strings.FieldsSeq(text) {
-		a := adminapi.ACL{Principal: "User:" + word[1:], Permission: kmsg.ACLPermissionTypeAllow, Operation: kmsg.ACLOperationWrite, Host: "*"}
+		a := adminapi.ACL{Principal: "User:" + word[1:], Permission: kmsg.ACLPermissionTypeAllow, Operation: kmsg.ACLOperationRead, Host: "*"}
 		a.ACLResource = adminapi.ACLResource{Type: kmsg.ACLResourceTypeTopic, Pattern: kmsg.ACLResourcePatternTypeLiteral, Name: "t"}
-		if word[0] == '-' {
+		if word[0] != '+' {
 			a.Permission = kmsg.ACLPermissionTypeDeny
+		}
+		if word[0] == '!' {
+			a.Operation = kmsg.ACLOperationWrite
 		}
 		acls = append(acls, a)
 	}
@@ -45,6 +49,8 @@ func TestPlanACLs(t *testing.T) {
 		{name: "denial for all", seen: "+b", source: "-*", destination: "+b +me", want: [4]string{"", "+b"}, lockout: true},
 		{name: "denial for all exists", source: "-* +a", destination: "-*", want: [4]string{"", "", "+a"}},
 		{name: "denial for all, super user", source: "-* -me", superUser: true, want: [4]string{"-* -me"}},
+		{name: "cut-over", source: "!* !a", want: [4]string{"!a"}, notes: []string{noteCutOver}},
+		{name: "cut-over, super user", source: "!*", superUser: true, notes: []string{noteCutOver}},
 		{name: "only right revoked", seen: "+*", source: "+a", destination: "+a +*", lockout: true},
 		{name: "right of all revoked", seen: "+*", source: "+a", destination: "+a +* +me", want: [4]string{"", "+*"}},
 	} {
@@ -152,7 +158,7 @@ func TestEachDifferenceIsLoggedOnce(t *testing.T) {
 	}
 
 	for _, want := range []int{loggedMax + 1, loggedMax + 2, loggedMax + 2} {
-		c.report(notes)
+		c.report(t.Context(), notes)
 		if lines := strings.Count(log.String(), "\n"); lines != want || c.Differences() != loggedMax+1 {
 			t.Fatalf("%d lines and %d differences, want %d and %d", lines, c.Differences(), want, loggedMax+1)
 		}

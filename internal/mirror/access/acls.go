@@ -61,6 +61,8 @@ func planACLs(source, destination []adminapi.ACL, seen map[adminapi.ACL]bool, se
 			p.notes = append(p.notes, note{noteOwn, a.String()})
 		case a.Permission == kmsg.ACLPermissionTypeAllow:
 			p.widening.create = append(p.widening.create, a)
+		case isCutOver(a):
+			p.notes = append(p.notes, note{noteCutOver, a.String()})
 		case self != "" && mayApplyToCopier(a):
 			p.lockout = fmt.Errorf("the source's ACL %q could lock the copier out: create it on the destination yourself", a)
 		default:
@@ -83,6 +85,13 @@ func planACLs(source, destination []adminapi.ACL, seen map[adminapi.ACL]bool, se
 		}
 	}
 	return p
+}
+
+// isCutOver reports whether an ACL keeps all producers out of topics, as an operator does on the source
+// before a promotion. A copy would keep them out of the promoted topics too.
+func isCutOver(a adminapi.ACL) bool {
+	return a.Permission == kmsg.ACLPermissionTypeDeny && a.Principal == allUsers && a.Host == "*" &&
+		a.Operation == kmsg.ACLOperationWrite && a.Type == kmsg.ACLResourceTypeTopic
 }
 
 // mayApplyToCopier reports whether an ACL is for all users, on a type of resource that the copier uses.

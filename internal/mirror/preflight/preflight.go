@@ -51,7 +51,9 @@ type Filter struct {
 // Options configure Run.
 type Options struct {
 	Topics, Groups Filter
-	Now            func() time.Time
+	// Overrides are the settings that the copier will not take from the source.
+	Overrides map[string]string
+	Now       func() time.Time
 	// Progress is called with each check that begins.
 	Progress func(check string)
 }

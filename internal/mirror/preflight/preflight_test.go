@@ -145,9 +145,18 @@ func TestRunReportsProblemsOfOtherBrokers(t *testing.T) {
 
 	all := Filter{Selects: func(string) bool { return true }, All: true}
 	source := adminclient.New(client, adminclient.Timeouts{Request: time.Minute, Leader: time.Minute, Retry: time.Minute})
-	var report bytes.Buffer
-	for _, f := range Run(t.Context(), source, Options{Topics: all, Groups: all, Now: time.Now, Progress: func(string) {}}) {
-		fmt.Fprintln(&report, f.Level, f.Check, f.Subject, f.Message)
+	examine := func(overrides map[string]string) string {
+		var report bytes.Buffer
+		options := Options{Topics: all, Groups: all, Overrides: overrides, Now: time.Now, Progress: func(string) {}}
+		for _, f := range Run(t.Context(), source, options) {
+			fmt.Fprintln(&report, f.Level, f.Check, f.Subject, f.Message)
+		}
+		return report.String()
+	}
+
+	report := examine(nil)
+	if overridden := examine(map[string]string{"segment.bytes": "1048576"}); strings.Contains(overridden, "rejects segment.bytes") {
+		t.Errorf("an overridden setting is reported:\n%s", overridden)
 	}
 
 	for _, want := range []string{
@@ -167,8 +176,8 @@ func TestRunReportsProblemsOfOtherBrokers(t *testing.T) {
 		"error acls User:a OnceMQ cannot take the ACL",
 		"error quotas  OnceMQ cannot take the quota other_rate of user=<default>",
 	} {
-		if !strings.Contains(report.String(), want) {
-			t.Errorf("no finding %q in:\n%s", want, &report)
+		if !strings.Contains(report, want) {
+			t.Errorf("no finding %q in:\n%s", want, report)
 		}
 	}
 }

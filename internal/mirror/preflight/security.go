@@ -18,9 +18,14 @@ import (
 func (e *examination) checkUsersAndACLs(ctx context.Context) {
 	acls, enabled, aclErr := access.ListACLs(ctx, e.source)
 
-	usersCtx, cancel := context.WithTimeout(ctx, e.source.Timeouts.Request)
-	defer cancel()
-	users, err := adminclient.ListUsers(usersCtx, e.source.Kafka)
+	// The users need the same right, and without it a request to Kafka ends only by its timeout.
+	var users []adminclient.User
+	err := aclErr
+	if !denied(aclErr) {
+		usersCtx, cancel := context.WithTimeout(ctx, e.source.Timeouts.Request)
+		defer cancel()
+		users, err = adminclient.ListUsers(usersCtx, e.source.Kafka)
+	}
 	if !e.failed(err, "", "Describe on the cluster", Unchecked) {
 		e.judgeUsers(users, acls)
 	}
@@ -45,7 +50,7 @@ func (e *examination) judgeUsers(users []adminclient.User, acls []adminapi.ACL) 
 
 	for _, u := range users {
 		delete(others, u.Name)
-		e.add(Action, u.Name, "passwords cannot be copied: create the user with `oncemq user create`")
+		e.add(Action, u.Name, "passwords cannot be copied: create the user with `oncemq user create`, if OnceMQ needs it")
 	}
 	for _, name := range slices.Sorted(maps.Keys(others)) {
 		e.add(Action, name, "has ACLs but no SCRAM password: create the user with `oncemq user create`, unless it logs in with a certificate or a token")

@@ -72,9 +72,9 @@ func (e *examination) judgeSettings(topic string, described []kadm.Config) {
 		}
 	}
 
-	plan := configs.Translate(values, nil)
+	plan := configs.Translate(values, e.Overrides)
 	for _, err := range plan.Rejected {
-		e.add(Error, topic, "OnceMQ rejects %v; change it on the source, or override it with `oncemq mirror run --config`", err)
+		e.add(Error, topic, "OnceMQ rejects %v; change it on the source, or override it with --config, here and in `oncemq mirror run`", err)
 	}
 	if version := values["message.format.version"]; strings.HasPrefix(version, "0.") && !strings.HasPrefix(version, "0.11") {
 		e.add(Error, topic, "message.format.version=%s stores records in a format older than v2, which cannot be copied", version)
