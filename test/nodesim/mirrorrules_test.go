@@ -94,10 +94,12 @@ func (c mirrorCheck) absent(records, mayHaveCopied []*sourceRecord) []*sourceRec
 		present[got] = true
 	}
 
-	// Before a loss, the mirror may have compacted with records that are beyond its end now.
+	// Before a loss, the mirror may have compacted with records that are beyond its end now. After a
+	// truncation, the copier relies on such a record to replace one that lies in a gap of the mirror.
+	beyondEnd := len(c.listed) > 0 || len(c.source.forks) > 0
 	newest := map[string]int64{}
 	for _, r := range mayHaveCopied {
-		if r.committed() && (r.offset < c.mirror.end || len(c.listed) > 0) {
+		if r.committed() && (r.offset < c.mirror.end || beyondEnd) {
 			newest[r.key] = max(newest[r.key], r.offset)
 		}
 	}

@@ -141,7 +141,7 @@ func (s *source) writeBatch(t *sourceTopic, l *sourceLog, transactional bool) {
 func (s *source) newContent(t *sourceTopic, l *sourceLog) content {
 	value := s.cluster.serial.Add(1)
 	c := content{value: value, key: fmt.Sprint(value), timestamp: s.cluster.began.Add(-oldAge).UnixMilli() + value}
-	if len(l.records) == 0 || !l.mayRemove() {
+	if len(l.records) == 0 {
 		return c
 	}
 

@@ -129,7 +129,7 @@ func (l *sourceLog) everWritten() []*sourceRecord {
 }
 
 // mayRemove is false after a truncation. A copier cannot notice that the source has diverged once
-// the records that differ are gone, or if compaction of the mirror could explain their absence.
+// the records that differ are gone.
 func (l *sourceLog) mayRemove() bool { return len(l.forks) == 0 }
 
 func (l *sourceLog) lastStable() int64 {
