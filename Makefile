@@ -236,6 +236,7 @@ soak-transactions:
 soak-suites: all-tools
 	test/install-tools rapidjson mariadb
 	go run ./test/conformance --transactions
+	go run ./test/conformance --mirror
 	go run ./test/conformance/apps
 	go run ./test/conformance/access
 	go run ./test/conformance/transactions

@@ -106,7 +106,7 @@ func (c *checkpointer) advance(s storedCheckpoint, p *partition, done *completed
 	}
 	text := fault.Error()
 	s.Fault = strings.ToValidUTF8(text[:min(len(text), faultBytesMax)], "")
-	s.Waiting = is[waiting](fault)
+	s.Waiting = is[waiting](fault) && p.end >= s.offset // else a restore has lost records of the checkpoint
 	return s
 }
 

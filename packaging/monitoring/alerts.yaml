@@ -361,6 +361,18 @@ groups:
             or `oncemq mirror status` names its fault.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-mirror-is-behind
 
+      - alert: OnceMQNoCopier
+        # A promotion deletes the offsets of that group.
+        expr: >-
+          count by (job) (kafka_consumergroup_current_offset{consumergroup="oncemq-mirror"})
+          and on () absent(up{job=~"oncemq-copier.*"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has mirrors, but Prometheus scrapes no copier"
+          description: The copier is gone, or the name of its scrape job does not begin with "oncemq-copier".
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-mirror-is-behind
+
       - alert: OnceMQCopierDown
         expr: up{job=~"oncemq-copier.*"} == 0
         for: 2m

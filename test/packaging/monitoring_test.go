@@ -22,6 +22,7 @@ import (
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/security/certfile"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
@@ -156,7 +157,9 @@ func (c *monitoredCluster) use(t *testing.T) {
 	}
 	var offsets kadm.Offsets
 	offsets.AddOffset("payments", 0, 0, -1)
-	await(t, "commit", func() error { return kadm.NewClient(c.client).CommitAllOffsets(t.Context(), "billing", offsets) })
+	for _, group := range []string{"billing", adminapi.CheckpointGroup} {
+		await(t, "commit", func() error { return kadm.NewClient(c.client).CommitAllOffsets(t.Context(), group, offsets) })
+	}
 }
 
 func (c *monitoredCluster) scrape(t *testing.T) string {

@@ -48,7 +48,9 @@ func (t mirrorTest) await(line string, code int, patterns ...string) {
 func (t mirrorTest) try(line string, code int, patterns []string) error {
 	line, input, _ := strings.Cut(line, " < ")
 	var out watchedWriter
-	if got := t.execute(t.Context(), cmdutil.Env{In: strings.NewReader(input)}, &out, line); got != code {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute) // a copier would otherwise run forever
+	defer cancel()
+	if got := t.execute(ctx, cmdutil.Env{In: strings.NewReader(input)}, &out, line); got != code {
 		return fmt.Errorf("%s: exit code %d, want %d:\n%s", line, got, code, &out)
 	}
 	return matchAll(line, out.String(), patterns...)
@@ -182,16 +184,16 @@ func TestMirrorBetweenSecuredClusters(test *testing.T) {
 	t.want("quota set --user app producer_byte_rate=1000 consumer_byte_rate=2000"+old.admin, 0)
 	copier := t.startCopier("--acls" + from + to)
 	t.await("mirror status"+to, 0, `\npayments +\S+ +20\S+Z \(\w+ ago\) +ok\n`)
-	t.want("topic describe payments"+to, 0, "\nread-only mirror of cluster \\S+, copying; last checkpoint: 20", "dedup.scope=topic", "retention.ms=-1")
+	t.await("topic describe payments"+to, 0, "\nread-only mirror of cluster \\S+, copying; last checkpoint: 20", "dedup.scope=topic", "retention.ms=-1")
 	t.want("produce payments"+standby.admin+" < d\n", exitFailure, "is a mirror")
-	t.want("topic trim payments --before end --yes"+standby.admin, exitFailure, "is a mirror")
+	t.await("topic trim payments --before end --yes"+standby.admin, exitFailure, "is a mirror")
 	t.want("group reset test --topic payments --to end --execute"+standby.admin, exitFailure, "is a mirror")
 	t.want("consume payments -e --group test"+standby.admin, exitFailure, "is a mirror")
 	copier.awaitOutput(`1 topic, lag 0, checkpoint \w+ ago, copied 3 records`)
 	t.checkCopiedAccess(copier, old, standby)
 
 	t.want("acl deny new-copier --operation describe --group oncemq-mirror"+standby.admin, 0)
-	t.want("topic describe payments"+to, 0, `last checkpoint: \? .*GROUP_AUTHORIZATION_FAILED`)
+	t.await("topic describe payments"+to, 0, `last checkpoint: \? .*GROUP_AUTHORIZATION_FAILED`)
 	t.want("mirror status"+to, exitFailure, "the checkpoint is unknown", "acl allow User:new-copier --operation describe --group oncemq-mirror")
 	t.want("acl delete new-copier --permission deny --yes"+standby.admin, 0)
 
@@ -235,11 +237,11 @@ func TestForcedPromotionAfterSourceIsLost(test *testing.T) {
 		t.want("topic create "+topic+at, 0)
 		t.want("produce "+topic+at+" < 1\n2\n", 0)
 	}
-	t.want("mirror run --from "+old.Addr(1)+at, exitFailure, "source")
+	t.want("mirror run --from "+old.Addr(1)+at, exitFailure, "same cluster")
 
 	copier := t.startCopier("--json --exclude-topics un.* --idempotency-keys --config retention.ms=2d --from " + old.Addr(1) + to)
 	copier.awaitOutput(`\{"checkpoint":"20[^"]+Z","topics":2,"partitions":2,"stopped_partitions":0,"groups":0,"lag":0,"copied_records":4,`)
-	t.want("topic describe a --json"+to, 0, `"retention.ms":"172800000"`, `"dedup.scope":"topic"`, `"mirror":\{"state":"copying",.*"checkpoint":"20`)
+	t.await("topic describe a --json"+to, 0, `"retention.ms":"172800000"`, `"dedup.scope":"topic"`, `"mirror":\{"state":"copying",.*"checkpoint":"20`)
 	t.want("mirror status --topics a --json"+to, 0, `^\{"topic":"a","healthy":true,.*"partitions":\[\{"partition":0,"offset":2,.*\n$`)
 	copier.stop()
 	old.Stop(1)
@@ -258,8 +260,8 @@ func TestForcedPromotionAfterSourceIsLost(test *testing.T) {
 		}
 	}
 
-	t.want("mirror promote --force --yes --json"+to, 0, `(?m)^\{"partitions":\[\{"topic":"b","partition":0,"start":0,"end":2\}\]`)
-	t.want("mirror promote --force --yes"+to, exitFailure, "mirror")
+	t.want("mirror promote --force --yes --json"+to, 0, "\noldest checkpoint: 20", `(?m)^\{"partitions":\[\{"topic":"b","partition":0,"start":0,"end":2\}\]`)
+	t.want("mirror promote --force --yes"+to, exitFailure, "no mirror is selected")
 	t.want("topic describe"+to, 0, "!mirror", "!unselected")
 }
 

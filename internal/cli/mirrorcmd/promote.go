@@ -128,17 +128,17 @@ func (o promoteOptions) promoteAsPlanned(ctx context.Context, n *cmdutil.Reporte
 }
 
 func (o promoteOptions) promoteByForce(ctx context.Context, env cmdutil.Env, cfg mirror.Config) (mirror.Report, error) {
-	p := mirror.Promotion{Force: true}
-	if !o.yes {
-		p.Confirm = func(plan mirror.Report) error {
-			if err := printReport(env.Err, plan, env.Now()); err != nil {
-				return err
-			}
-			const consequences = "what the source has acknowledged after the oldest checkpoint may be lost, and a promotion cannot be undone"
-			return env.ConfirmAlways(ctx, consequences, "Promote "+countTopics(plan)+"?")
+	confirm := func(plan mirror.Report) error {
+		// The plan is printed even with --yes. After an interrupted promotion, nothing else could tell
+		// which records to resend.
+		if err := printReport(env.Err, plan, env.Now()); err != nil || o.yes {
+			return err
 		}
+
+		const consequences = "what the source has acknowledged after the oldest checkpoint may be lost, and a promotion cannot be undone"
+		return env.ConfirmAlways(ctx, consequences, "Promote "+countTopics(plan)+"?")
 	}
-	return mirror.Promote(ctx, cfg, p)
+	return mirror.Promote(ctx, cfg, mirror.Promotion{Force: true, Confirm: confirm})
 }
 
 func (o promoteOptions) printResult(w io.Writer, r mirror.Report, now time.Time) error {

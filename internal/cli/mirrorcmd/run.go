@@ -78,13 +78,8 @@ login at the start; 2 usage error.`,
 		if o.copier.Selection, err = selection.parse(cmd); err != nil {
 			return err
 		}
-		if o.copier.Overrides, err = cmdutil.ParseFlag("--config", overrides, parseOverrides); err != nil {
+		if o.copier.Overrides, err = settingsOfNewMirrors(overrides, keys); err != nil {
 			return err
-		}
-		if keys {
-			recommended := settings.RecommendedKeys()
-			maps.Copy(recommended, o.copier.Overrides)
-			o.copier.Overrides = recommended
 		}
 		if flags.Changed("replication-factor") && (replication < 1 || replication > math.MaxInt16) {
 			return fmt.Errorf("--replication-factor: invalid value %d: must be from 1 to %d", replication, math.MaxInt16)
@@ -103,6 +98,18 @@ login at the start; 2 usage error.`,
 		return cmdutil.Failed(o.run(cmd.Context(), cmdutil.EnvOf(cmd)))
 	}
 	return cmd
+}
+
+// settingsOfNewMirrors returns those of --config, which win, and of --idempotency-keys.
+func settingsOfNewMirrors(assignments []string, keys bool) (map[string]string, error) {
+	overrides, err := cmdutil.ParseFlag("--config", assignments, parseOverrides)
+	if err != nil || !keys {
+		return overrides, err
+	}
+
+	merged := settings.RecommendedKeys()
+	maps.Copy(merged, overrides)
+	return merged, nil
 }
 
 // parseOverrides returns only usage errors, so that a service manager does not retry.

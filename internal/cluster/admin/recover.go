@@ -272,6 +272,12 @@ func firstListed[Row any](rows []Row) []Row {
 
 // findCommitsBeyond reads the newest surviving replica of each partition of __consumer_offsets.
 func (a *Admin) findCommitsBeyond(ctx context.Context, r *recovery, ends []survey.PartitionEnd) (beyond []adminapi.CommitBeyond, complete bool) {
+	// A mirror gets its lost end back from the copier, so its groups must stay where they are.
+	ends = slices.DeleteFunc(ends, func(e survey.PartitionEnd) bool {
+		t, _ := r.View.ByID(e.Topic)
+		return t.IsMirror()
+	})
+
 	offsets, exists := r.View.ByName(metadata.OffsetsTopic)
 	if !exists || len(ends) == 0 {
 		return nil, true

@@ -57,6 +57,28 @@ func TestRepeatedRecoveryNamesGroupsAgain(t *testing.T) {
 	})
 }
 
+// The copier brings a mirror's records back, so a reset would make the group read them twice.
+func TestRecoveryNamesNoGroupsOfAMirror(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) { cfg.Settings.OffsetsPartitions = 1 })
+		defer c.StopAll()
+		m := c.WithPartitionOn(2, 3)
+		offsets, err := c.Nodes[0].InternalTopic(t.Context(), metadata.OffsetsTopic)
+		if err != nil {
+			t.Fatal(err)
+		}
+		nodetest.CommitOffset(t, c.Nodes[c.Leader(offsets, 0)], "billing", m.Topic(), 0, 5)
+		notes := metadata.MirrorNotes(adminapi.NewMirror{}, 1)
+		nodetest.MustSucceed(t, c.Nodes[0].AlterTopic(t.Context(), m.Topic(), metadata.Change{Set: notes}))
+		nodetest.Advance(time.Second)
+		m.Stop(2)
+
+		if r, err := c.Nodes[0].Admin.Recover(t.Context(), nodetest.Lose(3)); err != nil || r.Count != 1 || len(r.Groups) > 0 {
+			t.Fatalf("Recover = %+v, %v, want 1 partition and no group", r, err)
+		}
+	})
+}
+
 // recordedSurvey is a node to which node 3 responds with an earlier survey.
 type recordedSurvey struct {
 	*nodetest.Node

@@ -2,7 +2,6 @@ package prefix
 
 import (
 	"fmt"
-	"math"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -94,7 +93,7 @@ func (p *Pass) extend(m Manifest) (Manifest, error) {
 			return data
 		}
 		data = slices.Clone(data)
-		batch.SetLastOffset(data, min(m.CleanPoint-1, h.BaseOffset+math.MaxInt32))
+		batch.SetLastOffset(data, min(m.CleanPoint-1, h.BaseOffset+batch.SpanMax-1))
 		return data
 	})
 	m.Files = slices.Concat(m.Files[:n], extended)

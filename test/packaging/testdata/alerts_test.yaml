@@ -187,3 +187,14 @@ tests:
       - {series: 'up{job="oncemq-copier", instance="a"}', values: 1x6}
     promql_expr_test:
       - {expr: *firing, eval_time: 6m, exp_samples: [{labels: '{alertname="OnceMQNoTargets"}', value: 1}]}
+
+  - name: a cluster has mirrors, and their copier's target disappears
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq", instance="broker"}', values: 1x12}
+      - {series: 'up{job="oncemq-copier", instance="a"}', values: 1x5 stale}
+      - series: 'kafka_consumergroup_current_offset{job="oncemq", consumergroup="oncemq-mirror", topic="t", partition="0"}'
+        values: 3x12
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: []}
+      - {expr: *firing, eval_time: 12m, exp_samples: [{labels: '{alertname="OnceMQNoCopier"}', value: 1}]}
