@@ -79,6 +79,7 @@ func (s *Submission) Detach() *Submission {
 		Term:         s.Term,
 		Invalid:      s.Invalid,
 		End:          s.End,
+		Copy:         s.Copy,
 		Keyless:      s.Keyless,
 		Keys:         s.Keys,
 		KeySource:    s.KeySource,
