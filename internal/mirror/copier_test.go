@@ -346,7 +346,7 @@ func TestManyPartitionsShareFewConnections(t *testing.T) {
 		for i := range partitions {
 			records = append(records, &kgo.Record{Topic: "pay", Partition: i, Value: []byte("a")})
 		}
-		w.must(source.Kafka.ProduceSync(t.Context(), records...).FirstErr())
+		w.send(source.Kafka, records...)
 
 		// The second copier has to check every partition's last record.
 		for range 2 {

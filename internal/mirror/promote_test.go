@@ -323,7 +323,7 @@ func (p *payments) send(client *kgo.Client, number, partition int) {
 		Topic: "pay", Partition: int32(partition % paymentPartitions), Key: fmt.Append(nil, number), Value: []byte("payment"),
 		Timestamp: time.Now().AddDate(-1, 0, 0), // long before the window
 	}
-	p.must(client.ProduceSync(p.t.Context(), r).FirstErr())
+	p.world.send(client, r)
 }
 
 // derive writes a receipt for each payment that the group "receipts" has not read, and then

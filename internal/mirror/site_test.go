@@ -195,8 +195,17 @@ func (s *site) produce(topic string, partition int32, values ...string) {
 	s.t.Helper()
 	for _, value := range values {
 		r := &kgo.Record{Topic: topic, Partition: partition, Key: []byte(value[:min(len(value), 20)]), Value: []byte(value)}
-		s.must(s.Kafka.ProduceSync(s.t.Context(), r).FirstErr())
+		s.send(s.Kafka, r)
 	}
+}
+
+// send produces records. The client first gets its producer ID, because it holds a mutex while it
+// waits for one. A second broker's sender would wait for that mutex, and stop the virtual time.
+func (w *world) send(client *kgo.Client, records ...*kgo.Record) {
+	w.t.Helper()
+	_, _, err := client.ProducerID(w.t.Context())
+	w.must(err)
+	w.must(client.ProduceSync(w.t.Context(), records...).FirstErr())
 }
 
 // begin writes values to partition 0 in a new transaction.
@@ -205,7 +214,7 @@ func (s *site) begin(id, topic string, values ...string) (end func(kgo.Transacti
 	client := s.newClient(kgo.TransactionalID(id), kgo.TransactionTimeout(10*time.Minute), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	s.must(client.BeginTransaction())
 	for _, value := range values {
-		s.must(client.ProduceSync(s.t.Context(), &kgo.Record{Topic: topic, Key: []byte(value), Value: []byte(value)}).FirstErr())
+		s.send(client, &kgo.Record{Topic: topic, Key: []byte(value), Value: []byte(value)})
 	}
 	return func(outcome kgo.TransactionEndTry) { s.must(client.EndTransaction(s.t.Context(), outcome)) }
 }
