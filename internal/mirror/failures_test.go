@@ -405,10 +405,10 @@ var badBatches = map[string]struct {
 	spoil func(*sourcelog.Batch)
 	want  string
 }{
-	"corrupt":    {damage(func(b []byte) []byte { b[len(b)-1]++; return b }), "crc mismatch"},
-	"old format": {damage(func(b []byte) []byte { b[16] = 1; return b }), "magic is not 2"},
+	"corrupt":    {corrupt(func(b []byte) []byte { b[len(b)-1]++; return b }), "crc mismatch"},
+	"old format": {corrupt(func(b []byte) []byte { b[16] = 1; return b }), "magic is not 2"},
 	"malformed records": {
-		damage(func(b []byte) []byte { b[61] = 0x7e; return kafkatest.Seal(b) }),
+		corrupt(func(b []byte) []byte { b[61] = 0x7e; return kafkatest.Seal(b) }),
 		"the destination rejects it",
 	},
 	"rejected compression": {
@@ -425,7 +425,7 @@ var badBatches = map[string]struct {
 			b.Records[0].Value = strings.Repeat("x", adminapi.CopyBytesMax)
 			encoded := b.Encode()
 			b.Records[0].Value = ""
-			b.Damage = func([]byte) []byte { return encoded }
+			b.Corrupt = func([]byte) []byte { return encoded }
 		},
 		"above the limit of 67108864",
 	},
@@ -438,14 +438,14 @@ var badBatches = map[string]struct {
 			b.Last = b.Base + 1<<18
 			encoded := b.Encode()
 			b.Records = nil
-			b.Damage = func([]byte) []byte { return encoded }
+			b.Corrupt = func([]byte) []byte { return encoded }
 		},
 		"keys",
 	},
 }
 
-func damage(f func([]byte) []byte) func(*sourcelog.Batch) {
-	return func(b *sourcelog.Batch) { b.Damage = f }
+func corrupt(f func([]byte) []byte) func(*sourcelog.Batch) {
+	return func(b *sourcelog.Batch) { b.Corrupt = f }
 }
 
 func TestBadBatchStopsOnlyItsPartition(t *testing.T) {

@@ -193,7 +193,7 @@ func TestBadBatchEndsTheCopyAndNamesItsOffset(t *testing.T) {
 			return kafkatest.Seal(b)
 		}
 	}
-	for want, damage := range map[string]func([]byte) []byte{
+	for want, corrupt := range map[string]func([]byte) []byte{
 		"crc mismatch":         func(b []byte) []byte { b[len(b)-2]++; return b },
 		"magic is not 2":       set(16, 0),
 		"batchLength is below": set(8, 0, 0, 0, 3),
@@ -205,7 +205,7 @@ func TestBadBatchEndsTheCopyAndNamesItsOffset(t *testing.T) {
 		"record count":         set(60, 2),
 	} {
 		l := parseLog("a +1 b c")
-		l.Batches[2].Damage = damage
+		l.Batches[2].Corrupt = corrupt
 		m := &mirror{t: t}
 
 		bad, _ := errors.AsType[copyrules.BadBatchError](m.copyAll(l))
@@ -240,7 +240,7 @@ func TestResponseIsCutBeforeDoubtfulBatches(t *testing.T) {
 		t.Errorf("below the last stable offset: mirror = %s, error = %v", m, err)
 	}
 
-	l.Batches[1].Damage = func(b []byte) []byte { b[7] = 2; return b }
+	l.Batches[1].Corrupt = func(b []byte) []byte { b[7] = 2; return b }
 	m = &mirror{t: t}
 	copies, err = copyrules.NewConverter(0, 0).Add(fetch(l, 0, 1000, true))
 	if m.store(copies); err == nil || m.String() != "0-0a" {

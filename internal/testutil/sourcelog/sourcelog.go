@@ -41,8 +41,8 @@ type Batch struct {
 	Codec      *codectest.Codec // nil for none
 	// Horizon means that Kafka's cleaner has set a delete horizon.
 	Horizon bool
-	// Damage, if not nil, changes the encoded batch.
-	Damage func([]byte) []byte
+	// Corrupt, if not nil, changes the encoded batch.
+	Corrupt func([]byte) []byte
 }
 
 // Log is a partition. The zero value is empty.
@@ -164,8 +164,8 @@ func (b *Batch) Encode() []byte {
 	out.Length = int32(49 + len(out.Records))
 
 	encoded := kafkatest.Seal(out.AppendTo(nil))
-	if b.Damage != nil {
-		encoded = b.Damage(encoded)
+	if b.Corrupt != nil {
+		encoded = b.Corrupt(encoded)
 	}
 	return encoded
 }
