@@ -31,17 +31,23 @@ func TestReplicaThatLostEntriesCountsTowardNoMajority(t *testing.T) {
 	})
 }
 
+// commitBeyondEnd commits offset 5 for the group billing.
+func commitBeyondEnd(t *testing.T, c *nodetest.Cluster, topic *metadata.Topic) {
+	t.Helper()
+	offsets, err := c.Nodes[0].InternalTopic(t.Context(), metadata.OffsetsTopic)
+	if err != nil {
+		t.Fatal(err)
+	}
+	nodetest.CommitOffset(t, c.Nodes[c.Leader(offsets, 0)], "billing", topic, 0, 5)
+}
+
 // The operator may have missed the output of the first run, so the second names the group again.
 func TestRepeatedRecoveryNamesGroupsAgain(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) { cfg.Settings.OffsetsPartitions = 1 })
 		defer c.StopAll()
 		m := c.WithPartitionOn(2, 3)
-		offsets, err := c.Nodes[0].InternalTopic(t.Context(), metadata.OffsetsTopic)
-		if err != nil {
-			t.Fatal(err)
-		}
-		nodetest.CommitOffset(t, c.Nodes[c.Leader(offsets, 0)], "billing", m.Topic(), 0, 5)
+		commitBeyondEnd(t, c, m.Topic())
 		nodetest.Advance(time.Second)
 		m.Stop(2)
 		want := []adminapi.CommitBeyond{{Group: "billing", Topic: "payments", Committed: 5, NextOffset: 2}}
@@ -63,11 +69,7 @@ func TestRecoveryNamesNoGroupsOfAMirror(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) { cfg.Settings.OffsetsPartitions = 1 })
 		defer c.StopAll()
 		m := c.WithPartitionOn(2, 3)
-		offsets, err := c.Nodes[0].InternalTopic(t.Context(), metadata.OffsetsTopic)
-		if err != nil {
-			t.Fatal(err)
-		}
-		nodetest.CommitOffset(t, c.Nodes[c.Leader(offsets, 0)], "billing", m.Topic(), 0, 5)
+		commitBeyondEnd(t, c, m.Topic())
 		notes := metadata.MirrorNotes(adminapi.NewMirror{}, 1)
 		nodetest.MustSucceed(t, c.Nodes[0].AlterTopic(t.Context(), m.Topic(), metadata.Change{Set: notes}))
 		nodetest.Advance(time.Second)

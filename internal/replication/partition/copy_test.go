@@ -81,6 +81,18 @@ func TestCopyIsStoredOnlyAtTheLogEnd(t *testing.T) {
 	})
 }
 
+// A batch whose request has timed out in a queue is still decided, by a copy of its submission.
+func TestCanceledCopyIsStoredOnlyAtTheLogEnd(t *testing.T) {
+	withAndWithoutKeys(t, func(t *testing.T, _ *cluster, l *clusterNode) {
+		s := &Submission{Batch: copyOf(5, 5, "late=1"), Acks: -1, Copy: unsealed}
+		s.Header, _ = batch.CheckCopy(s.Batch)
+		must(t, l.p.Submit(s.Detach()))
+
+		wantAck(t, l.copy(copyOf(0, 0, "a=1")), 0, 0)
+		wantRecords(t, l.p, "0:a=1")
+	})
+}
+
 func TestFenceIsAskedWhenTheLoopDecides(t *testing.T) {
 	withAndWithoutKeys(t, func(t *testing.T, c *cluster, l *clusterNode) {
 		wantAck(t, l.copy(copyOf(0, 0, "a=1")), 0, 0)
