@@ -23,7 +23,7 @@ type checkpointer struct {
 	cfg  Config
 	flow *flow
 
-	survey    *survey           // the latest; nil until both clusters have answered
+	survey    *survey           // the latest; nil until both clusters have responded
 	obstacles map[string]string // the logged ones, by topic
 	// pending is the oldest cut that the mirrors have not reached. Under load, a copier that is
 	// more than one interval behind would never reach the newest.

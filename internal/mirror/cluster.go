@@ -91,7 +91,7 @@ func openCluster(cfg Config, role string, connection []kgo.Opt, clientID string)
 	return &cluster{Client: adminclient.New(client, timeouts), role: role, options: options, now: cfg.Now}, nil
 }
 
-// metadata is a cluster's answer to one Metadata request.
+// metadata is a cluster's response to one Metadata request.
 type metadata struct {
 	cluster string
 	topics  map[string]topicMetadata // without those that do not exist
@@ -221,7 +221,7 @@ func (c *cluster) mirrors(ctx context.Context) ([]adminapi.Mirror, error) {
 	return mirrors, c.failed("list the mirrors of", err)
 }
 
-// call sends an operation to one node after another, until one answers in time.
+// call sends an operation to one node after another, until one responds in time.
 func call[A, R any](ctx context.Context, c *cluster, o adminapi.Operation[A, R], arguments A) (result R, err error) {
 	nodes := c.Kafka.DiscoveredBrokers()
 	if len(nodes) == 0 {
@@ -231,8 +231,8 @@ func call[A, R any](ctx context.Context, c *cluster, o adminapi.Operation[A, R],
 	first := int(c.calls.Add(1) % uint32(len(nodes)))
 	for _, node := range slices.Concat(nodes[first:], nodes[:first]) {
 		result, err = adminclient.Call(ctx, node, o, arguments, c.Timeouts.Request)
-		answered := is[adminclient.RejectedError](err) && !errors.Is(err, adminclient.ErrTimedOut)
-		if err == nil || answered || ctx.Err() != nil {
+		responded := is[adminclient.RejectedError](err) && !errors.Is(err, adminclient.ErrTimedOut)
+		if err == nil || responded || ctx.Err() != nil {
 			break
 		}
 	}

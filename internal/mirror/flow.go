@@ -369,7 +369,7 @@ func (f *flow) recall(stored map[topicPartition]storedCheckpoint) {
 }
 
 // leaveDeposed ends the streams of leaders that have a successor in ends. A Kafka broker that has
-// lost its controller keeps answering fetches, without new records or an error.
+// lost its controller keeps responding to fetches, without new records or an error.
 func (f *flow) leaveDeposed(ends positions) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -82,8 +82,8 @@ func (c *cluster) committed(ctx context.Context, groups []string, stable bool) c
 }
 
 func parseCommitted(shard kgo.ResponseShard, into commitsByGroup) {
-	resp, answered := shard.Resp.(*kmsg.OffsetFetchResponse)
-	if req, ok := shard.Req.(*kmsg.OffsetFetchRequest); ok && (!answered || shard.Err != nil) {
+	resp, responded := shard.Resp.(*kmsg.OffsetFetchResponse)
+	if req, ok := shard.Req.(*kmsg.OffsetFetchRequest); ok && (!responded || shard.Err != nil) {
 		failure := adminclient.Result[commits]{Err: cmp.Or(shard.Err, adminclient.ErrMissingResult)}
 		for _, g := range req.Groups {
 			into[g.Group] = failure
@@ -92,7 +92,7 @@ func parseCommitted(shard kgo.ResponseShard, into commitsByGroup) {
 			into[req.Group] = failure
 		}
 	}
-	if !answered || resp == nil {
+	if !responded || resp == nil {
 		return
 	}
 

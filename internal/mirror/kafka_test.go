@@ -31,7 +31,7 @@ type kafka struct {
 	groups          map[string]*kafkaGroup
 	fetchDelay      time.Duration
 	throttles       func(size int) bool // whether a fetch response exceeds the quota
-	deposed         bool                // the leaders of earlier epochs still answer fetches
+	deposed         bool                // the leaders of earlier epochs still respond to fetches
 }
 
 type kafkaTopic struct {
@@ -123,18 +123,18 @@ func (k *kafka) serve(conn net.Conn) {
 			deadline = deadline.Add(time.Duration(req.MaxWaitMillis) * time.Millisecond)
 		}
 
-		resp, delay, idle := k.answer(call.Request)
+		resp, delay, idle := k.responseTo(call.Request)
 		for idle && time.Now().Before(deadline) {
 			k.pause(50 * time.Millisecond)
-			resp, delay, idle = k.answer(call.Request)
+			resp, delay, idle = k.responseTo(call.Request)
 		}
 		k.pause(delay)
 		call.Respond(resp)
 	}
 }
 
-// answer returns a response and its delay. idle means that a fetch has nothing to return yet.
-func (k *kafka) answer(request kmsg.Request) (response kmsg.Response, delay time.Duration, idle bool) {
+// responseTo returns a response and its delay. idle means that a fetch has nothing to return yet.
+func (k *kafka) responseTo(request kmsg.Request) (response kmsg.Response, delay time.Duration, idle bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 

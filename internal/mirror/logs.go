@@ -220,7 +220,7 @@ func (c *cluster) fetch(ctx context.Context, node *kgo.Broker, pace *pace, reads
 
 var errThrottled = errors.New("the broker throttles every fetch: raise the quota of the copier's user")
 
-// fetchWithinQuota repeats a fetch that Kafka has throttled, and thus answered without partitions.
+// fetchWithinQuota repeats a fetch that Kafka has throttled, whose response has no partitions.
 // Each attempt asks for less, because a large response may never fit into the quota.
 func (c *cluster) fetchWithinQuota(ctx context.Context, node *kgo.Broker, pace *pace, reads []read, wait time.Duration) (*kmsg.FetchResponse, error) {
 	deadline := c.now().Add(c.Timeouts.Request)

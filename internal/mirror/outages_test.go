@@ -167,7 +167,7 @@ func TestSlowLinkToOneBrokerStillMakesProgress(t *testing.T) {
 	})
 }
 
-// Kafka answers a fetch that exceeds a quota without any partition.
+// Kafka responds to a fetch that exceeds a quota without any partition.
 func TestThrottledFetchesAreNoFailures(t *testing.T) {
 	fetches := 0
 	for name, throttles := range map[string]func(size int) bool{
@@ -199,7 +199,7 @@ func TestThrottledFetchesAreNoFailures(t *testing.T) {
 }
 
 // A Kafka broker that has lost its controller does not learn that it no longer leads.
-func TestCopierLeavesADeposedLeaderThatStillAnswers(t *testing.T) {
+func TestCopierLeavesADeposedLeaderThatStillResponds(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startKafka(), w.startSite(1)
 		source.createTopic("pay")
@@ -214,7 +214,7 @@ func TestCopierLeavesADeposedLeaderThatStillAnswers(t *testing.T) {
 	})
 }
 
-// The coordinators move as well, and the old ones never answer again.
+// The coordinators move as well, and the old ones never respond again.
 func TestCopierFollowsFailoversOnBothSides(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startSite(3), w.startSite(3)

@@ -78,7 +78,7 @@ func startFetchBroker(ctx context.Context, binary, dir string, small bool) (*bro
 	return broker, nil
 }
 
-// countFetches returns the number of fetches that a broker has answered.
+// countFetches returns the number of fetches that a broker has served.
 func countFetches(ctx context.Context, broker *brokerproc.Broker) (float64, error) {
 	metrics, err := broker.Metrics(ctx)
 	n, found := metrics.Sum("oncemq_request_duration_seconds_count", `api="Fetch"`)

@@ -102,7 +102,7 @@ func (l *Log) Committed() (records []Record) {
 	return slices.DeleteFunc(records, func(r Record) bool { return r.Offset < l.Start })
 }
 
-// Fetch answers a read_committed fetch. It cuts the batches after maxBytes, but not the first if
+// Fetch responds to a read_committed fetch. It cuts the batches after maxBytes, but not the first if
 // whole is set.
 func (l *Log) Fetch(offset int64, maxBytes int, whole bool) kmsg.FetchResponseTopicPartition {
 	p := kmsg.NewFetchResponseTopicPartition()
