@@ -24,6 +24,7 @@ const (
 	KindDuplicates      Kind = 27
 	KindBegin           Kind = 28 // opens a transaction
 	KindAborted         Kind = 29 // lists aborted transactions
+	KindShare           Kind = 30 // changes the delivery state of a share group
 	KindCommand         Kind = 32 // metadata group only
 	kindHeader          Kind = 127
 )
@@ -53,6 +54,7 @@ var kinds = [1 << 8]struct {
 	KindDuplicates:      {class: classPartitionCommand, produced: true},
 	KindBegin:           {class: classPartitionCommand, produced: true, keepsDedupState: true},
 	KindAborted:         {class: classPartitionCommand, keepsDedupState: true},
+	KindShare:           {class: classPartitionCommand, produced: true, keepsDedupState: true},
 	KindCommand:         {class: classMetadataCommand},
 }
 
@@ -73,9 +75,9 @@ func (k Kind) isEntry() bool { return kinds[k].class != classUnknown && k != Kin
 // IsPartitionCommand reports whether entries of this kind are frames that a partition applies.
 func (k Kind) IsPartitionCommand() bool { return kinds[k].class == classPartitionCommand }
 
-// IsProduced reports whether produce requests cause entries of this kind, so that they come at the
-// clients' rate and are of interest only to clients. A follower with a full disk refuses them, and
-// one that nobody reads learns of their commit late.
+// IsProduced reports whether the requests of producers or share consumers cause entries of this
+// kind, so that they come at the clients' rate and are of interest only to clients. A follower with
+// a full disk rejects them, and one that nobody reads learns of their commit late.
 func (k Kind) IsProduced() bool { return kinds[k].produced }
 
 // KeepsDedupState reports whether a partition's entries of this kind change neither its producer

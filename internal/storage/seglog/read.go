@@ -35,8 +35,8 @@ type request struct {
 // Locate appends to dst the ranges of consecutive batches, starting with the batch that holds
 // offset from. It stops before a batch that reaches limit or would exceed maxBytes in total; with
 // minOne, the first batch may exceed maxBytes. A segment boundary starts a new range, and so does a
-// frame, except between small batches with idempotency keys. Locate finds nothing at or after limit
-// or the end of the log, and returns ErrOutOfRange if from is below FirstOffset.
+// frame, except between small batches with idempotency keys or share groups. Locate finds nothing at
+// or after limit or the end of the log, and returns ErrOutOfRange if from is below FirstOffset.
 func (l *Log) Locate(from, limit batch.Offset, maxBytes int, minOne bool, dst []Range) ([]Range, error) {
 	ranges := dst
 	err := l.retryRead(func() (err error) {
@@ -114,6 +114,44 @@ func (s *segment) searchChunk(is func(record) bool) ([]record, int, error) {
 	return chunk, low, s.readRecords(low, chunk)
 }
 
+// longRun is the number of frames in a row after which a search for their end is cheaper than
+// going on.
+const longRun = 16
+
+// eachSkippingRuns is each without the middle of a long run of frames, such as a share group leaves
+// when it works off a backlog.
+func (v view) eachSkippingRuns(k, n int, yield func(record) bool) error {
+	for {
+		frames := 0
+		var offset batch.Offset
+		err := v.each(k, n, func(r record) bool {
+			n++
+			if r.kind == KindBatch {
+				frames = 0
+			} else {
+				frames++
+			}
+
+			offset = r.offset
+			if !yield(r) {
+				frames = 0
+				return false
+			}
+			return frames < longRun
+		})
+		if err != nil || frames < longRun {
+			return err
+		}
+
+		// The last record with the run's offset is the next batch, or ends the segment.
+		last, err := v.search(k, offset)
+		if err != nil {
+			return err
+		}
+		n = max(n, last)
+	}
+}
+
 // collector builds ranges from index records.
 type collector struct {
 	request
@@ -121,6 +159,7 @@ type collector struct {
 	bytes  int // total size of ranges
 	full   bool
 	keyed  bool // a frame of idempotency keys has followed the last batch
+	shared int  // bytes of the share frames that have followed it
 }
 
 // addSegment adds the batches of segment k, starting at record n.
@@ -143,7 +182,7 @@ func (c *collector) addSegment(v view, k, n int) error {
 		return bad == nil && !c.full
 	}
 
-	err := v.each(k, n, func(r record) bool {
+	err := v.eachSkippingRuns(k, n, func(r record) bool {
 		more := add(r.offset)
 		waiting = r
 		isWaiting = more
@@ -175,6 +214,10 @@ func (c *collector) add(s *segment, r record, next batch.Offset) error {
 	}
 	if !isBatch {
 		c.keyed = c.keyed || r.kind == KindKeys || r.kind == KindDuplicates
+		if r.kind == KindShare {
+			c.shared += int(r.length)
+		}
+		c.full = r.offset >= c.limit
 		return nil
 	}
 
@@ -186,9 +229,10 @@ func (c *collector) add(s *segment, r record, next batch.Offset) error {
 	c.bytes += int(r.length)
 
 	// Each range costs a read, so the batch joins the previous range if it can.
-	keyed := c.keyed
+	framed := c.keyed || c.shared > 0 && c.shared+int(r.length) < smallSharedBytes
 	c.keyed = false
-	if !isFirst && c.ranges[len(c.ranges)-1].extend(s, r, next, keyed) {
+	c.shared = 0
+	if !isFirst && c.ranges[len(c.ranges)-1].extend(s, r, next, framed) {
 		return nil
 	}
 	c.ranges = append(c.ranges, Range{
@@ -204,11 +248,11 @@ func (c *collector) add(s *segment, r record, next batch.Offset) error {
 }
 
 // extend adds the batch of record b in segment s to the range if it can, and reports whether it
-// did. keyed means that a frame of idempotency keys precedes the batch.
-func (r *Range) extend(s *segment, b record, next batch.Offset, keyed bool) bool {
+// did. framed means that the frames before the batch are worth copying around.
+func (r *Range) extend(s *segment, b record, next batch.Offset, framed bool) bool {
 	gap := int64(b.position) - r.Position - int64(r.Length+r.skipped)
 	plain := gap == 0 && r.skipped == 0
-	if r.segment != s || !plain && !r.maySkipTo(b, gap, keyed) {
+	if r.segment != s || !plain && !r.maySkipTo(b, gap, framed) {
 		return false
 	}
 
@@ -319,12 +363,16 @@ func (r Range) wrongEnd(offset batch.Offset) error {
 	return r.segment.corruptionAt(r.Position, fmt.Sprintf("batches end at offset %d, index has %d", offset, r.next))
 }
 
-// On a topic with idempotency keys a frame precedes each batch. A range for each would cost a read
-// each, so a range of small batches includes the frames between them, and Read leaves those out.
+// On a topic with idempotency keys or share groups, frames separate the batches. A range for each
+// would cost a read each, so a range of small batches includes the frames between them, and Read
+// leaves those out.
 const (
 	// smallBytes is the size below which a batch, or a series of frames, is cheaper to copy than to
 	// give a system call of its own.
 	smallBytes = 64 << 10
+	// smallSharedBytes is that size for a batch together with the share frames before it. Above it,
+	// BenchmarkFetchBesideShareFrames is faster with sendfile for each batch.
+	smallSharedBytes = 8 << 10
 	// maxFramedBytes limits a range with frames, including those.
 	maxFramedBytes = 256 << 10
 )
@@ -332,8 +380,8 @@ const (
 var framedBuffers = sync.Pool{New: func() any { return new([maxFramedBytes]byte) }}
 
 // maySkipTo reports whether the range may take the batch of record b, after gap bytes of frames.
-func (r *Range) maySkipTo(b record, gap int64, keyed bool) bool {
-	return (r.skipped > 0 || keyed && r.Length < smallBytes) && b.term == r.term &&
+func (r *Range) maySkipTo(b record, gap int64, framed bool) bool {
+	return (r.skipped > 0 || framed && r.Length < smallBytes) && b.term == r.term &&
 		0 <= gap && gap < smallBytes && b.length < smallBytes && b.end()-r.Position <= maxFramedBytes
 }
 
