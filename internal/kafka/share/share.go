@@ -1,0 +1,152 @@
+// Package share has the terms that the parts of share groups have in common: the request handlers,
+// a partition's leader and the group coordinator. docs/design/share-groups.md explains how those
+// work together.
+package share
+
+import (
+	"errors"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// GroupsPerPartition is the number of share groups that a partition keeps state for.
+const GroupsPerPartition = 100
+
+// Errors of a partition's leader. They may be wrapped.
+var (
+	// ErrNotLocked rejects all acknowledgments of a request for one partition (INVALID_RECORD_STATE).
+	ErrNotLocked = errors.New("the share session does not hold the lock of an acknowledged record")
+	// ErrTooManyGroups rejects a group beyond GroupsPerPartition (POLICY_VIOLATION).
+	ErrTooManyGroups = errors.New("the partition has reached its limit of 100 share groups")
+	// ErrDiskFull rejects acknowledgments before they are proposed (KAFKA_STORAGE_ERROR).
+	ErrDiskFull = errors.New("the disk has no space for acknowledgments")
+	// ErrNotLeader means that the session has lost its locks, or that the leader cannot confirm its
+	// metadata. Acknowledgments may or may not be stored (NOT_LEADER_OR_FOLLOWER).
+	ErrNotLeader = errors.New("this node does not serve the partition's share groups")
+)
+
+// StateID names one history of deliveries, of one group in one partition. The coordinator draws it
+// at random, and replaces it when an operator resets the offset. The zero value means none.
+type StateID [16]byte
+
+// Position is what the coordinator stores for a group and a partition. The zero value means that it
+// stores nothing.
+type Position struct {
+	ID StateID
+	// Start is the start offset: all records below it are finished.
+	Start batch.Offset
+}
+
+// Exists reports whether the position has a state ID.
+func (p Position) Exists() bool { return p.ID != StateID{} }
+
+// Range is the offsets from First to before Next.
+type Range struct{ First, Next batch.Offset }
+
+// Len returns the number of offsets, which is 0 if Next is not above First.
+func (r Range) Len() int64 { return int64(max(r.Next-r.First, 0)) }
+
+// Within returns the part of r that is in bounds.
+func (r Range) Within(bounds Range) Range {
+	return Range{First: max(r.First, bounds.First), Next: min(r.Next, bounds.Next)}
+}
+
+// DeliveryCount is how often a record has been delivered, including the present delivery.
+type DeliveryCount int16
+
+// Acquired is a range of records that a session has locked.
+type Acquired struct {
+	Range
+	Count DeliveryCount
+}
+
+// AckType is what a member says about a record. The numbers are Kafka's.
+type AckType int8
+
+// The types of acknowledgment.
+const (
+	// Gap says that the offset has no record. OnceMQ locks only offsets that have one, and so treats
+	// it as Release.
+	Gap AckType = iota
+	Accept
+	Release
+	Reject
+	// Renew starts the lock's duration again.
+	Renew
+)
+
+// Ack acknowledges a range of records.
+type Ack struct {
+	Range
+	Type AckType
+}
+
+// Settings are those of a group that a partition's leader follows. The comments give their names.
+type Settings struct {
+	// LockDuration is share.record.lock.duration.ms.
+	LockDuration time.Duration
+	// DeliveryLimit is share.delivery.count.limit.
+	DeliveryLimit DeliveryCount
+	// MaxLocks is share.partition.max.record.locks.
+	MaxLocks int64
+	// ReadCommitted is set if share.isolation.level is read_committed.
+	ReadCommitted bool
+	// DeadLetterTopic is errors.deadletterqueue.topic.name, or empty.
+	DeadLetterTopic string
+}
+
+// Outcome is what has become of a delivery or a record.
+type Outcome uint8
+
+// The outcomes that a leader counts.
+const (
+	Accepted Outcome = iota
+	Rejected
+	// Released means that the member has returned the record, and Expired that its lock or its
+	// session has ended. Exhausted replaces both for a last attempt.
+	Released
+	Expired
+	Exhausted
+	// DeadLettered follows Rejected or Exhausted once the dead letter is committed.
+	DeadLettered
+	// Deleted means that retention or DeleteRecords has removed an unfinished record.
+	Deleted
+	// Outcomes is the number of outcomes.
+	Outcomes
+)
+
+var outcomeNames = [Outcomes]string{
+	"accepted", "rejected", "released", "expired", "exhausted", "dead_lettered", "deleted",
+}
+
+// String returns the outcome as a metric's label.
+func (o Outcome) String() string { return outcomeNames[o] }
+
+// Failed is a range of records that await their dead letters.
+type Failed struct {
+	Range
+	Count DeliveryCount
+	// Cause is Rejected or Exhausted.
+	Cause Outcome
+}
+
+// DeadLetters names the records whose dead letters a leader wants written.
+type DeadLetters struct {
+	Group string
+	ID    StateID
+	// Topic is Settings.DeadLetterTopic.
+	Topic string
+	// Records ascend, and are not empty.
+	Records []Failed
+}
+
+// Progress describes a group's committed state in one partition.
+type Progress struct {
+	Group string
+	Position
+	// Lag is the number of unfinished records below the high watermark, without the known gaps.
+	Lag int64
+	// Locked is how many of those a session holds, and DeadLetters how many await a dead letter.
+	Locked, DeadLetters int64
+}

@@ -1,0 +1,157 @@
+package sharequeue
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+	"github.com/oncemq/oncemq/internal/replication/sharestate"
+)
+
+// delivery is the records that one Acquisition locks.
+type delivery struct {
+	Acquisition
+	session  *session
+	group    *sharestate.Group
+	acquired []share.Acquired
+	records  int64
+}
+
+func (q *queue) acquire(now time.Time, a Acquisition) {
+	s := q.sessions[a.ID]
+	if s != nil && s == q.turns.holder {
+		q.endTurn()
+	}
+
+	if s == nil || !q.joined(s) || a.Read.Len() == 0 {
+		a.Done(nil, nil)
+		return
+	}
+	if !q.mayWrite(2*len(a.Records) + 1) {
+		q.turns.pausedUntil = now.Add(writePause)
+		a.Done(nil, nil)
+		return
+	}
+
+	d := &delivery{Acquisition: a, session: s, group: q.group}
+	q.deliverRead(d)
+	if d.records == 0 {
+		a.Done(nil, nil)
+		return
+	}
+
+	// Even a fetch that has lost its turn must not wait for the end of another.
+	q.turns.ended = true
+	q.frames.await(func(now time.Time, err error) { q.send(now, d, err) })
+}
+
+// deliverRead locks the records of a read in their order, and finishes the gaps on the way.
+func (q *queue) deliverRead(d *delivery) {
+	gap := d.Read
+	for _, records := range d.Records {
+		q.finishGap(share.Range{First: gap.First, Next: records.First})
+		if d.records >= int64(d.MaxRecords) || !q.deliver(d, records) {
+			return
+		}
+		gap.First = records.Next
+	}
+	q.finishGap(gap)
+}
+
+func (q *queue) finishGap(gap share.Range) {
+	for _, r := range slices.Collect(q.deliverable(gap)) {
+		q.change(r.Range, sharestate.Record{Status: sharestate.Finished})
+	}
+}
+
+// deliver locks the available ones among records, and returns false if it had to leave any.
+func (q *queue) deliver(d *delivery, records share.Range) bool {
+	for _, r := range slices.Collect(q.deliverable(records)) {
+		n := q.allowance(d.session, r)
+		if d.Exact {
+			n = min(n, int64(d.MaxRecords)-d.records)
+		}
+
+		all := n == r.Len()
+		if n > 0 {
+			r.Next = r.First + batch.Offset(n)
+			q.lock(d, r)
+		}
+		if !all {
+			return false
+		}
+	}
+	return true
+}
+
+// allowance returns how many of some available records a session may lock now.
+//
+// A last attempt is its session's only lock. Suppose that offset 7 crashes every member that gets
+// it, and that 8 has always come with it. Both then have one attempt left. If they went out together
+// once more, 8 would be exhausted although no member has looked at it.
+func (q *queue) allowance(s *session, r share.Acquired) int64 {
+	n := min(r.Len(), q.settings.MaxLocks-q.locks.Offsets())
+
+	// Returned records, and those that await a dead letter, also hold back first deliveries.
+	if r.First >= q.group.Next {
+		n = min(n, q.settings.MaxLocks-q.group.UnfinishedCount())
+	}
+
+	switch last := q.isLastAttempt(r); {
+	case s.locks > 0 && (last || s.lastAttempt):
+		return 0
+	case last:
+		n = min(n, 1)
+	}
+	return max(n, 0)
+}
+
+// isLastAttempt reports whether the next delivery of available records would be their last.
+func (q *queue) isLastAttempt(r share.Acquired) bool { return r.Count >= q.settings.DeliveryLimit-1 }
+
+// lock adds available records to a delivery.
+func (q *queue) lock(d *delivery, r share.Acquired) {
+	d.session.lastAttempt = q.isLastAttempt(r)
+	d.session.locks += r.Len()
+	d.records += r.Len()
+
+	r.Count = min(r.Count, math.MaxInt16-1) + 1
+	q.change(r.Range, sharestate.Record{Count: r.Count})
+	q.locks.Set(r.Range, lock{session: d.session})
+
+	if last := len(d.acquired) - 1; last >= 0 && d.acquired[last].Next == r.First && d.acquired[last].Count == r.Count {
+		d.acquired[last].Next = r.Next
+		return
+	}
+	d.acquired = append(d.acquired, r)
+}
+
+// send passes a committed delivery to its fetch, and starts the duration of its locks.
+func (q *queue) send(now time.Time, d *delivery, err error) {
+	if err != nil || q.group != d.group { // either way, the locks are gone
+		d.Done(nil, err)
+		return
+	}
+
+	sent := false
+	if d.session.ended {
+		d.Done(nil, nil)
+	} else {
+		sent = d.Done(slices.Clone(d.acquired), nil)
+	}
+
+	for _, r := range d.acquired {
+		if sent {
+			q.startLock(now, r.Range, d.session)
+		} else {
+			q.unlock(r.Range, d.session)
+		}
+	}
+
+	q.wakeAt(now, q.firstExpiry)
+	if !sent {
+		q.offerTurn(now)
+	}
+}

@@ -1,0 +1,180 @@
+package sharequeue
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/share"
+	"github.com/oncemq/oncemq/internal/replication/sharestate"
+)
+
+// lock reserves a record for a session.
+type lock struct {
+	session *session
+	// deadline is zero until the delivery is committed. Until then nothing but a reset ends the lock.
+	deadline time.Time
+}
+
+func (q *queue) startLock(now time.Time, r share.Range, s *session) {
+	deadline := now.Add(q.settings.LockDuration)
+	q.locks.Set(r, lock{session: s, deadline: deadline})
+	q.noteDeadline(deadline)
+}
+
+func (q *queue) noteDeadline(deadline time.Time) {
+	if !deadline.IsZero() && (q.firstExpiry.IsZero() || deadline.Before(q.firstExpiry)) {
+		q.firstExpiry = deadline
+	}
+}
+
+func (q *queue) unlock(r share.Range, s *session) {
+	q.locks.Delete(r)
+	s.locks -= r.Len()
+}
+
+func (q *queue) acknowledge(now time.Time, a Acknowledgment) {
+	s := q.sessions[a.ID]
+	if err := q.checkAcks(s, a.Acks); err != nil {
+		a.Done(err)
+		return
+	}
+
+	wrote := false
+	for _, ack := range a.Acks {
+		wrote = q.applyAck(now, s, ack) || wrote
+	}
+
+	if wrote {
+		q.frames.await(func(_ time.Time, err error) { a.Done(err) })
+	} else {
+		a.Done(nil)
+	}
+}
+
+// checkAcks returns nil if all acknowledgments can be applied. s is nil for an unknown session.
+func (q *queue) checkAcks(s *session, acks []share.Ack) error {
+	if q.leader.partition.MetadataStale() {
+		return share.ErrNotLeader
+	}
+
+	var previous share.Range
+	for _, ack := range acks {
+		if ack.First < previous.Next || !q.holds(s, ack.Range) {
+			return fmt.Errorf("%w: offsets %d to %d", share.ErrNotLocked, ack.First, ack.Next-1)
+		}
+		previous = ack.Range
+	}
+
+	onlyRenews := !slices.ContainsFunc(acks, func(ack share.Ack) bool { return ack.Type != share.Renew })
+	if !onlyRenews && !q.mayWrite(len(acks)) {
+		return share.ErrDiskFull
+	}
+	return nil
+}
+
+// holds reports whether a session has been sent all records of r, and still has their locks.
+func (q *queue) holds(s *session, r share.Range) bool {
+	var held int64
+	for span := range q.locks.In(r) {
+		if span.Value.session == s && !span.Value.deadline.IsZero() {
+			held += span.Len()
+		}
+	}
+	return held > 0 && held == r.Len()
+}
+
+// applyAck applies one acknowledgment, and reports whether it has added a change to the next frame.
+func (q *queue) applyAck(now time.Time, s *session, ack share.Ack) (wrote bool) {
+	if ack.Type == share.Renew {
+		q.startLock(now, ack.Range, s)
+		return false
+	}
+
+	q.unlock(ack.Range, s)
+	switch ack.Type {
+	case share.Accept:
+		q.change(ack.Range, sharestate.Record{Status: sharestate.Finished})
+		q.frames.count(share.Accepted, ack.Len())
+	case share.Reject:
+		q.fail(ack.Range, sharestate.Rejected)
+		q.frames.count(share.Rejected, ack.Len())
+	default:
+		return q.giveBack(ack.Range, share.Released, true)
+	}
+	return true
+}
+
+// giveBack ends an attempt that has failed, after its records are unlocked. Those at the delivery
+// limit are exhausted, unless mayWrite is false. They then get one more attempt.
+func (q *queue) giveBack(r share.Range, outcome share.Outcome, mayWrite bool) (wrote bool) {
+	returned := r.Len()
+	for _, span := range slices.Collect(q.group.Unfinished(r)) {
+		if mayWrite && span.Value.Count >= q.settings.DeliveryLimit {
+			q.fail(span.Range, sharestate.Exhausted)
+			q.frames.count(share.Exhausted, span.Len())
+			returned -= span.Len()
+		}
+	}
+
+	if returned > 0 {
+		q.leader.host.Count(q.name, outcome, returned)
+	}
+	return returned < r.Len()
+}
+
+// fail finishes records for good, or has them await their dead letters if the group has a topic for
+// those.
+func (q *queue) fail(r share.Range, status sharestate.Status) {
+	if q.settings.DeadLetterTopic == "" {
+		status = sharestate.Finished
+	}
+	q.change(r, sharestate.Record{Status: status})
+}
+
+func (q *queue) expireLocks(now time.Time) {
+	if q.firstExpiry.IsZero() || now.Before(q.firstExpiry) {
+		return
+	}
+	q.endLocks(func(l lock) bool { return !now.Before(l.deadline) })
+
+	q.firstExpiry = time.Time{}
+	for span := range q.locks.In(sharestate.AllOffsets) {
+		q.noteDeadline(span.Value.deadline)
+	}
+}
+
+func (q *queue) endSession(id uint64) {
+	s := q.sessions[id]
+	if s == nil {
+		return
+	}
+	delete(q.sessions, id)
+	s.ended = true
+
+	if s.fetch != nil {
+		q.dropFetches(func(waiting *session) bool { return waiting == s })
+	}
+	if q.turns.holder == s {
+		q.endTurn()
+	}
+	if s.locks > 0 {
+		q.endLocks(func(l lock) bool { return l.session == s })
+	}
+}
+
+// endLocks ends the locks that match, among those whose records have been sent.
+func (q *queue) endLocks(matches func(lock) bool) {
+	ended := slices.DeleteFunc(slices.Collect(q.locks.In(sharestate.AllOffsets)), func(span sharestate.Span[lock]) bool {
+		return span.Value.deadline.IsZero() || !matches(span.Value)
+	})
+	if len(ended) == 0 {
+		return
+	}
+
+	mayWrite := q.mayWrite(len(ended))
+	for _, span := range ended {
+		q.unlock(span.Range, span.Value.session)
+		q.giveBack(span.Range, share.Expired, mayWrite)
+	}
+}

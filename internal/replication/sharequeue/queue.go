@@ -1,0 +1,142 @@
+package sharequeue
+
+import (
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/share"
+	"github.com/oncemq/oncemq/internal/replication/sharestate"
+)
+
+// queue is one share group in one partition.
+type queue struct {
+	leader   *Leader
+	name     string
+	settings share.Settings // as of the latest step
+	// group includes the changes that are not proposed yet. It is nil while the coordinator has not
+	// given the group a position.
+	group *sharestate.Group
+
+	sessions map[uint64]*session
+	locks    sharestate.Spans[lock]
+	// firstExpiry is at or before the earliest deadline of the locks, or zero if none has one.
+	firstExpiry time.Time
+
+	turns   turns
+	frames  frames
+	calls   calls
+	letters letters
+
+	touched bool
+	// timer is when the earliest pending timer fires, or zero.
+	timer time.Time
+}
+
+// session is a share session that has fetched from the queue.
+type session struct {
+	// call is the number of the first call to the coordinator that began after the session arrived.
+	call uint64
+	// fetch waits for a turn, or is nil.
+	fetch *waitingFetch
+	// locks counts the session's locks. If lastAttempt is set, it has at most one.
+	locks       int64
+	lastAttempt bool
+	ended       bool
+}
+
+func newQueue(l *Leader, name string, group *sharestate.Group) *queue {
+	return &queue{leader: l, name: name, group: group, sessions: map[uint64]*session{}, letters: letters{due: true}}
+}
+
+// unused reports whether the queue holds nothing that a new one would lack.
+func (q *queue) unused() bool {
+	return q.group == nil && len(q.sessions) == 0 && !q.calls.inFlight && !q.letters.inFlight && q.frames.idle()
+}
+
+// touch adds the queue to the current step, and catches up with the time and the log.
+func (q *queue) touch(now time.Time) {
+	if q.touched {
+		return
+	}
+	q.touched = true
+	q.leader.touched = append(q.leader.touched, q)
+
+	q.settings = q.leader.host.Settings(q.name)
+	q.expireLocks(now)
+	q.finishDeleted()
+}
+
+// post runs a task in a later step. It may be called on any goroutine.
+func (q *queue) post(task func(now time.Time)) {
+	q.leader.partition.Post(func(now time.Time) {
+		q.touch(now)
+		task(now)
+	})
+}
+
+func (q *queue) endStep(now time.Time) {
+	q.touched = false
+	q.callCoordinator(now)
+	q.writeDeadLetters(now)
+
+	// A request often acknowledges some records and fetches the next. If it has got a turn, its
+	// acknowledgments wait for that turn's end, and so share one frame with its deliveries.
+	if q.turns.holder != nil && !now.Before(q.turns.ends) {
+		q.endTurn()
+	}
+	q.offerTurn(now)
+	if q.turns.holder == nil || q.turns.ended {
+		q.turns.ended = false
+		q.propose()
+	}
+
+	q.wakeAt(now, q.firstExpiry)
+	if q.turns.holder != nil {
+		q.wakeAt(now, q.turns.ends)
+	}
+}
+
+// wakeAt has the queue take part in a step at a time, unless that is zero. A sleeping partition gets
+// no ticks, so the queue has its own timer. Only the earliest time is remembered, so every step must
+// ask again for the times that it still needs.
+func (q *queue) wakeAt(now, at time.Time) {
+	if at.IsZero() || !q.timer.IsZero() && !q.timer.After(at) {
+		return
+	}
+
+	q.timer = at
+	q.leader.partition.After(at.Sub(now), func() {
+		q.post(func(time.Time) {
+			if q.timer.Equal(at) {
+				q.timer = time.Time{}
+			}
+		})
+	})
+}
+
+// finishDeleted finishes the available records below the log start offset. Locked ones stay, because
+// their members can still acknowledge them.
+func (q *queue) finishDeleted() {
+	l := q.leader
+	if q.group == nil || q.group.Position().Start >= l.log.Start {
+		return
+	}
+
+	deleted := slices.Collect(q.available(share.Range{Next: l.log.Start}, q.group.Next))
+	if len(deleted) == 0 || !q.mayWrite(len(deleted)) {
+		return
+	}
+
+	var records int64
+	for _, r := range deleted {
+		q.change(r.Range, sharestate.Record{Status: sharestate.Finished})
+		records += l.records(r.Range)
+	}
+	if records == 0 {
+		return
+	}
+
+	q.frames.count(share.Deleted, records)
+	l.logger.Warn("records were deleted before a share group finished them", "share_group", q.name,
+		"records", records, "first_offset", int64(deleted[0].First), "log_start_offset", int64(l.log.Start))
+}

@@ -1,0 +1,124 @@
+package sharequeue
+
+import (
+	"log/slog"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/gaps"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+	"github.com/oncemq/oncemq/internal/replication/sharestate"
+)
+
+// Session names a share session. A process never uses an ID twice.
+type Session struct {
+	Group string
+	ID    uint64
+}
+
+// Fetch asks for a turn to read. It replaces the session's previous Fetch.
+type Fetch struct {
+	Session
+	// Added means that the session has just added the partition. Its group may have been reset since
+	// it last had it, so the leader asks the coordinator first.
+	Added bool
+	// MaxRecords is the number of records that the fetch wants, at least 1.
+	MaxRecords int
+	// MaxWait is how long the leader keeps the fetch. It is considered once even if that is 0.
+	MaxWait time.Duration
+	// Offer is called with at most one turn or error, and before that at most once with HeldBack. It
+	// runs on the partition's goroutine and must not block. It returns false if the fetch has ended.
+	// A fetch that takes a turn must call Acquire, even if it reads nothing.
+	Offer func(Offer) bool
+}
+
+// Offer is what a waiting fetch is told. One of Turn, HeldBack and Err is set.
+type Offer struct {
+	// Turn starts at the first available offset, and ends where the fetch would have enough records.
+	Turn share.Range
+	// ReadCommitted means that the turn must be read as a read_committed consumer would.
+	ReadCommitted bool
+	// HeldBack means that records are waiting, and that the session could get them by acknowledging
+	// its own. The fetch goes on waiting.
+	HeldBack bool
+	// Err is share.ErrNotLeader or share.ErrTooManyGroups.
+	Err error
+}
+
+// Acquisition asks for the locks of records that a fetch has read.
+type Acquisition struct {
+	Session
+	// Read is the offsets that the read has covered. It is empty if the read has found no batch.
+	Read share.Range
+	// Records has the ascending ranges of Read that hold records to deliver. None spans two batches.
+	// All other offsets of Read are finished, so the read must have proved that they have no record.
+	Records []share.Range
+	// MaxRecords is the number of records to lock. Without Exact, the last range is locked to its end.
+	MaxRecords int
+	Exact      bool
+	// Done is called once, on the partition's goroutine, and must not block. It gets the ascending
+	// records once their delivery is committed, or none, or share.ErrNotLeader. If it returns false,
+	// the records will not be sent, and are available again at once.
+	Done func([]share.Acquired, error) bool
+}
+
+// Acknowledgment has a request's acknowledgments for one partition. All apply, or none.
+type Acknowledgment struct {
+	Session
+	// Acks ascend, and do not overlap.
+	Acks []share.Ack
+	// Done is called once, on the partition's goroutine, and must not block. It gets nil once the
+	// acknowledgments are committed, or share.ErrNotLocked, share.ErrDiskFull or share.ErrNotLeader.
+	Done func(error)
+}
+
+// Host is the node, as the share groups of one partition see it. No method may block. Each calls its
+// function exactly once, within some seconds and on any goroutine, and that function does not block.
+type Host interface {
+	// Settings returns a group's current settings. It is called for every request.
+	Settings(group string) share.Settings
+	// Join returns the coordinator's committed position for the group. If there is none and a member
+	// subscribes to the topic, it stores one by share.auto.offset.reset.
+	Join(group string, done func(share.Position, error))
+	// Report passes the group's committed position to the coordinator, and returns the one that the
+	// coordinator has afterward. It never stores a new state ID.
+	Report(group string, p share.Position, done func(share.Position, error))
+	// WriteDeadLetters commits dead letters, and may be repeated for the same records. Those of the
+	// records below written are committed, also after an error.
+	WriteDeadLetters(letters share.DeadLetters, done func(written batch.Offset, err error))
+	// Count adds to the node's counter for a group and an outcome.
+	Count(group string, outcome share.Outcome, records int64)
+}
+
+// Partition is the replica that runs a Leader. Only Post and After are called on other goroutines.
+type Partition interface {
+	// Committed returns the state after the applied frames.
+	Committed() *sharestate.State
+	// MetadataStale reports that the topic's and the groups' settings may be out of date.
+	MetadataStale() bool
+	// ClaimSpace reports whether this many bytes may be written.
+	ClaimSpace(bytes int) bool
+	// Propose adds a frame to the log. It calls committed later, after the frame is applied, unless
+	// the Leader is closed first. If the proposal is dropped, it closes the Leader.
+	Propose(f sharestate.Frame, committed func(now time.Time))
+	// Post runs task before a later Leader.EndStep, unless the Leader is closed first.
+	Post(task func(now time.Time))
+	// After calls f after d.
+	After(d time.Duration, f func())
+}
+
+// Log describes the offsets that a fetch can read.
+type Log struct {
+	Start, LastStable, HighWatermark batch.Offset
+	Gaps                             gaps.List
+}
+
+// Config has what a Leader needs.
+type Config struct {
+	Partition Partition
+	Host      Host
+	Logger    *slog.Logger
+	// State includes all frames that have been proposed. It is copied.
+	State *sharestate.State
+	Log   Log
+}
