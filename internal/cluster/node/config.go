@@ -95,6 +95,8 @@ type Config struct {
 	// Transactions connects the partitions to the transaction coordinators. It may be nil if no
 	// transactional batch is ever submitted.
 	Transactions Transactions
+	// ShareGroups serves the partitions that have share groups. It may be nil if none ever does.
+	ShareGroups ShareGroups
 	// FindCommits reads committed offsets for the report of a recovery.
 	FindCommits survey.CommitFinder
 	// Settings are the static broker settings, which dynamic settings override.

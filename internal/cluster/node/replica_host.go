@@ -30,6 +30,7 @@ type partitionHost struct {
 	keyHost
 	topicHost
 	transactionHost
+	shareHost
 }
 
 // A replica looks for this interface at run time.
@@ -65,6 +66,7 @@ func (n *Node) newPartitionHost(slot placer.Slot, group *groupHost, events *slog
 			participant:  txn.Participant{Topic: id.Topic, Partition: id.Partition},
 			coordinators: n.cfg.Transactions,
 		},
+		shareHost: shareHost{served: id, groups: n.cfg.ShareGroups},
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/sections"
+	"github.com/oncemq/oncemq/internal/replication/sharestate"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -74,6 +75,12 @@ func (s *state) Apply(e seglog.Entry, h batch.Header) error {
 		var err error
 		s.Compaction, err = sections.ParseCompaction(e.Data)
 		return err
+	case seglog.KindShare:
+		frame, err := sharestate.ParseFrame(e.Data)
+		if err != nil {
+			return err
+		}
+		s.Shares.Apply(frame)
 	default:
 		return s.applyCommand(e)
 	}

@@ -18,11 +18,12 @@ type Comparison struct {
 	Leader, Own uint64       // checksums of the producer state
 }
 
-// stageChecksum stages the checksum of the producer, key and transaction state at this log
-// position. A replica whose own differs avoids leadership until a later one matches.
+// stageChecksum stages the checksum of the state of producers, keys, transactions and share groups at
+// this log position. A replica whose own differs avoids leadership until a later one matches.
 func (sm *stateMachine) stageChecksum() {
 	if sm.raft.IsReplicated() {
-		sum := sm.pending.Checksum() + sm.pendingKeys().Checksum() + sm.txns.pending.Checksum()
+		sum := sm.pending.Checksum() + sm.pendingKeys().Checksum() + sm.txns.pending.Checksum() +
+			sm.shares.pending.Checksum()
 		sm.stageCommand(checksumCommand{sum: sum})
 	}
 }
@@ -52,7 +53,8 @@ func (c checksumCommand) apply(sm *stateMachine, now time.Time) error {
 		return nil
 	}
 
-	own := sm.table.Checksum() + sm.appliedKeys().Checksum() + sm.txns.applied.Checksum()
+	own := sm.table.Checksum() + sm.appliedKeys().Checksum() + sm.txns.applied.Checksum() +
+		sm.shares.applied.Checksum()
 	if own != c.sum && !sm.raft.Diverged() {
 		sm.logger.Error("producer state checksum mismatch; replica will avoid leadership",
 			"offset", int64(sm.highWatermark), "producers", sm.table.Producers(),

@@ -60,6 +60,7 @@ var decoders = map[seglog.Kind]func(payload []byte) (command, error){
 	seglog.KindKeySettings:     decodeKeySettings,
 	seglog.KindBegin:           decodeBegin,
 	seglog.KindAborted:         decodeAborted,
+	seglog.KindShare:           decodeShare,
 }
 
 // appliedObserver is a command with more to do on the replica that staged it, after apply. leads is

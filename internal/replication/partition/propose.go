@@ -87,6 +87,7 @@ func (sm *stateMachine) resetPending() {
 	sm.next = sm.highWatermark
 	sm.proposedLogStart = sm.logStart
 	sm.txns.pending = sm.txns.applied.Clone()
+	sm.shares.pending = sm.shares.applied.Clone()
 }
 
 // proposeStaged proposes all staged entries.

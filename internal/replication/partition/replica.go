@@ -35,6 +35,7 @@ type Replica struct {
 	scanner       producerScanner
 	passes        passes
 	abortedFrames frameCache
+	shareTasks    shareMailbox
 	// postedInquiryBytes counts the inquiries in the mailbox, which grows while the loop hangs in a read.
 	postedInquiryBytes atomic.Int64
 	// readOnly is set by OpenReadOnly.
@@ -285,6 +286,9 @@ func (h *handler) Publish() {
 	// response finds the record below the high watermark.
 	r.setStatus(sm.status(), sm.oldestUse())
 
+	if l := sm.shares.leader; l != nil {
+		l.Observe(r.clock.Now(), r.shareLog())
+	}
 	sm.serveInquiries()
 	r.startComparisons()
 	r.reportCleaningDue()

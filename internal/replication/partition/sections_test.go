@@ -22,6 +22,8 @@ func useEverySection(l *clusterNode) snapshot.Sections {
 	first := l.beginTransaction(1, 0, 0, 7)
 	c.expect(l.submitMarker(1, 7, false), first+1, nil)
 
+	l.fetchShared(1, 1)
+
 	var keyed Settings
 	byKey(&keyed)
 	c.changeKeys(func(s *keyrules.Settings) { *s = keyed.Keys }, c.nodes...)

@@ -49,6 +49,7 @@ func testSettings() *Settings {
 type testHost struct {
 	testTopic
 	testCoordinator
+	shares testShareHost
 
 	full     atomic.Bool
 	version3 atomic.Bool   // the cluster is not finalized to version 4

@@ -78,8 +78,9 @@ type stateMachine struct {
 	gaps         reorder.Gaps
 	priorWindows reorder.PriorTermWindows
 	// keys is nil unless the settings or the log have ever enabled idempotency keys.
-	keys *keyState
-	txns transactions
+	keys   *keyState
+	txns   transactions
+	shares shares
 	// claimReserve is raftgroup.Config.ClaimSpace, which reaches below the low-water mark, or nil.
 	claimReserve func(bytes int) bool
 	// loop takes the results of jobs. It is set before the first turn.
@@ -212,6 +213,7 @@ func (sm *stateMachine) StepDown() {
 	sm.abandonComparisons()
 	sm.stopServingKeys()
 	sm.rejectParked(raftgroup.ErrNotLeader)
+	sm.shares.stopLeading()
 
 	sm.resetPending()
 	sm.releaseReplicated()
@@ -243,6 +245,7 @@ func (sm *stateMachine) Fail(err error) {
 	sm.flight = inFlightQueue{}
 
 	sm.rejectParked(reason)
+	sm.shares.stopLeading()
 	sm.failComparisons()
 	if sm.keys != nil {
 		sm.failQueued()
@@ -276,6 +279,7 @@ func (sm *stateMachine) appliedSections() sections.State {
 		Keys:         sm.appliedKeys(),
 		Transactions: sm.txns.applied,
 		Gaps:         sm.offsetGaps,
+		Shares:       sm.shares.applied,
 	}
 }
 
@@ -285,6 +289,7 @@ func (sm *stateMachine) restoreSections(s sections.State) {
 	sm.compactionChanged = true
 	sm.txns.applied = s.Transactions
 	sm.offsetGaps = s.Gaps
+	sm.shares.applied = s.Shares
 	sm.restoreKeys(s.Keys)
 }
 
@@ -347,6 +352,7 @@ func (sm *stateMachine) status() Status {
 		Gaps:             sm.offsetGaps.List(),
 		OpenTransactions: sm.txns.applied.Len(),
 		aborted:          sm.txns.applied.Aborted(),
+		ShareGroups:      len(sm.shares.applied.Groups()),
 		Producers:        sm.pending.Producers(),
 		Leader:           sm.raft.Leader(),
 		Diverged:         sm.raft.Diverged(),

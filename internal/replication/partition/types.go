@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/sections"
+	"github.com/oncemq/oncemq/internal/replication/sharequeue"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -192,6 +193,8 @@ type Status struct {
 	// LogEnd is the offset after a follower's last record, committed or not. It is set only with
 	// Following.
 	LogEnd batch.Offset
+	// ShareGroups is the number of share groups in the applied state.
+	ShareGroups int
 	// Producers is the number of known producers, including those with batches in flight.
 	Producers int
 	// OldestIdle is the idle time, in log time, of the least recently used evictable producer as of
@@ -331,6 +334,9 @@ type Host interface {
 	TopicHost
 	TransactionHost
 
+	// Shares returns what the leader needs for share groups. It is called only after a request to
+	// Replica.Shares.
+	Shares() sharequeue.Host
 	// DiskFull reports that the disk has no space for this partition's new batches. The replica
 	// then avoids leadership.
 	DiskFull() bool

@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/gaps"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/sharestate"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
@@ -25,6 +26,7 @@ type State struct {
 	Keys         *keyrules.State
 	Transactions txnstate.State
 	Gaps         gaps.State
+	Shares       sharestate.State
 }
 
 // TransactionsTag is for the readers of a corrupt log, which must not depend on other sections.
@@ -74,6 +76,14 @@ var table = []section{
 		encode: func(s *State) []byte { return s.Gaps.AppendTo(nil) },
 		decode: func(s *State, data []byte) (err error) {
 			s.Gaps, err = gaps.ParseState(data)
+			return err
+		},
+	},
+	{
+		tag:    6, // from cluster version 4
+		encode: func(s *State) []byte { return s.Shares.AppendTo(nil) },
+		decode: func(s *State, data []byte) (err error) {
+			s.Shares, err = sharestate.Parse(data)
 			return err
 		},
 	},

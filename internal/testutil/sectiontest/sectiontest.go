@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/gaps"
+	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/sections"
+	"github.com/oncemq/oncemq/internal/replication/sharestate"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
@@ -25,6 +27,7 @@ func Example(t testing.TB) sections.State {
 	}
 	s.Keys.Apply(keyrules.Change{Settings: keyrules.Settings{By: keyrules.ByKey, Window: time.Hour, KeysMax: 10}})
 	s.Gaps.Add([]gaps.Range{{First: 1, Next: 2}})
+	s.Shares.Apply(sharestate.Frame{Group: "workers", Position: share.Position{ID: share.StateID{8}}})
 	begin := txnstate.Begin{Pair: txn.Pair{ID: 5, Epoch: 6}, Ref: txn.Ref{Number: 7}}
 	if err := s.Transactions.Begin(begin, 0); err != nil {
 		t.Fatal(err)

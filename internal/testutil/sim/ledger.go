@@ -193,6 +193,8 @@ func (l *ledger) applyKind(i seglog.Index, e seglog.Entry) (err error) {
 		err = l.applyBegin(i, e)
 	case seglog.KindAborted:
 		err = l.txns.applyFrame(e)
+	case seglog.KindShare:
+		err = errors.New("a share frame in a partition without share groups")
 	case seglog.KindCompact:
 		var c sections.Compaction
 		c, err = sections.ParseCompaction(e.Data)
