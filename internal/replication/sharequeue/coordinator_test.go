@@ -1,0 +1,137 @@
+package sharequeue
+
+import (
+	"errors"
+	"reflect"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
+
+func TestNewSessionWaitsForACallThatBeganAfterIt(t *testing.T) {
+	f := newFixture(t)
+	f.fetch(1, 5)
+	f.holdCalls = true
+	f.step(f.leader.Maintain)
+
+	// The report's reply has the state ID from before this reset.
+	f.position = share.Position{ID: share.StateID{2}, Start: 40}
+	newcomer := f.fetch(2, 5)
+	f.want(f.fetch(1, 5), "5-9/1")
+	if len(f.calls) != 1 {
+		t.Fatalf("%d calls are in flight, want 1", len(f.calls))
+	}
+	f.reply()
+	f.want(newcomer, "")
+
+	f.reply()
+	f.want(newcomer, "40-44/1")
+	f.wantAck(share.ErrNotLocked, 1, ack(share.Accept, 0, 5))
+}
+
+func TestSessionJoinsAgainWhenItAddsThePartitionAgain(t *testing.T) {
+	f := newFixture(t)
+	f.fetch(1, 5)
+	f.position = share.Position{ID: share.StateID{2}}
+
+	added := newFetch(1, 5)
+	added.Added = true
+	f.want(f.start(added), "0-4/1")
+}
+
+func TestResetDropsADeliveryInFlight(t *testing.T) {
+	f := newFixture(t)
+	f.fetch(1, 5)
+	f.slowDisk = true
+	old := f.fetch(1, 5)
+
+	f.position = share.Position{ID: share.StateID{2}, Start: 5}
+	newcomer := f.fetch(2, 5)
+	f.slowDisk = false
+	f.run()
+	f.want(old, "")
+	f.want(newcomer, "5-9/1")
+	f.wantAck(nil, 2, ack(share.Accept, 5, 10))
+}
+
+func TestResetStaysWithinTheLog(t *testing.T) {
+	for asked, want := range map[batch.Offset]batch.Offset{3: 10, 50: 50, 500: 100} {
+		f := newFixture(t)
+		f.observe(func(l *Log) { l.Start = 10 })
+		f.position.Start = asked
+		f.fetch(1, 1)
+		f.wantStart(want)
+	}
+}
+
+func TestFailedJoinIsRepeatedWhileTheFetchWaits(t *testing.T) {
+	for name, change := range map[string]func(*fixture){
+		"error":     func(f *fixture) { f.callErr = errTest },
+		"no offset": func(f *fixture) { f.position = share.Position{} },
+		"full disk": func(f *fixture) { f.full = true },
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			position := f.position
+			change(f)
+			waiting := f.fetch(1, 5)
+			f.advance(time.Second)
+			f.want(waiting, "")
+
+			f.callErr, f.position, f.full = nil, position, false
+			f.advance(joinPause)
+			f.want(waiting, "0-4/1")
+		})
+	}
+}
+
+func TestOnlyACommittedStartOffsetIsReported(t *testing.T) {
+	f := newFixture(t)
+	f.fetch(1, 5)
+	f.wantAck(nil, 1, ack(share.Accept, 0, 2))
+	f.slowDisk = true
+	f.startAck(1, ack(share.Accept, 2, 5))
+
+	f.step(f.leader.Maintain)
+	if want := []share.Position{{ID: f.position.ID, Start: 2}}; !reflect.DeepEqual(f.reports, want) {
+		t.Errorf("reports %+v, want %+v", f.reports, want)
+	}
+}
+
+func TestOnlyAReplyWithoutOffsetRemovesTheGroup(t *testing.T) {
+	f := newFixture(t)
+	f.fetch(1, 5)
+	f.end(1)
+
+	f.position, f.callErr = share.Position{}, errTest
+	f.step(f.leader.Maintain)
+	f.wantStart(0)
+
+	f.callErr = nil
+	f.step(f.leader.Maintain)
+	if len(f.committed.Groups()) != 0 || len(f.leader.queues) != 0 {
+		t.Errorf("%d groups and %d queues are left", len(f.committed.Groups()), len(f.leader.queues))
+	}
+}
+
+func TestGroupsAreLimitedBeforeTheyJoin(t *testing.T) {
+	f := newFixture(t)
+	f.fetch(1, 1)
+	f.holdCalls = true
+
+	var last *fetch
+	for i := range share.GroupsPerPartition {
+		last = newFetch(uint64(10+i), 1)
+		last.Group = strconv.Itoa(i)
+		f.start(last)
+	}
+	if !errors.Is(last.err, share.ErrTooManyGroups) || len(f.calls) != share.GroupsPerPartition-1 {
+		t.Fatalf("the last group got %v after %d joins", last.err, len(f.calls))
+	}
+
+	f.holdCalls = false
+	f.want(f.fetch(2, 1), "1-1/1")
+}

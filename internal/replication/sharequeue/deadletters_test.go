@@ -1,0 +1,110 @@
+package sharequeue
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
+
+func withDeadLetters(t *testing.T) *fixture {
+	f := newFixture(t)
+	f.settings.DeadLetterTopic = "dlq.payments"
+	return f
+}
+
+func (f *fixture) wantWrite(want ...share.Failed) {
+	f.t.Helper()
+	if len(f.writes) != 1 || !reflect.DeepEqual(f.writes[0].Records, want) {
+		f.t.Fatalf("writes of dead letters %+v, want one of %+v", f.writes, want)
+	}
+}
+
+func TestFailedRecordIsFinishedOnlyAfterItsDeadLetter(t *testing.T) {
+	f := withDeadLetters(t)
+	f.lastAttempts(1)
+	f.fetch(1, 1)
+	f.fetch(2, 3)
+
+	f.slowDisk = true
+	f.end(1)
+	f.startAck(2, ack(share.Reject, 1, 4))
+	if f.step(f.leader.Maintain); len(f.writes) != 0 {
+		t.Fatalf("dead letters are written before the failures are committed: %+v", f.writes)
+	}
+
+	f.slowDisk = false
+	f.run()
+	rejected := share.Failed{Range: offsets(1, 4), Count: 1, Cause: share.Rejected}
+	f.wantWrite(share.Failed{Range: offsets(0, 1), Count: 3, Cause: share.Exhausted}, rejected)
+	f.wantStart(0)
+
+	f.endWrite(2, errTest)
+	f.wantStart(2)
+	f.advance(letterPause)
+	rejected.First = 2
+	f.wantWrite(rejected)
+	f.endWrite(4, nil)
+	f.wantStart(4)
+	if f.counts[share.DeadLettered] != 4 || len(f.writes) != 0 {
+		t.Errorf("%d dead letters are counted and %d writes left, want 4 and none", f.counts[share.DeadLettered], len(f.writes))
+	}
+}
+
+func TestWaitingDeadLettersOutlastFailoverAndRetention(t *testing.T) {
+	f := withDeadLetters(t)
+	f.fetch(1, 2)
+	f.wantAck(nil, 1, ack(share.Reject, 0, 2))
+
+	f.observe(func(l *Log) { l.Start = 10 })
+	f.failOver()
+	f.step(f.leader.Maintain)
+	f.wantWrite(share.Failed{Range: offsets(0, 2), Count: 1, Cause: share.Rejected})
+	if p := f.progress(); p.Start != 0 || p.DeadLetters != 2 || p.Lag != 92 {
+		t.Errorf("progress %+v, want start offset 0, 2 dead letters and a lag of 92", p)
+	}
+}
+
+func TestWaitingDeadLettersStopDeliveryUntilTheSettingIsRemoved(t *testing.T) {
+	f := withDeadLetters(t)
+	f.fetch(1, 50)
+	f.wantAck(nil, 1, ack(share.Reject, 0, 50))
+	waiting := f.fetch(1, 1)
+	f.endWrite(0, errTest)
+
+	f.settings.DeadLetterTopic, f.stale = "", true
+	f.advance(3 * letterPause)
+	f.wantStart(0)
+	f.want(waiting, "")
+
+	f.stale = false
+	f.advance(letterPause)
+	f.want(waiting, "50-50/1")
+	if !strings.Contains(f.logged.String(), "without dead letters") {
+		t.Errorf("the log does not say that dead letters were skipped: %s", &f.logged)
+	}
+}
+
+func TestDeadLetterOfAnEarlierStateFinishesNothing(t *testing.T) {
+	f := withDeadLetters(t)
+	f.fetch(1, 2)
+	f.wantAck(nil, 1, ack(share.Reject, 0, 2))
+
+	f.position.ID = share.StateID{2}
+	f.want(f.fetch(2, 2), "0-1/1")
+	f.endWrite(2, nil)
+	f.wantStart(0)
+}
+
+func TestDeadLettersAreWrittenInParts(t *testing.T) {
+	f := withDeadLetters(t)
+	f.settings.MaxLocks = 2000
+	f.observe(func(l *Log) { l.HighWatermark = 2000 })
+	f.fetch(1, lettersPerWrite+1)
+	f.wantAck(nil, 1, ack(share.Reject, 0, lettersPerWrite+1))
+
+	f.wantWrite(share.Failed{Range: offsets(0, lettersPerWrite), Count: 1, Cause: share.Rejected})
+	f.endWrite(lettersPerWrite, nil)
+	f.wantWrite(share.Failed{Range: offsets(lettersPerWrite, lettersPerWrite+1), Count: 1, Cause: share.Rejected})
+}

@@ -1,0 +1,307 @@
+package sharequeue
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+	"github.com/oncemq/oncemq/internal/replication/sharestate"
+)
+
+const testGroup = "workers"
+
+var errTest = errors.New("injected failure")
+
+// fixture runs a Leader in virtual time, as its Partition and its Host.
+type fixture struct {
+	t      *testing.T
+	leader *Leader
+	now    time.Time
+	log    Log
+	logged strings.Builder
+
+	settings    share.Settings
+	stale, full bool
+
+	committed sharestate.State
+	// inFlight has the proposed frames, which are committed at once unless slowDisk is set.
+	inFlight []proposal
+	slowDisk bool
+	frames   int
+
+	tasks  []func(time.Time)
+	timers []timer
+
+	// position is what the coordinator stores. While holdCalls is set, the replies wait in calls.
+	position  share.Position
+	callErr   error
+	holdCalls bool
+	calls     []func()
+	reports   []share.Position
+
+	// writes has the writes of dead letters that the test has not ended.
+	writes []letterWrite
+	counts [share.Outcomes]int64
+}
+
+type proposal struct {
+	frame     sharestate.Frame
+	committed func(time.Time)
+}
+
+type timer struct {
+	at   time.Time
+	fire func()
+}
+
+type letterWrite struct {
+	share.DeadLetters
+	done func(batch.Offset, error)
+}
+
+// newFixture returns a leader of a log with 100 offsets, whose group starts at 0.
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{
+		t:        t,
+		now:      time.Unix(1000, 0),
+		log:      Log{LastStable: 100, HighWatermark: 100},
+		settings: share.Settings{LockDuration: 30 * time.Second, DeliveryLimit: 3, MaxLocks: 50},
+		position: share.Position{ID: share.StateID{1}},
+	}
+	f.failOver()
+	return f
+}
+
+// failOver replaces the leader, and loses the frames in flight.
+func (f *fixture) failOver() {
+	if f.leader != nil {
+		f.leader.Close()
+	}
+	f.inFlight, f.tasks, f.timers, f.calls, f.writes = nil, nil, nil, nil, nil
+
+	logger := slog.New(slog.NewTextHandler(&f.logged, nil))
+	f.leader = NewLeader(Config{Partition: f, Host: f, Logger: logger, State: &f.committed, Log: f.log})
+}
+
+func (f *fixture) Committed() *sharestate.State   { return &f.committed }
+func (f *fixture) MetadataStale() bool            { return f.stale }
+func (f *fixture) ClaimSpace(int) bool            { return !f.full }
+func (f *fixture) Post(task func(time.Time))      { f.tasks = append(f.tasks, task) }
+func (f *fixture) Settings(string) share.Settings { return f.settings }
+
+func (f *fixture) Count(_ string, o share.Outcome, records int64) { f.counts[o] += records }
+
+func (f *fixture) After(d time.Duration, fire func()) {
+	f.timers = append(f.timers, timer{f.now.Add(d), fire})
+}
+
+func (f *fixture) Propose(frame sharestate.Frame, committed func(time.Time)) {
+	parsed, err := sharestate.ParseFrame(frame.AppendTo(nil))
+	if err != nil {
+		f.t.Fatalf("frame %+v: %v", frame, err)
+	}
+	f.inFlight = append(f.inFlight, proposal{parsed, committed})
+	f.frames++
+}
+
+func (f *fixture) Join(group string, done func(share.Position, error)) {
+	p, err := f.position, f.callErr
+	if group != testGroup {
+		copy(p.ID[1:], group)
+	}
+
+	if f.holdCalls {
+		f.calls = append(f.calls, func() { done(p, err) })
+	} else {
+		done(p, err)
+	}
+}
+
+func (f *fixture) Report(group string, p share.Position, done func(share.Position, error)) {
+	f.reports = append(f.reports, p)
+	f.Join(group, done)
+}
+
+func (f *fixture) WriteDeadLetters(letters share.DeadLetters, done func(batch.Offset, error)) {
+	f.writes = append(f.writes, letterWrite{letters, done})
+}
+
+// run takes steps and commits frames until nothing is left to do.
+func (f *fixture) run() {
+	for len(f.tasks) > 0 || len(f.inFlight) > 0 && !f.slowDisk {
+		tasks := f.tasks
+		f.tasks = nil
+		for _, task := range tasks {
+			task(f.now)
+		}
+		f.leader.EndStep(f.now)
+
+		for len(f.inFlight) > 0 && !f.slowDisk {
+			p := f.inFlight[0]
+			f.inFlight = f.inFlight[1:]
+			f.committed.Apply(p.frame)
+			p.committed(f.now)
+		}
+	}
+}
+
+func (f *fixture) step(task func(time.Time)) {
+	f.Post(task)
+	f.run()
+}
+
+func (f *fixture) advance(d time.Duration) {
+	end := f.now.Add(d)
+	for {
+		slices.SortStableFunc(f.timers, func(a, b timer) int { return a.at.Compare(b.at) })
+		if len(f.timers) == 0 || f.timers[0].at.After(end) {
+			f.now = end
+			return
+		}
+
+		next := f.timers[0]
+		f.timers = f.timers[1:]
+		if next.at.After(f.now) {
+			f.now = next.at
+		}
+		next.fire()
+		f.run()
+	}
+}
+
+func (f *fixture) observe(change func(*Log)) {
+	change(&f.log)
+	f.leader.Observe(f.now, f.log)
+	f.run()
+}
+
+func (f *fixture) reply() {
+	call := f.calls[0]
+	f.calls = f.calls[1:]
+	call()
+	f.run()
+}
+
+func (f *fixture) endWrite(written batch.Offset, err error) {
+	w := f.writes[0]
+	f.writes = f.writes[1:]
+	w.done(written, err)
+	f.run()
+}
+
+func member(id uint64) Session { return Session{Group: testGroup, ID: id} }
+
+func offsets(first, next batch.Offset) share.Range { return share.Range{First: first, Next: next} }
+
+// fetch is a request that reads exactly its turn, and finds a record at each offset.
+type fetch struct {
+	Fetch
+	// slow means that the fetch takes its turn and does not come back, and gone that it has ended.
+	slow, gone bool
+
+	turn     share.Range
+	heldBack bool
+	acquired []share.Acquired
+	err      error
+}
+
+func newFetch(session uint64, records int) *fetch {
+	return &fetch{Fetch: Fetch{Session: member(session), MaxRecords: records, MaxWait: time.Hour}}
+}
+
+func (r *fetch) done(acquired []share.Acquired, err error) bool {
+	r.acquired, r.err = acquired, err
+	return !r.gone
+}
+
+// String describes the result, as in "0-4/1 7-7/2" for the offsets and their delivery counts.
+func (r *fetch) String() string {
+	var parts []string
+	for _, a := range r.acquired {
+		parts = append(parts, fmt.Sprintf("%d-%d/%d", a.First, a.Next-1, a.Count))
+	}
+	return strings.Join(parts, " ")
+}
+
+func (f *fixture) start(r *fetch) *fetch {
+	r.Offer = func(o Offer) bool {
+		r.turn, r.heldBack, r.err = o.Turn, r.heldBack || o.HeldBack, o.Err
+		if o.Turn.Len() > 0 && !r.slow && !r.gone {
+			a := Acquisition{Session: r.Session, Read: o.Turn, Records: []share.Range{o.Turn}, Exact: true, Done: r.done}
+			a.MaxRecords = r.MaxRecords
+			f.Post(func(now time.Time) { f.leader.Acquire(now, a) })
+		}
+		return !r.gone
+	}
+	f.step(func(now time.Time) { f.leader.Fetch(now, r.Fetch) })
+	return r
+}
+
+func (f *fixture) fetch(session uint64, records int) *fetch {
+	return f.start(newFetch(session, records))
+}
+
+// read lets a session report a read of its own.
+func (f *fixture) read(session uint64, a Acquisition) *fetch {
+	r := newFetch(session, a.MaxRecords)
+	r.slow = true
+	f.start(r)
+
+	a.Session, a.Done = r.Session, r.done
+	f.step(func(now time.Time) { f.leader.Acquire(now, a) })
+	return r
+}
+
+func (f *fixture) want(r *fetch, want string) {
+	f.t.Helper()
+	if got := r.String(); got != want || r.err != nil {
+		f.t.Fatalf("session %d has got %q and the error %v, want %q", r.ID, got, r.err, want)
+	}
+}
+
+var errNoResponse = errors.New("no response yet")
+
+func ack(kind share.AckType, first, next batch.Offset) share.Ack {
+	return share.Ack{Range: offsets(first, next), Type: kind}
+}
+
+// startAck returns where the result of the acknowledgments will be.
+func (f *fixture) startAck(session uint64, acks ...share.Ack) *error {
+	result := new(errNoResponse)
+	a := Acknowledgment{Session: member(session), Acks: acks, Done: func(err error) { *result = err }}
+	f.step(func(now time.Time) { f.leader.Acknowledge(now, a) })
+	return result
+}
+
+func (f *fixture) wantAck(want error, session uint64, acks ...share.Ack) {
+	f.t.Helper()
+	if err := *f.startAck(session, acks...); !errors.Is(err, want) {
+		f.t.Fatalf("acknowledgments %+v of session %d: %v, want %v", acks, session, err, want)
+	}
+}
+
+func (f *fixture) end(session uint64) {
+	f.step(func(now time.Time) { f.leader.EndSession(now, member(session)) })
+}
+
+func (f *fixture) progress() share.Progress {
+	f.t.Helper()
+	all := f.leader.Progress()
+	if len(all) != 1 {
+		f.t.Fatalf("the partition has %d share groups, want 1", len(all))
+	}
+	return all[0]
+}
+
+func (f *fixture) wantStart(want batch.Offset) {
+	f.t.Helper()
+	if got := f.committed.Groups()[0].Position().Start; got != want {
+		f.t.Fatalf("the committed start offset is %d, want %d", got, want)
+	}
+}
