@@ -1,7 +1,10 @@
 package settings
 
 import (
+	"cmp"
 	"fmt"
+	"math"
+	"slices"
 	"strings"
 	"time"
 )
@@ -23,22 +26,27 @@ const (
 
 const migrationPolicy = "group.consumer.migration.policy"
 
-// groups holds the settings of a consumer group, sorted by name. Each overrides the broker setting
-// with the prefix "group.".
-var groups = []Setting{
-	groupOverride("consumer.assignment.interval.ms"), groupOverride("consumer.heartbeat.interval.ms"), groupOverride("consumer.session.timeout.ms"),
-}
+// groups holds the settings of a consumer group or share group, sorted by name.
+var groups = sortByName(slices.Concat(shareOptionSettings, groupOverrides(
+	"consumer.assignment.interval.ms", "consumer.heartbeat.interval.ms", "consumer.session.timeout.ms",
+	"share.assignment.interval.ms", "share.delivery.count.limit", "share.heartbeat.interval.ms",
+	"share.partition.max.record.locks", "share.record.lock.duration.ms", "share.session.timeout.ms",
+)))
 
-func groupOverride(name string) Setting {
-	s, _ := find(table, "group."+name)
-	s.Name, s.Fallback, s.Dynamic = name, s.Name, dynamic
-	return s
+// groupOverrides returns the group settings that override the broker settings with the prefix
+// "group.". Their upper limits are broker settings too, which CheckGroup applies.
+func groupOverrides(names ...string) (list []Setting) {
+	for _, name := range names {
+		s, _ := find(brokers, "group."+name)
+		s.Name, s.Fallback, s.Dynamic, s.Max = name, s.Name, dynamic, math.MaxInt32
+		list = append(list, s)
+	}
+	return list
 }
 
 // unsupportedGroupSettings are the prefixes of Kafka's other group settings, with the reasons.
 var unsupportedGroupSettings = []struct{ prefix, reason string }{
-	{"share.", "share groups are not supported"},
-	{"errors.deadletterqueue.", "share groups are not supported"},
+	{"share.assignor.offload.enable", noShareAssignor},
 	{"streams.", "the Kafka Streams group protocol is not supported"},
 	{"consumer.assignor.offload.enable", "the group coordinator decides by a group's size where to compute its assignment"},
 }
@@ -77,10 +85,11 @@ func (v *Values) GroupTiming(own map[string]string) GroupTiming {
 	return t
 }
 
-// CheckGroup returns an error unless a consumer group's settings are within the broker's limits,
+// CheckGroup returns an error unless a group's settings are within the broker's limits,
 // and its heartbeat interval is below its session timeout.
 func (v Values) CheckGroup(own map[string]string) error {
-	return v.apply(groups, own).checkTimeouts("")
+	g := v.apply(groups, own)
+	return cmp.Or(g.checkTimeouts(""), g.checkShareLimits(""))
 }
 
 // checkTimeouts is CheckGroup for the settings whose names have the given prefix.

@@ -76,7 +76,6 @@ func (l listSetting) parse(value string) (string, error) {
 	return strings.Join(items, ","), nil
 }
 
-// superUsers is the only setting whose value is free text.
 const superUsers = "super.users"
 
 // superUsersBytesMax leaves room for some hundred certificate subjects.

@@ -45,7 +45,7 @@ var topicOverrides = []struct{ name, broker string }{
 // brokers and topics hold all known settings, sorted by name.
 var (
 	brokers = sortByName(slices.Concat(table, flattenFixed(fixedBrokerSettings), flattenHarmless(harmlessBrokerSettings)))
-	topics  = sortByName(slices.Concat(inheritFrom(brokers), keySettings, throttledReplicaSettings, flattenFixed(fixedTopicSettings), flattenHarmless(harmlessTopicSettings)))
+	topics  = sortByName(slices.Concat(inheritFrom(brokers), keySettings, throttledReplicaSettings, []Setting{deadLetterQueueSetting}, flattenFixed(fixedTopicSettings), flattenHarmless(harmlessTopicSettings)))
 )
 
 func sortByName(list []Setting) []Setting {

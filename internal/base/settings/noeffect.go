@@ -15,9 +15,10 @@ type fixedSetting struct {
 	value string
 }
 
+const noShareAssignor = "every member of a share group gets all partitions of its topics"
+
 // fixedTopicSettings are the topic settings that have no effect and no broker equivalent.
 var fixedTopicSettings = []fixedGroup{
-	{"share groups are not supported", []fixedSetting{{"errors.deadletterqueue.group.enable", boolean, "false"}}},
 	{"remote storage is not supported", []fixedSetting{
 		{"remote.storage.enable", boolean, "false"},
 	}},
@@ -133,38 +134,11 @@ var fixedBrokerSettings = []fixedGroup{
 	{"two-phase commit is not supported", []fixedSetting{
 		{"transaction.two.phase.commit.enable", boolean, "false"},
 	}},
-	{"share groups are not supported", []fixedSetting{
+	{"the dead-letter topics of share groups are not created automatically", []fixedSetting{
 		{"errors.deadletterqueue.auto.create.topics.enable", boolean, "false"},
-		{"errors.deadletterqueue.topic.name.prefix", text, "dlq."},
-		{"group.share.assignment.interval.ms", integer, "1000"},
+	}},
+	{noShareAssignor, []fixedSetting{
 		{"group.share.assignors", list, "simple"},
-		{"group.share.delivery.count.limit", integer, "5"},
-		{"group.share.heartbeat.interval.ms", integer, "5000"},
-		{"group.share.max.assignment.interval.ms", integer, "15000"},
-		{"group.share.max.delivery.count.limit", integer, "10"},
-		{"group.share.max.heartbeat.interval.ms", integer, "15000"},
-		{"group.share.max.partition.max.record.locks", integer, "4000"},
-		{"group.share.max.record.lock.duration.ms", integer, "60000"},
-		{"group.share.max.session.timeout.ms", integer, "60000"},
-		{"group.share.max.share.sessions", integer, "2000"},
-		{"group.share.max.size", integer, "200"},
-		{"group.share.min.assignment.interval.ms", integer, "0"},
-		{"group.share.min.delivery.count.limit", integer, "2"},
-		{"group.share.min.heartbeat.interval.ms", integer, "5000"},
-		{"group.share.min.partition.max.record.locks", integer, "100"},
-		{"group.share.min.record.lock.duration.ms", integer, "15000"},
-		{"group.share.min.session.timeout.ms", integer, "45000"},
-		{"group.share.partition.max.record.locks", integer, "2000"},
-		{"group.share.record.lock.duration.ms", integer, "30000"},
-		{"group.share.session.timeout.ms", integer, "45000"},
-		{"share.coordinator.append.linger.ms", integer, "-1"},
-		{"share.coordinator.cached.buffer.max.bytes", integer, "1048588"},
-		{"share.coordinator.load.buffer.size", integer, "5242880"},
-		{"share.coordinator.snapshot.update.records.per.snapshot", integer, "500"},
-		{"share.coordinator.state.topic.compression.codec", integer, "0"},
-		{"share.coordinator.threads", integer, "1"},
-		{"share.coordinator.write.timeout.ms", integer, "5000"},
-		{"share.fetch.purgatory.purge.interval.requests", integer, "1000"},
 	}},
 	{"the Kafka Streams group protocol is not supported", []fixedSetting{
 		{"group.streams.assignment.interval.ms", integer, "1000"},
@@ -356,11 +330,23 @@ var harmlessBrokerSettings = []harmlessGroup{
 	{"the transaction coordinator sizes its own buffers", []harmlessSetting{
 		{"transaction.state.log.load.buffer.size", integer, "5242880", 1, math.MaxInt32, static},
 	}},
-	{"applies only to the internal topic of share groups, which does not exist", []harmlessSetting{
+	{noShareAssignor, []harmlessSetting{
+		{"group.share.assignment.interval.ms", integer, "1000", 0, math.MaxInt32, dynamic},
+		{"group.share.max.assignment.interval.ms", integer, "15000", 0, math.MaxInt32, static},
+		{"group.share.min.assignment.interval.ms", integer, "0", 0, math.MaxInt32, static},
+	}},
+	{"there is no share coordinator, because each partition stores the state of its share groups", []harmlessSetting{
+		{"share.coordinator.append.linger.ms", integer, "-1", -1, math.MaxInt32, static},
+		{"share.coordinator.cached.buffer.max.bytes", integer, "1048588", 512 << 10, math.MaxInt32, dynamic},
+		{"share.coordinator.load.buffer.size", integer, "5242880", 1, math.MaxInt32, static},
+		{"share.coordinator.snapshot.update.records.per.snapshot", integer, "500", 0, 500, static},
+		{"share.coordinator.state.topic.compression.codec", integer, "0", math.MinInt32, math.MaxInt32, static},
 		{"share.coordinator.state.topic.min.isr", short, "2", 1, math.MaxInt16, static},
 		{"share.coordinator.state.topic.num.partitions", integer, "50", 1, math.MaxInt32, static},
 		{"share.coordinator.state.topic.replication.factor", short, "3", 1, math.MaxInt16, static},
 		{"share.coordinator.state.topic.segment.bytes", integer, "104857600", 1, math.MaxInt32, static},
+		{"share.coordinator.threads", integer, "1", 1, math.MaxInt32, static},
+		{"share.coordinator.write.timeout.ms", integer, "5000", 1, math.MaxInt32, static},
 	}},
 	{"there are no fixed thread pools", []harmlessSetting{
 		{"num.recovery.threads.per.data.dir", integer, "2", 1, math.MaxInt32, dynamic},
@@ -372,6 +358,7 @@ var harmlessBrokerSettings = []harmlessGroup{
 		{"num.network.threads", integer, "3", 1, math.MaxInt32, dynamic},
 		{"producer.purgatory.purge.interval.requests", integer, "1000", math.MinInt32, math.MaxInt32, static},
 		{"queued.max.requests", integer, "500", 1, math.MaxInt32, static},
+		{"share.fetch.purgatory.purge.interval.requests", integer, "1000", math.MinInt32, math.MaxInt32, static},
 	}},
 	{"a node has one data directory, so no replica moves between directories", []harmlessSetting{
 		{"replica.alter.log.dirs.io.max.bytes.per.second", long, "9223372036854775807", 0, math.MaxInt64, dynamic},

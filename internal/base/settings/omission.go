@@ -10,15 +10,17 @@ import (
 // safeToReset reports for some broker settings, and the topic settings that override them, whether
 // going from own to the inherited values keeps all data at least as long.
 var safeToReset = map[string]func(own, inherited *Values) bool{
-	"log.cleaner.delete.retention.ms":   noLower(func(v *Values) time.Duration { return v.DeleteRetention }),
-	"log.cleaner.max.compaction.lag.ms": noLower(func(v *Values) time.Duration { return v.CompactionMaxLag }),
-	"log.cleaner.min.cleanable.ratio":   noLower(func(v *Values) float64 { return v.MinDirtyRatio }),
-	"log.cleaner.min.compaction.lag.ms": noLower(func(v *Values) time.Duration { return v.CompactionMinLag }),
-	"log.retention.bytes":               noLower(func(v *Values) int64 { return v.RetentionBytes }),
-	"log.retention.ms":                  noLower(func(v *Values) time.Duration { return v.Retention }),
-	"producer.id.eviction.min.age.ms":   noLower(func(v *Values) time.Duration { return v.ProducerEvictionMinAge }),
-	"producer.id.expiration.ms":         noLower(func(v *Values) time.Duration { return v.ProducerExpiration }),
-	"producer.id.max.per.partition":     noLower(func(v *Values) int { return v.ProducersPerPartition }),
+	"group.share.delivery.count.limit":    noLower(func(v *Values) int64 { return v.ShareDeliveries }),
+	"group.share.record.lock.duration.ms": noLower(func(v *Values) time.Duration { return v.ShareLockDuration }),
+	"log.cleaner.delete.retention.ms":     noLower(func(v *Values) time.Duration { return v.DeleteRetention }),
+	"log.cleaner.max.compaction.lag.ms":   noLower(func(v *Values) time.Duration { return v.CompactionMaxLag }),
+	"log.cleaner.min.cleanable.ratio":     noLower(func(v *Values) float64 { return v.MinDirtyRatio }),
+	"log.cleaner.min.compaction.lag.ms":   noLower(func(v *Values) time.Duration { return v.CompactionMinLag }),
+	"log.retention.bytes":                 noLower(func(v *Values) int64 { return v.RetentionBytes }),
+	"log.retention.ms":                    noLower(func(v *Values) time.Duration { return v.Retention }),
+	"producer.id.eviction.min.age.ms":     noLower(func(v *Values) time.Duration { return v.ProducerEvictionMinAge }),
+	"producer.id.expiration.ms":           noLower(func(v *Values) time.Duration { return v.ProducerExpiration }),
+	"producer.id.max.per.partition":       noLower(func(v *Values) int { return v.ProducersPerPartition }),
 
 	"log.cleaner.threads": func(own, inherited *Values) bool {
 		return own.CleanerThreads > 0 || inherited.CleanerThreads == 0 // 0 pauses compaction
@@ -34,6 +36,7 @@ var safeToReset = map[string]func(own, inherited *Values) bool{
 // retention allows that for each of its records.
 var alwaysSafeToReset = []string{
 	"compression.", "follower.replication.", "group.consumer.", "leader.replication.",
+	"group.share.heartbeat.", "group.share.partition.", "group.share.session.",
 	"log.cleaner.backoff.ms", "log.cleaner.dedupe.buffer.size", "log.cleaner.io.",
 	"log.message.timestamp.after.max.ms", "log.message.timestamp.before.max.ms",
 	"log.roll.ms", "log.segment.bytes", "max.connections", "message.max.bytes",

@@ -113,6 +113,27 @@ type Values struct {
 	ConsumerSessionMin    time.Duration // group.consumer.min.session.timeout.ms
 	RebalanceProtocols    List          // group.coordinator.rebalance.protocols
 
+	ShareDeliveries      int64         // group.share.delivery.count.limit; see ForShareGroup
+	ShareDeliveriesMax   int64         // group.share.max.delivery.count.limit
+	ShareDeliveriesMin   int64         // group.share.min.delivery.count.limit
+	ShareGroupSize       int           // group.share.max.size
+	ShareHeartbeat       time.Duration // group.share.heartbeat.interval.ms; see ForShareGroup
+	ShareHeartbeatMax    time.Duration // group.share.max.heartbeat.interval.ms
+	ShareHeartbeatMin    time.Duration // group.share.min.heartbeat.interval.ms
+	ShareLockDuration    time.Duration // group.share.record.lock.duration.ms; see ForShareGroup
+	ShareLockDurationMax time.Duration // group.share.max.record.lock.duration.ms
+	ShareLockDurationMin time.Duration // group.share.min.record.lock.duration.ms
+	ShareLocks           int64         // group.share.partition.max.record.locks; see ForShareGroup
+	ShareLocksMax        int64         // group.share.max.partition.max.record.locks
+	ShareLocksMin        int64         // group.share.min.partition.max.record.locks
+	ShareSession         time.Duration // group.share.session.timeout.ms; see ForShareGroup
+	ShareSessionMax      time.Duration // group.share.max.session.timeout.ms
+	ShareSessionMin      time.Duration // group.share.min.session.timeout.ms
+	ShareSessions        int           // group.share.max.share.sessions
+	Share                ShareOptions  // only ForShareGroup changes them
+	DeadLetterPrefix     string        // errors.deadletterqueue.topic.name.prefix
+	DeadLetterQueue      bool          // errors.deadletterqueue.group.enable, which only ForTopic changes
+
 	Authorizer          bool          // authorizer.class.name is set
 	SuperUsers          string        // super.users; see SplitSuperUsers
 	ReauthenticationMax time.Duration // connections.max.reauth.ms; 0: no limit
@@ -189,7 +210,7 @@ func (v Values) Check() error {
 	if !v.RebalanceProtocols.Contains(ProtocolClassic) {
 		return errors.New("group.coordinator.rebalance.protocols must include classic")
 	}
-	return cmp.Or(v.CheckCompactionLags(), v.CheckConnectionLimits(), v.checkTimeouts("group."))
+	return cmp.Or(v.CheckCompactionLags(), v.CheckConnectionLimits(), v.checkTimeouts("group."), v.checkShareLimits("group."))
 }
 
 // With returns v with the given broker settings applied. It ignores unknown names and invalid

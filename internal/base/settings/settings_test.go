@@ -37,6 +37,11 @@ func TestDefaults(t *testing.T) {
 		ConsumerSession: 45 * time.Second, ConsumerSessionMin: 45 * time.Second, ConsumerSessionMax: time.Minute,
 		TransactionTimeoutMax: time.Hour, TransactionalIDExpiration: 7 * day, TransactionsMinInSync: 2, TransactionsPartitions: 50,
 		TransactionsReplication: -1, TransactionsSegmentBytes: 100 << 20,
+		ShareDeliveries: 5, ShareDeliveriesMin: 2, ShareDeliveriesMax: 10, ShareLocks: 2000, ShareLocksMin: 100, ShareLocksMax: 4000,
+		ShareHeartbeat: 5 * time.Second, ShareHeartbeatMin: 5 * time.Second, ShareHeartbeatMax: 15 * time.Second,
+		ShareSession: 45 * time.Second, ShareSessionMin: 45 * time.Second, ShareSessionMax: time.Minute,
+		ShareLockDuration: 30 * time.Second, ShareLockDurationMin: 15 * time.Second, ShareLockDurationMax: time.Minute,
+		ShareGroupSize: 200, ShareSessions: 2000, DeadLetterPrefix: "dlq.",
 	}
 	if got, err := parseValues(nil); err != nil || got != want {
 		t.Errorf("Parse(nil) = %+v, %v,\nwant %+v", got, err, want)
@@ -56,6 +61,8 @@ func TestEachSettingChangesOnlyItsField(t *testing.T) {
 			value = "User:a"
 		} else if s.Name == connectionOverrides {
 			value = "10.0.0.1:5"
+		} else if s.Name == deadLetterPrefixSetting {
+			value = "failed."
 		} else if s.Type == list {
 			value = lists[s.Name].items[0]
 		} else if s.Type == text {
@@ -87,12 +94,12 @@ func TestEachSettingChangesOnlyItsField(t *testing.T) {
 }
 
 func TestTablesAreSortedAndConsistent(t *testing.T) {
-	for _, all := range [][]Setting{table, brokers, topics} {
+	for _, all := range [][]Setting{table, brokers, topics, groups} {
 		if !slices.IsSortedFunc(all, func(a, b Setting) int { return cmp.Or(strings.Compare(a.Name, b.Name), 1) }) {
 			t.Errorf("names are unsorted or duplicated")
 		}
 	}
-	for _, s := range slices.Concat(brokers, topics) {
+	for _, s := range slices.Concat(brokers, topics, groups) {
 		if s.Help == "" || strings.Contains(s.Help, "|") {
 			t.Errorf("%s: help text %q is empty or would break a Markdown table", s.Name, s.Help)
 		}
@@ -183,6 +190,9 @@ func TestParseEnforcesLimits(t *testing.T) {
 		s := rapid.SampledFrom(table).Draw(t, "setting")
 		n := rapid.OneOf(rapid.Int64(), rapid.Int64Range(-3, 3), rapid.Int64Range(s.Max-2, s.Max), rapid.Just(s.Min)).Draw(t, "value")
 		v, err := parseValues([]string{fmt.Sprintf("%s=%d", s.Name, n)})
+		if s.Name == deadLetterPrefixSetting {
+			return // a number is a valid prefix
+		}
 		within := s.Type != boolean && s.Type != text && s.Type != list && n >= s.Min && n <= s.Max && (n != 0 || !slices.Contains(nonzero, s.Name))
 		if (err == nil) != within {
 			t.Fatalf("%s=%d, allowed %s: %v", s.Name, n, s.Allowed(), err)

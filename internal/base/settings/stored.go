@@ -102,7 +102,7 @@ func Load(stored map[string]string) map[string]string {
 // releases would ignore it.
 func (s Setting) MinVersion(value string) int {
 	switch {
-	case s.KnownSince() == 4 && value != s.Default:
+	case s.needsVersion4(value):
 		return 4
 	case s.needsVersion3(value):
 		return 3
@@ -112,8 +112,13 @@ func (s Setting) MinVersion(value string) int {
 	return 1
 }
 
-// KnownSince returns the cluster version from which every node accepts the name of a topic setting.
+// KnownSince returns the cluster version from which every node accepts the name of a topic or group
+// setting.
 func (s Setting) KnownSince() int {
+	if isShareGroupSetting(s.Name) {
+		return 4
+	}
+
 	switch s.Name {
 	case SequenceReuseSetting, PlacementSetting:
 		return 4
@@ -121,6 +126,18 @@ func (s Setting) KnownSince() int {
 		return 3
 	default:
 		return 1
+	}
+}
+
+// needsVersion4 reports whether release 0.3.0 would ignore a canonical value.
+func (s Setting) needsVersion4(value string) bool {
+	switch {
+	case isShareGroupSetting(s.Name):
+		return true
+	case s.KnownSince() == 4, s.Name == DeadLetterQueueSetting, s.Name == deadLetterPrefixSetting:
+		return value != s.Default
+	default:
+		return false
 	}
 }
 

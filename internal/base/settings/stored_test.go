@@ -44,7 +44,7 @@ var ignoredSafely = []string{
 // for. This build reads the exact value back.
 func TestStoredValuesAreSafeForFirstRelease(t *testing.T) {
 	check := func(s Setting, brokerName string) {
-		if !s.Effective() || !s.Dynamic || s.MinVersion(s.Default) > 1 || slices.Contains(ignoredSafely, brokerName) || strings.HasPrefix(brokerName, "log.cleaner.") || IsKeySetting(s.Name) {
+		if !s.Effective() || !s.Dynamic || s.MinVersion("other") == 4 || s.MinVersion(s.Default) > 1 || slices.Contains(ignoredSafely, brokerName) || strings.HasPrefix(brokerName, "log.cleaner.") || IsKeySetting(s.Name) {
 			return
 		}
 		limits, known := releasedRanges[brokerName]

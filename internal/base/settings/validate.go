@@ -13,6 +13,8 @@ import (
 // valueBytesMax is the longest value that the cluster metadata stores.
 const valueBytesMax = 1024
 
+var errTooLong = fmt.Errorf("must be at most %d bytes long", valueBytesMax)
+
 // compressionTypes are the values of compression.type: producer, then the codecs by number.
 var compressionTypes = []string{"producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"}
 
@@ -30,6 +32,7 @@ var choices = map[string][]string{
 	"message.timestamp.type":     timestampTypes,
 	migrationPolicy:              {MigrateBoth: "bidirectional", MigrateUp: "upgrade", MigrateDown: "downgrade", MigrateNever: "disabled"},
 	SequenceReuseSetting:         {"acknowledge", "reject"},
+	shareIsolationSetting:        {"read_uncommitted", "read_committed"},
 	"replica.selector.class":     {rackAwareSelector, "org.apache.kafka.common.replica.LeaderSelector"},
 	"replica.balance":            {BalanceOff: "off", BalanceOnJoin: "join", BalanceAlways: "always"},
 }
@@ -66,12 +69,10 @@ func (s Setting) Allowed() string {
 		return s.Default
 	case s.Type == boolean:
 		return "true, false"
-	case s.Name == superUsers:
-		return "principals such as User:alice"
-	case s.Name == connectionOverrides:
-		return connectionOverridesAllowed
-	case s.Name == keyHeaderSetting:
-		return keyHeaderAllowed
+	case texts[s.Name].field != nil:
+		return texts[s.Name].allowed
+	case s.Name == shareResetSetting:
+		return offsetResetAllowed
 	case lists[s.Name].field != nil:
 		return lists[s.Name].allowed()
 	case s.Type == double && s.Max == math.MaxInt64:
@@ -103,12 +104,8 @@ func (s Setting) set(v *Values, value string) error {
 	switch canonical, n, err := s.parse(value); {
 	case err != nil:
 		return err
-	case s.Name == superUsers:
-		v.SuperUsers = canonical
-	case s.Name == connectionOverrides:
-		v.ConnectionOverrides = canonical
-	case s.Name == keyHeaderSetting:
-		v.Keys.Header = canonical
+	case texts[s.Name].field != nil:
+		*texts[s.Name].field(v) = canonical
 	case lists[s.Name].field != nil:
 		*lists[s.Name].field(v) = List(canonical)
 	case s.put != nil:
@@ -126,15 +123,13 @@ func (s Setting) parse(value string) (canonical string, n int64, err error) {
 	case s.Type == list && s.Effective():
 		canonical, err = parseReplicaList(value)
 		return canonical, 0, err
-	case s.Name == superUsers:
-		return value, 0, checkSuperUsers(value)
-	case s.Name == keyHeaderSetting:
-		return value, 0, checkKeyHeader(value)
+	case texts[s.Name].field != nil:
+		return value, 0, texts[s.Name].check(value)
 	case len(value) > valueBytesMax:
-		return "", 0, fmt.Errorf("must be at most %d bytes long", valueBytesMax)
-	case s.Name == connectionOverrides:
-		_, err = ParseConnectionOverrides(value)
-		return value, 0, err
+		return "", 0, errTooLong
+	case s.Name == shareResetSetting:
+		n, err = parseOffsetReset(value)
+		return value, n, err
 	case !s.Effective() && !s.Harmless():
 		if !s.isDefault(value) {
 			return "", 0, fmt.Errorf("must be %q: %s", s.Default, s.Help)

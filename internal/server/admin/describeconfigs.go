@@ -149,7 +149,7 @@ type describer struct {
 	layers                  settings.Layers
 	synonyms, documentation bool
 	view                    *metadata.View // needed only for consumer groups
-	// version omits the topic configs that an older node may lack, unless they are set or requested.
+	// version omits the configs that an older node may lack, unless they are set or requested.
 	// A tool that copies all configs may send them to such a node.
 	version metadata.Version
 
@@ -175,7 +175,7 @@ func (d *describer) rows(on configTarget, names []string) []configRow {
 	var rows []configRow
 	if on.group != "" {
 		for _, s := range settings.Groups() {
-			if selects(names, s.Name) {
+			if selects(names, s.Name) && (len(names) > 0 || int(d.version) >= s.KnownSince()) {
 				rows = append(rows, d.row(s, d.layers.ResolveGroup(s, d.view.GroupSettings(on.group)), false))
 			}
 		}

@@ -143,7 +143,7 @@ func TestGroupConfigs(t *testing.T) {
 			{g, opDelete, heartbeat + "=", "40 " + heartbeat + " (7000) must be less than", "5000 8:" + heartbeat + "=5000 4:group." + heartbeat + "=7000 5:"},
 			{g, opAppend, session + "=1", "40 " + session + " is not a list", "7000 8:"},
 			{g, opSet, session + "=soon", "40 " + session + "=soon: must be an integer", "7000 8:"},
-			{g, opSet, "share.auto.offset.reset=latest", "40 share.auto.offset.reset cannot be set: share groups are not supported", "missing"},
+			{g, opSet, "share.auto.offset.reset=latest", "40 share.auto.offset.reset=latest: this needs cluster version 4", "missing"},
 			{g, opSet, "streams.num.standby.replicas=1", "40 streams.num.standby.replicas cannot be set: the Kafka Streams", "missing"},
 			{g, opSet, "session.timeout.ms=1", "40 unknown setting session.timeout.ms: did you mean " + session, "missing"},
 			{configResource{ofGroup, "other"}, opDelete, session + "=", "0", "45000 5:"},

@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
@@ -132,7 +133,11 @@ const (
 	StaleMemberEpoch           Code = 113
 	MismatchedEndpointType     Code = 114
 	UnsupportedEndpointType    Code = 115
+	InvalidRecordState         Code = 121
+	ShareSessionNotFound       Code = 122
+	InvalidShareSessionEpoch   Code = 123
 	InvalidRegularExpression   Code = 128
+	ShareSessionLimitReached   Code = 133
 )
 
 // errorCodes maps every documented error of the node and its partitions, with two exceptions. The
@@ -228,6 +233,10 @@ var errorCodes = []struct {
 	{consumer.ErrCommitVersion, UnsupportedVersion},
 	{consumer.ErrDisabled, UnsupportedVersion},
 	{consumer.ErrNoTopics, CoordinatorLoadInProgress},
+	{share.ErrNotLocked, InvalidRecordState},
+	{share.ErrTooManyGroups, PolicyViolation},
+	{share.ErrDiskFull, StorageError},
+	{share.ErrNotLeader, NotLeaderOrFollower},
 	{txn.ErrDisabled, TransactionalIDNotAllowed},
 	{txn.ErrFenced, InvalidProducerEpoch}, // see OfTransaction
 	{txn.ErrProducerID, InvalidProducerIDMapping},

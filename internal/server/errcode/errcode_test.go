@@ -53,6 +53,8 @@ func TestCodesMatchKafka(t *testing.T) {
 		InvalidTransactionTimeout: "INVALID_TRANSACTION_TIMEOUT", OperationNotAttempted: "OPERATION_NOT_ATTEMPTED",
 		UnstableOffsetCommit: "UNSTABLE_OFFSET_COMMIT", TransactionalIDNotFound: "TRANSACTIONAL_ID_NOT_FOUND",
 		MismatchedEndpointType: "MISMATCHED_ENDPOINT_TYPE", UnsupportedEndpointType: "UNSUPPORTED_ENDPOINT_TYPE",
+		InvalidRecordState: "INVALID_RECORD_STATE", ShareSessionNotFound: "SHARE_SESSION_NOT_FOUND",
+		InvalidShareSessionEpoch: "INVALID_SHARE_SESSION_EPOCH", ShareSessionLimitReached: "SHARE_SESSION_LIMIT_REACHED",
 	} {
 		var e *kerr.Error
 		if !errors.As(kerr.ErrorForCode(int16(code)), &e) || e.Message != name {

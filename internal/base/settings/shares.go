@@ -1,0 +1,190 @@
+package settings
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// The settings of share groups' dead letters.
+const (
+	// DeadLetterTopicSetting names a share group's dead-letter topic.
+	DeadLetterTopicSetting = "errors.deadletterqueue.topic.name"
+	// DeadLetterQueueSetting is the topic setting that admits such dead letters.
+	DeadLetterQueueSetting  = "errors.deadletterqueue.group.enable"
+	deadLetterPrefixSetting = "errors.deadletterqueue.topic.name.prefix"
+)
+
+const (
+	shareIsolationSetting = "share.isolation.level"
+	shareResetSetting     = "share.auto.offset.reset"
+)
+
+// ShareOptions holds the settings of a share group for which no broker setting supplies a default.
+// The zero value has their defaults.
+type ShareOptions struct {
+	Reset           OffsetReset // share.auto.offset.reset
+	ReadCommitted   bool        // share.isolation.level
+	NoRenewal       bool        // share.renew.acknowledge.enable is false
+	DeadLetterTopic string      // errors.deadletterqueue.topic.name
+	CopyRecord      bool        // errors.deadletterqueue.copy.record.enable
+}
+
+// OffsetReset says where a share group starts in a partition. The zero value means its end.
+type OffsetReset struct {
+	Earliest bool
+	// ByDuration means the first record that is at most Age old.
+	ByDuration bool
+	Age        time.Duration
+}
+
+// shareOptionSettings are the group settings behind ShareOptions.
+var shareOptionSettings = []Setting{
+	{"errors.deadletterqueue.copy.record.enable", boolean, "false", 0, 0, dynamic, "", "Whether a share group's dead letter has the key and value of its record. Otherwise it has only headers that name the record.",
+		func(v *Values, n int64) { v.Share.CopyRecord = n == 1 }},
+	{DeadLetterTopicSetting, text, "", 0, 0, dynamic, "", "Topic for the records that a share group has rejected or has failed to process. It must exist, start with errors.deadletterqueue.topic.name.prefix and have errors.deadletterqueue.group.enable=true. Empty: such records are only skipped.",
+		putText},
+	{shareResetSetting, text, "latest", 0, 0, dynamic, "", "Where a share group starts in a topic for which it has no offsets. by_duration:PT1H starts with the records of the last hour.",
+		putOffsetReset},
+	{shareIsolationSetting, text, "read_uncommitted", 0, 0, dynamic, "", "read_committed: a share group skips aborted records, and waits for open transactions.",
+		func(v *Values, n int64) { v.Share.ReadCommitted = n == 1 }},
+	{"share.renew.acknowledge.enable", boolean, "true", 0, 0, dynamic, "", "Whether the members of a share group may renew their locks.",
+		func(v *Values, n int64) { v.Share.NoRenewal = n == 0 }},
+}
+
+var deadLetterQueueSetting = Setting{
+	Name: DeadLetterQueueSetting, Type: boolean, Default: "false", Dynamic: dynamic,
+	Help: "Whether share groups may write their dead letters to this topic. No ACL applies to those writes. Needs cluster version 4.",
+	put:  func(v *Values, n int64) { v.DeadLetterQueue = n == 1 },
+}
+
+// isShareGroupSetting reports whether a name is that of a group setting for share groups.
+func isShareGroupSetting(name string) bool {
+	_, ofGroup := find(groups, name)
+	return ofGroup && !strings.HasPrefix(name, "consumer.")
+}
+
+// ForShareGroup returns v with a share group's overrides applied, which may be nil. They are
+// clamped as by GroupTiming.
+func (v *Values) ForShareGroup(own map[string]string) Values {
+	if len(own) == 0 {
+		return *v
+	}
+
+	g := v.apply(groups, own)
+	g.ShareDeliveries = min(max(g.ShareDeliveries, v.ShareDeliveriesMin), v.ShareDeliveriesMax)
+	g.ShareLocks = min(max(g.ShareLocks, v.ShareLocksMin), v.ShareLocksMax)
+	g.ShareLockDuration = min(max(g.ShareLockDuration, v.ShareLockDurationMin), v.ShareLockDurationMax)
+	g.ShareSession = min(max(g.ShareSession, v.ShareSessionMin), v.ShareSessionMax)
+	g.ShareHeartbeat = min(max(g.ShareHeartbeat, v.ShareHeartbeatMin), v.ShareHeartbeatMax)
+	if g.ShareHeartbeat >= g.ShareSession {
+		g.ShareSession, g.ShareHeartbeat = v.ShareSession, v.ShareHeartbeat
+	}
+	return g
+}
+
+// checkShareLimits is checkTimeouts for share groups.
+func (v Values) checkShareLimits(prefix string) error {
+	for _, l := range []struct {
+		name             string
+		value, low, high int64
+	}{
+		{"session.timeout.ms", v.ShareSession.Milliseconds(), v.ShareSessionMin.Milliseconds(), v.ShareSessionMax.Milliseconds()},
+		{"heartbeat.interval.ms", v.ShareHeartbeat.Milliseconds(), v.ShareHeartbeatMin.Milliseconds(), v.ShareHeartbeatMax.Milliseconds()},
+		{"record.lock.duration.ms", v.ShareLockDuration.Milliseconds(), v.ShareLockDurationMin.Milliseconds(), v.ShareLockDurationMax.Milliseconds()},
+		{"delivery.count.limit", v.ShareDeliveries, v.ShareDeliveriesMin, v.ShareDeliveriesMax},
+		{"partition.max.record.locks", v.ShareLocks, v.ShareLocksMin, v.ShareLocksMax},
+	} {
+		if l.value < l.low || l.value > l.high {
+			return fmt.Errorf("%sshare.%s (%d) must be from group.share.min.%[2]s (%[4]d) to group.share.max.%[2]s (%[5]d)",
+				prefix, l.name, l.value, l.low, l.high)
+		}
+	}
+
+	if v.ShareHeartbeat >= v.ShareSession {
+		return fmt.Errorf("%sshare.heartbeat.interval.ms (%d) must be less than %[1]sshare.session.timeout.ms (%[3]d)",
+			prefix, v.ShareHeartbeat.Milliseconds(), v.ShareSession.Milliseconds())
+	}
+	return nil
+}
+
+// CheckDeadLetterQueue returns an error unless share groups may write dead letters to a topic. v
+// holds the broker settings, and own the topic's overrides.
+func (v Values) CheckDeadLetterQueue(topic string, own map[string]string) error {
+	if !strings.HasPrefix(topic, v.DeadLetterPrefix) {
+		return fmt.Errorf("the name of topic %q does not start with %s (%q)", topic, deadLetterPrefixSetting, v.DeadLetterPrefix)
+	}
+	if !v.ForTopic(own).DeadLetterQueue {
+		return fmt.Errorf("topic %q does not have %s=true", topic, DeadLetterQueueSetting)
+	}
+	return nil
+}
+
+const topicNameAllowed = "up to 249 ASCII letters, digits, dots, underscores and hyphens"
+
+func checkTopicPrefix(prefix string) error {
+	illegal := func(r rune) bool { return !isLetter(r) && (r < '0' || r > '9') && !strings.ContainsRune("._-", r) }
+	if len(prefix) > 249 || strings.ContainsFunc(prefix, illegal) {
+		return errors.New("must be " + topicNameAllowed)
+	}
+	return nil
+}
+
+func checkDeadLetterTopic(name string) error {
+	if strings.HasPrefix(name, "__") {
+		return errors.New("must not start with __")
+	}
+	return checkTopicPrefix(name)
+}
+
+// The numbers for share.auto.offset.reset that are not an age in milliseconds.
+const (
+	resetLatest   = -1
+	resetEarliest = -2
+)
+
+const offsetResetAllowed = "latest, earliest, by_duration:PnDTnHnMn.nS"
+
+func putOffsetReset(v *Values, n int64) {
+	v.Share.Reset = OffsetReset{
+		Earliest:   n == resetEarliest,
+		ByDuration: n >= 0,
+		Age:        time.Duration(max(n, 0)) * time.Millisecond,
+	}
+}
+
+// isoDuration matches the days, hours, minutes and seconds of an ISO 8601 duration, as Java reads it.
+var isoDuration = regexp.MustCompile(`(?i)^\+?P(?:([-+]?\d{1,18})D)?` +
+	`(?:T(?:([-+]?\d{1,18})H)?(?:([-+]?\d{1,18})M)?(?:([-+]?\d{1,18}(?:[.,]\d{0,9})?)S)?)?$`)
+
+// parseOffsetReset returns the number that putOffsetReset takes.
+func parseOffsetReset(value string) (int64, error) {
+	switch value {
+	case "latest":
+		return resetLatest, nil
+	case "earliest":
+		return resetEarliest, nil
+	}
+
+	// The pattern also matches "P" and a trailing "T", which have no number.
+	duration, byDuration := strings.CutPrefix(value, "by_duration:")
+	parts := isoDuration.FindStringSubmatch(duration)
+	if !byDuration || parts == nil || strings.ContainsAny(duration[len(duration)-1:], "PTpt") {
+		return 0, errors.New("must be one of " + offsetResetAllowed)
+	}
+
+	millis := 0.0
+	for i, unit := range []time.Duration{day, time.Hour, time.Minute, time.Second} {
+		n, _ := strconv.ParseFloat(strings.Replace(cmp.Or(parts[i+1], "0"), ",", ".", 1), 64) // the pattern admits only numbers
+		millis += n * float64(unit.Milliseconds())
+	}
+	if millis < 0 {
+		return 0, errors.New("must not have a negative duration")
+	}
+	return int64(math.Round(min(millis, maxDurationMillis))), nil
+}

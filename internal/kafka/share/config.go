@@ -1,0 +1,40 @@
+package share
+
+import (
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+)
+
+// Config holds the effective settings of one share group.
+type Config struct {
+	Settings
+	// Reset is share.auto.offset.reset.
+	Reset settings.OffsetReset
+	// Renewal is share.renew.acknowledge.enable.
+	Renewal bool
+	// CopyRecord is errors.deadletterqueue.copy.record.enable.
+	CopyRecord bool
+	// SessionTimeout and HeartbeatInterval are those of the members.
+	SessionTimeout, HeartbeatInterval time.Duration
+}
+
+// ConfigOf returns the settings of a group with the given overrides, which may be nil, on a node
+// that was started with the settings in broker. It is cheap enough for every request.
+func ConfigOf(broker *settings.Values, own map[string]string) Config {
+	v := broker.ForShareGroup(own)
+	return Config{
+		Settings: Settings{
+			LockDuration:    v.ShareLockDuration,
+			DeliveryLimit:   DeliveryCount(v.ShareDeliveries),
+			MaxLocks:        v.ShareLocks,
+			ReadCommitted:   v.Share.ReadCommitted,
+			DeadLetterTopic: v.Share.DeadLetterTopic,
+		},
+		Reset:             v.Share.Reset,
+		Renewal:           !v.Share.NoRenewal,
+		CopyRecord:        v.Share.CopyRecord,
+		SessionTimeout:    v.ShareSession,
+		HeartbeatInterval: v.ShareHeartbeat,
+	}
+}
