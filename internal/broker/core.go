@@ -18,6 +18,9 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/consumergroup/sharecalls"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/server"
@@ -38,7 +41,8 @@ const (
 
 // CoreConfig is the static configuration of a Core.
 type CoreConfig struct {
-	// Node configures the node. OpenCore sets its FindCommits, Settings and Transactions.
+	// Node configures the node. OpenCore sets its FindCommits, Settings, Calls, Transactions and
+	// ShareGroups.
 	Node node.Config
 	// Settings are the static broker settings by name. The caller has validated them.
 	Settings map[string]string
@@ -67,7 +71,9 @@ type Core struct {
 	// Transactions is the transaction coordinator, and Calls connects it to the participants.
 	Transactions *txncoord.Coordinator
 	Calls        *txncalls.Service
-	Server       *server.Server
+	// Shares connects the partitions' share groups to Groups and to their dead-letter topics.
+	Shares *sharecalls.Service
+	Server *server.Server
 
 	// drainHTTP waits for the HTTP requests in flight, which are clients of Server, until its context
 	// ends. It may be replaced before Serve.
@@ -104,7 +110,12 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	if err != nil {
 		return nil, err
 	}
+	shares, err := sharecalls.New(cfg.Node.Calls, env.Random)
+	if err != nil {
+		return nil, err
+	}
 	cfg.Node.Transactions = calls
+	cfg.Node.ShareGroups = shares
 
 	n, err := node.Open(ctx, env, cfg.Node)
 	if err != nil {
@@ -120,7 +131,7 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 		return nil, errors.Join(fmt.Errorf("resolve the data directory: %w", err), n.Close())
 	}
 
-	c := &Core{Node: n, Calls: calls, drainHTTP: func(context.Context) {}}
+	c := &Core{Node: n, Calls: calls, Shares: shares, drainHTTP: func(context.Context) {}}
 	c.aborted, c.abort = context.WithCancel(context.Background())
 	c.startAdmin(ctx, env, cfg.Node)
 	c.startCoordinators(env, cfg.Node.Settings, cfg.Node.Memory)
@@ -129,11 +140,13 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	serverConfig := cfg.serverConfig(n, env.Random)
 	serverConfig.Decompressors = decompressors
 	serverConfig.Panics = env.Panics
-	served := serverNode{Node: n, Admin: c.Admin, Service: c.Calls, dir: dir}
+	served := serverNode{Node: n, Admin: c.Admin, Service: c.Calls, shares: shares, dir: dir}
 	c.Server, err = server.New(serverConfig, served, c.Groups, c.Transactions, env.Logger, env.Clock.Now)
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
+
+	c.startShares()
 
 	// The HTTP APIs of other nodes reach this server through streams on the peer port.
 	n.ServeStreams(c.serveStream)
@@ -231,6 +244,20 @@ func (c *Core) startCoordinators(env node.Env, v settings.Values, memory memlimi
 	c.Transactions.Start()
 }
 
+// startShares starts the calls of share groups, which decompress within the server's limits.
+func (c *Core) startShares() {
+	groups, _ := any(c.Groups).(sharecalls.Coordinator)
+	c.Shares.Start(sharecalls.Parts{
+		Node:         c.Node,
+		Coordinator:  groups,
+		Replica:      sharecalls.Local(c.Node.Partition),
+		WriteLetters: c.Node.DeadLetters().WriteFailures,
+		Decompress: func(b []byte, h batch.Header, use func(plain []byte) error) error {
+			return c.Server.Decompressors.Decompress(nil, b, h, use)
+		},
+	})
+}
+
 // Serve serves Kafka clients on listeners, as server.Server does. When ctx ends it calls stopping,
 // transfers this node's leaderships while clients are still served and can learn the new leaders,
 // and returns once the requests in flight have their responses.
@@ -284,6 +311,7 @@ func (c *Core) Abort() {
 // Close closes the coordinators, their calls, the mover and then the node. Serve must have
 // returned.
 func (c *Core) Close() error {
+	c.Shares.Close()
 	c.Transactions.Close()
 	c.Groups.Close()
 	c.Calls.Close()
@@ -300,10 +328,15 @@ type serverNode struct {
 	*node.Node
 	*admin.Admin
 	*txncalls.Service
-	dir string // the data directory, absolute
+	shares *sharecalls.Service
+	dir    string // the data directory, absolute
 }
 
 func (n serverNode) Up(id int32) bool { return n.Available(id) }
+
+func (n serverNode) ShareProgress(ctx context.Context, group string, partitions []metadata.PartitionID) []share.LeaderProgress {
+	return n.shares.ShareProgress(ctx, group, partitions)
+}
 
 func (n serverNode) Disk() request.Disk {
 	disk := request.Disk{Dir: n.dir}

@@ -4,30 +4,23 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 
-	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
-var (
-	errNoLeader      = errors.New("no leader")
-	errLeaderChanged = errors.New("its leader has changed")
-)
-
 // Write implements partition.TopicHost.WriteDeadLetters. keyround.Timeout limits each step and not
 // the whole write, or else a large one could fail at every attempt.
 func (s *Service) Write(ctx context.Context, from metadata.PartitionID, c partition.Conflicts, done func(error)) {
 	s.writes.Add(func() {
-		w := write{Service: s, source: source{PartitionID: from}, conflicts: c, index: PartitionOf(from.Topic)}
+		to := destination{index: PartitionOf(from.Topic)}
+		w := write{Service: s, source: source{PartitionID: from}, conflicts: c, to: to}
 		err := w.run(ctx)
 		if err != nil && !errors.Is(err, partition.ErrTooLarge) {
-			err = fmt.Errorf("partition %d of %s: %w", w.index, metadata.DeadLetterTopic, err)
+			err = fmt.Errorf("partition %d of %s: %w", to.index, metadata.DeadLetterTopic, err)
 		}
 		done(err)
 	})
@@ -38,8 +31,7 @@ type write struct {
 	*Service
 	source    source
 	conflicts partition.Conflicts
-	// index is the dead-letter partition, and leader its node.
-	index, leader int32
+	to        destination
 }
 
 // span is the conflicts [from, to), whose dead letters form a batch of size bytes.
@@ -56,28 +48,9 @@ func (w *write) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	w.leader = w.cfg.Hub.Leader(target).Node
-	if w.leader == 0 {
-		return errNoLeader
-	}
 
 	// The source's other batches wait for the write, so it must not wait for a replaced leader.
-	var watcher sync.WaitGroup
-	defer watcher.Wait()
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	watcher.Go(func() {
-		replaced := func(l leadercall.Leader) bool { return l.Node != w.leader }
-		if _, err := w.cfg.Hub.WatchLeader(ctx, target, replaced); err == nil {
-			cancel(errLeaderChanged)
-		}
-	})
-
-	err = w.sendAll(ctx)
-	if err != nil && ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	return err
+	return w.withLeader(ctx, target, w.sendAll)
 }
 
 // findPartition returns the dead-letter partition, and creates its topic if necessary.
@@ -89,13 +62,13 @@ func (w *write) findPartition(ctx context.Context) (metadata.PartitionID, error)
 	if err != nil {
 		return metadata.PartitionID{}, err
 	}
-	return metadata.PartitionID{Topic: topic.ID, Partition: w.index}, nil
+	return metadata.PartitionID{Topic: topic.ID, Partition: w.to.index}, nil
 }
 
-func (w *write) sendAll(ctx context.Context) error {
+func (w *write) sendAll(ctx context.Context, leader int32) error {
 	// A write without conflicts is a probe, which asks whether dead letters would be accepted.
 	if len(w.conflicts.Deltas) == 0 {
-		return w.send(ctx, nil)
+		return w.send(ctx, leader, w.to, nil)
 	}
 
 	// All batches are planned first, so that none is written if one is too large.
@@ -105,7 +78,7 @@ func (w *write) sendAll(ctx context.Context) error {
 	}
 
 	for _, s := range spans {
-		if err := w.writeSpan(ctx, s); err != nil {
+		if err := w.writeSpan(ctx, leader, s); err != nil {
 			return err
 		}
 	}
@@ -157,8 +130,8 @@ func (w *write) plan() ([]span, error) {
 	return spans, err
 }
 
-func (w *write) writeSpan(ctx context.Context, s span) error {
-	claim, err := claimMemory(ctx, &w.sending, w.index, int64(s.size))
+func (w *write) writeSpan(ctx context.Context, leader int32, s span) error {
+	claim, err := w.to.claim(ctx, &w.sending, int64(s.size))
 	if err != nil {
 		return err
 	}
@@ -176,47 +149,5 @@ func (w *write) writeSpan(ctx context.Context, s span) error {
 	}
 	batch.PutHeader(data, count, 0) // the topic has log append time
 
-	return w.send(ctx, data)
-}
-
-// send has the leader commit a batch. Without data it is a probe.
-func (w *write) send(ctx context.Context, data []byte) error {
-	self := w.cfg.Hub.Self()
-	c := chunk{
-		upload: uploadID{node: self, number: w.lastUpload.Add(1)},
-		index:  w.index,
-		size:   len(data),
-		data:   data,
-	}
-	if w.leader == self {
-		return w.receive(ctx, c)
-	}
-
-	// Calls share a connection with heartbeats, which a whole batch would hold up.
-	for {
-		c.data = data[c.offset:min(c.offset+chunkBytes, len(data))]
-		if err := w.call(ctx, c); err != nil {
-			return err
-		}
-		if c.isLast() {
-			return nil
-		}
-		c.offset += chunkBytes
-	}
-}
-
-func (w *write) call(ctx context.Context, c chunk) error {
-	ctx, cancel := context.WithTimeout(ctx, keyround.Timeout)
-	defer cancel()
-
-	// A stalled dead-letter partition must not take all of the peer's slots for calls.
-	select {
-	case w.calls[w.index] <- struct{}{}:
-		defer func() { <-w.calls[w.index] }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-
-	_, err := w.cfg.Hub.CallMethod(ctx, w.leader, peercall.DeadLetters, c.encode())
-	return err
+	return w.send(ctx, leader, w.to, data)
 }

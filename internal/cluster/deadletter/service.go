@@ -2,17 +2,17 @@ package deadletter
 
 import (
 	"context"
-	"fmt"
 	"math"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
-	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
@@ -25,8 +25,10 @@ const (
 	batchBytes = 2 << 20
 	// chunkBytes is the most that one call carries.
 	chunkBytes = 128 << 10
-	// callsPerPartition limits a node's calls in flight. A peer serves 64 calls of all kinds at once.
+	// callsPerPartition and callsMax limit a node's calls in flight. A peer serves 64 calls of all
+	// kinds at once.
 	callsPerPartition = 2
+	callsMax          = 32
 	// memoryBytes is the size of each memory budget on a node without a memory limit.
 	memoryBytes = 32 << 20
 )
@@ -40,13 +42,18 @@ type Node interface {
 	// DeadLetterTopic returns the internal topic, creating it if necessary.
 	DeadLetterTopic(context.Context) (*metadata.Topic, error)
 	Partition(topic [16]byte, index int32) (*partition.Replica, bool)
+	EffectiveSettings() *settings.Values
+	// BatchBytesMax returns a topic's max.message.bytes.
+	BatchBytesMax(*metadata.Topic) int
+	// ClusterTime returns the time that most nodes agree on.
+	ClusterTime() time.Time
 }
 
 // Config holds what a Service needs.
 type Config struct {
 	Node Node
 	Hub  *leadercall.Hub
-	// Decompression runs the jobs that use Codecs.
+	// Decompression runs the jobs that use Codecs or an encoder.
 	Decompression *workqueue.Queue
 	Codecs        *keyrules.Codecs
 	Memory        memlimit.Plan
@@ -57,7 +64,7 @@ type Service struct {
 	cfg Config
 	// writes has at most one write and one probe of each leadership of a local partition.
 	writes workqueue.Queue
-	calls  [Partitions]chan struct{} // semaphores
+	calls  memlimit.Shares // in calls, not bytes
 	// With one budget, two nodes that send to each other could wait for each other's memory.
 	sending, receiving memlimit.Shares
 	lastUpload         atomic.Uint32
@@ -69,9 +76,7 @@ type Service struct {
 // New registers a Service with cfg.Hub. It has no goroutine while it is idle.
 func New(cfg Config) *Service {
 	s := &Service{cfg: cfg, writes: workqueue.Queue{Limit: math.MaxInt}, uploads: make(map[uploadID]*upload)}
-	for i := range s.calls {
-		s.calls[i] = make(chan struct{}, callsPerPartition)
-	}
+	s.calls.SetLimits(callsMax, callsPerPartition, 0)
 
 	limit := cfg.Memory.Requests(memoryBytes)
 	s.sending.SetLimits(limit, limit, chunkBytes)
@@ -83,22 +88,3 @@ func New(cfg Config) *Service {
 
 // Close waits for the running writes. Later ones never end, so their replicas must be closed next.
 func (s *Service) Close() { s.writes.Close() }
-
-// claimMemory waits at most keyround.Timeout for memory in the share of a dead-letter partition.
-func claimMemory(ctx context.Context, shares *memlimit.Shares, index int32, bytes int64) (memlimit.Claim, error) {
-	ctx, cancel := context.WithTimeout(ctx, keyround.Timeout)
-	defer cancel()
-
-	// Each partition counts as a topic, since it serves other topics than the rest.
-	ticket := shares.Enqueue(memlimit.Partition{Topic: [16]byte{byte(index)}}, new(memlimit.Client), bytes)
-	select {
-	case <-ticket.Granted:
-	case <-ctx.Done():
-	}
-
-	claim, ok := ticket.End()
-	if !ok {
-		return claim, fmt.Errorf("wait for memory: %w", ctx.Err())
-	}
-	return claim, nil
-}

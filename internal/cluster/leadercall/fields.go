@@ -37,6 +37,13 @@ func (d *Decoder) Enum(low, high int) int { return d.within(int(d.Int8()), low, 
 // Flag reads a byte that must be 0 or 1.
 func (d *Decoder) Flag() bool { return d.Enum(0, 1) == 1 }
 
+// Natural reads an int64 that must not be negative.
+func (d *Decoder) Natural() int64 {
+	n := d.Int64()
+	d.invalid = d.invalid || n < 0
+	return n
+}
+
 // Length reads the length of a list of up to limit elements, which have at least one byte each.
 func (d *Decoder) Length(limit int) int {
 	n := int(d.Int32())

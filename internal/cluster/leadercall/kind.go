@@ -8,10 +8,12 @@ type Kind uint8
 const (
 	Keys         Kind = 6
 	Transactions Kind = 7
+	Shares       Kind = 8
 )
 
 // kinds has the heading under which docs/design/formats.md describes each Kind.
 var kinds = map[Kind]string{
 	Keys:         "Key queries",
 	Transactions: "Transaction calls",
+	Shares:       "Share group calls",
 }

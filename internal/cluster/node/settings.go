@@ -18,6 +18,9 @@ import (
 // settings returns the effective broker settings: the static ones with the dynamic ones applied.
 func (n *Node) settings() *settings.Values { return n.effective.Load() }
 
+// EffectiveSettings is settings for the parts above the node, which must not modify the result.
+func (n *Node) EffectiveSettings() *settings.Values { return n.settings() }
+
 // applyBrokerSettings recomputes the effective settings and passes a change on to all partitions.
 // The metadata group's loop calls it.
 func (n *Node) applyBrokerSettings(view *metadata.View) {

@@ -20,6 +20,9 @@ func (n *Node) newDeadLetters() *deadletter.Service {
 	})
 }
 
+// DeadLetters returns the service that writes the node's dead letters.
+func (n *Node) DeadLetters() *deadletter.Service { return n.keys.letters }
+
 // DeadLetterTopic returns __dedup_conflicts, creating it if necessary. It fails like CreateTopic, or
 // with metadata.ErrInvalidSetting if an ordinary topic has the name.
 func (n *Node) DeadLetterTopic(ctx context.Context) (*metadata.Topic, error) {

@@ -6,6 +6,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
@@ -26,6 +27,9 @@ type Node interface {
 	// ProducerIDFor returns a producer ID that is unique in the cluster for all time, and belongs to
 	// the principal unless that is anonymous. It waits at most 5 s. An error is retriable.
 	ProducerIDFor(ctx context.Context, p security.Principal) (batch.ProducerID, error)
+	// ShareProgress asks the confirmed leaders of partitions, on any node, about a share group. It
+	// returns one result for each, in order, within 10 s.
+	ShareProgress(ctx context.Context, group string, partitions []metadata.PartitionID) []share.LeaderProgress
 }
 
 // Cluster is the node's view of its cluster.

@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/security"
@@ -59,6 +60,8 @@ type Node struct {
 	// DeleteTopic waits for the topic's channel or its context
 	DeleteGates   map[string]chan struct{}
 	ClusterStatus adminapi.Status
+	// Shares has the results of ShareProgress, for any group.
+	Shares map[Key]share.LeaderProgress
 	// BalancingMoves is the next result of Rebalance.
 	BalancingMoves []metadata.Move
 	BeforeChange   func() // if set, each change of settings or other command calls it first, without the lock

@@ -1,0 +1,183 @@
+package deadletter
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+)
+
+// commit stores a complete upload in the local leader, and releases its claim.
+func (s *Service) commit(ctx context.Context, replica *partition.Replica, to destination, u *upload) error {
+	// A probe submits a batch that is marked as invalid. The partition says so only if it has no
+	// retriable reason to reject a batch, and a majority has confirmed its leader.
+	probe := len(u.data) == 0
+	if probe {
+		u.data = record.Append(make([]byte, batch.HeaderSize), 0, nil, nil)
+		batch.PutHeader(u.data, 1, 0)
+	}
+
+	submission, err := newSubmission(replica, u.data)
+	if err != nil {
+		u.drop()
+		return err
+	}
+	submission.Invalid = probe
+
+	if to.takesConflicts() {
+		err = submit(ctx, replica, submission, u.claim)
+	} else {
+		err = s.commitFailures(ctx, replica, to, submission, u.claim)
+	}
+	if probe && errors.Is(err, partition.ErrInvalid) {
+		return nil
+	}
+	return err
+}
+
+// commitFailures is submit for a user's topic, which can have any settings.
+//
+// A repeated dead letter differs from the stored one if its record has been deleted in between, and
+// dedup.conflict=reject would then fail its batch forever. So the partition is asked to name the
+// records whose keys it knows, which it does once they are committed, and the rest is submitted again.
+func (s *Service) commitFailures(
+	ctx context.Context, replica *partition.Replica, to destination, submission *partition.Submission, claim memlimit.Claim,
+) error {
+	for {
+		plain := submission.Batch
+		header := batch.PutHeader(plain, submission.Header.Count, s.cfg.Node.ClusterTime().UnixMilli())
+		submission.Header = header
+		submission.KeySource = &wire.KeySource{Unmixed: true}
+		s.compress(submission, replica.Status().Compression)
+
+		err := submit(ctx, replica, submission, claim)
+		known, named := errors.AsType[*partition.RecordsError](err)
+		if !named {
+			return withAdvice(err)
+		}
+
+		rest := withoutRecords(plain, header, known.Deltas)
+		if rest == nil {
+			return nil
+		}
+		if submission, err = newSubmission(replica, rest); err != nil {
+			return err
+		}
+		if claim, err = to.claim(ctx, &s.receiving, partition.ClaimBytes(len(rest))); err != nil {
+			return err
+		}
+	}
+}
+
+// withAdvice says what an operator can do about a rejection that retries will not end.
+func withAdvice(err error) error {
+	switch {
+	case errors.Is(err, partition.ErrKeyless):
+		return fmt.Errorf("%w: set the topic's cleanup.policy to delete", err)
+	case errors.Is(err, partition.ErrTooLarge):
+		return fmt.Errorf("%w: raise the topic's limit", err)
+	}
+	return err
+}
+
+// withoutRecords returns a copy of an uncompressed batch without the records at the ascending deltas,
+// or nil if none is left.
+func withoutRecords(b []byte, h batch.Header, deltas []int32) []byte {
+	rest := make([]byte, batch.HeaderSize, len(b))
+	var count int32
+	for r := range record.All(b[batch.HeaderSize:], h) { // newSubmission has checked them
+		if _, found := slices.BinarySearch(deltas, int32(r.Offset-h.BaseOffset)); !found {
+			rest = record.AppendWithHeaders(rest, count, r.Key, r.Value, r.Headers())
+			count++
+		}
+	}
+
+	if count == 0 {
+		return nil
+	}
+	batch.PutHeader(rest, count, 0)
+	return rest
+}
+
+// compress applies a topic's compression.type, unless that would make the batch larger.
+func (s *Service) compress(submission *partition.Submission, c partition.Compression) {
+	if !c.Enforced || c.Codec == 0 {
+		return
+	}
+
+	// An encoder takes as much memory as a decoder, and so shares their limit.
+	done := make(chan struct{})
+	s.cfg.Decompression.Add(func() {
+		defer close(done)
+		compressor, err := record.NewCompressor(record.Encoding{Codec: c.Codec, Level: c.Level})
+		if err != nil {
+			return
+		}
+
+		plain := submission.Batch
+		packed := make([]byte, len(plain))
+		if n, err := compressor.Compress(packed[batch.HeaderSize:], plain[batch.HeaderSize:]); err == nil {
+			copy(packed, plain[:batch.HeaderSize])
+			submission.Batch = packed[:batch.HeaderSize+n]
+			submission.Header = batch.SetCodec(submission.Batch, int8(c.Codec))
+		}
+	})
+	<-done
+}
+
+// newSubmission validates an uncompressed batch that a node has built.
+func newSubmission(replica *partition.Replica, data []byte) (*partition.Submission, error) {
+	header, fault := batch.CheckProduce(data)
+	if fault != batch.FaultNone || header.Codec() != 0 {
+		return nil, peercall.ErrMalformed
+	}
+	summary, err := record.Check(data[batch.HeaderSize:], header)
+	if err != nil {
+		return nil, peercall.ErrMalformed
+	}
+
+	// The time is the broker's own, so message.timestamp.before.max.ms does not apply.
+	s := &partition.Submission{Batch: data, Header: header, MinTimestamp: math.MaxInt64, Keyless: summary.Keyless, Acks: -1}
+	if scheme := replica.Status().KeyScheme; scheme != nil { // spares the partition a copy of the batch
+		if keys, err := scheme.Extract(data[batch.HeaderSize:], header); err == nil {
+			s.Keys = &keys
+		}
+	}
+	return s, nil
+}
+
+// submit waits for the result of a submission, and releases the claim.
+func submit(ctx context.Context, replica *partition.Replica, s *partition.Submission, claim memlimit.Claim) error {
+	result := make(completion, 1)
+	s.Done = result
+	s.Claim = claim
+
+	// Once the partition has taken the submission, it releases the claim.
+	if err := replica.Submit(s); err != nil {
+		claim.Release()
+		return err
+	}
+
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		replica.Cancel(s)
+		return ctx.Err()
+	}
+}
+
+// completion is a partition.Completion for a batch whose buffer is not reused.
+type completion chan error
+
+func (completion) ReleaseBuffer() {}
+
+func (c completion) Done(ack partition.Ack) { c <- ack.Err }

@@ -1,0 +1,254 @@
+package deadletter
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"strconv"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
+
+const (
+	// kafkaPrefix starts the names of the headers of KIP-1191.
+	kafkaPrefix = "__dlq.errors."
+	// headerOmitted has the Omission of a dead letter.
+	headerOmitted = "oncemq.omitted"
+	// originalPrefix precedes the name of a record's own header that an added one would hide.
+	originalPrefix = "oncemq.original."
+
+	// readsPerWrite limits the time of a write whose records are in many batches.
+	readsPerWrite = 64
+)
+
+// causeMessages are Kafka's values of the header __dlq.errors.message.
+var causeMessages = map[share.Outcome]string{
+	share.Rejected:  "Offset rejected by client.",
+	share.Exhausted: "Offset delivery count exceeded the threshold.",
+}
+
+// Omission is why a dead letter lacks the record that it should copy.
+type Omission string
+
+// The reasons for an omission.
+const (
+	Deleted    Omission = "deleted"
+	TooLarge   Omission = "too-large"
+	Unreadable Omission = "unreadable"
+)
+
+// ErrUnreadable means that a batch is stored as it was produced, and its records cannot be decoded.
+var ErrUnreadable = errors.New("the records of a batch cannot be decoded")
+
+// ReadFunc visits the records of at most one batch, from an offset on. A record is valid only during
+// its visit. The read covers the offsets before next, which is above from, and proves that those
+// that it has not visited have no record. With ErrUnreadable, next is the end of that batch.
+type ReadFunc func(ctx context.Context, from batch.Offset, visit func(*record.Record)) (next batch.Offset, err error)
+
+// Failures are the records of one partition that a share group has rejected or exhausted.
+type Failures struct {
+	share.DeadLetters
+	Source metadata.PartitionID
+	// Read is nil unless the group has errors.deadletterqueue.copy.record.enable.
+	Read ReadFunc
+}
+
+// Written describes the dead letters that a write has committed.
+type Written struct {
+	// Next is the offset after the last of their records.
+	Next batch.Offset
+	// Omitted has the records that could not be copied, in ascending order.
+	Omitted []Omitted
+}
+
+// Omitted is a record whose dead letter has only the added headers.
+type Omitted struct {
+	Offset batch.Offset
+	Reason Omission
+}
+
+// WriteFailures commits the dead letters of as many of the first failures as fit in one batch, and
+// may be repeated. An error that only an operator can end says how. The cluster must have version 4.
+func (s *Service) WriteFailures(ctx context.Context, f Failures) (Written, error) {
+	view := s.cfg.Node.Topics()
+	source, exists := view.ByID(f.Source.Topic)
+	if !exists {
+		return Written{}, metadata.ErrUnknownTopic
+	}
+	target, err := findTarget(view, s.cfg.Node.EffectiveSettings(), f.Topic, source)
+	if err != nil {
+		return Written{}, err
+	}
+
+	b := &failureBatch{
+		failures:   f,
+		sourceName: source.Name,
+		idHeader:   settings.TopicKeys(target.Settings).Header,
+		limit:      min(s.cfg.Node.BatchBytesMax(target), metadata.DeadLetterBytesMax),
+	}
+
+	// As in Kafka, the dead letters of one partition all go to one partition.
+	to := destination{topic: target.ID, index: f.Source.Partition % int32(len(target.Partitions))}
+	partition := metadata.PartitionID{Topic: to.topic, Partition: to.index}
+	err = s.withLeader(ctx, partition, func(ctx context.Context, leader int32) error {
+		claim, err := to.claim(ctx, &s.sending, int64(b.limit))
+		if err != nil {
+			return err
+		}
+		defer claim.Release()
+
+		if err := b.build(ctx); err != nil {
+			return err
+		}
+		claim.Shrink(int64(cap(b.data)))
+
+		return s.send(ctx, leader, to, b.data)
+	})
+	if err != nil {
+		return Written{}, fmt.Errorf("write to partition %d: %w", to.index, err)
+	}
+	return b.written, nil
+}
+
+// failure is one record that awaits its dead letter.
+type failure struct {
+	offset batch.Offset
+	count  share.DeliveryCount
+	cause  share.Outcome
+}
+
+// failureBatch builds a batch with the dead letters of the first failures.
+type failureBatch struct {
+	failures   Failures
+	sourceName string
+	// idHeader is the target's dedup.header, and limit its max.message.bytes.
+	idHeader string
+	limit    int
+
+	// waiting has the failures that may still be added. It is emptied when the batch is full.
+	waiting []failure
+	data    []byte
+	count   int32
+	written Written
+}
+
+// build sets data to a batch with at least one dead letter, or fails.
+func (b *failureBatch) build(ctx context.Context) (err error) {
+	for _, f := range b.failures.Records {
+		for offset := f.First; offset < f.Next; offset++ {
+			b.waiting = append(b.waiting, failure{offset: offset, count: f.Count, cause: f.Cause})
+		}
+	}
+	b.data = make([]byte, batch.HeaderSize)
+
+	if b.failures.Read == nil {
+		b.addWithoutRecords(batch.MaxBaseOffset, "")
+	}
+	for reads := 0; len(b.waiting) > 0 && reads < readsPerWrite && err == nil; reads++ {
+		err = b.addRead(ctx)
+	}
+
+	// The records before a failed read need not wait for it. The next write meets the error again.
+	switch {
+	case b.count > 0:
+		batch.PutHeader(b.data, b.count, 0) // the leader sets the time
+		return nil
+	case err != nil:
+		return fmt.Errorf("read the record to copy: %w", err)
+	default:
+		return fmt.Errorf("the headers of a dead letter exceed the topic's max.message.bytes of %d: raise it", b.limit)
+	}
+}
+
+// addRead adds the failures that one read covers.
+func (b *failureBatch) addRead(ctx context.Context) error {
+	next, err := b.failures.Read(ctx, b.waiting[0].offset, func(r *record.Record) {
+		b.addWithoutRecords(r.Offset, Deleted)
+		if len(b.waiting) == 0 || b.waiting[0].offset != r.Offset {
+			return
+		}
+
+		if batch.HeaderSize+record.Size(0, r.Key, r.Value, b.headers(r, "")) > b.limit {
+			b.add(&record.Record{}, TooLarge)
+		} else {
+			b.add(r, "")
+		}
+	})
+
+	switch {
+	case errors.Is(err, ErrUnreadable):
+		b.addWithoutRecords(next, Unreadable)
+	case err != nil:
+		return err
+	default:
+		b.addWithoutRecords(next, Deleted)
+	}
+	return nil
+}
+
+func (b *failureBatch) addWithoutRecords(below batch.Offset, reason Omission) {
+	for len(b.waiting) > 0 && b.waiting[0].offset < below {
+		b.add(&record.Record{}, reason)
+	}
+}
+
+// add adds the dead letter of the first waiting failure with a copy of r, or ends the batch.
+func (b *failureBatch) add(r *record.Record, reason Omission) {
+	headers := b.headers(r, reason)
+	size := len(b.data) + record.Size(b.count, r.Key, r.Value, headers)
+	if size > b.limit || size > batchBytes && b.count > 0 {
+		b.waiting = nil
+		return
+	}
+
+	offset := b.waiting[0].offset
+	b.waiting = b.waiting[1:]
+	b.data = slices.Grow(b.data, size-len(b.data))
+	b.data = record.AppendWithHeaders(b.data, b.count, r.Key, r.Value, headers)
+	b.count++
+
+	b.written.Next = offset + 1
+	if reason != "" {
+		b.written.Omitted = append(b.written.Omitted, Omitted{Offset: offset, Reason: reason})
+	}
+}
+
+// headers returns those of r, and then the added ones of the first waiting failure.
+func (b *failureBatch) headers(r *record.Record, reason Omission) iter.Seq2[[]byte, []byte] {
+	type header struct{ name, value string }
+	f := b.waiting[0]
+	added := []header{
+		{kafkaPrefix + "topic", b.sourceName},
+		{kafkaPrefix + "partition", strconv.Itoa(int(b.failures.Source.Partition))},
+		{kafkaPrefix + "offset", strconv.FormatInt(int64(f.offset), 10)},
+		{kafkaPrefix + "group", b.failures.Group},
+		{kafkaPrefix + "delivery.count", strconv.Itoa(int(f.count))},
+		{kafkaPrefix + "message", causeMessages[f.cause]},
+		{headerOmitted, string(reason)},
+		{b.idHeader, fmt.Sprintf("%x-%d", b.failures.ID, f.offset)},
+	}
+
+	return func(yield func(name, value []byte) bool) {
+		// The record's own idempotency key must survive, because whoever resends the record needs it.
+		for name, value := range r.Headers() {
+			if slices.ContainsFunc(added, func(h header) bool { return h.name == string(name) }) {
+				name = append([]byte(originalPrefix), name...)
+			}
+			if !yield(name, value) {
+				return
+			}
+		}
+
+		for _, h := range added {
+			if h.value != "" && !yield([]byte(h.name), []byte(h.value)) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,188 @@
+package deadletter
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
+	"github.com/oncemq/oncemq/internal/replication/keyround"
+)
+
+var (
+	errNoLeader      = errors.New("no leader")
+	errLeaderChanged = errors.New("its leader has changed")
+)
+
+// destination is a partition that takes dead letters. The zero topic stands for
+// metadata.DeadLetterTopic.
+type destination struct {
+	topic metadata.ID
+	index int32
+}
+
+func (d destination) takesConflicts() bool { return d.topic == metadata.ID{} }
+
+// claim waits at most keyround.Timeout for an amount of the destination's share.
+func (d destination) claim(ctx context.Context, shares *memlimit.Shares, amount int64) (memlimit.Claim, error) {
+	ctx, cancel := context.WithTimeout(ctx, keyround.Timeout)
+	defer cancel()
+
+	// Each partition for conflicts counts as a topic, since it serves other topics than the rest.
+	owner := memlimit.Partition{Topic: d.topic, Index: d.index}
+	if d.takesConflicts() {
+		owner.Topic[0] = byte(d.index)
+	}
+
+	ticket := shares.Enqueue(owner, new(memlimit.Client), amount)
+	select {
+	case <-ticket.Granted:
+	case <-ctx.Done():
+	}
+
+	claim, ok := ticket.End()
+	if !ok {
+		return claim, fmt.Errorf("wait for earlier dead letters: %w", ctx.Err())
+	}
+	return claim, nil
+}
+
+// uploadID identifies a batch in flight from a node. A restarted node reuses IDs, and the batch's CRC
+// rules out a mix of two.
+type uploadID struct {
+	node   int32
+	number uint32
+}
+
+// chunk is the request of peercall.DeadLetters: the part at offset of a batch of size bytes.
+type chunk struct {
+	upload       uploadID
+	to           destination
+	size, offset int
+	data         []byte
+}
+
+const (
+	chunkHeadBytes = 5 * 4
+	// namesTopic is set in a chunk's partition if a topic ID follows the head.
+	namesTopic = 1 << 31
+)
+
+func (c chunk) isLast() bool { return c.offset+len(c.data) == c.size }
+
+func (c chunk) encode() []byte {
+	index := uint32(c.to.index)
+	var topic []byte
+	if !c.to.takesConflicts() {
+		index |= namesTopic
+		topic = c.to.topic[:]
+	}
+
+	b := make([]byte, 0, chunkHeadBytes+len(topic)+len(c.data))
+	b = binary.BigEndian.AppendUint32(b, uint32(c.upload.node))
+	b = binary.BigEndian.AppendUint32(b, c.upload.number)
+	b = binary.BigEndian.AppendUint32(b, index)
+	b = binary.BigEndian.AppendUint32(b, uint32(c.size))
+	b = binary.BigEndian.AppendUint32(b, uint32(c.offset))
+	b = append(b, topic...)
+	return append(b, c.data...)
+}
+
+// decodeChunk reverses encode. The chunk aliases b.
+func decodeChunk(b []byte) (chunk, error) {
+	if len(b) < chunkHeadBytes {
+		return chunk{}, peercall.ErrMalformed
+	}
+
+	field := func(i int) uint32 { return binary.BigEndian.Uint32(b[4*i:]) }
+	c := chunk{
+		upload: uploadID{node: int32(field(0)), number: field(1)},
+		to:     destination{index: int32(field(2) &^ namesTopic)},
+		size:   int(field(3)),
+		offset: int(field(4)),
+		data:   b[chunkHeadBytes:],
+	}
+
+	valid := c.to.index < Partitions
+	if field(2)&namesTopic != 0 {
+		n := copy(c.to.topic[:], c.data)
+		c.data = c.data[n:]
+		valid = n == len(c.to.topic) && !c.to.takesConflicts()
+	}
+
+	if !valid || c.size > metadata.DeadLetterBytesMax || c.offset+len(c.data) > c.size {
+		return chunk{}, peercall.ErrMalformed
+	}
+	return c, nil
+}
+
+// withLeader runs work with a partition's leader, and ends its context when that leader is replaced.
+func (s *Service) withLeader(ctx context.Context, p metadata.PartitionID, work func(context.Context, int32) error) error {
+	leader := s.cfg.Hub.Leader(p).Node
+	if leader == 0 {
+		return errNoLeader
+	}
+
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watcher.Go(func() {
+		replaced := func(l leadercall.Leader) bool { return l.Node != leader }
+		if _, err := s.cfg.Hub.WatchLeader(ctx, p, replaced); err == nil {
+			cancel(errLeaderChanged)
+		}
+	})
+
+	err := work(ctx, leader)
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// send has a leader commit an uncompressed batch. Without data it is a probe.
+func (s *Service) send(ctx context.Context, leader int32, to destination, data []byte) error {
+	self := s.cfg.Hub.Self()
+	c := chunk{
+		upload: uploadID{node: self, number: s.lastUpload.Add(1)},
+		to:     to,
+		size:   len(data),
+		data:   data,
+	}
+	if leader == self {
+		return s.receive(ctx, c)
+	}
+
+	// Calls share a connection with heartbeats, which a whole batch would hold up.
+	for {
+		c.data = data[c.offset:min(c.offset+chunkBytes, len(data))]
+		if err := s.call(ctx, leader, c); err != nil {
+			return err
+		}
+		if c.isLast() {
+			return nil
+		}
+		c.offset += chunkBytes
+	}
+}
+
+func (s *Service) call(ctx context.Context, leader int32, c chunk) error {
+	ctx, cancel := context.WithTimeout(ctx, keyround.Timeout)
+	defer cancel()
+
+	// A stalled dead-letter partition must not take all of the peer's slots for calls.
+	slot, err := c.to.claim(ctx, &s.calls, 1)
+	if err != nil {
+		return err
+	}
+	defer slot.Release()
+
+	_, err = s.cfg.Hub.CallMethod(ctx, leader, peercall.DeadLetters, c.encode())
+	return err
+}

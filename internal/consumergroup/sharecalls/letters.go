@@ -1,0 +1,59 @@
+package sharecalls
+
+import (
+	"context"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/deadletter"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
+
+// lettersTimeout lets the largest dead letter cross a slow link. Each step of a write also has a limit
+// of a few seconds.
+const lettersTimeout = 30 * time.Second
+
+// WriteDeadLetters implements sharequeue.Host. It writes one batch, and the partition then asks for
+// the rest.
+func (h *host) WriteDeadLetters(letters share.DeadLetters, done func(written batch.Offset, err error)) {
+	work := func(ctx context.Context) (deadletter.Written, error) { return h.writeLetters(ctx, letters) }
+
+	start(h.Service, lettersTimeout, work, func(w deadletter.Written, err error) {
+		if err != nil {
+			h.warn("failed to write a share group's dead letters; the records wait until that succeeds, "+
+				"or until the group's errors.deadletterqueue.topic.name is removed",
+				letters.Group, "dead_letter_topic", letters.Topic, "first_offset", int64(letters.Records[0].First), "error", err)
+		}
+		if len(w.Omitted) > 0 {
+			h.warn("dead letters were written without a copy of their records", letters.Group,
+				"dead_letter_topic", letters.Topic, "records", len(w.Omitted),
+				"first_offset", int64(w.Omitted[0].Offset), "reason", string(w.Omitted[0].Reason))
+		}
+		done(w.Next, err)
+	})
+}
+
+func (h *host) writeLetters(ctx context.Context, letters share.DeadLetters) (deadletter.Written, error) {
+	// A dead letter is final, and copying may just have been turned on or off through another node.
+	if err := h.parts.Node.Refresh(ctx); err != nil {
+		return deadletter.Written{}, err
+	}
+	config := h.config(letters.Group)
+	if config.DeadLetterTopic != letters.Topic { // the partition retries with the new setting
+		return deadletter.Written{}, nil
+	}
+
+	replica, _, err := h.leader(h.served)
+	if err != nil {
+		return deadletter.Written{}, err
+	}
+
+	failures := deadletter.Failures{DeadLetters: letters, Source: h.served}
+	if config.CopyRecord {
+		failures.Read = func(ctx context.Context, from batch.Offset, visit func(*record.Record)) (batch.Offset, error) {
+			return h.read(ctx, replica, from, visit)
+		}
+	}
+	return h.parts.WriteLetters(ctx, failures)
+}

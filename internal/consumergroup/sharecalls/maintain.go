@@ -1,0 +1,75 @@
+package sharecalls
+
+import (
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/workqueue"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+)
+
+const (
+	reportInterval = 30 * time.Second
+	// burstReports is about the number of reports that start together. The bursts are spread over half
+	// of reportInterval, and are at most burstPauseMax apart.
+	burstReports  = 256
+	burstPauseMax = time.Second
+)
+
+// led is a partition with share groups that the node leads.
+type led struct {
+	Replica
+	topic  string
+	index  int32
+	groups int
+}
+
+// ledPartitions returns the partitions with share groups that the node leads, in topic name order.
+func (s *Service) ledPartitions() (all []led) {
+	view := s.parts.Node.Topics()
+	if view.Version() < metadata.Version4 {
+		return nil
+	}
+
+	for _, t := range view.All() {
+		for i := range int32(len(t.Partitions)) {
+			replica, status, err := s.leader(metadata.PartitionID{Topic: t.ID, Partition: i})
+			if err == nil && status.ShareGroups > 0 {
+				all = append(all, led{Replica: replica, topic: t.Name, index: i, groups: status.ShareGroups})
+			}
+		}
+	}
+	return all
+}
+
+func (s *Service) runMaintenance() {
+	workqueue.Repeat(s.calls.Running(), reportInterval, nil, s.maintain)
+}
+
+// maintain has every group of every local leader report. If they all did at once, the limits would
+// reject the same ones each time. A queue for the reports would not do, because a group cannot join
+// a partition while its report is in flight.
+func (s *Service) maintain() {
+	s.counters.sweep()
+
+	partitions := s.ledPartitions()
+	total := 0
+	for _, p := range partitions {
+		total += p.groups
+	}
+	pause := min(reportInterval/2/time.Duration(total/burstReports+1), burstPauseMax)
+
+	started := 0
+	for _, p := range partitions {
+		if started >= burstReports {
+			started = 0
+			select {
+			case <-time.After(pause):
+			case <-s.calls.Running().Done():
+				return
+			}
+		}
+
+		p.Maintain()
+		started += p.groups
+	}
+}

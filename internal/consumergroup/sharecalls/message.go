@@ -1,0 +1,122 @@
+package sharecalls
+
+import (
+	"errors"
+	"math"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/gaps"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
+
+// Each operation has its own limits, so reports cannot keep joins out.
+const (
+	opJoin leadercall.Op = iota + 1
+	opReport
+	opProgress
+)
+
+// callTimeout is above the 2 s that a node may take to confirm its metadata.
+const callTimeout = 3 * time.Second
+
+// protocol describes the calls. docs/design/formats.md has the layout of their messages.
+var protocol = &leadercall.Protocol[request, reply]{
+	Kind:   leadercall.Shares,
+	LastOp: opProgress,
+
+	Timeout:    callTimeout,
+	LeaderWait: time.Second,
+	Limits:     leadercall.Limits{PerPartition: 4096, Total: 4 * 4096},
+
+	TargetOf:      request.target,
+	AppendRequest: request.appendTo,
+	DecodeRequest: decodeRequest,
+	AppendReply:   reply.appendTo,
+	DecodeReply:   decodeReply,
+	Answers:       reply.answers,
+
+	ErrBusy:      errors.New("too many share group calls are in flight"),
+	ErrMalformed: errors.New("malformed message about share groups"),
+}
+
+// request is a call to the leader of a partition.
+type request struct {
+	op    leadercall.Op
+	to    metadata.PartitionID
+	group string
+	// from is the partition that joins or reports. A join has only the start offset of position.
+	from     metadata.PartitionID
+	position share.Position
+}
+
+// reply is the result of a call. A join and a report set only the position.
+type reply struct {
+	position                 share.Position
+	lag, locked, deadLetters int64
+	logStart, highWatermark  batch.Offset
+	gaps                     gaps.List
+}
+
+func (q request) target() leadercall.Target { return leadercall.Target{Op: q.op, Partition: q.to} }
+
+func (q request) appendTo(b []byte) []byte {
+	b = kbin.AppendBytes(b, []byte(q.group))
+	if q.op == opProgress {
+		return b
+	}
+
+	b = leadercall.AppendPartition(b, q.from)
+	return appendPosition(b, q.position)
+}
+
+func decodeRequest(d *leadercall.Decoder, t leadercall.Target) request {
+	q := request{op: t.Op, to: t.Partition, group: d.Text(math.MaxInt32)}
+	if q.op != opProgress {
+		q.from = d.Partition()
+		q.position = decodePosition(d)
+	}
+	return q
+}
+
+func appendPosition(b []byte, p share.Position) []byte {
+	b = kbin.AppendUuid(b, p.ID)
+	return kbin.AppendInt64(b, int64(p.Start))
+}
+
+func decodePosition(d *leadercall.Decoder) share.Position {
+	return share.Position{ID: d.Uuid(), Start: batch.Offset(d.Natural())}
+}
+
+func (r reply) appendTo(b []byte) []byte {
+	b = appendPosition(b, r.position)
+	for _, n := range []int64{r.lag, r.locked, r.deadLetters, int64(r.logStart), int64(r.highWatermark)} {
+		b = kbin.AppendInt64(b, n)
+	}
+
+	b = kbin.AppendInt32(b, int32(len(r.gaps)))
+	return r.gaps.AppendTo(b)
+}
+
+func decodeReply(d *leadercall.Decoder) (r reply) {
+	r.position = decodePosition(d)
+	r.lag = d.Natural()
+	r.locked = d.Natural()
+	r.deadLetters = d.Natural()
+	r.logStart = batch.Offset(d.Natural())
+	r.highWatermark = batch.Offset(d.Natural())
+
+	for range d.Length(gaps.Max) {
+		r.gaps = append(r.gaps, gaps.Range{First: batch.Offset(d.Natural()), Next: batch.Offset(d.Natural())})
+	}
+	return r
+}
+
+// answers reports whether a reply has no results that its request does not ask for.
+func (r reply) answers(q request) bool {
+	return q.op == opProgress || r.lag|r.locked|r.deadLetters == 0 && r.logStart|r.highWatermark == 0 && r.gaps == nil
+}

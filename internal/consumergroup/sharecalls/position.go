@@ -1,0 +1,163 @@
+package sharecalls
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/deadletter"
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/coordination"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
+
+var errOtherOffsetsTopic = errors.New("the nodes disagree about which topic is " + metadata.OffsetsTopic)
+
+// Join implements sharequeue.Host.
+func (h *host) Join(group string, done func(share.Position, error)) {
+	work := func(ctx context.Context) (share.Position, error) { return h.join(ctx, group) }
+	h.startCall(group, "share group cannot join a partition; its fetches wait", work, done)
+}
+
+// Report implements sharequeue.Host.
+func (h *host) Report(group string, p share.Position, done func(share.Position, error)) {
+	h.counters.keep(group)
+
+	work := func(ctx context.Context) (share.Position, error) { return h.call(ctx, opReport, group, p) }
+	h.startCall(group, "failed to report a share group's start offset; retrying later", work, done)
+}
+
+func (h *host) startCall(
+	group, failure string, work func(context.Context) (share.Position, error), done func(share.Position, error),
+) {
+	start(h.Service, callTimeout, work, func(p share.Position, err error) {
+		switch {
+		case err != nil:
+			h.warn(failure, group, "error", err)
+		case p.Exists():
+			h.counters.keep(group)
+		}
+		done(p, err)
+	})
+}
+
+func (h *host) join(ctx context.Context, group string) (share.Position, error) {
+	// The first join is final, and share.auto.offset.reset may just have been set through another node.
+	if err := h.parts.Node.Refresh(ctx); err != nil {
+		return share.Position{}, err
+	}
+	reset := h.config(group).Reset
+
+	replica, status, err := h.leader(h.served)
+	if err != nil {
+		return share.Position{}, err
+	}
+
+	// As in Kafka, read_committed makes no difference: open transactions do not lower the offset.
+	proposed := status.HighWatermark
+	switch {
+	case reset.Earliest:
+		proposed = status.LogStart
+
+	case reset.ByDuration:
+		// A search reads the disk and may fail, which must not stop a group that has its position.
+		if p, err := h.call(ctx, opReport, group, share.Position{}); err != nil || p.Exists() {
+			return p, err
+		}
+
+		log := share.Range{First: status.LogStart, Next: status.HighWatermark}
+		proposed, err = h.findTime(ctx, replica, log, h.parts.Node.ClusterTime().Add(-reset.Age))
+		if err != nil {
+			return share.Position{}, err
+		}
+	}
+
+	return h.call(ctx, opJoin, group, share.Position{Start: proposed})
+}
+
+// findTime returns the first offset in a range whose record is not older than a time, or its end.
+func (s *Service) findTime(ctx context.Context, replica Replica, in share.Range, t time.Time) (batch.Offset, error) {
+	oldest := max(t.UnixMilli(), 0)
+	for at := in.First; at < in.Next; {
+		first, err := replica.FindTime(at, in.Next, oldest)
+		if err != nil || first >= in.Next {
+			return in.Next, err
+		}
+		first = max(first, at) // the log may start inside the batch
+
+		found := in.Next
+		at, err = s.read(ctx, replica, first, func(r *record.Record) {
+			if r.Timestamp >= oldest {
+				found = min(found, r.Offset)
+			}
+		})
+		if errors.Is(err, deadletter.ErrUnreadable) { // its header says that it has such a record
+			return first, nil
+		}
+		if err != nil || found < in.Next {
+			return found, err
+		}
+	}
+	return in.Next, nil
+}
+
+// call passes a join or a report to the group's coordinator.
+func (h *host) call(ctx context.Context, op leadercall.Op, group string, p share.Position) (share.Position, error) {
+	to, exists := h.coordinatorOf(group)
+	if !exists {
+		// This node's metadata may only be behind.
+		if err := h.parts.Node.Refresh(ctx); err != nil {
+			return share.Position{}, err
+		}
+		if to, exists = h.coordinatorOf(group); !exists {
+			return share.Position{}, nil
+		}
+	}
+
+	// The partition has been told of a timeout, and may have started its next call.
+	if ctx.Err() != nil {
+		return share.Position{}, context.Cause(ctx)
+	}
+
+	r, err := h.calls.Call(ctx, request{op: op, to: to, group: group, from: h.served, position: p})
+	return r.position, err
+}
+
+// coordinatorOf returns a group's partition of __consumer_offsets, if the metadata has that topic.
+func (s *Service) coordinatorOf(group string) (_ metadata.PartitionID, exists bool) {
+	topic, exists := s.parts.Node.Topics().ByName(metadata.OffsetsTopic)
+	if !exists {
+		return metadata.PartitionID{}, false
+	}
+	return metadata.PartitionID{Topic: topic.ID, Partition: coordination.PartitionOf(group, len(topic.Partitions))}, true
+}
+
+// servePosition runs a join or a report at the local coordinator.
+func (s *Service) servePosition(ctx context.Context, q request) (p share.Position, err error) {
+	if to, _ := s.coordinatorOf(q.group); to != q.to {
+		return share.Position{}, errOtherOffsetsTopic
+	}
+
+	if q.op == opJoin {
+		join := share.Join{Group: q.group, Topic: q.from.Topic, Partition: q.from.Partition, Proposed: q.position.Start}
+		p, err = s.parts.Coordinator.JoinShare(ctx, join)
+	} else {
+		report := share.Report{Group: q.group, Topic: q.from.Topic, Partition: q.from.Partition, Position: q.position}
+		p, err = s.parts.Coordinator.ReportShare(ctx, report)
+	}
+	if err != nil || p.Exists() {
+		return p, err
+	}
+
+	// Both nodes may have missed that the topic was replaced, and its successor may have a position.
+	if err := s.parts.Node.Refresh(ctx); err != nil {
+		return share.Position{}, err
+	}
+	if to, _ := s.coordinatorOf(q.group); to != q.to {
+		return share.Position{}, errOtherOffsetsTopic
+	}
+	return share.Position{}, nil
+}

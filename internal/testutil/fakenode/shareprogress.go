@@ -1,0 +1,23 @@
+package fakenode
+
+import (
+	"context"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
+
+// ShareProgress implements request.Node with the field Shares. A partition that it lacks has no leader.
+func (n *Node) ShareProgress(_ context.Context, _ string, partitions []metadata.PartitionID) []share.LeaderProgress {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+
+	results := make([]share.LeaderProgress, len(partitions))
+	for i, p := range partitions {
+		var led bool
+		if results[i], led = n.Shares[Key{Topic: p.Topic, Index: p.Partition}]; !led {
+			results[i].Err = share.ErrNotLeader
+		}
+	}
+	return results
+}
