@@ -21,6 +21,8 @@ type api struct {
 	rule   rule
 	// transactional means that the API is unknown until the cluster has transactions.
 	transactional bool
+	// shareGroups means that the API is advertised only from cluster version 4.
+	shareGroups bool
 }
 
 type rule = request.Rule
@@ -112,6 +114,11 @@ func (s *Server) dispatchTable() []api {
 		readRoute(s.groups.ConsumerGroupDescribe, rule{Groups: acl.Describe, Topics: acl.Describe}),
 		readRoute(s.admin.ListConfigResources, rule{Cluster: acl.DescribeConfigs}),
 		readRoute(s.admin.DescribeTopicPartitions, rule{Topics: acl.Describe}),
+		route(s.groups.ShareGroupHeartbeat, rule{Group: acl.Read, Topics: acl.Describe}).keepingBytes().withShareGroups(),
+		readRoute(s.groups.ShareGroupDescribe, rule{Groups: acl.Describe, Topics: acl.Describe}).withShareGroups(),
+		readRoute(s.groups.DescribeShareGroupOffsets, rule{Groups: acl.Describe, Topics: acl.Describe}).withShareGroups(),
+		route(s.groups.AlterShareGroupOffsets, rule{Group: acl.Read, Topics: acl.Read, Changes: true}).withShareGroups(),
+		route(s.groups.DeleteShareGroupOffsets, rule{Group: acl.Delete, Topics: acl.Read, Changes: true}).withShareGroups(),
 	}
 }
 
@@ -164,5 +171,11 @@ func (a api) keepingBytes() api {
 // withTransactions returns the row for an API that only a cluster with transactions serves.
 func (a api) withTransactions() api {
 	a.transactional = true
+	return a
+}
+
+// withShareGroups returns the row for an API of share groups.
+func (a api) withShareGroups() api {
+	a.shareGroups = true
 	return a
 }

@@ -13,12 +13,12 @@ import (
 
 // Upper bounds on the encoded size of an ApiVersions response: the fixed part and each row.
 const (
-	apiVersionsBytes    = 180
+	apiVersionsBytes    = 230
 	apiVersionsRowBytes = 8
 )
 
 // apiVersions handles ApiVersions v0-4 (KIP-35) from the dispatch table. From v3 it reports the
-// cluster version, the consumer protocol and transactions as features (KIP-584).
+// cluster version, the consumer protocol, share groups and transactions as features (KIP-584).
 func (s *Server) apiVersions(c *request.Call, req *kmsg.ApiVersionsRequest) error {
 	return c.Reply(apiVersionsBytes+len(s.apis)*apiVersionsRowBytes, func() kmsg.Response {
 		resp := kmsg.NewPtrApiVersionsResponse()
@@ -46,16 +46,23 @@ func (s *Server) apiVersions(c *request.Call, req *kmsg.ApiVersionsRequest) erro
 			resp.FinalizedFeatures = append(resp.FinalizedFeatures,
 				kmsg.ApiVersionsResponseFinalizedFeature{Name: admin.GroupFeature, MinVersionLevel: 1, MaxVersionLevel: 1})
 		}
+		if clusterVersion >= metadata.Version4 {
+			addFeature(resp, admin.ShareFeature, admin.ShareLevel)
+		}
 		if view.HasTransactions() {
-			const level = admin.TransactionLevel
-			resp.SupportedFeatures = append(resp.SupportedFeatures,
-				kmsg.ApiVersionsResponseSupportedFeature{Name: admin.TransactionFeature, MinVersion: level, MaxVersion: level})
-			resp.FinalizedFeatures = append(resp.FinalizedFeatures,
-				kmsg.ApiVersionsResponseFinalizedFeature{Name: admin.TransactionFeature, MinVersionLevel: level, MaxVersionLevel: level})
+			addFeature(resp, admin.TransactionFeature, admin.TransactionLevel)
 			resp.FinalizedFeaturesEpoch++ // clients ignore features unless the epoch has risen
 		}
 		return resp
 	})
+}
+
+// addFeature reports a feature that has only one level.
+func addFeature(resp *kmsg.ApiVersionsResponse, name string, level int16) {
+	resp.SupportedFeatures = append(resp.SupportedFeatures,
+		kmsg.ApiVersionsResponseSupportedFeature{Name: name, MinVersion: level, MaxVersion: level})
+	resp.FinalizedFeatures = append(resp.FinalizedFeatures,
+		kmsg.ApiVersionsResponseFinalizedFeature{Name: name, MinVersionLevel: level, MaxVersionLevel: level})
 }
 
 // advertised reports whether ApiVersions lists an API of the dispatch table.
@@ -67,6 +74,9 @@ func advertised(a api, software string, view *metadata.View) bool {
 		// At cluster version 1 the coordinator rejects every join with the consumer protocol. Clients
 		// such as franz-go choose their protocol by this list, and so use the classic one.
 		return view.Version() >= metadata.Version2
+	}
+	if a.shareGroups {
+		return view.Version() >= metadata.Version4
 	}
 	return !a.transactional || view.HasTransactions()
 }

@@ -114,7 +114,8 @@ func (g *Groups) CheckJoin(j *Join) error {
 		return store.ErrInvalidGroupID
 	case j.SessionTimeout < max(g.settings.SessionTimeoutMin, 1) || j.SessionTimeout > g.settings.SessionTimeoutMax:
 		return ErrInvalidSessionTimeout
-	case j.ProtocolType == "" || len(j.ProtocolType) > store.NameMax || len(j.Protocols) == 0 || len(j.Protocols) > protocolsMax:
+	case j.ProtocolType == "" || len(j.ProtocolType) > store.NameMax || len(j.Protocols) == 0 || len(j.Protocols) > protocolsMax,
+		g.CheckNotShare(j.Group) != nil:
 		return ErrInconsistentProtocol
 	case !g.MayGrow(j.Group):
 		return store.ErrStateLimit

@@ -67,7 +67,7 @@ func (g *Groups) DescribeItems(name string) int {
 
 // Describe handles DescribeGroups for one group. It returns nil unless that is a classic group.
 func (g *Groups) Describe(name string) *classic.Description {
-	if g.IsConsumerGroup(name) {
+	if g.IsConsumerGroup(name) || g.CheckNotShare(name) != nil {
 		return nil
 	}
 	return g.classic.Describe(name)

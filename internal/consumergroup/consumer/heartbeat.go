@@ -27,6 +27,9 @@ func (g *Groups) ConsumerHeartbeat(now store.Time, r *Request) Heartbeated {
 
 // notFound returns the error for a name that is not a consumer group's.
 func (g *Groups) notFound(name string) error {
+	if err := g.CheckNotShare(name); err != nil {
+		return err
+	}
 	if g.Has(name) {
 		return fmt.Errorf("%w: %.100q is a classic group", store.ErrGroupNotFound, name)
 	}

@@ -16,6 +16,10 @@ import (
 // create returns a new consumer group for a joining member with profile p. It takes the place of a
 // classic group of that name, with its members. After an error nothing has changed.
 func (g *Groups) create(now store.Time, name string, p *profile) (*group, error) {
+	if err := g.CheckNotShare(name); err != nil {
+		return nil, err
+	}
+
 	gr, old := g.newGroup(name), g.classic.Export(name)
 	converts, err := gr.checkUpgrade(old, p)
 	if err != nil {

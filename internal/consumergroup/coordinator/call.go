@@ -115,8 +115,8 @@ type bulk[I, V any] struct {
 	group  func(I) string
 	// cost returns the members and offsets that run will handle, and how many of them it will
 	// return although the request does not name them.
-	cost func(*consumer.Groups, I) (handled, gathered int)
-	run  func(*consumer.Groups, I) (V, error)
+	cost func(*shard, I) (handled, gathered int)
+	run  func(*shard, I) (V, error)
 }
 
 // gathering counts what a request has read. large is set once Caller.Large has admitted it.
@@ -185,8 +185,8 @@ func (b *bulk[I, V]) executeOn(s *shard, caller Caller, indexes []int, total *ga
 		// The step has its own variables, because it may still run after a canceled wait.
 		rest, after := indexes, *total
 		var done []Result[V]
-		last, err = start(s, caller, func(isLast bool) bool { return isLast }, func(g *consumer.Groups, _ store.Time, respond func(bool)) {
-			done = b.step(g, rest, &after)
+		last, err = start(s, caller, func(isLast bool) bool { return isLast }, func(_ *consumer.Groups, _ store.Time, respond func(bool)) {
+			done = b.step(s, rest, &after)
 			respond(len(done) == len(rest))
 		})
 		if err == nil {
@@ -214,10 +214,10 @@ func (b *bulk[I, V]) executeOn(s *shard, caller Caller, indexes []int, total *ga
 
 // step runs the first items and returns their results. It returns none if the first item needs
 // Caller.Large.
-func (b *bulk[I, V]) step(g *consumer.Groups, indexes []int, total *gathering) (done []Result[V]) {
+func (b *bulk[I, V]) step(s *shard, indexes []int, total *gathering) (done []Result[V]) {
 	work := 0
 	for _, i := range indexes {
-		handled, gathered := b.cost(g, b.items[i])
+		handled, gathered := b.cost(s, b.items[i])
 		if work += 1 + handled; len(done) > 0 && work > stepItems || !total.large && total.count+gathered > stepItems {
 			break
 		}
@@ -227,7 +227,7 @@ func (b *bulk[I, V]) step(g *consumer.Groups, indexes []int, total *gathering) (
 			continue
 		}
 		total.count += gathered
-		value, err := b.run(g, b.items[i])
+		value, err := b.run(s, b.items[i])
 		done = append(done, Result[V]{value, err})
 	}
 	return done

@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
@@ -60,6 +61,8 @@ type Config struct {
 	// Timing returns a group's settings, given its group config in view; nil means Kafka's defaults.
 	// It must be cheap and safe for concurrent use.
 	Timing func(view *metadata.View, group string) consumer.Timing
+	// Shares has the broker settings for share groups; nil means Kafka's defaults.
+	Shares *settings.Values
 	// SweepInterval is the time between scans for offsets of deleted topics
 	// (offsets.retention.check.interval.ms).
 	SweepInterval time.Duration
@@ -93,6 +96,9 @@ func New(config Config, node Node, random io.Reader, log *slog.Logger, now func(
 	}
 	if config.Timing == nil {
 		config.Timing = func(*metadata.View, string) consumer.Timing { return consumer.DefaultTiming() }
+	}
+	if config.Shares == nil {
+		config.Shares = new(settings.Defaults())
 	}
 	c := &Coordinator{workers: make(chan struct{}, workersMax), config: config, node: node, random: random, log: log}
 	c.shards = coordination.New(coordination.Config{
@@ -151,8 +157,12 @@ func (c *Coordinator) timestamp() store.Timestamp {
 
 // newID generates the random part of a member ID.
 func (c *Coordinator) newID() string {
-	var id [16]byte
+	id := c.randomID()
+	return hex.EncodeToString(id[:])
+}
+
+func (c *Coordinator) randomID() (id [16]byte) {
 	_, err := io.ReadFull(c.random, id[:])
 	invariant.Check(err == nil, "read random bytes: %v", err)
-	return hex.EncodeToString(id[:])
+	return id
 }

@@ -1,8 +1,9 @@
 // Package coordinator runs the consumer group coordinator. The leader of each partition of
 // __consumer_offsets coordinates that partition's groups and stores them in its log.
 //
-// Packages classic and consumer implement the two protocols as pure state machines on a shared
-// store. Package coordination runs that state, one shard per partition, and its invariants apply.
+// Packages classic, consumer and sharegroup implement the protocols as pure state machines on a
+// shared store. Package coordination runs that state, one shard per partition, and its invariants
+// apply.
 //
 // Request path: connection goroutine (requests.go) → shard queue → consumer.Groups → records →
 // commit → response.

@@ -16,13 +16,15 @@ import (
 type Stats struct {
 	// Groups is the number of consumer groups in each state.
 	Groups map[string]int64
+	// ShareGroups is the number of share groups in each state.
+	ShareGroups map[string]int64
 	// Loads counts shard loads, and Skipped the unreadable records found during them.
 	Loads, Skipped int64
 	// Committed holds committed offsets, up to the requested limit. Unlisted counts the rest,
 	// including those of groups whose names are not valid UTF-8.
 	Committed []GroupOffset
 	Unlisted  int64
-	// Listed holds the groups whose names are valid UTF-8, up to the requested limit.
+	// Listed holds the groups of all types whose names are valid UTF-8, up to the requested limit.
 	Listed []store.Listed
 }
 
@@ -41,6 +43,7 @@ func (c *Coordinator) Stats(caller Caller, offsetsMax int) Stats {
 			store.Empty: 0, classic.PreparingRebalance: 0, classic.CompletingRebalance: 0, store.Stable: 0,
 			consumer.Assigning: 0, consumer.Reconciling: 0,
 		},
+		ShareGroups: map[string]int64{store.Empty: 0, store.Stable: 0},
 	}
 	v.Loads, v.Skipped = c.shards.Counts()
 	for _, s := range c.shards.Loaded() {
@@ -52,6 +55,9 @@ func (c *Coordinator) Stats(caller Caller, offsetsMax int) Stats {
 		for state, n := range here.Groups {
 			v.Groups[state] += n
 		}
+		for state, n := range here.ShareGroups {
+			v.ShareGroups[state] += n
+		}
 		v.Committed = append(v.Committed, here.Committed...)
 		v.Listed = append(v.Listed, here.Listed[:min(len(here.Listed), offsetsMax-len(v.Listed))]...)
 		v.Unlisted += here.Unlisted
@@ -61,10 +67,15 @@ func (c *Coordinator) Stats(caller Caller, offsetsMax int) Stats {
 
 // shardStats returns the metrics of one partition's groups.
 func shardStats(g *consumer.Groups, offsetsMax int) Stats {
-	v := Stats{Groups: make(map[string]int64)}
+	v := Stats{Groups: make(map[string]int64), ShareGroups: make(map[string]int64)}
 	for _, one := range g.List() {
-		v.Groups[one.State]++
-		_, count := g.Count(one.Group)
+		count := 0
+		if one.Type == store.TypeShare {
+			v.ShareGroups[one.State]++
+		} else {
+			v.Groups[one.State]++
+			_, count = g.Count(one.Group)
+		}
 		v.Unlisted += int64(count)
 		if !isLabelValue(one.Group) {
 			continue
@@ -117,6 +128,10 @@ func (c *Coordinator) logEvent(e store.Event) {
 		c.events.Info("consumer group downgraded to the classic protocol", "group", group, "members", e.Members)
 	case store.AssignmentTooLarge:
 		c.events.Warn("consumer group subscribes to too many partitions; keeping its assignment", "group", group, "members", e.Members)
+	case store.ShareMembersChanged:
+		c.events.Info("share group members changed", append(causeAttrs(group, e.Cause), "members", e.Members)...)
+	case store.ShareMemberTimedOut:
+		c.events.Warn("share group member removed", causeAttrs(group, e.Cause)...)
 	}
 }
 

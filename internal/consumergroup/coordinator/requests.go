@@ -72,10 +72,12 @@ type OffsetQuery struct {
 	Epoch  int32
 	// Stable marks the partitions that have pending offsets (require_stable).
 	Stable bool
+	// Share asks for the positions of a share group instead.
+	Share bool
 }
 
-// Committed handles OffsetFetch. A query's result has one row per partition, with a nil Offset if
-// none is committed.
+// Committed handles OffsetFetch and DescribeShareGroupOffsets. A query's result has one row per
+// partition, with a nil Offset if none is committed.
 func (c *Coordinator) Committed(caller Caller, queries []OffsetQuery) []Result[[]store.Committed] {
 	steps := make([]OffsetQuery, 0, len(queries))
 	for _, q := range queries {
@@ -88,22 +90,25 @@ func (c *Coordinator) Committed(caller Caller, queries []OffsetQuery) []Result[[
 	}
 	parts := (&bulk[OffsetQuery, []store.Committed]{
 		items: steps, group: func(q OffsetQuery) string { return q.Group },
-		cost: func(g *consumer.Groups, q OffsetQuery) (handled, gathered int) {
+		cost: func(s *shard, q OffsetQuery) (handled, gathered int) {
 			if q.Partitions != nil {
 				return len(q.Partitions), 0
 			}
-			_, offsets := g.Count(q.Group)
-			offsets += g.CountPending(q.Group)
+			_, offsets := s.groups.Count(q.Group)
+			offsets += s.groups.CountPending(q.Group)
 			return offsets, offsets
 		},
-		run: func(g *consumer.Groups, q OffsetQuery) ([]store.Committed, error) {
-			if err := g.MayFetch(store.Membership{Group: q.Group, Member: q.Member, Generation: q.Epoch}); err != nil {
+		run: func(s *shard, q OffsetQuery) ([]store.Committed, error) {
+			if err := s.groups.MayFetch(store.Membership{Group: q.Group, Member: q.Member, Generation: q.Epoch}); err != nil {
 				return nil, err
 			}
-			if q.Stable {
-				return g.Stable(q.Group, q.Partitions), nil
+			if q.Share {
+				return s.groups.Positions(q.Group, q.Partitions), nil
 			}
-			return g.Committed(q.Group, q.Partitions), nil
+			if q.Stable {
+				return s.groups.Stable(q.Group, q.Partitions), nil
+			}
+			return s.groups.Committed(q.Group, q.Partitions), nil
 		},
 	}).execute(c, caller)
 	results := parts[:0]
@@ -126,11 +131,11 @@ func itself(groupID string) string { return groupID }
 func (c *Coordinator) Describe(caller Caller, groupIDs []string) []Result[*classic.Description] {
 	return (&bulk[string, *classic.Description]{
 		items: groupIDs, group: itself,
-		cost: func(g *consumer.Groups, id string) (handled, gathered int) {
-			members, _ := g.Count(id)
+		cost: func(s *shard, id string) (handled, gathered int) {
+			members, _ := s.groups.Count(id)
 			return members, members
 		},
-		run: func(g *consumer.Groups, id string) (*classic.Description, error) { return g.Describe(id), nil },
+		run: func(s *shard, id string) (*classic.Description, error) { return s.groups.Describe(id), nil },
 	}).execute(c, caller)
 }
 
@@ -139,11 +144,11 @@ func (c *Coordinator) Describe(caller Caller, groupIDs []string) []Result[*class
 func (c *Coordinator) Delete(caller Caller, groupIDs []string) []Result[struct{}] {
 	return (&bulk[string, struct{}]{
 		items: groupIDs, group: itself, writes: true,
-		cost: func(g *consumer.Groups, id string) (handled, gathered int) {
-			_, offsets := g.Count(id)
-			return offsets + g.CountPending(id), 0
+		cost: func(s *shard, id string) (handled, gathered int) {
+			_, offsets := s.groups.Count(id)
+			return offsets + s.groups.CountPending(id), 0
 		},
-		run: func(g *consumer.Groups, id string) (struct{}, error) { return struct{}{}, g.Delete(id) },
+		run: func(s *shard, id string) (struct{}, error) { return struct{}{}, s.groups.Delete(id) },
 	}).execute(c, caller)
 }
 
@@ -216,25 +221,38 @@ func (c *Coordinator) ConsumerHeartbeat(caller Caller, h *consumer.Heartbeat) co
 	return a
 }
 
-// shardForConsumerJoin is shardForJoin for the consumer protocol. It waits briefly until a new
-// shard can assign partitions, because the member would otherwise get them a heartbeat interval
-// later.
+// shardForConsumerJoin is confirmedShardForJoin for the consumer protocol.
 func (c *Coordinator) shardForConsumerJoin(groupID string) (*shard, error) {
+	if err := c.requireVersion(metadata.Version2); err != nil {
+		return nil, err
+	}
+	return c.confirmedShardForJoin(groupID)
+}
+
+// requireVersion returns an error that wraps metadata.ErrNotFinalized if the cluster version is
+// certainly below needed, and ErrLoading if it may be.
+func (c *Coordinator) requireVersion(needed metadata.Version) error {
+	if c.node.Topics().Version() >= needed {
+		return nil
+	}
+
 	ctx, cancel := context.WithTimeout(c.shards.Context(), confirmWait)
 	defer cancel()
-	finalized := func() bool { return c.node.Topics().Version() >= metadata.Version2 }
-	if !finalized() && c.node.Refresh(ctx) != nil {
-		return nil, ErrLoading
+	if c.node.Refresh(ctx) != nil {
+		return ErrLoading
 	}
-	if !finalized() {
-		return nil, metadata.ErrNotFinalized
-	}
+	return c.node.Topics().Version().Require(needed)
+}
+
+// confirmedShardForJoin is shardForJoin, but waits briefly until a new shard can assign partitions,
+// because the member would otherwise get them a heartbeat interval later.
+func (c *Coordinator) confirmedShardForJoin(groupID string) (*shard, error) {
 	s, err := c.shardForJoin(groupID)
 	if err == nil {
 		select {
 		case <-s.confirmed:
 		case <-s.Context().Done():
-		case <-ctx.Done():
+		case <-time.After(confirmWait):
 		}
 	}
 	return s, err
@@ -245,12 +263,12 @@ func (c *Coordinator) shardForConsumerJoin(groupID string) (*shard, error) {
 func (c *Coordinator) DescribeConsumer(caller Caller, groupIDs []string) []Result[*consumer.Description] {
 	return (&bulk[string, *consumer.Description]{
 		items: groupIDs, group: itself,
-		cost: func(g *consumer.Groups, id string) (handled, gathered int) {
-			items := g.DescribeItems(id)
+		cost: func(s *shard, id string) (handled, gathered int) {
+			items := s.groups.DescribeItems(id)
 			return items, items
 		},
-		run: func(g *consumer.Groups, id string) (*consumer.Description, error) {
-			return g.DescribeConsumer(id, viewTopics{c.node.Topics()})
+		run: func(s *shard, id string) (*consumer.Description, error) {
+			return s.groups.DescribeConsumer(id, viewTopics{c.node.Topics()})
 		},
 	}).execute(c, caller)
 }

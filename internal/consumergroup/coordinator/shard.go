@@ -6,6 +6,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
+	"github.com/oncemq/oncemq/internal/consumergroup/sharegroup"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/coordination"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -23,7 +24,8 @@ type shard struct {
 	confirmed chan struct{}
 
 	groups     *consumer.Groups
-	view       *metadata.View // of the last BeforeRequest
+	shares     *sharegroup.Groups // on the store of groups
+	view       *metadata.View     // of the last BeforeRequest
 	sweeping   sweeping
 	expiryDue  store.Time // when the next round of offset expiry is due
 	clockCheck store.Time // when the next check for a wall clock step is due
@@ -33,8 +35,9 @@ type shard struct {
 }
 
 func (c *Coordinator) newShard(s *coordination.Shard) *shard {
+	groups := c.newGroups()
 	return &shard{
-		Shard: s, c: c, confirmed: make(chan struct{}), groups: c.newGroups(),
+		Shard: s, c: c, confirmed: make(chan struct{}), groups: groups, shares: c.newShares(groups.Store),
 		joining: joining{byProducer: map[batch.ProducerID][]*join{}},
 	}
 }
@@ -42,12 +45,18 @@ func (c *Coordinator) newShard(s *coordination.Shard) *shard {
 func (s *shard) now() store.Time { return store.Time(s.Now()) }
 
 // Replay implements coordination.Machine.
-func (s *shard) Replay(r coordination.Record) error { return s.groups.Replay(store.Record(r)) }
+func (s *shard) Replay(r coordination.Record) error {
+	if sharegroup.IsRecord(store.Record(r)) {
+		return s.shares.Replay(store.Record(r))
+	}
+	return s.groups.Replay(store.Record(r))
+}
 
 // FinishReplay implements coordination.Machine.
 func (s *shard) FinishReplay(now coordination.Time) {
 	s.groups.SetBatchLimit(s.c.groupBatchLimit())
 	s.groups.FinishReplay(store.Time(now))
+	s.shares.FinishReplay(store.Time(now))
 	s.sweeping.due = store.Time(now)
 	s.scheduleExpiry()
 	s.logMove("coordinator loaded consumer groups")

@@ -13,23 +13,32 @@ import (
 // the groups, so that a request runs with metadata at least as new as its sender has seen.
 //
 // The topics are withheld until the shard has confirmed the metadata, because this node may not
-// know a topic yet that the previous coordinator has assigned. They are also withheld while the
-// disk is full, because new targets may be too large to append.
+// know a topic yet that the previous coordinator has assigned. Consumer groups also go without them
+// while the disk is full, because new targets may be too large to append.
 func (s *shard) BeforeRequest() {
 	view := s.c.node.Topics()
 	if view != s.view {
 		s.view = view
 		s.groups.SetBatchLimit(s.c.groupBatchLimit())
 	}
-	if !s.sweeping.refreshed || s.c.shards.DiskFull() {
-		s.groups.SetTopics(nil)
-		return
+
+	s.groups.SetTopics(nil)
+	s.shares.SetWriteError(nil)
+	diskFull := s.c.shards.DiskFull()
+	if diskFull {
+		s.shares.SetWriteError(ErrDiskFull)
 	}
-	s.groups.SetTopics(viewTopics{view})
+
+	if s.sweeping.refreshed {
+		s.shares.SetTopics(viewTopics{view})
+	}
+	if s.sweeping.refreshed && !diskFull {
+		s.groups.SetTopics(viewTopics{view})
+	}
 }
 
-// viewTopics implements consumer.Topics. A view also holds the ACLs, so a change of rights resolves
-// the regexes again.
+// viewTopics implements consumer.Topics and sharegroup.Topics. A view also holds the ACLs, so a
+// change of rights resolves the regexes again.
 type viewTopics struct{ view *metadata.View }
 
 func (t viewTopics) ByName(name string) (id [16]byte, partitions int32) {

@@ -6,9 +6,10 @@ import "github.com/oncemq/oncemq/internal/base/invariant"
 const (
 	TypeClassic  = "classic"
 	TypeConsumer = "consumer" // KIP-848
+	TypeShare    = "share"    // KIP-932
 )
 
-// The states that both types of groups have, named as in Kafka.
+// The states that all types of groups have, named as in Kafka.
 const (
 	Empty  = "Empty"
 	Stable = "Stable"
@@ -150,6 +151,10 @@ const (
 	GroupDowngraded
 	// AssignmentTooLarge means that a group stays in Assigning because of a size limit.
 	AssignmentTooLarge
+	// ShareMembersChanged means that a member has joined or left a share group.
+	ShareMembersChanged
+	// ShareMemberTimedOut is MemberTimedOut for a share group.
+	ShareMemberTimedOut
 )
 
 // Event is a change of a group that an operator may want to know about. All its text, except
@@ -160,7 +165,7 @@ type Event struct {
 	Generation int32 // or the group epoch
 	Members    int
 	Protocol   string // or the server-side assignor
-	// Cause is set for RebalanceStarted and MemberTimedOut.
+	// Cause is set for RebalanceStarted, MemberTimedOut and the events of share groups.
 	Cause Cause
 }
 

@@ -22,6 +22,7 @@ type Offset struct {
 	TopicID     [16]byte // distinguishes a recreated topic; zero if unknown
 	Offset      int64
 	LeaderEpoch int32 // -1 if not given
+	Share       ShareState
 	Metadata    string
 	Lifetime    Lifetime
 }
@@ -102,6 +103,8 @@ func (s *Store) canStore(group string, c Commit) bool {
 func (s *Store) mayCommit(now Time, m Membership, offsets []Commit) error {
 	gr := s.groups[m.Group]
 	switch {
+	case gr.isShare():
+		return gr.members.MayCommit(now, m, offsets)
 	case m.Transactional && m.Generation < 0 && m.Member == "" && m.Instance == nil:
 		return nil
 	case m.Transactional && gr == nil && m.Generation >= 0:
@@ -167,9 +170,17 @@ func (s *Store) MayFetch(m Membership) error {
 }
 
 // Committed handles OffsetFetch for one group. It returns one entry per partition, or all
-// offsets in order if partitions is nil.
+// offsets in order if partitions is nil. A share group has none.
 func (s *Store) Committed(group string, partitions []Partition) []Committed {
 	gr := s.groups[group]
+	if gr.isShare() {
+		gr = nil
+	}
+	return gr.committed(partitions)
+}
+
+// committed is Committed for a group that may be nil.
+func (gr *group) committed(partitions []Partition) []Committed {
 	if partitions == nil && gr != nil {
 		partitions = gr.partitions()
 	}
@@ -224,6 +235,8 @@ func (s *Store) DeleteOffsets(group string, partitions []Partition) ([]error, er
 		return nil, ErrInvalidGroupID
 	case gr == nil:
 		return nil, ErrGroupNotFound
+	case gr.isShare():
+		return nil, s.CheckNotShare(group)
 	}
 	if status := gr.members.Status(); status.State != Empty && status.ProtocolType != ConsumerProtocolType {
 		return nil, ErrNonEmptyGroup

@@ -71,7 +71,10 @@ func (s *Store) Replay(r Record) error {
 		value.LeaderEpoch = -1
 	}
 	s.putOffset(s.group(key.Group), p, timedOffset{
-		Offset{TopicID: value.TopicID, Offset: value.Offset, LeaderEpoch: value.LeaderEpoch, Metadata: value.Metadata, Lifetime: lifetimeOf(&value)},
+		Offset{
+			TopicID: value.TopicID, Offset: value.Offset, LeaderEpoch: value.LeaderEpoch, Metadata: value.Metadata,
+			Lifetime: lifetimeOf(&value), Share: shareStateOf(&value),
+		},
 		Instant{wall: Timestamp(value.CommitTimestamp)},
 	})
 	return nil
@@ -99,12 +102,17 @@ func offsetRecord(group string, p Partition, o timedOffset) Record {
 		CommitTimestamp: int64(o.committed.wall), TopicID: o.TopicID,
 	}
 	o.Lifetime.store(&value)
+	o.Share.store(&value)
 	return Record{offsetKey(group, p), value.AppendTo(make([]byte, 0, 48+len(o.Metadata)))}
 }
 
 // offsetBytes returns the approximate size of an offset's record.
 func offsetBytes(group string, p Partition, o timedOffset) int64 {
-	return int64(50 + len(group) + len(p.Topic) + len(o.Metadata))
+	size := 50 + len(group) + len(p.Topic) + len(o.Metadata)
+	if o.Share.Exists() {
+		size += shareBytes
+	}
+	return int64(size)
 }
 
 // LiveRecords passes the records that represent the current state to record, group by group in name

@@ -3,10 +3,11 @@
 // limits, and the queues of new records and events. It is pure: it has no clock, goroutine, file or
 // randomness of its own.
 //
-//	Attach, Detach         a protocol (package classic or consumer) gives a group its Members
+//	Attach, Detach         a protocol (package classic, consumer or sharegroup) gives a group its Members
 //	Replay, FinishReplay   load the offsets from the log
 //	Commit, Committed, ... handle the requests that are the same for both protocols
 //	CommitPending          store offsets for a transaction, until EndTransaction
+//	Position, PutPosition  keep the start offsets of share groups
 //	Deadline, Advance      fire the protocols' timers
 //	Expire                 remove offsets and empty groups that are past their retention
 //	TakeRecords            records that must be committed before earlier responses are sent
@@ -214,7 +215,8 @@ func (c *Commit) RecordBytes(group string) int {
 	return int(offsetBytes(group, c.Partition, timedOffset{Offset: c.Offset}))
 }
 
-// Count returns the number of a group's members and committed offsets, in constant time.
+// Count returns the number of a group's members and of its committed offsets or positions, in
+// constant time.
 func (s *Store) Count(group string) (members, offsets int) {
 	if gr := s.groups[group]; gr != nil {
 		return gr.members.Status().Members, gr.offsetCount

@@ -422,4 +422,33 @@ var apis = [...]*api{
 		request:   layout{entries[kmsg.DescribeTopicPartitionsRequestTopic](name), fixed(4), optional(text, fixed(4))},
 		rejection: layout{throttle, rows(errorCode, name, zeros(17), emptyArray, noOperations), unknown(1)},
 	},
+	kmsg.ShareGroupHeartbeat: {
+		name: "ShareGroupHeartbeat", min: 1, max: 1, flexible: 0, bytesMax: FrameBytesMax,
+		request:   layout{text, text, fixed(4), text, details[string](text)},
+		rejection: layout{throttle, errorCode, nullText, nullText, zeros(8), unknown(1)},
+	},
+	kmsg.ShareGroupDescribe: {
+		name: "ShareGroupDescribe", min: 1, max: 1, flexible: 0, bytesMax: FrameBytesMax,
+		request:   layout{entries[string](name), fixed(1)},
+		rejection: layout{throttle, rows(errorCode, nullText, name, emptyText, zeros(8), emptyText, emptyArray, noOperations)},
+	},
+	kmsg.DescribeShareGroupOffsets: {
+		name: "DescribeShareGroupOffsets", min: 0, max: 1, flexible: 0, bytesMax: FrameBytesMax,
+		request: layout{entries[kmsg.DescribeShareGroupOffsetsRequestGroup](name,
+			entries[kmsg.DescribeShareGroupOffsetsRequestGroupTopic](name, entries[int32](index)))},
+		rejection: layout{throttle, rows(name, emptyArray, errorCode, nullText)},
+	},
+	kmsg.AlterShareGroupOffsets: {
+		name: "AlterShareGroupOffsets", min: 0, max: 0, flexible: 0, bytesMax: FrameBytesMax,
+		request: layout{
+			text,
+			entries[kmsg.AlterShareGroupOffsetsRequestTopic](name, entries[kmsg.AlterShareGroupOffsetsRequestTopicPartition](index, fixed(8))),
+		},
+		rejection: layout{throttle, errorCode, nullText, emptyArray},
+	},
+	kmsg.DeleteShareGroupOffsets: {
+		name: "DeleteShareGroupOffsets", min: 0, max: 0, flexible: 0, bytesMax: FrameBytesMax,
+		request:   layout{text, entries[kmsg.DeleteShareGroupOffsetsRequestTopic](name)},
+		rejection: layout{throttle, errorCode, nullText, emptyArray},
+	},
 }

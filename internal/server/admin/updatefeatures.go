@@ -28,6 +28,13 @@ const (
 	TransactionLevel   = 2
 )
 
+// ShareFeature is Kafka's feature whose level 1 enables share groups (KIP-932), and level 2 their dead
+// letters. It is at ShareLevel from cluster version 4, and absent before.
+const (
+	ShareFeature = "share.version"
+	ShareLevel   = 2
+)
+
 // UpdateFeatures handles UpdateFeatures v0-2 (KIP-584). Raising VersionFeature finalizes the cluster
 // version, with all nodes. As in Kafka 4, the updates succeed or fail together.
 func (h *Handler) UpdateFeatures(c *request.Call, req *kmsg.UpdateFeaturesRequest) error {
@@ -83,7 +90,13 @@ func featureRejection(feature string, level, version int16, hasTransactions bool
 		if level != 1 {
 			return GroupFeature + " must be 1: the consumer protocol is always enabled"
 		}
+	case feature == ShareFeature && version >= int16(metadata.Version4):
+		if level != ShareLevel {
+			return ShareFeature + " must be 2: share groups are always enabled"
+		}
 	case feature == VersionFeature, level == 0:
+	case feature == ShareFeature:
+		return ShareFeature + " is 0 below cluster version 4: run `oncemq cluster finalize` to raise it to 2"
 	case feature == GroupFeature:
 		return GroupFeature + " is 0 at cluster version 1: run `oncemq cluster finalize` to raise it to 1"
 	default:

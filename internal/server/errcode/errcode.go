@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/consumergroup/sharegroup"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
@@ -233,6 +234,11 @@ var errorCodes = []struct {
 	{consumer.ErrCommitVersion, UnsupportedVersion},
 	{consumer.ErrDisabled, UnsupportedVersion},
 	{consumer.ErrNoTopics, CoordinatorLoadInProgress},
+	{sharegroup.ErrInvalidRequest, InvalidRequest},
+	{sharegroup.ErrFencedEpoch, FencedMemberEpoch},
+	{sharegroup.ErrUnknownTopic, UnknownTopicOrPartition},
+	{sharegroup.ErrNoOffsets, UnknownTopicOrPartition},
+	{sharegroup.ErrNoTopics, CoordinatorLoadInProgress},
 	{share.ErrNotLocked, InvalidRecordState},
 	{share.ErrTooManyGroups, PolicyViolation},
 	{share.ErrDiskFull, StorageError},

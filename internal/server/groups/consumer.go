@@ -17,15 +17,8 @@ import (
 // ConsumerGroupHeartbeat handles ConsumerGroupHeartbeat v0-1 (KIP-848). The client must be allowed
 // to describe every topic that it names, and its regex matches only such topics.
 func (h *Handler) ConsumerGroupHeartbeat(c *request.Call, req *kmsg.ConsumerGroupHeartbeatRequest) error {
-	guard := c.Guard(c.Ctx)
-	// A denied name must take the same path whether or not it exists, or its timing would tell.
-	unknown := func(name string) bool { _, ok := guard.View.ByName(name); return !ok && guard.ListsTopic(name) }
-	if req.MemberEpoch == int32(consumer.JoinEpoch) && orEmpty(req.SubscribedTopicRegex) != "" ||
-		slices.ContainsFunc(req.SubscribedTopicNames, unknown) {
-		// A topic that was just created through another node would otherwise be assigned a whole
-		// heartbeat interval later. Without a confirmation the heartbeat still counts.
-		guard = c.ConfirmedResolver(c.Ctx).Guard
-	}
+	joinsWithRegex := req.MemberEpoch == int32(consumer.JoinEpoch) && orEmpty(req.SubscribedTopicRegex) != ""
+	guard := heartbeatGuard(c, req.SubscribedTopicNames, joinsWithRegex)
 	var result consumer.Heartbeated
 	result.Err = authorizeTopics(&guard, slices.Values(req.SubscribedTopicNames))
 	if result.Err == nil {
@@ -52,6 +45,20 @@ func (h *Handler) ConsumerGroupHeartbeat(c *request.Call, req *kmsg.ConsumerGrou
 		resp.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{Topics: rows}
 	}
 	return c.Reply(size, func() kmsg.Response { return resp })
+}
+
+// heartbeatGuard returns the guard for a heartbeat that subscribes to topics. It confirms the metadata
+// if always is set or a topic is unknown, since one that was just created through another node would
+// otherwise be assigned a whole heartbeat interval later. Without a confirmation the heartbeat still
+// counts.
+func heartbeatGuard(c *request.Call, topics []string, always bool) request.Guard {
+	guard := c.Guard(c.Ctx)
+	// A denied name must take the same path whether or not it exists, or its timing would tell.
+	unknown := func(name string) bool { _, ok := guard.View.ByName(name); return !ok && guard.ListsTopic(name) }
+	if always || slices.ContainsFunc(topics, unknown) {
+		return c.ConfirmedResolver(c.Ctx).Guard
+	}
+	return guard
 }
 
 // heartbeatOf converts a request. Null lists stay nil, and empty ones do not become nil.

@@ -1,8 +1,9 @@
-// Package groups serves FindCoordinator and the consumer group APIs.
+// Package groups serves FindCoordinator, and the coordinator's APIs for consumer groups and share
+// groups.
 //
 // A handler translates its request into a call to the coordinator, waits for the result on the
 // connection's goroutine, and translates it back. Group state lives in package coordinator and the
-// protocols' rules in packages classic and consumer.
+// protocols' rules in packages classic, consumer and sharegroup.
 package groups
 
 import (

@@ -1,0 +1,160 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
+	"github.com/oncemq/oncemq/internal/consumergroup/sharegroup"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/coordination"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
+
+// newShares returns the empty share groups of a shard's store.
+func (c *Coordinator) newShares(s *store.Store) *sharegroup.Groups {
+	settingsOf := func(group string) sharegroup.Settings {
+		config := share.ConfigOf(c.config.Shares, c.node.Topics().GroupSettings(group))
+		return sharegroup.Settings{
+			MaxSize:           c.config.Shares.ShareGroupSize,
+			SessionTimeout:    store.Millis(config.SessionTimeout.Milliseconds()),
+			HeartbeatInterval: store.Millis(config.HeartbeatInterval.Milliseconds()),
+		}
+	}
+	return sharegroup.New(s, settingsOf, func() share.StateID { return c.randomID() })
+}
+
+// CheckShareGroups returns nil if the cluster has share groups. Otherwise the error wraps
+// metadata.ErrNotFinalized, or is retriable.
+func (c *Coordinator) CheckShareGroups() error { return c.requireVersion(metadata.Version4) }
+
+// ShareHeartbeat handles ShareGroupHeartbeat.
+func (c *Coordinator) ShareHeartbeat(caller Caller, h sharegroup.Heartbeat) sharegroup.Heartbeated {
+	r, err := sharegroup.Check(h)
+	if err = cmp.Or(c.CheckShareGroups(), err); err != nil {
+		return sharegroup.Heartbeated{Err: err}
+	}
+
+	find := c.shards.Find
+	if h.Epoch == sharegroup.JoinEpoch {
+		find = c.confirmedShardForJoin
+	}
+	s, err := find(h.Group)
+	if err != nil {
+		return sharegroup.Heartbeated{Err: err}
+	}
+
+	// A deposed coordinator could repeat an epoch or an assignment that its successor has replaced.
+	needsReadIndex := func(a sharegroup.Heartbeated) bool { return a.Err != nil || a.Assignment != nil }
+	a, err := executeOn(s, caller, needsReadIndex, func(_ *consumer.Groups, now store.Time, respond func(sharegroup.Heartbeated)) {
+		respond(s.shares.Heartbeat(now, r))
+	})
+	a.Err = cmp.Or(err, a.Err)
+	return a
+}
+
+// DescribeShare handles ShareGroupDescribe. The error for a consumer group or an unknown one wraps
+// store.ErrGroupNotFound.
+func (c *Coordinator) DescribeShare(caller Caller, groupIDs []string) []Result[*sharegroup.Description] {
+	return (&bulk[string, *sharegroup.Description]{
+		items: groupIDs, group: itself,
+		cost: func(s *shard, id string) (handled, gathered int) {
+			items := s.shares.DescribeItems(id)
+			return items, items
+		},
+		run: func(s *shard, id string) (*sharegroup.Description, error) {
+			return s.shares.Describe(id, viewTopics{c.node.Topics()})
+		},
+	}).execute(c, caller)
+}
+
+// AlterShareOffsets handles AlterShareGroupOffsets. It is like Commit.
+func (c *Coordinator) AlterShareOffsets(caller Caller, groupID string, offsets []store.Commit) (rows []error, err error) {
+	if err := c.CheckShareGroups(); err != nil {
+		return nil, err
+	}
+
+	// This may be the first request after FindCoordinator has created __consumer_offsets.
+	if _, err := c.confirmedShardForJoin(groupID); err != nil {
+		return nil, err
+	}
+	return c.commitInSteps(caller, groupID, offsets, func(s *shard, step []store.Commit, respond func(rowResults)) {
+		rows, err := s.shares.AlterOffsets(s.now(), groupID, step)
+		respond(rowResults{rows, err})
+	})
+}
+
+// DeleteShareOffsets handles DeleteShareGroupOffsets. Unless err is set, it returns one error, or
+// nil, per topic.
+func (c *Coordinator) DeleteShareOffsets(caller Caller, groupID string, topics []string) (rows []error, err error) {
+	if err := c.CheckShareGroups(); err != nil {
+		return nil, err
+	}
+	s, err := c.shardForWrite(groupID)
+	if err != nil {
+		return nil, err
+	}
+
+	next := func(first int) int { return min(first+stepItems, len(topics)) }
+	return executeRows(s, caller, len(topics), next, always, func(first, end int, respond func(rowResults)) {
+		rows, err := s.shares.DeleteOffsets(groupID, topics[first:end])
+		respond(rowResults{rows, err})
+	})
+}
+
+// JoinShare returns a share group's committed position in a partition. If there is none and a member
+// subscribes to the topic, it stores one first. The zero Position means that there is certainly
+// none. All errors are retriable, and ctx cancels only the wait.
+func (c *Coordinator) JoinShare(ctx context.Context, j share.Join) (share.Position, error) {
+	at := metadata.PartitionID{Topic: j.Topic, Partition: j.Partition}
+	return c.servePartition(ctx, j.Group, at, func(s *shard, topic string) (share.Position, error) {
+		return s.shares.Join(s.now(), topic, j)
+	})
+}
+
+// ReportShare stores a partition's start offset if the group's position has the same state ID, and
+// otherwise writes nothing. Its results are those of JoinShare.
+func (c *Coordinator) ReportShare(ctx context.Context, r share.Report) (share.Position, error) {
+	at := metadata.PartitionID{Topic: r.Topic, Partition: r.Partition}
+	return c.servePartition(ctx, r.Group, at, func(s *shard, topic string) (share.Position, error) {
+		return s.shares.Report(s.now(), topic, r)
+	})
+}
+
+// servePartition runs a call of a partition's leader on the group's shard.
+func (c *Coordinator) servePartition(ctx context.Context, groupID string, at metadata.PartitionID,
+	run func(s *shard, topic string) (share.Position, error),
+) (share.Position, error) {
+	s, err := c.shards.Find(groupID)
+	if err != nil {
+		return share.Position{}, err
+	}
+	topic, err := c.topicOf(ctx, at)
+	if err != nil {
+		return share.Position{}, err
+	}
+
+	// Even a position that was not changed needs the ReadIndex round. A deposed coordinator would
+	// return a state ID that its successor has replaced, or none where that has stored one.
+	result, err := coordination.Execute(ctx, s.Shard, always, func(_ coordination.Time, respond func(Result[share.Position])) {
+		p, err := run(s, topic)
+		respond(Result[share.Position]{p, err})
+	})
+	return result.Value, cmp.Or(err, result.Err)
+}
+
+// topicOf returns the name of a partition's topic. Its leader may know it before this node does.
+func (c *Coordinator) topicOf(ctx context.Context, at metadata.PartitionID) (string, error) {
+	if t, ok := c.node.Topics().ByID(at.Topic); ok && int(at.Partition) < len(t.Partitions) {
+		return t.Name, nil
+	}
+
+	if c.node.Refresh(ctx) != nil {
+		return "", ErrLoading
+	}
+	if t, ok := c.node.Topics().ByID(at.Topic); ok {
+		return t.Name, nil
+	}
+	return "", sharegroup.ErrUnknownTopic
+}

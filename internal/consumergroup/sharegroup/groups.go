@@ -1,0 +1,118 @@
+// Package sharegroup implements the coordinator's side of share groups (KIP-932) as a pure state
+// machine. Its inputs are requests, time, topics and log records; its outputs are responses and new
+// log records. It has no clock, goroutine, file or randomness of its own. Package store has the
+// names, the positions, the timers and the queue of records.
+//
+//	Replay, FinishReplay    load groups from a partition of __consumer_offsets, restart sessions
+//	SetTopics               say which topics exist
+//	Heartbeat, Describe     join, leave and change a subscription
+//	Join, Report            serve the leader of a partition
+//	AlterOffsets, DeleteOffsets  serve an operator
+//
+// Every member gets all partitions of its topics, so there is nothing to rebalance or revoke. Which
+// records are finished is known only to the partitions. The coordinator has a position for each: a
+// state ID, and a start offset that trails the partition's. A partition that finds another ID here
+// starts anew at that offset, and one that finds none drops its state.
+//
+// Invariants:
+//
+//  1. A position gets a new state ID whenever it is created or altered, and never otherwise. So no
+//     report about earlier deliveries changes it, or brings it back after a deletion.
+//  2. A position goes only with its topic or by an operator's request. It does not expire.
+//  3. A missing position is reported only on topics at least as new as any earlier coordinator's.
+//  4. Every prefix of the records is a valid state: a group's header precedes its other records, and
+//     its tombstone follows theirs.
+//  5. The log has every epoch, so a replay fences no member.
+//  6. Memory is limited (checkGrowth), and every record fits in one batch of the log.
+package sharegroup
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
+
+// Request errors beyond those of package store, each with the Kafka error code to which the server
+// maps it. They are often wrapped, and the whole text is meant for the client.
+var (
+	ErrInvalidRequest = errors.New("invalid request")                              // 42
+	ErrFencedEpoch    = errors.New("member epoch is fenced")                       // 110
+	ErrUnknownTopic   = errors.New("topic or partition does not exist")            // 3
+	ErrNoOffsets      = errors.New("the share group has no offsets for the topic") // 3
+	// 14 (retriable); see Groups.SetTopics
+	ErrNoTopics = errors.New("coordinator has not confirmed its topic metadata")
+)
+
+// Settings are the effective settings of one group.
+type Settings struct {
+	MaxSize           int          // group.share.max.size
+	SessionTimeout    store.Millis // share.session.timeout.ms
+	HeartbeatInterval store.Millis // share.heartbeat.interval.ms
+}
+
+// Topics is an immutable version of the cluster's topics. Values must be comparable, and unequal if
+// the topics may differ.
+type Topics interface {
+	// ByName returns a topic's ID and number of partitions, which is 0 if it does not exist.
+	ByName(name string) (id [16]byte, partitions int32)
+}
+
+// Groups holds the share groups of one partition of __consumer_offsets. The rules of store.Store for
+// concurrency and responses apply.
+type Groups struct {
+	store    *store.Store
+	settings func(group string) Settings
+	newID    func() share.StateID
+
+	groups  map[string]*group
+	loading map[string]*loadedGroup // until FinishReplay
+
+	topics        Topics
+	topicsVersion int64 // counts the changes of topics
+	writeErr      error // see SetWriteError
+}
+
+// New returns the share groups of an empty store. settings returns the current settings of a group.
+// newID returns a random state ID that is not zero.
+func New(s *store.Store, settings func(group string) Settings, newID func() share.StateID) *Groups {
+	return &Groups{
+		store: s, settings: settings, newID: newID,
+		groups: map[string]*group{}, loading: map[string]*loadedGroup{},
+	}
+}
+
+// SetTopics sets the topics for later requests. They must be at least as new as any that this or an
+// earlier coordinator has used. Until the first call, whatever needs them fails with ErrNoTopics.
+func (g *Groups) SetTopics(topics Topics) {
+	if topics != g.topics {
+		g.topics = topics
+		g.topicsVersion++
+	}
+}
+
+// SetWriteError makes the later requests that would add or change a member, or create a position,
+// fail with err. Reports and new assignments are postponed. nil ends that.
+func (g *Groups) SetWriteError(err error) { g.writeErr = err }
+
+// find returns a share group, or an error that wraps store.ErrGroupNotFound.
+func (g *Groups) find(name string) (*group, error) {
+	switch gr := g.groups[name]; {
+	case gr != nil:
+		return gr, nil
+	case g.store.Has(name):
+		return nil, fmt.Errorf("%w: %.100q is not a share group", store.ErrGroupNotFound, name)
+	default:
+		return nil, fmt.Errorf("%w: %.100q", store.ErrGroupNotFound, name)
+	}
+}
+
+// findOrNew is find, but for an unused name it returns a group that does not exist until its create
+// is called.
+func (g *Groups) findOrNew(name string) (*group, error) {
+	if !g.store.Has(name) {
+		return g.newGroup(name), nil
+	}
+	return g.find(name)
+}

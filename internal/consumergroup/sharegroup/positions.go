@@ -1,0 +1,170 @@
+package sharegroup
+
+import (
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
+
+// Join returns a group's position in a partition of the named topic, or none. If there is none and a
+// member subscribes to the topic, it stores one.
+func (g *Groups) Join(now store.Time, topic string, j share.Join) (share.Position, error) {
+	at := store.Partition{Topic: topic, Index: j.Partition}
+	stored, err := g.position(j.Group, at, j.Topic)
+	gr := g.groups[j.Group]
+	switch {
+	case err != nil || stored.Share.Exists():
+		return PositionOf(stored), err
+	case gr == nil || gr.subscribers[topic] == 0:
+		return share.Position{}, nil
+	case g.writeErr != nil:
+		return share.Position{}, g.writeErr
+	case !g.store.CanStorePosition(j.Group, at):
+		return share.Position{}, store.ErrStateLimit
+	}
+
+	// All records of a partition that was added later are newer than the group's start in the topic.
+	// With share.auto.offset.reset=latest, the group would miss those from before this call.
+	o := gr.newPosition(topic, max(int64(j.Proposed), 0))
+	if at.Index >= o.Share.Partitions {
+		o.Offset = 0
+	}
+	g.store.PutPosition(now, j.Group, at, o)
+	return PositionOf(o), nil
+}
+
+// Report stores a partition's start offset if the group's position has the same state ID. It returns
+// the position afterward, or none.
+func (g *Groups) Report(now store.Time, topic string, r share.Report) (share.Position, error) {
+	at := store.Partition{Topic: topic, Index: r.Partition}
+	stored, err := g.position(r.Group, at, r.Topic)
+	if err != nil {
+		return share.Position{}, err
+	}
+
+	if r.Exists() && r.ID == stored.Share.ID && r.Start >= 0 && int64(r.Start) != stored.Offset && g.writeErr == nil {
+		stored.Offset = int64(r.Start)
+		g.store.PutPosition(now, r.Group, at, stored)
+	}
+	return PositionOf(stored), nil
+}
+
+// PositionOf returns the position that an offset of package store stands for.
+func PositionOf(o store.Offset) share.Position {
+	return share.Position{ID: o.Share.ID, Start: batch.Offset(o.Offset)}
+}
+
+// position returns a group's position in a partition of the topic with an ID, or the zero Offset.
+func (g *Groups) position(name string, at store.Partition, id [16]byte) (store.Offset, error) {
+	if err := g.checkPartition(at, id); err != nil || g.groups[name] == nil {
+		return store.Offset{}, err
+	}
+	if o := g.store.Position(name, at); o.TopicID == id {
+		return o, nil
+	}
+	return store.Offset{}, nil
+}
+
+// checkPartition returns an error unless a partition exists, and its topic has the ID. A position
+// with another ID is then known to belong to a deleted topic.
+func (g *Groups) checkPartition(at store.Partition, id [16]byte) error {
+	if g.topics == nil {
+		return ErrNoTopics
+	}
+	if current, partitions := g.topics.ByName(at.Topic); current != id || at.Index < 0 || at.Index >= partitions {
+		return ErrUnknownTopic
+	}
+	return nil
+}
+
+// newPosition returns a position with a new state ID in a topic that exists. It deletes the group's
+// positions in earlier topics of that name, so that any one position tells the number of partitions.
+func (gr *group) newPosition(topic string, start int64) store.Offset {
+	g := gr.owner
+	id, partitions := g.topics.ByName(topic)
+
+	other := g.store.AnyPosition(gr.name, topic)
+	if other.Share.Exists() && other.TopicID != id {
+		g.store.DeletePositions(gr.name, topic, id)
+		other = g.store.AnyPosition(gr.name, topic)
+	}
+	if other.Share.Exists() {
+		partitions = other.Share.Partitions
+	}
+
+	return store.Offset{TopicID: id, Offset: start, Share: store.ShareState{ID: g.newID(), Partitions: partitions}}
+}
+
+// NoOffset is the start offset that stands for none. The group then starts by
+// share.auto.offset.reset.
+const NoOffset = -1
+
+// AlterOffsets handles AlterShareGroupOffsets, and creates the group if needed. Unless err is set, it
+// returns one error, or nil, per offset.
+//
+// Each position gets a new state ID even if its offset stays, because the partition may have
+// delivered records since it last reported.
+func (g *Groups) AlterOffsets(now store.Time, name string, offsets []store.Commit) (rows []error, err error) {
+	gr, err := g.emptyGroup(name, g.findOrNew)
+	if err != nil {
+		return nil, err
+	}
+	if g.topics == nil {
+		return nil, ErrNoTopics
+	}
+
+	rows = make([]error, len(offsets))
+	for i, c := range offsets {
+		rows[i] = gr.alter(now, c)
+	}
+	return rows, nil
+}
+
+func (gr *group) alter(now store.Time, c store.Commit) error {
+	g := gr.owner
+	if err := g.checkPartition(c.Partition, c.TopicID); err != nil {
+		return err
+	}
+
+	switch start := c.Offset.Offset; {
+	case !g.store.CanStorePosition(gr.name, c.Partition):
+		return store.ErrStateLimit
+	case start == NoOffset:
+		gr.create()
+		g.store.DeletePosition(gr.name, c.Partition)
+	default:
+		gr.create()
+		g.store.PutPosition(now, gr.name, c.Partition, gr.newPosition(c.Topic, max(start, 0)))
+	}
+	return nil
+}
+
+// DeleteOffsets handles DeleteShareGroupOffsets. Unless err is set, it returns one error, or nil, per
+// topic.
+func (g *Groups) DeleteOffsets(name string, topics []string) (rows []error, err error) {
+	if _, err := g.emptyGroup(name, g.find); err != nil {
+		return nil, err
+	}
+
+	rows = make([]error, len(topics))
+	for i, topic := range topics {
+		if !g.store.DeletePositions(name, topic, [16]byte{}) {
+			rows[i] = ErrNoOffsets
+		}
+	}
+	return rows, nil
+}
+
+// emptyGroup finds a group whose offsets an operator may change. A partition's leader learns of the
+// change only when a new share session makes it ask, so the group must have no members.
+func (g *Groups) emptyGroup(name string, find func(string) (*group, error)) (*group, error) {
+	if name == "" || len(name) > store.NameMax {
+		return nil, store.ErrInvalidGroupID
+	}
+
+	gr, err := find(name)
+	if err == nil && len(gr.members) > 0 {
+		return nil, store.ErrNonEmptyGroup
+	}
+	return gr, err
+}

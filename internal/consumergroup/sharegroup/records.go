@@ -1,0 +1,181 @@
+package sharegroup
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
+)
+
+// The types of records, stored as the versions of their keys. They need cluster version 4. The
+// numbers follow those of packages consumer and store, and Kafka's tools skip them.
+const (
+	headerKind = 1006
+	memberKind = 1007
+)
+
+// valueVersion starts every value.
+const valueVersion = 0
+
+func headerKey(group string) []byte {
+	return kbin.AppendString(kbin.AppendInt16(nil, headerKind), group)
+}
+
+func memberKey(group, member string) []byte {
+	return kbin.AppendString(kbin.AppendString(kbin.AppendInt16(nil, memberKind), group), member)
+}
+
+func (gr *group) header() store.Record {
+	value := kbin.AppendInt32(kbin.AppendInt16(nil, valueVersion), int32(gr.epoch))
+	return store.Record{Key: headerKey(gr.name), Value: value}
+}
+
+func (p *profile) record(group string) store.Record {
+	b := kbin.AppendInt16(make([]byte, 0, 128), valueVersion)
+	b = kbin.AppendInt32(b, int32(p.epoch))
+	b = kbin.AppendInt32(b, int32(p.previous))
+	b = kbin.AppendInt64(b, int64(p.assigned))
+
+	b = kbin.AppendCompactString(b, p.rack)
+	b = kbin.AppendCompactString(b, p.clientID)
+	b = kbin.AppendCompactString(b, p.clientHost)
+
+	b = kbin.AppendCompactArrayLen(b, len(p.topics))
+	for _, topic := range p.topics {
+		b = kbin.AppendCompactString(b, topic)
+	}
+	return store.Record{Key: memberKey(group, p.id), Value: b}
+}
+
+func recordBytes(r store.Record) int { return len(r.Key) + len(r.Value) }
+
+// IsRecord reports whether a log record is for Groups.Replay. Positions are for package store.
+func IsRecord(r store.Record) bool {
+	return r.KeyVersion() == headerKind || r.KeyVersion() == memberKind
+}
+
+// loadedGroup is the last value of each key of a group during the replay. The group is built only at
+// the end, because a rewritten log starts in the middle of its history.
+type loadedGroup struct {
+	epoch   Epoch // 0 without a header
+	members map[string]profile
+}
+
+// Replay applies a log record for which IsRecord holds. It returns an error and changes nothing if
+// the record is corrupt; replay can continue with the next record.
+func (g *Groups) Replay(r store.Record) error {
+	key := kbin.Reader{Src: r.Key}
+	kind, name, id := key.Int16(), key.String(), ""
+	if kind == memberKind {
+		id = key.String()
+	}
+	if !key.Ok() || len(key.Src) > 0 {
+		return fmt.Errorf("malformed key of record type %d", kind)
+	}
+
+	l := g.loading[name]
+	if l == nil {
+		l = &loadedGroup{members: map[string]profile{}}
+	}
+	if err := l.apply(kind, id, r.Value); err != nil {
+		return fmt.Errorf("record type %d of share group %.100q: %w", kind, name, err)
+	}
+
+	g.loading[name] = l
+	if l.epoch == 0 && len(l.members) == 0 {
+		delete(g.loading, name)
+	}
+	return nil
+}
+
+// apply stores the value of a header, or of the member with an ID.
+func (l *loadedGroup) apply(kind int16, id string, value []byte) error {
+	switch {
+	case value == nil && kind == headerKind:
+		l.epoch = 0
+		return nil
+	case value == nil:
+		delete(l.members, id)
+		return nil
+	}
+
+	// Both values start with an epoch.
+	r := kbin.Reader{Src: value}
+	if version := r.Int16(); version != valueVersion {
+		return fmt.Errorf("unsupported record value version %d", version)
+	}
+	p := profile{id: id, epoch: Epoch(r.Int32())}
+	if kind == memberKind {
+		p.read(&r)
+	}
+	if !r.Ok() || len(r.Src) > 0 || p.epoch <= 0 {
+		return errors.New("malformed value")
+	}
+
+	if kind == headerKind {
+		l.epoch = p.epoch
+	} else {
+		l.members[id] = p
+	}
+	return nil
+}
+
+// read decodes what follows the epoch in a member's record.
+func (p *profile) read(r *kbin.Reader) {
+	p.previous = Epoch(r.Int32())
+	p.assigned = uint64(r.Int64())
+
+	p.rack = r.CompactString()
+	p.clientID = r.CompactString()
+	p.clientHost = r.CompactString()
+
+	for n := r.CompactArrayLen(); n > 0 && r.Ok(); n-- {
+		p.topics = append(p.topics, r.CompactString())
+	}
+}
+
+// FinishReplay ends the replay and restarts every member's session. It follows that of the other
+// protocols, and writes records only if the replay has skipped some.
+func (g *Groups) FinishReplay(now store.Time) {
+	// Positions outlive a corrupt header, because without them the group could skip records.
+	for _, name := range g.store.GroupsWithPositions() {
+		if g.loading[name] == nil {
+			g.loading[name] = &loadedGroup{}
+		}
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(g.loading)) {
+		if l := g.loading[name]; g.store.HasMembers(name) {
+			l.discard(g.store, name)
+		} else {
+			l.build(now, g.newGroup(name))
+		}
+		g.store.DeleteForeignOffsets(name)
+	}
+	g.loading = nil
+}
+
+func (l *loadedGroup) build(now store.Time, gr *group) {
+	if l.epoch == 0 {
+		gr.create()
+	} else {
+		gr.epoch = l.epoch
+		gr.attach()
+	}
+
+	for _, id := range slices.Sorted(maps.Keys(l.members)) {
+		gr.put(l.members[id]).renewSession(now)
+	}
+}
+
+// discard deletes the records of a group whose name a consumer group has.
+func (l *loadedGroup) discard(s *store.Store, name string) {
+	for _, id := range slices.Sorted(maps.Keys(l.members)) {
+		s.Write(store.Record{Key: memberKey(name, id)})
+	}
+	s.Write(store.Record{Key: headerKey(name)})
+}

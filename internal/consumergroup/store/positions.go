@@ -1,0 +1,141 @@
+package store
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// The offsets of a share group are called positions. They have the records, the limits and the
+// lifecycle of committed offsets, but only package sharegroup writes them, and the requests of
+// consumer groups do not see them.
+
+// ShareState makes an Offset a position. It is zero for a committed offset.
+type ShareState struct {
+	ID [16]byte // a share.StateID
+	// Partitions is the number of partitions that the topic had when the group got its first
+	// position in it.
+	Partitions int32
+}
+
+// shareTag is the tagged field of OffsetCommitValue that stores a ShareState in shareBytes. It needs
+// cluster version 4.
+const shareTag, shareBytes = 10_002, 20
+
+// Exists reports whether the offset is a position.
+func (s ShareState) Exists() bool { return s.ID != [16]byte{} }
+
+// store adds s to a record's value.
+func (s ShareState) store(v *kmsg.OffsetCommitValue) {
+	if s.Exists() {
+		b := append(make([]byte, 0, shareBytes), s.ID[:]...)
+		v.UnknownTags.Set(shareTag, binary.BigEndian.AppendUint32(b, uint32(s.Partitions)))
+	}
+}
+
+// shareStateOf returns the ShareState that a record's value stores.
+func shareStateOf(v *kmsg.OffsetCommitValue) (s ShareState) {
+	if v.UnknownTags.Len() == 0 {
+		return s
+	}
+	v.UnknownTags.Each(func(tag uint32, b []byte) {
+		if tag == shareTag && len(b) == shareBytes {
+			s = ShareState{ID: [16]byte(b), Partitions: int32(binary.BigEndian.Uint32(b[16:]))}
+		}
+	})
+	return s
+}
+
+// isShare reports whether gr, which may be nil, is a share group.
+func (gr *group) isShare() bool { return gr != nil && gr.members.Status().Type == TypeShare }
+
+// CheckNotShare returns an error that wraps ErrGroupNotFound if a name is a share group's.
+func (s *Store) CheckNotShare(group string) error {
+	if s.groups[group].isShare() {
+		return fmt.Errorf("%w: %.100q is a share group", ErrGroupNotFound, group)
+	}
+	return nil
+}
+
+// Positions is Committed for a share group. Any other group has no positions.
+func (s *Store) Positions(name string, partitions []Partition) []Committed {
+	gr := s.groups[name]
+	if !gr.isShare() {
+		gr = nil
+	}
+	return gr.committed(partitions)
+}
+
+// Position returns a share group's position in a partition, or the zero Offset.
+func (s *Store) Position(group string, p Partition) Offset {
+	return s.groups[group].offsets[p.Topic][p.Index].Offset
+}
+
+// AnyPosition returns one of a share group's positions in a topic, or the zero Offset.
+func (s *Store) AnyPosition(group, topic string) Offset {
+	for _, o := range s.groups[group].offsets[topic] {
+		return o.Offset
+	}
+	return Offset{}
+}
+
+// CanStorePosition reports whether the state limits allow PutPosition. The group need not exist yet.
+func (s *Store) CanStorePosition(group string, p Partition) bool {
+	return s.canStore(group, Commit{Partition: p})
+}
+
+// PutPosition writes a share group's position.
+func (s *Store) PutPosition(now Time, group string, p Partition, o Offset) {
+	o.LeaderEpoch = -1
+	s.commitOffset(s.groups[group], p, timedOffset{o, s.clock.read(now)}, math.MaxInt64)
+}
+
+// DeletePosition deletes a share group's position, if there is one.
+func (s *Store) DeletePosition(group string, p Partition) { s.deleteOffset(s.groups[group], p) }
+
+// DeletePositions deletes a share group's positions in the topics of a name, except in the one with
+// the ID keep. It reports whether there were any.
+func (s *Store) DeletePositions(group, topic string, keep [16]byte) (deleted bool) {
+	gr := s.groups[group]
+	for _, p := range gr.partitionsOf(topic) {
+		if gr.offsets[topic][p.Index].TopicID != keep {
+			s.deleteOffset(gr, p)
+			deleted = true
+		}
+	}
+	return deleted
+}
+
+// GroupsWithPositions returns the names of the groups that have positions, in order.
+func (s *Store) GroupsWithPositions() (names []string) {
+	for _, gr := range s.sorted() {
+		if len(gr.partitionsWhere(func(_ string, o timedOffset) bool { return o.Share.Exists() })) > 0 {
+			names = append(names, gr.name)
+		}
+	}
+	return names
+}
+
+// HasMembers reports whether a protocol has attached its Members to a group.
+func (s *Store) HasMembers(group string) bool {
+	gr := s.groups[group]
+	return gr != nil && gr.members != noMembers{}
+}
+
+// DeleteForeignOffsets deletes what a replay that skipped records has left of an earlier group of
+// another type: the committed and pending offsets of a share group, or the positions of another.
+func (s *Store) DeleteForeignOffsets(group string) {
+	gr := s.groups[group]
+	isShare := gr.isShare()
+	for _, p := range gr.partitionsWhere(func(_ string, o timedOffset) bool { return o.Share.Exists() != isShare }) {
+		s.deleteOffset(gr, p)
+	}
+
+	if isShare {
+		for _, p := range gr.pendingPartitions() {
+			s.deletePendingWhere(gr, p, anyPending)
+		}
+	}
+}

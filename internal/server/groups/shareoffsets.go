@@ -1,0 +1,194 @@
+package groups
+
+import (
+	"context"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/consumergroup/sharegroup"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+type (
+	shareOffsetsQuery     = kmsg.DescribeShareGroupOffsetsRequestGroup
+	shareOffsetsTopic     = kmsg.DescribeShareGroupOffsetsResponseGroupTopic
+	shareOffsetsPartition = kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition
+)
+
+// msgNoProgress accompanies the coordinator's start offset, which may be out of date.
+const msgNoProgress = "the partition's leader did not respond"
+
+// DescribeShareGroupOffsets handles DescribeShareGroupOffsets v0-1. As in Kafka, a partition without
+// an offset has the start offset -1 and no error, even if it or the group does not exist.
+//
+// The coordinator says where a group has offsets, and the partitions' leaders how far it has come.
+func (h *Handler) DescribeShareGroupOffsets(c *request.Call, req *kmsg.DescribeShareGroupOffsetsRequest) error {
+	find := c.ConfirmedResolver(c.Ctx)
+	caller, done := h.readingCallerOf(c)
+	defer done()
+	groupOf := func(q shareOffsetsQuery) string { return q.GroupID }
+	positions := forAuthorized(&find.Guard, req.Groups, groupOf, func(groups []shareOffsetsQuery) []coordinator.Result[[]store.Committed] {
+		return h.sharePositions(caller, &find, groups)
+	})
+
+	size := responseSize(shareResponseBytes)
+	groups := make([]describedOffsets, len(req.Groups))
+	for i, requested := range req.Groups {
+		g := &groups[i]
+		err := positions[i].Err
+		if err == nil {
+			g.plan(&find, requested.Topics, positions[i].Value)
+			err = size.grow(g.bytes())
+		}
+		if err != nil {
+			*g = describedOffsets{failure: h.rowErrorOf(err)}
+		}
+		size += responseSize(shareTopicBytes + len(requested.GroupID) + len(g.failure.text))
+	}
+
+	ctx, cancel := h.ChangeContext(c, 0)
+	defer cancel()
+	request.ParallelReads(len(groups), func(i int) { h.addProgress(ctx, req.Groups[i].GroupID, groups[i].started) })
+
+	resp := kmsg.NewPtrDescribeShareGroupOffsetsResponse()
+	return request.ReplyRows(c, int(size), resp, &resp.Groups, len(groups), func(i int) kmsg.DescribeShareGroupOffsetsResponseGroup {
+		row := kmsg.DescribeShareGroupOffsetsResponseGroup{GroupID: req.Groups[i].GroupID, Topics: groups[i].topics}
+		row.ErrorCode, row.ErrorMessage = groups[i].failure.fields()
+		return row
+	})
+}
+
+// sharePositions returns for each group the positions of the requested partitions in their order, or
+// all of them.
+func (h *Handler) sharePositions(caller coordinator.Caller, find *request.TopicResolver, groups []shareOffsetsQuery) []coordinator.Result[[]store.Committed] {
+	err := coordinator.ErrNotCoordinator
+	if !find.Unconfirmed {
+		err = find.View.Version().Require(metadata.Version4)
+	}
+	if err != nil {
+		return slices.Repeat([]coordinator.Result[[]store.Committed]{{Err: err}}, len(groups))
+	}
+
+	queries := make([]coordinator.OffsetQuery, len(groups))
+	for i, g := range groups {
+		q := coordinator.OffsetQuery{Group: g.GroupID, Share: true}
+		if g.Topics != nil {
+			q.Partitions = []store.Partition{}
+		}
+		for _, t := range g.Topics {
+			for _, index := range t.Partitions {
+				q.Partitions = append(q.Partitions, store.Partition{Topic: t.Topic, Index: index})
+			}
+		}
+		queries[i] = q
+	}
+	return h.coordinator.Committed(caller, queries)
+}
+
+// describedOffsets is the part of a response for one share group.
+type describedOffsets struct {
+	failure rowError
+	topics  []shareOffsetsTopic
+	started []startedPartition
+}
+
+// startedPartition is a partition in which a group has a position, with its row of the response.
+type startedPartition struct {
+	topic    *metadata.Topic
+	position share.Position
+	row      *shareOffsetsPartition
+}
+
+// plan adds a row for each of the positions, which are those of sharePositions. Without requested
+// topics it leaves out the topics that are deleted or that the client may not describe.
+func (g *describedOffsets) plan(find *request.TopicResolver, requested []kmsg.DescribeShareGroupOffsetsRequestGroupTopic, positions []store.Committed) {
+	for _, t := range requested {
+		var failure rowError
+		topic := find.ByName(t.Topic)
+		if find.Denied {
+			failure = lookupError(find)
+		}
+		g.addTopic(t.Topic, topic, failure, positions[:len(t.Partitions)])
+		positions = positions[len(t.Partitions):]
+	}
+
+	for len(positions) > 0 {
+		name := positions[0].Topic
+		n := slices.IndexFunc(positions, func(p store.Committed) bool { return p.Topic != name })
+		if n < 0 {
+			n = len(positions)
+		}
+
+		// All positions under one name belong to one topic.
+		topic, exists := find.View.ByID(positions[0].Offset.TopicID)
+		if exists && find.ListsTopic(name) {
+			g.addTopic(name, topic, rowError{}, positions[:n])
+		}
+		positions = positions[n:]
+	}
+}
+
+// addTopic adds the rows of a topic, which is nil if it is unknown or denied.
+func (g *describedOffsets) addTopic(name string, topic *metadata.Topic, failure rowError, positions []store.Committed) {
+	out := shareOffsetsTopic{Topic: name, Partitions: make([]shareOffsetsPartition, len(positions))}
+	if topic != nil {
+		out.TopicID = topic.ID
+	}
+
+	code, message := failure.fields()
+	for i, p := range positions {
+		row := &out.Partitions[i]
+		*row = shareOffsetsPartition{Partition: p.Index, StartOffset: sharegroup.NoOffset, Lag: -1, ErrorCode: code, ErrorMessage: message}
+		if topic != nil && p.Offset != nil && p.Offset.TopicID == topic.ID && int(p.Index) < len(topic.Partitions) {
+			g.started = append(g.started, startedPartition{topic: topic, position: sharegroup.PositionOf(*p.Offset), row: row})
+		}
+	}
+	g.topics = append(g.topics, out)
+}
+
+// bytes returns an upper bound on the encoded size of the topics, with what addProgress may add.
+func (g *describedOffsets) bytes() int {
+	size := len(g.started) * max(wire.ShareLocksBytes, len(msgNoProgress))
+	for _, t := range g.topics {
+		size += shareTopicBytes + len(t.Topic)
+		for _, p := range t.Partitions {
+			size += sharePartitionBytes + len(orEmpty(p.ErrorMessage))
+		}
+	}
+	return size
+}
+
+// addProgress asks the leaders of the partitions, and completes their rows.
+func (h *Handler) addProgress(ctx context.Context, group string, partitions []startedPartition) {
+	if len(partitions) == 0 {
+		return
+	}
+	ids := make([]metadata.PartitionID, len(partitions))
+	for i, p := range partitions {
+		ids[i] = metadata.PartitionID{Topic: p.topic.ID, Partition: p.row.Partition}
+	}
+
+	for i, progress := range h.Node.ShareProgress(ctx, group, ids) {
+		p, row := partitions[i], partitions[i].row
+		row.StartOffset = int64(p.position.Start)
+		row.LeaderEpoch = h.Node.Leadership(p.topic, row.Partition).Epoch
+
+		switch {
+		case progress.Err != nil:
+			row.ErrorCode, row.ErrorMessage = rowError{errcode.LeaderNotAvailable, msgNoProgress}.fields()
+		case progress.ID == p.position.ID:
+			row.StartOffset, row.Lag = int64(progress.Start), progress.Lag
+			wire.SetShareLocks(row, wire.ShareLocks{Locked: progress.Locked, DeadLetters: progress.DeadLetters})
+		default: // the leader will start at the coordinator's offset once a member fetches
+			row.Lag = progress.LagFrom(p.position.Start)
+			wire.SetShareLocks(row, wire.ShareLocks{})
+		}
+	}
+}
