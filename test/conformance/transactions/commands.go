@@ -34,10 +34,10 @@ var commands = map[string]func(*player, arguments) string{
 // pair returns the producer ID and epoch for a request.
 func (p *player) pair(a arguments) (int64, int16) {
 	id := p.id
-	if a.has("wrong-id") {
+	if a.Has("wrong-id") {
 		id += 1000
 	}
-	return id, int16(a.number("epoch", int64(p.epoch)))
+	return id, int16(a.Number("epoch", int64(p.epoch)))
 }
 
 // format returns a producer ID and epoch. The scenario's producer IDs are A, B and so on.
@@ -58,23 +58,23 @@ func (p *player) adopt(code int16, id int64, epoch int16) string {
 }
 
 func (p *player) initProducerID(a arguments) string {
-	req := &kmsg.InitProducerIDRequest{TransactionalID: &p.name, TransactionTimeoutMillis: int32(a.number("timeout", 600_000)), ProducerID: -1, ProducerEpoch: -1}
-	if a.has("epoch") {
+	req := &kmsg.InitProducerIDRequest{TransactionalID: &p.name, TransactionTimeoutMillis: int32(a.Number("timeout", 600_000)), ProducerID: -1, ProducerEpoch: -1}
+	if a.Has("epoch") {
 		req.ProducerID, req.ProducerEpoch = p.pair(a)
 	}
-	resp := ask[*kmsg.InitProducerIDResponse](p, a.number("version", 5), req)
+	resp := ask[*kmsg.InitProducerIDResponse](p, a.Number("version", 5), req)
 	return p.adopt(resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch)
 }
 
 func (p *player) addPartitions(a arguments) string {
-	topic := kmsg.AddPartitionsToTxnRequestTopic{Topic: p.name, Partitions: []int32{int32(a.number("partition", 0))}}
+	topic := kmsg.AddPartitionsToTxnRequestTopic{Topic: p.name, Partitions: []int32{int32(a.Number("partition", 0))}}
 	req := &kmsg.AddPartitionsToTxnRequest{TransactionalID: p.name, Topics: []kmsg.AddPartitionsToTxnRequestTopic{topic}}
 	req.ProducerID, req.ProducerEpoch = p.pair(a)
-	if a.has("also") {
+	if a.Has("also") {
 		req.Topics = append(req.Topics, kmsg.AddPartitionsToTxnRequestTopic{Topic: a["also"], Partitions: []int32{0}})
 	}
 	outcomes := make([]string, len(req.Topics))
-	for _, t := range ask[*kmsg.AddPartitionsToTxnResponse](p, a.number("version", 3), req).Topics {
+	for _, t := range ask[*kmsg.AddPartitionsToTxnResponse](p, a.Number("version", 3), req).Topics {
 		at := slices.IndexFunc(req.Topics, func(sent kmsg.AddPartitionsToTxnRequestTopic) bool { return sent.Topic == t.Topic })
 		outcomes[at] = outcomeOf(first(t.Partitions).ErrorCode, "ok")
 	}
@@ -84,33 +84,33 @@ func (p *player) addPartitions(a arguments) string {
 func (p *player) addOffsets(a arguments) string {
 	req := &kmsg.AddOffsetsToTxnRequest{TransactionalID: p.name, Group: p.name}
 	req.ProducerID, req.ProducerEpoch = p.pair(a)
-	return outcomeOf(ask[*kmsg.AddOffsetsToTxnResponse](p, a.number("version", 3), req).ErrorCode, "ok")
+	return outcomeOf(ask[*kmsg.AddOffsetsToTxnResponse](p, a.Number("version", 3), req).ErrorCode, "ok")
 }
 
 func (p *player) endTxn(a arguments, commit bool) string {
 	req := &kmsg.EndTxnRequest{TransactionalID: p.name, Commit: commit}
 	req.ProducerID, req.ProducerEpoch = p.pair(a)
-	resp := ask[*kmsg.EndTxnResponse](p, a.number("version", 3), req)
+	resp := ask[*kmsg.EndTxnResponse](p, a.Number("version", 3), req)
 	return p.adopt(resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch)
 }
 
 func (p *player) produce(a arguments) string {
 	id, epoch := p.pair(a)
-	b := rawclient.Idempotent(batch.ProducerID(id), batch.Epoch(epoch), batch.Sequence(a.number("sequence", 0)), []byte("record"))
-	if a.has("other-producer") {
+	b := rawclient.Idempotent(batch.ProducerID(id), batch.Epoch(epoch), batch.Sequence(a.Number("sequence", 0)), []byte("record"))
+	if a.Has("other-producer") {
 		b = rawclient.Plain(b.Records...)
 	}
 	b.Timestamp = time.Now().UnixMilli()
 	records := b.Bytes()
-	req := rawclient.ProduceRequest(0, p.topic, int32(a.number("partition", 0)), records)
-	if !a.has("outside") && !a.has("other-producer") {
+	req := rawclient.ProduceRequest(0, p.topic, int32(a.Number("partition", 0)), records)
+	if !a.Has("outside") && !a.Has("other-producer") {
 		records[rawclient.FieldAttributes+1] |= rawclient.AttributeTransactional
 		rawclient.Seal(records)
-		if !a.has("no-transactional-id") {
+		if !a.Has("no-transactional-id") {
 			req.TransactionID = &p.name
 		}
 	}
-	row := first(first(ask[*kmsg.ProduceResponse](p, a.number("version", 9), req).Topics).Partitions)
+	row := first(first(ask[*kmsg.ProduceResponse](p, a.Number("version", 9), req).Topics).Partitions)
 	return outcomeOf(row.ErrorCode, fmt.Sprint("offset ", row.BaseOffset))
 }
 
@@ -129,32 +129,32 @@ func (p *player) join(arguments) string {
 }
 
 func (p *player) txnOffsetCommit(a arguments) string {
-	partition := kmsg.TxnOffsetCommitRequestTopicPartition{Partition: int32(a.number("partition", 0)), Offset: a.number("offset", 1), LeaderEpoch: -1}
-	partition.Metadata = new(strings.Repeat("m", int(a.number("metadata-bytes", 0))))
+	partition := kmsg.TxnOffsetCommitRequestTopicPartition{Partition: int32(a.Number("partition", 0)), Offset: a.Number("offset", 1), LeaderEpoch: -1}
+	partition.Metadata = new(strings.Repeat("m", int(a.Number("metadata-bytes", 0))))
 	req := &kmsg.TxnOffsetCommitRequest{
-		TransactionalID: p.name, Group: p.name, Generation: int32(a.number("generation", -1)), MemberID: a["member"],
+		TransactionalID: p.name, Group: p.name, Generation: int32(a.Number("generation", -1)), MemberID: a["member"],
 		Topics: []kmsg.TxnOffsetCommitRequestTopic{{Topic: p.name, TopicID: p.topic.ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{partition}}},
 	}
 	req.ProducerID, req.ProducerEpoch = p.pair(a)
 	if req.MemberID == "joined" {
 		req.MemberID = p.member
 	}
-	if a.has("unknown-topic") {
+	if a.Has("unknown-topic") {
 		req.Topics[0].Topic, req.Topics[0].TopicID = "unknown", [16]byte{1, 2, 3}
 	}
-	return outcomeOf(first(first(ask[*kmsg.TxnOffsetCommitResponse](p, a.number("version", 3), req).Topics).Partitions).ErrorCode, "ok")
+	return outcomeOf(first(first(ask[*kmsg.TxnOffsetCommitResponse](p, a.Number("version", 3), req).Topics).Partitions).ErrorCode, "ok")
 }
 
 func (p *player) offsetCommit(a arguments) string {
-	partitions := []kmsg.OffsetCommitRequestTopicPartition{{Offset: a.number("offset", 1), LeaderEpoch: -1}}
+	partitions := []kmsg.OffsetCommitRequestTopicPartition{{Offset: a.Number("offset", 1), LeaderEpoch: -1}}
 	req := &kmsg.OffsetCommitRequest{Group: p.name, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{{Topic: p.name, Partitions: partitions}}}
 	return outcomeOf(first(first(ask[*kmsg.OffsetCommitResponse](p, 8, req).Topics).Partitions).ErrorCode, "ok")
 }
 
 func (p *player) offsetFetch(a arguments) string {
-	req := &kmsg.OffsetFetchRequest{Group: p.name, RequireStable: a.has("stable")}
-	if !a.has("all") {
-		req.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: p.name, Partitions: []int32{int32(a.number("partition", 0))}}}
+	req := &kmsg.OffsetFetchRequest{Group: p.name, RequireStable: a.Has("stable")}
+	if !a.Has("all") {
+		req.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: p.name, Partitions: []int32{int32(a.Number("partition", 0))}}}
 	}
 	resp := ask[*kmsg.OffsetFetchResponse](p, 7, req)
 	var outcomes []string
@@ -165,19 +165,19 @@ func (p *player) offsetFetch(a arguments) string {
 }
 
 func isolationOf(a arguments) int8 {
-	if a.has("uncommitted") {
+	if a.Has("uncommitted") {
 		return 0
 	}
 	return 1
 }
 
 func (p *player) fetch(a arguments) string {
-	req := rawclient.FetchRequest(12, p.topic, int32(a.number("partition", 0)), batch.Offset(a.number("from", 0)), 0)
+	req := rawclient.FetchRequest(12, p.topic, int32(a.Number("partition", 0)), batch.Offset(a.Number("from", 0)), 0)
 	req.IsolationLevel = isolationOf(a)
-	if a.has("one-batch") {
+	if a.Has("one-batch") {
 		req.Topics[0].Partitions[0].PartitionMaxBytes = 1
 	}
-	row := first(first(ask[*kmsg.FetchResponse](p, a.number("version", 12), req).Topics).Partitions)
+	row := first(first(ask[*kmsg.FetchResponse](p, a.Number("version", 12), req).Topics).Partitions)
 	var batches, aborted []string
 	for rest := row.RecordBatches; len(rest) > 0; {
 		var b kmsg.RecordBatch
@@ -208,7 +208,7 @@ func kindOf(b *kmsg.RecordBatch) string {
 }
 
 func (p *player) latest(a arguments) string {
-	req := rawclient.ListOffsetsRequest(7, p.topic, int32(a.number("partition", 0)), a.number("timestamp", -1))
+	req := rawclient.ListOffsetsRequest(7, p.topic, int32(a.Number("partition", 0)), a.Number("timestamp", -1))
 	req.IsolationLevel = isolationOf(a)
 	row := first(first(ask[*kmsg.ListOffsetsResponse](p, 7, req).Topics).Partitions)
 	return outcomeOf(row.ErrorCode, fmt.Sprint(row.Offset))
@@ -231,14 +231,14 @@ func (p *player) describe(arguments) string {
 
 // list leaves out the transactional IDs of other scenarios.
 func (p *player) list(a arguments) string {
-	req := &kmsg.ListTransactionsRequest{DurationFilterMillis: a.number("duration", -1), TransactionalIDPattern: new(a["pattern"])}
-	if a.has("states") {
+	req := &kmsg.ListTransactionsRequest{DurationFilterMillis: a.Number("duration", -1), TransactionalIDPattern: new(a["pattern"])}
+	if a.Has("states") {
 		req.StateFilters = strings.Split(a["states"], ",")
 	}
-	if id, _ := p.pair(a); a.has("by-id") {
+	if id, _ := p.pair(a); a.Has("by-id") {
 		req.ProducerIDFilters = []int64{id}
 	}
-	resp := ask[*kmsg.ListTransactionsResponse](p, a.number("version", 2), req)
+	resp := ask[*kmsg.ListTransactionsResponse](p, a.Number("version", 2), req)
 	var states []string
 	for _, row := range resp.TransactionStates {
 		if row.TransactionalID == p.name && row.ProducerID == p.id {

@@ -24,6 +24,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 	"github.com/oncemq/oncemq/test/internal/runner"
+	"github.com/oncemq/oncemq/test/internal/stepscript"
 )
 
 //go:embed scenarios.txt
@@ -49,22 +50,22 @@ func main() {
 }
 
 func run(ctx context.Context, write bool, out io.Writer) error {
-	s := parseScript(scenarios)
+	s := stepscript.Parse(scenarios)
 	outcomes, err := playOnKafka(ctx, s)
 	if err != nil {
 		return err
 	}
 	if write {
-		return os.WriteFile(filepath.Join("test", "conformance", "transactions", "scenarios.txt"), []byte(s.record(outcomes)), 0o644)
+		return os.WriteFile(filepath.Join("test", "conformance", "transactions", "scenarios.txt"), []byte(s.Record(outcomes)), 0o644)
 	}
-	if err := s.compare(outcomes, func(st step) string { return st.kafka }); err != nil {
+	if err := s.Compare(outcomes, stepscript.Step.Kafka); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "Apache Kafka's %d outcomes match scenarios.txt\n", len(outcomes))
 	return nil
 }
 
-func playOnKafka(ctx context.Context, s script) (_ []string, err error) {
+func playOnKafka(ctx context.Context, s stepscript.Script) (_ []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()
 	dir, err := os.MkdirTemp("", "oncemq-transactions-")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/stepscript"
 )
 
 const (
@@ -24,6 +25,8 @@ const (
 
 // transient matches the outcomes after which a client would repeat its request.
 var transient = regexp.MustCompile(`CONCURRENT_TRANSACTIONS|COORDINATOR_LOAD|COORDINATOR_NOT_AVAILABLE|NOT_COORDINATOR|NOT_LEADER|NOT_ENOUGH_REPLICAS`)
+
+type arguments = stepscript.Arguments
 
 // player sends the requests of one scenario to a cluster of one broker. The scenario's name is that
 // of its transactional ID, its consumer group and its topic, which has two partitions.
@@ -45,20 +48,20 @@ type player struct {
 }
 
 // play returns the outcome of each step.
-func play(ctx context.Context, addr string, s script) (outcomes []string, err error) {
+func play(ctx context.Context, addr string, s stepscript.Script) (outcomes []string, err error) {
 	p := new(player)
 	defer func() { p.close() }()
-	for _, st := range s.steps {
-		if st.scenario != p.name {
+	for _, st := range s.Steps {
+		if st.Scenario != p.name {
 			p.close()
-			p = &player{ctx: ctx, addr: addr, name: st.scenario, conns: make(map[string]*rawclient.Client)}
+			p = &player{ctx: ctx, addr: addr, name: st.Scenario, conns: make(map[string]*rawclient.Client)}
 			if err := p.prepare(); err != nil {
-				return nil, fmt.Errorf("prepare scenario %s: %w", st.scenario, err)
+				return nil, fmt.Errorf("prepare scenario %s: %w", st.Scenario, err)
 			}
 		}
-		outcome, err := p.step(st.command)
+		outcome, err := p.step(st.Command)
 		if err != nil {
-			return nil, fmt.Errorf("scenarios.txt:%d: %s: %w", st.line+1, st.command, err)
+			return nil, fmt.Errorf("scenarios.txt:%d: %s: %w", st.Line, st.Command, err)
 		}
 		outcomes = append(outcomes, outcome)
 	}
@@ -114,7 +117,7 @@ func (p *player) await(done func() bool) error {
 // step runs a command until its outcome is not transient. It then waits for any markers, which both
 // brokers write after they have responded to EndTxn.
 func (p *player) step(command string) (outcome string, err error) {
-	name, args := parseCommand(command)
+	name, args := stepscript.ParseCommand(command)
 	run, ok := commands[name]
 	if !ok {
 		return "", errors.New("unknown command")

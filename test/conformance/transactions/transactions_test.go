@@ -3,11 +3,11 @@
 package main
 
 import (
-	"cmp"
 	"strings"
 	"testing"
 
 	"github.com/oncemq/oncemq/oncemqtest"
+	"github.com/oncemq/oncemq/test/internal/stepscript"
 )
 
 func startOnceMQ(t *testing.T) (addr string) {
@@ -19,15 +19,13 @@ func startOnceMQ(t *testing.T) (addr string) {
 	return oncemqtest.Start(t, options...).Addrs()[0]
 }
 
-func ofOnceMQ(st step) string { return cmp.Or(st.different, st.kafka) }
-
 func TestEdgeCasesAreAsInKafka(t *testing.T) {
-	s := parseScript(scenarios)
+	s := stepscript.Parse(scenarios)
 	outcomes, err := play(t.Context(), startOnceMQ(t), s)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.compare(outcomes, ofOnceMQ); err != nil {
+	if err := s.Compare(outcomes, stepscript.Step.OnceMQ); err != nil {
 		t.Error(err)
 	}
 	t.Logf("%d steps", len(outcomes))
@@ -38,7 +36,7 @@ func TestCompareAcceptsOnlyListedDifferences(t *testing.T) {
 		"commit -> ok": false, "commit -> closed // OnceMQ: ok": false,
 		"commit -> closed": true, "commit -> ok // OnceMQ: closed": true, "commit -> ok // OnceMQ: ok": true, "commit": true,
 	} {
-		if err := parseScript("name\n\t# comment\n\t"+line).compare([]string{"ok"}, ofOnceMQ); (err != nil) != wantErr {
+		if err := stepscript.Parse("name\n\t# comment\n\t"+line).Compare([]string{"ok"}, stepscript.Step.OnceMQ); (err != nil) != wantErr {
 			t.Errorf("%q with the outcome ok: error = %v, want one: %t", line, err, wantErr)
 		}
 	}
