@@ -234,6 +234,8 @@ func (c *Cluster) properties(i int) []byte {
 		"log.dirs=" + filepath.Join(n.dir, "data"),
 		fmt.Sprintf("offsets.topic.replication.factor=%d", replication),
 		fmt.Sprintf("default.replication.factor=%d", replication),
+		fmt.Sprintf("share.coordinator.state.topic.replication.factor=%d", replication),
+		fmt.Sprintf("share.coordinator.state.topic.min.isr=%d", min(2, replication)),
 	}, c.cfg.Set...)
 	return []byte(strings.Join(lines, "\n") + "\n")
 }
