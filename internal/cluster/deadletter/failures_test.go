@@ -1,0 +1,176 @@
+package deadletter
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
+
+var errInjected = errors.New("injected failure")
+
+// newFailureBatch returns a batch for the rejected offsets from 0 to before next.
+func newFailureBatch(next batch.Offset, limit int, read ReadFunc) *failureBatch {
+	failed := []share.Failed{{Range: share.Range{Next: next}, Count: 2, Cause: share.Rejected}}
+	letters := share.DeadLetters{Group: "billing", ID: share.StateID{0xab}, Records: failed}
+	return &failureBatch{
+		failures:   Failures{DeadLetters: letters, Source: metadata.PartitionID{Partition: 3}, Read: read},
+		sourceName: "payments",
+		idHeader:   "id",
+		limit:      limit,
+	}
+}
+
+// readValues reads batches of one record each. The values "deleted", "unreadable" and "failing" stand
+// for those results.
+func readValues(values ...string) ReadFunc {
+	return func(_ context.Context, from batch.Offset, visit func(*record.Record)) (batch.Offset, error) {
+		switch value := values[from]; value {
+		case "failing":
+			return 0, errInjected
+		case "unreadable":
+			return from + 1, ErrUnreadable
+		case "deleted":
+		default:
+			visit(&record.Record{Offset: from, Value: []byte(value)})
+		}
+		return from + 1, nil
+	}
+}
+
+// built returns the records of a batch, which must be valid and within its limit.
+func built(t *testing.T, b *failureBatch) (records []record.Record) {
+	t.Helper()
+	if err := b.build(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	h, fault := batch.CheckProduce(b.data)
+	if fault != batch.FaultNone || h.Size > b.limit {
+		t.Fatalf("the batch has the fault %v and %d bytes, want none and at most %d", fault, h.Size, b.limit)
+	}
+
+	for r, err := range record.All(b.data[batch.HeaderSize:], h) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		records = append(records, r)
+	}
+	return records
+}
+
+func headerLines(r record.Record) (lines []string) {
+	for name, value := range r.Headers() {
+		lines = append(lines, fmt.Sprintf("%s=%s", name, value))
+	}
+	return lines
+}
+
+func TestFailureHasKafkasHeadersAndKeepsItsOwn(t *testing.T) {
+	own := func(yield func(name, value []byte) bool) {
+		for _, name := range []string{"trace", "id", "__dlq.errors.offset", headerOmitted} {
+			yield([]byte(name), []byte("own"))
+		}
+	}
+	plain := record.AppendWithHeaders(nil, 0, []byte("key"), []byte("value"), own)
+	read := func(_ context.Context, _ batch.Offset, visit func(*record.Record)) (batch.Offset, error) {
+		for r := range record.All(plain, batch.Header{Count: 1}) {
+			visit(&r)
+		}
+		return 1, nil
+	}
+
+	added := []string{
+		"__dlq.errors.topic=payments", "__dlq.errors.partition=3", "__dlq.errors.offset=0", "__dlq.errors.group=billing",
+		"__dlq.errors.delivery.count=2", "__dlq.errors.message=Offset rejected by client.", "id=ab000000000000000000000000000000-0",
+	}
+	if r := built(t, newFailureBatch(1, 1000, nil))[0]; r.Key != nil || r.Value != nil || !slices.Equal(headerLines(r), added) {
+		t.Errorf("without a copy: %q, %q, %q, want only the headers %q", r.Key, r.Value, headerLines(r), added)
+	}
+
+	want := append([]string{
+		"trace=own", "oncemq.original.id=own", "oncemq.original.__dlq.errors.offset=own", "oncemq.original.oncemq.omitted=own",
+	}, added...)
+	if r := built(t, newFailureBatch(1, 1000, read))[0]; string(r.Key) != "key" || string(r.Value) != "value" || !slices.Equal(headerLines(r), want) {
+		t.Errorf("with a copy: %q, %q, %q, want key, value and %q", r.Key, r.Value, headerLines(r), want)
+	}
+}
+
+func TestOnlyAPermanentCauseOmitsARecord(t *testing.T) {
+	b := newFailureBatch(7, 5000, readValues("a", "deleted", strings.Repeat("x", 5000), "unreadable", "b", "failing", "c"))
+
+	var got []string
+	for _, r := range built(t, b) {
+		got = append(got, string(r.Value)+"/"+string(r.LastHeader(headerOmitted)))
+	}
+	if want := []string{"a/", "/deleted", "/too-large", "/unreadable", "b/"}; !slices.Equal(got, want) {
+		t.Errorf("dead letters = %q, want %q", got, want)
+	}
+	if want := (Written{Next: 5, Omitted: []Omitted{{1, Deleted}, {2, TooLarge}, {3, Unreadable}}}); !reflect.DeepEqual(b.written, want) {
+		t.Errorf("written = %v, want %v", b.written, want)
+	}
+
+	if err := newFailureBatch(2, 5000, readValues("failing", "c")).build(t.Context()); !errors.Is(err, errInjected) {
+		t.Errorf("build after a failed read = %v, want its error", err)
+	}
+}
+
+// Offsets 0 and 2 are compacted away, and 3 has not failed.
+func TestFailuresAreFoundAmongTheRecordsOfOneBatch(t *testing.T) {
+	b := newFailureBatch(3, 5000, func(_ context.Context, _ batch.Offset, visit func(*record.Record)) (batch.Offset, error) {
+		for _, offset := range []batch.Offset{1, 3, 4, 5} {
+			visit(&record.Record{Offset: offset, Value: fmt.Append(nil, offset)})
+		}
+		return 6, nil
+	})
+	b.failures.Records = append(b.failures.Records, share.Failed{Range: share.Range{First: 4, Next: 5}, Count: 5, Cause: share.Exhausted})
+
+	var got []string
+	for _, r := range built(t, b) {
+		got = append(got, fmt.Sprintf("%s:%s:%s", r.LastHeader(kafkaPrefix+"offset"), r.Value, r.LastHeader(kafkaPrefix+"delivery.count")))
+	}
+	if want := []string{"0::2", "1:1:2", "2::2", "4:4:5"}; !slices.Equal(got, want) {
+		t.Errorf("dead letters = %q, want %q", got, want)
+	}
+}
+
+// A record that does not fit behind others begins the next batch, and keeps its copy.
+func TestBatchOfFailuresEndsAtEachLimit(t *testing.T) {
+	for name, c := range map[string]struct {
+		limit, valueBytes, want int
+	}{
+		"max.message.bytes": {limit: 10_000, valueBytes: 3000, want: 3},
+		"batch size":        {limit: 10 * batchBytes, valueBytes: batchBytes / 3, want: 2},
+		"one large record":  {limit: 10 * batchBytes, valueBytes: 2 * batchBytes, want: 1},
+		"reads":             {limit: batchBytes, valueBytes: 1, want: readsPerWrite},
+	} {
+		values := slices.Repeat([]string{strings.Repeat("x", c.valueBytes)}, 100)
+		b := newFailureBatch(100, c.limit, readValues(values...))
+		if got := len(built(t, b)); got != c.want || !reflect.DeepEqual(b.written, Written{Next: batch.Offset(c.want)}) {
+			t.Errorf("%s: %d dead letters and %+v, want %d complete ones", name, got, b.written, c.want)
+		}
+	}
+}
+
+func TestRecordIsCopiedExactlyIfItFitsAlone(t *testing.T) {
+	read := readValues(strings.Repeat("x", 1000))
+	roomy := newFailureBatch(1, 10_000, read)
+	built(t, roomy)
+
+	if r := built(t, newFailureBatch(1, len(roomy.data), read))[0]; len(r.Value) != 1000 {
+		t.Errorf("at the limit, the value has %d bytes, want 1000", len(r.Value))
+	}
+	if r := built(t, newFailureBatch(1, len(roomy.data)-1, read))[0]; r.Value != nil {
+		t.Errorf("above the limit, the value has %d bytes, want none", len(r.Value))
+	}
+	if err := newFailureBatch(1, 100, read).build(t.Context()); err == nil || !strings.Contains(err.Error(), "max.message.bytes") {
+		t.Errorf("without room for the headers: error = %v, want one that names the setting", err)
+	}
+}

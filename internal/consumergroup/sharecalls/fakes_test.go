@@ -1,0 +1,397 @@
+package sharecalls
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/deadletter"
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/sharequeue"
+)
+
+var (
+	paymentsID, offsetsID = metadata.ID{1}, metadata.ID{2}
+	offsets               = metadata.PartitionID{Topic: offsetsID}
+	aState                = share.StateID{7}
+	errInjected           = errors.New("injected failure")
+)
+
+// partitionCount is that of the topic payments.
+const partitionCount = 1000
+
+func payments(i int32) metadata.PartitionID {
+	return metadata.PartitionID{Topic: paymentsID, Partition: i}
+}
+
+// world is a cluster of two nodes. At first, node 1 leads the topic payments, and node 2 the only
+// partition of __consumer_offsets. Change its fields only within set.
+type world struct {
+	t        *testing.T
+	services [3]*Service // by node ID
+	hubs     [3]*leadercall.Hub
+	broker   settings.Values
+
+	mu sync.Mutex
+	// state is the committed metadata, and views has what each node knows of it.
+	state      *metadata.State
+	views      [3]*metadata.View
+	refreshErr [3]error
+	leaders    map[metadata.PartitionID]int32
+	replicas   [partitionCount]fakeReplica
+	lose       bool // messages
+	sent       int
+	log        strings.Builder
+
+	// The coordinator takes delay for each call.
+	delay          time.Duration
+	coordinatorErr error
+	positions      map[stored]share.Position
+	joins          []share.Join
+	reports        int
+
+	writeLetters func(context.Context, deadletter.Failures) (deadletter.Written, error)
+}
+
+// stored names a position of the coordinator.
+type stored struct {
+	group     string
+	partition int32
+}
+
+// inWorld runs a test in virtual time, on a cluster of version 4.
+func inWorld(t *testing.T, test func(*testing.T, *world)) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{
+			t: t, broker: settings.Defaults(), state: metadata.New(),
+			leaders: map[metadata.PartitionID]int32{offsets: 2}, positions: map[stored]share.Position{},
+		}
+		w.apply(&metadata.CreateCluster{ID: metadata.ID{9}, FirstProducerIDBlock: 1})
+		w.apply(&metadata.RegisterNode{Node: 1, Host: "a", Port: 1, Nonce: metadata.ID{9}})
+		w.apply(&metadata.Finalize{Version: metadata.Version4, Founders: []metadata.Founder{{Node: 1, Disk: metadata.ID{1}, Address: "a:2"}}})
+		w.apply(&metadata.CreateTopic{Name: "payments", ID: paymentsID, Partitions: slices.Repeat([][]int32{{1}}, partitionCount)})
+		w.createOffsets(offsetsID)
+
+		for i := range int32(partitionCount) {
+			w.leaders[payments(i)] = 1
+			w.replicas[i] = fakeReplica{world: w, index: i, status: partition.Status{Ready: true}}
+		}
+		for id := int32(1); id <= 2; id++ {
+			w.start(id)
+			defer w.services[id].Close()
+		}
+		test(t, w)
+	})
+}
+
+func (w *world) start(id int32) {
+	n := fakeNode{w, id}
+	w.views[id] = w.state.View()
+	w.hubs[id] = leadercall.NewHub()
+	w.hubs[id].Attach(n, n)
+
+	s, err := New(w.hubs[id], rand.NewChaCha8([32]byte{byte(id)}))
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.services[id] = s
+
+	s.Start(Parts{
+		Node:        n,
+		Coordinator: n,
+		Replica:     n.replica,
+		WriteLetters: func(ctx context.Context, f deadletter.Failures) (deadletter.Written, error) {
+			return w.writeLetters(ctx, f)
+		},
+		Decompress: func(b []byte, h batch.Header, use func([]byte) error) error {
+			plain, err := record.NewDecompressor(1<<20).Decompress(h, b[batch.HeaderSize:])
+			if err != nil {
+				return err
+			}
+			return use(plain)
+		},
+	})
+}
+
+// apply commits a command, of which the nodes learn at their next Refresh.
+func (w *world) apply(c metadata.Command) {
+	if r, err := w.state.Apply(metadata.Encode(c)); err != nil || r.Rejected != nil {
+		w.t.Fatal(err, r.Rejected)
+	}
+}
+
+func (w *world) createOffsets(id metadata.ID) {
+	w.apply(&metadata.CreateTopic{Name: metadata.OffsetsTopic, ID: id, Partitions: [][]int32{{1}}})
+}
+
+func (w *world) deleteOffsets() {
+	w.apply(&metadata.DeleteTopic{Name: metadata.OffsetsTopic, ID: offsetsID})
+}
+
+// configure sets a setting of the group billing.
+func (w *world) configure(name, value string) {
+	w.apply(&metadata.AlterGroup{Group: "billing", Change: metadata.Change{Set: metadata.Settings{name: value}}})
+}
+
+func (w *world) lock() (unlock func()) {
+	w.mu.Lock()
+	return w.mu.Unlock
+}
+
+// set changes or reads the world while the Services are idle.
+func (w *world) set(change func()) {
+	synctest.Wait()
+	defer w.lock()()
+	change()
+}
+
+func (w *world) pass(d time.Duration) {
+	<-time.After(d)
+	synctest.Wait()
+}
+
+// Write takes the logs of both nodes.
+func (w *world) Write(line []byte) (int, error) {
+	defer w.lock()()
+	return w.log.Write(line)
+}
+
+func (w *world) host(index int32) sharequeue.Host { return w.services[1].Host(payments(index)) }
+
+// result is how a request of a partition has ended.
+type result[T any] struct {
+	value T
+	err   error
+	took  time.Duration
+}
+
+// await makes a request of a partition, and waits for its result.
+func await[T any](request func(done func(T, error))) result[T] {
+	began := time.Now()
+	results := make(chan result[T], 1)
+	request(func(value T, err error) {
+		results <- result[T]{value, err, time.Since(began)}
+		close(results) // a second call panics
+	})
+	return <-results
+}
+
+// join has the group billing join partition 0.
+func (w *world) join() result[share.Position] {
+	return await(func(done func(share.Position, error)) { w.host(0).Join("billing", done) })
+}
+
+func (w *world) report(p share.Position) result[share.Position] {
+	return await(func(done func(share.Position, error)) { w.host(0).Report("billing", p, done) })
+}
+
+// fakeNode implements Node and Coordinator, and what a leadercall.Hub needs.
+type fakeNode struct {
+	*world
+	id int32
+}
+
+func (n fakeNode) NodeID() int32                       { return n.id }
+func (n fakeNode) Events() *slog.Logger                { return slog.New(slog.NewTextHandler(n.world, nil)) }
+func (n fakeNode) EffectiveSettings() *settings.Values { return &n.broker }
+func (n fakeNode) ClusterTime() time.Time              { return time.Now() }
+func (n fakeNode) Changed() <-chan struct{}            { return nil }
+func (n fakeNode) NextHop(to int32) int32              { return to }
+
+func (n fakeNode) Topics() *metadata.View {
+	defer n.lock()()
+	return n.views[n.id]
+}
+
+func (n fakeNode) Refresh(context.Context) error {
+	defer n.lock()()
+	if n.refreshErr[n.id] == nil {
+		n.views[n.id] = n.state.View()
+	}
+	return n.refreshErr[n.id]
+}
+
+func (n fakeNode) Leader(topic [16]byte, index int32) (int32, batch.Term) {
+	defer n.lock()()
+	return n.leaders[metadata.PartitionID{Topic: topic, Partition: index}], 1
+}
+
+func (n fakeNode) Send(to int32, kind leadercall.Kind, message []byte) bool {
+	n.mu.Lock()
+	n.sent++
+	lose := n.lose
+	n.mu.Unlock()
+
+	if !lose {
+		if err := n.hubs[to].Receive(n.id, kind, message); err != nil {
+			n.t.Error(err)
+		}
+	}
+	return true
+}
+
+func (n fakeNode) Call(context.Context, int32, uint8, []byte) ([]byte, error) {
+	return nil, errors.ErrUnsupported
+}
+
+func (n fakeNode) replica(p metadata.PartitionID) (Replica, bool) {
+	defer n.lock()()
+	if p.Topic != paymentsID || n.leaders[p] != n.id {
+		return nil, false
+	}
+	return &n.replicas[p.Partition], true
+}
+
+func (n fakeNode) reachCoordinator(ctx context.Context) error {
+	n.mu.Lock()
+	delay, err := n.delay, n.coordinatorErr
+	n.mu.Unlock()
+
+	select {
+	case <-time.After(delay):
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+func (n fakeNode) JoinShare(ctx context.Context, j share.Join) (share.Position, error) {
+	if err := n.reachCoordinator(ctx); err != nil {
+		return share.Position{}, err
+	}
+
+	defer n.lock()()
+	n.joins = append(n.joins, j)
+	key := stored{j.Group, j.Partition}
+	n.positions[key] = cmp.Or(n.positions[key], share.Position{ID: aState, Start: j.Proposed})
+	return n.positions[key], nil
+}
+
+func (n fakeNode) ReportShare(ctx context.Context, r share.Report) (share.Position, error) {
+	if err := n.reachCoordinator(ctx); err != nil {
+		return share.Position{}, err
+	}
+
+	defer n.lock()()
+	n.reports++
+	key := stored{r.Group, r.Partition}
+	if r.Exists() && n.positions[key].ID == r.ID {
+		n.positions[key] = r.Position
+	}
+	return n.positions[key], nil
+}
+
+// fakeReplica implements Replica.
+type fakeReplica struct {
+	*world
+	index   int32
+	status  partition.Status
+	batches [][]byte
+	groups  []share.Progress
+	// readErr fails reads and searches, and confirmErr fails ReadIndex.
+	readErr, confirmErr error
+	// onRead runs during a read, without the lock.
+	onRead func()
+	// hung means that Progress ends only with its context.
+	hung bool
+}
+
+// add appends a batch whose records have these ages. Their values are their offsets, as bytes.
+func (r *fakeReplica) add(ages ...time.Duration) {
+	base := time.Now().Add(-slices.Max(ages)).UnixMilli()
+	b := make([]byte, batch.HeaderSize)
+	for i, age := range ages {
+		offset := r.status.HighWatermark + batch.Offset(i)
+		b = appendRecord(b, i, time.Now().Add(-age).UnixMilli()-base, []byte{byte(offset)})
+	}
+
+	batch.PutHeader(b, int32(len(ages)), base)
+	batch.SetMaxTimestamp(b, time.Now().Add(-slices.Min(ages)).UnixMilli())
+	batch.SetOffsetAndTerm(b, r.status.HighWatermark, 1)
+	r.batches = append(r.batches, b)
+	r.status.HighWatermark += batch.Offset(len(ages))
+}
+
+func appendRecord(b []byte, delta int, timestampDelta int64, value []byte) []byte {
+	r := kmsg.Record{OffsetDelta: int32(delta), TimestampDelta64: timestampDelta, Value: value}
+	r.Length = int32(len(r.AppendTo(nil)) - 1)
+	return r.AppendTo(b)
+}
+
+func (r *fakeReplica) Status() partition.Status {
+	defer r.lock()()
+	s := r.status
+	s.ShareGroups = len(r.groups)
+	return s
+}
+
+func (r *fakeReplica) ReadIndex(context.Context) error {
+	defer r.lock()()
+	return r.confirmErr
+}
+
+func (r *fakeReplica) Read(_ []byte, from batch.Offset, _ int, _ bool) ([]byte, error) {
+	if r.onRead != nil {
+		r.onRead()
+	}
+
+	defer r.lock()()
+	if from < r.status.LogStart {
+		return nil, partition.ErrOutOfRange
+	}
+	for _, b := range r.batches {
+		if h, _ := batch.ParseHeader(b); from < h.NextOffset() && r.readErr == nil && !r.status.Withholding {
+			return b, nil
+		}
+	}
+	return nil, r.readErr
+}
+
+func (r *fakeReplica) FindTime(from, limit batch.Offset, timestamp int64) (batch.Offset, error) {
+	defer r.lock()()
+	for _, b := range r.batches {
+		if h, _ := batch.ParseHeader(b); from < h.NextOffset() && h.MaxTimestamp >= timestamp {
+			return h.BaseOffset, r.readErr
+		}
+	}
+	return limit, r.readErr
+}
+
+// Maintain reports the position of each group, as a partition does.
+func (r *fakeReplica) Maintain() {
+	r.mu.Lock()
+	groups := r.groups
+	r.mu.Unlock()
+
+	for _, g := range groups {
+		r.host(r.index).Report(g.Group, g.Position, func(share.Position, error) {})
+	}
+}
+
+func (r *fakeReplica) Progress(ctx context.Context) ([]share.Progress, error) {
+	r.mu.Lock()
+	groups, hung := r.groups, r.hung
+	r.mu.Unlock()
+
+	if hung {
+		<-ctx.Done()
+		return nil, context.Cause(ctx)
+	}
+	return groups, nil
+}

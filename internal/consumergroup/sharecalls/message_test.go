@@ -1,0 +1,98 @@
+package sharecalls
+
+import (
+	"bytes"
+	"encoding/hex"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
+	"github.com/oncemq/oncemq/internal/kafka/gaps"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
+
+func ask(q request) []byte {
+	return protocol.Append(nil, leadercall.Message[request, reply]{ID: 9, Request: q})
+}
+
+func respond(r reply, err error) []byte {
+	return protocol.Append(nil, leadercall.Message[request, reply]{ID: 9, IsReply: true, Reply: r, Err: err})
+}
+
+// examples has a message of each kind, with the bytes that docs/design/formats.md describes.
+func examples() map[string][]byte {
+	const (
+		id       = " 0000000000000009 "
+		to       = "02000000000000000000000000000000 00000000 00000001 67 "
+		from     = "01000000000000000000000000000000 00000003 "
+		position = "07000000000000000000000000000000 0000000000000005 "
+	)
+	p := share.Position{ID: aState, Start: 5}
+	progress := reply{position: p, lag: 1, locked: 2, deadLetters: 3, logStart: 4, highWatermark: 8, gaps: gaps.List{{First: 6, Next: 7}}}
+
+	return map[string][]byte{
+		"01" + id + to + from + "00000000000000000000000000000000 0000000000000005": ask(request{
+			op: opJoin, to: offsets, group: "g", from: payments(3), position: share.Position{Start: 5},
+		}),
+		"02" + id + to + from + position: ask(request{op: opReport, to: offsets, group: "g", from: payments(3), position: p}),
+		"03" + id + to:                   ask(request{op: opProgress, to: offsets, group: "g"}),
+		"00" + id + "00" + position + "0000000000000001 0000000000000002 0000000000000003 0000000000000004" +
+			"0000000000000008 00000001 0000000000000006 0000000000000007": respond(progress, nil),
+		"00" + id + "01 00000001 78": respond(reply{}, errors.New("x")),
+	}
+}
+
+// recode decodes a message and encodes it again. It returns nil if the message is malformed.
+func recode(message []byte) []byte {
+	m, err := protocol.Decode(message)
+	if err != nil {
+		return nil
+	}
+	return protocol.Append(nil, m)
+}
+
+func TestMessageLayout(t *testing.T) {
+	for want, message := range examples() {
+		if got := hex.EncodeToString(message); got != strings.ReplaceAll(want, " ", "") || !bytes.Equal(recode(message), message) {
+			t.Errorf("message = %s, decoded as %x, want %s", got, recode(message), want)
+		}
+		for n := range message {
+			if recode(message[:n]) != nil {
+				t.Errorf("accepted the first %d bytes of %s", n, want)
+			}
+		}
+		if recode(append(message, 0)) != nil {
+			t.Errorf("accepted a byte after %s", want)
+		}
+	}
+}
+
+func TestInvalidMessagesAreRejected(t *testing.T) {
+	for name, message := range map[string][]byte{
+		"negative proposal":     ask(request{op: opJoin, position: share.Position{Start: -1}}),
+		"negative start offset": respond(reply{position: share.Position{ID: aState, Start: -1}}, nil),
+		"negative lag":          respond(reply{lag: -1}, nil),
+		"too many gaps":         respond(reply{gaps: make(gaps.List, gaps.Max+1)}, nil),
+	} {
+		if recode(message) != nil {
+			t.Errorf("accepted a message with a %s", name)
+		}
+	}
+
+	if progress := (reply{highWatermark: 1}); progress.answers(request{op: opJoin}) || !progress.answers(request{op: opProgress}) {
+		t.Error("a reply with a high watermark must fit only a request for progress")
+	}
+}
+
+// Only one sequence of bytes is accepted for each message.
+func FuzzDecode(f *testing.F) {
+	for _, message := range examples() {
+		f.Add(message)
+	}
+	f.Fuzz(func(t *testing.T, message []byte) {
+		if again := recode(message); again != nil && !bytes.Equal(again, message) {
+			t.Errorf("%x was accepted as %x", message, again)
+		}
+	})
+}

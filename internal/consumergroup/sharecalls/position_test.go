@@ -1,0 +1,199 @@
+package sharecalls
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
+
+const resetSetting = "share.auto.offset.reset"
+
+// The setting is committed after the leader's last look at the metadata.
+func TestJoinProposesAnOffsetByTheNewestSetting(t *testing.T) {
+	for reset, want := range map[string]batch.Offset{
+		"latest":            7,
+		"earliest":          1,
+		"by_duration:P9D":   1,
+		"by_duration:PT8H":  3, // offset 0 is young enough, but deleted
+		"by_duration:PT5H":  4,
+		"by_duration:PT90M": 6,
+		"by_duration:PT1M":  7,
+	} {
+		inWorld(t, func(t *testing.T, w *world) {
+			w.set(func() {
+				r := &w.replicas[0]
+				r.add(time.Hour, 10*time.Hour, 9*time.Hour)
+				r.add(6*time.Hour, 5*time.Hour, 7*time.Hour)
+				r.add(time.Hour)
+				r.status.LogStart = 1
+				r.status.LastStable = 2
+				w.configure(resetSetting, reset)
+				w.configure("share.isolation.level", "read_committed")
+			})
+
+			if got := w.join(); got.err != nil || got.value != (share.Position{ID: aState, Start: want}) {
+				t.Errorf("%s: join = %+v, want offset %d", reset, got, want)
+			}
+			if j := w.joins[0]; j != (share.Join{Group: "billing", Topic: paymentsID, Proposed: want}) {
+				t.Errorf("%s: the coordinator got %+v", reset, j)
+			}
+		})
+	}
+}
+
+func TestFailedSearchStopsOnlyAGroupWithoutPosition(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.set(func() {
+			w.configure(resetSetting, "by_duration:PT1H")
+			w.replicas[0].add(time.Minute)
+			w.replicas[0].readErr = errInjected
+		})
+		if got := w.join(); !errors.Is(got.err, errInjected) || len(w.joins) > 0 {
+			t.Errorf("first join = %+v after %v, want the read's error and no proposal", got, w.joins)
+		}
+
+		want := share.Position{ID: aState, Start: 1}
+		w.set(func() { w.positions[stored{group: "billing"}] = want })
+		if got := w.join(); got.err != nil || got.value != want {
+			t.Errorf("later join = %+v, want %v", got, want)
+		}
+	})
+}
+
+// A late proposal could follow the partition's next call.
+func TestJoinWithAHungReadTimesOutAndProposesNothing(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.set(func() {
+			w.configure(resetSetting, "by_duration:PT1H")
+			w.replicas[0].add(time.Minute)
+			w.replicas[0].onRead = func() { <-time.After(time.Minute) }
+		})
+		if got := w.join(); !errors.Is(got.err, leadercall.ErrTimeout) || got.took != callTimeout {
+			t.Errorf("join = %+v, want a timeout after %v", got, callTimeout)
+		}
+
+		sent := w.sent
+		w.pass(2 * time.Minute)
+		if w.sent != sent {
+			t.Errorf("%d messages followed the timeout", w.sent-sent)
+		}
+	})
+}
+
+func TestReportReturnsTheCoordinatorsPosition(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		moved := share.Position{ID: aState, Start: 5}
+		if got := w.report(moved); got.err != nil || got.value.Exists() {
+			t.Errorf("report before a join = %+v, want none", got)
+		}
+
+		w.join()
+		if got := w.report(moved); got.err != nil || got.value != moved {
+			t.Errorf("report = %+v, want %v", got, moved)
+		}
+		if got := w.report(share.Position{ID: share.StateID{8}, Start: 9}); got.err != nil || got.value != moved {
+			t.Errorf("report with another ID = %+v, want %v", got, moved)
+		}
+	})
+}
+
+// The coordinator has no position in any of these cases, so a call that ignores the doubt says "none".
+func TestDoubtIsAnErrorAndNeverNone(t *testing.T) {
+	for name, cause := range map[string]func(*world){
+		"failing coordinator":  func(w *world) { w.coordinatorErr = errInjected },
+		"slow coordinator":     func(w *world) { w.delay = time.Hour },
+		"no coordinator":       func(w *world) { w.leaders[offsets] = 0 },
+		"lost message":         func(w *world) { w.lose = true },
+		"isolated coordinator": func(w *world) { w.refreshErr[2] = errInjected },
+		"unconfirmed deletion": func(w *world) {
+			w.deleteOffsets()
+			w.views[1] = w.state.View()
+			w.refreshErr[1] = errInjected
+		},
+		"replacement that both nodes have missed": func(w *world) {
+			w.deleteOffsets()
+			w.createOffsets(metadata.ID{3})
+		},
+		"creation that the caller has missed": func(w *world) {
+			w.deleteOffsets()
+			w.views[1] = w.state.View()
+			w.createOffsets(metadata.ID{3})
+		},
+	} {
+		inWorld(t, func(t *testing.T, w *world) {
+			w.set(func() { cause(w) })
+			if got := w.report(share.Position{ID: aState}); got.err == nil || got.took > callTimeout {
+				t.Errorf("%s: report = %+v, want an error within %v", name, got, callTimeout)
+			}
+		})
+	}
+}
+
+func TestJoinFailsWithoutAProposalToRelyOn(t *testing.T) {
+	for name, cause := range map[string]func(*world){
+		"unconfirmed metadata": func(w *world) { w.refreshErr[1] = errInjected },
+		"lost leadership":      func(w *world) { w.replicas[0].status.Ready = false },
+		"closed service":       func(w *world) { w.services[1].Close() },
+	} {
+		inWorld(t, func(t *testing.T, w *world) {
+			w.set(func() { cause(w) })
+			if got := w.join(); got.err == nil || len(w.joins) > 0 {
+				t.Errorf("%s: join = %+v after %v, want an error and no proposal", name, got, w.joins)
+			}
+		})
+	}
+}
+
+func TestConfirmedLackOfTheOffsetsTopicIsNone(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.join()
+		w.set(w.deleteOffsets)
+		for _, got := range []result[share.Position]{w.join(), w.report(share.Position{ID: aState})} {
+			if got.err != nil || got.value.Exists() {
+				t.Errorf("result = %+v, want none", got)
+			}
+		}
+	})
+}
+
+func TestRepeatedFailuresAreLoggedWithARateLimit(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.set(func() { w.coordinatorErr = errInjected })
+		for range 60 {
+			w.join()
+			w.pass(200 * time.Millisecond)
+		}
+
+		const want = `share_group=billing topic=payments partition=0 error="injected failure" suppressed=49`
+		if log := w.log.String(); strings.Count(log, "\n") != 2 || !strings.Contains(log, want) {
+			t.Errorf("log:\n%swant two lines, one with %s", log, want)
+		}
+	})
+}
+
+func TestSettingsFollowTheMetadataWithoutAllocating(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		host := w.host(0)
+		if got := host.Settings("billing").DeliveryLimit; got != 5 {
+			t.Errorf("default delivery limit = %d, want 5", got)
+		}
+
+		w.set(func() {
+			w.configure("share.delivery.count.limit", "3")
+			w.configure(resetSetting, "by_duration:PT1H")
+			w.views[1] = w.state.View()
+		})
+		if own, other := host.Settings("billing").DeliveryLimit, host.Settings("other").DeliveryLimit; own != 3 || other != 5 {
+			t.Errorf("delivery limits = %d and %d, want 3 and 5", own, other)
+		}
+		if n := testing.AllocsPerRun(100, func() { host.Settings("billing") }); n > 0 {
+			t.Errorf("Settings allocates %v times", n)
+		}
+	})
+}

@@ -1,0 +1,94 @@
+package sharecalls
+
+import (
+	"errors"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/gaps"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
+
+func allPayments() (all []metadata.PartitionID) {
+	for i := range int32(partitionCount) {
+		all = append(all, payments(i))
+	}
+	return all
+}
+
+func TestProgressComesFromConfirmedLeadersOnAnyNode(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		want := share.LeaderProgress{
+			Progress: share.Progress{Group: "billing", Position: share.Position{ID: aState, Start: 3}, Lag: 4, Locked: 2, DeadLetters: 1},
+			LogStart: 2, HighWatermark: 9, Gaps: gaps.List{{First: 5, Next: 7}},
+		}
+		w.set(func() {
+			for i := range 3 {
+				r := &w.replicas[i]
+				r.groups = []share.Progress{{Group: "audit", Position: share.Position{ID: share.StateID{8}}}, want.Progress}
+				r.status.LogStart, r.status.HighWatermark, r.status.Gaps = want.LogStart, want.HighWatermark, want.Gaps
+			}
+			w.replicas[1].groups = w.replicas[1].groups[:1]
+			w.replicas[2].confirmErr = errInjected
+		})
+
+		for node := 1; node <= 2; node++ {
+			got := w.services[node].ShareProgress(t.Context(), "billing", allPayments()[:3])
+			if !reflect.DeepEqual(got[0], want) {
+				t.Errorf("node %d: progress = %+v, want %+v", node, got[0], want)
+			}
+			if p := got[1]; p.Err != nil || p.Progress != (share.Progress{}) || p.LagFrom(0) != 5 || p.LagFrom(8) != 1 {
+				t.Errorf("node %d: progress without state = %+v, want only the log's offsets", node, p)
+			}
+			if got[2].Err == nil {
+				t.Errorf("node %d: progress of a deposed leader = %+v, want an error", node, got[2])
+			}
+		}
+	})
+}
+
+func TestProgressOfMorePartitionsThanTheLimitOfCalls(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.set(func() { w.addGroups(1) })
+		asked := slices.Repeat(allPayments(), protocol.Limits.Total/partitionCount+1)
+		for i, got := range w.services[2].ShareProgress(t.Context(), "group-0", asked) {
+			if got.Err != nil || got.Lag != int64(asked[i].Partition) {
+				t.Fatalf("result %d = %+v, want the lag %d", i, got, asked[i].Partition)
+			}
+		}
+	})
+}
+
+func TestUnresponsiveNodeFailsOnlyItsOwnPartitions(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		const last = partitionCount - 1
+		w.set(func() {
+			w.addGroups(1)
+			w.lose = true
+			w.leaders[payments(last)] = 2
+		})
+
+		began := time.Now()
+		got := w.services[2].ShareProgress(t.Context(), "group-0", allPayments())
+		if took := time.Since(began); took != progressTimeout || got[last].Err != nil || got[last].Lag != last {
+			t.Errorf("after %v, the local partition's progress = %+v, want its lag after %v", took, got[last], progressTimeout)
+		}
+		if i := slices.IndexFunc(got, func(p share.LeaderProgress) bool { return p.Err == nil }); i != last {
+			t.Errorf("progress of partition %d = %+v, want an error", i, got[i])
+		}
+	})
+}
+
+// An older release would ignore the call, and a replica must not be asked before version 4.
+func TestNothingIsAskedBelowClusterVersion4(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.set(func() { w.views[2] = metadata.New().View() })
+		got := w.services[2].ShareProgress(t.Context(), "billing", allPayments()[:1])
+		if !errors.Is(got[0].Err, metadata.ErrNotFinalized) || w.sent > 0 {
+			t.Errorf("progress = %+v after %d messages, want ErrNotFinalized and none", got[0], w.sent)
+		}
+	})
+}
