@@ -246,10 +246,9 @@ func (c *Core) startCoordinators(env node.Env, v settings.Values, memory memlimi
 
 // startShares starts the calls of share groups, which decompress within the server's limits.
 func (c *Core) startShares() {
-	groups, _ := any(c.Groups).(sharecalls.Coordinator)
 	c.Shares.Start(sharecalls.Parts{
 		Node:         c.Node,
-		Coordinator:  groups,
+		Coordinator:  c.Groups,
 		Replica:      sharecalls.Local(c.Node.Partition),
 		WriteLetters: c.Node.DeadLetters().WriteFailures,
 		Decompress: func(b []byte, h batch.Header, use func(plain []byte) error) error {

@@ -69,6 +69,7 @@ func groupsConfig(v settings.Values) coordinator.Config {
 		Timing: func(view *metadata.View, group string) consumer.Timing {
 			return groupTiming(&v, view.GroupSettings(group))
 		},
+		Shares:        &v,
 		SweepInterval: v.OffsetsInterval,
 	}
 }
