@@ -22,6 +22,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/offline"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/server/errcode"
@@ -351,8 +352,13 @@ func (n serverNode) Partition(topic [16]byte, index int32) (request.Partition, b
 	if !ok {
 		return nil, false
 	}
-	return p, true
+	return serverPartition{p}, true
 }
+
+// serverPartition adapts a replica to request.Partition.
+type serverPartition struct{ *partition.Replica }
+
+func (p serverPartition) Shares() request.Shares { return p.Replica.Shares() }
 
 func (n serverNode) CreateTopic(ctx context.Context, topic request.NewTopic, validateOnly bool) (*metadata.Topic, error) {
 	return n.Node.CreateTopic(ctx, node.NewTopic(topic), validateOnly)

@@ -45,6 +45,7 @@ func serverSettings(v settings.Values) server.Config {
 		RequestBytesMax: v.RequestBytes, QueuedRequestBytesMax: v.QueuedRequestBytes, FetchBytesMax: v.FetchBytes, FetchSessionsMax: v.FetchSessions,
 		NumPartitions: v.NumPartitions, NoAutoCreateTopics: !v.AutoCreateTopics, NoCompressedCheck: !v.CompressedCheck,
 		NoFollowerFetching: !v.FollowerFetching, ReauthenticationMax: v.ReauthenticationMax, SuperUsers: superUsers(v),
+		Settings: &v,
 	}
 }
 

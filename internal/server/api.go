@@ -116,6 +116,9 @@ func (s *Server) dispatchTable() []api {
 		readRoute(s.admin.DescribeTopicPartitions, rule{Topics: acl.Describe}),
 		route(s.groups.ShareGroupHeartbeat, rule{Group: acl.Read, Topics: acl.Describe}).keepingBytes().withShareGroups(),
 		readRoute(s.groups.ShareGroupDescribe, rule{Groups: acl.Describe, Topics: acl.Describe}).withShareGroups(),
+		// These two change only their own session, which a panic ends. The partitions do the rest.
+		readRoute(s.shares.ShareFetch, rule{Group: acl.Read, Topics: acl.Read}).withShareGroups(),
+		readRoute(s.shares.ShareAcknowledge, rule{Group: acl.Read, Topics: acl.Read}).withShareGroups(),
 		readRoute(s.groups.DescribeShareGroupOffsets, rule{Groups: acl.Describe, Topics: acl.Describe}).withShareGroups(),
 		route(s.groups.AlterShareGroupOffsets, rule{Group: acl.Read, Topics: acl.Read, Changes: true}).withShareGroups(),
 		route(s.groups.DeleteShareGroupOffsets, rule{Group: acl.Delete, Topics: acl.Read, Changes: true}).withShareGroups(),

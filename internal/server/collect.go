@@ -18,6 +18,7 @@ var (
 	aclModeDesc           = prometheus.NewDesc("oncemq_acl_mode", "1 for the cluster's ACL mode: off, audit or enforce.", []string{"mode"}, nil)
 	sessionsDesc          = prometheus.NewDesc("oncemq_fetch_sessions", "Open fetch sessions.", nil, nil)
 	sessionPartitionsDesc = prometheus.NewDesc("oncemq_fetch_session_partitions", "Partitions in all fetch sessions.", nil, nil)
+	shareSessionsDesc     = prometheus.NewDesc("oncemq_share_sessions", "Open share sessions.", nil, nil)
 	evictedDesc           = prometheus.NewDesc("oncemq_fetch_session_evictions_total", "Fetch sessions evicted because the session cache was full.", nil, nil)
 )
 
@@ -30,7 +31,7 @@ func (s *Server) Describe(to chan<- *prometheus.Desc) {
 	for _, c := range s.collectors() {
 		c.Describe(to)
 	}
-	for _, d := range []*prometheus.Desc{connectionsDesc, pendingDesc, waitingDesc, memoryDesc, memoryMaxDesc, aclsDesc, aclModeDesc, sessionsDesc, sessionPartitionsDesc, evictedDesc} {
+	for _, d := range []*prometheus.Desc{connectionsDesc, pendingDesc, waitingDesc, memoryDesc, memoryMaxDesc, aclsDesc, aclModeDesc, sessionsDesc, sessionPartitionsDesc, evictedDesc, shareSessionsDesc} {
 		to <- d
 	}
 }
@@ -58,6 +59,7 @@ func (s *Server) Collect(to chan<- prometheus.Metric) {
 	gauge(sessionsDesc, int64(sessions))
 	gauge(sessionPartitionsDesc, int64(size.Partitions))
 	to <- prometheus.MustNewConstMetric(evictedDesc, prometheus.CounterValue, float64(evicted))
+	gauge(shareSessionsDesc, int64(s.shares.Sessions()))
 	for _, b := range namedBudgets(&s.Budgets) {
 		mem, limit := b.budget.Reserved(), b.budget.Limit()
 		gauge(memoryDesc, mem, b.name)
@@ -79,6 +81,6 @@ func namedBudgets(b *request.Budgets) []namedBudget {
 		{"produce", &b.Produce}, {"produce_large_begun", &b.ProduceLargeStart}, {"produce_large", &b.ProduceLarge}, {"produce_partitions", &b.ProducePartitions},
 		{"produce_recompressed", &b.Recompressed}, {"produce_accepted", &b.Partitions},
 		{"request", &b.Requests}, {"group_assignments", &b.RequestsLarge}, {"request_decoded", &b.Decoded}, {"request_decoded_large", &b.DecodedLarge},
-		{"answer", &b.Responses}, {"answer_large", &b.ResponsesLarge},
+		{"share_reads", &b.ShareReads}, {"answer", &b.Responses}, {"answer_large", &b.ResponsesLarge},
 	}
 }

@@ -154,6 +154,7 @@ func (c *connection) run() {
 	if err := c.server.Config.Panics.Run(panics.Kafka, func() { e = c.read() }, "remote", remote); err != nil {
 		e = drain(err) // earlier produce requests still get their responses
 	}
+	c.server.shares.Disconnect(c.session)
 
 	// A connection that drains stays open until its produce requests have their responses.
 	if e.mode != closeDrain {
@@ -442,7 +443,7 @@ func (c *connection) execute(a api, supported bool, f *request.Frame, size int) 
 		call.ReleaseFrame()
 		err = unsupportedApiVersions(&call, a)
 	} else if call.ClientID, call.Body, err = c.prefix.ParseHeader(f.Buf[:size]); err == nil {
-		call.Aborted = c.watch.begin(c.ticks.Load(), a.key == wire.KeyFetch || a.key == wire.KeyListOffsets)
+		call.Aborted = c.watch.begin(c.ticks.Load(), fetchesRecords(a.key) || a.key == wire.KeyListOffsets)
 		err = a.handle(&call)
 		c.watch.end()
 	}

@@ -1,7 +1,7 @@
 // Package server is the Kafka listener. It owns the connections, the dispatch table and Produce.
 //
-// Most other APIs are served by its subpackages fetch, groups, txns and admin, which share packages
-// request and errcode. To add an API, see dispatchTable in api.go.
+// Most other APIs are served by its subpackages fetch, sharefetch, groups, txns and admin, which
+// share packages request and errcode. To add an API, see dispatchTable in api.go.
 //
 // On a listener with TLS or SASL, a connection is pending until it has its principal (login.go). A
 // pending connection reaches no handler but ApiVersions, and has its own limits: it takes nothing

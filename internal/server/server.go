@@ -21,6 +21,7 @@ import (
 	"github.com/oncemq/oncemq/internal/server/groups"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/server/sasl"
+	"github.com/oncemq/oncemq/internal/server/sharefetch"
 	"github.com/oncemq/oncemq/internal/server/txns"
 )
 
@@ -40,6 +41,7 @@ type Server struct {
 
 	// Fetch is exported because the tests of package fetch inspect its sessions.
 	Fetch  *fetch.Handler
+	shares *sharefetch.Handler
 	groups *groups.Handler
 	txns   *txns.Handler
 	admin  *admin.Handler
@@ -91,6 +93,7 @@ func New(
 	s := &Server{
 		Env:    env,
 		Fetch:  fetch.New(env),
+		shares: sharefetch.New(env),
 		groups: groups.New(env, coord),
 		txns:   txns.New(env, transactions),
 		admin:  admin.New(env),

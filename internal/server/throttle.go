@@ -102,13 +102,16 @@ func (c *connection) awaitQuota(size int) error {
 	case c.prefix.Key == wire.KeyProduce:
 		c.meter.Join(quota.ProducedBytes)
 		c.meter.Join(quota.ProducerIDs)
-	case c.prefix.Key == wire.KeyFetch:
+	case fetchesRecords(c.prefix.Key):
 		c.meter.Join(quota.FetchedBytes)
 	case request.DelaysMutations(c.prefix):
 		c.meter.Join(quota.Mutations)
 	}
 	return c.mute(awaited)
 }
+
+// fetchesRecords reports whether an API reads records from the log, and counts for consumer_byte_rate.
+func fetchesRecords(key wire.Key) bool { return key == wire.KeyFetch || key == wire.KeyShareFetch }
 
 // mute waits for the meter's delay, and follows a change of the quotas within a tick. If the client
 // hangs up, a request whose response it awaited is not executed: its retry would be charged again.
@@ -175,7 +178,7 @@ func (c *connection) throttleResponse(call *request.Call) {
 	}
 
 	call.Meter.ChargeRequest()
-	if call.Prefix.Key == wire.KeyFetch {
+	if fetchesRecords(call.Prefix.Key) {
 		call.Meter.Charge(quota.FetchedBytes, wire.FrameSize(call.Out))
 	}
 	call.Prefix.SetThrottleTime(call.Out, c.throttleMillis(call.Meter))

@@ -22,6 +22,7 @@ const (
 	KeySaslAuthenticate       = Key(kmsg.SASLAuthenticate)
 	KeyCreatePartitions       = Key(kmsg.CreatePartitions)
 	KeyConsumerGroupHeartbeat = Key(kmsg.ConsumerGroupHeartbeat)
+	KeyShareFetch             = Key(kmsg.ShareFetch)
 
 	// KeyAdmin is OnceMQ's own API, far from the keys of Kafka and of other brokers.
 	KeyAdmin Key = 20300
@@ -431,6 +432,25 @@ var apis = [...]*api{
 		name: "ShareGroupDescribe", min: 1, max: 1, flexible: 0, bytesMax: FrameBytesMax,
 		request:   layout{entries[string](name), fixed(1)},
 		rejection: layout{throttle, rows(errorCode, nullText, name, emptyText, zeros(8), emptyText, emptyArray, noOperations)},
+	},
+	kmsg.ShareFetch: {
+		name: "ShareFetch", min: 1, max: 2, flexible: 0, bytesMax: FrameBytesMax,
+		request: layout{
+			text, text, fixed(24), fixed(2).from(2),
+			entries[kmsg.ShareFetchRequestTopic](topicID, entries[kmsg.ShareFetchRequestTopicPartition](index,
+				details[kmsg.ShareFetchRequestTopicPartitionAcknowledgementBatch](fixed(16), details[int8](fixed(1))))),
+			entries[kmsg.ShareFetchRequestForgottenTopicsData](topicID, entries[int32](index)),
+		},
+		rejection: layout{throttle, errorCode, nullText, zeros(4), emptyArray, emptyArray},
+	},
+	kmsg.ShareAcknowledge: {
+		name: "ShareAcknowledge", min: 1, max: 2, flexible: 0, bytesMax: FrameBytesMax,
+		request: layout{
+			text, text, fixed(4), fixed(1).from(2),
+			entries[kmsg.ShareAcknowledgeRequestTopic](topicID, entries[kmsg.ShareAcknowledgeRequestTopicPartition](index,
+				details[kmsg.ShareAcknowledgeRequestTopicPartitionAcknowledgementBatch](fixed(16), details[int8](fixed(1))))),
+		},
+		rejection: layout{throttle, errorCode, nullText, zeros(4).from(2), emptyArray, emptyArray},
 	},
 	kmsg.DescribeShareGroupOffsets: {
 		name: "DescribeShareGroupOffsets", min: 0, max: 1, flexible: 0, bytesMax: FrameBytesMax,

@@ -28,6 +28,7 @@ const (
 	requestsBytesMax          = 64 << 20
 	decodedBytesMax           = 64 << 20
 	decodedLargeBytesMax      = 128 << 20
+	shareReadsBytesMax        = 128 << 20
 )
 
 // ResponseBytesMax limits a response other than Produce and Fetch, so that it fits its budget.
@@ -66,6 +67,9 @@ type Budgets struct {
 	// Decoded covers decoded requests and their handlers' state until the response is built. A
 	// long-polling fetch keeps only what it needs to wait.
 	Decoded, DecodedLarge memlimit.Budget
+	// ShareReads covers the batches that a ShareFetch has read, while their delivery commits and until
+	// the response is built. A request waits for that commit for at most a few seconds.
+	ShareReads memlimit.Budget
 	// Responses covers responses other than Produce, from just before they are built until they are
 	// written. Fetch responses shrink to fit, and are never charged to ResponsesLarge.
 	Responses, ResponsesLarge memlimit.Budget
@@ -101,6 +105,7 @@ func (b *Budgets) setLimits(queued int64, plan memlimit.Plan) {
 	b.RequestsLarge.SetLimit(plan.Requests(2 * int64(BufferSize(wire.FrameBytesMax))))
 	b.Decoded.SetLimit(plan.Requests(decodedBytesMax))
 	b.DecodedLarge.SetLimit(plan.Requests(decodedLargeBytesMax))
+	b.ShareReads.SetLimit(plan.Requests(shareReadsBytesMax))
 	b.Responses.SetLimit(plan.Responses())
 	b.ResponsesLarge.SetLimit(plan.Requests(ResponseBytesMax))
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/panics"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/audit"
 )
@@ -51,6 +52,9 @@ type Config struct {
 	// FetchSessionsMax is max.incremental.fetch.session.cache.slots. Consumers beyond it send full
 	// fetch requests. Default 1,000; negative disables sessions.
 	FetchSessionsMax int
+	// Settings are those that the node was started with. Share sessions take their limit from them, and
+	// share groups their defaults. Default: settings.Defaults.
+	Settings *settings.Values
 	// NoFollowerFetching is replica.selector.class=LeaderSelector: the partitions that this node
 	// leads send no consumer to a follower.
 	NoFollowerFetching bool
@@ -111,6 +115,9 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if c.Random == nil {
 		c.Random = rand.Reader
+	}
+	if c.Settings == nil {
+		c.Settings = new(settings.Defaults())
 	}
 	if c.NoConnections {
 		c.MaxConnections = 0

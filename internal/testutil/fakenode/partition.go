@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
+	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -45,6 +46,8 @@ type Partition struct {
 	producers    partition.Producers
 	// Transactions follows the stored batches, and determines Status.LastStable.
 	Transactions txnstate.State
+	// ShareQueue, if set, is the result of Shares. Otherwise share groups get no records.
+	ShareQueue request.Shares
 }
 
 // StoredBatch is a batch and its byte position in Partition.Data.

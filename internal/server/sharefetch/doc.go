@@ -1,0 +1,27 @@
+// Package sharefetch serves ShareFetch and ShareAcknowledge (KIP-932), by which the members of a
+// share group receive and acknowledge records.
+//
+// The partition's leader owns the locks (package sharequeue). This package owns the share sessions,
+// and reads the log on the connection's goroutine:
+//
+//	request → acknowledgments ─────────────────────────────→ commit ─┐
+//	        → wait for a turn → read → describe → acquire ──→ commit ─┴→ response
+//
+// A fetch waits at all partitions of its session. It takes the turns that they offer until it has
+// enough records or its first delivery is committed, and responds once nothing is left to commit.
+//
+// sessions.go has the sessions, and call.go what both requests do. fetch.go decides which partition
+// to ask, turn.go reads it, and describe.go finds the offsets that have records. The partitions
+// respond through inbox.go.
+//
+// Invariants:
+//
+//  1. A session serves one request at a time, and only for the principal that has opened it.
+//  2. When a session ends, every partition at which it may hold locks is told, after the session's
+//     last request.
+//  3. A delivery that the request has accepted is in its response. All others are returned to their
+//     partitions as unsent.
+//  4. An offset is described as a gap only if a read has proved that it has no record to deliver.
+//  5. Once acknowledgments may have been proposed, their only error is NOT_LEADER_OR_FOLLOWER.
+//  6. A request that waits for records holds none in memory.
+package sharefetch

@@ -1,0 +1,242 @@
+package sharefetch
+
+import (
+	"errors"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+	replicas "github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/replication/sharequeue"
+	"github.com/oncemq/oncemq/internal/replication/txnstate"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+const (
+	// readBytesMax limits one read, except for its first batch. Other members wait for its end.
+	readBytesMax = 4 << 20
+	// The range of a read that is to pass gaps.
+	readAheadMin = 4 << 10
+	readAheadMax = 1 << 20
+
+	// A partition that has taken longer than slowCommit for a delivery comes last for slowFactor times
+	// as long. So it takes only a small part of the time of a member that has other records.
+	slowCommit = 250 * time.Millisecond
+	slowFactor = 4
+)
+
+// delivery is what a request has read from one partition.
+type delivery struct {
+	frame *request.Frame
+	// batches is in frame. Once the delivery is committed, it has only those with acquired records.
+	batches []byte
+	// claim is the delivery's part of the request's records.
+	claim    int
+	proposed time.Time
+	acquired []share.Acquired // nil until the delivery is committed
+}
+
+// takeTurn reads a partition, and asks for the locks of up to claim records.
+func (f *call) takeTurn(p *partition, o sharequeue.Offer, claim int) {
+	if claim < f.maxRecords { // other partitions have the rest
+		o.Turn.Next = o.Turn.First + batch.Offset(claim)
+	}
+
+	// The next request applies changed ACLs.
+	if guard := f.c.Guard(f.c.Ctx); guard.Policy() != f.policy {
+		f.stopFetching()
+	}
+
+	var found description
+	if f.fetching {
+		found = f.readTurn(p, o, claim)
+	}
+
+	a := sharequeue.Acquisition{
+		Session:    f.session.name,
+		Read:       found.read,
+		Records:    found.records,
+		MaxRecords: claim,
+		Exact:      f.exact,
+		Done:       func([]share.Acquired, error) bool { return false },
+	}
+	if p.delivery == nil {
+		f.unclaim(claim)
+	} else {
+		a.Done = f.awaitDelivery(p, claim)
+	}
+	p.leader.Shares().Acquire(a)
+}
+
+// readTurn sets p.delivery and describes it. If there is none, the partition has failed or is asked
+// again later.
+func (f *call) readTurn(p *partition, o sharequeue.Offer, claim int) description {
+	aborted, err := f.read(p, o)
+	if p.delivery == nil {
+		f.handleEmptyRead(p, o.Turn.First, err)
+		return description{}
+	}
+
+	found := describe(p.delivery.batches, aborted, o.Turn, claim, f.decompress)
+
+	// A turn counts offsets, not records. Among gaps, reads therefore grow beyond their turns.
+	p.readAhead = 0
+	if 2*found.count <= found.read.Len() {
+		p.readAhead = min(max(2*found.bytes, readAheadMin), readAheadMax)
+	}
+	return found
+}
+
+func (f *call) decompress(b []byte, h batch.Header, use func(plain []byte) error) error {
+	return f.Decompressors.Decompress(f.c.Meter, b, h, use)
+}
+
+// read sets p.delivery to the batches of a turn, unless there are none or the request has no use or no
+// room for them. With read_committed it also returns their aborted transactions.
+func (f *call) read(p *partition, o sharequeue.Offer) (aborted []txnstate.Listed, err error) {
+	limit := max(min(f.bytesLeft, readBytesMax), 1)
+	work := f.c.Meter.StartWork()
+	size, err := p.leader.Shares().TurnBytes(o.Turn, limit)
+	work.End()
+
+	// The first batch of a response may exceed every limit, so that members always progress (KIP-74).
+	if err != nil || size > f.bytesLeft && f.reads > 0 || f.belowMinimum(p, o.Turn, size) {
+		return nil, err
+	}
+
+	// A stable read returns a marker if compaction has left nothing to read.
+	size = max(size, min(p.readAhead, limit))
+	if o.ReadCommitted {
+		size = max(size, batch.MarkerSize)
+	}
+	mem, ok := f.reserve(size)
+	if !ok {
+		return nil, nil
+	}
+
+	d := &delivery{frame: f.Frames.Get(size)}
+	d.frame.Mem = mem
+	p.delivery = d
+	f.reads++
+
+	defer f.c.Meter.StartWork().End()
+	if o.ReadCommitted {
+		d.batches, aborted, err = p.leader.ReadStable(d.frame.Buf[:0], o.Turn.First, size)
+	} else {
+		d.batches, err = p.leader.Read(d.frame.Buf[:0], o.Turn.First, size, false)
+	}
+
+	f.bytesLeft -= len(d.batches)
+	if err != nil || len(d.batches) == 0 {
+		f.dropDelivery(p)
+	}
+	return aborted, err
+}
+
+// reserve returns the memory for a read. Only a request that holds none may wait for it.
+func (f *call) reserve(size int) (memlimit.Reservation, bool) {
+	budget := &f.Budgets.ShareReads
+	bytes := int64(request.BufferSize(size))
+	if f.reads > 0 {
+		return budget.ReserveBelow(bytes, budget.Limit())
+	}
+	return budget.Reserve(bytes-request.UnmeteredBytes, f.c.Aborted, f.c.Stopping)
+}
+
+// handleEmptyRead handles a turn that has given the request no batch. err may be nil.
+func (f *call) handleEmptyRead(p *partition, from batch.Offset, err error) {
+	// The leader would offer the same turn again at once. It follows retention by itself.
+	if err == nil || errors.Is(err, replicas.ErrOutOfRange) {
+		p.passedOver = f.reads > 0
+		f.retry(p, retryPause)
+		return
+	}
+
+	// Java's client throws an exception on most other codes.
+	f.LogStorageError("share fetch failed", p.topic, p.id.Partition, from, err)
+	code := errcode.OfRead(err)
+	if code != errcode.NotLeaderOrFollower {
+		code = errcode.StorageError
+	}
+	f.fail(p, failure{code: code})
+}
+
+// awaitDelivery returns sharequeue.Acquisition.Done for p.delivery.
+func (f *call) awaitDelivery(p *partition, claim int) func([]share.Acquired, error) bool {
+	now := f.Now()
+	p.delivery.claim = claim
+	p.delivery.proposed = now
+	p.committing.Store(true)
+	f.deliveriesInFlight++
+	f.commitDeadline = now.Add(commitWait)
+
+	inbox := f.inbox
+	return func(acquired []share.Acquired, err error) bool {
+		p.committing.Store(false)
+		return inbox.put(event{kind: delivered, partition: p, acquired: acquired, err: err})
+	}
+}
+
+func (f *call) handleDelivery(p *partition, acquired []share.Acquired, err error) {
+	now := f.Now()
+	d := p.delivery
+	f.deliveriesInFlight--
+	p.noteDuration(now, now.Sub(d.proposed))
+
+	if len(acquired) > 0 {
+		d.acquired = acquired
+		d.batches = keepAcquired(d.batches, acquired)
+		if f.firstDelivery.IsZero() {
+			f.firstDelivery = now
+		}
+		f.stopFetching()
+		return
+	}
+
+	// The read had only gaps, or another member has been faster.
+	f.unclaim(d.claim)
+	f.dropDelivery(p)
+	if err != nil {
+		f.fail(p, failureOf(err))
+	} else {
+		f.retry(p, 0)
+	}
+}
+
+// abandonDeliveries gives up on the deliveries in flight. The inbox must be closed, so that their
+// partitions take the records back.
+func (f *call) abandonDeliveries() {
+	if f.deliveriesInFlight == 0 {
+		return
+	}
+
+	now := f.Now()
+	for _, p := range f.partitions {
+		if p.delivery != nil && p.delivery.acquired == nil {
+			p.noteDuration(now, now.Sub(p.delivery.proposed))
+			f.dropDelivery(p)
+		}
+	}
+}
+
+func (p *partition) noteDuration(now time.Time, took time.Duration) {
+	if took > slowCommit {
+		p.slowUntil = now.Add(slowFactor * took)
+	}
+}
+
+func (f *call) dropDelivery(p *partition) {
+	f.bytesLeft += len(p.delivery.batches)
+	f.reads--
+	p.delivery.frame.Release()
+	p.delivery = nil
+}
+
+// unclaim lets other turns have the records that one has not used.
+func (f *call) unclaim(claim int) {
+	if f.fetching {
+		f.inbox.want(claim)
+	}
+}
