@@ -7,7 +7,8 @@
 //	go run ./test/sim --planted --only nodes:  # only the whole-node simulation (test/nodesim)
 //
 // A run of the replica simulation depends only on its seed and the source, and a failure report
-// includes the command to replay it. Seeds run in parallel processes, ten per process.
+// includes the command to replay it. Seeds run in parallel processes, ten per process. Each
+// run ends with further seeds above 1,000,000, which have share groups: 3 for every 20 others.
 //
 // The exit status is 1 if a seed fails, a run of 200 or more seeds misses a required situation, or
 // a planted bug is not detected. It is 2 if the check could not run.
@@ -38,6 +39,8 @@ const (
 	chunkSize = 10
 	// coverageSeeds is the number of seeds that must reach every situation in sim.Sometimes.
 	coverageSeeds = 200
+	// shareSeedsPercent is the number of seeds with share groups for every 100 others.
+	shareSeedsPercent = 15
 )
 
 // The packages of the two simulations.
@@ -103,6 +106,11 @@ func runSeeds(ctx context.Context, cfg config, out io.Writer) (err error) {
 	p := &seedPool{binary: binary, dir: tmp, next: cfg.from, counts: map[string]int{}}
 	p.more = func(started uint64) bool { return started < cfg.seeds || time.Since(start) < cfg.time }
 	p.run(ctx, cfg.parallel)
+
+	ran := uint64(p.counts["seeds"])
+	p.next = sim.ShareSeeds + cfg.from
+	p.more = func(started uint64) bool { return started < ran*shareSeedsPercent/100 }
+	p.run(ctx, cfg.parallel)
 	if p.failure != "" {
 		fmt.Fprintln(out, p.failure)
 		return errFailed
@@ -110,17 +118,18 @@ func runSeeds(ctx context.Context, cfg config, out io.Writer) (err error) {
 	for _, name := range slices.Sorted(maps.Keys(p.counts)) {
 		fmt.Fprintf(out, "%12d %s\n", p.counts[name], name)
 	}
-	fmt.Fprintf(out, "%d seeds passed, starting at seed %d, in %v\n", p.counts["seeds"], cfg.from, time.Since(start).Round(time.Second))
+	fmt.Fprintf(out, "%d seeds passed, starting at the seeds %d and %d, in %v\n",
+		p.counts["seeds"], cfg.from, sim.ShareSeeds+cfg.from, time.Since(start).Round(time.Second))
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return p.checkCoverage(out)
+	return p.checkCoverage(ran, out)
 }
 
 // checkCoverage fails if coverageSeeds or more seeds never reached a situation in sim.Sometimes,
 // which would leave that situation untested.
-func (p *seedPool) checkCoverage(out io.Writer) error {
-	if p.counts["seeds"] < coverageSeeds {
+func (p *seedPool) checkCoverage(seeds uint64, out io.Writer) error {
+	if seeds < coverageSeeds {
 		return nil
 	}
 	for _, name := range sim.Sometimes {

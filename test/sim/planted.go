@@ -47,6 +47,9 @@ func allBugs() (bugs []bug) {
 	for _, b := range transactionBugs {
 		bugs = append(bugs, transactionBug{b})
 	}
+	for _, b := range shareBugs {
+		bugs = append(bugs, shareBug{b})
+	}
 	for _, b := range nodeBugs {
 		bugs = append(bugs, b)
 	}

@@ -78,11 +78,15 @@ func (b replicaBug) find(ctx context.Context, cfg config, tmp string) (string, e
 
 // search is find with flags for the simulation.
 func (b replicaBug) search(ctx context.Context, cfg config, tmp string, flags ...string) (string, error) {
+	return b.searchFrom(ctx, cfg, tmp, 1, flags...)
+}
+
+func (b replicaBug) searchFrom(ctx context.Context, cfg config, tmp string, first uint64, flags ...string) (string, error) {
 	binary, err := b.overlay().build(ctx, replicaSim, tmp)
 	if err != nil {
 		return "", err
 	}
-	p := &seedPool{binary: binary, dir: tmp, flags: flags, next: 1, counts: map[string]int{}}
+	p := &seedPool{binary: binary, dir: tmp, flags: flags, next: first, counts: map[string]int{}}
 	p.more = func(started uint64) bool { return started < b.maxSeeds }
 	p.run(ctx, cfg.parallel)
 	return cmp.Or(failureLine.FindString(p.failure), p.failure), ctx.Err()

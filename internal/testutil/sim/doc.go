@@ -41,6 +41,11 @@
 // their log (txncoordinator.go). Requests, joins and markers are lost, late or repeated, and
 // markers are withheld beyond the timeout (txnconn.go, txnhost.go).
 //
+// The seeds above ShareSeeds also have share groups. Members accept, release, reject and renew
+// records, stall and vanish (sharemember.go, sharesession.go). An operator resets and deletes offsets,
+// and nodes lose their metadata lease (share.go). Joins, reports and writes of dead letters fail or
+// are late (sharehost.go).
+//
 // Invariants, checked from outside the system:
 //
 //  1. Every acknowledged batch is stored at its offset, once and in order, and nothing else is
@@ -107,4 +112,14 @@
 //  39. After healing, every transaction ends without its client, and every ID can commit another.
 //  40. A retry is never taken for another batch, even with new timestamps. Another batch with the
 //     same sequences is never taken for a verified retry, and is stored only by its keys (reuse.go).
+//  41. Share frames, snapshots and checksums match a replay with a record for each offset. Delivery
+//     counts rise by one, and no more records are unfinished than the limit of locks (sharelog.go).
+//  42. A record is finished only if its lock's holder has accepted or rejected it, a last attempt was
+//     sent and has failed, or it is gone. A failed record waits for its dead letter (sharerules.go).
+//  43. A delivery, an accept, a reject, a reported start offset and the failure behind a dead letter
+//     are committed before they are passed on. A record gets one confirmation.
+//  44. A record has one lock, which lasts its duration. A last attempt is its session's only one.
+//  45. No session gets records under a state ID that was replaced before it arrived, or from a node
+//     with stale metadata. A partition's state IDs follow the coordinator's in order.
+//  46. After healing, every lock expires, and new members finish every record without polling.
 package sim

@@ -68,6 +68,9 @@ func (w *world) plan() {
 	if w.transacting() {
 		w.planTransactions()
 	}
+	if w.queueing() {
+		w.planShares()
+	}
 	w.every(s.Retain, func() { w.scheduleMaintenance(raftgroup.TaskRetention) })
 	w.every(s.Expire, func() { w.scheduleMaintenance(raftgroup.TaskExpireProducers) })
 }

@@ -46,6 +46,7 @@ type ledger struct {
 	decoded  bool
 	keys     *keyModel // nil without idempotency keys
 	txns     *txnLog
+	shares   *shareLog
 	// spec and transactions are nil unless the partition has transactions.
 	spec         *groupSpec
 	transactions *txnModel
@@ -81,6 +82,7 @@ type table struct {
 	*dedupe.Table
 	keys        *keyrules.State // the keyModel applies the entries to it
 	txns        *txnLog         // the ledger applies the entries to it
+	shares      *shareLog       // likewise
 	expired     int
 	runs        map[batch.ProducerID]*run
 	appendTimes map[batch.Offset]int64 // of the batches that have one, by base offset
@@ -90,10 +92,10 @@ func newLedger(m machine) *ledger {
 	l := &ledger{
 		early: map[seglog.Index]arrival{}, leaders: map[batch.Term]seglog.ReplicaID{}, machine: m, initial: m.AppendTo(nil),
 		expiries: map[seglog.Index]batch.Term{}, inherited: map[batch.Offset]bool{}, created: map[batch.Offset]time.Duration{},
-		keyed: newKeyedLog(), txns: newTxnLog(),
+		keyed: newKeyedLog(), txns: newTxnLog(), shares: newShareLog(),
 	}
 	if t, partition := m.(*table); partition {
-		t.txns = l.txns
+		t.txns, t.shares = l.txns, l.shares
 	}
 	return l
 }
@@ -170,9 +172,9 @@ func (l *ledger) apply(i seglog.Index, e seglog.Entry) error {
 		state, r.keysHeld = l.keys.table.keys.AppendTo(state), l.keys.held()
 		r.agreement = l.keys.settings.Agreement()
 	}
-	r.state = crc64.Checksum(l.txns.appendTo(state), polynomial)
+	r.state = crc64.Checksum(append(l.txns.appendTo(state), l.shares.section...), polynomial)
 	l.entries = append(l.entries, r)
-	return nil
+	return l.shares.runDue(i)
 }
 
 func (l *ledger) applyKind(i seglog.Index, e seglog.Entry) (err error) {
@@ -194,7 +196,7 @@ func (l *ledger) applyKind(i seglog.Index, e seglog.Entry) (err error) {
 	case seglog.KindAborted:
 		err = l.txns.applyFrame(e)
 	case seglog.KindShare:
-		err = errors.New("a share frame in a partition without share groups")
+		err = l.shares.apply(i, e)
 	case seglog.KindCompact:
 		var c sections.Compaction
 		c, err = sections.ParseCompaction(e.Data)
@@ -280,7 +282,7 @@ func (t *table) command(e seglog.Entry) error {
 	case seglog.KindClock:
 		t.SetClock(number(e.Data))
 	case seglog.KindChecksum:
-		if recorded, want := uint64(number(e.Data)), t.Checksum()+t.keys.Checksum()+t.txns.checksum(); recorded != want {
+		if recorded, want := uint64(number(e.Data)), t.Checksum()+t.keys.Checksum()+t.txns.checksum()+t.shares.checksum(); recorded != want {
 			return fmt.Errorf("checksum = %x, want %x from the replay", recorded, want)
 		}
 	case seglog.KindExpire, seglog.KindEvict:
@@ -335,7 +337,7 @@ func (l *ledger) checkSnapshot(b snapshot.Snapshot) (known bool, err error) {
 		return true, fmt.Errorf("snapshot %d has the compaction state %+v, want %+v", b.Index, state.Compaction, r.compaction)
 	}
 
-	encoded := slices.Concat(b.Body, b.Sections[snapshot.KeyRunsTag], b.Sections[sections.TransactionsTag])
+	encoded := slices.Concat(b.Body, b.Sections[snapshot.KeyRunsTag], b.Sections[sections.TransactionsTag], b.Sections[sharesTag])
 	if sum := crc64.Checksum(encoded, polynomial); sum != r.state || b.Term != r.term || b.NextOffset != r.high ||
 		b.LogStart < r.logStart || b.LogStart > r.high {
 		return true, fmt.Errorf("snapshot %d has term %d, offsets %d to %d, %d bytes; replay has term %d, offsets %d to %d, same state: %t",

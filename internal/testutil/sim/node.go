@@ -53,6 +53,8 @@ type node struct {
 	// cleanerResumes is the end of a pause of the cleaner.
 	cleanerResumes time.Duration
 	keysIndex      uint64 // of the latest world.keySettings that the node knows
+	// staleUntil is the end of a period in which the node cannot confirm its metadata.
+	staleUntil time.Duration
 }
 
 // process is one run of the broker on a node.
@@ -117,6 +119,7 @@ type member struct {
 	cleaningDue bool // the replica has called CleaningDue
 	eraseDue    bool // a round of erasing has begun
 	watched     watched
+	shareHost   *shareHost // of its latest sharequeue.Leader, or nil
 }
 
 // ordered returns the replicas in group order.
@@ -308,6 +311,9 @@ func (m *member) openWith(cfg raftgroup.Config) (err error) {
 		return err
 	}
 	cfg.Scheduler, cfg.Backlog = &m.process.scheduler, &m.process.appends
+	if n := m.process.node; n.world.queueing() { // a full disk may still have space for share frames
+		cfg.ClaimSpace = func(int) bool { return !n.full || n.id%2 == 0 }
+	}
 	m.partition, err = partition.Open(m.id, cfg, &host{m}, m.process.node.settings())
 	m.raft = m.partition
 	return err
@@ -506,7 +512,7 @@ func (h *host) Conditions(bool) raftgroup.Conditions { return 0 }
 func (h *host) ReserveProducer() bool { return true }
 
 // MetadataStale implements partition.Host.
-func (h *host) MetadataStale() bool { return false }
+func (h *host) MetadataStale() bool { return h.member.process.node.stale() }
 
 // ProducerExpirationMin implements partition.Host.
 func (h *host) ProducerExpirationMin() time.Duration { return 0 }

@@ -1,6 +1,157 @@
 package sim
 
-import "github.com/oncemq/oncemq/internal/replication/sharequeue"
+import (
+	"encoding/binary"
+	"time"
 
-// Shares implements partition.Host. No client of the simulator uses share groups.
-func (h *host) Shares() sharequeue.Host { return nil }
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+	"github.com/oncemq/oncemq/internal/replication/sharequeue"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// This file models the group coordinator and the dead-letter topic of share groups.
+
+// shareHost implements sharequeue.Host. A replica asks for one whenever it starts a
+// sharequeue.Leader, so it also identifies the Leader, and with it the lifetime of its locks.
+type shareHost struct {
+	*host
+	world *world
+}
+
+// Shares implements partition.Host.
+func (h *host) Shares() sharequeue.Host {
+	m, w := h.member, h.member.process.node.world
+	if !w.queueing() {
+		w.fail("node %d group %d serves share groups, but has had no request", m.process.node.id, m.spec.group)
+	}
+
+	m.shareHost = &shareHost{host: h, world: w}
+	return m.shareHost
+}
+
+func (h *shareHost) queue(group string) *shareQueue { return h.member.spec.ledger.shares.queues[group] }
+
+// Settings implements sharequeue.Host.
+func (h *shareHost) Settings(group string) share.Settings { return *h.queue(group).settings }
+
+// Count implements sharequeue.Host.
+func (h *shareHost) Count(_ string, outcome share.Outcome, records int64) {
+	h.world.counts[shareOutcome(outcome)] += int(records)
+}
+
+// Join implements sharequeue.Host.
+func (h *shareHost) Join(group string, done func(share.Position, error)) {
+	w, q := h.world, h.queue(group)
+	high := h.member.partition.Status().HighWatermark
+	proposed := high
+	if w.chance(700) {
+		proposed = 0
+	}
+
+	h.callCoordinator(q, done, func() {
+		if q.current == nil && (w.healed || w.now >= q.emptyUntil) {
+			w.storeShareOffset(q, proposed, high)
+		}
+	})
+}
+
+// Report implements sharequeue.Host.
+func (h *shareHost) Report(group string, p share.Position, done func(share.Position, error)) {
+	q := h.queue(group)
+	h.member.checkAfterTurn(func(applied seglog.Index) error { return q.spec.ledger.shares.checkReport(p, applied) })
+
+	h.callCoordinator(q, done, func() {
+		if q.current != nil && q.current.id == p.ID {
+			q.current.reported = p.Start
+		}
+	})
+}
+
+// callCoordinator runs serve at the coordinator, and returns the position that it then has. A call
+// that fails may still be served, even after its failure.
+func (h *shareHost) callCoordinator(q *shareQueue, done func(share.Position, error), serve func()) {
+	w := h.world
+	fails := w.fault(w.swarm.ShareFaults) || !w.healed && w.now < w.shares.coordinatorDown
+	if fails {
+		h.After(h.delay(), func() { done(share.Position{}, errCallFailed) })
+	}
+	if fails && w.chance(500) {
+		return
+	}
+
+	w.after(h.delay(), func() {
+		serve()
+		if fails {
+			return
+		}
+
+		stored, p := q.current, share.Position{}
+		if stored != nil {
+			p = share.Position{ID: stored.id, Start: stored.reported}
+		}
+		if w.swarm.ResetOffsets > 0 && w.fault(20) {
+			w.resetShareOffset(q)
+		}
+		h.After(h.delay(), func() {
+			w.trace.add(w.now, "g%d: node %d learns that %s is at %x, %d", q.spec.group, h.member.process.node.id, q.name, p.ID[:2], p.Start)
+			w.countIf(shareRepliesOutdated, stored != q.current)
+			w.countIf(shareRepliesOutlived, h != h.member.shareHost)
+			done(p, nil)
+		})
+	})
+}
+
+// delay draws the time that a message takes to or from another partition's leader.
+func (h *shareHost) delay() time.Duration {
+	w := h.world
+	if w.fault(w.swarm.ShareFaults) {
+		return w.lateness()
+	}
+	return w.between(0, w.swarm.Latency)
+}
+
+// storeShareOffset has the coordinator draw a state ID. high is a leader's high watermark.
+func (w *world) storeShareOffset(q *shareQueue, start, high batch.Offset) {
+	log := q.spec.ledger.shares
+	o := &shareOffset{queue: q, number: len(log.byID) + 1, asked: start, reported: start, highThen: high, lettered: map[batch.Offset]bool{}}
+	binary.BigEndian.PutUint64(o.id[:], w.rng.Uint64()|1)
+	w.trace.add(w.now, "g%d: %s gets the state ID %x at offset %d", q.spec.group, q.name, o.id[:2], start)
+
+	q.retire(w.trace.steps)
+	q.current = o
+	log.byID[o.id] = o
+}
+
+// retire has the coordinator drop its state ID in an event.
+func (q *shareQueue) retire(step int) {
+	if q.current != nil {
+		q.current.retired = step
+		q.current = nil
+	}
+}
+
+// WriteDeadLetters implements sharequeue.Host. A write that fails has often committed some dead
+// letters, and may report fewer than it has committed.
+func (h *shareHost) WriteDeadLetters(letters share.DeadLetters, done func(batch.Offset, error)) {
+	w, spec := h.world, h.member.spec
+	log := spec.ledger.shares
+	h.member.checkAfterTurn(func(applied seglog.Index) error { return log.checkLetters(letters, applied) })
+
+	first, next := letters.Records[0].First, letters.Records[len(letters.Records)-1].Next
+	delay, committed, written, err := h.delay(), next, next, error(nil)
+	hangs := !w.healed && w.now < w.shares.lettersHang
+	if hangs || !w.healed && w.now < w.shares.lettersFail || w.fault(w.swarm.ShareFaults) {
+		committed = first + batch.Offset(w.rng.Int64N(int64(next-first)+1))
+		written = []batch.Offset{0, committed}[w.rng.IntN(2)]
+		err = errLetters
+	}
+	if hangs {
+		delay = w.between(time.Second, 4*time.Second)
+	}
+
+	w.trace.add(w.now, "g%d: node %d writes dead letters of %s from %d to %d: %d %v",
+		spec.group, h.member.process.node.id, letters.Group, first, next, written, err)
+	w.after(delay/2, func() { log.commitLetters(letters, committed) })
+	h.After(delay, func() { done(written, err) })
+}

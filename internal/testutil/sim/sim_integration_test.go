@@ -56,10 +56,15 @@ func TestCompactionScenarios(t *testing.T) {
 
 // A run must depend only on its seed, or a failure could not be reproduced.
 func TestSeedReplays(t *testing.T) {
-	for seed := range *replays {
-		first, second := runSeed(t, 1000+seed, Options{}), runSeed(t, 1000+seed, Options{})
+	seeds := []uint64{ShareSeeds + 1}
+	for i := range *replays {
+		seeds = append(seeds, 1000+i)
+	}
+
+	for _, seed := range seeds {
+		first, second := runSeed(t, seed, Options{}), runSeed(t, seed, Options{})
 		if first.Hash != second.Hash || first.Steps != second.Steps {
-			t.Errorf("seed %d: %d events with hash %x, and %d with hash %x", 1000+seed, first.Steps, first.Hash, second.Steps, second.Hash)
+			t.Errorf("seed %d: %d events with hash %x, and %d with hash %x", seed, first.Steps, first.Hash, second.Steps, second.Hash)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -197,8 +198,42 @@ var txnSituations = []string{
 	txnBatchesStrayed, txnFramesRead, txnFollowerReads, txnTargetsHeld,
 }
 
-// Sometimes names the Result.Counts that must not be 0 over 200 or more seeds. A situation that is
-// never reached is never checked.
+// Counters of the situations of share groups. Some seeds must reach those in shareSituations.
+const (
+	shareLastAttempts      = "share groups: last attempts"
+	shareExtraAttempts     = "share groups: attempts after a last one whose failure could not be written"
+	shareRenewals          = "share groups: locks renewed"
+	shareLocksLost         = "share groups: records delivered again by another leader"
+	shareLimitsReached     = "share groups: deliveries that reached the limit of locks"
+	shareFetchesHeldBack   = "share groups: fetches held back by their own locks"
+	shareDeliveriesUnsent  = "share groups: committed deliveries that were not sent"
+	shareAcksRejected      = "share groups: acknowledgments without the lock"
+	shareAcksWithoutSpace  = "share groups: acknowledgments rejected by a full disk"
+	shareStaleRequests     = "share groups: requests while the metadata was stale"
+	shareDuplicatesSkipped = "share groups: gaps of duplicates finished"
+	shareAbortedSkipped    = "share groups: aborted records finished"
+	shareCompactedSkipped  = "share groups: compacted offsets finished"
+	shareResetsUnfinished  = "share groups: resets with unfinished records"
+	shareGroupsRemoved     = "share groups: states removed"
+	shareRepliesOutdated   = "share groups: replies overtaken by a reset"
+	shareRepliesOutlived   = "share groups: replies that reached a later leadership"
+	shareLettersRepeated   = "share groups: dead letters written again"
+	shareLettersWaived     = "share groups: failed records finished after their topic was removed"
+	sharesInstalled        = "share groups: snapshots installed"
+)
+
+func shareOutcome(o share.Outcome) string { return "share groups: records " + o.String() }
+
+var shareSituations = []string{
+	shareOutcome(share.Accepted), shareOutcome(share.Rejected), shareOutcome(share.Released), shareOutcome(share.Expired),
+	shareOutcome(share.Exhausted), shareOutcome(share.DeadLettered), shareOutcome(share.Deleted),
+	shareLastAttempts, shareRenewals, shareLocksLost, shareLimitsReached, shareFetchesHeldBack, shareDeliveriesUnsent,
+	shareAcksRejected, shareStaleRequests, shareDuplicatesSkipped, shareAbortedSkipped, shareCompactedSkipped,
+	shareResetsUnfinished, shareGroupsRemoved, shareRepliesOutdated, shareLettersRepeated, sharesInstalled,
+}
+
+// Sometimes names the Result.Counts that must not be 0 over 200 or more seeds and 30 with share
+// groups. A situation that is never reached is never checked.
 var Sometimes = slices.Concat([]string{
 	ackedWithoutOffset, retriesWithTime, reusesAcknowledged, reusesRejected, restampedRetries,
 	leaderAgain, leaderAgainTruncated, producersExpired, expiryWithBatches, expiryTruncated, snapshotLed, snapshotOvertaken, falseNodeDown, readsDropped,
@@ -210,7 +245,7 @@ var Sometimes = slices.Concat([]string{
 	segmentsTrimmed,
 	passesDone, passesInterrupted, passesFailed, passesCrashed, marksLowered, readsWithheld, restoresAcross, ledAfterEntries, ledAfterPrefix,
 	stepCreate, stepPropose, stepApplied, stepRecord, stepReport, stepRetire, stepPatch,
-}, walSituations, keySituations, topicSituations, txnSituations)
+}, walSituations, keySituations, topicSituations, txnSituations, shareSituations)
 
 func (w *world) countIf(situation string, reached bool) {
 	if reached {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
@@ -111,10 +112,19 @@ type Swarm struct {
 	// Mean times between starts of a second producer with the same transactional ID, and exits of a
 	// producer whose ID is not used again.
 	Zombie, Abandon time.Duration
+
+	// ShareGroups has the first settings of each share group, which has ShareMembers in each partition.
+	ShareGroups  []share.Settings
+	ShareMembers int
+	ShareFaults  int // how many of 1,000 joins, reports and writes of dead letters fail or are late
+	// Mean times between resets and deletions of a start offset, outages of the coordinator or the
+	// dead-letter topic, and periods in which a node's metadata is stale.
+	ResetOffsets, DeleteOffsets, ShareOutage, Stale time.Duration
 }
 
 // draw draws a Swarm. The seed itself says whether its replicas move, whether its partitions are
-// compacted, whether they have idempotency keys and share them, and whether they have transactions.
+// compacted, whether they have idempotency keys and share them, and whether they have transactions
+// or share groups.
 func draw(rng *rand.Rand, seed uint64) *Swarm {
 	d := drawer{rng}
 	s := &Swarm{
@@ -152,6 +162,9 @@ func draw(rng *rand.Rand, seed uint64) *Swarm {
 	}
 	if transacts(seed) {
 		d.transactions(s)
+	}
+	if seed > ShareSeeds {
+		d.shares(s)
 	}
 	s.Settings.RejectReuse = seed%4 < 2
 	s.BacklogBytes = math.MaxInt64
@@ -328,6 +341,9 @@ func (s *Swarm) String() string {
 	if s.Transactional > 0 {
 		text += fmt.Sprintf(", %d transactional producers with timeout %v, request faults %d, call faults %d", s.Transactional, s.TxnTimeout, s.RequestFaults, s.CallFaults)
 	}
+	if len(s.ShareGroups) > 0 {
+		text += fmt.Sprintf(", share groups %+v of %d members, share faults %d", s.ShareGroups, s.ShareMembers, s.ShareFaults)
+	}
 	for _, k := range s.kinds() {
 		if *k.mean > 0 {
 			text += fmt.Sprintf(", %s every %v", k.name, k.mean.Round(time.Millisecond))
@@ -353,6 +369,7 @@ func (s *Swarm) kinds() []kind {
 		{"wipe", &s.Wipe}, {"return", &s.Return}, {"slowcleaner", &s.SlowCleaner}, {"reconfigure", &s.Reconfigure},
 		{"rescope", &s.Rescope}, {"letters", &s.LetterOutage},
 		{"failover", &s.Failover}, {"forget", &s.Forget}, {"withhold", &s.Withhold}, {"zombie", &s.Zombie}, {"abandon", &s.Abandon},
+		{"resetoffsets", &s.ResetOffsets}, {"deleteoffsets", &s.DeleteOffsets}, {"shareoutage", &s.ShareOutage}, {"stale", &s.Stale},
 	}
 }
 

@@ -38,6 +38,8 @@ type watched struct {
 	manifest prefix.Generation
 	runs     []prefix.File
 	call     *keyCall // the latest one with keys
+	// shareChecks are the checks of the current turn.
+	shareChecks []func(applied seglog.Index) error
 }
 
 // onLeadershipChange records a replica's view of the leader and checks that a term has at most one
@@ -94,6 +96,7 @@ func (m *member) watch() {
 		}
 		m.watched.installed = true
 		w.countIf(txnsInstalled, now.OpenTransactions > 0)
+		w.countIf(sharesInstalled, now.ShareGroups > 0)
 		m.checkInstalledKeys()
 		if w.compacting() {
 			m.checkInstalled()
@@ -109,6 +112,9 @@ func (m *member) watch() {
 	}
 	if w.sharingKeys() {
 		m.watchTopic(before, now)
+	}
+	if w.queueing() {
+		m.watchShares()
 	}
 	m.watchRole(before, now)
 	if now.HighWatermark > before.HighWatermark || m.watched.seen == 0 {

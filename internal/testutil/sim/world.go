@@ -83,6 +83,7 @@ type world struct {
 	keySettings   []keyrules.Settings // by revision
 	topic         topicState
 	txns          txnState
+	shares        shareState
 	faults        []string
 	counts        map[string]int
 }
@@ -164,6 +165,9 @@ func newWorld(seed uint64, o Options) *world {
 		}
 		if w.transacting() {
 			p.ledger.spec, p.ledger.transactions = p, w.txns.model
+		}
+		if w.queueing() {
+			p.ledger.shares.world, p.ledger.shares.ledger = w, p.ledger
 		}
 		for _, at := range w.rng.Perm(len(w.nodes))[:w.swarm.Replicas] {
 			p.nodes = append(p.nodes, uint32(at+1))
@@ -294,6 +298,9 @@ func (w *world) checkLiveness() {
 	if !w.moveLeadersOffCorrupt(end) {
 		w.stuck("leadership did not move off a corrupt replica")
 		return
+	}
+	if w.queueing() {
+		w.drainShares()
 	}
 	if w.compacting() {
 		w.settleCompaction()

@@ -1,0 +1,258 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// This file compares the share frames of a partition with what its leaders told the members, the
+// coordinator and the dead-letter topic.
+//
+// A deposed leader may still send a delivery that its successor has long superseded, so events are
+// ordered by the index that their replica had applied, and not by time.
+
+// dueCheck is a check of an event that happened once a replica had applied an index.
+type dueCheck struct {
+	applied seglog.Index
+	check   func(applied seglog.Index) error
+}
+
+// checkAfterTurn is called during a turn, whose applied index is known only at its end.
+func (m *member) checkAfterTurn(check func(applied seglog.Index) error) {
+	m.watched.shareChecks = append(m.watched.shareChecks, check)
+}
+
+// watchShares runs the checks of a turn. After a corrupt replica's, the ledger may be behind.
+func (m *member) watchShares() {
+	l, applied := m.spec.ledger, m.log.AppliedIndex()
+	for _, check := range m.watched.shareChecks {
+		l.shares.due = append(l.shares.due, dueCheck{applied, check})
+	}
+	m.watched.shareChecks = nil
+
+	m.compare(applied)
+	if err := l.shares.runDue(l.last()); err != nil {
+		m.process.node.world.fail("node %d group %d: %v", m.process.node.id, m.spec.group, err)
+	}
+}
+
+func (l *shareLog) runDue(last seglog.Index) (err error) {
+	l.due = slices.DeleteFunc(l.due, func(d dueCheck) bool {
+		if d.applied <= last && err == nil {
+			err = d.check(d.applied)
+		}
+		return d.applied <= last
+	})
+	return err
+}
+
+// shareAttempt is a delivery of one record that a leader has passed to a member.
+type shareAttempt struct {
+	session *shareSession
+	leader  *shareHost
+	offset  batch.Offset
+	count   int
+	sent    time.Duration
+	// lockedUntil is the earliest time at which the lock may expire.
+	lockedUntil time.Duration
+	// under is set by checkSent.
+	under *shareOffset
+}
+
+// asked reports whether the session has made such an acknowledgment, and was not told that it failed.
+func (a *shareAttempt) asked(types ...share.AckType) bool {
+	return slices.ContainsFunc(types, func(t share.AckType) bool { return a.session.asked[shareAsk{a.offset, t}] > 0 })
+}
+
+// mayHaveFailed reports whether the record may have been released, or its lock ended, by a time.
+func (a *shareAttempt) mayHaveFailed(now time.Duration) bool {
+	return a.session.ended || now >= a.lockedUntil || a.asked(share.Release, share.Gap)
+}
+
+// checkDelivery checks a frame's delivery before it is applied. first means that the offset is new.
+func (l *shareLog) checkDelivery(o *shareOffset, at batch.Offset, count uint64, first bool) error {
+	settings := o.queue.settings
+	if before := len(o.record(at).delivered); count != uint64(before)+1 {
+		return fmt.Errorf("it has had %d deliveries", before)
+	}
+	if settings.ReadCommitted && at >= l.ledger.txns.stableAt(l.ledger.high) {
+		return errors.New("it is not stable")
+	}
+	if !first {
+		return nil
+	}
+
+	var unfinished int64
+	for _, r := range o.records[o.start-o.first:] {
+		if r.status != statusFinished && len(r.delivered) > 0 {
+			unfinished++
+		}
+	}
+	l.world.countIf(shareLimitsReached, unfinished+1 == settings.MaxLocks)
+	if unfinished >= settings.MaxLocks {
+		return fmt.Errorf("%d records are unfinished, which is the limit", unfinished)
+	}
+	return nil
+}
+
+// checkFailed checks that an open record may be rejected or exhausted.
+func (l *shareLog) checkFailed(o *shareOffset, r *shareRecord, status uint64) error {
+	switch a := r.sent; {
+	case a == nil || a.count != len(r.delivered):
+		return errors.New("its last delivery was never sent")
+	case status == statusRejected && !a.asked(share.Reject):
+		return errors.New("the lock's holder has not rejected it")
+	case status == statusExhausted && (a.count < int(o.queue.settings.DeliveryLimit) || !a.mayHaveFailed(l.world.now)):
+		return fmt.Errorf("delivery %d is not a last attempt that has failed", a.count)
+	}
+	return nil
+}
+
+// checkFinished checks that a record has a reason to be finished.
+func (l *shareLog) checkFinished(o *shareOffset, at batch.Offset) error {
+	w, r, settings := l.world, o.record(at), o.queue.settings
+	withoutLetters := settings.DeadLetterTopic == "" // no group gets a topic later
+	if r.status != statusOpen {
+		w.countIf(shareLettersWaived, !o.lettered[at])
+		if !o.lettered[at] && !withoutLetters {
+			return errors.New("its dead letter is not committed")
+		}
+		return nil
+	}
+
+	switch k := l.ledger.keyed; {
+	case r.sent != nil && r.sent.count == len(r.delivered) && r.sent.asked(share.Accept):
+	case withoutLetters && (l.checkFailed(o, r, statusRejected) == nil || l.checkFailed(o, r, statusExhausted) == nil):
+	case at < l.logStart():
+	case !l.ledger.decoded:
+		return errors.New("it was not accepted, and has not failed or been deleted")
+	case k.records[at].end < 0:
+		w.counts[shareDuplicatesSkipped]++
+	case k.hidden(at) && (settings.ReadCommitted || k.records[at].part.marker == at):
+		w.countIf(shareAbortedSkipped, k.records[at].part.marker != at)
+	case !k.survives(at, k.state()):
+		w.counts[shareCompactedSkipped]++
+	default:
+		return errors.New("it was not accepted, and has not failed or been removed")
+	}
+	return nil
+}
+
+// stateAt returns the state that a queue had after an entry, or nil.
+func (l *shareLog) stateAt(q *shareQueue, i seglog.Index) *shareOffset {
+	for _, o := range l.byID { // at most one matches
+		if o.queue == q && o.began != 0 && o.began <= i && (o.ended == 0 || i < o.ended) {
+			return o
+		}
+	}
+	return nil
+}
+
+// checkSent checks an attempt. arrived is the event in which its session last added the partition,
+// and others are that session's other locks.
+func (l *shareLog) checkSent(a *shareAttempt, arrived int, others []*shareAttempt, applied seglog.Index) error {
+	q := a.session.member.queue
+	o := l.stateAt(q, applied)
+	if o == nil {
+		return errors.New("the group has no committed state")
+	}
+	r := o.record(a.offset)
+	if r == nil || a.count < 1 || a.count > len(r.delivered) || r.delivered[a.count-1] > applied {
+		return errors.New("that delivery is not committed")
+	}
+	if o.retired != 0 && o.retired < arrived {
+		return errors.New("its state ID was replaced before the session arrived")
+	}
+
+	a.under = o
+	isLast := func(a *shareAttempt) bool { return a.count >= int(q.settings.DeliveryLimit) }
+	l.world.countIf(shareLastAttempts, isLast(a))
+	for _, other := range others {
+		if other.under == o && (isLast(a) || isLast(other)) {
+			return fmt.Errorf("a last attempt shares its session with another lock: offset %d with count %d", other.offset, other.count)
+		}
+	}
+
+	switch before := r.sent; {
+	case before == nil:
+	case before.count == a.count:
+		return errors.New("that delivery was sent before")
+	case before.count > a.count:
+		return nil // by a deposed leader
+	case before.leader != a.leader:
+		l.world.counts[shareLocksLost]++
+	case !before.mayHaveFailed(a.sent):
+		return fmt.Errorf("session %d has its lock until %v", before.session.ID, before.lockedUntil)
+	case isLast(before):
+		l.world.counts[shareExtraAttempts]++
+	}
+	r.sent = a
+	return nil
+}
+
+// checkConfirmed checks an accept or a reject that has succeeded.
+func (l *shareLog) checkConfirmed(a *shareAttempt, applied seglog.Index) error {
+	r := a.under.record(a.offset)
+	ended := r.failed
+	if ended == 0 {
+		ended = r.finished
+	}
+
+	switch {
+	case r.confirmed:
+		return errors.New("another acknowledgment has succeeded before")
+	case ended == 0 || ended > applied:
+		return errors.New("it is not committed")
+	case a.count != len(r.delivered):
+		return fmt.Errorf("the session had delivery %d of %d", a.count, len(r.delivered))
+	}
+	r.confirmed = true
+	return nil
+}
+
+// checkReport checks that a reported start offset is committed.
+func (l *shareLog) checkReport(p share.Position, applied seglog.Index) error {
+	o := l.byID[p.ID]
+	if o == nil || o.began == 0 || o.began > applied || p.Start < o.first || p.Start > o.next() {
+		return fmt.Errorf("the reported position %x, %d is not committed", p.ID, p.Start)
+	}
+
+	for i, r := range o.records[:p.Start-o.first] {
+		if r.finished == 0 || r.finished > applied {
+			return fmt.Errorf("%s reports the start offset %d, but %d is unfinished", o.queue.name, p.Start, o.first+batch.Offset(i))
+		}
+	}
+	return nil
+}
+
+// checkLetters checks that dead letters describe committed failures.
+func (l *shareLog) checkLetters(letters share.DeadLetters, applied seglog.Index) error {
+	o := l.byID[letters.ID]
+	causes := map[uint64]share.Outcome{statusRejected: share.Rejected, statusExhausted: share.Exhausted}
+	for _, f := range letters.Records {
+		for at := f.First; at < f.Next; at++ {
+			r := o.record(at)
+			if r == nil || r.failed == 0 || r.failed > applied || causes[r.cause] != f.Cause || len(r.delivered) != int(f.Count) {
+				return fmt.Errorf("dead letters %+v of %s, but offset %d has no such committed failure: %+v", f, letters.Group, at, r)
+			}
+		}
+	}
+	return nil
+}
+
+// commitLetters commits the dead letters below an offset.
+func (l *shareLog) commitLetters(letters share.DeadLetters, below batch.Offset) {
+	o := l.byID[letters.ID]
+	for _, f := range letters.Records {
+		for at := f.First; at < min(f.Next, below); at++ {
+			l.world.countIf(shareLettersRepeated, o.lettered[at])
+			o.lettered[at] = true
+		}
+	}
+}

@@ -1,0 +1,57 @@
+package main
+
+import (
+	"context"
+
+	"github.com/oncemq/oncemq/internal/testutil/sim"
+)
+
+const shareQueueDir = "internal/replication/sharequeue/"
+
+// shareBug is a replicaBug that only the seeds with share groups can detect.
+type shareBug struct{ replicaBug }
+
+func (b shareBug) find(ctx context.Context, cfg config, tmp string) (string, error) {
+	return b.searchFrom(ctx, cfg, tmp, sim.ShareSeeds+1)
+}
+
+// shareBugs are in the order of the invariants in docs/design/share-groups.md, and then of those in
+// the comment of package sharequeue.
+var shareBugs = []replicaBug{
+	// 1: a confirmed acknowledgment is committed.
+	{"shares: an accept is confirmed before its commit", shareQueueDir + "locks.go", []edit{
+		{"if wrote {", "if wrote && false {"},
+	}, 10},
+	// 2: one member gets the confirmation.
+	{"shares: any session can acknowledge a locked record", shareQueueDir + "locks.go", []edit{
+		{"if span.Value.session == s && ", "if s != nil && "},
+	}, 20},
+	// 3: a record is finished only for a reason.
+	{"shares: the records that a fetch leaves are taken for a gap", shareQueueDir + "acquire.go", []edit{
+		{"!q.deliver(d, records) {\n\t\t\treturn", "!q.deliver(d, records) {\nbreak"},
+	}, 10},
+	// 4: delivery counts rise.
+	{"shares: a record is sent before its delivery is committed", shareQueueDir + "acquire.go", []edit{
+		{"q.frames.await(func(now time.Time, err error) { q.send(now, d, err) })", "q.send(now, d, nil)"},
+	}, 10},
+	// 5: the state is a function of the log.
+	{"shares: a snapshot install loses the delivery state", partitionDir + "statemachine.go", []edit{
+		{"sm.shares.applied = s.Shares", ""},
+	}, 20},
+
+	{"shares: a delivery that was never sent is a failed attempt", shareQueueDir + "locks.go", []edit{
+		{"span.Value.deadline.IsZero() || !matches(span.Value)", "!matches(span.Value)"},
+	}, 30},
+	{"shares: a last attempt comes with other records", shareQueueDir + "acquire.go", []edit{
+		{"(last || s.lastAttempt)", "last"},
+	}, 10},
+	{"shares: a new session does not wait for the coordinator", shareQueueDir + "turns.go", []edit{
+		{"s.call = q.calls.started + 1", "s.call = q.calls.started"},
+	}, 30},
+	{"shares: a record is finished although its dead letter has failed", shareQueueDir + "deadletters.go", []edit{
+		{"q.finishFailed(failed, written)", "q.finishFailed(failed, sharestate.AllOffsets.Next)"},
+	}, 20},
+	{"shares: a leader with stale metadata delivers records", shareQueueDir + "frames.go", []edit{
+		{"!p.MetadataStale() && ", ""},
+	}, 200},
+}
