@@ -19,6 +19,7 @@ import (
 type disk struct {
 	dir   string
 	meter *meter
+	power *power
 
 	mu    sync.Mutex
 	rules []*activeRule // in the order of their IDs; replaced, never modified
@@ -43,10 +44,10 @@ func newDisk(dir string) (*disk, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &disk{dir: dir, meter: m}, nil
+	return &disk{dir: dir, meter: m, power: newPower(m)}, nil
 }
 
-func (d *disk) fs() vfs.FS { return errfs.Wrap(d.meter, d) }
+func (d *disk) fs() vfs.FS { return errfs.Wrap(d.power, d) }
 
 // set replaces the faults. A rule that stays keeps its hits and the operations that it holds.
 func (d *disk) set(f faults) error {
@@ -74,6 +75,10 @@ func (d *disk) set(f faults) error {
 	d.rules = rules
 	d.meter.limit(f.Capacity, f.Occupied)
 	d.meter.cacheOnly.Store(f.CacheOnly)
+	d.power.volatile.Store(f.Volatile)
+	if f.Cut {
+		return recordLosses(d.dir, d.power.cut()...)
+	}
 	return nil
 }
 
@@ -102,7 +107,7 @@ func (d *disk) Inject(op errfs.Op) error {
 		err := r.effect.Inject(op)
 		r.held.Add(int64(time.Since(started)))
 		if err != nil && r.LoseWrites && op.Kind == Sync {
-			err = errors.Join(err, recordLoss(d.dir, d.meter.unsynced(op.Path)))
+			err = errors.Join(err, recordLosses(d.dir, d.meter.unsynced(op.Path)))
 		}
 		if err != nil {
 			return err

@@ -1,5 +1,5 @@
 // Package faultdisk injects disk faults into a real process, without privileges: it delays, hangs
-// or fails selected file operations, and limits the disk's size.
+// or fails selected file operations, limits the disk's size, and cuts its power.
 //
 // The process runs on the file system that Serve returns. The test holds a Remote, which passes the
 // faults to a starting process in its environment, and to a running one over loopback HTTP.

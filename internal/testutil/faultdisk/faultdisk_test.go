@@ -183,3 +183,37 @@ func TestFailedSyncLosesUnsyncedBytesAtRestart(t *testing.T) {
 		f.start()
 	}
 }
+
+func TestPowerCutUndoesWritesThatWereNotSynced(t *testing.T) {
+	f := newFixture(t)
+	f.must(f.AllowPowerCuts())
+	f.start()
+	write := func(file vfs.File, text string, offset int64) {
+		_, err := file.WriteAt([]byte(text), offset)
+		f.must(err)
+	}
+
+	reused := f.create("reused")
+	write(reused, "durable", 0)
+	f.must(reused.SyncData())
+	write(reused, "first", 2)
+	f.must(reused.WriteVAt([][]byte{[]byte("sec"), []byte("ond")}, 4))
+
+	write(f.create("temporary"), "lost", 0)
+	f.must(f.fs.Rename(filepath.Join(f.dir, "temporary"), filepath.Join(f.dir, "renamed")))
+
+	write(f.create("replaced"), "removed", 0)
+	f.must(f.fs.Remove(filepath.Join(f.dir, "replaced")))
+	replaced := f.create("replaced")
+	write(replaced, "kept", 0)
+	f.must(replaced.SyncData())
+
+	f.must(f.CutPower())
+	f.exit()
+	f.start()
+	for name, want := range map[string]string{"reused": "durable\x00\x00\x00", "renamed": "\x00\x00\x00\x00", "replaced": "kept"} {
+		if got, err := os.ReadFile(filepath.Join(f.dir, name)); string(got) != want || err != nil {
+			t.Errorf("file %s = %q, %v; want %q", name, got, err, want)
+		}
+	}
+}

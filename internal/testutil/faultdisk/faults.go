@@ -70,6 +70,8 @@ type faults struct {
 	Occupied int64 // bytes of Capacity that another program uses
 	// CacheOnly is set by Remote.KeepInPageCache.
 	CacheOnly bool
+	// Volatile is set by Remote.AllowPowerCuts, and Cut during Remote.CutPower.
+	Volatile, Cut bool
 }
 
 // Stats describes the disk since its process started.

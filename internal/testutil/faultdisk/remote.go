@@ -80,6 +80,29 @@ func (r *Remote) KeepInPageCache() error {
 	return r.change(func(f *faults) { f.CacheOnly = true })
 }
 
+// AllowPowerCuts makes the disk remember how to undo the writes that are not fsynced. Call it before
+// the process starts.
+func (r *Remote) AllowPowerCuts() error {
+	return r.change(func(f *faults) { f.Volatile = true })
+}
+
+// CutPower makes all further writes and syncs of the running process hang. The caller then kills it,
+// and the next process finds every write undone that was not fsynced. Names and file sizes keep their
+// latest state. The disk needs AllowPowerCuts.
+func (r *Remote) CutPower() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	f := &r.setup.Faults
+	if !f.Volatile {
+		return errors.New("cut power: the disk does not allow it")
+	}
+
+	f.Cut = true
+	_, err := r.call()
+	f.Cut = false
+	return err
+}
+
 // SetCapacity sets the size of the disk in bytes; 0 removes the limit. A write that does not fit
 // writes what fits and fails with ENOSPC.
 func (r *Remote) SetCapacity(bytes int64) error {
