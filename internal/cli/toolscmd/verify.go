@@ -55,6 +55,13 @@ offset. --chaos then also holds requests back, and delivers them in a later tran
 needs transactions.enable=true. The run needs the rights to use transactional IDs and to read and
 delete groups named oncemq-verify-*. The transactional IDs remain until they expire.
 
+With --share-groups, six members of a share group accept, release and reject records. They also
+stall until their locks expire, disconnect and repeat acknowledgments. The command finds records that
+return after a confirmed accept or reject, are confirmed twice or without their lock, are finished
+without an accept or a dead letter, or have a wrong delivery count or dead letter. The cluster needs
+share.version 2. A stall lasts 19 s unless group.share.min.record.lock.duration.ms allows 1000. The
+run needs all rights to groups named oncemq-verify-* and topics named dlq.oncemq-verify-*.
+
 The command needs the rights to create, write, read and delete topics named oncemq-verify-*. To test
 failover, kill and restart brokers during the run. --seed repeats the faults but not their timing.
 docs/reference/json.md#oncemq-verify explains each kind of violation.
@@ -78,6 +85,7 @@ func VerifyCommand() *cobra.Command {
 		Example: `  oncemq verify --duration 10s --chaos
   oncemq verify --idempotency-keys --chaos
   oncemq verify --transactions --chaos
+  oncemq verify --share-groups --chaos
   oncemq verify -b kafka-1:9092,kafka-2:9092 --duration 1h --chaos --json`,
 		Args: cmdutil.NoArguments,
 	}
@@ -87,6 +95,7 @@ func VerifyCommand() *cobra.Command {
 	flags.BoolVar(&o.Chaos, "chaos", false, "inject network faults, and require retries of stored batches")
 	flags.BoolVar(&o.Keys, "idempotency-keys", false, "send each idempotency key several times, and require that it is stored once")
 	flags.BoolVar(&o.Transactions, "transactions", false, "write and consume in transactions, and require that each is atomic")
+	flags.BoolVar(&o.ShareGroups, "share-groups", false, "consume in a share group, and require that each record is accepted once or has a dead letter")
 	seed := flags.Int64("seed", 0, "seed `N` of the faults (default: random, and printed)")
 	flags.IntVar(&o.Rate, "rate", 1000, "write at most `N` records per second")
 	flags.Int32VarP(&o.Topic.Partitions, "partitions", "p", 6, "`N` partitions")
@@ -114,6 +123,9 @@ func VerifyCommand() *cobra.Command {
 func checkVerifyFlags(cmd *cobra.Command, o verifyOptions, seed int64) error {
 	if o.Transactions && o.Keys {
 		return errors.New("--transactions and --idempotency-keys exclude each other: a topic with dedup.by rejects transactions")
+	}
+	if o.ShareGroups && (o.Transactions || o.Keys) {
+		return errors.New("--share-groups excludes --transactions and --idempotency-keys: each is a run of its own")
 	}
 	given := cmd.Flags().Changed
 	for _, check := range []struct {

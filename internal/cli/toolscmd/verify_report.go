@@ -13,6 +13,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/sharehistory"
+	"github.com/oncemq/oncemq/internal/tools/verify/shareload"
 	"github.com/oncemq/oncemq/internal/tools/verify/txnhistory"
 	"github.com/oncemq/oncemq/internal/tools/verify/txnload"
 )
@@ -80,6 +82,18 @@ type verifyResult struct {
 	GroupOffsets int `json:"group_offset"`  // changes of a group's offset that no commit explains
 	FencedCommit int `json:"fenced_commit"` // commits that succeeded after their producer was fenced
 
+	ShareGroups *shareload.Counts `json:"share_groups"` // null without --share-groups
+
+	Returned   int `json:"returned"`    // records that were delivered after their confirmation or dead letter
+	TwoOwners  int `json:"two_owners"`  // records whose accept or reject was confirmed to two members
+	NoLock     int `json:"no_lock"`     // records whose accept or reject was confirmed to a member without their lock
+	Dropped    int `json:"dropped"`     // finished records that were not accepted and have no dead letter
+	WrongCount int `json:"wrong_count"` // records whose delivery count did not rise
+	// FalseLetters is the number of records with a dead letter that were accepted, or were neither
+	// rejected nor out of attempts.
+	FalseLetters int `json:"false_letter"`
+	WrongRecords int `json:"wrong_record"` // records that had other content in a delivery or a dead letter
+
 	Evidence []verifyEvidence `json:"evidence"` // up to five examples of each violation
 	// KeyChecks has the checks across partitions of --idempotency-keys. The result of the run can be
 	// "passed" although some are "not_checked".
@@ -90,7 +104,7 @@ type verifyEvidence struct {
 	Violation string         `json:"violation"` // the name of the count, such as "lost"
 	Partition int32          `json:"partition"`
 	Offsets   []batch.Offset `json:"offsets"` // the offsets that the text names
-	// ProducerID is null for a gap, a corrupt record, an idempotency key or a transaction.
+	// ProducerID is null for a gap, a corrupt record, an idempotency key, a transaction or a share group.
 	ProducerID *batch.ProducerID `json:"producer_id"`
 	Sequence   *batch.Sequence   `json:"sequence"` // the record's sequence
 	Text       string            `json:"text"`     // a description
@@ -105,6 +119,10 @@ type violationCount struct {
 
 // mainViolations returns the kinds whose counts the text shows even if they are zero.
 func (v *verifyResult) mainViolations() []history.Kind {
+	if v.ShareGroups != nil {
+		return []history.Kind{sharehistory.AcquiredAgain, sharehistory.ConfirmedTwice, sharehistory.ConfirmedUnlocked,
+			sharehistory.Dropped, sharehistory.CountNotRising, sharehistory.FalseDeadLetter}
+	}
 	if v.Transactions != nil {
 		return []history.Kind{history.Duplicate, txnhistory.AbortedRead, txnhistory.Lost, txnhistory.Torn, txnhistory.ReadCycle, txnhistory.Stuck}
 	}
@@ -134,6 +152,13 @@ func (v *verifyResult) counts() []violationCount {
 		{txnhistory.SkippedRead, "skipped_read", &v.SkippedReads},
 		{txnhistory.WrongGroupOffset, "group_offset", &v.GroupOffsets},
 		{txnhistory.FencedCommit, "fenced_commit", &v.FencedCommit},
+		{sharehistory.AcquiredAgain, "returned", &v.Returned},
+		{sharehistory.ConfirmedTwice, "two_owners", &v.TwoOwners},
+		{sharehistory.ConfirmedUnlocked, "no_lock", &v.NoLock},
+		{sharehistory.Dropped, "dropped", &v.Dropped},
+		{sharehistory.CountNotRising, "wrong_count", &v.WrongCount},
+		{sharehistory.FalseDeadLetter, "false_letter", &v.FalseLetters},
+		{sharehistory.WrongRecord, "wrong_record", &v.WrongRecords},
 	}
 }
 
@@ -149,6 +174,7 @@ func newVerifyResult(r *verify.Report, o verifyOptions) *verifyResult {
 		Sent: r.Sent, Acknowledged: r.Acknowledged, Read: r.Read, Repeats: r.Repeats,
 		Retries: r.Traffic.Resent, StoredRetries: r.Traffic.ResentStored, Deduplicated: r.Traffic.Deduplicated,
 		Evidence: []verifyEvidence{}, KeyChecks: append([]verify.KeyCheck{}, r.KeyChecks...), Transactions: r.Transactions,
+		ShareGroups: r.ShareGroups,
 	}
 	switch {
 	case len(r.Violations) > 0 || v.keyChecks(verify.CheckFailed) != nil:
@@ -215,9 +241,12 @@ func (v *verifyResult) text() string {
 	if v.Chaos {
 		row("faults", "%s injected with --seed %d", humanize.Int(v.Faults), v.Seed)
 	}
-	if v.Transactions != nil {
+	switch {
+	case v.Transactions != nil:
 		v.transactionRows(row)
-	} else {
+	case v.ShareGroups != nil:
+		v.shareGroupRows(row)
+	default:
 		row("retries", "%s, of which %s repeated a stored batch", humanize.Int(int64(v.Retries)), humanize.Int(int64(v.StoredRetries)))
 	}
 	for _, c := range v.counts() {
@@ -252,6 +281,8 @@ func (v *verifyResult) text() string {
 			len(v.keyChecks(verify.NotChecked)), len(v.KeyChecks))
 	case v.Transactions != nil:
 		row("result", "PASSED: every committed transaction is visible once and whole, and no aborted one")
+	case v.ShareGroups != nil:
+		row("result", "PASSED: every record was accepted once or has a dead letter, and none returned afterward")
 	case v.Keys:
 		row("result", "PASSED: every acknowledged idempotency key is stored once")
 	case v.Deduplicated == 0:
@@ -276,6 +307,16 @@ func (v *verifyResult) transactionRows(row func(label, format string, args ...an
 	}
 	row("offsets", "%s committed for %s consumed records", n(t.WithOffsets), n(t.Consumed))
 	row("producers", "%s restarted, %s fenced, %s left to time out, %s failed", n(t.Restarted), n(t.Fenced), n(t.Abandoned), n(t.Failed))
+}
+
+// shareGroupRows adds the rows that say what the share group has exercised.
+func (v *verifyResult) shareGroupRows(row func(label, format string, args ...any)) {
+	s, n := v.ShareGroups, func(count int) string { return humanize.Int(int64(count)) }
+	row("deliveries", "%s, with %s records more than once", n(s.Deliveries), n(s.Redelivered))
+	row("accepted", "%s with a confirmation, %s without", n(s.Accepted), n(s.AcceptedUnconfirmed))
+	row("dead letters", "%s rejected, %s out of attempts", n(s.Rejected), n(s.Exhausted))
+	row("other acks", "%s released, %s without the lock, %s with an unknown outcome", n(s.Released), n(s.NotLocked), n(s.Unknown))
+	row("members", "%s stalls, %s disconnects, %s repeated requests", n(s.Stalls), n(s.Disconnects), n(s.Repeated))
 }
 
 // err returns the error that sets the exit code. A violation outranks an interruption.

@@ -207,9 +207,9 @@ func (t Topic) withDefaults(brokers int) (Topic, error) {
 
 var errNoResult = errors.New("the response has no result for the request")
 
-// createTopic creates a topic whose records never expire, with any settings of idempotency keys.
+// createTopic creates a topic whose records never expire, with any further settings.
 // ours reports whether the topic exists because of this call, or may.
-func (c *cluster) createTopic(ctx context.Context, t Topic, keys []kmsg.CreateTopicsRequestTopicConfig) (ours bool, err error) {
+func (c *cluster) createTopic(ctx context.Context, t Topic, more []kmsg.CreateTopicsRequestTopicConfig) (ours bool, err error) {
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.TimeoutMillis = int32(c.timeout.Milliseconds())
 	req.Topics = []kmsg.CreateTopicsRequestTopic{{
@@ -221,9 +221,9 @@ func (c *cluster) createTopic(ctx context.Context, t Topic, keys []kmsg.CreateTo
 			{Name: "retention.bytes", Value: new("-1")},
 		},
 	}}
+	req.Topics[0].Configs = append(req.Topics[0].Configs, more...)
 	what := t.Name
-	if keys != nil {
-		req.Topics[0].Configs = append(req.Topics[0].Configs, keys...)
+	if slices.ContainsFunc(more, func(c kmsg.CreateTopicsRequestTopicConfig) bool { return c.Name == "dedup.by" }) {
 		what += " with idempotency keys"
 	}
 	err = retry(ctx, c.timeout, func(ctx context.Context) error {

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/shareload"
 	"github.com/oncemq/oncemq/internal/tools/verify/txnload"
 	"github.com/oncemq/oncemq/internal/tools/verify/wiretap"
 )
@@ -33,7 +34,8 @@ type Report struct {
 	Repeats                  int64 // with keys: acknowledged records whose key was acknowledged before
 	Traffic                  wiretap.Traffic
 	Faults                   faultproxy.Counts
-	Transactions             *txnload.Counts // nil without Options.Transactions
+	Transactions             *txnload.Counts   // nil without Options.Transactions
+	ShareGroups              *shareload.Counts // nil without Options.ShareGroups
 
 	Violations   map[history.Kind]int // only the kinds that occurred
 	Evidence     []Evidence           // the first few of each kind

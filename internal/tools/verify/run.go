@@ -3,9 +3,10 @@
 // faults of their own, use its parts: NewClient, Producer and AppendRecords.
 //
 //  1. A run touches only the topics that it has created, and deletes them at the end. There are
-//     two exceptions. Options.Keys makes the cluster create __dedup_conflicts and write a dead
+//     three exceptions. Options.Keys makes the cluster create __dedup_conflicts and write a dead
 //     letter to it, and that topic remains. Options.Transactions uses consumer groups, which it
-//     deletes, and transactional IDs, which remain until they expire.
+//     deletes, and transactional IDs, which remain until they expire. Options.ShareGroups uses a
+//     share group, which it deletes.
 //  2. A record counts as lost only if it was acknowledged and its partition was read to the end.
 //     The end is a marker record that is written after the load, because the high watermark of a
 //     new leader can be stale.
@@ -19,7 +20,8 @@
 // keys across partitions. A check that the cluster does not support or allow is reported as
 // NotChecked, and the run can pass without it.
 //
-// With Options.Transactions, packages txnload and txnhistory replace the load and its check.
+// With Options.Transactions, packages txnload and txnhistory replace the load and its check. With
+// Options.ShareGroups, packages shareload and sharehistory do.
 //
 // Data flow: Producer -> faultproxy, watched by wiretap -> brokers -> logReader -> history ->
 // Report.
@@ -68,6 +70,8 @@ type Options struct {
 	Seed      uint64        // of the faults and the choice of partitions
 	// Transactions checks transactions instead of idempotent producers. It excludes Keys.
 	Transactions bool
+	// ShareGroups checks a share group instead of idempotent producers. It excludes the two others.
+	ShareGroups bool
 	// Logf gets the steps of the run and warnings, from any goroutine.
 	Logf func(format string, args ...any)
 
@@ -88,6 +92,7 @@ type run struct {
 	partitions []*partition
 	keyTopic   *keyTopic       // nil without Keys
 	txns       *transactionRun // nil without Transactions
+	shares     *shareRun       // nil without ShareGroups
 
 	names  atomic.Int32 // producers so far
 	failed atomic.Bool  // a producer has failed, so a record may have overtaken one that was not stored
@@ -133,6 +138,11 @@ func Run(ctx, stop context.Context, o Options, progress *Progress) (report *Repo
 		}
 		defer r.txns.close()
 	}
+	if r.ShareGroups {
+		if r.shares, err = r.startShareGroups(stop); err != nil {
+			return nil, err
+		}
+	}
 	var configs []kmsg.CreateTopicsRequestTopicConfig
 	if r.Keys {
 		configs = keyConfigs
@@ -151,6 +161,9 @@ func Run(ctx, stop context.Context, o Options, progress *Progress) (report *Repo
 	left.add(r.Topic.Name, r.cleanUp(ctx, r.Topic.Name, created))
 	if k := r.keyTopic; k != nil && k.ours {
 		left.add(k.topic.Name, r.cleanUp(ctx, k.topic.Name, k.created))
+	}
+	if s := r.shares; s != nil && s.ours {
+		left.add(s.letters.Name, r.cleanUp(ctx, s.letters.Name, s.created))
 	}
 	if left.Topics != nil {
 		return report, errors.Join(err, &left)
@@ -193,6 +206,9 @@ func (r *run) useTopic(ctx, stop context.Context) (*Report, error) {
 	if r.Transactions {
 		return r.txns.check(ctx, stop)
 	}
+	if r.ShareGroups {
+		return r.shares.check(ctx, stop)
+	}
 	if r.Keys {
 		r.keyTopic.err = r.keyTopic.begin(ctx, stop)
 	}
@@ -222,12 +238,8 @@ func (r *run) cleanUp(ctx context.Context, topic string, created bool) error {
 		r.Logf("kept topic %s", topic)
 		return nil
 	}
-	grace, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
-	defer cancel(nil)
-	defer context.AfterFunc(ctx, func() {
-		sleep(grace, abortGrace)
-		cancel(fmt.Errorf("no response within %v", abortGrace))
-	})()
+	grace, cancel := withGrace(ctx)
+	defer cancel()
 	switch found, err := r.cluster.deleteTopic(grace, topic); {
 	case err != nil:
 		return err
@@ -236,6 +248,19 @@ func (r *run) cleanUp(ctx context.Context, topic string, created bool) error {
 	}
 	r.Logf("deleted topic %s", topic)
 	return nil
+}
+
+// withGrace returns a context that ends abortGrace after ctx.
+func withGrace(ctx context.Context) (context.Context, context.CancelFunc) {
+	grace, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		sleep(grace, abortGrace)
+		cancel(fmt.Errorf("no response within %v", abortGrace))
+	})
+	return grace, func() {
+		stop()
+		cancel(nil)
+	}
 }
 
 // LeftoverError means that topics of the run may still exist.

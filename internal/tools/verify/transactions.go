@@ -2,12 +2,8 @@ package verify
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"time"
-
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
@@ -89,21 +85,7 @@ func (t *transactionRun) deleteGroups(ctx context.Context) {
 	if t.KeepTopic {
 		return
 	}
-	req := kmsg.NewPtrDeleteGroupsRequest()
-	req.Groups = t.load.Groups()
-	err := retry(ctx, responseTimeout, func(ctx context.Context) error {
-		resp, err := req.RequestWith(ctx, t.cluster.client)
-		if err != nil {
-			return err
-		}
-		for _, g := range resp.Groups {
-			if err := codeError(g.ErrorCode, nil); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-				return err
-			}
-		}
-		return nil
-	})
-	if err != nil {
+	if err := t.cluster.deleteGroups(ctx, responseTimeout, t.load.Groups()...); err != nil {
 		t.Logf("warning: the consumer groups %s-* may remain: %v", t.Topic.Name, err)
 	}
 }

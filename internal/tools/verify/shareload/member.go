@@ -1,0 +1,152 @@
+package shareload
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/binary"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+const (
+	// maxFetches limits a member's consecutive fetches from one node.
+	maxFetches = 8
+	// maxHangUp limits how long a member that hangs up waits for its response.
+	maxHangUp = time.Millisecond
+)
+
+// member is a worker. It visits the leaders in turn on one goroutine.
+type member struct {
+	*Load
+	membership
+	number   int32
+	rng      *rand.Rand
+	conns    *kgo.Client // nil while disconnected
+	sessions map[int32]*session
+}
+
+func newMember(l *Load, number int32) *member {
+	m := &member{Load: l, number: number, rng: rand.New(rand.NewPCG(l.Seed, uint64(number))), sessions: make(map[int32]*session)}
+
+	// Kafka parses a member ID as a UUID.
+	uuid := binary.BigEndian.AppendUint64(nil, m.rng.Uint64())
+	uuid = binary.BigEndian.AppendUint64(uuid, m.rng.Uint64())
+	m.id = base64.RawURLEncoding.EncodeToString(uuid)
+	return m
+}
+
+func (m *member) run(ctx context.Context) {
+	defer m.disconnect()
+	for ctx.Err() == nil && !m.ending.Load() {
+		r := m.routes.Load()
+		nodes := slices.Collect(maps.Keys(r.led))
+		m.rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+
+		worked := false
+		for _, node := range nodes {
+			if err := m.connect(); err != nil {
+				m.doubt("create client: %v", err)
+				return
+			}
+			if m.sessions[node] == nil {
+				m.sessions[node] = &session{member: m, node: node, topicID: r.topicID}
+			}
+			worked = m.visit(ctx, m.sessions[node], r.led[node]) || worked
+		}
+
+		// Fetches that fail return at once.
+		if !worked {
+			sleep(ctx, fetchWait)
+		}
+	}
+}
+
+func (m *member) connect() (err error) {
+	if m.conns == nil {
+		m.conns, err = kgo.NewClient(m.Client...)
+	}
+	return err
+}
+
+// disconnect closes all connections, which ends their sessions.
+func (m *member) disconnect() {
+	if m.conns != nil {
+		m.conns.Close()
+		m.conns = nil
+	}
+	for _, s := range m.sessions {
+		s.reset()
+	}
+}
+
+// visit works on the records of one node, and reports whether it got any.
+func (m *member) visit(ctx context.Context, s *session, partitions []int32) (worked bool) {
+	records := s.fetch(ctx, partitions, nil)
+	worked = len(records) > 0
+
+	for fetches := 1; len(records) > 0; fetches++ {
+		next := m.nextAction()
+		acks := next.acknowledgments(m.rng, records)
+		if (next == acceptAll || next == mix) && fetches < maxFetches && m.rng.IntN(3) > 0 {
+			records = s.fetch(ctx, partitions, acks)
+			continue
+		}
+		m.perform(ctx, s, next, acks)
+		break
+	}
+
+	// A client that does not know an outcome sends its acknowledgments again.
+	if s.isOpen() && s.unconfirmed != nil {
+		acks := s.unconfirmed
+		m.repeat(ctx, s, acks)
+		s.unconfirmed = nil
+	}
+	return worked
+}
+
+func (m *member) nextAction() action {
+	if n := m.opened.Add(1); n <= int64(len(opening)) {
+		return opening[n-1]
+	}
+	if m.draining.Load() {
+		return acceptAll
+	}
+	return randomAction(m.rng, m.number < stallingMembers && time.Until(m.loadEnd) > m.stallDuration())
+}
+
+// stallDuration is a little longer than a lock lasts.
+func (l *Load) stallDuration() time.Duration { return time.Duration(l.lockDuration.Load()) * 5 / 4 }
+
+// perform carries out an action without fetching.
+func (m *member) perform(ctx context.Context, s *session, a action, acks []ack) {
+	switch a {
+	case disconnect:
+		m.count(func(c *Counts) { c.Disconnects++ })
+		m.disconnect()
+	case hangUp:
+		impatient, cancel := context.WithTimeout(ctx, time.Duration(m.rng.Int64N(int64(maxHangUp))))
+		defer cancel()
+		s.acknowledge(impatient, acks)
+		m.disconnect()
+	case stall:
+		m.count(func(c *Counts) { c.Stalls++ })
+		sleep(ctx, m.stallDuration())
+		s.acknowledge(ctx, acks)
+	case repeat:
+		s.acknowledge(ctx, acks)
+		if s.isOpen() {
+			m.repeat(ctx, s, acks)
+		}
+	default:
+		s.acknowledge(ctx, acks)
+	}
+}
+
+func (m *member) repeat(ctx context.Context, s *session, acks []ack) {
+	m.count(func(c *Counts) { c.Repeated++ })
+	s.acknowledge(ctx, acks)
+}

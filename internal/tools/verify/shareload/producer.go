@@ -1,0 +1,97 @@
+package shareload
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/internal/tools/verify/sharehistory"
+)
+
+const (
+	// recordBytes is the size of a record's value.
+	recordBytes = 100
+	// A burst goes to one partition. It has one record, or as many as are due in burstInterval.
+	burstInterval = 20 * time.Millisecond
+)
+
+func payloadOf(v sharehistory.Value) []byte {
+	return history.AppendPayload(nil, history.Value{Number: int64(v)}, recordBytes)
+}
+
+// valueOf is the inverse of payloadOf.
+func valueOf(payload []byte) sharehistory.Value {
+	v, err := history.ParsePayload(payload)
+	if err != nil || len(payload) != recordBytes || v.Number < 1 {
+		return sharehistory.Unreadable
+	}
+	return sharehistory.Value(v.Number)
+}
+
+// produce writes bursts until stop has ended and the members have been through the opening.
+func (l *Load) produce(ctx, stop context.Context, rng *rand.Rand) {
+	for partition := range l.Partitions {
+		l.send(ctx, partition)
+	}
+
+	records := max(int(l.Rate*burstInterval.Seconds()), 1)
+	ticker := time.NewTicker(time.Duration(float64(records) / l.Rate * float64(time.Second)))
+	defer ticker.Stop()
+	for start := time.Now(); stop.Err() == nil || !l.openingDone() && time.Since(start) < l.Timeout; {
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return
+		}
+
+		partition := rng.Int32N(l.Partitions)
+		for range records {
+			l.send(ctx, partition)
+		}
+	}
+}
+
+// send writes a record, unless the producer's buffer is full. Only one goroutine may call it.
+func (l *Load) send(ctx context.Context, partition int32) {
+	if l.Producer.BufferedProduceRecords() >= l.Producer.OptValue(kgo.MaxBufferedRecords).(int64) {
+		return
+	}
+
+	value := sharehistory.Value(l.Sent.Add(1))
+	record := &kgo.Record{Topic: l.Topic, Partition: partition, Value: payloadOf(value)}
+	l.Producer.Produce(ctx, record, func(r *kgo.Record, err error) {
+		if err != nil {
+			l.doubt("a record was not acknowledged: %v", err)
+			return
+		}
+		offset := batch.Offset(r.Offset)
+		l.history.Produced(sharehistory.Place{Partition: partition, Offset: offset}, value)
+
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.ends[partition] = max(l.ends[partition], offset+1)
+		l.Acknowledged.Add(1)
+	})
+}
+
+// flush waits for the outcomes of all records.
+func (l *Load) flush(ctx context.Context) {
+	for {
+		before := l.Acknowledged.Load()
+		limited, cancel := context.WithTimeout(ctx, l.Timeout)
+		err := l.Producer.Flush(limited)
+		cancel()
+
+		if err == nil {
+			return
+		}
+		if l.Acknowledged.Load() == before {
+			l.doubt("records were still not acknowledged after %v", l.Timeout)
+			return
+		}
+	}
+}
