@@ -9,9 +9,9 @@ MODULES := . test/conformance/go
 
 # The packages whose goroutines share state. soak-race covers all packages.
 CONCURRENT := ./producer $(addprefix ./internal/,base/loglimit base/memlimit base/workqueue \
-	cluster/... consumergroup/coordinator coordination httpserver/... mirror replication/partition \
-	replication/raftgroup security/audit security/oauth server/... storage/raftlog \
-	tools/localcluster transaction/txncalls transaction/txncoord)
+	cluster/... consumergroup/coordinator consumergroup/sharecalls coordination httpserver/... mirror \
+	replication/partition replication/raftgroup security/audit security/oauth server/... \
+	storage/raftlog tools/localcluster transaction/txncalls transaction/txncoord)
 
 # `make lint` runs all of go vet, so the tests need not repeat a part of it for each set of flags.
 # .ci/run sets TEST_FLAGS to measure each package.
@@ -30,7 +30,7 @@ CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer
 
 SOAK := soak-build soak-containers soak-packages soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim \
 	soak-nodesim soak-planted soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle \
-	soak-transactions soak-suites soak-fuzz
+	soak-transactions soak-share-groups soak-suites soak-fuzz
 
 .PHONY: build docs packages check test lint race sim tools all-tools integration conformance chaos \
 	test-monitoring bench bench-scope soak $(SOAK)
@@ -119,6 +119,7 @@ chaos: tools
 	go run ./test/chaos/groups --protocol consumer --kills 10 --nodes 3 --groups 20
 	go run ./test/chaos/cluster --duration 45s --faults $(CI_FAULTS)
 	go run ./test/chaos/transactions --duration 10s
+	go run ./test/chaos/sharegroups --duration 15s
 
 # Rewrites the generated part of docs/evidence.md. Needs a JDK, Maven, the git history and an idle machine.
 # Without cgo, the broker is static like a release.
@@ -230,6 +231,12 @@ TRANSACTIONS_DURATION ?= 30m
 
 soak-transactions:
 	go run ./test/chaos/transactions --duration $(TRANSACTIONS_DURATION)
+
+SHARE_GROUPS_DURATION ?= 30m
+
+# Needs Linux with user namespaces.
+soak-share-groups:
+	go run ./test/chaos/sharegroups --duration $(SHARE_GROUPS_DURATION)
 
 # Needs cargo and a C++ compiler, with which it builds librdkafka's tests. The last two commands
 # check that Apache Kafka still gives the responses with which the tests compare OnceMQ.

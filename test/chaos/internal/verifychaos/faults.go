@@ -1,4 +1,4 @@
-package main
+package verifychaos
 
 import (
 	"context"
@@ -18,32 +18,10 @@ const (
 	firstRoundDivisor = 4
 )
 
-// fault hits that many random nodes.
-type fault struct {
-	name  string
-	nodes int
-	begin func(context.Context, *brokerproc.Broker) error
-}
-
-// round has the faults that each round injects in random order.
-var round = []fault{{"kill", 1, kill}, {"pause", 1, pause}, {"restart", 1, terminate}, {"kill", 2, kill}, {"kill", nodes, kill}}
-
-func kill(_ context.Context, b *brokerproc.Broker) error  { return b.Kill() }
-func pause(_ context.Context, b *brokerproc.Broker) error { return b.Pause() }
-
-func terminate(ctx context.Context, b *brokerproc.Broker) error {
-	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
-	defer cancel()
-	code, err := b.Terminate(ctx)
-	if err == nil && code != 0 {
-		err = fmt.Errorf("exit code %d after SIGTERM:\n%s", code, b.Output())
-	}
-	return err
-}
-
 // faults injects one fault at a time.
 type faults struct {
 	brokers *brokerproc.Cluster
+	round   []Fault // injected in random order, again and again
 	rng     *rand.Rand
 	out     io.Writer
 }
@@ -52,7 +30,7 @@ type faults struct {
 func (f *faults) inject(ctx, loading context.Context) error {
 	start, count := time.Now(), 0
 	wait := func(limit time.Duration) {
-		if count < len(round) {
+		if count < len(f.round) {
 			limit /= firstRoundDivisor
 		}
 		select {
@@ -62,13 +40,13 @@ func (f *faults) inject(ctx, loading context.Context) error {
 	}
 	for order := []int(nil); ; count, order = count+1, order[1:] {
 		if len(order) == 0 {
-			order = f.rng.Perm(len(round))
+			order = f.rng.Perm(len(f.round))
 		}
 		wait(maxCalm)
 		if loading.Err() != nil {
 			break
 		}
-		next := round[order[0]]
+		next := f.round[order[0]]
 		hit := f.rng.Perm(nodes)[:next.nodes]
 		fmt.Fprintf(f.out, "%.1f s: %s %s\n", time.Since(start).Seconds(), next.name, names(hit))
 		if err := f.apply(ctx, next, hit, func() { wait(maxFault) }); err != nil {
@@ -83,26 +61,34 @@ func (f *faults) inject(ctx, loading context.Context) error {
 }
 
 // apply injects a fault, calls wait, and brings the nodes back.
-func (f *faults) apply(ctx context.Context, next fault, hit []int, wait func()) error {
+func (f *faults) apply(ctx context.Context, next Fault, hit []int, wait func()) error {
 	if err := f.checkRunning(); err != nil {
 		return err
 	}
-	for _, i := range hit {
-		if err := next.begin(ctx, f.brokers.Node(i)); err != nil {
-			return err
-		}
+	if err := f.each(ctx, hit, next.prepare); err != nil {
+		return err
+	}
+	if err := f.each(ctx, hit, next.begin); err != nil {
+		return err
 	}
 	wait()
-	for _, i := range hit {
-		heal := f.brokers.Node(i).Resume
-		if next.name != "pause" {
-			heal = func() error { return f.brokers.Start(i) }
-		}
-		if err := heal(); err != nil {
+	if err := f.each(ctx, hit, next.end); err != nil {
+		return err
+	}
+	return f.awaitReady(ctx)
+}
+
+// each takes a step on the given nodes, unless it is nil.
+func (f *faults) each(ctx context.Context, hit []int, take step) error {
+	if take == nil {
+		return nil
+	}
+	for _, node := range hit {
+		if err := take(ctx, f.brokers, node); err != nil {
 			return err
 		}
 	}
-	return f.awaitReady(ctx)
+	return nil
 }
 
 func (f *faults) awaitReady(ctx context.Context) error {
