@@ -119,7 +119,7 @@ chaos: tools
 	go run ./test/chaos/groups --protocol consumer --kills 10 --nodes 3 --groups 20
 	go run ./test/chaos/cluster --duration 45s --faults $(CI_FAULTS)
 	go run ./test/chaos/transactions --duration 10s
-	go run ./test/chaos/sharegroups --duration 15s
+	go run ./test/chaos/sharegroups --duration 20s
 
 # Rewrites the generated part of docs/evidence.md. Needs a JDK, Maven, the git history and an idle machine.
 # Without cgo, the broker is static like a release.
@@ -234,9 +234,10 @@ soak-transactions:
 
 SHARE_GROUPS_DURATION ?= 30m
 
-# Needs Linux with user namespaces.
-soak-share-groups:
+# Needs Linux with user namespaces. The second command runs the same check against Apache Kafka.
+soak-share-groups: tools
 	go run ./test/chaos/sharegroups --duration $(SHARE_GROUPS_DURATION)
+	$(SOAK_TEST) -v ./internal/tools/verify -run WithoutTheLock
 
 # Needs cargo and a C++ compiler, with which it builds librdkafka's tests. The last two commands
 # check that Apache Kafka still gives the responses with which the tests compare OnceMQ.

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
-	"github.com/oncemq/oncemq/internal/tools/verify/sharehistory"
 	"github.com/oncemq/oncemq/internal/tools/verify/txnhistory"
 )
 
@@ -75,21 +74,5 @@ func TestDelayedEndTxnTearsTransactionsInApacheKafka(t *testing.T) {
 		if e.Kind != txnhistory.ReadCycle && strings.Contains(e.Detail, "new protocol") {
 			t.Errorf("violation of a producer with the new protocol: %v", e)
 		}
-	}
-}
-
-// Kafka confirms any acknowledgment below the group's start offset, so it fails the check. While no
-// broker fails it keeps the other invariants, which shows that the workload raises no false alarm.
-func TestApacheKafkaConfirmsAcknowledgmentsWithoutTheLock(t *testing.T) {
-	o := shortRun(t, startKafka(t)...)
-	o.Topic, o.Duration, o.ShareGroups = Topic{Name: "shares", Partitions: 3}, 5*time.Second, true
-	report := mustRun(t, o)
-	t.Logf("violations = %v, share groups = %+v", report.Violations, report.ShareGroups)
-	for _, e := range report.Evidence {
-		t.Log(e.Kind, e)
-	}
-
-	if report.Violations[sharehistory.ConfirmedUnlocked] == 0 || len(report.Inconclusive) > 0 {
-		t.Errorf("report = %+v, want a conclusive run with confirmations without the lock", report)
 	}
 }

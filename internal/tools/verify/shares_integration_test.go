@@ -61,8 +61,8 @@ func TestCorrectShareGroupPasses(t *testing.T) {
 		mustPass(t, report)
 
 		c := report.ShareGroups
-		if finished := c.Accepted + c.AcceptedUnconfirmed + c.Rejected + c.Exhausted; c.NotLocked == 0 || finished == 0 {
-			t.Errorf("%d nodes: share groups = %+v, want finished records and acknowledgments without the lock", nodes, c)
+		if c.Accepted == 0 || c.Rejected == 0 || c.NotLocked == 0 && !chaos {
+			t.Errorf("%d nodes: share groups = %+v, want accepts, rejects and acknowledgments without the lock", nodes, c)
 		}
 		if nodes == 1 {
 			wantNothingLeft(t, o)
@@ -72,18 +72,32 @@ func TestCorrectShareGroupPasses(t *testing.T) {
 
 // replaceAcks makes the broker get one type of acknowledgment in place of another.
 func replaceAcks(sent, applied share.AckType) brokershim.Handler {
-	return brokershim.On(func(req *kmsg.ShareAcknowledgeRequest, forward brokershim.Forward) kmsg.Response {
-		for _, p := range req.Topics[0].Partitions {
-			for _, b := range p.AcknowledgementBatches {
-				for i, kind := range b.AcknowledgeTypes {
-					if kind == int8(sent) {
-						b.AcknowledgeTypes[i] = int8(applied)
+	replace := func(types []int8) {
+		for i, kind := range types {
+			if kind == int8(sent) {
+				types[i] = int8(applied)
+			}
+		}
+	}
+	return func(req kmsg.Request, forward brokershim.Forward) kmsg.Response {
+		switch req := req.(type) {
+		case *kmsg.ShareAcknowledgeRequest:
+			for _, p := range req.Topics[0].Partitions {
+				for _, b := range p.AcknowledgementBatches {
+					replace(b.AcknowledgeTypes)
+				}
+			}
+		case *kmsg.ShareFetchRequest:
+			for _, topic := range req.Topics {
+				for _, p := range topic.Partitions {
+					for _, b := range p.AcknowledgementBatches {
+						replace(b.AcknowledgeTypes)
 					}
 				}
 			}
 		}
 		return forward(req)
-	})
+	}
 }
 
 func onShareFetched(change func(*kmsg.ShareFetchResponseTopicPartition)) brokershim.Handler {
@@ -140,7 +154,7 @@ func TestRunWithoutDeliveriesIsInconclusive(t *testing.T) {
 	t.Parallel()
 	o := shareGroupRun(t, 1)
 	mustRun(t, o) // creates the coordinator, which the short timeout does not allow for
-	o.Topic.Name, o.Rate, o.Timeout = "second", 10, 2*time.Second
+	o.Topic.Name, o.Rate, o.Timeout = "second", 10, shortTimeout
 	throughShim(t, &o, brokershim.On(func(req *kmsg.ShareFetchRequest, _ brokershim.Forward) kmsg.Response {
 		resp := req.ResponseKind().(*kmsg.ShareFetchResponse)
 		resp.ErrorCode = kerr.ShareSessionLimitReached.Code

@@ -75,6 +75,8 @@ type Counts struct {
 	Repeated    int `json:"repeated"`    // requests that repeated acknowledgments
 	Stalls      int `json:"stalls"`      // times that a member waited until its locks had expired
 	Disconnects int `json:"disconnects"` // times that a member closed its connections with locks
+
+	acceptConfirmed, rejectConfirmed bool
 }
 
 // Load is one run of the workload. Its methods must be called one at a time.
@@ -91,8 +93,8 @@ type Load struct {
 	// ending they return.
 	loadEnd          time.Time
 	draining, ending atomic.Bool
-	// opened counts the deliveries that have taken their action from opening.
-	opened atomic.Int64
+	// stalled is set by the member that gets the first records, which stalls.
+	stalled atomic.Bool
 	// lockDuration is the last one that a response has named.
 	lockDuration atomic.Int64
 

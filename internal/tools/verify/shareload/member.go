@@ -109,11 +109,14 @@ func (m *member) visit(ctx context.Context, s *session, partitions []int32) (wor
 }
 
 func (m *member) nextAction() action {
-	if n := m.opened.Add(1); n <= int64(len(opening)) {
-		return opening[n-1]
-	}
 	if m.draining.Load() {
 		return acceptAll
+	}
+	if !m.stalled.Swap(true) {
+		return stall
+	}
+	if a, found := m.missingAction(); found {
+		return a
 	}
 	return randomAction(m.rng, m.number < stallingMembers && time.Until(m.loadEnd) > m.stallDuration())
 }

@@ -21,9 +21,6 @@ const (
 	stall      // until the locks have expired, and then accept
 )
 
-// opening has the first actions of a run, so that even the shortest one has every case.
-var opening = []action{stall, releaseAll, disconnect, rejectAll, hangUp, repeat, acceptAll}
-
 const (
 	// One record in poisonOdds is released every time, until it is out of attempts.
 	poisonOdds = 200
@@ -31,7 +28,25 @@ const (
 	stallingMembers = 2
 )
 
-func (l *Load) openingDone() bool { return l.opened.Load() >= int64(len(opening)) }
+// missingAction returns an action that has not taken effect yet. Members take those first, so that
+// even the shortest run has every case.
+func (l *Load) missingAction() (_ action, found bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch c := &l.counts; {
+	case c.Released == 0:
+		return releaseAll, true
+	case c.Disconnects == 0:
+		return disconnect, true
+	case !c.rejectConfirmed:
+		return rejectAll, true
+	case c.Repeated == 0:
+		return repeat, true
+	case !c.acceptConfirmed:
+		return acceptAll, true
+	}
+	return 0, false
+}
 
 func randomAction(rng *rand.Rand, mayStall bool) action {
 	switch roll := rng.IntN(100); {

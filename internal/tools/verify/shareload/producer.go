@@ -32,7 +32,7 @@ func valueOf(payload []byte) sharehistory.Value {
 	return sharehistory.Value(v.Number)
 }
 
-// produce writes bursts until stop has ended and the members have been through the opening.
+// produce writes bursts until stop has ended and no action is missing.
 func (l *Load) produce(ctx, stop context.Context, rng *rand.Rand) {
 	for partition := range l.Partitions {
 		l.send(ctx, partition)
@@ -41,7 +41,10 @@ func (l *Load) produce(ctx, stop context.Context, rng *rand.Rand) {
 	records := max(int(l.Rate*burstInterval.Seconds()), 1)
 	ticker := time.NewTicker(time.Duration(float64(records) / l.Rate * float64(time.Second)))
 	defer ticker.Stop()
-	for start := time.Now(); stop.Err() == nil || !l.openingDone() && time.Since(start) < l.Timeout; {
+	for start := time.Now(); ; {
+		if _, missing := l.missingAction(); stop.Err() != nil && (!missing || time.Since(start) >= l.Timeout) {
+			return
+		}
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():

@@ -273,5 +273,9 @@ func (c *Counts) addAck(kind share.AckType, outcome sharehistory.Outcome) {
 		c.NotLocked++
 	case kind == share.Release:
 		c.Released++
+	case kind == share.Accept:
+		c.acceptConfirmed = true
+	case kind == share.Reject:
+		c.rejectConfirmed = true
 	}
 }
