@@ -422,6 +422,7 @@ func (c *connection) newCall() request.Call {
 		Stopping:   c.stopping,
 		Closed:     c.aborted,
 		Holdings:   &c.watch.holdings,
+		Peer:       c,
 		Prefix:     c.prefix,
 		RemoteAddr: c.nc.RemoteAddr(),
 		Out:        c.out[:0],

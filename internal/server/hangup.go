@@ -86,6 +86,9 @@ func (w *callWatch) close() {
 	}
 }
 
+// HungUp implements request.Call.Peer.
+func (c *connection) HungUp() bool { return hungUp(c.nc) }
+
 // hungUp reports whether the client has closed or reset the connection, even if unread requests
 // precede the close. It does not block.
 func hungUp(nc net.Conn) bool {

@@ -36,6 +36,8 @@ type Call struct {
 	// then stop waiting and respond: the client may have closed only its sending side.
 	Aborted  <-chan struct{}
 	Holdings *Holdings
+	// Peer reports a hang-up at once, at the cost of a system call.
+	Peer interface{ HungUp() bool }
 	// Closed is closed when the connection is closed, so that no response can be sent.
 	Closed <-chan struct{}
 	Prefix wire.Prefix

@@ -44,8 +44,7 @@ func (f *call) takeTurn(p *partition, o sharequeue.Offer, claim int) {
 		o.Turn.Next = o.Turn.First + batch.Offset(claim)
 	}
 
-	// The next request applies changed ACLs.
-	if guard := f.c.Guard(f.c.Ctx); guard.Policy() != f.policy {
+	if f.fetching && !f.mayReceive() {
 		f.stopFetching()
 	}
 
@@ -68,6 +67,15 @@ func (f *call) takeTurn(p *partition, o sharequeue.Offer, claim int) {
 		a.Done = f.awaitDelivery(p, claim)
 	}
 	p.leader.Shares().Acquire(a)
+}
+
+// mayReceive reports whether the client can still have records, which a wait may have changed.
+//
+// Changed ACLs are left to the next request. A client that has hung up would use up an attempt: when a
+// process with five members is killed, their waiting fetches would exhaust a record one after another.
+func (f *call) mayReceive() bool {
+	guard := f.c.Guard(f.c.Ctx)
+	return guard.Policy() == f.policy && !f.c.Peer.HungUp()
 }
 
 // readTurn sets p.delivery and describes it. If there is none, the partition has failed or is asked
