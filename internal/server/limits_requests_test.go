@@ -297,4 +297,20 @@ var sizedAPIs = map[kmsg.Key]sizedAPI{
 			return kmsg.DescribeTopicPartitionsRequestTopic{Topic: t}
 		})}
 	}, func(w workload) int { return min(perPartition(w), 2000) }, errcode.None},
+	kmsg.ShareFetch: {func(w workload) kmsg.Request {
+		partitions := each(w.partitions, func(p int32) kmsg.ShareFetchRequestTopicPartition {
+			return kmsg.ShareFetchRequestTopicPartition{Partition: p}
+		})
+		return &kmsg.ShareFetchRequest{Version: 2, GroupID: &w.groups[0], MemberID: new("m"), MaxRecords: 500, Topics: each(w.topics, func(t string) kmsg.ShareFetchRequestTopic {
+			return kmsg.ShareFetchRequestTopic{TopicID: kafkatest.TopicID(t), Partitions: partitions}
+		})}
+	}, perPartition, errcode.None},
+	kmsg.ShareAcknowledge: {func(w workload) kmsg.Request {
+		partitions := each(w.partitions, func(p int32) kmsg.ShareAcknowledgeRequestTopicPartition {
+			return kmsg.ShareAcknowledgeRequestTopicPartition{Partition: p}
+		})
+		return &kmsg.ShareAcknowledgeRequest{Version: 2, GroupID: &w.groups[0], MemberID: new("m"), ShareSessionEpoch: 1, Topics: each(w.topics, func(t string) kmsg.ShareAcknowledgeRequestTopic {
+			return kmsg.ShareAcknowledgeRequestTopic{TopicID: kafkatest.TopicID(t), Partitions: partitions}
+		})}
+	}, once, errcode.ShareSessionNotFound},
 }

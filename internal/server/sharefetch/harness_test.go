@@ -1,0 +1,127 @@
+package sharefetch_test
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/server"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/servertest"
+)
+
+// The waits of the handler.
+const (
+	shortWait     = 50 * time.Millisecond
+	stragglerWait = time.Second
+	commitWait    = 4 * time.Second
+)
+
+// elapse advances the virtual time of the caller's synctest bubble, and waits for what is then due.
+func elapse(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+// harness is a server at cluster version 4, whose topic t has three empty partitions.
+type harness struct {
+	*servertest.Harness
+	t      *testing.T
+	queues []*queue
+}
+
+func run(t *testing.T, f func(*testing.T, *harness)) { runWith(t, server.Config{}, f) }
+
+// runWith also checks that the server holds no memory after f.
+func runWith(t *testing.T, config server.Config, f func(*testing.T, *harness)) {
+	synctest.Test(t, func(t *testing.T) {
+		node := fakenode.New()
+		node.AddBroker(8, "r8")
+		if err := node.FinalizeTo(t.Context(), metadata.Version4, nil); err != nil {
+			t.Fatal(err)
+		}
+		node.AddTopic("t", 3)
+
+		h := &harness{t: t}
+		for i := range int32(3) {
+			h.queues = append(h.queues, newQueue(node, node.At("t", i)))
+		}
+		h.Harness = servertest.Start(t, config, node)
+		defer h.Stop()
+		synctest.Wait()
+
+		f(t, h)
+		synctest.Wait()
+		h.WantNoLog()
+		if b := &h.Server.Budgets; b.ShareReads.Reserved()+b.Responses.Reserved()+b.Decoded.Reserved() != 0 {
+			t.Error("memory is still reserved")
+		}
+	})
+}
+
+// member returns a member of group g with a connection of its own.
+func (h *harness) member(id string) *member {
+	c := h.Client()
+	h.t.Cleanup(c.Close)
+	return newMember(c, kafkatest.TopicID("t"), id)
+}
+
+// produce appends batches with the given numbers of records.
+func (h *harness) produce(partition int, records ...int32) {
+	for _, n := range records {
+		h.queues[partition].Append(kafkatest.Plain(n, ""))
+	}
+	synctest.Wait()
+}
+
+// produceWords appends one batch to partition 0 for each word. "-" is a plain record, "1" a
+// transactional one of producer 1, and "1c" and "1a" are its markers.
+func (h *harness) produceWords(words string) {
+	for word := range strings.FieldsSeq(words) {
+		id := batch.ProducerID(word[0] - '0')
+		b := kafkatest.Plain(1, "")
+		switch {
+		case len(word) == 2:
+			b, _ = batch.NewMarker(id, 0, word[1] == 'c', 1, 1000)
+		case word != "-":
+			b = kafkatest.Transactional(kafkatest.Batch(id, 0, 0, 1, ""))
+		}
+		h.queues[0].Append(b)
+	}
+	synctest.Wait()
+}
+
+func (h *harness) execute(c metadata.Command) {
+	h.t.Helper()
+	if err := h.Node.Execute(h.t.Context(), c); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+// configure changes a setting of group g.
+func (h *harness) configure(name, value string) {
+	h.t.Helper()
+	h.execute(&metadata.AlterGroup{Group: "g", Change: metadata.Change{Set: metadata.Settings{name: value}}})
+}
+
+func (h *harness) onRefresh(f func() error) {
+	h.Node.Mu.Lock()
+	defer h.Node.Mu.Unlock()
+	h.Node.RefreshFunc = f
+}
+
+func (h *harness) setCommitTime(partition int, d time.Duration) {
+	q := h.queues[partition]
+	q.do(func() { q.commitTime = d })
+}
+
+func (h *harness) wantLocks(partition int, want int64) {
+	h.t.Helper()
+	if got := h.queues[partition].locks(); got != want {
+		h.t.Errorf("partition %d has %d locks, want %d", partition, got, want)
+	}
+}
