@@ -1,6 +1,7 @@
 package adminclient
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -13,19 +14,32 @@ import (
 type GroupPartition struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	// Committed is the offset at which the group resumes, or null if it has none.
+	// Committed is the offset at which the group resumes, or null if it has none. For a share group it
+	// is the start offset: all records before it are finished.
 	Committed *int64 `json:"committed_offset"`
 	End       *int64 `json:"end_offset"` // the offset of the next record
-	Lag       *int64 `json:"lag"`        // the records left to read, or null without a commit
-	// Missed is the number of records after the commit that are deleted, or null without a commit.
+	// Lag is the records left to read, or null without a commit. For a share group it is those that are
+	// not finished.
+	Lag *int64 `json:"lag"`
+	// Locked is how many records are locked to members of a share group. Only OnceMQ reports it.
+	Locked *int64 `json:"locked,omitempty"`
+	// DeadLetters is how many have failed and wait for their dead letters. Only OnceMQ reports it.
+	DeadLetters *int64 `json:"waiting_dead_letters,omitempty"`
+	// Missed is the number of records after the commit that are deleted. It is null without a commit,
+	// and for a share group.
 	Missed *int64  `json:"missed"`
 	Start  int64   `json:"-"`         // the log start offset, if Missed is set
-	Member *string `json:"member_id"` // the assigned member, or null
+	Member *string `json:"member_id"` // the assigned member; null without one, and for a share group
 	Reader *Member `json:"-"`         // the assigned member, or nil
 	// LastStable is where an open transaction holds read_committed consumers. It is absent if they
 	// can read to the end.
 	LastStable *int64 `json:"last_stable_offset,omitempty"`
+	// Err says why a share group's state in the partition is unknown.
+	Err error `json:"-"`
 }
+
+// HasOffset reports whether the group has an offset in the partition, which may be unknown.
+func (p GroupPartition) HasOffset() bool { return p.Committed != nil || p.Err != nil }
 
 // LearnTopicIDs must precede a request for the committed offsets of many groups. OffsetFetch returns
 // topic IDs. The client looks up those that it has not seen in one request, with an entry for each
@@ -34,19 +48,55 @@ func (c *Client) LearnTopicIDs(ctx context.Context) {
 	_, _ = c.AllTopics(ctx) // the later request reports a failure
 }
 
-// DescribeGroups describes consumer groups with their partitions, but without end offsets and lag.
-// The error for a missing group is ErrNoGroup.
+// DescribeGroups describes groups with their partitions, but without what MeasureLag adds. The
+// error for a missing group is ErrNoGroup.
 func (c *Client) DescribeGroups(ctx context.Context, set GroupSet) Results[string, Group] {
-	groups, described := c.GroupMembers(ctx, set), make(GroupSet, len(set))
-	for node, names := range set { // do not wait for a failed coordinator twice
-		described[node] = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return groups[name].Err != nil })
-	}
-	for name, committed := range c.CommittedOffsets(ctx, described) {
+	groups := c.GroupMembers(ctx, set)
+
+	// Do not wait for a failed coordinator twice.
+	c.AddPartitions(ctx, set.filter(func(name string) bool { return groups[name].Err == nil }), groups)
+	return groups
+}
+
+// AddPartitions sets the partitions and the error of the groups in set. Each must have its type.
+func (c *Client) AddPartitions(ctx context.Context, set GroupSet, groups Results[string, Group]) {
+	consumerGroups := set.filter(func(name string) bool { return groups[name].Value.Type != ShareType })
+	for name, committed := range c.CommittedOffsets(ctx, consumerGroups) {
 		g := groups[name].Value
 		g.SetPartitions(committed.Value)
 		groups[name] = Result[Group]{g, committed.Err}
 	}
-	return groups
+
+	shareGroups := set.filter(func(name string) bool { return groups[name].Value.Type == ShareType })
+	for name, partitions := range c.SharePartitions(ctx, shareGroups) {
+		g := groups[name].Value
+		g.setSharePartitions(partitions.Value)
+		groups[name] = Result[Group]{g, partitions.Err}
+	}
+}
+
+// OffsetsOf returns the committed offsets of a consumer group, or the start offsets of a share group.
+// Only those of a share group can have errors of their own.
+func (c *Client) OffsetsOf(ctx context.Context, group string, share bool) (kadm.OffsetResponses, error) {
+	if !share {
+		committed := c.CommittedOffsets(ctx, OneGroup(group))[group]
+		return committed.Value, Simplify(committed.Err)
+	}
+
+	partitions := c.SharePartitions(ctx, OneGroup(group))[group]
+	if LacksAPI(partitions.Err) {
+		return nil, ErrNoShareGroups
+	}
+
+	var offsets kadm.OffsetResponses
+	for _, p := range partitions.Value {
+		at := kadm.Offset{Topic: p.Topic, Partition: p.Partition, At: *cmp.Or(p.Committed, new(int64(-1)))}
+		offsets.Add(kadm.OffsetResponse{Offset: at, Err: p.Err})
+	}
+	if errors.Is(partitions.Err, kerr.GroupIDNotFound) {
+		return offsets, nil
+	}
+	return offsets, Simplify(partitions.Err)
 }
 
 // AddLag is MeasureLag, and also fills in the last stable offsets.
@@ -69,6 +119,7 @@ func (l *Leaders) MeasureLag(ctx context.Context, groups []Group, checkTopic fun
 	var set kadm.TopicsSet
 	for _, g := range groups {
 		for _, p := range g.Partitions {
+			missing.Add(p.Err, "get the state of share group %.200q in %s/%d", g.Group, p.Topic, p.Partition)
 			if checkTopic(p.Topic) == nil {
 				set.Add(p.Topic, p.Partition)
 			}
@@ -130,31 +181,47 @@ func (g *Group) SetPartitions(committed kadm.OffsetResponses) {
 // SetLag fills in the end offsets, the lag and the missed records. A total stays unknown if any part
 // of it is.
 func (g *Group) SetLag(starts Results[TopicPartition, Start], ends Results[TopicPartition, int64]) {
-	var lag, missed int64
-	known := g.HasCommitted()
 	for i := range g.Partitions {
 		r := &g.Partitions[i]
 		at := TopicPartition{Topic: r.Topic, Partition: r.Partition}
 		r.End = ends.Known(at)
-		switch start := starts.Known(at); {
-		case r.Committed == nil:
-		case r.End == nil || start == nil:
-			known = false
-		default:
+
+		// Only the broker knows which records a share group has finished after its start offset.
+		if start := starts.Known(at); !g.IsShare() && r.Committed != nil && r.End != nil && start != nil {
 			r.Lag = new(start.Lag(*r.Committed, *r.End))
 			r.Missed = new(start.Missed(*r.Committed))
 			r.Start = start.Offset
-			lag, missed = lag+*r.Lag, missed+*r.Missed
 		}
 	}
-	if known {
-		g.Lag, g.Missed = &lag, &missed
+
+	g.Lag = g.total(func(p GroupPartition) *int64 { return p.Lag })
+	g.Missed = g.total(func(p GroupPartition) *int64 { return p.Missed })
+	g.Locked = g.total(func(p GroupPartition) *int64 { return p.Locked })
+	g.DeadLetters = g.total(func(p GroupPartition) *int64 { return p.DeadLetters })
+}
+
+// total adds up a value of the partitions that have an offset. It is nil if there are none, or if
+// one of the values is unknown.
+func (g *Group) total(value func(GroupPartition) *int64) *int64 {
+	if !g.HasCommitted() {
+		return nil
 	}
+
+	var sum int64
+	for _, p := range g.Partitions {
+		switch v := value(p); {
+		case v != nil:
+			sum += *v
+		case p.HasOffset():
+			return nil
+		}
+	}
+	return &sum
 }
 
 // HasCommitted reports whether the group has committed any offset.
 func (g *Group) HasCommitted() bool {
-	return slices.ContainsFunc(g.Partitions, func(r GroupPartition) bool { return r.Committed != nil })
+	return slices.ContainsFunc(g.Partitions, GroupPartition.HasOffset)
 }
 
 // LagByTopic returns the lag in each topic for which the group has committed an offset. A lag is
@@ -163,7 +230,7 @@ func (g *Group) LagByTopic() map[string]*int64 {
 	lags := make(map[string]*int64)
 	for _, p := range g.Partitions {
 		switch sum, seen := lags[p.Topic]; {
-		case p.Committed == nil:
+		case !p.HasOffset():
 		case p.Lag == nil:
 			lags[p.Topic] = nil
 		case !seen:

@@ -14,7 +14,8 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
 )
 
-// Reset says where the committed offsets of a consumer group are to move.
+// Reset says where the committed offsets of a consumer group, or the start offsets of a share
+// group, are to move.
 type Reset struct {
 	Group      string
 	Partitions []TopicPartition
@@ -61,12 +62,13 @@ func (l *Leaders) PlanReset(ctx context.Context, r Reset, missing *Failures) []R
 	}
 	var list []ResetPartition
 	for _, at := range r.Partitions {
-		if err := cmp.Or(begins[at].Err, ends[at].Err, times[at].Err); err != nil {
+		old, committed := r.Committed.Lookup(at.Topic, at.Partition)
+		if err := cmp.Or(begins[at].Err, ends[at].Err, times[at].Err, old.Err); err != nil {
 			missing.Add(err, "get the offsets of %v", at)
 			continue
 		}
 		p := ResetPartition{Group: r.Group, Topic: at.Topic, Partition: at.Partition, DryRun: r.DryRun, TopicID: l.Topics[at.Topic].ID}
-		if old, ok := r.Committed.Lookup(at.Topic, at.Partition); ok && old.At >= 0 {
+		if committed && old.At >= 0 {
 			p.Committed = new(old.At)
 			if strings.HasPrefix(old.Metadata, InitialCountPrefix) {
 				p.Metadata = old.Metadata
@@ -133,8 +135,13 @@ func (c *Client) AskInCommitPages(ctx context.Context, group string, partitions 
 var ErrMemberJoined = errors.New("a member has joined the group")
 
 // CommitReset commits the new offsets and records failures in list.
-func (c *Client) CommitReset(ctx context.Context, group string, list []ResetPartition) error {
-	results := c.Commit(ctx, group, list)
+func (c *Client) CommitReset(ctx context.Context, group string, share bool, list []ResetPartition) error {
+	commit := c.Commit
+	if share {
+		commit = c.alterStartOffsets
+	}
+	results := commit(ctx, group, list)
+
 	var failed Failures
 	for i, p := range list {
 		at := TopicPartition{p.Topic, p.Partition}

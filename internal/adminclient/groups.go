@@ -23,10 +23,10 @@ const (
 	consumerType = "consumer" // KIP-848
 )
 
-// Group is a consumer group of either type. Unknown values are null.
+// Group is a consumer group or a share group. Unknown values are null.
 type Group struct {
 	Group string `json:"group"`
-	Type  string `json:"type"`        // "classic" or "consumer"
+	Type  string `json:"type"`        // "classic", "consumer" or "share"
 	Epoch *int32 `json:"group_epoch"` // null for a classic group
 	State string `json:"state"`       // the state, such as "Stable"
 	// ProtocolType is usually "consumer", and empty if the group never had members.
@@ -35,31 +35,37 @@ type Group struct {
 	Coordinator  int32  `json:"coordinator"` // the coordinator's node ID
 	// Lag is the total lag, or null if it is unknown or nothing is committed.
 	Lag *int64 `json:"lag"`
-	// Missed is the total of the missed records, or null if the lag is.
-	Missed  *int64   `json:"missed"`
-	Members []Member `json:"members"`
+	// Missed is the total of the missed records, or null if the lag is, and for a share group.
+	Missed *int64 `json:"missed"`
+	// Locked is the total of a share group's locked records, if it is known. Only OnceMQ reports it.
+	Locked *int64 `json:"locked,omitempty"`
+	// DeadLetters is the total of its records that wait for their dead letters, likewise.
+	DeadLetters *int64   `json:"waiting_dead_letters,omitempty"`
+	Members     []Member `json:"members"`
 	// Partitions holds the partitions with a committed offset or an assigned member.
 	Partitions []GroupPartition `json:"partitions"`
 }
 
-// Member is a member of a consumer group.
+// Member is a member of a group.
 type Member struct {
 	ID       string  `json:"member_id"`   // the ID that the member has in the group
 	Instance *string `json:"instance_id"` // null unless the member is static
 	Client   string  `json:"client_id"`   // the member's client.id
 	Host     string  `json:"host"`        // the member's address
-	// Type is "classic" or "consumer", or empty if the broker does not report it.
+	// Type is "classic", "consumer" or "share", or empty if the broker does not report it.
 	Type string `json:"type"`
 	// Epoch is the group epoch that the member has reached. It is -2 for a static member that is
 	// away, and null in a classic group.
-	Epoch    *int32         `json:"member_epoch"`
+	Epoch *int32 `json:"member_epoch"`
+	// Topics are those that a member of a share group subscribes to.
+	Topics   []string       `json:"topics,omitempty"`
 	Assigned kadm.TopicsSet `json:"-"` // nil if the member is not a consumer
 }
 
-// ErrNoGroup means that a consumer group does not exist.
+// ErrNoGroup means that a group does not exist.
 var ErrNoGroup = errors.New("it does not exist; see `oncemq group list`")
 
-// GroupSet names consumer groups or transactional IDs by the node ID of their coordinator, or under
+// GroupSet names groups or transactional IDs by the node ID of their coordinator, or under
 // AnyCoordinator.
 type GroupSet map[int32][]string
 
@@ -74,23 +80,43 @@ func AskCoordinators[V any](ctx context.Context, c *Client, set GroupSet, ask fu
 	})
 }
 
-// GroupMembers describes consumer groups without their partitions and lag. The error for a missing
+// GroupMembers describes groups of any type without their partitions and lag. The error for a missing
 // group is ErrNoGroup.
 func (c *Client) GroupMembers(ctx context.Context, set GroupSet) Results[string, Group] {
 	return AskCoordinators(ctx, c, set, func(ctx context.Context, page []string) (Results[string, Group], error) {
 		// Retry, because the cluster's first group request creates the offsets topic.
 		got, err := Retry(ctx, c.Timeouts.Request, func(ctx context.Context) (Results[string, Group], error) { return c.describeClassicType(ctx, page) })
-		var others []string
-		for name, g := range got {
-			if errors.Is(g.Err, ErrNoGroup) {
-				others = append(others, name)
-			}
-		}
-		if len(others) > 0 {
+
+		// Each type has an API of its own, to which the groups of other types do not exist.
+		if others := notFound(got); len(others) > 0 {
 			c.describeConsumerType(ctx, others, got)
+		}
+		if others := notFound(got); len(others) > 0 {
+			c.describeShareType(ctx, others, got)
 		}
 		return got, err
 	})
+}
+
+func notFound(groups Results[string, Group]) (names []string) {
+	for name, g := range groups {
+		if errors.Is(g.Err, ErrNoGroup) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// OneGroup returns the set of a single group.
+func OneGroup(name string) GroupSet { return GroupSet{AnyCoordinator: {name}} }
+
+// filter returns the names for which keep is true.
+func (s GroupSet) filter(keep func(name string) bool) GroupSet {
+	kept := make(GroupSet, len(s))
+	for node, names := range s {
+		kept[node] = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !keep(name) })
+	}
+	return kept
 }
 
 // CommittedOffsets returns the committed offsets of consumer groups. An error for one partition is
@@ -155,8 +181,8 @@ func classicGroup(g kmsg.DescribeGroupsResponseGroup, coordinator int32) Group {
 func (c *Client) describeConsumerType(ctx context.Context, names []string, got Results[string, Group]) {
 	for _, shard := range c.Kafka.RequestSharded(ctx, &kmsg.ConsumerGroupDescribeRequest{Groups: names}) {
 		if shard.Err != nil {
-			// A broker without the API has no such groups. franz-go does not export that error.
-			if req, ok := shard.Req.(*kmsg.ConsumerGroupDescribeRequest); ok && !strings.Contains(shard.Err.Error(), "broker is too old") {
+			// A broker without the API has no such groups.
+			if req, ok := shard.Req.(*kmsg.ConsumerGroupDescribeRequest); ok && !LacksAPI(shard.Err) {
 				for _, name := range req.Groups {
 					got[name] = Result[Group]{Err: shard.Err}
 				}
@@ -186,14 +212,14 @@ func consumerTypeGroup(g kmsg.ConsumerGroupDescribeResponseGroup, coordinator in
 		Coordinator: coordinator, Members: members}
 }
 
-// ListedGroup is the summary of a consumer group.
+// ListedGroup is the summary of a group.
 type ListedGroup struct {
 	Group string `json:"group"`
 	State string `json:"state"` // the state, such as "Stable"
 	// ProtocolType is usually "consumer", and empty if the group never had members.
 	ProtocolType string `json:"protocol_type"`
 	Members      *int   `json:"member_count"` // the number of members
-	Type         string `json:"type"`         // "classic" or "consumer"
+	Type         string `json:"type"`         // "classic", "consumer" or "share"
 	Coordinator  int32  `json:"-"`
 }
 
@@ -206,7 +232,7 @@ func ByCoordinator(groups []ListedGroup) GroupSet {
 	return set
 }
 
-// ListGroups returns the consumer groups in the given states, or all, sorted by name and without
+// ListGroups returns the groups in the given states, or all, sorted by name and without
 // their member counts. It adds what it could not list to missing.
 func (l *Leaders) ListGroups(ctx context.Context, states []string, missing *Failures) []ListedGroup {
 	c := l.c

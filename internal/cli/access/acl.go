@@ -28,7 +28,7 @@ type aclOptions struct {
 func ACLCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "acl",
-		Short: "Allow and deny access to topics, consumer groups and the cluster",
+		Short: "Allow and deny access to topics, groups and the cluster",
 		Long: `Manage access control lists, with Kafka's semantics.
 
 A request is allowed if an ACL allows it and none denies it. Super users need no ACLs. A principal
@@ -41,7 +41,7 @@ everyone. The commands also take a NAME without a colon for User:NAME.`,
 func aclAllowCommand() *cobra.Command {
 	return aclCreateCommand("allow", &cobra.Command{
 		Short: "Grant access",
-		Long: `Grant access to topics, consumer groups, transactional IDs or the cluster. It applies to open
+		Long: `Grant access to topics, groups, transactional IDs or the cluster. It applies to open
 connections too.
 
   --produce  WRITE, CREATE, DESCRIBE and DESCRIBE_CONFIGS on the topics; covers idempotence.
@@ -141,8 +141,8 @@ func addACLFlags(cmd *cobra.Command, f *aclFlags, check func(aclSelection) error
 	// Unlike a slice flag, an array flag keeps an empty value, which must not pass for a missing flag.
 	flags.StringArrayVarP(&f.topics, "topic", "t", nil, "`TOPIC[,...]`, or '*' for all; may be repeated")
 	flags.StringArrayVar(&f.topicPrefixes, "topic-prefix", nil, "all topics that start with `PREFIX[,...]`; may be repeated")
-	flags.StringArrayVarP(&f.groups, "group", "g", nil, "consumer `GROUP`, or '*' for all; may be repeated")
-	flags.StringArrayVar(&f.groupPrefixes, "group-prefix", nil, "all consumer groups that start with `PREFIX`; may be repeated")
+	flags.StringArrayVarP(&f.groups, "group", "g", nil, "consumer group or share `GROUP`, or '*' for all; may be repeated")
+	flags.StringArrayVar(&f.groupPrefixes, "group-prefix", nil, "all groups that start with `PREFIX`; may be repeated")
 	flags.StringArrayVar(&f.ids, "transactional-id", nil, "transactional `ID`, or '*' for all; may be repeated")
 	flags.StringArrayVar(&f.idPrefixes, "transactional-id-prefix", nil, "all transactional IDs that start with `PREFIX`; may be repeated")
 	flags.BoolVar(&f.cluster, "cluster", false, "the cluster, which covers users, ACLs, quotas, nodes and broker settings")
@@ -231,7 +231,7 @@ func (o aclOptions) create(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 		return err
 	}
 	if s := o.selection; s.consume && s.permission == kmsg.ACLPermissionTypeAllow && !s.has(kmsg.ACLResourceTypeGroup) {
-		env.Reporter().Printf("to join a consumer group, the user also needs --consume with --group or --group-prefix")
+		env.Reporter().Printf("to join a consumer group or share group, the user also needs --consume with --group or --group-prefix")
 	}
 	if !o.selection.namesOnlySuccessors() {
 		warnUnlessEnforced(ctx, env, c)

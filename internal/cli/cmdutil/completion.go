@@ -38,7 +38,7 @@ func CompleteTopics(cmd *cobra.Command, args []string, _ string) ([]string, cobr
 	}), cobra.ShellCompDirectiveNoFileComp
 }
 
-// CompleteGroups completes a list of distinct consumer groups.
+// CompleteGroups completes a list of distinct groups.
 func CompleteGroups(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	return FetchNames(cmd, args, func(ctx context.Context, admin *kadm.Client) []string {
 		listed, _ := admin.ListGroups(ctx)

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
@@ -29,14 +30,15 @@ func deleteCommand() *cobra.Command {
 	var topics []string
 	cmd := &cobra.Command{
 		Use:   "delete GROUP...",
-		Short: "Delete consumer groups or some of their offsets",
-		Long: `Delete consumer groups with all their committed offsets. This cannot be undone: if stdin is a
+		Short: "Delete groups or some of their offsets",
+		Long: `Delete consumer groups or share groups with all their offsets. This cannot be undone: if stdin is a
 terminal, the command asks for confirmation unless --yes is given. Consumers that join later start
 as a new group.
 
 A group with members cannot be deleted; stop them first. A failure does not affect the other groups.
 
-With --topic, only the group's offsets in those topics are deleted.
+With --topic, only the group's offsets in those topics are deleted. A share group must have no
+members for that, and its offsets are deleted in whole topics.
 
 ` + cmdutil.ClientHelp,
 		Example: `  # the group no longer reads this topic
@@ -72,7 +74,7 @@ With --topic, only the group's offsets in those topics are deleted.
 	return cmd
 }
 
-// run deletes consumer groups with their offsets and prints the result for each. A failure does not
+// run deletes groups with their offsets and prints the result for each. A failure does not
 // stop the other deletions and is returned at the end.
 func (o deleteOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	if !o.yes {
@@ -127,15 +129,25 @@ type deleteOffsetsOptions struct {
 	json   bool
 }
 
-// run deletes committed offsets of a group and prints the result for each. The group may have
-// members, but none that subscribe to the topic.
+// run deletes committed offsets of a group and prints the result for each. A consumer group may
+// have members, but none that subscribe to the topic.
 func (o deleteOffsetsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
-	committed, err := fetchCommitted(ctx, c, o.group)
+	// A group's type is known even if its members read a topic that the user may not describe.
+	g := c.GroupMembers(ctx, adminclient.OneGroup(o.group))[o.group]
+	if g.Value.Type == "" {
+		return fmt.Errorf("fetch offsets of group %s: %w", escape.Name(o.group), adminclient.Simplify(g.Err))
+	}
+
+	share := g.Value.IsShare()
+	committed, err := fetchCommitted(ctx, c, o.group, share)
 	if err != nil {
 		return err
 	}
 	var set kadm.TopicsSet
 	for _, t := range o.topics {
+		if share && len(t.Partitions) > 0 {
+			return fmt.Errorf("the offsets of a share group are deleted in whole topics: use --topic %s, or `oncemq group reset`", t.Topic)
+		}
 		if len(t.Partitions) == 0 {
 			t.Partitions = slices.Collect(maps.Keys(committed[t.Topic]))
 		}
@@ -153,9 +165,27 @@ func (o deleteOffsetsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdut
 	for _, t := range set.Sorted() {
 		partitions = append(partitions, adminclient.PartitionsOf(t.Topic, t.Partitions)...)
 	}
-	responses := c.AskInCommitPages(ctx, o.group, partitions, func(ctx context.Context, page []adminclient.TopicPartition) (adminclient.Results[adminclient.TopicPartition, struct{}], error) {
+
+	remove := o.deleteCommitted
+	if share {
+		remove = o.deleteStartOffsets
+	}
+	responses := remove(ctx, c, partitions)
+
+	list := make([]cmdutil.Deletion, len(partitions))
+	for i, p := range partitions {
+		err := responses[p].Err
+		list[i] = cmdutil.Deletion{Group: o.group, Topic: p.Topic, Partition: &p.Partition, Deleted: err == nil, Err: groupError(err, "")}
+	}
+	return cmdutil.PrintDeleted(env, list, o.json)
+}
+
+type partitionResults = adminclient.Results[adminclient.TopicPartition, struct{}]
+
+func (o deleteOffsetsOptions) deleteCommitted(ctx context.Context, c *cmdutil.Connection, partitions []adminclient.TopicPartition) partitionResults {
+	return c.AskInCommitPages(ctx, o.group, partitions, func(ctx context.Context, page []adminclient.TopicPartition) (partitionResults, error) {
 		responses, err := c.Admin.DeleteOffsets(ctx, o.group, adminclient.ByTopic(page).IntoSet())
-		got := make(adminclient.Results[adminclient.TopicPartition, struct{}], len(page))
+		got := make(partitionResults, len(page))
 		for topic, errs := range responses {
 			for partition, err := range errs {
 				got[adminclient.TopicPartition{Topic: topic, Partition: partition}] = adminclient.Result[struct{}]{Err: err}
@@ -163,10 +193,13 @@ func (o deleteOffsetsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdut
 		}
 		return got, err
 	})
-	list := make([]cmdutil.Deletion, len(partitions))
-	for i, p := range partitions {
-		err := responses[p].Err
-		list[i] = cmdutil.Deletion{Group: o.group, Topic: p.Topic, Partition: &p.Partition, Deleted: err == nil, Err: groupError(err, "")}
+}
+
+func (o deleteOffsetsOptions) deleteStartOffsets(ctx context.Context, c *cmdutil.Connection, partitions []adminclient.TopicPartition) partitionResults {
+	byTopic := c.DeleteStartOffsets(ctx, o.group, adminclient.ByTopic(partitions).Topics())
+	got := make(partitionResults, len(partitions))
+	for _, p := range partitions {
+		got[p] = byTopic[p.Topic]
 	}
-	return cmdutil.PrintDeleted(env, list, o.json)
+	return got
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/humanize"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
@@ -27,8 +28,8 @@ func describeCommand() *cobra.Command {
 	var o describeOptions
 	cmd := &cobra.Command{
 		Use:   "describe [GROUP...]",
-		Short: "Show the offsets, lag and members of consumer groups",
-		Long: `Show the coordinator, total lag and partitions of the given consumer groups, or of all groups.
+		Short: "Show the offsets, lag and members of groups",
+		Long: `Show the coordinator, total lag and partitions of the given groups, or of all groups.
 
   COMMITTED              Offset at which the group resumes; "-" if it has none.
   END                    Offset of the next record.
@@ -43,8 +44,19 @@ remembers its last 128 such gaps, from cluster version 4. Older ones count as re
 offsets that compaction has removed. If a partition has an open transaction, a line gives its last
 stable offset, at which read_committed consumers wait.
 
-Members without partitions are listed last. Unavailable values are "?", or null in JSON, and cause
-exit code 1 unless the partition does not exist.
+Members without partitions are listed last.
+
+A share group has these columns instead, and a table of its members:
+
+  START                  All records before this offset are finished; "-" if the group has none yet.
+  LAG                    Records from START to END that are not finished.
+  LOCKED                 Those of them that members are working on.
+  DEAD LETTERS           Those that have failed, and wait until their dead letters are written.
+
+Only OnceMQ reports the last two; they are "-" otherwise. In JSON, START is committed_offset.
+
+Unavailable values are "?", or null in JSON, and cause exit code 1 unless the partition does not
+exist.
 
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq group describe billing
@@ -63,7 +75,7 @@ exit code 1 unless the partition does not exist.
 	return cmd
 }
 
-// run prints consumer groups with their members, offsets and lag. A failure does not stop the other
+// run prints groups with their members, offsets and lag. A failure does not stop the other
 // groups and is returned at the end.
 func (o describeOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	var missing adminclient.Failures
@@ -103,6 +115,11 @@ func printDescribedGroups(env cmdutil.Env, list []adminclient.Group, asJSON bool
 		if i > 0 {
 			_ = out.WriteByte('\n')
 		}
+		if g.IsShare() {
+			printShareGroup(out, &g)
+			continue
+		}
+
 		about := []string{g.State, humanize.Count(int64(len(g.Members)), "member")}
 		if g.ProtocolType != "" {
 			about = append(about, "protocol "+escape.Name(strings.TrimSuffix(g.ProtocolType+"/"+g.Protocol, "/")))
@@ -132,6 +149,53 @@ func printDescribedGroups(env cmdutil.Env, list []adminclient.Group, asJSON bool
 		}
 	}
 	return out.Flush()
+}
+
+// printShareGroup leaves its write errors in out.
+func printShareGroup(out *bufio.Writer, g *adminclient.Group) {
+	lagText := "no start offsets"
+	if g.HasCommitted() {
+		lagText = "lag " + cmdutil.NumberOr(g.Lag, "?")
+	}
+	members := humanize.Count(int64(len(g.Members)), "member")
+	_ = escape.Linef(out, "%s: share group, %s, %s, coordinator %d, %s", escape.Name(g.Group), g.State, members, g.Coordinator, lagText)
+
+	if len(g.Partitions) > 0 {
+		_ = shareTable(g).Print(out)
+	}
+	for _, p := range g.Partitions {
+		if p.LastStable != nil {
+			_ = escape.Linef(out, "%s", adminclient.DescribeHold(adminclient.TopicPartition{Topic: p.Topic, Partition: p.Partition}, *p.LastStable))
+		}
+	}
+	if g.DeadLetters != nil && *g.DeadLetters > 0 {
+		_ = escape.Linef(out, "if dead letters keep waiting, check the topic that `oncemq group config` shows as %s", settings.DeadLetterTopicSetting)
+	}
+
+	if len(g.Members) > 0 {
+		t := cmdutil.NewTable("CLIENT", "HOST", "MEMBER", "TOPICS")
+		for _, m := range g.Members {
+			t.Add(m.Client, m.Host, m.ID, strings.Join(m.Topics, ","))
+		}
+		_ = t.Print(out)
+	}
+}
+
+// shareTable returns a row for each partition of a share group.
+func shareTable(g *adminclient.Group) *cmdutil.Table {
+	t := cmdutil.NewTable("TOPIC", "PARTITION", "START", "END", "LAG", "LOCKED", "DEAD LETTERS")
+	for _, p := range g.Partitions {
+		absent, absentLag := "-", "-"
+		if p.Err != nil {
+			absent = "?"
+		}
+		if p.HasOffset() {
+			absentLag = "?"
+		}
+		t.Add(p.Topic, p.Partition, cmdutil.NumberOr(p.Committed, absent), cmdutil.NumberOr(p.End, "?"),
+			cmdutil.NumberOr(p.Lag, absentLag), cmdutil.NumberOr(p.Locked, absent), cmdutil.NumberOr(p.DeadLetters, absent))
+	}
+	return t
 }
 
 // groupTable returns a row for each partition, then one for each member without partitions.

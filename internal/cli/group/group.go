@@ -1,4 +1,4 @@
-// Package group implements `oncemq group`, which manages consumer groups.
+// Package group implements `oncemq group`, which manages consumer groups and share groups.
 //
 // The commands request long lists in pages, from the coordinators (see package adminclient). They
 // print what they get, and return what is missing as one error at the end.
@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
@@ -22,14 +21,20 @@ import (
 func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "group",
-		Short: "List, describe, reset and delete consumer groups",
-		Long: `Manage consumer groups. The members of a group share a topic's partitions: each partition is read by
-one member. The group commits its offset in each partition, so when a member stops, another resumes
-from there. "oncemq consume TOPIC --group GROUP" joins a group.
+		Short: "Manage consumer groups and share groups",
+		Long: `Manage consumer groups and share groups. A name belongs to one or the other.
+
+In a consumer group, each partition is read by one member. The group commits its offset in each
+partition, so when a member stops, another resumes from there. "oncemq consume TOPIC --group GROUP"
+joins one.
+
+A share group reads a topic as a queue. Each record is locked to one member until that member accepts,
+releases or rejects it. "oncemq consume TOPIC --share-group GROUP" joins one.
 
 A killed consumer remains a member until its session times out, after 45 s with most clients.`,
 	}
-	return cmdutil.WithSubcommands(cmd, listCommand(), withGroupFlag(describeCommand()), withGroupFlag(resetCommand()), withGroupFlag(deleteCommand()))
+	return cmdutil.WithSubcommands(cmd, listCommand(), withGroupFlag(describeCommand()), withGroupFlag(resetCommand()),
+		withGroupFlag(deleteCommand()), withGroupFlag(configCommand()), withGroupFlag(alterCommand()))
 }
 
 // withGroupFlag lets --group stand for the arguments of cmd, as in Kafka's tools.
@@ -80,11 +85,11 @@ func parseTopicPartitions(texts []string) ([]topicPartitions, error) {
 	return all, nil
 }
 
-// fetchCommitted returns one group's committed offsets.
-func fetchCommitted(ctx context.Context, c *cmdutil.Connection, name string) (kadm.OffsetResponses, error) {
-	offsets := c.CommittedOffsets(ctx, adminclient.GroupSet{adminclient.AnyCoordinator: {name}})[name]
-	if offsets.Err != nil {
-		return nil, fmt.Errorf("fetch offsets of group %s: %w", escape.Name(name), adminclient.Simplify(offsets.Err))
+// fetchCommitted returns one group's committed offsets, or its start offsets if it is a share group.
+func fetchCommitted(ctx context.Context, c *cmdutil.Connection, name string, share bool) (kadm.OffsetResponses, error) {
+	offsets, err := c.OffsetsOf(ctx, name, share)
+	if err != nil {
+		return nil, fmt.Errorf("fetch offsets of group %s: %w", escape.Name(name), err)
 	}
-	return offsets.Value, nil
+	return offsets, nil
 }

@@ -26,14 +26,15 @@ func listCommand() *cobra.Command {
 	var states []string
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List consumer groups",
-		Long: `List consumer groups in alphabetical order.
+		Short: "List consumer groups and share groups",
+		Long: `List consumer groups and share groups in alphabetical order.
 
   STATE      Stable (members are consuming), Empty (no members), or PreparingRebalance,
              CompletingRebalance, Assigning and Reconciling (partitions are being reassigned).
-  PROTOCOL   Protocol type: consumer, or another use of groups such as connect.
+  PROTOCOL   Protocol type: consumer, share, or another use of groups such as connect.
   MEMBERS    Number of members.
-  TYPE       The members' group.protocol: classic, or consumer if the broker assigns partitions.
+  TYPE       share for a share group. Otherwise the members' group.protocol: classic, or consumer
+             if the broker assigns partitions.
 
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq group list
@@ -71,7 +72,7 @@ func parseGroupStates(names []string) ([]string, error) {
 	return states, nil
 }
 
-// run prints the consumer groups sorted by name. If a coordinator fails, it prints what is known
+// run prints the groups sorted by name. If a coordinator fails, it prints what is known
 // and then returns an error.
 func (o listOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	var missing adminclient.Failures
@@ -84,7 +85,7 @@ func (o listOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connec
 		switch d := described[g.Group]; {
 		case d.Err == nil:
 			list[i].Members = new(len(d.Value.Members))
-		case !errors.Is(d.Err, adminclient.ErrNoGroup): // deleted since it was listed, or not a consumer group
+		case !errors.Is(d.Err, adminclient.ErrNoGroup): // deleted since it was listed, or of an unknown type
 			missing.Add(d.Err, "count the members of group %s", escape.Name(g.Group))
 		}
 	}

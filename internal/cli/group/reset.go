@@ -22,6 +22,7 @@ type resetOptions struct {
 	topics  []topicPartitions // empty: all topics with a committed offset
 	to      offsetspec.Range
 	shift   int64 // unless 0, move the committed offset by this much and ignore To
+	share   bool  // the group is a share group, or is to become one
 	execute bool  // commit the offsets; otherwise only print them
 	json    bool
 }
@@ -33,9 +34,10 @@ func resetCommand() *cobra.Command {
 	var to string
 	cmd := &cobra.Command{
 		Use:   "reset GROUP (--topic TOPIC | --all-topics) (--to OFFSET | --shift N)",
-		Short: "Reset the committed offsets of a consumer group",
-		Long: `Reset the committed offsets of a consumer group. The command prints the old and new offsets, and
-changes nothing without --execute. The old offsets are not saved anywhere else.
+		Short: "Reset the offsets of a consumer group or share group",
+		Long: `Reset the committed offsets of a consumer group, or the start offsets of a share group. The command
+prints the old and new offsets, and changes nothing without --execute. The old offsets are not saved
+anywhere else.
 
 New offset (--to)
   beginning   The oldest record.
@@ -49,8 +51,11 @@ outside a partition's log is clamped to the nearest valid one, with a warning. T
 and aborted records count as records, and "end" lies past any open transaction, with a warning.
 
 Stop the group's members first, because they would ignore the reset. The group need not exist:
-consumers that join it later start at the new offsets. If a selected partition is unavailable,
-nothing is changed.
+consumers that join it later start at the new offsets. It becomes a consumer group, or with --share a
+share group. If a selected partition is unavailable, nothing is changed.
+
+A share group gets all records from the new offset again, even those that it has accepted, and even if
+the offset stays the same. Delivery counts start over, and waiting dead letters are not written.
 
 ` + cmdutil.ClientHelp,
 		Example: `  # preview the change
@@ -58,7 +63,9 @@ nothing is changed.
   # read the last hour again
   oncemq group reset billing --all-topics --to s@-1h --execute
   # skip one record of payments/0
-  oncemq group reset billing --topic payments:0 --shift 1 --execute`,
+  oncemq group reset billing --topic payments:0 --shift 1 --execute
+  # a new share group that starts with the oldest record
+  oncemq group reset workers --share --topic payments --to beginning --execute`,
 		Args:              cmdutil.ExactlyOne("group"),
 		ValidArgsFunction: cmdutil.FirstArgOnly(cmdutil.CompleteGroups),
 	}
@@ -68,6 +75,7 @@ nothing is changed.
 	flags.BoolVar(&allTopics, "all-topics", false, "reset all topics in which the group has committed offsets")
 	flags.StringVar(&to, "to", "", "new `OFFSET`: beginning, end, N, -N or s@TIME")
 	flags.Int64Var(&o.shift, "shift", 0, "move the committed offset forward by `N` records, or back by -N")
+	flags.BoolVar(&o.share, "share", false, "create a share group if the group does not exist")
 	flags.BoolVar(&o.execute, "execute", false, "commit the new offsets instead of only printing them")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
@@ -98,17 +106,11 @@ nothing is changed.
 // group need not exist. Nothing is committed unless the new offset of every partition is known.
 // Rejected commits are returned as an error at the end.
 func (o resetOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
-	n := env.Reporter()
-	g, name := c.GroupMembers(ctx, adminclient.GroupSet{adminclient.AnyCoordinator: {o.group}})[o.group], escape.Name(o.group)
-	switch {
-	case errors.Is(g.Err, adminclient.ErrNoGroup) && len(o.topics) > 0 && o.shift == 0:
-		n.Printf("group %s does not exist yet; consumers that join it will start at these offsets", name)
-	case g.Err != nil:
-		return fmt.Errorf("reset group %s: %w", name, adminclient.Simplify(g.Err))
-	case len(g.Value.Members) > 0:
-		return fmt.Errorf("group %s has active members, which would ignore the reset; stop them first: %s", name, formatMembers(g.Value.Members))
+	n, name := env.Reporter(), escape.Name(o.group)
+	if err := o.checkGroup(ctx, n, c); err != nil {
+		return err
 	}
-	committed, err := fetchCommitted(ctx, c, o.group)
+	committed, err := fetchCommitted(ctx, c, o.group, o.share)
 	if err != nil {
 		return err
 	}
@@ -119,7 +121,7 @@ func (o resetOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 	}
 	if err := missing.Err(); err != nil {
 		if !o.execute && len(list) > 0 {
-			err = errors.Join(printReset(env, list, o.json), err)
+			err = errors.Join(o.print(env, list), err)
 		}
 		return fmt.Errorf("%w\nnothing was changed", err)
 	}
@@ -127,13 +129,35 @@ func (o resetOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 		return fmt.Errorf("group %s has no committed offsets in the selected topics; use --topic and --to", name)
 	}
 	if o.execute {
-		err = c.CommitReset(ctx, o.group, list)
+		err = c.CommitReset(ctx, o.group, o.share, list)
 	}
-	err = errors.Join(printReset(env, list, o.json), err)
+	err = errors.Join(o.print(env, list), err)
 	if !o.execute && err == nil {
 		n.Printf("dry run: nothing was changed; use --execute to apply")
 	}
 	return err
+}
+
+// checkGroup fails unless the group can be reset, and sets o.share for a share group.
+func (o *resetOptions) checkGroup(ctx context.Context, n *cmdutil.Reporter, c *cmdutil.Connection) error {
+	g, name := c.GroupMembers(ctx, adminclient.OneGroup(o.group))[o.group], escape.Name(o.group)
+	creates := errors.Is(g.Err, adminclient.ErrNoGroup) && len(o.topics) > 0 && o.shift == 0
+	switch {
+	case creates && o.share:
+		n.Printf("share group %s does not exist yet; members that join it will start at these offsets", name)
+	case creates:
+		n.Printf("group %s does not exist yet; consumers that join it will start at these offsets (for a share group, add --share)", name)
+	case g.Err != nil:
+		return fmt.Errorf("reset group %s: %w", name, adminclient.Simplify(g.Err))
+	case o.share && !g.Value.IsShare():
+		return fmt.Errorf("--share: group %s is a consumer group; delete it first, or use another name", name)
+	case len(g.Value.Members) > 0:
+		return fmt.Errorf("group %s has active members, which would ignore the reset; stop them first: %s", name, formatMembers(g.Value.Members))
+	case g.Value.IsShare():
+		o.share = true
+		n.Printf("after a reset, share group %s gets all records from the new offsets, even those that it has accepted", name)
+	}
+	return nil
 }
 
 // namesMax limits the members listed in an error.
@@ -191,11 +215,16 @@ func selectTopics(ctx context.Context, c *cmdutil.Connection, env cmdutil.Env, s
 	return l, chosen
 }
 
-func printReset(env cmdutil.Env, list []adminclient.ResetPartition, asJSON bool) error {
-	if asJSON {
+func (o resetOptions) print(env cmdutil.Env, list []adminclient.ResetPartition) error {
+	if o.json {
 		return cmdutil.PrintJSON(env.Out, list...)
 	}
-	t := cmdutil.NewTable("TOPIC", "PARTITION", "COMMITTED", "NEW")
+
+	old := "COMMITTED"
+	if o.share {
+		old = "START"
+	}
+	t := cmdutil.NewTable("TOPIC", "PARTITION", old, "NEW")
 	for _, p := range list {
 		if p.Error == "" {
 			t.Add(p.Topic, p.Partition, cmdutil.NumberOr(p.Committed, "-"), p.New)

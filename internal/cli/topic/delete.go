@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
@@ -54,16 +55,29 @@ failure does not affect the other topics.
 	return cmd
 }
 
+// warnAboutShareGroups names the dead-letter topics of share groups. It reads the settings only of
+// topics with the default prefix, so that no other deletion waits for them or is denied them.
+func warnAboutShareGroups(ctx context.Context, n *cmdutil.Reporter, c *cmdutil.Connection, topics []string) {
+	candidates := slices.DeleteFunc(slices.Clone(topics), func(name string) bool { return !strings.HasPrefix(name, "dlq.") })
+	configs := c.NonDefaultConfigs(ctx, candidates)
+	for _, name := range candidates {
+		if strings.EqualFold(configs[name].Value[settings.DeadLetterQueueSetting], "true") {
+			n.Printf("warning: %s takes dead letters; without it, a share group that names it stops once enough records have failed", name)
+		}
+	}
+}
+
 // run deletes topics and prints the result for each. A failure does not stop the other deletions
 // and is returned at the end.
 func (o deleteOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	n := env.Reporter()
 	if slices.Contains(o.names, adminclient.OffsetsTopic) {
-		n.Printf("warning: deleting %s deletes all consumer groups and all their committed offsets", adminclient.OffsetsTopic)
+		n.Printf("warning: deleting %s deletes all consumer groups and all their committed offsets, and all share groups", adminclient.OffsetsTopic)
 	}
 	if slices.Contains(o.names, adminclient.DeadLetterTopic) {
 		n.Printf("warning: deleting %s deletes the dead letters of all topics", adminclient.DeadLetterTopic)
 	}
+	warnAboutShareGroups(ctx, n, c, o.names)
 	if !o.yes {
 		if err := env.Confirm(ctx, "Permanently delete "+strings.Join(o.names, ", ")+" with all records?"); err != nil {
 			return err

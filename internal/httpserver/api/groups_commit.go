@@ -2,9 +2,11 @@ package api
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/http"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
@@ -120,6 +122,9 @@ func (c *call) commit(admin *adminclient.Client, group string, q *offsetCommit) 
 	for _, p := range list {
 		at := adminclient.TopicPartition{Topic: p.Topic, Partition: p.Partition}
 		failed.AddChange(results[at].Err, at, "committed")
+	}
+	if errors.Is(failed.Summary(), kerr.GroupIDNotFound) { // as for a share group
+		return false, cmp.Or(c.checkNoMembers(admin, group), failed.Summary())
 	}
 	return duplicate, failed.Summary()
 }

@@ -14,6 +14,9 @@ type listedGroup struct {
 	Lag       *int64     `json:"lag"`
 	Missed    *int64     `json:"missed"`
 	Committed *offsetSum `json:"committed_offsets"`
+	// These are only for a share group.
+	Locked      *int64 `json:"locked,omitempty"`
+	DeadLetters *int64 `json:"waiting_dead_letters,omitempty"`
 }
 
 var groupOrders = orders[listedGroup]{
@@ -57,7 +60,7 @@ func listGroups(c *call) (any, error) {
 			}
 			continue
 		}
-		row := listedGroup{ListedGroup: g.listed, Lag: g.Lag, Missed: g.Missed}
+		row := listedGroup{ListedGroup: g.listed, Lag: g.Lag, Missed: g.Missed, Locked: g.Locked, DeadLetters: g.DeadLetters}
 		if g.err == nil {
 			row.Members, row.Committed = new(len(g.Members)), sumCommittedOffsets(g.Group, scan.leaders.Topics)
 		} else if !errors.Is(g.err, adminclient.ErrNoGroup) {

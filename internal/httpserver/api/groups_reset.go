@@ -33,6 +33,7 @@ type resetRequest struct {
 		Offset    *int64 `json:"offset"`
 	} `json:"offsets"`
 	Execute bool `json:"execute"`
+	Share   bool `json:"share"`
 }
 
 // parse returns the reset without its group. Its partitions are nil if it covers the whole topic.
@@ -91,9 +92,9 @@ func resetGroup(c *call) (any, error) {
 	r.Group = group
 	admin := c.admin()
 	admin.Timeouts.Request = resetTimeout
-	list, err := planReset(c, admin, q.Topic, r)
+	list, err := planReset(c, admin, &q, r)
 	if err == nil && q.Execute {
-		err = admin.CommitReset(c.ctx, r.Group, list)
+		err = admin.CommitReset(c.ctx, r.Group, q.Share, list)
 	}
 	if errors.Is(err, adminclient.ErrMemberJoined) {
 		err = newError(http.StatusConflict, kerr.NonEmptyGroup.Message, "%v", err)
@@ -104,8 +105,10 @@ func resetGroup(c *call) (any, error) {
 	return map[string]any{"partitions": list}, nil
 }
 
-// planReset returns the new offsets. It fails if the group has members, or any offset is unknown.
-func planReset(c *call, admin *adminclient.Client, topic string, r adminclient.Reset) ([]adminclient.ResetPartition, error) {
+// planReset returns the new offsets, and sets q.Share for a share group. It fails if the group has
+// members, or any offset is unknown.
+func planReset(c *call, admin *adminclient.Client, q *resetRequest, r adminclient.Reset) ([]adminclient.ResetPartition, error) {
+	topic := q.Topic
 	found := admin.LookupTopics(c.ctx, []string{topic})[topic]
 	if found.Err != nil {
 		return nil, topicLookupError(topic, adminclient.Simplify(found.Err))
@@ -118,14 +121,21 @@ func planReset(c *call, admin *adminclient.Client, topic string, r adminclient.R
 			return nil, newError(http.StatusNotFound, kerr.UnknownTopicOrPartition.Message, "topic %s has no partition %d", topic, p.Partition)
 		}
 	}
-	if err := c.checkNoMembers(admin, r.Group); err != nil {
+
+	g := admin.GroupMembers(c.ctx, adminclient.OneGroup(r.Group))[r.Group]
+	if q.Share && g.Err == nil && !g.Value.IsShare() {
+		return nil, wrongGroupType("group %.200q is a consumer group, not a share group", r.Group)
+	}
+	if err := checkEmpty(r.Group, g); err != nil {
 		return nil, err
 	}
-	committed := admin.CommittedOffsets(c.ctx, adminclient.GroupSet{adminclient.AnyCoordinator: {r.Group}})[r.Group]
-	if committed.Err != nil {
-		return nil, fmt.Errorf("fetch offsets of group %.200q: %w", r.Group, adminclient.Simplify(committed.Err))
+	q.Share = q.Share || g.Value.IsShare()
+
+	var err error
+	if r.Committed, err = admin.OffsetsOf(c.ctx, r.Group, q.Share); err != nil {
+		return nil, fmt.Errorf("fetch offsets of group %.200q: %w", r.Group, err)
 	}
-	r.Committed = committed.Value
+
 	var missing adminclient.Failures
 	list := admin.Leaders(c.api.cfg.Now, found.Value).PlanReset(c.ctx, r, &missing)
 	if err := missing.Summary(); err != nil {
@@ -134,9 +144,22 @@ func planReset(c *call, admin *adminclient.Client, topic string, r adminclient.R
 	return list, nil
 }
 
-// checkNoMembers fails unless a consumer group is empty or does not exist.
+func wrongGroupType(format, group string) error {
+	return newError(http.StatusConflict, kerr.InconsistentGroupProtocol.Message, format, group)
+}
+
+// checkNoMembers fails unless a group is an empty consumer group or does not exist.
 func (c *call) checkNoMembers(admin *adminclient.Client, group string) error {
-	switch g := admin.GroupMembers(c.ctx, adminclient.GroupSet{adminclient.AnyCoordinator: {group}})[group]; {
+	g := admin.GroupMembers(c.ctx, adminclient.OneGroup(group))[group]
+	if g.Value.IsShare() {
+		return wrongGroupType("group %.200q is a share group, which cannot consume over HTTP", group)
+	}
+	return checkEmpty(group, g)
+}
+
+// checkEmpty fails unless a described group is empty or does not exist.
+func checkEmpty(group string, g adminclient.Result[adminclient.Group]) error {
+	switch {
 	case errors.Is(g.Err, adminclient.ErrNoGroup):
 	case g.Err != nil && !membersWithheld(g.Err):
 		return fmt.Errorf("describe group %.200q: %w", group, adminclient.Simplify(g.Err))

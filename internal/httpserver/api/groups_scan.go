@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// groupsAtOnce limits the consumer groups whose members and offsets a list requests together.
+	// groupsAtOnce limits the groups whose members and offsets a list requests together.
 	groupsAtOnce = 100
 	// itemsAtOnce is how many members and partitions a list collects before it asks for their lag.
 	// Groups share topics, so a larger number saves requests and takes more memory.
@@ -23,7 +23,7 @@ const (
 	timePerGroup = 3 * time.Millisecond
 )
 
-// groupScan reads the lag of many consumer groups in limited memory.
+// groupScan reads the lag of many groups in limited memory.
 type groupScan struct {
 	admin   *adminclient.Client
 	leaders *adminclient.Leaders
@@ -52,8 +52,8 @@ func (g scannedGroup) hidden() bool {
 	return errors.Is(g.err, adminclient.ErrNoGroup) || errors.Is(g.err, kerr.GroupAuthorizationFailed) || membersWithheld(g.err)
 }
 
-// membersWithheld reports whether the description of a group of KIP-848 has failed because its
-// members read a topic that the caller may not describe.
+// membersWithheld reports whether the description of a share group or a group of KIP-848 has failed
+// because its members read a topic that the caller may not describe.
 func membersWithheld(err error) bool { return errors.Is(err, kerr.TopicAuthorizationFailed) }
 
 // describe yields the groups in order, each with only its partitions of the wanted topics and its
@@ -85,14 +85,19 @@ func (s groupScan) collect(ctx context.Context, listed []adminclient.ListedGroup
 	for chunk := range slices.Chunk(listed, groupsAtOnce) {
 		described := s.admin.DescribeGroups(ctx, adminclient.ByCoordinator(chunk))
 		withheld := slices.DeleteFunc(slices.Clone(chunk), func(g adminclient.ListedGroup) bool { return !membersWithheld(described[g.Group].Err) })
-		offsets := s.admin.CommittedOffsets(ctx, adminclient.ByCoordinator(withheld))
+		offsets := make(adminclient.Results[string, adminclient.Group], len(withheld))
+		for _, g := range withheld {
+			offsets[g.Group] = adminclient.Result[adminclient.Group]{Value: adminclient.Group{Group: g.Group, Type: g.Type}}
+		}
+		s.admin.AddPartitions(ctx, adminclient.ByCoordinator(withheld), offsets)
+
 		for _, g := range chunk {
 			d := described[g.Group]
 			if d.Err != nil {
 				d.Value = adminclient.Group{}
 			}
 			if committed, ok := offsets[g.Group]; ok && committed.Err == nil {
-				d.Value.SetPartitions(committed.Value)
+				d.Value = committed.Value
 			} else if ok {
 				d.Err = committed.Err
 			}

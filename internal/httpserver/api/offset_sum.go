@@ -41,7 +41,8 @@ func sumEndOffsets(topic kadm.TopicDetail, ends adminclient.Results[adminclient.
 	return &s
 }
 
-// sumCommittedOffsets returns the sum for a group whose lag has been added, or nil if it overflows.
+// sumCommittedOffsets returns the sum for a group whose lag has been added, or nil if it overflows
+// or a part is unknown.
 //
 // The series covers all that can move the sum without a record being read: a partition's first
 // commit or a deleted one, a recreated topic, a jump over deleted records, and a reset. A reset needs
@@ -51,10 +52,10 @@ func sumCommittedOffsets(g adminclient.Group, topics kadm.TopicDetails) *offsetS
 	var s offsetSum
 	series := fnv.New64a()
 	for _, p := range g.Partitions {
-		if p.Committed == nil {
+		if !p.HasOffset() {
 			continue
 		}
-		if !s.add(*p.Committed) {
+		if p.Err != nil || !s.add(*p.Committed) {
 			return nil
 		}
 		id := topics[p.Topic].ID

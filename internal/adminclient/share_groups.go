@@ -1,0 +1,241 @@
+package adminclient
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+)
+
+// ShareType is the type and the protocol type of a share group, and the type of its members.
+const ShareType = "share"
+
+// IsShare reports whether g is a share group.
+func (g *Group) IsShare() bool { return g.Type == ShareType }
+
+// LacksAPI reports whether err means that the broker does not have a request's API, or has it
+// turned off. franz-go does not export its own error for that.
+func LacksAPI(err error) bool {
+	return err != nil && (errors.Is(err, kerr.UnsupportedVersion) || strings.Contains(err.Error(), "broker is too old"))
+}
+
+// ResponseError returns the error of a response's code and message, or nil. Unlike BrokerError, it
+// always wraps the code.
+func ResponseError(code int16, message *string) error {
+	err := kerr.ErrorForCode(code)
+	if err == nil || message == nil || *message == "" {
+		return err
+	}
+	return codedError{*message, err}
+}
+
+// describeShareType updates got for those of names that are share groups.
+func (c *Client) describeShareType(ctx context.Context, names []string, got Results[string, Group]) {
+	for _, shard := range c.Kafka.RequestSharded(ctx, &kmsg.ShareGroupDescribeRequest{GroupIDs: names}) {
+		if shard.Err != nil {
+			if req, ok := shard.Req.(*kmsg.ShareGroupDescribeRequest); ok && !LacksAPI(shard.Err) {
+				for _, name := range req.GroupIDs {
+					got[name] = Result[Group]{Err: shard.Err}
+				}
+			}
+			continue
+		}
+
+		for _, g := range shard.Resp.(*kmsg.ShareGroupDescribeResponse).Groups {
+			switch err := kerr.ErrorForCode(g.ErrorCode); {
+			case err == nil || errors.Is(err, kerr.TopicAuthorizationFailed): // which still shows the type
+				got[g.GroupID] = Result[Group]{Value: shareGroup(g, shard.Meta.NodeID), Err: err}
+			case !errors.Is(err, kerr.GroupIDNotFound) && !LacksAPI(err):
+				got[g.GroupID] = Result[Group]{Err: err}
+			}
+		}
+	}
+}
+
+func shareGroup(g kmsg.ShareGroupDescribeResponseGroup, coordinator int32) Group {
+	members := make([]Member, len(g.Members))
+	for i, m := range g.Members {
+		members[i] = Member{
+			ID:     m.MemberID,
+			Client: m.ClientID,
+			Host:   m.ClientHost,
+			Type:   ShareType,
+			Epoch:  new(m.MemberEpoch),
+			Topics: slices.Sorted(slices.Values(m.SubscribedTopicNames)),
+		}
+		for _, t := range m.Assignment.TopicPartitions {
+			members[i].Assigned.Add(t.Topic, t.Partitions...)
+		}
+	}
+	slices.SortFunc(members, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
+
+	return Group{
+		Group:        g.GroupID,
+		Type:         ShareType,
+		Epoch:        new(g.GroupEpoch),
+		State:        g.GroupState,
+		ProtocolType: ShareType,
+		Protocol:     g.Assignor,
+		Coordinator:  coordinator,
+		Members:      members,
+	}
+}
+
+// SharePartitions returns the partitions in which share groups have state, with their start
+// offsets, lag and locks. A partition can have an error of its own.
+func (c *Client) SharePartitions(ctx context.Context, set GroupSet) Results[string, []GroupPartition] {
+	return AskCoordinators(ctx, c, set, func(ctx context.Context, page []string) (Results[string, []GroupPartition], error) {
+		req := kmsg.NewPtrDescribeShareGroupOffsetsRequest()
+		for _, name := range page {
+			req.Groups = append(req.Groups, kmsg.DescribeShareGroupOffsetsRequestGroup{GroupID: name})
+		}
+
+		got := make(Results[string, []GroupPartition], len(page))
+		var failure error
+		for _, shard := range c.Kafka.RequestSharded(ctx, req) {
+			if shard.Err != nil {
+				failure = shard.Err
+				continue
+			}
+			for _, g := range shard.Resp.(*kmsg.DescribeShareGroupOffsetsResponse).Groups {
+				got[g.GroupID] = Result[[]GroupPartition]{Value: sharePartitions(g), Err: kerr.ErrorForCode(g.ErrorCode)}
+			}
+		}
+		return got, failure
+	})
+}
+
+func sharePartitions(g kmsg.DescribeShareGroupOffsetsResponseGroup) (list []GroupPartition) {
+	for _, t := range g.Topics {
+		for i := range t.Partitions {
+			list = append(list, sharePartition(t.Topic, &t.Partitions[i]))
+		}
+	}
+	return list
+}
+
+func sharePartition(topic string, p *kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition) GroupPartition {
+	r := GroupPartition{Topic: topic, Partition: p.Partition, Err: kerr.ErrorForCode(p.ErrorCode)}
+	if r.Err != nil || p.StartOffset < 0 {
+		return r
+	}
+
+	r.Committed = new(p.StartOffset)
+	if p.Lag >= 0 {
+		r.Lag = new(p.Lag)
+	}
+	if locks, reported := wire.ShareLocksOf(p); reported {
+		r.Locked = &locks.Locked
+		r.DeadLetters = &locks.DeadLetters
+	}
+	return r
+}
+
+// Available returns how many records a share group has to deliver in a partition whose lag is known.
+// They include the locked ones if the broker does not report those.
+func (p GroupPartition) Available() int64 {
+	if p.Locked == nil {
+		return *p.Lag
+	}
+	return *p.Lag - *p.Locked - *p.DeadLetters
+}
+
+// setSharePartitions lists the partitions with state, and the other assigned ones.
+func (g *Group) setSharePartitions(withState []GroupPartition) {
+	var set kadm.TopicsSet
+	for _, m := range g.Members {
+		m.Assigned.Each(func(topic string, partition int32) { set.Add(topic, partition) })
+	}
+
+	states := make(map[TopicPartition]GroupPartition, len(withState))
+	for _, p := range withState {
+		set.Add(p.Topic, p.Partition)
+		states[TopicPartition{p.Topic, p.Partition}] = p
+	}
+
+	g.Partitions = []GroupPartition{}
+	set.Sorted().Each(func(topic string, partition int32) {
+		p := states[TopicPartition{topic, partition}]
+		p.Topic = topic
+		p.Partition = partition
+		g.Partitions = append(g.Partitions, p)
+	})
+}
+
+// alterStartOffsets gives a share group new start offsets, and discards its delivery state in those
+// partitions. The coordinator accepts that only while the group has no members, and otherwise the
+// error is ErrMemberJoined.
+func (c *Client) alterStartOffsets(ctx context.Context, group string, list []ResetPartition) Results[TopicPartition, struct{}] {
+	partitions := make([]TopicPartition, len(list))
+	targets := make(map[TopicPartition]int64, len(list))
+	for i, p := range list {
+		partitions[i] = TopicPartition{p.Topic, p.Partition}
+		targets[partitions[i]] = p.New
+	}
+
+	return c.AskInCommitPages(ctx, group, partitions, func(ctx context.Context, page []TopicPartition) (Results[TopicPartition, struct{}], error) {
+		req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: group}
+		for _, t := range ByTopic(page) {
+			topic := kmsg.AlterShareGroupOffsetsRequestTopic{Topic: t.Topic}
+			for _, partition := range t.Partitions {
+				start := targets[TopicPartition{t.Topic, partition}]
+				topic.Partitions = append(topic.Partitions, kmsg.AlterShareGroupOffsetsRequestTopicPartition{Partition: partition, StartOffset: start})
+			}
+			req.Topics = append(req.Topics, topic)
+		}
+
+		resp, err := req.RequestWith(ctx, c.Kafka)
+		if err == nil {
+			err = ResponseError(resp.ErrorCode, resp.ErrorMessage)
+		}
+		switch {
+		case errors.Is(err, kerr.NonEmptyGroup):
+			return nil, ErrMemberJoined
+		case LacksAPI(err):
+			return nil, ErrNoShareGroups
+		case err != nil:
+			return nil, Simplify(err)
+		}
+
+		got := make(Results[TopicPartition, struct{}], len(page))
+		for _, t := range resp.Topics {
+			for _, p := range t.Partitions {
+				got[TopicPartition{t.Topic, p.Partition}] = Result[struct{}]{Err: ResponseError(p.ErrorCode, p.ErrorMessage)}
+			}
+		}
+		return got, nil
+	})
+}
+
+// ErrNoShareGroups explains LacksAPI for a request of a share group.
+var ErrNoShareGroups error = codedError{
+	"the cluster does not support share groups: on OnceMQ, upgrade all nodes and run `oncemq cluster finalize`", kerr.UnsupportedVersion,
+}
+
+// DeleteStartOffsets deletes the state of a share group without members in whole topics.
+func (c *Client) DeleteStartOffsets(ctx context.Context, group string, topics []string) Results[string, struct{}] {
+	return AskInPages(ctx, c.topicPages(), topics, NameBytes, func(ctx context.Context, page []string) (Results[string, struct{}], error) {
+		req := &kmsg.DeleteShareGroupOffsetsRequest{GroupID: group}
+		for _, topic := range page {
+			req.Topics = append(req.Topics, kmsg.DeleteShareGroupOffsetsRequestTopic{Topic: topic})
+		}
+
+		resp, err := req.RequestWith(ctx, c.Kafka)
+		if err != nil {
+			return nil, err
+		}
+
+		got := make(Results[string, struct{}], len(page))
+		for _, t := range resp.Topics {
+			got[t.Topic] = Result[struct{}]{Err: ResponseError(t.ErrorCode, t.ErrorMessage)}
+		}
+		return got, ResponseError(resp.ErrorCode, resp.ErrorMessage)
+	})
+}

@@ -1,0 +1,151 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+)
+
+const startOfShareGroup = "share.auto.offset.reset"
+
+// alteredGroup is the command line and the output of `group alter`.
+type alteredGroup struct {
+	Group  string            `json:"group"`
+	Set    map[string]string `json:"set,omitempty"`   // the settings of --config, by name
+	Reset  []string          `json:"reset,omitempty"` // the names of --delete-config
+	DryRun bool              `json:"dry_run"`         // true if this is only a preview
+
+	json bool
+}
+
+func alterCommand() *cobra.Command {
+	var o alteredGroup
+	var configs []string
+	cmd := &cobra.Command{
+		Use:   "alter GROUP",
+		Short: "Change the settings of a group",
+		Long: `Change the settings of a share group or consumer group. The group need not exist, and may have
+members. If one change is invalid, nothing is changed. "oncemq group config" shows all settings.
+
+  share.auto.offset.reset             Where a share group starts in a topic that is new to it: latest
+                                      (the default), earliest, or by_duration:PT1H for an hour ago.
+  share.record.lock.duration.ms       How long a member has to acknowledge a record.
+  share.delivery.count.limit          How often a record is delivered before it has failed.
+  errors.deadletterqueue.topic.name   The topic for the dead letters of rejected and failed records,
+                                      which are otherwise dropped. By default its name must begin
+                                      with "dlq.". Create it as the example shows.
+  errors.deadletterqueue.copy.record.enable
+                                      With true, a dead letter has its record's key and value.
+                                      Otherwise it only names the record.
+
+` + cmdutil.ClientHelp,
+		Example: `  # before the first worker starts
+  oncemq group alter workers --config share.auto.offset.reset=earliest
+  # keep a dead letter for each record that fails
+  oncemq topic create dlq.payments --config errors.deadletterqueue.group.enable=true
+  oncemq group alter workers --config errors.deadletterqueue.topic.name=dlq.payments
+  oncemq group alter workers --delete-config share.auto.offset.reset`,
+		Args:              cmdutil.ExactlyOne("group"),
+		ValidArgsFunction: cmdutil.FirstArgOnly(cmdutil.CompleteGroups),
+	}
+	flags := cmd.Flags()
+	client := cmdutil.ClientFlags(cmd)
+	flags.StringArrayVar(&configs, "config", nil, "set a group setting, `NAME=VALUE`; may be repeated")
+	flags.StringArrayVar(&o.Reset, "delete-config", nil, "revert the setting `NAME` to the broker's value; may be repeated")
+	cmdutil.CompleteSetting(cmd, "config", settings.Groups(), "=")
+	cmdutil.CompleteSetting(cmd, "delete-config", settings.Groups(), "")
+	flags.BoolVar(&o.DryRun, "dry-run", false, "validate on the broker without changing anything")
+	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
+	cmd.RunE = func(_ *cobra.Command, args []string) (err error) {
+		o.Group = args[0]
+		if o.Set, err = cmdutil.ParseFlag("--config", configs, cmdutil.ParseTopicConfigs); err != nil {
+			return err
+		}
+		if len(o.Set)+len(o.Reset) == 0 {
+			return errors.New("either --config or --delete-config is required")
+		}
+		for _, name := range o.Reset {
+			if _, both := o.Set[name]; both {
+				return fmt.Errorf("--delete-config: %s is also set by --config", name)
+			}
+		}
+		return client.Run(o.run)
+	}
+	return cmd
+}
+
+func (o alteredGroup) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
+	altering, cancel := context.WithTimeout(ctx, cmdutil.RequestTimeout)
+	defer cancel()
+	if err := c.AlterGroupConfigs(altering, o.Group, o.Set, o.Reset, o.DryRun); err != nil {
+		var failed adminclient.Failures
+		failed.AddChange(err, "group "+escape.Name(o.Group), "altered")
+		return failed.Err()
+	}
+
+	if topic := o.Set[settings.DeadLetterTopicSetting]; topic != "" {
+		warnAboutDeadLetterTopic(ctx, env.Reporter(), c, topic)
+	}
+	if _, set := o.Set[startOfShareGroup]; set {
+		noteExistingOffsets(ctx, env.Reporter(), c, o.Group)
+	}
+
+	if o.json {
+		return cmdutil.PrintJSON(env.Out, o)
+	}
+	return escape.Linef(env.Out, "%v", o)
+}
+
+// warnAboutDeadLetterTopic warns of a topic that would not take dead letters. Nothing else shows
+// that before records fail. Settings that cannot be read cause no warning.
+func warnAboutDeadLetterTopic(ctx context.Context, n *cmdutil.Reporter, c *cmdutil.Connection, topic string) {
+	const setting = settings.DeadLetterQueueSetting
+	names := []string{topic}
+	if errors.Is(c.LookupTopics(ctx, names)[topic].Err, kerr.UnknownTopicOrPartition) {
+		n.Printf("warning: the dead-letter topic does not exist; run `oncemq topic create %s --config %s=true`", topic, setting)
+		return
+	}
+
+	if configs := c.NonDefaultConfigs(ctx, names)[topic]; configs.Err == nil && !strings.EqualFold(configs.Value[setting], "true") {
+		n.Printf("warning: the topic does not take dead letters yet; run `oncemq topic alter %s --config %s=true`", topic, setting)
+	}
+}
+
+// noteExistingOffsets says that share.auto.offset.reset does not move a group that has started.
+func noteExistingOffsets(ctx context.Context, n *cmdutil.Reporter, c *cmdutil.Connection, group string) {
+	ctx, cancel := context.WithTimeout(ctx, cmdutil.OptionalTimeout)
+	defer cancel()
+
+	g := c.DescribeGroups(ctx, adminclient.OneGroup(group))[group].Value
+	if g.IsShare() && g.HasCommitted() {
+		n.Printf("note: %s applies only to topics that are new to the group; `oncemq group reset` moves it in the others", startOfShareGroup)
+	}
+}
+
+// String formats the changes as text.
+func (o alteredGroup) String() string {
+	var changes []string
+	for _, name := range slices.Sorted(maps.Keys(o.Set)) {
+		changes = append(changes, name+"="+o.Set[name])
+	}
+	for _, name := range o.Reset {
+		changes = append(changes, name+" reset to the broker's value")
+	}
+
+	format := "altered group %s: %s"
+	if o.DryRun {
+		format = "group %s can be altered: %s"
+	}
+	return fmt.Sprintf(format, escape.Name(o.Group), strings.Join(changes, ", "))
+}
