@@ -40,6 +40,8 @@ var jsonOutputs = []jsonOutput{
 	{"cluster status", "kafka/adminapi.Status", "rebuilding_replicas corrupt_replicas bytes_total"},
 	{"consume", "kafka/recordjson.Line", ""},
 	{"demo", "tools/demo.Event", ""},
+	{"group alter", "cli/group.alteredGroup", ""},
+	{"group config", "adminclient.GroupConfig", ""},
 	{"group delete", "cli/cmdutil.Deletion", "user"},
 	{"group describe", "adminclient.Group", ""},
 	{"group list", "adminclient.ListedGroup", ""},
@@ -88,7 +90,7 @@ var producedFields = []docgen.Field{
 
 // usualMeanings describes the fields that need no comment in Go.
 var usualMeanings = map[string]string{
-	"topic": "The topic name.", "partition": "The partition number.", "group": "The consumer group.",
+	"topic": "The topic name.", "partition": "The partition number.", "group": "The consumer group or share group.",
 	"node": "The node ID.", "user": "The user name.",
 }
 

@@ -103,6 +103,8 @@ func TestJSONOutputMatchesReference(t *testing.T) {
 		"topic create k --idempotency-keys", "topic describe k",
 		"topic create a", "topic list", "produce -v a", "consume a -e", "producers a", "topic describe a",
 		"consume a -e --group g", "group list", "group describe g", "group reset g --topic a --to beginning", "group delete g --topic a", "group delete g missing",
+		"group alter s --config share.auto.offset.reset=earliest --delete-config share.isolation.level", "group config s",
+		"consume a -c 1 --share-group s", "group describe s",
 		"topic trim a --before end", "topic trim a --before 9",
 		"topic alter a -p 2 --config retention.ms=3600000 --delete-config min.insync.replicas", "topic delete a missing", "topic create b", "produce -v b",
 		"quota set --user a --default-client-id producer_byte_rate=1", "quota list", "quota delete --user a --default-client-id",

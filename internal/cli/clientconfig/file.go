@@ -291,6 +291,18 @@ func (c File) ConfigureConsumer(o *Consumer, startGiven bool) error {
 	return nil
 }
 
+// ConfigureShareConsumer applies the properties to a member of a share group. It returns a warning
+// for each one that is a setting of the group instead.
+func (c File) ConfigureShareConsumer(o *Consumer) (warnings []string) {
+	o.ClientID = c.assignments["client.id"].value
+	for _, name := range []string{"auto.offset.reset", "isolation.level"} {
+		if a, ok := c.assignments[name]; ok {
+			warnings = append(warnings, fmt.Sprintf("%s%s has no effect on a share group; set share.%s with `oncemq group alter`", a.origin, a.written, name))
+		}
+	}
+	return warnings
+}
+
 // assignment is a property that the user set.
 type assignment struct {
 	name    string // Kafka's name

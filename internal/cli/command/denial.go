@@ -44,6 +44,10 @@ func rightsOf(path string) rights {
 		return rights{topic: "--consume", group: "--consume"}
 	case "group delete":
 		return rights{topic: "--operation read", group: "--operation delete"}
+	case "group config":
+		return rights{group: "--operation describe_configs"}
+	case "group alter":
+		return rights{group: "--operation alter_configs"}
 	case "transaction list", "transaction describe":
 		return rights{transactionalID: "--operation describe"}
 	case "transaction enable", "transaction disable":
@@ -90,6 +94,8 @@ func withDenialAdvice(cmd *cobra.Command, err error) error {
 		operations, resource = needs.transactionalID, namedResources(cmd, "transactional-id", true)
 	case errors.Is(err, kerr.GroupAuthorizationFailed) && path == "mirror status":
 		operations, resource = needs.group, []string{"--group", adminapi.CheckpointGroup}
+	case errors.Is(err, kerr.GroupAuthorizationFailed) && cmd.Flags().Changed("share-group"):
+		operations, resource = needs.group, []string{"--group", cmd.Flag("share-group").Value.String()}
 	case errors.Is(err, kerr.GroupAuthorizationFailed):
 		operations, resource = needs.group, namedResources(cmd, "group", ofGroups)
 	case errors.Is(err, kerr.ClusterAuthorizationFailed) && needs.cluster != "":

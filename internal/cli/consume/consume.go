@@ -7,6 +7,9 @@
 // In a consumer group, the client calls consumer.resume for each new assignment. A record is
 // committed only after the reader of stdout has read it, or it is durable in the output file;
 // commitTracker explains how. initialCounts explains where added partitions start.
+//
+// In a share group, a worker takes the place of the consumer. It gets its records from a
+// shareSource, and heldRecords accepts them under the same conditions.
 package consume
 
 import (
@@ -105,6 +108,7 @@ Output
     %k key     %s value       %h headers as NAME=VALUE,...
     %K and %S  key and value length in bytes; -1 for null, which prints as nothing
     %R         value length as a 32-bit big-endian integer
+    %D         delivery count, with --share-group
     %%         a percent sign, and the escapes \n \r \t \\ \xHH
 
   --json prints one object per line, with the field names of kcat -J: topic, partition, offset,
@@ -166,6 +170,8 @@ const consumeExamples = `  # all existing records
   oncemq consume payments -e --schema-registry http://localhost:8081 --key pay-17
   # records since the previous run
   oncemq consume payments --group billing -e
+  # a worker on a queue, until that is empty
+  oncemq consume payments --share-group workers -e
   # copy a topic with its settings, partitions and timestamps; if it has dedup.by, the copy drops
   # records that repeat an idempotency key
   oncemq topic create copy --like payments
@@ -180,6 +186,16 @@ type options struct {
 	count   int64    // stop after printing this many records; 0: no limit
 	toEnd   bool     // stop at the end offsets seen at startup; implied by Range.Until
 	format  *recordfmt.Format
+
+	shareGroup string // the share group to join; empty: none
+}
+
+// interrupted returns the result of a run that a signal stopped: an error only if it had an end.
+func (o options) interrupted(printed int64) error {
+	if !o.toEnd && o.count == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w after %s", cmdutil.ErrInterrupted, cmdutil.FormatRecords(printed))
 }
 
 func (o options) committedOnly() bool { return o.Isolation == clientconfig.ReadCommitted }
@@ -210,7 +226,7 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "consume TOPIC...",
 		Short:             "Print the records of topics",
-		Long:              consumeHelp + cmdutil.ClientHelp,
+		Long:              consumeHelp + shareHelp + cmdutil.ClientHelp,
 		Example:           consumeExamples,
 		Args:              cobra.ArbitraryArgs,
 		ValidArgsFunction: cmdutil.CompleteTopics,
@@ -220,7 +236,7 @@ func Command() *cobra.Command {
 	topicsOf := cmdutil.TopicsFlag(cmd, "`TOPIC[,...]` to read, in addition to the arguments; may be repeated")
 	flags.Int32SliceVarP(&o.Partitions, "partition", "p", nil, "read partition `N[,...]` (default: all)")
 	cmd.Flag("partition").DefValue = "" // pflag would print it as []
-	checkGroup := groupFlag(cmd, &o.Group)
+	checkGroup, checkShareGroup := groupFlag(cmd, &o.Group), shareGroupFlag(cmd, &o.shareGroup)
 	readRange, readIsolation := rangeFlags(cmd, &o), isolationFlag(cmd, &o.Isolation)
 	readSelection := selectionFlags(cmd, &o.selection)
 	flags.StringVarP(&format, "format", "f", "", "output `FORMAT` of each record")
@@ -236,20 +252,27 @@ func Command() *cobra.Command {
 		if o.brokers, err = client.Load(); err != nil {
 			return err
 		}
-		if err := errors.Join(checkGroup(), readIsolation(), readSelection()); err != nil {
+		if err := errors.Join(checkGroup(), checkShareGroup(), readIsolation(), readSelection()); err != nil {
 			return err
 		}
 		startGiven, err := readRange()
 		if err != nil {
 			return err
 		}
-		if err := client.Config.ConfigureConsumer(&o.Consumer, startGiven); err != nil {
+		run := consume
+		if o.shareGroup != "" {
+			run = consumeShared
+			cmdutil.PrintWarnings(cmd, client.Config.ConfigureShareConsumer(&o.Consumer))
+		} else if err := client.Config.ConfigureConsumer(&o.Consumer, startGiven); err != nil {
 			return err
 		}
 		if o.format, err = consumeFormat(cmd, format, separator, delimiter, asJSON); err != nil {
 			return err
 		}
-		if o.Group != "" {
+		if o.format.HasDeliveryCount() && o.shareGroup == "" {
+			return errors.New("--format: %D is the delivery count, which needs --share-group")
+		}
+		if o.Group != "" || o.shareGroup != "" {
 			// Survive a second signal while leaving the group, because timeout(1) sends two at
 			// once. A third signal kills the process.
 			_, release := cmdutil.SecondSignal(cmd.Context())
@@ -257,7 +280,7 @@ func Command() *cobra.Command {
 			// When the reader exits, the command still has to commit and leave the group.
 			signal.Ignore(syscall.SIGPIPE)
 		}
-		return cmdutil.Failed(consume(cmd.Context(), cmdutil.EnvOf(cmd), o))
+		return cmdutil.Failed(run(cmd.Context(), cmdutil.EnvOf(cmd), o))
 	}
 	return cmd
 }

@@ -108,7 +108,7 @@ func (c *consumer) run(stop context.Context) error {
 			if err := c.out.flush(); err != nil {
 				return err
 			}
-			return c.interrupted()
+			return c.o.interrupted(c.printed.records)
 		}
 		if c.readerClosed() {
 			return errReaderClosed
@@ -155,14 +155,6 @@ func (c *consumer) readerClosed() bool {
 	return closed && c.positioned
 }
 
-// interrupted returns the result of a run that a signal stopped: an error only if it had an end.
-func (c *consumer) interrupted() error {
-	if !c.o.toEnd && c.o.count == 0 {
-		return nil
-	}
-	return fmt.Errorf("%w after %s", cmdutil.ErrInterrupted, cmdutil.FormatRecords(c.printed.records))
-}
-
 // done reports whether the requested end has been reached.
 func (c *consumer) done() bool {
 	c.mu.Lock()
@@ -203,7 +195,7 @@ func (c *consumer) poll(stop context.Context) (kgo.Fetches, error) {
 			c.truncated(loss)
 		case outside:
 			if err := c.handleSessionError(session.Err); err != nil {
-				return nil, err
+				return nil, c.explainRejectedJoin(stop, err)
 			}
 		case errors.Is(e.Err, context.DeadlineExceeded):
 			if limit := c.stallTimeout(); c.o.toEnd && c.now().Sub(c.lastFetch) >= limit {

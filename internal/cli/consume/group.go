@@ -111,7 +111,7 @@ func (c *consumer) outcome(stop context.Context, err error) error {
 		return err
 	case stop.Err() != nil: // Ctrl-C ends the reader too
 		c.reporter.Printf("group %s: the records that the reader has not taken yet will be printed again", c.o.Group)
-		return c.interrupted()
+		return c.o.interrupted(c.printed.records)
 	}
 	return errReaderClosed
 }
@@ -261,4 +261,15 @@ func (c *consumer) handleSessionError(why error) error {
 		return fmt.Errorf("join group %s: its members are not consumers, or support neither the range nor the cooperative-sticky assignor; use another group", c.o.Group)
 	}
 	return fmt.Errorf("join group %s: %w", c.o.Group, why)
+}
+
+// explainRejectedJoin replaces err if the group is a share group, which has no error code of its own.
+func (c *consumer) explainRejectedJoin(ctx context.Context, err error) error {
+	if errors.Is(err, kerr.GroupAuthorizationFailed) {
+		return err
+	}
+	if g := c.cluster.GroupMembers(ctx, adminclient.OneGroup(c.o.Group))[c.o.Group]; g.Value.IsShare() {
+		return fmt.Errorf("join group %s: it is a share group; use --share-group, or another name", c.o.Group)
+	}
+	return err
 }

@@ -64,7 +64,7 @@ func (o *output) abandonWrites(ctx context.Context, env cmdutil.Env) {
 
 // print writes the text of one record. ctx ends the pacing, but not a blocked write.
 func (o *output) print(ctx context.Context, text []byte) error {
-	if o.pipe != nil && o.records <= pacedRecords && o.paced < pacingMax {
+	if o.pacing() {
 		if err := o.flush(); err != nil {
 			return err
 		}
@@ -83,6 +83,11 @@ func (o *output) print(ctx context.Context, text []byte) error {
 	o.bytes += int64(len(text))
 	_, err := o.buffer.Write(text)
 	return printError(err)
+}
+
+// pacing reports whether the next record is written on its own.
+func (o *output) pacing() bool {
+	return o.pipe != nil && o.records <= pacedRecords && o.paced < pacingMax
 }
 
 func (o *output) flush() error { return printError(o.buffer.Flush()) }

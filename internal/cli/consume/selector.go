@@ -110,18 +110,7 @@ type examined struct {
 // examine matches r and, if it matches, decodes it. An error means that the registry has stayed
 // unavailable or that ctx has ended. The run must then stop before r, which a later run can read.
 func (s *selector) examine(ctx context.Context, r *kgo.Record) (examined, error) {
-	e, err := s.try(ctx, r)
-	if errors.Is(err, schemaregistry.ErrUnavailable) {
-		s.report(r, "is waiting", err)
-		deadline := s.now().Add(registryWaitMax)
-		for errors.Is(err, schemaregistry.ErrUnavailable) && ctx.Err() == nil && s.now().Before(deadline) {
-			select {
-			case <-ctx.Done():
-			case <-time.After(registryRetry):
-				e, err = s.try(ctx, r)
-			}
-		}
-	}
+	e, err := s.tryPatiently(ctx, r)
 	switch {
 	case err == nil:
 	case errors.Is(err, schemaregistry.ErrUnavailable) || ctx.Err() != nil:
@@ -134,6 +123,23 @@ func (s *selector) examine(ctx context.Context, r *kgo.Record) (examined, error)
 		s.report(r, "is skipped", err)
 	}
 	return e, nil
+}
+
+// tryPatiently repeats try while the registry is unavailable, for at most registryWaitMax.
+func (s *selector) tryPatiently(ctx context.Context, r *kgo.Record) (examined, error) {
+	e, err := s.try(ctx, r)
+	if errors.Is(err, schemaregistry.ErrUnavailable) {
+		s.report(r, "is waiting", err)
+		deadline := s.now().Add(registryWaitMax)
+		for errors.Is(err, schemaregistry.ErrUnavailable) && ctx.Err() == nil && s.now().Before(deadline) {
+			select {
+			case <-ctx.Done():
+			case <-time.After(registryRetry):
+				e, err = s.try(ctx, r)
+			}
+		}
+	}
+	return e, err
 }
 
 // try is one attempt of examine. An unavailable registry takes precedence over other errors.

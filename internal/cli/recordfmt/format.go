@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
+	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
 // Format is an output format for records.
@@ -26,8 +27,8 @@ type part struct {
 	literal []byte
 }
 
-// verbs are the letters that may follow %, as in kcat.
-const verbs = "tpokKsSRTh"
+// verbs are the letters that may follow %. All but D are as in kcat.
+const verbs = "tpokKsSRThD"
 
 // Values returns a format that prints each value and the delimiter, preceded by the key and the
 // separator unless separator is nil.
@@ -75,7 +76,7 @@ func ParseFormat(text string) (*Format, error) {
 			i++
 		default:
 			r, _ := utf8.DecodeRuneInString(text[i+1:])
-			return nil, fmt.Errorf("unknown verb %%%c: must be one of %%t %%p %%o %%k %%s %%T %%h %%K %%S %%R %%%%", r)
+			return nil, fmt.Errorf("unknown verb %%%c: must be one of %%t %%p %%o %%k %%s %%T %%h %%K %%S %%R %%D %%%%", r)
 		}
 	}
 	end()
@@ -85,11 +86,22 @@ func ParseFormat(text string) (*Format, error) {
 	return f, nil
 }
 
+// HasDeliveryCount reports whether the format has %D.
+func (f *Format) HasDeliveryCount() bool {
+	return slices.ContainsFunc(f.parts, func(p part) bool { return p.verb == 'D' })
+}
+
 // AppendDecoded appends the formatted record to dst. Its decoded key and value may each be nil. JSON
 // has them beside the stored bytes. Other formats print them instead, unless decoding has failed.
 func (f *Format) AppendDecoded(dst []byte, r *kgo.Record, key, value *recordjson.Decoded) []byte {
+	return f.AppendDelivered(dst, r, 0, key, value)
+}
+
+// AppendDelivered is AppendDecoded for a record that a share group has delivered count times.
+func (f *Format) AppendDelivered(dst []byte, r *kgo.Record, count share.DeliveryCount, key, value *recordjson.Decoded) []byte {
 	if f.json {
 		line := jsonLine(r)
+		line.DeliveryCount = int16(count)
 		line.DecodedKey, line.DecodedValue = key, value
 		return line.Append(dst)
 	}
@@ -99,7 +111,7 @@ func (f *Format) AppendDecoded(dst []byte, r *kgo.Record, key, value *recordjson
 		r = &shown
 	}
 	for i := range f.parts {
-		dst = f.parts[i].append(dst, r)
+		dst = f.parts[i].append(dst, r, count)
 	}
 	return dst
 }
@@ -111,7 +123,7 @@ func decodedOr(decoded *recordjson.Decoded, stored []byte) []byte {
 	return decoded.JSON
 }
 
-func (p *part) append(dst []byte, r *kgo.Record) []byte {
+func (p *part) append(dst []byte, r *kgo.Record, count share.DeliveryCount) []byte {
 	switch p.verb {
 	case 0:
 		return append(dst, p.literal...)
@@ -133,6 +145,8 @@ func (p *part) append(dst []byte, r *kgo.Record) []byte {
 		return binary.BigEndian.AppendUint32(dst, uint32(int32(length(r.Value))))
 	case 'T':
 		return strconv.AppendInt(dst, r.Timestamp.UnixMilli(), 10)
+	case 'D':
+		return strconv.AppendInt(dst, int64(count), 10)
 	default: // 'h'
 		for i, h := range r.Headers {
 			if i > 0 {

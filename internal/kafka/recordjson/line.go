@@ -28,6 +28,8 @@ type Line struct {
 	DecodedKey *Decoded `json:"decoded_key,omitempty"`
 	// DecodedValue is the decoded payload, under the same conditions.
 	DecodedValue *Decoded `json:"decoded_value,omitempty"`
+	// DeliveryCount is how often the share group has delivered the record, with --share-group.
+	DeliveryCount int16 `json:"delivery_count,omitempty"`
 }
 
 // TimestampType returns the value of Line.TimestampType.

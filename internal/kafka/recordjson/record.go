@@ -95,6 +95,7 @@ type recordFields struct {
 	Topic, Offset, TSType, Broker json.RawMessage
 	DecodedKey                    json.RawMessage `json:"decoded_key"`
 	DecodedValue                  json.RawMessage `json:"decoded_value"`
+	DeliveryCount                 json.RawMessage `json:"delivery_count"`
 }
 
 // decodeRecord defines what a record is, and explains why a text is none.

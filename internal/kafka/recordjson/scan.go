@@ -46,7 +46,7 @@ func scanRecord(text []byte, headersMax int, r *Record) int {
 			ok = ok && (value[0] == 'n' || value[0] == '"' && CheckIdempotencyKey(r.IdempotencyKey) == nil)
 		case "offset":
 			r.Copied, ok = !isNull(value), true
-		case "topic", "tstype", "decoded_key", "decoded_value":
+		case "topic", "tstype", "decoded_key", "decoded_value", "delivery_count":
 			ok = true
 		}
 		return ok

@@ -1,0 +1,57 @@
+package consume
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+)
+
+const shareHelp = `Share groups
+  With --share-group the command is a worker on a queue: each record goes to one member, in no
+  particular order. It accepts a record only once the reader of a pipe has read it, or it is fsynced
+  in the output file, and renews its lock until then. Any other record is delivered again, which
+  uses up one of its attempts, so the command fetches only what it expects to print. A failed
+  acknowledgment is reported, and causes exit code 1. %D and --json show the delivery count.
+
+  A group that is new to a topic gets only new records. "oncemq group alter" changes that and the
+  isolation level, and "oncemq group reset" moves the group, so -o, -p and --isolation-level do not
+  apply. Nor do filters, since no other member would get the records that they leave out. -e exits
+  once all records are finished or locked by other members. A record that cannot be decoded is
+  neither printed nor accepted, and ends the command with exit code 1.
+
+`
+
+// notForShareGroups has the flags that do not apply to a share group, with the reasons.
+var notForShareGroups = []struct {
+	flags  []string
+	reason string
+}{
+	{[]string{"group"}, "a group is either a consumer group or a share group"},
+	{[]string{"partition"}, "the group assigns the partitions"},
+	{[]string{"offset", "from-beginning"}, "all members have one position; move it with `oncemq group reset GROUP --share`, " +
+		"or choose a new group's with `oncemq group alter GROUP --config share.auto.offset.reset=earliest`"},
+	{[]string{"isolation-level"}, "it is a setting of the group; use `oncemq group alter GROUP --config share.isolation.level=read_committed`"},
+	{[]string{"key", "header", "text", "field"}, "no other member would get the records that a filter leaves out; search the topic without a group"},
+}
+
+// shareGroupFlag adds --share-group. The returned function validates it after the flags are parsed.
+func shareGroupFlag(cmd *cobra.Command, to *string) (check func() error) {
+	cmd.Flags().StringVar(to, "share-group", "", "join share `GROUP` as a worker, and accept each record once it is written")
+	_ = cmd.RegisterFlagCompletionFunc("share-group", func(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
+		return cmdutil.CompleteGroups(cmd, nil, typed)
+	})
+	return func() error {
+		if cmd.Flags().Changed("share-group") && *to == "" {
+			return errors.New("--share-group: a group name is required")
+		}
+		for _, rule := range notForShareGroups {
+			if err := cmdutil.ExclusiveFlags(cmd, "share-group", rule.flags...); err != nil {
+				return fmt.Errorf("%w: %s", err, rule.reason)
+			}
+		}
+		return nil
+	}
+}

@@ -1,0 +1,141 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/textfile"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+)
+
+// quietMin is how long fetches must have found nothing before a partition whose lag the broker does
+// not report counts as empty. Kafka has no start offset before a group's first acknowledgment.
+const quietMin = 3 * time.Second
+
+// shareProgress tells why a member of a share group gets no records, and whether any are left.
+type shareProgress struct {
+	cluster  *adminclient.Client
+	group    string
+	topics   kadm.TopicDetails
+	reporter *cmdutil.Reporter
+	now      func() time.Time
+
+	delivered time.Time // when the last record was handled
+	// troubled is whether the last round had an error, and since when that has been so or not so.
+	troubled bool
+	since    time.Time
+	warned   bool // about the present trouble
+}
+
+// explainStart says which existing records the group will skip, because it is new to their topic.
+// It must be called before the member joins, and says nothing if the cluster does not respond.
+func (p *shareProgress) explainStart(ctx context.Context, l *adminclient.Leaders) {
+	ctx, cancel := context.WithTimeout(ctx, cmdutil.OptionalTimeout)
+	defer cancel()
+
+	topics := p.newTopics(ctx)
+	partitions, _ := chosenPartitions(topics, nil)
+	starts, ends := l.Offsets(ctx, partitions, adminclient.LogStart), l.Offsets(ctx, partitions, adminclient.LogEnd)
+	skipped := slices.DeleteFunc(partitions, func(at topicPartition) bool {
+		return starts[at].Err != nil || ends[at].Value <= starts[at].Value
+	})
+	if len(skipped) == 0 {
+		return
+	}
+
+	configs, _ := p.cluster.GroupConfigs(ctx, p.group) // a worker need not have the right
+	condition := " unless its share.auto.offset.reset says otherwise"
+	if i := slices.IndexFunc(configs, func(c adminclient.GroupConfig) bool { return c.Name == "share.auto.offset.reset" }); i >= 0 {
+		if configs[i].Value != "latest" {
+			return
+		}
+		condition = " (share.auto.offset.reset=latest)"
+	}
+
+	for _, t := range adminclient.ByTopic(skipped) {
+		p.reporter.Printf("share group %s is new to topic %s, and gets only the records from now on%s; for the older ones, "+
+			"stop its members and run `oncemq group reset %s --topic %[2]s --to beginning --execute`",
+			p.group, t.Topic, condition, textfile.ShellWord(p.group))
+	}
+}
+
+// newTopics returns the topics in which the group has no start offset, or none if that is unknown.
+func (p *shareProgress) newTopics(ctx context.Context) kadm.TopicDetails {
+	g := p.cluster.DescribeGroups(ctx, adminclient.OneGroup(p.group))[p.group]
+	if !errors.Is(g.Err, adminclient.ErrNoGroup) && (g.Err != nil || !g.Value.IsShare()) {
+		return nil
+	}
+
+	topics := maps.Clone(p.topics)
+	for _, partition := range g.Value.Partitions {
+		if partition.HasOffset() {
+			delete(topics, partition.Topic)
+		}
+	}
+	return topics
+}
+
+// advance notes that records were handled, or that the run begins.
+func (p *shareProgress) advance() {
+	p.delivered = p.now()
+	p.since = p.delivered
+}
+
+// idle is called after each round without a record, with its retriable error. If the run ends with
+// the queue, it reports whether that is empty, and fails if it has stalled.
+func (p *shareProgress) idle(ctx context.Context, trouble error, toEnd bool) (done bool, err error) {
+	if troubled := trouble != nil; troubled != p.troubled {
+		p.troubled = troubled
+		p.since = p.now()
+		p.warned = false
+	}
+	if p.troubled && !p.warned && p.now().Sub(p.since) >= cmdutil.RequestTimeout {
+		p.warned = true
+		p.reporter.Printf("warning: %v; retrying", trouble)
+	}
+	if !toEnd {
+		return false, nil
+	}
+
+	if trouble == nil {
+		trouble = p.remaining(ctx)
+	}
+	if trouble != nil && p.now().Sub(p.delivered) >= fetchStallTimeout {
+		return false, fmt.Errorf("no records received for %v: %w", fetchStallTimeout, trouble)
+	}
+	return trouble == nil, nil
+}
+
+// remaining returns nil if the group has no record to deliver, and otherwise says what is left. An
+// empty fetch does not prove that: a leader also returns one while it waits for the coordinator.
+func (p *shareProgress) remaining(ctx context.Context) error {
+	described := p.cluster.SharePartitions(ctx, adminclient.OneGroup(p.group))[p.group]
+	if described.Err != nil {
+		return fmt.Errorf("get the lag of share group %s: %w", p.group, adminclient.Simplify(described.Err))
+	}
+
+	states := make(map[topicPartition]adminclient.GroupPartition)
+	for _, state := range described.Value {
+		states[topicPartition{Topic: state.Topic, Partition: state.Partition}] = state
+	}
+
+	partitions, _ := chosenPartitions(p.topics, nil)
+	for _, at := range partitions {
+		switch state := states[at]; {
+		case state.Err != nil:
+			return fmt.Errorf("get the lag in %v: %w", at, adminclient.Simplify(state.Err))
+		case state.Lag == nil && p.now().Sub(p.since) < quietMin:
+			return fmt.Errorf("the lag in %v is unknown", at)
+		case state.Lag != nil && state.Available() > 0:
+			return fmt.Errorf("%v has %s to deliver; see `oncemq group describe %s`", at, cmdutil.FormatRecords(state.Available()), textfile.ShellWord(p.group))
+		}
+	}
+	return nil
+}

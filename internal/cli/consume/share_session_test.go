@@ -1,0 +1,58 @@
+package consume
+
+import (
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// sparseBatch encodes a batch of the offsets from base to base+4, which has records at the deltas.
+func sparseBatch(base int64, deltas ...int32) []byte {
+	b := kmsg.RecordBatch{FirstOffset: base, Magic: 2, LastOffsetDelta: 4, NumRecords: int32(len(deltas))}
+	for _, delta := range deltas {
+		r := kmsg.Record{OffsetDelta: delta}
+		r.Length = int32(len(r.AppendTo(nil)) - 1)
+		b.Records = r.AppendTo(b.Records)
+	}
+
+	encoded := b.AppendTo(nil)
+	binary.BigEndian.PutUint32(encoded[8:], uint32(len(encoded)-12))
+	binary.BigEndian.PutUint32(encoded[17:], crc32.Checksum(encoded[21:], crc32.MakeTable(crc32.Castagnoli)))
+	return encoded
+}
+
+// Kafka locks offsets without a record, and finishes those that a member calls gaps.
+func TestOnlyDecodedOffsetsWithoutARecordAreGaps(t *testing.T) {
+	first, second := sparseBatch(0, 0, 1, 3), sparseBatch(5, 1)
+	corrupt := slices.Clone(second)
+	corrupt[len(corrupt)-1] ^= 1
+
+	for name, c := range map[string]struct {
+		second []byte
+		want   string
+	}{
+		"whole":     {second, "[1:2 3:1 6:1] [{2 3} {4 6} {7 9}] false"},
+		"truncated": {second[:30], "[1:2 3:1] [{2 3} {4 5}] false"},
+		"corrupt":   {corrupt, "[1:2 3:1] [] true"},
+	} {
+		records, gaps, err := acquired(sharePartition{}, &kmsg.ShareFetchResponseTopicPartition{
+			Records: slices.Concat(first, c.second),
+			AcquiredRecords: []kmsg.ShareFetchResponseTopicPartitionAcquiredRecord{
+				{FirstOffset: 1, LastOffset: 1, DeliveryCount: 2},
+				{FirstOffset: 2, LastOffset: 8, DeliveryCount: 1},
+			},
+		})
+
+		var delivered []string
+		for _, d := range records {
+			delivered = append(delivered, fmt.Sprintf("%d:%d", d.Offset, d.count))
+		}
+		if got := fmt.Sprint(delivered, gaps, err != nil); got != c.want {
+			t.Errorf("%s: records, gaps and failure = %s, want %s", name, got, c.want)
+		}
+	}
+}

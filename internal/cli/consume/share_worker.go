@@ -1,0 +1,248 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"syscall"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
+)
+
+const (
+	// shareFetchMax limits the records of a fetch, as Kafka's max.poll.records does.
+	shareFetchMax = 500
+	// shareFetchWork is how long the reader should need for the records of a fetch. Other members
+	// can take the rest.
+	shareFetchWork = 500 * time.Millisecond
+	// settleInterval is how often records are accepted and locks renewed while the reader is slow.
+	settleInterval = 100 * time.Millisecond
+)
+
+var (
+	// errWorkerClosed means that the reader of stdout closed the pipe before the end.
+	errWorkerClosed = errors.New("the reader closed the pipe; the records that it has not read stay in the queue")
+	// errWorkerNeverRead is errNeverRead for a share group.
+	errWorkerNeverRead = errors.New("nothing was read from the pipe, so no record is accepted; " +
+		"to read only after this command exits, redirect its output to a file")
+)
+
+// worker prints records as a member of a share group.
+//
+// It fetches, prints, waits until the reader has taken the records or they are durable in the output
+// file, accepts them, and only then fetches again. A record that it leaves uses up a delivery
+// attempt, so it asks for one record at first, and for more only while the reader keeps up.
+type worker struct {
+	o        options
+	env      cmdutil.Env
+	reporter *cmdutil.Reporter
+	source   *shareSource
+	progress *shareProgress
+	selector *selector
+	out      *output
+	text     []byte // reused buffer for one formatted record
+
+	pace       int   // the number of records that the reader is expected to take soon
+	printed    int64 // records
+	unaccepted int64 // printed records whose acceptance has failed
+}
+
+// consumeShared is consume for a member of a share group.
+func consumeShared(stop context.Context, env cmdutil.Env, o options) error {
+	defer o.decoder.Close()
+	n := env.Reporter()
+	c, err := cmdutil.ConnectToNodes(stop, o.brokers, n, kgo.ClientID(cmp.Or(o.ClientID, "oncemq")))
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+
+	l, err := topicLeaders(stop, c, env, o.topics)
+	if err != nil {
+		return err
+	}
+	progress := &shareProgress{cluster: c.Client, group: o.shareGroup, topics: l.Topics, reporter: n, now: env.Now}
+	progress.explainStart(stop, l)
+	if env.OutReceiptOnly {
+		n.Printf("warning: stdout is a socket whose reader this command cannot see, so a record is accepted " +
+			"once the other end has received it; a reader that exits early loses what it has not read")
+	}
+
+	// Accepting, closing the sessions and leaving the group follow a signal too.
+	always := context.WithoutCancel(stop)
+	member := newShareMember(c.Client, o.shareGroup, o.topics)
+	defer member.start(always)()
+	source := &shareSource{cluster: c.Client, member: member, topics: l.Topics}
+	defer source.close(always)
+
+	w := &worker{
+		o:        o,
+		env:      env,
+		reporter: n,
+		source:   source,
+		progress: progress,
+		selector: newSelector(o.selection, n, env.Now),
+		out:      newOutput(env.Out, env.OutPipe, env.Now),
+		pace:     1,
+	}
+	connected, cancel := c.Reach.UntilRefused(stop)
+	defer cancel()
+	return w.outcome(stop, w.run(connected))
+}
+
+// run prints records until the requested end, or until stop ends.
+func (w *worker) run(stop context.Context) error {
+	// After a signal, the fetch in flight and the reader have drainMax to finish their records.
+	working, cancel := context.WithCancel(context.WithoutCancel(stop))
+	defer cancel()
+	defer context.AfterFunc(stop, func() { time.AfterFunc(drainMax, cancel) })()
+	w.out.abandonWrites(working, w.env)
+
+	w.progress.advance()
+	for w.o.count == 0 || w.printed < w.o.count {
+		if stop.Err() != nil {
+			return context.Cause(stop)
+		}
+		if _, closed := w.out.taken(); closed {
+			return errWorkerClosed
+		}
+
+		f, err := w.source.next(working, w.limit())
+		if len(f.records) > 0 {
+			err = errors.Join(w.deliver(working, f), err)
+			w.progress.advance()
+		}
+		if err != nil {
+			return err
+		}
+
+		if f.idle && stop.Err() == nil {
+			if done, err := w.progress.idle(stop, f.trouble, w.o.toEnd); done || err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// limit returns how many records to ask for.
+func (w *worker) limit() int {
+	switch {
+	case w.out.pacing(): // a reader such as head may exit after any record
+		return 1
+	case w.o.count > 0:
+		return int(min(int64(w.pace), w.o.count-w.printed))
+	}
+	return w.pace
+}
+
+// deliver prints the records of a fetch, and accepts those that the reader takes.
+func (w *worker) deliver(ctx context.Context, f fetched) error {
+	always, start := context.WithoutCancel(ctx), w.env.Now()
+	held := holdRecords(f.records, f.session.acknowledge, f.session.lockDuration, w.reporter, w.env.Now)
+	stopSettling := cmdutil.Every(settleInterval, func() {
+		if w.env.OutSync == nil {
+			taken, _ := w.out.taken()
+			held.accept(always, taken)
+		}
+		held.renew(always)
+	}, func() {})
+
+	err := w.print(ctx, held)
+	err = cmp.Or(err, w.out.flush())
+	taken, takeErr := w.awaitTaken(ctx)
+	w.adjustPace(len(f.records), w.env.Now().Sub(start))
+
+	stopSettling()
+	held.accept(always, taken)
+	w.unaccepted += held.unaccepted
+	if held.lost > 0 {
+		w.reporter.Printf("warning: lost the locks of %s before printing; the group delivers them again", cmdutil.FormatRecords(held.lost))
+	}
+	if err = errors.Join(err, takeErr); err == nil && held.unread() {
+		return errWorkerClosed
+	}
+	return err
+}
+
+// print prints the held records, up to the requested count.
+//
+// A record that cannot be decoded ends the run. Printing it as it is stored would finish it unseen,
+// and going on with a wrong schema would use up the attempts of every record in the queue.
+func (w *worker) print(ctx context.Context, held *heldRecords) (undecoded error) {
+	for d, ok := held.peek(); ok && (w.o.count == 0 || w.printed < w.o.count); d, ok = held.peek() {
+		found, err := w.selector.tryPatiently(ctx, d.Record)
+		if errors.Is(err, schemaregistry.ErrUnavailable) || ctx.Err() != nil {
+			return fmt.Errorf("stopped before %s: %w", placeOf(d.Record), cmp.Or(err, ctx.Err()))
+		}
+		if err != nil {
+			// The other records of the fetch would lose an attempt if they were left.
+			undecoded = cmp.Or(undecoded, fmt.Errorf("%s is neither printed nor accepted (delivery %d): %w", placeOf(d.Record), d.count, withFlagAdvice(err)))
+			held.skip()
+			continue
+		}
+
+		w.text = w.o.format.AppendDelivered(w.text[:0], d.Record, d.count, found.key, found.value)
+		if err := w.out.print(ctx, w.text); err != nil {
+			return err
+		}
+		held.markPrinted(w.out.bytes)
+		w.printed++
+	}
+	return undecoded
+}
+
+// awaitTaken waits for the reader or the disk, and returns how many bytes of the output are safe.
+func (w *worker) awaitTaken(ctx context.Context) (taken int64, err error) {
+	if w.env.OutSync != nil {
+		if err := w.env.OutSync(); err != nil {
+			return -1, fmt.Errorf("the output file may be incomplete, so its last records are not accepted: %w", err)
+		}
+	}
+
+	// Without an end, nothing can be waiting for this command to exit.
+	if w.o.count == 0 && !w.o.toEnd {
+		w.out.drain(ctx)
+	} else if !w.out.awaitReader(ctx) {
+		err = errWorkerNeverRead
+	}
+	taken, _ = w.out.taken()
+	return taken, err
+}
+
+// adjustPace follows the reader, which has needed took for that many records.
+func (w *worker) adjustPace(records int, took time.Duration) {
+	keepsUp := int64(shareFetchWork) * int64(records) / int64(max(took, time.Microsecond))
+	w.pace = int(max(min(keepsUp, int64(w.pace+records), shareFetchMax), 1))
+}
+
+// outcome turns the result of run into that of the command.
+func (w *worker) outcome(stop context.Context, err error) error {
+	unread := errors.Is(err, errWorkerClosed) || errors.Is(err, syscall.EPIPE) || errors.Is(err, cmdutil.ErrWriteAbandoned) ||
+		errors.Is(err, syscall.ECONNRESET) && w.out.written.mayBeReset.Load()
+
+	switch {
+	case stop.Err() != nil && (unread || errors.Is(err, context.Canceled) || errors.Is(err, context.Cause(stop))):
+		if unread { // Ctrl-C ends the reader too
+			w.reporter.Printf("share group %s: the records that the reader has not taken yet stay in the queue", w.o.shareGroup)
+		}
+		err = w.o.interrupted(w.printed)
+	case unread:
+		err = errWorkerClosed
+	}
+
+	if w.unaccepted > 0 {
+		failure := fmt.Errorf("printed %s that may not be accepted, and may be delivered again", cmdutil.FormatRecords(w.unaccepted))
+		if errors.Is(err, adminclient.ErrInterrupted) {
+			return failure
+		}
+		return errors.Join(err, failure)
+	}
+	return err
+}
