@@ -32,7 +32,7 @@ func (c *console) checkGroupMembers() {
 	c.inspect("groups")
 	c.Click("#groups a", "..")
 	c.shows(column("#offsets", 3), "290")
-	c.Click("a.parent", "Consumer groups")
+	c.Click("a.parent", "Groups")
 	c.Click("#groups a", "img")
 	c.shows("h1", markupGroupShown)
 	c.shows(column("#members", 1), injected)

@@ -99,7 +99,7 @@ func (c *console) inspectTable(name string) {
 }
 
 func (c *console) checkGroupsOfTopic() {
-	c.shows(".tabs [aria-current]", "Consumer groups")
+	c.shows(".tabs [aria-current]", "Groups")
 	c.shows(column("#groups", 1), lateGroup, "team-billing", "team-new")
 	c.shows(column("#groups", 5), "90", "30", "No commit")
 	c.Click("th button", "Lag")
@@ -145,7 +145,7 @@ func (c *console) checkDeleteGroup() {
 	c.mentions("#members", "may be in use")
 	c.inspect("delete-group")
 	c.submit("Delete")
-	c.shows("#toast, h1", "Consumer groups", "Deleted group "+lateGroup+".")
+	c.shows("#toast, h1", "Groups", "Deleted group "+lateGroup+".")
 	if again, _ := c.admin.DeleteGroup(c.ctx, lateGroup); !errors.Is(again.Err, kerr.GroupIDNotFound) {
 		c.t.Errorf("second deletion: %v, want GROUP_ID_NOT_FOUND", again.Err)
 	}

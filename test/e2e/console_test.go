@@ -50,6 +50,7 @@ func TestConsole(t *testing.T) {
 		{"group members", c.checkGroupMembers},
 		{"reset offsets", c.checkResetOffsets},
 		{"missed offsets", c.checkMissedOffsets},
+		{"share group", c.checkShareGroup},
 		{"transactions", c.checkTransactions},
 		{"mirror", c.checkMirror},
 		{"reassignment", c.checkReassignment},
@@ -75,7 +76,7 @@ func (c *console) checkEmptyCluster() {
 	c.shows("aside nav a", "Overview", "Topics", "Groups", "Replicas", "Access", "Settings")
 	c.inspect("overview-empty")
 	c.Click("aside a", "Groups")
-	c.shows(".empty h3", "No consumer groups to show")
+	c.shows(".empty h3", "No groups to show")
 	c.Click("aside a", "Replicas")
 	c.shows(".empty h3", "Nothing to move or repair")
 	c.inspect("replicas-empty")

@@ -1,5 +1,5 @@
 // @ts-check
-// The dialog that deletes a consumer group.
+// The dialog that deletes a consumer group or share group.
 
 import { openDialog } from "../components/dialog.js";
 import { notice } from "../components/layout.js";
@@ -15,9 +15,10 @@ import { name } from "../lib/text.js";
  *
  * @param {import("../views/group.js").Group} group
  */
-export function openDeleteGroup({ group, member_count, lag }) {
+export function openDeleteGroup({ group, type, member_count, lag }) {
+  const share = type === "share";
   openDialog(() => ({
-    title: "Delete consumer group",
+    title: share ? "Delete share group" : "Delete consumer group",
     action: "Delete",
     dangerous: true,
     body: [
@@ -26,23 +27,28 @@ export function openDeleteGroup({ group, member_count, lag }) {
         {},
         "This deletes ",
         h("b", {}, name(group)),
-        " and its committed offsets in all topics. It cannot be undone. No record is deleted.",
+        share ? " and its delivery state" : " and its committed offsets",
+        " in all topics. It cannot be undone. No record is deleted.",
       ),
       h(
         "p",
         {},
         "A consumer that joins the group later starts where its ",
-        h("code", {}, "auto.offset.reset"),
+        h("code", {}, share ? "share.auto.offset.reset" : "auto.offset.reset"),
         " says. It either reads all records again, or skips ",
         lag ? `the lag of ${plural(lag, "record")} and ` : "",
         "all that is written until then.",
       ),
-      notice(
-        "warning",
-        member_count
-          ? `The group has ${plural(member_count, "member")}. Only an empty group can be deleted, so stop its consumers first.`
-          : "A script that consumes over HTTP is not a member, so it may still use this group. By default it would then process all records again.",
-      ),
+      member_count
+        ? notice(
+            "warning",
+            `The group has ${plural(member_count, "member")}. Only an empty group can be deleted, so stop its consumers first.`,
+          )
+        : !share &&
+          notice(
+            "warning",
+            "A script that consumes over HTTP is not a member, so it may still use this group. By default it would then process all records again.",
+          ),
     ],
     async submit() {
       await send("DELETE", groupURL(group, []));

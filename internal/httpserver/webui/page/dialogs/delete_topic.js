@@ -33,7 +33,7 @@ export function openDeleteTopic({ topic, topic_id, partition_count }) {
         ` and all records in its ${plural(partition_count, "partition")}. It cannot be undone.`,
       ),
       topic === offsetsTopic &&
-        notice("warning", "This also deletes all consumer groups and all their committed offsets."),
+        notice("warning", "This also deletes all consumer groups and share groups, with their offsets."),
       topic === deadLetterTopic &&
         notice("warning", "This deletes the dead letters of all topics."),
       field("Type the topic's name to confirm", input("topic")),

@@ -1,6 +1,6 @@
 // @ts-check
-// The dialog that resets a consumer group's offsets. It commits the offsets of its preview, and not
-// the position that they came from, which may have moved since.
+// The dialog that resets a group's offsets. It commits the offsets of its preview, and not the
+// position that they came from, which may have moved since.
 
 import { button, field, input, select } from "../components/controls.js";
 import { openDialog } from "../components/dialog.js";
@@ -13,7 +13,7 @@ import { redraw } from "../lib/redraw.js";
 
 /** @typedef {import("../components/dialog.js").Values} Values */
 /** @typedef {import("../lib/schemas.js").Reset} Reset */
-/** @typedef {{ values: Values, partitions: Reset[], shown: number }} Preview */
+/** @typedef {{ values: Values, share: boolean, partitions: Reset[], shown: number }} Preview */
 
 /** The preview shows this many more partitions at a time. */
 const rowsStep = 100;
@@ -26,7 +26,8 @@ const timeProps = {
 };
 
 /** @param {import("../views/group.js").Group} group */
-export function openResetOffsets({ group, partitions, member_count }) {
+export function openResetOffsets({ group, type, partitions, member_count }) {
+  const share = type === "share";
   const url = groupURL(group, ["reset"]);
   const topics = [...new Set(partitions.map((p) => p.topic))];
   /** @type {Preview | null} */
@@ -44,10 +45,7 @@ export function openResetOffsets({ group, partitions, member_count }) {
                 "warning",
                 "Stop the group's consumers first. A running one would overwrite the new offsets.",
               )
-            : notice(
-                "info",
-                "A script that consumes over HTTP is not a member, so it may still use this group. It would continue at the new offsets.",
-              ),
+            : effectNotice(share),
           fields(values, topics),
         ],
         result: preview && previewTable(preview),
@@ -55,13 +53,27 @@ export function openResetOffsets({ group, partitions, member_count }) {
           if (preview) return commit(url, preview);
           last = {
             values,
-            partitions: (await send("POST", url, request(values))).partitions,
+            share,
+            partitions: (await send("POST", url, { ...request(values), share })).partitions,
             shown: rowsStep,
           };
         },
       };
     },
     { topic: topics[0] ?? "", to: "start" },
+  );
+}
+
+/** @param {boolean} share */
+function effectNotice(share) {
+  if (share)
+    return notice(
+      "warning",
+      "The group gets all records from the new offsets, even those that it has accepted. Waiting dead letters are not written.",
+    );
+  return notice(
+    "info",
+    "A script that consumes over HTTP is not a member, so it may still use this group. It would continue at the new offsets.",
   );
 }
 
@@ -119,7 +131,7 @@ function request({ topic, partitions, to, time, offset }) {
 
 /** @param {Preview} preview */
 function previewTable(preview) {
-  const { partitions, shown } = preview;
+  const { share, partitions, shown } = preview;
   const showMore = () => {
     preview.shown += rowsStep;
     redraw();
@@ -130,9 +142,13 @@ function previewTable(preview) {
     table(
       [
         { title: "Partition", cell: (p) => p.partition },
-        { title: "Committed", class: "number", cell: (p) => count(p.committed_offset) },
+        {
+          title: share ? "Start offset" : "Committed",
+          class: "number",
+          cell: (p) => count(p.committed_offset),
+        },
         { title: "New offset", class: "number", cell: (p) => h("b", {}, count(p.new_offset)) },
-        { title: "Effect", cell: effect },
+        { title: "Effect", cell: share ? shareEffect : effect },
       ],
       partitions.slice(0, shown),
       (p) => p.partition,
@@ -152,11 +168,22 @@ function effect({ committed_offset: before, new_offset: after }) {
 }
 
 /**
+ * A share group can have finished records after its start offset, so the offsets give no counts.
+ *
+ * @param {Reset} reset
+ */
+function shareEffect({ committed_offset: before, new_offset: after }) {
+  if (before === null) return "First start offset";
+  if (after === before) return "Starts over here";
+  return after < before ? `Goes back ${count(before - after)}` : `Skips ${count(after - before)}`;
+}
+
+/**
  * @param {string} url
  * @param {Preview} preview
  */
-async function commit(url, { values, partitions }) {
+async function commit(url, { values, share, partitions }) {
   const offsets = partitions.map((p) => ({ partition: p.partition, offset: p.new_offset }));
-  await send("POST", url, { topic: values.topic, offsets, execute: true });
+  await send("POST", url, { topic: values.topic, offsets, share, execute: true });
   return `Committed ${plural(offsets.length, "offset")}.`;
 }

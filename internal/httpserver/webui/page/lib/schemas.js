@@ -189,13 +189,15 @@
  * @property {number | null} member_count
  * @property {number | null} lag
  * @property {number | null} missed
+ * @property {number} [locked]
+ * @property {number} [waiting_dead_letters]
  */
 
 /**
  * @typedef {object} GroupDetail
  * @property {string} protocol
  * @property {number} coordinator
- * @property {{ member_id: string, instance_id: string | null, client_id: string, host: string }[]} members
+ * @property {{ member_id: string, instance_id: string | null, client_id: string, host: string, topics?: string[] }[]} members
  * @property {GroupPartition[]} partitions
  * @property {number} total
  */
@@ -209,6 +211,8 @@
  * @property {number} [last_stable_offset]
  * @property {number | null} lag
  * @property {number | null} missed
+ * @property {number} [locked]
+ * @property {number} [waiting_dead_letters]
  * @property {string | null} member_id
  */
 

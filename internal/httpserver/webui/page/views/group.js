@@ -1,20 +1,20 @@
 // @ts-check
-// A consumer group: its members, offsets and lag.
+// A consumer group or share group: its members, offsets and lag.
 
 import { button } from "../components/controls.js";
 import { empty } from "../components/empty.js";
-import { card, figures, muted } from "../components/layout.js";
+import { card, figures, muted, notice } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
 import { pageRange, pager, table } from "../components/table.js";
 import { openDeleteGroup } from "../dialogs/delete_group.js";
 import { openResetOffsets } from "../dialogs/reset_offsets.js";
 import { get, groupURL } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { count } from "../lib/format.js";
+import { count, plural } from "../lib/format.js";
 import { refreshMs, useLoader } from "../lib/resources.js";
 import { link } from "../lib/router.js";
 import { name } from "../lib/text.js";
-import { groupLag, groupState } from "./groups.js";
+import { groupLag, groupState, isShare } from "./groups.js";
 import { endOffset } from "./partitions.js";
 import { topicLink } from "./topics.js";
 
@@ -37,7 +37,7 @@ export function groupView(groupName) {
   const right = "DESCRIBE on the group";
   return {
     title: groupName,
-    parent: { title: "Consumer groups", href: link(["groups"]) },
+    parent: { title: "Groups", href: link(["groups"]) },
     actions: data && [
       button("trash", "Delete", () => openDeleteGroup(data), { class: "risky" }),
       button("rewind", "Reset offsets", () => openResetOffsets(data)),
@@ -47,9 +47,10 @@ export function groupView(groupName) {
           h(
             "div.stack",
             {},
+            deadLetterNotice(data),
             card({ id: "summary" }, summary(data)),
             card({ id: "members", title: "Members" }, members(data)),
-            card({ id: "offsets", title: "Offsets" }, offsets(data)),
+            card({ id: "offsets", title: "Offsets" }, isShare(data) ? queues(data) : offsets(data)),
           ),
         )
       : card(
@@ -65,13 +66,29 @@ function summary(group) {
     ["State", groupState(group.state)],
     ["Members", count(group.member_count)],
     ["Lag", groupLag(group)],
+    isShare(group) && ["Locked", count(group.locked)],
     ["Protocol", group.type, group.protocol && ["assignor ", name(group.protocol)]],
     ["Coordinator", `Node ${group.coordinator}`],
   ]);
 }
 
 /** @param {Group} group */
-function members({ members, member_count }) {
+function deadLetterNotice({ waiting_dead_letters: waiting }) {
+  if (!waiting) return null;
+  return notice(
+    "warning",
+    `Waiting for ${plural(waiting, "dead letter")}. If that lasts, delivery can stop. Check the topic that `,
+    h("code", {}, "oncemq group config"),
+    " shows as ",
+    h("code", {}, "errors.deadletterqueue.topic.name"),
+    ".",
+  );
+}
+
+/** @param {Group} group */
+function members(group) {
+  const { members, member_count } = group;
+  if (!member_count && isShare(group)) return h("p.muted.padded", {}, "The group has no members.");
   if (!member_count)
     return h(
       "p.muted.padded",
@@ -92,6 +109,11 @@ function members({ members, member_count }) {
           ],
         },
         { title: "Host", cell: (m) => name(m.host.replace(/^\//, "")) },
+        isShare(group) && {
+          title: "Topics",
+          class: "long optional",
+          cell: (m) => name((m.topics ?? []).join(", ")),
+        },
       ],
       members,
       (m) => m.member_id,
@@ -136,6 +158,43 @@ function offsets({ partitions, members, total }) {
             p.member_id === null
               ? muted("None")
               : h("span", { title: p.member_id }, consumer(p.member_id)),
+        },
+      ],
+      partitions,
+      (p) => `${p.topic} ${p.partition}`,
+    ),
+    pager(total),
+  ];
+}
+
+/** @param {Group} group a share group */
+function queues({ partitions, total }) {
+  if (total === 0)
+    return empty("topics", "No offsets", "The group has not started to read any partition.");
+  return [
+    table(
+      [
+        { title: "Topic", class: "long", cell: (p) => topicLink(p.topic) },
+        { title: "Partition", class: "number", cell: (p) => p.partition },
+        {
+          title: "Start offset",
+          class: "number",
+          hint: "All records before this offset are finished",
+          cell: (p) => (p.committed_offset === null ? count(null) : committed(p)),
+        },
+        { title: "End offset", class: "number optional", cell: (p) => endOffset(p.topic, p) },
+        { title: "Lag", class: "number", hint: "Records that are not finished", cell: groupLag },
+        {
+          title: "Locked",
+          class: "number optional",
+          hint: "Records that members are working on",
+          cell: (p) => count(p.locked),
+        },
+        {
+          title: "Waiting dead letters",
+          class: "number optional",
+          hint: "Failed records that wait until their dead letters are written",
+          cell: (p) => count(p.waiting_dead_letters),
         },
       ],
       partitions,

@@ -1,5 +1,5 @@
 // @ts-check
-// The list of all consumer groups, and that of one topic.
+// The list of all consumer groups and share groups, and that of one topic.
 
 import { searchBox } from "../components/controls.js";
 import { empty } from "../components/empty.js";
@@ -31,7 +31,7 @@ const measures = [
 
 /** @returns {import("../components/layout.js").View} */
 export function groupsView() {
-  return { title: "Consumer groups", body: groupsCard() };
+  return { title: "Groups", body: groupsCard() };
 }
 
 /** @param {string} [topic] lists only the groups of this topic, with their lag and rate in it */
@@ -61,7 +61,7 @@ function noGroups({ warnings }, topic) {
     return empty("search", "No matching group", ["No name contains ", name(param("search")), "."]);
   return empty(
     "groups",
-    "No consumer groups to show",
+    "No groups to show",
     "A group appears when a consumer joins it or commits an offset. A group is listed only if your user has DESCRIBE on it.",
     `oncemq consume ${topic ?? "payments"} --group billing`,
   );
@@ -92,10 +92,9 @@ function groupTable(list, topic) {
       {
         title: topic ? "Lag in this topic" : "Lag",
         class: "number",
-        hint: `Records that the group has yet to read${where}`,
+        hint: `Records that the group has yet to read${where}, or as a share group to finish`,
         sort: "lag",
-        cell: (g) =>
-          g.committed_offsets?.partition_count === 0 ? muted("No commit") : groupLag(g),
+        cell: listedLag,
       },
       {
         title: "Rate",
@@ -106,6 +105,21 @@ function groupTable(list, topic) {
       },
     ],
   });
+}
+
+/** @param {Row} group */
+function listedLag(group) {
+  if (group.committed_offsets?.partition_count === 0)
+    return muted(isShare(group) ? "Not started" : "No commit");
+  if (!group.waiting_dead_letters) return groupLag(group);
+  const title = "Failed records that wait until their dead letters are written";
+  const waiting = badge("warning", [count(group.waiting_dead_letters), " failed"]);
+  return [groupLag(group), " ", h("span", { title }, waiting)];
+}
+
+/** @param {{ type: string }} group */
+export function isShare({ type }) {
+  return type === "share";
 }
 
 /** @param {string} state */

@@ -32,7 +32,7 @@ const tabs = [
   { id: "search", title: "Search", draw: searchTab, paged: false },
   { id: "partitions", title: "Partitions", draw: partitionsTab, paged: true },
   { id: "producers", title: "Producers", draw: producersTab, paged: false },
-  { id: "groups", title: "Consumer groups", draw: groupsCard, paged: false },
+  { id: "groups", title: "Groups", draw: groupsCard, paged: false },
   { id: "keys", title: "Idempotency keys", draw: keysTab, paged: true },
   { id: "dead-letters", title: "Dead letters", draw: deadLettersTab, paged: false },
   { id: "settings", title: "Settings", draw: settingsTab, paged: false },

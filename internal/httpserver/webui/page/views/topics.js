@@ -93,7 +93,7 @@ function allTopics(list) {
       {
         title: "Lag",
         class: "number",
-        hint: "The largest lag among the consumer groups that you may describe",
+        hint: "The largest lag among the groups that you may describe",
         sort: "lag",
         cell: largestLag,
       },

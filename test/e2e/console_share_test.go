@@ -1,0 +1,62 @@
+//go:build integration
+
+package e2e
+
+import (
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// checkShareGroup leaves no group or topic behind.
+func (c *console) checkShareGroup() {
+	c.createTopic("jobs", 1, 3)
+	c.produce(numberedRecords("jobs", 0, 0, 4)...)
+	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig,
+		ResourceName: "workers",
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{
+			{Name: "share.auto.offset.reset", Value: new("earliest")},
+			{Name: "share.record.lock.duration.ms", Value: new("60000")},
+			{Name: "errors.deadletterqueue.topic.name", Value: new("dlq.missing")},
+		},
+	}}
+	_, err := req.RequestWith(c.ctx, c.client)
+	noError(c.t, err)
+
+	member := newFranz(c.t, c.cluster.Node(0), kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"), kgo.ClientID(injected))
+	var records []*kgo.Record
+	for len(records) == 0 {
+		fetches := member.PollFetches(c.ctx)
+		noError(c.t, fetches.Err())
+		records = fetches.Records()
+	}
+	member.MarkAcks(kgo.AckAccept, records[0])
+	member.MarkAcks(kgo.AckReject, records[1])
+	noError(c.t, member.FlushAcks(c.ctx))
+
+	c.visit("topics/jobs/groups")
+	c.shows("#groups td:nth-child(-n+5)", "workers", "Stable", "share", "1", "3 1 failed")
+	c.Click("#groups a", "workers")
+	c.shows(column("#members", 1), injected)
+	c.shows(column("#members", 4), "jobs")
+	c.shows("#offsets tbody tr", "jobs 0 1 4 3 2 1")
+	c.mentions("main .notice", "Waiting for 1 dead letter")
+	c.inspect("share-group")
+	member.Close()
+
+	c.shows("#summary .badge", "Empty")
+	c.Click("button", "Reset offsets")
+	c.mentions("dialog", "even those that it has accepted")
+	c.submit("Preview")
+	c.shows(".preview tbody tr", "0 1 0 Goes back 1")
+	c.submit("Commit 1 offset")
+	c.shows("#offsets tbody tr", "jobs 0 0 4 4 0 0")
+
+	c.Click("button", "Delete")
+	c.mentions("dialog", "share.auto.offset.reset")
+	c.submit("Delete")
+	c.shows("#toast", "Deleted group workers.")
+	_, err = c.admin.DeleteTopic(c.ctx, "jobs")
+	noError(c.t, err)
+}
