@@ -30,7 +30,8 @@ type commitsByGroup = adminclient.Results[string, commits]
 // groupList has the selected groups of a cluster.
 type groupList map[string]adminclient.ListedGroup
 
-const shareGroupType = "share"
+// isShare reports whether a group is a share group. Those are not copied.
+func (l groupList) isShare(group string) bool { return l[group].Type == adminclient.ShareType }
 
 // hasMembers reports whether a group is in use.
 func (l groupList) hasMembers(group string) bool {
@@ -132,7 +133,7 @@ func (c clusters) readGroups(ctx context.Context, selection Selection, stable bo
 
 	all := maps.Clone(onDestination)
 	maps.Copy(all, listed)
-	maps.DeleteFunc(all, func(_ string, g adminclient.ListedGroup) bool { return g.Type == shareGroupType })
+	maps.DeleteFunc(all, func(name string, _ adminclient.ListedGroup) bool { return all.isShare(name) })
 
 	offsets := c.source.committed(ctx, slices.Sorted(maps.Keys(all)), stable)
 	return sourceGroups{listed: listed, onDestination: onDestination, offsets: offsets, err: sourceErr, destinationErr: destinationErr}
@@ -188,7 +189,7 @@ func (c clusters) compareGroups(ctx context.Context, source sourceGroups, ends p
 			names = append(names, name)
 		}
 	}
-	current := c.destination.committed(ctx, names, false)
+	current := c.destination.committed(ctx, slices.DeleteFunc(slices.Clone(names), source.onDestination.isShare), false)
 
 	for _, name := range names {
 		g := groupChange{group: name, wanted: within(source.offsets[name].Value), current: within(current[name].Value)}
@@ -209,6 +210,10 @@ func (c clusters) compareGroups(ctx context.Context, source sourceGroups, ends p
 
 		g.unknown = destinationErr != nil
 		g.err = cmp.Or(sourceErr, destinationErr)
+		if len(g.wanted) > 0 && source.onDestination.isShare(name) {
+			g.err = obstaclef("consumer group %q cannot be copied, because the destination has a share group of that name: "+
+				"delete that one, or use --exclude-groups", name)
+		}
 		if g.err != nil || len(g.wanted) > 0 || len(g.current) > 0 {
 			changes = append(changes, g)
 		}

@@ -127,8 +127,9 @@ func (p *promoter) compareSealed(ctx context.Context, s *survey) (Report, error)
 
 	report, err := p.report(ctx, s.topics)
 	for _, name := range slices.Sorted(maps.Keys(groups.listed)) {
-		if groups.listed[name].Type == shareGroupType {
-			report.warn("share group %q is not copied", name)
+		if groups.listed.isShare(name) {
+			report.warn("share group %q is not copied: before any client starts, set its settings and its start offsets "+
+				"as `oncemq mirror promote --help` describes", name)
 		}
 	}
 	return report, err
@@ -240,7 +241,7 @@ func (p *promoter) compareOffsets(ctx context.Context, groups sourceGroups, ends
 func (p *promoter) findNewConsumers(ctx context.Context, groups groupList, partitions positions) error {
 	var active []adminclient.ListedGroup
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
-		if groups.hasMembers(name) && groups[name].Type != shareGroupType {
+		if groups.hasMembers(name) && !groups.isShare(name) {
 			active = append(active, groups[name])
 		}
 	}

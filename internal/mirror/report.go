@@ -109,7 +109,7 @@ func (p *promoter) reportCheckpoints(ctx context.Context, r *Report, topics []*t
 
 func (p *promoter) reportGroups(ctx context.Context, r *Report, logs mirrorLogs) {
 	listed, err := p.destination.listGroups(ctx, p.cfg.Selection)
-	names := slices.Sorted(maps.Keys(listed))
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(listed)), listed.isShare)
 	offsets := p.destination.committed(ctx, names, false)
 
 	for _, name := range names {

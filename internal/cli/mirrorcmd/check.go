@@ -33,10 +33,10 @@ func checkCommand() *cobra.Command {
 		Short: "Report what would not work on OnceMQ",
 		Long: `Examine a cluster before you mirror it. The command only reads the source, and needs no destination.
 
-  error      This would not work: a rejected topic setting, an old message format, a share or
-             Streams group, a topic without an ID, or a right that the copier lacks.
+  error      This would not work: a rejected topic setting, an old message format, a Streams
+             group, a topic without an ID, or a right that the copier lacks.
   unchecked  This could not be examined.
-  action     This must be set up on OnceMQ: transactions, and each user's password.
+  action     This must be set up on OnceMQ: transactions, share groups, and each user's password.
   note       What was examined, and what is not copied.
 
 The exit code is 1 if anything is an error or unchecked. Only the first 64 KiB of each partition are

@@ -26,7 +26,7 @@ is OnceMQ, or Kafka 2.8 or later. Promotion makes a mirror an ordinary topic.
 means plaintext without a login.
 
 A REGEX must match a whole name. Topics that start with __ and the group oncemq-mirror are never
-copied.
+copied. Nor are share groups, which cannot read a mirror; "oncemq mirror promote --help" has their steps.
 
 "run" and "promote" need these ACLs:
 

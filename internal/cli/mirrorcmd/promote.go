@@ -40,6 +40,11 @@ else keeps them out. Keep the copier running, and give both commands the same to
 command waits until the source has no open transaction and no member in a copied group, and until
 everything is copied.
 
+Share groups are not copied. Let them finish their records on the source. After the promotion, and
+before any client starts, repeat what "oncemq group config" shows there with "oncemq group alter", and
+run "oncemq group reset GROUP --share --topic TOPIC --to end --execute". A group that has not finished
+needs its start offsets of the source instead, and gets the records after them again.
+
 --force is for a source that is lost. It shows the log ends and the oldest checkpoint, and asks for
 confirmation; without a terminal, --yes is required. What the source had acknowledged after that
 checkpoint may be missing, and its offsets will be used again. Afterward:

@@ -14,6 +14,9 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
+const shareGroupAction = "a share group is not copied, and cannot read a mirror before its promotion: " +
+	"let it finish its records on the source, and then set it up as `oncemq mirror promote --help` describes"
+
 func (e *examination) checkGroups(ctx context.Context) {
 	var missing adminclient.Failures
 	listed := e.source.Leaders(e.Now).ListGroups(ctx, nil, &missing)
@@ -29,6 +32,10 @@ func (e *examination) checkGroups(ctx context.Context) {
 
 	var supported, serverAssigned []adminclient.ListedGroup
 	for _, g := range listed {
+		if g.Type == adminclient.ShareType {
+			e.add(Action, g.Group, "%s", shareGroupAction)
+			continue
+		}
 		if problem := groupTypeProblem(g.Type); problem != "" {
 			e.add(Error, g.Group, "%s", problem)
 			continue
@@ -58,8 +65,6 @@ func groupTypeProblem(groupType string) string {
 	switch groupType {
 	case settings.ProtocolClassic, settings.ProtocolConsumer:
 		return ""
-	case "share":
-		return "OnceMQ has no share groups: use a consumer group"
 	case "streams":
 		return "OnceMQ does not have the Streams rebalance protocol: remove group.protocol=streams from the application"
 	default:

@@ -168,7 +168,7 @@ func TestRunReportsProblemsOfOtherBrokers(t *testing.T) {
 		"unchecked records old/2 UNKNOWN_SERVER_ERROR",
 		"error records old/3 it has records in a format older than v2",
 		"unchecked records old/4 OFFSET_OUT_OF_RANGE",
-		"error groups queue OnceMQ has no share groups",
+		"action groups queue a share group is not copied, and cannot read a mirror",
 		"error groups app OnceMQ does not have the Streams rebalance protocol",
 		"error groups x OnceMQ does not have the group protocol new",
 		"unchecked transactions  the source cannot list transactional IDs",
