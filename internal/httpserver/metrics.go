@@ -444,6 +444,7 @@ func (m *Metrics) AddTransactions(c *txncoord.Coordinator, calls *txncalls.Servi
 // Consumer group metrics, reported by each group's coordinator.
 var (
 	groups         = gauge("oncemq_groups", "Consumer groups that this node coordinates, by Kafka group state.", "state")
+	shareGroups    = gauge("oncemq_share_groups", "Share groups that this node coordinates, by Kafka group state.", "state")
 	groupLoads     = counter("oncemq_group_loads_total", "Times that a __consumer_offsets partition was loaded from its log.")
 	groupSkipped   = counter("oncemq_group_records_skipped_total", "Records in __consumer_offsets that were skipped as corrupt or of an unknown type.")
 	groupsUnlisted = gauge("oncemq_group_offsets_unlisted", "Committed offsets without their own series, because of the series limit or a group name that is not valid text.")
@@ -465,7 +466,7 @@ type groupCollector struct {
 
 // Describe implements prometheus.Collector.
 func (c groupCollector) Describe(to chan<- *prometheus.Desc) {
-	for _, f := range []metric{groups, groupLoads, groupSkipped, groupsUnlisted, groupOffset, groupLag, groupMembers} {
+	for _, f := range []metric{groups, shareGroups, groupLoads, groupSkipped, groupsUnlisted, groupOffset, groupLag, groupMembers} {
 		to <- f.desc
 	}
 }
@@ -477,6 +478,9 @@ func (c groupCollector) Collect(to chan<- prometheus.Metric) {
 	s, v := sink(to), c.groups.Stats(coordinator.Caller{Stopping: over}, listedMax)
 	for state, n := range v.Groups {
 		s.put(groups, n, state)
+	}
+	for state, n := range v.ShareGroups {
+		s.put(shareGroups, n, state)
 	}
 	s.put(groupLoads, v.Loads)
 	s.put(groupSkipped, v.Skipped)

@@ -251,6 +251,29 @@ groups:
           description: Retention or a trim deleted them before the group committed them.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
+      # A dead letter waits for a moment even if nothing is wrong, so a busy group can have some at
+      # each scrape. The sum outlasts a change of leader.
+      - alert: OnceMQDeadLettersWaiting
+        expr: >-
+          sum by (job, group) (oncemq_share_group_waiting_dead_letters) > 0
+          unless on (job, group) increase(oncemq_share_group_records_total{outcome="dead_lettered"}[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Share group {{ $labels.group }} cannot write its dead letters
+          description: >-
+            Its dead-letter topic is missing or rejects them. Delivery stops once the failed records
+            take all of a partition's locks.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
+
+      - alert: OnceMQShareGroupMissedRecords
+        expr: sum by (job, group) (increase(oncemq_share_group_records_total{outcome="deleted"}[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Share group {{ $labels.group }} has missed records
+          description: Retention or a trim deleted them before the group finished them.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
+
   - name: oncemq-producers
     rules:
       - alert: OnceMQBatchesOutOfOrder

@@ -147,7 +147,7 @@ func startMonitoredCluster(t *testing.T) *monitoredCluster {
 }
 
 // use causes the series that exist only after their first event: of a stored record, a gap, a
-// committed offset and an error.
+// committed offset, a share group and an error.
 func (c *monitoredCluster) use(t *testing.T) {
 	t.Helper()
 	payment := kgo.Record{Topic: "payments", Key: []byte("invoice-1"), Value: []byte("10")}
@@ -160,6 +160,24 @@ func (c *monitoredCluster) use(t *testing.T) {
 	for _, group := range []string{"billing", adminapi.CheckpointGroup} {
 		await(t, "commit", func() error { return kadm.NewClient(c.client).CommitAllOffsets(t.Context(), group, offsets) })
 	}
+	c.joinShareGroup(t)
+}
+
+// joinShareGroup leaves a member in a share group until the test ends.
+func (c *monitoredCluster) joinShareGroup(t *testing.T) {
+	t.Helper()
+	member, err := kgo.NewClient(kgo.SeedBrokers(c.Addr(1)), kgo.ShareGroup("workers"), kgo.ConsumeTopics("payments"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(member.Close)
+
+	await(t, "share group", func() error {
+		if !strings.Contains(c.scrape(t), `oncemq_share_group_lag{group="workers"`) {
+			return errors.New("it has not joined the partition")
+		}
+		return nil
+	})
 }
 
 func (c *monitoredCluster) scrape(t *testing.T) string {

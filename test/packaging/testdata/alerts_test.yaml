@@ -198,3 +198,21 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 10m, exp_samples: []}
       - {expr: *firing, eval_time: 12m, exp_samples: [{labels: '{alertname="OnceMQNoCopier"}', value: 1}]}
+
+  - name: one share group's dead letters wait across a change of leader, and another's are written
+    interval: 1m
+    input_series:
+      - {series: 'oncemq_share_group_waiting_dead_letters{job="oncemq", instance="a", group="stuck", topic="t", partition="0"}', values: 2 2 2 stale}
+      - {series: 'oncemq_share_group_waiting_dead_letters{job="oncemq", instance="b", group="stuck", topic="t", partition="0"}', values: _ _ _ 2 2 2 2}
+      - {series: 'oncemq_share_group_waiting_dead_letters{job="oncemq", instance="a", group="busy", topic="t", partition="0"}', values: 1x6}
+      - {series: 'oncemq_share_group_records_total{job="oncemq", instance="a", group="stuck", outcome="dead_lettered"}', values: 0x6}
+      - {series: 'oncemq_share_group_records_total{job="oncemq", instance="a", group="busy", outcome="dead_lettered"}', values: 0+50x6}
+      - {series: 'oncemq_share_group_records_total{job="oncemq", instance="a", group="stuck", outcome="deleted"}', values: 0x6}
+      - {series: 'oncemq_share_group_records_total{job="oncemq", instance="a", group="busy", outcome="deleted"}', values: 0 0 0 0 0 7 7}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m}
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="OnceMQDeadLettersWaiting", group="stuck"}', value: 1}
+          - {labels: '{alertname="OnceMQShareGroupMissedRecords", group="busy"}', value: 1}
