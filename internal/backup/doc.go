@@ -32,4 +32,6 @@
 //     removes the keys of all records that it leaves out, so that their resends are stored.
 //  7. Every transaction is committed in all of its copied partitions or in none, unless the
 //     manifest says otherwise (cut.go).
+//  8. A restore replaces the state IDs of all share groups, so that they resume from their start
+//     offsets in __consumer_offsets and not from the later state of their partitions.
 package backup

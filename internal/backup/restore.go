@@ -77,7 +77,8 @@ type Restored struct {
 	InheritedSettings map[string]string `json:"inherited_configs,omitempty"`
 }
 
-// LoweredOffset is a committed offset that was moved to the end of its log, or to its start.
+// LoweredOffset is a committed offset, or a share group's start offset, that was moved to the end of
+// its log, or to its start.
 type LoweredOffset struct {
 	Group     string `json:"group"`
 	Topic     string `json:"topic"`
@@ -295,9 +296,16 @@ func (r *restorer) replay(ctx context.Context, l *logCopy, v logVisitor) error {
 	if commits == nil {
 		return nil
 	}
-	moved, err := commits.move()
+
+	// The lock also covers Random.
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if r.target != nil {
+		if err := commits.replaceStateIDs(r.Random); err != nil {
+			return err
+		}
+	}
+	moved, err := commits.move()
 	r.moved = append(r.moved, moved...)
 	return err
 }
@@ -319,15 +327,17 @@ type commitReader struct {
 	log     *logCopy
 	logs    map[store.Partition]*restoredLog
 	commits *store.CommitSet
+	next    batch.Offset // of the next record that is appended
 }
 
 func newCommitReader(next logVisitor, log *logCopy, logs map[store.Partition]*restoredLog) *commitReader {
-	return &commitReader{next, log, logs, store.NewCommitSet(func(p store.Partition) (id [16]byte, exists bool) {
+	commits := store.NewCommitSet(func(p store.Partition) (id [16]byte, exists bool) {
 		if l, exists := logs[p]; exists {
 			return l.TopicID, true
 		}
 		return id, false
-	})}
+	})
+	return &commitReader{logVisitor: next, log: log, logs: logs, commits: commits, next: log.End.Offset}
 }
 
 func (c *commitReader) entry(e seglog.Entry) error {
@@ -341,19 +351,35 @@ func (c *commitReader) entry(e seglog.Entry) error {
 	return c.logVisitor.entry(e)
 }
 
+// append adds a record with a timestamp to the end of the log.
+func (c *commitReader) append(r store.Record, timestamp int64) error {
+	b := record.Append(make([]byte, batch.HeaderSize), 0, r.Key, r.Value)
+	batch.PutHeader(b, 1, timestamp)
+	batch.SetOffsetAndTerm(b, c.next, c.log.End.Term)
+	c.next++
+	return c.logVisitor.entry(seglog.Entry{Kind: seglog.KindBatch, Term: c.log.End.Term, Data: b})
+}
+
+// replaceStateIDs makes every share group start anew at the offsets that its coordinator had. The
+// partitions were copied later, so they may call a record finished although the backup lacks what the
+// member wrote for it to another topic.
+func (c *commitReader) replaceStateIDs(random io.Reader) error {
+	for _, p := range c.commits.Partitions() {
+		if err := c.commits.Of(p).ReplaceStateIDs(random, c.append); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // move appends a commit for each offset beyond the end of its log, at which the consumer group
 // would skip the records that reuse those offsets. It does the same for an offset among the records
 // that are lost at the start, from which auto.offset.reset could skip all the others.
 func (c *commitReader) move() (moved []LoweredOffset, err error) {
-	end := c.log.End
 	for _, p := range c.commits.Partitions() {
 		l := c.logs[p]
 		for _, clamp := range c.commits.Of(p).Clamp(int64(l.loss.Head.First), int64(l.loss.Head.Next), int64(l.End.Offset)) {
-			b := record.Append(make([]byte, batch.HeaderSize), 0, clamp.Record.Key, clamp.Record.Value)
-			batch.PutHeader(b, 1, clamp.Committed)
-			batch.SetOffsetAndTerm(b, end.Offset, end.Term)
-			end.Offset++
-			if err := c.logVisitor.entry(seglog.Entry{Kind: seglog.KindBatch, Term: end.Term, Data: b}); err != nil {
+			if err := c.append(clamp.Record, clamp.Committed); err != nil {
 				return nil, err
 			}
 			moved = append(moved, LoweredOffset{clamp.Group, p.Topic, p.Index, clamp.From, clamp.To})

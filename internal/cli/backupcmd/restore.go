@@ -37,7 +37,8 @@ Replicas
 What may be lost
   Records, commits and topic changes from after the start of the last backup run. New records reuse
   the offsets of lost ones, and consumer groups read again what they processed after that time. A
-  committed offset beyond the end of its log is lowered to that end and listed.
+  committed offset beyond the end of its log is lowered to that end and listed. The same applies to
+  the start offsets of share groups, which get all later records again with a delivery count of 1.
 
   With --skip-corrupt, the listed records: a partition keeps only its newest run of intact segment
   files, and restarts at offset 0 if it has none. A committed offset among the records that are lost

@@ -33,7 +33,7 @@ quarantine files (.cut and .bad), which no broker reads. New files get their dir
 If the command is interrupted, run it again: the partition accepts no writes until then.
 --dry-run prints the plan, also as JSON, and changes nothing.
 
-Consumer groups
+Consumer groups and share groups
   If the end of the log is lost, new records reuse its offsets, and a group that has committed a
   later offset would skip them. The command lists the groups whose offset is outside the kept
   records and moves it to the nearest kept offset. If __consumer_offsets is replicated, it prints

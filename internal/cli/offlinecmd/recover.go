@@ -36,8 +36,9 @@ MAY LOSE starts after the last record that the replica knows to be committed. Th
 to NEXT OFFSET are kept, but the lost nodes may have acknowledged others at those offsets. If a
 transaction is open there, MAY LOSE starts at its first record, because it may be aborted.
 
-The plan also lists the consumer groups that have committed beyond the surviving records, and the kept
-records whose idempotency keys another partition has too. Consumers get both records of such a pair.
+The plan also lists the consumer groups and share groups whose offsets are beyond the surviving
+records, and the kept records whose idempotency keys another partition has too. Consumers get both
+records of such a pair.
 
 All nodes that are not lost must be up, and the lost ones off. Their data directories are retired
 for good: start those nodes on empty directories afterward, or decommission them. Until then, a

@@ -2,6 +2,8 @@ package store
 
 import (
 	"bytes"
+	"fmt"
+	"io"
 	"maps"
 	"slices"
 
@@ -9,7 +11,8 @@ import (
 )
 
 // CommitSet reads the committed offsets from the records of __consumer_offsets without a
-// coordinator. Commands that give up records use it to find the consumer groups that they affect.
+// coordinator. Commands that give up records use it to find the groups that they affect. The
+// positions of share groups count as committed offsets.
 type CommitSet struct {
 	topicID     func(Partition) ([16]byte, bool)
 	byPartition map[Partition]*Commits
@@ -86,12 +89,35 @@ func (c *Commits) apply(group string, r Record) {
 	}
 }
 
+// ReplaceStateIDs gives each position a state ID from random, in the order of their groups, and passes
+// its new record and the time of its commit to write. Later calls of Clamp keep the new IDs.
+func (c *Commits) ReplaceStateIDs(random io.Reader, write func(r Record, committed int64) error) error {
+	for _, name := range slices.Sorted(maps.Keys(c.byGroup)) {
+		value := c.byGroup[name]
+		state := shareStateOf(&value)
+		if !state.Exists() {
+			continue
+		}
+
+		if _, err := io.ReadFull(random, state.ID[:]); err != nil {
+			return fmt.Errorf("choose a state ID: %w", err)
+		}
+		state.store(&value)
+		c.byGroup[name] = value
+
+		if err := write(Record{offsetKey(name, c.partition), value.AppendTo(nil)}, value.CommitTimestamp); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Clamp is the move of one group's committed offset.
 type Clamp struct {
 	Group    string
 	From, To int64
-	// Record commits To. It keeps the metadata, time and Lifetime of the original commit, and has
-	// no leader epoch, since the original one describes a record that no longer exists.
+	// Record commits To. It keeps the metadata, time, Lifetime and ShareState of the original commit,
+	// and has no leader epoch, since the original one describes a record that no longer exists.
 	Record Record
 	// Committed is the time of the original commit, in milliseconds since 1970.
 	Committed int64
