@@ -425,7 +425,7 @@ var apis = [...]*api{
 	},
 	kmsg.ShareGroupHeartbeat: {
 		name: "ShareGroupHeartbeat", min: 1, max: 1, flexible: 0, bytesMax: FrameBytesMax,
-		request:   layout{text, text, fixed(4), text, details[string](text)},
+		request:   layout{text, text, fixed(4), text, entries[string](text)},
 		rejection: layout{throttle, errorCode, nullText, nullText, zeros(8), unknown(1)},
 	},
 	kmsg.ShareGroupDescribe: {

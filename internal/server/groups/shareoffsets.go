@@ -2,6 +2,7 @@ package groups
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -76,20 +77,43 @@ func (h *Handler) sharePositions(caller coordinator.Caller, find *request.TopicR
 		return slices.Repeat([]coordinator.Result[[]store.Committed]{{Err: err}}, len(groups))
 	}
 
-	queries := make([]coordinator.OffsetQuery, len(groups))
+	// As in OffsetFetch, a repeated group fails. A few bytes would otherwise repeat all its offsets.
+	results := make([]coordinator.Result[[]store.Committed], len(groups))
+	seen := make(map[string]bool, len(groups))
+	var queries []coordinator.OffsetQuery
 	for i, g := range groups {
-		q := coordinator.OffsetQuery{Group: g.GroupID, Share: true}
-		if g.Topics != nil {
-			q.Partitions = []store.Partition{}
+		if seen[g.GroupID] {
+			results[i].Err = errRepeatedGroup
+			continue
 		}
-		for _, t := range g.Topics {
-			for _, index := range t.Partitions {
-				q.Partitions = append(q.Partitions, store.Partition{Topic: t.Topic, Index: index})
-			}
-		}
-		queries[i] = q
+		seen[g.GroupID] = true
+		queries = append(queries, coordinator.OffsetQuery{Group: g.GroupID, Partitions: requestedPartitions(g), Share: true})
 	}
-	return h.coordinator.Committed(caller, queries)
+
+	found := h.coordinator.Committed(caller, queries)
+	for i := range results {
+		if results[i].Err == nil {
+			results[i], found = found[0], found[1:]
+		}
+	}
+	return results
+}
+
+var errRepeatedGroup = fmt.Errorf("%w: the request has named the group before", errcode.ErrInvalidRequest)
+
+// requestedPartitions returns the partitions of a query, or nil if it asks for all.
+func requestedPartitions(q shareOffsetsQuery) []store.Partition {
+	if q.Topics == nil {
+		return nil
+	}
+
+	partitions := []store.Partition{}
+	for _, t := range q.Topics {
+		for _, index := range t.Partitions {
+			partitions = append(partitions, store.Partition{Topic: t.Topic, Index: index})
+		}
+	}
+	return partitions
 }
 
 // describedOffsets is the part of a response for one share group.
