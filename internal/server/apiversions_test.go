@@ -17,7 +17,7 @@ import (
 func TestApiVersions(t *testing.T) {
 	var listed []string
 	for _, key := range server.ServedKeys() {
-		if key != wire.KeyConsumerGroupHeartbeat && !server.IsTransactional(key) { // the node is at cluster version 1
+		if key != wire.KeyConsumerGroupHeartbeat && !server.IsTransactional(key) && !server.IsShareGroups(key) { // the node is at cluster version 1
 			oldest, newest := key.Versions()
 			listed = append(listed, fmt.Sprintf("%d:%d-%d", key, oldest, newest))
 		}

@@ -119,6 +119,31 @@ var sizedAPIs = map[kmsg.Key]sizedAPI{
 	kmsg.ConsumerGroupDescribe: {func(w workload) kmsg.Request {
 		return &kmsg.ConsumerGroupDescribeRequest{Version: 1, Groups: w.groups}
 	}, perGroup, errcode.GroupIDNotFound},
+	kmsg.ShareGroupHeartbeat: {func(w workload) kmsg.Request {
+		return &kmsg.ShareGroupHeartbeatRequest{Version: 1, GroupID: w.groups[0], MemberID: "m", MemberEpoch: 1, SubscribedTopicNames: w.topics}
+	}, once, errcode.UnknownMemberID},
+	kmsg.ShareGroupDescribe: {func(w workload) kmsg.Request {
+		return &kmsg.ShareGroupDescribeRequest{Version: 1, GroupIDs: w.groups}
+	}, perGroup, errcode.GroupIDNotFound},
+	kmsg.DescribeShareGroupOffsets: {func(w workload) kmsg.Request {
+		topics := each(w.topics, func(t string) kmsg.DescribeShareGroupOffsetsRequestGroupTopic {
+			return kmsg.DescribeShareGroupOffsetsRequestGroupTopic{Topic: t, Partitions: w.partitions}
+		})
+		return &kmsg.DescribeShareGroupOffsetsRequest{Version: 1, Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: w.groups[0], Topics: topics}}}
+	}, func(w workload) int { return 1 + perPartition(w) }, errcode.None},
+	kmsg.AlterShareGroupOffsets: {func(w workload) kmsg.Request {
+		partitions := each(w.partitions, func(p int32) kmsg.AlterShareGroupOffsetsRequestTopicPartition {
+			return kmsg.AlterShareGroupOffsetsRequestTopicPartition{Partition: p}
+		})
+		return &kmsg.AlterShareGroupOffsetsRequest{GroupID: "share-" + w.groups[0], Topics: each(w.topics, func(t string) kmsg.AlterShareGroupOffsetsRequestTopic {
+			return kmsg.AlterShareGroupOffsetsRequestTopic{Topic: t, Partitions: partitions}
+		})}
+	}, func(w workload) int { return 1 + perPartition(w) }, errcode.None},
+	kmsg.DeleteShareGroupOffsets: {func(w workload) kmsg.Request {
+		return &kmsg.DeleteShareGroupOffsetsRequest{GroupID: w.groups[0], Topics: each(w.topics, func(t string) kmsg.DeleteShareGroupOffsetsRequestTopic {
+			return kmsg.DeleteShareGroupOffsetsRequestTopic{Topic: t}
+		})}
+	}, once, errcode.GroupIDNotFound},
 	kmsg.ListGroups: {func(w workload) kmsg.Request {
 		return &kmsg.ListGroupsRequest{Version: 5, StatesFilter: w.groups[:1]}
 	}, once, errcode.None},

@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
-	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/coordination"
 )
@@ -84,8 +83,8 @@ func TestBulkReadLimits(t *testing.T) {
 		ran := 0
 		b := bulk[string, bool]{
 			items: make([]string, gatheredMax/perGroup+2), group: itself,
-			cost: func(*consumer.Groups, string) (int, int) { return perGroup, perGroup },
-			run:  func(*consumer.Groups, string) (bool, error) { ran++; return true, nil },
+			cost: func(*shard, string) (int, int) { return perGroup, perGroup },
+			run:  func(*shard, string) (bool, error) { ran++; return true, nil },
 		}
 		if got := len(b.step(nil, []int{0, 1, 2, 3, 4, 5}, &gathering{large: true})); got != 3 {
 			t.Errorf("a step ran %d items, want 3", got)

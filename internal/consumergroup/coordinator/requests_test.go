@@ -178,7 +178,9 @@ func TestConsumerGroupInReadsMetricsAndLog(t *testing.T) {
 			t.Errorf("DescribeConsumer = %+v", described)
 		}
 		many := make([]store.Partition, stepItems+1)
-		fetched := n.groups.Committed(Caller{}, []OffsetQuery{{"g", many, "a", 2, false}, {"g", many, "a", 1, false}})
+		fetched := n.groups.Committed(Caller{}, []OffsetQuery{
+			{Group: "g", Partitions: many, Member: "a", Epoch: 2}, {Group: "g", Partitions: many, Member: "a", Epoch: 1},
+		})
 		if len(fetched[0].Value) != len(many) || fetched[1].Value != nil || !errors.Is(fetched[1].Err, consumer.ErrStaleEpoch) {
 			t.Errorf("OffsetFetch: %v with the right epoch, %v with an old one", fetched[0].Err, fetched[1].Err)
 		}

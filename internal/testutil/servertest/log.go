@@ -29,7 +29,8 @@ func (l *LogRecorder) WithGroup(string) slog.Handler { return l }
 
 // Handle implements slog.Handler.
 func (l *LogRecorder) Handle(_ context.Context, r slog.Record) error {
-	if r.Level == slog.LevelInfo && (strings.HasPrefix(r.Message, "consumer group ") || strings.HasPrefix(r.Message, "coordinator ")) {
+	starts := func(prefix string) bool { return strings.HasPrefix(r.Message, prefix) }
+	if r.Level == slog.LevelInfo && (starts("consumer group ") || starts("share group members ") || starts("coordinator ")) {
 		return nil
 	}
 	line := r.Message
@@ -50,6 +51,13 @@ func (l *LogRecorder) Lines() []string {
 	return append([]string(nil), l.kept...)
 }
 
+// Clear forgets the recorded lines.
+func (l *LogRecorder) Clear() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.kept = nil
+}
+
 // WantLog checks that exactly one line was logged and that it contains all words, then clears the
 // log.
 func (h *Harness) WantLog(words ...string) {
@@ -63,9 +71,7 @@ func (h *Harness) WantLog(words ...string) {
 			h.t.Errorf("log line = %q, want it to contain %q", all[0], word)
 		}
 	}
-	h.Log.mu.Lock()
-	h.Log.kept = nil
-	h.Log.mu.Unlock()
+	h.Log.Clear()
 }
 
 // WantNoLog checks that nothing was logged except rejected batches.

@@ -1,0 +1,340 @@
+package sharegroup
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
+)
+
+func TestFirstJoinForASubscriberIsStored(t *testing.T) {
+	s := newShard(t)
+	s.want(s.beat("a", JoinEpoch, "t"), "t*2")
+	if p := s.must(s.join("u", 0, 5)); p.Exists() {
+		t.Errorf("position in a topic without a subscriber = %+v, want none", p)
+	}
+
+	first, other := s.must(s.join("t", 0, 5)), s.must(s.join("t", 1, 6))
+	if first.Start != 5 || other.Start != 6 || !first.Exists() || first.ID == other.ID {
+		t.Errorf("positions = %+v and %+v, want the proposed offsets with different IDs", first, other)
+	}
+
+	s.beat("a", LeaveEpoch)
+	s.failOver()
+	if again := s.must(s.join("t", 0, 9)); again != first {
+		t.Errorf("second join = %+v, want %+v", again, first)
+	}
+}
+
+func TestAddedPartitionsStartAtZero(t *testing.T) {
+	s := newShard(t)
+	s.want(s.beat("a", JoinEpoch, "t"), "t*2")
+	s.must(s.join("t", 0, 5))
+	s.growTopic("t")
+	s.failOver()
+	if added, old := s.must(s.join("t", 2, 7)), s.must(s.join("t", 1, 7)); added.Start != 0 || old.Start != 7 {
+		t.Errorf("start offsets = %d and %d, want 0 in the added partition and 7 in the other", added.Start, old.Start)
+	}
+
+	// A new topic of that name has its own number of partitions, and none of the old positions.
+	s.createTopic("t", 4)
+	if old, p := s.stored("t", 0), s.must(s.join("t", 3, 8)); old.Exists() || p.Start != 8 || len(s.store.Positions("g", nil)) != 1 {
+		t.Errorf("positions in the new topic = %+v and %+v, want none and offset 8", old, p)
+	}
+}
+
+// The partition may have delivered records since the first reset without having reported that.
+func TestSecondResetToTheSameOffsetTakesEffect(t *testing.T) {
+	s := newShard(t)
+	s.wantErr(s.alter("t", 0, 3), nil)
+	first := s.stored("t", 0)
+	s.wantErr(s.alter("t", 0, 3), nil)
+
+	got := s.must(s.report("t", 0, share.Position{ID: first.ID, Start: 50}))
+	if got.ID == first.ID || got.Start != 3 {
+		t.Errorf("position after a report about the first reset = %+v, want offset 3 with a new ID", got)
+	}
+}
+
+func TestStaleReportBringsNothingBack(t *testing.T) {
+	for name, remove := range map[string]func(*shard) error{
+		"delete offsets": func(s *shard) error { return s.deleteOffsets("t") },
+		"delete group":   func(s *shard) error { return s.store.Delete("g") },
+		"alter to -1":    func(s *shard) error { return s.alter("t", 0, NoOffset) },
+	} {
+		s := newShard(t)
+		s.wantErr(s.alter("t", 0, 3), nil)
+		old := s.stored("t", 0)
+		s.wantErr(remove(s), nil)
+		s.want(s.beat("a", JoinEpoch, "t"), "t*2")
+		s.flush()
+
+		if got := s.must(s.report("t", 0, old)); got != (share.Position{}) || s.flush() > 0 {
+			t.Errorf("%s: report = %+v, want none and no record", name, got)
+		}
+		current := s.must(s.join("t", 0, 20))
+		if got := s.must(s.report("t", 0, old)); got != current {
+			t.Errorf("%s: report after a new join = %+v, want %+v", name, got, current)
+		}
+	}
+}
+
+func TestDoubtIsAnErrorAndNeverNone(t *testing.T) {
+	s := newShard(t)
+	s.wantErr(s.alter("t", 0, 3), nil)
+	deleted := s.topics.byName["t"].ID
+	s.createTopic("t", 2)
+	s.wantErr(s.alter("t", 0, 4), nil)
+
+	_, err := s.Join(s.now, "t", share.Join{Group: "g", Topic: deleted})
+	s.wantErr(err, ErrUnknownTopic)
+	for _, index := range []int32{-1, 2} {
+		_, err = s.report("t", index, share.Position{})
+		s.wantErr(err, ErrUnknownTopic)
+		s.wantErr(s.alter("t", index, 0), ErrUnknownTopic)
+	}
+
+	s.SetTopics(nil)
+	_, err = s.join("u", 0, 0)
+	s.wantErr(err, ErrNoTopics)
+	_, err = s.report("u", 0, share.Position{})
+	s.wantErr(err, ErrNoTopics)
+	s.wantErr(s.alter("t", 0, 0), ErrNoTopics)
+}
+
+func TestGroupExpiresOnlyWithoutPositions(t *testing.T) {
+	s := newShard(t)
+	expire := func() {
+		s.pass(10 * retention)
+		s.store.Expire(s.now, store.Horizon{Now: store.Timestamp(s.now), Cutoff: store.Timestamp(s.now - retention)})
+	}
+	s.wantErr(s.alter("t", 0, 3), nil)
+	s.wantErr(s.alter("u", 0, 4), nil)
+	expire()
+	if n := len(s.store.Positions("g", nil)); n != 2 {
+		t.Fatalf("%d positions are left, want 2", n)
+	}
+
+	s.store.DeleteTopicOffsets(s.store.Topics())
+	expire()
+	s.flush()
+	if s.store.StateBytes() != 0 || s.successor(s.log).store.Len() != 0 {
+		t.Errorf("after the topics were deleted, the state is %s", s.state())
+	}
+}
+
+// model is what the group g must be like, with the rules spelled out a second time.
+type model struct {
+	*shard
+	rng        *rand.Rand
+	exists     bool
+	members    map[string]*modelMember
+	positions  map[store.Partition]share.Position
+	firstCount map[string]int32 // partitions at the first position, by topic
+	known      []share.Position // all that were ever returned
+}
+
+// modelMember is what a client knows.
+type modelMember struct {
+	topic      string
+	epoch      Epoch
+	assignment string
+	seen       store.Time
+}
+
+func (m *model) heartbeat(topic string) {
+	id := fmt.Sprint("m", m.rng.IntN(4))
+	c := m.members[id]
+	switch {
+	case c == nil && len(m.members) == m.maxSize:
+		m.wantErr(m.beat(id, JoinEpoch, topic).Err, store.ErrGroupFull)
+		return
+	case c == nil:
+		a := m.beat(id, JoinEpoch, topic)
+		m.wantErr(a.Err, nil)
+		m.members[id], m.exists = &modelMember{topic, a.Epoch, fmt.Sprint(a.Assignment), m.now}, true
+		return
+	case m.rng.IntN(2) == 0:
+		m.wantErr(m.beat(id, LeaveEpoch).Err, nil)
+		delete(m.members, id)
+		return
+	}
+
+	var topics []string
+	if m.rng.IntN(4) == 0 {
+		c.topic, topics = topic, []string{topic}
+	}
+	a := m.beat(id, c.epoch, topics...)
+	m.wantErr(a.Err, nil)
+	c.seen = m.now
+	if m.rng.IntN(4) == 0 { // the response is lost
+		return
+	}
+
+	c.epoch = a.Epoch
+	if a.Assignment != nil {
+		c.assignment = fmt.Sprint(a.Assignment)
+	}
+	if want := fmt.Sprint([]Topic{m.topics.byName[c.topic]}); c.assignment != want {
+		m.t.Fatalf("%s has %s, want %s", id, c.assignment, want)
+	}
+}
+
+// put notes a position with a state ID that was just drawn.
+func (m *model) put(at store.Partition, start batch.Offset, isJoin bool) {
+	if !m.hasTopic(at.Topic) {
+		m.firstCount[at.Topic] = m.topics.byName[at.Topic].Partitions
+	}
+	if isJoin && at.Index >= m.firstCount[at.Topic] {
+		start = 0
+	}
+
+	p := share.Position{ID: share.StateID{byte(*m.stateIDs), byte(*m.stateIDs >> 8)}, Start: start}
+	for _, old := range m.known {
+		if old.ID == p.ID {
+			m.t.Fatalf("%v did not get a new state ID", at)
+		}
+	}
+	m.positions[at], m.known, m.exists = p, append(m.known, p), true
+}
+
+func (m *model) hasTopic(topic string) bool {
+	for at := range m.positions {
+		if at.Topic == topic {
+			return true
+		}
+	}
+	return false
+}
+
+func (m *model) forget(topic string) {
+	maps.DeleteFunc(m.positions, func(at store.Partition, _ share.Position) bool { return at.Topic == topic })
+}
+
+// operated checks the result of an operator's request, and reports whether it has succeeded.
+func (m *model) operated(err error, creates bool) bool {
+	switch {
+	case len(m.members) > 0:
+		m.wantErr(err, store.ErrNonEmptyGroup)
+	case !m.exists && !creates:
+		m.wantErr(err, store.ErrGroupNotFound)
+	case !errors.Is(err, ErrNoOffsets):
+		m.wantErr(err, nil)
+	}
+	return err == nil
+}
+
+func (m *model) serveLeader(at store.Partition, offset batch.Offset) {
+	p, stored := m.positions[at]
+	if m.rng.IntN(2) == 0 {
+		m.must(m.join(at.Topic, at.Index, offset))
+		for _, c := range m.members {
+			if c.topic == at.Topic && !m.positions[at].Exists() {
+				m.put(at, offset, true)
+			}
+		}
+		return
+	}
+
+	reported := share.Position{ID: p.ID, Start: offset}
+	if len(m.known) > 0 && m.rng.IntN(2) == 0 {
+		reported.ID = m.known[m.rng.IntN(len(m.known))].ID
+	}
+	m.must(m.report(at.Topic, at.Index, reported))
+	if stored && reported.ID == p.ID {
+		m.positions[at] = reported
+	}
+}
+
+func (m *model) step() {
+	topic := []string{"t", "u"}[m.rng.IntN(2)]
+	at := store.Partition{Topic: topic, Index: m.rng.Int32N(m.topics.byName[topic].Partitions)}
+	offset := batch.Offset(m.rng.IntN(100))
+
+	switch n := m.rng.IntN(24); {
+	case n < 6:
+		m.heartbeat(topic)
+	case n < 14:
+		m.serveLeader(at, offset)
+	case n < 16:
+		if m.operated(m.alter(topic, at.Index, int64(offset)), true) {
+			m.put(at, offset, false)
+		}
+	case n == 16:
+		if m.operated(m.deleteOffsets(topic), false) {
+			m.forget(topic)
+		}
+	case n == 17:
+		if m.operated(m.store.Delete("g"), false) {
+			m.exists = false
+			clear(m.positions)
+		}
+	case n == 18:
+		m.growTopic(topic)
+	case n == 19:
+		m.createTopic(topic, 1+m.rng.Int32N(3))
+		m.forget(topic)
+	case n == 20:
+		m.failOver()
+		for _, c := range m.members {
+			c.seen = m.now
+		}
+	default:
+		m.pass(sessionTimeout / 2)
+		maps.DeleteFunc(m.members, func(_ string, c *modelMember) bool { return m.now-c.seen >= sessionTimeout })
+	}
+}
+
+func (m *model) check() {
+	for name, topic := range m.topics.byName {
+		for index := range topic.Partitions {
+			if got, want := m.stored(name, index), m.positions[store.Partition{Topic: name, Index: index}]; got != want {
+				m.t.Fatalf("position in %s/%d = %+v, want %+v", name, index, got, want)
+			}
+		}
+	}
+	if members, _ := m.store.Count("g"); members != len(m.members) || m.store.Has("g") != m.exists {
+		m.t.Fatalf("groups = %+v, want %d members", m.store.List(), len(m.members))
+	}
+}
+
+// checkLog checks that the log restores the state, also if a rewrite has cut off its start, and that
+// a crash can leave any prefix of the latest records.
+func (m *model) checkLog() {
+	before := len(m.log)
+	m.flush()
+	for cut := before; cut < len(m.log); cut++ {
+		if repairs := m.successor(m.log[:cut]).flush(); repairs > 0 {
+			m.t.Fatalf("the first %d records need %d repairs", cut, repairs)
+		}
+	}
+
+	rewritten := append(m.log[m.rng.IntN(len(m.log)+1):len(m.log):len(m.log)], m.liveRecords()...)
+	for _, log := range [][]store.Record{m.log, rewritten} {
+		if got, want := m.successor(log).state(), m.state(); got != want {
+			m.t.Fatalf("state after a replay:\n%swant:\n%s", got, want)
+		}
+	}
+}
+
+func TestGroupMatchesAModel(t *testing.T) {
+	for seed := range uint64(testsize.Pick(8, 40)) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			m := &model{
+				shard: newShard(t), rng: rand.New(rand.NewPCG(seed, 0)), members: map[string]*modelMember{},
+				positions: map[store.Partition]share.Position{}, firstCount: map[string]int32{},
+			}
+			for range 120 {
+				m.step()
+				m.check()
+				m.checkLog()
+			}
+		})
+	}
+}

@@ -1,0 +1,56 @@
+package admin_test
+
+import (
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/servertest"
+)
+
+func TestShareGroupConfigs(t *testing.T) {
+	const (
+		reset, limit   = "share.auto.offset.reset", "share.delivery.count.limit"
+		topic          = "errors.deadletterqueue.topic.name"
+		enable, prefix = "errors.deadletterqueue.group.enable", topic + ".prefix"
+		needs          = ": this needs cluster version 4"
+	)
+	g, dlq, all := configResource{ofGroup, "workers"}, configResource{ofTopic, "dlq.orders"}, configResource{ofBroker, ""}
+	node := fakenode.New()
+	node.AddTopic("dlq.orders", 1)
+
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		if err := node.FinalizeTo(t.Context(), metadata.Version3, nil); err != nil {
+			t.Fatal(err)
+		}
+		runConfigSteps(t, c, []configStep{
+			{g, opSet, limit + "=5", "40 " + limit + "=5" + needs, "missing"},
+			{dlq, opSet, enable + "=true", "40 " + enable + "=true" + needs, "false 5:"},
+			{dlq, opSet, enable + "=false", "0", "false 1:"},
+			{all, opSet, prefix + "=x", "40 " + prefix + "=x" + needs, "missing"},
+		})
+
+		finalize(t, h)
+		runConfigSteps(t, c, []configStep{
+			{g, opSet, limit + "=11", "40 " + limit + " (11) must be from group.share.min.delivery.count.limit (2) to", "5 5:group." + limit},
+			{g, opSet, limit + "=3", "0", "3 8:"},
+			{g, opSet, reset + "=none", "40 " + reset + "=none: must be one of latest, earliest, by_duration", "latest 5:"},
+			{g, opSet, reset + "=by_duration:PT1H", "0", "by_duration:PT1H 8:"},
+			{g, opSet, "share.isolation.level=read_committed", "0", "read_committed 8:"},
+			{g, opSet, "share.assignment.interval.ms=0", "0", "0 8:"},
+			{g, opSet, topic + "=__consumer_offsets", "40 " + topic + "=__consumer_offsets: must not start with __", " 5:"},
+			{g, opSet, topic + "=dlq orders", "40 " + topic + "=dlq orders: must be up to 249", " 5:"},
+			{g, opSet, topic + "=dlq.orders", "0", "dlq.orders 8:"},
+			{dlq, opSet, enable + "=true", "0", "true 1:"},
+			{all, opSet, prefix + "=failed.", "0", "failed. 3:"},
+
+			// AlterConfigs keeps an omitted dead-letter topic, without which records would be dropped.
+			{g, nil, limit + "=4", "0", "4 8:"},
+			{g, opAppend, topic + "=x", "40 " + topic + " is not a list", "dlq.orders 8:"},
+			{g, opDelete, topic + "=", "0", " 5:"},
+		})
+		h.WantLog("keeping them", topic+"=dlq.orders")
+	})
+}
