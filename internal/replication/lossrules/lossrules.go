@@ -87,6 +87,7 @@ func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss raftlog.Lo
 	s.Keys = s.Keys.Rewind(start, replayedKeys, counted)
 	s.Transactions = s.Transactions.Rewind(start)
 	s.Gaps = s.Gaps.Rewind(start)
+	s.Shares.Rewind(start)
 	return s, nil
 }
 

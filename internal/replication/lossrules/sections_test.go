@@ -4,13 +4,43 @@ import (
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/sections"
+	"github.com/oncemq/oncemq/internal/replication/sharestate"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/testutil/sectiontest"
 )
+
+// A second loss may cut the log after the rewound snapshot, and new records then reuse its offsets.
+func TestRewindForgetsWhatShareGroupsHaveFinishedLater(t *testing.T) {
+	example := sectiontest.Example(t)
+	finished := sharestate.Frame{Position: example.Shares.Groups()[0].Position(), Changes: []sharestate.Change{
+		{Range: share.Range{First: 0, Next: 6}, Value: sharestate.Record{Status: sharestate.Finished}},
+		{Range: share.Range{First: 6, Next: 9}, Value: sharestate.Record{Count: 1}},
+	}}
+	example.Shares.Apply(finished)
+	rules := Rules{Version: dedupe.RulesVersion}
+	later := snapshot.Snapshot{NextOffset: 9, Sections: example.Encode(), Body: rules.Empty()}
+
+	walk := func(visit func(seglog.Entry, batch.Header) error) error {
+		return visit(seglog.Entry{Kind: seglog.KindShare, Data: finished.AppendTo(nil)}, batch.Header{})
+	}
+	rewound, err := rules.Rewind(later, 4, raftlog.Loss{}, walk)
+	if err != nil {
+		t.Fatal(err)
+	}
+	shares := &rewound.(*state).Shares
+	if g := shares.Groups()[0]; g.Next != 4 || g.UnfinishedCount() != 0 {
+		t.Errorf("the rewound group is at offset %d with %d unfinished records, want 4 and none", g.Next, g.UnfinishedCount())
+	}
+
+	if err := walk(rewound.Apply); err != nil || shares.Checksum() != example.Shares.Checksum() {
+		t.Errorf("the replay does not restore the group: %v", err)
+	}
+}
 
 // Rewinding over an entry changes only the section that the entry sets, and its replay restores that.
 func TestRewindAndReplayKeepEverySection(t *testing.T) {

@@ -146,6 +146,16 @@ func (s *State) reset(name string, p share.Position) {
 	}
 }
 
+// Rewind makes s a state for a log that starts at offset start, and whose entries have led to s. It
+// forgets the later offsets, which those entries name again. If the log were cut among them instead,
+// new records at these offsets would count as finished.
+func (s *State) Rewind(start batch.Offset) {
+	for _, g := range s.groups {
+		g.Next = min(g.Next, start)
+		g.unfinished.Delete(share.Range{First: start, Next: AllOffsets.Next})
+	}
+}
+
 // Clone returns a copy that shares no memory with s.
 func (s *State) Clone() State {
 	var clone State
