@@ -42,9 +42,10 @@ linters:
             - { pkg: testing, desc: the binary does not link package testing }
             - { pkg: github.com/oncemq/oncemq/oncemqtest, desc: commands use package localcluster }
         handlers:
-          files: ["**/internal/server/{request,fetch,groups,txns,admin}/*.go", "!$test"]
+          files: ["**/internal/server/{request,fetch,sharefetch,groups,txns,admin}/*.go", "!$test"]
           deny:
             - { pkg: github.com/oncemq/oncemq/internal/server/fetch$, desc: handlers share code through package request }
+            - { pkg: github.com/oncemq/oncemq/internal/server/sharefetch, desc: handlers share code through package request }
             - { pkg: github.com/oncemq/oncemq/internal/server/groups, desc: handlers share code through package request }
             - { pkg: github.com/oncemq/oncemq/internal/server/txns, desc: handlers share code through package request }
             - { pkg: github.com/oncemq/oncemq/internal/server/admin, desc: handlers share code through package request }

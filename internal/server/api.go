@@ -45,8 +45,8 @@ func checkRules(apis []api) error {
 // To add an API:
 //
 //  1. Add its row to apis in kafka/wire/apis.go, with its key, versions and layouts.
-//  2. Write a Handler method in package fetch (log reads), groups (consumer groups), txns
-//     (transactions) or admin (topics, configs, cluster).
+//  2. Write a Handler method in package fetch (log reads), sharefetch (share sessions), groups
+//     (consumer and share groups), txns (transactions) or admin (topics, configs, cluster).
 //  3. Add its row here, with Kafka's ACL rule. Use readRoute if the handler changes nothing.
 //  4. Add a request of variable size to sizedAPIs in limits_requests_test.go.
 //  5. Add a case to cases.go in test/conformance/access, and its request to requests.go.

@@ -110,7 +110,8 @@ func (c *connection) awaitQuota(size int) error {
 	return c.mute(awaited)
 }
 
-// fetchesRecords reports whether an API reads records from the log, and counts for consumer_byte_rate.
+// fetchesRecords reports whether an API reads records from the log, and counts for
+// consumer_byte_rate.
 func fetchesRecords(key wire.Key) bool { return key == wire.KeyFetch || key == wire.KeyShareFetch }
 
 // mute waits for the meter's delay, and follows a change of the quotas within a tick. If the client

@@ -67,8 +67,8 @@ type Budgets struct {
 	// Decoded covers decoded requests and their handlers' state until the response is built. A
 	// long-polling fetch keeps only what it needs to wait.
 	Decoded, DecodedLarge memlimit.Budget
-	// ShareReads covers the batches that a ShareFetch has read, while their delivery commits and until
-	// the response is built. A request waits for that commit for at most a few seconds.
+	// ShareReads covers the batches that a ShareFetch has read, while their delivery commits and
+	// until the response is built. A request waits for that commit for at most a few seconds.
 	ShareReads memlimit.Budget
 	// Responses covers responses other than Produce, from just before they are built until they are
 	// written. Fetch responses shrink to fit, and are never charged to ResponsesLarge.

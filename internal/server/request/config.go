@@ -52,8 +52,8 @@ type Config struct {
 	// FetchSessionsMax is max.incremental.fetch.session.cache.slots. Consumers beyond it send full
 	// fetch requests. Default 1,000; negative disables sessions.
 	FetchSessionsMax int
-	// Settings are those that the node was started with. Share sessions take their limit from them, and
-	// share groups their defaults. Default: settings.Defaults.
+	// Settings are those that the node was started with. Share sessions take their limit from them,
+	// and share groups their defaults. Default: settings.Defaults.
 	Settings *settings.Values
 	// NoFollowerFetching is replica.selector.class=LeaderSelector: the partitions that this node
 	// leads send no consumer to a follower.

@@ -5,8 +5,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
 )
 
-// Shares is the part of a Partition that delivers records to share groups. partition.Shares describes
-// the methods.
+// Shares is the part of a Partition that delivers records to share groups. partition.Shares
+// describes the methods.
 type Shares interface {
 	Fetch(*sharequeue.Acknowledgment, sharequeue.Fetch)
 	Acknowledge(sharequeue.Acknowledgment)

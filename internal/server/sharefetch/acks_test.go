@@ -22,8 +22,8 @@ func TestAcknowledgmentTypes(t *testing.T) {
 	})
 }
 
-// One bad acknowledgment rejects those of its partition, and affects neither the other partitions nor
-// the fetch.
+// One bad acknowledgment rejects those of its partition, and affects neither the other partitions
+// nor the fetch.
 func TestAcknowledgmentsOfAPartitionApplyTogether(t *testing.T) {
 	const invalid, notLocked = "INVALID_REQUEST", "INVALID_RECORD_STATE"
 	for words, want := range map[string]string{

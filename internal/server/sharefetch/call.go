@@ -96,7 +96,8 @@ func (f *call) end() {
 	}
 }
 
-// add includes a partition that the request names. It returns nil if the session has no room for it.
+// add includes a partition that the request names. It returns nil if the session has no room for
+// it.
 func (f *call) add(topic [16]byte, index int32) *partition {
 	p := f.sessions.partition(f.session, metadata.PartitionID{Topic: topic, Partition: index})
 	if p != nil {

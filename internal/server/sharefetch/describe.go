@@ -29,8 +29,8 @@ type decompressFunc func(b []byte, h batch.Header, use func(plain []byte) error)
 // describe describes the batches that a read at the start of a turn has returned. aborted lists the
 // transactions whose records are gaps. Beyond the turn, describe stops once it has wanted records.
 //
-// A read returns the first batch that ends at or above its offset, and leaves out none after that. So
-// the offsets before and between the batches are gaps too.
+// A read returns the first batch that ends at or above its offset, and leaves out none after that.
+// So the offsets before and between the batches are gaps too.
 func describe(
 	batches []byte, aborted []txnstate.Listed, turn share.Range, wanted int, decompress decompressFunc,
 ) description {
@@ -59,13 +59,13 @@ func describe(
 	return d
 }
 
-// addRecords adds the records that a batch has among some of its offsets, and returns the offset up to
-// which it has described them.
+// addRecords adds the records that a batch has among some of its offsets, and returns the offset up
+// to which it has described them.
 func (d *description) addRecords(b []byte, h batch.Header, offsets share.Range, decompress decompressFunc) batch.Offset {
 	ranges := []share.Range{offsets}
 
-	// A batch that cannot be decoded proves no gap. It is delivered whole, so that its members see the
-	// error and the delivery limit applies.
+	// A batch that cannot be decoded proves no gap. It is delivered whole, so that its members see
+	// the error and the delivery limit applies.
 	if h.HasGaps() {
 		if decoded, err := decodeRanges(b, h, offsets, rangesMax-len(d.records)+1, decompress); err == nil {
 			ranges = decoded
@@ -82,7 +82,8 @@ func (d *description) addRecords(b []byte, h batch.Header, offsets share.Range, 
 	return offsets.Next
 }
 
-// decodeRanges returns the first runs of records, at most limit, that a batch has among some offsets.
+// decodeRanges returns the first runs of records, at most limit, that a batch has among some
+// offsets.
 func decodeRanges(
 	b []byte, h batch.Header, offsets share.Range, limit int, decompress decompressFunc,
 ) (ranges []share.Range, err error) {

@@ -20,7 +20,8 @@ const (
 	waitMin = 10 * time.Millisecond
 	waitMax = 5 * time.Minute
 	// shortWait is how long a fetch still waits once its client has something else to do: acknowledge
-	// the records that hold it back, or handle an error. Java's client would repeat it without a pause.
+	// the records that hold it back, or handle an error. Java's client would repeat it without a
+	// pause.
 	shortWait = 50 * time.Millisecond
 	// retryPause is how long a fetch leaves a partition alone that it cannot use at the moment.
 	retryPause = 50 * time.Millisecond
@@ -86,8 +87,8 @@ func (f *call) acknowledgeAndFetch(req *kmsg.ShareFetchRequest) {
 
 // order decides when each partition is asked.
 //
-// The first partitions to offer a turn get the request's records, and that race could always have the
-// same winner. A partition that has lost it therefore gets a head start in a later request.
+// The first partitions to offer a turn get the request's records, and that race could always have
+// the same winner. A partition that has lost it therefore gets a head start in a later request.
 func (f *call) order(now time.Time) {
 	s := f.session
 	if len(s.fetched) == 0 {
@@ -142,8 +143,8 @@ func (f *call) askIdle(now time.Time) (next time.Time) {
 	return next
 }
 
-// ask has the fetch wait for a turn at a partition. The partition's acknowledgments go along, and so
-// can share a frame with the delivery.
+// ask has the fetch wait for a turn at a partition. The partition's acknowledgments go along, and
+// so can share a frame with the delivery.
 func (f *call) ask(now time.Time, p *partition) {
 	if p.used != p.leader {
 		f.session.leave(p)
@@ -198,7 +199,8 @@ func (f *call) stopFetching() {
 	f.inbox.wantNone()
 }
 
-// reachDeadline stops the fetch, unless it has left records for being too few. It then fetches those.
+// reachDeadline stops the fetch, unless it has left records for being too few. It then fetches
+// those.
 func (f *call) reachDeadline(now time.Time) {
 	if f.minBytes > 1 && f.offeredBytes > 0 {
 		f.dropMinimum()
@@ -208,8 +210,9 @@ func (f *call) reachDeadline(now time.Time) {
 	f.stopFetching()
 }
 
-// belowMinimum reports whether a turn of size bytes is left unused, because the client waits for more
-// data. Locks would run out during that wait, and other members can have the records meanwhile.
+// belowMinimum reports whether a turn of size bytes is left unused, because the client waits for
+// more data. Locks would run out during that wait, and other members can have the records
+// meanwhile.
 func (f *call) belowMinimum(p *partition, turn share.Range, size int) bool {
 	if f.minBytes <= 1 {
 		return false

@@ -48,8 +48,9 @@ const (
 // memberIDBytesMax is Kafka's limit, which admits a UUID in either notation.
 const memberIDBytesMax = 36
 
-// ShareFetch handles ShareFetch v1-2. It applies the request's acknowledgments, and acquires records
-// from all partitions of the session. Like Kafka, it does not check that the member is in the group.
+// ShareFetch handles ShareFetch v1-2. It applies the request's acknowledgments, and acquires
+// records from all partitions of the session. Like Kafka, it does not check that the member is in
+// the group.
 func (h *Handler) ShareFetch(c *request.Call, req *kmsg.ShareFetchRequest) error {
 	f, rejection := h.beginFetch(c, req)
 	if rejection.failed() {
@@ -71,7 +72,8 @@ func (h *Handler) ShareFetch(c *request.Call, req *kmsg.ShareFetchRequest) error
 	return f.respondToFetch()
 }
 
-// ShareAcknowledge handles ShareAcknowledge v1-2. It responds once the acknowledgments are committed.
+// ShareAcknowledge handles ShareAcknowledge v1-2. It responds once the acknowledgments are
+// committed.
 func (h *Handler) ShareAcknowledge(c *request.Call, req *kmsg.ShareAcknowledgeRequest) error {
 	f, rejection := h.beginAcknowledge(c, req)
 	if rejection.failed() {

@@ -20,11 +20,11 @@ const maxWait = 500 * time.Millisecond
 
 // member sends the requests of one share session for one topic.
 //
-// A request is given as words. "0" names partition 0, and "-0" forgets it. "0:3-5=accept" acknowledges
-// its offsets 3 to 5, and "0:3-4=accept,reject" has a type for each.
+// A request is given as words. "0" names partition 0, and "-0" forgets it. "0:3-5=accept"
+// acknowledges its offsets 3 to 5, and "0:3-4=accept,reject" has a type for each.
 //
-// A response is formatted as its error, or as the partitions that have records or errors. In
-// "0 3-5#2; 1 ack:INVALID_REQUEST", offsets 3 to 5 of partition 0 are delivered for the second time.
+// A response is formatted as its error, or as the partitions that have records or errors. In "0
+// 3-5#2; 1 ack:INVALID_REQUEST", offsets 3 to 5 of partition 0 are delivered for the second time.
 type member struct {
 	*kafkatest.Client
 	topic [16]byte

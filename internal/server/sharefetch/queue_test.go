@@ -19,7 +19,8 @@ import (
 // commitTime is how long a queue takes for a commit, unless a test changes that.
 const commitTime = time.Millisecond
 
-// queue runs the real rules of a leader on a fake partition, in virtual time. Groups start at offset 0.
+// queue runs the real rules of a leader on a fake partition, in virtual time. Groups start at
+// offset 0.
 type queue struct {
 	*fakenode.Partition
 	node *fakenode.Node

@@ -12,7 +12,8 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// Upper bounds on the encoded size of the fixed parts of a response. A row is a partition and a topic.
+// Upper bounds on the encoded size of the fixed parts of a response. A row is a partition and a
+// topic.
 const (
 	responseBytes = 48
 	rowBytes      = 64

@@ -251,8 +251,8 @@ func (t *sessions) dispose(s *session) {
 	t.room.Add(-int64(s.room))
 }
 
-// partition returns a session's partition, which it adds if necessary. It returns nil if there is no
-// memory for that. Only the session's request in flight may call it.
+// partition returns a session's partition, which it adds if necessary. It returns nil if there is
+// no memory for that. Only the session's request in flight may call it.
 func (t *sessions) partition(s *session, id metadata.PartitionID) *partition {
 	if p := s.partitions[id]; p != nil {
 		return p

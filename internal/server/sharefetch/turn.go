@@ -21,8 +21,8 @@ const (
 	readAheadMin = 4 << 10
 	readAheadMax = 1 << 20
 
-	// A partition that has taken longer than slowCommit for a delivery comes last for slowFactor times
-	// as long. So it takes only a small part of the time of a member that has other records.
+	// A partition that has taken longer than slowCommit for a delivery comes last for slowFactor
+	// times as long. So it takes only a small part of the time of a member that has other records.
 	slowCommit = 250 * time.Millisecond
 	slowFactor = 4
 )
@@ -71,8 +71,9 @@ func (f *call) takeTurn(p *partition, o sharequeue.Offer, claim int) {
 
 // mayReceive reports whether the client can still have records, which a wait may have changed.
 //
-// Changed ACLs are left to the next request. A client that has hung up would use up an attempt: when a
-// process with five members is killed, their waiting fetches would exhaust a record one after another.
+// Changed ACLs are left to the next request. A client that has hung up would use up an attempt:
+// when a process with five members is killed, their waiting fetches would exhaust a record one
+// after another.
 func (f *call) mayReceive() bool {
 	guard := f.c.Guard(f.c.Ctx)
 	return guard.Policy() == f.policy && !f.c.Peer.HungUp()
@@ -101,8 +102,8 @@ func (f *call) decompress(b []byte, h batch.Header, use func(plain []byte) error
 	return f.Decompressors.Decompress(f.c.Meter, b, h, use)
 }
 
-// read sets p.delivery to the batches of a turn, unless there are none or the request has no use or no
-// room for them. With read_committed it also returns their aborted transactions.
+// read sets p.delivery to the batches of a turn, unless there are none or the request has no use or
+// no room for them. With read_committed it also returns their aborted transactions.
 func (f *call) read(p *partition, o sharequeue.Offer) (aborted []txnstate.Listed, err error) {
 	limit := max(min(f.bytesLeft, readBytesMax), 1)
 	work := f.c.Meter.StartWork()
