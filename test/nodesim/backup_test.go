@@ -131,6 +131,9 @@ func (s *drill) addConsumedTopic() {
 	t := s.createWith(s.feature, "receipts", topicSpec{replicas: s.anyPlacement(2)})
 	s.fillAndConsume(t)
 	s.addClients(t)
+	if t.queue != nil && s.d.chance(70) {
+		pause(reportEvery)
+	}
 }
 
 // drillBackup is the backup on backupHost. It implements backup.Source.
@@ -275,7 +278,7 @@ func (b *drillBackup) restoreAlone(skipCorrupt bool) bool {
 	how := pick(b.d, byKill, byPowerCut)
 	b.boot(1, how, remains(b.machines[1].disk, how, b.d.fork()))
 	b.confirmRestore(restored, b.asOf)
-	b.commitsInDoubt = true
+	b.doubtOffsets()
 	b.members, b.settings, b.machines[1].configure = nodes[:1], defaultRetention, alone
 
 	b.startAll(1)

@@ -144,6 +144,11 @@ func (c *checker) checkTopic(ops []*op) {
 			c.counts[f.topicsChecked()]++
 		}
 	}
+	if len(ofKind(ops, shareDelivery, shareDrained)) > 0 {
+		for _, ops := range groupBy(ops, func(o *op) int32 { return o.partition }) {
+			c.checkQueue(ops)
+		}
+	}
 	for group, ops := range groupBy(ops, func(o *op) string { return o.group }) {
 		if group != "" {
 			c.checkOffsets(topics, ops)
@@ -445,8 +450,8 @@ func filter[T any](all []T, keep func(T) bool) (kept []T) {
 	return kept
 }
 
-func groupBy[K comparable](ops []*op, key func(*op) K) map[K][]*op {
-	groups := map[K][]*op{}
+func groupBy[T any, K comparable](ops []T, key func(T) K) map[K][]T {
+	groups := map[K][]T{}
 	for _, o := range ops {
 		groups[key(o)] = append(groups[key(o)], o)
 	}

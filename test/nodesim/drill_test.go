@@ -77,6 +77,8 @@ type script struct {
 	feature   *feature
 	scenes    []scene
 	failover  *failover // ends a drill with mirrors; nil: a random one
+	// shareGroups gives each topic with applications a share group, apart from stableTopic.
+	shareGroups bool
 }
 
 // scene is an episode, and the size of the cluster at its beginning.
@@ -135,8 +137,11 @@ type drill struct {
 	// intactDisk is the directory of a single node before the corruption. It stands in for a backup.
 	intactDisk *memfs.FS
 	topics     []*drillTopic // that the clients write to
-	clients    *probes       // nil while they are stopped
-	committer  *session      // of the client that commits offsets
+	// deadLetters is nil unless the drill has share groups, and queued has the topics with one.
+	deadLetters *drillTopic
+	queued      []*drillTopic
+	clients     *probes  // nil while they are stopped
+	committer   *session // of the client that commits offsets
 	// commitsInDoubt is set by a command that may have lost or moved committed offsets.
 	commitsInDoubt bool
 	keysWarnedAt   int  // the length of the logs when a plan warned of forgotten keys, or 0
@@ -155,6 +160,7 @@ type drillTopic struct {
 	background, foreground []*application
 
 	mirror *mirrorState // nil unless the feature is mirrored
+	queue  *queue       // nil without a share group
 }
 
 func (t *drillTopic) partitions() int32 { return int32(len(t.spec.replicas)) }
@@ -186,7 +192,8 @@ func runDrill(t *testing.T, run string, seed uint64, sc script) (counts map[stri
 
 		counts = s.finish(t, run)
 		maps.Copy(counts, s.counts)
-		if (counts[recordsVerified] == 0 || counts[sc.feature.topicsChecked()] == 0) && !t.Failed() {
+		idle := counts[recordsVerified] == 0 || counts[sc.feature.topicsChecked()] == 0 || sc.shareGroups && counts[succeeded(shareAck)] == 0
+		if idle && !t.Failed() {
 			t.Errorf("%s verified nothing: %v", run, counts)
 		}
 	})
@@ -223,6 +230,9 @@ func startDrill(seed uint64, sc script) *drill {
 	}
 	if f.mirrored {
 		s.startStandby()
+	}
+	if sc.shareGroups {
+		s.createDeadLetterTopic()
 	}
 	s.topics = []*drillTopic{
 		s.createWith(plain, stableTopic, topicSpec{extraAge: rarely, minInSync: 2, replicas: s.anyPlacement(1)}),
@@ -336,6 +346,9 @@ func (s *drill) createWith(f *feature, name string, spec topicSpec) *drillTopic 
 	t.background = s.newApplications(t, "app")
 	t.foreground = s.newApplications(t, "job")
 	s.record(func(h *history) { h.features[t.topic.name] = f })
+	if s.deadLetters != nil && name != stableTopic {
+		s.addQueue(t)
+	}
 	return t
 }
 

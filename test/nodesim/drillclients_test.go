@@ -90,7 +90,8 @@ func (a *application) launch() step {
 	return a.feature.workload(a)
 }
 
-// startClients starts the applications of all topics, and a consumer group that commits offsets.
+// startClients starts the applications and workers of all topics, and a consumer group that commits
+// offsets.
 func (s *drill) startClients() {
 	if s.clients != nil {
 		return
@@ -107,6 +108,13 @@ func (s *drill) startClients() {
 				return true
 			})
 		}
+	}
+
+	for _, w := range s.workers() {
+		s.clients.repeat(s.d, 500*time.Millisecond, func(d rng) bool {
+			w.step(d)
+			return true
+		})
 	}
 
 	to := s.members[0]
@@ -127,12 +135,15 @@ func (s *drill) addClients(t *drillTopic) {
 }
 
 // write runs a topic's workload until each application has had some writes acknowledged. It pauses
-// for up to pauseMax between the rounds.
+// for up to pauseMax between the rounds. A worker takes some of the records.
 func (s *drill) write(t *drillTopic, rounds int, pauseMax time.Duration) {
 	d := s.d.fork()
 	var steps []step
 	for _, a := range t.foreground {
 		steps = append(steps, a.launch())
+	}
+	if t.queue != nil {
+		defer t.queue.foreground.exit(d)
 	}
 
 	for range rounds {
@@ -141,15 +152,23 @@ func (s *drill) write(t *drillTopic, rounds int, pauseMax time.Duration) {
 				return
 			}
 		}
+		if t.queue != nil {
+			t.queue.foreground.step(d)
+		}
 		pause(d.between(0, pauseMax))
 	}
 }
 
 // stopClients stops the clients, which give up their records in flight.
 func (s *drill) stopClients() {
-	if s.clients != nil {
-		s.clients.stop()
-		s.clients = nil
+	if s.clients == nil {
+		return
+	}
+
+	s.clients.stop()
+	s.clients = nil
+	for _, w := range s.workers() {
+		w.exit(s.d)
 	}
 }
 
@@ -159,6 +178,11 @@ const notFinal = 0
 // scan reads a whole partition as a read_committed consumer. A final read fails while a transaction
 // is open. See op for round.
 func (t *drillTopic) scan(to nodeID, partition int32, round int64) *op {
+	return t.scanRecords(to, partition, round, func(read *op, r *kgo.Record) { read.values[r.Offset-read.offset] = t.valueOf(r) })
+}
+
+// scanRecords is scan, but leaves the records to see.
+func (t *drillTopic) scanRecords(to nodeID, partition int32, round int64, see func(read *op, r *kgo.Record)) *op {
 	topic := rawclient.Topic{Name: t.topic.name, ID: t.topic.id}
 	o := &op{
 		kind: fetch, node: to, topic: t.topic.name, id: t.topic.id, partition: partition,
@@ -184,7 +208,7 @@ func (t *drillTopic) scan(to nodeID, partition int32, round int64) *op {
 		o.logStart, o.highWatermark = p.LogStartOffset, p.HighWatermark
 
 		from := next
-		next = t.addValues(o, from, p)
+		next = t.addRecords(o, from, p, see)
 		more = next < p.LastStableOffset
 		if stuck := more && next == from; stuck || o.final && p.LastStableOffset < p.HighWatermark {
 			return o
@@ -196,9 +220,9 @@ func (t *drillTopic) scan(to nodeID, partition int32, round int64) *op {
 	return o
 }
 
-// addValues extends a read by the records that franz-go takes from a fetch response. It returns the
+// addRecords extends a read by the records that franz-go takes from a fetch response. It returns the
 // offset of the next fetch.
-func (t *drillTopic) addValues(read *op, from int64, p *kmsg.FetchResponseTopicPartition) (next int64) {
+func (t *drillTopic) addRecords(read *op, from int64, p *kmsg.FetchResponseTopicPartition, see func(*op, *kgo.Record)) (next int64) {
 	options := kgo.ProcessFetchPartitionOpts{Offset: from, IsolationLevel: kgo.ReadCommitted()}
 	got, next := kgo.ProcessFetchPartition(options, p, kgo.DefaultDecompressor(), nil)
 	if got.Err != nil {
@@ -209,26 +233,40 @@ func (t *drillTopic) addValues(read *op, from int64, p *kmsg.FetchResponseTopicP
 		read.values = append(read.values, noRecord)
 	}
 	for _, r := range got.Records {
-		number, _, _ := bytes.Cut(r.Value, []byte{0})
-		if r.Value == nil {
-			number = r.Headers[0].Value
-		}
-		read.values[r.Offset-read.offset] = t.parse(string(number))
+		see(read, r)
 	}
 	return next
 }
 
+// valueOf returns the value that a record was sent with.
+func (c *cluster) valueOf(r *kgo.Record) int64 {
+	number, _, _ := bytes.Cut(r.Value, []byte{0})
+	if r.Value == nil {
+		number = r.Headers[0].Value
+	}
+	return c.parse(string(number))
+}
+
 // takeSnapshot makes a final read of the first partitions, while no client writes to the topic.
-func (t *drillTopic) takeSnapshot(partitions int32) {
+func (t *drillTopic) takeSnapshot(partitions int32) (reads []*op) {
 	round := t.serial.Add(1)
 	for partition := range partitions {
 		// A node that has just acknowledged a record has all earlier ones.
 		w := &writer{drillTopic: t, partition: partition}
 		t.eventually(t.subject(partition)+" is written and read", func() bool {
 			ack := w.attempt()
-			return ack.ok() && t.scan(ack.node, partition, round).ok()
+			if !ack.ok() {
+				return false
+			}
+
+			read := t.scan(ack.node, partition, round)
+			if read.ok() {
+				reads = append(reads, read)
+			}
+			return read.ok()
 		})
 	}
+	return reads
 }
 
 // verify requires that the workload of each topic succeeds, and reads the topic for the checker. With
@@ -252,7 +290,9 @@ func (s *drill) verify(topics ...*drillTopic) {
 		}
 
 		s.write(t, 1, 0)
-		t.takeSnapshot(t.partitions())
+		if snapshot := t.takeSnapshot(t.partitions()); t.queue != nil && !s.hasFailed() {
+			s.drain(t, snapshot)
+		}
 	}
 }
 
@@ -285,12 +325,20 @@ func (s *drill) lostValues(t *drillTopic, partition int32) (values []int64) {
 
 // alter sets one setting of a topic, or of allBrokers.
 func (s *drill) alter(topic, key, value string) {
-	s.note("%s=%s is set on %q", key, value, topic)
 	resource, _, _ := configKeys(topic)
-	req := &kmsg.IncrementalAlterConfigsRequest{Version: 1, Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-		ResourceType: resource, ResourceName: topic, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: key, Value: &value}},
-	}}}
-	s.eventually(key+" is set", func() bool {
+	s.alterResource(resource, topic, map[string]string{key: value})
+}
+
+func (s *drill) alterResource(kind kmsg.ConfigResourceType, name string, configs map[string]string) {
+	what := fmt.Sprintf("%v is set on %q", configs, name)
+	s.note("%s", what)
+
+	resource := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kind, ResourceName: name}
+	for key, value := range configs {
+		resource.Configs = append(resource.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: key, Value: &value})
+	}
+	req := &kmsg.IncrementalAlterConfigsRequest{Version: 1, Resources: []kmsg.IncrementalAlterConfigsRequestResource{resource}}
+	s.eventually(what, func() bool {
 		resp, _ := s.roundtrip(s.anyMember(), req)
 		r, ok := resp.(*kmsg.IncrementalAlterConfigsResponse)
 		return ok && r.Resources[0].ErrorCode == 0

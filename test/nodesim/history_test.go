@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
 const (
@@ -52,6 +53,12 @@ const (
 	deleteRecords  kind = "DeleteRecords"
 	commitOffset   kind = "OffsetCommit"
 	fetchOffset    kind = "OffsetFetch"
+	// An op of these kinds is about one record, or one partition, of a share group.
+	shareDelivery kind = "share delivery"
+	shareAck      kind = "share acknowledgment"
+	shareReset    kind = "share reset"
+	// shareDrained is a read like fetch, once the group has finished all below highWatermark.
+	shareDrained kind = "share drain"
 	// The checker ignores these kinds, which explain a failure to its reader.
 	coordinate kind = "coordinator request"
 	delayed    kind = "delayed request"
@@ -91,7 +98,7 @@ type op struct {
 	config   config       // createTopic, alterConfig, describeConfig
 	replicas [][]nodeID   // createTopic, describeTopic
 	leaders  []leadership // describeTopic
-	count    int          // addPartitions: the new total
+	count    int          // addPartitions: the new total; shareDelivery: the delivery count
 	// offset is the result of produce and fetchOffset, the argument of deleteRecords and
 	// commitOffset, and the first offset that a fetch returned.
 	offset    int64
@@ -104,6 +111,9 @@ type op struct {
 
 	logStart, highWatermark int64   // fetch
 	values                  []int64 // fetch: from offset on
+
+	ack     share.AckType // shareAck
+	letters []deadLetter  // shareDrained
 }
 
 func (o *op) ok() bool    { return o.code == 0 }
@@ -217,6 +227,10 @@ type history struct {
 	duplicates losses          // records that have a copy, or lose their idempotency keys
 	undone     losses          // records whose keys may get older values back
 	tears      []time.Duration // when a plan said that it tears transactions
+	// For share groups. givenUp is losses without the effects of restores.
+	deadLetterTopic string
+	rewinds         []time.Duration // when a command may have lost delivery state
+	givenUp         losses
 	// For the liveness checker, in runs that always have a healthy majority.
 	waits    []wait
 	episodes []episode
@@ -270,6 +284,15 @@ func (o *op) String() string {
 		response = fmt.Sprint("offset ", o.offset)
 	case coordinate, delayed:
 		request = " of " + o.detail
+	case shareDelivery:
+		request = fmt.Sprintf("/%d offset %d value %d count %d", o.partition, o.offset, o.value, o.count)
+	case shareAck:
+		request = fmt.Sprintf("/%d offset %d value %d type %d", o.partition, o.offset, o.value, o.ack)
+	case shareReset:
+		request = fmt.Sprintf("/%d to offset %d", o.partition, o.offset)
+	case shareDrained:
+		request = fmt.Sprintf("/%d up to offset %d", o.partition, o.highWatermark)
+		response = fmt.Sprint("dead letters ", o.letters)
 	case fetch:
 		request = fmt.Sprint("/", o.partition)
 		response = fmt.Sprintf("log start %d, high watermark %d", o.logStart, o.highWatermark)

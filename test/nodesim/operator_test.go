@@ -252,7 +252,7 @@ func (s *drill) acceptLoss(id nodeID, topic string, partition int32) {
 	if last != nil {
 		s.resetReader(*last)
 	}
-	s.commitsInDoubt = true
+	s.doubtOffsets()
 }
 
 // resetReader moves the offset of readerGroup as the plan of accept-loss advises.
@@ -261,6 +261,8 @@ func (s *drill) resetReader(plan offline.DiscardPlan) {
 	for _, g := range plan.Groups {
 		if g.Name == readerGroup && !g.Clamped {
 			s.commitPosition(p.Topic, p.Partition, int64(g.Resume))
+		} else if !g.Clamped {
+			s.adviseReset(g.Name, p.Partition, int64(g.Resume))
 		}
 	}
 
@@ -289,7 +291,7 @@ func (s *drill) acceptWALLoss(id nodeID) {
 		})
 		return err
 	})
-	s.commitsInDoubt = true
+	s.doubtOffsets()
 }
 
 // recoverMetadata is step 1 of the recovery from a lost majority, on a stopped survivor.
@@ -313,7 +315,7 @@ func (s *drill) recoverWith(via nodeID, arguments adminapi.RecoverArguments) {
 	s.stopClients()
 	s.note("the operator runs cluster recover %+v on %v", arguments, via)
 	s.counts["operator: cluster recover"]++
-	s.commitsInDoubt = true
+	s.doubtOffsets()
 	var result adminapi.Recovery
 	s.insist("cluster recover", func() error {
 		plan, err := operate(s, via, adminapi.PlanRecovery, arguments)
@@ -325,6 +327,9 @@ func (s *drill) recoverWith(via nodeID, arguments adminapi.RecoverArguments) {
 		result, err = operate(s, via, adminapi.Recover, arguments)
 		return err
 	})
+	for _, g := range result.Groups {
+		s.adviseReset(g.Group, g.Partition, g.NextOffset)
+	}
 	for _, p := range result.Partitions {
 		if p.Remedy != "" && !s.follow(via, p.Topic, p.Partition, p.Remedy) {
 			s.violate(deadEnd, "%s/%d is %s, and the advice names no command: %s", p.Topic, p.Partition, p.Outcome, p.Remedy)
@@ -392,6 +397,9 @@ func (s *drill) grow(settings staticSettings) {
 
 	for _, t := range s.topics {
 		s.setReplicationFactor(t.topic.name, len(nodes))
+	}
+	if s.deadLetters != nil {
+		s.setReplicationFactor(s.deadLetters.topic.name, len(nodes))
 	}
 	s.repair()
 }

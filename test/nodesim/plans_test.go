@@ -152,7 +152,10 @@ func (s *drill) confirmLoss(l loss) {
 
 	l.at = s.now()
 	s.note("the operator confirms the loss of %v", l)
-	s.record(func(h *history) { h.losses = append(h.losses, l) })
+	s.record(func(h *history) {
+		h.losses = append(h.losses, l)
+		h.givenUp = append(h.givenUp, l)
+	})
 }
 
 // confirmDuplicates records that the operator has agreed to copies of the records in a range.

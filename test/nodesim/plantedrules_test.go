@@ -7,7 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
 // The planted histories of this file test the rules of the features. Records are written in seconds
@@ -129,5 +132,41 @@ func TestCheckerTransactions(t *testing.T) {
 		{"another producer was listed", tornAndLost, tearing(8), withOutcome(commitAcknowledged, 100, noRecord)},
 		{"another partition was listed", tornAndLost, tearing(7), withOutcome(commitAcknowledged, noRecord, 101)},
 		{"torn without a warning", []rule{transactionTorn}, history{losses: listedRange(1, 0, 1)}, withOutcome(commitAcknowledged, 100, noRecord)},
+	})
+}
+
+func TestCheckerShareGroups(t *testing.T) {
+	got := func(second, count int) *op { return at(second, op{kind: shareDelivery, value: 100, count: count}) }
+	acked := func(second int, as share.AckType) *op { return at(second, op{kind: shareAck, value: 100, ack: as}) }
+	reset := func(second int, to int64) *op { return at(second, op{kind: shareReset, offset: to}) }
+	drained := func(value int64, letters ...deadLetter) *op {
+		return at(20, op{kind: shareDrained, values: []int64{value}, highWatermark: 1, letters: letters})
+	}
+	letter := deadLetter{id: "a-0", value: 100}
+	restored := history{rewinds: []time.Duration{planTime}, losses: listedRange(0, 0, logEnd)}
+	skipped := []rule{recordSkipped}
+
+	checkPlantedDrills(t, "plain", []*op{produced(2, 100, 0).withKey("a"), got(3, 1)}, []plantedDrill{
+		{"accepted", nil, history{}, []*op{acked(4, share.Accept), drained(100)}},
+		{"accepted without a response", nil, history{}, []*op{acked(4, share.Accept).fails(noResponse), drained(100)}},
+		{"accepted without the lock", skipped, history{}, []*op{acked(4, share.Accept).fails(kerr.InvalidRecordState.Code), drained(100)}},
+		{"released and gone", skipped, history{}, []*op{acked(4, share.Release), drained(100)}},
+		{"rejected", nil, history{}, []*op{acked(4, share.Reject), drained(100, letter)}},
+		{"rejected without a dead letter", skipped, history{}, []*op{acked(4, share.Reject), drained(100)}},
+		{"two dead letters", []rule{letterDuplicated}, history{}, []*op{drained(100, letter, letter)}},
+
+		{"delivered again", nil, history{}, []*op{acked(4, share.Release), got(6, 2)}},
+		{"same count", []rule{countRepeated}, history{}, []*op{got(6, 1)}},
+		{"delivered after its accept", []rule{finishedDelivered}, history{}, []*op{acked(4, share.Accept), got(6, 2)}},
+		{"confirmed twice", []rule{confirmedTwice}, history{}, []*op{got(4, 2), acked(6, share.Accept), acked(7, share.Reject)}},
+
+		{"returns after a reset", nil, history{}, []*op{acked(4, share.Accept), reset(6, 0), got(8, 1), acked(9, share.Accept), drained(100)}},
+		{"does not return after a reset", skipped, history{}, []*op{acked(4, share.Accept), reset(6, 0), drained(100)}},
+		{"passed by a reset", nil, history{}, []*op{reset(6, 1), drained(100)}},
+		{"delivered although passed", []rule{resetIgnored}, history{}, []*op{reset(6, 1), got(8, 2)}},
+
+		{"returns after a restore", nil, restored, []*op{acked(4, share.Accept), got(6, 1), acked(7, share.Accept), drained(100)}},
+		{"its offset is reused and skipped", skipped, restored, []*op{acked(4, share.Accept), produced(6, 101, 0).withKey("b"), drained(101)}},
+		{"dead letter of the offset's former record", skipped, restored, []*op{produced(6, 101, 0).withKey("b"), drained(101, letter)}},
 	})
 }
