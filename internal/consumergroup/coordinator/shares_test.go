@@ -151,6 +151,24 @@ func TestDeposedCoordinatorReturnsNoPosition(t *testing.T) {
 	})
 }
 
+func TestDeposedCoordinatorRemovesNoPosition(t *testing.T) {
+	withShareGroups(t, Config{}, func(t *testing.T, c *cluster, a, b *fakeNode) {
+		if err := a.alterShare(sharegroup.NoOffset); err != nil {
+			t.Fatal(err)
+		}
+		c.elect(b, 0)
+		synctest.Wait()
+		if err := b.alterShare(3); err != nil {
+			t.Fatal(err)
+		}
+
+		time.AfterFunc(time.Second, a.learn)
+		if err := a.alterShare(sharegroup.NoOffset); !errors.Is(err, ErrNotCoordinator) {
+			t.Errorf("error = %v, want ErrNotCoordinator", err)
+		}
+	})
+}
+
 func TestUncommittedPositionIsNeverReturned(t *testing.T) {
 	withShareGroups(t, Config{}, func(t *testing.T, c *cluster, a, b *fakeNode) {
 		a.shareBeat(sharegroup.JoinEpoch)

@@ -92,8 +92,12 @@ func (s *Store) PutPosition(now Time, group string, p Partition, o Offset) {
 	s.commitOffset(s.groups[group], p, timedOffset{o, s.clock.read(now)}, math.MaxInt64)
 }
 
-// DeletePosition deletes a share group's position, if there is one.
-func (s *Store) DeletePosition(group string, p Partition) { s.deleteOffset(s.groups[group], p) }
+// DeletePosition deletes a share group's position. It writes the tombstone even if there is none, so
+// that a deposed coordinator, which may not know of the position, cannot report success.
+func (s *Store) DeletePosition(group string, p Partition) {
+	s.removeOffset(s.groups[group], p)
+	s.Write(Record{Key: offsetKey(group, p)})
+}
 
 // DeletePositions deletes a share group's positions in the topics of a name, except in the one with
 // the ID keep. It reports whether there were any.
