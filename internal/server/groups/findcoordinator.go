@@ -19,7 +19,6 @@ import (
 const (
 	coordinatorGroup       = 0
 	coordinatorTransaction = 1
-	coordinatorShare       = 2 // only Kafka's brokers ask for it
 )
 
 // FindCoordinator handles FindCoordinator v0-6.
@@ -36,9 +35,6 @@ func (h *Handler) FindCoordinator(c *request.Call, req *kmsg.FindCoordinatorRequ
 			creating:  "creating the offsets topic",
 			failure:   "failed to create the offsets topic; consumer groups are unavailable",
 		})
-	case req.CoordinatorType == coordinatorShare:
-		const text = "there is no share coordinator: each partition's leader stores the state of its share groups"
-		return h.replyCoordinators(c, req, sameForAll(coordinatorResult{code: errcode.InvalidRequest, text: text}))
 	case req.CoordinatorType != coordinatorTransaction:
 		text := fmt.Sprintf("coordinator type %d is not supported", req.CoordinatorType)
 		return h.replyCoordinators(c, req, sameForAll(coordinatorResult{code: errcode.InvalidRequest, text: text}))

@@ -337,13 +337,3 @@ func TestShareGroupsFollowKafkasACLRules(t *testing.T) {
 		s.Log.Clear() // the denials
 	})
 }
-
-func TestThereIsNoShareCoordinator(t *testing.T) {
-	runShares(t, metadata.Version4, func(s *shareClient) {
-		req := &kmsg.FindCoordinatorRequest{Version: 6, CoordinatorType: 2, CoordinatorKeys: []string{"s:AAAAAAAAAAAAAAAAAAAAAA:0"}}
-		row := kafkatest.Ask[*kmsg.FindCoordinatorResponse](s.c, req).Coordinators[0]
-		if row.ErrorCode != int16(errcode.InvalidRequest) || !strings.Contains(*row.ErrorMessage, "no share coordinator") {
-			t.Errorf("coordinator = %+v, want INVALID_REQUEST with the reason", row)
-		}
-	})
-}
