@@ -17,10 +17,11 @@ import (
 )
 
 // buildBaseline builds a commit as the baseline, with further programs beside it, unless the
-// session has one.
+// session has that commit or a binary from --baseline.
 func (s *session) buildBaseline(ctx context.Context, commit string, programs ...string) (err error) {
-	if s.cfg.baseline == "" {
-		s.cfg.baseline, err = brokerproc.BuildCommit(ctx, commit, filepath.Join(s.dir, "baseline"), programs...)
+	if s.cfg.baseline == "" || s.baselineCommit != "" && s.baselineCommit != commit {
+		s.baselineCommit = commit
+		s.cfg.baseline, err = brokerproc.BuildCommit(ctx, commit, filepath.Join(s.dir, "baseline-"+commit), programs...)
 	}
 	return err
 }

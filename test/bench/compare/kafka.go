@@ -23,6 +23,8 @@ type pair struct {
 	kafka    *apachekafka.Cluster
 	kafkaDir string
 	topics   int // the number of topics so far, which makes their names unique
+	// groupsAreWarm is set once the rows of share groups have warmed it up.
+	groupsAreWarm bool
 }
 
 // startPair returns the session's pair. Unless that has count nodes, it starts and warms up
@@ -57,6 +59,7 @@ func (s *session) startKafka(ctx context.Context, dir string, count int, set ...
 	if err != nil {
 		return nil, err
 	}
+	s.kafkaJars = lib
 	c, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: dir, Nodes: count, Heap: "1g", Set: set})
 	if err != nil {
 		return nil, err

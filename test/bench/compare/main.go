@@ -12,7 +12,7 @@
 // generated from that file. So a run of some rows keeps the others. The exit status is 1 if a
 // row could not be measured; a missed target is only reported, unless --check is set.
 //
-// A full run takes about 45 minutes. It needs Linux, an idle machine, a JDK, Maven, the git history,
+// A full run takes about 55 minutes. It needs Linux, an idle machine, a JDK, Maven, the git history,
 // an open file limit of 20,000 and 10 GiB of disk.
 //
 // A first argument selects a suite of other rows: cluster, follower, idle, startup, tls, keys,

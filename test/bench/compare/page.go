@@ -20,7 +20,7 @@ const evidencePage, designPage = "evidence.md", "design/benchmarks.md"
 var pages = map[string]map[string]func(results) string{
 	evidencePage: {
 		"produce": produceTable, "losses": lossTable, "resources": resourceTable,
-		"three-nodes": threeNodeTable, "scopes": scopeTable, "mirrors": mirrorTable, "hardware": hardware,
+		"three-nodes": threeNodeTable, "scopes": scopeTable, "mirrors": mirrorTable, "shares": shareTable, "hardware": hardware,
 	},
 	designPage: {
 		"delays": delayTable, "targets": targetTable, "costs": costTable, "references": referenceTable,
@@ -192,11 +192,11 @@ func targetCell(res result, t target) string {
 	return bound
 }
 
-// targetTable judges the figures of threeNodeTable, scopeTable and mirrorTable, which users read
-// without targets.
+// targetTable judges the figures of threeNodeTable, scopeTable, mirrorTable and shareTable, which
+// users read without targets.
 func targetTable(saved results) string {
 	var lines [][]string
-	for _, r := range rowsOf(threeNodes, scopes, mirrors) {
+	for _, r := range rowsOf(threeNodes, scopes, mirrors, shares) {
 		res := saved[r.name]
 		title := res.label(r.title)
 		for _, t := range r.targets {
@@ -231,20 +231,24 @@ func mirrorTable(saved results) string {
 		return []string{title, cell(mirror.Values, copier, measure), other + ": " + cell(mirror.Values, other, measure), number(ratio(mirror.Values))}
 	}
 
-	cpuRatio := number(math.NaN())
-	if extra := others.Values.median(producing, extraCPU); !math.IsNaN(extra) {
-		cpuRatio = fmt.Sprintf("%.3f ± %.3f", 1+extra/100, others.Values.median(producing, extraCPUMargin)/100)
-	}
-
 	return table([]string{"Measure", "Result", "Compared with", "Ratio"}, [][]string{
 		against(mirror.label("catch-up, MiB/s"), throughput, directProduce, catchUpToProduce),
 		against("", throughput, mirrorMaker, catchUpToMirrorMaker),
 		against("p99 lag at half that rate, ms", p99, directProduce, lagToProduce),
 		{
 			others.label("CPU of Produce to other topics, µs/record"), cell(others.Values, oncemq+": "+producing, cpuPerRecord),
-			"before mirrors: " + cell(others.Values, baseline+": "+producing, cpuPerRecord), cpuRatio,
+			"before mirrors: " + cell(others.Values, baseline+": "+producing, cpuPerRecord), cpuRatio(others.Values, producing),
 		},
 	})
+}
+
+// cpuRatio formats a result of cpuAgainstCommit with its margin.
+func cpuRatio(v values, work string) string {
+	extra := v.median(work, extraCPU)
+	if math.IsNaN(extra) {
+		return number(extra)
+	}
+	return fmt.Sprintf("%.3f ± %.3f", 1+extra/100, v.median(work, extraCPUMargin)/100)
 }
 
 // lossTable has the worst ratio of each measure in which either configuration of Kafka is better.

@@ -150,6 +150,17 @@ func TestMirrorTableComparesRunsOfTheSameRound(t *testing.T) {
 	wantLines(t, targetTable(saved), "× Produce | ≥ 0.8, missed |", "× MirrorMaker 2 | ≥ 1 |", "% more | ≤ 1, missed |")
 }
 
+func TestShareTableComparesKindsOfGroupAndBrokers(t *testing.T) {
+	saved := results{
+		"share-500": {Values: values{
+			shareGroup.on(oncemq): {recordRate: {700}}, consumerGroup.on(oncemq): {recordRate: {1000}}, shareGroup.on(kafka): {recordRate: {600}},
+		}},
+		"share-others": {Values: values{producing: {extraCPU: {1.5}, extraCPUMargin: {0.4}}}},
+	}
+	wantLines(t, shareTable(saved), "| 500 records per fetch | records/s | 700 | 1,000 | 600 | – |\n", "Produce takes 1.015 ± 0.004 times")
+	wantLines(t, targetTable(saved), "| records/s, × Kafka | ≥ 1 |\n|  | records/s, × a consumer group | ≥ 0.8, missed |")
+}
+
 func TestLagEndsWithTheFirstArrivalOfTheRecord(t *testing.T) {
 	at := func(end, ms int64) event { return event{end: end, at: time.UnixMilli(ms)} }
 	got := lagsOf([]event{at(1, 10), at(2, 11), at(3, 30)}, []event{at(0, 5), at(1, 14), at(1, 20), at(3, 29)})

@@ -21,8 +21,8 @@ type row struct {
 	withoutKafka func(*session, context.Context, values) error
 	targets      []target
 	points       []int // of a row of the section scaling
-	// published lists the measures that the page shows for a row of the sections paths, delays
-	// and scopes.
+	// published lists the measures that the page shows for a row of the sections paths, delays,
+	// scopes and shares.
 	published []string
 }
 
@@ -46,6 +46,7 @@ const (
 	delays
 	scopes
 	mirrors
+	shares
 	resources
 	paths
 	scaling
@@ -63,7 +64,7 @@ var (
 // rows returns the rows of the pages in the order in which they run. Those against Kafka are
 // adjacent, because they share its warm-up.
 func rows() []row {
-	return slices.Concat(oneNodeRows(), threeNodeRows(), ownRows(), publishedScopes.rows(), mirrorRows())
+	return slices.Concat(oneNodeRows(), threeNodeRows(), ownRows(), publishedScopes.rows(), mirrorRows(), shareRows())
 }
 
 // oneNodeRows compares one node with one of Kafka.

@@ -36,9 +36,12 @@ type session struct {
 	conditions conditions
 	syncDisk   func()
 
-	pair *pair // started on first use
+	pair      *pair  // started on first use
+	kafkaJars string // their directory, once Kafka has been started
 	// lacksPlacement is set if the binary is older than dedup.placement.
 	lacksPlacement bool
+	// baselineCommit is the commit of cfg.baseline, if the session has built it.
+	baselineCommit string
 }
 
 func newSession(ctx context.Context, cfg config, out io.Writer) (*session, error) {
@@ -65,7 +68,7 @@ func newSession(ctx context.Context, cfg config, out io.Writer) (*session, error
 // measure runs a row. Only the brokers that the row needs are running meanwhile.
 func (s *session) measure(ctx context.Context, r row) (result, error) {
 	res := result{Conditions: s.conditions, Values: values{}, Failed: true}
-	if r.section != againstKafka && r.section != threeNodes {
+	if r.section != againstKafka && r.section != threeNodes && r.section != shares {
 		if err := s.stopPair(); err != nil {
 			return res, err
 		}
