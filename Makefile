@@ -103,6 +103,7 @@ conformance: all-tools
 	PATH="$${XDG_DATA_HOME:-$$HOME/.local/share}/oncemq-tools/node/bin:$$PATH" go run ./test/conformance --failover
 	go run ./test/conformance --consumers
 	go run ./test/conformance --transactions --clients franz-go,sarama
+	go run ./test/conformance --shares --clients java,franz-go
 	go run ./test/conformance/groups
 	go run ./test/conformance/apps --only streams-eos-short
 
@@ -177,12 +178,13 @@ soak-sim:
 	$(SOAK_TEST) -run MovesSurviveFaults ./internal/replication/raftgroup
 
 soak-nodesim:
-	$(SOAK_TEST) -timeout 60m ./test/nodesim -run 'Seeds|PartialFailure' -skip 'Drill|Outage|Mirror' -seeds 200 -partial-seeds 100 -episodes 3 -all-faults
+	$(SOAK_TEST) -timeout 60m ./test/nodesim -run 'Seeds|PartialFailure' -skip 'Drill|Outage|Mirror|Share' -seeds 200 -partial-seeds 100 -episodes 3 -all-faults
 	$(SOAK_TEST) -timeout 120m ./test/nodesim -run DrillEpisodes -all-features -drill-seeds 20
 	$(SOAK_TEST) -timeout 60m ./test/nodesim -run DrillSeeds -drill-seeds 200 -episodes 4
 	$(SOAK_TEST) -timeout 120m ./test/nodesim -run OutageEpisodes -all-features -drill-seeds 6
 	$(SOAK_TEST) -timeout 60m ./test/nodesim -run OutageSeeds -drill-seeds 100 -episodes 3
 	$(SOAK_TEST) -timeout 120m ./test/nodesim -run TestMirror -all-features -drill-seeds 10 -episodes 3
+	$(SOAK_TEST) -timeout 120m ./test/nodesim -run TestShare -all-features -drill-seeds 10 -episodes 3
 
 soak-planted:
 	go run ./test/sim --planted
@@ -239,12 +241,14 @@ soak-share-groups: tools
 	go run ./test/chaos/sharegroups --duration $(SHARE_GROUPS_DURATION)
 	$(SOAK_TEST) -v ./internal/tools/verify -run WithoutTheLock
 
-# Needs cargo and a C++ compiler, with which it builds librdkafka's tests. The last two commands
+# Needs cargo and a C++ compiler, with which it builds librdkafka's tests. The last three commands
 # check that Apache Kafka still gives the responses with which the tests compare OnceMQ.
 soak-suites: all-tools
 	test/install-tools rapidjson mariadb
 	go run ./test/conformance --transactions
 	go run ./test/conformance --mirror
+	go run ./test/conformance --shares
 	go run ./test/conformance/apps
 	go run ./test/conformance/access
 	go run ./test/conformance/transactions
+	go run ./test/conformance/shares
