@@ -96,6 +96,10 @@ var readingCases = []testCase{
 	}},
 	{kmsg.SyncGroup, "", 0, needs(onGroup(read)), func(f *fixture) kmsg.Request { return syncGroup(activeGroup, f.member, nil) }},
 
+	{kmsg.ShareGroupDescribe, "", 0, needs(onGroup(describe), onTopic(describe)), describeShareGroups},
+	{kmsg.DescribeShareGroupOffsets, "", 0, needs(onGroup(describe), onTopic(describe)), func(f *fixture) kmsg.Request { return describeShareOffsets(f.topics()...) }},
+	{kmsg.DescribeShareGroupOffsets, "all topics", 0, needs(onGroup(describe), onTopic(describe)), func(*fixture) kmsg.Request { return describeShareOffsets() }},
+
 	{kmsg.DescribeACLs, "", 0, needs(onCluster(describe)), func(*fixture) kmsg.Request { return describeACLs(filterOf(plantedACL)) }},
 	{kmsg.DescribeUserSCRAMCredentials, "", 0, needs(onCluster(describe)), func(*fixture) kmsg.Request { return describeUsers(plantedUser, "missing") }},
 	{kmsg.DescribeUserSCRAMCredentials, "all users", 0, nil, func(*fixture) kmsg.Request {
@@ -150,6 +154,24 @@ var changingCases = []testCase{
 	{kmsg.LeaveGroup, "", 0, needs(onGroup(read)), leaveGroup},
 	{kmsg.DeleteGroups, "", 0, needs(onGroup(remove)), func(f *fixture) kmsg.Request {
 		return &kmsg.DeleteGroupsRequest{Groups: []string{f.spareGroup(), missingGroup, otherGroup}}
+	}},
+
+	{kmsg.ShareGroupHeartbeat, "", 0, needs(onGroup(read), onTopic(describe)), func(f *fixture) kmsg.Request {
+		return joinShareGroup(f.unusedName(), f.own, missingTopic)
+	}},
+	{kmsg.ShareGroupHeartbeat, "with a denied topic", 0, needs(onGroup(read), onTopic(describe)), func(f *fixture) kmsg.Request {
+		return joinShareGroup(f.unusedName(), f.topics()...)
+	}},
+	{kmsg.ShareFetch, "", 0, needs(onGroup(read), onTopic(read)), func(f *fixture) kmsg.Request { return shareFetch(f.spareQueueName(), f.own) }},
+	{kmsg.ShareFetch, "with a denied topic", 0, needs(onGroup(read), onTopic(read)), shareFetchOfDeniedTopic},
+	{kmsg.ShareFetch, "with acknowledgments", 0, needs(onGroup(read), onTopic(read)), shareFetchWithAcknowledgment},
+	{kmsg.ShareAcknowledge, "", 0, needs(onGroup(read), onTopic(read)), shareAcknowledge},
+	{kmsg.AlterShareGroupOffsets, "", 0, needs(onGroup(read), onTopic(read)), func(f *fixture) kmsg.Request {
+		return alterShareOffsets(f.spareQueueName(), 1, f.topics()...)
+	}},
+	{kmsg.DeleteShareGroupOffsets, "", 0, needs(onGroup(remove), onTopic(read)), deleteShareOffsets},
+	{kmsg.DeleteGroups, "share groups", 0, needs(onGroup(remove)), func(f *fixture) kmsg.Request {
+		return &kmsg.DeleteGroupsRequest{Groups: []string{f.spareQueueName(), otherQueue}}
 	}},
 
 	{kmsg.InitProducerID, "transactional ID", 0, needs(onTransaction(write)), func(f *fixture) kmsg.Request { return initProducerID(new(f.unusedName())) }},

@@ -107,8 +107,8 @@ func (f *fixture) do(req kmsg.Request, version ...int16) (resp kmsg.Response) {
 	return resp
 }
 
-// newFixture plants topics, consumer groups, transactions, an ACL and a quota, and creates the
-// callers.
+// newFixture plants topics, consumer groups, share groups, transactions, an ACL and a quota, and
+// creates the callers.
 func newFixture(ctx context.Context, admin conn, callers []caller) (*fixture, error) {
 	f := &fixture{ctx: ctx, admin: admin, apis: make(map[kmsg.Key]versions), names: map[[16]byte]string{missingTopic.ID: missingTopic.Name}}
 	for _, api := range f.ask(apiVersionsRequest(), 3).(*kmsg.ApiVersionsResponse).ApiKeys {
@@ -136,6 +136,7 @@ func newFixture(ctx context.Context, admin conn, callers []caller) (*fixture, er
 	f.member = f.join(activeGroup)
 	f.subscribe(ownReaders, f.own)
 	f.subscribe(otherReaders, f.other)
+	f.plantShareGroups()
 	f.plantTransactions()
 	return f, f.err
 }
@@ -216,7 +217,7 @@ func (f *fixture) spareACL() acl {
 // secrets returns what a response to a caller without rights may hold only if the request did.
 func (f *fixture) secrets() []string {
 	return []string{f.own.Name, f.other.Name, string(f.own.ID[:]), string(f.other.ID[:]),
-		activeGroup, idleGroup, otherGroup, ownReaders, ownTransaction, otherTransaction, f.member,
+		activeGroup, idleGroup, otherGroup, ownReaders, ownQueue, otherQueue, ownWorkers, ownTransaction, otherTransaction, f.member,
 		plantedUser, plantedACL.ResourceName, plantedRecord, plantedAssignment}
 }
 
@@ -240,6 +241,7 @@ func (f *fixture) state() (lines []string) {
 		describeTopicConfigs(f), describeBrokerConfigs(f), describeConfigsOf(groupConfigs()),
 		new(kmsg.ListGroupsRequest), &kmsg.DescribeGroupsRequest{Groups: []string{activeGroup}}, offsetFetch(nil, groups...),
 		describeACLs(anyACL), describeUsers(), describeQuotas(false), describeTransactions(f), listTransactions(f),
+		describeShareGroups(f), describeShareOffsets(),
 	} {
 		lines = flatten(lines, kmsg.NameForKey(req.Key()), reflect.ValueOf(f.ask(req)))
 	}

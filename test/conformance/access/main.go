@@ -47,7 +47,8 @@ const runTimeout = 5 * time.Minute
 var settings = []string{"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1", "connections.max.reauth.ms=3600000",
 	"transaction.state.log.num.partitions=1",
 	// No member expires during a run.
-	"group.consumer.session.timeout.ms=1800000", "group.consumer.max.session.timeout.ms=1800000"}
+	"group.consumer.session.timeout.ms=1800000", "group.consumer.max.session.timeout.ms=1800000",
+	"group.share.session.timeout.ms=1800000", "group.share.max.session.timeout.ms=1800000"}
 
 // kafkaSettings require SASL on Kafka's client listener. Its other listeners act as ANONYMOUS.
 var kafkaSettings = []string{
@@ -55,7 +56,7 @@ var kafkaSettings = []string{
 	"super.users=User:" + adminUser + ";User:ANONYMOUS",
 	"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,REPLICATION:PLAINTEXT,CONTROLLER:PLAINTEXT",
 	"sasl.enabled.mechanisms=SCRAM-SHA-256,SCRAM-SHA-512,PLAIN,OAUTHBEARER",
-	"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1",
+	"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1", "share.coordinator.state.topic.num.partitions=1",
 	jaas("scram-sha-256", "scram.ScramLoginModule required"),
 	jaas("scram-sha-512", "scram.ScramLoginModule required"),
 	jaas("plain", fmt.Sprintf("plain.PlainLoginModule required user_%s=%q", adminUser, password)),

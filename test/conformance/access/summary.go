@@ -47,13 +47,13 @@ func summarizeField(name string, v reflect.Value, names map[[16]byte]string) str
 		return ""
 	}
 	switch name {
-	case "Topic", "Group", "TransactionalID", "Key", "ResourceName", "User", "Type", "Name", "Feature", "Mechanism", "Iterations", "Value":
+	case "Topic", "Group", "GroupID", "TransactionalID", "Key", "ResourceName", "User", "Type", "Name", "Feature", "Mechanism", "Iterations", "Value":
 		return fmt.Sprint(v)
 	case "ConfigErrorCode":
 		return "configs:" + codeName(v.Int())
 	case "TopicID":
 		return "#" + cmp.Or(names[v.Interface().([16]byte)], "new")
-	case "Brokers", "Nodes", "Configs", "RecordBatches", "MemberAssignment", "CurrentVoters", "SessionID", "SessionLifetimeMillis", "SupportedMechanisms":
+	case "Brokers", "Nodes", "Configs", "RecordBatches", "Records", "MemberAssignment", "CurrentVoters", "SessionID", "SessionLifetimeMillis", "SupportedMechanisms":
 		return "+" + name
 	case "ApiKeys", "SupportedFeatures", "FinalizedFeatures":
 		return ""
