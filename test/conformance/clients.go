@@ -90,17 +90,30 @@ func goProgram(name string) builder {
 }
 
 // javaProgram builds the Java program with the given version of kafka-clients.
-func javaProgram(version string) builder {
+func javaProgram(version string) builder { return javaClasses("java/pom.xml", version, "Client") }
+
+// javaClasses builds classes of the directory java, of which the first is the program. kafkaVersion
+// is empty if the pom.xml selects the version of kafka-clients.
+func javaClasses(pom, kafkaVersion string, classes ...string) builder {
 	return func(ctx context.Context, root, dir string) ([]string, error) {
-		source, lib := filepath.Join(root, "java"), filepath.Join(dir, "java-"+version)
-		err := apachekafka.DownloadJars(ctx, filepath.Join(source, "pom.xml"), lib, "-Dkafka.version="+version)
-		if err != nil {
+		lib := filepath.Join(dir, classes[0]+kafkaVersion)
+		var properties []string
+		if kafkaVersion != "" {
+			properties = []string{"-Dkafka.version=" + kafkaVersion}
+		}
+		if err := apachekafka.DownloadJars(ctx, filepath.Join(root, pom), lib, properties...); err != nil {
 			return nil, err
 		}
+
 		path := filepath.Join(lib, "*")
+		args := []string{"-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", path, "-d", lib}
+		for _, class := range classes {
+			args = append(args, class+".java")
+		}
+
 		// Each consumer group member is its own JVM, and these options speed up its start.
-		command := []string{"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", path + ":" + lib, "Client"}
-		return command, do(ctx, source, "javac", "-J-XX:TieredStopAtLevel=1", "-cp", path, "-d", lib, "Client.java")
+		command := []string{"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", path + ":" + lib, classes[0]}
+		return command, do(ctx, filepath.Join(root, "java"), "javac", args...)
 	}
 }
 

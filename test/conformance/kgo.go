@@ -19,7 +19,6 @@ const kgoTests = "github.com/twmb/franz-go/pkg/kgo"
 // run.
 var skippedTests = []struct{ names, why string }{
 	{"TestTxnEtl", "--transactions runs it"},
-	{"TestShareGroup.*|TestConsumeRegexShareSkipsInternal", "share groups (KIP-932) are not supported"},
 	{"TestSCRAMAuth.*|TestOAuthAuth", "they need further listeners, and unsigned tokens; --security covers logins"},
 	{"TestIssueProduceBrokerTooOldFailsRecords", "it needs a broker that does not advertise Produce v2"},
 }

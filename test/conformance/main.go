@@ -10,6 +10,7 @@
 //	go run ./test/conformance --mirror               # all clients read across the gaps of mirrors
 //	go run ./test/conformance --failover             # the advice of docs/clients.md, in crashes
 //	go run ./test/conformance --consumers            # group.protocol=consumer, on three nodes
+//	go run ./test/conformance --shares               # share consumers, on three nodes
 //	go run ./test/conformance --kgo                  # franz-go's tests, except those in kgo.go
 //	go run ./test/conformance --transactions         # the clients' own tests of transactions
 //	go run ./test/conformance --clients java,kcat
@@ -32,6 +33,9 @@
 //
 // With --failover, each client produces as docs/clients.md advises, while the nodes of a cluster are
 // killed in the middle of its requests. failover.go lists the advice.
+//
+// With --shares, the clients in shares.go take the steps in sharesteps.go, and read every kind of gap
+// in each of their modes. Their programs have the commands in shareworker.go.
 //
 // With --transactions, each suite in transactions.go runs on three nodes of its own. The results
 // must match the table in docs/clients.md.
@@ -111,6 +115,7 @@ type config struct {
 	mirror       bool
 	failover     bool
 	consumers    bool
+	shares       bool
 	transactions bool
 	bootstrap    string
 	kafka        bool
@@ -132,6 +137,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	flags.BoolVar(&cfg.mirror, "mirror", false, "run only the reads of mirrors, by default with all clients")
 	flags.BoolVar(&cfg.failover, "failover", false, "run only the advice of docs/clients.md while nodes crash, with "+strings.Join(advisedClients(), ", "))
 	flags.BoolVar(&cfg.consumers, "consumers", false, "run only the tests of the consumer protocol, with "+strings.Join(protocolClients, ", "))
+	flags.BoolVar(&cfg.shares, "shares", false, "run only the tests of share groups, with "+strings.Join(shareClientNames(), ", "))
 	flags.BoolVar(&cfg.transactions, "transactions", false, "run only the transaction tests of franz-go, sarama and librdkafka")
 	flags.StringVar(&cfg.bootstrap, "bootstrap", "", "HOST:PORT of another broker (default: start OnceMQ)")
 	flags.BoolVar(&cfg.kafka, "kafka", false, "start Apache Kafka 4.4 instead of OnceMQ")
@@ -152,6 +158,9 @@ func (cfg config) resolve(flags *flag.FlagSet, names string, all bool) (_ config
 	switch {
 	case cfg.failover:
 		cfg.clients, err = selectClients(flags, "failover", names, advisedClients())
+		return cfg, err
+	case cfg.shares:
+		cfg.clients, err = selectClients(flags, "shares", names, shareClientNames())
 		return cfg, err
 	case cfg.mirror:
 		cfg.clients, err = selectClients(flags, "mirror", names, clientNames(true))

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
@@ -91,11 +93,7 @@ func createMirror(copier *rawclient.Client, name string) (*mirrorLog, error) {
 		return nil, err
 	}
 
-	resp, err := rawclient.Roundtrip[*wire.AdminResponse](copier, req)
-	if err == nil && resp.ErrorCode != 0 {
-		err = errors.New(resp.ErrorMessage)
-	}
-	if err != nil {
+	if err := administer(copier, req); err != nil {
 		return nil, fmt.Errorf("create mirror %s: %w", name, err)
 	}
 
@@ -104,6 +102,14 @@ func createMirror(copier *rawclient.Client, name string) (*mirrorLog, error) {
 		return nil, err
 	}
 	return &mirrorLog{copier: copier, topic: rawclient.Topic{Name: name, ID: metadata.Topics[0].TopicID}}, nil
+}
+
+func administer(conn *rawclient.Client, req kmsg.Request) error {
+	resp, err := rawclient.Roundtrip[*wire.AdminResponse](conn, req)
+	if err == nil && resp.ErrorCode != 0 {
+		return errors.New(resp.ErrorMessage)
+	}
+	return err
 }
 
 // plan adds batches to what consumers must get, and returns them for write.
@@ -148,6 +154,18 @@ func (l *mirrorLog) write(batches [][]byte) error {
 		if err != nil {
 			return fmt.Errorf("write to mirror %s: %w", l.topic.Name, err)
 		}
+	}
+	return nil
+}
+
+// setState seals or promotes the mirror.
+func (l *mirrorLog) setState(state adminapi.MirrorState) error {
+	req, err := adminapi.SetMirrorState.Request(adminapi.MirrorChange{Topics: [][16]byte{l.topic.ID}, State: state}, readyTimeout)
+	if err == nil {
+		err = administer(l.copier, req)
+	}
+	if err != nil {
+		return fmt.Errorf("make mirror %s %s: %w", l.topic.Name, state, err)
 	}
 	return nil
 }

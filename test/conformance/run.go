@@ -58,6 +58,9 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if cfg.consumers {
 		return runConsumers(ctx, cfg, module, dir, out)
 	}
+	if cfg.shares {
+		return runShares(ctx, cfg, module, dir, out)
+	}
 	if cfg.compacted {
 		return runCompacted(ctx, cfg, module, dir, out)
 	}
@@ -79,6 +82,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		err = runClients(ctx, cfg, t, module, dir, out)
 	}
 	if cfg.tools {
+		t.actions = shareActions(t.bootstrap)
 		err = errors.Join(err, runTools(ctx, t, toolsScript, module, dir, lib, out))
 	}
 	if cfg.clusterTools {

@@ -14,7 +14,7 @@ func TestToolsScript(t *testing.T) {
 		t.Errorf("parsed %d commands, want at least 30", len(calls))
 	}
 	for _, call := range calls {
-		if tool, _, _ := strings.Cut(call.command, " "); toolClasses[tool] == "" && clusterActions(nil)[tool] == nil {
+		if tool, _, _ := strings.Cut(call.command, " "); toolClasses[tool] == "" && clusterActions(nil)[tool] == nil && shareActions("")[tool] == nil {
 			t.Errorf("unknown tool %s", tool)
 		}
 		if _, err := regexp.Compile(call.output.String()); err != nil {

@@ -10,7 +10,6 @@ func TestTopicConfigsAcceptKafkasRanges(t *testing.T) {
 	const want = `cleanup.policy=delete
 retention.bytes=-1
 retention.ms=9223372036854775807
-narrower errors.deadletterqueue.group.enable
 narrower max.decompressed.message.bytes
 narrower remote.storage.enable
 narrower unclean.leader.election.enable

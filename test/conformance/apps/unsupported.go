@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -28,11 +27,6 @@ func unsupportedSteps(f *fixture) []step {
 		// The worker fails before it reads from the old cluster, so OnceMQ can stand in for it.
 		return (&wayBack{f: f, old: f.oncemq, new: f.oncemq}).command(ctx, extra...)
 	}
-	shareConsumer := func(ctx context.Context, _ ...string) ([]string, error) {
-		lib, err := apachekafka.Download(ctx, filepath.Join(f.downloads, "kafka"))
-		return []string{"java", "-cp", filepath.Join(lib, "*"), "org.apache.kafka.tools.consumer.ConsoleShareConsumer",
-			"--bootstrap-server", f.oncemq.bootstrap(), "--topic", textTopic}, err
-	}
 	spring := &wordCount{
 		f: f, counts: make(map[string]int),
 		command: func(ctx context.Context) ([]string, error) { return f.spring(ctx, "WordCount") },
@@ -45,7 +39,6 @@ func unsupportedSteps(f *fixture) []step {
 		fails("group.protocol=streams", f.streams),
 		fails("exactly.once.source.support=enabled", (&worker{f: f, project: "connect"}).command),
 		fails("new.exactly.once.source.support=enabled", mirror),
-		fails("KafkaShareConsumer", shareConsumer),
 	}
 }
 
