@@ -216,8 +216,8 @@ func TestDeadLetterWhoseResponseIsLostIsStoredOnce(t *testing.T) {
 	})
 }
 
-// The second write repeats the first with other payloads, as after the deletion of its records, and
-// adds a record that takes several chunks.
+// The second write repeats the first with other payloads, as after a change of the group's settings,
+// and adds a record that takes several chunks.
 func TestDeadLettersUnderEachSettingOfTheirTopic(t *testing.T) {
 	withShareCluster(t, func(t *testing.T, c *shareCluster) {
 		queue := c.create(queueTopic, [][]int32{{1}})
@@ -226,8 +226,12 @@ func TestDeadLettersUnderEachSettingOfTheirTopic(t *testing.T) {
 			written, err := c.Broker(1).Node().DeadLetters().WriteFailures(t.Context(), deadletter.Failures{
 				DeadLetters: share.DeadLetters{Group: shareGroup, ID: share.StateID{1}, Topic: topic, Records: failed},
 				Source:      metadata.PartitionID{Topic: queue.ID},
-				Read: func(_ context.Context, from batch.Offset, visit func(*record.Record)) (batch.Offset, error) {
-					visit(&record.Record{Offset: from, Value: []byte(value + strings.Repeat(".", 200_000))})
+				Copy:        true,
+				Read: func(_ context.Context, from batch.Offset, use func(deadletter.Stored)) (batch.Offset, error) {
+					use(deadletter.Stored{Header: batch.Header{BaseOffset: from}, Each: func(visit func(*record.Record)) error {
+						visit(&record.Record{Offset: from, Value: []byte(value + strings.Repeat(".", 200_000))})
+						return nil
+					}})
 					return from + 1, nil
 				},
 			})

@@ -45,8 +45,8 @@ func (s *Service) commit(ctx context.Context, replica *partition.Replica, to des
 
 // commitFailures is submit for a user's topic, which can have any settings.
 //
-// A repeated dead letter differs from the stored one if its record has been deleted in between, and
-// dedup.conflict=reject would then fail its batch forever. So the partition is asked to name the
+// A repeated dead letter differs from the stored one if copying has been turned on or off in between,
+// and dedup.conflict=reject would then fail its batch forever. So the partition is asked to name the
 // records whose keys it knows, which it does once they are committed, and the rest is submitted again.
 func (s *Service) commitFailures(
 	ctx context.Context, replica *partition.Replica, to destination, submission *partition.Submission, claim memlimit.Claim,

@@ -14,7 +14,7 @@
 //  1. A write succeeds only after all its dead letters are committed as with acks=all.
 //  2. A repeated write stores no second dead letter while the topic holds its idempotency key. For a
 //     conflict that is a day, or half of the retention time if that is shorter. A share group's topic
-//     needs dedup.by=header.
+//     needs dedup.by=header, and a record that is deleted in between may get a second one.
 //  3. No header of a producer has the name of an added header.
 //  4. A dead-letter partition that stalls takes neither all memory nor all calls from the others.
 //  5. A failure's dead letter lacks the record that it should copy only if no later attempt could

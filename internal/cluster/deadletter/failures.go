@@ -2,7 +2,6 @@ package deadletter
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -43,20 +42,26 @@ const (
 	Unreadable Omission = "unreadable"
 )
 
-// ErrUnreadable means that a batch is stored as it was produced, and its records cannot be decoded.
-var ErrUnreadable = errors.New("the records of a batch cannot be decoded")
+// Stored is a batch that has been read from a partition.
+type Stored struct {
+	batch.Header
+	// Each visits the records, each of which is valid only during its visit. It fails if the batch
+	// cannot be decoded, which is permanent.
+	Each func(visit func(*record.Record)) error
+}
 
-// ReadFunc visits the records of at most one batch, from an offset on. A record is valid only during
-// its visit. The read covers the offsets before next, which is above from, and proves that those
-// that it has not visited have no record. With ErrUnreadable, next is the end of that batch.
-type ReadFunc func(ctx context.Context, from batch.Offset, visit func(*record.Record)) (next batch.Offset, err error)
+// ReadFunc calls use with the first batch that ends at or above an offset, if there is one. The batch
+// is valid only during that call. The read covers the offsets before next, which is above from, and
+// proves that those that the batch lacks have no record.
+type ReadFunc func(ctx context.Context, from batch.Offset, use func(Stored)) (next batch.Offset, err error)
 
 // Failures are the records of one partition that a share group has rejected or exhausted.
 type Failures struct {
 	share.DeadLetters
 	Source metadata.PartitionID
-	// Read is nil unless the group has errors.deadletterqueue.copy.record.enable.
-	Read ReadFunc
+	Read   ReadFunc
+	// Copy is errors.deadletterqueue.copy.record.enable.
+	Copy bool
 }
 
 // Written describes the dead letters that a write has committed.
@@ -133,6 +138,9 @@ type failureBatch struct {
 
 	// waiting has the failures that may still be added. It is emptied when the batch is full.
 	waiting []failure
+	// origin ends the idempotency keys of the stored batch that is being added.
+	origin string
+
 	data    []byte
 	count   int32
 	written Written
@@ -147,9 +155,6 @@ func (b *failureBatch) build(ctx context.Context) (err error) {
 	}
 	b.data = make([]byte, batch.HeaderSize)
 
-	if b.failures.Read == nil {
-		b.addWithoutRecords(batch.MaxBaseOffset, "")
-	}
 	for reads := 0; len(b.waiting) > 0 && reads < readsPerWrite && err == nil; reads++ {
 		err = b.addRead(ctx)
 	}
@@ -160,7 +165,7 @@ func (b *failureBatch) build(ctx context.Context) (err error) {
 		batch.PutHeader(b.data, b.count, 0) // the leader sets the time
 		return nil
 	case err != nil:
-		return fmt.Errorf("read the record to copy: %w", err)
+		return fmt.Errorf("read the failed record: %w", err)
 	default:
 		return fmt.Errorf("the headers of a dead letter exceed the topic's max.message.bytes of %d: raise it", b.limit)
 	}
@@ -168,31 +173,47 @@ func (b *failureBatch) build(ctx context.Context) (err error) {
 
 // addRead adds the failures that one read covers.
 func (b *failureBatch) addRead(ctx context.Context) error {
-	next, err := b.failures.Read(ctx, b.waiting[0].offset, func(r *record.Record) {
-		b.addWithoutRecords(r.Offset, Deleted)
-		if len(b.waiting) == 0 || b.waiting[0].offset != r.Offset {
-			return
-		}
-
-		if batch.HeaderSize+record.Size(0, r.Key, r.Value, b.headers(r, "")) > b.limit {
-			b.add(&record.Record{}, TooLarge)
-		} else {
-			b.add(r, "")
-		}
-	})
-
-	switch {
-	case errors.Is(err, ErrUnreadable):
-		b.addWithoutRecords(next, Unreadable)
-	case err != nil:
-		return err
-	default:
+	next, err := b.failures.Read(ctx, b.waiting[0].offset, b.addStored)
+	if err == nil {
 		b.addWithoutRecords(next, Deleted)
 	}
-	return nil
+	return err
+}
+
+// addStored adds the failures up to the end of a batch.
+func (b *failureBatch) addStored(stored Stored) {
+	b.addWithoutRecords(stored.BaseOffset, Deleted)
+
+	// After an operator has accepted a loss, another record can get an offset that has a dead letter
+	// under the same state ID. Its batch tells the two apart, and compaction changes neither field.
+	b.origin = fmt.Sprintf("-%d-%d", stored.Term, stored.BaseTimestamp)
+	defer func() { b.origin = "" }()
+
+	reason := Deleted
+	if b.failures.Copy && stored.Each(b.addRecord) != nil {
+		reason = Unreadable
+	}
+	b.addWithoutRecords(stored.NextOffset(), reason)
+}
+
+// addRecord adds the failures up to a record, which need not have failed itself.
+func (b *failureBatch) addRecord(r *record.Record) {
+	b.addWithoutRecords(r.Offset, Deleted)
+	if len(b.waiting) == 0 || b.waiting[0].offset != r.Offset {
+		return
+	}
+
+	if batch.HeaderSize+record.Size(0, r.Key, r.Value, b.headers(r, "")) > b.limit {
+		b.add(&record.Record{}, TooLarge)
+	} else {
+		b.add(r, "")
+	}
 }
 
 func (b *failureBatch) addWithoutRecords(below batch.Offset, reason Omission) {
+	if !b.failures.Copy {
+		reason = ""
+	}
 	for len(b.waiting) > 0 && b.waiting[0].offset < below {
 		b.add(&record.Record{}, reason)
 	}
@@ -231,7 +252,7 @@ func (b *failureBatch) headers(r *record.Record, reason Omission) iter.Seq2[[]by
 		{kafkaPrefix + "delivery.count", strconv.Itoa(int(f.count))},
 		{kafkaPrefix + "message", causeMessages[f.cause]},
 		{headerOmitted, string(reason)},
-		{b.idHeader, fmt.Sprintf("%x-%d", b.failures.ID, f.offset)},
+		{b.idHeader, fmt.Sprintf("%x-%d%s", b.failures.ID, f.offset, b.origin)},
 	}
 
 	return func(yield func(name, value []byte) bool) {

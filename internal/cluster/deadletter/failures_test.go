@@ -22,25 +22,46 @@ func newFailureBatch(next batch.Offset, limit int, read ReadFunc) *failureBatch 
 	failed := []share.Failed{{Range: share.Range{Next: next}, Count: 2, Cause: share.Rejected}}
 	letters := share.DeadLetters{Group: "billing", ID: share.StateID{0xab}, Records: failed}
 	return &failureBatch{
-		failures:   Failures{DeadLetters: letters, Source: metadata.PartitionID{Partition: 3}, Read: read},
+		failures:   Failures{DeadLetters: letters, Source: metadata.PartitionID{Partition: 3}, Read: read, Copy: true},
 		sourceName: "payments",
 		idHeader:   "id",
 		limit:      limit,
 	}
 }
 
+// storedAs returns a batch with some records, which ends with the last of them.
+func storedAs(first batch.Offset, records ...record.Record) Stored {
+	last := records[len(records)-1].Offset
+	h := batch.Header{BaseOffset: first, LastOffsetDelta: int32(last - first), Term: 4, BaseTimestamp: 1000}
+
+	return Stored{Header: h, Each: func(visit func(*record.Record)) error {
+		for _, r := range records {
+			if string(r.Value) == "unreadable" {
+				return errInjected
+			}
+			visit(&r)
+		}
+		return nil
+	}}
+}
+
+func readOnly(stored Stored) ReadFunc {
+	return func(_ context.Context, _ batch.Offset, use func(Stored)) (batch.Offset, error) {
+		use(stored)
+		return stored.NextOffset(), nil
+	}
+}
+
 // readValues reads batches of one record each. The values "deleted", "unreadable" and "failing" stand
 // for those results.
 func readValues(values ...string) ReadFunc {
-	return func(_ context.Context, from batch.Offset, visit func(*record.Record)) (batch.Offset, error) {
+	return func(_ context.Context, from batch.Offset, use func(Stored)) (batch.Offset, error) {
 		switch value := values[from]; value {
 		case "failing":
 			return 0, errInjected
-		case "unreadable":
-			return from + 1, ErrUnreadable
 		case "deleted":
 		default:
-			visit(&record.Record{Offset: from, Value: []byte(value)})
+			use(storedAs(from, record.Record{Offset: from, Value: []byte(value)}))
 		}
 		return from + 1, nil
 	}
@@ -80,18 +101,18 @@ func TestFailureHasKafkasHeadersAndKeepsItsOwn(t *testing.T) {
 		}
 	}
 	plain := record.AppendWithHeaders(nil, 0, []byte("key"), []byte("value"), own)
-	read := func(_ context.Context, _ batch.Offset, visit func(*record.Record)) (batch.Offset, error) {
-		for r := range record.All(plain, batch.Header{Count: 1}) {
-			visit(&r)
-		}
-		return 1, nil
+	var read ReadFunc
+	for r := range record.All(plain, batch.Header{Count: 1}) {
+		read = readOnly(storedAs(0, r))
 	}
+	headersOnly := newFailureBatch(1, 1000, read)
+	headersOnly.failures.Copy = false
 
 	added := []string{
 		"__dlq.errors.topic=payments", "__dlq.errors.partition=3", "__dlq.errors.offset=0", "__dlq.errors.group=billing",
-		"__dlq.errors.delivery.count=2", "__dlq.errors.message=Offset rejected by client.", "id=ab000000000000000000000000000000-0",
+		"__dlq.errors.delivery.count=2", "__dlq.errors.message=Offset rejected by client.", "id=ab000000000000000000000000000000-0-4-1000",
 	}
-	if r := built(t, newFailureBatch(1, 1000, nil))[0]; r.Key != nil || r.Value != nil || !slices.Equal(headerLines(r), added) {
+	if r := built(t, headersOnly)[0]; r.Key != nil || r.Value != nil || !slices.Equal(headerLines(r), added) {
 		t.Errorf("without a copy: %q, %q, %q, want only the headers %q", r.Key, r.Value, headerLines(r), added)
 	}
 
@@ -122,14 +143,45 @@ func TestOnlyAPermanentCauseOmitsARecord(t *testing.T) {
 	}
 }
 
+// After accept-loss, a new record can fail at the offset of a lost one, under the same state ID.
+func TestIdempotencyKeyChangesOnlyWithTheRecordsBatch(t *testing.T) {
+	keyOf := func(stored Stored, copying bool) string {
+		b := newFailureBatch(1, 1000, readOnly(stored))
+		b.failures.Copy = copying
+		return string(built(t, b)[0].LastHeader("id"))
+	}
+
+	lost := storedAs(0, record.Record{})
+	compacted := storedAs(0, record.Record{Offset: 1})
+	if key := keyOf(lost, true); key != keyOf(lost, false) || key != keyOf(compacted, true) {
+		t.Errorf("key = %s, but %s without a copy and %s after compaction", key, keyOf(lost, false), keyOf(compacted, true))
+	}
+
+	laterTerm, laterTime := lost, lost
+	laterTerm.Term++
+	laterTime.BaseTimestamp++
+	for _, successor := range []Stored{laterTerm, laterTime} {
+		if key := keyOf(successor, false); key == keyOf(lost, false) {
+			t.Errorf("the batch %+v has the key %s of the lost one", successor.Header, key)
+		}
+	}
+}
+
+func TestNothingIsOmittedWithoutCopying(t *testing.T) {
+	b := newFailureBatch(3, 1000, readValues("deleted", "unreadable", strings.Repeat("x", 5000)))
+	b.failures.Copy = false
+	if built(t, b); !reflect.DeepEqual(b.written, Written{Next: 3}) {
+		t.Errorf("written = %v, want three dead letters and no omission", b.written)
+	}
+}
+
 // Offsets 0 and 2 are compacted away, and 3 has not failed.
 func TestFailuresAreFoundAmongTheRecordsOfOneBatch(t *testing.T) {
-	b := newFailureBatch(3, 5000, func(_ context.Context, _ batch.Offset, visit func(*record.Record)) (batch.Offset, error) {
-		for _, offset := range []batch.Offset{1, 3, 4, 5} {
-			visit(&record.Record{Offset: offset, Value: fmt.Append(nil, offset)})
-		}
-		return 6, nil
-	})
+	var records []record.Record
+	for _, offset := range []batch.Offset{1, 3, 4, 5} {
+		records = append(records, record.Record{Offset: offset, Value: fmt.Append(nil, offset)})
+	}
+	b := newFailureBatch(3, 5000, readOnly(storedAs(1, records...)))
 	b.failures.Records = append(b.failures.Records, share.Failed{Range: share.Range{First: 4, Next: 5}, Count: 5, Cause: share.Exhausted})
 
 	var got []string

@@ -6,7 +6,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
@@ -49,11 +48,8 @@ func (h *host) writeLetters(ctx context.Context, letters share.DeadLetters) (dea
 		return deadletter.Written{}, err
 	}
 
-	failures := deadletter.Failures{DeadLetters: letters, Source: h.served}
-	if config.CopyRecord {
-		failures.Read = func(ctx context.Context, from batch.Offset, visit func(*record.Record)) (batch.Offset, error) {
-			return h.read(ctx, replica, from, visit)
-		}
+	read := func(ctx context.Context, from batch.Offset, use func(deadletter.Stored)) (batch.Offset, error) {
+		return h.read(ctx, replica, from, use)
 	}
-	return h.parts.WriteLetters(ctx, failures)
+	return h.parts.WriteLetters(ctx, deadletter.Failures{DeadLetters: letters, Source: h.served, Read: read, Copy: config.CopyRecord})
 }

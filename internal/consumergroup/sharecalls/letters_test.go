@@ -22,7 +22,7 @@ func TestReadProvesOnlyWhatIsCertain(t *testing.T) {
 		next    batch.Offset
 		err     error
 	}{
-		"stored":        {change: func(*fakeReplica) {}, visited: []byte{1, 2}, next: 3},
+		"stored":        {change: func(*fakeReplica) {}, visited: []byte{0, 1, 2}, next: 3},
 		"deleted":       {change: func(r *fakeReplica) { r.status.LogStart = 2 }, next: 2},
 		"compacted":     {change: func(r *fakeReplica) { r.batches = r.batches[1:] }, visited: []byte{3}, next: 4},
 		"all compacted": {change: func(r *fakeReplica) { r.batches = nil }, next: 4},
@@ -33,7 +33,7 @@ func TestReadProvesOnlyWhatIsCertain(t *testing.T) {
 		"failing disk":  {change: func(r *fakeReplica) { r.readErr = errInjected }, err: errInjected},
 		"out of range":  {change: func(r *fakeReplica) { r.readErr = partition.ErrOutOfRange }, err: partition.ErrOutOfRange},
 		"corrupt":       {change: func(r *fakeReplica) { r.batches[0][batch.HeaderSize] ^= 1 }, err: partition.ErrCorrupt},
-		"not decodable": {change: func(r *fakeReplica) { batch.SetCodec(r.batches[0], 1) }, next: 3, err: deadletter.ErrUnreadable},
+		"not decodable": {change: func(r *fakeReplica) { batch.SetCodec(r.batches[0], 1) }, visited: []byte("?"), next: 3},
 	} {
 		inWorld(t, func(t *testing.T, w *world) {
 			r := &w.replicas[0]
@@ -44,7 +44,11 @@ func TestReadProvesOnlyWhatIsCertain(t *testing.T) {
 			})
 
 			var visited []byte
-			next, err := w.services[1].read(t.Context(), r, 1, func(r *record.Record) { visited = append(visited, r.Value...) })
+			next, err := w.services[1].read(t.Context(), r, 1, func(stored deadletter.Stored) {
+				if stored.Each(func(r *record.Record) { visited = append(visited, r.Value...) }) != nil {
+					visited = []byte("?")
+				}
+			})
 			if !slices.Equal(visited, c.visited) || next != c.next || !errors.Is(err, c.err) {
 				t.Errorf("%s: read = %v, %d, %v, want %v, %d, %v", name, visited, next, err, c.visited, c.next, c.err)
 			}
@@ -61,7 +65,7 @@ func TestDeadLettersFollowTheNewestSettings(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		var copied []bool
 		w.writeLetters = func(_ context.Context, f deadletter.Failures) (deadletter.Written, error) {
-			copied = append(copied, f.Read != nil)
+			copied = append(copied, f.Copy)
 			return deadletter.Written{Next: 5}, nil
 		}
 

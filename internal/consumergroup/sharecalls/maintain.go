@@ -63,7 +63,7 @@ func (s *Service) maintain() {
 		if started >= burstReports {
 			started = 0
 			select {
-			case <-time.After(pause):
+			case <-time.After(pause): //nolint:forbidigo // this package is a shell
 			case <-s.calls.Running().Done():
 				return
 			}

@@ -89,14 +89,16 @@ func (s *Service) findTime(ctx context.Context, replica Replica, in share.Range,
 		first = max(first, at) // the log may start inside the batch
 
 		found := in.Next
-		at, err = s.read(ctx, replica, first, func(r *record.Record) {
-			if r.Timestamp >= oldest {
-				found = min(found, r.Offset)
+		at, err = s.read(ctx, replica, first, func(stored deadletter.Stored) {
+			unreadable := stored.Each(func(r *record.Record) {
+				if r.Offset >= first && r.Timestamp >= oldest {
+					found = min(found, r.Offset)
+				}
+			})
+			if unreadable != nil { // its header says that it has such a record
+				found = first
 			}
 		})
-		if errors.Is(err, deadletter.ErrUnreadable) { // its header says that it has such a record
-			return first, nil
-		}
 		if err != nil || found < in.Next {
 			return found, err
 		}

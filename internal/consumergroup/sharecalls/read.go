@@ -18,7 +18,7 @@ var errWithheld = errors.New("the leader has yet to compact the record's part of
 
 // read is a deadletter.ReadFunc for the offsets below a replica's high watermark.
 func (s *Service) read(
-	ctx context.Context, replica Replica, from batch.Offset, visit func(*record.Record),
+	ctx context.Context, replica Replica, from batch.Offset, use func(deadletter.Stored),
 ) (next batch.Offset, _ error) {
 	select {
 	case s.reads <- struct{}{}:
@@ -37,7 +37,7 @@ func (s *Service) read(
 	case err != nil:
 		return 0, err
 	case len(data) > 0:
-		return s.visitBatch(data, from, visit)
+		return s.useBatch(data, use)
 	}
 
 	// An empty read means that compaction has removed all later records, unless the replica may have
@@ -48,28 +48,27 @@ func (s *Service) read(
 	return before.HighWatermark, nil
 }
 
-// visitBatch visits the records of the first batch in data from an offset on, and returns its end.
-func (s *Service) visitBatch(data []byte, from batch.Offset, visit func(*record.Record)) (batch.Offset, error) {
+// useBatch passes on the first batch in data, and returns its end.
+func (s *Service) useBatch(data []byte, use func(deadletter.Stored)) (batch.Offset, error) {
 	h, err := batch.CheckCompacted(data)
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", partition.ErrCorrupt, err)
 	}
 
-	err = s.parts.Decompress(data[:h.Size], h, func(plain []byte) error {
-		for r, err := range record.All(plain, h) {
-			if err != nil {
-				return err
-			}
-			if r.Offset >= from {
+	// The CRC matches, so records that cannot be decoded were produced that way. A broker may be set
+	// not to check compressed batches.
+	each := func(visit func(*record.Record)) error {
+		return s.parts.Decompress(data[:h.Size], h, func(plain []byte) error {
+			for r, err := range record.All(plain, h) {
+				if err != nil {
+					return err
+				}
 				visit(&r)
 			}
-		}
-		return nil
-	})
-
-	// The CRC matches, so no repair will help. A broker may be set not to check compressed batches.
-	if err != nil {
-		return h.NextOffset(), fmt.Errorf("%w: %w", deadletter.ErrUnreadable, err)
+			return nil
+		})
 	}
+
+	use(deadletter.Stored{Header: h, Each: each})
 	return h.NextOffset(), nil
 }
