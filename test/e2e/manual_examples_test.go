@@ -14,10 +14,13 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// firstBlock returns a page's first code block in a language.
+// firstBlock returns a page's first code block in a language. The page's name may end with "#" and
+// the heading after which to look.
 func firstBlock(t *testing.T, page, language string) string {
 	t.Helper()
-	block := regexp.MustCompile("(?s)```" + language + "\n(.*?)```").FindStringSubmatch(readPage(t, page))
+	name, heading, _ := strings.Cut(page, "#")
+	_, section, _ := strings.Cut(readPage(t, name), "# "+heading)
+	block := regexp.MustCompile("(?s)```" + language + "\n(.*?)```").FindStringSubmatch(section)
 	if block == nil {
 		t.Fatalf("%s has no %s block", page, language)
 	}
@@ -64,6 +67,43 @@ func TestManualPythonExamples(t *testing.T) {
 	}
 
 	checkReceipts(t, b, program)
+	checkQueueWorker(t, b, program)
+}
+
+// checkQueueWorker kills the share consumer after its first charge. It expects that payment to be
+// charged again with the same key, and a dead letter for a payment that is invalid.
+func checkQueueWorker(t *testing.T, b *brokerproc.Broker, program func(page string, replacements ...string) *exec.Cmd) {
+	const section = "docs/clients.md#Use a topic as a queue"
+	for line := range strings.Lines(strings.ReplaceAll(firstBlock(t, section, "sh"), "\\\n", "")) {
+		mustRun(t, b, "", strings.Fields(line)[1:]...)
+	}
+	mustRun(t, b, "forty\n", "produce", "payments", "-H", "idempotency-key=invalid")
+
+	const accept = "outcome = AcknowledgeType.ACCEPT"
+	first, err := program(section, accept, "import os; os.kill(os.getpid(), 9)").Output()
+	if err == nil || err.Error() != "signal: killed" || len(first) == 0 {
+		t.Fatalf("the first worker printed %q and ended with %v, want a charge and a kill", first, err)
+	}
+
+	var charges strings.Builder
+	worker := program(section)
+	worker.Stdout = &charges
+	worker.Stderr = t.Output()
+	if err := worker.Start(); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, func() (bool, string) {
+		letters := mustRun(t, b, "", "consume", "dlq.payments", "-e")
+		group := mustRun(t, b, "", "group", "describe", "workers")
+		return strings.Contains(group, "lag 0") && letters == "forty\n", group + letters
+	})
+	_ = worker.Process.Kill()
+	_ = worker.Wait()
+
+	const payments = 11
+	if got := charges.String(); strings.Count(got, "\n") != payments || !strings.Contains(got, string(first)) {
+		t.Errorf("the second worker charged:\n%s\nwant %d payments, and again %s", got, payments, first)
+	}
 }
 
 // checkReceipts kills the consume-transform-produce loop between each two steps of a transaction,

@@ -41,9 +41,16 @@ func TestReferenceSettings(t *testing.T) {
 			topics += docgen.Row(docgen.Code(s.Name), docgen.Code(s.Fallback), s.Allowed())
 		}
 	}
-	groups := docgen.Header("Group config", "Overrides")
+	groups := docgen.Header("Group config", "Default", "Description")
 	for _, s := range settings.Groups() {
-		groups += docgen.Row(docgen.Code(s.Name), docgen.Code(s.Fallback))
+		switch {
+		case s.Fallback == "":
+			groups += docgen.Row(docgen.Code(s.Name), docgen.Code(s.Default), s.Help+" Valid values: "+s.Allowed()+".")
+		case s.Effective():
+			groups += docgen.Row(docgen.Code(s.Name), docgen.Code(s.Fallback), s.Help)
+		default:
+			groups += docgen.Row(docgen.Code(s.Name), docgen.Code(s.Fallback), "No effect: "+s.Help+".")
+		}
 	}
 	docgen.Check(t, page, "brokers", brokers)
 	docgen.Check(t, page, "topics", topics)

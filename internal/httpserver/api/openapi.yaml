@@ -140,7 +140,7 @@ paths:
   /v1/groups:
     get:
       operationId: listGroups
-      summary: Consumer groups, or those of one topic
+      summary: Consumer groups and share groups, or those of one topic
       description: |
         The list lacks the groups whose coordinator is unreachable, and then has `warnings`. With
         `topic` or `sort`, the node reads the offsets of all groups that match `search`.
@@ -160,7 +160,7 @@ paths:
   /v1/groups/{group}:
     get:
       operationId: getGroup
-      summary: A consumer group's members, offsets and lag
+      summary: A group's members, offsets and lag
       description: "`offset` pages the partitions and `member_offset` the members. `limit` applies to both."
       parameters:
         - $ref: "#/components/parameters/group"
@@ -173,7 +173,7 @@ paths:
         default: {$ref: "#/components/responses/Error"}
     delete:
       operationId: deleteGroup
-      summary: Delete a consumer group and its committed offsets
+      summary: Delete a group and its offsets
       description: Needs DELETE on the group. A group with members gets 409 NON_EMPTY_GROUP, and a retry gets 404.
       parameters:
         - $ref: "#/components/parameters/group"
@@ -185,11 +185,12 @@ paths:
   /v1/groups/{group}/reset:
     post:
       operationId: resetGroup
-      summary: Preview or commit new offsets for a consumer group without members
+      summary: Preview or commit new offsets for a group without members
       description: |
         The group need not exist. With members, the response is 409 NON_EMPTY_GROUP. Nothing is
         committed unless every new offset is known. To commit exactly what a preview showed, send
-        its `new_offset` values as `offsets`.
+        its `new_offset` values as `offsets`. A share group then gets all records from these
+        offsets, even those that it has accepted.
       parameters:
         - $ref: "#/components/parameters/group"
         - $ref: "#/components/parameters/groupName"
@@ -205,7 +206,8 @@ paths:
       description: |
         Nothing is committed. After processing the records, post `commit` to
         `/v1/groups/{group}/offsets`, even if there were none. The group need not exist. With members,
-        the response is 409 NON_EMPTY_GROUP. It needs READ on the group and on the topic.
+        the response is 409 NON_EMPTY_GROUP, and for a share group 409 INCONSISTENT_GROUP_PROTOCOL. It
+        needs READ on the group and on the topic.
 
         The partitions take turns, each in offset order. A page has up to 1 MiB of records, or one
         larger record. It ends before a record in a batch that cannot be read, and once that record is
@@ -295,7 +297,7 @@ paths:
       parameters:
         - $ref: "#/components/parameters/search"
         - {name: internal, in: query, description: Include internal topics such as `__consumer_offsets`., schema: {type: boolean, default: false}}
-        - {name: activity, in: query, description: "Add `activity`, for which the node reads the offsets of all consumer groups.", schema: {type: boolean, default: false}}
+        - {name: activity, in: query, description: "Add `activity`, for which the node reads the offsets of all groups.", schema: {type: boolean, default: false}}
         - {name: sort, in: query, description: "Numbers sort largest first, and null last. `lag` implies `activity`.", schema: {type: string, enum: [name, bytes, lag], default: name}}
         - $ref: "#/components/parameters/offset"
         - $ref: "#/components/parameters/listLimit"
@@ -1000,7 +1002,7 @@ components:
         entity: {type: object, additionalProperties: {type: string, nullable: true}, description: "The names under `user`, `client-id` and `ip`. Null stands for the default."}
         quotas: {type: object, additionalProperties: {type: number}, description: "The rates per second and node, by keys such as `producer_byte_rate`."}
 
-    # Consumer groups
+    # Consumer groups and share groups
 
     GroupList:
       type: object
@@ -1019,9 +1021,13 @@ components:
               member_count: {type: integer, format: int32, nullable: true}
               lag: {type: integer, format: int64, nullable: true, description: Also null if nothing is committed.}
               missed: {type: integer, format: int64, nullable: true, description: Records that were deleted before the group committed them.}
+              locked: {$ref: "#/components/schemas/Locked"}
+              waiting_dead_letters: {$ref: "#/components/schemas/WaitingDeadLetters"}
               committed_offsets: {$ref: "#/components/schemas/OffsetSum"}
         total: {$ref: "#/components/schemas/Total"}
         warnings: {$ref: "#/components/schemas/Warnings"}
+    Locked: {type: integer, format: int64, description: "Only for a share group, if it is known. The part of the lag that is locked to members."}
+    WaitingDeadLetters: {type: integer, format: int64, description: "Only for a share group, if it is known. The part of the lag that has failed, and waits for its dead letters."}
     OffsetSum:
       type: object
       nullable: true
@@ -1040,14 +1046,16 @@ components:
       required: [group, type, group_epoch, state, protocol_type, protocol, coordinator, lag, missed, members, member_count, partitions, total]
       properties:
         group: {type: string}
-        type: {type: string, enum: [classic, consumer]}
+        type: {type: string, enum: [classic, consumer, share]}
         group_epoch: {type: integer, format: int32, nullable: true, description: Null for a classic group.}
         state: {type: string}
         protocol_type: {type: string}
         protocol: {type: string, description: The partition assignor.}
         coordinator: {type: integer, format: int32}
         lag: {type: integer, format: int64, nullable: true, description: The sum over all pages. Also null if nothing is committed.}
-        missed: {type: integer, format: int64, nullable: true, description: The sum over all pages.}
+        missed: {type: integer, format: int64, nullable: true, description: The sum over all pages. Null for a share group.}
+        locked: {$ref: "#/components/schemas/Locked"}
+        waiting_dead_letters: {$ref: "#/components/schemas/WaitingDeadLetters"}
         members:
           type: array
           items:
@@ -1060,6 +1068,7 @@ components:
               host: {type: string}
               type: {type: string}
               member_epoch: {type: integer, format: int32, nullable: true, description: Null in a classic group.}
+              topics: {type: array, items: {type: string}, description: The subscription of a share group's member.}
         member_count: {type: integer, format: int32}
         partitions:
           type: array
@@ -1069,12 +1078,14 @@ components:
             properties:
               topic: {type: string}
               partition: {type: integer, format: int32}
-              committed_offset: {type: integer, format: int64, nullable: true, description: Null if there is none.}
+              committed_offset: {type: integer, format: int64, nullable: true, description: "For a share group, the start offset. Null if there is none, or if it is unknown."}
               end_offset: {type: integer, format: int64, nullable: true}
               last_stable_offset: {$ref: "#/components/schemas/LastStableOffset"}
               lag: {type: integer, format: int64, nullable: true}
               missed: {type: integer, format: int64, nullable: true, description: Records that were deleted before the group committed them. They are not lag.}
-              member_id: {type: string, nullable: true, description: Null if the partition is unassigned.}
+              locked: {$ref: "#/components/schemas/Locked"}
+              waiting_dead_letters: {$ref: "#/components/schemas/WaitingDeadLetters"}
+              member_id: {type: string, nullable: true, description: "Null if the partition is unassigned, and for a share group."}
         total: {type: integer, format: int32, description: The number of partitions on all pages.}
         warnings: {$ref: "#/components/schemas/Warnings"}
     ResetRequest:
@@ -1093,6 +1104,7 @@ components:
             type: object
             required: [partition, offset]
             properties: {partition: {type: integer, format: int32}, offset: {type: integer, format: int64}}
+        share: {type: boolean, default: false, description: A group that does not exist becomes a share group. A consumer group then gets 409 INCONSISTENT_GROUP_PROTOCOL.}
         execute: {type: boolean, default: false}
     Reset:
       type: object
