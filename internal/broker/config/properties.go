@@ -33,7 +33,7 @@ var ignoredPrefixes = []string{
 	"log.segment.delete.delay.", "max.request.partition.", "num.io.threads", "num.network.threads", "num.recovery.threads.",
 	"num.replica.", "offsets.commit.", "offsets.load.", "offsets.topic.compression.", "producer.purgatory.",
 	"queued.max.requests", "request.timeout.ms", "socket.connection.", "socket.listen.", "socket.receive.", "socket.send.",
-	// Features whose clients get an error here.
+	// The tuning of the group protocols, and of the share coordinator.
 	"errors.deadletterqueue.", "group.consumer.", "group.share.", "group.streams.", "share.",
 	// The tuning of transactions, and their two-phase commit.
 	"add.partitions.to.txn.", "transaction.", "transactional.",
@@ -125,6 +125,8 @@ func (c *Config) mapProperties(overridden func(key string) bool) (layer, error) 
 				return nil, fmt.Errorf("%s and %s set the same value; remove one", other.source, name)
 			}
 			l[key] = t
+		case slices.Contains(keys, setting) && shareFamily(name) != "":
+			l[setting] = t // dropInvalidShareProperties validates it
 		case slices.Contains(keys, setting):
 			if err := c.validate(setting, t); err != nil {
 				return nil, err

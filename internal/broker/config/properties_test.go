@@ -3,6 +3,8 @@ package config
 import (
 	"strings"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
 // The assignments in the files that Kafka ships and that container images generate, with a space
@@ -112,6 +114,53 @@ func TestUnsafeKafkaPropertiesAreErrors(t *testing.T) {
 		_, _, err := loadProperties(t, c.file, c.command)
 		if err == nil || !strings.HasPrefix(err.Error(), "s.properties: ") || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s %s: error = %v, want one containing %q and no secret", c.file, c.command, err, c.want)
+		}
+	}
+}
+
+// Release 0.3.0 started with any value of these settings.
+func TestInvalidShareGroupPropertiesAreIgnored(t *testing.T) {
+	const valid = "group.share.max.size=7"
+	for _, c := range []struct{ file, command, want, warning string }{
+		{"group.share.delivery.count.limit=20", "", valid, `invalid value "20"`},
+		{"group.share.max.share.sessions=", "", valid, "group.share.max.share.sessions"},
+		{"errors.deadletterqueue.topic.name.prefix=a/b", "", valid, "errors.deadletterqueue.topic.name.prefix"},
+		{"group.share.partition.max.record.locks=5000", "", valid, "to group.share.max.partition.max.record.locks (4000)"},
+		{"group.share.min.session.timeout.ms=1 group.share.session.timeout.ms=2", "", valid, "must be less than"},
+
+		{"group.share.delivery.count.limit=20", "--set group.share.delivery.count.limit=3", "group.share.delivery.count.limit=3 " + valid, ""},
+		{"group.share.record.lock.duration.ms=1000", "--set group.share.min.record.lock.duration.ms=1000",
+			valid + " group.share.min.record.lock.duration.ms=1000 group.share.record.lock.duration.ms=1000", ""},
+	} {
+		got, warnings, err := loadProperties(t, c.file+" "+valid, c.command)
+		if err != nil || got != c.want {
+			t.Errorf("%s: values = %s, %v, want %s", c.file, got, err, c.want)
+		}
+		if len(warnings) != min(len(c.warning), 1) || !strings.Contains(strings.Join(warnings, ""), c.warning) {
+			t.Errorf("%s: warnings = %q, want one with %q, or none if that is empty", c.file, warnings, c.warning)
+		}
+	}
+}
+
+func TestNoShareGroupPropertyStopsTheBroker(t *testing.T) {
+	for _, s := range settings.Brokers() {
+		if !strings.Contains(s.Name, "share.") && !strings.Contains(s.Name, "deadletterqueue.") {
+			continue
+		}
+
+		for _, value := range []string{"", "?", "-1", "1", "3", "1500", "9000", "50000", "2147483647"} {
+			flags := flagSet()
+			if err := flags.Parse([]string{"--config", "s.properties"}); err != nil {
+				t.Fatal(err)
+			}
+
+			c, err := Load(flags, nil, func(string) ([]byte, error) { return []byte(s.Name + "=" + value), nil })
+			if err == nil {
+				_, err = c.Settings()
+			}
+			if err != nil {
+				t.Errorf("%s=%s: error = %v, want none", s.Name, value, err)
+			}
 		}
 	}
 }
