@@ -56,9 +56,10 @@ func Check(h Heartbeat) (Request, error) {
 		return Request{}, fmt.Errorf("%w: %s", ErrInvalidRequest, problem)
 	}
 
-	h.Topics = slices.Clone(h.Topics)
-	slices.Sort(h.Topics)
-	h.Topics = slices.Compact(h.Topics)
+	// A member keeps the slice, and only its distinct names count toward the memory limits.
+	sorted := slices.Clone(h.Topics)
+	slices.Sort(sorted)
+	h.Topics = slices.Clone(slices.Compact(sorted))
 	return Request{h}, nil
 }
 

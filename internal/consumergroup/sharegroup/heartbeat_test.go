@@ -205,6 +205,14 @@ func TestMemoryIsLimited(t *testing.T) {
 	s.wantErr(err, store.ErrStateLimit)
 }
 
+// Only the distinct names count toward the memory limits.
+func TestCheckKeepsNoRoomForRepeatedTopics(t *testing.T) {
+	r, err := Check(Heartbeat{Group: "g", Member: "m", Topics: slices.Repeat([]string{"t"}, 10_000)})
+	if topics := r.heartbeat.Topics; err != nil || len(topics) != 1 || cap(topics) > 2 {
+		t.Errorf("Check kept %d topics in room for %d, with error %v, want 1 topic and no spare room", len(topics), cap(topics), err)
+	}
+}
+
 func TestEpochStaysPositive(t *testing.T) {
 	s := newShard(t)
 	s.want(s.beat("a", JoinEpoch, "t"), "t*2")

@@ -95,8 +95,7 @@ func (gr *group) newPosition(topic string, start int64) store.Offset {
 	return store.Offset{TopicID: id, Offset: start, Share: store.ShareState{ID: g.newID(), Partitions: partitions}}
 }
 
-// NoOffset is the start offset that stands for none. The group then starts by
-// share.auto.offset.reset.
+// NoOffset is the start offset that stands for none. The next Join then chooses one.
 const NoOffset = -1
 
 // AlterOffsets handles AlterShareGroupOffsets, and creates the group if needed. Unless err is set, it
