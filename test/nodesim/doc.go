@@ -18,6 +18,9 @@
 // Three more features are mirrors of a scripted Kafka source, which two copiers fill throughout an
 // episode. Every read of a mirror is compared with the source, and the drill ends with a promotion.
 //
+// In a share drill, each topic of the feature also has a share group with a dead-letter topic. Every
+// record must be accepted or have a dead letter, and may return only after an operator's command.
+//
 // An outage drill adds disks of limited size, and probes whose waits are checked. A partition with a
 // healthy majority must accept writes and transactions, every transaction must end, and no copy may
 // take a node to its low-water mark.
@@ -28,6 +31,7 @@
 //	go test -tags integration ./test/nodesim -run TestDrill -all-features -drill-seeds 5  # each drill on each feature
 //	go test -tags integration ./test/nodesim -run TestOutage -all-faults -drill-seeds 3  # each outage on each size
 //	go test -tags integration ./test/nodesim -run TestMirror -all-features -drill-seeds 5 # sources and promotions
+//	go test -tags integration ./test/nodesim -run TestShare -all-features -drill-seeds 5  # each drill with share groups
 //	go run ./test/sim --planted --only nodes:                          # planted bugs must be found
 //
 // A seed fixes the random choices but not the goroutine schedule, so a failure may need several
@@ -53,5 +57,7 @@
 //	source, sourcelog, sourceserver the source of mirrors: its applications, its logs and its protocol
 //	standby, audit, mirrorrules     the copiers, the reads of mirrors, and their rules
 //	mirror, promotion               the source's episodes, and the promotion that ends a drill
+//	shares, queue                   the episodes of share groups, and what the operator does with those
+//	worker, sharerules              their members and their rules
 //	watchdog                        explains a stop of virtual time
 package nodesim

@@ -70,6 +70,9 @@ func (s *drill) resetQueues() {
 	t := s.queued[0]
 	for _, round := range s.d.Perm(3) {
 		s.stopClients()
+		if s.d.chance(60) { // this reset could hide what the last one has skipped
+			s.verify(t)
+		}
 		if s.d.chance(50) {
 			s.restartAny()
 		}

@@ -59,6 +59,9 @@ func allBugs() (bugs []bug) {
 	for _, b := range drillBugs {
 		bugs = append(bugs, b)
 	}
+	for _, b := range shareDrillBugs {
+		bugs = append(bugs, shareDrillBug{b})
+	}
 	for _, b := range outageBugs {
 		bugs = append(bugs, outageBug{b})
 	}

@@ -55,3 +55,25 @@ var shareBugs = []replicaBug{
 		{"!p.MetadataStale() && ", ""},
 	}, 200},
 }
+
+// shareDrillBug is a drillBug of the coordinator, the request handlers or a restore, which only the
+// drills with share groups reveal.
+type shareDrillBug struct{ drillBug }
+
+func (b shareDrillBug) find(ctx context.Context, _ config, tmp string) (string, error) {
+	return b.findWith(ctx, b.subtestOf("TestShareEpisodes"), tmp)
+}
+
+var shareDrillBugs = []drillBug{
+	{"share offsets are reset and deleted", "plain", nodeBug{"nodes: shares: a reset keeps the state ID", overlay{
+		"internal/consumergroup/sharegroup/positions.go": {{"g.store.PutPosition(now, gr.name, c.Partition, gr.newPosition(c.Topic, max(start, 0)))",
+			"o := gr.newPosition(c.Topic, start)\nif old := g.store.Position(gr.name, c.Partition); old.Share.Exists() { o.Share = old.Share }\n" +
+				"g.store.PutPosition(now, gr.name, c.Partition, o)"}},
+	}, "a share group has skipped a record", 20}},
+	{"connections stall", "transactional", nodeBug{"nodes: shares: a fetch ignores the aborted transactions", overlay{
+		"internal/server/sharefetch/turn.go": {{"describe(p.delivery.batches, aborted,", "describe(p.delivery.batches, aborted[:0],"}},
+	}, "an aborted record was read", 5}},
+	{"incremental backups", "plain", nodeBug{"nodes: shares: a restore keeps the state IDs", overlay{
+		"internal/backup/restore.go": {{"commits.replaceStateIDs(r.Random)", "error(nil)"}},
+	}, "a share group has skipped a record", 30}},
+}
