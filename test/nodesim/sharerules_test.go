@@ -168,10 +168,10 @@ func (q queueHistory) mayBeSkipped(seen sighting) bool {
 	replaced := sent.tombstone || slices.ContainsFunc(q.byKey[sent.key], func(o *op) bool { return o.value != seen.value || o.ok() && o.offset > seen.offset })
 
 	// A backup brings back records that the operator had given up, and a plan may give up dead letters.
+	// Any earlier record may have had one, because delayed fetches use up attempts unseen.
 	givenUp := slices.ContainsFunc(q.givenUp, func(l loss) bool {
 		own := l.topic == read.topic && l.partition == read.partition && l.first <= seen.offset && seen.offset < l.next
-		letter := l.topic == q.deadLetterTopic && slices.ContainsFunc(q.byOffset[seen.offset], func(o *op) bool { return o.start < l.at })
-		return sent.start < l.at && l.at <= read.end && (own && q.restored(l.at, read.end) || letter)
+		return sent.start < l.at && l.at <= read.end && (own && q.restored(l.at, read.end) || l.topic == q.deadLetterTopic)
 	})
 	return passed || replaced || givenUp
 }

@@ -21,7 +21,8 @@ var shareEpisodes = slices.Concat(drillEpisodes, []drillEpisode{
 // everydayShareEpisodes run without -all-features.
 var everydayShareEpisodes = []string{
 	"power loss with one node gone for good", "moves under load", "lost majority", "corruption of the newest bytes of an only replica",
-	"incremental backups", "share offsets are reset and deleted", "dead letters are rejected while records expire",
+	"incremental backups", "share offsets are reset and deleted", "offsets with dead letters are lost and used again",
+	"dead letters are rejected while records expire",
 }
 
 // shareScript is a drill in which each topic of the feature has a share group.
