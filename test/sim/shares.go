@@ -56,8 +56,7 @@ var shareBugs = []replicaBug{
 	}, 200},
 }
 
-// shareDrillBug is a drillBug of the coordinator, the request handlers or a restore, which only the
-// drills with share groups reveal.
+// shareDrillBug is a drillBug outside the partition, which only the drills with share groups reveal.
 type shareDrillBug struct{ drillBug }
 
 func (b shareDrillBug) find(ctx context.Context, _ config, tmp string) (string, error) {
@@ -75,5 +74,8 @@ var shareDrillBugs = []drillBug{
 	}, "an aborted record was read", 5}},
 	{"incremental backups", "plain", nodeBug{"nodes: shares: a restore keeps the state IDs", overlay{
 		"internal/backup/restore.go": {{"commits.replaceStateIDs(r.Random)", "error(nil)"}},
+	}, "a share group has skipped a record", 30}},
+	{"offsets with dead letters are lost and used again", "plain", nodeBug{"nodes: shares: a dead letter's key names only the offset", overlay{
+		"internal/cluster/deadletter/failures.go": {{"f.offset, b.origin)", "f.offset, b.origin[:0])"}},
 	}, "a share group has skipped a record", 30}},
 }
