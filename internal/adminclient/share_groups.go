@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -16,6 +17,10 @@ import (
 
 // ShareType is the type and the protocol type of a share group, and the type of its members.
 const ShareType = "share"
+
+// shareLeaderWait is how long a coordinator waits for a partition's leader that does not respond.
+// A request that ended sooner would lose the other partitions too.
+const shareLeaderWait = 3 * time.Second
 
 // IsShare reports whether g is a share group.
 func (g *Group) IsShare() bool { return g.Type == ShareType }
@@ -91,7 +96,9 @@ func shareGroup(g kmsg.ShareGroupDescribeResponseGroup, coordinator int32) Group
 // SharePartitions returns the partitions in which share groups have state, with their start
 // offsets, lag and locks. A partition can have an error of its own.
 func (c *Client) SharePartitions(ctx context.Context, set GroupSet) Results[string, []GroupPartition] {
-	return AskCoordinators(ctx, c, set, func(ctx context.Context, page []string) (Results[string, []GroupPartition], error) {
+	patient := *c
+	patient.Timeouts.Request += shareLeaderWait
+	return AskCoordinators(ctx, &patient, set, func(ctx context.Context, page []string) (Results[string, []GroupPartition], error) {
 		req := kmsg.NewPtrDescribeShareGroupOffsetsRequest()
 		for _, name := range page {
 			req.Groups = append(req.Groups, kmsg.DescribeShareGroupOffsetsRequestGroup{GroupID: name})

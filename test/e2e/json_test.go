@@ -50,7 +50,7 @@ var unprintedFields = map[string]string{
 	"restore":                "lowered_offsets[] raised_offsets skipped_records[] forgotten_keys undecided_transactions older_values inherited_configs backup.transactions_may_be_torn",
 	"topic describe":         "partitions[].grows_to partitions[].dedup mirror.checkpoint_error mirror.fault mirror.warning",
 	"user create":            "profile_path",
-	"verify":                 "evidence[] transactions.",
+	"verify":                 "evidence[] transactions. share_groups.",
 }
 
 // printMirrorCommands mirrors a topic of another broker to b. It stops the copier as systemd does.

@@ -143,11 +143,12 @@ func startMonitoredCluster(t *testing.T) *monitoredCluster {
 	if _, err := kadm.NewClient(c.client).CreateTopic(t.Context(), 1, 3, configs, "payments"); err != nil {
 		t.Fatal(err)
 	}
+	c.joinShareGroup(t)
 	return c
 }
 
 // use causes the series that exist only after their first event: of a stored record, a gap, a
-// committed offset, a share group and an error.
+// committed offset and an error.
 func (c *monitoredCluster) use(t *testing.T) {
 	t.Helper()
 	payment := kgo.Record{Topic: "payments", Key: []byte("invoice-1"), Value: []byte("10")}
@@ -160,7 +161,6 @@ func (c *monitoredCluster) use(t *testing.T) {
 	for _, group := range []string{"billing", adminapi.CheckpointGroup} {
 		await(t, "commit", func() error { return kadm.NewClient(c.client).CommitAllOffsets(t.Context(), group, offsets) })
 	}
-	c.joinShareGroup(t)
 }
 
 // joinShareGroup leaves a member in a share group until the test ends.

@@ -31,6 +31,9 @@ var clientCommandLines = []string{
 
 	"consume t -e",
 	"consume keyed -e --group g",
+	"consume keyed -e --share-group w",
+	"group alter w --config share.auto.offset.reset=earliest",
+	"group config w",
 	"group list",
 	"group describe g",
 	"group reset g --topic keyed --to beginning --execute",

@@ -86,6 +86,7 @@ var memoryBudgets = map[string]string{
 	"request_decoded_large": "Large decoded requests.",
 	"answer":                "Fetch responses, and small responses of other APIs.",
 	"answer_large":          "Large responses.",
+	"share_reads":           "Batches of share fetches, while their delivery commits.",
 }
 
 func TestReferenceMetrics(t *testing.T) {
@@ -173,9 +174,10 @@ func scrapeAllMetrics(t *testing.T) (scrape string) {
 		if err := client.ProduceSync(ctx, &kgo.Record{Topic: "keys", Key: []byte("a")}).FirstErr(); err != nil {
 			t.Fatal(err)
 		}
+		run("consume keys --share-group workers -e -b", addr)
 		awaitMetadata(ctx, t, admin, func(kadm.Metadata) bool {
 			_, scrape = get(t, "http://"+httpAddr+"/metrics")
-			return strings.Contains(scrape, "\noncemq_dedup_keys{")
+			return strings.Contains(scrape, "\noncemq_dedup_keys{") && strings.Contains(scrape, "\noncemq_share_group_lag{")
 		})
 	}, "offsets.topic.num.partitions=1")
 	return scrape

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -416,6 +417,20 @@ func TestWorkerFollowsLeadersAndPartitions(t *testing.T) {
 
 		q.want("topic delete t", 0)
 		worker.want(exitFailure, "topic t was deleted", "!failed to")
+	})
+}
+
+func TestWorkerDoesNotTakeAMissingCoordinatorForAnEmptyQueue(t *testing.T) {
+	inQueueTest(t, 3, func(q queueTest) {
+		q.newQueue(1)
+		q.want("topic alter __consumer_offsets --replication-factor 1 --yes --wait", 0)
+
+		var described watchedWriter
+		q.execute(q.Context(), cmdutil.Env{}, &described, "group describe w")
+		q.cluster.Stop(int(regexp.MustCompile(`coordinator (\d)`).FindStringSubmatch(described.String())[1][0] - '0'))
+		time.Sleep(time.Minute)
+
+		q.want("consume t --share-group w -e", exitFailure, "warning: join share group w: .*; retrying", "no records received for 1m0s")
 	})
 }
 

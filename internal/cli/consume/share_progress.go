@@ -15,8 +15,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
-// quietMin is how long fetches must have found nothing before a partition whose lag the broker does
-// not report counts as empty. Kafka has no start offset before a group's first acknowledgment.
+// quietMin is how long fetches must have found nothing before a partition counts as empty that the
+// broker lists without its lag. Kafka does that until a group's first acknowledgment.
 const quietMin = 3 * time.Second
 
 // shareProgress tells why a member of a share group gets no records, and whether any are left.
@@ -128,7 +128,9 @@ func (p *shareProgress) remaining(ctx context.Context) error {
 
 	partitions, _ := chosenPartitions(p.topics, nil)
 	for _, at := range partitions {
-		switch state := states[at]; {
+		switch state, listed := states[at]; {
+		case !listed:
+			return fmt.Errorf("share group %s has not started in %v", p.group, at)
 		case state.Err != nil:
 			return fmt.Errorf("get the lag in %v: %w", at, adminclient.Simplify(state.Err))
 		case state.Lag == nil && p.now().Sub(p.since) < quietMin:

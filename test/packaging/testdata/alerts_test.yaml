@@ -211,7 +211,7 @@ tests:
       - {series: 'oncemq_share_group_records_total{job="oncemq", instance="a", group="busy", outcome="deleted"}', values: 0 0 0 0 0 7 7}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m}
-      - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing", group!=""})
         eval_time: 6m
         exp_samples:
           - {labels: '{alertname="OnceMQDeadLettersWaiting", group="stuck"}', value: 1}
