@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"io"
+	"math/rand/v2"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -146,7 +147,7 @@ func metricTable(scrape string) string {
 func scrapeAllMetrics(t *testing.T) (scrape string) {
 	t.Helper()
 	run := func(command string, args ...string) {
-		if err := runIn(t.Context(), cmdutil.Env{Out: io.Discard, Err: io.Discard, Now: time.Now}, command, args...); err != nil {
+		if err := runIn(t.Context(), cmdutil.Env{Out: io.Discard, Err: io.Discard, Now: time.Now, Random: rand.Float64}, command, args...); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -54,6 +54,9 @@ func inQueueTest(t *testing.T, nodes int, test func(queueTest)) {
 	})
 }
 
+// pause lets virtual time pass.
+func (q queueTest) pause(d time.Duration) { <-time.After(d) }
+
 func (q queueTest) dial(ctx context.Context, _, address string) (net.Conn, error) {
 	conn, err := q.net.Dialer("client")(ctx, address)
 	if err != nil {
@@ -347,7 +350,7 @@ func TestWorkerKeepsItsLocksWhileTheOutputBlocks(t *testing.T) {
 		slow := q.start(cmdutil.Env{Out: out}, "consume t --share-group w -f %o:%D,")
 		<-stalled
 
-		time.Sleep(3 * time.Minute)
+		q.pause(3 * time.Minute)
 		q.want("group describe w", 0, `t +0 +1 +4 +3 +2 +0\n`)
 		q.want("consume t --share-group w -e -f %o:%D,", 0, "^3:1,$")
 
@@ -360,11 +363,11 @@ func TestWorkerKeepsItsLocksWhileTheOutputBlocks(t *testing.T) {
 
 func TestWorkerReportsLocksThatItLoses(t *testing.T) {
 	for name, lose := range map[string]func(queueTest){
-		"renewal is off": func(queueTest) { time.Sleep(time.Minute) },
+		"renewal is off": func(q queueTest) { q.pause(time.Minute) },
 		"the node restarts": func(q queueTest) {
 			q.cluster.Stop(1)
 			q.cluster.Restart(1)
-			time.Sleep(20 * time.Second)
+			q.pause(20 * time.Second)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -397,7 +400,7 @@ func TestWorkerFollowsLeadersAndPartitions(t *testing.T) {
 				q.send(partition, value)
 				produced = append(produced, value)
 			}
-			time.Sleep(20 * time.Second)
+			q.pause(20 * time.Second)
 			if err := matchAll("the worker", worker.out.String(), produced...); err != nil {
 				q.Fatal(err)
 			}
@@ -405,9 +408,9 @@ func TestWorkerFollowsLeadersAndPartitions(t *testing.T) {
 
 		// One of the nodes is also the coordinator.
 		for node := 1; node <= 3; node++ {
-			time.Sleep(5 * time.Second)
+			q.pause(5 * time.Second)
 			q.cluster.Stop(node)
-			time.Sleep(time.Minute)
+			q.pause(time.Minute)
 			q.cluster.Restart(node)
 			produceEverywhere(node, 3)
 		}
@@ -428,7 +431,7 @@ func TestWorkerDoesNotTakeAMissingCoordinatorForAnEmptyQueue(t *testing.T) {
 		var described watchedWriter
 		q.execute(q.Context(), cmdutil.Env{}, &described, "group describe w")
 		q.cluster.Stop(int(regexp.MustCompile(`coordinator (\d)`).FindStringSubmatch(described.String())[1][0] - '0'))
-		time.Sleep(time.Minute)
+		q.pause(time.Minute)
 
 		q.want("consume t --share-group w -e", exitFailure, "warning: join share group w: .*; retrying", "no records received for 1m0s")
 	})
@@ -440,7 +443,7 @@ func TestShareGroupWithAnUnavailablePartition(t *testing.T) {
 		q.want("group reset w --share --topic lone --to beginning --execute", 0)
 		q.want("consume lone --share-group w -e", 0)
 		q.cluster.Stop(3)
-		time.Sleep(time.Minute)
+		q.pause(time.Minute)
 
 		q.want("group describe w", exitFailure, "share group, Empty.*lag \\?\n", `lone +\d +\? +\? +\? +\? +\?\n`, `lone +\d +0 +0 +0 +0 +0\n`, "get the state of share group")
 		q.want("group reset w --all-topics --to end --execute", exitFailure, "nothing was changed")

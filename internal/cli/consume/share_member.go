@@ -3,7 +3,6 @@ package consume
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"sync"
@@ -43,9 +42,11 @@ type shareMember struct {
 	err      error // that of the last heartbeat
 }
 
-func newShareMember(cluster *adminclient.Client, group string, topics []string) *shareMember {
+func newShareMember(cluster *adminclient.Client, group string, topics []string, random func() float64) *shareMember {
 	var id [16]byte
-	_, _ = rand.Read(id[:]) // it never fails
+	for i := range id {
+		id[i] = byte(random() * 256)
+	}
 
 	// Kafka 4.1 parses a member ID as it does a topic ID.
 	return &shareMember{cluster: cluster, group: group, id: adminclient.FormatTopicID(id), topics: topics}

@@ -73,7 +73,8 @@ func (s *shareSession) fetch(ctx context.Context, limit int, wait time.Duration)
 	if err == nil {
 		err = adminclient.ResponseError(resp.ErrorCode, resp.ErrorMessage)
 	}
-	if s.advance(err); err != nil {
+	s.advance(err)
+	if err != nil {
 		return nil, []error{fmt.Errorf("fetch records: %w", err)}
 	}
 	s.lockDuration = max(time.Duration(resp.AcquisitionLockTimeoutMillis)*time.Millisecond, time.Second)

@@ -76,7 +76,7 @@ func consumeShared(stop context.Context, env cmdutil.Env, o options) error {
 
 	// Accepting, closing the sessions and leaving the group follow a signal too.
 	always := context.WithoutCancel(stop)
-	member := newShareMember(c.Client, o.shareGroup, o.topics)
+	member := newShareMember(c.Client, o.shareGroup, o.topics, env.Random)
 	defer member.start(always)()
 	source := &shareSource{cluster: c.Client, member: member, topics: l.Topics}
 	defer source.close(always)

@@ -27,15 +27,7 @@ type resetOptions struct {
 	json    bool
 }
 
-func resetCommand() *cobra.Command {
-	var o resetOptions
-	var topics []string
-	var allTopics bool
-	var to string
-	cmd := &cobra.Command{
-		Use:   "reset GROUP (--topic TOPIC | --all-topics) (--to OFFSET | --shift N)",
-		Short: "Reset the offsets of a consumer group or share group",
-		Long: `Reset the committed offsets of a consumer group, or the start offsets of a share group. The command
+const resetHelp = `Reset the committed offsets of a consumer group, or the start offsets of a share group. The command
 prints the old and new offsets, and changes nothing without --execute. The old offsets are not saved
 anywhere else.
 
@@ -57,7 +49,17 @@ share group. If a selected partition is unavailable, nothing is changed.
 A share group gets all records from the new offset again, even those that it has accepted, and even if
 the offset stays the same. Delivery counts start over, and waiting dead letters are not written.
 
-` + cmdutil.ClientHelp,
+` + cmdutil.ClientHelp
+
+func resetCommand() *cobra.Command {
+	var o resetOptions
+	var topics []string
+	var allTopics bool
+	var to string
+	cmd := &cobra.Command{
+		Use:   "reset GROUP (--topic TOPIC | --all-topics) (--to OFFSET | --shift N)",
+		Short: "Reset the offsets of a consumer group or share group",
+		Long:  resetHelp,
 		Example: `  # preview the change
   oncemq group reset billing --topic payments --to beginning
   # read the last hour again
