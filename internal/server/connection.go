@@ -154,7 +154,12 @@ func (c *connection) run() {
 	if err := c.server.Config.Panics.Run(panics.Kafka, func() { e = c.read() }, "remote", remote); err != nil {
 		e = drain(err) // earlier produce requests still get their responses
 	}
-	c.server.shares.Disconnect(c.session)
+
+	// The end of a share session fails its attempts, and a shutdown is no fault of the members. Their
+	// locks then end with the leaderships, which exhausts no record.
+	if !closed(c.stopping) {
+		c.server.shares.Disconnect(c.session)
+	}
 
 	// A connection that drains stays open until its produce requests have their responses.
 	if e.mode != closeDrain {

@@ -319,6 +319,21 @@ func TestRecordsOfALostConsumerReturnAndTheAttemptCounts(t *testing.T) {
 	})
 }
 
+// A node that stops closes its connections, which says nothing about the members or their records.
+func TestShutdownExhaustsNoRecord(t *testing.T) {
+	runCluster(t, 1, func(t *testing.T, c *cluster) {
+		c.configure("share.delivery.count.limit", "2")
+		c.produce(1)
+		m := c.member("a")
+		m.fetch("0", "0 0-0#1")
+		m.fetch("0:0=release", "0 0-0#2")
+
+		c.Stop(1)
+		c.Restart(1)
+		c.wantRemaining("0-0#3")
+	})
+}
+
 func TestRemovedMemberUsesTheOldStateUntilTheNextJoin(t *testing.T) {
 	runCluster(t, 1, func(t *testing.T, c *cluster) {
 		c.produce(3)
