@@ -129,6 +129,10 @@ func (q *queue) lock(d *delivery, r share.Acquired) {
 }
 
 // send passes a committed delivery to its fetch, and starts the duration of its locks.
+//
+// If the fetch has ended, no member has seen the delivery counts, and the next delivery repeats them.
+// Otherwise commits that outlast their fetches would use up a record's attempts. That delivery still
+// needs a frame, whose commit proves that no other leader has delivered the records.
 func (q *queue) send(now time.Time, d *delivery, err error) {
 	if err != nil || q.group != d.group { // either way, the locks are gone
 		d.Done(nil, err)
@@ -147,6 +151,7 @@ func (q *queue) send(now time.Time, d *delivery, err error) {
 			q.startLock(now, r.Range, d.session)
 		} else {
 			q.unlock(r.Range, d.session)
+			q.group.Uncount(r.Range)
 		}
 	}
 

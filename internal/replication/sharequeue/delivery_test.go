@@ -133,6 +133,18 @@ func TestLastAttemptReturnsIfTheMemberIsNotToBlame(t *testing.T) {
 			f.end(1)
 			f.stale = false
 		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			f.lastAttempts(1)
+			interrupt(f)
+			f.want(f.fetch(2, 5), "0-0/4")
+		})
+	}
+}
+
+func TestUnsentDeliveryIsNoAttempt(t *testing.T) {
+	for name, interrupt := range map[string]func(*fixture){
 		"session ends before the commit": func(f *fixture) {
 			f.slowDisk = true
 			f.fetch(1, 1)
@@ -149,14 +161,25 @@ func TestLastAttemptReturnsIfTheMemberIsNotToBlame(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
-			f.lastAttempts(1)
-			interrupt(f)
-			f.want(f.fetch(2, 5), "0-0/4")
+			for _, want := range []string{"0-0/1", "0-0/2", "0-0/3"} {
+				interrupt(f)
+				interrupt(f)
+
+				frames := f.frames
+				f.want(f.fetch(2, 1), want)
+				if f.frames == frames {
+					t.Errorf("%s was sent without a commit", want)
+				}
+
+				f.wantExhausted(0)
+				f.wantAck(nil, 2, ack(share.Release, 0, 1))
+			}
+			f.wantExhausted(1)
 		})
 	}
 }
 
-func TestSlowDiskCostsARecordNoFurtherAttempt(t *testing.T) {
+func TestSlowDiskCostsARecordNoAttempt(t *testing.T) {
 	f := newFixture(t)
 	f.observe(func(l *Log) { l.HighWatermark = 1 })
 	f.slowDisk = true
@@ -169,7 +192,7 @@ func TestSlowDiskCostsARecordNoFurtherAttempt(t *testing.T) {
 	waiting := f.fetch(9, 1)
 	f.slowDisk = false
 	f.run()
-	f.want(waiting, "0-0/2")
+	f.want(waiting, "0-0/1")
 }
 
 func TestLastAttemptIsItsSessionsOnlyLock(t *testing.T) {

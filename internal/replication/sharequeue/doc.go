@@ -3,7 +3,8 @@
 //
 // A Leader has a queue for each group. A queue starts as a copy of the group's state in the log
 // (package sharestate), and adds what only the leader knows: the sessions, their locks, and the
-// fetches that wait. Whatever changes the copy also goes into the next frame.
+// fetches that wait. Whatever changes the copy also goes into the next frame, except that the copy
+// does not count a delivery that was never sent.
 //
 // # The path of a record
 //
@@ -24,7 +25,7 @@
 //  1. A record has at most one lock, and only that lock's session can acknowledge it.
 //  2. A delivery, an accept and a reject are committed before a client learns of them.
 //  3. A lock lasts at least until its delivery is committed, and a delivery that was never sent is
-//     no failed attempt. So a slow disk exhausts no record.
+//     no attempt. So a slow disk exhausts no record.
 //  4. A last attempt is its session's only lock.
 //  5. A session gets records only after a call to the coordinator that began after it arrived.
 //  6. A dead letter is written only after its record's failure is committed, and the record is

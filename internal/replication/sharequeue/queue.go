@@ -13,8 +13,8 @@ type queue struct {
 	leader   *Leader
 	name     string
 	settings share.Settings // as of the latest step
-	// group includes the changes that are not proposed yet. It is nil while the coordinator has not
-	// given the group a position.
+	// group includes the changes that are not proposed yet, and counts no unsent delivery. It is nil
+	// while the coordinator has not given the group a position.
 	group *sharestate.Group
 
 	sessions map[uint64]*session

@@ -93,6 +93,15 @@ func (g *Group) Apply(c Change) {
 	}
 }
 
+// Uncount takes back the latest delivery of the records of r. No frame does that, so it is only for
+// a leader's copy of the state.
+func (g *Group) Uncount(r share.Range) {
+	for _, span := range slices.Collect(g.unfinished.In(r)) {
+		span.Value.Count--
+		g.unfinished.Set(span.Range, span.Value)
+	}
+}
+
 // Clone returns a copy that shares no memory with g.
 func (g *Group) Clone() *Group {
 	clone := *g

@@ -70,7 +70,7 @@ type shareOffset struct {
 // shareRecord is one offset under one state ID.
 type shareRecord struct {
 	status uint64
-	// delivered has the entry of each delivery. failed and finished are entries too, or 0.
+	// delivered has the latest entry for each delivery count. failed and finished are entries too, or 0.
 	delivered        []seglog.Index
 	failed, finished seglog.Index
 	cause            uint64 // the status after failed
@@ -186,8 +186,9 @@ func (l *shareLog) change(i seglog.Index, o *shareOffset, at batch.Offset, statu
 	case r.status == statusFinished || r.status != statusOpen && status != statusFinished:
 		err = fmt.Errorf("it already has status %d", r.status)
 	case status == statusOpen:
-		err = l.checkDelivery(o, at, count, first)
-		r.delivered = append(r.delivered, i)
+		if err = l.checkDelivery(o, at, count, first); err == nil {
+			r.delivered = append(r.delivered[:count-1], i)
+		}
 	case status == statusFinished:
 		err = l.checkFinished(o, at)
 		r.finished = i

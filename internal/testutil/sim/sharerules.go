@@ -78,7 +78,10 @@ func (a *shareAttempt) mayHaveFailed(now time.Duration) bool {
 // checkDelivery checks a frame's delivery before it is applied. first means that the offset is new.
 func (l *shareLog) checkDelivery(o *shareOffset, at batch.Offset, count uint64, first bool) error {
 	settings := o.queue.settings
-	if before := len(o.record(at).delivered); count != uint64(before)+1 {
+	r := o.record(at)
+	before := len(r.delivered)
+	repeatsUnsent := before > 0 && count == uint64(before) && (r.sent == nil || r.sent.count < before)
+	if count != uint64(before)+1 && !repeatsUnsent {
 		return fmt.Errorf("it has had %d deliveries", before)
 	}
 	if settings.ReadCommitted && at >= l.ledger.txns.stableAt(l.ledger.high) {
