@@ -379,7 +379,7 @@ func TestStalledPartitionDelaysTheOthersOnce(t *testing.T) {
 		h.setCommitTime(0, commitTime)
 		elapse(10 * time.Second)
 		h.wantLocks(0, 0)
-		m.fetch("", "0 0-0#2 1-1#1")
+		m.fetch("", "0 0-1#1")
 	})
 }
 
@@ -403,9 +403,10 @@ func TestSlowPartitionIsServedAfterTheOthers(t *testing.T) {
 // A fetch that ends before its delivery is committed leaves no lock.
 func TestUnsentDeliveryIsReturned(t *testing.T) {
 	for name, end := range map[string]func(*harness, *member){
-		"timeout": func(_ *harness, m *member) {
+		"timeout": func(h *harness, m *member) {
 			m.wantResponse("")
 			m.wantTook(commitWait)
+			h.WantLog("before its delivery was committed", "topic=t", "partition=0")
 		},
 		"hang-up":     func(_ *harness, m *member) { m.Close() },
 		"new session": func(h *harness, m *member) { h.member("a").fetch("1", ""); m.wantResponse("") },
@@ -426,6 +427,18 @@ func TestUnsentDeliveryIsReturned(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLongerFetchGetsTheRecordsOfAVerySlowPartition(t *testing.T) {
+	run(t, func(t *testing.T, h *harness) {
+		m := h.member("a")
+		m.fetch("0", "")
+		h.setCommitTime(0, 2*commitWait)
+		h.produce(0, 1)
+
+		m.next.MaxWaitMillis = int32((3 * commitWait).Milliseconds())
+		m.fetch("", "0 0-0#1")
+	})
 }
 
 func TestShutdownEndsAWaitAndCompletesADelivery(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -13,7 +14,8 @@ import (
 // Handler serves ShareFetch and ShareAcknowledge. It is safe for concurrent use.
 type Handler struct {
 	*request.Env
-	sessions sessions
+	sessions      sessions
+	lateCommitLog loglimit.Limiter
 }
 
 // New returns a Handler without sessions.

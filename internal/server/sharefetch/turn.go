@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
@@ -224,9 +225,25 @@ func (f *call) abandonDeliveries() {
 	now := f.Now()
 	for _, p := range f.partitions {
 		if p.delivery != nil && p.delivery.acquired == nil {
-			p.noteDuration(now, now.Sub(p.delivery.proposed))
+			waited := now.Sub(p.delivery.proposed)
+			p.noteDuration(now, waited)
+			f.reportLateCommit(now, p, waited)
 			f.dropDelivery(p)
 		}
+	}
+}
+
+// reportLateCommit logs a delivery that has had all the time that its fetch could give it. To the
+// member, the partition only looks empty.
+func (f *call) reportLateCommit(now time.Time, p *partition, waited time.Duration) {
+	if waited < commitWait {
+		return
+	}
+
+	if suppressed, ok := f.lateCommitLog.Allow(now); ok {
+		f.Log.Warn("share fetch ended before its delivery was committed; check the disks, or raise fetch.max.wait.ms",
+			"share_group", loglimit.Text(f.session.key.group), "topic", p.topic.Name, "partition", p.id.Partition,
+			"waited", waited, "suppressed", suppressed)
 	}
 }
 
