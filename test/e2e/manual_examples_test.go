@@ -14,13 +14,13 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// firstBlock returns a page's first code block in a language. The page's name may end with "#" and
-// the heading after which to look.
+// firstBlock returns a page's first code block in a language. If the page's name has an anchor, the
+// block follows that heading.
 func firstBlock(t *testing.T, page, language string) string {
 	t.Helper()
-	name, heading, _ := strings.Cut(page, "#")
-	_, section, _ := strings.Cut(readPage(t, name), "# "+heading)
-	block := regexp.MustCompile("(?s)```" + language + "\n(.*?)```").FindStringSubmatch(section)
+	name, anchor, _ := strings.Cut(page, "#")
+	heading := "# " + strings.ReplaceAll(anchor, "-", " ")
+	block := regexp.MustCompile("(?si)" + heading + ".*?```" + language + "\n(.*?)```").FindStringSubmatch(readPage(t, name))
 	if block == nil {
 		t.Fatalf("%s has no %s block", page, language)
 	}
@@ -73,7 +73,7 @@ func TestManualPythonExamples(t *testing.T) {
 // checkQueueWorker kills the share consumer after its first charge. It expects that payment to be
 // charged again with the same key, and a dead letter for a payment that is invalid.
 func checkQueueWorker(t *testing.T, b *brokerproc.Broker, program func(page string, replacements ...string) *exec.Cmd) {
-	const section = "docs/clients.md#Use a topic as a queue"
+	const section = "docs/clients.md#use-a-topic-as-a-queue"
 	for line := range strings.Lines(strings.ReplaceAll(firstBlock(t, section, "sh"), "\\\n", "")) {
 		mustRun(t, b, "", strings.Fields(line)[1:]...)
 	}

@@ -28,6 +28,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/replication/partition/statemachine.go", "a running pass notices an installed snapshot"},
 	{"concurrency", "internal/replication/partition/producerscan.go", "concurrent callers share one scan"},
 	{"concurrency", "internal/replication/partition/replica.go", "publishes the partition's status to readers"},
+	{"concurrency", "internal/replication/partition/shares.go", "any goroutine queues a request for the next step"},
 	{"concurrency", "internal/replication/partition/stable.go", "concurrent readers share a cache of aborted frames"},
 	{"concurrency", "internal/replication/partition/types.go", "any goroutine cancels a submission"},
 	{"concurrency", "internal/replication/raftgroup/backlog.go", "all followers of a node share the budget for received appends"},

@@ -13,7 +13,7 @@ var coreDirs = []string{
 	"internal/base", "internal/kafka", "internal/storage", "internal/replication",
 	"internal/cluster/controller", "internal/cluster/metadata", "internal/cluster/reconciler",
 	"internal/consumergroup/assignor", "internal/consumergroup/classic", "internal/consumergroup/consumer", "internal/consumergroup/store",
-	"internal/transaction/txnrules",
+	"internal/consumergroup/sharegroup", "internal/transaction/txnrules",
 	"internal/server/fetch/session", "internal/adminclient/offsetspec", "internal/cli/recordfmt",
 }
 

@@ -86,6 +86,7 @@ var memoryBudgets = map[string]string{
 	"request_decoded":       "Small decoded requests.",
 	"request_decoded_large": "Large decoded requests.",
 	"answer":                "Fetch responses, and small responses of other APIs.",
+	"share_reads":           "The batches that ShareFetch requests have read.",
 	"answer_large":          "Large responses.",
 	"share_reads":           "Batches of share fetches, while their delivery commits.",
 }

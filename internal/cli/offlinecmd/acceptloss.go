@@ -324,7 +324,8 @@ func (a acceptedLoss) preview() string {
 	}
 	b.WriteString(a.describeParticipants("    "))
 	if a.Topic == metadata.OffsetsTopic && len(a.Lost.Ranges) > 0 {
-		b.WriteString("    the lost records are offset commits: groups would resume at an earlier commit, or by auto.offset.reset\n")
+		b.WriteString("    the lost records are offset commits: groups would resume at an earlier commit, or by auto.offset.reset\n" +
+			"    and share groups that lose their offsets would start anew by share.auto.offset.reset\n")
 	}
 	return b.String()
 }

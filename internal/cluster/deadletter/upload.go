@@ -39,6 +39,7 @@ func (d destination) claim(ctx context.Context, shares *memlimit.Shares, amount 
 		owner.Topic[0] = byte(d.index)
 	}
 
+	shares.Sweep() // the topics of share groups come and go
 	ticket := shares.Enqueue(owner, new(memlimit.Client), amount)
 	select {
 	case <-ticket.Granted:

@@ -1,6 +1,12 @@
 // Package share has the terms that the parts of share groups have in common: the request handlers,
 // a partition's leader and the group coordinator. docs/design/share-groups.md explains how those
 // work together.
+//
+// # Invariants
+//
+//  1. A zero Position means that the coordinator has confirmed that it stores none. A partition
+//     drops its state on that, so any doubt must be an error instead.
+//  2. Each group has its own StateID in each partition.
 package share
 
 import (

@@ -31,7 +31,8 @@
 // only the leader decides such things, and writes each decision into the log as a command.
 // command.go shows how to add one. Log time is explained in logtime.go, compaction in
 // compactionrules.go, idempotency keys in keys.go, reused sequences in reuse.go, transactions in
-// txnjoin.go, mirrors in copy.go, share groups in shares.go, and the limits on memory in waiters.go.
+// txnjoin.go, mirrors in copy.go, share groups in sharestate.go, and the limits on memory in
+// waiters.go.
 //
 // # Invariants
 //

@@ -7,13 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
-	"github.com/oncemq/oncemq/internal/replication/sharestate"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
-
-// This file connects a replica to the rules for share groups. Every replica applies their frames to
-// a sharestate.State. A leader that has been asked about share groups also runs a sharequeue.Leader,
-// until it steps down.
 
 // Shares is a replica's API for share groups. It is safe for concurrent use. No method but Progress
 // blocks, so the caller must limit its requests in flight. One caller's requests are handled in call
@@ -169,100 +163,3 @@ func (r *Replica) runShareStep(now time.Time) {
 		sm.shares.leader.EndStep(now)
 	}
 }
-
-// shares is a partition's state of share groups. As for producers, pending adds the leader's
-// proposals to applied.
-type shares struct {
-	applied, pending sharestate.State
-	leader           *sharequeue.Leader
-}
-
-func (r *Replica) startShareLeader() {
-	p := &sharePartition{Host: r.host, r: r}
-	p.leader = sharequeue.NewLeader(sharequeue.Config{
-		Partition: p,
-		Host:      r.host.Shares(),
-		Logger:    r.logger,
-		State:     &r.sm.shares.pending,
-		Log:       r.shareLog(),
-	})
-	r.sm.shares.leader = p.leader
-}
-
-// stopLeading ends the waiting requests and forgets all locks.
-func (s *shares) stopLeading() {
-	if l := s.leader; l != nil {
-		s.leader = nil
-		l.Close()
-	}
-}
-
-// shareLog returns the published offsets, because a fetch reads only those. The loop goroutine alone
-// writes the status, and so needs no lock.
-func (r *Replica) shareLog() sharequeue.Log {
-	s := &r.status
-	return sharequeue.Log{Start: s.LogStart, LastStable: s.LastStable, HighWatermark: s.HighWatermark, Gaps: s.Gaps}
-}
-
-// sharePartition implements sharequeue.Partition for one Leader.
-type sharePartition struct {
-	Host
-	r      *Replica
-	leader *sharequeue.Leader
-}
-
-func (p *sharePartition) Committed() *sharestate.State { return &p.r.sm.shares.applied }
-
-// ClaimSpace reaches below the low-water mark, as offset commits do. Members must be able to finish
-// the records that are to be deleted.
-func (p *sharePartition) ClaimSpace(bytes int) bool {
-	claim := p.r.sm.claimReserve
-	return claim == nil || claim(bytes)
-}
-
-func (p *sharePartition) Propose(f sharestate.Frame, committed func(now time.Time)) {
-	p.r.sm.stageCommand(shareCommand{frame: f, proposer: p.leader, committed: committed})
-	p.r.sm.proposeStaged()
-}
-
-func (p *sharePartition) Post(task func(now time.Time)) {
-	p.r.postShareTask(func(now time.Time, l *sharequeue.Leader) {
-		if l == p.leader {
-			task(now)
-		}
-	})
-}
-
-// shareCommand changes the delivery state of a share group.
-type shareCommand struct {
-	frame sharestate.Frame
-	// proposer and committed are set only on the replica that has staged the command.
-	proposer  *sharequeue.Leader
-	committed func(now time.Time)
-}
-
-func decodeShare(payload []byte) (command, error) {
-	f, err := sharestate.ParseFrame(payload)
-	return shareCommand{frame: f}, err
-}
-
-func (shareCommand) kind() seglog.Kind { return seglog.KindShare }
-
-func (c shareCommand) appendTo(dst []byte) []byte { return c.frame.AppendTo(dst) }
-
-func (c shareCommand) addToPending(sm *stateMachine) { sm.shares.pending.Apply(c.frame) }
-
-func (c shareCommand) apply(sm *stateMachine, _ time.Time) error {
-	sm.shares.applied.Apply(c.frame)
-	return nil
-}
-
-func (c shareCommand) applied(sm *stateMachine, _ bool) {
-	if sm.shares.leader == c.proposer {
-		c.committed(sm.raft.Now())
-	}
-}
-
-// withdrawn closes the Leader, whose queues count on the frame. Raft drops proposals only during a
-// leadership transfer, which ends all locks anyway.
-func (shareCommand) withdrawn(sm *stateMachine, _ error) { sm.shares.stopLeading() }
