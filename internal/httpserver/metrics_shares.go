@@ -16,7 +16,7 @@ var (
 	shareLocked   = gauge("oncemq_share_group_locked_records", "Records of a partition that are locked to members of a share group. Reported by the leader.", "group", "topic", "partition")
 	shareLetters  = gauge("oncemq_share_group_waiting_dead_letters", "Rejected or exhausted records of a partition whose dead letters are not committed yet. Reported by the leader, whose log says why they wait.", "group", "topic", "partition")
 	shareUnlisted = gauge("oncemq_share_group_partitions_unlisted", "Pairs of a share group and a partition that this node leads without their own series, because of the series limit, a group name that is not valid text, or a partition that has not responded within a second.")
-	shareRecords  = counter("oncemq_share_group_records_total", "Records of a share group in the partitions that this node leads, by outcome: accepted, rejected or released by a member, expired with their lock or session, exhausted by their last attempt, dead_lettered after a rejection or exhaustion, or deleted before they were finished. Groups beyond 1,000 on a node have the empty name.", "group", "outcome")
+	shareRecords  = counter("oncemq_share_group_records_total", "Records of a share group in the partitions that this node leads, by outcome: accepted, rejected or released by a member, expired with their lock or session, exhausted by their last attempt, dead_lettered or, without a dead-letter topic, dropped after a rejection or exhaustion, or deleted before they were finished. Groups beyond 1,000 on a node have the empty name.", "group", "outcome")
 )
 
 // AddShares registers the share group metrics. stats is sharecalls.Service.Stats.

@@ -116,6 +116,8 @@ const (
 	Exhausted
 	// DeadLettered follows Rejected or Exhausted once the dead letter is committed.
 	DeadLettered
+	// Dropped follows them instead if the group has no dead-letter topic.
+	Dropped
 	// Deleted means that retention or DeleteRecords has removed an unfinished record.
 	Deleted
 	// Outcomes is the number of outcomes.
@@ -123,7 +125,7 @@ const (
 )
 
 var outcomeNames = [Outcomes]string{
-	"accepted", "rejected", "released", "expired", "exhausted", "dead_lettered", "deleted",
+	"accepted", "rejected", "released", "expired", "exhausted", "dead_lettered", "dropped", "deleted",
 }
 
 // String returns the outcome as a metric's label.

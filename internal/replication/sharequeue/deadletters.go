@@ -41,9 +41,9 @@ func (q *queue) writeDeadLetters(now time.Time) {
 		q.letters.notBefore = now.Add(letterPause)
 		q.wakeAt(now, q.letters.notBefore)
 	case q.settings.DeadLetterTopic == "":
-		records := q.finishFailed(failed, sharestate.AllOffsets.Next)
-		q.leader.logger.Warn("records finished without dead letters, because the share group no longer has a topic for them",
-			"share_group", q.name, "records", records, "first_offset", int64(failed[0].First))
+		for _, f := range failed {
+			q.fail(f.Range, sharestate.Finished)
+		}
 		q.wakeAt(now, now)
 	default:
 		q.startLetters(failed)

@@ -81,9 +81,26 @@ func TestWaitingDeadLettersStopDeliveryUntilTheSettingIsRemoved(t *testing.T) {
 	f.stale = false
 	f.advance(letterPause)
 	f.want(waiting, "50-50/1")
-	if !strings.Contains(f.logged.String(), "without dead letters") {
-		t.Errorf("the log does not say that dead letters were skipped: %s", &f.logged)
+	f.wantDropped(50, "records=50 first_offset=0")
+}
+
+func (f *fixture) wantDropped(records int64, logged string) {
+	f.t.Helper()
+	if got := f.counts[share.Dropped]; got != records || !strings.Contains(f.logged.String(), logged) {
+		f.t.Errorf("%d records count as dropped, want %d and %q in the log: %s", got, records, logged, &f.logged)
 	}
+}
+
+func TestFailedRecordsWithoutADeadLetterTopicAreLogged(t *testing.T) {
+	f := newFixture(t)
+	f.lastAttempts(1)
+	f.fetch(1, 1)
+	f.fetch(2, 3)
+
+	f.wantAck(nil, 2, ack(share.Accept, 1, 2), ack(share.Reject, 2, 4))
+	f.wantDropped(2, "records=2 first_offset=2")
+	f.end(1)
+	f.wantDropped(3, "records=1 first_offset=0")
 }
 
 func TestDeadLetterOfAnEarlierStateFinishesNothing(t *testing.T) {

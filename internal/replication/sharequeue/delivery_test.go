@@ -24,7 +24,7 @@ func TestReturnedRecordsAreDeliveredFirst(t *testing.T) {
 	if got := f.progress(); got != want {
 		t.Errorf("progress %+v, want %+v", got, want)
 	}
-	if want := ([share.Outcomes]int64{share.Accepted: 1, share.Rejected: 1, share.Released: 2}); f.counts != want {
+	if want := ([share.Outcomes]int64{share.Accepted: 1, share.Rejected: 1, share.Dropped: 1, share.Released: 2}); f.counts != want {
 		t.Errorf("outcomes %v, want %v", f.counts, want)
 	}
 }

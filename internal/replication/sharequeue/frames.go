@@ -3,6 +3,7 @@ package sharequeue
 import (
 	"time"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/sharestate"
 )
@@ -24,6 +25,8 @@ type frames struct {
 type frame struct {
 	changes []sharestate.Change
 	counts  [share.Outcomes]int64
+	// firstDropped is the first record that counts as share.Dropped.
+	firstDropped batch.Offset
 	// waiters get nil after the commit, or share.ErrNotLeader and a zero time.
 	waiters []func(now time.Time, err error)
 }
@@ -32,6 +35,14 @@ func (f *frames) idle() bool { return len(f.next.changes) == 0 && len(f.proposed
 
 // count adds to the outcomes of the next frame, which must have a change.
 func (f *frames) count(outcome share.Outcome, records int64) { f.next.counts[outcome] += records }
+
+// drop notes failed records that the next frame finishes without a dead letter.
+func (f *frames) drop(r share.Range) {
+	if f.next.counts[share.Dropped] == 0 {
+		f.next.firstDropped = r.First
+	}
+	f.count(share.Dropped, r.Len())
+}
 
 // await calls done after the commit of the next frame, which must have a change.
 func (f *frames) await(done func(now time.Time, err error)) {
@@ -90,6 +101,11 @@ func (q *queue) committed(now time.Time) {
 			q.leader.host.Count(q.name, share.Outcome(outcome), records)
 		}
 	}
+	if dropped := f.counts[share.Dropped]; dropped > 0 {
+		q.leader.logger.Warn("a share group has dropped failed records, because it has no dead-letter topic",
+			"share_group", q.name, "records", dropped, "first_offset", int64(f.firstDropped))
+	}
+
 	for _, done := range f.waiters {
 		done(now, nil)
 	}

@@ -128,6 +128,7 @@ func (q *queue) giveBack(r share.Range, outcome share.Outcome, mayWrite bool) (w
 func (q *queue) fail(r share.Range, status sharestate.Status) {
 	if q.settings.DeadLetterTopic == "" {
 		status = sharestate.Finished
+		q.frames.drop(r)
 	}
 	q.change(r, sharestate.Record{Status: status})
 }
