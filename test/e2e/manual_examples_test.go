@@ -79,7 +79,7 @@ func checkQueueWorker(t *testing.T, b *brokerproc.Broker, program func(page stri
 	}
 	mustRun(t, b, "forty\n", "produce", "payments", "-H", "idempotency-key=invalid")
 
-	const accept = "outcome = AcknowledgeType.ACCEPT"
+	const accept = "return AcknowledgeType.ACCEPT"
 	first, err := program(section, accept, "import os; os.kill(os.getpid(), 9)").Output()
 	if err == nil || err.Error() != "signal: killed" || len(first) == 0 {
 		t.Fatalf("the first worker printed %q and ended with %v, want a charge and a kill", first, err)
@@ -93,9 +93,10 @@ func checkQueueWorker(t *testing.T, b *brokerproc.Broker, program func(page stri
 		t.Fatal(err)
 	}
 	eventually(t, func() (bool, string) {
-		letters := mustRun(t, b, "", "consume", "dlq.payments", "-e")
+		letters := mustRun(t, b, "", "consume", "dlq.payments", "-e", "-f", `%s %h\n`)
 		group := mustRun(t, b, "", "group", "describe", "workers")
-		return strings.Contains(group, "lag 0") && letters == "forty\n", group + letters
+		hasLetter := strings.HasPrefix(letters, "forty idempotency-key=invalid,") && strings.Count(letters, "\n") == 1
+		return strings.Contains(group, "lag 0") && hasLetter, group + letters
 	})
 	_ = worker.Process.Kill()
 	_ = worker.Wait()
