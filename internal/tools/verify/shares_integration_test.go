@@ -58,7 +58,11 @@ func TestCorrectShareGroupPasses(t *testing.T) {
 		o := shareGroupRun(t, nodes)
 		o.Chaos, o.Duration = chaos, 500*time.Millisecond
 		report := mustRun(t, o)
-		mustPass(t, report)
+
+		// mustPass would require that the members read the records that only nudge the start offsets.
+		if len(report.Violations)+len(report.Evidence)+len(report.Inconclusive) > 0 {
+			t.Errorf("%d nodes: report = %+v, want a pass", nodes, report)
+		}
 
 		c := report.ShareGroups
 		if c.Accepted == 0 || c.Rejected == 0 || c.NotLocked == 0 && !chaos {

@@ -76,7 +76,7 @@ type Counts struct {
 	Stalls      int `json:"stalls"`      // times that a member waited until its locks had expired
 	Disconnects int `json:"disconnects"` // times that a member closed its connections with locks
 
-	acceptConfirmed, rejectConfirmed bool
+	acceptConfirmed, rejectConfirmed bool // before a record's last attempt
 }
 
 // Load is one run of the workload. Its methods must be called one at a time.

@@ -71,7 +71,7 @@ func randomAction(rng *rand.Rand, mayStall bool) action {
 func (a action) acknowledgments(rng *rand.Rand, records []acquired) []ack {
 	acks := make([]ack, len(records))
 	for i, r := range records {
-		acks[i] = ack{Place: r.Place, kind: a.ackType(rng, r.value)}
+		acks[i] = ack{Place: r.Place, kind: a.ackType(rng, r.value), count: r.count}
 	}
 	return acks
 }

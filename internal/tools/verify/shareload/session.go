@@ -30,12 +30,14 @@ const (
 type acquired struct {
 	sharehistory.Place
 	value sharehistory.Value
+	count share.DeliveryCount
 }
 
 // ack acknowledges one record. The acks of a request ascend within each partition.
 type ack struct {
 	sharehistory.Place
-	kind share.AckType
+	kind  share.AckType
+	count share.DeliveryCount // of the record's delivery
 }
 
 // session is a member's share session at one node. It enters each request in the history.
@@ -162,10 +164,11 @@ func (s *session) receive(call sharehistory.Call, p *kmsg.ShareFetchResponseTopi
 		for offset := r.FirstOffset; offset <= r.LastOffset && m.countDelivery(); offset++ {
 			place := sharehistory.Place{Partition: p.Partition, Offset: batch.Offset(offset)}
 			value := cmp.Or(values[offset], sharehistory.Unreadable)
-			if m.history.Delivered(call, place, value, share.DeliveryCount(r.DeliveryCount)) {
+			count := share.DeliveryCount(r.DeliveryCount)
+			if m.history.Delivered(call, place, value, count) {
 				m.Read.Add(1)
 			}
-			records = append(records, acquired{Place: place, value: value})
+			records = append(records, acquired{Place: place, value: value, count: count})
 		}
 	}
 	slices.SortFunc(records, func(a, b acquired) int { return cmp.Compare(a.Offset, b.Offset) })
@@ -261,21 +264,22 @@ func (s *session) settle(call sharehistory.Call, acks []ack, codes map[int32]int
 		}
 
 		m.history.Acknowledged(call, a.Place, a.kind, outcome)
-		m.count(func(c *Counts) { c.addAck(a.kind, outcome) })
+		m.count(func(c *Counts) { c.addAck(a, outcome) })
 	}
 }
 
-func (c *Counts) addAck(kind share.AckType, outcome sharehistory.Outcome) {
+func (c *Counts) addAck(a ack, outcome sharehistory.Outcome) {
 	switch {
 	case outcome == sharehistory.Unknown:
 		c.Unknown++
 	case outcome == sharehistory.NotLocked:
 		c.NotLocked++
-	case kind == share.Release:
+	case a.kind == share.Release:
 		c.Released++
-	case kind == share.Accept:
+	case a.count >= DeliveryLimit: // the record would not return even if the broker ignored this
+	case a.kind == share.Accept:
 		c.acceptConfirmed = true
-	case kind == share.Reject:
+	case a.kind == share.Reject:
 		c.rejectConfirmed = true
 	}
 }
