@@ -32,6 +32,8 @@ func startShareCluster(ctx context.Context, binary, dir string) (*shareCluster, 
 	nodes, err := brokerproc.StartCluster(brokerproc.ClusterConfig{Binary: binary, Dir: dir, Nodes: 3, Set: []string{
 		"offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=1",
 		"log.cleaner.backoff.ms=100", "group.share.min.record.lock.duration.ms=1000",
+		// A change of leader would end the locks, and raise the delivery counts.
+		"auto.leader.rebalance.enable=false",
 		// No lock expires on a loaded machine, unless a step shortens the time.
 		"group.share.record.lock.duration.ms=600000", "group.share.max.record.lock.duration.ms=600000",
 	}})
