@@ -88,7 +88,6 @@ var memoryBudgets = map[string]string{
 	"answer":                "Fetch responses, and small responses of other APIs.",
 	"share_reads":           "The batches that ShareFetch requests have read.",
 	"answer_large":          "Large responses.",
-	"share_reads":           "Batches of share fetches, while their delivery commits.",
 }
 
 func TestReferenceMetrics(t *testing.T) {

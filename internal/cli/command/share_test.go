@@ -34,7 +34,7 @@ type queueTest struct {
 	brokers []string
 }
 
-func inQueueTest(t *testing.T, nodes int, test func(queueTest)) {
+func inQueueTest(t *testing.T, nodes int, test func(queueTest), settings ...string) {
 	t.Parallel()
 
 	// The first subscription starts the runtime's goroutines for signals, which no bubble may own.
@@ -48,7 +48,7 @@ func inQueueTest(t *testing.T, nodes int, test func(queueTest)) {
 			q.brokers = append(q.brokers, fmt.Sprint("127.0.0.1:", 9001+node))
 		}
 		listen := func(node int, cfg *broker.Config) { cfg.Listen = q.brokers[node-1] }
-		q.cluster = brokertest.Start(t, nodes, brokertest.OnNetwork(q.net), listen, smallInternalTopics, brokertest.Settings("wal.bytes=0"))
+		q.cluster = brokertest.Start(t, nodes, brokertest.OnNetwork(q.net), listen, smallInternalTopics, brokertest.Settings(append(settings, "wal.bytes=0")...))
 		q.want(fmt.Sprint("topic create t -p ", nodes), 0)
 		test(q)
 	})
@@ -236,6 +236,42 @@ func TestGroupSettingsAreShownAndChanged(t *testing.T) {
 		q.want("group alter w --config errors.deadletterqueue.topic.name=dlq.t", 0, "!warning")
 		q.want("topic delete dlq.t", 0, "warning: dlq.t takes dead letters")
 	})
+}
+
+func TestBrokerSetsDefaultsAndLimitsOfShareGroups(t *testing.T) {
+	limits := map[string]struct{ low, value, high int }{
+		"delivery.count.limit":       {3, 4, 7},
+		"heartbeat.interval.ms":      {1000, 2000, 3000},
+		"partition.max.record.locks": {200, 300, 3000},
+		"record.lock.duration.ms":    {2000, 5000, 40_000},
+		"session.timeout.ms":         {10_000, 20_000, 30_000},
+	}
+	settings := []string{"group.share.max.size=1"}
+	for name, l := range limits {
+		settings = append(settings, fmt.Sprintf("group.share.min.%s=%d", name, l.low), fmt.Sprintf("group.share.%s=%d", name, l.value),
+			fmt.Sprintf("group.share.max.%s=%d", name, l.high))
+	}
+
+	inQueueTest(t, 1, func(q queueTest) {
+		for name, l := range limits {
+			q.want("group config w", 0, fmt.Sprintf(`\nshare.%s +%d +broker\n`, name, l.value))
+			for value, code := range map[int]int{l.low - 1: exitFailure, l.low: 0, l.high: 0, l.high + 1: exitFailure} {
+				q.want(fmt.Sprintf("group alter w --dry-run --config share.%s=%d", name, value), code)
+			}
+		}
+
+		// The first record fails all its attempts.
+		q.newQueue(2)
+		for range limits["delivery.count.limit"].value {
+			q.start(cmdutil.Env{Out: fullDisk{}}, "consume t --share-group w").want(exitFailure, "disk is full")
+		}
+		first := q.start(cmdutil.Env{}, "consume t --share-group w -f %o:%D,")
+		q.pause(time.Minute)
+
+		q.want("consume t --share-group w", exitFailure, "join share group w")
+		first.interrupt()
+		first.want(0, "^1:1,$")
+	}, settings...)
 }
 
 func TestShareCommandsNameTheMissingACL(t *testing.T) {
