@@ -134,7 +134,7 @@ type deleteOffsetsOptions struct {
 func (o deleteOffsetsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	// A group's type is known even if its members read a topic that the user may not describe.
 	g := c.GroupMembers(ctx, adminclient.OneGroup(o.group))[o.group]
-	if g.Value.Type == "" {
+	if g.Value.Type == "" && !errors.Is(g.Err, adminclient.ErrNoGroup) {
 		return fmt.Errorf("fetch offsets of group %s: %w", escape.Name(o.group), adminclient.Simplify(g.Err))
 	}
 
