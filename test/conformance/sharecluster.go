@@ -63,14 +63,19 @@ func (c *shareCluster) close() error {
 	return c.nodes.Close()
 }
 
-// createTopic takes configs as NAME=VALUE.
+// createTopic creates a topic with one replica, so that no election on a loaded machine changes the
+// delivery counts. It takes configs as NAME=VALUE.
 func (c *shareCluster) createTopic(name string, partitions int32, configs ...string) error {
+	return c.createReplicatedTopic(name, partitions, 1, configs...)
+}
+
+func (c *shareCluster) createReplicatedTopic(name string, partitions int32, replicas int16, configs ...string) error {
 	values := make(map[string]*string)
 	for _, config := range configs {
 		name, value, _ := strings.Cut(config, "=")
 		values[name] = &value
 	}
-	if _, err := c.admin.CreateTopic(c.ctx, partitions, 3, values, name); err != nil {
+	if _, err := c.admin.CreateTopic(c.ctx, partitions, replicas, values, name); err != nil {
 		return fmt.Errorf("create topic %s: %w", name, err)
 	}
 	return nil

@@ -228,7 +228,7 @@ func (r *shareRun) loseLock(name string) error {
 func crashLeader(c *shareCluster, runs []*shareRun) error {
 	const topic = "crash"
 	topics := []string{topic}
-	if err := c.createTopic(topic, 1); err != nil {
+	if err := c.createReplicatedTopic(topic, 1, 3); err != nil {
 		return err
 	}
 

@@ -228,6 +228,22 @@ func TestMaintenanceReportsTheStartOffsetWithoutAnEntry(t *testing.T) {
 	}
 }
 
+func TestPartitionWithoutShareGroupsStoresNothingForThem(t *testing.T) {
+	c, l := sharedCluster(t)
+	applied := l.p.sm.raft.Applied()
+
+	l.p.Shares().Maintain()
+	l.p.Shares().EndSession(worker(1))
+	if err := l.acceptShared(1, 0, 1); !errors.Is(err, share.ErrNotLocked) {
+		t.Fatalf("accept without a fetch: %v, want ErrNotLocked", err)
+	}
+
+	c.Advance(time.Second)
+	if sections := l.p.sm.appliedSections().Encode(); len(sections) > 0 || l.p.sm.raft.Applied() != applied {
+		t.Errorf("%d new entries and the sections %x, want none", l.p.sm.raft.Applied()-applied, sections)
+	}
+}
+
 func TestChecksumCoversShareGroups(t *testing.T) {
 	c, l := sharedCluster(t)
 	wrong, _ := c.others(l)

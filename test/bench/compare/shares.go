@@ -46,6 +46,7 @@ var (
 func shareRows() []row {
 	beside := []target{atLeast("records/s", toConsumerGroup(recordRate), 0.9, "× beside a consumer group")}
 	rate := []string{recordRate}
+	rateAndCPU := []string{recordRate, cpuPerRecord}
 	return []row{
 		{name: "share-500", title: "500 records per fetch", section: shares, published: rate,
 			measure: compareGroups(fullFetches, shareGroup, consumerGroup), targets: []target{
@@ -57,9 +58,9 @@ func shareRows() []row {
 		{name: "share-latency", title: "from Produce to delivery", section: shares, published: []string{p50, p99},
 			measure: compareGroups(prepareLatency, shareGroup, consumerGroup), targets: []target{
 				atMost("p99", toConsumerGroup(p99), 2.2, "× a consumer group")}},
-		{name: "share-beside-small", title: "a consumer beside the group, batches of one record", section: shares, published: rate,
+		{name: "share-beside-small", title: "a consumer beside the group, batches of one record", section: shares, published: rateAndCPU,
 			measure: compareGroups(neighborLoad{batchRecords: 1}.prepare, shareGroup, consumerGroup), targets: beside},
-		{name: "share-beside-large", title: "a consumer beside the group, batches of 16 KiB", section: shares, published: rate,
+		{name: "share-beside-large", title: "a consumer beside the group, batches of 16 KiB", section: shares, published: rateAndCPU,
 			measure: compareGroups(neighborLoad{batchRecords: 150}.prepare, shareGroup, consumerGroup), targets: beside},
 		{name: "share-java", title: "Java with `record_limit` on three quiet nodes", section: shares, published: []string{p50, p99},
 			measure: (*session).javaRecordLimit},
