@@ -108,7 +108,7 @@ func (q *queue) follow(p share.Position) bool {
 	q.group = nil
 
 	if p.Exists() {
-		p.Start = min(max(p.Start, l.log.Start), l.log.HighWatermark)
+		p.Start = min(p.Start, l.log.HighWatermark)
 		q.group = sharestate.NewGroup(q.name, p)
 		l.logger.Info("share group starts at a new offset", "share_group", q.name, "offset", int64(p.Start))
 	} else {
@@ -117,5 +117,8 @@ func (q *queue) follow(p share.Position) bool {
 	}
 
 	l.partition.Propose(sharestate.Frame{Group: q.name, Position: p}, func(time.Time) {})
+
+	// Retention may have passed the offset before the group's first fetch.
+	q.finishDeleted()
 	return true
 }

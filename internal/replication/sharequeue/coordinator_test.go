@@ -64,6 +64,9 @@ func TestResetStaysWithinTheLog(t *testing.T) {
 		f.position.Start = asked
 		f.fetch(1, 1)
 		f.wantStart(want)
+		if missed := f.counts[share.Deleted]; missed != offsets(asked, 10).Len() {
+			t.Errorf("a start at offset %d counts %d records as deleted", asked, missed)
+		}
 	}
 }
 
