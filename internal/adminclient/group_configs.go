@@ -50,6 +50,16 @@ func (c *Client) GroupConfigs(ctx context.Context, group string) ([]GroupConfig,
 	return list, ResponseError(described.ErrorCode, described.ErrorMessage)
 }
 
+// GroupConfigValue returns the value of a setting, or "" if configs lacks it.
+func GroupConfigValue(configs []GroupConfig, name string) string {
+	for _, config := range configs {
+		if config.Name == name {
+			return config.Value
+		}
+	}
+	return ""
+}
+
 // AlterGroupConfigs sets some settings of a group and reverts others, all or none. The group need
 // not exist. With dryRun the broker only validates the change.
 func (c *Client) AlterGroupConfigs(ctx context.Context, group string, set map[string]string, reset []string, dryRun bool) error {

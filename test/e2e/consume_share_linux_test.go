@@ -58,7 +58,7 @@ func TestWorkerAcceptsOnlyWhatThePipeReaderTook(t *testing.T) {
 		return strings.Contains(out, `"locked":1,`), out
 	})
 	worker.interrupt()
-	worker.mustLog("stay in the queue")
+	worker.mustLog("left 1 record unaccepted; the attempt counts")
 	worker.mustExit(0)
 	if again := checkRest("stalled", 0); again != 1 {
 		t.Errorf("the stalled worker has used up %d attempts, want 1", again)

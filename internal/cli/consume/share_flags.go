@@ -12,9 +12,10 @@ import (
 const shareHelp = `Share groups
   With --share-group the command is a worker on a queue: each record goes to one member, in no
   particular order. It accepts a record only once the reader of a pipe has read it, or it is fsynced
-  in the output file, and renews its lock until then. Any other record is delivered again, which
-  uses up one of its attempts, so the command fetches only what it expects to print. A failed
-  acknowledgment is reported, and causes exit code 1. %D and --json show the delivery count.
+  in the output file, and renews its lock until then. Any other record loses one of its attempts, so
+  the command fetches only what it expects to print. After its last attempt a record gets a dead
+  letter or is dropped, and the command warns of that. A failed acknowledgment is reported, and
+  causes exit code 1. %D and --json show the delivery count.
 
   A group that is new to a topic gets only new records. "oncemq group alter" changes that and the
   isolation level, and "oncemq group reset" moves the group, so -o, -p and --isolation-level do not

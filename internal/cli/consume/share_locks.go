@@ -41,7 +41,8 @@ type heldRecords struct {
 	// record that is neither printed nor passed over.
 	printed []printedRecord
 	next    int
-	lost    int64                        // records that peek has passed over
+	lost    []delivery // passed over by peek
+	skipped []delivery
 	expiry  map[sharePartition]time.Time // when the locks end
 }
 
@@ -77,7 +78,7 @@ func (h *heldRecords) peek() (d delivery, ok bool) {
 		if d := h.records[h.next]; h.now().Before(h.expiry[d.partition]) {
 			return d, true
 		}
-		h.lost++
+		h.lost = append(h.lost, h.records[h.next])
 	}
 	return d, false
 }
@@ -86,6 +87,7 @@ func (h *heldRecords) peek() (d delivery, ok bool) {
 func (h *heldRecords) skip() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.skipped = append(h.skipped, h.records[h.next])
 	h.next++
 }
 
@@ -102,6 +104,16 @@ func (h *heldRecords) unread() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return len(h.printed) > 0
+}
+
+// left returns the records that accept has not seen taken, except for the lost ones.
+func (h *heldRecords) left() (records []delivery) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, p := range h.printed {
+		records = append(records, p.delivery)
+	}
+	return slices.Concat(records, h.skipped, h.records[h.next:])
 }
 
 // accept accepts the printed records within the first taken bytes of the output.

@@ -27,7 +27,7 @@ const (
 
 var (
 	// errWorkerClosed means that the reader of stdout closed the pipe before the end.
-	errWorkerClosed = errors.New("the reader closed the pipe; the records that it has not read stay in the queue")
+	errWorkerClosed = errors.New("the reader closed the pipe")
 	// errWorkerNeverRead is errNeverRead for a share group.
 	errWorkerNeverRead = errors.New("nothing was read from the pipe, so no record is accepted; " +
 		"to read only after this command exits, redirect its output to a file")
@@ -51,6 +51,7 @@ type worker struct {
 	pace       int   // the number of records that the reader is expected to take soon
 	printed    int64 // records
 	unaccepted int64 // printed records whose acceptance has failed
+	left       int64 // records that the end of the run returns to the group
 }
 
 // consumeShared is consume for a member of a share group.
@@ -162,9 +163,14 @@ func (w *worker) deliver(ctx context.Context, f fetched) error {
 	stopSettling()
 	held.accept(always, taken)
 	w.unaccepted += held.unaccepted
-	if held.lost > 0 {
-		w.reporter.Printf("warning: lost the locks of %s before printing; the group delivers them again", cmdutil.FormatRecords(held.lost))
+
+	left := held.left()
+	w.left += int64(len(left))
+	if lost := int64(len(held.lost)); lost > 0 {
+		w.reporter.Printf("warning: lost the locks of %s before printing; %s", cmdutil.FormatRecords(lost), attemptCounts)
 	}
+	w.warnAboutLastAttempts(always, append(left, held.lost...))
+
 	if err = errors.Join(err, takeErr); err == nil && held.unread() {
 		return errWorkerClosed
 	}
@@ -229,12 +235,18 @@ func (w *worker) outcome(stop context.Context, err error) error {
 
 	switch {
 	case stop.Err() != nil && (unread || errors.Is(err, context.Canceled) || errors.Is(err, context.Cause(stop))):
-		if unread { // Ctrl-C ends the reader too
-			w.reporter.Printf("share group %s: the records that the reader has not taken yet stay in the queue", w.o.shareGroup)
-		}
-		err = w.o.interrupted(w.printed)
+		err = w.o.interrupted(w.printed) // Ctrl-C ends the reader too
 	case unread:
 		err = errWorkerClosed
+	}
+
+	if w.left > 0 {
+		note := fmt.Errorf("left %s unaccepted; %s", cmdutil.FormatRecords(w.left), attemptCounts)
+		if err == nil || errors.Is(err, adminclient.ErrInterrupted) {
+			w.reporter.Printf("%v", note)
+		} else {
+			err = errors.Join(err, note)
+		}
 	}
 
 	if w.unaccepted > 0 {
