@@ -84,15 +84,15 @@ type verifyResult struct {
 
 	ShareGroups *shareload.Counts `json:"share_groups"` // null without --share-groups
 
-	Returned   int `json:"returned"`    // records that were delivered after their confirmation or dead letter
-	TwoOwners  int `json:"two_owners"`  // records whose accept or reject was confirmed to two members
-	NoLock     int `json:"no_lock"`     // records whose accept or reject was confirmed to a member without their lock
-	Dropped    int `json:"dropped"`     // finished records that were not accepted and have no dead letter
-	WrongCount int `json:"wrong_count"` // records whose delivery count did not rise
-	// FalseLetters is the number of records with a dead letter that were accepted, or were neither
+	DeliveredAfterAck    int `json:"delivered_after_ack"`    // records that were delivered after their confirmation or dead letter
+	ConfirmedTwice       int `json:"confirmed_twice"`        // records whose accept or reject was confirmed to two members
+	ConfirmedWithoutLock int `json:"confirmed_without_lock"` // records whose accept or reject was confirmed to a member without their lock
+	Dropped              int `json:"dropped"`                // finished records that were not accepted and have no dead letter
+	WrongDeliveryCount   int `json:"wrong_delivery_count"`   // records whose delivery count did not rise
+	// NeedlessDeadLetters is the number of records with a dead letter that were accepted, or were neither
 	// rejected nor out of attempts.
-	FalseLetters int `json:"false_letter"`
-	WrongRecords int `json:"wrong_record"` // records that had other content in a delivery or a dead letter
+	NeedlessDeadLetters int `json:"needless_dead_letter"`
+	WrongRecords        int `json:"wrong_record"` // records that had other content in a delivery or a dead letter
 
 	Evidence []verifyEvidence `json:"evidence"` // up to five examples of each violation
 	// KeyChecks has the checks across partitions of --idempotency-keys. The result of the run can be
@@ -152,12 +152,12 @@ func (v *verifyResult) counts() []violationCount {
 		{txnhistory.SkippedRead, "skipped_read", &v.SkippedReads},
 		{txnhistory.WrongGroupOffset, "group_offset", &v.GroupOffsets},
 		{txnhistory.FencedCommit, "fenced_commit", &v.FencedCommit},
-		{sharehistory.AcquiredAgain, "returned", &v.Returned},
-		{sharehistory.ConfirmedTwice, "two_owners", &v.TwoOwners},
-		{sharehistory.ConfirmedUnlocked, "no_lock", &v.NoLock},
+		{sharehistory.AcquiredAgain, "delivered_after_ack", &v.DeliveredAfterAck},
+		{sharehistory.ConfirmedTwice, "confirmed_twice", &v.ConfirmedTwice},
+		{sharehistory.ConfirmedUnlocked, "confirmed_without_lock", &v.ConfirmedWithoutLock},
 		{sharehistory.Dropped, "dropped", &v.Dropped},
-		{sharehistory.CountNotRising, "wrong_count", &v.WrongCount},
-		{sharehistory.FalseDeadLetter, "false_letter", &v.FalseLetters},
+		{sharehistory.CountNotRising, "wrong_delivery_count", &v.WrongDeliveryCount},
+		{sharehistory.FalseDeadLetter, "needless_dead_letter", &v.NeedlessDeadLetters},
 		{sharehistory.WrongRecord, "wrong_record", &v.WrongRecords},
 	}
 }
@@ -230,9 +230,14 @@ func (v *verifyResult) print(w io.Writer, asJSON bool) (err error) {
 }
 
 func (v *verifyResult) text() string {
+	width := 14
+	if v.ShareGroups != nil { // whose violations have longer names
+		width = 24
+	}
+
 	var b strings.Builder
 	row := func(label, format string, args ...any) {
-		fmt.Fprintf(&b, "%-14s%s\n", label, escape.Text(fmt.Sprintf(format, args...)))
+		fmt.Fprintf(&b, "%-*s%s\n", width, label, escape.Text(fmt.Sprintf(format, args...)))
 	}
 	row("records", "%s sent, %s acknowledged, %s read back", humanize.Int(v.Sent), humanize.Int(v.Acknowledged), humanize.Int(v.Read))
 	if v.Keys {
@@ -312,11 +317,12 @@ func (v *verifyResult) transactionRows(row func(label, format string, args ...an
 // shareGroupRows adds the rows that say what the share group has exercised.
 func (v *verifyResult) shareGroupRows(row func(label, format string, args ...any)) {
 	s, n := v.ShareGroups, func(count int) string { return humanize.Int(int64(count)) }
-	row("deliveries", "%s, with %s records more than once", n(s.Deliveries), n(s.Redelivered))
+	row("deliveries", "%s, with %s more than once", n(s.Deliveries), humanize.Count(int64(s.Redelivered), "record"))
 	row("accepted", "%s with a confirmation, %s without", n(s.Accepted), n(s.AcceptedUnconfirmed))
 	row("dead letters", "%s rejected, %s out of attempts", n(s.Rejected), n(s.Exhausted))
 	row("other acks", "%s released, %s without the lock, %s with an unknown outcome", n(s.Released), n(s.NotLocked), n(s.Unknown))
-	row("members", "%s stalls, %s disconnects, %s repeated requests", n(s.Stalls), n(s.Disconnects), n(s.Repeated))
+	row("members", "%s, %s, %s", humanize.Count(int64(s.Stalls), "stall"), humanize.Count(int64(s.Disconnects), "disconnect"),
+		humanize.Count(int64(s.Repeated), "repeated request"))
 }
 
 // err returns the error that sets the exit code. A violation outranks an interruption.

@@ -12,8 +12,9 @@ import (
 
 func TestEachViolationOfShareGroupsIsShownAndFails(t *testing.T) {
 	for kind, label := range map[history.Kind]string{
-		sharehistory.AcquiredAgain: "returned", sharehistory.ConfirmedTwice: "two owners", sharehistory.ConfirmedUnlocked: "no lock",
-		sharehistory.Dropped: "dropped", sharehistory.CountNotRising: "wrong count", sharehistory.FalseDeadLetter: "false letter",
+		sharehistory.AcquiredAgain: "delivered after ack", sharehistory.ConfirmedTwice: "confirmed twice",
+		sharehistory.ConfirmedUnlocked: "confirmed without lock", sharehistory.Dropped: "dropped",
+		sharehistory.CountNotRising: "wrong delivery count", sharehistory.FalseDeadLetter: "needless dead letter",
 		sharehistory.WrongRecord: "wrong record",
 	} {
 		result := newVerifyResult(&verify.Report{
@@ -24,8 +25,18 @@ func TestEachViolationOfShareGroupsIsShownAndFails(t *testing.T) {
 		if err := result.err(); err == nil || err.Error() != "verification failed: "+label+" 3" {
 			t.Errorf("%s: error = %v, want one that counts %q", kind, err, label)
 		}
-		if text := result.text(); !strings.Contains(text, "partition 2: offset 7 is wrong") || !strings.HasSuffix(text, "FAILED\n") {
-			t.Errorf("%s: the report lacks the evidence or the verdict:\n%s", kind, text)
+		if text := result.text(); !strings.Contains(text, label+"  ") || !strings.Contains(text, "partition 2: offset 7 is wrong") || !strings.HasSuffix(text, "FAILED\n") {
+			t.Errorf("%s: the report lacks the label, the evidence or the verdict:\n%s", kind, text)
+		}
+	}
+}
+
+func TestSingleFaultsOfMembersAreSingular(t *testing.T) {
+	counts := &shareload.Counts{Stalls: 1, Disconnects: 1, Repeated: 1, Fates: sharehistory.Fates{Redelivered: 1}}
+	text := newVerifyResult(&verify.Report{ShareGroups: counts}, verifyOptions{}).text()
+	for _, want := range []string{"1 stall, 1 disconnect, 1 repeated request\n", "1 record more than once"} {
+		if !strings.Contains(text, want) {
+			t.Errorf("the report lacks %q:\n%s", want, text)
 		}
 	}
 }
