@@ -274,6 +274,14 @@ groups:
           description: Retention or a trim deleted them before the group finished them.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
+      - alert: OnceMQShareGroupDroppedRecords
+        expr: sum by (job, group) (increase(oncemq_share_group_records_total{outcome="dropped"}[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Share group {{ $labels.group }} has dropped failed records
+          description: They were rejected or ran out of attempts, and the group has no dead-letter topic.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
+
   - name: oncemq-producers
     rules:
       - alert: OnceMQBatchesOutOfOrder

@@ -209,6 +209,8 @@ tests:
       - {series: 'oncemq_share_group_records_total{job="oncemq", instance="a", group="busy", outcome="dead_lettered"}', values: 0+50x6}
       - {series: 'oncemq_share_group_records_total{job="oncemq", instance="a", group="stuck", outcome="deleted"}', values: 0x6}
       - {series: 'oncemq_share_group_records_total{job="oncemq", instance="a", group="busy", outcome="deleted"}', values: 0 0 0 0 0 7 7}
+      - {series: 'oncemq_share_group_records_total{job="oncemq", instance="a", group="busy", outcome="dropped"}', values: 0x6}
+      - {series: 'oncemq_share_group_records_total{job="oncemq", instance="a", group="careless", outcome="dropped"}', values: 0 0 0 0 0 1 1}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m}
       - expr: count by (alertname, group) (ALERTS{alertstate="firing", group!=""})
@@ -216,3 +218,4 @@ tests:
         exp_samples:
           - {labels: '{alertname="OnceMQDeadLettersWaiting", group="stuck"}', value: 1}
           - {labels: '{alertname="OnceMQShareGroupMissedRecords", group="busy"}', value: 1}
+          - {labels: '{alertname="OnceMQShareGroupDroppedRecords", group="careless"}', value: 1}
