@@ -38,7 +38,8 @@ What may be lost
   Records, commits and topic changes from after the start of the last backup run. New records reuse
   the offsets of lost ones, and consumer groups read again what they processed after that time. A
   committed offset beyond the end of its log is lowered to that end and listed. The same applies to
-  the start offsets of share groups, which get all later records again with a delivery count of 1.
+  the start offsets of share groups, which are up to 30 s older than the backup. Share groups get all
+  later records again, even accepted ones, with a delivery count of 1.
 
   With --skip-corrupt, the listed records: a partition keeps only its newest run of intact segment
   files, and restarts at offset 0 if it has none. A committed offset among the records that are lost
@@ -132,6 +133,7 @@ func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJS
 	if r.ClusterID != nil {
 		lines = append(lines,
 			"New records reuse the offsets after the end of the backup, and consumer groups read again what they processed since.",
+			"Share groups resume from a start offset up to 30 s older than the backup, and get all later records again, even accepted ones.",
 			"Next:",
 			"  1. Stop the old cluster's nodes, and all producers and consumers.",
 			"  2. Run `oncemq serve --data "+o.Data+"` with the old static settings. A backup of release 0.2.0 or earlier lacks",

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/escape"
@@ -26,6 +25,7 @@ type alteredGroup struct {
 	Reset  []string          `json:"reset,omitempty"` // the names of --delete-config
 	DryRun bool              `json:"dry_run"`         // true if this is only a preview
 
+	yes  bool // skip the confirmation prompt
 	json bool
 }
 
@@ -49,12 +49,17 @@ members. If one change is invalid, nothing is changed. "oncemq group config" sho
                                       With true, a dead letter has its record's key and value.
                                       Otherwise it only names the record.
 
+Removing the dead-letter topic drops the records that await their dead letters. If there are any, the
+command warns, and if stdin is a terminal, it asks for confirmation unless --yes is given.
+
 ` + cmdutil.ClientHelp,
-		Example: `  # before the first worker starts
-  oncemq group alter workers --config share.auto.offset.reset=earliest
-  # keep a dead letter for each record that fails
-  oncemq topic create dlq.payments --config errors.deadletterqueue.group.enable=true
-  oncemq group alter workers --config errors.deadletterqueue.topic.name=dlq.payments
+		Example: `  # before the first worker starts: read the old records too, and keep a copy of each that fails
+  oncemq topic create dlq.payments --config errors.deadletterqueue.group.enable=true \
+    --idempotency-keys --config dedup.header=dead-letter-id
+  oncemq group alter workers --config share.auto.offset.reset=earliest \
+    --config errors.deadletterqueue.topic.name=dlq.payments \
+    --config errors.deadletterqueue.copy.record.enable=true
+  # revert a setting
   oncemq group alter workers --delete-config share.auto.offset.reset`,
 		Args:              cmdutil.ExactlyOne("group"),
 		ValidArgsFunction: cmdutil.FirstArgOnly(cmdutil.CompleteGroups),
@@ -66,6 +71,7 @@ members. If one change is invalid, nothing is changed. "oncemq group config" sho
 	cmdutil.CompleteSetting(cmd, "config", settings.Groups(), "=")
 	cmdutil.CompleteSetting(cmd, "delete-config", settings.Groups(), "")
 	flags.BoolVar(&o.DryRun, "dry-run", false, "validate on the broker without changing anything")
+	cmdutil.YesFlag(cmd, &o.yes)
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 	cmd.RunE = func(_ *cobra.Command, args []string) (err error) {
 		o.Group = args[0]
@@ -86,6 +92,10 @@ members. If one change is invalid, nothing is changed. "oncemq group config" sho
 }
 
 func (o alteredGroup) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
+	if err := o.confirmDroppedRecords(ctx, env, c); err != nil {
+		return err
+	}
+
 	altering, cancel := context.WithTimeout(ctx, cmdutil.RequestTimeout)
 	defer cancel()
 	if err := c.AlterGroupConfigs(altering, o.Group, o.Set, o.Reset, o.DryRun); err != nil {
@@ -95,7 +105,12 @@ func (o alteredGroup) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 	}
 
 	if topic := o.Set[settings.DeadLetterTopicSetting]; topic != "" {
-		warnAboutDeadLetterTopic(ctx, env.Reporter(), c, topic)
+		for _, problem := range deadLetterProblems(ctx, c, o.Group, topic) {
+			env.Reporter().Printf("warning: %s", problem)
+		}
+		if o.omitsCopies(ctx, c) {
+			env.Reporter().Printf("note: the dead letters only name their records, and have no key or value; for a copy, add --config %s=true", copyRecordSetting)
+		}
 	}
 	if _, set := o.Set[startOfShareGroup]; set {
 		noteExistingOffsets(ctx, env.Reporter(), c, o.Group)
@@ -105,21 +120,6 @@ func (o alteredGroup) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 		return cmdutil.PrintJSON(env.Out, o)
 	}
 	return escape.Linef(env.Out, "%v", o)
-}
-
-// warnAboutDeadLetterTopic warns of a topic that would not take dead letters. Nothing else shows
-// that before records fail. Settings that cannot be read cause no warning.
-func warnAboutDeadLetterTopic(ctx context.Context, n *cmdutil.Reporter, c *cmdutil.Connection, topic string) {
-	const setting = settings.DeadLetterQueueSetting
-	names := []string{topic}
-	if errors.Is(c.LookupTopics(ctx, names)[topic].Err, kerr.UnknownTopicOrPartition) {
-		n.Printf("warning: the dead-letter topic does not exist; run `oncemq topic create %s --config %s=true`", topic, setting)
-		return
-	}
-
-	if configs := c.NonDefaultConfigs(ctx, names)[topic]; configs.Err == nil && !strings.EqualFold(configs.Value[setting], "true") {
-		n.Printf("warning: the topic does not take dead letters yet; run `oncemq topic alter %s --config %s=true`", topic, setting)
-	}
 }
 
 // noteExistingOffsets says that share.auto.offset.reset does not move a group that has started.

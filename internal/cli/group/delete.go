@@ -35,6 +35,9 @@ func deleteCommand() *cobra.Command {
 terminal, the command asks for confirmation unless --yes is given. Consumers that join later start
 as a new group.
 
+A group's settings are kept; "oncemq group alter --delete-config" removes them. So a share group with
+share.auto.offset.reset=earliest gets every record again once a member joins.
+
 A group with members cannot be deleted; stop them first. A failure does not affect the other groups.
 
 With --topic, only the group's offsets in those topics are deleted. A share group must have no

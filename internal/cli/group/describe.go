@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -13,7 +14,6 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/humanize"
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
@@ -36,8 +36,8 @@ func describeCommand() *cobra.Command {
   LAG                    Records from COMMITTED to END that are not deleted.
   CLIENT, HOST, MEMBER   Assigned member; "-" if there is none.
 
-A "missed" line names the offsets that retention or a trim deleted before the group committed them.
-It is shown until the group commits a later offset.
+A "missed" line names the offsets that retention or a trim deleted before a consumer group committed
+them. It is shown until the group commits a later offset.
 
 Transaction markers, aborted records and dropped duplicates are neither lag nor missed. A partition
 remembers its last 128 such gaps, from cluster version 4. Older ones count as records, and so do
@@ -54,6 +54,10 @@ A share group has these columns instead, and a table of its members:
   DEAD LETTERS           Those that have failed, and wait until their dead letters are written.
 
 Only OnceMQ reports the last two; they are "-" otherwise. In JSON, START is committed_offset.
+
+A share group has no "missed" line, because the partition's leader finishes deleted records. The
+leader logs "records were deleted before a share group finished them", and counts them in
+oncemq_share_group_records_total{outcome="deleted"}.
 
 Unavailable values are "?", or null in JSON, and cause exit code 1 unless the partition does not
 exist.
@@ -94,7 +98,7 @@ func (o describeOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Co
 	var list []adminclient.Group
 	for _, name := range o.names {
 		if g := groups[name]; g.Err != nil {
-			missing.Add(g.Err, "describe group %s", escape.Name(name))
+			missing.Add(explainMissingGroup(ctx, c, name, g.Err), "describe group %s", escape.Name(name))
 		} else {
 			list = append(list, g.Value)
 		}
@@ -104,6 +108,21 @@ func (o describeOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Co
 		return cmdutil.ErrInterrupted
 	}
 	return errors.Join(printDescribedGroups(env, list, o.json), missing.Err())
+}
+
+// explainMissingGroup returns err, or a better error for a name that has only settings.
+func explainMissingGroup(ctx context.Context, c *cmdutil.Connection, name string, err error) error {
+	if !errors.Is(err, adminclient.ErrNoGroup) {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, cmdutil.OptionalTimeout)
+	defer cancel()
+	configs, _ := c.GroupConfigs(ctx, name)
+	if slices.ContainsFunc(configs, func(config adminclient.GroupConfig) bool { return config.Source == "group" }) {
+		return errors.New("it does not exist until a member joins, but has settings; see `oncemq group config`")
+	}
+	return err
 }
 
 func printDescribedGroups(env cmdutil.Env, list []adminclient.Group, asJSON bool) error {
@@ -169,7 +188,8 @@ func printShareGroup(out *bufio.Writer, g *adminclient.Group) {
 		}
 	}
 	if g.DeadLetters != nil && *g.DeadLetters > 0 {
-		_ = escape.Linef(out, "if dead letters keep waiting, check the topic that `oncemq group config` shows as %s", settings.DeadLetterTopicSetting)
+		_ = escape.Linef(out, "if dead letters keep waiting, the log of the partition's leader says why: search it for %q",
+			"failed to write a share group's dead letters")
 	}
 
 	if len(g.Members) > 0 {

@@ -44,6 +44,8 @@ The record at OFFSET is the first one kept; "end" deletes all records. Offsets a
 not change, so a retry of a deleted batch is still deduplicated. Whole segments are freed first, and
 the other deleted batches normally leave the disk within an hour.
 
+The command does not check whether groups have finished the records; see "oncemq group describe".
+
 ` + cmdutil.ClientHelp,
 		Example: `  # move the log start offset of payments/0 to 1
   oncemq topic trim payments --partition 0 --before 1

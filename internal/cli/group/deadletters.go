@@ -1,0 +1,164 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+)
+
+// This file holds the warnings of `group alter` about a share group's dead-letter topic.
+
+const (
+	copyRecordSetting = "errors.deadletterqueue.copy.record.enable"
+	prefixSetting     = settings.DeadLetterTopicSetting + ".prefix"
+
+	// deadLetterTopicFlags make a topic take dead letters, and store each of them once.
+	deadLetterTopicFlags = "--config " + settings.DeadLetterQueueSetting + "=true --idempotency-keys --config dedup.header=dead-letter-id"
+)
+
+// deadLetterProblems returns why a topic would not take a group's dead letters, by the rules of
+// package deadletter. Nothing else shows that before records fail. What cannot be read is no problem.
+func deadLetterProblems(ctx context.Context, c *cmdutil.Connection, group, topic string) (problems []string) {
+	// No setting of the topic makes up for its name.
+	switch prefix, known := deadLetterPrefix(ctx, c); {
+	case strings.HasPrefix(topic, prefix):
+	case known:
+		return []string{fmt.Sprintf("topic %s cannot take dead letters, because its name does not begin with %q (%s); "+
+			"give the group a topic such as %[2]s%[1]s", topic, prefix, prefixSetting)}
+	default:
+		problems = append(problems, fmt.Sprintf("the name of a dead-letter topic must begin with %q, unless the brokers have another %s", prefix, prefixSetting))
+	}
+
+	names := []string{topic}
+	if errors.Is(c.LookupTopics(ctx, names)[topic].Err, kerr.UnknownTopicOrPartition) {
+		return append(problems, fmt.Sprintf("the dead-letter topic does not exist; run `oncemq topic create %s %s`", topic, deadLetterTopicFlags))
+	}
+
+	if readsTopic(ctx, c, group, topic) {
+		return append(problems, fmt.Sprintf("the group reads %s, whose records cannot have their dead letters in the same topic; give the group another one", topic))
+	}
+	if mirrors, _ := c.MirrorStatuses(ctx, topic); mirrors[topic] != nil {
+		return append(problems, "the dead-letter topic is a mirror, which is read-only; promote it, or give the group another topic")
+	}
+
+	if configs := c.NonDefaultConfigs(ctx, names)[topic]; configs.Err == nil {
+		problems = append(problems, deadLetterSettingProblems(topic, configs.Value)...)
+	}
+	return problems
+}
+
+func deadLetterSettingProblems(topic string, configs map[string]string) (problems []string) {
+	keys := settings.TopicKeys(configs)
+	if keys.By != settings.KeyByNone && keys.By != settings.KeyByHeader {
+		problems = append(problems, fmt.Sprintf("the topic takes no dead letters while it has dedup.by=%s, which would drop those of different records; "+
+			"set it to header or none, or give the group another topic", keys.Source()))
+	}
+
+	if !strings.EqualFold(configs[settings.DeadLetterQueueSetting], "true") {
+		flags := deadLetterTopicFlags
+		if keys.By != settings.KeyByNone { // another header would make the topic forget its keys
+			flags = "--config " + settings.DeadLetterQueueSetting + "=true"
+		}
+		problems = append(problems, fmt.Sprintf("the topic does not take dead letters yet; run `oncemq topic alter %s %s`", topic, flags))
+	}
+
+	if strings.Contains(configs["cleanup.policy"], "compact") {
+		problems = append(problems, "the topic is compacted, so it takes only dead letters with a key, and keeps only the last one of each key")
+	}
+	return problems
+}
+
+// deadLetterPrefix returns how the name of a dead-letter topic must begin, or the default if a
+// broker's settings cannot be read.
+func deadLetterPrefix(ctx context.Context, c *cmdutil.Connection) (prefix string, known bool) {
+	ctx, cancel := context.WithTimeout(ctx, cmdutil.OptionalTimeout)
+	defer cancel()
+
+	if brokers, _ := c.Admin.ListBrokers(ctx); len(brokers) > 0 {
+		described, _ := c.Admin.DescribeBrokerConfigs(ctx, brokers[0].NodeID)
+		for _, broker := range described {
+			for _, config := range broker.Configs {
+				if config.Key == prefixSetting {
+					return config.MaybeValue(), true
+				}
+			}
+		}
+	}
+	return settings.Defaults().DeadLetterPrefix, false
+}
+
+// readsTopic reports whether a group is known to have offsets or an assignment in a topic.
+func readsTopic(ctx context.Context, c *cmdutil.Connection, group, topic string) bool {
+	ctx, cancel := context.WithTimeout(ctx, cmdutil.OptionalTimeout)
+	defer cancel()
+
+	g := c.DescribeGroups(ctx, adminclient.OneGroup(group))[group].Value
+	return slices.ContainsFunc(g.Partitions, func(p adminclient.GroupPartition) bool { return p.Topic == topic })
+}
+
+// omitsCopies reports whether dead letters will lack their records' keys and values, although the
+// command line does not ask for that.
+func (o alteredGroup) omitsCopies(ctx context.Context, c *cmdutil.Connection) bool {
+	if _, chosen := o.Set[copyRecordSetting]; chosen {
+		return false
+	}
+	if slices.Contains(o.Reset, copyRecordSetting) {
+		return true
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, cmdutil.OptionalTimeout)
+	defer cancel()
+	configs, _ := c.GroupConfigs(ctx, o.Group)
+	return strings.EqualFold(adminclient.GroupConfigValue(configs, copyRecordSetting), "false")
+}
+
+// confirmDroppedRecords warns and asks if the change removes the dead-letter topic while records
+// await their dead letters, or may do so.
+func (o alteredGroup) confirmDroppedRecords(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
+	topic, set := o.Set[settings.DeadLetterTopicSetting]
+	if removes := set && topic == "" || slices.Contains(o.Reset, settings.DeadLetterTopicSetting); !removes {
+		return nil
+	}
+
+	waiting, known := waitingDeadLetters(ctx, c, o.Group)
+	records := cmdutil.FormatRecords(waiting)
+	switch {
+	case !known:
+		records = "an unknown number of records"
+	case waiting == 0:
+		return nil
+	}
+	env.Reporter().Printf("warning: removing the dead-letter topic drops %s whose dead letters are not written yet; "+
+		"to keep them, repair that topic or name another one", records)
+
+	if o.yes || o.DryRun {
+		return nil
+	}
+	return env.Confirm(ctx, fmt.Sprintf("Remove the dead-letter topic of group %s, and drop %s?", escape.Name(o.Group), records))
+}
+
+// waitingDeadLetters returns how many of a group's records await their dead letters.
+func waitingDeadLetters(ctx context.Context, c *cmdutil.Connection, group string) (records int64, known bool) {
+	g := c.DescribeGroups(ctx, adminclient.OneGroup(group))[group]
+	if g.Err != nil {
+		return 0, errors.Is(g.Err, adminclient.ErrNoGroup)
+	}
+
+	for _, p := range g.Value.Partitions {
+		if p.DeadLetters != nil {
+			records += *p.DeadLetters
+		} else if g.Value.IsShare() && (p.Err != nil || p.HasOffset()) {
+			return 0, false
+		}
+	}
+	return records, true
+}
