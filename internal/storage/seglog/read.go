@@ -114,90 +114,88 @@ func (s *segment) searchChunk(is func(record) bool) ([]record, int, error) {
 	return chunk, low, s.readRecords(low, chunk)
 }
 
-// longRun is the number of frames in a row after which a search for their end is cheaper than
-// going on.
-const longRun = 16
-
-// eachSkippingRuns is each without the middle of a long run of frames, such as a share group leaves
-// when it works off a backlog.
-func (v view) eachSkippingRuns(k, n int, yield func(record) bool) error {
-	for {
-		frames := 0
-		var offset batch.Offset
-		err := v.each(k, n, func(r record) bool {
-			n++
-			if r.kind == KindBatch {
-				frames = 0
-			} else {
-				frames++
-			}
-
-			offset = r.offset
-			if !yield(r) {
-				frames = 0
-				return false
-			}
-			return frames < longRun
-		})
-		if err != nil || frames < longRun {
-			return err
-		}
-
-		// The last record with the run's offset is the next batch, or ends the segment.
-		last, err := v.search(k, offset)
-		if err != nil {
-			return err
-		}
-		n = max(n, last)
-	}
-}
-
 // collector builds ranges from index records.
 type collector struct {
 	request
 	ranges []Range
 	bytes  int // total size of ranges
 	full   bool
-	keyed  bool // a frame of idempotency keys has followed the last batch
-	shared int  // bytes of the share frames that have followed it
+	// Since the last batch: the number of frames, whether one had idempotency keys, and the bytes of
+	// those of share groups.
+	frames int
+	keyed  bool
+	shared int
 }
+
+// longRun is the number of frames in a row after which a search for their end is cheaper than going
+// on. A share group leaves such runs when it works off a backlog.
+const longRun = 16
 
 // addSegment adds the batches of segment k, starting at record n.
 func (c *collector) addSegment(v view, k, n int) error {
-	s := v.segments[k]
-	end := v.tailOf(k).offset
+	s, t := v.segments[k], v.tailOf(k)
+	var buffer []record
+	if k < len(v.segments)-1 {
+		buffer = make([]record, min(recordsPerRead, t.entries-n))
+	}
 
-	// A record has only the offset at which its entry starts, so it waits for the next record to
-	// supply the end.
-	var waiting record
-	var bad error
-	isWaiting := false
-	add := func(next batch.Offset) bool {
-		if isWaiting && next > end {
-			bad = s.corruptionAt(int64(waiting.position), fmt.Sprintf(
-				"index has next offset %d here, but the segment ends at offset %d", next, end))
-		} else if isWaiting {
-			bad = c.add(s, waiting, next)
+	for n < t.entries && !c.full {
+		// Only the active segment has its records in memory.
+		var chunk []record
+		if buffer == nil {
+			chunk = v.records[n:]
+		} else {
+			chunk = buffer[:min(len(buffer), t.entries-n)]
+			if err := s.readRecords(n, chunk); err != nil {
+				return err
+			}
 		}
-		return bad == nil && !c.full
-	}
 
-	err := v.eachSkippingRuns(k, n, func(r record) bool {
-		more := add(r.offset)
-		waiting = r
-		isWaiting = more
-		return more
-	})
+		added, err := c.addChunk(s, chunk, n+len(chunk) == t.entries, t.offset)
+		if err != nil {
+			return err
+		}
+		n += added
 
-	// The last entry ends where the segment does.
-	if err == nil && bad == nil && !c.full {
-		add(end)
+		// The last record with the run's offset is the next batch, or ends the segment.
+		if c.frames >= longRun {
+			c.frames = 0
+			last, err := v.search(k, chunk[added-1].offset)
+			if err != nil {
+				return err
+			}
+			n = max(n, last)
+		}
 	}
-	return cmp.Or(err, bad)
+	return nil
+}
+
+// addChunk adds consecutive records until the collector is full or has met a long run of frames, and
+// returns their number. A record has only the offset at which its entry starts. So the last one is
+// left for the next chunk, unless it ends the segment, whose next offset is end.
+func (c *collector) addChunk(s *segment, chunk []record, endsSegment bool, end batch.Offset) (int, error) {
+	for i := range chunk {
+		r := &chunk[i]
+		next := end
+		if i+1 < len(chunk) {
+			next = chunk[i+1].offset
+		} else if !endsSegment {
+			return i, nil
+		}
+
+		if next > end {
+			return 0, s.corruptionAt(int64(r.position), fmt.Sprintf(
+				"index has next offset %d here, but the segment ends at offset %d", next, end))
+		}
+		if err := c.add(s, r, next); err != nil || c.full || c.frames >= longRun {
+			return i + 1, err
+		}
+	}
+	return len(chunk), nil
 }
 
 // add adds the batch of r, or sets c.full if it exceeds a limit. It skips frames.
-func (c *collector) add(s *segment, r record, next batch.Offset) error {
+func (c *collector) add(s *segment, r *record, next batch.Offset) error {
 	isBatch := r.kind == KindBatch
 	isFirst := c.bytes == 0
 
@@ -213,6 +211,7 @@ func (c *collector) add(s *segment, r record, next batch.Offset) error {
 			r.kind, r.offset, next, c.from))
 	}
 	if !isBatch {
+		c.frames++
 		c.keyed = c.keyed || r.kind == KindKeys || r.kind == KindDuplicates
 		if r.kind == KindShare {
 			c.shared += int(r.length)
@@ -230,8 +229,7 @@ func (c *collector) add(s *segment, r record, next batch.Offset) error {
 
 	// Each range costs a read, so the batch joins the previous range if it can.
 	framed := c.keyed || c.shared > 0 && c.shared+int(r.length) < smallSharedBytes
-	c.keyed = false
-	c.shared = 0
+	c.frames, c.keyed, c.shared = 0, false, 0
 	if !isFirst && c.ranges[len(c.ranges)-1].extend(s, r, next, framed) {
 		return nil
 	}
@@ -249,7 +247,7 @@ func (c *collector) add(s *segment, r record, next batch.Offset) error {
 
 // extend adds the batch of record b in segment s to the range if it can, and reports whether it
 // did. framed means that the frames before the batch are worth copying around.
-func (r *Range) extend(s *segment, b record, next batch.Offset, framed bool) bool {
+func (r *Range) extend(s *segment, b *record, next batch.Offset, framed bool) bool {
 	gap := int64(b.position) - r.Position - int64(r.Length+r.skipped)
 	plain := gap == 0 && r.skipped == 0
 	if r.segment != s || !plain && !r.maySkipTo(b, gap, framed) {
@@ -346,7 +344,7 @@ func (r Range) check(b []byte) (complete int, err error) {
 }
 
 // checkBatch verifies the batch at byte at of the range's stored bytes, which must have an offset.
-func (r Range) checkBatch(stored []byte, at int, offset batch.Offset) (batch.Header, error) {
+func (r *Range) checkBatch(stored []byte, at int, offset batch.Offset) (batch.Header, error) {
 	// A batch behind a keys frame may have fewer records than offsets, like a compacted one.
 	h, err := batch.CheckCompacted(stored[at:])
 	if err == nil && (h.BaseOffset != offset || h.Term != r.term) {
@@ -380,13 +378,13 @@ const (
 var framedBuffers = sync.Pool{New: func() any { return new([maxFramedBytes]byte) }}
 
 // maySkipTo reports whether the range may take the batch of record b, after gap bytes of frames.
-func (r *Range) maySkipTo(b record, gap int64, framed bool) bool {
+func (r *Range) maySkipTo(b *record, gap int64, framed bool) bool {
 	return (r.skipped > 0 || framed && r.Length < smallBytes) && b.term == r.term &&
 		0 <= gap && gap < smallBytes && b.length < smallBytes && b.end()-r.Position <= maxFramedBytes
 }
 
-// readAroundFrames is readInto for a range with frames. A corrupt frame ends the valid prefix. It
-// fails no read, since the next one starts at the batch behind it.
+// readAroundFrames is readInto for a range with frames. A corrupt frame may end the valid prefix.
+// It fails no read, since the next one starts at the batch behind it.
 func (r Range) readAroundFrames(b []byte) (complete int, _ error) {
 	buffer := framedBuffers.Get().(*[maxFramedBytes]byte)
 	defer framedBuffers.Put(buffer)
@@ -414,14 +412,12 @@ func (r Range) readAroundFrames(b []byte) (complete int, _ error) {
 	return complete, nil
 }
 
-// framesLength returns the total length of the valid frames at the start of b.
+// framesLength returns the total length of the frames at the start of b. It verifies no CRC: after a
+// corrupt length, the expected batch does not follow.
 func framesLength(b []byte) (n int) {
 	for len(b)-n >= prefixSize && isFrame(b[n:]) {
 		length, err := entryLength(b[n:])
 		if err != nil || length > int64(len(b)-n) {
-			break
-		}
-		if _, err := parseFrame(b[n : n+int(length)]); err != nil {
 			break
 		}
 		n += int(length)

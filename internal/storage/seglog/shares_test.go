@@ -97,6 +97,7 @@ func TestLongRunOfFramesIsSkippedInTheIndex(t *testing.T) {
 // of share frames after each batch. Compare each result with that for no frames.
 func BenchmarkFetchBesideShareFrames(b *testing.B) {
 	for _, c := range []struct{ batches, size, frames int }{
+		{60000, 110, 0}, {60000, 110, 1},
 		{8000, 1 << 10, 0}, {8000, 1 << 10, 2},
 		{2000, 16 << 10, 0}, {2000, 16 << 10, 1}, {2000, 16 << 10, 100},
 		{128, 256 << 10, 0}, {128, 256 << 10, 2}, {128, 256 << 10, 2000},
