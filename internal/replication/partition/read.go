@@ -75,6 +75,8 @@ type Availability struct {
 	Sealed bool
 	// Inside means that the first batch starts before the requested offset.
 	Inside bool
+	// Framed means that frames lie among the batches, so that Fresh would return nil.
+	Framed bool
 	// MayListAborted means that a read_committed read may also return aborted transactions.
 	MayListAborted bool
 }
@@ -110,6 +112,7 @@ func (r *Replica) available(from, end batch.Offset, maxBytes int) (a Availabilit
 			a.Bytes += part.Length
 			a.More = next < high
 			a.Inside = a.Inside || first < from
+			a.Framed = a.Framed || part.HasFrames()
 		}
 		a.Sealed = len(ranges) > 0 && from < r.log.ActiveOffset()
 		return err

@@ -82,8 +82,10 @@ type fetchPlan struct {
 	// inside means that the first planned batch starts before from, and searched that findGap has
 	// read it. If from is behind its last record, gapEnd is where the batch ends, and otherwise 0.
 	inside, searched bool
-	gapEnd           batch.Offset
-	partition        request.Partition
+	// framed means that the planned batches cannot use sendfile, which saves looking for their ranges.
+	framed    bool
+	gapEnd    batch.Offset
+	partition request.Partition
 	// From the replica's status.
 	highWatermark, lastStable, logStart batch.Offset
 	term                                batch.Term        // at the first load; 0 before it
@@ -148,6 +150,7 @@ func (p *fetchedPartition) planWithin(h *Handler, rack consumerRack, remaining i
 	p.full = a.More || p.size < a.Bytes
 	p.lagging = p.full && a.Sealed
 	p.inside = a.Inside
+	p.framed = a.Framed
 	p.mayListAborted = a.MayListAborted
 }
 
@@ -312,7 +315,7 @@ func (p *fetchedPartition) read(h *Handler, dst []byte) ([]byte, wire.FetchResul
 		result.Aborted[i] = wire.AbortedTransaction{ProducerID: int64(t.ProducerID), FirstOffset: int64(t.FirstOffset)}
 	}
 
-	h.Metrics.CountFetched(len(read)-len(dst), countRecords(read[len(dst):]))
+	h.Metrics.CountFetched(len(read)-len(dst), batch.CountRecords(read[len(dst):]))
 	return read, result
 }
 
@@ -327,7 +330,7 @@ func (p *fetchedPartition) readPlanned(dst []byte) ([]byte, []txnstate.Listed, e
 // splice encodes the partition and leaves its records in the file. If the records must be read
 // instead, it does nothing and returns false.
 func (p *fetchedPartition) splice(c *request.Call, e *wire.FetchEncoder) (wire.FetchResult, bool) {
-	if !c.CanSplice || p.code != errcode.None || p.size < spliceBytesMin {
+	if !c.CanSplice || p.framed || p.code != errcode.None || p.size < spliceBytesMin {
 		return wire.FetchResult{}, false
 	}
 
@@ -378,20 +381,6 @@ func (p *fetchedPartition) result(code errcode.Code) wire.FetchResult {
 		result.PreferredReplica = p.wayBack
 	}
 	return result
-}
-
-// countRecords returns the number of records in a sequence of whole batches, without markers.
-func countRecords(batches []byte) (records int) {
-	for {
-		h, ok := batch.ParseHeader(batches)
-		if !ok || h.Size > len(batches) {
-			return records
-		}
-		if !h.Control() {
-			records += int(h.Count)
-		}
-		batches = batches[h.Size:]
-	}
 }
 
 // spliceBytesMin is the smallest amount of one partition's records for which sendfile is worth its

@@ -187,16 +187,32 @@ func (c *collector) addChunk(s *segment, chunk []record, endsSegment bool, end b
 			return 0, s.corruptionAt(int64(r.position), fmt.Sprintf(
 				"index has next offset %d here, but the segment ends at offset %d", next, end))
 		}
-		if err := c.add(s, r, next); err != nil || c.full || c.frames >= longRun {
-			return i + 1, err
+
+		// The index has no checksum, so a frame must prove to take no offset. add rejects one that does.
+		if r.kind != KindBatch && next <= r.offset {
+			c.skip(r)
+		} else if err := c.add(s, r, next); err != nil {
+			return 0, err
+		}
+		if c.full || c.frames >= longRun {
+			return i + 1, nil
 		}
 	}
 	return len(chunk), nil
 }
 
-// add adds the batch of r, or sets c.full if it exceeds a limit. It skips frames.
+// skip passes a frame.
+func (c *collector) skip(r *record) {
+	c.frames++
+	c.keyed = c.keyed || r.kind == KindKeys || r.kind == KindDuplicates
+	if r.kind == KindShare {
+		c.shared += int(r.length)
+	}
+	c.full = r.offset >= c.limit
+}
+
+// add adds the batch of r, or sets c.full if it exceeds a limit.
 func (c *collector) add(s *segment, r *record, next batch.Offset) error {
-	isBatch := r.kind == KindBatch
 	isFirst := c.bytes == 0
 
 	// The index has no checksum, so its offsets must prove consistent: only batches take offsets,
@@ -205,19 +221,10 @@ func (c *collector) add(s *segment, r *record, next batch.Offset) error {
 	if !isFirst {
 		follows = r.offset == c.ranges[len(c.ranges)-1].next
 	}
-	if isBatch != (next > r.offset) || isBatch && !follows {
+	if r.kind != KindBatch || next <= r.offset || !follows {
 		return s.corruptionAt(int64(r.position), fmt.Sprintf(
 			"index has kind %d, offset %d, next offset %d here, which is inconsistent with a read from offset %d",
 			r.kind, r.offset, next, c.from))
-	}
-	if !isBatch {
-		c.frames++
-		c.keyed = c.keyed || r.kind == KindKeys || r.kind == KindDuplicates
-		if r.kind == KindShare {
-			c.shared += int(r.length)
-		}
-		c.full = r.offset >= c.limit
-		return nil
 	}
 
 	tooLarge := c.bytes+int(r.length) > c.maxBytes && (!isFirst || !c.minOne)
@@ -393,17 +400,18 @@ func (r Range) readAroundFrames(b []byte) (complete int, _ error) {
 	offset := r.first
 
 	for at := 0; complete < len(b); at += framesLength(stored[at:]) {
-		h, err := r.checkBatch(stored, at, offset)
-		if err != nil {
+		size, next, intact := batch.Intact(stored[at:], offset, r.term)
+		if !intact {
+			_, err := r.checkBatch(stored, at, offset) // for the reason
 			return complete, cmp.Or(unreadable, err)
 		}
 
-		offset = h.NextOffset()
-		at += h.Size
-		if h.Size > len(b)-complete || offset > r.next {
+		offset = next
+		at += size
+		if size > len(b)-complete || offset > r.next {
 			return 0, r.wrongEnd(offset)
 		}
-		complete += copy(b[complete:], stored[at-h.Size:at])
+		complete += copy(b[complete:], stored[at-size:at])
 	}
 
 	if offset != r.next {
@@ -461,11 +469,14 @@ func (f *Freshness) Covers(now time.Time, from batch.Offset) bool {
 // Offsets returns the offset of the range's first record and the offset after its last.
 func (r Range) Offsets() (first, next batch.Offset) { return r.first, r.next }
 
+// HasFrames reports whether frames lie among the range's batches, so that only Read can return them.
+func (r Range) HasFrames() bool { return r.skipped > 0 }
+
 // HeaderMatches reports whether the range may be used with Send and ReadAt: it includes no frames,
 // and the batch header at its start agrees with the index. If not, use Read.
 func (r Range) HeaderMatches() bool {
 	var header [batch.HeaderSize]byte
-	if r.skipped > 0 || readFull(r.segment.file, header[:], r.Position) != nil {
+	if r.HasFrames() || readFull(r.segment.file, header[:], r.Position) != nil {
 		return false
 	}
 

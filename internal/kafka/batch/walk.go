@@ -1,0 +1,47 @@
+package batch
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+)
+
+// A fetch can have thousands of batches with one record each. These functions read only the fields
+// that they need, because decoding each Header would take most of its time.
+
+// Intact reports whether b starts with a whole batch that has the given offset and term, and whose
+// CRC matches. That finds corruption in a batch that was valid when it was stored. It returns the
+// batch's size in bytes and the offset after it.
+func Intact(b []byte, base Offset, term Term) (size int, next Offset, ok bool) {
+	size, ok = sizeOf(b)
+	ok = ok && b[atMagic] == 2 &&
+		Offset(binary.BigEndian.Uint64(b[atBaseOffset:])) == base &&
+		Term(binary.BigEndian.Uint32(b[atTerm:])) == term &&
+		binary.BigEndian.Uint32(b[atCRC:]) == crc32.Checksum(b[atAttributes:size], castagnoli)
+	if !ok {
+		return 0, 0, false
+	}
+	return size, base + Offset(int32(binary.BigEndian.Uint32(b[atLastOffsetDelta:]))) + 1, true
+}
+
+// CountRecords returns the number of records in a sequence of whole batches, without markers.
+func CountRecords(batches []byte) (records int) {
+	for {
+		size, ok := sizeOf(batches)
+		if !ok {
+			return records
+		}
+		if binary.BigEndian.Uint16(batches[atAttributes:])&controlBit == 0 {
+			records += int(int32(binary.BigEndian.Uint32(batches[atCount:])))
+		}
+		batches = batches[size:]
+	}
+}
+
+// sizeOf returns the size of the batch at the start of b, and whether b has all of it.
+func sizeOf(b []byte) (int, bool) {
+	if len(b) < HeaderSize {
+		return 0, false
+	}
+	size := lengthOrigin + int(int32(binary.BigEndian.Uint32(b[atBatchLength:])))
+	return size, HeaderSize <= size && size <= len(b)
+}
