@@ -252,11 +252,13 @@ groups:
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
       # A dead letter waits for a moment even if nothing is wrong, so a busy group can have some at
-      # each scrape. The sum outlasts a change of leader.
+      # each scrape. The sum outlasts a change of leader. The last clause finds one stalled
+      # partition among others that make progress.
       - alert: OnceMQDeadLettersWaiting
         expr: >-
           sum by (job, group) (oncemq_share_group_waiting_dead_letters) > 0
           unless on (job, group) increase(oncemq_share_group_records_total{outcome="dead_lettered"}[2m]) > 0
+          or max by (job, group) (min_over_time(oncemq_share_group_waiting_dead_letters[2m]) >= 100)
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -266,8 +268,12 @@ groups:
             take all of a partition's locks.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
+      # A new leader can count records before its first scrape, which increase() would not show.
       - alert: OnceMQShareGroupMissedRecords
-        expr: sum by (job, group) (increase(oncemq_share_group_records_total{outcome="deleted"}[15m])) > 0
+        expr: >-
+          sum by (job, group) (increase(oncemq_share_group_records_total{outcome="deleted"}[15m]) > 0
+          or oncemq_share_group_records_total{outcome="deleted"} > 0
+          unless oncemq_share_group_records_total{outcome="deleted"} offset 15m)
         labels: {severity: warning}
         annotations:
           summary: Share group {{ $labels.group }} has missed records
@@ -275,7 +281,10 @@ groups:
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
       - alert: OnceMQShareGroupDroppedRecords
-        expr: sum by (job, group) (increase(oncemq_share_group_records_total{outcome="dropped"}[15m])) > 0
+        expr: >-
+          sum by (job, group) (increase(oncemq_share_group_records_total{outcome="dropped"}[15m]) > 0
+          or oncemq_share_group_records_total{outcome="dropped"} > 0
+          unless oncemq_share_group_records_total{outcome="dropped"} offset 15m)
         labels: {severity: warning}
         annotations:
           summary: Share group {{ $labels.group }} has dropped failed records

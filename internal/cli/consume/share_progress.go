@@ -136,7 +136,8 @@ func (p *shareProgress) remaining(ctx context.Context) error {
 		case state.Lag == nil && p.now().Sub(p.since) < quietMin:
 			return fmt.Errorf("the lag in %v is unknown", at)
 		case state.Lag != nil && state.Available() > 0:
-			return fmt.Errorf("%v has %s to deliver; see `oncemq group describe %s`", at, cmdutil.FormatRecords(state.Available()), textfile.ShellWord(p.group))
+			return fmt.Errorf("%v has %s to deliver, perhaps behind an open transaction; see `oncemq group describe %s`",
+				at, cmdutil.FormatRecords(state.Available()), textfile.ShellWord(p.group))
 		}
 	}
 	return nil

@@ -211,6 +211,9 @@ tests:
       - {series: 'oncemq_share_group_records_total{job="oncemq", instance="a", group="busy", outcome="deleted"}', values: 0 0 0 0 0 7 7}
       - {series: 'oncemq_share_group_records_total{job="oncemq", instance="a", group="busy", outcome="dropped"}', values: 0x6}
       - {series: 'oncemq_share_group_records_total{job="oncemq", instance="a", group="careless", outcome="dropped"}', values: 0 0 0 0 0 1 1}
+      - {series: 'oncemq_share_group_records_total{job="oncemq", instance="b", group="moved", outcome="deleted"}', values: _ _ _ _ _ 3 3}
+      - {series: 'oncemq_share_group_waiting_dead_letters{job="oncemq", instance="a", group="half", topic="t", partition="1"}', values: 2000x6}
+      - {series: 'oncemq_share_group_records_total{job="oncemq", instance="a", group="half", outcome="dead_lettered"}', values: 0+50x6}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m}
       - expr: count by (alertname, group) (ALERTS{alertstate="firing", group!=""})
@@ -219,3 +222,5 @@ tests:
           - {labels: '{alertname="OnceMQDeadLettersWaiting", group="stuck"}', value: 1}
           - {labels: '{alertname="OnceMQShareGroupMissedRecords", group="busy"}', value: 1}
           - {labels: '{alertname="OnceMQShareGroupDroppedRecords", group="careless"}', value: 1}
+          - {labels: '{alertname="OnceMQShareGroupMissedRecords", group="moved"}', value: 1}
+          - {labels: '{alertname="OnceMQDeadLettersWaiting", group="half"}', value: 1}
