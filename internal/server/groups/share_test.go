@@ -299,7 +299,10 @@ func TestShareOffsetsNeedConfirmedMetadata(t *testing.T) {
 func TestShareOffsetsOfAMirrorCannotBeAltered(t *testing.T) {
 	runShares(t, metadata.Version4, func(s *shareClient) {
 		notes := metadata.MirrorNotes(adminapi.NewMirror{Source: adminapi.MirrorSource{Cluster: "old", Topic: [16]byte{1}}}, 1)
+		s.Node.Mu.Lock()
 		s.Node.PlaceTopic("copy", [][]int32{{fakenode.ID}}, notes)
+		s.Node.Mu.Unlock()
+
 		s.want(s.alter(0, 1, "copy", "t"), "NONE copy:POLICY_VIOLATION t:NONE")
 		s.want(s.offsets(), "t/0=1+9{0 0}")
 	})
