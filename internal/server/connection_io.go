@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/sys/rawsock"
@@ -130,10 +131,10 @@ func (c *connection) sendSpliced(b []byte, splices []request.Splice) error {
 	return c.send(b[sent:])
 }
 
-// sendRange sends batches from a segment file. TLS has to read them, into spare. Doing that a chunk
-// at a time lets the client decrypt meanwhile.
+// sendRange sends batches from a segment file. With TLS, or with frames between them, it has to read
+// them into spare. Doing that a chunk at a time lets the client receive and decrypt meanwhile.
 func (c *connection) sendRange(batches seglog.Range, spare []byte) error {
-	if c.tls == nil {
+	if c.tls == nil && !batches.HasFrames() {
 		c.server.Metrics.SendfileBytes.Add(float64(batches.Length))
 		return c.sendFile(batches)
 	}
@@ -143,14 +144,18 @@ func (c *connection) sendRange(batches seglog.Range, spare []byte) error {
 
 	defer c.activity.writingSince.Store(0)
 	for sent := 0; sent < batches.Length; {
-		chunk := spare[:min(len(spare), batches.Length-sent, writeProgressBytes)]
 		c.activity.writingSince.Store(c.ticks.Load()) // as for sendfile, a hung read counts as a stall
-		if err := batches.ReadAt(chunk, sent); errors.Is(err, fs.ErrClosed) {
+		chunk, err := batches.ReadChunk(spare, sent, writeProgressBytes)
+		if errors.Is(err, fs.ErrClosed) {
 			return quiet(err) // the segment was deleted meanwhile
 		} else if err != nil {
 			return err
 		}
 
+		// Dropped duplicates leave unused offsets, so only the batches have the number of records.
+		if batches.HasFrames() {
+			c.server.Metrics.CountFetched(len(chunk), batch.CountRecords(chunk))
+		}
 		if err := c.send(chunk); err != nil {
 			return err
 		}

@@ -106,6 +106,35 @@ func TestSendfileResponseMatchesReadResponse(t *testing.T) {
 	}
 }
 
+// Small batches with idempotency keys lie between frames, and are copied around them. Each batch
+// repeats a key, whose unused offset must not count as a record.
+func TestFreshBatchesBetweenFramesMatchReadResponse(t *testing.T) {
+	t.Parallel()
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir()})
+	c := dial(t, b)
+	topic := newKeyedTopic(t, c)
+	const records = 15_000
+	for first := 0; first < records; first += 100 {
+		raw := keyed(numberedKeys(first, first+100) + "n0")
+		noError(t, c.Send(rawclient.ProduceRequest(rawclient.ProduceVersion, topic, 0, raw)))
+		noError(t, rawtest.ReceiveStored(c))
+	}
+
+	response := func(b *brokerproc.Broker) []byte {
+		resp, err := rawclient.Roundtrip[*kmsg.FetchResponse](dial(t, b), fetchOfAll(12, topic, 1))
+		noError(t, err)
+		if counted := metric(t, b, "oncemq_fetched_records_total"); counted != records {
+			t.Errorf("the broker counted %v fetched records, want %d", counted, records)
+		}
+		return resp.Topics[0].Partitions[0].RecordBatches
+	}
+	fresh := response(b)
+	terminate(t, b)
+	if read := response(ownBroker(t, b.Config())); !bytes.Equal(fresh, read) || len(read) <= 256<<10 {
+		t.Errorf("responses of %d and %d bytes, want equal ones of more than one chunk", len(fresh), len(read))
+	}
+}
+
 // TLS reads fresh batches in chunks while it sends them, and its client gets the same bytes.
 func TestTLSResponseMatchesSendfileResponse(t *testing.T) {
 	t.Parallel()

@@ -8,19 +8,23 @@ import (
 // A fetch can have thousands of batches with one record each. These functions read only the fields
 // that they need, because decoding each Header would take most of its time.
 
-// Intact reports whether b starts with a whole batch that has the given offset and term, and whose
-// CRC matches. That finds corruption in a batch that was valid when it was stored. It returns the
-// batch's size in bytes and the offset after it.
-func Intact(b []byte, base Offset, term Term) (size int, next Offset, ok bool) {
+// StartsWith reports whether b starts with a whole batch that has the given offset and term. It returns
+// the batch's size in bytes and the offset after it.
+func StartsWith(b []byte, base Offset, term Term) (size int, next Offset, ok bool) {
 	size, ok = sizeOf(b)
 	ok = ok && b[atMagic] == 2 &&
 		Offset(binary.BigEndian.Uint64(b[atBaseOffset:])) == base &&
-		Term(binary.BigEndian.Uint32(b[atTerm:])) == term &&
-		binary.BigEndian.Uint32(b[atCRC:]) == crc32.Checksum(b[atAttributes:size], castagnoli)
+		Term(binary.BigEndian.Uint32(b[atTerm:])) == term
 	if !ok {
 		return 0, 0, false
 	}
 	return size, base + Offset(int32(binary.BigEndian.Uint32(b[atLastOffsetDelta:]))) + 1, true
+}
+
+// CRCMatches reports whether b, which must be exactly one batch, has the right CRC. Together with
+// StartsWith, that finds corruption in a batch that was valid when it was stored.
+func CRCMatches(b []byte) bool {
+	return binary.BigEndian.Uint32(b[atCRC:]) == crc32.Checksum(b[atAttributes:], castagnoli)
 }
 
 // CountRecords returns the number of records in a sequence of whole batches, without markers.

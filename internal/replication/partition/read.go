@@ -75,8 +75,6 @@ type Availability struct {
 	Sealed bool
 	// Inside means that the first batch starts before the requested offset.
 	Inside bool
-	// Framed means that frames lie among the batches, so that Fresh would return nil.
-	Framed bool
 	// MayListAborted means that a read_committed read may also return aborted transactions.
 	MayListAborted bool
 }
@@ -112,7 +110,6 @@ func (r *Replica) available(from, end batch.Offset, maxBytes int) (a Availabilit
 			a.Bytes += part.Length
 			a.More = next < high
 			a.Inside = a.Inside || first < from
-			a.Framed = a.Framed || part.HasFrames()
 		}
 		a.Sealed = len(ranges) > 0 && from < r.log.ActiveOffset()
 		return err
@@ -122,9 +119,9 @@ func (r *Replica) available(from, end batch.Offset, maxBytes int) (a Availabilit
 	return a, err
 }
 
-// Fresh returns the file ranges that Read without minOne would copy, for use with sendfile. It
-// returns nil unless this process wrote all of them within the last minute, and on any error. The
-// caller then falls back to Read.
+// Fresh returns the file ranges that Read without minOne would copy, to be sent without verifying
+// their checksums. It returns nil unless this process wrote all of them within the last minute, and
+// on any error. The caller then falls back to Read.
 func (r *Replica) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
 	return r.freshBefore(from, math.MaxInt64, maxBytes)
 }

@@ -82,10 +82,8 @@ type fetchPlan struct {
 	// inside means that the first planned batch starts before from, and searched that findGap has
 	// read it. If from is behind its last record, gapEnd is where the batch ends, and otherwise 0.
 	inside, searched bool
-	// framed means that the planned batches cannot use sendfile, which saves looking for their ranges.
-	framed    bool
-	gapEnd    batch.Offset
-	partition request.Partition
+	gapEnd           batch.Offset
+	partition        request.Partition
 	// From the replica's status.
 	highWatermark, lastStable, logStart batch.Offset
 	term                                batch.Term        // at the first load; 0 before it
@@ -150,7 +148,6 @@ func (p *fetchedPartition) planWithin(h *Handler, rack consumerRack, remaining i
 	p.full = a.More || p.size < a.Bytes
 	p.lagging = p.full && a.Sealed
 	p.inside = a.Inside
-	p.framed = a.Framed
 	p.mayListAborted = a.MayListAborted
 }
 
@@ -330,7 +327,7 @@ func (p *fetchedPartition) readPlanned(dst []byte) ([]byte, []txnstate.Listed, e
 // splice encodes the partition and leaves its records in the file. If the records must be read
 // instead, it does nothing and returns false.
 func (p *fetchedPartition) splice(c *request.Call, e *wire.FetchEncoder) (wire.FetchResult, bool) {
-	if !c.CanSplice || p.framed || p.code != errcode.None || p.size < spliceBytesMin {
+	if !c.CanSplice || p.code != errcode.None || p.size < spliceBytesMin {
 		return wire.FetchResult{}, false
 	}
 
@@ -345,9 +342,11 @@ func (p *fetchedPartition) splice(c *request.Call, e *wire.FetchEncoder) (wire.F
 
 	size := 0
 	for _, r := range ranges {
-		first, next := r.Offsets()
-		c.Env.Metrics.CountFetched(r.Length, int(next-first))
 		size += r.Length
+		if !r.HasFrames() { // the connection counts the others when it reads them
+			first, next := r.Offsets()
+			c.Env.Metrics.CountFetched(r.Length, int(next-first))
+		}
 	}
 
 	result := p.result(errcode.None)

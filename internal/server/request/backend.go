@@ -170,7 +170,7 @@ type Log interface {
 	// from. With minOne it appends the first batch even if that exceeds maxBytes.
 	Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error)
 	// Fresh returns the file ranges of the batches that Read would append without minOne, or nil if
-	// they may not be sent unread.
+	// they may not be sent unverified.
 	Fresh(from batch.Offset, maxBytes int) []seglog.Range
 	// AvailableStable, ReadStable and FreshStable are for read_committed consumers, and end at the
 	// last stable offset. ReadStable has no minOne, and also returns the aborted transactions that

@@ -210,8 +210,8 @@ func TestFetchOfKeyedBatchesTakesFewReads(t *testing.T) {
 			t.Errorf("%+v: %d bytes in %d reads, want %d bytes", c, len(got), reads, len(batchBytes(entries)))
 		}
 		for _, r := range ranges {
-			if r.HeaderMatches() != (len(ranges) == c.batches) {
-				t.Errorf("%+v: HeaderMatches = %v for a range of %d bytes", c, r.HeaderMatches(), r.Length)
+			if r.HasFrames() == (len(ranges) == c.batches) {
+				t.Errorf("%+v: HasFrames = %v for a range of %d bytes", c, r.HasFrames(), r.Length)
 			}
 		}
 	}

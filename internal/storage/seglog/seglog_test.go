@@ -314,6 +314,22 @@ func checkSegments(t testing.TB, l *Log, first Index, entries []Entry) {
 	}
 }
 
+// readChunks returns the batches of ranges as a fetch of fresh batches sends them, up to an error.
+func readChunks(ranges []Range) (all []byte, _ error) {
+	for _, r := range ranges {
+		buffer := make([]byte, r.Length)
+		for from := 0; from < r.Length; {
+			chunk, err := r.ReadChunk(buffer, from, 1000)
+			if err != nil {
+				return all, err
+			}
+			all = append(all, chunk...)
+			from += len(chunk)
+		}
+	}
+	return all, nil
+}
+
 // checkLocate compares Locate and Read with a linear search.
 func checkLocate(t testing.TB, l *Log, entries []Entry, from, limit batch.Offset, maxBytes int, minOne bool) {
 	t.Helper()
@@ -348,9 +364,13 @@ func checkLocate(t testing.TB, l *Log, entries []Entry, from, limit batch.Offset
 		t.Fatalf("offset %d, limit %d, %d bytes, min one %v: got %d bytes in %d ranges, want %d in %d or more",
 			from, limit, maxBytes, minOne, len(got)-6, len(ranges)-1, len(want), runs)
 	}
-	// A range ends at a frame or at the end of a segment, but may include frames if there are keys.
-	keyed := slices.ContainsFunc(entries, func(e Entry) bool { return e.Kind == KindKeys })
-	if len(ranges)-1 < runs && !keyed || len(ranges)-1 > runs+len(l.segments) {
+	if chunks, err := readChunks(ranges[1:]); err != nil || !bytes.Equal(chunks, want) {
+		t.Fatalf("offset %d: ReadChunk returned %d bytes and %v, want %d bytes", from, len(chunks), err, len(want))
+	}
+
+	// A range ends at a frame or at the end of a segment, but may include frames of keys or share groups.
+	framed := slices.ContainsFunc(entries, func(e Entry) bool { return e.Kind == KindKeys || e.Kind == KindShare })
+	if len(ranges)-1 < runs && !framed || len(ranges)-1 > runs+len(l.segments) {
 		t.Fatalf("offset %d: %d ranges for %d runs of batches", from, len(ranges)-1, runs)
 	}
 }

@@ -93,6 +93,76 @@ func TestLongRunOfFramesIsSkippedInTheIndex(t *testing.T) {
 	}
 }
 
+func TestReadsAmongShareFramesKeepTheirLimits(t *testing.T) {
+	for seed := range uint64(3) {
+		m := newEntryGen(seed)
+		var entries []Entry
+		for range 20 {
+			entries = append(entries, m.shared(m.rng.IntN(10), m.rng.IntN(200), m.rng.IntN(4))...)
+			entries = append(entries, m.shared(1, 10, m.rng.IntN(2*longRun))...)
+			entries = append(entries, m.any(1000))
+		}
+
+		l, _ := countedLog(t, entries, 2*recordsPerRead)
+		check(t, l, entries, m.rng)
+	}
+}
+
+// The index has no checksum. Whichever field is wrong, a read fails or returns the right batches.
+func TestWrongIndexAmongShareFramesGivesNoWrongBatch(t *testing.T) {
+	entries := newEntryGen(4).shared(6, 10, 1)
+	want := batchBytes(entries)
+	l, _ := countedLog(t, entries, 100)
+
+	records := l.view().records
+	for i, right := range records {
+		for _, change := range []func(*record){
+			func(r *record) { r.offset++ }, func(r *record) { r.offset-- },
+			func(r *record) { r.position++ }, func(r *record) { r.position = 0 },
+			func(r *record) { r.length++ }, func(r *record) { r.length = maxFramedBytes },
+			func(r *record) { r.kind = KindBatch }, func(r *record) { r.kind = KindShare },
+		} {
+			change(&records[i])
+			if ranges, err := l.locate(request{limit: l.NextOffset(), maxBytes: 1 << 20}, nil); err == nil {
+				if got, _ := l.read(nil, ranges); !bytes.HasPrefix(want, got) {
+					t.Errorf("record %d is %+v: the read returned wrong batches", i, records[i])
+				}
+			}
+			records[i] = right
+		}
+	}
+}
+
+// ReadChunk leaves a corrupt record to the consumer's CRC check, but never returns a part of a frame.
+func TestReadChunkPassesOnNoMoreThanTheCorruptByte(t *testing.T) {
+	entries := newEntryGen(5).shared(3, 1, 1)
+	want := batchBytes(entries)
+	failures := 0
+	for at, end := int64(headerSize), newCopy(t, entries, 100).Segments()[0].Bytes; at < end; at++ {
+		c := newCopy(t, entries, 100)
+		c.overwrite(0, at, at+1)
+		ranges, err := c.Locate(0, c.NextOffset(), 1<<20, true, nil)
+		must(t, err)
+
+		got, err := readChunks(ranges)
+		wrong := 0
+		for i := range got {
+			if got[i] != want[i] {
+				wrong++
+			}
+		}
+		if err != nil {
+			failures++
+		}
+		if wrong > 1 || err == nil && len(got) != len(want) {
+			t.Errorf("byte %d is corrupt: got %d bytes, %d of them wrong, and %v", at, len(got), wrong, err)
+		}
+	}
+	if failures == 0 {
+		t.Error("ReadChunk found no corrupt header")
+	}
+}
+
 // BenchmarkFetchBesideShareFrames sends fetches of up to 1 MiB to a socket, from logs with a number
 // of share frames after each batch. Compare each result with that for no frames.
 func BenchmarkFetchBesideShareFrames(b *testing.B) {
@@ -110,10 +180,10 @@ func BenchmarkFetchBesideShareFrames(b *testing.B) {
 
 			socket := drainedSocket(b)
 			b.SetBytes(int64(c.batches * c.size))
-			var buffer []byte
+			buffer := make([]byte, maxFramedBytes)
 			for b.Loop() {
 				for from := batch.Offset(0); from < l.NextOffset(); {
-					from, buffer = sendFetch(b, l, from, socket, buffer)
+					from = sendFetch(b, l, from, socket, buffer)
 				}
 			}
 			must(b, l.Close())
@@ -135,27 +205,29 @@ func drainedSocket(b *testing.B) *os.File {
 	return socket
 }
 
-// sendFetch does what a fetch does: it uses sendfile if every range allows that, and otherwise
-// copies. It returns the next offset and the buffer.
-func sendFetch(b *testing.B, l *Log, from batch.Offset, socket *os.File, buffer []byte) (batch.Offset, []byte) {
+// sendFetch does what a fetch of fresh batches does: it copies the ranges with frames, and uses sendfile
+// for the others. It returns the next offset.
+func sendFetch(b *testing.B, l *Log, from batch.Offset, socket *os.File, buffer []byte) batch.Offset {
 	ranges, err := l.Locate(from, l.NextOffset(), 1<<20, true, nil)
 	must(b, err)
-	_, next := ranges[len(ranges)-1].Offsets()
-
-	if slices.ContainsFunc(ranges, func(r Range) bool { return !r.HeaderMatches() }) {
-		buffer, err = l.Read(buffer[:0], ranges)
-		must(b, err)
-		_, err = socket.Write(buffer)
-		must(b, err)
-		return next, buffer
-	}
 
 	for _, r := range ranges {
-		for sent := 0; sent < r.Length; {
-			n, err := r.Send(socket.Fd(), sent)
+		if !r.HeaderMatches() {
+			b.Fatal("a header does not match the index")
+		}
+
+		for sent, n := 0, 0; sent < r.Length; sent += n {
+			if r.HasFrames() {
+				chunk, failed := r.ReadChunk(buffer, sent, len(buffer))
+				must(b, failed)
+				n, err = socket.Write(chunk)
+			} else {
+				n, err = r.Send(socket.Fd(), sent)
+			}
 			must(b, err)
-			sent += n
 		}
 	}
-	return next, buffer
+
+	_, next := ranges[len(ranges)-1].Offsets()
+	return next
 }
