@@ -59,9 +59,11 @@ func shareRows() []row {
 			measure: compareGroups(prepareLatency, shareGroup, consumerGroup), targets: []target{
 				atMost("p99", toConsumerGroup(p99), 2.2, "× a consumer group")}},
 		{name: "share-beside-small", title: "a consumer beside the group, batches of one record", section: shares, published: rateAndCPU,
-			measure: compareGroups(neighborLoad{batchRecords: 1}.prepare, shareGroup, consumerGroup), targets: beside},
+			measure: neighborLoad{batchRecords: 1}.measure, targets: beside},
+		{name: "share-beside-medium", title: "a consumer beside the group, batches of 4 KiB", section: shares, published: rateAndCPU,
+			measure: neighborLoad{batchRecords: 38}.measure, targets: beside},
 		{name: "share-beside-large", title: "a consumer beside the group, batches of 16 KiB", section: shares, published: rateAndCPU,
-			measure: compareGroups(neighborLoad{batchRecords: 150}.prepare, shareGroup, consumerGroup), targets: beside},
+			measure: neighborLoad{batchRecords: 150}.measure, targets: beside},
 		{name: "share-java", title: "Java with `record_limit` on three quiet nodes", section: shares, published: []string{p50, p99},
 			measure: (*session).javaRecordLimit},
 		{name: "share-others", title: "other topics, against the build before share groups", section: shares,
@@ -80,16 +82,25 @@ func shareRows() []row {
 // withoutWarmUp is for a pair whose rows warm it up themselves.
 func withoutWarmUp(*pair, context.Context, time.Duration) error { return nil }
 
+// startGroupPair returns one node of each broker, warmed up for groups.
+func (s *session) startGroupPair(ctx context.Context) (*pair, error) {
+	p, err := s.startPair(ctx, 1, withoutWarmUp)
+	if err != nil {
+		return nil, err
+	}
+	if err := p.warmUpGroups(ctx, s.cfg.warmup); err != nil {
+		return nil, fmt.Errorf("warm up: %w", err)
+	}
+	return p, nil
+}
+
 // compareGroups measures a load with each kind of group on one node of each broker. Each subject has
 // a topic of its own.
 func compareGroups(load shareLoad, kinds ...groupKind) func(*session, context.Context, values) error {
 	return func(s *session, ctx context.Context, v values) (err error) {
-		p, err := s.startPair(ctx, 1, withoutWarmUp)
+		p, err := s.startGroupPair(ctx)
 		if err != nil {
 			return err
-		}
-		if err := p.warmUpGroups(ctx, s.cfg.warmup); err != nil {
-			return fmt.Errorf("warm up: %w", err)
 		}
 
 		var contenders []contender
