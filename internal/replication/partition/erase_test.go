@@ -91,7 +91,7 @@ func TestReadOutlastsTrim(t *testing.T) {
 	if got, err := log.Read(nil, ranges); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("Read = %q, %v, want %q", got, err, want)
 	}
-	if ranges[0].ReadAt(want, 0) == nil {
+	if _, err := ranges[0].ReadChunk(want, 0, len(want)); err == nil {
 		t.Error("an unverified read of the replaced segment succeeded")
 	}
 }

@@ -40,11 +40,11 @@ func (f *Freshness) Covers(now time.Time, from batch.Offset) bool {
 	return false
 }
 
-// HeaderMatches reports whether the batch header at the start of the range agrees with the index. If
-// not, only Read may return the range.
+// HeaderMatches reports whether the batch header at the start of the range agrees with the index, and
+// no ReadChunk of its segment has failed. If not, only Read may return the range.
 func (r Range) HeaderMatches() bool {
 	var header [batch.HeaderSize]byte
-	if readFull(r.segment.file, header[:], r.Position) != nil {
+	if r.segment.suspect.Load() || readFull(r.segment.file, header[:], r.Position) != nil {
 		return false
 	}
 
@@ -76,6 +76,7 @@ func (r Range) ReadChunk(buffer []byte, from, maxBytes int) (chunk []byte, err e
 	}
 
 	if err != nil {
+		r.segment.suspect.Store(true) // the consumer's next fetch then finds the cause, and starts a repair
 		return nil, fmt.Errorf("read offset %d from %s: %w", r.first, r.segment.name, err)
 	}
 	return chunk, nil

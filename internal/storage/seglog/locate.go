@@ -121,15 +121,16 @@ type collector struct {
 	ranges []Range
 	bytes  int // total size of ranges
 	full   bool
-	// Since the last batch: the number of frames, and whether one was of a kind that comes with most
-	// batches.
+	// Since the last batch: the number of frames, and whether one was for idempotency keys or share
+	// groups.
 	frames int
 	framed bool
 }
 
 // longRun is the number of frames in a row after which a search for their end is cheaper than going
-// on. A share group leaves such runs when it works off a backlog.
-const longRun = 16
+// on. In a sealed segment, a search takes about as many reads as going this far. A share group leaves
+// such runs when it works off a backlog.
+const longRun = 8 * recordsPerRead
 
 // addSegment adds the batches of segment k, starting at record n.
 func (c *collector) addSegment(v view, k, n int) error {

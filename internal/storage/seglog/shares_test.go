@@ -58,8 +58,8 @@ func TestSmallBatchesBetweenShareFramesAreReadTogether(t *testing.T) {
 
 // A run of frames may end before a batch, a segment's end or the log's end, or span segments.
 func TestRunsOfShareFramesHideNoBatch(t *testing.T) {
-	for _, frames := range []int{longRun - 1, longRun, longRun + 1, 3 * recordsPerRead} {
-		for _, perSegment := range []int{100, 300, 10_000} {
+	for _, frames := range []int{longRun - 1, longRun, longRun + 1, longRun + 3*recordsPerRead} {
+		for _, perSegment := range []int{300, longRun + 50, 10_000} {
 			m := newEntryGen(2)
 			entries := slices.Concat(m.shared(3, 10, frames), m.shared(2, 10, 0), m.shared(2, 10, frames))
 			l, _ := countedLog(t, entries, perSegment)
@@ -93,13 +93,25 @@ func TestLongRunOfFramesIsSkippedInTheIndex(t *testing.T) {
 	}
 }
 
+func TestShortRunsOfFramesCostNoSearch(t *testing.T) {
+	m := newEntryGen(3)
+	sealed := m.shared(100, 10, recordsPerRead)
+	l, reads := countedLog(t, slices.Concat(sealed, m.shared(200, 10, 0)), len(sealed))
+
+	_, err := l.Locate(0, l.NextOffset(), 1<<20, true, nil)
+	must(t, err)
+	if chunks := len(sealed) / recordsPerRead; *reads < chunks || *reads > chunks+20 {
+		t.Errorf("Locate took %d reads for an index of %d chunks", *reads, chunks)
+	}
+}
+
 func TestReadsAmongShareFramesKeepTheirLimits(t *testing.T) {
 	for seed := range uint64(3) {
 		m := newEntryGen(seed)
 		var entries []Entry
 		for range 20 {
 			entries = append(entries, m.shared(m.rng.IntN(10), m.rng.IntN(200), m.rng.IntN(4))...)
-			entries = append(entries, m.shared(1, 10, m.rng.IntN(2*longRun))...)
+			entries = append(entries, m.shared(1, 10, m.rng.IntN(40))...)
 			entries = append(entries, m.any(1000))
 		}
 
@@ -153,6 +165,9 @@ func TestReadChunkPassesOnNoMoreThanTheCorruptByte(t *testing.T) {
 		}
 		if err != nil {
 			failures++
+			if ranges[0].HeaderMatches() {
+				t.Errorf("byte %d is corrupt: the next fetch would fail in the same way", at)
+			}
 		}
 		if wrong > 1 || err == nil && len(got) != len(want) {
 			t.Errorf("byte %d is corrupt: got %d bytes, %d of them wrong, and %v", at, len(got), wrong, err)
