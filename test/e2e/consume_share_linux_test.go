@@ -58,7 +58,7 @@ func TestWorkerAcceptsOnlyWhatThePipeReaderTook(t *testing.T) {
 		return strings.Contains(out, `"locked":1,`), out
 	})
 	worker.interrupt()
-	worker.mustLog("left 1 record unaccepted; the attempt counts")
+	worker.mustLog("left 1 record unaccepted; this uses a delivery attempt")
 	worker.mustExit(0)
 	if again := checkRest("stalled", 0); again != 1 {
 		t.Errorf("the stalled worker has used up %d attempts, want 1", again)

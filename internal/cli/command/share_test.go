@@ -14,6 +14,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -378,6 +379,29 @@ func TestWorkerStopsAtARecordThatItCannotDecode(t *testing.T) {
 		q.want("consume t --share-group w -e -f %o:%D,", 0, "^1:2,3:1,$")
 	})
 }
+
+// Ctrl-C ends the reader too, which explains a broken pipe but no other error.
+func TestSignalHidesNoFailureOfAWorker(t *testing.T) {
+	inQueueTest(t, 1, func(q queueTest) {
+		q.newQueue(1)
+		syncing, interrupted := make(chan struct{}), make(chan struct{})
+		failSync := func() error {
+			close(syncing)
+			<-interrupted
+			return errors.New("I/O error")
+		}
+
+		worker := q.start(cmdutil.Env{Out: brokenPipe{}, OutSync: failSync}, "consume t --share-group w")
+		<-syncing
+		worker.interrupt()
+		close(interrupted)
+		worker.want(exitFailure, "not accepted: I/O error")
+	})
+}
+
+type brokenPipe struct{}
+
+func (brokenPipe) Write([]byte) (int, error) { return 0, syscall.EPIPE }
 
 func TestWorkerKeepsItsLocksWhileTheOutputBlocks(t *testing.T) {
 	inQueueTest(t, 1, func(q queueTest) {

@@ -19,7 +19,7 @@ func TestWorkerWarnsOfALastAttempt(t *testing.T) {
 		fail := func(patterns ...string) {
 			q.Helper()
 			q.start(cmdutil.Env{Out: fullDisk{}}, "consume t --share-group w -e").
-				want(exitFailure, append(patterns, "left 1 record unaccepted; the attempt counts")...)
+				want(exitFailure, append(patterns, "left 1 record unaccepted; this uses a delivery attempt")...)
 		}
 		q.newQueue(3)
 		q.want("group alter w --config share.delivery.count.limit=3", 0)
@@ -96,6 +96,17 @@ func TestRemovingTheDeadLetterTopicAsksIfRecordsWait(t *testing.T) {
 		declined(setDeadLetterTopic).want(exitFailure, warning, "nothing was changed")
 		declined(remove+" --dry-run").want(0, warning, "can be altered")
 		q.want("group describe w", 0, "lag 1\n", "the log of the partition's leader says why")
+		q.want("group reset w --all-topics --to end", 0, "warning: the dead letters of 1 record are not written yet")
+		declined("group delete w --topic t").want(exitFailure, "warning: the dead letters of 1 record are not written yet")
+
+		// The broker hides the topic from a user who has rights only on the group.
+		q.want("acl mode audit", 0)
+		q.want("acl allow ANONYMOUS --operation all --cluster", 0)
+		q.want("acl allow ANONYMOUS --operation all --group w", 0)
+		q.want("acl mode enforce", 0)
+		declined(remove).want(exitFailure, "drops an unknown number of records")
+
+		q.want("acl allow ANONYMOUS --operation describe --topic t", 0)
 		declined(remove+" --yes").want(0, warning, "altered group w")
 	})
 }

@@ -14,7 +14,7 @@ import (
 
 const (
 	// attemptCounts says what becomes of a record that is not accepted.
-	attemptCounts = "the attempt counts, and a record is delivered again only if it has attempts left"
+	attemptCounts = "this uses a delivery attempt, and a record is delivered again only if it has attempts left"
 
 	deliveryLimitSetting = "share.delivery.count.limit"
 	// deliveryLimitMin is the lowest limit that a broker allows.

@@ -43,7 +43,7 @@ type heldRecords struct {
 	next    int
 	lost    []delivery // passed over by peek
 	skipped []delivery
-	expiry  map[sharePartition]time.Time // when the locks end
+	expiry  map[sharePartition]time.Time // when the locks end, unless they are lost
 }
 
 // printedRecord may be accepted once the reader has taken the output up to end.
@@ -134,7 +134,7 @@ func (h *heldRecords) accept(ctx context.Context, taken int64) {
 			records += r.Len()
 		}
 		h.unaccepted += records
-		h.setExpiry(p, time.Time{})
+		h.loseLocks(p, failed[p])
 		h.reporter.Printf("warning: failed to accept %s of %v from offset %d, which may be delivered again: %v",
 			cmdutil.FormatRecords(records), p.topicPartition, ranges[p][0].First, adminclient.Simplify(failed[p]))
 	}
@@ -169,11 +169,21 @@ func (h *heldRecords) renew(ctx context.Context) {
 
 		// Where renewal is turned off, the locks still last their time.
 		if !errors.Is(err, kerr.InvalidRecordState) && !errors.Is(err, kerr.InvalidRequest) {
-			h.setExpiry(p, time.Time{})
+			h.loseLocks(p, err)
 		}
 		h.unrenewable[p] = true
 		h.reporter.Printf("warning: failed to renew the locks in %v, so the records that the reader has not taken may be delivered again: %v",
 			p.topicPartition, adminclient.Simplify(err))
+	}
+}
+
+// loseLocks ends a partition's locks, or all if the error has ended the session.
+func (h *heldRecords) loseLocks(p sharePartition, err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	delete(h.expiry, p)
+	if _, ended := errors.AsType[sessionError](err); ended {
+		clear(h.expiry)
 	}
 }
 

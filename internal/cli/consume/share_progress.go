@@ -15,8 +15,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
-// quietMin is how long fetches must have found nothing before a partition counts as empty that the
-// broker lists without its lag. Kafka does that until a group's first acknowledgment.
+// quietMin is how long fetches must have found nothing before a partition without a known lag counts
+// as empty. Kafka reports no lag until a group's first acknowledgment.
 const quietMin = 3 * time.Second
 
 // shareProgress tells why a member of a share group gets no records, and whether any are left.
@@ -28,7 +28,7 @@ type shareProgress struct {
 	now      func() time.Time
 
 	delivered time.Time // when the last record was handled
-	// troubled is whether the last round had an error, and since when that has been so or not so.
+	// troubled is whether the last round had an error, and since is when that last changed.
 	troubled bool
 	since    time.Time
 	warned   bool // about the present trouble

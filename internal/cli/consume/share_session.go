@@ -154,7 +154,7 @@ func acquired(at sharePartition, p *kmsg.ShareFetchResponseTopicPartition) (reco
 	}
 
 	if decoded.Err != nil {
-		err = undecodableError{decoded.Err}
+		err = newUndecodableError(decoded.Err, end, p.AcquiredRecords)
 	}
 	return records, gaps, err
 }
@@ -164,6 +164,26 @@ var decompressor = kgo.DefaultDecompressor()
 // undecodableError means that a batch is corrupt. Fetching it again would only use up its attempts.
 type undecodableError struct{ error }
 
+// newUndecodableError names the locked offsets that are left, because decoding has ended at offset end.
+func newUndecodableError(cause error, end int64, locked []kmsg.ShareFetchResponseTopicPartitionAcquiredRecord) error {
+	locked = slices.DeleteFunc(slices.Clone(locked), func(r kmsg.ShareFetchResponseTopicPartitionAcquiredRecord) bool { return r.LastOffset < end })
+	if len(locked) == 0 {
+		return undecodableError{cause}
+	}
+
+	var count int16
+	for _, r := range locked {
+		count = max(count, r.DeliveryCount)
+	}
+	return undecodableError{fmt.Errorf("%w; left the locked records from offset %d to %d unaccepted, after up to %d deliveries; %s",
+		cause, max(locked[0].FirstOffset, end), locked[len(locked)-1].LastOffset, count, attemptCounts)}
+}
+
+// sessionError is the failure of a whole request, which ends the session and all its locks.
+type sessionError struct{ error }
+
+func (e sessionError) Unwrap() error { return e.error }
+
 // acknowledge sends one type of acknowledgment for ascending ranges, and returns the errors of the
 // partitions for which that has failed. After a network error it may have been stored.
 func (s *shareSession) acknowledge(ctx context.Context, ack share.AckType, ranges map[sharePartition][]share.Range) map[sharePartition]error {
@@ -172,6 +192,10 @@ func (s *shareSession) acknowledge(ctx context.Context, ack share.AckType, range
 	}
 
 	resp, err := s.sendAcknowledgments(ctx, ack, ranges)
+	if err != nil {
+		err = sessionError{err}
+	}
+
 	failed := make(map[sharePartition]error, len(ranges))
 	for p := range ranges {
 		failed[p] = cmp.Or(err, adminclient.ErrMissingResult)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -54,5 +55,20 @@ func TestOnlyDecodedOffsetsWithoutARecordAreGaps(t *testing.T) {
 		if got := fmt.Sprint(delivered, gaps, err != nil); got != c.want {
 			t.Errorf("%s: records, gaps and failure = %s, want %s", name, got, c.want)
 		}
+	}
+}
+
+func TestCorruptBatchNamesTheRecordsThatLoseAnAttempt(t *testing.T) {
+	corrupt := sparseBatch(5, 1)
+	corrupt[len(corrupt)-1] ^= 1
+	_, _, err := acquired(sharePartition{}, &kmsg.ShareFetchResponseTopicPartition{
+		Records: slices.Concat(sparseBatch(0, 0), corrupt),
+		AcquiredRecords: []kmsg.ShareFetchResponseTopicPartitionAcquiredRecord{
+			{FirstOffset: 0, LastOffset: 0, DeliveryCount: 4},
+			{FirstOffset: 2, LastOffset: 8, DeliveryCount: 2},
+		},
+	})
+	if want := "from offset 5 to 8 unaccepted, after up to 2 deliveries"; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("error = %v, want one with %q", err, want)
 	}
 }

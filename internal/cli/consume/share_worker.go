@@ -52,6 +52,9 @@ type worker struct {
 	printed    int64 // records
 	unaccepted int64 // printed records whose acceptance has failed
 	left       int64 // records that the end of the run returns to the group
+	// failure is a record that cannot be decoded or a failed fsync. It ends the run, and is kept apart
+	// from the errors that a signal or a closed pipe explains.
+	failure error
 }
 
 // consumeShared is consume for a member of a share group.
@@ -119,7 +122,7 @@ func (w *worker) run(stop context.Context) error {
 			err = errors.Join(w.deliver(working, f), err)
 			w.progress.advance()
 		}
-		if err != nil {
+		if err != nil || w.failure != nil {
 			return err
 		}
 
@@ -171,7 +174,7 @@ func (w *worker) deliver(ctx context.Context, f fetched) error {
 	}
 	w.warnAboutLastAttempts(always, append(left, held.lost...))
 
-	if err = errors.Join(err, takeErr); err == nil && held.unread() {
+	if err = errors.Join(err, takeErr); err == nil && w.failure == nil && held.unread() {
 		return errWorkerClosed
 	}
 	return err
@@ -181,7 +184,7 @@ func (w *worker) deliver(ctx context.Context, f fetched) error {
 //
 // A record that cannot be decoded ends the run. Printing it as it is stored would finish it unseen,
 // and going on with a wrong schema would use up the attempts of every record in the queue.
-func (w *worker) print(ctx context.Context, held *heldRecords) (undecoded error) {
+func (w *worker) print(ctx context.Context, held *heldRecords) error {
 	for d, ok := held.peek(); ok && (w.o.count == 0 || w.printed < w.o.count); d, ok = held.peek() {
 		found, err := w.selector.tryPatiently(ctx, d.Record)
 		if errors.Is(err, schemaregistry.ErrUnavailable) || ctx.Err() != nil {
@@ -189,7 +192,7 @@ func (w *worker) print(ctx context.Context, held *heldRecords) (undecoded error)
 		}
 		if err != nil {
 			// The other records of the fetch would lose an attempt if they were left.
-			undecoded = cmp.Or(undecoded, fmt.Errorf("%s is neither printed nor accepted (delivery %d): %w", placeOf(d.Record), d.count, withFlagAdvice(err)))
+			w.failure = cmp.Or(w.failure, fmt.Errorf("%s is neither printed nor accepted (delivery %d): %w", placeOf(d.Record), d.count, withFlagAdvice(err)))
 			held.skip()
 			continue
 		}
@@ -201,14 +204,15 @@ func (w *worker) print(ctx context.Context, held *heldRecords) (undecoded error)
 		held.markPrinted(w.out.bytes)
 		w.printed++
 	}
-	return undecoded
+	return nil
 }
 
 // awaitTaken waits for the reader or the disk, and returns how many bytes of the output are safe.
 func (w *worker) awaitTaken(ctx context.Context) (taken int64, err error) {
 	if w.env.OutSync != nil {
 		if err := w.env.OutSync(); err != nil {
-			return -1, fmt.Errorf("the output file may be incomplete, so its last records are not accepted: %w", err)
+			w.failure = errors.Join(w.failure, fmt.Errorf("the output file may be incomplete, so its last records are not accepted: %w", err))
+			return -1, nil
 		}
 	}
 
@@ -238,6 +242,13 @@ func (w *worker) outcome(stop context.Context, err error) error {
 		err = w.o.interrupted(w.printed) // Ctrl-C ends the reader too
 	case unread:
 		err = errWorkerClosed
+	}
+
+	if w.failure != nil {
+		if errors.Is(err, adminclient.ErrInterrupted) {
+			err = nil
+		}
+		err = errors.Join(w.failure, err)
 	}
 
 	if w.left > 0 {

@@ -50,7 +50,8 @@ members. If one change is invalid, nothing is changed. "oncemq group config" sho
                                       Otherwise it only names the record.
 
 Removing the dead-letter topic drops the records that await their dead letters. If there are any, the
-command warns, and if stdin is a terminal, it asks for confirmation unless --yes is given.
+command warns, and if stdin is a terminal, it asks for confirmation unless --yes is given. The count
+includes only the topics that you may describe.
 
 ` + cmdutil.ClientHelp,
 		Example: `  # before the first worker starts: read the old records too, and keep a copy of each that fails

@@ -15,7 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
-// This file holds the warnings of `group alter` about a share group's dead-letter topic.
+// This file holds the warnings about a share group's dead letters.
 
 const (
 	copyRecordSetting = "errors.deadletterqueue.copy.record.enable"
@@ -26,9 +26,10 @@ const (
 )
 
 // deadLetterProblems returns why a topic would not take a group's dead letters, by the rules of
-// package deadletter. Nothing else shows that before records fail. What cannot be read is no problem.
+// package deadletter. Nothing else shows that before records fail. It skips the checks whose requests
+// fail.
 func deadLetterProblems(ctx context.Context, c *cmdutil.Connection, group, topic string) (problems []string) {
-	// No setting of the topic makes up for its name.
+	// No topic setting can fix a wrong name.
 	switch prefix, known := deadLetterPrefix(ctx, c); {
 	case strings.HasPrefix(topic, prefix):
 	case known:
@@ -44,7 +45,7 @@ func deadLetterProblems(ctx context.Context, c *cmdutil.Connection, group, topic
 	}
 
 	if readsTopic(ctx, c, group, topic) {
-		return append(problems, fmt.Sprintf("the group reads %s, whose records cannot have their dead letters in the same topic; give the group another one", topic))
+		return append(problems, fmt.Sprintf("the group reads %s, so that cannot be its dead-letter topic; choose another topic", topic))
 	}
 	if mirrors, _ := c.MirrorStatuses(ctx, topic); mirrors[topic] != nil {
 		return append(problems, "the dead-letter topic is a mirror, which is read-only; promote it, or give the group another topic")
@@ -129,7 +130,7 @@ func (o alteredGroup) confirmDroppedRecords(ctx context.Context, env cmdutil.Env
 		return nil
 	}
 
-	waiting, known := waitingDeadLetters(ctx, c, o.Group)
+	waiting, known := waitingDeadLetters(ctx, c, o.Group, func(adminclient.GroupPartition) bool { return true })
 	records := cmdutil.FormatRecords(waiting)
 	switch {
 	case !known:
@@ -146,19 +147,38 @@ func (o alteredGroup) confirmDroppedRecords(ctx context.Context, env cmdutil.Env
 	return env.Confirm(ctx, fmt.Sprintf("Remove the dead-letter topic of group %s, and drop %s?", escape.Name(o.Group), records))
 }
 
-// waitingDeadLetters returns how many of a group's records await their dead letters.
-func waitingDeadLetters(ctx context.Context, c *cmdutil.Connection, group string) (records int64, known bool) {
+// warnOfLostDeadLetters warns if a share group that starts anew in some partitions has records there
+// that await their dead letters.
+func warnOfLostDeadLetters(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection, group string, partitions []adminclient.TopicPartition) {
+	ctx, cancel := context.WithTimeout(ctx, cmdutil.OptionalTimeout)
+	defer cancel()
+
+	waiting, _ := waitingDeadLetters(ctx, c, group, func(p adminclient.GroupPartition) bool {
+		return slices.Contains(partitions, adminclient.TopicPartition{Topic: p.Topic, Partition: p.Partition})
+	})
+	if waiting > 0 {
+		env.Reporter().Printf("warning: the dead letters of %s are not written yet, and will not be after this change",
+			cmdutil.FormatRecords(waiting))
+	}
+}
+
+// waitingDeadLetters returns how many of a group's records in the selected partitions await their dead
+// letters. The broker leaves out the topics that the user may not describe.
+func waitingDeadLetters(ctx context.Context, c *cmdutil.Connection, group string, selected func(adminclient.GroupPartition) bool) (records int64, known bool) {
 	g := c.DescribeGroups(ctx, adminclient.OneGroup(group))[group]
 	if g.Err != nil {
 		return 0, errors.Is(g.Err, adminclient.ErrNoGroup)
 	}
 
+	known = !g.Value.IsShare() || len(g.Value.Partitions) > 0
 	for _, p := range g.Value.Partitions {
-		if p.DeadLetters != nil {
+		switch {
+		case !selected(p):
+		case p.DeadLetters != nil:
 			records += *p.DeadLetters
-		} else if g.Value.IsShare() && (p.Err != nil || p.HasOffset()) {
-			return 0, false
+		case g.Value.IsShare() && (p.Err != nil || p.HasOffset()):
+			known = false
 		}
 	}
-	return records, true
+	return records, known
 }

@@ -33,7 +33,7 @@ func deleteCommand() *cobra.Command {
 		Short: "Delete groups or some of their offsets",
 		Long: `Delete consumer groups or share groups with all their offsets. This cannot be undone: if stdin is a
 terminal, the command asks for confirmation unless --yes is given. Consumers that join later start
-as a new group.
+as a new group. A share group's waiting dead letters are not written.
 
 A group's settings are kept; "oncemq group alter --delete-config" removes them. So a share group with
 share.auto.offset.reset=earliest gets every record again once a member joins.
@@ -159,14 +159,18 @@ func (o deleteOffsetsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdut
 		}
 		set.Add(t.Topic, t.Partitions...)
 	}
+	var partitions []adminclient.TopicPartition
+	for _, t := range set.Sorted() {
+		partitions = append(partitions, adminclient.PartitionsOf(t.Topic, t.Partitions)...)
+	}
+
+	if share {
+		warnOfLostDeadLetters(ctx, env, c, o.group, partitions)
+	}
 	if !o.yes {
 		if err := env.Confirm(ctx, fmt.Sprintf("Delete offsets of group %s in %s?", o.group, strings.Join(set.Sorted().Topics(), ", "))); err != nil {
 			return err
 		}
-	}
-	var partitions []adminclient.TopicPartition
-	for _, t := range set.Sorted() {
-		partitions = append(partitions, adminclient.PartitionsOf(t.Topic, t.Partitions)...)
 	}
 
 	remove := o.deleteCommitted

@@ -50,8 +50,8 @@ A share group has these columns instead, and a table of its members:
 
   START                  All records before this offset are finished; "-" if the group has none yet.
   LAG                    Records from START to END that are not finished.
-  LOCKED                 Those of them that members are working on.
-  DEAD LETTERS           Those that have failed, and wait until their dead letters are written.
+  LOCKED                 Unfinished records that members are working on.
+  DEAD LETTERS           Failed records whose dead letters are not written yet.
 
 Only OnceMQ reports the last two; they are "-" otherwise. In JSON, START is committed_offset.
 

@@ -130,6 +130,13 @@ func (o resetOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 	if len(list) == 0 {
 		return fmt.Errorf("group %s has no committed offsets in the selected topics; use --topic and --to", name)
 	}
+	if o.share {
+		partitions := make([]adminclient.TopicPartition, len(list))
+		for i, p := range list {
+			partitions[i] = adminclient.TopicPartition{Topic: p.Topic, Partition: p.Partition}
+		}
+		warnOfLostDeadLetters(ctx, env, c, o.group, partitions)
+	}
 	if o.execute {
 		err = c.CommitReset(ctx, o.group, o.share, list)
 	}
