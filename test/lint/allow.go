@@ -63,7 +63,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/storage/raftlog/wal_replay.go", "syncs the replayed segments in parallel"},
 	{"concurrency", "internal/storage/raftlog/writer.go", "the queue between a loop and its flusher"},
 	{"concurrency", "internal/storage/seglog/buffer.go", "readers and the scrubber share the appender's buffer"},
-	{"concurrency", "internal/storage/seglog/read.go", "concurrent readers share a pool of buffers"},
+	{"concurrency", "internal/storage/seglog/framed.go", "concurrent readers share a pool of buffers"},
 	{"concurrency", "internal/storage/seglog/log.go", "readers run concurrently with the appender"},
 	{"concurrency", "internal/storage/seglog/segment.go", "one reader rebuilds an index while others use it"},
 	{"concurrency", "internal/storage/statefile/file.go", "all flushers share the state file's fsyncs"},
