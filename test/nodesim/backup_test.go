@@ -301,6 +301,11 @@ func (b *drillBackup) ReadMetadata(_ context.Context, a adminapi.ReadMetadataArg
 }
 
 func (b *drillBackup) DescribeLog(_ context.Context, to int32, a adminapi.DescribeLogArguments) (adminapi.LogRange, error) {
+	// A share group's topic is copied late, so that it has finished records whose dead letters the
+	// backup lacks.
+	if slices.ContainsFunc(b.queued, func(t *drillTopic) bool { return t.topic.id == a.Topic }) {
+		pause(time.Second)
+	}
 	return callSource(b, to, adminapi.DescribeLog, a)
 }
 
