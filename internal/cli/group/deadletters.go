@@ -157,7 +157,7 @@ func warnOfLostDeadLetters(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 		return slices.Contains(partitions, adminclient.TopicPartition{Topic: p.Topic, Partition: p.Partition})
 	})
 	if waiting > 0 {
-		env.Reporter().Printf("warning: the dead letters of %s are not written yet, and will not be after this change",
+		env.Reporter().Printf("warning: the dead letters of %s are not written yet, and this change discards them",
 			cmdutil.FormatRecords(waiting))
 	}
 }

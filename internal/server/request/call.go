@@ -117,8 +117,8 @@ func (c *Call) Release() {
 // KeptBufferBytes is the largest response buffer that a connection keeps for reuse.
 const KeptBufferBytes = 16 << 10
 
-// Splice is a part of a response that is sent from a segment file: with sendfile, or for TLS in
-// chunks that stay in the CPU cache.
+// Splice is a part of a response that is sent from a segment file: with sendfile, or in chunks that stay
+// in the CPU cache if it needs TLS or has frames between its batches.
 type Splice struct {
 	At      int // position in Call.Out before which it is inserted
 	Batches seglog.Range
