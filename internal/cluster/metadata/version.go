@@ -18,8 +18,8 @@ const (
 	// batches for HTTP records with idempotency keys, dedup.scope, dedup.header.match, dead letters
 	// and transactions.
 	Version3 Version = 3
-	// Version4 has the formats that release 0.3.0 cannot read. It is not released, so features can
-	// join it.
+	// Version4 adds share groups, mirrors, the keyed hash for conflicts, dedup.placement, the gaps that
+	// are not lag, and the eviction of transactional IDs. Release 0.4.0 has it, so it cannot change.
 	Version4 Version = 4
 	// VersionMax is the highest version that this release supports. The identity file and the peer
 	// protocol have the same version numbers, so raise versionMax of package transport with it.

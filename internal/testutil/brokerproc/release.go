@@ -7,11 +7,12 @@ import (
 	"path/filepath"
 )
 
-// The commits of the releases 0.1.0, 0.2.0 and 0.3.0.
+// The commits of the releases 0.1.0, 0.2.0, 0.3.0 and 0.4.0.
 const (
 	FirstRelease  = "c1ec665"
 	SecondRelease = "0639203d"
 	ThirdRelease  = "f537ab2f"
+	FourthRelease = "3b026cec"
 )
 
 // BuildFirstRelease compiles release 0.1.0 in dir, an absolute path, and returns the binary's path.
