@@ -66,7 +66,8 @@
 //	                                    idempotency-key, with a producer that outlives the command;
 //	                                    the IDs whose sends succeeded (only for --failover)
 //	read TOPIC PARTITION OFFSET COUNT   OFFSET TIMESTAMP VALUE of each record
-//	drain TOPIC PARTITION OFFSET        like read, until the client reports that it is at the log end
+//	drain TOPIC PARTITION OFFSET        like read, until the client reports that it is at the log end;
+//	                                    then its position, as an application would get it
 //	offset TOPIC PARTITION AT           the offset at `earliest`, `latest` or a time in ms
 //	join GROUP TOPIC                    join a consumer group that starts at the earliest offset
 //	subscribe GROUP TOPICS              like join, only for --consumers; TOPICS is a comma-separated

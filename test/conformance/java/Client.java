@@ -284,6 +284,7 @@ class Client {
     while (consumer.position(partition) != end) {
       consumer.poll(Duration.ofMillis(100)).forEach(r -> result.add(r.offset() + " " + r.timestamp() + " " + r.value()));
     }
+    result.add("" + consumer.position(partition));
     return result;
   }
 

@@ -89,12 +89,24 @@ async function deliver(topic, list, mode, pace) {
   return deliverWith(list, pace, (ids) => advised.send({ topic, messages: ids.map(message) }), replaceProducer)
 }
 
-// read uses a consumer group, because kafkajs has no standalone consumer.
-async function read(topic, partition, offset, count) {
+/**
+ * reader uses a consumer group, because kafkajs has no standalone consumer.
+ *
+ * @param {string} topic
+ * @param {string} partition
+ * @param {string} offset
+ * @returns {Promise<import('kafkajs').Consumer>}
+ */
+async function reader(topic, partition, offset) {
   const reading = isolation ? { readUncommitted: isolation === 'read_uncommitted', maxWaitTimeInMs: shortFetchWait } : {}
   const consumer = kafka.consumer({ ...reading, groupId: `${topic}-${partition}-${offset}` })
   await consumer.connect()
   await consumer.subscribe({ topic })
+  return consumer
+}
+
+async function read(topic, partition, offset, count) {
+  const consumer = await reader(topic, partition, offset)
   const records = []
   await new Promise((full, failed) => {
     const eachMessage = async ({ partition: from, message }) => {
@@ -106,6 +118,31 @@ async function read(topic, partition, offset, count) {
   })
   await consumer.disconnect()
   return records.slice(0, count)
+}
+
+/**
+ * drain takes the position from END_BATCH_PROCESS, which kafkajs also emits for control records.
+ *
+ * @param {string} topic
+ * @param {string} partition
+ * @param {string} offset
+ * @returns {Promise<string[]>}
+ */
+async function drain(topic, partition, offset) {
+  const consumer = await reader(topic, partition, offset)
+  const records = []
+  const position = await new Promise((reached, failed) => {
+    consumer.on(consumer.events.END_BATCH_PROCESS, ({ payload }) => {
+      if (payload.partition === Number(partition) && payload.offsetLag === '0') reached(Number(payload.lastOffset) + 1)
+    })
+    const eachMessage = async ({ partition: from, message }) => {
+      if (from === Number(partition)) records.push(`${message.offset} ${message.timestamp} ${message.value}`)
+    }
+    consumer.run({ autoCommit: false, eachMessage }).catch(failed)
+    consumer.seek({ topic, partition: Number(partition), offset })
+  })
+  await consumer.disconnect()
+  return [...records, `${position}`]
 }
 
 async function offset(topic, partition, at) {
@@ -160,6 +197,7 @@ serve({
   send,
   deliver,
   read,
+  drain,
   offset,
   join,
   poll: () => adapter.poll(),

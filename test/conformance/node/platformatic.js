@@ -45,18 +45,49 @@ function deliver(topic, list, pace) {
   return deliverWith(list, pace, (ids) => advised.send({ messages: ids.map(message) }))
 }
 
-// read needs a consumer group, although it commits nothing.
-async function read(topic, partition, offset, count) {
+/**
+ * reader needs a consumer group, although it commits nothing.
+ *
+ * @param {string} topic
+ * @param {string} partition
+ * @param {string} offset
+ * @returns {Promise<import('@platformatic/kafka').MessagesStream<Buffer, Buffer, Buffer, Buffer>>}
+ */
+function reader(topic, partition, offset) {
   const reading = isolation ? { isolationLevel: FetchIsolationLevels[isolation.toUpperCase()], maxWaitTime: shortFetchWait } : {}
   const consumer = new Consumer({ ...base, ...reading, groupId: `${topic}-${partition}-${offset}` })
   const offsets = [{ topic, partition: Number(partition), offset: BigInt(offset) }]
+  return consumer.consume({ topics: [topic], mode: 'manual', offsets, autocommit: false })
+}
+
+async function read(topic, partition, offset, count) {
+  const messages = await reader(topic, partition, offset)
   const records = []
-  for await (const record of await consumer.consume({ topics: [topic], mode: 'manual', offsets, autocommit: false })) {
+  for await (const record of messages) {
     if (record.partition === Number(partition)) records.push(`${record.offset} ${record.timestamp} ${record.value}`)
     if (records.length === Number(count)) break
   }
-  await consumer.close(true)
+  await messages.consumer.close(true)
   return records
+}
+
+/**
+ * @param {string} topic
+ * @param {string} partition
+ * @param {string} from
+ * @returns {Promise<string[]>}
+ */
+async function drain(topic, partition, from) {
+  const [end] = await offset(topic, partition, 'latest')
+  const messages = await reader(topic, partition, from)
+  const position = () => messages.offsetsToFetch.get(`${topic}:${partition}`)
+  const records = []
+  messages.on('data', (record) => {
+    if (record.partition === Number(partition)) records.push(`${record.offset} ${record.timestamp} ${record.value}`)
+  })
+  while (position() !== end || messages.readableLength > 0) await sleep(10)
+  await messages.consumer.close(true)
+  return [...records, `${position()}`]
 }
 
 async function offset(topic, partition, at) {
@@ -124,6 +155,7 @@ serve({
   send,
   deliver,
   read,
+  drain,
   offset,
   join,
   poll,

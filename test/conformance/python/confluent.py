@@ -111,6 +111,7 @@ def drain(topic: str, partition: str, start: str) -> list[str]:
     lines = []
     while not (record := draining.poll()).error():
         lines.append(format_record(record))
+    lines.append(str(draining.position(draining.assignment())[0].offset))
     draining.close()
 
     if record.error().code() != KafkaError._PARTITION_EOF:

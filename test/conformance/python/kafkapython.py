@@ -78,7 +78,7 @@ def drain(topic: str, partition: str, start: str) -> list[str]:
     records = []
     while consumer.position(at) != end:
         records += consumer.poll(timeout_ms=100).get(at, [])
-    return [f"{r.offset} {r.timestamp} {r.value.decode()}" for r in records]
+    return [f"{r.offset} {r.timestamp} {r.value.decode()}" for r in records] + [str(consumer.position(at))]
 
 
 def offset(topic, partition, at):

@@ -56,6 +56,9 @@ func main() {
 		"read": func(args []string) ([]string, error) {
 			return read(ctx, args[0], int32(dialogue.Number(args[1])), dialogue.Number(args[2]), int(dialogue.Number(args[3])))
 		},
+		"drain": func(args []string) ([]string, error) {
+			return drain(ctx, admin, args[0], int32(dialogue.Number(args[1])), dialogue.Number(args[2]))
+		},
 		"offset": func(args []string) ([]string, error) {
 			return offset(ctx, admin, args[0], int32(dialogue.Number(args[1])), args[2])
 		},
@@ -191,16 +194,24 @@ func pay(ctx context.Context, args []string) (places []string, err error) {
 	return places, nil
 }
 
-func read(ctx context.Context, topic string, partition int32, from int64, count int) (result []string, err error) {
-	opts := []kgo.Opt{kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().At(from)}})}
+// reader returns a client that consumes one partition from an offset.
+func reader(topic string, partition int32, from int64, opts ...kgo.Opt) (*kgo.Client, error) {
+	opts = append(opts, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().At(from)}}))
 	if dialogue.Isolation != "" {
 		opts = append(opts, kgo.FetchMaxWait(dialogue.ShortFetchWait))
 	}
 	if dialogue.ReadsCommitted() {
 		opts = append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	}
+	return client(opts...)
+}
 
-	cl, err := client(opts...)
+func formatRecord(r *kgo.Record) string {
+	return fmt.Sprintf("%d %d %s", r.Offset, r.Timestamp.UnixMilli(), r.Value)
+}
+
+func read(ctx context.Context, topic string, partition int32, from int64, count int) (result []string, err error) {
+	cl, err := reader(topic, partition, from)
 	if err != nil {
 		return nil, err
 	}
@@ -211,10 +222,38 @@ func read(ctx context.Context, topic string, partition int32, from int64, count 
 			return result, err
 		}
 		for _, r := range fetches.Records() {
-			result = append(result, fmt.Sprintf("%d %d %s", r.Offset, r.Timestamp.UnixMilli(), r.Value))
+			result = append(result, formatRecord(r))
 		}
 	}
 	return result[:count], nil
+}
+
+// drain keeps control records, because franz-go shows its position only through the records that
+// it returns.
+func drain(ctx context.Context, admin *kadm.Client, topic string, partition int32, position int64) (result []string, err error) {
+	ends, err := admin.ListEndOffsets(ctx, topic)
+	if err := errors.Join(err, ends.Error()); err != nil {
+		return nil, err
+	}
+	cl, err := reader(topic, partition, position, kgo.KeepControlRecords())
+	if err != nil {
+		return nil, err
+	}
+	defer cl.Close()
+
+	for position < ends[topic][partition].Offset {
+		fetches := cl.PollFetches(ctx)
+		if err := fetches.Err(); err != nil {
+			return result, err
+		}
+		for _, r := range fetches.Records() {
+			position = r.Offset + 1
+			if !r.Attrs.IsControl() {
+				result = append(result, formatRecord(r))
+			}
+		}
+	}
+	return append(result, fmt.Sprint(position)), nil
 }
 
 func offset(ctx context.Context, admin *kadm.Client, topic string, partition int32, at string) ([]string, error) {

@@ -25,8 +25,8 @@ func main() {
 		"produce": produce,
 		"send":    send,
 		"deliver": deliver,
-		"read":    func(args []string) ([]string, error) { return read(args, "-c", args[3]) },
-		"drain":   func(args []string) ([]string, error) { return read(args, "-e") },
+		"read":    func(args []string) ([]string, error) { return run(reader(args, "-c", args[3])) },
+		"drain":   drain,
 		"offset":  func(args []string) ([]string, error) { return offset(args[0], args[1], args[2]) },
 		// kcat commits automatically, every 5 s and on exit.
 		"join": func(args []string) (_ []string, err error) {
@@ -81,13 +81,29 @@ func send(args []string) (offsets []string, err error) {
 	return offsets, nil
 }
 
-// read consumes from the TOPIC PARTITION OFFSET in args. options say when to stop.
-func read(args []string, options ...string) ([]string, error) {
+// reachedEnd matches what kcat -v says at the log end.
+var reachedEnd = regexp.MustCompile(`Reached end of topic .* at offset (\d+)`)
+
+func drain(args []string) ([]string, error) {
+	cmd := reader(args, "-e", "-v")
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+
+	end := reachedEnd.FindStringSubmatch(stderr.String())
+	if err != nil || end == nil {
+		return nil, errors.Join(err, errors.New(stderr.String()))
+	}
+	return strings.Split(string(out)+end[1], "\n"), nil
+}
+
+// reader consumes from the TOPIC PARTITION OFFSET in args. options say when to stop.
+func reader(args []string, options ...string) *exec.Cmd {
 	if dialogue.Isolation != "" {
 		options = append(options, "-X", "isolation.level="+dialogue.Isolation,
 			"-X", fmt.Sprint("fetch.wait.max.ms=", dialogue.ShortFetchWait.Milliseconds()))
 	}
-	return kcat(append(options, "-C", "-t", args[0], "-p", args[1], "-o", args[2], "-f", `%o %T %s\n`)...)
+	return command(append(options, "-C", "-t", args[0], "-p", args[1], "-o", args[2], "-f", `%o %T %s\n`)...)
 }
 
 func command(args ...string) *exec.Cmd {

@@ -198,10 +198,12 @@ impl Client {
         loop {
             match consumer.poll(TIMEOUT) {
                 None => continue,
-                Some(Err(KafkaError::PartitionEOF(_))) => return Ok(records),
+                Some(Err(KafkaError::PartitionEOF(_))) => break,
                 Some(record) => records.push(format_record(&record?)),
             }
         }
+        records.push(consumer.position()?.elements()[0].offset().to_raw().unwrap_or(-1).to_string());
+        Ok(records)
     }
 
     fn offset(&self, topic: &str, at: &str, when: &str) -> Response {
