@@ -7,12 +7,13 @@ const (
 	Protocol1 = 1
 	// Protocol2 adds an introduction to the handshake.
 	Protocol2 = 2
-	// Protocol3 and Protocol4 have the frames of Protocol2.
+	// Protocol3 to Protocol5 have the frames of Protocol2.
 	Protocol3 = 3
 	Protocol4 = 4
+	Protocol5 = 5
 
 	versionMin = Protocol2
-	versionMax = Protocol4
+	versionMax = Protocol5
 )
 
 // FirstReleaseAdvice completes "node N runs" for a peer that is too old.
