@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -371,8 +372,8 @@ func (c *connection) serveRequest(size int) error {
 	// API gets a response.
 	supported := ok && c.prefix.Version >= a.min && c.prefix.Version <= a.max
 	if !supported && (c.prefix.Key != wire.KeyApiVersions || c.prefix.Version < 0) {
-		return fmt.Errorf("unsupported %s version %d: supported versions are %d to %d",
-			c.prefix.Key, c.prefix.Version, a.min, a.max)
+		return fmt.Errorf("unsupported %s version %d from client ID %q: supported versions are %d to %d",
+			c.prefix.Key, c.prefix.Version, c.bufferedClientID(size), a.min, a.max)
 	}
 
 	if err := c.awaitQuota(size); err != nil {
@@ -399,6 +400,14 @@ func (c *connection) serveRequest(size int) error {
 	err = c.execute(a, supported, f, size)
 	c.server.Metrics.ObserveRequest(a.key, c.server.Now().Sub(start))
 	return err
+}
+
+// bufferedClientID returns the client ID of the request whose head was just read, for a log line. It
+// never waits for the client, so the ID may be cut short.
+func (c *connection) bufferedClientID(size int) string {
+	start, _ := c.in.Peek(min(size, c.in.Buffered()))
+	clientID, _ := c.prefix.Peek(start)
+	return loglimit.Text(string(clientID))
 }
 
 // rejectFrame skips a frame above its API's size limit and responds with an error. It returns

@@ -47,7 +47,7 @@ func TestMalformedFrameClosesItsConnection(t *testing.T) {
 		"metadata above its limit":        {change(good, 0, 2, 0, 0, 1), false, "Metadata v9 has 33554433 bytes, above the limit of 33554432"},
 		"unknown API":                     {change(good, 4, 0, 27), false, "unknown API key 27"},
 		"negative API":                    {change(good, 4, 0xff, 0xff), false, "unknown API key -1"},
-		"version too new":                 {change(good, 6, 0, 14), false, "unsupported Metadata version 14: supported versions are 0 to 13"},
+		"version too new":                 {change(good, 6, 0, 14), false, `unsupported Metadata version 14 from client ID "test": supported versions are 0 to 13`},
 		"version too old":                 {change(good, 4, 0, 1, 0, 3), false, "unsupported Fetch version 3"},
 		"negative version":                {change(good, 6, 0xff, 0xff), false, "version -1"},
 		"negative ApiVersions":            {change(good, 4, 0, 18, 0x80, 0), false, "ApiVersions version -32768"},
