@@ -355,19 +355,20 @@ func (c *connection) newProduceCall(f *request.Frame, size int) (validated *prod
 	call.open.Store(1)  // this goroutine, until it has submitted all batches
 	call.users.Store(2) // the partitions and the writer goroutine
 
-	c.validateProduce(call, &req)
+	c.validateProduce(call, &req, clientID)
 	return call, nil
 }
 
 // validateProduce gives each partition of a call either a submission or a rejection.
-func (c *connection) validateProduce(call *produceCall, req *wire.ProduceRequest) {
+func (c *connection) validateProduce(call *produceCall, req *wire.ProduceRequest, clientID []byte) {
 	access := request.Access{Session: c.session, Action: wire.KeyProduce.String(), Rule: produceRule}
 	check := produceCheck{
-		server: c.server,
-		topics: c.server.Resolver(c.ctx, access),
-		call:   call,
-		req:    *req,
-		seen:   c.seenPartitions,
+		server:   c.server,
+		topics:   c.server.Resolver(c.ctx, access),
+		call:     call,
+		req:      *req,
+		clientID: clientID,
+		seen:     c.seenPartitions,
 	}
 	check.owners = ownerCheck{c: c, view: check.topics.View}
 	check.run()

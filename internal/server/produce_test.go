@@ -55,23 +55,35 @@ func TestProduceEveryVersion(t *testing.T) {
 	})
 }
 
-// Epoch 0 without a producer ID is stored as -1, which earlier releases require of a stored batch.
-func TestProduceClearsEpochWithoutProducerID(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		node := fakenode.New()
-		node.AddTopic("t", 1)
-		h := servertest.Start(t, server.Config{}, node)
-		defer h.Stop()
-		c := h.Client()
-		defer c.Close()
-		for epoch, want := range []string{"0:0@0,0", "0:87@-1,0"} {
-			req := kafkatest.ProduceOne(9, -1, kafkatest.Batch(-1, batch.Epoch(epoch), 0, 2, "a"))
-			kafkatest.WantProduced(t, kafkatest.Ask[*kmsg.ProduceResponse](c, req), want)
-		}
-		if stored, err := batch.CheckStored(node.At("t", 0).Data); err != nil || stored.ProducerEpoch != -1 {
-			t.Errorf("stored batch = %+v, %v; want epoch -1", stored, err)
-		}
-	})
+// Any epoch without a producer ID is stored as -1, which earlier releases require of a stored batch.
+// A client that counts epochs or sequences believes that it is idempotent, and gets a warning.
+func TestProduceWithoutProducerID(t *testing.T) {
+	for _, k := range []struct {
+		epoch    batch.Epoch
+		sequence batch.Sequence
+		warns    bool
+	}{{-1, -1, false}, {-1, 0, false}, {0, 0, false}, {-2, 0, false}, {-1, 2, true}, {0, 2, true}, {1, 0, true}} {
+		synctest.Test(t, func(t *testing.T) {
+			node := fakenode.New()
+			node.AddTopic("t", 1)
+			h := servertest.Start(t, server.Config{}, node)
+			defer h.Stop()
+			c := h.Client()
+			defer c.Close()
+
+			req := kafkatest.ProduceOne(9, -1, kafkatest.Batch(-1, k.epoch, k.sequence, 2, "a"))
+			kafkatest.WantProduced(t, kafkatest.Ask[*kmsg.ProduceResponse](c, req), "0:0@0,0")
+			if stored, err := batch.CheckStored(node.At("t", 0).Data); err != nil || stored.ProducerEpoch != -1 {
+				t.Errorf("%+v: stored batch = %+v, %v; want epoch -1", k, stored, err)
+			}
+
+			if k.warns {
+				h.WantLog("producer sends sequences without a producer ID", "topic=t", "client_id=test")
+			} else if lines := h.Log.Lines(); len(lines) > 0 {
+				t.Errorf("%+v: log = %q, want none", k, lines)
+			}
+		})
+	}
 }
 
 func TestProduceUnknownTopics(t *testing.T) {

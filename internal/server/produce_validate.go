@@ -5,6 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -36,6 +37,8 @@ type produceCheck struct {
 	owners ownerCheck
 	call   *produceCall
 	req    wire.ProduceRequest
+	// clientID is part of the request's frame.
+	clientID []byte
 	// seen maps each partition so far to its index in the call. It stays empty for a
 	// single-partition request.
 	seen map[partitionKey]int
@@ -208,8 +211,10 @@ func (t *producedTopic) find(
 func (k *produceCheck) checkPartition(i int, topic *metadata.Topic, records []byte) (whole rejection) {
 	p := &k.call.partitions[i]
 	header, fault := batch.CheckProduce(records)
-	if fault == batch.FaultProducer && header.ProducerID == -1 && header.ProducerEpoch == 0 {
-		// kafkajs and platformatic send epoch 0 without idempotence. Stored batches must have -1.
+	lacksID := header.ProducerID == -1 && (header.ProducerEpoch > 0 || header.BaseSequence > 0)
+	if fault == batch.FaultProducer && header.ProducerID == -1 {
+		// Like Kafka, the broker ignores the epoch of a batch without a producer ID. kafkajs and
+		// platformatic send 0, and sarama raises it after an error. Stored batches must have -1.
 		batch.ClearEpoch(records)
 		header, fault = batch.CheckProduce(records)
 	}
@@ -244,8 +249,23 @@ func (k *produceCheck) checkPartition(i int, topic *metadata.Topic, records []by
 			status := replica.Status()
 			k.checkRecords(p, topic, replica, &status, records, header)
 		}
+		if p.rejection.code == errcode.None && lacksID {
+			k.logMissingProducerID(topic)
+		}
 	}
 	return rejection{}
+}
+
+// logMissingProducerID warns of a client that numbers its batches but has no producer ID. Old versions
+// of sarama ignore an error of InitProducerId, and go on as if they were idempotent.
+func (k *produceCheck) logMissingProducerID(topic *metadata.Topic) {
+	s := k.server
+	if suppressed, ok := s.noProducerIDLog.Allow(s.Now()); ok {
+		s.Log.Warn("producer sends sequences without a producer ID; its retries can be stored twice",
+			"topic", topic.Name, "client_id", loglimit.Text(string(k.clientID)),
+			"remote", k.owners.c.nc.RemoteAddr().String(),
+			"hint", "restart the producer, and upgrade its client library", "suppressed", suppressed)
+	}
 }
 
 // checkProducer rejects a batch for a mirror, or with a producer ID that its client may not use.

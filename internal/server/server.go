@@ -65,6 +65,8 @@ type Server struct {
 	loginLog loglimit.Limiter
 	// rejectionLog rate-limits log lines about rejected batches, by rejectionCause.
 	rejectionLog loglimit.Limiter
+	// noProducerIDLog rate-limits log lines about idempotent producers without a producer ID.
+	noProducerIDLog loglimit.Limiter
 	// Log rate limiters for batches that got no share, and for requests that were ended early.
 	shareLog, preemptedLog loglimit.Limiter
 	// storedLate is every partition.Submission.StoredLate.
