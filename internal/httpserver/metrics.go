@@ -90,6 +90,7 @@ var (
 	producers        = gauge("oncemq_producers", "Producer states held by the partitions on this node.")
 	producersMax     = gauge("oncemq_producers_max", "Limit of oncemq_producers (producer.id.max.per.node).")
 	producersRemoved = counter("oncemq_producers_forgotten_total", "Producer states removed by partitions that this node leads, after being idle (expired) or at a producer limit (evicted).", "cause")
+	epochResends     = counter("oncemq_new_epoch_resends_total", "Times that a producer began a new epoch with a record that it had just stored, as clients do after a delivery timeout. Its records in flight are then stored twice.")
 	leaderships      = counter("oncemq_leaderships_total", "Times that a replica on this node became its partition's leader.")
 	diskFree         = gauge("oncemq_disk_free_bytes", "Free space on the data directory's disk.")
 	diskSize         = gauge("oncemq_disk_size_bytes", "Size of the data directory's disk.")
@@ -153,7 +154,7 @@ var (
 )
 
 var nodeMetrics = []metric{
-	producers, producersMax, producersRemoved, leaderships, diskFree, diskSize, diskFull, diskWaiting, diskReopened,
+	producers, producersMax, producersRemoved, epochResends, leaderships, diskFree, diskSize, diskFull, diskWaiting, diskReopened,
 	walBytes, walBypasses, walCheckpoints, walFlushes, walFrames, walOverlapped,
 	cleanerDirty, cleanerBacklog, cleanerRunning, cleanerPasses, cleanerFailures, cleanerRead, cleanerWritten,
 	sleepingReplicas, awakeReplicas,
@@ -201,6 +202,7 @@ func (c nodeCollector) Collect(to chan<- prometheus.Metric) {
 	s.put(producersMax, v.ProducersMax)
 	s.put(producersRemoved, v.Expired, "expired")
 	s.put(producersRemoved, v.Evicted, "evicted")
+	s.put(epochResends, v.Resends)
 	s.put(leaderships, v.ElectionsWon)
 	s.put(resignations, v.DiskResignations, "disk")
 	s.put(resignations, v.LinkResignations, "link")

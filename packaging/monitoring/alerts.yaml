@@ -313,6 +313,16 @@ groups:
             the partition. Set producer.sequence.reuse=reject, or use idempotency keys.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/duplicates.md#reused-sequences
 
+      - alert: OnceMQRecordsStoredAgain
+        expr: increase(oncemq_new_epoch_resends_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} has probably stored records twice
+          description: >-
+            A producer sent stored records again under a new epoch, as clients do after a delivery
+            timeout. The log names the partition and the offsets. Use idempotency keys.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/duplicates.md#delivery-timeouts
+
       - alert: OnceMQBatchesPostponed
         expr: rate(oncemq_batches_total{verdict="postponed"}[2m]) > 0
         for: 5m

@@ -29,11 +29,14 @@ var keyBugs = []replicaBug{
 		{"sm.flight.findDropped(id)", "nil, false"},
 		{"invariant.Check(d.Base < sm.highWatermark,", "invariant.Check(true,"},
 	}, 200},
-	{"keys: a batch with reused sequences is taken for a retry", partitionDir + "original.go", []edit{
-		{"case !same:", "case !same && false:"},
+	{"keys: a batch with reused sequences is taken for a retry", keyrulesDir + "compare.go", []edit{
+		{"case !isRetry:", "case !isRetry && false:"},
 	}, 50},
-	{"keys: the digest of a batch of duplicates is not compared", partitionDir + "original.go", []edit{
-		{"case digest == original:", "case true:"},
+	{"keys: the digest of a batch of duplicates is not compared", keyrulesDir + "digest.go", []edit{
+		{"case d == original:", "case true:"},
+	}, 50},
+	{"keys: a changed retry is taken for another batch", keyrulesDir + "compare.go", []edit{
+		{"return ChangedRecords", "return OtherRecords"},
 	}, 50},
 	{"keys: new rows have a CRC", keyrulesDir + "scheme.go", []edit{
 		{"k.Checksum = h.payloads.sum(r.Key, r.Value)", ""},

@@ -80,7 +80,7 @@ var keySettings = []Setting{
 		putNumber(func(v *Values) *int { return &v.Keys.By })},
 	{KeyConflictSetting, text, "drop", 0, 0, dynamic, "", "What happens to a record with a known idempotency key and another payload. drop: it is acknowledged and not stored. reject: its batch fails with INVALID_RECORD (87). dead-letter: it is written to __dedup_conflicts and then acknowledged, which needs cluster version 3.",
 		putNumber(func(v *Values) *int { return &v.Keys.Conflict })},
-	{keyHeaderSetting, text, "idempotency-key", 0, 0, dynamic, "", "Name of the header with the idempotency key. The last header of this name counts.",
+	{keyHeaderSetting, text, "idempotency-key", 0, 0, dynamic, "", "Name of the header with the idempotency key. The last header of this name counts. With any dedup.by, the header also tells a retry from a batch that reuses its sequences.",
 		putText},
 	{KeyHeaderMatchSetting, text, "exact", 0, 0, dynamic, "", "How header names are compared with dedup.header. ignore-case: ASCII letters match in either case, and the exact spelling wins if both occur. It needs cluster version 3.",
 		func(v *Values, n int64) { v.Keys.IgnoreCase = n == 1 }},

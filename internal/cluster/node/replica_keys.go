@@ -58,6 +58,7 @@ func (w *keyWork) init(memoryBytes int64, plan memlimit.Plan, large record.Share
 	w.queues[partition.KeyInquiry].Limit = keyLookupsMax
 	w.queues[partition.KeyRewrite].Limit = max(plan.Decompressors(runtime.GOMAXPROCS(0)), 2) // each holds an uncompressed batch
 	w.queues[partition.KeyCompare].Limit = 2 * w.queues[partition.KeyRewrite].Limit          // most only read
+	w.queues[partition.KeyResend].Limit = 1
 	w.queues[partition.KeyFlush].Limit = keyFlushesMax
 	w.queues[partition.KeyMerge].Limit = keyMergesMax
 }
@@ -138,6 +139,14 @@ func (h *keyHost) ReplicatesKeyCounts() bool { return h.metadata.View().Version(
 
 // HashesPayloads implements partition.KeyHost.
 func (h *keyHost) HashesPayloads() bool { return h.metadata.View().Version() >= metadata.Version4 }
+
+// DigestKind implements partition.KeyHost.
+func (h *keyHost) DigestKind() keyrules.DigestKind {
+	if h.metadata.View().Version() < metadata.Version5 {
+		return keyrules.DigestOfPayloads
+	}
+	return keyrules.DigestOfKeys
+}
 
 // CountKeys implements partition.KeyHost.
 func (h *keyHost) CountKeys(counts partition.KeyCounts) {

@@ -213,7 +213,7 @@ var keyConflicts = [...]keyrules.Conflict{
 // the fields that topicChanged takes from the topic itself.
 func keySettings(k settings.Keys) keyrules.Settings {
 	if k.By == settings.KeyByNone {
-		return keyrules.Settings{}
+		return keyrules.Settings{Header: k.Header, IgnoreCase: k.IgnoreCase} // for comparing retries
 	}
 	s := keyrules.Settings{
 		By: keySources[k.By], Header: k.Header, IgnoreCase: k.IgnoreCase, Conflict: keyConflicts[k.Conflict],

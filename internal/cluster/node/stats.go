@@ -19,6 +19,8 @@ type Stats struct {
 	Producers, ProducersMax int64
 	// Expired and Evicted count the producers removed by partitions while this node led them.
 	Expired, Evicted int64
+	// Resends counts the new epochs that began with a stored record, in partitions that this node led.
+	Resends int64
 	// AwakeReplicas and SleepingReplicas count the partitions' local replicas that do and do not
 	// get ticks. Both are 0 on a node without a peer listener.
 	AwakeReplicas, SleepingReplicas int
@@ -89,6 +91,7 @@ func (n *Node) Stats() Stats {
 		WAL:              n.flushers.WALStats(),
 	}
 	v.Expired, v.Evicted = n.producers.Removed()
+	v.Resends = n.producers.Resends()
 	if n.cluster.multiNode() {
 		v.AwakeReplicas, v.SleepingReplicas = n.members.Scheduler.Counts()
 		v.StalledConnections = n.cluster.transport.StalledConnections()

@@ -18,6 +18,7 @@ type Counter struct {
 	Limit int64
 
 	count, expired, evicted atomic.Int64
+	resends                 atomic.Int64
 	expirationMin           atomic.Int64 // a time.Duration
 }
 
@@ -54,6 +55,12 @@ func (c *Counter) ProducersRemoved(n int, evicted bool) {
 		c.expired.Add(int64(n))
 	}
 }
+
+// CountResend counts a producer that has begun an epoch with a stored record.
+func (c *Counter) CountResend() { c.resends.Add(1) }
+
+// Resends returns the number of calls to CountResend.
+func (c *Counter) Resends() int64 { return c.resends.Load() }
 
 // Conditions implements partition.Host. A leader stays until it has rejected a producer, because
 // only leaders evict. A follower declines earlier, since its count lags behind the leader's.

@@ -23,9 +23,10 @@ func TestChecksumAndDigestVectors(t *testing.T) {
 	tombstone.Value = nil
 	k := extract(t, scheme, payment("a", "40.00"), tombstone)
 
-	got := fmt.Sprintf("%08x %08x %x", k.List[0].Checksum, k.List[1].Checksum, k.Digest())
-	if want := "45b3b01f cd2e0a19 fa007cdbc9d32d55558767bc9bd7c430"; got != want {
-		t.Errorf("checksums and digest = %s, want %s", got, want)
+	got := fmt.Sprintf("%08x %08x %x %x",
+		k.List[0].Checksum, k.List[1].Checksum, k.Digest(DigestOfPayloads), k.Digest(DigestOfKeys))
+	if want := "45b3b01f cd2e0a19 fa007cdbc9d32d55558767bc9bd7c430 0ced80763080aaaa743cec7e2e55b11f"; got != want {
+		t.Errorf("checksums and digests = %s, want %s", got, want)
 	}
 }
 

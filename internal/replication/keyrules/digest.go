@@ -5,12 +5,12 @@ import (
 	"errors"
 )
 
-// Digest stands for all idempotency keys of a batch, with their positions and checksums. The log
-// has it for a batch that lost duplicates, whose retry cannot be compared with stored records alone.
-// The zero value means none.
+// Digest stands for all idempotency keys of a batch, with their positions. The log has it for a batch
+// that lost duplicates, whose retry cannot be compared with stored records alone. The zero value
+// means none.
 //
 // Its first digestSchemeBytes identify the scheme, because under another one the same batch has
-// other keys.
+// other keys. They also identify the DigestKind.
 type Digest [digestBytes]byte
 
 const (
@@ -18,14 +18,26 @@ const (
 	digestSchemeBytes = 4
 )
 
+// DigestKind says what a Digest covers.
+type DigestKind uint8
+
+// The kinds of Digest. The numbers are hashed into it, like the flags of the settings.
+const (
+	// DigestOfPayloads also covers the checksums, and so differs for a retry whose value was encoded
+	// again. It is written at cluster version 4.
+	DigestOfPayloads DigestKind = 0
+	// DigestOfKeys needs cluster version 5.
+	DigestOfKeys DigestKind = 0x10
+)
+
 // Digest returns the digest of the keys, or zero if their scheme is not Settings.Hashed.
-func (k *Keys) Digest() (d Digest) {
+func (k *Keys) Digest(kind DigestKind) (d Digest) {
 	s := k.scheme
 	if !s.hashed {
 		return d
 	}
 
-	flags := byte(s.by)
+	flags := byte(s.by) | byte(kind)
 	if s.ignoreCase {
 		flags |= flagIgnoreCase
 	}
@@ -41,17 +53,32 @@ func (k *Keys) Digest() (d Digest) {
 	copy(d[:digestSchemeBytes], scheme[:])
 
 	hash := sha256.New()
-	for i := range k.List {
-		hash.Write(k.List[i].appendTo(space[:0]))
+	for _, key := range k.List {
+		if kind == DigestOfKeys {
+			key.Checksum = 0
+		}
+		hash.Write(key.appendTo(space[:0]))
 	}
 	copy(d[digestSchemeBytes:], hash.Sum(space[:0]))
 	return d
 }
 
-// Comparable reports whether both digests exist and come from the same scheme. Only then do they
-// differ exactly if their batches' keys or payloads do.
-func (d Digest) Comparable(other Digest) bool {
-	return d != Digest{} && other != Digest{} && [digestSchemeBytes]byte(d[:]) == [digestSchemeBytes]byte(other[:])
+// CompareDigest compares the keys with those of the batch that has the digest original. The result
+// is UnknownRecords if there is no digest, or if it comes from another scheme.
+func (k *Keys) CompareDigest(original Digest) Likeness {
+	if original == (Digest{}) {
+		return UnknownRecords
+	}
+
+	for _, kind := range []DigestKind{DigestOfKeys, DigestOfPayloads} {
+		switch d := k.Digest(kind); {
+		case d == original:
+			return SameRecords
+		case [digestSchemeBytes]byte(d[:]) == [digestSchemeBytes]byte(original[:]):
+			return OtherRecords
+		}
+	}
+	return UnknownRecords
 }
 
 func (d Digest) appendTo(dst []byte) []byte {

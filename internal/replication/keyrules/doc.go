@@ -19,7 +19,7 @@
 //
 // # Comparing payloads
 //
-// A checksum in each row tells a conflict from a duplicate (checksum.go). [Codecs.SameRecords] and
+// A checksum in each row tells a conflict from a duplicate (checksum.go). [Codecs.CompareRetry] and
 // [Digest] tell a producer's retry from another batch with the same sequences.
 //
 // # Time

@@ -200,12 +200,22 @@ func (s *Scheme) KeyOf(r *record.Record) (key []byte) {
 // headerInOtherCase returns the last header whose name differs from dedup.header only in case.
 func (s *Scheme) headerInOtherCase(r *record.Record) (name, value []byte) {
 	for k, v := range r.Headers() {
-		// dedup.header is ASCII, so equal lengths rule out the letters that only Unicode folds to it.
-		if len(k) == len(s.header) && string(k) != s.header && strings.EqualFold(string(k), s.header) {
+		if s.differsInCase(k) {
 			name, value = k, v
 		}
 	}
 	return name, value
+}
+
+// isKeyHeader reports whether a header with this name can hold an idempotency key.
+func (s *Scheme) isKeyHeader(name []byte) bool {
+	return string(name) == s.header || s.ignoreCase && s.differsInCase(name)
+}
+
+// differsInCase reports whether a header's name differs from dedup.header, but only in case.
+func (s *Scheme) differsInCase(name []byte) bool {
+	// dedup.header is ASCII, so equal lengths rule out the letters that only Unicode folds to it.
+	return len(name) == len(s.header) && string(name) != s.header && strings.EqualFold(string(name), s.header)
 }
 
 // fingerprint sets the fingerprint and checksums of k, or returns false if r has no idempotency key.

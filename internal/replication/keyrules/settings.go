@@ -77,7 +77,8 @@ func name[T ~uint8](names []string, v T) string {
 // Settings are a topic's dedup.* settings. The zero value means no idempotency keys.
 type Settings struct {
 	By By
-	// Header and IgnoreCase (dedup.header.match) matter only with ByHeader.
+	// Header and IgnoreCase (dedup.header.match) select the keys only with ByHeader. The comparison
+	// of a retry uses them on every topic.
 	Header     string
 	IgnoreCase bool
 	// Partitions is the number of the topic's partitions with dedup.scope=topic, and otherwise 0.

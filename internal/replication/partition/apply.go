@@ -74,13 +74,18 @@ func (sm *stateMachine) applyBatch(now time.Time, e *pb.Entry, frame *keyrules.K
 	// Every replica repeats the leader's decision. With another outcome, its producer state could
 	// not be trusted to recognize retries.
 	id := h.Identity()
-	if d := sm.table.Decide(id); d.Outcome != dedupe.Append {
+	d := sm.table.Decide(id)
+	if d.Outcome != dedupe.Append {
 		return &MismatchError{Header: h, Decision: d, Detail: fmt.Sprintf("%v, %v", d.Outcome, d.Reason)}
 	}
 	if h.Transactional() {
 		if err := sm.txns.applied.ApplyBatch(h, e.GetData()); err != nil {
 			return &MismatchError{Header: h, Detail: err.Error()}
 		}
+	}
+
+	if d.Reason == dedupe.NewEpoch {
+		sm.noteNewEpoch(h)
 	}
 
 	// From here on this replica recognizes a retry of the batch, should it ever lead.

@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -157,12 +158,12 @@ func (r *Replica) startComparisons() {
 	}
 
 	c.running = true
-	scheme := sm.pendingKeys().Scheme()
+	rules := retryRules{keys: sm.settings.Keys, scheme: sm.pendingKeys().Scheme()}
 	r.host.RunKeyJob(KeyCompare, func() {
-		results := make(map[*comparison]likeness, len(started))
+		results := make(map[*comparison]keyrules.Likeness, len(started))
 		var failure error
 		for i, w := range started {
-			result, err := r.compareWithOriginal(retries[i], scheme)
+			result, err := r.compareWithOriginal(retries[i], rules)
 			results[w] = result
 			failure = cmp.Or(failure, err)
 		}
@@ -186,11 +187,11 @@ func (sm *stateMachine) logFailedComparison(now time.Time, err error) {
 }
 
 // finishComparisons decides on the batches of a job that still wait.
-func (sm *stateMachine) finishComparisons(now time.Time, results map[*comparison]likeness) {
+func (sm *stateMachine) finishComparisons(now time.Time, results map[*comparison]keyrules.Likeness) {
 	sm.raft.SetNow(now)
 	sm.comparisons.running = false
 
-	var found []likeness
+	var found []keyrules.Likeness
 	compared := sm.comparisons.take(func(w *comparison) bool {
 		result, ok := results[w]
 		if ok {
@@ -201,11 +202,13 @@ func (sm *stateMachine) finishComparisons(now time.Time, results map[*comparison
 
 	for i, w := range compared {
 		switch found[i] {
-		case sameRecords:
+		case keyrules.SameRecords:
 			sm.acknowledgeRetry(w.s, w.decision, NotReused)
-		case unknownRecords:
+		case keyrules.ChangedRecords:
+			sm.acknowledgeRetry(w.s, w.decision, RetryChanged)
+		case keyrules.UnknownRecords:
 			sm.acknowledgeRetry(w.s, w.decision, ReuseUnknown)
-		case otherRecords:
+		case keyrules.OtherRecords:
 			sm.decideReused(now, w.s, w.decision)
 		}
 	}

@@ -282,7 +282,7 @@ func (sm *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, 
 	// The stored records alone will not show whether a later batch is a retry of this one.
 	var digest keyrules.Digest
 	if id.ID >= 0 && v.Outcome != keyrules.AllNew {
-		digest = q.keys.Digest()
+		digest = q.keys.Digest(sm.host.DigestKind())
 	}
 
 	var counts keyrules.Counts

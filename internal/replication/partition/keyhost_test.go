@@ -23,6 +23,13 @@ func (h *testHost) ReplicatesKeyCounts() bool { return true }
 
 func (h *testHost) HashesPayloads() bool { return !h.version3.Load() }
 
+func (h *testHost) DigestKind() keyrules.DigestKind {
+	if h.version4.Load() {
+		return keyrules.DigestOfPayloads
+	}
+	return keyrules.DigestOfKeys
+}
+
 var testCodecs keyrules.Codecs
 
 func (h *testHost) KeyCodecs() *keyrules.Codecs { return &testCodecs }
@@ -115,7 +122,7 @@ func (c *cluster) changeKeys(change func(*keyrules.Settings), nodes ...*clusterN
 }
 
 // recordsOf returns a batch of records such as "a=1 x/b=2 =3". The second has the header id=x, and
-// the third an empty key. An id of -1 makes the batch anonymous.
+// the third an empty key. "x,y/b=2" has that header twice. An id of -1 makes the batch anonymous.
 func recordsOf(id batch.ProducerID, first batch.Sequence, records string) []byte {
 	field := func(b []byte, s string) []byte { return append(binary.AppendVarint(b, int64(len(s))), s...) }
 	var payload []byte
@@ -123,10 +130,10 @@ func recordsOf(id batch.ProducerID, first batch.Sequence, records string) []byte
 	for i, word := range words {
 		header, key, value := splitWord(word)
 		body := field(field(binary.AppendVarint([]byte{0, 0}, int64(i)), key), value)
-		if header == "" {
-			body = append(body, 0)
-		} else {
-			body = field(field(binary.AppendVarint(body, 1), "id"), header)
+		ids := strings.FieldsFunc(header, func(r rune) bool { return r == ',' })
+		body = binary.AppendVarint(body, int64(len(ids)))
+		for _, id := range ids {
+			body = field(field(body, "id"), id)
 		}
 		payload = field(payload, string(body))
 	}

@@ -83,6 +83,9 @@ const (
 	// KeyCompare reads the originals of retries, and may decompress both to compare them. Clients
 	// wait for it. Partitions without idempotency keys have it too.
 	KeyCompare
+	// KeyResend reads and compares batches like KeyCompare, for a producer's new epoch. No client waits
+	// for it.
+	KeyResend
 	// KeyFlush writes a memtable.
 	KeyFlush
 	// KeyMerge merges key runs or drops expired ones. It may take minutes.
@@ -108,7 +111,7 @@ type KeyCounts struct {
 }
 
 // KeyHost is what idempotency keys need from the node. No method may block. A partition that has
-// never had keys calls only RunKeyJob and KeyCodecs, for KeyCompare.
+// never had keys calls only RunKeyJob and KeyCodecs, for KeyCompare and KeyResend.
 type KeyHost interface {
 	// RunKeyJob runs job once, soon, on another goroutine. A replica has at most one job of each
 	// kind at a time. Jobs of different kinds must not wait for each other.
@@ -118,7 +121,7 @@ type KeyHost interface {
 	KeyMergePause() func() error
 	// KeyBudget returns the node's memory budget (dedup.memory.bytes).
 	KeyBudget() *keyindex.Budget
-	// KeyCodecs returns the codecs of the KeyRewrite and KeyCompare jobs.
+	// KeyCodecs returns the codecs of the jobs that decompress batches.
 	KeyCodecs() *keyrules.Codecs
 	// NewKeySecret returns an unpredictable secret for a partition's fingerprints. Queries are cheaper
 	// between partitions that get the same one.
@@ -129,6 +132,8 @@ type KeyHost interface {
 	ReplicatesKeyCounts() bool
 	// HashesPayloads reports whether the cluster version allows keyrules.Settings.Hashed.
 	HashesPayloads() bool
+	// DigestKind returns the newest kind of digest that the cluster version allows.
+	DigestKind() keyrules.DigestKind
 }
 
 // TopicHost connects a partition to the others of its topic, and to the dead letters. No method may

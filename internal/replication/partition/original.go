@@ -2,6 +2,7 @@ package partition
 
 import (
 	"errors"
+	"math"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
@@ -18,15 +19,6 @@ import (
 // take no offsets, so any number of frames can lie at one offset.
 const maxSearchedFrames = 1 << 14
 
-// likeness is the result of a comparison.
-type likeness uint8
-
-const (
-	unknownRecords likeness = iota // what is left of the original shows no difference
-	sameRecords
-	otherRecords
-)
-
 // retry is a copy of a batch that the sequence rules call a duplicate.
 type retry struct {
 	data     []byte
@@ -34,15 +26,22 @@ type retry struct {
 	decision dedupe.Decision
 }
 
-// compareWithOriginal reads the disk, and must not run on the loop goroutine. scheme is the one in
-// force, and may be nil. An error comes with unknownRecords; that the original is gone is none.
-func (r *Replica) compareWithOriginal(sent retry, scheme *keyrules.Scheme) (likeness, error) {
+// retryRules is what a job needs of the partition's settings.
+type retryRules struct {
+	keys keyrules.Settings
+	// scheme is the one in force, and may be nil.
+	scheme *keyrules.Scheme
+}
+
+// compareWithOriginal reads the disk, and must not run on the loop goroutine. An error comes with
+// UnknownRecords; that the original is gone is none.
+func (r *Replica) compareWithOriginal(sent retry, rules retryRules) (keyrules.Likeness, error) {
 	id := sent.header.Identity()
 	d := sent.decision
 
 	// An original with only duplicates left no records, just a frame with a digest of its keys.
 	if d.Dropped {
-		return r.compareKeys(sent, scheme, d.Last+1, func(e seglog.Entry) (keyrules.Digest, bool) {
+		return r.compareKeys(sent, rules, d.Last+1, func(e seglog.Entry) (keyrules.Digest, bool) {
 			if e.Kind != seglog.KindDuplicates {
 				return keyrules.Digest{}, false
 			}
@@ -51,43 +50,51 @@ func (r *Replica) compareWithOriginal(sent retry, scheme *keyrules.Scheme) (like
 		})
 	}
 
-	// Compaction can shorten a batch, so its last sequence is not checked.
-	stored, err := r.readStored(nil, d.Base, d.Last+1, 1, true)
-	if err != nil {
-		return unknownRecords, unlessGone(err)
+	stored, err := r.readBatch(id, d.Base)
+	if stored == nil {
+		return keyrules.UnknownRecords, err
 	}
-	h, found := batch.ParseHeader(stored)
-	if !found || h.BaseOffset != d.Base || h.ProducerID != id.ID || h.BaseSequence != id.First {
-		return unknownRecords, nil
-	}
-
-	same, err := r.host.KeyCodecs().SameRecords(stored, sent.data)
-	switch {
-	case err != nil:
-		return unknownRecords, err
-	case !same:
-		return otherRecords, nil
-	case h.Count == sent.header.Count:
-		return sameRecords, nil
+	h, _ := batch.ParseHeader(stored)
+	ofRecords, err := r.host.KeyCodecs().CompareRetry(rules.keys, stored, sent.data)
+	if err != nil || ofRecords == keyrules.OtherRecords || h.Count == sent.header.Count {
+		return ofRecords, err
 	}
 
 	// The original has lost records. If they were duplicates, its keys frame still covers them.
-	return r.compareKeys(sent, scheme, d.Base, func(e seglog.Entry) (keyrules.Digest, bool) {
+	ofKeys, err := r.compareKeys(sent, rules, d.Base, func(e seglog.Entry) (keyrules.Digest, bool) {
 		if e.Kind != seglog.KindKeys {
 			return keyrules.Digest{}, false
 		}
 		frame, err := keyrules.ParseKeys(e.Data)
 		return frame.Digest, err == nil && frame.Belongs(h)
 	})
+	return max(ofRecords, ofKeys), err
+}
+
+// readBatch returns the batch that was stored at base with the identity id. It returns nil if the read
+// fails, and also if that batch is gone, which is no error.
+func (r *Replica) readBatch(id batch.Identity, base batch.Offset) ([]byte, error) {
+	lastDelta := batch.Offset((id.Last - id.First) & math.MaxInt32) // sequences wrap
+	stored, err := r.readStored(nil, base, base+lastDelta+1, 1, true)
+	if err != nil {
+		return nil, unlessGone(err)
+	}
+
+	// Compaction can shorten a batch, so its last sequence is not checked.
+	h, found := batch.ParseHeader(stored)
+	if !found || h.BaseOffset != base || h.ProducerID != id.ID || h.BaseSequence != id.First {
+		return nil, nil
+	}
+	return stored, nil
 }
 
 // compareKeys compares the idempotency keys of sent with the digest in its original's frame, which
 // lies at offset. digestOf recognizes that frame.
 func (r *Replica) compareKeys(
-	sent retry, scheme *keyrules.Scheme, offset batch.Offset, digestOf func(seglog.Entry) (keyrules.Digest, bool),
-) (likeness, error) {
-	if !scheme.Hashed() {
-		return unknownRecords, nil
+	sent retry, rules retryRules, offset batch.Offset, digestOf func(seglog.Entry) (keyrules.Digest, bool),
+) (keyrules.Likeness, error) {
+	if !rules.scheme.Hashed() {
+		return keyrules.UnknownRecords, nil
 	}
 
 	frame, err := r.log.LastFrameAt(offset, maxSearchedFrames, func(e seglog.Entry) bool {
@@ -95,22 +102,23 @@ func (r *Replica) compareKeys(
 		return ok
 	})
 	if err != nil {
-		return unknownRecords, unlessGone(r.readError(offset, err))
+		return keyrules.UnknownRecords, unlessGone(r.readError(offset, err))
 	}
-	keys, err := scheme.ExtractBatch(r.host.KeyCodecs(), sent.data, sent.header)
+	keys, err := rules.scheme.ExtractBatch(r.host.KeyCodecs(), sent.data, sent.header)
 	if err != nil {
-		return unknownRecords, err
+		return keyrules.UnknownRecords, err
 	}
 
 	original, _ := digestOf(frame)
-	switch digest := keys.Digest(); {
-	case !digest.Comparable(original):
-		return unknownRecords, nil
-	case digest == original:
-		return sameRecords, nil
-	default:
-		return otherRecords, nil
+	if result := keys.CompareDigest(original); result != keyrules.OtherRecords {
+		return result, nil
 	}
+
+	// A digest has only the last key of each record, and a retry may have added that one.
+	if repeats, err := r.host.KeyCodecs().RepeatsKeyHeader(rules.keys, sent.data); repeats || err != nil {
+		return keyrules.UnknownRecords, err
+	}
+	return keyrules.OtherRecords, nil
 }
 
 // unlessGone returns the error of a read, or nil if it only says that the log no longer has the entry.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -291,9 +292,9 @@ func (r *replay) produce() {
 	before := len(r.accepted)
 	r.Admit(r.now, subs)
 	if c := r.core.comparisons; c != nil { // there is no log to read, and every duplicate is a true retry
-		results := map[*comparison]likeness{}
+		results := map[*comparison]keyrules.Likeness{}
 		for _, w := range c.waiting {
-			results[w] = sameRecords
+			results[w] = keyrules.SameRecords
 		}
 		r.core.finishComparisons(r.now, results)
 	}

@@ -291,6 +291,7 @@ func (h *handler) Publish() {
 	}
 	sm.serveInquiries()
 	r.startComparisons()
+	r.startResendCheck()
 	r.reportCleaningDue()
 
 	for i := range sm.responses {

@@ -12,7 +12,8 @@ import (
 // A batch with the sequences of a stored one is usually its retry. kafkajs, however, takes its
 // sequences back after a failed request, and gives them to the next batch although the first may be
 // stored. To acknowledge that batch as a retry loses its records. The leader therefore compares each
-// such batch with its original (comparisons.go), and this file decides on those that differ.
+// such batch with its original (comparisons.go), and this file decides on those that are
+// proven to have other records (keyrules.Likeness).
 //
 // If every record has an idempotency key, the keys decide as they do for a producer without an ID.
 // The new records are stored in a batch without a producer ID, so the producer state stays as it
@@ -39,6 +40,9 @@ const (
 	// ReuseDecidedByKeys means that the batch has other records than its original, and that their
 	// idempotency keys have decided which of them are stored.
 	ReuseDecidedByKeys
+	// RetryChanged means that the batch is a retry whose client has changed its headers or, beside
+	// an idempotency key, its record keys or values. The original stays as it is.
+	RetryChanged
 )
 
 // decideReused decides on a batch that differs from the original that d names, or leaves that to

@@ -19,7 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-func rejectReuse(s *Settings) { s.RejectReuse = true }
+func rejectReuse(s *Settings) { s.RejectReuse, s.Keys.Header = true, "id" }
 
 // rejectingCluster returns a cluster without idempotency keys that has RejectReuse, and its leader.
 func rejectingCluster(t *testing.T) (*cluster, *clusterNode) {
@@ -89,7 +89,7 @@ func leaderChanges() map[string]func(*cluster, *clusterNode) *clusterNode {
 
 func TestRetriesAreToldFromOtherBatches(t *testing.T) {
 	const records = "x/a=1 b=2"
-	others := []string{"x/a=1 b=3", "x/a=1 c=2", "y/a=1 b=2", "a=1 b=2", "b=2 x/a=1", "a=1 x/b=2", "x/a1= b=2"}
+	others := []string{"x/a=1 b=3", "x/a=1 c=2", "y/a=1 b=2", "a=1 b=2", "b=2 x/a=1", "a=1 x/b=2", "x/a=1 b2="}
 
 	for name, change := range leaderChanges() {
 		t.Run(name, func(t *testing.T) {
@@ -113,6 +113,59 @@ func TestRetriesAreToldFromOtherBatches(t *testing.T) {
 			wantReuse(t, l.produce(recordsOf(7, 2, "next=1")), 4, NotReused)
 		})
 	}
+}
+
+// Old versions of sarama run their interceptors and encoders again for a retry. Whatever the keys have
+// left of the original, the retry gets its response, and is neither stored nor a conflict.
+func TestChangedRetryGetsTheOriginalsResponse(t *testing.T) {
+	for _, k := range []struct {
+		name, original, retry string
+		by                    keyrules.By
+		base                  batch.Offset
+		reuse                 Reuse
+		stored                string
+	}{
+		{"no keys, second key", "a/k=1", "a,b/k=1", keyrules.ByNone, 1, RetryChanged, " 1:k=1"},
+		{"no keys, other value", "a/k=1", "a/k=2", keyrules.ByNone, 1, RetryChanged, " 1:k=1"},
+		{"second key", "a/k=1", "a,b/k=1", keyrules.ByHeader, 1, RetryChanged, " 1:k=1"},
+		{"delayed first attempt", "a,b/k=1", "a/k=1", keyrules.ByHeader, 1, RetryChanged, " 1:k=1"},
+		{"other value", "a/k=1", "a/k=2", keyrules.ByHeader, 1, RetryChanged, " 1:k=1"},
+		{"record key, other value", "k=1", "k=2", keyrules.ByKey, 1, RetryChanged, " 1:k=1"},
+		{"content, other value", "a/k=1", "a/k=2", keyrules.ByContent, 1, RetryChanged, " 1:k=1"},
+		{"rewritten, other values", "x/x=1 a/k=1", "x/x=2 a/k=2", keyrules.ByHeader, 1, RetryChanged, " 2:k=1"},
+		{"rewritten, second keys", "x/x=1 a/k=1", "x,y/x=1 a,b/k=1", keyrules.ByHeader, 1, ReuseUnknown, " 2:k=1"},
+		{"dropped, other value", "x/x=1", "x/x=2", keyrules.ByHeader, 0, NotReused, ""},
+		{"dropped, same key twice", "x/x=1", "x,x/x=1", keyrules.ByHeader, 0, NotReused, ""},
+		{"dropped, second key", "x/x=1", "x,y/x=1", keyrules.ByHeader, 0, ReuseUnknown, ""},
+	} {
+		for name, change := range leaderChanges() {
+			t.Run(k.name+"/"+name, func(t *testing.T) {
+				c, l := keysCluster(t, func(s *Settings) {
+					rejectReuse(s)
+					s.Keys.By, s.Keys.Conflict = k.by, keyrules.ConflictReject
+				})
+				wantAck(t, l.send("x/x=1"), 0, 0)
+				wantReuse(t, l.produce(recordsOf(7, 0, k.original)), k.base, NotReused)
+
+				l = change(c, l)
+				wantReuse(t, l.produce(recordsOf(7, 0, k.retry)), k.base, k.reuse)
+				wantRecords(t, l.p, "0:x=1"+k.stored)
+			})
+		}
+	}
+}
+
+// Release 0.4.0 can compare only a digest that covers the payloads, and those stay valid afterward.
+func TestDigestsOfVersion4AreComparedAfterFinalizing(t *testing.T) {
+	_, l := keysCluster(t, nil)
+	l.version4.Store(true)
+	wantAck(t, l.send("x=1"), 0, 0)
+	wantAck(t, l.produce(recordsOf(7, 0, "x=1")), 0, 1)
+
+	l.version4.Store(false)
+	wantReuse(t, l.produce(recordsOf(7, 0, "x=1")), 0, NotReused)
+	wantReuse(t, l.produce(recordsOf(7, 0, "x=2")), 0, ReuseDecidedByKeys)
+	wantReuse(t, l.produce(recordsOf(7, 0, "y=1")), 1, ReuseDecidedByKeys)
 }
 
 func TestReusedSequenceIsAcknowledgedByDefault(t *testing.T) {
@@ -152,7 +205,7 @@ func TestKeysDecideOnReusedSequences(t *testing.T) {
 		{"differs only where the original was rewritten", "x=1 a=1", "b=1 a=1", 2, 4, NoOffset, " 3:a=1 4:b=1"},
 		{"original dropped", "x=1 y=1", "a=1 b=1", 0, 2, 2, " 2:a=1 3:b=1"},
 		{"original dropped without an offset", "y=1 x=1", "y=1 a=1", NoOffset, 2, NoOffset, " 3:a=1"},
-		{"conflicts with what was dropped", "x=1 y=1", "x=1 y=2", 0, 0, 0, ""},
+		{"conflicts with a known key", "y=1 x=1", "x=1 y=2", NoOffset, 0, 0, ""},
 	} {
 		for name, change := range leaderChanges() {
 			t.Run(k.name+"/"+name, func(t *testing.T) {

@@ -53,6 +53,7 @@ type testHost struct {
 
 	full     atomic.Bool
 	version3 atomic.Bool   // the cluster is not finalized to version 4
+	version4 atomic.Bool   // the cluster is not finalized to version 5
 	rules    atomic.Uint32 // 0 keeps the version of the log
 
 	mu         sync.Mutex
@@ -64,6 +65,7 @@ type testHost struct {
 	jobs       []func()
 
 	jobsStarted, jobsEnded atomic.Int64
+	resends                atomic.Int64
 
 	keyBudget *keyindex.Budget
 	keyCounts KeyCounts
@@ -140,6 +142,8 @@ func (h *testHost) CountProducers(n int) {
 }
 
 func (h *testHost) ProducersRemoved(int, bool) {}
+
+func (h *testHost) CountResend() { h.resends.Add(1) }
 
 func (h *testHost) LeadershipChanged(raftgroup.Leadership) {}
 

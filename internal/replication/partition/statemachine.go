@@ -75,6 +75,7 @@ type stateMachine struct {
 	deletions    []deletion
 	rejections   []*pendingRejection // ascending by index
 	comparisons  *comparisons        // nil until the first retry
+	resendChecks *resendChecks       // nil until a producer's first new epoch
 	gaps         reorder.Gaps
 	priorWindows reorder.PriorTermWindows
 	// keys is nil unless the settings or the log have ever enabled idempotency keys.

@@ -295,7 +295,7 @@ type Settings struct {
 	MinInSync int
 	// Compaction is the cleanup policy and the settings of log compaction.
 	Compaction Compaction
-	// Keys configures idempotency keys (dedup.*). It must be zero while Host.Rules is below
+	// Keys configures idempotency keys (dedup.*). It must not be enabled while Host.Rules is below
 	// dedupe.Rules2. Its field Hashed is ignored; see KeyHost.HashesPayloads.
 	Keys keyrules.Settings
 	// KeysRevision is the revision of the topic's settings that Keys is from. Settings in the log
@@ -373,4 +373,6 @@ type Host interface {
 	// ProducersRemoved reports that an entry proposed by this replica has evicted or expired n
 	// producers.
 	ProducersRemoved(n int, evicted bool)
+	// CountResend reports that a producer has begun an epoch with a record that it had stored before.
+	CountResend()
 }

@@ -40,6 +40,8 @@ type Metrics struct {
 	// The batches with remembered sequences that are not known to be retries.
 	reused     *prometheus.CounterVec
 	unverified prometheus.Counter
+	// changed counts the retries that differ from their originals.
+	changed prometheus.Counter
 
 	// The records of duplicate batches, by reason, and those with a known idempotency key.
 	retriedRecords  [len(reasonLabels)]atomic.Int64
@@ -84,6 +86,7 @@ func NewMetrics(keys []wire.Key) *Metrics {
 		reused: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_reused_sequences_total",
 			Help: "Batches with the sequence numbers of a stored batch but other records, by outcome. acknowledged: the records are lost. rejected: the producer got error 45. keys: their idempotency keys decided."}, []string{"outcome"}),
 		unverified: counter("oncemq_unverified_retries_total", "Batches acknowledged as retries although their original could not be compared in full, usually because it was deleted."),
+		changed:    counter("oncemq_changed_retries_total", "Retries whose client had changed their headers or, in records with an idempotency key, their record keys or values. They are acknowledged, and the original stays."),
 		apis:       make(map[wire.Key]apiMetrics),
 	}
 	m.initBatches()
@@ -106,7 +109,7 @@ func NewMetrics(keys []wire.Key) *Metrics {
 // Collectors returns all metrics, for the server to collect.
 func (m *Metrics) Collectors() []prometheus.Collector {
 	return []prometheus.Collector{m.batches, m.storedRecords, m.storedBytes, m.fetchedRecords, m.fetchedBytes, m.SendfileBytes, m.ProducerIDs, m.ConnsAccepted, m.ConnsRejected,
-		m.Preempted, m.HandshakeFailures, m.errors, m.denials, m.durations, m.reused, m.unverified}
+		m.Preempted, m.HandshakeFailures, m.errors, m.denials, m.durations, m.reused, m.unverified, m.changed}
 }
 
 // ObserveRequest records the duration of a completed request.
@@ -364,7 +367,7 @@ const (
 	reuseKeys         = "keys"
 )
 
-// countReuse counts a batch with remembered sequences, unless it is known to be a retry.
+// countReuse counts a batch with remembered sequences, unless it is known to be an unchanged retry.
 func (m *Metrics) countReuse(ack *partition.Ack) {
 	switch {
 	case errors.Is(ack.Err, partition.ErrSequenceReused):
@@ -375,6 +378,8 @@ func (m *Metrics) countReuse(ack *partition.Ack) {
 		m.reused.WithLabelValues(reuseKeys).Inc()
 	case ack.Reuse == partition.ReuseUnknown:
 		m.unverified.Inc()
+	case ack.Reuse == partition.RetryChanged:
+		m.changed.Inc()
 	}
 }
 

@@ -62,6 +62,7 @@ func TestReusedSequencesAreCountedByOutcome(t *testing.T) {
 		{Err: fmt.Errorf("%w: details", partition.ErrSequenceReused)}: 2,
 		{Reuse: partition.ReuseDecidedByKeys, Duplicates: 1}:          3,
 		{Decision: retry, Reuse: partition.ReuseUnknown}:              4,
+		{Decision: retry, Reuse: partition.RetryChanged}:              7,
 		{Decision: retry}:            5,
 		{Err: partition.ErrDiskFull}: 6,
 	} {
@@ -71,9 +72,9 @@ func TestReusedSequencesAreCountedByOutcome(t *testing.T) {
 	}
 
 	count := func(outcome string) int64 { return valueOf(m.reused.WithLabelValues(outcome)) }
-	got := fmt.Sprint(count("acknowledged"), count("rejected"), count("keys"), valueOf(m.unverified))
-	if want := "1 2 3 4"; got != want {
-		t.Errorf("acknowledged, rejected, keys and unverified = %s, want %s", got, want)
+	got := fmt.Sprint(count("acknowledged"), count("rejected"), count("keys"), valueOf(m.unverified), valueOf(m.changed))
+	if want := "1 2 3 4 7"; got != want {
+		t.Errorf("acknowledged, rejected, keys, unverified and changed = %s, want %s", got, want)
 	}
 }
 

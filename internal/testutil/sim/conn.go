@@ -86,6 +86,7 @@ func (p *process) submit(a *attempt) {
 	m := p.replicas[a.producer.spec.group]
 	a.bytes = append([]byte(nil), a.send.bytes...)
 	if a.send.done && a.producer.idempotent && a.producer.spec.ledger.decoded && w.chance(500) {
+		a.change()
 		a.restamp()
 	}
 	header, fault := batch.CheckProduce(a.bytes)

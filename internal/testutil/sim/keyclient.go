@@ -32,6 +32,8 @@ type message struct {
 	upperIDs   [len(keyHeaders)][]byte // the same headers in upper case
 	// selfChecking means that no CRC tells the message from its changed copies.
 	selfChecking bool
+	// traced means that an interceptor has added a header to a retry.
+	traced bool
 }
 
 // idempotencyKey returns the message's key under some settings. It is empty if there is none.
@@ -114,6 +116,9 @@ func (s *keyedSend) appendRecord(b []byte, delta int32) []byte {
 		if id := m.upperIDs[i]; id != nil {
 			headers, count = appendField(appendField(headers, bytes.ToUpper([]byte(keyHeaders[i]))), id), count+1
 		}
+	}
+	if m.traced {
+		headers, count = appendField(appendField(headers, []byte("trace")), []byte("retry")), count+1
 	}
 	body := appendField(appendField(binary.AppendVarint([]byte{0, 0}, int64(delta)), m.key), m.value)
 	return appendField(b, append(binary.AppendVarint(body, int64(count)), headers...))

@@ -135,7 +135,7 @@ func (h *host) RunKeyJob(kind partition.KeyJob, run func()) {
 				w.strikeRun(p)
 			}
 			run()
-			if kind != partition.KeyCompare { // partitions without keys have that kind too
+			if kind != partition.KeyCompare && kind != partition.KeyResend { // partitions without keys have those too
 				m.checkRuns()
 			}
 			p.wake()
@@ -214,6 +214,15 @@ func (h *host) ReplicatesKeyCounts() bool {
 func (h *host) HashesPayloads() bool {
 	n := h.member.process.node
 	return n.world.now >= (n.world.swarm.CountFrom+n.world.swarm.HashFrom)*time.Duration(n.id)
+}
+
+// DigestKind implements partition.KeyHost. Cluster version 5 follows version 4.
+func (h *host) DigestKind() keyrules.DigestKind {
+	n := h.member.process.node
+	if n.world.now < (n.world.swarm.CountFrom+2*n.world.swarm.HashFrom)*time.Duration(n.id) {
+		return keyrules.DigestOfPayloads
+	}
+	return keyrules.DigestOfKeys
 }
 
 // CountKeys implements partition.KeyHost.

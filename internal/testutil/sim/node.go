@@ -535,6 +535,9 @@ func (h *host) CountProducers(int) {}
 // ProducersRemoved implements partition.Host.
 func (h *host) ProducersRemoved(int, bool) {}
 
+// CountResend implements partition.Host.
+func (h *host) CountResend() { h.member.process.node.world.counts[resendsFound]++ }
+
 // ReportCorruption implements partition.Host.
 func (h *host) ReportCorruption(err error) {
 	m := h.member

@@ -6,11 +6,12 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
-// This file holds the clients that behave like kafkajs, and checks that a retry is never confused
-// with another batch that has its sequences.
+// This file holds the clients that behave like kafkajs and old versions of sarama, and checks that a
+// retry is never confused with another batch that has its sequences.
 
 // reuse sends new records with the sequences of an acknowledged batch. They can be stored only
 // without a producer ID, so the history has them as the only batch of such a producer.
@@ -22,6 +23,33 @@ func (c *producer) reuse(original *sentBatch) {
 	other := &producer{world: c.world, spec: c.spec, acks: -1, reuses: original}
 	other.reinitialize()
 	other.produce()
+}
+
+// change sometimes builds the retry of a stored batch again, with one more header in each record. A
+// record gets another value too if its idempotency key is certain to decide.
+func (a *attempt) change() {
+	w := a.producer.world
+	if a.send.keyed == nil || a.producer.acks != -1 || !w.chance(500) {
+		return
+	}
+
+	settings := w.keySettings[0]
+	keysDecide := settings.By == keyrules.ByHeader && w.swarm.Reconfigure == 0 && !w.sharingKeys() &&
+		w.swarm.CountFrom+w.swarm.HashFrom == 0
+
+	retry := keyedSend{number: a.send.keyed.number}
+	h, _ := batch.ParseHeader(a.bytes)
+	a.bytes = a.bytes[:batch.HeaderSize]
+	for delta, original := range a.send.keyed.messages {
+		m := new(*original)
+		if keysDecide && len(m.idempotencyKey(settings)) > 0 {
+			m = m.changed(retry.number)
+		}
+		m.traced = true
+		retry.messages = append(retry.messages, m)
+		a.bytes = retry.appendRecord(a.bytes, int32(delta))
+	}
+	sealBatch(a.bytes, h.Identity(), h.Count, h.BaseTimestamp, h.MaxTimestamp)
 }
 
 // restamp gives the first record of a retry another timestamp.
@@ -45,6 +73,7 @@ func (c *producer) checkReuse(a *attempt, ack partition.Ack) (notStored bool) {
 			w.fail("group %d: a retry of batch %d of producer %d is taken for another batch: %+v", c.spec.group, s.position, s.number, ack)
 		}
 		w.countIf(restampedRetries, a.restamped && ack.Err == nil && ack.Reuse == partition.NotReused)
+		w.countIf(changedRetries, ack.Reuse == partition.RetryChanged)
 		return false
 	}
 
@@ -64,7 +93,7 @@ func (c *producer) checkReuse(a *attempt, ack partition.Ack) (notStored bool) {
 		w.countIf(reusesRejected, rejected)
 		w.countIf(reusesAcknowledged, !rejected)
 		return true
-	case ack.Err == nil && ack.Reuse == partition.NotReused && !sameDuplicates(c.reuses.keyed, s.keyed):
+	case ack.Err == nil && ack.Reuse != partition.ReuseUnknown && !w.mayPassForRetry(c.reuses.keyed, s.keyed):
 		w.fail("group %d: a batch with reused sequences is taken for a retry: %+v", c.spec.group, ack)
 		return true
 	default:
@@ -72,15 +101,17 @@ func (c *producer) checkReuse(a *attempt, ack partition.Ack) (notStored bool) {
 	}
 }
 
-// sameDuplicates reports whether original had only duplicates, and other has the same idempotency
-// keys and payloads. The log then has nothing by which the two differ.
-func sameDuplicates(original, other *keyedSend) bool {
-	if original == nil || original.verdict == nil || !original.verdict.dropped() {
+// mayPassForRetry reports whether, under some settings that the topic has had, each record of other
+// has the idempotency key of the record in its place in original, or else its payload.
+func (w *world) mayPassForRetry(original, other *keyedSend) bool {
+	if original == nil {
 		return false
 	}
 
-	settings := original.verdict.settings
-	return slices.EqualFunc(original.messages, other.messages, func(a, b *message) bool {
-		return a.samePayload(b) && slices.Equal(a.idempotencyKey(settings), b.idempotencyKey(settings))
+	return slices.ContainsFunc(w.keySettings, func(settings keyrules.Settings) bool {
+		return slices.EqualFunc(original.messages, other.messages, func(a, b *message) bool {
+			key := a.idempotencyKey(settings)
+			return slices.Equal(key, b.idempotencyKey(settings)) && (len(key) > 0 || a.samePayload(b))
+		})
 	})
 }

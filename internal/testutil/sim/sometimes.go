@@ -31,6 +31,8 @@ const (
 	reusesAcknowledged   = "batches with reused sequences acknowledged and not stored"
 	reusesRejected       = "batches with reused sequences rejected"
 	restampedRetries     = "retries with new timestamps recognized"
+	changedRetries       = "retries with other headers or values recognized"
+	resendsFound         = "new epochs that begin with a stored record"
 	wrapped              = "batches after which the sequence wraps"
 	leaderFull           = "full disks of leaders"
 	leaderStalled        = "stalled disks of leaders"
@@ -235,7 +237,7 @@ var shareSituations = []string{
 // Sometimes names the Result.Counts that must not be 0 over 200 or more seeds and 30 with share
 // groups. A situation that is never reached is never checked.
 var Sometimes = slices.Concat([]string{
-	ackedWithoutOffset, retriesWithTime, reusesAcknowledged, reusesRejected, restampedRetries,
+	ackedWithoutOffset, retriesWithTime, reusesAcknowledged, reusesRejected, restampedRetries, changedRetries, resendsFound,
 	leaderAgain, leaderAgainTruncated, producersExpired, expiryWithBatches, expiryTruncated, snapshotLed, snapshotOvertaken, falseNodeDown, readsDropped,
 	inheritedAcked, windowsMoved, wrapped, leaderFull, leaderStalled, newerLogOffline, corruptAtOpen, corruptAtRuntime,
 	untimedExpired, exitAsleep, nodeDownAsleep, cutAsleep, drills, entriesOverlapped, partsOverlapped,

@@ -76,6 +76,19 @@ tests:
         exp_samples: [{labels: '{alertname="OnceMQSequenceReused", instance="a"}', value: 1}]
       - {expr: *firing, eval_time: 25m}
 
+  - name: stored records that return under a new epoch are reported, and changed retries are not
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq", instance="a"}', values: 1x25}
+      - {series: 'oncemq_new_epoch_resends_total{job="oncemq", instance="a"}', values: 0x2 1x22}
+      - {series: 'oncemq_changed_retries_total{job="oncemq", instance="a"}', values: 0+1x25}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 2m}
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: [{labels: '{alertname="OnceMQRecordsStoredAgain", instance="a"}', value: 1}]
+      - {expr: *firing, eval_time: 25m}
+
   - name: a failover's retries and a move that progresses raise nothing
     interval: 1m
     input_series:
