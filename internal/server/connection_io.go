@@ -154,7 +154,8 @@ func (c *connection) sendRange(batches seglog.Range, spare []byte) error {
 
 		// Dropped duplicates leave unused offsets, so only the batches have the number of records.
 		if batches.HasFrames() {
-			c.server.Metrics.CountFetched(len(chunk), batch.CountRecords(chunk))
+			records, _ := batch.CountRecords(chunk)
+			c.server.Metrics.CountFetched(len(chunk), records)
 		}
 		if err := c.send(chunk); err != nil {
 			return err

@@ -39,15 +39,26 @@ func NewMarker(id ProducerID, epoch Epoch, commit bool, coordinatorEpoch Term, m
 	return b, SetMaxTimestamp(b, milliseconds)
 }
 
-// NewGapMarker returns a control batch that only moves a consumer past an offset whose record is
-// gone. It is never stored. It commits for a producer ID that is never issued, and has neither a
-// timestamp nor a leader epoch. A batch without records would do, but some clients fail on those.
-func NewGapMarker(offset Offset) []byte {
-	b, _ := NewMarker(math.MaxInt64, 0, true, 0, -1)
+// gapProducerID is never issued to a producer.
+const gapProducerID = math.MaxInt64
+
+// NoTerm is the leader epoch -1.
+const NoTerm Term = math.MaxUint32
+
+// NewGapMarker returns a control batch that only moves a consumer past the last offset of a gap. It
+// is never stored, commits for no real producer and has no timestamp. A batch without records would
+// not do: some clients fail on those, and others do not move their position.
+//
+// term is that of the stored batch that covers the offset, or NoTerm if there is none.
+func NewGapMarker(offset Offset, term Term) []byte {
+	b, _ := NewMarker(gapProducerID, 0, true, 0, -1)
 	binary.BigEndian.PutUint64(b[atBaseOffset:], uint64(offset))
-	binary.BigEndian.PutUint32(b[atTerm:], math.MaxUint32) // -1
+	binary.BigEndian.PutUint32(b[atTerm:], uint32(term))
 	return b
 }
+
+// IsGapMarker reports whether the batch is from NewGapMarker.
+func (h Header) IsGapMarker() bool { return h.Control() && h.ProducerID == gapProducerID }
 
 // Commits reports whether the control batch at the start of b commits its transaction, rather than
 // aborts it. b must have the whole batch.

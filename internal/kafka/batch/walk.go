@@ -27,13 +27,16 @@ func CRCMatches(b []byte) bool {
 	return binary.BigEndian.Uint32(b[atCRC:]) == crc32.Checksum(b[atAttributes:], castagnoli)
 }
 
-// CountRecords returns the number of records in a sequence of whole batches, without markers.
-func CountRecords(batches []byte) (records int) {
-	for {
+// CountRecords returns the number of records in a sequence of whole batches, without markers, and the
+// position of the last batch in bytes.
+func CountRecords(batches []byte) (records, last int) {
+	for previous := 0; ; {
 		size, ok := sizeOf(batches)
 		if !ok {
-			return records
+			return records, last
 		}
+		last += previous
+		previous = size
 		if binary.BigEndian.Uint16(batches[atAttributes:])&controlBit == 0 {
 			records += int(int32(binary.BigEndian.Uint32(batches[atCount:])))
 		}

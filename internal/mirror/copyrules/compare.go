@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -100,7 +99,7 @@ func (c *Comparison) Add(r Response) error {
 func (c *Comparison) compare(b fetched) error {
 	if !b.committed() {
 		// A source's fillers and gap markers stand for removed records, and have no real producer.
-		marker := b.Control() && b.ProducerID >= 0 && b.ProducerID != math.MaxInt64
+		marker := b.Control() && b.ProducerID >= 0 && !b.IsGapMarker()
 		if (b.aborted || marker) && b.BaseOffset <= c.tail.last && c.from == c.tail.last {
 			return DivergedError{Offset: c.tail.last, Reason: "one has a record, and the other a marker or an aborted record"}
 		}

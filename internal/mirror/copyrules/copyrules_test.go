@@ -36,6 +36,8 @@ type mirror struct {
 	end     batch.Offset
 	batches []copyrules.Copy
 	records []sourcelog.Record // as franz-go decodes them
+	// marksGaps makes fetch respond like a broker with gap markers.
+	marksGaps bool
 }
 
 func (m *mirror) store(copies []copyrules.Copy) {
@@ -94,12 +96,26 @@ func (m *mirror) copyAll(l *sourcelog.Log) error {
 	return nil
 }
 
+// fetch returns the first batch that ends at or above an offset. Its records must be consecutive.
+func (m *mirror) fetch(from batch.Offset) []byte {
+	c := m.batches[slices.IndexFunc(m.batches, func(c copyrules.Copy) bool { return c.LastOffset() >= from })]
+	if !m.marksGaps || !c.HasGaps() || c.NextOffset() < m.end {
+		return c.Bytes
+	}
+
+	var records []byte
+	if last := c.BaseOffset + batch.Offset(c.Count) - 1; from <= last {
+		records = slices.Clone(c.Bytes)
+		batch.SetLastOffset(records, last)
+	}
+	return append(records, batch.NewGapMarker(c.LastOffset(), 1)...)
+}
+
 // check runs a Tail on the mirror and a Comparison on the source, one batch per response.
 func (m *mirror) check(source *sourcelog.Log, compacted bool) (fetches int, _ error) {
 	tail := copyrules.NewTail(0, m.end, record.NewDecompressor(1<<20))
 	for ; !tail.Done(); fetches++ {
-		i := slices.IndexFunc(m.batches, func(c copyrules.Copy) bool { return c.LastOffset() >= tail.Next() })
-		p := &kmsg.FetchResponseTopicPartition{RecordBatches: m.batches[i].Bytes, LastStableOffset: int64(m.end)}
+		p := &kmsg.FetchResponseTopicPartition{RecordBatches: m.fetch(tail.Next()), LastStableOffset: int64(m.end)}
 		if err := tail.Add(copyrules.Response{FetchResponseTopicPartition: p, First: true}); err != nil {
 			return fetches, err
 		}
@@ -274,6 +290,7 @@ func TestComparisonFindsDivergence(t *testing.T) {
 		{copied: "a +1 +1", source: "a b +1 b", want: 1},
 		{copied: "a +1 +1", source: "a b +1 c b", compacted: true, want: none},
 		{copied: "a +1 +1", source: "a b B", compacted: true, want: 2},
+		{copied: "a +1 +1", source: "a B +1", compacted: true, want: 1},
 		{copied: "a +1 +1", source: "a +1 A a", compacted: true, want: none},
 		{copied: "a b B +1", removed: [2]int{1, 3}, source: "a b B +1", compacted: true, want: none},
 		{copied: "a b c +1", removed: [2]int{1, 3}, source: "a b c +1", compacted: true, want: 1},
@@ -290,13 +307,15 @@ func TestComparisonFindsDivergence(t *testing.T) {
 		source := parseLog(c.source)
 		source.Start = c.start
 
-		_, err := m.check(source, c.compacted)
-		got := map[bool]batch.Offset{true: none, false: undecided}[err == nil]
-		if diverged, ok := errors.AsType[copyrules.DivergedError](err); ok {
-			got = diverged.Offset
-		}
-		if got != c.want {
-			t.Errorf("%+v: error = %v", c, err)
+		for _, m.marksGaps = range []bool{false, true} {
+			_, err := m.check(source, c.compacted)
+			got := map[bool]batch.Offset{true: none, false: undecided}[err == nil]
+			if diverged, ok := errors.AsType[copyrules.DivergedError](err); ok {
+				got = diverged.Offset
+			}
+			if got != c.want {
+				t.Errorf("%+v, gap markers %v: error = %v", c, m.marksGaps, err)
+			}
 		}
 	}
 }

@@ -57,7 +57,9 @@ func (t *Tail) Add(r Response) error {
 	}
 	t.from = min(t.from, batches[0].BaseOffset)
 	for _, b := range batches {
-		if b.BaseOffset > t.next && t.next < t.end {
+		// A gap marker with a leader epoch stands for the end of a batch that the mirror still has.
+		withinBatch := b.IsGapMarker() && b.Term != batch.NoTerm
+		if b.BaseOffset > t.next && t.next < t.end && !withinBatch {
 			t.holesEnd = max(t.holesEnd, b.BaseOffset)
 		}
 		t.next = b.NextOffset()

@@ -95,6 +95,9 @@ func (sm *stateMachine) applyBatch(now time.Time, e *pb.Entry, frame *keyrules.K
 	sm.gaps.Applied(id)
 
 	sections.NoteGaps(&sm.offsetGaps, sm.table.Rules(), h, e.GetData(), frame)
+	if h.HasGaps() {
+		sm.sparseEnd = h.NextOffset()
+	}
 	sm.highWatermark = h.NextOffset()
 	sm.next = max(sm.next, sm.highWatermark) // a leader's proposals may be further ahead
 	if sm.segmentClock < 0 {

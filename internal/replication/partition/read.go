@@ -77,11 +77,40 @@ type Availability struct {
 	Inside bool
 	// MayListAborted means that a read_committed read may also return aborted transactions.
 	MayListAborted bool
+	// GapEnd is the high watermark if no batch is left between the requested offset and there, and
+	// otherwise 0. Only Replica.Available sets it.
+	GapEnd batch.Offset
 }
 
 // Available describes what Read with minOne would append. It fails like Read.
 func (r *Replica) Available(from batch.Offset, maxBytes int) (Availability, error) {
-	return r.available(from, math.MaxInt64, maxBytes)
+	a, err := r.available(from, math.MaxInt64, maxBytes)
+	if err != nil || a.Bytes > 0 || r.readOnly != nil {
+		return a, err
+	}
+
+	if high := r.Status().HighWatermark; r.isEmptyBetween(from, high) {
+		a.GapEnd = high
+	}
+	return a, nil
+}
+
+// isEmptyBetween reports whether no batch is left among the committed offsets [from, end). Consumers
+// advance only by batches, so they need a gap marker to reach the end. That happens if the prefix
+// ended with aborted records and an open transaction precedes their marker, or if an operator has
+// accepted the loss of the last batches of the prefix.
+func (r *Replica) isEmptyBetween(from, end batch.Offset) bool {
+	if from >= end || end > r.prefix.Manifest().CleanPoint {
+		return false
+	}
+
+	if rest, err := r.prefix.Available(from, end, 0, true); err != nil || rest.Bytes > 0 {
+		return false
+	}
+
+	// This comes last, so that records that were deleted meanwhile do not count as a gap.
+	_, withheld, err := r.readable(from)
+	return err == nil && !withheld
 }
 
 func (r *Replica) available(from, end batch.Offset, maxBytes int) (a Availability, err error) {
@@ -120,8 +149,8 @@ func (r *Replica) available(from, end batch.Offset, maxBytes int) (a Availabilit
 }
 
 // Fresh returns the file ranges that Read without minOne would copy, to be sent without verifying
-// their checksums. It returns nil unless this process wrote all of them within the last minute, and
-// on any error. The caller then falls back to Read.
+// their checksums. It returns nil unless this process wrote all of them within the last minute, if
+// they may end the log with a gap, and on any error. The caller then falls back to Read.
 func (r *Replica) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
 	return r.freshBefore(from, math.MaxInt64, maxBytes)
 }
@@ -149,11 +178,27 @@ func (r *Replica) freshBefore(from, end batch.Offset, maxBytes int) []seglog.Ran
 		return nil
 	}
 
-	ranges, err := r.log.Locate(from, min(high, end), maxBytes, false, nil)
-	if err != nil || slices.ContainsFunc(ranges, func(part seglog.Range) bool { return !part.HeaderMatches() }) {
+	end = min(high, end)
+	ranges, err := r.log.Locate(from, end, maxBytes, false, nil)
+	if err != nil || len(ranges) == 0 {
+		return nil
+	}
+
+	// A fetch has to rewrite a batch that ends the log with a gap.
+	if _, next := ranges[len(ranges)-1].Offsets(); next == end && r.mayHaveGaps(next) {
+		return nil
+	}
+	if slices.ContainsFunc(ranges, func(part seglog.Range) bool { return !part.HeaderMatches() }) {
 		return nil
 	}
 	return ranges
+}
+
+// mayHaveGaps reports whether the fresh batch that ends before next may have gaps.
+func (r *Replica) mayHaveGaps(next batch.Offset) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return next <= r.status.sparseEnd
 }
 
 // readable returns the high watermark and whether a leader withholds the records at from, or why a

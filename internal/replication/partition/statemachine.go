@@ -44,6 +44,8 @@ type stateMachine struct {
 	compaction sections.Compaction
 	// offsetGaps has the applied offsets without a record.
 	offsetGaps gaps.State
+	// sparseEnd is the offset after the last batch with gaps that this process has applied, or 0.
+	sparseEnd batch.Offset
 	// installs counts the installed snapshots. A running pass reads it.
 	installs atomic.Uint32
 	// leaderStart is the high watermark at which this replica last took over from another leader.
@@ -353,6 +355,7 @@ func (sm *stateMachine) status() Status {
 		Gaps:             sm.offsetGaps.List(),
 		OpenTransactions: sm.txns.applied.Len(),
 		aborted:          sm.txns.applied.Aborted(),
+		sparseEnd:        sm.sparseEnd,
 		ShareGroups:      len(sm.shares.applied.Groups()),
 		Producers:        sm.pending.Producers(),
 		Leader:           sm.raft.Leader(),

@@ -237,7 +237,8 @@ type Status struct {
 	// KeyTotals sums the counts of all applied entries.
 	KeyTotals keyrules.Counts
 
-	aborted *txnstate.Index
+	aborted   *txnstate.Index
+	sparseEnd batch.Offset // see stateMachine.sparseEnd
 }
 
 // Compression is a topic's compression.type with the level of that codec. The zero value is

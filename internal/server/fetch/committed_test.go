@@ -143,7 +143,7 @@ func TestReadCommittedFromAGapBeforeAnOpenTransaction(t *testing.T) {
 	p.Append(gappedBatch(kafkatest.Codec("none")))
 	appendWords(p, "1")
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
-		req := kafkatest.Fetch(12, 3)
+		req := kafkatest.Fetch(10, 3) // without gap markers
 		req.MaxWaitMillis = 5000
 		wantDescribed(t, c, req, 0, "5/6 [5]", 0)
 		wantDescribed(t, c, req, 1, "5/6 [0]", 5*time.Second)

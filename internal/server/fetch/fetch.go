@@ -144,7 +144,7 @@ func (f *fetchCall) resolve(req *kmsg.FetchRequest) {
 
 // admit resets a partition's plan and resolves its topic.
 func (f *fetchCall) admit(find *request.TopicResolver, p *fetchedPartition) {
-	p.fetchPlan = fetchPlan{readCommitted: f.readCommitted}
+	p.fetchPlan = fetchPlan{readCommitted: f.readCommitted, markers: f.version >= gapMarkerVersionMin}
 	if f.fromBroker {
 		// brokers replicate through Raft; consumers send replica ID -1
 		p.code = errcode.InvalidRequest
@@ -259,7 +259,7 @@ func (f *fetchCall) plan(minBytes int) bool {
 			outOfRange = append(outOfRange, p)
 			continue
 		}
-		if p.inLastGap() {
+		if p.inLastGap() && !p.markers {
 			inLastGap = append(inLastGap, p)
 			continue
 		}
@@ -269,9 +269,9 @@ func (f *fetchCall) plan(minBytes int) bool {
 		urgent = urgent || p.lagging // as in Kafka
 	}
 
-	// These consumers are at the unused offsets that dropped duplicates have left at the end of the
-	// last batch (findGap). That batch offers them no record, so it gets only the room that is
-	// left, and does not count toward minBytes.
+	// These consumers are in the gap at the end of the last batch, and get no marker (gap.go). That
+	// batch offers them no record, so it gets only the room that is left, and does not count toward
+	// minBytes.
 	for _, p := range inLastGap {
 		f.planPartition(p)
 		f.planned += p.size
@@ -370,6 +370,9 @@ func (f *fetchCall) responseSize() int {
 			continue
 		}
 		size += partition
+		if p.markers && p.size > 0 {
+			size += batch.MarkerSize
+		}
 		if p.topic != last {
 			last = p.topic
 			size += topic + len(last.name)

@@ -8,7 +8,7 @@
 //
 // fetch.go plans, waits and responds; plan.go does so for one partition; sessions.go implements
 // incremental fetch sessions (KIP-227) on top of package session; follower.go lets a consumer read
-// from a follower in its rack (KIP-392).
+// from a follower in its rack (KIP-392); gap.go takes it across offsets without records.
 package fetch
 
 import (
@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/server/fetch/session"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -87,9 +88,9 @@ func (h *Handler) withBatch(
 // eachRecord calls see for each record of batch b until see returns true. It fails with
 // errUnreadable.
 func (h *Handler) eachRecord(
-	c *request.Call, b []byte, header batch.Header, see func(record.Record) (enough bool),
+	meter *quota.Meter, b []byte, header batch.Header, see func(record.Record) (enough bool),
 ) error {
-	err := h.Decompressors.Decompress(c.Meter, b, header, func(plain []byte) error {
+	err := h.Decompressors.Decompress(meter, b, header, func(plain []byte) error {
 		for r, err := range record.All(plain, header) {
 			if err != nil || see(r) {
 				return err

@@ -41,7 +41,7 @@ func (l *lookup) readTimestamp(h *Handler, c *request.Call) {
 		return
 	}
 	_, err := h.withBatch(c, l.leader, at, func(b []byte, header batch.Header) error {
-		return h.eachRecord(c, b, header, func(r record.Record) bool {
+		return h.eachRecord(c.Meter, b, header, func(r record.Record) bool {
 			if r.Offset == at {
 				l.found.timestamp = r.Timestamp
 			}

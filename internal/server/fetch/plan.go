@@ -7,7 +7,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
@@ -70,6 +69,7 @@ type fetchedPartition struct {
 type fetchPlan struct {
 	code          errcode.Code
 	readCommitted bool
+	markers       bool // the client gets gap markers (gap.go)
 	loaded        bool // the fields below reflect the replica's status at the last load
 	// sized means that size is the number of bytes to read, computed for limit and first. first
 	// means that no records are planned before this partition.
@@ -80,10 +80,12 @@ type fetchPlan struct {
 	mayListAborted bool               // the response has room for aborted transactions
 	leader         wire.CurrentLeader // set for some error codes
 	// inside means that the first planned batch starts before from, and searched that findGap has
-	// read it. If from is behind its last record, gapEnd is where the batch ends, and otherwise 0.
+	// read it.
 	inside, searched bool
-	gapEnd           batch.Offset
-	partition        request.Partition
+	// gapEnd is the end of a gap in which from is known to lie, or 0. gapTerm is its leader epoch.
+	gapEnd    batch.Offset
+	gapTerm   batch.Term
+	partition request.Partition
 	// From the replica's status.
 	highWatermark, lastStable, logStart batch.Offset
 	term                                batch.Term        // at the first load; 0 before it
@@ -130,11 +132,7 @@ func (p *fetchedPartition) planWithin(h *Handler, rack consumerRack, remaining i
 		return
 	}
 
-	available := request.Partition.Available
-	if p.readCommitted {
-		available = request.Partition.AvailableStable
-	}
-	a, err := available(p.partition, p.start(), limit)
+	a, err := p.availability(limit)
 	if err != nil {
 		p.code = h.readErrorCode(p, err)
 		return
@@ -149,6 +147,25 @@ func (p *fetchedPartition) planWithin(h *Handler, rack consumerRack, remaining i
 	p.lagging = p.full && a.Sealed
 	p.inside = a.Inside
 	p.mayListAborted = a.MayListAborted
+}
+
+// availability describes what the partition has for the consumer within a limit.
+func (p *fetchedPartition) availability(limit int) (partition.Availability, error) {
+	marker := partition.Availability{Bytes: batch.MarkerSize}
+	if p.getsOnlyMarker() {
+		return marker, nil
+	}
+	if p.readCommitted {
+		return p.partition.AvailableStable(p.start(), limit)
+	}
+
+	a, err := p.partition.Available(p.start(), limit)
+	if a.GapEnd > 0 && p.markers {
+		p.gapEnd = a.GapEnd
+		p.gapTerm = batch.NoTerm
+		return marker, nil
+	}
+	return a, err
 }
 
 // end returns the first offset that the consumer may not read yet.
@@ -291,8 +308,8 @@ func (h *Handler) readErrorCode(p *fetchedPartition, err error) errcode.Code {
 	return errcode.NotLeaderOrFollower
 }
 
-// read appends the planned records to dst. It reads no more than planned even if more is available
-// by now, because dst is sized for the plan.
+// read appends the planned records to dst, and at most one gap marker beyond the plan. It reads no
+// more than planned even if more is available by now, because dst is sized for the plan.
 func (p *fetchedPartition) read(h *Handler, dst []byte) ([]byte, wire.FetchResult) {
 	if p.code != errcode.None || p.size == 0 {
 		return dst, p.result(p.code)
@@ -312,11 +329,19 @@ func (p *fetchedPartition) read(h *Handler, dst []byte) ([]byte, wire.FetchResul
 		result.Aborted[i] = wire.AbortedTransaction{ProducerID: int64(t.ProducerID), FirstOffset: int64(t.FirstOffset)}
 	}
 
-	h.Metrics.CountFetched(len(read)-len(dst), batch.CountRecords(read[len(dst):]))
+	records, last := batch.CountRecords(read[len(dst):])
+	if p.markers {
+		read = p.markLastGap(h, read, len(dst)+last)
+	}
+
+	h.Metrics.CountFetched(len(read)-len(dst), records)
 	return read, result
 }
 
 func (p *fetchedPartition) readPlanned(dst []byte) ([]byte, []txnstate.Listed, error) {
+	if p.getsOnlyMarker() {
+		return append(dst, batch.NewGapMarker(p.gapEnd-1, p.gapTerm)...), nil, nil
+	}
 	if p.readCommitted {
 		return p.partition.ReadStable(dst, p.start(), p.size)
 	}
@@ -385,44 +410,3 @@ func (p *fetchedPartition) result(code errcode.Code) wire.FetchResult {
 // spliceBytesMin is the smallest amount of one partition's records for which sendfile is worth its
 // system calls. Less is copied into the response.
 const spliceBytesMin = 64 << 10
-
-// A batch whose last records were duplicates ends with a gap, and consumers commit offsets inside
-// it. From there the batch has no record to offer. kafka-go would fetch a compressed one again and
-// again, and librdkafka reports an error after ten such fetches. A fetch from the gap therefore
-// starts at the next batch. At the log end it waits as if there were no data, and then returns the
-// batch, from whose header the other clients learn that they have reached the end.
-
-// findGap sets gapEnd and returns true if the fetch offset is behind the last record of its batch.
-// After an error the fetch goes on as planned, and its own read reports what is wrong.
-func (p *fetchedPartition) findGap(h *Handler, c *request.Call) bool {
-	p.searched = true
-
-	hasRecord := true
-	header, err := h.withBatch(c, p.partition, p.from, func(b []byte, header batch.Header) error {
-		if p.from < header.BaseOffset+batch.Offset(header.Count) {
-			return nil // the records reach at least this far
-		}
-		return h.eachRecord(c, b, header, func(r record.Record) bool {
-			hasRecord = r.Offset >= p.from
-			return hasRecord
-		})
-	})
-	if err != nil || hasRecord {
-		return false
-	}
-
-	p.gapEnd = header.NextOffset()
-	return true
-}
-
-// inLastGap reports whether the fetch offset is in a gap that reaches the end of what the consumer
-// may read.
-func (p *fetchedPartition) inLastGap() bool { return p.gapEnd > 0 && p.gapEnd >= p.end() }
-
-// start returns the offset from which to read.
-func (p *fetchedPartition) start() batch.Offset {
-	if p.inLastGap() {
-		return p.from
-	}
-	return max(p.from, p.gapEnd)
-}

@@ -77,7 +77,7 @@ func (s *timeSearch) scanBatch(
 ) (batch.Header, error) {
 	at = max(at, s.from) // the log start offset may be inside the batch
 	return s.handler.withBatch(s.call, s.log, at, func(b []byte, h batch.Header) error {
-		return s.handler.eachRecord(s.call, b, h, func(r record.Record) bool {
+		return s.handler.eachRecord(s.call.Meter, b, h, func(r record.Record) bool {
 			return r.Offset >= s.from && see(r, int32(h.Term))
 		})
 	})

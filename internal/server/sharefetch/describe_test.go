@@ -60,7 +60,7 @@ func TestDescribe(t *testing.T) {
 		{"turn inside a batch", [][]byte{sparseBatch(0, "xxxx")}, share.Range{First: 2, Next: 3}, "2-3: 2-3"},
 		{"holes", [][]byte{sparseBatch(5, "xx"), sparseBatch(7, "x"), sparseBatch(20, "x")}, share.Range{Next: 30}, "0-20: 5-6 7-7 20-20"},
 		{"beyond the turn", [][]byte{sparseBatch(5, "x"), sparseBatch(6, "xx"), sparseBatch(9, "x")}, share.Range{Next: 2}, "0-7: 5-5 6-7"},
-		{"gap marker", [][]byte{batch.NewGapMarker(8)}, share.Range{First: 3, Next: 4}, "3-8:"},
+		{"gap marker", [][]byte{batch.NewGapMarker(8, batch.NoTerm)}, share.Range{First: 3, Next: 4}, "3-8:"},
 		{"undecodable batch", [][]byte{broken}, share.Range{First: 11, Next: 12}, "11-14: 11-14"},
 		{"offsets that go back", [][]byte{sparseBatch(5, "xx"), sparseBatch(0, "x"), sparseBatch(9, "x")}, share.Range{Next: 30}, "0-6: 5-6"},
 	} {
@@ -192,7 +192,7 @@ func FuzzDescribe(f *testing.F) {
 
 // Any bytes give a well-formed description, and keepAcquired keeps the batches of its records.
 func FuzzDescribeAnyBytes(f *testing.F) {
-	f.Add(slices.Concat(sparseBatch(3, "x.xx."), batch.NewGapMarker(9), sparseBatch(12, "xx")), uint16(4))
+	f.Add(slices.Concat(sparseBatch(3, "x.xx."), batch.NewGapMarker(9, batch.NoTerm), sparseBatch(12, "xx")), uint16(4))
 	for _, codec := range codectest.Codecs {
 		f.Add(codec.Compress(sparseBatch(0, ".x.x")), uint16(0))
 	}

@@ -68,7 +68,7 @@ func (w *world) consumeStable(m *member, view partition.StableLog, from batch.Of
 	if m.checkReadError(from, err); len(data) == 0 {
 		return from
 	}
-	if h, _ := batch.ParseHeader(data); h.BaseOffset < s.LastStable && bytes.Equal(data, batch.NewGapMarker(h.BaseOffset)) {
+	if h, _ := batch.ParseHeader(data); h.BaseOffset < s.LastStable && bytes.Equal(data, batch.NewGapMarker(h.BaseOffset, batch.NoTerm)) {
 		if err := l.keyed.checkRemoved(from, h.NextOffset()); err != nil {
 			w.fail("node %d group %d: gap marker in a read from offset %d: %v", m.process.node.id, m.spec.group, from, err)
 		}
