@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
 
 	"golang.org/x/sys/unix"
 )
@@ -47,25 +48,50 @@ func dropCache(fd int, off, n int64) error {
 
 // allowsShortcuts reports whether f is on a file system that is known to honor RWF_DSYNC and
 // syncfs.
-//
-// No probe can find that out, because a file system that ignores them reports success. FUSE, for
-// example, completes an asynchronous direct write without a sync, whatever its flags.
 func allowsShortcuts(f *os.File) bool {
 	var stat unix.Statfs_t
 	err := control(f, "fstatfs", func(fd int) error {
 		return ignoringInterrupts(func() error { return unix.Fstatfs(fd, &stat) })
 	})
-	kind := uint32(stat.Type)
-	return err == nil && (kind == unix.EXT4_SUPER_MAGIC || kind == unix.XFS_SUPER_MAGIC || kind == unix.BTRFS_SUPER_MAGIC)
+	return err == nil && honorsShortcuts(uint32(stat.Type), kernelRelease())
+}
+
+// honorsShortcuts is allowsShortcuts for a type of file system under a kernel release.
+//
+// No probe can find that out, because a file system that ignores them reports success. FUSE, for
+// example, completes an asynchronous direct write without a sync, whatever its flags.
+//
+// So did Btrfs between the Linux commits 51bd9563b678 and 8184620ae212, of which 6.1 has the second.
+// Distributions backport either one, so no older release is trusted.
+func honorsShortcuts(kind uint32, release string) bool {
+	switch kind {
+	case unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC:
+		return true
+	case unix.BTRFS_SUPER_MAGIC:
+		return isAtLeast(release, 6, 1)
+	}
+	return false
+}
+
+// kernelRelease returns what `uname -r` prints, or "" if that is unknown.
+var kernelRelease = sync.OnceValue(func() string {
+	var system unix.Utsname
+	if unix.Uname(&system) != nil {
+		return ""
+	}
+	return unix.ByteSliceToString(system.Release[:])
+})
+
+// isAtLeast reports whether a kernel release is known to be major.minor or later.
+func isAtLeast(release string, major, minor int) bool {
+	var hasMajor, hasMinor int
+	_, err := fmt.Sscanf(release, "%d.%d", &hasMajor, &hasMinor)
+	return err == nil && (hasMajor > major || hasMajor == major && hasMinor >= minor)
 }
 
 // BulkSync implements BulkSyncer with syncfs.
 func (o osFS) BulkSync(dir string) func() error {
-	if !SyncShortcuts(o, dir) {
-		return nil
-	}
-	var system unix.Utsname
-	if unix.Uname(&system) != nil || !syncfsReportsErrors(unix.ByteSliceToString(system.Release[:])) {
+	if !SyncShortcuts(o, dir) || !syncfsReportsErrors(kernelRelease()) {
 		return nil
 	}
 	return openSyncfs(dir)
@@ -73,11 +99,7 @@ func (o osFS) BulkSync(dir string) func() error {
 
 // syncfsReportsErrors reports whether a kernel release is 5.8 or later. In earlier ones, syncfs
 // succeeds after a write has failed.
-func syncfsReportsErrors(release string) bool {
-	var major, minor int
-	_, err := fmt.Sscanf(release, "%d.%d", &major, &minor)
-	return err == nil && (major > 5 || major == 5 && minor >= 8)
-}
+func syncfsReportsErrors(release string) bool { return isAtLeast(release, 5, 8) }
 
 // openSyncfs opens dir before the writes that are to be synced. A descriptor that is opened later
 // misses the errors that another program's syncfs has already reported.
