@@ -1,9 +1,29 @@
 package txn
 
-import "time"
+import (
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
 
 // Connection numbers a node's client connections from 1, in the order in which it accepts them.
 type Connection uint64
+
+// Lookup is a FindCoordinator request for which a node has named a coordinator. The field Located of
+// a request is the Term of the last Lookup on its connection, or 0 if that was for another ID.
+type Lookup struct {
+	TransactionalID string
+	// Term is the one in which the named node leads the ID's partition of __transaction_state.
+	Term batch.Term
+}
+
+// TermFor returns the Located of a request for a transactional ID.
+func (l Lookup) TermFor(id string) batch.Term {
+	if l.TransactionalID != id {
+		return 0
+	}
+	return l.Term
+}
 
 // Init is an InitProducerId request with a transactional ID.
 type Init struct {
@@ -12,6 +32,7 @@ type Init struct {
 	Pair       Pair
 	Timeout    time.Duration
 	Connection Connection
+	Located    batch.Term // see Lookup
 }
 
 // Add is an AddPartitionsToTxn or AddOffsetsToTxn request.
@@ -20,6 +41,7 @@ type Add struct {
 	Pair            Pair
 	Participants    []Participant
 	Connection      Connection
+	Located         batch.Term // see Lookup
 }
 
 // End is an EndTxn request.
@@ -30,6 +52,7 @@ type End struct {
 	// RaiseEpoch is set from EndTxn v5 (KIP-890).
 	RaiseEpoch bool
 	Connection Connection
+	Located    batch.Term // see Lookup
 }
 
 // State is the state of a transactional ID, as Kafka names it.

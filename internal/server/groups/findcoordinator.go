@@ -10,6 +10,8 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/coordination"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -42,6 +44,7 @@ func (h *Handler) FindCoordinator(c *request.Call, req *kmsg.FindCoordinatorRequ
 		return h.findCoordinators(c, req, &guard, coordinatorKind{
 			authorize: func(id string) bool { return guard.Authorize(acl.Describe, acl.TransactionalID(id)) },
 			denied:    coordinatorResult{code: errcode.TransactionalIDNotAllowed, text: errcode.MsgTransactionalIDDenied},
+			found:     func(id string, term batch.Term) { noteLookup(c, id, term) },
 			topic:     metadata.TransactionsTopic,
 			creating:  "creating the transaction state topic",
 			failure:   "failed to create the transaction state topic; transactions are unavailable",
@@ -51,6 +54,19 @@ func (h *Handler) FindCoordinator(c *request.Call, req *kmsg.FindCoordinatorRequ
 		return h.replyCoordinators(c, req, sameForAll(coordinatorResult{code: errcode.CoordinatorNotAvailable, text: text}))
 	default:
 		return h.rejectTransactions(c, req, &guard)
+	}
+}
+
+// trustedLookupVersionMax is the version of FindCoordinator that kafkajs sends.
+const trustedLookupVersionMax = 2
+
+// noteLookup remembers that the client was told the coordinator of a transactional ID. If this node
+// becomes the next one, it can then accept the connection, which kafkajs needs because it never
+// retries EndTxn. That relies on the other nodes' knowledge of leaders, so newer clients, which
+// retry, are left to reconnect.
+func noteLookup(c *request.Call, id string, term batch.Term) {
+	if c.Version() <= trustedLookupVersionMax {
+		c.Session.Lookup = txn.Lookup{TransactionalID: id, Term: term}
 	}
 }
 
@@ -83,6 +99,7 @@ func allowsTransactionalIDs(guard *request.Guard, req *kmsg.FindCoordinatorReque
 // coordinatorResult is a coordinator's broker, or an error.
 type coordinatorResult struct {
 	broker metadata.Broker
+	term   batch.Term // in which broker leads
 	code   errcode.Code
 	text   string
 }
@@ -96,7 +113,9 @@ func sameForAll(f coordinatorResult) func(string) *coordinatorResult {
 type coordinatorKind struct {
 	authorize func(key string) bool
 	denied    coordinatorResult
-	topic     string // has the coordinators' state
+	// found, if not nil, is called for each key whose coordinator is named.
+	found func(key string, term batch.Term)
+	topic string // has the coordinators' state
 	// creating and failure report a panic and an error while the topic is created.
 	creating, failure string
 }
@@ -115,7 +134,12 @@ func (h *Handler) findCoordinators(c *request.Call, req *kmsg.FindCoordinatorReq
 		case locate == nil:
 			locate = h.coordinatorLocator(guard.Ctx, c, kind)
 		}
-		return locate(key)
+
+		result := locate(key)
+		if kind.found != nil && result.code == errcode.None {
+			kind.found(key, result.term)
+		}
+		return result
 	})
 }
 
@@ -147,7 +171,7 @@ func (h *Handler) coordinatorOf(topic *metadata.Topic, partition int32, brokers 
 	if !leader.Ready {
 		return &coordinatorResult{code: errcode.CoordinatorNotAvailable, text: fmt.Sprintf("partition %d of %s has no leader", partition, topic.Name)}
 	}
-	return &coordinatorResult{broker: brokers[at]}
+	return &coordinatorResult{broker: brokers[at], term: batch.Term(leader.Epoch)}
 }
 
 // coordinatorTopic returns the topic with the coordinators' state, creating it if necessary.

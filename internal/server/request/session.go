@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/security/oauth"
@@ -34,7 +35,7 @@ type Listener struct {
 	PrincipalRules security.MappingRules
 }
 
-// Session is the identity of one connection. Its fields, except the last three, do not change once
+// Session is the identity of one connection. Its fields, except the last four, do not change once
 // a request other than those of the login is served.
 type Session struct {
 	Listener *Listener
@@ -53,6 +54,8 @@ type Session struct {
 	// MissedTransactions means that the latest ApiVersions response lacked the transaction APIs.
 	// Only handlers may use it.
 	MissedTransactions bool
+	// Lookup is the latest one that the transaction coordinator may rely on. Only handlers may use it.
+	Lookup txn.Lookup
 }
 
 // NewSession returns the session of a new connection from remote.

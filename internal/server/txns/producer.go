@@ -34,6 +34,7 @@ func (h *Handler) InitProducerID(c *request.Call, req *kmsg.InitProducerIDReques
 		Pair:            pairOf(req.ProducerID, req.ProducerEpoch),
 		Timeout:         time.Duration(req.TransactionTimeoutMillis) * time.Millisecond,
 		Connection:      c.Connection,
+		Located:         c.Session.Lookup.TermFor(*req.TransactionalID),
 	}
 	if code := checkInit(&guard, init); code != errcode.None {
 		return replyInit(c, code, txn.NoPair)
@@ -220,6 +221,7 @@ func (h *Handler) add(ctx context.Context, c *request.Call, guard *request.Guard
 	}
 
 	add.Connection = c.Connection
+	add.Located = c.Session.Lookup.TermFor(add.TransactionalID)
 	err := h.coordinator.AddParticipants(ctx, add)
 	if errors.Is(err, txn.ErrAbandonedConnection) {
 		return errcode.None, err
@@ -248,6 +250,7 @@ func (h *Handler) EndTxn(c *request.Call, req *kmsg.EndTxnRequest) error {
 		Commit:          req.Commit,
 		RaiseEpoch:      c.Version() >= raiseEpochVersionMin,
 		Connection:      c.Connection,
+		Located:         c.Session.Lookup.TermFor(req.TransactionalID),
 	})
 	if errors.Is(err, txn.ErrAbandonedConnection) {
 		return err // closes the connection, and a live client retries on a new one

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -87,6 +88,7 @@ type process struct {
 	waiting                      int             // submitted batches without a response
 	coordinator                  *txnCoordinator // nil unless it coordinates transactions, or believes so
 	accepted                     txn.Connection  // the last connection of a transactional client
+	coordinatedIn                batch.Term      // the last term in which it has loaded a coordinator
 }
 
 // job is a background job of a replica.

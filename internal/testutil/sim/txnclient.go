@@ -100,16 +100,22 @@ func (c *txnClient) backoff() time.Duration {
 
 // call repeats a request to the coordinator until it succeeds, and then calls done. After a fatal
 // error the application restarts. build gets the connection of each attempt.
-func (c *txnClient) call(name string, build func(txn.Connection) txnRequest, done func(txnrules.Reply)) {
+func (c *txnClient) call(name string, build func(txnOrigin) txnRequest, done func(txnrules.Reply)) {
 	c.retryCall(name, build, done, true)
 }
 
-func (c *txnClient) retryCall(name string, build func(txn.Connection) txnRequest, done func(txnrules.Reply), first bool) {
+func (c *txnClient) retryCall(name string, build func(txnOrigin) txnRequest, done func(txnrules.Reply), first bool) {
 	w, p := c.world, c.world.findCoordinator()
 	if c.conns[p] == nil || c.conns[p].closed {
 		c.conns[p] = w.dialTransactional(p)
 	}
+	if p != nil && p.coordinator.current() {
+		for _, other := range c.conns {
+			other.lookUp()
+		}
+	}
 	conn := c.conns[p]
+	origin := txnOrigin{number: conn.number, located: conn.located}
 	conn.lost = func() { c.after(c.backoff(), func() { c.retryCall(name, build, done, false) }) }
 	onResponse := func(r txnrules.Reply) {
 		w.trace.add(w.now, "%s %x epoch %d: %s on connection %d to %d: %x epoch %d, transaction %x, %v",
@@ -127,7 +133,7 @@ func (c *txnClient) retryCall(name string, build func(txn.Connection) txnRequest
 		}
 	}
 	conn.send(func(respond func(func())) {
-		p.coordinate(build(conn.number), txnrules.NoProducerID, func(r txnrules.Reply) { respond(func() { onResponse(r) }) })
+		p.coordinate(build(origin), txnrules.NoProducerID, func(r txnrules.Reply) { respond(func() { onResponse(r) }) })
 	})
 }
 
@@ -156,8 +162,8 @@ func (c *txnClient) checkFenced(err error) {
 // init sends InitProducerId, with the client's pair if it has one.
 func (c *txnClient) init() {
 	c.busy = true
-	c.call("init", func(conn txn.Connection) txnRequest {
-		req := txn.Init{TransactionalID: c.id, Pair: c.pair, Timeout: c.world.swarm.TxnTimeout, Connection: conn}
+	c.call("init", func(conn txnOrigin) txnRequest {
+		req := txn.Init{TransactionalID: c.id, Pair: c.pair, Timeout: c.world.swarm.TxnTimeout, Connection: conn.number, Located: conn.located}
 		return func(m *txnrules.Machine, now txnrules.Time, fresh batch.ProducerID, respond func(txnrules.Reply)) {
 			m.Init(now, req, "", fresh, respond)
 		}
@@ -211,9 +217,9 @@ func (c *txnClient) write() {
 		return
 	}
 	participants := []txn.Participant{participant, c.writers[c.world.rng.IntN(len(c.writers))].spec.participant()}
-	c.call("add", func(conn txn.Connection) txnRequest {
+	c.call("add", func(conn txnOrigin) txnRequest {
 		return func(m *txnrules.Machine, now txnrules.Time, _ batch.ProducerID, respond func(txnrules.Reply)) {
-			m.Add(now, txn.Add{TransactionalID: c.id, Pair: a.pair, Participants: participants, Connection: conn}, respond)
+			m.Add(now, txn.Add{TransactionalID: c.id, Pair: a.pair, Participants: participants, Connection: conn.number, Located: conn.located}, respond)
 		}
 	}, func(r txnrules.Reply) {
 		if a.added = append(a.added, participants...); a.number == 0 {
@@ -268,9 +274,9 @@ func (c *txnClient) end(commit bool) {
 	if commit {
 		name = "commit"
 	}
-	c.call(name, func(conn txn.Connection) txnRequest {
+	c.call(name, func(conn txnOrigin) txnRequest {
 		return func(m *txnrules.Machine, now txnrules.Time, fresh batch.ProducerID, respond func(txnrules.Reply)) {
-			m.End(now, txn.End{TransactionalID: c.id, Pair: a.pair, Commit: commit, RaiseEpoch: c.kind == newClient, Connection: conn}, fresh, respond)
+			m.End(now, txn.End{TransactionalID: c.id, Pair: a.pair, Commit: commit, RaiseEpoch: c.kind == newClient, Connection: conn.number, Located: conn.located}, fresh, respond)
 		}
 	}, func(r txnrules.Reply) {
 		a.committed = commit

@@ -3,6 +3,7 @@ package sim
 import (
 	"time"
 
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 )
 
@@ -12,10 +13,25 @@ type txnConn struct {
 	world   *world
 	process *process // nil if the node is down
 	number  txn.Connection
+	located batch.Term    // see txn.Lookup
 	lastAt  time.Duration // arrival of the latest request
 	stalled bool          // no further request arrives
 	closed  bool
 	lost    func() // called if it closes with a request in flight
+}
+
+// txnOrigin is what a process knows about the connection of a request.
+type txnOrigin struct {
+	number  txn.Connection
+	located batch.Term
+}
+
+// lookUp asks the process on this connection for the coordinator, and is told the current one
+// unless the process has been deposed without noticing.
+func (c *txnConn) lookUp() {
+	if p := c.process; p != nil && (p.coordinator == nil || p.coordinator.current()) {
+		c.located = c.world.txns.term
+	}
 }
 
 func (w *world) dialTransactional(p *process) *txnConn {

@@ -49,9 +49,9 @@ type txnRequest func(m *txnrules.Machine, now txnrules.Time, fresh batch.Produce
 
 func (w *world) txnTime() txnrules.Time { return txnrules.Time(w.now.Milliseconds() + 1) }
 
-func (w *world) newRules(p *process) *txnrules.Machine {
+func (w *world) newRules(p *process, previous batch.Term) *txnrules.Machine {
 	return txnrules.New(txnrules.Env{
-		Term: w.txns.term, Random: w.rng.Uint64,
+		Term: w.txns.term, PreviousTerm: previous, Random: w.rng.Uint64,
 		Settings:  func() txnrules.Settings { return txnrules.Settings{Enabled: true, TimeoutMax: time.Hour} },
 		WallClock: func() txnrules.Timestamp { return txnrules.Timestamp(w.nodes[0].clock.Now().UnixMilli()) },
 		Accepted:  func() txn.Connection { return p.accepted },
@@ -71,7 +71,7 @@ func (w *world) newTransactionalID() string {
 	if w.chance(500) {
 		return id
 	}
-	rules := w.newRules(nil)
+	rules := w.newRules(nil, 0)
 	rules.Init(w.txnTime(), txn.Init{TransactionalID: id, Pair: txn.NoPair, Timeout: time.Second}, "", w.newProducerID(), func(txnrules.Reply) {})
 	records := rules.TakeRecords()
 	binary.BigEndian.PutUint16(records[0].Value[atRecordEpoch:], uint16(math.MaxInt16-1-w.rng.IntN(12)))
@@ -119,8 +119,9 @@ func (w *world) failOver() {
 	}
 	t.term++
 	w.trace.add(w.now, "node %d coordinates transactions in term %d", p.node.id, t.term)
-	c := &txnCoordinator{world: w, process: p, rules: w.newRules(p)}
+	c := &txnCoordinator{world: w, process: p, rules: w.newRules(p, p.coordinatedIn)}
 	t.coordinator, p.coordinator = c, c
+	p.coordinatedIn = t.term
 	for _, r := range t.log {
 		if err := c.rules.Replay(r); err != nil {
 			w.fail("coordinator: replay: %v", err)

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"io"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -74,11 +75,14 @@ type Coordinator struct {
 
 	evictions, rejections         atomic.Int64
 	evictionLines, rejectionLines loglimit.Limiter
+
+	mu       sync.Mutex
+	loadedIn map[int32]batch.Term // by partition, the highest term in which this process has loaded it
 }
 
 // New returns a coordinator that is idle until Start.
 func New(config Config) *Coordinator {
-	c := &Coordinator{config: config}
+	c := &Coordinator{config: config, loadedIn: map[int32]batch.Term{}}
 	c.timeoutLines.Lines = 10
 	c.fenceLines.Lines = 10
 
@@ -104,6 +108,16 @@ func (c *Coordinator) Close() { c.runtime.Close() }
 // Accept numbers a client connection. The server must call it for each connection, in the order in
 // which it accepts them and before it responds to anything on it.
 func (c *Coordinator) Accept() txn.Connection { return txn.Connection(c.accepted.Add(1)) }
+
+// noteLoad records that a partition is loaded in a term, and returns txnrules.Env.PreviousTerm.
+func (c *Coordinator) noteLoad(partition int32, term batch.Term) (previous batch.Term) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	previous = c.loadedIn[partition]
+	c.loadedIn[partition] = max(previous, term)
+	return previous
+}
 
 // Stats are the coordinator's metrics.
 type Stats struct {

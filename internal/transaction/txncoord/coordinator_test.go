@@ -211,19 +211,26 @@ func TestPauseHoldsCommits(t *testing.T) {
 	})
 }
 
-func TestLoadingAbandonsOlderConnections(t *testing.T) {
+// The coordinator moves away from node a and back, while the producer's second transaction is open.
+func TestFormerCoordinatorDistrustsLookupsOfItsOwnTerm(t *testing.T) {
 	within(t, func(t *testing.T, c *cluster) {
-		ctx, p, older := t.Context(), must(c.a.init(testID)), c.b.txns.Accept()
+		ctx, p := t.Context(), must(c.a.init(testID))
 		add := txn.Add{TransactionalID: testID, Pair: p, Participants: []txn.Participant{payments}, Connection: c.a.txns.Accept()}
 		end := txn.End{TransactionalID: testID, Pair: p, Connection: add.Connection}
 		wantErr(t, "first add", c.a.txns.AddParticipants(ctx, add), nil)
 		must(c.a.txns.End(ctx, end))
 		wantErr(t, "second add", c.a.txns.AddParticipants(ctx, add), nil)
+
+		c.elect(c.a, false)
+		end.Located = c.term - 1
+		wantErr(t, "EndTxn after a new term", errOf(c.a.txns.End(ctx, end)), txn.ErrAbandonedConnection)
+
 		c.elect(c.b, false)
-		end.Connection = older
-		wantErr(t, "EndTxn on the older connection", errOf(c.b.txns.End(ctx, end)), txn.ErrAbandonedConnection)
-		end.Connection = c.b.txns.Accept()
-		must(c.b.txns.End(ctx, end))
+		c.elect(c.a, false)
+		wantErr(t, "EndTxn after the return", errOf(c.a.txns.End(ctx, end)), txn.ErrAbandonedConnection)
+
+		end.Located = c.term - 1
+		wantErr(t, "EndTxn after a lookup of node b", errOf(c.a.txns.End(ctx, end)), nil)
 	})
 }
 

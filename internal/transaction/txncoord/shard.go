@@ -31,12 +31,13 @@ type shard struct {
 
 func (c *Coordinator) newShard(s *coordination.Shard) *shard {
 	rules := txnrules.New(txnrules.Env{
-		Partition: s.Index(),
-		Term:      s.Term(),
-		Settings:  c.settings,
-		Random:    c.random,
-		WallClock: func() txnrules.Timestamp { return txnrules.Timestamp(c.config.Node.ClusterTime().UnixMilli()) },
-		Accepted:  func() txn.Connection { return txn.Connection(c.accepted.Load()) },
+		Partition:    s.Index(),
+		Term:         s.Term(),
+		PreviousTerm: c.noteLoad(s.Index(), s.Term()),
+		Settings:     c.settings,
+		Random:       c.random,
+		WallClock:    func() txnrules.Timestamp { return txnrules.Timestamp(c.config.Node.ClusterTime().UnixMilli()) },
+		Accepted:     func() txn.Connection { return txn.Connection(c.accepted.Load()) },
 	})
 	return &shard{Shard: s, c: c, rules: rules}
 }

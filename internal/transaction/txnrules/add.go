@@ -18,7 +18,7 @@ func (m *Machine) Add(now Time, req txn.Add, respond func(Reply)) {
 		if err != nil {
 			return reject(err)
 		}
-		if err := e.hearOn(req.Connection); err != nil {
+		if err := m.hearOn(e, req.Connection, req.Located); err != nil {
 			return reject(err)
 		}
 

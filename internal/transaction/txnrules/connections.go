@@ -1,10 +1,26 @@
 package txnrules
 
-import "github.com/oncemq/oncemq/internal/kafka/txn"
+import (
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/txn"
+)
 
-// hearOn notes that the producer of e has sent a request on a connection. It returns
-// txn.ErrAbandonedConnection if the producer has already moved to a newer one. Connection 0 stands
-// for the join of a participant, which is not checked.
+// hearOn notes that the producer of e has sent a request on a connection, unless checkConnection
+// fails. Connection 0 stands for the join of a participant, which is not checked.
+func (m *Machine) hearOn(e *entry, c txn.Connection, located batch.Term) error {
+	if c == 0 {
+		return nil
+	}
+	if err := m.checkConnection(e, c, located); err != nil {
+		return err
+	}
+
+	e.connectionMin = c
+	return nil
+}
+
+// checkConnection returns txn.ErrAbandonedConnection if the producer of e may have given up a
+// connection after it sent a request there.
 //
 // An old client keeps its epoch from one transaction to the next, so its requests do not say which
 // transaction they mean. Suppose that it sends AddPartitionsToTxn and an abort on connection 1,
@@ -12,23 +28,41 @@ import "github.com/oncemq/oncemq/internal/kafka/txn"
 // transaction, and the second aborts whatever the client has written to it by then. The client
 // would then commit only the rest. A connection keeps its requests in order, so such requests can
 // only be on a connection that is older than the client's current one.
-func (e *entry) hearOn(c txn.Connection) error {
-	if c == 0 {
-		return nil
-	}
+func (m *Machine) checkConnection(e *entry, c txn.Connection, located batch.Term) error {
 	if c < e.connectionMin {
 		return txn.ErrAbandonedConnection
 	}
 
-	e.connectionMin = c
+	isNew := c > e.connectionMin
+	if isNew && c <= e.distrustedMax && !m.isFirstLoadSince(located) {
+		return txn.ErrAbandonedConnection
+	}
 	return nil
 }
 
 // distrustOpenConnections is for an entry that was read from the log, which does not say on which
-// connections its producer was heard. If a transaction has already ended in the current epoch, any
+// connections its producer was heard. If a transaction has already ended in the current epoch, an
 // open connection may hold a request that was meant for it.
 func (m *Machine) distrustOpenConnections(e *entry) {
-	if e.last != nil && e.last.pair == e.pair {
-		e.connectionMin = m.env.Accepted() + 1
+	if e.last == nil || e.last.pair != e.pair {
+		return
 	}
+
+	// A producer has found its coordinator when it gets its ID. That does not count on a node that
+	// has coordinated before, which may have named itself until it learned of its successor.
+	if m.env.PreviousTerm == 0 && m.isFirstLoadSince(e.issuedIn) {
+		return
+	}
+
+	e.distrustedMax = m.env.Accepted()
+}
+
+// isFirstLoadSince reports whether this node has not been the coordinator between a term and this
+// Machine. A producer that has found its coordinator in that term has then had no reason to send
+// anything here before this Machine's term, in which no other node serves it.
+//
+// After a longer distance the answer is unknown: clients may have been sent to this node in a term
+// that ended before it loaded a Machine, or before its process started.
+func (m *Machine) isFirstLoadSince(term batch.Term) bool {
+	return term > m.env.PreviousTerm && term+1 >= m.env.Term
 }

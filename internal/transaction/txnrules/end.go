@@ -26,7 +26,7 @@ func (m *Machine) End(now Time, req txn.End, fresh batch.ProducerID, respond fun
 		if err != nil {
 			return reject(err)
 		}
-		if err := e.hearOn(req.Connection); err != nil {
+		if err := m.hearOn(e, req.Connection, req.Located); err != nil {
 			return reject(err)
 		}
 

@@ -33,6 +33,7 @@ type world struct {
 	now      Time
 	skew     Timestamp
 	term     batch.Term
+	loadedIn batch.Term // the term of the process's last load, or 0
 	settings Settings
 	rng      *rand.Rand
 	accepted txn.Connection
@@ -58,9 +59,10 @@ func (w *world) issue() batch.ProducerID {
 // load returns a Machine with the state of a log.
 func (w *world) load(t testing.TB, log []Record) *Machine {
 	m := New(Env{
-		Partition: 7, Term: w.term, Settings: func() Settings { return w.settings }, Random: w.rng.Uint64,
+		Partition: 7, Term: w.term, PreviousTerm: w.loadedIn, Settings: func() Settings { return w.settings }, Random: w.rng.Uint64,
 		WallClock: w.wall, Accepted: func() txn.Connection { return w.accepted },
 	})
+	w.loadedIn = w.term
 	for _, r := range log {
 		if err := m.Replay(r); err != nil {
 			t.Fatalf("Replay(%x) = %v", r, err)
@@ -89,6 +91,7 @@ type fixture struct {
 	id        string
 	principal security.Principal
 	conn      txn.Connection
+	located   batch.Term
 }
 
 func newFixture(t *testing.T, log ...Record) *fixture {
@@ -196,7 +199,7 @@ func (f *fixture) call(run func(fresh batch.ProducerID, respond func(Reply))) *c
 }
 
 func (f *fixture) init(pair txn.Pair) *call {
-	return f.initWith(txn.Init{TransactionalID: f.id, Pair: pair, Timeout: time.Duration(timeout) * time.Millisecond, Connection: f.conn})
+	return f.initWith(txn.Init{TransactionalID: f.id, Pair: pair, Timeout: time.Duration(timeout) * time.Millisecond, Connection: f.conn, Located: f.located})
 }
 
 func (f *fixture) initWith(req txn.Init) *call {
@@ -211,7 +214,7 @@ func (f *fixture) start() txn.Pair {
 
 func (f *fixture) add(pair txn.Pair, participants ...txn.Participant) *call {
 	return f.call(func(_ batch.ProducerID, respond func(Reply)) {
-		f.m.Add(f.now, txn.Add{TransactionalID: f.id, Pair: pair, Participants: participants, Connection: f.conn}, respond)
+		f.m.Add(f.now, txn.Add{TransactionalID: f.id, Pair: pair, Participants: participants, Connection: f.conn, Located: f.located}, respond)
 	})
 }
 
@@ -229,7 +232,7 @@ func (f *fixture) join(pair txn.Pair, p txn.Participant, isNew bool) *call {
 
 func (f *fixture) end(pair txn.Pair, commit, isNew bool) *call {
 	return f.call(func(fresh batch.ProducerID, respond func(Reply)) {
-		f.m.End(f.now, txn.End{TransactionalID: f.id, Pair: pair, Commit: commit, RaiseEpoch: isNew, Connection: f.conn}, fresh, respond)
+		f.m.End(f.now, txn.End{TransactionalID: f.id, Pair: pair, Commit: commit, RaiseEpoch: isNew, Connection: f.conn, Located: f.located}, fresh, respond)
 	})
 }
 

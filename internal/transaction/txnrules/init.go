@@ -78,7 +78,7 @@ func (m *Machine) issue(
 		m.entries[e.id] = e
 
 	// A delayed request must not abort what the producer has begun on a newer connection.
-	case e.ongoing != nil && req.Connection < e.connectionMin:
+	case e.ongoing != nil && m.checkConnection(e, req.Connection, req.Located) != nil:
 		return reject(txn.ErrAbandonedConnection)
 
 	// The abort replaces the last decision, which is needed until all its markers are written.
@@ -102,6 +102,7 @@ func (m *Machine) issue(
 	// No delayed request has the new pair, so any connection may use it. aiokafka does so on an older
 	// one than it has sent this request on.
 	e.connectionMin = 0
+	e.distrustedMax = 0
 
 	m.change(now, e)
 	r.wrote = true

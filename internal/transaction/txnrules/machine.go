@@ -55,7 +55,10 @@ func (s Settings) NewIDBytesMax() int64 { return s.bytesMax() / 2 }
 type Env struct {
 	Partition int32      // of __transaction_state
 	Term      batch.Term // in which the Machine is loaded
-	Settings  func() Settings
+	// PreviousTerm is the highest term in which this process has created an earlier Machine for the
+	// partition, or 0.
+	PreviousTerm batch.Term
+	Settings     func() Settings
 	// Random returns uniformly distributed numbers.
 	Random func() uint64
 	// WallClock may step in either direction.
@@ -100,6 +103,8 @@ type entry struct {
 	waiting   []*request
 	// connectionMin is the oldest connection that may begin, extend or end a transaction.
 	connectionMin txn.Connection
+	// distrustedMax is the newest connection that may hold a request from before the load, or 0.
+	distrustedMax txn.Connection
 	due           Time // the key in Machine.timers
 	heapIndex     int  // 1-based position in Machine.timers; 0 if no timer is set
 }
