@@ -45,18 +45,24 @@ func NewClient(addrs []string) (*Client, error) {
 	return c, nil
 }
 
-// NewKafkaClient returns a franz-go client that sends each record to the partition that it names. It
-// dials only the cluster's current addresses: one stored in an archive may now belong to any program.
+// NewKafkaClient returns a franz-go client that sends each record to the partition that it names.
 func (c *Client) NewKafkaClient(options ...kgo.Opt) (*kgo.Client, error) {
+	return kgo.NewClient(slices.Concat(options, c.DialOptions(), []kgo.Opt{
+		kgo.MetadataMinAge(10 * time.Millisecond), kgo.RetryBackoffFn(func(int) time.Duration { return pollInterval }),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.RequestRetries(10_000), kgo.RetryTimeout(2 * time.Minute), kgo.ProducerLinger(0),
+	})...)
+}
+
+// DialOptions make franz-go dial only the cluster's current addresses: one stored in an archive may
+// now belong to any program.
+func (c *Client) DialOptions() []kgo.Opt {
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if !slices.Contains(c.addrs, addr) {
 			return nil, fmt.Errorf("%s is not a node of this cluster", addr)
 		}
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
-	return kgo.NewClient(append(options, kgo.SeedBrokers(c.addrs...), kgo.Dialer(dial), kgo.MetadataMinAge(10*time.Millisecond),
-		kgo.RetryBackoffFn(func(int) time.Duration { return pollInterval }), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.RequestRetries(10_000), kgo.RetryTimeout(2*time.Minute), kgo.ProducerLinger(0))...)
+	return []kgo.Opt{kgo.SeedBrokers(c.addrs...), kgo.Dialer(dial)}
 }
 
 // Close closes the client's connections.

@@ -21,8 +21,10 @@ import (
 )
 
 // The expiry checks run often, so that a misread timestamp deletes something during the test. All
-// retention times are the defaults or come from the stored configs.
+// retention times are the defaults or come from the stored configs. Leaders stay where they are,
+// because a transfer would raise a share group's delivery counts.
 var clusterSettings = map[string]string{
+	"auto.leader.rebalance.enable":             "false",
 	"disk.reserve.bytes":                       "4096",
 	"log.retention.check.interval.ms":          "100",
 	"offsets.retention.check.interval.ms":      "100",

@@ -140,6 +140,13 @@ func checkDirectories(t *testing.T, dir string, m *compat.Manifest, boot [16]byt
 	c.checkAllReplicasAcceptWrites()
 	if m.Version3 != nil {
 		c.checkTransactions(restored)
+	}
+	if m.Version4 != nil {
+		c.checkLedgerGaps()
+		c.checkQueue(restored)
+		c.checkMirrors()
+	}
+	if m.Version3 != nil {
 		c.checkInvoices("before finalize")
 		c.must("finalize", func() error { return c.client.Finalize(c.ctx) })
 		c.checkInvoices("before finalize", "after finalize")
@@ -179,6 +186,11 @@ func (c checker) checkMetadata() {
 	if c.want.Version3 != nil {
 		delete(m.Topics, compat.KeyedTopic)
 		delete(m.Topics, compat.TransactionalTopic)
+	}
+	if c.want.Version4 != nil {
+		for _, name := range []string{compat.PlainMirror, compat.KeyedMirror, compat.QueueTopic, compat.QueueDeadLetters} {
+			delete(m.Topics, name)
+		}
 	}
 	c.equal("topics", m.Topics.Names(), slices.Sorted(maps.Keys(c.want.Topics)))
 	for name, topic := range c.want.Topics {
@@ -406,7 +418,13 @@ func (c checker) checkGroups() {
 		}
 		return err
 	})
-	c.equal("groups", listed.Groups(), slices.Sorted(maps.Keys(c.want.Groups)))
+
+	want := slices.Collect(maps.Keys(c.want.Groups))
+	if c.want.Version4 != nil {
+		want = append(want, compat.ShareGroup)
+	}
+	slices.Sort(want)
+	c.equal("groups", listed.Groups(), want)
 }
 
 // checkAllReplicasAcceptWrites covers the followers, which serve no reads: a follower acknowledges

@@ -10,7 +10,7 @@
 //
 // The tests pick up every such directory. To add one, run this in a checkout of the release:
 //
-//	go run ./test/compat/generate --binary ./oncemq --release v0.4.0
+//	go run ./test/compat/generate --binary ./oncemq --release v0.5.0
 //
 // The files of a release never change. A test that fails on them has found a broken guarantee.
 package compat

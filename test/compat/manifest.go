@@ -35,6 +35,8 @@ type Manifest struct {
 	HasBackup bool `json:"has_backup,omitempty"`
 	// Version3 is nil if the cluster version is below 3. Its topics are not among Topics.
 	Version3 *Version3Data `json:"version3,omitempty"`
+	// Version4 is like Version3 for cluster version 4.
+	Version4 *Version4Data `json:"version4,omitempty"`
 }
 
 // Topic is a topic in a Manifest.

@@ -36,6 +36,7 @@ func Probe(ctx context.Context, binary, release string) ([]string, error) {
 	p.probeConfiguration(p.probeHelp("")["serve"])
 	p.withBroker("data", p.probeBroker)
 	p.withBroker("features", p.probeFeatures)
+	p.withBroker("queues", p.probeVersion4)
 	p.probeOfflineCommands()
 	return slices.Sorted(maps.Keys(p.facts)), errors.Join(p.errs...)
 }

@@ -71,7 +71,8 @@ func (p *prober) withBroker(data string, probe func(web string)) {
 	p.add("run serve (SIGTERM): exit %d", serve.ProcessState.ExitCode())
 }
 
-// probeBroker adds the facts that need a broker, apart from those of probeFeatures.
+// probeBroker adds the facts that need a broker, apart from those of probeFeatures and
+// probeVersion4.
 func (p *prober) probeBroker(web string) {
 	p.probeClientCommands()
 	p.failed("probe the API versions", withNode(p.kafka, p.probeAPIVersions))

@@ -22,16 +22,16 @@ func (w *workload) fillVersion3() {
 	w.fillLedger()
 }
 
-// createUnlistedTopic creates a topic with two partitions that is not among the manifest's Topics.
-func (w *workload) createUnlistedTopic(name string, configs map[string]string) {
-	w.createTopic(name, 2, -1, configs)
+// createUnlistedTopic creates a topic that is not among the manifest's Topics.
+func (w *workload) createUnlistedTopic(name string, partitions int32, configs map[string]string) {
+	w.createTopic(name, partitions, -1, configs)
 	delete(w.manifest.Topics, name)
 }
 
 // fillInvoices leaves idempotency keys with topic scope, and a dead letter.
 func (w *workload) fillInvoices() {
 	data := w.manifest.Version3
-	w.createUnlistedTopic(compat.KeyedTopic, map[string]string{
+	w.createUnlistedTopic(compat.KeyedTopic, 2, map[string]string{
 		"dedup.by": "header", "dedup.scope": "topic", "dedup.conflict": "dead-letter", "dedup.header.match": "ignore-case",
 	})
 
@@ -51,7 +51,7 @@ func (w *workload) fillInvoices() {
 func (w *workload) fillLedger() {
 	data := w.manifest.Version3
 	w.setBrokerConfig("", "transactions.enable", "true")
-	w.createUnlistedTopic(compat.TransactionalTopic, nil)
+	w.createUnlistedTopic(compat.TransactionalTopic, 2, nil)
 
 	w.do("run transactions", func() error {
 		cl, err := w.client.NewKafkaClient(kgo.TransactionalID(compat.TransactionalID), kgo.TransactionTimeout(10*time.Minute))

@@ -35,6 +35,7 @@ const settleTime = 2 * time.Second
 // first error its methods do nothing.
 type workload struct {
 	ctx      context.Context
+	binary   string
 	cluster  *brokerproc.Cluster
 	client   *compat.Client
 	manifest *compat.Manifest
@@ -43,31 +44,48 @@ type workload struct {
 	err       error
 }
 
+// startWorkload starts an empty cluster in dir. The caller must call close.
+func startWorkload(ctx context.Context, binary, dir string, nodes int) (*workload, error) {
+	cluster, err := brokerproc.StartCluster(brokerproc.ClusterConfig{Binary: binary, Dir: dir, Nodes: nodes, Set: smallSettings})
+	if err != nil {
+		return nil, err
+	}
+	client, err := compat.NewClient(cluster.Addrs())
+	if err != nil {
+		return nil, errors.Join(err, cluster.Close())
+	}
+
+	w := &workload{ctx: ctx, binary: binary, cluster: cluster, client: client, timestamp: time.Now().UnixMilli()}
+	w.manifest = &compat.Manifest{
+		Nodes: nodes, Founders: cluster.Config(0).Founders,
+		BrokerConfigs: map[string]map[string]string{}, Topics: map[string]*compat.Topic{},
+		Groups: map[string]map[string]compat.Commit{},
+	}
+	return w, nil
+}
+
+func (w *workload) close() {
+	w.client.Close()
+	_ = w.cluster.Close()
+}
+
 // runWorkload starts a cluster in dir, fills it and stops it.
 func runWorkload(ctx context.Context, binary, dir string, f fixture) (*compat.Manifest, error) {
 	boot, err := broker.BootID()
 	if err != nil {
 		return nil, err
 	}
-	cluster, err := brokerproc.StartCluster(brokerproc.ClusterConfig{Binary: binary, Dir: dir, Nodes: f.nodes, Set: smallSettings})
+	w, err := startWorkload(ctx, binary, dir, f.nodes)
 	if err != nil {
 		return nil, err
 	}
-	defer cluster.Close()
-	client, err := compat.NewClient(cluster.Addrs())
-	if err != nil {
-		return nil, err
-	}
-	defer client.Close()
-	w := &workload{ctx: ctx, cluster: cluster, client: client, timestamp: time.Now().UnixMilli()}
-	w.manifest = &compat.Manifest{
-		Killed: f.killed, BootID: boot[:], Nodes: f.nodes, Founders: cluster.Config(0).Founders,
-		BrokerConfigs: map[string]map[string]string{}, Topics: map[string]*compat.Topic{},
-		Groups: map[string]map[string]compat.Commit{},
-	}
+	defer w.close()
+
+	w.manifest.Killed = f.killed
+	w.manifest.BootID = boot[:]
 	w.fill()
 	if f.nodes == 1 && !f.killed {
-		w.backUp(binary, dir)
+		w.backUp(dir)
 	}
 	w.stop(f.killed)
 	w.requireFile("groups/*/*.prefix", "")
@@ -122,6 +140,7 @@ func (w *workload) fill() {
 	w.send(w.newProducer("unreplicated", 0), 2)
 	w.fillTrimmed()
 	w.fillVersion3()
+	w.fillVersion4()
 	w.consumeInGroup("audit", "codecs")
 	w.commit("billing", "payments", 1, 2, "")
 	time.Sleep(settleTime)
@@ -129,6 +148,8 @@ func (w *workload) fill() {
 	// After kill -9, these writes lie above the recovery points.
 	w.commit("billing", "payments", 0, 41, "invoice 41")
 	w.alterTopic("codecs", "retention.bytes", "1073741824")
+	w.work(func(offset int64) int8 { return []int8{compat.Release, compat.Accept}[offset%2] })
+	w.addJobs(2)
 	w.send(steady, 2)
 }
 
@@ -172,11 +193,19 @@ func (w *workload) fillKeyed() {
 	w.send(p, 20)
 }
 
-func (w *workload) backUp(binary, dir string) {
+func (w *workload) backUp(dir string) {
 	w.manifest.HasBackup = true
-	w.do("back up", func() error {
-		out, err := exec.CommandContext(w.ctx, binary, "backup", filepath.Join(dir, compat.BackupDir), "-b", w.cluster.Addr(0)).CombinedOutput()
-		if err != nil {
+	w.run("backup", filepath.Join(dir, compat.BackupDir))
+}
+
+// command prepares a client command of the release for the cluster.
+func (w *workload) command(args ...string) *exec.Cmd {
+	return exec.CommandContext(w.ctx, w.binary, append(args, "-b", w.cluster.Addr(0))...)
+}
+
+func (w *workload) run(args ...string) {
+	w.do(strings.Join(args, " "), func() error {
+		if out, err := w.command(args...).CombinedOutput(); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		return nil
