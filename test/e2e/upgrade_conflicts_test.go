@@ -14,12 +14,17 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 )
 
-// A cluster of release 0.3.0 is upgraded, rolled back, upgraded again and finalized. In every mix, a
-// payment goes to each partition, all earlier ones are sent again to another partition, and each of
-// them gets a conflict. The releases must agree on which is which.
-func TestRollbackAndUpgradeFromThirdReleaseWithConflicts(t *testing.T) {
+// A cluster of release 0.3.0 or later is upgraded, rolled back, upgraded again and finalized. In every
+// mix, a payment goes to each partition, all earlier ones are sent again to another partition, and each
+// of them gets a conflict. The releases must agree on which is which.
+func TestRollbackAndUpgradeWithConflicts(t *testing.T) {
 	t.Parallel()
-	released := buildRelease(t, brokerproc.ThirdRelease)
+	for _, commit := range []string{brokerproc.ThirdRelease, brokerproc.FourthRelease} {
+		t.Run(commit, func(t *testing.T) { testConflictsInEveryMix(t, buildRelease(t, commit)) })
+	}
+}
+
+func testConflictsInEveryMix(t *testing.T, released string) {
 	c := startClusterWith(t, brokerproc.ClusterConfig{Binary: released, Nodes: 3, Set: []string{
 		"log.segment.entries=16", "leader.imbalance.check.interval.seconds=1",
 	}})

@@ -140,7 +140,13 @@ func TestRollbackAndUpgradeSingleNode(t *testing.T) {
 // release runs. Afterward that release opens no data directory, and is no peer on the one that was skipped.
 func TestRollbackAndUpgradeFromLaterReleasesUntilFinalized(t *testing.T) {
 	t.Parallel()
-	for _, commit := range []string{brokerproc.SecondRelease, brokerproc.ThirdRelease} {
+	commits := map[metadata.Version]string{
+		metadata.Version2: brokerproc.SecondRelease,
+		metadata.Version3: brokerproc.ThirdRelease,
+		metadata.Version4: brokerproc.FourthRelease,
+	}
+	for version := metadata.Version2; version < metadata.VersionMax; version++ {
+		commit := commits[version]
 		t.Run(commit, func(t *testing.T) { testMixedFounders(t, buildRelease(t, commit), oncemq(t)) })
 	}
 }

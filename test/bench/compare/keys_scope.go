@@ -125,9 +125,6 @@ func (l scopeLoad) nodes(s *session) brokerproc.ClusterConfig {
 // run creates a subject's topic, and sends the load to it.
 func (b *scopeSuite) run(ctx context.Context, s *session, n *nodes, row, subject string, l scopeLoad) (sample, error) {
 	configs := scopeConfigs(subject)
-	if s.lacksPlacement {
-		delete(configs, settings.PlacementSetting)
-	}
 	topic, err := n.endpoint().createTopic(ctx, topicName, l.partitions, configs)
 	if err != nil {
 		return nil, err

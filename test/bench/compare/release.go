@@ -31,10 +31,9 @@ var comparedMeasures = []string{
 	storedAfterKill, storedAfterFreeze,
 }
 
-// releaseRows returns the rows of the pages without Kafka. The release spreads every topic, so
-// both placements of topic scope are compared with that.
+// releaseRows returns the rows of the pages without Kafka.
 func releaseRows(flags *flag.FlagSet) []row {
-	commit := flags.String("baseline-commit", brokerproc.ThirdRelease, "commit to compare with")
+	commit := flags.String("baseline-commit", brokerproc.FourthRelease, "commit to compare with")
 	scopes := publishedScopes
 	scopes.subjects = []string{noKeys, partitionScope, topicScope, spreadScope}
 
@@ -55,7 +54,6 @@ func (s *session) againstRelease(ctx context.Context, v values, r row, commit st
 		return err
 	}
 	current, release := *s, *s
-	release.lacksPlacement = true
 	release.cfg.binary = s.cfg.baseline
 	release.cfg.faultBinary = filepath.Join(filepath.Dir(s.cfg.baseline), "faultbroker")
 

@@ -38,8 +38,6 @@ type session struct {
 
 	pair      *pair  // started on first use
 	kafkaJars string // their directory, once Kafka has been started
-	// lacksPlacement is set if the binary is older than dedup.placement.
-	lacksPlacement bool
 	// baselineCommit is the commit of cfg.baseline, if the session has built it.
 	baselineCommit string
 }

@@ -19,9 +19,9 @@
 // logs are read back and checked with internal/tools/verify/history, and each data directory must pass
 // check-data.
 //
-// In an upgrade from 0.3.0, three more producers race with the same idempotency keys to different
-// partitions of a topic with dedup.scope=topic, and send earlier keys again. Each key must be
-// stored exactly once.
+// In an upgrade from 0.3.0 or later, three more producers race with the same idempotency keys to
+// different partitions of a topic with dedup.scope=topic, and send earlier keys again. Each key must
+// be stored exactly once.
 //
 // The report has franz-go's produce latency for each step, for a baseline without any operation,
 // and for the records that were sent while a node reported a moving partition. --preload and
@@ -62,10 +62,13 @@ type release struct {
 	clusterVersion int16    // of a cluster that it creates
 }
 
+var commits = []string{brokerproc.FirstRelease, brokerproc.SecondRelease, brokerproc.ThirdRelease, brokerproc.FourthRelease}
+
 var releases = map[string]release{
-	"0.1.0": {[]string{brokerproc.FirstRelease, brokerproc.SecondRelease, brokerproc.ThirdRelease}, 1},
-	"0.2.0": {[]string{brokerproc.SecondRelease, brokerproc.ThirdRelease}, 2},
-	"0.3.0": {[]string{brokerproc.ThirdRelease}, 3},
+	"0.1.0": {commits, 1},
+	"0.2.0": {commits[1:], 2},
+	"0.3.0": {commits[2:], 3},
+	"0.4.0": {commits[3:], 4},
 }
 
 func (cfg config) has(step string) bool { return slices.Contains(cfg.steps, step) }
@@ -85,7 +88,7 @@ func parseFlags(args []string) (config, error) {
 	flags.BoolVar(&cfg.checkTiming, "check-timing", false, "fail if produce p99 more than doubles during moves (default: only report it)")
 	flags.BoolVar(&cfg.kcat, "kcat", true, "also produce with kcat, which must be installed")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build it)")
-	from := flags.String("from", "0.1.0", "release to upgrade from: 0.1.0, 0.2.0 or 0.3.0")
+	from := flags.String("from", "0.1.0", "release to upgrade from: 0.1.0, 0.2.0, 0.3.0 or 0.4.0")
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}

@@ -43,7 +43,7 @@ func (c *lifecycle) idle(ctx context.Context) (string, error) {
 	return "no operation", ctx.Err()
 }
 
-// newSetting is a command that needs the newest cluster version.
+// newSetting is a command that needs cluster version 4.
 var newSetting = []string{"topic", "alter", topic, "--config", "producer.sequence.reuse=reject"}
 
 func (c *lifecycle) upgrade(ctx context.Context) (string, error) {
@@ -57,7 +57,12 @@ func (c *lifecycle) upgrade(ctx context.Context) (string, error) {
 		}
 	}
 	version := c.cfg.from.clusterVersion
-	if err := c.admin(ctx, nil, newSetting...); err == nil || !strings.Contains(err.Error(), "oncemq cluster finalize") {
+	switch err := c.admin(ctx, nil, newSetting...); {
+	case version >= int16(metadata.Version4):
+		if err != nil {
+			return "", err
+		}
+	case err == nil || !strings.Contains(err.Error(), "oncemq cluster finalize"):
 		return "", errors.Join(fmt.Errorf("%v at cluster version %d: want the advice to finalize", newSetting, version), err)
 	}
 	return fmt.Sprint("all nodes run this build, at cluster version ", version), c.checkVersion(ctx, version)
