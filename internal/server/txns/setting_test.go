@@ -54,7 +54,7 @@ func offered(c *kafkatest.Client) string {
 // The APIs stay after the setting is turned off, so that open transactions can end.
 func TestApiVersionsFollowTheSetting(t *testing.T) {
 	runDisabled(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		const with = "epoch 5 24:0-3 25:0-4 26:0-5 28:0-6 65:0-0 66:0-2 supported 2-2 finalized 2-2"
+		with := fmt.Sprint("epoch ", metadata.VersionMax+1, " 24:0-3 25:0-4 26:0-5 28:0-6 65:0-0 66:0-2 supported 2-2 finalized 2-2")
 		check := func(when, want string, level int16) {
 			if got := offered(c); got != want {
 				t.Errorf("%s: ApiVersions has %q, want %q", when, got, want)
@@ -64,7 +64,7 @@ func TestApiVersionsFollowTheSetting(t *testing.T) {
 				wantCodes(t, c, &kmsg.UpdateFeaturesRequest{Version: 2, FeatureUpdates: updates}, code)
 			}
 		}
-		check("never on", "epoch 4", 0)
+		check("never on", fmt.Sprint("epoch ", metadata.VersionMax), 0)
 		h.Node.SetTransactions(true)
 		check("on", with, 2)
 		wantCodes(t, c, findRequest(), 0)
