@@ -77,40 +77,11 @@ type Availability struct {
 	Inside bool
 	// MayListAborted means that a read_committed read may also return aborted transactions.
 	MayListAborted bool
-	// GapEnd is the high watermark if no batch is left between the requested offset and there, and
-	// otherwise 0. Only Replica.Available sets it.
-	GapEnd batch.Offset
 }
 
 // Available describes what Read with minOne would append. It fails like Read.
 func (r *Replica) Available(from batch.Offset, maxBytes int) (Availability, error) {
-	a, err := r.available(from, math.MaxInt64, maxBytes)
-	if err != nil || a.Bytes > 0 || r.readOnly != nil {
-		return a, err
-	}
-
-	if high := r.Status().HighWatermark; r.isEmptyBetween(from, high) {
-		a.GapEnd = high
-	}
-	return a, nil
-}
-
-// isEmptyBetween reports whether no batch is left among the committed offsets [from, end). Consumers
-// advance only by batches, so they need a gap marker to reach the end. That happens if the prefix
-// ended with aborted records and an open transaction precedes their marker, or if an operator has
-// accepted the loss of the last batches of the prefix.
-func (r *Replica) isEmptyBetween(from, end batch.Offset) bool {
-	if from >= end || end > r.prefix.Manifest().CleanPoint {
-		return false
-	}
-
-	if rest, err := r.prefix.Available(from, end, 0, true); err != nil || rest.Bytes > 0 {
-		return false
-	}
-
-	// This comes last, so that records that were deleted meanwhile do not count as a gap.
-	_, withheld, err := r.readable(from)
-	return err == nil && !withheld
+	return r.available(from, math.MaxInt64, maxBytes)
 }
 
 func (r *Replica) available(from, end batch.Offset, maxBytes int) (a Availability, err error) {

@@ -51,7 +51,7 @@ func (l StableLog) Available(from batch.Offset, maxBytes int) (Availability, err
 	}
 
 	a, err := l.replica.available(from, l.end, maxBytes)
-	if err == nil && a.Bytes == 0 && l.replica.isEmptyBetween(from, l.end) {
+	if err == nil && a.Bytes == 0 && l.compactedToEnd(from) {
 		a.Bytes = batch.MarkerSize
 	}
 	a.MayListAborted = l.aborted.Reaches(from)
@@ -82,7 +82,7 @@ func (l StableLog) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool
 	}
 
 	read, aborted, err := l.readStored(dst, from, maxBytes, minOne)
-	if err == nil && len(read) == len(dst) && (minOne || maxBytes >= batch.MarkerSize) && l.replica.isEmptyBetween(from, l.end) {
+	if err == nil && len(read) == len(dst) && (minOne || maxBytes >= batch.MarkerSize) && l.compactedToEnd(from) {
 		read = append(read, batch.NewGapMarker(l.end-1, batch.NoTerm)...)
 	}
 	return read, aborted, err
@@ -118,6 +118,24 @@ func (l StableLog) readStored(
 			return dst, nil, r.readError(from, err)
 		}
 	}
+}
+
+// compactedToEnd reports whether compaction has removed every batch between an offset and the last
+// stable offset. That happens if the prefix ended with aborted records, and an open transaction
+// precedes their marker. Consumers advance only by batches, so they would never reach the end.
+func (l StableLog) compactedToEnd(from batch.Offset) bool {
+	r := l.replica
+	if from >= l.end || l.end > r.prefix.Manifest().CleanPoint {
+		return false
+	}
+
+	if rest, err := r.prefix.Available(from, l.end, 0, true); err != nil || rest.Bytes > 0 {
+		return false
+	}
+
+	// This comes last, so that records that were deleted meanwhile do not count as a gap.
+	_, withheld, err := r.readable(from)
+	return err == nil && !withheld
 }
 
 // nextOffset returns the offset after whole batches, or 0 if there are none.

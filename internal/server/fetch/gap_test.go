@@ -60,7 +60,6 @@ func describeBatches(t *testing.T, resp *kmsg.FetchResponse) string {
 type endingInGap struct {
 	name    string
 	batches [][]byte
-	lost    bool // the last batch is gone
 	want    map[int64]string
 }
 
@@ -78,8 +77,6 @@ func logsEndingInGaps() []endingInGap {
 			want: map[int64]string{0: "0-2", 1: "0-2", 2: "0-2"}},
 		{name: "record behind the gap", batches: [][]byte{gappedBatch(kafkatest.Codec("none")), plain()},
 			want: map[int64]string{0: "0-4 5-6", 3: "5-6"}},
-		{name: "lost batch", batches: [][]byte{gappedBatch(kafkatest.Codec("none")), plain()}, lost: true,
-			want: map[int64]string{0: "0-4", 3: "m6/-1", 5: "m6/-1", 6: "m6/-1"}},
 	}
 	for _, codec := range codectest.Codecs {
 		logs = append(logs, endingInGap{name: codec.Name, batches: [][]byte{gappedBatch(codec), gappedBatch(codec)},
@@ -103,14 +100,9 @@ func TestGapAtTheLogEndEndsWithAMarker(t *testing.T) {
 			for _, b := range log.batches {
 				p.Append(slices.Clone(b))
 			}
-			levels := []int8{0, 1}
-			if log.lost {
-				p.LoseLastBatch()
-				levels = levels[:1] // a replica's ReadStable has the marker already
-			}
 
 			servertest.Run(t, request.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
-				for _, level := range levels {
+				for level := range int8(2) {
 					for _, sessionEpoch := range []int32{-1, 0} {
 						for from, want := range log.want {
 							req := kafkatest.Fetch(11, from)
@@ -175,14 +167,12 @@ func TestGapBeforeTheLastStableOffsetEndsWithAMarker(t *testing.T) {
 // kafka-go and kafka-python 2.0.2 would return a marker as a record.
 func TestOldFetchVersionsGetNoGapMarker(t *testing.T) {
 	node := fakenode.New()
-	node.AddTopic("t", 2)
+	node.AddTopic("t", 1)
 	node.At("t", 0).Append(gappedBatch(kafkatest.Codec("none")))
-	node.At("t", 1).Append(kafkatest.Plain(1, "a"))
-	node.At("t", 1).LoseLastBatch()
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
 		for version := int16(4); version <= 10; version++ {
 			for _, from := range []int64{0, 4} {
-				if got := describeBatches(t, kafkatest.Ask[*kmsg.FetchResponse](c, kafkatest.Fetch(version, from, 0))); got != "0-4" {
+				if got := describeBatches(t, kafkatest.Ask[*kmsg.FetchResponse](c, kafkatest.Fetch(version, from))); got != "0-4" {
 					t.Errorf("v%d from offset %d: %q, want the stored batch", version, from, got)
 				}
 			}

@@ -80,12 +80,11 @@ type fetchPlan struct {
 	mayListAborted bool               // the response has room for aborted transactions
 	leader         wire.CurrentLeader // set for some error codes
 	// inside means that the first planned batch starts before from, and searched that findGap has
-	// read it.
+	// read it. If from is behind its last record, gapEnd is where the batch ends, and otherwise 0.
 	inside, searched bool
-	// gapEnd is the end of a gap in which from is known to lie, or 0. gapTerm is its leader epoch.
-	gapEnd    batch.Offset
-	gapTerm   batch.Term
-	partition request.Partition
+	gapEnd           batch.Offset
+	gapTerm          batch.Term // of that batch
+	partition        request.Partition
 	// From the replica's status.
 	highWatermark, lastStable, logStart batch.Offset
 	term                                batch.Term        // at the first load; 0 before it
@@ -151,21 +150,14 @@ func (p *fetchedPartition) planWithin(h *Handler, rack consumerRack, remaining i
 
 // availability describes what the partition has for the consumer within a limit.
 func (p *fetchedPartition) availability(limit int) (partition.Availability, error) {
-	marker := partition.Availability{Bytes: batch.MarkerSize}
-	if p.getsOnlyMarker() {
-		return marker, nil
-	}
-	if p.readCommitted {
+	switch {
+	case p.getsOnlyMarker():
+		return partition.Availability{Bytes: batch.MarkerSize}, nil
+	case p.readCommitted:
 		return p.partition.AvailableStable(p.start(), limit)
+	default:
+		return p.partition.Available(p.start(), limit)
 	}
-
-	a, err := p.partition.Available(p.start(), limit)
-	if a.GapEnd > 0 && p.markers {
-		p.gapEnd = a.GapEnd
-		p.gapTerm = batch.NoTerm
-		return marker, nil
-	}
-	return a, err
 }
 
 // end returns the first offset that the consumer may not read yet.

@@ -256,19 +256,6 @@ func TestLongRunOfGapsPassesInFewReads(t *testing.T) {
 	})
 }
 
-// The start offset passes lost batches at the log end, although no batch follows them.
-func TestGapWithoutABatchAtTheLogEndIsFinished(t *testing.T) {
-	run(t, func(t *testing.T, h *harness) {
-		h.produce(0, 3)
-		h.queues[0].LoseLastBatch()
-
-		h.member("a").fetch("0", "")
-		if turns := h.queues[0].turns.Load(); turns != 1 {
-			t.Errorf("the leader offered %d turns, want 1", turns)
-		}
-	})
-}
-
 // The partition withholds its records, as before a compaction, or retention has just passed them.
 func TestEmptyReadSkipsNothingAndCausesNoBusyLoop(t *testing.T) {
 	for _, readErr := range []error{nil, partition.ErrOutOfRange} {

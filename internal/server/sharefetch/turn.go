@@ -116,8 +116,11 @@ func (f *call) read(p *partition, o sharequeue.Offer) (aborted []txnstate.Listed
 		return nil, err
 	}
 
-	// A read returns a gap marker if no batch is left.
-	size = max(size, min(p.readAhead, limit), batch.MarkerSize)
+	// A stable read returns a marker if compaction has left nothing to read.
+	size = max(size, min(p.readAhead, limit))
+	if o.ReadCommitted {
+		size = max(size, batch.MarkerSize)
+	}
 	mem, ok := f.reserve(size)
 	if !ok {
 		return nil, nil
@@ -132,7 +135,7 @@ func (f *call) read(p *partition, o sharequeue.Offer) (aborted []txnstate.Listed
 	if o.ReadCommitted {
 		d.batches, aborted, err = p.leader.ReadStable(d.frame.Buf[:0], o.Turn.First, size)
 	} else {
-		d.batches, err = readUncommitted(p.leader, d.frame.Buf[:0], o.Turn.First, size)
+		d.batches, err = p.leader.Read(d.frame.Buf[:0], o.Turn.First, size, false)
 	}
 
 	f.bytesLeft -= len(d.batches)
@@ -140,21 +143,6 @@ func (f *call) read(p *partition, o sharequeue.Offer) (aborted []txnstate.Listed
 		f.dropDelivery(p)
 	}
 	return aborted, err
-}
-
-// readUncommitted appends batches to the empty dst, or a gap marker if none is left below the high
-// watermark.
-func readUncommitted(log request.Log, dst []byte, from batch.Offset, maxBytes int) ([]byte, error) {
-	read, err := log.Read(dst, from, maxBytes, false)
-	if err != nil || len(read) > 0 {
-		return read, err
-	}
-
-	a, err := log.Available(from, 0)
-	if a.GapEnd > 0 {
-		read = append(read, batch.NewGapMarker(a.GapEnd-1, batch.NoTerm)...)
-	}
-	return read, err
 }
 
 // reserve returns the memory for a read. Only a request that holds none may wait for it.

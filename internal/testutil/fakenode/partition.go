@@ -43,7 +43,6 @@ type Partition struct {
 	OnRead      func()                      // if set, Read calls it first
 	// ActiveOffset is where the active segment starts.
 	ActiveOffset batch.Offset
-	lostEnd      batch.Offset // set by LoseLastBatch
 	producers    partition.Producers
 	// Transactions follows the stored batches, and determines Status.LastStable.
 	Transactions txnstate.State
@@ -339,19 +338,7 @@ func (p *Partition) Watchers() int {
 func (p *Partition) Available(from batch.Offset, maxBytes int) (partition.Availability, error) {
 	p.Mu.Lock()
 	defer p.Mu.Unlock()
-	a, err := p.available(from, p.State.HighWatermark, maxBytes)
-	if err == nil && a.Bytes == 0 && from < p.lostEnd {
-		a.GapEnd = p.lostEnd
-	}
-	return a, err
-}
-
-// LoseLastBatch leaves a gap at the end of the log, as an accepted loss in a compacted prefix does.
-func (p *Partition) LoseLastBatch() {
-	p.Mu.Lock()
-	defer p.Mu.Unlock()
-	p.Batches = p.Batches[:len(p.Batches)-1]
-	p.lostEnd = p.State.HighWatermark
+	return p.available(from, p.State.HighWatermark, maxBytes)
 }
 
 // AvailableStable implements request.Partition.
