@@ -9,7 +9,8 @@ import (
 )
 
 // runCompacted has each client read a compacted topic from every offset, and resume from a commit
-// whose records and leader epoch are compacted away.
+// whose records and leader epoch are compacted away. Its position must then reach the end of that
+// topic, and of those in gapends.go.
 func runCompacted(ctx context.Context, cfg config, root, dir string, out io.Writer) (err error) {
 	topic, err := startCompactedTopic(ctx, cfg.binary, dir)
 	if err != nil {
@@ -22,14 +23,13 @@ func runCompacted(ctx context.Context, cfg config, root, dir string, out io.Writ
 		if err != nil {
 			return err
 		}
-		t := &target{bootstrap: topic.cluster.Addr(0)}
-		readers = append(readers, &compactedReader{client: name, topic: topic, start: t.starter(ctx, command)})
+		readers = append(readers, &compactedReader{client: name, command: command, topic: topic})
 	}
 	if err := topic.produce(ctx, compactedEpochs[0]); err != nil {
 		return err
 	}
 	committed := len(topic.records)
-	runReaders(readers, func(r *compactedReader, p *program) error { return r.consume(p, 0) })
+	runReaders(ctx, readers, func(r *compactedReader, p *program) error { return r.consume(p, 0) })
 	for _, batches := range compactedEpochs[1:] {
 		if err := topic.restart(ctx); err != nil {
 			return err
@@ -41,8 +41,19 @@ func runCompacted(ctx context.Context, cfg config, root, dir string, out io.Writ
 	if err := topic.compact(ctx); err != nil {
 		return err
 	}
-	runReaders(readers, func(r *compactedReader, p *program) error { return r.consume(p, committed) })
-	runReaders(readers, (*compactedReader).readFromEveryOffset)
+	runReaders(ctx, readers, func(r *compactedReader, p *program) error { return r.consume(p, committed) })
+	runReaders(ctx, readers, (*compactedReader).readFromEveryOffset)
+
+	ends, err := topic.writeGapEnds(ctx)
+	if err != nil {
+		return err
+	}
+	ends = append(ends, gapEnd{topic: compactedName, values: topic.records})
+	for _, r := range readers {
+		r.command = withIsolation(r.command, "read_committed")
+	}
+	runReaders(ctx, readers, func(r *compactedReader, p *program) error { return r.reachEnds(p, ends) })
+
 	for _, r := range readers {
 		if r.err != nil {
 			err = errors.Join(err, fmt.Errorf("%s: %w", r.client, r.err))
@@ -55,14 +66,14 @@ func runCompacted(ctx context.Context, cfg config, root, dir string, out io.Writ
 
 // compactedReader is one client's run.
 type compactedReader struct {
-	client string
-	topic  *compactedTopic
-	start  func() (*program, error)
-	err    error
+	client  string
+	command []string
+	topic   *compactedTopic
+	err     error
 }
 
 // runReaders runs a step in a new program of each client that has not failed.
-func runReaders(readers []*compactedReader, step func(*compactedReader, *program) error) {
+func runReaders(ctx context.Context, readers []*compactedReader, step func(*compactedReader, *program) error) {
 	var running sync.WaitGroup
 	for _, r := range readers {
 		if r.err != nil {
@@ -70,7 +81,7 @@ func runReaders(readers []*compactedReader, step func(*compactedReader, *program
 		}
 		running.Go(func() {
 			var p *program
-			if p, r.err = r.start(); r.err != nil {
+			if p, r.err = startProgram(ctx, r.command, r.topic.cluster.Addr(0)); r.err != nil {
 				return
 			}
 			err := step(r, p)
@@ -98,6 +109,23 @@ func (r *compactedReader) readFromEveryOffset(p *program) error {
 	for partition := range codecs {
 		for from := range r.topic.records {
 			if err := expectRead(p, compactedName, partition, from, r.topic.from(from)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// reachEnds reads each topic from its first and from its last offset.
+func (r *compactedReader) reachEnds(p *program, ends []gapEnd) error {
+	if !hasPosition(r.client) {
+		return nil
+	}
+
+	for _, e := range ends {
+		end := len(e.values)
+		for _, from := range []int{0, end - 1} {
+			if err := expectPosition(p, e.topic, 0, int64(from), int64(end), linesFrom(e.values, from)); err != nil {
 				return err
 			}
 		}

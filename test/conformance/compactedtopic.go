@@ -34,7 +34,9 @@ type compactedTopic struct {
 
 func startCompactedTopic(ctx context.Context, binary, dir string) (*compactedTopic, error) {
 	cluster, err := brokerproc.StartCluster(brokerproc.ClusterConfig{
-		Binary: binary, Dir: dir, Nodes: 1, Set: []string{noDelay, "log.cleaner.backoff.ms=100"},
+		Binary: binary, Dir: dir, Nodes: 1, Set: []string{
+			noDelay, "log.cleaner.backoff.ms=100", "log.retention.check.interval.ms=100", "transaction.state.log.num.partitions=1",
+		},
 	})
 	if err != nil {
 		return nil, err
@@ -64,7 +66,15 @@ func (t *compactedTopic) withClient(do func(*kgo.Client) error, options ...kgo.O
 
 // restart starts a new leader epoch.
 func (t *compactedTopic) restart(ctx context.Context) error {
-	if err := errors.Join(t.cluster.Node(0).Kill(), t.cluster.Start(0)); err != nil {
+	if err := t.cluster.Node(0).Kill(); err != nil {
+		return err
+	}
+	return t.start(ctx)
+}
+
+// start starts the stopped broker, and waits until it is ready.
+func (t *compactedTopic) start(ctx context.Context) error {
+	if err := t.cluster.Start(0); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)

@@ -46,6 +46,32 @@ func readRecords(p *program, topic string, partition int, from int64, want []str
 	return nil
 }
 
+// hasPosition reports whether a client tells applications its position. sarama has no such call, and
+// kafka-go gets no gap markers.
+func hasPosition(client string) bool { return client != "sarama" && client != "kafka-go" }
+
+// withIsolation returns the command of a client program that reads at an isolation level.
+func withIsolation(command []string, level string) []string {
+	return slices.Concat([]string{"env", "READ_ISOLATION=" + level}, command)
+}
+
+// expectPosition requires a read from an offset to return want, and to leave the client's position
+// at the log end.
+func expectPosition(p *program, topic string, partition int, from, end int64, want []string) error {
+	got, err := p.call(commandTimeout, "drain", topic, partition, from)
+	switch last := len(got) - 1; {
+	case err != nil:
+	case got[last] != strconv.FormatInt(end, 10):
+		err = fmt.Errorf("the position is %s, want %d", got[last], end)
+	default:
+		err = compareRecords(got[:last], want)
+	}
+	if err != nil {
+		return fmt.Errorf("%s/%d from offset %d to the log end: %w", topic, partition, from, err)
+	}
+	return nil
+}
+
 // compareRecords compares the lines of a read with want, which has no timestamps.
 func compareRecords(got, want []string) error {
 	for i, line := range got {

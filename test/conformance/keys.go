@@ -62,7 +62,7 @@ func runKeys(ctx context.Context, cfg config, root, dir string, out io.Writer) e
 				errs[i] = fmt.Errorf("%v: %w", r, err)
 				return
 			}
-			fmt.Fprintf(out, "%v: produced duplicates, resumed in a gap and read from each gap in %d codecs: ok\n", r, len(codecs))
+			fmt.Fprintf(out, "%v: produced duplicates, passed the last gap, resumed in it and read from each gap in %d codecs: ok\n", r, len(codecs))
 		})
 	}
 	running.Wait()
@@ -98,7 +98,7 @@ func (r *keyedRun) run(ctx context.Context, binary, dir string) (err error) {
 		return err
 	}
 	for _, step := range []func(context.Context, *program) error{r.consumeToGap, r.resumeInGap, r.seekIntoGaps} {
-		p, err := startProgram(ctx, r.command, r.broker.Config().Kafka)
+		p, err := startProgram(ctx, withIsolation(r.command, "read_uncommitted"), r.broker.Config().Kafka)
 		if err != nil {
 			return err
 		}
@@ -133,7 +133,24 @@ func (r *keyedRun) consumeToGap(ctx context.Context, p *program) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(m.await(r.log.from(0)), r.idle(ctx, m), m.leave(r.log.from(0)))
+	return errors.Join(m.await(r.log.from(0)), r.idle(ctx, m), m.leave(r.log.from(0)), r.reachEnd(p))
+}
+
+// reachEnd requires the client's position to pass the gap at the log end, from before and within it.
+func (r *keyedRun) reachEnd(p *program) error {
+	if !hasPosition(r.client) {
+		return nil
+	}
+
+	end := len(r.log.keys)
+	for partition := range codecs {
+		for _, from := range []int{0, end - 2} {
+			if err := expectPosition(p, keyedName, partition, int64(from), int64(end), r.log.from(from)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // resumeInGap has the consumer group resume from its commit, which is inside the gap for most

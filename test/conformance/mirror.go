@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
-	"slices"
 	"sync"
 	"time"
 
@@ -24,6 +23,8 @@ const (
 	fetchesBeforeAppend = 6
 	// tailIdleTime is how long a consumer is watched there at least.
 	tailIdleTime = 300 * time.Millisecond
+	// sendfileBytes is the size from which the broker sends new batches without reading them.
+	sendfileBytes = 64 << 10
 )
 
 // innerGaps is a log with every kind of gap between records. Its first record is above 2^32, and a
@@ -49,6 +50,7 @@ var tails = []struct {
 }{
 	{"short-extension", []shape{extended("none", 4)}},
 	{"long-extension", []shape{extended("gzip", batch.SpanMax)}},
+	{"large-batch", []shape{{codec: "none", offsets: 3, deltas: []int32{0}, padding: sendfileBytes}}},
 	{"short-filler", []shape{extended("none", 2), filler(1)}},
 	{"long-fillers", []shape{extended("lz4", 3), filler(batch.SpanMax), filler(batch.SpanMax)}},
 }
@@ -80,7 +82,7 @@ func runMirror(ctx context.Context, cfg config, root, dir string, out io.Writer)
 				errs[i] = fmt.Errorf("%v: %w", r, err)
 				return
 			}
-			fmt.Fprintf(out, "%v: read from %d offsets, and reported the log end from %d: ok\n", r, r.reads, r.drains)
+			fmt.Fprintf(out, "%v: read from %d offsets, and reached the log end from %d: ok\n", r, r.reads, r.drains)
 		})
 	}
 	running.Wait()
@@ -119,8 +121,7 @@ func (r *mirrorRun) run(ctx context.Context, binary, dir string) (err error) {
 	}
 	defer r.copier.Close()
 
-	command := slices.Concat([]string{"env", "READ_ISOLATION=" + r.isolation}, r.command)
-	if r.program, err = startProgram(ctx, command, addr); err != nil {
+	if r.program, err = startProgram(ctx, withIsolation(r.command, r.isolation), addr); err != nil {
 		return err
 	}
 	err = r.readAll(ctx)
@@ -181,35 +182,39 @@ func (r *mirrorRun) readInnerGaps() error {
 	return nil
 }
 
-// readTail requires a client to report the log end behind a gap, if it can report one. It then has
-// the client wait there for more records, once after reading the log and once from within the gap.
+// readTail requires a client's position to reach the log end behind a gap. It then has the client
+// wait there for more records, once after reading the log and once from within the gap. At last the
+// log starts within the gap, as after retention.
 func (r *mirrorRun) readTail(ctx context.Context, name string, shapes []shape) error {
 	log, err := r.create(name, shapes)
 	if err != nil {
 		return err
 	}
-
 	for _, from := range log.probes {
-		if r.client == "franz-go" || r.client == "kafkajs" {
-			break // their position does not get past a gap yet
+		if err := r.drain(log, from); err != nil {
+			return err
 		}
-		got, err := r.program.call(commandTimeout, "drain", name, 0, from)
-		if errors.Is(err, errUnsupported) {
-			break
-		}
-		if err == nil {
-			err = compareRecords(got[:len(got)-1], log.from(from))
-		}
-		if err != nil {
-			return fmt.Errorf("from offset %d to the log end: %w", from, err)
-		}
-		r.drains++
 	}
 
 	if err := r.readDuringAppend(ctx, log, 0, shapes); err != nil {
 		return err
 	}
-	return r.readDuringAppend(ctx, log, log.end-1, shapes)
+	if err := r.readDuringAppend(ctx, log, log.end-1, shapes); err != nil {
+		return err
+	}
+
+	if _, err := r.copier.DeleteRecords(log.topic, 0, log.end-1); err != nil {
+		return err
+	}
+	return r.drain(log, log.end-1)
+}
+
+func (r *mirrorRun) drain(log *mirrorLog, from batch.Offset) error {
+	if !hasPosition(r.client) {
+		return nil
+	}
+	r.drains++
+	return expectPosition(r.program, log.topic.Name, 0, int64(from), int64(log.end), log.from(from))
 }
 
 func (r *mirrorRun) read(log *mirrorLog, from batch.Offset) error {

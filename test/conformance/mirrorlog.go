@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -27,6 +28,7 @@ type shape struct {
 	codec   string
 	offsets batch.Offset // how many the batch covers
 	deltas  []int32      // of its records; a filler has none
+	padding int          // bytes that are added to each value
 }
 
 func filler(offsets batch.Offset) shape { return shape{offsets: offsets} }
@@ -121,7 +123,8 @@ func (l *mirrorLog) plan(shapes []shape) (batches [][]byte, err error) {
 
 		var values []string
 		for _, delta := range s.deltas {
-			r := mirrorRecord{offset: base + batch.Offset(delta), value: keyedValue('m', len(l.records))}
+			value := keyedValue('m', len(l.records)) + strings.Repeat(".", s.padding)
+			r := mirrorRecord{offset: base + batch.Offset(delta), value: value}
 			values = append(values, r.value)
 			l.records = append(l.records, r)
 			l.probes = append(l.probes, r.offset, min(r.offset+1, l.end-1))
