@@ -55,6 +55,9 @@ func (l *logReader) addBatch(raw []byte, from batch.Offset, decompressor kgo.Dec
 		return
 	}
 	l.next = max(l.next, end)
+	if h, _ := batch.ParseHeader(raw); h.IsGapMarker() {
+		return // its offset is like any other that has no record
+	}
 	if raw[rawclient.FieldAttributes+1]&rawclient.AttributeControl != 0 {
 		l.skipped = append(l.skipped, skippedRange{max(start, from), end, len(l.records), nil})
 		return
