@@ -120,8 +120,9 @@ func (r *Replica) available(from, end batch.Offset, maxBytes int) (a Availabilit
 }
 
 // Fresh returns the file ranges that Read without minOne would copy, to be sent without verifying
-// their checksums. It returns nil unless this process wrote all of them within the last minute, if
-// they may end the log with a gap, and on any error. The caller then falls back to Read.
+// their checksums. It returns nil unless this process wrote all of them within the last minute. It
+// also does so if they may end the log with a gap, and on any error. The caller then falls back to
+// Read.
 func (r *Replica) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
 	return r.freshBefore(from, math.MaxInt64, maxBytes)
 }
