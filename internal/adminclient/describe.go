@@ -70,7 +70,7 @@ type Partition struct {
 type KeyStats struct {
 	// Held is the number of idempotency keys that the partition knows.
 	Held int64 `json:"keys_held"`
-	// Window is the topic's dedup.window.ms, or less if keys were evicted early.
+	// Window is the topic's dedup.window.ms, or less after an early eviction or a change of the settings.
 	Window int64 `json:"effective_window_ms"`
 	// Duplicates is the number of records that were acknowledged and not stored, including dropped
 	// conflicts. The leader's node counts them in memory, since it started.
@@ -197,18 +197,26 @@ func spellingWarnings(selected []TopicPartition, keys map[TopicPartition]*KeySta
 	return warnings
 }
 
-// KeyWindow returns for how long a partition remembers idempotency keys, or 0 if it has none.
-func (c *Client) KeyWindow(ctx context.Context, now func() time.Time, at TopicPartition) (time.Duration, error) {
-	topic := c.LookupTopics(ctx, []string{at.Topic})[at.Topic]
+// KeyWindow returns the age up to which all partitions of a topic still have their idempotency keys,
+// or 0 if the topic has none.
+func (c *Client) KeyWindow(ctx context.Context, now func() time.Time, name string) (time.Duration, error) {
+	topic := c.LookupTopics(ctx, []string{name})[name]
 	if topic.Err != nil {
 		return 0, topic.Err
 	}
 
-	ends, keys := c.Leaders(now, topic.Value).logEnds(ctx, []TopicPartition{at})
-	if keys[at] == nil {
-		return 0, ends[at].Err
+	partitions := PartitionsOf(name, topic.Value.Partitions.Numbers())
+	ends, keys := c.Leaders(now, topic.Value).logEnds(ctx, partitions)
+	var shortest int64
+	for i, at := range partitions {
+		if keys[at] == nil {
+			return 0, ends[at].Err
+		}
+		if i == 0 || keys[at].Window < shortest {
+			shortest = keys[at].Window
+		}
 	}
-	return time.Duration(keys[at].Window) * time.Millisecond, nil
+	return time.Duration(shortest) * time.Millisecond, nil
 }
 
 // logEnds returns the log end offset of each partition, and the idempotency keys of those that have

@@ -40,9 +40,11 @@ had the same key. POSITION is from "oncemq key conflicts". The original and the 
 Without --new-key, the key is made from the old key and the payload. Repeating the command with the
 same new key stores the record once. Another new key stores it again.
 
-If the conflict is older than the topic's dedup.window.ms, the topic may have forgotten an earlier
-resend. Unless it still has the new key, the command then fails. Run "oncemq consume TOPIC -e
---header oncemq.resent.from=OLD_KEY", and add --force if no match has the dead letter's value.
+The topic may have forgotten an earlier resend if the conflict is older than its dedup.window.ms, or
+if dedup.by or dedup.header has changed since. Unless it still has the new key, the command then
+fails. Run "oncemq consume TOPIC -e --header oncemq.resent.from=OLD_KEY", and add --force if no
+match has the dead letter's value. Without --force, every partition must be able to say whether it
+has the new key.
 
 The record keeps its partition, record key, value and headers, and gets the current time. The header
 oncemq.resent.from has the old key. A copy of that key within the value is not changed. With

@@ -53,7 +53,8 @@ line appears while the leaders are on several nodes. A warning names a header th
 ignored in the last 24 hours only because of its case. There is a second table:
 
   KEYS HELD         Idempotency keys that the partition knows.
-  EFFECTIVE WINDOW  dedup.window.ms, or less if dedup.keys.max has evicted keys early.
+  EFFECTIVE WINDOW  dedup.window.ms, or less if dedup.keys.max has evicted keys early, or
+                    the settings have changed.
   DUPLICATES        Records that were acknowledged and not stored, including dropped conflicts.
   CONFLICTS         Records with a known key and another payload, whether dropped or rejected.
 

@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -106,6 +107,57 @@ func TestResendOfAnOldConflictMustBeForced(t *testing.T) {
 	// While the topic has the new key, a repeat is safe at any age.
 	c.wantResent(t, letter, `{"force":true}`, "0@1")
 	c.wantResent(t, letter, `{}`, "=0@1")
+}
+
+// Whatever happens to the topic between two resends, the second stores nothing unless it is forced.
+func TestRepeatedResendAfterAChangeOfTheTopic(t *testing.T) {
+	t.Parallel()
+	const addPartitions = "partitions"
+	c := shared(t)
+	for name, test := range map[string]struct {
+		configs, changes []string
+		forgets          bool
+	}{
+		"keys-off-and-on":    {configs: []string{"dedup.by=header"}, changes: []string{"dedup.by=none", "dedup.by=header"}, forgets: true},
+		"other-header":       {configs: []string{"dedup.by=header"}, changes: []string{"dedup.header=id"}, forgets: true},
+		"by-key":             {configs: []string{"dedup.by=header"}, changes: []string{"dedup.by=key"}, forgets: true},
+		"by-header":          {configs: []string{"dedup.by=key", "dedup.scope=topic"}, changes: []string{"dedup.by=header"}, forgets: true},
+		"other-window":       {configs: []string{"dedup.by=header"}, changes: []string{"dedup.window.ms=7200000"}},
+		"partitions":         {configs: []string{"dedup.by=key"}, changes: []string{addPartitions}},
+		"partitions-header":  {configs: []string{"dedup.by=header"}, changes: []string{addPartitions}},
+		"partitions-scope":   {configs: []string{"dedup.by=key", "dedup.scope=topic"}, changes: []string{addPartitions, "dedup.scope=partition"}},
+		"partitions-and-off": {configs: []string{"dedup.by=key"}, changes: []string{addPartitions, "dedup.by=none", "dedup.by=key"}, forgets: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			const body = `{"idempotency_key":"b"}` // of three partitions, the key b selects the last
+			topic := "repeat-" + name
+			c.recordTopic(t, topic, [][]int32{{2}}, append(test.configs, "dedup.conflict=dead-letter")...)
+			for _, value := range []string{"40", "99"} {
+				record := `{"key":"a","idempotency_key":"a","value":"` + value + `"}`
+				c.do(t, "POST", "/v1/topics/"+topic+"/records", record).want(t, 200, nil)
+			}
+			letter := c.letterPath(t, topic, "a")
+			c.wantResent(t, letter, body, "0@1")
+
+			for _, change := range test.changes {
+				if setting, value, ok := strings.Cut(change, "="); ok {
+					c.setConfig(t, topic, setting, value)
+					continue
+				}
+				added, err := c.admin.UpdatePartitions(testContext(t), 3, topic)
+				must(t, cmp.Or(err, added.Error()))
+			}
+
+			if test.forgets {
+				c.do(t, "POST", letter+"/resend", body).wantError(t, 409, "MAY_BE_RESENT")
+			} else {
+				c.wantResent(t, letter, body, "=0@1")
+				c.wantResent(t, letter, `{"idempotency_key":"b","force":true}`, "=0@1")
+			}
+			c.wantValues(t, topic, "partition=0", "40 99")
+		})
+	}
 }
 
 func TestDeadLetterIsDecoded(t *testing.T) {

@@ -181,11 +181,19 @@ func (s *State) Remaining(offset batch.Offset, logTime int64) time.Duration {
 	return max(s.last.Settings.Window-s.span(i).minAge(logTime), 0)
 }
 
-// EffectiveWindow returns the age below which no key has been removed: the window, or less after an
+// EffectiveWindow returns the age below which every key counts: the window, or less after an
 // eviction or a change of the settings. It is 0 without idempotency keys.
-func (s *State) EffectiveWindow(logTime int64) time.Duration {
-	if !s.Enabled() || s.removed < 0 {
-		return s.Settings().Window
+//
+// want are the topic's settings. The log may get them only with the next batch, but they apply to
+// that batch, so the keys that they end are as good as gone.
+func (s *State) EffectiveWindow(want Settings, logTime int64) time.Duration {
+	switch {
+	case !want.Enabled():
+		return 0
+	case s.Held() > 0 && s.endsKeys(want):
+		return min(want.Window, s.open.minAge(logTime))
+	case s == nil || s.removed < 0:
+		return want.Window
 	}
-	return min(s.last.Settings.Window, span{clock: s.removed}.minAge(logTime))
+	return min(want.Window, span{clock: s.removed}.minAge(logTime))
 }

@@ -87,10 +87,7 @@ func (s *State) Held() int64 { return s.orEmpty().held }
 func (s *State) Reconfigure(want Settings, revision uint64, next batch.Offset, newSecret func() Secret) (Change, bool) {
 	c := s.orEmpty().last
 	want.Hashed = want.Hashed || c.Settings.Hashed // this leader may not know the cluster version yet
-
-	// Another dedup.by or dedup.header ends all keys. So does a change of them that was undone
-	// before it reached this log, because other partitions may have seen it.
-	newSource := !want.SameSource(c.Settings) || want.Enabled() && want.SourceRevision > c.Revision
+	newSource := s.endsKeys(want)
 
 	// With topic scope the log records every revision. A leader whose log has an older one than a
 	// query must confirm its leadership for it.
@@ -114,6 +111,13 @@ func (s *State) Reconfigure(want Settings, revision uint64, next batch.Offset, n
 	c.Settings = want
 	c.Revision = revision
 	return c, true
+}
+
+// endsKeys reports whether want has another dedup.by or dedup.header, which ends all keys. So does a
+// change of them that was undone before it reached this log, because other partitions may have seen it.
+func (s *State) endsKeys(want Settings) bool {
+	last := &s.orEmpty().last
+	return !want.SameSource(last.Settings) || want.Enabled() && want.SourceRevision > last.Revision
 }
 
 // Apply applies a settings entry, and returns the number of keys that it removes. A shorter window

@@ -46,6 +46,42 @@ func TestReconfigure(t *testing.T) {
 	}
 }
 
+// The effective window is the same before and after the log has got a change of the settings.
+func TestEffectiveWindowFollowsTheTopicsSettings(t *testing.T) {
+	const stored, now = 10 * minute, 31 * minute // a key's age is certainly 20 minutes
+	for _, c := range []struct {
+		name    string
+		change  func(*Settings)
+		expired bool
+		want    time.Duration
+	}{
+		{"same settings", func(*Settings) {}, false, time.Hour},
+		{"longer window", func(s *Settings) { s.Window = 2 * time.Hour }, false, 2 * time.Hour},
+		{"longer window after an expiry", func(s *Settings) { s.Window = 2 * time.Hour }, true, 20 * time.Minute},
+		{"shorter window", func(s *Settings) { s.Window = time.Minute }, false, time.Minute},
+		{"another header", func(s *Settings) { s.Header = "other" }, false, 20 * time.Minute},
+		{"off and on", func(s *Settings) { s.SourceRevision = 11 }, false, 20 * time.Minute},
+		{"off", func(s *Settings) { s.By = ByNone }, false, 0},
+	} {
+		want := testSettings()
+		if c.expired {
+			want.Window = 15 * time.Minute
+		}
+		s := stateWith(want)
+		s.AddKeys(stored, 3, 5)
+		s.Expire(now)
+
+		c.change(&want)
+		before := s.EffectiveWindow(want, now)
+		if change, differs := s.Reconfigure(want, 12, 5, nil); differs {
+			s.Apply(change)
+		}
+		if after := s.EffectiveWindow(want, now); before != c.want || after != c.want {
+			t.Errorf("%s: effective window %v before the entry and %v after it, want %v", c.name, before, after, c.want)
+		}
+	}
+}
+
 func TestUnusedHeaderKeepsKeys(t *testing.T) {
 	settings := testSettings()
 	settings.By = ByKey
@@ -59,7 +95,7 @@ func TestUnusedHeaderKeepsKeys(t *testing.T) {
 func TestKeysOffAndOnAgain(t *testing.T) {
 	var never *State
 	if _, entry := never.Reconfigure(Settings{Header: "id", KeysMax: 1}, 5, 0, nil); entry || never.ClockDue(-1, 0) || never.Expire(0) != 0 ||
-		never.IdleClockDue(0, 1<<40) || never.EffectiveWindow(0) != 0 || never.Checksum() != 0 || never.Clone() != nil {
+		never.IdleClockDue(0, 1<<40) || never.EffectiveWindow(Settings{}, 0) != 0 || never.Checksum() != 0 || never.Clone() != nil {
 		t.Error("a partition that never had keys has work to do")
 	}
 	s := stateWith(testSettings())
@@ -115,7 +151,7 @@ func (l *clockedLeader) check(t *testing.T, expiredFrom, evictedFrom, evictedTo 
 		b := l.batches[i]
 		switch age := time.Duration(l.now-b.time) * time.Millisecond; {
 		case b.keys == 0:
-		case i < evictedFrom && age < settings.Window, i < evictedTo && age < settings.WindowMin, i < evictedTo && age < l.EffectiveWindow(l.now):
+		case i < evictedFrom && age < settings.Window, i < evictedTo && age < settings.WindowMin, i < evictedTo && age < l.EffectiveWindow(l.Settings(), l.now):
 			t.Fatalf("offset %d went at the age of %v; evicted %d to %d, state %v", i, age, evictedFrom, evictedTo, l.State)
 		case i >= evictedTo && age >= settings.Window+2*time.Minute:
 			t.Fatalf("offset %d counts at the age of %v, state %v", i, age, l.State)
@@ -172,8 +208,8 @@ func TestEvictionWithinOneMinuteTakesFewKeys(t *testing.T) {
 	l := &clockedLeader{State: stateWith(settings), clock: -1}
 	for i := range 2000 {
 		_, _, err := l.add(10)
-		if must(t, err); i >= 640 && (l.Held() < 6300 || l.EffectiveWindow(l.now) != 0) {
-			t.Fatalf("batch %d: state %v, effective window %v", i, l.State, l.EffectiveWindow(l.now))
+		if must(t, err); i >= 640 && (l.Held() < 6300 || l.EffectiveWindow(l.Settings(), l.now) != 0) {
+			t.Fatalf("batch %d: state %v, effective window %v", i, l.State, l.EffectiveWindow(l.Settings(), l.now))
 		}
 	}
 	if _, _, err := l.add(6401); !errors.Is(err, ErrTooManyKeys) {

@@ -203,7 +203,7 @@ func (sm *stateMachine) keyStatus(s *Status, now time.Time) {
 	if s.Ready {
 		s.KeyScheme = k.pending.Scheme()
 	}
-	s.KeyWindow = k.applied.EffectiveWindow(sm.logTime(now))
+	s.KeyWindow = k.applied.EffectiveWindow(sm.settings.Keys, sm.logTime(now))
 }
 
 // KeyBytes returns the size of the key runs in bytes, or 0 if the log failed to open.

@@ -303,9 +303,6 @@ func (h *Handler) addKeyStats(row *kmsg.ListOffsetsResponseTopicPartition, l *lo
 		Duplicates: counts.Duplicates,
 		Conflicts:  counts.Conflicts,
 	}
-	if stats.Held == 0 { // the log may get the settings only with the next batch
-		stats.Window = configured.Window
-	}
 	if h.Node.Topics().Version() >= metadata.Version3 {
 		stats.Totals = new(wire.KeyTotals(status.KeyTotals))
 	}

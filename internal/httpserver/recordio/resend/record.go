@@ -60,7 +60,7 @@ func newRecord(letter *adminapi.Conflict, key []byte, t recordio.Topic) (*outgoi
 		r.key = key
 		r.partition = int32(kgo.StickyKeyPartitioner(nil).ForTopic("").Partition(&kgo.Record{Key: key}, len(t.Leaders)))
 	}
-	return r, t.CheckPartition(r.partition)
+	return r, nil
 }
 
 // check returns an error if a dead letter cannot be sent with a key, which may be nil.

@@ -6,41 +6,59 @@ import (
 	"slices"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/keylookup"
 )
 
-// checkRepeatIsSafe returns ErrMayBeResent unless the topic would recognize an earlier resend of rec.
+// prepareRepeat makes sure that the topic would recognize an earlier resend of rec. Without force, it
+// fails if it cannot.
+func (s *Sender) prepareRepeat(ctx context.Context, topic string, letter *adminapi.Conflict, rec *outgoing, force bool) error {
+	found, err := keylookup.FindOrYield(ctx, s.Client.Kafka, topic, rec.idempotencyKey, s.Yield)
+	if err != nil && !force {
+		return fmt.Errorf("look up the new idempotency key: %w", err)
+	}
+
+	// With dedup.scope=partition, only the partition that holds the key drops the repeat. That need
+	// not be the record's own: its record key selects another one once partitions are added.
+	if len(found.Holders) > 0 {
+		own := slices.IndexFunc(found.Holders, func(h keylookup.Holder) bool { return h.Partition == rec.partition })
+		holder := found.Holders[max(own, 0)]
+		rec.partition = holder.Partition
+
+		// The key must also outlast the retries of this resend.
+		if holder.RemainingMillis > timeout.Milliseconds() {
+			return nil
+		}
+	}
+
+	if force {
+		return nil
+	}
+	return s.checkNotForgotten(ctx, topic, letter)
+}
+
+// checkNotForgotten returns ErrMayBeResent if the topic may have forgotten the key of a resend.
 //
 // Dead letters last for 30 days, but keys by default for one. Suppose that a letter is sent again on
 // Monday, and that a colleague finds it in the list on Wednesday. The new key has expired by then, and
-// the payment would be stored twice. No resend precedes the first dead letter of its key, so a repeat
-// is safe as long as that letter is younger than the window, or the topic still has the new key.
-func (s *Sender) checkRepeatIsSafe(ctx context.Context, topic string, letter *adminapi.Conflict, rec *outgoing) error {
+// the payment would be stored twice. No resend precedes the first dead letter of its key, so nothing
+// is forgotten as long as that letter is younger than the effective window. That window also shrinks
+// when keys are evicted, or ended by a change of the settings.
+func (s *Sender) checkNotForgotten(ctx context.Context, topic string, letter *adminapi.Conflict) error {
 	first, err := s.firstReceived(ctx, topic, letter)
 	if err != nil {
 		return fmt.Errorf("look for earlier dead letters of the key: %w", err)
 	}
-	window, err := s.Client.KeyWindow(ctx, s.Now, adminclient.TopicPartition{Topic: topic, Partition: rec.partition})
+	window, err := s.Client.KeyWindow(ctx, s.Now, topic)
 	if err != nil {
 		return fmt.Errorf("get the topic's deduplication window: %w", err)
 	}
 
-	// A key must also outlast the retries of this resend.
 	age := s.Now().Sub(first)
 	if age+timeout < window {
 		return nil
 	}
-
-	found, err := keylookup.FindOrYield(ctx, s.Client.Kafka, topic, rec.idempotencyKey, s.Yield)
-	switch lasts := func(h keylookup.Holder) bool { return h.RemainingMillis > timeout.Milliseconds() }; {
-	case err != nil:
-		return fmt.Errorf("look up the new idempotency key: %w", err)
-	case slices.ContainsFunc(found.Holders, lasts):
-		return nil
-	}
-	return fmt.Errorf("%w: the key's first dead letter is %v old, and the topic remembers keys for %v; "+
+	return fmt.Errorf("%w: the key's first dead letter is %v old, and the topic's effective window is %v; "+
 		"search the topic for the header %s=%.100q", ErrMayBeResent, age.Round(time.Second), window.Round(time.Second), oldKeyHeader, []byte(letter.IdempotencyKey))
 }
 

@@ -2,7 +2,7 @@
 // `oncemq key resend` share it. It is a Kafka client that needs READ and WRITE on the topic.
 //
 // Nothing records that a dead letter was resent. A repeat has the same idempotency key and goes to the
-// same partition, so the topic drops it as long as it remembers that key.
+// partition that holds that key, so the topic drops it as long as it remembers the key.
 //
 // Invariants:
 //
@@ -37,7 +37,7 @@ var (
 	ErrInvalidKey    = errors.New("invalid new idempotency key")
 	ErrTruncated     = errors.New("the dead letter is too large to be read whole")
 	ErrAlreadyStored = errors.New("the topic already has this record under its own idempotency key")
-	ErrMayBeResent   = errors.New("the dead letter may have been sent again already, under a key that has expired since")
+	ErrMayBeResent   = errors.New("the dead letter may have been sent again already, under a key that the topic has forgotten since")
 )
 
 // Sender resends dead letters.
@@ -95,10 +95,11 @@ func (s *Sender) Send(ctx context.Context, r Request) (Result, error) {
 		return Result{}, err
 	}
 
-	if !r.Force {
-		if err := s.checkRepeatIsSafe(ctx, t.Name, &letter, rec); err != nil {
-			return Result{}, err
-		}
+	if err := s.prepareRepeat(ctx, t.Name, &letter, rec, r.Force); err != nil {
+		return Result{}, err
+	}
+	if err := t.CheckPartition(rec.partition); err != nil {
+		return Result{}, err
 	}
 
 	result := Result{IdempotencyKey: rec.idempotencyKey}
