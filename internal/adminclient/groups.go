@@ -76,7 +76,8 @@ const AnyCoordinator = -1
 func AskCoordinators[V any](ctx context.Context, c *Client, set GroupSet, ask func(ctx context.Context, page []string) (Results[string, V], error)) Results[string, V] {
 	pages := Paging{100, ShortPageBytes, c.Timeouts.Request} // a group can have thousands of members and offsets
 	return AskNodes(set, func(_ int32, names []string) Results[string, V] {
-		return AskInPages(ctx, pages, names, NameBytes, ask)
+		got := AskInPages(ctx, pages, names, NameBytes, ask)
+		return nameDenials(got, kerr.GroupAuthorizationFailed, kerr.TransactionalIDAuthorizationFailed)
 	})
 }
 

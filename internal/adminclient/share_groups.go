@@ -228,7 +228,7 @@ var ErrNoShareGroups error = codedError{
 
 // DeleteStartOffsets deletes the state of a share group without members in whole topics.
 func (c *Client) DeleteStartOffsets(ctx context.Context, group string, topics []string) Results[string, struct{}] {
-	return AskInPages(ctx, c.topicPages(), topics, NameBytes, func(ctx context.Context, page []string) (Results[string, struct{}], error) {
+	return AskAboutTopics(ctx, c.topicPages(), topics, func(ctx context.Context, page []string) (Results[string, struct{}], error) {
 		req := &kmsg.DeleteShareGroupOffsetsRequest{GroupID: group}
 		for _, topic := range page {
 			req.Topics = append(req.Topics, kmsg.DeleteShareGroupOffsetsRequestTopic{Topic: topic})

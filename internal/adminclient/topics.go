@@ -18,7 +18,7 @@ const OffsetsTopic = "__consumer_offsets"
 
 // LookupTopics returns the metadata of topics without auto-creating them.
 func (c *Client) LookupTopics(ctx context.Context, names []string) Results[string, kadm.TopicDetail] {
-	return AskInPages(ctx, c.topicPages(), names, NameBytes, func(ctx context.Context, page []string) (Results[string, kadm.TopicDetail], error) {
+	return AskAboutTopics(ctx, c.topicPages(), names, func(ctx context.Context, page []string) (Results[string, kadm.TopicDetail], error) {
 		details, err := Hedged(ctx, func(ctx context.Context) (kadm.TopicDetails, error) { return c.Admin.ListTopics(ctx, page...) })
 		got := make(Results[string, kadm.TopicDetail])
 		for name, detail := range details {
@@ -46,7 +46,7 @@ func InSync(p kadm.PartitionDetail) []int32 {
 
 // NonDefaultConfigs returns the settings that are set on each topic or on the brokers.
 func (c *Client) NonDefaultConfigs(ctx context.Context, topics []string) Results[string, map[string]string] {
-	return AskInPages(ctx, c.topicPages(), topics, NameBytes, func(ctx context.Context, page []string) (Results[string, map[string]string], error) {
+	return AskAboutTopics(ctx, c.topicPages(), topics, func(ctx context.Context, page []string) (Results[string, map[string]string], error) {
 		got := make(Results[string, map[string]string], len(page))
 		described, err := Hedged(ctx, func(ctx context.Context) (kadm.ResourceConfigs, error) {
 			return c.Admin.DescribeTopicConfigs(ctx, page...)

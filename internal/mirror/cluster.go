@@ -199,7 +199,7 @@ func (c *cluster) configs(ctx context.Context, topics []string) adminclient.Resu
 	}
 
 	pages := adminclient.Paging{Items: topicsPerRequest, Bytes: adminclient.LongPageBytes, Timeout: c.Timeouts.Request}
-	return adminclient.AskInPages(ctx, pages, topics, adminclient.NameBytes, func(ctx context.Context, page []string) (results, error) {
+	return adminclient.AskAboutTopics(ctx, pages, topics, func(ctx context.Context, page []string) (results, error) {
 		return adminclient.Hedged(ctx, func(ctx context.Context) (results, error) { return describe(ctx, page) })
 	})
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
-	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
@@ -74,69 +73,100 @@ func rightsOf(path string) rights {
 
 // withDenialAdvice adds a line to the error of cmd that says how to get a missing ACL.
 func withDenialAdvice(cmd *cobra.Command, err error) error {
-	ofTransaction := errors.Is(err, kerr.TransactionalIDAuthorizationFailed)
-	if !clientsecurity.Denied(err) && !ofTransaction { // also of a command that has not started, and has no context
+	// A command that has not started has no context, so this check comes first.
+	if !clientsecurity.Denied(err) && !errors.Is(err, kerr.TransactionalIDAuthorizationFailed) {
 		return err
 	}
 	security, connected := cmdutil.SecurityOf(cmd)
 	if !connected || strings.Contains(err.Error(), "oncemq acl allow") {
 		return err
 	}
+
 	path := strings.TrimPrefix(cmd.CommandPath(), "oncemq ")
-	if strings.HasPrefix(path, "mirror ") && strings.Contains(err.Error(), "the source") { // which has another login
+	if strings.HasPrefix(path, "mirror ") && strings.Contains(err.Error(), " the source: ") { // which has another login
 		return fmt.Errorf("%w\n`oncemq mirror --help` lists the ACLs that are needed on the source", err)
 	}
-	needs, ofGroups := rightsOf(path), strings.HasPrefix(path, "group ")
-	var operations string
-	var resource []string
+
+	operations, resources := missingACL(cmd, path, err)
 	switch {
-	case ofTransaction:
-		operations, resource = needs.transactionalID, namedResources(cmd, "transactional-id", true)
-	case errors.Is(err, kerr.GroupAuthorizationFailed) && path == "mirror status":
-		operations, resource = needs.group, []string{"--group", adminapi.CheckpointGroup}
-	case errors.Is(err, kerr.GroupAuthorizationFailed) && cmd.Flags().Changed("share-group"):
-		operations, resource = needs.group, []string{"--group", cmd.Flag("share-group").Value.String()}
-	case errors.Is(err, kerr.GroupAuthorizationFailed):
-		operations, resource = needs.group, namedResources(cmd, "group", ofGroups)
-	case errors.Is(err, kerr.ClusterAuthorizationFailed) && needs.cluster != "":
-		operations, resource = needs.cluster, []string{"--cluster"}
-	case path == "verify" || path == "bench" && !cmd.Flags().Changed("topic"):
-		operations, resource = needs.topic, []string{"--topic-prefix", "oncemq-" + path}
-	default: // a producer ID needs access to any topic
-		operations, resource = needs.topic, namedResources(cmd, "topic", !ofGroups)
-	}
-	if operations == "" {
+	case operations == "":
 		return err
-	}
-	if slices.Contains(resource, adminclient.DeadLetterTopic) {
+	case slices.Contains(resources, adminclient.DeadLetterTopic):
 		return fmt.Errorf("%w\nonly a super user can access the dead letters of all topics; "+
 			"`oncemq key conflicts TOPIC` lists those of one", err)
 	}
-	return fmt.Errorf("%w\n%s", err, security.GrantAdvice(append(strings.Fields(operations), resource...)...))
+	return fmt.Errorf("%w\n%s", err, security.GrantAdvice(append(strings.Fields(operations), resources...)...))
 }
 
-// namedResources returns the flag --KIND for each such resource on the command line, or for a
-// placeholder if there is none.
-func namedResources(cmd *cobra.Command, kind string, inArguments bool) (flags []string) {
-	var names []string
-	if inArguments {
-		names = append(names, cmd.Flags().Args()...)
-		if cmd.CommandPath() == "oncemq key get" { // its second argument is the key
-			names = names[:1]
+// missingACL returns the flags of `oncemq acl allow` that end a denial.
+func missingACL(cmd *cobra.Command, path string, err error) (operations string, resources []string) {
+	needs := rightsOf(path)
+	denied := func(code *kerr.Error, kind string) (flags []string) {
+		names := adminclient.DeniedNames(err, code)
+		if len(names) == 0 {
+			names = []string{onlyResource(cmd, path, kind)}
 		}
+		for _, name := range names {
+			flags = append(flags, "--"+kind, name)
+		}
+		return flags
 	}
-	if flag := cmd.Flag(kind); flag != nil && flag.Changed {
+
+	switch {
+	case errors.Is(err, kerr.TransactionalIDAuthorizationFailed):
+		return needs.transactionalID, denied(kerr.TransactionalIDAuthorizationFailed, "transactional-id")
+	case errors.Is(err, kerr.GroupAuthorizationFailed):
+		return needs.group, denied(kerr.GroupAuthorizationFailed, "group")
+	case errors.Is(err, kerr.ClusterAuthorizationFailed) && needs.cluster != "":
+		return needs.cluster, []string{"--cluster"}
+	case path == "verify" || path == "bench" && !cmd.Flags().Changed("topic"):
+		return needs.topic, []string{"--topic-prefix", "oncemq-" + path}
+	}
+
+	// This includes the denial of a producer ID, which needs access to any topic.
+	resources = denied(kerr.TopicAuthorizationFailed, "topic")
+	if like := cmd.Flag("like"); like != nil && slices.Contains(resources, like.Value.String()) {
+		needs = rightsOf("topic describe") // that topic is only read
+	}
+	return needs.topic, resources
+}
+
+// onlyResource returns the resource of a kind that a command line names. For none or several it
+// returns a placeholder, because a guess would grant access to what was not denied.
+func onlyResource(cmd *cobra.Command, path, kind string) string {
+	var names []string
+	switch family, _, _ := strings.Cut(path, " "); {
+	case family == "key" && kind == "topic": // a key or a position may follow
+		names = append(names, cmd.Flags().Arg(0))
+	case argumentKinds[family] == kind:
+		names = append(names, cmd.Flags().Args()...)
+	}
+
+	for _, name := range []string{kind, "share-" + kind} {
+		flag := cmd.Flag(name)
+		if flag == nil || !flag.Changed {
+			continue
+		}
 		if list, ok := flag.Value.(pflag.SliceValue); ok {
 			names = append(names, list.GetSlice()...)
 		} else {
 			names = append(names, flag.Value.String())
 		}
 	}
-	if len(names) == 0 {
-		names = []string{strings.ToUpper(kind)}
+
+	if kind == "topic" {
+		for i, name := range names {
+			names[i], _, _ = strings.Cut(name, ":") // as in TOPIC:PARTITION
+		}
 	}
-	for _, name := range names {
-		flags = append(flags, "--"+kind, name)
+	if names = slices.Compact(names); len(names) == 1 {
+		return names[0]
 	}
-	return flags
+	return strings.ToUpper(kind)
+}
+
+// argumentKinds has the kind of resource that all arguments of a family of commands name.
+var argumentKinds = map[string]string{
+	"topic": "topic", "produce": "topic", "consume": "topic", "producers": "topic",
+	"group": "group", "transaction": "transactional-id",
 }

@@ -202,7 +202,7 @@ func (c *consumer) poll(stop context.Context) (kgo.Fetches, error) {
 				return nil, fmt.Errorf("no records received for %v; still waiting for %s", limit, c.missing())
 			}
 		default:
-			return nil, fmt.Errorf("fetch %s/%d: %w", e.Topic, e.Partition, e.Err)
+			return nil, fmt.Errorf("fetch %s/%d: %w", e.Topic, e.Partition, adminclient.AboutTopic(e.Topic, e.Err))
 		}
 	}
 	return fetches, nil

@@ -138,7 +138,7 @@ func (c *consumer) commit(ctx context.Context) (err error) {
 			for _, topic := range response.Topics {
 				for _, p := range topic.Partitions {
 					if p.ErrorCode != 0 {
-						err = kerr.ErrorForCode(p.ErrorCode)
+						err = adminclient.AboutTopic(topic.Topic, kerr.ErrorForCode(p.ErrorCode))
 						continue
 					}
 					partition := topicPartition{Topic: topic.Topic, Partition: p.Partition}

@@ -84,7 +84,7 @@ func (o deleteOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 		}
 	}
 	defer n.Watch(cmdutil.Waiting("deleting " + strings.Join(o.names, ", ")))()
-	responses := adminclient.AskInPages(ctx, deletePages, o.names, adminclient.NameBytes, func(ctx context.Context, page []string) (adminclient.Results[string, string], error) {
+	responses := adminclient.AskAboutTopics(ctx, deletePages, o.names, func(ctx context.Context, page []string) (adminclient.Results[string, string], error) {
 		responses, err := c.Admin.DeleteTopics(ctx, page...)
 		got := make(adminclient.Results[string, string], len(page))
 		for name, response := range responses {

@@ -1,0 +1,127 @@
+//go:build integration
+
+package command
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
+	"github.com/oncemq/oncemq/internal/testutil/testcert"
+)
+
+// mixedCommandLines have other words besides the denied resource: resources with the name "allowed",
+// partitions, and further arguments.
+var mixedCommandLines = []string{
+	"topic create allowed-copy --like t",
+	"topic describe allowed t",
+	"group reset g --topic t:0 --to beginning --execute",
+	"key get conflicting allowed",
+	"consume allowed t -e",
+	"consume allowed t -e --group allowed",
+	"consume allowed -e --group g",
+	"group reset allowed-workers --share --topic allowed --topic t --to beginning --execute",
+	"consume allowed t -e --share-group allowed-workers",
+	"group describe allowed g",
+	"group reset allowed --topic allowed:0 --topic t:0 --to beginning --execute",
+	"group delete allowed --topic allowed:0 --topic t:0 --yes",
+	"group delete allowed-workers --topic allowed --topic t --yes",
+	"group delete allowed g --yes --if-exists",
+	"transaction describe allowed open",
+	"bench produce --topic t --duration 100ms --warmup 0s --rate 100",
+	"topic delete allowed spare --yes --if-exists",
+}
+
+// deniedResources are all that the user is denied on those lines and on clientCommandLines.
+var deniedResources = map[string][]string{
+	"--topic":            {"t", "keyed", "conflicting", "spare", "mirrored"},
+	"--topic-prefix":     {"oncemq-bench", "oncemq-verify"},
+	"--group":            {"g", "w", "oncemq-mirror"},
+	"--transactional-id": {"open"},
+}
+
+// The advice after a denial names only resources that were denied, and following it ends the denials.
+func TestAdviceNamesTheDeniedResource(t *testing.T) {
+	// With DESCRIBE, a command gets past its lookups, and is denied at a later request.
+	for name, rights := range map[string]string{"no rights": "", "describe": "--operation describe --topic * --group *"} {
+		t.Run(name, func(test *testing.T) {
+			t := mirrorTest{test}
+			site := t.prepareDenials()
+			for _, line := range slices.Concat(mixedCommandLines, clientCommandLines) {
+				if flags, isCopier := strings.CutPrefix(line, "mirror run "); isCopier { // it logs denials, and goes on
+					defer t.startCopier(flags + site.admin).stop()
+					t.await("mirror status"+site.admin, 0)
+					continue
+				}
+
+				t.want("acl allow site-copier --operation all --topic-prefix allowed --group-prefix allowed --transactional-id allowed"+site.admin, 0)
+				if rights != "" {
+					t.want("acl allow site-copier "+rights+site.admin, 0)
+				}
+				t.followAdvice(site, line)
+				t.want("acl delete site-copier --yes"+site.admin, 0)
+			}
+		})
+	}
+}
+
+// prepareDenials returns a site with what the command lines need, apart from the open transaction.
+func (t mirrorTest) prepareDenials() securedSite {
+	dir := t.TempDir()
+	t.Chdir(dir)
+	t.Setenv("XDG_CONFIG_HOME", dir)
+	testcert.WriteFile(dir, "password", []byte("correct horse"))
+
+	source := brokertest.Start(t, 1, smallInternalTopics).Addr(1)
+	t.want("topic create mirrored -b "+source, 0)
+	testcert.WriteFile(dir, "source", []byte("bootstrap.servers="+source))
+
+	site := t.startSecuredSite("site")
+	for _, topic := range []string{"t", "allowed", "spare"} {
+		t.want("topic create "+topic+" --partitions 1"+site.admin, 0)
+		t.want("produce "+topic+site.admin+" < a\n", 0)
+	}
+	t.want("topic create conflicting --partitions 1 --config dedup.by=key --config dedup.conflict=dead-letter"+site.admin, 0)
+	t.want("produce conflicting -K :"+site.admin+" < a:1\na:2\n", exitFailure, "conflicting lines: 2")
+	t.want("transaction enable"+site.admin, 0)
+	return site
+}
+
+var (
+	denialPattern = regexp.MustCompile(`AUTHORIZATION_FAILED|not authorized|ACLs do not allow`)
+	advicePattern = regexp.MustCompile("`oncemq (acl allow User:site-copier [^`]+)`")
+)
+
+// followAdvice runs a line as the site's copier, and the advice as its admin, until nothing is denied.
+func (t mirrorTest) followAdvice(site securedSite, line string) {
+	var followed []string
+	for {
+		var out watchedWriter
+		code := t.execute(t.Context(), cmdutil.Env{In: strings.NewReader("a:1\n")}, &out, line+" -F "+site.copier)
+		advice := advicePattern.FindStringSubmatch(out.String())
+		switch {
+		case code == 0 || strings.Contains(out.String(), "super user"):
+			return
+		case advice == nil && denialPattern.MatchString(out.String()):
+			t.Errorf("%s: no advice in:\n%s", line, &out)
+			return
+		case advice == nil:
+			return
+		case slices.Contains(followed, advice[1]):
+			t.Errorf("%s: still denied after %q:\n%s", line, followed, &out)
+			return
+		}
+
+		words := strings.Fields(advice[1])
+		for i, word := range words {
+			if denied, names := deniedResources[word]; names && !slices.Contains(denied, words[i+1]) {
+				t.Errorf("%s: the advice names %s %s, which was not denied:\n%s", line, word, words[i+1], &out)
+			}
+		}
+		t.want(advice[1]+site.admin, 0)
+		followed = append(followed, advice[1])
+	}
+}
