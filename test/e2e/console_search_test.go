@@ -227,6 +227,18 @@ func (c *console) checkDecodedRecords() {
 	c.mentions(".record .notice", "Cannot decode the value:")
 	c.mentions(".record pre", "00 00 0f 42 3f 6c 6f 73 74")
 	c.inspect("record-undecodable")
+
+	for _, view := range []string{"records?partition=0&from=1&", "search?field=id=wanted&"} {
+		c.visit("topics/payments/" + view + "open=0-1")
+		c.shows(".record h3 .badge", "Avro, schema 1", "Avro, schema 4")
+		c.Click("[name=raw_keys]", "")
+		if strings.HasPrefix(view, "search") {
+			c.Click("#search button", "Search")
+			c.Await(`!location.href.includes("open=")`)
+			c.Click(".opener", "1")
+		}
+		c.shows(".record h3 .badge", "Avro, schema 1")
+	}
 }
 
 // checkInterruptedSearch puts a gate before the page's search requests. The gate follows a script:

@@ -82,7 +82,8 @@ Schemas
   "oncemq produce --json" ignores. ` + config.ConsumeSchemaRegistryEnv + ` sets a default URL, which
   --schema-registry '' turns off. The broker's variable has no effect on this command.
   The schema ID may also be in the header __key_schema_id or __value_schema_id. Apicurio's headers
-  and 8-byte IDs cannot be resolved.
+  and 8-byte IDs cannot be resolved. Binary keys can resemble the wire format, as a long does from
+  2^24 on. If the keys have no schema, pass --raw-keys to filter and print them as they are stored.
 
   --value-schema-file and --key-schema-file decode with a local .avsc or .proto file instead. Imports
   are found beside the file, or where its package's directories begin. Data may have the wire-format

@@ -18,7 +18,7 @@ import (
 // as they are stored.
 type selection struct {
 	filter  *recordfilter.Filter    // nil: no conditions
-	decoder *schemaregistry.Decoder // nil: no registry and no schema file
+	decoder *schemaregistry.Decoder // nil: no flag for schemas
 }
 
 // selectionFlags adds the flags of the filters and the schemas. The returned function sets to after
@@ -33,6 +33,7 @@ func selectionFlags(cmd *cobra.Command, to *selection) (read func() error) {
 	flags.BoolVar(&spec.IgnoreCase, "ignore-case", false, "ignore case in --key, --header, --text and --field")
 
 	loadKeyFile, loadValueFile := schemaFileFlags(cmd, "key"), schemaFileFlags(cmd, "value")
+	rawKeys := flags.Bool("raw-keys", false, "never decode keys, because they have no schema, like those of Kafka's LongSerializer")
 	var registry cmdutil.SchemaRegistry
 	registry.AddFlags(flags, cmdutil.ToDecode)
 	return func() (err error) {
@@ -44,6 +45,10 @@ func selectionFlags(cmd *cobra.Command, to *selection) (read func() error) {
 		}
 		if spec.IgnoreCase && spec.Empty() {
 			return errors.New("--ignore-case has no effect without --key, --header, --text or --field")
+		}
+
+		if err := cmdutil.ExclusiveFlags(cmd, "raw-keys", "key-schema-file"); err != nil {
+			return err
 		}
 
 		keyFile, keyErr := loadKeyFile()
@@ -65,6 +70,9 @@ func selectionFlags(cmd *cobra.Command, to *selection) (read func() error) {
 			return err
 		}
 		to.decoder = schemaregistry.WithFiles(to.decoder, keyFile, valueFile, guard)
+		if *rawKeys {
+			to.decoder = to.decoder.WithRawKeys()
+		}
 
 		if !spec.Empty() {
 			to.filter, err = recordfilter.New(spec, to.decoder)

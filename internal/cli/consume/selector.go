@@ -184,7 +184,7 @@ func (s *selector) match(ctx context.Context, r *kgo.Record) (bool, error) {
 
 func (s *selector) report(r *kgo.Record, outcome string, why error) {
 	if _, ok := s.limiter.AllowKey(s.now(), outcome); ok {
-		s.reporter.Printf("%s %s: %v", placeOf(r), outcome, withFlagAdvice(why))
+		s.reporter.Printf("%s %s: %v", placeOf(r), outcome, cmdutil.WithSchemaAdvice(why))
 	}
 }
 

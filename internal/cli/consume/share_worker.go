@@ -192,7 +192,7 @@ func (w *worker) print(ctx context.Context, held *heldRecords) error {
 		}
 		if err != nil {
 			// The other records of the fetch would lose an attempt if they were left.
-			w.failure = cmp.Or(w.failure, fmt.Errorf("%s is neither printed nor accepted (delivery %d): %w", placeOf(d.Record), d.count, withFlagAdvice(err)))
+			w.failure = cmp.Or(w.failure, fmt.Errorf("%s is neither printed nor accepted (delivery %d): %w", placeOf(d.Record), d.count, cmdutil.WithSchemaAdvice(err)))
 			held.skip()
 			continue
 		}

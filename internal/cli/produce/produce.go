@@ -147,12 +147,22 @@ Avro and Protobuf
 
     oncemq produce payments --schema-registry URL --value-subject payments-value -f payments.jsonl
 
+  OnceMQ applies no rules of a data contract, so it rejects a version whose ruleSet has an enabled
+  rule for writing, such as an encryption or a condition.
+
+  --value-schema-file and --key-schema-file encode with a local .avsc or .proto file instead, which
+  is read as in "oncemq consume". The data has no prefix, unless --value-schema-id or --key-schema-id
+  gives the file's ID in a registry. Neither that ID nor its rules are looked up.
+
   The JSON is what "oncemq consume" prints: decimals as numbers, times in RFC 3339 and bytes in
   base64. Avro's {"TYPE": value} for unions and Protobuf's JSON names work too, and an Avro string
   needs no quotes. If several types of a union fit a value, name one in that way. A missing field
-  gets its default. An unknown field, or a number that is not a float and would have to be rounded,
-  is an error. Another version of the schema gives other bytes, which are a conflict for a known
+  gets its default. Another version of the schema gives other bytes, which are a conflict for a known
   idempotency key, so repeat a run with the --value-version that it has reported.
+
+  An unknown field is an error, and so is a number that would change. A float takes 0.1, but not
+  1234567.89, which a reader would get as 1234567.9. Write Avro's decimals without quotes. A string
+  is an error if Avro's own JSON gives it another value: at scale 2, "2" is 0.50 there.
 
 Properties
   --property NAME=VALUE takes Kafka's producer properties, also under kcat's names, with Kafka's
@@ -232,7 +242,7 @@ func Command() *cobra.Command {
 		if err := readEncodingFlags(); err != nil {
 			return err
 		}
-		o.input.JSONValues = o.encoding.value.subject.Name != ""
+		o.input.JSONValues = o.encoding.value.isEncoded()
 		if o.partition, err = cmdutil.OptionalInt(cmd, "partition", *partition, 0, cmdutil.AnyPartition); err != nil {
 			return err
 		}

@@ -26,7 +26,7 @@ const sendBytesPerSecond = 1 << 20
 func consumeRoutes() []route {
 	return []route{
 		{http.MethodGet, "/v1/groups/{group}/records",
-			[]string{"group", "topic", "partition", "auto_offset_reset", "limit", "wait_ms", "isolation_level", "decode"}, consumeRecords},
+			[]string{"group", "topic", "partition", "auto_offset_reset", "limit", "wait_ms", "isolation_level", "decode", "raw_keys"}, consumeRecords},
 		{http.MethodPost, "/v1/groups/{group}/offsets", []string{"group"}, commitOffsets},
 	}
 }

@@ -230,6 +230,7 @@ paths:
         - $ref: "#/components/parameters/limit"
         - {name: wait_ms, in: query, description: How long to wait if there is no record yet., schema: {type: integer, format: int32, minimum: 0, maximum: 20000, default: 0}}
         - $ref: "#/components/parameters/isolationLevel"
+        - $ref: "#/components/parameters/rawKeys"
         - name: decode
           in: query
           description: |
@@ -411,6 +412,7 @@ paths:
       parameters:
         - $ref: "#/components/parameters/topic"
         - $ref: "#/components/parameters/position"
+        - $ref: "#/components/parameters/rawKeys"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Conflict"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -421,10 +423,10 @@ paths:
       summary: Store a dead letter under a new idempotency key
       description: |
         Needs READ and WRITE on the topic. A repeat with the same new key stores the record once,
-        so retry after any 5xx. If the conflict is older than `dedup.window.ms`, the topic may have
-        forgotten an earlier resend, and the request needs `force`. The record keeps its partition
-        unless the topic has `dedup.by=key`, and gets the current
-        time and the old key in the header `oncemq.resent.from`. The dead letter stays.
+        so retry after any 5xx. If the conflict is older than `dedup.window.ms` or than a change of
+        `dedup.by` or `dedup.header`, the topic may have forgotten an earlier resend, and the request
+        needs `force`. The record keeps its partition unless the topic has `dedup.by=key`, and gets
+        the current time and the old key in the header `oncemq.resent.from`. The dead letter stays.
 
         Nothing is stored after DEAD_LETTER_NOT_FOUND (404), DEAD_LETTER_TRUNCATED (422),
         IDEMPOTENCY_KEY_IGNORED (422), IDEMPOTENCY_KEY_CONFLICT (422: the new key belongs to another
@@ -446,7 +448,8 @@ paths:
       description: |
         Without `partition`, the first 256 partitions are merged by timestamp. `from` is `start` by
         default. Its `-N` counts the records of all those partitions together, up to 1000. Transaction
-        markers are never returned. A cursor does not include `isolation_level`, so repeat that.
+        markers are never returned. A cursor does not include `isolation_level` or `raw_keys`, so
+        repeat those.
       parameters:
         - $ref: "#/components/parameters/partitionFilter"
         - {name: from, in: query, schema: {$ref: "#/components/schemas/Position"}}
@@ -454,6 +457,7 @@ paths:
         - $ref: "#/components/parameters/limit"
         - {name: wait_ms, in: query, description: How long to wait if there is no record yet., schema: {type: integer, format: int32, minimum: 0, maximum: 20000, default: 0}}
         - $ref: "#/components/parameters/isolationLevel"
+        - $ref: "#/components/parameters/rawKeys"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/RecordList"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -561,6 +565,7 @@ paths:
         - $ref: "#/components/parameters/searchFrom"
         - $ref: "#/components/parameters/searchTo"
         - $ref: "#/components/parameters/isolationLevel"
+        - $ref: "#/components/parameters/rawKeys"
         - $ref: "#/components/parameters/limit"
         - {name: cursor, in: query, description: Continue after an earlier response. Only `limit` may differ., schema: {type: string}}
       responses:
@@ -587,6 +592,7 @@ paths:
         - $ref: "#/components/parameters/searchFrom"
         - $ref: "#/components/parameters/searchTo"
         - $ref: "#/components/parameters/isolationLevel"
+        - $ref: "#/components/parameters/rawKeys"
       responses:
         "200": {description: OK, content: {application/x-ndjson: {schema: {type: string, format: binary}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -652,14 +658,16 @@ components:
       description: |
         Encodes each value with this subject's Avro or Protobuf schema, in Confluent's wire format. The
         value is JSON or a string with JSON, in the form that reads show. Null stays null. If one record
-        does not fit, the status is 400 and nothing is stored. Each request asks the node's schema
-        registry, so send many records in one batch.
+        does not fit, or has a number that would be rounded or is ambiguous, the status is 400 and
+        nothing is stored. The same holds if the schema's `ruleSet` has an enabled rule for writing. Each
+        request asks the node's schema registry, so send many records in one batch.
       schema: {type: string}
     valueVersion: {name: value_version, in: query, description: "The subject's version, by default the latest. Set it with idempotency keys, because a retry with a newer schema is a conflict.", schema: {type: integer, format: int32, minimum: 1}}
     valueMessage: {name: value_message, in: query, description: "The name of the Protobuf message, by default the first.", schema: {type: string}}
     keySubject: {name: key_subject, in: query, description: "As `value_subject`, for record keys.", schema: {type: string}}
     keyVersion: {name: key_version, in: query, description: "As `value_version`.", schema: {type: integer, format: int32, minimum: 1}}
     keyMessage: {name: key_message, in: query, description: "As `value_message`.", schema: {type: string}}
+    rawKeys: {name: raw_keys, in: query, description: "Never decode record keys, because they have no schema. Binary keys can resemble the wire format, as those of Kafka's `LongSerializer` do from 2^24 on.", schema: {type: boolean, default: false}}
     isolationLevel:
       name: isolation_level
       in: query

@@ -22,7 +22,7 @@ const codeOutcomeUnknown = "OUTCOME_UNKNOWN"
 func recordRoutes() []route {
 	produceParams := append([]string{"keep_partitions"}, encodingParams...)
 	return []route{
-		{http.MethodGet, "/v1/topics/{topic}/records", []string{"partition", "from", "cursor", "limit", "wait_ms", "isolation_level"}, readRecords},
+		{http.MethodGet, "/v1/topics/{topic}/records", []string{"partition", "from", "cursor", "limit", "wait_ms", "isolation_level", "raw_keys"}, readRecords},
 		{http.MethodPost, "/v1/topics/{topic}/records", produceParams, produceRecord},
 		{http.MethodPost, "/v1/topics/{topic}/records/batch", produceParams, produceBatch},
 		{http.MethodGet, "/v1/topics/{topic}/partitions/{partition}/records/{offset}/value", []string{"isolation_level", "decode"}, downloadValue},

@@ -22,6 +22,9 @@ func TestProduceEncodesJSONWithASubject(t *testing.T) {
 	oldID := register("encoded-value", "", `{"type":"record","name":"P","fields":[{"name":"cents","type":"long"}]}`)
 	newID := register("encoded-value", "PROTOBUF", `syntax = "proto3"; message Other {} message P { int64 cents = 1; }`)
 	register("padded", "", `{"type":"record","name":"P","fields":[{"name":"a","type":"string","default":"`+strings.Repeat("x", 40<<10)+`"}]}`)
+	register("double", "", `"double"`)
+	register("amount", "", `["null",{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}]`)
+	registry.Register("card", fakeregistry.Schema{Text: `"string"`, RuleSet: []byte(`{"domainRules":[{"name":"encrypt","mode":"WRITEREAD"}]}`)})
 	const one, batch = "/v1/topics/encoded/records?", "/v1/topics/encoded/records/batch?"
 
 	got := c.do(t, "POST", one+"key_subject=encoded-key&value_subject=encoded-value&value_version=1", `{"key":"c-7","value":{"cents":9007199254740993}}`)
@@ -38,6 +41,9 @@ func TestProduceEncodesJSONWithASubject(t *testing.T) {
 	for _, x := range []struct{ path, body, want string }{
 		{one + "value_subject=encoded-value&value_version=1", `{"value":{"cents":1.5}}`, `value: cannot encode with avro schema`},
 		{batch + "value_subject=encoded-value", `{"records":[{"value":{}},{"value":{"cents":1}}]}`, `index 1: value: cannot encode`},
+		{one + "value_subject=double", `{"value":9007199254740993}`, "would be rounded"},
+		{batch + "value_subject=amount", `{"records":[{"value":{"bytes":"2"}}]}`, "is 0.50 in Avro's own JSON"},
+		{one + "key_subject=card", `{"key":"4111","value":null}`, `its rule "encrypt"`},
 		{batch + "value_subject=absent", valid, "not found"},
 		{batch + "value_subject=", valid, "missing or empty"},
 		{batch + "key_version=1", valid, "key_subject is missing"},

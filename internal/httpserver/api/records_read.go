@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/read"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
+	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 )
 
 const (
@@ -74,11 +75,12 @@ func (c *call) recordQuery() (q read.Query, err error) {
 	limit, limitErr := c.intParam("limit", limitDefault, 1, scan.RecordsMax)
 	wait, waitErr := c.intParam("wait_ms", 0, 0, waitMillisMax)
 	uncommitted, isolationErr := c.readsUncommitted()
-	if err := cmp.Or(partitionErr, limitErr, waitErr, isolationErr); err != nil {
+	schemas, schemasErr := c.schemas()
+	if err := cmp.Or(partitionErr, limitErr, waitErr, isolationErr, schemasErr); err != nil {
 		return q, err
 	}
 	q = read.Query{Topic: c.r.PathValue("topic"), Partition: int32(partition), Limit: int(limit), Wait: time.Duration(wait) * time.Millisecond}
-	q.Uncommitted, q.Schemas = uncommitted, c.api.cfg.Schemas
+	q.Uncommitted, q.Schemas = uncommitted, schemas
 	switch {
 	case c.query.Has("cursor") && c.query.Has("from"):
 		return q, badRequest("cursor and from exclude each other")
@@ -102,6 +104,14 @@ func (c *call) readsUncommitted() (bool, error) {
 		return false, badRequest("invalid value %.100q for isolation_level: must be read_committed or read_uncommitted", level)
 	}
 	return level == "read_uncommitted", nil
+}
+
+// schemas returns the node's decoder, which may be nil, adjusted to the parameter raw_keys.
+func (c *call) schemas() (*schemaregistry.Decoder, error) {
+	if raw, err := c.boolParam("raw_keys"); !raw {
+		return c.api.cfg.Schemas, err
+	}
+	return c.api.cfg.Schemas.WithRawKeys(), nil
 }
 
 // recordStart parses the parameter from.

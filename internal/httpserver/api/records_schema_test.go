@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/schemaregistry"
 	"github.com/oncemq/oncemq/internal/testutil/fakeregistry"
 )
@@ -34,6 +35,43 @@ func describeDecoded(d *render.Decoded) string {
 		return fmt.Sprint(d.SchemaID, " error")
 	}
 	return fmt.Sprintf("%d %s %s", d.SchemaID, *d.Format, d.JSON)
+}
+
+func TestRawKeysAreNeverDecoded(t *testing.T) {
+	t.Parallel()
+	c, registry := withRegistry(t)
+	s := c.newScript(t, "raw-keys", [][]int32{{2}}, "dedup.by=key", "dedup.conflict=dead-letter")
+	text := int64(registry.Register("text", fakeregistry.Schema{Text: `"string"`}))
+	payment := fakeregistry.Payment{ID: "p"}
+
+	// These longs name a schema that they do not fit, one that they fit, and one that does not exist.
+	var records []*kgo.Record
+	for _, key := range []int64{1<<24 + 1, text<<24 | 0x046162, 1 << 40} {
+		records = append(records, &kgo.Record{Key: binary.BigEndian.AppendUint64(nil, uint64(key)), Value: payment.Avro()})
+	}
+	c.sendBatches(t, s.topic, append(records, &kgo.Record{Key: records[0].Key, Value: payment.Protobuf()}))
+
+	const path = "/v1/topics/raw-keys/"
+	var letters adminapi.ConflictPage
+	c.do(t, "GET", path+"conflicts", "").want(t, 200, &letters)
+	letter := fmt.Sprint(path, "conflicts/", letters.Conflicts[0].Position)
+	for _, route := range []string{
+		path + "records?", path + "search?field=id=p&", path + "search/download?field=id=p&",
+		letter + "?", "/v1/groups/raw-keys/records?topic=raw-keys&decode=true&",
+	} {
+		for query, decodes := range map[string]bool{"raw_keys=false": true, "raw_keys=true": false} {
+			got := c.do(t, "GET", route+query, "")
+			if bytes.Contains(got.body, []byte("decoded_key")) != decodes || !bytes.Contains(got.body, []byte("decoded_value")) {
+				t.Errorf("%s%s: status %d with %.500s", route, query, got.status, got.body)
+			}
+		}
+		c.do(t, "GET", route+"raw_keys=maybe", "").wantError(t, 400, "INVALID_REQUEST")
+	}
+
+	for _, condition := range []string{"text=absent", "key=absent"} {
+		c.wantMatches(t, s.topic, condition, "", "", "raw_keys=true", "raw_keys=true")
+		c.wantMatches(t, s.topic, condition+"&raw_keys=true", "", "")
+	}
 }
 
 func TestRecordsAreDecodedInPreviewsDownloadsAndGroups(t *testing.T) {

@@ -32,7 +32,7 @@ import (
 const searchDownloadShare = downloadsMax / search.MatchDownloadsMax
 
 func searchRoutes() []route {
-	params := []string{"key", "header", "text", "field", "ignore_case", "partition", "from", "to", "isolation_level"}
+	params := []string{"key", "header", "text", "field", "ignore_case", "partition", "from", "to", "isolation_level", "raw_keys"}
 	return []route{
 		{http.MethodGet, "/v1/topics/{topic}/search", slices.Concat(params, []string{"limit", "cursor"}), searchRecords},
 		{http.MethodGet, "/v1/topics/{topic}/search/download", params, downloadMatches},
@@ -134,7 +134,8 @@ func (c *call) search() (q search.Query, err error) {
 	from, fromErr := c.position("from", scan.Start{Kind: scan.StartFirst})
 	to, toErr := c.position("to", search.ToEnd)
 	ignoreCase, caseErr := c.boolParam("ignore_case")
-	if err := cmp.Or(partitionErr, isolationErr, fromErr, toErr, caseErr); err != nil {
+	schemas, schemasErr := c.schemas()
+	if err := cmp.Or(partitionErr, isolationErr, fromErr, toErr, caseErr, schemasErr); err != nil {
 		return q, err
 	}
 	if from.Kind == to.Kind && from.Kind != scan.StartLast && from.N > to.N {
@@ -145,7 +146,7 @@ func (c *call) search() (q search.Query, err error) {
 		spec.Key = new(c.query.Get("key"))
 	}
 	q = search.Query{Topic: c.r.PathValue("topic"), Partition: int32(partition), From: from, To: to, Uncommitted: uncommitted, Owner: OwnerOf(c.caller)}
-	q.Schemas = c.api.cfg.Schemas
+	q.Schemas = schemas
 	if q.Filter, err = recordfilter.New(spec, q.Schemas); err != nil {
 		return q, badRequest("%v", err)
 	}

@@ -81,7 +81,7 @@ func (c *call) requestedSchemas() (*schemaregistry.Decoder, error) {
 	case c.api.cfg.Schemas == nil:
 		return nil, newError(http.StatusConflict, "NO_SCHEMA_REGISTRY", "decode needs a node that runs with --schema-registry")
 	}
-	return c.api.cfg.Schemas, nil
+	return c.schemas()
 }
 
 // decodeError is recordError for a request that must be decoded.

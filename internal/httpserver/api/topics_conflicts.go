@@ -33,7 +33,7 @@ const (
 func conflictRoutes() []route {
 	return []route{
 		{http.MethodGet, "/v1/topics/{topic}/conflicts", []string{"key", "from", "since", "limit"}, listConflicts},
-		{http.MethodGet, "/v1/topics/{topic}/conflicts/{position}", nil, getConflict},
+		{http.MethodGet, "/v1/topics/{topic}/conflicts/{position}", []string{"raw_keys"}, getConflict},
 		{http.MethodPost, "/v1/topics/{topic}/conflicts/{position}/resend", nil, resendConflict},
 	}
 }
@@ -66,6 +66,10 @@ type wholeLetter struct {
 }
 
 func getConflict(c *call) (any, error) {
+	schemas, err := c.schemas()
+	if err != nil {
+		return nil, err
+	}
 	position, err := c.awaitLetter()
 	if err != nil {
 		return nil, err
@@ -89,8 +93,8 @@ func getConflict(c *call) (any, error) {
 	for _, h := range letter.Headers {
 		encoded.ReadHeader(h.Name, h.Value)
 	}
-	whole.DecodedKey = render.Decode(ctx, c.api.cfg.Schemas, encoded.Key, render.PageBytesMax)
-	whole.DecodedValue = render.Decode(ctx, c.api.cfg.Schemas, encoded.Value, render.PageBytesMax)
+	whole.DecodedKey = render.Decode(ctx, schemas, encoded.Key, render.PageBytesMax)
+	whole.DecodedValue = render.Decode(ctx, schemas, encoded.Value, render.PageBytesMax)
 	return whole, nil
 }
 

@@ -124,3 +124,13 @@ func TestWireFormatWithoutADecoderIsNoMismatch(t *testing.T) {
 		}
 	}
 }
+
+func TestRawKeyNeedsNoDecoder(t *testing.T) {
+	f, err := New(Spec{Key: new("k")}, (*schemaregistry.Decoder)(nil).WithRawKeys())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := f.Match(t.Context(), Record{Key: fakeregistry.Payment{}.Avro()}); got || err != nil {
+		t.Errorf("Match = %v, %v; want a mismatch", got, err)
+	}
+}

@@ -206,7 +206,7 @@ func (f *Filter) newPart(stored schemaregistry.Data, isValue bool) part {
 
 	// What resembles a prefix may be a number or other binary data, but only a payload has fields.
 	p.mayHaveFields = isValue && len(f.fields) > 0 && stored.Framed()
-	if !p.encoded && (stored.LikelyFramed() || p.mayHaveFields) && !stored.IsJSONObject() {
+	if !p.encoded && (stored.LikelyFramed() || p.mayHaveFields) && !stored.IsJSONObject() && !f.decoder.IsRaw(stored) {
 		p.err = ErrNoDecoder
 	}
 	return p

@@ -44,6 +44,8 @@ type document struct {
 	Schema     string      `json:"schema"`
 	Type       string      `json:"schemaType"` // empty for Avro
 	References []reference `json:"references"`
+	// RuleSet is parsed only for encoding, so that an unknown form of it cannot stop a reader.
+	RuleSet json.RawMessage `json:"ruleSet"`
 }
 
 // reference names a schema that another one uses.

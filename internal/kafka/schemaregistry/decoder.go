@@ -59,6 +59,9 @@ var (
 	// ErrOtherFormat means that data could not be decoded, but most likely names no schema at all.
 	// It should be shown as it is stored, without an error.
 	ErrOtherFormat = errors.New("the data seems to be in another format")
+	// ErrMayBeRawKey is added to the error of a key that may only resemble the wire format; see
+	// WithRawKeys.
+	ErrMayBeRawKey = errors.New("the keys may be numbers or other data without a schema")
 )
 
 // Config configures a Decoder. Only URL is required.
@@ -95,6 +98,7 @@ type Decoded struct {
 // use. A nil Decoder decodes nothing.
 type Decoder struct {
 	keyFile, valueFile *File
+	rawKeys            bool
 
 	// These are nil without a registry.
 	client *client
@@ -127,6 +131,25 @@ func New(cfg Config) (*Decoder, error) {
 	}, nil
 }
 
+// clone returns a Decoder that shares the registry of d. If d is nil, it has none, and uses guard.
+func (d *Decoder) clone(guard *panics.Guard) *Decoder {
+	if d == nil {
+		return &Decoder{limits: limitsFor(memlimit.Plan{}), guard: guard, large: make(chan struct{}, largeDecodesMax)}
+	}
+	return new(*d)
+}
+
+// WithRawKeys returns a Decoder that is like d, which may be nil, but for which no key has a schema.
+// Only the user can know that: the long 2^24 looks like a payload of schema 1.
+func (d *Decoder) WithRawKeys() *Decoder {
+	raw := d.clone(nil)
+	raw.rawKeys = true
+	return raw
+}
+
+// IsRaw reports whether data is known to have no schema, whatever it looks like.
+func (d *Decoder) IsRaw(data Data) bool { return d != nil && d.rawKeys && data.isKey }
+
 // Close ends the lookups in flight and closes the connections. It is optional in a process that is
 // about to exit.
 func (d *Decoder) Close() {
@@ -138,7 +161,7 @@ func (d *Decoder) Close() {
 
 // Handles reports whether Decode would try to decode data.
 func (d *Decoder) Handles(data Data) bool {
-	return d.fileFor(data) != nil || d != nil && d.cache != nil && data.Framed()
+	return !d.IsRaw(data) && (d.fileFor(data) != nil || d != nil && d.cache != nil && data.Framed())
 }
 
 // Decode decodes a key or a value. It returns nil, nil if d is nil or data has no schema.
@@ -147,15 +170,15 @@ func (d *Decoder) Handles(data Data) bool {
 // An error is that of ctx, wraps ErrUnavailable, ErrUnknownSchema or ErrOtherFormat, or says why
 // the data cannot be decoded. It is fit to show to a user, but may quote the schema.
 func (d *Decoder) Decode(ctx context.Context, data Data) (*Decoded, error) {
+	if !d.Handles(data) {
+		return nil, nil
+	}
 	if file := d.fileFor(data); file != nil {
 		return d.decodeWithFile(file, data)
 	}
 
 	f := data.frame()
-	switch {
-	case d == nil || d.cache == nil || f.evidence == unframed:
-		return nil, nil
-	case f.err != nil:
+	if f.err != nil {
 		return nil, f.err
 	}
 

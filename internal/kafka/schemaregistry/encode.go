@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 	"unicode/utf8"
 
@@ -24,17 +25,18 @@ type Subject struct {
 }
 
 // Encoder converts JSON to Avro or Protobuf in the wire format. It reads the JSON that a Decoder
-// writes, and rejects whatever the schema cannot hold instead of dropping or rounding it. Only floats
-// are rounded. The same JSON always gives the same bytes. An Encoder is safe for concurrent use.
+// writes, and rejects whatever the schema cannot hold instead of dropping or rounding it. It also
+// rejects JSON with two meanings. The same JSON always gives the same bytes. An Encoder is safe for
+// concurrent use.
 type Encoder struct {
-	// SchemaID, Version and Format describe the schema.
+	// SchemaID, Version and Format describe the schema. That of a file has no version.
 	SchemaID, Version int32
 	Format            string
 
 	decoder *Decoder
 	schema  *schema
 	message *protoType // nil for Avro
-	prefix  []byte
+	prefix  []byte     // nil if the payload stands alone
 }
 
 // NewEncoder fetches a subject's schema, without a cache. Its error wraps ErrUnknownSchema if the
@@ -66,16 +68,44 @@ func (d *Decoder) newEncoder(ctx context.Context, subject Subject) (*Encoder, er
 	case found.format == FormatAvro && subject.Message != "":
 		return nil, errors.New("it has an Avro schema, so there is no message to choose")
 	}
-
-	e := &Encoder{SchemaID: found.id, Version: found.version, Format: found.format, decoder: d, schema: found.schema}
-	e.prefix = binary.BigEndian.AppendUint32([]byte{0}, uint32(found.id))
-	if found.protobuf != nil {
-		e.message, e.prefix, err = found.protobuf.appendIndexes(e.prefix, subject.Message)
+	if err := checkNoWriteRule(found.ruleSet); err != nil {
+		return nil, err
 	}
-	return e, err
+
+	e := &Encoder{Version: found.version, Format: found.format, decoder: d, schema: found.schema}
+	return e, e.setPrefix(found.id, subject.Message)
 }
 
-// Encode returns the wire format of a JSON text in new memory, or nil for nil, which is a tombstone.
+// NewEncoder returns an Encoder for the file's schema. It writes the wire format with a schema ID,
+// which is not looked up, or only the payload if that is nil. The error may be ErrNoMessage.
+func (file *File) NewEncoder(schemaID *int32, guard *panics.Guard) (*Encoder, error) {
+	e := &Encoder{Format: file.format, decoder: (*Decoder)(nil).clone(guard), schema: file.schema}
+	var message string
+	if file.protobuf != nil {
+		e.message = file.defaultMessage()
+		if e.message == nil {
+			return nil, ErrNoMessage
+		}
+		message = e.message.fullName()
+	}
+
+	if schemaID == nil {
+		return e, nil
+	}
+	return e, e.setPrefix(*schemaID, message)
+}
+
+// setPrefix makes e write the wire format. message is as in Subject.
+func (e *Encoder) setPrefix(schemaID int32, message string) (err error) {
+	e.SchemaID = schemaID
+	e.prefix = binary.BigEndian.AppendUint32([]byte{0}, uint32(schemaID))
+	if e.schema.protobuf != nil {
+		e.message, e.prefix, err = e.schema.protobuf.appendIndexes(e.prefix, message)
+	}
+	return err
+}
+
+// Encode returns the encoding of a JSON text in new memory, or nil for nil, which is a tombstone.
 // If the schema is an Avro string or enum, the text may lack its quotes. An error names the field.
 func (e *Encoder) Encode(text []byte) ([]byte, error) {
 	if text == nil {
@@ -83,10 +113,13 @@ func (e *Encoder) Encode(text []byte) ([]byte, error) {
 	}
 
 	encoded, err := e.decoder.limit(text, e.SchemaID, func() ([]byte, error) { return e.encode(text) })
-	if err != nil {
-		return nil, fmt.Errorf("cannot encode with %s schema %d: %w", e.Format, e.SchemaID, err)
+	switch {
+	case err == nil:
+		return encoded, nil
+	case e.prefix == nil:
+		return nil, fmt.Errorf("cannot encode with the %s file: %w", e.Format, err)
 	}
-	return encoded, nil
+	return nil, fmt.Errorf("cannot encode with %s schema %d: %w", e.Format, e.SchemaID, err)
 }
 
 func (e *Encoder) encode(text []byte) ([]byte, error) {
@@ -103,8 +136,11 @@ func (e *Encoder) encode(text []byte) ([]byte, error) {
 
 	out := append(make([]byte, 0, len(e.prefix)+len(text)), e.prefix...)
 	w := walk{limits: l, stepsLeft: min(stepsMin+expansionMax*len(text), stepsMax)}
-	if e.message != nil {
+	switch {
+	case e.message != nil:
 		return (&protobufWriter{walk: w, schema: e.schema.protobuf}).message(out, e.message, v)
+	case e.prefix == nil:
+		return (&avroWriter{walk: w}).value(out, e.schema.avro, v)
 	}
 	return (&avroWriter{walk: w}).root(out, e.schema.avro, v)
 }
@@ -157,4 +193,29 @@ func (w *walk) errorf(format string, args ...any) error {
 // mismatch returns the error for a value that is not what the schema wants.
 func (w *walk) mismatch(v value, wanted string) error {
 	return w.errorf("got %v, want %s", v, wanted)
+}
+
+// ambiguousError is for a value with two meanings. No other branch of a union may take that value.
+type ambiguousError struct{ error }
+
+// float appends a "float" or a "double", which Avro and Protobuf both write in little-endian order.
+// Unless it may round, it rejects a number that the float would change.
+func (w *walk) float(out []byte, kind string, v value, mayRound bool) ([]byte, error) {
+	bits := 64
+	if kind == "float" {
+		bits = 32
+	}
+
+	f, ok := v.float(bits)
+	switch {
+	case !ok:
+		return nil, w.mismatch(v, "a number that fits a "+kind)
+	case v.kind == jsonNumber && !mayRound && !v.isKeptBy(f, bits):
+		var rounded writer
+		rounded.float(f, bits)
+		return nil, w.errorf("%v would be rounded to the %s %s", v, kind, rounded.out)
+	case bits == 32:
+		return binary.LittleEndian.AppendUint32(out, math.Float32bits(float32(f))), nil
+	}
+	return binary.LittleEndian.AppendUint64(out, math.Float64bits(f)), nil
 }

@@ -5,13 +5,13 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"math"
 	"math/big"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 )
 
 // avroWriter converts one JSON value to Avro.
@@ -42,7 +42,7 @@ func (w *avroWriter) value(out []byte, t *avroType, v value) ([]byte, error) {
 		n, err := w.integer(t, v)
 		return binary.AppendVarint(out, n), err
 	case "float", "double":
-		return w.float(out, t, v)
+		return w.float(out, t.kind, v, w.inDefault) // every reader rounds a default
 	case "bytes":
 		b, err := w.binary(t, v)
 		return appendSized(out, b), err
@@ -85,16 +85,6 @@ func (w *avroWriter) simple(out []byte, t *avroType, v value) ([]byte, error) {
 		return nil, w.mismatch(v, fmt.Sprintf("one of %.200s", strings.Join(t.names[:min(len(t.names), 50)], ", ")))
 	}
 	return nil, w.mismatch(v, fmt.Sprintf("the type %.100s", t.kind))
-}
-
-func (w *avroWriter) float(out []byte, t *avroType, v value) ([]byte, error) {
-	if f, ok := v.float(32); ok && t.kind == "float" {
-		return binary.LittleEndian.AppendUint32(out, math.Float32bits(float32(f))), nil
-	}
-	if f, ok := v.float(64); ok && t.kind == "double" {
-		return binary.LittleEndian.AppendUint64(out, math.Float64bits(f)), nil
-	}
-	return nil, w.mismatch(v, "a number that fits a "+t.kind)
 }
 
 // avroTimes has the text form of each logical type of an integer, and how many nanoseconds it counts.
@@ -146,6 +136,10 @@ func (w *avroWriter) binary(t *avroType, v value) ([]byte, error) {
 	switch {
 	case w.inDefault:
 		return w.defaultBytes(v)
+	case v.kind == jsonString && isDecimalInAvroJSON(t, v):
+		other := avroReader{writer: newWriter(nil, w.limits)}
+		other.binary(t, []byte(v.text))
+		return nil, ambiguousError{w.errorf("%v is %.40s in Avro's own JSON: write the decimal as a number, without quotes", v, other.out)}
 	case t.logical == "decimal":
 		if n, ok := v.scaled(t.scale); ok && digits(n) <= t.precision && t.size <= decimalDigitsMax {
 			return twosComplement(n, t.size), nil
@@ -169,6 +163,26 @@ func (w *avroWriter) binary(t *avroType, v value) ([]byte, error) {
 		return b, nil
 	}
 	return nil, w.mismatch(v, "bytes in base64")
+}
+
+// isDecimalInAvroJSON reports whether a string with a number is also a valid decimal in Avro's own
+// JSON, where each character is a byte of the unscaled value. At scale 2, "2" is 0.50 there.
+func isDecimalInAvroJSON(t *avroType, v value) bool {
+	if t.logical != "decimal" && t.logical != "big-decimal" {
+		return false
+	}
+	if _, _, ok := v.decimal(); !ok {
+		return false
+	}
+
+	b := []byte(v.text)
+	if t.logical == "decimal" {
+		return (t.kind == "bytes" || len(b) == t.size) && digits(new(big.Int).SetBytes(b)) <= t.precision
+	}
+	inner := avroReader{data: b}
+	inner.take(inner.long())
+	inner.long()
+	return inner.err == nil && len(inner.data) == 0
 }
 
 func (w *avroWriter) defaultBytes(v value) (b []byte, _ error) {
@@ -200,7 +214,8 @@ func (w *avroWriter) duration(v value) (b []byte, _ error) {
 
 // union writes the one branch that fits. The value may also be {"BRANCH": value}, which is how Avro's
 // own JSON chooses a branch. A guess among several could turn a refund into a charge, so it is left
-// to numbers, which keep their value, and to defaults, for which Avro prescribes the first.
+// to defaults, for which Avro prescribes the first, and to numbers, which keep their value unless
+// they become a time.
 func (w *avroWriter) union(out []byte, t *avroType, v value) ([]byte, error) {
 	var fitting []string
 	var failures []error
@@ -208,8 +223,8 @@ func (w *avroWriter) union(out []byte, t *avroType, v value) ([]byte, error) {
 	try := func(i int, v value) error {
 		branch := t.children[i]
 		encoded, err := w.value(binary.AppendVarint(nil, int64(i)), branch, v)
-		switch {
-		case errors.Is(err, errTooComplex):
+		switch _, ambiguous := errors.AsType[ambiguousError](err); {
+		case ambiguous || errors.Is(err, errTooComplex):
 			return err
 		case err == nil:
 			fitting, result = append(fitting, branch.branchName()), encoded
@@ -220,12 +235,12 @@ func (w *avroWriter) union(out []byte, t *avroType, v value) ([]byte, error) {
 	}
 
 	w.stepsLeft -= len(t.children)
-	takesFirst := v.kind == jsonNumber || w.inDefault
 	for _, i := range branchOrder(t, v, w.inDefault) {
+		before := len(fitting)
 		if err := try(i, v); err != nil {
 			return nil, err
 		}
-		if takesFirst && len(fitting) > 0 {
+		if len(fitting) > before && (w.inDefault || v.kind == jsonNumber && !t.children[i].isTime()) {
 			break
 		}
 	}
@@ -240,7 +255,7 @@ func (w *avroWriter) union(out []byte, t *avroType, v value) ([]byte, error) {
 	case len(fitting) == 1:
 		return append(out, result...), nil
 	case len(fitting) > 1:
-		return nil, w.errorf(`%v fits both %.100s and %.100s: choose one, as in {"%.100s": VALUE}`, v, fitting[0], fitting[1], fitting[0])
+		return nil, ambiguousError{w.errorf(`%v fits both %.100s and %.100s: choose one, as in {"%.100s": VALUE}`, v, fitting[0], fitting[1], fitting[0])}
 	case len(failures) == 1:
 		return nil, failures[0]
 	}
@@ -260,11 +275,14 @@ func namedBranch(t *avroType, v value) int {
 	return slices.IndexFunc(t.children, func(branch *avroType) bool { return branch.branchName() == v.items[0].name })
 }
 
-// branchOrder returns the indexes of a union's branches. A branch that might round v comes last.
+// branchOrder returns the indexes of a union's branches. For a number, the times come first, so that
+// each is tried, and the floats last, because they keep only its nearest binary fraction.
 func branchOrder(t *avroType, v value, inDefault bool) []int {
 	rank := func(i int) int {
 		switch kind := t.children[i].kind; {
 		case v.kind != jsonNumber || inDefault:
+		case t.children[i].isTime():
+			return -1
 		case kind == "float":
 			return 2
 		case kind == "double":
@@ -280,6 +298,8 @@ func branchOrder(t *avroType, v value, inDefault bool) []int {
 	slices.SortStableFunc(order, func(a, b int) int { return rank(a) - rank(b) })
 	return order
 }
+
+func (t *avroType) isTime() bool { return avroTimes[t.logical].unit != 0 }
 
 func (t *avroType) branchName() string {
 	if t.name != "" {
@@ -325,6 +345,10 @@ func (w *avroWriter) missing(out []byte, t *avroType, defaultText string) ([]byt
 			return result, nil
 		}
 		return nil, w.errorf("it is missing, and has no default")
+	}
+
+	if strings.ContainsRune(defaultText, utf8.RuneError) { // from a file in another encoding
+		return nil, w.errorf("it is missing, and its default in the schema is not UTF-8")
 	}
 
 	w.stepsLeft -= len(defaultText) / 16

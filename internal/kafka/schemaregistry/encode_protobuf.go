@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -261,6 +260,8 @@ func (w *protobufWriter) content(out []byte, f *protoField, v value) ([]byte, er
 			return append(out, b...), nil
 		}
 		return nil, w.mismatch(v, "bytes in base64")
+	case protoreflect.FloatKind, protoreflect.DoubleKind:
+		return w.float(out, f.kind.String(), v, false)
 	}
 
 	bits, ok := numberBits(f, v)
@@ -277,8 +278,8 @@ func (w *protobufWriter) content(out []byte, f *protoField, v value) ([]byte, er
 	return protowire.AppendVarint(out, bits), nil
 }
 
-// numberBits returns a number, a boolean or an enum as it is on the wire. An integer may be a string,
-// which is how Protobuf's own JSON writes 64 bits.
+// numberBits returns an integer, a boolean or an enum as it is on the wire. An integer may be a
+// string, which is how Protobuf's own JSON writes 64 bits.
 func numberBits(f *protoField, v value) (uint64, bool) {
 	size := 64
 	if strings.HasSuffix(f.kind.String(), "32") {
@@ -288,12 +289,6 @@ func numberBits(f *protoField, v value) (uint64, bool) {
 	switch f.kind {
 	case protoreflect.BoolKind:
 		return protowire.EncodeBool(v.text == "true"), v.kind == jsonBool
-	case protoreflect.FloatKind:
-		n, ok := v.float(32)
-		return uint64(math.Float32bits(float32(n))), ok
-	case protoreflect.DoubleKind:
-		n, ok := v.float(64)
-		return math.Float64bits(n), ok
 	case protoreflect.Uint32Kind, protoreflect.Fixed32Kind, protoreflect.Uint64Kind, protoreflect.Fixed64Kind:
 		return v.uint(size)
 	case protoreflect.Sint32Kind, protoreflect.Sint64Kind:

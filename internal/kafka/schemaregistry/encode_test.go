@@ -260,6 +260,33 @@ func TestEncoderSelectsVersionAndMessage(t *testing.T) {
 	}
 }
 
+func TestSubjectWithAWriteRuleIsRejected(t *testing.T) {
+	const encrypt = `{"name":"encryptCard","kind":"TRANSFORM","type":"ENCRYPT","mode":"WRITEREAD","tags":["PCI"]}`
+	const check = `{"name":"positive","kind":"CONDITION","type":"CEL","mode":"WRITE","expr":"message > 0"}`
+	const disabled, onRead = `{"name":"off","mode":"WRITE","disabled":true}`, `{"name":"mask","mode":"READ"}`
+	for rules, want := range map[string]string{
+		`{"domainRules":[` + encrypt + `]}`:                               `rule "encryptCard"`,
+		`{"domainRules":[` + disabled + `,` + onRead + `,` + check + `]}`: `rule "positive"`,
+		`{"encodingRules":[` + encrypt + `]}`:                             `rule "encryptCard"`,
+		`{"domainRules":[` + check + `],"enableAt":"GATEWAY"}`:            `rule "positive"`,
+		`{"domainRules":[{"name":"modeless"}]}`:                           `rule "modeless"`,
+		`{"domainRules":"all"}`:                                           "invalid ruleSet",
+
+		`null`: "",
+		`{"domainRules":[` + disabled + `,` + onRead + `]}`:   "",
+		`{"migrationRules":[{"name":"up","mode":"UPGRADE"}]}`: "",
+		`{"domainRules":[` + check + `],"enableAt":"NONE"}`:   "",
+	} {
+		d, registry := newDecoder(t)
+		id := registry.Register("t-value", fakeregistry.Schema{Text: `"long"`, RuleSet: []byte(rules)})
+		_, err := d.NewEncoder(t.Context(), Subject{Name: "t-value"})
+		if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got the error %v, want %q", rules, err, want)
+		}
+		checkDecode(t, rules, d, fakeregistry.Frame(id, []byte(longs(7))), "7")
+	}
+}
+
 // FuzzEncode checks that any schema and text give an error, or data that decodes.
 func FuzzEncode(f *testing.F) {
 	for isAvro, examples := range map[bool][]example{true: avroExamples(), false: protobufExamples()} {
@@ -274,7 +301,7 @@ func FuzzEncode(f *testing.F) {
 		if err != nil {
 			return
 		}
-		e := Encoder{decoder: &Decoder{limits: l}, schema: s}
+		e := Encoder{decoder: &Decoder{limits: l}, schema: s, prefix: []byte{}}
 		if !isAvro {
 			if e.message, e.prefix, err = s.protobuf.appendIndexes(nil, ""); err != nil {
 				return

@@ -56,7 +56,7 @@ func (v value) String() string {
 func parseValue(text []byte, l *limits) (value, error) {
 	switch depth, elements := measure(text); {
 	case len(text) >= headerBytes && text[0] == 0:
-		return value{}, errors.New("not JSON: it seems to be encoded already, so send it without a subject")
+		return value{}, errors.New("not JSON: it seems to be encoded already, so send it without a schema")
 	case !utf8.Valid(text):
 		return value{}, errors.New("not JSON: invalid UTF-8")
 	case depth > depthMax:
@@ -198,6 +198,25 @@ func (v value) float(bits int) (float64, bool) {
 		return math.Inf(-1), true
 	}
 	return 0, false
+}
+
+// isKeptBy reports whether a finite float of the given bits stands for the same number as v. No float
+// is exactly 0.1, but one is printed as 0.1, and that suffices. Many programs print a float of 32
+// bits as one of 64, so that form counts too.
+func (v value) isKeptBy(f float64, bits int) bool {
+	if v.text == strconv.FormatFloat(f, 'f', -1, bits) {
+		return true
+	}
+	if _, _, ok := v.decimal(); !ok { // its digits and its exponent limit the work
+		return false
+	}
+
+	written, _ := new(big.Rat).SetString(v.text)
+	isPrinted := func(bits int) bool {
+		printed, _ := new(big.Rat).SetString(strconv.FormatFloat(f, 'e', -1, bits))
+		return written.Cmp(printed) == 0
+	}
+	return isPrinted(bits) || isPrinted(64) || written.Cmp(new(big.Rat).SetFloat64(f)) == 0
 }
 
 // bytes decodes a string in standard or URL-safe base64, with or without padding.

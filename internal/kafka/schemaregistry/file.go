@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/panics"
 )
 
@@ -35,7 +34,7 @@ var (
 	ErrNoMessage       = errors.New("the file has several messages, and the data does not say which one it is")
 )
 
-// File is a local schema, which decodes all keys or all values. It is immutable.
+// File is a local schema, which decodes or encodes all keys or all values. It is immutable.
 type File struct {
 	// Warnings name the parts of the schema that are ignored or may be misread.
 	Warnings []string
@@ -51,12 +50,9 @@ func WithFiles(registry *Decoder, key, value *File, guard *panics.Guard) *Decode
 	if key == nil && value == nil {
 		return registry
 	}
-	d := Decoder{limits: limitsFor(memlimit.Plan{}), guard: guard, large: make(chan struct{}, largeDecodesMax)}
-	if registry != nil {
-		d = *registry
-	}
+	d := registry.clone(guard)
 	d.keyFile, d.valueFile = key, value
-	return &d
+	return d
 }
 
 // fileFor returns the file that decodes data, or nil.
@@ -111,18 +107,24 @@ func (d *Decoder) decodeFrameWithFile(file *File, f frame) (*Decoded, error) {
 	})
 }
 
+// defaultMessage returns the Protobuf message that the user has chosen, or the only one, or nil.
+func (file *File) defaultMessage() *protoType {
+	if file.message == nil && len(file.protobuf.messages) == 1 {
+		return file.protobuf.messages[0]
+	}
+	return file.message
+}
+
 // messageOf returns the type of a Protobuf payload, and the payload without message indexes.
 func (file *File) messageOf(f frame) (message *protoType, payload []byte, err error) {
 	s := file.protobuf
 	switch {
 	case f.err != nil: // Apicurio's serializer may put the message's name before the payload
 		return nil, nil, f.err
-	case f.evidence == unframed && file.message != nil:
-		return file.message, f.payload, nil
-	case f.evidence == unframed && len(s.messages) == 1:
-		return s.messages[0], f.payload, nil
-	case f.evidence == unframed:
+	case f.evidence == unframed && file.defaultMessage() == nil:
 		return nil, nil, ErrNoMessage
+	case f.evidence == unframed:
+		return file.defaultMessage(), f.payload, nil
 	case f.inHeader:
 		message, _, err = s.cutIndexes(f.indexes)
 		payload = f.payload

@@ -86,7 +86,7 @@ func (l *fileLoader) read(path string) (string, error) {
 
 	// Such bytes are mostly in comments, where they do no harm.
 	if !utf8.Valid(text) {
-		l.warnings = append(l.warnings, fmt.Sprintf("%q is not UTF-8, so its names and defaults may be shown wrongly", filepath.Base(path)))
+		l.warnings = append(l.warnings, fmt.Sprintf("%q is not UTF-8, so its names and defaults may be read wrongly", filepath.Base(path)))
 	}
 	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text)), nil
 }

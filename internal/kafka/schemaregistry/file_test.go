@@ -36,6 +36,56 @@ func (f files) decoder(t *testing.T, cfg FileConfig) *Decoder {
 	return WithFiles(nil, nil, file, nil)
 }
 
+func TestFileEncodesWithAndWithoutAPrefix(t *testing.T) {
+	all := files{
+		"r.avsc":      record("R", `"long"`),
+		"bytes.avsc":  decimal(2),
+		"types.avsc":  "[" + record("n.A", `"int"`) + "," + record("n.B", `"A"`) + "]",
+		"latin1.avsc": avroRecord(`{"name":"a","type":"string","default":"Z` + "\xfc" + `rich"}`),
+		"one.proto":   proto3("int32 a = 1;"),
+		"two.proto":   `syntax = "proto3"; package shop; import "one.proto"; message A { int32 a = 1; } message B { int32 b = 1; }`,
+	}
+	nine, seven := new(int32(9)), varint(1, 7)
+	for _, c := range []struct {
+		path, message string
+		id            *int32
+		text, want    string
+	}{
+		{path: "r.avsc", text: `{"a":7}`, want: longs(7)},
+		{path: "r.avsc", id: nine, text: `{"a":7}`, want: framed(9, longs(7))},
+		{path: "r.avsc", text: `{"a":7.5}`, want: `error: with the avro file: field "a"`},
+		{path: "bytes.avsc", text: "0.07", want: longs(1) + "\x07"},
+		{path: "bytes.avsc", id: nine, text: "0.07", want: framed(9, "\x07")},
+		{path: "types.avsc", message: "n.B", text: `{"a":{"a":7}}`, want: longs(7)},
+		{path: "latin1.avsc", text: `{}`, want: "error: not UTF-8"},
+		{path: "one.proto", text: `{"a":7}`, want: seven},
+		{path: "one.proto", text: `{"a":0}`, want: ""},
+		{path: "one.proto", id: nine, text: `{"a":7}`, want: framed(9, first+seven)},
+		{path: "two.proto", text: `{"a":7}`, want: "error: several messages"},
+		{path: "two.proto", message: "B", text: `{"b":7}`, want: seven},
+		{path: "two.proto", message: "B", id: nine, text: `{"b":7}`, want: framed(9, longs(1, 1)+seven)},
+		{path: "two.proto", message: "M", id: nine, text: `{"a":7}`, want: `error: no message "M"`},
+	} {
+		file, err := all.load(FileConfig{Path: c.path, Message: c.message})
+		if err != nil {
+			t.Fatalf("%s: %v", c.path, err)
+		}
+
+		var encoded []byte
+		e, err := file.NewEncoder(c.id, nil)
+		if err == nil {
+			encoded, err = e.Encode([]byte(c.text))
+		}
+		if part, fails := strings.CutPrefix(c.want, "error: "); fails {
+			if !strings.Contains(fmt.Sprint(err), part) {
+				t.Errorf("%s with %s: got the error %v, want %q", c.path, c.text, err, part)
+			}
+		} else if err != nil || encoded == nil || string(encoded) != c.want {
+			t.Errorf("%s with %s: got %q and the error %v, want %q", c.path, c.text, encoded, err, c.want)
+		}
+	}
+}
+
 func TestFileDecodesWithAndWithoutAPrefix(t *testing.T) {
 	all := files{
 		"r.avsc":      record("R", `"long"`),

@@ -217,6 +217,8 @@ func (f frame) explain(err error) error {
 		return fmt.Errorf("%w: %v", ErrOtherFormat, err) //nolint:errorlint // no reader should wait for this schema
 	case f.key.id == 0 && !f.inHeader && errors.Is(err, ErrUnknownSchema):
 		return fmt.Errorf("%w; the data may have an Apicurio ID of 8 bytes, which Confluent's API cannot resolve", err)
+	case f.evidence == possible && f.key.isKey:
+		return fmt.Errorf("%w; %w", err, ErrMayBeRawKey)
 	}
 	return err
 }

@@ -3,6 +3,7 @@ package schemaregistry
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -75,6 +76,7 @@ func (l *loader) load(ctx context.Context, key schemaKey) (*schema, error) {
 type subjectVersion struct {
 	*schema
 	id, version int32
+	ruleSet     json.RawMessage
 	// sources are the texts of the references, each after those that it uses, and then the schema's
 	// own. A Protobuf text may be a compiled file; see compiledFile. A JSON Schema has only its own.
 	sources []source
@@ -97,7 +99,7 @@ func (l *loader) loadVersion(ctx context.Context, subject string, version int32)
 	if err != nil {
 		return nil, err
 	}
-	return &subjectVersion{schema: s, id: *root.ID, version: root.Version, sources: sources}, nil
+	return &subjectVersion{schema: s, id: *root.ID, version: root.Version, ruleSet: root.RuleSet, sources: sources}, nil
 }
 
 // resolve fetches the references of a schema, and parses it.
@@ -151,7 +153,7 @@ type resolver struct {
 }
 
 func (r *resolver) add(ctx context.Context, name string, doc document) error {
-	r.textBytes += len(doc.Schema)
+	r.textBytes += len(doc.Schema) + len(doc.RuleSet)
 	for _, ref := range doc.References { // all are held while the first is resolved
 		r.textBytes += len(ref.Name) + len(ref.Subject)
 	}

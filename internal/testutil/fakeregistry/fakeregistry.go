@@ -24,6 +24,8 @@ type Schema struct {
 	Type       string      `json:"schemaType,omitempty"` // PROTOBUF, JSON, or empty for Avro
 	Text       string      `json:"schema"`
 	References []Reference `json:"references,omitempty"`
+	// RuleSet has the rules of a data contract.
+	RuleSet json.RawMessage `json:"ruleSet,omitempty"`
 }
 
 // Reference names a version of a subject. Versions count from 1.

@@ -242,6 +242,9 @@ func (w *worker) fail(sp *scan.Span, e *scan.Entry, err error) bool {
 		}
 	} else if s.search.causes < causesMax {
 		s.search.causes++
+		if errors.Is(err, schemaregistry.ErrMayBeRawKey) {
+			err = fmt.Errorf("%w, which needs a search with raw keys (raw_keys=true)", err)
+		}
 		s.Notes.AddError(fmt.Errorf("cannot examine offset %d of partition %d: %w", e.Offset, sp.Partition, err))
 	}
 	return true

@@ -35,6 +35,7 @@ import { param } from "./router.js";
  * @property {string} [from]
  * @property {string} [cursor]
  * @property {string} [isolation_level]
+ * @property {string} [raw_keys]
  */
 
 const waitMs = 10_000;
@@ -42,6 +43,11 @@ const waitMs = 10_000;
 /** Returns the API's parameter for the isolation level that the route selects. */
 export function isolation() {
   return { isolation_level: param("uncommitted") === "true" ? "read_uncommitted" : "" };
+}
+
+/** Returns the API's parameters that the route selects, and that each request for records repeats. */
+export function readOptions() {
+  return { ...isolation(), raw_keys: param("raw_keys") === "true" ? "true" : "" };
 }
 
 /**
@@ -57,7 +63,8 @@ export async function readPage({ topic, ...params }, signal) {
   let page = await get(apiURL(route, params), signal);
   while (page.more && page.records.length < params.limit) {
     const limit = params.limit - page.records.length;
-    const rest = { cursor: page.cursor, limit, isolation_level: params.isolation_level };
+    const { isolation_level, raw_keys } = params;
+    const rest = { cursor: page.cursor, limit, isolation_level, raw_keys };
     /** @type {Page} */
     const next = await get(apiURL(route, rest), signal);
     if (next.records.length === 0) break;
@@ -75,8 +82,8 @@ export async function readPage({ topic, ...params }, signal) {
  * @returns {Promise<Page>}
  */
 export async function follow(query, page, signal) {
-  const { limit, isolation_level } = query;
-  const params = { cursor: page.cursor, limit, isolation_level, wait_ms: waitMs };
+  const { limit, isolation_level, raw_keys } = query;
+  const params = { cursor: page.cursor, limit, isolation_level, raw_keys, wait_ms: waitMs };
   try {
     /** @type {Page} */
     const next = await get(

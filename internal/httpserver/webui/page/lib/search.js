@@ -5,7 +5,7 @@
 // from its cursor at any later time.
 
 import { APIError, apiURL, get } from "./api.js";
-import { isolation } from "./records.js";
+import { readOptions } from "./records.js";
 import { redraw } from "./redraw.js";
 import { useLoader } from "./resources.js";
 import { param } from "./router.js";
@@ -44,7 +44,7 @@ const timeoutMs = 30_000;
  * @param {string[]} segments
  */
 function searchURL(segments) {
-  const url = new URL(apiURL(segments, isolation()));
+  const url = new URL(apiURL(segments, readOptions()));
   for (const name of searchParams) {
     for (const value of param(name).split("\n")) if (value) url.searchParams.append(name, value);
   }

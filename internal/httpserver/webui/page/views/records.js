@@ -14,7 +14,7 @@ import { opener, table } from "../components/table.js";
 import { useSession } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { bytes, dateTime, plural, timeZone } from "../lib/format.js";
-import { follow, isolation, readPage } from "../lib/records.js";
+import { follow, readOptions, readPage } from "../lib/records.js";
 import { reloadAll, useLoader } from "../lib/resources.js";
 import { linkWith, navigate, param } from "../lib/router.js";
 import { shellWord } from "../lib/text.js";
@@ -36,7 +36,7 @@ const firstPage = { cursor: null, before: null, open: null };
  */
 function selection(topic) {
   const limit = Number(rowLimits.find((n) => n === param("rows")) ?? rowLimits[0]);
-  const common = { topic, partition: param("partition"), limit, before: null, ...isolation() };
+  const common = { topic, partition: param("partition"), limit, before: null, ...readOptions() };
   if (param("from") && param("cursor"))
     return { ...common, cursor: param("cursor"), newestFirst: false };
   if (param("from")) return { ...common, from: param("from"), newestFirst: false };
@@ -141,6 +141,7 @@ function toolbar(partitionCount, live) {
       "div.actions",
       {},
       useSession()?.transactions && filterBox("uncommitted", "Uncommitted records"),
+      useSession()?.schema_registry && filterBox("raw_keys", "Raw keys"),
       live && param("open") && badge("warning", "Paused while a record is open"),
       !live && button("refresh", "Refresh", reloadAll),
       button(live ? "pause" : "play", "Live tail", toggleLive, { "aria-pressed": String(live) }),

@@ -6,6 +6,7 @@ import { icon } from "../components/icon.js";
 import { useSession } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { dateTime, timeZone } from "../lib/format.js";
+import { readOptions } from "../lib/records.js";
 import { redraw } from "../lib/redraw.js";
 import { link, navigate, param } from "../lib/router.js";
 import { forgetSearch, searchParams } from "../lib/search.js";
@@ -54,7 +55,7 @@ function localTime(ms) {
 
 /** @param {string} topic */
 function routeSearch(topic) {
-  return JSON.stringify([topic, param("uncommitted"), ...searchParams.map(param)]);
+  return JSON.stringify([topic, readOptions(), ...searchParams.map(param)]);
 }
 
 /**
@@ -67,7 +68,7 @@ function draftFromRoute(topic) {
   const offsets = ends.map((end) => (/^\d+$/.test(end) ? end : ""));
   const range = times.some(Boolean) ? "times" : offsets.some(Boolean) ? "offsets" : "all";
   const [from, to] = range === "times" ? times : offsets;
-  const names = ["text", "key", "ignore_case", "partition", "uncommitted"];
+  const names = ["text", "key", "ignore_case", "partition", "uncommitted", "raw_keys"];
   const plain = names.map((name) => [name, param(name)]);
   return {
     values: { ...Object.fromEntries(plain), range, from, to },
@@ -146,6 +147,7 @@ export function searchForm(topic, partitionCount) {
       field("Partition", bound(values, "partition", { ...partition, placeholder: "All" })),
       checkbox(values, "ignore_case", "Ignore case"),
       useSession()?.transactions && checkbox(values, "uncommitted", "Uncommitted records"),
+      useSession()?.schema_registry && checkbox(values, "raw_keys", "Raw keys"),
       h("button.button.primary", {}, icon("search"), "Search"),
     ),
   );
