@@ -54,6 +54,21 @@ func (f *fixture) startCluster(ctx context.Context) (err error) {
 	return err
 }
 
+// startSource starts another OnceMQ cluster, with one node and transactions.
+func (f *fixture) startSource(ctx context.Context) (*cluster, error) {
+	settings := append(slices.Clone(nodeSettings), "transactions.enable=true")
+	node, err := brokerproc.Start(brokerproc.Config{Binary: f.binary, Data: f.path("source"), Set: settings})
+	if err != nil {
+		return nil, err
+	}
+	f.cleanups = append(f.cleanups, node.Kill)
+
+	if _, err := node.AwaitReady(ctx); err != nil {
+		return nil, err
+	}
+	return f.connect([]string{node.Addr()})
+}
+
 // startKafka starts nodes of Apache Kafka, with further NAME=VALUE settings.
 func (f *fixture) startKafka(ctx context.Context, nodes int, settings ...string) (*apachekafka.Cluster, *cluster, error) {
 	lib, err := apachekafka.Download(ctx, filepath.Join(f.downloads, "kafka"))

@@ -14,6 +14,9 @@
 // on. They kill nodes and the application under load, while a transaction is open, and each result
 // must still be committed once.
 //
+// The checks "quix" and "spark" get the same kills while they merge topics with each kind of gap.
+// They resume from a consumer group's offsets and from a checkpoint.
+//
 // The check "migration" moves from Apache Kafka to OnceMQ with `oncemq mirror`, and "way-back" moves
 // the other way with MirrorMaker.
 //
@@ -53,6 +56,8 @@ var applications = []application{
 	{"debezium", debeziumSteps},
 	{"streams", streamsSteps},
 	{"spring", springSteps},
+	{"quix", quixSteps},
+	{"spark", sparkSteps},
 	{"active-active", activeActiveSteps},
 	{"migration", migrationSteps},
 	{"way-back", wayBackSteps},

@@ -80,11 +80,6 @@ func (m *migration) startLedger(ctx context.Context) (err error) {
 	return m.ledger.awaitHistory(ctx)
 }
 
-// mirror returns a command of `oncemq mirror` whose destination is OnceMQ.
-func (m *migration) mirror(args ...string) []string {
-	return slices.Concat([]string{m.f.binary, "mirror"}, args, []string{"-b", m.f.oncemq.bootstrap()})
-}
-
 // check requires that nothing stands in the way, and that the transactional IDs are noticed.
 func (m *migration) check(ctx context.Context) error {
 	printed, err := output(ctx, m.f.binary, "mirror", "check", "--from", m.kafka.bootstrap())
@@ -95,7 +90,7 @@ func (m *migration) check(ctx context.Context) error {
 }
 
 func (m *migration) startCopier(context.Context) (err error) {
-	m.copier, err = m.f.start("copier", m.mirror("run", "--from", m.kafka.bootstrap(), "--interval", checkpointInterval.String())...)
+	m.copier, err = m.f.start("copier", m.f.mirror("run", "--from", m.kafka.bootstrap(), "--interval", checkpointInterval.String())...)
 	return err
 }
 
@@ -108,7 +103,7 @@ func (m *migration) awaitCheckpoint(ctx context.Context) error {
 
 	written := time.Now()
 	return awaitEvery(ctx, checkpointInterval/2, func() error {
-		printed, err := output(ctx, m.mirror("status", "--json")...)
+		printed, err := output(ctx, m.f.mirror("status", "--json")...)
 		if err != nil {
 			return err
 		}
@@ -189,7 +184,7 @@ func (m *migration) stopClients(ctx context.Context) error {
 
 // promote leaves it to the command to wait for the open transactions and for the copier.
 func (m *migration) promote(ctx context.Context) error {
-	if _, err := output(ctx, m.mirror("promote", "--from", m.kafka.bootstrap())...); err != nil {
+	if _, err := output(ctx, m.f.mirror("promote", "--from", m.kafka.bootstrap())...); err != nil {
 		return err
 	}
 	return m.copier.kill()

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
@@ -61,6 +62,29 @@ func (f *fixture) classPath(ctx context.Context, project string) (string, error)
 		}
 	}
 	return filepath.Join(lib, "*") + ":" + f.path(classesDir), nil
+}
+
+// python returns the command that runs a project's script with the packages of
+// PROJECT/requirements.txt, which it installs on first use.
+func (f *fixture) python(ctx context.Context, project, script string) ([]string, error) {
+	environment := filepath.Join(f.downloads, "python", project)
+	python := filepath.Join(environment, "bin", "python")
+	command := []string{python, f.source(filepath.Join(project, script))}
+	if _, err := os.Stat(environment); err == nil {
+		return command, nil
+	}
+
+	if _, err := output(ctx, "python3", "-m", "venv", environment); err != nil {
+		return nil, err
+	}
+	requirements := f.source(filepath.Join(project, "requirements.txt"))
+	_, err := output(ctx, python, "-m", "pip", "install", "-q", "--no-compile", "--require-hashes", "-r", requirements)
+	return command, err
+}
+
+// mirror returns a command of `oncemq mirror` whose destination is the check's cluster.
+func (f *fixture) mirror(args ...string) []string {
+	return slices.Concat([]string{f.binary, "mirror"}, args, []string{"-b", f.oncemq.bootstrap()})
 }
 
 // classesDir is the directory of compile's output.
