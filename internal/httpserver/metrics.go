@@ -344,7 +344,7 @@ var (
 	newKeyDiskReads  = counter("oncemq_dedup_new_key_disk_reads_total", "Lookups of new idempotency keys that read the disk. Above 1% of oncemq_dedup_new_keys_total, raise dedup.memory.bytes.")
 	keysHeld         = gauge("oncemq_dedup_keys", "Idempotency keys that the partitions of a topic hold. Each node reports those that it leads.", "topic")
 	keyTotals        = counter("oncemq_dedup_records_total", "Acknowledged records of a partition with dedup.by: with a new key (stored), a known key (duplicate), a known key and another payload (conflicting), or no key (unchecked). Reported by the leader from cluster version 3 on, except for __dedup_conflicts and the topics of oncemq verify. Each node reports at most 5,000 partitions, in topic name order. A new leader continues the count, so do not add up the increases of several nodes.", "topic", "topic_id", "partition", "outcome")
-	keyWindowSeconds = gauge("oncemq_dedup_effective_window_seconds", "Shortest time for which a partition of a topic holds its keys: dedup.window.ms, or less after early evictions. Each node reports those that it leads.", "topic")
+	keyWindowSeconds = gauge("oncemq_dedup_effective_window_seconds", "Shortest time for which a partition of a topic holds its keys: dedup.window.ms, or less after early evictions or a change of the settings. Each node reports those that it leads.", "topic")
 )
 
 var keyMetrics = []metric{

@@ -30,13 +30,13 @@ var keyBugs = []replicaBug{
 		{"invariant.Check(d.Base < sm.highWatermark,", "invariant.Check(true,"},
 	}, 200},
 	{"keys: a batch with reused sequences is taken for a retry", keyrulesDir + "compare.go", []edit{
-		{"case !isRetry:", "case !isRetry && false:"},
+		{"case !o.hasRetry(sent):", "case false:"},
 	}, 50},
 	{"keys: the digest of a batch of duplicates is not compared", keyrulesDir + "digest.go", []edit{
-		{"case d == original:", "case true:"},
+		{"case keys.Digest(kind) == original:", "case true:"},
 	}, 50},
 	{"keys: a changed retry is taken for another batch", keyrulesDir + "compare.go", []edit{
-		{"return ChangedRecords", "return OtherRecords"},
+		{"return ChangedHeaders", "return OtherRecords"},
 	}, 50},
 	{"keys: new rows have a CRC", keyrulesDir + "scheme.go", []edit{
 		{"k.Checksum = h.payloads.sum(r.Key, r.Value)", ""},

@@ -306,7 +306,7 @@ var table = []Setting{
 		putNumber(func(v *Values) *int { return &v.ProducersPerNode })},
 	{"producer.id.max.per.partition", integer, "100000", 1, 5_000_000, dynamic, "", "Maximum number of producer states per partition.",
 		putNumber(func(v *Values) *int { return &v.ProducersPerPartition })},
-	{SequenceReuseSetting, text, "acknowledge", 0, 0, dynamic, "", "What happens to a batch with the sequence numbers of a stored batch but other records, unless all of them have idempotency keys. acknowledge: it succeeds and is not stored. reject: it fails with OUT_OF_ORDER_SEQUENCE_NUMBER (45). reject is recommended, and outside a config file needs cluster version 4.",
+	{SequenceReuseSetting, text, "acknowledge", 0, 0, dynamic, "", "What happens to a batch with the sequence numbers of a stored batch but other records, unless the topic has dedup.by and all of them have idempotency keys. acknowledge: it succeeds and is not stored. reject: it fails with OUT_OF_ORDER_SEQUENCE_NUMBER (45). reject is recommended, and outside a config file needs cluster version 4.",
 		func(v *Values, n int64) { v.RejectSequenceReuse = n == 1 }},
 	{"queued.max.request.bytes", long, "268435456", math.MinInt64, math.MaxInt64, static, "", "Maximum size of the produce requests in flight on all connections. At the limit, the broker stops reading. Uncommitted batches may use another 50% of this size. 0 or negative: no limit. A container's memory limit lowers the default.",
 		func(v *Values, n int64) { v.QueuedRequestBytes = cmp.Or(min(n, 1<<60), -1) }},

@@ -28,7 +28,9 @@ type Likeness uint8
 const (
 	// SameRecords is a retry that differs at most in timestamps and compression.
 	SameRecords Likeness = iota
-	// ChangedRecords is a retry that its client has changed in other ways.
+	// ChangedHeaders is a retry that differs only in headers, and has the same idempotency key.
+	ChangedHeaders
+	// ChangedRecords is a retry that has another record key or value, or a further idempotency key.
 	ChangedRecords
 	// UnknownRecords means that the comparison is incomplete, and has not found OtherRecords.
 	UnknownRecords
@@ -93,16 +95,6 @@ func (c *Codecs) FindResent(s Settings, stored, sent []byte) (batch.Offset, erro
 	return -1, nil
 }
 
-// RepeatsKeyHeader reports whether a record of batch b has several values in the header of its
-// idempotency key. Which of them an earlier attempt had is then unknown. It has the requirements and
-// errors of CompareRetry.
-func (c *Codecs) RepeatsKeyHeader(s Settings, b []byte) (bool, error) {
-	records, err := c.outline(s, b)
-	return slices.ContainsFunc(records, func(r recordOutline) bool {
-		return slices.ContainsFunc(r.headerKeys, func(key fieldHash) bool { return key != r.headerKey })
-	}), err
-}
-
 // fieldHash is the start of the SHA-256 of some fields of a record. 0 means that there are none.
 type fieldHash uint64
 
@@ -121,24 +113,30 @@ type recordOutline struct {
 
 // compare says whether sent is a retry of the record o.
 func (o *recordOutline) compare(sent *recordOutline) Likeness {
-	var isRetry bool
 	switch {
-	case o.headerKey != 0:
-		// Either may be the later attempt, because a delayed request can arrive after its retry.
-		isRetry = slices.Contains(sent.headerKeys, o.headerKey) || slices.Contains(o.headerKeys, sent.headerKey)
-	case o.recordKey != 0:
-		isRetry = sent.recordKey == o.recordKey
-	default:
-		isRetry = sent.payload == o.payload && sent.headerKey == 0
-	}
-
-	switch {
-	case !isRetry:
+	case !o.hasRetry(sent):
 		return OtherRecords
-	case sent.payload != o.payload || sent.headers != o.headers:
+	case sent.payload != o.payload || sent.headerKey != o.headerKey:
 		return ChangedRecords
+	case sent.headers != o.headers:
+		return ChangedHeaders
 	default:
 		return SameRecords
+	}
+}
+
+func (o *recordOutline) hasRetry(sent *recordOutline) bool {
+	switch {
+	case o.recordKey != sent.recordKey:
+		return false
+	case o.headerKey != 0:
+		// A delayed attempt can arrive after its own retry, which then has more keys.
+		isEarlier := sent.payload == o.payload && slices.Contains(o.headerKeys, sent.headerKey)
+		return isEarlier || slices.Contains(sent.headerKeys, o.headerKey)
+	case o.recordKey != 0:
+		return true
+	default:
+		return sent.payload == o.payload && sent.headerKey == 0
 	}
 }
 

@@ -45,21 +45,21 @@ func TestRetryRuleIsTheSameOnEveryTopic(t *testing.T) {
 		want           Likeness
 	}{
 		"equal":                         {"=1 id:a", "=1 id:a", SameRecords},
-		"one more header":               {"=1 trace:1", "=1 trace:1 trace:2", ChangedRecords},
-		"another header value":          {"=1 trace:1", "=1 trace:2", ChangedRecords},
-		"a header fewer":                {"=1 trace:1", "=1", ChangedRecords},
-		"an empty idempotency key":      {"=1", "=1 id:", ChangedRecords},
+		"one more header":               {"=1 trace:1", "=1 trace:1 trace:2", ChangedHeaders},
+		"another header value":          {"=1 trace:1", "=1 trace:2", ChangedHeaders},
+		"a header fewer":                {"=1 trace:1", "=1", ChangedHeaders},
+		"an empty idempotency key":      {"=1", "=1 id:", ChangedHeaders},
 		"another value":                 {"=1", "=2", OtherRecords},
 		"another record key":            {"=1", "k=1", OtherRecords},
 		"a new idempotency key":         {"=1", "=1 id:a", OtherRecords},
 		"same key, another value":       {"=1 id:a", "=2 id:a", ChangedRecords},
-		"same key, another record key":  {"k=1 id:a", "l=1 id:a", ChangedRecords},
 		"a second idempotency key":      {"=1 id:a", "=1 id:a id:b", ChangedRecords},
 		"a third idempotency key":       {"=1 id:a id:b", "=2 id:a id:b id:c", ChangedRecords},
 		"a delayed earlier attempt":     {"=1 id:a id:b id:c", "=1 id:a id:b", ChangedRecords},
 		"another idempotency key":       {"=1 id:a", "=1 id:b", OtherRecords},
 		"no idempotency key":            {"=1 id:a", "=1", OtherRecords},
 		"only an inherited key is same": {"=1 id:x id:a", "=1 id:x id:b", OtherRecords},
+		"only an inherited key":         {"=1 id:x id:a", "=2 id:x", OtherRecords},
 		"key in another header":         {"=1 id:a", "=1 ID:a", OtherRecords},
 		"one record changed":            {"=1 id:a, =2 id:b", "=1 id:a, =3 id:b", ChangedRecords},
 		"one record differs":            {"=1 id:a, =2 id:b", "=3 id:a, =2 id:c", OtherRecords},
@@ -78,6 +78,11 @@ func TestRecordKeyDecidesWhereItIsTheIdempotencyKey(t *testing.T) {
 	wantLikeness(t, Settings{By: ByKey, Header: "id"}, original, sent, ChangedRecords)
 	wantLikeness(t, Settings{By: ByHeader, Header: "id"}, original, sent, OtherRecords)
 	wantLikeness(t, Settings{By: ByKey, Header: "id"}, original, parseBatch(t, "l=1"), OtherRecords)
+
+	// The header may name a request with several records.
+	original, sent = parseBatch(t, "k=1 id:a"), parseBatch(t, "l=1 id:a")
+	wantLikeness(t, Settings{By: ByKey, Header: "id"}, original, sent, OtherRecords)
+	wantLikeness(t, Settings{By: ByHeader, Header: "id"}, original, sent, ChangedRecords)
 }
 
 func TestRetryRuleFollowsTheHeaderMatch(t *testing.T) {
@@ -112,19 +117,39 @@ func TestFindResentLooksForTheFirstRecord(t *testing.T) {
 
 func TestDigestsOfBothKindsAreCompared(t *testing.T) {
 	scheme := NewScheme(hashedSettings(), testSecret())
-	original := extract(t, scheme, payment("a", "1"), payment("b", "2"))
-	otherValue := extract(t, scheme, payment("a", "1"), payment("b", "3"))
-	otherOrder := extract(t, scheme, payment("b", "2"), payment("a", "1"))
-	otherScheme := extract(t, NewScheme(hashedSettings(), Secret{1}), payment("a", "1"), payment("b", "2"))
+	original := extract(t, scheme, parseRecord("=1 id:a"), parseRecord("=2"), parseRecord("=3 id:b"))
+	compare := func(s *Scheme, sent string, d Digest) Likeness {
+		b := parseBatch(t, sent)
+		h, _ := batch.ParseHeader(b)
+		result, err := s.CompareDigest(new(Codecs), b, h, d)
+		must(t, err)
+		return result
+	}
 
 	for kind, ofOtherValue := range map[DigestKind]Likeness{DigestOfKeys: SameRecords, DigestOfPayloads: OtherRecords} {
-		d := original.Digest(kind)
-		got := [...]Likeness{
-			original.CompareDigest(d), otherValue.CompareDigest(d), otherOrder.CompareDigest(d),
-			otherScheme.CompareDigest(d), original.CompareDigest(Digest{}),
+		for sent, want := range map[string]Likeness{
+			"=1 id:a, =2, =3 id:b":                     SameRecords,
+			"=1 id:a, =2, =4 id:b":                     ofOtherValue,
+			"=1 id:a id:c id:d, =2, =3 id:b id:e id:f": ChangedRecords,
+			"=1 id:a id:c, =2, =3 id:x id:b id:e":      ChangedRecords,
+			"=1 id:a id:c, =2, =3 id:x id:e":           OtherRecords,
+			"=3 id:b, =2, =1 id:a":                     OtherRecords,
+			"=1, =2, =3":                               OtherRecords,
+		} {
+			if got := compare(scheme, sent, original.Digest(kind)); got != want {
+				t.Errorf("kind %#x, %q: result = %d, want %d", kind, sent, got, want)
+			}
 		}
-		if want := [...]Likeness{SameRecords, ofOtherValue, OtherRecords, UnknownRecords, UnknownRecords}; got != want {
-			t.Errorf("kind %#x: results = %v, want %v", kind, got, want)
-		}
+	}
+
+	manyAttempts := "=1 id:a" + strings.Repeat(" id:x", maxEarlierAttempts+1)
+	if got := compare(scheme, manyAttempts, original.Digest(DigestOfKeys)); got != UnknownRecords {
+		t.Errorf("beyond the limit of attempts: result = %d, want UnknownRecords", got)
+	}
+
+	const same = "=1 id:a, =2, =3 id:b"
+	otherScheme := NewScheme(hashedSettings(), Secret{1})
+	if compare(otherScheme, same, original.Digest(DigestOfKeys)) != UnknownRecords || compare(scheme, same, Digest{}) != UnknownRecords {
+		t.Error("a digest of another scheme, or none, was compared")
 	}
 }

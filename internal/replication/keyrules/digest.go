@@ -3,6 +3,10 @@ package keyrules
 import (
 	"crypto/sha256"
 	"errors"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
 
 // Digest stands for all idempotency keys of a batch, with their positions. The log has it for a batch
@@ -17,6 +21,10 @@ const (
 	digestBytes       = 16
 	digestSchemeBytes = 4
 )
+
+// maxEarlierAttempts limits the attempts of one batch whose keys are compared with a digest. A large
+// batch gets fewer, so that all attempts together have at most MaxKeysPerBatch keys.
+const maxEarlierAttempts = 1 << 12
 
 // DigestKind says what a Digest covers.
 type DigestKind uint8
@@ -63,22 +71,90 @@ func (k *Keys) Digest(kind DigestKind) (d Digest) {
 	return d
 }
 
-// CompareDigest compares the keys with those of the batch that has the digest original. The result
-// is UnknownRecords if there is no digest, or if it comes from another scheme.
-func (k *Keys) CompareDigest(original Digest) Likeness {
-	if original == (Digest{}) {
-		return UnknownRecords
+// CompareDigest compares the idempotency keys of batch b with those of the batch that has the digest
+// original. The result is UnknownRecords if there is no digest, or if it comes from another scheme.
+// CompareDigest fails as ExtractBatch does.
+func (s *Scheme) CompareDigest(codecs *Codecs, b []byte, h batch.Header, original Digest) (Likeness, error) {
+	keys, err := s.ExtractBatch(codecs, b, h)
+	if err != nil {
+		return UnknownRecords, err
 	}
 
-	for _, kind := range []DigestKind{DigestOfKeys, DigestOfPayloads} {
-		switch d := k.Digest(kind); {
-		case d == original:
-			return SameRecords
-		case [digestSchemeBytes]byte(d[:]) == [digestSchemeBytes]byte(original[:]):
-			return OtherRecords
+	kind, ok := s.kindOf(original)
+	switch {
+	case !ok:
+		return UnknownRecords, nil
+	case keys.Digest(kind) == original:
+		return SameRecords, nil
+	case s.by != ByHeader || len(keys.List) == 0:
+		return OtherRecords, nil
+	}
+
+	// An interceptor may have added a key to each record with every attempt, so the keys of the
+	// earlier attempts are tried too.
+	limit := min(maxEarlierAttempts, MaxKeysPerBatch/len(keys.List))
+	attempts, err := s.earlierAttempts(codecs, b, h, limit)
+	if err != nil {
+		return UnknownRecords, err
+	}
+	for _, fingerprints := range attempts {
+		for i := range keys.List {
+			keys.List[i].Fingerprint = fingerprints[i]
+		}
+		if keys.Digest(kind) == original {
+			return ChangedRecords, nil
 		}
 	}
-	return UnknownRecords
+
+	if len(attempts) == limit {
+		return UnknownRecords, nil
+	}
+	return OtherRecords, nil
+}
+
+// kindOf returns the kind of a digest, or false unless it is a digest of this scheme.
+func (s *Scheme) kindOf(d Digest) (DigestKind, bool) {
+	for _, kind := range []DigestKind{DigestOfKeys, DigestOfPayloads} {
+		own := (&Keys{scheme: s}).Digest(kind)
+		if s.hashed && [digestSchemeBytes]byte(own[:]) == [digestSchemeBytes]byte(d[:]) {
+			return kind, true
+		}
+	}
+	return 0, false
+}
+
+// earlierAttempts returns the fingerprints of the last but one occurrences of the header in the
+// records of b that have a key, then those of the last but two, and so on. It ends where a record has
+// no more, or after limit attempts.
+func (s *Scheme) earlierAttempts(codecs *Codecs, b []byte, h batch.Header, limit int) ([][]keyindex.Fingerprint, error) {
+	f := codecs.get()
+	defer codecs.put(f)
+	plain, err := f.Parse(b, h)
+	if err != nil {
+		return nil, err
+	}
+
+	attempts := make([][]keyindex.Fingerprint, limit)
+	for r := range record.All(plain, h) { // Parse has checked them
+		if len(s.KeyOf(&r)) == 0 {
+			continue
+		}
+
+		// Only the newest occurrences are kept.
+		var keys [][]byte
+		for name, value := range r.Headers() {
+			if s.isKeyHeader(name) {
+				keys = append(keys[max(len(keys)-len(attempts), 0):], value)
+			}
+		}
+
+		earlier := s.Fingerprints(keys[:len(keys)-1])
+		attempts = attempts[:len(earlier)]
+		for n := range attempts {
+			attempts[n] = append(attempts[n], earlier[len(earlier)-1-n])
+		}
+	}
+	return attempts, nil
 }
 
 func (d Digest) appendTo(dst []byte) []byte {

@@ -36,8 +36,8 @@ type comparisons struct {
 	waiting []*comparison // in call order
 	// producers counts the waiting batches of each producer.
 	producers map[batch.ProducerID]int
-	running   bool // a KeyCompare job
-	logs      [len(reuseActions)]loglimit.Limiter
+	running   bool                               // a KeyCompare job
+	logs      [RetryChanged + 1]loglimit.Limiter // by Reuse
 }
 
 // comparison is a batch with the sequences of the original that its decision names.
@@ -204,7 +204,10 @@ func (sm *stateMachine) finishComparisons(now time.Time, results map[*comparison
 		switch found[i] {
 		case keyrules.SameRecords:
 			sm.acknowledgeRetry(w.s, w.decision, NotReused)
+		case keyrules.ChangedHeaders:
+			sm.acknowledgeRetry(w.s, w.decision, RetryChanged)
 		case keyrules.ChangedRecords:
+			sm.logChangedRetry(now, w.s, w.decision)
 			sm.acknowledgeRetry(w.s, w.decision, RetryChanged)
 		case keyrules.UnknownRecords:
 			sm.acknowledgeRetry(w.s, w.decision, ReuseUnknown)

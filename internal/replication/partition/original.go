@@ -41,7 +41,7 @@ func (r *Replica) compareWithOriginal(sent retry, rules retryRules) (keyrules.Li
 
 	// An original with only duplicates left no records, just a frame with a digest of its keys.
 	if d.Dropped {
-		return r.compareKeys(sent, rules, d.Last+1, func(e seglog.Entry) (keyrules.Digest, bool) {
+		return r.compareKeys(sent, rules.scheme, d.Last+1, func(e seglog.Entry) (keyrules.Digest, bool) {
 			if e.Kind != seglog.KindDuplicates {
 				return keyrules.Digest{}, false
 			}
@@ -61,13 +61,18 @@ func (r *Replica) compareWithOriginal(sent retry, rules retryRules) (keyrules.Li
 	}
 
 	// The original has lost records. If they were duplicates, its keys frame still covers them.
-	ofKeys, err := r.compareKeys(sent, rules, d.Base, func(e seglog.Entry) (keyrules.Digest, bool) {
+	ofKeys, err := r.compareKeys(sent, rules.scheme, d.Base, func(e seglog.Entry) (keyrules.Digest, bool) {
 		if e.Kind != seglog.KindKeys {
 			return keyrules.Digest{}, false
 		}
 		frame, err := keyrules.ParseKeys(e.Data)
 		return frame.Digest, err == nil && frame.Belongs(h)
 	})
+
+	// The digest covers the stored records too, so their changes may be why it differs.
+	if ofRecords == keyrules.ChangedRecords && ofKeys == keyrules.OtherRecords {
+		return keyrules.UnknownRecords, nil
+	}
 	return max(ofRecords, ofKeys), err
 }
 
@@ -91,9 +96,9 @@ func (r *Replica) readBatch(id batch.Identity, base batch.Offset) ([]byte, error
 // compareKeys compares the idempotency keys of sent with the digest in its original's frame, which
 // lies at offset. digestOf recognizes that frame.
 func (r *Replica) compareKeys(
-	sent retry, rules retryRules, offset batch.Offset, digestOf func(seglog.Entry) (keyrules.Digest, bool),
+	sent retry, scheme *keyrules.Scheme, offset batch.Offset, digestOf func(seglog.Entry) (keyrules.Digest, bool),
 ) (keyrules.Likeness, error) {
-	if !rules.scheme.Hashed() {
+	if !scheme.Hashed() {
 		return keyrules.UnknownRecords, nil
 	}
 
@@ -104,21 +109,9 @@ func (r *Replica) compareKeys(
 	if err != nil {
 		return keyrules.UnknownRecords, unlessGone(r.readError(offset, err))
 	}
-	keys, err := rules.scheme.ExtractBatch(r.host.KeyCodecs(), sent.data, sent.header)
-	if err != nil {
-		return keyrules.UnknownRecords, err
-	}
 
 	original, _ := digestOf(frame)
-	if result := keys.CompareDigest(original); result != keyrules.OtherRecords {
-		return result, nil
-	}
-
-	// A digest has only the last key of each record, and a retry may have added that one.
-	if repeats, err := r.host.KeyCodecs().RepeatsKeyHeader(rules.keys, sent.data); repeats || err != nil {
-		return keyrules.UnknownRecords, err
-	}
-	return keyrules.OtherRecords, nil
+	return scheme.CompareDigest(r.host.KeyCodecs(), sent.data, sent.header, original)
 }
 
 // unlessGone returns the error of a read, or nil if it only says that the log no longer has the entry.

@@ -109,3 +109,14 @@ func (sm *stateMachine) logReuse(now time.Time, s *Submission, d dedupe.Decision
 		"sequence", int64(id.First), "records", s.Header.Count,
 		"original_offset", int64(max(d.Base, -1)), "action", reuseActions[outcome], "suppressed", suppressed)
 }
+
+// logChangedRetry logs a retry that only its idempotency keys identify. If the application has given
+// one key to two payments, this line is the only trace of the second.
+func (sm *stateMachine) logChangedRetry(now time.Time, s *Submission, d dedupe.Decision) {
+	if suppressed, ok := sm.useComparisons().logs[RetryChanged].Allow(now); ok {
+		id := s.Header.Identity()
+		sm.logger.Info("retry differs from its original in record keys, values or further idempotency keys",
+			"producer_id", int64(id.ID), "producer_epoch", int(id.Epoch), "sequence", int64(id.First),
+			"original_offset", int64(max(d.Base, -1)), "suppressed", suppressed)
+	}
+}

@@ -133,10 +133,13 @@ func TestChangedRetryGetsTheOriginalsResponse(t *testing.T) {
 		{"record key, other value", "k=1", "k=2", keyrules.ByKey, 1, RetryChanged, " 1:k=1"},
 		{"content, other value", "a/k=1", "a/k=2", keyrules.ByContent, 1, RetryChanged, " 1:k=1"},
 		{"rewritten, other values", "x/x=1 a/k=1", "x/x=2 a/k=2", keyrules.ByHeader, 1, RetryChanged, " 2:k=1"},
-		{"rewritten, second keys", "x/x=1 a/k=1", "x,y/x=1 a,b/k=1", keyrules.ByHeader, 1, ReuseUnknown, " 2:k=1"},
+		{"rewritten, second keys", "x/x=1 a/k=1", "x,y/x=1 a,b/k=1", keyrules.ByHeader, 1, RetryChanged, " 2:k=1"},
+		{"rewritten, delayed first attempt", "x/x=1 a,b/k=1", "x/x=1 a/k=1", keyrules.ByHeader, 1, ReuseUnknown, " 2:k=1"},
+		{"rewritten by content, other values", "x/x=1 a/k=1", "x/x=2 a/k=2", keyrules.ByContent, 1, ReuseUnknown, " 2:k=1"},
 		{"dropped, other value", "x/x=1", "x/x=2", keyrules.ByHeader, 0, NotReused, ""},
 		{"dropped, same key twice", "x/x=1", "x,x/x=1", keyrules.ByHeader, 0, NotReused, ""},
-		{"dropped, second key", "x/x=1", "x,y/x=1", keyrules.ByHeader, 0, ReuseUnknown, ""},
+		{"dropped, second key", "x/x=1", "x,y/x=1", keyrules.ByHeader, 0, RetryChanged, ""},
+		{"dropped, later attempts", "w,x/x=1", "w,x,y,z/x=2", keyrules.ByHeader, 0, RetryChanged, ""},
 	} {
 		for name, change := range leaderChanges() {
 			t.Run(k.name+"/"+name, func(t *testing.T) {
@@ -155,17 +158,29 @@ func TestChangedRetryGetsTheOriginalsResponse(t *testing.T) {
 	}
 }
 
+// Several occurrences of the header do not make a batch a retry.
+func TestNewRecordWithSeveralKeysIsStoredAfterADroppedOriginal(t *testing.T) {
+	for _, by := range []keyrules.By{keyrules.ByHeader, keyrules.ByKey, keyrules.ByContent} {
+		_, l := keysCluster(t, func(s *Settings) { s.Keys.By = by })
+		wantAck(t, l.send("x/x=1"), 0, 0)
+		wantAck(t, l.produce(recordsOf(7, 0, "p,x/x=1")), 0, 1)
+		wantReuse(t, l.produce(recordsOf(7, 0, "p,q/n=5")), 1, ReuseDecidedByKeys)
+	}
+}
+
 // Release 0.4.0 can compare only a digest that covers the payloads, and those stay valid afterward.
 func TestDigestsOfVersion4AreComparedAfterFinalizing(t *testing.T) {
 	_, l := keysCluster(t, nil)
 	l.version4.Store(true)
 	wantAck(t, l.send("x=1"), 0, 0)
 	wantAck(t, l.produce(recordsOf(7, 0, "x=1")), 0, 1)
+	wantAck(t, l.produce(recordsOf(8, 0, "x=1 a=1")), 1, 1)
 
 	l.version4.Store(false)
+	wantReuse(t, l.produce(recordsOf(8, 0, "x=2 a=2")), 1, ReuseUnknown)
 	wantReuse(t, l.produce(recordsOf(7, 0, "x=1")), 0, NotReused)
 	wantReuse(t, l.produce(recordsOf(7, 0, "x=2")), 0, ReuseDecidedByKeys)
-	wantReuse(t, l.produce(recordsOf(7, 0, "y=1")), 1, ReuseDecidedByKeys)
+	wantReuse(t, l.produce(recordsOf(7, 0, "y=1")), 3, ReuseDecidedByKeys)
 }
 
 func TestReusedSequenceIsAcknowledgedByDefault(t *testing.T) {

@@ -231,7 +231,8 @@ type Status struct {
 	// idempotency keys.
 	KeyScheme *keyrules.Scheme
 	// KeysHeld is the number of applied idempotency keys that count. KeyWindow is how long they
-	// last: dedup.window.ms, or less after early evictions. It is 0 if KeyScheme is nil.
+	// last: dedup.window.ms, or less after early evictions or a change of the settings. It is 0 with
+	// dedup.by=none.
 	KeysHeld  int64
 	KeyWindow time.Duration
 	// KeyTotals sums the counts of all applied entries.
