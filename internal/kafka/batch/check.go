@@ -92,7 +92,7 @@ var faults = [...]struct {
 	FaultControl:    {ClassInvalid, "attributes has the control bit (5): only a broker writes control batches"},
 	FaultAttributes: {ClassInvalid, "attributes has a reserved bit (6 or higher) set"},
 	FaultCodec:      {ClassInvalid, "attributes has an unknown compression codec: must be at most 4 (zstd)"},
-	FaultProducer:   {ClassInvalid, "producerId, producerEpoch and baseSequence must be all at least 0, or producerId and producerEpoch -1"},
+	FaultProducer:   {ClassInvalid, "producerId, producerEpoch and baseSequence must be all at least 0, or producerId -1"},
 
 	FaultTransactional: {ClassTransactional, "attributes has the transactional bit (4): the request needs a transactional ID"},
 	FaultNoProducer:    {ClassInvalid, "producerId is -1: a transactional batch needs a producer ID"},
