@@ -35,7 +35,7 @@ var drillBugs = []drillBug{
 	}, "a record was deleted before it expired", 20}},
 
 	{"connections stall", "transactional", nodeBug{"nodes: drill: an abandoned connection begins a transaction", overlay{
-		"internal/transaction/txnrules/connections.go": {{"if c < e.connectionMin {", "if false {"}},
+		"internal/transaction/txnrules/connections.go": {{"(e, c, located); err != nil {", "(e, c, located); false {"}},
 	}, "a transaction is torn", 20}},
 	{"lost majority after a leader has crashed", "keyed", nodeBug{"nodes: drill: a recovery does not list its duplicates", overlay{
 		"internal/cluster/admin/recover.go": {{"a.findDuplicateKeys(ctx, r)", ""}},

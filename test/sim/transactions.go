@@ -26,7 +26,7 @@ var transactionBugs = []replicaBug{
 		{"!ok || open.Number != m.Number", "!ok"},
 	}, 200},
 	{"transactions: EndTxn is accepted on any connection", txnRulesDir + "connections.go", []edit{
-		{"if c < e.connectionMin {", "if false {"},
+		{"(e, c, located); err != nil {", "(e, c, located); false {"},
 	}, 300},
 	{"transactions: a timeout does not fence the producer", txnRulesDir + "end.go", []edit{
 		{"e.previous = e.pair\n\te.pair.Epoch++", ""},
