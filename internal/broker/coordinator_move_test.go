@@ -23,7 +23,8 @@ type oldProducer struct {
 	conns     map[int]*rawclient.Client
 	id        int64
 	epoch     int16
-	preferred int // the first coordinator
+	preferred int    // the first coordinator
+	settle    func() // lets virtual time pass
 }
 
 // withOldProducer runs a test once a producer has its ID.
@@ -32,6 +33,7 @@ func withOldProducer(t *testing.T, test func(*oldProducer)) {
 		c := startOnPipes(t, 3, brokertest.Settings("wal.bytes=0", "transactions.enable=true",
 			"transaction.state.log.num.partitions=1", "auto.leader.rebalance.enable=false"))
 		p := &oldProducer{pipeCluster: c, conns: map[int]*rawclient.Client{}}
+		p.settle = func() { time.Sleep(10 * time.Second) }
 		if _, err := p.conn(1).CreateReplicatedTopic("ledger", 1, 3, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -72,7 +74,7 @@ func (p *oldProducer) awaitCoordinator() (node int) {
 	defer conn.Close()
 
 	p.lookUp(conn, 2, movingID) // the first lookup creates the topic
-	time.Sleep(10 * time.Second)
+	p.settle()
 	return p.lookUp(conn, 2, movingID)
 }
 

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"sync"
 
 	"golang.org/x/sys/unix"
 )
@@ -74,13 +73,13 @@ func honorsShortcuts(kind uint32, release string) bool {
 }
 
 // kernelRelease returns what `uname -r` prints, or "" if that is unknown.
-var kernelRelease = sync.OnceValue(func() string {
+func kernelRelease() string {
 	var system unix.Utsname
 	if unix.Uname(&system) != nil {
 		return ""
 	}
 	return unix.ByteSliceToString(system.Release[:])
-})
+}
 
 // isAtLeast reports whether a kernel release is known to be major.minor or later.
 func isAtLeast(release string, major, minor int) bool {
