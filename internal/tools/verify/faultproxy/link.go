@@ -108,12 +108,19 @@ func (l *link) relayResponses(rng *rand.Rand) {
 		if err != nil {
 			return
 		}
+		if l.proxy.opt.Rewrite != nil {
+			frame = l.proxy.opt.Rewrite(l.number, frame)
+		}
 		if l.proxy.opt.OnResponse != nil {
 			l.proxy.opt.OnResponse(l.number, frame)
 		}
 		if l.proxy.opt.MustDrop != nil && l.proxy.opt.MustDrop(l.number, frame) {
 			l.count(DropAndClose)
 			return
+		}
+		if !held && l.proxy.opt.MustHang != nil && l.proxy.opt.MustHang(l.number, frame) {
+			l.count(DropAndHang)
+			held = true
 		}
 		if held {
 			continue

@@ -7,8 +7,8 @@
 // responses are length-prefixed frames, and that a request starts with its API key. A Holder delays
 // a request until the client has gone on without it.
 //
-//  1. Frames are delivered in order and unchanged. As with TCP, nothing follows lost data in the
-//     same direction of a connection.
+//  1. Frames are delivered in order and, without Options.Rewrite, unchanged. As with TCP, nothing
+//     follows lost data in the same direction of a connection.
 //  2. A fault is counted when it has happened, not when it is drawn.
 //  3. The faults of the n-th connection depend only on the seed, n and its frames. Which client
 //     gets that connection is not deterministic.
@@ -55,6 +55,11 @@ type Options struct {
 	// MustDrop, if set, is called like OnResponse and after it. If it returns true, the response
 	// gets DropAndClose, whatever the rates, and even while faults are paused.
 	MustDrop func(conn uint64, frame []byte) bool
+	// MustHang is like MustDrop, for DropAndHang.
+	MustHang func(conn uint64, frame []byte) bool
+	// Rewrite, if set, is called like OnResponse and before it. It returns the response to deliver,
+	// so that a test can give a client an error that is hard to provoke.
+	Rewrite func(conn uint64, frame []byte) []byte
 }
 
 func (o Options) withDefaults() Options {

@@ -143,6 +143,34 @@ func TestDropAndCloseLosesResponse(t *testing.T) {
 	})
 }
 
+func TestMustHangLosesAllLaterResponses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rng := rand.New(rand.NewPCG(1, 1))
+		before, lost, after, request := framed(rng, 10), framed(rng, 20), framed(rng, 30), framed(rng, 40)
+		p, client, broker := startPiped(t, Options{MustHang: func(_ uint64, frame []byte) bool { return bytes.Equal(frame, lost) }})
+		p.PauseFaults(true)
+
+		send(broker, before, lost, after, lost)
+		expect(t, "responses", client, before, true)
+		send(client, request)
+		expect(t, "requests", broker, request, true)
+		wantCounts(t, p, only(DropAndHang, 1))
+	})
+}
+
+func TestRewriteReplacesResponses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rng := rand.New(rand.NewPCG(1, 1))
+		request, response, replacement := framed(rng, 10), framed(rng, 20), framed(rng, 30)
+		_, client, broker := startPiped(t, Options{Rewrite: func(uint64, []byte) []byte { return replacement }})
+
+		send(client, request)
+		expect(t, "requests", broker, request, true)
+		send(broker, response)
+		expect(t, "responses", client, replacement, true)
+	})
+}
+
 func TestPauseFaultsSuspendsInjection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		response := framed(rand.New(rand.NewPCG(1, 1)), 50)
