@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 )
@@ -117,19 +118,36 @@ func javaClasses(pom, kafkaVersion string, classes ...string) builder {
 	}
 }
 
-// pythonProgram installs requirements.txt once for all Python programs.
+// pythonProgram runs a program with the packages of requirements.txt.
 func pythonProgram(name string) builder {
+	return pythonIn("requirements.txt", name, func(ctx context.Context, environment string) error {
+		return do(ctx, "", "python3", "-m", "venv", environment)
+	})
+}
+
+// oldPythonProgram runs a program with the packages of requirements-old.txt, which do not work in a
+// current Python.
+func oldPythonProgram(name string) builder {
+	return pythonIn("requirements-old.txt", name, func(ctx context.Context, environment string) error {
+		return do(ctx, "", "micromamba", "create", "-qy", "-p", environment, "-c", "conda-forge", "python=3.9", "pip")
+	})
+}
+
+// pythonIn creates an environment with the requirements, once for all programs that use them.
+func pythonIn(requirements, name string, create func(ctx context.Context, environment string) error) builder {
 	return func(ctx context.Context, root, dir string) ([]string, error) {
-		source, environment := filepath.Join(root, "python"), filepath.Join(dir, "python")
+		source := filepath.Join(root, "python")
+		environment := filepath.Join(dir, "python-"+strings.TrimSuffix(requirements, ".txt"))
 		python := filepath.Join(environment, "bin", "python")
 		command := []string{python, "-B", filepath.Join(source, name)}
 		if _, err := os.Stat(environment); err == nil {
 			return command, nil
 		}
-		if err := do(ctx, source, "python3", "-m", "venv", environment); err != nil {
+
+		if err := create(ctx, environment); err != nil {
 			return nil, err
 		}
-		return command, do(ctx, source, python, "-m", "pip", "install", "-q", "--require-hashes", "-r", "requirements.txt")
+		return command, do(ctx, source, python, "-m", "pip", "install", "-q", "--require-hashes", "-r", requirements)
 	}
 }
 

@@ -28,6 +28,7 @@ const (
 type crashingCluster struct {
 	nodes   *brokerproc.Cluster
 	proxies []*faultproxy.Proxy
+	crashes int
 
 	mu       sync.Mutex
 	armed    crashPoint
@@ -43,7 +44,10 @@ type requestID struct {
 	correlation uint32
 }
 
-func startCrashingCluster(ctx context.Context, binary, dir string) (*crashingCluster, error) {
+// crashes is the fault of --failover. Its payments reach all partitions, and so all nodes.
+var crashes = fault{name: "crashes", partitions: 6, payments: 30, roundsMin: 4, start: startCrashingCluster}
+
+func startCrashingCluster(ctx context.Context, binary, dir string) (testbed, error) {
 	nodes, err := brokerproc.NewCluster(brokerproc.ClusterConfig{Binary: binary, Dir: dir, Nodes: 3, Set: []string{"disk.reserve.bytes=1048576"}})
 	if err != nil {
 		return nil, err
@@ -85,6 +89,22 @@ func (c *crashingCluster) awaitReady(ctx context.Context) error {
 // bootstrap returns the clients' bootstrap.servers: the nodes' own addresses, which refuse
 // connections after a crash. A proxy accepts them, and @platformatic/kafka would try no other node.
 func (c *crashingCluster) bootstrap() string { return strings.Join(c.nodes.Addrs(), ",") }
+
+// disturb pays while a node crashes, while it is down, and after its restart.
+func (c *crashingCluster) disturb(ctx context.Context, pay func() error) error {
+	c.arm([]crashPoint{beforeRequest, beforeResponse}[c.crashes%2])
+	c.crashes++
+	for range 2 {
+		if err := pay(); err != nil {
+			return err
+		}
+	}
+
+	if err := c.restart(ctx); err != nil {
+		return err
+	}
+	return pay()
+}
 
 // arm kills the next node whose produce request reaches the point.
 func (c *crashingCluster) arm(point crashPoint) {
@@ -149,17 +169,11 @@ func (c *crashingCluster) restart(ctx context.Context) error {
 	return c.awaitReady(ctx)
 }
 
-// sum adds up the series of a metric that have a label, over all nodes.
-func (c *crashingCluster) sum(ctx context.Context, metric, label string) (total float64, err error) {
+func (c *crashingCluster) brokers() (all []*brokerproc.Broker) {
 	for node := range c.nodes.Nodes() {
-		metrics, err := c.nodes.Node(node).Metrics(ctx)
-		if err != nil {
-			return 0, err
-		}
-		value, _ := metrics.Sum(metric, label)
-		total += value
+		all = append(all, c.nodes.Node(node))
 	}
-	return total, nil
+	return all
 }
 
 func (c *crashingCluster) close() error {

@@ -9,6 +9,7 @@
 //	go run ./test/conformance --keys                 # all clients on a topic with idempotency keys
 //	go run ./test/conformance --mirror               # all clients read across the gaps of mirrors
 //	go run ./test/conformance --failover             # the advice of docs/clients.md, in crashes
+//	go run ./test/conformance --retries              # that advice, while responses are lost
 //	go run ./test/conformance --consumers            # group.protocol=consumer, on three nodes
 //	go run ./test/conformance --shares               # share consumers, on three nodes
 //	go run ./test/conformance --kgo                  # franz-go's tests, except those in kgo.go
@@ -32,7 +33,9 @@
 // three nodes with dedup.scope=topic. Without it, only franz-go does.
 //
 // With --failover, each client produces as docs/clients.md advises, while the nodes of a cluster are
-// killed in the middle of its requests. failover.go lists the advice.
+// killed in the middle of its requests. failover.go lists the advice. With --retries, one node's
+// responses are lost instead, and retries.go lists the advice. Both also run the earlier versions of
+// clients in deliverers.go, and --all adds the cases that are too slow for CI.
 //
 // With --shares, the clients in shares.go take the steps in sharesteps.go, and read every kind of gap
 // in each of their modes. Their programs have the commands in shareworker.go.
@@ -62,9 +65,9 @@
 //	pay TOPIC PARTITION HEADER FILE     produce each [KEY]:ID=AMOUNT line idempotently, flushing every
 //	                                    100, with ID in HEADER; PARTITION -1 is the partitioner's
 //	                                    choice; each reported PARTITION OFFSET (only payingClients)
-//	deliver TOPIC IDS [OPTION…]         send each of the comma-separated IDS as key, value and header
-//	                                    idempotency-key, with a producer that outlives the command;
-//	                                    the IDs whose sends succeeded (only for --failover)
+//	deliver TOPIC IDS [OPTION…]         send each of the comma-separated IDS as record key and value,
+//	                                    with a producer that outlives the command; the IDs whose
+//	                                    sends succeeded (advice.go has the options)
 //	read TOPIC PARTITION OFFSET COUNT   OFFSET TIMESTAMP VALUE of each record
 //	drain TOPIC PARTITION OFFSET        like read, until the client reports that it is at the log end;
 //	                                    then its position, as an application would get it
@@ -115,6 +118,8 @@ type config struct {
 	keys         bool
 	mirror       bool
 	failover     bool
+	retries      bool
+	all          bool
 	consumers    bool
 	shares       bool
 	transactions bool
@@ -128,7 +133,8 @@ type config struct {
 func parseFlags(args []string) (cfg config, err error) {
 	flags := flag.NewFlagSet("conformance", flag.ContinueOnError)
 	names := flags.String("clients", "", "comma-separated clients to run: "+strings.Join(clientNames(true), ", "))
-	all := flags.Bool("all", false, "run all clients, the tools and kgo; the default clients are "+strings.Join(clientNames(false), ", "))
+	flags.BoolVar(&cfg.all, "all", false, "run all clients, the tools and kgo, or all cases of --failover or --retries; the default clients are "+
+		strings.Join(clientNames(false), ", "))
 	flags.BoolVar(&cfg.kgo, "kgo", false, "run franz-go's own tests")
 	flags.BoolVar(&cfg.tools, "tools", false, "run Apache Kafka's command-line tools")
 	flags.BoolVar(&cfg.clusterTools, "cluster-tools", false, "run only Apache Kafka's tools that need a cluster, on four nodes")
@@ -136,7 +142,8 @@ func parseFlags(args []string) (cfg config, err error) {
 	flags.BoolVar(&cfg.compacted, "compacted", false, "run only the reads of a compacted topic, by default with all clients")
 	flags.BoolVar(&cfg.keys, "keys", false, "run only the tests of idempotency keys, by default with all clients")
 	flags.BoolVar(&cfg.mirror, "mirror", false, "run only the reads of mirrors, by default with all clients")
-	flags.BoolVar(&cfg.failover, "failover", false, "run only the advice of docs/clients.md while nodes crash, with "+strings.Join(advisedClients(), ", "))
+	flags.BoolVar(&cfg.failover, "failover", false, "run only the advice of docs/clients.md while nodes crash, with "+strings.Join(advisedClients(failoverAdvice), ", "))
+	flags.BoolVar(&cfg.retries, "retries", false, "run only the advice of docs/clients.md while responses are lost, with "+strings.Join(advisedClients(retryAdvice), ", "))
 	flags.BoolVar(&cfg.consumers, "consumers", false, "run only the tests of the consumer protocol, with "+strings.Join(protocolClients, ", "))
 	flags.BoolVar(&cfg.shares, "shares", false, "run only the tests of share groups, with "+strings.Join(shareClientNames(), ", "))
 	flags.BoolVar(&cfg.transactions, "transactions", false, "run only the transaction tests of franz-go, sarama and librdkafka")
@@ -151,14 +158,18 @@ func parseFlags(args []string) (cfg config, err error) {
 	if flags.NArg() != 0 {
 		return cfg, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	}
-	return cfg.resolve(flags, *names, *all)
+	return cfg.resolve(flags, *names)
 }
 
 // resolve checks the combination of flags, and adds what --clients and --all select.
-func (cfg config) resolve(flags *flag.FlagSet, names string, all bool) (_ config, err error) {
+func (cfg config) resolve(flags *flag.FlagSet, names string) (_ config, err error) {
+	all := cfg.all
 	switch {
 	case cfg.failover:
-		cfg.clients, err = selectClients(flags, "failover", names, advisedClients())
+		cfg.clients, err = selectClients(flags, "failover", names, advisedClients(failoverAdvice), "all")
+		return cfg, err
+	case cfg.retries:
+		cfg.clients, err = selectClients(flags, "retries", names, advisedClients(retryAdvice), "all")
 		return cfg, err
 	case cfg.shares:
 		cfg.clients, err = selectClients(flags, "shares", names, shareClientNames())
@@ -210,11 +221,13 @@ func (cfg config) resolve(flags *flag.FlagSet, names string, all bool) (_ config
 	return cfg, nil
 }
 
-// selectClients returns the clients of a run with the flag mode, which supports those in all.
-func selectClients(flags *flag.FlagSet, mode, names string, all []string) (selected []string, err error) {
+// selectClients returns the clients of a run with the flag mode, which supports those in all. The
+// mode takes --clients, --binary and the further flags.
+func selectClients(flags *flag.FlagSet, mode, names string, all []string, further ...string) (selected []string, err error) {
+	allowed := append(further, "clients", "binary")
 	flags.Visit(func(f *flag.Flag) {
-		if !slices.Contains([]string{mode, "clients", "binary"}, f.Name) {
-			err = fmt.Errorf("--%s can be combined only with --clients and --binary", mode)
+		if f.Name != mode && !slices.Contains(allowed, f.Name) {
+			err = fmt.Errorf("--%s can be combined only with --%s", mode, strings.Join(allowed, ", --"))
 		}
 	})
 	if err != nil || names == "" {

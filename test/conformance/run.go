@@ -68,7 +68,10 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		return runMirror(ctx, cfg, module, dir, out)
 	}
 	if cfg.failover {
-		return runFailover(ctx, cfg, module, dir, out)
+		return followAll(ctx, cfg, failoverAdvice, 1, module, dir, out)
+	}
+	if cfg.retries {
+		return followAll(ctx, cfg, retryAdvice, maxParallel, module, dir, out)
 	}
 	if cfg.keys {
 		return runKeys(ctx, cfg, module, dir, out)

@@ -31,7 +31,6 @@ class Client {
   final String broker;
   final Admin admin;
   final KafkaConsumer<String, String> consumer;
-  KafkaProducer<String, String> advised; // of the deliver command
   KafkaConsumer<String, String> member; // of a consumer group
   final List<String> changes = new ArrayList<>(); // of its assignment
 
@@ -82,9 +81,6 @@ class Client {
       }
       case "pay" -> {
         return pay(topic, Integer.parseInt(line[2]), line[3], Files.readAllLines(Path.of(line[4])));
-      }
-      case "deliver" -> {
-        return deliver(topic, line[2].split(","));
       }
       case "read" -> {
         return read(new TopicPartition(topic, Integer.parseInt(line[2])), Long.parseLong(line[3]), Integer.parseInt(line[4]));
@@ -199,29 +195,6 @@ class Client {
         Thread.sleep(pauseMillis);
       }
     }
-  }
-
-  List<String> deliver(String topic, String[] ids) throws Exception {
-    if (advised == null) {
-      advised = producer("enable.idempotence", "true");
-    }
-    List<Future<RecordMetadata>> acks = new ArrayList<>();
-    for (String id : ids) {
-      ProducerRecord<String, String> record = new ProducerRecord<>(topic, id, id);
-      record.headers().add("idempotency-key", id.getBytes());
-      acks.add(advised.send(record));
-    }
-
-    List<String> acknowledged = new ArrayList<>();
-    for (int i = 0; i < ids.length; i++) {
-      try {
-        acks.get(i).get();
-        acknowledged.add(ids[i]);
-      } catch (ExecutionException e) {
-        System.err.println(e.getCause());
-      }
-    }
-    return acknowledged;
   }
 
   List<String> send(String topic, int partition, String codec, List<String> lines, boolean idempotent) throws Exception {

@@ -1,6 +1,7 @@
 // The line protocol between a JavaScript client and test/conformance, which defines the commands.
 import { readFileSync } from 'node:fs'
 import { createInterface } from 'node:readline'
+import { setTimeout as sleep } from 'node:timers/promises'
 
 export const brokers = process.argv[2].split(',')
 // The isolation level of read. If it is set, its fetches wait for shortFetchWait milliseconds.
@@ -8,6 +9,7 @@ export const isolation = process.env.READ_ISOLATION
 export const shortFetchWait = 25
 const flushEvery = 100
 const sendBatch = 4
+const pacedInterval = 300 // milliseconds
 
 // serve handles commands from stdin until EOF. The first word of a line selects the command.
 export async function serve(commands) {
@@ -43,19 +45,25 @@ export function batches(path) {
  * deliverWith sends the payments of the deliver command, and returns the IDs whose sends succeeded.
  *
  * @param {string} list the IDs, separated by commas
- * @param {'together' | 'concurrent' | 'serial'} pace one send for all payments, or one for each
- * @param {(ids: string[]) => Promise<unknown>} send
+ * @param {string[]} options
+ * @param {(messages: { key?: string, value: string, headers: Record<string, string> }[]) => Promise<unknown>} send
  * @param {() => Promise<void>} [recover] is called after a failure, once no send is in flight
  * @returns {Promise<string[]>}
  */
-export async function deliverWith(list, pace, send, recover) {
+export async function deliverWith(list, options, send, recover) {
   const ids = list.split(',')
-  const singles = ids.map((id) => [id])
-  const rounds = { together: [[ids]], concurrent: [singles], serial: singles.map((one) => [one]) }[pace]
+  const groups = options.includes('together') ? [ids] : ids.map((id) => [id])
+  const rounds = options.includes('serial') ? groups.map((one) => [one]) : [groups]
+  const interval = options.includes('paced') ? pacedInterval : 0
+  const message = (/** @type {string} */ id) => ({
+    key: options.includes('no-record-key') ? undefined : id,
+    value: id,
+    headers: options.includes('idempotency-key') ? { 'idempotency-key': id } : {},
+  })
 
   const acknowledged = []
   for (const sends of rounds) {
-    const results = await Promise.allSettled(sends.map((some) => send(some)))
+    const results = await Promise.allSettled(sends.map((some, i) => sleep(i * interval).then(() => send(some.map(message)))))
     acknowledged.push(...sends.filter((_, i) => results[i].status === 'fulfilled').flat())
     const failure = results.find(({ status }) => status === 'rejected')
     if (failure) {

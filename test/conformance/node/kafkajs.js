@@ -32,6 +32,8 @@ await admin.connect()
 let member // of a consumer group
 let adapter
 let advised // the producer of deliver
+let nextPartition = 0 // of deliver
+const deliveryPartitions = 6
 
 // connect retries, because kafkajs sends InitProducerID only once, regardless of its retry
 // settings, and the response may be lost.
@@ -74,19 +76,20 @@ async function send(topic, partition, codec, path, mode) {
  *
  * @param {string} topic
  * @param {string} list
- * @param {'idempotent' | 'plain'} mode
- * @param {Parameters<typeof deliverWith>[1]} pace
+ * @param {string[]} options
  */
-async function deliver(topic, list, mode, pace) {
+async function deliver(topic, list, ...options) {
   const replaceProducer = async () => {
     await advised?.disconnect()
-    advised = kafka.producer(mode === 'idempotent' ? { idempotent: true, maxInFlightRequests: 1 } : {})
+    advised = kafka.producer(options.includes('idempotent') ? { idempotent: true, maxInFlightRequests: 1 } : {})
     await connect(advised)
   }
   if (!advised) await replaceProducer()
 
-  const message = (/** @type {string} */ id) => ({ key: id, value: id, headers: { 'idempotency-key': id } })
-  return deliverWith(list, pace, (ids) => advised.send({ topic, messages: ids.map(message) }), replaceProducer)
+  const partition = () => (options.includes('set-partition') ? nextPartition++ % deliveryPartitions : undefined)
+  const send = (/** @type {kafkajs.Message[]} */ messages) =>
+    advised.send({ topic, messages: messages.map((message) => ({ ...message, partition: partition() })) })
+  return deliverWith(list, options, send, replaceProducer)
 }
 
 /**

@@ -37,12 +37,11 @@ async function send(topic, partition, compression, path, mode) {
 /**
  * @param {string} topic
  * @param {string} list
- * @param {Parameters<typeof deliverWith>[1]} pace
+ * @param {string[]} options
  */
-function deliver(topic, list, pace) {
+function deliver(topic, list, ...options) {
   advised ??= new Producer({ ...base, idempotent: true, serializers: stringSerializers })
-  const message = (/** @type {string} */ id) => ({ topic, key: id, value: id, headers: { 'idempotency-key': id } })
-  return deliverWith(list, pace, (ids) => advised.send({ messages: ids.map(message) }))
+  return deliverWith(list, options, (messages) => advised.send({ messages: messages.map((message) => ({ ...message, topic })) }))
 }
 
 /**

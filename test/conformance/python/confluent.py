@@ -1,6 +1,5 @@
 """Drives confluent-kafka (librdkafka) for test/conformance."""
 
-import functools
 import os
 import sys
 import time
@@ -75,26 +74,6 @@ def pay(topic, partition, header, path):
             # confluent-kafka hides negative offsets.
             places.append(f"{record.partition()} {-1 if record.offset() is None else record.offset()}")
     return places
-
-
-@functools.cache
-def advised_producer() -> Producer:
-    return Producer({**broker, "enable.idempotence": True})
-
-
-def deliver(topic: str, ids: str) -> list[str]:
-    acknowledged: list[str] = []
-
-    def report(error: KafkaError | None, record: Message) -> None:
-        if error:
-            print(error, file=sys.stderr)
-        else:
-            acknowledged.append(record.value().decode())
-
-    for payment in ids.split(","):
-        advised_producer().produce(topic, payment, payment, headers={"idempotency-key": payment}, on_delivery=report)
-    advised_producer().flush()
-    return acknowledged
 
 
 def read(topic, partition, start, count):
@@ -212,7 +191,6 @@ serve({
     "produce": produce,
     "send": send,
     "pay": pay,
-    "deliver": deliver,
     "read": read,
     "drain": drain,
     "offset": offset,

@@ -1,13 +1,11 @@
 """Drives kafka-python for test/conformance."""
 
-import functools
 import sys
 
 import kafka
 from dialogue import ISOLATION, SHORT_FETCH_WAIT_MS, batches, serve, values
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import ConfigResource
-from kafka.errors import InvalidRecordError
 
 broker = sys.argv[1]
 admin = KafkaAdminClient(bootstrap_servers=broker)
@@ -35,29 +33,6 @@ def send(topic, partition, codec, path, mode):
             futures += [producer.send(topic, value, key, [("idempotency-key", key)], int(partition)) for key, value in batch]
             producer.flush()
     return [future.get().offset for future in futures]
-
-
-@functools.cache
-def advised_producer() -> KafkaProducer:
-    return KafkaProducer(bootstrap_servers=broker, enable_idempotence=True)
-
-
-def deliver(topic: str, ids: str) -> list[str]:
-    """Replaces the producer after INVALID_RECORD, from which it does not recover."""
-    producer = advised_producer()
-    futures = {
-        payment: producer.send(topic, payment.encode(), payment.encode(), [("idempotency-key", payment.encode())])
-        for payment in ids.split(",")
-    }
-    producer.flush()
-
-    errors = [future.exception for future in futures.values() if future.failed()]
-    if errors:
-        print(errors, file=sys.stderr)
-    if any(isinstance(error, InvalidRecordError) for error in errors):
-        producer.close()
-        advised_producer.cache_clear()
-    return [payment for payment, future in futures.items() if future.succeeded()]
 
 
 def read(topic, partition, start, count):
@@ -129,7 +104,6 @@ serve({
     "create": create,
     "produce": produce,
     "send": send,
-    "deliver": deliver,
     "read": read,
     "drain": drain,
     "offset": offset,

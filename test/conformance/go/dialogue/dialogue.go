@@ -4,7 +4,6 @@ package dialogue
 
 import (
 	"bufio"
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -67,6 +66,9 @@ func Number(word string) int64 {
 	return n
 }
 
+// Millis parses a command argument in milliseconds.
+func Millis(word string) time.Duration { return time.Duration(Number(word)) * time.Millisecond }
+
 // Values reads a file with one record per line.
 func Values(path string) ([]string, error) {
 	content, err := os.ReadFile(path)
@@ -99,13 +101,10 @@ var Isolation = os.Getenv("READ_ISOLATION")
 // ReadsCommitted reports whether Isolation is read_committed.
 func ReadsCommitted() bool { return Isolation == "read_committed" }
 
-// IDs splits the list of payments of the deliver command.
-func IDs(list string) [][]byte { return bytes.Split([]byte(list), []byte(",")) }
-
 // Pause waits for the optional PAUSE argument of the produce command with these arguments.
 func Pause(args []string) {
 	if len(args) > 4 {
-		<-time.After(time.Duration(Number(args[4])) * time.Millisecond)
+		<-time.After(Millis(args[4]))
 	}
 }
 

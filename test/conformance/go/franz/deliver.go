@@ -3,27 +3,49 @@ package main
 import (
 	"context"
 	"fmt"
-	"os"
+	"math/rand/v2"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/test/conformance/go/dialogue"
 )
 
-// deliver implements the deliver command with cl, which has the library's defaults.
-func deliver(ctx context.Context, cl *kgo.Client, args []string) (acknowledged []string, err error) {
-	var records []*kgo.Record
-	for _, id := range dialogue.IDs(args[1]) {
-		headers := []kgo.RecordHeader{{Key: dialogue.KeyHeader, Value: id}}
-		records = append(records, &kgo.Record{Topic: args[0], Key: id, Value: id, Headers: headers})
+// deliverer serves all deliver commands.
+var deliverer *kgo.Client
+
+func deliver(ctx context.Context, args []string) (_ []string, err error) {
+	d := dialogue.ParseDelivery(args)
+	if deliverer == nil {
+		if deliverer, err = client(deliveryOptions(d)...); err != nil {
+			return nil, fmt.Errorf("create client: %w", err)
+		}
 	}
 
-	for _, result := range cl.ProduceSync(ctx, records...) {
-		if result.Err != nil {
-			fmt.Fprintln(os.Stderr, "franz:", result.Err)
-			continue
+	return d.Run(func(id string) error {
+		record := &kgo.Record{Topic: d.Topic, Key: d.RecordKey(id), Value: []byte(id)}
+		if d.Has("idempotency-key") {
+			record.Headers = []kgo.RecordHeader{{Key: dialogue.KeyHeader, Value: []byte(id)}}
 		}
-		acknowledged = append(acknowledged, string(result.Record.Value))
+		return deliverer.ProduceSync(ctx, record).FirstErr()
+	}), nil
+}
+
+func deliveryOptions(d dialogue.Delivery) (opts []kgo.Opt) {
+	if millis, ok := d.Properties()["RecordDeliveryTimeout"]; ok {
+		opts = append(opts, kgo.RecordDeliveryTimeout(dialogue.Millis(millis)))
 	}
-	return acknowledged, nil
+	if millis, ok := d.Properties()["RequestTimeout"]; ok { // franz-go waits for the sum of both
+		opts = append(opts, kgo.ProduceRequestTimeout(dialogue.Millis(millis)/2), kgo.RequestTimeoutOverhead(dialogue.Millis(millis)/2))
+	}
+	if d.Has("trace-interceptor") {
+		opts = append(opts, kgo.WithHooks(traceHook{}))
+	}
+	return opts
+}
+
+// traceHook adds a header with a new span ID, as tracing does.
+type traceHook struct{}
+
+func (traceHook) OnProduceRecordBuffered(r *kgo.Record) {
+	r.Headers = append(r.Headers, kgo.RecordHeader{Key: "span", Value: fmt.Append(nil, rand.Uint64())})
 }

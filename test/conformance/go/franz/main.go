@@ -52,7 +52,7 @@ func main() {
 		},
 		"send":    func(args []string) ([]string, error) { return send(ctx, args) },
 		"pay":     func(args []string) ([]string, error) { return pay(ctx, args) },
-		"deliver": func(args []string) ([]string, error) { return deliver(ctx, cl, args) },
+		"deliver": func(args []string) ([]string, error) { return deliver(ctx, args) },
 		"read": func(args []string) ([]string, error) {
 			return read(ctx, args[0], int32(dialogue.Number(args[1])), dialogue.Number(args[2]), int(dialogue.Number(args[3])))
 		},

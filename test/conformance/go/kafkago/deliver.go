@@ -19,10 +19,11 @@ func newAdvisedWriter() *kafka.Writer {
 }
 
 func deliver(ctx context.Context, w *kafka.Writer, args []string) (acknowledged []string, err error) {
+	d := dialogue.ParseDelivery(args)
 	var messages []kafka.Message
-	for _, id := range dialogue.IDs(args[1]) {
-		headers := []kafka.Header{{Key: dialogue.KeyHeader, Value: id}}
-		messages = append(messages, kafka.Message{Topic: args[0], Key: id, Value: id, Headers: headers})
+	for _, id := range d.IDs {
+		headers := []kafka.Header{{Key: dialogue.KeyHeader, Value: []byte(id)}}
+		messages = append(messages, kafka.Message{Topic: d.Topic, Key: d.RecordKey(id), Value: []byte(id), Headers: headers})
 	}
 
 	err = w.WriteMessages(ctx, messages...)

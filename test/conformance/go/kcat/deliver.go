@@ -7,18 +7,18 @@ import (
 	"github.com/oncemq/oncemq/test/conformance/go/dialogue"
 )
 
-// deliver takes kcat's exit status as the acknowledgment. With the option "single" it runs kcat once
-// for each record, because kcat gives all records of a run the same headers.
+// deliver takes kcat's exit status as the acknowledgment. With idempotency keys it runs kcat once for
+// each record, because kcat gives all records of a run the same headers.
 func deliver(args []string) (acknowledged []string, err error) {
-	ids, single := strings.Split(args[1], ","), slices.Contains(args[2:], "single")
-	perRun := len(ids)
-	if single {
+	d := dialogue.ParseDelivery(args)
+	perRun := len(d.IDs)
+	if d.Has("idempotency-key") {
 		perRun = 1
 	}
 
-	for some := range slices.Chunk(ids, perRun) {
-		cmd := command("-P", "-t", args[0], "-K", ":", "-X", "enable.idempotence=true")
-		if single {
+	for some := range slices.Chunk(d.IDs, perRun) {
+		cmd := command("-P", "-t", d.Topic, "-K", ":", "-X", "enable.idempotence=true")
+		if d.Has("idempotency-key") {
 			cmd.Args = append(cmd.Args, "-H", dialogue.KeyHeader+"="+some[0])
 		}
 		var lines strings.Builder

@@ -73,7 +73,6 @@ func main() {
 		"send": func(args []string) ([]string, error) {
 			return send(args[0], int32(dialogue.Number(args[1])), codecs[args[2]], args[3], args[4] == "idempotent")
 		},
-		"deliver": deliver,
 		"read": func(args []string) ([]string, error) {
 			return read(cl, args[0], int32(dialogue.Number(args[1])), dialogue.Number(args[2]), int(dialogue.Number(args[3])))
 		},
