@@ -22,6 +22,9 @@ SOAK_TEST = $(GO_TEST) -tags integration,soak -count 1
 # tests_with returns the packages that have a test file which matches the regular expression $(1).
 tests_with = $(sort $(dir $(shell grep -rlE --include='*_test.go' '$(1)' .)))
 
+# Runs a command with the Node.js that test/install-tools has installed.
+WITH_NODE = PATH="$${XDG_DATA_HOME:-$$HOME/.local/share}/oncemq-tools/node/bin:$$PATH"
+
 # Maven only copies dependencies, and ends before the optimizing compiler would pay off.
 export MAVEN_OPTS += -XX:TieredStopAtLevel=1 -XX:+UseSerialGC
 
@@ -100,7 +103,8 @@ conformance: all-tools
 	go run ./test/conformance --compacted --clients franz-go,sarama,kafka-go,kcat,java
 	go run ./test/conformance --keys --clients franz-go,sarama,kafka-go,kcat,java,confluent-kafka
 	go run ./test/conformance --mirror --clients franz-go,sarama,kafka-go,kcat,java
-	PATH="$${XDG_DATA_HOME:-$$HOME/.local/share}/oncemq-tools/node/bin:$$PATH" go run ./test/conformance --failover
+	$(WITH_NODE) go run ./test/conformance --failover
+	go run ./test/conformance --retries
 	go run ./test/conformance --consumers
 	go run ./test/conformance --transactions --clients franz-go,sarama
 	go run ./test/conformance --shares --clients java,franz-go
@@ -246,6 +250,8 @@ soak-share-groups: tools
 soak-suites: all-tools
 	test/install-tools rapidjson mariadb
 	go run ./test/conformance --transactions
+	$(WITH_NODE) go run ./test/conformance --failover --all
+	$(WITH_NODE) go run ./test/conformance --retries --all
 	go run ./test/conformance --mirror
 	go run ./test/conformance --shares
 	go run ./test/conformance/apps
