@@ -160,6 +160,21 @@ func TestRepeatedResendAfterAChangeOfTheTopic(t *testing.T) {
 	}
 }
 
+// In partition scope, a record with the new key in another partition is no earlier resend.
+func TestResendKeepsItsPartitionBesideAnotherRecordWithTheNewKey(t *testing.T) {
+	t.Parallel()
+	const topic = "resend-beside-holder"
+	c := shared(t)
+	c.recordTopic(t, topic, [][]int32{{2}, {2}}, "dedup.by=header", "dedup.scope=partition", "dedup.conflict=dead-letter")
+	c.wantBatch(t, topic, 200, "0@0 1@0 1@1", line(0, "a", "40"), line(1, "b", "7"), line(1, "c", "99"))
+	c.wantBatch(t, topic, 200, "!0@0", line(0, "a", "99"))
+
+	letter := c.letterPath(t, topic, "a")
+	c.wantResent(t, letter, `{"idempotency_key":"b"}`, "0@1")
+	c.wantResent(t, letter, `{"idempotency_key":"c"}`, "0@2")
+	c.wantValues(t, topic, "partition=1", "7 99")
+}
+
 func TestDeadLetterIsDecoded(t *testing.T) {
 	t.Parallel()
 	const topic = "decoded-letters"

@@ -6,35 +6,38 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/keylookup"
 )
 
 // prepareRepeat makes sure that the topic would recognize an earlier resend of rec. Without force, it
 // fails if it cannot.
-func (s *Sender) prepareRepeat(ctx context.Context, topic string, letter *adminapi.Conflict, rec *outgoing, force bool) error {
-	found, err := keylookup.FindOrYield(ctx, s.Client.Kafka, topic, rec.idempotencyKey, s.Yield)
+func (s *Sender) prepareRepeat(ctx context.Context, t recordio.Topic, letter *adminapi.Conflict, rec *outgoing, force bool) error {
+	found, err := keylookup.FindOrYield(ctx, s.Client.Kafka, t.Name, rec.idempotencyKey, s.Yield)
 	if err != nil && !force {
 		return fmt.Errorf("look up the new idempotency key: %w", err)
 	}
 
-	// With dedup.scope=partition, only the partition that holds the key drops the repeat. That need
-	// not be the record's own: its record key selects another one once partitions are added.
-	if len(found.Holders) > 0 {
-		own := slices.IndexFunc(found.Holders, func(h keylookup.Holder) bool { return h.Partition == rec.partition })
-		holder := found.Holders[max(own, 0)]
-		rec.partition = holder.Partition
+	own := func(h keylookup.Holder) bool { return h.Partition == rec.partition }
 
-		// The key must also outlast the retries of this resend.
-		if holder.RemainingMillis > timeout.Milliseconds() {
-			return nil
-		}
+	// With dedup.scope=partition, only the partition that holds the key drops the repeat. A record key
+	// selects another one once partitions are added. With dedup.by=header the partition never changes,
+	// so a holder elsewhere is another record.
+	if t.Keys.By == recordio.ByKey && len(found.Holders) > 0 && !slices.ContainsFunc(found.Holders, own) {
+		rec.partition = found.Holders[0].Partition
+	}
+
+	// The key must also outlast the retries of this resend.
+	at := slices.IndexFunc(found.Holders, own)
+	if at >= 0 && found.Holders[at].RemainingMillis > timeout.Milliseconds() {
+		return nil
 	}
 
 	if force {
 		return nil
 	}
-	return s.checkNotForgotten(ctx, topic, letter)
+	return s.checkNotForgotten(ctx, t.Name, letter)
 }
 
 // checkNotForgotten returns ErrMayBeResent if the topic may have forgotten the key of a resend.

@@ -95,7 +95,7 @@ func (s *Sender) Send(ctx context.Context, r Request) (Result, error) {
 		return Result{}, err
 	}
 
-	if err := s.prepareRepeat(ctx, t.Name, &letter, rec, r.Force); err != nil {
+	if err := s.prepareRepeat(ctx, t, &letter, rec, r.Force); err != nil {
 		return Result{}, err
 	}
 	if err := t.CheckPartition(rec.partition); err != nil {
