@@ -8,8 +8,9 @@
 //
 // Invariants:
 //
-//  1. The table is only a hint, and no guarantee depends on it. A client that it misdirects gets an
-//     error from the node that it contacts.
+//  1. The table is only a hint. A client that it misdirects gets an error from the node that it
+//     contacts. Only the protection of old transactional clients from delayed requests is weaker
+//     while the table is outdated (docs/design/transactions.md).
 //  2. A higher term wins, so a partition's leader epoch never decreases while the node runs.
 //  3. A term has at most one leader, and within the term that leader's own reports win, both that
 //     it leads and that it has stepped down.

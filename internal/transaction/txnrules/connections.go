@@ -11,6 +11,13 @@ func (m *Machine) hearOn(e *entry, c txn.Connection, located batch.Term) error {
 	if c == 0 {
 		return nil
 	}
+
+	// A request with the producer's ID was sent after the producer had found the coordinator that
+	// issued it. That does not count on a node that has coordinated before, which may have named
+	// itself until it learned of its successor.
+	if m.env.PreviousTerm == 0 {
+		located = max(located, e.issuedIn)
+	}
 	if err := m.checkConnection(e, c, located); err != nil {
 		return err
 	}
@@ -44,17 +51,9 @@ func (m *Machine) checkConnection(e *entry, c txn.Connection, located batch.Term
 // connections its producer was heard. If a transaction has already ended in the current epoch, an
 // open connection may hold a request that was meant for it.
 func (m *Machine) distrustOpenConnections(e *entry) {
-	if e.last == nil || e.last.pair != e.pair {
-		return
+	if e.last != nil && e.last.pair == e.pair {
+		e.distrustedMax = m.env.Accepted()
 	}
-
-	// A producer has found its coordinator when it gets its ID. That does not count on a node that
-	// has coordinated before, which may have named itself until it learned of its successor.
-	if m.env.PreviousTerm == 0 && m.isFirstLoadSince(e.issuedIn) {
-		return
-	}
-
-	e.distrustedMax = m.env.Accepted()
 }
 
 // isFirstLoadSince reports whether this node has not been the coordinator between a term and this

@@ -62,7 +62,8 @@ func TestLoadTrustsOnlyConnectionsThatHadNoReasonForARequest(t *testing.T) {
 				f, p := moved(t, tt.issuedIn, tt.previous, term)
 				f.located = tt.located
 
-				if tt.trusted {
+				// An InitProducerId request may be older than the ID.
+				if tt.trusted && (name != "init" || tt.located > 0) {
 					request(f, p).ok()
 					return
 				}
