@@ -26,8 +26,8 @@ type Subject struct {
 
 // Encoder converts JSON to Avro or Protobuf in the wire format. It reads the JSON that a Decoder
 // writes, and rejects whatever the schema cannot hold instead of dropping or rounding it. It also
-// rejects JSON with two meanings. The same JSON always gives the same bytes. An Encoder is safe for
-// concurrent use.
+// rejects a number with two meanings, even if a Decoder has written it for a union. The same JSON
+// always gives the same bytes. An Encoder is safe for concurrent use.
 type Encoder struct {
 	// SchemaID, Version and Format describe the schema. That of a file has no version.
 	SchemaID, Version int32

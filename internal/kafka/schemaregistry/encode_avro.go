@@ -255,7 +255,8 @@ func (w *avroWriter) union(out []byte, t *avroType, v value) ([]byte, error) {
 	case len(fitting) == 1:
 		return append(out, result...), nil
 	case len(fitting) > 1:
-		return nil, ambiguousError{w.errorf(`%v fits both %.100s and %.100s: choose one, as in {"%.100s": VALUE}`, v, fitting[0], fitting[1], fitting[0])}
+		return nil, ambiguousError{w.errorf(`%v fits both %.100s and %.100s: write {"%.100[2]s": VALUE} or {"%.100[3]s": VALUE}`,
+			v, fitting[0], fitting[1])}
 	case len(failures) == 1:
 		return nil, failures[0]
 	}

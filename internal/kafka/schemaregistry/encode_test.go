@@ -85,7 +85,7 @@ func TestEncodeAvro(t *testing.T) {
 	checkEncodings(t, "", []example{
 		{"missing null", account, `{"id":9007199254740993}`, `{"id":9007199254740993,"note":null}`},
 		{"Avro's own union", account, `{"note":{"string":"x"},"id":1e2}`, `{"id":100,"note":"x"}`},
-		{"two records", events, `{"cents":5}`, `error: fits both Charged and Refunded: choose one, as in {"Charged": VALUE}`},
+		{"two records", events, `{"cents":5}`, `error: fits both Charged and Refunded: write {"Charged": VALUE} or {"Refunded": VALUE}`},
 		{"named record", events, `{"Refunded":{"cents":"5"}}`, `error: field "cents": got the string`},
 		{"text or bytes", `["bytes","string"]`, `"paid"`, "error: fits both"},
 		{"name or map", `["string",{"type":"map","values":"string"}]`, `{"string":"x"}`, "error: fits both"},
