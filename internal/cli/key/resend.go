@@ -87,7 +87,7 @@ func (o resendOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 	sender := resend.Sender{Client: c.Client, Visit: fetcher{c.Kafka}.visit, Yield: neverYield, Now: env.Now}
 	result, err := sender.Send(ctx, o.request)
 	if errors.Is(err, resend.ErrMayBeResent) {
-		err = fmt.Errorf("%w, and add --force if no match has this value", err)
+		err = fmt.Errorf("%w, and add --force if no match has the dead letter's value", err)
 	}
 	if err != nil {
 		return fmt.Errorf("resend dead letter %d of topic %s: %w", o.request.Position, o.request.Topic, err)

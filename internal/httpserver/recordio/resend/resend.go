@@ -37,7 +37,7 @@ var (
 	ErrInvalidKey    = errors.New("invalid new idempotency key")
 	ErrTruncated     = errors.New("the dead letter is too large to be read whole")
 	ErrAlreadyStored = errors.New("the topic already has this record under its own idempotency key")
-	ErrMayBeResent   = errors.New("the dead letter may have been sent again already, under a key that the topic has forgotten since")
+	ErrMayBeResent   = errors.New("the dead letter may have been sent again already, under a key that has since expired, or ended with a change of dedup.by or dedup.header")
 )
 
 // Sender resends dead letters.
