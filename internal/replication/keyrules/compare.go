@@ -30,8 +30,10 @@ const (
 	SameRecords Likeness = iota
 	// ChangedHeaders is a retry that differs only in headers, and has the same idempotency key.
 	ChangedHeaders
-	// ChangedRecords is a retry that has another record key or value, or a further idempotency key.
-	ChangedRecords
+	// ChangedPayloads is a retry that has the same idempotency key, and another record key or value.
+	ChangedPayloads
+	// ChangedKeys is a retry whose last idempotency key is not that of its original.
+	ChangedKeys
 	// UnknownRecords means that the comparison is incomplete, and has not found OtherRecords.
 	UnknownRecords
 	// OtherRecords is proven to be no retry.
@@ -116,8 +118,10 @@ func (o *recordOutline) compare(sent *recordOutline) Likeness {
 	switch {
 	case !o.hasRetry(sent):
 		return OtherRecords
-	case sent.payload != o.payload || sent.headerKey != o.headerKey:
-		return ChangedRecords
+	case sent.headerKey != o.headerKey:
+		return ChangedKeys
+	case sent.payload != o.payload:
+		return ChangedPayloads
 	case sent.headers != o.headers:
 		return ChangedHeaders
 	default:

@@ -52,16 +52,16 @@ func TestRetryRuleIsTheSameOnEveryTopic(t *testing.T) {
 		"another value":                 {"=1", "=2", OtherRecords},
 		"another record key":            {"=1", "k=1", OtherRecords},
 		"a new idempotency key":         {"=1", "=1 id:a", OtherRecords},
-		"same key, another value":       {"=1 id:a", "=2 id:a", ChangedRecords},
-		"a second idempotency key":      {"=1 id:a", "=1 id:a id:b", ChangedRecords},
-		"a third idempotency key":       {"=1 id:a id:b", "=2 id:a id:b id:c", ChangedRecords},
-		"a delayed earlier attempt":     {"=1 id:a id:b id:c", "=1 id:a id:b", ChangedRecords},
+		"same key, another value":       {"=1 id:a", "=2 id:a", ChangedPayloads},
+		"a second idempotency key":      {"=1 id:a", "=1 id:a id:b", ChangedKeys},
+		"a third idempotency key":       {"=1 id:a id:b", "=2 id:a id:b id:c", ChangedKeys},
+		"a delayed earlier attempt":     {"=1 id:a id:b id:c", "=1 id:a id:b", ChangedKeys},
 		"another idempotency key":       {"=1 id:a", "=1 id:b", OtherRecords},
 		"no idempotency key":            {"=1 id:a", "=1", OtherRecords},
 		"only an inherited key is same": {"=1 id:x id:a", "=1 id:x id:b", OtherRecords},
 		"only an inherited key":         {"=1 id:x id:a", "=2 id:x", OtherRecords},
 		"key in another header":         {"=1 id:a", "=1 ID:a", OtherRecords},
-		"one record changed":            {"=1 id:a, =2 id:b", "=1 id:a, =3 id:b", ChangedRecords},
+		"one record changed":            {"=1 id:a, =2 id:b", "=1 id:a, =3 id:b", ChangedPayloads},
 		"one record differs":            {"=1 id:a, =2 id:b", "=3 id:a, =2 id:c", OtherRecords},
 		"records in another order":      {"=1 id:a, =1 id:b", "=1 id:b, =1 id:a", OtherRecords},
 	} {
@@ -75,19 +75,19 @@ func TestRetryRuleIsTheSameOnEveryTopic(t *testing.T) {
 
 func TestRecordKeyDecidesWhereItIsTheIdempotencyKey(t *testing.T) {
 	original, sent := parseBatch(t, "k=1"), parseBatch(t, "k=2")
-	wantLikeness(t, Settings{By: ByKey, Header: "id"}, original, sent, ChangedRecords)
+	wantLikeness(t, Settings{By: ByKey, Header: "id"}, original, sent, ChangedPayloads)
 	wantLikeness(t, Settings{By: ByHeader, Header: "id"}, original, sent, OtherRecords)
 	wantLikeness(t, Settings{By: ByKey, Header: "id"}, original, parseBatch(t, "l=1"), OtherRecords)
 
 	// The header may name a request with several records.
 	original, sent = parseBatch(t, "k=1 id:a"), parseBatch(t, "l=1 id:a")
 	wantLikeness(t, Settings{By: ByKey, Header: "id"}, original, sent, OtherRecords)
-	wantLikeness(t, Settings{By: ByHeader, Header: "id"}, original, sent, ChangedRecords)
+	wantLikeness(t, Settings{By: ByHeader, Header: "id"}, original, sent, ChangedPayloads)
 }
 
 func TestRetryRuleFollowsTheHeaderMatch(t *testing.T) {
 	original, sent := parseBatch(t, "=1 ID:a"), parseBatch(t, "=2 ID:a Id:b")
-	wantLikeness(t, Settings{Header: "id", IgnoreCase: true}, original, sent, ChangedRecords)
+	wantLikeness(t, Settings{Header: "id", IgnoreCase: true}, original, sent, ChangedKeys)
 	wantLikeness(t, Settings{Header: "id"}, original, sent, OtherRecords)
 }
 
@@ -121,7 +121,7 @@ func TestDigestsOfBothKindsAreCompared(t *testing.T) {
 	compare := func(s *Scheme, sent string, d Digest) Likeness {
 		b := parseBatch(t, sent)
 		h, _ := batch.ParseHeader(b)
-		result, err := s.CompareDigest(new(Codecs), b, h, d)
+		result, err := s.CompareDigest(new(Codecs), b, h, d, SameRecords)
 		must(t, err)
 		return result
 	}
@@ -130,8 +130,8 @@ func TestDigestsOfBothKindsAreCompared(t *testing.T) {
 		for sent, want := range map[string]Likeness{
 			"=1 id:a, =2, =3 id:b":                     SameRecords,
 			"=1 id:a, =2, =4 id:b":                     ofOtherValue,
-			"=1 id:a id:c id:d, =2, =3 id:b id:e id:f": ChangedRecords,
-			"=1 id:a id:c, =2, =3 id:x id:b id:e":      ChangedRecords,
+			"=1 id:a id:c id:d, =2, =3 id:b id:e id:f": ChangedKeys,
+			"=1 id:a id:c, =2, =3 id:x id:b id:e":      ChangedKeys,
 			"=1 id:a id:c, =2, =3 id:x id:e":           OtherRecords,
 			"=3 id:b, =2, =1 id:a":                     OtherRecords,
 			"=1, =2, =3":                               OtherRecords,

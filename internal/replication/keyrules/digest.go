@@ -71,19 +71,36 @@ func (k *Keys) Digest(kind DigestKind) (d Digest) {
 	return d
 }
 
-// CompareDigest compares the idempotency keys of batch b with those of the batch that has the digest
-// original. The result is UnknownRecords if there is no digest, or if it comes from another scheme.
-// CompareDigest fails as ExtractBatch does.
-func (s *Scheme) CompareDigest(codecs *Codecs, b []byte, h batch.Header, original Digest) (Likeness, error) {
+// CompareDigest compares batch b with an original that has lost duplicates, by the digest of that
+// original. ofStored is the result of CompareRetry for the records that are left, or SameRecords if
+// there are none. The result includes it, and is UnknownRecords if there is no digest or if that comes
+// from another scheme. CompareDigest fails as ExtractBatch does.
+func (s *Scheme) CompareDigest(
+	codecs *Codecs, b []byte, h batch.Header, original Digest, ofStored Likeness,
+) (Likeness, error) {
+	kind, ok := s.kindOf(original)
+	if !ok {
+		return UnknownRecords, nil
+	}
+	ofKeys, err := s.compareKeys(codecs, b, h, original, kind)
+
+	// The digest covers the stored records too, so their changes may be why it differs.
+	coversPayloads := kind == DigestOfPayloads || s.by == ByContent
+	explained := ofStored == ChangedKeys || ofStored == ChangedPayloads && coversPayloads
+	if ofKeys == OtherRecords && explained {
+		return UnknownRecords, nil
+	}
+	return max(ofStored, ofKeys), err
+}
+
+// compareKeys compares the idempotency keys of batch b with a digest of this scheme.
+func (s *Scheme) compareKeys(codecs *Codecs, b []byte, h batch.Header, original Digest, kind DigestKind) (Likeness, error) {
 	keys, err := s.ExtractBatch(codecs, b, h)
 	if err != nil {
 		return UnknownRecords, err
 	}
 
-	kind, ok := s.kindOf(original)
 	switch {
-	case !ok:
-		return UnknownRecords, nil
 	case keys.Digest(kind) == original:
 		return SameRecords, nil
 	case s.by != ByHeader || len(keys.List) == 0:
@@ -102,7 +119,7 @@ func (s *Scheme) CompareDigest(codecs *Codecs, b []byte, h batch.Header, origina
 			keys.List[i].Fingerprint = fingerprints[i]
 		}
 		if keys.Digest(kind) == original {
-			return ChangedRecords, nil
+			return ChangedKeys, nil
 		}
 	}
 

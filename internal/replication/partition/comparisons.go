@@ -206,7 +206,7 @@ func (sm *stateMachine) finishComparisons(now time.Time, results map[*comparison
 			sm.acknowledgeRetry(w.s, w.decision, NotReused)
 		case keyrules.ChangedHeaders:
 			sm.acknowledgeRetry(w.s, w.decision, RetryChanged)
-		case keyrules.ChangedRecords:
+		case keyrules.ChangedPayloads, keyrules.ChangedKeys:
 			sm.logChangedRetry(now, w.s, w.decision)
 			sm.acknowledgeRetry(w.s, w.decision, RetryChanged)
 		case keyrules.UnknownRecords:

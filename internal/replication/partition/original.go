@@ -41,7 +41,7 @@ func (r *Replica) compareWithOriginal(sent retry, rules retryRules) (keyrules.Li
 
 	// An original with only duplicates left no records, just a frame with a digest of its keys.
 	if d.Dropped {
-		return r.compareKeys(sent, rules.scheme, d.Last+1, func(e seglog.Entry) (keyrules.Digest, bool) {
+		return r.compareKeys(sent, rules.scheme, keyrules.SameRecords, d.Last+1, func(e seglog.Entry) (keyrules.Digest, bool) {
 			if e.Kind != seglog.KindDuplicates {
 				return keyrules.Digest{}, false
 			}
@@ -61,19 +61,13 @@ func (r *Replica) compareWithOriginal(sent retry, rules retryRules) (keyrules.Li
 	}
 
 	// The original has lost records. If they were duplicates, its keys frame still covers them.
-	ofKeys, err := r.compareKeys(sent, rules.scheme, d.Base, func(e seglog.Entry) (keyrules.Digest, bool) {
+	return r.compareKeys(sent, rules.scheme, ofRecords, d.Base, func(e seglog.Entry) (keyrules.Digest, bool) {
 		if e.Kind != seglog.KindKeys {
 			return keyrules.Digest{}, false
 		}
 		frame, err := keyrules.ParseKeys(e.Data)
 		return frame.Digest, err == nil && frame.Belongs(h)
 	})
-
-	// The digest covers the stored records too, so their changes may be why it differs.
-	if ofRecords == keyrules.ChangedRecords && ofKeys == keyrules.OtherRecords {
-		return keyrules.UnknownRecords, nil
-	}
-	return max(ofRecords, ofKeys), err
 }
 
 // readBatch returns the batch that was stored at base with the identity id. It returns nil if the read
@@ -94,9 +88,10 @@ func (r *Replica) readBatch(id batch.Identity, base batch.Offset) ([]byte, error
 }
 
 // compareKeys compares the idempotency keys of sent with the digest in its original's frame, which
-// lies at offset. digestOf recognizes that frame.
+// lies at offset. digestOf recognizes that frame. ofStored is as in Scheme.CompareDigest.
 func (r *Replica) compareKeys(
-	sent retry, scheme *keyrules.Scheme, offset batch.Offset, digestOf func(seglog.Entry) (keyrules.Digest, bool),
+	sent retry, scheme *keyrules.Scheme, ofStored keyrules.Likeness,
+	offset batch.Offset, digestOf func(seglog.Entry) (keyrules.Digest, bool),
 ) (keyrules.Likeness, error) {
 	if !scheme.Hashed() {
 		return keyrules.UnknownRecords, nil
@@ -111,7 +106,7 @@ func (r *Replica) compareKeys(
 	}
 
 	original, _ := digestOf(frame)
-	return scheme.CompareDigest(r.host.KeyCodecs(), sent.data, sent.header, original)
+	return scheme.CompareDigest(r.host.KeyCodecs(), sent.data, sent.header, original, ofStored)
 }
 
 // unlessGone returns the error of a read, or nil if it only says that the log no longer has the entry.

@@ -218,6 +218,7 @@ func TestKeysDecideOnReusedSequences(t *testing.T) {
 		{"only known keys", "a=1 b=1", "x=1 y=1", 2, 0, 0, " 2:a=1 3:b=1"},
 		{"original rewritten", "x=1 a=1", "x=1 b=1", 2, 4, NoOffset, " 3:a=1 5:b=1"},
 		{"differs only where the original was rewritten", "x=1 a=1", "b=1 a=1", 2, 4, NoOffset, " 3:a=1 4:b=1"},
+		{"conflicts with what was stored", "x=1 a=1", "b=1 a=2", 2, 4, NoOffset, " 3:a=1 4:b=1"},
 		{"original dropped", "x=1 y=1", "a=1 b=1", 0, 2, 2, " 2:a=1 3:b=1"},
 		{"original dropped without an offset", "y=1 x=1", "y=1 a=1", NoOffset, 2, NoOffset, " 3:a=1"},
 		{"conflicts with a known key", "y=1 x=1", "x=1 y=2", NoOffset, 0, 0, ""},
