@@ -102,7 +102,7 @@ conformance: all-tools
 	go run ./test/conformance --security
 	go run ./test/conformance --compacted --clients franz-go,sarama,kafka-go,kcat,java
 	go run ./test/conformance --keys --clients franz-go,sarama,kafka-go,kcat,java,confluent-kafka
-	go run ./test/conformance --mirror --clients franz-go,sarama,kafka-go,kcat,java
+	go run ./test/conformance --mirror --clients franz-go,sarama,kafka-go,kcat,java,confluent-kafka
 	$(WITH_NODE) go run ./test/conformance --failover
 	go run ./test/conformance --retries
 	go run ./test/conformance --consumers

@@ -109,15 +109,16 @@ func (a *application) payThroughFaults(ctx context.Context) error {
 	if err := a.judge(); err != nil {
 		return err
 	}
-	return a.checkRecovery()
+	return a.checkRecovery(ctx)
 }
 
 // checkRecovery requires that a client whose sends have failed works again once the fault is over.
-func (a *application) checkRecovery() error {
+func (a *application) checkRecovery(ctx context.Context) error {
 	if a.harm != "" || len(a.acknowledged) == a.sent {
 		return nil
 	}
-	return eventually(func() error {
+
+	err := eventually(func() error {
 		acknowledged, err := a.deliver(a.newPayments(1))
 		a.acknowledged = append(a.acknowledged, acknowledged...)
 		if err == nil && len(acknowledged) == 0 {
@@ -125,6 +126,13 @@ func (a *application) checkRecovery() error {
 		}
 		return err
 	})
+	if err == nil {
+		err = a.count(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return a.checkPayments()
 }
 
 func (a *application) newPayments(n int) (ids []string) {
@@ -232,10 +240,20 @@ func (a *application) isConclusive() bool {
 	return a.shown || len(a.lost)+len(a.duplicated) > 0
 }
 
-func (a *application) judge() error {
-	switch {
-	case a.harm != loses && len(a.lost) > 0, a.harm == "" && len(a.duplicated) > 0:
+// checkPayments fails for a loss or a duplicate of which the advice does not warn.
+func (a *application) checkPayments() error {
+	if a.harm != loses && len(a.lost) > 0 || a.harm == "" && len(a.duplicated) > 0 {
 		return fmt.Errorf("acknowledged but lost: %v; duplicated: %v", a.lost, a.duplicated)
+	}
+	return nil
+}
+
+func (a *application) judge() error {
+	if err := a.checkPayments(); err != nil {
+		return err
+	}
+
+	switch {
 	case !a.shown:
 		return fmt.Errorf("inconclusive: no broker has reported %+v", a.shows)
 	case a.harm != "" && !a.hasDoneHarm():

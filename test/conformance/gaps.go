@@ -61,6 +61,8 @@ func expectPosition(p *program, topic string, partition int, from, end int64, wa
 	got, err := p.call(commandTimeout, "drain", topic, partition, from)
 	switch last := len(got) - 1; {
 	case err != nil:
+	case last < 0:
+		err = errors.New("the client has reported no position")
 	case got[last] != strconv.FormatInt(end, 10):
 		err = fmt.Errorf("the position is %s, want %d", got[last], end)
 	default:

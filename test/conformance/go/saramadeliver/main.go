@@ -24,8 +24,15 @@ func main() {
 func deliver(args []string) (_ []string, err error) {
 	d := dialogue.ParseDelivery(args)
 	if producer == nil {
-		if producer, err = sarama.NewSyncProducer(dialogue.Brokers(), config(d)); err != nil {
+		cfg := config(d)
+		if producer, err = sarama.NewSyncProducer(dialogue.Brokers(), cfg); err != nil {
 			return nil, fmt.Errorf("create producer: %w", err)
+		}
+
+		// One slow response would fail the creation, so a short timeout applies only afterward. sarama
+		// reads it for each response.
+		if millis, ok := d.Properties()["Net.ReadTimeout"]; ok {
+			cfg.Net.ReadTimeout = dialogue.Millis(millis)
 		}
 	}
 
@@ -47,9 +54,6 @@ func config(d dialogue.Delivery) *sarama.Config {
 
 	if retries, ok := d.Properties()["Producer.Retry.Max"]; ok {
 		cfg.Producer.Retry.Max = int(dialogue.Number(retries))
-	}
-	if millis, ok := d.Properties()["Net.ReadTimeout"]; ok {
-		cfg.Net.ReadTimeout = dialogue.Millis(millis)
 	}
 	if d.Has("trace-interceptor") {
 		cfg.Producer.Interceptors = append(cfg.Producer.Interceptors, traceInterceptor{})
