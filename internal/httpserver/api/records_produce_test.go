@@ -63,6 +63,46 @@ func (c *cluster) setConfig(t *testing.T, topic, name, value string) {
 	must(t, altered[0].Err)
 }
 
+// brokenOnce fails the first produce request on any connection, and reports some of its bytes as written.
+type brokenOnce struct {
+	net.Conn
+	broken  *atomic.Bool
+	written int
+}
+
+func (c brokenOnce) Write(frame []byte) (int, error) {
+	if kmsg.Key(frame[5]) == kmsg.Produce && !c.broken.Swap(true) {
+		return c.written, errBroken
+	}
+	return c.Conn.Write(frame)
+}
+
+// An idle connection closes when its node loses the link to the leader's. A rejection on the next
+// connection is definite, unless some of the batch has gone out on the first.
+func TestRejectionAfterABrokenConnection(t *testing.T) {
+	t.Parallel()
+	const topic = "rejected-after-break"
+	base := shared(t)
+	base.recordTopic(t, topic, [][]int32{{1}}, "max.message.bytes=1000")
+
+	for _, k := range []struct {
+		written, status int
+		code            string
+	}{{0, 413, "MESSAGE_TOO_LARGE"}, {1, 504, "OUTCOME_UNKNOWN"}} {
+		var broken atomic.Bool
+		c := base.withDial(t, func(ctx context.Context, s *request.Session, address string) (net.Conn, error) {
+			conn, err := base.nodes[0].Dial(ctx, s, address)
+			return brokenOnce{Conn: conn, broken: &broken, written: k.written}, err
+		})
+
+		record := `{"value":"` + strings.Repeat("x", 2000) + `"}`
+		c.do(t, "POST", "/v1/topics/"+topic+"/records", record).wantError(t, k.status, k.code)
+		if !broken.Load() {
+			t.Errorf("%+v: no produce request has failed", k)
+		}
+	}
+}
+
 func TestProduceStoresTheBody(t *testing.T) {
 	c := shared(t)
 	c.recordTopic(t, "bodies", [][]int32{{2}})

@@ -299,7 +299,9 @@ func (d *delivery) send(ctx context.Context, leader kmsg.Requestor, req *kmsg.Pr
 		d.uncertain = d.uncertain || counted.writes.Load() > 0
 		return nil, adminclient.Simplify(err)
 	}
-	d.uncertain = d.uncertain || counted.writes.Load() > 1
+
+	// franz-go encodes a request again only if a closed connection has taken none of its bytes. So a
+	// response is about the only copy that this attempt has sent.
 	result := &resp.Topics[0].Partitions[0]
 	if code := kerr.ErrorForCode(result.ErrorCode); code != nil && code != kerr.DuplicateSequenceNumber {
 		return result, d.rejected(code, result)
