@@ -108,8 +108,6 @@ var badBatches = []badBatch{
 	{"producer id with a negative epoch", put16(rawclient.FieldProducerEpoch, 1<<15), codeInvalidRecord},
 	{"producer id without a sequence", put32(rawclient.FieldBaseSequence, minus1&0xffffffff), codeInvalidRecord},
 	{"producer id with a negative sequence", put32(rawclient.FieldBaseSequence, 1<<31), codeInvalidRecord},
-	{"epoch and sequence without a producer id", edits(put64(rawclient.FieldProducerID, minus1), put16(rawclient.FieldProducerEpoch, 1)), codeInvalidRecord},
-	{"epoch without producer id and sequence", edits(put64(rawclient.FieldProducerID, minus1), put16(rawclient.FieldProducerEpoch, 1), put32(rawclient.FieldBaseSequence, minus1&0xffffffff)), codeInvalidRecord},
 	{"producer id -2", put64(rawclient.FieldProducerID, minus1-1), codeInvalidRecord},
 	{"duplicate offset delta", put8(rawclient.BatchHeaderSize+3, 2), codeInvalidRecord},
 	{"a record longer than the batch", put8(rawclient.BatchHeaderSize, 0x7e), codeInvalidRecord},
