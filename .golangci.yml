@@ -65,10 +65,10 @@ linters:
         core:
           files:
             - "**/internal/{base,kafka,storage,replication}/**"
-            - "**/internal/{cluster/controller,cluster/leaders,cluster/metadata,cluster/planner,cluster/reconciler,cluster/standing}/**"
+            - "**/internal/{cluster/controller,cluster/leadertable,cluster/metadata,cluster/moveplan,cluster/moverules,cluster/identityrules}/**"
             - "**/internal/consumergroup/{assignor,classic,consumer,store}/**"
             - "**/internal/transaction/txnrules/**"
-            - "**/internal/mirror/copyrules/**"
+            - "**/internal/mirror/mirrorrules/**"
             - "**/internal/{server/fetch/session,adminclient/offsetspec,cli/recordfmt}/**"
             - "!$test"
             - "!**/vfs/{errfs,memfs}/**"
@@ -81,7 +81,7 @@ linters:
             - { pkg: net, desc: connections belong to server and transport }
         pure:
           files:
-            - "**/internal/{base/invariant,kafka/batch,replication/dedupe,cluster/metadata,cluster/planner,cluster/reconciler}/*.go"
+            - "**/internal/{base/invariant,kafka/batch,replication/dedupe,cluster/metadata,cluster/moveplan,cluster/moverules}/*.go"
             - "**/internal/consumergroup/{assignor,classic,consumer,store}/*.go"
             - "!$test"
           deny:

@@ -9,7 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
-	"github.com/oncemq/oncemq/internal/mirror/copyrules"
+	"github.com/oncemq/oncemq/internal/mirror/mirrorrules"
 )
 
 // This file reads the records that a check compares. The partitions of a checker share their
@@ -55,11 +55,11 @@ type comparison struct {
 }
 
 func (c comparison) findLastRecord() {
-	tail := copyrules.NewTail(c.start, c.below, c.scans.decompressor)
+	tail := mirrorrules.NewTail(c.start, c.below, c.scans.decompressor)
 	c.readMirror(tail, func() { c.compareWithSource(tail) })
 }
 
-func (c comparison) compareWithSource(tail *copyrules.Tail) {
+func (c comparison) compareWithSource(tail *mirrorrules.Tail) {
 	rules := tail.Compare(c.sourceStart, c.compacted)
 
 	// The source may be far ahead, and usually only the one batch is needed.
@@ -75,7 +75,7 @@ func (c comparison) compareWithSource(tail *copyrules.Tail) {
 	})
 }
 
-func (c comparison) compareEarlierRecord(onSource *copyrules.Tail) {
+func (c comparison) compareEarlierRecord(onSource *mirrorrules.Tail) {
 	c.readSource(onSource, scanBytes, func() {
 		c.readMirror(onSource.CompareRecord(), func() { c.finish(nil) })
 	})
@@ -84,7 +84,7 @@ func (c comparison) compareEarlierRecord(onSource *copyrules.Tail) {
 func (c comparison) readMirror(r reader, next func()) {
 	from := read{at: c.at, id: c.mirror.ID, epoch: c.mirrorLeader.epoch, bytesMax: scanBytes}
 	c.scans.mirror = append(c.scans.mirror, &scan{reader: r, read: from, done: func(err error) {
-		if is[copyrules.BadBatchError](err) {
+		if is[mirrorrules.BadBatchError](err) {
 			err = fmt.Errorf("read the mirror: %w", err)
 		}
 		c.proceed(err, next)
@@ -106,7 +106,7 @@ func (c comparison) proceed(err error, next func()) {
 
 func (c comparison) finish(err error) {
 	switch {
-	case is[copyrules.DivergedError](err):
+	case is[mirrorrules.DivergedError](err):
 		c.diverged = c.below
 	case err == nil && c.below == c.diverged:
 		c.diverged = 0
@@ -118,11 +118,11 @@ func (c comparison) finish(err error) {
 // scanBytes is the usual limit for one partition in a fetch of a check.
 const scanBytes = 1 << 20
 
-// reader is a copyrules.Tail or a copyrules.Comparison.
+// reader is a mirrorrules.Tail or a mirrorrules.Comparison.
 type reader interface {
 	Next() batch.Offset
 	Done() bool
-	Add(copyrules.Response) error
+	Add(mirrorrules.Response) error
 }
 
 // scan reads a partition until its reader is done.

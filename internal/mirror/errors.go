@@ -10,7 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
-	"github.com/oncemq/oncemq/internal/mirror/copyrules"
+	"github.com/oncemq/oncemq/internal/mirror/mirrorrules"
 )
 
 // obstacle is an error that retries are not expected to fix. It stops a partition, and fails a
@@ -22,7 +22,7 @@ func (o obstacle) Unwrap() error { return o.error }
 func obstaclef(format string, args ...any) error { return obstacle{fmt.Errorf(format, args...)} }
 
 func isObstacle(err error) bool {
-	return is[obstacle](err) || is[copyrules.BadBatchError](err) || is[copyrules.DivergedError](err)
+	return is[obstacle](err) || is[mirrorrules.BadBatchError](err) || is[mirrorrules.DivergedError](err)
 }
 
 // misconfigured means that a cluster is of the wrong kind, or does not accept the connection's

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/mirror/copyrules"
+	"github.com/oncemq/oncemq/internal/mirror/mirrorrules"
 )
 
 const (
@@ -106,7 +106,7 @@ func (r *fetcher) fetch(ctx context.Context, streams []*stream, wait time.Durati
 		return
 	}
 
-	copies := make([][]copyrules.Copy, len(streams))
+	copies := make([][]mirrorrules.Copy, len(streams))
 	held := 0
 	progressed := false
 	for i, s := range streams {
@@ -131,7 +131,7 @@ func (r *fetcher) fetch(ctx context.Context, streams []*stream, wait time.Durati
 }
 
 // deliver queues the batches of a response that takes up size bytes of memory.
-func (r *fetcher) deliver(streams []*stream, reads []read, copies [][]copyrules.Copy, size int) {
+func (r *fetcher) deliver(streams []*stream, reads []read, copies [][]mirrorrules.Copy, size int) {
 	f := r.flow
 	f.mu.Lock()
 	defer f.mu.Unlock()

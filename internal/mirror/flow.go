@@ -12,7 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/mirror/copyrules"
+	"github.com/oncemq/oncemq/internal/mirror/mirrorrules"
 )
 
 const (
@@ -89,7 +89,7 @@ type stream struct {
 	sourceID, mirrorID [16]byte
 	sourceEpoch        int32
 	sender             *sender
-	converter          *copyrules.Converter // only for the fetcher's goroutine
+	converter          *mirrorrules.Converter // only for the fetcher's goroutine
 
 	// rejected means that a batch was not stored, so the queued ones are not sent. One that is in
 	// flight is still stored if another copier has supplied those before it. They may be from a log
@@ -240,7 +240,7 @@ func (f *flow) startStream(ctx context.Context, p *partition, k *check) {
 		mirrorID:    p.mirror.ID,
 		sourceEpoch: k.sourceLeader.epoch,
 		sender:      f.senderTo(ctx, k.mirrorLeader.node),
-		converter:   copyrules.NewConverter(k.end, k.sourceStart),
+		converter:   mirrorrules.NewConverter(k.end, k.sourceStart),
 	}
 	fetcher.streams = append(fetcher.streams, p.stream)
 	fetcher.wake.send()

@@ -15,7 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/mirror/copyrules"
+	"github.com/oncemq/oncemq/internal/mirror/mirrorrules"
 )
 
 // This file has the requests to the leaders of partitions, apart from Produce.
@@ -179,7 +179,7 @@ type read struct {
 	offset   batch.Offset
 	bytesMax int
 
-	response copyrules.Response
+	response mirrorrules.Response
 	err      error
 }
 
@@ -209,7 +209,7 @@ func (c *cluster) fetch(ctx context.Context, node *kgo.Broker, pace *pace, reads
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
 			if r := requested[topicPartition{Topic: name, Partition: p.Partition}]; r != nil {
-				r.response = copyrules.Response{FetchResponseTopicPartition: p, First: size == 0}
+				r.response = mirrorrules.Response{FetchResponseTopicPartition: p, First: size == 0}
 				r.err = c.fetchError(r.offset, p.ErrorCode)
 			}
 			size += len(p.RecordBatches)

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
-	"github.com/oncemq/oncemq/internal/mirror/copyrules"
+	"github.com/oncemq/oncemq/internal/mirror/mirrorrules"
 )
 
 const (
@@ -35,7 +35,7 @@ type sender struct {
 
 // parcel is a batch on its way to a mirror.
 type parcel struct {
-	copyrules.Copy
+	mirrorrules.Copy
 	stream *stream
 	charge int // the bytes that are freed with it
 }
@@ -54,7 +54,7 @@ func (f *flow) senderTo(ctx context.Context, node int32) *sender {
 // full, enqueue and charge need the flow's mutex.
 func (s *sender) full() bool { return s.backlog >= backlogBytesMax }
 
-func (s *sender) enqueue(from *stream, copies []copyrules.Copy) {
+func (s *sender) enqueue(from *stream, copies []mirrorrules.Copy) {
 	for _, c := range copies {
 		s.queue = append(s.queue, parcel{Copy: c, stream: from, charge: c.Size + rowBytes})
 		s.backlog += c.Size + rowBytes
@@ -185,7 +185,7 @@ func (s *sender) produce(ctx context.Context, parcels []parcel, encoded func()) 
 	return errs
 }
 
-func (c *cluster) produceError(sent copyrules.Copy, row kmsg.ProduceResponseTopicPartition) error {
+func (c *cluster) produceError(sent mirrorrules.Copy, row kmsg.ProduceResponseTopicPartition) error {
 	err := kerr.ErrorForCode(row.ErrorCode)
 	switch err {
 	case nil:
@@ -193,7 +193,7 @@ func (c *cluster) produceError(sent copyrules.Copy, row kmsg.ProduceResponseTopi
 	case kerr.OffsetOutOfRange:
 		return errOvertaken
 	case kerr.CorruptMessage, kerr.InvalidRecord, kerr.MessageTooLarge, kerr.RecordListTooLarge, kerr.InvalidTimestamp, kerr.UnsupportedCompressionType:
-		return copyrules.BadBatchError{Offset: sent.BaseOffset, Reason: "the destination rejects it: " + withMessage(err, row.ErrorMessage).Error()}
+		return mirrorrules.BadBatchError{Offset: sent.BaseOffset, Reason: "the destination rejects it: " + withMessage(err, row.ErrorMessage).Error()}
 	}
 	return c.failed("produce to", withMessage(err, row.ErrorMessage))
 }

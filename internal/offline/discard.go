@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
@@ -81,7 +81,7 @@ func (d *directory) discardEntries(topic *metadata.Topic, p GroupInspection, rep
 
 func (d *directory) planDiscard(view *metadata.View, topic *metadata.Topic, partition int32) (DiscardPlan, error) {
 	if !d.HoldsOnlyReplica(topic, partition) {
-		return DiscardPlan{}, fmt.Errorf("the partition may have replicas on other nodes: %s", advice.OnReplicated(topic, partition, d.NodeID()))
+		return DiscardPlan{}, fmt.Errorf("the partition may have replicas on other nodes: %s", repairadvice.OnReplicated(topic, partition, d.NodeID()))
 	}
 	plan := DiscardPlan{Partition: d.inspectPartition(view, topic, partition), Transactions: view.HasTransactions()}
 	switch p := plan.Partition; {

@@ -13,10 +13,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -236,7 +236,7 @@ func TestDiscardWALOnlyOnTheOnlyNode(t *testing.T) {
 			}
 			before := dataListing(t, fs)
 			started := c.Start(leader)
-			if !errors.Is(started, datadir.ErrCorrupt) || strings.Contains(started.Error(), advice.ReplaceDisk) != (count > 1) {
+			if !errors.Is(started, datadir.ErrCorrupt) || strings.Contains(started.Error(), repairadvice.ReplaceDisk) != (count > 1) {
 				t.Fatalf("%d nodes: start = %v", count, started)
 			}
 			_, err := offline.DiscardWAL(nodetest.OfflineEnv(fs, c.Boots[leader]), nodetest.Config.Dir, nodetest.ConfirmedWAL)

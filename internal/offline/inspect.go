@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -186,7 +186,7 @@ func (d *directory) inspectPartition(view *metadata.View, t *metadata.Topic, par
 	result.Topic, result.TopicID, result.Partition, result.Replicas = t.Name, t.ID, partition, len(t.Partitions[partition].Replicas)
 	result.OlderValues = result.Salvageable && result.uncoversOlderValues(view, t)
 	if !d.HoldsOnlyReplica(t, partition) {
-		result.Advice = cmp.Or(result.Advice, advice.OnReplicated(t, partition, d.NodeID()))
+		result.Advice = cmp.Or(result.Advice, repairadvice.OnReplicated(t, partition, d.NodeID()))
 	}
 	return result
 }

@@ -21,9 +21,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/backup"
-	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
@@ -525,7 +525,7 @@ func TestMissingFirstSnapshotIsReportedAndRepaired(t *testing.T) {
 			t.Errorf("the partition serves %v, want %v", got, l.served)
 		}
 		nodetest.Eventually(t, "the status names accept-loss", func() bool {
-			return advice.ForPartition(l.topic, 0, l.Nodes[0].Leaders(), l.Nodes[0].Up) == advice.AcceptLoss(l.topic.Name, 0, 1)
+			return repairadvice.ForPartition(l.topic, 0, l.Nodes[0].Leaders(), l.Nodes[0].Up) == repairadvice.AcceptLoss(l.topic.Name, 0, 1)
 		})
 		l.Stop(0)
 		plan, err := l.acceptLoss(l.FS[0], 0)

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -130,12 +130,12 @@ func (d *directory) planMetadataRecovery(view *metadata.View, lost []int32) (pla
 	// The last membership entry takes effect only if the members before it can commit it.
 	committed, err := raftlog.ReadCommittedMembers(d.MetadataConfig())
 	elects := func(m snapshot.Members) bool {
-		return survey.Members{Voters: datadir.AsReplicaIDs(m.Voters), Outgoing: datadir.AsReplicaIDs(m.Outgoing)}.HasMajority(alive, leaders.Fault.Votes)
+		return survey.Members{Voters: datadir.AsReplicaIDs(m.Voters), Outgoing: datadir.AsReplicaIDs(m.Outgoing)}.HasMajority(alive, leadertable.Fault.Votes)
 	}
 	if err == nil && elects(committed) && elects(last.Members) {
 		err = fmt.Errorf("%w: the metadata group keeps its majority (voters: %s); start the surviving nodes and run the command without --data, "+
 			"or add a node that does not start to --lost; if a survivor logs that it has lost a committed entry, run this command there first",
-			metadata.ErrCannotRecover, advice.NameNodes(plan.Voters))
+			metadata.ErrCannotRecover, repairadvice.NameNodes(plan.Voters))
 	}
 	return plan, err
 }

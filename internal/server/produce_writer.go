@@ -251,7 +251,7 @@ func (w *produceWriter) respond(call *produceCall) {
 				w.c.server.Metrics.CountError(wire.KeyProduce, result.Code)
 			}
 			if wire.KeyProduce.HasLeader(e.Version) && result.Code != int16(errcode.None) {
-				result.Leader = leaders.For(topic.topic, result.Index, errcode.Code(result.Code))
+				result.Leader = leadertable.For(topic.topic, result.Index, errcode.Code(result.Code))
 			}
 			if p.writeOnly != "" && len(result.Outcomes) > 0 {
 				w.c.server.disclosures.limit(&result, p.writeOnly, p.ack.Conflicts, w.c.server.Now())
@@ -263,7 +263,7 @@ func (w *produceWriter) respond(call *produceCall) {
 		e.EndTopic()
 		partitions = partitions[topic.partitions:]
 	}
-	e.End(leaders.Endpoints)
+	e.End(leadertable.Endpoints)
 	wire.EndResponse(e.Dst, start)
 
 	if call.acks == 0 {

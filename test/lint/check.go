@@ -11,7 +11,7 @@ import (
 // coreDirs hold the deterministic core, which the simulator replays by seed. Subdirectories count.
 var coreDirs = []string{
 	"internal/base", "internal/kafka", "internal/storage", "internal/replication",
-	"internal/cluster/controller", "internal/cluster/metadata", "internal/cluster/reconciler",
+	"internal/cluster/controller", "internal/cluster/metadata", "internal/cluster/moverules",
 	"internal/consumergroup/assignor", "internal/consumergroup/classic", "internal/consumergroup/consumer", "internal/consumergroup/store",
 	"internal/consumergroup/sharegroup", "internal/transaction/txnrules",
 	"internal/server/fetch/session", "internal/adminclient/offsetspec", "internal/cli/recordfmt",

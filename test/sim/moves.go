@@ -11,7 +11,7 @@ func (b moveBug) find(ctx context.Context, cfg config, tmp string) (string, erro
 }
 
 const (
-	localFile     = "internal/cluster/reconciler/reconciler.go"
+	localFile     = "internal/cluster/moverules/rules.go"
 	placementFile = "internal/cluster/metadata/placement.go"
 	movesFile     = "internal/cluster/metadata/moves.go"
 	commitFile    = "internal/storage/raftlog/commit.go"

@@ -16,8 +16,8 @@ var unheldCopies = []edit{{"HoldsNewReplica(group seglog.GroupID) bool {", "Hold
 // outageBugs each let a repair or one bad node stop what a healthy majority could serve.
 var outageBugs = []drillBug{
 	{"dead node with full disks", "plain", nodeBug{"nodes: outage: an evacuation ignores disk space", overlay{
-		copyGate:                            unheldCopies,
-		"internal/cluster/planner/space.go": {{"urgent urgency) bool {", "urgent urgency) bool {\nreturn true"}},
+		copyGate:                             unheldCopies,
+		"internal/cluster/moveplan/space.go": {{"urgent urgency) bool {", "urgent urgency) bool {\nreturn true"}},
 	}, diskFilled, 10}},
 	{"disk shrinks during a copy", "plain", nodeBug{"nodes: outage: only the plan checks that a copy fits", overlay{
 		copyGate: unheldCopies,

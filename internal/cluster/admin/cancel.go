@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/planner"
+	"github.com/oncemq/oncemq/internal/cluster/moveplan"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
@@ -38,7 +38,7 @@ func (a *Admin) cancelOnce(ctx context.Context, arguments adminapi.CancelArgumen
 		return adminapi.Cancellation{}, fmt.Errorf("%w: %.300q", metadata.ErrUnknownTopic, arguments.Topic)
 	}
 
-	plan := planner.Cancel(c, topic)
+	plan := moveplan.Cancel(c, topic)
 	result := describeCancellation(c.View, plan)
 	if arguments.DryRun || len(plan.Moves) == 0 {
 		return result, nil
@@ -61,7 +61,7 @@ func (a *Admin) cancelOnce(ctx context.Context, arguments adminapi.CancelArgumen
 	return result, a.Reassign(ctx, plan.Moves)
 }
 
-func describeCancellation(view *metadata.View, plan planner.Cancellation) adminapi.Cancellation {
+func describeCancellation(view *metadata.View, plan moveplan.Cancellation) adminapi.Cancellation {
 	result := adminapi.Cancellation{Plan: adminapi.Plan{Count: len(plan.Moves)}, Awaited: plan.Awaited, Required: plan.Required}
 	for _, m := range plan.Moves[:min(len(plan.Moves), adminapi.ListedMax)] {
 		topic, _ := view.ByID(m.Topic)

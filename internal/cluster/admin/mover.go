@@ -12,7 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/planner"
+	"github.com/oncemq/oncemq/internal/cluster/moveplan"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
@@ -45,7 +45,7 @@ type mover struct {
 	// unbalanced is the time since the last balancing.
 	unbalanced time.Duration
 	// planned is the latest cluster that needed no new move, and unmeasured the time since then.
-	planned    planner.Cluster
+	planned    moveplan.Cluster
 	unmeasured time.Duration
 	stranded   map[int32]int // as last logged
 	failures   loglimit.Limiter
@@ -81,7 +81,7 @@ func (m *mover) round(running context.Context) {
 }
 
 // observe advances the mover's times by one round, and returns the cluster with its dead nodes.
-func (m *mover) observe() planner.Cluster {
+func (m *mover) observe() moveplan.Cluster {
 	cluster, limit := m.plannerCluster(), m.cfg.Settings.NodeDead
 	for id, node := range cluster.Nodes {
 		m.silence[id] += moverInterval
@@ -111,7 +111,7 @@ func (m *mover) observe() planner.Cluster {
 
 // markNodes lets the dead nodes whose replicas have another place await balancing, so that they are
 // refilled if they return. It also ends an operator's wait for a node that has returned.
-func (m *mover) markNodes(ctx context.Context, c planner.Cluster) error {
+func (m *mover) markNodes(ctx context.Context, c moveplan.Cluster) error {
 	var marked []int32
 	for _, node := range c.View.Nodes() {
 		evacuated := c.Nodes[node.ID].Dead && !node.AwaitsBalancing && hasSpareNode(c.View, node.ID)
@@ -137,32 +137,32 @@ func hasSpareNode(view *metadata.View, node int32) bool {
 
 // place withdraws obsolete moves, empties dead and decommissioning nodes, and adds the replicas that
 // partitions lack.
-func (m *mover) place(ctx context.Context, c planner.Cluster) error {
+func (m *mover) place(ctx context.Context, c moveplan.Cluster) error {
 	automatic := func(p metadata.Partition) bool { return !p.Settled() && p.Placement().Reason != metadata.ByOperator }
 	if c.View == m.planned.View && maps.Equal(c.Nodes, m.planned.Nodes) && m.unmeasured < measureInterval {
 		return nil
 	}
 
-	var backlog planner.Backlog
+	var backlog moveplan.Backlog
 	if mayHaveBacklog(c) || anyPartition(c.View, automatic) {
 		m.measure(ctx, &c)
 
 		// One plan changes the room and the revisions for the next, so a round carries out only one.
 		for _, step := range []struct {
-			plan    func(planner.Cluster) []metadata.Move
+			plan    func(moveplan.Cluster) []metadata.Move
 			message string
 		}{
-			{planner.Withdraw, "canceling moves that are no longer needed or no longer fit"},
-			{planner.Redirect, "choosing other nodes for copies that no longer fit"},
-			{planner.Evacuate, "moving replicas from decommissioning or dead nodes"},
-			{planner.Grow, "adding replicas to partitions below their replication factor"},
+			{moveplan.Withdraw, "canceling moves that are no longer needed or no longer fit"},
+			{moveplan.Redirect, "choosing other nodes for copies that no longer fit"},
+			{moveplan.Evacuate, "moving replicas from decommissioning or dead nodes"},
+			{moveplan.Grow, "adding replicas to partitions below their replication factor"},
 		} {
 			if moves := step.plan(c); len(moves) > 0 {
 				m.node.Events().Info(step.message, "partitions", len(moves))
 				return m.Reassign(ctx, moves)
 			}
 		}
-		backlog = planner.FindBacklog(c)
+		backlog = moveplan.FindBacklog(c)
 	}
 
 	m.planned = c
@@ -176,7 +176,7 @@ func (m *mover) reroute(ctx context.Context) error {
 	if len(c.Faulty) == 0 || !anyPartition(c.View, isMoving) {
 		return nil
 	}
-	moves := planner.Reroute(c)
+	moves := moveplan.Reroute(c)
 	if len(moves) == 0 {
 		return nil
 	}
@@ -185,7 +185,7 @@ func (m *mover) reroute(ctx context.Context) error {
 }
 
 // reportBacklog logs the waits that are new, and updates MovesWithoutSpace.
-func (m *mover) reportBacklog(b planner.Backlog) {
+func (m *mover) reportBacklog(b moveplan.Backlog) {
 	for node, replicas := range b.Stranded {
 		if m.stranded[node] == 0 {
 			m.node.Events().Warn("decommission waits for a spare node that is up, has disk space and is below partition.max.per.node",
@@ -234,8 +234,8 @@ func (m *mover) balance(ctx context.Context) error {
 
 	c := m.plannerCluster()
 	m.measure(ctx, &c)
-	moves := planner.Balance(c, metadata.ForBalance)
-	if left := planner.CountWithoutSpace(c, moves); left > 0 {
+	moves := moveplan.Balance(c, metadata.ForBalance)
+	if left := moveplan.CountWithoutSpace(c, moves); left > 0 {
 		m.node.Events().Warn("balancing leaves out partitions for lack of disk space; free some and run `oncemq cluster rebalance`", "partitions", left)
 	}
 	if len(moves) > 0 {

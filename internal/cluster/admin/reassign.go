@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/planner"
+	"github.com/oncemq/oncemq/internal/cluster/moveplan"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
@@ -50,8 +50,8 @@ func (a *Admin) Rebalance(ctx context.Context, arguments adminapi.RebalanceArgum
 	cluster := a.plannerCluster()
 	cluster.IncludePinned = arguments.IncludePinned
 	a.measure(ctx, &cluster)
-	moves = planner.Balance(cluster, metadata.ByOperator)
-	withoutSpace = planner.CountWithoutSpace(cluster, moves)
+	moves = moveplan.Balance(cluster, metadata.ByOperator)
+	withoutSpace = moveplan.CountWithoutSpace(cluster, moves)
 
 	if arguments.DryRun {
 		return moves, withoutSpace, nil
@@ -60,7 +60,7 @@ func (a *Admin) Rebalance(ctx context.Context, arguments adminapi.RebalanceArgum
 }
 
 // PlanReplicationFactor returns the moves that give a topic's partitions factor replicas, for
-// Reassign. Errors are metadata.ErrNotFinalized and those of planner.ChangeFactor.
+// Reassign. Errors are metadata.ErrNotFinalized and those of moveplan.ChangeFactor.
 func (a *Admin) PlanReplicationFactor(ctx context.Context, topic *metadata.Topic, factor int) ([]metadata.Move, error) {
 	cluster := a.plannerCluster()
 	if cluster.View.Version() < metadata.Version2 {
@@ -68,7 +68,7 @@ func (a *Admin) PlanReplicationFactor(ctx context.Context, topic *metadata.Topic
 	}
 
 	a.measure(ctx, &cluster)
-	return planner.ChangeFactor(cluster, topic, factor)
+	return moveplan.ChangeFactor(cluster, topic, factor)
 }
 
 // requireVersion2 confirms the metadata and checks its version.
@@ -98,10 +98,10 @@ func (a *Admin) checkRoomFor(moves []metadata.Move) error {
 }
 
 // plannerCluster returns the cluster as this node sees it, without sizes and dead nodes.
-func (a *Admin) plannerCluster() planner.Cluster {
-	c := planner.Cluster{View: a.node.Topics(), Nodes: map[int32]planner.Node{}, Faulty: a.node.Leaders().Faulty()}
+func (a *Admin) plannerCluster() moveplan.Cluster {
+	c := moveplan.Cluster{View: a.node.Topics(), Nodes: map[int32]moveplan.Node{}, Faulty: a.node.Leaders().Faulty()}
 	for _, b := range c.View.Brokers() {
-		c.Nodes[b.ID] = planner.Node{Up: a.node.Reachable(b.ID), PartitionsMax: a.node.PartitionsMax(b.ID)}
+		c.Nodes[b.ID] = moveplan.Node{Up: a.node.Reachable(b.ID), PartitionsMax: a.node.PartitionsMax(b.ID)}
 	}
 	return c
 }

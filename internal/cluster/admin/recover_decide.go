@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/oncemq/oncemq/internal/cluster/advice"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -26,7 +26,7 @@ func (r *recovery) resolveKept(keep []adminapi.KeptReplica) (map[metadata.Partit
 		case !ok:
 			return nil, fmt.Errorf("%w: node %d has no surviving replica of %s/%d; leave out --keep to see the choices",
 				metadata.ErrCannotRecover, k.Node, t.Name, k.Partition)
-		case replica.Offline && replica.Fault&leaders.Corrupt == 0:
+		case replica.Offline && replica.Fault&leadertable.Corrupt == 0:
 			return nil, fmt.Errorf("%w: the replica of %s/%d on node %d is offline but not corrupt; that node's log says why",
 				metadata.ErrCannotRecover, t.Name, k.Partition, k.Node)
 		case cmp.Or(kept[id], k.Node) != k.Node:
@@ -48,7 +48,7 @@ func (r *recovery) decide(kept map[metadata.PartitionID]int32, epoch func(*metad
 			replicas := r.Replicas[id]
 			members := survey.NewestMembers(placement, replicas)
 			chosen, isChosen := replicaOnNode(replicas, kept[id])
-			if members.HasMajority(replicas, leaders.Fault.Intact) || !isChosen && members.HasMajority(replicas, leaders.Fault.Votes) {
+			if members.HasMajority(replicas, leadertable.Fault.Intact) || !isChosen && members.HasMajority(replicas, leadertable.Fault.Votes) {
 				continue
 			}
 			p := recoveredPartition{Survivor: metadata.Survivor{PartitionID: id, Revision: placement.Revision, Term: epoch(&t.Partitions[i])}}
@@ -80,10 +80,10 @@ func (p *recoveredPartition) goOnWith(t *metadata.Topic, s survey.Replica, stabl
 	p.outcome, p.Node = adminapi.RecoveryForced, s.ID.Node()
 	p.lostFrom, p.next = stable, s.Next
 	if s.Offline {
-		p.outcome, p.remedy = adminapi.RecoveryCorrupt, advice.AcceptLoss(t.Name, p.Partition, p.Node)
-	} else if s.Fault&leaders.Corrupt != 0 {
+		p.outcome, p.remedy = adminapi.RecoveryCorrupt, repairadvice.AcceptLoss(t.Name, p.Partition, p.Node)
+	} else if s.Fault&leadertable.Corrupt != 0 {
 		p.remedy = "the replica that goes on is corrupt, which may cost earlier records too; if `oncemq cluster status` keeps saying so, " +
-			advice.AcceptLoss(t.Name, p.Partition, p.Node)
+			repairadvice.AcceptLoss(t.Name, p.Partition, p.Node)
 	}
 }
 
@@ -113,15 +113,15 @@ func adviseOnBlocked(t *metadata.Topic, partition int32, members survey.Members,
 	node := offline.ID.Node()
 	running := slices.DeleteFunc(slices.Clone(replicas), func(s survey.Replica) bool { return s.Offline || !members.Votes(s.ID) })
 	removeCause := fmt.Sprintf("remove the cause that the log of node %d names, and run this command again", node)
-	switch corrupt := offline.Fault&leaders.Corrupt != 0; {
+	switch corrupt := offline.Fault&leadertable.Corrupt != 0; {
 	case corrupt && len(running) == 0:
-		return advice.OnCorrupt(t, partition, node)
+		return repairadvice.OnCorrupt(t, partition, node)
 	case corrupt:
-		return advice.Keep(t.Name, partition, newestReplica(running).ID.Node())
+		return repairadvice.Keep(t.Name, partition, newestReplica(running).ID.Node())
 	case len(running) == 0:
 		return removeCause
 	}
-	return removeCause + "; as a last resort, " + advice.Keep(t.Name, partition, newestReplica(running).ID.Node())
+	return removeCause + "; as a last resort, " + repairadvice.Keep(t.Name, partition, newestReplica(running).ID.Node())
 }
 
 func replicaOnNode(replicas []survey.Replica, node int32) (survey.Replica, bool) {

@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/advice"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
+	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
@@ -103,10 +103,10 @@ func TestStaleIntactReplicaIsNotKeptWithoutWarning(t *testing.T) {
 		nodetest.MustSucceed(t, err)
 		c.Stop(2)
 		c.Produce(1)
-		n.Leaders().SetFaults(1, leaders.Faults{1: leaders.Corrupt})
-		n.Leaders().SetFaults(2, leaders.Faults{1: leaders.Corrupt})
+		n.Leaders().SetFaults(1, leadertable.Faults{1: leadertable.Corrupt})
+		n.Leaders().SetFaults(2, leadertable.Faults{1: leadertable.Corrupt})
 		nodetest.Eventually(t, "node 3 is down", func() bool { return !n.Up(3) })
-		if got := advice.ForPartition(c.Topic, 0, n.Leaders(), n.Up); !strings.HasPrefix(got, "start node 3") {
+		if got := repairadvice.ForPartition(c.Topic, 0, n.Leaders(), n.Up); !strings.HasPrefix(got, "start node 3") {
 			t.Errorf("remedy = %q, want the advice to start node 3", got)
 		}
 		for node, want := range map[int32]string{1: "", 3: "keeping node 3 loses the committed offsets 30 to 30, which node 1 has"} {

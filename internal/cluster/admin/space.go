@@ -5,14 +5,14 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/moveplan"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
-	"github.com/oncemq/oncemq/internal/cluster/planner"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 )
 
 // measure adds the sizes of the replicas and the room on the disks to a cluster. It returns the
 // nodes' reports.
-func (a *Admin) measure(ctx context.Context, c *planner.Cluster) nodeReports {
+func (a *Admin) measure(ctx context.Context, c *moveplan.Cluster) nodeReports {
 	var up []int32
 	for _, b := range c.View.Brokers() {
 		if a.node.Up(b.ID) {
@@ -28,10 +28,10 @@ func (a *Admin) measure(ctx context.Context, c *planner.Cluster) nodeReports {
 	// A plan is rejected as a whole if one of its partitions has changed during the calls.
 	c.View = a.node.Topics()
 	c.Bytes = sizes.Largest()
-	c.Disks = map[int32]planner.Disk{}
+	c.Disks = map[int32]moveplan.Disk{}
 	for node, report := range reports {
 		if room, ok := copyRoom(report); ok {
-			c.Disks[node] = planner.Disk{Room: room, Stored: sizes[node], Waiting: report.WaitingCopies}
+			c.Disks[node] = moveplan.Disk{Room: room, Stored: sizes[node], Waiting: report.WaitingCopies}
 		}
 	}
 	return reports
@@ -51,9 +51,9 @@ func copyRoom(report peercall.Report) (bytes int64, ok bool) {
 	return 0, false
 }
 
-// mayHaveBacklog reports whether planner.FindBacklog could find anything. It makes no calls.
-func mayHaveBacklog(c planner.Cluster) bool {
-	return planner.MayGrow(c.View) || slices.ContainsFunc(c.View.Nodes(), func(n metadata.Node) bool {
+// mayHaveBacklog reports whether moveplan.FindBacklog could find anything. It makes no calls.
+func mayHaveBacklog(c moveplan.Cluster) bool {
+	return moveplan.MayGrow(c.View) || slices.ContainsFunc(c.View.Nodes(), func(n metadata.Node) bool {
 		return n.State == metadata.NodeDecommissioning || c.Nodes[n.ID].Dead
 	})
 }

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/panics"
-	"github.com/oncemq/oncemq/internal/cluster/advice"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
+	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -56,7 +56,7 @@ func (a *Admin) Status(ctx context.Context, arguments adminapi.StatusArguments) 
 				p.WaitsFor += fmt.Sprintf("; the evacuation of node %d was canceled", id)
 			}
 		}
-		if remedy := advice.ForPartition(t, p.Partition, a.node.Leaders(), a.node.Up); remedy != "" {
+		if remedy := repairadvice.ForPartition(t, p.Partition, a.node.Leaders(), a.node.Up); remedy != "" {
 			p.WaitsFor += "; as a last resort, " + remedy
 		}
 		if !arguments.Details {
@@ -107,7 +107,7 @@ func (a *Admin) explainDecommissions(nodes []adminapi.Node, reports nodeReports,
 		case stranded[node.ID] > 0:
 			nodes[i].WaitsFor = fmt.Sprintf("a spare node for %d of its replicas: start or add a node, free disk space, or raise partition.max.per.node", stranded[node.ID])
 		case len(down) > 0 && !quorum.Settled():
-			nodes[i].WaitsFor = advice.NameNodes(down) + " to come up and vote on the metadata"
+			nodes[i].WaitsFor = repairadvice.NameNodes(down) + " to come up and vote on the metadata"
 		}
 	}
 }
@@ -129,7 +129,7 @@ func (a *Admin) describeQuorum(view *metadata.View, reports nodeReports) adminap
 
 // addPartitions adds the partitions of topics to the counts of s and its nodes, and lists up to
 // limit of them.
-func addPartitions(s *adminapi.Status, topics []*metadata.Topic, leadership func(*metadata.Partition) leaders.Leadership, reports nodeReports, limit int) {
+func addPartitions(s *adminapi.Status, topics []*metadata.Topic, leadership func(*metadata.Partition) leadertable.Leadership, reports nodeReports, limit int) {
 	nodes := make(map[int32]*adminapi.Node, len(s.Nodes))
 	for i := range s.Nodes {
 		nodes[s.Nodes[i].ID] = &s.Nodes[i]
@@ -184,11 +184,11 @@ func countReplicas(nodes map[int32]*adminapi.Node, p metadata.Partition, leader 
 }
 
 // underReplicated reports whether a partition with a leader has fewer good copies than it should.
-func underReplicated(p metadata.Partition, known leaders.Leadership) bool {
+func underReplicated(p metadata.Partition, known leadertable.Leadership) bool {
 	return len(known.InSync) < p.FullISR() || len(known.Corrupt) > 0
 }
 
-func describePartition(p metadata.Partition, known leaders.Leadership, reports nodeReports) adminapi.Partition {
+func describePartition(p metadata.Partition, known leadertable.Leadership, reports nodeReports) adminapi.Partition {
 	row := adminapi.Partition{
 		Replicas: p.Replicas, Adding: []int32{}, Removing: p.Replicas[p.ReplicationFactor():], BytesLeft: reports.bytesLeft(p, known.Leader),
 		PartitionDetails: &adminapi.PartitionDetails{Rebuilding: []int32{}, Corrupt: append([]int32{}, known.Corrupt...)},
@@ -220,7 +220,7 @@ func describePartition(p metadata.Partition, known leaders.Leadership, reports n
 }
 
 // waitsFor returns what must happen next for a partition to become healthy and settled.
-func waitsFor(p adminapi.Partition, known leaders.Leadership, reports nodeReports) string {
+func waitsFor(p adminapi.Partition, known leadertable.Leadership, reports nodeReports) string {
 	without := func(nodes, others []int32) []int32 {
 		return slices.DeleteFunc(slices.Clone(nodes), func(id int32) bool { return slices.Contains(others, id) })
 	}
@@ -231,15 +231,15 @@ func waitsFor(p adminapi.Partition, known leaders.Leadership, reports nodeReport
 	down := slices.DeleteFunc(slices.Clone(needed), func(id int32) bool { _, up := reports[id]; return up })
 	switch behind := without(needed, known.InSync); {
 	case len(down) > 0:
-		return advice.NameNodes(down) + " to come up"
+		return repairadvice.NameNodes(down) + " to come up"
 	case len(known.Offline) > 0:
-		return "the offline replica on " + advice.NameNodes(known.Offline)
+		return "the offline replica on " + repairadvice.NameNodes(known.Offline)
 	case len(known.Corrupt) > 0:
-		return "the repair of corrupt data on " + advice.NameNodes(known.Corrupt)
+		return "the repair of corrupt data on " + repairadvice.NameNodes(known.Corrupt)
 	case !known.Ready:
 		return "an election"
 	case len(behind) > 0:
-		return advice.NameNodes(behind) + " to catch up"
+		return repairadvice.NameNodes(behind) + " to catch up"
 	}
 	if len(p.Removing) > 0 {
 		return "the verification of the replicas that stay"

@@ -6,13 +6,13 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/planner"
+	"github.com/oncemq/oncemq/internal/cluster/moveplan"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // reportsAndBacklog returns the nodes' reports, and the automatic moves that cannot start.
-func (a *Admin) reportsAndBacklog(ctx context.Context) (nodeReports, planner.Backlog) {
+func (a *Admin) reportsAndBacklog(ctx context.Context) (nodeReports, moveplan.Backlog) {
 	// The metadata leader decides which nodes are dead, and marks them; see mover.markNodes.
 	c := a.plannerCluster()
 	for id, node := range c.Nodes {
@@ -22,16 +22,16 @@ func (a *Admin) reportsAndBacklog(ctx context.Context) (nodeReports, planner.Bac
 	}
 
 	if !mayHaveBacklog(c) {
-		return a.collectReports(ctx, func(int32) bool { return true }), planner.Backlog{}
+		return a.collectReports(ctx, func(int32) bool { return true }), moveplan.Backlog{}
 	}
 	reports := a.measure(ctx, &c)
-	return reports, planner.FindBacklog(c)
+	return reports, moveplan.FindBacklog(c)
 }
 
 // spaceWaits tells which partitions wait for disk space.
 type spaceWaits struct {
 	reports nodeReports
-	backlog planner.Backlog
+	backlog moveplan.Backlog
 }
 
 // count returns the number of partitions of which a copy does not fit.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -49,8 +49,8 @@ func TestStatusOfMovingPartitions(t *testing.T) {
 	topic := &metadata.Topic{Name: "t", Partitions: []metadata.Partition{
 		moving(1, 1, 2, 3), moving(2, 1, 4), moving(3, 1), {Replicas: []int32{1, 2}}, {Replicas: []int32{1, 2}}, {Replicas: []int32{1, 2}},
 	}}
-	leadership := func(p *metadata.Partition) leaders.Leadership {
-		l := leaders.Leadership{Leader: 1, Ready: true, InSync: []int32{1, 2}}
+	leadership := func(p *metadata.Partition) leadertable.Leadership {
+		l := leadertable.Leadership{Leader: 1, Ready: true, InSync: []int32{1, 2}}
 		switch p {
 		case &topic.Partitions[3]:
 			l.Corrupt = []int32{2}
@@ -86,7 +86,7 @@ func TestPartitionDetailsTellARebuildFromAMove(t *testing.T) {
 		Voters: []seglog.ReplicaID{id(1, 0), id(2, 0)}, Wanted: []seglog.ReplicaID{id(1, 0), id(2, 1), id(3, 1)}, Revision: 1,
 		Live: []seglog.ReplicaID{id(1, 0), id(2, 0), id(2, 1), id(3, 1)}, Lost: []seglog.ReplicaID{id(2, 0)},
 	})
-	known := leaders.Leadership{Leader: 1, Ready: true, InSync: []int32{1}, Corrupt: []int32{2}}
+	known := leadertable.Leadership{Leader: 1, Ready: true, InSync: []int32{1}, Corrupt: []int32{2}}
 	for reported, want := range map[int64]int64{40: 40, 5: 10} { // retention may have shrunk the log
 		reports := nodeReports{1: {BytesLeft: map[seglog.GroupID]int64{1: 10}, BytesTotal: map[seglog.GroupID]int64{1: reported}}}
 		row := describePartition(p, known, reports)

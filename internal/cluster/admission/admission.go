@@ -18,12 +18,12 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
+	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -165,7 +165,7 @@ func claimedNode(view *metadata.View, a bootstrap.Application) (int32, error) {
 		return wanted, nil
 	case len(owners) > 1:
 		return 0, fmt.Errorf("%w: %s have the peer address %s; choose the one to replace with --node-id",
-			bootstrap.ErrJoin, advice.NameNodes(owners), a.Address)
+			bootstrap.ErrJoin, repairadvice.NameNodes(owners), a.Address)
 	case wanted != 0:
 		return 0, fmt.Errorf("%w: node %d has the peer address %s, but --node-id is %d",
 			bootstrap.ErrJoin, owners[0], a.Address, wanted)
@@ -316,7 +316,7 @@ func (ad *Admitter) retireIfNotVoting(
 			return unreported(id, p) && !ad.Membership().Votes(own)
 		}
 		members := survey.NewestMembers(p, r.Replicas[id])
-		return unreported(id, p) && !members.Votes(own) && members.HasMajority(r.Replicas[id], leaders.Fault.Intact)
+		return unreported(id, p) && !members.Votes(own) && members.HasMajority(r.Replicas[id], leadertable.Fault.Intact)
 	})
 	if err == nil {
 		err = ad.retireSurveyedDisk(ctx, view, node)

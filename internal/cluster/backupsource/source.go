@@ -16,7 +16,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/clienterr"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -41,7 +41,7 @@ type Config struct {
 	Export func(context.Context) ([]byte, error)
 	// Confirm waits until the local metadata has all that was committed before the call.
 	Confirm func(context.Context) error
-	Leaders *leaders.Table
+	Leaders *leadertable.Table
 	// Replica returns the local replica of a partition, if it is open.
 	Replica func(topic [16]byte, index int32) (*partition.Replica, bool)
 	// OnCorrupt is called when a prefix file or key run of a Raft group is found corrupt.

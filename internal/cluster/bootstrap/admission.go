@@ -10,8 +10,8 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/standing"
 )
 
 const (
@@ -193,9 +193,9 @@ func (a *applicant) rejected(reason *remoteError) (wait, error) {
 // ambiguous, unexpected or at version 1.
 func (a *applicant) chooseMembers(results []peerResult) ([]peerResult, error) {
 	members := slices.DeleteFunc(slices.Clone(results), func(t peerResult) bool { return !t.knowsCluster() })
-	found := standing.Found{Want: a.cfg.ClusterID}
+	found := identityrules.Found{Want: a.cfg.ClusterID}
 	for _, t := range members {
-		found.Seeds = append(found.Seeds, standing.Seed{Address: t.address, Cluster: FormatClusterID(t.resp.Cluster)})
+		found.Seeds = append(found.Seeds, identityrules.Seed{Address: t.address, Cluster: FormatClusterID(t.resp.Cluster)})
 	}
 	if err := a.cfg.refusal(found); err != nil {
 		return nil, err

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -21,9 +21,9 @@ const FoundersMax = 15
 // Errors for a data directory that does not match the configuration. Nothing was changed.
 var (
 	// ErrFounders means that the founder list is invalid or differs from the data directory's.
-	ErrFounders = standing.ErrFounders
+	ErrFounders = identityrules.ErrFounders
 	// ErrJoin means that the node cannot join the cluster as it is configured.
-	ErrJoin = standing.ErrJoin
+	ErrJoin = identityrules.ErrJoin
 	// ErrEmptied means that the data directory has lost the node's state and cannot replace it.
 	ErrEmptied = errors.New("data directory was emptied")
 	// ErrCorrupt means that the identity file is corrupt or contradicts the state file.

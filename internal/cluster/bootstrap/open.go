@@ -8,7 +8,7 @@ import (
 	"log/slog"
 	"slices"
 
-	"github.com/oncemq/oncemq/internal/cluster/standing"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -36,7 +36,7 @@ type IdentityConfig struct {
 	Admit func(Application) (Admission, error)
 	// MayFound, if set, is asked before a blank founder creates a cluster or helps to. Bootstrap fails
 	// with its refusal.
-	MayFound func() standing.Decision
+	MayFound func() identityrules.Decision
 	Logger   *slog.Logger
 	// OnWaiting, if set, is called after each round of Bootstrap with what it waits for.
 	OnWaiting func(reason string)
@@ -48,9 +48,9 @@ func (cfg *IdentityConfig) position() uint32 { return uint32(slices.Index(cfg.Fo
 // hasSeeds reports whether the configuration names other nodes.
 func (cfg *IdentityConfig) hasSeeds() bool { return len(cfg.Founders)+len(cfg.Join) > 0 }
 
-func (cfg *IdentityConfig) mayFound() standing.Decision {
+func (cfg *IdentityConfig) mayFound() identityrules.Decision {
 	if cfg.MayFound == nil {
-		return standing.Decision{}
+		return identityrules.Decision{}
 	}
 	return cfg.MayFound()
 }
@@ -150,12 +150,12 @@ func (i *Identity) load(stored *identityRecord, used bool) error {
 	return nil
 }
 
-// checkFlags returns the refusal of package standing if cfg does not suit the stored identity, which
+// checkFlags returns the refusal of package identityrules if cfg does not suit the stored identity, which
 // may be nil.
 func (cfg *IdentityConfig) checkFlags(r *identityRecord, member bool) error {
-	c := standing.Configured{Node: cfg.Node, Self: cfg.Self, Founders: cfg.Founders, Join: cfg.Join}
+	c := identityrules.Configured{Node: cfg.Node, Self: cfg.Self, Founders: cfg.Founders, Join: cfg.Join}
 	if r != nil {
-		c.Stored = &standing.Identity{
+		c.Stored = &identityrules.Identity{
 			Node:      r.Node,
 			Founders:  r.Founders,
 			Cluster:   FormatClusterID(r.Cluster),
@@ -168,8 +168,8 @@ func (cfg *IdentityConfig) checkFlags(r *identityRecord, member bool) error {
 }
 
 // refusal takes a step that cannot wait. The error ends the start, so no later step must know of it.
-func (cfg *IdentityConfig) refusal(e standing.Evidence) error {
-	return (&standing.Machine{Dir: cfg.Dir}).Step(e).Refusal
+func (cfg *IdentityConfig) refusal(e identityrules.Evidence) error {
+	return (&identityrules.Machine{Dir: cfg.Dir}).Step(e).Refusal
 }
 
 // openBlank sets the identity of a node that knows no cluster. stored is nil without a file.

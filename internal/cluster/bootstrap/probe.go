@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/oncemq/oncemq/internal/cluster/standing"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 )
 
 // errSelf is the response of a process to its own probe, which has reached it under another name.
@@ -14,26 +14,26 @@ var errSelf = errors.New("this is the requester's own address")
 
 // ProbeSeeds asks the seeds of a node that belongs to a cluster who they are, for up to 2 s. It asks
 // nobody if the configuration has only the original founder list.
-func (i *Identity) ProbeSeeds(ctx context.Context, send RequestFunc) (standing.Probed, error) {
+func (i *Identity) ProbeSeeds(ctx context.Context, send RequestFunc) (identityrules.Probed, error) {
 	own := i.read()
 	if !own.bootstrapped() || len(i.cfg.Join) == 0 && slices.Equal(own.Founders, i.cfg.Founders) {
-		return standing.Probed{}, nil
+		return identityrules.Probed{}, nil
 	}
 
 	// The probe carries a random disk ID. By it this process recognizes a probe that reaches
 	// itself, and does not take itself for a copy.
 	nonce, err := i.randomID()
 	if err != nil {
-		return standing.Probed{}, err
+		return identityrules.Probed{}, err
 	}
 	i.probe.Store(&nonce)
 
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	seeds := i.cfg.seeds()
-	probed := standing.Probed{
+	probed := identityrules.Probed{
 		Cluster:     FormatClusterID(own.Cluster),
-		Seeds:       make([]standing.Seed, len(seeds)),
+		Seeds:       make([]identityrules.Seed, len(seeds)),
 		Alone:       !own.multiNode(),
 		JoinsOthers: len(i.cfg.Join) > 0 && !slices.Contains(i.cfg.Join, i.cfg.Self) && i.cfg.position() == 0,
 	}
@@ -46,7 +46,7 @@ func (i *Identity) ProbeSeeds(ctx context.Context, send RequestFunc) (standing.P
 			if b, err := send(ctx, t.address, mustMarshal(identityRecord{Version: version2, Disk: nonce})); err == nil {
 				seed.Finding, seed.Cluster = own.classify(b)
 			}
-			if seed.Finding == standing.Member {
+			if seed.Finding == identityrules.Member {
 				cancel()
 			}
 		})
@@ -56,18 +56,18 @@ func (i *Identity) ProbeSeeds(ctx context.Context, send RequestFunc) (standing.P
 }
 
 // classify returns who has sent a response to the probe of the node with the identity r.
-func (r *identityRecord) classify(response []byte) (_ standing.Finding, cluster string) {
+func (r *identityRecord) classify(response []byte) (_ identityrules.Finding, cluster string) {
 	switch other, err := parseResponse(response); {
 	case errors.Is(err, errSelf):
-		return standing.Self, ""
+		return identityrules.Self, ""
 	case err != nil || !other.bootstrapped():
-		return standing.Blank, ""
+		return identityrules.Blank, ""
 	case other.Cluster != r.Cluster:
-		return standing.Foreign, FormatClusterID(other.Cluster)
+		return identityrules.Foreign, FormatClusterID(other.Cluster)
 	case other.Disk == r.Disk:
-		return standing.Twin, ""
+		return identityrules.Twin, ""
 	}
-	return standing.Member, ""
+	return identityrules.Member, ""
 }
 
 // MemberAt returns the ID of the node of this cluster that responds at a peer address within 2 s,

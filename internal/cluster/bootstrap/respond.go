@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
@@ -60,7 +60,7 @@ func (i *Identity) respondToFounder(requester *identityRecord) []byte {
 	// The report that this node is blank lets the first founder create a cluster.
 	resp := i.record.public()
 	if !resp.bootstrapped() {
-		if d := i.cfg.mayFound(); d != (standing.Decision{}) {
+		if d := i.cfg.mayFound(); d != (identityrules.Decision{}) {
 			return reject(cmp.Or(d.Refusal, errors.New(d.Wait)), "")
 		}
 		resp.Version = min(i.cfg.version(), requester.Version)

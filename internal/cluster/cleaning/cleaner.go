@@ -12,7 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/cleanerpool"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
@@ -24,11 +24,11 @@ const checkIntervalMin = 50 * time.Millisecond
 type Config struct {
 	Disk Disk
 	// Sets returns a new slice with the node's partitions.
-	Sets func() []*placer.Set
+	Sets func() []*localreplicas.Set
 	// Settings returns the effective broker settings, and must not block.
 	Settings func() *settings.Values
 	// Decide lets the local leaders of compacted partitions raise their targets.
-	Decide func(compacted []*placer.Set)
+	Decide func(compacted []*localreplicas.Set)
 	// Random salts the key maps.
 	Random          io.Reader
 	DecompressLarge record.SharedDecompressor
@@ -114,8 +114,8 @@ func (c *Cleaner) runChecks() {
 	}
 }
 
-func (c *Cleaner) compacted() []*placer.Set {
-	return slices.DeleteFunc(c.cfg.Sets(), func(set *placer.Set) bool {
+func (c *Cleaner) compacted() []*localreplicas.Set {
+	return slices.DeleteFunc(c.cfg.Sets(), func(set *localreplicas.Set) bool {
 		return set.Deleted() || !set.Settings().Compaction.Compact
 	})
 }

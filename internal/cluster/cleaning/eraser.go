@@ -9,7 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/cleanerpool"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -24,7 +24,7 @@ const eraseFailed = "failed to erase deleted records; will retry"
 // Eraser removes deleted data from the files that are still in use. All fields are required.
 type Eraser struct {
 	Disk  Disk
-	Slots func() iter.Seq[placer.Slot]
+	Slots func() iter.Seq[localreplicas.Slot]
 	// Interval is log.erase.interval.ms.
 	Interval time.Duration
 	// BeginRound erases the WAL, and has all replicas seal the segments that hold deleted data.

@@ -3,8 +3,8 @@ package datadir
 import (
 	"slices"
 
-	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -104,7 +104,7 @@ func (d *Dir) IsOnlyNode() bool {
 // CorruptWALAdvice says what an operator can do about a corrupt write-ahead log.
 func (d *Dir) CorruptWALAdvice() string {
 	if !d.IsOnlyNode() {
-		return "acknowledged records of any partition may be missing on this node; " + advice.ReplaceDisk +
+		return "acknowledged records of any partition may be missing on this node; " + repairadvice.ReplaceDisk +
 			"; if no other node has its data, keep this directory and run `oncemq restore` with a backup"
 	}
 	return "acknowledged records of any partition may be missing: restore a backup, or run `oncemq accept-loss " + d.Path +

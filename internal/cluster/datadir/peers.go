@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
@@ -55,7 +55,7 @@ func (r PeersRecord) Peer(id transport.NodeID) PeerRecord {
 
 // WasGone reports whether the peer was found gone shortly before now.
 func (p PeerRecord) WasGone(now time.Time) bool {
-	return p.GoneAt != 0 && now.Sub(time.UnixMilli(p.GoneAt)).Abs() < standing.GoneMemory
+	return p.GoneAt != 0 && now.Sub(time.UnixMilli(p.GoneAt)).Abs() < identityrules.GoneMemory
 }
 
 // ForTransport returns the peers with which a transport starts.

@@ -109,7 +109,7 @@ func (d *Dir) CheckResetFinished() error {
 // Two survivors that each made themselves the only metadata voter would issue the same producer
 // IDs. A stopped node cannot know what was done on the others, so offline.RecoverMetadata only
 // leaves an order in its directory if there are any. At its next start the node asks all other
-// survivors, and carries the order out if standing.Ordered lets it.
+// survivors, and carries the order out if identityrules.Ordered lets it.
 
 const (
 	orderName     = "recovery"

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
@@ -122,7 +122,7 @@ func (r Records) warnOfLongerRetention(p *poll, id metadata.PartitionID, longest
 
 // ApplyCompaction lets the local leaders among some partitions raise their targets and tombstone
 // floors, as far as a poll allows.
-func (r Records) ApplyCompaction(ctx context.Context, sets []*placer.Set) {
+func (r Records) ApplyCompaction(ctx context.Context, sets []*localreplicas.Set) {
 	var led []ledPartition
 	for _, set := range sets {
 		for slot := range set.Slots() {

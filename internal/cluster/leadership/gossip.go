@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/workqueue"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/cluster/relay"
@@ -33,7 +33,7 @@ type Notifier interface {
 // is safe for concurrent use.
 type Gossip struct {
 	Self      transport.NodeID
-	Leaders   *leaders.Table
+	Leaders   *leadertable.Table
 	Transport Notifier
 	Roster    relay.Roster
 	Logger    *slog.Logger
@@ -88,7 +88,7 @@ func (g *Gossip) sendLeaderUpdates() {
 
 // sendRows sends rows in messages that start with prefix, and reports whether the peer's send queue
 // accepted all of them.
-func (g *Gossip) sendRows(to transport.NodeID, kind uint8, prefix []byte, rows []leaders.GroupRow) bool {
+func (g *Gossip) sendRows(to transport.NodeID, kind uint8, prefix []byte, rows []leadertable.GroupRow) bool {
 	for len(rows) > 0 {
 		body := slices.Clone(prefix)
 		for len(rows) > 0 && len(body) < gossipMessageBytes {
@@ -109,7 +109,7 @@ func (g *Gossip) Receive(from uint32, body []byte) {
 		return
 	}
 
-	rows, err := leaders.ParseRows(from, body)
+	rows, err := leadertable.ParseRows(from, body)
 	if err != nil {
 		g.Logger.Warn("ignoring leadership update in an unknown format", "peer", from, "error", err)
 		return

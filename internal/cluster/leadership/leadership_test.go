@@ -7,10 +7,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -47,14 +47,14 @@ func (r *fakeReplica) TransferLeadership(to seglog.ReplicaID) <-chan struct{} {
 func newLeader(t *testing.T) (*Transfers, *fakeReplica) {
 	r := new(fakeReplica)
 	r.leader.Store(1)
-	members := placer.NewMembers(0)
+	members := localreplicas.NewMembers(0)
 	members.Add(1, replicaOn(1), r)
-	p := placer.New(1, metadata.FirstIncarnation, placer.NewLimit(1), members)
+	p := localreplicas.New(1, metadata.FirstIncarnation, localreplicas.NewLimit(1), members)
 	p.Add(&metadata.Topic{Partitions: []metadata.Partition{{Group: 1, Replicas: []int32{2, 3, 1}}}}, nil)
 
 	return &Transfers{
 		Self:           1,
-		Leaders:        leaders.New(1),
+		Leaders:        leadertable.New(1),
 		Placer:         p,
 		Members:        members,
 		Connected:      func(transport.NodeID) bool { return true },
@@ -74,7 +74,7 @@ func TestDrainChoosesTheFirstNodeThatCanLead(t *testing.T) {
 			case "draining":
 				transfers.Leaders.SetDraining(2, true)
 			case "corrupt":
-				transfers.Leaders.SetFaults(2, leaders.Faults{1: leaders.Corrupt})
+				transfers.Leaders.SetFaults(2, leadertable.Faults{1: leadertable.Corrupt})
 			case "down":
 				transfers.Connected = func(node transport.NodeID) bool { return node != 2 }
 			}

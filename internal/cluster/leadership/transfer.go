@@ -9,8 +9,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -30,9 +30,9 @@ const (
 // safe for concurrent use.
 type Transfers struct {
 	Self    int32
-	Leaders *leaders.Table
-	Placer  *placer.Placer
-	Members *placer.Members
+	Leaders *leadertable.Table
+	Placer  *localreplicas.Placer
+	Members *localreplicas.Members
 	// Connected is transport.Transport.Connected.
 	Connected func(transport.NodeID) bool
 	// Drained reports whether an operator keeps leadership away from a node.

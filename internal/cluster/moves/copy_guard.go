@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/copyspace"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
@@ -16,7 +16,7 @@ import (
 type CopyGuard struct {
 	Space *diskspace.Monitor
 	Gate  *copyspace.Gate
-	Slot  placer.Slot
+	Slot  localreplicas.Slot
 	ID    seglog.ReplicaID
 	// Replica returns nil until the replica is open.
 	Replica func() *partition.Replica

@@ -10,9 +10,9 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/copyspace"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -34,8 +34,8 @@ type CopyReviewerConfig struct {
 	Self     int32
 	Metadata Metadata
 	Peers    Peers
-	Leaders  *leaders.Table
-	Placer   *placer.Placer
+	Leaders  *leadertable.Table
+	Placer   *localreplicas.Placer
 	Gate     *copyspace.Gate
 	Retirer  *Retirer
 	// CopyRoom is diskspace.Monitor.CopyRoom.

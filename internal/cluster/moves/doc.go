@@ -7,6 +7,6 @@
 // old replica, it uses Verifications to have those that stay read their files back. It then reports
 // the new members to the metadata, and the Retirer on node 2 deletes the old files.
 //
-// A rebuild is a move within one node. The rules for each step are in packages reconciler and
+// A rebuild is a move within one node. The rules for each step are in packages moverules and
 // copyspace.
 package moves

@@ -11,7 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/reconciler"
+	"github.com/oncemq/oncemq/internal/cluster/moverules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -40,7 +40,7 @@ type DriverConfig struct {
 	Logger    *slog.Logger
 }
 
-// Driver runs the rounds of package reconciler for the unsettled Raft groups that this node leads.
+// Driver runs the rounds of package moverules for the unsettled Raft groups that this node leads.
 // The groups share metadata confirmations and proposals, but each takes its steps on a goroutine of
 // its own, so none waits for another. It does nothing while all groups are settled.
 type Driver struct {
@@ -180,7 +180,7 @@ func (d *Driver) track(group seglog.GroupID, id metadata.PartitionID, p metadata
 
 // round is a round that has begun in a group that this node leads.
 type round struct {
-	reconciler.Round
+	moverules.Round
 	group  *unsettledGroup
 	member raftgroup.Member
 }
@@ -214,7 +214,7 @@ func (d *Driver) beginRounds() (rounds []round) {
 			continue
 		}
 
-		if begun, leads := reconciler.Begin(g.id, member.Leadership()); leads {
+		if begun, leads := moverules.Begin(g.id, member.Leadership()); leads {
 			rounds = append(rounds, round{Round: begun, group: g, member: member})
 		}
 	}
@@ -222,7 +222,7 @@ func (d *Driver) beginRounds() (rounds []round) {
 }
 
 // plan returns the round's step under a confirmed View, if one is due.
-func (r round) plan(view *metadata.View) (reconciler.Step, bool) {
+func (r round) plan(view *metadata.View) (moverules.Step, bool) {
 	g := r.group
 	p, exists := view.Placement(g.id)
 	step, due := r.Plan(p, r.member.Membership())
@@ -236,13 +236,13 @@ func (r round) plan(view *metadata.View) (reconciler.Step, bool) {
 		g.unverified = nil
 	}
 
-	step.Target.Verify = g.id != metadata.MetadataGroup && reconciler.NeedsVerification(view, p, r.member.Membership())
-	step.Target.Repair = step.Target.Repair || reconciler.GrowsFirst(view, g.id.Topic, p)
+	step.Target.Verify = g.id != metadata.MetadataGroup && moverules.NeedsVerification(view, p, r.member.Membership())
+	step.Target.Repair = step.Target.Repair || moverules.GrowsFirst(view, g.id.Topic, p)
 	return step, true
 }
 
 // takeStep ends the group's round, or queues its report.
-func (d *Driver) takeStep(ctx context.Context, g *unsettledGroup, member raftgroup.Member, step reconciler.Step) {
+func (d *Driver) takeStep(ctx context.Context, g *unsettledGroup, member raftgroup.Member, step moverules.Step) {
 	// The timeout starts afterward, because this may wait for the calls of many other moves.
 	step.Target.Verified = d.cfg.Verifications.verifiedAmong(ctx, g.unverified, g.id, g.planned)
 

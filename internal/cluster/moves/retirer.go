@@ -13,10 +13,10 @@ import (
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/copyspace"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
+	"github.com/oncemq/oncemq/internal/cluster/moverules"
 	"github.com/oncemq/oncemq/internal/cluster/reclaim"
-	"github.com/oncemq/oncemq/internal/cluster/reconciler"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -74,7 +74,7 @@ func (r *Retirer) Removed() int64 { return r.removed.Load() }
 
 // Retire disposes of the files of a slot's closed replica, unless its ID is next. next is 0 if the
 // node is to have none.
-func (r *Retirer) Retire(ctx context.Context, slot placer.Slot, next seglog.ReplicaID) error {
+func (r *Retirer) Retire(ctx context.Context, slot localreplicas.Slot, next seglog.ReplicaID) error {
 	recorded, _ := r.cfg.Dir.State.Group(slot.Group())
 	cfg := r.cfg.Dir.GroupConfig(slot.Group(), slot.Topic().ID, slot.Index())
 
@@ -95,14 +95,14 @@ func (r *Retirer) retireRecorded(ctx context.Context, id metadata.PartitionID, c
 	}
 	topic, exists := view.ByID(id.Topic)
 	if !exists {
-		return placer.ErrTopicDeleted
+		return localreplicas.ErrTopicDeleted
 	}
 
 	logger := r.cfg.Logger.With("topic", topic.Name, "partition", id.Partition)
-	switch reconciler.FateOf(view, id, cfg.Identity.Replica) {
-	case reconciler.Delete:
+	switch moverules.FateOf(view, id, cfg.Identity.Replica) {
+	case moverules.Delete:
 		err = r.remove(ctx, cfg, logger)
-	case reconciler.SetAside:
+	case moverules.SetAside:
 		err = r.setAside(cfg, logger)
 	default:
 		return fmt.Errorf("%w: %w in %s; not removing it", datadir.ErrCorrupt, errUnknownReplica, cfg.Dir)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
@@ -22,7 +22,7 @@ type ThrottleConfig struct {
 	Static    settings.Values
 	Effective func() *settings.Values
 	View      func() *metadata.View
-	Leaders   *leaders.Table
+	Leaders   *leadertable.Table
 	Now       func() time.Time
 }
 

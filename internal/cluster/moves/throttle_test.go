@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -19,7 +19,7 @@ func TestLeadersShareTheRateOfAThrottledFollower(t *testing.T) {
 	c.Must(&metadata.AlterNodes{Node: 3, Change: set("follower.replication.throttled.rate", "600")})
 
 	// Node 1 sends two partitions to node 3, and node 2 sends one.
-	table := leaders.New(1)
+	table := leadertable.New(1)
 	var id metadata.PartitionID
 	for i, leader := range []int32{2, 1, 1} {
 		topic := c.CreateTopic(fmt.Sprint("topic", i), leader)
@@ -28,7 +28,7 @@ func TestLeadersShareTheRateOfAThrottledFollower(t *testing.T) {
 		c.Must(&metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: throttled})
 		c.Must(&metadata.Reassign{Moves: []metadata.Move{{PartitionID: id, Nodes: []int32{3}}}})
 
-		row := leaders.Row{Leader: metatest.ReplicaOn(topic, leader), Term: 1, Ready: true}
+		row := leadertable.Row{Leader: metatest.ReplicaOn(topic, leader), Term: 1, Ready: true}
 		table.ApplyLocal(seglog.GroupID(topic.Partitions[0].Group), row)
 	}
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -16,7 +16,7 @@ func TestOnlyAnIntactReplicaThatWasReadCountsAsVerified(t *testing.T) {
 	rows := map[int32]survey.Replica{
 		1: {ID: on(1)},
 		2: {ID: on(2), Unverified: true},
-		3: {ID: on(3), Fault: leaders.Corrupt},
+		3: {ID: on(3), Fault: leadertable.Corrupt},
 		4: {ID: on(4) + 1}, // its successor
 	}
 	v := NewVerifications(func(_ context.Context, node int32, request survey.Request) ([]survey.Replica, error) {

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
-	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
@@ -37,7 +37,7 @@ func TestIntactNodeKeepsRecordsThatARestoredOneOutvoted(t *testing.T) {
 				m.Set(2, behind.WantNode(3))
 				m.Leader(m.Topic(), 0)
 				m.Restart(0)
-				wantRejected(t, awaitFatal(t, fatal), standing.ErrRestored, "empty this one")
+				wantRejected(t, awaitFatal(t, fatal), identityrules.ErrRestored, "empty this one")
 				m.Stop(1)
 				for range 2 {
 					var offline error

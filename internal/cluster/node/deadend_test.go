@@ -17,10 +17,10 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/offline"
@@ -397,7 +397,7 @@ func TestRecoverLeavesIntactOfflineReplicaAlone(t *testing.T) {
 		_ = log.Scrub(log.Segments()[1].First, func(int) error { return nil })
 		c.AwaitFaults([]int32{2}, []int32{1})
 
-		if remedy := advice.ForPartition(c.AwaitTopic(0, "payments"), 0, c.Nodes[0].Leaders(), c.Nodes[0].Up); remedy != "" {
+		if remedy := repairadvice.ForPartition(c.AwaitTopic(0, "payments"), 0, c.Nodes[0].Leaders(), c.Nodes[0].Up); remedy != "" {
 			t.Errorf("the status advises to %s", remedy)
 		}
 		keep := adminapi.RecoverArguments{Keep: []adminapi.KeptReplica{{Topic: "payments", Node: 1}}}

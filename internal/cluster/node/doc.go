@@ -14,7 +14,7 @@
 // queues the new partitions in its placer, whose workers create and open the local replicas. The
 // replicas elect a leader, with messages that raftInbox takes from the transport. The winner
 // calls back into its node, and that node tells the others, which direct clients by their
-// leaders.Table. CreateTopic returns once the table of node 1 has a ready leader for every
+// leadertable.Table. CreateTopic returns once the table of node 1 has a ready leader for every
 // partition. From then on the server gets a replica from Partition and hands batches to it
 // directly.
 //
@@ -73,7 +73,7 @@
 //  7. An accepted batch is eventually written, however long the disk is full. Batches that would
 //     not fit are rejected beforehand.
 //  8. A node is a member only with the data directory that was last admitted for it (package
-//     bootstrap, peer_roster.go). It opens no replica until the rules of package standing accept
+//     bootstrap, peer_roster.go). It opens no replica until the rules of package identityrules accept
 //     that directory, and stops if a peer rejects it later (start_standing.go).
 //  9. A Raft message reaches a replica only from the node that hosts its sender, and only if it is
 //     addressed to that replica's ID.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/expiry"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
@@ -47,7 +47,7 @@ func (n *Node) applyRetention() {
 }
 
 // applyCompaction is cleaning.Config.Decide.
-func (n *Node) applyCompaction(compacted []*placer.Set) {
+func (n *Node) applyCompaction(compacted []*localreplicas.Set) {
 	if n.ready.Load() {
 		n.recordExpiry().ApplyCompaction(n.running, compacted)
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/cluster/producerids"
 	"github.com/oncemq/oncemq/internal/cluster/producerlimit"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -56,9 +56,9 @@ type Parts struct {
 	Transport   *transport.Transport
 	Controller  *controller.Controller
 	ProducerIDs *producerids.Issuer
-	Placer      *placer.Placer
-	Members     *placer.Members
-	Limit       *placer.Limit
+	Placer      *localreplicas.Placer
+	Members     *localreplicas.Members
+	Limit       *localreplicas.Limit
 	Cleaner     *cleaning.Cleaner
 	Balancer    *leadership.Balancer
 	Producers   *producerlimit.Counter
@@ -136,7 +136,9 @@ func (n *Node) OpenGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	return n.openGroup(cfg, logger)
 }
 
-func (n *Node) ReopenReplica(slot placer.Slot, p *partition.Replica) { n.rescuer.Reopen(slot, p) }
+func (n *Node) ReopenReplica(slot localreplicas.Slot, p *partition.Replica) {
+	n.rescuer.Reopen(slot, p)
+}
 
 func (n *Node) StoredLog(group seglog.GroupID) *raftlog.Log { return n.repair.logs.Log(group) }
 

@@ -2,8 +2,8 @@ package node
 
 import (
 	"github.com/oncemq/oncemq/internal/base/settings"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -50,7 +50,7 @@ func (n *Node) initLeadership(t *transport.Transport) {
 }
 
 // Leadership is a node's view of a partition's leader and ISR.
-type Leadership = leaders.Leadership
+type Leadership = leadertable.Leadership
 
 // Leadership returns the leader and ISR of a partition, which must exist in t. It does not block.
 func (n *Node) Leadership(t *metadata.Topic, partition int32) Leadership {

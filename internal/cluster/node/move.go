@@ -5,9 +5,9 @@ import (
 	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/cluster/copyspace"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/moves"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -118,8 +118,8 @@ func (n *Node) quorumChanged(view *metadata.View) {
 // metadataVoters returns the nodes that vote in the metadata group, as last reported.
 func (m *moveParts) metadataVoters() []int32 { return metadata.NodesOf(m.quorum.Load().Voters) }
 
-// retireFiles is placer.WorkerConfig.Retire.
-func (n *Node) retireFiles(slot placer.Slot, next seglog.ReplicaID) error {
+// retireFiles is localreplicas.WorkerConfig.Retire.
+func (n *Node) retireFiles(slot localreplicas.Slot, next seglog.ReplicaID) error {
 	return n.moves.retirer.Retire(n.running, slot, next)
 }
 

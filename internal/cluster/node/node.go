@@ -15,11 +15,11 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/eventlog"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/cluster/producerids"
 	"github.com/oncemq/oncemq/internal/cluster/producerlimit"
 	"github.com/oncemq/oncemq/internal/cluster/reclaim"
@@ -72,11 +72,11 @@ type Node struct {
 	producerIDs    *producerids.Issuer
 	deletions      recentDeletions
 	pending        pendingPartitions
-	partitionLimit *placer.Limit
+	partitionLimit *localreplicas.Limit
 
 	// The local replicas, and the background work on them.
-	placer   *placer.Placer
-	members  *placer.Members
+	placer   *localreplicas.Placer
+	members  *localreplicas.Members
 	removal  *reclaim.Remover
 	rescuer  *reclaim.Rescuer
 	moves    moveParts
@@ -88,7 +88,7 @@ type Node struct {
 	backups  *backupsource.Source
 
 	// Leadership.
-	leaders  *leaders.Table
+	leaders  *leadertable.Table
 	balancer leadership.Balancer
 	leading  leaderParts
 	draining atomic.Bool // set by Drain
@@ -179,4 +179,4 @@ const backgroundWorkers = 4
 func (n *Node) Events() *slog.Logger { return n.events.Logger }
 
 // Leaders returns what this node knows about the leaders and the faulty replicas of all partitions.
-func (n *Node) Leaders() *leaders.Table { return n.leaders }
+func (n *Node) Leaders() *leadertable.Table { return n.leaders }

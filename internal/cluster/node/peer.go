@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/cluster/reclaim"
 	"github.com/oncemq/oncemq/internal/cluster/relay"
-	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -47,8 +47,8 @@ func (n *Node) joinPeers(ctx context.Context) error {
 	// The peer that has recognized this directory as an old copy may be down now.
 	saved := n.openPeerFile()
 	if saved.Restored {
-		verdict := fmt.Errorf("%w, as an earlier start found", standing.ErrRestored)
-		return n.decide(standing.Rejected{Verdict: verdict}).Refusal
+		verdict := fmt.Errorf("%w, as an earlier start found", identityrules.ErrRestored)
+		return n.decide(identityrules.Rejected{Verdict: verdict}).Refusal
 	}
 
 	// No producer expires until the first poll has shown the settings of the other nodes.

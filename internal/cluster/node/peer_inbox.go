@@ -3,7 +3,7 @@ package node
 import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/cluster/placer"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -11,7 +11,7 @@ import (
 // raftInbox delivers Raft messages, and the fate of those that were sent, to the local replicas.
 type raftInbox struct {
 	self            int32
-	members         *placer.Members
+	members         *localreplicas.Members
 	mustFinalizeFor func(transport.NodeID) bool
 	via             func(transport.NodeID) (transport.NodeID, bool)
 }

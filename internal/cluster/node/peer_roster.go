@@ -5,9 +5,9 @@ import (
 	"fmt"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
-	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
@@ -24,13 +24,13 @@ func (n *Node) nodesChanged(view *metadata.View) {
 
 	// The change may have decommissioned this node, or given it another disk.
 	if self, listed := view.Node(n.NodeID()); listed {
-		known := standing.Directory{
+		known := identityrules.Directory{
 			Disk:     self.Disk,
 			Admitted: self.PeerAdmitted(),
 			Removed:  self.State == metadata.NodeRemoved,
 		}
-		own := standing.Directory{Disk: n.dir.Identity.Disk(), Admitted: n.dir.Identity.Admitted()}
-		if reason, verdict := standing.Judge(uint32(self.ID), known, own); verdict != nil {
+		own := identityrules.Directory{Disk: n.dir.Identity.Disk(), Admitted: n.dir.Identity.Admitted()}
+		if reason, verdict := identityrules.Judge(uint32(self.ID), known, own); verdict != nil {
 			n.expel(fmt.Errorf("%w: %s", verdict, reason))
 		}
 	}

@@ -15,9 +15,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
-	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -118,10 +118,10 @@ func TestRestoredDirectoryIsRejected(t *testing.T) {
 				current := c.FS[2]
 				c.FS[2] = older
 				c.MustRestart(0, 1)
-				wantRejectedStart(c, 2, c.Founders[2], standing.ErrRestored, "empty this one", nodetest.PeersName, "synced")
+				wantRejectedStart(c, 2, c.Founders[2], identityrules.ErrRestored, "empty this one", nodetest.PeersName, "synced")
 
 				c.StopAll() // the directory remembers the verdict
-				wantRejectedStart(c, 2, c.Founders[2], standing.ErrRestored, "empty this one")
+				wantRejectedStart(c, 2, c.Founders[2], identityrules.ErrRestored, "empty this one")
 				c.FS[2] = current
 				c.StartAll()
 			})
@@ -149,7 +149,7 @@ func TestFailedStartsDoNotHideRestoredDirectory(t *testing.T) {
 		startAlone(older)
 		m.MustRestart(0, 1)
 		_, err := m.StartAt(2, m.Founders[2])
-		wantRejected(t, err, standing.ErrRestored, "empty this one")
+		wantRejected(t, err, identityrules.ErrRestored, "empty this one")
 		m.FS[2] = current
 		m.MustRestart(2)
 		m.Write()
@@ -176,7 +176,7 @@ func TestRestoredNodeStopsWhenAWitnessReturns(t *testing.T) {
 		second.Wait()
 		witness := c.LaunchFounder(0)
 		defer witness.Stop()
-		wantRejected(t, awaitFatal(t, fatal), standing.ErrRestored, "empty this one")
+		wantRejected(t, awaitFatal(t, fatal), identityrules.ErrRestored, "empty this one")
 		c.Stop(2)
 		witness.WantWaiting(raftgroup.ErrContradicted.Error())
 		witness.WantWaiting("`oncemq cluster recover --data`")
@@ -276,7 +276,7 @@ func TestRetiredDiskIsRejected(t *testing.T) {
 		defer alone.Wait()
 		defer stop()
 		time.Sleep(5 * time.Second)
-		wantRejectedStart(c, 4, c.Founders[4], standing.ErrRetired, "stop using this directory", "synced")
+		wantRejectedStart(c, 4, c.Founders[4], identityrules.ErrRetired, "stop using this directory", "synced")
 	})
 }
 
@@ -330,13 +330,13 @@ func TestRemovedNodeStops(t *testing.T) {
 				return err == nil && result.Rejected == nil
 			})
 		}
-		wantRejected(t, awaitFatal(t, fatal), standing.ErrRemoved, "shut down for good")
+		wantRejected(t, awaitFatal(t, fatal), identityrules.ErrRemoved, "shut down for good")
 		if got := peerIDs(c.Nodes[0]); !slices.Equal(got, []transport.NodeID{2, 3}) {
 			t.Errorf("peers of node 1 = %v, want 2, 3", got)
 		}
 		c.StopAll()
 		c.MustRestart(0, 1, 2)
-		wantRejectedStart(c, 3, "node4:9192", standing.ErrRemoved, "shut down for good", "synced")
+		wantRejectedStart(c, 3, "node4:9192", identityrules.ErrRemoved, "shut down for good", "synced")
 	})
 }
 

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"log/slog"
 
-	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/repair"
+	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
@@ -139,7 +139,7 @@ func (n *Node) withRepairAdvice(err error) error {
 	if !errors.Is(err, datadir.ErrCorrupt) || n.cfg.PeerListener == nil {
 		return err
 	}
-	return fmt.Errorf("%w; %s", err, advice.ReplaceDisk)
+	return fmt.Errorf("%w; %s", err, repairadvice.ReplaceDisk)
 }
 
 // RepairStats is a snapshot of the metrics of patching and scrubbing. Counters start at 0 when the

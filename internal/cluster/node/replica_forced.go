@@ -4,17 +4,17 @@ import (
 	"errors"
 	"log/slog"
 
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
 
 // openPartitionLog is normally just openGroup. If the recovery of a lost majority asks for it, it
 // also forces the replica, which makes that the only voter.
-func (n *Node) openPartitionLog(slot placer.Slot, cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
+func (n *Node) openPartitionLog(slot localreplicas.Slot, cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {
 	log, err := n.openGroup(cfg, logger)
-	forced, due := placer.ForcingDue(n.dir.State, slot, cfg.Identity.Replica)
+	forced, due := localreplicas.ForcingDue(n.dir.State, slot, cfg.Identity.Replica)
 	if !due {
 		return log, err
 	}

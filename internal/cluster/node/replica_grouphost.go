@@ -7,7 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/eventlog"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/repair"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -17,7 +17,7 @@ import (
 type groupHost struct {
 	group        seglog.GroupID
 	jobs         *workqueue.Queue
-	leaders      *leaders.Table
+	leaders      *leadertable.Table
 	leaderLog    *eventlog.Replica // nil in an unreplicated group
 	resignations *[raftgroup.Stalls]atomic.Int64
 
@@ -49,7 +49,7 @@ func (h *groupHost) Resigned(s raftgroup.Stall) { h.resignations[s].Add(1) }
 
 // LeadershipChanged updates the leader table and logs the change.
 func (h *groupHost) LeadershipChanged(l raftgroup.Leadership) {
-	h.leaders.ApplyLocal(h.group, leaders.Row{Leader: l.Leader, Term: l.Term, Ready: l.Ready, InSync: l.InSync})
+	h.leaders.ApplyLocal(h.group, leadertable.Row{Leader: l.Leader, Term: l.Term, Ready: l.Ready, InSync: l.InSync})
 	h.leaderLog.Observe(l)
 }
 

@@ -7,9 +7,9 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/cleaning"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/cluster/producerlimit"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -37,7 +37,7 @@ type partitionHost struct {
 var _ partition.CleaningObserver = (*partitionHost)(nil)
 
 // newPartitionHost returns the host of a slot's replica. The metadata group must be open.
-func (n *Node) newPartitionHost(slot placer.Slot, group *groupHost, events *slog.Logger) *partitionHost {
+func (n *Node) newPartitionHost(slot localreplicas.Slot, group *groupHost, events *slog.Logger) *partitionHost {
 	id := slot.ID()
 	return &partitionHost{
 		groupHost: group,
@@ -84,7 +84,7 @@ func (h *spaceHost) ClaimSpace(int) bool { return !h.space.Full() }
 
 // metadataHost tells a partition what the metadata says about it.
 type metadataHost struct {
-	slot      placer.Slot
+	slot      localreplicas.Slot
 	group     seglog.GroupID
 	metadata  *controller.Controller
 	client    *metaclient.Client

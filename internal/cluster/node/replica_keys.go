@@ -15,8 +15,8 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/cluster/keycalls"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
@@ -47,7 +47,7 @@ type keyWork struct {
 	budget  *keyindex.Budget
 	queues  [partition.KeyMerge + 1]workqueue.Queue // by partition.KeyJob
 	codecs  keyrules.Codecs
-	counts  placer.KeyCounters
+	counts  localreplicas.KeyCounters
 	calls   *keycalls.Router // set before any replica is opened
 	letters *deadletter.Service
 }
@@ -75,7 +75,7 @@ func (w *keyWork) close() {
 
 // keyHost implements partition.KeyHost.
 type keyHost struct {
-	slot     placer.Slot
+	slot     localreplicas.Slot
 	keys     *keyWork
 	metadata *controller.Controller
 	space    *diskspace.Monitor

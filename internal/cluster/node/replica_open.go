@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/moverules"
 	"github.com/oncemq/oncemq/internal/cluster/moves"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
-	"github.com/oncemq/oncemq/internal/cluster/reconciler"
 	"github.com/oncemq/oncemq/internal/cluster/repair"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -24,7 +24,7 @@ import (
 
 // runPlacer opens and closes queued replicas until the node is closed.
 func (n *Node) runPlacer() {
-	n.placer.Run(n.running, placer.WorkerConfig{
+	n.placer.Run(n.running, localreplicas.WorkerConfig{
 		State:      n.dir.State,
 		Logger:     n.env.Logger,
 		Open:       n.openPartition,
@@ -42,7 +42,7 @@ func (n *Node) runPlacer() {
 
 // reportUnopened makes the fault of a replica that failed to open known to the peers and to the
 // repair.
-func (n *Node) reportUnopened(o placer.Opening, err error) {
+func (n *Node) reportUnopened(o localreplicas.Opening, err error) {
 	if datadir.IsUnreadable(err) {
 		n.unreadable.Store(true)
 	}
@@ -53,7 +53,7 @@ func (n *Node) reportUnopened(o placer.Opening, err error) {
 }
 
 // openPartition opens a partition's log and starts its replica.
-func (n *Node) openPartition(o placer.Opening) (*partition.Replica, error) {
+func (n *Node) openPartition(o localreplicas.Opening) (*partition.Replica, error) {
 	topic := o.Topic
 	if !dedupe.SupportsRules(topic.Rules) { // a newer version created the topic
 		return nil, fmt.Errorf("create partition with rules version %d: %w", topic.Rules, dedupe.ErrUnknownRules)
@@ -82,7 +82,7 @@ func (n *Node) openPartition(o placer.Opening) (*partition.Replica, error) {
 }
 
 // startReplica connects an open log to the node. The replica owns the log unless this fails.
-func (n *Node) startReplica(o placer.Opening, identity seglog.Identity, log *raftlog.Log) (*partition.Replica, error) {
+func (n *Node) startReplica(o localreplicas.Opening, identity seglog.Identity, log *raftlog.Log) (*partition.Replica, error) {
 	id := o.Slot.ID()
 
 	// The replica's goroutine must not wait for the logger, so it logs through n.events.
@@ -131,7 +131,7 @@ func (n *Node) openGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log,
 	if known.Live && known.Replica == cfg.Identity.Replica {
 		return n.openExistingGroup(cfg, logger)
 	}
-	if !reconciler.MayCreate(cfg.Identity.Replica, known.Replica, known.Live) {
+	if !moverules.MayCreate(cfg.Identity.Replica, known.Replica, known.Live) {
 		return nil, fmt.Errorf("%w: the state file records the replica in %s as removed", datadir.ErrCorrupt, cfg.Dir)
 	}
 

@@ -15,10 +15,10 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/moves"
 	"github.com/oncemq/oncemq/internal/cluster/node"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -193,7 +193,7 @@ func TestOldReplicaIDsAreNeverOpened(t *testing.T) {
 	t.Parallel()
 	nodetest.WithMovingPartition(t, []int32{1}, func(t *testing.T, m *nodetest.MovingPartition) {
 		n, topic, old := m.Nodes[0], m.Topic(), m.Placement().Wanted[0]
-		replaced := placer.New(1, metadata.IncarnationOf(old)+1, placer.NewLimit(1), nil)
+		replaced := localreplicas.New(1, metadata.IncarnationOf(old)+1, localreplicas.NewLimit(1), nil)
 		replaced.Add(topic, nil)
 		for slot := range replaced.Slots() {
 			t.Errorf("a disk that was admitted later is to run a replica of partition %d", slot.Index())

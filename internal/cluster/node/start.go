@@ -9,11 +9,11 @@ import (
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/eventlog"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/producerlimit"
-	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -68,7 +68,7 @@ func newNode(env Env, cfg Config) *Node {
 		},
 		reads:              readHealth{watch: reads},
 		cluster:            cluster{started: monotonic.Now()},
-		expulsion:          expulsion{machine: standing.Machine{Dir: cfg.Dir}},
+		expulsion:          expulsion{machine: identityrules.Machine{Dir: cfg.Dir}},
 		pending:            pendingPartitions{assigned: map[partitionRange]*pendingRange{}},
 		jobs:               workqueue.Queue{Limit: backgroundWorkers},
 		retentionRequested: make(chan struct{}, 1),
@@ -151,11 +151,11 @@ func (n *Node) openStorage(ctx context.Context) error {
 
 // initPartitions creates the tables of the local replicas and of all leaders, which are empty.
 func (n *Node) initPartitions() {
-	n.partitionLimit = placer.NewLimit(n.cfg.PartitionsMax)
-	n.members = placer.NewMembers(n.cfg.Memory.Backlog())
-	n.leaders = leaders.New(n.dir.State.Node().Node)
+	n.partitionLimit = localreplicas.NewLimit(n.cfg.PartitionsMax)
+	n.members = localreplicas.NewMembers(n.cfg.Memory.Backlog())
+	n.leaders = leadertable.New(n.dir.State.Node().Node)
 	n.events.Leaders.Init(n.NodeID(), n.Up, n.members.Scheduler.Starting)
-	n.placer = placer.New(n.NodeID(), n.dir.Identity.Admitted(), n.partitionLimit, n.members)
+	n.placer = localreplicas.New(n.NodeID(), n.dir.Identity.Admitted(), n.partitionLimit, n.members)
 }
 
 // initUpkeep creates the parts that work on the local replicas in the background. The metadata group

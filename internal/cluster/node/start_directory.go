@@ -13,8 +13,8 @@ import (
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -25,9 +25,9 @@ import (
 // Errors of Open when Config.ClusterID is set. The data directory was neither created nor changed.
 var (
 	// ErrNoCluster means that the data directory is missing or holds no cluster.
-	ErrNoCluster = standing.ErrNoCluster
+	ErrNoCluster = identityrules.ErrNoCluster
 	// ErrWrongCluster means that the data directory belongs to another cluster.
-	ErrWrongCluster = standing.ErrWrongCluster
+	ErrWrongCluster = identityrules.ErrWrongCluster
 )
 
 // checkClusterID verifies that the data directory belongs to Config.ClusterID, if that is set. It
@@ -42,7 +42,7 @@ func (n *Node) checkClusterID() error {
 		return fmt.Errorf("read the cluster id in %s: %w", n.cfg.Dir, err)
 	}
 
-	pinned := standing.Pinned{
+	pinned := identityrules.Pinned{
 		Want:   n.cfg.ClusterID,
 		Path:   n.absoluteDir(),
 		Joins:  len(n.cfg.Join) > 0,
@@ -171,9 +171,9 @@ func (n *Node) openIdentity(ctx context.Context) error {
 	// found a second one, they listen for a node of the first that dials them.
 	listening := make(chan struct{})
 	if began := monotonic.Now(); !n.cfg.NewAddresses {
-		cfg.MayFound = func() standing.Decision {
+		cfg.MayFound = func() identityrules.Decision {
 			<-listening // a request can arrive before Listen has returned
-			return n.decide(standing.Listened{
+			return n.decide(identityrules.Listened{
 				For:      monotonic.Since(began),
 				Dialers:  n.cluster.listener.Dialers(),
 				Founders: n.cfg.Founders,
@@ -208,7 +208,9 @@ func (n *Node) openIdentity(ctx context.Context) error {
 
 	// A directory with data must not start among the nodes of another cluster, or beside its own
 	// copy.
-	probe := func(time.Duration) (standing.Evidence, error) { return identity.ProbeSeeds(ctx, n.sendBootstrapQuery) }
+	probe := func(time.Duration) (identityrules.Evidence, error) {
+		return identity.ProbeSeeds(ctx, n.sendBootstrapQuery)
+	}
 	_, err = n.awaitStanding(ctx, "waiting for the nodes to join", nil, probe)
 	return err
 }

@@ -14,16 +14,16 @@ import (
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
-	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
 // ErrRejected means that the cluster no longer accepts this data directory: it was replaced or
 // restored from an older copy, or its node was decommissioned. Open returns it, and a running node
 // passes it to Env.Fatal. It is wrapped with the reason and what to do.
-var ErrRejected = standing.ErrRejected
+var ErrRejected = identityrules.ErrRejected
 
 // sequenceInterval is how often the state file is synced and its sequence sent to the peers. An
 // append raises the sequence within a second.
@@ -33,7 +33,7 @@ const sequenceInterval = time.Second
 // has ended.
 type expulsion struct {
 	mu        sync.Mutex
-	machine   standing.Machine
+	machine   identityrules.Machine
 	abortOpen context.CancelCauseFunc // nil outside Open
 }
 
@@ -56,7 +56,7 @@ func (e *expulsion) cause() error {
 }
 
 // decide takes a step of the node's standing. The first refusal ends the node.
-func (n *Node) decide(evidence standing.Evidence) standing.Decision {
+func (n *Node) decide(evidence identityrules.Evidence) identityrules.Decision {
 	e := &n.expulsion
 	e.mu.Lock()
 	refusedBefore := e.machine.Refusal() != nil
@@ -77,8 +77,8 @@ func (n *Node) decide(evidence standing.Evidence) standing.Decision {
 // awaitStanding repeats a step of the start, every second and whenever changed is signaled, until
 // the node may go on or is refused. It reports a longer wait under the message waiting.
 func (n *Node) awaitStanding(ctx context.Context, waiting string, changed <-chan struct{},
-	gather func(waited time.Duration) (standing.Evidence, error),
-) (standing.Decision, error) {
+	gather func(waited time.Duration) (identityrules.Evidence, error),
+) (identityrules.Decision, error) {
 	defer n.reportWaiting("")
 	ticker := time.NewTicker(waitCheckInterval)
 	defer ticker.Stop()
@@ -88,7 +88,7 @@ func (n *Node) awaitStanding(ctx context.Context, waiting string, changed <-chan
 	for {
 		evidence, err := gather(monotonic.Since(began))
 		if err != nil {
-			return standing.Decision{}, err
+			return identityrules.Decision{}, err
 		}
 		d := n.decide(evidence)
 		if d.Wait == "" {
@@ -113,15 +113,15 @@ func (n *Node) awaitStanding(ctx context.Context, waiting string, changed <-chan
 // awaitPeers gives the peers time to reject this data directory.
 func (n *Node) awaitPeers(ctx context.Context, saved datadir.PeersRecord) error {
 	t := n.cluster.transport
-	poll := func(waited time.Duration) (standing.Evidence, error) {
-		polled := standing.Polled{For: waited, Unused: !n.dir.State.HasReplica(metadataGroup)}
+	poll := func(waited time.Duration) (identityrules.Evidence, error) {
+		polled := identityrules.Polled{For: waited, Unused: !n.dir.State.HasReplica(metadataGroup)}
 		for _, p := range n.Peers() {
 			// A peer that was already gone in the last run is not waited for again.
 			answer := t.Answer(p.ID)
-			if answer == standing.Silent && saved.Peer(p.ID).WasGone(n.env.Clock.Now()) {
-				answer = standing.Gone
+			if answer == identityrules.Silent && saved.Peer(p.ID).WasGone(n.env.Clock.Now()) {
+				answer = identityrules.Gone
 			}
-			polled.Peers = append(polled.Peers, standing.Peer{Address: p.Address, Answer: answer})
+			polled.Peers = append(polled.Peers, identityrules.Peer{Address: p.Address, Answer: answer})
 		}
 		return polled, nil
 	}
@@ -130,13 +130,13 @@ func (n *Node) awaitPeers(ctx context.Context, saved datadir.PeersRecord) error 
 	return err
 }
 
-// expel ends this node for a verdict of package standing. It waits for the disk only for
-// standing.ErrRestored.
+// expel ends this node for a verdict of package identityrules. It waits for the disk only for
+// identityrules.ErrRestored.
 func (n *Node) expel(verdict error) {
-	if errors.Is(verdict, standing.ErrRestored) {
+	if errors.Is(verdict, identityrules.ErrRestored) {
 		n.peerFile.MarkRestored()
 	}
-	n.decide(standing.Rejected{Verdict: verdict})
+	n.decide(identityrules.Rejected{Verdict: verdict})
 }
 
 // advanceSequence makes the peers remember this start, so that they reject any copy of the
@@ -187,7 +187,7 @@ func (n *Node) reportSequence(advance bool) error {
 
 // ErrSuperseded means that another process runs as this node, most likely on a copy of its data
 // directory. Open returns it, and a running node passes it to Env.Fatal.
-var ErrSuperseded = standing.ErrSuperseded
+var ErrSuperseded = identityrules.ErrSuperseded
 
 // survivorEnd is the response to peercall.MetadataEnd.
 type survivorEnd struct {
@@ -208,7 +208,7 @@ func (n *Node) settleOrder(ctx context.Context) error {
 	}
 
 	// Two survivors that each became the only voter would issue the same producer IDs.
-	ask := func(time.Duration) (standing.Evidence, error) { return n.askSurvivors(ctx, o), nil }
+	ask := func(time.Duration) (identityrules.Evidence, error) { return n.askSurvivors(ctx, o), nil }
 	d, err := n.awaitStanding(ctx, "waiting for the other survivors of the recovery", nil, ask)
 	switch {
 	case err != nil:
@@ -225,11 +225,11 @@ func (n *Node) settleOrder(ctx context.Context) error {
 }
 
 // askSurvivors gathers the evidence about an order.
-func (n *Node) askSurvivors(ctx context.Context, o datadir.RecoveryOrder) standing.Ordered {
-	ordered := standing.Ordered{Node: n.NodeID(), Lost: o.Lost}
+func (n *Node) askSurvivors(ctx context.Context, o datadir.RecoveryOrder) identityrules.Ordered {
+	ordered := identityrules.Ordered{Node: n.NodeID(), Lost: o.Lost}
 	for _, node := range o.Others {
 		end, err := peercall.Ask[survivorEnd](ctx, n, node, peercall.MetadataEnd, n.dir.Referrer(o.End))
-		ordered.Others = append(ordered.Others, standing.Survivor{
+		ordered.Others = append(ordered.Others, identityrules.Survivor{
 			Node:      node,
 			Responded: err == nil,
 			Ordered:   end.Ordered,

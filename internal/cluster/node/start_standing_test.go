@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
-	"github.com/oncemq/oncemq/internal/cluster/standing"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
@@ -76,7 +76,7 @@ func TestRestoredNodeWaitsForPausedPeer(t *testing.T) {
 			t.Errorf("the restored node has started without node 1: %v", restored.Err)
 		}
 		thaw()
-		restored.WantError(standing.ErrRestored, "empty this one")
+		restored.WantError(identityrules.ErrRestored, "empty this one")
 		m.Set(2, behind.WantNode(3))
 		m.Write()
 	})
@@ -105,7 +105,7 @@ func TestSilentPeerDelaysStartWithinLimits(t *testing.T) {
 // node 1 may have run with a later state of node 2's directory.
 func TestRestartDoesNotWaitForPeerThatWasGone(t *testing.T) {
 	t.Parallel()
-	const outage = standing.PeerWait + 3*peers.SaveInterval
+	const outage = identityrules.PeerWait + 3*peers.SaveInterval
 	for name, test := range map[string]struct {
 		before func(c *nodetest.Cluster) // ends with node 2 stopped and node 1 frozen
 		waits  bool
@@ -117,14 +117,14 @@ func TestRestartDoesNotWaitForPeerThatWasGone(t *testing.T) {
 		}},
 		"gone for a moment": {waits: true, before: func(c *nodetest.Cluster) {
 			c.Net.Freeze(c.Founders[0])
-			nodetest.Advance(standing.PeerWait / 2)
+			nodetest.Advance(identityrules.PeerWait / 2)
 			c.Stop(1)
 		}},
 		"gone when an old copy was made": {waits: true, before: func(c *nodetest.Cluster) {
 			c.Net.Freeze(c.Founders[0])
 			nodetest.Advance(outage)
 			c.Stop(1)
-			nodetest.Advance(standing.GoneMemory)
+			nodetest.Advance(identityrules.GoneMemory)
 		}},
 		"returned": {waits: true, before: func(c *nodetest.Cluster) {
 			thaw := c.Net.Freeze(c.Founders[0])
@@ -156,7 +156,7 @@ func TestRestartDoesNotWaitForPeerThatWasGone(t *testing.T) {
 				for restart := range 2 {
 					began := time.Now()
 					c.MustRestart(1)
-					if took := time.Since(began); took >= standing.PeerWait != test.waits {
+					if took := time.Since(began); took >= identityrules.PeerWait != test.waits {
 						t.Errorf("restart %d took %v", restart+1, took)
 					}
 					c.Stop(1)

@@ -278,7 +278,7 @@ func outcomeKnown(err error) bool {
 	return err == nil || errors.Is(err, raftgroup.ErrNotLeader) || errors.Is(err, raftgroup.ErrOffline)
 }
 
-// reservationError explains why placer.Limit.Reserve has failed.
+// reservationError explains why localreplicas.Limit.Reserve has failed.
 func (n *Node) reservationError(partitions int) error {
 	free := n.partitionLimit.Available()
 	if partitions <= free {

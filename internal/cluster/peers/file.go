@@ -12,7 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
-	"github.com/oncemq/oncemq/internal/cluster/standing"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
 
@@ -103,7 +103,7 @@ func (f *File) save() {
 }
 
 // goneAt returns the new GoneAt of a peer. A peer is gone once neither this node nor those that it
-// reaches have been connected to it for standing.PeerWait. Only a node with a majority can tell.
+// reaches have been connected to it for identityrules.PeerWait. Only a node with a majority can tell.
 // Otherwise each restart would stop a cluster of three for that long while one machine is dead.
 func (f *File) goneAt(p datadir.PeerRecord) int64 {
 	if p.Removed || f.cfg.Reachable(int32(p.ID)) {
@@ -118,7 +118,7 @@ func (f *File) goneAt(p datadir.PeerRecord) int64 {
 	if f.silentSince[p.ID].IsZero() {
 		f.silentSince[p.ID] = monotonic.Now()
 	}
-	if now := f.cfg.Now(); p.WasGone(now) || monotonic.Since(f.silentSince[p.ID]) >= standing.PeerWait {
+	if now := f.cfg.Now(); p.WasGone(now) || monotonic.Since(f.silentSince[p.ID]) >= identityrules.PeerWait {
 		return now.UnixMilli()
 	}
 	return 0

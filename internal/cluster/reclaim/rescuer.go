@@ -12,9 +12,9 @@ import (
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -41,7 +41,7 @@ type Peers interface {
 // RescuerConfig is what a Rescuer needs. All fields are required.
 type RescuerConfig struct {
 	Dir    *datadir.Dir
-	Placer *placer.Placer
+	Placer *localreplicas.Placer
 	Peers  Peers
 	// Full reports whether the disk is below its low-water mark, and Space queries the file system.
 	Full  func() bool
@@ -141,7 +141,7 @@ func (r *Rescuer) reopenParked() {
 }
 
 // Reopen closes p, unless it was deleted or replaced, and has the placer open it again.
-func (r *Rescuer) Reopen(slot placer.Slot, p *partition.Replica) {
+func (r *Rescuer) Reopen(slot localreplicas.Slot, p *partition.Replica) {
 	_ = slot.WhileHolding(p, func() error {
 		logger := r.cfg.Events.With("topic", slot.Topic().Name, "partition", slot.Index())
 		logger.Warn("disk full; reopening replica without its unwritten batches, which it has not acknowledged")

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -50,7 +50,7 @@ type fakeNode struct {
 	disk    errfs.Faults
 	cfg     raftlog.Config
 	lines   logtest.Buffer
-	leaders *leaders.Table
+	leaders *leadertable.Table
 
 	logs     Logs
 	faults   *Faults
@@ -70,7 +70,7 @@ func newFakeCluster(t *testing.T) *fakeCluster {
 }
 
 func (c *fakeCluster) newNode(self int32) *fakeNode {
-	n := &fakeNode{cluster: c, self: self, leaders: leaders.New(uint32(self))}
+	n := &fakeNode{cluster: c, self: self, leaders: leadertable.New(uint32(self))}
 	n.cfg = c.CreateReplica(c.NewDir(errfs.Wrap(memfs.New(), &n.disk), self), c.topic)
 	n.replica = n.cfg.Identity.Replica
 
@@ -128,11 +128,11 @@ func (n *fakeNode) corrupt(offset int) {
 
 // learnLeader records that the first of the nodes leads, and that all of them are in sync.
 func (n *fakeNode) learnLeader(inSync ...int32) {
-	row := leaders.Row{Leader: n.cluster.nodes[inSync[0]].replica, Term: 1, Ready: true}
+	row := leadertable.Row{Leader: n.cluster.nodes[inSync[0]].replica, Term: 1, Ready: true}
 	for _, node := range inSync {
 		row.InSync = append(row.InSync, n.cluster.nodes[node].replica)
 	}
-	n.leaders.ApplyRemote(uint32(inSync[0]), []leaders.GroupRow{{Group: group, Row: row}})
+	n.leaders.ApplyRemote(uint32(inSync[0]), []leadertable.GroupRow{{Group: group, Row: row}})
 }
 
 func (n *fakeNode) ReplicaID(metadata.PartitionID) seglog.ReplicaID { return n.replica }

@@ -12,7 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -36,7 +36,7 @@ type FaultsConfig struct {
 	Logs     *Logs
 	Replicas Replicas
 	// Leaders gets the faults of this node and of its peers.
-	Leaders *leaders.Table
+	Leaders *leadertable.Table
 	Peers   func() []transport.Peer
 	// Notify sends a message to Faults.Receive on a peer, and reports whether it could. It must not
 	// block.
@@ -64,7 +64,7 @@ type Faults struct {
 	report, save, repair chan struct{} // trigger the tasks; capacity 1
 
 	// Written by RunReports, with mu held.
-	current leaders.Faults
+	current leadertable.Faults
 	resent  time.Time // when all peers were last due to be informed
 	// Owned by RunSaves: the logs whose failed save was logged.
 	unsaved map[seglog.GroupID]bool
@@ -165,7 +165,7 @@ func (f *Faults) Corrupt() (count int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, fault := range f.current {
-		if fault&leaders.Corrupt != 0 {
+		if fault&leadertable.Corrupt != 0 {
 			count++
 		}
 	}
@@ -175,9 +175,9 @@ func (f *Faults) Corrupt() (count int) {
 // Of returns the verdict on the health of this node's replica of a Raft group. No other code
 // judges a replica. The planner and rebuilds read the verdicts from the leader table. Admission,
 // verification and recovery must not act on old ones, and ask for them.
-func (f *Faults) Of(group seglog.GroupID, id metadata.PartitionID) (fault leaders.Fault) {
+func (f *Faults) Of(group seglog.GroupID, id metadata.PartitionID) (fault leadertable.Fault) {
 	if log := f.cfg.Logs.Log(group); log != nil && log.Corrupt() {
-		fault = leaders.Corrupt
+		fault = leadertable.Corrupt
 	}
 	if id == metadata.MetadataGroup {
 		return fault
@@ -185,13 +185,13 @@ func (f *Faults) Of(group seglog.GroupID, id metadata.PartitionID) (fault leader
 
 	switch status, open := f.cfg.Replicas.Status(id); {
 	case !open:
-		fault |= leaders.Incomplete
+		fault |= leadertable.Incomplete
 	case needsRepair(status.Offline):
-		fault |= leaders.Offline | leaders.Corrupt
+		fault |= leadertable.Offline | leadertable.Corrupt
 	case status.Offline != nil:
-		fault |= leaders.Offline
+		fault |= leadertable.Offline
 	case status.LostEntries:
-		fault |= leaders.Incomplete
+		fault |= leadertable.Incomplete
 	}
 	return fault
 }
@@ -209,7 +209,7 @@ func (f *Faults) PeerUp(peer transport.NodeID) {
 
 // Receive applies a peer's list of faults.
 func (f *Faults) Receive(from uint32, body []byte) {
-	faults, err := leaders.ParseFaults(body)
+	faults, err := leadertable.ParseFaults(body)
 	if err != nil {
 		f.cfg.Logger.Warn("ignoring list of faulty replicas in an unknown format", "peer", from, "error", err)
 		return
@@ -249,8 +249,8 @@ func (f *Faults) repeatWhileSuspect(ctx context.Context, trigger <-chan struct{}
 }
 
 // judgeSuspects returns the faults of the suspects, and logs those that have changed.
-func (f *Faults) judgeSuspects() leaders.Faults {
-	found := leaders.Faults{}
+func (f *Faults) judgeSuspects() leadertable.Faults {
+	found := leadertable.Faults{}
 	for _, s := range f.all() {
 		group := s.id.Group
 		id := partitionOf(s.id)
@@ -269,7 +269,7 @@ func (f *Faults) judgeSuspects() leaders.Faults {
 }
 
 // publish passes the faults to the leader table, and to the peers that do not have them.
-func (f *Faults) publish(found leaders.Faults) {
+func (f *Faults) publish(found leadertable.Faults) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
@@ -290,11 +290,11 @@ func (f *Faults) publish(found leaders.Faults) {
 
 // logChange logs that a running replica has become corrupt or intact. An offline one has logged its
 // reason.
-func (s Suspect) logChange(before, now leaders.Fault) {
-	if before == leaders.Corrupt && now == 0 {
+func (s Suspect) logChange(before, now leadertable.Fault) {
+	if before == leadertable.Corrupt && now == 0 {
 		s.logger.Info("corrupt segments are deleted or intact again; replica may lead")
 	}
-	if before == leaders.Corrupt || now != leaders.Corrupt || s.log == nil {
+	if before == leadertable.Corrupt || now != leadertable.Corrupt || s.log == nil {
 		return
 	}
 

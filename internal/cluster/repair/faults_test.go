@@ -6,18 +6,18 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
 func TestVerdictFollowsTheStatus(t *testing.T) {
 	c := newFakeCluster(t)
 	n := c.nodes[1]
-	for want, status := range map[leaders.Fault]partition.Status{
-		0:                                 {},
-		leaders.Offline:                   {Offline: partition.ErrDiskFull},
-		leaders.Offline | leaders.Corrupt: {Offline: datadir.ErrCorrupt},
-		leaders.Incomplete:                {LostEntries: true},
+	for want, status := range map[leadertable.Fault]partition.Status{
+		0:                   {},
+		leadertable.Offline: {Offline: partition.ErrDiskFull},
+		leadertable.Offline | leadertable.Corrupt: {Offline: datadir.ErrCorrupt},
+		leadertable.Incomplete:                    {LostEntries: true},
 	} {
 		n.status = status
 		if got := n.faults.Of(group, c.id); got != want {
@@ -30,7 +30,7 @@ func TestPeersKnowAFaultUntilItsReplicaLeaves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t)
 		n, peer := c.nodes[1], c.nodes[2]
-		wantAfter := func(d time.Duration, want leaders.Fault) {
+		wantAfter := func(d time.Duration, want leadertable.Fault) {
 			t.Helper()
 			runFor(t, d, n.faults.RunReports)
 			if got := peer.leaders.Fault(1, group); got != want {
@@ -44,11 +44,11 @@ func TestPeersKnowAFaultUntilItsReplicaLeaves(t *testing.T) {
 		wantAfter(faultInterval, 0)
 
 		peer.down.Store(false)
-		wantAfter(faultInterval, leaders.Incomplete)
+		wantAfter(faultInterval, leadertable.Incomplete)
 
 		// The peer takes node 1 for down, and node 1 does not notice.
 		peer.leaders.NodeDown(1)
-		wantAfter(faultResendInterval, leaders.Incomplete)
+		wantAfter(faultResendInterval, leadertable.Incomplete)
 
 		n.replica = 0
 		wantAfter(faultInterval, 0)

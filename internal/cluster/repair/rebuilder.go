@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/workqueue"
-	"github.com/oncemq/oncemq/internal/cluster/advice"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -31,7 +31,7 @@ var errRebuildNeedsLeader = errors.New(
 type RebuilderConfig struct {
 	Self     int32
 	Replicas Replicas
-	Leaders  *leaders.Table
+	Leaders  *leadertable.Table
 	Up       func(node int32) bool
 	// LatestView waits for a View with every placement that Replicas may already follow.
 	LatestView func() (*metadata.View, error)
@@ -162,7 +162,7 @@ func (r *Rebuilder) try(ctx context.Context, id metadata.PartitionID, request *r
 		err = metadata.ErrNotFinalized
 	case !r.ledWithoutThisNode(&topic.Partitions[id.Partition]):
 		err = errRebuildNeedsLeader
-		if remedy := advice.ForPartition(topic, id.Partition, r.cfg.Leaders, r.cfg.Up); remedy != "" {
+		if remedy := repairadvice.ForPartition(topic, id.Partition, r.cfg.Leaders, r.cfg.Up); remedy != "" {
 			err = fmt.Errorf("%w; otherwise %s", err, remedy)
 		}
 	default:

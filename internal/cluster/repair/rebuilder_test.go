@@ -5,7 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 )
 
 func TestRebuildNeedsAMajorityOfOthersWithAnIntactOne(t *testing.T) {
@@ -24,7 +24,7 @@ func TestRebuildNeedsAMajorityOfOthersWithAnIntactOne(t *testing.T) {
 			n := c.nodes[1]
 			n.learnLeader(test.inSync...)
 			for _, node := range test.corrupt {
-				n.leaders.SetFaults(uint32(node), leaders.Faults{group: leaders.Corrupt})
+				n.leaders.SetFaults(uint32(node), leadertable.Faults{group: leadertable.Corrupt})
 			}
 			for _, node := range test.down {
 				c.nodes[node].down.Store(true)

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
-	"github.com/oncemq/oncemq/internal/cluster/advice"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
+	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -42,8 +42,8 @@ type RepairerConfig struct {
 	Faults   *Faults
 	Patcher  *Patcher
 	Rebuilds *Rebuilder
-	Placer   *placer.Placer
-	Leaders  *leaders.Table
+	Placer   *localreplicas.Placer
+	Leaders  *leadertable.Table
 	View     func() *metadata.View
 	// CorruptionLog returns the function to which a read-only replica reports its failed reads.
 	CorruptionLog func(*slog.Logger) func(error)
@@ -315,7 +315,7 @@ func (r *Repairer) escalate(s *storedLog, c *repairCase) {
 	if s.group() == datadir.MetadataGroup {
 		if hopeless && !c.escalated && len(c.silent) > 0 && c.silent.allResponded() {
 			c.escalated = true
-			s.logger.Error("metadata group cannot be patched; stop this node, and "+advice.ReplaceDisk,
+			s.logger.Error("metadata group cannot be patched; stop this node, and "+repairadvice.ReplaceDisk,
 				"error", c.reason)
 		}
 		return

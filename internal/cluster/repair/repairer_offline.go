@@ -5,9 +5,9 @@ import (
 	"fmt"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -24,16 +24,16 @@ func (r *Repairer) offlineByCorruption(s *storedLog) (*partition.Replica, bool) 
 
 // hold calls f if p is still the replica of a partition and s its log, and keeps both from being
 // replaced meanwhile.
-func (r *Repairer) hold(s *storedLog, p *partition.Replica, f func(placer.Slot) error) error {
+func (r *Repairer) hold(s *storedLog, p *partition.Replica, f func(localreplicas.Slot) error) error {
 	id := s.partition()
 	slot, ok := r.cfg.Placer.Find(id.Topic, id.Partition)
 	if !ok {
-		return placer.ErrReplaced
+		return localreplicas.ErrReplaced
 	}
 
 	return slot.WhileHolding(p, func() error {
 		if r.cfg.Logs.get(s.group()) != s {
-			return placer.ErrReplaced
+			return localreplicas.ErrReplaced
 		}
 		return f(slot)
 	})
@@ -42,7 +42,7 @@ func (r *Repairer) hold(s *storedLog, p *partition.Replica, f func(placer.Slot) 
 // guardFiles returns the guard for the files of the offline replica p.
 func (r *Repairer) guardFiles(s *storedLog, p *partition.Replica) guard {
 	return func(change func() error) error {
-		return r.hold(s, p, func(placer.Slot) error { return change() })
+		return r.hold(s, p, func(localreplicas.Slot) error { return change() })
 	}
 }
 
@@ -59,7 +59,7 @@ func (r *Repairer) patchKeyRuns(ctx context.Context, s *storedLog, p *partition.
 
 // reopenOffline closes the offline replica p and has the node open it again.
 func (r *Repairer) reopenOffline(s *storedLog, p *partition.Replica) {
-	err := r.hold(s, p, func(slot placer.Slot) error {
+	err := r.hold(s, p, func(slot localreplicas.Slot) error {
 		status := p.Status()
 		s.logger.Info("reopening offline replica")
 		r.cfg.Placer.Reopen(slot, partition.OpenOffline(status.Term, status.Offline), s.logger)
@@ -126,11 +126,11 @@ func (r *Repairer) openReadOnly(s *storedLog, p *partition.Replica, topic string
 	term := max(status.Term, 1)
 	readOnly := partition.OpenReadOnly(id.Replica, term, status.Offline, log, r.cfg.CorruptionLog(s.logger))
 
-	_ = r.hold(s, p, func(slot placer.Slot) error {
+	_ = r.hold(s, p, func(slot localreplicas.Slot) error {
 		slot.Replace(readOnly)
 
 		// The replica has no Raft loop that would announce it as the leader.
-		row := leaders.Row{Leader: id.Replica, Term: term, Ready: true, InSync: []seglog.ReplicaID{id.Replica}}
+		row := leadertable.Row{Leader: id.Replica, Term: term, Ready: true, InSync: []seglog.ReplicaID{id.Replica}}
 		r.cfg.Leaders.ApplyLocal(id.Group, row)
 
 		s.logger.Warn("serving the intact records of the corrupt replica; writes are rejected",

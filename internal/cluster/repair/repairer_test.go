@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
-	"github.com/oncemq/oncemq/internal/cluster/placer"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
+	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
@@ -15,7 +15,7 @@ func (n *fakeNode) newRepairer() *Repairer {
 	return NewRepairer(RepairerConfig{
 		Self: n.self, Logs: &n.logs, Faults: n.faults, Rebuilds: n.rebuilds, Leaders: n.leaders, View: n.cluster.View,
 		Patcher: NewPatcher(n.self, &n.logs, n, n.fatal),
-		Placer:  &placer.Placer{}, // no replica is offline
+		Placer:  &localreplicas.Placer{}, // no replica is offline
 	})
 }
 
@@ -60,7 +60,7 @@ func TestUnpatchableReplicaIsRebuiltOnlyFromAnIntactLeader(t *testing.T) {
 		n.learnLeader(2, 3)
 		wantRequest("with an intact leader", true)
 
-		n.leaders.SetFaults(2, leaders.Faults{group: leaders.Corrupt})
+		n.leaders.SetFaults(2, leadertable.Faults{group: leadertable.Corrupt})
 		wantRequest("once the leader is corrupt too", false)
 	})
 }

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 )
 
 // scrubFor runs a new Scrubber, as after a restart, that is due every hour.
@@ -31,7 +31,7 @@ func TestScrubberKeepsItsIntervalAcrossRestarts(t *testing.T) {
 		if got := n.scrubFor(50 * time.Minute); got != first {
 			t.Fatalf("before the next pass is due: %+v, want %+v", got, first)
 		}
-		if got := n.scrubFor(11 * time.Minute); got.ScrubFindings != 1 || n.faults.Of(group, c.id) != leaders.Corrupt {
+		if got := n.scrubFor(11 * time.Minute); got.ScrubFindings != 1 || n.faults.Of(group, c.id) != leadertable.Corrupt {
 			t.Fatalf("after the next pass: %+v, want a corrupt replica", got)
 		}
 	})

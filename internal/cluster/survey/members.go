@@ -3,7 +3,7 @@ package survey
 import (
 	"slices"
 
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -29,7 +29,7 @@ func (m Members) Votes(id seglog.ReplicaID) bool {
 }
 
 // HasMajority reports whether the replicas whose verdict counts are a majority.
-func (m Members) HasMajority(replicas []Replica, counts func(leaders.Fault) bool) bool {
+func (m Members) HasMajority(replicas []Replica, counts func(leadertable.Fault) bool) bool {
 	return m.inEachSet(replicas, counts, func(count, voters int) bool { return count > voters/2 })
 }
 
@@ -37,16 +37,16 @@ func (m Members) HasMajority(replicas []Replica, counts func(leaders.Fault) bool
 // replica that may have the newest log, and for one that is not corrupt: its disk may only be full,
 // or it may have kept records that the others have overwritten.
 func (m Members) IsBlockedBy(s Replica, replicas []Replica) bool {
-	return s.Offline && (s.Fault&leaders.Corrupt == 0 || !m.hasAllCommitted(replicas))
+	return s.Offline && (s.Fault&leadertable.Corrupt == 0 || !m.hasAllCommitted(replicas))
 }
 
 // hasAllCommitted reports whether each majority includes one of the replicas that can vote, as one
 // of two does. The newest log among them then has every committed entry.
 func (m Members) hasAllCommitted(replicas []Replica) bool {
-	return m.inEachSet(replicas, leaders.Fault.Votes, func(count, voters int) bool { return 2*count >= voters })
+	return m.inEachSet(replicas, leadertable.Fault.Votes, func(count, voters int) bool { return 2*count >= voters })
 }
 
-func (m Members) inEachSet(replicas []Replica, counts func(leaders.Fault) bool, enough func(count, voters int) bool) bool {
+func (m Members) inEachSet(replicas []Replica, counts func(leadertable.Fault) bool, enough func(count, voters int) bool) bool {
 	holds := func(voters []seglog.ReplicaID) bool {
 		count := 0
 		for _, s := range replicas {

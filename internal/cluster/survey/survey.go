@@ -13,7 +13,7 @@ import (
 	"log/slog"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -39,8 +39,8 @@ type Request struct {
 type Replica struct {
 	ID seglog.ReplicaID `json:"id"`
 	// Fault is the node's verdict. Release 0.2.0 sends only Offline, and verifies nothing.
-	Fault   leaders.Fault `json:"fault,omitempty"`
-	Offline bool          `json:"offline,omitempty"`
+	Fault   leadertable.Fault `json:"fault,omitempty"`
+	Offline bool              `json:"offline,omitempty"`
 	// Unverified means that the requested verification has not ended.
 	Unverified bool `json:"unverified,omitempty"`
 
@@ -87,7 +87,7 @@ var ErrStillOpening = fmt.Errorf("%w yet", metadata.ErrCannotRecover)
 type Asker interface {
 	peercall.Caller
 	Topics() *metadata.View
-	Leaders() *leaders.Table
+	Leaders() *leadertable.Table
 	// Events returns the operator log.
 	Events() *slog.Logger
 }
@@ -144,12 +144,12 @@ func Ask(ctx context.Context, n Asker, node int32, request Request) ([]Replica, 
 	}
 	for i, id := range request.Partitions {
 		if t, ok := n.Topics().ByID(id.Topic); ok && rows[i].Fault.Intact() {
-			rows[i].Fault = n.Leaders().Fault(uint32(node), seglog.GroupID(t.Partitions[id.Partition].Group)) & leaders.Corrupt
+			rows[i].Fault = n.Leaders().Fault(uint32(node), seglog.GroupID(t.Partitions[id.Partition].Group)) & leadertable.Corrupt
 		}
 		if rows[i].Offline {
-			rows[i].Fault |= leaders.Offline
+			rows[i].Fault |= leadertable.Offline
 		} else if rows[i].End.Index == 0 {
-			rows[i].Fault |= leaders.Incomplete
+			rows[i].Fault |= leadertable.Incomplete
 		}
 	}
 	return rows, nil

@@ -10,13 +10,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/standing"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 )
 
 func TestUnreachablePeerIsNotAbsent(t *testing.T) {
-	for cause, want := range map[error]standing.Answer{
-		syscall.ECONNREFUSED: standing.Absent, &net.DNSError{IsNotFound: true}: standing.Absent,
-		syscall.ENETUNREACH: standing.Silent, syscall.EHOSTUNREACH: standing.Silent, &net.DNSError{IsTemporary: true}: standing.Silent,
+	for cause, want := range map[error]identityrules.Answer{
+		syscall.ECONNREFUSED: identityrules.Absent, &net.DNSError{IsNotFound: true}: identityrules.Absent,
+		syscall.ENETUNREACH: identityrules.Silent, syscall.EHOSTUNREACH: identityrules.Silent, &net.DNSError{IsTemporary: true}: identityrules.Silent,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			a := newTestNetwork(true).newMember(t, 1, "a", founder(2, "b"))
@@ -33,7 +33,7 @@ func TestUnreachablePeerIsNotAbsent(t *testing.T) {
 
 // The first dial of each connection breaks after a moment. The peer is absent only if the next ones do too.
 func TestOneFailedDialDoesNotMakeAPeerAbsent(t *testing.T) {
-	for paused, want := range map[bool]standing.Answer{true: standing.Silent, false: standing.Absent} {
+	for paused, want := range map[bool]identityrules.Answer{true: identityrules.Silent, false: identityrules.Absent} {
 		synctest.Test(t, func(t *testing.T) {
 			a := newTestNetwork(true).newMember(t, 1, "a", founder(2, "b"))
 			var hangs atomic.Bool

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/standing"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
@@ -153,11 +153,11 @@ const refusalTicks = 10
 
 // Answer returns the outcome of the dials to a peer. A peer that rejects this node for good stays
 // silent, and Config.Expelled is called instead. It does not block.
-func (t *Transport) Answer(node NodeID) standing.Answer {
+func (t *Transport) Answer(node NodeID) identityrules.Answer {
 	if p := t.peer(node); p != nil && !p.known.Load().Removed {
-		return standing.Answer(p.answer.Load())
+		return identityrules.Answer(p.answer.Load())
 	}
-	return standing.Absent
+	return identityrules.Absent
 }
 
 // Answered returns a channel for one receiver, which is signaled when an Answer may have changed.
@@ -177,24 +177,24 @@ func isUnreachable(err error) bool {
 // failure counts only when the next dial confirms it, because a connection to a paused peer can break
 // at any moment.
 func (p *peer) recordAnswer(ch channel, address string, err error, ticks int64) {
-	answer := standing.Absent
+	answer := identityrules.Absent
 	r, rejected := errors.AsType[*rejection](err)
 	switch {
 	case err == nil:
-		answer = standing.Accepted
+		answer = identityrules.Accepted
 	case p.t.stopped() || address != p.address(): // a failure at another address says nothing
 		return
 	case rejected && r.code == rejectRetry, !rejected && ticks > refusalTicks, isUnreachable(err):
-		answer = standing.Silent
+		answer = identityrules.Silent
 	}
 	confirmed := p.refused[ch]
-	p.refused[ch] = answer == standing.Absent && !rejected
+	p.refused[ch] = answer == identityrules.Absent && !rejected
 	if p.refused[ch] && !confirmed {
 		return
 	}
 	for {
 		before := p.answer.Load()
-		if before == uint32(standing.Accepted) || p.answer.CompareAndSwap(before, uint32(answer)) {
+		if before == uint32(identityrules.Accepted) || p.answer.CompareAndSwap(before, uint32(answer)) {
 			break
 		}
 	}

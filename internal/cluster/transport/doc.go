@@ -43,7 +43,7 @@
 //     group's MsgApps overtake those of other Raft groups.
 //  3. All connections attached to a peer belong to one of its processes. Down is called once per
 //     process, when its last connection has closed and its last message was delivered; only then is
-//     a later process attached. A second concurrent process is fenced (standing.Fence).
+//     a later process attached. A second concurrent process is fenced (identityrules.Fence).
 //  4. Nothing is resent, and nothing is queued for a disconnected node. Messages that do not fit,
 //     or are queued when a connection closes, are dropped and reported through Unreachable. A full
 //     queue does not close the connection.

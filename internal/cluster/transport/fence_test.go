@@ -10,7 +10,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/cluster/standing"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 )
 
 // copied returns a second process on a copy of a node's data directory. Dials still reach the
@@ -34,7 +34,7 @@ func (r *recorder) count() map[string]int {
 func (r *recorder) awaitFenced(t *testing.T) {
 	t.Helper()
 	const want = "according to node 1: node 2 has two running processes, so its data directory may have been copied"
-	if err := r.await(t, "expelled").err; !errors.Is(err, standing.ErrSuperseded) || !strings.Contains(err.Error(), want) {
+	if err := r.await(t, "expelled").err; !errors.Is(err, identityrules.ErrSuperseded) || !strings.Contains(err.Error(), want) {
 		t.Errorf("expelled with %v, want ErrSuperseded %s", err, want)
 	}
 }

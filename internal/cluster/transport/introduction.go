@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/standing"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 )
 
 // AddressMax limits a peer address, in bytes. It is above the longest host name with a port.
@@ -58,10 +58,10 @@ type remote struct {
 	introduction
 }
 
-// expulsions are the verdicts of package standing that are final, by their code.
+// expulsions are the verdicts of package identityrules that are final, by their code.
 var expulsions = map[rejectionCode]error{
-	rejectFenced: standing.ErrSuperseded, rejectRetired: standing.ErrRetired,
-	rejectRemoved: standing.ErrRemoved, rejectRestored: standing.ErrRestored,
+	rejectFenced: identityrules.ErrSuperseded, rejectRetired: identityrules.ErrRetired,
+	rejectRemoved: identityrules.ErrRemoved, rejectRestored: identityrules.ErrRestored,
 }
 
 // expulsion returns the error for a rejection that is final, or nil.
@@ -72,7 +72,7 @@ func rejectionFor(reason string, verdict error) *rejection {
 	switch {
 	case verdict == nil:
 		return nil
-	case errors.Is(verdict, standing.ErrOccupied):
+	case errors.Is(verdict, identityrules.ErrOccupied):
 		return &rejection{rejectRetry, reason}
 	}
 	for code, final := range expulsions {
@@ -84,16 +84,16 @@ func rejectionFor(reason string, verdict error) *rejection {
 }
 
 // directories returns the peer's data directory as it is known, and as a process claims it to be.
-func (p *peer) directories(r remote) (known, claimed standing.Directory) {
+func (p *peer) directories(r remote) (known, claimed identityrules.Directory) {
 	k := p.known.Load()
-	known = standing.Directory{Disk: k.Disk, Admitted: k.Admitted, Removed: k.Removed, Sequence: uint64(k.Durable), Process: k.Process}
-	return known, standing.Directory{Disk: r.disk, Admitted: max(r.admitted, firstAdmission), Sequence: uint64(r.opened), Process: r.process}
+	known = identityrules.Directory{Disk: k.Disk, Admitted: k.Admitted, Removed: k.Removed, Sequence: uint64(k.Durable), Process: k.Process}
+	return known, identityrules.Directory{Disk: r.disk, Admitted: max(r.admitted, firstAdmission), Sequence: uint64(r.opened), Process: r.process}
 }
 
 // judge returns the reason why the data directory of a process cannot be the peer's, or nil.
 func (p *peer) judge(r remote) *rejection {
 	known, claimed := p.directories(r)
-	return rejectionFor(standing.Judge(uint32(p.id), known, claimed))
+	return rejectionFor(identityrules.Judge(uint32(p.id), known, claimed))
 }
 
 // moment is the fence generation and tick at which a handshake starts.
@@ -129,7 +129,7 @@ func (p *peer) check(r remote, generation int64) *rejection {
 	}
 	p.noteEchoes()
 	admitted := p.fence.Process()
-	rej := rejectionFor(p.fence.Judge(standing.Claim{
+	rej := rejectionFor(p.fence.Judge(identityrules.Claim{
 		Node: uint32(p.id), Known: known, Claimed: claimed, Generation: generation,
 		Now: time.Duration(p.t.ticks.Load()) * tickInterval, Connected: p.connections > 0,
 	}))

@@ -15,7 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/panics"
-	"github.com/oncemq/oncemq/internal/cluster/standing"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
@@ -45,7 +45,7 @@ type Listener struct {
 	mu         sync.Mutex
 	closing    bool
 	handshakes [stages][]net.Conn // connections in their handshake, oldest first
-	dialers    []standing.Dialer
+	dialers    []identityrules.Dialer
 }
 
 // Listen takes ownership of l and serves bootstrap queries on it by calling handleQuery,
@@ -89,16 +89,16 @@ func (l *Listener) SetBlank(blank bool) { l.blank.Store(blank) }
 
 // Dialers returns the nodes that have dialed this one before Start. Those of a cluster at version 1,
 // which has only founders, are left out.
-func (l *Listener) Dialers() []standing.Dialer {
+func (l *Listener) Dialers() []identityrules.Dialer {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.dialers)
 }
 
-func (l *Listener) noteDialer(d standing.Dialer) {
+func (l *Listener) noteDialer(d identityrules.Dialer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.dialers) < dialersMax && !slices.ContainsFunc(l.dialers, func(known standing.Dialer) bool { return known.Address == d.Address }) {
+	if len(l.dialers) < dialersMax && !slices.ContainsFunc(l.dialers, func(known identityrules.Dialer) bool { return known.Address == d.Address }) {
 		l.dialers = append(l.dialers, d)
 	}
 }
@@ -194,7 +194,7 @@ func (l *Listener) serve(nc net.Conn) {
 		err = errHandshakeTimeout
 	}
 	if _, mismatch := errors.AsType[*TLSError](err); mismatch || errors.Is(err, plaintextRejected) {
-		l.noteDialer(standing.Dialer{Address: remoteHost(nc), Mismatch: err})
+		l.noteDialer(identityrules.Dialer{Address: remoteHost(nc), Mismatch: err})
 	}
 	if l.endHandshake(nc) && err != nil {
 		l.logRejection(nc, err)
@@ -290,7 +290,7 @@ func (l *Listener) handshake(nc net.Conn, in *frameReader) (handshaken, error) {
 	t := l.joined.Load()
 	if t == nil {
 		if h.to != anyNode && h.requires >= Protocol2 {
-			l.noteDialer(standing.Dialer{Address: h.address})
+			l.noteDialer(identityrules.Dialer{Address: h.address})
 		}
 		if l.blank.Load() {
 			return nil, reject(nc, notBootstrapped)

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/standing"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -37,7 +37,7 @@ type peer struct {
 	// belong to, or nil.
 	known   atomic.Pointer[Peer]
 	current atomic.Pointer[remote]
-	answer  atomic.Uint32  // a standing.Answer
+	answer  atomic.Uint32  // a identityrules.Answer
 	refused [channels]bool // see recordAnswer; each channel's dialer owns its element
 	listed  bool           // by the last SetPeers; guarded by Transport.setMu
 
@@ -60,7 +60,7 @@ type peer struct {
 	changed     sync.Cond
 	attached    [directions][channels]*connection // all to the same process
 	connections int                               // of attached connections
-	fence       standing.Fence                    // which process they belong to
+	fence       identityrules.Fence               // which process they belong to
 	streams     streams
 	// other addresses to try: from SetPeers, and the seed at which the peer last responded
 	listedAddress, seedAddress string

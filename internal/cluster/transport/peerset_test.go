@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/standing"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 )
 
 // member is a node of a finalized cluster.
@@ -123,13 +123,13 @@ func TestNewerDiskReplacesOlder(t *testing.T) {
 		fresh := w.newMember(t, 2, "fresh", founder(1, "a"))
 		fresh.config.Disk, fresh.config.Admitted = [16]byte{0xf0}, 9
 		fresh.join()
-		old.wantExpelled(t, standing.ErrRetired)
+		old.wantExpelled(t, identityrules.ErrRetired)
 		a.transport.SetPeers([]Peer{founder(2, "old")})
 		wantConnected(t, true, a, fresh)
 		closeAll(old.testNode, fresh.testNode)
 
 		// A verdict counts only when the rejected process has dialed.
-		for peerAddress, want := range map[string]error{"a": standing.ErrRetired, "nowhere": nil} {
+		for peerAddress, want := range map[string]error{"a": identityrules.ErrRetired, "nowhere": nil} {
 			back := w.newMember(t, 2, "fresh", founder(1, peerAddress))
 			back.join()
 			back.wantExpelled(t, want)
@@ -153,7 +153,7 @@ func TestRemovedPeerIsExpelled(t *testing.T) {
 		wantConnected(t, true, a, b)
 		a.transport.SetPeers([]Peer{{ID: 2, Address: "b", Disk: diskOf(2), Removed: true}})
 		a.transport.SetPeers([]Peer{founder(2, "b")}) // stale
-		b.wantExpelled(t, standing.ErrRemoved)
+		b.wantExpelled(t, identityrules.ErrRemoved)
 		a.await(t, "down")
 		closeAll(a.testNode, b.testNode)
 	})
@@ -216,7 +216,7 @@ func TestSeedsFindMovedPeers(t *testing.T) {
 }
 
 func TestOlderSequenceIsExpelled(t *testing.T) {
-	for opened, want := range map[Sequence]error{19: standing.ErrRestored, 20: nil, 21: nil} {
+	for opened, want := range map[Sequence]error{19: identityrules.ErrRestored, 20: nil, 21: nil} {
 		t.Run(fmt.Sprint(opened), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newTestNetwork(true)
@@ -238,7 +238,7 @@ func TestOlderSequenceIsExpelled(t *testing.T) {
 				b.join()
 				b.transport.SetDurable(30) // what it writes after its start does not count
 				b.wantExpelled(t, want)
-				if got := b.transport.Answer(1); got == standing.Absent || (got == standing.Accepted) != (want == nil) {
+				if got := b.transport.Answer(1); got == identityrules.Absent || (got == identityrules.Accepted) != (want == nil) {
 					t.Errorf("answer = %d with the verdict %v", got, want)
 				}
 				wantConnected(t, want == nil, a, b)

@@ -8,7 +8,7 @@ import (
 	"net"
 	"sync"
 
-	"github.com/oncemq/oncemq/internal/cluster/standing"
+	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
 
@@ -165,7 +165,7 @@ func (p *peer) acceptStream(nc net.Conn, in *frameReader, h hello, a accept) (ha
 	slot, err := p.reserveStream(accepted)
 	if err == nil && slot.process != h.process {
 		slot.release()
-		err = standing.ErrOccupied
+		err = identityrules.ErrOccupied
 	}
 	if err != nil {
 		return nil, reject(nc, &rejection{rejectRetry, fmt.Sprintf("stream from node %d: %v", p.id, err)})

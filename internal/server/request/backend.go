@@ -3,7 +3,7 @@ package request
 import (
 	"context"
 
-	"github.com/oncemq/oncemq/internal/cluster/leaders"
+	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
@@ -57,7 +57,7 @@ type Disk struct {
 }
 
 // Leadership is a node's view of a partition's leader, which may be on another node.
-type Leadership = leaders.Leadership
+type Leadership = leadertable.Leadership
 
 // NewTopic describes a topic to create.
 type NewTopic struct {

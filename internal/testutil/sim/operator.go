@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/planner"
+	"github.com/oncemq/oncemq/internal/cluster/moveplan"
 )
 
 // This file proposes the metadata commands of operators and of the metadata leader's mover.
@@ -117,11 +117,11 @@ func (w *world) evacuate() {
 		})
 		return
 	}
-	cluster := planner.Cluster{View: w.view(), Nodes: map[int32]planner.Node{}}
+	cluster := moveplan.Cluster{View: w.view(), Nodes: map[int32]moveplan.Node{}}
 	for _, n := range w.nodes {
-		cluster.Nodes[int32(n.id)] = planner.Node{Up: n.process != nil}
+		cluster.Nodes[int32(n.id)] = moveplan.Node{Up: n.process != nil}
 	}
-	if moves := planner.Evacuate(cluster); len(moves) > 0 {
+	if moves := moveplan.Evacuate(cluster); len(moves) > 0 {
 		w.command(&metadata.Reassign{Moves: moves}, nil)
 	}
 }

@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/reconciler"
+	"github.com/oncemq/oncemq/internal/cluster/moverules"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// A process follows its own metadata, however old, with the decisions of package reconciler. A real
+// A process follows its own metadata, however old, with the decisions of package moverules. A real
 // node also waits for current metadata after a start, and its peers reject a retired disk. Neither
 // is simulated, since safety must not depend on them.
 
@@ -66,17 +66,17 @@ func (p *process) check(err error) {
 func (p *process) place(view *metadata.View, spec *groupSpec) error {
 	n, w := p.node, p.node.world
 	placement, _ := view.Placement(spec.id())
-	want := reconciler.LocalReplica(placement, int32(n.id), n.volume.admitted)
+	want := moverules.LocalReplica(placement, int32(n.id), n.volume.admitted)
 	recorded, _ := p.state.Group(spec.group)
 	replayed := p.replicas[0].metadata.Applied() >= p.replayTo
 	switch {
 	case recorded.Live && recorded.Replica != want:
-		return p.retire(spec, recorded.Replica, reconciler.FateOf(view, spec.id(), recorded.Replica))
+		return p.retire(spec, recorded.Replica, moverules.FateOf(view, spec.id(), recorded.Replica))
 	case p.replicas[spec.group] != nil || p.unopened[spec.group] != nil:
 		return nil
 	case recorded.Live && (replayed || p.state.HasReplica(spec.group)):
 		return p.openReplica(spec, want)
-	case want != 0 && reconciler.MayCreate(want, recorded.Replica, recorded.Live):
+	case want != 0 && moverules.MayCreate(want, recorded.Replica, recorded.Live):
 		w.trace.add(w.now, "node %d g%d: creates replica %x", n.id, spec.group, want)
 		w.strike(p, spec, stepCreate)
 		return p.openReplica(spec, want)
@@ -120,9 +120,9 @@ func (p *process) closeReplica(spec *groupSpec) error {
 
 // retire carries out the fate of a replica, and checks that no member of a Raft group loses its
 // files.
-func (p *process) retire(spec *groupSpec, id seglog.ReplicaID, fate reconciler.Fate) error {
+func (p *process) retire(spec *groupSpec, id seglog.ReplicaID, fate moverules.Fate) error {
 	w := p.node.world
-	if fate == reconciler.Keep {
+	if fate == moverules.Keep {
 		w.counts[staleMetadata]++
 		return nil
 	}
@@ -131,7 +131,7 @@ func (p *process) retire(spec *groupSpec, id seglog.ReplicaID, fate reconciler.F
 	}
 	w.trace.add(w.now, "node %d g%d: retires replica %x, fate %d", p.node.id, spec.group, id, fate)
 	w.strike(p, spec, stepRetire)
-	if fate == reconciler.SetAside {
+	if fate == moverules.SetAside {
 		w.counts[replicasSetAside]++
 		return raftlog.SetAside(p.logConfig(spec, id), fmt.Sprintf(dataDir+"/groups/"+asideFormat, spec.group, id))
 	}

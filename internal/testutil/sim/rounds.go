@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/cluster/reconciler"
+	"github.com/oncemq/oncemq/internal/cluster/moverules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -18,9 +18,9 @@ const (
 	downNoticed = 2 * time.Second
 )
 
-// round is one round of package reconciler. Any of its steps may be slow.
+// round is one round of package moverules. Any of its steps may be slow.
 type round struct {
-	reconciler.Round
+	moverules.Round
 	world  *world
 	member *member
 }
@@ -29,7 +29,7 @@ type round struct {
 func (m *member) beginRound(view *metadata.View) {
 	w := m.process.node.world
 	placement, _ := view.Placement(m.spec.id())
-	begun, leads := reconciler.Begin(m.spec.id(), m.raft.Leadership())
+	begun, leads := moverules.Begin(m.spec.id(), m.raft.Leadership())
 	if m.reconciling || !leads || placement.Settled() {
 		return
 	}
@@ -71,7 +71,7 @@ func (r *round) overtaken(resume func()) bool {
 }
 
 // reconcileAsNextLeader holds a step until its replica has been made leader again, or a deadline.
-func (r *round) reconcileAsNextLeader(step reconciler.Step, deadline time.Duration) {
+func (r *round) reconcileAsNextLeader(step moverules.Step, deadline time.Duration) {
 	w, m := r.world, r.member
 	if l := m.raft.Leadership(); l.Ready && l.Term != step.Term || w.now > deadline || w.healed {
 		r.reconcile(step)
@@ -139,7 +139,7 @@ func (r *round) plan(confirmed seglog.Index, deadline time.Duration) {
 	}
 }
 
-func (r *round) reconcile(step reconciler.Step) {
+func (r *round) reconcile(step moverules.Step) {
 	w, m := r.world, r.member
 	if l := m.raft.Leadership(); l.Ready && l.Term != step.Term {
 		w.counts["rounds that reached their leader in a later term"]++
@@ -169,7 +169,7 @@ func (r *round) reconcile(step reconciler.Step) {
 
 // check checks that a round commits only in its own term, and that its proof is a new entry.
 // committed is the last entry that was committed before the call.
-func (r *round) check(step reconciler.Step, result raftgroup.Reconciled, committed seglog.Index) {
+func (r *round) check(step moverules.Step, result raftgroup.Reconciled, committed seglog.Index) {
 	w, spec, index := r.world, r.member.spec, result.Membership.Index
 	switch e := spec.ledger.at(index); {
 	case result.Proven && index <= committed:

@@ -23,7 +23,7 @@ type Swarm struct {
 	// rebuilds of intact replicas, emptied disks and returns of retired disks. 0 disables each.
 	Move, MoveMetadata, Decommission, Rebuild, Wipe, Return time.Duration
 	// Strike is how many of 1,000 steps of moves and repairs get a fault, and SlowRounds how many
-	// steps of the reconciler take seconds.
+	// steps of a move take seconds.
 	Strike, SlowRounds int
 	// Safety is the length of the phase with faults.
 	Safety time.Duration

@@ -1,0 +1,184 @@
+package mirrorrules
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+)
+
+// GapMax limits a gap in offsets. It takes a year to use that many at a million records a second,
+// so a longer gap is a corrupt base offset, whose fillers could use up the mirror's disk.
+const GapMax = 1 << 45
+
+// Copy is a batch for a mirror.
+type Copy struct {
+	batch.Header
+	Bytes []byte
+}
+
+// Records returns the number of records for applications.
+func (c Copy) Records() int64 {
+	if c.Control() {
+		return 0
+	}
+	return int64(c.Count)
+}
+
+// Converter turns the responses of one source partition into the batches that continue its mirror.
+//
+// A gap is best hidden in the batch before it, so the Converter holds back the last batch with
+// records until it has seen the next one, or has reached the last stable offset.
+type Converter struct {
+	end    batch.Offset // of the batches that were returned
+	held   fetched      // starts at end; zero if none is held
+	proven batch.Offset // the offsets from end to here have no other records than those of held
+	start  batch.Offset // the source's log start offset at the beginning
+}
+
+// NewConverter returns a Converter for a mirror that ends at end, and a source whose log starts at
+// start.
+func NewConverter(end, start batch.Offset) *Converter {
+	return &Converter{end: end, proven: end, start: start}
+}
+
+// Next returns the offset to fetch.
+func (c *Converter) Next() batch.Offset { return max(c.proven, c.start) }
+
+// HeldBytes returns the size of the batch that is held back.
+func (c *Converter) HeldBytes() int { return len(c.held.bytes) }
+
+// Add takes the response to a fetch at Next, and returns the batches that are complete. They reuse
+// the response's bytes, which the Converter does not retain. With a BadBatchError, they reach up to
+// the bad batch.
+func (c *Converter) Add(r Response) (copies []Copy, _ error) {
+	batches, err := r.batches(c.Next())
+	for _, b := range batches {
+		var failed error
+		if copies, failed = c.add(copies, b); failed != nil {
+			return c.fill(copies, c.proven), failed
+		}
+	}
+
+	// The log start offset can lie inside a batch, so it proves a gap only in an empty log.
+	start := batch.Offset(r.LogStartOffset)
+	if len(r.RecordBatches) == 0 && start == c.Next() && r.LogStartOffset == r.HighWatermark {
+		if err = c.checkGap(start); err == nil {
+			c.proven = start
+		}
+	}
+
+	if err != nil || c.Next() >= r.lastStable() {
+		return c.fill(copies, c.proven), err
+	}
+	if slices.ContainsFunc(batches, fetched.committed) {
+		c.held.bytes = slices.Clone(c.held.bytes)
+	}
+	return copies, nil
+}
+
+// Flush returns what is held back. The Converter can go on, but a gap that follows needs a filler.
+func (c *Converter) Flush() []Copy { return c.fill(nil, c.proven) }
+
+func (c *Converter) add(copies []Copy, b fetched) (_ []Copy, err error) {
+	if err := c.checkGap(b.BaseOffset); err != nil {
+		return copies, err
+	}
+
+	next := b.NextOffset()
+	if b.committed() && b.BaseOffset < c.proven {
+		if b, err = b.cut(c.proven); err != nil {
+			return copies, err
+		}
+	}
+
+	if b.committed() {
+		if b.Size > adminapi.CopyBytesMax {
+			reason := fmt.Sprintf("it has %d bytes, above the limit of %d", b.Size, adminapi.CopyBytesMax)
+			return copies, BadBatchError{Offset: b.BaseOffset, Reason: reason}
+		}
+		copies = c.fill(copies, b.BaseOffset)
+		c.held = b
+	}
+	c.proven = next
+	return copies, nil
+}
+
+func (c *Converter) checkGap(next batch.Offset) error {
+	if next-c.end <= GapMax {
+		return nil
+	}
+	return BadBatchError{Offset: next, Reason: fmt.Sprintf("it is more than %d offsets after the mirror's end at %d", int64(GapMax), c.end)}
+}
+
+// fill appends the batches that take the mirror up to the offset to. It alone decides how gaps are
+// stored: the held batch is extended as far as a batch can reach, and fillers cover the rest.
+func (c *Converter) fill(copies []Copy, to batch.Offset) []Copy {
+	for c.end < to {
+		last := min(to, c.end+batch.SpanMax) - 1
+
+		next := Copy{Bytes: c.held.bytes}
+		if next.Bytes != nil {
+			next.Header = batch.MakeCopy(next.Bytes, last)
+		} else {
+			next.Bytes = batch.NewFiller(c.end, last)
+			next.Header, _ = batch.ParseHeader(next.Bytes)
+		}
+
+		copies = append(copies, next)
+		c.held = fetched{}
+		c.end = last + 1
+	}
+	return copies
+}
+
+// cut returns an uncompressed batch with the offsets of b from base on, or a batch without records.
+//
+// A mirror can end inside a batch of its source. For example, it has copied the batch from a
+// replica that had compacted it, and the next leader has not.
+func (b fetched) cut(base batch.Offset) (fetched, error) {
+	out := slices.Clone(b.bytes[:batch.HeaderSize])
+	kept := batch.Survivors{Last: b.LastOffset(), MaxTimestamp: math.MinInt64}
+
+	err := b.eachRecord(record.NewDecompressor(record.WindowMax), func(r record.Record) {
+		if r.Offset >= base {
+			out = appendWithOffsetDelta(out, r.Encoded, int64(r.Offset-base))
+			kept.Count++
+			kept.MaxTimestamp = max(kept.MaxTimestamp, r.Timestamp)
+		}
+	})
+	if err != nil || kept.Count == 0 {
+		return fetched{}, err
+	}
+
+	batch.SetOffsetAndTerm(out, base, 0)
+	batch.SetCodec(out, 0)
+	return fetched{Header: batch.SetSurvivors(out, kept), bytes: out}, nil
+}
+
+// appendWithOffsetDelta appends a valid record with another offset delta.
+func appendWithOffsetDelta(dst, encoded []byte, delta int64) []byte {
+	const attributesSize = 1
+	attributesAt := skipVarint(encoded, 0)
+	deltaAt := skipVarint(encoded, attributesAt+attributesSize)
+
+	before := encoded[attributesAt:deltaAt]
+	replaced := binary.AppendVarint(nil, delta)
+	after := encoded[skipVarint(encoded, deltaAt):]
+
+	dst = binary.AppendVarint(dst, int64(len(before)+len(replaced)+len(after)))
+	dst = append(dst, before...)
+	dst = append(dst, replaced...)
+	return append(dst, after...)
+}
+
+func skipVarint(b []byte, at int) int {
+	for b[at] >= 0x80 {
+		at++
+	}
+	return at + 1
+}
