@@ -164,7 +164,7 @@ func copied(first, last batch.Offset, keys string) []byte {
 
 	batch.PutHeader(b, int32(len(keys)-strings.Count(keys, ".")), 5)
 	batch.SetOffsetAndTerm(b, first, 0)
-	batch.MakeCopy(b, last)
+	batch.MakeMirrored(b, last)
 	return b
 }
 

@@ -422,7 +422,7 @@ var badBatches = map[string]struct {
 	},
 	"too large": {
 		func(b *sourcelog.Batch) {
-			b.Records[0].Value = strings.Repeat("x", adminapi.CopyBytesMax)
+			b.Records[0].Value = strings.Repeat("x", adminapi.MirroredBytesMax)
 			encoded := b.Encode()
 			b.Records[0].Value = ""
 			b.Corrupt = func([]byte) []byte { return encoded }

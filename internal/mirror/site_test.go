@@ -317,8 +317,8 @@ func (s *site) logs(topic string) []partitionLog {
 
 	leaders := s.Leaders(time.Now, detail.Value)
 	partitions := adminclient.PartitionsOf(topic, slices.Sorted(maps.Keys(detail.Value.Partitions)))
-	starts := leadertable.Offsets(ctx, partitions, adminclient.LogStart)
-	ends := leadertable.Offsets(ctx, partitions, adminclient.LastStable)
+	starts := leaders.Offsets(ctx, partitions, adminclient.LogStart)
+	ends := leaders.Offsets(ctx, partitions, adminclient.LastStable)
 
 	var logs []partitionLog
 	for _, at := range partitions {
@@ -332,7 +332,7 @@ func (s *site) logs(topic string) []partitionLog {
 			req := kmsg.NewPtrFetchRequest()
 			req.IsolationLevel = 1
 			req.Topics = []kmsg.FetchRequestTopic{{Topic: topic, TopicID: detail.Value.ID, Partitions: []kmsg.FetchRequestTopicPartition{p}}}
-			resp, err := req.RequestWith(ctx, leadertable.Broker(at))
+			resp, err := req.RequestWith(ctx, leaders.Broker(at))
 			s.must(err)
 
 			var got kgo.FetchPartition

@@ -320,8 +320,8 @@ func (l *ledger) wantSameState(what string, places ...int) {
 	for _, i := range places {
 		p, _ := l.Nodes[i].Partition(l.topic.ID, 0)
 		s := p.Status()
-		if s.Diverged || s.Comparison.Offset != s.HighWatermark-1 {
-			l.T.Errorf("%s: the last comparison on node %d is %+v", what, i+1, s.Comparison)
+		if s.Diverged || s.ChecksumComparison.Offset != s.HighWatermark-1 {
+			l.T.Errorf("%s: the last comparison on node %d is %+v", what, i+1, s.ChecksumComparison)
 		}
 		states = append(states, fmt.Sprintf("%d producers, %d keys, %+v", s.Producers, s.KeysHeld, s.Compaction))
 	}

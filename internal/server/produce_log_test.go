@@ -32,7 +32,7 @@ func TestRejectedBatchLogIsRateLimited(t *testing.T) {
 				kafkatest.Ask[*kmsg.ProduceResponse](c, kafkatest.ProduceOne(11, -1, kafkatest.Batch(3, 0, 7, 3, "")))
 			}
 		}
-		gap := partition.Ack{Err: partition.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.Gap, Expected: 4}}
+		gap := partition.Ack{Err: partition.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.SequenceGap, Expected: 4}}
 		old := partition.Ack{Err: partition.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.Fenced, Reason: dedupe.OldEpoch, SeenEpoch: 6}}
 		reject(50, gap)
 		reject(50, old)

@@ -183,7 +183,7 @@ func (c *connection) skip(p *producedPartition) error {
 	p.partition.ExpectRetry(p.id)
 	c.noteSkipped(p)
 
-	reason := request.ErrShareFull
+	reason := request.ErrAllowanceUsedUp
 	if !p.leads() {
 		reason = raftgroup.ErrNotLeader
 	} else if suppressed, ok := s.shareLog.Allow(s.Now()); ok {

@@ -372,7 +372,7 @@ func TestPartitionResultsMapToCodes(t *testing.T) {
 			text string
 		}{
 			"duplicate":    {partition.Ack{Base: 40, LogStart: 50, Decision: dedupe.Decision{Outcome: dedupe.Duplicate, Base: 40, Last: 42}}, "0:0@40,50", ""},
-			"out of order": {partition.Ack{Base: -1, LogStart: 50, Err: partition.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.Gap, Expected: 4}}, "0:45@-1,50", "expected sequence 4, got 7: 3 records before it are missing"},
+			"out of order": {partition.Ack{Base: -1, LogStart: 50, Err: partition.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.SequenceGap, Expected: 4}}, "0:45@-1,50", "expected sequence 4, got 7: 3 records before it are missing"},
 			"fenced":       {partition.Ack{Base: -1, LogStart: 50, Err: fmt.Errorf("x: %w", partition.ErrRejected), Decision: dedupe.Decision{Outcome: dedupe.Fenced, Reason: dedupe.OldEpoch, SeenEpoch: 6}}, "0:47@-1,50", "epoch 6"},
 			"too large":    {partition.Ack{Base: -1, LogStart: 50, Err: partition.ErrTooLarge}, "0:10@-1,-1", "got 84: send smaller"},
 			"not leader":   {partition.Ack{Base: -1, LogStart: 50, Err: raftgroup.ErrNotLeader}, "0:6@-1,-1", "leader"},

@@ -84,7 +84,7 @@ func (k *produceCheck) run() {
 			switch {
 			case whole.code != errcode.None:
 			case k.call.fromCopier:
-				k.checkCopy(p, found, entry.Records)
+				k.checkMirrored(p, found, entry.Records)
 			default:
 				whole = k.checkPartition(i, found, entry.Records)
 			}

@@ -251,7 +251,7 @@ func (w *produceWriter) respond(call *produceCall) {
 				w.c.server.Metrics.CountError(wire.KeyProduce, result.Code)
 			}
 			if wire.KeyProduce.HasLeader(e.Version) && result.Code != int16(errcode.None) {
-				result.Leader = leadertable.For(topic.topic, result.Index, errcode.Code(result.Code))
+				result.Leader = leaders.For(topic.topic, result.Index, errcode.Code(result.Code))
 			}
 			if p.writeOnly != "" && len(result.Outcomes) > 0 {
 				w.c.server.disclosures.limit(&result, p.writeOnly, p.ack.Conflicts, w.c.server.Now())
@@ -263,7 +263,7 @@ func (w *produceWriter) respond(call *produceCall) {
 		e.EndTopic()
 		partitions = partitions[topic.partitions:]
 	}
-	e.End(leadertable.Endpoints)
+	e.End(leaders.Endpoints)
 	wire.EndResponse(e.Dst, start)
 
 	if call.acks == 0 {
@@ -302,9 +302,9 @@ func (p *producedPartition) result() (wire.ProduceResult, error) {
 			"the batch may still be stored; retry to find out", p.call.waited)
 		return r, nil
 	}
-	if errors.Is(p.ack.Err, request.ErrShareFull) {
+	if errors.Is(p.ack.Err, request.ErrAllowanceUsedUp) {
 		r.Code = int16(errcode.RequestTimedOut)
-		r.Message = request.ErrShareFull.Error() + ": retry later"
+		r.Message = request.ErrAllowanceUsedUp.Error() + ": retry later"
 		return r, nil
 	}
 

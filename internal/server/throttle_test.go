@@ -359,7 +359,7 @@ func TestMuteKeepsAGapRetriable(t *testing.T) {
 			if h.Identity().First == 0 {
 				return partition.Ack{Base: -1, Err: partition.ErrNotEnoughReplicas}
 			}
-			return partition.Ack{Base: -1, Err: partition.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.Gap}}
+			return partition.Ack{Base: -1, Err: partition.ErrRejected, Decision: dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.SequenceGap}}
 		})
 		var codes []int16
 		for sequence := range batch.Sequence(7) {

@@ -66,7 +66,7 @@ func (s shape) encode(base batch.Offset, values []string) ([]byte, error) {
 	batch.PutHeader(b, int32(len(s.deltas)), time.Now().UnixMilli())
 	batch.SetCodec(b, int8(codec))
 	batch.SetOffsetAndTerm(b, base, 0)
-	batch.MakeCopy(b, last)
+	batch.MakeMirrored(b, last)
 	return b, nil
 }
 

@@ -12,8 +12,8 @@ const (
 	mirrorEpisodes   = "TestMirrorEpisodes"
 	mirrorPromotions = "TestMirrorPromotions"
 
-	copyDecision = "internal/replication/partition/copy.go"
-	checkpointer = "internal/mirror/checkpoint.go"
+	mirroredDecision = "internal/replication/partition/mirror.go"
+	checkpointer     = "internal/mirror/checkpoint.go"
 
 	copyWrong = "a mirror has a record that the source has not committed there"
 )
@@ -24,13 +24,13 @@ var unverifiedEnds = edit{"&& !logs.reach(reached)", "&& false"}
 // mirrorBugs each break one of the invariants of a mirror, or of its promotion.
 var mirrorBugs = []mirrorBug{
 	{mirrorEpisodes, drillBug{"moves under load", "mirror", nodeBug{"nodes: mirror: a copied batch need not start at the log end", overlay{
-		copyDecision: {{"if s.Header.BaseOffset != sm.next {", "if false {"}},
+		mirroredDecision: {{"if s.Header.BaseOffset != sm.next {", "if false {"}},
 	}, copyWrong, 5}}},
 	{mirrorEpisodes, drillBug{"source is down", "mirror", nodeBug{"nodes: mirror: retention applies before the promotion", overlay{
 		nodeDir + "settings.go": {{"if t.IsMirror() {", "if false {"}},
 	}, "a mirror lacks a record of the source", 5}}},
 	{mirrorEpisodes, drillBug{"moves under load", "keyed mirror", nodeBug{"nodes: mirror: a copied record adds no idempotency key", overlay{
-		copyDecision: {{"if s.Header.Control() ||", "if true ||"}},
+		mirroredDecision: {{"if s.Header.Control() ||", "if true ||"}},
 	}, "a mirror does not know the key of a copied record", 5}}},
 	{mirrorEpisodes, drillBug{"moves under load", "mirror", nodeBug{"nodes: mirror: offsets are committed before the records", overlay{
 		checkpointer: {{"if c.flow.all(latest.partitions, latest.reachedBy) {", "if true {"}, unverifiedEnds},

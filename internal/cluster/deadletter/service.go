@@ -64,9 +64,9 @@ type Service struct {
 	cfg Config
 	// writes has at most one write and one probe of each leadership of a local partition.
 	writes workqueue.Queue
-	calls  memlimit.Shares // in calls, not bytes
+	calls  memlimit.Allowances // in calls, not bytes
 	// With one budget, two nodes that send to each other could wait for each other's memory.
-	sending, receiving memlimit.Shares
+	sending, receiving memlimit.Allowances
 	lastUpload         atomic.Uint32
 
 	mu      sync.Mutex

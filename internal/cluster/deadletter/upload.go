@@ -29,7 +29,7 @@ type destination struct {
 func (d destination) takesConflicts() bool { return d.topic == metadata.ID{} }
 
 // claim waits at most keyround.Timeout for an amount of the destination's share.
-func (d destination) claim(ctx context.Context, shares *memlimit.Shares, amount int64) (memlimit.Claim, error) {
+func (d destination) claim(ctx context.Context, shares *memlimit.Allowances, amount int64) (memlimit.Claim, error) {
 	ctx, cancel := context.WithTimeout(ctx, keyround.Timeout)
 	defer cancel()
 

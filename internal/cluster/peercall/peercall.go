@@ -54,7 +54,7 @@ const (
 	// of seglog.Log.Lend and raftlog.LendSnapshot.
 	LendEntries  = 14
 	LendSnapshot = 15
-	// CompareProducers exchanges the last partition.Comparison of two replicas.
+	// CompareProducers exchanges the last partition.ChecksumComparison of two replicas.
 	// The request starts with the Raft group as u64.
 	CompareProducers = 16
 	// Survey, CommitsBeyond and MetadataEnd ask what a node's replicas have stored, for a

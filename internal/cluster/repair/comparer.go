@@ -18,7 +18,7 @@ import (
 const (
 	// ComparisonInterval is how often the replicas are checked for a mismatch.
 	ComparisonInterval = time.Minute
-	// comparisonBytes is the size of an encoded partition.Comparison.
+	// comparisonBytes is the size of an encoded partition.ChecksumComparison.
 	comparisonBytes = 24
 )
 
@@ -76,9 +76,9 @@ func (c *Comparer) compareProducers(ctx context.Context, s *storedLog) {
 		return
 	}
 
-	local := status.Comparison
+	local := status.ChecksumComparison
 	pending := errors.Is(c.cfg.Rebuilds.Reason(id), ErrDiverged)
-	if pending && local == (partition.Comparison{}) { // a snapshot or a reopening has replaced the state
+	if pending && local == (partition.ChecksumComparison{}) { // a snapshot or a reopening has replaced the state
 		c.cfg.Rebuilds.cancel(id)
 		return
 	}
@@ -97,7 +97,7 @@ func (c *Comparer) compareProducers(ctx context.Context, s *storedLog) {
 
 // majorityChecksum returns the checksum that a majority of the voters had at the entry of local, if
 // there is one.
-func (c *Comparer) majorityChecksum(ctx context.Context, s *storedLog, local partition.Comparison) (uint64, bool) {
+func (c *Comparer) majorityChecksum(ctx context.Context, s *storedLog, local partition.ChecksumComparison) (uint64, bool) {
 	placement, _ := c.cfg.View().Placement(s.partition())
 	request := binary.BigEndian.AppendUint64(nil, uint64(s.group()))
 	request = appendComparison(request, local)
@@ -147,7 +147,7 @@ func (c *Comparer) Serve(body []byte) ([]byte, error) {
 	if theirs.Own != theirs.Leader {
 		c.mismatches.Store(group, true)
 	}
-	return appendComparison(nil, status.Comparison), nil
+	return appendComparison(nil, status.ChecksumComparison), nil
 }
 
 // checkLostEntries has a replica rebuilt that lacks entries which it has acknowledged. It withdraws
@@ -168,14 +168,14 @@ func (c *Comparer) checkLostEntries(s *storedLog) {
 	}
 }
 
-func appendComparison(b []byte, c partition.Comparison) []byte {
+func appendComparison(b []byte, c partition.ChecksumComparison) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Offset))
 	b = binary.BigEndian.AppendUint64(b, c.Leader)
 	return binary.BigEndian.AppendUint64(b, c.Own)
 }
 
-func parseComparison(b []byte) partition.Comparison {
-	return partition.Comparison{
+func parseComparison(b []byte) partition.ChecksumComparison {
+	return partition.ChecksumComparison{
 		Offset: batch.Offset(binary.BigEndian.Uint64(b)),
 		Leader: binary.BigEndian.Uint64(b[8:]),
 		Own:    binary.BigEndian.Uint64(b[16:]),

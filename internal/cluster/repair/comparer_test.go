@@ -21,7 +21,7 @@ func TestOnlyAReplicaThatAMajorityContradictsIsRebuilt(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newFakeCluster(t)
 			for node, n := range c.nodes {
-				n.status.Comparison = partition.Comparison{Offset: 3, Leader: 1, Own: test.checksums[node-1]}
+				n.status.ChecksumComparison = partition.ChecksumComparison{Offset: 3, Leader: 1, Own: test.checksums[node-1]}
 			}
 
 			runFor(t, 2*ComparisonInterval, c.nodes[1].comparer.Run, c.nodes[2].comparer.Run, c.nodes[3].comparer.Run)

@@ -127,7 +127,7 @@ type rejectionCode uint8
 const (
 	rejectMismatch  rejectionCode = iota // the nodes do not belong together; an operator must act
 	rejectRetry                          // the node is not ready yet
-	rejectFenced                         // the rejected process must exit: identityrules.ErrSuperseded
+	rejectFenced                         // the rejected process must exit: standing.ErrSuperseded
 	rejectRetired                        // likewise: ErrRetired
 	rejectRemoved                        // likewise: ErrRemoved
 	rejectRestored                       // likewise: ErrRestored

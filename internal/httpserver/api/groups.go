@@ -63,8 +63,8 @@ func getGroup(c *call) (any, error) {
 	}
 	var missing adminclient.Failures
 	groups, leaders := []adminclient.Group{described.Value}, admin.Leaders(c.api.cfg.Now)
-	leadertable.SkipLeaderless = true
-	leadertable.AddLag(c.ctx, groups, metadata.CheckTopicName, &missing)
+	leaders.SkipLeaderless = true
+	leaders.AddLag(c.ctx, groups, metadata.CheckTopicName, &missing)
 	g := groups[0]
 	g.Members, g.Partitions = paged(page{int(memberOffset), partitions.limit}, g.Members), paged(partitions, g.Partitions)
 	return struct {

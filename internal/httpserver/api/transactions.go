@@ -30,7 +30,7 @@ func (c *call) transactionLeaders() (*adminclient.Leaders, error) {
 		err = newError(http.StatusConflict, "TRANSACTIONS_DISABLED", "%v", err)
 	}
 	leaders := c.admin().Leaders(c.api.cfg.Now)
-	leadertable.SkipLeaderless = true
+	leaders.SkipLeaderless = true
 	return leaders, err
 }
 
@@ -64,13 +64,13 @@ func listTransactions(c *call) (any, error) {
 	}
 	var missing adminclient.Failures
 	search := strings.ToLower(c.query.Get("search"))
-	all := slices.DeleteFunc(leadertable.ListTransactions(c.ctx, filter, &missing), func(t adminclient.ListedTransaction) bool {
+	all := slices.DeleteFunc(leaders.ListTransactions(c.ctx, filter, &missing), func(t adminclient.ListedTransaction) bool {
 		return !strings.Contains(strings.ToLower(t.ID), search)
 	})
 	rows := paged(p, all)
 	ctx, cancel := c.partial()
 	defer cancel()
-	leadertable.AddAges(ctx, rows, &missing)
+	leaders.AddAges(ctx, rows, &missing)
 	return struct {
 		Transactions []adminclient.ListedTransaction `json:"transactions"`
 		Total        int                             `json:"total"`
@@ -90,7 +90,7 @@ func getTransaction(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	switch described := leadertable.DescribeTransactions(c.ctx, id)[id]; {
+	switch described := leaders.DescribeTransactions(c.ctx, id)[id]; {
 	case errors.Is(described.Err, adminclient.ErrNoTransactionalID):
 		return nil, newError(http.StatusNotFound, kerr.TransactionalIDNotFound.Message, "transactional ID %.200q does not exist", id)
 	case described.Err != nil:

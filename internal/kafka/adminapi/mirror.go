@@ -14,8 +14,8 @@ const (
 	// CheckpointGroup is the consumer group whose committed offsets are the mirrors' checkpoints.
 	// Their metadata is a Checkpoint.
 	CheckpointGroup = "oncemq-mirror"
-	// CopyBytesMax limits a copied batch, whatever the mirror's max.message.bytes.
-	CopyBytesMax = 64 << 20
+	// MirroredBytesMax limits a copied batch, whatever the mirror's max.message.bytes.
+	MirroredBytesMax = 64 << 20
 )
 
 // The operations on mirrors. Any node serves them.

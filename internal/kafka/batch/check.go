@@ -67,10 +67,10 @@ const (
 	FaultNoProducer
 	// FaultTimestampType: the client set the LogAppendTime bit.
 	FaultTimestampType
-	// FaultCopyOffsets: the offsets of a mirror's batch are negative or too high.
-	FaultCopyOffsets
-	// FaultCopyProducer: a mirror's batch has a producer or is transactional.
-	FaultCopyProducer
+	// FaultMirroredOffsets: the offsets of a mirror's batch are negative or too high.
+	FaultMirroredOffsets
+	// FaultMirroredProducer: a mirror's batch has a producer or is transactional.
+	FaultMirroredProducer
 )
 
 var faults = [...]struct {
@@ -98,8 +98,8 @@ var faults = [...]struct {
 	FaultNoProducer:    {ClassInvalid, "producerId is -1: a transactional batch needs a producer ID"},
 	FaultTimestampType: {ClassTimestamp, "attributes has the timestamp type bit (3): only a broker sets log append time"},
 
-	FaultCopyOffsets:  {ClassInvalid, "baseOffset or lastOffsetDelta of a copied batch is out of range"},
-	FaultCopyProducer: {ClassInvalid, "a copied batch has a producer or is transactional: the client ID oncemq-mirror is reserved"},
+	FaultMirroredOffsets:  {ClassInvalid, "baseOffset or lastOffsetDelta of a copied batch is out of range"},
+	FaultMirroredProducer: {ClassInvalid, "a copied batch has a producer or is transactional: the client ID oncemq-mirror is reserved"},
 }
 
 // Class returns the fault's class, which determines the error code.

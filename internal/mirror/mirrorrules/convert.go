@@ -97,8 +97,8 @@ func (c *Converter) add(copies []Copy, b fetched) (_ []Copy, err error) {
 	}
 
 	if b.committed() {
-		if b.Size > adminapi.CopyBytesMax {
-			reason := fmt.Sprintf("it has %d bytes, above the limit of %d", b.Size, adminapi.CopyBytesMax)
+		if b.Size > adminapi.MirroredBytesMax {
+			reason := fmt.Sprintf("it has %d bytes, above the limit of %d", b.Size, adminapi.MirroredBytesMax)
 			return copies, BadBatchError{Offset: b.BaseOffset, Reason: reason}
 		}
 		copies = c.fill(copies, b.BaseOffset)
@@ -123,7 +123,7 @@ func (c *Converter) fill(copies []Copy, to batch.Offset) []Copy {
 
 		next := Copy{Bytes: c.held.bytes}
 		if next.Bytes != nil {
-			next.Header = batch.MakeCopy(next.Bytes, last)
+			next.Header = batch.MakeMirrored(next.Bytes, last)
 		} else {
 			next.Bytes = batch.NewFiller(c.end, last)
 			next.Header, _ = batch.ParseHeader(next.Bytes)

@@ -6,7 +6,7 @@
 //
 // Invariants:
 //
-//  1. A Converter's batches pass batch.CheckCopy, and each starts where the one before it ends.
+//  1. A Converter's batches pass batch.CheckMirrored, and each starts where the one before it ends.
 //  2. They have the source's committed records once and at their offsets, and no other record.
 //  3. They cover an offset only if a stable batch of the source reaches it, or if the source's log
 //     is empty and starts after it.

@@ -44,7 +44,7 @@ func (m *mirror) store(copies []mirrorrules.Copy) {
 	m.t.Helper()
 	for _, c := range copies {
 		c.Bytes = slices.Clone(c.Bytes)
-		h, fault := batch.CheckCopy(c.Bytes)
+		h, fault := batch.CheckMirrored(c.Bytes)
 		if fault != batch.FaultNone || h != c.Header || h.BaseOffset != m.end {
 			m.t.Fatalf("at the mirror's end %d: batch %+v with the header %+v: %v", m.end, h, c.Header, fault)
 		}

@@ -150,7 +150,7 @@ func checkBatch(h batch.Header, fault batch.Fault, data []byte) error {
 	switch {
 	case fault != batch.FaultNone:
 		return fmt.Errorf("is corrupt: %v", fault)
-	case h.Size > adminapi.CopyBytesMax:
+	case h.Size > adminapi.MirroredBytesMax:
 		return errors.New("is larger than 64 MiB")
 	case h.Count == 0: // the copier drops it
 		return nil

@@ -79,7 +79,7 @@ func (e *examination) judgeSettings(topic string, described []kadm.Config) {
 	if version := values["message.format.version"]; strings.HasPrefix(version, "0.") && !strings.HasPrefix(version, "0.11") {
 		e.add(Error, topic, "message.format.version=%s stores records in a format older than v2, which cannot be copied", version)
 	}
-	if limit, _ := strconv.Atoi(values["max.message.bytes"]); limit > adminapi.CopyBytesMax {
+	if limit, _ := strconv.Atoi(values["max.message.bytes"]); limit > adminapi.MirroredBytesMax {
 		e.add(Note, topic, "max.message.bytes=%d allows batches above 64 MiB, which OnceMQ cannot store", limit)
 	}
 

@@ -50,9 +50,9 @@ const (
 	InWindow
 	// OldEpoch (Fenced): the epoch is older than the producer's current epoch.
 	OldEpoch
-	// Gap (OutOfOrder): the batch starts after the expected sequence, so earlier records are
+	// SequenceGap (OutOfOrder): the batch starts after the expected sequence, so earlier records are
 	// missing.
-	Gap
+	SequenceGap
 	// Stale (OutOfOrder): the batch starts before the expected sequence and matches no batch in the
 	// window. It is too old, or has other boundaries than the stored batches.
 	Stale
@@ -74,7 +74,7 @@ var reasonNames = [...]string{
 	NewEpoch:                    "NewEpoch",
 	InWindow:                    "InWindow",
 	OldEpoch:                    "OldEpoch",
-	Gap:                         "Gap",
+	SequenceGap:                 "Gap",
 	Stale:                       "Stale",
 	EpochNotFromZero:            "EpochNotFromZero",
 	UnknownProducerNotFromZero:  "UnknownProducerNotFromZero",

@@ -166,7 +166,7 @@ func (s *modelState) decide(b batch.Identity) Decision {
 	}
 	ahead := (int64(b.First) - int64(next) + sequences) % sequences
 	if ahead < sequences/2 {
-		return Decision{OutOfOrder, Gap, false, -1, -1, next, seen, 0}
+		return Decision{OutOfOrder, SequenceGap, false, -1, -1, next, seen, 0}
 	}
 	// Number the records so that the next one is 0.
 	first := ahead - sequences

@@ -104,7 +104,7 @@ func (p *producer) decide(s batch.Identity, d *Decision) {
 		d.Outcome, d.Reason = Append, NextInSequence
 	case distance(next, s.First) <= math.MaxInt32/2:
 		// Sequences wrap, so half of them count as ahead of next, and the others as behind it.
-		d.Outcome, d.Reason = OutOfOrder, Gap
+		d.Outcome, d.Reason = OutOfOrder, SequenceGap
 	case p.storedBeforeLeaderChange(s):
 		// While the batch waited at a deposed leader, later ones pushed it out of the window.
 		d.Outcome, d.Reason = Duplicate, BeforeLeaderChange

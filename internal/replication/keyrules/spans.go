@@ -158,9 +158,9 @@ func (s *State) Admit(logTime int64, added int) (evict Change, must bool, err er
 	return evict, must, nil
 }
 
-// AdmitCopied is Admit for a mirror, which evicts keys of any age. Their age starts at the copy, so
+// AdmitMirrored is Admit for a mirror, which evicts keys of any age. Their age starts at the copy, so
 // waiting for it would only delay the newer keys, which are those that the source still holds.
-func (s *State) AdmitCopied(added int) (evict Change, must bool) {
+func (s *State) AdmitMirrored(added int) (evict Change, must bool) {
 	excess := min(s.held+int64(added)-s.last.Settings.KeysMax, s.held)
 
 	evict = s.last

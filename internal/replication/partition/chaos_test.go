@@ -137,7 +137,7 @@ func (c *chaos) checkResponse(q *chaosRequest) {
 		}
 	case errors.Is(err, ErrRejected):
 		// Correct for an old retry that has left the window.
-		if q.ack.Decision.Reason == dedupe.Gap || q.sequence >= c.next[q.id] {
+		if q.ack.Decision.Reason == dedupe.SequenceGap || q.sequence >= c.next[q.id] {
 			c.T.Fatalf("%q was rejected with %+v, next sequence is %d", key, q.ack.Decision, c.next[q.id])
 		}
 	case !errors.Is(err, raftgroup.ErrNotLeader) && !errors.Is(err, raftgroup.ErrLeadershipLost) && !errors.Is(err, ErrNotEnoughReplicas):

@@ -12,8 +12,8 @@ import (
 // one scans all producers, and a replica that catches up applies days of checksums in seconds.
 const minChecksumInterval = time.Second
 
-// Comparison is a replica's result for a checksum entry, which Offset and Leader identify.
-type Comparison struct {
+// ChecksumComparison is a replica's result for a checksum entry, which Offset and Leader identify.
+type ChecksumComparison struct {
 	Offset      batch.Offset // of the next batch
 	Leader, Own uint64       // checksums of the producer state
 }
@@ -62,7 +62,7 @@ func (c checksumCommand) apply(sm *stateMachine, now time.Time) error {
 	}
 
 	sm.compared = now
-	sm.comparison = Comparison{Offset: sm.highWatermark, Leader: c.sum, Own: own}
+	sm.checksumComparison = ChecksumComparison{Offset: sm.highWatermark, Leader: c.sum, Own: own}
 	sm.raft.SetDiverged(own != c.sum)
 	return nil
 }

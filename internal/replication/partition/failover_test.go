@@ -62,15 +62,15 @@ func TestFailoverGraceCoversOnlyBriefGaps(t *testing.T) {
 	c := newCluster(t, 206, nil)
 	old := c.leader()
 	old.stored(next(7, 0))
-	wantRejected(t, old.produce(next(7, 2)), dedupe.Gap)
+	wantRejected(t, old.produce(next(7, 2)), dedupe.SequenceGap)
 	old.Kill(true)
 	l := c.leader()
 	wantRejected(t, l.produce(batchOf(7, 0, 0, 2, []byte("cut differently"))), dedupe.Stale)
 	wantRejected(t, l.produce(batchOf(7, 1, 5, 1, []byte("x"))), dedupe.EpochNotFromZero)
 	wantGapAfterFailover(t, l.produce(next(7, 2)))
 	c.Advance(reorder.GracePeriod)
-	wantRejected(t, l.produce(next(7, 2)), dedupe.Gap)
-	wantRejected(t, l.produce(next(7, 3)), dedupe.Gap)
+	wantRejected(t, l.produce(next(7, 2)), dedupe.SequenceGap)
+	wantRejected(t, l.produce(next(7, 3)), dedupe.SequenceGap)
 }
 
 // failOverWithUnackedBatches has a leader replicate batches 1 to 5 of producer 7 without getting

@@ -52,7 +52,7 @@ func checkFirstBatchRetry(t *testing.T, s *stack, first, again, second []byte, r
 	}
 	h, _ := batch.ParseHeader(first)
 	if a := s.produce(second); !errors.Is(a.Err, ErrRejected) || a.Decision.Outcome != dedupe.OutOfOrder ||
-		a.Decision.Reason != dedupe.Gap || a.Decision.Expected != h.BaseSequence {
+		a.Decision.Reason != dedupe.SequenceGap || a.Decision.Expected != h.BaseSequence {
 		t.Fatalf("second batch = %+v, want a gap", a)
 	}
 	s.accepted(again)
@@ -107,7 +107,7 @@ func TestFirstBatchRejectedBeforeReadyKeepsItsPlace(t *testing.T) {
 		t.Fatalf("second batch right after the rejection = %+v, want errGapAfterRejection", a)
 	}
 	s.clock.Advance(reorder.RetryTimeout)
-	if a := s.produce(next(7, 6)); a.Decision.Reason != dedupe.Gap || a.Decision.Expected != 5 {
+	if a := s.produce(next(7, 6)); a.Decision.Reason != dedupe.SequenceGap || a.Decision.Expected != 5 {
 		t.Fatalf("second batch = %+v, want a gap", a)
 	}
 	s.accepted(b)

@@ -55,7 +55,7 @@ func TestBatchesWithKeysAndTheirRetries(t *testing.T) {
 	}
 	// The sequence rule comes first, although all keys are known.
 	c.Skip(10 * time.Minute)
-	wantRejected(t, next.produce(recordsOf(7, 99, "a=1")), dedupe.Gap)
+	wantRejected(t, next.produce(recordsOf(7, 99, "a=1")), dedupe.SequenceGap)
 }
 
 func TestPartitionWithoutKeysHasNoKeyState(t *testing.T) {

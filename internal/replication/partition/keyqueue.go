@@ -116,8 +116,8 @@ func (sm *stateMachine) decideQueued(now time.Time) {
 		if q.busy {
 			break
 		}
-		if q.s.Copy != nil {
-			step = sm.decideCopy(now, q, stale)
+		if q.s.Mirror != nil {
+			step = sm.decideMirrored(now, q, stale)
 		} else {
 			step = sm.decideKeyed(now, q, stale)
 		}

@@ -127,12 +127,12 @@ func (r *Replica) runMaintenance(now time.Time) {
 // ErrOutOfRange if before is above the high watermark. After raftgroup.ErrStopped or the context's
 // error, the offset may still advance.
 func (r *Replica) DeleteRecords(ctx context.Context, before batch.Offset) (batch.Offset, error) {
-	return r.DeleteCopied(ctx, before, nil)
+	return r.DeleteMirrored(ctx, before, nil)
 }
 
-// DeleteCopied is DeleteRecords for a mirror's copier. It fails with raftgroup.ErrNotLeader if fence
+// DeleteMirrored is DeleteRecords for a mirror's copier. It fails with raftgroup.ErrNotLeader if fence
 // is not nil and returns false.
-func (r *Replica) DeleteCopied(ctx context.Context, before batch.Offset, fence Fence) (batch.Offset, error) {
+func (r *Replica) DeleteMirrored(ctx context.Context, before batch.Offset, fence Fence) (batch.Offset, error) {
 	if r.loop == nil {
 		return -1, r.offline()
 	}

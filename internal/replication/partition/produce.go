@@ -44,10 +44,10 @@ func (sm *stateMachine) produce(now time.Time, subs []*Submission) {
 	sm.raft.SetNow(now)
 
 	for _, s := range subs {
-		inTransaction := s.marker != nil || s.Header.Transactional() && s.Copy == nil
+		inTransaction := s.marker != nil || s.Header.Transactional() && s.Mirror == nil
 		switch {
-		case s.Copy != nil && sm.keys == nil:
-			sm.decideCopy(now, &queued{s: s}, stale)
+		case s.Mirror != nil && sm.keys == nil:
+			sm.decideMirrored(now, &queued{s: s}, stale)
 		case !inTransaction && sm.keys == nil:
 			sm.decidePlain(now, s, stale)
 		case !inTransaction:
@@ -232,7 +232,7 @@ func (sm *stateMachine) checkTemporaryGap(
 ) error {
 	// Each transaction may start an epoch, so a failover can also delay an epoch's first batch.
 	if d.Reason == dedupe.EpochNotFromZero && s.Header.Transactional() {
-		d.Reason = dedupe.Gap
+		d.Reason = dedupe.SequenceGap
 	}
 
 	if cause := sm.gaps.Check(d, id, arrived, now); cause != reorder.None {

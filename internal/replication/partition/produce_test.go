@@ -38,7 +38,7 @@ func TestRetryGetsOriginalOffset(t *testing.T) {
 	if a := s.produce(first); a.Err != nil || a.Base != 0 || a.Decision.Outcome != dedupe.Duplicate {
 		t.Fatalf("retry of the first batch: %+v", a)
 	}
-	if a := s.produce(batchOf(7, 0, 9, 1, []byte("gap"))); !errors.Is(a.Err, ErrRejected) || a.Decision.Reason != dedupe.Gap || a.Base != -1 {
+	if a := s.produce(batchOf(7, 0, 9, 1, []byte("gap"))); !errors.Is(a.Err, ErrRejected) || a.Decision.Reason != dedupe.SequenceGap || a.Base != -1 {
 		t.Fatalf("gap: %+v", a)
 	}
 	if a := s.produce(batchOf(-1, -1, -1, 1, []byte("x"))); a.Err != nil || a.Base != 5 {
@@ -334,7 +334,7 @@ func TestMismatchTakesThePartitionOffline(t *testing.T) {
 	defer s.close()
 	err = s.partition.WaitOpen(t.Context())
 	m, ok := errors.AsType[*MismatchError](err)
-	if !ok || m.Header.BaseSequence != 5 || m.Decision.Reason != dedupe.Gap {
+	if !ok || m.Header.BaseSequence != 5 || m.Decision.Reason != dedupe.SequenceGap {
 		t.Fatalf("WaitOpen: %v", err)
 	}
 	if a := s.produce(batchOf(7, 0, 1, 1, []byte("b"))); !errors.Is(a.Err, raftgroup.ErrOffline) {

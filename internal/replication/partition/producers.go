@@ -182,7 +182,7 @@ func (raiseWatermarksCommand) addToPending(*stateMachine) {}
 func (raiseWatermarksCommand) apply(sm *stateMachine, _ time.Time) error {
 	sm.table.RaiseAllWatermarks()
 	// The loss may have replaced the state, which the checksums before it then do not describe.
-	sm.comparison = Comparison{}
+	sm.checksumComparison = ChecksumComparison{}
 	sm.raft.SetDiverged(false)
 	return nil
 }

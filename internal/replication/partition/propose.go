@@ -39,7 +39,7 @@ func (sm *stateMachine) assignOffsets(now time.Time, s *Submission, data []byte,
 		batch.ClearProducer(data)
 	}
 
-	if s.Copy == nil { // a mirror keeps the timestamps of its source
+	if s.Mirror == nil { // a mirror keeps the timestamps of its source
 		d.AppendTime = sm.setAppendTime(now, data)
 	}
 	base := sm.next

@@ -72,7 +72,7 @@ func TestRejectionWaitsForFsync(t *testing.T) {
 	must(t, s.partition.WaitOpen(t.Context()))
 	s.accepted(next(7, 0))
 	open := gate.Block()
-	wantRejected(t, s.produce(next(7, 5)), dedupe.Gap)
+	wantRejected(t, s.produce(next(7, 5)), dedupe.SequenceGap)
 	earlier := s.submit(newEpoch())
 	<-gate.Blocked
 	rejection := s.submit(oldEpoch())

@@ -371,7 +371,7 @@ func TestPartitionedLeaderReturnsNoFatalError(t *testing.T) {
 	c := newCluster(t, 9, nil)
 	old := c.leader()
 	old.stored(sequence(0))
-	if a := old.produce(sequence(5)); !errors.Is(a.Err, ErrRejected) || a.Decision.Reason != dedupe.Gap {
+	if a := old.produce(sequence(5)); !errors.Is(a.Err, ErrRejected) || a.Decision.Reason != dedupe.SequenceGap {
 		t.Fatalf("gap = %+v, want ErrRejected", a)
 	}
 	old.Isolate(true)

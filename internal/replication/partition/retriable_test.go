@@ -65,7 +65,7 @@ func TestRejectionByFutureLeaderKeepsGapsRetriable(t *testing.T) {
 	}
 	wantGapAfterFailover(t, soon.produce(sequence(5)))
 	c.Advance(reorder.GracePeriod)
-	wantRejected(t, soon.produce(sequence(5)), dedupe.Gap)
+	wantRejected(t, soon.produce(sequence(5)), dedupe.SequenceGap)
 }
 
 // Batches proposed during a failed leadership transfer get a retriable error, and so do later
@@ -94,7 +94,7 @@ func TestFailedLeaderTransferKeepsGapsRetriable(t *testing.T) {
 	l.stored(sequence(2))
 	wantGapAfterRejection(t, l.produce(sequence(6))) // 5 got a retriable error too
 	c.Advance(reorder.RetryTimeout)
-	wantRejected(t, l.produce(sequence(6)), dedupe.Gap)
+	wantRejected(t, l.produce(sequence(6)), dedupe.SequenceGap)
 }
 
 // A deposed leader's batches in flight are truncated, and then it leads again.
@@ -164,7 +164,7 @@ func TestFullDiskKeepsGapsRetriable(t *testing.T) {
 				t.Fatalf("batch %d: %+v", i, a)
 			}
 		}
-		wantRejected(t, s.produce(seq(5)), dedupe.Gap)
+		wantRejected(t, s.produce(seq(5)), dedupe.SequenceGap)
 		s.close()
 	}
 }
@@ -179,7 +179,7 @@ func TestUnrelatedRejectionsStayFatal(t *testing.T) {
 			s.accepted(batchOf(7, epoch, i, 1, []byte("x")))
 		}
 	}
-	wantRejected(t, s.produce(batchOf(7, 1, 8, 1, []byte("x"))), dedupe.Gap)
+	wantRejected(t, s.produce(batchOf(7, 1, 8, 1, []byte("x"))), dedupe.SequenceGap)
 	s.host.full.Store(true)
 	for _, b := range [][]byte{batchOf(7, 1, 9, 1, []byte("x")), batchOf(8, 0, 3, 1, []byte("x")), batchOf(7, 0, 0, 1, []byte("x"))} {
 		if a := s.produce(b); !errors.Is(a.Err, ErrDiskFull) {
@@ -187,8 +187,8 @@ func TestUnrelatedRejectionsStayFatal(t *testing.T) {
 		}
 	}
 	s.host.full.Store(false)
-	wantRejected(t, s.produce(batchOf(7, 1, 8, 1, []byte("x"))), dedupe.Gap)
-	wantRejected(t, s.produce(batchOf(7, 1, 9, 1, []byte("x"))), dedupe.Gap)
+	wantRejected(t, s.produce(batchOf(7, 1, 8, 1, []byte("x"))), dedupe.SequenceGap)
+	wantRejected(t, s.produce(batchOf(7, 1, 9, 1, []byte("x"))), dedupe.SequenceGap)
 	wantRejected(t, s.produce(batchOf(7, 1, 1, 1, []byte("x"))), dedupe.Stale)
 	wantRejected(t, s.produce(batchOf(7, 0, 1, 1, []byte("x"))), dedupe.OldEpoch)
 	wantRejected(t, s.produce(batchOf(7, 2, 10, 1, []byte("x"))), dedupe.EpochNotFromZero)
@@ -198,7 +198,7 @@ func TestUnrelatedRejectionsStayFatal(t *testing.T) {
 		t.Fatalf("%+v", a)
 	}
 	s.clock.Advance(reorder.RetryTimeout)
-	wantRejected(t, s.produce(batchOf(7, 1, 9, 1, []byte("x"))), dedupe.Gap)
+	wantRejected(t, s.produce(batchOf(7, 1, 9, 1, []byte("x"))), dedupe.SequenceGap)
 }
 
 // A producer that lost a batch and keeps retrying the next one eventually gets the fatal error.
@@ -212,7 +212,7 @@ func TestPersistentGapBecomesFatal(t *testing.T) {
 	for waited := time.Duration(0); ; waited += time.Second {
 		a := s.produce(next(7, 2))
 		if a.Err != errGapAfterRejection {
-			wantRejected(t, a, dedupe.Gap)
+			wantRejected(t, a, dedupe.SequenceGap)
 			if waited != reorder.RetryTimeout {
 				t.Errorf("fatal error after %v, want RetryTimeout", waited)
 			}

@@ -67,8 +67,8 @@ type stateMachine struct {
 	// readErrorPosted limits Replica.noteReadError to one task in the mailbox.
 	readErrorPosted atomic.Bool
 	// compared is when a checksum was last verified.
-	compared   time.Time
-	comparison Comparison
+	compared           time.Time
+	checksumComparison ChecksumComparison
 
 	flight         inFlightQueue
 	waitingRetries []waitingRetry // ascending by index
@@ -336,7 +336,7 @@ func (sm *stateMachine) Restore(now time.Time, b snapshot.Snapshot, parsed any) 
 	sm.startMoved = true
 
 	// The state is now the leader's, so an earlier checksum mismatch no longer counts.
-	sm.comparison = Comparison{}
+	sm.checksumComparison = ChecksumComparison{}
 	sm.raft.SetDiverged(false)
 }
 
@@ -346,24 +346,24 @@ func (sm *stateMachine) lastStable() batch.Offset {
 
 func (sm *stateMachine) status() Status {
 	s := Status{
-		Ready:            sm.raft.Ready(),
-		Term:             sm.raft.Term(),
-		LogStart:         sm.LogStart(),
-		HighWatermark:    sm.highWatermark,
-		NextOffset:       sm.next,
-		LastStable:       sm.lastStable(),
-		Gaps:             sm.offsetGaps.List(),
-		OpenTransactions: sm.txns.applied.Len(),
-		aborted:          sm.txns.applied.Aborted(),
-		sparseEnd:        sm.sparseEnd,
-		ShareGroups:      len(sm.shares.applied.Groups()),
-		Producers:        sm.pending.Producers(),
-		Leader:           sm.raft.Leader(),
-		Diverged:         sm.raft.Diverged(),
-		Comparison:       sm.comparison,
-		LostEntries:      sm.raft.LostEntries(),
-		Compaction:       sm.compaction,
-		Withholding:      sm.withholding(),
+		Ready:              sm.raft.Ready(),
+		Term:               sm.raft.Term(),
+		LogStart:           sm.LogStart(),
+		HighWatermark:      sm.highWatermark,
+		NextOffset:         sm.next,
+		LastStable:         sm.lastStable(),
+		Gaps:               sm.offsetGaps.List(),
+		OpenTransactions:   sm.txns.applied.Len(),
+		aborted:            sm.txns.applied.Aborted(),
+		sparseEnd:          sm.sparseEnd,
+		ShareGroups:        len(sm.shares.applied.Groups()),
+		Producers:          sm.pending.Producers(),
+		Leader:             sm.raft.Leader(),
+		Diverged:           sm.raft.Diverged(),
+		ChecksumComparison: sm.checksumComparison,
+		LostEntries:        sm.raft.LostEntries(),
+		Compaction:         sm.compaction,
+		Withholding:        sm.withholding(),
 	}
 
 	if leads := sm.raft.TermStart() > 0; leads {

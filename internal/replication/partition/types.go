@@ -87,11 +87,11 @@ type Submission struct {
 	// raftgroup.ErrNotLeader. By it, a partition's only writer has no batch stored after one that
 	// was rejected.
 	End batch.Offset
-	// Copy, if not nil, means that the batch is copied into a mirror, and has passed batch.CheckCopy.
+	// Mirror, if not nil, means that the batch is for a mirror, and has passed batch.CheckMirrored.
 	// It fails with ErrOutOfRange unless the log ends at its base offset, and with
 	// raftgroup.ErrNotLeader if Copy returns false. Of the fields below, only Keys, Done and Claim
 	// apply to it.
-	Copy Fence
+	Mirror Fence
 	// Keyless means that a record has no key, which a compacted topic does not allow.
 	Keyless bool
 	// Invalid means that the batch must not be stored. A retry of a stored batch is still
@@ -205,8 +205,8 @@ type Status struct {
 	Offline error
 	// ReadOnly means that the intact records can be read although Offline is set; see OpenReadOnly.
 	ReadOnly bool
-	// Comparison is the result of the last checksum entry that was verified.
-	Comparison Comparison
+	// ChecksumComparison is the result of the last checksum entry that was verified.
+	ChecksumComparison ChecksumComparison
 	// Diverged means that the producer state differed from the leader's at the last comparison.
 	Diverged bool
 	// LostEntries means that the log lacks entries that this follower has acknowledged.

@@ -79,7 +79,7 @@ func (s *Submission) Detach() *Submission {
 		Term:         s.Term,
 		Invalid:      s.Invalid,
 		End:          s.End,
-		Copy:         s.Copy,
+		Mirror:       s.Mirror,
 		Keyless:      s.Keyless,
 		Keys:         s.Keys,
 		KeySource:    s.KeySource,

@@ -19,7 +19,7 @@ import (
 // claimer submits batches with claims, as the server does.
 type claimer struct {
 	n      *clusterNode
-	shares memlimit.Shares
+	shares memlimit.Allowances
 	late   int // calls of StoredLate
 }
 
@@ -143,20 +143,20 @@ func TestExpectRetryKeepsGapRetriable(t *testing.T) {
 		}
 		l.stored(of(first))
 		l.stored(of(first + 1))
-		wantRejected(t, l.produce(of(first+3)), dedupe.Gap)
+		wantRejected(t, l.produce(of(first+3)), dedupe.SequenceGap)
 	}
 }
 
 // A canceled batch is still decided, so it must keep all that the decision depends on.
 func TestDetachKeepsEveryFieldOfTheSubmission(t *testing.T) {
-	var shares memlimit.Shares
+	var shares memlimit.Allowances
 	shares.SetLimits(1<<30, 1<<30, 0)
 	claim, _ := shares.TryClaim(memlimit.Partition{}, new(memlimit.Client), 1)
 	defer claim.Release()
 	s := &Submission{
 		Batch: []byte{1}, Header: batch.Header{Size: 1}, MinTimestamp: 1, Acks: -1, Term: 1, Keyless: true, Invalid: true,
 		Keys: &keyrules.Keys{}, KeySource: &wire.KeySource{By: "key"}, Claim: claim, StoredLate: func(batch.Header) {},
-		End: 1, Copy: unsealed, Transaction: &txn.Writer{}, marker: &txn.Marker{}, reused: &dedupe.Decision{},
+		End: 1, Mirror: unsealed, Transaction: &txn.Writer{}, marker: &txn.Marker{}, reused: &dedupe.Decision{},
 	}
 	detached := reflect.ValueOf(s.Detach()).Elem()
 	for i := range detached.NumField() {

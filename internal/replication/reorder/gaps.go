@@ -98,7 +98,7 @@ func (g *Gaps) Check(d *dedupe.Decision, s batch.Identity, arrived, now time.Tim
 	e := g.find(s, now)
 	if e != nil && e.first.Precedes(s.First) {
 		if d.AddsProducer() {
-			d.Outcome, d.Reason = dedupe.OutOfOrder, dedupe.Gap
+			d.Outcome, d.Reason = dedupe.OutOfOrder, dedupe.SequenceGap
 			d.Expected = e.first
 		}
 		if arrived.Before(e.deadline) && !e.last.Precedes(d.Expected) {
@@ -119,7 +119,7 @@ func (g *Gaps) Check(d *dedupe.Decision, s batch.Identity, arrived, now time.Tim
 	case d.Reason == dedupe.UnknownProducerMaybeExpired && !graced:
 		// Only once: the batch is probably in order, and some clients try at most four times.
 		g.add(s, now, RetryTimeout).graced = true
-	case d.Reason != dedupe.Gap && d.Reason != dedupe.UnknownProducerNotFromZero:
+	case d.Reason != dedupe.SequenceGap && d.Reason != dedupe.UnknownProducerNotFromZero:
 		return None
 	case graced && e.first == d.Expected: // this gap has had its grace period
 		return None

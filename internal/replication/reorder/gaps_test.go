@@ -182,7 +182,7 @@ func TestGapsAreLimited(t *testing.T) {
 			t.Fatalf("%d entries, want at most %d", len(g.entries), maxGaps)
 		}
 		oldest := batch.Identity{ID: max(id-maxGaps/2, 0), First: 1, Last: 1}
-		d := dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.Gap}
+		d := dedupe.Decision{Outcome: dedupe.OutOfOrder, Reason: dedupe.SequenceGap}
 		if g.Check(&d, oldest, now, now) != AfterRejection {
 			t.Fatalf("producer %d displaced producer %d", id, oldest.ID)
 		}

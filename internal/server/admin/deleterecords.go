@@ -114,7 +114,7 @@ func (t *recordDeletion) execute(ctx context.Context, h *Handler) {
 
 func (t *recordDeletion) delete(ctx context.Context, replica request.Partition) (batch.Offset, error) {
 	if t.fence != nil {
-		return replica.DeleteCopied(ctx, t.before, t.fence)
+		return replica.DeleteMirrored(ctx, t.before, t.fence)
 	}
 	return replica.DeleteRecords(ctx, t.before)
 }

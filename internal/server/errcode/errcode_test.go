@@ -216,8 +216,8 @@ func wantLastValue(t *testing.T, beyond fmt.Stringer) {
 }
 
 func TestEveryFaultHasACode(t *testing.T) {
-	wantLastValue(t, batch.FaultCopyProducer+1)
-	for f := batch.FaultNone + 1; f <= batch.FaultCopyProducer; f++ {
+	wantLastValue(t, batch.FaultMirroredProducer+1)
+	for f := batch.FaultNone + 1; f <= batch.FaultMirroredProducer; f++ {
 		want := map[batch.FaultClass]Code{batch.ClassCorrupt: 2, batch.ClassInvalid: 87, batch.ClassTransactional: 53, batch.ClassTimestamp: 32}[f.Class()]
 		if got := OfFault(f); got != want || want == 0 {
 			t.Errorf("%s: code %d, want %d", f, got, want)

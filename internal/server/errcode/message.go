@@ -128,7 +128,7 @@ func decisionMessage(d dedupe.Decision, s batch.Identity) string {
 	switch d.Reason {
 	case dedupe.OldEpoch:
 		text = fmt.Sprintf("expected epoch %d or later, got %d: fenced by a newer instance of this producer", d.SeenEpoch, s.Epoch)
-	case dedupe.Gap:
+	case dedupe.SequenceGap:
 		text = fmt.Sprintf("expected sequence %d, got %d: %s", d.Expected, s.First, missingRecords(d.Expected, s.First))
 	case dedupe.EpochNotFromZero:
 		text = fmt.Sprintf("expected sequence %d, got %d: %s, since epoch %d, which follows epoch %d, starts at 0",

@@ -142,8 +142,8 @@ type Partition interface {
 	// partition.ErrOutOfRange if before is above the high watermark or below -1. After a context
 	// error the offset may still advance.
 	DeleteRecords(ctx context.Context, before batch.Offset) (batch.Offset, error)
-	// DeleteCopied is DeleteRecords for a mirror's copier.
-	DeleteCopied(ctx context.Context, before batch.Offset, fence partition.Fence) (batch.Offset, error)
+	// DeleteMirrored is DeleteRecords for a mirror's copier.
+	DeleteMirrored(ctx context.Context, before batch.Offset, fence partition.Fence) (batch.Offset, error)
 	// ReadIndex returns nil if this replica was the serving leader at some point after the call.
 	// Status then reflects everything committed at that point.
 	ReadIndex(ctx context.Context) error

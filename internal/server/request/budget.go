@@ -34,8 +34,8 @@ const (
 // ResponseBytesMax limits a response other than Produce and Fetch, so that it fits its budget.
 const ResponseBytesMax = 128 << 20
 
-// ErrShareFull ends a batch that was not submitted because it got no share of Budgets.Partitions.
-var ErrShareFull = errors.New("too much uncommitted data for this partition, topic or connection")
+// ErrAllowanceUsedUp ends a batch that was not submitted because it got no share of Budgets.Partitions.
+var ErrAllowanceUsedUp = errors.New("too much uncommitted data for this partition, topic or connection")
 
 // Budgets limits the memory held by all connections together. Without it clients control how much
 // is held and for how long: thirty that fetched 55 MiB each and never read the responses held 1.7
@@ -58,7 +58,7 @@ type Budgets struct {
 	// Partitions covers a batch from its submission until it is applied or dropped, and then its
 	// waiting response. It is released only as fast as each partition commits, so a slow disk
 	// applies backpressure to producers and to no one else, and a stalled partition only to its own.
-	Partitions memlimit.Shares
+	Partitions memlimit.Allowances
 	// Recompressed covers a batch that is converted to its topic's compression.type: the encoder
 	// while it runs, and the result until its partition has copied it.
 	Recompressed memlimit.Budget

@@ -47,11 +47,11 @@ func (f *call) respondToFetch() error {
 		size += rowBytes + len(p.fetchFailure.message) + len(p.ackFailure.message)
 		size += len(row.Records) + acquiredBytes*len(row.AcquiredRecords)
 	}
-	for _, e := range leadertable.Endpoints {
+	for _, e := range leaders.Endpoints {
 		resp.NodeEndpoints = append(resp.NodeEndpoints, endpointOf(e))
 	}
 
-	size += leadertable.Size()
+	size += leaders.Size()
 	if err := f.c.ReserveOut(size, int64(request.BufferSize(size))); err != nil {
 		return err
 	}
@@ -114,12 +114,12 @@ func (f *call) respondToAcknowledge() error {
 		})
 		size += rowBytes + len(p.ackFailure.message)
 	}
-	for _, e := range leadertable.Endpoints {
+	for _, e := range leaders.Endpoints {
 		resp.NodeEndpoints = append(resp.NodeEndpoints, kmsg.ShareAcknowledgeResponseNodeEndpoint(endpointOf(e)))
 	}
 
 	f.finished = true
-	return f.c.Reply(size+leadertable.Size(), func() kmsg.Response { return resp })
+	return f.c.Reply(size+leaders.Size(), func() kmsg.Response { return resp })
 }
 
 // listed returns the partitions of the response, ordered by topic. A partition without an update is
@@ -144,7 +144,7 @@ func (p *partition) currentLeader(leaders *request.LeaderHints) (l kmsg.ShareFet
 		return l
 	}
 
-	known := leadertable.For(p.topic, p.id.Partition, errcode.NotLeaderOrFollower)
+	known := leaders.For(p.topic, p.id.Partition, errcode.NotLeaderOrFollower)
 	if known == (wire.CurrentLeader{}) {
 		known = wire.CurrentLeader{ID: -1, Epoch: -1}
 	}

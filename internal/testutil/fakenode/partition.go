@@ -166,8 +166,8 @@ func (p *Partition) LookUpKey(ctx context.Context, key []byte) (held *partition.
 	return held, p.ReadIndex(ctx)
 }
 
-// DeleteCopied implements request.Partition.
-func (p *Partition) DeleteCopied(ctx context.Context, before batch.Offset, fence partition.Fence) (batch.Offset, error) {
+// DeleteMirrored implements request.Partition.
+func (p *Partition) DeleteMirrored(ctx context.Context, before batch.Offset, fence partition.Fence) (batch.Offset, error) {
 	if !fence() {
 		return -1, raftgroup.ErrNotLeader
 	}

@@ -26,8 +26,8 @@ func (k *produceCheck) validateCopierRequest() rejection {
 	return rejection{}
 }
 
-// checkCopy is checkPartition for the copier.
-func (k *produceCheck) checkCopy(p *producedPartition, topic *metadata.Topic, records []byte) {
+// checkMirrored is checkPartition for the copier.
+func (k *produceCheck) checkMirrored(p *producedPartition, topic *metadata.Topic, records []byte) {
 	replica, code := k.server.LocalPartition(topic, p.index)
 	if code != errcode.None {
 		p.rejection = reject(k.notFound(code, topic))
@@ -38,14 +38,14 @@ func (k *produceCheck) checkCopy(p *producedPartition, topic *metadata.Topic, re
 		return
 	}
 
-	header, fault := batch.CheckCopy(records)
+	header, fault := batch.CheckMirrored(records)
 	switch {
 	case fault != batch.FaultNone:
 		p.rejection = reject(errcode.OfFault(fault), errcode.FaultMessage(fault, header, len(records)))
 		return
-	case header.Size > adminapi.CopyBytesMax:
+	case header.Size > adminapi.MirroredBytesMax:
 		p.rejection = reject(errcode.MessageTooLarge,
-			fmt.Sprintf("a copied batch may have %d bytes, and this one has %d", adminapi.CopyBytesMax, header.Size))
+			fmt.Sprintf("a copied batch may have %d bytes, and this one has %d", adminapi.MirroredBytesMax, header.Size))
 		return
 	}
 
@@ -59,7 +59,7 @@ func (k *produceCheck) checkCopy(p *producedPartition, topic *metadata.Topic, re
 
 	p.identify(topic, header)
 	k.checkRecords(p, topic, replica, &status, records, header)
-	p.submission.Copy = k.server.Fence(topic.ID)
+	p.submission.Mirror = k.server.Fence(topic.ID)
 
 	if p.submission.Invalid { // it cannot be the retry of a stored batch
 		p.rejection = p.invalid

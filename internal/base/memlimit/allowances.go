@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Shares divides a limit among partitions, so that those which release nothing leave room for the
+// Allowances divides a limit among partitions, so that those which release nothing leave room for the
 // others. It is safe for concurrent use. Call SetLimits before use.
 //
 // A claim is granted while its partition holds less than its own maximum, its client holds less
@@ -25,23 +25,23 @@ import (
 // 100 MiB. If a partition of another topic stalls too, it stops at 67 MiB, and 133 MiB remain for
 // the healthy ones. With one common limit, the first would have taken all and blocked every
 // producer.
-type Shares struct {
+type Allowances struct {
 	limit, partitionMax, smallMax int64
 
 	mu         sync.Mutex
 	total      int64
 	topics     map[[16]byte]*usage
-	partitions map[Partition]*share
-	blocked    []*share // those with waiters, least recently served first
+	partitions map[Partition]*allowance
+	blocked    []*allowance // those with waiters, least recently served first
 }
 
-// Partition identifies the owner of a share.
+// Partition identifies the owner of an allowance.
 type Partition struct {
 	Topic [16]byte
 	Index int32
 }
 
-// Client counts what one client holds of one Shares. The zero value holds nothing.
+// Client counts what one client holds of one Allowances. The zero value holds nothing.
 type Client struct{ held int64 }
 
 // usage is what a partition or topic holds.
@@ -52,20 +52,20 @@ type usage struct {
 	since time.Time
 }
 
-// share is the state of one partition.
-type share struct {
+// allowance is the state of one partition.
+type allowance struct {
 	usage
-	of      *Shares
+	of      *Allowances
 	topic   *usage
 	waiters []*Ticket
 }
 
-// Claim is a part of a partition's share. The zero value holds nothing. A Claim belongs to one
+// Claim is a part of a partition's allowance. The zero value holds nothing. A Claim belongs to one
 // goroutine at a time.
 type Claim struct {
-	share  *share
-	client *Client
-	bytes  int64
+	allowance *allowance
+	client    *Client
+	bytes     int64
 }
 
 // Ticket is a queued claim.
@@ -77,25 +77,25 @@ type Ticket struct {
 
 // SetLimits sets the limit, the maximum of one partition and the size up to which a claim is small,
 // all in bytes.
-func (s *Shares) SetLimits(limit, partitionMax, smallMax int64) {
+func (s *Allowances) SetLimits(limit, partitionMax, smallMax int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.limit, s.partitionMax, s.smallMax = limit, partitionMax, smallMax
-	s.topics, s.partitions = make(map[[16]byte]*usage), make(map[Partition]*share)
+	s.topics, s.partitions = make(map[[16]byte]*usage), make(map[Partition]*allowance)
 }
 
 // Limit returns the limit in bytes.
-func (s *Shares) Limit() int64 { return s.limit }
+func (s *Allowances) Limit() int64 { return s.limit }
 
 // Reserved returns the bytes of all claims.
-func (s *Shares) Reserved() int64 {
+func (s *Allowances) Reserved() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.total
 }
 
 // TryClaim claims bytes, at least 1, if that needs no wait.
-func (s *Shares) TryClaim(p Partition, client *Client, bytes int64) (Claim, bool) {
+func (s *Allowances) TryClaim(p Partition, client *Client, bytes int64) (Claim, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if c := (Claim{s.find(p), client, bytes}); s.grant(c) {
@@ -105,7 +105,7 @@ func (s *Shares) TryClaim(p Partition, client *Client, bytes int64) (Claim, bool
 }
 
 // Enqueue queues a claim of bytes, at least 1. The caller must call End on the result.
-func (s *Shares) Enqueue(p Partition, client *Client, bytes int64) *Ticket {
+func (s *Allowances) Enqueue(p Partition, client *Client, bytes int64) *Ticket {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	sh := s.find(p)
@@ -123,7 +123,7 @@ func (s *Shares) Enqueue(p Partition, client *Client, bytes int64) *Ticket {
 
 // End returns the claim if it was granted, and otherwise withdraws it.
 func (t *Ticket) End() (Claim, bool) {
-	sh := t.claim.share
+	sh := t.claim.allowance
 	s := sh.of
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -133,7 +133,7 @@ func (t *Ticket) End() (Claim, bool) {
 	}
 	sh.waiters = slices.Delete(sh.waiters, i, i+1)
 	if len(sh.waiters) == 0 {
-		s.blocked = slices.DeleteFunc(s.blocked, func(b *share) bool { return b == sh })
+		s.blocked = slices.DeleteFunc(s.blocked, func(b *allowance) bool { return b == sh })
 	}
 	return Claim{}, false
 }
@@ -141,7 +141,7 @@ func (t *Ticket) End() (Claim, bool) {
 // SlowSince returns the earliest time of a call, by any ticket, since which the ticket's partition
 // or topic has released less than it held then. It returns now if there is none.
 func (t *Ticket) SlowSince(now time.Time) time.Time {
-	sh := t.claim.share
+	sh := t.claim.allowance
 	sh.of.mu.Lock()
 	defer sh.of.mu.Unlock()
 	earliest := now
@@ -157,37 +157,37 @@ func (t *Ticket) SlowSince(now time.Time) time.Time {
 }
 
 // Sweep forgets the partitions and topics that hold nothing. Call it periodically.
-func (s *Shares) Sweep() {
+func (s *Allowances) Sweep() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.partitions, func(_ Partition, sh *share) bool { return sh.held == 0 && len(sh.waiters) == 0 })
+	maps.DeleteFunc(s.partitions, func(_ Partition, sh *allowance) bool { return sh.held == 0 && len(sh.waiters) == 0 })
 	clear(s.topics)
 	for p, sh := range s.partitions {
 		s.topics[p.Topic] = sh.topic
 	}
 }
 
-// find returns the share of p, which it creates if necessary. The caller holds s.mu.
-func (s *Shares) find(p Partition) *share {
+// find returns the allowance of p, which it creates if necessary. The caller holds s.mu.
+func (s *Allowances) find(p Partition) *allowance {
 	sh := s.partitions[p]
 	if sh == nil {
 		if s.topics[p.Topic] == nil {
 			s.topics[p.Topic] = new(usage)
 		}
-		sh = &share{of: s, topic: s.topics[p.Topic]}
+		sh = &allowance{of: s, topic: s.topics[p.Topic]}
 		s.partitions[p] = sh
 	}
 	return sh
 }
 
 // hasRoom reports whether the partition may hold more. The caller holds s.mu.
-func (s *Shares) hasRoom(sh *share) bool {
+func (s *Allowances) hasRoom(sh *allowance) bool {
 	return sh.held < s.partitionMax && sh.held+sh.topic.held+s.total < s.limit
 }
 
 // grant counts c as held if the rule allows it. The caller holds s.mu.
-func (s *Shares) grant(c Claim) bool {
-	sh := c.share
+func (s *Allowances) grant(c Claim) bool {
+	sh := c.allowance
 	allowed := s.hasRoom(sh) && c.client.held < s.limit-s.limit/4 || sh.topic.held == 0 && c.bytes <= s.smallMax
 	if allowed {
 		c.add(c.bytes)
@@ -196,9 +196,9 @@ func (s *Shares) grant(c Claim) bool {
 }
 
 // grantWaiters serves the waiters that the rule now allows. The caller holds s.mu.
-func (s *Shares) grantWaiters() {
-	var served []*share
-	s.blocked = slices.DeleteFunc(s.blocked, func(sh *share) bool {
+func (s *Allowances) grantWaiters() {
+	var served []*allowance
+	s.blocked = slices.DeleteFunc(s.blocked, func(sh *allowance) bool {
 		if !s.hasRoom(sh) && sh.topic.held > 0 {
 			return false
 		}
@@ -218,11 +218,11 @@ func (s *Shares) grantWaiters() {
 	s.blocked = append(s.blocked, served...)
 }
 
-// add changes all counts that include c. The caller holds the mutex of its Shares.
+// add changes all counts that include c. The caller holds the mutex of its Allowances.
 func (c Claim) add(bytes int64) {
-	c.share.held += bytes
-	c.share.topic.held += bytes
-	c.share.of.total += bytes
+	c.allowance.held += bytes
+	c.allowance.topic.held += bytes
+	c.allowance.of.total += bytes
 	c.client.held += bytes
 }
 
@@ -236,12 +236,12 @@ func (c *Claim) Shrink(bytes int64) {
 		return
 	}
 	c.bytes = bytes
-	s := c.share.of
+	s := c.allowance.of
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c.add(-back)
-	c.share.owed -= back
-	c.share.topic.owed -= back
+	c.allowance.owed -= back
+	c.allowance.topic.owed -= back
 	s.grantWaiters()
 }
 

@@ -29,9 +29,9 @@ var errFenced = fmt.Errorf("%w: this node cannot confirm that the topic is still
 
 var appendCopy = dedupe.Decision{Outcome: dedupe.Append}
 
-// decideCopy decides on a batch with Submission.Copy, or returns the job that it needs first. That
+// decideMirrored decides on a batch with Submission.Mirror, or returns the job that it needs first. That
 // happens only on a partition with idempotency keys.
-func (sm *stateMachine) decideCopy(now time.Time, q *queued, stale bool) keyStep {
+func (sm *stateMachine) decideMirrored(now time.Time, q *queued, stale bool) keyStep {
 	s := q.s
 	if err := sm.checkCopy(now, s, stale); err != nil {
 		sm.reject(s, Ack{Err: err})
@@ -45,7 +45,7 @@ func (sm *stateMachine) decideCopy(now time.Time, q *queued, stale bool) keyStep
 		sm.stageBatch(now, s, appendCopy)
 		return stepDone
 	}
-	return sm.decideCopyWithKeys(now, q)
+	return sm.decideMirroredWithKeys(now, q)
 }
 
 // checkCopy returns an error unless the batch can be stored now, at its own offset.
@@ -53,7 +53,7 @@ func (sm *stateMachine) checkCopy(now time.Time, s *Submission, stale bool) erro
 	if err := sm.checkCanDecide(stale); err != nil {
 		return err
 	}
-	if !s.Copy() {
+	if !s.Mirror() {
 		return errFenced
 	}
 	if s.Header.BaseOffset != sm.next {
@@ -67,8 +67,8 @@ func (sm *stateMachine) checkCopy(now time.Time, s *Submission, stale bool) erro
 	return err
 }
 
-// decideCopyWithKeys is the rest of decideCopy, for a batch whose records add idempotency keys.
-func (sm *stateMachine) decideCopyWithKeys(now time.Time, q *queued) keyStep {
+// decideMirroredWithKeys is the rest of decideMirrored, for a batch whose records add idempotency keys.
+func (sm *stateMachine) decideMirroredWithKeys(now time.Time, q *queued) keyStep {
 	k := sm.keys
 	s := q.s
 	sm.stageClockForKeys(now)
@@ -98,7 +98,7 @@ func (sm *stateMachine) decideCopyWithKeys(now time.Time, q *queued) keyStep {
 		return stepDone
 	}
 
-	if c, must := k.pending.AdmitCopied(len(q.keys.List)); must {
+	if c, must := k.pending.AdmitMirrored(len(q.keys.List)); must {
 		sm.stageEviction(c)
 	}
 	sm.stageKeyed(now, q, appendCopy, &keyrules.Verdict{Outcome: keyrules.AllNew, Added: q.keys.List})

@@ -22,10 +22,10 @@ const deleteHorizonBit = 1 << 6
 // response ends within the batch.
 func CheckFetched(b []byte) (Header, Fault) { return checkFraming(b) }
 
-// MakeCopy removes all that ties the batch b to a producer, a transaction or a cleaner of its cluster,
+// MakeMirrored removes all that ties the batch b to a producer, a transaction or a cleaner of its cluster,
 // and extends it to the offset last. b must be exactly one batch with records that has passed
 // CheckFetched. last must be at least its last offset, and it must then cover at most SpanMax.
-func MakeCopy(b []byte, last Offset) Header {
+func MakeMirrored(b []byte, last Offset) Header {
 	h := decodeHeader((*[HeaderSize]byte)(b))
 	if last < h.LastOffset() || last-h.BaseOffset >= SpanMax {
 		invariant.Bug("extend the batch of offsets %d to %d up to %d", h.BaseOffset, h.LastOffset(), last)
@@ -51,9 +51,9 @@ func NewFiller(first, last Offset) []byte {
 	return b
 }
 
-// CheckCopy is CheckProduce for a batch from MakeCopy or NewFiller. Unlike a producer's batch, it has
+// CheckMirrored is CheckProduce for a batch from MakeMirrored or NewFiller. Unlike a producer's batch, it has
 // a base offset, and may have gaps and a log append time.
-func CheckCopy(records []byte) (Header, Fault) {
+func CheckMirrored(records []byte) (Header, Fault) {
 	if len(records) == 0 {
 		return Header{}, FaultEmpty
 	}
@@ -64,7 +64,7 @@ func CheckCopy(records []byte) (Header, Fault) {
 	case h.Size != len(records):
 		fault = FaultTrailing
 	case h.BaseOffset < 0 || h.BaseOffset > MaxBaseOffset || h.LastOffsetDelta == SpanMax:
-		fault = FaultCopyOffsets
+		fault = FaultMirroredOffsets
 	case !h.validCount() && !h.HasGaps():
 		fault = FaultCount
 	case h.Control():
@@ -76,7 +76,7 @@ func CheckCopy(records []byte) (Header, Fault) {
 	case h.Codec() > codecMax:
 		fault = FaultCodec
 	case h.ProducerID != -1 || h.ProducerEpoch != -1 || h.Transactional():
-		fault = FaultCopyProducer
+		fault = FaultMirroredProducer
 	}
 	return h, fault
 }

@@ -17,21 +17,21 @@ func unsealed() bool { return true }
 func copyOf(first, last batch.Offset, records string) []byte {
 	b := recordsOf(-1, 0, records)
 	batch.SetOffsetAndTerm(b, first, 0)
-	batch.MakeCopy(b, last)
+	batch.MakeMirrored(b, last)
 	return b
 }
 
 // submitCopy submits a copied batch without its keys, which a job must then extract.
 func (n *clusterNode) submitCopy(b []byte, fence Fence) *pending {
 	n.c.T.Helper()
-	h, fault := batch.CheckCopy(b)
+	h, fault := batch.CheckMirrored(b)
 	if fault != batch.FaultNone {
 		n.c.T.Fatalf("invalid test batch: %v", fault)
 	}
 
 	p := newPending()
 	p.batch = b
-	must(n.c.T, n.p.Submit(&Submission{Batch: b, Header: h, Acks: -1, Copy: fence, Done: p}))
+	must(n.c.T, n.p.Submit(&Submission{Batch: b, Header: h, Acks: -1, Mirror: fence, Done: p}))
 	n.c.open = append(n.c.open, p)
 	return p
 }
@@ -84,8 +84,8 @@ func TestCopyIsStoredOnlyAtTheLogEnd(t *testing.T) {
 // A batch whose request has timed out in a queue is still decided, by a copy of its submission.
 func TestCanceledCopyIsStoredOnlyAtTheLogEnd(t *testing.T) {
 	withAndWithoutKeys(t, func(t *testing.T, _ *cluster, l *clusterNode) {
-		s := &Submission{Batch: copyOf(5, 5, "late=1"), Acks: -1, Copy: unsealed}
-		s.Header, _ = batch.CheckCopy(s.Batch)
+		s := &Submission{Batch: copyOf(5, 5, "late=1"), Acks: -1, Mirror: unsealed}
+		s.Header, _ = batch.CheckMirrored(s.Batch)
 		must(t, l.p.Submit(s.Detach()))
 
 		wantAck(t, l.copy(copyOf(0, 0, "a=1")), 0, 0)

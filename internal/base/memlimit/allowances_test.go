@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-func newShares(limit, partitionMax int64) *Shares {
-	s := new(Shares)
+func newAllowances(limit, partitionMax int64) *Allowances {
+	s := new(Allowances)
 	s.SetLimits(limit, partitionMax, 1)
 	return s
 }
 
 // fill claims 10 bytes at a time for the partitions in turn until none has room, and returns the
 // claims. A nil client stands for a new one each time.
-func fill(s *Shares, client *Client, partitions ...Partition) (claims []Claim) {
+func fill(s *Allowances, client *Client, partitions ...Partition) (claims []Claim) {
 	for before := -1; before < len(claims); {
 		before = len(claims)
 		for _, p := range partitions {
@@ -51,7 +51,7 @@ func TestStalledOwnersLeaveRoom(t *testing.T) {
 		"three wide topics":  {partitionsOf(3, 100), nil, 1200, 900, Partition{}},
 		"client":             {partitionsOf(100, 1), new(Client), 1200, 900, Partition{}},
 	} {
-		s := newShares(1200, x.partitionMax)
+		s := newAllowances(1200, x.partitionMax)
 		claims := fill(s, x.client, x.partitions...)
 		s.Sweep()
 		if more := fill(s, x.client, x.partitions...); s.Reserved() != x.want || len(more) > 0 {
@@ -70,8 +70,8 @@ func TestStalledOwnersLeaveRoom(t *testing.T) {
 	}
 }
 
-func TestFullSharesAdmitOneSmallClaimPerIdleTopic(t *testing.T) {
-	s := newShares(1200, 1200)
+func TestFullAllowancesAdmitOneSmallClaimPerIdleTopic(t *testing.T) {
+	s := newAllowances(1200, 1200)
 	fill(s, nil, partitionsOf(200, 1)...)
 	for i, x := range []struct {
 		bytes int64
@@ -84,7 +84,7 @@ func TestFullSharesAdmitOneSmallClaimPerIdleTopic(t *testing.T) {
 }
 
 func TestTicketsAreGrantedInOrder(t *testing.T) {
-	s := newShares(1200, 10)
+	s := newAllowances(1200, 10)
 	greedy := new(Client)
 	first, _ := s.TryClaim(Partition{}, new(Client), 10)
 	s.TryClaim(Partition{Index: 1, Topic: [16]byte{1}}, greedy, 900)
@@ -108,7 +108,7 @@ func TestTicketsAreGrantedInOrder(t *testing.T) {
 }
 
 func TestShareIsSlowUntilItHasTurnedOver(t *testing.T) {
-	s := newShares(1200, 20)
+	s := newAllowances(1200, 20)
 	claims := fill(s, nil, Partition{})
 	ticket, start := s.Enqueue(Partition{}, new(Client), 10), time.Unix(100, 0)
 	for i, want := range []time.Duration{0, 0, 2} {
