@@ -12,7 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
-// Write implements partition.TopicHost.WriteDeadLetters. keyround.Timeout limits each step and not
+// Write implements partition.TopicHost.WriteConflicts. keyround.Timeout limits each step and not
 // the whole write, or else a large one could fail at every attempt.
 func (s *Service) Write(ctx context.Context, from metadata.PartitionID, c partition.Conflicts, done func(error)) {
 	s.writes.Add(func() {

@@ -30,8 +30,8 @@ func (h *topicHost) QueryKeys(q keyround.Query, to []int32, done func([]keyround
 	h.calls.Query(h.id.Topic, q, to, done)
 }
 
-// WriteDeadLetters implements partition.TopicHost.
-func (h *topicHost) WriteDeadLetters(c partition.Conflicts, done func(error)) {
+// WriteConflicts implements partition.TopicHost.
+func (h *topicHost) WriteConflicts(c partition.Conflicts, done func(error)) {
 	h.letters.Write(h.running, h.id, c, done)
 }
 

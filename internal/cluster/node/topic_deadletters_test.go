@@ -137,10 +137,10 @@ func TestUnavailableDeadLettersHoldUpOnlyConflicts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withLetterCluster(t, tc.replication, func(t *testing.T, c *letterCluster) {
 				repair := tc.fault(c)
-				c.want(partition.ErrDeadLetters, "a=2", "b=1")
+				c.want(partition.ErrConflictsUnwritten, "a=2", "b=1")
 				nodetest.Advance(time.Second)
 				start := time.Now()
-				c.want(partition.ErrDeadLetters, "a=2", "b=1")
+				c.want(partition.ErrConflictsUnwritten, "a=2", "b=1")
 				c.want(nil, "a=1", "c=1")
 				if took, held := time.Since(start), c.source().Status().KeysHeld; took > 100*time.Millisecond || held != 2 {
 					t.Errorf("during the fault: %d keys after %v, want 2 at once", held, took)

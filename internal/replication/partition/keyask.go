@@ -289,9 +289,9 @@ func (sm *stateMachine) checkDeadLetters(now time.Time, q *queued, v *keyrules.V
 	q.letterErr = nil
 	switch {
 	case err != nil:
-		return sm.retryLater(now, q, a.letterWrites.overdue(now), fmt.Errorf("%w: %s", ErrDeadLetters, err.Error()))
+		return sm.retryLater(now, q, a.letterWrites.overdue(now), fmt.Errorf("%w: %s", ErrConflictsUnwritten, err.Error()))
 	case a.letterPartition.overdue(now):
-		return sm.retryLater(now, q, true, ErrDeadLetters)
+		return sm.retryLater(now, q, true, ErrConflictsUnwritten)
 	}
 
 	sm.writeDeadLetters(now, q, v)
@@ -324,7 +324,7 @@ func (sm *stateMachine) writeDeadLetters(sent time.Time, q *queued, v *keyrules.
 
 	q.begin(sent)
 	a.waiting = true
-	sm.host.WriteDeadLetters(conflicts, func(err error) {
+	sm.host.WriteConflicts(conflicts, func(err error) {
 		sm.resumeQueue(a, func(time.Time) {
 			a.waiting = false
 			switch {
@@ -366,7 +366,7 @@ func (sm *stateMachine) probePartitions() {
 // probeDeadLetters sends empty writes until one succeeds.
 func (sm *stateMachine) probeDeadLetters() {
 	a := sm.keys.asking
-	sm.host.WriteDeadLetters(Conflicts{}, func(err error) {
+	sm.host.WriteConflicts(Conflicts{}, func(err error) {
 		sm.resumeQueue(a, func(time.Time) {
 			if err == nil {
 				a.letterPartition = failure{}

@@ -71,7 +71,7 @@ func (h *testTopic) QueryKeys(q keyround.Query, to []int32, done func([]keyround
 	h.respond(func() { done(replies) })
 }
 
-func (h *testTopic) WriteDeadLetters(c Conflicts, done func(error)) {
+func (h *testTopic) WriteConflicts(c Conflicts, done func(error)) {
 	if len(c.Deltas) > 0 && h.letterErr == nil {
 		h.letters = append(h.letters, c)
 	}
@@ -278,12 +278,12 @@ func TestQueuedBatchesThatFailShareOneTimeout(t *testing.T) {
 	l.letterErr, l.probesPass = ErrKeysBehind, true
 	first, second, behind := l.begin("a=2"), l.begin("a=3"), l.begin("b=1")
 	c.Advance(keyround.Timeout + 200*time.Millisecond)
-	wantAckError(t, first, ErrDeadLetters)
-	wantAckError(t, second, ErrDeadLetters)
+	wantAckError(t, first, ErrConflictsUnwritten)
+	wantAckError(t, second, ErrConflictsUnwritten)
 	wantAck(t, behind.ack, 1, 0)
 
 	// Their retries do not wait again, until a write has succeeded.
-	wantAckError(t, l.begin("a=2"), ErrDeadLetters)
+	wantAckError(t, l.begin("a=2"), ErrConflictsUnwritten)
 	l.letterErr = nil
 	wantAck(t, l.send("a=2"), 0, 1)
 	l.letterErr = ErrKeysBehind
@@ -339,8 +339,8 @@ func TestDeadLettersPrecedeTheirBatch(t *testing.T) {
 	l.letterErr = ErrDiskFull
 	p := l.begin("a=3 c=1")
 	c.Until("the response", p.ended)
-	wantAckError(t, p, ErrDeadLetters)
-	wantAckError(t, l.begin("a=4"), ErrDeadLetters)
+	wantAckError(t, p, ErrConflictsUnwritten)
+	wantAckError(t, l.begin("a=4"), ErrConflictsUnwritten)
 	wantAck(t, l.send("c=1"), 6, 0)
 
 	l.letterErr = nil

@@ -33,9 +33,9 @@ var (
 	// ErrKeysUnchecked means that another partition of a topic with dedup.scope=topic cannot say
 	// whether it holds the batch's keys. The batch was not accepted (Kafka error code 19).
 	ErrKeysUnchecked = errors.New("cannot check the idempotency keys")
-	// ErrDeadLetters means that the batch has conflicts whose dead letters cannot be committed. The
+	// ErrConflictsUnwritten means that the batch has conflicts whose dead letters cannot be committed. The
 	// batch was not accepted (Kafka error code 19).
-	ErrDeadLetters = errors.New("cannot store the dead letters of conflicting records")
+	ErrConflictsUnwritten = errors.New("cannot store the dead letters of conflicting records")
 )
 
 // RecordsError is an ErrKeyConflict or ErrKeysMixed that names the records.
@@ -147,10 +147,10 @@ type TopicHost interface {
 	// none. done gets their replies in that order, soon after keyround.Timeout at the latest. A
 	// partition that has not replied has the zero Reply, and must not cost the others theirs.
 	QueryKeys(q keyround.Query, to []int32, done func([]keyround.Reply))
-	// WriteDeadLetters commits a dead letter for each conflict, as acks=all would, and fails after
+	// WriteConflicts commits a dead letter for each conflict, as acks=all would, and fails after
 	// keyround.Timeout without progress. It may be repeated for the same records. Without conflicts,
 	// it tests whether a write could succeed. Only an error that wraps ErrTooLarge is final.
-	WriteDeadLetters(c Conflicts, done func(error))
+	WriteConflicts(c Conflicts, done func(error))
 }
 
 // Conflicts names the records of a batch that have a known idempotency key and another payload.

@@ -162,7 +162,7 @@ var errorCodes = []struct {
 	{partition.ErrTooManyKeys, NotEnoughReplicas},
 	{partition.ErrKeysBehind, NotEnoughReplicas},
 	{partition.ErrKeysUnchecked, NotEnoughReplicas},
-	{partition.ErrDeadLetters, NotEnoughReplicas},
+	{partition.ErrConflictsUnwritten, NotEnoughReplicas},
 	{partition.ErrNotJoined, NotEnoughReplicas},
 	{partition.ErrKeyedTopic, InvalidRecord},
 	{partition.ErrEndedTransaction, OutOfOrderSequenceNumber},

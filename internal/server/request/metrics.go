@@ -269,7 +269,7 @@ var errorLabels = []struct {
 	{partition.ErrTooManyKeys, batchLabels{"postponed", "too_many_keys"}},
 	{partition.ErrKeysBehind, batchLabels{"postponed", "keys_behind"}},
 	{partition.ErrKeysUnchecked, batchLabels{"postponed", "keys_unavailable"}},
-	{partition.ErrDeadLetters, batchLabels{"postponed", "dead_letters"}},
+	{partition.ErrConflictsUnwritten, batchLabels{"postponed", "dead_letters"}},
 	{partition.ErrOutOfRange, batchLabels{"postponed", "mirror_offset"}},
 	{raftgroup.ErrLeadershipLost, batchLabels{"uncertain", "leadership_lost"}},
 	{raftgroup.ErrStopped, batchLabels{"uncertain", "stopped"}},

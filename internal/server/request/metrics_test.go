@@ -42,9 +42,9 @@ func TestEveryReasonHasDistinctLabels(t *testing.T) {
 // The alert OnceMQBatchesPostponed depends on the verdict.
 func TestErrorsOfTopicScopeHaveLabels(t *testing.T) {
 	for err, want := range map[error]batchLabels{
-		partition.ErrKeysUnchecked: {"postponed", "keys_unavailable"},
-		partition.ErrDeadLetters:   {"postponed", "dead_letters"},
-		keyrules.ErrKeyTooLong:     {"refused", "invalid_record"},
+		partition.ErrKeysUnchecked:      {"postponed", "keys_unavailable"},
+		partition.ErrConflictsUnwritten: {"postponed", "dead_letters"},
+		keyrules.ErrKeyTooLong:          {"refused", "invalid_record"},
 	} {
 		m := NewMetrics(nil)
 		m.CountBatch(&batch.Header{}, &partition.Ack{Err: fmt.Errorf("%w: details", err)})

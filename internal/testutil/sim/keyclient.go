@@ -236,7 +236,7 @@ func (c *producer) onKeyError(s *sentBatch, err error) bool {
 		c.failed(s)
 	case errors.Is(err, partition.ErrKeysBehind):
 		c.failed(s)
-	case errors.Is(err, partition.ErrKeysUnchecked), errors.Is(err, partition.ErrDeadLetters):
+	case errors.Is(err, partition.ErrKeysUnchecked), errors.Is(err, partition.ErrConflictsUnwritten):
 		c.world.countIf(keysUnchecked, errors.Is(err, partition.ErrKeysUnchecked) && !c.world.healed)
 		c.failed(s)
 	case errors.Is(err, partition.ErrKeyMissing), errors.Is(err, partition.ErrKeyConflict), oversized:

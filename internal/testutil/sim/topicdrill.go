@@ -74,7 +74,7 @@ func (d *topicDrill) race() {
 // outage checks that an outage costs one timeout, and rejects only the batches that depend on it.
 func (d *topicDrill) outage() {
 	w, stored := d.world, d.store()
-	want, dependent, independent := partition.ErrDeadLetters, stored.changed(0), d.newMessage()
+	want, dependent, independent := partition.ErrConflictsUnwritten, stored.changed(0), d.newMessage()
 	switch w.rng.IntN(3) {
 	case 0:
 		w.topic.lettersFail = math.MaxInt64

@@ -152,8 +152,8 @@ func (w *world) carryCall(from, to *process, fail, deliver func()) {
 // lateness draws the delay of a slow message. A few outlast keyround.Timeout.
 func (w *world) lateness() time.Duration { return w.between(0, 4*time.Second>>w.rng.IntN(10)) }
 
-// WriteDeadLetters implements partition.TopicHost. A write that fails may still be committed.
-func (h *host) WriteDeadLetters(c partition.Conflicts, done func(error)) {
+// WriteConflicts implements partition.TopicHost. A write that fails may still be committed.
+func (h *host) WriteConflicts(c partition.Conflicts, done func(error)) {
 	m, w := h.member, h.member.process.node.world
 	s := m.spec.ledger.keys.sendOf(c.Batch, c.Header)
 	delay, err := w.between(0, 4*w.swarm.Latency), error(nil)
