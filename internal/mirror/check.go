@@ -15,10 +15,10 @@ import (
 
 // check is the divergence check of one partition.
 type check struct {
-	at        topicPartition
-	mirror    *adminapi.Mirror
-	compacted bool
-	seam      batch.Offset // another offset at which to compare, or 0; see stream.rejected
+	at             topicPartition
+	mirror         *adminapi.Mirror
+	compacted      bool
+	handoverOffset batch.Offset // another offset at which to compare, or 0; see stream.rejected
 	// diverged is as in adminapi.Checkpoint. The check updates it.
 	diverged batch.Offset
 
@@ -33,6 +33,7 @@ type check struct {
 // different pairs of leaders run concurrently, so a broker that is slow delays only its own.
 func (c clusters) check(ctx context.Context, checks []*check, done func(*check)) {
 	partitions := partitionsOf(checks)
+
 	source, err := c.source.metadata(ctx, partitions...)
 	var destination metadata
 	if err == nil {
@@ -41,7 +42,8 @@ func (c clusters) check(ctx context.Context, checks []*check, done func(*check))
 
 	byLeaders := make(map[[2]int32][]*check)
 	for _, k := range checks {
-		k.start, k.end, k.sourceStart, k.sourceEnd = -1, -1, -1, -1
+		k.start, k.end = -1, -1
+		k.sourceStart, k.sourceEnd = -1, -1
 		k.err = err
 		if err == nil {
 			k.err = c.findLeaders(k, source, destination)
@@ -127,14 +129,20 @@ func (r checker) run(ctx context.Context, checks []*check) {
 		}
 	}
 
-	for _, below := range []func(*check) batch.Offset{
-		func(k *check) batch.Offset { return k.diverged },
-		func(k *check) batch.Offset { return min(k.seam, k.end) },
-	} {
-		checks = r.dropFailed(checks)
-		r.compare(ctx, slices.DeleteFunc(slices.Clone(checks), func(k *check) bool { return below(k) == 0 }), below, func(*check) {})
-	}
+	// Equal records at the mirror's end do not clear an earlier offset that is in doubt. Only the
+	// last comparison reports a success.
+	checks = r.compareEarlier(ctx, checks, func(k *check) batch.Offset { return k.diverged })
+	checks = r.compareEarlier(ctx, checks, func(k *check) batch.Offset { return min(k.handoverOffset, k.end) })
 	r.compare(ctx, r.dropFailed(checks), func(k *check) batch.Offset { return k.end }, r.done)
+}
+
+// compareEarlier compares the logs of the checks for which below is not 0. It returns the checks
+// that had not failed before.
+func (r checker) compareEarlier(ctx context.Context, checks []*check, below func(*check) batch.Offset) []*check {
+	checks = r.dropFailed(checks)
+	inDoubt := slices.DeleteFunc(slices.Clone(checks), func(k *check) bool { return below(k) == 0 })
+	r.compare(ctx, inDoubt, below, func(*check) {})
+	return checks
 }
 
 // list sets one offset of each check, and returns the checks that have not failed.

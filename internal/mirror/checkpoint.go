@@ -46,6 +46,8 @@ func (c *checkpointer) run(ctx context.Context) error {
 	for {
 		tick, cancel := context.WithTimeout(ctx, c.cfg.Interval)
 		done, err := c.attempt(ctx, tick)
+
+		// Only the first contact with the clusters can end the copier. Later errors are retried.
 		if is[misconfigured](err) && c.survey == nil {
 			cancel()
 			return err
@@ -74,15 +76,20 @@ func (c *checkpointer) attempt(ctx, tick context.Context) (*completed, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if c.pending != nil && !c.pending.reachable(latest) {
 		c.pending = nil
 	}
 
 	reached := c.await(tick, latest)
+
+	// The flow's ends are too high if the destination has lost records, so the destination must
+	// confirm them.
 	logs := c.readMirrors(ctx, latest.partitions)
 	if reached != nil && !logs.reach(reached) {
 		reached = nil
 	}
+
 	if reached != nil {
 		c.pending = nil
 	}
@@ -97,6 +104,7 @@ func (c *checkpointer) attempt(ctx, tick context.Context) (*completed, error) {
 		return nil, cmp.Or(latest.incomplete, c.explainWait(latest, logs), trimErr)
 	}
 
+	// The groups come first, because trim stops at the offsets of those that were not copied.
 	groups := c.compareGroups(ctx, reached.groups, reached.ends)
 	groupErr := c.copyGroups(ctx, reached, groups, latest.groups.onDestination)
 	trimErr := c.trim(ctx, reached, logs, groups)
@@ -154,11 +162,14 @@ func (l mirrorLogs) reach(k *cut) bool {
 // readMirrors also restarts the partitions whose mirrors have lost records, for example in a
 // restore. Their streams would not notice before the source has new ones.
 func (c *checkpointer) readMirrors(ctx context.Context, partitions []topicPartition) mirrorLogs {
+	// The flow's ends are read first. Read later, they could exceed those of a mirror that has lost
+	// nothing.
 	before := c.flow.snapshot()
 	logs := c.destination.readLogs(ctx, partitions)
 
 	for at, end := range logs.ends {
-		if p, tracked := before.partitions[at]; tracked && end.Err == nil && end.Value.offset < p.end {
+		p, tracked := before.partitions[at]
+		if tracked && end.Err == nil && end.Value.offset < p.end {
 			c.flow.restart(at, end.Value.offset)
 		}
 	}
@@ -175,13 +186,16 @@ func (c *checkpointer) explainWait(k *cut, logs mirrorLogs) error {
 	var lag batch.Offset
 
 	for _, at := range k.partitions {
-		p, end := state.partitions[at], k.ends[at].Value.offset
+		p := state.partitions[at]
+		end := k.ends[at].Value.offset
+		atOpenTransaction := p.lastStable >= 0 && p.end >= p.lastStable && p.lastStable < min(end, p.sourceEnd)
+
 		switch {
 		case isObstacle(p.fault):
 			stopped = append(stopped, stoppedError(&p))
 		case p.fault != nil:
 			failing = append(failing, fmt.Errorf("%v: %w", at, p.fault))
-		case p.lastStable >= 0 && p.end >= p.lastStable && p.lastStable < min(end, p.sourceEnd):
+		case atOpenTransaction:
 			undecided = append(undecided, fmt.Errorf("%v: a transaction is open on the source at offset %d", at, p.lastStable))
 		default:
 			lag += max(end-max(p.end, k.starts[at].Value.offset), 0)
@@ -234,9 +248,12 @@ func (c *checkpointer) copyGroup(ctx context.Context, g *groupChange, refresh bo
 	if err := c.destination.commit(ctx, g.group, offsets); err != nil {
 		return err
 	}
-	if err := c.destination.deleteOffsets(ctx, g.group, slices.DeleteFunc(g.deleted(), superseded)); err != nil {
+
+	deleted := slices.DeleteFunc(g.deleted(), superseded)
+	if err := c.destination.deleteOffsets(ctx, g.group, deleted); err != nil {
 		return err
 	}
+
 	g.current = nil
 	return nil
 }
@@ -252,7 +269,8 @@ func (c *checkpointer) trim(ctx context.Context, k *cut, logs mirrorLogs, groups
 	starts := make(map[topicPartition]batch.Offset)
 	for at, start := range k.starts {
 		p, tracked := state.partitions[at]
-		if tracked && k.follows(&p) && start.Err == nil && logs.starts.Known(at) != nil && logs.ends.Known(at) != nil {
+		known := start.Err == nil && logs.starts.Known(at) != nil && logs.ends.Known(at) != nil
+		if tracked && known && k.follows(&p) {
 			starts[at] = min(start.Value.offset, p.end, logs.ends[at].Value.offset)
 		}
 	}

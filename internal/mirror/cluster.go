@@ -133,6 +133,7 @@ func (c *cluster) metadata(ctx context.Context, of ...topicPartition) (metadata,
 	if len(names) > topicsPerRequest {
 		names = nil
 	}
+
 	resp, err := adminclient.Hedged(ctx, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
 		req := kmsg.NewPtrMetadataRequest()
 		for _, name := range names {

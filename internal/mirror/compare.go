@@ -20,11 +20,12 @@ func (r checker) compare(ctx context.Context, checks []*check, below func(*check
 	if len(checks) == 0 {
 		return
 	}
-	mirrorNode, sourceNode := checks[0].mirrorLeader.node, checks[0].sourceLeader.node
+	mirrorNode := checks[0].mirrorLeader.node
+	sourceNode := checks[0].sourceLeader.node
 
 	scans := &scanQueues{decompressor: record.NewDecompressor(record.WindowMax)}
 	for _, k := range checks {
-		c := comparison{check: k, below: below(k), scans: scans, done: done}
+		c := logComparison{check: k, below: below(k), scans: scans, done: done}
 		c.findLastRecord()
 	}
 
@@ -46,20 +47,20 @@ type scanQueues struct {
 	decompressor   *record.Decompressor
 }
 
-// comparison has the steps that compare one partition below an offset.
-type comparison struct {
+// logComparison has the steps that compare a mirror's log with its source's below an offset.
+type logComparison struct {
 	*check
 	below batch.Offset
 	scans *scanQueues
 	done  func(*check)
 }
 
-func (c comparison) findLastRecord() {
+func (c logComparison) findLastRecord() {
 	tail := mirrorrules.NewTail(c.start, c.below, c.scans.decompressor)
 	c.readMirror(tail, func() { c.compareWithSource(tail) })
 }
 
-func (c comparison) compareWithSource(tail *mirrorrules.Tail) {
+func (c logComparison) compareWithSource(tail *mirrorrules.Tail) {
 	rules := tail.Compare(c.sourceStart, c.compacted)
 
 	// The source may be far ahead, and usually only the one batch is needed.
@@ -75,13 +76,13 @@ func (c comparison) compareWithSource(tail *mirrorrules.Tail) {
 	})
 }
 
-func (c comparison) compareEarlierRecord(onSource *mirrorrules.Tail) {
+func (c logComparison) compareEarlierRecord(onSource *mirrorrules.Tail) {
 	c.readSource(onSource, scanBytes, func() {
 		c.readMirror(onSource.CompareRecord(), func() { c.finish(nil) })
 	})
 }
 
-func (c comparison) readMirror(r reader, next func()) {
+func (c logComparison) readMirror(r reader, next func()) {
 	from := read{at: c.at, id: c.mirror.ID, epoch: c.mirrorLeader.epoch, bytesMax: scanBytes}
 	c.scans.mirror = append(c.scans.mirror, &scan{reader: r, read: from, done: func(err error) {
 		if is[mirrorrules.BadBatchError](err) {
@@ -91,12 +92,12 @@ func (c comparison) readMirror(r reader, next func()) {
 	}})
 }
 
-func (c comparison) readSource(r reader, bytesMax int, next func()) {
+func (c logComparison) readSource(r reader, bytesMax int, next func()) {
 	from := read{at: c.at, id: c.mirror.Source.Topic, epoch: c.sourceLeader.epoch, bytesMax: bytesMax}
 	c.scans.source = append(c.scans.source, &scan{reader: r, read: from, done: func(err error) { c.proceed(err, next) }})
 }
 
-func (c comparison) proceed(err error, next func()) {
+func (c logComparison) proceed(err error, next func()) {
 	if err != nil {
 		c.finish(err)
 	} else {
@@ -104,7 +105,7 @@ func (c comparison) proceed(err error, next func()) {
 	}
 }
 
-func (c comparison) finish(err error) {
+func (c logComparison) finish(err error) {
 	switch {
 	case is[mirrorrules.DivergedError](err):
 		c.diverged = c.below
@@ -118,7 +119,7 @@ func (c comparison) finish(err error) {
 // scanBytes is the usual limit for one partition in a fetch of a check.
 const scanBytes = 1 << 20
 
-// reader is a mirrorrules.Tail or a mirrorrules.Comparison.
+// reader is a mirrorrules.Tail or a mirrorrules.LogComparison.
 type reader interface {
 	Next() batch.Offset
 	Done() bool

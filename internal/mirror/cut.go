@@ -37,7 +37,13 @@ type cut struct {
 func (k *cut) follows(p *partition) bool {
 	end, listed := k.ends[p.at]
 	sameMirror := listed && k.survey.mirrorOf(p.at.Topic).ID == p.mirror.ID
-	return sameMirror && end.Err == nil && p.verified && (p.epoch == end.Value.epoch || p.serial > k.serial)
+	if !sameMirror || end.Err != nil || !p.verified {
+		return false
+	}
+
+	sameEpoch := p.epoch == end.Value.epoch
+	checkedLater := p.serial > k.serial
+	return sameEpoch || checkedLater
 }
 
 func (k *cut) reachedBy(p *partition) bool { return k.follows(p) && p.end >= k.ends[p.at].Value.offset }
@@ -47,7 +53,10 @@ func (k *cut) reachable(later *cut) bool {
 	return !slices.ContainsFunc(k.partitions, func(at topicPartition) bool {
 		end, listed := later.ends[at]
 		lost := end.Err == nil && end.Value.offset < k.ends[at].Value.offset
-		return !listed || lost || later.survey.mirrorOf(at.Topic).ID != k.survey.mirrorOf(at.Topic).ID
+		if !listed || lost {
+			return true
+		}
+		return later.survey.mirrorOf(at.Topic).ID != k.survey.mirrorOf(at.Topic).ID
 	})
 }
 
@@ -85,7 +94,7 @@ func (c *checkpointer) takeCut(ctx context.Context) (*cut, error) {
 	// log start offsets are copied.
 	stored, storedErr := c.destination.checkpoints(ctx)
 	if storedErr == nil {
-		c.flow.recall(stored)
+		c.flow.adoptDivergences(stored)
 	} else {
 		k.starts = nil
 	}
@@ -94,11 +103,11 @@ func (c *checkpointer) takeCut(ctx context.Context) (*cut, error) {
 	k.partitions = copiedPartitions(k.survey)
 	k.ends = c.source.offsets(ctx, source, k.partitions, adminclient.LogEnd)
 	k.serial = c.flow.snapshot().serial
-	c.flow.leaveDeposed(k.ends)
+	c.flow.endStaleStreams(k.ends)
 
-	incomplete, unsettled := topicErrors(k.survey)
+	incomplete, settingsErr := topicErrors(k.survey)
 	k.incomplete = cmp.Or(incomplete, firstError(k.partitions, k.ends), storedErr)
-	k.fault = cmp.Or(unsettled, k.groups.err, k.groups.destinationErr, c.runHook(ctx))
+	k.fault = cmp.Or(settingsErr, k.groups.err, k.groups.destinationErr, c.runHook(ctx))
 	return k, nil
 }
 
@@ -121,7 +130,9 @@ func topicErrors(s *survey) (records, settings error) {
 		}
 
 		err = fmt.Errorf("topic %s: %w", t.name, err)
-		if t.mirror == nil || t.replaced || t.sealed() || t.grow > 0 || s.source.topics[t.name].err != nil {
+		noUsableMirror := t.mirror == nil || t.replaced || t.sealed()
+		mayLackPartitions := t.grow > 0 || s.source.topics[t.name].err != nil
+		if noUsableMirror || mayLackPartitions {
 			recordErrs = append(recordErrs, err)
 		} else {
 			settingErrs = append(settingErrs, err)
@@ -164,6 +175,7 @@ func (c *checkpointer) copyTopics(ctx context.Context) error {
 		if slices.ContainsFunc(s.topics, c.isNew) {
 			stored, _ = c.destination.checkpoints(ctx)
 		}
+
 		c.survey = s
 		c.flow.track(s.topics, stored)
 		c.logTopicErrors(s)

@@ -45,7 +45,8 @@ func (f *flow) fetcherAt(ctx context.Context, address string) (*fetcher, error) 
 		return r, nil
 	}
 
-	client, err := kgo.NewClient(append(slices.Clip(f.clusters.source.options), kgo.SeedBrokers(address))...)
+	options := append(slices.Clip(f.clusters.source.options), kgo.SeedBrokers(address))
+	client, err := kgo.NewClient(options...)
 	if err != nil {
 		return nil, fmt.Errorf("create a client for the source's broker at %q: %w", address, err)
 	}
@@ -60,9 +61,14 @@ func (r *fetcher) run(ctx context.Context) {
 	defer r.client.Close()
 
 	for ctx.Err() == nil {
-		if streams, wait := r.ready(); len(streams) > 0 {
+		streams, wait := r.ready()
+		if len(streams) > 0 {
 			r.fetch(ctx, streams, wait)
-		} else if !r.wake.wait(ctx, fetcherIdleTime) && r.retire() {
+			continue
+		}
+
+		woken := r.wake.wait(ctx, fetcherIdleTime)
+		if !woken && r.retire() {
 			return
 		}
 	}
@@ -106,23 +112,24 @@ func (r *fetcher) fetch(ctx context.Context, streams []*stream, wait time.Durati
 		return
 	}
 
-	copies := make([][]mirrorrules.Copy, len(streams))
+	mirrored := make([][]mirrorrules.MirroredBatch, len(streams))
 	held := 0
 	progressed := false
 	for i, s := range streams {
 		read := &reads[i]
 		if read.err == nil {
-			copies[i], read.err = s.converter.Add(read.response)
+			mirrored[i], read.err = s.converter.Add(read.response)
 		}
 
 		// Nothing is held back from a source that fails or has no more to give.
 		held += s.converter.HeldBytes()
 		if read.err != nil || size == 0 || held > heldBytesMax {
-			copies[i] = append(copies[i], s.converter.Flush()...)
+			mirrored[i] = append(mirrored[i], s.converter.Flush()...)
 		}
 		progressed = progressed || read.err != nil || s.converter.Next() != read.offset
 	}
-	r.deliver(streams, reads, copies, size+rowBytes*len(reads))
+
+	r.deliver(streams, reads, mirrored, size+rowBytes*len(reads))
 
 	// A broker that neither waits nor returns anything new must not cause a busy loop.
 	if !progressed && r.flow.cfg.Now().Sub(began) < wait/2 {
@@ -131,7 +138,7 @@ func (r *fetcher) fetch(ctx context.Context, streams []*stream, wait time.Durati
 }
 
 // deliver queues the batches of a response that takes up size bytes of memory.
-func (r *fetcher) deliver(streams []*stream, reads []read, copies [][]mirrorrules.Copy, size int) {
+func (r *fetcher) deliver(streams []*stream, reads []read, mirrored [][]mirrorrules.MirroredBatch, size int) {
 	f := r.flow
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -142,8 +149,8 @@ func (r *fetcher) deliver(streams []*stream, reads []read, copies [][]mirrorrule
 		if s.ended() {
 			continue
 		}
-		if len(copies[i]) > 0 {
-			s.sender.enqueue(s, copies[i])
+		if len(mirrored[i]) > 0 {
+			s.sender.enqueue(s, mirrored[i])
 			senders[s.sender] = true
 		}
 
@@ -158,7 +165,7 @@ func (r *fetcher) deliver(streams []*stream, reads []read, copies [][]mirrorrule
 		s.lastStable = batch.Offset(read.response.LastStableOffset)
 		if s.converter.Next() != read.offset {
 			served[s] = true
-		} else if s.unsettled == 0 && read.offset >= s.lastStable {
+		} else if s.pendingBatches == 0 && read.offset >= s.lastStable {
 			f.recovered(s.partition)
 		}
 	}

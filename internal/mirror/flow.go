@@ -49,15 +49,18 @@ type partition struct {
 	mirror    *adminapi.Mirror
 	compacted bool
 
-	// The next check starts once the partition is due and has no check, stream or unsettled batch.
-	checking  bool
-	stream    *stream
-	unsettled int
-	due       time.Time
-	failures  int // since the last progress
-	// These are for the next check.
-	seam, diverged batch.Offset
-	recalled       batch.Offset // the divergence that the stored checkpoint had last
+	// The next check starts once the partition is due and has no check, stream or pending batch.
+	checking       bool
+	stream         *stream
+	pendingBatches int // queued at a sender, or in flight
+	due            time.Time
+	failures       int // since the last progress
+
+	// handoverOffset is where this copier's batches have followed those of another copier, or 0.
+	// The next check compares the logs there too; see stream.rejected.
+	handoverOffset batch.Offset
+	diverged       batch.Offset // as in adminapi.Checkpoint, for the next check
+	storedDiverged batch.Offset // the divergence that the stored checkpoint had last
 
 	// verified means that the mirror up to end is a copy of the source's log in the given epoch, as
 	// found by the check with the given serial number.
@@ -72,7 +75,15 @@ type partition struct {
 
 func newPartition(at topicPartition, mirror *adminapi.Mirror, stored storedCheckpoint) *partition {
 	diverged := batch.Offset(stored.Diverged)
-	return &partition{at: at, mirror: mirror, diverged: diverged, recalled: diverged, end: -1, sourceEnd: -1, lastStable: -1}
+	return &partition{
+		at:             at,
+		mirror:         mirror,
+		diverged:       diverged,
+		storedDiverged: diverged,
+		end:            -1,
+		sourceEnd:      -1,
+		lastStable:     -1,
+	}
 }
 
 // abandon ends the stream of a partition that is no longer tracked.
@@ -93,7 +104,7 @@ type stream struct {
 
 	// rejected means that a batch was not stored, so the queued ones are not sent. One that is in
 	// flight is still stored if another copier has supplied those before it. They may be from a log
-	// that the source has lost since, so the next check also compares at that seam.
+	// that the source has lost since, so the next check also compares at handoverOffset.
 	rejected bool
 }
 
@@ -160,15 +171,17 @@ func (f *flow) startChecks(ctx context.Context) (idle time.Duration) {
 	owners := make(map[*check]*partition)
 
 	for _, p := range f.partitions {
-		if p.checking || p.stream != nil || p.unsettled > 0 {
+		if p.checking || p.stream != nil || p.pendingBatches > 0 {
 			continue
 		}
-		if wait := p.due.Sub(now); wait > 0 && wait <= stoppedPauseMax { // a longer one is a clock that was set back
+
+		// No pause is longer than stoppedPauseMax, so a longer wait means a clock that was set back.
+		if wait := p.due.Sub(now); wait > 0 && wait <= stoppedPauseMax {
 			idle = min(idle, wait)
 			continue
 		}
 
-		k := &check{at: p.at, mirror: p.mirror, compacted: p.compacted, seam: p.seam, diverged: p.diverged}
+		k := &check{at: p.at, mirror: p.mirror, compacted: p.compacted, handoverOffset: p.handoverOffset, diverged: p.diverged}
 		checks = append(checks, k)
 		owners[k] = p
 		p.checking = true
@@ -180,6 +193,7 @@ func (f *flow) startChecks(ctx context.Context) (idle time.Duration) {
 	f.checking += len(checks)
 	f.serial++
 	serial := f.serial
+
 	slices.SortFunc(checks, func(a, b *check) int { return comparePartitions(a.at, b.at) })
 	f.workers.Go(func() {
 		f.clusters.check(ctx, checks, func(k *check) { f.finishCheck(ctx, owners[k], k, serial) })
@@ -193,10 +207,13 @@ func (f *flow) finishCheck(ctx context.Context, p *partition, k *check, serial u
 
 	p.checking = false
 	f.checking--
+
+	// The flow may have dropped or replaced the partition during the check.
 	if f.partitions[p.at] != p || ctx.Err() != nil {
 		return
 	}
 
+	// Even a failed check may have found the ends of the logs, or a divergence.
 	p.diverged = k.diverged
 	if k.end >= 0 && k.end != p.end {
 		p.end = k.end
@@ -213,7 +230,7 @@ func (f *flow) finishCheck(ctx context.Context, p *partition, k *check, serial u
 	p.verified = true
 	p.epoch = k.sourceLeader.epoch
 	p.serial = serial
-	p.seam = 0
+	p.handoverOffset = 0
 	f.startStream(ctx, p, k)
 }
 
@@ -267,7 +284,8 @@ func (f *flow) fail(p *partition, err error) {
 		f.logRetry(p)
 	}
 
-	p.due = f.cfg.Now().Add(min(retryPauseMin<<min(p.failures, 16), pauseMax))
+	pause := min(retryPauseMin<<min(p.failures, 16), pauseMax)
+	p.due = f.cfg.Now().Add(pause)
 	p.failures++
 }
 
@@ -290,10 +308,12 @@ func (f *flow) logRetry(p *partition) {
 		return
 	}
 
-	now, text := f.cfg.Now(), p.fault.Error()
+	now := f.cfg.Now()
+	text := p.fault.Error()
 	if last, ok := f.logged[text]; ok && now.Sub(last) < interval {
 		return
 	}
+
 	if len(f.logged) >= textsMax {
 		clear(f.logged)
 	}
@@ -346,16 +366,16 @@ func (f *flow) track(topics []*topic, stored map[topicPartition]storedCheckpoint
 	f.partitions = tracked
 }
 
-// recall starts a partition afresh if its stored checkpoint has a divergence that is new to it.
-// Another copier may have found it, or the checkpoints were unavailable to track.
-func (f *flow) recall(stored map[topicPartition]storedCheckpoint) {
+// adoptDivergences starts a partition afresh if its stored checkpoint has a divergence that is new
+// to it. Another copier may have found it, or the checkpoints were unavailable to track.
+func (f *flow) adoptDivergences(stored map[topicPartition]storedCheckpoint) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
 	for at, p := range f.partitions {
 		diverged := batch.Offset(stored[at].Diverged)
-		if diverged == 0 || diverged == p.recalled || p.diverged > 0 {
-			p.recalled = diverged
+		if diverged == 0 || diverged == p.storedDiverged || p.diverged > 0 {
+			p.storedDiverged = diverged
 			continue
 		}
 
@@ -368,14 +388,19 @@ func (f *flow) recall(stored map[topicPartition]storedCheckpoint) {
 	}
 }
 
-// leaveDeposed ends the streams of leaders that have a successor in ends. A Kafka broker that has
-// lost its controller keeps responding to fetches, without new records or an error.
-func (f *flow) leaveDeposed(ends positions) {
+// endStaleStreams ends the streams of leaders that have a successor in ends. A Kafka broker that
+// has lost its controller keeps responding to fetches, without new records or an error.
+func (f *flow) endStaleStreams(ends positions) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
 	for at, end := range ends {
-		if p := f.partitions[at]; p != nil && p.stream != nil && end.Err == nil && p.stream.sourceEpoch < end.Value.epoch {
+		p := f.partitions[at]
+		if p == nil || p.stream == nil || end.Err != nil {
+			continue
+		}
+
+		if p.stream.sourceEpoch < end.Value.epoch {
 			p.verified = false
 			f.fail(p, f.clusters.source.failed("fetch from", kerr.FencedLeaderEpoch))
 		}
@@ -412,7 +437,12 @@ func (f *flow) snapshot() snapshot {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	s := snapshot{partitions: make(map[topicPartition]partition, len(f.partitions)), serial: f.serial, bytes: f.bytes, records: f.records}
+	s := snapshot{
+		partitions: make(map[topicPartition]partition, len(f.partitions)),
+		serial:     f.serial,
+		bytes:      f.bytes,
+		records:    f.records,
+	}
 	for at, p := range f.partitions {
 		s.partitions[at] = *p
 	}

@@ -136,7 +136,13 @@ func (c clusters) readGroups(ctx context.Context, selection Selection, stable bo
 	maps.DeleteFunc(all, func(name string, _ adminclient.ListedGroup) bool { return all.isShare(name) })
 
 	offsets := c.source.committed(ctx, slices.Sorted(maps.Keys(all)), stable)
-	return sourceGroups{listed: listed, onDestination: onDestination, offsets: offsets, err: sourceErr, destinationErr: destinationErr}
+	return sourceGroups{
+		listed:         listed,
+		onDestination:  onDestination,
+		offsets:        offsets,
+		err:            sourceErr,
+		destinationErr: destinationErr,
+	}
 }
 
 // groupChange says how a group on the destination differs from the source, in the copied
@@ -189,7 +195,9 @@ func (c clusters) compareGroups(ctx context.Context, source sourceGroups, ends p
 			names = append(names, name)
 		}
 	}
-	current := c.destination.committed(ctx, slices.DeleteFunc(slices.Clone(names), source.onDestination.isShare), false)
+
+	consumerGroups := slices.DeleteFunc(slices.Clone(names), source.onDestination.isShare)
+	current := c.destination.committed(ctx, consumerGroups, false)
 
 	for _, name := range names {
 		g := groupChange{group: name, wanted: within(source.offsets[name].Value), current: within(current[name].Value)}
@@ -200,7 +208,8 @@ func (c clusters) compareGroups(ctx context.Context, source sourceGroups, ends p
 
 		// The destination's own groups are no concern of the copier, which may lack the rights to
 		// them.
-		sourceErr, destinationErr := source.offsets[name].Err, current[name].Err
+		sourceErr := source.offsets[name].Err
+		destinationErr := current[name].Err
 		if _, listed := source.listed[name]; !listed && len(g.current) == 0 && clientsecurity.Denied(sourceErr) {
 			sourceErr = nil
 		}

@@ -78,7 +78,9 @@ func (c *cluster) offsetsOnce(ctx context.Context, m metadata, partitions []topi
 				if err == nil && p.Offset < 0 {
 					err = kerr.OffsetNotAvailable
 				}
-				got[topicPartition{Topic: t.Topic, Partition: p.Partition}] = adminclient.Result[position]{Value: position{offset: batch.Offset(p.Offset)}, Err: err}
+
+				at := topicPartition{Topic: t.Topic, Partition: p.Partition}
+				got[at] = adminclient.Result[position]{Value: position{offset: batch.Offset(p.Offset)}, Err: err}
 			}
 		}
 		return got, nil
@@ -131,6 +133,8 @@ func (c *cluster) offsets(ctx context.Context, m metadata, partitions []topicPar
 		if err != nil {
 			return results
 		}
+
+		// The offsets of a topic that was recreated meanwhile belong to another log.
 		maps.DeleteFunc(current.topics, func(name string, t topicMetadata) bool { return t.id != m.topics[name].id })
 		maps.Copy(results, c.offsetsOnce(ctx, current, partitions, which))
 	}
@@ -189,6 +193,8 @@ func (c *cluster) fetch(ctx context.Context, node *kgo.Broker, pace *pace, reads
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
+
+	// A partition that the response omits keeps this error.
 	unanswered := c.failed("fetch from", cmp.Or(err, adminclient.ErrMissingResult))
 	for i := range reads {
 		reads[i].err = unanswered
@@ -230,7 +236,9 @@ func (c *cluster) fetchWithinQuota(ctx context.Context, node *kgo.Broker, pace *
 		resp, err := fetchRequest(reads, wait, bytesMax).RequestWith(attempt, node)
 		cancel()
 		pace.observe(c.now().Sub(began)-wait, c.Timeouts.Request, err)
-		if err != nil || resp.ThrottleMillis <= 0 || len(resp.Topics) > 0 {
+
+		throttled := err == nil && resp.ThrottleMillis > 0 && len(resp.Topics) == 0
+		if !throttled {
 			return resp, err
 		}
 

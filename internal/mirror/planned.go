@@ -84,11 +84,15 @@ func (p *promoter) trySealing(ctx context.Context, s *survey, first bool) ([]*to
 		return nil, Report{}, p.unseal(ctx, mirrors, err)
 	}
 
+	// A sealed mirror accepts no copier, so it is sealed only once nothing is left to copy.
 	if _, err := p.compare(ctx, s); err != nil {
-		return nil, Report{}, p.unseal(ctx, slices.DeleteFunc(mirrors, func(t *topic) bool { return !t.sealed() }), err)
+		sealed := slices.DeleteFunc(mirrors, func(t *topic) bool { return !t.sealed() })
+		return nil, Report{}, p.unseal(ctx, sealed, err)
 	}
 
 	var report Report
+
+	// The source may change between that comparison and the seal, so it is compared again.
 	err := p.setState(ctx, mirrors, adminapi.MirrorSealed)
 	if err == nil {
 		s, err = p.clusters.survey(ctx, p.cfg, p.cfg.Selection.Topic, s)
@@ -115,7 +119,7 @@ func (p *promoter) unseal(ctx context.Context, mirrors []*topic, cause error) er
 	return cause
 }
 
-// compareSealed is the final comparison.
+// compareSealed compares the sealed mirrors with the source for the last time.
 func (p *promoter) compareSealed(ctx context.Context, s *survey) (Report, error) {
 	groups, err := p.compare(ctx, s)
 	if err != nil {
@@ -178,9 +182,15 @@ func (p *promoter) compareLogs(ctx context.Context, s *survey) (ends positions, 
 	var checks []*check
 	for _, t := range s.topics {
 		for _, at := range t.partitions() {
-			checks = append(checks, &check{at: at, mirror: t.mirror, compacted: t.mayBeCompacted, diverged: batch.Offset(stored[at].Diverged)})
+			checks = append(checks, &check{
+				at:        at,
+				mirror:    t.mirror,
+				compacted: t.mayBeCompacted,
+				diverged:  batch.Offset(stored[at].Diverged),
+			})
 		}
 	}
+
 	p.check(ctx, checks, func(*check) {})
 	stable := p.source.offsets(ctx, s.source, partitionsOf(checks), adminclient.LastStable)
 

@@ -94,7 +94,9 @@ func (c *checkpointer) advance(s storedCheckpoint, p *partition, done *completed
 	}
 
 	own, _ := c.status()
-	if s.Time != own.Checkpoint.UnixMilli() && s.isBetween(now.Add(-3*c.cfg.Interval), now) {
+	byOtherCopier := s.Time != own.Checkpoint.UnixMilli()
+	recent := s.isBetween(now.Add(-3*c.cfg.Interval), now)
+	if byOtherCopier && recent {
 		return s
 	}
 
@@ -104,6 +106,7 @@ func (c *checkpointer) advance(s storedCheckpoint, p *partition, done *completed
 	if isObstacle(p.fault) {
 		fault = stoppedError(p)
 	}
+
 	text := fault.Error()
 	s.Fault = strings.ToValidUTF8(text[:min(len(text), faultBytesMax)], "")
 	s.Waiting = is[waiting](fault) && p.end >= s.offset // else a restore has lost records of the checkpoint

@@ -121,9 +121,16 @@ func (p *promoter) reportGroups(ctx context.Context, r *Report, logs mirrorLogs)
 			}
 			copied = true
 
-			offset, start := offsets[name].Value[at].offset, logs.starts[at].Value.offset
+			offset := offsets[name].Value[at].offset
+			start := logs.starts[at].Value.offset
 			if offset < start {
-				r.BelowStart = append(r.BelowStart, GroupBelowStart{Group: name, Topic: at.Topic, Partition: at.Partition, Offset: int64(offset), Start: int64(start)})
+				r.BelowStart = append(r.BelowStart, GroupBelowStart{
+					Group:     name,
+					Topic:     at.Topic,
+					Partition: at.Partition,
+					Offset:    int64(offset),
+					Start:     int64(start),
+				})
 			}
 			if offset > logs.ends[at].Value.offset {
 				r.warn("group %q is beyond the end of mirror %s: reset its offsets before it starts", name, at.Topic)
@@ -155,7 +162,8 @@ func (p *promoter) reportKeys(ctx context.Context, r *Report, topics []*topic) {
 		}
 
 		keys := settings.TopicKeys(described[t.name].Value)
-		if keys.By != settings.KeyByNone && p.cfg.Now().Sub(time.UnixMilli(t.mirror.Created)) < keys.Window {
+		age := p.cfg.Now().Sub(time.UnixMilli(t.mirror.Created))
+		if keys.By != settings.KeyByNone && age < keys.Window {
 			r.warn("mirror %s is younger than its %s, so it may remember idempotency keys for longer than the source did; "+
 				"that matters only if producers reuse keys", t.name, settings.KeyWindowSetting)
 		}

@@ -29,13 +29,13 @@ type sender struct {
 	node    int32
 	wake    signal // the queue has grown
 	pace    pace
-	queue   []parcel
-	backlog int // the charges of the parcels that are queued or in flight
+	queue   []pendingBatch
+	backlog int // the charges of the batches that are queued or in flight
 }
 
-// parcel is a batch on its way to a mirror.
-type parcel struct {
-	mirrorrules.Copy
+// pendingBatch is a batch on its way to a mirror.
+type pendingBatch struct {
+	mirrorrules.MirroredBatch
 	stream *stream
 	charge int // the bytes that are freed with it
 }
@@ -54,22 +54,23 @@ func (f *flow) senderTo(ctx context.Context, node int32) *sender {
 // full, enqueue and charge need the flow's mutex.
 func (s *sender) full() bool { return s.backlog >= backlogBytesMax }
 
-func (s *sender) enqueue(from *stream, copies []mirrorrules.Copy) {
-	for _, c := range copies {
-		s.queue = append(s.queue, parcel{Copy: c, stream: from, charge: c.Size + rowBytes})
+func (s *sender) enqueue(from *stream, mirrored []mirrorrules.MirroredBatch) {
+	for _, c := range mirrored {
+		s.queue = append(s.queue, pendingBatch{MirroredBatch: c, stream: from, charge: c.Size + rowBytes})
 		s.backlog += c.Size + rowBytes
 	}
-	from.unsettled += len(copies)
+	from.pendingBatches += len(mirrored)
 	s.wake.send()
 }
 
-// charge accounts for memory that stays in use until the queued batches are settled.
+// charge accounts for memory that stays in use until the queued batches are released.
 func (s *sender) charge(bytes int) {
 	s.queue[len(s.queue)-1].charge += bytes
 	s.backlog += bytes
 }
 
-// run sends requests without waiting for the responses to earlier ones, and settles them in order.
+// run sends requests without waiting for the responses to earlier ones, and handles the responses
+// in order.
 func (s *sender) run(ctx context.Context) {
 	slots := make(chan struct{}, producesInFlight)
 	previous := make(chan struct{})
@@ -77,31 +78,36 @@ func (s *sender) run(ctx context.Context) {
 
 	for {
 		slots <- struct{}{}
-		parcels := s.take(ctx)
-		if parcels == nil {
+		batches := s.take(ctx)
+		if batches == nil {
 			return
 		}
 
-		before, settled, encoded := previous, make(chan struct{}), make(chan struct{})
+		before := previous
+		handled := make(chan struct{})
+		encoded := make(chan struct{})
 		s.flow.workers.Go(func() {
-			errs := s.produce(ctx, parcels, sync.OnceFunc(func() { close(encoded) }))
+			errs := s.produce(ctx, batches, sync.OnceFunc(func() { close(encoded) }))
+
 			<-before
 			if ctx.Err() == nil {
-				s.settle(parcels, errs)
+				s.handleResults(batches, errs)
 			}
-			close(settled)
+			close(handled)
 			<-slots
 		})
-		previous = settled
+		previous = handled
+
+		// A mirror stores a batch only at its log end, so no request may overtake this one.
 		<-encoded
 	}
 }
 
 // take waits for the batches of the next request. It returns nil once ctx has ended.
-func (s *sender) take(ctx context.Context) []parcel {
+func (s *sender) take(ctx context.Context) []pendingBatch {
 	for ctx.Err() == nil {
-		if parcels := s.dequeue(); len(parcels) > 0 {
-			return parcels
+		if batches := s.dequeue(); len(batches) > 0 {
+			return batches
 		}
 		select {
 		case <-s.wake:
@@ -111,25 +117,26 @@ func (s *sender) take(ctx context.Context) []parcel {
 	return nil
 }
 
-func (s *sender) dequeue() (parcels []parcel) {
+func (s *sender) dequeue() (batches []pendingBatch) {
 	s.flow.mu.Lock()
 	defer s.flow.mu.Unlock()
 
-	for size := 0; len(s.queue) > 0 && len(parcels) < produceBatchesMax; {
+	for size := 0; len(s.queue) > 0 && len(batches) < produceBatchesMax; {
 		next := s.queue[0]
 		if next.stream.rejected {
 			s.release(next)
-		} else if len(parcels) == 0 || size+next.Size <= s.pace.limit(produceBytesMax) {
-			parcels = append(parcels, next)
+		} else if len(batches) == 0 || size+next.Size <= s.pace.limit(produceBytesMax) {
+			batches = append(batches, next)
 			size += next.Size
 		} else {
 			break
 		}
 
-		s.queue[0] = parcel{}
+		// The queue's array must not keep the batch's bytes in memory.
+		s.queue[0] = pendingBatch{}
 		s.queue = s.queue[1:]
 	}
-	return parcels
+	return batches
 }
 
 // orderedProduce calls encoded once the client has given the request its place on the connection.
@@ -143,8 +150,9 @@ func (r orderedProduce) AppendTo(dst []byte) []byte {
 	return r.ProduceRequest.AppendTo(dst)
 }
 
-// produce returns the outcome for each parcel. It calls encoded when the next request may follow.
-func (s *sender) produce(ctx context.Context, parcels []parcel, encoded func()) []error {
+// produce returns the outcome for each pendingBatch. It calls encoded when the next request may
+// follow.
+func (s *sender) produce(ctx context.Context, batches []pendingBatch, encoded func()) []error {
 	defer encoded()
 	c := s.flow.clusters.destination
 	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
@@ -153,8 +161,8 @@ func (s *sender) produce(ctx context.Context, parcels []parcel, encoded func()) 
 	req := kmsg.NewPtrProduceRequest()
 	req.Acks = -1
 	req.TimeoutMillis = c.brokerTimeoutMillis()
-	for i, p := range parcels {
-		if i == 0 || p.stream.mirrorID != parcels[i-1].stream.mirrorID {
+	for i, p := range batches {
+		if i == 0 || p.stream.mirrorID != batches[i-1].stream.mirrorID {
 			req.Topics = append(req.Topics, kmsg.ProduceRequestTopic{TopicID: p.stream.mirrorID})
 		}
 		topic := &req.Topics[len(req.Topics)-1]
@@ -165,27 +173,28 @@ func (s *sender) produce(ctx context.Context, parcels []parcel, encoded func()) 
 	resp, err := c.Kafka.Broker(int(s.node)).Request(ctx, orderedProduce{ProduceRequest: req, encoded: encoded})
 	s.pace.observe(c.now().Sub(began), c.Timeouts.Request, err)
 
+	// A partition is listed once for each batch, so results are matched by their position.
 	var rows []kmsg.ProduceResponseTopicPartition
 	if err == nil {
 		for _, t := range resp.(*kmsg.ProduceResponse).Topics {
 			rows = append(rows, t.Partitions...)
 		}
 	}
-	if err == nil && len(rows) != len(parcels) {
+	if err == nil && len(rows) != len(batches) {
 		err = adminclient.ErrMissingResult
 	}
 	if err != nil {
-		return slices.Repeat([]error{c.failed("produce to", err)}, len(parcels))
+		return slices.Repeat([]error{c.failed("produce to", err)}, len(batches))
 	}
 
-	errs := make([]error, len(parcels))
+	errs := make([]error, len(batches))
 	for i, row := range rows {
-		errs[i] = c.produceError(parcels[i].Copy, row)
+		errs[i] = c.produceError(batches[i].MirroredBatch, row)
 	}
 	return errs
 }
 
-func (c *cluster) produceError(sent mirrorrules.Copy, row kmsg.ProduceResponseTopicPartition) error {
+func (c *cluster) produceError(sent mirrorrules.MirroredBatch, row kmsg.ProduceResponseTopicPartition) error {
 	err := kerr.ErrorForCode(row.ErrorCode)
 	switch err {
 	case nil:
@@ -198,12 +207,12 @@ func (c *cluster) produceError(sent mirrorrules.Copy, row kmsg.ProduceResponseTo
 	return c.failed("produce to", withMessage(err, row.ErrorMessage))
 }
 
-func (s *sender) settle(parcels []parcel, errs []error) {
+func (s *sender) handleResults(batches []pendingBatch, errs []error) {
 	f := s.flow
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	for i, p := range parcels {
+	for i, p := range batches {
 		from := p.stream
 		switch err := errs[i]; {
 		case err == nil:
@@ -212,6 +221,8 @@ func (s *sender) settle(parcels []parcel, errs []error) {
 			s.stored(p)
 		case !from.rejected:
 			from.rejected = true
+
+			// A stream that has ended keeps its fault, which errOvertaken would clear.
 			if !from.ended() || !errors.Is(err, errOvertaken) {
 				f.fail(from.partition, err)
 			}
@@ -220,11 +231,11 @@ func (s *sender) settle(parcels []parcel, errs []error) {
 	}
 }
 
-func (s *sender) stored(p parcel) {
+func (s *sender) stored(p pendingBatch) {
 	from := p.stream
 	if from.rejected {
-		if from.seam == 0 {
-			from.seam = p.BaseOffset
+		if from.handoverOffset == 0 {
+			from.handoverOffset = p.BaseOffset
 		}
 		return
 	}
@@ -235,10 +246,10 @@ func (s *sender) stored(p parcel) {
 	}
 }
 
-// release ends a parcel's way. The caller holds the flow's mutex.
-func (s *sender) release(p parcel) {
-	p.stream.unsettled--
-	if p.stream.unsettled == 0 && p.stream.ended() {
+// release stops counting a batch as pending. The caller holds the flow's mutex.
+func (s *sender) release(p pendingBatch) {
+	p.stream.pendingBatches--
+	if p.stream.pendingBatches == 0 && p.stream.ended() {
 		s.flow.wake.send()
 	}
 

@@ -249,6 +249,7 @@ func (s *site) offsets(group string) string {
 	return strings.Join(words, " ")
 }
 
+// wantOffsets checks a group's offsets, each written as TOPIC/PARTITION@OFFSET, such as "pay/0@7".
 func (s *site) wantOffsets(group, want string) {
 	s.t.Helper()
 	if got := s.offsets(group); got != want {

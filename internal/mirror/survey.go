@@ -147,7 +147,8 @@ func (c clusters) identify(t *topic, source, destination metadata) {
 	}
 	t.err = cmp.Or(t.err, c.source.failed("read the metadata of", original.err))
 
-	if partitions := int32(len(original.leaders)); t.err == nil && t.mirror != nil && partitions > t.mirror.Partitions {
+	partitions := int32(len(original.leaders))
+	if t.err == nil && t.mirror != nil && partitions > t.mirror.Partitions {
 		t.grow = partitions
 	}
 }
@@ -163,6 +164,7 @@ func (c clusters) compareSettings(ctx context.Context, cfg Config, s *survey) {
 			mirrors = append(mirrors, t.name)
 		}
 	}
+
 	wanted := c.source.configs(ctx, originals)
 	current := c.destination.configs(ctx, mirrors)
 
@@ -173,6 +175,7 @@ func (c clusters) compareSettings(ctx context.Context, cfg Config, s *survey) {
 		t.err = cmp.Or(t.err,
 			c.source.failed("read its settings on", wanted[t.name].Err),
 			c.destination.failed("read its settings on", current[t.name].Err))
+
 		t.mayBeCompacted = t.err != nil || isCompacted(t.settings) || isCompacted(wanted[t.name].Value)
 		if t.err == nil {
 			t.err = t.planSettings(cfg, s.source, wanted[t.name].Value)

@@ -14,8 +14,11 @@ import (
 	"github.com/oncemq/oncemq/internal/security/quota"
 )
 
-// parseACLs reads ACLs on one topic: +app allows User:app to read, and -app denies it. !app denies
-// it to write.
+// These tests write a list of ACLs on one topic as words. "+app" allows User:app to read, "-app"
+// denies it to read, and "!app" denies it to write. The name * means all users, and "me" is the
+// copier.
+
+// parseACLs reads such a list.
 func parseACLs(text string) (acls []adminapi.ACL) {
 	for word := range strings.FieldsSeq(text) {
 		a := adminapi.ACL{Principal: "User:" + word[1:], Permission: kmsg.ACLPermissionTypeAllow, Operation: kmsg.ACLOperationRead, Host: "*"}
@@ -74,7 +77,8 @@ func TestPlanACLs(t *testing.T) {
 	}
 }
 
-// An ACL that was revoked and deleted is the destination's own if an operator creates it there again.
+// An ACL that was revoked and deleted is the destination's own if an operator creates it there
+// again.
 func TestDeletedACLIsForgotten(t *testing.T) {
 	seen := map[adminapi.ACL]bool{}
 	for i, step := range []struct{ source, destination, deleted string }{

@@ -44,7 +44,10 @@ type aclPlan struct {
 // planACLs compares both clusters' ACLs, and updates seen. self is the copier's principal on the
 // destination, or "" if it needs no ACLs.
 func planACLs(source, destination []adminapi.ACL, seen map[adminapi.ACL]bool, self string) (p aclPlan) {
-	wanted, present := setOf(source), setOf(destination)
+	wanted := setOf(source)
+	present := setOf(destination)
+
+	// An ACL that both clusters have lost is the destination's own if it is created there again.
 	for a := range seen {
 		if !wanted[a] && !present[a] {
 			delete(seen, a)
@@ -87,14 +90,15 @@ func planACLs(source, destination []adminapi.ACL, seen map[adminapi.ACL]bool, se
 	return p
 }
 
-// isCutOver reports whether an ACL keeps all producers out of topics, as an operator does on the source
-// before a promotion. A copy would keep them out of the promoted topics too.
+// isCutOver reports whether an ACL keeps all producers out of topics, as an operator does on the
+// source before a promotion. A copy would keep them out of the promoted topics too.
 func isCutOver(a adminapi.ACL) bool {
 	return a.Permission == kmsg.ACLPermissionTypeDeny && a.Principal == allUsers && a.Host == "*" &&
 		a.Operation == kmsg.ACLOperationWrite && a.Type == kmsg.ACLResourceTypeTopic
 }
 
-// mayApplyToCopier reports whether an ACL is for all users, on a type of resource that the copier uses.
+// mayApplyToCopier reports whether an ACL is for all users, on a type of resource that the copier
+// uses.
 func mayApplyToCopier(a adminapi.ACL) bool {
 	used := []kmsg.ACLResourceType{kmsg.ACLResourceTypeCluster, kmsg.ACLResourceTypeTopic, kmsg.ACLResourceTypeGroup}
 	return a.Principal == allUsers && slices.Contains(used, a.Type)
@@ -126,6 +130,7 @@ func (c *Copier) copyACLs(ctx context.Context, self string) ([]note, error) {
 	if err := c.applyACLs(ctx, p.narrowing); err != nil {
 		return nil, err
 	}
+
 	if p.lockout != nil {
 		return nil, p.lockout
 	}

@@ -31,7 +31,8 @@ func (k quotaKey) compare(other quotaKey) int {
 
 // limitsCopier reports whether the quota names the copier, whose principal is self.
 func (k quotaKey) limitsCopier(self string) bool {
-	return k.entity.ClientID.Name == adminapi.CopierClientID || k.entity.User == quota.Part{Name: strings.TrimPrefix(self, "User:")}
+	user := quota.Part{Name: strings.TrimPrefix(self, "User:")}
+	return k.entity.ClientID.Name == adminapi.CopierClientID || k.entity.User == user
 }
 
 // rates holds the quotas of a cluster. In a change, 0 deletes a quota.
@@ -96,6 +97,7 @@ func planQuotas(source, destination rates, seen map[quotaKey]bool, self string) 
 		}
 	}
 
+	// A default quota can keep the copier from ever catching up, so the operator must learn of it.
 	result := make(rates)
 	maps.Copy(result, destination)
 	maps.Copy(result, changes)
@@ -125,7 +127,9 @@ func (c *Copier) copyQuotas(ctx context.Context, self string) ([]note, error) {
 		return nil, fmt.Errorf("source: %w", err)
 	}
 	source, rejected := parseQuotas(listed)
-	if listed, err = c.destination.ListQuotas(ctx, c.destination.Kafka, kmsg.DescribeClientQuotasRequest{}); err != nil {
+
+	listed, err = c.destination.ListQuotas(ctx, c.destination.Kafka, kmsg.DescribeClientQuotasRequest{})
+	if err != nil {
 		return nil, fmt.Errorf("destination: %w", err)
 	}
 	destination, _ := parseQuotas(listed) // what only a newer release knows is left alone
@@ -135,7 +139,8 @@ func (c *Copier) copyQuotas(ctx context.Context, self string) ([]note, error) {
 		notes = append(notes, note{noteRejected, err.Error()})
 	}
 
-	for page := range slices.Chunk(slices.SortedFunc(maps.Keys(changes), quotaKey.compare), changesMax) {
+	keys := slices.SortedFunc(maps.Keys(changes), quotaKey.compare)
+	for page := range slices.Chunk(keys, changesMax) {
 		if err := c.alterQuotas(ctx, page, changes); err != nil {
 			return nil, fmt.Errorf("destination: change quotas: %w", err)
 		}

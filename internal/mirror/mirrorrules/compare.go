@@ -20,17 +20,17 @@ func (e DivergedError) Error() string {
 	return fmt.Sprintf("the source has diverged from the mirror at offset %d: %s", e.Offset, e.Reason)
 }
 
-// missingKeysMax limits Comparison.missing.
+// missingKeysMax limits LogComparison.missing.
 const missingKeysMax = 1 << 20
 
-// Comparison checks a source against the Tail of its mirror. The mirror's last record must be equal
-// unless it lies below the source's log start offset, and no committed record may follow it below
-// the mirror's end.
+// LogComparison checks a source's log against the Tail of its mirror. The mirror's last record must
+// be equal unless it lies below the source's log start offset, and no committed record may follow
+// it below the mirror's end.
 //
 // With compaction, the source may also have removed that last record. And a record may follow it
 // that the mirror has removed, or an earlier leader of the source. That record then has no key, or
 // a later record has its key, or it is a tombstone where the mirror's compaction has left a hole.
-type Comparison struct {
+type LogComparison struct {
 	tail      *Tail
 	compacted bool
 	from      batch.Offset // the first offset that both logs have and that is compared
@@ -39,38 +39,39 @@ type Comparison struct {
 	matched   bool                    // the source has the mirror's last record
 }
 
-// Compare returns the Comparison for a Tail that is done, and a source whose log starts at start.
-func (t *Tail) Compare(start batch.Offset, compacted bool) *Comparison {
+// Compare returns the LogComparison for a Tail that is done, and a source whose log starts at
+// start.
+func (t *Tail) Compare(start batch.Offset, compacted bool) *LogComparison {
 	from := max(t.last, t.start, start)
-	return &Comparison{tail: t, compacted: compacted, from: from, next: from, missing: make(map[digest]batch.Offset)}
+	return &LogComparison{tail: t, compacted: compacted, from: from, next: from, missing: make(map[digest]batch.Offset)}
 }
 
 // Inconclusive reports whether the mirror has a last record that the source has removed. It is
-// meaningful once the Comparison is done.
-func (c *Comparison) Inconclusive() bool { return c.tail.last >= 0 && !c.matched }
+// meaningful once the LogComparison is done.
+func (c *LogComparison) Inconclusive() bool { return c.tail.last >= 0 && !c.matched }
 
 // Reverse returns a Tail for the source, below the record that it has removed. The source's last
 // record there is the next best thing to compare, with CompareRecord.
-func (c *Comparison) Reverse(sourceStart batch.Offset) *Tail {
+func (c *LogComparison) Reverse(sourceStart batch.Offset) *Tail {
 	return NewTail(max(sourceStart, c.tail.start), c.tail.last, c.tail.decompressor)
 }
 
-// CompareRecord returns a Comparison of only the Tail's record, if any, with a compacted log.
-func (t *Tail) CompareRecord() *Comparison {
+// CompareRecord returns a LogComparison of only the Tail's record, if any, with a compacted log.
+func (t *Tail) CompareRecord() *LogComparison {
 	only := *t
 	only.end = t.last + 1
 	return only.Compare(t.start, true)
 }
 
 // Next returns the offset to fetch.
-func (c *Comparison) Next() batch.Offset { return c.next }
+func (c *LogComparison) Next() batch.Offset { return c.next }
 
 // Done reports whether the source is known to continue the mirror.
-func (c *Comparison) Done() bool { return c.next >= c.tail.end && len(c.missing) == 0 }
+func (c *LogComparison) Done() bool { return c.next >= c.tail.end && len(c.missing) == 0 }
 
 // Add takes the response to a fetch at Next. An error that is neither a DivergedError nor a
 // BadBatchError may pass.
-func (c *Comparison) Add(r Response) error {
+func (c *LogComparison) Add(r Response) error {
 	batches, err := r.batches(c.next)
 	for _, b := range batches {
 		c.next = max(c.next, b.BaseOffset)
@@ -96,11 +97,12 @@ func (c *Comparison) Add(r Response) error {
 	return missingRecord(slices.Min(slices.Collect(maps.Values(c.missing))))
 }
 
-func (c *Comparison) compare(b fetched) error {
+func (c *LogComparison) compare(b fetched) error {
 	if !b.committed() {
 		// A source's fillers and gap markers stand for removed records, and have no real producer.
 		marker := b.Control() && b.ProducerID >= 0 && !b.IsGapMarker()
-		if (b.aborted || marker) && b.BaseOffset <= c.tail.last && c.from == c.tail.last {
+		atLastRecord := b.BaseOffset <= c.tail.last && c.from == c.tail.last
+		if (b.aborted || marker) && atLastRecord {
 			return DivergedError{Offset: c.tail.last, Reason: "one has a record, and the other a marker or an aborted record"}
 		}
 		return nil
@@ -118,7 +120,7 @@ func (c *Comparison) compare(b fetched) error {
 	return diverged
 }
 
-func (c *Comparison) compareRecord(r record.Record) error {
+func (c *LogComparison) compareRecord(r record.Record) error {
 	inMirror := r.Offset < c.tail.end
 	switch {
 	case r.Offset == c.tail.last:

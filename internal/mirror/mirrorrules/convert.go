@@ -11,28 +11,28 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 )
 
-// GapMax limits a gap in offsets. It takes a year to use that many at a million records a second,
-// so a longer gap is a corrupt base offset, whose fillers could use up the mirror's disk.
-const GapMax = 1 << 45
+// OffsetGapMax limits an offset gap. It takes a year to use that many offsets at a million records
+// a second, so a longer gap is a corrupt base offset, whose fillers could use up the mirror's disk.
+const OffsetGapMax = 1 << 45
 
-// Copy is a batch for a mirror.
-type Copy struct {
+// MirroredBatch is a batch for a mirror.
+type MirroredBatch struct {
 	batch.Header
 	Bytes []byte
 }
 
 // Records returns the number of records for applications.
-func (c Copy) Records() int64 {
-	if c.Control() {
+func (b MirroredBatch) Records() int64 {
+	if b.Control() {
 		return 0
 	}
-	return int64(c.Count)
+	return int64(b.Count)
 }
 
 // Converter turns the responses of one source partition into the batches that continue its mirror.
 //
-// A gap is best hidden in the batch before it, so the Converter holds back the last batch with
-// records until it has seen the next one, or has reached the last stable offset.
+// An offset gap is best hidden in the batch before it, so the Converter holds back the last batch
+// with records until it has seen the next one, or has reached the last stable offset.
 type Converter struct {
 	end    batch.Offset // of the batches that were returned
 	held   fetched      // starts at end; zero if none is held
@@ -55,73 +55,78 @@ func (c *Converter) HeldBytes() int { return len(c.held.bytes) }
 // Add takes the response to a fetch at Next, and returns the batches that are complete. They reuse
 // the response's bytes, which the Converter does not retain. With a BadBatchError, they reach up to
 // the bad batch.
-func (c *Converter) Add(r Response) (copies []Copy, _ error) {
+func (c *Converter) Add(r Response) (mirrored []MirroredBatch, _ error) {
 	batches, err := r.batches(c.Next())
 	for _, b := range batches {
 		var failed error
-		if copies, failed = c.add(copies, b); failed != nil {
-			return c.fill(copies, c.proven), failed
+		if mirrored, failed = c.add(mirrored, b); failed != nil {
+			return c.fill(mirrored, c.proven), failed
 		}
 	}
 
-	// The log start offset can lie inside a batch, so it proves a gap only in an empty log.
+	// The log start offset can lie inside a batch, so it proves an offset gap only in an empty log.
 	start := batch.Offset(r.LogStartOffset)
-	if len(r.RecordBatches) == 0 && start == c.Next() && r.LogStartOffset == r.HighWatermark {
-		if err = c.checkGap(start); err == nil {
+	emptyLog := len(r.RecordBatches) == 0 && r.LogStartOffset == r.HighWatermark
+	if emptyLog && start == c.Next() {
+		if err = c.checkOffsetGap(start); err == nil {
 			c.proven = start
 		}
 	}
 
 	if err != nil || c.Next() >= r.lastStable() {
-		return c.fill(copies, c.proven), err
+		return c.fill(mirrored, c.proven), err
 	}
+
+	// The held batch is from this response, whose bytes the Converter must not retain.
 	if slices.ContainsFunc(batches, fetched.committed) {
 		c.held.bytes = slices.Clone(c.held.bytes)
 	}
-	return copies, nil
+	return mirrored, nil
 }
 
-// Flush returns what is held back. The Converter can go on, but a gap that follows needs a filler.
-func (c *Converter) Flush() []Copy { return c.fill(nil, c.proven) }
+// Flush returns what is held back. The Converter can go on, but an offset gap that follows needs a
+// filler.
+func (c *Converter) Flush() []MirroredBatch { return c.fill(nil, c.proven) }
 
-func (c *Converter) add(copies []Copy, b fetched) (_ []Copy, err error) {
-	if err := c.checkGap(b.BaseOffset); err != nil {
-		return copies, err
+func (c *Converter) add(mirrored []MirroredBatch, b fetched) (_ []MirroredBatch, err error) {
+	if err := c.checkOffsetGap(b.BaseOffset); err != nil {
+		return mirrored, err
 	}
 
 	next := b.NextOffset()
 	if b.committed() && b.BaseOffset < c.proven {
 		if b, err = b.cut(c.proven); err != nil {
-			return copies, err
+			return mirrored, err
 		}
 	}
 
 	if b.committed() {
 		if b.Size > adminapi.MirroredBytesMax {
 			reason := fmt.Sprintf("it has %d bytes, above the limit of %d", b.Size, adminapi.MirroredBytesMax)
-			return copies, BadBatchError{Offset: b.BaseOffset, Reason: reason}
+			return mirrored, BadBatchError{Offset: b.BaseOffset, Reason: reason}
 		}
-		copies = c.fill(copies, b.BaseOffset)
+		mirrored = c.fill(mirrored, b.BaseOffset)
 		c.held = b
 	}
 	c.proven = next
-	return copies, nil
+	return mirrored, nil
 }
 
-func (c *Converter) checkGap(next batch.Offset) error {
-	if next-c.end <= GapMax {
+func (c *Converter) checkOffsetGap(next batch.Offset) error {
+	if next-c.end <= OffsetGapMax {
 		return nil
 	}
-	return BadBatchError{Offset: next, Reason: fmt.Sprintf("it is more than %d offsets after the mirror's end at %d", int64(GapMax), c.end)}
+	return BadBatchError{Offset: next, Reason: fmt.Sprintf("it is more than %d offsets after the mirror's end at %d", int64(OffsetGapMax), c.end)}
 }
 
-// fill appends the batches that take the mirror up to the offset to. It alone decides how gaps are
-// stored: the held batch is extended as far as a batch can reach, and fillers cover the rest.
-func (c *Converter) fill(copies []Copy, to batch.Offset) []Copy {
+// fill appends the batches that take the mirror up to the offset to. It alone decides how offset
+// gaps are stored: the held batch is extended as far as a batch can reach, and fillers cover the
+// rest.
+func (c *Converter) fill(mirrored []MirroredBatch, to batch.Offset) []MirroredBatch {
 	for c.end < to {
 		last := min(to, c.end+batch.SpanMax) - 1
 
-		next := Copy{Bytes: c.held.bytes}
+		next := MirroredBatch{Bytes: c.held.bytes}
 		if next.Bytes != nil {
 			next.Header = batch.MakeMirrored(next.Bytes, last)
 		} else {
@@ -129,11 +134,11 @@ func (c *Converter) fill(copies []Copy, to batch.Offset) []Copy {
 			next.Header, _ = batch.ParseHeader(next.Bytes)
 		}
 
-		copies = append(copies, next)
+		mirrored = append(mirrored, next)
 		c.held = fetched{}
 		c.end = last + 1
 	}
-	return copies
+	return mirrored
 }
 
 // cut returns an uncompressed batch with the offsets of b from base on, or a batch without records.

@@ -1,8 +1,8 @@
 // Package mirrorrules has the pure rules by which a copier reads fetch responses.
 //
 // A Converter turns the source's responses into a mirror's batches. Before it starts, a Tail finds
-// the mirror's last record, and a Comparison checks that the source has not diverged from it. Each
-// of them names the offset to fetch next, and is given the response.
+// the mirror's last record, and a LogComparison checks that the source has not diverged from it.
+// Each of them names the offset to fetch next, and is given the response.
 //
 // Invariants:
 //

@@ -20,6 +20,17 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
+// These tests write a source's log as words, which parseLog reads:
+//
+//	ab      a batch with the keys a and b; an upper-case key is a tombstone
+//	ab1     the same batch in a transaction of producer 1
+//	+1, -1  the commit marker and the abort marker of producer 1
+//	_5      five offsets without a batch
+//	.       a batch without records
+//
+// A mirror is written as its batches. "0-1ab" has the offsets 0 to 1 and the keys a and b, and
+// "2-3*" is a filler.
+
 func fetch(l *sourcelog.Log, offset batch.Offset, maxBytes int, first bool) mirrorrules.Response {
 	return mirrorrules.Response{FetchResponseTopicPartition: new(l.Fetch(int64(offset), maxBytes, first)), First: first}
 }
@@ -34,15 +45,15 @@ var (
 type mirror struct {
 	t       *testing.T
 	end     batch.Offset
-	batches []mirrorrules.Copy
+	batches []mirrorrules.MirroredBatch
 	records []sourcelog.Record // as franz-go decodes them
 	// marksGaps makes fetch respond like a broker with gap markers.
 	marksGaps bool
 }
 
-func (m *mirror) store(copies []mirrorrules.Copy) {
+func (m *mirror) store(mirrored []mirrorrules.MirroredBatch) {
 	m.t.Helper()
-	for _, c := range copies {
+	for _, c := range mirrored {
 		c.Bytes = slices.Clone(c.Bytes)
 		h, fault := batch.CheckMirrored(c.Bytes)
 		if fault != batch.FaultNone || h != c.Header || h.BaseOffset != m.end {
@@ -86,8 +97,8 @@ func (m *mirror) copyAll(l *sourcelog.Log) error {
 	c := mirrorrules.NewConverter(m.end, batch.Offset(l.Start))
 	for range len(l.Batches) + 1 {
 		r := fetch(l, c.Next(), 1, true)
-		copies, err := c.Add(r)
-		m.store(copies)
+		mirrored, err := c.Add(r)
+		m.store(mirrored)
 		clear(r.RecordBatches)
 		if err != nil {
 			return err
@@ -98,7 +109,7 @@ func (m *mirror) copyAll(l *sourcelog.Log) error {
 
 // fetch returns the first batch that ends at or above an offset. Its records must be consecutive.
 func (m *mirror) fetch(from batch.Offset) []byte {
-	c := m.batches[slices.IndexFunc(m.batches, func(c mirrorrules.Copy) bool { return c.LastOffset() >= from })]
+	c := m.batches[slices.IndexFunc(m.batches, func(c mirrorrules.MirroredBatch) bool { return c.LastOffset() >= from })]
 	if !m.marksGaps || !c.HasGaps() || c.NextOffset() < m.end {
 		return c.Bytes
 	}
@@ -111,7 +122,7 @@ func (m *mirror) fetch(from batch.Offset) []byte {
 	return append(records, batch.NewGapMarker(c.LastOffset(), 1)...)
 }
 
-// check runs a Tail on the mirror and a Comparison on the source, one batch per response.
+// check runs a Tail on the mirror and a LogComparison on the source, one batch per response.
 func (m *mirror) check(source *sourcelog.Log, compacted bool) (fetches int, _ error) {
 	tail := mirrorrules.NewTail(0, m.end, record.NewDecompressor(1<<20))
 	for ; !tail.Done(); fetches++ {
@@ -133,9 +144,7 @@ func (m *mirror) check(source *sourcelog.Log, compacted bool) (fetches int, _ er
 	return fetches, nil
 }
 
-// parseLog builds a log from words. Letters are a batch with those keys, of which an upper-case one
-// is a tombstone. "ab1" is a batch in a transaction of producer 1, which "+1" commits and "-1"
-// aborts. "_5" is a hole of five offsets, and "." an empty batch.
+// parseLog builds a log from the words that the top of this file explains.
 func parseLog(text string) *sourcelog.Log {
 	l := new(sourcelog.Log)
 	for word := range strings.FieldsSeq(text) {
@@ -165,7 +174,7 @@ func parseLog(text string) *sourcelog.Log {
 	return l
 }
 
-func TestGapsExtendThePrecedingBatchWherePossible(t *testing.T) {
+func TestOffsetGapsExtendThePrecedingBatchWherePossible(t *testing.T) {
 	for _, c := range []struct {
 		source     string
 		start, end int64 // of the source and of the mirror
@@ -189,11 +198,11 @@ func TestGapsExtendThePrecedingBatchWherePossible(t *testing.T) {
 		m := &mirror{t: t, end: batch.Offset(c.end)}
 		converter := mirrorrules.NewConverter(m.end, batch.Offset(l.Start))
 		for range len(l.Batches) + 1 {
-			copies, err := converter.Add(fetch(l, converter.Next(), 1, true))
+			mirrored, err := converter.Add(fetch(l, converter.Next(), 1, true))
 			if err != nil {
 				t.Fatalf("source %q: %v", c.source, err)
 			}
-			m.store(copies)
+			m.store(mirrored)
 		}
 
 		if m.store(converter.Flush()); m.String() != c.want {
@@ -251,20 +260,20 @@ func TestResponseIsCutBeforeDoubtfulBatches(t *testing.T) {
 	r := fetch(l, 0, 1000, true)
 	r.LastStableOffset = 2
 	m := &mirror{t: t}
-	copies, err := mirrorrules.NewConverter(0, 0).Add(r)
-	if m.store(copies); err != nil || m.String() != "0-0a 1-1b" {
+	mirrored, err := mirrorrules.NewConverter(0, 0).Add(r)
+	if m.store(mirrored); err != nil || m.String() != "0-0a 1-1b" {
 		t.Errorf("below the last stable offset: mirror = %s, error = %v", m, err)
 	}
 
 	l.Batches[1].Corrupt = func(b []byte) []byte { b[7] = 2; return b }
 	m = &mirror{t: t}
-	copies, err = mirrorrules.NewConverter(0, 0).Add(fetch(l, 0, 1000, true))
-	if m.store(copies); err == nil || m.String() != "0-0a" {
+	mirrored, err = mirrorrules.NewConverter(0, 0).Add(fetch(l, 0, 1000, true))
+	if m.store(mirrored); err == nil || m.String() != "0-0a" {
 		t.Errorf("with an overlap: mirror = %s, error = %v", m, err)
 	}
 }
 
-func TestComparisonFindsDivergence(t *testing.T) {
+func TestLogComparisonFindsDivergence(t *testing.T) {
 	const none, undecided = -1, -2
 	for _, c := range []struct {
 		copied, source string
@@ -415,11 +424,11 @@ func FuzzConverter(f *testing.F) {
 			}
 
 			r := fetch(l, converter.Next(), maxBytes, first)
-			copies, err := converter.Add(r)
+			mirrored, err := converter.Add(r)
 			if err != nil {
 				t.Fatal(err)
 			}
-			m.store(copies)
+			m.store(mirrored)
 			clear(r.RecordBatches)
 			if int64(m.end) > l.LastStable() {
 				t.Fatalf("the mirror %s is beyond the last stable offset %d", m, l.LastStable())
@@ -473,8 +482,8 @@ func FuzzMalformedResponse(f *testing.F) {
 		_ = tail.Compare(0, true).Add(respond())
 
 		converter := mirrorrules.NewConverter(batch.Offset(end), 0)
-		copies, _ := converter.Add(respond())
-		for _, c := range append(copies, converter.Flush()...) {
+		mirrored, _ := converter.Add(respond())
+		for _, c := range append(mirrored, converter.Flush()...) {
 			if int64(c.BaseOffset) != end || c.Size != len(c.Bytes) || c.Transactional() && !c.Control() {
 				t.Fatalf("at offset %d: batch %+v", end, c.Header)
 			}

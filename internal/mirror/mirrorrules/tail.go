@@ -37,7 +37,7 @@ func (t *Tail) stepBack() {
 	t.to = t.from
 	t.from = min(max(t.to-t.length, t.start), t.to)
 	t.next = t.from
-	t.length = min(4*t.length, GapMax)
+	t.length = min(4*t.length, OffsetGapMax)
 }
 
 // Next returns the offset to fetch.
@@ -55,6 +55,7 @@ func (t *Tail) Add(r Response) error {
 	if len(batches) == 0 {
 		return err
 	}
+
 	t.from = min(t.from, batches[0].BaseOffset)
 	for _, b := range batches {
 		// A gap marker with a leader epoch stands for the end of a batch that the mirror still has.

@@ -73,7 +73,9 @@ func groupTypeProblem(groupType string) string {
 }
 
 func (e *examination) judgeAssignor(g adminclient.Group) {
-	if known := settings.Defaults().ConsumerAssignors; len(g.Members) > 0 && g.Protocol != "" && !known.Contains(g.Protocol) {
+	known := settings.Defaults().ConsumerAssignors
+	hasAssignor := len(g.Members) > 0 && g.Protocol != ""
+	if hasAssignor && !known.Contains(g.Protocol) {
 		e.add(Error, g.Group, "OnceMQ does not have the assignor %s: set group.remote.assignor to one of %s", g.Protocol, known)
 	}
 }

@@ -40,7 +40,9 @@ func (e *examination) checkTopics(ctx context.Context) {
 	} else {
 		e.add(Note, "", "examined %s with %s", humanize.Count(int64(len(e.leaders.Topics)), "topic"), humanize.Count(int64(partitions), "partition"))
 	}
-	e.noteHidden(e.source.LookupTopics(ctx, []string{probeName})[probeName].Err, "topics", e.Topics.All)
+
+	probe := e.source.LookupTopics(ctx, []string{probeName})[probeName]
+	e.noteHidden(probe.Err, "topics", e.Topics.All)
 }
 
 func (e *examination) checkSettings(ctx context.Context) {
