@@ -26,7 +26,7 @@ type Options struct {
 	Source Source
 	// Timeout is how long a partition or the metadata may be unavailable.
 	Timeout time.Duration
-	// SkipUnavailable keeps the previous copy of such a partition instead of failing, and then
+	// SkipUnavailable keeps the stored log of such a partition instead of failing, and then
 	// gives up the atomicity of transactions.
 	SkipUnavailable bool
 	Now             func() time.Time
@@ -39,7 +39,7 @@ type run struct {
 	Options
 	dir     directory
 	next    manifest
-	logs    map[seglog.GroupID]logCopy
+	logs    map[seglog.GroupID]storedLog
 	view    *metadata.View // the metadata that next lists
 	timeout atomic.Int64   // a time.Duration
 	skipped atomic.Bool    // a partition was unavailable
@@ -60,11 +60,13 @@ func Run(ctx context.Context, o Options) (_ Summary, err error) {
 	if err := o.FS.MkdirAll(d.join(filesName)); err != nil {
 		return Summary{}, err
 	}
+
 	held, err := lock(o.FS, o.Dir)
 	if err != nil {
 		return Summary{}, err
 	}
 	defer func() { err = errors.Join(err, held.Close()) }()
+
 	previous, err := d.readManifest()
 	if err == nil && previous == nil {
 		err = d.markFirstRun()
@@ -78,34 +80,42 @@ func Run(ctx context.Context, o Options) (_ Summary, err error) {
 	if err != nil {
 		return Summary{}, err
 	}
+
+	// Verification comes first, so that this run downloads the corrupt files again.
 	r := newRun(o, previous)
 	if previous != nil {
 		err = r.verify(ctx, previous)
 	}
 	if err == nil {
-		err = r.copyCluster(ctx)
+		err = r.downloadCluster(ctx)
 	}
 	if err != nil {
 		return Summary{}, errors.Join(err, d.sweep(previous))
 	}
+
+	// The previous manifest lists the obsolete files, so they go only once it is replaced.
 	if err := d.commit(); err != nil {
 		return Summary{}, err
 	}
 	if err := d.sweep(&r.next); err != nil {
 		return Summary{}, fmt.Errorf("the backup is complete, but its obsolete files were not removed: %w", err)
 	}
+
 	s := r.next.summary()
-	s.DroppedTopics, s.CorruptFiles = droppedTopics(previous, &r.next), r.corruptFiles()
+	s.DroppedTopics = droppedTopics(previous, &r.next)
+	s.CorruptFiles = r.corruptFiles()
 	return s, nil
 }
 
 // droppedTopics returns the names of the topics that previous, which may be nil, has and next does
 // not. A topic that was deleted and created again counts.
 func droppedTopics(previous, next *manifest) []string {
-	dropped, kept := []string{}, map[metadata.ID]bool{}
+	dropped := []string{}
 	if previous == nil {
 		return dropped
 	}
+
+	kept := map[metadata.ID]bool{}
 	for _, l := range next.Logs {
 		kept[l.TopicID] = true
 	}
@@ -118,36 +128,42 @@ func droppedTopics(previous, next *manifest) []string {
 }
 
 func newRun(o Options, previous *manifest) *run {
-	r := &run{Options: o, dir: directory{o.FS, o.Dir}, logs: map[seglog.GroupID]logCopy{}}
+	r := &run{Options: o, dir: directory{o.FS, o.Dir}, logs: map[seglog.GroupID]storedLog{}}
 	r.next = manifest{Run: 1, Started: o.Now().UTC()}
 	r.timeout.Store(int64(o.Timeout))
-	if previous != nil {
-		r.next.Cluster, r.next.Run = previous.Cluster, previous.Run+1
-		for _, l := range previous.Logs {
-			r.logs[l.Group] = l
-			for _, f := range l.immutableFiles() {
-				r.prefixFiles.Store(prefixFileName(l.Group, f), true)
-			}
+	if previous == nil {
+		return r
+	}
+
+	r.next.Cluster = previous.Cluster
+	r.next.Run = previous.Run + 1
+	for _, l := range previous.Logs {
+		r.logs[l.Group] = l
+		for _, f := range l.immutableFiles() {
+			r.prefixFiles.Store(prefixFileName(l.Group, f), true)
 		}
 	}
 	return r
 }
 
-// copyCluster copies the cluster and stages the manifest.
-func (r *run) copyCluster(ctx context.Context) error {
+// downloadCluster downloads the cluster and stages the manifest.
+func (r *run) downloadCluster(ctx context.Context) error {
 	for attempt := 1; ; attempt++ {
-		body, err := r.copyLogs(ctx)
+		body, err := r.downloadLogs(ctx)
 		if err != nil {
 			return err
 		}
 		if r.next.Format != transactionsFormat {
 			return r.dir.stage(&r.next, body)
 		}
+
+		// A cut reads the metadata again and changes r.next, so the manifest is saved before it.
 		uncut := r.next
 		uncut.Torn = true
 		if r.SkipUnavailable && r.skipped.Load() {
 			return r.stageUncut(uncut, body)
 		}
+
 		switch cutBody, err := r.cut(ctx); {
 		case err == nil:
 			return r.dir.stage(&r.next, cutBody)
@@ -161,6 +177,7 @@ func (r *run) copyCluster(ctx context.Context) error {
 		default:
 			return fmt.Errorf("keep transactions whole: %w", err)
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-r.After(time.Duration(attempt) * time.Second): // a coordinator may be failing over
@@ -173,17 +190,20 @@ func (r *run) stageUncut(m manifest, body []byte) error {
 	return r.dir.stage(&r.next, body)
 }
 
-// copyLogs brings all copies up to date in the phases of copyOrder, and returns the metadata.
-func (r *run) copyLogs(ctx context.Context) ([]byte, error) {
+// downloadLogs brings all stored logs up to date in the phases of phaseOrder, and returns the
+// metadata.
+func (r *run) downloadLogs(ctx context.Context) ([]byte, error) {
 	visited := map[seglog.GroupID]bool{}
 	for round := 0; ; round++ {
 		body, err := r.readMetadata(ctx)
 		if err != nil {
 			return nil, err
 		}
-		var phases [len(copyOrder)][]logCopy
+
+		// Once a phase has a new partition, all later phases are repeated to keep their order.
+		var phases [len(phaseOrder)][]storedLog
 		due := 0
-		for phase, order := range copyOrder {
+		for phase, order := range phaseOrder {
 			for _, l := range r.next.Logs {
 				if l.order() == order && (!visited[l.Group] || due > 0) {
 					phases[phase] = append(phases[phase], l)
@@ -194,23 +214,26 @@ func (r *run) copyLogs(ctx context.Context) ([]byte, error) {
 		if due == 0 || round == roundsMax {
 			return body, nil
 		}
+
 		r.Progress.TotalPartitions.Add(int64(due))
 		for _, logs := range phases {
-			if err := forEach(ctx, len(logs), func(ctx context.Context, i int) error { return r.update(ctx, &logs[i]) }); err != nil {
+			update := func(ctx context.Context, i int) error { return r.update(ctx, &logs[i]) }
+			if err := forEach(ctx, len(logs), update); err != nil {
 				return nil, err
 			}
 			for _, l := range logs {
-				r.logs[l.Group], visited[l.Group] = l, true
+				r.logs[l.Group] = l
+				visited[l.Group] = true
 			}
 		}
 	}
 }
 
-// copyOrder has the phases of a backup. The table of internal topics gives their reasons.
-var copyOrder = [...]metadata.BackupOrder{metadata.BackupFirst, metadata.BackupOrdinary, metadata.BackupLast}
+// phaseOrder has the phases of a backup. The table of internal topics gives their reasons.
+var phaseOrder = [...]metadata.BackupOrder{metadata.BackupFirst, metadata.BackupOrdinary, metadata.BackupLast}
 
-// order returns when the log is copied.
-func (l *logCopy) order() metadata.BackupOrder { return metadata.TraitsOf(l.Topic).Backup }
+// order returns when the log is downloaded.
+func (l *storedLog) order() metadata.BackupOrder { return metadata.TraitsOf(l.Topic).Backup }
 
 // readMetadata returns the cluster's metadata, and lists its partitions in the next manifest.
 func (r *run) readMetadata(ctx context.Context) ([]byte, error) {
@@ -225,12 +248,14 @@ func (r *run) readMetadata(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the metadata: %w", err)
 	}
+
 	state, err := metadata.Parse(whole.Data)
 	if errors.Is(err, metadata.ErrNewerVersion) {
 		return nil, fmt.Errorf("%w: %w", ErrNewerFormat, err)
 	} else if err != nil {
 		return nil, fmt.Errorf("decode the metadata: %w", err)
 	}
+
 	cluster, _ := state.View().Cluster()
 	if r.next.Cluster != (metadata.ID{}) && r.next.Cluster != cluster {
 		return nil, fmt.Errorf("the directory holds a backup of cluster %s, but the brokers belong to cluster %s: use another directory",
@@ -241,19 +266,27 @@ func (r *run) readMetadata(ctx context.Context) ([]byte, error) {
 }
 
 func (r *run) listLogs(view *metadata.View) error {
+	// A log may leave the backup only if its topic was deleted. Otherwise the cluster has lost it.
 	for _, l := range r.logs {
 		t, ok := view.ByID(l.TopicID)
 		kept := ok && int(l.Partition) < len(t.Partitions) && t.Partitions[l.Partition].Group == uint64(l.Group)
-		if !kept && (ok || !view.GroupDeleted(uint64(l.Group))) {
+		deleted := !ok && view.GroupDeleted(uint64(l.Group))
+		if !kept && !deleted {
 			return fmt.Errorf("%w: %s was not deleted, but is missing", ErrDiverged, &l)
 		}
 	}
-	r.view, r.next.Format, r.next.Logs = view, plainFormat, nil
+
+	r.view = view
+	r.next.Format = plainFormat
+	r.next.Logs = nil
 	for _, t := range view.All() {
 		for i, p := range t.Partitions {
 			l := r.logs[seglog.GroupID(p.Group)]
-			l.Group, l.Topic, l.TopicID, l.Partition = seglog.GroupID(p.Group), t.Name, t.ID, int32(i)
-			if l.order() == metadata.BackupNever { // an empty copy is never stale
+			l.Group = seglog.GroupID(p.Group)
+			l.Topic = t.Name
+			l.TopicID = t.ID
+			l.Partition = int32(i)
+			if l.order() == metadata.BackupNever { // an empty log is never stale
 				l.AsOf = r.next.Started
 			}
 
@@ -269,24 +302,31 @@ func (r *run) listLogs(view *metadata.View) error {
 	return nil
 }
 
-// update brings the copy of a log up to date. It leaves l as it is if the topic was deleted or the
+// update brings a stored log up to date. It leaves l as it is if the topic was deleted or the
 // partition is skipped.
-func (r *run) update(ctx context.Context, l *logCopy) error {
+func (r *run) update(ctx context.Context, l *storedLog) error {
 	defer r.Progress.Partitions.Add(1)
-	c := r.newCopier(l)
+
+	d := r.newDownloader(l)
 	err := r.retry(ctx, func() (bool, error) {
-		end, files := c.log.End, c.copiedFiles
-		err := c.catchUp(ctx)
-		return (c.log.End != end || c.copiedFiles > files) && c.restarts <= restartsMax, err
+		end := d.log.End
+		files := d.downloadedFiles
+		err := d.catchUp(ctx)
+
+		advanced := d.log.End != end || d.downloadedFiles > files
+		return advanced && d.restarts <= restartsMax, err
 	})
-	if closeErr := c.closeSegment(); closeErr != nil {
+	if closeErr := d.closeSegment(); closeErr != nil {
 		err = closeErr
 	}
+
+	// A partition with a corrupt file cannot be skipped, because its stored log is not intact.
 	if err == nil {
-		err = r.checkRepaired(&c.log, nil)
+		err = r.checkRepaired(&d.log, nil)
 	} else if errors.Is(err, ErrUnavailable) || errors.Is(err, errNotInCluster) {
 		err = cmp.Or(r.checkRepaired(l, err), err)
 	}
+
 	switch {
 	case errors.Is(err, errDeleted):
 	case errors.Is(err, ErrUnavailable) && r.SkipUnavailable && !errors.Is(err, ErrCorrupt):
@@ -295,7 +335,7 @@ func (r *run) update(ctx context.Context, l *logCopy) error {
 	case err != nil:
 		return fmt.Errorf("copy %s: %w", l, err)
 	default:
-		*l = c.log
+		*l = d.log
 		l.AsOf = r.next.Started
 	}
 	return nil
@@ -306,34 +346,42 @@ func (r *run) update(ctx context.Context, l *logCopy) error {
 type Progress struct {
 	Partitions, TotalPartitions atomic.Int64
 	Bytes, TotalBytes           atomic.Int64
-	// underway is how much is done of the partitions that are being copied, in shares.
+	// underway is how much is done of the partitions that are being downloaded, in progressSteps.
 	underway atomic.Int64
 }
 
-// shares is the number of steps in which the copy of one partition counts as progress.
-const shares = 1000
+// progressSteps is the number of steps in which the download of one partition counts as progress.
+const progressSteps = 1000
 
 // Part estimates how much of the work is done, from 0 to 1.
 func (p *Progress) Part() float64 {
 	if total := p.TotalBytes.Load(); total > 0 {
 		return min(float64(p.Bytes.Load())/float64(total), 1)
 	}
-	return min(float64(shares*p.Partitions.Load()+p.underway.Load())/float64(shares*max(p.TotalPartitions.Load(), 1)), 1)
+
+	done := progressSteps*p.Partitions.Load() + p.underway.Load()
+	total := progressSteps * max(p.TotalPartitions.Load(), 1)
+	return min(float64(done)/float64(total), 1)
 }
 
-// workers is the number of partitions that are copied at once. Each holds about 2 MiB, or twice its
-// largest batch or snapshot.
+// workers is the number of partitions that are downloaded at once. Each holds about 2 MiB, or twice
+// its largest batch or snapshot.
 const workers = 8
 
 // forEach calls do for 0 to n-1 on several goroutines. The first error cancels the rest.
 func forEach(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	var group sync.WaitGroup
 	var started atomic.Int64
 	for range min(n, workers) {
 		group.Go(func() {
-			for i := int(started.Add(1)) - 1; i < n && ctx.Err() == nil; i = int(started.Add(1)) - 1 {
+			for {
+				i := int(started.Add(1)) - 1
+				if i >= n || ctx.Err() != nil {
+					return
+				}
 				if err := do(ctx, i); err != nil {
 					cancel(err)
 				}

@@ -14,12 +14,12 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// This file keeps transactions whole. The partitions are copied at different moments, so one copy
-// could have a transaction's commit marker while another lacks its records. The run therefore ends
-// with a cut: it has the coordinators finish their commits and hold back new ones, notes where
-// every log ends, and lets them go on. Then it extends each copy to exactly that end. Every
-// transaction in the backup is committed in all its partitions or in none, and a restored node
-// aborts the open ones.
+// This file keeps transactions whole. The partitions are downloaded at different moments, so one
+// stored log could have a transaction's commit marker while another lacks its records. The run
+// therefore ends with a cut: it has the coordinators finish their commits and hold back new ones,
+// notes where every log ends, and lets them go on. Then it extends each stored log to exactly that
+// end. Every transaction in the backup is committed in all its partitions or in none, and a
+// restored node aborts the open ones.
 
 // cutAttempts is how often a run tries a cut, since each one delays commits for up to 2 s.
 const cutAttempts = 5
@@ -30,22 +30,26 @@ const endsMax = 4096
 // ends has the index of each log's last entry at a cut.
 type ends map[seglog.GroupID]seglog.Index
 
-// cut extends all copies to a cut, and returns the metadata from after it. After ErrUnavailable the
-// copies are as before, and need to catch up again.
+// cut extends all stored logs to a cut, and returns the metadata from after it. After
+// ErrUnavailable the stored logs are as before, and need to catch up again.
 func (r *run) cut(ctx context.Context) ([]byte, error) {
 	noted, err := r.noteEnds(ctx)
 	if err != nil {
 		return nil, unavailable(err)
 	}
+
+	// The metadata is read after the ends, so that it covers every producer ID below them.
 	body, err := r.readMetadata(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	logs := r.next.Logs
 	return body, forEach(ctx, len(logs), func(ctx context.Context, i int) error {
 		if logs[i].order() == metadata.BackupNever {
 			return nil
 		}
+
 		err := unavailable(errors.New("it has no leader, or was just created"))
 		if end, ok := noted[logs[i].Group]; ok {
 			err = r.extend(ctx, &logs[i], end)
@@ -57,7 +61,7 @@ func (r *run) cut(ctx context.Context) ([]byte, error) {
 	})
 }
 
-// noteEnds returns the ends of the logs that have a leader, in the phases of copyOrder, while no
+// noteEnds returns the ends of the logs that have a leader, in the phases of phaseOrder, while no
 // transaction is being committed.
 func (r *run) noteEnds(ctx context.Context) (ends, error) {
 	pause, err := r.Source.PauseCommits(ctx)
@@ -65,7 +69,7 @@ func (r *run) noteEnds(ctx context.Context) (ends, error) {
 		return nil, fmt.Errorf("pause the commits of transactions: %w", err)
 	}
 	noted := ends{}
-	for _, order := range copyOrder {
+	for _, order := range phaseOrder {
 		var groups []uint64
 		for _, l := range r.next.Logs {
 			if l.order() == order {
@@ -76,6 +80,7 @@ func (r *run) noteEnds(ctx context.Context) (ends, error) {
 			maps.Copy(noted, r.askForEnds(ctx, some))
 		}
 	}
+
 	if err := r.Source.ResumeCommits(ctx, pause); err != nil {
 		return nil, fmt.Errorf("note the end of each log: %w", err)
 	}
@@ -87,6 +92,7 @@ func (r *run) noteEnds(ctx context.Context) (ends, error) {
 func (r *run) askForEnds(ctx context.Context, groups []uint64) ends {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	var (
 		mu    sync.Mutex
 		calls sync.WaitGroup
@@ -95,6 +101,7 @@ func (r *run) askForEnds(ctx context.Context, groups []uint64) ends {
 	for _, b := range r.view.Brokers() {
 		calls.Go(func() {
 			found, _ := r.Source.DescribeEnds(ctx, b.ID, adminapi.DescribeEndsArguments{Groups: groups}) // the caller misses its logs
+
 			mu.Lock()
 			defer mu.Unlock()
 			for group, end := range found {
@@ -109,29 +116,34 @@ func (r *run) askForEnds(ctx context.Context, groups []uint64) ends {
 	return noted
 }
 
-// extend copies the entries of a log up to end. It keeps the prefix, the key runs and the log start
-// offset, because the leader's may depend on later entries.
-func (r *run) extend(ctx context.Context, l *logCopy, end seglog.Index) error {
+// extend downloads the entries of a log up to end. It keeps the prefix, the key runs and the log
+// start offset, because the leader's may depend on later entries.
+func (r *run) extend(ctx context.Context, l *storedLog, end seglog.Index) error {
 	if l.AsOf != r.next.Started {
 		return unavailable(errors.New("it was just created"))
 	}
 	if l.End.Index == end {
 		return nil
 	}
-	c := r.newCopier(l)
-	c.leaderKeys = l.Keys
-	_, err := c.describe(ctx)
+
+	d := r.newDownloader(l)
+	d.leaderKeys = l.Keys
+	_, err := d.describe(ctx)
 	if err == nil {
-		err = c.copyUpTo(ctx, end)
+		err = d.downloadUpTo(ctx, end)
 	}
-	if err = errors.Join(err, c.closeSegment()); errors.Is(err, errDeleted) {
+	err = errors.Join(err, d.closeSegment())
+	if errors.Is(err, errDeleted) {
 		return unavailable(err)
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
-	if c.log.End.Index != end || c.log.End.Term-l.End.Term >= raftlog.ForcedTermJump/2 { // see checkNoAcceptedLoss
+
+	termJumped := d.log.End.Term-l.End.Term >= raftlog.ForcedTermJump/2 // see checkNoAcceptedLoss
+	if d.log.End.Index != end || termJumped {
 		return unavailable(errors.New("it was recovered during the run"))
 	}
-	*l = c.log
+	*l = d.log
 	return nil
 }

@@ -74,9 +74,11 @@ func lock(fsys vfs.FS, dir string) (io.Closer, error) {
 // checkOwn rejects a directory with anything but the files of a backup.
 func (d directory) checkOwn() error {
 	names, err := list(d.fs, d.path)
-	if err != nil || slices.Contains(names, manifestName) && slices.Contains(names, filesName) {
+	isBackup := slices.Contains(names, manifestName) && slices.Contains(names, filesName)
+	if err != nil || isBackup {
 		return err
 	}
+
 	foreign := slices.DeleteFunc(names, func(name string) bool {
 		return name == lockName || name == manifestTemporary || name == filesName || name == firstRunName || name == lostAndFound
 	})
@@ -86,6 +88,7 @@ func (d directory) checkOwn() error {
 		}
 		foreign = slices.DeleteFunc(names, ownFile.MatchString)
 	}
+
 	if len(foreign) > 0 {
 		return fmt.Errorf("the directory is neither empty nor a backup (it has %q): use an empty directory", foreign[0])
 	}
@@ -100,6 +103,7 @@ func (d directory) markFirstRun() error {
 	if err != nil || slices.Contains(names, firstRunName) {
 		return err
 	}
+
 	if names, err = d.fs.List(d.join(filesName)); err != nil {
 		return err
 	}
@@ -133,6 +137,7 @@ func (d directory) readWhole(path string) (_ []byte, err error) {
 	if size > wholeBytesMax {
 		return nil, fmt.Errorf("%w: %s is too large: %d bytes", ErrCorrupt, path, size)
 	}
+
 	whole := make([]byte, size)
 	_, err = io.ReadFull(io.NewSectionReader(file, 0, size), whole)
 	return whole, err
@@ -203,11 +208,13 @@ func (d directory) checkSizes(m *manifest, longer func(file vfs.File, listed int
 			return err
 		}
 		size, err := file.Size()
-		if want := listed[name].Bytes; err == nil && size < want {
+		want := listed[name].Bytes
+		if err == nil && size < want {
 			err = fmt.Errorf("%w: %s has %d bytes, expected %d", ErrCorrupt, d.file(name), size, want)
 		} else if err == nil && size > want {
 			err = longer(file, want)
 		}
+
 		if err = errors.Join(err, file.Close()); err != nil {
 			return err
 		}
@@ -232,9 +239,13 @@ func (d directory) sweep(m *manifest) error {
 			}
 		}
 	}
+
 	if err := d.remove(d.join(manifestTemporary)); err != nil || m == nil {
 		return err
 	}
+
+	// The mark of a first run stays until there is a manifest. Without either, the next run would take
+	// leftover files for a backup that has lost its manifest.
 	if err := d.remove(d.join(firstRunName)); err != nil {
 		return err
 	}

@@ -65,7 +65,7 @@ func TestRestoredTopicKnowsItsKeys(t *testing.T) {
 	n.wantStored(25, 70, span(30, 70))
 	n.trim(60, 2)
 	n.backUp(disk)
-	l := ordersCopy(t, disk)
+	l := storedOrders(t, disk)
 	if got := names(t, disk, backupDir+"/files"); l.Segments[0].Start.Offset == 0 || len(got) != 1+len(l.Segments)+len(l.Keys.Runs) {
 		t.Fatalf("files = %v, want only the metadata, the newest segments and the runs of %+v", got, l)
 	}
@@ -85,7 +85,7 @@ func TestRestoredCompactedTopicKnowsTheKeysOfRemovedRecords(t *testing.T) {
 	n.compact(smallFiles)
 	n.wantStored(30, 33, span(30, 33))
 	n.backUp(disk)
-	if l := ordersCopy(t, disk); l.Prefix.IsZero() || len(l.Keys.Runs) == 0 || l.Segments[0].Start.Offset < 30 {
+	if l := storedOrders(t, disk); l.Prefix.IsZero() || len(l.Keys.Runs) == 0 || l.Segments[0].Start.Offset < 30 {
 		t.Fatalf("the backup has %+v, want a prefix, key runs and no old segments", l)
 	}
 	n.restoreCompacted(disk).wantStored(0, 34, []int{33})
@@ -138,7 +138,7 @@ func TestRestoreCutsRunsThatAreAheadOfTheLog(t *testing.T) {
 	earlier := n.describeOrders()
 	n.wantStored(30, 50, span(30, 50))
 	n.backUpWith(disk, func(r *adminapi.LogRange) { r.End, r.HighWatermark = earlier.End, earlier.HighWatermark })
-	if l := ordersCopy(t, disk); l.Keys.KeysEnd <= l.End.Offset {
+	if l := storedOrders(t, disk); l.Keys.KeysEnd <= l.End.Offset {
 		t.Fatalf("the runs end at offset %d and the log at %d", l.Keys.KeysEnd, l.End.Offset)
 	}
 	restored, _ := startRestored(t, disk)
@@ -150,10 +150,10 @@ func TestRestoreCutsRunsThatAreAheadOfTheLog(t *testing.T) {
 func TestBackupKeepsTheRunsThatItsSnapshotsNeed(t *testing.T) {
 	n, disk := startKeyedNode(t, "delete"), memfs.New()
 	n.backUp(disk)
-	before := ordersCopy(t, disk)
+	before := storedOrders(t, disk)
 	n.wantStored(30, 50, span(30, 50))
 	n.backUpWith(disk, func(r *adminapi.LogRange) { r.Keys = nil })
-	if l := ordersCopy(t, disk); !slices.Equal(l.Keys.Runs, before.Keys.Runs) || len(l.Segments) != len(before.Segments) {
+	if l := storedOrders(t, disk); !slices.Equal(l.Keys.Runs, before.Keys.Runs) || len(l.Segments) != len(before.Segments) {
 		t.Fatalf("the backup has changed from %+v to %+v", before, l)
 	}
 	restored, _ := startRestored(t, disk)
@@ -172,7 +172,7 @@ func TestBackupOfKeyRunsSurvivesEveryCrash(t *testing.T) {
 		if _, err := restore(t, crashed, nil); err != nil {
 			t.Fatal(err)
 		}
-		if end := int(ordersCopy(t, crashed).End.Offset); !tried[end] {
+		if end := int(storedOrders(t, crashed).End.Offset); !tried[end] {
 			tried[end] = true
 			restored, _ := startRestored(t, crashed)
 			restored.wantStored(0, 71, span(end, 71))
@@ -199,7 +199,7 @@ func TestSkipCorruptRemovesTheKeysOfSkippedRecords(t *testing.T) {
 	n, disk := startKeyedNode(t, "delete"), memfs.New()
 	n.trim(3, 1)
 	n.backUp(disk)
-	l := ordersCopy(t, disk)
+	l := storedOrders(t, disk)
 	last := len(l.Segments) - 1
 	var runs, segments []string
 	for _, f := range l.Keys.Runs {

@@ -104,9 +104,9 @@ func TestBackupKeepsRecordsAfterRecoveryOfStaleSurvivor(t *testing.T) {
 		backedUp - 5 + raftlog.ForcedTermJump:   ErrDiverged,
 		backedUp + 2*raftlog.ForcedTermJump + 1: ErrDiverged,
 	} {
-		c := copier{
-			previous: logCopy{End: position{Term: backedUp, Offset: 10}},
-			log:      logCopy{End: position{Term: term, Offset: 30}, LogStart: 20},
+		c := downloader{
+			previous: storedLog{End: position{Term: backedUp, Offset: 10}},
+			log:      storedLog{End: position{Term: term, Offset: 30}, LogStart: 20},
 		}
 		if err := c.checkNoAcceptedLoss(); !errors.Is(err, want) {
 			t.Errorf("term %d: error = %v, want %v", term, err, want)

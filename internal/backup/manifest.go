@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
 // The versions of the manifest and of the files that it lists. Only a backup with a compacted prefix
@@ -38,7 +39,7 @@ type manifest struct {
 	// Torn means that the run ended without a cut.
 	Torn bool `json:"torn,omitempty"`
 	// Logs has every partition in the metadata, by topic name and index.
-	Logs []logCopy `json:"logs"`
+	Logs []storedLog `json:"logs"`
 }
 
 // content describes the start of a file. Later bytes are from an interrupted run.
@@ -48,11 +49,12 @@ type content struct {
 }
 
 func (c *content) add(b []byte) {
-	c.Bytes, c.Checksum = c.Bytes+int64(len(b)), crc32.Update(c.Checksum, castagnoli, b)
+	c.Bytes += int64(len(b))
+	c.Checksum = crc32.Update(c.Checksum, castagnoli, b)
 }
 
-// logCopy is the copy of one partition's Raft log.
-type logCopy struct {
+// storedLog is what a backup holds of one partition's Raft log.
+type storedLog struct {
 	Group     seglog.GroupID `json:"group"`
 	Topic     string         `json:"topic"`
 	TopicID   metadata.ID    `json:"topic_id"`
@@ -66,16 +68,16 @@ type logCopy struct {
 	LastChecksum uint32    `json:"last_crc32c"`
 	Segments     []segment `json:"segments,omitempty"`
 	// Prefix starts at LogStart, unless it is zero.
-	Prefix prefixCopy `json:"prefix,omitzero"`
+	Prefix storedPrefix `json:"prefix,omitzero"`
 	// Keys reach as far as the segments' snapshots need, and may reach beyond End.
-	Keys keysCopy `json:"keys,omitzero"`
+	Keys storedKeys `json:"keys,omitzero"`
 }
 
 // logNeededFrom returns the offset from which only the segments have the records.
-func (l *logCopy) logNeededFrom() batch.Offset { return max(l.LogStart, l.Prefix.CleanPoint) }
+func (l *storedLog) logNeededFrom() batch.Offset { return max(l.LogStart, l.Prefix.CleanPoint) }
 
 // segmentEnd returns the position after segment i.
-func (l *logCopy) segmentEnd(i int) position {
+func (l *storedLog) segmentEnd(i int) position {
 	if i+1 < len(l.Segments) {
 		return l.Segments[i+1].Start
 	}
@@ -84,16 +86,20 @@ func (l *logCopy) segmentEnd(i int) position {
 
 // isComplete reports whether the prefix and the segments cover all offsets from the log start, and
 // the key runs suffice for the snapshots.
-func (l *logCopy) isComplete() bool {
+func (l *storedLog) isComplete() bool {
 	if len(l.Segments) == 0 {
 		return l.End == position{} && l.LogStart == 0 && l.Prefix.IsZero()
 	}
-	return l.Segments[0].Start.Offset <= l.logNeededFrom() && l.logNeededFrom() <= l.End.Offset &&
-		l.LogStart >= 0 && l.Prefix.Start <= l.LogStart && l.keysNeeded() <= l.Keys.KeysEnd
+
+	neededFrom := l.logNeededFrom()
+	segmentsCover := l.Segments[0].Start.Offset <= neededFrom && neededFrom <= l.End.Offset
+	prefixCovers := l.LogStart >= 0 && l.Prefix.Start <= l.LogStart
+	keysSuffice := l.keysNeeded() <= l.Keys.KeysEnd
+	return segmentsCover && prefixCovers && keysSuffice
 }
 
 // records returns the number of records. Those below LogStart in the prefix's first file count too.
-func (l *logCopy) records() int64 {
+func (l *storedLog) records() int64 {
 	count := int64(l.End.Offset - l.logNeededFrom())
 	for _, f := range l.Prefix.Files {
 		count += f.Records
@@ -101,7 +107,7 @@ func (l *logCopy) records() int64 {
 	return count
 }
 
-func (l *logCopy) String() string { return fmt.Sprintf("%s/%d", l.Topic, l.Partition) }
+func (l *storedLog) String() string { return fmt.Sprintf("%s/%d", l.Topic, l.Partition) }
 
 // segment is a file with a snapshot and the entries that follow it.
 type segment struct {
@@ -118,13 +124,19 @@ type position struct {
 	Offset batch.Offset `json:"offset"`
 }
 
+// positionOf returns the position after the last entry that a snapshot covers.
+func positionOf(snap snapshot.Snapshot) position {
+	return position{Index: snap.Index, Term: snap.Term, Offset: snap.NextOffset}
+}
+
 // advance moves past an entry, or returns an error unless the entry is valid and continues the log.
 func (p *position) advance(e *seglog.Entry) error {
 	if err := e.Check(p.Term); err != nil {
 		return fmt.Errorf("entry %d: %w", p.Index+1, err)
 	}
+
 	if e.Kind == seglog.KindBatch {
-		h, err := batch.CheckCompacted(e.Data) // dropped duplicates leave gaps
+		h, err := batch.CheckCompacted(e.Data) // dropped duplicates leave offset gaps
 		if err != nil {
 			return fmt.Errorf("entry %d: %w", p.Index+1, err)
 		}
@@ -135,7 +147,9 @@ func (p *position) advance(e *seglog.Entry) error {
 	} else if e.Version != 1 {
 		return fmt.Errorf("entry %d has unknown payload version %d", p.Index+1, e.Version)
 	}
-	p.Index, p.Term = p.Index+1, e.Term
+
+	p.Index++
+	p.Term = e.Term
 	return nil
 }
 
@@ -179,10 +193,13 @@ func decodeManifest(text []byte) (*manifest, error) {
 	if !bytes.Equal(bytes.TrimSpace(checksum), bytes.TrimSpace(checksumLine(line))) {
 		return nil, fmt.Errorf("%w: the manifest does not match its checksum", ErrCorrupt)
 	}
+
+	// The format is read alone first, because a newer manifest may not decode and is not corrupt.
 	var version struct{ Format int }
 	if json.Unmarshal(line, &version) == nil && version.Format > transactionsFormat {
 		return nil, fmt.Errorf("%w: the backup has format %d, this version reads up to %d", ErrNewerFormat, version.Format, transactionsFormat)
 	}
+
 	m := &manifest{}
 	err := json.Unmarshal(line, m)
 	if err == nil {
@@ -244,7 +261,12 @@ type Partition struct {
 }
 
 func (m *manifest) summary() Summary {
-	s := Summary{ClusterID: bootstrap.FormatClusterID(m.Cluster), AsOf: m.Started, Partitions: []Partition{}, TornTransactions: m.Torn}
+	s := Summary{
+		ClusterID:        bootstrap.FormatClusterID(m.Cluster),
+		AsOf:             m.Started,
+		Partitions:       []Partition{},
+		TornTransactions: m.Torn,
+	}
 	for _, c := range m.files() {
 		s.Bytes += c.Bytes
 	}
@@ -252,11 +274,19 @@ func (m *manifest) summary() Summary {
 		if l.order() == metadata.BackupNever {
 			continue
 		}
-		p := Partition{Topic: l.Topic, Partition: l.Partition, LogStart: int64(l.LogStart), End: int64(l.End.Offset), Stale: !l.AsOf.Equal(m.Started)}
+
+		p := Partition{
+			Topic:     l.Topic,
+			Partition: l.Partition,
+			LogStart:  int64(l.LogStart),
+			End:       int64(l.End.Offset),
+			Stale:     !l.AsOf.Equal(m.Started),
+		}
 		if !l.AsOf.IsZero() {
 			p.AsOf = &l.AsOf
 		}
 		s.Partitions = append(s.Partitions, p)
+
 		if metadata.IsCoordinatorTopic(l.Topic) {
 			continue
 		}

@@ -35,16 +35,16 @@ func (p *manifestText) UnmarshalText(text []byte) error {
 	return err
 }
 
-// prefixCopy is the copy of a compacted prefix, without key runs. The zero value means none.
-type prefixCopy struct{ manifestText }
+// storedPrefix is a compacted prefix in a backup, without key runs. The zero value means none.
+type storedPrefix struct{ manifestText }
 
 // IsZero reports whether there is no prefix.
-func (p prefixCopy) IsZero() bool { return !p.Compacted() }
+func (p storedPrefix) IsZero() bool { return !p.Compacted() }
 
 // from returns the prefix without the records below start.
-func (p prefixCopy) from(start batch.Offset) prefixCopy {
+func (p storedPrefix) from(start batch.Offset) storedPrefix {
 	if start >= p.CleanPoint {
-		return prefixCopy{}
+		return storedPrefix{}
 	}
 	p.Start = max(p.Start, start)
 	p.Files = slices.DeleteFunc(slices.Clone(p.Files), func(f prefix.File) bool { return f.Next <= start })
@@ -52,7 +52,7 @@ func (p prefixCopy) from(start batch.Offset) prefixCopy {
 }
 
 // immutableFiles returns the prefix files and key runs of a log.
-func (l *logCopy) immutableFiles() []prefix.File { return slices.Concat(l.Prefix.Files, l.Keys.Runs) }
+func (l *storedLog) immutableFiles() []prefix.File { return slices.Concat(l.Prefix.Files, l.Keys.Runs) }
 
 func prefixFileName(group seglog.GroupID, f prefix.File) string {
 	if f.IsKeyRun() {
@@ -61,66 +61,71 @@ func prefixFileName(group seglog.GroupID, f prefix.File) string {
 	return fmt.Sprintf("%016x-%x.prefix", uint64(group), f.SHA256)
 }
 
-// copyPrefix replaces the copy's prefix with the leader's encoded one.
-func (c *copier) copyPrefix(ctx context.Context, encoded []byte) error {
+// downloadPrefix replaces the stored prefix with the leader's encoded one.
+func (d *downloader) downloadPrefix(ctx context.Context, encoded []byte) error {
 	m, err := prefix.DecodeManifest("prefix of the leader", encoded)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrNewerFormat, err)
 	}
-	c.log.LogStart = max(c.log.LogStart, m.Start)
-	next := prefixCopy{manifestText{m}}.from(c.log.LogStart)
-	if err := c.copyFiles(ctx, next.Files); err != nil {
+
+	d.log.LogStart = max(d.log.LogStart, m.Start)
+	next := storedPrefix{manifestText{m}}.from(d.log.LogStart)
+	if err := d.downloadFiles(ctx, next.Files); err != nil {
 		return err
 	}
-	c.log.Prefix = next
+	d.log.Prefix = next
 	return nil
 }
 
-// copyFiles copies those of the leader's files that the directory lacks: a pass or a merge keeps
-// the ones that it does not change.
-func (c *copier) copyFiles(ctx context.Context, files []prefix.File) error {
+// downloadFiles downloads those of the leader's files that the directory lacks: a pass or a merge
+// keeps the ones that it does not change.
+func (d *downloader) downloadFiles(ctx context.Context, files []prefix.File) error {
 	for _, f := range files {
-		name := prefixFileName(c.log.Group, f)
-		if _, stored := c.prefixFiles.Load(name); stored {
+		name := prefixFileName(d.log.Group, f)
+		if _, stored := d.prefixFiles.Load(name); stored {
 			continue
 		}
-		if err := c.replace(name, func(file vfs.File) error { return c.copyFile(ctx, f, file) }); err != nil {
+
+		download := func(file vfs.File) error { return d.downloadFile(ctx, f, file) }
+		if err := d.replace(name, download); err != nil {
 			return err
 		}
-		c.prefixFiles.Store(name, true)
-		c.copiedFiles++
+		d.prefixFiles.Store(name, true)
+		d.downloadedFiles++
 	}
 	return nil
 }
 
-// copyFile copies the leader's file f to file, and verifies it.
-func (c *copier) copyFile(ctx context.Context, f prefix.File, file vfs.File) error {
+// downloadFile downloads the leader's file f to file, and verifies it.
+func (d *downloader) downloadFile(ctx context.Context, f prefix.File, file vfs.File) error {
 	sum := sha256.New()
 	for at := int64(0); at < f.Bytes; {
-		part, err := c.read(ctx, adminapi.ReadLogArguments{File: &adminapi.FilePart{SHA256: f.SHA256, Position: at}})
+		part, err := d.read(ctx, adminapi.ReadLogArguments{File: &adminapi.FilePart{SHA256: f.SHA256, Position: at}})
 		if err != nil {
 			return err
 		}
 		if part.Gone {
-			c.restarts++
+			d.restarts++
 			return errFileReplaced
 		}
+
 		if _, err := file.WriteAt(part.Data, at); err != nil {
 			return err
 		}
 		sum.Write(part.Data)
 		at += int64(len(part.Data))
-		c.Progress.Bytes.Add(int64(len(part.Data)))
+		d.Progress.Bytes.Add(int64(len(part.Data)))
 	}
+
 	if [sha256.Size]byte(sum.Sum(nil)) != f.SHA256 {
 		// A leader that finds its file corrupt hands the partition to another replica.
-		_, err := c.read(ctx, adminapi.ReadLogArguments{File: &adminapi.FilePart{SHA256: f.SHA256, Verify: true}})
+		_, err := d.read(ctx, adminapi.ReadLogArguments{File: &adminapi.FilePart{SHA256: f.SHA256, Verify: true}})
 		return unavailable(errors.Join(fmt.Errorf("the leader's file %s does not match its SHA-256", f.Name()), err))
 	}
 	return nil
 }
 
-// readFile writes a copied file to w, and then returns ErrCorrupt unless it was intact.
+// readFile writes a downloaded file to w, and then returns ErrCorrupt unless it was intact.
 func (d directory) readFile(ctx context.Context, group seglog.GroupID, f prefix.File, progress *Progress, w io.Writer) error {
 	path := d.file(prefixFileName(group, f))
 	file, err := d.fs.Open(path)
@@ -137,7 +142,7 @@ func (d directory) readFile(ctx context.Context, group seglog.GroupID, f prefix.
 }
 
 // verifyPrefix reads all prefix files and key runs of a log.
-func (r *restorer) verifyPrefix(ctx context.Context, l *logCopy) error {
+func (r *restorer) verifyPrefix(ctx context.Context, l *storedLog) error {
 	for _, f := range l.immutableFiles() {
 		if err := r.backup.readFile(ctx, l.Group, f, r.Progress, io.Discard); err != nil {
 			return err
@@ -148,22 +153,26 @@ func (r *restorer) verifyPrefix(ctx context.Context, l *logCopy) error {
 
 // restorePrefix verifies a log's prefix and key runs, and installs them in the replica that w has
 // finished.
-func (r *restorer) restorePrefix(ctx context.Context, l *logCopy, w *groupWriter) error {
+func (r *restorer) restorePrefix(ctx context.Context, l *storedLog, w *groupWriter) error {
 	if l.Prefix.IsZero() && l.Keys.IsZero() {
 		return nil
 	}
+
 	store := prefix.New(prefix.Config{
 		FS: w.fs, Dir: w.groupDir(l.Group), Identity: w.id,
 		Record: func(g prefix.Generation) error { return w.state.RecordManifest(l.Group, restoredReplica, uint64(g)) },
 	})
 	defer store.Close()
+
 	m := l.Prefix.Manifest
-	m.Runs, m.KeysEnd = l.Keys.Runs, l.Keys.KeysEnd
+	m.Runs = l.Keys.Runs
+	m.KeysEnd = l.Keys.KeysEnd
 	receiver, err := store.Receive(m)
 	if err != nil {
 		return err
 	}
 	defer receiver.Close()
+
 	for _, f := range receiver.Missing() {
 		out, err := receiver.Create(f)
 		if err != nil {
@@ -177,20 +186,22 @@ func (r *restorer) restorePrefix(ctx context.Context, l *logCopy, w *groupWriter
 			return err
 		}
 	}
+
 	if err := receiver.Stage(); err != nil {
 		return err
 	}
 	return receiver.Promote()
 }
 
-// keysCopy is the copy of a partition's key runs: a manifest that has only Runs and KeysEnd.
-type keysCopy struct{ manifestText }
+// storedKeys is what a backup holds of a partition's key runs: a manifest that has only Runs and
+// KeysEnd.
+type storedKeys struct{ manifestText }
 
 // IsZero reports whether the partition has never written a run.
-func (k keysCopy) IsZero() bool { return k.KeysEnd == 0 }
+func (k storedKeys) IsZero() bool { return k.KeysEnd == 0 }
 
 // decodeKeys decodes adminapi.LogRange.Keys.
-func decodeKeys(encoded []byte) (k keysCopy, err error) {
+func decodeKeys(encoded []byte) (k storedKeys, err error) {
 	if encoded == nil {
 		return k, nil
 	}
@@ -201,23 +212,23 @@ func decodeKeys(encoded []byte) (k keysCopy, err error) {
 }
 
 // keysNeeded returns the offset below which the snapshots need key runs.
-func (l *logCopy) keysNeeded() (needed batch.Offset) {
+func (l *storedLog) keysNeeded() (needed batch.Offset) {
 	for _, s := range l.Segments {
 		needed = max(needed, s.KeysNeeded)
 	}
 	return needed
 }
 
-// copyKeys replaces the copy's key runs with the leader's, unless those end too early for the
-// snapshots of an earlier leader. It prefers the leader's even if the copy's suffice, because they
-// lack the keys of any records that the cluster has given up.
-func (c *copier) copyKeys(ctx context.Context) error {
-	if c.leaderKeys.KeysEnd < c.log.keysNeeded() {
+// downloadKeys replaces the stored key runs with the leader's, unless those end too early for the
+// snapshots of an earlier leader. It prefers the leader's even if the stored ones suffice, because
+// they lack the keys of any records that the cluster has given up.
+func (d *downloader) downloadKeys(ctx context.Context) error {
+	if d.leaderKeys.KeysEnd < d.log.keysNeeded() {
 		return nil
 	}
-	if err := c.copyFiles(ctx, c.leaderKeys.Runs); err != nil {
+	if err := d.downloadFiles(ctx, d.leaderKeys.Runs); err != nil {
 		return err
 	}
-	c.log.Keys = c.leaderKeys
+	d.log.Keys = d.leaderKeys
 	return nil
 }

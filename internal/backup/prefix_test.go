@@ -161,11 +161,11 @@ func (n *testNode) restoreCompacted(from vfs.FS) *testNode {
 	return restored
 }
 
-func ordersCopy(t *testing.T, disk vfs.FS) logCopy {
+func storedOrders(t *testing.T, disk vfs.FS) storedLog {
 	t.Helper()
 	m, err := directory{disk, backupDir}.readManifest()
 	noError(t, err)
-	return m.Logs[slices.IndexFunc(m.Logs, func(l logCopy) bool { return l.Topic == "orders" })]
+	return m.Logs[slices.IndexFunc(m.Logs, func(l storedLog) bool { return l.Topic == "orders" })]
 }
 
 func TestRestoredPrefixKeepsRecordsAndProducers(t *testing.T) {
@@ -240,7 +240,7 @@ func TestBackupFollowsThePrefix(t *testing.T) {
 		if len(read) == 0 || slices.Contains(read, adminapi.FilePart{SHA256: unchanged.SHA256}) {
 			t.Fatalf("round %d read %d files, want only the changed ones", round, len(read))
 		}
-		files, segments := len(n.prefix().Files), len(ordersCopy(t, disk).Segments)
+		files, segments := len(n.prefix().Files), len(storedOrders(t, disk).Segments)
 		if got := names(t, disk, backupDir+"/files"); segments > 2 || len(got) != 1+files+segments {
 			t.Fatalf("round %d: files = %v, want the metadata, %d prefix files and at most 2 segments", round, got, files)
 		}
@@ -255,7 +255,7 @@ func TestBackupFollowsThePrefix(t *testing.T) {
 		n.trim(int64(start), 2)
 		n.backUp(disk)
 		n.wantRestores(disk)
-		if l := ordersCopy(t, disk); slices.Contains(l.Prefix.Files, unchanged) || l.Prefix.IsZero() != (start == n.prefix().CleanPoint) {
+		if l := storedOrders(t, disk); slices.Contains(l.Prefix.Files, unchanged) || l.Prefix.IsZero() != (start == n.prefix().CleanPoint) {
 			t.Errorf("from offset %d the backup has the prefix %+v", start, l.Prefix)
 		}
 	}
@@ -322,7 +322,7 @@ func TestNewLeaderHasAnotherPrefix(t *testing.T) {
 
 	n.backUp(between)
 	slow.backUp(between)
-	if got := ordersCopy(t, between).Prefix; !slices.Equal(got.Files, n.prefix().Files) {
+	if got := storedOrders(t, between).Prefix; !slices.Equal(got.Files, n.prefix().Files) {
 		t.Errorf("prefix = %+v, want that of the leader that has cleaned further", got)
 	}
 	slow.restoreCompacted(between)
@@ -360,7 +360,7 @@ func TestCorruptPrefixOfTheSourceIsNotCopied(t *testing.T) {
 func TestRestoreOfCorruptCompactedBackup(t *testing.T) {
 	n, intact := startCompactedNode(t), memfs.New()
 	n.backUp(intact)
-	l := ordersCopy(t, intact)
+	l := storedOrders(t, intact)
 	file, cleanPoint, end := l.Prefix.Files[1], int64(l.Prefix.CleanPoint), int64(l.End.Offset)
 	all, _ := n.table()
 	for name, want := range map[string]SkippedRecords{

@@ -103,12 +103,12 @@ type restorer struct {
 // restoredLog is one of the manifest's logs, with what RestoreOptions.SkipCorrupt has left out of
 // it.
 type restoredLog struct {
-	*logCopy
+	*storedLog
 	loss raftlog.Loss
 	keyLoss
 }
 
-func (r *restorer) log(l *logCopy) *restoredLog {
+func (r *restorer) log(l *storedLog) *restoredLog {
 	return r.logs[store.Partition{Topic: l.Topic, Index: l.Partition}]
 }
 
@@ -122,10 +122,12 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 		return result, err
 	}
 	if o.Data != "" {
-		if err := (&target{fs: o.FS, dir: o.Data}).checkEmpty(); err != nil {
+		data := &target{fs: o.FS, dir: o.Data}
+		if err := data.checkEmpty(); err != nil {
 			return result, err
 		}
 	}
+
 	// The lock keeps a run from removing files. A backup on read-only media cannot have one.
 	if held, lockErr := lock(o.BackupFS, o.Dir); lockErr == nil {
 		defer func() { err = errors.Join(err, held.Close()) }()
@@ -135,6 +137,7 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 	if err := r.open(); err != nil {
 		return result, err
 	}
+
 	result = Restored{Lowered: []LoweredOffset{}, Skipped: []SkippedRecords{}, DroppedSettings: []int32{}}
 	o.Progress.TotalPartitions.Store(int64(len(r.manifest.Logs)))
 	logBytes := r.manifest.summary().Bytes - r.manifest.Metadata.Bytes
@@ -145,24 +148,38 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 			return result, err
 		}
 	}
+
+	// The summary comes after salvage, so that its totals leave out the skipped records.
 	result.Backup = r.manifest.summary()
 	if len(result.Skipped) > 0 && r.manifest.Format == transactionsFormat {
 		result.Backup.TornTransactions = true
 	}
+
 	if result.InheritedSettings, err = r.inheritSettings(); err != nil {
 		return result, err
 	}
+
 	if o.DryRun {
 		err = forEach(ctx, len(r.manifest.Logs), r.restoreLog)
 	} else if err = r.restore(ctx); err == nil {
 		result.ClusterID = new(bootstrap.FormatClusterID(r.target.cluster))
 	}
+
+	r.reportChanges(&result)
+	return result, err
+}
+
+// reportChanges adds the forgotten keys, the dropped settings and the moved offsets to result.
+func (r *restorer) reportChanges(result *Restored) {
 	result.ForgottenKeys = r.forgottenKeys()
+
 	for _, b := range r.state.View().Brokers() {
 		if len(settings.Load(r.state.View().Settings(b.ID))) > 0 {
 			result.DroppedSettings = append(result.DroppedSettings, b.ID)
 		}
 	}
+
+	// The logs are restored concurrently, so r.moved has no order of its own.
 	slices.SortFunc(r.moved, func(a, b LoweredOffset) int {
 		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
@@ -173,7 +190,6 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 			result.Raised = append(result.Raised, m)
 		}
 	}
-	return result, err
 }
 
 // inheritSettings makes all nodes of the backup former ones, whose longer retention the new cluster
@@ -187,6 +203,7 @@ func (r *restorer) inheritSettings() (map[string]string, error) {
 	if len(inherited) == 0 {
 		return nil, nil
 	}
+
 	change := metadata.Change{Set: metadata.Settings{settings.ExpiryNote: settings.FormatExpiry(inherited)}}
 	result, err := r.state.Apply(metadata.Encode(&metadata.AlterNodes{Node: metadata.AllNodes, Change: change}))
 	return inherited, cmp.Or(err, result.Rejected)
@@ -211,14 +228,20 @@ func (r *restorer) open() (err error) {
 	if r.manifest == nil {
 		return fmt.Errorf("%w: the manifest is missing", ErrCorrupt)
 	}
-	if err := r.backup.checkSizes(r.manifest, func(vfs.File, int64) error { return nil }); err != nil && !r.SkipCorrupt {
+
+	// Additional bytes are from an interrupted run, and are not read. With SkipCorrupt, salvage deals
+	// with the files that are missing or short.
+	ignoreExcess := func(vfs.File, int64) error { return nil }
+	if err := r.backup.checkSizes(r.manifest, ignoreExcess); err != nil && !r.SkipCorrupt {
 		return err
 	}
+
 	r.logs = map[store.Partition]*restoredLog{}
 	for i := range r.manifest.Logs {
 		l := &r.manifest.Logs[i]
-		r.logs[store.Partition{Topic: l.Topic, Index: l.Partition}] = &restoredLog{logCopy: l}
+		r.logs[store.Partition{Topic: l.Topic, Index: l.Partition}] = &restoredLog{storedLog: l}
 	}
+
 	r.state, err = r.backup.readMetadata(r.manifest)
 	return err
 }
@@ -228,10 +251,12 @@ func (r *restorer) restore(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.target.close(err != nil)) }()
+
 	disk, err := r.target.begin(ctx, r.Random, r.Boot)
 	if err != nil {
 		return err
 	}
+
 	var random uint32
 	if err := binary.Read(r.Random, binary.BigEndian, &random); err != nil {
 		return fmt.Errorf("choose producer IDs: %w", err)
@@ -240,12 +265,15 @@ func (r *restorer) restore(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	// A node that joins starts with empty metadata at index 1. The log starts later, so that such a
 	// node gets this snapshot.
 	w := &groupWriter{target: r.target, id: seglog.Identity{Partition: -1}}
-	if err := w.finish(w.snapshot(snapshot.Snapshot{Index: 2, Term: 2, Body: state.AppendTo(nil)})); err != nil {
+	err = w.snapshot(snapshot.Snapshot{Index: 2, Term: 2, Body: state.AppendTo(nil)})
+	if err := w.finish(err); err != nil {
 		return err
 	}
+
 	if err := forEach(ctx, len(r.manifest.Logs), r.restoreLog); err != nil {
 		return err
 	}
@@ -259,10 +287,14 @@ func (r *restorer) restoreLog(ctx context.Context, i int) error {
 	if r.target == nil {
 		return cmp.Or(r.replay(ctx, l, discard{}), r.verifyPrefix(ctx, l))
 	}
-	w := &groupWriter{target: r.target, id: seglog.Identity{Group: l.Group, Topic: l.TopicID, Partition: l.Partition}, logStart: l.LogStart}
-	if err := w.finish(r.replay(ctx, l, w)); err != nil {
+
+	id := seglog.Identity{Group: l.Group, Topic: l.TopicID, Partition: l.Partition}
+	w := &groupWriter{target: r.target, id: id, logStart: l.LogStart}
+	err := r.replay(ctx, l, w)
+	if err := w.finish(err); err != nil {
 		return err
 	}
+
 	if err := r.restorePrefix(ctx, l, w); err != nil {
 		return err
 	}
@@ -270,21 +302,26 @@ func (r *restorer) restoreLog(ctx context.Context, i int) error {
 }
 
 // replay passes v the log that a partition is to have.
-func (r *restorer) replay(ctx context.Context, l *logCopy, v logVisitor) error {
+func (r *restorer) replay(ctx context.Context, l *storedLog, v logVisitor) error {
 	if len(l.Segments) == 0 {
 		t, _ := r.state.View().ByID(l.TopicID)
 		floor := l.Prefix.Floor // salvage may leave only a prefix
 		compaction := sections.Compaction{Floor: floor, Mark: floor, Target: l.Prefix.CleanPoint}
 		return v.snapshot(snapshot.Snapshot{
-			Index: max(l.End.Index, 1), Term: max(l.End.Term, 1), NextOffset: l.End.Offset, Body: dedupe.New(t.Rules, t.ProducerIDFloor).AppendTo(nil),
-			Sections: sections.State{Compaction: compaction}.Encode(),
+			Index:      max(l.End.Index, 1),
+			Term:       max(l.End.Term, 1),
+			NextOffset: l.End.Offset,
+			Body:       dedupe.New(t.Rules, t.ProducerIDFloor).AppendTo(nil),
+			Sections:   sections.State{Compaction: compaction}.Encode(),
 		})
 	}
+
 	var commits *commitReader
 	if l.Topic == metadata.OffsetsTopic {
 		commits = newCommitReader(v, l, r.logs)
 		v = commits
 	}
+
 	if err := r.backup.readLog(ctx, l, r.Progress, v); err != nil {
 		return err
 	}
@@ -324,13 +361,13 @@ func (discard) entry(seglog.Entry) error         { return nil }
 // coordinator would, while it passes the log on.
 type commitReader struct {
 	logVisitor
-	log     *logCopy
+	log     *storedLog
 	logs    map[store.Partition]*restoredLog
 	commits *store.CommitSet
 	next    batch.Offset // of the next record that is appended
 }
 
-func newCommitReader(next logVisitor, log *logCopy, logs map[store.Partition]*restoredLog) *commitReader {
+func newCommitReader(next logVisitor, log *storedLog, logs map[store.Partition]*restoredLog) *commitReader {
 	commits := store.NewCommitSet(func(p store.Partition) (id [16]byte, exists bool) {
 		if l, exists := logs[p]; exists {
 			return l.TopicID, true
@@ -341,7 +378,9 @@ func newCommitReader(next logVisitor, log *logCopy, logs map[store.Partition]*re
 }
 
 func (c *commitReader) entry(e seglog.Entry) error {
-	if h, ok := batch.ParseHeader(e.Data); e.Kind == seglog.KindBatch && ok && h.NextOffset() > c.log.LogStart && h.Codec() == 0 {
+	h, ok := batch.ParseHeader(e.Data)
+	readable := e.Kind == seglog.KindBatch && ok && h.Codec() == 0
+	if readable && h.NextOffset() > c.log.LogStart {
 		for r, err := range record.All(e.Data[batch.HeaderSize:], h) {
 			if err == nil {
 				c.commits.Replay(store.Record{Key: r.Key, Value: r.Value})
@@ -361,8 +400,8 @@ func (c *commitReader) append(r store.Record, timestamp int64) error {
 }
 
 // replaceStateIDs makes every share group start anew at the offsets that its coordinator had. The
-// partitions were copied later, so they may call a record finished although the backup lacks what the
-// member wrote for it to another topic.
+// partitions were downloaded later, so they may call a record finished although the backup lacks
+// what the member wrote for it to another topic.
 func (c *commitReader) replaceStateIDs(random io.Reader) error {
 	for _, p := range c.commits.Partitions() {
 		if err := c.commits.Of(p).ReplaceStateIDs(random, c.append); err != nil {
@@ -378,11 +417,20 @@ func (c *commitReader) replaceStateIDs(random io.Reader) error {
 func (c *commitReader) move() (moved []LoweredOffset, err error) {
 	for _, p := range c.commits.Partitions() {
 		l := c.logs[p]
-		for _, clamp := range c.commits.Of(p).Clamp(int64(l.loss.Head.First), int64(l.loss.Head.Next), int64(l.End.Offset)) {
+		lost := l.loss.Head
+		clamps := c.commits.Of(p).Clamp(int64(lost.First), int64(lost.Next), int64(l.End.Offset))
+
+		for _, clamp := range clamps {
 			if err := c.append(clamp.Record, clamp.Committed); err != nil {
 				return nil, err
 			}
-			moved = append(moved, LoweredOffset{clamp.Group, p.Topic, p.Index, clamp.From, clamp.To})
+			moved = append(moved, LoweredOffset{
+				Group:     clamp.Group,
+				Topic:     p.Topic,
+				Partition: p.Index,
+				From:      clamp.From,
+				To:        clamp.To,
+			})
 		}
 	}
 	return moved, nil

@@ -197,7 +197,7 @@ func TestRestoreRejectsNewerBackup(t *testing.T) {
 		},
 		"entry": func(d directory, m *manifest, body []byte) []byte {
 			l := &m.Logs[0]
-			c := copier{run: newRun(n.options(d.fs), nil), log: *l}
+			c := downloader{run: newRun(n.options(d.fs), nil), log: *l}
 			noError(t, errors.Join(c.append(raftlog.AppendExported(nil, seglog.Entry{Kind: 99, Version: 1, Term: l.End.Term})), c.closeSegment()))
 			l.End.Index++
 			return body

@@ -22,9 +22,13 @@ type SkippedRecords struct {
 	To        int64  `json:"to"`   // the offset after the range
 }
 
+func skippedRecords(l *storedLog, from, to batch.Offset) SkippedRecords {
+	return SkippedRecords{Topic: l.Topic, Partition: l.Partition, From: int64(from), To: int64(to)}
+}
+
 // salvage narrows the manifest's logs to what is intact, and adds what that leaves out to result.
 func (r *restorer) salvage(ctx context.Context, result *Restored) error {
-	before := append([]logCopy{}, r.manifest.Logs...)
+	before := append([]storedLog{}, r.manifest.Logs...)
 	err := forEach(ctx, len(before), func(ctx context.Context, i int) (err error) {
 		was := before[i]
 		if r.manifest.Logs[i], err = r.newestIntact(ctx, was); err != nil {
@@ -32,41 +36,48 @@ func (r *restorer) salvage(ctx context.Context, result *Restored) error {
 		}
 
 		l := r.log(&was)
-		l.loss = lossOf(was, *l.logCopy)
-		if l.loss.Transactions, err = r.salvageTransactions(ctx, was, *l.logCopy); err != nil {
+		l.loss = lossOf(was, *l.storedLog)
+		if l.loss.Transactions, err = r.salvageTransactions(ctx, was, *l.storedLog); err != nil {
 			return err
 		}
-		l.keyLoss, err = r.salvageKeys(ctx, was, l.logCopy)
+		l.keyLoss, err = r.salvageKeys(ctx, was, l.storedLog)
 		return err
 	})
+
 	for i, was := range before {
 		kept := r.manifest.Logs[i]
 		add := func(list *[]SkippedRecords, from, to batch.Offset) {
 			if from < to {
-				*list = append(*list, SkippedRecords{was.Topic, was.Partition, int64(from), int64(to)})
+				*list = append(*list, skippedRecords(&was, from, to))
 			}
 		}
+
 		add(&result.Skipped, was.LogStart, kept.LogStart)
 		add(&result.Skipped, max(kept.End.Offset, was.LogStart), was.End.Offset)
 		if r.log(&kept).loss.UncoversOlderValues() && r.isCompacted(was) {
 			add(&result.OlderValues, kept.End.Offset, was.End.Offset)
 		}
+
 		for _, t := range r.log(&kept).loss.Undecided() {
 			result.Undecided = append(result.Undecided, UndecidedTransaction{
-				Topic: was.Topic, Partition: was.Partition, ProducerID: int64(t.Producer), From: int64(t.Offsets.First), To: int64(t.Offsets.Next),
+				Topic:      was.Topic,
+				Partition:  was.Partition,
+				ProducerID: int64(t.Producer),
+				From:       int64(t.Offsets.First),
+				To:         int64(t.Offsets.Next),
 			})
 		}
 	}
 	return err
 }
 
-func (r *restorer) isCompacted(l logCopy) bool {
+func (r *restorer) isCompacted(l storedLog) bool {
 	topic, _ := r.state.View().ByID(l.TopicID)
 	return !l.Prefix.IsZero() || r.state.View().MayCompact(topic)
 }
 
 // lossOf returns the records of was that are not in kept.
-func lossOf(was, kept logCopy) raftlog.Loss {
+func lossOf(was, kept storedLog) raftlog.Loss {
 	return raftlog.Loss{
 		Head:      raftlog.OffsetRange{First: min(was.LogStart, kept.LogStart), Next: kept.LogStart},
 		Tail:      raftlog.OffsetRange{First: kept.End.Offset, Next: was.End.Offset},
@@ -77,7 +88,9 @@ func lossOf(was, kept logCopy) raftlog.Loss {
 // settle makes the state of a restored partition agree with its records. Even without corruption,
 // its key runs may be newer than its log.
 func (r *restorer) settle(l *restoredLog, w *groupWriter) error {
-	if l.loss.Head.Len() == 0 && !l.loss.Truncates && len(l.corrupt) == 0 && l.Keys.KeysEnd <= l.End.Offset {
+	lostRecords := l.loss.Head.Len() != 0 || l.loss.Truncates
+	keysAhead := l.Keys.KeysEnd > l.End.Offset
+	if !lostRecords && len(l.corrupt) == 0 && !keysAhead {
 		return nil
 	}
 	t, _ := r.state.View().ByID(l.TopicID)
@@ -95,21 +108,22 @@ func (r *restorer) settle(l *restoredLog, w *groupWriter) error {
 func (r *restorer) forgottenKeys() (list []SkippedRecords) {
 	for _, l := range r.manifest.Logs {
 		for _, offsets := range r.log(&l).forgotten {
-			list = append(list, SkippedRecords{l.Topic, l.Partition, int64(offsets.First), int64(offsets.Next)})
+			list = append(list, skippedRecords(&l, offsets.First, offsets.Next))
 		}
 	}
 	return list
 }
 
-// newestIntact returns a log's newest run of intact files. A log cannot have a gap, and one in a
+// newestIntact returns a log's newest run of intact files. A log cannot have an offset gap, and one in a
 // compacted log could hide the tombstone of an older value.
-func (r *restorer) newestIntact(ctx context.Context, l logCopy) (logCopy, error) {
+func (r *restorer) newestIntact(ctx context.Context, l storedLog) (storedLog, error) {
 	kept, err := r.newestSegments(ctx, l)
 	cleanPoint := l.Prefix.CleanPoint
-	kept.Prefix = prefixCopy{}
+	kept.Prefix = storedPrefix{}
 	if err != nil || l.Prefix.IsZero() || kept.LogStart > cleanPoint {
 		return kept, err
 	}
+
 	start := l.LogStart
 	for _, f := range slices.Backward(l.Prefix.Files) {
 		if err := r.backup.readFile(ctx, l.Group, f, r.Progress, io.Discard); isDamage(err) {
@@ -119,10 +133,13 @@ func (r *restorer) newestIntact(ctx context.Context, l logCopy) (logCopy, error)
 			return kept, err
 		}
 	}
+
 	if kept.End.Offset < cleanPoint { // the prefix is newer than all intact segments
-		kept.Segments, kept.End = nil, position{l.End.Index, l.End.Term, cleanPoint}
+		kept.Segments = nil
+		kept.End = position{Index: l.End.Index, Term: l.End.Term, Offset: cleanPoint}
 	}
-	kept.LogStart, kept.Prefix = start, l.Prefix.from(start)
+	kept.LogStart = start
+	kept.Prefix = l.Prefix.from(start)
 	return kept, nil
 }
 
@@ -132,11 +149,15 @@ func isDamage(err error) bool {
 }
 
 // newestSegments returns a log's newest run of intact segments.
-func (r *restorer) newestSegments(ctx context.Context, l logCopy) (logCopy, error) {
-	kept, end := l, l.End
-	kept.Segments, kept.LogStart, kept.End = nil, 0, position{}
-	for i := len(l.Segments) - 1; i >= 0; end, i = l.Segments[i].Start, i-1 {
-		one := logCopy{Group: l.Group, Segments: l.Segments[i : i+1], End: end}
+func (r *restorer) newestSegments(ctx context.Context, l storedLog) (storedLog, error) {
+	kept := l
+	kept.Segments = nil
+	kept.LogStart = 0
+	kept.End = position{}
+
+	for i := range slices.Backward(l.Segments) {
+		end := l.segmentEnd(i)
+		one := storedLog{Group: l.Group, Segments: l.Segments[i : i+1], End: end}
 		switch err := r.backup.readLog(ctx, &one, r.Progress, discard{}); {
 		case err == nil:
 			if kept.Segments == nil {
@@ -163,14 +184,16 @@ type keyLoss struct {
 }
 
 // salvageKeys removes the corrupt runs from kept, which is what remains of was.
-func (r *restorer) salvageKeys(ctx context.Context, was logCopy, kept *logCopy) (loss keyLoss, _ error) {
+func (r *restorer) salvageKeys(ctx context.Context, was storedLog, kept *storedLog) (loss keyLoss, _ error) {
 	if len(kept.Segments) == 0 { // the secret is in the snapshots
-		kept.Keys = keysCopy{}
-		if end := max(kept.End.Offset, was.LogStart); len(was.Keys.Runs) > 0 && was.Keys.Runs[0].First < end {
+		kept.Keys = storedKeys{}
+		end := max(kept.End.Offset, was.LogStart)
+		if len(was.Keys.Runs) > 0 && was.Keys.Runs[0].First < end {
 			loss.forgotten = []raftlog.OffsetRange{{First: was.Keys.Runs[0].First, Next: end}}
 		}
 		return loss, nil
 	}
+
 	kept.Keys.Runs = nil
 	for _, f := range was.Keys.Runs {
 		switch err := r.backup.readFile(ctx, was.Group, f, r.Progress, io.Discard); {
@@ -182,7 +205,9 @@ func (r *restorer) salvageKeys(ctx context.Context, was logCopy, kept *logCopy) 
 			return loss, err
 		}
 	}
+
 	restorable := raftlog.OffsetRange{First: kept.logNeededFrom(), Next: max(was.End.Offset, was.Keys.KeysEnd)}
-	loss.forgotten = raftlog.Subtract(loss.corrupt, []raftlog.OffsetRange{{First: was.LogStart, Next: kept.LogStart}, restorable})
+	skipped := raftlog.OffsetRange{First: was.LogStart, Next: kept.LogStart}
+	loss.forgotten = raftlog.Subtract(loss.corrupt, []raftlog.OffsetRange{skipped, restorable})
 	return loss, nil
 }

@@ -17,7 +17,7 @@ func TestRestoreSkipsCorruptSegments(t *testing.T) {
 	n.backUp(intact)
 	m, err := directory{intact, backupDir}.readManifest()
 	noError(t, err)
-	log := m.Logs[slices.IndexFunc(m.Logs, func(l logCopy) bool { return l.String() == "orders/0" })]
+	log := m.Logs[slices.IndexFunc(m.Logs, func(l storedLog) bool { return l.String() == "orders/0" })]
 	if len(log.Segments) != 3 {
 		t.Fatalf("segments = %+v, want 3", log.Segments)
 	}

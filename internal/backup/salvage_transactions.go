@@ -25,13 +25,13 @@ type UndecidedTransaction struct {
 
 // salvageTransactions returns the transactions that are open at the end of kept, which is what
 // remains of was. Each has its marker, if the corrupt files after that end still prove it.
-func (r *restorer) salvageTransactions(ctx context.Context, was, kept logCopy) ([]raftlog.Transaction, error) {
+func (r *restorer) salvageTransactions(ctx context.Context, was, kept storedLog) ([]raftlog.Transaction, error) {
 	if len(kept.Segments) == 0 || kept.End == was.End {
 		return nil, nil
 	}
 
 	tracker := &lossrules.Tracker{}
-	last := logCopy{Group: kept.Group, Segments: kept.Segments[len(kept.Segments)-1:], End: kept.End}
+	last := storedLog{Group: kept.Group, Segments: kept.Segments[len(kept.Segments)-1:], End: kept.End}
 	if err := r.backup.readLog(ctx, &last, &Progress{}, keptEntries{tracker}); err != nil {
 		return nil, err
 	}

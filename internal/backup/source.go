@@ -43,11 +43,13 @@ func readChunks(read func(skip int) (adminapi.Chunk, error)) (adminapi.Chunk, er
 	whole, err := read(0)
 	for err == nil && !whole.Gone && len(whole.Data) < int(min(whole.Total, wholeBytesMax)) {
 		var next adminapi.Chunk
-		if next, err = read(len(whole.Data)); err == nil && (next.Checksum != whole.Checksum || len(next.Data) == 0) {
+		next, err = read(len(whole.Data))
+		if err == nil && (next.Checksum != whole.Checksum || len(next.Data) == 0) {
 			err = errors.New("the data changed while it was read")
 		}
 		whole.Data = append(whole.Data, next.Data...)
 	}
+
 	if err == nil && !whole.Gone && (len(whole.Data) == 0 || adminapi.Checksum(whole.Data) != whole.Checksum) {
 		err = errors.New("the response does not match its checksum")
 	}
@@ -75,6 +77,7 @@ func (r *run) retry(ctx context.Context, attempt func() (progressed bool, err er
 		case r.Now().Sub(since) >= time.Duration(r.timeout.Load()):
 			return err
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-r.After(retryInterval):

@@ -29,8 +29,8 @@ const (
 )
 
 const (
-	// skippedTerms puts the restored leader epochs above those that clients have seen since the backup,
-	// so that clients accept the new metadata and detect the truncation.
+	// skippedTerms puts the restored leader epochs above those that clients have seen since the
+	// backup, so that clients accept the new metadata and detect the truncation.
 	skippedTerms = 1000
 	termMax      = math.MaxInt32 - 2*skippedTerms
 	// appendBytes is how much a groupWriter collects for one write.
@@ -62,6 +62,7 @@ func openTarget(fsys vfs.FS, dir string) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := t.checkEmpty(); err != nil { // another process may have come first
 		return nil, errors.Join(err, t.lock.Close())
 	}
@@ -103,7 +104,13 @@ func (t *target) begin(ctx context.Context, random io.Reader, boot [16]byte) (di
 	if err != nil {
 		return disk, err
 	}
-	identity, err := bootstrap.OpenIdentity(bootstrap.IdentityConfig{FS: t.fs, Dir: t.dir, Random: random, Logger: slog.New(slog.DiscardHandler)})
+
+	identity, err := bootstrap.OpenIdentity(bootstrap.IdentityConfig{
+		FS:     t.fs,
+		Dir:    t.dir,
+		Random: random,
+		Logger: slog.New(slog.DiscardHandler),
+	})
 	if err == nil {
 		err = identity.Bootstrap(ctx, nil)
 	}
@@ -113,8 +120,10 @@ func (t *target) begin(ctx context.Context, random io.Reader, boot [16]byte) (di
 	if err != nil {
 		return disk, err
 	}
+
 	t.cluster = identity.Cluster()
-	t.state, err = statefile.Create(t.fs, t.staging(), statefile.NodeIdentity{Cluster: t.cluster, Node: metadata.RestoredNode}, boot)
+	node := statefile.NodeIdentity{Cluster: t.cluster, Node: metadata.RestoredNode}
+	t.state, err = statefile.Create(t.fs, t.staging(), node, boot)
 	return identity.Disk(), err
 }
 
@@ -122,25 +131,29 @@ func (t *target) begin(ctx context.Context, random io.Reader, boot [16]byte) (di
 // and durable by then.
 func (t *target) commit() error {
 	_, err := t.state.SyncAll()
-	err, t.state = errors.Join(err, t.state.Close()), nil
+	err = errors.Join(err, t.state.Close())
+	t.state = nil
 	if err == nil {
 		err = t.fs.SyncDir(filepath.Join(t.dir, groupsName))
 	}
 	if err != nil {
 		return err
 	}
+
 	names, err := t.fs.List(t.staging())
 	if err != nil {
 		return err
 	}
 	states := slices.DeleteFunc(names, func(name string) bool { return !isState(name) || strings.HasSuffix(name, ".tmp") })
 	newest := states[len(states)-1]
+
 	if err := t.fs.Rename(filepath.Join(t.staging(), newest), filepath.Join(t.dir, newest)); err != nil {
 		return err
 	}
 	if err := t.fs.SyncDir(t.dir); err != nil {
 		return err
 	}
+
 	return errors.Join(removeAll(t.fs, t.staging()), t.fs.SyncDir(t.dir))
 }
 
@@ -155,13 +168,22 @@ func (t *target) close(failed bool) (err error) {
 	return errors.Join(err, t.lock.Close())
 }
 
-// empty removes the state file first and the Raft groups last, so that no broker starts on the rest.
+// empty removes the state file first and the Raft groups last, so that no broker starts on the
+// rest.
 func (t *target) empty() error {
 	names, err := t.contents()
 	rank := func(name string) int {
-		return slices.Index([]bool{isState(name), name != groupsName, true}, true)
+		switch {
+		case isState(name):
+			return 0
+		case name != groupsName:
+			return 1
+		}
+		return 2
 	}
 	slices.SortStableFunc(names, func(a, b string) int { return rank(a) - rank(b) })
+
+	// Each removal is synced, so that the order also holds after a crash.
 	for i := 0; err == nil && i < len(names); i++ {
 		if err = removeAll(t.fs, filepath.Join(t.dir, names[i])); err == nil {
 			err = t.fs.SyncDir(t.dir)
@@ -202,7 +224,8 @@ type groupWriter struct {
 func (w *groupWriter) snapshot(snap snapshot.Snapshot) (err error) {
 	dir := w.groupDir(w.id.Group)
 	if w.log == nil {
-		w.id.Cluster, w.id.Replica = w.cluster, restoredReplica
+		w.id.Cluster = w.cluster
+		w.id.Replica = restoredReplica
 		if err = w.fs.MkdirAll(dir); err == nil {
 			w.log, err = seglog.Create(seglog.Config{FS: w.fs, Dir: dir, Identity: w.id}, snap.Index+1, snap.Term, snap.NextOffset)
 		}
@@ -212,17 +235,24 @@ func (w *groupWriter) snapshot(snap snapshot.Snapshot) (err error) {
 	if err != nil {
 		return err
 	}
+
 	w.term = snap.Term
-	snap.Cluster, snap.Group, snap.Members = w.cluster, w.id.Group, snapshot.Members{Voters: []uint64{uint64(restoredReplica)}}
+	snap.Cluster = w.cluster
+	snap.Group = w.id.Group
+	snap.Members = snapshot.Members{Voters: []uint64{uint64(restoredReplica)}}
 	snap.LogStart = min(w.logStart, snap.NextOffset)
 	return snapshot.Write(w.fs, dir, snap)
 }
 
 func (w *groupWriter) entry(e seglog.Entry) error {
+	// The old cluster's members must not return. An empty entry keeps the later indexes the same.
 	if e.Kind == seglog.KindConfChange || e.Kind == seglog.KindConfChangeV2 {
-		e.Kind, e.Data = seglog.KindEmpty, nil
+		e.Kind = seglog.KindEmpty
+		e.Data = nil
 	}
-	w.term, w.pending = e.Term, append(w.pending, e)
+
+	w.term = e.Term
+	w.pending = append(w.pending, e)
 	w.bytes += batch.HeaderSize + len(e.Data)
 	if w.bytes < appendBytes {
 		return nil
@@ -233,7 +263,8 @@ func (w *groupWriter) entry(e seglog.Entry) error {
 func (w *groupWriter) flush() error {
 	err := w.log.Append(w.pending)
 	clear(w.pending)
-	w.pending, w.bytes = w.pending[:0], 0
+	w.pending = w.pending[:0]
+	w.bytes = 0
 	return err
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// This file finds the files of earlier runs that have become corrupt, and copies them again.
+// This file finds the files of earlier runs that have become corrupt, and downloads them again.
 
 // Each run continues to verify where the previous one stopped. It reads as much as it takes to get
 // through the backup once per verifyInterval, and at least verifyBytesMin.
@@ -37,12 +37,17 @@ type logFile struct {
 	immutable prefix.File // zero for a segment
 }
 
-func (l *logCopy) files() (files []logFile) {
+func (l *storedLog) files() (files []logFile) {
 	for _, s := range l.Segments {
 		files = append(files, logFile{name: segmentName(l.Group, s), group: l.Group, content: s.content})
 	}
 	for _, f := range l.immutableFiles() {
-		files = append(files, logFile{prefixFileName(l.Group, f), l.Group, content{Bytes: f.Bytes}, f})
+		files = append(files, logFile{
+			name:      prefixFileName(l.Group, f),
+			group:     l.Group,
+			content:   content{Bytes: f.Bytes},
+			immutable: f,
+		})
 	}
 	return files
 }
@@ -54,24 +59,29 @@ func (m *manifest) filesToVerify(now time.Time) []logFile {
 		files = append(files, l.files()...)
 	}
 	slices.SortFunc(files, func(a, b logFile) int { return strings.Compare(a.name, b.name) })
+
 	next := max(slices.IndexFunc(files, func(f logFile) bool { return f.name > m.Verified }), 0)
 	files = slices.Concat(files[next:], files[:next])
-	share := min(float64(now.Sub(m.Started))/float64(verifyInterval), 1)
-	due := max(int64(share*float64(m.summary().Bytes)), verifyBytesMin)
+
+	fraction := min(float64(now.Sub(m.Started))/float64(verifyInterval), 1)
+	due := max(int64(fraction*float64(m.summary().Bytes)), verifyBytesMin)
 	for i, f := range files {
-		if due -= f.Bytes; due <= 0 {
+		due -= f.Bytes
+		if due <= 0 {
 			return files[:i+1]
 		}
 	}
 	return files
 }
 
-// verify reads a share of the previous backup's files, and notes the corrupt ones for the copiers.
+// verify reads a part of the previous backup's files, and notes the corrupt ones for the
+// downloaders.
 func (r *run) verify(ctx context.Context, previous *manifest) error {
 	files := previous.filesToVerify(r.next.Started)
 	if len(files) > 0 {
 		r.next.Verified = files[len(files)-1].name
 	}
+
 	return forEach(ctx, len(files), func(ctx context.Context, i int) error {
 		err := r.dir.verifyFile(ctx, files[i])
 		if isDamage(err) {
@@ -91,23 +101,24 @@ func (d directory) verifyFile(ctx context.Context, f logFile) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
+
 	file.DropCache(0, f.Bytes)
 	if f.immutable != (prefix.File{}) {
 		return d.readFile(ctx, f.group, f.immutable, &Progress{}, io.Discard)
 	}
 	in := &checkedReader{ctx: ctx, in: io.NewSectionReader(file, 0, f.Bytes), progress: &Progress{}}
-	return in.verdict(d.file(f.name), f.content, nil)
+	return in.checkRest(d.file(f.name), f.content, nil)
 }
 
-// isCorrupt reports whether verify has found a file corrupt, and it was not copied again since.
+// isCorrupt reports whether verify has found a file corrupt, and it was not downloaded again since.
 func (r *run) isCorrupt(name string) bool {
 	repaired, found := r.corrupt.Load(name)
 	return found && repaired == false
 }
 
-// checkRepaired returns ErrCorrupt if a log still has a corrupt file. cause, which may be nil, is the
-// error that has ended the copy.
-func (r *run) checkRepaired(l *logCopy, cause error) error {
+// checkRepaired returns ErrCorrupt if a log still has a corrupt file. cause, which may be nil, is
+// the error that has ended the download.
+func (r *run) checkRepaired(l *storedLog, cause error) error {
 	for _, f := range l.files() {
 		if r.isCorrupt(f.name) {
 			return errors.Join(fmt.Errorf("%w: %s does not match its checksum, and could not be copied again", ErrCorrupt, r.dir.file(f.name)), cause)
@@ -133,12 +144,14 @@ func (r *run) replace(name string, fill func(vfs.File) error) error {
 	if err != nil {
 		return err
 	}
+
 	if err = fill(file); err == nil {
 		err = file.SyncData()
 	}
 	if closeErr := file.Close(); closeErr != nil {
 		return closeErr
 	}
+
 	if err == nil {
 		err = r.FS.Rename(temporary, r.dir.file(name))
 	}
@@ -149,65 +162,77 @@ func (r *run) replace(name string, fill func(vfs.File) error) error {
 }
 
 // replaceCorruptStart replaces a corrupt first segment if the leader's log starts inside it, at the
-// index start. The leader may have erased the earlier entries, so repairSegments could not copy the
-// whole segment again.
-func (c *copier) replaceCorruptStart(ctx context.Context, start seglog.Index) error {
-	l := &c.log
-	first, end := l.Segments[0], l.segmentEnd(0)
-	if !c.isCorrupt(segmentName(l.Group, first)) || start <= first.Start.Index+1 || start > end.Index {
+// index start. The leader may have erased the earlier entries, so repairSegments could not download
+// the whole segment again.
+func (d *downloader) replaceCorruptStart(ctx context.Context, start seglog.Index) error {
+	l := &d.log
+	first := l.Segments[0]
+	end := l.segmentEnd(0)
+	startsInside := start > first.Start.Index+1 && start <= end.Index
+	if !d.isCorrupt(segmentName(l.Group, first)) || !startsInside {
 		return nil
 	}
-	rest := copier{run: c.run, id: c.id, node: c.node, leaderKeys: c.leaderKeys, log: logCopy{Group: l.Group}}
+
+	rest := downloader{run: d.run, id: d.id, node: d.node, leaderKeys: d.leaderKeys, log: storedLog{Group: l.Group}}
 	err := rest.beginSegment(ctx, start)
 	if err == nil {
-		err = rest.copyUpTo(ctx, end.Index)
+		err = rest.downloadUpTo(ctx, end.Index)
 	}
-	if err := cmp.Or(rest.closeSegment(), c.closeSegment(), err); err != nil {
+	if err := cmp.Or(rest.closeSegment(), d.closeSegment(), err); err != nil {
 		return err
 	}
 	if rest.log.End != end {
 		return errNotInCluster
 	}
+
 	l.Segments = slices.Concat(rest.log.Segments, l.Segments[1:])
-	c.copiedFiles++
+	d.downloadedFiles++
 	return nil
 }
 
-// repairSegments copies the corrupt segments of the log again.
-func (c *copier) repairSegments(ctx context.Context) error {
-	for i, s := range c.log.Segments {
-		name, last := segmentName(c.log.Group, s), c.log.segmentEnd(i).Index
-		if !c.isCorrupt(name) {
+// repairSegments downloads the corrupt segments of the log again.
+func (d *downloader) repairSegments(ctx context.Context) error {
+	for i, s := range d.log.Segments {
+		name := segmentName(d.log.Group, s)
+		if !d.isCorrupt(name) {
 			continue
 		}
-		if err := c.closeSegment(); err != nil {
+
+		// The open segment may be the file that is about to be replaced.
+		if err := d.closeSegment(); err != nil {
 			return err
 		}
-		if err := c.replace(name, func(file vfs.File) error { return c.copySegmentAgain(ctx, s, last, file) }); err != nil {
+
+		last := d.log.segmentEnd(i).Index
+		download := func(file vfs.File) error { return d.downloadSegmentAgain(ctx, s, last, file) }
+		if err := d.replace(name, download); err != nil {
 			return err
 		}
-		c.copiedFiles++
+		d.downloadedFiles++
 	}
 	return nil
 }
 
-// copySegmentAgain writes a segment that ends with entry last to file. It fails unless the result has
-// the checksum that the manifest lists.
-func (c *copier) copySegmentAgain(ctx context.Context, s segment, last seglog.Index, file vfs.File) error {
+// downloadSegmentAgain writes a segment that ends with entry last to file. It fails unless the
+// result has the checksum that the manifest lists.
+func (d *downloader) downloadSegmentAgain(ctx context.Context, s segment, last seglog.Index, file vfs.File) error {
 	var written content
 	write := func(b []byte) error {
 		_, err := file.WriteAt(b, written.Bytes)
 		written.add(b)
-		c.Progress.Bytes.Add(int64(len(b)))
+		d.Progress.Bytes.Add(int64(len(b)))
 		return err
 	}
-	snapshot, err := c.snapshotOf(ctx, s)
+
+	snapshot, err := d.snapshotOf(ctx, s)
 	if err == nil {
 		err = write(withLength(snapshot))
 	}
+
 	for at := s.Start; err == nil && at.Index < last; {
 		var entries adminapi.Chunk
-		if entries, err = c.read(ctx, adminapi.ReadLogArguments{From: uint64(at.Index + 1), To: uint64(last)}); entries.Gone {
+		entries, err = d.read(ctx, adminapi.ReadLogArguments{From: uint64(at.Index + 1), To: uint64(last)})
+		if entries.Gone {
 			return errNotInCluster
 		}
 		if err == nil {
@@ -217,19 +242,21 @@ func (c *copier) copySegmentAgain(ctx context.Context, s segment, last seglog.In
 			err = write(entries.Data)
 		}
 	}
+
 	if err == nil && written != s.content {
 		return errNotInCluster
 	}
 	return err
 }
 
-// snapshotOf returns the encoded snapshot of a corrupt segment. It prefers the file's own, which has a
-// separate checksum, because each replica takes its snapshots at other entries.
-func (c *copier) snapshotOf(ctx context.Context, s segment) ([]byte, error) {
-	if own, err := c.dir.readSnapshot(segmentName(c.log.Group, s), s); err == nil {
+// snapshotOf returns the encoded snapshot of a corrupt segment. It prefers the file's own, which
+// has a separate checksum, because each replica takes its snapshots at other entries.
+func (d *downloader) snapshotOf(ctx context.Context, s segment) ([]byte, error) {
+	if own, err := d.dir.readSnapshot(segmentName(d.log.Group, s), s); err == nil {
 		return own.AppendTo(nil), nil
 	}
-	encoded, err := c.read(ctx, adminapi.ReadLogArguments{From: uint64(s.Start.Index + 1), Snapshot: true})
+
+	encoded, err := d.read(ctx, adminapi.ReadLogArguments{From: uint64(s.Start.Index + 1), Snapshot: true})
 	if encoded.Gone {
 		return nil, errNotInCluster
 	}

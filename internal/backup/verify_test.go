@@ -67,7 +67,7 @@ func TestRunCopiesCorruptFilesAgain(t *testing.T) {
 func (n *testNode) corruptBackup() *memfs.FS {
 	disk := memfs.New()
 	n.backUp(disk)
-	l := ordersCopy(n.t, disk)
+	l := storedOrders(n.t, disk)
 	flipBit(n.t, disk, backupDir+"/files/"+segmentName(l.Group, l.Segments[0]), -1)
 	return disk
 }
@@ -135,7 +135,7 @@ func TestRunsVerifyTheWholeBackupInTurn(t *testing.T) {
 	} {
 		m := &manifest{}
 		for i := range files {
-			m.Logs = append(m.Logs, logCopy{Group: seglog.GroupID(files - i), Segments: []segment{{content: content{Bytes: verifyBytesMin / 2}}}})
+			m.Logs = append(m.Logs, storedLog{Group: seglog.GroupID(files - i), Segments: []segment{{content: content{Bytes: verifyBytesMin / 2}}}})
 		}
 		verified := map[string]int{}
 		for range 2 * wantRuns {
