@@ -1,7 +1,7 @@
-// Package recordio has what the HTTP API's readers and writers of records share: a topic's metadata,
-// the common errors and the text form of cursors. Each job has a package below it:
+// Package recordio has what the HTTP API's readers and writers of records share: a topic's
+// metadata, the common errors and the text form of cursors. Each job has a package below it:
 //
-//   - produce stores records, and resend a dead letter.
+//   - produce stores records, and resend a conflict.
 //   - read returns pages of records, from a cursor or from a consumer group's offsets.
 //   - search finds the records that match a filter.
 //   - download returns the value of one record.

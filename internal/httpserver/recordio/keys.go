@@ -27,6 +27,7 @@ func KeyInHeaders[Name string | []byte](headers iter.Seq2[Name, []byte], keys wi
 			otherCase = value
 		}
 	}
+
 	if len(exact) == 0 && len(otherCase) > 0 {
 		return otherCase
 	}

@@ -30,6 +30,7 @@ func LookUp(ctx context.Context, node kmsg.Requestor, name string, confirmed boo
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
 	wire.RequestKeySources(req, confirmed)
+
 	resp, err := req.RequestWith(ctx, node)
 	switch {
 	case err != nil:

@@ -62,13 +62,15 @@ func CopyValue(ctx context.Context, source *scan.Source, caller *scan.Caller, at
 ) error {
 	sc := source.NewScanner(caller, at.Uncommitted)
 	defer sc.Close()
+
 	d := download{source: source, open: open}
 	defer d.writers.Wait() // no write may outlive the request
 
 	for d.err == nil && (d.w == nil || d.sent < d.size) {
 		err := sc.Find(ctx, at.Topic, at.Partition, at.Offset, d.write)
 		if d.writing != nil {
-			d.err, d.writing = <-d.writing, nil
+			d.err = <-d.writing
+			d.writing = nil
 		}
 		if err != nil {
 			return err
@@ -88,22 +90,27 @@ func DecodeValue(ctx context.Context, source *scan.Source, caller *scan.Caller, 
 ) (string, error) {
 	sc := source.NewScanner(caller, at.Uncommitted)
 	defer sc.Close()
+
 	// No wait may hold the batch. So the visitor uses only a known schema, and each wait is
 	// followed by another fetch.
 	ended, end := context.WithCancel(ctx)
 	end()
-	for waited, reserved := false, false; ; {
+
+	var waited, reserved bool
+	for {
 		var d *render.Decoded
 		var header schemaregistry.Data
 		var valueErr error
 		err := sc.Find(ctx, at.Topic, at.Partition, at.Offset, func(_ *scan.Span, e *scan.Entry) bool {
-			if valueErr = checkValue(e); valueErr == nil {
+			valueErr = checkValue(e)
+			if valueErr == nil {
 				value := render.Encoded(at.Topic, &e.Record).Value
 				d = render.Decode(ended, schemas, value, schemaregistry.JSONBytesMax)
 				header = value.WithoutPayload()
 			}
 			return false
 		})
+
 		switch {
 		case err != nil || valueErr != nil:
 			return "", cmp.Or(err, valueErr)
@@ -111,7 +118,8 @@ func DecodeValue(ctx context.Context, source *scan.Source, caller *scan.Caller, 
 			return "", fmt.Errorf("%w: it is not in the wire format of a schema registry", ErrNotDecodable)
 		case d.Err() == render.ErrNoSchemaYet && !waited:
 			limited, cancel := context.WithTimeout(ctx, render.RegistryWait)
-			err, waited = render.Decode(limited, schemas, header, 0).Unavailable(), true
+			err = render.Decode(limited, schemas, header, 0).Unavailable()
+			waited = true
 			cancel()
 		case d.Unavailable() != nil:
 			err = d.Err()
@@ -125,7 +133,8 @@ func DecodeValue(ctx context.Context, source *scan.Source, caller *scan.Caller, 
 				render.WriteEscaped(&text, d.JSON)
 				return text.String(), nil
 			}
-			err, reserved = reserve(int64(size)), true
+			err = reserve(int64(size))
+			reserved = true
 		}
 		if err != nil {
 			return "", err
@@ -150,16 +159,24 @@ func (d *download) write(_ *scan.Span, e *scan.Entry) bool {
 	switch {
 	case d.err != nil:
 	case d.w == nil:
-		d.w, d.size, d.chunk = d.open(len(e.Value)), len(e.Value), make([]byte, min(len(e.Value), chunkBytes))
+		d.size = len(e.Value)
+		d.w = d.open(d.size)
+		d.chunk = make([]byte, min(d.size, chunkBytes))
 	case len(e.Value) != d.size: // an operator has given up the record, and its offset was used again
 		d.err = scan.ErrNoRecord
 	}
+
 	turns := time.NewTicker(holdTurn)
 	defer turns.Stop()
 	for d.err == nil && d.sent < d.size {
 		if d.writing == nil {
-			chunk, writing := d.chunk[:copy(d.chunk, e.Value[d.sent:])], make(chan error, 1)
-			d.sent, d.writing = d.sent+len(chunk), writing
+			// The write gets its own bytes, so that the batch can be released while it blocks.
+			n := copy(d.chunk, e.Value[d.sent:])
+			chunk := d.chunk[:n]
+			d.sent += n
+
+			writing := make(chan error, 1)
+			d.writing = writing
 			d.writers.Go(func() {
 				err := io.ErrShortWrite // if Write panics
 				defer func() { writing <- err }()
@@ -167,6 +184,7 @@ func (d *download) write(_ *scan.Span, e *scan.Entry) bool {
 			})
 			continue
 		}
+
 		select {
 		case d.err = <-d.writing:
 			d.writing = nil

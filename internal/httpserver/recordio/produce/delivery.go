@@ -66,8 +66,8 @@ var errSendAlone = errors.New("the record needs another batch")
 var errNoOriginal = fmt.Errorf("%w: %w to find its original", ErrOutcomeUnknown, errSendAlone)
 
 // delivery sends one batch, and gives each of its records a result. It retries only while the
-// batch may be stored. After any other failure, and after errSendAlone, each record is sent again by
-// its own call.
+// batch may be stored. After any other failure, and after errSendAlone, each record is sent again
+// by its own call.
 type delivery struct {
 	writer *Writer
 	caller *Caller
@@ -85,11 +85,12 @@ type produceResult = kmsg.ProduceResponseTopicPartition
 
 func (d *delivery) run(ctx context.Context) {
 	result, err := d.attempt(ctx)
-	for err != nil && d.uncertain && !isFinal(err) && !d.mustSeparate(err) && recordio.Pause(ctx) {
+	for d.mustRetry(err) && recordio.Pause(ctx) {
 		if err = d.findLeader(ctx); err == nil {
 			result, err = d.attempt(ctx)
 		}
 	}
+
 	if d.producer != nil {
 		d.writer.producers.put(d.producer, err == nil)
 	}
@@ -97,6 +98,7 @@ func (d *delivery) run(ctx context.Context) {
 		d.succeed(result)
 		return
 	}
+
 	switch named, others, reason := d.split(result); {
 	case len(named) > 0 && !d.canRegroup():
 		d.fail(d.postings(), err)
@@ -107,7 +109,8 @@ func (d *delivery) run(ctx context.Context) {
 		// The others go first, because they may have the originals. Without its original, a duplicate
 		// would be stored, and out of order.
 		d.resend(ctx, others)
-		if slices.ContainsFunc(others, func(p *posting) bool { return p.result.Err != nil && !errors.Is(p.result.Err, ErrKeyConflict) }) {
+		failed := func(p *posting) bool { return p.result.Err != nil && !errors.Is(p.result.Err, ErrKeyConflict) }
+		if slices.ContainsFunc(others, failed) {
 			d.fail(named, errSendAlone)
 		} else {
 			d.resend(ctx, named)
@@ -122,6 +125,12 @@ func (d *delivery) run(ctx context.Context) {
 	}
 }
 
+// mustRetry reports whether the same batch must be sent again. A batch that may be stored is
+// recognized only by its producer and sequences, which a new batch would not have.
+func (d *delivery) mustRetry(err error) bool {
+	return err != nil && d.uncertain && !isFinal(err) && !d.mustSeparate(err)
+}
+
 // shared reports whether the batch has records of several calls.
 func (d *delivery) shared() bool {
 	all := d.postings()
@@ -133,17 +142,17 @@ func (d *delivery) allKeyed() bool {
 	return !slices.ContainsFunc(d.postings(), func(p *posting) bool { return len(p.dedupKey(d.to.keys)) == 0 })
 }
 
-// canRegroup reports whether the records of a rejected batch can be sent in new batches. If all have
-// idempotency keys, not even a late copy of the rejected batch can store them twice.
+// canRegroup reports whether the records of a rejected batch can be sent in new batches. If all
+// have idempotency keys, not even a late copy of the rejected batch can store them twice.
 func (d *delivery) canRegroup() bool { return !d.uncertain || d.allKeyed() }
 
-// mustSeparate reports whether only some records may have caused a rejection, and they can safely be
-// sent again apart. With idempotency keys, NOT_ENOUGH_REPLICAS may concern only the new records or
-// the conflicts, which must not hold up another call's duplicates.
+// mustSeparate reports whether only some records may have caused a rejection, and they can safely
+// be sent again apart. With idempotency keys, NOT_ENOUGH_REPLICAS may concern only the new records
+// or the conflicts, which must not hold up another call's duplicates.
 func (d *delivery) mustSeparate(err error) bool {
-	forContent := isInvalid(err) && len(d.postings()) > 1 ||
-		d.to.keyed && errors.Is(err, kerr.NotEnoughReplicas) && d.shared()
-	return forContent && d.canRegroup()
+	forContent := isInvalid(err) && len(d.postings()) > 1
+	forOtherCall := d.to.keyed && errors.Is(err, kerr.NotEnoughReplicas) && d.shared()
+	return (forContent || forOtherCall) && d.canRegroup()
 }
 
 // split returns the records that a rejection names, the others, and the reason. result may be nil.
@@ -151,10 +160,13 @@ func (d *delivery) split(result *produceResult) (named, others []*posting, reaso
 	if result == nil {
 		return nil, nil, ""
 	}
+
 	rows := result.ErrorRecords // ascending
 	for i, p := range d.postings() {
 		if len(rows) > 0 && int(rows[0].RelativeOffset) == i && rows[0].ErrorMessage != nil {
-			named, reason, rows = append(named, p), *rows[0].ErrorMessage, rows[1:]
+			named = append(named, p)
+			reason = *rows[0].ErrorMessage
+			rows = rows[1:]
 		} else {
 			others = append(others, p)
 		}
@@ -188,15 +200,21 @@ func (d *delivery) fail(postings []*posting, err error) {
 
 // succeed sets the results of an acknowledged batch, whose records are all new or all duplicates.
 func (d *delivery) succeed(result *produceResult) {
-	postings, duplicate, originals := d.postings(), wire.IsDuplicate(result), wire.Originals(result)
+	postings := d.postings()
+	duplicate := wire.IsDuplicate(result)
+	originals := wire.Originals(result)
+	hasOriginals := len(originals) == len(postings)
 	anyPartition := result.BaseOffset < 0 && d.allKeyed() // may have the original
 	outcomes := wire.OutcomesOf(result)
+
 	for i, p := range postings {
 		p.result = Result{Partition: d.to.partition.index, Offset: -1, Duplicate: duplicate}
-		p.result.ConflictUnknown = duplicate && (len(originals) != len(postings) || outcomes.Of(i) == wire.OutcomeDropped)
+		p.result.ConflictUnknown = duplicate && (!hasOriginals || outcomes.Of(i) == wire.OutcomeDropped)
+
 		switch {
-		case len(originals) == len(postings):
-			p.result.Offset, p.result.Conflict = int64(originals[i].Offset), originals[i].Conflict
+		case hasOriginals:
+			p.result.Offset = int64(originals[i].Offset)
+			p.result.Conflict = originals[i].Conflict
 			if originals[i].Partition != wire.SamePartition {
 				p.result.Partition = originals[i].Partition
 			}
@@ -225,13 +243,18 @@ func (d *delivery) attempt(ctx context.Context) (*produceResult, error) {
 	if d.to.leader < 0 {
 		return nil, adminclient.ErrNoLeader
 	}
+
 	leader, release, err := d.caller.Borrow(ctx, d.to.leader)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
+
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
+
+	// The records are taken only after the waits for a connection and a producer, so that other
+	// calls can join the batch until then.
 	if d.producer == nil {
 		if d.producer, err = d.writer.producers.get(ctx, leader, d.caller.Principal); err != nil {
 			return nil, err
@@ -241,11 +264,16 @@ func (d *delivery) attempt(ctx context.Context) (*produceResult, error) {
 		}
 		d.encoded = d.encode()
 	}
+
 	req := kmsg.NewPtrProduceRequest()
-	req.Acks, req.TimeoutMillis = -1, int32(attemptTimeout.Milliseconds())
-	req.Topics = []kmsg.ProduceRequestTopic{{Topic: d.to.topic, TopicID: d.to.partition.topic, Partitions: []kmsg.ProduceRequestTopicPartition{
-		{Partition: d.to.partition.index, Records: d.encoded},
-	}}}
+	req.Acks = -1
+	req.TimeoutMillis = int32(attemptTimeout.Milliseconds())
+	req.Topics = []kmsg.ProduceRequestTopic{{
+		Topic:      d.to.topic,
+		TopicID:    d.to.partition.topic,
+		Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: d.to.partition.index, Records: d.encoded}},
+	}}
+
 	required := d.to.keys
 	required.Unmixed = d.to.keyed
 	required.Outcomes = d.to.keyed // the originals cannot say that a conflict is withheld
@@ -255,18 +283,28 @@ func (d *delivery) attempt(ctx context.Context) (*produceResult, error) {
 
 // encode returns the batch.
 func (d *delivery) encode() []byte {
-	count, now := int32(len(d.postings())), d.writer.now().UnixMilli()
+	count := int32(len(d.postings()))
+	now := d.writer.now().UnixMilli()
 	first := d.postings()[0].timestampAt(now)
-	size, newest := batch.HeaderSize, first
+
+	size := batch.HeaderSize
+	newest := first
 	for _, p := range d.postings() {
 		size += p.size(d.to.keys)
 		newest = max(newest, p.timestampAt(now))
 	}
 
-	b := (&kmsg.RecordBatch{
-		Magic: 2, FirstTimestamp: first, MaxTimestamp: newest, NumRecords: count, LastOffsetDelta: count - 1,
-		ProducerID: d.producer.id, ProducerEpoch: d.producer.epoch, FirstSequence: int32(d.producer.sequences[d.to.partition]),
-	}).AppendTo(make([]byte, 0, size))
+	header := kmsg.RecordBatch{
+		Magic:           2,
+		FirstTimestamp:  first,
+		MaxTimestamp:    newest,
+		NumRecords:      count,
+		LastOffsetDelta: count - 1,
+		ProducerID:      d.producer.id,
+		ProducerEpoch:   d.producer.epoch,
+		FirstSequence:   int32(d.producer.sequences[d.to.partition]),
+	}
+	b := header.AppendTo(make([]byte, 0, size))
 	for i, p := range d.postings() {
 		b = p.appendTo(b, int32(i), p.timestampAt(now)-first, d.to.keys)
 	}
@@ -306,6 +344,7 @@ func (d *delivery) send(ctx context.Context, leader kmsg.Requestor, req *kmsg.Pr
 	if code := kerr.ErrorForCode(result.ErrorCode); code != nil && code != kerr.DuplicateSequenceNumber {
 		return result, d.rejected(code, result)
 	}
+
 	next := d.producer.sequences
 	next[d.to.partition] = batch.AddSequence(next[d.to.partition], int32(len(d.postings())))
 	return result, nil
@@ -317,6 +356,7 @@ func (d *delivery) rejected(code error, result *produceResult) error {
 	if result.ErrorMessage != nil {
 		err = recordio.Reject(code, *result.ErrorMessage)
 	}
+
 	switch code {
 	case kerr.NotEnoughReplicas:
 		for _, p := range d.postings() {
@@ -326,7 +366,7 @@ func (d *delivery) rejected(code error, result *produceResult) error {
 		d.uncertain = true
 	case kerr.OutOfOrderSequenceNumber, kerr.InvalidProducerEpoch, kerr.UnknownProducerID, kerr.ClusterAuthorizationFailed:
 		d.producer = nil
-		if !d.uncertain { // otherwise the error is final: a new identity could store a copy
+		if !d.uncertain { // otherwise the error is final: a new identity could store a duplicate
 			return fmt.Errorf("%w: %w", errProducerLost, err)
 		}
 	}

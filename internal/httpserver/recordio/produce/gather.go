@@ -48,14 +48,19 @@ func (g *gatherer[K, T]) do(ctx context.Context, key K, item *T, size, limit int
 		return true
 	case <-ctx.Done():
 	}
+
 	g.mu.Lock()
 	r.items = slices.DeleteFunc(r.items, func(other *T) bool { return other == item })
-	taken, last, cancel := r.sealed, len(r.items) == 0, r.cancel
+	taken = r.sealed
+	last := len(r.items) == 0
+	cancel := r.cancel
 	if last {
 		l.close(r)
 		l.queued = slices.DeleteFunc(l.queued, func(other *round[T]) bool { return other == r })
 	}
 	g.mu.Unlock()
+
+	// The last call to leave ends the work and waits for it, so that no goroutine outlives the calls.
 	if last && cancel != nil {
 		cancel()
 		<-r.done
@@ -66,6 +71,7 @@ func (g *gatherer[K, T]) do(ctx context.Context, key K, item *T, size, limit int
 func (g *gatherer[K, T]) join(key K, item *T, size, limit int, w work[T]) (*lane[T], *round[T]) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if g.lanes == nil {
 		g.lanes = make(map[K]*lane[T])
 	}
@@ -74,16 +80,21 @@ func (g *gatherer[K, T]) join(key K, item *T, size, limit int, w work[T]) (*lane
 		l = new(lane[T])
 		g.lanes[key] = l
 	}
+
 	r := l.open
 	if r == nil || r.room < size {
 		r = &round[T]{work: w, room: limit, done: make(chan struct{})}
-		l.open, l.queued = r, append(l.queued, r)
+		l.open = r
+		l.queued = append(l.queued, r)
 	}
-	r.items, r.room = append(r.items, item), r.room-size
+
+	r.items = append(r.items, item)
+	r.room -= size
 	if r.room <= 0 {
 		l.close(r)
 	}
 	g.advance(key, l)
+
 	return l, r
 }
 
@@ -96,13 +107,23 @@ func (l *lane[T]) close(r *round[T]) {
 
 // advance starts the rounds whose turn has come, and removes an idle lane. It requires g.mu.
 func (g *gatherer[K, T]) advance(key K, l *lane[T]) {
-	for len(l.queued) > 0 && (l.running == 0 || l.queued[0] != l.open && l.running < laneRoundsMax) {
+	for len(l.queued) > 0 {
 		r := l.queued[0]
-		l.queued, l.running = slices.Delete(l.queued, 0, 1), l.running+1
+		full := r != l.open
+		mayStart := l.running == 0 || full && l.running < laneRoundsMax
+		if !mayStart {
+			break
+		}
+
+		l.queued = slices.Delete(l.queued, 0, 1)
+		l.running++
+
+		// The round serves several calls, so it must not end with the context of one.
 		var ctx context.Context
 		ctx, r.cancel = context.WithCancel(context.Background())
 		go g.run(ctx, key, l, r)
 	}
+
 	if l.running == 0 {
 		delete(g.lanes, key)
 	}
@@ -118,6 +139,7 @@ func (g *gatherer[K, T]) run(ctx context.Context, key K, l *lane[T], r *round[T]
 		r.sealed = true
 		return slices.Clone(r.items)
 	})
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	l.running--

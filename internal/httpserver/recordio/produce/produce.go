@@ -101,21 +101,30 @@ type Batching struct {
 // idempotency key expires during the call.
 func (w *Writer) Produce(ctx context.Context, caller *Caller, name string, records []Record) ([]Result, error) {
 	p := &production{
-		writer: w, caller: caller, records: records, results: make([]Result, len(records)),
+		writer:  w,
+		caller:  caller,
+		records: records,
+		results: make([]Result, len(records)),
 		// All nodes must choose the same partition for an idempotency key, and ErrKeyIgnored is final.
 		confirmed: slices.ContainsFunc(records, func(r Record) bool { return r.IdempotencyKey != nil }),
 	}
+
 	deadline := w.now().Add(deliveryTimeout)
 	if err := p.findTopic(ctx, name, deadline); err != nil {
 		return nil, err
 	}
+
 	placed, repeats := p.plan()
 	senders := p.group(placed)
 	if len(senders) == 1 && len(repeats) == 0 {
-		senders[0].movable, senders[0].deadline = true, deadline
+		senders[0].movable = true
+		senders[0].deadline = deadline
 	}
 	p.run(ctx, senders)
-	p.run(ctx, p.group(p.admit(repeats)))
+
+	// A repeat needs the result of the first record with its idempotency key.
+	admitted := p.admit(repeats)
+	p.run(ctx, p.group(admitted))
 	return p.results, nil
 }
 
@@ -162,12 +171,17 @@ func (p *production) findTopic(ctx context.Context, name string, deadline time.T
 
 // plan chooses each record's partition, or gives the record its error.
 func (p *production) plan() (placed []placement, repeats []repeat) {
-	t, choose := p.topic, p.writer.partitioner(p.topic)
-	placed, firsts := make([]placement, 0, len(p.records)), make(map[string]placement)
+	t := p.topic
+	choose := p.writer.partitioner(t)
+	placed = make([]placement, 0, len(p.records))
+	firsts := make(map[string]placement)
 	errs := make(map[string]error) // an error for each record would take more memory than the records
+
 	for i := range p.records {
-		r, e := &p.records[i], placement{index: int32(i)}
+		r := &p.records[i]
+		e := placement{index: int32(i)}
 		e.partition, e.anywhere = choose(r)
+
 		err := r.checkKey(t)
 		if err == nil {
 			err = t.CheckPartition(e.partition)
@@ -179,10 +193,11 @@ func (p *production) plan() (placed []placement, repeats []repeat) {
 			p.results[i].Err = errs[err.Error()]
 			continue
 		}
+
 		if key := r.dedupKey(t.Keys); t.batching.TopicScope && len(key) > 0 {
 			switch first, seen := firsts[string(key)]; {
 			case seen && first.partition != e.partition:
-				repeats = append(repeats, repeat{e, first.index})
+				repeats = append(repeats, repeat{placement: e, first: first.index})
 				continue
 			case !seen && len(r.Key)+len(r.Value) < t.batching.BytesMax: // or it is rejected
 				firsts[string(key)] = e
@@ -218,7 +233,8 @@ func (p *production) group(placed []placement) (senders []*sender) {
 		s := byPartition[e.partition]
 		if s == nil {
 			s = &sender{production: p, known: p.topic, partition: e.partition, recordsMax: len(placed)}
-			byPartition[e.partition], senders = s, append(senders, s)
+			byPartition[e.partition] = s
+			senders = append(senders, s)
 		}
 		s.pending = append(s.pending, e)
 	}
@@ -237,11 +253,13 @@ func (p *production) run(ctx context.Context, senders []*sender) {
 		}
 		return
 	}
+
 	byLeader := make(map[int32][]*sender)
 	for _, s := range senders {
 		leader := p.topic.Leaders[s.partition]
 		byLeader[leader] = append(byLeader[leader], s)
 	}
+
 	var workers sync.WaitGroup
 	for _, senders := range byLeader {
 		queue := make(chan *sender, len(senders))
@@ -274,7 +292,9 @@ func stepAll(ctx context.Context, queue chan *sender) {
 // without asking the others. The records that can go anywhere get the same one, which keeps their
 // order and makes large batches.
 func (w *Writer) partitioner(t *topic) func(*Record) (partition int32, anywhere bool) {
-	shared, hashed := int32(-1), new(kgo.Record)
+	shared := int32(-1)
+	hashed := new(kgo.Record)
+
 	return func(r *Record) (int32, bool) {
 		hashed.Key = r.partitionKey(t.Keys)
 		switch {
@@ -285,8 +305,10 @@ func (w *Writer) partitioner(t *topic) func(*Record) (partition int32, anywhere 
 		case shared >= 0:
 			return shared, true
 		}
+
 		for range t.Leaders { // the partitions that have a leader take turns
-			if shared = int32(w.turn.Add(1) % uint32(len(t.Leaders))); t.Leaders[shared] >= 0 {
+			shared = int32(w.turn.Add(1) % uint32(len(t.Leaders)))
+			if t.Leaders[shared] >= 0 {
 				break
 			}
 		}
@@ -308,6 +330,7 @@ func isFinal(err error) bool {
 	if slices.ContainsFunc(final, is) {
 		return true
 	}
+
 	code, ok := errors.AsType[*kerr.Error](err)
 	return ok && !code.Retriable && !is(errProducerLost)
 }
@@ -330,9 +353,13 @@ func (w *Writer) sharedLookUp(ctx context.Context, caller *Caller, name string, 
 	type slot = atomic.Pointer[lookupResult]
 	var own slot
 	key := lookupKey{caller: caller.Identity, topic: name, confirmed: confirmed}
+
 	w.lookups.do(ctx, key, &own, 0, 1, func(ctx context.Context, seal func() []*slot) {
 		local, release, err := caller.Borrow(ctx, ForMetadata)
-		slots, result := seal(), &lookupResult{err: err}
+
+		// No call may join once the request is on its way, or it could get an outdated result.
+		slots := seal()
+		result := &lookupResult{err: err}
 		var found recordio.Topic
 		if err == nil {
 			defer release()
@@ -343,10 +370,12 @@ func (w *Writer) sharedLookUp(ctx context.Context, caller *Caller, name string, 
 		if result.err == nil {
 			result.topic = &topic{Topic: found, batching: w.batching(name)}
 		}
+
 		for _, slot := range slots {
 			slot.Store(result)
 		}
 	})
+
 	if ctx.Err() != nil {
 		return nil, adminclient.Simplify(ctx.Err())
 	}

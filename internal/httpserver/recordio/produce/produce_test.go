@@ -65,7 +65,7 @@ func (n *fakeNode) produceAll(t *testing.T, records ...Record) []error {
 	return errs
 }
 
-// The errors are those of a key that is too long, of a dead letter that is too large, and of a
+// The errors are those of a key that is too long, of a conflict that is too large, and of a
 // record that depends on an unavailable partition.
 func TestRejectedRecordFailsNoOtherOfItsBatch(t *testing.T) {
 	for code, want := range map[*kerr.Error]error{

@@ -48,7 +48,13 @@ func newProducer(ctx context.Context, node kmsg.Requestor, principal string) (*p
 	if err != nil {
 		return nil, fmt.Errorf("get a producer ID: %w", adminclient.Simplify(err))
 	}
-	return &producer{principal, resp.ProducerID, resp.ProducerEpoch, make(map[partitionID]batch.Sequence)}, nil
+
+	return &producer{
+		principal: principal,
+		id:        resp.ProducerID,
+		epoch:     resp.ProducerEpoch,
+		sequences: make(map[partitionID]batch.Sequence),
+	}, nil
 }
 
 // producerPool keeps producers between deliveries, so a node needs only as many producer IDs as a
@@ -93,6 +99,7 @@ func (p *producerPool) put(used *producer, acknowledged bool) {
 		used.epoch++
 		clear(used.sequences)
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.idle) == idleProducersMax {

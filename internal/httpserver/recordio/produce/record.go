@@ -50,8 +50,8 @@ func (r *Record) checkKey(t *topic) error {
 	return fmt.Errorf("%w: %s", ErrKeyIgnored, reason)
 }
 
-// addsHeader reports whether IdempotencyKey is sent as a header. That header comes last, because the
-// last one of its name counts.
+// addsHeader reports whether IdempotencyKey is sent as a header. That header comes last, because
+// the last one of its name counts.
 func (r *Record) addsHeader(keys wire.KeySource) bool {
 	return r.IdempotencyKey != nil && keys.By == recordio.ByHeader
 }
@@ -104,20 +104,30 @@ func (r *Record) size(keys wire.KeySource) int {
 
 // appendTo appends the record as it is in a batch.
 func (r *Record) appendTo(dst []byte, offsetDelta int32, timestampDelta int64, keys wire.KeySource) []byte {
-	start, headers := len(dst), int32(len(r.Headers))
+	start := len(dst)
+	headers := int32(len(r.Headers))
 	if r.addsHeader(keys) {
 		headers++
 	}
+
 	// The length comes first, and its own size is known only at the end. Two bytes suit most records.
 	dst = append(dst, 0, 0, 0) // with the attributes
-	dst = kbin.AppendVarint(kbin.AppendVarlong(dst, timestampDelta), offsetDelta)
-	dst = kbin.AppendVarint(kbin.AppendVarintBytes(kbin.AppendVarintBytes(dst, r.Key), r.Value), headers)
+	dst = kbin.AppendVarlong(dst, timestampDelta)
+	dst = kbin.AppendVarint(dst, offsetDelta)
+	dst = kbin.AppendVarintBytes(dst, r.Key)
+	dst = kbin.AppendVarintBytes(dst, r.Value)
+
+	dst = kbin.AppendVarint(dst, headers)
 	for _, h := range r.Headers {
-		dst = kbin.AppendVarintBytes(kbin.AppendVarintString(dst, h.Key), h.Value)
+		dst = kbin.AppendVarintString(dst, h.Key)
+		dst = kbin.AppendVarintBytes(dst, h.Value)
 	}
 	if r.addsHeader(keys) {
-		dst = kbin.AppendVarintBytes(kbin.AppendVarintString(dst, keys.Header), r.IdempotencyKey)
+		dst = kbin.AppendVarintString(dst, keys.Header)
+		dst = kbin.AppendVarintBytes(dst, r.IdempotencyKey)
 	}
-	var length [binary.MaxVarintLen32]byte
-	return slices.Replace(dst, start, start+2, kbin.AppendVarint(length[:0], int32(len(dst)-start-2))...)
+
+	var buffer [binary.MaxVarintLen32]byte
+	length := kbin.AppendVarint(buffer[:0], int32(len(dst)-start-2))
+	return slices.Replace(dst, start, start+2, length...)
 }

@@ -58,25 +58,33 @@ func (s *sender) step(ctx context.Context) {
 		s.stop(cmp.Or(s.lastErr, fmt.Errorf("partition %d: %w", s.partition, adminclient.Simplify(err))))
 		return
 	}
-	before, sent := len(s.pending), 0
+
+	before := len(s.pending)
+	sent := 0
 	err := s.refresh(ctx)
 	if err == nil {
 		sent, err = s.post(ctx)
 	}
+
 	if len(s.pending) < before {
-		s.deadline, s.movable = time.Time{}, false
+		s.deadline = time.Time{}
+		s.movable = false
 	}
 	s.stale = err != nil
+
 	switch {
 	case err == nil:
-		s.alone, s.askedAgain, s.lastErr = false, false, nil
+		s.alone = false
+		s.askedAgain = false
+		s.lastErr = nil
 		s.obstacle.Store(nil)
 		s.recordsMax = min(2*s.recordsMax, len(s.records))
 	case errors.Is(err, errSendAlone):
 		if s.alone { // halving finds one bad record among many in few batches
 			s.recordsMax = max(sent/2, 1)
 		}
-		s.alone, s.askedAgain = true, s.askedAgain || errors.Is(err, errNoOriginal)
+		s.alone = true
+		s.askedAgain = s.askedAgain || errors.Is(err, errNoOriginal)
 	case isFinal(err) || !recordio.Pause(ctx):
 		s.stop(err)
 	default:
@@ -84,7 +92,8 @@ func (s *sender) step(ctx context.Context) {
 	}
 }
 
-// refresh brings s.known up to date, and returns a final error if the records cannot go to that topic.
+// refresh brings s.known up to date, and returns a final error if the records cannot go to that
+// topic.
 func (s *sender) refresh(ctx context.Context) error {
 	if !s.stale {
 		return nil
@@ -93,14 +102,17 @@ func (s *sender) refresh(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	switch uncertain := slices.ContainsFunc(s.pending, func(e placement) bool { return e.uncertain }); {
-	case s.movable && !uncertain: // otherwise another partition could store a copy
+
+	uncertain := slices.ContainsFunc(s.pending, func(e placement) bool { return e.uncertain })
+	switch {
+	case s.movable && !uncertain: // otherwise another partition could store a duplicate
 		s.move(t)
 	case t.ID != s.known.ID:
 		return recordio.ErrRecreated
-	case uncertain && t.Keys != s.known.Keys: // the partition would not recognize a copy
+	case uncertain && t.Keys != s.known.Keys: // the partition would not recognize a duplicate
 		return fmt.Errorf("%w: the topic's settings for idempotency keys have changed", ErrOutcomeUnknown)
 	}
+
 	if err := t.CheckPartition(s.partition); err != nil {
 		return err
 	}
@@ -110,7 +122,8 @@ func (s *sender) refresh(ctx context.Context) error {
 
 // move chooses the partition again, unless that would separate the records.
 func (s *sender) move(t *topic) {
-	choose, moved := s.writer.partitioner(t), slices.Clone(s.pending)
+	choose := s.writer.partitioner(t)
+	moved := slices.Clone(s.pending)
 	for i := range moved {
 		e := &moved[i]
 		e.partition, e.anywhere = choose(&s.records[e.index])
@@ -118,13 +131,15 @@ func (s *sender) move(t *topic) {
 			return
 		}
 	}
-	s.partition, s.pending = moved[0].partition, moved
+
+	s.partition = moved[0].partition
+	s.pending = moved
 }
 
-// nextPart returns the first pending records that fit a batch, their route, and their size in bytes.
-// The part is empty if the first record has got an error instead.
+// nextPart returns the first pending records that fit a batch, their route, and their size in
+// bytes. The part is empty if the first record has got an error instead.
 func (s *sender) nextPart() (p *part, to route, size int) {
-	t, count := s.known, 0
+	t := s.known
 	to = route{
 		caller:    s.caller.Identity,
 		topic:     t.Name,
@@ -132,16 +147,28 @@ func (s *sender) nextPart() (p *part, to route, size int) {
 		leader:    t.Leaders[s.partition],
 		keys:      t.Keys,
 	}
+
+	count := 0
 	limit := min(t.batching.BytesMax, batchBytesMax) - batch.HeaderSize
 	for _, e := range s.pending[:min(s.recordsMax, len(s.pending))] {
 		r := &s.records[e.index]
-		keyed, own := len(r.dedupKey(t.Keys)) > 0, r.size(t.Keys)
-		if r.checkKey(t) != nil || count > 0 && (size+own > limit || (keyed || to.keyed) && !t.batching.Unmixed) {
+		keyed := len(r.dedupKey(t.Keys)) > 0
+		own := r.size(t.Keys)
+
+		// The first record is taken even if it exceeds the limit, so that the partition decides on it.
+		tooLarge := size+own > limit
+		needsOwnBatch := (keyed || to.keyed) && !t.batching.Unmixed
+		if r.checkKey(t) != nil || count > 0 && (tooLarge || needsOwnBatch) {
 			break
 		}
-		count, size = count+1, size+own
-		to.keyed, to.unkeyed, to.nullKey = to.keyed || keyed, to.unkeyed || !keyed, to.nullKey || r.Key == nil
+
+		count++
+		size += own
+		to.keyed = to.keyed || keyed
+		to.unkeyed = to.unkeyed || !keyed
+		to.nullKey = to.nullKey || r.Key == nil
 	}
+
 	p = &part{
 		postings:      make([]posting, count),
 		obstacle:      &s.obstacle,
@@ -154,18 +181,23 @@ func (s *sender) nextPart() (p *part, to route, size int) {
 }
 
 // post adds a part to the next batch of its route, and waits for the outcome. It returns the number
-// of records in the part, and the gravest error of those that remain pending.
+// of records in the part, and the most severe error of those that remain pending.
 func (s *sender) post(ctx context.Context) (sent int, err error) {
 	p, to, size := s.nextPart()
 	if len(p.postings) == 0 { // the topic's settings have changed since the plan
 		first := s.pending[0].index
-		s.results[first].Err, s.pending = s.records[first].checkKey(s.known), s.pending[1:]
+		s.results[first].Err = s.records[first].checkKey(s.known)
+		s.pending = s.pending[1:]
 		return 0, nil
 	}
+
 	limit := min(s.known.batching.BytesMax, sharedBytesMax) - batch.HeaderSize
-	if s.alone || size > limit || to.keyed && (to.unkeyed || !s.known.batching.Unmixed) {
-		to.alone, limit = true, 0
+	keysForbidSharing := to.keyed && (to.unkeyed || !s.known.batching.Unmixed)
+	if s.alone || size > limit || keysForbidSharing {
+		to.alone = true
+		limit = 0
 	}
+
 	taken := s.writer.batches.do(ctx, to, p, size, limit, func(ctx context.Context, seal func() []*part) {
 		parts := sync.OnceValue(seal)
 		d := delivery{
@@ -179,9 +211,11 @@ func (s *sender) post(ctx context.Context) (sent int, err error) {
 			p.done.Store(true)
 		}
 	})
-	switch sent = len(p.postings); {
+
+	sent = len(p.postings)
+	switch {
 	case p.done.Load():
-		return sent, s.settle(p)
+		return sent, s.takeResults(p)
 	case taken:
 		for i := range sent {
 			s.pending[i].uncertain = true
@@ -191,29 +225,33 @@ func (s *sender) post(ctx context.Context) (sent int, err error) {
 	return sent, fmt.Errorf("partition %d: wait for earlier records: %w", s.partition, adminclient.Simplify(ctx.Err()))
 }
 
-// settle takes the results of a finished part. It returns the gravest error of the records that
-// remain pending.
-func (s *sender) settle(p *part) (gravest error) {
+// takeResults takes the results of a finished part. It returns the most severe error of the records
+// that remain pending.
+func (s *sender) takeResults(p *part) (worst error) {
+	// The loop runs backward, so that the records that remain can move up to the unsent ones in place.
 	rest := len(p.postings)
 	for i := rest - 1; i >= 0; i-- {
-		e, result := s.pending[i], p.postings[i].result
+		e := s.pending[i]
+		result := p.postings[i].result
 		err := result.Err
 		if err != nil {
 			e.uncertain = e.uncertain || errors.Is(err, ErrOutcomeUnknown)
 			if e.uncertain || !isOwnFault(err) {
 				rest--
 				s.pending[rest] = e
-				if gravest == nil || err != gravest && gravity(err) >= gravity(gravest) {
-					gravest = err
+				if worst == nil || err != worst && severity(err) >= severity(worst) {
+					worst = err
 				}
 				continue
 			}
 		}
+
 		result.Deduplicated = s.deduplicated(e)
 		s.results[e.index] = result
 	}
+
 	s.pending = s.pending[rest:]
-	return gravest
+	return worst
 }
 
 // deduplicated returns Result.Deduplicated.
@@ -229,8 +267,8 @@ func isInvalid(err error) bool {
 	return errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.MessageTooLarge) || errors.Is(err, kerr.InvalidTimestamp)
 }
 
-// gravity orders errors by what a sender does next: go on at once, pause, or stop.
-func gravity(err error) int {
+// severity orders errors by what a sender does next: go on at once, pause, or stop.
+func severity(err error) int {
 	switch {
 	case errors.Is(err, errSendAlone):
 		return 0
@@ -245,16 +283,20 @@ func (s *sender) stop(err error) {
 	if _, rejected := errors.AsType[*recordio.Rejection](err); !rejected && s.obstacle.Load() != nil {
 		err = fmt.Errorf("%w; last rejection: %s", err, *s.obstacle.Load())
 	}
-	unknown, others := fmt.Errorf("%w: %w", ErrOutcomeUnknown, err), err
+
+	unknown := fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
 	if errors.Is(err, ErrOutcomeUnknown) {
 		unknown = err
 	}
+
+	others := err
 	switch {
 	case errors.Is(err, ErrOutcomeUnknown) || isOwnFault(err):
 		others = fmt.Errorf("%w: %w", ErrNotStored, errEarlierRecord)
 	case !isFinal(err):
 		others = fmt.Errorf("%w: %w", ErrNotStored, err)
 	}
+
 	for _, e := range s.pending {
 		s.results[e.index].Err = others
 		if e.uncertain {

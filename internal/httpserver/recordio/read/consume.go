@@ -58,8 +58,8 @@ type Resume struct {
 type Consumed struct {
 	Records []*render.Whole
 	// Next is parallel to Resume.Committed, and has the offsets to commit once Records are
-	// processed. They also pass markers, aborted records and gaps. An offset is -1 if it is still
-	// unknown.
+	// processed. They also pass markers, aborted records and offset gaps. An offset is -1 if it is
+	// still unknown.
 	Next []int64
 	// More means that a partition has offsets beyond Next, or could not be read.
 	More bool
@@ -153,6 +153,7 @@ func (c *consumer) findEnds(ctx context.Context) {
 	for i := range c.cursor.positions {
 		partitions = append(partitions, c.cursor.partitionAt(i))
 	}
+
 	if c.uncommitted {
 		c.ends = c.bounds(ctx, partitions, adminclient.LogEnd)
 	} else {
@@ -174,19 +175,17 @@ func (c *consumer) bounds(ctx context.Context, partitions []int32, bound int64) 
 func (c *consumer) pass(ctx context.Context, limit int, wait time.Duration) error {
 	c.Renew()
 	c.findEnds(ctx)
-	working := func(keep func(partition int32) bool) []int32 {
-		return slices.DeleteFunc(slices.Sorted(maps.Keys(c.ends)), func(p int32) bool { return c.Failures[p] != nil || !keep(p) })
-	}
-	for partition, start := range c.bounds(ctx, working(func(p int32) bool { return *c.cursor.position(p) == unplaced }), adminclient.LogStart) {
+
+	unplacedPartitions := c.readable(func(p int32) bool { return *c.cursor.position(p) == unplaced })
+	for partition, start := range c.bounds(ctx, unplacedPartitions, adminclient.LogStart) {
 		*c.cursor.position(partition) = start
 	}
+
 	// An offset beyond the end is fetched too, because only a confirmed leader can reject it.
-	behind := c.rotate(working(func(p int32) bool { return *c.cursor.position(p) != c.ends[p] }))
+	behind := c.readable(func(p int32) bool { return *c.cursor.position(p) != c.ends[p] })
+	behind = c.rotate(behind)
 	for len(behind) > 0 && len(c.records) == 0 && ctx.Err() == nil {
-		n, share := 0, int64(limit+partitionsPerPage-1)/partitionsPerPage
-		for offsets := int64(0); n < len(behind) && offsets < int64(limit); n++ {
-			offsets += min(max(c.ends[behind[n]]-*c.cursor.position(behind[n]), 1), share)
-		}
+		n := c.countForPage(behind, limit)
 		if err := c.read(ctx, behind[:n], limit, 0); err != nil {
 			return err
 		}
@@ -195,7 +194,26 @@ func (c *consumer) pass(ctx context.Context, limit int, wait time.Duration) erro
 	if len(c.records) > 0 || wait == 0 {
 		return nil
 	}
-	return c.read(ctx, c.rotate(working(func(int32) bool { return true })), limit, wait)
+
+	all := c.readable(func(int32) bool { return true })
+	return c.read(ctx, c.rotate(all), limit, wait)
+}
+
+// readable returns, in order, the partitions that have not failed in this pass and that keep
+// accepts.
+func (c *consumer) readable(keep func(partition int32) bool) []int32 {
+	partitions := slices.Sorted(maps.Keys(c.ends))
+	return slices.DeleteFunc(partitions, func(p int32) bool { return c.Failures[p] != nil || !keep(p) })
+}
+
+// countForPage returns how many of the first partitions it takes to fill a page of limit records.
+func (c *consumer) countForPage(behind []int32, limit int) (n int) {
+	perPartition := int64(limit+partitionsPerPage-1) / partitionsPerPage
+	for offsets := int64(0); n < len(behind) && offsets < int64(limit); n++ {
+		lag := c.ends[behind[n]] - *c.cursor.position(behind[n])
+		offsets += min(max(lag, 1), perPartition)
+	}
+	return n
 }
 
 // rotate lets a hash of the positions choose the first partition. Each commit thus gives every
@@ -204,6 +222,7 @@ func (c *consumer) rotate(partitions []int32) []int32 {
 	if len(partitions) == 0 {
 		return nil
 	}
+
 	positions, _ := binary.Append(nil, binary.BigEndian, c.cursor.positions) // integers always encode
 	sum := sha256.Sum256(positions)
 	first := binary.BigEndian.Uint32(sum[:]) % uint32(len(partitions))
@@ -213,22 +232,27 @@ func (c *consumer) rotate(partitions []int32) []int32 {
 // read sets c.records to one record from each of the partitions in turn. Timestamps play no part,
 // because a record from the future would wait for as long as another partition is busy.
 func (c *consumer) read(ctx context.Context, partitions []int32, limit int, wait time.Duration) error {
-	spans, places := make([]*scan.Span, len(partitions)), make(map[int32]int64, len(partitions))
+	spans := make([]*scan.Span, len(partitions))
+	places := make(map[int32]int64, len(partitions))
 	for i, partition := range partitions {
 		spans[i] = &scan.Span{Partition: partition, Next: *c.cursor.position(partition), Until: math.MaxInt64}
 		places[partition] = int64(i)
 	}
+
 	m := newSelection[*render.Whole](limit)
 	visit := func(s *scan.Span, e *scan.Entry) bool {
-		return m.offer(s, e, func(previous int64) int64 { return cmp.Or(previous, places[s.Partition]) + int64(len(spans)) },
-			func() *render.Whole { return render.NewWhole(s.Partition, e, render.PageBytesMax) })
+		nextTurn := func(previous int64) int64 { return cmp.Or(previous, places[s.Partition]) + int64(len(spans)) }
+		build := func() *render.Whole { return render.NewWhole(s.Partition, e, render.PageBytesMax) }
+		return m.offer(s, e, nextTurn, build)
 	}
+
 	c.Scan(ctx, spans, wait, visit)
 	moved, err := c.resetOutside(ctx, spans)
 	if err != nil {
 		return err
 	}
 	c.Scan(ctx, moved, 0, visit)
+
 	for _, sp := range spans {
 		*c.cursor.position(sp.Partition) = m.next(sp)
 		if sp.Err != nil {
@@ -268,8 +292,10 @@ func (c *consumer) resetOutside(ctx context.Context, spans []*scan.Span) (moved 
 		}
 
 		start := found.Value.Offset
-		if sp.Next < start && found.Value.Missed(sp.Next) == 0 { // only markers or gaps were deleted
-			sp.Next, sp.Err, moved = start, nil, append(moved, sp)
+		if sp.Next < start && found.Value.Missed(sp.Next) == 0 { // only markers or offset gaps were deleted
+			sp.Next = start
+			sp.Err = nil
+			moved = append(moved, sp)
 			continue
 		}
 
@@ -282,8 +308,11 @@ func (c *consumer) resetOutside(ctx context.Context, spans []*scan.Span) (moved 
 		if committed && (c.from.Reset == ResetMissing || c.from.Reset == ResetNone) {
 			return nil, fmt.Errorf("%w: %s", ErrOutOfRange, problem)
 		}
+
 		c.Notes.Add(errRestarted, "%s", problem)
-		sp.Next, sp.Err, moved = start, nil, append(moved, sp)
+		sp.Next = start
+		sp.Err = nil
+		moved = append(moved, sp)
 	}
 	return moved, nil
 }
@@ -300,12 +329,15 @@ func (c *consumer) complete(ctx context.Context, q Query) error {
 		}
 		return nil
 	}
+
 	c.endBefore(1)
 	w := c.records[0]
 	if w.Unreadable {
 		return fmt.Errorf("offset %d of partition %d: %w; reset the group past it to continue",
 			w.Offset, w.Partition, scan.ErrUnreadable)
 	}
+
+	// The memory is reserved before the fetch, so that no batch is held during the wait.
 	bytes := w.EncodedBytes
 	if q.Schemas != nil {
 		bytes += schemaregistry.JSONBytesMax
@@ -313,6 +345,7 @@ func (c *consumer) complete(ctx context.Context, q Query) error {
 	if err := c.from.Reserve(int64(bytes)); err != nil {
 		return err
 	}
+
 	sp := &scan.Span{Partition: w.Partition, Next: w.Offset, Until: w.Offset + 1}
 	c.Renew()
 	c.Scan(ctx, []*scan.Span{sp}, 0, func(s *scan.Span, e *scan.Entry) bool {
@@ -328,19 +361,21 @@ func (c *consumer) complete(ctx context.Context, q Query) error {
 // decode decodes the records, and ends the page before one whose schema is unavailable, because the
 // caller would commit past it. If that is the first, it fails.
 func (c *consumer) decode(ctx context.Context, q Query) error {
-	c.endBefore(decodePage(ctx, c.now, q, len(c.records), func(ctx context.Context, i int) int {
+	n := decodePage(ctx, c.now, q, len(c.records), func(ctx context.Context, i int) int {
 		w := c.records[i]
 		w.Decode(ctx, q.Schemas, render.Encoded(q.Topic, w.Source))
 		if w.Unavailable() != nil {
 			return render.PageBytesMax + 1
 		}
 		return w.Size()
-	}))
+	})
+	c.endBefore(n)
 	if len(c.records) != 1 {
 		return nil
 	}
 	w := c.records[0]
 	size := w.Size()
+
 	// complete has not reserved a record that exceeds a page only once it is decoded.
 	if w.EncodedBytes <= render.PageBytesMax && size-w.EncodedBytes > render.PageBytesMax {
 		w.DropDecoded()
@@ -349,6 +384,7 @@ func (c *consumer) decode(ctx context.Context, q Query) error {
 		}
 		w.Decode(ctx, q.Schemas, render.Encoded(q.Topic, w.Source))
 	}
+
 	if err := w.Unavailable(); err != nil {
 		return fmt.Errorf("decode offset %d of partition %d: %w", w.Offset, w.Partition, err)
 	}

@@ -38,7 +38,10 @@ const cursorVersion = 1
 // String encodes the cursor for a URL.
 func (c *Cursor) String() string {
 	b := append([]byte{cursorVersion}, c.topicID[:]...)
-	for _, n := range append([]int64{int64(c.partition), int64(c.start.Kind), c.start.N, c.began}, c.positions...) {
+	fixed := []int64{int64(c.partition), int64(c.start.Kind), c.start.N, c.began}
+
+	// Each number is stored plus one, because -1 stands for all partitions or an unplaced one.
+	for _, n := range append(fixed, c.positions...) {
 		b = binary.AppendUvarint(b, uint64(n)+1)
 	}
 	return recordio.EncodeCursor(b)
@@ -52,26 +55,33 @@ func ParseCursor(text string) (*Cursor, error) {
 	if err != nil || len(b) <= len(c.topicID) || b[0] != cursorVersion {
 		return nil, recordio.ErrInvalidCursor
 	}
+
+	b = b[1:]
+	b = b[copy(c.topicID[:], b):]
+
 	var numbers []int64
-	for b = b[1+copy(c.topicID[:], b[1:]):]; len(b) > 0; {
+	for len(b) > 0 {
 		n, size := binary.Uvarint(b)
 		if size <= 0 || int64(n-1) < -1 || len(numbers) == fixed+scan.PartitionsMax {
 			return nil, recordio.ErrInvalidCursor
 		}
-		numbers, b = append(numbers, int64(n-1)), b[size:]
+		numbers = append(numbers, int64(n-1))
+		b = b[size:]
 	}
 	if len(numbers) <= fixed {
 		return nil, recordio.ErrInvalidCursor
 	}
+
 	partition, kind, n := numbers[0], numbers[1], numbers[2]
 	c.partition = int32(partition)
 	c.start = scan.Start{Kind: scan.StartKind(kind), N: n}
 	c.began = numbers[3]
 	c.positions = numbers[fixed:]
 
-	if partition > math.MaxInt32 || partition != scan.AllPartitions && len(c.positions) > 1 ||
-		min(kind, n, c.began) < 0 || kind > int64(scan.StartTime) ||
-		c.start.Kind == scan.StartLast && n > scan.RecordsMax {
+	badPartition := partition > math.MaxInt32 || partition != scan.AllPartitions && len(c.positions) > 1
+	badStart := min(kind, n, c.began) < 0 || kind > int64(scan.StartTime)
+	tooManyRecords := c.start.Kind == scan.StartLast && n > scan.RecordsMax
+	if badPartition || badStart || tooManyRecords {
 		return nil, recordio.ErrInvalidCursor
 	}
 	return c, nil

@@ -23,6 +23,7 @@ func decodePage(
 	if q.Schemas == nil || n == 0 {
 		return n
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, render.RegistryWait)
 	defer cancel()
 	go func() {
@@ -30,9 +31,12 @@ func decodePage(
 		}
 		cancel()
 	}()
-	began, total := now(), 0
+
+	began := now()
+	total := 0
 	for i := range n {
-		if total += decodeAt(ctx, i); total > render.PageBytesMax {
+		total += decodeAt(ctx, i)
+		if total > render.PageBytesMax {
 			return max(i, 1)
 		}
 		if now().Sub(began) > decodeTimeMax {

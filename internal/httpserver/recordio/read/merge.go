@@ -51,18 +51,25 @@ func newSelection[T sized](limit int) *selection[T] {
 func (m *selection[T]) offer(s *scan.Span, e *scan.Entry, timeAfter func(int64) int64, build func() T) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	r := rank{timeAfter(m.times[s.Partition]), s.Partition, int64(e.Offset)}
+
+	r := rank{time: timeAfter(m.times[s.Partition]), partition: s.Partition, offset: int64(e.Offset)}
 	if m.cutoff != nil && r.compare(*m.cutoff) >= 0 {
 		return false
 	}
 	m.times[s.Partition] = r.time
+
 	item := build()
 	at, _ := slices.BinarySearchFunc(m.kept, r, ranked[T].compare)
-	m.kept, m.bytes = slices.Insert(m.kept, at, ranked[T]{r, item}), m.bytes+item.Size()
+	m.kept = slices.Insert(m.kept, at, ranked[T]{rank: r, item: item})
+	m.bytes += item.Size()
+
+	// One record stays whatever its size, or no page would get past it.
 	for len(m.kept) > m.limit || m.bytes > render.PageBytesMax && len(m.kept) > 1 {
 		last := m.kept[len(m.kept)-1]
-		m.kept, m.bytes = slices.Delete(m.kept, len(m.kept)-1, len(m.kept)), m.bytes-last.item.Size()
-		m.cutoff, m.dropped[last.partition] = &last.rank, last.offset
+		m.kept = slices.Delete(m.kept, len(m.kept)-1, len(m.kept))
+		m.bytes -= last.item.Size()
+		m.cutoff = &last.rank
+		m.dropped[last.partition] = last.offset
 	}
 	return at < len(m.kept)
 }
@@ -99,7 +106,8 @@ func newMerger(limit int, keys wire.KeySource) *merger {
 // add is a visitor. Producers set timestamps in any order, so a record ranks by the largest one of
 // its partition so far.
 func (m *merger) add(s *scan.Span, e *scan.Entry) bool {
-	return m.offer(s, e, func(previous int64) int64 { return max(previous, e.Timestamp) }, func() *render.Preview {
+	newest := func(previous int64) int64 { return max(previous, e.Timestamp) }
+	return m.offer(s, e, newest, func() *render.Preview {
 		p := render.NewPreview(s.Partition, e, m.keys)
 		if m.decoding {
 			p.KeepWire(m.topic, e)

@@ -75,9 +75,9 @@ func newReader(source *scan.Source, caller *scan.Caller, uncommitted bool) reade
 	return reader{Scanner: source.NewScanner(caller, uncommitted), now: source.Now, uncommitted: uncommitted}
 }
 
-// Previews returns a page of records. A partition whose leader fails, or does not respond before ctx
-// ends, gets a warning and keeps its position. The error wraps one of package recordio, or that of a
-// request.
+// Previews returns a page of records. A partition whose leader fails, or does not respond before
+// ctx ends, gets a warning and keeps its position. The error wraps one of package recordio, or that
+// of a request.
 func Previews(ctx context.Context, source *scan.Source, caller *scan.Caller, q Query) (*Page, error) {
 	r := newReader(source, caller, q.Uncommitted)
 	r.cursor = q.Cursor
@@ -106,8 +106,12 @@ func Previews(ctx context.Context, source *scan.Source, caller *scan.Caller, q Q
 		p.DecodeWire(ctx, q.Schemas)
 		return p.Size()
 	})
+
+	// The loop runs backward, so that each position ends at its partition's first record that is left
+	// for the next page.
 	for _, p := range slices.Backward(page.Records[n:]) {
-		*r.cursor.position(p.Partition), page.More = p.Offset, true
+		*r.cursor.position(p.Partition) = p.Offset
+		page.More = true
 	}
 	page.Records = slices.Delete(page.Records, n, len(page.Records))
 	return page, nil
@@ -122,19 +126,28 @@ func (r *reader) repeat(
 		if found, err := pass(wait); found || err != nil {
 			return err
 		}
+
 		waited := r.now().Sub(began)
-		if (waited >= q.Wait || q.Yield()) && (len(r.Failures) == 0 || waited >= scan.LeaderWait) {
+		waitOver := waited >= q.Wait || q.Yield()
+		awaitsLeader := len(r.Failures) > 0 && waited < scan.LeaderWait
+		if waitOver && !awaitsLeader {
 			return nil
 		}
 		if (wait > 0 || len(r.Failures) > 0) && !recordio.Pause(ctx) { // a fetch with an error does not wait
 			return nil
 		}
-		if err := r.Refresh(ctx, q.Topic); ctx.Err() != nil {
+
+		err := r.Refresh(ctx, q.Topic)
+		if ctx.Err() != nil {
 			return nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
-		wait, r.late = max(min(q.Wait-r.now().Sub(began), pollMax), 0), true
+
+		left := q.Wait - r.now().Sub(began)
+		wait = max(min(left, pollMax), 0)
+		r.late = true
 	}
 }
 
@@ -143,9 +156,11 @@ func (r *reader) pass(ctx context.Context, q Query, wait time.Duration) (*Page, 
 	if err := r.selectPartitions(); err != nil {
 		return nil, err
 	}
+
 	r.Failures = make(map[int32]error)
 	r.Renew()
 	r.place(ctx)
+
 	var spans []*scan.Span
 	for i, position := range r.cursor.positions {
 		if position != unplaced {
@@ -158,7 +173,8 @@ func (r *reader) pass(ctx context.Context, q Query, wait time.Duration) (*Page, 
 	m.topic = q.Topic
 	r.Renew()
 	r.Scan(ctx, spans, wait, m.add)
-	r.Scan(ctx, r.PassDeleted(ctx, spans), 0, m.add)
+	moved := r.PassDeleted(ctx, spans)
+	r.Scan(ctx, moved, 0, m.add)
 
 	page := &Page{Records: m.previews(), Cursor: r.cursor}
 	for _, sp := range spans {
@@ -194,10 +210,12 @@ func (r *reader) unread() (failures adminclient.Failures, denied error) {
 
 // selectPartitions gives the cursor a position for each partition that it selects.
 func (r *reader) selectPartitions() error {
-	c, count := r.cursor, 1
+	c := r.cursor
 	if c.topicID != r.Metadata.ID {
 		return fmt.Errorf("%w, or the cursor belongs to another topic: read without the cursor", recordio.ErrRecreated)
 	}
+
+	count := 1
 	if c.partition == scan.AllPartitions {
 		count = min(len(r.Metadata.Leaders), scan.PartitionsMax)
 	} else if err := r.Metadata.CheckPartition(c.partition); err != nil {
@@ -207,6 +225,7 @@ func (r *reader) selectPartitions() error {
 		return fmt.Errorf("the cursor has %d partitions and the topic %d: %w",
 			len(c.positions), count, kerr.LeaderNotAvailable)
 	}
+
 	first := int64(unplaced)
 	switch {
 	case len(c.positions) > 0: // all records of an added partition are new
@@ -229,13 +248,16 @@ func (r *reader) place(ctx context.Context) {
 	if len(partitions) == 0 {
 		return
 	}
-	l, start := r.Leaders(), r.cursor.start
+
+	l := r.Leaders()
+	start := r.cursor.start
 	bound := int64(adminclient.LastStable)
 	if start.Kind == scan.StartFirst {
 		bound = adminclient.LogStart
 	} else if r.uncommitted {
 		bound = adminclient.LogEnd
 	}
+
 	positions := r.Offsets(ctx, l, partitions, bound)
 	if start.Kind == scan.StartLast && start.N > 0 {
 		begins := r.Offsets(ctx, l, slices.Collect(maps.Keys(positions)), adminclient.LogStart)
@@ -247,6 +269,7 @@ func (r *reader) place(ctx context.Context) {
 	case start.Kind == scan.StartLast && r.late: // the end has moved since the first read
 		r.LowerToTime(ctx, l, positions, r.cursor.began)
 	}
+
 	for partition, position := range positions {
 		*r.cursor.position(partition) = position
 	}

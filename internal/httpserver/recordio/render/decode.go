@@ -110,13 +110,14 @@ func (d *Decoded) size() int {
 	return len(d.JSON)
 }
 
-// WriteEscaped writes compact JSON with the escapes of escape.JSON, and returns its new length. That
-// can be six times the old one, so it escapes a part at a time. Errors of w are ignored.
+// WriteEscaped writes compact JSON with the escapes of escape.JSON, and returns its new length.
+// That can be six times the old one, so it escapes a part at a time. Errors of w are ignored.
 func WriteEscaped(w io.Writer, text []byte) (size int) {
 	for len(text) > 0 {
 		part := prefix(text, 32<<10)
 		n, _ := io.WriteString(w, escape.JSON(string(part)))
-		size, text = size+n, text[len(part):]
+		size += n
+		text = text[len(part):]
 	}
 	return size
 }

@@ -9,12 +9,15 @@ import (
 func (w *Whole) WriteLine(out *bufio.Writer, topic string) {
 	fmt.Fprintf(out, `{"topic":%q,"partition":%d,"offset":%d,"tstype":%q,"ts":%d`,
 		topic, w.Partition, w.Offset, w.timestampType, w.Source.Timestamp)
+
+	// A record without headers has no such field, so the brackets wait for the first header.
 	before, after := `,"headers":[`, ""
 	for name, value := range w.Source.Headers() {
 		writeBytes(out, before, name)
 		writeBytes(out, ",", value)
 		before, after = ",", "]"
 	}
+
 	writeBytes(out, after+`,"key":`, w.Source.Key)
 	writeBytes(out, `,"payload":`, w.Source.Value)
 	w.decodedKey.writeInLine(out, "decoded_key")

@@ -74,26 +74,37 @@ func NewPreview(partition int32, e *scan.Entry, keys wire.KeySource) *Preview {
 		TimestampType: timestampType(e),
 		Headers:       []Header{},
 	}
+
 	h := e.Batch
 	if h.ProducerID >= 0 {
-		p.ProducerID, p.Epoch = new(int64(h.ProducerID)), new(int16(h.ProducerEpoch))
-		p.Sequence = new(int32(batch.AddSequence(h.BaseSequence, int32(e.Offset-h.BaseOffset))))
+		sequence := batch.AddSequence(h.BaseSequence, int32(e.Offset-h.BaseOffset))
+		p.ProducerID = new(int64(h.ProducerID))
+		p.Epoch = new(int16(h.ProducerEpoch))
+		p.Sequence = new(int32(sequence))
 	}
+
 	p.Truncated = e.Unreadable
 	if e.Unreadable {
 		return p
 	}
-	p.Key, p.KeyBytes = p.cut(e.Key, keyBytesMax), sizeOf(e.Key)
-	p.Value, p.ValueBytes = p.cut(e.Value, valueBytesMax), sizeOf(e.Value)
+
+	p.Key = p.cut(e.Key, keyBytesMax)
+	p.KeyBytes = sizeOf(e.Key)
+	p.Value = p.cut(e.Value, valueBytesMax)
+	p.ValueBytes = sizeOf(e.Value)
+
 	room := headersBytesMax
 	for name, value := range e.Headers() {
-		if room -= len(name); room < 0 || len(p.Headers) == headersMax {
+		room -= len(name)
+		if room < 0 || len(p.Headers) == headersMax {
 			p.Truncated = true
 			break
 		}
 		kept := p.cut(value, min(room, keyBytesMax))
-		p.Headers, room = append(p.Headers, Header{bytes.Clone(name), kept}), room-len(kept)
+		p.Headers = append(p.Headers, Header{Name: bytes.Clone(name), Value: kept})
+		room -= len(kept)
 	}
+
 	var key []byte
 	switch keys.By {
 	case recordio.ByHeader:

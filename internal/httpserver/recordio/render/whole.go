@@ -49,7 +49,8 @@ func (w *Whole) Size() int {
 	return recordBytes + w.EncodedBytes + w.decodedKey.size() + w.decodedValue.size()
 }
 
-// Decode adds the decoded forms of the record's key and value. ctx limits only the wait for a schema.
+// Decode adds the decoded forms of the record's key and value. ctx limits only the wait for a
+// schema.
 func (w *Whole) Decode(ctx context.Context, schemas *schemaregistry.Decoder, r schemaregistry.Record) {
 	w.decodedKey = Decode(ctx, schemas, r.Key, schemaregistry.JSONBytesMax)
 	w.decodedValue = Decode(ctx, schemas, r.Value, schemaregistry.JSONBytesMax)
@@ -70,6 +71,7 @@ func (w *Whole) WriteJSON(out *bufio.Writer) {
 		w.Partition, w.Offset, w.Source.Timestamp, w.timestampType)
 	writeBytes(out, `,"key":`, w.Source.Key)
 	writeBytes(out, `,"value":`, w.Source.Value)
+
 	out.WriteString(`,"headers":[`)
 	before := `{"name":`
 	for name, value := range w.Source.Headers() {
@@ -79,6 +81,7 @@ func (w *Whole) WriteJSON(out *bufio.Writer) {
 		before = `,{"name":`
 	}
 	out.WriteString("]")
+
 	writeDecoded(out, "decoded_key", w.decodedKey)
 	writeDecoded(out, "decoded_value", w.decodedValue)
 	out.WriteString("}")
@@ -112,7 +115,8 @@ func writeBytes(out *bufio.Writer, before string, b []byte) {
 		for len(b) > 0 {
 			part := prefix(b, partBytes)
 			quoted, _ := recordjson.MarshalLine(string(part)) // a string always encodes
-			if _, err := out.WriteString(escape.JSON(string(quoted[1 : len(quoted)-len("\"\n")]))); err != nil {
+			unquoted := quoted[1 : len(quoted)-len("\"\n")]
+			if _, err := out.WriteString(escape.JSON(string(unquoted))); err != nil {
 				return
 			}
 			b = b[len(part):]

@@ -22,51 +22,52 @@ import (
 // oldKeyHeader is the header of a resent record that has its old idempotency key.
 const oldKeyHeader = "oncemq.resent.from"
 
-// DefaultKey returns the new idempotency key of a whole dead letter. It depends only on the old key and
-// the payload, because one conflict can have several dead letters. It must never change: a repeat
-// through another release would be stored again.
-func DefaultKey(letter *adminapi.Conflict) []byte {
+// DefaultKey returns the new idempotency key of a whole conflict. It depends only on the old key
+// and the payload, because the same conflict can be kept several times. It must never change: a
+// repeat through another release would be stored again.
+func DefaultKey(conflict *adminapi.Conflict) []byte {
 	h := sha256.New()
-	for _, field := range [][]byte{letter.IdempotencyKey, letter.Key, letter.Value} {
+	for _, field := range [][]byte{conflict.IdempotencyKey, conflict.Key, conflict.Value} {
 		h.Write(kbin.AppendNullableBytes(nil, field))
 	}
 	return fmt.Appendf(nil, "resent-%x", h.Sum(nil)[:16])
 }
 
-// newRecord returns the record of a dead letter with a new key, or with DefaultKey if key is nil.
-func newRecord(letter *adminapi.Conflict, key []byte, t recordio.Topic) (*outgoing, error) {
-	if err := check(letter, key, t); err != nil {
+// newRecord returns the record of a conflict with a new key, or with DefaultKey if key is nil.
+func newRecord(conflict *adminapi.Conflict, key []byte, t recordio.Topic) (*outgoing, error) {
+	if err := check(conflict, key, t); err != nil {
 		return nil, err
 	}
 	if key == nil {
-		key = DefaultKey(letter)
+		key = DefaultKey(conflict)
 	}
 
 	// The producer's partition keeps the record with the others of its record key, and stays the same
 	// when partitions are added.
-	r := &outgoing{partition: letter.Partition, key: letter.Key, value: letter.Value, idempotencyKey: key}
-	for _, h := range letter.Headers {
+	r := &outgoing{partition: conflict.Partition, key: conflict.Key, value: conflict.Value, idempotencyKey: key}
+	for _, h := range conflict.Headers {
 		name := string(h.Name)
 		isKey := name == t.Keys.Header || t.Keys.IgnoreCase && strings.EqualFold(name, t.Keys.Header)
 		if !isKey || t.Keys.By != recordio.ByHeader {
 			r.headers = append(r.headers, [2][]byte{h.Name, h.Value})
 		}
 	}
-	r.headers = append(r.headers, [2][]byte{[]byte(oldKeyHeader), letter.IdempotencyKey})
+	r.headers = append(r.headers, [2][]byte{[]byte(oldKeyHeader), conflict.IdempotencyKey})
 
 	if t.Keys.By == recordio.ByHeader {
 		r.headers = append(r.headers, [2][]byte{[]byte(t.Keys.Header), key})
 	} else {
 		r.key = key
-		r.partition = int32(kgo.StickyKeyPartitioner(nil).ForTopic("").Partition(&kgo.Record{Key: key}, len(t.Leaders)))
+		keyHash := kgo.StickyKeyPartitioner(nil).ForTopic("")
+		r.partition = int32(keyHash.Partition(&kgo.Record{Key: key}, len(t.Leaders)))
 	}
 	return r, nil
 }
 
-// check returns an error if a dead letter cannot be sent with a key, which may be nil.
-func check(letter *adminapi.Conflict, key []byte, t recordio.Topic) error {
+// check returns an error if a conflict cannot be sent with a key, which may be nil.
+func check(conflict *adminapi.Conflict, key []byte, t recordio.Topic) error {
 	switch {
-	case letter.Truncated:
+	case conflict.Truncated:
 		return fmt.Errorf("%w: a super user can consume it from %s", ErrTruncated, adminclient.DeadLetterTopic)
 	case t.Keys.By != recordio.ByHeader && t.Keys.By != recordio.ByKey:
 		return fmt.Errorf("%w: it has dedup.by=%s, and a resend needs dedup.by=header or key", produce.ErrKeyIgnored, t.Keys.By)
@@ -74,8 +75,8 @@ func check(letter *adminapi.Conflict, key []byte, t recordio.Topic) error {
 		return fmt.Errorf("%w: with dedup.by=key it replaces the record key, so it must be given", ErrInvalidKey)
 	case key == nil:
 		return nil
-	case bytes.Equal(key, letter.IdempotencyKey):
-		return fmt.Errorf("%w: it is the dead letter's own", ErrInvalidKey)
+	case bytes.Equal(key, conflict.IdempotencyKey):
+		return fmt.Errorf("%w: it is the conflict's own", ErrInvalidKey)
 	case recordjson.CheckIdempotencyKey(key) != nil:
 		return fmt.Errorf("%w: it must not be blank, and may have at most %d bytes", ErrInvalidKey, recordjson.IdempotencyKeyBytesMax)
 	}
@@ -89,8 +90,8 @@ type outgoing struct {
 	headers                    [][2][]byte // names and values
 }
 
-// encode returns a batch with the record. It has the current time, because retention counts from the
-// timestamp. It needs no producer ID, because the idempotency key makes a retry safe.
+// encode returns a batch with the record. It has the current time, because retention counts from
+// the timestamp. It needs no producer ID, because the idempotency key makes a retry safe.
 func (r *outgoing) encode(now time.Time) []byte {
 	b := record.AppendWithHeaders(make([]byte, batch.HeaderSize), 0, r.key, r.value, func(yield func(name, value []byte) bool) {
 		for _, h := range r.headers {

@@ -11,9 +11,9 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/keylookup"
 )
 
-// prepareRepeat makes sure that the topic would recognize an earlier resend of rec. Without force, it
-// fails if it cannot.
-func (s *Sender) prepareRepeat(ctx context.Context, t recordio.Topic, letter *adminapi.Conflict, rec *outgoing, force bool) error {
+// prepareRepeat makes sure that the topic would recognize an earlier resend of rec. Without force,
+// it fails if it cannot.
+func (s *Sender) prepareRepeat(ctx context.Context, t recordio.Topic, conflict *adminapi.Conflict, rec *outgoing, force bool) error {
 	found, err := keylookup.FindOrYield(ctx, s.Client.Kafka, t.Name, rec.idempotencyKey, s.Yield)
 	if err != nil && !force {
 		return fmt.Errorf("look up the new idempotency key: %w", err)
@@ -37,20 +37,20 @@ func (s *Sender) prepareRepeat(ctx context.Context, t recordio.Topic, letter *ad
 	if force {
 		return nil
 	}
-	return s.checkNotForgotten(ctx, t.Name, letter)
+	return s.checkNotForgotten(ctx, t.Name, conflict)
 }
 
 // checkNotForgotten returns ErrMayBeResent if the topic may have forgotten the key of a resend.
 //
-// Dead letters last for 30 days, but keys by default for one. Suppose that a letter is sent again on
-// Monday, and that a colleague finds it in the list on Wednesday. The new key has expired by then, and
-// the payment would be stored twice. No resend precedes the first dead letter of its key, so nothing
-// is forgotten as long as that letter is younger than the effective window. That window also shrinks
-// when keys are evicted, or ended by a change of the settings.
-func (s *Sender) checkNotForgotten(ctx context.Context, topic string, letter *adminapi.Conflict) error {
-	first, err := s.firstReceived(ctx, topic, letter)
+// Conflicts last for 30 days, but keys by default for one. Suppose that a conflict is sent again on
+// Monday, and that a colleague finds it in the list on Wednesday. The new key has expired by then,
+// and the payment would be stored twice. No resend precedes the first conflict of its key, so
+// nothing is forgotten as long as that conflict is younger than the effective window. That window
+// also shrinks when keys are evicted, or ended by a change of the settings.
+func (s *Sender) checkNotForgotten(ctx context.Context, topic string, conflict *adminapi.Conflict) error {
+	first, err := s.firstReceived(ctx, topic, conflict)
 	if err != nil {
-		return fmt.Errorf("look for earlier dead letters of the key: %w", err)
+		return fmt.Errorf("look for earlier conflicts of the key: %w", err)
 	}
 	window, err := s.Client.KeyWindow(ctx, s.Now, topic)
 	if err != nil {
@@ -61,15 +61,15 @@ func (s *Sender) checkNotForgotten(ctx context.Context, topic string, letter *ad
 	if age+timeout < window {
 		return nil
 	}
-	return fmt.Errorf("%w: the key's first dead letter is %v old, and the topic's effective window is %v; "+
-		"search the topic for the header %s=%.100q", ErrMayBeResent, age.Round(time.Second), window.Round(time.Second), oldKeyHeader, []byte(letter.IdempotencyKey))
+	return fmt.Errorf("%w: the key's first conflict is %v old, and the topic's effective window is %v; "+
+		"search the topic for the header %s=%.100q", ErrMayBeResent, age.Round(time.Second), window.Round(time.Second), oldKeyHeader, []byte(conflict.IdempotencyKey))
 }
 
-// firstReceived returns the time of the first dead letter with the idempotency key of letter. A
-// producer that keeps sending one conflict causes a new letter every day.
-func (s *Sender) firstReceived(ctx context.Context, topic string, letter *adminapi.Conflict) (time.Time, error) {
-	received := letter.Received
-	a := adminapi.ConflictsArguments{Topic: topic, Key: letter.IdempotencyKey, Limit: 1, MaxBytes: 1}
+// firstReceived returns the time of the first conflict with the same idempotency key. A
+// producer that keeps sending one conflicting record causes a new conflict every day.
+func (s *Sender) firstReceived(ctx context.Context, topic string, conflict *adminapi.Conflict) (time.Time, error) {
+	received := conflict.Received
+	a := adminapi.ConflictsArguments{Topic: topic, Key: conflict.IdempotencyKey, Limit: 1, MaxBytes: 1}
 	for more := keylookup.CheckKey(a.Key) == nil; more; {
 		page, err := s.Client.ConflictsOrYield(ctx, a, s.Yield)
 		if err != nil {
@@ -79,7 +79,8 @@ func (s *Sender) firstReceived(ctx context.Context, topic string, letter *admina
 			received = min(received, page.Conflicts[0].Received)
 			break
 		}
-		a.From, more = page.Next, page.More
+		a.From = page.Next
+		more = page.More
 	}
 	return time.UnixMilli(received), nil
 }

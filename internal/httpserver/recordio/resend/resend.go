@@ -1,16 +1,17 @@
-// Package resend stores a dead letter in its topic under a new idempotency key. The HTTP API and
+// Package resend stores a conflict in its topic under a new idempotency key. The HTTP API and
 // `oncemq key resend` share it. It is a Kafka client that needs READ and WRITE on the topic.
 //
-// Nothing records that a dead letter was resent. A repeat has the same idempotency key and goes to the
+// Nothing records that a conflict was resent. A repeat has the same idempotency key and goes to the
 // partition that holds that key, so the topic drops it as long as it remembers the key.
 //
 // Invariants:
 //
-//  1. The record is stored whole, only in the topic with the dead letter's topic ID, and only by a
+//  1. The record is stored whole, only in the topic with the conflict's topic ID, and only by a
 //     partition that reads the new key.
 //  2. A success means that the topic has this payload under the new key.
-//  3. A dead letter that is known to be stored under its own key is not sent.
-//  4. Unless the caller forces it, nothing is sent if the topic may have forgotten an earlier resend.
+//  3. A conflict that is known to be stored under its own key is not sent.
+//  4. Unless the caller forces it, nothing is sent if the topic may have forgotten an earlier
+//     resend.
 package resend
 
 import (
@@ -31,16 +32,16 @@ import (
 // timeout limits the retries of each step. It covers a failover.
 const timeout = 10 * time.Second
 
-// Errors of Sender.Send, besides those of packages recordio, produce, keylookup and adminclient. Only
-// produce.ErrOutcomeUnknown means that the record may be stored.
+// Errors of Sender.Send, besides those of packages recordio, produce, keylookup and adminclient.
+// Only produce.ErrOutcomeUnknown means that the record may be stored.
 var (
 	ErrInvalidKey    = errors.New("invalid new idempotency key")
-	ErrTruncated     = errors.New("the dead letter is too large to be read whole")
+	ErrTruncated     = errors.New("the conflict is too large to be read whole")
 	ErrAlreadyStored = errors.New("the topic already has this record under its own idempotency key")
-	ErrMayBeResent   = errors.New("the dead letter may have been sent again already, under a key that has since expired, or ended with a change of dedup.by or dedup.header")
+	ErrMayBeResent   = errors.New("the conflict may have been sent again already, under a key that has since expired, or ended with a change of dedup.by or dedup.header")
 )
 
-// Sender resends dead letters.
+// Sender resends conflicts.
 type Sender struct {
 	Client *adminclient.Client
 	// Visit passes the record key and value at a place to visit. It returns nil without calling visit
@@ -51,7 +52,7 @@ type Sender struct {
 	Now   func() time.Time
 }
 
-// Request names a dead letter.
+// Request names a conflict.
 type Request struct {
 	Topic string
 	// TopicID, if not empty, must be that of the topic, as adminclient.FormatTopicID writes it.
@@ -70,9 +71,9 @@ type Result struct {
 	Warnings       []string         `json:"warnings,omitempty"`
 }
 
-// Send resends one dead letter.
+// Send resends one conflict.
 func (s *Sender) Send(ctx context.Context, r Request) (Result, error) {
-	// The topic's ID is taken first, so the dead letter cannot belong to an earlier topic of that name.
+	// The topic's ID is taken first, so the conflict cannot belong to an earlier topic of that name.
 	t, err := s.lookUp(ctx, r.Topic)
 	if err != nil {
 		return Result{}, err
@@ -81,21 +82,21 @@ func (s *Sender) Send(ctx context.Context, r Request) (Result, error) {
 		return Result{}, recordio.ErrRecreated
 	}
 
-	letter, err := s.Client.Conflict(ctx, r.Topic, r.Position, s.Yield)
+	conflict, err := s.Client.Conflict(ctx, r.Topic, r.Position, s.Yield)
 	if err != nil {
 		return Result{}, err
 	}
-	rec, err := newRecord(&letter, r.Key, t)
-	if err != nil {
-		return Result{}, err
-	}
-
-	certain, err := s.checkNotStored(ctx, t, &letter)
+	rec, err := newRecord(&conflict, r.Key, t)
 	if err != nil {
 		return Result{}, err
 	}
 
-	if err := s.prepareRepeat(ctx, t, &letter, rec, r.Force); err != nil {
+	certain, err := s.checkNotStored(ctx, t, &conflict)
+	if err != nil {
+		return Result{}, err
+	}
+
+	if err := s.prepareRepeat(ctx, t, &conflict, rec, r.Force); err != nil {
 		return Result{}, err
 	}
 	if err := t.CheckPartition(rec.partition); err != nil {
@@ -117,28 +118,29 @@ func (s *Sender) lookUp(ctx context.Context, name string) (recordio.Topic, error
 	return recordio.LookUp(ctx, s.Client.Kafka, name, true)
 }
 
-// checkNotStored returns ErrAlreadyStored if the topic has the dead letter's own payload under the old
-// key. That happens if the original was in flight and then failed, or if its key has expired and the
-// producer has sent the conflict again. certain is false if the record to compare with is gone.
-func (s *Sender) checkNotStored(ctx context.Context, t recordio.Topic, letter *adminapi.Conflict) (certain bool, err error) {
-	if keylookup.CheckKey(letter.IdempotencyKey) != nil { // too long for a lookup
-		return letter.Original != nil, nil
+// checkNotStored returns ErrAlreadyStored if the topic has the conflict's own payload under the old
+// key. That happens if the original was in flight and then failed, or if its key has expired and
+// the producer has sent the record again. certain is false if the record to compare with is gone.
+func (s *Sender) checkNotStored(ctx context.Context, t recordio.Topic, conflict *adminapi.Conflict) (certain bool, err error) {
+	if keylookup.CheckKey(conflict.IdempotencyKey) != nil { // too long for a lookup
+		return conflict.Original != nil, nil
 	}
-	found, err := keylookup.FindOrYield(ctx, s.Client.Kafka, t.Name, letter.IdempotencyKey, s.Yield)
+	found, err := keylookup.FindOrYield(ctx, s.Client.Kafka, t.Name, conflict.IdempotencyKey, s.Yield)
 	if err != nil {
 		return false, fmt.Errorf("look up the old idempotency key: %w", err)
 	}
 
-	certain = letter.Original != nil || len(found.Holders) > 0
+	certain = conflict.Original != nil || len(found.Holders) > 0
 	for _, holder := range found.Holders {
 		at := adminapi.RecordLocation{Partition: holder.Partition, Offset: holder.Offset}
-		if letter.Original != nil && at == *letter.Original { // the broker has compared these two
+		if conflict.Original != nil && at == *conflict.Original { // the broker has compared these two
 			continue
 		}
 
 		var read, same bool
 		err := s.Visit(ctx, t, at, func(key, value []byte) {
-			read, same = true, equal(key, letter.Key) && equal(value, letter.Value)
+			read = true
+			same = equal(key, conflict.Key) && equal(value, conflict.Value)
 		})
 		if err != nil {
 			return false, fmt.Errorf("read the record with the old idempotency key: %w", err)

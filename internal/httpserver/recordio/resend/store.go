@@ -21,7 +21,7 @@ const attemptTimeout = 4 * time.Second
 
 type produceResult = kmsg.ProduceResponseTopicPartition
 
-// store produces a record, and returns where it or its earlier copy is.
+// store produces a record, and returns where it or its original is.
 func (s *Sender) store(ctx context.Context, t recordio.Topic, r *outgoing) (produce.Stored, error) {
 	result, err := s.deliver(ctx, t, r)
 	if err != nil {
@@ -40,10 +40,11 @@ func (s *Sender) store(ctx context.Context, t recordio.Topic, r *outgoing) (prod
 		return stored, nil
 	}
 
-	// The earlier copy is in another partition. It is stored even if this lookup fails.
+	// The original is in another partition. It is stored even if this lookup fails.
 	found, _ := keylookup.FindOrYield(ctx, s.Client.Kafka, t.Name, r.idempotencyKey, s.Yield)
 	if len(found.Holders) > 0 {
-		stored.Partition, stored.Offset = found.Holders[0].Partition, &found.Holders[0].Offset
+		stored.Partition = found.Holders[0].Partition
+		stored.Offset = &found.Holders[0].Offset
 	}
 	return stored, nil
 }
@@ -58,7 +59,8 @@ func (s *Sender) deliver(ctx context.Context, t recordio.Topic, r *outgoing) (*p
 	for encoded := r.encode(s.Now()); ; {
 		result, err := s.attempt(ctx, t, r.partition, encoded)
 		code, _ := errors.AsType[*kerr.Error](err)
-		if err == nil || errors.Is(err, errKeyInUse) || code != nil && !code.Retriable {
+		final := errors.Is(err, errKeyInUse) || code != nil && !code.Retriable
+		if err == nil || final {
 			return result, err
 		}
 		if s.Yield() || !recordio.Pause(ctx) {

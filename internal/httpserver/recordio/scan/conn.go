@@ -59,6 +59,7 @@ func (c *conn) roundTrip(
 ) (response kmsg.Response, f frame, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	silence := time.AfterFunc(wait+silenceMax, func() { cancel(adminclient.ErrTimedOut) })
 	defer silence.Stop()
 	defer func() {
@@ -70,11 +71,14 @@ func (c *conn) roundTrip(
 			}
 		}
 	}()
+
 	if c.nc == nil {
 		if c.nc, err = c.caller.Dial(ctx, c.node); err != nil {
 			return nil, f, err
 		}
 	}
+
+	// Reads and writes ignore ctx, so its end closes the connection.
 	nc := c.nc
 	stop := context.AfterFunc(ctx, func() { _ = nc.Close() })
 	defer func() {
@@ -82,34 +86,43 @@ func (c *conn) roundTrip(
 			c.close()
 		}
 	}()
+
 	size, err := send(nc, req)
 	if err != nil {
 		return nil, f, err
 	}
+
+	// The waits for a turn and for memory are not the node's silence.
 	silence.Stop()
 	if c.beforeRead != nil {
 		if err = c.beforeRead(); err != nil {
 			return nil, f, err
 		}
 	}
-	if f, err = c.memory.reserveFrame(ctx, size, req.Key() == kmsg.Fetch.Int16(), c.beforeRead != nil); err != nil {
+	reuse := req.Key() == kmsg.Fetch.Int16()
+	sweeping := c.beforeRead != nil
+	if f, err = c.memory.reserveFrame(ctx, size, reuse, sweeping); err != nil {
 		return nil, f, err
 	}
+
 	for at := 0; at < size; at += readBytes {
 		silence.Reset(silenceMax)
 		if _, err = io.ReadFull(nc, f.bytes[at:min(at+readBytes, size)]); err != nil {
 			return nil, f, err
 		}
 	}
+
 	resp := req.ResponseKind()
 	return resp, f, resp.ReadFrom(f.bytes)
 }
 
 // send writes req, reads the header of the response, and returns the size of its body.
 func send(nc net.Conn, req kmsg.Request) (bodyBytes int, err error) {
-	if _, err := nc.Write(kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID)).AppendRequest(nil, req, 0)); err != nil {
+	formatter := kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID))
+	if _, err := nc.Write(formatter.AppendRequest(nil, req, 0)); err != nil {
 		return 0, err
 	}
+
 	var header [4 + 4 + 1]byte // length, correlation ID, no tagged fields
 	if _, err := io.ReadFull(nc, header[:]); err != nil {
 		return 0, err

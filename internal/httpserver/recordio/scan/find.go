@@ -33,6 +33,7 @@ var (
 func (s *Scanner) Find(ctx context.Context, topic string, partition int32, offset int64, visit Visitor) error {
 	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
+
 	for began := s.source.now(); ; {
 		if err := s.Refresh(ctx, topic); err != nil {
 			return err
@@ -40,9 +41,11 @@ func (s *Scanner) Find(ctx context.Context, topic string, partition int32, offse
 		if err := s.Metadata.CheckPartition(partition); err != nil {
 			return err
 		}
+
 		sp := &Span{Partition: partition, Next: offset, Until: offset + 1}
 		s.Renew()
 		s.Scan(ctx, []*Span{sp}, 0, visit)
+
 		switch {
 		case sp.Stopped:
 			return nil

@@ -46,7 +46,9 @@ func (m *memory) setLimits(bytes int64) {
 
 // wanted reports whether an operation is waiting for memory.
 func (m *memory) wanted() bool {
-	return m.smallFrames.Waiters()+m.largeFrames.Waiters()+m.usual.Waiters()+m.large.Waiters() > 0 || m.shared.LargeWanted()
+	frames := m.smallFrames.Waiters() + m.largeFrames.Waiters()
+	decompressors := m.usual.Waiters() + m.large.Waiters()
+	return frames+decompressors > 0 || m.shared.LargeWanted()
 }
 
 // frame holds a response within the budgets. The zero value holds nothing.
@@ -58,12 +60,15 @@ type frame struct {
 
 // reserveFrame returns a frame of size bytes. If reuse is set, its bytes are invalid after release.
 func (m *memory) reserveFrame(ctx context.Context, size int, reuse, sweeping bool) (f frame, err error) {
-	budget, held := &m.smallFrames, size
+	budget := &m.smallFrames
+	held := size
 	if size > smallFrameBytesMax {
-		budget, reuse = &m.largeFrames, false
+		budget = &m.largeFrames
+		reuse = false
 	} else if reuse {
 		held = request.BufferSize(size)
 	}
+
 	if f.reserved, err = m.reserve(ctx, budget, int64(held), sweeping); err != nil {
 		return f, err
 	}
@@ -115,6 +120,7 @@ func (d *decompressor) records(ctx context.Context, b []byte, h batch.Header) (p
 	if h.Codec() == 0 {
 		return b[batch.HeaderSize:], nil
 	}
+
 	if d.usual == nil {
 		d.release()
 		if d.reserved, err = d.memory.reserve(ctx, &d.memory.usual, 1, d.sweeping); err != nil {
@@ -122,9 +128,12 @@ func (d *decompressor) records(ctx context.Context, b []byte, h batch.Header) (p
 		}
 		d.usual = record.NewDecompressor(request.DecompressedBytesUsual)
 	}
-	if plain, err = d.usual.Decompress(h, b[batch.HeaderSize:]); !errors.Is(err, record.ErrTooLarge) {
+	plain, err = d.usual.Decompress(h, b[batch.HeaderSize:])
+	if !errors.Is(err, record.ErrTooLarge) {
 		return plain, err
 	}
+
+	// The usual decompressor is released first, so that no ordinary read waits behind a large batch.
 	d.release()
 	if d.reserved, err = d.memory.reserve(ctx, &d.memory.large, 1, d.sweeping); err != nil {
 		return nil, err
@@ -148,6 +157,7 @@ func (d *decompressor) release() {
 	if d.releaseShared != nil {
 		d.releaseShared()
 	}
-	d.usual, d.releaseShared = nil, nil
+	d.usual = nil
+	d.releaseShared = nil
 	d.reserved.Release()
 }

@@ -68,18 +68,22 @@ type stamp struct{ offset, timestamp int64 }
 var errSearchLimit = errors.New("the newest records are too large to search")
 
 // FindLast returns the offsets from which the partitions in begins hold their newest n records
-// together. Offsets have gaps, so it reads backward in growing windows until each partition has n.
+// together. Logs have offset gaps, so it reads backward in growing windows until each partition has
+// n.
 func (s *Scanner) FindLast(ctx context.Context, begins, ends map[int32]int64, n int) map[int32]int64 {
 	const growth = 8
-	tails, positions := make(map[int32]*tail, len(begins)), make(map[int32]int64, len(begins))
+	tails := make(map[int32]*tail, len(begins))
+	positions := make(map[int32]int64, len(begins))
 	for partition, begin := range begins {
 		tails[partition] = &tail{begin: begin, end: ends[partition], searched: ends[partition]}
 	}
+
 	collect := func(sp *Span, e *Entry) bool {
 		t := tails[sp.Partition]
 		t.window = lastOf(append(t.window, stamp{int64(e.Offset), e.Timestamp}), n)
 		return true
 	}
+
 	for width := int64(n); ; width = min(width, 1<<59) * growth {
 		var spans []*Span
 		for partition, t := range tails {
@@ -90,6 +94,7 @@ func (s *Scanner) FindLast(ctx context.Context, begins, ends map[int32]int64, n 
 		if len(spans) == 0 {
 			break
 		}
+
 		s.Scan(ctx, spans, 0, collect)
 		for _, sp := range spans {
 			switch t := tails[sp.Partition]; {
@@ -107,19 +112,21 @@ func (s *Scanner) FindLast(ctx context.Context, begins, ends map[int32]int64, n 
 			}
 		}
 	}
+
 	maps.Copy(positions, takeNewest(tails, n))
 	return positions
 }
 
 func lastOf(stamps []stamp, n int) []stamp { return stamps[max(len(stamps)-n, 0):] }
 
-// takeNewest takes n records from the ends of tails, newest first, and returns the lowest offset that
-// it took from each, or else its end.
+// takeNewest takes n records from the ends of tails, newest first, and returns the lowest offset
+// that it took from each, or else its end.
 func takeNewest(tails map[int32]*tail, n int) map[int32]int64 {
 	positions := make(map[int32]int64, len(tails))
 	for partition, t := range tails {
 		positions[partition] = t.end
 	}
+
 	for range n {
 		var newest stamp
 		from := int32(-1)
@@ -127,7 +134,8 @@ func takeNewest(tails map[int32]*tail, n int) map[int32]int64 {
 			for _, last := range lastOf(t.found, 1) {
 				order := cmp.Or(cmp.Compare(last.timestamp, newest.timestamp), cmp.Compare(partition, from))
 				if from < 0 || order > 0 {
-					newest, from = last, partition
+					newest = last
+					from = partition
 				}
 			}
 		}
@@ -148,18 +156,22 @@ func (s *Scanner) PassDeleted(ctx context.Context, spans []*Span) (moved []*Span
 	if len(outside) == 0 {
 		return nil
 	}
+
 	partitions := make([]int32, len(outside))
 	for i, sp := range outside {
 		partitions[i] = sp.Partition
 	}
 	starts := s.Offsets(ctx, s.Leaders(), partitions, adminclient.LogStart)
+
 	for _, sp := range outside {
 		switch start, ok := starts[sp.Partition]; {
 		case !ok:
 			sp.Err = s.Failures[sp.Partition]
 		case sp.Next < start:
 			s.Notes.Add(ErrDeleted, "skipped offsets %d to %d of partition %d", sp.Next, start-1, sp.Partition)
-			sp.Next, sp.Err, moved = start, nil, append(moved, sp)
+			sp.Next = start
+			sp.Err = nil
+			moved = append(moved, sp)
 		default:
 			sp.Err = fmt.Errorf("offset %d is beyond the end of the log", sp.Next)
 		}

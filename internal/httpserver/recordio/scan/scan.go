@@ -82,8 +82,8 @@ type Node struct {
 	Throttled time.Duration // by a quota, according to the latest response
 }
 
-// Sweep prepares for reading whole spans with the fewest fetches, until end is called. beforeRead may
-// wait between the header of each response and the reservation for its body.
+// Sweep prepares for reading whole spans with the fewest fetches, until end is called. beforeRead
+// may wait between the header of each response and the reservation for its body.
 func (n *Node) Sweep(beforeRead func() error) (end func()) {
 	n.beforeRead = beforeRead
 	n.wide = true
@@ -162,6 +162,7 @@ func (s *Scanner) Refresh(ctx context.Context, name string) error {
 func (s *Scanner) Scan(ctx context.Context, spans []*Span, wait time.Duration, visit Visitor) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	var nodes panics.Group
 	for n, led := range s.ByLeader(spans) {
 		nodes.Go(func() {
@@ -194,9 +195,11 @@ func (n *Node) scan(
 	ctx context.Context, t *recordio.Topic, spans []*Span, wait time.Duration, visit Visitor,
 ) (advanced bool) {
 	for ; n.HasRoom(); wait = 0 {
-		if spans = slices.DeleteFunc(spans, (*Span).Done); len(spans) == 0 {
+		spans = slices.DeleteFunc(spans, (*Span).Done)
+		if len(spans) == 0 {
 			break
 		}
+
 		moved, err := n.Fetch(ctx, t, spans, wait, visit)
 		if err != nil && !errors.Is(context.Cause(ctx), errOvertaken) {
 			for _, sp := range slices.DeleteFunc(spans, (*Span).Done) {
@@ -204,7 +207,9 @@ func (n *Node) scan(
 			}
 		}
 		advanced = advanced || moved
-		if err != nil || !moved && !slices.ContainsFunc(spans, (*Span).Done) {
+
+		stuck := !moved && !slices.ContainsFunc(spans, (*Span).Done)
+		if err != nil || stuck {
 			break
 		}
 	}
@@ -215,32 +220,18 @@ func (n *Node) scan(
 func (n *Node) Fetch(
 	ctx context.Context, t *recordio.Topic, spans []*Span, wait time.Duration, visit Visitor,
 ) (moved bool, err error) {
-	req := kmsg.NewPtrFetchRequest()
-	req.Version, req.SessionEpoch = fetchVersion, -1
-	req.MaxWaitMillis, req.MinBytes, req.MaxBytes = int32(wait.Milliseconds()), 1, fetchBytes
-	if !n.uncommitted {
-		req.IsolationLevel = 1
-	}
-	req.Topics = []kmsg.FetchRequestTopic{{TopicID: t.ID}}
-	share := max(fetchBytes/len(spans), partitionBytesMin)
-	if n.wide {
-		share = fetchBytes
-	}
-	for _, sp := range spans {
-		p := kmsg.NewFetchRequestTopicPartition()
-		p.Partition, p.FetchOffset, p.PartitionMaxBytes = sp.Partition, sp.Next, int32(share)
-		req.Topics[0].Partitions = append(req.Topics[0].Partitions, p)
-	}
-	response, f, err := n.roundTrip(ctx, req, wait)
+	response, f, err := n.roundTrip(ctx, n.fetchRequest(t, spans, wait), wait)
 	if err != nil {
 		return false, err
 	}
 	defer f.release()
+
 	resp := response.(*kmsg.FetchResponse)
 	n.Throttled = time.Duration(resp.ThrottleMillis) * time.Millisecond
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != len(spans) {
 		return false, cmp.Or(kerr.ErrorForCode(resp.ErrorCode), adminclient.ErrMissingResult)
 	}
+
 	n.decompressor = decompressor{memory: n.memory, sweeping: n.wide}
 	defer n.decompressor.release()
 	for i := range resp.Topics[0].Partitions {
@@ -249,7 +240,9 @@ func (n *Node) Fetch(
 		if at < 0 {
 			return moved, adminclient.ErrMissingResult
 		}
-		sp, from := spans[at], spans[at].Next
+
+		sp := spans[at]
+		from := sp.Next
 		sp.Err = kerr.ErrorForCode(p.ErrorCode)
 		if sp.Err != nil {
 			continue
@@ -260,6 +253,7 @@ func (n *Node) Fetch(
 				sp.Until = min(sp.Until, p.LastStableOffset)
 			}
 		}
+
 		err = n.visitBatches(ctx, &n.decompressor, sp, p.RecordBatches, abortedIn(p), visit)
 		moved = moved || sp.Next > from
 		if err != nil {
@@ -267,6 +261,33 @@ func (n *Node) Fetch(
 		}
 	}
 	return moved, nil
+}
+
+func (n *Node) fetchRequest(t *recordio.Topic, spans []*Span, wait time.Duration) *kmsg.FetchRequest {
+	req := kmsg.NewPtrFetchRequest()
+	req.Version = fetchVersion
+	req.SessionEpoch = -1
+	req.MaxWaitMillis = int32(wait.Milliseconds())
+	req.MinBytes = 1
+	req.MaxBytes = fetchBytes
+	if !n.uncommitted {
+		req.IsolationLevel = 1
+	}
+
+	partitionBytes := max(fetchBytes/len(spans), partitionBytesMin)
+	if n.wide {
+		partitionBytes = fetchBytes
+	}
+
+	req.Topics = []kmsg.FetchRequestTopic{{TopicID: t.ID}}
+	for _, sp := range spans {
+		p := kmsg.NewFetchRequestTopicPartition()
+		p.Partition = sp.Partition
+		p.FetchOffset = sp.Next
+		p.PartitionMaxBytes = int32(partitionBytes)
+		req.Topics[0].Partitions = append(req.Topics[0].Partitions, p)
+	}
+	return req
 }
 
 // aborted holds the first offsets of a response's aborted transactions, ascending for each
@@ -277,7 +298,8 @@ type aborted map[batch.ProducerID][]batch.Offset
 func abortedIn(p *kmsg.FetchResponseTopicPartition) aborted {
 	a := make(aborted)
 	for _, t := range p.AbortedTransactions {
-		a[batch.ProducerID(t.ProducerID)] = append(a[batch.ProducerID(t.ProducerID)], batch.Offset(t.FirstOffset))
+		producer := batch.ProducerID(t.ProducerID)
+		a[producer] = append(a[producer], batch.Offset(t.FirstOffset))
 	}
 	return a
 }
@@ -300,11 +322,14 @@ func (n *Node) visitBatches(ctx context.Context, d *decompressor, sp *Span, b []
 			sp.Err = err
 			break
 		}
+
 		if a.hides(&h) {
 			sp.Next = max(sp.Next, min(int64(h.NextOffset()), sp.Until))
-			n.scanned, b = n.scanned+h.Size, b[h.Size:]
+			n.scanned += h.Size
+			b = b[h.Size:]
 			continue
 		}
+
 		plain, err := d.records(ctx, b[:h.Size], h)
 		switch {
 		case errors.Is(err, errBusy):
@@ -317,7 +342,8 @@ func (n *Node) visitBatches(ctx context.Context, d *decompressor, sp *Span, b []
 		if err != nil {
 			sp.visitUnreadable(&h, err, visit)
 		}
-		if !sp.Stopped { // this also passes a gap at the end of the batch
+
+		if !sp.Stopped { // this also passes an offset gap at the end of the batch
 			sp.Next = max(sp.Next, min(int64(h.NextOffset()), sp.Until))
 		}
 		n.scanned += max(h.Size, len(plain))
@@ -335,7 +361,8 @@ func (s *Span) offer(e *Entry, visit Visitor) bool {
 	case visit(s, e):
 		s.Next = offset + 1
 	default:
-		s.Next, s.Stopped = offset, true
+		s.Next = offset
+		s.Stopped = true
 	}
 	return !s.Stopped
 }
@@ -351,16 +378,19 @@ func (s *Span) visitRecords(plain []byte, h *batch.Header, visit Visitor) error 
 	return nil
 }
 
-// visitUnreadable offers an entry for each remaining record of a batch that the broker stored without
-// checking its records, so that the batch neither vanishes nor blocks what follows it.
+// visitUnreadable offers an entry for each remaining record of a batch that the broker stored
+// without checking its records, so that the batch neither vanishes nor blocks what follows it.
 //
-// A mirror's batch can have billions of offsets more than records. Their places are unknown, so they
-// count as its first offsets, and a span that starts behind those gets one entry.
+// A mirror's batch can have billions of offsets more than records. Their places are unknown, so
+// they count as its first offsets, and a span that starts behind those gets one entry.
 func (s *Span) visitUnreadable(h *batch.Header, reason error, visit Visitor) {
 	s.Unreadable = reason
 	e := Entry{Batch: h, Unreadable: true}
-	e.Offset, e.Timestamp = max(h.BaseOffset, batch.Offset(s.Next)), h.MaxTimestamp
-	last := min(max(h.BaseOffset+batch.Offset(h.Count)-1, e.Offset), h.LastOffset())
+	e.Offset = max(h.BaseOffset, batch.Offset(s.Next))
+	e.Timestamp = h.MaxTimestamp
+
+	lastRecord := h.BaseOffset + batch.Offset(h.Count) - 1
+	last := min(max(lastRecord, e.Offset), h.LastOffset())
 	for e.Offset <= last && s.offer(&e, visit) {
 		e.Offset++
 	}

@@ -23,8 +23,9 @@ var ErrOtherSearch = errors.New("the cursor belongs to another search: repeat th
 
 // cursor is the state of a search between two steps. It grants nothing.
 //
-// A selected partition is first unopened, then waits for its leader to give it a range, is open until
-// that range has been searched, and is then forgotten. So the size does not depend on the topic's.
+// A selected partition is first unopened, then waits for its leader to give it a range, is open
+// until that range has been searched, and is then forgotten. So the size does not depend on the
+// topic's.
 type cursor struct {
 	topicID     [16]byte
 	fingerprint [8]byte
@@ -51,10 +52,13 @@ type Progress struct {
 }
 
 func (c *cursor) progress() Progress {
-	p := Progress{c.offsets, c.offsets}
+	p := Progress{Searched: c.offsets, Total: c.offsets}
 	for _, sp := range c.open {
 		p.Searched -= sp.Until - sp.Next
 	}
+
+	// A partition without a range counts as an average one, and as at least one offset, so that an
+	// unfinished search never looks complete.
 	placed := max(int(c.end-c.first)-c.unplaced(), 1)
 	p.Total += int64(c.unplaced()) * max(c.offsets/int64(placed), 1)
 	return p
@@ -68,7 +72,11 @@ func (c *cursor) String() string {
 			b = binary.AppendUvarint(b, uint64(n))
 		}
 	}
-	put(int64(c.from.Kind), c.from.N, int64(c.to.Kind), c.to.N, int64(c.first), int64(c.unopened), int64(c.end), c.offsets)
+
+	put(int64(c.from.Kind), c.from.N)
+	put(int64(c.to.Kind), c.to.N)
+	put(int64(c.first), int64(c.unopened), int64(c.end))
+	put(c.offsets)
 	put(int64(len(c.waiting)), int64(len(c.open)))
 	for _, partition := range c.waiting {
 		put(int64(partition))
@@ -86,8 +94,12 @@ func parseCursor(text string) (*cursor, error) {
 	if err != nil || len(b) <= len(c.topicID)+len(c.fingerprint) || b[0] != cursorVersion {
 		return nil, recordio.ErrInvalidCursor
 	}
-	b = b[1+copy(c.topicID[:], b[1:]):]
+
+	b = b[1:]
+	b = b[copy(c.topicID[:], b):]
 	b = b[copy(c.fingerprint[:], b):]
+
+	// After the first invalid number, take returns 0, so one check at the end suffices.
 	valid := true
 	take := func(least, most int64) int64 {
 		n, size := binary.Uvarint(b)
@@ -98,28 +110,39 @@ func parseCursor(text string) (*cursor, error) {
 		b = b[size:]
 		return int64(n)
 	}
+
 	for _, s := range []*scan.Start{&c.from, &c.to} {
-		s.Kind, s.N = scan.StartKind(take(0, int64(scan.StartTime))), take(0, math.MaxInt64)
+		s.Kind = scan.StartKind(take(0, int64(scan.StartTime)))
+		s.N = take(0, math.MaxInt64)
 		valid = valid && (s.Kind != scan.StartLast || s.N <= scan.RecordsMax)
 	}
+
 	first := take(0, math.MaxInt32)
 	unopened := take(first, math.MaxInt32)
-	c.first, c.unopened, c.end = int32(first), int32(unopened), int32(take(unopened, math.MaxInt32))
+	c.first = int32(first)
+	c.unopened = int32(unopened)
+	c.end = int32(take(unopened, math.MaxInt32))
 	c.offsets = take(0, math.MaxInt64)
-	c.waiting, c.open = make([]int32, take(0, waitingMax)), make([]*scan.Span, take(0, scan.PartitionsMax))
+	c.waiting = make([]int32, take(0, waitingMax))
+	c.open = make([]*scan.Span, take(0, scan.PartitionsMax))
+
 	seen := make(map[int32]bool)
 	takePartition := func() int32 {
 		partition := int32(take(first, unopened-1))
-		valid, seen[partition] = valid && !seen[partition], true
+		valid = valid && !seen[partition]
+		seen[partition] = true
 		return partition
 	}
 	for i := range c.waiting {
 		c.waiting[i] = takePartition()
 	}
 	for i := range c.open {
-		sp := &scan.Span{Partition: takePartition(), Next: take(0, math.MaxInt64), Fixed: true}
-		sp.Until, c.open[i] = sp.Next+take(1, math.MaxInt64-sp.Next), sp
+		partition := takePartition()
+		next := take(0, math.MaxInt64)
+		length := take(1, math.MaxInt64-next)
+		c.open[i] = &scan.Span{Partition: partition, Next: next, Until: next + length, Fixed: true}
 	}
+
 	if !valid || len(b) > 0 {
 		return nil, recordio.ErrInvalidCursor
 	}

@@ -19,12 +19,12 @@ const (
 	downloadStallMax = 30 * time.Second
 )
 
-// CopyMatches runs a whole search, and writes each match as a recordjson.Line to the writer that open
-// returns. open is called once, after the first step has succeeded. The errors are those of Search
-// and of the writer, and mean that matches are missing.
+// CopyMatches runs a whole search, and writes each match as a recordjson.Line to the writer that
+// open returns. open is called once, after the first step has succeeded. The errors are those of
+// Search and of the writer, and mean that matches are missing.
 //
 // A write may block for as long as its client likes. It holds no batch and no turn, except that the
-// records that exceed a download's share of the memory take turns with each other.
+// records that exceed a download's allowance of memory take turns with each other.
 func (r *Runner) CopyMatches(
 	ctx context.Context, caller *scan.Caller, q Query, open func() io.Writer,
 ) (Findings, error) {
@@ -45,13 +45,17 @@ type matchDownload struct {
 	out  *bufio.Writer // nil during the first step
 	// matches are kept as records, because a line can be many times as large.
 	matches []*render.Whole
-	// room is what further matches may take. large is the size of a record that alone exceeded it, or 0.
+	// room is what further matches may take. large is the size of a record that alone exceeded it, or
+	// 0.
 	room, large int
 }
 
 // copyStep collects the matches of one step, and then writes them.
 func (d *matchDownload) copyStep(ctx context.Context) error {
-	d.matches, d.room, d.large = nil, max(d.large, d.runner.matchesBytes), 0
+	d.matches = nil
+	d.room = max(d.large, d.runner.matchesBytes)
+	d.large = 0
+
 	if d.room > d.runner.matchesBytes {
 		waiting, cancel := context.WithTimeout(ctx, downloadStallMax)
 		defer cancel()
@@ -62,6 +66,7 @@ func (d *matchDownload) copyStep(ctx context.Context) error {
 		defer release()
 		defer func() { d.matches = nil }()
 	}
+
 	patience := downloadStallMax
 	if d.out == nil {
 		patience = stallMax
@@ -69,6 +74,8 @@ func (d *matchDownload) copyStep(ctx context.Context) error {
 	if err := d.advance(ctx, patience, d.collect); err != nil {
 		return err
 	}
+
+	// The matches are written only after the step, so that a slow client holds no batch.
 	if d.out == nil {
 		d.out = bufio.NewWriterSize(d.open(), downloadBufferBytes)
 	}
@@ -85,10 +92,12 @@ func (d *matchDownload) collect(ctx context.Context, _ *recordio.Topic, partitio
 	if err := w.Unavailable(); err != nil { // any other error is part of the line
 		return nil, err
 	}
+
 	return func() (kept, full bool) {
 		if w.Size() <= d.room {
 			w.Source = new(e.Clone())
-			d.matches, d.room = append(d.matches, w), d.room-w.Size()
+			d.matches = append(d.matches, w)
+			d.room -= w.Size()
 			return true, false
 		}
 		if len(d.matches) == 0 {

@@ -43,6 +43,7 @@ func (s *step) nextWave() (wave []int32) {
 	if len(wave) > 0 {
 		return wave
 	}
+
 	c.waiting = slices.DeleteFunc(c.waiting, func(partition int32) bool {
 		retry := len(wave) < room && s.Failures[partition] == nil
 		if retry {
@@ -55,7 +56,9 @@ func (s *step) nextWave() (wave []int32) {
 
 // openWave opens the partitions whose leaders respond and whose ranges are not empty.
 func (s *step) openWave(ctx context.Context, wave []int32) {
-	c, l := s.at, s.Leaders()
+	c := s.at
+	l := s.Leaders()
+
 	ends := s.Offsets(ctx, l, wave, adminclient.LogEnd)
 	stable := ends
 	if !s.Uncommitted { // listed second, or new records would look like an open transaction
@@ -65,17 +68,22 @@ func (s *step) openWave(ctx context.Context, wave []int32) {
 		}
 	}
 	begins := s.Offsets(ctx, l, slices.Collect(maps.Keys(stable)), adminclient.LogStart)
-	froms, untils := s.resolve(ctx, l, c.from, begins, stable), ends
+
+	froms := s.resolve(ctx, l, c.from, begins, stable)
+	untils := ends
 	// A record of any time can follow a newer one, so a time does not end the range.
 	if c.to.Kind != scan.StartTime && c.to != ToEnd {
 		untils = s.resolve(ctx, l, c.to, begins, stable)
 	}
+
 	for _, partition := range wave {
 		if s.Failures[partition] != nil {
 			c.waiting = append(c.waiting, partition)
 			continue
 		}
-		from, until := max(froms[partition], begins[partition]), min(untils[partition], ends[partition])
+
+		from := max(froms[partition], begins[partition])
+		until := min(untils[partition], ends[partition])
 		if c.from.Kind == scan.StartOffset && c.from.N < min(from, until) {
 			s.Notes.Add(scan.ErrDeleted, "skipped offsets %d to %d of partition %d",
 				c.from.N, min(from, until)-1, partition)
@@ -85,6 +93,7 @@ func (s *step) openWave(ctx context.Context, wave []int32) {
 				max(from, held), until-1, partition)
 			until = held
 		}
+
 		if from < until {
 			c.open = append(c.open, &scan.Span{Partition: partition, Next: from, Until: until, Fixed: true})
 			c.offsets += until - from
@@ -94,7 +103,8 @@ func (s *step) openWave(ctx context.Context, wave []int32) {
 
 var errOpenTransaction = errors.New("a transaction is open there; isolation_level=read_uncommitted includes them")
 
-// resolve returns the offset of a position in each partition of begins, which may be outside the log.
+// resolve returns the offset of a position in each partition of begins, which may be outside the
+// log.
 func (s *step) resolve(
 	ctx context.Context, l *adminclient.Leaders, at scan.Start, begins, stable map[int32]int64,
 ) map[int32]int64 {

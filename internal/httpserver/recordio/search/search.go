@@ -45,7 +45,8 @@ var (
 // Query selects the records in a range that match a filter.
 //
 // The end of a partition is fixed when the partition is opened: at the first step for the first
-// PartitionsMax partitions, unless their leader is down. Partitions that are added later are left out.
+// PartitionsMax partitions, unless their leader is down. Partitions that are added later are left
+// out.
 type Query struct {
 	Topic     string
 	Partition int32 // or AllPartitions, which has no limit here
@@ -59,7 +60,7 @@ type Query struct {
 	Schemas *schemaregistry.Decoder
 	// Fingerprint identifies the parameters of the search. A cursor is valid only with the same one.
 	Fingerprint [8]byte
-	// Owner is a comparable value that identifies the callers with one share of the turns.
+	// Owner is a comparable value that identifies the callers that take their turns as one.
 	Owner any
 	// Connect waits for a value of Caller.Client, which is valid until release.
 	Connect func(ctx context.Context) (_ *adminclient.Client, release func(), err error)
@@ -69,7 +70,8 @@ type Query struct {
 type Findings struct {
 	// ScannedBytes counts uncompressed batches.
 	ScannedBytes int64
-	// Unexamined counts the records in the range that could not be decoded or compared, and so might match.
+	// Unexamined counts the records in the range that could not be decoded or compared, and so might
+	// match.
 	Unexamined int64
 	// Skipped, unless nil, has a line for each reason why a part of the range will never be searched.
 	Skipped error
@@ -87,12 +89,13 @@ type Page struct {
 	Findings
 }
 
-// Search runs one step of a search from a cursor, or from the start if that is empty, and returns up
-// to limit matches. A partition that cannot be searched now keeps its position, and the error is
-// ErrStalled if that holds for all that are left. Other errors wrap ErrInvalidCursor, ErrOtherSearch,
-// ErrSearchesBusy or those of package recordio or of a request.
+// Search runs one step of a search from a cursor, or from the start if that is empty, and returns
+// up to limit matches. A partition that cannot be searched now keeps its position, and the error is
+// ErrStalled if that holds for all that are left. Other errors wrap ErrInvalidCursor,
+// ErrOtherSearch, ErrSearchesBusy or those of package recordio or of a request.
 func (r *Runner) Search(ctx context.Context, caller *scan.Caller, q Query, from string, limit int) (*Page, error) {
-	page, bytes := &Page{Records: []*render.Preview{}}, 0
+	page := &Page{Records: []*render.Preview{}}
+	bytes := 0
 	se := searcher{Query: q, runner: r, caller: caller}
 	if from != "" {
 		var err error
@@ -105,7 +108,8 @@ func (r *Runner) Search(ctx context.Context, caller *scan.Caller, q Query, from 
 		p := render.NewPreview(partition, e, t.Keys)
 		p.Decode(ctx, q.Schemas, render.Encoded(q.Topic, &e.Record))
 		return func() (kept, full bool) {
-			page.Records, bytes = append(page.Records, p), bytes+p.Size()
+			page.Records = append(page.Records, p)
+			bytes += p.Size()
 			return true, len(page.Records) >= limit || bytes >= render.PageBytesMax
 		}, nil
 	}
@@ -114,7 +118,9 @@ func (r *Runner) Search(ctx context.Context, caller *scan.Caller, q Query, from 
 	}
 
 	slices.SortStableFunc(page.Records, func(a, b *render.Preview) int { return cmp.Compare(a.Partition, b.Partition) })
-	page.Progress, page.Findings = se.at.progress(), se.findings()
+	page.Progress = se.at.progress()
+	page.Findings = se.findings()
+
 	if !se.at.finished() {
 		page.Cursor = se.at.String()
 		wait := quotaWaitMax
@@ -151,7 +157,12 @@ type searcher struct {
 func (se *searcher) now() time.Time { return se.runner.source.Now() }
 
 func (se *searcher) findings() Findings {
-	return Findings{se.scannedBytes, se.unexamined, se.skipped.Summary(), se.delayed}
+	return Findings{
+		ScannedBytes: se.scannedBytes,
+		Unexamined:   se.unexamined,
+		Skipped:      se.skipped.Summary(),
+		Delayed:      se.delayed,
+	}
 }
 
 // advance runs steps until one makes progress, or until they have made none for patience.
@@ -167,8 +178,9 @@ func (se *searcher) advance(ctx context.Context, patience time.Duration, collect
 	}
 }
 
-// awaitQuota waits until the caller is within its fetch quota, for at most limit. A node would delay
-// the next fetch for as long, which could not be told from a frozen node and would hold a turn.
+// awaitQuota waits until the caller is within its fetch quota, for at most limit. A node would
+// delay the next fetch for as long, which could not be told from a frozen node and would hold a
+// turn.
 func (se *searcher) awaitQuota(ctx context.Context, limit time.Duration) {
 	if wait := min(se.throttledUntil.Sub(se.now()), limit); wait > 0 {
 		select {
@@ -218,11 +230,15 @@ func (se *searcher) step(ctx context.Context, collect collector) (advanced bool,
 	if err := s.begin(ctx); err != nil {
 		return false, err
 	}
-	searched, unplaced := s.at.progress().Searched, s.at.unplaced()
+
+	searched := s.at.progress().Searched
+	unplaced := s.at.unplaced()
 	if err := s.run(ctx); err != nil {
 		return false, err
 	}
-	advanced = s.full || s.at.finished() || s.at.progress().Searched > searched || s.at.unplaced() < unplaced
+
+	moved := s.at.progress().Searched > searched || s.at.unplaced() < unplaced
+	advanced = s.full || s.at.finished() || moved
 	return advanced, s.end()
 }
 
@@ -231,6 +247,7 @@ func (s *step) begin(ctx context.Context) error {
 	if err := s.Refresh(ctx, s.Topic); err != nil {
 		return err
 	}
+
 	count := int32(len(s.Metadata.Leaders))
 	switch c := s.search.at; {
 	case c == nil:
@@ -239,7 +256,9 @@ func (s *step) begin(ctx context.Context) error {
 			if err := s.Metadata.CheckPartition(s.Partition); err != nil {
 				return err
 			}
-			c.first, c.unopened, c.end = s.Partition, s.Partition, s.Partition+1
+			c.first = s.Partition
+			c.unopened = s.Partition
+			c.end = s.Partition + 1
 		}
 		s.search.at = c
 	case c.fingerprint != s.Fingerprint:
@@ -249,26 +268,30 @@ func (s *step) begin(ctx context.Context) error {
 	case c.end > count: // this node has yet to learn of new partitions
 		return fmt.Errorf("the cursor has %d partitions and the topic %d: %w", c.end, count, kerr.LeaderNotAvailable)
 	}
+
 	s.at = s.search.at
 	for _, sp := range s.at.open {
-		sp.Stopped, sp.Err = false, nil
+		sp.Stopped = false
+		sp.Err = nil
 	}
 	return nil
 }
 
-// run searches the open partitions, and opens further ones when none of those can advance. It does so
-// even after the deadline, since a frozen leader uses up the time of every step.
+// run searches the open partitions, and opens further ones when none of those can advance. It does
+// so even after the deadline, since a frozen leader uses up the time of every step.
 func (s *step) run(ctx context.Context) error {
 	for {
 		s.scanOpen(ctx)
 		if err := s.passRetention(ctx); err != nil {
 			return err
 		}
+
 		s.at.open = slices.DeleteFunc(s.at.open, func(sp *scan.Span) bool { return sp.Next >= sp.Until })
 		canAdvance := slices.ContainsFunc(s.at.open, func(sp *scan.Span) bool { return sp.Err == nil })
 		if s.full || ctx.Err() != nil || canAdvance {
 			return nil
 		}
+
 		wave := s.nextWave()
 		if len(wave) == 0 {
 			return nil
@@ -290,6 +313,7 @@ func (s *step) end() error {
 			s.Failures[sp.Partition] = sp.Err
 		}
 	}
+
 	var delays adminclient.Failures
 	for _, partition := range slices.Sorted(maps.Keys(s.Failures)) {
 		err := s.Failures[partition]
@@ -301,7 +325,9 @@ func (s *step) end() error {
 	if s.search.throttledUntil.After(s.search.now()) {
 		delays.AddError(errQuota)
 	}
+
 	s.search.scannedBytes += s.ScannedBytes()
-	s.search.skipped, s.search.delayed = s.Notes, delays.Summary()
+	s.search.skipped = s.Notes
+	s.search.delayed = delays.Summary()
 	return nil
 }

@@ -145,7 +145,7 @@ func TestSearchReportsAnUndecodableBatchAndContinues(t *testing.T) {
 }
 
 // Compaction has removed offsets 2 to 9, and with them the end of the range.
-func TestSearchEndsInAGap(t *testing.T) {
+func TestSearchEndsInAnOffsetGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		filter, _ := recordfilter.New(recordfilter.Spec{}, nil)
 		sp := &scan.Span{Next: 1, Until: 5}

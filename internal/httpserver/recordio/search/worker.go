@@ -24,9 +24,9 @@ const (
 	schemaWaitMax = 250 * time.Millisecond
 )
 
-// cpuTurn is the right to read and examine a fetch response. It is taken once the response begins to
-// arrive, so a frozen node or a quota holds none, and a search that waits for it holds no batch. It
-// expires by itself, because its holder may be waiting for memory or for the schema registry.
+// cpuTurn is the right to read and examine a fetch response. It is taken once the response begins
+// to arrive, so a frozen node or a quota holds none, and a search that waits for it holds no batch.
+// It expires by itself, because its holder may be waiting for memory or for the schema registry.
 type cpuTurn struct {
 	queue   *turns.Queue[any]
 	owner   any
@@ -41,13 +41,16 @@ func (t *cpuTurn) take(ctx context.Context) error {
 	if err != nil {
 		return ErrSearchesBusy
 	}
+
 	t.expired.Store(false)
 	timer := time.AfterFunc(cpuTurnMax, func() {
 		t.expired.Store(true)
 		release()
 	})
+
 	waiting, cancel := context.WithTimeout(ctx, schemaWaitMax)
-	t.waiting, t.end = waiting, func() {
+	t.waiting = waiting
+	t.end = func() {
 		timer.Stop()
 		cancel()
 		release()
@@ -69,8 +72,10 @@ var errFull = errors.New("the result is full")
 func (s *step) scanOpen(ctx context.Context) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
+	unfinished := slices.DeleteFunc(slices.Clone(s.at.open), (*scan.Span).Done)
 	var nodes panics.Group
-	for n, led := range s.ByLeader(slices.DeleteFunc(slices.Clone(s.at.open), (*scan.Span).Done)) {
+	for n, led := range s.ByLeader(unfinished) {
 		w := &worker{
 			step:   s,
 			node:   n,
@@ -106,7 +111,9 @@ func (w *worker) run(spans []*scan.Span) {
 	for len(spans) > 0 && n.HasRoom() {
 		moved, err := n.Fetch(w.ctx, s.Metadata, spans, 0, w.visit)
 		w.turn.release()
-		if err == nil && !moved && !n.Halted && !slices.ContainsFunc(spans, (*scan.Span).Done) {
+
+		stuck := !moved && !n.Halted && !slices.ContainsFunc(spans, (*scan.Span).Done)
+		if err == nil && stuck {
 			err = errShortLog
 		}
 		spans = slices.DeleteFunc(spans, (*scan.Span).Done)
@@ -115,6 +122,7 @@ func (w *worker) run(spans []*scan.Span) {
 				sp.Err = err
 			}
 		}
+
 		resume := s.search.now().Add(n.Throttled)
 		if err != nil || w.ctx.Err() != nil || !resume.Before(s.deadline) {
 			s.mu.Lock()
@@ -124,6 +132,7 @@ func (w *worker) run(spans []*scan.Span) {
 			s.mu.Unlock()
 			return
 		}
+
 		// The first partition may fill a response. Rotating them finds the matches of all early.
 		if len(spans) > 1 {
 			spans = append(spans[1:], spans[0])
@@ -137,6 +146,7 @@ func (w *worker) visit(sp *scan.Span, e *scan.Entry) bool {
 		w.node.Halted = true
 		return false
 	}
+
 	passed := w.examine(sp, e)
 	if w.turn.expired.Load() && !w.node.Halted {
 		w.node.Halted = w.step.overdue() || w.continueTurn() != nil
@@ -157,8 +167,8 @@ func (w *worker) continueTurn() error {
 	return w.turn.take(w.ctx)
 }
 
-// checkWithinRecord keeps a large record from outlasting its search or its turn. The step's deadline
-// does not apply, or the search would never get past that record.
+// checkWithinRecord keeps a large record from outlasting its search or its turn. The step's
+// deadline does not apply, or the search would never get past that record.
 func (w *worker) checkWithinRecord() error {
 	if w.ctx.Err() != nil || !w.turn.expired.Load() {
 		return context.Cause(w.ctx)
@@ -192,6 +202,7 @@ func (w *worker) examine(sp *scan.Span, e *scan.Entry) bool {
 	if err != nil || !matches {
 		return err == nil || w.fail(sp, e, err)
 	}
+
 	keep, err := s.collect(w.turn.waiting, s.Metadata, sp.Partition, e)
 	if err != nil {
 		return w.fail(sp, e, err)
@@ -225,15 +236,19 @@ func (w *worker) fail(sp *scan.Span, e *scan.Entry, err error) bool {
 		sp.Err = cmp.Or(cause, err)
 		return false
 	case errors.Is(err, errGaveWay), errors.Is(err, ErrSearchesBusy):
-		sp.Err, w.node.Halted = err, true
+		sp.Err = err
+		w.node.Halted = true
 		return false
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled): // the turn's wait
-		sp.Err, w.node.Halted = errSlowRegistry, true
+		sp.Err = errSlowRegistry
+		w.node.Halted = true
 		return false
 	}
+
 	s := w.step
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.search.unexamined++
 	if errors.Is(err, recordfilter.ErrNoDecoder) {
 		if !s.search.lacksRegistry {
