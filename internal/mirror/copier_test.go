@@ -21,6 +21,10 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
+// A log is written as its range of offsets and its records, each as OFFSET:KEY=VALUE. So
+// "[0,4) [0:a=x 1:b=y]" starts at 0, ends before 4, and has no records at the offsets 2 and 3.
+// A committed offset is written as TOPIC/PARTITION@OFFSET, such as "pay/0@7".
+
 func TestCopierCopiesCommittedRecordsAndOffsets(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startSite(1), w.startSite(1)

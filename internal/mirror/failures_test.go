@@ -23,6 +23,10 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
+// A log is written as its range of offsets and its records, each as OFFSET:KEY=VALUE. So
+// "[0,4) [0:a=x 1:b=y]" starts at 0, ends before 4, and has no records at the offsets 2 and 3.
+// A committed offset is written as TOPIC/PARTITION@OFFSET, such as "pay/0@7".
+
 // This file has the failures of a source. Those of machines are in outages_test.go.
 
 func TestKafkaLogIsCopiedWithItsGaps(t *testing.T) {

@@ -28,6 +28,8 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
+// A committed offset is written as TOPIC/PARTITION@OFFSET, such as "pay/0@7".
+
 // Each copier dies one request later than the one before it.
 func TestCopierThatDiesAtAnyRequestIsResumed(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {

@@ -21,6 +21,8 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
+// A committed offset is written as TOPIC/PARTITION@OFFSET, such as "pay/0@7".
+
 const promotionTimeout = time.Minute
 
 func (w *world) promote(cfg mirror.Config, how mirror.Promotion) (mirror.Report, error) {

@@ -8,6 +8,8 @@ import (
 	"github.com/oncemq/oncemq/internal/mirror"
 )
 
+// A committed offset is written as TOPIC/PARTITION@OFFSET, such as "pay/0@7".
+
 // createShareGroup starts a share group at the beginning of partition 0.
 func (s *site) createShareGroup(group, topic string) {
 	s.t.Helper()

@@ -34,28 +34,33 @@ func parseACLs(text string) (acls []adminapi.ACL) {
 	return acls
 }
 
+// wantedChanges are the lists of ACLs that a plan creates and deletes.
+type wantedChanges struct {
+	createToNarrow, deleteToNarrow string
+	createToWiden, deleteToWiden   string
+}
+
 func TestPlanACLs(t *testing.T) {
 	for _, c := range []struct {
 		name, seen, source, destination string
 		superUser                       bool
-		// The ACLs that are created and deleted to narrow access, and then to widen it.
-		want    [4]string
-		notes   []string
-		lockout bool
+		want                            wantedChanges
+		notes                           []string
+		lockout                         bool
 	}{
-		{name: "denials come first", source: "+a -b +c", destination: "+c", want: [4]string{"-b", "", "+a", ""}},
-		{name: "revoked", seen: "+a -b +c", source: "+c", destination: "+a -b +c", want: [4]string{"", "+a", "", "-b"}},
+		{name: "denials come first", source: "+a -b +c", destination: "+c", want: wantedChanges{createToNarrow: "-b", createToWiden: "+a"}},
+		{name: "revoked", seen: "+a -b +c", source: "+c", destination: "+a -b +c", want: wantedChanges{deleteToNarrow: "+a", deleteToWiden: "-b"}},
 		{name: "never seen", source: "+c", destination: "+a +c", notes: []string{noteExtra}},
 		{name: "empty list", seen: "+a -b", destination: "+a -b", notes: []string{noteExtra, noteExtra}},
 		{name: "own", seen: "+me", source: "-me", destination: "+me", notes: []string{noteOwn}},
 		{name: "invalid", source: "+a\x00", notes: []string{noteRejected}},
-		{name: "denial for all", seen: "+b", source: "-*", destination: "+b +me", want: [4]string{"", "+b"}, lockout: true},
-		{name: "denial for all exists", source: "-* +a", destination: "-*", want: [4]string{"", "", "+a"}},
-		{name: "denial for all, super user", source: "-* -me", superUser: true, want: [4]string{"-* -me"}},
-		{name: "cut-over", source: "!* !a", want: [4]string{"!a"}, notes: []string{noteCutOver}},
+		{name: "denial for all", seen: "+b", source: "-*", destination: "+b +me", want: wantedChanges{deleteToNarrow: "+b"}, lockout: true},
+		{name: "denial for all exists", source: "-* +a", destination: "-*", want: wantedChanges{createToWiden: "+a"}},
+		{name: "denial for all, super user", source: "-* -me", superUser: true, want: wantedChanges{createToNarrow: "-* -me"}},
+		{name: "cut-over", source: "!* !a", want: wantedChanges{createToNarrow: "!a"}, notes: []string{noteCutOver}},
 		{name: "cut-over, super user", source: "!*", superUser: true, notes: []string{noteCutOver}},
 		{name: "only right revoked", seen: "+*", source: "+a", destination: "+a +*", lockout: true},
-		{name: "right of all revoked", seen: "+*", source: "+a", destination: "+a +* +me", want: [4]string{"", "+*"}},
+		{name: "right of all revoked", seen: "+*", source: "+a", destination: "+a +* +me", want: wantedChanges{deleteToNarrow: "+*"}},
 	} {
 		self := "User:me"
 		if c.superUser {
@@ -63,11 +68,16 @@ func TestPlanACLs(t *testing.T) {
 		}
 		p := planACLs(parseACLs(c.source), parseACLs(c.destination), setOf(parseACLs(c.seen)), self)
 
-		for i, got := range [][]adminapi.ACL{p.narrowing.create, p.narrowing.delete, p.widening.create, p.widening.delete} {
-			if !slices.Equal(got, parseACLs(c.want[i])) {
-				t.Errorf("%s: changes %d = %v, want %q", c.name, i, got, c.want[i])
+		check := func(step string, got []adminapi.ACL, want string) {
+			if !slices.Equal(got, parseACLs(want)) {
+				t.Errorf("%s: ACLs to %s = %v, want %q", c.name, step, got, want)
 			}
 		}
+		check("create to narrow access", p.narrowing.create, c.want.createToNarrow)
+		check("delete to narrow access", p.narrowing.delete, c.want.deleteToNarrow)
+		check("create to widen access", p.widening.create, c.want.createToWiden)
+		check("delete to widen access", p.widening.delete, c.want.deleteToWiden)
+
 		if !slices.EqualFunc(p.notes, c.notes, func(n note, message string) bool { return n.message == message }) {
 			t.Errorf("%s: notes = %v, want %q", c.name, p.notes, c.notes)
 		}

@@ -24,6 +24,7 @@ const kafka3 = kafka2 + `compression.gzip.level=-1 compression.lz4.level=9 compr
 	message.timestamp.before.max.ms=9223372036854775807 remote.log.copy.disable=false remote.log.delete.on.disable=false
 	remote.storage.enable=false `
 
+// parse reads settings that are written as NAME=VALUE, with white space between them.
 func parse(text string) map[string]string {
 	values := make(map[string]string)
 	for assignment := range strings.FieldsSeq(text) {
