@@ -31,7 +31,7 @@ var drillBugs = []drillBug{
 		"internal/cluster/datadir/metadata.go": {{"case p.Settled():", "case !p.Settled():\nreturn false\ncase true:"}},
 	}, "the operator is at a dead end", 10}},
 	{"backup after an accepted loss", "plain", nodeBug{"nodes: drill: a backup deletes its copy of an accepted loss", overlay{
-		"internal/backup/copier.go": {{"if mayDrop && ", "if false && mayDrop && "}},
+		"internal/backup/downloader.go": {{"if mayDrop && ", "if false && mayDrop && "}},
 	}, "a record was deleted before it expired", 20}},
 
 	{"connections stall", "transactional", nodeBug{"nodes: drill: an abandoned connection begins a transaction", overlay{

@@ -40,7 +40,7 @@ var mirrorBugs = []mirrorBug{
 	}, "a checkpoint is ahead of its mirror", 50}}},
 
 	{mirrorPromotions, drillBug{"forced after an unclean election and a leader is down", "mirror", nodeBug{"nodes: mirror: a copier does not check for divergence", overlay{
-		"internal/mirror/mirrorrules/compare.go": {{"func (c *Comparison) Done() bool {", "func (c *Comparison) Done() bool { if true { return true };"}},
+		"internal/mirror/mirrorrules/compare.go": {{"func (c *LogComparison) Done() bool {", "func (c *LogComparison) Done() bool { if true { return true };"}},
 	}, copyWrong, 20}}},
 	{mirrorPromotions, drillBug{"forced while the source works and a leader is down", "mirror", nodeBug{"nodes: mirror: a sealed mirror accepts its copier", overlay{
 		"internal/cluster/metadata/mirror.go": {{"case state == adminapi.MirrorSealed:", "case state == adminapi.MirrorSealed && !copier:"}},
