@@ -12,12 +12,15 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
+// member_test.go explains the texts of requests and responses.
+
 func TestAcknowledgmentTypes(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
 		h.produce(0, 8)
 		m := h.member("a")
-		m.fetch("0", "0 0-7#1")
-		m.fetch("0:0-4=accept,release,release,reject,gap 0:6-7=accept", "0 1-2#2 4-4#2")
+		m.fetch("partition 0", "partition 0: offsets 0-7 (attempt 1)")
+		m.fetch("partition 0: accept,release,release,reject,gap offsets 0-4; partition 0: accept offsets 6-7",
+			"partition 0: offsets 1-2 (attempt 2), offset 4 (attempt 2)")
 		h.wantLocks(0, 4)
 	})
 }
@@ -26,30 +29,31 @@ func TestAcknowledgmentTypes(t *testing.T) {
 // nor the fetch.
 func TestAcknowledgmentsOfAPartitionApplyTogether(t *testing.T) {
 	const invalid, notLocked = "INVALID_REQUEST", "INVALID_RECORD_STATE"
-	for words, want := range map[string]string{
-		"0:2-1=accept":                     invalid,
-		"0:2=accept 0:1=accept":            invalid,
-		"0:1-2=accept 0:2=accept":          invalid,
-		"0:1=":                             invalid,
-		"0:1-3=accept,accept":              invalid,
-		"0:1=accept,accept":                invalid,
-		"0:1=unknown":                      invalid,
-		"0:1=negative":                     invalid,
-		"0:1=renew":                        invalid,
-		"0:1-9223372036854775807=accept":   invalid,
-		"0:1-9223372036854775806=accept":   notLocked,
-		"0:1-4=accept":                     notLocked,
-		"0:1=unknown 0:2=accept 0:3=renew": invalid,
+	for acks, want := range map[string]string{
+		"partition 0: accept offsets 2-1":                                                          invalid,
+		"partition 0: accept offset 2; partition 0: accept offset 1":                               invalid,
+		"partition 0: accept offsets 1-2; partition 0: accept offset 2":                            invalid,
+		"partition 0: offset 1":                                                                    invalid,
+		"partition 0: accept,accept offsets 1-3":                                                   invalid,
+		"partition 0: accept,accept offset 1":                                                      invalid,
+		"partition 0: unknown offset 1":                                                            invalid,
+		"partition 0: negative offset 1":                                                           invalid,
+		"partition 0: renew offset 1":                                                              invalid,
+		"partition 0: accept offsets 1-9223372036854775807":                                        invalid,
+		"partition 0: accept offsets 1-9223372036854775806":                                        notLocked,
+		"partition 0: accept offsets 1-4":                                                          notLocked,
+		"partition 0: unknown offset 1; partition 0: accept offset 2; partition 0: renew offset 3": invalid,
 	} {
 		run(t, func(t *testing.T, h *harness) {
 			h.produce(0, 4)
 			h.produce(1, 2)
 			m := h.member("a")
-			m.fetch("0 1", "0 0-3#1; 1 0-1#1")
+			m.fetch("partitions 0 1", "partition 0: offsets 0-3 (attempt 1); partition 1: offsets 0-1 (attempt 1)")
 
-			m.ack("1:0=accept 0:0=accept "+words, "0 "+want)
+			m.ack("partition 1: accept offset 0; partition 0: accept offset 0; "+acks, "partition 0: "+want)
 			h.produce(0, 1)
-			m.fetch("1:1=accept 0:0=accept "+words, "0 ack:"+want+" 4-4#1")
+			m.fetch("partition 1: accept offset 1; partition 0: accept offset 0; "+acks,
+				"partition 0: acknowledgment error "+want+", offset 4 (attempt 1)")
 			h.wantLocks(0, 5)
 			h.wantLocks(1, 0)
 		})
@@ -59,12 +63,13 @@ func TestAcknowledgmentsOfAPartitionApplyTogether(t *testing.T) {
 func TestAcknowledgmentsOfOtherPartitions(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
 		m := h.member("a")
-		m.fetch("0", "")
-		m.ack("0 1:0=accept 3:0=accept", "1 INVALID_RECORD_STATE; 3 UNKNOWN_TOPIC_OR_PARTITION")
+		m.fetch("partition 0", nothing)
+		m.ack("partition 0; partition 1: accept offset 0; partition 3: accept offset 0",
+			"partition 1: INVALID_RECORD_STATE; partition 3: UNKNOWN_TOPIC_OR_PARTITION")
 
 		m.topic = kafkatest.TopicID("unknown")
-		m.ack("0:0=accept", "0 UNKNOWN_TOPIC_ID")
-		m.fetch("0:0=accept", "0 ack:UNKNOWN_TOPIC_ID UNKNOWN_TOPIC_ID")
+		m.ack("partition 0: accept offset 0", "partition 0: UNKNOWN_TOPIC_ID")
+		m.fetch("partition 0: accept offset 0", "partition 0: acknowledgment error UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_ID")
 	})
 }
 
@@ -73,26 +78,26 @@ func TestRenewal(t *testing.T) {
 		h.configure("share.record.lock.duration.ms", "20000")
 		h.produce(0, 3)
 		m := h.member("a")
-		m.fetch("0", "0 0-2#1")
+		m.fetch("partition 0", "partition 0: offsets 0-2 (attempt 1)")
 		m.next = kmsg.ShareFetchRequest{Version: 2, GroupID: m.next.GroupID, MemberID: m.next.MemberID, ShareSessionEpoch: 1, IsRenewAck: true}
 
 		elapse(15 * time.Second)
-		if resp := kafkatest.Ask[*kmsg.ShareFetchResponse](m.Client, m.fetchRequest("0:0-1=renew")); format(t, resp) != "" || resp.AcquisitionLockTimeoutMillis != 20_000 {
+		if resp := kafkatest.Ask[*kmsg.ShareFetchResponse](m.Client, m.fetchRequest("partition 0: renew offsets 0-1")); format(t, resp) != nothing || resp.AcquisitionLockTimeoutMillis != 20_000 {
 			t.Errorf("ShareFetch = %+v, want no error and the group's lock duration", resp)
 		}
 		elapse(15 * time.Second)
-		if resp := kafkatest.Ask[*kmsg.ShareAcknowledgeResponse](m.Client, m.ackRequest("0:0-1=renew,accept")); format(t, resp) != "" || resp.AcquisitionLockTimeoutMillis != 20_000 {
+		if resp := kafkatest.Ask[*kmsg.ShareAcknowledgeResponse](m.Client, m.ackRequest("partition 0: renew,accept offsets 0-1")); format(t, resp) != nothing || resp.AcquisitionLockTimeoutMillis != 20_000 {
 			t.Errorf("ShareAcknowledge = %+v, want no error and the group's lock duration", resp)
 		}
 		elapse(15 * time.Second)
-		h.member("b").fetch("0", "0 2-2#2")
+		h.member("b").fetch("partition 0", "partition 0: offset 2 (attempt 2)")
 
 		m.next.Version = 1
-		m.ack("0:0=renew", "0 INVALID_REQUEST")
+		m.ack("partition 0: renew offset 0", "partition 0: INVALID_REQUEST")
 		m.next.Version = 2
 		h.configure("share.renew.acknowledge.enable", "false")
-		m.ack("0:0=renew", "0 INVALID_RECORD_STATE")
-		m.ack("0:0=accept", "")
+		m.ack("partition 0: renew offset 0", "partition 0: INVALID_RECORD_STATE")
+		m.ack("partition 0: accept offset 0", noError)
 	})
 }
 
@@ -101,18 +106,18 @@ func TestAcknowledgmentsAreProposedOnArrival(t *testing.T) {
 		q := h.queues[0]
 		h.produce(0, 1, 1)
 		m := h.member("a").limit(1)
-		m.fetch("0", "0 0-0#1")
+		m.fetch("partition 0", "partition 0: offset 0 (attempt 1)")
 
 		// They share the frame of a delivery that is ready, and otherwise do not wait for the fetch.
 		before := q.frames.Load()
-		m.fetch("0:0=accept", "0 1-1#1")
+		m.fetch("partition 0: accept offset 0", "partition 0: offset 1 (attempt 1)")
 		m.wantTook(commitTime)
-		m.Send(m.fetchRequest("0:1=accept"))
+		m.Send(m.fetchRequest("partition 0: accept offset 1"))
 		synctest.Wait()
 		if frames := q.frames.Load() - before; frames != 2 {
 			t.Errorf("two requests have proposed %d frames, want 2", frames)
 		}
-		m.wantResponse("")
+		m.wantResponse(nothing)
 		m.wantTook(maxWait)
 	})
 }
@@ -124,20 +129,20 @@ func TestProposedAcknowledgmentsFailOnlyWithNotLeader(t *testing.T) {
 	}{
 		"slow commit":   {func(*harness) {}, commitWait},
 		"leader change": {func(h *harness) { h.queues[0].reelect() }, 0},
-		"new session":   {func(h *harness) { h.member("a").fetch("1", "") }, 0},
+		"new session":   {func(h *harness) { h.member("a").fetch("partition 1", nothing) }, 0},
 		"shutdown":      {func(h *harness) { h.Cancel() }, commitWait},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(t *testing.T, h *harness) {
 				h.produce(0, 1)
 				m := h.member("a")
-				m.fetch("0", "0 0-0#1")
+				m.fetch("partition 0", "partition 0: offset 0 (attempt 1)")
 
 				h.setCommitTime(0, time.Minute)
-				m.Send(m.ackRequest("0:0=accept"))
+				m.Send(m.ackRequest("partition 0: accept offset 0"))
 				synctest.Wait()
 				x.interrupt(h)
-				m.wantResponse("0 NOT_LEADER")
+				m.wantResponse("partition 0: NOT_LEADER")
 				m.wantTook(x.took)
 			})
 		})
@@ -149,11 +154,11 @@ func TestFullDiskRejectsAcknowledgmentsAndLetsFetchesWait(t *testing.T) {
 		q := h.queues[0]
 		h.produce(0, 1, 1)
 		m := h.member("a").limit(1)
-		m.fetch("0", "0 0-0#1")
+		m.fetch("partition 0", "partition 0: offset 0 (attempt 1)")
 
 		q.do(func() { q.diskFull = true })
 		before := q.turns.Load()
-		m.fetch("0:0=accept", "0 ack:KAFKA_STORAGE_ERROR")
+		m.fetch("partition 0: accept offset 0", "partition 0: acknowledgment error KAFKA_STORAGE_ERROR")
 		m.wantTook(maxWait)
 		if turns := q.turns.Load() - before; turns > 2 {
 			t.Errorf("the fetch took %d turns, want at most 2", turns)
@@ -161,41 +166,41 @@ func TestFullDiskRejectsAcknowledgmentsAndLetsFetchesWait(t *testing.T) {
 
 		q.do(func() { q.diskFull = false })
 		elapse(time.Second)
-		m.fetch("0:0=accept", "0 1-1#1")
+		m.fetch("partition 0: accept offset 0", "partition 0: offset 1 (attempt 1)")
 	})
 }
 
 func TestNotLeaderNamesTheCurrentLeader(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
 		m := h.member("a")
-		m.fetch("0 1 2", "")
+		m.fetch("partitions 0 1 2", nothing)
 
 		h.Node.SetLeader("t", 0, 8, 5)
 		h.Node.SetLeader("t", 1, -1, 5)
 		for _, q := range h.queues[:2] {
 			q.SetStatus(func(s *partition.Status) { s.Ready = false })
 		}
-		const want = "8/5 -1/-1 0/0 8@r8"
+		const want = "leader 8 in epoch 5, leader -1 in epoch -1, leader 0 in epoch 0, node 8 in rack r8"
 
 		var got string
-		fetched := kafkatest.Ask[*kmsg.ShareFetchResponse](m.Client, m.fetchRequest("2:0=accept"))
+		fetched := kafkatest.Ask[*kmsg.ShareFetchResponse](m.Client, m.fetchRequest("partition 2: accept offset 0"))
 		for _, p := range fetched.Topics[0].Partitions {
-			got += fmt.Sprint(p.CurrentLeader.LeaderID, "/", p.CurrentLeader.LeaderEpoch, " ")
+			got += fmt.Sprintf("leader %d in epoch %d, ", p.CurrentLeader.LeaderID, p.CurrentLeader.LeaderEpoch)
 		}
 		for _, e := range fetched.NodeEndpoints {
-			got += fmt.Sprint(e.NodeID, "@", *e.Rack)
+			got += fmt.Sprintf("node %d in rack %s", e.NodeID, *e.Rack)
 		}
 		if got != want {
 			t.Errorf("leaders of ShareFetch = %q, want %q", got, want)
 		}
 
 		got = ""
-		acked := kafkatest.Ask[*kmsg.ShareAcknowledgeResponse](m.Client, m.ackRequest("0:0=accept 1:0=accept 2"))
+		acked := kafkatest.Ask[*kmsg.ShareAcknowledgeResponse](m.Client, m.ackRequest("partition 0: accept offset 0; partition 1: accept offset 0; partition 2"))
 		for _, p := range acked.Topics[0].Partitions {
-			got += fmt.Sprint(p.CurrentLeader.LeaderID, "/", p.CurrentLeader.LeaderEpoch, " ")
+			got += fmt.Sprintf("leader %d in epoch %d, ", p.CurrentLeader.LeaderID, p.CurrentLeader.LeaderEpoch)
 		}
 		for _, e := range acked.NodeEndpoints {
-			got += fmt.Sprint(e.NodeID, "@", *e.Rack)
+			got += fmt.Sprintf("node %d in rack %s", e.NodeID, *e.Rack)
 		}
 		if got != want {
 			t.Errorf("leaders of ShareAcknowledge = %q, want %q", got, want)

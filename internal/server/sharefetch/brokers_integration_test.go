@@ -28,6 +28,8 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
+// member_test.go explains the texts of requests and responses.
+
 // lockDuration is the default of share.record.lock.duration.ms.
 const lockDuration = 30 * time.Second
 
@@ -160,7 +162,7 @@ func (c *cluster) drain(consumer *kgo.Client) (records []*kgo.Record) {
 	}
 }
 
-// wantRemaining checks the records that a new consumer gets, in the format of member.
+// wantRemaining checks the records that a new consumer gets.
 func (c *cluster) wantRemaining(want string) {
 	c.t.Helper()
 	consumer := c.consumer()
@@ -173,16 +175,16 @@ func (c *cluster) wantRemaining(want string) {
 func formatRecords(records []*kgo.Record) string {
 	slices.SortFunc(records, func(a, b *kgo.Record) int { return int(a.Offset - b.Offset) })
 
-	var words []string
+	var ranges []string
 	for len(records) > 0 {
 		first, n := records[0], 1
 		for n < len(records) && records[n].Offset == first.Offset+int64(n) && records[n].DeliveryCount() == first.DeliveryCount() {
 			n++
 		}
-		words = append(words, fmt.Sprintf("%d-%d#%d", first.Offset, records[n-1].Offset, first.DeliveryCount()))
+		ranges = append(ranges, formatDelivery(first.Offset, records[n-1].Offset, int(first.DeliveryCount())))
 		records = records[n:]
 	}
-	return strings.Join(words, " ")
+	return strings.Join(ranges, ", ")
 }
 
 func (c *cluster) wantStartOffset(want int64) {
@@ -217,7 +219,7 @@ func TestConsumersGetEachRecordOnce(t *testing.T) {
 		}
 		consuming.Wait()
 
-		if got := formatRecords(slices.Concat(received...)); got != "0-2999#1" {
+		if got := formatRecords(slices.Concat(received...)); got != "offsets 0-2999 (attempt 1)" {
 			t.Errorf("records = %q, want each once", got)
 		}
 		c.wantStartOffset(3000)
@@ -227,14 +229,14 @@ func TestConsumersGetEachRecordOnce(t *testing.T) {
 func TestEveryDeliveryIsCountedAcrossPowerCuts(t *testing.T) {
 	runCluster(t, 1, func(t *testing.T, c *cluster) {
 		c.produce(3)
-		c.member("a").fetch("0", "0 0-2#1")
+		c.member("a").fetch("partition 0", "partition 0: offsets 0-2 (attempt 1)")
 		c.cutPower()
 
 		m := c.member("a")
-		m.fetch("0", "0 0-2#2")
-		m.ack("0:1=accept", "")
+		m.fetch("partition 0", "partition 0: offsets 0-2 (attempt 2)")
+		m.ack("partition 0: accept offset 1", noError)
 		c.cutPower()
-		c.wantRemaining("0-0#3 2-2#3")
+		c.wantRemaining("offset 0 (attempt 3), offset 2 (attempt 3)")
 	})
 }
 
@@ -242,17 +244,17 @@ func TestOnlyTheHolderOfALockIsConfirmed(t *testing.T) {
 	runCluster(t, 1, func(t *testing.T, c *cluster) {
 		c.produce(1)
 		slow := c.member("a")
-		slow.fetch("0", "0 0-0#1")
+		slow.fetch("partition 0", "partition 0: offset 0 (attempt 1)")
 		elapse(lockDuration)
 
 		fast := c.member("b")
-		fast.fetch("0", "0 0-0#2")
-		slow.ack("0:0=accept", "0 INVALID_RECORD_STATE")
-		fast.ack("0:0=accept", "")
+		fast.fetch("partition 0", "partition 0: offset 0 (attempt 2)")
+		slow.ack("partition 0: accept offset 0", "partition 0: INVALID_RECORD_STATE")
+		fast.ack("partition 0: accept offset 0", noError)
 		c.wantStartOffset(1)
 
-		slow.ack("0:0=accept", "0 INVALID_RECORD_STATE")
-		fast.ack("0:0=accept", "0 INVALID_RECORD_STATE")
+		slow.ack("partition 0: accept offset 0", "partition 0: INVALID_RECORD_STATE")
+		fast.ack("partition 0: accept offset 0", "partition 0: INVALID_RECORD_STATE")
 	})
 }
 
@@ -260,11 +262,11 @@ func TestSlowRecordTakesOneLock(t *testing.T) {
 	runCluster(t, 1, func(t *testing.T, c *cluster) {
 		c.produce(5000)
 		slow := c.member("a").limit(1)
-		slow.fetch("0", "0 0-0#1")
+		slow.fetch("partition 0", "partition 0: offset 0 (attempt 1)")
 
-		c.wantRemaining("1-4999#1")
+		c.wantRemaining("offsets 1-4999 (attempt 1)")
 		c.wantStartOffset(0)
-		slow.ack("0:0=accept", "")
+		slow.ack("partition 0: accept offset 0", noError)
 		c.wantStartOffset(5000)
 	})
 }
@@ -273,11 +275,11 @@ func TestLatestOffsetIsStoredByTheFirstJoin(t *testing.T) {
 	runCluster(t, 1, func(t *testing.T, c *cluster) {
 		c.configure("share.auto.offset.reset", "latest")
 		c.produce(2)
-		c.wantRemaining("")
+		c.wantRemaining(nothing)
 
 		c.produce(2)
 		c.cutPower()
-		c.wantRemaining("2-3#1")
+		c.wantRemaining("offsets 2-3 (attempt 1)")
 	})
 }
 
@@ -285,7 +287,7 @@ func TestDeletedRecordsOfTheFirstBatchAreNotDelivered(t *testing.T) {
 	runCluster(t, 1, func(t *testing.T, c *cluster) {
 		c.produce(10)
 		m := c.member("a").limit(2)
-		m.fetch("0", "0 0-1#1")
+		m.fetch("partition 0", "partition 0: offsets 0-1 (attempt 1)")
 		m.Close()
 
 		var offsets kadm.Offsets
@@ -293,7 +295,7 @@ func TestDeletedRecordsOfTheFirstBatchAreNotDelivered(t *testing.T) {
 		deleted, err := c.admin.DeleteRecords(t.Context(), offsets)
 		c.must(err)
 		c.must(deleted.Error())
-		c.wantRemaining("4-9#1")
+		c.wantRemaining("offsets 4-9 (attempt 1)")
 	})
 }
 
@@ -303,19 +305,19 @@ func TestRecordsOfALostConsumerReturnAndTheAttemptCounts(t *testing.T) {
 		c.produce(1)
 
 		closing := c.consumer()
-		if got := formatRecords(closing.PollFetches(t.Context()).Records()); got != "0-0#1" {
+		if got := formatRecords(closing.PollFetches(t.Context()).Records()); got != "offset 0 (attempt 1)" {
 			t.Errorf("records = %q, want the first delivery", got)
 		}
 		closing.Close()
 
 		disconnecting := c.member("a")
-		disconnecting.fetch("0", "0 0-0#2")
+		disconnecting.fetch("partition 0", "partition 0: offset 0 (attempt 2)")
 		disconnecting.Close()
 
-		c.member("b").fetch("0", "0 0-0#3")
+		c.member("b").fetch("partition 0", "partition 0: offset 0 (attempt 3)")
 		elapse(lockDuration + time.Second)
 		c.wantStartOffset(1)
-		c.wantRemaining("")
+		c.wantRemaining(nothing)
 	})
 }
 
@@ -325,12 +327,12 @@ func TestShutdownExhaustsNoRecord(t *testing.T) {
 		c.configure("share.delivery.count.limit", "2")
 		c.produce(1)
 		m := c.member("a")
-		m.fetch("0", "0 0-0#1")
-		m.fetch("0:0=release", "0 0-0#2")
+		m.fetch("partition 0", "partition 0: offset 0 (attempt 1)")
+		m.fetch("partition 0: release offset 0", "partition 0: offset 0 (attempt 2)")
 
 		c.Stop(1)
 		c.Restart(1)
-		c.wantRemaining("0-0#3")
+		c.wantRemaining("offset 0 (attempt 3)")
 	})
 }
 
@@ -338,7 +340,7 @@ func TestRemovedMemberUsesTheOldStateUntilTheNextJoin(t *testing.T) {
 	runCluster(t, 1, func(t *testing.T, c *cluster) {
 		c.produce(3)
 		removed := c.member("a").limit(1)
-		removed.fetch("0", "0 0-0#1")
+		removed.fetch("partition 0", "partition 0: offset 0 (attempt 1)")
 		leave := kmsg.ShareGroupHeartbeatRequest{GroupID: "g", MemberID: "a", MemberEpoch: -1}
 		_, err := leave.RequestWith(t.Context(), c.client)
 		c.must(err)
@@ -349,10 +351,10 @@ func TestRemovedMemberUsesTheOldStateUntilTheNextJoin(t *testing.T) {
 		resp, err := reset.RequestWith(t.Context(), c.client)
 		c.must(err)
 		c.must(kerr.ErrorForCode(resp.ErrorCode))
-		removed.fetch("0:0=accept", "0 1-1#1")
+		removed.fetch("partition 0: accept offset 0", "partition 0: offset 1 (attempt 1)")
 
-		c.wantRemaining("0-2#1")
-		removed.ack("0:1=accept", "0 INVALID_RECORD_STATE")
+		c.wantRemaining("offsets 0-2 (attempt 1)")
+		removed.ack("partition 0: accept offset 1", "partition 0: INVALID_RECORD_STATE")
 	})
 }
 
@@ -360,12 +362,12 @@ func TestLostResponses(t *testing.T) {
 	runCluster(t, 1, func(t *testing.T, c *cluster) {
 		c.produce(4)
 		m := c.member("a").limit(2)
-		m.fetch("0", "0 0-1#1")
+		m.fetch("partition 0", "partition 0: offsets 0-1 (attempt 1)")
 
-		m.Send(m.fetchRequest("0:0=accept"))
+		m.Send(m.fetchRequest("partition 0: accept offset 0"))
 		elapse(100 * time.Millisecond)
 		m.Close()
-		c.wantRemaining("1-3#2")
+		c.wantRemaining("offsets 1-3 (attempt 2)")
 	})
 }
 
@@ -374,16 +376,16 @@ func TestLeaderChangeReturnsLockedRecordsEvenAtTheDeliveryLimit(t *testing.T) {
 		c.configure("share.delivery.count.limit", "2")
 		c.produce(2)
 		m := c.member("a")
-		m.fetch("0", "0 0-1#1")
-		m.fetch("0:0-1=accept,release", "0 1-1#2")
+		m.fetch("partition 0", "partition 0: offsets 0-1 (attempt 1)")
+		m.fetch("partition 0: accept,release offsets 0-1", "partition 0: offset 1 (attempt 2)")
 
 		// The isolated leader cannot commit the acknowledgment.
 		old := c.Config(int(c.describeTopic().Partitions[0].Leader)).PeerListen
 		c.network.Isolate(old)
-		m.ack("0:1=accept", "0 NOT_LEADER")
+		m.ack("partition 0: accept offset 1", "partition 0: NOT_LEADER")
 		elapse(5 * time.Second)
 		c.network.Reconnect(old)
-		c.wantRemaining("1-1#3")
+		c.wantRemaining("offset 1 (attempt 3)")
 	})
 }
 
@@ -399,7 +401,7 @@ func TestFullDisk(t *testing.T) {
 
 		c.produce(3)
 		m := c.member("a").limit(1)
-		m.fetch("0", "0 0-0#1")
+		m.fetch("partition 0", "partition 0: offset 0 (attempt 1)")
 
 		// Below the low-water mark, producers are rejected and members go on.
 		setFree(3 << 20)
@@ -407,13 +409,13 @@ func TestFullDisk(t *testing.T) {
 		if code := produced.Topics[0].Partitions[0].ErrorCode; code != kerr.KafkaStorageError.Code {
 			t.Errorf("Produce: code = %d, want KAFKA_STORAGE_ERROR", code)
 		}
-		m.fetch("0:0=accept", "0 1-1#1")
+		m.fetch("partition 0: accept offset 0", "partition 0: offset 1 (attempt 1)")
 
 		setFree(0)
-		m.fetch("0:1=accept", "0 ack:KAFKA_STORAGE_ERROR")
+		m.fetch("partition 0: accept offset 1", "partition 0: acknowledgment error KAFKA_STORAGE_ERROR")
 
 		setFree(1 << 30)
-		m.fetch("0:1=accept", "0 2-2#1")
+		m.fetch("partition 0: accept offset 1", "partition 0: offset 2 (attempt 1)")
 	})
 }
 
@@ -421,14 +423,14 @@ func TestRetentionPassesUnfinishedRecords(t *testing.T) {
 	runCluster(t, 1, func(t *testing.T, c *cluster) {
 		c.produce(5)
 		m := c.member("a").limit(2)
-		m.fetch("0", "0 0-1#1")
+		m.fetch("partition 0", "partition 0: offsets 0-1 (attempt 1)")
 		m.Close()
 
 		c.alter(kmsg.ConfigResourceTypeTopic, "t", "retention.ms", "60000")
 		elapse(3 * time.Minute)
 		c.wantStartOffset(5)
 		c.produce(1)
-		c.wantRemaining("5-5#1")
+		c.wantRemaining("offset 5 (attempt 1)")
 	})
 }
 
@@ -444,7 +446,7 @@ func TestReadCommittedSkipsAbortedTransactions(t *testing.T) {
 		c.must(producer.BeginTransaction())
 		c.produceWith(producer, 2)
 
-		c.wantRemaining("0-1#1 6-7#1")
+		c.wantRemaining("offsets 0-1 (attempt 1), offsets 6-7 (attempt 1)")
 		c.wantStartOffset(9)
 	})
 }
@@ -453,7 +455,7 @@ func TestReadCommittedSkipsAbortedTransactions(t *testing.T) {
 func TestGroupReadsAnInternalTopic(t *testing.T) {
 	runCluster(t, 1, func(t *testing.T, c *cluster) {
 		c.produce(2)
-		c.member("a").fetch("0", "0 0-1#1")
+		c.member("a").fetch("partition 0", "partition 0: offsets 0-1 (attempt 1)")
 
 		c.topic = metadata.OffsetsTopic
 		consumer := c.consumer()
@@ -464,6 +466,6 @@ func TestGroupReadsAnInternalTopic(t *testing.T) {
 
 		c.topic = "t"
 		c.cutPower()
-		c.wantRemaining("0-1#2")
+		c.wantRemaining("offsets 0-1 (attempt 2)")
 	})
 }

@@ -24,7 +24,8 @@ func decompress(b []byte, h batch.Header, use func([]byte) error) error {
 	return decompressors.Decompress(nil, b, h, use)
 }
 
-// sparseBatch returns a batch with one offset for each letter, of which x has a record.
+// sparseBatch returns a batch with one offset for each letter, of which x has a record. So
+// sparseBatch(10, "x..x.") spans offsets 10 to 14, and has records at 10 and 13.
 func sparseBatch(base batch.Offset, letters string) []byte {
 	b := make([]byte, batch.HeaderSize)
 	for delta, letter := range letters {
@@ -38,12 +39,14 @@ func sparseBatch(base batch.Offset, letters string) []byte {
 	return b
 }
 
+// String gives each range with its last offset, so "read 5-4" is an empty read at offset 5.
 func (d description) String() string {
-	text := fmt.Sprintf("%d-%d:", d.read.First, d.read.Next-1)
+	text := fmt.Sprintf("read %d-%d, records [", d.read.First, d.read.Next-1)
+	var ranges []string
 	for _, r := range d.records {
-		text += fmt.Sprintf(" %d-%d", r.First, r.Next-1)
+		ranges = append(ranges, fmt.Sprintf("%d-%d", r.First, r.Next-1))
 	}
-	return text
+	return text + strings.Join(ranges, " ") + "]"
 }
 
 func TestDescribe(t *testing.T) {
@@ -56,13 +59,13 @@ func TestDescribe(t *testing.T) {
 		turn    share.Range
 		want    string
 	}{
-		{"no batch", nil, share.Range{First: 5, Next: 9}, "5-4:"},
-		{"turn inside a batch", [][]byte{sparseBatch(0, "xxxx")}, share.Range{First: 2, Next: 3}, "2-3: 2-3"},
-		{"holes", [][]byte{sparseBatch(5, "xx"), sparseBatch(7, "x"), sparseBatch(20, "x")}, share.Range{Next: 30}, "0-20: 5-6 7-7 20-20"},
-		{"beyond the turn", [][]byte{sparseBatch(5, "x"), sparseBatch(6, "xx"), sparseBatch(9, "x")}, share.Range{Next: 2}, "0-7: 5-5 6-7"},
-		{"gap marker", [][]byte{batch.NewGapMarker(8, batch.NoTerm)}, share.Range{First: 3, Next: 4}, "3-8:"},
-		{"undecodable batch", [][]byte{broken}, share.Range{First: 11, Next: 12}, "11-14: 11-14"},
-		{"offsets that go back", [][]byte{sparseBatch(5, "xx"), sparseBatch(0, "x"), sparseBatch(9, "x")}, share.Range{Next: 30}, "0-6: 5-6"},
+		{"no batch", nil, share.Range{First: 5, Next: 9}, "read 5-4, records []"},
+		{"turn inside a batch", [][]byte{sparseBatch(0, "xxxx")}, share.Range{First: 2, Next: 3}, "read 2-3, records [2-3]"},
+		{"holes", [][]byte{sparseBatch(5, "xx"), sparseBatch(7, "x"), sparseBatch(20, "x")}, share.Range{Next: 30}, "read 0-20, records [5-6 7-7 20-20]"},
+		{"beyond the turn", [][]byte{sparseBatch(5, "x"), sparseBatch(6, "xx"), sparseBatch(9, "x")}, share.Range{Next: 2}, "read 0-7, records [5-5 6-7]"},
+		{"gap marker", [][]byte{batch.NewGapMarker(8, batch.NoTerm)}, share.Range{First: 3, Next: 4}, "read 3-8, records []"},
+		{"undecodable batch", [][]byte{broken}, share.Range{First: 11, Next: 12}, "read 11-14, records [11-14]"},
+		{"offsets that go back", [][]byte{sparseBatch(5, "xx"), sparseBatch(0, "x"), sparseBatch(9, "x")}, share.Range{Next: 30}, "read 0-6, records [5-6]"},
 	} {
 		if got := describe(slices.Concat(x.batches...), nil, x.turn, 2, decompress).String(); got != x.want {
 			t.Errorf("%s: description = %q, want %q", x.name, got, x.want)
@@ -79,7 +82,7 @@ func TestDescribeDecodesOnlyBatchesWithGaps(t *testing.T) {
 			return decompress(b, h, use)
 		}
 
-		const want = "2-9: 2-2 4-4 7-9"
+		const want = "read 2-9, records [2-2 4-4 7-9]"
 		if got := describe(batches, nil, share.Range{First: 2, Next: 10}, 8, counting).String(); got != want || decoded != 1 {
 			t.Errorf("%s: description = %q after decoding %d batches, want %q after 1", codec.Name, got, decoded, want)
 		}

@@ -25,20 +25,22 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
+// member_test.go explains the texts of requests and responses.
+
 func TestFetchWaitsForRecordsOfAnyPartition(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
 		m := h.member("a")
-		m.fetch("0 1 2", "")
+		m.fetch("partitions 0 1 2", nothing)
 		m.wantTook(maxWait)
 
 		time.AfterFunc(100*time.Millisecond, func() { h.queues[2].Append(kafkatest.Plain(2, "")) })
-		m.fetch("", "2 0-1#1")
+		m.fetch(samePartitions, "partition 2: offsets 0-1 (attempt 1)")
 		m.wantTook(100*time.Millisecond + commitTime)
 
 		// Records that are there are delivered even if the client does not want to wait.
 		h.produce(1, 1)
 		m.next.MaxWaitMillis = 0
-		m.fetch("", "1 0-0#1")
+		m.fetch(samePartitions, "partition 1: offset 0 (attempt 1)")
 
 		if c := h.Server.Metrics.Counters(); c.FetchedRecords != 3 || c.FetchedBytes != int64(len(h.queues[1].Data)+len(h.queues[2].Data)) {
 			t.Errorf("counters = %+v, want 3 records and the bytes of their batches", c)
@@ -51,16 +53,16 @@ func TestAcquireModes(t *testing.T) {
 		h.produce(0, 5, 5, 5, 5, 5)
 		optimized := h.member("a")
 		optimized.next.MaxRecords = 6
-		optimized.fetch("0", "0 0-9#1")
+		optimized.fetch("partition 0", "partition 0: offsets 0-9 (attempt 1)")
 
 		exact := h.member("b").limit(2)
-		exact.fetch("0", "0 10-11#1")
-		exact.limit(4).fetch("", "0 12-15#1")
+		exact.fetch("partition 0", "partition 0: offsets 10-11 (attempt 1)")
+		exact.limit(4).fetch(samePartitions, "partition 0: offsets 12-15 (attempt 1)")
 
 		// The batch in the middle is locked, and so is not sent.
 		optimized.next.MaxRecords = 2
 		optimized.next.Version = 1
-		optimized.fetch("0:9=release", "0 9-9#2 16-19#1")
+		optimized.fetch("partition 0: release offset 9", "partition 0: offset 9 (attempt 2), offsets 16-19 (attempt 1)")
 	})
 }
 
@@ -71,7 +73,7 @@ func TestMaxRecordsHoldsAcrossPartitions(t *testing.T) {
 		}
 		m := h.member("a").limit(5)
 		for _, want := range []int64{5, 10, 12} {
-			m.ask(m.fetchRequest("0 1 2"))
+			m.ask(m.fetchRequest("partitions 0 1 2"))
 			if locks := h.queues[0].locks() + h.queues[1].locks() + h.queues[2].locks(); locks != want {
 				t.Errorf("%d records are locked, want %d", locks, want)
 			}
@@ -85,14 +87,14 @@ func TestMaxBytes(t *testing.T) {
 		size := int32(h.queues[0].Batches[0].Header.Size)
 		m := h.member("a")
 		m.next.MaxBytes = 2*size + 1
-		m.fetch("0", "0 0-1#1")
+		m.fetch("partition 0", "partition 0: offsets 0-1 (attempt 1)")
 
 		// Only the first batch of a response may exceed the limit.
 		h.produce(1, 1)
 		m.next.MaxBytes = 1
-		first := m.ask(m.fetchRequest("1"))
-		second := m.ask(m.fetchRequest(""))
-		if got := min(first, second) + ", " + max(first, second); got != "0 2-2#1, 1 0-0#1" {
+		first := m.ask(m.fetchRequest("partition 1"))
+		second := m.ask(m.fetchRequest(samePartitions))
+		if got := min(first, second) + ", " + max(first, second); got != "partition 0: offset 2 (attempt 1), partition 1: offset 0 (attempt 1)" {
 			t.Errorf("responses = %q, want one batch each, of both partitions", got)
 		}
 	})
@@ -105,19 +107,19 @@ func TestMinBytes(t *testing.T) {
 		m.next.MinBytes = int32(2 * len(h.queues[0].Data))
 
 		// Too few records stay unlocked until the wait is over.
-		m.Send(m.fetchRequest("0 1"))
+		m.Send(m.fetchRequest("partitions 0 1"))
 		elapse(maxWait - commitTime)
 		h.wantLocks(0, 0)
-		m.wantResponse("0 0-0#1")
+		m.wantResponse("partition 0: offset 0 (attempt 1)")
 
 		h.produce(0, 1)
 		time.AfterFunc(75*time.Millisecond, func() { h.queues[1].Append(kafkatest.Plain(1, "")) })
-		m.fetch("", "0 1-1#1; 1 0-0#1")
+		m.fetch(samePartitions, "partition 0: offset 1 (attempt 1); partition 1: offset 0 (attempt 1)")
 		m.wantTook(75*time.Millisecond + commitTime)
 
 		// A fetch that can have all its records does not wait.
 		h.produce(0, 1)
-		m.limit(1).fetch("", "0 2-2#1")
+		m.limit(1).fetch(samePartitions, "partition 0: offset 2 (attempt 1)")
 		m.wantTook(commitTime)
 	})
 }
@@ -131,12 +133,13 @@ func TestPartitionsWithBacklogsTakeTurns(t *testing.T) {
 		}
 
 		m := h.member("a").limit(1)
-		served := make(map[byte]int)
+		served := make(map[string]int)
 		for range 30 {
-			served[m.ask(m.fetchRequest("0 1 2"))[0]]++
+			first, _, _ := strings.Cut(m.ask(m.fetchRequest("partitions 0 1 2")), ":")
+			served[first]++
 			elapse(100 * time.Millisecond)
 		}
-		if served['0'] != 10 || served['1'] != 10 || served['2'] != 10 {
+		if served["partition 0"] != 10 || served["partition 1"] != 10 || served["partition 2"] != 10 {
 			t.Errorf("fetches by partition = %v, want 10 each", served)
 		}
 	})
@@ -148,10 +151,10 @@ func TestHeadStartOfADrainedPartitionIsShort(t *testing.T) {
 		h.produce(1, 1)
 		h.queues[1].fetchDelay.Store(int64(time.Microsecond))
 		m := h.member("a").limit(1)
-		m.fetch("0 1", "0 0-0#1")
-		h.member("b").fetch("1", "1 0-0#1")
+		m.fetch("partitions 0 1", "partition 0: offset 0 (attempt 1)")
+		h.member("b").fetch("partition 1", "partition 1: offset 0 (attempt 1)")
 
-		m.fetch("", "0 1-1#1")
+		m.fetch(samePartitions, "partition 0: offset 1 (attempt 1)")
 		m.wantTook(2*time.Millisecond + commitTime)
 	})
 }
@@ -161,14 +164,14 @@ func TestMembersShareAPartition(t *testing.T) {
 		var members []*member
 		for i := range 8 {
 			m := h.member(fmt.Sprint(i)).limit(1)
-			m.Send(m.fetchRequest("0"))
+			m.Send(m.fetchRequest("partition 0"))
 			members = append(members, m)
 			synctest.Wait()
 		}
 
 		h.produce(0, 8)
 		for i, m := range members {
-			m.wantResponse(fmt.Sprintf("0 %d-%d#1", i, i))
+			m.wantResponse(fmt.Sprintf("partition 0: offset %d (attempt 1)", i))
 		}
 	})
 }
@@ -177,13 +180,13 @@ func TestFetchesOfAKilledProcessUseUpNoAttempt(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
 		for i := range 6 {
 			m := h.member(fmt.Sprint(i))
-			m.Send(m.fetchRequest("0"))
+			m.Send(m.fetchRequest("partition 0"))
 			synctest.Wait()
 			m.Close()
 		}
 
 		h.produce(0, 1)
-		h.member("a").fetch("0", "0 0-0#1")
+		h.member("a").fetch("partition 0", "partition 0: offset 0 (attempt 1)")
 	})
 }
 
@@ -193,22 +196,22 @@ func TestAddedPartitionWaitsForTheCoordinator(t *testing.T) {
 		q := h.queues[0]
 		h.produce(0, 3)
 		m := h.member("a").limit(1)
-		m.fetch("0", "0 0-0#1")
+		m.fetch("partition 0", "partition 0: offset 0 (attempt 1)")
 
 		q.do(func() { q.joinErr = errors.New("planted") })
-		m.fetch("0:0=accept", "0 1-1#1")
+		m.fetch("partition 0: accept offset 0", "partition 0: offset 1 (attempt 1)")
 		if joins := q.joins.Load(); joins != 1 {
 			t.Errorf("an open session has joined %d times, want once", joins)
 		}
 
 		// A request that fetches nothing adds the partition again.
-		m.fetch("-0", "")
-		m.limit(0).fetch("0", "")
-		m.limit(1).fetch("", "")
+		m.fetch("forget partition 0", nothing)
+		m.limit(0).fetch("partition 0", nothing)
+		m.limit(1).fetch(samePartitions, nothing)
 		m.wantTook(maxWait)
 
 		q.do(func() { q.joinErr = nil })
-		m.fetch("", "0 2-2#1")
+		m.fetch(samePartitions, "partition 0: offset 2 (attempt 1)")
 	})
 }
 
@@ -217,27 +220,30 @@ func TestHeldBackFetchReturnsSoon(t *testing.T) {
 		h.configure("share.partition.max.record.locks", "100")
 		h.produce(0, 150)
 		m := h.member("a")
-		m.fetch("0", "0 0-99#1")
-		m.fetch("", "")
+		m.fetch("partition 0", "partition 0: offsets 0-99 (attempt 1)")
+		m.fetch(samePartitions, nothing)
 		m.wantTook(shortWait)
 
 		// A member without locks has nothing to acknowledge.
 		other := h.member("b")
-		other.fetch("0", "")
+		other.fetch("partition 0", nothing)
 		other.wantTook(maxWait)
-		m.fetch("0:0-99=accept", "0 100-149#1")
+		m.fetch("partition 0: accept offsets 0-99", "partition 0: offsets 100-149 (attempt 1)")
 	})
 }
 
 func TestOnlyRecordsAreDelivered(t *testing.T) {
 	for level, want := range map[string]string{
-		"read_uncommitted": "0 0-2#1 4-5#1 8-9#1",
-		"read_committed":   "0 0-0#1 2-2#1 4-5#1",
+		"read_uncommitted": "partition 0: offsets 0-2 (attempt 1), offsets 4-5 (attempt 1), offsets 8-9 (attempt 1)",
+		"read_committed":   "partition 0: offset 0 (attempt 1), offset 2 (attempt 1), offsets 4-5 (attempt 1)",
 	} {
 		run(t, func(t *testing.T, h *harness) {
 			h.configure("share.isolation.level", level)
-			h.produceWords("- 1 2 1a 1 2 2c 1c 3 -")
-			h.member("a").fetch("0", want)
+			h.produceBatches(
+				plainRecord(), recordOf(1), recordOf(2), abortOf(1), recordOf(1), // offsets 0 to 4
+				recordOf(2), commitOf(2), commitOf(1), recordOf(3), plainRecord(), // offsets 5 to 9
+			)
+			h.member("a").fetch("partition 0", want)
 		})
 	}
 }
@@ -245,14 +251,18 @@ func TestOnlyRecordsAreDelivered(t *testing.T) {
 func TestLongRunOfGapsPassesInFewReads(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
 		h.configure("share.isolation.level", "read_committed")
-		h.produceWords(strings.Repeat("1 ", 5000) + "1a - -")
+		var aborted [][]byte
+		for range 5000 {
+			aborted = append(aborted, recordOf(1))
+		}
+		h.produceBatches(append(aborted, abortOf(1), plainRecord(), plainRecord())...)
 
 		m := h.member("a").limit(1)
-		m.fetch("0", "0 5001-5001#1")
+		m.fetch("partition 0", "partition 0: offset 5001 (attempt 1)")
 		if turns := h.queues[0].turns.Load(); turns > 10 {
 			t.Errorf("the fetch took %d turns, want at most 10", turns)
 		}
-		m.fetch("0:5001=accept", "0 5002-5002#1")
+		m.fetch("partition 0: accept offset 5001", "partition 0: offset 5002 (attempt 1)")
 	})
 }
 
@@ -266,14 +276,14 @@ func TestEmptyReadSkipsNothingAndCausesNoBusyLoop(t *testing.T) {
 			q.Batches, q.ReadErr = nil, readErr
 
 			m := h.member("a")
-			m.fetch("0", "")
+			m.fetch("partition 0", nothing)
 			m.wantTook(maxWait)
 			if turns := q.turns.Load(); turns > 10 {
 				t.Errorf("the fetch took %d turns, want at most 10", turns)
 			}
 
 			q.do(func() { q.Batches, q.ReadErr = stored, nil })
-			m.fetch("", "0 0-2#1")
+			m.fetch(samePartitions, "partition 0: offsets 0-2 (attempt 1)")
 		})
 	}
 }
@@ -287,12 +297,12 @@ func TestFetchErrors(t *testing.T) {
 		fail func(*queue)
 		want string
 	}{
-		"follower":   {setStatus(func(s *partition.Status) { s.Ready = false }), "0 NOT_LEADER"},
-		"offline":    {setStatus(func(s *partition.Status) { s.Offline = errors.New("planted") }), "0 KAFKA_STORAGE_ERROR"},
-		"read-only":  {setStatus(func(s *partition.Status) { s.ReadOnly = true }), "0 KAFKA_STORAGE_ERROR"},
-		"deposed":    {failRead(raftgroup.ErrNotLeader), "0 NOT_LEADER"},
-		"stopped":    {failRead(raftgroup.ErrStopped), "0 NOT_LEADER"},
-		"corruption": {failRead(partition.ErrCorrupt), "0 KAFKA_STORAGE_ERROR"},
+		"follower":   {setStatus(func(s *partition.Status) { s.Ready = false }), "partition 0: NOT_LEADER"},
+		"offline":    {setStatus(func(s *partition.Status) { s.Offline = errors.New("planted") }), "partition 0: KAFKA_STORAGE_ERROR"},
+		"read-only":  {setStatus(func(s *partition.Status) { s.ReadOnly = true }), "partition 0: KAFKA_STORAGE_ERROR"},
+		"deposed":    {failRead(raftgroup.ErrNotLeader), "partition 0: NOT_LEADER"},
+		"stopped":    {failRead(raftgroup.ErrStopped), "partition 0: NOT_LEADER"},
+		"corruption": {failRead(partition.ErrCorrupt), "partition 0: KAFKA_STORAGE_ERROR"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(t *testing.T, h *harness) {
@@ -302,14 +312,14 @@ func TestFetchErrors(t *testing.T) {
 				x.fail(q)
 
 				m := h.member("a")
-				m.fetch("0 1", x.want)
+				m.fetch("partitions 0 1", x.want)
 				m.wantTook(shortWait)
 				h.produce(1, 1)
-				m.fetch("", x.want+"; 1 0-0#1")
+				m.fetch(samePartitions, x.want+"; partition 1: offset 0 (attempt 1)")
 
 				q.do(func() { q.ReadErr = nil })
 				q.SetStatus(func(s *partition.Status) { *s = healthy })
-				m.fetch("", "0 0-0#1")
+				m.fetch(samePartitions, "partition 0: offset 0 (attempt 1)")
 			})
 		})
 	}
@@ -319,41 +329,41 @@ func TestFetchErrors(t *testing.T) {
 func TestResponseListsOnlyUpdates(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
 		m := h.member("a")
-		want := func(words string, want ...int32) {
+		want := func(clauses string, want ...int32) {
 			t.Helper()
 			var got []int32
-			for _, topic := range kafkatest.Ask[*kmsg.ShareFetchResponse](m.Client, m.fetchRequest(words)).Topics {
+			for _, topic := range kafkatest.Ask[*kmsg.ShareFetchResponse](m.Client, m.fetchRequest(clauses)).Topics {
 				for _, p := range topic.Partitions {
 					got = append(got, p.Partition)
 				}
 			}
 			if !slices.Equal(got, want) {
-				t.Errorf("after %q: partitions = %v, want %v", words, got, want)
+				t.Errorf("after %q: partitions = %v, want %v", clauses, got, want)
 			}
 		}
 
-		want("1 0", 0, 1)
-		want("")
-		want("2 1:0=accept", 1, 2)
+		want("partitions 1 0", 0, 1)
+		want(samePartitions)
+		want("partition 2; partition 1: accept offset 0", 1, 2)
 		time.AfterFunc(commitTime, func() { h.queues[0].Post(func(time.Time) { h.queues[0].leader.Close(); h.queues[0].lead() }) })
-		want("", 0)
-		want("", 0)
-		want("")
+		want(samePartitions, 0)
+		want(samePartitions, 0)
+		want(samePartitions)
 	})
 }
 
 func TestLeaderChangeEndsAWaitAndADelivery(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
 		m := h.member("a")
-		m.fetch("0 1", "")
+		m.fetch("partitions 0 1", nothing)
 		h.setCommitTime(1, time.Minute)
 		h.produce(1, 1)
 
-		m.Send(m.fetchRequest(""))
+		m.Send(m.fetchRequest(samePartitions))
 		synctest.Wait()
 		h.queues[0].reelect()
 		h.queues[1].reelect()
-		m.wantResponse("0 NOT_LEADER; 1 NOT_LEADER")
+		m.wantResponse("partition 0: NOT_LEADER; partition 1: NOT_LEADER")
 		m.wantTook(shortWait)
 	})
 }
@@ -361,42 +371,42 @@ func TestLeaderChangeEndsAWaitAndADelivery(t *testing.T) {
 func TestStalledPartitionDelaysTheOthersOnce(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
 		m := h.member("a")
-		m.fetch("0 1", "")
+		m.fetch("partitions 0 1", nothing)
 		h.setCommitTime(0, 20*time.Second)
 		h.produce(0, 1)
 		h.produce(1, 1)
 
-		m.fetch("", "1 0-0#1")
+		m.fetch(samePartitions, "partition 1: offset 0 (attempt 1)")
 		m.wantTook(commitTime + stragglerWait)
 
 		h.produce(0, 1)
 		elapse(10 * time.Second)
 		h.produce(1, 1)
-		m.fetch("", "1 1-1#1")
+		m.fetch(samePartitions, "partition 1: offset 1 (attempt 1)")
 		m.wantTook(commitTime)
 
 		// The delivery that was not sent is available as soon as it is committed.
 		h.setCommitTime(0, commitTime)
 		elapse(10 * time.Second)
 		h.wantLocks(0, 0)
-		m.fetch("", "0 0-1#1")
+		m.fetch(samePartitions, "partition 0: offsets 0-1 (attempt 1)")
 	})
 }
 
 func TestSlowPartitionIsServedAfterTheOthers(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
 		m := h.member("a").limit(1)
-		m.fetch("0 1", "")
+		m.fetch("partitions 0 1", nothing)
 		h.setCommitTime(0, 3*time.Second)
 		h.produce(0, 2)
-		m.fetch("", "0 0-0#1")
+		m.fetch(samePartitions, "partition 0: offset 0 (attempt 1)")
 
 		h.produce(1, 5)
 		for i := range 5 {
-			m.fetch("", fmt.Sprintf("1 %d-%d#1", i, i))
+			m.fetch(samePartitions, fmt.Sprintf("partition 1: offset %d (attempt 1)", i))
 			m.wantTook(commitTime)
 		}
-		m.fetch("", "0 1-1#1")
+		m.fetch(samePartitions, "partition 0: offset 1 (attempt 1)")
 	})
 }
 
@@ -404,21 +414,21 @@ func TestSlowPartitionIsServedAfterTheOthers(t *testing.T) {
 func TestUnsentDeliveryIsReturned(t *testing.T) {
 	for name, end := range map[string]func(*harness, *member){
 		"timeout": func(h *harness, m *member) {
-			m.wantResponse("")
+			m.wantResponse(nothing)
 			m.wantTook(commitWait)
 			h.WantLog("before its delivery was committed", "topic=t", "partition=0")
 		},
 		"hang-up":     func(_ *harness, m *member) { m.Close() },
-		"new session": func(h *harness, m *member) { h.member("a").fetch("1", ""); m.wantResponse("") },
+		"new session": func(h *harness, m *member) { h.member("a").fetch("partition 1", nothing); m.wantResponse(nothing) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(t *testing.T, h *harness) {
 				m := h.member("a")
-				m.fetch("0", "")
+				m.fetch("partition 0", nothing)
 				h.setCommitTime(0, 5*time.Second)
 				h.produce(0, 1)
 
-				m.Send(m.fetchRequest(""))
+				m.Send(m.fetchRequest(samePartitions))
 				synctest.Wait()
 				h.wantLocks(0, 1)
 				end(h, m)
@@ -432,12 +442,12 @@ func TestUnsentDeliveryIsReturned(t *testing.T) {
 func TestLongerFetchGetsTheRecordsOfAVerySlowPartition(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
 		m := h.member("a")
-		m.fetch("0", "")
+		m.fetch("partition 0", nothing)
 		h.setCommitTime(0, 2*commitWait)
 		h.produce(0, 1)
 
 		m.next.MaxWaitMillis = int32((3 * commitWait).Milliseconds())
-		m.fetch("", "0 0-0#1")
+		m.fetch(samePartitions, "partition 0: offset 0 (attempt 1)")
 	})
 }
 
@@ -446,14 +456,14 @@ func TestShutdownEndsAWaitAndCompletesADelivery(t *testing.T) {
 		waiting, served := h.member("a"), h.member("b")
 		h.setCommitTime(1, 100*time.Millisecond)
 		h.produce(1, 1)
-		waiting.Send(waiting.fetchRequest("0"))
-		served.Send(served.fetchRequest("1"))
+		waiting.Send(waiting.fetchRequest("partition 0"))
+		served.Send(served.fetchRequest("partition 1"))
 		synctest.Wait()
 
 		h.Cancel()
-		waiting.wantResponse("")
+		waiting.wantResponse(nothing)
 		waiting.wantTook(0)
-		served.wantResponse("1 0-0#1")
+		served.wantResponse("partition 1: offset 0 (attempt 1)")
 	})
 }
 
@@ -467,11 +477,11 @@ func TestMirrorIsRejectedAfterTheWaitOnConfirmedMetadata(t *testing.T) {
 
 		m := h.member("a")
 		m.topic = topic.ID
-		m.fetch("0", "0 POLICY_VIOLATION")
+		m.fetch("partition 0", "partition 0: POLICY_VIOLATION")
 		m.wantTook(maxWait)
 
 		h.onRefresh(func() error { return raftgroup.ErrNotLeader })
-		m.fetch("", "0 NOT_LEADER")
+		m.fetch(samePartitions, "partition 0: NOT_LEADER")
 
 		h.onRefresh(func() error {
 			for _, state := range []adminapi.MirrorState{adminapi.MirrorSealed, adminapi.MirrorPromoted} {
@@ -480,7 +490,7 @@ func TestMirrorIsRejectedAfterTheWaitOnConfirmedMetadata(t *testing.T) {
 			}
 			return nil
 		})
-		m.fetch("", "0 0-0#1")
+		m.fetch(samePartitions, "partition 0: offset 0 (attempt 1)")
 	})
 }
 
@@ -492,10 +502,10 @@ func TestGroupBeyondTheLimitIsRejectedAfterTheWait(t *testing.T) {
 			m.next.GroupID = new(fmt.Sprint("g", i))
 			m.next.ShareSessionEpoch = 0
 			if i < share.GroupsPerPartition {
-				m.fetch("0", "0 0-0#1")
+				m.fetch("partition 0", "partition 0: offset 0 (attempt 1)")
 			}
 		}
-		m.fetch("0", "0 POLICY_VIOLATION")
+		m.fetch("partition 0", "partition 0: POLICY_VIOLATION")
 		m.wantTook(maxWait)
 	})
 }
@@ -504,15 +514,15 @@ func TestRequestsNeedTheMetadataLease(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
 		h.produce(0, 1, 1)
 		m := h.member("a").limit(1)
-		m.fetch("0", "0 0-0#1")
+		m.fetch("partition 0", "partition 0: offset 0 (attempt 1)")
 
 		h.Node.LeaseExpired.Store(true)
 		h.onRefresh(func() error { return raftgroup.ErrNotLeader })
-		m.ack("0:0=accept", "0 NOT_LEADER")
-		m.fetch("0:0=accept", "0 ack:NOT_LEADER NOT_LEADER")
+		m.ack("partition 0: accept offset 0", "partition 0: NOT_LEADER")
+		m.fetch("partition 0: accept offset 0", "partition 0: acknowledgment error NOT_LEADER, NOT_LEADER")
 
 		h.onRefresh(nil)
-		m.fetch("0:0=accept", "0 1-1#1")
+		m.fetch("partition 0: accept offset 0", "partition 0: offset 1 (attempt 1)")
 	})
 }
 
@@ -528,30 +538,30 @@ func TestEveryRequestIsAuthorized(t *testing.T) {
 		h.execute(&metadata.SetACLMode{Mode: acl.Enforce})
 		h.produce(0, 1)
 		m := h.member("a")
-		m.fetch("0", "0 0-0#1")
+		m.fetch("partition 0", "partition 0: offset 0 (attempt 1)")
 
 		// A fetch that waits gets no record that arrives after the revocation.
-		m.Send(m.fetchRequest(""))
+		m.Send(m.fetchRequest(samePartitions))
 		synctest.Wait()
 		h.execute(&metadata.DeleteACLs{ACLs: topic})
 		h.produce(0, 1)
-		m.wantResponse("")
-		m.fetch("0:0=accept", "0 ack:"+denied+" "+denied)
+		m.wantResponse(nothing)
+		m.fetch("partition 0: accept offset 0", "partition 0: acknowledgment error "+denied+", "+denied)
 		h.WantLog("denied", "ShareFetch", "Topic:t")
-		m.ack("0:0=accept", "0 "+denied)
+		m.ack("partition 0: accept offset 0", "partition 0: "+denied)
 		h.WantLog("denied", "ShareAcknowledge", "Topic:t")
 
 		h.execute(&metadata.CreateACLs{ACLs: topic})
 		h.execute(&metadata.DeleteACLs{ACLs: group})
 		next := m.next
-		m.fetch("0:0=accept", "GROUP_AUTHORIZATION_FAILED")
+		m.fetch("partition 0: accept offset 0", "GROUP_AUTHORIZATION_FAILED")
 		h.WantLog("denied", "ShareFetch", "Group:g")
-		m.ack("0:0=accept", "GROUP_AUTHORIZATION_FAILED")
+		m.ack("partition 0: accept offset 0", "GROUP_AUTHORIZATION_FAILED")
 		h.WantLog("denied", "ShareAcknowledge", "Group:g")
 
 		h.execute(&metadata.CreateACLs{ACLs: group})
 		m.next = next
-		m.fetch("0:0=accept", "0 1-1#1")
+		m.fetch("partition 0: accept offset 0", "partition 0: offset 1 (attempt 1)")
 	})
 }
 
@@ -564,14 +574,14 @@ func TestFetchedBytesCountForTheQuota(t *testing.T) {
 		}
 
 		m := h.member("a")
-		resp := kafkatest.Ask[*kmsg.ShareFetchResponse](m.Client, m.fetchRequest("0"))
-		if got := format(t, resp); got != "0 0-0#1" || resp.ThrottleMillis < 1000 {
+		resp := kafkatest.Ask[*kmsg.ShareFetchResponse](m.Client, m.fetchRequest("partition 0"))
+		if got := format(t, resp); got != "partition 0: offset 0 (attempt 1)" || resp.ThrottleMillis < 1000 {
 			t.Errorf("response = %q with a throttle of %d ms, want one batch and a throttle", got, resp.ThrottleMillis)
 		}
 
 		// A new connection does not escape the debt.
 		other := h.member("b")
-		other.fetch("0", "0 1-1#1")
+		other.fetch("partition 0", "partition 0: offset 1 (attempt 1)")
 		if other.took < time.Second {
 			t.Errorf("the next fetch took %v, want it throttled", other.took)
 		}
@@ -586,13 +596,13 @@ func TestReadWaitsForMemoryWithoutLocks(t *testing.T) {
 		h.produce(1, 1)
 
 		large := h.member("a")
-		large.Send(large.fetchRequest("0"))
+		large.Send(large.fetchRequest("partition 0"))
 		elapse(200 * time.Millisecond)
 		h.wantLocks(0, 0)
-		h.member("b").fetch("1", "1 0-0#1")
+		h.member("b").fetch("partition 1", "partition 1: offset 0 (attempt 1)")
 
 		all.Release()
-		large.wantResponse("0 0-0#1")
+		large.wantResponse("partition 0: offset 0 (attempt 1)")
 	})
 }
 
@@ -601,19 +611,19 @@ func TestPanicInAReadEndsOnlyItsSession(t *testing.T) {
 	runWith(t, server.Config{Panics: guard}, func(t *testing.T, h *harness) {
 		h.produce(1, 1)
 		m := h.member("a")
-		m.fetch("0 1", "1 0-0#1")
+		m.fetch("partitions 0 1", "partition 1: offset 0 (attempt 1)")
 
 		// The request comes from another connection, whose end would not end the session.
 		q := h.queues[0]
 		q.OnRead = func() { panic("planted") }
 		q.Append(kafkatest.Plain(1, strings.Repeat("x", 100<<10)))
 		other := h.member("a")
-		other.Send(m.fetchRequest(""))
+		other.Send(m.fetchRequest(samePartitions))
 		other.WantClosed()
 
 		q.do(func() { q.OnRead = nil })
-		m.fetch("", "SHARE_SESSION_NOT_FOUND")
-		h.member("b").fetch("0 1", "0 0-0#1; 1 0-0#2")
+		m.fetch(samePartitions, "SHARE_SESSION_NOT_FOUND")
+		h.member("b").fetch("partitions 0 1", "partition 0: offset 0 (attempt 1); partition 1: offset 0 (attempt 2)")
 		if n := guard.Count(panics.Kafka); n != 1 {
 			t.Errorf("counted %d panics, want 1", n)
 		}

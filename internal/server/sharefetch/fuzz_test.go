@@ -10,16 +10,24 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
+// member_test.go explains the texts of requests and responses.
+
 // Whatever a member with locks sends next, it gets a valid response, and the end of its connection
 // leaves no lock. It cannot finish or take the records of another member.
 func FuzzRequests(f *testing.F) {
-	for _, words := range []string{"", "2 -0", "0:2-4=accept", "0:0-4=reject 1:0=release 7", "0:2-4=gap,renew,release 0:3=accept"} {
+	for _, clauses := range []string{
+		samePartitions,
+		"partition 2; forget partition 0",
+		"partition 0: accept offsets 2-4",
+		"partition 0: reject offsets 0-4; partition 1: release offset 0; partition 7",
+		"partition 0: gap,renew,release offsets 2-4; partition 0: accept offset 3",
+	} {
 		m := newMember(nil, kafkatest.TopicID("t"), "a")
 		m.next.ShareSessionEpoch = 1
-		f.Add(true, m.fetchRequest(words).AppendTo(nil))
+		f.Add(true, m.fetchRequest(clauses).AppendTo(nil))
 		m.next.ShareSessionEpoch = -1
 		m.next.IsRenewAck = true
-		f.Add(false, m.ackRequest(words).AppendTo(nil))
+		f.Add(false, m.ackRequest(clauses).AppendTo(nil))
 	}
 
 	f.Fuzz(func(t *testing.T, fetches bool, body []byte) {
@@ -40,16 +48,16 @@ func FuzzRequests(f *testing.F) {
 			h.produce(1, 1)
 			const otherID = "a member that no input will name"
 			other := h.member(otherID).limit(2)
-			other.fetch("0", "0 0-1#1")
+			other.fetch("partition 0", "partition 0: offsets 0-1 (attempt 1)")
 			m := h.member("a").limit(3)
-			m.fetch("0", "0 2-4#1")
+			m.fetch("partition 0", "partition 0: offsets 2-4 (attempt 1)")
 
 			m.ask(req)
 			m.Close()
 			elapse(time.Second)
 			h.wantLocks(0, 2)
 			h.wantLocks(1, 0)
-			other.ack("0:0-1=accept", "")
+			other.ack("partition 0: accept offsets 0-1", noError)
 		})
 	})
 }

@@ -1,7 +1,6 @@
 package sharefetch_test
 
 import (
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -78,21 +77,29 @@ func (h *harness) produce(partition int, records ...int32) {
 	synctest.Wait()
 }
 
-// produceWords appends one batch to partition 0 for each word. "-" is a plain record, "1" a
-// transactional one of producer 1, and "1c" and "1a" are its markers.
-func (h *harness) produceWords(words string) {
-	for word := range strings.FieldsSeq(words) {
-		id := batch.ProducerID(word[0] - '0')
-		b := kafkatest.Plain(1, "")
-		switch {
-		case len(word) == 2:
-			b, _ = batch.NewMarker(id, 0, word[1] == 'c', 1, 1000)
-		case word != "-":
-			b = kafkatest.Transactional(kafkatest.Batch(id, 0, 0, 1, ""))
-		}
+// produceBatches appends to partition 0.
+func (h *harness) produceBatches(batches ...[]byte) {
+	for _, b := range batches {
 		h.queues[0].Append(b)
 	}
 	synctest.Wait()
+}
+
+func plainRecord() []byte { return kafkatest.Plain(1, "") }
+
+// recordOf returns a batch with one record in the producer's transaction.
+func recordOf(producer batch.ProducerID) []byte {
+	return kafkatest.Transactional(kafkatest.Batch(producer, 0, 0, 1, ""))
+}
+
+func commitOf(producer batch.ProducerID) []byte {
+	b, _ := batch.NewMarker(producer, 0, true, 1, 1000)
+	return b
+}
+
+func abortOf(producer batch.ProducerID) []byte {
+	b, _ := batch.NewMarker(producer, 0, false, 1, 1000)
+	return b
 }
 
 func (h *harness) execute(c metadata.Command) {

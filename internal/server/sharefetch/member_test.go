@@ -2,6 +2,7 @@ package sharefetch_test
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,13 +19,26 @@ import (
 // maxWait is how long a member's fetches wait.
 const maxWait = 500 * time.Millisecond
 
+// These name the empty request and the empty response.
+const (
+	samePartitions = "" // a ShareFetch that neither changes its session nor acknowledges
+	noAcks         = "" // a ShareAcknowledge without partitions
+	nothing        = "" // a response without records or errors
+	noError        = "" // the same for a ShareAcknowledge
+)
+
 // member sends the requests of one share session for one topic.
 //
-// A request is given as words. "0" names partition 0, and "-0" forgets it. "0:3-5=accept"
-// acknowledges its offsets 3 to 5, and "0:3-4=accept,reject" has a type for each.
+// A request is a list of clauses, with "; " between them:
 //
-// A response is formatted as its error, or as the partitions that have records or errors. In "0
-// 3-5#2; 1 ack:INVALID_REQUEST", offsets 3 to 5 of partition 0 are delivered for the second time.
+//	partitions 0 1                          names partitions, which a fetch adds to its session
+//	forget partition 0                      removes one from the session
+//	partition 0: accept offsets 3-5         acknowledges offsets 3, 4 and 5
+//	partition 0: accept,reject offsets 3-4  has a type for each offset
+//
+// A response is formatted as its error, or as the partitions that have records or errors:
+//
+//	partition 0: offsets 3-5 (attempt 2); partition 1: acknowledgment error INVALID_REQUEST
 type member struct {
 	*kafkatest.Client
 	topic [16]byte
@@ -55,8 +69,13 @@ func (m *member) limit(records int32) *member {
 
 var ackTypes = []string{"gap", "accept", "release", "reject", "renew", "unknown"}
 
-func parseAck(word string) (b kmsg.ShareFetchRequestTopicPartitionAcknowledgementBatch) {
-	offsets, types, _ := strings.Cut(word, "=")
+var (
+	partitionsClause = regexp.MustCompile(`^(forget )?partitions?((?: \d+)+)$`)
+	ackClause        = regexp.MustCompile(`^partition (\d+): (?:([a-z,]+) )?offsets? (\d+(?:-\d+)?)$`)
+)
+
+// parseAck gives a name that is not in ackTypes the type -1.
+func parseAck(types, offsets string) (b kmsg.ShareFetchRequestTopicPartitionAcknowledgementBatch) {
 	if n, _ := fmt.Sscanf(offsets, "%d-%d", &b.FirstOffset, &b.LastOffset); n == 1 {
 		b.LastOffset = b.FirstOffset
 	}
@@ -66,24 +85,37 @@ func parseAck(word string) (b kmsg.ShareFetchRequestTopicPartitionAcknowledgemen
 	return b
 }
 
-func (m *member) fetchRequest(words string) *kmsg.ShareFetchRequest {
+func parsePartition(number string) kmsg.ShareFetchRequestTopicPartition {
+	index, _ := strconv.Atoi(number)
+	return kmsg.ShareFetchRequestTopicPartition{Partition: int32(index)}
+}
+
+func (m *member) fetchRequest(clauses string) *kmsg.ShareFetchRequest {
 	req := m.next
 	m.next.ShareSessionEpoch++
 
 	named := kmsg.ShareFetchRequestTopic{TopicID: m.topic}
 	forgotten := kmsg.ShareFetchRequestForgottenTopicsData{TopicID: m.topic}
-	for word := range strings.FieldsSeq(words) {
-		number, ack, acknowledges := strings.Cut(strings.TrimPrefix(word, "-"), ":")
-		index, _ := strconv.Atoi(number)
-		p := kmsg.ShareFetchRequestTopicPartition{Partition: int32(index)}
-		if acknowledges {
-			p.AcknowledgementBatches = append(p.AcknowledgementBatches, parseAck(ack))
+	for clause := range strings.FieldsFuncSeq(clauses, func(r rune) bool { return r == ';' }) {
+		clause = strings.TrimSpace(clause)
+		if match := ackClause.FindStringSubmatch(clause); match != nil {
+			p := parsePartition(match[1])
+			p.AcknowledgementBatches = append(p.AcknowledgementBatches, parseAck(match[2], match[3]))
+			named.Partitions = append(named.Partitions, p)
+			continue
 		}
 
-		if word[0] == '-' {
-			forgotten.Partitions = append(forgotten.Partitions, p.Partition)
-		} else {
-			named.Partitions = append(named.Partitions, p)
+		match := partitionsClause.FindStringSubmatch(clause)
+		if match == nil {
+			panic("invalid clause in a test's request: " + clause)
+		}
+		forget := match[1] != ""
+		for number := range strings.FieldsSeq(match[2]) {
+			if p := parsePartition(number); forget {
+				forgotten.Partitions = append(forgotten.Partitions, p.Partition)
+			} else {
+				named.Partitions = append(named.Partitions, p)
+			}
 		}
 	}
 
@@ -92,8 +124,8 @@ func (m *member) fetchRequest(words string) *kmsg.ShareFetchRequest {
 	return &req
 }
 
-func (m *member) ackRequest(words string) *kmsg.ShareAcknowledgeRequest {
-	from := m.fetchRequest(words)
+func (m *member) ackRequest(clauses string) *kmsg.ShareAcknowledgeRequest {
+	from := m.fetchRequest(clauses)
 	topic := kmsg.ShareAcknowledgeRequestTopic{TopicID: m.topic}
 	for _, p := range from.Topics[0].Partitions {
 		to := kmsg.ShareAcknowledgeRequestTopicPartition{Partition: p.Partition}
@@ -128,17 +160,17 @@ func (m *member) receive() string {
 	return format(m.T, resp)
 }
 
-func (m *member) fetch(words, want string) {
+func (m *member) fetch(clauses, want string) {
 	m.T.Helper()
-	if got := m.ask(m.fetchRequest(words)); got != want {
-		m.T.Errorf("ShareFetch %q = %q, want %q", words, got, want)
+	if got := m.ask(m.fetchRequest(clauses)); got != want {
+		m.T.Errorf("ShareFetch %q = %q, want %q", clauses, got, want)
 	}
 }
 
-func (m *member) ack(words, want string) {
+func (m *member) ack(clauses, want string) {
 	m.T.Helper()
-	if got := m.ask(m.ackRequest(words)); got != want {
-		m.T.Errorf("ShareAcknowledge %q = %q, want %q", words, got, want)
+	if got := m.ask(m.ackRequest(clauses)); got != want {
+		m.T.Errorf("ShareAcknowledge %q = %q, want %q", clauses, got, want)
 	}
 }
 
@@ -160,9 +192,9 @@ func format(t testing.TB, resp kmsg.Response) string {
 	t.Helper()
 	var code int16
 	var rows []string
-	addRow := func(index int32, words []string) {
-		if len(words) > 0 {
-			rows = append(rows, fmt.Sprint(index, " ", strings.Join(words, " ")))
+	addRow := func(index int32, parts []string) {
+		if len(parts) > 0 {
+			rows = append(rows, fmt.Sprintf("partition %d: %s", index, strings.Join(parts, ", ")))
 		}
 	}
 
@@ -171,21 +203,21 @@ func format(t testing.TB, resp kmsg.Response) string {
 		code = resp.ErrorCode
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
-				addRow(p.Partition, slices.Concat(codeWord("ack:", p.AcknowledgeErrorCode), codeWord("", p.ErrorCode), acquiredWords(t, p)))
+				addRow(p.Partition, slices.Concat(formatCode("acknowledgment error ", p.AcknowledgeErrorCode), formatCode("", p.ErrorCode), formatAcquired(t, p)))
 			}
 		}
 	case *kmsg.ShareAcknowledgeResponse:
 		code = resp.ErrorCode
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
-				addRow(p.Partition, codeWord("", p.ErrorCode))
+				addRow(p.Partition, formatCode("", p.ErrorCode))
 			}
 		}
 	}
-	return strings.Join(append(codeWord("", code), rows...), "; ")
+	return strings.Join(append(formatCode("", code), rows...), "; ")
 }
 
-func codeWord(prefix string, code int16) []string {
+func formatCode(prefix string, code int16) []string {
 	switch errcode.Code(code) {
 	case errcode.None:
 		return nil
@@ -195,12 +227,19 @@ func codeWord(prefix string, code int16) []string {
 	return []string{prefix + errcode.Code(code).Name()}
 }
 
-// acquiredWords also checks that the response has exactly the batches of the acquired records.
-func acquiredWords(t testing.TB, p kmsg.ShareFetchResponseTopicPartition) (words []string) {
+func formatDelivery(first, last int64, attempt int) string {
+	if first == last {
+		return fmt.Sprintf("offset %d (attempt %d)", first, attempt)
+	}
+	return fmt.Sprintf("offsets %d-%d (attempt %d)", first, last, attempt)
+}
+
+// formatAcquired also checks that the response has exactly the batches of the acquired records.
+func formatAcquired(t testing.TB, p kmsg.ShareFetchResponseTopicPartition) (parts []string) {
 	t.Helper()
 	var missing int64
 	for _, a := range p.AcquiredRecords {
-		words = append(words, fmt.Sprintf("%d-%d#%d", a.FirstOffset, a.LastOffset, a.DeliveryCount))
+		parts = append(parts, formatDelivery(a.FirstOffset, a.LastOffset, int(a.DeliveryCount)))
 		missing += a.LastOffset - a.FirstOffset + 1
 	}
 
@@ -216,12 +255,12 @@ func acquiredWords(t testing.TB, p kmsg.ShareFetchResponseTopicPartition) (words
 			held += max(min(a.LastOffset, int64(h.LastOffset()))-max(a.FirstOffset, int64(h.BaseOffset))+1, 0)
 		}
 		if held == 0 {
-			t.Errorf("the batch at offset %d has none of the acquired records %v", h.BaseOffset, words)
+			t.Errorf("the batch at offset %d has none of the acquired records %v", h.BaseOffset, parts)
 		}
 		missing -= held
 	}
 	if missing != 0 {
-		t.Errorf("%d of the acquired records %v are in no batch", missing, words)
+		t.Errorf("%d of the acquired records %v are in no batch", missing, parts)
 	}
-	return words
+	return parts
 }

@@ -19,38 +19,36 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
+// member_test.go explains the texts of requests and responses.
+
 func TestSessionEpochs(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
 		const notFound, wrongEpoch = "SHARE_SESSION_NOT_FOUND", "INVALID_SHARE_SESSION_EPOCH"
 		m := h.member("a")
 		for _, step := range []struct {
-			fetches     bool
-			epoch       int32
-			words, want string
+			send          func(clauses, want string)
+			epoch         int32
+			clauses, want string
 		}{
-			{true, 1, "0", notFound},
-			{true, -1, "", notFound},
-			{false, 1, "", notFound},
-			{false, -1, "", notFound},
-			{false, 0, "", wrongEpoch},
-			{true, 0, "0:0=accept", "INVALID_REQUEST"},
-			{true, 0, "0", ""},
-			{true, 2, "", wrongEpoch},
-			{false, -2, "", wrongEpoch},
-			{false, 1, "", ""},
-			{true, 1, "", wrongEpoch},
-			{true, 2, "", ""},
-			{true, 0, "0", ""},
-			{true, 1, "", ""},
-			{false, -1, "", ""},
-			{true, 2, "", notFound},
+			{m.fetch, 1, "partition 0", notFound},
+			{m.fetch, -1, samePartitions, notFound},
+			{m.ack, 1, noAcks, notFound},
+			{m.ack, -1, noAcks, notFound},
+			{m.ack, 0, noAcks, wrongEpoch},
+			{m.fetch, 0, "partition 0: accept offset 0", "INVALID_REQUEST"},
+			{m.fetch, 0, "partition 0", nothing},
+			{m.fetch, 2, samePartitions, wrongEpoch},
+			{m.ack, -2, noAcks, wrongEpoch},
+			{m.ack, 1, noAcks, noError},
+			{m.fetch, 1, samePartitions, wrongEpoch},
+			{m.fetch, 2, samePartitions, nothing},
+			{m.fetch, 0, "partition 0", nothing},
+			{m.fetch, 1, samePartitions, nothing},
+			{m.ack, -1, noAcks, noError},
+			{m.fetch, 2, samePartitions, notFound},
 		} {
 			m.next.ShareSessionEpoch = step.epoch
-			if step.fetches {
-				m.fetch(step.words, step.want)
-			} else {
-				m.ack(step.words, step.want)
-			}
+			step.send(step.clauses, step.want)
 		}
 	})
 }
@@ -58,7 +56,7 @@ func TestSessionEpochs(t *testing.T) {
 func TestInvalidRequestsLeaveTheSessionAlone(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
 		m := h.member("a")
-		m.fetch("0", "")
+		m.fetch("partition 0", nothing)
 
 		for name, change := range map[string]func(*kmsg.ShareFetchRequest){
 			"null group":        func(r *kmsg.ShareFetchRequest) { r.GroupID = nil },
@@ -74,15 +72,15 @@ func TestInvalidRequestsLeaveTheSessionAlone(t *testing.T) {
 				t.Errorf("%s: response = %q, want INVALID_REQUEST", name, got)
 			}
 		}
-		m.fetch("", "")
+		m.fetch(samePartitions, nothing)
 	})
 }
 
 func TestNothingIsServedBelowClusterVersion4(t *testing.T) {
 	servertest.Run(t, server.Config{}, fakenode.TwoPartitions(), func(t *testing.T, _ *servertest.Harness, c *kafkatest.Client) {
 		m := newMember(c, kafkatest.TopicID("t"), "a")
-		m.fetch("0", "UNSUPPORTED_VERSION")
-		m.ack("0:0=accept", "UNSUPPORTED_VERSION")
+		m.fetch("partition 0", "UNSUPPORTED_VERSION")
+		m.ack("partition 0: accept offset 0", "UNSUPPORTED_VERSION")
 	})
 }
 
@@ -90,18 +88,18 @@ func TestNothingIsServedBelowClusterVersion4(t *testing.T) {
 func TestEndOfSessionReturnsItsRecords(t *testing.T) {
 	longPoll := func(m *member) {
 		m.next.MaxWaitMillis = 60_000
-		m.Send(m.fetchRequest(""))
+		m.Send(m.fetchRequest(samePartitions))
 		synctest.Wait()
 	}
 
 	for name, end := range map[string]func(*harness, *member){
 		"closed by ShareFetch": func(_ *harness, m *member) {
 			m.next.ShareSessionEpoch = -1
-			m.fetch("", "")
+			m.fetch(samePartitions, nothing)
 		},
 		"closed by ShareAcknowledge": func(_ *harness, m *member) {
 			m.next.ShareSessionEpoch = -1
-			m.ack("", "")
+			m.ack(noAcks, noError)
 		},
 		"disconnected": func(_ *harness, m *member) { m.Close() },
 		"disconnected during a fetch": func(_ *harness, m *member) {
@@ -109,11 +107,11 @@ func TestEndOfSessionReturnsItsRecords(t *testing.T) {
 			m.Close()
 			elapse(2 * request.Tick)
 		},
-		"replaced": func(h *harness, _ *member) { h.member("a").fetch("2", "") },
+		"replaced": func(h *harness, _ *member) { h.member("a").fetch("partition 2", nothing) },
 		"replaced during a fetch": func(h *harness, m *member) {
 			longPoll(m)
-			h.member("a").fetch("2", "")
-			m.wantResponse("")
+			h.member("a").fetch("partition 2", nothing)
+			m.wantResponse(nothing)
 			m.wantTook(0)
 		},
 	} {
@@ -122,12 +120,13 @@ func TestEndOfSessionReturnsItsRecords(t *testing.T) {
 				h.produce(0, 2)
 				h.produce(1, 3)
 				m := h.member("a")
-				m.fetch("0 1", "0 0-1#1; 1 0-2#1")
-				m.fetch("-1", "")
+				m.fetch("partitions 0 1", "partition 0: offsets 0-1 (attempt 1); partition 1: offsets 0-2 (attempt 1)")
+				m.fetch("forget partition 1", nothing)
 				h.wantLocks(1, 3)
 
 				end(h, m)
-				h.member("b").fetch("0 1", "0 0-1#2; 1 0-2#2")
+				h.member("b").fetch("partitions 0 1",
+					"partition 0: offsets 0-1 (attempt 2); partition 1: offsets 0-2 (attempt 2)")
 			})
 		})
 	}
@@ -139,12 +138,12 @@ func TestClosingAppliesAcknowledgmentsFirst(t *testing.T) {
 			run(t, func(t *testing.T, h *harness) {
 				h.produce(0, 3)
 				m := h.member("a")
-				m.fetch("0", "0 0-2#1")
+				m.fetch("partition 0", "partition 0: offsets 0-2 (attempt 1)")
 				h.produce(0, 1)
 
 				m.next.ShareSessionEpoch = -1
-				send(m, "0:0-1=accept", "")
-				h.member("b").fetch("0", "0 2-2#2 3-3#1")
+				send(m, "partition 0: accept offsets 0-1", noError)
+				h.member("b").fetch("partition 0", "partition 0: offset 2 (attempt 2), offset 3 (attempt 1)")
 			})
 		})
 	}
@@ -154,16 +153,16 @@ func TestForgottenPartitionIsAcknowledgedButNotFetched(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
 		h.produce(0, 2)
 		m := h.member("a")
-		m.fetch("0 1", "0 0-1#1")
+		m.fetch("partitions 0 1", "partition 0: offsets 0-1 (attempt 1)")
 		h.produce(0, 1)
 
-		m.fetch("0:0=accept -0", "")
-		m.ack("0:1=accept", "")
-		m.fetch("", "")
-		m.fetch("0", "0 2-2#1")
+		m.fetch("partition 0: accept offset 0; forget partition 0", nothing)
+		m.ack("partition 0: accept offset 1", noError)
+		m.fetch(samePartitions, nothing)
+		m.fetch("partition 0", "partition 0: offset 2 (attempt 1)")
 
 		// Without a partition there is nothing to wait for.
-		m.fetch("-0 -1", "")
+		m.fetch("forget partition 0; forget partition 1", nothing)
 		m.wantTook(0)
 	})
 }
@@ -172,24 +171,24 @@ func TestSessionEndsOnlyWithItsOwnConnection(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
 		h.produce(0, 2)
 		old := h.member("a")
-		old.fetch("1", "")
+		old.fetch("partition 1", nothing)
 		m := h.member("a")
-		m.fetch("0", "0 0-1#1")
+		m.fetch("partition 0", "partition 0: offsets 0-1 (attempt 1)")
 		old.Close()
 
 		// As in Kafka, another connection can use the session, but only between its requests.
 		other := h.member("a")
 		other.next = m.next
-		other.ack("0:0=accept", "")
+		other.ack("partition 0: accept offset 0", noError)
 		m.next = other.next
-		m.Send(m.fetchRequest(""))
+		m.Send(m.fetchRequest(samePartitions))
 		synctest.Wait()
 		other.next = m.next
-		other.ack("0:1=accept", "INVALID_SHARE_SESSION_EPOCH")
+		other.ack("partition 0: accept offset 1", "INVALID_SHARE_SESSION_EPOCH")
 		other.Close()
 
-		m.wantResponse("")
-		m.ack("0:1=accept", "")
+		m.wantResponse(nothing)
+		m.ack("partition 0: accept offset 1", noError)
 	})
 }
 
@@ -197,7 +196,7 @@ func TestAnotherPrincipalCannotUseOrEndASession(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
 		h.produce(0, 1)
 		m := h.member("a")
-		m.fetch("0", "0 0-0#1")
+		m.fetch("partition 0", "partition 0: offset 0 (attempt 1)")
 
 		near, far := net.Pipe()
 		if err := h.Server.ServeConn(t.Context(), far, request.NewHTTPSession("User:other", netip.Addr{})); err != nil {
@@ -208,11 +207,11 @@ func TestAnotherPrincipalCannotUseOrEndASession(t *testing.T) {
 
 		for _, epoch := range []int32{1, -1} {
 			other.next.ShareSessionEpoch = epoch
-			other.ack("0:0=reject", "SHARE_SESSION_NOT_FOUND")
+			other.ack("partition 0: reject offset 0", "SHARE_SESSION_NOT_FOUND")
 		}
-		other.fetch("0", "")
-		other.ack("0:0=reject", "0 INVALID_RECORD_STATE")
-		m.ack("0:0=accept", "")
+		other.fetch("partition 0", nothing)
+		other.ack("partition 0: reject offset 0", "partition 0: INVALID_RECORD_STATE")
+		m.ack("partition 0: accept offset 0", noError)
 	})
 }
 
@@ -220,32 +219,32 @@ func TestSessionLimit(t *testing.T) {
 	values := settings.Defaults()
 	values.ShareSessions = 2
 	runWith(t, server.Config{Settings: &values}, func(t *testing.T, h *harness) {
-		h.member("a").fetch("0", "")
+		h.member("a").fetch("partition 0", nothing)
 		b := h.member("b")
-		b.fetch("0", "")
+		b.fetch("partition 0", nothing)
 
 		c := h.member("c")
-		c.fetch("0", "SHARE_SESSION_LIMIT_REACHED")
+		c.fetch("partition 0", "SHARE_SESSION_LIMIT_REACHED")
 		c.wantTook(maxWait)
-		h.member("a").fetch("0", "")
+		h.member("a").fetch("partition 0", nothing)
 
 		b.Close()
 		synctest.Wait()
-		h.member("c").fetch("0", "")
+		h.member("c").fetch("partition 0", nothing)
 	})
 }
 
 // With 96 MiB, all sessions have room for 4,096 partitions, and one for half as many.
 func TestPartitionLimit(t *testing.T) {
 	open := func(m *member, partitions int) string {
-		var words strings.Builder
+		var numbers strings.Builder
 		for i := range partitions {
-			fmt.Fprint(&words, i, " ")
+			fmt.Fprint(&numbers, " ", i)
 		}
-		got, _, _ := strings.Cut(m.ask(m.fetchRequest(words.String())), ";")
+		got, _, _ := strings.Cut(m.ask(m.fetchRequest("partitions"+numbers.String())), ";")
 		return got
 	}
-	const served, rejected = "3 UNKNOWN_TOPIC_OR_PARTITION", "SHARE_SESSION_LIMIT_REACHED"
+	const served, rejected = "partition 3: UNKNOWN_TOPIC_OR_PARTITION", "SHARE_SESSION_LIMIT_REACHED"
 
 	runWith(t, server.Config{Memory: memlimit.Plan{Limit: 96 << 20}}, func(t *testing.T, h *harness) {
 		for _, step := range []struct {
@@ -264,9 +263,9 @@ func TestPartitionLimit(t *testing.T) {
 		// A session that outgrows the limit ends.
 		h.produce(0, 1)
 		m := h.member("c")
-		m.fetch("0", "0 0-0#1")
-		m.fetch("1 2 3 4", rejected)
-		m.ack("0:0=accept", "SHARE_SESSION_NOT_FOUND")
+		m.fetch("partition 0", "partition 0: offset 0 (attempt 1)")
+		m.fetch("partitions 1 2 3 4", rejected)
+		m.ack("partition 0: accept offset 0", "SHARE_SESSION_NOT_FOUND")
 		h.wantLocks(0, 0)
 	})
 }
@@ -276,8 +275,8 @@ func TestForgottenPartitionsFreeTheirRoom(t *testing.T) {
 	runWith(t, server.Config{Memory: memlimit.Plan{Limit: 1 << 20}}, func(t *testing.T, h *harness) {
 		m := h.member("a")
 		for i := 4; i < 100; i++ {
-			m.fetch(fmt.Sprintf("%d -%d", i, i-1), fmt.Sprint(i, " UNKNOWN_TOPIC_OR_PARTITION"))
-			m.ack(fmt.Sprint(1000+i), fmt.Sprint(1000+i, " UNKNOWN_TOPIC_OR_PARTITION"))
+			m.fetch(fmt.Sprintf("partition %d; forget partition %d", i, i-1), fmt.Sprintf("partition %d: UNKNOWN_TOPIC_OR_PARTITION", i))
+			m.ack(fmt.Sprintf("partition %d", 1000+i), fmt.Sprintf("partition %d: UNKNOWN_TOPIC_OR_PARTITION", 1000+i))
 		}
 	})
 }
