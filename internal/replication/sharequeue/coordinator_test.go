@@ -13,48 +13,48 @@ import (
 
 func TestNewSessionWaitsForACallThatBeganAfterIt(t *testing.T) {
 	f := newFixture(t)
-	f.fetch(1, 5)
+	f.fetch(sessionID(1), upTo(5))
 	f.holdCalls = true
 	f.step(f.leader.Maintain)
 
 	// The report's reply has the state ID from before this reset.
 	f.position = share.Position{ID: share.StateID{2}, Start: 40}
-	newcomer := f.fetch(2, 5)
-	f.want(f.fetch(1, 5), "5-9/1")
+	newcomer := f.fetch(sessionID(2), upTo(5))
+	f.want(f.fetch(sessionID(1), upTo(5)), "offsets 5-9 (attempt 1)")
 	if len(f.calls) != 1 {
 		t.Fatalf("%d calls are in flight, want 1", len(f.calls))
 	}
 	f.reply()
-	f.want(newcomer, "")
+	f.want(newcomer, nothing)
 
 	f.reply()
-	f.want(newcomer, "40-44/1")
-	f.wantAck(share.ErrNotLocked, 1, ack(share.Accept, 0, 5))
+	f.want(newcomer, "offsets 40-44 (attempt 1)")
+	f.wantAck(share.ErrNotLocked, sessionID(1), ack(share.Accept, offsets(0, 4)))
 }
 
 func TestSessionJoinsAgainWhenItAddsThePartitionAgain(t *testing.T) {
 	f := newFixture(t)
-	f.fetch(1, 5)
+	f.fetch(sessionID(1), upTo(5))
 	f.position = share.Position{ID: share.StateID{2}}
 
-	added := newFetch(1, 5)
+	added := newFetch(sessionID(1), upTo(5))
 	added.Added = true
-	f.want(f.start(added), "0-4/1")
+	f.want(f.start(added), "offsets 0-4 (attempt 1)")
 }
 
 func TestResetDropsADeliveryInFlight(t *testing.T) {
 	f := newFixture(t)
-	f.fetch(1, 5)
+	f.fetch(sessionID(1), upTo(5))
 	f.slowDisk = true
-	old := f.fetch(1, 5)
+	old := f.fetch(sessionID(1), upTo(5))
 
 	f.position = share.Position{ID: share.StateID{2}, Start: 5}
-	newcomer := f.fetch(2, 5)
+	newcomer := f.fetch(sessionID(2), upTo(5))
 	f.slowDisk = false
 	f.run()
-	f.want(old, "")
-	f.want(newcomer, "5-9/1")
-	f.wantAck(nil, 2, ack(share.Accept, 5, 10))
+	f.want(old, nothing)
+	f.want(newcomer, "offsets 5-9 (attempt 1)")
+	f.wantAck(nil, sessionID(2), ack(share.Accept, offsets(5, 9)))
 }
 
 func TestResetStaysWithinTheLog(t *testing.T) {
@@ -62,9 +62,9 @@ func TestResetStaysWithinTheLog(t *testing.T) {
 		f := newFixture(t)
 		f.observe(func(l *Log) { l.Start = 10 })
 		f.position.Start = asked
-		f.fetch(1, 1)
+		f.fetch(sessionID(1), upTo(1))
 		f.wantStart(want)
-		if missed := f.counts[share.Deleted]; missed != offsets(asked, 10).Len() {
+		if missed := f.counts[share.Deleted]; missed != (share.Range{First: asked, Next: 10}).Len() {
 			t.Errorf("a start at offset %d counts %d records as deleted", asked, missed)
 		}
 	}
@@ -80,23 +80,23 @@ func TestFailedJoinIsRepeatedWhileTheFetchWaits(t *testing.T) {
 			f := newFixture(t)
 			position := f.position
 			change(f)
-			waiting := f.fetch(1, 5)
+			waiting := f.fetch(sessionID(1), upTo(5))
 			f.advance(time.Second)
-			f.want(waiting, "")
+			f.want(waiting, nothing)
 
 			f.callErr, f.position, f.full = nil, position, false
 			f.advance(joinPause)
-			f.want(waiting, "0-4/1")
+			f.want(waiting, "offsets 0-4 (attempt 1)")
 		})
 	}
 }
 
 func TestOnlyACommittedStartOffsetIsReported(t *testing.T) {
 	f := newFixture(t)
-	f.fetch(1, 5)
-	f.wantAck(nil, 1, ack(share.Accept, 0, 2))
+	f.fetch(sessionID(1), upTo(5))
+	f.wantAck(nil, sessionID(1), ack(share.Accept, offsets(0, 1)))
 	f.slowDisk = true
-	f.startAck(1, ack(share.Accept, 2, 5))
+	f.startAck(sessionID(1), ack(share.Accept, offsets(2, 4)))
 
 	f.step(f.leader.Maintain)
 	if want := []share.Position{{ID: f.position.ID, Start: 2}}; !reflect.DeepEqual(f.reports, want) {
@@ -106,8 +106,8 @@ func TestOnlyACommittedStartOffsetIsReported(t *testing.T) {
 
 func TestOnlyAReplyWithoutOffsetRemovesTheGroup(t *testing.T) {
 	f := newFixture(t)
-	f.fetch(1, 5)
-	f.end(1)
+	f.fetch(sessionID(1), upTo(5))
+	f.end(sessionID(1))
 
 	f.position, f.callErr = share.Position{}, errTest
 	f.step(f.leader.Maintain)
@@ -122,12 +122,12 @@ func TestOnlyAReplyWithoutOffsetRemovesTheGroup(t *testing.T) {
 
 func TestGroupsAreLimitedBeforeTheyJoin(t *testing.T) {
 	f := newFixture(t)
-	f.fetch(1, 1)
+	f.fetch(sessionID(1), upTo(1))
 	f.holdCalls = true
 
 	var last *fetch
 	for i := range share.GroupsPerPartition {
-		last = newFetch(uint64(10+i), 1)
+		last = newFetch(sessionID(10+i), upTo(1))
 		last.Group = strconv.Itoa(i)
 		f.start(last)
 	}
@@ -136,5 +136,5 @@ func TestGroupsAreLimitedBeforeTheyJoin(t *testing.T) {
 	}
 
 	f.holdCalls = false
-	f.want(f.fetch(2, 1), "1-1/1")
+	f.want(f.fetch(sessionID(2), upTo(1)), "offset 1 (attempt 1)")
 }

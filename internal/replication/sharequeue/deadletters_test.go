@@ -24,20 +24,20 @@ func (f *fixture) wantWrite(want ...share.Failed) {
 func TestFailedRecordIsFinishedOnlyAfterItsDeadLetter(t *testing.T) {
 	f := withDeadLetters(t)
 	f.lastAttempts(1)
-	f.fetch(1, 1)
-	f.fetch(2, 3)
+	f.fetch(sessionID(1), upTo(1))
+	f.fetch(sessionID(2), upTo(3))
 
 	f.slowDisk = true
-	f.end(1)
-	f.startAck(2, ack(share.Reject, 1, 4))
+	f.end(sessionID(1))
+	f.startAck(sessionID(2), ack(share.Reject, offsets(1, 3)))
 	if f.step(f.leader.Maintain); len(f.writes) != 0 {
 		t.Fatalf("dead letters are written before the failures are committed: %+v", f.writes)
 	}
 
 	f.slowDisk = false
 	f.run()
-	rejected := share.Failed{Range: offsets(1, 4), Count: 1, Cause: share.Rejected}
-	f.wantWrite(share.Failed{Range: offsets(0, 1), Count: 3, Cause: share.Exhausted}, rejected)
+	rejected := share.Failed{Range: offsets(1, 3), Count: 1, Cause: share.Rejected}
+	f.wantWrite(share.Failed{Range: offset(0), Count: 3, Cause: share.Exhausted}, rejected)
 	f.wantStart(0)
 
 	f.endWrite(2, errTest)
@@ -54,13 +54,13 @@ func TestFailedRecordIsFinishedOnlyAfterItsDeadLetter(t *testing.T) {
 
 func TestWaitingDeadLettersOutlastFailoverAndRetention(t *testing.T) {
 	f := withDeadLetters(t)
-	f.fetch(1, 2)
-	f.wantAck(nil, 1, ack(share.Reject, 0, 2))
+	f.fetch(sessionID(1), upTo(2))
+	f.wantAck(nil, sessionID(1), ack(share.Reject, offsets(0, 1)))
 
 	f.observe(func(l *Log) { l.Start = 10 })
 	f.failOver()
 	f.step(f.leader.Maintain)
-	f.wantWrite(share.Failed{Range: offsets(0, 2), Count: 1, Cause: share.Rejected})
+	f.wantWrite(share.Failed{Range: offsets(0, 1), Count: 1, Cause: share.Rejected})
 	if p := f.progress(); p.Start != 0 || p.DeadLetters != 2 || p.Lag != 92 {
 		t.Errorf("progress %+v, want start offset 0, 2 dead letters and a lag of 92", p)
 	}
@@ -68,19 +68,19 @@ func TestWaitingDeadLettersOutlastFailoverAndRetention(t *testing.T) {
 
 func TestWaitingDeadLettersStopDeliveryUntilTheSettingIsRemoved(t *testing.T) {
 	f := withDeadLetters(t)
-	f.fetch(1, 50)
-	f.wantAck(nil, 1, ack(share.Reject, 0, 50))
-	waiting := f.fetch(1, 1)
+	f.fetch(sessionID(1), upTo(50))
+	f.wantAck(nil, sessionID(1), ack(share.Reject, offsets(0, 49)))
+	waiting := f.fetch(sessionID(1), upTo(1))
 	f.endWrite(0, errTest)
 
 	f.settings.DeadLetterTopic, f.stale = "", true
 	f.advance(3 * letterPause)
 	f.wantStart(0)
-	f.want(waiting, "")
+	f.want(waiting, nothing)
 
 	f.stale = false
 	f.advance(letterPause)
-	f.want(waiting, "50-50/1")
+	f.want(waiting, "offset 50 (attempt 1)")
 	f.wantDropped(50, "records=50 first_offset=0")
 }
 
@@ -94,22 +94,22 @@ func (f *fixture) wantDropped(records int64, logged string) {
 func TestFailedRecordsWithoutADeadLetterTopicAreLogged(t *testing.T) {
 	f := newFixture(t)
 	f.lastAttempts(1)
-	f.fetch(1, 1)
-	f.fetch(2, 3)
+	f.fetch(sessionID(1), upTo(1))
+	f.fetch(sessionID(2), upTo(3))
 
-	f.wantAck(nil, 2, ack(share.Accept, 1, 2), ack(share.Reject, 2, 4))
+	f.wantAck(nil, sessionID(2), ack(share.Accept, offset(1)), ack(share.Reject, offsets(2, 3)))
 	f.wantDropped(2, "records=2 first_offset=2")
-	f.end(1)
+	f.end(sessionID(1))
 	f.wantDropped(3, "records=1 first_offset=0")
 }
 
 func TestDeadLetterOfAnEarlierStateFinishesNothing(t *testing.T) {
 	f := withDeadLetters(t)
-	f.fetch(1, 2)
-	f.wantAck(nil, 1, ack(share.Reject, 0, 2))
+	f.fetch(sessionID(1), upTo(2))
+	f.wantAck(nil, sessionID(1), ack(share.Reject, offsets(0, 1)))
 
 	f.position.ID = share.StateID{2}
-	f.want(f.fetch(2, 2), "0-1/1")
+	f.want(f.fetch(sessionID(2), upTo(2)), "offsets 0-1 (attempt 1)")
 	f.endWrite(2, nil)
 	f.wantStart(0)
 }
@@ -118,10 +118,10 @@ func TestDeadLettersAreWrittenInParts(t *testing.T) {
 	f := withDeadLetters(t)
 	f.settings.MaxLocks = 2000
 	f.observe(func(l *Log) { l.HighWatermark = 2000 })
-	f.fetch(1, lettersPerWrite+1)
-	f.wantAck(nil, 1, ack(share.Reject, 0, lettersPerWrite+1))
+	f.fetch(sessionID(1), upTo(lettersPerWrite+1))
+	f.wantAck(nil, sessionID(1), ack(share.Reject, offsets(0, lettersPerWrite)))
 
-	f.wantWrite(share.Failed{Range: offsets(0, lettersPerWrite), Count: 1, Cause: share.Rejected})
+	f.wantWrite(share.Failed{Range: offsets(0, lettersPerWrite-1), Count: 1, Cause: share.Rejected})
 	f.endWrite(lettersPerWrite, nil)
-	f.wantWrite(share.Failed{Range: offsets(lettersPerWrite, lettersPerWrite+1), Count: 1, Cause: share.Rejected})
+	f.wantWrite(share.Failed{Range: offset(lettersPerWrite), Count: 1, Cause: share.Rejected})
 }

@@ -13,11 +13,11 @@ import (
 
 func TestReturnedRecordsAreDeliveredFirst(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.fetch(1, 5), "0-4/1")
-	f.want(f.fetch(2, 5), "5-9/1")
+	f.want(f.fetch(sessionID(1), upTo(5)), "offsets 0-4 (attempt 1)")
+	f.want(f.fetch(sessionID(2), upTo(5)), "offsets 5-9 (attempt 1)")
 
-	f.wantAck(nil, 1, ack(share.Accept, 0, 1), ack(share.Release, 1, 2), ack(share.Reject, 2, 3), ack(share.Gap, 3, 4))
-	f.want(f.fetch(3, 4), "1-1/2 3-3/2 10-11/1")
+	f.wantAck(nil, sessionID(1), ack(share.Accept, offset(0)), ack(share.Release, offset(1)), ack(share.Reject, offset(2)), ack(share.Gap, offset(3)))
+	f.want(f.fetch(sessionID(3), upTo(4)), "offset 1 (attempt 2), offset 3 (attempt 2), offsets 10-11 (attempt 1)")
 	f.wantStart(1)
 
 	want := share.Progress{Group: testGroup, Position: share.Position{ID: f.position.ID, Start: 1}, Lag: 98, Locked: 10}
@@ -31,33 +31,33 @@ func TestReturnedRecordsAreDeliveredFirst(t *testing.T) {
 
 func TestOnlyTheHolderOfAllLocksCanAcknowledge(t *testing.T) {
 	f := newFixture(t)
-	f.fetch(1, 5)
-	f.fetch(2, 5)
-	f.wantAck(nil, 1, ack(share.Accept, 0, 1))
+	f.fetch(sessionID(1), upTo(5))
+	f.fetch(sessionID(2), upTo(5))
+	f.wantAck(nil, sessionID(1), ack(share.Accept, offset(0)))
 
 	for _, wrong := range []share.Ack{
-		ack(share.Accept, 0, 1),   // accepted before
-		ack(share.Accept, 4, 6),   // partly of another session
-		ack(share.Renew, 50, 51),  // never delivered
-		ack(share.Release, 1, 2),  // twice in the request
-		ack(share.Accept, 30, 30), // empty
+		ack(share.Accept, offset(0)),                        // accepted before
+		ack(share.Accept, offsets(4, 5)),                    // partly of another session
+		ack(share.Renew, offset(50)),                        // never delivered
+		ack(share.Release, offset(1)),                       // twice in the request
+		ack(share.Accept, share.Range{First: 30, Next: 30}), // empty
 	} {
-		f.wantAck(share.ErrNotLocked, 1, ack(share.Accept, 1, 2), wrong)
-		f.wantAck(share.ErrNotLocked, 1, wrong, ack(share.Accept, 1, 2))
+		f.wantAck(share.ErrNotLocked, sessionID(1), ack(share.Accept, offset(1)), wrong)
+		f.wantAck(share.ErrNotLocked, sessionID(1), wrong, ack(share.Accept, offset(1)))
 	}
-	f.wantAck(share.ErrNotLocked, 7, ack(share.Accept, 1, 2))
-	f.wantAck(nil, 1, ack(share.Accept, 1, 5))
+	f.wantAck(share.ErrNotLocked, sessionID(7), ack(share.Accept, offset(1)))
+	f.wantAck(nil, sessionID(1), ack(share.Accept, offsets(1, 4)))
 }
 
 func TestClientsLearnOnlyOfCommittedChanges(t *testing.T) {
 	f := newFixture(t)
-	f.fetch(1, 5)
+	f.fetch(sessionID(1), upTo(5))
 
 	f.slowDisk = true
-	accept := f.startAck(1, ack(share.Accept, 0, 5))
-	delivery := f.fetch(2, 5)
-	f.want(delivery, "")
-	f.wantAck(share.ErrNotLocked, 2, ack(share.Accept, 5, 6))
+	accept := f.startAck(sessionID(1), ack(share.Accept, offsets(0, 4)))
+	delivery := f.fetch(sessionID(2), upTo(5))
+	f.want(delivery, nothing)
+	f.wantAck(share.ErrNotLocked, sessionID(2), ack(share.Accept, offset(5)))
 	if !errors.Is(*accept, errNoResponse) {
 		t.Fatalf("an accept got %v before its commit", *accept)
 	}
@@ -67,38 +67,38 @@ func TestClientsLearnOnlyOfCommittedChanges(t *testing.T) {
 		t.Fatalf("the accept got %v and the fetch %v, want ErrNotLeader for both", *accept, delivery.err)
 	}
 	f.slowDisk = false
-	f.want(f.fetch(3, 10), "0-4/2 5-9/1")
+	f.want(f.fetch(sessionID(3), upTo(10)), "offsets 0-4 (attempt 2), offsets 5-9 (attempt 1)")
 }
 
 func TestRenewalReleaseAndExpiryBelowTheLimitWriteNothing(t *testing.T) {
 	f := newFixture(t)
-	f.fetch(1, 3)
+	f.fetch(sessionID(1), upTo(3))
 	frames := f.frames
 
 	f.advance(20 * time.Second)
-	f.wantAck(nil, 1, ack(share.Renew, 0, 1), ack(share.Release, 1, 2))
+	f.wantAck(nil, sessionID(1), ack(share.Renew, offset(0)), ack(share.Release, offset(1)))
 	f.advance(20 * time.Second)
 	if f.frames != frames || f.progress().Locked != 1 {
 		t.Fatalf("%d frames and %d locks, want none and the renewed one", f.frames-frames, f.progress().Locked)
 	}
 
-	f.wantAck(share.ErrNotLocked, 1, ack(share.Accept, 2, 3))
+	f.wantAck(share.ErrNotLocked, sessionID(1), ack(share.Accept, offset(2)))
 	f.advance(10 * time.Second)
-	f.wantAck(share.ErrNotLocked, 1, ack(share.Accept, 0, 1))
+	f.wantAck(share.ErrNotLocked, sessionID(1), ack(share.Accept, offset(0)))
 }
 
 func TestEveryWayOfFailingExhaustsTheLastAttempt(t *testing.T) {
-	for name, fail := range map[string]func(f *fixture, session uint64){
-		"release":    func(f *fixture, s uint64) { f.wantAck(nil, s, ack(share.Release, 0, 1)) },
-		"expiry":     func(f *fixture, _ uint64) { f.advance(f.settings.LockDuration) },
+	for name, fail := range map[string]func(f *fixture, s sessionID){
+		"release":    func(f *fixture, s sessionID) { f.wantAck(nil, s, ack(share.Release, offset(0))) },
+		"expiry":     func(f *fixture, _ sessionID) { f.advance(f.settings.LockDuration) },
 		"disconnect": (*fixture).end,
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
-			for session, want := range []string{"0-0/1", "0-0/2", "0-0/3"} {
+			for i, want := range []string{"offset 0 (attempt 1)", "offset 0 (attempt 2)", "offset 0 (attempt 3)"} {
 				f.wantExhausted(0)
-				f.want(f.fetch(uint64(session), 1), want)
-				fail(f, uint64(session))
+				f.want(f.fetch(sessionID(i), upTo(1)), want)
+				fail(f, sessionID(i))
 			}
 			f.wantExhausted(1)
 			f.wantStart(1)
@@ -116,21 +116,21 @@ func (f *fixture) wantExhausted(want int64) {
 // lastAttempts leaves the first records with one attempt each.
 func (f *fixture) lastAttempts(records batch.Offset) {
 	for range f.settings.DeliveryLimit - 1 {
-		f.fetch(99, int(records))
-		f.wantAck(nil, 99, ack(share.Release, 0, records))
+		f.fetch(sessionID(99), upTo(records))
+		f.wantAck(nil, sessionID(99), ack(share.Release, offsets(0, records-1)))
 	}
 }
 
 func TestLastAttemptReturnsIfTheMemberIsNotToBlame(t *testing.T) {
 	for name, interrupt := range map[string]func(*fixture){
 		"failover": func(f *fixture) {
-			f.fetch(1, 1)
+			f.fetch(sessionID(1), upTo(1))
 			f.failOver()
 		},
 		"stale settings": func(f *fixture) {
-			f.fetch(1, 1)
+			f.fetch(sessionID(1), upTo(1))
 			f.stale = true
-			f.end(1)
+			f.end(sessionID(1))
 			f.stale = false
 		},
 	} {
@@ -138,7 +138,7 @@ func TestLastAttemptReturnsIfTheMemberIsNotToBlame(t *testing.T) {
 			f := newFixture(t)
 			f.lastAttempts(1)
 			interrupt(f)
-			f.want(f.fetch(2, 5), "0-0/4")
+			f.want(f.fetch(sessionID(2), upTo(5)), "offset 0 (attempt 4)")
 		})
 	}
 }
@@ -147,32 +147,32 @@ func TestUnsentDeliveryIsNoAttempt(t *testing.T) {
 	for name, interrupt := range map[string]func(*fixture){
 		"session ends before the commit": func(f *fixture) {
 			f.slowDisk = true
-			f.fetch(1, 1)
-			f.end(1)
+			f.fetch(sessionID(1), upTo(1))
+			f.end(sessionID(1))
 			f.slowDisk = false
 			f.run()
 		},
 		"fetch ends before the commit": func(f *fixture) {
 			f.slowDisk = true
-			f.fetch(1, 1).gone = true
+			f.fetch(sessionID(1), upTo(1)).gone = true
 			f.slowDisk = false
 			f.run()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
-			for _, want := range []string{"0-0/1", "0-0/2", "0-0/3"} {
+			for _, want := range []string{"offset 0 (attempt 1)", "offset 0 (attempt 2)", "offset 0 (attempt 3)"} {
 				interrupt(f)
 				interrupt(f)
 
 				frames := f.frames
-				f.want(f.fetch(2, 1), want)
+				f.want(f.fetch(sessionID(2), upTo(1)), want)
 				if f.frames == frames {
 					t.Errorf("%s was sent without a commit", want)
 				}
 
 				f.wantExhausted(0)
-				f.wantAck(nil, 2, ack(share.Release, 0, 1))
+				f.wantAck(nil, sessionID(2), ack(share.Release, offset(0)))
 			}
 			f.wantExhausted(1)
 		})
@@ -183,108 +183,108 @@ func TestSlowDiskCostsARecordNoAttempt(t *testing.T) {
 	f := newFixture(t)
 	f.observe(func(l *Log) { l.HighWatermark = 1 })
 	f.slowDisk = true
-	for session := range uint64(5) {
-		f.fetch(session, 1)
+	for s := range sessionID(5) {
+		f.fetch(s, upTo(1))
 		f.advance(time.Minute)
-		f.end(session)
+		f.end(s)
 	}
 
-	waiting := f.fetch(9, 1)
+	waiting := f.fetch(sessionID(9), upTo(1))
 	f.slowDisk = false
 	f.run()
-	f.want(waiting, "0-0/1")
+	f.want(waiting, "offset 0 (attempt 1)")
 }
 
 func TestLastAttemptIsItsSessionsOnlyLock(t *testing.T) {
 	f := newFixture(t)
-	f.fetch(99, 2)
-	f.want(f.fetch(1, 1), "2-2/1")
-	f.wantAck(nil, 99, ack(share.Release, 0, 2))
-	f.fetch(99, 2)
-	f.wantAck(nil, 99, ack(share.Release, 0, 2))
+	f.fetch(sessionID(99), upTo(2))
+	f.want(f.fetch(sessionID(1), upTo(1)), "offset 2 (attempt 1)")
+	f.wantAck(nil, sessionID(99), ack(share.Release, offsets(0, 1)))
+	f.fetch(sessionID(99), upTo(2))
+	f.wantAck(nil, sessionID(99), ack(share.Release, offsets(0, 1)))
 
-	busy := f.fetch(1, 10)
-	f.want(busy, "")
-	f.want(f.fetch(2, 10), "0-0/3")
-	f.want(f.read(3, Acquisition{Read: offsets(0, 9), Records: []share.Range{offsets(0, 9)}, MaxRecords: 9}), "1-1/3")
-	f.want(busy, "3-12/1")
+	busy := f.fetch(sessionID(1), upTo(10))
+	f.want(busy, nothing)
+	f.want(f.fetch(sessionID(2), upTo(10)), "offset 0 (attempt 3)")
+	f.want(f.read(sessionID(3), Acquisition{Read: offsets(0, 8), Records: []share.Range{offsets(0, 8)}, MaxRecords: 9}), "offset 1 (attempt 3)")
+	f.want(busy, "offsets 3-12 (attempt 1)")
 
-	again := f.fetch(2, 10)
-	f.want(again, "")
+	again := f.fetch(sessionID(2), upTo(10))
+	f.want(again, nothing)
 	if !busy.heldBack || !again.heldBack {
 		t.Errorf("held back: %v while the last attempt was next, %v while it was locked", busy.heldBack, again.heldBack)
 	}
-	f.wantAck(nil, 2, ack(share.Accept, 0, 1))
-	f.want(again, "13-22/1")
+	f.wantAck(nil, sessionID(2), ack(share.Accept, offset(0)))
+	f.want(again, "offsets 13-22 (attempt 1)")
 }
 
 func TestLockLimitCountsOnlyUnfinishedRecords(t *testing.T) {
 	f := newFixture(t)
 	f.settings.MaxLocks = 10
-	wholeBatch := Acquisition{Read: offsets(0, 100), Records: []share.Range{offsets(0, 100)}, MaxRecords: 1}
-	f.want(f.read(1, wholeBatch), "0-9/1")
+	wholeBatch := Acquisition{Read: offsets(0, 99), Records: []share.Range{offsets(0, 99)}, MaxRecords: 1}
+	f.want(f.read(sessionID(1), wholeBatch), "offsets 0-9 (attempt 1)")
 
-	holder, other := f.fetch(1, 20), f.fetch(2, 20)
+	holder, other := f.fetch(sessionID(1), upTo(20)), f.fetch(sessionID(2), upTo(20))
 	if !holder.heldBack || other.heldBack {
 		t.Fatalf("held back: %v with locks and %v without, want only the first", holder.heldBack, other.heldBack)
 	}
 
 	// Offset 0 stays locked, and takes one lock however far the others get.
-	f.end(2)
-	f.wantAck(nil, 1, ack(share.Accept, 1, 10))
-	f.want(holder, "10-18/1")
-	f.wantAck(nil, 1, ack(share.Accept, 10, 19))
-	f.want(f.fetch(3, 20), "19-27/1")
+	f.end(sessionID(2))
+	f.wantAck(nil, sessionID(1), ack(share.Accept, offsets(1, 9)))
+	f.want(holder, "offsets 10-18 (attempt 1)")
+	f.wantAck(nil, sessionID(1), ack(share.Accept, offsets(10, 18)))
+	f.want(f.fetch(sessionID(3), upTo(20)), "offsets 19-27 (attempt 1)")
 }
 
 func TestGapsAreFinishedOnlyAsFarAsTheRecordsAreLocked(t *testing.T) {
 	f := newFixture(t)
-	read := Acquisition{Read: offsets(0, 20), Records: []share.Range{offsets(2, 5), offsets(8, 12), offsets(15, 16)}}
+	read := Acquisition{Read: offsets(0, 19), Records: []share.Range{offsets(2, 4), offsets(8, 11), offset(15)}}
 
 	read.MaxRecords, read.Exact = 4, true
-	f.want(f.read(1, read), "2-4/1 8-8/1")
+	f.want(f.read(sessionID(1), read), "offsets 2-4 (attempt 1), offset 8 (attempt 1)")
 	read.MaxRecords, read.Exact = 1, false
-	f.want(f.read(2, read), "9-11/1")
-	f.want(f.read(3, read), "15-15/1")
-	f.want(f.fetch(4, 1), "20-20/1")
+	f.want(f.read(sessionID(2), read), "offsets 9-11 (attempt 1)")
+	f.want(f.read(sessionID(3), read), "offset 15 (attempt 1)")
+	f.want(f.fetch(sessionID(4), upTo(1)), "offset 20 (attempt 1)")
 
 	// Compaction has removed offsets 2 to 4. The locked one stays with its session.
-	f.wantAck(nil, 1, ack(share.Release, 2, 4))
-	f.want(f.read(4, Acquisition{Read: offsets(2, 8), MaxRecords: 1}), "")
+	f.wantAck(nil, sessionID(1), ack(share.Release, offsets(2, 3)))
+	f.want(f.read(sessionID(4), Acquisition{Read: offsets(2, 7), MaxRecords: 1}), nothing)
 	f.wantStart(4)
 }
 
 func TestReadThatProvesNothingSkipsNothing(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.read(1, Acquisition{MaxRecords: 5}), "")
-	f.want(f.read(1, Acquisition{Read: offsets(10, 30), Records: []share.Range{offsets(20, 30)}, MaxRecords: 5}), "")
-	f.want(f.fetch(1, 5), "0-4/1")
+	f.want(f.read(sessionID(1), Acquisition{MaxRecords: 5}), nothing)
+	f.want(f.read(sessionID(1), Acquisition{Read: offsets(10, 29), Records: []share.Range{offsets(20, 29)}, MaxRecords: 5}), nothing)
+	f.want(f.fetch(sessionID(1), upTo(5)), "offsets 0-4 (attempt 1)")
 }
 
 func TestReadCommittedStopsAtTheLastStableOffset(t *testing.T) {
 	f := newFixture(t)
 	f.settings.ReadCommitted = true
 	f.observe(func(l *Log) { l.LastStable = 3 })
-	f.want(f.fetch(1, 10), "0-2/1")
+	f.want(f.fetch(sessionID(1), upTo(10)), "offsets 0-2 (attempt 1)")
 
-	waiting := f.fetch(2, 10)
-	f.want(waiting, "")
+	waiting := f.fetch(sessionID(2), upTo(10))
+	f.want(waiting, nothing)
 	f.observe(func(l *Log) { l.LastStable = 5 })
-	f.want(waiting, "3-4/1")
+	f.want(waiting, "offsets 3-4 (attempt 1)")
 }
 
 func TestSlowReaderDelaysOthersByOneTurn(t *testing.T) {
 	f := newFixture(t)
-	f.fetch(3, 1)
-	slow := newFetch(1, 5)
+	f.fetch(sessionID(3), upTo(1))
+	slow := newFetch(sessionID(1), upTo(5))
 	slow.slow = true
 	f.start(slow)
 
-	accept := f.startAck(3, ack(share.Accept, 0, 1))
-	next := f.fetch(2, 5)
-	f.want(next, "")
+	accept := f.startAck(sessionID(3), ack(share.Accept, offset(0)))
+	next := f.fetch(sessionID(2), upTo(5))
+	f.want(next, nothing)
 	f.advance(turnDuration)
-	f.want(next, "1-5/1")
+	f.want(next, "offsets 1-5 (attempt 1)")
 	if *accept != nil {
 		t.Fatalf("accept: %v", *accept)
 	}
@@ -293,41 +293,41 @@ func TestSlowReaderDelaysOthersByOneTurn(t *testing.T) {
 func TestEndedFetchesTakeNoTurn(t *testing.T) {
 	f := newFixture(t)
 	f.observe(func(l *Log) { l.HighWatermark = 0 })
-	f.fetch(1, 5).gone = true
-	expired := newFetch(2, 5)
+	f.fetch(sessionID(1), upTo(5)).gone = true
+	expired := newFetch(sessionID(2), upTo(5))
 	expired.MaxWait = time.Second
 	f.start(expired)
-	last := f.fetch(3, 5)
+	last := f.fetch(sessionID(3), upTo(5))
 
 	f.advance(2 * time.Second)
 	f.observe(func(l *Log) { l.HighWatermark = 5 })
-	f.want(last, "0-4/1")
+	f.want(last, "offsets 0-4 (attempt 1)")
 }
 
 func TestTurnEndsBeforeALongRunOfFinishedRecords(t *testing.T) {
 	f := newFixture(t)
 	f.settings.MaxLocks = 2000
 	f.observe(func(l *Log) { l.HighWatermark = 5000 })
-	f.fetch(1, 1000)
-	f.wantAck(nil, 1, ack(share.Release, 0, 1), ack(share.Accept, 1, 1000))
+	f.fetch(sessionID(1), upTo(1000))
+	f.wantAck(nil, sessionID(1), ack(share.Release, offset(0)), ack(share.Accept, offsets(1, 999)))
 
-	if turn := f.fetch(1, 500).turn; turn != offsets(0, 1) {
+	if turn := f.fetch(sessionID(1), upTo(500)).turn; turn != offset(0) {
 		t.Errorf("the turn is %+v, want only offset 0", turn)
 	}
 }
 
 func TestRetentionFinishesAvailableRecordsAndSaysSo(t *testing.T) {
 	f := newFixture(t)
-	f.fetch(1, 4)
-	f.wantAck(nil, 1, ack(share.Release, 0, 2))
+	f.fetch(sessionID(1), upTo(4))
+	f.wantAck(nil, sessionID(1), ack(share.Release, offsets(0, 1)))
 
 	f.observe(func(l *Log) { l.Start, l.Gaps = 10, gaps.List{{First: 9, Next: 10}} })
-	f.want(f.fetch(2, 1), "10-10/1")
+	f.want(f.fetch(sessionID(2), upTo(1)), "offset 10 (attempt 1)")
 	if f.counts[share.Deleted] != 7 || !strings.Contains(f.logged.String(), "records=7") {
 		t.Errorf("%d records count as deleted, want 7; log: %s", f.counts[share.Deleted], &f.logged)
 	}
 
-	f.wantAck(nil, 1, ack(share.Accept, 2, 4))
+	f.wantAck(nil, sessionID(1), ack(share.Accept, offsets(2, 3)))
 	f.wantStart(10)
 }
 
@@ -337,21 +337,21 @@ func TestFullDiskAndStaleMetadataStopDeliveryAndKeepLocks(t *testing.T) {
 		share.ErrNotLeader: func(f *fixture, on bool) { f.stale = on },
 	} {
 		f := newFixture(t)
-		f.fetch(1, 5)
+		f.fetch(sessionID(1), upTo(5))
 		frames := f.frames
 
 		set(f, true)
-		f.wantAck(want, 1, ack(share.Accept, 0, 5))
-		f.want(f.fetch(1, 5), "")
-		waiting := f.fetch(1, 5)
+		f.wantAck(want, sessionID(1), ack(share.Accept, offsets(0, 4)))
+		f.want(f.fetch(sessionID(1), upTo(5)), nothing)
+		waiting := f.fetch(sessionID(1), upTo(5))
 		if waiting.turn.Len() > 0 || f.frames != frames {
 			t.Fatalf("%v: the next fetch got the turn %+v, and %d frames were written", want, waiting.turn, f.frames-frames)
 		}
 
 		set(f, false)
 		f.advance(writePause)
-		f.want(waiting, "5-9/1")
-		f.wantAck(nil, 1, ack(share.Accept, 0, 10))
+		f.want(waiting, "offsets 5-9 (attempt 1)")
+		f.wantAck(nil, sessionID(1), ack(share.Accept, offsets(0, 9)))
 	}
 }
 
@@ -366,13 +366,13 @@ func FuzzAcknowledgments(f *testing.F) {
 		var counts [100]share.DeliveryCount
 
 		for ; len(script) >= 3; script = script[3:] {
-			kind, session := script[0]%8, uint64(script[0]/8%2)
+			kind, s := script[0]%8, sessionID(script[0]/8%2)
 			first := batch.Offset(script[1] % 100)
 			next := min(first+batch.Offset(script[2]%20), 100)
 
 			switch kind {
 			case 5:
-				r := x.fetch(session, 1+int(script[2]%20))
+				r := x.fetch(s, upTo(1+script[2]%20))
 				r.gone = true
 				for _, a := range r.acquired {
 					for i := a.First; i < a.Next; i++ {
@@ -387,8 +387,8 @@ func FuzzAcknowledgments(f *testing.F) {
 			case 7:
 				x.failOver()
 			default:
-				sent := ack(share.AckType(kind), first, next)
-				final := *x.startAck(session, sent) == nil && (sent.Type == share.Accept || sent.Type == share.Reject)
+				sent := ack(share.AckType(kind), share.Range{First: first, Next: next})
+				final := *x.startAck(s, sent) == nil && (sent.Type == share.Accept || sent.Type == share.Reject)
 				for i := first; final && i < next; i++ {
 					if confirmed[i] || counts[i] == 0 {
 						t.Fatalf("offset %d is confirmed after %d deliveries; before: %v", i, counts[i], confirmed[i])

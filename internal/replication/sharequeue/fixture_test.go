@@ -195,9 +195,21 @@ func (f *fixture) endWrite(written batch.Offset, err error) {
 	f.run()
 }
 
-func member(id uint64) Session { return Session{Group: testGroup, ID: id} }
+// sessionID identifies a share session of testGroup.
+type sessionID uint64
 
-func offsets(first, next batch.Offset) share.Range { return share.Range{First: first, Next: next} }
+// upTo is the most records that a fetch asks for.
+type upTo int
+
+// nothing is the result of a fetch that has got no records.
+const nothing = ""
+
+func member(id sessionID) Session { return Session{Group: testGroup, ID: uint64(id)} }
+
+// offsets returns the range that includes both first and last.
+func offsets(first, last batch.Offset) share.Range { return share.Range{First: first, Next: last + 1} }
+
+func offset(only batch.Offset) share.Range { return offsets(only, only) }
 
 // fetch is a request that reads exactly its turn, and finds a record at each offset.
 type fetch struct {
@@ -211,8 +223,8 @@ type fetch struct {
 	err      error
 }
 
-func newFetch(session uint64, records int) *fetch {
-	return &fetch{Fetch: Fetch{Session: member(session), MaxRecords: records, MaxWait: time.Hour}}
+func newFetch(id sessionID, records upTo) *fetch {
+	return &fetch{Fetch: Fetch{Session: member(id), MaxRecords: int(records), MaxWait: time.Hour}}
 }
 
 func (r *fetch) done(acquired []share.Acquired, err error) bool {
@@ -220,13 +232,17 @@ func (r *fetch) done(acquired []share.Acquired, err error) bool {
 	return !r.gone
 }
 
-// String describes the result, as in "0-4/1 7-7/2" for the offsets and their delivery counts.
+// String describes the result, as in "offsets 0-4 (attempt 1), offset 7 (attempt 2)".
 func (r *fetch) String() string {
 	var parts []string
 	for _, a := range r.acquired {
-		parts = append(parts, fmt.Sprintf("%d-%d/%d", a.First, a.Next-1, a.Count))
+		if a.Next == a.First+1 {
+			parts = append(parts, fmt.Sprintf("offset %d (attempt %d)", a.First, a.Count))
+		} else {
+			parts = append(parts, fmt.Sprintf("offsets %d-%d (attempt %d)", a.First, a.Next-1, a.Count))
+		}
 	}
-	return strings.Join(parts, " ")
+	return strings.Join(parts, ", ")
 }
 
 func (f *fixture) start(r *fetch) *fetch {
@@ -243,13 +259,13 @@ func (f *fixture) start(r *fetch) *fetch {
 	return r
 }
 
-func (f *fixture) fetch(session uint64, records int) *fetch {
-	return f.start(newFetch(session, records))
+func (f *fixture) fetch(id sessionID, records upTo) *fetch {
+	return f.start(newFetch(id, records))
 }
 
 // read lets a session report a read of its own.
-func (f *fixture) read(session uint64, a Acquisition) *fetch {
-	r := newFetch(session, a.MaxRecords)
+func (f *fixture) read(id sessionID, a Acquisition) *fetch {
+	r := newFetch(id, upTo(a.MaxRecords))
 	r.slow = true
 	f.start(r)
 
@@ -267,27 +283,27 @@ func (f *fixture) want(r *fetch, want string) {
 
 var errNoResponse = errors.New("no response yet")
 
-func ack(kind share.AckType, first, next batch.Offset) share.Ack {
-	return share.Ack{Range: offsets(first, next), Type: kind}
+func ack(kind share.AckType, r share.Range) share.Ack {
+	return share.Ack{Range: r, Type: kind}
 }
 
 // startAck returns where the result of the acknowledgments will be.
-func (f *fixture) startAck(session uint64, acks ...share.Ack) *error {
+func (f *fixture) startAck(id sessionID, acks ...share.Ack) *error {
 	result := new(errNoResponse)
-	a := Acknowledgment{Session: member(session), Acks: acks, Done: func(err error) { *result = err }}
+	a := Acknowledgment{Session: member(id), Acks: acks, Done: func(err error) { *result = err }}
 	f.step(func(now time.Time) { f.leader.Acknowledge(now, a) })
 	return result
 }
 
-func (f *fixture) wantAck(want error, session uint64, acks ...share.Ack) {
+func (f *fixture) wantAck(want error, id sessionID, acks ...share.Ack) {
 	f.t.Helper()
-	if err := *f.startAck(session, acks...); !errors.Is(err, want) {
-		f.t.Fatalf("acknowledgments %+v of session %d: %v, want %v", acks, session, err, want)
+	if err := *f.startAck(id, acks...); !errors.Is(err, want) {
+		f.t.Fatalf("acknowledgments %+v of session %d: %v, want %v", acks, id, err, want)
 	}
 }
 
-func (f *fixture) end(session uint64) {
-	f.step(func(now time.Time) { f.leader.EndSession(now, member(session)) })
+func (f *fixture) end(id sessionID) {
+	f.step(func(now time.Time) { f.leader.EndSession(now, member(id)) })
 }
 
 func (f *fixture) progress() share.Progress {
