@@ -164,12 +164,25 @@ func offsetFetch(version int16, group, topic string, partitions ...int32) *kmsg.
 	return req
 }
 
+// noOffsets is what fetchOffsets returns for a response without an error or a partition.
+const noOffsets = ""
+
+// fetchOffsets returns the group's error, if any, and a row for each topic/partition, as in
+// `t/0: offset 5, metadata "note"; t/1: offset -1, UNSTABLE_OFFSET_COMMIT`.
 func fetchOffsets(c *kafkatest.Client, req *kmsg.OffsetFetchRequest) string {
 	c.T.Helper()
 	resp := kafkatest.Ask[*kmsg.OffsetFetchResponse](c, req)
-	line := fmt.Sprint(resp.ErrorCode)
+	code := resp.ErrorCode
+	var rows []string
 	say := func(name string, p kmsg.OffsetFetchResponseGroupTopicPartition) {
-		line += fmt.Sprintf(" %s/%d:%d:%d:%q", name, p.Partition, p.ErrorCode, p.Offset, groups.OrEmpty(p.Metadata))
+		row := fmt.Sprintf("%s/%d: offset %d", name, p.Partition, p.Offset)
+		if text := groups.OrEmpty(p.Metadata); text != "" {
+			row += fmt.Sprintf(", metadata %q", text)
+		}
+		if p.ErrorCode != 0 {
+			row += ", " + codeName(p.ErrorCode)
+		}
+		rows = append(rows, row)
 	}
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
@@ -177,7 +190,7 @@ func fetchOffsets(c *kafkatest.Client, req *kmsg.OffsetFetchRequest) string {
 		}
 	}
 	for _, g := range resp.Groups {
-		line = fmt.Sprint(g.ErrorCode)
+		code, rows = g.ErrorCode, nil
 		for _, t := range g.Topics {
 			if t.Topic == "" { // named by ID
 				t.Topic = strings.TrimRight(string(t.TopicID[:15]), "\x00")
@@ -187,32 +200,35 @@ func fetchOffsets(c *kafkatest.Client, req *kmsg.OffsetFetchRequest) string {
 			}
 		}
 	}
-	return line
+	if code != 0 {
+		rows = slices.Insert(rows, 0, codeName(code))
+	}
+	return strings.Join(rows, "; ")
 }
 
 func TestOffsetsEveryVersion(t *testing.T) {
 	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		for v := int16(1); v <= 10; v++ {
 			group, unknown := fmt.Sprint("group ", v), errcode.UnknownTopicOrPartition
-			nothing := `0 nowhere/0:0:-1:""`
+			nothing := "nowhere/0: offset -1"
 			if v == 10 {
-				unknown, nothing = errcode.UnknownTopicID, `0 nowhere/0:100:-1:""`
+				unknown, nothing = errcode.UnknownTopicID, "nowhere/0: offset -1, UNKNOWN_TOPIC_ID"
 			}
-			if got := offsetsOf(c, v, group, "t", 0); got != `0 t/0:0:-1:""` {
+			if got := offsetsOf(c, v, group, "t", 0); got != "t/0: offset -1" {
 				t.Errorf("v%d: unknown group: offsets = %s, want -1 and no error", v, got)
 			}
 			want := []int16{int16(errcode.UnknownTopicOrPartition), 0, int16(errcode.UnknownTopicOrPartition), int16(unknown), int16(unknown), int16(unknown)}
 			if got := kafkatest.Commit(c, v, group, 40+int64(v), -1, 1, 2); !slices.Equal(got, want) {
 				t.Errorf("v%d: codes %v, want %v", v, got, want)
 			}
-			committed := fmt.Sprintf(`t/1:0:%d:"note"`, 40+v)
-			if got := offsetsOf(c, v, group, "t", 0, 1); got != `0 t/0:0:-1:"" `+committed {
+			committed := fmt.Sprintf(`t/1: offset %d, metadata "note"`, 40+v)
+			if got := offsetsOf(c, v, group, "t", 0, 1); got != "t/0: offset -1; "+committed {
 				t.Errorf("v%d: %s", v, got)
 			}
 			if got := offsetsOf(c, v, group, "nowhere", 0); got != nothing {
 				t.Errorf("v%d: unknown topic: unexpected offsets %s", v, got)
 			}
-			if got := offsetsOf(c, v, group, ""); v >= 2 && got != "0 "+committed {
+			if got := offsetsOf(c, v, group, ""); v >= 2 && got != committed {
 				t.Errorf("v%d: all offsets = %s, want the committed one", v, got)
 			}
 		}
@@ -230,14 +246,14 @@ func TestOffsetsOfDeletedTopicsAreOmitted(t *testing.T) {
 		h.Node.Apply(&metadata.DeleteTopic{Name: "t", ID: kafkatest.TopicID("t")})
 		h.Node.RefreshFunc = func() error { return raftgroup.ErrNotLeader }
 		h.Node.Mu.Unlock()
-		if got := offsetsOf(c, 8, "g", "t", 0); got != "16" {
+		if got := offsetsOf(c, 8, "g", "t", 0); got != "NOT_COORDINATOR" {
 			t.Errorf("unconfirmed metadata: response = %s, want 16", got)
 		}
 		h.Node.Mu.Lock()
 		h.Node.RefreshFunc = nil
 		h.Node.Mu.Unlock()
 		for _, when := range []string{"deleted", "recreated"} {
-			if got, all := offsetsOf(c, 8, "g", "t", 0), offsetsOf(c, 8, "g", ""); got != `0 t/0:0:-1:""` || all != "0" {
+			if got, all := offsetsOf(c, 8, "g", "t", 0), offsetsOf(c, 8, "g", ""); got != "t/0: offset -1" || all != noOffsets {
 				t.Errorf("%s: offsets = %s, all offsets = %s; want none", when, got, all)
 			}
 			if when == "deleted" {
@@ -328,7 +344,7 @@ func TestListDescribeAndDeleteGroups(t *testing.T) {
 		if a := kafkatest.Ask[*kmsg.OffsetDeleteResponse](c, offsets); a.ErrorCode != 0 || a.Topics[0].Partitions[0] != (kmsg.OffsetDeleteResponseTopicPartition{Partition: 1}) {
 			t.Errorf("%+v", a)
 		}
-		if got := offsetsOf(c, 8, "empty", ""); got != `0 t/0:0:5:"note"` {
+		if got := offsetsOf(c, 8, "empty", ""); got != `t/0: offset 5, metadata "note"` {
 			t.Errorf("offsets after deleting partition 1 = %s, want only partition 0", got)
 		}
 		offsets.Group = "none"
@@ -362,9 +378,9 @@ func TestNonCoordinatorRejectsGroupRequests(t *testing.T) {
 			if codes := kafkatest.Commit(c, v, "g", 5, 0); codes[0] != int16(errcode.NotCoordinator) {
 				t.Errorf("v%d: commit = %v, want NOT_COORDINATOR", v, codes)
 			}
-			want := "16"
+			want := "NOT_COORDINATOR"
 			if v == 1 { // v1 has only per-partition error codes
-				want = `0 t/0:16:-1:""`
+				want = "t/0: offset -1, NOT_COORDINATOR"
 			}
 			if got := offsetsOf(c, v, "g", "t", 0); got != want {
 				t.Errorf("v%d: OffsetFetch = %s, want NOT_COORDINATOR", v, got)
@@ -469,7 +485,7 @@ func TestOffsetDeleteOfUnknownPartitions(t *testing.T) {
 		if want := []int16{3, 0, 3, 3, 3, 3}; !slices.Equal(codes, want) {
 			t.Errorf("codes = %v, want %v", codes, want)
 		}
-		if got := offsetsOf(c, 8, "g", ""); got != `0 t/0:0:5:"note"` {
+		if got := offsetsOf(c, 8, "g", ""); got != `t/0: offset 5, metadata "note"` {
 			t.Errorf("offsets = %s, want only partition 0", got)
 		}
 	})
@@ -485,7 +501,11 @@ func TestDescribeGroupsAuthorizedOperations(t *testing.T) {
 			version        int16
 			include        bool
 			known, unknown int32
-		}{{3, true, all, all}, {6, true, all, omitted}, {5, false, omitted, omitted}} {
+		}{
+			{version: 3, include: true, known: all, unknown: all},
+			{version: 6, include: true, known: all, unknown: omitted},
+			{version: 5, include: false, known: omitted, unknown: omitted},
+		} {
 			req := &kmsg.DescribeGroupsRequest{Version: x.version, Groups: []string{"g", "none"}, IncludeAuthorizedOperations: x.include}
 			if rows := kafkatest.Ask[*kmsg.DescribeGroupsResponse](c, req).Groups; rows[0].AuthorizedOperations != x.known || rows[1].AuthorizedOperations != x.unknown {
 				t.Errorf("%+v: got %d and %d", x, rows[0].AuthorizedOperations, rows[1].AuthorizedOperations)

@@ -48,7 +48,7 @@ func TestOffsetRequestsUnderALeaseDoNotConfirmTheMetadata(t *testing.T) {
 	servertest.RunWithGroups(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		onRefresh(h.Node, func() error { t.Error("the metadata was confirmed"); return nil })
 		for v := int16(2); v <= 10; v++ {
-			code, want := commitOne(c, v, kafkatest.TopicID("t"), 1, int64(v)), fmt.Sprintf(`0 t/1:0:%d:""`, v)
+			code, want := commitOne(c, v, kafkatest.TopicID("t"), 1, int64(v)), fmt.Sprintf("t/1: offset %d", v)
 			if one, all := offsetsOf(c, v, "g", "t", 1), offsetsOf(c, v, "g", ""); code != errcode.None || one != want || all != want {
 				t.Errorf("v%d: code %d, offsets %s and %s; want 0 and %s", v, code, one, all, want)
 			}
@@ -72,18 +72,18 @@ func TestOffsetCommitWithLaggingMetadata(t *testing.T) {
 		local            bool   // the commit needs no confirmation
 		offsets          string // after the node has caught up
 	}{
-		"unchanged, lease expired": {expired: true, id: old, offsets: `0 t/0:0:9:""`},
+		"unchanged, lease expired": {expired: true, id: old, offsets: "t/0: offset 9"},
 		"deleted, lease expired": {
 			missing: commands{remove}, expired: true, id: old,
-			byName: errcode.UnknownTopicOrPartition, byID: errcode.UnknownTopicID, offsets: "0",
+			byName: errcode.UnknownTopicOrPartition, byID: errcode.UnknownTopicID, offsets: noOffsets,
 		},
-		"deletion still at the barrier":     {missing: commands{remove}, id: old, local: true, offsets: "0"},
-		"created after an applied deletion": {applied: commands{remove}, missing: commands{create}, id: next, partition: 1, offsets: `0 t/1:0:9:""`},
-		"recreated, lease expired":          {missing: commands{remove, create}, expired: true, id: next, partition: 1, offsets: `0 t/1:0:9:""`},
-		"partition added":                   {missing: commands{grow}, id: old, partition: 2, offsets: `0 t/0:0:5:"" t/2:0:9:""`},
+		"deletion still at the barrier":     {missing: commands{remove}, id: old, local: true, offsets: noOffsets},
+		"created after an applied deletion": {applied: commands{remove}, missing: commands{create}, id: next, partition: 1, offsets: "t/1: offset 9"},
+		"recreated, lease expired":          {missing: commands{remove, create}, expired: true, id: next, partition: 1, offsets: "t/1: offset 9"},
+		"partition added":                   {missing: commands{grow}, id: old, partition: 2, offsets: "t/0: offset 5; t/2: offset 9"},
 		"partition that does not exist": {
 			missing: commands{grow}, id: old, partition: 3,
-			byName: errcode.UnknownTopicOrPartition, byID: errcode.UnknownTopicOrPartition, offsets: `0 t/0:0:5:""`,
+			byName: errcode.UnknownTopicOrPartition, byID: errcode.UnknownTopicOrPartition, offsets: "t/0: offset 5",
 		},
 	} {
 		for version, want := range map[int16]errcode.Code{9: x.byName, 10: x.byID} {
@@ -116,7 +116,7 @@ func TestOffsetFetchWithoutALeaseOmitsTheOffsetOfARecreatedTopic(t *testing.T) {
 		h.Node.LeaseExpired.Store(true)
 		lag(h.Node, &metadata.DeleteTopic{Name: "t", ID: kafkatest.TopicID("t")},
 			&metadata.CreateTopic{Name: "t", ID: metadata.ID{77}, Partitions: [][]int32{{fakenode.ID}}})
-		if got := offsetsOf(c, 9, "g", "t", 0); got != `0 t/0:0:-1:""` {
+		if got := offsetsOf(c, 9, "g", "t", 0); got != "t/0: offset -1" {
 			t.Errorf("offsets = %s, want none", got)
 		}
 	})
@@ -135,7 +135,7 @@ func TestLaggingACLsHideNoOffset(t *testing.T) {
 		}
 		lag(h.Node, &metadata.CreateACLs{ACLs: read(acl.Group("g"))}, &metadata.SetACLMode{Mode: acl.Enforce})()
 		lag(h.Node, &metadata.CreateACLs{ACLs: read(acl.Topic("t"))})
-		if got := offsetsOf(c, 9, "g", ""); got != `0 t/0:0:5:""` {
+		if got := offsetsOf(c, 9, "g", ""); got != "t/0: offset 5" {
 			t.Errorf("after a grant: all offsets = %s, want offset 5", got)
 		}
 

@@ -27,19 +27,19 @@ func TestOffsetCommitRetention(t *testing.T) {
 			retention, timestamp int64
 			expiringCheck        int
 		}{
-			"default":             {2, -1, 0, 2},
-			"longer":              {2, 3 * hour, 0, 4},
-			"longer in v4":        {4, 3 * hour, 0, 4},
-			"shorter":             {3, 60_000, 0, 1},
-			"zero":                {3, 0, 0, 1},
-			"negative":            {3, math.MinInt64, 0, 1},
-			"largest":             {3, math.MaxInt64, 0, never},
-			"v5 has no retention": {5, 3 * hour, 0, 2},
-			"no timestamp":        {1, 0, -1, 2},
-			"past timestamp":      {1, 0, now - hour, 1},
-			"future timestamp":    {1, 0, now + 2*hour, 4},
-			"smallest timestamp":  {1, 0, math.MinInt64, 1},
-			"largest timestamp":   {1, 0, math.MaxInt64, never},
+			"default":             {version: 2, retention: -1, expiringCheck: 2},
+			"longer":              {version: 2, retention: 3 * hour, expiringCheck: 4},
+			"longer in v4":        {version: 4, retention: 3 * hour, expiringCheck: 4},
+			"shorter":             {version: 3, retention: 60_000, expiringCheck: 1},
+			"zero":                {version: 3, retention: 0, expiringCheck: 1},
+			"negative":            {version: 3, retention: math.MinInt64, expiringCheck: 1},
+			"largest":             {version: 3, retention: math.MaxInt64, expiringCheck: never},
+			"v5 has no retention": {version: 5, retention: 3 * hour, expiringCheck: 2},
+			"no timestamp":        {version: 1, retention: 0, timestamp: -1, expiringCheck: 2},
+			"past timestamp":      {version: 1, retention: 0, timestamp: now - hour, expiringCheck: 1},
+			"future timestamp":    {version: 1, retention: 0, timestamp: now + 2*hour, expiringCheck: 4},
+			"smallest timestamp":  {version: 1, retention: 0, timestamp: math.MinInt64, expiringCheck: 1},
+			"largest timestamp":   {version: 1, retention: 0, timestamp: math.MaxInt64, expiringCheck: never},
 		}
 		for name, g := range groups {
 			kafkatest.Ask[*kmsg.OffsetCommitResponse](c, &kmsg.OffsetCommitRequest{

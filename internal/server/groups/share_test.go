@@ -75,11 +75,11 @@ func (s *shareClient) heartbeat(epoch int32, topics ...string) string {
 		return codeName(resp.ErrorCode)
 	}
 
-	text := fmt.Sprintf("%s@%d %d ms", *resp.MemberID, resp.MemberEpoch, resp.HeartbeatIntervalMillis)
+	text := fmt.Sprintf("member %s, epoch %d, heartbeat every %d ms", *resp.MemberID, resp.MemberEpoch, resp.HeartbeatIntervalMillis)
 	for i := 0; resp.Assignment != nil && i < len(resp.Assignment.TopicPartitions); i++ {
 		row := resp.Assignment.TopicPartitions[i]
 		topic, _ := s.Node.Topics().ByID(row.TopicID)
-		text += fmt.Sprint(" ", topic.Name, row.Partitions)
+		text += fmt.Sprint(", assigned ", topic.Name, row.Partitions)
 	}
 	return text
 }
@@ -91,11 +91,11 @@ func (s *shareClient) describe(group string) string {
 		return codeName(g.ErrorCode)
 	}
 
-	text := fmt.Sprint(g.GroupState, " ", g.Assignor, " ", g.GroupEpoch)
+	text := fmt.Sprint(g.GroupState, ", assignor ", g.Assignor, ", epoch ", g.GroupEpoch)
 	for _, m := range g.Members {
-		text += fmt.Sprintf(" %s@%d %s%s %v", m.MemberID, m.MemberEpoch, m.ClientID, m.ClientHost, m.SubscribedTopicNames)
+		text += fmt.Sprintf("; member %s, epoch %d, client %s%s, subscribed to %v", m.MemberID, m.MemberEpoch, m.ClientID, m.ClientHost, m.SubscribedTopicNames)
 		for _, t := range m.Assignment.TopicPartitions {
-			text += fmt.Sprint(" ", t.Topic, t.Partitions)
+			text += fmt.Sprint(", assigned ", t.Topic, t.Partitions)
 		}
 	}
 	return text
@@ -116,17 +116,17 @@ func (s *shareClient) offsets(topics ...string) string {
 	var rows []string
 	for _, t := range g.Topics {
 		for _, p := range t.Partitions {
-			row := fmt.Sprintf("%s/%d=%d+%d", t.Topic, p.Partition, p.StartOffset, p.Lag)
+			row := fmt.Sprintf("%s/%d: start %d, lag %d", t.Topic, p.Partition, p.StartOffset, p.Lag)
 			if locks, ok := wire.ShareLocksOf(&p); ok {
-				row += fmt.Sprint(locks)
+				row += fmt.Sprintf(", locked %d, dead letters %d", locks.Locked, locks.DeadLetters)
 			}
 			if p.ErrorCode != 0 {
-				row += ":" + codeName(p.ErrorCode)
+				row += ", " + codeName(p.ErrorCode)
 			}
 			rows = append(rows, row)
 		}
 	}
-	return strings.Join(rows, " ")
+	return strings.Join(rows, "; ")
 }
 
 // alter sets the start offset in one partition of each topic.
@@ -181,14 +181,14 @@ func (s *shareClient) advertised() string {
 			level = f.MaxVersionLevel
 		}
 	}
-	return fmt.Sprint(level, slices.ContainsFunc(resp.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
+	return fmt.Sprintf("share.version %d, heartbeat listed: %t", level, slices.ContainsFunc(resp.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
 		return k.ApiKey == int16(kmsg.ShareGroupHeartbeat)
 	}))
 }
 
 func TestShareGroupsNeedClusterVersion4(t *testing.T) {
 	runShares(t, metadata.Version3, func(s *shareClient) {
-		s.want(s.advertised(), "0 false")
+		s.want(s.advertised(), "share.version 0, heartbeat listed: false")
 		for _, got := range []string{s.heartbeat(0, "t"), s.describe("s"), s.offsets(), s.alter(0, 1, "t"), s.deleteOffsets("t")} {
 			s.want(got, "UNSUPPORTED_VERSION")
 		}
@@ -196,8 +196,8 @@ func TestShareGroupsNeedClusterVersion4(t *testing.T) {
 		if err := s.Node.FinalizeTo(s.t.Context(), metadata.Version4, nil); err != nil {
 			s.t.Fatal(err)
 		}
-		s.want(s.advertised(), "2 true")
-		s.want(s.heartbeat(0, "t"), "m@2 5000 ms t[0 1]")
+		s.want(s.advertised(), "share.version 2, heartbeat listed: true")
+		s.want(s.heartbeat(0, "t"), "member m, epoch 2, heartbeat every 5000 ms, assigned t[0 1]")
 	})
 }
 
@@ -206,10 +206,11 @@ func TestShareGroupFromJoinToDeletion(t *testing.T) {
 		s.want(s.describe("s"), "GROUP_ID_NOT_FOUND")
 		s.want(s.describe(""), "INVALID_GROUP_ID")
 		s.want(s.heartbeat(0), "INVALID_REQUEST")
-		s.want(s.heartbeat(0, "u", "t", "missing"), "m@2 5000 ms t[0 1] u[0]")
-		s.want(s.heartbeat(2), "m@2 5000 ms")
+		s.want(s.heartbeat(0, "u", "t", "missing"), "member m, epoch 2, heartbeat every 5000 ms, assigned t[0 1], assigned u[0]")
+		s.want(s.heartbeat(2), "member m, epoch 2, heartbeat every 5000 ms")
 		s.want(s.heartbeat(3), "FENCED_MEMBER_EPOCH")
-		s.want(s.describe("s"), "Stable simple 2 m@2 test/pipe [missing t u] t[0 1] u[0]")
+		s.want(s.describe("s"), "Stable, assignor simple, epoch 2; "+
+			"member m, epoch 2, client test/pipe, subscribed to [missing t u], assigned t[0 1], assigned u[0]")
 
 		s.want(s.list("Share"), "s share share Stable\n")
 		s.want(s.list("classic", "consumer"), "")
@@ -217,8 +218,8 @@ func TestShareGroupFromJoinToDeletion(t *testing.T) {
 			s.want(got, "NON_EMPTY_GROUP")
 		}
 
-		s.want(s.heartbeat(-1), "m@-1 0 ms")
-		s.want(s.describe("s"), "Empty simple 3")
+		s.want(s.heartbeat(-1), "member m, epoch -1, heartbeat every 0 ms")
+		s.want(s.describe("s"), "Empty, assignor simple, epoch 3")
 		s.want(s.alter(0, 1, "t"), "NONE t:NONE")
 		s.want(s.deleteGroup(), "NONE")
 		s.want(s.list()+s.offsets(), "")
@@ -230,12 +231,15 @@ func TestShareOffsetsAreAlteredAndDeleted(t *testing.T) {
 	runShares(t, metadata.Version4, func(s *shareClient) {
 		s.want(s.deleteOffsets("t"), "GROUP_ID_NOT_FOUND")
 		s.want(s.alter(1, 4, "missing", "u", "t"), "NONE missing:"+unknown+" u:"+unknown+" t:NONE")
-		s.want(s.offsets(), "t/1=4+6{0 0}")
-		s.want(s.offsets("missing", "t"), "missing/0=-1+-1 missing/1=-1+-1 t/0=-1+-1 t/1=4+6{0 0}")
+		s.want(s.offsets(), "t/1: start 4, lag 6, locked 0, dead letters 0")
+		s.want(s.offsets("missing", "t"), "missing/0: start -1, lag -1; "+
+			"missing/1: start -1, lag -1; "+
+			"t/0: start -1, lag -1; "+
+			"t/1: start 4, lag 6, locked 0, dead letters 0")
 
 		s.want(s.deleteOffsets("u", "t", "missing", "t"), "NONE u:"+unknown+" t:NONE missing:"+unknown)
 		s.want(s.offsets(), "")
-		s.want(s.describe("s"), "Empty simple 1")
+		s.want(s.describe("s"), "Empty, assignor simple, epoch 1")
 
 		synctest.Wait()
 		var events []string
@@ -265,13 +269,15 @@ func TestShareOffsetsComeFromLeadersWithTheSameStateID(t *testing.T) {
 		s.Node.Shares[fakenode.Key{Topic: t, Index: 1}] = share.LeaderProgress{Progress: progress, HighWatermark: 10}
 		delete(s.Node.Shares, fakenode.Key{Topic: u})
 		s.Node.Mu.Unlock()
-		s.want(s.offsets(), "t/0=5+4{3 1} t/1=2+8{0 0} u/0=2+-1:LEADER_NOT_AVAILABLE")
+		s.want(s.offsets(), "t/0: start 5, lag 4, locked 3, dead letters 1; "+
+			"t/1: start 2, lag 8, locked 0, dead letters 0; "+
+			"u/0: start 2, lag -1, LEADER_NOT_AVAILABLE")
 
 		// The offsets of a deleted topic are hidden before the coordinator has removed them.
 		s.execute(&metadata.DeleteTopic{Name: "t", ID: t})
 		s.execute(&metadata.CreateTopic{Name: "t", ID: metadata.ID{0xee}, Partitions: [][]int32{{fakenode.ID}}})
-		s.want(s.offsets(), "u/0=2+-1:LEADER_NOT_AVAILABLE")
-		s.want(s.offsets("t"), "t/0=-1+-1 t/1=-1+-1")
+		s.want(s.offsets(), "u/0: start 2, lag -1, LEADER_NOT_AVAILABLE")
+		s.want(s.offsets("t"), "t/0: start -1, lag -1; t/1: start -1, lag -1")
 	})
 }
 
@@ -304,7 +310,7 @@ func TestShareOffsetsOfAMirrorCannotBeAltered(t *testing.T) {
 		s.Node.Mu.Unlock()
 
 		s.want(s.alter(0, 1, "copy", "t"), "NONE copy:POLICY_VIOLATION t:NONE")
-		s.want(s.offsets(), "t/0=1+9{0 0}")
+		s.want(s.offsets(), "t/0: start 1, lag 9, locked 0, dead letters 0")
 	})
 }
 
@@ -323,12 +329,12 @@ func TestShareGroupsFollowKafkasACLRules(t *testing.T) {
 		grant(acl.Describe, acl.Group("s"))
 		s.want(s.heartbeat(2)+" "+s.alter(0, 1, "t"), groupDenied+" "+groupDenied)
 		s.want(s.describe("s"), topicDenied)
-		s.want(s.offsets("t"), "t/0=-1+-1:"+topicDenied+" t/1=-1+-1:"+topicDenied)
+		s.want(s.offsets("t"), "t/0: start -1, lag -1, "+topicDenied+"; t/1: start -1, lag -1, "+topicDenied)
 
 		grant(acl.Read, acl.Group("s"))
 		grant(acl.Describe, acl.Topic("t"))
 		s.want(s.heartbeat(2, "t", "u"), topicDenied)
-		s.want(s.offsets(), "t/0=1+9{0 0}")
+		s.want(s.offsets(), "t/0: start 1, lag 9, locked 0, dead letters 0")
 		s.heartbeat(-1)
 		s.want(s.alter(0, 2, "t"), "NONE t:"+topicDenied)
 		s.want(s.deleteOffsets("t"), groupDenied)

@@ -84,7 +84,7 @@ func TestDelayedTxnOffsetCommitDoesNotRewindTheGroup(t *testing.T) {
 		h.WantLog("connection closed", "may have abandoned")
 		commitTransaction(t, h, "g")
 
-		if got := offsetsOf(live, 8, "g", ""); got != `0 t/1:0:20:"m"` {
+		if got := offsetsOf(live, 8, "g", ""); got != `t/1: offset 20, metadata "m"` {
 			t.Errorf("offsets = %s, want offset 20", got)
 		}
 	})
@@ -101,11 +101,11 @@ func TestTxnOffsetCommitEveryVersion(t *testing.T) {
 			if got := h.Node.Joins; len(got) != int(v)+1 || got[v] != want {
 				t.Errorf("v%d: joins = %+v, want one more: %+v", v, got, want)
 			}
-			if got := offsetsOf(c, 8, group, ""); got != "0" {
+			if got := offsetsOf(c, 8, group, ""); got != noOffsets {
 				t.Errorf("v%d: offsets before the marker = %s, want none", v, got)
 			}
 			commitTransaction(t, h, group)
-			if got := offsetsOf(c, 8, group, ""); got != `0 t/1:0:7:"m"` {
+			if got := offsetsOf(c, 8, group, ""); got != `t/1: offset 7, metadata "m"` {
 				t.Errorf("v%d: offsets after the marker = %s", v, got)
 			}
 		}
@@ -185,18 +185,18 @@ func TestRequireStable(t *testing.T) {
 		}
 		kafkatest.Commit(c, 8, "g", 5, 0)
 		wantTxnCodes(c, txnCommit(5, "g", 1), 0)
-		want(`0 t/0:0:5:"note" t/1:88:-1:""`)
+		want(`t/0: offset 5, metadata "note"; t/1: offset -1, UNSTABLE_OFFSET_COMMIT`)
 		wantTxnCodes(c, txnCommit(5, "g", 0), 0)
-		want(`0 t/0:88:-1:"" t/1:88:-1:""`)
-		if got := offsetsOf(c, 7, "g", ""); got != `0 t/0:0:5:"note"` {
+		want("t/0: offset -1, UNSTABLE_OFFSET_COMMIT; t/1: offset -1, UNSTABLE_OFFSET_COMMIT")
+		if got := offsetsOf(c, 7, "g", ""); got != `t/0: offset 5, metadata "note"` {
 			t.Errorf("without require_stable: offsets = %s", got)
 		}
 		commitTransaction(t, h, "g")
-		want(`0 t/0:0:7:"m" t/1:0:7:"m"`)
+		want(`t/0: offset 7, metadata "m"; t/1: offset 7, metadata "m"`)
 
 		wantTxnCodes(c, txnCommit(5, "g", 0), 0)
 		kafkatest.RoundTrip(c, kafkatest.DeleteTopics(5, "t"))
-		if got := stableOffsets(c, 8, 0); got != `0 t/0:0:-1:""` {
+		if got := stableOffsets(c, 8, 0); got != "t/0: offset -1" {
 			t.Errorf("pending offset of a deleted topic = %s, want none", got)
 		}
 	})

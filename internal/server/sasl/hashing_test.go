@@ -15,10 +15,10 @@ func TestFloodOfPasswordsDelaysOnlyItsSource(t *testing.T) {
 		renewal bool
 		turns   time.Duration
 	}{
-		{"2001:db8::2", false, flood + 1},
-		{"2001:db8::1", true, 2},
-		{"2001:db8:1::1", false, 2},
-		{"192.0.2.1", false, 2},
+		{address: "2001:db8::2", renewal: false, turns: flood + 1},
+		{address: "2001:db8::1", renewal: true, turns: 2},
+		{address: "2001:db8:1::1", renewal: false, turns: 2},
+		{address: "192.0.2.1", renewal: false, turns: 2},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			h, start := newHashing(1), time.Now()

@@ -79,13 +79,13 @@ func TestOAuthBearer(t *testing.T) {
 			want            string // the principal, or a part of the failure's message
 			challenged      bool
 		}{
-			"valid":            {"", bearer(franz.Auth{Token: token}), "User:app", false},
-			"with extensions":  {"sso-", bearer(franz.Auth{Zid: "app", Token: token, Extensions: map[string]string{"traceId": "1 2"}}), "User:sso-app", false},
-			"other identity":   {"", bearer(franz.Auth{Zid: "admin", Token: token}), "authorization ID", false},
-			"reserved subject": {"", bearer(franz.Auth{Token: issuer.Token("ANONYMOUS", expiry)}), "reserved", false},
-			"malformed":        {"", token, "malformed", false},
-			"expired":          {"", bearer(franz.Auth{Token: issuer.Token("app", time.Now().Add(-time.Second))}), "expired", true},
-			"forged":           {"", bearer(franz.Auth{Token: token[:len(token)-12] + "AAAAAAAAAAAA"}), "signature", true},
+			"valid":            {prefix: "", message: bearer(franz.Auth{Token: token}), want: "User:app", challenged: false},
+			"with extensions":  {prefix: "sso-", message: bearer(franz.Auth{Zid: "app", Token: token, Extensions: map[string]string{"traceId": "1 2"}}), want: "User:sso-app", challenged: false},
+			"other identity":   {prefix: "", message: bearer(franz.Auth{Zid: "admin", Token: token}), want: "authorization ID", challenged: false},
+			"reserved subject": {prefix: "", message: bearer(franz.Auth{Token: issuer.Token("ANONYMOUS", expiry)}), want: "reserved", challenged: false},
+			"malformed":        {prefix: "", message: token, want: "malformed", challenged: false},
+			"expired":          {prefix: "", message: bearer(franz.Auth{Token: issuer.Token("app", time.Now().Add(-time.Second))}), want: "expired", challenged: true},
+			"forged":           {prefix: "", message: bearer(franz.Auth{Token: token[:len(token)-12] + "AAAAAAAAAAAA"}), want: "signature", challenged: true},
 		} {
 			client, start := &script{messages: []string{c.message, "\x01"}}, time.Now()
 			options.PrincipalPrefix = c.prefix
@@ -116,6 +116,8 @@ func TestTokenWithoutKeysIsNoFinalFailure(t *testing.T) {
 	}
 }
 
+// In a message, | stands for the separator 0x01. The result is AUTHORIZATION_ID:TOKEN, or empty for
+// a message that is rejected.
 func TestParseBearer(t *testing.T) {
 	for message, want := range map[string]string{
 		"n,,|auth=Bearer t||":                      ":t",
@@ -140,6 +142,7 @@ func TestParseBearer(t *testing.T) {
 	}
 }
 
+// A message is AUTHORIZATION_ID|USER|PASSWORD, where | stands for the separator NUL.
 func TestParsePlain(t *testing.T) {
 	for message, want := range map[string]error{
 		"|u|p": nil, "u|u|p": nil, "admin|u|p": scram.ErrAuthorization,

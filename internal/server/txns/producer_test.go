@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
@@ -71,22 +72,22 @@ func producerRequests(version int16, id string) []kmsg.Request {
 }
 
 // wantCodes sends a request, and checks the error codes of its response.
-func wantCodes(t *testing.T, c *kafkatest.Client, req kmsg.Request, want ...int16) {
+func wantCodes(t *testing.T, c *kafkatest.Client, req kmsg.Request, want ...errcode.Code) {
 	t.Helper()
-	var got []int16
+	var got []errcode.Code
 	switch resp := kafkatest.RoundTrip(c, req).(type) {
 	case *kmsg.AddPartitionsToTxnResponse:
 		for _, topic := range resp.Topics {
 			for _, p := range topic.Partitions {
-				got = append(got, p.ErrorCode)
+				got = append(got, errcode.Code(p.ErrorCode))
 			}
 		}
 	case *kmsg.DescribeTransactionsResponse:
 		for _, row := range resp.TransactionStates {
-			got = append(got, row.ErrorCode)
+			got = append(got, errcode.Code(row.ErrorCode))
 		}
 	default:
-		got = append(got, int16(reflect.ValueOf(resp).Elem().FieldByName("ErrorCode").Int()))
+		got = append(got, errcode.Code(reflect.ValueOf(resp).Elem().FieldByName("ErrorCode").Int()))
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("%.200s: codes = %v, want %v", fmt.Sprintf("%T%+v", req, req), got, want)
@@ -126,7 +127,7 @@ func TestInitProducerID(t *testing.T) {
 		}
 		half := initRequest(5, "x")
 		half.ProducerEpoch = -1
-		wantCodes(t, c, half, 42)
+		wantCodes(t, c, half, errcode.InvalidRequest)
 		wantRequests(t, h)
 
 		h.Transactions.Err = txn.ErrTimeout
@@ -143,11 +144,11 @@ func TestAddPartitionsAddsAllOrNone(t *testing.T) {
 	run(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		kafkatest.FindCoordinator(c, 4, "g")
 		for v := range int16(4) {
-			wantCodes(t, c, addRequest(v, "x", "t/1", "t/0", "u/0"), 0, 0, 0)
+			wantCodes(t, c, addRequest(v, "x", "t/1", "t/0", "u/0"), errcode.None, errcode.None, errcode.None)
 			wantRequests(t, h, added(participant("t", 1), participant("t", 0), participant("u", 0)))
-			wantCodes(t, c, addRequest(v, "x", "t/0", "missing/0"), 55, 3)
-			wantCodes(t, c, addRequest(v, "x", "t/2", "t/1", "t/-1"), 3, 55, 3)
-			wantCodes(t, c, addRequest(v, "x", metadata.OffsetsTopic+"/0", "t/0"), 29, 55)
+			wantCodes(t, c, addRequest(v, "x", "t/0", "missing/0"), errcode.OperationNotAttempted, errcode.UnknownTopicOrPartition)
+			wantCodes(t, c, addRequest(v, "x", "t/2", "t/1", "t/-1"), errcode.UnknownTopicOrPartition, errcode.OperationNotAttempted, errcode.UnknownTopicOrPartition)
+			wantCodes(t, c, addRequest(v, "x", metadata.OffsetsTopic+"/0", "t/0"), errcode.TopicAuthorizationFailed, errcode.OperationNotAttempted)
 			wantCodes(t, c, addRequest(v, "x"))
 			wantRequests(t, h)
 		}
@@ -157,20 +158,20 @@ func TestAddPartitionsAddsAllOrNone(t *testing.T) {
 func TestAddPartitionsOnStaleMetadata(t *testing.T) {
 	run(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		h.Node.RefreshFunc = func() error { return errNoMajority }
-		wantCodes(t, c, addRequest(3, "x", "t/0", "new/0"), 14, 14)
-		wantCodes(t, c, addRequest(3, "x", "u/1"), 14)
+		wantCodes(t, c, addRequest(3, "x", "t/0", "new/0"), errcode.CoordinatorLoadInProgress, errcode.CoordinatorLoadInProgress)
+		wantCodes(t, c, addRequest(3, "x", "u/1"), errcode.CoordinatorLoadInProgress)
 		// Without a lease, t may have been deleted and created again.
 		h.Node.LeaseExpired.Store(true)
-		wantCodes(t, c, addRequest(3, "x", "t/0"), 14)
-		wantCodes(t, c, addOffsetsRequest(3, "x"), 14)
+		wantCodes(t, c, addRequest(3, "x", "t/0"), errcode.CoordinatorLoadInProgress)
+		wantCodes(t, c, addOffsetsRequest(3, "x"), errcode.CoordinatorLoadInProgress)
 		wantRequests(t, h)
 
 		h.Node.LeaseExpired.Store(false)
 		h.Node.RefreshFunc = func() error { h.Node.AddTopic("new", 1); return nil }
-		wantCodes(t, c, addRequest(3, "x", "new/0"), 0)
+		wantCodes(t, c, addRequest(3, "x", "new/0"), errcode.None)
 		u, _ := h.Node.Topics().ByName("u")
 		h.Node.RefreshFunc = func() error { return h.Node.AddPartitions(t.Context(), u, 2, [][]int32{{fakenode.ID}}, false) }
-		wantCodes(t, c, addRequest(3, "x", "u/1"), 0)
+		wantCodes(t, c, addRequest(3, "x", "u/1"), errcode.None)
 		wantRequests(t, h, added(participant("new", 0)), added(participant("u", 1)))
 	})
 }
@@ -178,10 +179,10 @@ func TestAddPartitionsOnStaleMetadata(t *testing.T) {
 func TestAddOffsetsAddsThePartitionOfTheGroup(t *testing.T) {
 	run(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		h.Node.CreateErr = metadata.ErrInvalidReplication
-		wantCodes(t, c, addOffsetsRequest(4, "x"), 15)
+		wantCodes(t, c, addOffsetsRequest(4, "x"), errcode.CoordinatorNotAvailable)
 		h.Node.CreateErr = nil
 		for v := range int16(5) {
-			wantCodes(t, c, addOffsetsRequest(v, "x"), 0)
+			wantCodes(t, c, addOffsetsRequest(v, "x"), errcode.None)
 			wantRequests(t, h, added(participant(metadata.OffsetsTopic, 'g'%5)))
 		}
 	})
@@ -233,7 +234,7 @@ func TestEveryProducerRequestClosesAnAbandonedConnection(t *testing.T) {
 func TestEmptyTransactionalIDIsInvalid(t *testing.T) {
 	run(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		for _, req := range append(producerRequests(3, ""), describeRequest("")) {
-			wantCodes(t, c, req, 42)
+			wantCodes(t, c, req, errcode.InvalidRequest)
 		}
 		wantRequests(t, h)
 	})
@@ -242,10 +243,19 @@ func TestEmptyTransactionalIDIsInvalid(t *testing.T) {
 // Only the errors of package txn are fatal.
 func TestCoordinatorErrors(t *testing.T) {
 	run(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		for err, code := range map[error]int16{
-			txn.ErrProducerID: 49, txn.ErrInvalidState: 48, txn.ErrTimeout: 50, txn.ErrTooManyParticipants: 48,
-			txn.ErrMarkersPending: 14, txn.ErrFull: 15, coordination.ErrLoading: 14, coordination.ErrNotCoordinator: 16,
-			coordination.ErrDiskFull: 15, raftgroup.ErrStopped: 15, raftgroup.ErrLeadershipLost: 15, errNoMajority: 15,
+		for err, code := range map[error]errcode.Code{
+			txn.ErrProducerID:              errcode.InvalidProducerIDMapping,
+			txn.ErrInvalidState:            errcode.InvalidTxnState,
+			txn.ErrTimeout:                 errcode.InvalidTransactionTimeout,
+			txn.ErrTooManyParticipants:     errcode.InvalidTxnState,
+			txn.ErrMarkersPending:          errcode.CoordinatorLoadInProgress,
+			txn.ErrFull:                    errcode.CoordinatorNotAvailable,
+			coordination.ErrLoading:        errcode.CoordinatorLoadInProgress,
+			coordination.ErrNotCoordinator: errcode.NotCoordinator,
+			coordination.ErrDiskFull:       errcode.CoordinatorNotAvailable,
+			raftgroup.ErrStopped:           errcode.CoordinatorNotAvailable,
+			raftgroup.ErrLeadershipLost:    errcode.CoordinatorNotAvailable,
+			errNoMajority:                  errcode.CoordinatorNotAvailable,
 		} {
 			h.Transactions.Err = fmt.Errorf("wrapped: %w", err)
 			for _, req := range append(producerRequests(3, "x"), describeRequest("x"), kmsg.NewPtrListTransactionsRequest()) {
@@ -258,12 +268,18 @@ func TestCoordinatorErrors(t *testing.T) {
 func TestFencedCodeDependsOnTheVersion(t *testing.T) {
 	run(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		h.Transactions.Err = txn.ErrFenced
-		for v, codes := range map[int16][]int16{1: {47, 47, 47, 47}, 2: {47, 90, 90, 90}, 3: {47, 90, 90, 90}} {
+		const badEpoch, fenced = errcode.InvalidProducerEpoch, errcode.ProducerFenced
+		for v, codes := range map[int16][]errcode.Code{
+			// InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn
+			1: {badEpoch, badEpoch, badEpoch, badEpoch},
+			2: {badEpoch, fenced, fenced, fenced},
+			3: {badEpoch, fenced, fenced, fenced},
+		} {
 			for i, req := range producerRequests(v, "x") {
 				wantCodes(t, c, req, codes[i])
 			}
 		}
-		wantCodes(t, c, initRequest(4, "x"), 90)
+		wantCodes(t, c, initRequest(4, "x"), errcode.ProducerFenced)
 	})
 }
 
@@ -272,7 +288,7 @@ func TestStalledCoordinatorGivesARetriableError(t *testing.T) {
 		h.Transactions.Stalled = true
 		for _, req := range append(producerRequests(3, "x"), describeRequest("x"), kmsg.NewPtrListTransactionsRequest()) {
 			start := time.Now()
-			wantCodes(t, c, req, 15)
+			wantCodes(t, c, req, errcode.CoordinatorNotAvailable)
 			if waited := time.Since(start); waited >= 30*time.Second {
 				t.Errorf("%T waited for %v, longer than clients do", req, waited)
 			}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
@@ -35,17 +36,17 @@ func offered(c *kafkatest.Client) string {
 	text := fmt.Sprint("epoch ", resp.FinalizedFeaturesEpoch)
 	for _, k := range resp.ApiKeys {
 		if slices.Contains(transactionKeys, k.ApiKey) {
-			text += fmt.Sprintf(" %d:%d-%d", k.ApiKey, k.MinVersion, k.MaxVersion)
+			text += fmt.Sprintf(", %s v%d-%d", kmsg.NameForKey(k.ApiKey), k.MinVersion, k.MaxVersion)
 		}
 	}
 	for _, f := range resp.SupportedFeatures {
 		if f.Name == "transaction.version" {
-			text += fmt.Sprintf(" supported %d-%d", f.MinVersion, f.MaxVersion)
+			text += fmt.Sprintf(", feature supported %d-%d", f.MinVersion, f.MaxVersion)
 		}
 	}
 	for _, f := range resp.FinalizedFeatures {
 		if f.Name == "transaction.version" {
-			text += fmt.Sprintf(" finalized %d-%d", f.MinVersionLevel, f.MaxVersionLevel)
+			text += fmt.Sprintf(", feature finalized %d-%d", f.MinVersionLevel, f.MaxVersionLevel)
 		}
 	}
 	return text
@@ -54,12 +55,14 @@ func offered(c *kafkatest.Client) string {
 // The APIs stay after the setting is turned off, so that open transactions can end.
 func TestApiVersionsFollowTheSetting(t *testing.T) {
 	runDisabled(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		with := fmt.Sprint("epoch ", metadata.VersionMax+1, " 24:0-3 25:0-4 26:0-5 28:0-6 65:0-0 66:0-2 supported 2-2 finalized 2-2")
+		with := fmt.Sprint("epoch ", metadata.VersionMax+1,
+			", AddPartitionsToTxn v0-3, AddOffsetsToTxn v0-4, EndTxn v0-5, TxnOffsetCommit v0-6",
+			", DescribeTransactions v0-0, ListTransactions v0-2, feature supported 2-2, feature finalized 2-2")
 		check := func(when, want string, level int16) {
 			if got := offered(c); got != want {
 				t.Errorf("%s: ApiVersions has %q, want %q", when, got, want)
 			}
-			for l, code := range map[int16]int16{level: 0, 2 - level: 95} {
+			for l, code := range map[int16]errcode.Code{level: errcode.None, 2 - level: errcode.InvalidUpdateVersion} {
 				updates := []kmsg.UpdateFeaturesRequestFeatureUpdate{{Feature: "transaction.version", MaxVersionLevel: l}}
 				wantCodes(t, c, &kmsg.UpdateFeaturesRequest{Version: 2, FeatureUpdates: updates}, code)
 			}
@@ -67,11 +70,11 @@ func TestApiVersionsFollowTheSetting(t *testing.T) {
 		check("never on", fmt.Sprint("epoch ", metadata.VersionMax), 0)
 		h.Node.SetTransactions(true)
 		check("on", with, 2)
-		wantCodes(t, c, findRequest(), 0)
+		wantCodes(t, c, findRequest(), errcode.None)
 		h.Node.SetTransactions(false)
 		check("off again", with, 2)
-		wantCodes(t, c, findRequest(), 0)
-		wantCodes(t, c, endRequest(5, "x"), 0)
+		wantCodes(t, c, findRequest(), errcode.None)
+		wantCodes(t, c, endRequest(5, "x"), errcode.None)
 	})
 }
 
@@ -90,14 +93,14 @@ func TestAPIsAreUnknownWithoutTransactions(t *testing.T) {
 func TestRejectionNeedsConfirmedMetadata(t *testing.T) {
 	for _, req := range []kmsg.Request{findRequest(), initRequest(5, "x")} {
 		runDisabled(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-			wantCodes(t, c, req, 53)
+			wantCodes(t, c, req, errcode.TransactionalIDNotAllowed)
 			h.Node.RefreshFunc = func() error { return errNoMajority }
-			wantCodes(t, c, req, 15)
+			wantCodes(t, c, req, errcode.CoordinatorNotAvailable)
 			if wantRequests(t, h); len(h.Node.Created) > 0 {
 				t.Errorf("created %+v without transactions", h.Node.Created)
 			}
 			h.Node.RefreshFunc = func() error { h.Node.SetTransactions(true); return nil }
-			wantCodes(t, c, req, 0)
+			wantCodes(t, c, req, errcode.None)
 		})
 	}
 }
@@ -105,16 +108,16 @@ func TestRejectionNeedsConfirmedMetadata(t *testing.T) {
 // The same holds for the coordinator's rejection after the setting was turned off.
 func TestCoordinatorRejectionNeedsConfirmedMetadata(t *testing.T) {
 	run(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
-		wantCodes(t, c, findRequest(), 0)
+		wantCodes(t, c, findRequest(), errcode.None)
 		h.Transactions.Err = txn.ErrDisabled
 		for _, req := range producerRequests(3, "x") {
 			h.Node.SetTransactions(false)
 			h.Node.RefreshFunc = nil
-			wantCodes(t, c, req, 53)
+			wantCodes(t, c, req, errcode.TransactionalIDNotAllowed)
 			h.Node.RefreshFunc = func() error { return errNoMajority }
-			wantCodes(t, c, req, 14)
+			wantCodes(t, c, req, errcode.CoordinatorLoadInProgress)
 			h.Node.RefreshFunc = func() error { h.Node.SetTransactions(true); return nil }
-			wantCodes(t, c, req, 14)
+			wantCodes(t, c, req, errcode.CoordinatorLoadInProgress)
 		}
 	})
 }
@@ -126,9 +129,9 @@ func TestConnectionWithOutdatedVersionsIsClosed(t *testing.T) {
 		defer askedAgain.Close()
 		offered(c)
 		offered(askedAgain)
-		wantCodes(t, c, initRequest(5, "x"), 53)
+		wantCodes(t, c, initRequest(5, "x"), errcode.TransactionalIDNotAllowed)
 		h.Node.SetTransactions(true)
-		wantCodes(t, c, kmsg.NewPtrInitProducerIDRequest(), 0)
+		wantCodes(t, c, kmsg.NewPtrInitProducerIDRequest(), errcode.None)
 		c.Send(initRequest(5, "x"))
 		c.WantClosed()
 		wantRequests(t, h)
@@ -136,7 +139,7 @@ func TestConnectionWithOutdatedVersionsIsClosed(t *testing.T) {
 		h.WantLog("connection closed", "transactions were enabled")
 
 		offered(askedAgain)
-		wantCodes(t, askedAgain, initRequest(5, "x"), 0)
+		wantCodes(t, askedAgain, initRequest(5, "x"), errcode.None)
 	})
 }
 
@@ -146,10 +149,10 @@ func TestFindCoordinatorNamesTheLeaderOfThePartition(t *testing.T) {
 	node.SetTransactions(true)
 	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		h.Node.CreateErr = metadata.ErrInvalidReplication
-		wantCodes(t, c, findRequest(), 15)
+		wantCodes(t, c, findRequest(), errcode.CoordinatorNotAvailable)
 		h.WantLog("failed to create the transaction state topic")
 		h.Node.CreateErr = nil
-		wantCodes(t, c, findRequest(), 0)
+		wantCodes(t, c, findRequest(), errcode.None)
 
 		h.Node.SetLeader(metadata.TransactionsTopic, 'a'%5, 8, 4)
 		h.Node.SetLeader(metadata.TransactionsTopic, 'b'%5, -1, 4)
