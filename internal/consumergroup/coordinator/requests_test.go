@@ -45,13 +45,13 @@ func (m *member) beat(n *fakeNode) error {
 	return a.Err
 }
 
-// want sends a heartbeat to n and checks the epoch and the partitions, as in "2 t[0 1]".
+// want sends a heartbeat to n and checks the result, as in "epoch 2, owns t[0 1]".
 func (m *member) want(n *fakeNode, want string) {
 	n.t.Helper()
 	err := m.beat(n)
-	got := fmt.Sprint(m.Epoch)
+	got := fmt.Sprint("epoch ", m.Epoch)
 	for _, t := range m.Owned {
-		got += fmt.Sprintf(" %s%v", t.Name, t.Partitions)
+		got += fmt.Sprintf(", owns %s%v", t.Name, t.Partitions)
 	}
 	if err != nil || got != want {
 		n.t.Fatalf("member %s: %q, %v; want %q", m.Member, got, err, want)
@@ -72,7 +72,7 @@ func TestConsumerProtocolNeedsClusterVersion2(t *testing.T) {
 			t.Fatalf("with stale metadata: %v, want the retriable %v", err, ErrLoading)
 		}
 		c.set(func() { n.stale = nil })
-		a.want(n, "2 t[0 1]")
+		a.want(n, "epoch 2, owns t[0 1]")
 	})
 }
 
@@ -84,7 +84,7 @@ func TestConsumerGroupSurvivesFailoverToStaleNode(t *testing.T) {
 			next.stale = c.state.View()
 			c.apply(&metadata.CreateTopic{Name: "u", ID: metadata.ID{7}, Partitions: [][]int32{{1}}})
 		})
-		a.want(old, "2 u[0]")
+		a.want(old, "epoch 2, owns u[0]")
 		for i := range 50 {
 			if err := old.commitOffset("other", int64(i)); err != nil {
 				t.Fatal(err)
@@ -98,14 +98,14 @@ func TestConsumerGroupSurvivesFailoverToStaleNode(t *testing.T) {
 		old.learn()
 		for range 3 {
 			pass(20 * time.Second)
-			a.want(next, "2 u[0]")
+			a.want(next, "epoch 2, owns u[0]")
 		}
 		b := newMember("g", "b", "t")
-		b.want(next, "2")
+		b.want(next, "epoch 2")
 		c.set(func() { next.stale = nil })
 		pass(2 * time.Second)
-		b.want(next, "3 t[0 1]")
-		a.want(next, "3 u[0]")
+		b.want(next, "epoch 3, owns t[0 1]")
+		a.want(next, "epoch 3, owns u[0]")
 	})
 }
 
@@ -113,11 +113,11 @@ func TestConsumerGroupSurvivesFailoverToStaleNode(t *testing.T) {
 func TestDeposedCoordinatorRepeatsNoAssignment(t *testing.T) {
 	withinFinalized(t, 2, Config{}, func(t *testing.T, c *cluster) {
 		old, next, a := c.nodes[0], c.nodes[1], newMember("g", "a", "t")
-		a.want(old, "2 t[0 1]")
+		a.want(old, "epoch 2, owns t[0 1]")
 		c.elect(next, 0)
 		synctest.Wait()
-		newMember("g", "b", "t").want(next, "3")
-		a.want(next, "2 t[0]")
+		newMember("g", "b", "t").want(next, "epoch 3")
+		a.want(next, "epoch 2, owns t[0]")
 		late := new(call).run(func() error { return a.beat(old) })
 		old.learn()
 		synctest.Wait()
@@ -132,21 +132,21 @@ func TestSlowRegexDelaysNoOtherGroup(t *testing.T) {
 		n, slow, quick, release := c.nodes[0], newMember("slow", "a"), newMember("quick", "a"), make(chan struct{})
 		slow.Regex, quick.Regex = new("t"), new("t")
 		slow.MayDescribe = func(string) bool { <-release; return true }
-		slow.want(n, "2")
-		quick.want(n, "2")
+		slow.want(n, "epoch 2")
+		quick.want(n, "epoch 2")
 		pass(time.Second)
-		quick.want(n, "3 t[0 1]")
-		slow.want(n, "2")
+		quick.want(n, "epoch 3, owns t[0 1]")
+		slow.want(n, "epoch 2")
 		close(release)
 		synctest.Wait()
-		slow.want(n, "3 t[0 1]")
+		slow.want(n, "epoch 3, owns t[0 1]")
 	})
 }
 
 func TestFullDiskStopsJoinsAndAssignmentsButNotHeartbeats(t *testing.T) {
 	withinFinalized(t, 1, Config{}, func(t *testing.T, c *cluster) {
 		n, a := c.nodes[0], newMember("g", "a", "t", "u")
-		a.want(n, "2 t[0 1]")
+		a.want(n, "epoch 2, owns t[0 1]")
 		n.full.Store(true)
 		c.set(func() { c.apply(&metadata.CreateTopic{Name: "u", ID: metadata.ID{7}, Partitions: [][]int32{{1}}}) })
 		pass(time.Second)
@@ -158,9 +158,9 @@ func TestFullDiskStopsJoinsAndAssignmentsButNotHeartbeats(t *testing.T) {
 		if err := changed.beat(n); !errors.Is(err, ErrDiskFull) || c.size() != size {
 			t.Fatalf("new subscription: %v and %d more log bytes, want %v and none", err, c.size()-size, ErrDiskFull)
 		}
-		a.want(n, "2 t[0 1]")
+		a.want(n, "epoch 2, owns t[0 1]")
 		n.full.Store(false)
-		a.want(n, "3 t[0 1] u[0]")
+		a.want(n, "epoch 3, owns t[0 1], owns u[0]")
 	})
 }
 
@@ -170,9 +170,9 @@ func TestConsumerGroupInReadsMetricsAndLog(t *testing.T) {
 	}
 	withinFinalized(t, 1, Config{Timing: timing}, func(t *testing.T, c *cluster) {
 		n := c.nodes[0]
-		newMember("g", "a", "t").want(n, "2 t[0 1]")
+		newMember("g", "a", "t").want(n, "epoch 2, owns t[0 1]")
 		c.lines.wantOnly(t, "rebalance started group=g reason=member joined member_id=a", "rebalance completed group=g generation=2 members=1 protocol=uniform")
-		newMember("g", "b", "t").want(n, "3")
+		newMember("g", "b", "t").want(n, "epoch 3")
 		described := n.groups.DescribeConsumer(Caller{}, []string{"g", "unknown"})
 		if d := described[0].Value; d == nil || len(d.Members) != 2 || !errors.Is(described[1].Err, store.ErrGroupNotFound) {
 			t.Errorf("DescribeConsumer = %+v", described)

@@ -92,6 +92,9 @@ func (n *fakeNode) commitPending(j txn.Join, offset int64) error {
 	return n.commitPendingAs(j, nonMember, oldTopic, offset)
 }
 
+// The outcomes that writeMarker takes.
+const commitMarker, abortMarker = true, false
+
 func (n *fakeNode) writeMarker(number txn.Number, commit bool) error {
 	return n.groups.WriteMarker(n.t.Context(), 0, txn.Marker{ProducerID: producer.ID, Number: number, Commit: commit})
 }
@@ -122,17 +125,17 @@ func TestLateAndRepeatedMarkersAreHarmless(t *testing.T) {
 	withTransactions(t, func(t *testing.T, n, _ *fakeNode, f *fakeTransactions) {
 		wantError(t, n.commitPending(producer, 10), nil)
 		wantState(t, n, -1, 1)
-		wantError(t, n.writeMarker(1, true), nil)
+		wantError(t, n.writeMarker(1, commitMarker), nil)
 		wantState(t, n, 10)
 		f.set(func() { f.number = 2 })
 		wantError(t, n.commitPending(producer, 20), nil)
 		size := n.size()
-		wantError(t, errors.Join(n.writeMarker(1, true), n.writeMarker(1, false)), nil)
+		wantError(t, errors.Join(n.writeMarker(1, commitMarker), n.writeMarker(1, abortMarker)), nil)
 		wantState(t, n, 10, 2)
 		if n.size() != size {
 			t.Errorf("repeated markers wrote %d bytes", n.size()-size)
 		}
-		wantError(t, n.writeMarker(2, false), nil)
+		wantError(t, n.writeMarker(2, abortMarker), nil)
 		wantState(t, n, 10)
 	})
 }
@@ -155,7 +158,7 @@ func TestOpenTransactionNeedsNoJoin(t *testing.T) {
 			t.Errorf("after a failed join: %v, want only ErrLoading", err)
 		}
 		f.wantCalls(t, 4, 0)
-		wantError(t, n.writeMarker(1, true), nil)
+		wantError(t, n.writeMarker(1, commitMarker), nil)
 		wantState(t, n, 11)
 	})
 }
@@ -163,13 +166,13 @@ func TestOpenTransactionNeedsNoJoin(t *testing.T) {
 func TestMarkerVoidsTheReplyToAJoin(t *testing.T) {
 	withTransactions(t, func(t *testing.T, n, _ *fakeNode, f *fakeTransactions) {
 		finish := f.delayCommit(n, 10)
-		wantError(t, n.writeMarker(1, false), nil)
+		wantError(t, n.writeMarker(1, abortMarker), nil)
 		wantError(t, finish(), ErrLoading)
 		wantState(t, n, -1)
 
 		f.set(func() { f.number = 2 })
 		finish = f.delayCommit(n, 20)
-		wantError(t, n.writeMarker(1, false), nil) // of another transaction
+		wantError(t, n.writeMarker(1, abortMarker), nil) // of another transaction
 		wantError(t, finish(), nil)
 		wantState(t, n, -1, 2)
 	})
@@ -180,7 +183,7 @@ func TestNewTermVoidsTheReplyToAJoin(t *testing.T) {
 		finish := f.delayCommit(a, 10)
 		a.elect(b, 0)
 		synctest.Wait()
-		wantError(t, b.writeMarker(1, false), nil)
+		wantError(t, b.writeMarker(1, abortMarker), nil)
 		a.elect(a, 0)
 		wantError(t, finish(), ErrNotCoordinator)
 		wantState(t, a, -1)
@@ -193,7 +196,7 @@ func TestSlowJoinDoesNotOvertakeALaterCommit(t *testing.T) {
 		finish := f.delayCommit(n, 10)
 		wantError(t, n.commitPending(producer, 20), nil)
 		wantError(t, finish(), ErrLoading)
-		wantError(t, n.writeMarker(1, true), nil)
+		wantError(t, n.writeMarker(1, commitMarker), nil)
 		wantState(t, n, 20)
 	})
 }
@@ -208,7 +211,7 @@ func TestTransactionWithoutAMarkerIsChecked(t *testing.T) {
 		f.wantCalls(t, 2, 1)
 		pass(checkInterval * time.Millisecond)
 		f.wantCalls(t, 2, 2)
-		wantError(t, n.writeMarker(1, false), nil)
+		wantError(t, n.writeMarker(1, abortMarker), nil)
 		pass(2 * checkInterval * time.Millisecond)
 		wantError(t, n.commitPending(next, 20), nil)
 		f.wantCalls(t, 3, 2)
@@ -225,13 +228,13 @@ func TestPendingOffsetsSurviveFailover(t *testing.T) {
 		f.wantCalls(t, 2, 1)
 
 		// The old coordinator ends the transaction in its memory, and then finds it closed.
-		first := new(call).run(func() error { return a.writeMarker(1, true) })
-		repeated := new(call).run(func() error { return a.writeMarker(1, true) })
+		first := new(call).run(func() error { return a.writeMarker(1, commitMarker) })
+		repeated := new(call).run(func() error { return a.writeMarker(1, commitMarker) })
 		a.learn()
 		synctest.Wait()
 		wantError(t, first.err, ErrNotCoordinator)
 		wantError(t, repeated.err, ErrNotCoordinator)
-		wantError(t, b.writeMarker(1, true), nil)
+		wantError(t, b.writeMarker(1, commitMarker), nil)
 		wantState(t, b, 11)
 	})
 }
@@ -242,7 +245,7 @@ func TestDeposedCoordinatorAcknowledgesNoMarker(t *testing.T) {
 		a.elect(b, 0)
 		synctest.Wait()
 		wantError(t, b.commitPending(producer, 10), nil)
-		marker := new(call).run(func() error { return a.writeMarker(1, true) })
+		marker := new(call).run(func() error { return a.writeMarker(1, commitMarker) })
 		a.learn()
 		synctest.Wait()
 		wantError(t, marker.err, ErrNotCoordinator)
@@ -254,10 +257,10 @@ func TestMarkerWaitsForDiskSpace(t *testing.T) {
 		wantError(t, n.commitPending(producer, 10), nil)
 		n.full.Store(true)
 		wantError(t, n.commitPending(producer, 11), ErrDiskFull)
-		wantError(t, n.writeMarker(1, true), ErrDiskFull)
-		wantError(t, n.writeMarker(2, true), nil) // which writes nothing
+		wantError(t, n.writeMarker(1, commitMarker), ErrDiskFull)
+		wantError(t, n.writeMarker(2, commitMarker), nil) // which writes nothing
 		n.full.Store(false)
-		wantError(t, n.writeMarker(1, true), nil)
+		wantError(t, n.writeMarker(1, commitMarker), nil)
 		wantState(t, n, 10)
 	})
 }
@@ -265,7 +268,7 @@ func TestMarkerWaitsForDiskSpace(t *testing.T) {
 func TestLargeTransactionalCommitJoinsOnce(t *testing.T) {
 	withTransactions(t, func(t *testing.T, n, _ *fakeNode, f *fakeTransactions) {
 		rows, err := n.groups.CommitTransactional(Caller{}, producer, nonMember, manyOffsets(stepItems+1))
-		wantError(t, errors.Join(append(rows, err, n.writeMarker(1, true))...), nil)
+		wantError(t, errors.Join(append(rows, err, n.writeMarker(1, commitMarker))...), nil)
 		f.wantCalls(t, 1, 0)
 		if got := len(n.groups.Committed(Caller{}, []OffsetQuery{{Group: "g"}})[0].Value); got != stepItems+1 {
 			t.Errorf("%d committed offsets, want %d", got, stepItems+1)
@@ -277,7 +280,7 @@ func TestLateCommitKeepsTheNewTopicsPendingOffset(t *testing.T) {
 	withTransactions(t, func(t *testing.T, n, _ *fakeNode, _ *fakeTransactions) {
 		n.recreateTopic()
 		wantError(t, n.commitPendingAs(producer, nonMember, newTopic, 5), nil)
-		wantError(t, errors.Join(n.commitPending(producer, 1000), n.commitToTopic("g", oldTopic, 1001), n.writeMarker(1, true)), nil)
+		wantError(t, errors.Join(n.commitPending(producer, 1000), n.commitToTopic("g", oldTopic, 1001), n.writeMarker(1, commitMarker)), nil)
 		wantState(t, n, 5)
 	})
 }
@@ -287,7 +290,7 @@ func TestTransactionalCommitChecksTheMember(t *testing.T) {
 		j := joinRequest("classic", "")
 		j.Instance = new("i")
 		joined := n.groups.Join(Caller{}, j) // the group stays in CompletingRebalance
-		newMember("consumer", "a", "t").want(n, "2 t[0 1]")
+		newMember("consumer", "a", "t").want(n, "epoch 2, owns t[0 1]")
 		for _, c := range []struct {
 			m    store.Membership
 			want error
@@ -310,7 +313,7 @@ func TestTransactionalCommitChecksTheMember(t *testing.T) {
 		}
 
 		// The member is checked after the join, during which it leaves.
-		wantError(t, n.writeMarker(1, false), nil)
+		wantError(t, n.writeMarker(1, abortMarker), nil)
 		f.set(func() { f.number, f.delayed = 2, true })
 		commit := new(call).run(func() error {
 			return n.commitPendingAs(producer, store.Membership{Group: "classic", Member: joined.Member, Generation: 1}, oldTopic, 1)

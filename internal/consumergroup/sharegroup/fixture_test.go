@@ -183,8 +183,12 @@ func (s *shard) wantErr(got, want error) {
 	}
 }
 
-// want checks a response, whose assignment is written as "t*2 u*1", or as "-" if it has none. It
-// returns the member epoch.
+const (
+	noAssignment    = "no assignment" // the member keeps the one that it has
+	emptyAssignment = ""
+)
+
+// want checks the assignment of a response, and returns the member epoch.
 func (s *shard) want(a Heartbeated, assignment string) Epoch {
 	s.t.Helper()
 	if got := format(a.Assignment); a.Err != nil || got != assignment {
@@ -195,13 +199,17 @@ func (s *shard) want(a Heartbeated, assignment string) Epoch {
 
 func format(assignment []Topic) string {
 	if assignment == nil {
-		return "-"
+		return noAssignment
 	}
 	var topics []string
 	for _, t := range assignment {
-		topics = append(topics, fmt.Sprintf("%s*%d", t.Name, t.Partitions))
+		noun := "partitions"
+		if t.Partitions == 1 {
+			noun = "partition"
+		}
+		topics = append(topics, fmt.Sprintf("%d %s of %s", t.Partitions, noun, t.Name))
 	}
-	return strings.Join(topics, " ")
+	return strings.Join(topics, ", ")
 }
 
 func (s *shard) liveRecords() (records []store.Record) {

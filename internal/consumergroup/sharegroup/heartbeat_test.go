@@ -41,45 +41,45 @@ func TestCheckRejectsInvalidHeartbeats(t *testing.T) {
 
 func TestEveryMemberGetsAllPartitionsOfItsTopics(t *testing.T) {
 	s := newShard(t)
-	a := s.want(s.beat("a", JoinEpoch, "u", "t", "missing", "t"), "t*2 u*1")
-	b := s.want(s.beat("b", JoinEpoch, "t"), "t*2")
+	a := s.want(s.beat("a", JoinEpoch, "u", "t", "missing", "t"), "2 partitions of t, 1 partition of u")
+	b := s.want(s.beat("b", JoinEpoch, "t"), "2 partitions of t")
 
 	// Neither another member nor an unrelated topic costs a record.
 	s.flush()
 	s.createTopic("other", 1)
-	s.want(s.beat("a", a), "-")
-	s.want(s.beat("a", a, "missing", "t", "u"), "t*2 u*1")
+	s.want(s.beat("a", a), noAssignment)
+	s.want(s.beat("a", a, "missing", "t", "u"), "2 partitions of t, 1 partition of u")
 	if n := s.flush(); n != 0 {
 		t.Errorf("unchanged heartbeats wrote %d records", n)
 	}
 
 	s.createTopic("missing", 3)
-	a = s.want(s.beat("a", a), "missing*3 t*2 u*1")
+	a = s.want(s.beat("a", a), "3 partitions of missing, 2 partitions of t, 1 partition of u")
 	s.growTopic("t")
-	b = s.want(s.beat("b", b), "t*3")
+	b = s.want(s.beat("b", b), "3 partitions of t")
 	s.createTopic("t", 3)
-	b = s.want(s.beat("b", b), "t*3")
+	b = s.want(s.beat("b", b), "3 partitions of t")
 	s.setTopic(Topic{Name: "t"})
-	s.want(s.beat("b", b), "")
-	s.want(s.beat("a", a, []string{}...), "")
+	s.want(s.beat("b", b), emptyAssignment)
+	s.want(s.beat("a", a, []string{}...), emptyAssignment)
 }
 
 func TestLostResponsesAreRepeatedAndOtherEpochsFenced(t *testing.T) {
 	s := newShard(t)
-	known := s.want(s.beat("a", JoinEpoch, "t"), "t*2")
+	known := s.want(s.beat("a", JoinEpoch, "t"), "2 partitions of t")
 
 	// The member misses two responses in a row, and its coordinator changes.
 	s.growTopic("t")
-	missed := s.want(s.beat("a", known), "t*3")
+	missed := s.want(s.beat("a", known), "3 partitions of t")
 	s.growTopic("t")
-	s.want(s.beat("a", known), "t*4")
+	s.want(s.beat("a", known), "4 partitions of t")
 	s.failOver()
-	current := s.want(s.beat("a", known), "t*4")
-	s.want(s.beat("a", current), "-")
+	current := s.want(s.beat("a", known), "4 partitions of t")
+	s.want(s.beat("a", current), noAssignment)
 
 	s.wantErr(s.beat("a", missed).Err, ErrFencedEpoch)
 	s.wantErr(s.beat("a", current+1).Err, ErrFencedEpoch)
-	s.want(s.beat("a", JoinEpoch, "t"), "t*4")
+	s.want(s.beat("a", JoinEpoch, "t"), "4 partitions of t")
 }
 
 func TestMemberOfAMissingGroupIsToldToJoinAgain(t *testing.T) {
@@ -90,20 +90,20 @@ func TestMemberOfAMissingGroupIsToldToJoinAgain(t *testing.T) {
 		t.Error("a rejected heartbeat has created the group")
 	}
 
-	s.want(s.beat("a", JoinEpoch, "t"), "t*2")
+	s.want(s.beat("a", JoinEpoch, "t"), "2 partitions of t")
 	s.wantErr(s.beat("b", 2).Err, store.ErrUnknownMember)
 	s.wantErr(s.beat("b", LeaveEpoch).Err, store.ErrUnknownMember)
 }
 
 func TestSessionsExpireAndRestartWithTheCoordinator(t *testing.T) {
 	s := newShard(t)
-	a := s.want(s.beat("a", JoinEpoch, "t"), "t*2")
-	b := s.want(s.beat("b", JoinEpoch, "t"), "t*2")
+	a := s.want(s.beat("a", JoinEpoch, "t"), "2 partitions of t")
+	b := s.want(s.beat("b", JoinEpoch, "t"), "2 partitions of t")
 	s.pass(sessionTimeout - 1)
 	s.failOver()
 
 	s.pass(sessionTimeout - 1)
-	s.want(s.beat("a", a), "-")
+	s.want(s.beat("a", a), noAssignment)
 	s.pass(1)
 	s.wantErr(s.beat("b", b).Err, store.ErrUnknownMember)
 	if events := s.store.TakeEvents(); len(events) != 1 || events[0].Kind != store.ShareMemberTimedOut || events[0].Cause.Member != "b" {
@@ -121,10 +121,10 @@ func TestSessionsExpireAndRestartWithTheCoordinator(t *testing.T) {
 
 func TestMembersStayWhileTopicsAreUnconfirmed(t *testing.T) {
 	s := newShard(t)
-	a := s.want(s.beat("a", JoinEpoch, "t"), "t*2")
+	a := s.want(s.beat("a", JoinEpoch, "t"), "2 partitions of t")
 	s.SetTopics(nil)
 
-	s.want(s.beat("a", a), "-")
+	s.want(s.beat("a", a), noAssignment)
 	s.wantErr(s.beat("b", JoinEpoch, "t").Err, ErrNoTopics)
 	for range 3 {
 		s.pass(sessionTimeout - 1)
@@ -132,12 +132,12 @@ func TestMembersStayWhileTopicsAreUnconfirmed(t *testing.T) {
 	}
 
 	s.SetTopics(s.topics)
-	s.want(s.beat("a", a, "t"), "t*2")
+	s.want(s.beat("a", a, "t"), "2 partitions of t")
 }
 
 func TestWriteErrorStopsOnlyWhatNeedsARecord(t *testing.T) {
 	s := newShard(t)
-	a := s.want(s.beat("a", JoinEpoch, "t"), "t*2")
+	a := s.want(s.beat("a", JoinEpoch, "t"), "2 partitions of t")
 	p := s.must(s.join("t", 0, 4))
 	s.flush()
 	full := errors.New("disk is full")
@@ -149,7 +149,7 @@ func TestWriteErrorStopsOnlyWhatNeedsARecord(t *testing.T) {
 	s.wantErr(err, full)
 
 	s.growTopic("t")
-	s.want(s.beat("a", a), "t*3")
+	s.want(s.beat("a", a), "3 partitions of t")
 	later := p
 	later.Start++
 	if s.must(s.join("t", 0, 9)) != p || s.must(s.report("t", 0, later)) != p || s.flush() > 0 {
@@ -157,19 +157,19 @@ func TestWriteErrorStopsOnlyWhatNeedsARecord(t *testing.T) {
 	}
 
 	s.SetWriteError(nil)
-	s.want(s.beat("a", s.want(s.beat("a", a), "t*3")), "-")
+	s.want(s.beat("a", s.want(s.beat("a", a), "3 partitions of t")), noAssignment)
 }
 
 func TestGroupSizeIsLimited(t *testing.T) {
 	s := newShard(t)
 	for _, member := range []string{"a", "b", "c"} {
-		s.want(s.beat(member, JoinEpoch, "t"), "t*2")
+		s.want(s.beat(member, JoinEpoch, "t"), "2 partitions of t")
 	}
 	s.wantErr(s.beat("d", JoinEpoch, "t").Err, store.ErrGroupFull)
 
 	// A lower limit removes no member.
 	s.maxSize = 1
-	s.want(s.beat("a", JoinEpoch, "u"), "u*1")
+	s.want(s.beat("a", JoinEpoch, "u"), "1 partition of u")
 }
 
 func TestMemoryIsLimited(t *testing.T) {
@@ -200,7 +200,7 @@ func TestMemoryIsLimited(t *testing.T) {
 	s.wantErr(fill("i"), store.ErrStateLimit)
 
 	// At the limit, a partition gets an error and is not told that the group has no position.
-	s.want(s.beat("0", JoinEpoch, "t"), "t*2")
+	s.want(s.beat("0", JoinEpoch, "t"), "2 partitions of t")
 	_, err := s.join("t", 0, 0)
 	s.wantErr(err, store.ErrStateLimit)
 }
@@ -215,9 +215,9 @@ func TestCheckKeepsNoRoomForRepeatedTopics(t *testing.T) {
 
 func TestEpochStaysPositive(t *testing.T) {
 	s := newShard(t)
-	s.want(s.beat("a", JoinEpoch, "t"), "t*2")
+	s.want(s.beat("a", JoinEpoch, "t"), "2 partitions of t")
 	s.groups["g"].epoch = math.MaxInt32
-	if epoch := s.want(s.beat("b", JoinEpoch, "t"), "t*2"); epoch != 1 {
+	if epoch := s.want(s.beat("b", JoinEpoch, "t"), "2 partitions of t"); epoch != 1 {
 		t.Errorf("epoch = %d, want 1", epoch)
 	}
 }
@@ -263,7 +263,7 @@ func TestConsumerRequestsCannotTouchAShareGroup(t *testing.T) {
 		if visible || s.flush() > 0 {
 			t.Errorf("%s: the share group was described as a consumer group, or changed", state)
 		}
-		s.want(s.beat("a", JoinEpoch, "t"), "t*2")
+		s.want(s.beat("a", JoinEpoch, "t"), "2 partitions of t")
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 
 func TestFirstJoinForASubscriberIsStored(t *testing.T) {
 	s := newShard(t)
-	s.want(s.beat("a", JoinEpoch, "t"), "t*2")
+	s.want(s.beat("a", JoinEpoch, "t"), "2 partitions of t")
 	if p := s.must(s.join("u", 0, 5)); p.Exists() {
 		t.Errorf("position in a topic without a subscriber = %+v, want none", p)
 	}
@@ -34,7 +34,7 @@ func TestFirstJoinForASubscriberIsStored(t *testing.T) {
 
 func TestAddedPartitionsStartAtZero(t *testing.T) {
 	s := newShard(t)
-	s.want(s.beat("a", JoinEpoch, "t"), "t*2")
+	s.want(s.beat("a", JoinEpoch, "t"), "2 partitions of t")
 	s.must(s.join("t", 0, 5))
 	s.growTopic("t")
 	s.failOver()
@@ -72,7 +72,7 @@ func TestStaleReportBringsNothingBack(t *testing.T) {
 		s.wantErr(s.alter("t", 0, 3), nil)
 		old := s.stored("t", 0)
 		s.wantErr(remove(s), nil)
-		s.want(s.beat("a", JoinEpoch, "t"), "t*2")
+		s.want(s.beat("a", JoinEpoch, "t"), "2 partitions of t")
 		s.flush()
 
 		if got := s.must(s.report("t", 0, old)); got != (share.Position{}) || s.flush() > 0 {

@@ -43,7 +43,8 @@ func mustStore(t *testing.T, errs []error) {
 	}
 }
 
-// wantStable checks all offsets of the group "g", as in "t/0=7 t/1=unstable".
+// wantStable checks all offsets of the group "g". In "t/0=7 t/1=unstable", partition 0 of topic t
+// has the offset 7, and partition 1 has a pending one.
 func wantStable(t *testing.T, s *Store, want string) {
 	t.Helper()
 	var got []string
