@@ -36,10 +36,10 @@ func TestRecordsBehindARejectedBatchAreNotMisreported(t *testing.T) {
 		failover                bool
 		certain                 bool // no record may be in doubt
 	}{
-		"idempotent":          {"true", "86400000", false, true},
-		"after a failover":    {"true", "86400000", true, true},
-		"expired producer":    {"true", "1", false, false},
-		"without idempotence": {"false", "86400000", false, false},
+		"idempotent":          {idempotence: "true", expiration: "86400000", failover: false, certain: true},
+		"after a failover":    {idempotence: "true", expiration: "86400000", failover: true, certain: true},
+		"expired producer":    {idempotence: "true", expiration: "1", failover: false, certain: false},
+		"without idempotence": {idempotence: "false", expiration: "86400000", failover: false, certain: false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -97,12 +97,18 @@ func TestDuplicateIsClaimedOnlyWithProof(t *testing.T) {
 	}
 	for properties, steps := range map[string][]step{
 		"": {
-			{"below the high watermark at the start", 9, true}, {"at it", 10, false}, {"behind a gap", 15, false},
-			{"this producer's own", 15, true}, {"negative", noOffset, true}, {"next", 16, false}, {"late retry", -1, false},
-			{"", noOffset, true}, {"", 3, false},
+			{key: "below the high watermark at the start", base: 9, duplicate: true},
+			{key: "at it", base: 10},
+			{key: "behind a gap", base: 15},
+			{key: "this producer's own", base: 15, duplicate: true},
+			{key: "negative", base: noOffset, duplicate: true},
+			{key: "next", base: 16},
+			{key: "late retry", base: -1},
+			{key: "", base: noOffset, duplicate: true},
+			{key: "", base: 3},
 		},
 		// A failover can lose such records, and reuse their offsets.
-		"acks=1": {{"a", 20, false}, {"b", 10, false}, {"c", 9, true}},
+		"acks=1": {{key: "a", base: 20}, {key: "b", base: 10}, {key: "c", base: 9, duplicate: true}},
 	} {
 		topic := byHeader()
 		topic.end = 10

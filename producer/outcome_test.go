@@ -189,10 +189,10 @@ func TestUnexpectedTrafficPutsRecordsInDoubt(t *testing.T) {
 		written []byte
 		want    bool
 	}{
-		"as expected":        {"a", frame, true},
-		"part of a request":  {"a", frame[:20], false},
-		"unseen batch":       {"b", frame, false},
-		"unreadable records": {"", frame, false},
+		"as expected":        {encoded: "a", written: frame, want: true},
+		"part of a request":  {encoded: "a", written: frame[:20], want: false},
+		"unseen batch":       {encoded: "b", written: frame, want: false},
+		"unreadable records": {encoded: "", written: frame, want: false},
 	} {
 		tr := newTraffic()
 		tr.encode(c.encoded)

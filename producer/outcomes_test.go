@@ -62,7 +62,12 @@ func TestOutcomeTableForgetsIgnoredResponses(t *testing.T) {
 	for _, c := range []struct {
 		ticket, offset int64
 		known          bool
-	}{{retried, 30, true}, {ignored, unknown, false}, {other, 20, true}, {7, 7, false}} {
+	}{
+		{ticket: retried, offset: 30, known: true},
+		{ticket: ignored, offset: unknown, known: false},
+		{ticket: other, offset: 20, known: true},
+		{ticket: 7, offset: 7, known: false},
+	} {
 		if offset, outcome, known := table.take(c.ticket); offset != c.offset || outcome != wire.OutcomeStored || known != c.known {
 			t.Errorf("take(%d) = %d, %d, %v; want offset %d, known %v", c.ticket, offset, outcome, known, c.offset, c.known)
 		}

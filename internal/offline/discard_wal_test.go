@@ -36,7 +36,7 @@ func dataListing(t *testing.T, fs vfs.FS) string {
 // logEnds describes the partitions of an inspection.
 func logEnds(found offline.Inspection) (ends []string) {
 	for _, g := range found.Groups[1:] {
-		ends = append(ends, fmt.Sprintf("%s %d %t", g.Topic, g.Next, g.Opens))
+		ends = append(ends, fmt.Sprintf("%s: next offset %d, opens: %t", g.Topic, g.Next, g.Opens))
 	}
 	return ends
 }
@@ -47,7 +47,12 @@ func TestInspectReplaysWALInMemory(t *testing.T) {
 		c := nodetest.CrashWithWAL(t)
 		before := nodetest.Listing(t, c.FS, nodetest.Config.Dir)
 		found, err := offline.Inspect(nodetest.OfflineEnv(c.FS, 2), nodetest.Config.Dir)
-		want := []string{"__consumer_offsets 6 true", "gap 6 true", "tail 6 true", "whole 6 true"}
+		want := []string{
+			"__consumer_offsets: next offset 6, opens: true",
+			"gap: next offset 6, opens: true",
+			"tail: next offset 6, opens: true",
+			"whole: next offset 6, opens: true",
+		}
 		if err != nil || len(found.Problems) > 0 || found.Replay.Groups != 4 || !slices.Equal(logEnds(found), want) {
 			t.Fatalf("Inspect = %+v, %v, want %v", found, err, want)
 		}

@@ -14,14 +14,14 @@ func TestOffsetDeltasOfACompactedBatch(t *testing.T) {
 		last   int32
 		valid  bool
 	}{
-		{[]int32{5}, 5, true},
-		{[]int32{0, 2, 300}, 300, true},
-		{[]int32{1, 2}, 9, true},
-		{[]int32{1, 2}, 1, false},
-		{[]int32{2, 2}, 5, false},
-		{[]int32{3, 1}, 5, false},
-		{[]int32{-1, 5}, 5, false},
-		{[]int32{5, 6}, 5, false},
+		{deltas: []int32{5}, last: 5, valid: true},
+		{deltas: []int32{0, 2, 300}, last: 300, valid: true},
+		{deltas: []int32{1, 2}, last: 9, valid: true},
+		{deltas: []int32{1, 2}, last: 1, valid: false},
+		{deltas: []int32{2, 2}, last: 5, valid: false},
+		{deltas: []int32{3, 1}, last: 5, valid: false},
+		{deltas: []int32{-1, 5}, last: 5, valid: false},
+		{deltas: []int32{5, 6}, last: 5, valid: false},
 	} {
 		var plain, encoded []byte
 		for _, delta := range c.deltas {

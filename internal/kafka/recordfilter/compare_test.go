@@ -106,12 +106,12 @@ func TestHeaderOfTheIdempotencyKeyIsMatchedAsItsTopicMatchesIt(t *testing.T) {
 		condition string
 		want      bool
 	}{
-		{anyCase, "idempotency-key=pay-1", true},
-		{anyCase, "IDEMPOTENCY-KEY", true},
-		{anyCase, "idempotency-key=PAY-1", false},
-		{anyCase, "source", false},
-		{wire.KeySource{By: "header", Header: "idempotency-key"}, "idempotency-key=pay-1", false},
-		{wire.KeySource{By: "key", Header: "idempotency-key", IgnoreCase: true}, "idempotency-key=pay-1", false},
+		{keys: anyCase, condition: "idempotency-key=pay-1", want: true},
+		{keys: anyCase, condition: "IDEMPOTENCY-KEY", want: true},
+		{keys: anyCase, condition: "idempotency-key=PAY-1", want: false},
+		{keys: anyCase, condition: "source", want: false},
+		{keys: wire.KeySource{By: "header", Header: "idempotency-key"}, condition: "idempotency-key=pay-1", want: false},
+		{keys: wire.KeySource{By: "key", Header: "idempotency-key", IgnoreCase: true}, condition: "idempotency-key=pay-1", want: false},
 	} {
 		r := Record{Headers: headersOf("Idempotency-Key", "pay-1", "Source", "web"), KeySource: c.keys}
 		if got, err := mustNew(t, Spec{Headers: []string{c.condition}}).Match(t.Context(), r); got != c.want || err != nil {

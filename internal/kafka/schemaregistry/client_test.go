@@ -73,22 +73,22 @@ func TestUnusableResponses(t *testing.T) {
 		// Whether the registry counts as unavailable, if it responds like this for all or for one ID.
 		forAll, forOne bool
 	}{
-		{302, "", "redirects are not followed", true, false},
-		{401, "", "user and password", true, false},
-		{500, `{"error_code":50001}`, "500", true, false},
-		{408, "", "408", true, true},
-		{429, "", "429", true, true},
-		{503, "", "503", true, true},
-		{200, "<html>", "not a schema", false, false},
-		{200, "{}", "not a schema", false, false},
-		{200, strings.Repeat("[", 1e5), "not a schema", false, false},
-		{200, strings.Repeat(" ", 2*schemaBytesMax+1), "above the limit", false, false},
-		{400, "", "400", false, false},
-		{403, "", "403 Forbidden", false, false},
-		{404, "<html>", "check the registry's URL", false, false},
-		{404, `{"error_code":404}`, "check the registry's URL", false, false},
-		{404, `{"error_code":40403}`, "schema 1: not found", false, false},
-		{422, "", "422", false, false},
+		{status: 302, body: "", want: "redirects are not followed", forAll: true, forOne: false},
+		{status: 401, body: "", want: "user and password", forAll: true, forOne: false},
+		{status: 500, body: `{"error_code":50001}`, want: "500", forAll: true, forOne: false},
+		{status: 408, body: "", want: "408", forAll: true, forOne: true},
+		{status: 429, body: "", want: "429", forAll: true, forOne: true},
+		{status: 503, body: "", want: "503", forAll: true, forOne: true},
+		{status: 200, body: "<html>", want: "not a schema", forAll: false, forOne: false},
+		{status: 200, body: "{}", want: "not a schema", forAll: false, forOne: false},
+		{status: 200, body: strings.Repeat("[", 1e5), want: "not a schema", forAll: false, forOne: false},
+		{status: 200, body: strings.Repeat(" ", 2*schemaBytesMax+1), want: "above the limit", forAll: false, forOne: false},
+		{status: 400, body: "", want: "400", forAll: false, forOne: false},
+		{status: 403, body: "", want: "403 Forbidden", forAll: false, forOne: false},
+		{status: 404, body: "<html>", want: "check the registry's URL", forAll: false, forOne: false},
+		{status: 404, body: `{"error_code":404}`, want: "check the registry's URL", forAll: false, forOne: false},
+		{status: 404, body: `{"error_code":40403}`, want: "schema 1: not found", forAll: false, forOne: false},
+		{status: 422, body: "", want: "422", forAll: false, forOne: false},
 	} {
 		for path, unavailable := range map[string]bool{"/": c.forAll, "/schemas/ids/1": c.forOne} {
 			d, registry := newDecoder(t)

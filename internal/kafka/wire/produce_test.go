@@ -167,9 +167,9 @@ func TestProduceLimitsNames(t *testing.T) {
 			topics, name int
 			ok           bool
 		}{
-			{1, math.MaxInt16, true},
-			{ProduceNameBytesMax / 32_000, 32_000, true},
-			{ProduceNameBytesMax/32_000 + 1, 32_000, false},
+			{topics: 1, name: math.MaxInt16, ok: true},
+			{topics: ProduceNameBytesMax / 32_000, name: 32_000, ok: true},
+			{topics: ProduceNameBytesMax/32_000 + 1, name: 32_000, ok: false},
 		} {
 			req := kmsg.NewPtrProduceRequest()
 			req.Version = v

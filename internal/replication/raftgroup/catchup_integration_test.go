@@ -50,9 +50,9 @@ func TestLiveWindowFollowsMemoryPlan(t *testing.T) {
 		limit             int64
 		count, size, want int
 	}{
-		"no limit":      {0, 10, 1_000_000, 1},
-		"256 MiB":       {256 << 20, 10, 1_000_000, 2},
-		"small appends": {256 << 20, 200, 100, 1},
+		"no limit":      {limit: 0, count: 10, size: 1_000_000, want: 1},
+		"256 MiB":       {limit: 256 << 20, count: 10, size: 1_000_000, want: 2},
+		"small appends": {limit: 256 << 20, count: 200, size: 100, want: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t, 220, func(c *cluster) {
@@ -97,9 +97,9 @@ func TestFullRoundsFillWindow(t *testing.T) {
 		limit             int64
 		count, size, want int
 	}{
-		{256 << 20, 100, 100_000, 2},
-		{512 << 20, 18, 1_000_000, 4},
-		{0, 34, 1_000_000, 8},
+		{limit: 256 << 20, count: 100, size: 100_000, want: 2},
+		{limit: 512 << 20, count: 18, size: 1_000_000, want: 4},
+		{limit: 0, count: 34, size: 1_000_000, want: 8},
 	} {
 		k, l, learner := newRebuild(t, test.limit, test.count, test.size)
 		most := 0

@@ -36,11 +36,11 @@ func TestThrottleSharesRates(t *testing.T) {
 		secondFirst bool // the second learner is a repair
 		total       float64
 	}{
-		"one rate for all nodes":     {[2]Throttle{{Rate: rate}, {Rate: rate}}, false, rate},
-		"a repair takes it all":      {[2]Throttle{{Rate: rate}, {Rate: rate}}, true, rate},
-		"a follower rate per node":   {[2]Throttle{{Rate: 1, FollowerRate: rate}, {Rate: 1, FollowerRate: rate}}, false, 2 * rate},
-		"the lower of Kafka's rates": {[2]Throttle{{LeaderRate: rate, FollowerRate: 9 * rate}, {LeaderRate: rate}}, false, rate},
-		"Kafka's rate is separate":   {[2]Throttle{{Rate: rate, LeaderRate: 2 * rate}, {Rate: rate}}, false, 3 * rate},
+		"one rate for all nodes":     {limits: [2]Throttle{{Rate: rate}, {Rate: rate}}, secondFirst: false, total: rate},
+		"a repair takes it all":      {limits: [2]Throttle{{Rate: rate}, {Rate: rate}}, secondFirst: true, total: rate},
+		"a follower rate per node":   {limits: [2]Throttle{{Rate: 1, FollowerRate: rate}, {Rate: 1, FollowerRate: rate}}, secondFirst: false, total: 2 * rate},
+		"the lower of Kafka's rates": {limits: [2]Throttle{{LeaderRate: rate, FollowerRate: 9 * rate}, {LeaderRate: rate}}, secondFirst: false, total: rate},
+		"Kafka's rate is separate":   {limits: [2]Throttle{{Rate: rate, LeaderRate: 2 * rate}, {Rate: rate}}, secondFirst: false, total: 3 * rate},
 	} {
 		throttle, now, read := &NewCatchUpBudget(nil, memlimit.Plan{}).learners, time.Unix(1, 0), [2]float64{}
 		for range 1000 {

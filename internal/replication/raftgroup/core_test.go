@@ -122,17 +122,17 @@ func TestOnlyStorageMessagesWithoutEffectAreSkipped(t *testing.T) {
 		m    *pb.Message
 		want bool
 	}{
-		{"first term", hard(2, 0, 1), true},
-		{"vote", hard(2, 1, 1), true},
-		{"entry", with(hard(2, 1, 2), 5, pb.EntryNormal), true},
-		{"commit", hard(2, 1, 3), false},
-		{"commit during a flush", hard(2, 1, 4, pb.MsgStorageAppendResp), false},
-		{"commit with a response", hard(2, 1, 5, pb.MsgAppResp, pb.MsgStorageAppendResp), true},
-		{"membership entry", with(&pb.Message{}, 6, pb.EntryConfChangeV2), true},
-		{"its commit", hard(2, 1, 6), true},
-		{"later commit", hard(2, 1, 7), false},
-		{"term", hard(3, 1, 7, pb.MsgStorageAppendResp), true},
-		{"snapshot", snapshot, true},
+		{what: "first term", m: hard(2, 0, 1), want: true},
+		{what: "vote", m: hard(2, 1, 1), want: true},
+		{what: "entry", m: with(hard(2, 1, 2), 5, pb.EntryNormal), want: true},
+		{what: "commit", m: hard(2, 1, 3), want: false},
+		{what: "commit during a flush", m: hard(2, 1, 4, pb.MsgStorageAppendResp), want: false},
+		{what: "commit with a response", m: hard(2, 1, 5, pb.MsgAppResp, pb.MsgStorageAppendResp), want: true},
+		{what: "membership entry", m: with(&pb.Message{}, 6, pb.EntryConfChangeV2), want: true},
+		{what: "its commit", m: hard(2, 1, 6), want: true},
+		{what: "later commit", m: hard(2, 1, 7), want: false},
+		{what: "term", m: hard(3, 1, 7, pb.MsgStorageAppendResp), want: true},
+		{what: "snapshot", m: snapshot, want: true},
 	} {
 		if got := s.needs(step.m); got != step.want {
 			t.Errorf("%s: needs = %v, want %v", step.what, got, step.want)

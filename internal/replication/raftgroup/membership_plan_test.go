@@ -6,10 +6,13 @@ import (
 	"strings"
 	"testing"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// replicasOf parses replicas such as "1 2 3'", where a prime marks a later incarnation.
+// replicasOf parses the lists of replicas in this file. Each is named after its node, and a prime
+// marks a later incarnation: "1 3 3'" has one replica on node 1, and two on node 3.
 func replicasOf(list string) (ids []seglog.ReplicaID) {
 	for name := range strings.FieldsSeq(list) {
 		ids = append(ids, seglog.ReplicaID(name[0]-'0')<<32|seglog.ReplicaID(len(name)))
@@ -17,7 +20,13 @@ func replicasOf(list string) (ids []seglog.ReplicaID) {
 	return ids
 }
 
-// Replica 1 leads. A step lists its changes: + makes a voter, ~ a learner, and - removes.
+var changeNames = map[raftpb.ConfChangeType]string{
+	raftpb.ConfChangeAddNode:        "becomes voter",
+	raftpb.ConfChangeAddLearnerNode: "becomes learner",
+	raftpb.ConfChangeRemoveNode:     "is removed",
+}
+
+// Replica 1 leads.
 func TestPlannerChoosesNextStep(t *testing.T) {
 	for _, c := range []struct {
 		name, voters, learners, wanted, observers, silent, lagging string
@@ -25,21 +34,21 @@ func TestPlannerChoosesNextStep(t *testing.T) {
 		step                                                       string
 	}{
 		{name: "settled", voters: "1 2 3", learners: "4", wanted: "3 2 1", observers: "4"},
-		{name: "removes before it adds", voters: "1 2 3", learners: "5", wanted: "1 2 4", step: "-5"},
-		{name: "adds as a learner", voters: "1 2 3", wanted: "1 2 4", step: "~4"},
+		{name: "removes before it adds", voters: "1 2 3", learners: "5", wanted: "1 2 4", step: "5 is removed"},
+		{name: "adds as a learner", voters: "1 2 3", wanted: "1 2 4", step: "4 becomes learner"},
 		{name: "waits for the learner", voters: "1 2 3", learners: "4", wanted: "1 4", lagging: "4"},
-		{name: "exchanges", voters: "1 2 3", learners: "4", wanted: "1 2 4", step: "+4 ~3"},
-		{name: "demotes the dead first", voters: "1 2 3", learners: "4 5", wanted: "1 4 5", silent: "3", lagging: "5", step: "+4 ~3"},
-		{name: "demotes the leader last", voters: "1 2 3", learners: "4 5", wanted: "3 4 5", lagging: "5", step: "+4 ~2"},
-		{name: "demotes the voter of the same node", voters: "1 2 3", learners: "3' 4", wanted: "1 3' 4", silent: "2 4", step: "+3' ~3"},
-		{name: "one vote per node while growing", voters: "1 2 3", learners: "3' 4", wanted: "1 2 3' 4", silent: "3 4", step: "+3' ~3"},
-		{name: "keeps its size until all have caught up", voters: "1 2 3", learners: "4 5", wanted: "4 5", lagging: "5", step: "+4 ~2"},
-		{name: "shrinks", voters: "1 2 3", wanted: "2", step: "~3 ~1"},
-		{name: "keeps a voter as an observer", voters: "1 2 3", wanted: "1 2", observers: "3", step: "~3"},
+		{name: "exchanges", voters: "1 2 3", learners: "4", wanted: "1 2 4", step: "4 becomes voter, 3 becomes learner"},
+		{name: "demotes the dead first", voters: "1 2 3", learners: "4 5", wanted: "1 4 5", silent: "3", lagging: "5", step: "4 becomes voter, 3 becomes learner"},
+		{name: "demotes the leader last", voters: "1 2 3", learners: "4 5", wanted: "3 4 5", lagging: "5", step: "4 becomes voter, 2 becomes learner"},
+		{name: "demotes the voter of the same node", voters: "1 2 3", learners: "3' 4", wanted: "1 3' 4", silent: "2 4", step: "3' becomes voter, 3 becomes learner"},
+		{name: "one vote per node while growing", voters: "1 2 3", learners: "3' 4", wanted: "1 2 3' 4", silent: "3 4", step: "3' becomes voter, 3 becomes learner"},
+		{name: "keeps its size until all have caught up", voters: "1 2 3", learners: "4 5", wanted: "4 5", lagging: "5", step: "4 becomes voter, 2 becomes learner"},
+		{name: "shrinks", voters: "1 2 3", wanted: "2", step: "3 becomes learner, 1 becomes learner"},
+		{name: "keeps a voter as an observer", voters: "1 2 3", wanted: "1 2", observers: "3", step: "3 becomes learner"},
 		{name: "needs the old majority", voters: "1 2 3", learners: "4 5", wanted: "1 4 5", silent: "2 3"},
 		{name: "needs the new majority", voters: "1 2 3", wanted: "1 2", lagging: "2"},
 		{name: "keeps min.insync.replicas", voters: "1 2 3 4", wanted: "1 2 3", silent: "3", minInSync: 3},
-		{name: "restores min.insync.replicas", voters: "1 2 3", learners: "4", wanted: "1 2 4", silent: "3", minInSync: 3, step: "+4 ~3"},
+		{name: "restores min.insync.replicas", voters: "1 2 3", learners: "4", wanted: "1 2 4", silent: "3", minInSync: 3, step: "4 becomes voter, 3 becomes learner"},
 	} {
 		judged := map[seglog.ReplicaID]fitness{}
 		for f, list := range []string{silent: c.silent, lagging: c.lagging, leading: "1"} {
@@ -60,9 +69,9 @@ func TestPlannerChoosesNextStep(t *testing.T) {
 		var step []string
 		for _, change := range p.next().GetChanges() {
 			id := change.GetNodeId()
-			step = append(step, fmt.Sprintf("%c%d%s", "+- ~"[change.GetType()], nodeOf(id), strings.Repeat("'", int(uint32(id))-1)))
+			step = append(step, fmt.Sprintf("%d%s %s", nodeOf(id), strings.Repeat("'", int(uint32(id))-1), changeNames[change.GetType()]))
 		}
-		if got := strings.Join(step, " "); got != c.step {
+		if got := strings.Join(step, ", "); got != c.step {
 			t.Errorf("%s: step = %q, want %q", c.name, got, c.step)
 		}
 	}

@@ -25,13 +25,13 @@ var moves = []struct {
 	replaced int // the node that gets an empty disk, or 0
 	wanted   []int
 }{
-	{"a follower", 3, 0, []int{1, 2, 4}},
-	{"the leader", 3, 0, []int{2, 3, 4}},
-	{"all replicas", 3, 0, []int{4, 5, 6}},
-	{"a dead disk", 3, 3, []int{1, 2, 3}},
-	{"one to three", 1, 0, []int{1, 2, 3}},
-	{"three to one", 3, 0, []int{3}},
-	{"the only replica", 1, 0, []int{2}},
+	{name: "a follower", founders: 3, wanted: []int{1, 2, 4}},
+	{name: "the leader", founders: 3, wanted: []int{2, 3, 4}},
+	{name: "all replicas", founders: 3, wanted: []int{4, 5, 6}},
+	{name: "a dead disk", founders: 3, replaced: 3, wanted: []int{1, 2, 3}},
+	{name: "one to three", founders: 1, wanted: []int{1, 2, 3}},
+	{name: "three to one", founders: 3, wanted: []int{3}},
+	{name: "the only replica", founders: 1, wanted: []int{2}},
 }
 
 // moveFaults strike in the middle of a move. The stopped nodes are restarted later.

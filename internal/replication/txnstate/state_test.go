@@ -27,6 +27,18 @@ func entry(id batch.ProducerID, at batch.Offset, marker, commit bool) (batch.Hea
 	return h, data
 }
 
+func dataEntry(id batch.ProducerID, at batch.Offset) (batch.Header, []byte) {
+	return entry(id, at, false, false)
+}
+
+func commitEntry(id batch.ProducerID, at batch.Offset) (batch.Header, []byte) {
+	return entry(id, at, true, true)
+}
+
+func abortEntry(id batch.ProducerID, at batch.Offset) (batch.Header, []byte) {
+	return entry(id, at, true, false)
+}
+
 // history is a random log of three producers' transactions, and the truth about it.
 type history struct {
 	State
@@ -156,12 +168,12 @@ func TestEntriesThatContradictAnOpenTransactionAreRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := s.AppendTo(nil)
-	header, marker := entry(2, 0, true, true)
+	header, marker := commitEntry(2, 0)
 	for what, err := range map[string]error{
 		"a second transaction":      s.Begin(begin(1, 8), 0),
-		"a batch of another epoch":  s.ApplyBatch(entry(1, 0, false, false)),
+		"a batch of another epoch":  s.ApplyBatch(dataEntry(1, 0)),
 		"a marker's header alone":   s.ApplyBatch(header, marker[:batch.HeaderSize]),
-		"a marker of another epoch": s.ApplyBatch(entry(1, 0, true, true)),
+		"a marker of another epoch": s.ApplyBatch(commitEntry(1, 0)),
 	} {
 		if err == nil || !bytes.Equal(s.AppendTo(nil), before) {
 			t.Errorf("%s: error %v, state %x, want an error and %x", what, err, s.AppendTo(nil), before)
@@ -173,8 +185,8 @@ func TestEntriesThatContradictAnOpenTransactionAreRejected(t *testing.T) {
 func TestReplayAfterRewindKeepsOutcomesAndOpenTransactions(t *testing.T) {
 	replay := func(s *State) {
 		t.Helper()
-		err := errors.Join(s.Begin(begin(3, 9), 10), s.ApplyBatch(entry(1, 10, false, false)),
-			s.ApplyBatch(entry(2, 11, false, false)), s.ApplyBatch(entry(1, 12, true, false)))
+		err := errors.Join(s.Begin(begin(3, 9), 10), s.ApplyBatch(dataEntry(1, 10)),
+			s.ApplyBatch(dataEntry(2, 11)), s.ApplyBatch(abortEntry(1, 12)))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -195,7 +207,7 @@ func TestReplayAfterRewindKeepsOutcomesAndOpenTransactions(t *testing.T) {
 func FuzzParse(f *testing.F) {
 	var s State
 	s.ApplyFrame(Frame{{1, 0, 2}})
-	if err := errors.Join(s.Begin(begin(1, 7), 3), s.ApplyBatch(entry(2, 3, false, false)), s.Begin(begin(3, 8), 4)); err != nil {
+	if err := errors.Join(s.Begin(begin(1, 7), 3), s.ApplyBatch(dataEntry(2, 3)), s.Begin(begin(3, 8), 4)); err != nil {
 		f.Fatal(err)
 	}
 	s.End(3, false, 4)

@@ -60,9 +60,14 @@ func TestPrecedenceAndSharing(t *testing.T) {
 		entity             Entity
 		otherID, otherUser bool // shares the bucket
 	}{
-		{Entity{User: u, ClientID: c}, false, false}, {Entity{User: u, ClientID: anyone}, false, false}, {Entity{User: u}, true, false},
-		{Entity{User: anyone, ClientID: c}, false, false}, {Entity{User: anyone, ClientID: anyone}, false, false}, {Entity{User: anyone}, true, false},
-		{Entity{ClientID: c}, false, true}, {Entity{ClientID: anyone}, false, true},
+		{entity: Entity{User: u, ClientID: c}, otherID: false, otherUser: false},
+		{entity: Entity{User: u, ClientID: anyone}, otherID: false, otherUser: false},
+		{entity: Entity{User: u}, otherID: true, otherUser: false},
+		{entity: Entity{User: anyone, ClientID: c}, otherID: false, otherUser: false},
+		{entity: Entity{User: anyone, ClientID: anyone}, otherID: false, otherUser: false},
+		{entity: Entity{User: anyone}, otherID: true, otherUser: false},
+		{entity: Entity{ClientID: c}, otherID: false, otherUser: true},
+		{entity: Entity{ClientID: anyone}, otherID: false, otherUser: true},
 	}
 	for first, want := range levels {
 		n := newNode(t, rate(u, c, FetchedBytes, 1)) // another key does not hide the lower levels

@@ -270,9 +270,9 @@ func TestMonitorErrorsAreHarmless(t *testing.T) {
 		wantLog string
 		reserve bool
 	}{
-		{errfs.On(errfs.OpSpace, errfs.EIO), "failed to read free disk space", false},
-		{errfs.On(errfs.OpAllocate, errfs.Fail(syscall.ENOTSUP)), "does not support preallocation", false},
-		{errfs.OnIndex(0, errfs.On(errfs.OpSpace, errfs.EIO)), "failed to read free disk space", true},
+		{inject: errfs.On(errfs.OpSpace, errfs.EIO), wantLog: "failed to read free disk space", reserve: false},
+		{inject: errfs.On(errfs.OpAllocate, errfs.Fail(syscall.ENOTSUP)), wantLog: "does not support preallocation", reserve: false},
+		{inject: errfs.OnIndex(0, errfs.On(errfs.OpSpace, errfs.EIO)), wantLog: "failed to read free disk space", reserve: true},
 	} {
 		t.Run(c.inject.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

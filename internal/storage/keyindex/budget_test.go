@@ -119,7 +119,11 @@ func TestStatsCountTheNewKeysThatNeedARead(t *testing.T) {
 		limit    int64
 		tagBits  int
 		min, max int64
-	}{{unlimited, 16, 0, 1}, {unlimited, 4, 150, 300}, {0, 16, 1000, 1000}} {
+	}{
+		{limit: unlimited, tagBits: 16, min: 0, max: 1},
+		{limit: unlimited, tagBits: 4, min: 150, max: 300},
+		{limit: 0, tagBits: 16, min: 1000, max: 1000},
+	} {
 		f := newFixture(t, NewBudget(c.limit), Options{TagBits: c.tagBits})
 		f.addRun(0, 1000)
 		f.wantKeys(0, 1000, 2000)

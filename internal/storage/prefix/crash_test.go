@@ -30,21 +30,21 @@ func changes(t *testing.T) []change {
 	check(t, flush(sender, 80, 500))
 	onlyKeys := openOn(t, withRuns(t, newDisk(t)))
 	return []change{
-		{"first flush", true, func(s *Store) error { return flush(s, 0, 10) }},
-		{"flush", false, func(s *Store) error { return flush(s, 80, 90) }},
-		{"merge", false, func(s *Store) error { return replaceRuns(s.Keys(), KeyChange{Remove: s.Manifest().Runs}, 5, 80) }},
-		{"expiry", false, func(s *Store) error { return s.Keys().Publish(KeyChange{Remove: s.Manifest().Runs[:1], End: 85}) }},
-		{"cut of keys", false, func(s *Store) error { // the new run has the bytes of the old one
+		{name: "first flush", empty: true, run: func(s *Store) error { return flush(s, 0, 10) }},
+		{name: "flush", run: func(s *Store) error { return flush(s, 80, 90) }},
+		{name: "merge", run: func(s *Store) error { return replaceRuns(s.Keys(), KeyChange{Remove: s.Manifest().Runs}, 5, 80) }},
+		{name: "expiry", run: func(s *Store) error { return s.Keys().Publish(KeyChange{Remove: s.Manifest().Runs[:1], End: 85}) }},
+		{name: "cut of keys", run: func(s *Store) error { // the new run has the bytes of the old one
 			return replaceRuns(s.Keys(), KeyChange{Remove: s.Manifest().Runs[1:], Cut: true}, 50, 60)
 		}},
-		{"first install of keys", true, func(s *Store) error { return install(s, onlyKeys.Pin()) }},
-		{"first pass", true, func(s *Store) error { return replace(s, nil, 50, batchesAt(0, 10, 20)) }},
-		{"pass", false, func(s *Store) error { return replace(s, s.Manifest().Files[1:], 300, batchesAt(110, 198, 250)) }},
-		{"trim", false, func(s *Store) error { return s.Trim(115) }},
-		{"cut", false, func(s *Store) error { return s.Cut(115) }},
-		{"first install", true, func(s *Store) error { return install(s, sender.Pin()) }},
-		{"install", false, func(s *Store) error { return install(s, sender.Pin()) }},
-		{"install without a prefix", false, func(s *Store) error { return install(s, New(Config{}).Pin()) }},
+		{name: "first install of keys", empty: true, run: func(s *Store) error { return install(s, onlyKeys.Pin()) }},
+		{name: "first pass", empty: true, run: func(s *Store) error { return replace(s, nil, 50, batchesAt(0, 10, 20)) }},
+		{name: "pass", run: func(s *Store) error { return replace(s, s.Manifest().Files[1:], 300, batchesAt(110, 198, 250)) }},
+		{name: "trim", run: func(s *Store) error { return s.Trim(115) }},
+		{name: "cut", run: func(s *Store) error { return s.Cut(115) }},
+		{name: "first install", empty: true, run: func(s *Store) error { return install(s, sender.Pin()) }},
+		{name: "install", run: func(s *Store) error { return install(s, sender.Pin()) }},
+		{name: "install without a prefix", run: func(s *Store) error { return install(s, New(Config{}).Pin()) }},
 	}
 }
 

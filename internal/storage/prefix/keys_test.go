@@ -46,12 +46,13 @@ func withRuns(t testing.TB, disk *memfs.FS) *memfs.FS {
 	return disk
 }
 
+// keysOf gives the offsets of each key run as a half-open range, and the end of the keys.
 func keysOf(m Manifest) string {
-	var ranges []batch.Offset
+	var text string
 	for _, f := range m.Runs {
-		ranges = append(ranges, f.First, f.Next)
+		text += fmt.Sprintf("run [%d, %d), ", f.First, f.Next)
 	}
-	return fmt.Sprint(ranges, " ", m.KeysEnd)
+	return fmt.Sprint(text, "end ", m.KeysEnd)
 }
 
 func wantKeys(t *testing.T, m Manifest, want string) {
@@ -84,7 +85,7 @@ func TestKeyRunsAloneAreNoPrefix(t *testing.T) {
 	wantBases(t, s, 100) // the trim applies to the first prefix
 	check(t, s.Trim(300))
 	check(t, s.Cut(10))
-	wantKeys(t, openOn(t, disk).Manifest(), "[0 40 50 80] 80")
+	wantKeys(t, openOn(t, disk).Manifest(), "run [0, 40), run [50, 80), end 80")
 }
 
 func TestInvalidKeyChangesAreRejected(t *testing.T) {
@@ -124,7 +125,12 @@ func TestInvalidKeyChangesAreRejected(t *testing.T) {
 
 func TestKeysBelowCoversWhatIsNeeded(t *testing.T) {
 	m := openOn(t, withRuns(t, newDisk(t))).Manifest()
-	for needed, want := range map[batch.Offset]string{0: "[] 0", 1: "[0 40] 40", 50: "[0 40] 50", 51: "[0 40 50 80] 80"} {
+	for needed, want := range map[batch.Offset]string{
+		0:  "end 0",
+		1:  "run [0, 40), end 40",
+		50: "run [0, 40), end 50",
+		51: "run [0, 40), run [50, 80), end 80",
+	} {
 		wantKeys(t, m.KeysBelow(needed), want)
 	}
 }
@@ -159,7 +165,7 @@ func TestHeldRunOutlivesItsManifestAndAnInstall(t *testing.T) {
 		_, err = readRun(r)
 		wantError(t, err, fs.ErrClosed)
 	}
-	wantKeys(t, s.Manifest(), "[] 0")
+	wantKeys(t, s.Manifest(), "end 0")
 	wantOnlyListed(t, disk, s)
 }
 

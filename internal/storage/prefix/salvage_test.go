@@ -33,29 +33,28 @@ func corruptionCases(t *testing.T) []corruptionCase {
 		return func(disk vfs.FS, files []File) { a(disk, files); b(disk, files) }
 	}
 	return []corruptionCase{
-		{"base offset", badBlock, []Gap{{20, 32}}, true, 1},
-		{"file header", func(disk vfs.FS, files []File) { edit(t, disk, files[0].Name(), flip(3)) }, nil, true, 1},
-		{"index", badIndex, nil, true, 1},
-		{"index and block", both(badIndex, badBlock), []Gap{{12, 40}}, true, 1},
-		{"truncated file", func(disk vfs.FS, files []File) {
+		{name: "base offset", apply: badBlock, gaps: []Gap{{20, 32}}, opens: true, quarantined: 1},
+		{name: "file header", apply: func(disk vfs.FS, files []File) { edit(t, disk, files[0].Name(), flip(3)) }, opens: true, quarantined: 1},
+		{name: "index", apply: badIndex, opens: true, quarantined: 1},
+		{name: "index and block", apply: both(badIndex, badBlock), gaps: []Gap{{12, 40}}, opens: true, quarantined: 1},
+		{name: "truncated file", apply: func(disk vfs.FS, files []File) {
 			edit(t, disk, files[0].Name(), func(b []byte) []byte { return b[:secondBlock+20] })
-		}, []Gap{{12, 52}}, true, 1},
-		{"missing file", func(disk vfs.FS, files []File) { check(t, disk.Remove(testDir+"/"+files[1].Name())) }, []Gap{{100, 122}}, false, 0},
-		{"missing manifest", noManifest, nil, false, 0},
-		{"corrupt manifest", func(disk vfs.FS, _ []File) { edit(t, disk, ManifestName, flip(60)) }, nil, false, 1},
-		{"missing manifest and block", both(noManifest, badBlock), []Gap{{12, 40}, {52, 100}}, false, 1},
-		{"missing manifest and empty file", both(noManifest, func(disk vfs.FS, files []File) { put(t, disk, files[1].Name(), nil) }),
-			[]Gap{{100, 190}}, false, 1},
-		{"missing manifest and overlapping file", both(func(disk vfs.FS, _ []File) {
+		}, gaps: []Gap{{12, 52}}, opens: true, quarantined: 1},
+		{name: "missing file", apply: func(disk vfs.FS, files []File) { check(t, disk.Remove(testDir+"/"+files[1].Name())) }, gaps: []Gap{{100, 122}}, opens: false, quarantined: 0},
+		{name: "missing manifest", apply: noManifest, opens: false, quarantined: 0},
+		{name: "corrupt manifest", apply: func(disk vfs.FS, _ []File) { edit(t, disk, ManifestName, flip(60)) }, opens: false, quarantined: 1},
+		{name: "missing manifest and block", apply: both(noManifest, badBlock), gaps: []Gap{{12, 40}, {52, 100}}, opens: false, quarantined: 1},
+		{name: "missing manifest and empty file", apply: both(noManifest, func(disk vfs.FS, files []File) { put(t, disk, files[1].Name(), nil) }), gaps: []Gap{{100, 190}}, opens: false, quarantined: 1},
+		{name: "missing manifest and overlapping file", apply: both(func(disk vfs.FS, _ []File) {
 			_, err := writeFile(openOn(t, disk).BeginPass(), batchesAt(50, 100, 110))
 			check(t, err)
-		}, noManifest), nil, false, 0},
-		{"missing manifest and foreign file", both(func(disk vfs.FS, _ []File) {
+		}, noManifest), opens: false, quarantined: 0},
+		{name: "missing manifest and foreign file", apply: both(func(disk vfs.FS, _ []File) {
 			cfg := configOn(t, disk, disk)
 			cfg.Identity.Partition++
 			_, err := writeFile(New(cfg).BeginPass(), batchesAt(70))
 			check(t, err)
-		}, noManifest), nil, false, 1},
+		}, noManifest), opens: false, quarantined: 1},
 	}
 }
 

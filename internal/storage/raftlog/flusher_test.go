@@ -402,7 +402,12 @@ func threeEntries(t *testing.T, fs *memfs.FS, state *statefile.File) {
 func TestRecoveryPointAndBootDecideCorruption(t *testing.T) {
 	for _, c := range []struct {
 		hasPoint, sameBoot, corruption bool
-	}{{false, false, false}, {false, true, true}, {true, false, true}, {true, true, true}} {
+	}{
+		{hasPoint: false, sameBoot: false, corruption: false},
+		{hasPoint: false, sameBoot: true, corruption: true},
+		{hasPoint: true, sameBoot: false, corruption: true},
+		{hasPoint: true, sameBoot: true, corruption: true},
+	} {
 		fs := newStateFS(t)
 		state := createState(t, fs)
 		threeEntries(t, fs, state)

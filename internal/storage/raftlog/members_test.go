@@ -96,11 +96,11 @@ func TestCommitOfMembershipEntriesSurvivesPowerCut(t *testing.T) {
 		changes             []*pb.ConfChangeV2
 		want                uint64
 	}{
-		{"an uncommitted entry", 2, 2, 2, []*pb.ConfChangeV2{nil, move[0]}, 1},
-		{"its commit, after a restart", 2, 0, 3, nil, 3},
-		{"an entry together with its commit", 2, 4, 5, []*pb.ConfChangeV2{move[1], nil}, 4},
-		{"a second entry, which implies the commit of the first", 2, 6, 5, move[2:], 6},
-		{"the commit of an entry that replaces the last", 3, 7, 7, []*pb.ConfChangeV2{nil}, 6},
+		{what: "an uncommitted entry", term: 2, first: 2, commit: 2, changes: []*pb.ConfChangeV2{nil, move[0]}, want: 1},
+		{what: "its commit, after a restart", term: 2, first: 0, commit: 3, changes: nil, want: 3},
+		{what: "an entry together with its commit", term: 2, first: 4, commit: 5, changes: []*pb.ConfChangeV2{move[1], nil}, want: 4},
+		{what: "a second entry, which implies the commit of the first", term: 2, first: 6, commit: 5, changes: move[2:], want: 6},
+		{what: "the commit of an entry that replaces the last", term: 3, first: 7, commit: 7, changes: []*pb.ConfChangeV2{nil}, want: 6},
 	} {
 		g.store(step.term, step.first, step.commit, step.changes...)
 		if got := g.restart(g.flushed); got != step.want {

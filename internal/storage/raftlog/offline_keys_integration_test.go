@@ -11,6 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
+// closedGroup.corrupted explains changes such as "flip 6.keys".
+
 func TestDiscardRemovesKeysOfLostRecordsThroughEveryCrash(t *testing.T) {
 	plain, compacted := keyedShape{keysEnd: 18}, keyedShape{keysEnd: 18, compacted: true}
 	for _, c := range []struct {
@@ -19,18 +21,18 @@ func TestDiscardRemovesKeysOfLostRecordsThroughEveryCrash(t *testing.T) {
 		kept      OffsetRange
 		forgotten []OffsetRange
 	}{
-		{plain, []string{"flip record 7."}, OffsetRange{8, 21}, nil},
-		{plain, []string{"flip record 19."}, OffsetRange{4, 19}, nil},
-		{keyedShape{keysEnd: 30}, []string{"flip record 19."}, OffsetRange{4, 19}, nil},
-		{plain, []string{"flip 6.keys"}, OffsetRange{4, 21}, nil},
-		{plain, []string{"remove 0.keys"}, OffsetRange{4, 21}, []OffsetRange{{0, 4}}},
-		{plain, []string{"flip 6.keys", "flip record 7."}, OffsetRange{8, 21}, []OffsetRange{{8, 9}}},
-		{plain, []string{"remove .manifest"}, OffsetRange{4, 21}, []OffsetRange{{0, 4}}},
-		{plain, []string{"remove .base"}, OffsetRange{4, 21}, []OffsetRange{{0, 21}}},
-		{compacted, []string{"remove 8.prefix"}, OffsetRange{4, 21}, nil},
-		{compacted, []string{"flip 12.keys"}, OffsetRange{4, 21}, []OffsetRange{{12, 15}}},
+		{shape: plain, changes: []string{"flip record 7."}, kept: OffsetRange{8, 21}},
+		{shape: plain, changes: []string{"flip record 19."}, kept: OffsetRange{4, 19}},
+		{shape: keyedShape{keysEnd: 30}, changes: []string{"flip record 19."}, kept: OffsetRange{4, 19}},
+		{shape: plain, changes: []string{"flip 6.keys"}, kept: OffsetRange{4, 21}},
+		{shape: plain, changes: []string{"remove 0.keys"}, kept: OffsetRange{4, 21}, forgotten: []OffsetRange{{0, 4}}},
+		{shape: plain, changes: []string{"flip 6.keys", "flip record 7."}, kept: OffsetRange{8, 21}, forgotten: []OffsetRange{{8, 9}}},
+		{shape: plain, changes: []string{"remove .manifest"}, kept: OffsetRange{4, 21}, forgotten: []OffsetRange{{0, 4}}},
+		{shape: plain, changes: []string{"remove .base"}, kept: OffsetRange{4, 21}, forgotten: []OffsetRange{{0, 21}}},
+		{shape: compacted, changes: []string{"remove 8.prefix"}, kept: OffsetRange{4, 21}},
+		{shape: compacted, changes: []string{"flip 12.keys"}, kept: OffsetRange{4, 21}, forgotten: []OffsetRange{{12, 15}}},
 		// The segments still have the lost records, and the newest snapshot precedes them.
-		{keyedShape{keysEnd: 6, compacted: true}, []string{"remove 8.prefix"}, OffsetRange{4, 21}, nil},
+		{shape: keyedShape{keysEnd: 6, compacted: true}, changes: []string{"remove 8.prefix"}, kept: OffsetRange{4, 21}},
 	} {
 		p, what := c.shape.build(t), fmt.Sprintf("%+v %q", c.shape, c.changes)
 		disk := p.corrupted(t, c.changes...)

@@ -149,7 +149,11 @@ func wantKeysAfter(t *testing.T, cfg Config, what string, loss Loss) {
 	wantKeys(t, cfg, what, loss.Tail.First, slices.Concat(loss.Gaps, loss.Keys, []OffsetRange{loss.Head})...)
 }
 
-// corrupted returns a disk with changes such as "flip record 7.", "flip 6.keys" or "remove .base".
+// corrupted returns a disk with changes, each of which flips a bit or removes files:
+//
+//	flip record 7.  in the text "record 7.", wherever a file has it
+//	flip 6.keys     in the middle of the .keys file that starts at offset 6
+//	remove .base    all files with this suffix
 func (p *closedGroup) corrupted(t *testing.T, changes ...string) *memfs.FS {
 	t.Helper()
 	q := *p
@@ -311,11 +315,11 @@ func TestPatchKeyRunsForgetsNoKey(t *testing.T) {
 		floor   batch.Offset
 		want    error
 	}{
-		{[]string{"flip 6.keys", "remove 12.keys"}, 0, nil},
-		{[]string{"flip 0.keys"}, 5, nil},
-		{[]string{"flip 0.keys"}, 3, ErrKeysNotInLog},
-		{[]string{"flip 18.keys"}, 0, ErrKeysNotInLog},
-		{[]string{"flip 6.keys", "flip record 8."}, 0, ErrKeysNotInLog},
+		{changes: []string{"flip 6.keys", "remove 12.keys"}, want: nil},
+		{changes: []string{"flip 0.keys"}, floor: 5, want: nil},
+		{changes: []string{"flip 0.keys"}, floor: 3, want: ErrKeysNotInLog},
+		{changes: []string{"flip 18.keys"}, want: ErrKeysNotInLog},
+		{changes: []string{"flip 6.keys", "flip record 8."}, want: ErrKeysNotInLog},
 	} {
 		disk := p.corrupted(t, c.changes...)
 		before := p.inspect(t, disk, boot1).Prefix

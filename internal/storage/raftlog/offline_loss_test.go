@@ -14,6 +14,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
+// closedGroup.corrupted explains changes such as "flip 6.keys".
+
 func TestSettleReplacesAllSnapshotsThroughEveryCrash(t *testing.T) {
 	p := keyedShape{keysEnd: 18}.build(t)
 	disk := p.change(t, "00000000000000000010.base", func([]byte) []byte { return nil })

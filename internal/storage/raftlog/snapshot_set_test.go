@@ -336,7 +336,11 @@ func TestSegmentsMayBeMissingOnlyBelowLogStart(t *testing.T) {
 		name string
 		disk *memfs.FS
 		good bool
-	}{{"no log start", withoutStart, false}, {"log start in an entry", startInTail, true}, {"log start in the snapshot", startInBase, true}} {
+	}{
+		{name: "no log start", disk: withoutStart, good: false},
+		{name: "log start in an entry", disk: startInTail, good: true},
+		{name: "log start in the snapshot", disk: startInBase, good: true},
+	} {
 		must(t, test.disk.Remove(c.path(2, ".log")))
 		state, _ := openState(t, test.disk, boot1)
 		cfg := c.cfg

@@ -20,9 +20,9 @@ func TestBatchWaitsForOneSync(t *testing.T) {
 		overlaps       bool
 		maxSyncs       float64
 	}{
-		{5 * time.Millisecond, time.Millisecond, true, 1.05},
-		{5 * time.Millisecond, 210 * time.Microsecond, true, 1.15},
-		{500 * time.Microsecond, 110 * time.Microsecond, false, 1.6},
+		{sync: 5 * time.Millisecond, interval: time.Millisecond, overlaps: true, maxSyncs: 1.05},
+		{sync: 5 * time.Millisecond, interval: 210 * time.Microsecond, overlaps: true, maxSyncs: 1.15},
+		{sync: 500 * time.Microsecond, interval: 110 * time.Microsecond, overlaps: false, maxSyncs: 1.6},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			const batches, warmup = 1800, 1500

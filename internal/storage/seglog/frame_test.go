@@ -94,23 +94,23 @@ func TestEntryIsInvalidAtWrongPosition(t *testing.T) {
 		at    logPosition
 		ok    bool
 	}{
-		{"batch", b, logPosition{100, 5000, 7}, true},
+		{name: "batch", entry: b, at: logPosition{index: 100, offset: 5000, term: 7}, ok: true},
 		// a batch does not store its Raft index
-		{"batch, other index", b, logPosition{99, 5000, 7}, true},
-		{"batch, offset", b, logPosition{100, 5001, 7}, false},
-		{"batch, lower term", b, logPosition{100, 5000, 8}, false},
-		{"batch, higher term", b, logPosition{100, 5000, 6}, false},
-		{"empty, new term", makeFrame(KindEmpty, 9), logPosition{100, 5000, 7}, true},
-		{"empty, same term", makeFrame(KindEmpty, 7), logPosition{100, 5000, 7}, true},
-		{"empty, lower term", makeFrame(KindEmpty, 6), logPosition{100, 5000, 7}, false},
-		{"clock, same term", makeFrame(KindClock, 7), logPosition{100, 5000, 7}, true},
-		{"clock, new term", makeFrame(KindClock, 8), logPosition{100, 5000, 7}, false},
-		{"frame, index", makeFrame(KindClock, 7), logPosition{101, 5000, 7}, false},
-		{"frame, offset", makeFrame(KindClock, 7), logPosition{100, 4999, 7}, false},
-		{"header", makeFrame(kindHeader, 7), logPosition{100, 5000, 7}, false},
-		{"kind of a batch", makeFrame(KindBatch, 7), logPosition{100, 5000, 7}, false},
-		{"too long", append(bytes.Clone(b), 0), logPosition{100, 5000, 7}, false},
-		{"huge term", makeFrame(KindEmpty, 1<<31), logPosition{100, 5000, 7}, false},
+		{name: "batch, other index", entry: b, at: logPosition{index: 99, offset: 5000, term: 7}, ok: true},
+		{name: "batch, offset", entry: b, at: logPosition{index: 100, offset: 5001, term: 7}, ok: false},
+		{name: "batch, lower term", entry: b, at: logPosition{index: 100, offset: 5000, term: 8}, ok: false},
+		{name: "batch, higher term", entry: b, at: logPosition{index: 100, offset: 5000, term: 6}, ok: false},
+		{name: "empty, new term", entry: makeFrame(KindEmpty, 9), at: logPosition{index: 100, offset: 5000, term: 7}, ok: true},
+		{name: "empty, same term", entry: makeFrame(KindEmpty, 7), at: logPosition{index: 100, offset: 5000, term: 7}, ok: true},
+		{name: "empty, lower term", entry: makeFrame(KindEmpty, 6), at: logPosition{index: 100, offset: 5000, term: 7}, ok: false},
+		{name: "clock, same term", entry: makeFrame(KindClock, 7), at: logPosition{index: 100, offset: 5000, term: 7}, ok: true},
+		{name: "clock, new term", entry: makeFrame(KindClock, 8), at: logPosition{index: 100, offset: 5000, term: 7}, ok: false},
+		{name: "frame, index", entry: makeFrame(KindClock, 7), at: logPosition{index: 101, offset: 5000, term: 7}, ok: false},
+		{name: "frame, offset", entry: makeFrame(KindClock, 7), at: logPosition{index: 100, offset: 4999, term: 7}, ok: false},
+		{name: "header", entry: makeFrame(kindHeader, 7), at: logPosition{index: 100, offset: 5000, term: 7}, ok: false},
+		{name: "kind of a batch", entry: makeFrame(KindBatch, 7), at: logPosition{index: 100, offset: 5000, term: 7}, ok: false},
+		{name: "too long", entry: append(bytes.Clone(b), 0), at: logPosition{index: 100, offset: 5000, term: 7}, ok: false},
+		{name: "huge term", entry: makeFrame(KindEmpty, 1<<31), at: logPosition{index: 100, offset: 5000, term: 7}, ok: false},
 	} {
 		_, _, err := parseEntry(tt.entry, tt.at)
 		if tt.ok && err != nil || !tt.ok && !isInvalidEntry(err) {
@@ -118,7 +118,7 @@ func TestEntryIsInvalidAtWrongPosition(t *testing.T) {
 		}
 	}
 	var format *FormatError
-	if _, _, err := parseEntry(makeFrame(99, 7), logPosition{100, 5000, 7}); !errors.As(err, &format) {
+	if _, _, err := parseEntry(makeFrame(99, 7), logPosition{index: 100, offset: 5000, term: 7}); !errors.As(err, &format) {
 		t.Errorf("unknown kind: err = %v, want a *FormatError", err)
 	}
 }

@@ -82,7 +82,12 @@ func TestEveryReadMarksItsSegment(t *testing.T) {
 			suffix string
 			err    error // nil flips a byte
 			marks  bool
-		}{{logSuffix, nil, true}, {logSuffix, syscall.EIO, true}, {indexSuffix, syscall.EIO, true}, {logSuffix, syscall.EMFILE, false}} {
+		}{
+			{suffix: logSuffix, err: nil, marks: true},
+			{suffix: logSuffix, err: syscall.EIO, marks: true},
+			{suffix: indexSuffix, err: syscall.EIO, marks: true},
+			{suffix: logSuffix, err: syscall.EMFILE, marks: false},
+		} {
 			t.Run(fmt.Sprint(name, c.suffix, " ", c.err), func(t *testing.T) {
 				s, faulty, changes := newStoredLog(t), false, 0
 				l := s.reopen(t, errfs.Wrap(s.disk, injectorFunc(func(op errfs.Op) error {

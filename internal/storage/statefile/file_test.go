@@ -332,11 +332,11 @@ func TestOpenStateRejectsNewerFormat(t *testing.T) {
 		records  []stateRecord
 		rejected bool
 	}{
-		{"readable newer format", []stateRecord{readable}, false},
-		{"newer format", []stateRecord{newer}, true},
-		{"unknown record", []stateRecord{node, unknown}, true},
-		{"finished intent", []stateRecord{node, replica, vote, point, intent, done}, false},
-		{"unknown intent", []stateRecord{node, replica, vote, {recordType: recordIntent, group: 1, intent: 7, index: 5}}, true},
+		{name: "readable newer format", records: []stateRecord{readable}, rejected: false},
+		{name: "newer format", records: []stateRecord{newer}, rejected: true},
+		{name: "unknown record", records: []stateRecord{node, unknown}, rejected: true},
+		{name: "finished intent", records: []stateRecord{node, replica, vote, point, intent, done}, rejected: false},
+		{name: "unknown intent", records: []stateRecord{node, replica, vote, {recordType: recordIntent, group: 1, intent: 7, index: 5}}, rejected: true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			mem := newStateFS(t)
@@ -403,31 +403,31 @@ func TestInvalidRecordWithValidCRCIsCorruption(t *testing.T) {
 		records []stateRecord
 		good    bool
 	}{
-		{"next replica of a group", []stateRecord{node, replica, vote(4, 1), tombstone, next, vote(1, 0)}, true},
-		{"two nodes", []stateRecord{node, node}, false},
-		{"no node", []stateRecord{replica}, false},
-		{"node 0", []stateRecord{{recordType: recordNode, format: 1, oldestReader: 1}}, false},
-		{"oldest reader above format", []stateRecord{{recordType: recordNode, format: 0, oldestReader: 1, identity: testNode}}, false},
-		{"term decreases", []stateRecord{node, replica, vote(2, 0), vote(1, 0)}, false},
-		{"vote changes", []stateRecord{node, replica, vote(2, 1), vote(2, 2)}, false},
-		{"vote is withdrawn", []stateRecord{node, replica, vote(2, 1), vote(2, 0)}, false},
-		{"vote without replica", []stateRecord{node, vote(2, 1)}, false},
-		{"recovery point decreases", []stateRecord{node, replica, vote(1, 0), point(5), point(4)}, false},
-		{"commit decreases", []stateRecord{node, replica, vote(1, 0), commit(5), commit(4)}, false},
-		{"vote of a deleted replica", []stateRecord{node, replica, vote(1, 0), tombstone, vote(2, 0)}, false},
-		{"deleted replica returns", []stateRecord{node, replica, vote(1, 0), tombstone, replica}, false},
-		{"second replica", []stateRecord{node, replica, vote(1, 0), next}, false},
-		{"unknown replica state", []stateRecord{node, {recordType: recordReplica, group: 1, replica: 70, life: 3}}, false},
-		{"WAL grows and advances", []stateRecord{node, layoutRecord(1, 1), layoutRecord(1, 2), layoutRecord(9, 2)}, true},
-		{"next WAL", []stateRecord{node, layoutRecord(9, 2), {recordType: recordWAL}, layoutRecord(1, 1)}, true},
-		{"WAL without files", []stateRecord{node, layoutRecord(1, 0)}, false},
-		{"WAL loses a file", []stateRecord{node, layoutRecord(1, 2), layoutRecord(1, 1)}, false},
-		{"WAL start decreases", []stateRecord{node, layoutRecord(9, 1), layoutRecord(8, 1)}, false},
-		{"void records", []stateRecord{node, replica, vote(1, 0), layoutRecord(3, 1), void(3), void(4)}, true},
-		{"void record decreases", []stateRecord{node, replica, vote(1, 0), layoutRecord(3, 1), void(4), void(3)}, false},
-		{"void record without a WAL", []stateRecord{node, replica, vote(1, 0), void(3)}, false},
-		{"void record without a replica", []stateRecord{node, layoutRecord(3, 1), void(3)}, false},
-		{"done without an intent", []stateRecord{node, replica, vote(1, 0), {recordType: recordDone, group: 1, intentSequence: 2}}, false},
+		{name: "next replica of a group", records: []stateRecord{node, replica, vote(4, 1), tombstone, next, vote(1, 0)}, good: true},
+		{name: "two nodes", records: []stateRecord{node, node}, good: false},
+		{name: "no node", records: []stateRecord{replica}, good: false},
+		{name: "node 0", records: []stateRecord{{recordType: recordNode, format: 1, oldestReader: 1}}, good: false},
+		{name: "oldest reader above format", records: []stateRecord{{recordType: recordNode, format: 0, oldestReader: 1, identity: testNode}}, good: false},
+		{name: "term decreases", records: []stateRecord{node, replica, vote(2, 0), vote(1, 0)}, good: false},
+		{name: "vote changes", records: []stateRecord{node, replica, vote(2, 1), vote(2, 2)}, good: false},
+		{name: "vote is withdrawn", records: []stateRecord{node, replica, vote(2, 1), vote(2, 0)}, good: false},
+		{name: "vote without replica", records: []stateRecord{node, vote(2, 1)}, good: false},
+		{name: "recovery point decreases", records: []stateRecord{node, replica, vote(1, 0), point(5), point(4)}, good: false},
+		{name: "commit decreases", records: []stateRecord{node, replica, vote(1, 0), commit(5), commit(4)}, good: false},
+		{name: "vote of a deleted replica", records: []stateRecord{node, replica, vote(1, 0), tombstone, vote(2, 0)}, good: false},
+		{name: "deleted replica returns", records: []stateRecord{node, replica, vote(1, 0), tombstone, replica}, good: false},
+		{name: "second replica", records: []stateRecord{node, replica, vote(1, 0), next}, good: false},
+		{name: "unknown replica state", records: []stateRecord{node, {recordType: recordReplica, group: 1, replica: 70, life: 3}}, good: false},
+		{name: "WAL grows and advances", records: []stateRecord{node, layoutRecord(1, 1), layoutRecord(1, 2), layoutRecord(9, 2)}, good: true},
+		{name: "next WAL", records: []stateRecord{node, layoutRecord(9, 2), {recordType: recordWAL}, layoutRecord(1, 1)}, good: true},
+		{name: "WAL without files", records: []stateRecord{node, layoutRecord(1, 0)}, good: false},
+		{name: "WAL loses a file", records: []stateRecord{node, layoutRecord(1, 2), layoutRecord(1, 1)}, good: false},
+		{name: "WAL start decreases", records: []stateRecord{node, layoutRecord(9, 1), layoutRecord(8, 1)}, good: false},
+		{name: "void records", records: []stateRecord{node, replica, vote(1, 0), layoutRecord(3, 1), void(3), void(4)}, good: true},
+		{name: "void record decreases", records: []stateRecord{node, replica, vote(1, 0), layoutRecord(3, 1), void(4), void(3)}, good: false},
+		{name: "void record without a WAL", records: []stateRecord{node, replica, vote(1, 0), void(3)}, good: false},
+		{name: "void record without a replica", records: []stateRecord{node, layoutRecord(3, 1), void(3)}, good: false},
+		{name: "done without an intent", records: []stateRecord{node, replica, vote(1, 0), {recordType: recordDone, group: 1, intentSequence: 2}}, good: false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			mem := newStateFS(t)

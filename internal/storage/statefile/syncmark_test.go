@@ -47,18 +47,18 @@ func TestLostVoteIsCorruptionOnlyIfSynced(t *testing.T) {
 		end     func(t *testing.T, mem *memfs.FS, s *File)
 		corrupt bool
 	}{
-		{"failed sync", failSync, false},
-		{"killed before the sync returns", func(*testing.T, *memfs.FS, *File) {}, false},
-		{"failed sync and lost mark", func(t *testing.T, mem *memfs.FS, s *File) {
+		{name: "failed sync", end: failSync, corrupt: false},
+		{name: "killed before the sync returns", end: func(*testing.T, *memfs.FS, *File) {}, corrupt: false},
+		{name: "failed sync and lost mark", end: func(t *testing.T, mem *memfs.FS, s *File) {
 			failSync(t, mem, s)
 			overwrite(t, mem, syncMarkPath, 0, make([]byte, syncMarkSize))
-		}, false},
-		{"synced", func(t *testing.T, _ *memfs.FS, s *File) { must(t, s.Sync(Position(s.written))) }, true},
-		{"synced by the next start", func(t *testing.T, mem *memfs.FS, s *File) {
+		}, corrupt: false},
+		{name: "synced", end: func(t *testing.T, _ *memfs.FS, s *File) { must(t, s.Sync(Position(s.written))) }, corrupt: true},
+		{name: "synced by the next start", end: func(t *testing.T, mem *memfs.FS, s *File) {
 			failSync(t, mem, s)
 			openState(t, mem, boot1)
-		}, true},
-		{"no mark", func(t *testing.T, mem *memfs.FS, _ *File) { must(t, mem.Remove(syncMarkPath)) }, true},
+		}, corrupt: true},
+		{name: "no mark", end: func(t *testing.T, mem *memfs.FS, _ *File) { must(t, mem.Remove(syncMarkPath)) }, corrupt: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			mem := newStateFS(t)

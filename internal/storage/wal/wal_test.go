@@ -88,6 +88,9 @@ func (f *fixture) read() (frames []Sequence, corrupt bool) {
 	return frames, contents.Corruption != nil
 }
 
+// These say whether a read of the WAL reports corruption.
+const withCorruption, noCorruption = true, false
+
 func (f *fixture) want(what string, corrupt bool, frames ...Sequence) {
 	f.t.Helper()
 	if got, gotCorrupt := f.read(); gotCorrupt != corrupt || !slices.Equal(got, frames) {
@@ -150,9 +153,9 @@ func TestEveryCorruptByteHasItsVerdict(t *testing.T) {
 			for _, bits := range []byte{1, 0x80} {
 				f.overwrite(slot.File, slot.Position+int64(at), []byte{frame[at] ^ bits})
 				if at < end {
-					f.want("corrupt frame", true, others...)
+					f.want("corrupt frame", withCorruption, others...)
 				} else {
-					f.want("corrupt padding", false, 1, 2, 3)
+					f.want("corrupt padding", noCorruption, 1, 2, 3)
 				}
 			}
 			f.overwrite(slot.File, slot.Position, frame)
@@ -182,9 +185,9 @@ func TestLostFrameAmongOverlappingOnes(t *testing.T) {
 			}
 			f.end.Set(mark)
 			if what := fmt.Sprintf("lost %05b, end mark %d", lost, mark); proved > Sequence(len(whole)) {
-				f.want(what, true, valid...)
+				f.want(what, withCorruption, valid...)
 			} else {
-				f.want(what, false, whole...)
+				f.want(what, noCorruption, whole...)
 			}
 		}
 	}
@@ -224,7 +227,7 @@ func TestCorruptEndMarkClaimsNoFrame(t *testing.T) {
 		mark[bit/8] ^= 1 << (bit % 8)
 		_, err := file.WriteAt(mark, 0)
 		must(t, err)
-		f.want("corrupt end mark", false, 1, 2)
+		f.want("corrupt end mark", noCorruption, 1, 2)
 	}
 }
 
@@ -264,10 +267,10 @@ func TestReusedFileHidesObsoleteFrames(t *testing.T) {
 	if slot := f.write(nil)[0]; slot.File != 0 || slot.Position != 0 {
 		t.Fatalf("frame 5 is at %+v, want the start of file 0", slot)
 	}
-	f.want("reused file", false, 4, 5)
+	f.want("reused file", noCorruption, 4, 5)
 	layout.Start, layout.Salt = 1, Salt{9}
 	f.Recorded(layout)
-	f.want("another salt", false)
+	f.want("another salt", noCorruption)
 }
 
 // A client's payload has a frame at a block boundary, with everything right but the salt. The frame
@@ -277,10 +280,10 @@ func TestPayloadCannotImitateFrame(t *testing.T) {
 		f := newFixture(t, 2)
 		fake := appendFrame(nil, Salt{}, Slot{Sequence: sequence}, []*Record{record(2, []byte("fake"))})
 		f.write(append(make([]byte, BlockBytes-frameHeaderBytes-recordHeaderBytes), fake...))
-		f.want("intact", false, 1)
+		f.want("intact", noCorruption, 1)
 		f.overwrite(0, 0, make([]byte, 512))
 		must(t, f.mem.Remove(endMarkPath(dataDir)))
-		f.want("torn", false)
+		f.want("torn", noCorruption)
 	}
 }
 

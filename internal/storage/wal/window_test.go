@@ -45,15 +45,15 @@ func TestWindowFollowsTheDisk(t *testing.T) {
 		jitter           float64       // standard deviation of the logarithm of a sync's time
 		minSize, maxSize float64
 	}{
-		{"network disk", 64, slow, 0, 0, 7.99, 8.01},
-		{"hard disk", 1, slow, 0, 0, 1, 1.2},
-		{"network disk with jitter", 64, slow, 0, 0.3, 7, 8.01},
-		{"hard disk with jitter", 1, slow, 0, 0.3, 1, 1.3},
-		{"network disk with pauses", 64, slow, 10 * slow, 0, 7, 8.01},
-		{"slower network disk", 64, 4 * slow, 0, 0, 7.99, 8.01},
-		{"fast disk", 64, fast, 0, 0, 0.99, 1.01},
-		{"fast disk with pauses", 64, fast, 10 * slow, 0, 0.99, 1.01},
-		{"disk that serves three at a time", 3, slow, 0, 0, 3, 4},
+		{name: "network disk", parallel: 64, sync: slow, minSize: 7.99, maxSize: 8.01},
+		{name: "hard disk", parallel: 1, sync: slow, minSize: 1, maxSize: 1.2},
+		{name: "network disk with jitter", parallel: 64, sync: slow, jitter: 0.3, minSize: 7, maxSize: 8.01},
+		{name: "hard disk with jitter", parallel: 1, sync: slow, jitter: 0.3, minSize: 1, maxSize: 1.3},
+		{name: "network disk with pauses", parallel: 64, sync: slow, pause: 10 * slow, minSize: 7, maxSize: 8.01},
+		{name: "slower network disk", parallel: 64, sync: 4 * slow, minSize: 7.99, maxSize: 8.01},
+		{name: "fast disk", parallel: 64, sync: fast, minSize: 0.99, maxSize: 1.01},
+		{name: "fast disk with pauses", parallel: 64, sync: fast, pause: 10 * slow, minSize: 0.99, maxSize: 1.01},
+		{name: "disk that serves three at a time", parallel: 3, sync: slow, minSize: 3, maxSize: 4},
 	} {
 		// A disk that gets faster while it is busy is noticed once a frame is alone.
 		for range 50 {

@@ -12,7 +12,9 @@ func TestPlot(t *testing.T) {
 	const title = `<a & "b">`
 	line := func(points ...XY) []Line { return []Line{{title, points}} }
 	for _, c := range []struct {
-		plot           Plot
+		plot Plot
+		// points has the line's x,y pairs in pixels. labels has the ticks of the x axis, and then
+		// those of the y axis.
 		points, labels string
 	}{
 		{

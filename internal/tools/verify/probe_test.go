@@ -34,11 +34,11 @@ func TestBrokerMustRejectGapsAndStaleEpochs(t *testing.T) {
 		stores         bool
 		want           counts // nil: inconclusive
 	}{
-		"accepts a gap":           {gap, 0, true, counts{AcceptedGap: 1}},
-		"accepts a stale epoch":   {stale, 0, true, counts{AcceptedStaleEpoch: 1}},
-		"takes a gap for a retry": {gap, kerr.DuplicateSequenceNumber.Code, false, counts{AcceptedGap: 1, history.Lost: 1}},
-		"stores what it rejects":  {stale, stale, true, counts{history.Phantom: 1}},
-		"gives another error":     {stale, gap, false, nil},
+		"accepts a gap":           {correct: gap, given: 0, stores: true, want: counts{AcceptedGap: 1}},
+		"accepts a stale epoch":   {correct: stale, given: 0, stores: true, want: counts{AcceptedStaleEpoch: 1}},
+		"takes a gap for a retry": {correct: gap, given: kerr.DuplicateSequenceNumber.Code, stores: false, want: counts{AcceptedGap: 1, history.Lost: 1}},
+		"stores what it rejects":  {correct: stale, given: stale, stores: true, want: counts{history.Phantom: 1}},
+		"gives another error":     {correct: stale, given: gap, stores: false, want: nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

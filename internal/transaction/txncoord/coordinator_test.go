@@ -117,7 +117,7 @@ func TestDeposedCoordinatorDoesNotRespond(t *testing.T) {
 		ctx, old := t.Context(), c.a.txns
 		p, ref := c.a.begin()
 		token := must(old.PauseCommits(ctx, 0))
-		c.elect(c.b, false)
+		c.elect(c.b, loseUncommitted)
 		next := must(c.b.commit(p))
 		requests := map[string]<-chan error{
 			"repeated join": background(func() error { return errOf(c.a.join(p)) }),
@@ -160,7 +160,7 @@ func TestTimeoutCountsTheTimeWithoutACoordinator(t *testing.T) {
 
 		// The first attempts to read the clocks fail.
 		c.locked(func() { c.metadataErr = errUnreachable })
-		c.elect(c.b, false)
+		c.elect(c.b, loseUncommitted)
 		pass(timeout / 4)
 		c.locked(func() { c.metadataErr = nil })
 
@@ -221,12 +221,12 @@ func TestFormerCoordinatorDistrustsLookupsOfItsOwnTerm(t *testing.T) {
 		must(c.a.txns.End(ctx, end))
 		wantErr(t, "second add", c.a.txns.AddParticipants(ctx, add), nil)
 
-		c.elect(c.a, false)
+		c.elect(c.a, loseUncommitted)
 		end.Located = c.term - 1
 		wantErr(t, "EndTxn after a new term", errOf(c.a.txns.End(ctx, end)), txn.ErrAbandonedConnection)
 
-		c.elect(c.b, false)
-		c.elect(c.a, false)
+		c.elect(c.b, loseUncommitted)
+		c.elect(c.a, loseUncommitted)
 		wantErr(t, "EndTxn after the return", errOf(c.a.txns.End(ctx, end)), txn.ErrAbandonedConnection)
 
 		end.Located = c.term - 1
@@ -287,7 +287,7 @@ func TestExpiryNeedsTheOtherNodes(t *testing.T) {
 		must(c.a.txns.Describe(t.Context(), testID))
 		c.locked(func() { c.metadataErr = nil })
 		pass(expiryIntervalMax)
-		c.elect(c.b, false)
+		c.elect(c.b, loseUncommitted)
 		wantErr(t, "Describe", errOf(c.b.txns.Describe(t.Context(), testID)), txn.ErrNotFound)
 	})
 }
@@ -323,7 +323,7 @@ func TestRewrittenLogKeepsTheIDs(t *testing.T) {
 			p = must(c.a.commit(p))
 			must(c.a.join(p))
 		}
-		c.elect(c.b, false)
+		c.elect(c.b, loseUncommitted)
 		var ids []string
 		for _, d := range must(c.b.txns.List(t.Context(), func(d txn.Description) bool { return d.TransactionalID != "hidden" })) {
 			ids = append(ids, d.TransactionalID)

@@ -85,7 +85,7 @@ func within(t *testing.T, test func(t *testing.T, c *cluster)) {
 			defer n.txns.Close()
 			*at = n
 		}
-		c.elect(c.a, false)
+		c.elect(c.a, loseUncommitted)
 		test(t, c)
 	})
 }
@@ -114,6 +114,9 @@ func (c *cluster) apply(command metadata.Command) {
 func (c *cluster) enable(value string) {
 	c.apply(&metadata.AlterNodes{Node: metadata.AllNodes, Change: metadata.Change{Set: metadata.Settings{"transactions.enable": value}}})
 }
+
+// These say what an election does with the old leader's uncommitted batches.
+const inheritUncommitted, loseUncommitted = true, false
 
 // elect makes n the leader, which may inherit the uncommitted batches. The old leader finds out
 // only through stepDown.

@@ -27,7 +27,7 @@ func TestInit(t *testing.T) {
 			f.wantState(txn.StateEmpty)
 			f.id = "other"
 			next := txn.Pair{ID: p.ID + 1}
-			f.init(p).returns(next).confirms(false)
+			f.init(p).returns(next).confirms(withoutReadIndex)
 			f.init(p).returns(next) // the retry
 		}},
 		{"without a pair it aborts, raises the epoch and waits for the markers", func(f *fixture, p txn.Pair) {
@@ -49,8 +49,8 @@ func TestInit(t *testing.T) {
 				f.t.Errorf("the retry wrote %d records", len(f.log)-records)
 			}
 			f.wantMarkers(ref, abort, pa)
-			first.returns(raised(p)).confirms(false)
-			retry.returns(raised(p)).confirms(true)
+			first.returns(raised(p)).confirms(withoutReadIndex)
+			retry.returns(raised(p)).confirms(withReadIndex)
 			f.reload()
 			f.deliver(nil)
 			f.init(p).returns(raised(p))
@@ -100,9 +100,9 @@ func TestInit(t *testing.T) {
 func TestAddAndJoin(t *testing.T) {
 	runScenarios(t, []scenario{
 		{"participants share one transaction", func(f *fixture, p txn.Pair) {
-			ref := f.add(p, pc, pa, pc).confirms(false).Ref
-			added, repeated := f.join(p, pb, newClient).confirms(false), f.join(p, pb, newClient).confirms(true)
-			verified := f.join(p, pa, oldClient).confirms(true)
+			ref := f.add(p, pc, pa, pc).confirms(withoutReadIndex).Ref
+			added, repeated := f.join(p, pb, newClient).confirms(withoutReadIndex), f.join(p, pb, newClient).confirms(withReadIndex)
+			verified := f.join(p, pa, oldClient).confirms(withReadIndex)
 			if ref.Number == 0 || ref.Coordinator != 7 || added.Ref != ref || repeated.Ref != ref || verified.Ref != ref {
 				f.t.Fatalf("refs = %v, %v, %v, %v, want one of partition 7", ref, added.Ref, repeated.Ref, verified.Ref)
 			}
@@ -117,7 +117,7 @@ func TestAddAndJoin(t *testing.T) {
 			c := f.join(p, pb, newClient).waits()
 			f.wantState(txn.StatePrepareCommit)
 			f.wantMarkers(first, commit, pa)
-			if c.confirms(false); c.Ref == first || len(f.log) != records+1 {
+			if c.confirms(withoutReadIndex); c.Ref == first || len(f.log) != records+1 {
 				f.t.Fatalf("ref = %v after %d records, want a new one after 1", c.Ref, len(f.log)-records)
 			}
 		}},
@@ -176,8 +176,8 @@ func TestEnd(t *testing.T) {
 			f.end(p, abort, oldClient).fails(txn.ErrInvalidState)
 			for _, outcome := range []bool{commit, abort} {
 				ref := f.add(p, pa).ok().Ref
-				f.end(p, outcome, oldClient).returns(p).confirms(false)
-				f.end(p, outcome, oldClient).confirms(true)
+				f.end(p, outcome, oldClient).returns(p).confirms(withoutReadIndex)
+				f.end(p, outcome, oldClient).confirms(withReadIndex)
 				f.end(p, !outcome, oldClient).fails(txn.ErrInvalidState)
 				f.wantMarkers(ref, outcome, pa)
 				f.end(p, outcome, oldClient).ok()
@@ -187,7 +187,7 @@ func TestEnd(t *testing.T) {
 			ref := f.join(p, pa, newClient).ok().Ref
 			f.end(p, commit, newClient).returns(raised(p))
 			f.reload()
-			f.end(p, commit, newClient).returns(raised(p)).confirms(true)
+			f.end(p, commit, newClient).returns(raised(p)).confirms(withReadIndex)
 			f.end(p, commit, oldClient).ok()
 			f.end(p, abort, newClient).fails(txn.ErrInvalidState)
 			f.end(raised(p), commit, newClient).fails(txn.ErrInvalidState)

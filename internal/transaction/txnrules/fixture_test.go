@@ -261,6 +261,9 @@ func (c *call) returns(want txn.Pair) *call {
 	return c
 }
 
+// These are the arguments of confirms.
+const withReadIndex, withoutReadIndex = true, false
+
 // confirms checks whether the reply needs a ReadIndex round.
 func (c *call) confirms(want bool) *call {
 	c.t.Helper()

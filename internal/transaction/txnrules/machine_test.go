@@ -299,7 +299,7 @@ func TestPause(t *testing.T) {
 	}
 	runScenarios(t, []scenario{
 		{"it holds commits until it is resumed", func(f *fixture, p txn.Pair) {
-			pause := f.pause().confirms(true)
+			pause := f.pause().confirms(withReadIndex)
 			ref := f.add(p, pa).ok().Ref
 			c := f.end(p, commit, oldClient)
 			f.pass(PauseMax - 1)

@@ -50,18 +50,18 @@ func TestRoutes(t *testing.T) {
 		method, host, target string
 		want                 int
 	}{
-		{true, "GET", "127.0.0.1:8080", "/", http.StatusOK},
-		{true, "GET", "LOCALHOST:8080", "/", http.StatusOK},
-		{true, "GET", "[::1]:8080", "/", http.StatusOK},
-		{true, "GET", "[::1]", "/", http.StatusOK},
-		{true, "GET", "example.test:8080", "/", http.StatusForbidden},
-		{true, "GET", "localhost.example.test", "/events", http.StatusForbidden},
-		{true, "GET", "127.0.0.1.example.test", "/events", http.StatusForbidden},
-		{true, "GET", "", "/", http.StatusForbidden},
-		{false, "GET", "example.test:8080", "/", http.StatusOK},
-		{true, "HEAD", "localhost", "/events", http.StatusOK},
-		{true, "POST", "localhost", "/events", http.StatusMethodNotAllowed},
-		{true, "GET", "localhost", "/server.go", http.StatusNotFound},
+		{localOnly: true, method: "GET", host: "127.0.0.1:8080", target: "/", want: http.StatusOK},
+		{localOnly: true, method: "GET", host: "LOCALHOST:8080", target: "/", want: http.StatusOK},
+		{localOnly: true, method: "GET", host: "[::1]:8080", target: "/", want: http.StatusOK},
+		{localOnly: true, method: "GET", host: "[::1]", target: "/", want: http.StatusOK},
+		{localOnly: true, method: "GET", host: "example.test:8080", target: "/", want: http.StatusForbidden},
+		{localOnly: true, method: "GET", host: "localhost.example.test", target: "/events", want: http.StatusForbidden},
+		{localOnly: true, method: "GET", host: "127.0.0.1.example.test", target: "/events", want: http.StatusForbidden},
+		{localOnly: true, method: "GET", host: "", target: "/", want: http.StatusForbidden},
+		{localOnly: false, method: "GET", host: "example.test:8080", target: "/", want: http.StatusOK},
+		{localOnly: true, method: "HEAD", host: "localhost", target: "/events", want: http.StatusOK},
+		{localOnly: true, method: "POST", host: "localhost", target: "/events", want: http.StatusMethodNotAllowed},
+		{localOnly: true, method: "GET", host: "localhost", target: "/server.go", want: http.StatusNotFound},
 	} {
 		if got := get(handler(NewFeed(time.Now), c.localOnly), c.method, c.host, c.target).Code; got != c.want {
 			t.Errorf("%+v: status = %d", c, got)

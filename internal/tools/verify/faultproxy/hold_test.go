@@ -24,7 +24,7 @@ func startHolding(t *testing.T, hang bool) (h *Holder, client, broker net.Conn) 
 	t.Cleanup(func() { _ = p.Close() })
 	h.HoldNext(26, hang)
 	send(client, otherRequest, heldRequest)
-	expect(t, "broker", broker, otherRequest, true)
+	expect(t, "broker", broker, otherRequest, thenSilence)
 	expect(t, "client", client, nil, hang)
 	_ = client.Close()
 	return h, client, broker
@@ -40,7 +40,7 @@ func TestHeldRequestArrivesAfterItsConnectionWasAbandoned(t *testing.T) {
 				key, ok := h.Release(t.Context())
 				released <- ok && key == 26
 			}()
-			expect(t, "broker after Release", broker, heldRequest, true)
+			expect(t, "broker after Release", broker, heldRequest, thenSilence)
 			if len(released) > 0 {
 				t.Fatal("Release returned before the response")
 			}
@@ -77,6 +77,6 @@ func TestCloseDropsAHeldRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, _, broker := startHolding(t, true)
 		_ = h.proxy.Close()
-		expect(t, "broker after Close", broker, nil, false)
+		expect(t, "broker after Close", broker, nil, thenClose)
 	})
 }

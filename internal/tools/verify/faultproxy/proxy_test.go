@@ -69,6 +69,9 @@ func reads(from net.Conn) (pieces [][]byte, silent bool) {
 	}
 }
 
+// These say what follows the expected bytes.
+const thenSilence, thenClose = true, false
+
 // expect requires exactly these bytes, followed by silence or a close.
 func expect(t *testing.T, what string, from net.Conn, want []byte, silent bool) [][]byte {
 	t.Helper()
@@ -115,15 +118,15 @@ func TestWithoutFaultsRelaysUnchanged(t *testing.T) {
 		send(client, requests) // in one write: the proxy must find the frames itself
 		send(broker, responses)
 		done := make(chan struct{})
-		go func() { expect(t, "requests", broker, requests, true); close(done) }()
-		expect(t, "responses", client, responses, true)
+		go func() { expect(t, "requests", broker, requests, thenSilence); close(done) }()
+		expect(t, "responses", client, responses, thenSilence)
 		<-done
 		if took := time.Since(start); took != time.Minute { // the silence in reads
 			t.Errorf("took %v", took)
 		}
 		wantCounts(t, p, Counts{})
 		_ = client.Close()
-		expect(t, "after the client disconnected", broker, nil, false)
+		expect(t, "after the client disconnected", broker, nil, thenClose)
 	})
 }
 
@@ -137,8 +140,8 @@ func TestDropAndCloseLosesResponse(t *testing.T) {
 			t.Error("the request did not arrive")
 		}
 		send(broker, response)
-		expect(t, "responses", client, nil, false)
-		expect(t, "requests", broker, nil, false)
+		expect(t, "responses", client, nil, thenClose)
+		expect(t, "requests", broker, nil, thenClose)
 		wantCounts(t, p, only(DropAndClose, 1))
 	})
 }
@@ -151,9 +154,9 @@ func TestMustHangLosesAllLaterResponses(t *testing.T) {
 		p.PauseFaults(true)
 
 		send(broker, before, lost, after, lost)
-		expect(t, "responses", client, before, true)
+		expect(t, "responses", client, before, thenSilence)
 		send(client, request)
-		expect(t, "requests", broker, request, true)
+		expect(t, "requests", broker, request, thenSilence)
 		wantCounts(t, p, only(DropAndHang, 1))
 	})
 }
@@ -165,9 +168,9 @@ func TestRewriteReplacesResponses(t *testing.T) {
 		_, client, broker := startPiped(t, Options{Rewrite: func(uint64, []byte) []byte { return replacement }})
 
 		send(client, request)
-		expect(t, "requests", broker, request, true)
+		expect(t, "requests", broker, request, thenSilence)
 		send(broker, response)
-		expect(t, "responses", client, replacement, true)
+		expect(t, "responses", client, replacement, thenSilence)
 	})
 }
 
@@ -177,10 +180,10 @@ func TestPauseFaultsSuspendsInjection(t *testing.T) {
 		p, client, broker := startPiped(t, Options{Rates: always(DropAndClose)})
 		p.PauseFaults(true)
 		send(broker, response)
-		expect(t, "response while faults are paused", client, response, true)
+		expect(t, "response while faults are paused", client, response, thenSilence)
 		p.PauseFaults(false)
 		send(broker, response)
-		expect(t, "response after faults resume", client, nil, false)
+		expect(t, "response after faults resume", client, nil, thenClose)
 		wantCounts(t, p, only(DropAndClose, 1))
 	})
 }
@@ -196,17 +199,17 @@ func TestDropAndHangKeepsRelayingRequests(t *testing.T) {
 		calls := 0
 		p, client, broker := startPiped(t, Options{Rates: always(DropAndHang), OnResponse: func(uint64, []byte) { calls++ }})
 		send(broker, framed(rng, 40), framed(rng, 50), framed(rng, 60))
-		expect(t, "responses", client, nil, true)
+		expect(t, "responses", client, nil, thenSilence)
 		request := framed(rng, 30)
 		send(client, request)
-		expect(t, "requests", broker, request, true)
+		expect(t, "requests", broker, request, thenSilence)
 		wantCounts(t, p, only(DropAndHang, 1))
 		synctest.Wait()
 		if calls != 3 {
 			t.Errorf("OnResponse called %d times, want 3", calls)
 		}
 		_ = client.Close()
-		expect(t, "after the client disconnected", broker, nil, false)
+		expect(t, "after the client disconnected", broker, nil, thenClose)
 	})
 }
 
@@ -233,7 +236,7 @@ func TestTruncationHitsEveryInnerByte(t *testing.T) {
 						t.Errorf("seed %d: %x arrived of %x, silent %v", seed, got, frame, silent)
 					}
 					met[len(got)]++
-					expect(t, "backward", from, nil, false)
+					expect(t, "backward", from, nil, thenClose)
 					wantCounts(t, p, only(f, 1))
 				})
 			}
@@ -286,7 +289,7 @@ func TestDisconnectEndsDelay(t *testing.T) {
 		send(broker, framed(rand.New(rand.NewPCG(1, 1)), 100))
 		synctest.Wait()
 		_ = client.Close()
-		expect(t, "requests", broker, nil, false)
+		expect(t, "requests", broker, nil, thenClose)
 		if time.Since(start) != 0 {
 			t.Errorf("took %v", time.Since(start))
 		}
@@ -307,7 +310,7 @@ func TestFragmentsRespectSizeLimit(t *testing.T) {
 				frame := framed(rand.New(rand.NewPCG(1, 1)), 1000)
 				send(from, frame)
 				sizes := make(map[int]int)
-				for _, piece := range expect(t, "pieces", to, frame, true) {
+				for _, piece := range expect(t, "pieces", to, frame, thenSilence) {
 					sizes[len(piece)]++
 				}
 				for n := range 2 * pieceMax {
@@ -332,7 +335,7 @@ func TestInvalidFrameLengthIsReported(t *testing.T) {
 					from, to, name = broker, client, "broker"
 				}
 				send(from, binary.BigEndian.AppendUint32(nil, uint32(size)))
-				expect(t, "frame", to, nil, false)
+				expect(t, "frame", to, nil, thenClose)
 				if err := p.Err(); err == nil || !strings.Contains(err.Error(), "the "+name+" sent a frame of length") {
 					t.Errorf("size %d: %v", size, err)
 				}
@@ -414,7 +417,7 @@ func TestUnreachableBrokerIsReported(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	expect(t, "responses", conn, nil, false)
+	expect(t, "responses", conn, nil, thenClose)
 	_ = conn.Close()
 	if err := p.Err(); err == nil || !strings.Contains(err.Error(), "connect to the broker") {
 		t.Errorf("error %v", err)
@@ -445,7 +448,7 @@ func TestCloseEndsHungConnections(t *testing.T) {
 		t.Error(err)
 	}
 	for _, conn := range conns {
-		expect(t, "responses", conn, nil, false)
+		expect(t, "responses", conn, nil, thenClose)
 		_ = conn.Close()
 	}
 	if err := p.Err(); err != nil {

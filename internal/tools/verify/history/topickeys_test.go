@@ -5,6 +5,8 @@ import (
 	"testing"
 )
 
+// In the table, {a, 1, 2} is an acknowledgment of value a in partition 1 at offset 2. A negative
+// offset means that the client reported none. In a log, {0, a} is value a at offset 0.
 func TestTopicContentCheck(t *testing.T) {
 	a, b, twice, absent := Value{Number: 1}, Value{Number: 2}, Value{Number: 3}, Value{Number: 4}
 	lettered, unlettered, letteredTwice := Value{1, 1}, Value{2, 1}, Value{3, 1}

@@ -58,9 +58,9 @@ func TestResponseHeaders(t *testing.T) {
 		version int16
 		tags    bool
 	}{
-		{"not flexible", kmsg.NewPtrInitProducerIDRequest(), 1, false},
-		{"flexible", kmsg.NewPtrInitProducerIDRequest(), 4, true},
-		{"ApiVersions, flexible with the old header", kmsg.NewPtrApiVersionsRequest(), 3, false},
+		{name: "not flexible", req: kmsg.NewPtrInitProducerIDRequest(), version: 1, tags: false},
+		{name: "flexible", req: kmsg.NewPtrInitProducerIDRequest(), version: 4, tags: true},
+		{name: "ApiVersions, flexible with the old header", req: kmsg.NewPtrApiVersionsRequest(), version: 3, tags: false},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {

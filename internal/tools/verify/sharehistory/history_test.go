@@ -16,7 +16,9 @@ const (
 	value = Value(42)
 )
 
-// story writes the history of one record.
+// story writes the history of one record. In s.deliver(2, 1).reject(2, Confirmed).letter(1), member
+// 2 gets the record with delivery count 1 and rejects it, the broker confirms that, and a dead
+// letter with that count is written.
 type story struct {
 	*History
 	place Place
