@@ -59,9 +59,13 @@ func TestUnsupportedCoordinatorTypesAreFatal(t *testing.T) {
 			for kind, want := range map[int8]struct {
 				code int16
 				text string
-			}{1: {53, "set the cluster setting transactions.enable=true"}, 2: {42, "type 2"}, -1: {42, "type -1"}} {
+			}{
+				1:  {int16(errcode.TransactionalIDNotAllowed), "set the cluster setting transactions.enable=true"},
+				2:  {int16(errcode.InvalidRequest), "type 2"},
+				-1: {int16(errcode.InvalidRequest), "type -1"},
+			} {
 				if kind == 1 && v > 3 { // Java shows the message for this code
-					want.code = 35
+					want.code = int16(errcode.UnsupportedVersion)
 				}
 				req := kmsg.NewPtrFindCoordinatorRequest()
 				req.Version, req.CoordinatorType, req.CoordinatorKey, req.CoordinatorKeys = v, kind, "k", []string{"k", "l"}

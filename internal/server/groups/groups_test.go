@@ -482,7 +482,8 @@ func TestOffsetDeleteOfUnknownPartitions(t *testing.T) {
 				codes = append(codes, p.ErrorCode)
 			}
 		}
-		if want := []int16{3, 0, 3, 3, 3, 3}; !slices.Equal(codes, want) {
+		const missing = int16(errcode.UnknownTopicOrPartition)
+		if want := []int16{missing, 0, missing, missing, missing, missing}; !slices.Equal(codes, want) {
 			t.Errorf("codes = %v, want %v", codes, want)
 		}
 		if got := offsetsOf(c, 8, "g", ""); got != `t/0: offset 5, metadata "note"` {

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
@@ -93,7 +94,7 @@ func TestDelayedTxnOffsetCommitDoesNotRewindTheGroup(t *testing.T) {
 func TestTxnOffsetCommitEveryVersion(t *testing.T) {
 	runWithTransactions(t, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		for v := range int16(7) {
-			group, unknown := fmt.Sprint("group ", v), map[bool]int16{false: 3, true: 100}[v == 6]
+			group, unknown := fmt.Sprint("group ", v), map[bool]int16{false: int16(errcode.UnknownTopicOrPartition), true: int16(errcode.UnknownTopicID)}[v == 6]
 			req := txnCommit(v, group, -1, 1, 2)
 			req.Topics = append(req.Topics, kmsg.TxnOffsetCommitRequestTopic{Topic: "nowhere", TopicID: [16]byte{99}, Partitions: req.Topics[0].Partitions[1:2]})
 			wantTxnCodes(c, req, 3, 0, 3, unknown)
@@ -122,7 +123,7 @@ func TestTxnOffsetCommitErrors(t *testing.T) {
 			wantTxnCodes(c, txnCommit(6, "g", 0, 1), code, code)
 		}
 		h.Node.JoinErr = nil
-		wantTxnCodes(c, txnCommit(6, "", 0), 24)
+		wantTxnCodes(c, txnCommit(6, "", 0), int16(errcode.InvalidGroupID))
 
 		kafkatest.RoundTrip(c, &kmsg.ConsumerGroupHeartbeatRequest{
 			Version: 1, Group: "g", MemberID: "a", RebalanceTimeoutMillis: 1000,
