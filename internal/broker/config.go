@@ -89,7 +89,7 @@ type Config struct {
 	// DiskReserveBytes, unless 0, is used for disk.reserve.bytes if Settings does not have it.
 	DiskReserveBytes int64
 	// Files limits the broker's file descriptors.
-	Files FileShares
+	Files FileLimits
 	// Memory sizes the memory budgets, except for those that Settings has.
 	Memory memlimit.Plan
 
@@ -109,9 +109,9 @@ type Config struct {
 	Panics *panics.Guard
 }
 
-// FileShares divides the available file descriptors among their users, so that one cannot starve
+// FileLimits divides the available file descriptors among their users, so that one cannot starve
 // another. A zero field adds no limit.
-type FileShares struct {
+type FileLimits struct {
 	// Connections caps max.connections.
 	Connections int
 	// Data is the number of files in the data directory that are kept open.

@@ -55,7 +55,7 @@ func (b *Broker) serveHTTP(ctx context.Context) (err error) {
 		handler = b.console.Mount(handler, time.Now)
 	}
 	b.httpSockets, b.httpAddr = l, l.Addr().String()
-	// The shares of the open file limit leave half as many files as Kafka connections get.
+	// The division of the open file limit leaves half as many files as Kafka connections get.
 	b.http = httpserver.Serve(l, handler, httpserver.Options{
 		TLS: secure, Connections: cfg.Files.Connections / 8 * 3, Log: cfg.Logger, Now: time.Now, Panics: cfg.Panics,
 	})

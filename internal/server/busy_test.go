@@ -15,10 +15,10 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// A partition that commits its share every 2 s only slows its producers down, although their
+// A partition that commits its allowance every 2 s only slows its producers down, although their
 // requests fill the Produce budget and wait for several commits.
 func TestBusyPartitionRejectsNothing(t *testing.T) {
-	const clients, perShare = 20, 5
+	const clients, perAllowance = 20, 5
 	for _, acks := range []int16{-1, 0} {
 		runStalled(t, func(t *testing.T, h *servertest.Harness) {
 			var all []*kafkatest.Client
@@ -30,12 +30,12 @@ func TestBusyPartitionRejectsNothing(t *testing.T) {
 				all = append(all, c)
 			}
 			p := h.Node.At("stalled", 0)
-			for round := range clients / perShare {
+			for round := range clients / perAllowance {
 				<-time.After(2 * time.Second)
-				if synctest.Wait(); len(p.Pending) != perShare {
-					t.Fatalf("acks=%d, commit %d: %d batches pending, want %d", acks, round, len(p.Pending), perShare)
+				if synctest.Wait(); len(p.Pending) != perAllowance {
+					t.Fatalf("acks=%d, commit %d: %d batches pending, want %d", acks, round, len(p.Pending), perAllowance)
 				}
-				p.Finish(perShare)
+				p.Finish(perAllowance)
 			}
 			for _, c := range all[:clients*-int(acks)] {
 				if got := kafkatest.FormatProduce(c.Receive().(*kmsg.ProduceResponse)); !strings.HasPrefix(got, "0:0@") {
@@ -47,11 +47,12 @@ func TestBusyPartitionRejectsNothing(t *testing.T) {
 	}
 }
 
-// A deposed leader keeps its uncommitted entries, and their share, until it hears from its successor.
-// It must redirect clients meanwhile: REQUEST_TIMED_OUT does not make them refresh their metadata.
-func TestDeposedLeaderRedirectsAtFullShare(t *testing.T) {
+// A deposed leader keeps its uncommitted entries, and their allowance, until it hears from its
+// successor. It must redirect clients meanwhile: REQUEST_TIMED_OUT does not make them refresh their
+// metadata.
+func TestDeposedLeaderRedirectsAtFullAllowance(t *testing.T) {
 	runStalled(t, func(t *testing.T, h *servertest.Harness) {
-		fillShare(t, h)
+		fillAllowance(t, h)
 		c, p := h.Client(), h.Node.At("stalled", 0)
 		defer c.Close()
 		c.Send(toStalled(0, 9, 0, forever), toStalled(0, 9, 1, forever))

@@ -100,7 +100,7 @@ type connection struct {
 	outstanding    outstanding
 	written        chan struct{} // closed when the writer goroutine exits
 	seenPartitions map[partitionKey]int
-	share          *memlimit.Client // what its batches hold of Budgets.Partitions; outlives it
+	held           *memlimit.Client // what its batches hold of Budgets.Partitions; outlives it
 	skipped        map[producerKey]skippedBatch
 
 	// These fields are safe for use by any goroutine.
@@ -124,7 +124,7 @@ func newConnection(
 		group:          g,
 		session:        request.NewSession(l, nc.RemoteAddr()),
 		number:         s.txns.Accept(),
-		share:          new(memlimit.Client),
+		held:           new(memlimit.Client),
 		seenPartitions: make(map[partitionKey]int),
 		watch:          callWatch{aborted: make(chan struct{})},
 		aborted:        make(chan struct{}),

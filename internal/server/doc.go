@@ -27,11 +27,11 @@
 //
 // The hard part is to keep one slow partition or client from stopping the others. A batch stays in
 // memory until its partition commits it, so the producers of a partition without a majority would
-// in time hold all memory. A batch therefore needs a share of a budget before it is submitted, and
-// each partition, topic and connection can hold only a part of that budget. If orders-0 stalls, its
-// share fills up, and its further batches wait and then get a retriable error, while batches for
-// other topics still find room. request.Budgets lists all budgets and the order that keeps them
-// free of deadlocks.
+// in time hold all memory. A batch therefore claims memory from a budget before it is submitted,
+// and each partition, topic and connection can hold only a part of that budget, its allowance. If
+// orders-0 stalls, its allowance fills up, and its further batches wait and then get a retriable
+// error, while batches for other topics still find room. request.Budgets lists all budgets and the
+// order that keeps them free of deadlocks.
 //
 // Invariants:
 //
@@ -44,8 +44,8 @@
 //     the buffer is reused. Nothing else refers to a frame once its request is parsed.
 //  4. A connection's memory is limited: a frame by its API's size limit, the frame's buffer by the
 //     bytes received so far, in-flight produce requests by count and bytes, and accepted batches by
-//     their shares. At a limit the connection is not read. Fetch sessions belong to no connection
-//     and are limited as a whole, by count and bytes.
+//     their allowances. At a limit the connection is not read. Fetch sessions belong to no
+//     connection and are limited as a whole, by count and bytes.
 //  5. The memory of all connections together is limited (request.Budgets): requests, decoded
 //     requests and responses. At a limit a request waits, before it is read or before its response
 //     is built; it never fails. It waits for requests that do not wait for an earlier budget, or
@@ -59,9 +59,10 @@
 //     it sent completely is still executed, as long as the responses can be written. If a quota
 //     delays them, only those with acks=0 are, and few connections wait for that (lingeringMax).
 //  9. Only accepted batches hold shared memory for as long as a Raft group takes, and their
-//     partition, topic and connection each hold only a share (request.Budgets.Partitions). A request
-//     that waits for a Raft group or for a share ends at its deadline or with its connection, and
-//     within seconds if others wait for its memory. It then releases all that it holds.
+//     partition, topic and connection each hold only an allowance (request.Budgets.Partitions). A
+//     request that waits for a Raft group or for an allowance ends at its deadline or with its
+//     connection, and within seconds if others wait for its memory. It then releases all that it
+//     holds.
 //  10. A panic on a reader goroutine ends only its connection, which releases all that it holds
 //     (Config.Panics). The exceptions are a failed invariant, the submission of batches and the
 //     handlers that change state (route).

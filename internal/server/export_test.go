@@ -14,8 +14,8 @@ import (
 const (
 	FirstStep             = firstStep
 	HangUpAfter           = hangUpAfter
-	ShareWaitMax          = shareWaitMax
-	SlowShare             = slowShare
+	AllowanceWaitMax      = allowanceWaitMax
+	SlowAllowance         = slowAllowance
 	OutstandingMax        = outstandingMax
 	ProducedBytes         = producedBytes
 	ReadProgressBytes     = readProgressBytes

@@ -32,9 +32,10 @@ const defaultProduceTimeout = 30 * time.Second
 // produceCall is one produce request, from the socket to its response.
 //
 // The reader goroutine fills it, queues it for the writer goroutine, and then submits its batches,
-// which waits while a partition's share is full. After that only the partitions modify it, each its
-// own producedPartition, which the writer reads once acked is set. Done may be called at any time,
-// even after the writer has given up on the call. That is safe because such a call is not reused.
+// which waits while a partition's allowance is full. After that only the partitions modify it, each
+// its own producedPartition, which the writer reads once acked is set. Done may be called at any
+// time, even after the writer has given up on the call. That is safe because such a call is not
+// reused.
 type produceCall struct {
 	prefix  wire.Prefix
 	acks    int16
@@ -88,7 +89,7 @@ type producedPartition struct {
 	call       *produceCall
 	index      int32
 	topic      string             // name, for the log
-	key        memlimit.Partition // of its share
+	key        memlimit.Partition // of its allowance
 	id         batch.Identity     // set if the batch may be submitted
 	rejection  rejection          // if it has a code, the batch is not submitted
 	partition  request.Partition

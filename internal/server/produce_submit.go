@@ -14,20 +14,20 @@ import (
 )
 
 const (
-	// shareWaitMax limits a request's wait for shares, whatever its timeout_ms. The connection is not
-	// read meanwhile, and a hang-up can be hidden behind data that the socket has no room for.
-	shareWaitMax = 30 * time.Second
-	// slowShare is how long a full share may take to turn over before its waiters give way to
+	// allowanceWaitMax limits a request's wait for allowances, whatever its timeout_ms. The connection
+	// is not read meanwhile, and a hang-up can be hidden behind data that the socket has no room for.
+	allowanceWaitMax = 30 * time.Second
+	// slowAllowance is how long a full allowance may take to turn over before its waiters give way to
 	// requests that need their memory. A faster one only slows its producers down. It exceeds the
 	// commit latency of a saturated disk, since giving way loses a batch with acks=0.
-	slowShare = 5 * time.Second
-	// slowWait is when a waiter gives way although its own share turns over: it is held up by its
-	// connection's share, or by other topics.
-	slowWait = 2 * slowShare
+	slowAllowance = 5 * time.Second
+	// slowWait is when a waiter gives way although its own allowance turns over: it is held up by its
+	// connection's allowance, or by other topics.
+	slowWait = 2 * slowAllowance
 )
 
 // submit hands the batches of a call to their partitions. Each first needs a claim on its
-// partition's share of the memory, and is skipped if it gets none. The error, if acks is 0 and a
+// partition's allowance, and is skipped if it gets none. The error, if acks is 0 and a
 // batch was skipped, must close the connection, since there is no other way to tell the client.
 //
 // The frame's reservation ends when Raft has copied the batches, and a claim covers such a copy.
@@ -35,7 +35,7 @@ const (
 func (c *connection) submit(call *produceCall) (err error) {
 	defer call.closeOne()
 
-	// The batches whose share is full go last, so that they hold up no others.
+	// The batches whose allowance is full go last, so that they hold up no others.
 	var full []*producedPartition
 	for i := range call.partitions {
 		p := &call.partitions[i]
@@ -47,10 +47,10 @@ func (c *connection) submit(call *produceCall) (err error) {
 			continue
 		}
 
-		// The batches of a copier's partition must stay in order.
+		// The batches of a mirror's partition must stay in order.
 		if len(full) > 0 && full[len(full)-1].key == p.key {
 			full = append(full, p)
-		} else if claim, ok := c.server.Budgets.Partitions.TryClaim(p.key, c.share, p.claimBytes()); ok {
+		} else if claim, ok := c.server.Budgets.Partitions.TryClaim(p.key, c.held, p.claimBytes()); ok {
 			c.submitBatch(p, claim)
 		} else {
 			full = append(full, p)
@@ -61,9 +61,9 @@ func (c *connection) submit(call *produceCall) (err error) {
 	// leadership is the exception, because it concerns only one partition.
 	keepWaiting := true
 	for _, p := range full {
-		ticket := c.server.Budgets.Partitions.Enqueue(p.key, c.share, p.claimBytes())
+		ticket := c.server.Budgets.Partitions.Enqueue(p.key, c.held, p.claimBytes())
 		if keepWaiting {
-			granted := c.awaitShare(p, ticket)
+			granted := c.awaitAllowance(p, ticket)
 			keepWaiting = granted || !p.leads()
 		}
 		if claim, ok := ticket.End(); ok {
@@ -84,11 +84,11 @@ func (c *connection) submit(call *produceCall) (err error) {
 // leads reports whether the local replica accepts batches.
 func (p *producedPartition) leads() bool { return p.partition.Status().Ready }
 
-// awaitShare reports whether ticket is granted before p has to give up.
-func (c *connection) awaitShare(p *producedPartition, ticket *memlimit.Ticket) bool {
+// awaitAllowance reports whether ticket is granted before p has to give up.
+func (c *connection) awaitAllowance(p *producedPartition, ticket *memlimit.Ticket) bool {
 	// With acks=0 the client waits for nothing, so neither its timeout nor its hang-up counts.
 	call := p.call
-	limit := shareWaitMax
+	limit := allowanceWaitMax
 	if call.acks != 0 {
 		limit = min(limit, call.timeout)
 	}
@@ -106,7 +106,7 @@ func (c *connection) awaitShare(p *producedPartition, ticket *memlimit.Ticket) b
 		// its call holds. Until then both channels are nil.
 		var frameWanted, callWanted <-chan struct{}
 		pause := request.Tick
-		untilSlow := min(slowWait-waited, slowShare-now.Sub(ticket.SlowSince(now)))
+		untilSlow := min(slowWait-waited, slowAllowance-now.Sub(ticket.SlowSince(now)))
 		if untilSlow > 0 {
 			pause = min(pause, untilSlow)
 		} else {
@@ -173,21 +173,21 @@ func (c *connection) submitBatch(p *producedPartition, claim memlimit.Claim) {
 	}
 }
 
-// skip ends a batch that got no share, and returns the reason. Its result is REQUEST_TIMED_OUT,
-// because only the partition knows whether it has stored another copy. A deposed leader redirects
-// the client instead: its share stays full until it hears from its successor.
+// skip ends a batch that found no room in its allowance, and returns the reason. Its result is
+// REQUEST_TIMED_OUT, because only the partition knows whether it has stored another copy. A deposed
+// leader redirects the client instead: its allowance stays full until it hears from its successor.
 func (c *connection) skip(p *producedPartition) error {
 	s := c.server
 
-	// The producer's later batches will arrive with a gap, which must not look like a loss.
+	// The producer's later batches will arrive with a sequence gap, which must not look like a loss.
 	p.partition.ExpectRetry(p.id)
 	c.noteSkipped(p)
 
 	reason := request.ErrAllowanceUsedUp
 	if !p.leads() {
 		reason = raftgroup.ErrNotLeader
-	} else if suppressed, ok := s.shareLog.Allow(s.Now()); ok {
-		s.Log.Warn("partition is at its share of produce memory; rejecting batches",
+	} else if suppressed, ok := s.allowanceLog.Allow(s.Now()); ok {
+		s.Log.Warn("partition has used up its allowance of produce memory; rejecting batches",
 			"topic", loglimit.Text(p.topic), "partition", p.index,
 			"remote", c.nc.RemoteAddr().String(), "suppressed", suppressed)
 	}
@@ -238,7 +238,8 @@ func (c *connection) noteSkipped(p *producedPartition) {
 }
 
 // renewSkipped reminds the partition of a skipped batch that p may be behind. The partition excuses
-// the gap for only some seconds, and p may have waited longer, in the socket or for its share.
+// the sequence gap for only some seconds, and p may have waited longer, in the socket or for its
+// allowance.
 func (c *connection) renewSkipped(p *producedPartition) {
 	id := p.submission.Header.Identity()
 	key := producerKey{partition: p.key, producer: id.ID}

@@ -294,7 +294,7 @@ func (p *producedPartition) result() (wire.ProduceResult, error) {
 		return p.rejection.result(p.index), nil
 	}
 
-	// After a timeout or a full share, the batch or an earlier copy of it may be stored.
+	// After a timeout or a full allowance, the batch or an earlier copy of it may be stored.
 	// REQUEST_TIMED_OUT leaves that open.
 	if !p.acked.Load() || errors.Is(p.ack.Err, partition.ErrCanceled) {
 		r.Code = int16(errcode.RequestTimedOut)

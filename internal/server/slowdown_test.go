@@ -18,8 +18,8 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
-// With slow partitions, batches accumulate up to their topic's share and requests up to the memory
-// limit, and then only producers wait. Every batch is stored in order and without errors.
+// With slow partitions, batches accumulate up to their topic's allowance and requests up to the
+// memory limit, and then only producers wait. Every batch is stored in order and without errors.
 func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 	const producers, pipeline, payload = 20, 3, 100 << 10
 	synctest.Test(t, func(t *testing.T) {
@@ -56,7 +56,7 @@ func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 		if n := held(); n != most {
 			t.Errorf("%d requests pending, want %d", n, most)
 		}
-		time.Sleep(server.SlowShare / 2)
+		time.Sleep(server.SlowAllowance / 2)
 		consumer := h.Client()
 		defer consumer.Close()
 		consumer.WantOpen()

@@ -22,7 +22,7 @@ import (
 
 const (
 	stalledPartitions = 50
-	// stalledLimit is that of the Produce budget and of the shares in runStalled.
+	// stalledLimit is that of the Produce budget and of the allowances in runStalled.
 	stalledLimit = 512 << 10
 	forever      = 1<<31 - 1 // as timeout_ms
 )
@@ -49,8 +49,9 @@ func toStalled(index int32, id batch.ProducerID, sequence batch.Sequence, timeou
 	return req
 }
 
-// fillShare fills the share of the first stalled partition with five batches that have timed out.
-func fillShare(t *testing.T, h *servertest.Harness) {
+// fillAllowance fills the allowance of the first stalled partition with five batches that have
+// timed out.
+func fillAllowance(t *testing.T, h *servertest.Harness) {
 	c := h.Client()
 	defer c.Close()
 	for id := range batch.ProducerID(5) {
@@ -90,18 +91,18 @@ func wantOnlyBatchesHeld(t *testing.T, h *servertest.Harness) (bytes int64) {
 }
 
 // However many clients send to a stalled partition or topic, and whether they retry or wait for
-// ever, it takes only its share, and a healthy topic is served.
-func TestStalledTopicTakesOnlyItsShare(t *testing.T) {
+// ever, it takes only its allowance, and a healthy topic is served.
+func TestStalledTopicTakesOnlyItsAllowance(t *testing.T) {
 	for _, x := range []struct {
 		partitions, timeoutMillis int32
-		share                     int64
+		allowance                 int64
 	}{
 		{1, 1000, stalledLimit / 3}, {1, forever, stalledLimit / 3},
 		{stalledPartitions, 1000, stalledLimit / 2}, {stalledPartitions, forever, stalledLimit / 2},
 	} {
 		runStalled(t, func(t *testing.T, h *servertest.Harness) {
 			var all []*kafkatest.Client
-			slow := time.Now().Add(server.SlowShare)
+			slow := time.Now().Add(server.SlowAllowance)
 			for round := range 3 {
 				for i := range int32(stalledPartitions) {
 					c := h.Client()
@@ -110,29 +111,29 @@ func TestStalledTopicTakesOnlyItsShare(t *testing.T) {
 					all = append(all, c)
 				}
 				synctest.Wait()
-				wantHealthy(t, h, server.SlowShare*time.Duration(1-min(round, 1)))
+				wantHealthy(t, h, server.SlowAllowance*time.Duration(1-min(round, 1)))
 				<-time.After(max(time.Second, time.Until(slow)))
 			}
 			for _, c := range all {
 				c.Close()
 			}
 			<-time.After(server.HangUpAfter + request.Tick)
-			if held := wantOnlyBatchesHeld(t, h); held < x.share || held > x.share+41_000 {
-				t.Errorf("%+v: %d bytes held, want the share and less than one batch more", x, held)
+			if held := wantOnlyBatchesHeld(t, h); held < x.allowance || held > x.allowance+41_000 {
+				t.Errorf("%+v: %d bytes held, want the allowance and less than one batch more", x, held)
 			}
 			if counts := batchCounts(t, h); counts["postponed/share_full"]+counts["uncertain/timed_out"] != float64(len(all)) {
 				t.Errorf("%+v: counts = %v, want all %d batches as share_full or timed_out", x, counts, len(all))
 			}
-			h.WantLog("at its share of produce memory", "topic=stalled")
+			h.WantLog("allowance of produce memory", "topic=stalled")
 		})
 	}
 }
 
-// A batch for a healthy partition is stored at once, even if it follows one that waits for its share.
-// The skipped batch gets a code that does not deny an earlier copy.
+// A batch for a healthy partition is stored at once, even if it follows one that waits for its
+// allowance. The skipped batch gets a code that does not deny an earlier copy.
 func TestRequestSpansStalledAndHealthyPartition(t *testing.T) {
 	runStalled(t, func(t *testing.T, h *servertest.Harness) {
-		fillShare(t, h)
+		fillAllowance(t, h)
 		c := h.Client()
 		defer c.Close()
 		req := toStalled(0, 0, 0, forever)
@@ -144,8 +145,8 @@ func TestRequestSpansStalledAndHealthyPartition(t *testing.T) {
 		}
 		resp := c.Receive()
 		kafkatest.WantProduced(t, resp, "0:7@-1,-1 0:0@0,0")
-		if took, text := time.Since(began), kafkatest.ProduceMessage(resp); took != server.ShareWaitMax || !strings.Contains(text, "too much uncommitted data") {
-			t.Errorf("response after %v with %q, want the reason after %v", took, text, server.ShareWaitMax)
+		if took, text := time.Since(began), kafkatest.ProduceMessage(resp); took != server.AllowanceWaitMax || !strings.Contains(text, "too much uncommitted data") {
+			t.Errorf("response after %v with %q, want the reason after %v", took, text, server.AllowanceWaitMax)
 		}
 		wantOnlyBatchesHeld(t, h)
 	})
@@ -155,12 +156,12 @@ func TestRequestSpansStalledAndHealthyPartition(t *testing.T) {
 // however long that one has waited.
 func TestSkippedBatchIsReportedBeforeLaterOnes(t *testing.T) {
 	runStalled(t, func(t *testing.T, h *servertest.Harness) {
-		fillShare(t, h)
+		fillAllowance(t, h)
 		c, p := h.Client(), h.Node.At("stalled", 0)
 		defer c.Close()
 		c.Send(toStalled(0, 9, 0, 1000), toStalled(0, 9, 1, forever))
 		kafkatest.WantProduced(t, c.Receive(), "0:7@-1,-1")
-		<-time.After(server.ShareWaitMax - time.Second)
+		<-time.After(server.AllowanceWaitMax - time.Second)
 		skipped := batch.Identity{ID: 9}
 		wantReports := func(n int) {
 			t.Helper()
@@ -180,18 +181,18 @@ func TestSkippedBatchIsReportedBeforeLaterOnes(t *testing.T) {
 	})
 }
 
-// With acks=0 a batch waits for its share beyond timeout_ms and the client's hang-up. If it is skipped
-// after all, the connection is closed.
-func TestAcksZeroAtFullShare(t *testing.T) {
+// With acks=0 a batch waits for its allowance beyond timeout_ms and the client's hang-up. If it is
+// skipped after all, the connection is closed.
+func TestAcksZeroAtFullAllowance(t *testing.T) {
 	runStalled(t, func(t *testing.T, h *servertest.Harness) {
-		fillShare(t, h)
+		fillAllowance(t, h)
 		req, p := toStalled(0, 9, 0, 1), h.Node.At("stalled", 0)
 		req.Acks = 0
 		c := h.Client()
 		c.Send(req)
 		synctest.Wait()
 		c.Close()
-		<-time.After(server.ShareWaitMax - time.Second)
+		<-time.After(server.AllowanceWaitMax - time.Second)
 		p.Finish(1)
 		if synctest.Wait(); len(p.Pending) != 5 {
 			t.Fatalf("%d batches pending, want 5 with the one that waited", len(p.Pending))

@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// Allowances divides a limit among partitions, so that those which release nothing leave room for the
-// others. It is safe for concurrent use. Call SetLimits before use.
+// Allowances gives each partition an allowance, which is the part of a memory limit that it may
+// hold. Partitions that release nothing thus leave room for the others. It is safe for concurrent
+// use. Call SetLimits before use.
 //
 // A claim is granted while its partition holds less than its own maximum, its client holds less
 // than three quarters of the limit, and
@@ -41,7 +42,8 @@ type Partition struct {
 	Index int32
 }
 
-// Client counts what one client holds of one Allowances. The zero value holds nothing.
+// Client counts the bytes that one client holds, in all allowances of one limit. The zero value
+// holds nothing.
 type Client struct{ held int64 }
 
 // usage is what a partition or topic holds.
@@ -52,7 +54,7 @@ type usage struct {
 	since time.Time
 }
 
-// allowance is the state of one partition.
+// allowance is what one partition holds, and the claims that wait for it.
 type allowance struct {
 	usage
 	of      *Allowances
@@ -108,32 +110,32 @@ func (s *Allowances) TryClaim(p Partition, client *Client, bytes int64) (Claim, 
 func (s *Allowances) Enqueue(p Partition, client *Client, bytes int64) *Ticket {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	sh := s.find(p)
-	t := &Ticket{make(chan struct{}), Claim{sh, client, bytes}}
+	a := s.find(p)
+	t := &Ticket{make(chan struct{}), Claim{a, client, bytes}}
 	if s.grant(t.claim) {
 		close(t.Granted)
 		return t
 	}
-	sh.waiters = append(sh.waiters, t)
-	if len(sh.waiters) == 1 {
-		s.blocked = append(s.blocked, sh)
+	a.waiters = append(a.waiters, t)
+	if len(a.waiters) == 1 {
+		s.blocked = append(s.blocked, a)
 	}
 	return t
 }
 
 // End returns the claim if it was granted, and otherwise withdraws it.
 func (t *Ticket) End() (Claim, bool) {
-	sh := t.claim.allowance
-	s := sh.of
+	a := t.claim.allowance
+	s := a.of
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	i := slices.Index(sh.waiters, t)
+	i := slices.Index(a.waiters, t)
 	if i < 0 {
 		return t.claim, true
 	}
-	sh.waiters = slices.Delete(sh.waiters, i, i+1)
-	if len(sh.waiters) == 0 {
-		s.blocked = slices.DeleteFunc(s.blocked, func(b *allowance) bool { return b == sh })
+	a.waiters = slices.Delete(a.waiters, i, i+1)
+	if len(a.waiters) == 0 {
+		s.blocked = slices.DeleteFunc(s.blocked, func(b *allowance) bool { return b == a })
 	}
 	return Claim{}, false
 }
@@ -141,11 +143,11 @@ func (t *Ticket) End() (Claim, bool) {
 // SlowSince returns the earliest time of a call, by any ticket, since which the ticket's partition
 // or topic has released less than it held then. It returns now if there is none.
 func (t *Ticket) SlowSince(now time.Time) time.Time {
-	sh := t.claim.allowance
-	sh.of.mu.Lock()
-	defer sh.of.mu.Unlock()
+	a := t.claim.allowance
+	a.of.mu.Lock()
+	defer a.of.mu.Unlock()
 	earliest := now
-	for _, u := range [...]*usage{&sh.usage, sh.topic} {
+	for _, u := range [...]*usage{&a.usage, a.topic} {
 		if u.owed <= 0 {
 			u.owed, u.since = u.held, now
 		}
@@ -160,35 +162,35 @@ func (t *Ticket) SlowSince(now time.Time) time.Time {
 func (s *Allowances) Sweep() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.partitions, func(_ Partition, sh *allowance) bool { return sh.held == 0 && len(sh.waiters) == 0 })
+	maps.DeleteFunc(s.partitions, func(_ Partition, a *allowance) bool { return a.held == 0 && len(a.waiters) == 0 })
 	clear(s.topics)
-	for p, sh := range s.partitions {
-		s.topics[p.Topic] = sh.topic
+	for p, a := range s.partitions {
+		s.topics[p.Topic] = a.topic
 	}
 }
 
 // find returns the allowance of p, which it creates if necessary. The caller holds s.mu.
 func (s *Allowances) find(p Partition) *allowance {
-	sh := s.partitions[p]
-	if sh == nil {
+	a := s.partitions[p]
+	if a == nil {
 		if s.topics[p.Topic] == nil {
 			s.topics[p.Topic] = new(usage)
 		}
-		sh = &allowance{of: s, topic: s.topics[p.Topic]}
-		s.partitions[p] = sh
+		a = &allowance{of: s, topic: s.topics[p.Topic]}
+		s.partitions[p] = a
 	}
-	return sh
+	return a
 }
 
 // hasRoom reports whether the partition may hold more. The caller holds s.mu.
-func (s *Allowances) hasRoom(sh *allowance) bool {
-	return sh.held < s.partitionMax && sh.held+sh.topic.held+s.total < s.limit
+func (s *Allowances) hasRoom(a *allowance) bool {
+	return a.held < s.partitionMax && a.held+a.topic.held+s.total < s.limit
 }
 
 // grant counts c as held if the rule allows it. The caller holds s.mu.
 func (s *Allowances) grant(c Claim) bool {
-	sh := c.allowance
-	allowed := s.hasRoom(sh) && c.client.held < s.limit-s.limit/4 || sh.topic.held == 0 && c.bytes <= s.smallMax
+	a := c.allowance
+	allowed := s.hasRoom(a) && c.client.held < s.limit-s.limit/4 || a.topic.held == 0 && c.bytes <= s.smallMax
 	if allowed {
 		c.add(c.bytes)
 	}
@@ -198,27 +200,27 @@ func (s *Allowances) grant(c Claim) bool {
 // grantWaiters serves the waiters that the rule now allows. The caller holds s.mu.
 func (s *Allowances) grantWaiters() {
 	var served []*allowance
-	s.blocked = slices.DeleteFunc(s.blocked, func(sh *allowance) bool {
-		if !s.hasRoom(sh) && sh.topic.held > 0 {
+	s.blocked = slices.DeleteFunc(s.blocked, func(a *allowance) bool {
+		if !s.hasRoom(a) && a.topic.held > 0 {
 			return false
 		}
-		before := len(sh.waiters)
-		sh.waiters = slices.DeleteFunc(sh.waiters, func(t *Ticket) bool {
+		before := len(a.waiters)
+		a.waiters = slices.DeleteFunc(a.waiters, func(t *Ticket) bool {
 			granted := s.grant(t.claim)
 			if granted {
 				close(t.Granted)
 			}
 			return granted
 		})
-		if n := len(sh.waiters); n > 0 && n < before {
-			served = append(served, sh)
+		if n := len(a.waiters); n > 0 && n < before {
+			served = append(served, a)
 		}
-		return len(sh.waiters) < before
+		return len(a.waiters) < before
 	})
 	s.blocked = append(s.blocked, served...)
 }
 
-// add changes all counts that include c. The caller holds the mutex of its Allowances.
+// add changes all counts that include c. The caller holds c.allowance.of.mu.
 func (c Claim) add(bytes int64) {
 	c.allowance.held += bytes
 	c.allowance.topic.held += bytes

@@ -107,7 +107,7 @@ func TestTicketsAreGrantedInOrder(t *testing.T) {
 	}
 }
 
-func TestShareIsSlowUntilItHasTurnedOver(t *testing.T) {
+func TestAllowanceIsSlowUntilItHasTurnedOver(t *testing.T) {
 	s := newAllowances(1200, 20)
 	claims := fill(s, nil, Partition{})
 	ticket, start := s.Enqueue(Partition{}, new(Client), 10), time.Unix(100, 0)

@@ -34,7 +34,7 @@ type waiter struct {
 	granted chan struct{} // closed once the bytes are reserved
 }
 
-// Reservation is a share of a Budget. The zero value holds nothing.
+// Reservation is a part of a Budget. The zero value holds nothing.
 type Reservation struct {
 	budget *Budget
 	bytes  int64

@@ -19,8 +19,8 @@ type Plan struct {
 	Limit int64
 }
 
-// share returns Limit/divisor, and at most ceiling.
-func (p Plan) share(divisor, ceiling int64) int64 {
+// allowance returns Limit/divisor, and at most ceiling.
+func (p Plan) allowance(divisor, ceiling int64) int64 {
 	if p.Limit == 0 {
 		return ceiling
 	}
@@ -31,7 +31,7 @@ func (p Plan) share(divisor, ceiling int64) int64 {
 func (p Plan) Settings() map[string]string {
 	lowered, defaults := map[string]string{}, settings.Defaults()
 	lower := func(name string, divisor, ceiling int64) {
-		if bytes := p.share(divisor, ceiling); bytes < ceiling {
+		if bytes := p.allowance(divisor, ceiling); bytes < ceiling {
 			lowered[name] = strconv.FormatInt(bytes, 10)
 		}
 	}
@@ -42,39 +42,39 @@ func (p Plan) Settings() map[string]string {
 }
 
 // Requests sizes one of the server's minor budgets, which has ceiling bytes without a limit.
-func (p Plan) Requests(ceiling int64) int64 { return p.share(32, ceiling) }
+func (p Plan) Requests(ceiling int64) int64 { return p.allowance(32, ceiling) }
 
 // Responses sizes the budget of fetch responses.
-func (p Plan) Responses() int64 { return p.share(16, 128*mib) }
+func (p Plan) Responses() int64 { return p.allowance(16, 128*mib) }
 
 // HTTP sizes the budget of the HTTP API, which has ceiling bytes without a limit.
-func (p Plan) HTTP(ceiling int64) int64 { return p.share(8, ceiling) }
+func (p Plan) HTTP(ceiling int64) int64 { return p.allowance(8, ceiling) }
 
 // Decompressors returns how many batches are decompressed at a time, at most one for each CPU.
 func (p Plan) Decompressors(cpus int) int {
 	const each = 8 * mib
-	return int(max(p.share(16, int64(cpus)*each)/each, 1))
+	return int(max(p.allowance(16, int64(cpus)*each)/each, 1))
 }
 
 // WALBuffers sizes the buffers of appends that only the WAL has on disk.
-func (p Plan) WALBuffers() int64 { return p.share(32, 32*mib) }
+func (p Plan) WALBuffers() int64 { return p.allowance(32, 32*mib) }
 
 // PeerQueue sizes the queue of appends for each peer, and that of bulk notifications. The queues of
 // appends mostly share their entries.
-func (p Plan) PeerQueue() int64 { return p.share(12, 64*mib) }
+func (p Plan) PeerQueue() int64 { return p.allowance(12, 64*mib) }
 
 // Window sizes what is in flight to a peer: the catch-up of all partitions together, and the live
 // appends of each partition, which wait in the PeerQueue.
-func (p Plan) Window() int64 { return p.share(32, 32*mib) }
+func (p Plan) Window() int64 { return p.allowance(32, 32*mib) }
 
 // Backlog sizes the appends that followers have received and not yet written.
-func (p Plan) Backlog() int64 { return p.share(8, 1024*mib) }
+func (p Plan) Backlog() int64 { return p.allowance(8, 1024*mib) }
 
 // TransactionState sizes each partition of __transaction_state, which has ceiling bytes without a
 // limit. After failovers, one node may coordinate all of them.
 func (p Plan) TransactionState(partitions int, ceiling int64) int64 {
 	n := int64(max(partitions, 1))
-	return p.share(8, n*ceiling) / n
+	return p.allowance(8, n*ceiling) / n
 }
 
 // HugeBuffer returns the size above which one allocation on top of a full heap could exceed the

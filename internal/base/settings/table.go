@@ -227,7 +227,7 @@ var table = []Setting{
 		putCleanerRate},
 	{"log.cleaner.max.compaction.lag.ms", long, "9223372036854775807", 1, math.MaxInt64, dynamic, "", "Age at which a record is compacted whatever the dirty ratio. Must be at least the minimum lag.",
 		putDuration(func(v *Values) *time.Duration { return &v.CompactionMaxLag }, time.Millisecond)},
-	{"log.cleaner.min.cleanable.ratio", double, "0.5", 0, 1, dynamic, "", "Share of a partition's bytes that must be uncompacted before it is compacted again.",
+	{"log.cleaner.min.cleanable.ratio", double, "0.5", 0, 1, dynamic, "", "Fraction of a partition's bytes that must be uncompacted before it is compacted again.",
 		putMinDirtyRatio},
 	{"log.cleaner.min.compaction.lag.ms", long, "0", 0, math.MaxInt64, dynamic, "", "Minimum time for which a record stays uncompacted.",
 		putDuration(func(v *Values) *time.Duration { return &v.CompactionMinLag }, time.Millisecond)},

@@ -52,7 +52,7 @@ runs. A run that fails or is interrupted leaves the previous backup valid.
 A transaction is in the backup with all its records and offsets, or not at all. For that, a run holds
 back the cluster's commits of transactions for a moment, and never longer than 2 seconds at a time.
 
-Each run verifies a share of the older files, so that all are read once a week, and copies a corrupt
+Each run verifies a part of the older files, so that all are read once a week, and copies a corrupt
 one again. "oncemq restore DIR --dry-run" verifies all of them at once.
 
 ` + backupExitHelp,

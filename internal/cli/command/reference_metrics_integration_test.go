@@ -48,7 +48,7 @@ var batchCauses = map[string]string{
 	"disk_full":               "The disk is out of space.",
 	"offline":                 "The replica is out of service.",
 	"too_many_producers":      "The partition or the node is at its producer limit.",
-	"share_full":              "The partition, topic or connection has [too much uncommitted data](limits.md#memory).",
+	"share_full":              "The partition, topic or connection has used up its [allowance for uncommitted data](limits.md#memory).",
 	"too_many_keys":           "The partition is at `dedup.keys.max`, and its keys are too young to evict.",
 	"keys_behind":             "The disk does not keep up with new idempotency keys.",
 	"keys_unavailable":        "Another partition is unavailable, and the topic has `dedup.scope=topic`.",

@@ -17,15 +17,15 @@ import (
 // The eighths of RLIMIT_NOFILE for client connections and for the data directory.
 const connectionEighths, dataEighths = 2, 5
 
-// fileShares divides RLIMIT_NOFILE so that neither connections nor partitions can starve the other.
-// The data directory's share serves any number of partitions. The rest is for everything else.
-func fileShares() (broker.FileShares, error) {
+// fileLimits divides RLIMIT_NOFILE so that neither connections nor partitions can starve the other.
+// The data directory's part serves any number of partitions. The rest is for everything else.
+func fileLimits() (broker.FileLimits, error) {
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
-		return broker.FileShares{}, fmt.Errorf("get open file limit: %w", err)
+		return broker.FileLimits{}, fmt.Errorf("get open file limit: %w", err)
 	}
 	files := int(min(limit.Cur, 1<<30)) // the Go runtime has already raised the soft limit
-	return broker.FileShares{Connections: files * connectionEighths / 8, Data: files / 8 * dataEighths}, nil
+	return broker.FileLimits{Connections: files * connectionEighths / 8, Data: files / 8 * dataEighths}, nil
 }
 
 // memoryPlan returns the plan for the memory limit of the process's cgroup.

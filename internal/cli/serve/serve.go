@@ -1,7 +1,7 @@
 // Package serve implements the commands that run brokers: `oncemq serve` and `oncemq dev`.
 //
 // It checks the whole configuration before it creates a file or opens a port, and then starts
-// package broker. It also sets up what belongs to the process and not to a broker: the shares of
+// package broker. It also sets up what belongs to the process and not to a broker: the division of
 // the open file limit, the memory limit, the heap ballast and the messages to systemd.
 package serve
 
@@ -307,12 +307,12 @@ func serve(ctx context.Context, process Process, o serveOptions) error {
 	logger := o.log.logger(os.Stderr)
 	defer o.protection.console.Schemas.Close()
 
-	// The limits on memory and open files belong to the process. The broker gets its shares of
+	// The limits on memory and open files belong to the process. The broker gets its parts of
 	// them.
 	memory := memoryPlan(logger)
 	stopManagingHeap := manageHeap(memory)
 	defer stopManagingHeap()
-	files, err := fileShares()
+	files, err := fileLimits()
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,8 @@ func TestDecodedItemsAreLimited(t *testing.T) {
 	}
 }
 
-// An unfinished body of unknown size takes its owner's whole share of the budget for large ones.
+// An unfinished body of unknown size takes its owner's whole allowance of the budget for large
+// ones.
 func TestLargeBodyWaitsForMemory(t *testing.T) {
 	const path = "/v1/topics/budget/records"
 	c := shared(t)

@@ -115,7 +115,7 @@ func startNodes(t *testing.T, configure func(node int, cfg *broker.Config)) *clu
 		},
 		Configure: func(node int, cfg *broker.Config) {
 			cfg.FS = memfs.New()
-			cfg.Files = broker.FileShares{} // files in memory need no descriptors
+			cfg.Files = broker.FileLimits{} // files in memory need no descriptors
 			configure(node, cfg)
 		},
 		OnFailure: func(err error) { panic(err) }, // the shared cluster outlives t

@@ -36,7 +36,7 @@ func identityOf(s *request.Session) produce.Identity {
 	return produce.Identity{Principal: string(s.Principal), Address: s.Address, Login: s.Login}
 }
 
-// Owner identifies the callers that have one share of each limit.
+// Owner identifies the callers that have one allowance of each limit.
 type Owner struct {
 	principal security.Principal
 	network   netip.Prefix

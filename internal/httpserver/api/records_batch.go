@@ -100,7 +100,7 @@ func (c *call) readBatch() (*recordDecoder, error) {
 	// largest batch holds about a third more than it reserves. A batch takes no turn of api.decoding,
 	// where every single record would wait for it.
 	need := int64(batchCopies*len(body) + batchRecordBytes*records + batchHeaderBytes*headers)
-	if err := c.await(c.api.batches, min(need, c.api.batches.Share())); err != nil {
+	if err := c.await(c.api.batches, min(need, c.api.batches.Allowance())); err != nil {
 		return nil, err
 	}
 	if body, err = toUTF8(body); err != nil {

@@ -27,9 +27,9 @@ import (
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
-// searchDownloadShare is how many of downloadsMax the download of a search counts for. It holds more
-// memory than that of a value.
-const searchDownloadShare = downloadsMax / search.MatchDownloadsMax
+// searchDownloadWeight is how many of downloadsMax the download of a search counts for. It holds
+// more memory than that of a value.
+const searchDownloadWeight = downloadsMax / search.MatchDownloadsMax
 
 func searchRoutes() []route {
 	params := []string{"key", "header", "text", "field", "ignore_case", "partition", "from", "to", "isolation_level", "raw_keys"}
@@ -80,7 +80,7 @@ func downloadMatches(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := c.await(c.api.downloads, searchDownloadShare); err != nil {
+	if err := c.await(c.api.downloads, searchDownloadWeight); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(c.r.Context())

@@ -55,8 +55,8 @@ func (q *Queue[K]) Take(ctx context.Context, key K, amount int64) (release func(
 	}
 }
 
-// Share returns the largest turn that leaves as much to the other owners.
-func (q *Queue[K]) Share() int64 { return q.limit / 2 }
+// Allowance returns the largest turn that leaves as much to the other owners.
+func (q *Queue[K]) Allowance() int64 { return q.limit / 2 }
 
 // Contended reports whether any owner is waiting.
 func (q *Queue[K]) Contended() bool {
@@ -105,7 +105,7 @@ func (q *Queue[K]) grant() {
 	for q.held < q.limit {
 		var next *owner
 		for _, o := range q.waiting {
-			if (next == nil || o.held < next.held) && q.withinShare(o, o.waiters[0].amount) {
+			if (next == nil || o.held < next.held) && q.withinAllowance(o, o.waiters[0].amount) {
 				next = o
 			}
 		}
@@ -122,8 +122,8 @@ func (q *Queue[K]) grant() {
 	}
 }
 
-func (q *Queue[K]) withinShare(o *owner, amount int64) bool {
-	return o.held == 0 || o.held+amount <= q.Share() && (o.held < q.limit/16 || q.held+amount <= q.limit/4*3)
+func (q *Queue[K]) withinAllowance(o *owner, amount int64) bool {
+	return o.held == 0 || o.held+amount <= q.Allowance() && (o.held < q.limit/16 || q.held+amount <= q.limit/4*3)
 }
 
 func without[T comparable](list []T, item T) []T {

@@ -34,7 +34,8 @@ const (
 // ResponseBytesMax limits a response other than Produce and Fetch, so that it fits its budget.
 const ResponseBytesMax = 128 << 20
 
-// ErrAllowanceUsedUp ends a batch that was not submitted because it got no share of Budgets.Partitions.
+// ErrAllowanceUsedUp ends a batch that was not submitted because its allowance in
+// Budgets.Partitions stayed full.
 var ErrAllowanceUsedUp = errors.New("too much uncommitted data for this partition, topic or connection")
 
 // Budgets limits the memory held by all connections together. Without it clients control how much

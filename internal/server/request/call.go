@@ -48,7 +48,7 @@ type Call struct {
 	RemoteAddr     net.Addr
 	Frame          *Frame               // released, and nil, once Body is decoded
 	DecodedMem     memlimit.Reservation // covers the decoded request
-	// Out is the response frame, and OutMem its share of Budgets.Responses. A large response is
+	// Out is the response frame, and OutMem its part of Budgets.Responses. A large response is
 	// built in the pooled buffer OutFrame.
 	Out      []byte
 	OutFrame *Frame

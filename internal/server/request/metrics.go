@@ -188,7 +188,7 @@ func (m *Metrics) countResponseErrors(key wire.Key, response kmsg.Response) {
 	}
 }
 
-// Counters returns the server's share of a node's counters: all but the times and the repairs.
+// Counters returns the server's part of a node's counters: all but the times and the repairs.
 func (m *Metrics) Counters() adminapi.Counters {
 	c := adminapi.Counters{
 		StoredRecords: valueOf(m.storedRecords), StoredBytes: valueOf(m.storedBytes),

@@ -61,7 +61,7 @@ func (b *Budget) Stats() Stats {
 }
 
 // exceededBy reports whether the memtables are over their part of the limit, and one of this size
-// has more than an equal share of that part.
+// has more than an equal allowance of that part.
 func (b *Budget) exceededBy(memtableBytes int64) bool {
 	part := b.limit.Load() - b.cachedBytes.Load()
 	return b.memtableBytes.Load() > part && memtableBytes*b.memtables.Load() > part

@@ -18,7 +18,7 @@ import (
 const (
 	// defaultBufferAfter is the number of flushes through the WAL from which a group counts as busy.
 	defaultBufferAfter = 8
-	// Each group gets an equal share of the buffers' budget, within these bounds.
+	// Each group gets an equal allowance of the buffers' budget, within these bounds.
 	minBufferBytes, maxBufferBytes = 16 << 10, 256 << 10
 )
 
@@ -44,7 +44,7 @@ func (w *Writer) renewBuffer() error {
 	return err
 }
 
-// claimBuffer replaces the writer's share of the buffers' budget, and returns the new share. That
+// claimBuffer replaces the writer's allowance of the buffers' budget, and returns the new one. That
 // is a power of two, or 0 if the writer gets no buffer.
 func (w *Writer) claimBuffer() int64 {
 	f := w.flushers
