@@ -148,9 +148,10 @@ func (c *mirrorClient) read(n int) string {
 	return strings.Join(got, " ")
 }
 
-// copied returns a batch for the offsets from first to last, with the timestamp 5. Each letter of keys
-// is a record with that key, "-" is a record without a key, and "." is an offset without a record.
-func copied(first, last batch.Offset, keys string) []byte {
+// mirroredBatch returns a batch for the offsets from first to last, with the timestamp 5. Each
+// letter of keys is a record with that key, "-" is a record without a key, and "." is an offset
+// without a record.
+func mirroredBatch(first, last batch.Offset, keys string) []byte {
 	b := make([]byte, batch.HeaderSize)
 	for delta, key := range []byte(keys) {
 		switch key {
@@ -178,13 +179,13 @@ func TestMirrorStoresEachBatchOnceAtItsOffset(t *testing.T) {
 		"message.timestamp.type": "LogAppendTime",
 	})
 	const high = 1<<31 + 10
-	appendTime := copied(high+6, high+6, "e")
+	appendTime := mirroredBatch(high+6, high+6, "e")
 	batch.SetAppendTime(appendTime, 9)
 
-	copier.wantProduced("1", copied(1, 1, "a"))
-	copier.wantProduced("0 0 0", copied(0, 2, "a"), batch.NewFiller(3, batch.SpanMax), batch.NewFiller(1<<31, high-1))
-	copier.wantProduced("1 0 1 0", copied(0, 2, "a"), copied(high, high+5, ".b.-d"), copied(high, high+5, "x"), appendTime)
-	copier.wantProduced("1", copied(high+8, high+8, "x"))
+	copier.wantProduced("1", mirroredBatch(1, 1, "a"))
+	copier.wantProduced("0 0 0", mirroredBatch(0, 2, "a"), batch.NewFiller(3, batch.SpanMax), batch.NewFiller(1<<31, high-1))
+	copier.wantProduced("1 0 1 0", mirroredBatch(0, 2, "a"), mirroredBatch(high, high+5, ".b.-d"), mirroredBatch(high, high+5, "x"), appendTime)
+	copier.wantProduced("1", mirroredBatch(high+8, high+8, "x"))
 
 	c.Restart(1)
 	want := fmt.Sprintf("a@0/5 b@%d/5 @%d/5 d@%d/5 e@%d/9", high+1, high+3, high+4, high+6)
@@ -197,20 +198,20 @@ func TestMirrorRejectsInvalidBatches(t *testing.T) {
 	t.Parallel()
 	copier, _ := startMirror(t, brokertest.Start(t, 1).Addr(1), nil)
 
-	corrupt := copied(0, 0, "a")
+	corrupt := mirroredBatch(0, 0, "a")
 	corrupt[len(corrupt)-1]++
 	abort, _ := batch.NewMarker(-1, -1, false, 0, -1)
-	beyondEnd := copied(0, 3, "a..b")
+	beyondEnd := mirroredBatch(0, 3, "a..b")
 	batch.SetLastOffset(beyondEnd, 2)
-	notGzip := copied(0, 0, "a")
+	notGzip := mirroredBatch(0, 0, "a")
 	batch.SetCodec(notGzip, 1)
 
 	copier.wantProduced("2 87 87 87 87 87 87 0", corrupt, abort, beyondEnd, notGzip, kafkatest.Batch(1, 0, 0, 1, ""),
-		kafkatest.Transactional(kafkatest.Plain(1, "")), append(copied(0, 0, "a"), copied(1, 1, "b")...), copied(0, 0, "a"))
+		kafkatest.Transactional(kafkatest.Plain(1, "")), append(mirroredBatch(0, 0, "a"), mirroredBatch(1, 1, "b")...), mirroredBatch(0, 0, "a"))
 }
 
 // writes sends every kind of request that changes a topic or its offsets, and returns the error codes.
-// next is the offset for a copied batch, and partitions a count to grow to.
+// next is the offset for a mirrored batch, and partitions a count to grow to.
 func (c *mirrorClient) writes(next batch.Offset, partitions int) string {
 	c.t.Helper()
 	ctx, admin := c.t.Context(), kadm.NewClient(c.Client)
@@ -226,7 +227,7 @@ func (c *mirrorClient) writes(next batch.Offset, partitions int) string {
 		return 0
 	}
 
-	produced := c.produce(copied(next, next, "a"))
+	produced := c.produce(mirroredBatch(next, next, "a"))
 	trimmed, trimErr := admin.DeleteRecords(ctx, offsets)
 	committed, commitErr := admin.CommitOffsets(ctx, "g", offsets)
 	grown, growErr := admin.UpdatePartitions(ctx, partitions, "m")
@@ -321,7 +322,7 @@ func TestMirrorRejectsTransactions(t *testing.T) {
 	if err := c.EndTransaction(ctx, kgo.TryAbort); err != nil {
 		t.Fatal(err)
 	}
-	copier.wantProduced("0", copied(0, 0, "a")) // no marker has taken the offset
+	copier.wantProduced("0", mirroredBatch(0, 0, "a")) // no marker has taken the offset
 }
 
 func TestMirrorKeepsItsNotesAndRecords(t *testing.T) {
@@ -330,7 +331,7 @@ func TestMirrorKeepsItsNotesAndRecords(t *testing.T) {
 	copier, other := startMirror(t, c.Addr(1), map[string]string{"retention.ms": "1000"})
 	admin := kadm.NewClient(other.Client)
 	ctx := t.Context()
-	copier.wantProduced("0", copied(0, 0, "a"))
+	copier.wantProduced("0", mirroredBatch(0, 0, "a"))
 
 	before := fmt.Sprint(other.describe())
 	if m := other.describe()[0]; m.Source != newMirror(nil).Source || m.Overridden[0] != "dedup.by" || m.Created == 0 {
@@ -373,11 +374,11 @@ func TestMirrorRemembersTheKeysOfAllRecords(t *testing.T) {
 		})
 
 		// Repeated and missing keys are stored, and a filler adds no key.
-		copier.wantProduced("0 0 0", copied(0, 4, ".aa-"), batch.NewFiller(5, 9), copied(10, 13, "b.a"))
+		copier.wantProduced("0 0 0", mirroredBatch(0, 4, ".aa-"), batch.NewFiller(5, 9), mirroredBatch(10, 13, "b.a"))
 		c.Restart(1)
 		other.mustSetState(adminapi.MirrorSealed, adminapi.MirrorPromoted)
 
-		other.wantProduced("0", copied(0, 2, "abc"))
+		other.wantProduced("0", mirroredBatch(0, 2, "abc"))
 		if got, want := other.read(6), "a@1/5 a@2/5 @3/5 b@10/5 a@12/5 c@16/5"; got != want {
 			t.Errorf("dedup.scope=%s: records = %s, want %s", scope, got, want)
 		}

@@ -220,7 +220,7 @@ func TestDenialTakesAsLongForATopicThatDoesNotExist(t *testing.T) {
 
 // Batches behind one whose denial was retriable must not look like a loss to the partition. But a
 // client without access must not be able to announce a retry for another's producer.
-func TestUnconfirmedDenialKeepsTheGapRetriable(t *testing.T) {
+func TestUnconfirmedDenialKeepsTheSequenceGapRetriable(t *testing.T) {
 	runGuarded(t, acl.Enforce, func(t *testing.T, g *guarded) {
 		expected := func() []batch.Identity {
 			p := g.Node.At("t", 0)

@@ -45,7 +45,7 @@ func (k *produceCheck) checkMirrored(p *producedPartition, topic *metadata.Topic
 		return
 	case header.Size > adminapi.MirroredBytesMax:
 		p.rejection = reject(errcode.MessageTooLarge,
-			fmt.Sprintf("a copied batch may have %d bytes, and this one has %d", adminapi.MirroredBytesMax, header.Size))
+			fmt.Sprintf("a mirrored batch may have %d bytes, and this one has %d", adminapi.MirroredBytesMax, header.Size))
 		return
 	}
 

@@ -366,8 +366,9 @@ func (k *produceCheck) notFound(c errcode.Code, topic *metadata.Topic) (errcode.
 }
 
 // expectRetry handles a batch that gets a retriable error because its denial is unconfirmed. If a
-// later batch of its producer is allowed, the partition must not take the gap for a loss. Only the
-// connection learns of it until then, so that a client without access cannot hold up other producers.
+// later batch of its producer is allowed, the partition must not take the sequence gap for a loss.
+// Only the connection learns of it until then, so that a client without access cannot hold up other
+// producers.
 func (k *produceCheck) expectRetry(requested wire.ProduceTopic, entry wire.ProducePartition) {
 	topic, exists := k.topics.View.ByID(requested.ID)
 	if k.req.Version < request.TopicIDVersionMin {
@@ -380,7 +381,7 @@ func (k *produceCheck) expectRetry(requested wire.ProduceTopic, entry wire.Produ
 }
 
 // noteFirstSkipped is noteSkipped for a batch that its partition does not hear of. It keeps an earlier
-// such batch, where the gap starts.
+// such batch, where the sequence gap starts.
 func (c *connection) noteFirstSkipped(key memlimit.Partition, id batch.Identity) {
 	earlier, ok := c.skipped[producerKey{partition: key, producer: id.ID}]
 	if !ok || earlier.id.Epoch != id.Epoch || !c.server.Now().Before(earlier.until) {

@@ -73,10 +73,10 @@ type produceWriter struct {
 	c     *connection
 	timer *time.Timer
 	// backlog holds the calls that were taken from the queue ahead of their turn.
-	backlog []*produceCall
-	gaps    mutedGaps
-	out     []byte
-	done    outstanding // completed calls not yet reported to the reader goroutine
+	backlog      []*produceCall
+	sequenceGaps mutedSequenceGaps
+	out          []byte
+	done         outstanding // completed calls not yet reported to the reader goroutine
 }
 
 // run returns when the queue is closed and empty. It keeps draining the queue after an abort, to
@@ -231,7 +231,7 @@ func (w *produceWriter) respond(call *produceCall) {
 			result, err := p.result()
 
 			// A sequence error becomes retriable if a quota's delay may have caused it.
-			w.gaps.excuse(p, &result)
+			w.sequenceGaps.excuse(p, &result)
 
 			// Only a closed connection can tell the client that the outcome is unknown, or that a
 			// batch with acks=0 has failed.

@@ -73,7 +73,7 @@ func (k *ownerCheck) check(p *producedPartition) rejection {
 	foreign := k.foreign(block)
 	switch {
 	case (unissued || foreign) && !confirmed:
-		// The partition learns of the gap only from a later batch that passes this check.
+		// The partition learns of the sequence gap only from a later batch that passes this check.
 		k.c.noteFirstSkipped(p.key, p.id)
 		return reject(errcode.NotLeaderOrFollower, "this node cannot confirm who may use the producer ID: retry later")
 	case foreign:

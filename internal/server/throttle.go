@@ -205,24 +205,24 @@ func (c *produceCall) chargeProducers() {
 	}
 }
 
-// mutedGaps keeps a quota from turning a temporary sequence gap into a fatal error. It belongs to
-// the writer goroutine.
+// mutedSequenceGaps keeps a quota from turning a temporary sequence gap into a fatal error. It
+// belongs to the writer goroutine.
 //
 // Suppose that a producer has batches 1 and 2 in flight, and that batch 1 gets a retriable error.
 // For some seconds the partition would give batch 2 a retriable error too. But if a quota mutes the
 // connection for longer, batch 2 is read too late and gets OUT_OF_ORDER_SEQUENCE_NUMBER. Only the
 // connection knows that it caused the delay, so it replaces that error with a retriable one.
-type mutedGaps map[producerKey]mutedGap
+type mutedSequenceGaps map[producerKey]mutedSequenceGap
 
-// mutedGap is a producer's latest retriable error.
-type mutedGap struct {
+// mutedSequenceGap is a producer's latest retriable error.
+type mutedSequenceGap struct {
 	mutes  int // the connection's count when the rejected batch was read
 	behind int // how many further batches may have been in flight
 }
 
 // excuse records a retriable result, and makes the sequence error of a batch retriable if it was
 // muted behind one. The replacement is not recorded, so a lost batch is reported in the end.
-func (g *mutedGaps) excuse(p *producedPartition, result *wire.ProduceResult) {
+func (g *mutedSequenceGaps) excuse(p *producedPartition, result *wire.ProduceResult) {
 	code := errcode.Code(result.Code)
 	if p.call.meter == nil || code == errcode.None || p.rejection.code != errcode.None {
 		return
@@ -233,12 +233,12 @@ func (g *mutedGaps) excuse(p *producedPartition, result *wire.ProduceResult) {
 	case errcode.NotLeaderOrFollower, errcode.RequestTimedOut, errcode.NotEnoughReplicas,
 		errcode.NotEnoughAfterAppend, errcode.StorageError:
 		if *g == nil || len(*g) >= skippedMax {
-			*g = make(mutedGaps)
+			*g = make(mutedSequenceGaps)
 		}
-		(*g)[key] = mutedGap{mutes: p.call.mutes, behind: producerWindow}
+		(*g)[key] = mutedSequenceGap{mutes: p.call.mutes, behind: producerWindow}
 	case errcode.OutOfOrderSequenceNumber:
 		if gap.behind > 0 && gap.mutes != p.call.mutes && p.ack.Decision.Reason != dedupe.Stale {
-			(*g)[key] = mutedGap{mutes: gap.mutes, behind: gap.behind - 1}
+			(*g)[key] = mutedSequenceGap{mutes: gap.mutes, behind: gap.behind - 1}
 			result.Code = int16(errcode.NotLeaderOrFollower)
 			result.LogStartOffset = -1
 			result.Message = "sequence gap after a retriable error and a quota delay: " + batch.GapAdvice

@@ -352,7 +352,7 @@ func TestFewHungUpConnectionsLinger(t *testing.T) {
 }
 
 // The batches that were muted behind a retriable error get one too, although the partition no longer
-// excuses their gap. A gap that stays is reported.
+// excuses their sequence gap. A gap that stays is reported.
 func TestMuteKeepsAGapRetriable(t *testing.T) {
 	runWithQuota(t, server.Config{}, quota.ProducedBytes, 10, func(t *testing.T, s quotaServer, c *kafkatest.Client) {
 		s.decide(func(h batch.Header) partition.Ack {

@@ -237,7 +237,7 @@ groups:
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operate.md#compaction
 
       # The start offset is the older sample, because the two come from different nodes' scrapes.
-      # Where deleted offsets end with markers or gaps, the end of the deleted records replaces it.
+      # Where deleted offsets end with an offset gap, the end of the deleted records replaces it.
       - alert: OnceMQGroupMissedRecords
         expr: >-
           sum by (job, consumergroup, topic) (

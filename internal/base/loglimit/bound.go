@@ -26,9 +26,9 @@ func Shorten(s string, limit int) string {
 	if len(s) <= limit {
 		return s
 	}
-	gap := fmt.Sprintf("...(%d bytes in all)...", len(s))
-	keep := max(limit-len(gap), 0) / 2
-	return strings.ToValidUTF8(s[:keep]+gap+s[len(s)-keep:], "")
+	ellipsis := fmt.Sprintf("...(%d bytes in all)...", len(s))
+	keep := max(limit-len(ellipsis), 0) / 2
+	return strings.ToValidUTF8(s[:keep]+ellipsis+s[len(s)-keep:], "")
 }
 
 // MaxValueBytes is the length to which Bound shortens a message or an attribute value. It is above

@@ -47,12 +47,12 @@ func (t *Table) Add(cells ...any) {
 
 // Print writes the table and returns the first write error.
 func (t *Table) Print(w io.Writer) error {
-	const gap = 2
+	const spacing = 2
 	out := bufio.NewWriter(w) // keeps the first error for Flush
 	for _, row := range t.rows {
 		last := len(row) - 1
 		for i, cell := range row[:last] {
-			_, _ = out.WriteString(cell + strings.Repeat(" ", max(t.widths[i]-displayWidth(cell), 0)+gap))
+			_, _ = out.WriteString(cell + strings.Repeat(" ", max(t.widths[i]-displayWidth(cell), 0)+spacing))
 		}
 		_, _ = out.WriteString(row[last] + "\n")
 	}

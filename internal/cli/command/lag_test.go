@@ -15,7 +15,7 @@ import (
 )
 
 // Each writer adds four offsets, of which only the first has a record for a consumer.
-var gapWriters = map[string]func(t transactionTest, value string){
+var offsetGapWriters = map[string]func(t transactionTest, value string){
 	"transactions": func(t transactionTest, value string) {
 		t.want("transaction enable", 0, "")
 		producer := t.producer("p")
@@ -37,8 +37,8 @@ var gapWriters = map[string]func(t transactionTest, value string){
 	},
 }
 
-func TestMarkersAndGapsAreNeitherLagNorLoss(outer *testing.T) {
-	for name, write := range gapWriters {
+func TestMarkersAndOffsetGapsAreNeitherLagNorLoss(outer *testing.T) {
+	for name, write := range offsetGapWriters {
 		outer.Run(name, func(inner *testing.T) {
 			cluster := brokertest.Start(inner, 1, brokertest.HTTP)
 			t := transactionTest{inner, cluster.Addr(1)}

@@ -65,7 +65,7 @@ var batchCauses = map[string]string{
 	"transaction_unconfirmed": "The transaction coordinator has not confirmed the batch's transaction.",
 	"invalid_request":         "The `acks` value, the Produce version or the topic is not allowed.",
 	"mirror":                  "The topic is a mirror and the client is not its copier, or the copier wrote to another topic.",
-	"mirror_offset":           "A copied batch does not begin at the mirror's end, as after a retry or with a second copier.",
+	"mirror_offset":           "A mirrored batch does not begin at the mirror's end, as after a retry or with a second copier.",
 	"verify":                  "`oncemq verify --chaos` sent a sequence gap or a stale epoch to its own topic.",
 	"leadership_lost":         "The node lost its leadership before the batch was committed.",
 	"stopped":                 "The replica stopped before the batch was committed.",

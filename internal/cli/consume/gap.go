@@ -17,9 +17,10 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// A log ends with a gap if the last records of its last batch were dropped as duplicates. The
-// client passes such a gap without telling, so a run with toEnd would wait for a record that never
-// comes. When no records arrive, the run therefore reads the next batch of each partition itself.
+// A log ends with an offset gap if the last records of its last batch were dropped as duplicates.
+// The client passes such a gap without telling, so a run with toEnd would wait for a record that
+// never comes. When no records arrive, the run therefore reads the next batch of each partition
+// itself.
 //
 // For example, a batch has the offsets 5 to 7, but 6 and 7 were duplicates. After record 5 the run
 // waits at offset 6 for the end offset 8. A fetch at 6 returns that batch, which has no record from

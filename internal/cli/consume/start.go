@@ -77,7 +77,7 @@ func chosenPartitions(topics kadm.TopicDetails, numbers []int32) ([]topicPartiti
 // bounds holds the offsets of a partition that decide where to start and stop.
 type bounds struct {
 	log      span
-	start    adminclient.Start // has the gaps around log.begin
+	start    adminclient.Start // has the offset gaps around log.begin
 	from     int64             // first offset at or after Range.From
 	end      int64             // the log end, the last stable offset, or the offset of Range.Until
 	epochEnd *kgo.EpochOffset  // where the epoch of the committed offset ends; nil if there is none

@@ -50,9 +50,9 @@ Transactions
   unless its coordinator still knows the outcome, and read_committed consumers then skip them.
 
 Compacted partitions
-  A corrupt block or a missing file of the compacted part becomes a gap, and the log start offset
-  stays. A key whose newest record is lost is then missing. The command says so if a key can get an
-  older value instead, or a deleted key can come back.
+  A corrupt block or a missing file of the compacted part becomes an offset gap, and the log start
+  offset stays. A key whose newest record is lost is then missing. The command says so if a key can
+  get an older value instead, or a deleted key can come back.
 
 Idempotency keys
   The keys of lost records are removed, so that their resends are stored. A corrupt key file is

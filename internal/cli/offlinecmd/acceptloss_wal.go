@@ -43,13 +43,13 @@ type walPartitionLoss struct {
 	End       int64  `json:"new_end_offset"`   // the offset of the next record
 	// MissingStart holds the offsets before the log start whose segments are missing. Retention has
 	// removed them, unless they were moved.
-	MissingStart *lostGap `json:"missing_start,omitempty"`
+	MissingStart *sparseRange `json:"missing_start,omitempty"`
 	// CutBytes is the size of the data that was moved to a quarantine file.
 	CutBytes int64 `json:"cut_bytes"`
 	// Groups holds the consumer groups whose committed offset was moved.
 	Groups []affectedGroup `json:"groups"`
 	// Keys holds the kept records whose idempotency keys are lost.
-	Keys []lostGap `json:"forgotten_keys,omitempty"`
+	Keys []sparseRange `json:"forgotten_keys,omitempty"`
 	// Undecided holds the kept records that read_committed consumers may lose, because the outcome of
 	// their transaction is unknown.
 	Undecided []undecidedTransaction `json:"undecided_transactions,omitempty"`
@@ -102,9 +102,9 @@ func newAcceptedWALLoss(plan offline.WALDiscardPlan) acceptedWALLoss {
 	for _, p := range plan.Partitions {
 		loss := newAcceptedLoss(p)
 		a.TearsTransactions = p.Transactions
-		var missingStart *lostGap
+		var missingStart *sparseRange
 		if head := p.Partition.Loss.Head; head.Len() > 0 {
-			missingStart = &lostGap{From: int64(head.First), To: int64(head.Next) - 1}
+			missingStart = &sparseRange{From: int64(head.First), To: int64(head.Next) - 1}
 		}
 		a.Partitions = append(a.Partitions, walPartitionLoss{
 			Topic: loss.Topic, Partition: loss.Partition, Begin: loss.Lost.Begin, End: loss.Lost.End, CutBytes: p.Partition.TornBytes,

@@ -106,11 +106,11 @@ type lossReport struct {
 	// Ranges holds the lost offsets: at most one range at each end of the log.
 	Ranges []lostRange `json:"ranges"`
 	// Gaps holds the lost offsets in a compacted part, which records_at_least does not count.
-	Gaps  []lostGap `json:"gaps,omitempty"`
-	Begin int64     `json:"new_begin_offset"` // the new log start offset
-	End   int64     `json:"new_end_offset"`   // the offset of the next record or transaction marker
+	Gaps  []sparseRange `json:"gaps,omitempty"`
+	Begin int64         `json:"new_begin_offset"` // the new log start offset
+	End   int64         `json:"new_end_offset"`   // the offset of the next record or transaction marker
 	// Keys are the offsets of records that are not lost, but whose idempotency keys are.
-	Keys []lostGap `json:"forgotten_keys,omitempty"`
+	Keys []sparseRange `json:"forgotten_keys,omitempty"`
 	// Undecided holds the kept records that read_committed consumers may lose, because the outcome of
 	// their transaction is unknown. records_at_least does not count them.
 	Undecided []undecidedTransaction `json:"undecided_transactions,omitempty"`
@@ -129,8 +129,8 @@ type lostRange struct {
 	ToEnd bool `json:"to_end"`
 }
 
-// lostGap is a range in which not every offset had a record, or a key.
-type lostGap struct {
+// sparseRange is a range in which not every offset had a record, or a key.
+type sparseRange struct {
 	From int64 `json:"first_offset"` // the start of the range
 	To   int64 `json:"last_offset"`  // the end of the range, inclusive
 }
@@ -145,10 +145,10 @@ func newLossReport(g offline.GroupInspection) lossReport {
 		l.Ranges = append(l.Ranges, lostRange{From: int64(loss.Head.First), Records: loss.Head.Len()})
 	}
 	for _, g := range loss.Gaps {
-		l.Gaps = append(l.Gaps, lostGap{From: int64(g.First), To: int64(g.Next) - 1})
+		l.Gaps = append(l.Gaps, sparseRange{From: int64(g.First), To: int64(g.Next) - 1})
 	}
 	for _, k := range loss.Keys {
-		l.Keys = append(l.Keys, lostGap{From: int64(k.First), To: int64(k.Next) - 1})
+		l.Keys = append(l.Keys, sparseRange{From: int64(k.First), To: int64(k.Next) - 1})
 	}
 	l.OlderValues = g.OlderValues
 	l.Undecided = newUndecided(loss.Undecided())
@@ -185,7 +185,7 @@ func (l lossReport) String() string {
 }
 
 // describeForgottenKeys names the keys of some ranges, and what their loss means.
-func describeForgottenKeys(keys []lostGap) string {
+func describeForgottenKeys(keys []sparseRange) string {
 	var ranges []string
 	for _, k := range keys {
 		ranges = append(ranges, fmt.Sprintf("%d to %d", k.From, k.To))

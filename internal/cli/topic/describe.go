@@ -42,7 +42,7 @@ func describeCommand() *cobra.Command {
              may lack the newest acknowledged records. Unknown without a leader.
   BEGIN      Log start offset: the oldest record that is still stored.
   END        Offset of the next record. END minus BEGIN is the number of records, unless
-             compaction, idempotency keys or transactions have left gaps.
+             compaction, idempotency keys or transactions have left offset gaps.
   SIZE       Size of the leader's log on disk, including its idempotency keys.
 
 If a partition has an open transaction, a line gives its last stable offset, at which read_committed

@@ -34,7 +34,7 @@ func ProducersCommand() *cobra.Command {
 		Long: `Show the idempotent producer state of each partition of a topic.
 
   PRODUCER ID, EPOCH  Producer identity. Each client instance has its own ID.
-  NEXT                Next expected sequence number. A gap is rejected with
+  NEXT                Next expected sequence number. A sequence gap is rejected with
                       OUT_OF_ORDER_SEQUENCE_NUMBER (45).
   IDLE                Time since the last batch. The state expires after
                       producer.id.expiration.ms.

@@ -14,7 +14,7 @@ const (
 	// CheckpointGroup is the consumer group whose committed offsets are the mirrors' checkpoints.
 	// Their metadata is a Checkpoint.
 	CheckpointGroup = "oncemq-mirror"
-	// MirroredBytesMax limits a copied batch, whatever the mirror's max.message.bytes.
+	// MirroredBytesMax limits a mirrored batch, whatever the mirror's max.message.bytes.
 	MirroredBytesMax = 64 << 20
 )
 

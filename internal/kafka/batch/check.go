@@ -67,9 +67,9 @@ const (
 	FaultNoProducer
 	// FaultTimestampType: the client set the LogAppendTime bit.
 	FaultTimestampType
-	// FaultMirroredOffsets: the offsets of a mirror's batch are negative or too high.
+	// FaultMirroredOffsets: the offsets of a mirrored batch are negative or too high.
 	FaultMirroredOffsets
-	// FaultMirroredProducer: a mirror's batch has a producer or is transactional.
+	// FaultMirroredProducer: a mirrored batch has a producer or is transactional.
 	FaultMirroredProducer
 )
 
@@ -98,8 +98,8 @@ var faults = [...]struct {
 	FaultNoProducer:    {ClassInvalid, "producerId is -1: a transactional batch needs a producer ID"},
 	FaultTimestampType: {ClassTimestamp, "attributes has the timestamp type bit (3): only a broker sets log append time"},
 
-	FaultMirroredOffsets:  {ClassInvalid, "baseOffset or lastOffsetDelta of a copied batch is out of range"},
-	FaultMirroredProducer: {ClassInvalid, "a copied batch has a producer or is transactional: the client ID oncemq-mirror is reserved"},
+	FaultMirroredOffsets:  {ClassInvalid, "baseOffset or lastOffsetDelta of a mirrored batch is out of range"},
+	FaultMirroredProducer: {ClassInvalid, "a mirrored batch has a producer or is transactional: the client ID oncemq-mirror is reserved"},
 }
 
 // Class returns the fault's class, which determines the error code.

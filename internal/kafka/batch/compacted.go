@@ -10,7 +10,7 @@ import (
 // idempotency keys have removed some.
 func (h Header) HasGaps() bool { return h.Count >= 1 && h.Count <= h.LastOffsetDelta }
 
-// CheckCompacted is like CheckStored, and also accepts a batch with gaps.
+// CheckCompacted is like CheckStored, and also accepts a batch with offset gaps.
 func CheckCompacted(b []byte) (Header, error) { return checkLogged(b, true) }
 
 // Survivors describes the records that are left in a batch.

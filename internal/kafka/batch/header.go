@@ -246,8 +246,9 @@ func PutHeader(b []byte, count int32, milliseconds int64) Header {
 	return SetMaxTimestamp(b, milliseconds)
 }
 
-// SetLastOffset moves the end of the stored batch b, which leaves a gap behind its last record, and
-// updates the CRC. last must be at least that record's offset, and less than 2^31 above the base.
+// SetLastOffset moves the end of the stored batch b, which leaves an offset gap behind its last
+// record, and updates the CRC. last must be at least that record's offset, and less than 2^31 above
+// the base.
 func SetLastOffset(b []byte, last Offset) Header {
 	h := decodeHeader((*[HeaderSize]byte)(b))
 	binary.BigEndian.PutUint32(b[atLastOffsetDelta:], uint32(last-h.BaseOffset))

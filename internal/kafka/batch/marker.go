@@ -45,7 +45,7 @@ const gapProducerID = math.MaxInt64
 // NoTerm is the leader epoch -1.
 const NoTerm Term = math.MaxUint32
 
-// NewGapMarker returns a control batch that only moves a consumer past the last offset of a gap. It
+// NewGapMarker returns a control batch that only moves a consumer past the end of an offset gap. It
 // is never stored, commits for no real producer and has no timestamp. A batch without records would
 // not do: some clients fail on those, and others do not move their position.
 //

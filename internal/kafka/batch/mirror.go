@@ -8,7 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 )
 
-// This file has the batches of a mirror, which keep the offsets that they have in another cluster.
+// This file has mirrored batches, which keep the offsets that they have in another cluster.
 
 // SpanMax is the most offsets that one batch can cover.
 const SpanMax = math.MaxInt32
@@ -22,9 +22,10 @@ const deleteHorizonBit = 1 << 6
 // response ends within the batch.
 func CheckFetched(b []byte) (Header, Fault) { return checkFraming(b) }
 
-// MakeMirrored removes all that ties the batch b to a producer, a transaction or a cleaner of its cluster,
-// and extends it to the offset last. b must be exactly one batch with records that has passed
-// CheckFetched. last must be at least its last offset, and it must then cover at most SpanMax.
+// MakeMirrored removes everything that ties the batch b to a producer, a transaction or a cleaner
+// of its cluster, and extends it to the offset last. b must be exactly one batch with records that
+// has passed CheckFetched. last must be at least its last offset, and it must then cover at most
+// SpanMax.
 func MakeMirrored(b []byte, last Offset) Header {
 	h := decodeHeader((*[HeaderSize]byte)(b))
 	if last < h.LastOffset() || last-h.BaseOffset >= SpanMax {
@@ -52,7 +53,7 @@ func NewFiller(first, last Offset) []byte {
 }
 
 // CheckMirrored is CheckProduce for a batch from MakeMirrored or NewFiller. Unlike a producer's batch, it has
-// a base offset, and may have gaps and a log append time.
+// a base offset, and may have offset gaps and a log append time.
 func CheckMirrored(records []byte) (Header, Fault) {
 	if len(records) == 0 {
 		return Header{}, FaultEmpty

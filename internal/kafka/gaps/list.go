@@ -1,5 +1,5 @@
-// Package gaps remembers which offsets of a partition have no record for a consumer to process, so
-// that they count neither as lag nor as missed.
+// Package gaps remembers a partition's offset gaps, which have no record for a consumer to process,
+// so that they count neither as lag nor as missed.
 //
 // Transaction markers, aborted records and dropped duplicates all take offsets. A consumer commits
 // the offset after its last record. So a group that has read the transaction at offsets 0 to 4 stays
@@ -33,7 +33,7 @@ func (r Range) appendTo(dst []byte) []byte {
 	return binary.BigEndian.AppendUint64(dst, uint64(r.Next))
 }
 
-var errInvalid = errors.New("invalid list of gaps")
+var errInvalid = errors.New("invalid list of offset gaps")
 
 func parseRange(b []byte) (Range, error) {
 	r := Range{First: batch.Offset(binary.BigEndian.Uint64(b)), Next: batch.Offset(binary.BigEndian.Uint64(b[8:]))}

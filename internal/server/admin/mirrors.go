@@ -121,7 +121,7 @@ func (m mirrors) describe(ctx context.Context, a adminapi.DescribeMirrorsArgumen
 
 // setState handles adminapi.SetMirrorState.
 //
-// No node may accept the copier once another accepts producers, or a copied batch could follow a
+// No node may accept the copier once another accepts producers, or a mirrored batch could follow a
 // produced one. So a promotion first waits until every node has the seal or has lost its lease. The
 // call that sealed has waited too, but it may have failed or still be running.
 func (m mirrors) setState(ctx context.Context, a adminapi.MirrorChange) (none struct{}, err error) {

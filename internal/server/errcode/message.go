@@ -147,7 +147,7 @@ func decisionMessage(d dedupe.Decision, s batch.Identity) string {
 	return fmt.Sprintf("%s (producer %d, epoch %d)", text, s.ID, s.Epoch)
 }
 
-// missingRecords describes the size of the gap between two sequence numbers.
+// missingRecords describes the size of a sequence gap.
 func missingRecords(from, to batch.Sequence) string {
 	if n := (int64(to) - int64(from)) & math.MaxInt32; n != 1 {
 		return fmt.Sprintf("%d records before it are missing", n)

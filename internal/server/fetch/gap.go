@@ -7,8 +7,8 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// This file takes consumers across the gap at the end of a batch. Dropped duplicates leave such a
-// gap, and so do a mirror's copier and an accepted loss in a compacted prefix.
+// This file takes consumers across the offset gap at the end of a batch. Dropped duplicates leave
+// such a gap, and so do a mirror's copier and an accepted loss in a compacted prefix.
 //
 // The position of librdkafka, franz-go and kafkajs follows records, including control records, and
 // ignores where a batch ends. So a gap at the end of the log would keep it below the high watermark,

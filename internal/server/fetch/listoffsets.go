@@ -174,8 +174,8 @@ func (h *Handler) runLookups(
 			continue
 		}
 
-		// A search reads a batch, and gaps take up to 2 KiB, so both are allowed once per partition
-		// and request.
+		// A search reads a batch, and offset gaps take up to 2 KiB, so both are allowed once per
+		// partition and request.
 		if t := l.requested.Timestamp; byKey || l.wantsGaps || t >= 0 || t == timestampNewest {
 			key := lookupKey{topic: l.topic.ID, index: l.requested.Partition}
 			if searched[key] {

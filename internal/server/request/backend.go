@@ -135,7 +135,7 @@ type Partition interface {
 	// result. Its batch may still be stored. Cancel does not block, and may be repeated.
 	Cancel(*partition.Submission)
 	// ExpectRetry reports a batch that got a retriable error without being submitted, so that the
-	// gap is not reported as a loss. It does not block.
+	// sequence gap is not reported as a loss. It does not block.
 	ExpectRetry(batch.Identity)
 	// DeleteRecords advances the log start offset to before, or to the high watermark if before is
 	// -1. It returns the durable log start offset, which may be higher. It fails with

@@ -25,10 +25,10 @@
 //  2. A tombstone goes only with or after all older records of its key, even if a pass fails or the
 //     machine crashes: below the clean point no key occurs twice.
 //  3. The newest record below the target stays, even if it is a marker or a tombstone below the
-//     tombstone floor, or the log starts in a gap behind it, and a batch that keeps its last record
-//     keeps its end. So consumers reach the end of the log. If that record is aborted it goes,
-//     since its marker is still to come. A read that must stop before that marker ends with a
-//     batch.NewGapMarker.
+//     tombstone floor, or the log starts in an offset gap behind it, and a batch that keeps its
+//     last record keeps its end. So consumers reach the end of the log. If that record is aborted
+//     it goes, since its marker is still to come. A read that must stop before that marker ends
+//     with a batch.NewGapMarker.
 //  4. Records without a key, and batches that do not parse, stay unless they are aborted.
 //  5. Once nothing is Due, the records from the log start offset depend only on the log, the target
 //     and the tombstone floor, however the passes were cut. The files and their compression may

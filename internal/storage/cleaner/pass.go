@@ -94,8 +94,8 @@ type pass struct {
 	// The log is mapped from offset from, and whole batches up to end.
 	from, end batch.Offset
 	// unmapped is the first offset from which a record can survive without being in the map. The
-	// batch that ends at the target always can: the log may start in the gap behind its last record,
-	// and consumers need the batch to reach its end.
+	// batch that ends at the target always can: the log may start in the offset gap behind its last
+	// record, and consumers need the batch to reach its end.
 	unmapped batch.Offset
 	// superseded has a bit for each offset from supersededBase, in a batch that takes several rounds.
 	superseded     []uint64
@@ -212,7 +212,7 @@ func (p *pass) finishRound() error {
 
 // positions returns a function that must be called with each record of a batch, in order. A
 // record's position is its offset, but the last record stands for the end of its batch: a repair, a
-// cut or a dropped duplicate can leave a gap behind it.
+// cut or a dropped duplicate can leave an offset gap behind it.
 func positions(h batch.Header) func(*record.Record) batch.Offset {
 	left := h.Count
 	return func(r *record.Record) batch.Offset {

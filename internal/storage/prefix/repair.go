@@ -19,12 +19,12 @@ const (
 	quarantineChunk = 4 << 10
 )
 
-// Repair durably replaces the manifest with one that lists only intact batches, so that the gaps of
-// Inspect look like those of compaction. It raises the start and the clean point to at least the
-// given offsets, and extends the last batch as Store.Cut does. Each corrupt file is first copied to
-// a quarantine file. The same manifest has the key runs of rekey, or the intact ones if that is
-// nil. The Salvage must not be used afterward. After an error or a crash all is either repaired or
-// as it was.
+// Repair durably replaces the manifest with one that lists only intact batches, so that the
+// unreadable ranges of Inspect look like the offset gaps of compaction. It raises the start and the
+// clean point to at least the given offsets, and extends the last batch as Store.Cut does. Each
+// corrupt file is first copied to a quarantine file. The same manifest has the key runs of rekey,
+// or the intact ones if that is nil. The Salvage must not be used afterward. After an error or a
+// crash all is either repaired or as it was.
 func (s *Salvage) Repair(start, cleanPoint batch.Offset, rekey Rekey) error {
 	if err := s.repair(start, cleanPoint, rekey); err != nil {
 		return fmt.Errorf("repair compacted prefix: %w", err)

@@ -88,32 +88,32 @@ func (s *Salvage) discover(names []string) error {
 		v.from, v.file.Next = *end, v.blocks[len(v.blocks)-1].next
 		s.files, *end = append(s.files, v), v.file.Next
 	}
-	s.boundGaps()
+	s.boundUnreadable()
 	return nil
 }
 
-// boundGaps limits the gaps of discovered files to the offsets that no file covers. The end of a
-// corrupt file is unknown, so its last gap reaches the next file.
-func (s *Salvage) boundGaps() {
+// boundUnreadable limits the unreadable ranges of discovered files to the offsets that no file
+// covers. The end of a corrupt file is unknown, so its last range reaches the next file.
+func (s *Salvage) boundUnreadable() {
 	for i := range s.files {
 		v := &s.files[i]
 		limit := v.file.Next
 		if i+1 < len(s.files) {
 			limit = max(limit, s.files[i+1].file.First)
 		}
-		v.gaps = clipGaps(v.gaps, v.from, limit)
+		v.unreadable = clipRanges(v.unreadable, v.from, limit)
 		if k := slices.IndexFunc(s.rejected, func(r survey) bool {
-			return len(r.gaps) > 0 && v.from <= r.file.First && r.file.First < v.file.First
+			return len(r.unreadable) > 0 && v.from <= r.file.First && r.file.First < v.file.First
 		}); k >= 0 {
-			v.gaps = slices.Insert(v.gaps, 0, Gap{s.rejected[k].file.First, v.file.First})
+			v.unreadable = slices.Insert(v.unreadable, 0, UnreadableRange{s.rejected[k].file.First, v.file.First})
 		}
 	}
 }
 
-// clipGaps returns the parts of gaps in the offset range [from, limit).
-func clipGaps(gaps []Gap, from, limit batch.Offset) (clipped []Gap) {
-	for _, g := range gaps {
-		if g = (Gap{max(g.First, from), min(g.Next, limit)}); g.First < g.Next {
+// clipRanges returns the parts of ranges that lie in [from, limit).
+func clipRanges(ranges []UnreadableRange, from, limit batch.Offset) (clipped []UnreadableRange) {
+	for _, g := range ranges {
+		if g = (UnreadableRange{max(g.First, from), min(g.Next, limit)}); g.First < g.Next {
 			clipped = append(clipped, g)
 		}
 	}
@@ -156,9 +156,10 @@ type Inspection struct {
 	ManifestLost, Unproven bool
 	// OpenErr is the corruption for which Open fails, or nil.
 	OpenErr error
-	// Findings lists all corruption, and Gaps the offsets from Start on that it affects, in order.
-	Findings []*seglog.CorruptionError
-	Gaps     []Gap
+	// Findings lists all corruption, and Unreadable the offsets from Start on that it affects, in
+	// order.
+	Findings   []*seglog.CorruptionError
+	Unreadable []UnreadableRange
 
 	// KeysEnd and Runs are those of the manifest. The runs of a lost manifest are not used, since
 	// nothing shows whether they have keys that were given up since. CorruptRuns each have a finding.
@@ -186,11 +187,11 @@ func (s *Salvage) Inspect() (Inspection, error) {
 			found.IntactEnd = v.blocks[len(v.blocks)-1].next
 		}
 		found.Findings = append(found.Findings, v.findings...)
-		for _, g := range clipGaps(v.gaps, m.Start, m.CleanPoint) {
-			if n := len(found.Gaps) - 1; n >= 0 && found.Gaps[n].Next >= g.First {
-				found.Gaps[n].Next = max(found.Gaps[n].Next, g.Next)
+		for _, g := range clipRanges(v.unreadable, m.Start, m.CleanPoint) {
+			if n := len(found.Unreadable) - 1; n >= 0 && found.Unreadable[n].Next >= g.First {
+				found.Unreadable[n].Next = max(found.Unreadable[n].Next, g.Next)
 			} else {
-				found.Gaps = append(found.Gaps, g)
+				found.Unreadable = append(found.Unreadable, g)
 			}
 		}
 	}
@@ -210,8 +211,9 @@ func (s *Salvage) Inspect() (Inspection, error) {
 	return found, nil
 }
 
-// Read is Store.Read up to the clean point, and stops before a Gap. If from is in one, or no batch
-// lies between from and one, it returns a *seglog.CorruptionError that says where the gap ends.
+// Read is Store.Read up to the clean point, and stops before an UnreadableRange. If from is in one,
+// or no batch lies between from and one, it returns a *seglog.CorruptionError that says where the
+// range ends.
 func (s *Salvage) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, Extent, error) {
 	c := collector{limit: math.MaxInt64, maxBytes: maxBytes, minOne: minOne, copies: true, dst: dst, Extent: Extent{Next: from}}
 	var err error
@@ -232,7 +234,8 @@ func (s *Salvage) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool)
 	return c.dst, c.Extent, nil
 }
 
-// firstFile returns the first file that may have a batch or a gap at or above an offset.
+// firstFile returns the first file that may have a batch or an unreadable range at or above an
+// offset.
 func (s *Salvage) firstFile(from batch.Offset) int {
 	if s.lost != nil { // all are surveyed
 		return 0
@@ -240,13 +243,14 @@ func (s *Salvage) firstFile(from batch.Offset) int {
 	return len(s.files) - len(s.manifest.filesFrom(from))
 }
 
-// readFile adds the batches of a file to c, up to the first gap that ends above c.from.
+// readFile adds the batches of a file to c, up to the first unreadable range that ends above
+// c.from.
 func (s *Salvage) readFile(v survey, c *collector) error {
-	gap := Gap{math.MaxInt64, math.MaxInt64}
-	if gaps := clipGaps(v.gaps, c.from, math.MaxInt64); len(gaps) > 0 {
-		gap = gaps[0]
+	bad := UnreadableRange{math.MaxInt64, math.MaxInt64}
+	if ranges := clipRanges(v.unreadable, c.from, math.MaxInt64); len(ranges) > 0 {
+		bad = ranges[0]
 	}
-	err := s.eachBlock(v, c.from, gap.First, func(r *reader, b block) error {
+	err := s.eachBlock(v, c.from, bad.First, func(r *reader, b block) error {
 		before := *c
 		err := c.addBlock(r, b)
 		if err != nil && err != errStop {
@@ -254,8 +258,8 @@ func (s *Salvage) readFile(v survey, c *collector) error {
 		}
 		return err
 	})
-	if err == nil && gap.First < gap.Next {
-		return corruptf(s.cfg.path(v.name), 0, "offsets %d to %d are unreadable; continue at offset %d", gap.First, gap.Next-1, gap.Next)
+	if err == nil && bad.First < bad.Next {
+		return corruptf(s.cfg.path(v.name), 0, "offsets %d to %d are unreadable; continue at offset %d", bad.First, bad.Next-1, bad.Next)
 	}
 	return err
 }

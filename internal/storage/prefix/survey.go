@@ -11,8 +11,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// Gap is the offsets from First up to, but not including, Next, whose batches cannot be read.
-type Gap struct{ First, Next batch.Offset }
+// UnreadableRange is the offsets from First up to, but not including, Next, whose batches cannot be
+// read.
+type UnreadableRange struct{ First, Next batch.Offset }
 
 // survey is what can be read of one file.
 type survey struct {
@@ -23,10 +24,10 @@ type survey struct {
 	// manifest is lost.
 	from batch.Offset
 
-	done     bool
-	blocks   []block // the intact ones
-	gaps     []Gap
-	findings []*seglog.CorruptionError
+	done       bool
+	blocks     []block // the intact ones
+	unreadable []UnreadableRange
+	findings   []*seglog.CorruptionError
 }
 
 // note adds err to the findings if it is corruption, and otherwise returns it.
@@ -39,13 +40,14 @@ func (v *survey) note(err error) error {
 	return nil
 }
 
-// addGap adds a gap, or extends the last one if no intact block lies between them.
-func (v *survey) addGap(first, next batch.Offset) {
-	n := len(v.gaps) - 1
-	if n >= 0 && (len(v.blocks) == 0 || v.blocks[len(v.blocks)-1].next <= v.gaps[n].First) {
-		v.gaps[n].Next = next
+// addUnreadable adds an unreadable range, or extends the last one if no intact block lies between
+// them.
+func (v *survey) addUnreadable(first, next batch.Offset) {
+	n := len(v.unreadable) - 1
+	if n >= 0 && (len(v.blocks) == 0 || v.blocks[len(v.blocks)-1].next <= v.unreadable[n].First) {
+		v.unreadable[n].Next = next
 	} else if first < next {
-		v.gaps = append(v.gaps, Gap{first, next})
+		v.unreadable = append(v.unreadable, UnreadableRange{first, next})
 	}
 }
 
@@ -54,7 +56,7 @@ func (c *Config) surveyListed(f File) (survey, error) {
 	v := survey{name: f.Name(), file: f, done: true}
 	r, err := openReader(c.FS, c.path(v.name))
 	if err != nil {
-		v.addGap(f.First, f.Next)
+		v.addUnreadable(f.First, f.Next)
 		return v, v.note(err)
 	}
 	defer r.close()
@@ -76,10 +78,10 @@ func (c *Config) surveyListed(f File) (survey, error) {
 	return v, err
 }
 
-// checkBlocks sorts the blocks of an intact index into intact ones and gaps. It reads none if the
-// file is known to be intact.
+// checkBlocks sorts the blocks of an intact index into intact and unreadable ones. It reads none if
+// the file is known to be intact.
 func (v *survey) checkBlocks(r *reader, intact bool) error {
-	inGap := false
+	afterBadBlock := false
 	for _, b := range r.blocks {
 		var err error
 		if !intact {
@@ -90,11 +92,11 @@ func (v *survey) checkBlocks(r *reader, intact bool) error {
 			v.blocks = append(v.blocks, b)
 		case !isCorruption(err):
 			return err
-		case !inGap: // one finding for a run of bad blocks
+		case !afterBadBlock: // one finding for a run of bad blocks
 			_ = v.note(err)
 		}
-		if inGap = err != nil; inGap {
-			v.addGap(b.first, b.next)
+		if afterBadBlock = err != nil; afterBadBlock {
+			v.addUnreadable(b.first, b.next)
 		}
 	}
 	return nil
@@ -116,14 +118,14 @@ func (v *survey) scanBlocks(r *reader, end int64) error {
 		}
 		if intact {
 			if skipped {
-				v.addGap(next, b.first)
+				v.addUnreadable(next, b.first)
 			}
 			v.blocks, next = append(v.blocks, b), b.next
 		}
 		position, skipped = b.end(), !intact
 	}
 	if position < end || skipped || len(v.blocks) == 0 {
-		v.addGap(next, v.file.Next)
+		v.addUnreadable(next, v.file.Next)
 	}
 	return nil
 }

@@ -91,8 +91,8 @@ type Log struct {
 	batchesParked atomic.Bool // see BatchesParked
 	// installing is the prefix of an unfinished install, or nil. The Writer owns it.
 	installing *prefix.Receiver
-	// unsettled is set while a Trim may have left files behind. Trim owns it.
-	unsettled bool
+	// hasLeftovers is set while a Trim may have left files behind. Trim owns it.
+	hasLeftovers bool
 }
 
 // LoadedSnapshot returns the snapshot to rebuild the group's state from: the newest valid one at

@@ -33,8 +33,8 @@ func (i *Inspection) readPrefix(cfg Config) (err error) {
 	return err
 }
 
-// hasPrefix reports whether the prefix has an intact batch to serve. Other losses then become gaps,
-// and the log start stays.
+// hasPrefix reports whether the prefix has an intact batch to serve. Other losses then become
+// offset gaps, and the log start stays.
 func (i *Inspection) hasPrefix() bool { return i.Prefix.IntactEnd > i.LogStart }
 
 // neededFrom returns the offset from which only the segments have the records.
@@ -72,7 +72,7 @@ func (i *Inspection) gapsBefore(first batch.Offset) (gaps []OffsetRange) {
 			}
 		}
 	}
-	for _, g := range i.Prefix.Gaps {
+	for _, g := range i.Prefix.Unreadable {
 		add(OffsetRange(g))
 	}
 	add(OffsetRange{i.Prefix.CleanPoint, first})

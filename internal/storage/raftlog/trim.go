@@ -115,7 +115,7 @@ func (l *Log) startAfter(snap snapshot.Snapshot, pace func(written int) error) e
 		}
 		return l.DropBefore(first)
 	}
-	l.unsettled = true
+	l.hasLeftovers = true
 	trim, err := l.segments.BeginTrim(first, pace)
 	if err != nil {
 		return err
@@ -146,7 +146,7 @@ func (l *Log) commitTrim(trim *seglog.Trim, snap snapshot.Snapshot) error {
 
 // settleTrim removes the files that the last Trim has replaced or abandoned.
 func (l *Log) settleTrim() error {
-	if !l.unsettled {
+	if !l.hasLeftovers {
 		return nil
 	}
 	if err := l.snapshots.lockFiles(); err != nil {
@@ -157,7 +157,7 @@ func (l *Log) settleTrim() error {
 	if err == nil {
 		err = removeOldSnapshots(l.cfg, l.segments.FirstIndex())
 	}
-	l.unsettled = err != nil
+	l.hasLeftovers = err != nil
 	return err
 }
 

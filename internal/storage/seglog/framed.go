@@ -20,10 +20,10 @@ const (
 
 var framedBuffers = sync.Pool{New: func() any { return new([maxFramedBytes]byte) }}
 
-// maySkipTo reports whether the range may take the batch of record b, after gap bytes of frames.
-func (r *Range) maySkipTo(b *record, gap int64, framed bool) bool {
+// maySkipTo reports whether the range may take the batch of record b, after frameBytes of frames.
+func (r *Range) maySkipTo(b *record, frameBytes int64, framed bool) bool {
 	return (r.skipped > 0 || framed && r.Length < smallBytes) && b.term == r.term &&
-		0 <= gap && gap < smallBytes && b.length < smallBytes && b.end()-r.Position <= maxFramedBytes
+		0 <= frameBytes && frameBytes < smallBytes && b.length < smallBytes && b.end()-r.Position <= maxFramedBytes
 }
 
 // addFramed extends the last range, which has frames, with batches from the start of records. It

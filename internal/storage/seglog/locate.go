@@ -257,14 +257,14 @@ func (c *collector) add(s *segment, r *record, next batch.Offset) error {
 // extend adds the batch of record b in segment s to the range if it can, and reports whether it
 // did. framed means that the frames before the batch are worth copying around.
 func (r *Range) extend(s *segment, b *record, next batch.Offset, framed bool) bool {
-	gap := int64(b.position) - r.Position - int64(r.Length+r.skipped)
-	plain := gap == 0 && r.skipped == 0
-	if r.segment != s || !plain && !r.maySkipTo(b, gap, framed) {
+	frameBytes := int64(b.position) - r.Position - int64(r.Length+r.skipped)
+	plain := frameBytes == 0 && r.skipped == 0
+	if r.segment != s || !plain && !r.maySkipTo(b, frameBytes, framed) {
 		return false
 	}
 
 	r.Length += int(b.length)
-	r.skipped += int(gap)
+	r.skipped += int(frameBytes)
 	r.next = next
 	return true
 }

@@ -182,21 +182,21 @@ func (p *patcher) endsSegment(c cursor) bool {
 func (p *patcher) patchSegment(ctx context.Context, k int) (left error) {
 	tried := map[cursor]bool{}
 	for again := true; again; {
-		gaps, err := p.findGaps(ctx, k)
+		starts, err := p.findCorruptRanges(ctx, k)
 		if errors.Is(err, vfs.ErrSync) {
 			return err
 		}
 		again, left = false, cmp.Or(left, err)
-		for _, gap := range gaps {
-			if tried[gap] {
+		for _, start := range starts {
+			if tried[start] {
 				continue
 			}
-			tried[gap] = true
-			switch err := p.fill(ctx, gap); {
+			tried[start] = true
+			switch err := p.fill(ctx, start); {
 			case errors.Is(err, vfs.ErrSync):
 				return err
 			case err != nil:
-				left = cmp.Or(left, fmt.Errorf("segment %d at byte %d: %w", p.firsts[k], gap.position, err))
+				left = cmp.Or(left, fmt.Errorf("segment %d at byte %d: %w", p.firsts[k], start.position, err))
 			default:
 				again = true
 			}
@@ -205,9 +205,9 @@ func (p *patcher) patchSegment(ctx context.Context, k int) (left error) {
 	return left
 }
 
-// findGaps returns where the corrupt ranges of segment k start. It repairs what needs no other
-// replica: a header before an intact entry, and the absence of the index file.
-func (p *patcher) findGaps(ctx context.Context, k int) (gaps []cursor, err error) {
+// findCorruptRanges returns where the corrupt ranges of segment k start. It repairs what needs no
+// other replica: a header before an intact entry, and the absence of the index file.
+func (p *patcher) findCorruptRanges(ctx context.Context, k int) (starts []cursor, err error) {
 	s, err := p.open(k)
 	if err != nil {
 		return nil, err
@@ -229,15 +229,15 @@ func (p *patcher) findGaps(ctx context.Context, k int) (gaps []cursor, err error
 			p.starts[c.index] = c.logPosition
 		case clean && k == len(p.firsts)-1:
 		case t.entries == 0 && !s.validHeader:
-			gaps = append(gaps, cursor{c.logPosition, k, 0})
+			starts = append(starts, cursor{c.logPosition, k, 0})
 		default:
-			gaps = append(gaps, c)
+			starts = append(starts, c)
 		}
 	}
 	isOpen := p.end != math.MaxInt64
 	switch {
 	case !s.placed:
-		return gaps, fmt.Errorf("segment %d has no valid header, and its start is unknown", s.first)
+		return starts, fmt.Errorf("segment %d has no valid header, and its start is unknown", s.first)
 	case !s.validHeader && (v.stops[0].entries > 0 || isOpen && k == len(p.firsts)-1 && p.end == headerSize):
 		header := appendHeader(nil, p.cfg.Identity, p.starts[s.first])
 		if err = p.write(k, header, 0, false); err == nil {
@@ -248,7 +248,7 @@ func (p *patcher) findGaps(ctx context.Context, k int) (gaps []cursor, err error
 			return p.withFile(segmentName(p.cfg.Dir, s.first, indexSuffix), nil)
 		})
 	}
-	return gaps, err
+	return starts, err
 }
 
 // fingerprint identifies a proven entry at its index.
@@ -263,11 +263,11 @@ func (e borrowed) fingerprint() fingerprint {
 
 // fill repairs one corrupt range. It borrows the entries twice, for the proof and to write them, so
 // that a range need not fit into memory.
-func (p *patcher) fill(ctx context.Context, gap cursor) (err error) {
+func (p *patcher) fill(ctx context.Context, start cursor) (err error) {
 	for turn := range max(len(p.lenders), 1) {
 		var proven []fingerprint
-		if proven, err = p.prove(ctx, gap, turn); err == nil {
-			return p.rewrite(ctx, gap, proven, turn)
+		if proven, err = p.prove(ctx, start, turn); err == nil {
+			return p.rewrite(ctx, start, proven, turn)
 		}
 	}
 	return err

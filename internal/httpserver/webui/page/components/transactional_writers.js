@@ -10,7 +10,7 @@ import { content, name } from "../lib/text.js";
 import { notice } from "./layout.js";
 import { errorText } from "./loaded.js";
 
-/** @typedef {{ names: string[], gaps: string[] }} Writers gaps say why names may be incomplete */
+/** @typedef {{ names: string[], omissions: string[] }} Writers omissions say why names may be incomplete */
 
 const writersShown = 5;
 /** The API's largest page. */
@@ -39,7 +39,7 @@ export function transactionsWarning(topic) {
 }
 
 /** @param {Writers} writers */
-function writerList({ names, gaps }) {
+function writerList({ names, omissions }) {
   const shown = names.slice(0, writersShown);
   const text =
     names.length === 0
@@ -52,7 +52,7 @@ function writerList({ names, gaps }) {
         ];
   return [
     h("p", {}, text),
-    gaps.length > 0 && h("p", {}, "The search for them is incomplete: ", content(gaps[0])),
+    omissions.length > 0 && h("p", {}, "The search for them is incomplete: ", content(omissions[0])),
   ];
 }
 
@@ -65,16 +65,16 @@ function writerList({ names, gaps }) {
  */
 async function findWriters(topic, signal) {
   /** @type {string[]} */
-  const gaps = [];
+  const omissions = [];
   const readAll = async (/** @type {string[]} */ route, /** @type {string} */ list) => {
     const rows = [];
     for (let offset = 0; offset < pagesMax * limit; offset += limit) {
       const page = await get(apiURL(route, { offset, limit }), signal);
       rows.push(...page[list]);
-      gaps.push(...(page.warnings ?? []));
+      omissions.push(...(page.warnings ?? []));
       if (offset + limit >= page.total) return rows;
     }
-    gaps.push(`only the first ${count(rows.length)} ${list} were checked.`);
+    omissions.push(`only the first ${count(rows.length)} ${list} were checked.`);
     return rows;
   };
 
@@ -88,5 +88,5 @@ async function findWriters(topic, signal) {
     ({ producer_id: id, transaction_start_offset: open }) =>
       ids.get(id) ?? (open === undefined ? [] : `producer ID ${id}`),
   );
-  return { names: [...new Set(names)].sort(), gaps };
+  return { names: [...new Set(names)].sort(), omissions };
 }

@@ -18,8 +18,8 @@
  */
 
 const keptSeconds = 15 * 60;
-/** Samples that are further apart, as after a hidden tab, give a gap and not an average. */
-const gapSeconds = 30;
+/** Samples that are further apart, as after a hidden tab, break the line and give no average. */
+const apartSecondsMax = 30;
 /** Over a shorter time, as when an action reloads the page's data, one batch would be a spike. */
 const stepSecondsMin = 0.9;
 
@@ -45,7 +45,7 @@ export class History {
       // A restarted node counts from zero again, so its first sample is only a baseline.
       if (!before || before.started_ms !== now.started_ms) continue;
       const seconds = (now.time_ms - before.time_ms) / 1000;
-      if (seconds > 0 && seconds <= gapSeconds) pairs.push([before, now]);
+      if (seconds > 0 && seconds <= apartSecondsMax) pairs.push([before, now]);
     }
     // The second condition drops what a clock that was set back has left in the future.
     const kept = (/** @type {number} */ t) => t > time - keptSeconds && t < time;

@@ -110,11 +110,11 @@ function shortened(text) {
  * @param {boolean} hex
  */
 function marked({ before, changed, after }, hex) {
-  const gap = hex && " ";
+  const space = hex && " ";
   const visible = hex ? changed : changed.replaceAll(" ", "␣");
   return [
-    before && [name(before), gap],
+    before && [name(before), space],
     h("mark", {}, changed ? name(visible) : h("span.escape", {}, "nothing")),
-    after && [gap, name(after)],
+    after && [space, name(after)],
   ];
 }

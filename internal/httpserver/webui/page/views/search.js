@@ -86,7 +86,7 @@ function verdict(search) {
   const { state, matches, dropped, error } = search;
   const found = dropped + matches.length;
   const number = found === 0 ? "no match" : plural(found, "match", "matches");
-  const gaps = gapsOf(search);
+  const omissions = omissionsOf(search);
   /** @type {(tone: import("../components/layout.js").Tone, title: string, ...lines: Content[]) => Content} */
   const say = (tone, title, ...lines) =>
     h(
@@ -97,7 +97,7 @@ function verdict(search) {
         "div",
         {},
         h("h2", {}, title),
-        [...lines, ...(state === "running" ? [] : gaps)].map((l) => l && h("p", {}, l)),
+        [...lines, ...(state === "running" ? [] : omissions)].map((l) => l && h("p", {}, l)),
       ),
     );
   const soFar = `Incomplete: ${number} so far`;
@@ -116,7 +116,7 @@ function verdict(search) {
   const spaces = ["text", "key"]
     .filter((name) => found === 0 && /^\s|\s$/.test(param(name)))
     .map((name) => `The ${name} begins or ends with a space, which must match too.`);
-  if (gaps.length > 0) return say("warning", `Incomplete: ${number}`, shown, ...spaces);
+  if (omissions.length > 0) return say("warning", `Incomplete: ${number}`, shown, ...spaces);
   // Offsets can far outnumber records, as in a compacted topic.
   const total = search.progress?.total_offsets;
   if (!total) return say("info", "No records in this range", "Choose a wider range.");
@@ -131,7 +131,7 @@ function verdict(search) {
  * @param {Search} search
  * @returns {Content[]}
  */
-function gapsOf({ unexamined, warnings }) {
+function omissionsOf({ unexamined, warnings }) {
   const undecoded = `${plural(unexamined, "record")} could not be examined, and may match.`;
   return [...(unexamined > 0 ? [undecoded] : []), ...warnings.map(content)];
 }
