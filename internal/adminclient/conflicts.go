@@ -11,13 +11,13 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
-// DeadLetterTopic stores the conflicting records of all topics with dedup.conflict=dead-letter.
-const DeadLetterTopic = "__dedup_conflicts"
+// ConflictTopic stores the conflicting records of all topics with dedup.conflict=dead-letter.
+const ConflictTopic = "__dedup_conflicts"
 
 // The timeouts of Conflicts and of each of its requests. They leave time for a failover.
 const conflictsTimeout, conflictsCallTimeout = 15 * time.Second, 4 * time.Second
 
-// Conflicts returns a page of a topic's dead letters from the node that has them. After a retriable
+// Conflicts returns a page of a topic's conflicts from the node that has them. After a retriable
 // error it starts again at another node.
 func (c *Client) Conflicts(ctx context.Context, a adminapi.ConflictsArguments) (adminapi.ConflictPage, error) {
 	return c.ConflictsOrYield(ctx, a, func() bool { return false })
@@ -44,7 +44,7 @@ func (c *Client) ConflictsOrYield(ctx context.Context, a adminapi.ConflictsArgum
 				unknownTopic, err = err, nil
 			}
 		case page.Redirect != 0, err != nil && ctx.Err() == nil && (redirected || IsUnreachable(err)):
-			err = codedError{"cannot reach the node with the topic's dead letters", kerr.NotLeaderForPartition}
+			err = codedError{"cannot reach the node with the topic's conflicts", kerr.NotLeaderForPartition}
 		}
 		if yield() {
 			endRetries()
@@ -57,11 +57,11 @@ func (c *Client) ConflictsOrYield(ctx context.Context, a adminapi.ConflictsArgum
 	return page, err
 }
 
-// ErrNoDeadLetter means that a topic has no dead letter at a position.
-var ErrNoDeadLetter = errors.New("the topic has no dead letter at this position: " +
+// ErrNoConflict means that a topic has no conflict at a position.
+var ErrNoConflict = errors.New("the topic has no conflict at this position: " +
 	"it may have expired, or belong to an earlier topic of that name")
 
-// Conflict returns one dead letter of a topic. yield is as in ConflictsOrYield.
+// Conflict returns one conflict of a topic. yield is as in ConflictsOrYield.
 func (c *Client) Conflict(ctx context.Context, topic string, position int64, yield func() bool) (adminapi.Conflict, error) {
 	a := adminapi.ConflictsArguments{Topic: topic, From: position, Limit: 1, MaxBytes: adminapi.ConflictBytesMax}
 	page, err := c.ConflictsOrYield(ctx, a, yield)
@@ -69,7 +69,7 @@ func (c *Client) Conflict(ctx context.Context, topic string, position int64, yie
 	case err != nil:
 		return adminapi.Conflict{}, err
 	case len(page.Conflicts) == 0 || page.Conflicts[0].Position != position:
-		return adminapi.Conflict{}, ErrNoDeadLetter
+		return adminapi.Conflict{}, ErrNoConflict
 	}
 	return page.Conflicts[0], nil
 }
@@ -77,14 +77,14 @@ func (c *Client) Conflict(ctx context.Context, topic string, position int64, yie
 // keyConflictsTimeout limits KeyConflicts, which must not hold up the lookup of a key for long.
 const keyConflictsTimeout = 3 * time.Second
 
-// KeyConflicts says whether an idempotency key has conflicts. Only its dead letters can show that.
+// KeyConflicts says whether an idempotency key has conflicts. Only ConflictTopic can show that.
 type KeyConflicts struct {
 	// Found is nil if that is not known, and Reason then says why.
 	Found  *bool  `json:"has_conflicts"`
 	Reason string `json:"conflicts_unknown_reason,omitempty"`
 }
 
-// KeyConflicts looks for a dead letter with a key. yield is as in ConflictsOrYield.
+// KeyConflicts looks for a conflict with a key. yield is as in ConflictsOrYield.
 func (c *Client) KeyConflicts(ctx context.Context, topic string, key []byte, yield func() bool) KeyConflicts {
 	ctx, cancel := context.WithTimeout(ctx, keyConflictsTimeout)
 	defer cancel()
@@ -93,7 +93,7 @@ func (c *Client) KeyConflicts(ctx context.Context, topic string, key []byte, yie
 		page, err := c.ConflictsOrYield(ctx, a, yield)
 		switch {
 		case err != nil:
-			return KeyConflicts{Reason: "cannot search the dead letters: " + Simplify(err).Error()}
+			return KeyConflicts{Reason: "cannot search the conflicts: " + Simplify(err).Error()}
 		case len(page.Conflicts) > 0:
 			return KeyConflicts{Found: new(true)}
 		case page.More:

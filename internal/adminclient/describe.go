@@ -92,7 +92,7 @@ type KeyTotals struct {
 	Stored int64 `json:"stored"`
 	// Duplicate is the number of records that were dropped, with a known key and the same payload.
 	Duplicate int64 `json:"duplicate"`
-	// Conflicting is the number of records that were dropped or became dead letters, with a known key
+	// Conflicting is the number of records that were dropped or kept as conflicts, with a known key
 	// and another payload.
 	Conflicting int64 `json:"conflicting"`
 	// Unchecked is the number of records that were stored without an idempotency key.

@@ -11,13 +11,13 @@ import (
 )
 
 // A client that has only AlterConfigs changes the retention of a topic with idempotency keys, and
-// of the dead letters. The brokers' defaults would delete every record at once.
-func TestAlterConfigsKeepsKeysAndDeadLetters(t *testing.T) {
+// of the conflicts. The brokers' defaults would delete every record at once.
+func TestAlterConfigsKeepsKeysAndConflicts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, ctx := startLetterCluster(t), t.Context()
+		c, ctx := startConflictCluster(t), t.Context()
 		c.create("payments", "topic")
 		c.want("set retention.bytes", c.alter("payments", "retention.bytes", "-1"), nil)
-		c.want("set retention.ms", c.alter(lettersTopic, "retention.ms", "-1"), nil)
+		c.want("set retention.ms", c.alter(conflictTopic, "retention.ms", "-1"), nil)
 		replace := func(topic, name, value string) {
 			r, err := c.Admin.AlterTopicConfigsState(ctx, []kadm.AlterConfig{{Name: name, Value: &value}}, topic)
 			c.want("AlterConfigs", err, nil)
@@ -34,7 +34,7 @@ func TestAlterConfigsKeepsKeysAndDeadLetters(t *testing.T) {
 
 		pay()
 		replace("payments", "retention.ms", "-1")
-		replace(lettersTopic, "segment.ms", "3600000")
+		replace(conflictTopic, "segment.ms", "3600000")
 		pay()
 
 		ends, err := c.Admin.ListEndOffsets(ctx, "payments")
@@ -43,7 +43,7 @@ func TestAlterConfigsKeepsKeysAndDeadLetters(t *testing.T) {
 			t.Errorf("log end offset = %d after %d payments were sent twice, want %[2]d", end, count)
 		}
 		if got := c.brokers[0].Node().Topics().DeadLetters().Settings["retention.ms"]; got != "-1" {
-			t.Errorf("retention.ms of the dead letters = %q, want -1", got)
+			t.Errorf("retention.ms of the conflicts = %q, want -1", got)
 		}
 	})
 }

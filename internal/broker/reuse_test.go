@@ -20,19 +20,19 @@ import (
 
 // sequencedProducer sends batches of one record with the sequences that a test chooses.
 type sequencedProducer struct {
-	letterClient
+	conflictClient
 	topic string
 	id    int64
 	sends int64
 }
 
 // sequencedProducer stores the value 0 in partition 0, by which it waits for a leader.
-func (c letterClient) sequencedProducer(topic string) *sequencedProducer {
+func (c conflictClient) sequencedProducer(topic string) *sequencedProducer {
 	c.want("first record", c.produce(topic, payment(0, "0", "0")), nil)
 
 	id, _, err := c.as("User:admin").Kafka.ProducerID(c.t.Context())
 	c.want("get a producer ID", err, nil)
-	return &sequencedProducer{letterClient: c, topic: topic, id: id}
+	return &sequencedProducer{conflictClient: c, topic: topic, id: id}
 }
 
 // send sends a payment to partition 0 with its value as idempotency key. Each call has another
@@ -66,7 +66,7 @@ func (p *sequencedProducer) send(sequence int32, value string) error {
 	return kerr.NotLeaderForPartition
 }
 
-func (c letterClient) wantValues(topic, want string) {
+func (c conflictClient) wantValues(topic, want string) {
 	c.t.Helper()
 	consumer := c.as("User:admin", kgo.ConsumeTopics(topic))
 	ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
@@ -84,7 +84,7 @@ func (c letterClient) wantValues(topic, want string) {
 
 func TestPaymentsWithReusedSequencesAreStoredOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startLetterCluster(t)
+		c := startConflictCluster(t)
 		for _, scope := range []string{"partition", "topic"} {
 			c.create(scope, scope)
 			c.want("original in another partition", c.produce(scope, payment(1, "x", "x")), nil)
@@ -100,14 +100,14 @@ func TestPaymentsWithReusedSequencesAreStoredOnce(t *testing.T) {
 			}
 
 			c.wantValues(scope, map[string]string{"partition": "0 a b c d x x", "topic": "0 a b c d x"}[scope])
-			c.wantLetters(scope, "")
+			c.wantConflicts(scope, "")
 		}
 	})
 }
 
 func TestSettingRejectsReusedSequences(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startLetterCluster(t)
+		c := startConflictCluster(t)
 		_, err := c.Admin.CreateTopic(t.Context(), 1, 3, map[string]*string{"cleanup.policy": new("delete")}, "plain")
 		c.want("create", err, nil)
 		p := c.sequencedProducer("plain")
@@ -122,14 +122,14 @@ func TestSettingRejectsReusedSequences(t *testing.T) {
 	})
 }
 
-func TestConflictsWithEqualCRCsLeaveDeadLetters(t *testing.T) {
+func TestConflictsWithEqualCRCsAreKept(t *testing.T) {
 	amount := func(n int) string {
 		value := binary.BigEndian.AppendUint32(nil, uint32(n))
 		return string(binary.LittleEndian.AppendUint32(value, crc32.Checksum(value, crc32.MakeTable(crc32.Castagnoli))))
 	}
 
 	synctest.Test(t, func(t *testing.T) {
-		c := startLetterCluster(t)
+		c := startConflictCluster(t)
 		for scope, partitions := range map[string]int{"partition": 1, "topic": 3} {
 			c.create(scope, scope)
 			for n := range 21 {
@@ -139,7 +139,7 @@ func TestConflictsWithEqualCRCsLeaveDeadLetters(t *testing.T) {
 
 			page, err := c.page(adminapi.ConflictsArguments{Topic: scope})
 			if err != nil || len(page.Conflicts) != 20 {
-				t.Errorf("scope %s: %d dead letters, %v; want 20", scope, len(page.Conflicts), err)
+				t.Errorf("scope %s: %d conflicts, %v; want 20", scope, len(page.Conflicts), err)
 			}
 			c.wantValues(scope, amount(0))
 		}

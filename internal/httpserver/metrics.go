@@ -365,7 +365,7 @@ func (s sink) putKeys(v node.KeyStats) {
 }
 
 // hasKeyTotals reports whether a topic has series of keyTotals. The settings decide rather than the
-// log, so that a series starts at 0 before the first batch. Dead letters and the copies that
+// log, so that a series starts at 0 before the first batch. Conflicts and the copies that
 // `oncemq verify` sends would inflate a sum over all topics.
 func hasKeyTotals(topic *metadata.Topic) bool {
 	return !topic.Internal() && !strings.HasPrefix(topic.Name, adminapi.VerifyTopicPrefix) &&

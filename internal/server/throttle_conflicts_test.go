@@ -19,15 +19,15 @@ import (
 )
 
 // As in TestRequestPercentageChargesMeasuredTime, 150 ms of work cost a delay of 500 ms.
-func TestRequestPercentageChargesTheSearchForDeadLetters(t *testing.T) {
+func TestRequestPercentageChargesTheSearchForConflicts(t *testing.T) {
 	runWithQuota(t, server.Config{}, quota.RequestTime, 10, func(t *testing.T, s quotaServer, c *kafkatest.Client) {
 		s.Node.Mu.Lock()
 		s.Node.PlaceTopic(metadata.DeadLetterTopic, slices.Repeat([][]int32{{fakenode.ID}}, deadletter.Partitions), metadata.DeadLetterSettings())
 		s.Node.Mu.Unlock()
 		topic, _ := s.Node.Topics().ByName("t")
-		letters := s.Node.At(metadata.DeadLetterTopic, deadletter.PartitionOf(topic.ID))
-		letters.SetStatus(func(s *partition.Status) { s.HighWatermark, s.NextOffset = 1, 1 })
-		letters.OnRead = func() { elapse(150*time.Millisecond - quota.RequestOverhead) }
+		conflicts := s.Node.At(metadata.DeadLetterTopic, deadletter.PartitionOf(topic.ID))
+		conflicts.SetStatus(func(s *partition.Status) { s.HighWatermark, s.NextOffset = 1, 1 })
+		conflicts.OnRead = func() { elapse(150*time.Millisecond - quota.RequestOverhead) }
 		req := &wire.AdminRequest{Operation: string(adminapi.ReadConflicts), TimeoutMillis: 5000, Arguments: []byte(`{"topic":"t","limit":1,"max_bytes":1}`)}
 		if resp := kafkatest.Ask[*wire.AdminResponse](c, req); resp.ErrorCode != 0 {
 			t.Fatalf("error %d: %s", resp.ErrorCode, resp.ErrorMessage)

@@ -31,7 +31,7 @@ Replicas
   Every partition starts with one replica, and grows back to its replication factor as you start
   nodes with --join. Until then it is under-replicated, and rejects acks=all if min.insync.replicas
   asks for more. To stay on one node, run "oncemq topic alter TOPIC --replication-factor 1".
-  Offset commits, transaction outcomes and dead letters are stored with one copy until a second
+  Offset commits, transaction outcomes and conflicts are stored with one copy until a second
   node can take them.
 
 What may be lost

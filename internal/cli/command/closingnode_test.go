@@ -9,8 +9,8 @@ import (
 )
 
 // clientCommandLines has a line for every command that connects to brokers. In this order, all
-// succeed on a single node with the topic t, an open transaction of the ID "open", and a dead letter of
-// the topic "conflicting". They run in a directory with the file "password", and with
+// succeed on a single node with the topic t, an open transaction of the ID "open", and a conflict
+// of the topic "conflicting". They run in a directory with the file "password", and with
 // the file "source" for a cluster that has the topic "mirrored".
 var clientCommandLines = []string{
 	"topic create keyed --partitions 1 --config dedup.by=key",

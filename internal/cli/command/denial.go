@@ -91,8 +91,8 @@ func withDenialAdvice(cmd *cobra.Command, err error) error {
 	switch {
 	case operations == "":
 		return err
-	case slices.Contains(resources, adminclient.DeadLetterTopic):
-		return fmt.Errorf("%w\nonly a super user can access the dead letters of all topics; "+
+	case slices.Contains(resources, adminclient.ConflictTopic):
+		return fmt.Errorf("%w\nonly a super user can access the conflicts of all topics; "+
 			"`oncemq key conflicts TOPIC` lists those of one", err)
 	}
 	return fmt.Errorf("%w\n%s", err, security.GrantAdvice(append(strings.Fields(operations), resources...)...))

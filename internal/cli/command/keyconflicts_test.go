@@ -20,7 +20,7 @@ func TestKeyConflicts(t *testing.T) {
 		}
 		want("key conflicts t", exitFailure, "does not exist")
 		want("topic create t --partitions 1 --config dedup.by=key --config dedup.conflict=dead-letter", 0, "created")
-		want("key conflicts t", 0, "no dead letters")
+		want("key conflicts t", 0, "no conflicts")
 		want("key conflicts t --json", 0, "^$")
 		client, _ := newClient(t, kgo.SeedBrokers(addr), kgo.DefaultProduceTopic("t"))
 		for _, value := range []string{"original", "\x1b[2J\n\u202e", "\xff"} {

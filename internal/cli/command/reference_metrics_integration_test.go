@@ -52,7 +52,7 @@ var batchCauses = map[string]string{
 	"too_many_keys":           "The partition is at `dedup.keys.max`, and its keys are too young to evict.",
 	"keys_behind":             "The disk does not keep up with new idempotency keys.",
 	"keys_unavailable":        "Another partition is unavailable, and the topic has `dedup.scope=topic`.",
-	"dead_letters":            "The batch has a conflict whose dead letter cannot be stored.",
+	"dead_letters":            "The batch has a conflict that cannot be stored in `__dedup_conflicts`.",
 	"too_large":               "The batch exceeds `max.message.bytes`, or has too many idempotency keys.",
 	"missing_key":             "A record has no idempotency key, and the topic has `dedup.missing=reject`.",
 	"key_conflict":            "A known key has another payload, and the topic has `dedup.conflict=reject`.",

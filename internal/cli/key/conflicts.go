@@ -34,18 +34,18 @@ func conflictsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "conflicts TOPIC",
 		Short: "List the records that reused an idempotency key with another payload",
-		Long: `List the dead letters of a topic with dedup.conflict=dead-letter, oldest first. Each is a copy of a
-record that had a known idempotency key, but another record key or value. They are kept for 30 days.
+		Long: `List the conflicts of a topic with dedup.conflict=dead-letter, oldest first. A conflict is a record
+that had a known idempotency key, but another record key or value. It is kept for 30 days.
 
-  RECEIVED    When the dead letter was written.
-  POSITION    Identifies the dead letter for "oncemq key resend".
+  RECEIVED    When the conflict was written.
+  POSITION    Identifies the conflict for "oncemq key resend".
   PARTITION   Partition to which the record was sent.
   ORIGINAL    PARTITION:OFFSET of the stored record with that idempotency key,
               or "-" if it was not committed yet.
   KEY, VALUE  Start of the record key and value. --json prints up to 2 MiB of
               each record, with its headers.
 
-A dead letter is written before its batch, which can still fail. Compare it with the stored record
+A conflict is written before its batch, which can still fail. Compare it with the stored record
 (see "oncemq key get") before you resend it.
 
 ` + cmdutil.ClientHelp,
@@ -55,8 +55,8 @@ A dead letter is written before its batch, which can still fail. Compare it with
 		ValidArgsFunction: cmdutil.FirstArgOnly(cmdutil.CompleteTopics),
 	}
 	client := cmdutil.ClientFlags(cmd)
-	cmd.Flags().Var((*period)(&o.since), "since", "list only the dead letters of the last `DURATION`, such as 90m or 7d")
-	cmd.Flags().StringVar(&o.key, "key", "", "list only the dead letters with the idempotency `KEY`")
+	cmd.Flags().Var((*period)(&o.since), "since", "list only the conflicts of the last `DURATION`, such as 90m or 7d")
+	cmd.Flags().StringVar(&o.key, "key", "", "list only the conflicts with the idempotency `KEY`")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		o.topic = args[0]
@@ -80,7 +80,7 @@ func (p *period) String() string {
 	return time.Duration(*p).String()
 }
 
-// Set requires a unit, since a wrong guess would hide dead letters.
+// Set requires a unit, since a wrong guess would hide conflicts.
 func (p *period) Set(text string) error {
 	n, err := settings.ParseDuration(text, time.Nanosecond)
 	if err != nil || !strings.ContainsFunc(text, unicode.IsLetter) {
@@ -90,7 +90,7 @@ func (p *period) Set(text string) error {
 	return nil
 }
 
-// run prints each page as it arrives, since a topic can have more dead letters than fit in memory.
+// run prints each page as it arrives, since a topic can have more conflicts than fit in memory.
 func (o conflictsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	a := adminapi.ConflictsArguments{Topic: o.topic, Key: []byte(o.key), Limit: adminapi.ConflictsMax, MaxBytes: adminapi.ConflictBytesMax}
 	if o.since > 0 {
@@ -100,19 +100,19 @@ func (o conflictsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.C
 	for more := true; more; {
 		page, err := c.Conflicts(ctx, a)
 		if err != nil {
-			return fmt.Errorf("read the dead letters of topic %s: %w", o.topic, adminclient.Simplify(err))
+			return fmt.Errorf("read the conflicts of topic %s: %w", o.topic, adminclient.Simplify(err))
 		}
 		if err := o.print(env.Out, page.Conflicts, !found); err != nil {
 			return err
 		}
 		if o.json && len(page.Conflicts) > 0 && page.Conflicts[0].Truncated { // only a page's first can be
-			env.Reporter().Printf("warning: the dead letter at position %d is truncated: a super user can consume it from %s",
-				page.Conflicts[0].Position, adminclient.DeadLetterTopic)
+			env.Reporter().Printf("warning: the conflict at position %d is truncated: a super user can consume it from %s",
+				page.Conflicts[0].Position, adminclient.ConflictTopic)
 		}
 		a.From, more, found = page.Next, page.More, found || len(page.Conflicts) > 0
 	}
 	if !found && !o.json {
-		env.Reporter().Printf("no dead letters found; a topic has them only after a conflict with dedup.conflict=dead-letter, until they expire or are trimmed")
+		env.Reporter().Printf("no conflicts found; a topic keeps them only with dedup.conflict=dead-letter, until they expire or are trimmed")
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ dedup.by=key. With dedup.scope=partition, several partitions can hold the same k
                      has removed the record. The key outlasts its record.
   EXPIRES IN         Remaining time in which a copy is dropped; see dedup.window.ms.
                      It falls in steps, because keys expire in groups.
-  CONFLICTS          Whether the key has dead letters; see "oncemq key conflicts". It is
+  CONFLICTS          Whether the key has conflicts; see "oncemq key conflicts". It is
                      "unknown" without dedup.conflict=dead-letter, and if they cannot be
                      read or may have been deleted. A conflict from before the topic had
                      that setting does not count.
@@ -90,7 +90,7 @@ func (o getOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connect
 	case err != nil:
 		return fmt.Errorf("topic %s: %w", o.topic, err)
 	case len(found.Holders) == 0 && hasConflicts:
-		return fmt.Errorf("%w in topic %s, but it has dead letters: see `oncemq key conflicts`", ErrNotFound, o.topic)
+		return fmt.Errorf("%w in topic %s, but it has conflicts: see `oncemq key conflicts`", ErrNotFound, o.topic)
 	case len(found.Holders) == 0:
 		return fmt.Errorf("%w in topic %s: it was not stored, has expired, is still in flight, or was sent before the topic had dedup.by", ErrNotFound, o.topic)
 	case found.Incomplete != nil:

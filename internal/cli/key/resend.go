@@ -33,9 +33,9 @@ func resendCommand() *cobra.Command {
 	var o resendOptions
 	cmd := &cobra.Command{
 		Use:   "resend TOPIC POSITION",
-		Short: "Store a dead letter in its topic under a new idempotency key",
-		Long: `Store a dead letter in its topic under a new idempotency key. Use this if two different operations
-had the same key. POSITION is from "oncemq key conflicts". The original and the dead letter stay.
+		Short: "Store a conflict in its topic under a new idempotency key",
+		Long: `Store a conflict in its topic under a new idempotency key. Use this if two different operations
+had the same key. POSITION is from "oncemq key conflicts". The original and the conflict stay.
 
 Without --new-key, the key is made from the old key and the payload. Repeating the command with the
 same new key stores the record once. Another new key stores it again.
@@ -43,7 +43,7 @@ same new key stores the record once. Another new key stores it again.
 The topic may have forgotten an earlier resend if the conflict is older than its dedup.window.ms, or
 if dedup.by or dedup.header has changed since. Unless it still has the new key, the command then
 fails. Run "oncemq consume TOPIC -e --header oncemq.resent.from=OLD_KEY", and add --force if no
-match has the dead letter's value. Without --force, every partition must be able to say whether it
+match has the conflict's value. Without --force, every partition must be able to say whether it
 has the new key.
 
 The record keeps its partition, record key, value and headers, and gets the current time. The header
@@ -51,7 +51,7 @@ oncemq.resent.from has the old key. A copy of that key within the value is not c
 dedup.by=key, --new-key is required, and becomes the record key, which selects the partition.
 
 The command fails if the new key belongs to another payload, if the topic has stored this very record
-under the old key, or if the dead letter exceeds 2 MiB.
+under the old key, or if the conflict exceeds 2 MiB.
 
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq key resend payments 0
@@ -87,10 +87,10 @@ func (o resendOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 	sender := resend.Sender{Client: c.Client, Visit: fetcher{c.Kafka}.visit, Yield: neverYield, Now: env.Now}
 	result, err := sender.Send(ctx, o.request)
 	if errors.Is(err, resend.ErrMayBeResent) {
-		err = fmt.Errorf("%w, and add --force if no match has the dead letter's value", err)
+		err = fmt.Errorf("%w, and add --force if no match has the conflict's value", err)
 	}
 	if err != nil {
-		return fmt.Errorf("resend dead letter %d of topic %s: %w", o.request.Position, o.request.Topic, err)
+		return fmt.Errorf("resend conflict %d of topic %s: %w", o.request.Position, o.request.Topic, err)
 	}
 
 	for _, warning := range result.Warnings {

@@ -35,13 +35,13 @@ func TestResolveAConflict(t *testing.T) {
 		{"get t a --json", `"has_conflicts":true`, false},
 		{"get dropping a", `without dedup.conflict=dead-letter(?s).* unknown\n$`, false},
 		{"conflicts t --key a", `Z +0 +a +0 +- +- +99\n`, false},
-		{"conflicts t --key b", `no dead letters`, false},
-		{"resend t 1", `no dead letter at this position`, true},
+		{"conflicts t --key b", `no conflicts`, false},
+		{"resend t 1", `no conflict at this position`, true},
 		{"resend t 0 --new-key=", `must not be blank`, true},
 		{"resend t 0 --new-key b", `choose another new key`, true},
 		{"resend t 0", `^stored at t/0 @ 3 with idempotency key resent-\w+\n$`, false},
 		{"resend t 0", `^already stored at t/0 @ 3 `, false},
-		{"resend t 1 --json", `"offset":4,"duplicate":false`, false}, // the dead letter of the step with the key b
+		{"resend t 1 --json", `"offset":4,"duplicate":false`, false}, // the conflict of the step with the key b
 	} {
 		var out strings.Builder
 		cmd := Command()

@@ -46,7 +46,7 @@ recovered partition may have only one copy, and rejects acks=all if min.insync.r
 more. Restart the producers: a retry may be stored twice, or fail with OUT_OF_ORDER_SEQUENCE_NUMBER
 (45). After a failure, run the command again.
 
-Offset commits, transaction outcomes and dead letters do not wait for the lost nodes, so they may be
+Offset commits, transaction outcomes and conflicts do not wait for the lost nodes, so they may be
 stored with one copy until those return.
 
 If the metadata group has lost its majority too

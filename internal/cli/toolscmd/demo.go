@@ -39,7 +39,7 @@ func DemoCommand() *cobra.Command {
 		Long: `Show on three real brokers how a retry charges an invoice several times, and how
 idempotence prevents it. Then show three duplicates that are not retries, and how
 idempotency keys prevent them. That scene uses "topic create --idempotency-keys",
-and also shows a copy in an added partition, a dead letter and a lookup.
+and also shows a copy in an added partition, a conflict and a lookup.
 
 The topic payments has one partition, three replicas and min.insync.replicas=3.
 A slow follower makes a producer's request time out twice. Each attempt is shown

@@ -64,8 +64,8 @@ once:
 
   TOTAL STORED       Records with a new key.
   TOTAL DUPLICATE    Records with a known key and the same payload, which were dropped.
-  TOTAL CONFLICTING  Records with a known key and another payload, which were dropped or became
-                     dead letters.
+  TOTAL CONFLICTING  Records with a known key and another payload, which were dropped or kept in
+                     __dedup_conflicts.
   TOTAL UNCHECKED    Records without an idempotency key, which were stored.
 
 Unavailable values are "?", or null in JSON. For a partition without a leader that is a result: the
@@ -258,7 +258,7 @@ func printKeyScope(out io.Writer, topic string, keys settings.Keys) {
 		return
 	case keys.AcrossPartitions():
 		where = "in the whole topic"
-	case keys.By != settings.KeyByContent && topic != adminclient.DeadLetterTopic:
+	case keys.By != settings.KeyByContent && topic != adminclient.ConflictTopic:
 		where += "; with dedup.scope=topic they hold in all partitions"
 	}
 	_ = escape.Linef(out, "idempotency keys hold %s", where) // the caller's buffer keeps the error

@@ -389,14 +389,14 @@ paths:
   /v1/topics/{topic}/conflicts:
     get:
       operationId: listConflicts
-      summary: The dead letters of a topic, oldest first
+      summary: The conflicts of a topic, oldest first
       description: |
         Needs READ on the topic. With `dedup.conflict=dead-letter`, a record that has a known idempotency
         key and another payload is kept for 30 days. A page has up to 128 KiB of keys, values and
         headers, and a larger record is truncated.
       parameters:
         - $ref: "#/components/parameters/topic"
-        - {name: key, in: query, description: Only the dead letters with this idempotency key., schema: {type: string}}
+        - {name: key, in: query, description: Only the conflicts with this idempotency key., schema: {type: string}}
         - {name: from, in: query, description: "The `next` of the previous page.", schema: {type: integer, format: int64, minimum: 0}}
         - {name: since, in: query, description: "The earliest `received`.", schema: {type: integer, format: int64, minimum: 0}}
         - $ref: "#/components/parameters/limit"
@@ -407,8 +407,8 @@ paths:
   /v1/topics/{topic}/conflicts/{position}:
     get:
       operationId: getConflict
-      summary: One dead letter, with up to 2 MiB of keys, value and headers
-      description: Needs READ on the topic. Unlike in the list, a dead letter that is not truncated has `decoded_key` and `decoded_value`, with up to 1 MiB each.
+      summary: One conflict, with up to 2 MiB of keys, value and headers
+      description: Needs READ on the topic. Unlike in the list, a conflict that is not truncated has `decoded_key` and `decoded_value`, with up to 1 MiB each.
       parameters:
         - $ref: "#/components/parameters/topic"
         - $ref: "#/components/parameters/position"
@@ -420,13 +420,13 @@ paths:
   /v1/topics/{topic}/conflicts/{position}/resend:
     post:
       operationId: resendConflict
-      summary: Store a dead letter under a new idempotency key
+      summary: Store a conflict under a new idempotency key
       description: |
         Needs READ and WRITE on the topic. A repeat with the same new key stores the record once,
         so retry after any 5xx. If the conflict is older than `dedup.window.ms` or than a change of
         `dedup.by` or `dedup.header`, the topic may have forgotten an earlier resend, and the request
         needs `force`. The record keeps its partition unless the topic has `dedup.by=key`, and gets
-        the current time and the old key in the header `oncemq.resent.from`. The dead letter stays.
+        the current time and the old key in the header `oncemq.resent.from`. The conflict stays.
 
         Nothing is stored after DEAD_LETTER_NOT_FOUND (404), DEAD_LETTER_TRUNCATED (422),
         IDEMPOTENCY_KEY_IGNORED (422), IDEMPOTENCY_KEY_CONFLICT (422: the new key belongs to another
@@ -650,7 +650,7 @@ components:
       in: query
       description: The exclusive end of the range, by default `end`. `e@TIME` is the same as `s@TIME`. With a time, the partitions are still read to their ends, because timestamps can be in any order.
       schema: {$ref: "#/components/schemas/Position"}
-    position: {name: position, in: path, required: true, description: "The `position` of a dead letter.", schema: {type: integer, format: int64, minimum: 0}}
+    position: {name: position, in: path, required: true, description: "The `position` of a conflict.", schema: {type: integer, format: int64, minimum: 0}}
     keepPartitions: {name: keep_partitions, in: query, description: "Whether `partition` also counts in a record with an `offset`, which was read from a topic.", schema: {type: boolean, default: false}}
     valueSubject:
       name: value_subject
@@ -866,7 +866,7 @@ components:
           description: What had a known idempotency key and another payload. Null from a node of release 0.3.0.
           required: [dropped_records, rejected_batches]
           properties:
-            dropped_records: {type: integer, format: int64, description: "With or without a dead letter. They are among the `records` of `known_keys`."}
+            dropped_records: {type: integer, format: int64, description: "Whether or not `__dedup_conflicts` has them. They are among the `records` of `known_keys`."}
             rejected_batches: {type: integer, format: int64, description: "With `dedup.conflict=reject`."}
         repairs:
           type: object
@@ -1317,7 +1317,7 @@ components:
               properties:
                 stored: {type: integer, format: int64, description: "Records with a new idempotency key."}
                 duplicate: {type: integer, format: int64, description: "Records with a known key and the same payload, which were dropped."}
-                conflicting: {type: integer, format: int64, description: "Records with a known key and another payload, which were dropped or became dead letters."}
+                conflicting: {type: integer, format: int64, description: "Records with a known key and another payload, which were dropped or kept as conflicts."}
                 unchecked: {type: integer, format: int64, description: "Records without an idempotency key, which were stored."}
     Configs:
       type: object
@@ -1354,7 +1354,7 @@ components:
           type: boolean
           nullable: true
           description: |
-            Whether the key has dead letters. It is null instead of false without
+            Whether the key has conflicts. It is null instead of false without
             `dedup.conflict=dead-letter`, and if they cannot be read or may have been deleted. A conflict
             from before the topic had that setting does not count.
         conflicts_unknown_reason: {type: string, description: "Why `has_conflicts` is null, if it is."}
@@ -1375,14 +1375,14 @@ components:
       required: [conflicts, next, more]
       properties:
         conflicts: {type: array, items: {$ref: "#/components/schemas/Conflict"}}
-        next: {type: integer, format: int64, description: "The `from` of the next page, or of a later request for new dead letters."}
+        next: {type: integer, format: int64, description: "The `from` of the next page, or of a later request for new conflicts."}
         more: {type: boolean, description: "Whether the end has not been reached. A page can be empty even then."}
     Conflict:
       type: object
       required: [position, received, partition, idempotency_key, original, ts, key, value, headers, truncated]
       properties:
-        position: {type: integer, format: int64, description: "The dead letter's offset in its partition of `__dedup_conflicts`."}
-        received: {type: integer, format: int64, description: "When the dead letter was written, in Unix milliseconds."}
+        position: {type: integer, format: int64, description: "The conflict's offset in its partition of `__dedup_conflicts`."}
+        received: {type: integer, format: int64, description: "When the conflict was written, in Unix milliseconds."}
         partition: {type: integer, format: int32, description: "The partition to which the record was sent."}
         idempotency_key: {$ref: "#/components/schemas/Bytes"}
         original:
@@ -1405,13 +1405,13 @@ components:
               name: {$ref: "#/components/schemas/Bytes"}
               value: {$ref: "#/components/schemas/Bytes"}
         truncated: {type: boolean, description: "Whether the keys, the value or the headers are cut."}
-        resend_key: {type: string, nullable: true, description: "Present only for a single dead letter: the default key of a resend, or null if it is truncated. Look it up to learn whether that resend was made."}
+        resend_key: {type: string, nullable: true, description: "Present only for a single conflict: the default key of a resend, or null if it is truncated. Look it up to learn whether that resend was made."}
         decoded_key: {$ref: "#/components/schemas/Decoded"}
         decoded_value: {$ref: "#/components/schemas/Decoded"}
     ResendRequest:
       type: object
       properties:
-        idempotency_key: {type: string, nullable: true, description: "The new key. The default is the dead letter's `resend_key`. With `dedup.by=key` it is required, and becomes the record key."}
+        idempotency_key: {type: string, nullable: true, description: "The new key. The default is the conflict's `resend_key`. With `dedup.by=key` it is required, and becomes the record key."}
         topic_id: {type: string, description: "If given, the request fails with 409 unless the topic has this ID."}
         force: {type: boolean, description: "Send the record although the topic may have forgotten an earlier resend. Search for its header `oncemq.resent.from` first."}
     ResentRecord:

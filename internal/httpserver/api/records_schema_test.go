@@ -52,12 +52,12 @@ func TestRawKeysAreNeverDecoded(t *testing.T) {
 	c.sendBatches(t, s.topic, append(records, &kgo.Record{Key: records[0].Key, Value: payment.Protobuf()}))
 
 	const path = "/v1/topics/raw-keys/"
-	var letters adminapi.ConflictPage
-	c.do(t, "GET", path+"conflicts", "").want(t, 200, &letters)
-	letter := fmt.Sprint(path, "conflicts/", letters.Conflicts[0].Position)
+	var conflicts adminapi.ConflictPage
+	c.do(t, "GET", path+"conflicts", "").want(t, 200, &conflicts)
+	conflict := fmt.Sprint(path, "conflicts/", conflicts.Conflicts[0].Position)
 	for _, route := range []string{
 		path + "records?", path + "search?field=id=p&", path + "search/download?field=id=p&",
-		letter + "?", "/v1/groups/raw-keys/records?topic=raw-keys&decode=true&",
+		conflict + "?", "/v1/groups/raw-keys/records?topic=raw-keys&decode=true&",
 	} {
 		for query, decodes := range map[string]bool{"raw_keys=false": true, "raw_keys=true": false} {
 			got := c.do(t, "GET", route+query, "")

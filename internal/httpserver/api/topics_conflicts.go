@@ -57,8 +57,8 @@ func listConflicts(c *call) (any, error) {
 	return page, err
 }
 
-// wholeLetter is a dead letter with the fields that a list leaves out.
-type wholeLetter struct {
+// wholeConflict is a conflict with the fields that a list leaves out.
+type wholeConflict struct {
 	adminapi.Conflict
 	ResendKey    recordjson.Bytes `json:"resend_key"`
 	DecodedKey   *render.Decoded  `json:"decoded_key,omitempty"`
@@ -70,27 +70,27 @@ func getConflict(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	position, err := c.awaitLetter()
+	position, err := c.awaitConflict()
 	if err != nil {
 		return nil, err
 	}
-	letter, err := c.admin().Conflict(c.ctx, c.r.PathValue("topic"), position, c.api.clients.turns.Contended)
+	conflict, err := c.admin().Conflict(c.ctx, c.r.PathValue("topic"), position, c.api.clients.turns.Contended)
 	if err != nil {
 		return nil, conflictError(err)
 	}
 
-	whole := wholeLetter{Conflict: letter}
-	if letter.Truncated { // it may lack a part of its value, or the header that names its schema
+	whole := wholeConflict{Conflict: conflict}
+	if conflict.Truncated { // it may lack a part of its value, or the header that names its schema
 		return whole, nil
 	}
-	whole.ResendKey = resend.DefaultKey(&letter)
+	whole.ResendKey = resend.DefaultKey(&conflict)
 
 	c.release() // others can use the Kafka client during a wait for the registry
 	ctx, cancel := context.WithTimeout(c.ctx, render.RegistryWait)
 	defer cancel()
 
-	encoded := schemaregistry.NewRecord(c.r.PathValue("topic"), letter.Key, letter.Value, nil)
-	for _, h := range letter.Headers {
+	encoded := schemaregistry.NewRecord(c.r.PathValue("topic"), conflict.Key, conflict.Value, nil)
+	for _, h := range conflict.Headers {
 		encoded.ReadHeader(h.Name, h.Value)
 	}
 	whole.DecodedKey = render.Decode(ctx, schemas, encoded.Key, render.PageBytesMax)
@@ -116,7 +116,7 @@ func resendConflict(c *call) (any, error) {
 	if err := c.decode(&body, resendBodyBytesMax); err != nil {
 		return nil, err
 	}
-	position, err := c.awaitLetter()
+	position, err := c.awaitConflict()
 	if err != nil {
 		return nil, err
 	}
@@ -130,8 +130,8 @@ func resendConflict(c *call) (any, error) {
 	return result, conflictError(err)
 }
 
-// awaitLetter returns the position in the path, once there is memory for a whole dead letter.
-func (c *call) awaitLetter() (position int64, err error) {
+// awaitConflict returns the position in the path, once there is memory for a whole conflict.
+func (c *call) awaitConflict() (position int64, err error) {
 	n, err := strconv.ParseUint(c.r.PathValue("position"), 10, 62)
 	if err != nil {
 		return 0, badRequest("the position must be a number of at least 0")
@@ -156,10 +156,10 @@ func (c *call) visitRecord(ctx context.Context, t recordio.Topic, at adminapi.Re
 	return err
 }
 
-// conflictError gives the errors of reading and resending a dead letter their status.
+// conflictError gives the errors of reading and resending a conflict their status.
 func conflictError(err error) error {
 	switch {
-	case errors.Is(err, adminclient.ErrNoDeadLetter):
+	case errors.Is(err, adminclient.ErrNoConflict):
 		return newError(http.StatusNotFound, "DEAD_LETTER_NOT_FOUND", "%v", err)
 	case errors.Is(err, resend.ErrInvalidKey):
 		return badRequest("%v", err)

@@ -22,28 +22,28 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/fakeregistry"
 )
 
-// letterPath returns the path of the first dead letter with an idempotency key.
-func (c *cluster) letterPath(t *testing.T, topic, key string) string {
+// conflictPath returns the path of the first conflict with an idempotency key.
+func (c *cluster) conflictPath(t *testing.T, topic, key string) string {
 	t.Helper()
 	var page adminapi.ConflictPage
 	c.do(t, "GET", "/v1/topics/"+topic+"/conflicts?key="+key, "").want(t, 200, &page)
 	if len(page.Conflicts) == 0 || string(page.Conflicts[0].IdempotencyKey) != key {
-		t.Fatalf("dead letters of %s = %+v", key, page)
+		t.Fatalf("conflicts of %s = %+v", key, page)
 	}
 	return fmt.Sprint("/v1/topics/", topic, "/conflicts/", page.Conflicts[0].Position)
 }
 
 // wantResent checks a resend's result, in the notation of batchResponse.String.
-func (c *cluster) wantResent(t *testing.T, letter, body, want string) (r resend.Result) {
+func (c *cluster) wantResent(t *testing.T, conflict, body, want string) (r resend.Result) {
 	t.Helper()
-	c.do(t, "POST", letter+"/resend", body).want(t, 200, &r)
+	c.do(t, "POST", conflict+"/resend", body).want(t, 200, &r)
 	if got := (batchResponse{Results: []outcome{{Stored: r.Stored}}}).String(); got != want {
-		t.Errorf("resend of %s with %s = %s, want %s", letter, body, got, want)
+		t.Errorf("resend of %s with %s = %s, want %s", conflict, body, got, want)
 	}
 	return r
 }
 
-func TestResendStoresADeadLetterOnce(t *testing.T) {
+func TestResendStoresAConflictOnce(t *testing.T) {
 	t.Parallel()
 	c := shared(t)
 	for _, scope := range []string{"partition", "topic"} {
@@ -51,7 +51,7 @@ func TestResendStoresADeadLetterOnce(t *testing.T) {
 		c.recordTopic(t, topic, [][]int32{{2}, {3}}, "dedup.by=header", "dedup.conflict=dead-letter", "dedup.header.match=ignore-case", "dedup.scope="+scope)
 		c.wantBatch(t, topic, 200, "1@0 1@1", line(1, "a", "40"), line(1, "b", "50"))
 		c.wantBatch(t, topic, 200, "!1@0 !1@1", `{"partition":1,"key":"c7","value":"99","ts":5,"headers":{"h":null,"Idempotency-Key":"a"}}`+"\n", line(1, "b", "98"))
-		a, b := c.letterPath(t, topic, "a"), c.letterPath(t, topic, "b")
+		a, b := c.conflictPath(t, topic, "a"), c.conflictPath(t, topic, "b")
 
 		first := c.wantResent(t, a, `{}`, "1@2")
 		c.wantResent(t, a, `{}`, "=1@2")
@@ -88,7 +88,7 @@ func TestResendStoresADeadLetterOnce(t *testing.T) {
 
 	// The application has already sent the record under its new key, to another partition.
 	c.wantBatch(t, "resend-topic", 200, "0@0", line(0, "b3", "98"))
-	c.wantResent(t, c.letterPath(t, "resend-topic", "b"), `{"idempotency_key":"b3"}`, "=0@0")
+	c.wantResent(t, c.conflictPath(t, "resend-topic", "b"), `{"idempotency_key":"b3"}`, "=0@0")
 }
 
 func TestResendOfAnOldConflictMustBeForced(t *testing.T) {
@@ -98,15 +98,15 @@ func TestResendOfAnOldConflictMustBeForced(t *testing.T) {
 	c.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header", "dedup.conflict=dead-letter", "dedup.window.ms=3600000")
 	c.wantBatch(t, topic, 200, "0@0", line(0, "a", "40"))
 	c.wantBatch(t, topic, 200, "!0@0", line(0, "a", "99"))
-	letter := c.letterPath(t, topic, "a")
+	conflict := c.conflictPath(t, topic, "a")
 
 	c.ahead.Add(int64(time.Hour))
-	c.do(t, "POST", letter+"/resend", `{}`).wantError(t, 409, "MAY_BE_RESENT")
+	c.do(t, "POST", conflict+"/resend", `{}`).wantError(t, 409, "MAY_BE_RESENT")
 	c.wantValues(t, topic, "partition=0", "40")
 
 	// While the topic has the new key, a repeat is safe at any age.
-	c.wantResent(t, letter, `{"force":true}`, "0@1")
-	c.wantResent(t, letter, `{}`, "=0@1")
+	c.wantResent(t, conflict, `{"force":true}`, "0@1")
+	c.wantResent(t, conflict, `{}`, "=0@1")
 }
 
 // Whatever happens to the topic between two resends, the second stores nothing unless it is forced.
@@ -137,8 +137,8 @@ func TestRepeatedResendAfterAChangeOfTheTopic(t *testing.T) {
 				record := `{"key":"a","idempotency_key":"a","value":"` + value + `"}`
 				c.do(t, "POST", "/v1/topics/"+topic+"/records", record).want(t, 200, nil)
 			}
-			letter := c.letterPath(t, topic, "a")
-			c.wantResent(t, letter, body, "0@1")
+			conflict := c.conflictPath(t, topic, "a")
+			c.wantResent(t, conflict, body, "0@1")
 
 			for _, change := range test.changes {
 				if setting, value, ok := strings.Cut(change, "="); ok {
@@ -150,10 +150,10 @@ func TestRepeatedResendAfterAChangeOfTheTopic(t *testing.T) {
 			}
 
 			if test.forgets {
-				c.do(t, "POST", letter+"/resend", body).wantError(t, 409, "MAY_BE_RESENT")
+				c.do(t, "POST", conflict+"/resend", body).wantError(t, 409, "MAY_BE_RESENT")
 			} else {
-				c.wantResent(t, letter, body, "=0@1")
-				c.wantResent(t, letter, `{"idempotency_key":"b","force":true}`, "=0@1")
+				c.wantResent(t, conflict, body, "=0@1")
+				c.wantResent(t, conflict, `{"idempotency_key":"b","force":true}`, "=0@1")
 			}
 			c.wantValues(t, topic, "partition=0", "40 99")
 		})
@@ -169,13 +169,13 @@ func TestResendKeepsItsPartitionBesideAnotherRecordWithTheNewKey(t *testing.T) {
 	c.wantBatch(t, topic, 200, "0@0 1@0 1@1", line(0, "a", "40"), line(1, "b", "7"), line(1, "c", "99"))
 	c.wantBatch(t, topic, 200, "!0@0", line(0, "a", "99"))
 
-	letter := c.letterPath(t, topic, "a")
-	c.wantResent(t, letter, `{"idempotency_key":"b"}`, "0@1")
-	c.wantResent(t, letter, `{"idempotency_key":"c"}`, "0@2")
+	conflict := c.conflictPath(t, topic, "a")
+	c.wantResent(t, conflict, `{"idempotency_key":"b"}`, "0@1")
+	c.wantResent(t, conflict, `{"idempotency_key":"c"}`, "0@2")
 	c.wantValues(t, topic, "partition=1", "7 99")
 }
 
-func TestDeadLetterIsDecoded(t *testing.T) {
+func TestConflictIsDecoded(t *testing.T) {
 	t.Parallel()
 	const topic = "decoded-letters"
 	c, registry := withRegistry(t)
@@ -200,12 +200,12 @@ func TestDeadLetterIsDecoded(t *testing.T) {
 		c.do(t, "POST", "/v1/topics/"+topic+"/records", `{"value":"40","idempotency_key":"`+key+`"}`).want(t, 200, nil)
 		c.do(t, "POST", "/v1/topics/"+topic+"/records", asJSON(t, record)).want(t, 200, nil)
 
-		var letter struct {
+		var conflict struct {
 			Key   *render.Decoded `json:"decoded_key"`
 			Value *render.Decoded `json:"decoded_value"`
 		}
-		c.do(t, "GET", c.letterPath(t, topic, key), "").want(t, 200, &letter)
-		if got := describeDecoded(letter.Key) + ", " + describeDecoded(letter.Value); got != test.want {
+		c.do(t, "GET", c.conflictPath(t, topic, key), "").want(t, 200, &conflict)
+		if got := describeDecoded(conflict.Key) + ", " + describeDecoded(conflict.Value); got != test.want {
 			t.Errorf("%s: decoded key and value = %s, want %s", key, got, test.want)
 		}
 	}
@@ -222,40 +222,40 @@ func TestResendFollowsTheTopic(t *testing.T) {
 	}
 	id := create()
 	c.wantStored(t, topic, conflict, 0, true)
-	letter := c.letterPath(t, topic, "a")
+	conflict := c.conflictPath(t, topic, "a")
 
-	c.do(t, "POST", letter+"/resend", `{}`).wantError(t, 400, "INVALID_REQUEST")
-	c.wantResent(t, letter, `{"idempotency_key":"b","topic_id":"`+id+`"}`, "0@1")
+	c.do(t, "POST", conflict+"/resend", `{}`).wantError(t, 400, "INVALID_REQUEST")
+	c.wantResent(t, conflict, `{"idempotency_key":"b","topic_id":"`+id+`"}`, "0@1")
 	c.wantHolders(t, topic, "b", "0@1")
 
 	c.wantStored(t, topic, `{"key":"b","value":"`+strings.Repeat("x", 2<<20)+`"}`, 1, true)
-	c.do(t, "POST", c.letterPath(t, topic, "b")+"/resend", `{"idempotency_key":"c"}`).wantError(t, 422, "DEAD_LETTER_TRUNCATED")
+	c.do(t, "POST", c.conflictPath(t, topic, "b")+"/resend", `{"idempotency_key":"c"}`).wantError(t, 422, "DEAD_LETTER_TRUNCATED")
 
 	c.setConfig(t, topic, "dedup.by", "none")
-	c.do(t, "POST", letter+"/resend", `{"idempotency_key":"c"}`).wantError(t, 422, "IDEMPOTENCY_KEY_IGNORED")
+	c.do(t, "POST", conflict+"/resend", `{"idempotency_key":"c"}`).wantError(t, 422, "IDEMPOTENCY_KEY_IGNORED")
 
 	// The topic has forgotten its keys, so the producer's next attempt has stored the conflict.
 	c.setConfig(t, topic, "dedup.by", "key")
 	c.wantStored(t, topic, conflict, 2, false)
-	c.do(t, "POST", letter+"/resend", `{"idempotency_key":"c"}`).wantError(t, 409, "ALREADY_STORED")
+	c.do(t, "POST", conflict+"/resend", `{"idempotency_key":"c"}`).wantError(t, 409, "ALREADY_STORED")
 
 	_, err := c.admin.DeleteRecords(testContext(t), kadm.OffsetsList{{Topic: topic, At: 3}}.Offsets())
 	must(t, err)
-	c.do(t, "POST", letter+"/resend", `{"idempotency_key":"b"}`).wantError(t, 409, "MAY_BE_RESENT") // b is forgotten too
-	if r := c.wantResent(t, letter, `{"idempotency_key":"c","force":true}`, "0@3"); len(r.Warnings) != 1 {
+	c.do(t, "POST", conflict+"/resend", `{"idempotency_key":"b"}`).wantError(t, 409, "MAY_BE_RESENT") // b is forgotten too
+	if r := c.wantResent(t, conflict, `{"idempotency_key":"c","force":true}`, "0@3"); len(r.Warnings) != 1 {
 		t.Errorf("warnings = %q, want one about the deleted record", r.Warnings)
 	}
 
 	c.do(t, "DELETE", "/v1/topics/"+topic, "").want(t, 200, nil)
-	c.do(t, "POST", letter+"/resend", `{}`).wantError(t, 404, "UNKNOWN_TOPIC_OR_PARTITION")
+	c.do(t, "POST", conflict+"/resend", `{}`).wantError(t, 404, "UNKNOWN_TOPIC_OR_PARTITION")
 	create()
-	c.do(t, "GET", letter, "").wantError(t, 404, "DEAD_LETTER_NOT_FOUND")
-	c.do(t, "POST", letter+"/resend", `{"idempotency_key":"c"}`).wantError(t, 404, "DEAD_LETTER_NOT_FOUND")
-	c.do(t, "POST", letter+"/resend", `{"idempotency_key":"c","topic_id":"`+id+`"}`).wantError(t, 409, "UNKNOWN_TOPIC_ID")
+	c.do(t, "GET", conflict, "").wantError(t, 404, "DEAD_LETTER_NOT_FOUND")
+	c.do(t, "POST", conflict+"/resend", `{"idempotency_key":"c"}`).wantError(t, 404, "DEAD_LETTER_NOT_FOUND")
+	c.do(t, "POST", conflict+"/resend", `{"idempotency_key":"c","topic_id":"`+id+`"}`).wantError(t, 409, "UNKNOWN_TOPIC_ID")
 	c.wantValues(t, topic, "", "40")
 }
 
-// The test deletes the dead letters of all topics, so it has a cluster of its own.
+// The test deletes the conflicts of all topics, so it has a cluster of its own.
 func TestKeyLookupReportsConflicts(t *testing.T) {
 	t.Parallel()
 	const topic = "has-conflicts"
@@ -265,7 +265,7 @@ func TestKeyLookupReportsConflicts(t *testing.T) {
 	check := func(key, want string) {
 		t.Helper()
 		var got adminclient.KeyConflicts
-		eventually(t, func() bool { // a lookup does not wait long for the leader of the dead letters
+		eventually(t, func() bool { // a lookup does not wait long for the leader of the conflicts
 			got = adminclient.KeyConflicts{}
 			c.lookUpKey(t, topic, key).want(t, 200, &got)
 			return !strings.HasPrefix(got.Reason, "cannot search")
@@ -289,7 +289,7 @@ func TestKeyLookupReportsConflicts(t *testing.T) {
 	check("ab", "true")
 
 	c.setConfig(t, topic, "dedup.conflict", "dead-letter")
-	ends, err := c.admin.ListEndOffsets(testContext(t), adminclient.DeadLetterTopic)
+	ends, err := c.admin.ListEndOffsets(testContext(t), adminclient.ConflictTopic)
 	must(t, err)
 	_, err = c.admin.DeleteRecords(testContext(t), ends.Offsets())
 	must(t, err)

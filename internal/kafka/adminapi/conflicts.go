@@ -2,7 +2,7 @@ package adminapi
 
 import "github.com/oncemq/oncemq/internal/kafka/recordjson"
 
-// ReadConflicts returns a page of the dead letters of a topic, oldest first. It needs READ on that
+// ReadConflicts returns a page of the conflicts of a topic, oldest first. It needs READ on that
 // topic, and leaves out those of earlier topics with its name.
 const ReadConflicts Operation[ConflictsArguments, ConflictPage] = "read_conflicts"
 
@@ -35,14 +35,14 @@ type ConflictPage struct {
 	// can be empty even then, because topics share the log that is searched.
 	Next int64 `json:"next"`
 	More bool  `json:"more"`
-	// Incomplete, on the last page for a Key, says why a conflict may have no dead letter.
+	// Incomplete, on the last page for a Key, says why a conflict may be missing.
 	Incomplete string `json:"incomplete,omitempty"`
 }
 
 // Conflict is a record that had a known idempotency key and another payload.
 type Conflict struct {
-	Position int64 `json:"position"` // the dead letter's offset in its partition of __dedup_conflicts
-	Received int64 `json:"received"` // when the dead letter was written, in Unix milliseconds
+	Position int64 `json:"position"` // the conflict's offset in its partition of __dedup_conflicts
+	Received int64 `json:"received"` // when the conflict was written, in Unix milliseconds
 	// Partition is the partition to which the record was sent.
 	Partition      int32            `json:"partition"`
 	IdempotencyKey recordjson.Bytes `json:"idempotency_key"`

@@ -31,8 +31,8 @@ const (
 	reads access = iota
 	changes
 	copies // reads in bulk, which must not delay the others
-	scans  // reads whole batches of dead letters, and so runs alone
-	holds  // has a large page of dead letters, and waits for the memory of its response
+	scans  // reads whole batches of conflicts, and so runs alone
+	holds  // has a large page of conflicts, and waits for the memory of its response
 	accesses
 )
 

@@ -18,7 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-const msgNoLetterLeader = "the partition of " + metadata.DeadLetterTopic + " with the topic's dead letters has no leader"
+const msgNoConflictLeader = "the partition of " + metadata.DeadLetterTopic + " with the topic's conflicts has no leader"
 
 // readConflicts handles adminapi.ReadConflicts. Unlike the operations in the table, it needs a right
 // on a topic and none on the cluster.
@@ -36,27 +36,27 @@ func (h *Handler) readConflicts(ctx context.Context, c *request.Call, encoded []
 	action := wire.KeyAdmin.String() + " " + string(adminapi.ReadConflicts)
 	find := h.Resolver(ctx, request.Access{Session: c.Session, Action: action, Rule: request.Rule{Topics: acl.Read}})
 	topic := find.ByName(a.Topic)
-	switch letters := find.View.DeadLetters(); {
+	switch conflictTopic := find.View.DeadLetters(); {
 	case find.Denied || find.Unconfirmed:
 		code, text := topicDenial(&find.Guard)
 		return h.replyAdmin(c, code, text, nil)
 	case topic == nil:
 		return h.replyAdmin(c, errcode.UnknownTopicOrPartition, "topic does not exist", nil)
-	case letters == nil:
+	case conflictTopic == nil:
 		return h.replyConflicts(c, adminapi.ConflictPage{Conflicts: []adminapi.Conflict{}, Incomplete: h.whyIncomplete(topic, nil, a)})
 	default:
-		return h.scanConflicts(ctx, c, letters, topic, a)
+		return h.scanConflicts(ctx, c, conflictTopic, topic, a)
 	}
 }
 
-func (h *Handler) scanConflicts(ctx context.Context, c *request.Call, letters, topic *metadata.Topic, a adminapi.ConflictsArguments) error {
+func (h *Handler) scanConflicts(ctx context.Context, c *request.Call, conflictTopic, topic *metadata.Topic, a adminapi.ConflictsArguments) error {
 	index := deadletter.PartitionOf(topic.ID)
-	if leader := h.Node.Leadership(letters, index).Leader; leader > 0 && leader != h.Node.NodeID() {
+	if leader := h.Node.Leadership(conflictTopic, index).Leader; leader > 0 && leader != h.Node.NodeID() {
 		return h.replyConflicts(c, adminapi.ConflictPage{Redirect: leader})
 	}
-	log, _, code := h.LeaderPartition(letters, index, -1)
+	log, _, code := h.LeaderPartition(conflictTopic, index, -1)
 	if code != errcode.None || log.ReadIndex(ctx) != nil {
-		return h.replyAdmin(c, errcode.NotLeaderOrFollower, msgNoLetterLeader, nil)
+		return h.replyAdmin(c, errcode.NotLeaderOrFollower, msgNoConflictLeader, nil)
 	}
 	release, ok := h.admit(ctx, scans)
 	if !ok {
@@ -95,14 +95,14 @@ func (h *Handler) scanConflicts(ctx context.Context, c *request.Call, letters, t
 	return h.replyAdmin(c, errcode.None, "", result)
 }
 
-// whyIncomplete returns ConflictPage.Incomplete. log is nil if no topic has had dead letters.
+// whyIncomplete returns ConflictPage.Incomplete. log is nil if no topic has kept conflicts.
 func (h *Handler) whyIncomplete(topic *metadata.Topic, log deadletter.Log, a adminapi.ConflictsArguments) string {
 	switch keys := settings.TopicKeys(topic.Settings); {
 	case len(a.Key) == 0:
 	case keys.Conflict != settings.KeyConflictDeadLetter:
 		return "the topic keeps no record of its conflicts without dedup.conflict=dead-letter"
 	case log != nil && deadletter.MayHaveDeleted(log, h.Now().Add(-keys.Window).UnixMilli()):
-		return "dead letters from within the topic's dedup.window.ms may have been deleted"
+		return "conflicts from within the topic's dedup.window.ms may have been deleted"
 	}
 	return ""
 }

@@ -27,11 +27,11 @@ func TestPagesThatWaitForMemoryDoNotDelayOtherScans(t *testing.T) {
 	node.PlaceTopic(metadata.DeadLetterTopic, slices.Repeat([][]int32{{fakenode.ID}}, deadletter.Partitions), metadata.DeadLetterSettings())
 	topic, _ := node.Topics().ByName("t")
 	id := base64.RawURLEncoding.AppendEncode(nil, topic.ID[:])
-	letter := record.AppendWithHeaders(make([]byte, batch.HeaderSize), 0, nil, make([]byte, large), func(yield func(name, value []byte) bool) {
+	conflict := record.AppendWithHeaders(make([]byte, batch.HeaderSize), 0, nil, make([]byte, large), func(yield func(name, value []byte) bool) {
 		yield([]byte("oncemq.conflict.topic.id"), id)
 	})
-	batch.PutHeader(letter, 1, 0)
-	node.At(metadata.DeadLetterTopic, deadletter.PartitionOf(topic.ID)).Append(letter)
+	batch.PutHeader(conflict, 1, 0)
+	node.At(metadata.DeadLetterTopic, deadletter.PartitionOf(topic.ID)).Append(conflict)
 	read := func(bytes int) *wire.AdminRequest {
 		arguments := fmt.Appendf(nil, `{"topic":"t","limit":1,"max_bytes":%d}`, bytes)
 		return &wire.AdminRequest{Operation: string(adminapi.ReadConflicts), TimeoutMillis: 100, Arguments: arguments}

@@ -31,7 +31,7 @@ func (h *Handler) CreatePartitions(c *request.Call, req *kmsg.CreatePartitionsRe
 			g.code, g.text = errcode.UnknownTopicOrPartition, "topic does not exist"
 		}
 		if g.topic != nil && g.topic.Internal() {
-			// consumer groups, transactional IDs and dead letters have fixed partitions
+			// consumer groups, transactional IDs and conflicts have fixed partitions
 			g.code, g.text = errcode.InvalidTopic, errcode.MsgInternalTopic
 		}
 		if find.Denied {

@@ -150,10 +150,10 @@ func (g *Guard) SuperUser() bool {
 
 // Policy is all in the metadata that a Guard's decisions depend on. Equal policies decide alike.
 type Policy struct {
-	enforced    bool
-	acls        *acl.Set
-	admin       security.Principal
-	deadLetters bool // the internal topic exists
+	enforced      bool
+	acls          *acl.Set
+	admin         security.Principal
+	conflictTopic bool // the internal topic exists
 }
 
 // Policy returns the policy of the guard's view, which is zero unless ACLs are enforced.
@@ -180,14 +180,14 @@ func (g *Guard) met(n *need) bool {
 		return true
 	}
 	acls, who := g.View.ACLs(), g.Client()
-	return who.Principal != "" && !g.isDeadLetters(n.resource) && (acls.Allowed(who, n.resource).Has(n.op) ||
+	return who.Principal != "" && !g.isConflictTopic(n.resource) && (acls.Allowed(who, n.resource).Has(n.op) ||
 		n.orCluster != 0 && acls.Allowed(who, acl.Cluster).Has(n.orCluster) ||
 		n.orAnyTopic != 0 && acls.AllowsAny(who, n.orAnyTopic, acl.TopicType))
 }
 
-// isDeadLetters reports whether r is the internal topic that mixes the records of all topics, on which
-// no ACL grants anything.
-func (g *Guard) isDeadLetters(r acl.Resource) bool {
+// isConflictTopic reports whether r is the internal topic that mixes the records of all topics, on
+// which no ACL grants anything.
+func (g *Guard) isConflictTopic(r acl.Resource) bool {
 	return r == acl.Topic(metadata.DeadLetterTopic) && g.View.DeadLetters() != nil
 }
 
@@ -318,7 +318,7 @@ func (g *Guard) ListsGroup(id string) bool {
 func (g *Guard) Operations(r acl.Resource) int32 {
 	ops := r.Type.Operations()
 	if g.mode() == acl.Enforce && !g.SuperUser() {
-		if g.isDeadLetters(r) {
+		if g.isConflictTopic(r) {
 			return 0
 		}
 		ops &= g.View.ACLs().Allowed(g.Client(), r)

@@ -141,7 +141,7 @@ func (e *Env) explain(a *attempt, d *adminapi.Denial) {
 	case g.met(n):
 		d.Reason, d.Explanation = adminapi.ReasonAllowedNow, "the ACLs allow this now"
 		return
-	case n.op == SuperUsersOnly || g.isDeadLetters(n.resource):
+	case n.op == SuperUsersOnly || g.isConflictTopic(n.resource):
 		d.Reason, d.Explanation = adminapi.ReasonSuperUserOnly, "only a super user may do this"
 		return
 	}

@@ -11,7 +11,7 @@ import { link, navigate } from "../lib/router.js";
 import { name } from "../lib/text.js";
 
 const offsetsTopic = "__consumer_offsets";
-const deadLetterTopic = "__dedup_conflicts";
+const conflictTopic = "__dedup_conflicts";
 
 /**
  * The request has the topic's ID, so it spares a topic that was recreated while the dialog was open.
@@ -34,8 +34,8 @@ export function openDeleteTopic({ topic, topic_id, partition_count }) {
       ),
       topic === offsetsTopic &&
         notice("warning", "This also deletes all consumer groups and share groups, with their offsets."),
-      topic === deadLetterTopic &&
-        notice("warning", "This deletes the dead letters of all topics."),
+      topic === conflictTopic &&
+        notice("warning", "This deletes the conflicts of all topics."),
       field("Type the topic's name to confirm", input("topic")),
     ],
     async submit() {

@@ -229,7 +229,7 @@ function outcome(topic, { partition, offset, duplicate, conflict, conflict_unkno
       (configs["dedup.conflict"] === "dead-letter"
         ? [
             " This record is kept as a ",
-            leave(link(["topics", topic, "dead-letters"]), "dead letter"),
+            leave(link(["topics", topic, "dead-letters"]), "conflict"),
             ".",
           ]
         : " This record was dropped."),

@@ -1,5 +1,5 @@
 // @ts-check
-// The dialog that stores a dead letter under a new idempotency key. It stays open with the result.
+// The dialog that stores a conflict under a new idempotency key. It stays open with the result.
 
 import { field, input } from "../components/controls.js";
 import { closeDialog, openDialog } from "../components/dialog.js";
@@ -20,29 +20,29 @@ import { content, name } from "../lib/text.js";
 
 /**
  * @param {import("../lib/schemas.js").Topic} topic
- * @param {import("../lib/schemas.js").WholeConflict} letter
+ * @param {import("../lib/schemas.js").WholeConflict} conflict
  * @param {boolean} resent whether the topic has it under its default key
  */
-export function openResend({ topic, topic_id, configs }, letter, resent) {
+export function openResend({ topic, topic_id, configs }, conflict, resent) {
   // If the settings are unknown, the API says whether the key is required.
   const byKey = configs?.["dedup.by"] === "key";
-  const url = apiURL(["topics", topic, "conflicts", letter.position, "resend"]);
+  const url = apiURL(["topics", topic, "conflicts", conflict.position, "resend"]);
   /** @type {{ values: import("../components/dialog.js").Values, result: Resent } | null} */
   let last = null;
   /** @type {string | null} The key for which the broker wants force. */
   let refusedKey = null;
   openDialog((values) => ({
-    title: "Send the dead letter again",
+    title: "Send the conflict again",
     action: "Send",
     body: [
       h(
         "p",
         {},
-        "Consumers will get this record in addition to the original. Send it only if it is an operation of its own. The dead letter stays in the list.",
+        "Consumers will get this record in addition to the original. Send it only if it is an operation of its own. The conflict stays in the list.",
       ),
       field(
         "New idempotency key",
-        input("key", { required: byKey, placeholder: !byKey && letter.resend_key }),
+        input("key", { required: byKey, placeholder: !byKey && conflict.resend_key }),
         [
           byKey ? "It replaces the record key. " : "Leave it empty for the default. ",
           "A repeat with the same key stores nothing. Each other key stores another copy.",

@@ -1,5 +1,5 @@
 // @ts-check
-// Finds and reads the original of a dead letter, and compares the two.
+// Finds and reads the original of a conflict, and compares the two.
 
 import { apiURL, get, getBytes } from "./api.js";
 import { toBytes, toHex } from "./bytes.js";
@@ -9,7 +9,7 @@ import { readPage } from "./records.js";
 /** @typedef {import("./difference.js").Difference} Difference */
 /** @typedef {import("./difference.js").Side} Side */
 /** @typedef {import("./records.js").DecodedRecord} DecodedRecord */
-/** @typedef {import("./schemas.js").WholeConflict} Letter */
+/** @typedef {import("./schemas.js").WholeConflict} WholeConflict */
 
 /**
  * @typedef {object} Original
@@ -35,12 +35,12 @@ export function lookUpKey(topic, key, signal) {
 
 /**
  * @param {string} topic
- * @param {Letter} letter
+ * @param {WholeConflict} conflict
  * @param {AbortSignal} signal
  * @returns {Promise<Original>}
  */
-export async function readOriginal(topic, letter, signal) {
-  const place = letter.original ?? (await holderOf(topic, letter, signal));
+export async function readOriginal(topic, conflict, signal) {
+  const place = conflict.original ?? (await holderOf(topic, conflict, signal));
   if (!place) return {};
 
   const query = { topic, partition: String(place.partition), from: String(place.offset), limit: 1 };
@@ -49,24 +49,24 @@ export async function readOriginal(topic, letter, signal) {
   if (record?.offset !== place.offset) return { place, warnings };
 
   // After a restore or a loss of data, another record can have the original's offset.
-  const [wanted, found] = [letter.idempotency_key, record.idempotency_key];
+  const [wanted, found] = [conflict.idempotency_key, record.idempotency_key];
   if (wanted && found && start(wanted) !== start(found)) return { place, record, warnings };
 
-  // A dead letter does not say which part is truncated. Its key has room before its value.
-  const letterKey = side(letter.key, letter.decoded_key, letter.truncated && !letter.value);
-  const letterValue = side(letter.value, letter.decoded_value, letter.truncated);
+  // A conflict does not say which part is truncated. Its key has room before its value.
+  const conflictKey = side(conflict.key, conflict.decoded_key, conflict.truncated && !conflict.value);
+  const conflictValue = side(conflict.value, conflict.decoded_value, conflict.truncated);
   const differences = {
-    key: compare(letterKey, previewSide(record, "key")),
-    value: compare(letterValue, await wholeValue(topic, record, signal)),
+    key: compare(conflictKey, previewSide(record, "key")),
+    value: compare(conflictValue, await wholeValue(topic, record, signal)),
   };
   return { place, record, differences, warnings };
 }
 
 /**
- * Returns the record that has the dead letter's key now, preferably in the same partition.
+ * Returns the record that has the conflict's key now, preferably in the same partition.
  *
  * @param {string} topic
- * @param {Letter} letter
+ * @param {WholeConflict} conflict
  * @param {AbortSignal} signal
  */
 async function holderOf(topic, { idempotency_key: key, partition }, signal) {

@@ -109,8 +109,8 @@ function steps({ file, command, variables }, topic) {
       h(
         "p.muted",
         {},
-        "A second run stores nothing, and another amount under the same key becomes a dead ",
-        "letter, unless the topic was created earlier with other settings. ",
+        "A second run stores nothing, and another amount under the same key is kept as a ",
+        "conflict, unless the topic was created earlier with other settings. ",
         "With ACLs, this needs CREATE and WRITE on the topic ",
         name(topic),
         ".",

@@ -1,5 +1,5 @@
 // @ts-check
-// How a dead letter differs from its original.
+// How a conflict differs from its original.
 
 import { notice } from "../components/layout.js";
 import { h } from "../lib/dom.js";
@@ -9,11 +9,11 @@ import { name } from "../lib/text.js";
 /** @typedef {import("../lib/difference.js").Difference} Difference */
 /** @typedef {import("../lib/dom.js").Content} Content */
 
-const sides = ["Dead letter", "Original"];
+const sides = ["Conflict", "Original"];
 /** Limits a field's path and each of its values. */
 const charactersMax = 200;
 
-/** @param {{ key: Difference, value: Difference }} differences of the dead letter and the original */
+/** @param {{ key: Difference, value: Difference }} differences of the conflict and the original */
 export function differencesSection({ key, value }) {
   return h(
     "section.differences",

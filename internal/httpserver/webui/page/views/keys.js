@@ -47,7 +47,7 @@ const conflictsSeen = {
 const conflictOutcomes = {
   drop: "dropped",
   reject: "rejected",
-  "dead-letter": "kept as a dead letter",
+  "dead-letter": "kept for review",
 };
 
 /**

@@ -239,7 +239,7 @@ export function comparable(record) {
       ["Key", inline(record.decoded_key?.json?.slice(0, comparableLength) ?? record.key)],
       ["Timestamp", timestamp(record)],
     ]),
-    // A large value can leave no room for a dead letter's headers.
+    // A large value can leave no room for a conflict's headers.
     (!record.truncated || record.headers.length > 0) && headers(record),
   ];
 }

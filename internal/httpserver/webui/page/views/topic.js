@@ -13,7 +13,7 @@ import { h } from "../lib/dom.js";
 import { bytes, count, dateTime, sum, unknown } from "../lib/format.js";
 import { use } from "../lib/resources.js";
 import { link } from "../lib/router.js";
-import { deadLettersTab } from "./dead_letters.js";
+import { conflictsTab } from "./conflicts.js";
 import { groupsCard } from "./groups.js";
 import { keysTab } from "./keys.js";
 import { partitionsTab } from "./partitions.js";
@@ -34,7 +34,8 @@ const tabs = [
   { id: "producers", title: "Producers", draw: producersTab, paged: false },
   { id: "groups", title: "Groups", draw: groupsCard, paged: false },
   { id: "keys", title: "Idempotency keys", draw: keysTab, paged: true },
-  { id: "dead-letters", title: "Dead letters", draw: deadLettersTab, paged: false },
+  // The ID is part of the URL, so bookmarks depend on it.
+  { id: "dead-letters", title: "Conflicts", draw: conflictsTab, paged: false },
   { id: "settings", title: "Settings", draw: settingsTab, paged: false },
 ];
 

@@ -15,9 +15,9 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
-func TestDeadLettersOfEachCodecAndSize(t *testing.T) {
+func TestConflictsOfEachCodecAndSize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startLetterCluster(t)
+		c := startConflictCluster(t)
 		c.create("t", "partition")
 		padding := kgo.RecordHeader{Key: "padding", Value: make([]byte, 2000)}
 		for i, codec := range []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()} {
@@ -28,9 +28,9 @@ func TestDeadLettersOfEachCodecAndSize(t *testing.T) {
 		large := payment(0, "k", "")
 		large.Value = make([]byte, metadata.DeadLetterBytesMax)
 		err := c.produce("t", payment(0, "k", "small"), large)
-		c.want("too large a dead letter", err, kerr.MessageTooLarge)
+		c.want("too large a conflict", err, kerr.MessageTooLarge)
 
-		all := c.wantLetters("t", "0é 1é 2é 3é 4é")
+		all := c.wantConflicts("t", "0é 1é 2é 3é 4é")
 		if all[0].Original != nil || all[3].Original == nil {
 			t.Errorf("originals = %v and %v, want only the second, which was committed", all[0].Original, all[3].Original)
 		}

@@ -11,9 +11,10 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
-// FuzzDeadLetterCalls sends the leader of a dead-letter partition a call, and then the same bytes as a
-// whole batch. Only a valid batch may be stored, and real dead letters must still get through.
-func FuzzDeadLetterCalls(f *testing.F) {
+// FuzzConflictCalls sends the leader of a partition of the conflict topic a call, and then the
+// same bytes as a whole batch. Only a valid batch may be stored, and real conflicts must still get
+// through.
+func FuzzConflictCalls(f *testing.F) {
 	chunk := func(index int32, size int, data []byte) []byte {
 		head, _ := binary.Append(nil, binary.BigEndian, []int32{9, 1, index, int32(size), 0})
 		return append(head, data...)
@@ -24,7 +25,7 @@ func FuzzDeadLetterCalls(f *testing.F) {
 	f.Add(valid[:len(valid)-1])
 	f.Fuzz(func(t *testing.T, data []byte) {
 		synctest.Test(t, func(t *testing.T) {
-			c := startLetterCluster(t)
+			c := startConflictCluster(t)
 			index := deadletter.PartitionOf(c.create("t", "partition"))
 			c.want("produce", c.produce("t", payment(0, "k", "1"), payment(0, "k", "2")), nil)
 			n := c.brokers[0].Node()
@@ -36,7 +37,7 @@ func FuzzDeadLetterCalls(f *testing.F) {
 				t.Errorf("a batch with the fault %v was accepted", fault)
 			}
 			c.want("produce again", c.produce("t", payment(0, "k", "3")), nil)
-			c.wantLetters("t", "2 3")
+			c.wantConflicts("t", "2 3")
 		})
 	})
 }

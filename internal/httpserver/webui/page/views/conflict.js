@@ -1,5 +1,5 @@
 // @ts-check
-// An open dead letter: how it differs from its original, both records, and its resend.
+// An open conflict: how it differs from its original, both records, and its resend.
 
 import { button } from "../components/controls.js";
 import { muted, notice } from "../components/layout.js";
@@ -13,7 +13,7 @@ import { link } from "../lib/router.js";
 import { differencesSection } from "./differences.js";
 import { comparable, recordLink } from "./record.js";
 
-/** @typedef {import("../lib/schemas.js").WholeConflict} Letter */
+/** @typedef {import("../lib/schemas.js").WholeConflict} WholeConflict */
 /** @typedef {import("../lib/schemas.js").Topic} Topic */
 
 /**
@@ -21,19 +21,19 @@ import { comparable, recordLink } from "./record.js";
  * @param {Topic | null} topic
  * @param {import("../lib/schemas.js").Conflict} listed is cut to a size that the page can show
  */
-export function letterDetail(name, topic, listed) {
-  /** @type {import("../lib/resources.js").Resource<Letter>} */
+export function conflictDetail(name, topic, listed) {
+  /** @type {import("../lib/resources.js").Resource<WholeConflict>} */
   const whole = use(apiURL(["topics", name, "conflicts", listed.position]), Infinity);
-  return loaded(whole, "READ on the topic", (letter) => {
+  return loaded(whole, "READ on the topic", (conflict) => {
     // Each response is compared anew, because it may be the first that is decoded.
     const original = useLoader(
-      `original ${name} ${letter.position}?${whole.loadedAt}`,
-      (signal) => readOriginal(name, letter, signal),
+      `original ${name} ${conflict.position}?${whole.loadedAt}`,
+      (signal) => readOriginal(name, conflict, signal),
       Infinity,
     );
     const { place, differences } = original.data ?? {};
     return h(
-      "div.letter",
+      "div.conflict",
       {},
       differences && differencesSection(differences),
       h(
@@ -42,28 +42,28 @@ export function letterDetail(name, topic, listed) {
         h(
           "section",
           {},
-          h("h3", {}, "Dead letter ", muted(`sent to partition ${letter.partition}`)),
-          comparable({ ...letter, ...listed }),
+          h("h3", {}, "Conflict ", muted(`sent to partition ${conflict.partition}`)),
+          comparable({ ...conflict, ...listed }),
         ),
         h(
           "section",
           {},
           h("h3", {}, "Original ", place && recordLink(name, place)),
-          loaded(original, "READ on the topic", (data) => originalRecord(name, letter, data)),
+          loaded(original, "READ on the topic", (data) => originalRecord(name, conflict, data)),
         ),
       ),
-      topic && resendSection(topic, letter),
+      topic && resendSection(topic, conflict),
     );
   });
 }
 
 /**
  * @param {string} topic
- * @param {Letter} letter
+ * @param {WholeConflict} conflict
  * @param {import("../lib/original.js").Original} original
  */
-function originalRecord(topic, letter, { place, record, differences, warnings }) {
-  const key = letter.idempotency_key;
+function originalRecord(topic, conflict, { place, record, differences, warnings }) {
+  const key = conflict.idempotency_key;
   const lookup =
     typeof key === "string" &&
     h("a", { href: link(["topics", topic, "keys"], { key }) }, "Look up the key.");
@@ -71,11 +71,11 @@ function originalRecord(topic, letter, { place, record, differences, warnings })
     return notice("info", "The original was not committed yet, and may never have been. ", lookup);
   if (!record) {
     const gone = warnings ? "" : "The topic no longer has this record. ";
-    return notice("info", gone, "There is nothing to compare the dead letter with. ", lookup);
+    return notice("info", gone, "There is nothing to compare the conflict with. ", lookup);
   }
 
   return [
-    !letter.original &&
+    !conflict.original &&
       notice("info", "The original was not committed yet. This record has the key now."),
     !differences &&
       notice("warning", "The record at this offset has another idempotency key. ", lookup),
@@ -85,11 +85,11 @@ function originalRecord(topic, letter, { place, record, differences, warnings })
 
 /**
  * @param {Topic} topic
- * @param {Letter} letter
+ * @param {WholeConflict} conflict
  */
-function resendSection(topic, letter) {
-  const { resend_key: key } = letter;
-  if (key === null) return notice("info", "This dead letter is too large to be sent again here.");
+function resendSection(topic, conflict) {
+  const { resend_key: key } = conflict;
+  if (key === null) return notice("info", "This conflict is too large to be sent again here.");
 
   const hasDefaultKey = !topic.configs || topic.configs["dedup.by"] === "header";
   const found = hasDefaultKey
@@ -102,14 +102,14 @@ function resendSection(topic, letter) {
     resent && notice("good", "Already sent again: ", recordLink(topic.topic, resent), "."),
     found?.error &&
       notice("warning", "Cannot tell whether it was sent again: ", errorText(found.error)),
-    button("send", "Send again under a new key", () => openResend(topic, letter, Boolean(resent))),
+    button("send", "Send again under a new key", () => openResend(topic, conflict, Boolean(resent))),
     h(
       "p",
       {},
       muted("A resend under a key of your own is not shown here. "),
       h(
         "a",
-        { href: link(["topics", topic.topic, "search"], { header: resentFrom(letter) }) },
+        { href: link(["topics", topic.topic, "search"], { header: resentFrom(conflict) }) },
         "Search for earlier resends",
       ),
     ),
@@ -117,10 +117,10 @@ function resendSection(topic, letter) {
 }
 
 /**
- * Returns the header condition that finds the resends of a dead letter's key. A binary key cannot be
+ * Returns the header condition that finds the resends of a conflict's key. A binary key cannot be
  * part of a condition, so it finds all resends.
  *
- * @param {Letter} letter
+ * @param {WholeConflict} conflict
  */
 function resentFrom({ idempotency_key: key }) {
   return typeof key === "string" ? `oncemq.resent.from=${key}` : "oncemq.resent.from";

@@ -1,5 +1,5 @@
 // @ts-check
-// A topic's tab of dead letters. The route's parameter "key" selects those of one idempotency key.
+// A topic's tab of conflicts. The route's parameter "key" selects those of one idempotency key.
 
 import { button, select } from "../components/controls.js";
 import { empty } from "../components/empty.js";
@@ -12,7 +12,7 @@ import { h } from "../lib/dom.js";
 import { dateTime, plural } from "../lib/format.js";
 import { reloadAll, useLoader } from "../lib/resources.js";
 import { linkWith, navigate, param } from "../lib/router.js";
-import { letterDetail } from "./dead_letter.js";
+import { conflictDetail } from "./conflict.js";
 import { preview } from "./record.js";
 
 /** @typedef {import("../lib/schemas.js").Conflict} Conflict */
@@ -25,19 +25,19 @@ const periods = [
   ["24", "Last 24 hours"],
   ["1", "Last hour"],
 ];
-/** Limits the search for one page. Topics share the log of dead letters, so responses can be empty. */
+/** Limits the search for one page. Topics share the log of conflicts, so responses can be empty. */
 const requestsMax = 20;
 
 /**
  * @param {string} name
  * @param {import("./topic.js").TopicResource} topic
  */
-export function deadLettersTab(name, topic) {
+export function conflictsTab(name, topic) {
   const [hours] = periods.find(([hours]) => hours === param("hours")) ?? periods[0];
   const from = param("from");
   const key = param("key");
   const page = useLoader(
-    `dead letters ${name}?${hours} ${from} ${key}`,
+    `conflicts ${name}?${hours} ${from} ${key}`,
     (signal) => read(name, key, Number(hours), from, signal),
     Infinity,
   );
@@ -45,8 +45,8 @@ export function deadLettersTab(name, topic) {
     navigate(linkWith({ hours: target.value, from: null, open: null }));
   return card(
     {
-      id: "letters",
-      title: "Dead letters",
+      id: "conflict-list",
+      title: "Conflicts",
       note: "These records had a known idempotency key and another payload, so they were not stored. Compare each with the stored record before you send it again under a new key.",
       actions: h(
         "div.actions",
@@ -94,26 +94,26 @@ async function read(topic, key, hours, from, signal) {
 /**
  * @param {string} name
  * @param {import("../lib/schemas.js").Topic | null} topic
- * @param {Conflict[]} letters
+ * @param {Conflict[]} conflicts
  */
-function rows(name, topic, letters) {
+function rows(name, topic, conflicts) {
   return table(
     [
       {
         title: "Received",
-        cell: (l) =>
+        cell: (c) =>
           opener(
-            String(l.position),
-            `Dead letter received at ${dateTime(l.received)}`,
-            dateTime(l.received).slice(0, 19),
+            String(c.position),
+            `Conflict received at ${dateTime(c.received)}`,
+            dateTime(c.received).slice(0, 19),
           ),
       },
-      { title: "Idempotency key", class: "key", cell: (l) => preview(l.idempotency_key) },
-      { title: "Value", class: "payload optional", cell: (l) => preview(l.value) },
+      { title: "Idempotency key", class: "key", cell: (c) => preview(c.idempotency_key) },
+      { title: "Value", class: "payload optional", cell: (c) => preview(c.value) },
     ],
-    letters,
-    (l) => l.position,
-    (l) => String(l.position) === param("open") && letterDetail(name, topic, l),
+    conflicts,
+    (c) => c.position,
+    (c) => String(c.position) === param("open") && conflictDetail(name, topic, c),
   );
 }
 
@@ -123,12 +123,12 @@ function rows(name, topic, letters) {
  */
 function nothing({ more }, configs) {
   if (more)
-    return empty("search", "No dead letters so far", "Choose Newer to continue the search.");
+    return empty("search", "No conflicts so far", "Choose Newer to continue the search.");
   if (param("hours") || param("from"))
-    return empty("search", "No dead letters in this period", "There may be earlier ones.");
+    return empty("search", "No conflicts in this period", "There may be earlier ones.");
   return empty(
     "key",
-    param("key") ? "No dead letters with this key" : "No dead letters",
+    param("key") ? "No conflicts with this key" : "No conflicts",
     configs && configs["dedup.conflict"] !== "dead-letter"
       ? "This topic does not keep conflicts. That needs idempotency keys with dedup.conflict=dead-letter."
       : "A conflict stays here for 30 days by default.",
@@ -141,7 +141,7 @@ function footer({ conflicts, next, more }) {
   return h(
     "nav.pager",
     { "aria-label": "Pages" },
-    h("span.range", {}, `${plural(conflicts.length, "dead letter")}, oldest first.`),
+    h("span.range", {}, `${plural(conflicts.length, "conflict")}, oldest first.`),
     param("from") && h("a.button.small", { href: linkWith({ from: null, open: null }) }, "Oldest"),
     more &&
       h("a.button.small", { href: linkWith({ from: next, open: null }) }, "Newer", icon("right")),
