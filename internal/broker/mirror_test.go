@@ -124,6 +124,8 @@ func (c *mirrorClient) produce(batches ...[]byte) string {
 	return strings.Join(codes, " ")
 }
 
+// wantProduced sends batches in one request, and checks the error code of each. So "0 1" means that
+// the first is stored, and that the second gets OFFSET_OUT_OF_RANGE (1).
 func (c *mirrorClient) wantProduced(want string, batches ...[]byte) {
 	c.t.Helper()
 	if got := c.produce(batches...); got != want {

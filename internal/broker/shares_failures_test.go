@@ -16,6 +16,9 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
+// Acquired records are written as FIRST-LAST#DELIVERY_COUNT, so "0-4#2" is the second delivery of
+// the offsets 0 to 4.
+
 // afterReport is a time within which every leader has reported to the coordinators.
 const afterReport = 35 * time.Second
 

@@ -22,6 +22,9 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
+// Acquired records are written as FIRST-LAST#DELIVERY_COUNT, so "0-4#2" is the second delivery of
+// the offsets 0 to 4.
+
 const (
 	letterTopic  = "dlq.billing"
 	takesLetters = "errors.deadletterqueue.group.enable=true"

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -14,6 +15,8 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
+
+// A produce response begins with PARTITION:ERROR@, so "0:0@" is a success for partition 0.
 
 // A partition that commits its allowance every 2 s only slows its producers down, although their
 // requests fill the Produce budget and wait for several commits.
@@ -60,7 +63,7 @@ func TestDeposedLeaderRedirectsAtFullAllowance(t *testing.T) {
 		began := time.Now()
 		p.SetStatus(func(s *partition.Status) { s.Ready = false })
 		for range 2 {
-			kafkatest.WantProduced(t, c.Receive(), "0:6@-1,-1")
+			kafkatest.WantProduced(t, c.Receive(), failedWith(kerr.NotLeaderForPartition))
 		}
 		if took := time.Since(began); took > request.Tick || len(p.Expected) != 2 {
 			t.Errorf("redirected after %v with %d retries expected, want at most %v and 2", took, len(p.Expected), request.Tick)
@@ -86,7 +89,7 @@ func TestFreshBufferPreemptsNothing(t *testing.T) {
 			p.Finish(1)
 			synctest.Wait()
 		}
-		kafkatest.WantProduced(t, c.Receive(), "0:0@0,0")
+		kafkatest.WantProduced(t, c.Receive(), storedAt(0))
 		c.Receive()
 		other.Receive()
 	})

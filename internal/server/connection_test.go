@@ -25,6 +25,10 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
+// A produce response is written as PARTITION:ERROR@BASE_OFFSET,LOG_START for each partition. So
+// "0:0@9,0 1:7@-1,-1" means that partition 0 stored its batch at offset 9, and that partition 1
+// failed with error 7.
+
 // A malformed frame closes its connection with one log line, and other connections are unaffected.
 func TestMalformedFrameClosesItsConnection(t *testing.T) {
 	good := kafkatest.Frame(kafkatest.Metadata(9, "t"), 1)
@@ -81,7 +85,7 @@ func TestMalformedFrameClosesItsConnection(t *testing.T) {
 			h.WantLog("connection closed", "remote=pipe", x.words)
 			other := h.Client()
 			defer other.Close()
-			kafkatest.WantProduced(t, kafkatest.Ask[*kmsg.ProduceResponse](other, kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, ""))), "0:0@0,0")
+			kafkatest.WantProduced(t, kafkatest.Ask[*kmsg.ProduceResponse](other, kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, ""))), storedAt(0))
 			if t.Failed() {
 				t.Log(name)
 			}
@@ -257,13 +261,13 @@ func TestStopDrainsInFlightRequests(t *testing.T) {
 		began := time.Now()
 		h.Cancel()
 		synctest.Wait()
-		kafkatest.WantFetched(t, consumer.Receive(), "0:0<9")
+		kafkatest.WantFetched(t, consumer.Receive(), noRecordsUpTo(9))
 		consumer.WantClosed()
 		idle.WantClosed()
 		time.Sleep(3 * time.Second)
 		p.Finish(2)
-		kafkatest.WantProduced(t, producer.Receive(), "0:0@9,0")
-		kafkatest.WantProduced(t, producer.Receive(), "0:0@10,0")
+		kafkatest.WantProduced(t, producer.Receive(), storedAt(9))
+		kafkatest.WantProduced(t, producer.Receive(), storedAt(10))
 		producer.WantClosed()
 		h.Stop()
 		if took := time.Since(began); took != 3*time.Second {

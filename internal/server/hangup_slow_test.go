@@ -43,8 +43,8 @@ func TestHalfCloseEndsLongPollAndKeepsLaterRequests(t *testing.T) {
 		t.Fatal(err)
 	}
 	nc.SetReadDeadline(time.Now().Add(time.Minute))
-	kafkatest.WantFetched(t, c.Receive(), "0:0<9")
-	kafkatest.WantProduced(t, c.Receive(), "0:0@10,0")
+	kafkatest.WantFetched(t, c.Receive(), noRecordsUpTo(9))
+	kafkatest.WantProduced(t, c.Receive(), storedAt(10))
 	c.WantClosed()
 	h.WantNoLog()
 }

@@ -43,9 +43,9 @@ func TestProducerIsRejectedOnlyOnConfirmedMetadata(t *testing.T) {
 			refresh func() error
 			want    string
 		}{
-			{func() error { return nil }, "0:44@-1,-1"},
-			{func() error { return raftgroup.ErrNotLeader }, "0:6@-1,-1"},
-			{func() error { setState(adminapi.MirrorSealed); setState(adminapi.MirrorPromoted); return nil }, "0:0@0,0"},
+			{func() error { return nil }, failedWith(kerr.PolicyViolation)},
+			{func() error { return raftgroup.ErrNotLeader }, failedWith(kerr.NotLeaderForPartition)},
+			{func() error { setState(adminapi.MirrorSealed); setState(adminapi.MirrorPromoted); return nil }, storedAt(0)},
 		} {
 			node.Mu.Lock()
 			node.RefreshFunc = step.refresh

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -48,7 +49,7 @@ func TestKeylessRecordsAreNamed(t *testing.T) {
 			}
 		}
 		b.Records = b.Records[:1]
-		kafkatest.WantProduced(t, kafkatest.RoundTrip(c, kafkatest.ProduceOne(9, -1, b.Bytes())), "0:0@0,0")
+		kafkatest.WantProduced(t, kafkatest.RoundTrip(c, kafkatest.ProduceOne(9, -1, b.Bytes())), storedAt(0))
 	})
 }
 
@@ -78,8 +79,8 @@ func TestKeylessRecordIsRejectedOnlyOnConfirmedMetadata(t *testing.T) {
 			kafkatest.WantProduced(t, kafkatest.RoundTrip(c, kafkatest.ProduceOne(9, -1, b.Bytes())), want)
 		}
 		unavailable := func() error { return context.DeadlineExceeded }
-		send(keyless, unavailable, "0:6@-1,-1")
-		send(keyed, unavailable, "0:0@0,0") // needs no confirmation; the fake partition accepts any sequence
+		send(keyless, unavailable, failedWith(kerr.NotLeaderForPartition))
+		send(keyed, unavailable, storedAt(0)) // needs no confirmation; the fake partition accepts any sequence
 		p.Mu.Lock()
 		if want := (batch.Identity{ID: 1}); !slices.Contains(p.Expected, want) {
 			t.Errorf("the partition expects retries of %+v, want %+v", p.Expected, want)
@@ -90,6 +91,6 @@ func TestKeylessRecordIsRejectedOnlyOnConfirmedMetadata(t *testing.T) {
 			defer p.Mu.Unlock()
 			p.State.NeedsKeys = false
 			return nil
-		}, "0:0@1,0")
+		}, storedAt(1))
 	})
 }

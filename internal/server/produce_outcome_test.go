@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -35,8 +36,8 @@ func TestProduceWithoutTimeout(t *testing.T) {
 			c.Send(req)
 			<-time.After(29 * time.Second)
 			p.Finish(1)
-			kafkatest.WantProduced(t, c.Receive(), "0:0@0,0")
-			kafkatest.WantProduced(t, kafkatest.RoundTrip(c, req), "0:7@-1,-1")
+			kafkatest.WantProduced(t, c.Receive(), storedAt(0))
+			kafkatest.WantProduced(t, kafkatest.RoundTrip(c, req), failedWith(kerr.RequestTimedOut))
 			p.Finish(1)
 		})
 	}

@@ -21,6 +21,10 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
+// A produce response is written as PARTITION:ERROR@BASE_OFFSET,LOG_START for each partition. So
+// "0:0@9,0 1:7@-1,-1" means that partition 0 stored its batch at offset 9, and that partition 1
+// failed with error 7.
+
 func TestProduceEveryVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := fakenode.New()

@@ -37,7 +37,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		half.Raw <- []byte{0, 0} // half a length field does not start a request
 		time.Sleep(40 * time.Second)
 		active.WantOpen()
-		kafkatest.WantProduced(t, kafkatest.Ask[*kmsg.ProduceResponse](produced, kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, ""))), "0:0@9,0")
+		kafkatest.WantProduced(t, kafkatest.Ask[*kmsg.ProduceResponse](produced, kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, ""))), storedAt(9))
 		wantClosedAfter(silent, idle, began)
 		wantClosedAfter(half, idle, began)
 		wantClosedAfter(active, idle, began.Add(40*time.Second))
@@ -65,12 +65,12 @@ func TestBusyConnectionsAreNotIdle(t *testing.T) {
 		consumer.Send(fetch)
 		time.Sleep(95 * time.Second)
 		p.Finish(1)
-		kafkatest.WantProduced(t, producer.Receive(), "0:0@9,0")
+		kafkatest.WantProduced(t, producer.Receive(), storedAt(9))
 		kafkatest.WantFetched(t, consumer.Receive(), "1:0<3")
 		wantClosedAfter(consumer, idle, time.Now())
 		time.Sleep(2 * idle)
 		p.Finish(1)
-		kafkatest.WantProduced(t, producer.Receive(), "0:0@10,0")
+		kafkatest.WantProduced(t, producer.Receive(), storedAt(10))
 		wantClosedAfter(producer, idle, time.Now())
 		h.WantNoLog()
 	})
@@ -175,7 +175,7 @@ func TestStallTimeoutIsShorterNearMemoryLimit(t *testing.T) {
 		good := h.Client()
 		defer good.Close()
 		began := time.Now()
-		kafkatest.WantProduced(t, kafkatest.Ask[*kmsg.ProduceResponse](good, kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, strings.Repeat("x", 1<<20)))), "0:0@9,0")
+		kafkatest.WantProduced(t, kafkatest.Ask[*kmsg.ProduceResponse](good, kafkatest.ProduceOne(9, -1, kafkatest.Plain(1, strings.Repeat("x", 1<<20)))), storedAt(9))
 		if took := time.Since(began); took > server.StallTimeoutNearLimit+2*request.Tick {
 			t.Errorf("response after %v, want it within the short stall timeout", took)
 		}

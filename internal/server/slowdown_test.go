@@ -60,7 +60,7 @@ func TestSlowPartitionsSlowProducersDown(t *testing.T) {
 		consumer := h.Client()
 		defer consumer.Close()
 		consumer.WantOpen()
-		kafkatest.WantFetched(t, kafkatest.RoundTrip(consumer, kafkatest.Fetch(12, 0)), "0:0<0")
+		kafkatest.WantFetched(t, kafkatest.RoundTrip(consumer, kafkatest.Fetch(12, 0)), noRecordsUpTo(0))
 		for left := producers * pipeline; left > 0; {
 			n := held()
 			if n == 0 || n > most {
@@ -176,7 +176,7 @@ func TestMemoryWaitEndsOnStopOrClose(t *testing.T) {
 		h.Cancel()
 		waits.WantClosed()
 		close(p.SubmitGate)
-		kafkatest.WantProduced(t, holds.Receive(), "0:0@0,0")
+		kafkatest.WantProduced(t, holds.Receive(), storedAt(0))
 		holds.Close()
 		h.Stop()
 		if took := time.Since(began); took > 0 || produces.Reserved() != 0 {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -19,6 +20,10 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
+
+// A produce response is written as PARTITION:ERROR@BASE_OFFSET,LOG_START for each partition. So
+// "0:0@9,0 1:7@-1,-1" means that partition 0 stored its batch at offset 9, and that partition 1
+// failed with error 7.
 
 const (
 	stalledPartitions = 50
@@ -55,7 +60,7 @@ func fillAllowance(t *testing.T, h *servertest.Harness) {
 	c := h.Client()
 	defer c.Close()
 	for id := range batch.ProducerID(5) {
-		kafkatest.WantProduced(t, kafkatest.RoundTrip(c, toStalled(0, id, 0, 1)), "0:7@-1,-1")
+		kafkatest.WantProduced(t, kafkatest.RoundTrip(c, toStalled(0, id, 0, 1)), failedWith(kerr.RequestTimedOut))
 	}
 }
 
@@ -160,7 +165,7 @@ func TestSkippedBatchIsReportedBeforeLaterOnes(t *testing.T) {
 		c, p := h.Client(), h.Node.At("stalled", 0)
 		defer c.Close()
 		c.Send(toStalled(0, 9, 0, 1000), toStalled(0, 9, 1, forever))
-		kafkatest.WantProduced(t, c.Receive(), "0:7@-1,-1")
+		kafkatest.WantProduced(t, c.Receive(), failedWith(kerr.RequestTimedOut))
 		<-time.After(server.AllowanceWaitMax - time.Second)
 		skipped := batch.Identity{ID: 9}
 		wantReports := func(n int) {

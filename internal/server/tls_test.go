@@ -197,7 +197,7 @@ func withTLSClient(t *testing.T, f func(h *servertest.Harness, c *kafkatest.Clie
 		defer c.Close()
 		defer here.Close()
 		batch := kafkatest.Plain(1, strings.Repeat("0123456789", 90<<10))
-		kafkatest.WantProduced(t, kafkatest.Ask[*kmsg.ProduceResponse](c, kafkatest.ProduceOne(9, -1, batch)), "0:0@0,0")
+		kafkatest.WantProduced(t, kafkatest.Ask[*kmsg.ProduceResponse](c, kafkatest.ProduceOne(9, -1, batch)), storedAt(0))
 		f(h, c, batch, &writes)
 	})
 }

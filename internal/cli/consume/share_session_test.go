@@ -2,13 +2,14 @@ package consume
 
 import (
 	"encoding/binary"
-	"fmt"
 	"hash/crc32"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
 // sparseBatch encodes a batch of the offsets from base to base+4, which has records at the deltas.
@@ -32,13 +33,26 @@ func TestOnlyDecodedOffsetsWithoutARecordAreGaps(t *testing.T) {
 	corrupt := slices.Clone(second)
 	corrupt[len(corrupt)-1] ^= 1
 
+	type delivered struct{ offset, count int64 }
+	fromFirst := []delivered{{offset: 1, count: 2}, {offset: 3, count: 1}}
+
 	for name, c := range map[string]struct {
-		second []byte
-		want   string
+		second  []byte
+		records []delivered
+		gaps    []share.Range
+		fails   bool
 	}{
-		"whole":     {second, "[1:2 3:1 6:1] [{2 3} {4 6} {7 9}] false"},
-		"truncated": {second[:30], "[1:2 3:1] [{2 3} {4 5}] false"},
-		"corrupt":   {corrupt, "[1:2 3:1] [] true"},
+		"whole": {
+			second:  second,
+			records: slices.Concat(fromFirst, []delivered{{offset: 6, count: 1}}),
+			gaps:    []share.Range{{First: 2, Next: 3}, {First: 4, Next: 6}, {First: 7, Next: 9}},
+		},
+		"truncated": {
+			second:  second[:30],
+			records: fromFirst,
+			gaps:    []share.Range{{First: 2, Next: 3}, {First: 4, Next: 5}},
+		},
+		"corrupt": {second: corrupt, records: fromFirst, fails: true},
 	} {
 		records, gaps, err := acquired(sharePartition{}, &kmsg.ShareFetchResponseTopicPartition{
 			Records: slices.Concat(first, c.second),
@@ -48,12 +62,13 @@ func TestOnlyDecodedOffsetsWithoutARecordAreGaps(t *testing.T) {
 			},
 		})
 
-		var delivered []string
+		var got []delivered
 		for _, d := range records {
-			delivered = append(delivered, fmt.Sprintf("%d:%d", d.Offset, d.count))
+			got = append(got, delivered{offset: d.Offset, count: int64(d.count)})
 		}
-		if got := fmt.Sprint(delivered, gaps, err != nil); got != c.want {
-			t.Errorf("%s: records, gaps and failure = %s, want %s", name, got, c.want)
+		if !slices.Equal(got, c.records) || !slices.Equal(gaps, c.gaps) || (err != nil) != c.fails {
+			t.Errorf("%s: records %v, gaps %v and error %v; want %v, %v and failure %t",
+				name, got, gaps, err, c.records, c.gaps, c.fails)
 		}
 	}
 }

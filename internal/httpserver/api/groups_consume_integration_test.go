@@ -19,6 +19,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
+// The commit of a page is written as PARTITION:FROM>TO for each partition, so "0:1>2" moves the
+// committed offset of partition 0 from 1 to 2. FROM is null if the group has no offset there.
+
 // startConsumeCluster starts a cluster that stores compressed batches unchecked.
 func startConsumeCluster(t *testing.T) *cluster {
 	c := startNodes(t, func(_ int, cfg *broker.Config) { cfg.Settings["log.message.compressed.check.enable"] = "false" })

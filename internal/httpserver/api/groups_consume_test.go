@@ -18,6 +18,9 @@ import (
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
 )
 
+// The commit of a page is written as PARTITION:FROM>TO for each partition, so "0:1>2" moves the
+// committed offset of partition 0 from 1 to 2. FROM is null if the group has no offset there.
+
 type consumedPage struct {
 	recordPage
 	Commit json.RawMessage

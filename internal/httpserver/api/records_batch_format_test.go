@@ -14,6 +14,10 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
+// The result of each record is written as its error code, or as PARTITION@OFFSET. So "1@0" was
+// stored in partition 1 at offset 0, "=1@0" is a duplicate of the record there, and "!1@0" is a
+// conflict with it.
+
 func gzipped(t *testing.T, text string) string {
 	t.Helper()
 	var out strings.Builder

@@ -15,6 +15,9 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
+// The record that holds an idempotency key is written as PARTITION@OFFSET, so "1@0" is in partition
+// 1 at offset 0.
+
 // describe returns "new", an error, or the original of a duplicate as PARTITION@OFFSET.
 func (o outcome) describe() string {
 	switch {

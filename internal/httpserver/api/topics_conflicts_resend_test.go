@@ -22,6 +22,10 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/fakeregistry"
 )
 
+// The result of each record is written as its error code, or as PARTITION@OFFSET. So "1@0" was
+// stored in partition 1 at offset 0, "=1@0" is a duplicate of the record there, and "!1@0" is a
+// conflict with it.
+
 // conflictPath returns the path of the first conflict with an idempotency key.
 func (c *cluster) conflictPath(t *testing.T, topic, key string) string {
 	t.Helper()

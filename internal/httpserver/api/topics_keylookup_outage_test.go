@@ -8,6 +8,9 @@ import (
 	"testing"
 )
 
+// The record that holds an idempotency key is written as PARTITION@OFFSET, so "1@0" is in partition
+// 1 at offset 0.
+
 // The test waits for keylookup.Timeout in real time.
 func TestKeysWhileANodeIsDown(t *testing.T) {
 	t.Parallel()

@@ -22,6 +22,9 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
+// The record that holds an idempotency key is written as PARTITION@OFFSET, so "1@0" is in partition
+// 1 at offset 0.
+
 type keyHolders struct {
 	Holders  []keylookup.Holder
 	Warnings []string

@@ -16,6 +16,10 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
+// A fetch response is written as PARTITION:ERROR<HIGH_WATERMARK for each partition, followed by the
+// offsets of each batch. So "0:0<9[0-2][3-5] 1:6" means that partition 0 has the high watermark 9
+// and returned two batches, and that partition 1 failed with error 6.
+
 // An offline partition returns errors, while the topic's other partition is served.
 func TestOfflinePartitionFailsAlone(t *testing.T) {
 	node := fakenode.TwoPartitions()

@@ -10,6 +10,11 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
+// The response to a change is written as its error code and message. A described config is written
+// as its value, followed by SOURCE:NAME=VALUE for each synonym. The sources are Kafka's: 1 is the
+// topic, 2 the broker, 3 the cluster, 4 a static setting, 5 the default and 8 the group. A |
+// separates the assignments of one change.
+
 func TestShareGroupConfigs(t *testing.T) {
 	const (
 		reset, limit   = "share.auto.offset.reset", "share.delivery.count.limit"

@@ -21,6 +21,10 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
+// A fetched partition is written as LAST_STABLE_OFFSET/HIGH_WATERMARK, the base offsets of its
+// batches, and its aborted transactions as PRODUCER@FIRST_OFFSET. So "7/11 [0 1 2] 2@0" has three
+// batches, and producer 2 has aborted a transaction that began at offset 0.
+
 // appendWords appends one batch for each word. "-" is a plain record, "1" a transactional one of
 // producer 1, and "1c" and "1a" are its markers. A batch's timestamp is 1000 plus its offset.
 func appendWords(p *fakenode.Partition, words string) {

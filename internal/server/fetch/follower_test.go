@@ -19,6 +19,10 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
+// A fetch response is written as PARTITION:ERROR<HIGH_WATERMARK for each partition, followed by the
+// offsets of each batch. So "0:0<9[0-2][3-5] 1:6" means that partition 0 has the high watermark 9
+// and returned two batches, and that partition 1 failed with error 6.
+
 // The other nodes of withRacks.
 const nodeB, nodeC = fakenode.ID + 1, fakenode.ID + 2
 

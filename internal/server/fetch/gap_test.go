@@ -20,6 +20,9 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
+// The batches of a response are written as FIRST-LAST, and a gap marker as mOFFSET/LEADER_EPOCH. So
+// "0-1 m4/3" is a batch with the offsets 0 and 1, and then a gap marker at offset 4 with epoch 3.
+
 // gappedBatch returns a batch of five offsets with records at deltas 0 and 2.
 func gappedBatch(codec codectest.Codec) []byte {
 	b := rawclient.Plain([]byte("a"), []byte("b"), []byte("c")).Bytes()

@@ -18,6 +18,10 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
+// One listed offset is written as "ERROR OFFSET/LEADER_EPOCH", so "0 6/4" is offset 6 in epoch 4.
+// The results of latestOffsets are PARTITION:ERROR@OFFSET, so "3:78@-1" is error 78 for partition
+// 3.
+
 func TestListOffsets(t *testing.T) {
 	node := fakenode.TwoPartitions()
 	node.At("t", 0).SetStatus(func(s *partition.Status) { s.LogStart, s.HighWatermark, s.NextOffset, s.Term = 3, 6, 9, 4 })

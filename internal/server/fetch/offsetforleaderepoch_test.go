@@ -15,6 +15,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
+// A result is written as "ERROR LEADER_EPOCH@END_OFFSET", so "0 3@9" means that epoch 3 ends before
+// offset 9.
+
 func TestOffsetForLeaderEpoch(t *testing.T) {
 	node := fakenode.TwoPartitions() // all records have epoch 3
 	p := node.At("t", 0)

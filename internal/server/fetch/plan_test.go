@@ -13,6 +13,10 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
+// A fetch response is written as PARTITION:ERROR<HIGH_WATERMARK for each partition, followed by the
+// offsets of each batch. So "0:0<9[0-2][3-5] 1:6" means that partition 0 has the high watermark 9
+// and returned two batches, and that partition 1 failed with error 6.
+
 // Records committed between planning and reading are left to the next fetch. The response is also
 // valid if fewer bytes are available than planned.
 func TestFetchReadsNoMoreThanPlanned(t *testing.T) {

@@ -23,6 +23,10 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
+// A fetch response is written as PARTITION:ERROR<HIGH_WATERMARK for each partition, followed by the
+// offsets of each batch. So "0:0<9[0-2][3-5] 1:6" means that partition 0 has the high watermark 9
+// and returned two batches, and that partition 1 failed with error 6.
+
 // formatSessionFetch formats a response with topic names and returns its session ID.
 func formatSessionFetch(t *testing.T, resp *kmsg.FetchResponse) (text string, id int32) {
 	t.Helper()

@@ -15,6 +15,9 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
+// The result of a search is written as ERROR:OFFSET@TIMESTAMP/LEADER_EPOCH, where -1 means none. So
+// "0:5@900/3" is a record at offset 5 with the timestamp 900, and "0:-1@-1/-1" is no match.
+
 // An unreadable batch fails only the lookup of its partition.
 func TestTimestampLookupInCorruptBatches(t *testing.T) {
 	broken := kafkatest.Plain(2, "")

@@ -19,6 +19,9 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
+// The result of a search is written as ERROR:OFFSET@TIMESTAMP/LEADER_EPOCH, where -1 means none. So
+// "0:5@900/3" is a record at offset 5 with the timestamp 900, and "0:-1@-1/-1" is no match.
+
 // offsetAt looks up a timestamp in partition 0 of topic "t" and returns code:offset@time/epoch.
 func offsetAt(c *kafkatest.Client, version int16, timestamp int64) string {
 	req := kmsg.NewPtrListOffsetsRequest()

@@ -17,6 +17,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
 )
 
+// A partition's leader is written as NODE/LEADER_EPOCH, where "-1/-1" means none, and a node's
+// endpoint as NODE=HOST:PORT/RACK_LENGTH.
+
 // formatHints formats the leader hints and broker endpoints of a response.
 func formatHints(brokers []string, leaders ...string) string {
 	slices.Sort(brokers)

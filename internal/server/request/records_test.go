@@ -18,6 +18,10 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
+// A produce response is written as PARTITION:ERROR@BASE_OFFSET,LOG_START for each partition. So
+// "0:0@9,0 1:7@-1,-1" means that partition 0 stored its batch at offset 9, and that partition 1
+// failed with error 7.
+
 // With every codec, a malformed record is rejected with its index and nothing of its batch is
 // stored. A valid batch is stored unchanged.
 func TestMalformedRecordsAreRejected(t *testing.T) {
