@@ -217,7 +217,7 @@ func TestConflictIsDecoded(t *testing.T) {
 
 func TestResendFollowsTheTopic(t *testing.T) {
 	t.Parallel()
-	const topic, conflict = "resend-by-key", `{"key":"a","value":"99"}`
+	const topic, conflicting = "resend-by-key", `{"key":"a","value":"99"}`
 	c := shared(t)
 	create := func() string {
 		id := c.postTopic(t, topic, `,"partition_count":1,"configs":{"dedup.by":"key","dedup.conflict":"dead-letter","max.message.bytes":4000000}`)
@@ -225,7 +225,7 @@ func TestResendFollowsTheTopic(t *testing.T) {
 		return id
 	}
 	id := create()
-	c.wantStored(t, topic, conflict, 0, true)
+	c.wantStored(t, topic, conflicting, 0, true)
 	conflict := c.conflictPath(t, topic, "a")
 
 	c.do(t, "POST", conflict+"/resend", `{}`).wantError(t, 400, "INVALID_REQUEST")
@@ -240,7 +240,7 @@ func TestResendFollowsTheTopic(t *testing.T) {
 
 	// The topic has forgotten its keys, so the producer's next attempt has stored the conflict.
 	c.setConfig(t, topic, "dedup.by", "key")
-	c.wantStored(t, topic, conflict, 2, false)
+	c.wantStored(t, topic, conflicting, 2, false)
 	c.do(t, "POST", conflict+"/resend", `{"idempotency_key":"c"}`).wantError(t, 409, "ALREADY_STORED")
 
 	_, err := c.admin.DeleteRecords(testContext(t), kadm.OffsetsList{{Topic: topic, At: 3}}.Offsets())
