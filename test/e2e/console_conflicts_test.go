@@ -12,12 +12,12 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/fakeregistry"
 )
 
-// openLetter opens the first dead letter of an idempotency key.
-func (c *console) openLetter(topic, key string) {
+// openConflict opens the first conflict of an idempotency key.
+func (c *console) openConflict(topic, key string) {
 	c.t.Helper()
 	c.visit("topics/" + topic + "/dead-letters?key=" + key)
-	c.shows(column("#letters", 2), key)
-	c.Click("#letters .opener", "")
+	c.shows(column("#conflict-list", 2), key)
+	c.Click("#conflict-list .opener", "")
 }
 
 // checkDifferences compares each kind of value with its original.
@@ -27,34 +27,34 @@ func (c *console) checkDifferences() {
 		return `{"pad":"` + strings.Repeat("x", bytes) + `","n":` + end + `}`
 	}
 	tests := []struct {
-		key, original, letter, verdict string
-		changes                        []string
+		key, original, conflict, verdict string
+		changes                          []string
 	}{
 		{
 			"fields", `{"id":9007199254740992,"to":{"tags":[1.0]},"same":1}`, fmt.Sprintf(`{"same":1,"id":9007199254740993,"to":{"tags":[1.00]},%q:%[1]q}`, injected),
 			"The values differ in 3 fields.", []string{
-				"id Dead letter 9007199254740993 Original 9007199254740992",
-				"to.tags[0] Dead letter 1.00 Original 1.0",
-				fmt.Sprintf("[%q] Dead letter %[1]q Original absent", injected),
+				"id Conflict 9007199254740993 Original 9007199254740992",
+				"to.tags[0] Conflict 1.00 Original 1.0",
+				fmt.Sprintf("[%q] Conflict %[1]q Original absent", injected),
 			},
 		},
-		{"spaces", `{"a":1}`, "{\"a\": \n1}", "differ only in white space", []string{`Text at byte 5 Dead letter {"a":␣\n1} Original {"a":nothing1}`}},
-		{"order", `{"a":1,"b":1}`, `{"b":1,"a":1}`, "field order", []string{`Text at byte 2 Dead letter {"b":1,"a":1} Original {"a":1,"b":1}`}},
-		{"text", "café 40", "cafè\u202e 40", "The values differ.", []string{`Text at byte 4 Dead letter cafè\u202e 40 Original café 40`}},
-		{"binary", "\xff\x01\x02", "\xff\x09\x02", "The values differ.", []string{"Hex at byte 1 Dead letter ff 09 02 Original ff 01 02"}},
-		{"beyond-preview", padded(20<<10, "1"), padded(20<<10, "2"), "differ in 1 field.", []string{"n Dead letter 2 Original 1"}},
+		{"spaces", `{"a":1}`, "{\"a\": \n1}", "differ only in white space", []string{`Text at byte 5 Conflict {"a":␣\n1} Original {"a":nothing1}`}},
+		{"order", `{"a":1,"b":1}`, `{"b":1,"a":1}`, "field order", []string{`Text at byte 2 Conflict {"b":1,"a":1} Original {"a":1,"b":1}`}},
+		{"text", "café 40", "cafè\u202e 40", "The values differ.", []string{`Text at byte 4 Conflict cafè\u202e 40 Original café 40`}},
+		{"binary", "\xff\x01\x02", "\xff\x09\x02", "The values differ.", []string{"Hex at byte 1 Conflict ff 09 02 Original ff 01 02"}},
+		{"beyond-preview", padded(20<<10, "1"), padded(20<<10, "2"), "differ in 1 field.", []string{"n Conflict 2 Original 1"}},
 		{"beyond-limit", padded(1<<20, "1"), padded(1<<20, "2"), "The first 8 KiB of the values are equal. The rest is truncated and was not compared.", nil},
 	}
 	c.createTopic("conflicts", 1, 3, "dedup.by", "header", "dedup.header.match", "ignore-case", "dedup.conflict", "dead-letter", "max.message.bytes", "2000000")
 	for _, test := range tests {
 		c.produce(withHTTPStyleKey("conflicts", test.key, test.original))
-		c.produce(withHTTPStyleKey("conflicts", test.key, test.letter))
-		c.openLetter("conflicts", test.key)
+		c.produce(withHTTPStyleKey("conflicts", test.key, test.conflict))
+		c.openConflict("conflicts", test.key)
 		c.mentions(".differences", test.verdict)
 		c.shows(".change", test.changes...)
 		c.mentions(".differences", "The record keys are equal. "+notCompared)
 		if test.key == "fields" || test.key == "spaces" {
-			c.inspectPart("differences-"+test.key, ".letter")
+			c.inspectPart("differences-"+test.key, ".conflict")
 		}
 	}
 
@@ -64,12 +64,12 @@ func (c *console) checkDifferences() {
 			const response = await realFetch(url, options);
 			return /conflicts\/\d+$/.test(url) ? Response.json({ ...(await response.json()), original: null }) : response;
 		}, null`, nil)
-	c.openLetter("conflicts", "text")
+	c.openConflict("conflicts", "text")
 	c.mentions(".compared", "This record has the key now.")
 	c.shows(".change mark", `è\u202e`, "é")
 	c.Eval(`window.fetch = realFetch, null`, nil)
 	c.Click(".selection a", "Show all keys")
-	c.mentions(column("#letters", 2), "fields")
+	c.mentions(column("#conflict-list", 2), "fields")
 
 	c.visit("topics/conflicts/records?from=start")
 	c.shows(column("#records", 6), "fields", "spaces", "order", "text", "binary", "beyond-preview", "beyond-limit")
@@ -100,7 +100,7 @@ func (c *console) checkComparisonLimits() {
 	}
 }
 
-// checkResendByKey sends a dead letter of a topic whose record key is the idempotency key.
+// checkResendByKey sends a conflict of a topic whose record key is the idempotency key.
 func (c *console) checkResendByKey() {
 	c.createTopic("by-key", 1, 3, "dedup.by", "key", "dedup.conflict", "dead-letter")
 	for _, record := range [][2]string{{"a", "40"}, {"b", "50"}, {"a", "99"}} {
@@ -109,7 +109,7 @@ func (c *console) checkResendByKey() {
 	c.visit("topics/by-key/keys?key=b")
 	c.shows("#lookup .table-note", "This key has no conflicts.")
 
-	c.openLetter("by-key", "a")
+	c.openConflict("by-key", "a")
 	c.Click(".resend button", "Send again")
 	c.Await(`document.querySelector("dialog [name=key]:invalid")`)
 	c.Fill("dialog [name=key]", "b"+string(browser.Enter))
@@ -164,12 +164,12 @@ func (c *console) checkAvroConflict() {
 	c.Press(browser.Escape)
 
 	c.visit("topics/bookings/keys?key=" + key)
-	c.Click("#lookup a", "Show its dead letters")
-	c.shows(column("#letters", 2), key)
-	c.Click("#letters .opener", "")
-	c.mentions(".differences", "amount Dead letter 9007199254740993 Original 9007199254740992 The record keys differ.")
+	c.Click("#lookup a", "Show its conflicts")
+	c.shows(column("#conflict-list", 2), key)
+	c.Click("#conflict-list .opener", "")
+	c.mentions(".differences", "amount Conflict 9007199254740993 Original 9007199254740992 The record keys differ.")
 	c.shows(".compared .badge", "Avro, schema 1", "Avro, schema 1")
-	c.inspectPart("differences-avro", ".letter")
+	c.inspectPart("differences-avro", ".conflict")
 
 	place := fmt.Sprintf("in partition 0 at offset %d under the key resent-", first+1)
 	c.Click(".resend button", "Send again")

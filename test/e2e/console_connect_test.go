@@ -210,8 +210,8 @@ func (c *console) checkSnippetConflict(dir, topic string, admin func(args ...str
 	if out := c.runSnippet(dir, amount, env); strings.Contains(out, "stored at") {
 		c.t.Errorf("topic %s: the snippet reports a conflicting payment as stored:\n%s", topic, out)
 	}
-	if letters := admin("key", "conflicts", topic, "--json"); !strings.Contains(letters, amount) {
-		c.t.Errorf("topic %s: dead letters = %q, want the payment of %s", topic, letters, amount)
+	if conflicts := admin("key", "conflicts", topic, "--json"); !strings.Contains(conflicts, amount) {
+		c.t.Errorf("topic %s: conflicts = %q, want the payment of %s", topic, conflicts, amount)
 	}
 }
 

@@ -57,9 +57,9 @@ func (c *console) checkRecommendedKeys() {
 	c.mentions("#summary", "Scope of keys Whole topic")
 	c.awaitRecommendedKeys("refunds")
 
-	c.Click(".tabs a", "Dead letters")
-	c.shows("#letters .empty h3", "No dead letters")
-	c.screenshot("letters-empty")
+	c.Click(".tabs a", "Conflicts")
+	c.shows("#conflict-list .empty h3", "No conflicts")
+	c.screenshot("conflict-list-empty")
 	c.Click("button", "Produce record")
 	c.mentions("dialog", "A key holds in all partitions.")
 	c.Fill("dialog [name=partition]", "1")
@@ -70,7 +70,7 @@ func (c *console) checkRecommendedKeys() {
 	c.shows("dialog .notice", "Not stored: the idempotency key is known. The original is in partition 1 at offset 0.")
 	c.Fill("dialog [name=value]", injected)
 	c.submit("Produce")
-	c.mentions("dialog .notice", "The original is in partition 1 at offset 0. This record is kept as a dead letter.")
+	c.mentions("dialog .notice", "The original is in partition 1 at offset 0. This record is kept as a conflict.")
 	c.screenshot("produce-conflict")
 	c.Click("dialog a", "offset 0")
 	c.shows("dialog, .record pre", "40.00")
@@ -85,22 +85,22 @@ func (c *console) checkKeyLookup() {
 	c.screenshot("lookup-empty")
 	c.Fill("[name=lookup]", refundKey+string(browser.Enter))
 	c.shows("#lookup .notice", refundKey+" was stored.",
-		"This key has conflicts: it was also sent with another payload. Show its dead letters.")
+		"This key has conflicts: it was also sent with another payload. Show its conflicts.")
 	c.inspectPart("lookup", "#lookup")
 	c.Click("#lookup a", "partition 1, offset 0")
 	c.shows(".record pre", "40.00")
 }
 
-func (c *console) checkDeadLetters() {
+func (c *console) checkConflictList() {
 	var conflicts []*kgo.Record
 	for i := range 50 {
 		conflicts = append(conflicts, withHTTPStyleKey("refunds", refundKey, fmt.Sprint(i)))
 	}
 	c.produce(conflicts...)
-	c.Click(".tabs a", "Dead letters")
-	c.Click("#letters .opener", "")
+	c.Click(".tabs a", "Conflicts")
+	c.Click("#conflict-list .opener", "")
 	c.shows(".compared pre", injected, "40.00")
-	c.inspect("letters")
+	c.inspect("conflict-list")
 
 	// The record that follows a deleted original must not be shown in its place.
 	c.produce(numberedRecords("refunds", 1, 0, 1)...)
@@ -108,12 +108,12 @@ func (c *console) checkDeadLetters() {
 	noError(c.t, err)
 	noError(c.t, deleted.Error())
 	c.Click("[name=hours] option", "Last hour")
-	c.Click("#letters .pager a", "Newer")
-	c.shows(column("#letters", 3), "49")
-	c.Click("#letters .opener", "")
+	c.Click("#conflict-list .pager a", "Newer")
+	c.shows(column("#conflict-list", 3), "49")
+	c.Click("#conflict-list .opener", "")
 	c.mentions(".compared", "the records are deleted")
 	c.shows(".compared pre, .differences", "49")
-	c.screenshot("letters-deleted")
+	c.screenshot("conflict-list-deleted")
 	c.Click(".compared a", "Look up the key")
 	c.mentions(column("#lookup", 2), "Deleted")
 
@@ -130,7 +130,7 @@ func (c *console) checkDeadLetters() {
 	c.visit("topics/refunds/dead-letters?from=51&open=51")
 	c.mentions(".compared .notice.warning", "has another idempotency key")
 	c.shows(".differences")
-	c.shows(".compared section:first-child h3", "Dead letter sent to partition 0") // not "Headers: None"
+	c.shows(".compared section:first-child h3", "Conflict sent to partition 0") // not "Headers: None"
 	c.Eval(`window.fetch = realFetch, null`, nil)
 }
 

@@ -72,7 +72,7 @@ func TestConsoleSearch(t *testing.T) {
 			guid := fakeregistry.GUID(textSchema)
 			c.mentions(".record h3 .badge", fmt.Sprintf("Avro, schema %x-", guid[:4]))
 			c.inspectPart("record-guid", ".record")
-			c.openLetter("bookings", "booking-mouse")
+			c.openConflict("bookings", "booking-mouse")
 			c.Click(".resend button", "Send again")
 			c.shows("dialog .notice", "This record was already sent again under the default key.")
 			c.submit("Send")

@@ -38,7 +38,7 @@ func TestConsole(t *testing.T) {
 		{"producers and duplicates", c.checkProducersAndDuplicates},
 		{"recommended keys", c.checkRecommendedKeys},
 		{"key lookup", c.checkKeyLookup},
-		{"dead letters", c.checkDeadLetters},
+		{"conflicts", c.checkConflictList},
 		{"differences", c.checkDifferences},
 		{"resend by key", c.checkResendByKey},
 		{"keys in partition scope", c.checkPartitionScope},
@@ -245,7 +245,7 @@ func (c *console) checkFewRights() {
 	c.visit("topics/payments/keys?key=invoice-1")
 	c.shows("#lookup .empty p", "This needs READ on the topic.")
 	c.visit("topics/payments/dead-letters")
-	c.shows("#letters .empty p", "This needs READ on the topic.")
+	c.shows("#conflict-list .empty p", "This needs READ on the topic.")
 	c.Click("button", "Produce record")
 	c.submit("Produce")
 	c.mentions("dialog [role=alert]", "AUTHORIZATION_FAILED")

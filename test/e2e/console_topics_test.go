@@ -196,7 +196,7 @@ func (c *console) checkDeleteTopic() {
 
 	c.visit("topics/__dedup_conflicts/settings")
 	c.Click(".view > header button", "Delete")
-	c.mentions("dialog", "dead letters of all topics")
+	c.mentions("dialog", "conflicts of all topics")
 	c.Click("dialog button", "Close")
 
 	c.visit("topics")

@@ -469,7 +469,7 @@ func TestVerifyReportsKeysAcrossPartitions(t *testing.T) {
 			return forward(req)
 		})), "--idempotency-keys --duration 1ns -p 1 "+flags)
 	}
-	withScope("topic", "").finish(0, `conflict +passed: .* 1 dead letter`, `result +PASSED: `)
+	withScope("topic", "").finish(0, `conflict +passed: .* 1 conflict kept`, `result +PASSED: `)
 	withScope("partition", "--json").finish(exitFailure, `"name":"racing_copies","result":"failed","text":"200 records with 100 keys sent, 200 stored`,
 		"verification failed: racing copies, new partition")
 	withScope("unknown", "").finish(0, `racing copies NOT CHECKED: .*INVALID_CONFIG`, "but 7 of 7 checks across partitions did not run")

@@ -108,7 +108,7 @@ func TestTopicThatCannotCommitTakesOnlyItsShare(t *testing.T) {
 		return c.Metric(leader, "oncemq_batches_total", `cause="share_full"`) >= 50
 	})
 	stop()
-	c.AwaitLog(leader, "at its share of produce memory")
+	c.AwaitLog(leader, "allowance of produce memory")
 	c.AwaitMetric(leader, 0, memoryMetric, `budget="produce"`)
 	if held := c.Metric(leader, memoryMetric); held == 0 || held > limit/2+601_000 {
 		t.Errorf("%v bytes are reserved, want at most half of %d and one batch", held, limit)

@@ -19,7 +19,7 @@ import (
 type corruptionCase struct {
 	name        string
 	apply       func(disk vfs.FS, files []File)
-	gaps        []Gap
+	unreadable  []UnreadableRange
 	opens       bool
 	quarantined int
 }
@@ -33,18 +33,18 @@ func corruptionCases(t *testing.T) []corruptionCase {
 		return func(disk vfs.FS, files []File) { a(disk, files); b(disk, files) }
 	}
 	return []corruptionCase{
-		{name: "base offset", apply: badBlock, gaps: []Gap{{20, 32}}, opens: true, quarantined: 1},
+		{name: "base offset", apply: badBlock, unreadable: []UnreadableRange{{20, 32}}, opens: true, quarantined: 1},
 		{name: "file header", apply: func(disk vfs.FS, files []File) { edit(t, disk, files[0].Name(), flip(3)) }, opens: true, quarantined: 1},
 		{name: "index", apply: badIndex, opens: true, quarantined: 1},
-		{name: "index and block", apply: both(badIndex, badBlock), gaps: []Gap{{12, 40}}, opens: true, quarantined: 1},
+		{name: "index and block", apply: both(badIndex, badBlock), unreadable: []UnreadableRange{{12, 40}}, opens: true, quarantined: 1},
 		{name: "truncated file", apply: func(disk vfs.FS, files []File) {
 			edit(t, disk, files[0].Name(), func(b []byte) []byte { return b[:secondBlock+20] })
-		}, gaps: []Gap{{12, 52}}, opens: true, quarantined: 1},
-		{name: "missing file", apply: func(disk vfs.FS, files []File) { check(t, disk.Remove(testDir+"/"+files[1].Name())) }, gaps: []Gap{{100, 122}}, opens: false, quarantined: 0},
+		}, unreadable: []UnreadableRange{{12, 52}}, opens: true, quarantined: 1},
+		{name: "missing file", apply: func(disk vfs.FS, files []File) { check(t, disk.Remove(testDir+"/"+files[1].Name())) }, unreadable: []UnreadableRange{{100, 122}}, opens: false, quarantined: 0},
 		{name: "missing manifest", apply: noManifest, opens: false, quarantined: 0},
 		{name: "corrupt manifest", apply: func(disk vfs.FS, _ []File) { edit(t, disk, ManifestName, flip(60)) }, opens: false, quarantined: 1},
-		{name: "missing manifest and block", apply: both(noManifest, badBlock), gaps: []Gap{{12, 40}, {52, 100}}, opens: false, quarantined: 1},
-		{name: "missing manifest and empty file", apply: both(noManifest, func(disk vfs.FS, files []File) { put(t, disk, files[1].Name(), nil) }), gaps: []Gap{{100, 190}}, opens: false, quarantined: 1},
+		{name: "missing manifest and block", apply: both(noManifest, badBlock), unreadable: []UnreadableRange{{12, 40}, {52, 100}}, opens: false, quarantined: 1},
+		{name: "missing manifest and empty file", apply: both(noManifest, func(disk vfs.FS, files []File) { put(t, disk, files[1].Name(), nil) }), unreadable: []UnreadableRange{{100, 190}}, opens: false, quarantined: 1},
 		{name: "missing manifest and overlapping file", apply: both(func(disk vfs.FS, _ []File) {
 			_, err := writeFile(openOn(t, disk).BeginPass(), batchesAt(50, 100, 110))
 			check(t, err)
@@ -66,7 +66,7 @@ func (d corruptionCase) disk(t *testing.T) *memfs.FS {
 }
 
 func (d corruptionCase) kept() []batch.Offset {
-	return slices.DeleteFunc(slices.Clone(threeFilesBases), func(base batch.Offset) bool { return len(clipGaps(d.gaps, base, base+1)) > 0 })
+	return slices.DeleteFunc(slices.Clone(threeFilesBases), func(base batch.Offset) bool { return len(clipRanges(d.unreadable, base, base+1)) > 0 })
 }
 
 func inspect(t testing.TB, cfg Config) (*Salvage, Inspection) {
@@ -78,28 +78,28 @@ func inspect(t testing.TB, cfg Config) (*Salvage, Inspection) {
 	return s, found
 }
 
-func TestSalvageReportsGapsAndReadsAroundThem(t *testing.T) {
+func TestSalvageReportsUnreadableRangesAndReadsAroundThem(t *testing.T) {
 	for _, d := range corruptionCases(t) {
 		disk := d.disk(t)
 		s, found := inspect(t, configOn(t, disk, disk))
-		if !slices.Equal(found.Gaps, d.gaps) || len(found.Findings) == 0 || (found.OpenErr == nil) != d.opens || found.CleanPoint != 200 {
-			t.Fatalf("%s: inspection = %+v, want gaps %v", d.name, found, d.gaps)
+		if !slices.Equal(found.Unreadable, d.unreadable) || len(found.Findings) == 0 || (found.OpenErr == nil) != d.opens || found.CleanPoint != 200 {
+			t.Fatalf("%s: inspection = %+v, want unreadable %v", d.name, found, d.unreadable)
 		}
 		for _, maxBytes := range []int{1, math.MaxInt} {
 			var bases []batch.Offset
-			gaps := d.gaps
+			unreadable := d.unreadable
 			for from := batch.Offset(0); from < 200; {
 				data, extent, err := s.Read(nil, from, maxBytes, true)
 				if bases, from = append(bases, basesOf(data)...), extent.Next; err == nil {
 					continue
 				}
-				if !isCorruption(err) || len(gaps) == 0 || !strings.HasSuffix(err.Error(), fmt.Sprint("continue at offset ", gaps[0].Next)) {
-					t.Fatalf("%s: error = %v, want one for gaps %v", d.name, err, gaps)
+				if !isCorruption(err) || len(unreadable) == 0 || !strings.HasSuffix(err.Error(), fmt.Sprint("continue at offset ", unreadable[0].Next)) {
+					t.Fatalf("%s: error = %v, want one for unreadable %v", d.name, err, unreadable)
 				}
-				from, gaps = gaps[0].Next, gaps[1:]
+				from, unreadable = unreadable[0].Next, unreadable[1:]
 			}
-			if !slices.Equal(bases, d.kept()) || len(gaps) > 0 {
-				t.Fatalf("%s: read %v without an error for %v, want %v", d.name, bases, gaps, d.kept())
+			if !slices.Equal(bases, d.kept()) || len(unreadable) > 0 {
+				t.Fatalf("%s: read %v without an error for %v, want %v", d.name, bases, unreadable, d.kept())
 			}
 		}
 	}
@@ -148,12 +148,12 @@ func TestRepairSurvivesACrashOrAnErrorAtEachOperation(t *testing.T) {
 	}
 }
 
-func TestUnreadableBlockIsAGap(t *testing.T) {
+func TestUnreadableBlockIsReported(t *testing.T) {
 	disk := threeFiles(t)
 	name := openOn(t, disk).Manifest().Files[2].Name()
 	s, found := inspect(t, configOn(t, disk, errfs.Wrap(disk, errfs.PathSuffix(name, errfs.On(errfs.OpRead, errfs.EIO)))))
-	if want := []Gap{{190, 200}}; !slices.Equal(found.Gaps, want) {
-		t.Fatalf("gaps = %v, want %v", found.Gaps, want)
+	if want := []UnreadableRange{{190, 200}}; !slices.Equal(found.Unreadable, want) {
+		t.Fatalf("unreadable = %v, want %v", found.Unreadable, want)
 	}
 	check(t, s.Repair(15, 250, nil))
 	repaired := openOn(t, disk)

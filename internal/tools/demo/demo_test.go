@@ -153,7 +153,7 @@ func checkSlowFollowerIsBehind(t *testing.T, events []Event) {
 func checkKeysAreTaught(t *testing.T, events []Event) {
 	for _, want := range []string{
 		"topic create payments --idempotency-keys", "accepts no new key", "to partition 1", "finds key in partition 0",
-		"finds a conflict", "dead letter: 45.00 for invoice-1", "finds partition 0, offset 0",
+		"finds a conflict", "conflict: 45.00 for invoice-1", "finds partition 0, offset 0",
 	} {
 		if !slices.ContainsFunc(events, func(e Event) bool { return strings.Contains(e.Text, want) }) {
 			t.Errorf("no event says %q", want)
@@ -239,7 +239,7 @@ func TestStoredRetryIsReportedAsBrokenGuarantee(t *testing.T) {
 }
 
 // The defaults stand in for brokers that ignore dedup.scope and dedup.conflict.
-func TestStoredCopyAndMissingDeadLetterAreReportedAsBrokenGuarantees(t *testing.T) {
+func TestStoredCopyAndMissingConflictAreReportedAsBrokenGuarantees(t *testing.T) {
 	t.Parallel()
 	sc := withKeys
 	sc.configs = map[string]string{"dedup.by": "header"}
@@ -247,7 +247,7 @@ func TestStoredCopyAndMissingDeadLetterAreReportedAsBrokenGuarantees(t *testing.
 	if !errors.Is(err, ErrGuaranteeBroken) {
 		t.Fatalf("error = %v, want ErrGuaranteeBroken", err)
 	}
-	const want = "GUARANTEE BROKEN: The conflict should have one dead letter. The log should hold 1 charge."
+	const want = "GUARANTEE BROKEN: The conflict should be kept once. The log should hold 1 charge."
 	if text := ofType(events, TypeResult)[0].Text; !strings.HasSuffix(text, want) {
 		t.Errorf("result = %q, want it to end with %q", text, want)
 	}

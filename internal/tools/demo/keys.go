@@ -65,7 +65,7 @@ func (s *scene) sendToAddedPartition(admin *adminclient.Client) error {
 	return s.complete(p)
 }
 
-// sendConflict sends a known key with another amount, and reads its dead letter.
+// sendConflict sends a known key with another amount, and reads the conflict back.
 func (s *scene) sendConflict(admin *adminclient.Client) error {
 	s.note("Producer B sends %s with another amount, %s. That is a conflict.", conflicting.Invoice, conflicting.Amount)
 	if err := s.send("B", keyed, []Payment{conflicting}, 0); err != nil {
@@ -75,13 +75,13 @@ func (s *scene) sendConflict(admin *adminclient.Client) error {
 		Topic: topicName, Limit: adminapi.ConflictsMax, MaxBytes: adminapi.ConflictBytesMax,
 	})
 	if err != nil {
-		return fmt.Errorf("read the dead letters: %w", err)
+		return fmt.Errorf("read the conflicts: %w", err)
 	}
 	if len(page.Conflicts) != 1 || paymentOf(page.Conflicts[0].Value) != conflicting {
-		s.violations = append(s.violations, "The conflict should have one dead letter.")
+		s.violations = append(s.violations, "The conflict should be kept once.")
 		return nil
 	}
-	s.note(`"oncemq key conflicts %s" shows the dead letter: %s for %s.`, topicName, conflicting.Amount, conflicting.Invoice)
+	s.note(`"oncemq key conflicts %s" shows the conflict: %s for %s.`, topicName, conflicting.Amount, conflicting.Invoice)
 	return nil
 }
 

@@ -75,7 +75,7 @@ func describeAction(r *Request, a Attempt, after observation) string {
 	case a.Action == ActionDropped && a.Offset < 0:
 		return "finds key in partition 0, stores nothing"
 	case a.Action == ActionDropped && !after.holds(a.Offset, r.Payments):
-		return "finds a conflict, writes a dead letter"
+		return "finds a conflict, sets it aside"
 	case a.Action == ActionDropped:
 		return fmt.Sprintf("knows key %s, stores nothing", r.IdempotencyKey)
 	case len(a.Window) > 0 && r.Sequence < a.Window[0]:

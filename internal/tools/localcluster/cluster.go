@@ -126,7 +126,7 @@ func (c *Cluster) brokerConfig(node int, p *process) broker.Config {
 		NewAddresses:        true, // all nodes of the cluster are founders
 		Settings:            maps.Clone(c.cfg.Settings),
 		Memory:              c.cfg.Memory,
-		Files:               broker.FileShares{Data: openFiles(c.cfg.Nodes)},
+		Files:               broker.FileLimits{Data: openFiles(c.cfg.Nodes)},
 		Logger:              c.cfg.Logger.With("broker", node),
 		Panics:              c.cfg.Panics,
 	}

@@ -99,9 +99,9 @@ func (k *keyTopic) checkCase(c keyCase, content history.TopicContent) (string, e
 	case c == addedPartition:
 		return text, k.growErr
 	case c == conflict && len(content.DeadLetters) != 1:
-		return "", violationError{fmt.Errorf("one conflict left %d dead letters", len(content.DeadLetters))}
+		return "", violationError{fmt.Errorf("one conflict was kept %d times", len(content.DeadLetters))}
 	case c == conflict:
-		text += ", 1 dead letter"
+		text += ", 1 conflict kept"
 	}
 	return text, nil
 }

@@ -29,7 +29,7 @@ func NewTopicReader(client *kgo.Client, topic string, timeout time.Duration) *To
 	return &TopicReader{cluster{client, timeout}, topic}
 }
 
-// Content returns the topic's records and dead letters. A leader's high watermark can be stale, so
+// Content returns the topic's records and conflicts. A leader's high watermark can be stale, so
 // it reads at least up to the acknowledged offsets.
 func (t *TopicReader) Content(ctx context.Context, acknowledged []history.Copy) (content history.TopicContent, err error) {
 	var ends []batch.Offset
@@ -59,8 +59,8 @@ func (t *TopicReader) Content(ctx context.Context, acknowledged []history.Copy) 
 		}
 		content.Logs = append(content.Logs, log)
 	}
-	if content.DeadLetters, err = t.deadLetters(ctx, limit); err != nil {
-		return content, fmt.Errorf("read the dead letters of topic %s: %w", t.topic, err)
+	if content.DeadLetters, err = t.conflicts(ctx, limit); err != nil {
+		return content, fmt.Errorf("read the conflicts of topic %s: %w", t.topic, err)
 	}
 	return content, nil
 }
@@ -84,23 +84,23 @@ func (t *TopicReader) log(ctx context.Context, target Target, end batch.Offset, 
 	return history.Read{End: l.next, Records: l.records}, err
 }
 
-// deadLetters returns the topic's dead letters, and gives up after about lettersMax.
-func (t *TopicReader) deadLetters(ctx context.Context, lettersMax int) (letters []history.Value, err error) {
+// conflicts returns the topic's conflicts, and gives up after about conflictsMax.
+func (t *TopicReader) conflicts(ctx context.Context, conflictsMax int) (conflicts []history.Value, err error) {
 	admin := adminclient.New(t.client, adminclient.Timeouts{})
 	a := adminapi.ConflictsArguments{Topic: t.topic, Limit: adminapi.ConflictsMax, MaxBytes: adminapi.ConflictBytesMax}
-	for len(letters) <= lettersMax {
+	for len(conflicts) <= conflictsMax {
 		page, err := admin.Conflicts(ctx, a)
 		if err != nil {
 			return nil, err
 		}
 		for _, c := range page.Conflicts {
 			if v, err := history.ParsePayload(c.Value); err == nil { // a corrupt one counts as missing
-				letters = append(letters, v)
+				conflicts = append(conflicts, v)
 			}
 		}
 		a.From = page.Next
 		if !page.More {
-			return letters, nil
+			return conflicts, nil
 		}
 	}
 	return nil, errTooManyRecords

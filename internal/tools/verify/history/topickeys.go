@@ -57,9 +57,9 @@ func (t TopicContent) Check(acknowledged []Copy) Result {
 		switch {
 		case seenValues[a.Value] || len(stored) != 1 || stored[0].Value == a.Value:
 		case letters[a.Value] == 0:
-			result.add(&result.Lost, a.example(Lost, "was acknowledged with another payload, which has no dead letter"))
+			result.add(&result.Lost, a.example(Lost, "was acknowledged with another payload, which was not kept as a conflict"))
 		case letters[a.Value] > 1:
-			result.add(&result.Duplicate, a.example(Duplicate, "has %d dead letters with the same payload", letters[a.Value]))
+			result.add(&result.Duplicate, a.example(Duplicate, "has %d kept conflicts with the same payload", letters[a.Value]))
 		}
 		seenKeys[a.Value.Number], seenValues[a.Value] = true, true
 	}
