@@ -22,27 +22,28 @@ func (r *Replica) peekReply(q *keyround.Query) (reply keyround.Reply) {
 	}
 
 	r.loop.Peek(func() {
-		if sm := r.sm; sm.repliesUnconfirmed(q) && sm.keys.lacksAll(q) {
-			reply = keyround.Reply{OK: true, Term: sm.raft.Term(), Unconfirmed: true}
+		if k := r.sm.keys; k != nil && k.replier.repliesUnconfirmed(q) && k.replier.lacksAll(q) {
+			reply = keyround.Reply{OK: true, Term: r.sm.raft.Term(), Unconfirmed: true}
 		}
 	})
 	return reply
 }
 
 // repliesUnconfirmed reports whether this replica may reply to q at once, and learns nothing from it.
-func (sm *stateMachine) repliesUnconfirmed(q *keyround.Query) bool {
-	k := sm.keys
-	if !sm.raft.Ready() || !sm.pendingKeys().Scheme().Hashed() {
+func (rp *keyReplier) repliesUnconfirmed(q *keyround.Query) bool {
+	k := rp.keys
+	if !rp.raft.Ready() || !k.pending.Scheme().Hashed() {
 		return false
 	}
 
 	applied := k.applied.Settings()
 	agrees := q.Agreement == applied.Agreement() && q.Agreement == k.pending.Settings().Agreement()
-	return agrees && !q.NeedsConfirmation(k.applied.Revision(), applied.Hashed) && k.meetings.HasNoted(q)
+	return agrees && !q.NeedsConfirmation(k.applied.Revision(), applied.Hashed) && rp.meetings.HasNoted(q)
 }
 
 // lacksAll reports whether memory alone shows that no key of q is stored, proposed or intended.
-func (k *keyState) lacksAll(q *keyround.Query) bool {
+func (rp *keyReplier) lacksAll(q *keyround.Query) bool {
+	k := rp.keys
 	if q.Secret != k.pending.Scheme().SecretID() || len(q.Fingerprints) != len(q.Keys) {
 		return false
 	}
@@ -50,10 +51,11 @@ func (k *keyState) lacksAll(q *keyround.Query) bool {
 	lookup := k.index.NewLookup()
 	defer lookup.Close()
 
+	intents := rp.leader.intents()
 	for i, fp := range q.Fingerprints {
 		_, stored := lookup.Find(i, fp)
 		_, proposed := k.head[fp]
-		if stored || proposed || k.asking.round.Has(fp) {
+		if stored || proposed || intents.Has(fp) {
 			return false
 		}
 	}

@@ -45,7 +45,7 @@ func FuzzApply(f *testing.F) {
 		table := dedupe.New(dedupe.RulesVersion, 0)
 		p := &stateMachine{raft: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), settings: testSettings()}
 		runs := prefix.New(prefix.Config{FS: memfs.New()}).Keys()
-		p.keys = &keyState{applied: withChange(nil, enable), index: keyindex.Open(runs, keyindex.NewBudget(1<<20), keyindex.Options{})}
+		p.keys = &keyState{logKeys: logKeys{applied: withChange(nil, enable), index: keyindex.Open(runs, keyindex.NewBudget(1<<20), keyindex.Options{})}}
 		defer p.closeKeys()
 		for k, data := range [][]byte{first, second} {
 			if _, isCommand := raftlog.DecodeCommand(data); !isCommand {

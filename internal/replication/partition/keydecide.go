@@ -114,7 +114,7 @@ func (sm *stateMachine) decideLookedUp(now time.Time, q *queued, d dedupe.Decisi
 	}
 
 	// A key that another partition holds has a checksum under that partition's secret.
-	if len(k.asking.round.MissingChecksums(q.keys.List, q.checksums)) > 0 {
+	if len(k.asker.round.MissingChecksums(q.keys.List, q.checksums)) > 0 {
 		return stepChecksums
 	}
 
@@ -123,8 +123,8 @@ func (sm *stateMachine) decideLookedUp(now time.Time, q *queued, d dedupe.Decisi
 		return step
 	}
 
-	// A conflicting record is dropped only after any dead letter for it is committed.
-	if step := sm.checkDeadLetters(now, q, &v); step != stepContinue {
+	// A topic that keeps its conflicts drops them from the batch only once they are committed.
+	if step := k.asker.checkConflictsWritten(now, q, &v); step != stepContinue {
 		return step
 	}
 
@@ -171,14 +171,14 @@ func (sm *stateMachine) reachVerdict(
 ) (keyrules.Verdict, keyStep) {
 	k := sm.keys
 	here := func(i int, fp keyindex.Fingerprint) (keyindex.Row, bool) { return k.find(q, i, fp) }
-	elsewhere := func(key keyrules.Key) (wire.Original, bool) { return k.asking.round.Holder(key, q.checksums) }
+	elsewhere := func(key keyrules.Key) (wire.Original, bool) { return k.asker.round.Holder(key, q.checksums) }
 
 	for {
 		v, err := k.pending.Decide(q.keys, here, elsewhere)
 
 		// With dedup.scope=topic, another partition may hold a key that looks new. That would
 		// change the verdict, so even an error waits for their replies.
-		if step := sm.checkConsent(now, q, v.Added); step != stepContinue {
+		if step := k.asker.checkKeysFree(now, q, v.Added); step != stepContinue {
 			return v, step
 		}
 
@@ -229,7 +229,7 @@ func fatalKeyError(s *Submission, v *keyrules.Verdict, err error) error {
 }
 
 // find returns the newest row of key i of a batch that is looked up.
-func (k *keyState) find(q *queued, i int, fp keyindex.Fingerprint) (keyindex.Row, bool) {
+func (k *logKeys) find(q *queued, i int, fp keyindex.Fingerprint) (keyindex.Row, bool) {
 	if row, ok := k.head[fp]; ok {
 		return keyindex.Row{Fingerprint: fp, Offset: row.offset, Checksum: row.checksum}, true
 	}
@@ -250,10 +250,10 @@ func (sm *stateMachine) stageKeySettings() {
 
 	// What other partitions have said under the old settings is void. So is a response that the
 	// queue waits for, which would then never wake it.
-	if sm.keys.asking.waiting {
+	if sm.keys.asker.waiting {
 		sm.raft.Defer(sm.decideQueued)
 	}
-	sm.keys.asking = new(asking)
+	sm.keys.replaceAsker()
 }
 
 // stageKeyEviction raises the key floor if that is needed and allowed for adding this many keys.
@@ -389,7 +389,7 @@ func (k *keyState) removeFromHead(f *inFlight) {
 // failover lose little log time.
 func (sm *stateMachine) maintainKeys(now time.Time) {
 	k := sm.keys
-	if k == nil || k.pending.Held() == 0 && len(k.asking.failing) == 0 { // probes need current settings
+	if k == nil || k.pending.Held() == 0 && !k.asker.probing() { // probes need current settings
 		return
 	}
 

@@ -52,7 +52,7 @@ const (
 	stepFlush                    // the end of a flush
 	stepAsk                      // a round with the other partitions
 	stepPause                    // time before its next attempt
-	stepWait                     // the commit of its dead letters, or the end of a comparison
+	stepWait                     // the commit of its conflicts, or the end of a retry comparison
 	stepContinue                 // nothing: its decision goes on
 )
 
@@ -103,7 +103,7 @@ func (q *queued) lookedUp(scheme *keyrules.Scheme) bool {
 // result, and starts the job that this batch needs.
 func (sm *stateMachine) decideQueued(now time.Time) {
 	k := sm.keys
-	if len(k.queue) == 0 || k.asking.waiting {
+	if len(k.queue) == 0 || k.asker.waiting {
 		return
 	}
 	sm.raft.SetNow(now)
@@ -134,8 +134,8 @@ func (sm *stateMachine) decideQueued(now time.Time) {
 
 		// A round ends with its last batch. The keys that it has won are staged by now, so other
 		// partitions find them without the intents.
-		if decided == len(k.queue) || k.queue[decided].round != k.asking.round {
-			k.asking.round = nil
+		if decided == len(k.queue) || k.queue[decided].round != k.asker.round {
+			k.asker.endRound()
 		}
 	}
 	k.queue = slices.Delete(k.queue, 0, decided)
@@ -159,9 +159,9 @@ func (sm *stateMachine) startStep(now time.Time, step keyStep) {
 	case step == stepFlush && !k.flush.running:
 		sm.startFlush()
 	case step == stepAsk:
-		sm.startRound(now)
+		k.asker.startRound(now, k.queue)
 	case step == stepPause:
-		sm.startPause(k.queue[0])
+		k.asker.startPause(k.queue[0])
 	case k.working:
 		// The steps below are jobs for the queue, of which only one runs at a time.
 	case step == stepLookUp:
@@ -187,7 +187,7 @@ func (sm *stateMachine) failQueued() {
 		q.closeLookup()
 	}
 	sm.keys.queue = nil
-	sm.keys.asking = new(asking)
+	sm.keys.replaceAsker()
 }
 
 // rejectQueued responds to all undecided submissions with a retriable error, which must leave open
@@ -202,11 +202,11 @@ func (sm *stateMachine) rejectQueued(reason error) {
 		q.closeLookup()
 	}
 	sm.keys.queue = nil
-	sm.keys.asking = new(asking)
+	sm.keys.replaceAsker()
 }
 
 // lookUpInMemory looks up the keys of q and returns true if that needs no job.
-func (k *keyState) lookUpInMemory(q *queued) bool {
+func (k *logKeys) lookUpInMemory(q *queued) bool {
 	if !q.hasKeysOf(k.pending.Scheme()) {
 		return false
 	}
@@ -356,7 +356,7 @@ func (sm *stateMachine) startRewrite(q *queued) {
 func (sm *stateMachine) startChecksums(q *queued) {
 	data := bytes.Clone(q.s.Batch)
 	header := q.s.Header
-	requests := sm.keys.asking.round.MissingChecksums(q.keys.List, nil)
+	requests := sm.keys.asker.round.MissingChecksums(q.keys.List, nil)
 	q.busy = true
 
 	var checksums keyrules.Checksums

@@ -16,6 +16,8 @@ import (
 // This file tells other partitions and clients which keys a leader holds. The leader searches its
 // runs, confirms its leadership meanwhile if that is needed, and then responds within one turn. It
 // never waits for its own queue, because that may be waiting for the partition that asks.
+//
+// Replica posts each request to the loop as an inquiry, and keyReplier takes it from there.
 
 const (
 	// maxInquiryBytes limits the inquiries that wait in one partition. Each counts inquiryBytes, and
@@ -33,7 +35,7 @@ type inquiry struct {
 	query keyround.Query
 	// respond is called in every turn in which the inquiry is searched and awaits no confirmation,
 	// until it returns true. Otherwise fail is called.
-	respond func(*inquiry) bool
+	respond func(*keyReplier, *inquiry) bool
 	fail    func(error)
 
 	admitted     time.Time
@@ -46,21 +48,6 @@ type inquiry struct {
 	err                                    error
 }
 
-// replying holds a leader's inquiries, which all end when it steps down.
-type replying struct {
-	inquiries []*inquiry
-	bytes     int
-	searching bool // a KeyInquiry job runs
-	// The records below replicated are on min.insync.replicas replicas. Those below nextOffset are
-	// once the entry nextIndex is.
-	replicated, nextOffset batch.Offset
-	nextIndex              seglog.Index
-	// The entries up to done are applied and on min.insync.replicas replicas. stall is the time for
-	// which later entries have waited without any of them getting there.
-	done  seglog.Index
-	stall failure
-}
-
 // CheckKeys replies to the query of another partition of the topic. It does not block. It calls done
 // once, on the loop goroutine or before it returns, and done must not block either. A slow disk can
 // delay that without limit.
@@ -70,93 +57,11 @@ func (r *Replica) CheckKeys(q keyround.Query, done func(keyround.Reply)) {
 		return
 	}
 
-	sm := r.sm
 	r.inquire(&inquiry{
-		query: q,
-		respond: func(in *inquiry) bool {
-			reply := sm.reply(in)
-			if reply.Unconfirmed && reply.HasStored() {
-				in.confirming = true
-				sm.raft.Defer(func(time.Time) { sm.confirmInquiry(in) }) // this turn sends nothing more
-				return false
-			}
-
-			done(reply)
-			return true
-		},
-		fail: func(error) { done(keyround.Reply{}) },
+		query:   q,
+		respond: func(rp *keyReplier, in *inquiry) bool { return rp.respondToQuery(in, done) },
+		fail:    func(error) { done(keyround.Reply{}) },
 	})
-}
-
-// reply returns the state of each key of a query that is searched.
-func (sm *stateMachine) reply(in *inquiry) keyround.Reply {
-	k := sm.keys
-	q := in.query
-
-	// The settings must be committed here, and not about to change. They include the number of
-	// partitions, so a new partition stores no key before this one durably knows that it must ask
-	// it.
-	if q.Agreement != k.applied.Settings().Agreement() || q.Agreement != k.pending.Settings().Agreement() {
-		return keyround.Reply{}
-	}
-
-	// The other leader may store keys after this reply, which its predecessor would not find.
-	k.meetings.NoteQuery(q)
-
-	reply := keyround.Reply{OK: true, Unconfirmed: !in.confirmed}
-	if in.scheme.Hashed() {
-		reply.Term = sm.raft.Term()
-	}
-
-	own := sm.host.Partition()
-	for i, fp := range in.fingerprints {
-		f := sm.findInLog(in, i)
-		switch {
-		case f.State == keyround.Free:
-			// The log lacks the key, but this leader may intend to store it too.
-			f.State = k.asking.round.Contest(fp, own, q.From)
-		case f.State == keyround.Busy && k.replying.stall.overdue(sm.raft.Now()):
-			// Otherwise each retry of a copy would hold up the other partition's queue once more.
-			f.State = keyround.Unavailable
-		}
-
-		if f.State != keyround.Free {
-			reply.Findings = append(reply.Findings, f)
-		}
-		if f.State == keyround.Stored {
-			reply.ChecksumSecret = in.scheme.ChecksumSecret()
-		}
-	}
-	return reply
-}
-
-// findInLog returns what the committed and the proposed entries say about key i of an inquiry.
-func (sm *stateMachine) findInLog(in *inquiry, i int) keyround.Finding {
-	k := sm.keys
-	f := keyround.Finding{Key: int32(i)}
-	row, committed := in.lookup.Find(i, in.fingerprints[i])
-	_, proposed := k.head[in.fingerprints[i]]
-
-	// The other partition drops its record if the key is Stored, and stores it if the key is Free.
-	// So whatever may still change is Busy.
-	switch {
-	case !committed || row.Offset < k.applied.Floor():
-		if proposed {
-			f.State = keyround.Busy
-		}
-	case row.Offset < k.pending.Floor(): // the entry that removes the key may still be lost
-		f.State = keyround.Busy
-	case row.Offset < k.replying.replicated:
-		f.State = keyround.Stored
-		f.Offset = row.Offset
-		f.Checksum = row.Checksum
-	case sm.checkMinISR(sm.raft.Now(), -1) != nil:
-		// The record is on too few replicas, and the ISR is too small to change that soon.
-		f.State = keyround.Unavailable
-	default:
-		f.State = keyround.Busy
-	}
-	return f
 }
 
 // HeldKey describes an idempotency key that a partition holds.
@@ -175,8 +80,8 @@ func (r *Replica) LookUpKey(ctx context.Context, key []byte) (*HeldKey, error) {
 	sm := r.sm
 	ended := make(chan error, 1)
 
-	respond := func(in *inquiry) bool {
-		switch f := sm.findInLog(in, 0); f.State {
+	respond := func(rp *keyReplier, in *inquiry) bool {
+		switch f := rp.findInLog(in, 0); f.State {
 		case keyround.Busy:
 			return ctx.Err() != nil // try again in the next turn, unless the caller has left
 		case keyround.Unavailable:
@@ -231,28 +136,75 @@ func (r *Replica) inquire(in *inquiry) {
 	}
 }
 
-// admitInquiry starts the two things that a response waits for: the search for the keys, and any
-// confirmation of this leader. serveInquiries goes on from there.
+// admitInquiry passes an inquiry to the keyReplier if this replica leads and has idempotency keys.
 func (sm *stateMachine) admitInquiry(now time.Time, in *inquiry) error {
 	sm.raft.SetNow(now)
 	if err := sm.raft.CheckReady(); err != nil {
 		return err
 	}
 
-	k := sm.keys
-	if k != nil && !sm.host.MetadataStale() { // a partition without batches must learn new settings too
+	if sm.keys != nil && !sm.host.MetadataStale() { // a partition without batches must learn new settings too
 		sm.stageKeySettings()
 		sm.proposeStaged()
 	}
 	if !sm.pendingKeys().Enabled() {
 		return errKeySource
 	}
+	return sm.keys.replier.admit(now, in)
+}
 
-	if k.replying.bytes >= maxInquiryBytes {
+// serveInquiries runs at the end of each turn.
+func (sm *stateMachine) serveInquiries() {
+	if sm.keys == nil || !sm.raft.Ready() {
+		return
+	}
+	sm.keys.replier.serve(sm.retryIndex(), sm.highWatermark)
+}
+
+// replyingLeader is what a keyReplier needs from its own partition, besides Raft and the keys.
+type replyingLeader interface {
+	// intents returns the round of the partition's keyAsker, which may be nil.
+	intents() *keyround.Round
+	// hasMinISR reports whether min.insync.replicas replicas are in sync.
+	hasMinISR() bool
+	// post runs task on the loop goroutine. It may be called on any goroutine.
+	post(task func(now time.Time))
+	// noteRejection and checkKeyJob let the errors of inquiries and searches count against the
+	// replica's health.
+	noteRejection(now time.Time, err error)
+	checkKeyJob(now time.Time, err error)
+}
+
+// replierHost is the part of Host that a keyReplier uses.
+type replierHost interface {
+	Partition() int32
+	RunKeyJob(kind KeyJob, job func())
+}
+
+// keyReplier holds a leader's inquiries, which all end when it steps down. The loop goroutine owns
+// it.
+type keyReplier struct {
+	leader   replyingLeader
+	host     replierHost
+	raft     *raftgroup.Core
+	keys     *logKeys
+	meetings *keyround.Meetings
+
+	inquiries []*inquiry
+	bytes     int
+	searching bool // a KeyInquiry job runs
+	progress  replicationProgress
+}
+
+// admit starts the two things that a response waits for: the search for the keys, and any
+// confirmation of this leader. serve goes on from there.
+func (rp *keyReplier) admit(now time.Time, in *inquiry) error {
+	k := rp.keys
+	if rp.bytes >= maxInquiryBytes {
 		return ErrKeysBehind
 	}
-	k.replying.inquiries = append(k.replying.inquiries, in)
-	k.replying.bytes += in.bytes
+	rp.inquiries = append(rp.inquiries, in)
+	rp.bytes += in.bytes
 
 	in.admitted = now
 	in.scheme = k.pending.Scheme()
@@ -267,21 +219,21 @@ func (sm *stateMachine) admitInquiry(now time.Time, in *inquiry) error {
 	}
 
 	// A probe waits behind a running search, or it would report a hung disk as available.
-	if len(in.fingerprints) == len(q.Keys) && (len(q.Keys) > 0 || !k.replying.searching) {
+	if len(in.fingerprints) == len(q.Keys) && (len(q.Keys) > 0 || !rp.searching) {
 		in.searched = in.lookup.TryInMemory(in.fingerprints)
 	}
 
 	// A deposed leader would call a key free that its successor has stored.
 	if q.NeedsConfirmation(k.applied.Revision(), k.applied.Settings().Hashed) {
-		sm.confirmInquiry(in)
+		rp.confirm(in)
 	}
 	return nil
 }
 
-// confirmInquiry holds back the response until a majority has confirmed this leader.
-func (sm *stateMachine) confirmInquiry(in *inquiry) {
+// confirm holds back the response until a majority has confirmed this leader.
+func (rp *keyReplier) confirm(in *inquiry) {
 	in.confirming = true
-	sm.raft.ReadIndex(func() bool { return !in.ended }, func(err error) {
+	rp.raft.ReadIndex(func() bool { return !in.ended }, func(err error) {
 		in.confirming = false
 		in.confirmed = err == nil
 		if err != nil {
@@ -290,32 +242,28 @@ func (sm *stateMachine) confirmInquiry(in *inquiry) {
 	})
 }
 
-// serveInquiries responds to the inquiries that are ready, and starts the search for the others. It
-// runs at the end of each turn.
-func (sm *stateMachine) serveInquiries() {
-	if sm.keys == nil || !sm.raft.Ready() {
-		return
-	}
-
-	rp := &sm.keys.replying
-	rp.noteReplicated(sm.retryIndex(), sm.raft.Applied(), sm.highWatermark)
-	rp.noteProgress(sm.raft.Now(), min(sm.retryIndex(), sm.raft.Applied()), sm.raft.LastIndex())
+// serve responds to the inquiries that are ready, and starts the search for the others. The entries
+// up to enough are on min.insync.replicas replicas.
+func (rp *keyReplier) serve(enough seglog.Index, highWatermark batch.Offset) {
+	applied := rp.raft.Applied()
+	rp.progress.noteReplicated(enough, applied, highWatermark)
+	rp.progress.noteStall(rp.raft.Now(), min(enough, applied), rp.raft.LastIndex())
 
 	// An inquiry stays in the list until it has failed or has its response.
 	var unsearched []*inquiry
 	rp.inquiries = slices.DeleteFunc(rp.inquiries, func(in *inquiry) bool {
 		switch {
 		case in.err != nil:
-			sm.noteRejection(sm.raft.Now(), in.err)
+			rp.leader.noteRejection(rp.raft.Now(), in.err)
 			in.fail(in.err)
-		case !in.scheme.Equal(sm.keys.pending.Scheme()):
+		case !in.scheme.Equal(rp.keys.pending.Scheme()):
 			in.fail(errKeySource)
-		case !in.searched && sm.raft.Now().Sub(in.admitted) >= keyround.Timeout:
+		case !in.searched && rp.raft.Now().Sub(in.admitted) >= keyround.Timeout:
 			in.fail(ErrKeysBehind) // its caller has given up, and its lookup keeps all later memtables
 		case !in.searched && !rp.searching:
 			unsearched = append(unsearched, in)
 			return false
-		case !in.searched || in.confirming || !in.respond(in):
+		case !in.searched || in.confirming || !in.respond(rp, in):
 			return false
 		}
 		rp.end(in)
@@ -323,60 +271,119 @@ func (sm *stateMachine) serveInquiries() {
 	})
 
 	if len(unsearched) > 0 {
-		sm.startSearch(unsearched)
+		rp.startSearch(unsearched)
 	}
 }
 
-// noteReplicated advances rp.replicated. The entries up to enough are on min.insync.replicas
-// replicas.
-func (rp *replying) noteReplicated(enough, applied seglog.Index, highWatermark batch.Offset) {
-	// Under load, enough may never catch up with applied. So rp.replicated follows in steps, each
-	// to an earlier high watermark whose entry is known.
-	if enough >= rp.nextIndex {
-		rp.replicated = rp.nextOffset
-		rp.nextOffset = highWatermark
-		rp.nextIndex = applied
+// respondToQuery passes the reply to done and returns true, unless the reply needs a confirmation
+// first.
+func (rp *keyReplier) respondToQuery(in *inquiry, done func(keyround.Reply)) bool {
+	reply := rp.reply(in)
+	if reply.Unconfirmed && reply.HasStored() {
+		in.confirming = true
+		rp.raft.Defer(func(time.Time) { rp.confirm(in) }) // this turn sends nothing more
+		return false
 	}
 
-	if enough >= applied {
-		rp.replicated = highWatermark
-	}
+	done(reply)
+	return true
 }
 
-// noteProgress updates rp.stall for a log that ends at last.
-func (rp *replying) noteProgress(now time.Time, done, last seglog.Index) {
-	if done > rp.done || done >= last {
-		rp.done = done
-		rp.stall = failure{}
+// reply returns the state of each key of a query that is searched.
+func (rp *keyReplier) reply(in *inquiry) keyround.Reply {
+	k := rp.keys
+	q := in.query
+
+	// The settings must be committed here, and not about to change. They include the number of
+	// partitions, so a new partition stores no key before this one durably knows that it must ask
+	// it.
+	if q.Agreement != k.applied.Settings().Agreement() || q.Agreement != k.pending.Settings().Agreement() {
+		return keyround.Reply{}
 	}
-	if done < last {
-		rp.stall = rp.stall.orFrom(now)
+
+	// The other leader may store keys after this reply, which its predecessor would not find.
+	rp.meetings.NoteQuery(q)
+
+	reply := keyround.Reply{OK: true, Unconfirmed: !in.confirmed}
+	if in.scheme.Hashed() {
+		reply.Term = rp.raft.Term()
 	}
+
+	own := rp.host.Partition()
+	for i, fp := range in.fingerprints {
+		f := rp.findInLog(in, i)
+		switch {
+		case f.State == keyround.Free:
+			// The log lacks the key, but this leader may intend to store it too.
+			f.State = rp.leader.intents().Contest(fp, own, q.From)
+		case f.State == keyround.Busy && rp.progress.stall.overdue(rp.raft.Now()):
+			// Otherwise each retry of a duplicate would hold up the other partition's queue once more.
+			f.State = keyround.Unavailable
+		}
+
+		if f.State != keyround.Free {
+			reply.Findings = append(reply.Findings, f)
+		}
+		if f.State == keyround.Stored {
+			reply.ChecksumSecret = in.scheme.ChecksumSecret()
+		}
+	}
+	return reply
 }
 
-func (rp *replying) end(in *inquiry) {
+// findInLog returns what the committed and the proposed entries say about key i of an inquiry.
+func (rp *keyReplier) findInLog(in *inquiry, i int) keyround.Finding {
+	k := rp.keys
+	f := keyround.Finding{Key: int32(i)}
+	row, committed := in.lookup.Find(i, in.fingerprints[i])
+	_, proposed := k.head[in.fingerprints[i]]
+
+	// The other partition drops its record if the key is Stored, and stores it if the key is Free.
+	// So whatever may still change is Busy.
+	switch {
+	case !committed || row.Offset < k.applied.Floor():
+		if proposed {
+			f.State = keyround.Busy
+		}
+	case row.Offset < k.pending.Floor(): // the entry that removes the key may still be lost
+		f.State = keyround.Busy
+	case row.Offset < rp.progress.replicated:
+		f.State = keyround.Stored
+		f.Offset = row.Offset
+		f.Checksum = row.Checksum
+	case !rp.leader.hasMinISR():
+		// The record is on too few replicas, and the ISR is too small to change that soon.
+		f.State = keyround.Unavailable
+	default:
+		f.State = keyround.Busy
+	}
+	return f
+}
+
+func (rp *keyReplier) end(in *inquiry) {
 	in.lookup.Close()
 	in.ended = true
 	rp.bytes -= in.bytes
 }
 
-// failInquiries ends all inquiries of a replica that has stopped serving.
-func (rp *replying) failInquiries(err error) {
+// failAll ends all inquiries of a replica that has stopped serving.
+func (rp *keyReplier) failAll(err error) {
 	for _, in := range rp.inquiries {
 		in.fail(err)
 		rp.end(in)
 	}
-	*rp = replying{searching: rp.searching}
+	rp.inquiries = nil
+	rp.bytes = 0
+	rp.progress = replicationProgress{}
 }
 
 // startSearch starts a job that searches the runs. It computes the fingerprints that an inquiry
 // lacks, which the loop must not read meanwhile. Those of a query are shared, and never modified.
-func (sm *stateMachine) startSearch(inquiries []*inquiry) {
-	k := sm.keys
-	index := sm.keys.index
-	k.replying.searching = true
+func (rp *keyReplier) startSearch(inquiries []*inquiry) {
+	index := rp.keys.index
+	rp.searching = true
 
-	sm.host.RunKeyJob(KeyInquiry, func() {
+	rp.host.RunKeyJob(KeyInquiry, func() {
 		var err error
 		for _, in := range inquiries {
 			if in.fingerprints == nil {
@@ -387,17 +394,56 @@ func (sm *stateMachine) startSearch(inquiries []*inquiry) {
 			}
 		}
 
-		sm.loop.Post(func(now time.Time) {
-			k.replying.searching = false
+		rp.leader.post(func(now time.Time) {
+			rp.searching = false
 			for _, in := range inquiries {
 				in.searched = true
 				if err != nil {
 					in.err = errLookupFailed
 				}
 			}
-			if index == k.index { // or else a snapshot has replaced it, and the error means nothing
-				sm.checkKeyJob(now, err)
+			if index == rp.keys.index { // or else a snapshot has replaced it, and the error means nothing
+				rp.leader.checkKeyJob(now, err)
 			}
 		})
 	})
+}
+
+// replicationProgress follows how much of a leader's log is on min.insync.replicas replicas.
+type replicationProgress struct {
+	// The records below replicated are on min.insync.replicas replicas. Those below nextOffset are
+	// once the entry nextIndex is.
+	replicated, nextOffset batch.Offset
+	nextIndex              seglog.Index
+	// The entries up to done are applied and on min.insync.replicas replicas. stall is the time for
+	// which later entries have waited without any of them getting there.
+	done  seglog.Index
+	stall failure
+}
+
+// noteReplicated advances p.replicated. The entries up to enough are on min.insync.replicas
+// replicas.
+func (p *replicationProgress) noteReplicated(enough, applied seglog.Index, highWatermark batch.Offset) {
+	// Under load, enough may never catch up with applied. So p.replicated follows in steps, each
+	// to an earlier high watermark whose entry is known.
+	if enough >= p.nextIndex {
+		p.replicated = p.nextOffset
+		p.nextOffset = highWatermark
+		p.nextIndex = applied
+	}
+
+	if enough >= applied {
+		p.replicated = highWatermark
+	}
+}
+
+// noteStall updates p.stall for a log that ends at last.
+func (p *replicationProgress) noteStall(now time.Time, done, last seglog.Index) {
+	if done > p.done || done >= last {
+		p.done = done
+		p.stall = failure{}
+	}
+	if done < last {
+		p.stall = p.stall.orFrom(now)
+	}
 }

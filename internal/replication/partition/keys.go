@@ -35,7 +35,7 @@ import (
 //     with acks=all, its commit.
 //
 // With dedup.scope=topic, the leader also asks the other partitions about the keys that it lacks
-// (keyask.go), and they ask it (keyreply.go).
+// (keyAsker), and they ask it (keyReplier).
 //
 // The key state depends on the log alone. The head is discarded together with the pending state, a
 // snapshot is written only after durable runs hold the keys before it, and a replica that finds a
@@ -57,13 +57,7 @@ const (
 
 // keyState is all that a partition keeps for idempotency keys. The loop goroutine owns it.
 type keyState struct {
-	// applied follows the committed entries, and is nil before the first settings entry. pending
-	// adds this leader's proposals, and is valid only while the replica serves.
-	applied, pending *keyrules.State
-	// index holds the applied keys, and head those of this leader's unapplied batches.
-	index    *keyindex.Index
-	head     map[keyindex.Fingerprint]headRow
-	headPeak int
+	logKeys
 	// uncharged is the sum over the unapplied batches; see maxUnchargedBytes.
 	uncharged int
 
@@ -79,11 +73,24 @@ type keyState struct {
 	// overflow counts the keys applied since the index fell behind.
 	overflow int
 
-	asking   *asking
-	replying replying
+	asker   *keyAsker
+	replier keyReplier
+	// meetings is shared by the two, because both queries and replies tell the terms of other
+	// leaders.
 	meetings keyround.Meetings
 
-	conflictLog, spellingLog, failureLog, askLog loglimit.Limiter
+	conflictLog, spellingLog, failureLog, blockedLog loglimit.Limiter
+}
+
+// logKeys is what the log says about idempotency keys. keyAsker and keyReplier only read it.
+type logKeys struct {
+	// applied follows the committed entries, and is nil before the first settings entry. pending
+	// adds this leader's proposals, and is valid only while the replica serves.
+	applied, pending *keyrules.State
+	// index holds the applied keys, and head those of this leader's unapplied batches.
+	index    *keyindex.Index
+	head     map[keyindex.Fingerprint]headRow
+	headPeak int
 }
 
 type headRow struct {
@@ -93,16 +100,28 @@ type headRow struct {
 
 // useKeys creates the key state, unless it exists.
 func (sm *stateMachine) useKeys() {
-	if sm.keys == nil {
-		sm.keys = &keyState{
-			index:       sm.openKeyIndex(),
-			asking:      new(asking),
-			askLog:      loglimit.Limiter{Interval: reportInterval},
-			conflictLog: loglimit.Limiter{Interval: reportInterval},
-			spellingLog: loglimit.Limiter{Interval: reportInterval},
-			failureLog:  loglimit.Limiter{Interval: reportInterval},
-		}
+	if sm.keys != nil {
+		return
 	}
+
+	k := &keyState{
+		logKeys:     logKeys{index: sm.openKeyIndex()},
+		blockedLog:  loglimit.Limiter{Interval: reportInterval},
+		conflictLog: loglimit.Limiter{Interval: reportInterval},
+		spellingLog: loglimit.Limiter{Interval: reportInterval},
+		failureLog:  loglimit.Limiter{Interval: reportInterval},
+	}
+	leader := keyLeader{sm}
+	k.asker = &keyAsker{leader: leader, host: sm.host, keys: &k.logKeys, meetings: &k.meetings}
+	k.replier = keyReplier{leader: leader, host: sm.host, raft: sm.raft, keys: &k.logKeys, meetings: &k.meetings}
+	sm.keys = k
+}
+
+// replaceAsker cancels all intents, and voids the responses that are still to come.
+func (k *keyState) replaceAsker() {
+	old := k.asker
+	old.close()
+	k.asker = &keyAsker{leader: old.leader, host: old.host, keys: old.keys, meetings: old.meetings}
 }
 
 func (sm *stateMachine) openKeyIndex() *keyindex.Index {
@@ -148,7 +167,7 @@ func (sm *stateMachine) resetPendingKeys() {
 func (sm *stateMachine) stopServingKeys() {
 	if sm.keys != nil {
 		sm.rejectQueued(raftgroup.ErrNotLeader)
-		sm.keys.replying.failInquiries(raftgroup.ErrNotLeader)
+		sm.keys.replier.failAll(raftgroup.ErrNotLeader)
 		sm.keys.meetings = keyround.Meetings{}
 		sm.resetPendingKeys()
 		sm.keys.index.DropTags()

@@ -60,7 +60,7 @@ func (sm *stateMachine) decideReused(now time.Time, s *Submission, d dedupe.Deci
 		at = len(k.queue)
 	}
 	if at == 0 { // the current round did not ask about this batch
-		k.asking.round = nil
+		k.asker.endRound()
 	}
 
 	s.reused = &d

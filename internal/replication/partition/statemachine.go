@@ -252,7 +252,7 @@ func (sm *stateMachine) Fail(err error) {
 	sm.failComparisons()
 	if sm.keys != nil {
 		sm.failQueued()
-		sm.keys.replying.failInquiries(sm.raft.OfflineError())
+		sm.keys.replier.failAll(sm.raft.OfflineError())
 	}
 
 	sm.cancelRejectionsAfter(0, sm.raft.OfflineError())
