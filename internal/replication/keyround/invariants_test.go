@@ -14,7 +14,7 @@ type violation string
 
 const (
 	storedTwice            violation = "two partitions hold the key"
-	droppedWithoutOriginal violation = "a copy is dropped before an original is committed"
+	droppedWithoutOriginal violation = "a duplicate is dropped before an original is committed"
 	missesKey              violation = "a key is added that was stored before its round, under older settings"
 	neverDecided           violation = "a batch is never stored or dropped"
 )
@@ -48,23 +48,23 @@ const (
 
 func TestModelKeepsInvariants(t *testing.T) {
 	scenarios := []scenario{
-		{copies: []int8{2, 2}, added: 1, faults: faults{elections: 1, timeouts: 1, expiries: 1}},
-		{copies: []int8{1, 1}, faults: faults{elections: 3}},
-		{copies: []int8{1, 1, 1}, added: 1},
+		{batches: []int8{2, 2}, added: 1, faults: faults{elections: 1, timeouts: 1, expiries: 1}},
+		{batches: []int8{1, 1}, faults: faults{elections: 3}},
+		{batches: []int8{1, 1, 1}, added: 1},
 	}
 	if testsize.Pick(false, true) {
 		scenarios = append(scenarios,
-			scenario{copies: []int8{2, 2}, added: 1, faults: faults{elections: 2, timeouts: 1, expiries: 1}},
-			scenario{copies: []int8{1, 1}, switchesScope: true, faults: faults{elections: 1}})
+			scenario{batches: []int8{2, 2}, added: 1, faults: faults{elections: 2, timeouts: 1, expiries: 1}},
+			scenario{batches: []int8{1, 1}, switchesScope: true, faults: faults{elections: 1}})
 	}
 	if *fullModel {
 		scenarios = append(scenarios,
-			scenario{copies: []int8{1, 1}, upgrades: true, faults: faults{elections: 3, timeouts: 1}},
-			// Three partitions have too many states for a copy in each and all faults at once.
-			scenario{copies: []int8{1, 0, 1}, faults: faults{elections: 2, timeouts: 1, expiries: 1}},
-			scenario{copies: []int8{1, 0, 1}, added: 1, faults: faults{elections: 1, timeouts: 1, expiries: 1}},
-			scenario{copies: []int8{1, 2, 1}, faults: faults{timeouts: 1, expiries: 1}},
-			scenario{copies: []int8{1, 1, 1}, faults: faults{elections: 1, timeouts: 1}})
+			scenario{batches: []int8{1, 1}, upgrades: true, faults: faults{elections: 3, timeouts: 1}},
+			// Three partitions have too many states for a batch in each and all faults at once.
+			scenario{batches: []int8{1, 0, 1}, faults: faults{elections: 2, timeouts: 1, expiries: 1}},
+			scenario{batches: []int8{1, 0, 1}, added: 1, faults: faults{elections: 1, timeouts: 1, expiries: 1}},
+			scenario{batches: []int8{1, 2, 1}, faults: faults{timeouts: 1, expiries: 1}},
+			scenario{batches: []int8{1, 1, 1}, faults: faults{elections: 1, timeouts: 1}})
 	}
 	for _, sc := range scenarios {
 		t.Logf("%+v: %d states", sc, mustKeepInvariants(t, sc))
@@ -79,27 +79,27 @@ func TestModelBreaksInvariantWithWeakenedRule(t *testing.T) {
 		want     violation
 		scenario scenario
 	}{
-		{noIntents, storedTwice, scenario{copies: once}},
-		{noCanceling, storedTwice, scenario{copies: once}},
-		{ignoresProposals, storedTwice, scenario{copies: once}},
-		{proposalIsStored, droppedWithoutOriginal, scenario{copies: once}},
-		{intentIsStored, droppedWithoutOriginal, scenario{copies: once}},
-		{noConfirmation, storedTwice, scenario{copies: once, faults: faults{elections: 1}}},
-		{ignoresQueryTerms, storedTwice, scenario{copies: once, faults: faults{elections: 1}}},
-		{ignoresReplyTerms, storedTwice, scenario{copies: once, faults: faults{elections: 1}}},
-		{meetsOldTerm, storedTwice, scenario{copies: once, faults: faults{elections: 2}}},
-		{meetingsOutliveTerm, storedTwice, scenario{copies: once, faults: faults{elections: 2}}},
-		{ignoresRevision, missesKey, scenario{copies: once, switchesScope: true, faults: faults{elections: 1}}},
-		{ignoresVersion, storedTwice, scenario{copies: once, upgrades: true, faults: faults{elections: 1}}},
-		{repliesBeforeApplying, storedTwice, scenario{copies: once, faults: faults{elections: 1}}},
-		{noTermCheck, storedTwice, scenario{copies: once, faults: faults{elections: 2}}},
-		{countsEarlierRound, storedTwice, scenario{copies: once, faults: faults{timeouts: 1}}},
-		{silenceIsFree, storedTwice, scenario{copies: once, faults: faults{timeouts: 1}}},
-		{addsWithoutIntent, storedTwice, scenario{copies: twice, faults: faults{expiries: 1}}},
-		{noCountCheck, storedTwice, scenario{copies: once, added: 1}},
-		{checksUncommittedCount, storedTwice, scenario{copies: once, added: 1, faults: faults{elections: 1}}},
-		{intentAlwaysBusy, neverDecided, scenario{copies: once}},
-		{intentAlwaysCancels, neverDecided, scenario{copies: once}},
+		{noIntents, storedTwice, scenario{batches: once}},
+		{noCanceling, storedTwice, scenario{batches: once}},
+		{ignoresProposals, storedTwice, scenario{batches: once}},
+		{proposalIsStored, droppedWithoutOriginal, scenario{batches: once}},
+		{intentIsStored, droppedWithoutOriginal, scenario{batches: once}},
+		{noConfirmation, storedTwice, scenario{batches: once, faults: faults{elections: 1}}},
+		{ignoresQueryTerms, storedTwice, scenario{batches: once, faults: faults{elections: 1}}},
+		{ignoresReplyTerms, storedTwice, scenario{batches: once, faults: faults{elections: 1}}},
+		{meetsOldTerm, storedTwice, scenario{batches: once, faults: faults{elections: 2}}},
+		{meetingsOutliveTerm, storedTwice, scenario{batches: once, faults: faults{elections: 2}}},
+		{ignoresRevision, missesKey, scenario{batches: once, switchesScope: true, faults: faults{elections: 1}}},
+		{ignoresVersion, storedTwice, scenario{batches: once, upgrades: true, faults: faults{elections: 1}}},
+		{repliesBeforeApplying, storedTwice, scenario{batches: once, faults: faults{elections: 1}}},
+		{noTermCheck, storedTwice, scenario{batches: once, faults: faults{elections: 2}}},
+		{countsEarlierRound, storedTwice, scenario{batches: once, faults: faults{timeouts: 1}}},
+		{silenceIsFree, storedTwice, scenario{batches: once, faults: faults{timeouts: 1}}},
+		{addsWithoutIntent, storedTwice, scenario{batches: twice, faults: faults{expiries: 1}}},
+		{noCountCheck, storedTwice, scenario{batches: once, added: 1}},
+		{checksUncommittedCount, storedTwice, scenario{batches: once, added: 1, faults: faults{elections: 1}}},
+		{intentAlwaysBusy, neverDecided, scenario{batches: once}},
+		{intentAlwaysCancels, neverDecided, scenario{batches: once}},
 	} {
 		t.Run(string(test.weakened), func(t *testing.T) {
 			if !test.scenario.switchesScope { // TestModelKeepsInvariants has that large one

@@ -7,17 +7,17 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 )
 
-// This file models a topic whose partitions all get copies of one key. Intents and replies go
-// through a real Round and real Meetings. The rest follows keyask.go, keydecide.go and keyreply.go
-// of package partition, but has no clock: producers retry forever, a leader learns of new settings at
-// any time, and a deposed leader can stay unaware for as long as it likes.
+// This file models a topic whose partitions all get batches with the same key. Intents and replies
+// go through a real Round and real Meetings. The rest follows keyask.go, keydecide.go and
+// keyreply.go of package partition, but has no clock: producers retry forever, a leader learns of
+// new settings at any time, and a deposed leader can stay unaware for as long as it likes.
 
 const maxPartitions = 3
 
 // scenario bounds the model.
 type scenario struct {
-	copies []int8 // how many batches with the key each partition gets
-	added  int8   // how many of those partitions are added while the others work
+	batches []int8 // how many batches with the key each partition gets
+	added   int8   // how many of those partitions are added while the others work
 	// switchesScope lets the topic change to partition scope and back.
 	switchesScope bool
 	// upgrades starts at cluster version 3, and lets each leader learn of version 4 at any time.
@@ -27,7 +27,7 @@ type scenario struct {
 
 // counts returns the partition count in each revision of the settings. In partition scope it is 1.
 func (sc scenario) counts() []int8 {
-	all := int8(len(sc.copies))
+	all := int8(len(sc.batches))
 	switch {
 	case sc.switchesScope:
 		return []int8{all, 1, all}
@@ -88,8 +88,8 @@ type contents struct {
 	partitions int8 // the count in the settings; 0 in a partition that is being added
 	revision   int8
 	holdsKey   bool
-	// keyRevision is the revision under which the key was stored, and unasked means that this was in
-	// partition scope.
+	// keyRevision is the revision under which the key was stored, and unasked means that this was
+	// in partition scope.
 	keyRevision     int8
 	unasked         bool
 	version3        bool // queries and replies have no terms
@@ -121,8 +121,8 @@ func (l *log) truncate(proposed int8) {
 type attempt struct {
 	running, intent bool
 	state           State
-	// heldElsewhere means that another partition held the key when the attempt began, and had stored
-	// it under settings that are not newer.
+	// heldElsewhere means that another partition held the key when the attempt began, and had
+	// stored it under settings that are not newer.
 	heldElsewhere bool
 }
 
@@ -191,8 +191,8 @@ func (m *model) withMeetings(p *partition, use func(*Meetings)) {
 	}
 }
 
-// initial returns a topic whose first leaders have met each other over other keys. Leaders that have
-// not met arise from elections and added partitions.
+// initial returns a topic whose first leaders have met each other over other keys. Leaders that
+// have not met arise from elections and added partitions.
 func (m *model) initial() world {
 	w, founders := world{remaining: m.faults}, m.counts()[0]
 	for i := range founders {
@@ -210,11 +210,11 @@ func (m *model) initial() world {
 // undecided batch never asks again, and a deposed leader matters only while another one asks.
 func (m *model) forget(w *world) {
 	var unfinished int8
-	for i := range m.copies {
+	for i := range m.batches {
 		unfinished += m.undecided(i, w.partitions[i].log.committed())
 	}
 
-	for i := range m.copies {
+	for i := range m.batches {
 		p := &w.partitions[i]
 		if m.undecided(i, p.log.pending()) == 0 && m.weakened != meetingsOutliveTerm {
 			p.meetings = meetings{}
@@ -234,7 +234,7 @@ func (m *model) fork(w *world, a action, i, other int) (*world, *partition) {
 
 // addSteps adds every step that is possible in w.
 func (m *model) addSteps(w *world) {
-	for i := range m.copies {
+	for i := range m.batches {
 		p := &w.partitions[i]
 		if p.log.proposed > 0 {
 			_, next := m.fork(w, commits, i, i)
@@ -249,7 +249,7 @@ func (m *model) addSteps(w *world) {
 			_, next := m.fork(w, stepsDown, i, i)
 			next.deposed = partition{}.deposed
 		}
-		for to := range m.copies {
+		for to := range m.batches {
 			m.addMeeting(w, i, to)
 			m.addReplySteps(w, i, to)
 			m.addNetworkSteps(w, i, to)
@@ -260,7 +260,7 @@ func (m *model) addSteps(w *world) {
 	}
 }
 
-func (m *model) undecided(i int, c contents) int8 { return m.copies[i] - c.stored - c.dropped }
+func (m *model) undecided(i int, c contents) int8 { return m.batches[i] - c.stored - c.dropped }
 
 // addQueueSteps moves the first undecided batch of partition i on.
 func (m *model) addQueueSteps(w *world, i int) {
@@ -275,7 +275,7 @@ func (m *model) addQueueSteps(w *world, i int) {
 	case p.calls != [maxPartitions]call{}:
 		_, next := m.fork(w, collects, i, i)
 		m.collect(next)
-	default: // a separate step, since a rewrite or a dead letter can delay the decision
+	default: // a separate step, since a rewrite or the write of a conflict can delay the decision
 		_, next := m.fork(w, decides, i, i)
 		decided := m.decide(next)
 		next.attempt = attempt{}
@@ -539,7 +539,7 @@ func (m *model) addElection(w *world, i int, kept int8) {
 	}
 	// The deposed leader still replies to the queries that it has confirmed, from its stale log. At
 	// worst it has given up its intent by then.
-	for from := range m.copies {
+	for from := range m.batches {
 		if c := &next.partitions[from].calls[i]; c.phase == confirmed {
 			*c = m.reply(*c, &partition{log: p.log, term: p.term}, from, i)
 		}
@@ -555,7 +555,7 @@ func (m *model) addElection(w *world, i int, kept int8) {
 // check returns the safety invariant that w breaks, if any, and whether all batches are decided.
 func (m *model) check(w *world) (broken violation, finished bool) {
 	var holders, stored, dropped, undecided int8
-	for i := range m.copies {
+	for i := range m.batches {
 		c := w.partitions[i].log.committed()
 		if c.missedKey {
 			return missesKey, false

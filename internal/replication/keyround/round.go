@@ -7,10 +7,10 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
 
-// Round is one attempt to get the other partitions' consent to a set of keys. The leader calls Add
-// for all of them. It then sends what Next returns and passes each partition's reply to Record,
-// until Next returns nothing. A nil Round has no keys, and supports the methods that
-// read the result.
+// Round is one attempt to learn from the other partitions that a set of keys is free. The leader
+// calls Add for all of them. It then sends what Next returns and passes each partition's reply to
+// Record, until Next returns nothing. A nil Round has no keys, and supports the methods that read
+// the result.
 type Round struct {
 	positions    map[keyindex.Fingerprint]int32 // in keys, fingerprints and outcomes
 	keys         [][]byte
@@ -133,8 +133,9 @@ func (r *Round) find(fp keyindex.Fingerprint) *outcome {
 // Has reports whether a key was added.
 func (r *Round) Has(fp keyindex.Fingerprint) bool { return r.find(fp) != nil }
 
-// Contest returns the reply of the round's partition, own, to another one that wants to store a key.
-// own must neither hold the key nor have proposed it. If both intend to store it, the lower one wins.
+// Contest returns the reply of the round's partition, own, to another one that wants to store a
+// key. own must neither hold the key nor have proposed it. If both intend to store it, the lower
+// one wins.
 func (r *Round) Contest(fp keyindex.Fingerprint, own, other int32) State {
 	o := r.find(fp)
 	switch {

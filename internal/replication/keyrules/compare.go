@@ -12,10 +12,10 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 )
 
-// This file says whether a record is a retry of another one. Equal bytes cannot be required, because
-// clients build a retry again: kafkajs gives it new timestamps, and old versions of sarama run their
-// interceptors and encoders once more. So the retry can have one more header, a second idempotency
-// key after the first, or the fields of its value in another order.
+// This file says whether a record is a retry of another one. Equal bytes cannot be required,
+// because clients build a retry again: kafkajs gives it new timestamps, and old versions of sarama
+// run their interceptors and encoders once more. So the retry can have one more header, a second
+// idempotency key after the first, or the fields of its value in another order.
 //
 // If the original has an idempotency key, that alone decides. Otherwise a record is a retry unless
 // it has another record key or value, or an idempotency key.
@@ -30,7 +30,8 @@ const (
 	SameRecords Likeness = iota
 	// ChangedHeaders is a retry that differs only in headers, and has the same idempotency key.
 	ChangedHeaders
-	// ChangedPayloads is a retry that has the same idempotency key, and another record key or value.
+	// ChangedPayloads is a retry that has the same idempotency key, and another record key or
+	// value.
 	ChangedPayloads
 	// ChangedKeys is a retry whose last idempotency key is not that of its original.
 	ChangedKeys
@@ -44,9 +45,9 @@ const (
 // about 8 MiB. A batch of the default maximum size has fewer, unless it is compressed.
 const maxOutlineItems = 1 << 17
 
-// CompareRetry compares each record of the batch stored with the one that has its offset delta in the
-// batch sent. stored may have lost records to idempotency keys or compaction. Both must start with a
-// valid header. It fails as Scheme.ExtractBatch does, with UnknownRecords.
+// CompareRetry compares each record of the batch stored with the one that has its offset delta in
+// the batch sent. stored may have lost records to idempotency keys or compaction. Both must start
+// with a valid header. It fails as Scheme.ExtractBatch does, with UnknownRecords.
 func (c *Codecs) CompareRetry(s Settings, stored, sent []byte) (Likeness, error) {
 	storedHeader, _ := batch.ParseHeader(stored)
 	sentHeader, _ := batch.ParseHeader(sent)
@@ -70,7 +71,7 @@ func (c *Codecs) CompareRetry(s Settings, stored, sent []byte) (Likeness, error)
 		result = UnknownRecords
 	}
 	for _, original := range originals {
-		// The batch sent has no gaps, but its outline may end early.
+		// The batch sent has no offset gaps, but its outline may end early.
 		if int(original.delta) >= len(retries) {
 			return max(result, UnknownRecords), nil
 		}
@@ -103,8 +104,8 @@ type fieldHash uint64
 // recordOutline has what a comparison needs of a record.
 type recordOutline struct {
 	delta int32
-	// headerKey is the idempotency key in the header dedup.header, on any topic. headerKeys has every
-	// occurrence of that header.
+	// headerKey is the idempotency key in the header dedup.header, on any topic. headerKeys has
+	// every occurrence of that header.
 	headerKey  fieldHash
 	headerKeys []fieldHash
 	// recordKey is set if the record key is the idempotency key.
@@ -146,8 +147,8 @@ func (o *recordOutline) hasRetry(sent *recordOutline) bool {
 
 // outline returns the outlines of the records of batch b, or of the first ones at maxOutlineItems.
 //
-// Batches are compared by their outlines, because large ones are decompressed into shared memory. Two
-// callers that each waited for the memory for a second batch could wait forever.
+// Batches are compared by their outlines, because large ones are decompressed into shared memory.
+// Two callers that each waited for the memory for a second batch could wait forever.
 func (c *Codecs) outline(s Settings, b []byte) ([]recordOutline, error) {
 	h, _ := batch.ParseHeader(b)
 	f := c.get()

@@ -50,7 +50,7 @@ type Outcome uint8
 const (
 	// AllNew: the batch is stored unchanged.
 	AllNew Outcome = iota + 1
-	// Mixed: the batch is stored without its duplicates, which leave gaps.
+	// Mixed: the batch is stored without its duplicates, which leave offset gaps.
 	Mixed
 	// DuplicatesOnly: a Duplicates frame is stored, which takes no offset.
 	DuplicatesOnly
@@ -81,8 +81,8 @@ func (v *Verdict) NeedsFrame() bool { return v.Outcome != AllNew || len(v.Added)
 
 // Decide finds the duplicates of a batch. k must come from the state's scheme. lookup returns the
 // newest stored or proposed row with the fingerprint of k.List[i]; it is called at most once for
-// each distinct fingerprint. For the keys that the partition lacks, elsewhere, unless it is nil, returns a
-// record in another partition. Decide changes no state.
+// each distinct fingerprint. For the keys that the partition lacks, elsewhere, unless it is nil,
+// returns a record in another partition. Decide changes no state.
 //
 // The error wraps ErrMissingKey, ErrKeyTooLong, ErrTooManyKeys or ErrConflict. With the last, the
 // verdict is complete.
@@ -118,8 +118,8 @@ func (s *State) Decide(
 		ErrConflict, v.FirstConflict, k.Records, original)
 }
 
-// CheckLimits returns an error that wraps ErrKeyTooLong or ErrTooManyKeys if k lacks the batch's keys
-// because they exceed a limit.
+// CheckLimits returns an error that wraps ErrKeyTooLong or ErrTooManyKeys if k lacks the batch's
+// keys because they exceed a limit.
 func (k *Keys) CheckLimits() error {
 	switch {
 	case k.tooLong != nil:

@@ -24,7 +24,7 @@ var reencoders = []func(b []byte) ([]byte, error){
 			keys = append(keys, Key{Fingerprint: row.Fingerprint, Checksum: row.Checksum, Delta: int32(row.Offset - f.base)})
 		}
 		h := batch.Header{BaseOffset: f.base, CRC: f.crc, Count: MaxKeysPerBatch}
-		if f.gaps {
+		if f.offsetGaps {
 			h.LastOffsetDelta = h.Count
 		}
 		return AppendKeys(nil, h, keys, f.Counts, f.Digest), err
@@ -37,7 +37,8 @@ var sampleCounts = Counts{1, 2, 3, 4}
 
 var sampleDigest = Digest{0xd1, 15: 0xd2}
 
-// fullState returns a state that uses every field of cluster version 3, or with hashed of version 4.
+// fullState returns a state that uses every field of cluster version 3, or with hashed of version
+// 4.
 func fullState(hashed bool) *State {
 	settings := testSettings()
 	settings.IgnoreCase, settings.Partitions, settings.Missing, settings.Conflict = true, 6, MissingReject, ConflictDeadLetter

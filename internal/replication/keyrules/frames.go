@@ -179,11 +179,11 @@ type KeysFrame struct {
 	// Digest is zero unless the batch has a producer ID and has lost duplicates.
 	Digest Digest
 
-	gaps      bool
-	base      batch.Offset
-	crc       uint32
-	lastDelta int32  // -1 without keys
-	keys      []byte // encoded
+	offsetGaps bool
+	base       batch.Offset
+	crc        uint32
+	lastDelta  int32  // -1 without keys
+	keys       []byte // encoded
 }
 
 // ParseKeys validates all of b as written by AppendKeys. The result aliases b.
@@ -207,13 +207,13 @@ func ParseKeys(b []byte) (KeysFrame, error) {
 	}
 
 	f := KeysFrame{
-		Counts:    counts,
-		Digest:    digest,
-		gaps:      b[0]&flagGaps != 0,
-		base:      batch.Offset(order.Uint64(b[1:])),
-		crc:       order.Uint32(b[9:]),
-		lastDelta: -1,
-		keys:      b[start:],
+		Counts:     counts,
+		Digest:     digest,
+		offsetGaps: b[0]&flagGaps != 0,
+		base:       batch.Offset(order.Uint64(b[1:])),
+		crc:        order.Uint32(b[9:]),
+		lastDelta:  -1,
+		keys:       b[start:],
 	}
 	if b[0]&^(flagGaps|flagCounts|flagDigest) != 0 || f.base < 0 || f.base > batch.MaxBaseOffset {
 		return KeysFrame{}, fmt.Errorf("parse keys frame: invalid flags %#x or base offset %d", b[0], f.base)
@@ -234,7 +234,7 @@ func (f KeysFrame) Len() int { return len(f.keys) / keyBytes }
 
 // Belongs reports whether the frame was written for the batch with header h.
 func (f KeysFrame) Belongs(h batch.Header) bool {
-	return f.base == h.BaseOffset && f.crc == h.CRC && f.gaps == h.HasGaps() &&
+	return f.base == h.BaseOffset && f.crc == h.CRC && f.offsetGaps == h.HasGaps() &&
 		f.lastDelta <= h.LastOffsetDelta && f.Len() <= int(h.Count)
 }
 
@@ -242,7 +242,7 @@ func (f KeysFrame) Belongs(h batch.Header) bool {
 // the header h. It returns none if a record of the batch has no key, because the frame then lacks
 // that record's offset.
 func (f KeysFrame) Dropped(h batch.Header) (dropped []gaps.Range) {
-	if !f.gaps || !f.Belongs(h) || f.Len() != int(h.Count) {
+	if !f.offsetGaps || !f.Belongs(h) || f.Len() != int(h.Count) {
 		return nil
 	}
 

@@ -12,8 +12,8 @@ import (
 // MaxKeysPerBatch limits the records with an idempotency key in one batch.
 const MaxKeysPerBatch = 1 << 18
 
-// With dedup.scope=topic, the keys themselves are sent to the other partitions. These limit one key,
-// and all but the last of a batch together.
+// With dedup.scope=topic, the keys themselves are sent to the other partitions. These limit one
+// key, and all but the last of a batch together.
 const (
 	TopicKeyBytesMax    = wire.TopicKeyBytesMax
 	RawBytesPerBatchMax = 16 << 20
@@ -48,8 +48,8 @@ type Keys struct {
 	// List is in record order.
 	List []Key
 	// Records counts the batch's records, and Missing those without an idempotency key. Keyless
-	// counts those with an idempotency key but no record key, whose copies a producer may send to
-	// different partitions; it is 0 with dedup.scope=topic.
+	// counts those with an idempotency key but no record key, whose duplicates a producer may send
+	// to different partitions; it is 0 with dedup.scope=topic.
 	Records, Missing, Keyless int32
 	// OtherCase counts the Missing records that have their key in a header whose name differs from
 	// dedup.header only in case. Spelling is the first such name.

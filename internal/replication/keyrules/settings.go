@@ -48,7 +48,8 @@ const (
 	ConflictDrop Conflict = iota
 	// ConflictReject rejects the record's batch.
 	ConflictReject
-	// ConflictDeadLetter drops the record once a copy of it is committed as a dead letter.
+	// ConflictDeadLetter drops the record once it is committed to __dedup_conflicts. It is named
+	// after its value of dedup.conflict.
 	ConflictDeadLetter
 )
 
@@ -101,8 +102,8 @@ type Settings struct {
 // Enabled reports whether the topic has idempotency keys.
 func (s Settings) Enabled() bool { return s.By != ByNone }
 
-// Agreement holds the settings that all partitions of a topic must share before one of them can rely
-// on what another says about a key.
+// Agreement holds the settings that all partitions of a topic must share before one of them can
+// rely on what another says about a key.
 type Agreement struct {
 	By         By
 	Header     string

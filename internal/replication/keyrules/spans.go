@@ -10,7 +10,8 @@ import (
 
 // Log times, in milliseconds.
 const (
-	// minute is the length of a span, and the age that the clock entry before a batch never reaches.
+	// minute is the length of a span, and the age that the clock entry before a batch never
+	// reaches.
 	minute = 60_000
 	// idleClockInterval limits the log time that a restart or failover of an idle partition loses.
 	idleClockInterval = 10 * minute
@@ -158,8 +159,9 @@ func (s *State) Admit(logTime int64, added int) (evict Change, must bool, err er
 	return evict, must, nil
 }
 
-// AdmitMirrored is Admit for a mirror, which evicts keys of any age. Their age starts at the copy, so
-// waiting for it would only delay the newer keys, which are those that the source still holds.
+// AdmitMirrored is Admit for a mirror, which evicts keys of any age. Their age starts when they are
+// mirrored, so waiting for it would only delay the newer keys, which are those that the source
+// still holds.
 func (s *State) AdmitMirrored(added int) (evict Change, must bool) {
 	excess := min(s.held+int64(added)-s.last.Settings.KeysMax, s.held)
 

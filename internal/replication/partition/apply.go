@@ -92,7 +92,7 @@ func (sm *stateMachine) applyBatch(now time.Time, e *pb.Entry, frame *keyrules.K
 	sm.savePriorWindow(now, e, id)
 	sm.table.Record(id, h.BaseOffset, h.AppendTime())
 	sm.table.NoteArrival(id.ID, sm.logTime(now))
-	sm.gaps.Applied(id)
+	sm.sequenceGaps.Applied(id)
 
 	sections.NoteGaps(&sm.offsetGaps, sm.table.Rules(), h, e.GetData(), frame)
 	if h.HasGaps() {

@@ -18,8 +18,8 @@ type ChecksumComparison struct {
 	Leader, Own uint64       // checksums of the producer state
 }
 
-// stageChecksum stages the checksum of the state of producers, keys, transactions and share groups at
-// this log position. A replica whose own differs avoids leadership until a later one matches.
+// stageChecksum stages the checksum of the state of producers, keys, transactions and share groups
+// at this log position. A replica whose own differs avoids leadership until a later one matches.
 func (sm *stateMachine) stageChecksum() {
 	if sm.raft.IsReplicated() {
 		sum := sm.pending.Checksum() + sm.pendingKeys().Checksum() + sm.txns.pending.Checksum() +
@@ -49,7 +49,7 @@ func (c checksumCommand) appendTo(dst []byte) []byte {
 func (checksumCommand) addToPending(*stateMachine) {}
 
 func (c checksumCommand) apply(sm *stateMachine, now time.Time) error {
-	if now.Sub(sm.compared) < minChecksumInterval && !sm.raft.Diverged() {
+	if now.Sub(sm.checksumCompared) < minChecksumInterval && !sm.raft.Diverged() {
 		return nil
 	}
 
@@ -61,7 +61,7 @@ func (c checksumCommand) apply(sm *stateMachine, now time.Time) error {
 			"checksum", own, "leader_checksum", c.sum)
 	}
 
-	sm.compared = now
+	sm.checksumCompared = now
 	sm.checksumComparison = ChecksumComparison{Offset: sm.highWatermark, Leader: c.sum, Own: own}
 	sm.raft.SetDiverged(own != c.sum)
 	return nil

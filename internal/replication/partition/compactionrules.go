@@ -160,7 +160,7 @@ func (c Compaction) cleanableBefore(wall int64, segments []seglog.SegmentInfo, f
 }
 
 // bytesBetween estimates the size of the records in [from, to). A segment that lies partly in the
-// range counts by its share of the offsets.
+// range counts by its fraction of the offsets.
 func bytesBetween(segments []seglog.SegmentInfo, from, to batch.Offset) (bytes int64) {
 	for _, s := range segments {
 		if within := min(s.NextOffset, to) - max(s.FirstOffset, from); within > 0 {

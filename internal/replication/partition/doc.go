@@ -31,7 +31,7 @@
 // only the leader decides such things, and writes each decision into the log as a command.
 // command.go shows how to add one. Log time is explained in logtime.go, compaction in
 // compactionrules.go, idempotency keys in keys.go, reused sequences in reuse.go, transactions in
-// txnjoin.go, mirrors in copy.go, share groups in sharestate.go, and the limits on memory in
+// txnjoin.go, mirrors in mirror.go, share groups in sharestate.go, and the limits on memory in
 // waiters.go.
 //
 // # Invariants
@@ -68,7 +68,7 @@
 //     them when compaction removes a batch.
 //  17. Batches are decided in call order, except that others pass a transactional batch that waits
 //     for a join, and those pass a batch that waits for its keys. Every accepted batch has an
-//     entry. A retry gets its response only after its comparison, which delays no other batch
+//     entry. A retry gets its response only after its retry comparison, which delays no other batch
 //     unless the partition has idempotency keys.
 //  18. A transaction opens only by the response to a join of the same term, and only if its marker
 //     has not arrived since the call.

@@ -29,7 +29,8 @@ func (r *Replica) peekReply(q *keyround.Query) (reply keyround.Reply) {
 	return reply
 }
 
-// repliesUnconfirmed reports whether this replica may reply to q at once, and learns nothing from it.
+// repliesUnconfirmed reports whether this replica may reply to q at once, and learns nothing from
+// it.
 func (rp *keyReplier) repliesUnconfirmed(q *keyround.Query) bool {
 	k := rp.keys
 	if !rp.raft.Ready() || !k.pending.Scheme().Hashed() {

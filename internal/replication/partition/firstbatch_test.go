@@ -31,7 +31,7 @@ func openWithExpired(t *testing.T, change func(*Settings)) *stack {
 func awaitsFirstBatch(c *stateMachine, s batch.Identity) bool {
 	d := dedupe.Decision{Outcome: dedupe.Append, Reason: dedupe.UnknownProducerMaybeExpired}
 	s.First = batch.AddSequence(s.Last, 1)
-	c.gaps.Check(&d, s, time.Time{}, time.Time{})
+	c.sequenceGaps.Check(&d, s, time.Time{}, time.Time{})
 	return d.Outcome != dedupe.Append
 }
 
@@ -132,7 +132,7 @@ func TestStoredBatchIsNotAPendingFirstBatch(t *testing.T) {
 		if awaitsFirstBatch(c, h.Identity()) {
 			t.Error("stored batch is tracked as a pending first batch")
 		}
-		c.gaps.HoldFirst(h.Identity(), now)
+		c.sequenceGaps.HoldFirst(h.Identity(), now)
 	})
 	s.accepted(next(7, 6)) // applied
 	if awaitsFirstBatch(s.partition.sm, h.Identity()) {

@@ -42,19 +42,20 @@ func TestFreshCoversOnlyRecentWrites(t *testing.T) {
 	}
 }
 
-// A fetch must see a batch that ends the log with a gap. Once another follows, both are sent unread.
+// A fetch must see a batch that ends the log with a gap. Once another follows, both are sent
+// unread.
 func TestBatchWithGapsIsNotFreshAtTheLogEnd(t *testing.T) {
 	withAndWithoutKeys(t, func(t *testing.T, _ *cluster, l *clusterNode) {
 		for _, x := range []struct {
 			batch []byte
 			fresh bool
 		}{
-			{copyOf(0, 0, "a=1"), true},
-			{copyOf(1, 3, "b=1"), false},
-			{copyOf(4, 4, "c=1"), true},
+			{mirroredBatch(0, 0, "a=1"), true},
+			{mirroredBatch(1, 3, "b=1"), false},
+			{mirroredBatch(4, 4, "c=1"), true},
 			{batch.NewFiller(5, 9), false},
 		} {
-			must(t, l.copy(x.batch).Err)
+			must(t, l.produceMirrored(x.batch).Err)
 			all, stable := l.p.Fresh(0, 1<<20) != nil, l.p.FreshStable(0, 1<<20) != nil
 			if all != x.fresh || stable != x.fresh {
 				t.Errorf("up to offset %d: fresh = %v, and %v for read_committed, want %v",

@@ -20,8 +20,8 @@ import (
 )
 
 // FuzzApply checks that a committed entry is applied, or fails with ErrNewerLog or a MismatchError.
-// A snapshot of the result must be readable. Batches have valid headers, since the log has validated
-// them.
+// A snapshot of the result must be readable. Batches have valid headers, since the log has
+// validated them.
 func FuzzApply(f *testing.F) {
 	f.Add(raftlog.EncodeCommand(seglog.KindClock, binary.BigEndian.AppendUint64(nil, 1_790_000_000_000)), []byte{})
 	f.Add(raftlog.EncodeCommand(seglog.KindClock, nil), make([]byte, batch.HeaderSize))
@@ -39,8 +39,8 @@ func FuzzApply(f *testing.F) {
 	f.Add(keyrules.AppendKeys(raftlog.EncodeCommand(seglog.KindKeys, nil), h, make([]keyrules.Key, 1), keyrules.Counts{Stored: 1}, keyrules.Digest{}), keyed)
 	f.Add(keyed, keyrules.Duplicates{Identity: batch.Identity{ID: 8}}.AppendTo(raftlog.EncodeCommand(seglog.KindDuplicates, nil)))
 	f.Add(keyed, raftlog.EncodeCommand(seglog.KindKeySettings, enable.AppendTo(nil)))
-	copies := keyrules.Duplicates{Identity: batch.Identity{ID: 8}, Response: NoOffset, Counts: keyrules.Counts{Duplicate: 1}}
-	f.Add(copies.AppendTo(raftlog.EncodeCommand(seglog.KindDuplicates, nil)), keyed)
+	duplicates := keyrules.Duplicates{Identity: batch.Identity{ID: 8}, Response: NoOffset, Counts: keyrules.Counts{Duplicate: 1}}
+	f.Add(duplicates.AppendTo(raftlog.EncodeCommand(seglog.KindDuplicates, nil)), keyed)
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		table := dedupe.New(dedupe.RulesVersion, 0)
 		p := &stateMachine{raft: &raftgroup.Core{}, table: table, pending: dedupe.NewPendingState(table), settings: testSettings()}

@@ -86,7 +86,7 @@ func (sm *stateMachine) applyDuplicates(now time.Time, e *pb.Entry, c raftlog.Co
 	sm.savePriorWindow(now, e, id)
 	sm.table.RecordDuplicates(id, sm.highWatermark, frame.Response)
 	sm.table.NoteArrival(id.ID, sm.logTime(now))
-	sm.gaps.Applied(id)
+	sm.sequenceGaps.Applied(id)
 	sm.appliedKeys().Count(frame.Counts)
 	return nil
 }

@@ -16,19 +16,20 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// testTopic is the TopicHost of partition 1. It plays the other partitions and the dead letters.
+// testTopic is the TopicHost of partition 1. It plays the other partitions and __dedup_conflicts.
 type testTopic struct {
-	findings map[int32]map[string]keyround.Finding // by partition and key; all other keys are free
-	secrets  map[int32]keyrules.Secret             // of the partitions with keyed checksums
-	silent   map[int32]bool
-	terms    map[int32]batch.Term // of the leaders that reply
-	last     keyround.Query       // the latest one with keys
-	asked    []string             // the keys of each query that has some
-	probes   int                  // the queries without keys
-	letters  []Conflicts
-	// letterErr is the result of writing dead letters, and of their probes unless probesPass is set.
-	letterErr  error
-	probesPass bool
+	findings  map[int32]map[string]keyround.Finding // by partition and key; all other keys are free
+	secrets   map[int32]keyrules.Secret             // of the partitions with keyed checksums
+	silent    map[int32]bool
+	terms     map[int32]batch.Term // of the leaders that reply
+	last      keyround.Query       // the latest one with keys
+	asked     []string             // the keys of each query that has some
+	probes    int                  // the queries without keys
+	conflicts []Conflicts
+	// conflictsErr is the result of writing conflicts, and of their probes unless probesPass is
+	// set.
+	conflictsErr error
+	probesPass   bool
 	// While holding is set, the responses wait in held.
 	holding bool
 	held    []func()
@@ -72,10 +73,10 @@ func (h *testTopic) QueryKeys(q keyround.Query, to []int32, done func([]keyround
 }
 
 func (h *testTopic) WriteConflicts(c Conflicts, done func(error)) {
-	if len(c.Deltas) > 0 && h.letterErr == nil {
-		h.letters = append(h.letters, c)
+	if len(c.Deltas) > 0 && h.conflictsErr == nil {
+		h.conflicts = append(h.conflicts, c)
 	}
-	err := h.letterErr
+	err := h.conflictsErr
 	if len(c.Deltas) == 0 && h.probesPass {
 		err = nil
 	}
@@ -135,13 +136,13 @@ func (n *clusterNode) wantAsked(want ...string) {
 func TestOneRoundAsksForTheNewKeysOfAllQueuedBatches(t *testing.T) {
 	c, l := topicCluster(t, nil)
 	l.holding = true
-	first, mixed, copies := l.begin("b=1"), l.begin("a=1 b=1 c=1 x=1"), l.begin("x=1 x=1 c=1")
-	wantWaiting(t, first, mixed, copies)
+	first, mixed, duplicates := l.begin("b=1"), l.begin("a=1 b=1 c=1 x=1"), l.begin("x=1 x=1 c=1")
+	wantWaiting(t, first, mixed, duplicates)
 	l.release()
-	c.Until("the responses", copies.ended)
+	c.Until("the responses", duplicates.ended)
 	wantAck(t, first.ack, 1, 0)
 	wantAck(t, mixed.ack, 2, 3)
-	wantAck(t, copies.ack, NoOffset, 3)
+	wantAck(t, duplicates.ack, NoOffset, 3)
 	l.wantAsked("[b]", "[c x]")
 	wantAck(t, l.send("x=1"), NoOffset, 1)
 }
@@ -275,7 +276,7 @@ func TestKeyThatStaysBusyFailsOnlyItsBatch(t *testing.T) {
 
 func TestQueuedBatchesThatFailShareOneTimeout(t *testing.T) {
 	c, l := topicCluster(t, func(s *Settings) { s.Keys.Conflict = keyrules.ConflictDeadLetter })
-	l.letterErr, l.probesPass = ErrKeysBehind, true
+	l.conflictsErr, l.probesPass = ErrKeysBehind, true
 	first, second, behind := l.begin("a=2"), l.begin("a=3"), l.begin("b=1")
 	c.Advance(keyround.Timeout + 200*time.Millisecond)
 	wantAckError(t, first, ErrConflictsUnwritten)
@@ -284,9 +285,9 @@ func TestQueuedBatchesThatFailShareOneTimeout(t *testing.T) {
 
 	// Their retries do not wait again, until a write has succeeded.
 	wantAckError(t, l.begin("a=2"), ErrConflictsUnwritten)
-	l.letterErr = nil
+	l.conflictsErr = nil
 	wantAck(t, l.send("a=2"), 0, 1)
-	l.letterErr = ErrKeysBehind
+	l.conflictsErr = ErrKeysBehind
 	later := l.begin("a=3")
 	wantWaiting(t, later)
 	c.Until("the response", later.ended)
@@ -325,25 +326,25 @@ func TestRoundEndsWithTheSettingsAndTheLeadership(t *testing.T) {
 	l.release()
 }
 
-func TestDeadLettersPrecedeTheirBatch(t *testing.T) {
+func TestConflictsAreWrittenBeforeTheirBatch(t *testing.T) {
 	c, l := topicCluster(t, func(s *Settings) { s.Keys.Conflict = keyrules.ConflictDeadLetter })
 	wantAck(t, l.send("a=1 a=2 x=2 b=1 b=2"), 1, 4)
 	want := []wire.Original{{Partition: 1, Conflict: true}, {Offset: 7, Conflict: true}, {Partition: 1, Offset: -1, Conflict: true}}
-	if len(l.letters) != 1 || !slices.Equal(l.letters[0].Deltas, []int32{1, 2, 4}) || !slices.Equal(l.letters[0].Originals, want) {
-		t.Fatalf("dead letters = %+v, want those of records 1, 2 and 4 with the originals %v", l.letters, want)
+	if len(l.conflicts) != 1 || !slices.Equal(l.conflicts[0].Deltas, []int32{1, 2, 4}) || !slices.Equal(l.conflicts[0].Originals, want) {
+		t.Fatalf("conflicts = %+v, want those of records 1, 2 and 4 with the originals %v", l.conflicts, want)
 	}
 
-	l.letterErr = ErrTooLarge
+	l.conflictsErr = ErrTooLarge
 	wantAckError(t, l.begin("a=3"), ErrTooLarge)
 
-	l.letterErr = ErrDiskFull
+	l.conflictsErr = ErrDiskFull
 	p := l.begin("a=3 c=1")
 	c.Until("the response", p.ended)
 	wantAckError(t, p, ErrConflictsUnwritten)
 	wantAckError(t, l.begin("a=4"), ErrConflictsUnwritten)
 	wantAck(t, l.send("c=1"), 6, 0)
 
-	l.letterErr = nil
+	l.conflictsErr = nil
 	c.Advance(probeInterval)
 	wantAck(t, l.send("a=3"), 0, 1)
 }

@@ -130,16 +130,16 @@ func TestConflictsWithRowsOfOtherPartitions(t *testing.T) {
 
 			wantAck(t, l.pay("new", 0), NoOffset, 1)
 			wantAck(t, l.send("a=1 old=1"), 0, 1)
-			if len(l.letters) != 0 {
-				t.Fatalf("%d dead letters for duplicates, want none", len(l.letters))
+			if len(l.conflicts) != 0 {
+				t.Fatalf("%d conflict writes for duplicates, want none", len(l.conflicts))
 			}
 
 			for amount := uint32(1); amount <= 20; amount++ {
 				wantAck(t, l.pay("new", amount), NoOffset, 1)
 			}
 			wantAck(t, l.send("old=2"), NoOffset, 1)
-			if len(l.letters) != 21 {
-				t.Fatalf("%d dead letters for 21 conflicts", len(l.letters))
+			if len(l.conflicts) != 21 {
+				t.Fatalf("%d conflict writes for 21 conflicts", len(l.conflicts))
 			}
 		})
 	}

@@ -51,7 +51,7 @@ func (sm *stateMachine) decideKeyed(now time.Time, q *queued, stale bool) keySte
 
 	// An earlier batch of this producer is being compared with its original. If it turns out to
 	// have other records, those must be stored first.
-	if sm.comparisons.has(s.identity().ID) && k.pending.Enabled() {
+	if sm.retryComparisons.has(s.identity().ID) && k.pending.Enabled() {
 		return stepWait
 	}
 

@@ -25,7 +25,8 @@ import (
 // retries of stored ones, after a failed lookup.
 
 const (
-	// A job for lookups takes no further batch once it has this many keys, or has copied this many bytes.
+	// A job for lookups takes no further batch once it has this many keys, or has copied this many
+	// bytes.
 	maxLookupKeys  = keyrules.MaxKeysPerBatch
 	maxLookupBytes = 4 << 20
 	// maxRewrittenBytes is the highest max.message.bytes. The topic's own does not apply to a
@@ -239,8 +240,8 @@ type lookupItem struct {
 	invalid error
 }
 
-// startLookups starts a job that looks up the keys of the queued batches, after extracting those that
-// are absent or of another scheme.
+// startLookups starts a job that looks up the keys of the queued batches, after extracting those
+// that are absent or of another scheme.
 func (sm *stateMachine) startLookups() {
 	k := sm.keys
 	index := k.index

@@ -20,8 +20,8 @@ import (
 // Replica posts each request to the loop as an inquiry, and keyReplier takes it from there.
 
 const (
-	// maxInquiryBytes limits the inquiries that wait in one partition. Each counts inquiryBytes, and
-	// for each key its length and inquiryKeyBytes.
+	// maxInquiryBytes limits the inquiries that wait in one partition. Each counts inquiryBytes,
+	// and for each key its length and inquiryKeyBytes.
 	maxInquiryBytes = 32 << 20
 	inquiryBytes    = 4 << 10
 	inquiryKeyBytes = 48
@@ -48,9 +48,9 @@ type inquiry struct {
 	err                                    error
 }
 
-// CheckKeys replies to the query of another partition of the topic. It does not block. It calls done
-// once, on the loop goroutine or before it returns, and done must not block either. A slow disk can
-// delay that without limit.
+// CheckKeys replies to the query of another partition of the topic. It does not block. It calls
+// done once, on the loop goroutine or before it returns, and done must not block either. A slow
+// disk can delay that without limit.
 func (r *Replica) CheckKeys(q keyround.Query, done func(keyround.Reply)) {
 	if reply := r.peekReply(&q); reply.OK {
 		done(reply)
@@ -317,7 +317,7 @@ func (rp *keyReplier) reply(in *inquiry) keyround.Reply {
 			// The log lacks the key, but this leader may intend to store it too.
 			f.State = rp.leader.intents().Contest(fp, own, q.From)
 		case f.State == keyround.Busy && rp.progress.stall.overdue(rp.raft.Now()):
-			// Otherwise each retry of a duplicate would hold up the other partition's queue once more.
+			// Otherwise each retry of a duplicate would hold up the other partition's queue again.
 			f.State = keyround.Unavailable
 		}
 

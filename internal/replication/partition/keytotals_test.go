@@ -40,7 +40,7 @@ func TestEveryReplicaCountsEachAcceptedRecordOnce(t *testing.T) {
 	}
 }
 
-// With dedup.scope=topic, a partition can get only copies of records that another one has.
+// With dedup.scope=topic, a partition can get only duplicates of records that another one has.
 func TestEmptyPartitionRecognizesRetriesOfDuplicates(t *testing.T) {
 	c, l := keysCluster(t, func(s *Settings) { s.Keys.Partitions = 3 })
 	for _, n := range c.nodes {
@@ -55,7 +55,8 @@ func TestEmptyPartitionRecognizesRetriesOfDuplicates(t *testing.T) {
 	}
 	wantAck(t, next.produce(recordsOf(7, 0, "x=1")), NoOffset, 0) // it has left the window
 
-	// The segment has no records, so it is deleted at once, and only the snapshot knows the producer.
+	// The segment has no records, so it is deleted at once, and only the snapshot knows the
+	// producer.
 	c.Advance(time.Second)
 	l.p.loop.Post(func(time.Time) { l.p.sm.raft.RequestRoll() })
 	c.Advance(time.Second)

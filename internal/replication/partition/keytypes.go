@@ -33,8 +33,8 @@ var (
 	// ErrKeysUnchecked means that another partition of a topic with dedup.scope=topic cannot say
 	// whether it holds the batch's keys. The batch was not accepted (Kafka error code 19).
 	ErrKeysUnchecked = errors.New("cannot check the idempotency keys")
-	// ErrConflictsUnwritten means that the batch has conflicts whose dead letters cannot be committed. The
-	// batch was not accepted (Kafka error code 19).
+	// ErrConflictsUnwritten means that the batch has conflicts that cannot be committed to
+	// __dedup_conflicts. The batch was not accepted (Kafka error code 19).
 	ErrConflictsUnwritten = errors.New("cannot store the dead letters of conflicting records")
 )
 
@@ -77,14 +77,14 @@ const (
 	KeyLookup KeyJob = iota
 	// KeyInquiry reads key runs for Replica.CheckKeys and Replica.LookUpKey.
 	KeyInquiry
-	// KeyRewrite decompresses batches, to extract and look up their keys, to compute checksums or to
-	// remove duplicates. Clients wait for it.
+	// KeyRewrite decompresses batches, to extract and look up their keys, to compute checksums or
+	// to remove duplicates. Clients wait for it.
 	KeyRewrite
 	// KeyCompare reads the originals of retries, and may decompress both to compare them. Clients
 	// wait for it. Partitions without idempotency keys have it too.
 	KeyCompare
-	// KeyResend reads and compares batches like KeyCompare, for a producer's new epoch. No client waits
-	// for it.
+	// KeyResend reads and compares batches like KeyCompare, for a producer's new epoch. No client
+	// waits for it.
 	KeyResend
 	// KeyFlush writes a memtable.
 	KeyFlush
@@ -99,13 +99,13 @@ type KeyCounts struct {
 	Duplicates, Conflicts int64
 	// Missing have no idempotency key, and were stored or rejected.
 	Missing int64
-	// OtherCase are the Missing ones with a header whose name differs from dedup.header only in case.
-	// Spelling is such a name.
+	// OtherCase are the Missing ones with a header whose name differs from dedup.header only in
+	// case. Spelling is such a name.
 	OtherCase int64
 	Spelling  string
 	// EvictedEarly lost their keys to dedup.keys.max before the end of the window.
 	EvictedEarly int64
-	// WithoutRecordKey have an idempotency key but no record key, so a copy may go to another
+	// WithoutRecordKey have an idempotency key but no record key, so a duplicate may go to another
 	// partition.
 	WithoutRecordKey int64
 }
@@ -123,8 +123,8 @@ type KeyHost interface {
 	KeyBudget() *keyindex.Budget
 	// KeyCodecs returns the codecs of the jobs that decompress batches.
 	KeyCodecs() *keyrules.Codecs
-	// NewKeySecret returns an unpredictable secret for a partition's fingerprints. Queries are cheaper
-	// between partitions that get the same one.
+	// NewKeySecret returns an unpredictable secret for a partition's fingerprints. Queries are
+	// cheaper between partitions that get the same one.
 	NewKeySecret() keyrules.Secret
 	// CountKeys adds to the node's counters.
 	CountKeys(KeyCounts)
@@ -136,8 +136,9 @@ type KeyHost interface {
 	DigestKind() keyrules.DigestKind
 }
 
-// TopicHost connects a partition to the others of its topic, and to the dead letters. No method may
-// block. Each calls its function exactly once, on any goroutine, and that function does not block.
+// TopicHost connects a partition to the others of its topic, and to __dedup_conflicts. No method
+// may block. Each calls its function exactly once, on any goroutine, and that function does not
+// block.
 type TopicHost interface {
 	// Partition returns the partition's index.
 	Partition() int32
@@ -147,9 +148,10 @@ type TopicHost interface {
 	// none. done gets their replies in that order, soon after keyround.Timeout at the latest. A
 	// partition that has not replied has the zero Reply, and must not cost the others theirs.
 	QueryKeys(q keyround.Query, to []int32, done func([]keyround.Reply))
-	// WriteConflicts commits a dead letter for each conflict, as acks=all would, and fails after
-	// keyround.Timeout without progress. It may be repeated for the same records. Without conflicts,
-	// it tests whether a write could succeed. Only an error that wraps ErrTooLarge is final.
+	// WriteConflicts commits each conflict to __dedup_conflicts, as acks=all would, and fails after
+	// keyround.Timeout without progress. It may be repeated for the same records. Without
+	// conflicts, it tests whether a write could succeed. Only an error that wraps ErrTooLarge is
+	// final.
 	WriteConflicts(c Conflicts, done func(error))
 }
 

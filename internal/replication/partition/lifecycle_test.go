@@ -65,7 +65,7 @@ func TestEveryOutcomeReleasesMailboxBytes(t *testing.T) {
 	first := s.submit(batchOf(8, 0, 0, 1, []byte("b")))
 	<-gate.Blocked
 	retry := s.submit(batchOf(8, 0, 0, 1, []byte("b, in flight")))
-	s.awaitComparison(retry)
+	s.awaitRetryComparison(retry)
 	if got, want := s.held(), first.size+retry.size+2*submissionBytes; got != want {
 		t.Fatalf("held bytes = %d, want %d", got, want)
 	}

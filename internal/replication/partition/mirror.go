@@ -9,15 +9,15 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// This file holds the leader's decision on a batch that is copied into a mirror.
+// This file holds the leader's decision on a mirrored batch.
 //
 // Such a batch has no producer, so its offset recognizes a retry instead: it is stored only if the
 // log, including the proposals, ends where the batch begins. If two copiers both send the offsets
 // 500 to 509, the second finds the end at 510, and asks where to go on.
 //
 // The source has already accepted the records. So no limit of the topic applies, the timestamps
-// stay, and no record is dropped as a duplicate. Each still adds its idempotency key, which lets the
-// promoted topic recognize a resend.
+// stay, and no record is dropped as a duplicate. Each still adds its idempotency key, which lets
+// the promoted topic recognize a resend.
 
 // Fence reports whether a mirror still accepts its copier. A request can wait in a queue while the
 // mirror is sealed, so the loop goroutine calls it when it decides. It must not block.
@@ -27,13 +27,13 @@ type Fence func() bool
 // rejected before it reaches the partition.
 var errFenced = fmt.Errorf("%w: this node cannot confirm that the topic is still a mirror", raftgroup.ErrNotLeader)
 
-var appendCopy = dedupe.Decision{Outcome: dedupe.Append}
+var appendMirrored = dedupe.Decision{Outcome: dedupe.Append}
 
-// decideMirrored decides on a batch with Submission.Mirror, or returns the job that it needs first. That
-// happens only on a partition with idempotency keys.
+// decideMirrored decides on a batch with Submission.Mirror, or returns the job that it needs first.
+// That happens only on a partition with idempotency keys.
 func (sm *stateMachine) decideMirrored(now time.Time, q *queued, stale bool) keyStep {
 	s := q.s
-	if err := sm.checkCopy(now, s, stale); err != nil {
+	if err := sm.checkMirrored(now, s, stale); err != nil {
 		sm.reject(s, Ack{Err: err})
 		return stepDone
 	}
@@ -42,14 +42,14 @@ func (sm *stateMachine) decideMirrored(now time.Time, q *queued, stale bool) key
 		sm.stageKeySettings()
 	}
 	if s.Header.Control() || !sm.pendingKeys().Enabled() {
-		sm.stageBatch(now, s, appendCopy)
+		sm.stageBatch(now, s, appendMirrored)
 		return stepDone
 	}
 	return sm.decideMirroredWithKeys(now, q)
 }
 
-// checkCopy returns an error unless the batch can be stored now, at its own offset.
-func (sm *stateMachine) checkCopy(now time.Time, s *Submission, stale bool) error {
+// checkMirrored returns an error unless the batch can be stored now, at its own offset.
+func (sm *stateMachine) checkMirrored(now time.Time, s *Submission, stale bool) error {
 	if err := sm.checkCanDecide(stale); err != nil {
 		return err
 	}
@@ -67,7 +67,8 @@ func (sm *stateMachine) checkCopy(now time.Time, s *Submission, stale bool) erro
 	return err
 }
 
-// decideMirroredWithKeys is the rest of decideMirrored, for a batch whose records add idempotency keys.
+// decideMirroredWithKeys is the rest of decideMirrored, for a batch whose records add idempotency
+// keys.
 func (sm *stateMachine) decideMirroredWithKeys(now time.Time, q *queued) keyStep {
 	k := sm.keys
 	s := q.s
@@ -101,6 +102,6 @@ func (sm *stateMachine) decideMirroredWithKeys(now time.Time, q *queued) keyStep
 	if c, must := k.pending.AdmitMirrored(len(q.keys.List)); must {
 		sm.stageEviction(c)
 	}
-	sm.stageKeyed(now, q, appendCopy, &keyrules.Verdict{Outcome: keyrules.AllNew, Added: q.keys.List})
+	sm.stageKeyed(now, q, appendMirrored, &keyrules.Verdict{Outcome: keyrules.AllNew, Added: q.keys.List})
 	return stepDone
 }

@@ -13,16 +13,16 @@ import (
 
 func unsealed() bool { return true }
 
-// copyOf returns the records as a mirror's batch for the offsets from first to last.
-func copyOf(first, last batch.Offset, records string) []byte {
+// mirroredBatch returns the records as a mirror's batch for the offsets from first to last.
+func mirroredBatch(first, last batch.Offset, records string) []byte {
 	b := recordsOf(-1, 0, records)
 	batch.SetOffsetAndTerm(b, first, 0)
 	batch.MakeMirrored(b, last)
 	return b
 }
 
-// submitCopy submits a copied batch without its keys, which a job must then extract.
-func (n *clusterNode) submitCopy(b []byte, fence Fence) *pending {
+// submitMirrored submits a mirrored batch without its keys, which a job must then extract.
+func (n *clusterNode) submitMirrored(b []byte, fence Fence) *pending {
 	n.c.T.Helper()
 	h, fault := batch.CheckMirrored(b)
 	if fault != batch.FaultNone {
@@ -36,14 +36,14 @@ func (n *clusterNode) submitCopy(b []byte, fence Fence) *pending {
 	return p
 }
 
-func (n *clusterNode) copy(b []byte) Ack {
+func (n *clusterNode) produceMirrored(b []byte) Ack {
 	n.c.T.Helper()
-	p := n.submitCopy(b, unsealed)
+	p := n.submitMirrored(b, unsealed)
 	n.c.Until("a response", p.ended)
 	return p.ack
 }
 
-// withAndWithoutKeys runs a test on both paths that a copied batch can take.
+// withAndWithoutKeys runs a test on both paths that a mirrored batch can take.
 func withAndWithoutKeys(t *testing.T, test func(*testing.T, *cluster, *clusterNode)) {
 	for name, change := range map[string]func(*Settings){"keys": nil, "plain": func(s *Settings) { s.Keys = keyrules.Settings{} }} {
 		t.Run(name, func(t *testing.T) {
@@ -54,14 +54,14 @@ func withAndWithoutKeys(t *testing.T, test func(*testing.T, *cluster, *clusterNo
 }
 
 // The end of the log includes the proposals, and only as long as they can still be committed.
-func TestCopyIsStoredOnlyAtTheLogEnd(t *testing.T) {
+func TestMirroredBatchIsStoredOnlyAtTheLogEnd(t *testing.T) {
 	withAndWithoutKeys(t, func(t *testing.T, c *cluster, l *clusterNode) {
-		wantAck(t, l.copy(copyOf(0, 2, "a=1")), 0, 0)
-		wantAck(t, l.copy(batch.NewFiller(3, 9)), 3, 0)
+		wantAck(t, l.produceMirrored(mirroredBatch(0, 2, "a=1")), 0, 0)
+		wantAck(t, l.produceMirrored(batch.NewFiller(3, 9)), 3, 0)
 
 		l.Isolate(true)
-		lost := l.submitCopy(copyOf(10, 10, "b=1"), unsealed)
-		retry := l.submitCopy(copyOf(10, 10, "b=1"), unsealed)
+		lost := l.submitMirrored(mirroredBatch(10, 10, "b=1"), unsealed)
+		retry := l.submitMirrored(mirroredBatch(10, 10, "b=1"), unsealed)
 		c.Until("the response to the retry", retry.ended)
 		wantAckError(t, retry, ErrOutOfRange)
 		wantWaiting(t, lost)
@@ -71,10 +71,10 @@ func TestCopyIsStoredOnlyAtTheLogEnd(t *testing.T) {
 		if other.p.Status().Ready {
 			next = other
 		}
-		if a := next.copy(copyOf(11, 11, "c=1")); !errors.Is(a.Err, ErrOutOfRange) {
+		if a := next.produceMirrored(mirroredBatch(11, 11, "c=1")); !errors.Is(a.Err, ErrOutOfRange) {
 			t.Errorf("a batch behind the lost one got %+v", a)
 		}
-		wantAck(t, next.copy(copyOf(10, 12, "b=1 a=2")), 10, 0)
+		wantAck(t, next.produceMirrored(mirroredBatch(10, 12, "b=1 a=2")), 10, 0)
 
 		l.Isolate(false)
 		c.Until("the old leader's catch-up", func() bool { return l.p.Status().HighWatermark == 13 })
@@ -82,24 +82,24 @@ func TestCopyIsStoredOnlyAtTheLogEnd(t *testing.T) {
 }
 
 // A batch whose request has timed out in a queue is still decided, by a copy of its submission.
-func TestCanceledCopyIsStoredOnlyAtTheLogEnd(t *testing.T) {
+func TestCanceledMirroredBatchIsStoredOnlyAtTheLogEnd(t *testing.T) {
 	withAndWithoutKeys(t, func(t *testing.T, _ *cluster, l *clusterNode) {
-		s := &Submission{Batch: copyOf(5, 5, "late=1"), Acks: -1, Mirror: unsealed}
+		s := &Submission{Batch: mirroredBatch(5, 5, "late=1"), Acks: -1, Mirror: unsealed}
 		s.Header, _ = batch.CheckMirrored(s.Batch)
 		must(t, l.p.Submit(s.Detach()))
 
-		wantAck(t, l.copy(copyOf(0, 0, "a=1")), 0, 0)
+		wantAck(t, l.produceMirrored(mirroredBatch(0, 0, "a=1")), 0, 0)
 		wantRecords(t, l.p, "0:a=1")
 	})
 }
 
 func TestFenceIsAskedWhenTheLoopDecides(t *testing.T) {
 	withAndWithoutKeys(t, func(t *testing.T, c *cluster, l *clusterNode) {
-		wantAck(t, l.copy(copyOf(0, 0, "a=1")), 0, 0)
+		wantAck(t, l.produceMirrored(mirroredBatch(0, 0, "a=1")), 0, 0)
 
 		sealed := false
 		fence := func() bool { return !sealed }
-		queued := l.submitCopy(copyOf(1, 1, "b=1"), fence)
+		queued := l.submitMirrored(mirroredBatch(1, 1, "b=1"), fence)
 		var deleteErr error
 		l.p.loop.Post(func(time.Time) {
 			l.p.sm.deleteRecords(deletion{
@@ -121,7 +121,7 @@ func TestFenceIsAskedWhenTheLoopDecides(t *testing.T) {
 func TestMirrorAtItsKeyLimitKeepsTheNewestKeys(t *testing.T) {
 	c, l := keysCluster(t, func(s *Settings) { s.Keys.KeysMax = 4 })
 	for i := range batch.Offset(40) {
-		wantAck(t, l.copy(copyOf(i, i, fmt.Sprintf("k%d=v", i))), i, 0)
+		wantAck(t, l.produceMirrored(mirroredBatch(i, i, fmt.Sprintf("k%d=v", i))), i, 0)
 	}
 	if held := l.p.Status().KeysHeld; held != 4 {
 		t.Errorf("the mirror holds %d keys, want 4", held)
@@ -129,7 +129,7 @@ func TestMirrorAtItsKeyLimitKeepsTheNewestKeys(t *testing.T) {
 	wantAck(t, l.send(numbered(36, 40)), 36, 4)
 
 	// One batch may exceed the limit, which is the source's business.
-	wantAck(t, l.copy(copyOf(40, 45, numbered(40, 46))), 40, 0)
+	wantAck(t, l.produceMirrored(mirroredBatch(40, 45, numbered(40, 46))), 40, 0)
 	wantAck(t, l.send(numbered(40, 46)), 40, 6)
 	c.compareKeys(l)
 

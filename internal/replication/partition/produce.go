@@ -23,7 +23,7 @@ var errGapAfterRejection = fmt.Errorf("%w: sequence gap after a retriable error:
 var errGapAfterFailover = fmt.Errorf("%w: sequence gap after a leader change: %s",
 	raftgroup.ErrNotLeader, batch.GapAdvice)
 
-var gapErrors = [...]error{
+var sequenceGapErrors = [...]error{
 	reorder.AfterRejection: errGapAfterRejection,
 	reorder.AfterFailover:  errGapAfterFailover,
 }
@@ -140,9 +140,9 @@ func (sm *stateMachine) respondUnlessNew(
 		return d, false
 	}
 
-	// A gap is no loss if the missing batch is about to be retried. A sequence error would make
-	// some clients renumber their batches, which no broker can deduplicate.
-	if err := sm.checkTemporaryGap(now, arrived, s, id, &d); err != nil {
+	// A sequence gap is no loss if the missing batch is about to be retried. A sequence error would
+	// make some clients renumber their batches, which no broker can deduplicate.
+	if err := sm.checkTemporarySequenceGap(now, arrived, s, id, &d); err != nil {
 		// The error is retriable, but rejectRetriable would renew the gap's deadline. A producer
 		// that has really lost a batch must get the sequence error in the end.
 		sm.reject(s, Ack{Err: err})
@@ -206,7 +206,7 @@ func (sm *stateMachine) decideDuplicate(s *Submission, id batch.Identity, d dedu
 
 	// Equal sequences do not prove equal records. A job compares them, and a true retry then goes
 	// on to acknowledgeRetry.
-	sm.queueComparison(s, d)
+	sm.queueRetryComparison(s, d)
 }
 
 // checkCanStore claims disk space for a batch, and returns a retriable error if the replicas cannot
@@ -224,10 +224,10 @@ func (sm *stateMachine) checkCanStore(now time.Time, s *Submission) error {
 	return sm.checkMinISR(now, s.Acks)
 }
 
-// checkTemporaryGap returns a retriable error if the batch may have overtaken one that its producer
-// will send again. It also changes d from Append to a gap if the batch would take the place of its
-// producer's first one.
-func (sm *stateMachine) checkTemporaryGap(
+// checkTemporarySequenceGap returns a retriable error if the batch may have overtaken one that its
+// producer will send again. It also changes d from Append to a gap if the batch would take the
+// place of its producer's first one.
+func (sm *stateMachine) checkTemporarySequenceGap(
 	now, arrived time.Time, s *Submission, id batch.Identity, d *dedupe.Decision,
 ) error {
 	// Each transaction may start an epoch, so a failover can also delay an epoch's first batch.
@@ -235,8 +235,8 @@ func (sm *stateMachine) checkTemporaryGap(
 		d.Reason = dedupe.SequenceGap
 	}
 
-	if cause := sm.gaps.Check(d, id, arrived, now); cause != reorder.None {
-		return gapErrors[cause]
+	if cause := sm.sequenceGaps.Check(d, id, arrived, now); cause != reorder.None {
+		return sequenceGapErrors[cause]
 	}
 	return nil
 }
@@ -245,7 +245,7 @@ func (sm *stateMachine) checkTemporaryGap(
 func (sm *stateMachine) rejectInvalid(now time.Time, s *Submission, d dedupe.Decision, reason error) {
 	// The producer may split or correct its first batch, so no later one may start its state.
 	if d.AddsProducer() {
-		sm.gaps.HoldFirst(s.Header.Identity(), now)
+		sm.sequenceGaps.HoldFirst(s.Header.Identity(), now)
 	}
 	sm.rejectFatal(s, Ack{Err: reason})
 }
@@ -331,8 +331,8 @@ func (sm *stateMachine) originalApplied(id batch.Identity, d dedupe.Decision) bo
 	return d.Base < sm.highWatermark
 }
 
-// rejectRetriable rejects a batch with a retriable error, and keeps the gap that it leaves from
-// being reported as a loss.
+// rejectRetriable rejects a batch with a retriable error, and keeps the sequence gap that it leaves
+// from being reported as a loss.
 func (sm *stateMachine) rejectRetriable(s *Submission, reason error) {
 	sm.expectRetry(s.Header.Identity())
 	sm.noteRejection(sm.raft.Now(), reason)
@@ -342,10 +342,10 @@ func (sm *stateMachine) rejectRetriable(s *Submission, reason error) {
 // expectRetry records a batch that was rejected, withdrawn, truncated or left undecided, so that
 // its producer's later batches get retriable errors for a while.
 func (sm *stateMachine) expectRetry(id batch.Identity) {
-	// A late copy of an applied batch leaves no gap, and would block its producer once that has
-	// expired.
+	// A late copy of an applied batch leaves no sequence gap, and would block its producer once
+	// that has expired.
 	if d := sm.table.Decide(id); d.Outcome != dedupe.Duplicate && d.Reason != dedupe.Stale {
-		sm.gaps.ExpectRetry(id, sm.raft.Now())
+		sm.sequenceGaps.ExpectRetry(id, sm.raft.Now())
 	}
 }
 

@@ -82,7 +82,7 @@ func TestNoResponseBeforeFsync(t *testing.T) {
 	<-fs.Blocked // written, and blocked in fdatasync
 	retry := s.submit(first)
 	second := s.submit(batchOf(7, 0, 1, 1, []byte("b")))
-	s.awaitComparison(retry)
+	s.awaitRetryComparison(retry)
 	s.awaitAdmission(second)
 	for name, p := range map[string]*pending{"original": original, "retry": retry, "second": second} {
 		select {

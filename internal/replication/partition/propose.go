@@ -118,14 +118,14 @@ func (sm *stateMachine) proposeStaged() {
 // withdrawProposal takes back the staged entries after Raft has dropped the whole proposal.
 func (sm *stateMachine) withdrawProposal(reason error) {
 	// Retries of the staged batches, and fatal errors that counted on them, fail with them.
-	sm.withdrawComparisons(reason)
+	sm.withdrawRetryComparisons(reason)
 	withdrawn := sm.flight.withdraw()
 	sm.abandonEntries(withdrawn, reason)
 	sm.cancelRejectionsAfter(sm.raft.LastIndex(), reason)
 
 	for _, f := range withdrawn {
 		// Raft drops proposals during a leadership transfer. If that fails, the producer's later
-		// batches arrive here with a gap.
+		// batches arrive here with a sequence gap.
 		if f.isBatch() && sm.raft.IsReplicated() {
 			sm.expectRetry(f.id)
 		}

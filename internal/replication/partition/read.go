@@ -121,8 +121,8 @@ func (r *Replica) available(from, end batch.Offset, maxBytes int) (a Availabilit
 
 // Fresh returns the file ranges that Read without minOne would copy, to be sent without verifying
 // their checksums. It returns nil unless this process wrote all of them within the last minute. It
-// also does so if they may end the log with a gap, and on any error. The caller then falls back to
-// Read.
+// also does so if they may end the log with an offset gap, and on any error. The caller then falls
+// back to Read.
 func (r *Replica) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
 	return r.freshBefore(from, math.MaxInt64, maxBytes)
 }
@@ -156,8 +156,8 @@ func (r *Replica) freshBefore(from, end batch.Offset, maxBytes int) []seglog.Ran
 		return nil
 	}
 
-	// A fetch has to rewrite a batch that ends the log with a gap.
-	if _, next := ranges[len(ranges)-1].Offsets(); next == end && r.mayHaveGaps(next) {
+	// A fetch has to rewrite a batch that ends the log with an offset gap.
+	if _, next := ranges[len(ranges)-1].Offsets(); next == end && r.mayHaveOffsetGaps(next) {
 		return nil
 	}
 	if slices.ContainsFunc(ranges, func(part seglog.Range) bool { return !part.HeaderMatches() }) {
@@ -166,8 +166,8 @@ func (r *Replica) freshBefore(from, end batch.Offset, maxBytes int) []seglog.Ran
 	return ranges
 }
 
-// mayHaveGaps reports whether the fresh batch that ends before next may have gaps.
-func (r *Replica) mayHaveGaps(next batch.Offset) bool {
+// mayHaveOffsetGaps reports whether the fresh batch that ends before next may have offset gaps.
+func (r *Replica) mayHaveOffsetGaps(next batch.Offset) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return next <= r.status.sparseEnd

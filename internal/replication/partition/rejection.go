@@ -17,8 +17,8 @@ import (
 // be valid after all.
 //
 // For example, a partitioned leader expects sequence 10, while its successor has stored 10-19. To
-// the old leader, sequence 20 looks like a gap. No majority confirms that leader, so the producer
-// gets a retriable error instead of OUT_OF_ORDER_SEQUENCE_NUMBER.
+// the old leader, sequence 20 looks like a gap. No majority confirms that leader, so the
+// producer gets a retriable error instead of OUT_OF_ORDER_SEQUENCE_NUMBER.
 //
 // Two successes are just as final and have no entry of their own, so they are held in the same way:
 // that of a transactional retry (confirmRetry), and that of a marker which finds nothing to end

@@ -167,7 +167,8 @@ func (r *replay) Now() time.Time { return r.now }
 // fresh returns the initial table, in which producers of ID block 0 may start at any sequence.
 func (r *replay) fresh() *dedupe.Table { return dedupe.New(dedupe.RulesVersion, 1) }
 
-// openReplica is like Open, but makes the script the handler of the loop, and shows it all proposals.
+// openReplica is like Open, but makes the script the handler of the loop, and shows it all
+// proposals.
 func (r *replay) openReplica(cfg raftgroup.Config) steptest.Replica {
 	cfg.Clock = r
 	cfg.Host = r
@@ -291,12 +292,12 @@ func (r *replay) produce() {
 	}
 	before := len(r.accepted)
 	r.Admit(r.now, subs)
-	if c := r.core.comparisons; c != nil { // there is no log to read, and every duplicate is a true retry
-		results := map[*comparison]keyrules.Likeness{}
+	if c := r.core.retryComparisons; c != nil { // there is no log to read, and every duplicate is a true retry
+		results := map[*retryComparison]keyrules.Likeness{}
 		for _, w := range c.waiting {
 			results[w] = keyrules.SameRecords
 		}
-		r.core.finishComparisons(r.now, results)
+		r.core.finishRetryComparisons(r.now, results)
 	}
 	for _, s := range all {
 		if !s.taken {
@@ -379,8 +380,8 @@ func (r *replay) propose(entries []*pb.Entry) (seglog.Index, error) {
 	return first, nil
 }
 
-// advance checks the responses, and sometimes hands the accepted entries to the log writer. The next
-// flush thus covers only some of the entries in flight.
+// advance checks the responses, and sometimes hands the accepted entries to the log writer. The
+// next flush thus covers only some of the entries in flight.
 func (r *replay) advance() {
 	r.Publish()
 	if r.rng.IntN(2) == 0 {

@@ -36,7 +36,8 @@ type Replica struct {
 	passes        passes
 	abortedFrames frameCache
 	shareTasks    shareMailbox
-	// postedInquiryBytes counts the inquiries in the mailbox, which grows while the loop hangs in a read.
+	// postedInquiryBytes counts the inquiries in the mailbox, which grows while the loop hangs in a
+	// read.
 	postedInquiryBytes atomic.Int64
 	// readOnly is set by OpenReadOnly.
 	readOnly *readOnlyLog
@@ -205,8 +206,8 @@ func (r *Replica) Watch(w Watcher) {
 	}
 }
 
-// watched is raftgroup.Config.Watched. With dedup.scope=topic, the producers of all other partitions
-// depend on this one.
+// watched is raftgroup.Config.Watched. With dedup.scope=topic, the producers of all other
+// partitions depend on this one.
 func (r *Replica) watched() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -253,8 +254,8 @@ func (h *handler) Admit(now time.Time, submissions []*Submission) {
 		r.mu.Unlock()
 	}
 
-	// A canceled batch is decided like any other, so that its producer's later batches find no gap.
-	// Only then is its wait ended.
+	// A canceled batch is decided like any other, so that its producer's later batches find no
+	// sequence gap. Only then is its wait ended.
 	canceled := slices.ContainsFunc(submissions, func(s *Submission) bool { return s.canceled.Load() })
 
 	// Without acks=all, the response is due at this leader's fsync, which must then wake the loop.
@@ -290,7 +291,7 @@ func (h *handler) Publish() {
 		l.Observe(r.clock.Now(), r.shareLog())
 	}
 	sm.serveInquiries()
-	r.startComparisons()
+	r.startRetryComparisons()
 	r.startResendCheck()
 	r.reportCleaningDue()
 

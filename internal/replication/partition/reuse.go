@@ -11,8 +11,8 @@ import (
 
 // A batch with the sequences of a stored one is usually its retry. kafkajs, however, takes its
 // sequences back after a failed request, and gives them to the next batch although the first may be
-// stored. To acknowledge that batch as a retry loses its records. The leader therefore compares each
-// such batch with its original (comparisons.go), and this file decides on those that are
+// stored. To acknowledge that batch as a retry loses its records. The leader therefore compares
+// each such batch with its original (retrycomparisons.go), and this file decides on those that are
 // proven to have other records (keyrules.Likeness).
 //
 // If every record has an idempotency key, the keys decide as they do for a producer without an ID.
@@ -35,7 +35,8 @@ const (
 	// ReuseUnknown means that the batch is taken for a retry, because its original could not be
 	// compared in full.
 	ReuseUnknown
-	// ReuseAcknowledged means that the batch has other records than its original, and is not stored.
+	// ReuseAcknowledged means that the batch has other records than its original, and is not
+	// stored.
 	ReuseAcknowledged
 	// ReuseDecidedByKeys means that the batch has other records than its original, and that their
 	// idempotency keys have decided which of them are stored.
@@ -93,7 +94,7 @@ var reuseActions = [...]string{
 
 // logReuse has a limit for each outcome, so that a harmless one never hides a loss.
 func (sm *stateMachine) logReuse(now time.Time, s *Submission, d dedupe.Decision, outcome Reuse) {
-	limiter := &sm.useComparisons().logs[outcome]
+	limiter := &sm.useRetryComparisons().logs[outcome]
 	suppressed, ok := limiter.Allow(now)
 	if !ok {
 		return
@@ -110,10 +111,10 @@ func (sm *stateMachine) logReuse(now time.Time, s *Submission, d dedupe.Decision
 		"original_offset", int64(max(d.Base, -1)), "action", reuseActions[outcome], "suppressed", suppressed)
 }
 
-// logChangedRetry logs a retry that only its idempotency keys identify. If the application has given
-// one key to two payments, this line is the only trace of the second.
+// logChangedRetry logs a retry that only its idempotency keys identify. If the application has
+// given one key to two payments, this line is the only trace of the second.
 func (sm *stateMachine) logChangedRetry(now time.Time, s *Submission, d dedupe.Decision) {
-	if suppressed, ok := sm.useComparisons().logs[RetryChanged].Allow(now); ok {
+	if suppressed, ok := sm.useRetryComparisons().logs[RetryChanged].Allow(now); ok {
 		id := s.Header.Identity()
 		sm.logger.Info("retry differs from its original in record keys, values or further idempotency keys",
 			"producer_id", int64(id.ID), "producer_epoch", int(id.Epoch), "sequence", int64(id.First),

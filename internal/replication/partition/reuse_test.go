@@ -115,8 +115,8 @@ func TestRetriesAreToldFromOtherBatches(t *testing.T) {
 	}
 }
 
-// Old versions of sarama run their interceptors and encoders again for a retry. Whatever the keys have
-// left of the original, the retry gets its response, and is neither stored nor a conflict.
+// Old versions of sarama run their interceptors and encoders again for a retry. Whatever the keys
+// have left of the original, the retry gets its response, and is neither stored nor a conflict.
 func TestChangedRetryGetsTheOriginalsResponse(t *testing.T) {
 	for _, k := range []struct {
 		name, original, retry string
@@ -329,7 +329,7 @@ func TestSlowComparisonDelaysNoOtherBatch(t *testing.T) {
 	c, l := rejectingCluster(t)
 	l.keyJobsHeld[KeyCompare] = true
 	wantReuse(t, l.produce(recordsOf(7, 0, "a=1")), 0, NotReused)
-	if l.keyJobs[KeyCompare] != nil || l.p.sm.comparisons != nil {
+	if l.keyJobs[KeyCompare] != nil || l.p.sm.retryComparisons != nil {
 		t.Fatal("a new batch has caused work for a comparison")
 	}
 

@@ -133,7 +133,7 @@ func (l StableLog) compactedToEnd(from batch.Offset) bool {
 		return false
 	}
 
-	// This comes last, so that records that were deleted meanwhile do not count as a gap.
+	// This comes last, so that records that were deleted meanwhile do not count as an offset gap.
 	_, withheld, err := r.readable(from)
 	return err == nil && !withheld
 }

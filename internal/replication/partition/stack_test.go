@@ -324,8 +324,8 @@ func (s *stack) do(f func(now time.Time)) {
 	}
 }
 
-// awaitAdmission waits until the turns that took the batches have ended. Only then are their entries
-// with the flushers, and the bytes of retries released.
+// awaitAdmission waits until the turns that took the batches have ended. Only then are their
+// entries with the flushers, and the bytes of retries released.
 func (s *stack) awaitAdmission(batches ...*pending) {
 	s.t.Helper()
 	for _, p := range batches {
@@ -334,14 +334,14 @@ func (s *stack) awaitAdmission(batches ...*pending) {
 	s.do(func(time.Time) {})
 }
 
-// awaitComparison waits until the loop has taken a retry, which keeps its buffer until its original
-// is written.
-func (s *stack) awaitComparison(retry *pending) {
+// awaitRetryComparison waits until the loop has taken a retry, which keeps its buffer until its
+// original is written.
+func (s *stack) awaitRetryComparison(retry *pending) {
 	s.t.Helper()
 	for waits := false; !waits && !retry.ended(); {
 		s.do(func(time.Time) {
-			c := s.partition.sm.comparisons
-			waits = c != nil && slices.ContainsFunc(c.waiting, func(w *comparison) bool { return w.s.Done == retry })
+			c := s.partition.sm.retryComparisons
+			waits = c != nil && slices.ContainsFunc(c.waiting, func(w *retryComparison) bool { return w.s.Done == retry })
 		})
 	}
 }

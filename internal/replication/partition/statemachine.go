@@ -44,7 +44,8 @@ type stateMachine struct {
 	compaction sections.Compaction
 	// offsetGaps has the applied offsets without a record.
 	offsetGaps gaps.State
-	// sparseEnd is the offset after the last batch with gaps that this process has applied, or 0.
+	// sparseEnd is the offset after the last batch with offset gaps that this process has applied,
+	// or 0.
 	sparseEnd batch.Offset
 	// installs counts the installed snapshots. A running pass reads it.
 	installs atomic.Uint32
@@ -66,20 +67,20 @@ type stateMachine struct {
 	rejectedAt map[raftgroup.Conditions]time.Time
 	// readErrorPosted limits Replica.noteReadError to one task in the mailbox.
 	readErrorPosted atomic.Bool
-	// compared is when a checksum was last verified.
-	compared           time.Time
+	// checksumCompared is when a checksum was last verified.
+	checksumCompared   time.Time
 	checksumComparison ChecksumComparison
 
 	flight         inFlightQueue
 	waitingRetries []waitingRetry // ascending by index
 	// deletions wait for the log start offset to advance: one per running DeleteRecords call, plus
 	// the calls canceled since the latest one arrived.
-	deletions    []deletion
-	rejections   []*pendingRejection // ascending by index
-	comparisons  *comparisons        // nil until the first retry
-	resendChecks *resendChecks       // nil until a producer's first new epoch
-	gaps         reorder.Gaps
-	priorWindows reorder.PriorTermWindows
+	deletions        []deletion
+	rejections       []*pendingRejection // ascending by index
+	retryComparisons *retryComparisons   // nil until the first retry
+	resendChecks     *resendChecks       // nil until a producer's first new epoch
+	sequenceGaps     reorder.Gaps
+	priorWindows     reorder.PriorTermWindows
 	// keys is nil unless the settings or the log have ever enabled idempotency keys.
 	keys   *keyState
 	txns   transactions
@@ -201,10 +202,10 @@ func (sm *stateMachine) StartServing() {
 	}
 
 	// After a failover, producers may still have batches in flight to the old leader. Their later
-	// batches then arrive here with a gap, and their retries arrive late.
+	// batches then arrive here with a sequence gap, and their retries arrive late.
 	if sm.raft.IsReplicated() && sm.raft.TermStart() > firstLeaderIndex {
 		sm.leaderStart = sm.highWatermark
-		sm.gaps.BeginFailover(sm.raft.Now())
+		sm.sequenceGaps.BeginFailover(sm.raft.Now())
 		sm.priorWindows.BeginTerm(sm.raft.Term(), sm.highWatermark, sm.raft.Now())
 	}
 }
@@ -213,7 +214,7 @@ func (sm *stateMachine) StartServing() {
 // stay in flight.
 func (sm *stateMachine) StepDown() {
 	// The batches that still wait for a decision must go to the next leader.
-	sm.abandonComparisons()
+	sm.abandonRetryComparisons()
 	sm.stopServingKeys()
 	sm.rejectParked(raftgroup.ErrNotLeader)
 	sm.shares.stopLeading()
@@ -249,7 +250,7 @@ func (sm *stateMachine) Fail(err error) {
 
 	sm.rejectParked(reason)
 	sm.shares.stopLeading()
-	sm.failComparisons()
+	sm.failRetryComparisons()
 	if sm.keys != nil {
 		sm.failQueued()
 		sm.keys.replier.failAll(sm.raft.OfflineError())
@@ -329,7 +330,7 @@ func (sm *stateMachine) Restore(now time.Time, b snapshot.Snapshot, parsed any) 
 	sm.segmentClock = -1
 
 	// The entries that would clear these are never applied here.
-	sm.gaps = reorder.Gaps{}
+	sm.sequenceGaps = reorder.Gaps{}
 	sm.priorWindows = reorder.PriorTermWindows{}
 
 	sm.installs.Add(1)

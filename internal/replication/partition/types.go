@@ -47,8 +47,8 @@ var (
 	ErrTooManyProducers = errors.New("too many producers")
 	// ErrCorrupt means that a read found corrupt data (Kafka error code 56).
 	ErrCorrupt = errors.New("stored data is corrupt")
-	// ErrOutOfRange means that the offset is below the log start offset or above the log end, or that a
-	// copied batch does not start at the log end (Kafka error code 1).
+	// ErrOutOfRange means that the offset is below the log start offset or above the log end, or
+	// that a mirrored batch does not start at the log end (Kafka error code 1).
 	ErrOutOfRange = errors.New("offset out of range")
 	// ErrNotEnoughReplicas means that the ISR is smaller than min.insync.replicas. The batch was
 	// not accepted (Kafka error code 19).
@@ -89,8 +89,8 @@ type Submission struct {
 	End batch.Offset
 	// Mirror, if not nil, means that the batch is for a mirror, and has passed batch.CheckMirrored.
 	// It fails with ErrOutOfRange unless the log ends at its base offset, and with
-	// raftgroup.ErrNotLeader if Copy returns false. Of the fields below, only Keys, Done and Claim
-	// apply to it.
+	// raftgroup.ErrNotLeader if Mirror returns false. Of the fields below, only Keys, Done and
+	// Claim apply to it.
 	Mirror Fence
 	// Keyless means that a record has no key, which a compacted topic does not allow.
 	Keyless bool
@@ -188,7 +188,7 @@ type Status struct {
 	// at least LogStart. OpenTransactions counts those of the applied state.
 	LastStable       batch.Offset
 	OpenTransactions int
-	// Gaps has the newest offsets below HighWatermark that have no record. It must not be modified.
+	// Gaps has the newest offset gaps below HighWatermark. It must not be modified.
 	Gaps gaps.List
 	// LogEnd is the offset after a follower's last record, committed or not. It is set only with
 	// Following.
@@ -207,7 +207,8 @@ type Status struct {
 	ReadOnly bool
 	// ChecksumComparison is the result of the last checksum entry that was verified.
 	ChecksumComparison ChecksumComparison
-	// Diverged means that the producer state differed from the leader's at the last comparison.
+	// Diverged means that the producer state differed from the leader's at the last checksum
+	// comparison.
 	Diverged bool
 	// LostEntries means that the log lacks entries that this follower has acknowledged.
 	LostEntries bool
@@ -231,8 +232,8 @@ type Status struct {
 	// idempotency keys.
 	KeyScheme *keyrules.Scheme
 	// KeysHeld is the number of applied idempotency keys that count. KeyWindow is how long they
-	// last: dedup.window.ms, or less after early evictions or a change of the settings. It is 0 with
-	// dedup.by=none.
+	// last: dedup.window.ms, or less after early evictions or a change of the settings. It is 0
+	// with dedup.by=none.
 	KeysHeld  int64
 	KeyWindow time.Duration
 	// KeyTotals sums the counts of all applied entries.
@@ -324,7 +325,7 @@ type Compaction struct {
 	// compacted whatever the dirty ratio (log.cleaner.min.compaction.lag.ms and .max.). MaxLag is
 	// at least MinLag and at most 100 years.
 	MinLag, MaxLag time.Duration
-	// MinDirtyRatio is the share of uncompacted bytes, from 0 to 1, above which the partition is
+	// MinDirtyRatio is the fraction of uncompacted bytes, from 0 to 1, above which the partition is
 	// compacted (log.cleaner.min.cleanable.ratio).
 	MinDirtyRatio float64
 }
@@ -359,8 +360,8 @@ type Host interface {
 	// ProducerExpirationMin is how long a producer must be idle before it expires, if that is
 	// longer than Settings.ProducerExpiration: the other nodes may be configured differently.
 	ProducerExpirationMin() time.Duration
-	// RecoveringReplicas returns the cap on min.insync.replicas of a partition that has not grown back
-	// since a restore or the recovery of a lost majority, and otherwise 0.
+	// RecoveringReplicas returns the cap on min.insync.replicas of a partition that has not grown
+	// back since a restore or the recovery of a lost majority, and otherwise 0.
 	RecoveringReplicas() int
 	// Rules returns the newest version of the deduplication rules that every node of the cluster
 	// supports. A partition with an older one switches at its next batch.
@@ -375,6 +376,7 @@ type Host interface {
 	// ProducersRemoved reports that an entry proposed by this replica has evicted or expired n
 	// producers.
 	ProducersRemoved(n int, evicted bool)
-	// CountResend reports that a producer has begun an epoch with a record that it had stored before.
+	// CountResend reports that a producer has begun an epoch with a record that it had stored
+	// before.
 	CountResend()
 }

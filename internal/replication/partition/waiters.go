@@ -10,7 +10,7 @@ import (
 )
 
 // While nothing commits, clients time out and send more batches, and Raft keeps a copy of each. If
-// a timeout freed a batch's share of the memory limit, those copies would grow without bound. So
+// a timeout freed a batch's part of the memory limit, those copies would grow without bound. So
 // Cancel ends the response but never the entry, and a submission stays charged for what it keeps in
 // memory: for its batch until that is applied, truncated or found to need no entry, and for
 // submissionBytes while a response or an entry is left. A canceled batch of 1 MiB thus holds 1 MiB
@@ -59,7 +59,7 @@ func (r *Replica) Cancel(s *Submission) {
 	}
 
 	// A submission that is still in the mailbox leaves a copy in its place. Its buffer is then free
-	// even if the loop hangs, and its producer's later batches find no gap.
+	// even if the loop hangs, and its producer's later batches find no sequence gap.
 	if r.loop.Replace(func(queued *Submission) bool { return queued == s }, (*Submission).Detach) {
 		s.endDetached()
 		return
@@ -202,7 +202,7 @@ func (sm *stateMachine) endCanceled() {
 	// These are decided and have no entry of their own, so nothing is left of them.
 	sm.waitingRetries = slices.DeleteFunc(sm.waitingRetries, func(w waitingRetry) bool { return end(&w.response) })
 	sm.rejections = slices.DeleteFunc(sm.rejections, func(v *pendingRejection) bool { return end(&v.response) })
-	sm.endCanceledComparisons()
+	sm.endCanceledRetryComparisons()
 
 	// Undecided batches keep their places as copies.
 	if sm.keys != nil {

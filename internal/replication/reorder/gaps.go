@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// RetryTimeout is how long a gap is temporary after its producer's latest retriable error.
+	// RetryTimeout is how long a sequence gap is temporary after its producer's latest retriable
+	// error.
 	RetryTimeout = 20 * time.Second
 	// GracePeriod is how long any other gap is temporary after a failover. It exceeds the time that
 	// a thread of a busy client waits for a CPU.
@@ -38,7 +39,7 @@ const (
 	AfterFailover               // an earlier batch may have gone to an earlier leader
 )
 
-// Gaps tracks the batches that producers are expected to send again.
+// Gaps tracks the sequence gaps whose batches the producers are expected to send again.
 type Gaps struct {
 	entries    map[producerEpoch]*gap
 	graceUntil time.Time // end of the latest failoverWindow

@@ -30,47 +30,47 @@ const (
 	maxComparedBytes   = 4 << 20
 )
 
-// comparisons is a leader's list of batches that wait for a comparison. Their charges bound it
-// (waiters.go).
-type comparisons struct {
-	waiting []*comparison // in call order
+// retryComparisons is a leader's list of batches that wait for a retry comparison. Their charges
+// bound it (waiters.go).
+type retryComparisons struct {
+	waiting []*retryComparison // in call order
 	// producers counts the waiting batches of each producer.
 	producers map[batch.ProducerID]int
 	running   bool                               // a KeyCompare job
 	logs      [RetryChanged + 1]loglimit.Limiter // by Reuse
 }
 
-// comparison is a batch with the sequences of the original that its decision names.
-type comparison struct {
+// retryComparison is a batch with the sequences of the original that its decision names.
+type retryComparison struct {
 	s        *Submission // nil once it has left the list
 	decision dedupe.Decision
-	// awaited is the entry that must be written before the original can be read, or 0. A retry could
-	// not be acknowledged any sooner.
+	// awaited is the entry that must be written before the original can be read, or 0. A retry
+	// could not be acknowledged any sooner.
 	awaited seglog.Index
 }
 
-// useComparisons returns sm.comparisons, which a partition gets with its first retry.
-func (sm *stateMachine) useComparisons() *comparisons {
-	if sm.comparisons == nil {
-		sm.comparisons = new(comparisons)
-		for i := range sm.comparisons.logs {
-			sm.comparisons.logs[i].Interval = reportInterval
+// useRetryComparisons returns sm.retryComparisons, which a partition gets with its first retry.
+func (sm *stateMachine) useRetryComparisons() *retryComparisons {
+	if sm.retryComparisons == nil {
+		sm.retryComparisons = new(retryComparisons)
+		for i := range sm.retryComparisons.logs {
+			sm.retryComparisons.logs[i].Interval = reportInterval
 		}
 	}
-	return sm.comparisons
+	return sm.retryComparisons
 }
 
 // has reports whether a batch of the producer waits. It may be called on nil.
-func (c *comparisons) has(id batch.ProducerID) bool { return c != nil && c.producers[id] > 0 }
+func (c *retryComparisons) has(id batch.ProducerID) bool { return c != nil && c.producers[id] > 0 }
 
 // take removes the batches that match from the list, and returns copies of their elements in order.
 // It may be called on nil.
-func (c *comparisons) take(match func(*comparison) bool) (taken []comparison) {
+func (c *retryComparisons) take(match func(*retryComparison) bool) (taken []retryComparison) {
 	if c == nil {
 		return nil
 	}
 
-	c.waiting = slices.DeleteFunc(c.waiting, func(w *comparison) bool {
+	c.waiting = slices.DeleteFunc(c.waiting, func(w *retryComparison) bool {
 		if !match(w) {
 			return false
 		}
@@ -90,18 +90,19 @@ func (c *comparisons) take(match func(*comparison) bool) (taken []comparison) {
 	return taken
 }
 
-func (c *comparisons) takeAll() []comparison {
-	return c.take(func(*comparison) bool { return true })
+func (c *retryComparisons) takeAll() []retryComparison {
+	return c.take(func(*retryComparison) bool { return true })
 }
 
-// queueComparison makes a batch wait until a job has compared it with the original that d names.
-func (sm *stateMachine) queueComparison(s *Submission, d dedupe.Decision) {
-	c := sm.useComparisons()
+// queueRetryComparison makes a batch wait until a job has compared it with the original that d
+// names.
+func (sm *stateMachine) queueRetryComparison(s *Submission, d dedupe.Decision) {
+	c := sm.useRetryComparisons()
 	if c.producers == nil {
 		c.producers = map[batch.ProducerID]int{}
 	}
 	c.producers[s.Header.ProducerID]++
-	w := &comparison{s: s, decision: d, awaited: sm.unwrittenOriginal(s.Header.Identity(), d)}
+	w := &retryComparison{s: s, decision: d, awaited: sm.unwrittenOriginal(s.Header.Identity(), d)}
 	c.waiting = append(c.waiting, w)
 
 	// The job reads the original from the log, so the end of its write must wake the loop.
@@ -130,17 +131,17 @@ func (sm *stateMachine) writtenIndex() seglog.Index {
 	return max(sm.raft.Applied(), sm.raft.FlushedIndex())
 }
 
-// startComparisons starts a job for the batches whose originals are written. It runs at the end of
-// each turn.
-func (r *Replica) startComparisons() {
+// startRetryComparisons starts a job for the batches whose originals are written. It runs at the
+// end of each turn.
+func (r *Replica) startRetryComparisons() {
 	sm := r.sm
-	c := sm.comparisons
+	c := sm.retryComparisons
 	if c == nil || c.running || len(c.waiting) == 0 {
 		return
 	}
 
 	// The job gets copies, because a submission can be canceled at any time.
-	var started []*comparison
+	var started []*retryComparison
 	var retries []retry
 	copied := 0
 	for _, w := range c.waiting {
@@ -160,7 +161,7 @@ func (r *Replica) startComparisons() {
 	c.running = true
 	rules := retryRules{keys: sm.settings.Keys, scheme: sm.pendingKeys().Scheme()}
 	r.host.RunKeyJob(KeyCompare, func() {
-		results := make(map[*comparison]keyrules.Likeness, len(started))
+		results := make(map[*retryComparison]keyrules.Likeness, len(started))
 		var failure error
 		for i, w := range started {
 			result, err := r.compareWithOriginal(retries[i], rules)
@@ -169,30 +170,30 @@ func (r *Replica) startComparisons() {
 		}
 
 		r.loop.Post(func(now time.Time) {
-			sm.logFailedComparison(now, failure)
-			sm.finishComparisons(now, results)
+			sm.logFailedRetryComparison(now, failure)
+			sm.finishRetryComparisons(now, results)
 		})
 	})
 }
 
-// logFailedComparison logs why a job could not compare a batch, unless err is nil.
-func (sm *stateMachine) logFailedComparison(now time.Time, err error) {
+// logFailedRetryComparison logs why a job could not compare a batch, unless err is nil.
+func (sm *stateMachine) logFailedRetryComparison(now time.Time, err error) {
 	if err == nil {
 		return
 	}
-	if suppressed, ok := sm.comparisons.logs[ReuseUnknown].Allow(now); ok {
+	if suppressed, ok := sm.retryComparisons.logs[ReuseUnknown].Allow(now); ok {
 		sm.logger.Warn("failed to compare a batch with its original; taking it for a retry",
 			"error", err, "suppressed", suppressed)
 	}
 }
 
-// finishComparisons decides on the batches of a job that still wait.
-func (sm *stateMachine) finishComparisons(now time.Time, results map[*comparison]keyrules.Likeness) {
+// finishRetryComparisons decides on the batches of a job that still wait.
+func (sm *stateMachine) finishRetryComparisons(now time.Time, results map[*retryComparison]keyrules.Likeness) {
 	sm.raft.SetNow(now)
-	sm.comparisons.running = false
+	sm.retryComparisons.running = false
 
 	var found []keyrules.Likeness
-	compared := sm.comparisons.take(func(w *comparison) bool {
+	compared := sm.retryComparisons.take(func(w *retryComparison) bool {
 		result, ok := results[w]
 		if ok {
 			found = append(found, result)
@@ -222,27 +223,27 @@ func (sm *stateMachine) finishComparisons(now time.Time, results map[*comparison
 	}
 }
 
-// withdrawComparisons rejects the waiting batches whose originals Raft has dropped.
-func (sm *stateMachine) withdrawComparisons(reason error) {
-	staged := sm.comparisons.take(func(w *comparison) bool { return w.awaited > sm.raft.LastIndex() })
+// withdrawRetryComparisons rejects the waiting batches whose originals Raft has dropped.
+func (sm *stateMachine) withdrawRetryComparisons(reason error) {
+	staged := sm.retryComparisons.take(func(w *retryComparison) bool { return w.awaited > sm.raft.LastIndex() })
 	for _, w := range staged {
 		sm.reject(w.s, Ack{Err: reason})
 	}
 }
 
-// abandonComparisons responds to all waiting batches of a leader that steps down. Their
+// abandonRetryComparisons responds to all waiting batches of a leader that steps down. Their
 // originals may be stored, so the error must leave that open.
-func (sm *stateMachine) abandonComparisons() {
-	for _, w := range sm.comparisons.takeAll() {
+func (sm *stateMachine) abandonRetryComparisons() {
+	for _, w := range sm.retryComparisons.takeAll() {
 		reason := fmt.Errorf("%w: cannot compare the retry with its original", raftgroup.ErrLeadershipLost)
 		sm.rejectRetriable(w.s, reason)
 	}
 }
 
-// failComparisons responds to the waiting batches of a replica that has gone offline, as it does to
-// later ones.
-func (sm *stateMachine) failComparisons() {
-	for _, w := range sm.comparisons.takeAll() {
+// failRetryComparisons responds to the waiting batches of a replica that has gone offline, as it
+// does to later ones.
+func (sm *stateMachine) failRetryComparisons() {
+	for _, w := range sm.retryComparisons.takeAll() {
 		if errors.Is(sm.raft.Offline(), raftgroup.ErrStopped) {
 			sm.reject(w.s, Ack{Err: raftgroup.ErrStopped})
 		} else {
@@ -251,9 +252,9 @@ func (sm *stateMachine) failComparisons() {
 	}
 }
 
-// endCanceledComparisons responds to the waiting batches that are canceled, and drops them.
-func (sm *stateMachine) endCanceledComparisons() {
-	canceled := sm.comparisons.take(func(w *comparison) bool { return w.s.canceled.Load() })
+// endCanceledRetryComparisons responds to the waiting batches that are canceled, and drops them.
+func (sm *stateMachine) endCanceledRetryComparisons() {
+	canceled := sm.retryComparisons.take(func(w *retryComparison) bool { return w.s.canceled.Load() })
 	for _, w := range canceled {
 		sm.reject(w.s, Ack{Err: ErrCanceled})
 	}
