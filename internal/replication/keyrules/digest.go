@@ -3,6 +3,7 @@ package keyrules
 import (
 	"crypto/sha256"
 	"errors"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
@@ -39,8 +40,9 @@ const (
 )
 
 // Digest returns the digest of the keys, or zero if their scheme is not Settings.Hashed.
-func (k *Keys) Digest(kind DigestKind) (d Digest) {
-	s := k.scheme
+func (k *Keys) Digest(kind DigestKind) Digest { return k.scheme.digest(k.List, kind) }
+
+func (s *Scheme) digest(list []Key, kind DigestKind) (d Digest) {
 	if !s.hashed {
 		return d
 	}
@@ -61,7 +63,7 @@ func (k *Keys) Digest(kind DigestKind) (d Digest) {
 	copy(d[:digestSchemeBytes], scheme[:])
 
 	hash := sha256.New()
-	for _, key := range k.List {
+	for _, key := range list {
 		if kind == DigestOfKeys {
 			key.Checksum = 0
 		}
@@ -114,11 +116,12 @@ func (s *Scheme) compareKeys(codecs *Codecs, b []byte, h batch.Header, original 
 	if err != nil {
 		return UnknownRecords, err
 	}
+	earlier := slices.Clone(keys.List)
 	for _, fingerprints := range attempts {
-		for i := range keys.List {
-			keys.List[i].Fingerprint = fingerprints[i]
+		for i := range earlier {
+			earlier[i].Fingerprint = fingerprints[i]
 		}
-		if keys.Digest(kind) == original {
+		if s.digest(earlier, kind) == original {
 			return ChangedKeys, nil
 		}
 	}
@@ -132,7 +135,7 @@ func (s *Scheme) compareKeys(codecs *Codecs, b []byte, h batch.Header, original 
 // kindOf returns the kind of a digest, or false unless it is a digest of this scheme.
 func (s *Scheme) kindOf(d Digest) (DigestKind, bool) {
 	for _, kind := range []DigestKind{DigestOfKeys, DigestOfPayloads} {
-		own := (&Keys{scheme: s}).Digest(kind)
+		own := s.digest(nil, kind)
 		if s.hashed && [digestSchemeBytes]byte(own[:]) == [digestSchemeBytes]byte(d[:]) {
 			return kind, true
 		}
