@@ -9,7 +9,11 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// parseRecord returns a record such as "key=value id:a trace:1", which has two headers.
+// A batch is written as its records, which commas separate. A record is KEY=VALUE, followed by its
+// headers as NAME:VALUE. So "=1 id:a, k=2" has a record with an empty key, the value 1 and the
+// header id with the value a, and a record with the key k and the value 2.
+
+// parseRecord returns the record that text describes.
 func parseRecord(text string) (r kmsg.Record) {
 	words := strings.Fields(text)
 	key, value, _ := strings.Cut(words[0], "=")
@@ -21,7 +25,7 @@ func parseRecord(text string) (r kmsg.Record) {
 	return r
 }
 
-// parseBatch returns a batch of records as in parseRecord, which commas separate.
+// parseBatch returns the batch that text describes.
 func parseBatch(t *testing.T, text string) []byte {
 	t.Helper()
 	var records []kmsg.Record

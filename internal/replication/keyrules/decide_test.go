@@ -17,6 +17,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/codectest"
 )
 
+// A batch is written with one word for each record. "b=2" has the idempotency key b and the value
+// 2, "a" is short for "a=1", and "-" has no idempotency key.
+
 var testCodecs Codecs
 
 // store stands in for the key index.
@@ -27,7 +30,7 @@ func (s store) lookup(_ int, fp keyindex.Fingerprint) (keyindex.Row, bool) {
 	return row, ok
 }
 
-// payments parses "a b=2 -": ids with the value 1 or the given one, and a record without an id.
+// payments returns the records that text describes.
 func payments(text string) (records []kmsg.Record) {
 	for word := range strings.FieldsSeq(text) {
 		id, value, found := strings.Cut(strings.TrimPrefix(word, "-"), "=")

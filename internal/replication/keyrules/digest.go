@@ -10,9 +10,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
 
-// Digest stands for all idempotency keys of a batch, with their positions. The log has it for a batch
-// that lost duplicates, whose retry cannot be compared with stored records alone. The zero value
-// means none.
+// Digest stands for all idempotency keys of a batch, with their positions. The log has it for a
+// batch that lost duplicates, whose retry cannot be compared with stored records alone. The zero
+// value means none.
 //
 // Its first digestSchemeBytes identify the scheme, because under another one the same batch has
 // other keys. They also identify the DigestKind.
@@ -23,8 +23,8 @@ const (
 	digestSchemeBytes = 4
 )
 
-// maxEarlierAttempts limits the attempts of one batch whose keys are compared with a digest. A large
-// batch gets fewer, so that all attempts together have at most MaxKeysPerBatch keys.
+// maxEarlierAttempts limits the attempts of one batch whose keys are compared with a digest. A
+// large batch gets fewer, so that all attempts together have at most MaxKeysPerBatch keys.
 const maxEarlierAttempts = 1 << 12
 
 // DigestKind says what a Digest covers.
@@ -32,8 +32,8 @@ type DigestKind uint8
 
 // The kinds of Digest. The numbers are hashed into it, like the flags of the settings.
 const (
-	// DigestOfPayloads also covers the checksums, and so differs for a retry whose value was encoded
-	// again. It is written at cluster version 4.
+	// DigestOfPayloads also covers the checksums, and so differs for a retry whose value was
+	// encoded again. It is written at cluster version 4.
 	DigestOfPayloads DigestKind = 0
 	// DigestOfKeys needs cluster version 5.
 	DigestOfKeys DigestKind = 0x10
@@ -75,8 +75,8 @@ func (s *Scheme) digest(list []Key, kind DigestKind) (d Digest) {
 
 // CompareDigest compares batch b with an original that has lost duplicates, by the digest of that
 // original. ofStored is the result of CompareRetry for the records that are left, or SameRecords if
-// there are none. The result includes it, and is UnknownRecords if there is no digest or if that comes
-// from another scheme. CompareDigest fails as ExtractBatch does.
+// there are none. The result includes it, and is UnknownRecords if there is no digest or if that
+// comes from another scheme. CompareDigest fails as ExtractBatch does.
 func (s *Scheme) CompareDigest(
 	codecs *Codecs, b []byte, h batch.Header, original Digest, ofStored Likeness,
 ) (Likeness, error) {
@@ -144,8 +144,8 @@ func (s *Scheme) kindOf(d Digest) (DigestKind, bool) {
 }
 
 // earlierAttempts returns the fingerprints of the last but one occurrences of the header in the
-// records of b that have a key, then those of the last but two, and so on. It ends where a record has
-// no more, or after limit attempts.
+// records of b that have a key, then those of the last but two, and so on. It ends where a record
+// has no more, or after limit attempts.
 func (s *Scheme) earlierAttempts(codecs *Codecs, b []byte, h batch.Header, limit int) ([][]keyindex.Fingerprint, error) {
 	f := codecs.get()
 	defer codecs.put(f)

@@ -12,6 +12,10 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
 
+// A layout is written as its fields in hexadecimal, which spaces separate. Slashes add values that
+// the field must not have, so "01/02/ff" is a byte that is 01 in the sample, and is rejected as 02
+// or ff.
+
 // reencoders decode a payload and encode it again.
 var reencoders = []func(b []byte) ([]byte, error){
 	func(b []byte) ([]byte, error) { c, err := ParseChange(b); return c.AppendTo(nil), err },
@@ -99,7 +103,7 @@ func samples() [][]byte {
 	}
 }
 
-// The layouts are stored. After a slash come invalid values of a field.
+// The layouts are stored, and so must not change.
 func TestLayouts(t *testing.T) {
 	const minus1, zero = "ffffffffffffffff", "0000000000000000"
 	change := "000000000000000a " + zero + "/" + minus1 + " abcdef" + strings.Repeat("00", 29) + " 01/00/02/04 00/02 00/03" +

@@ -80,21 +80,23 @@ func TestAbsentAndEmptyKeysAreMissing(t *testing.T) {
 }
 
 func TestHeaderInAnotherCase(t *testing.T) {
-	for _, c := range []struct{ headers, exact, ignoringCase, spelling string }{
-		{"key=a", "a", "a", ""},
-		{"Key=a", "", "a", "Key"},
-		{"Key=a KEY=b", "", "b", "KEY"},
-		{"Key=a key=b KEY=c", "b", "b", ""},
-		{"key= Key=a", "", "a", "Key"},
-		{"Key=", "", "", ""},
-		{"Keys=a", "", "", ""},
-		{"\u212aey=a", "", "", ""}, // Unicode folds the Kelvin sign to k
+	header := func(name, value string) kmsg.Header { return kmsg.Header{Key: name, Value: []byte(value)} }
+	type headers = []kmsg.Header
+	for _, c := range []struct {
+		headers headers
+		// exact and ignoringCase are the idempotency keys under each dedup.header.match.
+		exact, ignoringCase, spelling string
+	}{
+		{headers: headers{header("key", "a")}, exact: "a", ignoringCase: "a"},
+		{headers: headers{header("Key", "a")}, ignoringCase: "a", spelling: "Key"},
+		{headers: headers{header("Key", "a"), header("KEY", "b")}, ignoringCase: "b", spelling: "KEY"},
+		{headers: headers{header("Key", "a"), header("key", "b"), header("KEY", "c")}, exact: "b", ignoringCase: "b"},
+		{headers: headers{header("key", ""), header("Key", "a")}, ignoringCase: "a", spelling: "Key"},
+		{headers: headers{header("Key", "")}},
+		{headers: headers{header("Keys", "a")}},
+		{headers: headers{header("\u212aey", "a")}}, // Unicode folds the Kelvin sign to k
 	} {
-		var r kmsg.Record
-		for header := range strings.FieldsSeq(c.headers) {
-			name, value, _ := strings.Cut(header, "=")
-			r.Headers = append(r.Headers, kmsg.Header{Key: name, Value: []byte(value)})
-		}
+		r := kmsg.Record{Headers: c.headers}
 		exact := NewScheme(Settings{By: ByHeader, Header: "key"}, testSecret())
 		check := func(s *Scheme, key, spelling string) {
 			plain := kmsg.Record{Headers: []kmsg.Header{{Key: "key", Value: []byte(key)}}}

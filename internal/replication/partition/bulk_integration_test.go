@@ -18,6 +18,10 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
 
+// Records are written as words, so "a=1 b=2" has the record keys a and b with the values 1 and 2.
+//
+// keyreply_test.go explains how queries and replies are written.
+
 // With min.insync.replicas above the majority and a follower down, acks=1 keeps working.
 func TestAcks1ReleasesMailboxWhileFollowerIsDown(t *testing.T) {
 	c := newCluster(t, 102, func(c *cluster) { c.minInSync = 3; c.lagMax = 2 * time.Second })

@@ -12,6 +12,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
+// Records are written as words, so "a=1 b=2" has the record keys a and b with the values 1 and 2. A
+// key without a value is a tombstone. In what a consumer reads, "3:a=1" is the record at offset 3.
+
 // compactedCluster returns a cluster with cleanup.policy=compact, and its leader.
 func compactedCluster(t *testing.T) (*cluster, *clusterNode) {
 	c := newCluster(t, 1, nil)

@@ -23,6 +23,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
 
+// Records are written as words, so "a=1 b=2" has the record keys a and b with the values 1 and 2. A
+// key without a value is a tombstone. In what a consumer reads, "3:a=1" is the record at offset 3.
+
 const testDeleteRetention = 2 * time.Second
 
 // compacted sets cleanup.policy=compact, with every sealed segment due.
@@ -523,7 +526,8 @@ func TestPassWaitsForCurrentMetadata(t *testing.T) {
 	wantRecords(t, s.partition, "1:a=2")
 }
 
-// A full follower deletes segments before its log start rises, so a pass can miss records on either side of it.
+// A full follower deletes segments before its log start rises, so a pass can miss records on either
+// side of it.
 func TestDeletedRecordsOnlyInterruptThePlanningOfAPass(t *testing.T) {
 	p := &Replica{status: Status{LogStart: 5}}
 	for _, from := range []batch.Offset{4, 5} {

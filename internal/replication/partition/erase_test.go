@@ -8,6 +8,9 @@ import (
 	"time"
 )
 
+// Records are written as words, so "a=1 b=2" has the record keys a and b with the values 1 and 2.
+// In what a consumer reads, "3:a=1" is the record at offset 3.
+
 // cleanWithinSegment has the leader store two batches in one segment and clean only the first, as
 // after a pass that has filled its map.
 func (n *clusterNode) cleanWithinSegment(first, second string) {

@@ -10,6 +10,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
+// Records are written as words, so "a=1 b=2" has the record keys a and b with the values 1 and 2.
+
 // A batch is fresh for at least half of the freshness period and less than all of it, and never
 // after a restart.
 func TestFreshCoversOnlyRecentWrites(t *testing.T) {

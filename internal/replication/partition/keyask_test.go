@@ -16,6 +16,12 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
+// Records are written as words, so "a=1 b=2" has the record keys a and b with the values 1 and 2.
+//
+// A query is written as its keys, so "[c x]" asks about c and x.
+//
+// keyreply_test.go explains how queries and replies are written.
+
 // testTopic is the TopicHost of partition 1. It plays the other partitions and __dedup_conflicts.
 type testTopic struct {
 	findings  map[int32]map[string]keyround.Finding // by partition and key; all other keys are free

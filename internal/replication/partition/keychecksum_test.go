@@ -13,6 +13,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
+// Records are written as words, so "a=1 b=2" has the record keys a and b with the values 1 and 2.
+
 // selfChecking returns a batch of one record whose value is an amount and its CRC-32C. All such
 // values have the same CRC-32C.
 func selfChecking(id batch.ProducerID, first batch.Sequence, key string, amount uint32) []byte {

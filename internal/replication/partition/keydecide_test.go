@@ -17,6 +17,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
+// Records are written as words, so "a=1 b=2" has the record keys a and b with the values 1 and 2.
+// "x/a=1" also has the header id=x. In what a consumer reads, "3:a=1" is the record at offset 3.
+
 // Each kind of batch gets its response, and its retry the same one, also from the next leader.
 func TestBatchesWithKeysAndTheirRetries(t *testing.T) {
 	c, l := keysCluster(t, nil)

@@ -14,6 +14,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
 
+// Records are written as words, so "a=1 b=2" has the record keys a and b with the values 1 and 2.
+// In what a consumer reads, "3:a=1" is the record at offset 3.
+
 // Batches that need no job wait behind one that does, and are decided with the settings of then.
 func TestQueuedBatchesKeepTheirOrder(t *testing.T) {
 	c, l := keysCluster(t, nil)
@@ -120,7 +123,8 @@ func TestWithdrawnSettingsEntryRejectsTheQueue(t *testing.T) {
 	wantAckError(t, p, raftgroup.ErrNotLeader)
 }
 
-// The first of two batches with one key is applied, and a settings entry between them voids its key.
+// The first of two batches with one key is applied, and a settings entry between them voids its
+// key.
 func TestHeadKeepsAKeyThatWasAddedAgain(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	wantAck(t, l.send("a=1"), 0, 0)

@@ -11,7 +11,14 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 )
 
-// check sends a query with the latest settings, and lets no time pass. The result describes the reply.
+// Records are written as words, so "a=1 b=2" has the record keys a and b with the values 1 and 2.
+//
+// A query is written as its keys, and a reply as "waiting", "failed", "ok" or "unconfirmed",
+// followed by the keys that are not free. "ok a:0 b:busy" comes from a confirmed leader that has
+// stored a at offset 0, and reports keyround.Busy for b.
+
+// check sends a query with the latest settings, and lets no time pass. The result describes the
+// reply.
 func (n *clusterNode) check(from int32, keys string) *string {
 	return n.checkQuery(keyround.Query{From: from}, keys)
 }
@@ -60,7 +67,8 @@ func TestReplyFollowsAKeyFromIntentToCommit(t *testing.T) {
 	wantReply(t, l.check(0, "b"), "ok b:1")
 }
 
-// Only the keys of the stalled entries are unavailable, and the time without entries does not count.
+// Only the keys of the stalled entries are unavailable, and the time without entries does not
+// count.
 func TestProposalThatStallsBecomesUnavailable(t *testing.T) {
 	c, l := topicCluster(t, nil)
 	c.Advance(2 * keyround.Timeout)

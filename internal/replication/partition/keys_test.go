@@ -17,6 +17,8 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
 
+// Records are written as words, so "a=1 b=2" has the record keys a and b with the values 1 and 2.
+
 // sendUntil sends ten new keys at a time, starting at k<from>, until a batch is not acknowledged
 // at once. It returns that batch and its first key.
 func (n *clusterNode) sendUntil(from int) (*pending, int) {

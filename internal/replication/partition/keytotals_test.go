@@ -10,6 +10,9 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 )
 
+// Records are written as words, so "a=1 b=2" has the record keys a and b with the values 1 and 2.
+// "x/a=1" also has the header id=x.
+
 func (n *clusterNode) wantTotals(want keyrules.Counts) {
 	n.c.T.Helper()
 	if got := n.p.Status().KeyTotals; got != want {

@@ -11,6 +11,9 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
+// Records are written as words, so "a=1 b=2" has the record keys a and b with the values 1 and 2.
+// In what a consumer reads, "3:a=1" is the record at offset 3.
+
 func unsealed() bool { return true }
 
 // mirroredBatch returns the records as a mirror's batch for the offsets from first to last.

@@ -8,6 +8,9 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 )
 
+// Records are written as words, so "a=1 b=2" has the record keys a and b with the values 1 and 2.
+// "x/a=1" also has the header id=x.
+
 // inEpoch returns the first batch of producer 7 in an epoch, with the records of recordsOf.
 func inEpoch(epoch batch.Epoch, records string) []byte {
 	return batchOf(7, epoch, 0, int32(len(strings.Fields(records))), recordsOf(7, 0, records)[batch.HeaderSize:])

@@ -19,6 +19,10 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
+// Records are written as words, so "a=1 b=2" has the record keys a and b with the values 1 and 2.
+// "x/a=1" also has the header id=x, and "x,y/a=1" has that header twice. In what a consumer reads,
+// "3:a=1" is the record at offset 3.
+
 func rejectReuse(s *Settings) { s.RejectReuse, s.Keys.Header = true, "id" }
 
 // rejectingCluster returns a cluster without idempotency keys that has RejectReuse, and its leader.

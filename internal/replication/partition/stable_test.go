@@ -15,6 +15,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
+// Records are written as words, so "a=1 b=2" has the record keys a and b with the values 1 and 2. A
+// key without a value is a tombstone.
+
 // prefixEndings are what a segment can end with. Producer 0 aborts and producer 1 commits, if not
 // here, then in the next segment.
 var prefixEndings = []struct {

@@ -18,6 +18,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
+// Records are written as words, so "a=1 b=2" has the record keys a and b with the values 1 and 2. A
+// key without a value is a tombstone.
+
 // txnModel writes transactions to a compacted cluster, and knows what consumers must get.
 type txnModel struct {
 	*cluster
