@@ -37,13 +37,13 @@ var topicKeyBugs = []replicaBug{
 		{"return Busy", "return Stored"},
 	}, 200},
 	{"topic keys: a leader replies without confirmation", keyReplyFile, []edit{
-		{"in.confirming = true\n\tsm.raft.ReadIndex(", "in.confirming, in.confirmed = false, true\n(func(func() bool, func(error)) {})("},
+		{"in.confirming = true\n\trp.raft.ReadIndex(", "in.confirming, in.confirmed = false, true\n(func(func() bool, func(error)) {})("},
 	}, 500},
 	{"topic keys: an unconfirmed leader reports a stored key", keyReplyFile, []edit{
 		{"reply.Unconfirmed && reply.HasStored()", "false"},
 	}, 500},
 	{"topic keys: the term of a query is ignored", keyReplyFile, []edit{
-		{"k.meetings.NoteQuery(q)", ""},
+		{"rp.meetings.NoteQuery(q)", ""},
 	}, 500},
 	{"topic keys: an unconfirmed reply of any term counts", meetingsFile, []edit{
 		{"case known.met && reply.Term == known.term:", "case true:"},
@@ -64,25 +64,25 @@ var topicKeyBugs = []replicaBug{
 		{"|| proposed ||", "|| proposed && false ||"},
 	}, 200},
 	{"topic keys: the fast path ignores intents", freeKeysFile, []edit{
-		{" || k.asking.round.Has(fp)", ""},
+		{" || intents.Has(fp)", ""},
 	}, 200},
 	{"topic keys: a new leader replies before it has applied its log", keyReplyFile, []edit{
 		{"if err := sm.raft.CheckReady(); err != nil {", `early := sm.raft.TermStart() > 0 && !sm.raft.CaughtUp()
 		if err := sm.raft.CheckReady(); early { sm.resetPendingKeys() } else if err != nil {`},
 		{"!sm.host.MetadataStale()", "!early"},
-		{"in.confirmed = err == nil", "if sm.raft.TermStart() > 0 && !sm.raft.CaughtUp() { err = nil }\nin.confirmed = err == nil"},
+		{"in.confirmed = err == nil", "if rp.raft.TermStart() > 0 && !rp.raft.CaughtUp() { err = nil }\nin.confirmed = err == nil"},
 		{"!sm.raft.Ready()", "sm.raft.TermStart() == 0"},
 	}, 500},
 	{"topic keys: a reply is made after the term of its confirmation", keyReplyFile, []edit{
-		{"failInquiries(err error) {", "failInquiries(err error) {\nif err == raftgroup.ErrNotLeader { return }"},
+		{"failAll(err error) {", "failAll(err error) {\nif err == raftgroup.ErrNotLeader { return }"},
 		{"!sm.raft.Ready()", "false"},
 	}, 500},
 	{"topic keys: a round outlives its term", keyStateFile, []edit{
-		{"sm.rejectQueued(raftgroup.ErrNotLeader)", "a := sm.keys.asking\nsm.rejectQueued(raftgroup.ErrNotLeader)\nsm.keys.asking = a"},
+		{"sm.rejectQueued(raftgroup.ErrNotLeader)", "a := sm.keys.asker\nsm.rejectQueued(raftgroup.ErrNotLeader)\na.closed = false\nsm.keys.asker = a"},
 	}, 500},
 	{"topic keys: the replies of an earlier round count", keyAskFile, []edit{
 		{"type attempts struct {", "type attempts struct {\nfree []string"},
-		{"a.round.Record(partition, replies[i])", `q, asked := sm.keys.queue[0], fmt.Sprint(partition, query)
+		{"a.round.Record(partition, replies[i])", `q, asked := a.leader.(keyLeader).sm.keys.queue[0], fmt.Sprint(partition, query)
 		if !slices.Contains(q.free, asked) { a.round.Record(partition, replies[i]) }
 		if replies[i].OK && replies[i].Findings == nil { q.free = append(q.free, asked) }`},
 	}, 200},
@@ -106,12 +106,12 @@ var topicKeyBugs = []replicaBug{
 		{"case own < other:", "case false:"},
 	}, 200},
 	{"topic keys: a conflict is acknowledged before its dead letter", keyAskFile, []edit{
-		{"return stepWait", "sm.keys.asking = new(asking)\nreturn stepContinue"},
+		{"return stepWait", "a.leader.(keyLeader).sm.keys.replaceAsker()\nreturn stepContinue"},
 	}, 200},
 	{"topic keys: a key counts as stored without min.insync.replicas", keyReplyFile, []edit{
-		{"case row.Offset < k.replying.replicated:", "case true:"},
+		{"case row.Offset < rp.progress.replicated:", "case true:"},
 	}, 500},
 	{"topic keys: a change of the settings keeps the intents", keyLeadFile, []edit{
-		{"sm.keys.asking = new(asking)", ""},
+		{"sm.keys.replaceAsker()", ""},
 	}, 200},
 }
