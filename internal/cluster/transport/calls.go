@@ -36,12 +36,14 @@ type callsOut struct {
 func (o *callsOut) add() (uint64, chan reply, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	switch {
 	case o.waiting == nil:
 		return 0, nil, ErrNotConnected
 	case len(o.waiting) >= pendingCallsMax:
 		return 0, nil, ErrBusy
 	}
+
 	o.last++
 	response := make(chan reply, 1)
 	o.waiting[o.last] = response
@@ -73,6 +75,7 @@ func (c *connection) call(ctx context.Context, method uint8, body []byte) ([]byt
 	if err != nil {
 		return nil, err
 	}
+
 	head := append(binary.BigEndian.AppendUint64(nil, id), method)
 	switch c.queue.push(item{kind: kindCall, head: head, body: body, size: itemBytes + len(body)}) {
 	case queueFull:
@@ -80,12 +83,15 @@ func (c *connection) call(ctx context.Context, method uint8, body []byte) ([]byt
 	case queueClosed:
 		c.outgoing.end(id, reply{err: ErrNotConnected})
 	}
+
+	// A failed push has ended the call, so its error arrives like any reply.
 	select {
 	case r := <-response:
 		return r.body, r.err
 	case <-ctx.Done():
 		c.outgoing.end(id, reply{})
-		// if the queue is full, the call runs to completion
+
+		// If the queue has no room for the cancellation, the peer completes the call.
 		c.queue.push(item{kind: kindCancel, head: head[:8:8], size: itemBytes})
 		return nil, context.Cause(ctx)
 	}
@@ -93,14 +99,17 @@ func (c *connection) call(ctx context.Context, method uint8, body []byte) ([]byt
 
 func (c *connection) receiveReply(head, body []byte) error {
 	f := fields{src: head}
-	id, failed := f.u64(), f.u8()
+	id := f.u64()
+	failed := f.u8()
 	if !f.done() {
 		return errMessage
 	}
+
 	r := reply{body: body}
 	if failed != 0 {
 		r = reply{err: &RemoteError{string(body[:min(len(body), errorTextMax)])}}
 	}
+
 	c.outgoing.end(id, r)
 	return nil
 }
@@ -144,16 +153,20 @@ var errDuplicateCall = errors.New("duplicate call id")
 // receiveCall serves a call on a new goroutine. Its slot is released once the reply is written.
 func (c *connection) receiveCall(head, body []byte) error {
 	f := fields{src: head}
-	id, method := f.u64(), f.u8()
+	id := f.u64()
+	method := f.u8()
 	if !f.done() {
 		return errMessage
 	}
+
+	// The reader must not wait for a slot, because heartbeats arrive on the same connection.
 	select {
 	case c.p.slots <- struct{}{}:
 	default:
 		c.reply(id, nil, ErrBusy, false)
 		return nil
 	}
+
 	t := c.p.t
 	ctx, cancel := context.WithCancel(t.ctx)
 	if !c.incoming.add(id, cancel) {
@@ -161,6 +174,7 @@ func (c *connection) receiveCall(head, body []byte) error {
 		<-c.p.slots
 		return errDuplicateCall
 	}
+
 	t.running.Go(func() {
 		response, err := t.config.Handler.Call(ctx, c.p.id, method, body)
 		c.incoming.end(id)
@@ -183,12 +197,20 @@ func (c *connection) reply(id uint64, body []byte, err error, slot bool) {
 	if err == nil && len(body) > callMax {
 		err = ErrTooLarge
 	}
+
 	failed := byte(0)
 	if err != nil {
-		failed, body = 1, []byte(err.Error())
+		failed = 1
+		body = []byte(err.Error())
 		body = body[:min(len(body), errorTextMax)]
 	}
-	i := item{kind: kindReply, head: append(binary.BigEndian.AppendUint64(nil, id), failed), body: body, size: itemBytes + len(body), slot: slot}
+	i := item{
+		kind: kindReply,
+		head: append(binary.BigEndian.AppendUint64(nil, id), failed),
+		body: body,
+		size: itemBytes + len(body),
+		slot: slot,
+	}
 	if c.queue.push(i) != queued {
 		c.release(i)
 	}

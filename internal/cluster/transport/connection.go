@@ -68,7 +68,16 @@ var (
 
 // newConnection wraps nc after a handshake that started at began.
 func newConnection(p *peer, nc net.Conn, in *frameReader, ch channel, dialed bool, r remote, began moment) *connection {
-	c := &connection{p: p, nc: nc, socket: rawsock.NewWriter(nc), in: in, channel: ch, dialed: dialed, remote: r, done: make(chan struct{})}
+	c := &connection{
+		p:       p,
+		nc:      nc,
+		socket:  rawsock.NewWriter(nc),
+		in:      in,
+		channel: ch,
+		dialed:  dialed,
+		remote:  r,
+		done:    make(chan struct{}),
+	}
 	c.tls, _ = nc.(*tlsConn)
 	if c.tls != nil {
 		c.socket = c.tls.socket
@@ -85,10 +94,12 @@ func newConnection(p *peer, nc net.Conn, in *frameReader, ch channel, dialed boo
 		in.expect = controlUp
 		c.outgoing.waiting = make(map[uint64]chan reply)
 	default:
-		size, in.expect = repliesMax, controlIn
+		size = repliesMax
+		in.expect = controlIn
 		c.incoming.running = make(map[uint64]context.CancelFunc)
 	}
 	c.queue = newQueue(size)
+
 	in.meter.bytes.Store(0) // receipts do not count the handshake
 	c.generation = began.generation
 	c.echoed.Store(began.tick)
@@ -123,18 +134,24 @@ func (c *connection) run() {
 	writer.Go(c.write)
 	c.close(c.read())
 	writer.Wait()
+
+	// The writer has ended, so nothing that is still queued can be reported twice.
 	items, snapshots := c.queue.close()
 	for _, i := range items {
 		c.release(i)
 	}
+
 	for _, s := range snapshots {
 		c.p.t.config.Handler.SnapshotSent(s.group, replicaOf(s.message), false)
 	}
 	if c.dialed {
 		c.p.dropped.Store(true) // even written messages may be lost
 	}
+
 	c.incoming.cancelAll()
 	c.outgoing.failAll()
+
+	// detach may call Down, after which nothing from this process may be delivered.
 	c.p.detach(c)
 }
 
@@ -166,7 +183,8 @@ func (c *connection) echoHead() []byte {
 // receiveEcho records the ticks in a ping or pong. It ignores an echo from the future.
 func (c *connection) receiveEcho(head []byte) error {
 	f := fields{src: head}
-	tick, echo := f.u64(), int64(f.u64())
+	tick := f.u64()
+	echo := int64(f.u64())
 	if !f.done() {
 		return errMessage
 	}
@@ -186,6 +204,7 @@ func (c *connection) watch(now int64) error {
 	if began := c.writing.Load(); began != 0 && now-began >= writeTimeoutTicks {
 		c.close(errWriteTimeout)
 	}
+
 	if c.channel == control && c.dialed && now%pingTicks == 0 {
 		c.queue.due(kindPing)
 	}

@@ -17,8 +17,10 @@ func (p *peer) keepDialing(ch channel) {
 	for wait, attempt := backoffMin, 0; ; wait = min(2*wait, backoffMax) {
 		attempt++
 		if !p.known.Load().Removed && p.connect(ch, p.addressFor(attempt-1)) {
-			wait, attempt = backoffMin, 0
+			wait = backoffMin
+			attempt = 0
 		}
+
 		timer := time.NewTimer(wait)
 		select {
 		case <-timer.C:
@@ -36,11 +38,15 @@ func (p *peer) keepDialing(ch channel) {
 func (p *peer) connect(ch channel, address string) bool {
 	began := p.t.ticks.Load()
 	c, err := p.dial(ch, address)
+
 	mismatch, _ := errors.AsType[*TLSError](err)
 	p.tlsMismatch.Store(mismatch)
 	p.recordAnswer(ch, address, err, p.t.ticks.Load()-began)
+
 	if err != nil && p.ctx.Err() == nil {
 		p.logDialFailure(address, err)
+
+		// After a rejection or a TLS mismatch a node has responded, so its name does resolve.
 		if _, rejected := errors.AsType[*rejection](err); !rejected && mismatch == nil {
 			c = p.dialSource(ch, resolvedAddress(err))
 		}
@@ -52,6 +58,7 @@ func (p *peer) connect(ch channel, address string) bool {
 		c.close(rej) // the peer gets the rejection on the next dial
 		return false
 	}
+
 	c.run()
 	return true
 }
@@ -67,6 +74,7 @@ func (p *peer) logDialFailure(address string, err error) {
 		if resolved := resolvedAddress(err); resolved != "" && resolved != address {
 			attrs = append(attrs, "resolved", resolved)
 		}
+
 		p.t.log.info("failed to connect to peer; retrying", attrs...)
 	case r.code == rejectFenced:
 		p.t.log.fail("fenced a duplicate peer process", "peer", p.id, "address", address, "reason", r.text)
@@ -93,15 +101,20 @@ func (p *peer) dial(ch channel, address string) (*connection, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// Only closing the socket interrupts a handshake. A rejection that has arrived says more than
+	// the timeout, so it is kept.
 	free := context.AfterFunc(ctx, func() { nc.Close() })
 	c, err := p.handshake(nc, ch)
-	if _, reported := errors.AsType[*rejection](err); !free() && !reported {
+	timedOut := !free()
+	if _, rejected := errors.AsType[*rejection](err); timedOut && !rejected {
 		err = errHandshakeTimeout
 	}
 	if err != nil {
 		nc.Close()
 		return nil, err
 	}
+
 	c.dialedAddress = address
 	return c, nil
 }
@@ -114,6 +127,7 @@ func (p *peer) handshake(nc net.Conn, ch channel) (*connection, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	rej := p.t.validateAccept(a, p.id)
 	if rej == nil {
 		rej = p.lockAndCheck(a.remote(), began.generation)
@@ -122,6 +136,7 @@ func (p *peer) handshake(nc net.Conn, ch channel) (*connection, error) {
 		_ = reject(nc, rej.asOpinion())
 		return nil, rej
 	}
+
 	if err := p.begin(nc, in); err != nil {
 		return nil, err
 	}
@@ -133,11 +148,13 @@ func (p *peer) begin(nc net.Conn, in *frameReader) error {
 	if err := writeFrame(nc, kindBegin, nil, nil); err != nil {
 		return err
 	}
+
 	in.expect = kindSet(kindBegin, kindReject)
 	f, err := in.next()
 	if err != nil || f.kind == kindBegin {
 		return err
 	}
+
 	// This is the only place where a verdict counts: the acceptor is at the peer's address, and has
 	// passed this node's own check.
 	r := parseRejection(f.head)
@@ -187,17 +204,21 @@ func (p *peer) recordAnswer(ch channel, address string, err error, ticks int64) 
 	case rejected && r.code == rejectRetry, !rejected && ticks > refusalTicks, isUnreachable(err):
 		answer = identityrules.Silent
 	}
+
 	confirmed := p.refused[ch]
 	p.refused[ch] = answer == identityrules.Absent && !rejected
 	if p.refused[ch] && !confirmed {
 		return
 	}
+
+	// Accepted is final, and the dialer of the other channel may store it at any moment.
 	for {
 		before := p.answer.Load()
 		if before == uint32(identityrules.Accepted) || p.answer.CompareAndSwap(before, uint32(answer)) {
 			break
 		}
 	}
+
 	select {
 	case p.t.answered <- struct{}{}:
 	default:

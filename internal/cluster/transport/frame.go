@@ -164,8 +164,11 @@ func (r *frameReader) next() (frame, error) {
 	if _, err := io.ReadFull(r.in, r.prefix[:]); err != nil {
 		return frame{}, err
 	}
+
 	order := binary.BigEndian
-	head, payload, k := order.Uint32(r.prefix[:]), order.Uint32(r.prefix[4:]), kind(r.prefix[8])
+	head := order.Uint32(r.prefix[:])
+	payload := order.Uint32(r.prefix[4:])
+	k := kind(r.prefix[8])
 	switch {
 	case k >= kindEnd || r.expect&(1<<k) == 0:
 		return frame{}, fmt.Errorf("unexpected frame kind %d", k)
@@ -173,21 +176,26 @@ func (r *frameReader) next() (frame, error) {
 		return frame{}, fmt.Errorf("frame of kind %d too large: head %d and payload %d bytes, limits are %d and %d",
 			k, head, payload, frameLimits[k].head, frameLimits[k].payload)
 	}
+
 	if cap(r.head) > maxRetainedHead {
 		r.head = nil
 	}
 	var err error
-	if r.head, err = readSteps(r.in, r.head[:0], int(head)); err != nil {
+	r.head, err = readSteps(r.in, r.head[:0], int(head))
+	if err != nil {
 		return frame{}, err
 	}
+
+	// This checksum covers the payload's length, so it is checked before the payload is allocated.
 	if checksum(checksum(0, r.prefix[:sealedBytes]), r.head) != order.Uint32(r.prefix[sealedBytes:]) {
 		return frame{}, fmt.Errorf("checksum mismatch in frame of kind %d", k)
 	}
+
 	body, err := readSteps(r.in, nil, int(payload))
 	if err == nil && checksum(0, body) != order.Uint32(r.prefix[12:]) {
 		err = fmt.Errorf("payload checksum mismatch in frame of kind %d", k)
 	}
-	return frame{k, r.head, body}, err
+	return frame{kind: k, head: r.head, payload: body}, err
 }
 
 // readSteps reads into b until it has n bytes. It grows b as data arrives, allocating ahead by at
@@ -197,6 +205,7 @@ func readSteps(r io.Reader, b []byte, n int) ([]byte, error) {
 		if len(b) == cap(b) {
 			b = grown(b, n)
 		}
+
 		at := len(b)
 		b = b[:min(n, cap(b))]
 		if _, err := io.ReadFull(r, b[at:]); err != nil {
@@ -225,7 +234,8 @@ type fields struct {
 
 func (f *fields) span(n int) []byte {
 	if n < 0 || n > len(f.src) {
-		f.src, f.bad = nil, true
+		f.src = nil
+		f.bad = true
 		return nil
 	}
 	b := f.src[:n:n]
@@ -274,7 +284,8 @@ func (f *fields) id() (id [16]byte) {
 func (f *fields) count(size int) int {
 	n := f.u32()
 	if uint64(n)*uint64(size) > uint64(len(f.src)) {
-		f.src, f.bad = nil, true
+		f.src = nil
+		f.bad = true
 		return 0
 	}
 	return int(n)

@@ -38,7 +38,12 @@ type hello struct {
 }
 
 func (h hello) remote() remote {
-	return remote{min(h.versionMax, versionMax), h.disk, h.process, h.introduction}
+	return remote{
+		version:      min(h.versionMax, versionMax),
+		disk:         h.disk,
+		process:      h.process,
+		introduction: h.introduction,
+	}
 }
 
 func (h hello) append(dst []byte) []byte {
@@ -63,7 +68,8 @@ var errHandshake = errors.New("malformed handshake")
 // mismatch instead of a framing error.
 func parseHello(head []byte) (h hello, err error) {
 	f := fields{src: head}
-	h.versionMin, h.versionMax = f.u16(), f.u16()
+	h.versionMin = f.u16()
+	h.versionMax = f.u16()
 	h.channel = channel(f.u8())
 	h.cluster = f.id()
 	h.from = NodeID(f.u32())
@@ -89,7 +95,9 @@ type accept struct {
 	introduction
 }
 
-func (a accept) remote() remote { return remote{a.version, a.disk, a.process, a.introduction} }
+func (a accept) remote() remote {
+	return remote{version: a.version, disk: a.disk, process: a.process, introduction: a.introduction}
+}
 
 func (a accept) append(dst []byte) []byte {
 	order := binary.BigEndian
@@ -127,7 +135,7 @@ type rejectionCode uint8
 const (
 	rejectMismatch  rejectionCode = iota // the nodes do not belong together; an operator must act
 	rejectRetry                          // the node is not ready yet
-	rejectFenced                         // the rejected process must exit: standing.ErrSuperseded
+	rejectFenced                         // the rejected process must exit: identityrules.ErrSuperseded
 	rejectRetired                        // likewise: ErrRetired
 	rejectRemoved                        // likewise: ErrRemoved
 	rejectRestored                       // likewise: ErrRestored
@@ -200,6 +208,7 @@ func (t *Transport) validateHello(h hello) (*peer, *rejection) {
 	case h.channel >= channels && (h.channel != streamChannel || t.config.Streams == nil):
 		return nil, rejectf("node %d requested channel %d, but there are only %d", h.from, h.channel, channels)
 	}
+
 	p, rej := t.meet(h.from, r)
 	if rej == nil {
 		rej = t.checkProtocol(h.from, r.version)
@@ -207,6 +216,7 @@ func (t *Transport) validateHello(h hello) (*peer, *rejection) {
 	if rej != nil {
 		return nil, rej
 	}
+
 	// An expulsion is sent only after the accept, once the dialer knows who sends it.
 	if rej := p.judge(r); rej != nil && rej.expulsion() == nil {
 		return nil, rej
@@ -239,7 +249,17 @@ func (t *Transport) validateAccept(a accept, node NodeID) *rejection {
 // greet sends a hello and returns the accept.
 func (t *Transport) greet(nc net.Conn, in *frameReader, ch channel, to NodeID) (accept, error) {
 	own := &t.config
-	h := hello{versionMin, versionMax, ch, own.Cluster, own.Self, own.Disk, to, t.process, t.introduce()}
+	h := hello{
+		versionMin:   versionMin,
+		versionMax:   versionMax,
+		channel:      ch,
+		cluster:      own.Cluster,
+		from:         own.Self,
+		disk:         own.Disk,
+		to:           to,
+		process:      t.process,
+		introduction: t.introduce(),
+	}
 	if _, err := nc.Write(appendFrame([]byte(magic), kindHello, h.append(nil), nil)); err != nil {
 		return accept{}, err
 	}

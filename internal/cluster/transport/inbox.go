@@ -42,6 +42,7 @@ func (c *connection) receive(f frame) error {
 		if m.message.Snapshot != nil {
 			return fmt.Errorf("%w: snapshot not sent in chunks", errSnapshot)
 		}
+
 		c.deliver(m)
 	case kindSnapshot:
 		return c.beginSnapshot(f.head)
@@ -51,6 +52,7 @@ func (c *connection) receive(f frame) error {
 		if len(f.head) != 1 {
 			return errMessage
 		}
+
 		switch f.head[0] {
 		case notifyReceipt:
 			c.p.receiveReceipt(f.payload)
@@ -83,7 +85,9 @@ func (c *connection) receiveHeartbeats(head []byte) error {
 // deliver passes a message to the Handler if it is from this peer's replica to one of this node's,
 // and the peer is not late.
 func (c *connection) deliver(m *received) {
-	t, to, from := c.p.t, replicaID(m.message.GetTo()), replicaID(m.message.GetFrom())
+	t := c.p.t
+	to := replicaID(m.message.GetTo())
+	from := replicaID(m.message.GetFrom())
 	if NodeID(to.Node()) != t.config.Self || NodeID(from.Node()) != c.p.id {
 		t.warnGroup(m.group, "dropped misaddressed Raft messages",
 			"peer", c.p.id, "from", from, "to", to)
@@ -98,10 +102,12 @@ func (c *connection) beginSnapshot(head []byte) error {
 	if len(head) < 8 {
 		return errMessage
 	}
+
 	m, err := parseMessage(head[8:], nil)
 	if err != nil {
 		return err
 	}
+
 	number := binary.BigEndian.Uint64(head)
 	switch b := &c.inbox; {
 	case m.message.Snapshot == nil || b.snapshots[number] != nil:
@@ -114,6 +120,7 @@ func (c *connection) beginSnapshot(head []byte) error {
 	case b.snapshots == nil:
 		b.snapshots = make(map[uint64]*partialSnapshot)
 	}
+
 	c.inbox.snapshots[number] = &partialSnapshot{message: m}
 	return nil
 }
@@ -122,19 +129,24 @@ func (c *connection) beginSnapshot(head []byte) error {
 // the snapshot when it is complete.
 func (c *connection) receiveChunk(head, payload []byte) error {
 	f := fields{src: head}
-	number, at := f.u64(), f.u64()
+	number := f.u64()
+	at := f.u64()
 	s := c.inbox.snapshots[number]
-	if !f.done() || s == nil || at != uint64(len(s.data)) || len(payload) == 0 || len(s.data)+len(payload) > s.message.snapshotIn {
+	if !f.done() || s == nil || at != uint64(len(s.data)) || len(payload) == 0 ||
+		len(s.data)+len(payload) > s.message.snapshotIn {
 		return fmt.Errorf("%w: number %d, %d bytes at %d", errSnapshot, number, len(payload), at)
 	}
+
 	for len(payload) > 0 {
 		if len(s.data) == cap(s.data) {
 			s.data = grown(s.data, s.message.snapshotIn)
 		}
+
 		n := min(len(payload), cap(s.data)-len(s.data))
 		s.data = append(s.data, payload[:n]...)
 		payload = payload[n:]
 	}
+
 	if len(s.data) == s.message.snapshotIn {
 		delete(c.inbox.snapshots, number)
 		s.message.message.Snapshot.Data = s.data

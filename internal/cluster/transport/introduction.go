@@ -47,7 +47,13 @@ func (f *fields) introduction() introduction {
 // introduce returns this node's introduction.
 func (t *Transport) introduce() introduction {
 	own := &t.config
-	return introduction{t.requires(), own.Admitted, own.Sequence, Sequence(t.durable.Load()), own.Address}
+	return introduction{
+		requires: t.requires(),
+		admitted: own.Admitted,
+		opened:   own.Sequence,
+		durable:  Sequence(t.durable.Load()),
+		address:  own.Address,
+	}
 }
 
 // remote is the process at the other end of a connection, as it described itself.
@@ -75,6 +81,7 @@ func rejectionFor(reason string, verdict error) *rejection {
 	case errors.Is(verdict, identityrules.ErrOccupied):
 		return &rejection{rejectRetry, reason}
 	}
+
 	for code, final := range expulsions {
 		if errors.Is(verdict, final) {
 			return &rejection{code, reason}
@@ -86,8 +93,20 @@ func rejectionFor(reason string, verdict error) *rejection {
 // directories returns the peer's data directory as it is known, and as a process claims it to be.
 func (p *peer) directories(r remote) (known, claimed identityrules.Directory) {
 	k := p.known.Load()
-	known = identityrules.Directory{Disk: k.Disk, Admitted: k.Admitted, Removed: k.Removed, Sequence: uint64(k.Durable), Process: k.Process}
-	return known, identityrules.Directory{Disk: r.disk, Admitted: max(r.admitted, firstAdmission), Sequence: uint64(r.opened), Process: r.process}
+	known = identityrules.Directory{
+		Disk:     k.Disk,
+		Admitted: k.Admitted,
+		Removed:  k.Removed,
+		Sequence: uint64(k.Durable),
+		Process:  k.Process,
+	}
+	claimed = identityrules.Directory{
+		Disk:     r.disk,
+		Admitted: max(r.admitted, firstAdmission),
+		Sequence: uint64(r.opened),
+		Process:  r.process,
+	}
+	return known, claimed
 }
 
 // judge returns the reason why the data directory of a process cannot be the peer's, or nil.
@@ -123,15 +142,21 @@ func (p *peer) check(r remote, generation int64) *rejection {
 	if rej := p.t.checkProtocol(p.id, r.version); rej != nil {
 		return rej
 	}
+
 	known, claimed := p.directories(r)
 	if claimed.Admitted > known.Admitted {
 		p.merge(Peer{ID: p.id, Address: r.address, Disk: r.disk, Admitted: r.admitted})
 	}
+
 	p.noteEchoes()
 	admitted := p.fence.Process()
 	rej := rejectionFor(p.fence.Judge(identityrules.Claim{
-		Node: uint32(p.id), Known: known, Claimed: claimed, Generation: generation,
-		Now: time.Duration(p.t.ticks.Load()) * tickInterval, Connected: p.connections > 0,
+		Node:       uint32(p.id),
+		Known:      known,
+		Claimed:    claimed,
+		Generation: generation,
+		Now:        time.Duration(p.t.ticks.Load()) * tickInterval,
+		Connected:  p.connections > 0,
 	}))
 	if p.fence.Process() != admitted {
 		p.closeAll(errTwoProcesses)
@@ -155,6 +180,7 @@ func (t *Transport) expel(by NodeID, why *rejection) {
 		if t.ended {
 			return
 		}
+
 		t.ended = true
 		t.end()
 		if t.config.Expelled != nil {
@@ -204,7 +230,8 @@ func (c *connection) receiveSequence(body []byte) {
 // noteSequence records a sequence that an attached process has made durable. p.mu must be held.
 func (p *peer) noteSequence(r remote, durable Sequence) {
 	if known := *p.known.Load(); r.disk == known.Disk && durable > known.Durable {
-		known.Process, known.Durable = r.process, durable
+		known.Process = r.process
+		known.Durable = durable
 		p.known.Store(&known)
 	}
 }

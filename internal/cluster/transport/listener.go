@@ -52,8 +52,16 @@ type Listener struct {
 // concurrently. Responses must not exceed 64 KiB. Peers get a retriable rejection until Join is
 // called. secure may be nil, and so may guard, which contains the panics of handshakes.
 func Listen(l net.Listener, secure *TLS, logger *slog.Logger, guard *panics.Guard, handleQuery func(query []byte) []byte) *Listener {
-	here := &Listener{listener: l, tls: secure, guard: guard, handleQuery: handleQuery, done: make(chan struct{}), queries: make(chan struct{}, queriesMax)}
+	here := &Listener{
+		listener:    l,
+		tls:         secure,
+		guard:       guard,
+		handleQuery: handleQuery,
+		done:        make(chan struct{}),
+		queries:     make(chan struct{}, queriesMax),
+	}
 	here.log = newLimitedLog(logger, &here.ticks)
+
 	here.running.Go(here.acceptAll)
 	here.running.Go(here.tickLoop)
 	return here
@@ -75,6 +83,8 @@ func (l *Listener) NewTransport(cfg Config) *Transport { return newTransport(cfg
 func (l *Listener) Start(t *Transport) {
 	t.start()
 	invariant.Check(l.joined.CompareAndSwap(nil, t), "Join called twice")
+
+	// A Close that came before the swap has not seen the transport.
 	l.mu.Lock()
 	closing := l.closing
 	l.mu.Unlock()
@@ -98,7 +108,9 @@ func (l *Listener) Dialers() []identityrules.Dialer {
 func (l *Listener) noteDialer(d identityrules.Dialer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.dialers) < dialersMax && !slices.ContainsFunc(l.dialers, func(known identityrules.Dialer) bool { return known.Address == d.Address }) {
+
+	sameAddress := func(known identityrules.Dialer) bool { return known.Address == d.Address }
+	if len(l.dialers) < dialersMax && !slices.ContainsFunc(l.dialers, sameAddress) {
 		l.dialers = append(l.dialers, d)
 	}
 }
@@ -115,9 +127,11 @@ func (l *Listener) Close() error {
 		l.closeHandshakes()
 	}
 	l.mu.Unlock()
+
 	if t := l.joined.Load(); t != nil {
 		t.Close()
 	}
+
 	l.running.Wait()
 	return err
 }
@@ -131,6 +145,7 @@ func (l *Listener) tickLoop() {
 			return
 		case <-ticker.C:
 		}
+
 		now := l.ticks.Add(1)
 		if t := l.joined.Load(); t != nil {
 			t.tick(now)
@@ -150,6 +165,7 @@ func (l *Listener) acceptAll() {
 			nc.Close() // closing: the next Accept fails
 			continue
 		}
+
 		timer := time.NewTimer(tickInterval) // most likely out of file descriptors
 		select {
 		case <-l.done:
@@ -190,6 +206,8 @@ func (l *Listener) serve(nc net.Conn) {
 			l.endHandshake(nc)
 		})
 	}
+
+	// The timer closes the socket, so a timeout first appears as some other error.
 	if err != nil && !timer.Stop() {
 		err = errHandshakeTimeout
 	}
@@ -223,7 +241,8 @@ var errHandshakeTimeout = fmt.Errorf("handshake timed out after %s", handshakeTi
 
 // logRejection logs a failed handshake, unless it needs no operator action.
 func (l *Listener) logRejection(nc net.Conn, err error) {
-	r, say := (*rejection)(nil), l.log.warn
+	var r *rejection
+	say := l.log.warn
 	switch {
 	case err == io.EOF:
 		return
@@ -234,6 +253,7 @@ func (l *Listener) logRejection(nc net.Conn, err error) {
 	case r.code == rejectFenced:
 		say = l.log.fail
 	}
+
 	say("rejected peer connection", "remote", remoteHost(nc), "reason", cause(err))
 }
 
@@ -255,10 +275,12 @@ func (l *Listener) open(nc net.Conn) (net.Conn, *frameReader, error) {
 	if !l.admit(nc, talking) {
 		return nil, nil, net.ErrClosed
 	}
+
 	in := newFrameReader(io.MultiReader(bytes.NewReader(first), rawsock.NewReader(nc)), readAhead)
 	if first[0] != tlsFirstByte {
 		return nc, in, nil
 	}
+
 	secure, err := l.tls.accept(nc, in.in)
 	if err != nil {
 		return nil, nil, err
@@ -272,21 +294,27 @@ func (l *Listener) handshake(nc net.Conn, in *frameReader) (handshaken, error) {
 	if err := in.magic(); err != nil {
 		return nil, err
 	}
+
 	in.expect = kindSet(kindHello, kindQuery)
 	f, err := in.next()
 	if err != nil {
 		return nil, err
 	}
+
+	// The first frame is read even so, and the dialer is told why it is rejected.
 	if _, secure := nc.(*tlsConn); !secure && l.tls.required() {
 		return nil, reject(nc, plaintextRejected)
 	}
+
 	if f.kind == kindQuery {
 		return nil, l.reply(nc, f.payload)
 	}
+
 	h, err := parseHello(f.head)
 	if err != nil {
 		return nil, err
 	}
+
 	t := l.joined.Load()
 	if t == nil {
 		if h.to != anyNode && h.requires >= Protocol2 {
@@ -313,6 +341,7 @@ func (l *Listener) reply(nc net.Conn, query []byte) error {
 	default:
 		return errTooManyQueries
 	}
+
 	response := l.handleQuery(query)
 	if len(response) > queryMax {
 		return ErrTooLarge
@@ -337,14 +366,24 @@ func (t *Transport) acceptHello(nc net.Conn, in *frameReader, h hello) (handshak
 	if rej != nil {
 		return nil, reject(nc, rej)
 	}
+
 	own := &t.config
-	a := accept{h.remote().version, own.Cluster, own.Self, own.Disk, t.process, t.introduce()}
+	a := accept{
+		version:      h.remote().version,
+		cluster:      own.Cluster,
+		node:         own.Self,
+		disk:         own.Disk,
+		process:      t.process,
+		introduction: t.introduce(),
+	}
 	if p == nil {
 		return nil, writeFrame(nc, kindAccept, a.append(nil), nil)
 	}
 	if h.channel == streamChannel {
 		return p.acceptStream(nc, in, h, a)
 	}
+
+	// The moment is taken before the accept, so the dialer's begin proves that it was alive later.
 	began := p.moment()
 	if err := writeFrame(nc, kindAccept, a.append(nil), nil); err != nil {
 		return nil, err
@@ -354,7 +393,9 @@ func (t *Transport) acceptHello(nc net.Conn, in *frameReader, h hello) (handshak
 	if err != nil {
 		return nil, err
 	}
-	if f.kind == kindReject { // the dialer may be a copy, so this node asks the peer at its known address
+
+	// The dialer may run on a copied directory, so this node asks the peer at its known address.
+	if f.kind == kindReject {
 		if p.judge(h.remote()) == nil && parseRejection(f.head).code != rejectRetry {
 			p.redial()
 		}
@@ -373,6 +414,7 @@ func BootstrapQuery(ctx context.Context, dial DialFunc, address string, query []
 	if dial == nil {
 		dial = dialTCP
 	}
+
 	nc, err := dial(ctx, address)
 	if err != nil {
 		return nil, err
@@ -418,15 +460,18 @@ const (
 func (l *Listener) admit(nc net.Conn, stage int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if stage != silent && !l.unregister(nc) || l.closing {
 		return false
 	}
+
 	list := &l.handshakes[stage]
 	if len(*list) >= handshakesMax {
 		(*list)[0].Close()
 		*list = slices.Delete(*list, 0, 1)
 		l.log.warn("too many pending peer handshakes; closed the oldest connection", "max", handshakesMax)
 	}
+
 	*list = append(*list, nc)
 	return true
 }

@@ -61,8 +61,11 @@ func (c *connection) checkLag() {
 	} else {
 		p.slowPings.Store(0)
 	}
+
 	late := age > maxRoundTripTicks
-	if was := p.late.Swap(late); late && !was {
-		p.t.log.warn("peer's messages are more than 3 s late; discarding its Raft messages", "peer", p.id, "address", p.address())
+	wasLate := p.late.Swap(late)
+	if late && !wasLate {
+		p.t.log.warn("peer's messages are more than 3 s late; discarding its Raft messages",
+			"peer", p.id, "address", p.address())
 	}
 }

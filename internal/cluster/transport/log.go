@@ -44,6 +44,7 @@ func (l *limitedLog) log(level slog.Level, msg string, attrs []any, extra func()
 	if suppressed > 0 {
 		attrs = append(attrs, "suppressed", suppressed)
 	}
+
 	l.out.Log(context.Background(), level, msg, attrs...)
 }
 

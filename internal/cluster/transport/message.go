@@ -66,13 +66,15 @@ func measure(m *pb.Message) (head, payload int) {
 // The frame's payload is the concatenated entry data.
 func appendMessage(dst []byte, group seglog.GroupID, m *pb.Message) []byte {
 	order := binary.BigEndian
-	flags, snapshot := byte(0), m.GetType() == pb.MsgSnap
+	flags := byte(0)
+	snapshot := m.GetType() == pb.MsgSnap
 	if m.GetReject() {
 		flags |= flagReject
 	}
 	if snapshot {
 		flags |= flagSnapshot
 	}
+
 	dst = order.AppendUint64(dst, uint64(group))
 	dst = append(dst, byte(m.GetType()), flags)
 	for _, v := range [...]uint64{
@@ -100,10 +102,13 @@ func appendSnapshot(dst []byte, s *pb.Snapshot) []byte {
 	dst = order.AppendUint64(dst, s.GetMetadata().GetIndex())
 	dst = order.AppendUint64(dst, s.GetMetadata().GetTerm())
 	dst = order.AppendUint64(dst, uint64(len(s.GetData())))
-	members, leave := s.GetMetadata().GetConfState(), byte(0)
+
+	members := s.GetMetadata().GetConfState()
+	leave := byte(0)
 	if members.GetAutoLeave() {
 		leave = 1
 	}
+
 	dst = append(dst, leave)
 	for _, ids := range [...][]uint64{
 		members.GetVoters(), members.GetLearners(), members.GetVotersOutgoing(), members.GetLearnersNext(),
@@ -137,13 +142,26 @@ func parseMessage(head, payload []byte) (*received, error) {
 	for i := range r.values {
 		r.values[i] = f.u64()
 	}
-	v, m := &r.values, &r.message
-	m.Type, m.Reject = &r.kind, &r.reject
-	m.To, m.From, m.Term, m.LogTerm = &v[0], &v[1], &v[2], &v[3]
-	m.Index, m.Commit, m.RejectHint, m.Vote = &v[4], &v[5], &v[6], &v[7]
+
+	// The fields of a pb.Message are pointers. Pointing into r saves an allocation for each.
+	v := &r.values
+	m := &r.message
+	m.Type = &r.kind
+	m.Reject = &r.reject
+	m.To = &v[0]
+	m.From = &v[1]
+	m.Term = &v[2]
+	m.LogTerm = &v[3]
+	m.Index = &v[4]
+	m.Commit = &v[5]
+	m.RejectHint = &v[6]
+	m.Vote = &v[7]
+
+	// The reader reuses the head for the next frame.
 	if context := f.span(int(f.u32())); len(context) > 0 {
 		m.Context = bytes.Clone(context)
 	}
+
 	if !peerMessageTypes[r.kind] || flags&^flagsKnown != 0 || (flags&flagSnapshot != 0) != (r.kind == pb.MsgSnap) {
 		return nil, fmt.Errorf("%w: type %d, flags %#x", errMessage, r.kind, flags)
 	}
@@ -173,8 +191,13 @@ func (r *received) entries(f *fields, payload []byte) error {
 		r.message.Entries = make([]*pb.Entry, n)
 		for i := range all {
 			e := &all[i]
-			e.kind, e.term, e.index = pb.EntryType(f.u8()), f.u64(), f.u64()
-			e.entry.Type, e.entry.Term, e.entry.Index = &e.kind, &e.term, &e.index
+			e.kind = pb.EntryType(f.u8())
+			e.term = f.u64()
+			e.index = f.u64()
+			e.entry.Type = &e.kind
+			e.entry.Term = &e.term
+			e.entry.Index = &e.index
+
 			size := int(f.u32())
 			if size > len(payload) || e.kind > pb.EntryConfChangeV2 {
 				return fmt.Errorf("%w: entry of type %d and %d bytes, %d bytes remain", errMessage, e.kind, size, len(payload))
@@ -182,6 +205,7 @@ func (r *received) entries(f *fields, payload []byte) error {
 			if size > 0 {
 				e.entry.Data = payload[:size:size]
 			}
+
 			payload = payload[size:]
 			r.message.Entries[i] = &e.entry
 		}
@@ -193,8 +217,10 @@ func (r *received) entries(f *fields, payload []byte) error {
 }
 
 func (r *received) snapshot(f *fields) {
-	index, term := f.u64(), f.u64()
+	index := f.u64()
+	term := f.u64()
 	r.snapshotIn = int(min(f.u64(), snapshotMax+1))
+
 	leave := f.u8() != 0
 	members := &pb.ConfState{AutoLeave: &leave}
 	for _, ids := range [...]*[]uint64{&members.Voters, &members.Learners, &members.VotersOutgoing, &members.LearnersNext} {
@@ -205,14 +231,16 @@ func (r *received) snapshot(f *fields) {
 			}
 		}
 	}
+
 	r.message.Snapshot = &pb.Snapshot{Metadata: &pb.SnapshotMetadata{ConfState: members, Index: &index, Term: &term}}
 }
 
 // isHeartbeat reports whether m is a heartbeat or heartbeat response that appendHeartbeat can
 // encode.
 func isHeartbeat(m *pb.Message) bool {
-	return (m.GetType() == pb.MsgHeartbeat || m.GetType() == pb.MsgHeartbeatResp) && len(m.GetContext()) <= heartbeatContextMax &&
-		len(m.GetEntries()) == 0 && !m.GetReject() && m.GetLogTerm()|m.GetIndex()|m.GetRejectHint()|m.GetVote() == 0
+	return (m.GetType() == pb.MsgHeartbeat || m.GetType() == pb.MsgHeartbeatResp) &&
+		len(m.GetContext()) <= heartbeatContextMax && len(m.GetEntries()) == 0 && !m.GetReject() &&
+		m.GetLogTerm()|m.GetIndex()|m.GetRejectHint()|m.GetVote() == 0
 }
 
 // appendHeartbeat appends one heartbeat; a frame holds many:
@@ -225,10 +253,12 @@ func appendHeartbeat(dst []byte, group seglog.GroupID, m *pb.Message) []byte {
 	if m.GetType() == pb.MsgHeartbeatResp {
 		flags = heartbeatResponse
 	}
+
 	dst = append(dst, flags)
 	for _, v := range [...]uint64{m.GetTo(), m.GetFrom(), m.GetTerm(), m.GetCommit()} {
 		dst = order.AppendUint64(dst, v)
 	}
+
 	dst = append(dst, byte(len(m.GetContext())))
 	return append(dst, m.GetContext()...)
 }
@@ -240,9 +270,14 @@ func parseHeartbeat(f *fields) (*received, error) {
 	if flags == heartbeatResponse {
 		r.kind = pb.MsgHeartbeatResp
 	}
-	v, m := &r.values, &r.message
+
+	v := &r.values
+	m := &r.message
 	m.Type = &r.kind
-	m.To, m.From, m.Term, m.Commit = &v[0], &v[1], &v[2], &v[3]
+	m.To = &v[0]
+	m.From = &v[1]
+	m.Term = &v[2]
+	m.Commit = &v[3]
 	for i := range 4 {
 		v[i] = f.u64()
 	}

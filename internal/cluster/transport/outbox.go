@@ -50,33 +50,44 @@ func (c *connection) flush() bool {
 	o := &c.outbox
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	batch, s, ping := c.queue.take(o.batch[:0], o.turn)
 	if len(batch) == 0 && s == nil && ping == 0 && !c.hasUnsent() {
 		return false
 	}
+
+	// A direct write may have ended inside a frame, so its rest must go first.
 	o.begin()
 	o.payload(o.unsent)
 	if ping != 0 {
 		o.frame(ping, c.echoHead(), nil)
 	}
+
 	for i := range batch {
 		o.item(&batch[i])
 	}
+
 	o.endHeartbeats()
 	if s != nil {
 		o.chunk(s)
 		o.turn++
 	}
+
 	err := c.send()
-	o.wroteAt, o.unsent = writeClock(), nil
+	o.wroteAt = writeClock()
+	o.unsent = nil
+
 	for i := range batch {
 		c.release(batch[i])
 	}
+
+	// The batch is reused, and must not keep the written entries in memory.
 	clear(batch)
 	o.batch = batch
 	if cap(batch) > maxRetainedOutbox/itemBytes {
 		o.batch = nil
 	}
+
 	if err != nil {
 		c.close(err)
 		return false
@@ -103,7 +114,8 @@ func (o *outbox) begin() {
 	if cap(o.heartbeats) > maxRetainedOutbox {
 		o.heartbeats = nil
 	}
-	o.small, o.cut = o.small[:0], 0
+	o.small = o.small[:0]
+	o.cut = 0
 	o.heartbeats = append(o.heartbeats[:0], make([]byte, prefixBytes)...)
 	o.pieces = o.pieces[:0]
 }
@@ -118,9 +130,11 @@ func (o *outbox) item(i *item) {
 	default:
 		start := o.open()
 		o.small = appendMessage(o.small, i.group, i.message)
-		payload, sum := 0, uint32(0)
+		payload := 0
+		sum := uint32(0)
 		for _, e := range i.message.GetEntries() {
-			payload, sum = payload+len(e.GetData()), checksum(sum, e.GetData())
+			payload += len(e.GetData())
+			sum = checksum(sum, e.GetData())
 		}
 		seal(o.small[start:], kindMessage, payload, sum)
 		for _, e := range i.message.GetEntries() {
@@ -178,6 +192,7 @@ func (o *outbox) chunk(s *outgoingSnapshot) {
 		o.small = appendMessage(o.small, s.group, s.message)
 		seal(o.small[start:], kindSnapshot, 0, 0)
 	}
+
 	all := s.bytes()
 	if part := all[s.sent:min(len(all), s.sent+chunkBytes)]; len(part) > 0 {
 		start := o.open()
@@ -194,11 +209,13 @@ func (o *outbox) chunk(s *outgoingSnapshot) {
 func (c *connection) send() error {
 	o := &c.outbox
 	o.cutPiece()
-	rest, scratch := o.pieces, o.writev
+	rest := o.pieces
+	scratch := o.writev
 	defer func() {
 		clear(o.pieces)
 		o.writev = scratch[:0]
 	}()
+
 	for first := true; first || len(rest) > 0; first = false { // TLS may have only unsent records
 		o.writev = scratch[:0]
 		bytes := 0
@@ -213,6 +230,8 @@ func (c *connection) send() error {
 		}
 		scratch = o.writev
 		c.delivery.written.Add(int64(bytes))
+
+		// 0 means that no write is running, so a write in the first tick counts from tick 1.
 		c.writing.Store(max(1, c.p.t.ticks.Load()))
 		var err error
 		if c.tls != nil {
@@ -251,28 +270,36 @@ func (c *connection) writeDirectly(i *item) bool {
 	if i.size > directBytes || !c.socket.CanTry() || !c.outbox.mu.TryLock() {
 		return false
 	}
+
 	o := &c.outbox
 	defer o.mu.Unlock()
+
+	// The message must not overtake anything that waits for the writer.
 	if c.hasUnsent() || writeClock().Sub(o.wroteAt) < directPause || !c.queue.idle() {
 		return false
 	}
+
 	o.begin()
 	o.item(i)
 	o.endHeartbeats()
 	o.cutPiece()
+
 	o.joined = o.joined[:0]
 	for _, piece := range o.pieces {
 		o.joined = append(o.joined, piece...)
 	}
 	clear(o.pieces)
+
 	var n int
 	if c.tls != nil {
 		n = c.tls.tryWrite(o.joined)
 	} else {
 		n = c.socket.TryWrite(o.joined)
 	}
+
 	c.delivery.written.Add(int64(n))
-	o.wroteAt, o.unsent = writeClock(), o.joined[n:]
+	o.wroteAt = writeClock()
+	o.unsent = o.joined[n:]
 	if c.hasUnsent() {
 		c.queue.signal()
 	}

@@ -37,7 +37,7 @@ type peer struct {
 	// belong to, or nil.
 	known   atomic.Pointer[Peer]
 	current atomic.Pointer[remote]
-	answer  atomic.Uint32  // a identityrules.Answer
+	answer  atomic.Uint32  // an identityrules.Answer
 	refused [channels]bool // see recordAnswer; each channel's dialer owns its element
 	listed  bool           // by the last SetPeers; guarded by Transport.setMu
 
@@ -99,6 +99,7 @@ func newPeer(t *Transport, cfg Peer) *peer {
 	p.ctx, p.forget = context.WithCancel(t.ctx)
 	cfg.Admitted = max(cfg.Admitted, firstAdmission)
 	p.known.Store(&cfg)
+
 	p.changed.L = &p.mu
 	p.streams.dials = make(chan struct{}, streamDialsMax)
 	for ch := range p.retries {
@@ -125,6 +126,7 @@ var (
 func (p *peer) attach(c *connection) *rejection {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	at := &p.attached[c.direction()][c.channel]
 	for {
 		if rej := p.check(c.remote, c.generation); rej != nil {
@@ -133,6 +135,8 @@ func (p *peer) attach(c *connection) *rejection {
 		if *at == nil && (p.connections == 0 || p.fence.Process() == c.process) {
 			break
 		}
+
+		// The wait releases p.mu, so the checks are repeated afterward.
 		if p.fence.Process() != c.process {
 			p.closeAll(errOtherProcess)
 		} else {
@@ -140,24 +144,30 @@ func (p *peer) attach(c *connection) *rejection {
 		}
 		p.changed.Wait()
 	}
+
 	*at = c
 	p.fence.Admit(c.process)
 	p.fence.NoteAlive(time.Duration(c.echoed.Load()) * tickInterval)
 	p.connections++
 	p.current.Store(&c.remote)
 	p.learn(c.remote)
+
 	if !c.dialed {
 		if c.channel == control {
 			p.late.Store(false)
 			p.slowPings.Store(0)
 		}
+
+		// The peer is evidently running, so the dialers need not wait out their backoff.
 		p.redial()
 		return nil
 	}
+
 	p.out[c.channel].Store(c)
 	if c.channel == control {
 		p.sendSequence() // it may have risen since the hello
 	}
+
 	if p.out[control].Load() != nil && p.out[data].Load() != nil {
 		p.t.config.Logger.Info("connected to peer", "peer", p.id, "address", p.address(), "process", c.process)
 		p.t.config.Handler.Up(p.id, c.process)
@@ -190,28 +200,36 @@ func (p *peer) admit(c *connection) error {
 func (p *peer) detach(c *connection) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
+	// The fence reads only attached connections, so this comes before the removal.
 	p.noteEchoes()
+
 	level := slog.LevelDebug // for all but the first of the connections that a peer's exit closes
 	if p.connections == int(directions)*int(channels) {
 		level = slog.LevelInfo
 	}
+
 	p.attached[c.direction()][c.channel] = nil
 	if c.dialed {
 		p.out[c.channel].Store(nil)
 	}
+
 	p.connections--
 	if p.connections == 0 {
 		p.current.Store(nil)
 		p.streams.end()
 	}
+
 	if !p.t.stopped() {
 		p.t.config.Logger.Log(context.Background(), level, "peer connection lost", "peer", p.id,
 			"connection", c.channel.String(), "dialed", c.dialed, "reason", cause(c.reason))
 		if p.connections == 0 {
-			p.t.config.Logger.Warn("peer is down: all connections lost", "peer", p.id, "address", p.address(), "process", c.process)
+			p.t.config.Logger.Warn("peer is down: all connections lost",
+				"peer", p.id, "address", p.address(), "process", c.process)
 			p.t.config.Handler.Down(p.id)
 		}
 	}
+
 	p.changed.Broadcast()
 }
 
@@ -238,6 +256,7 @@ func (p *peer) tick(now int64) {
 func (p *peer) watch(now int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.checkDialedBack()
 	for _, both := range p.attached {
 		for _, c := range both {

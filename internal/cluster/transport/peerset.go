@@ -58,17 +58,21 @@ func (t *Transport) addPeer(cfg Peer) *peer {
 func (t *Transport) SetPeers(peers []Peer) {
 	t.setMu.Lock()
 	defer t.setMu.Unlock()
+
 	for _, p := range t.peers.Load().list {
 		p.listed = false
 	}
+
 	for _, cfg := range peers {
 		if cfg.ID == t.config.Self {
 			continue
 		}
+
 		p := t.peer(cfg.ID)
 		if p == nil {
 			p = t.addPeer(cfg)
 		}
+
 		p.listed = true
 		p.mu.Lock()
 		p.merge(cfg)
@@ -102,14 +106,17 @@ func (p *peer) merge(cfg Peer) {
 		p.closeAll(errDiskReplaced)
 		p.fence.Admit(0)
 	case cfg.Admitted > known.Admitted:
-		known.Admitted, known.Removed = cfg.Admitted, false
+		known.Admitted = cfg.Admitted
+		known.Removed = false
 	}
 	if cfg.Removed {
 		known.Removed = true
 		p.closeAll(errPeerRemoved)
 	}
+
 	known.Address = cmp.Or(known.Address, cfg.Address)
-	if before := p.known.Swap(&known); *before != known || p.listedAddress != cfg.Address {
+	before := p.known.Swap(&known)
+	if *before != known || p.listedAddress != cfg.Address {
 		p.listedAddress = cfg.Address
 		p.redial()
 	}
@@ -125,8 +132,11 @@ func (t *Transport) meet(node NodeID, r remote) (*peer, *rejection) {
 	if r.requires < Protocol2 || int32(node) <= 0 || node == t.config.Self {
 		return nil, rejectf("node %d is not known to node %d", node, t.config.Self)
 	}
+
 	t.setMu.Lock()
 	defer t.setMu.Unlock()
+
+	// Another handshake may have added the node before the lock was taken.
 	guests := 0
 	for _, p := range t.peers.Load().list {
 		if p.id == node {
@@ -137,7 +147,8 @@ func (t *Transport) meet(node NodeID, r remote) (*peer, *rejection) {
 		}
 	}
 	if guests >= guestsMax {
-		return nil, rejectf("node %d is not known to node %d, which has already admitted %d unknown nodes", node, t.config.Self, guests)
+		return nil, rejectf("node %d is not known to node %d, which has already admitted %d unknown nodes",
+			node, t.config.Self, guests)
 	}
 	return t.addPeer(Peer{ID: node, Address: r.address, Disk: r.disk, Admitted: r.admitted}), nil
 }
@@ -146,6 +157,7 @@ func (t *Transport) meet(node NodeID, r remote) (*peer, *rejection) {
 func (t *Transport) forgetGuests(now int64) {
 	t.setMu.Lock()
 	defer t.setMu.Unlock()
+
 	for _, p := range t.peers.Load().list {
 		p.mu.Lock()
 		if p.listed || p.connections > 0 {
@@ -197,6 +209,7 @@ func (t *Transport) probeSeed(address string) {
 				t.log.info("failed to reach seed; retrying", "address", address, "error", cause(err))
 			}
 		}
+
 		select {
 		case <-time.After(seedInterval):
 		case <-t.ctx.Done():
@@ -222,6 +235,7 @@ func (t *Transport) probe(address string) error {
 	}
 	defer nc.Close()
 	defer context.AfterFunc(ctx, func() { nc.Close() })()
+
 	a, err := t.greet(nc, newFrameReader(nc, kib), control, anyNode)
 	if err != nil || a.node == t.config.Self {
 		return err
@@ -229,12 +243,15 @@ func (t *Transport) probe(address string) error {
 	if rej := t.validateAccept(a, a.node); rej != nil {
 		return rej
 	}
+
 	p, rej := t.meet(a.node, a.remote())
 	if rej != nil {
 		return rej
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.seedAddress != address {
 		p.seedAddress = address
 		p.redial()

@@ -43,7 +43,9 @@ func (t *Transport) PeerRequires(node NodeID) uint16 {
 func (t *Transport) RequireProtocol(version uint16) {
 	t.setMu.Lock()
 	defer t.setMu.Unlock()
+
 	t.required.Store(uint32(max(version, t.requires())))
+
 	for _, p := range t.peers.Load().list {
 		p.mu.Lock()
 		if attached := p.current.Load(); attached != nil {

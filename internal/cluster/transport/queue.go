@@ -66,6 +66,7 @@ func (l *lane) take(batch []item) []item {
 		bytes += l.items[n].size
 		n++
 	}
+
 	batch = append(batch, l.items[:n]...)
 	clear(l.items[:n])
 	l.bytes -= bytes
@@ -120,14 +121,17 @@ func (q *queue) push(i item) pushResult {
 	if i.group == metadataGroup && i.message.GetType() == pb.MsgApp {
 		l = &q.metadata
 	}
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	switch {
 	case q.closed:
 		return queueClosed
 	case l.bytes+i.size > q.max && (i.size <= q.max/2 || l.bytes > q.max/2):
 		return queueFull
 	}
+
 	l.items = append(l.items, i)
 	l.bytes += i.size
 	q.signal()
@@ -139,6 +143,7 @@ func (q *queue) push(i item) pushResult {
 func (q *queue) pushSnapshot(group seglog.GroupID, m *pb.Message) pushResult {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	size := len(m.GetSnapshot().GetData())
 	switch {
 	case q.closed:
@@ -146,6 +151,7 @@ func (q *queue) pushSnapshot(group seglog.GroupID, m *pb.Message) pushResult {
 	case len(q.snapshots) >= snapshotsOpen && q.snapshotBytes+size+itemBytes > snapshotsWaiting:
 		return queueFull
 	}
+
 	q.numbers++
 	q.snapshots = append(q.snapshots, &outgoingSnapshot{group: group, message: m, number: q.numbers})
 	q.snapshotBytes += size + itemBytes
@@ -167,14 +173,18 @@ func (q *queue) due(k kind) {
 func (q *queue) take(batch []item, turn int) ([]item, *outgoingSnapshot, kind) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if batch = q.metadata.take(batch); len(q.metadata.items) == 0 {
+
+	batch = q.metadata.take(batch)
+	if len(q.metadata.items) == 0 {
 		before := len(batch)
 		batch = q.lane.take(batch)
 		q.taken += uint64(len(batch) - before)
 		batch = q.takeBulk(batch)
 	}
+
 	ping := q.ping
 	q.ping = 0
+
 	if open := min(len(q.snapshots), snapshotsOpen); open > 0 {
 		return batch, q.snapshots[turn%open], ping
 	}
@@ -198,9 +208,17 @@ func (q *queue) finish(s *outgoingSnapshot) {
 func (q *queue) close() ([]item, []*outgoingSnapshot) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	items, snapshots := slices.Concat(q.metadata.items, q.items), q.snapshots
-	q.metadata, q.lane, q.snapshots, q.snapshotBytes, q.closed = lane{}, lane{}, nil, 0, true
-	q.bulk, q.bulkBytes = nil, 0
+
+	items := slices.Concat(q.metadata.items, q.items)
+	snapshots := q.snapshots
+
+	q.metadata = lane{}
+	q.lane = lane{}
+	q.snapshots = nil
+	q.snapshotBytes = 0
+	q.closed = true
+	q.bulk = nil
+	q.bulkBytes = 0
 	return items, snapshots
 }
 
@@ -224,7 +242,8 @@ func (t *Transport) SendBulk(group seglog.GroupID, messages []*pb.Message) {
 			t.send(group, m)
 			continue
 		}
-		if c := p.out[data].Load(); c == nil || !t.fits(group, m) || c.queue.pushBulk(messageItem(group, m), bulkMax) != queued {
+		c := p.out[data].Load()
+		if c == nil || !t.fits(group, m) || c.queue.pushBulk(messageItem(group, m), bulkMax) != queued {
 			p.dropped.Store(true)
 		}
 	}
@@ -253,13 +272,15 @@ func messageItem(group seglog.GroupID, m *pb.Message) item {
 func (q *queue) pushBulk(i item, limit int) pushResult {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	switch {
 	case q.closed:
 		return queueClosed
 	case q.bulkBytes >= limit:
 		return queueFull
 	}
-	q.bulk = append(q.bulk, bulkItem{i, q.taken + uint64(len(q.items))})
+
+	q.bulk = append(q.bulk, bulkItem{item: i, after: q.taken + uint64(len(q.items))})
 	q.bulkBytes += i.size
 	q.signal()
 	return queued
@@ -273,6 +294,7 @@ func (q *queue) takeBulk(batch []item) []item {
 		batch = append(batch, q.bulk[n].item)
 		bytes += q.bulk[n].size
 	}
+
 	clear(q.bulk[:n])
 	q.bulkBytes -= bytes
 	q.bulk = q.bulk[n:]

@@ -52,6 +52,7 @@ func (c *connection) watchArrivals(now int64) {
 		c.arrived = bytes
 		c.p.receivingUntil.Store(now + receivingTicks)
 	}
+
 	if now%receiptTicks == 0 {
 		c.p.t.Notify(c.p.id, notifyReceipt, binary.BigEndian.AppendUint64(nil, uint64(bytes)))
 	}
@@ -63,13 +64,17 @@ func (c *connection) watchArrivals(now int64) {
 func (p *peer) receiveReceipt(body []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	c := p.attached[dialed][data]
 	if c == nil || c.closed() || len(body) < 8 {
 		return
 	}
-	d, received := &c.delivery, int64(binary.BigEndian.Uint64(body))
+
+	d := &c.delivery
+	received := int64(binary.BigEndian.Uint64(body))
 	if received != d.received || received >= d.written.Load() {
-		d.received, d.stalled = received, 0
+		d.received = received
+		d.stalled = 0
 		if began := c.writing.Load(); began != 0 { // the write is slow, not blocked
 			c.writing.CompareAndSwap(began, max(began, p.t.ticks.Load()))
 		}

@@ -24,22 +24,27 @@ func (p *peer) dialSource(ch channel, resolved string) *connection {
 	p.mu.Lock()
 	in := p.attached[accepted][control]
 	p.mu.Unlock()
+
 	host, port, err := net.SplitHostPort(p.address())
 	if in == nil || err != nil || net.ParseIP(host) != nil {
 		return nil
 	}
+
 	ip, err := netip.ParseAddr(remoteHost(in.nc))
 	if err != nil || ip.IsLoopback() { // a proxy on this machine
 		return nil
 	}
+
 	source := net.JoinHostPort(ip.String(), port)
 	if source == resolved { // the name is right, and the peer has returned during the dial
 		return nil
 	}
+
 	c, err := p.dial(ch, source)
 	if err != nil {
 		return nil
 	}
+
 	p.recordAnswer(ch, source, nil, 0)
 	p.staleNameUntil.Store(p.t.ticks.Load() + staleNameTicks)
 	p.t.log.info("peer's DNS record may be outdated; using the address from which it connected",

@@ -59,7 +59,9 @@ type streamSlot struct {
 func (p *peer) reserveStream(direction int) (streamSlot, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s, attached := &p.streams, p.current.Load()
+
+	s := &p.streams
+	attached := p.current.Load()
 	switch {
 	case attached == nil || p.known.Load().Removed || p.ctx.Err() != nil:
 		return streamSlot{}, ErrNotConnected
@@ -68,12 +70,14 @@ func (p *peer) reserveStream(direction int) (streamSlot, error) {
 	case s.ctx == nil:
 		s.ctx, s.cancel = context.WithCancel(p.ctx)
 	}
+
 	s.open[direction]++
-	return streamSlot{s.ctx, attached.process, sync.OnceFunc(func() {
+	release := sync.OnceFunc(func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		s.open[direction]--
-	})}, nil
+	})
+	return streamSlot{ctx: s.ctx, process: attached.process, release: release}, nil
 }
 
 // OpenStream opens a stream to a peer, whose Config.Streams gets head, of at most 4 KiB. The caller
@@ -89,17 +93,21 @@ func (t *Transport) OpenStream(ctx context.Context, node NodeID, head []byte) (n
 	case len(head) > streamHeadMax:
 		return nil, ErrTooLarge
 	}
+
 	slot, err := p.reserveStream(dialed)
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeoutCause(ctx, handshakeTimeout, errHandshakeTimeout)
 	defer cancel()
 	defer context.AfterFunc(slot.ctx, cancel)()
+
 	s, err := p.dialStream(ctx, slot, head)
 	if err == nil {
 		return s, nil
 	}
+
 	slot.release()
 	switch r, rejected := errors.AsType[*rejection](err); {
 	case rejected:
@@ -120,17 +128,22 @@ func (p *peer) dialStream(ctx context.Context, slot streamSlot, head []byte) (ne
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+
 	c := p.out[control].Load()
 	if c == nil {
 		return nil, ErrNotConnected
 	}
+
 	nc, err := p.t.config.Dial(ctx, c.dialedAddress)
 	if err != nil {
 		return nil, err
 	}
+
 	free := context.AfterFunc(ctx, func() { nc.Close() })
 	in := newFrameReader(rawsock.NewReader(nc), kib)
-	if err = p.greetStream(nc, in, slot.process, head); !free() && err == nil {
+	err = p.greetStream(nc, in, slot.process, head)
+	interrupted := !free()
+	if interrupted && err == nil {
 		err = ctx.Err()
 	}
 	if err != nil {
@@ -149,9 +162,11 @@ func (p *peer) greetStream(nc net.Conn, in *frameReader, process uint64, head []
 	if p.t.validateAccept(a, p.id) != nil || a.process != process {
 		return ErrNotConnected
 	}
+
 	if err := writeFrame(nc, kindStream, head, nil); err != nil {
 		return err
 	}
+
 	in.expect = kindSet(kindBegin, kindReject)
 	f, err := in.next()
 	if err == nil && f.kind == kindReject {
@@ -170,8 +185,10 @@ func (p *peer) acceptStream(nc net.Conn, in *frameReader, h hello, a accept) (ha
 	if err != nil {
 		return nil, reject(nc, &rejection{rejectRetry, fmt.Sprintf("stream from node %d: %v", p.id, err)})
 	}
+
 	var f frame
-	if err = writeFrame(nc, kindAccept, a.append(nil), nil); err == nil {
+	err = writeFrame(nc, kindAccept, a.append(nil), nil)
+	if err == nil {
 		in.expect = kindSet(kindStream)
 		f, err = in.next()
 	}
@@ -179,7 +196,7 @@ func (p *peer) acceptStream(nc net.Conn, in *frameReader, h hello, a accept) (ha
 		slot.release()
 		return nil, err
 	}
-	return offeredStream{p.t, newStream(nc, in, slot), f.head}, nil
+	return offeredStream{t: p.t, stream: newStream(nc, in, slot), head: f.head}, nil
 }
 
 // offeredStream is an accepted stream that Config.Streams has yet to see.
@@ -194,6 +211,7 @@ type offeredStream struct {
 func (o offeredStream) serve(established func()) error {
 	defer o.Close()
 	established()
+
 	ctx, cancel := context.WithTimeout(o.closed, handshakeTimeout)
 	defer cancel()
 	err := net.ErrClosed
@@ -201,7 +219,9 @@ func (o offeredStream) serve(established func()) error {
 	if err != nil {
 		return reject(o, &rejection{rejectRetry, err.Error()})
 	}
-	if err = writeFrame(o, kindBegin, nil, nil); err == nil {
+
+	err = writeFrame(o, kindBegin, nil, nil)
+	if err == nil {
 		<-o.closed.Done()
 	}
 	return err

@@ -87,9 +87,12 @@ func (s *TLS) SetKeys(ctx context.Context, keys *clustersecret.Keys) {
 		}
 	}
 	s.mu.Unlock()
+
+	// Close untracks a connection under s.mu, so the lock must be free by now.
 	for _, c := range streams {
 		c.Close()
 	}
+
 	for _, c := range revoked {
 		c.revoked.Store(true)
 		c.Close()
@@ -132,11 +135,13 @@ func (s *TLS) Dialer(dial DialFunc) DialFunc {
 		if err != nil {
 			return nil, err
 		}
+
 		free := context.AfterFunc(ctx, func() { nc.Close() })
 		c, err := s.connect(nc)
 		if free() && err == nil {
 			return c, nil
 		}
+
 		c.Close()
 		switch {
 		case ctx.Err() != nil:
@@ -158,6 +163,7 @@ func (s *TLS) connect(nc net.Conn) (*tlsConn, error) {
 	if err == nil {
 		_, err = io.ReadFull(c, make([]byte, len(magic)))
 	}
+
 	switch {
 	case err == nil:
 		return c, c.establish()
@@ -176,6 +182,7 @@ func (s *TLS) accept(nc net.Conn, in *bufio.Reader) (*tlsConn, error) {
 	if s == nil {
 		return nil, errUnexpectedTLS
 	}
+
 	c := newTLSConn(s, nc, in, tls.Server)
 	err := c.tls.Handshake()
 	if err == nil {

@@ -64,7 +64,8 @@ func (l *recordLink) Write(b []byte) (int, error) {
 func (l *recordLink) take(spare []byte) (records []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	records, l.out = l.out, spare[:0]
+	records = l.out
+	l.out = spare[:0]
 	return records
 }
 
@@ -72,7 +73,13 @@ func (l *recordLink) take(spare []byte) (records []byte) {
 // tls.Server.
 func newTLSConn(owner *TLS, nc net.Conn, in *bufio.Reader, side func(net.Conn, *tls.Config) *tls.Conn) *tlsConn {
 	keys := owner.Keys()
-	c := &tlsConn{Conn: nc, owner: owner, own: keys.Signer(), link: recordLink{Conn: nc, in: in}, socket: rawsock.NewWriter(nc)}
+	c := &tlsConn{
+		Conn:   nc,
+		owner:  owner,
+		own:    keys.Signer(),
+		link:   recordLink{Conn: nc, in: in},
+		socket: rawsock.NewWriter(nc),
+	}
 	c.tls = side(&c.link, keys.Config(&c.peer))
 	return c
 }
@@ -119,18 +126,23 @@ func (c *tlsConn) writePieces(pieces net.Buffers) error {
 	if err := c.writeUnsent(); err != nil {
 		return err
 	}
+
 	c.plain = c.plain[:0]
 	encrypted := 0
 	for _, piece := range pieces {
 		for len(piece) > 0 {
 			n := min(len(piece), recordBytes-len(c.plain))
 			record := piece[:n]
-			if piece = piece[n:]; n < recordBytes {
+			piece = piece[n:]
+
+			// Small pieces are collected, since each record has an overhead of its own.
+			if n < recordBytes {
 				c.plain = append(c.plain, record...)
 				if len(c.plain) < recordBytes {
 					continue
 				}
-				record, c.plain = c.plain, c.plain[:0]
+				record = c.plain
+				c.plain = c.plain[:0]
 			}
 			encrypted += recordBytes
 			if err := c.encrypt(record, encrypted%encryptBytes == 0); err != nil {

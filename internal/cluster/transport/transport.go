@@ -46,7 +46,13 @@ func newTransport(cfg Config, ticks *atomic.Int64) *Transport {
 	if cfg.Dial == nil {
 		cfg.Dial = dialTCP
 	}
-	t := &Transport{config: cfg, log: newLimitedLog(cfg.Logger, ticks), ticks: ticks, process: newProcess(), answered: make(chan struct{}, 1)}
+	t := &Transport{
+		config:   cfg,
+		log:      newLimitedLog(cfg.Logger, ticks),
+		ticks:    ticks,
+		process:  newProcess(),
+		answered: make(chan struct{}, 1),
+	}
 	t.ctx, t.stop = context.WithCancel(context.Background())
 	t.peers.Store(new(peerSet))
 	t.durable.Store(uint64(cfg.Sequence))
@@ -89,17 +95,21 @@ func (t *Transport) Send(group seglog.GroupID, messages []*pb.Message) {
 }
 
 func (t *Transport) send(group seglog.GroupID, m *pb.Message) {
-	p, snapshot := t.peer(NodeID(replicaOf(m).Node())), m.GetType() == pb.MsgSnap
+	p := t.peer(NodeID(replicaOf(m).Node()))
+	snapshot := m.GetType() == pb.MsgSnap
 	if p == nil {
 		if snapshot {
 			t.failures.add(group, replicaOf(m))
 		}
 		return
 	}
+
+	// Entries and snapshots can be large, and must not delay heartbeats and votes.
 	ch := control
 	if snapshot || m.GetType() == pb.MsgApp {
 		ch = data
 	}
+
 	if c := p.out[ch].Load(); c != nil && t.fits(group, m) {
 		v := queued
 		if snapshot {
@@ -111,6 +121,8 @@ func (t *Transport) send(group seglog.GroupID, m *pb.Message) {
 			return
 		}
 	}
+
+	// The next tick reports the drop, so that Send never calls the Handler.
 	p.dropped.Store(true)
 	if snapshot {
 		t.failures.add(group, replicaOf(m))
@@ -121,7 +133,8 @@ func (t *Transport) send(group seglog.GroupID, m *pb.Message) {
 func (t *Transport) fits(group seglog.GroupID, m *pb.Message) bool {
 	head, payload := measure(m)
 	snapshot := len(m.GetSnapshot().GetData())
-	if head+8 > messageHeadMax || payload > messagePayloadMax || snapshot > snapshotMax || m.GetType() == pb.MsgSnap && payload > 0 {
+	if head+8 > messageHeadMax || payload > messagePayloadMax || snapshot > snapshotMax ||
+		m.GetType() == pb.MsgSnap && payload > 0 {
 		t.warnGroup(group, "dropped oversized Raft messages",
 			"type", m.GetType().String(), "head", head, "entries", payload, "snapshot", snapshot)
 		return false
@@ -168,6 +181,7 @@ func (t *Transport) Call(ctx context.Context, node NodeID, method uint8, body []
 	if len(body) > callMax {
 		return nil, ErrTooLarge
 	}
+
 	c := p.out[control].Load()
 	if c == nil {
 		return nil, ErrNotConnected
@@ -187,6 +201,7 @@ func (t *Transport) Close() error {
 	t.mu.Lock()
 	t.closing = true
 	t.mu.Unlock()
+
 	t.end()
 	t.running.Wait()
 	return nil
@@ -225,9 +240,11 @@ func (t *Transport) tick(now int64) {
 		for _, f := range t.failures.take() {
 			t.config.Handler.SnapshotSent(f.group, f.to, false)
 		}
+
 		for _, p := range t.peers.Load().list {
 			p.tick(now)
 		}
+
 		if now%receiptTicks == 0 {
 			t.forgetGuests(now)
 		}
