@@ -42,17 +42,17 @@ func TestJoinBalancesAndDecommissionEmpties(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		n := c.Nodes[0]
-		c.Create(0, nodetest.NewTopic("payments", 4, 3))
+		n := c.Node(1)
+		c.Create(1, nodetest.NewTopic("payments", 4, 3))
 		if err := n.Admin.ChangeNodeState(t.Context(), 3, "", metadata.NodeDecommissioning); !errors.Is(err, metadata.ErrInvalidReplication) {
 			t.Fatalf("decommission below the replication factor: %v", err)
 		}
-		fourth := c.Launch(memfs.New(), node.Config{PeerAddress: "node4:9192", Join: c.Founders})
+		fourth := c.Launch(memfs.New(), node.Config{PeerAddress: "node4:9192", Join: c.Founders()})
 		defer fourth.Stop()
 		fourth.WantNode(4)
 		awaitReplicas(t, n, 3, 3, 3, 3)
 
-		c.Kill(2) // a dead node can be decommissioned
+		c.Kill(3) // a dead node can be decommissioned
 		if err := n.Admin.ChangeNodeState(t.Context(), 3, "", metadata.NodeDecommissioning); err != nil {
 			t.Fatal(err)
 		}
@@ -61,7 +61,7 @@ func TestJoinBalancesAndDecommissionEmpties(t *testing.T) {
 		if quorum, _ := n.Topics().Placement(metadata.MetadataGroup); !slices.Equal(metadata.NodesOf(quorum.Voters), []int32{1, 2, 4}) {
 			t.Errorf("metadata voters %x, want those on 1, 2 and 4", quorum.Voters)
 		}
-		if created := c.Create(0, nodetest.NewTopic("later", 1, -1)); len(created.Partitions[0].Replicas) != 3 {
+		if created := c.Create(1, nodetest.NewTopic("later", 1, -1)); len(created.Partitions[0].Replicas) != 3 {
 			t.Errorf("a new topic has the replicas %v", created.Partitions[0].Replicas)
 		}
 	})
@@ -72,26 +72,26 @@ func TestJoinMovesNoCorruptPartition(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 1)
 		defer c.StopAll()
-		topics := []*metadata.Topic{c.Create(0, nodetest.NewTopic("payments", 1, 1)), c.Create(0, nodetest.NewTopic("orders", 1, 1))}
+		topics := []*metadata.Topic{c.Create(1, nodetest.NewTopic("payments", 1, 1)), c.Create(1, nodetest.NewTopic("orders", 1, 1))}
 		for _, topic := range topics {
-			nodetest.FillAndTrim(t, c.Nodes[0], topic, 3, 0)
+			nodetest.FillAndTrim(t, c.Node(1), topic, 3, 0)
 		}
-		c.Stop(0)
+		c.Stop(1)
 		for _, topic := range topics {
-			nodetest.CorruptBatch(t, c.FS[0], topic, 1)
+			nodetest.CorruptBatch(t, c.Disk(1), topic, 1)
 		}
-		c.MustRestart(0)
-		c.MustStartAt(1, "node2:9192", c.Founders...)
+		c.MustRestart(1)
+		c.MustStartAt(2, "node2:9192", c.Founders()...)
 		nodetest.Eventually(t, "node 2 awaits no balancing", func() bool {
-			node, ok := c.Nodes[0].Topics().Node(2)
+			node, ok := c.Node(1).Topics().Node(2)
 			return ok && !node.AwaitsBalancing
 		})
-		if slices.ContainsFunc(c.Nodes[0].Topics().All(), nodetest.IsMoving) {
+		if slices.ContainsFunc(c.Node(1).Topics().All(), nodetest.IsMoving) {
 			t.Error("the balancer moves a corrupt partition")
 		}
 		c.StopAll()
 		for _, topic := range topics {
-			if _, err := offline.DiscardCorrupt(nodetest.OfflineEnv(c.FS[0], 0), nodetest.Config.Dir, topic.Name, 0, nodetest.Confirmed, nodetest.Confirmed); err != nil {
+			if _, err := offline.DiscardCorrupt(nodetest.OfflineEnv(c.Disk(1), 0), nodetest.Config.Dir, topic.Name, 0, nodetest.Confirmed, nodetest.Confirmed); err != nil {
 				t.Error(err)
 			}
 		}
@@ -104,9 +104,9 @@ func TestBalanceOffLeavesNewNodeEmpty(t *testing.T) {
 			cfg.Settings.ReplicaBalance = settings.BalanceOff
 		})
 		defer c.StopAll()
-		n := c.Nodes[0]
-		c.Create(0, nodetest.NewTopic("payments", 2, 1))
-		second := c.Launch(memfs.New(), node.Config{PeerAddress: "node2:9192", Join: c.Founders})
+		n := c.Node(1)
+		c.Create(1, nodetest.NewTopic("payments", 2, 1))
+		second := c.Launch(memfs.New(), node.Config{PeerAddress: "node2:9192", Join: c.Founders()})
 		defer second.Stop()
 		second.WantNode(2)
 		nodetest.Eventually(t, "node 2 awaits no balancing", func() bool {
@@ -125,7 +125,7 @@ func TestRebalanceMovesPinnedPartitionsOnRequest(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 2)
 		defer c.StopAll()
-		n, topic := c.Nodes[0], c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{1}, {1}}})
+		n, topic := c.Node(1), c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1}, {1}}})
 		for i := range int32(2) {
 			pin := metadata.Move{PartitionID: metadata.PartitionID{Topic: topic.ID, Partition: i}, Nodes: []int32{1}, Pinned: true}
 			if err := n.Admin.Reassign(t.Context(), []metadata.Move{pin}); err != nil {
@@ -146,7 +146,7 @@ func TestLowerFactorRemovesCorruptReplica(t *testing.T) {
 	nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
 		c.CorruptLeader(c.RestartUnpatchable(), 0)
 		c.AwaitFaults(nil, []int32{1})
-		moves, err := c.Nodes[1].Admin.PlanReplicationFactor(c.T.Context(), c.AwaitTopic(1, "payments"), 1)
+		moves, err := c.Node(2).Admin.PlanReplicationFactor(c.T.Context(), c.AwaitTopic(2, "payments"), 1)
 		if err != nil || len(moves) != 1 || !slices.Equal(moves[0].Nodes, []int32{2}) {
 			t.Errorf("moves = %+v, %v, want one to node 2", moves, err)
 		}
@@ -159,9 +159,9 @@ func TestBalanceAlwaysNeedsNoJoin(t *testing.T) {
 			cfg.Settings.ReplicaBalance = settings.BalanceAlways
 		})
 		defer c.StopAll()
-		c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{1}, {1}}})
+		c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1}, {1}}})
 		nodetest.Advance(5 * time.Minute) // the interval of replica.balance=always
-		awaitReplicas(t, c.Nodes[0], 1, 1)
+		awaitReplicas(t, c.Node(1), 1, 1)
 	})
 }
 
@@ -170,13 +170,13 @@ func TestReplicasLeaveOnlyDeadNodes(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 4, func(cfg *node.Config) { cfg.Settings.NodeDead = dead })
 		defer c.StopAll()
-		c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
-		c.Kill(2)
+		c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
+		c.Kill(3)
 		nodetest.Advance(dead - 2*time.Second)
-		if topic, _ := c.Nodes[0].Topics().ByName("payments"); nodetest.IsMoving(topic) || len(topic.Partitions[0].Replicas) != 3 {
+		if topic, _ := c.Node(1).Topics().ByName("payments"); nodetest.IsMoving(topic) || len(topic.Partitions[0].Replicas) != 3 {
 			t.Fatalf("replicas %v before node.dead.ms", topic.Partitions[0].Replicas)
 		}
-		awaitReplicas(t, c.Nodes[0], 1, 1, 0, 1)
+		awaitReplicas(t, c.Node(1), 1, 1, 0, 1)
 	})
 }
 
@@ -184,13 +184,13 @@ func TestEvacuatedNodeIsRefilledWhenItReturns(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 4, func(cfg *node.Config) { cfg.Settings.NodeDead = 5 * time.Second })
 		defer c.StopAll()
-		c.Create(0, nodetest.NewTopic("payments", 4, 3))
-		c.Kill(2)
-		awaitReplicas(t, c.Nodes[0], 4, 4, 0, 4)
-		if err := c.Start(2); err != nil {
+		c.Create(1, nodetest.NewTopic("payments", 4, 3))
+		c.Kill(3)
+		awaitReplicas(t, c.Node(1), 4, 4, 0, 4)
+		if err := c.Start(3); err != nil {
 			t.Fatal(err)
 		}
-		awaitReplicas(t, c.Nodes[0], 3, 3, 3, 3)
+		awaitReplicas(t, c.Node(1), 3, 3, 3, 3)
 	})
 }
 
@@ -208,15 +208,15 @@ func TestDecommissionPassesOverSuccessorThatIsDown(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		n := c.Nodes[0]
-		fourth := c.Launch(memfs.New(), node.Config{PeerAddress: "node4:9192", Join: c.Founders})
+		n := c.Node(1)
+		fourth := c.Launch(memfs.New(), node.Config{PeerAddress: "node4:9192", Join: c.Founders()})
 		fourth.WantNode(4)
 		fourth.Stop()
 		if err := n.Admin.ChangeNodeState(t.Context(), 3, "", metadata.NodeDecommissioning); err != nil {
 			t.Fatal(err)
 		}
 		awaitObstacle(t, n, 3, "node 4 to come up")
-		fifth := c.Launch(memfs.New(), node.Config{PeerAddress: "node5:9192", Join: c.Founders})
+		fifth := c.Launch(memfs.New(), node.Config{PeerAddress: "node5:9192", Join: c.Founders()})
 		defer fifth.Stop()
 		fifth.WantNode(5)
 		nodetest.Eventually(t, "node 3 has left the quorum", func() bool {
@@ -230,16 +230,17 @@ func TestDecommissionWithoutRoomSaysWhy(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
 		c.StopAll()
-		c.Logs, c.Configure = make([]logtest.Buffer, 3), func(cfg *node.Config) { cfg.PartitionsMax = 1 }
+		c.CollectLogs()
+		c.Configure = func(cfg *node.Config) { cfg.PartitionsMax = 1 }
 		c.StartAll()
-		c.Create(0, nodetest.NewTopic("payments", 3, 1))
+		c.Create(1, nodetest.NewTopic("payments", 3, 1))
 		nodetest.Advance(2 * peers.StatusInterval) // the nodes report their limits
-		if err := c.Nodes[0].Admin.ChangeNodeState(t.Context(), 3, "", metadata.NodeDecommissioning); err != nil {
+		if err := c.Node(1).Admin.ChangeNodeState(t.Context(), 3, "", metadata.NodeDecommissioning); err != nil {
 			t.Fatal(err)
 		}
-		awaitObstacle(t, c.Nodes[0], 3, "a spare node for 1 of its replicas")
+		awaitObstacle(t, c.Node(1), 3, "a spare node for 1 of its replicas")
 		nodetest.Eventually(t, "the warning", func() bool {
-			return c.Logs[0].Count("waits for a spare node")+c.Logs[1].Count("waits for a spare node") > 0
+			return c.Log(1).Count("waits for a spare node")+c.Log(2).Count("waits for a spare node") > 0
 		})
 	})
 }
@@ -248,33 +249,33 @@ func TestDrainedNodeLeadsNothing(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{2, 1, 3}}})
+		topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{2, 1, 3}}})
 		setState := func(state metadata.NodeState) {
-			if err := c.Nodes[0].Admin.ChangeNodeState(t.Context(), 2, "", state); err != nil {
+			if err := c.Node(1).Admin.ChangeNodeState(t.Context(), 2, "", state); err != nil {
 				t.Fatal(err)
 			}
 		}
 		setState(metadata.NodeDrained)
 		nodetest.Eventually(t, "node 2 leads nothing", func() bool {
-			return c.Leader(topic, 0) != 1 && c.Nodes[0].Metadata().Leader() != 2
+			return c.Leader(topic, 0) != 2 && c.Node(1).Metadata().Leader() != 2
 		})
 		nodetest.Advance(time.Second)
-		for _, n := range c.Nodes {
+		for _, n := range c.All() {
 			if err := n.ElectLeader(t.Context(), topic, 0); !errors.Is(err, node.ErrPreferredNotAvailable) {
 				t.Errorf("ElectLeader on node %d = %v, want ErrPreferredNotAvailable", n.NodeID(), err)
 			}
 		}
-		epoch := c.Nodes[0].Leadership(topic, 0).Epoch
-		c.Stop(1)
-		if err := c.Start(1); err != nil {
+		epoch := c.Node(1).Leadership(topic, 0).Epoch
+		c.Stop(2)
+		if err := c.Start(2); err != nil {
 			t.Fatal(err)
 		}
 		nodetest.Advance(3 * leadership.RebalanceDelay)
-		if now := c.Nodes[0].Leadership(topic, 0); now.Leader == 2 || now.Epoch > epoch+1 {
+		if now := c.Node(1).Leadership(topic, 0); now.Leader == 2 || now.Epoch > epoch+1 {
 			t.Fatalf("leadership %+v after a restart of the drained node, was epoch %d", now, epoch)
 		}
 		setState(metadata.NodeActive)
-		nodetest.Eventually(t, "node 2 leads again", func() bool { return c.Leader(topic, 0) == 1 })
+		nodetest.Eventually(t, "node 2 leads again", func() bool { return c.Leader(topic, 0) == 2 })
 	})
 }
 
@@ -283,11 +284,11 @@ func TestLastActiveNodeCannotBeDrained(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
 		for i, want := range []error{nil, nil, metadata.ErrConflict} {
-			if err := c.Nodes[2].Admin.ChangeNodeState(t.Context(), int32(i+1), "", metadata.NodeDrained); !errors.Is(err, want) {
+			if err := c.Node(3).Admin.ChangeNodeState(t.Context(), int32(i+1), "", metadata.NodeDrained); !errors.Is(err, want) {
 				t.Fatalf("drain of node %d = %v, want %v", i+1, err, want)
 			}
 		}
-		if last, _ := c.Nodes[2].Topics().Node(3); last.State != metadata.NodeActive {
+		if last, _ := c.Node(3).Topics().Node(3); last.State != metadata.NodeActive {
 			t.Error("node 3 is drained despite the rejection")
 		}
 	})
@@ -300,22 +301,22 @@ func TestReelectedLeaderForgetsItsOldISR(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
 		c.StopAll()
-		c.Logs = make([]logtest.Buffer, 3)
+		c.CollectLogs()
 		c.StartAll()
-		topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
+		topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
 		for range 3 {
 			for _, state := range []metadata.NodeState{metadata.NodeDrained, metadata.NodeActive} {
 				nodetest.Advance(2 * loglimit.Interval)
-				if err := c.Nodes[0].Admin.ChangeNodeState(t.Context(), 1, "", state); err != nil {
+				if err := c.Node(1).Admin.ChangeNodeState(t.Context(), 1, "", state); err != nil {
 					t.Fatal(err)
 				}
 				nodetest.Eventually(t, "leadership follows the state", func() bool {
-					return (c.Leader(topic, 0) == 0) == (state == metadata.NodeActive)
+					return (c.Leader(topic, 0) == 1) == (state == metadata.NodeActive)
 				})
 			}
 		}
-		for i := range c.Logs {
-			logtest.WantCounts(t, c.Logs[i].Take(), map[string]int{"ISR shrank": 0, "unhealthy": 0})
+		for _, id := range c.IDs() {
+			logtest.WantCounts(t, c.Log(id).Take(), map[string]int{"ISR shrank": 0, "unhealthy": 0})
 		}
 	})
 }

@@ -36,12 +36,12 @@ func TestRecoveryListsTheKeysThatItStoresTwice(t *testing.T) {
 		const last = survey.KeysMax + 10
 		c := nodetest.StartCluster(t, 5)
 		defer c.StopAll()
-		topic := c.Create(0, node.NewTopic{
+		topic := c.Create(1, node.NewTopic{
 			Name: "payments", Assignment: [][]int32{{1, 2, 3}, {4, 5, 2}},
 			Settings: map[string]string{"dedup.by": "key", "dedup.scope": "topic"},
 		})
 		crashed := c.Leader(topic, 0)
-		followers := slices.DeleteFunc([]int{0, 1, 2}, func(i int) bool { return i == crashed })
+		followers := slices.DeleteFunc([]int32{1, 2, 3}, func(id int32) bool { return id == crashed })
 		nodetest.MustSucceed(t, (<-c.SubmitTo(crashed, topic, 0, nodetest.KeyedBatch(0), nil)).Err)
 		nodetest.Advance(3 * time.Second)
 
@@ -59,7 +59,7 @@ func TestRecoveryListsTheKeysThatItStoresTwice(t *testing.T) {
 		c.MustRestart(crashed)
 		nodetest.Advance(10 * time.Second)
 
-		n, lost := c.Nodes[3], nodetest.Lose(int32(followers[0]+1), int32(followers[1]+1))
+		n, lost := c.Node(4), nodetest.Lose(followers[0], followers[1])
 		blind, err := n.AdminThrough(olderRelease{n}).PlanRecovery(t.Context(), lost)
 		nodetest.MustSucceed(t, err)
 		if want := []adminapi.RecordsFrom{{Topic: "payments", Offset: 1}}; !slices.Equal(blind.KeysUnchecked, want) {
@@ -98,18 +98,18 @@ func TestRecoveryNamesTheRecordsOfOpenTransactions(t *testing.T) {
 			cfg.Settings.TransactionsPartitions, cfg.Transactions = 1, agreeingCoordinator{}
 		})
 		defer c.StopAll()
-		nodetest.EnableTransactions(t, c.Nodes[0])
-		topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{2, 3}}})
+		nodetest.EnableTransactions(t, c.Node(1))
+		topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{2, 3}}})
 		leader := c.Leader(topic, 0)
 
 		transactional := kafkatest.Transactional(kafkatest.Batch(5, 0, 0, 3, "x"))
 		nodetest.MustSucceed(t, (<-c.SubmitTo(leader, topic, 0, nodetest.KeyedBatch(1, 2), nil)).Err)
 		nodetest.MustSucceed(t, (<-c.SubmitTo(leader, topic, 0, transactional, &txn.Writer{TransactionalID: "app"})).Err)
 		nodetest.Advance(time.Second)
-		c.Stop(2)
+		c.Stop(3)
 		nodetest.Advance(5 * time.Second)
 
-		r, err := c.Nodes[0].Admin.PlanRecovery(t.Context(), nodetest.Lose(3))
+		r, err := c.Node(1).Admin.PlanRecovery(t.Context(), nodetest.Lose(3))
 		nodetest.MustSucceed(t, err)
 		if p := r.Partitions[0]; *p.LostFrom != 2 || *p.NextOffset != 5 {
 			t.Errorf("the plan may lose offsets from %d and ends at %d, want 2 and 5", *p.LostFrom, *p.NextOffset)

@@ -24,21 +24,21 @@ func TestReplicaThatLostEntriesCountsTowardNoMajority(t *testing.T) {
 	t.Parallel()
 	nodetest.RunWithFollowerThatLostEntry(t, func(t *testing.T, c *nodetest.Corruptible) {
 		nodetest.Eventually(t, "the survivors are connected", func() bool {
-			return c.Nodes[1].Up(3) && c.Nodes[1].Metadata().LeaseValid()
+			return c.Node(2).Up(3) && c.Node(2).Metadata().LeaseValid()
 		})
-		c.RecoverOn(1, "payments forced on 3 from 30", 1)
-		c.AwaitLeader(2)
+		c.RecoverOn(2, "payments forced on 3 from 30", 1)
+		c.AwaitLeader(3)
 	})
 }
 
 // commitBeyondEnd commits offset 5 for the group billing.
 func commitBeyondEnd(t *testing.T, c *nodetest.Cluster, topic *metadata.Topic) {
 	t.Helper()
-	offsets, err := c.Nodes[0].InternalTopic(t.Context(), metadata.OffsetsTopic)
+	offsets, err := c.Node(1).InternalTopic(t.Context(), metadata.OffsetsTopic)
 	if err != nil {
 		t.Fatal(err)
 	}
-	nodetest.CommitOffset(t, c.Nodes[c.Leader(offsets, 0)], "billing", topic, 0, 5)
+	nodetest.CommitOffset(t, c.Node(c.Leader(offsets, 0)), "billing", topic, 0, 5)
 }
 
 // The operator may have missed the output of the first run, so the second names the group again.
@@ -49,15 +49,15 @@ func TestRepeatedRecoveryNamesGroupsAgain(t *testing.T) {
 		m := c.WithPartitionOn(2, 3)
 		commitBeyondEnd(t, c, m.Topic())
 		nodetest.Advance(time.Second)
-		m.Stop(2)
+		m.Stop(3)
 		want := []adminapi.CommitBeyond{{Group: "billing", Topic: "payments", Committed: 5, NextOffset: 2}}
 		for _, forced := range []int{1, 0} {
-			if r, err := c.Nodes[0].Admin.Recover(t.Context(), nodetest.Lose(3)); err != nil || r.Count != forced || !r.GroupsComplete || !slices.Equal(r.Groups, want) {
+			if r, err := c.Node(1).Admin.Recover(t.Context(), nodetest.Lose(3)); err != nil || r.Count != forced || !r.GroupsComplete || !slices.Equal(r.Groups, want) {
 				t.Fatalf("Recover = %+v, %v, want %d partitions and the groups %+v", r, err, forced, want)
 			}
 		}
 		m.Write() // a reset to the new end would skip this record
-		if r, err := c.Nodes[0].Admin.Recover(t.Context(), nodetest.Lose(3)); err != nil || r.GroupsComplete || len(r.Groups) > 0 {
+		if r, err := c.Node(1).Admin.Recover(t.Context(), nodetest.Lose(3)); err != nil || r.GroupsComplete || len(r.Groups) > 0 {
 			t.Fatalf("Recover after a write = %+v, %v, want no group, and the list marked as incomplete", r, err)
 		}
 	})
@@ -71,11 +71,11 @@ func TestRecoveryNamesNoGroupsOfAMirror(t *testing.T) {
 		m := c.WithPartitionOn(2, 3)
 		commitBeyondEnd(t, c, m.Topic())
 		notes := metadata.MirrorNotes(adminapi.NewMirror{}, 1)
-		nodetest.MustSucceed(t, c.Nodes[0].AlterTopic(t.Context(), m.Topic(), metadata.Change{Set: notes}))
+		nodetest.MustSucceed(t, c.Node(1).AlterTopic(t.Context(), m.Topic(), metadata.Change{Set: notes}))
 		nodetest.Advance(time.Second)
-		m.Stop(2)
+		m.Stop(3)
 
-		if r, err := c.Nodes[0].Admin.Recover(t.Context(), nodetest.Lose(3)); err != nil || r.Count != 1 || len(r.Groups) > 0 {
+		if r, err := c.Node(1).Admin.Recover(t.Context(), nodetest.Lose(3)); err != nil || r.Count != 1 || len(r.Groups) > 0 {
 			t.Fatalf("Recover = %+v, %v, want 1 partition and no group", r, err)
 		}
 	})
@@ -98,10 +98,10 @@ func (r recordedSurvey) Call(ctx context.Context, node int32, method uint8, requ
 func TestStaleIntactReplicaIsNotKeptWithoutWarning(t *testing.T) {
 	t.Parallel()
 	nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
-		n, id := c.Nodes[0], metadata.PartitionID{Topic: c.Topic.ID}
+		n, id := c.Node(1), metadata.PartitionID{Topic: c.Topic.ID}
 		rows, err := survey.Ask(t.Context(), n, 3, survey.Request{Partitions: []metadata.PartitionID{id}})
 		nodetest.MustSucceed(t, err)
-		c.Stop(2)
+		c.Stop(3)
 		c.Produce(1)
 		n.Leaders().SetFaults(1, leadertable.Faults{1: leadertable.Corrupt})
 		n.Leaders().SetFaults(2, leadertable.Faults{1: leadertable.Corrupt})

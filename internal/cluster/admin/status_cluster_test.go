@@ -26,13 +26,13 @@ func TestStatusWithFrozenNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		c.Create(0, nodetest.NewTopic("payments", 1, 3))
-		c.Create(0, nodetest.NewTopic("other", 2, 1))
+		c.Create(1, nodetest.NewTopic("payments", 1, 3))
+		c.Create(1, nodetest.NewTopic("other", 2, 1))
 		await := func(want string, up int, current bool) (s adminapi.Status) {
 			t.Helper()
 			nodetest.Eventually(t, want, func() bool {
 				start := time.Now()
-				s, _ = c.Nodes[0].Admin.Status(t.Context(), adminapi.StatusArguments{Topic: "payments", Listed: 10})
+				s, _ = c.Node(1).Admin.Status(t.Context(), adminapi.StatusArguments{Topic: "payments", Listed: 10})
 				if took := time.Since(start); took > time.Second {
 					t.Fatalf("Status took %v", took)
 				}
@@ -44,12 +44,12 @@ func TestStatusWithFrozenNodes(t *testing.T) {
 		if q := s.Quorum; q.Leader == nil || len(q.Members) != 3 || s.Nodes[2].Replicas != 1 || *s.Nodes[2].VersionMax != int16(metadata.VersionMax) {
 			t.Errorf("healthy cluster: %+v", s)
 		}
-		if _, err := c.Nodes[0].Admin.Status(t.Context(), adminapi.StatusArguments{Topic: "missing"}); !errors.Is(err, metadata.ErrUnknownTopic) {
+		if _, err := c.Node(1).Admin.Status(t.Context(), adminapi.StatusArguments{Topic: "missing"}); !errors.Is(err, metadata.ErrUnknownTopic) {
 			t.Errorf("missing topic: error = %v", err)
 		}
-		defer c.Net.Freeze(c.Nodes[2].Config.PeerAddress)()
+		defer c.Net.Freeze(c.Node(3).Config.PeerAddress)()
 		await("1 partitions, 0 leaderless, 1 under-replicated, 0 moving\npayments/0 +[] -[] waits for node 3 to come up", 2, true)
-		c.Net.Freeze(c.Nodes[1].Config.PeerAddress)
+		c.Net.Freeze(c.Node(2).Config.PeerAddress)
 		await("1 partitions, 1 leaderless, 0 under-replicated, 0 moving\npayments/0 +[] -[] waits for nodes 2,3 to come up", 1, false)
 	})
 }

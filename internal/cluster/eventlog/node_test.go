@@ -61,38 +61,38 @@ func TestFailoverAndQuorumLossAreLogged(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
 		c.StopAll()
-		c.Logs = make([]logtest.Buffer, 3)
+		c.CollectLogs()
 		c.Configure = func(cfg *node.Config) { cfg.Settings.LeaderBalance = false }
 		c.StartAll()
 		// logged returns the new lines of some nodes after things have settled.
-		logged := func(nodes ...int) (log string) {
+		logged := func(nodes ...int32) (log string) {
 			nodetest.Advance(2 * loglimit.Interval)
-			for _, i := range nodes {
-				log += c.Logs[i].Take()
+			for _, id := range nodes {
+				log += c.Log(id).Take()
 			}
 			return log
 		}
-		start := func(i int) {
-			if err := c.Start(i); err != nil {
+		start := func(id int32) {
+			if err := c.Start(id); err != nil {
 				t.Fatal(err)
 			}
 		}
-		logtest.WantCounts(t, logged(0, 1, 2), map[string]int{"metadata leader changed": 3, "quorum": 0})
-		topic := c.Create(0, node.NewTopic{Name: "payments", Partitions: -1, Replication: -1, Assignment: [][]int32{{1, 2, 3}}})
-		logtest.WantOnly(t, logged(0, 1, 2), "topic created", "topic created", "topic created")
+		logtest.WantCounts(t, logged(1, 2, 3), map[string]int{"metadata leader changed": 3, "quorum": 0})
+		topic := c.Create(1, node.NewTopic{Name: "payments", Partitions: -1, Replication: -1, Assignment: [][]int32{{1, 2, 3}}})
+		logtest.WantOnly(t, logged(1, 2, 3), "topic created", "topic created", "topic created")
 
-		c.Kill(0)
+		c.Kill(1)
 		leader := c.Leader(topic, 0)
-		follower := 3 - leader
-		epoch := c.Nodes[leader].Leadership(topic, 0).Epoch
-		logtest.WantCounts(t, logged(1, 2), map[string]int{
-			fmt.Sprintf(`"partition leader changed" topic=payments partition=0 leader=%d leader_epoch=%d previous_leader=1`, leader+1, epoch): 2,
-			`WARN msg="ISR shrank" topic=payments partition=0 isr=2,3 removed=1`:                                                              1,
+		follower := nodetest.ThirdNode(1, leader)
+		epoch := c.Node(leader).Leadership(topic, 0).Epoch
+		logtest.WantCounts(t, logged(2, 3), map[string]int{
+			fmt.Sprintf(`"partition leader changed" topic=payments partition=0 leader=%d leader_epoch=%d previous_leader=1`, leader, epoch): 2,
+			`WARN msg="ISR shrank" topic=payments partition=0 isr=2,3 removed=1`:                                                            1,
 			"ISR": 1, "peer is down": 2, "peer connection lost": 2, "quorum": 0,
 		})
 
 		c.Kill(follower)
-		unreachable := fmt.Sprintf("replicas=1,2,3 unreachable=1,%d", follower+1)
+		unreachable := fmt.Sprintf("replicas=1,2,3 unreachable=1,%d", follower)
 		logtest.WantCounts(t, logged(leader), map[string]int{
 			`WARN msg="metadata quorum lost" ` + unreachable:                             1,
 			`WARN msg="partition quorum lost" topic=payments partition=0 ` + unreachable: 1,
@@ -100,14 +100,14 @@ func TestFailoverAndQuorumLossAreLogged(t *testing.T) {
 
 		start(follower)
 		logtest.WantCounts(t, logged(leader), map[string]int{"connected to peer": 1, "metadata quorum regained": 1, "partition quorum regained": 1})
-		logged(0, follower)
-		start(0)
-		logtest.WantCounts(t, logged(1, 2), map[string]int{`"ISR expanded" topic=payments partition=0 isr=1,2,3 added=1`: 1, "WARN": 0})
-		logtest.WantCounts(t, logged(0), map[string]int{"topic": 0, "WARN": 0})
+		logged(1, follower)
+		start(1)
+		logtest.WantCounts(t, logged(2, 3), map[string]int{`"ISR expanded" topic=payments partition=0 isr=1,2,3 added=1`: 1, "WARN": 0})
+		logtest.WantCounts(t, logged(1), map[string]int{"topic": 0, "WARN": 0})
 
-		if err := c.Nodes[0].DeleteTopic(t.Context(), topic); err != nil {
+		if err := c.Node(1).DeleteTopic(t.Context(), topic); err != nil {
 			t.Fatal(err)
 		}
-		logtest.WantOnly(t, logged(0, 1, 2), "topic deleted", "topic deleted", "topic deleted")
+		logtest.WantOnly(t, logged(1, 2, 3), "topic deleted", "topic deleted", "topic deleted")
 	})
 }

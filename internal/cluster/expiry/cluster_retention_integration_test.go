@@ -16,7 +16,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -53,14 +52,14 @@ func TestNodeThatIsDownStillObjectsToDeletion(t *testing.T) {
 						}
 					})
 					defer c.StopAll()
-					topic := c.CreateOn("payments", nil, 0, 1) // the third node has no replica
-					c.Kill(2)
-					if err := c.Nodes[0].AlterNodes(t.Context(), 3, metadata.Change{Replace: true}); err != nil {
+					topic := c.CreateOn("payments", nil, 1, 2) // the third node has no replica
+					c.Kill(3)
+					if err := c.Node(1).AlterNodes(t.Context(), 3, metadata.Change{Replace: true}); err != nil {
 						t.Fatal(err)
 					}
 					c.StopAll()
-					c.MustRestart(0, 1)
-					n, written := c.Nodes[c.Leader(topic, 0)], time.Now()
+					c.MustRestart(1, 2)
+					n, written := c.Node(c.Leader(topic, 0)), time.Now()
 					nodetest.PutKeys(t, n, topic, 0, 1, []byte("old"))
 					nodetest.PutKeys(t, n, topic, 0, 1, []byte("new"))
 					acked := make(nodetest.Acks, 1)
@@ -71,7 +70,7 @@ func TestNodeThatIsDownStillObjectsToDeletion(t *testing.T) {
 					}
 					nodetest.Advance(70 * time.Second)
 
-					n = c.Nodes[c.Leader(topic, 0)]
+					n = c.Node(c.Leader(topic, 0))
 					_, cutoff, err := n.OffsetExpiryCutoff(t.Context())
 					p, _ := n.Partition(topic.ID, 0)
 					if got := (remains{len(nodetest.StoredOffsets(t, n, topic)), p.Status().Producers > 0, cutoff.Before(written)}); got != want || err != nil {
@@ -90,24 +89,24 @@ func TestDuplicatesPushNoRecordOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 1, func(cfg *node.Config) { cfg.Settings.RetentionInterval, cfg.Settings.SegmentBytes = time.Second, 4096 })
 		defer c.StopAll()
-		topic := c.CreateOn("payments", map[string]string{"dedup.by": "key", "retention.bytes": "8192"}, 0)
+		topic := c.CreateOn("payments", map[string]string{"dedup.by": "key", "retention.bytes": "8192"}, 1)
 		for key := range 10 {
 			for range 40 {
-				nodetest.PutKeys(t, c.Nodes[0], topic, key, key+1, []byte("v"))
+				nodetest.PutKeys(t, c.Node(1), topic, key, key+1, []byte("v"))
 			}
 		}
 		for range 2 {
 			nodetest.Advance(5 * time.Second)
-			nodetest.CheckStored(t, c.Nodes[0], topic, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
+			nodetest.CheckStored(t, c.Node(1), topic, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
 			c.StopAll()
-			c.MustRestart(0)
+			c.MustRestart(1)
 		}
 		c.Leader(topic, 0)
 		for key := 10; key < 14; key++ {
-			nodetest.PutKeys(t, c.Nodes[0], topic, key, key+1, make([]byte, 4096))
+			nodetest.PutKeys(t, c.Node(1), topic, key, key+1, make([]byte, 4096))
 		}
 		nodetest.Advance(5 * time.Second)
-		nodetest.CheckStored(t, c.Nodes[0], topic, 12, 13)
+		nodetest.CheckStored(t, c.Node(1), topic, 12, 13)
 	})
 }
 
@@ -119,16 +118,16 @@ func TestRetentionNeedsConfirmedMetadata(t *testing.T) {
 		defer c.StopAll()
 		c.RestartWith(0, nil)
 		leader, follower, _ := c.Roles()
-		n, topic := c.Nodes[follower], c.CreateOn("payments", map[string]string{"retention.ms": "500"}, follower)
-		c.Net.Isolate(c.Founders[follower])
-		if err := c.Nodes[leader].AlterTopic(t.Context(), topic, metadata.Change{Set: metadata.Settings{"retention.ms": "-1"}}); err != nil {
+		n, topic := c.Node(follower), c.CreateOn("payments", map[string]string{"retention.ms": "500"}, follower)
+		c.Net.Isolate(c.Address(follower))
+		if err := c.Node(leader).AlterTopic(t.Context(), topic, metadata.Change{Set: metadata.Settings{"retention.ms": "-1"}}); err != nil {
 			t.Fatal(err)
 		}
 		if a := nodetest.ProduceAt(t, n, topic, 0, nodetest.ProducerID(t, n), 0); a.Err != nil {
 			t.Fatal(a.Err)
 		}
 		nodetest.Advance(20 * time.Second)
-		c.Net.Reconnect(c.Founders[follower])
+		c.Net.Reconnect(c.Address(follower))
 		nodetest.Advance(20 * time.Second)
 		if got := logStartOn(c, topic); got != 0 {
 			t.Errorf("log start = %d, want 0", got)
@@ -144,7 +143,7 @@ func TestProducerExpirationNeedsAllNodes(t *testing.T) {
 			c := nodetest.StartCluster(t, 3)
 			defer c.StopAll()
 			c.RestartWith(odd, func(v *settings.Values) { v.ProducerExpiration = time.Second })
-			n, topic := c.Nodes[0], c.CreateOn("payments", nil, 0, 1, 2)
+			n, topic := c.Node(1), c.CreateOn("payments", nil, 1, 2, 3)
 			id := nodetest.ProducerID(t, n)
 			nodetest.ProduceAt(t, n, topic, 0, id, 0)
 			nodetest.Advance(70 * time.Second)
@@ -161,12 +160,12 @@ func TestOneNodeDrifts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
-		c.Logs = make([]logtest.Buffer, 3)
+		c.CollectLogs()
 		c.RestartWith(1, func(v *settings.Values) { v.OffsetsRetention = time.Minute })
 		for _, ahead := range []time.Duration{8 * day, -8 * day, 0} {
-			c.Clocks[0].Ahead.Store(int64(ahead))
+			c.Clock(1).Ahead.Store(int64(ahead))
 			nodetest.Advance(2 * peers.StatusInterval)
-			n := c.Nodes[0]
+			n := c.Node(1)
 			now, cutoff, err := n.OffsetExpiryCutoff(t.Context())
 			if off := time.Until(now) - min(ahead, 0); off.Abs() > time.Second {
 				t.Errorf("clock ahead by %v: the agreed time is off by %v", ahead, off)
@@ -177,18 +176,18 @@ func TestOneNodeDrifts(t *testing.T) {
 			if off := time.Since(n.ClusterTime()); off.Abs() > time.Second {
 				t.Errorf("clock ahead by %v: cluster time is off by %v", ahead, off)
 			}
-			drift := c.Nodes[1].Stats().Drift[1]
+			drift := c.Node(2).Stats().Drift[1]
 			if drift.Node != 1 || (drift.ClockSkew-ahead).Abs() > time.Second || !slices.Equal(drift.DifferingSettings, []string{"offsets.retention.minutes"}) {
 				t.Errorf("clock ahead by %v: %+v", ahead, drift)
 			}
 		}
-		c.Net.Isolate(c.Founders[0])
-		if _, _, err := c.Nodes[0].OffsetExpiryCutoff(t.Context()); err == nil || errors.Is(err, raftgroup.ErrStopped) {
+		c.Net.Isolate(c.Address(1))
+		if _, _, err := c.Node(1).OffsetExpiryCutoff(t.Context()); err == nil || errors.Is(err, raftgroup.ErrStopped) {
 			t.Errorf("isolated node: %v", err)
 		}
 		c.StopAll()
 		for _, want := range []string{"wall clock differs", "wall clock matches", "setting=offsets.retention.minutes value=10080 peer_value=1"} {
-			if got := strings.Count(c.Logs[1].String(), want); got != 1 {
+			if got := strings.Count(c.Log(2).String(), want); got != 1 {
 				t.Errorf("%q is logged %d times, want once", want, got)
 			}
 		}

@@ -16,7 +16,7 @@ const day = 24 * time.Hour
 
 func logStartOn(c *nodetest.Cluster, topic *metadata.Topic) batch.Offset {
 	c.T.Helper()
-	p, _ := c.Nodes[c.Leader(topic, 0)].Partition(topic.ID, 0)
+	p, _ := c.Node(c.Leader(topic, 0)).Partition(topic.ID, 0)
 	return p.Status().LogStart
 }
 
@@ -39,17 +39,17 @@ func TestRetentionNeedsAllSettingsAndAMajorityOfClocks(t *testing.T) {
 					c := nodetest.StartCluster(t, 3)
 					defer c.StopAll()
 					c.RestartWith(odd, test.change)
-					topics := []*metadata.Topic{c.CreateOn("replicated", test.topic, 0, 1, 2), c.CreateOn("single", test.topic, 0)}
+					topics := []*metadata.Topic{c.CreateOn("replicated", test.topic, 1, 2, 3), c.CreateOn("single", test.topic, 1)}
 					for _, topic := range topics {
-						if a := nodetest.ProduceAt(t, c.Nodes[0], topic, 0, nodetest.ProducerID(t, c.Nodes[0]), 0); a.Err != nil {
+						if a := nodetest.ProduceAt(t, c.Node(1), topic, 0, nodetest.ProducerID(t, c.Node(1)), 0); a.Err != nil {
 							t.Fatal(a.Err)
 						}
 					}
-					for i := range odd {
-						c.Clocks[i].Ahead.Store(int64(test.ahead))
+					for _, id := range nodetest.IDs(1, odd) {
+						c.Clock(id).Ahead.Store(int64(test.ahead))
 					}
 					nodetest.Advance(10 * time.Second)
-					c.Kill(2) // its objection stands
+					c.Kill(3) // its objection stands
 					nodetest.Advance(10 * time.Second)
 					for _, topic := range topics {
 						if got := logStartOn(c, topic); got != want {

@@ -20,7 +20,7 @@ func TestVersion2CommandStaysOutOfVersion1Log(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1)
 		defer c.StopAll()
-		for _, n := range c.Nodes {
+		for _, n := range c.All() {
 			if err := n.Metadata().ConfirmRetrying(t.Context()); err != nil {
 				t.Fatal(err)
 			}
@@ -36,9 +36,9 @@ func TestVersion2CommandStaysOutOfVersion1Log(t *testing.T) {
 // Losing the metadata leader, by a crash or a freeze, never interrupts the others' leases.
 func TestLeaseOutlastsMetadataFailover(t *testing.T) {
 	t.Parallel()
-	for name, lose := range map[string]func(c *nodetest.Cluster, leader int) (undo func()){
-		"killed": func(c *nodetest.Cluster, leader int) func() { c.Kill(leader); return func() {} },
-		"frozen": func(c *nodetest.Cluster, leader int) func() { return c.Net.Freeze(c.Founders[leader]) },
+	for name, lose := range map[string]func(c *nodetest.Cluster, leader int32) (undo func()){
+		"killed": func(c *nodetest.Cluster, leader int32) func() { c.Kill(leader); return func() {} },
+		"frozen": func(c *nodetest.Cluster, leader int32) func() { return c.Net.Freeze(c.Address(leader)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -47,7 +47,7 @@ func TestLeaseOutlastsMetadataFailover(t *testing.T) {
 				leader, follower, third := c.Roles()
 				defer lose(c, leader)()
 				for range 2000 {
-					if nodetest.Advance(10 * time.Millisecond); !c.Nodes[follower].Metadata().LeaseValid() || !c.Nodes[third].Metadata().LeaseValid() {
+					if nodetest.Advance(10 * time.Millisecond); !c.Node(follower).Metadata().LeaseValid() || !c.Node(third).Metadata().LeaseValid() {
 						t.Fatal("a lease expired")
 					}
 				}
@@ -64,9 +64,9 @@ func TestRefreshShowsWhatIsCommitted(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		for i := range 4 {
 			name := fmt.Sprintf("topic%d", i)
-			c.Create(i%3, nodetest.NewTopic(name, 1, 3))
+			c.Create(nodetest.NthNode(i, 3), nodetest.NewTopic(name, 1, 3))
 			var all sync.WaitGroup
-			for _, n := range c.Nodes {
+			for _, n := range c.All() {
 				for range 50 {
 					all.Go(func() {
 						if err := n.Refresh(t.Context()); err != nil {
@@ -89,8 +89,8 @@ func TestRefreshFailsInTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
-		n := c.Nodes[0]
-		c.Net.Isolate(c.Founders[0])
+		n := c.Node(1)
+		c.Net.Isolate(c.Address(1))
 		start := time.Now()
 		var all sync.WaitGroup
 		for range 1000 {
@@ -109,7 +109,7 @@ func TestRefreshFailsInTime(t *testing.T) {
 		if err := n.Refresh(ctx); !errors.Is(err, context.Canceled) {
 			t.Errorf("Refresh = %v, want context.Canceled", err)
 		}
-		c.Net.Reconnect(c.Founders[0])
+		c.Net.Reconnect(c.Address(1))
 		nodetest.Eventually(t, "a successful Refresh", func() bool { return n.Refresh(t.Context()) == nil })
 		c.StopAll()
 		if err := n.Refresh(t.Context()); !errors.Is(err, raftgroup.ErrStopped) {

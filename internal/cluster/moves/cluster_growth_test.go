@@ -25,7 +25,7 @@ func TestGrowingInternalTopicOvertakesOtherMoves(t *testing.T) {
 		})
 		defer c.StopAll()
 
-		n := c.Nodes[0]
+		n := c.Node(1)
 		producer := nodetest.ProducerID(t, n)
 		fill := func(topic *metadata.Topic, index int32, batches batch.Sequence) {
 			c.Leader(topic, index)
@@ -45,14 +45,14 @@ func TestGrowingInternalTopicOvertakesOtherMoves(t *testing.T) {
 		fill(offsets, 0, 4)
 
 		// These moves take all the slots for learners for more than a minute.
-		payments := c.Create(0, nodetest.NewTopic("payments", 20, 1))
+		payments := c.Create(1, nodetest.NewTopic("payments", 20, 1))
 		var moves []metadata.Move
 		for i := range int32(len(payments.Partitions)) {
 			fill(payments, i, 40)
 			moves = append(moves, metadata.Move{PartitionID: metadata.PartitionID{Topic: payments.ID, Partition: i}, Nodes: []int32{1, 2}})
 		}
 
-		second := c.Launch(memfs.New(), node.Config{PeerAddress: "node2:9192", Join: c.Founders})
+		second := c.Launch(memfs.New(), node.Config{PeerAddress: "node2:9192", Join: c.Founders()})
 		defer second.Stop()
 		second.WantNode(2)
 		if err := n.Metadata().Execute(t.Context(), &metadata.Reassign{Moves: moves}); err != nil {
@@ -60,7 +60,7 @@ func TestGrowingInternalTopicOvertakesOtherMoves(t *testing.T) {
 		}
 		nodetest.Advance(2 * time.Second)
 
-		third := c.Launch(memfs.New(), node.Config{PeerAddress: "node3:9192", Join: c.Founders})
+		third := c.Launch(memfs.New(), node.Config{PeerAddress: "node3:9192", Join: c.Founders()})
 		defer third.Stop()
 		third.WantNode(3)
 		nodetest.Advance(20 * time.Second)

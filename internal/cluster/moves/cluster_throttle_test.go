@@ -32,11 +32,11 @@ func TestThrottleSettingsLimitMoves(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := nodetest.StartCluster(t, 3)
 				defer cluster.StopAll()
-				n := cluster.Nodes[0]
+				n := cluster.Node(1)
 				if err := n.Finalize(t.Context(), nil); err != nil {
 					t.Fatal(err)
 				}
-				topic := cluster.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{1}, {2}}})
+				topic := cluster.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1}, {2}}})
 				if err := n.AlterNodes(t.Context(), c.node, metadata.Change{Set: c.settings}); err != nil {
 					t.Fatal(err)
 				}
@@ -44,7 +44,7 @@ func TestThrottleSettingsLimitMoves(t *testing.T) {
 				var moves []metadata.Move
 				producer := nodetest.ProducerID(t, n)
 				for i := range int32(2) {
-					p, _ := cluster.Nodes[cluster.Leader(topic, i)].Partition(topic.ID, i)
+					p, _ := cluster.Node(cluster.Leader(topic, i)).Partition(topic.ID, i)
 					for sequence := range batch.Sequence(20) {
 						acks := make(nodetest.Acks, 1)
 						if err := p.Submit(nodetest.SubmissionOf(t, producer, sequence, acks, strings.Repeat("x", 10_000))); err != nil || (<-acks).Err != nil {
@@ -57,7 +57,7 @@ func TestThrottleSettingsLimitMoves(t *testing.T) {
 					t.Fatal(err, result.Rejected)
 				}
 				nodetest.Advance(want / 2)
-				if s, adding := cluster.Nodes[1].Stats(), cluster.Nodes[2].Stats().ReplicasAdding; s.Reassigning != 1 || s.ReplicasAdding != 0 || adding == 0 ||
+				if s, adding := cluster.Node(2).Stats(), cluster.Node(3).Stats().ReplicasAdding; s.Reassigning != 1 || s.ReplicasAdding != 0 || adding == 0 ||
 					s.ReassigningBytes < 50_000 || s.ReassigningBytes > 150_000 {
 					t.Errorf("halfway: node 2 has %d bytes left in %d partitions, and node 3 adds %d replicas", s.ReassigningBytes, s.Reassigning, adding)
 				}

@@ -37,21 +37,21 @@ func TestJoinAddsNodes(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		c.Create(0, nodetest.NewTopic("payments", 1, 3))
+		c.Create(1, nodetest.NewTopic("payments", 1, 3))
 		disk := memfs.New()
-		fourth := c.Launch(disk, node.Config{PeerAddress: "node4:9192", Join: []string{"nobody:9192", c.Founders[1]}, ClusterID: c.Nodes[0].ClusterID()})
+		fourth := c.Launch(disk, node.Config{PeerAddress: "node4:9192", Join: []string{"nobody:9192", c.Address(2)}, ClusterID: c.Node(1).ClusterID()})
 		defer fourth.Stop()
 		if _, ok := fourth.WantNode(4).Topics().ByName("payments"); !ok {
 			t.Error("the new node does not know the topic")
 		}
-		unlisted := c.Launch(memfs.New(), node.Config{PeerAddress: "node5:9192", Founders: c.Founders, Join: []string{"node4:9192"}})
+		unlisted := c.Launch(memfs.New(), node.Config{PeerAddress: "node5:9192", Founders: c.Founders(), Join: []string{"node4:9192"}})
 		defer unlisted.Stop()
-		other := c.Launch(memfs.New(), node.Config{PeerAddress: "node6:9192", Join: c.Founders[2:]})
+		other := c.Launch(memfs.New(), node.Config{PeerAddress: "node6:9192", Join: c.Founders()[2:]})
 		defer other.Stop()
 		if !unlisted.Ended() || !other.Ended() || errors.Join(unlisted.Err, other.Err) != nil || unlisted.Node.NodeID()+other.Node.NodeID() != 5+6 {
-			t.Fatalf("nodes = %s, want 1 to 6", nodesOf(t, c.Nodes[0]))
+			t.Fatalf("nodes = %s, want 1 to 6", nodesOf(t, c.Node(1)))
 		}
-		named := c.Launch(memfs.New(), node.Config{PeerAddress: "node9:9192", Join: c.Founders, NodeID: 9})
+		named := c.Launch(memfs.New(), node.Config{PeerAddress: "node9:9192", Join: c.Founders(), NodeID: 9})
 		defer named.Stop()
 		named.WantNode(9)
 
@@ -69,7 +69,7 @@ func TestJoinIsRejected(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		before := nodesOf(t, c.Nodes[0])
+		before := nodesOf(t, c.Node(1))
 		const address = "node4:9192"
 		foreignDisk := memfs.New()
 		foreign := c.Launch(foreignDisk, node.Config{PeerAddress: "foreign:9192", Founders: []string{"foreign:9192"}})
@@ -79,24 +79,24 @@ func TestJoinIsRejected(t *testing.T) {
 		empty := memfs.New()
 		c.Launch(empty, node.Config{PeerAddress: address}).WantError(bootstrap.ErrFounders, "needs --founders or --join")
 		c.Launch(empty, node.Config{PeerAddress: address, Join: []string{address}}).WantError(bootstrap.ErrJoin, "another node")
-		c.Launch(empty, node.Config{PeerAddress: address, Join: c.Founders, ClusterID: foreignID}).WantError(bootstrap.ErrJoin, "--cluster-id is")
-		c.Launch(empty, node.Config{PeerAddress: address, Join: []string{c.Founders[0], "foreign:9192"}}).WantError(bootstrap.ErrJoin, "one cluster")
+		c.Launch(empty, node.Config{PeerAddress: address, Join: c.Founders(), ClusterID: foreignID}).WantError(bootstrap.ErrJoin, "--cluster-id is")
+		c.Launch(empty, node.Config{PeerAddress: address, Join: []string{c.Address(1), "foreign:9192"}}).WantError(bootstrap.ErrJoin, "one cluster")
 		if !bootstrap.IsEmpty(empty, nodetest.Config.Dir) {
 			t.Error("a rejected node has left an identity")
 		}
-		c.Launch(empty, node.Config{PeerAddress: address, Join: c.Founders, NodeID: 2}).WantError(bootstrap.ErrJoin, "node 2 (node2:9192) is connected")
+		c.Launch(empty, node.Config{PeerAddress: address, Join: c.Founders(), NodeID: 2}).WantError(bootstrap.ErrJoin, "node 2 (node2:9192) is connected")
 		c.Launch(empty, node.Config{}).WantError(bootstrap.ErrJoin, "was started with --join")
-		c.Launch(empty, node.Config{PeerAddress: address, Founders: []string{address, c.Founders[0]}}).WantError(bootstrap.ErrJoin, "add a node with --join")
+		c.Launch(empty, node.Config{PeerAddress: address, Founders: []string{address, c.Address(1)}}).WantError(bootstrap.ErrJoin, "add a node with --join")
 
 		foreign.Stop()
-		c.Launch(foreignDisk, node.Config{PeerAddress: address, Join: c.Founders}).WantError(bootstrap.ErrJoin, "join with an empty directory")
+		c.Launch(foreignDisk, node.Config{PeerAddress: address, Join: c.Founders()}).WantError(bootstrap.ErrJoin, "join with an empty directory")
 		again := c.Launch(foreignDisk, node.Config{})
 		defer again.Stop()
 		again.WantNode(1)
 
-		c.Kill(2)
-		c.Launch(memfs.New(), node.Config{PeerAddress: c.Founders[2], Join: c.Founders, NodeID: 7}).WantError(bootstrap.ErrJoin, "node 3 has the peer address")
-		if after := nodesOf(t, c.Nodes[0]); after != before {
+		c.Kill(3)
+		c.Launch(memfs.New(), node.Config{PeerAddress: c.Address(3), Join: c.Founders(), NodeID: 7}).WantError(bootstrap.ErrJoin, "node 3 has the peer address")
+		if after := nodesOf(t, c.Node(1)); after != before {
 			t.Errorf("nodes = %s, want %s", after, before)
 		}
 	})
@@ -107,10 +107,10 @@ func TestNodeConnectedToAnyPeerIsNotReplaced(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		defer c.Net.Hold(c.Founders[0], c.Founders[2])()
-		defer c.Net.Hold(c.Founders[2], c.Founders[0])()
-		nodetest.Eventually(t, "node 1 loses node 3", func() bool { return !c.Nodes[0].Up(3) })
-		c.Launch(memfs.New(), node.Config{PeerAddress: "node4:9192", Join: c.Founders[:1], NodeID: 3}).WantError(bootstrap.ErrNodeRunning, "node 3")
+		defer c.Net.Hold(c.Address(1), c.Address(3))()
+		defer c.Net.Hold(c.Address(3), c.Address(1))()
+		nodetest.Eventually(t, "node 1 loses node 3", func() bool { return !c.Node(1).Up(3) })
+		c.Launch(memfs.New(), node.Config{PeerAddress: "node4:9192", Join: c.Addresses(1), NodeID: 3}).WantError(bootstrap.ErrNodeRunning, "node 3")
 	})
 }
 
@@ -143,29 +143,29 @@ func TestEmptiedDisksAreReplaced(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		topic := c.Create(0, nodetest.NewTopic("payments", 1, 3))
-		id := nodetest.ProducerID(t, c.Nodes[0])
-		for i := range 3 {
-			if a := nodetest.ProduceAt(t, c.Nodes[c.Leader(topic, 0)], topic, 0, id, int32(i)); a.Err != nil {
+		topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
+		id := nodetest.ProducerID(t, c.Node(1))
+		for _, nodeID := range nodetest.IDs(1, 3) {
+			if a := nodetest.ProduceAt(t, c.Node(c.Leader(topic, 0)), topic, 0, id, nodeID-1); a.Err != nil {
 				t.Fatal(a.Err)
 			}
-			old := c.Nodes[i].Parts().Dir.Identity.Disk()
-			c.Kill(i)
-			flags := node.Config{PeerAddress: c.Founders[i], Founders: c.Founders}
-			if i == 2 {
-				flags = node.Config{PeerAddress: "moved:9192", Join: c.Founders, NodeID: 3}
+			old := c.Node(nodeID).Parts().Dir.Identity.Disk()
+			c.Kill(nodeID)
+			flags := node.Config{PeerAddress: c.Address(nodeID), Founders: c.Founders()}
+			if nodeID == 3 {
+				flags = node.Config{PeerAddress: "moved:9192", Join: c.Founders(), NodeID: 3}
 			}
 			s := c.Launch(memfs.New(), flags)
 			defer s.Cancel()
-			n := s.WantNode(int32(i) + 1)
-			c.Set(i, n)
+			n := s.WantNode(nodeID)
+			c.Set(nodeID, n)
 			if !n.Topics().DiskRetired(old) || len(n.Topics().Nodes()) != 3 {
 				t.Fatalf("nodes = %s, want three without disk %x", nodesOf(t, n), old)
 			}
 			awaitVoters(t, n, topic, 3, 3)
 		}
 		for i := range int32(3) {
-			if a := nodetest.ProduceAt(t, c.Nodes[c.Leader(topic, 0)], topic, 0, id, i); a.Err != nil || int32(a.Base) != i {
+			if a := nodetest.ProduceAt(t, c.Node(c.Leader(topic, 0)), topic, 0, id, i); a.Err != nil || int32(a.Base) != i {
 				t.Errorf("retry of batch %d: %+v", i, a)
 			}
 		}
@@ -177,12 +177,12 @@ func TestDiskWithOnlyReplicaIsNotReplaced(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		c.Create(0, nodetest.NewTopic("scratch", 3, 1))
-		c.Kill(2)
-		s := c.Launch(memfs.New(), node.Config{PeerAddress: c.Founders[2], Founders: c.Founders})
+		c.Create(1, nodetest.NewTopic("scratch", 3, 1))
+		c.Kill(3)
+		s := c.Launch(memfs.New(), node.Config{PeerAddress: c.Address(3), Founders: c.Founders()})
 		defer s.Stop()
 		s.WantWaiting("scratch")
-		if err := c.Nodes[0].DeleteTopic(t.Context(), c.AwaitTopic(0, "scratch")); err != nil {
+		if err := c.Node(1).DeleteTopic(t.Context(), c.AwaitTopic(1, "scratch")); err != nil {
 			t.Fatal(err)
 		}
 		s.WantNode(3)
@@ -194,20 +194,20 @@ func TestTwoEmptiedDisksWait(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		c.Kill(0)
 		c.Kill(1)
-		first := c.Launch(memfs.New(), node.Config{PeerAddress: c.Founders[0], Founders: c.Founders})
+		c.Kill(2)
+		first := c.Launch(memfs.New(), node.Config{PeerAddress: c.Address(1), Founders: c.Founders()})
 		defer first.Stop()
-		second := c.Launch(memfs.New(), node.Config{PeerAddress: c.Founders[1], Founders: c.Founders})
+		second := c.Launch(memfs.New(), node.Config{PeerAddress: c.Address(2), Founders: c.Founders()})
 		defer second.Stop()
 		first.WantWaiting("put one back or run `oncemq cluster recover`")
 		second.WantWaiting("put one back or run `oncemq cluster recover`")
 		second.Stop()
-		if err := c.Start(1); err != nil {
+		if err := c.Start(2); err != nil {
 			t.Fatal(err)
 		}
-		if got := first.WantNode(1).ClusterID(); got != c.Nodes[2].ClusterID() {
-			t.Errorf("cluster = %s, want %s", got, c.Nodes[2].ClusterID())
+		if got := first.WantNode(1).ClusterID(); got != c.Node(3).ClusterID() {
+			t.Errorf("cluster = %s, want %s", got, c.Node(3).ClusterID())
 		}
 	})
 }
@@ -311,9 +311,9 @@ func TestAdmissionSurvivesCrashes(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		c.Kill(2)
+		c.Kill(3)
 		rng := rand.New(rand.NewPCG(1, 2))
-		for i, flags := range []node.Config{{PeerAddress: c.Founders[2], Founders: c.Founders}, {PeerAddress: "node4:9192", Join: c.Founders}} {
+		for i, flags := range []node.Config{{PeerAddress: c.Address(3), Founders: c.Founders()}, {PeerAddress: "node4:9192", Join: c.Founders()}} {
 			disk := memfs.New()
 			for op := int64(0); ; op++ {
 				if identity, err := bootstrap.ReadIdentity(disk, nodetest.Config.Dir); err == nil && identity.Bootstrapped() {
@@ -341,32 +341,32 @@ func TestDiskIsNotReplacedBesideFaultyReplica(t *testing.T) {
 	for _, offline := range []bool{true, false} {
 		nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
 			c.StopAll()
-			disk := c.FS[1]
+			disk := c.Disk(2)
 			if logs := nodetest.FilesOf(t, disk, 1, ".log"); offline {
 				nodetest.RewriteFile(t, disk, logs[len(logs)-1], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
 			} else {
-				c.FailPatches(1)
+				c.FailPatches(2)
 			}
-			first := c.Launch(c.FS[0], node.Config{PeerAddress: c.Founders[0], Founders: c.Founders})
+			first := c.Launch(c.Disk(1), node.Config{PeerAddress: c.Address(1), Founders: c.Founders()})
 			defer first.Cancel()
-			if err := c.Start(1); err != nil {
+			if err := c.Start(2); err != nil {
 				t.Fatal(err)
 			}
-			c.Set(0, first.WantNode(1))
+			c.Set(1, first.WantNode(1))
 			if !offline {
-				c.AwaitLeader(0)
-				_ = nodetest.ReadAt(c.Nodes[1], c.Topic, nodetest.FlipFirstRecord(t, disk, 0))
+				c.AwaitLeader(1)
+				_ = nodetest.ReadAt(c.Node(2), c.Topic, nodetest.FlipFirstRecord(t, disk, 0))
 				c.AwaitFaults(nil, []int32{2})
 			}
-			empty := c.Launch(memfs.New(), node.Config{PeerAddress: c.Founders[2], Founders: c.Founders})
+			empty := c.Launch(memfs.New(), node.Config{PeerAddress: c.Address(3), Founders: c.Founders()})
 			defer empty.Stop()
 			empty.WantWaiting("its replica on node 2 is online and intact")
 			empty.Stop()
-			if err := c.Start(2); err != nil {
+			if err := c.Start(3); err != nil {
 				t.Fatalf("start on the old disk: %v", err)
 			}
 			if offline {
-				c.AwaitRebuilt(1)
+				c.AwaitRebuilt(2)
 			}
 			c.Produce(1)
 		})
@@ -378,10 +378,10 @@ func TestSharedAddressNeedsNodeID(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 5)
 		defer c.StopAll()
-		c.Kill(3)
-		c.Stop(4)
-		flags := node.Config{PeerAddress: c.Founders[3], Join: c.Founders[:3]}
-		moved := c.Launch(c.FS[4], flags)
+		c.Kill(4)
+		c.Stop(5)
+		flags := node.Config{PeerAddress: c.Address(4), Join: c.Addresses(1, 2, 3)}
+		moved := c.Launch(c.Disk(5), flags)
 		moved.WantNode(5)
 		moved.Stop()
 		c.Launch(memfs.New(), flags).WantError(bootstrap.ErrJoin, "nodes 4,5 have the peer address")
@@ -396,12 +396,12 @@ func TestSharedAddressNeedsNodeID(t *testing.T) {
 func TestOvertakenApplicationRetiresNoNewDisk(t *testing.T) {
 	t.Parallel()
 	nodetest.WithMovingPartition(t, []int32{1}, func(t *testing.T, m *nodetest.MovingPartition) {
-		n := m.Nodes[0]
-		m.Stop(1)
+		n := m.Node(1)
+		m.Stop(2)
 		m.MoveTo(2)
 		old := n.Topics()
 		m.MoveTo()
-		m.ReturnEmpty(1)
+		m.ReturnEmpty(2)
 		admitted, _ := n.Topics().Node(2)
 		slower := n.NewAdmitter()
 		slower.Metadata = &firstView{Metadata: slower.Metadata, first: old}

@@ -36,11 +36,11 @@ func TestNodesConvergeAfterTopicChurn(t *testing.T) {
 // churn makes random changes while nodes restart. All nodes are running when it returns.
 func churn(t *testing.T, c *nodetest.Cluster, rng *rand.Rand) {
 	c.Configure = func(cfg *node.Config) { cfg.Settings.SegmentEntries = 16 }
-	count := len(c.Nodes)
+	count := c.Size()
 	for range 12 {
-		down := -1
+		down := int32(0)
 		if rng.IntN(3) > 0 {
-			down = rng.IntN(count)
+			down = int32(1 + rng.IntN(count))
 			if rng.IntN(2) == 0 {
 				c.Stop(down)
 			} else {
@@ -48,16 +48,16 @@ func churn(t *testing.T, c *nodetest.Cluster, rng *rand.Rand) {
 			}
 			if count == 1 {
 				c.StartAll()
-				down = -1
+				down = 0
 			}
 		}
 		var all sync.WaitGroup
 		for range 6 {
-			at, name, kind, value, long := rng.IntN(count), fmt.Sprintf("t%d", rng.IntN(2)), rng.IntN(6), rng.IntN(9), rng.IntN(3)
+			at, name, kind, value, long := int32(1+rng.IntN(count)), fmt.Sprintf("t%d", rng.IntN(2)), rng.IntN(6), rng.IntN(9), rng.IntN(3)
 			if at == down {
-				at = (at + 1) % count
+				at = at%int32(count) + 1
 			}
-			n := c.Nodes[at]
+			n := c.Node(at)
 			all.Go(func() {
 				ctx, cancel := context.WithTimeout(t.Context(), []time.Duration{time.Millisecond, 30 * time.Millisecond, 20 * time.Second}[long])
 				defer cancel()
@@ -77,7 +77,7 @@ func churn(t *testing.T, c *nodetest.Cluster, rng *rand.Rand) {
 			})
 		}
 		all.Wait()
-		if down >= 0 {
+		if down >= 1 {
 			if err := c.Start(down); err != nil {
 				t.Fatal(err)
 			}
@@ -87,7 +87,7 @@ func churn(t *testing.T, c *nodetest.Cluster, rng *rand.Rand) {
 
 // checkAgainstMetadata checks each node's replicas against its own view of the metadata.
 func checkAgainstMetadata(t *testing.T, c *nodetest.Cluster) {
-	for i, n := range c.Nodes {
+	for id, n := range c.All() {
 		if err := n.Metadata().ConfirmRetrying(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -97,20 +97,20 @@ func checkAgainstMetadata(t *testing.T, c *nodetest.Cluster) {
 			want.KeysRevision = topic.SettingsRevision
 			for p := range topic.Partitions {
 				if l := n.Leadership(topic, int32(p)); !l.Ready {
-					t.Errorf("node %d: %s/%d has no leader", i+1, topic.Name, p)
+					t.Errorf("node %d: %s/%d has no leader", id, topic.Name, p)
 				}
 				placed, ok := n.Parts().Placer.Find(topic.ID, int32(p))
 				if !ok || *placed.Settings() != want {
-					t.Errorf("node %d: %s/%d has wrong settings", i+1, topic.Name, p)
+					t.Errorf("node %d: %s/%d has wrong settings", id, topic.Name, p)
 				}
 			}
 			local += n.CountLocal(replicasOf(topic))
 		}
 		if left := n.Parts().Limit.Available(); left != n.PartitionsMax(n.NodeID())-local {
-			t.Errorf("node %d: capacity = %d with %d local replicas and limit %d", i+1, left, local, n.PartitionsMax(n.NodeID()))
+			t.Errorf("node %d: capacity = %d with %d local replicas and limit %d", id, left, local, n.PartitionsMax(n.NodeID()))
 		}
 		if files, err := n.Env.FS.List(n.Parts().Dir.GroupsDir()); err != nil || len(files) != local+1 {
-			t.Errorf("node %d: group directories = %d, %v, want %d and the metadata group", i+1, len(files), err, local)
+			t.Errorf("node %d: group directories = %d, %v, want %d and the metadata group", id, len(files), err, local)
 		}
 	}
 }

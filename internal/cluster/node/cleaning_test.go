@@ -156,23 +156,23 @@ func TestWithdrawnCompactionRemovesNothing(t *testing.T) {
 						cfg.Settings.CleanerBackoff, cfg.Settings.CleanerRate = time.Second, 1000
 					})
 					defer c.StopAll()
-					topic := c.CreateOn("state", nodetest.CompactedSoon(), []int{0, 1, 2}[:nodes]...)
+					topic := c.CreateOn("state", nodetest.CompactedSoon(), []int32{1, 2, 3}[:nodes]...)
 					alter := func(set metadata.Settings) {
-						if err := c.Nodes[0].AlterTopic(t.Context(), topic, metadata.Change{Set: set}); err != nil {
+						if err := c.Node(1).AlterTopic(t.Context(), topic, metadata.Change{Set: set}); err != nil {
 							t.Fatal(err)
 						}
 					}
 					checkAll := func(want ...batch.Offset) {
 						t.Helper()
 						nodetest.Advance(20 * time.Second)
-						for _, n := range c.Nodes {
+						for _, n := range c.All() {
 							nodetest.CheckStored(t, n, topic, want...)
 						}
 					}
 					for range 4 {
-						nodetest.PutKeys(t, c.Nodes[0], topic, 0, 1, make([]byte, 1000))
+						nodetest.PutKeys(t, c.Node(1), topic, 0, 1, make([]byte, 1000))
 					}
-					nodetest.Eventually(t, "a pass", func() bool { return c.Nodes[0].Stats().Cleaner.Running == 1 })
+					nodetest.Eventually(t, "a pass", func() bool { return c.Node(1).Stats().Cleaner.Running == 1 })
 					for _, set := range changes {
 						alter(set)
 					}
@@ -294,15 +294,15 @@ func TestCompactionNeedsAllSettingsAndAMajorityOfClocks(t *testing.T) {
 						}
 					})
 					defer c.StopAll()
-					topic := c.CreateOn("state", nil, 0, 1, 2)
-					nodetest.PutKeys(t, c.Nodes[0], topic, 0, 1, []byte("value"))
-					nodetest.PutKeys(t, c.Nodes[0], topic, 0, 1, nil)
-					nodetest.PutKeys(t, c.Nodes[0], topic, 1, 2, []byte("value"))
-					for node := range i + 1 {
-						c.Clocks[node].Ahead.Store(int64(test.ahead))
+					topic := c.CreateOn("state", nil, 1, 2, 3)
+					nodetest.PutKeys(t, c.Node(1), topic, 0, 1, []byte("value"))
+					nodetest.PutKeys(t, c.Node(1), topic, 0, 1, nil)
+					nodetest.PutKeys(t, c.Node(1), topic, 1, 2, []byte("value"))
+					for _, node := range nodetest.IDs(1, i+1) {
+						c.Clock(node).Ahead.Store(int64(test.ahead))
 					}
 					nodetest.Advance(10 * time.Second)
-					for _, n := range c.Nodes {
+					for _, n := range c.All() {
 						nodetest.CheckStored(t, n, topic, want...)
 					}
 				})
@@ -324,14 +324,14 @@ func TestPolicyChangeNeedsConfirmedMetadata(t *testing.T) {
 				leader, follower, _ := c.Roles()
 				own := nodetest.CompactedSoon()
 				own["cleanup.policy"], own["retention.ms"] = from, test.retention
-				n, topic := c.Nodes[follower], c.CreateOn("state", own, follower)
-				c.Net.Isolate(c.Founders[follower])
-				setPolicy(t, c.Nodes[leader], topic, test.to)
+				n, topic := c.Node(follower), c.CreateOn("state", own, follower)
+				c.Net.Isolate(c.Address(follower))
+				setPolicy(t, c.Node(leader), topic, test.to)
 				nodetest.PutKeys(t, n, topic, 0, 1, []byte("old"))
 				nodetest.PutKeys(t, n, topic, 0, 1, []byte("new"))
 				nodetest.Advance(20 * time.Second)
 				nodetest.CheckStored(t, n, topic, 0, 1)
-				c.Net.Reconnect(c.Founders[follower])
+				c.Net.Reconnect(c.Address(follower))
 				nodetest.Advance(20 * time.Second)
 				if test.to == "compact" {
 					nodetest.CheckStored(t, n, topic, 1)
@@ -377,8 +377,8 @@ func TestWithdrawnTombstoneRemovalWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 1, func(cfg *node.Config) { cfg.Settings.CleanerBackoff = time.Second })
 		defer c.StopAll()
-		topic := c.CreateOn("state", nodetest.CompactedSoon(), 0)
-		n := c.Nodes[0]
+		topic := c.CreateOn("state", nodetest.CompactedSoon(), 1)
+		n := c.Node(1)
 		setRetention := func(ms string) {
 			if err := n.AlterTopic(t.Context(), topic, metadata.Change{Set: metadata.Settings{"delete.retention.ms": ms}}); err != nil {
 				t.Fatal(err)
@@ -393,12 +393,12 @@ func TestWithdrawnTombstoneRemovalWaits(t *testing.T) {
 		setRetention("200000")
 		for range 2 {
 			nodetest.Advance(time.Minute)
-			nodetest.CheckStored(t, c.Nodes[0], topic, 0, 1)
+			nodetest.CheckStored(t, c.Node(1), topic, 0, 1)
 			c.StopAll()
-			c.MustRestart(0)
+			c.MustRestart(1)
 		}
 		nodetest.Advance(3 * time.Minute)
-		nodetest.CheckStored(t, c.Nodes[0], topic, 1)
+		nodetest.CheckStored(t, c.Node(1), topic, 1)
 	})
 }
 
@@ -410,7 +410,7 @@ func TestCompactedLogThatStartsAtADuplicateCanBeReadToItsEnd(t *testing.T) {
 		defer c.StopAll()
 		set := nodetest.CompactedSoon()
 		set["cleanup.policy"], set["dedup.by"] = "compact,delete", "header"
-		n, topic := c.Nodes[0], c.CreateOn("state", set, 0)
+		n, topic := c.Node(1), c.CreateOn("state", set, 1)
 		nodetest.SendNumbered(t, n, topic, 0)
 		nodetest.SendNumbered(t, n, topic, 1, 0)
 		nodetest.CheckStored(t, n, topic, 0, 1)

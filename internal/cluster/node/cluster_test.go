@@ -13,7 +13,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
-	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -28,12 +27,12 @@ func TestBootstrapKeepsIdentityAcrossRestarts(t *testing.T) {
 
 func testBootstrap(t *testing.T, count int) {
 	c := nodetest.StartCluster(t, count)
-	id := c.Nodes[0].ClusterID()
+	id := c.Node(1).ClusterID()
 	var blocks []batch.ProducerID
 	for restart := range 3 {
-		for i, n := range c.Nodes {
-			if n.ClusterID() != id || n.NodeID() != int32(i)+1 {
-				t.Errorf("restart %d: node %d is node %d of cluster %s", restart, i+1, n.NodeID(), n.ClusterID())
+		for nodeID, n := range c.All() {
+			if n.ClusterID() != id || n.NodeID() != nodeID {
+				t.Errorf("restart %d: node %d is node %d of cluster %s", restart, nodeID, n.NodeID(), n.ClusterID())
 			}
 			blocks = append(blocks, nodetest.ProducerID(t, n)>>32)
 			nodetest.Eventually(t, "all brokers", func() bool { return len(n.Brokers()) == count })
@@ -52,28 +51,28 @@ func TestTopicChangesReachAllNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
-		for i := range c.Nodes {
-			topic := c.Create(i, nodetest.NewTopic(fmt.Sprintf("topic%d", i), 3, -1))
-			for j, n := range c.Nodes {
-				seen := c.AwaitTopic(j, topic.Name)
+		for _, id := range c.IDs() {
+			topic := c.Create(id, nodetest.NewTopic(fmt.Sprintf("topic%d", id), 3, -1))
+			for peer, n := range c.All() {
+				seen := c.AwaitTopic(peer, topic.Name)
 				for p := range int32(3) {
 					if l := seen.Partitions[p].Replicas; len(l) != 3 {
 						t.Errorf("replicas = %v, want 3", l)
 					}
 					if took := nodetest.Eventually(t, "a leader", func() bool { return n.Leadership(seen, p).Ready }); took > time.Second {
-						t.Errorf("node %d learned the leader of %s/%d after %v, want at most 1s", j+1, seen.Name, p, took)
+						t.Errorf("node %d learned the leader of %s/%d after %v, want at most 1s", peer, seen.Name, p, took)
 					}
 				}
 			}
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		for i, n := range c.Nodes {
-			topic := c.AwaitTopic((i+1)%3, fmt.Sprintf("topic%d", i))
+		for id, n := range c.All() {
+			topic := c.AwaitTopic(nodetest.NextOfThree(id), fmt.Sprintf("topic%d", id))
 			if err := n.DeleteTopic(ctx, topic); err != nil {
 				t.Error(err)
 			}
-			for _, other := range c.Nodes {
+			for _, other := range c.All() {
 				nodetest.Eventually(t, "deletion", func() bool {
 					_, there := other.Topics().ByName(topic.Name)
 					return !there
@@ -89,18 +88,18 @@ func TestRetryAfterFailoverIsDeduplicated(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
-		topic := c.Create(0, nodetest.NewTopic("payments", 1, 3))
-		id := nodetest.ProducerID(t, c.Nodes[0])
+		topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
+		id := nodetest.ProducerID(t, c.Node(1))
 		first := c.Leader(topic, 0)
 		for i := range int32(5) {
-			if a := nodetest.ProduceAt(t, c.Nodes[first], topic, 0, id, i); a.Err != nil || int32(a.Base) != i {
+			if a := nodetest.ProduceAt(t, c.Node(first), topic, 0, id, i); a.Err != nil || int32(a.Base) != i {
 				t.Fatalf("batch %d: %+v", i, a)
 			}
 		}
 		c.Kill(first)
 		next := c.Leader(topic, 0)
 		for i := range int32(5) {
-			if a := nodetest.ProduceAt(t, c.Nodes[next], topic, 0, id, i); a.Err != nil || int32(a.Base) != i {
+			if a := nodetest.ProduceAt(t, c.Node(next), topic, 0, id, i); a.Err != nil || int32(a.Base) != i {
 				t.Errorf("retry of batch %d: %+v", i, a)
 			}
 		}
@@ -116,17 +115,17 @@ func TestFounderRejectsWrongDataDirectory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1)
-		c.Stop(2)
-		whole := c.FS[2]
+		c.Stop(3)
+		whole := c.Disk(3)
 		if _, err := nodetest.TryOpen(t.Context(), nodetest.Env(t, whole, 1), nodetest.Config); !errors.Is(err, bootstrap.ErrFounders) {
 			t.Errorf("start without founders: %v, want ErrFounders", err)
 		}
-		c.FS[2] = memfs.New()
-		if err := c.Start(2); !errors.Is(err, bootstrap.ErrEmptied) {
+		c.SetDisk(3, memfs.New())
+		if err := c.Start(3); !errors.Is(err, bootstrap.ErrEmptied) {
 			t.Errorf("start on an emptied disk: %v, want ErrEmptied", err)
 		}
-		c.FS[2] = whole
-		if err := c.Start(2); err != nil {
+		c.SetDisk(3, whole)
+		if err := c.Start(3); err != nil {
 			t.Error(err)
 		}
 		c.StopAll()
@@ -139,7 +138,7 @@ func TestStartWaitsForMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		c.StopAll()
-		if err := c.Start(0); !errors.Is(err, context.DeadlineExceeded) {
+		if err := c.Start(1); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("start without a majority: %v, want a timeout", err)
 		}
 		c.StartAll()
@@ -153,18 +152,18 @@ func TestStartLogsMissingPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		c.StopAll()
-		c.Logs = make([]logtest.Buffer, 3)
-		if err := c.Start(0); !errors.Is(err, context.DeadlineExceeded) {
+		c.CollectLogs()
+		if err := c.Start(1); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("start without a majority: %v, want a timeout", err)
 		}
-		logs := c.Logs[0].String()
+		logs := c.Log(1).String()
 		if n := strings.Count(logs, `not_connected="node2:9192, node3:9192"`); n != 6 {
 			t.Errorf("logged %d times in a minute, want 6:\n%s", n, logs)
 		}
 		c.StartAll()
 		c.StopAll()
-		if strings.Contains(c.Logs[1].String(), "waiting") {
-			t.Errorf("a start with all peers up logged a wait:\n%s", c.Logs[1].String())
+		if strings.Contains(c.Log(2).String(), "waiting") {
+			t.Errorf("a start with all peers up logged a wait:\n%s", c.Log(2).String())
 		}
 	})
 }

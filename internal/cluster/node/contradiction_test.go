@@ -17,45 +17,45 @@ import (
 // restarts, and the command that it names brings them back.
 func TestIntactNodeKeepsRecordsThatARestoredOneOutvoted(t *testing.T) {
 	t.Parallel()
-	for name, end := range map[string]func(*nodetest.Cluster, int){"stopped": (*nodetest.Cluster).Stop, "killed": (*nodetest.Cluster).Kill} {
+	for name, end := range map[string]func(*nodetest.Cluster, int32){"stopped": (*nodetest.Cluster).Stop, "killed": (*nodetest.Cluster).Kill} {
 		t.Run(name, func(t *testing.T) {
 			nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
 				nodetest.Advance(time.Second)
-				m.Stop(2)
+				m.Stop(3)
 				nodetest.Advance(5 * time.Second)
-				older := m.CopyOf(1)
+				older := m.CopyOf(2)
 				for range 5 {
 					m.Write()
 				}
 				nodetest.Advance(peers.SaveInterval + 3*time.Second)
-				end(m.Cluster, 0)
-				m.Stop(1)
+				end(m.Cluster, 1)
+				m.Stop(2)
 
-				m.FS[1] = older
-				behind := m.LaunchFounder(2)
-				fatal := m.MustStartAt(1, m.Founders[1])
-				m.Set(2, behind.WantNode(3))
+				m.SetDisk(2, older)
+				behind := m.LaunchFounder(3)
+				fatal := m.MustStartAt(2, m.Address(2))
+				m.Set(3, behind.WantNode(3))
 				m.Leader(m.Topic(), 0)
-				m.Restart(0)
+				m.Restart(1)
 				wantRejected(t, awaitFatal(t, fatal), identityrules.ErrRestored, "empty this one")
-				m.Stop(1)
+				m.Stop(2)
 				for range 2 {
 					var offline error
 					nodetest.Eventually(t, "the intact replica goes offline", func() bool {
-						p, _ := m.Nodes[0].Partition(m.ID.Topic, 0)
+						p, _ := m.Node(1).Partition(m.ID.Topic, 0)
 						offline = p.Status().Offline
 						return offline != nil
 					})
 					nodetest.WantErrorText(t, offline, raftgroup.ErrContradicted, "oncemq cluster recover")
-					m.Kill(0)
-					m.Restart(0)
+					m.Kill(1)
+					m.Restart(1)
 				}
 
 				m.StopAll()
-				m.MustRecoverMetadata(0, 2, 3)
-				m.Restart(0)
-				m.RecoverOn(0, "payments forced on 1 from 6", 2, 3)
-				m.ReturnEmpty(1, 2)
+				m.MustRecoverMetadata(1, 2, 3)
+				m.Restart(1)
+				m.RecoverOn(1, "payments forced on 1 from 6", 2, 3)
+				m.ReturnEmpty(2, 3)
 				m.Write()
 			})
 		})

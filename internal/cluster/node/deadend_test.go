@@ -65,13 +65,13 @@ func TestAcceptLossDuringMoveOfOnlyReplica(t *testing.T) {
 				kept := m.Written
 				m.Write()
 				m.Write()
-				m.Stop(1)
+				m.Stop(2)
 				if !test.offline {
-					m.Restart(1)
+					m.Restart(2)
 				}
-				nodetest.CorruptBatch(t, m.FS[1], m.Topic(), int(kept))
+				nodetest.CorruptBatch(t, m.Disk(2), m.Topic(), int(kept))
 				if test.offline {
-					m.Restart(1)
+					m.Restart(2)
 				}
 				m.MoveTo(3)
 				nodetest.Advance(2 * time.Second)
@@ -80,10 +80,10 @@ func TestAcceptLossDuringMoveOfOnlyReplica(t *testing.T) {
 					m.MoveTo()
 					target = 2
 				}
-				m.Stop(1)
-				m.Restart(1)
+				m.Stop(2)
+				m.Restart(2)
 				nodetest.Eventually(t, "the intact records are served", func() bool {
-					return nodetest.ReadAt(m.Nodes[1], m.Topic(), 0) == nil
+					return nodetest.ReadAt(m.Node(2), m.Topic(), 0) == nil
 				})
 				m.WantFollowed(statusAdvice(m), "accept-loss")
 				m.Written = kept
@@ -97,15 +97,15 @@ func TestAcceptLossDuringMoveOfOnlyReplica(t *testing.T) {
 func TestCorruptOnlyVoterWithLearnerIsRecovered(t *testing.T) {
 	t.Parallel()
 	nodetest.WithMovingPartition(t, []int32{2}, func(t *testing.T, m *nodetest.MovingPartition) {
-		m.Stop(2)
+		m.Stop(3)
 		m.MoveTo(3)
 		nodetest.Eventually(t, "the learner is added", func() bool { return len(m.Placement().Learners) == 1 })
 		m.Write()
 		topic := m.Topic()
-		m.Stop(1)
-		nodetest.CorruptBatch(t, m.FS[1], topic, 1)
-		m.MustRestart(1, 2)
-		m.WantFollowed(m.AcceptLoss(1), "corrupt on 2; accept-loss")
+		m.Stop(2)
+		nodetest.CorruptBatch(t, m.Disk(2), topic, 1)
+		m.MustRestart(2, 3)
+		m.WantFollowed(m.AcceptLoss(2), "corrupt on 2; accept-loss")
 		m.Written = 1
 		awaitPlaced(m, 3)
 	})
@@ -115,19 +115,19 @@ func TestCorruptOnlyVoterWithLearnerIsRecovered(t *testing.T) {
 func TestOneOfTwoReplicasWithCorruptEndIsRecovered(t *testing.T) {
 	t.Parallel()
 	for name, refusal := range map[string]func(*nodetest.MovingPartition) string{
-		"accept-loss": func(m *nodetest.MovingPartition) string { return m.AcceptLoss(1) },
+		"accept-loss": func(m *nodetest.MovingPartition) string { return m.AcceptLoss(2) },
 		"status":      statusAdvice,
 		"no flags":    func(*nodetest.MovingPartition) string { return "`oncemq cluster recover --execute`" },
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodetest.WithMovingPartition(t, []int32{2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
 				awaitPlaced(m, 2, 3) // with a second batch, which both replicas have
-				m.Stop(1)
-				nodetest.RewriteFile(t, m.FS[1], nodetest.FilesOf(t, m.FS[1], m.Group, ".log")[0], func(b []byte) []byte {
+				m.Stop(2)
+				nodetest.RewriteFile(t, m.Disk(2), nodetest.FilesOf(t, m.Disk(2), m.Group, ".log")[0], func(b []byte) []byte {
 					b[len(b)-1] ^= 1
 					return b
 				})
-				m.Restart(1)
+				m.Restart(2)
 				m.WantFollowed(refusal(m), "forced on 3")
 				awaitPlaced(m, 2, 3)
 			})
@@ -140,31 +140,31 @@ func TestBlockedPartitionIsRecovered(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		replicas []int32
-		corrupt  []int
+		corrupt  []int32
 		start    string
 		commands string
 		records  batch.Sequence
 	}{
-		{[]int32{2, 3}, []int{1, 2}, "", "blocked on 2; corrupt on 2; accept-loss", 1},
-		{[]int32{2, 3}, []int{1}, " --lost 3", "blocked on 2; corrupt on 2; accept-loss", 1},
-		{[]int32{1, 2, 3}, []int{1}, " --lost 3", "blocked on 2; forced on 1", 2},
+		{[]int32{2, 3}, []int32{2, 3}, "", "blocked on 2; corrupt on 2; accept-loss", 1},
+		{[]int32{2, 3}, []int32{2}, " --lost 3", "blocked on 2; corrupt on 2; accept-loss", 1},
+		{[]int32{1, 2, 3}, []int32{2}, " --lost 3", "blocked on 2; forced on 1", 2},
 	} {
 		t.Run(fmt.Sprint(test.replicas, test.corrupt), func(t *testing.T) {
 			nodetest.WithMovingPartition(t, test.replicas, func(t *testing.T, m *nodetest.MovingPartition) {
 				awaitPlaced(m, test.replicas...) // with a second batch, which every replica has
 				topic := m.Topic()
 				m.StopAll()
-				for _, i := range test.corrupt {
-					nodetest.CorruptBatch(t, m.FS[i], topic, 1)
+				for _, id := range test.corrupt {
+					nodetest.CorruptBatch(t, m.Disk(id), topic, 1)
 				}
-				running := []int{0, 1, 2}
+				running := []int32{1, 2, 3}
 				if test.start != "" {
 					running = running[:2]
 				}
 				m.MustRestart(running...)
 				m.WantFollowed("`oncemq cluster recover"+test.start+" --execute`", test.commands)
 				if m.Written = test.records; test.start != "" {
-					m.ReturnEmpty(2)
+					m.ReturnEmpty(3)
 				}
 				awaitPlaced(m, test.replicas...)
 			})
@@ -179,12 +179,12 @@ func TestCorruptLastSurvivorIsRecovered(t *testing.T) {
 		awaitPlaced(m, 1, 2, 3) // with a second batch, which every replica has
 		topic := m.Topic()
 		m.StopAll()
-		nodetest.CorruptBatch(t, m.FS[0], topic, 1)
-		m.MustRecoverMetadata(0, 2, 3)
-		m.Restart(0)
+		nodetest.CorruptBatch(t, m.Disk(1), topic, 1)
+		m.MustRecoverMetadata(1, 2, 3)
+		m.Restart(1)
 		m.WantFollowed("`oncemq cluster recover --execute`", "blocked on 1; corrupt on 1; accept-loss")
 		m.Written = 1
-		m.ReturnEmpty(1, 2)
+		m.ReturnEmpty(2, 3)
 		awaitPlaced(m, 1, 2, 3)
 	})
 }
@@ -196,12 +196,12 @@ func TestKeepFreesPartitionThatCannotRepairItself(t *testing.T) {
 	nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
 		c.SetFactor(2)
 		c.AwaitIntactOn(2)
-		c.Stop(1)
-		disk, faults := c.FS[1], new(errfs.Faults)
+		c.Stop(2)
+		disk, faults := c.Disk(2), new(errfs.Faults)
 		faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpWrite}, Path: nodetest.FilesOf(t, disk, 1, ".log")[1], Errno: syscall.EIO})
-		c.FS[1] = errfs.Wrap(disk, faults)
-		c.MustRestart(1)
-		_ = nodetest.ReadAt(c.Nodes[1], c.Topic, nodetest.FlipFirstRecord(t, disk, 1))
+		c.SetDisk(2, errfs.Wrap(disk, faults))
+		c.MustRestart(2)
+		_ = nodetest.ReadAt(c.Node(2), c.Topic, nodetest.FlipFirstRecord(t, disk, 1))
 		m := &nodetest.MovingPartition{Cluster: c.Cluster, ID: metadata.PartitionID{Topic: c.Topic.ID}}
 		advice := statusAdvice(m)
 		nodetest.Advance(10 * time.Second) // the next attempt to patch is seconds away
@@ -211,11 +211,11 @@ func TestKeepFreesPartitionThatCannotRepairItself(t *testing.T) {
 		c.Produce(1)
 
 		keep := adminapi.RecoverArguments{Keep: []adminapi.KeptReplica{{Topic: "payments", Node: 2}}}
-		if r, err := c.Nodes[0].Admin.Recover(t.Context(), keep); err != nil || r.Count != 0 {
+		if r, err := c.Node(1).Admin.Recover(t.Context(), keep); err != nil || r.Count != 0 {
 			t.Errorf("Recover of an intact partition = %+v, %v, want no change", r, err)
 		}
 		keep.Keep[0].Node = 3
-		_, err := c.Nodes[0].Admin.Recover(t.Context(), keep)
+		_, err := c.Node(1).Admin.Recover(t.Context(), keep)
 		nodetest.WantErrorText(t, err, metadata.ErrCannotRecover, "node 3 has no surviving replica")
 	})
 }
@@ -230,18 +230,18 @@ func TestReplicaThatLostEntriesIsRecovered(t *testing.T) {
 				c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) { cfg.Settings.WALBytes = 0 })
 				defer c.StopAll()
 				m := c.WithPartitionOn(2, 3)
-				c.PowerOff(2, rand.New(rand.NewPCG(1, 1)))
-				nodetest.FlipRecord(t, c.FS[2], nodetest.FilesOf(t, c.FS[2], 1, ".log")[0], 1)
-				m.Restart(2)
+				c.PowerOff(3, rand.New(rand.NewPCG(1, 1)))
+				nodetest.FlipRecord(t, c.Disk(3), nodetest.FilesOf(t, c.Disk(3), 1, ".log")[0], 2)
+				m.Restart(3)
 				nodetest.Eventually(t, "node 3 knows of its loss", func() bool {
-					p, ok := c.Nodes[2].Partition(m.ID.Topic, 0)
+					p, ok := c.Node(3).Partition(m.ID.Topic, 0)
 					return ok && p.Status().LostEntries
 				})
 				if othersLost {
-					m.Stop(1)
+					m.Stop(2)
 					m.WantFollowed("`oncemq cluster recover --lost 2 --execute`", "forced on 3")
 					m.Written = 1
-					m.ReturnEmpty(1)
+					m.ReturnEmpty(2)
 				} else {
 					m.WantFollowed("`oncemq cluster recover --execute`", "forced on 2")
 				}
@@ -257,19 +257,19 @@ func TestAcceptLossIgnoresUncommittedRecovery(t *testing.T) {
 	t.Parallel()
 	nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
 		awaitPlaced(m, 1, 2, 3)
-		topic, cfg := m.Topic(), m.Nodes[1].Parts().Dir.MetadataConfig()
+		topic, cfg := m.Topic(), m.Node(2).Parts().Dir.MetadataConfig()
 		m.StopAll()
-		nodetest.CorruptBatch(t, m.FS[1], topic, 1)
-		state, _, err := statefile.Open(m.FS[1], nodetest.Config.Dir, nodetest.Env(t, m.FS[1], 0).Boot)
+		nodetest.CorruptBatch(t, m.Disk(2), topic, 1)
+		state, _, err := statefile.Open(m.Disk(2), nodetest.Config.Dir, nodetest.Env(t, m.Disk(2), 0).Boot)
 		if err != nil {
 			t.Fatal(err)
 		}
-		cfg.FS, cfg.State = m.FS[1], state
+		cfg.FS, cfg.State = m.Disk(2), state
 		force := &metadata.Force{Survivors: []metadata.Survivor{{PartitionID: m.ID, Node: 2, Term: 2}}}
 		if err := errors.Join(raftlog.AppendCommand(cfg, metadata.Encode(force)), state.Close()); err != nil {
 			t.Fatal(err)
 		}
-		_, err = offline.DiscardCorrupt(nodetest.OfflineEnv(m.FS[1], 0), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed)
+		_, err = offline.DiscardCorrupt(nodetest.OfflineEnv(m.Disk(2), 0), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed)
 		if err == nil || !strings.Contains(err.Error(), "--keep payments/0=2") {
 			t.Errorf("DiscardCorrupt = %v, want the advice to repeat the recovery", err)
 		}
@@ -280,13 +280,13 @@ func TestAcceptLossIgnoresUncommittedRecovery(t *testing.T) {
 func TestDiskThatNeverVotedIsReplaced(t *testing.T) {
 	t.Parallel()
 	nodetest.WithMovingPartition(t, []int32{1}, func(t *testing.T, m *nodetest.MovingPartition) {
-		m.Stop(1)
+		m.Stop(2)
 		m.MoveTo(2)
-		m.ReturnEmpty(1)
+		m.ReturnEmpty(2)
 		awaitPlaced(m, 2)
 
-		m.Stop(1) // now it has the only copy
-		empty := m.Launch(memfs.New(), node.Config{PeerAddress: m.Founders[1], Founders: m.Founders})
+		m.Stop(2) // now it has the only copy
+		empty := m.Launch(memfs.New(), node.Config{PeerAddress: m.Address(2), Founders: m.Founders()})
 		defer empty.Stop()
 		empty.WantWaiting("needs the old disk of node 2")
 		m.WantFollowed(empty.Waiting.Load().(string), "empty on 1")
@@ -299,13 +299,13 @@ func TestDiskOfGrowingMetadataGroupIsReplaced(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 1)
 		defer c.StopAll()
-		n, flags := c.Nodes[0], node.Config{PeerAddress: "node2:9192", Join: c.Founders}
-		topic := c.Create(0, nodetest.NewTopic("payments", 1, 1))
+		n, flags := c.Node(1), node.Config{PeerAddress: "node2:9192", Join: c.Founders()}
+		topic := c.Create(1, nodetest.NewTopic("payments", 1, 1))
 		second := c.Launch(memfs.New(), flags)
 		second.WantNode(2)
 		second.Stop()
 		nodetest.Advance(5 * time.Second)
-		third := c.Launch(memfs.New(), node.Config{PeerAddress: "node3:9192", Join: c.Founders})
+		third := c.Launch(memfs.New(), node.Config{PeerAddress: "node3:9192", Join: c.Founders()})
 		defer third.Stop()
 		third.WantNode(3)
 		nodetest.Eventually(t, "node 3 votes", func() bool { return slices.Equal(n.MetadataVoters(), []int32{1, 3}) })
@@ -324,34 +324,34 @@ func TestRecoverFromLossInJointConfiguration(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
 		m := c.WithPartitionOn(1, 2, 3)
-		leader := int(m.Current().Metadata().Leader()) - 1
-		replaced, second := (leader+1)%3, (leader+2)%3
-		n := m.Nodes[leader]
+		leader := int32(m.Current().Metadata().Leader())
+		replaced, second := nodetest.OtherTwo(leader)
+		n := m.Node(leader)
 		var cut atomic.Bool
 		m.Stop(second)
-		m.FS[second] = errfs.Wrap(m.FS[second], nodetest.OnOp(func(op errfs.Op) {
+		m.SetDisk(second, errfs.Wrap(m.Disk(second), nodetest.OnOp(func(op errfs.Op) {
 			if op.Kind != errfs.OpWrite || !strings.Contains(op.Path, datadir.GroupName(datadir.MetadataGroup)) {
 				return
 			}
 			if time.Sleep(time.Millisecond); n.Parts().Controller.Membership().Joint() { // after the leader's turn
-				m.Net.Isolate(m.Founders[second])
+				m.Net.Isolate(m.Address(second))
 				cut.Store(true)
 			}
-		}))
+		})))
 		m.Restart(second)
 		m.Stop(replaced)
-		m.FS[replaced] = memfs.New()
-		empty := m.Launch(m.FS[replaced], node.Config{PeerAddress: m.Founders[replaced], Founders: m.Founders})
+		m.SetDisk(replaced, memfs.New())
+		empty := m.Launch(m.Disk(replaced), node.Config{PeerAddress: m.Address(replaced), Founders: m.Founders()})
 		nodetest.Eventually(t, "the joint configuration", cut.Load)
 		nodetest.Advance(5 * time.Second)
 		empty.Stop()
 		m.StopAll()
 
-		if _, err := m.RecoverMetadata(leader, int32(second+1)); err != nil {
+		if _, err := m.RecoverMetadata(leader, second); err != nil {
 			t.Fatal(err)
 		}
 		m.MustRestart(leader, replaced)
-		if _, err := m.Nodes[leader].Admin.Recover(t.Context(), nodetest.Lose(int32(second+1))); err != nil {
+		if _, err := m.Node(leader).Admin.Recover(t.Context(), nodetest.Lose(second)); err != nil {
 			t.Fatal(err)
 		}
 		m.ReturnEmpty(second)
@@ -366,15 +366,15 @@ func TestRecoverFromLossInJointConfiguration(t *testing.T) {
 func TestRefusalNamesStrayFile(t *testing.T) {
 	nodetest.WithMovingPartition(t, []int32{1}, func(t *testing.T, m *nodetest.MovingPartition) {
 		stray := filepath.Join(nodetest.Config.Dir, datadir.RelativeGroupDir(m.Group), "copy.log")
-		file, err := m.FS[0].Create(stray)
+		file, err := m.Disk(1).Create(stray)
 		nodetest.MustSucceed(t, err)
 		nodetest.MustSucceed(t, file.Close())
-		if refusal := m.AcceptLoss(0); !strings.Contains(refusal, `copy.log" is not a file of the log: move it`) {
+		if refusal := m.AcceptLoss(1); !strings.Contains(refusal, `copy.log" is not a file of the log: move it`) {
 			t.Errorf("refusal = %q, want the advice to move the file", refusal)
 		}
-		m.Stop(0)
-		nodetest.MustSucceed(t, m.FS[0].Remove(stray))
-		m.Restart(0)
+		m.Stop(1)
+		nodetest.MustSucceed(t, m.Disk(1).Remove(stray))
+		m.Restart(1)
 		m.Write()
 	})
 }
@@ -386,29 +386,29 @@ func TestRecoverLeavesIntactOfflineReplicaAlone(t *testing.T) {
 	nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
 		c.SetFactor(2)
 		c.AwaitIntactOn(2)
-		faults := restartWithFaults(c.Cluster, 1)
-		c.MustRestart(1)
+		faults := restartWithFaults(c.Cluster, 2)
+		c.MustRestart(2)
 		nodetest.Advance(5 * time.Second)
 		faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpOpen}, Path: datadir.GroupName(1), Errno: syscall.EMFILE})
-		slot, _ := c.Nodes[1].Parts().Placer.Find(c.Topic.ID, 0)
-		c.Nodes[1].ReopenReplica(slot, slot.Replica()) // as on a full disk
-		nodetest.FlipFirstRecord(t, c.FS[0], 1)
-		log := c.Nodes[0].StoredLog(1).Segments()
+		slot, _ := c.Node(2).Parts().Placer.Find(c.Topic.ID, 0)
+		c.Node(2).ReopenReplica(slot, slot.Replica()) // as on a full disk
+		nodetest.FlipFirstRecord(t, c.Disk(1), 1)
+		log := c.Node(1).StoredLog(1).Segments()
 		_ = log.Scrub(log.Segments()[1].First, func(int) error { return nil })
 		c.AwaitFaults([]int32{2}, []int32{1})
 
-		if remedy := repairadvice.ForPartition(c.AwaitTopic(0, "payments"), 0, c.Nodes[0].Leaders(), c.Nodes[0].Up); remedy != "" {
+		if remedy := repairadvice.ForPartition(c.AwaitTopic(1, "payments"), 0, c.Node(1).Leaders(), c.Node(1).Up); remedy != "" {
 			t.Errorf("the status advises to %s", remedy)
 		}
 		keep := adminapi.RecoverArguments{Keep: []adminapi.KeptReplica{{Topic: "payments", Node: 1}}}
-		if r, err := c.Nodes[0].Admin.PlanRecovery(t.Context(), keep); err != nil || r.Count != 1 || !strings.Contains(r.Partitions[0].Remedy, "is corrupt") {
+		if r, err := c.Node(1).Admin.PlanRecovery(t.Context(), keep); err != nil || r.Count != 1 || !strings.Contains(r.Partitions[0].Remedy, "is corrupt") {
 			t.Errorf("plan with --keep = %+v, %v, want a warning that the survivor is corrupt", r, err)
 		}
-		if r, err := c.Nodes[0].Admin.Recover(t.Context(), nodetest.Lose()); err != nil || r.Blocked != 1 || r.Partitions[0].Node != 2 {
+		if r, err := c.Node(1).Admin.Recover(t.Context(), nodetest.Lose()); err != nil || r.Blocked != 1 || r.Partitions[0].Node != 2 {
 			t.Fatalf("Recover = %+v, %v, want the partition blocked by node 2", r, err)
 		}
 		faults.Set()
-		c.AwaitPatched(0)
+		c.AwaitPatched(1)
 		c.AwaitIntactOn(2)
 	})
 }
@@ -417,28 +417,28 @@ func TestRecoverLeavesIntactOfflineReplicaAlone(t *testing.T) {
 func TestSurvivorThatLostMetadataRefersRecoveryToNewerOne(t *testing.T) {
 	t.Parallel()
 	nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
-		m.Net.Isolate(m.Founders[1])
-		m.CreateOn("later", nil, 0)
+		m.Net.Isolate(m.Address(2))
+		m.CreateOn("later", nil, 1)
 		nodetest.Advance(time.Second)
-		end, _ := datadir.EndOfLog(m.Nodes[2].Parts().Controller.Segments())
-		m.Kill(0)
-		m.Nodes[1].Parts().Controller.Receive(&pb.Message{ // as if node 2 had acknowledged both
+		end, _ := datadir.EndOfLog(m.Node(3).Parts().Controller.Segments())
+		m.Kill(1)
+		m.Node(2).Parts().Controller.Receive(&pb.Message{ // as if node 2 had acknowledged both
 			Type: pb.MsgHeartbeat.Enum(), From: new(uint64(replicaOn(1))), To: new(uint64(replicaOn(2))),
 			Term: new(uint64(end.Term)), Commit: new(uint64(end.Index + 1)),
 		})
 		nodetest.Advance(time.Second)
 		m.StopAll()
-		m.Net.Reconnect(m.Founders[1])
-		_, err := m.RecoverMetadata(2, 1)
+		m.Net.Reconnect(m.Address(2))
+		_, err := m.RecoverMetadata(3, 1)
 		nodetest.WantErrorText(t, err, metadata.ErrCannotRecover, "run this command there first")
 
-		m.MustRecoverMetadata(1, 1)
-		second, third := m.LaunchFounder(1), m.LaunchFounder(2)
+		m.MustRecoverMetadata(2, 1)
+		second, third := m.LaunchFounder(2), m.LaunchFounder(3)
 		nodetest.Advance(15 * time.Second)
 		second.Stop()
 		third.Stop()
-		m.MustRecoverMetadata(2, 1)
-		m.MustRestart(1, 2)
-		m.AwaitTopic(1, "later")
+		m.MustRecoverMetadata(3, 1)
+		m.MustRestart(2, 3)
+		m.AwaitTopic(2, "later")
 	})
 }

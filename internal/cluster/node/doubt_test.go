@@ -21,9 +21,9 @@ func TestWaitForAbsentVoterNeedsMetadataAndMajority(t *testing.T) {
 	for name, meanwhile := range map[string]func(*nodetest.Corruptible){
 		"node 2 opens its replica late": func(*nodetest.Corruptible) {},
 		"node 3 is away": func(c *nodetest.Corruptible) {
-			c.Net.Isolate(c.Founders[2])
+			c.Net.Isolate(c.Address(3))
 			nodetest.Advance(30 * time.Second)
-			c.Net.Reconnect(c.Founders[2])
+			c.Net.Reconnect(c.Address(3))
 			nodetest.Advance(17 * time.Second)
 		},
 	} {
@@ -31,14 +31,14 @@ func TestWaitForAbsentVoterNeedsMetadataAndMajority(t *testing.T) {
 			nodetest.RunCorruptibleWith(t, oneSegmentWithoutWAL, func(t *testing.T, c *nodetest.Corruptible) {
 				nodetest.Advance(3 * time.Second) // every node records that the topic is committed
 				c.Produce(1)
-				c.Net.Isolate(c.Founders[2])
+				c.Net.Isolate(c.Address(3))
 				c.ProduceNewest()
 				c.CrashAll(true)
-				nodetest.CorruptNewest(t, c.FS[0], nodetest.DiskCorruptions["lost write"], true)
-				c.StartUnlessCorrupt(0, 2)()
+				nodetest.CorruptNewest(t, c.Disk(1), nodetest.DiskCorruptions["lost write"], true)
+				c.StartUnlessCorrupt(1, 3)()
 				nodetest.Advance(4 * time.Second)
 				meanwhile(c)
-				c.StartUnlessCorrupt(1)()
+				c.StartUnlessCorrupt(2)()
 				c.Produce(1) // fails unless it gets the offset after the newest record
 			})
 		})
@@ -51,13 +51,13 @@ func oneSegmentWithoutWAL(cfg *node.Config) {
 
 // loseMetadataEntry creates a topic on the leader, and then cuts the power of a follower whose disk
 // corrupts that entry.
-func loseMetadataEntry(c *nodetest.Corruptible, t *testing.T, leader, follower int) {
+func loseMetadataEntry(c *nodetest.Corruptible, t *testing.T, leader, follower int32) {
 	t.Helper()
 	c.CreateOn("newest", nil, leader)
 	synctest.Wait()
 	c.PowerOff(follower, rand.New(rand.NewPCG(1, 1)))
-	files := nodetest.FilesOf(t, c.FS[follower], datadir.MetadataGroup, ".log")
-	nodetest.RewriteFile(t, c.FS[follower], files[len(files)-1], func(b []byte) []byte {
+	files := nodetest.FilesOf(t, c.Disk(follower), datadir.MetadataGroup, ".log")
+	nodetest.RewriteFile(t, c.Disk(follower), files[len(files)-1], func(b []byte) []byte {
 		b[bytes.Index(b, []byte("newest"))] ^= 1
 		return b
 	})
@@ -72,7 +72,7 @@ func TestMetadataFollowerThatLostEntriesCatchesUp(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.AwaitTopic(follower, "newest")
-		if c.Logs[follower].Count("commit index is past the end of the log") == 0 {
+		if c.Log(follower).Count("commit index is past the end of the log") == 0 {
 			t.Error("the follower has lost no entry")
 		}
 	})

@@ -184,21 +184,21 @@ func TestDeletedDataLeavesEveryNode(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 3, eraseConfig)
 		defer c.StopAll()
-		id := deleteEveryWay(t, c.Nodes[0], func(topic *metadata.Topic) *nodetest.Node { return c.Nodes[c.Leader(topic, 0)] })
-		late := c.Create(0, nodetest.NewTopic("late", 1, 3))
-		nodetest.PutKeys(t, c.Nodes[c.Leader(late, 0)], late, 0, 1, []byte(deletedMarker))
-		c.Kill(2)
-		leader := c.Nodes[c.Leader(late, 0)]
+		id := deleteEveryWay(t, c.Node(1), func(topic *metadata.Topic) *nodetest.Node { return c.Node(c.Leader(topic, 0)) })
+		late := c.Create(1, nodetest.NewTopic("late", 1, 3))
+		nodetest.PutKeys(t, c.Node(c.Leader(late, 0)), late, 0, 1, []byte(deletedMarker))
+		c.Kill(3)
+		leader := c.Node(c.Leader(late, 0))
 		nodetest.PutKeys(t, leader, late, 0, 1, []byte(deletedMarker))
 		nodetest.PutKeys(t, leader, late, 0, 1, []byte(keptMarker))
 		p, _ := leader.Partition(late.ID, 0)
 		_, err := p.DeleteRecords(t.Context(), 2)
 		nodetest.MustSucceed(t, err)
 		nodetest.Advance(2 * cleaning.EraseDelay)
-		nodetest.MustSucceed(t, c.Start(2))
+		nodetest.MustSucceed(t, c.Start(3))
 		nodetest.Advance(3 * cleaning.EraseDelay)
-		for i, n := range c.Nodes {
-			wantErased(t, c.FS[i])
+		for nodeID, n := range c.All() {
+			wantErased(t, c.Disk(nodeID))
 			wantKept(t, n, id)
 			nodetest.CheckStored(t, n, late, 2)
 		}

@@ -17,7 +17,6 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
-	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -51,7 +50,7 @@ func TestJoinedNodesDoNotOutvoteAStaticRetention(t *testing.T) {
 		defer c.StopAll()
 		var n *nodetest.Node
 		for id := range int32(2) {
-			joined := c.Launch(memfs.New(), node.Config{PeerAddress: fmt.Sprintf("joined%d:9192", id), Join: c.Founders, Settings: settings.Defaults()})
+			joined := c.Launch(memfs.New(), node.Config{PeerAddress: fmt.Sprintf("joined%d:9192", id), Join: c.Founders(), Settings: settings.Defaults()})
 			defer joined.Stop()
 			n = joined.WantNode(id + 2)
 		}
@@ -71,11 +70,11 @@ func TestJoinedNodesDoNotOutvoteAStaticRetention(t *testing.T) {
 func TestDefaultDoesNotReplaceTheRetentionOfANodeThatIsGone(t *testing.T) {
 	t.Parallel()
 	decommission := func(t *testing.T, c *nodetest.Cluster) {
-		if err := c.Nodes[0].Admin.ChangeNodeState(t.Context(), 3, "", metadata.NodeDecommissioning); err != nil {
+		if err := c.Node(1).Admin.ChangeNodeState(t.Context(), 3, "", metadata.NodeDecommissioning); err != nil {
 			t.Fatal(err)
 		}
 		nodetest.Eventually(t, "the removal", func() bool {
-			node, _ := c.Nodes[0].Topics().Node(3)
+			node, _ := c.Node(1).Topics().Node(3)
 			return node.State == metadata.NodeRemoved
 		})
 	}
@@ -86,8 +85,8 @@ func TestDefaultDoesNotReplaceTheRetentionOfANodeThatIsGone(t *testing.T) {
 		"dead":           {func(*testing.T, *nodetest.Cluster) {}, `settings_of="node 3"`},
 		"decommissioned": {decommission, `settings_of="former nodes"`},
 		"replaced": {func(_ *testing.T, c *nodetest.Cluster) {
-			c.FS[2] = memfs.New()
-			c.MustRestart(2)
+			c.SetDisk(3, memfs.New())
+			c.MustRestart(3)
 		}, `settings_of="former nodes"`},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -99,27 +98,27 @@ func TestDefaultDoesNotReplaceTheRetentionOfANodeThatIsGone(t *testing.T) {
 					}
 				})
 				defer c.StopAll()
-				topic := c.CreateOn("payments", nil, 0, 1)
-				putOldRecord(t, c.Nodes[0], topic)
-				c.Kill(2)
+				topic := c.CreateOn("payments", nil, 1, 2)
+				putOldRecord(t, c.Node(1), topic)
+				c.Kill(3)
 				c.Configure = byDefault
 				test.leave(t, c)
-				if err := c.Nodes[0].AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Replace: true}); err != nil {
+				if err := c.Node(1).AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Replace: true}); err != nil {
 					t.Fatal(err)
 				}
-				c.Logs = make([]logtest.Buffer, 3)
-				c.Stop(0)
+				c.CollectLogs()
 				c.Stop(1)
-				c.MustRestart(0, 1)
+				c.Stop(2)
+				c.MustRestart(1, 2)
 				nodetest.Advance(10 * time.Second)
 				leader := c.Leader(topic, 0)
-				checkAfterRetention(t, c.Nodes[leader], topic, 0)
-				if want := test.log + " retention_ms=-1"; !strings.Contains(c.Logs[leader].String(), want) {
-					t.Errorf("the leader has not logged %s:\n%s", want, c.Logs[leader].String())
+				checkAfterRetention(t, c.Node(leader), topic, 0)
+				if want := test.log + " retention_ms=-1"; !strings.Contains(c.Log(leader).String(), want) {
+					t.Errorf("the leader has not logged %s:\n%s", want, c.Log(leader).String())
 				}
 
-				alterBrokers(t, c.Nodes[leader], "log.retention.ms", "604800000")
-				checkAfterRetention(t, c.Nodes[leader], topic)
+				alterBrokers(t, c.Node(leader), "log.retention.ms", "604800000")
+				checkAfterRetention(t, c.Node(leader), topic)
 			})
 		})
 	}
@@ -132,7 +131,7 @@ func TestRevertedRetentionDeletesNothing(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := nodetest.StartCluster(t, 1)
 			defer c.StopAll()
-			n, topic := c.Nodes[0], c.CreateOn("payments", map[string]string{name: "0"}, 0)
+			n, topic := c.Node(1), c.CreateOn("payments", map[string]string{name: "0"}, 1)
 			nodetest.PutKeys(t, n, topic, 0, 1, []byte("v"))
 			nodetest.Advance(time.Second)
 			if err := n.AlterTopic(t.Context(), topic, metadata.Change{Unset: []string{name}}); err != nil {
@@ -154,15 +153,15 @@ func TestRecreationWithAPeersClockAhead(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
 		c.Roles()
-		n, topic := c.Nodes[0], c.CreateOn("payments", nil, 0)
+		n, topic := c.Node(1), c.CreateOn("payments", nil, 1)
 		id := nodetest.ProducerID(t, n)
-		c.Kill(2)
+		c.Kill(3)
 		if err := deleteAndAwait(t.Context(), n, topic); err != nil {
 			t.Fatal(err)
 		}
-		c.Clocks[1].Ahead.Store(int64(8 * day))
+		c.Clock(2).Ahead.Store(int64(8 * day))
 		nodetest.Advance(2 * peers.StatusAgeMax)
-		if a := nodetest.ProduceAt(t, n, c.CreateOn("payments", nil, 0), 0, id, 5); a.Err != nil {
+		if a := nodetest.ProduceAt(t, n, c.CreateOn("payments", nil, 1), 0, id, 5); a.Err != nil {
 			t.Errorf("the surviving producer: %+v", a)
 		}
 	})

@@ -36,7 +36,7 @@ func TestNewClusterVersion(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		for old, want := range map[string]metadata.Version{"": metadata.VersionMax, "node1:9192": metadata.Version1, "node3:9192": metadata.Version1} {
 			c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) { cfg.Version1 = cfg.PeerAddress == old })
-			for _, n := range c.Nodes {
+			for _, n := range c.All() {
 				wantVersion(t, n, want, want)
 			}
 			c.StopAll()
@@ -50,25 +50,25 @@ func TestFinalizeWithoutDeadNode(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1)
 		defer c.StopAll()
-		c.Kill(2)
-		joiner := node.Config{PeerAddress: "node4:9192", Join: c.Founders}
+		c.Kill(3)
+		joiner := node.Config{PeerAddress: "node4:9192", Join: c.Founders()}
 		c.Launch(memfs.New(), joiner).WantError(bootstrap.ErrJoin, "oncemq cluster finalize")
-		c.Launch(memfs.New(), node.Config{PeerAddress: c.Founders[2], Founders: c.Founders}).WantError(bootstrap.ErrEmptied, "finalize --without 3")
+		c.Launch(memfs.New(), node.Config{PeerAddress: c.Address(3), Founders: c.Founders()}).WantError(bootstrap.ErrEmptied, "finalize --without 3")
 		for text, without := range map[string][]int32{"skip it with --without 3": nil, "node 3 does not": {2}, "names node 4": {3, 4}} {
-			if err := finalize(t, c.Nodes[0], without...); !errors.Is(err, node.ErrCannotFinalize) || !strings.Contains(err.Error(), text) {
+			if err := finalize(t, c.Node(1), without...); !errors.Is(err, node.ErrCannotFinalize) || !strings.Contains(err.Error(), text) {
 				t.Errorf("Finalize without %v = %v, want %q", without, err, text)
 			}
 		}
-		for _, n := range c.Nodes[:2] {
+		for _, n := range c.Nodes(1, 2) {
 			wantVersion(t, n, metadata.Version1, metadata.Version1)
 		}
-		if err := errors.Join(finalize(t, c.Nodes[0], 3), finalize(t, c.Nodes[1]), c.Start(2)); err != nil {
+		if err := errors.Join(finalize(t, c.Node(1), 3), finalize(t, c.Node(2)), c.Start(3)); err != nil {
 			t.Fatal(err)
 		}
-		nodetest.Eventually(t, "node 3 follows", c.Nodes[2].Parts().Dir.Identity.Finalized)
-		for _, n := range c.Nodes {
+		nodetest.Eventually(t, "node 3 follows", c.Node(3).Parts().Dir.Identity.Finalized)
+		for _, n := range c.All() {
 			wantVersion(t, n, metadata.VersionMax, metadata.VersionMax)
-			if node, _ := c.Nodes[0].Topics().Node(n.NodeID()); node.Disk != n.Parts().Dir.Identity.Disk() || node.Address != n.Config.PeerAddress {
+			if node, _ := c.Node(1).Topics().Node(n.NodeID()); node.Disk != n.Parts().Dir.Identity.Disk() || node.Address != n.Config.PeerAddress {
 				t.Errorf("node %d is recorded as %+v", n.NodeID(), node)
 			}
 		}
@@ -82,25 +82,25 @@ func TestFinalizeWithoutDeadNode(t *testing.T) {
 // Running Finalize again completes it.
 func TestInterruptedFinalizeIsRepeated(t *testing.T) {
 	atEachOlderVersion(t, func(t *testing.T, c *nodetest.Cluster, old metadata.Version) {
-		c.Stop(2)
-		disk := c.FS[2]
-		c.FS[2] = errfs.Wrap(disk, errfs.PathSuffix("identity.tmp", errfs.EIO))
-		if err := c.Start(2); err != nil {
+		c.Stop(3)
+		disk := c.Disk(3)
+		c.SetDisk(3, errfs.Wrap(disk, errfs.PathSuffix("identity.tmp", errfs.EIO)))
+		if err := c.Start(3); err != nil {
 			t.Fatal(err)
 		}
-		nodetest.Eventually(t, "node 3 is connected", func() bool { return c.Nodes[0].Up(3) })
-		if err := finalize(t, c.Nodes[0]); err == nil || !strings.Contains(err.Error(), "node 3 was not finalized") {
+		nodetest.Eventually(t, "node 3 is connected", func() bool { return c.Node(1).Up(3) })
+		if err := finalize(t, c.Node(1)); err == nil || !strings.Contains(err.Error(), "node 3 was not finalized") {
 			t.Fatalf("Finalize = %v, want the failure of node 3", err)
 		}
 		c.StopAll()
-		c.FS[2] = disk
+		c.SetDisk(3, disk)
 		c.StartAll()
-		wantVersion(t, c.Nodes[0], old, metadata.VersionMax)
-		nodetest.Eventually(t, "all are connected", func() bool { return c.Nodes[1].Up(1) && c.Nodes[1].Up(3) })
-		if err := finalize(t, c.Nodes[1]); err != nil {
+		wantVersion(t, c.Node(1), old, metadata.VersionMax)
+		nodetest.Eventually(t, "all are connected", func() bool { return c.Node(2).Up(1) && c.Node(2).Up(3) })
+		if err := finalize(t, c.Node(2)); err != nil {
 			t.Fatal(err)
 		}
-		for _, n := range c.Nodes {
+		for _, n := range c.All() {
 			wantVersion(t, n, metadata.VersionMax, metadata.VersionMax)
 		}
 	})
@@ -136,11 +136,11 @@ func TestFinalizeSingleNode(t *testing.T) {
 // may arrive before that.
 func TestSkippedNodeTakesNoEntriesUntilFinalized(t *testing.T) {
 	atEachOlderVersion(t, func(t *testing.T, c *nodetest.Cluster, _ metadata.Version) {
-		c.Stop(2)
-		if err := finalize(t, c.Nodes[0], 3); err != nil {
+		c.Stop(3)
+		if err := finalize(t, c.Node(1), 3); err != nil {
 			t.Fatal(err)
 		}
-		disk, flags := c.FS[2], node.Config{PeerAddress: c.Founders[2], Founders: c.Founders}
+		disk, flags := c.Disk(3), node.Config{PeerAddress: c.Address(3), Founders: c.Founders()}
 		before := nodetest.Contents(t, disk, datadir.MetadataGroup, ".log")
 		failing := c.Launch(errfs.Wrap(disk, errfs.PathSuffix("identity.tmp", errfs.EIO)), flags)
 		started := failing.EndsWithin(10 * time.Second)
@@ -148,20 +148,20 @@ func TestSkippedNodeTakesNoEntriesUntilFinalized(t *testing.T) {
 		if started || !slices.EqualFunc(before, nodetest.Contents(t, disk, datadir.MetadataGroup, ".log"), bytes.Equal) {
 			t.Fatalf("the metadata log has changed under the old identity; Open = %v", failing.Err)
 		}
-		if err := c.Start(2); err != nil {
+		if err := c.Start(3); err != nil {
 			t.Fatal(err)
 		}
-		wantVersion(t, c.Nodes[2], metadata.VersionMax, metadata.VersionMax)
+		wantVersion(t, c.Node(3), metadata.VersionMax, metadata.VersionMax)
 	})
 }
 
 func TestFinalizeSkipsNoNodeThatIsConnectedToAPeer(t *testing.T) {
 	atEachOlderVersion(t, func(t *testing.T, c *nodetest.Cluster, old metadata.Version) {
-		defer c.Net.Hold(c.Founders[0], c.Founders[2])()
-		defer c.Net.Hold(c.Founders[2], c.Founders[0])()
-		nodetest.Eventually(t, "node 1 loses node 3", func() bool { return !c.Nodes[0].Up(3) })
-		nodetest.WantErrorText(t, finalize(t, c.Nodes[0], 3), node.ErrCannotFinalize, "still connected")
-		wantVersion(t, c.Nodes[0], old, old)
+		defer c.Net.Hold(c.Address(1), c.Address(3))()
+		defer c.Net.Hold(c.Address(3), c.Address(1))()
+		nodetest.Eventually(t, "node 1 loses node 3", func() bool { return !c.Node(1).Up(3) })
+		nodetest.WantErrorText(t, finalize(t, c.Node(1), 3), node.ErrCannotFinalize, "still connected")
+		wantVersion(t, c.Node(1), old, old)
 	})
 }
 
@@ -172,10 +172,10 @@ func atEachOlderVersion(t *testing.T, test func(*testing.T, *nodetest.Cluster, m
 		synctest.Test(t, func(t *testing.T) {
 			c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1)
 			defer c.StopAll()
-			if err := c.Nodes[0].FinalizeTo(t.Context(), old, nil); err != nil {
+			if err := c.Node(1).FinalizeTo(t.Context(), old, nil); err != nil {
 				t.Fatal(err)
 			}
-			for _, n := range c.Nodes {
+			for _, n := range c.All() {
 				wantVersion(t, n, old, old)
 			}
 			test(t, c, old)
@@ -187,16 +187,16 @@ func TestFinalizeIncludesJoinedNodes(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1)
 		defer c.StopAll()
-		if err := c.Nodes[0].FinalizeTo(t.Context(), metadata.Version2, nil); err != nil {
+		if err := c.Node(1).FinalizeTo(t.Context(), metadata.Version2, nil); err != nil {
 			t.Fatal(err)
 		}
-		s := c.Launch(memfs.New(), node.Config{PeerAddress: "node4:9192", Join: c.Founders})
+		s := c.Launch(memfs.New(), node.Config{PeerAddress: "node4:9192", Join: c.Founders()})
 		defer s.Stop()
 		joined := s.WantNode(4)
 		wantVersion(t, joined, metadata.Version2, metadata.Version2)
-		nodetest.Eventually(t, "node 4 is connected", func() bool { return c.Nodes[0].Up(4) })
-		nodetest.WantErrorText(t, c.Nodes[0].FinalizeTo(t.Context(), metadata.VersionMax+1, nil), node.ErrCannotFinalize, "upgrade it first")
-		if err := finalize(t, c.Nodes[0]); err != nil {
+		nodetest.Eventually(t, "node 4 is connected", func() bool { return c.Node(1).Up(4) })
+		nodetest.WantErrorText(t, c.Node(1).FinalizeTo(t.Context(), metadata.VersionMax+1, nil), node.ErrCannotFinalize, "upgrade it first")
+		if err := finalize(t, c.Node(1)); err != nil {
 			t.Fatal(err)
 		}
 		wantVersion(t, joined, metadata.VersionMax, metadata.VersionMax)
@@ -207,21 +207,21 @@ func TestFinalizeAfterRecoveryLeavesOutLostNodes(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1)
 		defer c.StopAll()
-		nodetest.MustSucceed(t, c.Nodes[0].FinalizeTo(t.Context(), metadata.Version2, nil))
+		nodetest.MustSucceed(t, c.Node(1).FinalizeTo(t.Context(), metadata.Version2, nil))
 		c.StopAll()
-		retired := c.FS[1]
-		c.MustRecoverMetadata(0, 2, 3)
-		c.MustRestart(0)
-		c.RecoverOn(0, "", 2, 3)
-		wantVersion(t, c.Nodes[0], metadata.Version2, metadata.Version2)
-
-		nodetest.MustSucceed(t, finalize(t, c.Nodes[0], 2)) // a lost node may be named, but need not be
-		wantVersion(t, c.Nodes[0], metadata.VersionMax, metadata.VersionMax)
-
-		c.Launch(retired, node.Config{PeerAddress: c.Founders[1], Founders: c.Founders}).WantError(node.ErrRejected, "replaced")
-		c.FS[1] = memfs.New()
+		retired := c.Disk(2)
+		c.MustRecoverMetadata(1, 2, 3)
 		c.MustRestart(1)
-		wantVersion(t, c.Nodes[1], metadata.VersionMax, metadata.VersionMax)
+		c.RecoverOn(1, "", 2, 3)
+		wantVersion(t, c.Node(1), metadata.Version2, metadata.Version2)
+
+		nodetest.MustSucceed(t, finalize(t, c.Node(1), 2)) // a lost node may be named, but need not be
+		wantVersion(t, c.Node(1), metadata.VersionMax, metadata.VersionMax)
+
+		c.Launch(retired, node.Config{PeerAddress: c.Address(2), Founders: c.Founders()}).WantError(node.ErrRejected, "replaced")
+		c.SetDisk(2, memfs.New())
+		c.MustRestart(2)
+		wantVersion(t, c.Node(2), metadata.VersionMax, metadata.VersionMax)
 	})
 }
 
@@ -230,28 +230,28 @@ func TestClusterIDIsKnownWhileIdentityIsWritten(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 1, nodetest.AtVersion1)
 		defer c.StopAll()
-		c.Stop(0)
+		c.Stop(1)
 		var armed atomic.Bool
 		writing, release := make(chan struct{}), make(chan struct{})
-		c.FS[0] = errfs.Wrap(c.FS[0], nodetest.OnOp(func(op errfs.Op) {
+		c.SetDisk(1, errfs.Wrap(c.Disk(1), nodetest.OnOp(func(op errfs.Op) {
 			if op.Kind == errfs.OpWrite && strings.Contains(op.Path, "identity") && armed.Swap(false) {
 				close(writing)
 				<-release
 			}
-		}))
-		c.MustRestart(0)
+		})))
+		c.MustRestart(1)
 		armed.Store(true)
 		var all sync.WaitGroup
 		defer all.Wait()
 		defer close(release)
 		all.Go(func() {
-			if err := c.Nodes[0].FinalizeIdentity(metadata.VersionMax); err != nil {
+			if err := c.Node(1).FinalizeIdentity(metadata.VersionMax); err != nil {
 				t.Error(err)
 			}
 		})
 		<-writing
 		var known atomic.Bool
-		all.Go(func() { known.Store(c.Nodes[0].ClusterID() != "" && len(c.Nodes[0].Brokers()) == 1) })
+		all.Go(func() { known.Store(c.Node(1).ClusterID() != "" && len(c.Node(1).Brokers()) == 1) })
 		nodetest.Eventually(t, "the cluster ID and the brokers", known.Load)
 	})
 }

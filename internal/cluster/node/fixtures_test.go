@@ -42,9 +42,9 @@ func awaitInSync(c *nodetest.Cluster, groups int) {
 	c.T.Helper()
 	nodetest.Eventually(c.T, "all replicas in sync", func() bool {
 		inSync := 0
-		for _, n := range c.Nodes {
+		for _, n := range c.All() {
 			for _, r := range n.Parts().Members.All() {
-				if l := r.Leadership(); l.Ready && len(l.InSync) == len(c.Nodes) {
+				if l := r.Leadership(); l.Ready && len(l.InSync) == c.Size() {
 					inSync++
 				}
 			}

@@ -28,8 +28,8 @@ type spaceCluster struct {
 	topic *metadata.Topic
 	id    batch.ProducerID
 	next  batch.Sequence
-	// lead and follower are node indexes.
-	lead, follower int
+	// lead and follower are node IDs.
+	lead, follower int32
 }
 
 // startSpaceCluster must run in a synctest bubble. The test must call StopAll.
@@ -40,15 +40,15 @@ func startSpaceCluster(t *testing.T, segmentEntries int, topicSettings map[strin
 		cfg.Settings = smallDiskConfig().Settings
 		cfg.Settings.SegmentEntries, cfg.Settings.RetentionInterval, cfg.Settings.LeaderBalance = segmentEntries, time.Second, false
 	}
-	for i := range c.Nodes {
-		c.FS[i] = smallDisk()
+	for _, nodeID := range c.IDs() {
+		c.SetDisk(nodeID, smallDisk())
 	}
 	c.StartAll()
 	topic := nodetest.NewTopic("payments", 1, 3)
 	topic.Settings = topicSettings
-	c.topic, c.id = c.Create(0, topic), nodetest.ProducerID(t, c.Nodes[0])
+	c.topic, c.id = c.Create(1, topic), nodetest.ProducerID(t, c.Node(1))
 	c.lead = c.Leader(c.topic, 0)
-	c.follower = (c.lead + 1) % 3
+	c.follower = nodetest.NextOfThree(c.lead)
 	c.store(600, 2<<10)
 	nodetest.Advance(2 * time.Second)
 	return c
@@ -61,7 +61,7 @@ func (c *spaceCluster) store(batches, bytes int) {
 	for range batches {
 		s := nodetest.SubmissionOf(c.T, c.id, c.next, d, nodetest.Text16KiB[:bytes])
 		s.Acks = -1
-		nodetest.Submit(c.T, c.Nodes[c.lead], c.topic, s)
+		nodetest.Submit(c.T, c.Node(c.lead), c.topic, s)
 		c.next++
 	}
 	for range batches {
@@ -71,32 +71,32 @@ func (c *spaceCluster) store(batches, bytes int) {
 	}
 }
 
-func (c *spaceCluster) disk(i int) *memfs.FS { return c.FS[i].(*memfs.FS) }
+func (c *spaceCluster) disk(id int32) *memfs.FS { return c.Disk(id).(*memfs.FS) }
 
-func (c *spaceCluster) free(i int) int64 {
-	free, _, err := c.FS[i].Space("/")
+func (c *spaceCluster) free(id int32) int64 {
+	free, _, err := c.Disk(id).Space("/")
 	if err != nil {
 		c.T.Fatal(err)
 	}
 	return free
 }
 
-func (c *spaceCluster) fill(i int, left int64) {
-	(&nodetest.DiskFiller{Mem: c.disk(i)}).Fill(c.T, left)
+func (c *spaceCluster) fill(id int32, left int64) {
+	(&nodetest.DiskFiller{Mem: c.disk(id)}).Fill(c.T, left)
 }
 
 // fillWithReserve leaves neither free space nor a reserve, as release 0.1.0 does.
-func (c *spaceCluster) fillWithReserve(i int) {
-	if err := c.FS[i].Remove(filepath.Join(nodetest.Config.Dir, diskspace.ReserveFile)); err != nil {
+func (c *spaceCluster) fillWithReserve(id int32) {
+	if err := c.Disk(id).Remove(filepath.Join(nodetest.Config.Dir, diskspace.ReserveFile)); err != nil {
 		c.T.Fatal(err)
 	}
-	c.fill(i, 0)
+	c.fill(id, 0)
 }
 
 // appendPartialEntry leaves the log of a stopped node as a write that hit a full disk does.
-func (c *spaceCluster) appendPartialEntry(i int) {
-	segments := nodetest.FilesOf(c.T, c.FS[i], 1, ".log")
-	file, err := c.FS[i].Open(segments[len(segments)-1])
+func (c *spaceCluster) appendPartialEntry(nodeID int32) {
+	segments := nodetest.FilesOf(c.T, c.Disk(nodeID), 1, ".log")
+	file, err := c.Disk(nodeID).Open(segments[len(segments)-1])
 	if err != nil {
 		c.T.Fatal(err)
 	}
@@ -114,21 +114,21 @@ func (c *spaceCluster) deleteRecords() {
 	c.T.Helper()
 	ctx, cancel := context.WithTimeout(c.T.Context(), 30*time.Second)
 	defer cancel()
-	p, _ := c.Nodes[c.lead].Partition(c.topic.ID, 0)
+	p, _ := c.Node(c.lead).Partition(c.topic.ID, 0)
 	if start, err := p.DeleteRecords(ctx, -1); err != nil || start != batch.Offset(c.next) {
 		c.T.Fatalf("DeleteRecords = %d, %v, want %d", start, err, c.next)
 	}
 }
 
-// awaitRecovery waits until node i has space and has applied a new batch.
-func (c *spaceCluster) awaitRecovery(i int) {
+// awaitRecovery waits until node id has space and has applied a new batch.
+func (c *spaceCluster) awaitRecovery(id int32) {
 	c.T.Helper()
-	nodetest.Eventually(c.T, "free space", func() bool { return !c.Nodes[i].Stats().DiskFull })
+	nodetest.Eventually(c.T, "free space", func() bool { return !c.Node(id).Stats().DiskFull })
 	nodetest.Advance(2 * time.Second)
 	c.lead = c.Leader(c.topic, 0)
 	c.store(1, 100)
 	nodetest.Eventually(c.T, "the follower to catch up", func() bool {
-		p, ok := c.Nodes[i].Partition(c.topic.ID, 0)
+		p, ok := c.Node(id).Partition(c.topic.ID, 0)
 		return ok && p.Status().HighWatermark == batch.Offset(c.next)
 	})
 }
@@ -137,14 +137,14 @@ func (c *spaceCluster) awaitRecovery(i int) {
 func (c *spaceCluster) checkFiles() {
 	c.T.Helper()
 	c.StopAll()
-	for i, fs := range c.FS {
-		found, err := offline.Inspect(nodetest.OfflineEnv(fs, c.Boots[i]), nodetest.Config.Dir)
+	for id, fs := range c.Disks() {
+		found, err := offline.Inspect(nodetest.OfflineEnv(fs, c.Boot(id)), nodetest.Config.Dir)
 		if err != nil || len(found.Problems) > 0 {
-			c.T.Errorf("node %d: %+v, %v", i+1, found.Problems, err)
+			c.T.Errorf("node %d: %+v, %v", id, found.Problems, err)
 		}
 		for _, g := range found.Groups {
 			if !g.Opens && !g.Deleted || len(g.Findings) > 0 {
-				c.T.Errorf("node %d: %+v", i+1, g)
+				c.T.Errorf("node %d: %+v", id, g)
 			}
 		}
 	}
@@ -202,7 +202,7 @@ func TestRetentionFreesFullFollower(t *testing.T) {
 		defer c.checkFiles()
 		c.fillWithReserve(c.follower)
 		c.store(40, 16<<10)
-		nodetest.Eventually(t, "a full disk", func() bool { return c.Nodes[c.follower].Stats().DiskFull })
+		nodetest.Eventually(t, "a full disk", func() bool { return c.Node(c.follower).Stats().DiskFull })
 		c.awaitRecovery(c.follower)
 	})
 }
@@ -221,7 +221,7 @@ func TestTopicDeletionFreesFullFollower(t *testing.T) {
 				for i := range 12 { // these fill the last page of the metadata log
 					c.Create(c.lead, nodetest.NewTopic(fmt.Sprintf("%0240d", i), 1, 3))
 				}
-				if err := c.Nodes[c.lead].DeleteTopic(ctx, c.topic); err != nil {
+				if err := c.Node(c.lead).DeleteTopic(ctx, c.topic); err != nil {
 					t.Fatal(err)
 				}
 				nodetest.Eventually(t, "free space", func() bool { return c.free(c.follower) > 512<<10 })
@@ -239,7 +239,7 @@ func TestRestartFreesFullFollower(t *testing.T) {
 				c := startSpaceCluster(t, entries, nil)
 				defer c.checkFiles()
 				c.Kill(c.follower)
-				c.Boots[c.follower]++
+				c.Reboot(c.follower)
 				c.appendPartialEntry(c.follower)
 				c.fillWithReserve(c.follower)
 				c.store(40, 16<<10)
@@ -263,7 +263,7 @@ func TestFullFollowerStopsAtMarkWithinBurst(t *testing.T) {
 		nodetest.Advance(time.Second)
 		c.store(100, 16<<10)
 		nodetest.Advance(5 * time.Second)
-		if s := c.Nodes[c.follower].Stats(); s.DiskFree < 200<<10 || !s.DiskFull || s.Reopened != 0 {
+		if s := c.Node(c.follower).Stats(); s.DiskFree < 200<<10 || !s.DiskFull || s.Reopened != 0 {
 			t.Fatalf("stats = %+v, want a full disk within a few batches of its mark of 256 KiB", s)
 		}
 	})
@@ -288,14 +288,14 @@ func TestFullFollowerKeepsReserveForVotes(t *testing.T) {
 		synctest.Wait()
 		faults.Set()
 		nodetest.Advance(6 * time.Second)
-		full := c.Nodes[c.follower]
+		full := c.Node(c.follower)
 		if s := full.Stats(); s.DiskFree < 32<<10 || s.Parked != 0 || s.Reopened != 1 || !s.MetadataCurrent {
 			t.Fatalf("stats = %+v, want half the floor free, nothing parked after one reopen, and a lease", s)
 		}
 		c.Kill(c.lead)
 		nodetest.Eventually(t, "a leader that the full follower has voted for", func() bool {
 			p, _ := full.Partition(c.topic.ID, 0)
-			return p.Status().Leader.Node() == int32(3-c.lead-c.follower)+1
+			return p.Status().Leader.Node() == nodetest.ThirdNode(c.lead, c.follower)
 		})
 		if err := full.DeleteTopic(t.Context(), c.topic); err != nil { // needs its metadata log
 			t.Fatal(err)
@@ -309,13 +309,13 @@ func TestAllNodesBelowMarkCanDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startSpaceCluster(t, 64, nil)
 		defer c.checkFiles()
-		for i := range c.Nodes {
-			if i != c.lead {
-				c.fill(i, 200<<10)
+		for _, nodeID := range c.IDs() {
+			if nodeID != c.lead {
+				c.fill(nodeID, 200<<10)
 			}
 		}
 		nodetest.Advance(2 * time.Second)
-		a := nodetest.Await(t, send(t, c.Nodes[c.lead], c.topic, c.id, c.next))
+		a := nodetest.Await(t, send(t, c.Node(c.lead), c.topic, c.id, c.next))
 		if !errors.Is(a.Err, partition.ErrDiskFull) && !errors.Is(a.Err, partition.ErrNotEnoughReplicas) {
 			t.Fatalf("produce with two full followers: %+v, want a rejection", a)
 		}
@@ -327,8 +327,8 @@ func TestAllNodesBelowMarkCanDelete(t *testing.T) {
 		if err := c.Start(old); err != nil {
 			t.Fatal(err)
 		}
-		for i := range c.Nodes {
-			c.awaitRecovery(i)
+		for _, nodeID := range c.IDs() {
+			c.awaitRecovery(nodeID)
 		}
 	})
 }

@@ -66,14 +66,16 @@ func TestStartOfClusterNodeWaitsForSpaceAtEveryStep(t *testing.T) {
 			c.store(1, 100)
 			c.Kill(c.follower)
 			mem, disk := c.disk(c.follower), nodetest.FillsUpAfter(i)
-			c.FS[c.follower] = errfs.Wrap(mem, disk)
+			c.SetDisk(c.follower, errfs.Wrap(mem, disk))
 			err := c.Start(c.follower)
-			if c.FS[c.follower], full = mem, disk.WasFull(); err != nil {
+			c.SetDisk(c.follower, mem)
+			full = disk.WasFull()
+			if err != nil {
 				t.Fatalf("full after %d operations: %v", i, err)
 			}
 			nodetest.Advance(3 * diskspace.MinFullDuration)
 			c.lead = c.Leader(c.topic, 0)
-			c.follower = (c.lead + 1) % 3
+			c.follower = nodetest.NextOfThree(c.lead)
 		}
 	})
 }

@@ -38,9 +38,9 @@ func runHandoverTest(t *testing.T, topic string, test func(*testing.T, *handover
 			cfg.Settings.TransactionsPartitions = 1
 			cfg.Settings.LeaderBalanceInterval = 10 * time.Second
 		}
-		for i := range c.Nodes {
-			c.disks[i].Mem = smallDisk()
-			c.FS[i] = errfs.Wrap(c.disks[i].Mem, &c.faults[i])
+		for _, id := range c.IDs() {
+			c.disks[id-1].Mem = smallDisk()
+			c.SetDisk(id, errfs.Wrap(c.disks[id-1].Mem, &c.faults[id-1]))
 		}
 		c.StartAll()
 		defer c.StopAll()
@@ -48,11 +48,11 @@ func runHandoverTest(t *testing.T, topic string, test func(*testing.T, *handover
 		var err error
 		switch topic {
 		case metadata.TransactionsTopic:
-			c.topic = nodetest.EnableTransactions(t, c.Nodes[0])
+			c.topic = nodetest.EnableTransactions(t, c.Node(1))
 		case metadata.OffsetsTopic:
-			c.topic, err = c.Nodes[0].InternalTopic(t.Context(), metadata.OffsetsTopic)
+			c.topic, err = c.Node(1).InternalTopic(t.Context(), metadata.OffsetsTopic)
 		default:
-			c.topic = c.Create(0, nodetest.NewTopic(topic, 1, 3))
+			c.topic = c.Create(1, nodetest.NewTopic(topic, 1, 3))
 		}
 		if err != nil || !c.acceptsProducer(c.Leader(c.topic, 0)) {
 			t.Fatalf("failed to write to %s: %v", topic, err)
@@ -63,40 +63,40 @@ func runHandoverTest(t *testing.T, topic string, test func(*testing.T, *handover
 	})
 }
 
-func (c *handoverCluster) fillBelowMark(i int) { c.disks[i].Fill(c.T, 200<<10) }
+func (c *handoverCluster) fillBelowMark(id int32) { c.disks[id-1].Fill(c.T, 200<<10) }
 
-func (c *handoverCluster) fillBelowFloor(i int) { c.disks[i].Fill(c.T, 56<<10) }
+func (c *handoverCluster) fillBelowFloor(id int32) { c.disks[id-1].Fill(c.T, 56<<10) }
 
-func (c *handoverCluster) reachProducerLimit(i int) {
-	c.Nodes[i].Parts().Producers.CountProducers(c.Nodes[i].Config.Settings.ProducersPerNode)
+func (c *handoverCluster) reachProducerLimit(id int32) {
+	c.Node(id).Parts().Producers.CountProducers(c.Node(id).Config.Settings.ProducersPerNode)
 }
 
 // failReads makes the partition's reads fail with an error that does not mean corruption.
-func (c *handoverCluster) failReads(i int) {
+func (c *handoverCluster) failReads(id int32) {
 	fault := hungReads(c.topic)
 	fault.Hang, fault.Errno = false, syscall.ESTALE
-	c.faults[i].Set(fault)
+	c.faults[id-1].Set(fault)
 }
 
-func (c *handoverCluster) acceptsProducer(i int) bool {
+func (c *handoverCluster) acceptsProducer(id int32) bool {
 	c.producers++
-	return nodetest.ProduceAt(c.T, c.Nodes[i], c.topic, 0, c.producers, 0).Err == nil
+	return nodetest.ProduceAt(c.T, c.Node(id), c.topic, 0, c.producers, 0).Err == nil
 }
 
-func (c *handoverCluster) acceptsFetch(i int) bool {
-	p, _ := c.Nodes[i].Partition(c.topic.ID, 0)
+func (c *handoverCluster) acceptsFetch(id int32) bool {
+	p, _ := c.Node(id).Partition(c.topic.ID, 0)
 	_, err := p.Read(nil, 0, 1<<20, true)
 	return err == nil
 }
 
 // The coordinators ask these two questions, and reject requests without calling the partition.
-func (c *handoverCluster) acceptsTransaction(i int) bool { return !c.Nodes[i].DiskFull() }
+func (c *handoverCluster) acceptsTransaction(id int32) bool { return !c.Node(id).DiskFull() }
 
-func (c *handoverCluster) acceptsCommit(i int) bool { return c.Nodes[i].OffsetsHeadroom() > 0 }
+func (c *handoverCluster) acceptsCommit(id int32) bool { return c.Node(id).OffsetsHeadroom() > 0 }
 
 // retryFor sends work to the current leader once a second. It returns how often the leader changed,
 // and whether the last attempt succeeded.
-func (c *handoverCluster) retryFor(d time.Duration, accepts func(*handoverCluster, int) bool) (changes int, accepted bool) {
+func (c *handoverCluster) retryFor(d time.Duration, accepts func(*handoverCluster, int32) bool) (changes int, accepted bool) {
 	leader := c.Leader(c.topic, 0)
 	for range d / time.Second {
 		nodetest.Advance(time.Second)
@@ -113,8 +113,8 @@ func (c *handoverCluster) retryFor(d time.Duration, accepts func(*handoverCluste
 // tests those that concern idempotency keys.
 var localRejections = []struct {
 	name, topic string
-	cause       func(c *handoverCluster, node int)
-	accepts     func(c *handoverCluster, node int) bool
+	cause       func(c *handoverCluster, node int32)
+	accepts     func(c *handoverCluster, node int32) bool
 	// sharedChanges is the number of leader changes if all nodes are in that state. It is 0 unless
 	// a replica must lead to find out.
 	sharedChanges int
@@ -150,8 +150,8 @@ func TestHandoverStopsWhenAllNodesReject(t *testing.T) {
 	for _, row := range localRejections {
 		t.Run(row.name, func(t *testing.T) {
 			runHandoverTest(t, row.topic, func(t *testing.T, c *handoverCluster) {
-				for i := range c.Nodes {
-					row.cause(c, i)
+				for _, id := range c.IDs() {
+					row.cause(c, id)
 				}
 				if changes, accepted := c.retryFor(90*time.Second, row.accepts); changes > row.sharedChanges || accepted {
 					t.Errorf("%d leader changes, accepted = %v; want at most %d and a rejection", changes, accepted, row.sharedChanges)
@@ -167,8 +167,8 @@ func TestHandoverFromBelowTheFloorToBelowTheMark(t *testing.T) {
 	for _, topic := range []string{metadata.OffsetsTopic, metadata.TransactionsTopic} {
 		t.Run(topic, func(t *testing.T) {
 			runHandoverTest(t, topic, func(t *testing.T, c *handoverCluster) {
-				for i := range c.Nodes {
-					c.fillBelowMark(i)
+				for _, id := range c.IDs() {
+					c.fillBelowMark(id)
 				}
 				nodetest.Advance(20 * time.Second)
 
@@ -184,14 +184,14 @@ func TestHandoverFromBelowTheFloorToBelowTheMark(t *testing.T) {
 func TestHandoverIsNotNeededForAWrongClock(t *testing.T) {
 	runHandoverTest(t, "payments", func(t *testing.T, c *handoverCluster) {
 		leader := c.Leader(c.topic, 0)
-		c.Clocks[leader].Ahead.Store(int64(-3 * time.Hour))
+		c.Clock(leader).Ahead.Store(int64(-3 * time.Hour))
 
 		for ahead, want := range map[time.Duration]error{0: nil, 2 * time.Hour: partition.ErrTimestamp} {
 			c.producers++
 			d := make(nodetest.Acks, 1)
 			s := nodetest.Submission(t, c.producers, 0, d)
 			s.Header.MaxTimestamp = time.Now().Add(ahead).UnixMilli()
-			nodetest.Submit(t, c.Nodes[leader], c.topic, s)
+			nodetest.Submit(t, c.Node(leader), c.topic, s)
 			if err := nodetest.Await(t, d).Err; !errors.Is(err, want) {
 				t.Errorf("timestamp %v ahead of the other clocks: error = %v, want %v", ahead, err, want)
 			}
@@ -202,18 +202,18 @@ func TestHandoverIsNotNeededForAWrongClock(t *testing.T) {
 // Every node is a controller to its clients, so there is no leadership to hand over.
 func TestHandoverIsNotNeededToCreateTopics(t *testing.T) {
 	runHandoverTest(t, "payments", func(t *testing.T, c *handoverCluster) {
-		c.fillBelowMark(0)
+		c.fillBelowMark(1)
 		nodetest.Advance(15 * time.Second)
 		for _, replication := range []int16{1, 3} {
-			c.topic = c.Create(0, nodetest.NewTopic(fmt.Sprint("orders", replication), 3, replication))
+			c.topic = c.Create(1, nodetest.NewTopic(fmt.Sprint("orders", replication), 3, replication))
 			if _, accepted := c.retryFor(5*time.Second, (*handoverCluster).acceptsProducer); !accepted {
 				t.Errorf("%s accepts no batch", c.topic.Name)
 			}
 		}
 
-		c.fillBelowMark(1)
+		c.fillBelowMark(2)
 		nodetest.Advance(15 * time.Second)
-		if _, err := c.Nodes[0].CreateTopic(t.Context(), nodetest.NewTopic("refunds", 1, 3), false); !errors.Is(err, partition.ErrDiskFull) {
+		if _, err := c.Node(1).CreateTopic(t.Context(), nodetest.NewTopic("refunds", 1, 3), false); !errors.Is(err, partition.ErrDiskFull) {
 			t.Errorf("CreateTopic with two of three disks full = %v, want ErrDiskFull", err)
 		}
 	})

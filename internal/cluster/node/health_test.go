@@ -20,11 +20,11 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-// restartWithFaults stops node i and returns the faults of its disk from its next start on.
-func restartWithFaults(c *nodetest.Cluster, i int) *errfs.Faults {
-	c.Stop(i)
+// restartWithFaults stops node id and returns the faults of its disk from its next start on.
+func restartWithFaults(c *nodetest.Cluster, id int32) *errfs.Faults {
+	c.Stop(id)
 	faults := &errfs.Faults{}
-	c.FS[i] = errfs.Wrap(c.FS[i], faults)
+	c.SetDisk(id, errfs.Wrap(c.Disk(id), faults))
 	return faults
 }
 
@@ -40,30 +40,30 @@ func TestStartingNodeDoesNotLead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		healthy := c.Create(1, node.NewTopic{Name: "healthy", Assignment: [][]int32{{1, 2, 3}}})
-		large := c.Create(1, node.NewTopic{Name: "large", Assignment: [][]int32{{1}}})
-		faults := restartWithFaults(c, 0)
+		healthy := c.Create(2, node.NewTopic{Name: "healthy", Assignment: [][]int32{{1, 2, 3}}})
+		large := c.Create(2, node.NewTopic{Name: "large", Assignment: [][]int32{{1}}})
+		faults := restartWithFaults(c, 1)
 		faults.Set(hungReads(large))
 		started := make(chan error)
-		go func() { started <- c.Start(0) }()
+		go func() { started <- c.Start(1) }()
 		nodetest.Advance(3 * leadership.RebalanceDelay)
-		second := c.Nodes[1]
+		second := c.Node(2)
 		if l := second.Leadership(healthy, 0); l.Leader < 2 || len(l.InSync) != 3 || second.Available(1) {
 			t.Errorf("leadership = %+v, available = %v; want node 1 in sync, but neither leader nor available", l, second.Available(1))
 		}
 		if err := second.ElectLeader(t.Context(), healthy, 0); !errors.Is(err, node.ErrPreferredNotAvailable) {
 			t.Errorf("ElectLeader = %v, want ErrPreferredNotAvailable", err)
 		}
-		if placed := c.Create(1, nodetest.NewTopic("new", 4, 1)); slices.ContainsFunc(placed.Partitions, func(p metadata.Partition) bool { return p.Replicas[0] == 1 }) {
+		if placed := c.Create(2, nodetest.NewTopic("new", 4, 1)); slices.ContainsFunc(placed.Partitions, func(p metadata.Partition) bool { return p.Replicas[0] == 1 }) {
 			t.Errorf("new partitions = %v, want none on node 1", placed.Partitions)
 		}
 
 		leader := c.Leader(healthy, 0)
 		begin := time.Now()
-		c.Nodes[leader].Drain(t.Context())
+		c.Node(leader).Drain(t.Context())
 		next := c.Leader(healthy, 0)
-		if took := time.Since(begin); next == 0 || next == leader || took >= leadership.TransferTimeout {
-			t.Errorf("Drain moved leadership from node %d to %d in %v, want the other ready node at once", leader+1, next+1, took)
+		if took := time.Since(begin); next == 1 || next == leader || took >= leadership.TransferTimeout {
+			t.Errorf("Drain moved leadership from node %d to %d in %v, want the other ready node at once", leader, next, took)
 		}
 		c.Stop(leader)
 		if err := c.Start(leader); err != nil {
@@ -73,7 +73,7 @@ func TestStartingNodeDoesNotLead(t *testing.T) {
 		c.Kill(next) // node 1 campaigns first
 		nodetest.Advance(2 * time.Second)
 		if got := c.Leader(healthy, 0); got != leader {
-			t.Errorf("node %d leads after the election, want node %d", got+1, leader+1)
+			t.Errorf("node %d leads after the election, want node %d", got, leader)
 		}
 
 		nodetest.Advance(2 * leadership.RebalanceDelay)
@@ -82,8 +82,8 @@ func TestStartingNodeDoesNotLead(t *testing.T) {
 			t.Fatal(err)
 		}
 		nodetest.Advance(leadership.RebalanceDelay + time.Second)
-		if got := c.Leader(healthy, 0); got != 0 || !c.Nodes[leader].Available(1) {
-			t.Errorf("node %d leads, want node 1, which is available", got+1)
+		if got := c.Leader(healthy, 0); got != 1 || !c.Node(leader).Available(1) {
+			t.Errorf("node %d leads, want node 1, which is available", got)
 		}
 	})
 }
@@ -94,12 +94,12 @@ func TestHungReadMovesLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}, {1, 3, 2}}})
-		faults := restartWithFaults(c, 0)
-		if err := c.Start(0); err != nil {
+		topic := c.Create(2, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}, {1, 3, 2}}})
+		faults := restartWithFaults(c, 1)
+		if err := c.Start(1); err != nil {
 			t.Fatal(err)
 		}
-		n := c.Nodes[0]
+		n := c.Node(1)
 		nodetest.Eventually(t, "node 1 leads", func() bool { return leading(n, topic) == 2 })
 		if ack := nodetest.ProduceAt(t, n, topic, 0, 7, 0); ack.Err != nil {
 			t.Fatal(ack.Err)
@@ -118,7 +118,7 @@ func TestHungReadMovesLeadership(t *testing.T) {
 		}
 		faults.Set()
 		nodetest.Advance(node.ReadProbation / 2)
-		for _, peer := range c.Nodes {
+		for _, peer := range c.All() {
 			peer.Parts().Balancer.Wake()
 		}
 		nodetest.Advance(2 * leadership.RebalanceDelay)
@@ -138,19 +138,19 @@ func TestProbationDoesNotSlowFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
-		for _, i := range []int{1, 2} {
-			faults := restartWithFaults(c, i)
-			if err := c.Start(i); err != nil {
+		topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
+		for _, id := range []int32{2, 3} {
+			faults := restartWithFaults(c, id)
+			if err := c.Start(id); err != nil {
 				t.Fatal(err)
 			}
 			faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpSpace}, Hang: true})
-			nodetest.Eventually(t, "a hung read", c.Nodes[i].ReadsHung)
+			nodetest.Eventually(t, "a hung read", c.Node(id).ReadsHung)
 			faults.Set()
 		}
 		nodetest.Advance(2 * node.ReadRecovery)
-		c.Nodes[0].Drain(t.Context())
-		if leading(c.Nodes[0], topic) != 0 || !c.Nodes[1].Stats().ReadsHung || !c.Nodes[2].Stats().ReadsHung {
+		c.Node(1).Drain(t.Context())
+		if leading(c.Node(1), topic) != 0 || !c.Node(2).Stats().ReadsHung || !c.Node(3).Stats().ReadsHung {
 			t.Error("want nodes 2 and 3 in probation, and one of them to take over from a node that drains")
 		}
 	})
@@ -162,14 +162,14 @@ func TestNodeWithHungReadsDoesNotServeAsFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		faults := restartWithFaults(c, 1)
-		if err := c.Start(1); err != nil {
+		faults := restartWithFaults(c, 2)
+		if err := c.Start(2); err != nil {
 			t.Fatal(err)
 		}
 		await := func(what string, byItself, byPeer bool) {
 			t.Helper()
 			nodetest.Eventually(t, what, func() bool {
-				return c.Nodes[1].ServesAsFollower(2) == byItself && c.Nodes[0].ServesAsFollower(2) == byPeer
+				return c.Node(2).ServesAsFollower(2) == byItself && c.Node(1).ServesAsFollower(2) == byPeer
 			})
 		}
 		await("node 2 serves", true, true)
@@ -194,14 +194,14 @@ func TestRestartedNodeCatchesUpUntilItIsInTheISR(t *testing.T) {
 		if err := c.Start(c.follower); err != nil {
 			t.Fatal(err)
 		}
-		n := c.Nodes[c.follower]
+		n := c.Node(c.follower)
 		for range 50 {
 			if got, want := n.CatchingUp(), "not in the ISR of 1 partition yet"; got != want {
 				t.Fatalf("follower: CatchingUp() = %q, want %q", got, want)
 			}
 			nodetest.Advance(100 * time.Millisecond)
 		}
-		if got := c.Nodes[c.lead].CatchingUp(); got != "" {
+		if got := c.Node(c.lead).CatchingUp(); got != "" {
 			t.Errorf("leader: CatchingUp() = %q, want none", got)
 		}
 		filler.Clear(t)
@@ -214,11 +214,11 @@ func TestPartitionWithoutMajorityDoesNotCountAsCatchingUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		topic := c.Create(0, nodetest.NewTopic("pairs", 1, 2))
+		topic := c.Create(1, nodetest.NewTopic("pairs", 1, 2))
 		replicas := topic.Partitions[0].Replicas
 		c.Leader(topic, 0)
-		c.Kill(int(replicas[0]) - 1)
-		n := c.Nodes[replicas[1]-1]
+		c.Kill(replicas[0])
+		n := c.Node(replicas[1])
 		nodetest.Advance(10 * time.Second)
 		if known, got := n.Leadership(topic, 0), n.CatchingUp(); known.Ready || got != "" {
 			t.Errorf("leadership = %+v and CatchingUp() = %q, want no leader and none", known, got)
@@ -231,22 +231,22 @@ func TestProbeMovesIdleLeadership(t *testing.T) {
 	t.Parallel()
 	nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
 		faults := new(errfs.Faults)
-		c.Stop(0)
-		c.FS[0] = errfs.Wrap(c.FS[0], faults)
-		if err := c.Start(0); err != nil {
+		c.Stop(1)
+		c.SetDisk(1, errfs.Wrap(c.Disk(1), faults))
+		if err := c.Start(1); err != nil {
 			t.Fatal(err)
 		}
 		for _, fault := range []errfs.Fault{{Hang: true}, {Errno: syscall.EIO}} {
-			c.AwaitLeader(0)
+			c.AwaitLeader(1)
 			nodetest.Advance(10 * time.Second)
 			fault.Kinds, fault.Path = []errfs.Kind{errfs.OpSyncData}, repair.ProbeName
 			faults.Set(fault)
-			c.AwaitLeader(1, 2)
-			if !c.Nodes[0].RepairStats().WritesHung {
+			c.AwaitLeader(2, 3)
+			if !c.Node(1).RepairStats().WritesHung {
 				t.Errorf("%v: leadership moved, but not because of the probe", fault)
 			}
 			faults.Set()
 		}
-		c.AwaitLeader(0)
+		c.AwaitLeader(1)
 	})
 }

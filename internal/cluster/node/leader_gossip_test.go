@@ -19,24 +19,24 @@ func TestLeadersAreKnownAfterOneWayLinkFault(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		onThree := c.Create(0, node.NewTopic{Name: "on-three", Assignment: [][]int32{{3}}})
-		release := c.Net.Hold(c.Founders[2], c.Founders[1])
+		onThree := c.Create(1, node.NewTopic{Name: "on-three", Assignment: [][]int32{{3}}})
+		release := c.Net.Hold(c.Address(3), c.Address(2))
 		nodetest.Advance(10 * time.Second)
-		listener := c.Net.Route(c.Founders[2], nil)
+		listener := c.Net.Route(c.Address(3), nil)
 		nodetest.Advance(10 * time.Second) // the handshakes in progress time out
 		release()
-		nodetest.Eventually(t, "node 3 is connected to node 2", func() bool { return c.Nodes[2].Up(2) })
+		nodetest.Eventually(t, "node 3 is connected to node 2", func() bool { return c.Node(3).Up(2) })
 
-		onTwo := c.Create(0, node.NewTopic{Name: "on-two", Assignment: [][]int32{{2}}})
+		onTwo := c.Create(1, node.NewTopic{Name: "on-two", Assignment: [][]int32{{2}}})
 		nodetest.Advance(3 * time.Second)
-		if l := c.Nodes[2].Leadership(onTwo, 0); l.Leader != 2 {
+		if l := c.Node(3).Leadership(onTwo, 0); l.Leader != 2 {
 			t.Errorf("during the fault, node 3 reports %+v, want leader 2", l)
 		}
-		c.Stop(0) // node 2 now has no path to node 3, and drops its rows
+		c.Stop(1) // node 2 now has no path to node 3, and drops its rows
 		nodetest.Advance(3 * time.Second)
-		c.Net.Route(c.Founders[2], listener)
+		c.Net.Route(c.Address(3), listener)
 		nodetest.Eventually(t, "node 2 knows the leader on node 3", func() bool {
-			return c.Nodes[1].Leadership(onThree, 0).Leader == 3
+			return c.Node(2).Leadership(onThree, 0).Leader == 3
 		})
 	})
 }
@@ -48,15 +48,15 @@ func TestLeadersAreKnownAcrossBrokenLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		before := c.Create(1, node.NewTopic{Name: "before", Assignment: [][]int32{{3, 1, 2}}})
-		defer c.Net.Hold(c.Founders[2], c.Founders[1])()
-		n := c.Nodes[1]
+		before := c.Create(2, node.NewTopic{Name: "before", Assignment: [][]int32{{3, 1, 2}}})
+		defer c.Net.Hold(c.Address(3), c.Address(2))()
+		n := c.Node(2)
 		nodetest.Eventually(t, "the link to close", func() bool { return !n.Up(3) })
-		during := c.Create(1, node.NewTopic{Name: "during", Assignment: [][]int32{{3}}})
+		during := c.Create(2, node.NewTopic{Name: "during", Assignment: [][]int32{{3}}})
 		if a, b := n.Leadership(before, 0), n.Leadership(during, 0); a.Leader != 3 || b.Leader != 3 {
 			t.Errorf("node 2 reports %+v and %+v, want leader 3", a, b)
 		}
-		c.Kill(2)
+		c.Kill(3)
 		nodetest.Advance(peers.StatusInterval + leadership.RelayInterval + time.Second)
 		if l := n.Leadership(during, 0); l.Leader != -1 {
 			t.Errorf("node 2 reports %+v after node 3 died, want no leader", l)

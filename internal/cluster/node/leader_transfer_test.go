@@ -25,25 +25,25 @@ func TestDrainTransfersAllLeadership(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
-		topic := c.Create(1, nodetest.NewTopic("many", 9, 3))
-		for i, n := range c.Nodes {
+		topic := c.Create(2, nodetest.NewTopic("many", 9, 3))
+		for id, n := range c.All() {
 			awaitInSync(c, len(topic.Partitions)+1)
 			n.Drain(t.Context())
 			if led := leading(n, topic); led > 0 {
-				t.Errorf("node %d leads %d partitions after Drain, want 0", i+1, led)
+				t.Errorf("node %d leads %d partitions after Drain, want 0", id, led)
 			}
 			if n.Parts().Controller.Leadership().Leader == n.Parts().Dir.MetadataReplica() {
-				t.Errorf("node %d leads the metadata group after Drain", i+1)
+				t.Errorf("node %d leads the metadata group after Drain", id)
 			}
 			start := time.Now()
-			c.Stop(i)
+			c.Stop(id)
 			for p := range topic.Partitions {
 				c.Leader(topic, int32(p))
 			}
 			if took := time.Since(start); took > 300*time.Millisecond {
 				t.Errorf("leaders known after %v, want at most 300ms", took)
 			}
-			if err := c.Start(i); err != nil {
+			if err := c.Start(id); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -57,13 +57,13 @@ func TestConcurrentDrainsFinishQuickly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
-		topic := c.Create(0, nodetest.NewTopic("payments", 9, 3))
+		topic := c.Create(1, nodetest.NewTopic("payments", 9, 3))
 		for i := range topic.Partitions {
 			c.Leader(topic, int32(i))
 		}
 		start := time.Now()
 		var all sync.WaitGroup
-		for _, n := range c.Nodes {
+		for _, n := range c.All() {
 			all.Go(func() { n.Drain(t.Context()) })
 		}
 		all.Wait()
@@ -79,20 +79,20 @@ func TestDrainWithFrozenTransfereesHonorsDeadline(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
-		topic := c.Create(0, nodetest.NewTopic("payments", 9, 3))
+		topic := c.Create(1, nodetest.NewTopic("payments", 9, 3))
 		for i := range topic.Partitions {
 			c.Leader(topic, int32(i))
 		}
-		thaw := c.Net.Freeze(c.Founders[1], c.Founders[2])
+		thaw := c.Net.Freeze(c.Address(2), c.Address(3))
 		start := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), 6*time.Second)
-		c.Nodes[0].Drain(ctx)
+		c.Node(1).Drain(ctx)
 		cancel()
 		drained := time.Now()
 		if took := drained.Sub(start); took > 6*time.Second+100*time.Millisecond {
 			t.Errorf("Drain took too long: %v", took)
 		}
-		c.Stop(0)
+		c.Stop(1)
 		if took := time.Since(drained); took > 3*time.Second {
 			t.Errorf("Close took %v, want at most 3s", took)
 		}
@@ -105,18 +105,18 @@ func TestDrainWithoutTransfereesReturnsQuickly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
-		topic := c.Create(0, nodetest.NewTopic("payments", 3, 3))
+		topic := c.Create(1, nodetest.NewTopic("payments", 3, 3))
 		for i := range topic.Partitions {
 			c.Leader(topic, int32(i))
 		}
-		c.Kill(1)
 		c.Kill(2)
+		c.Kill(3)
 		start := time.Now()
-		c.Nodes[0].Drain(t.Context())
+		c.Node(1).Drain(t.Context())
 		if took := time.Since(start); took > 5*time.Second {
 			t.Errorf("Drain took too long: %v", took)
 		}
-		c.Stop(0)
+		c.Stop(1)
 	})
 }
 
@@ -126,42 +126,42 @@ func TestPreferredLeaderElection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
-		topic := c.Create(0, nodetest.NewTopic("payments", 1, 3))
+		topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
-		preferred := int(topic.Partitions[0].Replicas[0]) - 1
+		preferred := topic.Partitions[0].Replicas[0]
 		if leader := c.Leader(topic, 0); leader != preferred {
-			if err := c.Nodes[leader].ElectLeader(ctx, topic, 0); err != nil {
+			if err := c.Node(leader).ElectLeader(ctx, topic, 0); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if err := c.Nodes[preferred].ElectLeader(ctx, topic, 0); !errors.Is(err, node.ErrElectionNotNeeded) {
+		if err := c.Node(preferred).ElectLeader(ctx, topic, 0); !errors.Is(err, node.ErrElectionNotNeeded) {
 			t.Errorf("ElectLeader = %v, want ErrElectionNotNeeded", err)
 		}
-		for _, asked := range []int{0, 1, 2, -1} {
+		for _, asked := range []int32{1, 2, 3, 0} {
 			c.Kill(preferred)
 			next := c.Leader(topic, 0)
 			if next == preferred {
 				t.Fatal("a killed node leads")
 			}
-			if err := c.Nodes[next].ElectLeader(ctx, topic, 0); !errors.Is(err, node.ErrPreferredNotAvailable) && err != nil {
+			if err := c.Node(next).ElectLeader(ctx, topic, 0); !errors.Is(err, node.ErrPreferredNotAvailable) && err != nil {
 				t.Errorf("ElectLeader with the preferred node down = %v", err)
 			}
 			if err := c.Start(preferred); err != nil {
 				t.Fatal(err)
 			}
-			if asked >= 0 {
+			if asked >= 1 {
 				nodetest.Eventually(t, "the preferred replica is in sync", func() bool {
-					l := c.Nodes[asked].Leadership(topic, 0)
+					l := c.Node(asked).Leadership(topic, 0)
 					return l.Ready && len(l.InSync) == 3
 				})
-				if err := c.Nodes[asked].ElectLeader(ctx, topic, 0); err != nil && !errors.Is(err, node.ErrElectionNotNeeded) {
-					t.Errorf("elect on node %d: %v", asked+1, err)
+				if err := c.Node(asked).ElectLeader(ctx, topic, 0); err != nil && !errors.Is(err, node.ErrElectionNotNeeded) {
+					t.Errorf("elect on node %d: %v", asked, err)
 				}
 			}
 			if took := nodetest.Eventually(t, "the preferred replica leads", func() bool {
-				return c.Nodes[0].Leadership(topic, 0).Leader == int32(preferred)+1
-			}); asked < 0 && took > leadership.RebalanceDelay+2*time.Second {
+				return c.Node(1).Leadership(topic, 0).Leader == preferred
+			}); asked < 1 && took > leadership.RebalanceDelay+2*time.Second {
 				t.Errorf("leader balancing took too long: %v", took)
 			}
 		}
@@ -182,15 +182,15 @@ func TestLeaderBalanceFollowsSettings(t *testing.T) {
 			}
 			c.StopAll()
 			c.StartAll()
-			topic := c.Create(0, nodetest.NewTopic("payments", 1, 3))
+			topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
 			preferred := topic.Partitions[0].Replicas[0]
 			time.Sleep(2 * leadership.RebalanceDelay)
-			leader := c.Nodes[c.Leader(topic, 0)]
+			leader := c.Node(c.Leader(topic, 0))
 			if err := leader.Transfer(seglog.GroupID(topic.Partitions[0].Group), preferred%3+1); err != nil && leader.NodeID() == preferred {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Minute)
-			if back := c.Leader(topic, 0)+1 == int(preferred); back != want {
+			if back := c.Leader(topic, 0) == preferred; back != want {
 				t.Errorf("interval %v: preferred replica leads = %v, want the opposite", interval, back)
 			}
 		})
@@ -206,34 +206,34 @@ func TestLeaderBalanceWaitsForStableConnection(t *testing.T) {
 		c.Configure = func(cfg *node.Config) { cfg.Settings.LeaderBalanceInterval = time.Second }
 		c.StopAll()
 		c.StartAll()
-		topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{3, 1, 2}, {2, 1, 3}}})
+		topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{3, 1, 2}, {2, 1, 3}}})
 		flap := func(connectedFor time.Duration) {
-			c.Net.Isolate(c.Founders[2])
+			c.Net.Isolate(c.Address(3))
 			nodetest.Advance(time.Second)
-			c.Net.Reconnect(c.Founders[2])
-			if nodetest.Advance(connectedFor); c.Leader(topic, 0) == 2 {
+			c.Net.Reconnect(c.Address(3))
+			if nodetest.Advance(connectedFor); c.Leader(topic, 0) == 3 {
 				t.Fatalf("node 3 leads %v after it has reconnected", connectedFor)
 			}
 		}
 		flap(leadership.RebalanceDelay - time.Second)
 		nodetest.Advance(100 * time.Millisecond) // between two rounds of the balancer
-		if err := c.Nodes[c.Leader(topic, 1)].Transfer(seglog.GroupID(topic.Partitions[1].Group), 1); err != nil {
+		if err := c.Node(c.Leader(topic, 1)).Transfer(seglog.GroupID(topic.Partitions[1].Group), 1); err != nil {
 			t.Fatal(err)
 		}
-		nodetest.Eventually(t, "node 1 to lead partition 1", func() bool { return c.Leader(topic, 1) == 0 })
+		nodetest.Eventually(t, "node 1 to lead partition 1", func() bool { return c.Leader(topic, 1) == 1 })
 		flap(2*leadership.RebalanceDelay - time.Second)
 		flap(4*leadership.RebalanceDelay - time.Second)
-		if got := c.Leader(topic, 1) + 1; got != 2 {
+		if got := c.Leader(topic, 1); got != 2 {
 			t.Errorf("leader of partition 1 = node %d, want 2", got)
 		}
-		if nodetest.Advance(leadership.RebalanceDelay); c.Leader(topic, 0) != 2 {
+		if nodetest.Advance(leadership.RebalanceDelay); c.Leader(topic, 0) != 3 {
 			t.Error("node 3 does not lead although it has stayed connected")
 		}
-		c.Stop(2)
-		if err := c.Start(2); err != nil {
+		c.Stop(3)
+		if err := c.Start(3); err != nil {
 			t.Fatal(err)
 		}
-		if nodetest.Advance(2 * leadership.RebalanceDelay); c.Leader(topic, 0) != 2 {
+		if nodetest.Advance(2 * leadership.RebalanceDelay); c.Leader(topic, 0) != 3 {
 			t.Error("node 3 does not lead after a restart: the breaks of its old process still count")
 		}
 	})
@@ -244,17 +244,17 @@ func TestPartitionSurvivesCorruptReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1) // a corrupt tail needs a rebuild
-		topic := c.Create(0, nodetest.NewTopic("payments", 1, 3))
-		id := nodetest.ProducerID(t, c.Nodes[0])
+		topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
+		id := nodetest.ProducerID(t, c.Node(1))
 		leader := c.Leader(topic, 0)
 		for i := range int32(5) {
-			if a := nodetest.ProduceAt(t, c.Nodes[leader], topic, 0, id, i); a.Err != nil {
+			if a := nodetest.ProduceAt(t, c.Node(leader), topic, 0, id, i); a.Err != nil {
 				t.Fatal(a.Err)
 			}
 		}
 		c.Stop(leader)
-		log := nodetest.FilesOf(t, c.FS[leader], 1, ".log")[0]
-		nodetest.RewriteFile(t, c.FS[leader], log, func(b []byte) []byte {
+		log := nodetest.FilesOf(t, c.Disk(leader), 1, ".log")[0]
+		nodetest.RewriteFile(t, c.Disk(leader), log, func(b []byte) []byte {
 			b[lastBatch(b)+batch.HeaderSize] ^= 1
 			return b
 		})
@@ -266,11 +266,11 @@ func TestPartitionSurvivesCorruptReplica(t *testing.T) {
 			t.Fatal("the corrupt replica leads")
 		}
 		for i := range int32(10) {
-			if a := nodetest.ProduceAt(t, c.Nodes[next], topic, 0, id, i); a.Err != nil || int32(a.Base) != i {
+			if a := nodetest.ProduceAt(t, c.Node(next), topic, 0, id, i); a.Err != nil || int32(a.Base) != i {
 				t.Errorf("batch %d: %+v", i, a)
 			}
 		}
-		if a := nodetest.ProduceAt(t, c.Nodes[leader], topic, 0, id, 10); !errors.Is(a.Err, raftgroup.ErrOffline) {
+		if a := nodetest.ProduceAt(t, c.Node(leader), topic, 0, id, 10); !errors.Is(a.Err, raftgroup.ErrOffline) {
 			t.Errorf("produce to the corrupt replica = %+v, want ErrOffline", a)
 		}
 		c.StopAll()
@@ -283,12 +283,12 @@ func TestDecliningPreferredLeaderDelaysNoProducer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
-		topic := c.Create(0, nodetest.NewTopic("payments", 1, 3))
-		id := nodetest.ProducerID(t, c.Nodes[0])
+		topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
+		id := nodetest.ProducerID(t, c.Node(1))
 		preferred := c.Leader(topic, 0)
-		c.Nodes[preferred].Parts().Ready.Store(false)
+		c.Node(preferred).Parts().Ready.Store(false)
 		nodetest.Eventually(t, "another replica leads", func() bool { return c.Leader(topic, 0) != preferred })
-		leader := c.Nodes[c.Leader(topic, 0)]
+		leader := c.Node(c.Leader(topic, 0))
 		nodetest.Eventually(t, "all are in sync", func() bool { return len(leader.Leadership(topic, 0).InSync) == 3 })
 		// The deadline falls within ElectLeader's last attempt.
 		ctx, cancel := context.WithTimeout(t.Context(), node.ElectAttempts*leadership.TransferTimeout-leadership.TransferTimeout/2)
@@ -315,14 +315,14 @@ func TestElectLeaderFailsIfPreferredDeclines(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
-		topic := c.Create(0, nodetest.NewTopic("payments", 1, 3))
+		topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
 		defer c.StopAll()
-		preferred := int(topic.Partitions[0].Replicas[0]) - 1
-		c.Nodes[preferred].Parts().Ready.Store(false)
+		preferred := topic.Partitions[0].Replicas[0]
+		c.Node(preferred).Parts().Ready.Store(false)
 		nodetest.Advance(time.Minute)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		if err := c.Nodes[c.Leader(topic, 0)].ElectLeader(ctx, topic, 0); !errors.Is(err, node.ErrPreferredNotAvailable) || !strings.Contains(err.Error(), "did not accept leadership") {
+		if err := c.Node(c.Leader(topic, 0)).ElectLeader(ctx, topic, 0); !errors.Is(err, node.ErrPreferredNotAvailable) || !strings.Contains(err.Error(), "did not accept leadership") {
 			t.Error(err)
 		}
 	})

@@ -29,13 +29,13 @@ func TestLostNewestWriteOverwritesNoIntactCopy(t *testing.T) {
 					configure := func(cfg *node.Config) { cfg.Settings.SegmentEntries, cfg.Settings.WALBytes = 1000, walBytes }
 					nodetest.RunCorruptibleWith(t, configure, func(t *testing.T, c *nodetest.Corruptible) {
 						c.Produce(1) // the first flush after a start syncs its segment
-						c.Net.Isolate(c.Founders[2])
+						c.Net.Isolate(c.Address(3))
 						c.ProduceNewest()
 						c.CrashAll(powerLoss)
-						nodetest.CorruptNewest(t, c.FS[0], corrupt, true)
-						early := c.StartUnlessCorrupt(0, 2)
+						nodetest.CorruptNewest(t, c.Disk(1), corrupt, true)
+						early := c.StartUnlessCorrupt(1, 3)
 						nodetest.Advance(15 * time.Second)
-						c.StartUnlessCorrupt(1)()
+						c.StartUnlessCorrupt(2)()
 						early()
 						nodetest.Advance(10 * time.Second)
 						c.Produce(1) // fails unless it gets the offset after the newest record
@@ -55,17 +55,17 @@ func TestWaitForAbsentVoterEndsWithLongestLog(t *testing.T) {
 			cfg.Settings.SegmentEntries, cfg.Settings.WALBytes, cfg.Settings.LeaderBalanceInterval = 1000, 0, 2*time.Second
 		})}
 		defer c.StopAll()
-		c.Topic = c.Create(0, node.NewTopic{Name: "payments", Partitions: -1, Replication: -1, Assignment: [][]int32{{1, 2, 3, 4, 5}}})
-		c.ID = nodetest.ProducerID(t, c.Nodes[0])
-		c.AwaitLeader(0)
+		c.Topic = c.Create(1, node.NewTopic{Name: "payments", Partitions: -1, Replication: -1, Assignment: [][]int32{{1, 2, 3, 4, 5}}})
+		c.ID = nodetest.ProducerID(t, c.Node(1))
+		c.AwaitLeader(1)
 		c.Produce(5)
 		nodetest.Advance(1500 * time.Millisecond)
-		c.Net.Isolate(c.Founders[1])
-		c.Net.Isolate(c.Founders[2])
+		c.Net.Isolate(c.Address(2))
+		c.Net.Isolate(c.Address(3))
 		c.ProduceNewest()
 		c.CrashAll(true)
-		nodetest.CorruptNewest(t, c.FS[0], nodetest.DiskCorruptions["flipped bit"], true)
-		c.StartUnlessCorrupt(0, 1, 2, 3)()
+		nodetest.CorruptNewest(t, c.Disk(1), nodetest.DiskCorruptions["flipped bit"], true)
+		c.StartUnlessCorrupt(1, 2, 3, 4)()
 		nodetest.Advance(30 * time.Second)
 		c.Produce(1)
 	})
@@ -78,16 +78,16 @@ func TestFollowerThatLostEntriesElectsOnlyCompleteLog(t *testing.T) {
 	nodetest.RunWithFollowerThatLostEntry(t, func(t *testing.T, c *nodetest.Corruptible) {
 		for range 2 {
 			nodetest.Advance(2 * time.Minute)
-			for _, n := range c.Nodes[1:] {
+			for _, n := range c.Nodes(nodetest.IDs(2, c.Size())...) {
 				if l := n.Leadership(c.Topic, 0); l.Ready && l.Leader != 1 {
 					t.Fatalf("node %d leads without the newest record", l.Leader)
 				}
 			}
-			c.Kill(1)
-			c.MustRestart(1)
+			c.Kill(2)
+			c.MustRestart(2)
 		}
-		c.Stop(2) // nodes 1 and 2 suffice
-		c.StartUnlessCorrupt(0)()
+		c.Stop(3) // nodes 1 and 2 suffice
+		c.StartUnlessCorrupt(1)()
 		c.Produce(1)
 	})
 }
@@ -97,22 +97,22 @@ func TestRestartOfAllNodesNeedsNoOperator(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		powerLoss bool
-		returning []int
+		returning []int32
 		within    time.Duration
 	}{
-		"power loss":                   {true, []int{0, 1, 2}, 5 * time.Second},
-		"power loss, one node is gone": {true, []int{1, 2}, 45 * time.Second},
-		"reboot, one node is gone":     {false, []int{1, 2}, 10 * time.Second},
+		"power loss":                   {true, []int32{1, 2, 3}, 5 * time.Second},
+		"power loss, one node is gone": {true, []int32{2, 3}, 45 * time.Second},
+		"reboot, one node is gone":     {false, []int32{2, 3}, 10 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
 				c.Produce(3)
-				for i := range c.Nodes {
+				for _, id := range c.IDs() {
 					if test.powerLoss {
-						c.PowerOff(i, rand.New(rand.NewPCG(1, uint64(i))))
+						c.PowerOff(id, rand.New(rand.NewPCG(1, uint64(id-1))))
 					} else {
-						c.Stop(i)
-						c.Boots[i]++
+						c.Stop(id)
+						c.Reboot(id)
 					}
 				}
 				began := time.Now()
@@ -125,7 +125,7 @@ func TestRestartOfAllNodesNeedsNoOperator(t *testing.T) {
 				nodetest.Advance(3 * time.Second)
 				leader := c.Leader(c.Topic, 0)
 				c.Kill(leader)
-				if began = time.Now(); len(test.returning) < len(c.Nodes) {
+				if began = time.Now(); len(test.returning) < c.Size() {
 					c.StartUnlessCorrupt(leader)()
 				}
 				if c.Produce(1); time.Since(began) > 10*time.Second {

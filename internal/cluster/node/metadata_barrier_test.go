@@ -27,19 +27,19 @@ func deleteAndAwait(ctx context.Context, n *nodetest.Node, topic *metadata.Topic
 // isolated node accepts no more writes to it, not even in the moment when it rejoins.
 func TestDeletionWaitsForAnIsolatedNode(t *testing.T) {
 	t.Parallel()
-	for name, replace := range map[string]func(c *nodetest.Cluster, i int, topic *metadata.Topic){
-		"deletion": func(c *nodetest.Cluster, i int, topic *metadata.Topic) {
-			if err := deleteAndAwait(c.T.Context(), c.Nodes[i], topic); err != nil {
+	for name, replace := range map[string]func(c *nodetest.Cluster, nodeID int32, topic *metadata.Topic){
+		"deletion": func(c *nodetest.Cluster, nodeID int32, topic *metadata.Topic) {
+			if err := deleteAndAwait(c.T.Context(), c.Node(nodeID), topic); err != nil {
 				c.T.Fatal(err)
 			}
 		},
-		"creation after a deletion that timed out": func(c *nodetest.Cluster, i int, topic *metadata.Topic) {
+		"creation after a deletion that timed out": func(c *nodetest.Cluster, nodeID int32, topic *metadata.Topic) {
 			ctx, cancel := context.WithTimeout(c.T.Context(), time.Second)
 			defer cancel()
-			if err := deleteAndAwait(ctx, c.Nodes[i], topic); !errors.Is(err, context.DeadlineExceeded) {
+			if err := deleteAndAwait(ctx, c.Node(nodeID), topic); !errors.Is(err, context.DeadlineExceeded) {
 				c.T.Fatalf("deletion: %v, want a timeout", err)
 			}
-			c.CreateOn(topic.Name, nil, i)
+			c.CreateOn(topic.Name, nil, nodeID)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -47,9 +47,9 @@ func TestDeletionWaitsForAnIsolatedNode(t *testing.T) {
 				c := nodetest.StartCluster(t, 3)
 				defer c.StopAll()
 				leader, follower, _ := c.Roles()
-				n, topic := c.Nodes[follower], c.CreateOn("payments", nil, follower)
+				n, topic := c.Node(follower), c.CreateOn("payments", nil, follower)
 				id := nodetest.ProducerID(t, n)
-				c.Net.Isolate(c.Founders[follower])
+				c.Net.Isolate(c.Address(follower))
 				if a := nodetest.ProduceAt(t, n, topic, 0, id, 0); a.Err != nil {
 					t.Fatalf("within the lease: %v", a.Err)
 				}
@@ -60,7 +60,7 @@ func TestDeletionWaitsForAnIsolatedNode(t *testing.T) {
 				if n.Leased() {
 					t.Error("the node that has missed the deletion would commit offsets without a confirmation")
 				}
-				c.Net.Reconnect(c.Founders[follower])
+				c.Net.Reconnect(c.Address(follower))
 				nodetest.Eventually(t, "a new lease", n.Leased)
 				if !n.MetadataStale(1) {
 					t.Error("a replica of the deleted topic that is still open would accept writes")
@@ -78,15 +78,15 @@ func TestCreationDoesNotOvertakeTheBarrier(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
 		leader, follower, third := c.Roles()
-		n, spec := c.Nodes[leader], node.NewTopic{Name: "payments", Assignment: [][]int32{{int32(leader) + 1}}}
+		n, spec := c.Node(leader), node.NewTopic{Name: "payments", Assignment: [][]int32{{leader}}}
 		first := c.Create(leader, spec)
-		c.Net.Isolate(c.Founders[third])
+		c.Net.Isolate(c.Address(third))
 		if err := n.DeleteTopic(t.Context(), first); err != nil {
 			t.Fatal(err)
 		}
 		delayed := make(chan error, 1)
 		go func() {
-			_, err := c.Nodes[follower].CreateTopic(t.Context(), spec, false)
+			_, err := c.Node(follower).CreateTopic(t.Context(), spec, false)
 			delayed <- err
 		}()
 		nodetest.Advance(time.Second) // the creation now waits at the barrier
@@ -108,7 +108,7 @@ func TestLeaseDoesNotCoverReusedNamesBelowVersion3(t *testing.T) {
 		defer c.StopAll()
 		leader, _, _ := c.Roles()
 		c.CreateOn("payments", nil, leader)
-		if n := c.Nodes[leader]; !n.Metadata().LeaseValid() || n.Leased() {
+		if n := c.Node(leader); !n.Metadata().LeaseValid() || n.Leased() {
 			t.Errorf("LeaseValid = %v, Leased = %v; want true and false", n.Metadata().LeaseValid(), n.Leased())
 		}
 	})
@@ -123,10 +123,10 @@ func TestDeletionIsQuickWithAllNodesUp(t *testing.T) {
 		c.Roles()
 		for i := range 6 {
 			start := time.Now()
-			if err := deleteAndAwait(t.Context(), c.Nodes[i%3], c.CreateOn("payments", nil, i%3)); err != nil {
+			if err := deleteAndAwait(t.Context(), c.Node(nodetest.NthNode(i, 3)), c.CreateOn("payments", nil, nodetest.NthNode(i, 3))); err != nil {
 				t.Fatal(err)
 			}
-			for _, n := range c.Nodes {
+			for _, n := range c.All() {
 				if _, exists := n.Topics().ByName("payments"); exists {
 					t.Errorf("node %d still has the topic", n.NodeID())
 				}
@@ -150,11 +150,11 @@ func TestDeletionWaitsForARelayedLeaseOfAnOlderRelease(t *testing.T) {
 		c.Stop(follower)
 		nodetest.Advance(2 * node.BarrierDelay)
 		asked, request := time.Now(), peercall.RelayRequest(peercall.ToLeader, peercall.ReadIndex, nil)
-		if _, err := c.Nodes[third].PeerCalled(t.Context(), transport.NodeID(follower+1), peercall.Relay, request); err != nil {
+		if _, err := c.Node(third).PeerCalled(t.Context(), transport.NodeID(follower), peercall.Relay, request); err != nil {
 			t.Fatal(err)
 		}
 		nodetest.Advance(2 * time.Second)
-		if err := deleteAndAwait(t.Context(), c.Nodes[leader], topic); err != nil || time.Since(asked) < node.BarrierDelay {
+		if err := deleteAndAwait(t.Context(), c.Node(leader), topic); err != nil || time.Since(asked) < node.BarrierDelay {
 			t.Errorf("deletion returned %v, %v after the lease began; want at least %v", err, time.Since(asked), node.BarrierDelay)
 		}
 	})
@@ -170,13 +170,13 @@ func TestBatchStalledAcrossDeletionStaysInItsTopic(t *testing.T) {
 		leader, follower, _ := c.Roles()
 		var stall atomic.Bool
 		c.Stop(follower)
-		c.FS[follower] = errfs.Wrap(c.FS[follower], nodetest.OnOp(func(op errfs.Op) {
+		c.SetDisk(follower, errfs.Wrap(c.Disk(follower), nodetest.OnOp(func(op errfs.Op) {
 			if op.Kind == errfs.OpSyncData && stall.Swap(false) {
 				<-time.After(8 * time.Second)
 			}
-		}))
+		})))
 		nodetest.MustSucceed(t, c.Start(follower))
-		n, old := c.Nodes[follower], c.CreateOn("payments", nil, follower)
+		n, old := c.Node(follower), c.CreateOn("payments", nil, follower)
 		id := nodetest.ProducerID(t, n)
 		nodetest.MustSucceed(t, nodetest.ProduceAt(t, n, old, 0, id, 0).Err)
 		replica, _ := n.Partition(old.ID, 0)
@@ -184,7 +184,7 @@ func TestBatchStalledAcrossDeletionStaysInItsTopic(t *testing.T) {
 		stalled := make(nodetest.Acks, 1)
 		nodetest.Submit(t, n, old, nodetest.Submission(t, id, 1, stalled))
 		synctest.Wait()
-		nodetest.MustSucceed(t, deleteAndAwait(t.Context(), c.Nodes[leader], old))
+		nodetest.MustSucceed(t, deleteAndAwait(t.Context(), c.Node(leader), old))
 		created := c.CreateOn("payments", nil, leader)
 		if len(stalled) > 0 {
 			t.Fatalf("the batch did not stall: %+v", <-stalled)
@@ -198,7 +198,7 @@ func TestBatchStalledAcrossDeletionStaysInItsTopic(t *testing.T) {
 		if a := <-stalled; a.Err != nil || a.Base != 1 {
 			t.Errorf("stalled batch = %+v, want offset 1 of the deleted topic", a)
 		}
-		if a := nodetest.ProduceAt(t, c.Nodes[leader], created, 0, id, 2); a.Err != nil || a.Base != 0 {
+		if a := nodetest.ProduceAt(t, c.Node(leader), created, 0, id, 2); a.Err != nil || a.Base != 0 {
 			t.Errorf("next batch = %+v, want offset 0 of the new topic", a)
 		}
 	})

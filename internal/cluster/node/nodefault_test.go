@@ -23,7 +23,7 @@ import (
 // randomNode returns a running node.
 func randomNode(c *nodetest.Cluster, rng *rand.Rand) *nodetest.Node {
 	for {
-		n := c.NodeAt(rng.IntN(len(c.Nodes)))
+		n := c.Node(int32(1 + rng.IntN(c.Size())))
 		if n != nil {
 			return n
 		}
@@ -34,31 +34,31 @@ func randomNode(c *nodetest.Cluster, rng *rand.Rand) *nodetest.Node {
 // power loss or a clean shutdown.
 func injectFaults(c *nodetest.Cluster, rng *rand.Rand, rounds int) {
 	pause := func(limit time.Duration) { <-time.After(time.Duration(rng.Int64N(int64(limit)))) }
-	back := func(i int) {
-		if err := c.Start(i); err != nil {
-			c.T.Errorf("restart of node %d: %v", i+1, err)
+	back := func(id int32) {
+		if err := c.Start(id); err != nil {
+			c.T.Errorf("restart of node %d: %v", id, err)
 		}
 	}
 	for range rounds {
 		pause(4 * time.Second)
-		switch i := rng.IntN(len(c.Nodes)); rng.IntN(4) {
+		switch id := int32(1 + rng.IntN(c.Size())); rng.IntN(4) {
 		case 0:
-			c.Kill(i)
+			c.Kill(id)
 			pause(4 * time.Second)
-			back(i)
+			back(id)
 		case 1:
-			c.Net.Isolate(c.Founders[i])
+			c.Net.Isolate(c.Address(id))
 			pause(6 * time.Second)
-			c.Net.Reconnect(c.Founders[i])
+			c.Net.Reconnect(c.Address(id))
 		case 2:
-			c.PowerOff(i, rng)
+			c.PowerOff(id, rng)
 			pause(4 * time.Second)
-			back(i)
+			back(id)
 		default:
-			c.Nodes[i].Drain(c.T.Context())
-			c.Stop(i)
+			c.Node(id).Drain(c.T.Context())
+			c.Stop(id)
 			pause(2 * time.Second)
-			back(i)
+			back(id)
 		}
 	}
 }
@@ -93,7 +93,7 @@ func (s *sender) send(rng *rand.Rand, sequence int32, stop <-chan struct{}) (bat
 		}
 		n := randomNode(s.cluster, rng)
 		if leader := n.Leadership(s.topic, 0).Leader; leader > 0 && leader != n.NodeID() {
-			n = s.cluster.NodeAt(int(leader) - 1)
+			n = s.cluster.Node(leader)
 		}
 		if n == nil {
 			continue
@@ -179,8 +179,8 @@ func checkAdminError(t *testing.T, what string, err, rejection error) {
 func awaitConvergence(c *nodetest.Cluster) {
 	c.T.Helper()
 	nodetest.Eventually(c.T, "the nodes agree", func() bool {
-		for i, n := range c.Nodes {
-			if !sameTopics(c.Nodes[0].Topics(), n.Topics()) {
+		for id, n := range c.All() {
+			if !sameTopics(c.Node(1).Topics(), n.Topics()) {
 				return false
 			}
 			local := 0
@@ -194,7 +194,7 @@ func awaitConvergence(c *nodetest.Cluster) {
 					}
 				}
 			}
-			if len(nodetest.GroupDirs(c.T, c.FS[i])) != local {
+			if len(nodetest.GroupDirs(c.T, c.Disk(id))) != local {
 				return false
 			}
 		}
@@ -223,9 +223,9 @@ func testFaults(t *testing.T, seed uint64) {
 	stop := make(chan struct{})
 	var senders []*sender
 	for i := range uint64(3) {
-		topic := c.Create(int(i), nodetest.NewTopic(fmt.Sprintf("payments%d", i), 1, 3))
+		topic := c.Create(int32(i+1), nodetest.NewTopic(fmt.Sprintf("payments%d", i), 1, 3))
 		for j := range uint64(2) {
-			s := &sender{cluster: c, topic: topic, id: nodetest.ProducerID(t, c.Nodes[j])}
+			s := &sender{cluster: c, topic: topic, id: nodetest.ProducerID(t, c.Node(int32(j+1)))}
 			senders = append(senders, s)
 			all.Go(func() { s.run(rand.New(rand.NewPCG(seed, 10*i+j)), stop) })
 		}
@@ -235,8 +235,8 @@ func testFaults(t *testing.T, seed uint64) {
 	close(stop)
 	all.Wait()
 	awaitConvergence(c)
-	for i := range c.Nodes {
-		c.PowerOff(i, rand.New(rand.NewPCG(seed, uint64(300+i))))
+	for _, nodeID := range c.IDs() {
+		c.PowerOff(nodeID, rand.New(rand.NewPCG(seed, uint64(300+(nodeID-1)))))
 	}
 	c.StartAll()
 	awaitConvergence(c)
@@ -244,7 +244,7 @@ func testFaults(t *testing.T, seed uint64) {
 		if len(s.offsets) < 20 {
 			t.Errorf("producer %x: only %d batches are stored", s.id, len(s.offsets))
 		}
-		s.check(c.Nodes[c.Leader(s.topic, 0)])
+		s.check(c.Node(c.Leader(s.topic, 0)))
 	}
 	c.StopAll()
 }

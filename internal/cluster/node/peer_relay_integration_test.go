@@ -39,15 +39,15 @@ func TestLargeMetadataIsRelayed(t *testing.T) {
 					nodetest.Advance(11 * time.Minute) // the leader keeps its log for 10 minutes
 				}
 				c.CreateOn("last", nil, leader)
-				linkFaults["both ways"](c, c.Founders[leader], c.Founders[follower])
+				linkFaults["both ways"](c, c.Address(leader), c.Address(follower))
 				if err := c.Start(follower); err != nil {
 					t.Fatal(err)
 				}
-				if got := len(c.Nodes[follower].Topics().All()); got != 13 {
+				if got := len(c.Node(follower).Topics().All()); got != 13 {
 					t.Errorf("%d topics, want 13", got)
 				}
-				fromSnapshot := len(nodetest.FilesOf(t, c.FS[follower], datadir.MetadataGroup, ".log")) > 0 &&
-					!strings.HasSuffix(nodetest.FilesOf(t, c.FS[follower], datadir.MetadataGroup, ".log")[0], "00000002.log")
+				fromSnapshot := len(nodetest.FilesOf(t, c.Disk(follower), datadir.MetadataGroup, ".log")) > 0 &&
+					!strings.HasSuffix(nodetest.FilesOf(t, c.Disk(follower), datadir.MetadataGroup, ".log")[0], "00000002.log")
 				if want := segmentEntries == 4; fromSnapshot != want {
 					t.Errorf("log begins at a snapshot: %t, want %t", fromSnapshot, want)
 				}

@@ -36,13 +36,13 @@ func TestMetadataIsRelayed(t *testing.T) {
 				defer c.StopAll()
 				leader, follower, _ := c.Roles()
 				topic := c.CreateOn("payments", nil, follower)
-				fail(c, c.Founders[leader], c.Founders[follower])
+				fail(c, c.Address(leader), c.Address(follower))
 				change := metadata.Change{Set: metadata.Settings{"retention.ms": "-1"}}
-				if err := c.Nodes[leader].AlterTopic(t.Context(), topic, change); err != nil {
+				if err := c.Node(leader).AlterTopic(t.Context(), topic, change); err != nil {
 					t.Fatal(err)
 				}
 				for elapsed := time.Duration(0); elapsed < 30*time.Second; elapsed += 10 * time.Millisecond {
-					if nodetest.Advance(10 * time.Millisecond); !c.Nodes[follower].Metadata().LeaseValid() {
+					if nodetest.Advance(10 * time.Millisecond); !c.Node(follower).Metadata().LeaseValid() {
 						t.Fatalf("the lease expired %v after the link failed", elapsed)
 					}
 				}
@@ -50,8 +50,8 @@ func TestMetadataIsRelayed(t *testing.T) {
 					t.Errorf("retention.ms = %q, want -1", got)
 				}
 				c.CreateOn("orders", nil, follower)
-				if got := c.Nodes[leader].Metadata().Leader(); got != transport.NodeID(leader+1) {
-					t.Errorf("metadata leader = %d, want %d as before", got, leader+1)
+				if got := c.Node(leader).Metadata().Leader(); got != transport.NodeID(leader) {
+					t.Errorf("metadata leader = %d, want %d as before", got, leader)
 				}
 			})
 		})
@@ -94,21 +94,21 @@ func TestForwardedChangeIsAppliedOnce(t *testing.T) {
 				set := func(value string) metadata.Change {
 					return metadata.Change{Set: metadata.Settings{"retention.ms": value}}
 				}
-				n, command := c.Nodes[follower], &metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: set("1000")}
+				n, command := c.Node(follower), &metadata.AlterTopic{Name: topic.Name, ID: topic.ID, Change: set("1000")}
 				c.AwaitTopic(follower, topic.Name)
 				retry, result := make(chan struct{}), make(chan error)
-				failOnce := sync.OnceFunc(func() { fail(c, c.Founders[leader], c.Founders[follower]) })
+				failOnce := sync.OnceFunc(func() { fail(c, c.Address(leader), c.Address(follower)) })
 				client := n.NewClient(lossyTransport{n.Parts().Transport, failOnce, retry})
 				client.SetReplica(n.Parts().Controller)
 				go func() { result <- client.Execute(t.Context(), command) }()
 				nodetest.Eventually(t, "the first change", func() bool {
 					return c.AwaitTopic(leader, topic.Name).Settings["retention.ms"] == "1000"
 				})
-				if err := c.Nodes[leader].AlterTopic(t.Context(), topic, set("-1")); err != nil {
+				if err := c.Node(leader).AlterTopic(t.Context(), topic, set("-1")); err != nil {
 					t.Fatal(err)
 				}
-				c.Net.Hold(c.Founders[leader], c.Founders[follower])()
-				c.Net.Hold(c.Founders[follower], c.Founders[leader])()
+				c.Net.Hold(c.Address(leader), c.Address(follower))()
+				c.Net.Hold(c.Address(follower), c.Address(leader))()
 				nodetest.Advance(peercall.Timeout)
 				c.Kill(leader) // the retry goes to another leader
 				close(retry)
@@ -134,7 +134,7 @@ func TestMalformedCallsAreRejected(t *testing.T) {
 			peercall.Relay:       {make([]byte, 4), peercall.RelayRequest(3, peercall.Relay, nil), peercall.RelayRequest(peercall.ToLeader, peercall.Transfer, nil)},
 		} {
 			for _, body := range bodies {
-				if _, err := c.Nodes[0].PeerCalled(t.Context(), 2, method, body); !errors.Is(err, peercall.ErrMalformed) {
+				if _, err := c.Node(1).PeerCalled(t.Context(), 2, method, body); !errors.Is(err, peercall.ErrMalformed) {
 					t.Errorf("method %d, body %x: %v", method, body, err)
 				}
 			}

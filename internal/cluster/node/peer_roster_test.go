@@ -64,13 +64,13 @@ func wantRejected(t *testing.T, err, reason error, remedy string) {
 	}
 }
 
-// wantRejectedStart starts node i, which must fail and change no file but those named.
-func wantRejectedStart(c *nodetest.Cluster, i int, address string, reason error, remedy string, changed ...string) {
+// wantRejectedStart starts node id, which must fail and change no file but those named.
+func wantRejectedStart(c *nodetest.Cluster, id int32, address string, reason error, remedy string, changed ...string) {
 	c.T.Helper()
-	before := contentsOf(c.T, c.FS[i], nodetest.Config.Dir)
-	_, err := c.StartAt(i, address)
+	before := contentsOf(c.T, c.Disk(id), nodetest.Config.Dir)
+	_, err := c.StartAt(id, address)
 	wantRejected(c.T, err, reason, remedy)
-	for name, content := range contentsOf(c.T, c.FS[i], nodetest.Config.Dir) {
+	for name, content := range contentsOf(c.T, c.Disk(id), nodetest.Config.Dir) {
 		if was, existed := before[name]; (!existed || was != content) && !slices.Contains(changed, path.Base(name)) {
 			c.T.Errorf("the rejected start has changed %s", name)
 		}
@@ -90,16 +90,16 @@ func TestRestoredDirectoryIsRejected(t *testing.T) {
 	t.Parallel()
 	for name, age := range map[string]func(c *nodetest.Cluster, topic *metadata.Topic) (older vfs.FS){
 		"restarted": func(c *nodetest.Cluster, _ *metadata.Topic) vfs.FS {
-			c.Stop(2)
-			older := c.CopyOf(2)
-			c.MustRestart(2)
+			c.Stop(3)
+			older := c.CopyOf(3)
+			c.MustRestart(3)
 			synctest.Wait()
-			c.Kill(0) // the peers have saved the start already
-			c.Kill(1)
+			c.Kill(1) // the peers have saved the start already
+			c.Kill(2)
 			return older
 		},
 		"appended": func(c *nodetest.Cluster, topic *metadata.Topic) vfs.FS {
-			older, leader := c.CopyOf(2), c.Nodes[c.Leader(topic, 0)]
+			older, leader := c.CopyOf(3), c.Node(c.Leader(topic, 0))
 			if a := nodetest.ProduceAt(c.T, leader, topic, 0, nodetest.ProducerID(c.T, leader), 0); a.Err != nil {
 				c.T.Fatal(a.Err)
 			}
@@ -111,18 +111,18 @@ func TestRestoredDirectoryIsRejected(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := nodetest.StartCluster(t, 3)
 				defer c.StopAll()
-				topic := c.Create(0, nodetest.NewTopic("payments", 1, 3))
+				topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
 				time.Sleep(15 * time.Second) // leadership has settled
 				older := age(c, topic)
 				c.StopAll()
-				current := c.FS[2]
-				c.FS[2] = older
-				c.MustRestart(0, 1)
-				wantRejectedStart(c, 2, c.Founders[2], identityrules.ErrRestored, "empty this one", nodetest.PeersName, "synced")
+				current := c.Disk(3)
+				c.SetDisk(3, older)
+				c.MustRestart(1, 2)
+				wantRejectedStart(c, 3, c.Address(3), identityrules.ErrRestored, "empty this one", nodetest.PeersName, "synced")
 
 				c.StopAll() // the directory remembers the verdict
-				wantRejectedStart(c, 2, c.Founders[2], identityrules.ErrRestored, "empty this one")
-				c.FS[2] = current
+				wantRejectedStart(c, 3, c.Address(3), identityrules.ErrRestored, "empty this one")
+				c.SetDisk(3, current)
 				c.StartAll()
 			})
 		})
@@ -132,26 +132,26 @@ func TestRestoredDirectoryIsRejected(t *testing.T) {
 // Every start raises the state sequence, even one that finds no peer.
 func TestFailedStartsDoNotHideRestoredDirectory(t *testing.T) {
 	nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
-		older := m.CopyOf(2)
+		older := m.CopyOf(3)
 		m.Write()
 		nodetest.Advance(3 * time.Second)
 		m.StopAll()
 		startAlone := func(fs vfs.FS) {
-			m.FS[2] = fs
+			m.SetDisk(3, fs)
 			for range 10 {
-				alone := m.LaunchFounder(2)
+				alone := m.LaunchFounder(3)
 				nodetest.Advance(5 * time.Second)
 				alone.Stop()
 			}
 		}
-		current := m.FS[2]
+		current := m.Disk(3)
 		startAlone(current)
 		startAlone(older)
-		m.MustRestart(0, 1)
-		_, err := m.StartAt(2, m.Founders[2])
+		m.MustRestart(1, 2)
+		_, err := m.StartAt(3, m.Address(3))
 		wantRejected(t, err, identityrules.ErrRestored, "empty this one")
-		m.FS[2] = current
-		m.MustRestart(2)
+		m.SetDisk(3, current)
+		m.MustRestart(3)
 		m.Write()
 	})
 }
@@ -163,28 +163,28 @@ func TestRestoredNodeStopsWhenAWitnessReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		c.Stop(1)
 		c.Stop(2)
-		older := c.CopyOf(2)
-		c.MustRestart(2)
+		c.Stop(3)
+		older := c.CopyOf(3)
+		c.MustRestart(3)
 		synctest.Wait()
 		c.StopAll()
-		c.FS[2] = older
+		c.SetDisk(3, older)
 		var second sync.WaitGroup
-		second.Go(func() { c.MustRestart(1) })
-		fatal := c.MustStartAt(2, c.Founders[2])
+		second.Go(func() { c.MustRestart(2) })
+		fatal := c.MustStartAt(3, c.Address(3))
 		second.Wait()
-		witness := c.LaunchFounder(0)
+		witness := c.LaunchFounder(1)
 		defer witness.Stop()
 		wantRejected(t, awaitFatal(t, fatal), identityrules.ErrRestored, "empty this one")
-		c.Stop(2)
+		c.Stop(3)
 		witness.WantWaiting(raftgroup.ErrContradicted.Error())
 		witness.WantWaiting("`oncemq cluster recover --data`")
 
 		witness.Stop()
-		c.Stop(1)
-		c.MustRecoverMetadata(0, 2, 3)
-		c.MustRestart(0)
+		c.Stop(2)
+		c.MustRecoverMetadata(1, 2, 3)
+		c.MustRestart(1)
 	})
 }
 
@@ -194,14 +194,14 @@ func TestPowerLossIsNotARestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, rng := nodetest.StartCluster(t, 3), rand.New(rand.NewPCG(3, 4))
 		defer c.StopAll()
-		topic := c.Create(0, nodetest.NewTopic("payments", 1, 3))
+		topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
 		for range 12 {
-			leader := c.Nodes[c.Leader(topic, 0)]
+			leader := c.Node(c.Leader(topic, 0))
 			if a := nodetest.ProduceAt(t, leader, topic, 0, nodetest.ProducerID(t, leader), 0); a.Err != nil {
 				t.Fatal(a.Err)
 			}
 			time.Sleep(time.Duration(rng.IntN(2500)) * time.Millisecond)
-			victim := rng.IntN(3)
+			victim := int32(1 + rng.IntN(3))
 			c.PowerOff(victim, rng)
 			c.MustRestart(victim)
 		}
@@ -214,15 +214,16 @@ func TestAllAddressesChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		topic := c.Create(0, nodetest.NewTopic("payments", 1, 3))
-		addresses := []string{"new1:9192", c.Founders[0], "new3:9192"}
+		topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
+		addresses := []string{"new1:9192", c.Address(1), "new3:9192"}
 		for _, seeds := range [][]string{addresses[2:], nil} { // the second start needs no seed
 			c.StopAll()
 			var all sync.WaitGroup
-			for i, address := range addresses {
+			for _, id := range c.IDs() {
+				address := addresses[id-1]
 				all.Go(func() {
-					if _, err := c.StartAt(i, address, seeds...); err != nil {
-						t.Errorf("node %d: %v", i+1, err)
+					if _, err := c.StartAt(id, address, seeds...); err != nil {
+						t.Errorf("node %d: %v", id, err)
 					}
 				})
 			}
@@ -230,18 +231,18 @@ func TestAllAddressesChange(t *testing.T) {
 				return
 			}
 			nodetest.Eventually(t, "all are connected and have recorded their addresses", func() bool {
-				return !slices.ContainsFunc(c.Nodes, func(n *nodetest.Node) bool {
+				return !slices.ContainsFunc(c.Nodes(), func(n *nodetest.Node) bool {
 					same := func(node metadata.Node, address string) bool { return node.Address == address && n.Up(node.ID) }
 					return !slices.EqualFunc(n.Topics().Nodes(), addresses, same)
 				})
 			})
-			leader := c.Nodes[c.Leader(topic, 0)]
+			leader := c.Node(c.Leader(topic, 0))
 			if a := nodetest.ProduceAt(t, leader, topic, 0, nodetest.ProducerID(t, leader), 0); a.Err != nil {
 				t.Error(a.Err)
 			}
 		}
-		c.Stop(0)
-		if _, err := c.RecoverMetadata(0, 2, 3); err == nil || !strings.Contains(err.Error(), "node 2 is running at "+addresses[1]) {
+		c.Stop(1)
+		if _, err := c.RecoverMetadata(1, 2, 3); err == nil || !strings.Contains(err.Error(), "node 2 is running at "+addresses[1]) {
 			t.Errorf("recovery without the running nodes = %v, want it to find them at their new addresses", err)
 		}
 	})
@@ -254,21 +255,21 @@ func TestRetiredDiskIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 5)
 		defer c.StopAll()
-		c.Stop(3)
 		c.Stop(4)
-		retired := c.FS[4]
-		c.FS[4] = memfs.New()
-		c.MustStartAt(4, c.Founders[4], c.Founders[0])
-		c.MustRestart(3)
-		nodetest.Eventually(t, "node 4 meets the new disk", func() bool { return c.Nodes[3].Up(5) })
+		c.Stop(5)
+		retired := c.Disk(5)
+		c.SetDisk(5, memfs.New())
+		c.MustStartAt(5, c.Address(5), c.Address(1))
+		c.MustRestart(4)
+		nodetest.Eventually(t, "node 4 meets the new disk", func() bool { return c.Node(4).Up(5) })
 		c.StopAll()
 
-		c.FS[4] = retired
+		c.SetDisk(5, retired)
 		ctx, stop := context.WithCancel(t.Context())
 		var alone sync.WaitGroup
 		alone.Go(func() { // without a majority, it does not get beyond replaying its metadata
-			e, cfg := nodetest.Env(t, c.FS[3], 0), nodetest.Config
-			e.Dial, cfg.PeerAddress, cfg.PeerListener = c.Net.Dialer(c.Founders[3]), c.Founders[3], c.Net.Listen(c.Founders[3])
+			e, cfg := nodetest.Env(t, c.Disk(4), 0), nodetest.Config
+			e.Dial, cfg.PeerAddress, cfg.PeerListener = c.Net.Dialer(c.Address(4)), c.Address(4), c.Net.Listen(c.Address(4))
 			if _, err := nodetest.OpenWithMover(ctx, e, cfg); !errors.Is(err, context.Canceled) {
 				t.Errorf("node 4 without a majority: %v", err)
 			}
@@ -276,7 +277,7 @@ func TestRetiredDiskIsRejected(t *testing.T) {
 		defer alone.Wait()
 		defer stop()
 		time.Sleep(5 * time.Second)
-		wantRejectedStart(c, 4, c.Founders[4], identityrules.ErrRetired, "stop using this directory", "synced")
+		wantRejectedStart(c, 5, c.Address(5), identityrules.ErrRetired, "stop using this directory", "synced")
 	})
 }
 
@@ -287,30 +288,30 @@ func TestNonVotingNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		c.Stop(2)
-		c.MustStartAt(3, "node4:9192", c.Founders[0])
-		c.MustRestart(2)
-		if got := peerIDs(c.Nodes[2]); !slices.Equal(got, []transport.NodeID{1, 2, 4}) {
+		c.Stop(3)
+		c.MustStartAt(4, "node4:9192", c.Address(1))
+		c.MustRestart(3)
+		if got := peerIDs(c.Node(3)); !slices.Equal(got, []transport.NodeID{1, 2, 4}) {
 			t.Errorf("peers of node 3 = %v, want 1, 2, 4", got)
 		}
-		topic := c.Create(3, nodetest.NewTopic("payments", 4, 1))
+		topic := c.Create(4, nodetest.NewTopic("payments", 4, 1))
 		for partition := range int32(4) {
 			c.Leader(topic, partition) // gossip reaches all
 		}
 
-		c.Stop(2)
 		c.Stop(3)
+		c.Stop(4)
 		nodetest.Eventually(t, "two of three voters can expire offsets", func() bool {
-			_, _, err := c.Nodes[0].OffsetExpiryCutoff(t.Context())
+			_, _, err := c.Node(1).OffsetExpiryCutoff(t.Context())
 			return err == nil
 		})
-		if missing := c.Nodes[0].MissingMajority(); missing != "" {
+		if missing := c.Node(1).MissingMajority(); missing != "" {
 			t.Errorf("with two of three voters: %s", missing)
 		}
-		c.MustStartAt(3, "node4:9192")
-		c.Stop(1)
+		c.MustStartAt(4, "node4:9192")
+		c.Stop(2)
 		synctest.Wait()
-		for _, n := range []*nodetest.Node{c.Nodes[0], c.Nodes[3]} {
+		for _, n := range []*nodetest.Node{c.Node(1), c.Node(4)} {
 			if got, want := n.MissingMajority(), node.WaitingForFounders+"; not connected: node2:9192, node3:9192"; got != want {
 				t.Errorf("node %d with one of three voters: %q, want %q", n.NodeID(), got, want)
 			}
@@ -323,20 +324,20 @@ func TestRemovedNodeStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		fatal := c.MustStartAt(3, "node4:9192", c.Founders[0])
+		fatal := c.MustStartAt(4, "node4:9192", c.Address(1))
 		for _, state := range []metadata.NodeState{metadata.NodeDecommissioning, metadata.NodeRemoved} {
 			nodetest.Eventually(t, "node 4 is "+string(state), func() bool {
-				result, err := c.Nodes[0].Metadata().Propose(t.Context(), &metadata.SetNodeState{Node: 4, State: state})
+				result, err := c.Node(1).Metadata().Propose(t.Context(), &metadata.SetNodeState{Node: 4, State: state})
 				return err == nil && result.Rejected == nil
 			})
 		}
 		wantRejected(t, awaitFatal(t, fatal), identityrules.ErrRemoved, "shut down for good")
-		if got := peerIDs(c.Nodes[0]); !slices.Equal(got, []transport.NodeID{2, 3}) {
+		if got := peerIDs(c.Node(1)); !slices.Equal(got, []transport.NodeID{2, 3}) {
 			t.Errorf("peers of node 1 = %v, want 2, 3", got)
 		}
 		c.StopAll()
-		c.MustRestart(0, 1, 2)
-		wantRejectedStart(c, 3, "node4:9192", identityrules.ErrRemoved, "shut down for good", "synced")
+		c.MustRestart(1, 2, 3)
+		wantRejectedStart(c, 4, "node4:9192", identityrules.ErrRemoved, "shut down for good", "synced")
 	})
 }
 
@@ -346,24 +347,24 @@ func TestLaggingNodeMeetsOnlyNewNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		c.Stop(2)
-		c.MustStartAt(3, "node4:9192", c.Founders[0])
-		c.MustStartAt(4, "node5:9192", c.Founders[0])
+		c.Stop(3)
+		c.MustStartAt(4, "node4:9192", c.Address(1))
+		c.MustStartAt(5, "node5:9192", c.Address(1))
 		nodetest.Eventually(t, "all five nodes vote", func() bool {
-			return !slices.ContainsFunc(c.Nodes[3:], func(n *nodetest.Node) bool {
+			return !slices.ContainsFunc(c.Nodes(nodetest.IDs(4, c.Size())...), func(n *nodetest.Node) bool {
 				members := n.Parts().Controller.Membership()
 				return len(members.Voters) != 5 || members.Joint()
 			})
 		})
-		c.Stop(0)
 		c.Stop(1)
+		c.Stop(2)
 		synctest.Wait()
 		want := node.WaitingForVoters + "; not connected: node1:9192, node2:9192, node3:9192"
-		if got := c.Nodes[3].MissingMajority(); got != want {
+		if got := c.Node(4).MissingMajority(); got != want {
 			t.Errorf("with two of five voters: %q, want %q", got, want)
 		}
-		c.MustRestart(2)
-		if got := peerIDs(c.Nodes[2]); !slices.Equal(got, []transport.NodeID{1, 2, 4, 5}) {
+		c.MustRestart(3)
+		if got := peerIDs(c.Node(3)); !slices.Equal(got, []transport.NodeID{1, 2, 4, 5}) {
 			t.Errorf("peers of node 3 = %v, want 1, 2, 4, 5", got)
 		}
 	})
@@ -377,12 +378,12 @@ func TestUnusablePeersFileIsIgnored(t *testing.T) {
 		defer c.StopAll()
 		c.StopAll()
 		name := path.Join(nodetest.Config.Dir, nodetest.PeersName)
-		dir := nodetest.DirOn(c.FS[1], c.Boots[1])
+		dir := nodetest.DirOn(c.Disk(2), c.Boot(2))
 		nodetest.MustSucceed(t, errors.Join(dir.ReadIdentity(), dir.ReadState()))
 		foreign, err := dir.ReadPeers()
 		foreign.Restored = true
-		file, openErr := c.FS[1].Open(name)
-		if err = errors.Join(err, openErr, nodetest.DirOn(c.FS[0], c.Boots[0]).WritePeers(foreign)); err != nil {
+		file, openErr := c.Disk(2).Open(name)
+		if err = errors.Join(err, openErr, nodetest.DirOn(c.Disk(1), c.Boot(1)).WritePeers(foreign)); err != nil {
 			t.Fatal(err)
 		}
 		if err := errors.Join(file.Truncate(20), file.Close()); err != nil {

@@ -64,7 +64,7 @@ func TestVerySlowDisksKeepAndElectLeaders(t *testing.T) {
 			w.slowAllDisks(delays...)
 		}
 		w.slowAllDisks(3 * time.Second)
-		w.Net.Isolate(w.Founders[w.Nodes[0].Metadata().Leader()-1])
+		w.Net.Isolate(w.Address(int32(w.Node(1).Metadata().Leader())))
 		nodetest.Advance(metaclient.LeaseDuration + time.Second)
 		w.awaitProgress(40 * time.Second)
 	})
@@ -78,19 +78,19 @@ func TestSlowDisksPostponeLeaderBalancing(t *testing.T) {
 			w.slowAllDisks(400 * time.Millisecond)
 			w.produce(10, 100*time.Millisecond)
 			nodetest.Advance(2 * time.Second)
-			if err := w.Nodes[0].Transfer(seglog.GroupID(w.topic.Partitions[0].Group), 2); err != nil {
+			if err := w.Node(1).Transfer(seglog.GroupID(w.topic.Partitions[0].Group), 2); err != nil {
 				nodetest.Advance(2 * time.Second) // the votes can outlast the transfer's timeout
 			}
-			if nodetest.Advance(3 * leadership.RebalanceDelay); w.leaderOf(0) != 1 {
-				t.Fatalf("leader = node %d while the disks are slow, want 2", w.leaderOf(0)+1)
+			if nodetest.Advance(3 * leadership.RebalanceDelay); w.leaderOf(0) != 2 {
+				t.Fatalf("leader = node %d while the disks are slow, want 2", w.leaderOf(0))
 			}
 			wait := (leadership.PostponementsMax + 1) * leadership.RebalanceDelay
 			if recovers {
 				w.heal()
 				wait = 2 * leadership.RebalanceDelay
 			}
-			if nodetest.Advance(wait); w.leaderOf(0) != 0 {
-				t.Errorf("disks recover: %v; leader = node %d after %v, want 1", recovers, w.leaderOf(0)+1, wait)
+			if nodetest.Advance(wait); w.leaderOf(0) != 1 {
+				t.Errorf("disks recover: %v; leader = node %d after %v, want 1", recovers, w.leaderOf(0), wait)
 			}
 		})
 	}
@@ -104,7 +104,7 @@ func TestStuckFlushersMoveAllLeadership(t *testing.T) {
 		for i := 3; i < len(w.acked); i++ {
 			faults = append(faults, errfs.Fault{Kinds: syncs, Path: w.dir(i), Hang: true})
 		}
-		w.disks[0].Set(faults...)
+		w.faultsOf(1).Set(faults...)
 		w.produce(10, 500*time.Millisecond)
 		nodetest.Advance(time.Second)
 		w.awaitProgress(4 * time.Second)
@@ -123,19 +123,19 @@ func TestHungStateFileStopsOnlyVotes(t *testing.T) {
 func testHungStateFile(t *testing.T, kind errfs.Kind) {
 	runWorkload(t, 2*node.FlusherCount, nil, func(t *testing.T, w *workload) {
 		w.produce(10, 500*time.Millisecond)
-		w.disks[0].Set(errfs.Fault{Kinds: []errfs.Kind{kind}, Path: "state-", Hang: true})
-		led := leading(w.Nodes[0], w.topic)
+		w.faultsOf(1).Set(errfs.Fault{Kinds: []errfs.Kind{kind}, Path: "state-", Hang: true})
+		led := leading(w.Node(1), w.topic)
 		for i := range w.acked {
-			if from := i % 3; from != 0 {
-				p, _ := w.Nodes[from].Partition(w.topic.ID, int32(i))
-				<-p.TransferLeadership(replicaOn(int32(3-from) + 1))
+			if from := nodetest.NthNode(i, 3); from != 1 {
+				p, _ := w.Node(from).Partition(w.topic.ID, int32(i))
+				<-p.TransferLeadership(replicaOn(nodetest.ThirdNode(1, from)))
 			}
 		}
 		nodetest.Advance(2 * time.Second)
-		p, _ := w.Nodes[w.leaderOf(1)].Partition(w.topic.ID, 1)
+		p, _ := w.Node(w.leaderOf(1)).Partition(w.topic.ID, 1)
 		p.TransferLeadership(replicaOn(1))
 		w.awaitProgress(2 * time.Second)
-		if now := leading(w.Nodes[0], w.topic); now != led {
+		if now := leading(w.Node(1), w.topic); now != led {
 			t.Errorf("the node leads %d partitions, want %d as before", now, led)
 		}
 	})
@@ -146,16 +146,16 @@ func testHungStateFile(t *testing.T, kind errfs.Kind) {
 func TestBlackHoleMovesLeadershipAndBacksOff(t *testing.T) {
 	t.Parallel()
 	runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
-		w.setPaths(blackHole, [2]int{0, 1}, [2]int{0, 2})
+		w.setPaths(blackHole, [2]int32{1, 2}, [2]int32{1, 3})
 		w.produce(largeBatch, 500*time.Millisecond)
 		w.awaitProgress(6 * time.Second)
 		if n := w.electionsDuring(12 * time.Second); n != 0 {
 			t.Errorf("%d elections during the first backoff, want none", n)
 		}
-		if n := w.electionsDuring(60 * time.Second); n != 2 || w.leaderOf(0) == 0 {
-			t.Errorf("%d elections in the next minute and node %d leads, want one return and one resignation", n, w.leaderOf(0)+1)
+		if n := w.electionsDuring(60 * time.Second); n != 2 || w.leaderOf(0) == 1 {
+			t.Errorf("%d elections in the next minute and node %d leads, want one return and one resignation", n, w.leaderOf(0))
 		}
-		if stats := w.Nodes[0].Stats(); stats.LinkResignations != 2 || stats.DiskResignations != 0 || stats.StalledConnections < 2 {
+		if stats := w.Node(1).Stats(); stats.LinkResignations != 2 || stats.DiskResignations != 0 || stats.StalledConnections < 2 {
 			t.Errorf("stats = %+v, want 2 resignations because of the link and its stalled connections", stats)
 		}
 		w.heal()
@@ -169,9 +169,9 @@ func TestBlackHoleMovesMetadataLeadership(t *testing.T) {
 	t.Parallel()
 	runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
 		leader, follower, third := w.Roles()
-		w.setPaths(blackHole, [2]int{leader, follower}, [2]int{leader, third})
+		w.setPaths(blackHole, [2]int32{leader, follower}, [2]int32{leader, third})
 		w.changeMetadata(follower, 10*time.Second)
-		if n := w.Nodes[leader].Stats().LinkResignations; n != 1 {
+		if n := w.Node(leader).Stats().LinkResignations; n != 1 {
 			t.Errorf("%d resignations, want 1", n)
 		}
 	})
@@ -182,13 +182,13 @@ func TestDrainOverridesBackoff(t *testing.T) {
 	t.Parallel()
 	runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
 		w.produce(10, 100*time.Millisecond)
-		w.disks[0].Set(errfs.Fault{Path: w.dir(0), Hang: true})
+		w.faultsOf(1).Set(errfs.Fault{Path: w.dir(0), Hang: true})
 		nodetest.Advance(2 * time.Second)
 		w.heal()
 		nodetest.Advance(2 * time.Second)
 		successor := w.leaderOf(0)
-		leader := w.Nodes[successor]
-		w.Net.Isolate(w.Founders[3-successor]) // only node 0 is left to take over
+		leader := w.Node(successor)
+		w.Net.Isolate(w.Address(nodetest.ThirdNode(1, successor))) // only node 1 is left to take over
 		nodetest.Advance(3 * time.Second)
 		began := time.Now()
 		leader.Drain(t.Context())
@@ -207,13 +207,13 @@ func TestMovesMakeNoWriteWaitForTimer(t *testing.T) {
 		w.produce(100, pause)
 		id := metadata.PartitionID{Topic: w.topic.ID}
 		placement := func() metadata.Placement {
-			p, _ := w.Nodes[0].Topics().Placement(id)
+			p, _ := w.Node(1).Topics().Placement(id)
 			return p
 		}
 		// The leader leaves, is exchanged, stays while a follower is exchanged, and stays alone.
 		for _, nodes := range [][]int32{{2, 3}, {1}, {2, 3}, {2, 1}, {2}, {1, 2, 3}} {
 			move := metadata.Move{PartitionID: id, Revision: placement().Revision, Nodes: nodes}
-			if err := w.Nodes[0].Admin.Reassign(t.Context(), []metadata.Move{move}); err != nil {
+			if err := w.Node(1).Admin.Reassign(t.Context(), []metadata.Move{move}); err != nil {
 				t.Fatal(err)
 			}
 			acked, ackedAt := w.acked[0].Load(), time.Now()

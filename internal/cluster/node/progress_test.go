@@ -28,9 +28,9 @@ func TestBadDiskLosesLeadershipUntilHealed(t *testing.T) {
 			runWorkload(t, 6, nil, func(t *testing.T, w *workload) {
 				bad, good, _ := w.Roles()
 				w.produce(10, 500*time.Millisecond)
-				w.disks[bad].Set(fault)
+				w.faultsOf(bad).Set(fault)
 				nodetest.Advance(3 * time.Second)
-				if n := leading(w.Nodes[bad], w.topic); n != 0 {
+				if n := leading(w.Node(bad), w.topic); n != 0 {
 					t.Fatalf("the node still leads %d partitions after 3 s", n)
 				}
 				w.changeMetadata(good, 8*time.Second)
@@ -38,12 +38,12 @@ func TestBadDiskLosesLeadershipUntilHealed(t *testing.T) {
 					t.Errorf("%d more elections, want none", n)
 				}
 				w.awaitProgress(time.Second)
-				stats := w.Nodes[bad].Stats()
+				stats := w.Node(bad).Stats()
 				if stats.DiskResignations != 3 || stats.LinkResignations != 0 || stats.FlushDelay < 2*time.Second {
 					t.Errorf("stats = %+v, want 3 resignations because of the disk and a delay of 2 s or more", stats)
 				}
-				if w.Logs[bad].Lines("giving up leadership") == 0 {
-					t.Errorf("nothing logged:\n%s", w.Logs[bad].String())
+				if w.Log(bad).Lines("giving up leadership") == 0 {
+					t.Errorf("nothing logged:\n%s", w.Log(bad).String())
 				}
 				w.heal()
 				w.awaitBalance()

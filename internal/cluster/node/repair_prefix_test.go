@@ -18,7 +18,6 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/keymodel"
-	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -92,11 +91,11 @@ func runCompacted(t *testing.T, test func(c *nodetest.Corruptible, k *keyedTopic
 			nodetest.ScrubOften(cfg)
 		})}
 		defer c.StopAll()
-		k := newKeyedTopic(t, c.Nodes[0], 1, 2, 3)
+		k := newKeyedTopic(t, c.Node(1), 1, 2, 3)
 		c.Topic = k.topic
-		c.AwaitLeader(0)
-		k.write(c.Nodes[0], 20)
-		k.awaitCompacted(c.Nodes...)
+		c.AwaitLeader(1)
+		k.write(c.Node(1), 20)
+		k.awaitCompacted(c.Nodes()...)
 		test(c, k)
 	})
 }
@@ -112,58 +111,58 @@ func flipPrefix(t *testing.T, fs vfs.FS) {
 func TestReplicaWithCorruptPrefixIsRebuilt(t *testing.T) {
 	t.Parallel()
 	whileDown := func(c *nodetest.Corruptible, corrupt func()) {
-		c.Stop(0)
-		if corrupt(); c.Start(0) != nil {
+		c.Stop(1)
+		if corrupt(); c.Start(1) != nil {
 			c.T.Fatal("node 1 does not start")
 		}
 	}
 	for name, corrupt := range map[string]func(c *nodetest.Corruptible, k *keyedTopic){
 		"bad block, found by a read": func(c *nodetest.Corruptible, k *keyedTopic) {
-			if flipPrefix(c.T, c.FS[0]); !errors.Is(nodetest.ReadAt(c.Nodes[0], c.Topic, 0), partition.ErrCorrupt) {
+			if flipPrefix(c.T, c.Disk(1)); !errors.Is(nodetest.ReadAt(c.Node(1), c.Topic, 0), partition.ErrCorrupt) {
 				c.T.Fatal("the read has not failed")
 			}
 			c.AwaitFaults(nil, []int32{1})
-			c.AwaitLeader(1, 2)
+			c.AwaitLeader(2, 3)
 		},
 		"missing file, found by the scrubber": func(c *nodetest.Corruptible, _ *keyedTopic) {
-			nodetest.RemoveFirst(c.T, c.FS[0], ".prefix")
+			nodetest.RemoveFirst(c.T, c.Disk(1), ".prefix")
 		},
 		"stale manifest, found at the start": func(c *nodetest.Corruptible, k *keyedTopic) {
-			old := nodetest.Contents(c.T, c.FS[0], 1, prefix.ManifestName)[0]
-			k.write(c.Nodes[0], 5)
-			k.awaitCompacted(c.Nodes...)
+			old := nodetest.Contents(c.T, c.Disk(1), 1, prefix.ManifestName)[0]
+			k.write(c.Node(1), 5)
+			k.awaitCompacted(c.Nodes()...)
 			whileDown(c, func() {
-				nodetest.RewriteFile(c.T, c.FS[0], nodetest.FilesOf(c.T, c.FS[0], 1, prefix.ManifestName)[0], func([]byte) []byte {
+				nodetest.RewriteFile(c.T, c.Disk(1), nodetest.FilesOf(c.T, c.Disk(1), 1, prefix.ManifestName)[0], func([]byte) []byte {
 					return old
 				})
 			})
 		},
 		"bad entry that the others have compacted": func(c *nodetest.Corruptible, k *keyedTopic) {
-			k.write(c.Nodes[0], 5)
+			k.write(c.Node(1), 5)
 			whileDown(c, func() {
-				logs := nodetest.FilesOf(c.T, c.FS[0], 1, ".log")
-				nodetest.RewriteFile(c.T, c.FS[0], logs[len(logs)-1], func(b []byte) []byte {
+				logs := nodetest.FilesOf(c.T, c.Disk(1), 1, ".log")
+				nodetest.RewriteFile(c.T, c.Disk(1), logs[len(logs)-1], func(b []byte) []byte {
 					b[bytes.Index(b, []byte("    "))] ^= 1
 					return b
 				})
 				leader := c.Leader(c.Topic, 0)
-				k.awaitCompacted(c.Nodes[3-leader])
+				k.awaitCompacted(c.Node(nodetest.ThirdNode(1, leader)))
 				nodetest.Eventually(c.T, "a leadership transfer", func() bool { // a leader keeps segments for node 1
-					p, _ := c.Nodes[leader].Partition(c.Topic.ID, 0)
-					p.TransferLeadership(replicaID(c, 3-leader))
+					p, _ := c.Node(leader).Partition(c.Topic.ID, 0)
+					p.TransferLeadership(replicaID(c, nodetest.ThirdNode(1, leader)))
 					return !p.Status().Ready
 				})
-				k.awaitCompacted(c.Nodes[1:]...)
+				k.awaitCompacted(c.Nodes(nodetest.IDs(2, c.Size())...)...)
 			})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runCompacted(t, func(c *nodetest.Corruptible, k *keyedTopic) {
 				corrupt(c, k)
-				c.AwaitRebuilt(0)
-				k.awaitCompacted(c.Nodes...)
-				c.AwaitLeader(0)
-				k.send(c.Nodes[0]) // a retry, whose original is in the prefix
+				c.AwaitRebuilt(1)
+				k.awaitCompacted(c.Nodes()...)
+				c.AwaitLeader(1)
+				k.send(c.Node(1)) // a retry, whose original is in the prefix
 			})
 		})
 	}
@@ -172,22 +171,22 @@ func TestReplicaWithCorruptPrefixIsRebuilt(t *testing.T) {
 // Each of three corrupt replicas may have the only copy of some records.
 func TestCorruptPrefixIsRebuiltOnlyFromIntactOne(t *testing.T) {
 	runCompacted(t, func(c *nodetest.Corruptible, k *keyedTopic) {
-		for _, fs := range c.FS {
+		for _, fs := range c.Disks() {
 			flipPrefix(c.T, fs)
 		}
 		c.AwaitFaults(nil, []int32{1, 2, 3})
 		nodetest.Advance(20 * time.Second)
-		for i := range c.Nodes {
-			if replicaID(c, i) != replicaOn(int32(i+1)) {
-				c.T.Fatalf("node %d was rebuilt", i+1)
+		for _, id := range c.IDs() {
+			if replicaID(c, id) != replicaOn(id) {
+				c.T.Fatalf("node %d was rebuilt", id)
 			}
 		}
-		flipPrefix(c.T, c.FS[2]) // its read error was transient
+		flipPrefix(c.T, c.Disk(3)) // its read error was transient
 		nodetest.Eventually(c.T, "two rebuilds", func() bool {
-			return replicaID(c, 0) != replicaOn(1) && replicaID(c, 1) != replicaOn(2)
+			return replicaID(c, 1) != replicaOn(1) && replicaID(c, 2) != replicaOn(2)
 		})
-		awaitVoters(c.T, c.Nodes[0], c.Topic, 3, 3)
-		if k.awaitCompacted(c.Nodes...); replicaID(c, 2) != replicaOn(3) {
+		awaitVoters(c.T, c.Node(1), c.Topic, 3, 3)
+		if k.awaitCompacted(c.Nodes()...); replicaID(c, 3) != replicaOn(3) {
 			c.T.Error("the intact replica was rebuilt")
 		}
 	})
@@ -195,12 +194,12 @@ func TestCorruptPrefixIsRebuiltOnlyFromIntactOne(t *testing.T) {
 
 func TestScrubberRewritesLostManifest(t *testing.T) {
 	runCompacted(t, func(c *nodetest.Corruptible, k *keyedTopic) {
-		nodetest.RemoveFirst(c.T, c.FS[1], prefix.ManifestName)
-		nodetest.Eventually(c.T, "a finding", func() bool { return c.Nodes[1].RepairStats().ScrubFindings > 0 })
-		if c.Stop(1); c.Start(1) != nil {
+		nodetest.RemoveFirst(c.T, c.Disk(2), prefix.ManifestName)
+		nodetest.Eventually(c.T, "a finding", func() bool { return c.Node(2).RepairStats().ScrubFindings > 0 })
+		if c.Stop(2); c.Start(2) != nil {
 			c.T.Fatal("node 2 does not start")
 		}
-		if k.awaitCompacted(c.Nodes[1]); replicaID(c, 1) != replicaOn(2) {
+		if k.awaitCompacted(c.Node(2)); replicaID(c, 2) != replicaOn(2) {
 			c.T.Error("the replica was rebuilt")
 		}
 	})
@@ -210,40 +209,40 @@ func TestScrubberRewritesLostManifest(t *testing.T) {
 // moves to a fourth node.
 func TestCompactedPartitionOutlivesAllItsDisks(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
-		c := &nodetest.Cluster{T: t, Net: memnet.New(), Nodes: make([]*nodetest.Node, 4)}
+		c := nodetest.NewCluster(t, 4)
 		defer c.StopAll()
 		addresses := []string{"a:9192", "b:9192", "c:9192", "d:9192"}
-		launch := func(i int, flags node.Config) {
-			flags.PeerAddress = addresses[i]
+		launch := func(id int32, flags node.Config) {
+			flags.PeerAddress = addresses[id-1]
 			s := c.Launch(memfs.New(), flags)
 			t.Cleanup(s.Cancel)
-			c.Set(i, s.WantNode(int32(i+1)))
+			c.Set(id, s.WantNode(id))
 		}
 		var k *keyedTopic
 		moveTo := func(nodes ...int32) {
-			nodetest.Reassign(t, c.Nodes[0], k.topic, nodes...)
-			awaitVoters(t, c.Nodes[0], k.topic, 3, 3)
+			nodetest.Reassign(t, c.Node(1), k.topic, nodes...)
+			awaitVoters(t, c.Node(1), k.topic, 3, 3)
 		}
-		launch(0, node.Config{Founders: addresses[:1]})
-		k = newKeyedTopic(t, c.Nodes[0], 1)
-		k.write(c.Nodes[0], 20)
-		k.awaitCompacted(c.Nodes[0])
-		launch(1, node.Config{Join: addresses[:1]})
+		launch(1, node.Config{Founders: addresses[:1]})
+		k = newKeyedTopic(t, c.Node(1), 1)
+		k.write(c.Node(1), 20)
+		k.awaitCompacted(c.Node(1))
 		launch(2, node.Config{Join: addresses[:1]})
-		moveTo(1, 2, 3)
-		for i := range 3 {
-			k.awaitCompacted(c.Nodes[:3]...)
-			c.Net.Isolate(addresses[i])
-			c.Stop(i)
-			launch(i, node.Config{Join: slices.Delete(slices.Clone(addresses[:3]), i, i+1), NodeID: int32(i + 1)})
-			awaitVoters(t, c.Nodes[i], k.topic, 3, 3)
-		}
 		launch(3, node.Config{Join: addresses[:1]})
+		moveTo(1, 2, 3)
+		for _, id := range nodetest.IDs(1, 3) {
+			k.awaitCompacted(c.Nodes(1, 2, 3)...)
+			c.Net.Isolate(addresses[id-1])
+			c.Stop(id)
+			launch(id, node.Config{Join: slices.Delete(slices.Clone(addresses[:3]), int(id-1), int(id)), NodeID: id})
+			awaitVoters(t, c.Node(id), k.topic, 3, 3)
+		}
+		launch(4, node.Config{Join: addresses[:1]})
 		moveTo(4, 2, 3)
-		k.awaitCompacted(c.Nodes[1:]...)
+		k.awaitCompacted(c.Nodes(nodetest.IDs(2, c.Size())...)...)
 		var leader *nodetest.Node
 		nodetest.Eventually(t, "a leader", func() bool {
-			return slices.ContainsFunc(c.Nodes[1:], func(n *nodetest.Node) bool {
+			return slices.ContainsFunc(c.Nodes(nodetest.IDs(2, c.Size())...), func(n *nodetest.Node) bool {
 				p, _ := n.Partition(k.topic.ID, 0)
 				leader = n
 				return p.Status().Ready

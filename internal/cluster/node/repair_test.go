@@ -15,12 +15,12 @@ import (
 )
 
 // diverge restarts a node with a wrong producer state, and lets the replicas compare theirs.
-func diverge(c *nodetest.Corruptible, victim int) {
+func diverge(c *nodetest.Corruptible, victim int32) {
 	t := c.T
 	t.Helper()
 	c.Stop(victim)
-	names := nodetest.FilesOf(t, c.FS[victim], 1, ".base")
-	snap, err := snapshot.Read(c.FS[victim], names[len(names)-1], sections.Schema)
+	names := nodetest.FilesOf(t, c.Disk(victim), 1, ".base")
+	snap, err := snapshot.Read(c.Disk(victim), names[len(names)-1], sections.Schema)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,10 +30,10 @@ func diverge(c *nodetest.Corruptible, victim int) {
 	}
 	table.RaiseAllWatermarks()
 	snap.Body = table.AppendTo(nil)
-	if err := errors.Join(snapshot.Write(c.FS[victim], filepath.Dir(names[0]), snap), c.Start(victim)); err != nil {
+	if err := errors.Join(snapshot.Write(c.Disk(victim), filepath.Dir(names[0]), snap), c.Start(victim)); err != nil {
 		t.Fatal(err)
 	}
-	c.AwaitLeader(0)
+	c.AwaitLeader(1)
 	nodetest.Advance(repair.ComparisonInterval)
 	c.Produce(1) // after a checksum entry
 	nodetest.Advance(2 * repair.ComparisonInterval)
@@ -42,7 +42,7 @@ func diverge(c *nodetest.Corruptible, victim int) {
 // A replica whose producer state a majority contradicts is rebuilt, also if it leads.
 func TestDivergedReplicaIsRebuilt(t *testing.T) {
 	t.Parallel()
-	for name, victim := range map[string]int{"leader": 0, "follower": 2} {
+	for name, victim := range map[string]int32{"leader": 1, "follower": 3} {
 		t.Run(name, func(t *testing.T) {
 			nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
 				diverge(c, victim)

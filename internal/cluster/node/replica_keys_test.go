@@ -20,7 +20,7 @@ func TestKeyMergeIsPaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 1)
 		defer c.StopAll()
-		n := c.Nodes[0]
+		n := c.Node(1)
 		pause := n.KeyMergePause()
 		nodetest.Advance(50 * time.Millisecond)
 		began := time.Now()
@@ -42,8 +42,8 @@ func TestIdlePartitionExpiresItsKeys(t *testing.T) {
 			cfg.Settings.RetentionInterval, cfg.Settings.ProducerExpiryInterval = time.Hour, time.Hour
 		})
 		defer c.StopAll()
-		topic := c.CreateOn("payments", map[string]string{"dedup.by": "content", "dedup.window.ms": "60000"}, 0, 1, 2)
-		leader := c.Nodes[c.Leader(topic, 0)]
+		topic := c.CreateOn("payments", map[string]string{"dedup.by": "content", "dedup.window.ms": "60000"}, 1, 2, 3)
+		leader := c.Node(c.Leader(topic, 0))
 		const encodedRecord = "\x0e\x00\x00\x00\x01\x02v\x00" // a null key and the value v
 		acked := make(nodetest.Acks, 1)
 		nodetest.Submit(t, leader, topic, nodetest.SubmissionOf(t, nodetest.ProducerID(t, leader), 0, acked, encodedRecord))
@@ -53,7 +53,7 @@ func TestIdlePartitionExpiresItsKeys(t *testing.T) {
 		for _, want := range []int64{3, 0} {
 			nodetest.Advance(time.Second)
 			var held int64
-			for _, n := range c.Nodes {
+			for _, n := range c.All() {
 				r, _ := n.Partition(topic.ID, 0)
 				held += r.Status().KeysHeld
 			}

@@ -15,8 +15,8 @@ func TestKeyTotalsBeginAtClusterVersion3(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1)
 		defer c.StopAll()
-		nodetest.MustSucceed(t, c.Nodes[0].FinalizeTo(t.Context(), metadata.Version2, nil))
-		topic := c.CreateOn("payments", map[string]string{"dedup.by": "key"}, 0, 1, 2)
+		nodetest.MustSucceed(t, c.Node(1).FinalizeTo(t.Context(), metadata.Version2, nil))
+		topic := c.CreateOn("payments", map[string]string{"dedup.by": "key"}, 1, 2, 3)
 		leader := c.Leader(topic, 0)
 		wantTotalsAfter := func(records []int, want keyrules.Counts) {
 			t.Helper()
@@ -24,15 +24,15 @@ func TestKeyTotalsBeginAtClusterVersion3(t *testing.T) {
 				nodetest.MustSucceed(t, (<-c.SubmitTo(leader, topic, 0, nodetest.KeyedBatch(r), nil)).Err)
 			}
 			nodetest.Advance(time.Second)
-			for _, n := range c.Nodes {
+			for _, n := range c.All() {
 				if p, _ := n.Partition(topic.ID, 0); p.Status().KeyTotals != want {
 					t.Errorf("node %d: totals = %+v, want %+v", n.NodeID(), p.Status().KeyTotals, want)
 				}
 			}
 		}
 		wantTotalsAfter([]int{0, 0}, keyrules.Counts{})
-		nodetest.MustSucceed(t, finalize(t, c.Nodes[(leader+1)%3]))
-		for _, n := range c.Nodes {
+		nodetest.MustSucceed(t, finalize(t, c.Node(nodetest.NextOfThree(leader))))
+		for _, n := range c.All() {
 			if version := n.Topics().Version(); version != metadata.VersionMax {
 				t.Errorf("node %d is still at version %d", n.NodeID(), version)
 			}

@@ -31,7 +31,7 @@ func TestPartitionFollowsItsPlacement(t *testing.T) {
 	t.Parallel()
 	nodetest.WithMovingPartition(t, []int32{1}, func(t *testing.T, m *nodetest.MovingPartition) {
 		first := m.Placement().Wanted[0]
-		want, _ := nodetest.ReadAll(t, m.Nodes[0], m.Topic())
+		want, _ := nodetest.ReadAll(t, m.Node(1), m.Topic())
 		for _, nodes := range [][]int32{{2}, {2, 3, 1}, {3, 1}, {2, 3}, {1}} {
 			m.MoveTo(nodes...)
 			m.Write()
@@ -43,7 +43,7 @@ func TestPartitionFollowsItsPlacement(t *testing.T) {
 		if last := m.Placement().Wanted[0]; last <= first {
 			t.Errorf("replica ID after the return = %x, want more than %x", last, first)
 		}
-		if got, offsets := nodetest.ReadAll(t, m.Nodes[0], m.Topic()); !bytes.HasPrefix(got, want) || len(offsets) != int(m.Written) {
+		if got, offsets := nodetest.ReadAll(t, m.Node(1), m.Topic()); !bytes.HasPrefix(got, want) || len(offsets) != int(m.Written) {
 			t.Errorf("%d batches after the moves, want %d that start with the first one", len(offsets), m.Written)
 		}
 	})
@@ -56,9 +56,9 @@ func TestMovedReplicaGetsAndGivesUpLeadership(t *testing.T) {
 		m.MoveTo(2, 1, 3)
 		awaitPlaced(m, 2, 1, 3)
 		topic := m.Topic()
-		nodetest.Eventually(t, "the preferred replica leads", func() bool { return m.Leader(topic, 0) == 1 })
+		nodetest.Eventually(t, "the preferred replica leads", func() bool { return m.Leader(topic, 0) == 2 })
 		awaitPlaced(m, 2, 1, 3)
-		if m.Nodes[1].Drain(t.Context()); leading(m.Nodes[1], topic) > 0 {
+		if m.Node(2).Drain(t.Context()); leading(m.Node(2), topic) > 0 {
 			t.Error("the drained node still leads")
 		}
 	})
@@ -69,18 +69,18 @@ func TestReplicaIsKeptUntilItsTombstone(t *testing.T) {
 	t.Parallel()
 	nodetest.WithMovingPartition(t, []int32{1}, func(t *testing.T, m *nodetest.MovingPartition) {
 		first := m.Placement().Wanted[0]
-		m.Stop(2)
+		m.Stop(3)
 		m.MoveTo(3)
 		nodetest.Advance(10 * time.Second)
-		m.Stop(0)
-		m.Restart(0)
+		m.Stop(1)
+		m.Restart(1)
 		m.Write()
-		if moving := m.Nodes[0].Stats().Reassigning; moving != 1 {
+		if moving := m.Node(1).Stats().Reassigning; moving != 1 {
 			t.Errorf("reassigning partitions = %d, want 1", moving)
 		}
 		m.MoveTo()
 		awaitPlaced(m, 1)
-		m.Restart(2)
+		m.Restart(3)
 		awaitPlaced(m, 1)
 		if id := m.Placement().Wanted[0]; id != first {
 			t.Errorf("replica ID after the cancellation = %x, want %x", id, first)
@@ -96,28 +96,28 @@ func TestTombstoneArrivesInMetadataSnapshot(t *testing.T) {
 		m.Configure = func(cfg *node.Config) { cfg.Settings.SegmentEntries = 16 }
 		m.StopAll()
 		m.StartAll()
-		m.Stop(2)
+		m.Stop(3)
 		m.MoveTo(1, 2)
 		awaitPlaced(m, 1, 2)
 		for topic, i := m.Topic(), 0; i < 60; i++ {
-			if err := m.Nodes[0].AlterTopic(t.Context(), topic, set(map[string]string{"retention.ms": fmt.Sprint(1<<30 + i)})); err != nil {
+			if err := m.Node(1).AlterTopic(t.Context(), topic, set(map[string]string{"retention.ms": fmt.Sprint(1<<30 + i)})); err != nil {
 				t.Fatal(err)
 			}
 		}
 		m.StopAll() // the leader would keep the log for node 3
-		m.MustRestart(0, 1)
+		m.MustRestart(1, 2)
 		var installed atomic.Bool
-		m.FS[2] = errfs.Wrap(m.FS[2], nodetest.OnOp(func(op errfs.Op) {
+		m.SetDisk(3, errfs.Wrap(m.Disk(3), nodetest.OnOp(func(op errfs.Op) {
 			if strings.Contains(op.Path, ".arrived") {
 				installed.Store(true)
 			}
-		}))
-		m.Restart(2)
+		})))
+		m.Restart(3)
 		if awaitPlaced(m, 1, 2); !installed.Load() {
 			t.Error("the node caught up without a snapshot")
 		}
-		m.Stop(2)
-		if found, err := offline.Inspect(nodetest.OfflineEnv(m.FS[2], 0), nodetest.Config.Dir); err != nil || len(found.Groups) != 1 || len(found.Warnings) > 0 {
+		m.Stop(3)
+		if found, err := offline.Inspect(nodetest.OfflineEnv(m.Disk(3), 0), nodetest.Config.Dir); err != nil || len(found.Groups) != 1 || len(found.Warnings) > 0 {
 			t.Errorf("inspection = %+v, %v, want only the metadata group", found, err)
 		}
 	})
@@ -129,17 +129,17 @@ func TestReplacedDiskGetsNewReplicas(t *testing.T) {
 	t.Parallel()
 	nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
 		old, _ := m.Placement().On(3)
-		m.Stop(2)
+		m.Stop(3)
 		nodetest.Advance(10 * time.Second)
 		creating := make(chan struct{})
-		m.FS[2] = errfs.Wrap(memfs.New(), nodetest.OnOp(func(op errfs.Op) {
+		m.SetDisk(3, errfs.Wrap(memfs.New(), nodetest.OnOp(func(op errfs.Op) {
 			if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, datadir.GroupName(m.Group)) {
 				<-creating
 			}
-		}))
-		m.Restart(2)
+		})))
+		m.Restart(3)
 		nodetest.Advance(3 * time.Second)
-		n := m.Nodes[2]
+		n := m.Node(3)
 		if reason := n.MissingRedundancy(); !strings.HasSuffix(reason, "in 1 partition") {
 			t.Errorf("missing redundancy = %q, want 1 partition", reason)
 		}
@@ -159,9 +159,9 @@ func TestManyPartitionsMoveAtOnce(t *testing.T) {
 	t.Parallel()
 	const count = 40
 	nodetest.WithMovingPartition(t, []int32{1, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
-		m.MustStartAt(3, "node4:9192", m.Founders[0])
-		topic := m.Create(0, node.NewTopic{Name: "many", Assignment: slices.Repeat([][]int32{{1}}, count)})
-		defer m.Net.Hold(m.Founders[2], m.Founders[0])()
+		m.MustStartAt(4, "node4:9192", m.Address(1))
+		topic := m.Create(1, node.NewTopic{Name: "many", Assignment: slices.Repeat([][]int32{{1}}, count)})
+		defer m.Net.Hold(m.Address(3), m.Address(1))()
 		m.MoveTo(1, 2)
 		for _, target := range []int32{4, 2} {
 			n, command := m.Current(), &metadata.Reassign{}
@@ -182,7 +182,7 @@ func TestManyPartitionsMoveAtOnce(t *testing.T) {
 				t.Errorf("the moves to node %d took %v and %d metadata entries", target, took, entries)
 			}
 			nodetest.Eventually(t, "the new node leads", func() bool {
-				return leading(m.Nodes[target-1], topic) == count
+				return leading(m.Node(target), topic) == count
 			})
 		}
 	})
@@ -192,7 +192,7 @@ func TestManyPartitionsMoveAtOnce(t *testing.T) {
 func TestOldReplicaIDsAreNeverOpened(t *testing.T) {
 	t.Parallel()
 	nodetest.WithMovingPartition(t, []int32{1}, func(t *testing.T, m *nodetest.MovingPartition) {
-		n, topic, old := m.Nodes[0], m.Topic(), m.Placement().Wanted[0]
+		n, topic, old := m.Node(1), m.Topic(), m.Placement().Wanted[0]
 		replaced := localreplicas.New(1, metadata.IncarnationOf(old)+1, localreplicas.NewLimit(1), nil)
 		replaced.Add(topic, nil)
 		for slot := range replaced.Slots() {
@@ -216,11 +216,11 @@ func crashDuring(t *testing.T, change func(*nodetest.MovingPartition), nodes ...
 	t.Parallel()
 	for at, crashed := 1, true; crashed; at += nodetest.CrashStride {
 		nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
-			m.Stop(2)
+			m.Stop(3)
 			var mu sync.Mutex
 			var image *memfs.FS
-			mem, left := m.FS[2].(*memfs.FS), -1
-			m.FS[2] = errfs.Wrap(mem, nodetest.OnOp(func(op errfs.Op) {
+			mem, left := m.Disk(3).(*memfs.FS), -1
+			m.SetDisk(3, errfs.Wrap(mem, nodetest.OnOp(func(op errfs.Op) {
 				changes := slices.Contains([]errfs.Kind{errfs.OpMkdirAll, errfs.OpRename, errfs.OpRemove, errfs.OpSyncDir}, op.Kind)
 				mu.Lock()
 				defer mu.Unlock()
@@ -228,13 +228,13 @@ func crashDuring(t *testing.T, change func(*nodetest.MovingPartition), nodes ...
 					return
 				}
 				if left--; left == 0 {
-					m.Net.Isolate(m.Founders[2])
+					m.Net.Isolate(m.Address(3))
 					image = mem.CrashClone(50, rand.New(rand.NewPCG(1, uint64(at))))
 				}
-			}))
-			m.Restart(2)
+			})))
+			m.Restart(3)
 			awaitPlaced(m, 1, 2, 3)
-			old := m.Nodes[2].Parts().Placer.ReplicaID(m.ID)
+			old := m.Node(3).Parts().Placer.ReplicaID(m.ID)
 			mu.Lock()
 			left = at
 			mu.Unlock()
@@ -244,15 +244,15 @@ func crashDuring(t *testing.T, change func(*nodetest.MovingPartition), nodes ...
 			crashed, left = image != nil, -1
 			mu.Unlock()
 			if crashed {
-				m.Stop(2)
-				m.FS[2] = image
-				m.Boots[2]++
-				m.Restart(2)
+				m.Stop(3)
+				m.SetDisk(3, image)
+				m.Reboot(3)
+				m.Restart(3)
 			} else if at < 5 {
 				t.Errorf("only %d operations", at-1)
 			}
 			awaitPlaced(m, nodes...)
-			if recorded, _ := m.Nodes[2].Parts().Dir.State.Group(m.Group); recorded.Live && recorded.Replica <= old || recorded.Replica < old {
+			if recorded, _ := m.Node(3).Parts().Dir.State.Group(m.Group); recorded.Live && recorded.Replica <= old || recorded.Replica < old {
 				t.Errorf("crash at operation %d: the state file has %+v after replica %x", at, recorded, old)
 			}
 		})
@@ -264,5 +264,5 @@ func TestCrashWhileReplicaIsRemoved(t *testing.T) {
 }
 
 func TestCrashWhileReplicaIsRebuilt(t *testing.T) {
-	crashDuring(t, func(m *nodetest.MovingPartition) { m.Nodes[2].RequestRebuild(m.ID, errors.New("test")) }, 1, 2, 3)
+	crashDuring(t, func(m *nodetest.MovingPartition) { m.Node(3).RequestRebuild(m.ID, errors.New("test")) }, 1, 2, 3)
 }

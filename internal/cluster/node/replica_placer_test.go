@@ -21,23 +21,23 @@ func TestReturningNodeFollowsMissedMoves(t *testing.T) {
 		t.Run(fmt.Sprint(last), func(t *testing.T) {
 			nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
 				awaitPlaced(m, 1, 2, 3)
-				m.Stop(2)
+				m.Stop(3)
 				m.MoveTo(1, 2)
 				awaitPlaced(m, 1, 2)
 				m.MoveTo(1, 2, 3)
-				padMetadata(t, m.Nodes[0])
+				padMetadata(t, m.Node(1))
 				m.MoveTo(1, 2)
 				awaitPlaced(m, 1, 2)
 				m.MoveTo(last...)
 				created := 0
-				m.FS[2] = errfs.Wrap(m.FS[2], nodetest.OnOp(func(op errfs.Op) {
+				m.SetDisk(3, errfs.Wrap(m.Disk(3), nodetest.OnOp(func(op errfs.Op) {
 					if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, datadir.GroupName(m.Group)) {
 						created++
 					}
-				}))
-				m.Restart(2)
+				})))
+				m.Restart(3)
 				awaitPlaced(m, last...)
-				if m.Stop(2); created != len(last)-2 {
+				if m.Stop(3); created != len(last)-2 {
 					t.Errorf("%d directories were created, want %d", created, len(last)-2)
 				}
 			})
@@ -50,31 +50,31 @@ func TestReturningNodeFollowsMissedMoves(t *testing.T) {
 func TestRebuildSetsReplicaAside(t *testing.T) {
 	t.Parallel()
 	nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
-		m.Stop(2)
+		m.Stop(3)
 		var setAside atomic.Bool
 		creating := make(chan struct{})
-		m.FS[2] = errfs.Wrap(m.FS[2], nodetest.OnOp(func(op errfs.Op) {
+		m.SetDisk(3, errfs.Wrap(m.Disk(3), nodetest.OnOp(func(op errfs.Op) {
 			if strings.Contains(op.Path, ".aside") {
 				setAside.Store(true)
 			} else if op.Kind == errfs.OpCreate && strings.Contains(op.Path, datadir.GroupName(m.Group)) && setAside.Load() {
 				<-creating
 			}
-		}))
-		m.Restart(2)
+		})))
+		m.Restart(3)
 		awaitPlaced(m, 1, 2, 3)
-		n, old := m.Nodes[2], m.Nodes[2].Parts().Placer.ReplicaID(m.ID)
-		m.Stop(1)
+		n, old := m.Node(3), m.Node(3).Parts().Placer.ReplicaID(m.ID)
+		m.Stop(2)
 		nodetest.Advance(time.Second)
 		n.RequestRebuild(m.ID, errors.New("test"))
 		if nodetest.Advance(10 * time.Second); !m.Placement().Settled() || n.Parts().Placer.ReplicaID(m.ID) != old {
 			t.Fatal("the replica was given up while another one was down")
 		}
-		m.Restart(1)
+		m.Restart(2)
 		nodetest.Eventually(t, "the directory is set aside", func() bool {
-			return len(m.Dirs(2)) == 2 && n.Stats().ReplicasRebuilt == 1
+			return len(m.Dirs(3)) == 2 && n.Stats().ReplicasRebuilt == 1
 		})
-		if nodetest.Advance(10 * time.Second); len(m.Dirs(2)) != 2 || m.Placement().Settled() {
-			t.Errorf("directories %v while the new replica cannot vote, want the old one too", m.Dirs(2))
+		if nodetest.Advance(10 * time.Second); len(m.Dirs(3)) != 2 || m.Placement().Settled() {
+			t.Errorf("directories %v while the new replica cannot vote, want the old one too", m.Dirs(3))
 		}
 		close(creating)
 		awaitPlaced(m, 1, 2, 3)
@@ -90,7 +90,7 @@ func awaitPlaced(m *nodetest.MovingPartition, nodes ...int32) {
 	m.AwaitSettled(nodes...)
 
 	placement := m.Placement()
-	for _, n := range m.Nodes {
+	for _, n := range m.All() {
 		if n == nil {
 			continue
 		}

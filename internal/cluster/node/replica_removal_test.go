@@ -20,7 +20,6 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
-	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -28,23 +27,23 @@ import (
 // the deleted topic, or leaves its files behind.
 func restartWatched(t *testing.T, c *nodetest.Cluster, disk *memfs.FS, deleted *metadata.Topic) {
 	t.Helper()
-	c.Logs = make([]logtest.Buffer, len(c.Nodes))
-	c.FS[0] = errfs.Wrap(disk, nodetest.OnOp(func(op errfs.Op) {
+	c.CollectLogs()
+	c.SetDisk(1, errfs.Wrap(disk, nodetest.OnOp(func(op errfs.Op) {
 		for _, p := range deleted.Partitions {
 			if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, datadir.GroupName(seglog.GroupID(p.Group))) {
 				t.Errorf("deleted replica %s is created", op.Path)
 			}
 		}
-	}))
-	if err := c.Start(0); err != nil {
+	})))
+	if err := c.Start(1); err != nil {
 		t.Fatal(err)
 	}
 	nodetest.Eventually(t, "only the live partition has files", func() bool {
 		return len(nodetest.GroupDirs(t, disk)) == 1
 	})
-	c.Leader(c.AwaitTopic(0, "stays"), 0)
-	c.Stop(0)
-	if log := c.Logs[0].String(); strings.Contains(log, "level=ERROR") {
+	c.Leader(c.AwaitTopic(1, "stays"), 0)
+	c.Stop(1)
+	if log := c.Log(1).String(); strings.Contains(log, "level=ERROR") {
 		t.Errorf("the start logged an error:\n%s", log)
 	}
 }
@@ -75,24 +74,24 @@ func TestReplayDoesNotReviveDeletedReplicas(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := nodetest.StartCluster(t, 3)
 				defer c.StopAll()
-				c.Create(0, nodetest.NewTopic("stays", 1, 3))
+				c.Create(1, nodetest.NewTopic("stays", 1, 3))
 				if history == "never created" {
-					c.Stop(0)
+					c.Stop(1)
 				}
-				gone := c.Create(1, nodetest.NewTopic("gone", 3, 3))
+				gone := c.Create(2, nodetest.NewTopic("gone", 3, 3))
 				if history != "never created" {
 					nodetest.Eventually(t, "node 1 has the replicas", func() bool {
-						return len(nodetest.GroupDirs(t, c.FS[0])) == 4
+						return len(nodetest.GroupDirs(t, c.Disk(1))) == 4
 					})
 					synctest.Wait()
-					c.Stop(0)
+					c.Stop(1)
 				}
-				padMetadata(t, c.Nodes[1])
-				nodetest.DeleteTopic(t, c.Nodes[1], "gone")
+				padMetadata(t, c.Node(2))
+				nodetest.DeleteTopic(t, c.Node(2), "gone")
 				if history == "removed without a commit index" {
-					deleteOffline(t, c.FS[0], gone)
+					deleteOffline(t, c.Disk(1), gone)
 				}
-				restartWatched(t, c, c.FS[0].(*memfs.FS), gone)
+				restartWatched(t, c, c.Disk(1).(*memfs.FS), gone)
 			})
 		})
 	}
@@ -113,32 +112,32 @@ func TestCrashDuringRemoval(t *testing.T) {
 func crashDuringRemoval(t *testing.T, count int) {
 	c := nodetest.StartCluster(t, count)
 	defer c.StopAll()
-	c.Create(0, nodetest.NewTopic("stays", 1, int16(count)))
-	gone := c.Create(0, nodetest.NewTopic("gone", 2, int16(count)))
-	c.Stop(0)
+	c.Create(1, nodetest.NewTopic("stays", 1, int16(count)))
+	gone := c.Create(1, nodetest.NewTopic("gone", 2, int16(count)))
+	c.Stop(1)
 
-	mem, rng := c.FS[0].(*memfs.FS), rand.New(rand.NewPCG(1, 2))
+	mem, rng := c.Disk(1).(*memfs.FS), rand.New(rand.NewPCG(1, 2))
 	var mu sync.Mutex
 	var crashes []*memfs.FS
 	armed := false
 	arm := func(on bool) { mu.Lock(); defer mu.Unlock(); armed = on }
-	c.FS[0] = errfs.Wrap(mem, nodetest.OnOp(func(op errfs.Op) {
+	c.SetDisk(1, errfs.Wrap(mem, nodetest.OnOp(func(op errfs.Op) {
 		mu.Lock()
 		defer mu.Unlock()
 		if armed && op.Kind != errfs.OpSpace {
 			crashes = append(crashes, mem.CrashClone([]int{0, 50, 100}[len(crashes)%3], rng))
 		}
-	}))
-	if err := c.Start(0); err != nil {
+	})))
+	if err := c.Start(1); err != nil {
 		t.Fatal(err)
 	}
 	arm(true)
-	nodetest.DeleteTopic(t, c.Nodes[0], "gone")
-	deletedAt := c.Nodes[0].Metadata().Applied()
-	c.Nodes[0].AwaitRemoval()
+	nodetest.DeleteTopic(t, c.Node(1), "gone")
+	deletedAt := c.Node(1).Metadata().Applied()
+	c.Node(1).AwaitRemoval()
 	arm(false)
 	crashes = append(crashes, mem.CrashClone(0, rng))
-	c.Stop(0)
+	c.Stop(1)
 
 	begun := 0
 	for i, disk := range crashes {
@@ -155,7 +154,7 @@ func crashDuringRemoval(t *testing.T, count int) {
 		}
 		if count == 1 {
 			// in a cluster, going back to an earlier disk would lose acknowledged entries
-			c.Boots[0] = 1
+			c.SetBoot(1, 1)
 			restartWatched(t, c, disk, gone)
 		}
 	}

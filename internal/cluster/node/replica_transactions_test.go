@@ -24,7 +24,7 @@ func TestTransactionsTopicFollowsSettings(t *testing.T) {
 			})
 		})
 		defer c.StopAll()
-		n := c.Nodes[0]
+		n := c.Node(1)
 		if _, err := n.InternalTopic(t.Context(), metadata.TransactionsTopic); !errors.Is(err, txn.ErrDisabled) || n.Topics().HasTransactions() {
 			t.Errorf("TransactionsTopic = %v, want %v", err, txn.ErrDisabled)
 		}
@@ -51,14 +51,14 @@ func TestTransactionalIDsExpireByTheLongestSetting(t *testing.T) {
 			cfg.Settings.TransactionalIDExpiration = time.Hour
 		})
 		defer c.StopAll()
-		c.Stop(2)
+		c.Stop(3)
 		c.Configure = func(cfg *node.Config) { cfg.Settings.TransactionalIDExpiration = 3 * time.Hour }
-		if err := c.Start(2); err != nil {
+		if err := c.Start(3); err != nil {
 			t.Fatal(err)
 		}
-		c.Stop(2)
+		c.Stop(3)
 		nodetest.Advance(5 * time.Second)
-		if cutoff, err := c.Nodes[0].TransactionExpiryCutoff(t.Context()); err != nil || time.Since(cutoff).Round(time.Minute) != 3*time.Hour {
+		if cutoff, err := c.Node(1).TransactionExpiryCutoff(t.Context()); err != nil || time.Since(cutoff).Round(time.Minute) != 3*time.Hour {
 			t.Errorf("cutoff = %v ago, %v, want 3 hours", time.Since(cutoff), err)
 		}
 	})
@@ -69,13 +69,13 @@ func TestRecoveryWarnsOfTornTransactions(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) { cfg.Settings.TransactionsPartitions = 1 })
 		defer c.StopAll()
 		m := c.WithPartitionOn(2, 3)
-		m.Stop(2)
+		m.Stop(3)
 		nodetest.Advance(5 * time.Second)
 		for _, want := range []bool{false, true} {
-			if r, err := c.Nodes[0].Admin.PlanRecovery(t.Context(), nodetest.Lose(3)); err != nil || r.TearsTransactions != want {
+			if r, err := c.Node(1).Admin.PlanRecovery(t.Context(), nodetest.Lose(3)); err != nil || r.TearsTransactions != want {
 				t.Errorf("PlanRecovery = %+v, %v, want TearsTransactions = %t", r, err, want)
 			}
-			nodetest.EnableTransactions(t, c.Nodes[0])
+			nodetest.EnableTransactions(t, c.Node(1))
 		}
 	})
 }
@@ -120,7 +120,7 @@ func TestLeaderCallMessagesAreRelayed(t *testing.T) {
 				t.Fatalf("with the link %s: sent = %t, want a message from node 2 and one from node 3", link, sent)
 			}
 			if link == "up" {
-				linkFaults["both ways"](c, c.Founders[1], c.Founders[2])
+				linkFaults["both ways"](c, c.Address(2), c.Address(3))
 			}
 		}
 	})

@@ -22,9 +22,9 @@ import (
 // metadataFollower returns a node that does not lead the metadata group, once all nodes have registered.
 func metadataFollower(c *nodetest.Cluster) *nodetest.Node {
 	c.T.Helper()
-	nodetest.Eventually(c.T, "a metadata leader", func() bool { return c.Nodes[0].Metadata().Leader() != 0 })
-	n := c.Nodes[int(c.Nodes[0].Metadata().Leader())%len(c.Nodes)]
-	nodetest.Eventually(c.T, "all registrations", func() bool { return len(n.Brokers()) == len(c.Nodes) })
+	nodetest.Eventually(c.T, "a metadata leader", func() bool { return c.Node(1).Metadata().Leader() != 0 })
+	n := c.Node(nodetest.NthNode(int(c.Node(1).Metadata().Leader()), c.Size()))
+	nodetest.Eventually(c.T, "all registrations", func() bool { return len(n.Brokers()) == c.Size() })
 	return n
 }
 
@@ -82,7 +82,7 @@ func TestConcurrentChangesShareMetadataRounds(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
 		n := metadataFollower(c)
-		topic := c.Create(int(n.NodeID())-1, nodetest.NewTopic("payments", 1, 1))
+		topic := c.Create(n.NodeID(), nodetest.NewTopic("payments", 1, 1))
 		began := time.Now()
 		concurrently(t, 1000, func(i int) error {
 			if i%2 == 0 {
@@ -103,19 +103,19 @@ func TestElectLeaderAfterTimeoutTransfersNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
+		topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}})
 		nodetest.Advance(2 * leadership.RebalanceDelay)
-		if err := c.Nodes[0].Transfer(1, 2); err != nil {
+		if err := c.Node(1).Transfer(1, 2); err != nil {
 			t.Fatal(err)
 		}
 		nodetest.Advance(leadership.TransferTimeout)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if err := c.Nodes[1].ElectLeader(ctx, topic, 0); !errors.Is(err, context.Canceled) {
+		if err := c.Node(2).ElectLeader(ctx, topic, 0); !errors.Is(err, context.Canceled) {
 			t.Errorf("ElectLeader = %v, want context.Canceled", err)
 		}
 		nodetest.Advance(leadership.TransferTimeout)
-		if leader := c.Leader(topic, 0) + 1; leader != 2 {
+		if leader := c.Leader(topic, 0); leader != 2 {
 			t.Errorf("leader = %d, want 2", leader)
 		}
 	})
@@ -128,7 +128,7 @@ func TestTimeoutWithoutAMajorityHasAMessageForClients(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
 		n := metadataFollower(c)
-		defer c.Net.Freeze(c.Founders[n.NodeID()-1])()
+		defer c.Net.Freeze(c.Address(n.NodeID()))()
 		for _, x := range []struct {
 			timeout time.Duration
 			want    string
@@ -154,7 +154,7 @@ func TestConcurrentlyAddedPartitionsAreBalanced(t *testing.T) {
 		n := metadataFollower(c)
 		topics := make([]*metadata.Topic, 6)
 		for i := range topics {
-			topics[i] = c.Create(int(n.NodeID())-1, nodetest.NewTopic(fmt.Sprint("topic", i), 1, 1))
+			topics[i] = c.Create(n.NodeID(), nodetest.NewTopic(fmt.Sprint("topic", i), 1, 1))
 		}
 		commands := make([]*metadata.AddPartitions, len(topics))
 		concurrently(t, len(topics), func(i int) (err error) {

@@ -39,13 +39,13 @@ func TestDynamicSettingsReachAllReplicas(t *testing.T) {
 		c.Configure = func(cfg *node.Config) { cfg.Settings.SegmentEntries, cfg.Settings.MessageBytes = 16, 5000 }
 		c.StopAll()
 		c.StartAll()
-		topic := c.Create(0, nodetest.NewTopic("payments", 2, 3))
+		topic := c.Create(1, nodetest.NewTopic("payments", 2, 3))
 		sizes := func(want ...int) {
 			t.Helper()
-			for i, n := range c.Nodes {
-				nodetest.Eventually(t, fmt.Sprintf("%d on node %d", want[i], i+1), func() bool {
+			for id, n := range c.All() {
+				nodetest.Eventually(t, fmt.Sprintf("%d on node %d", want[id-1], id), func() bool {
 					s := effectiveSettingsOf(n, topic)
-					return s != nil && s.MaxMessageBytes == want[i]
+					return s != nil && s.MaxMessageBytes == want[id-1]
 				})
 			}
 		}
@@ -56,17 +56,17 @@ func TestDynamicSettingsReachAllReplicas(t *testing.T) {
 			}
 		}
 		sizes(5000, 5000, 5000)
-		alter(c.Nodes[1].AlterNodes(t.Context(), metadata.AllNodes, set(map[string]string{"message.max.bytes": "4000"})))
+		alter(c.Node(2).AlterNodes(t.Context(), metadata.AllNodes, set(map[string]string{"message.max.bytes": "4000"})))
 		sizes(4000, 4000, 4000)
-		alter(c.Nodes[0].AlterNodes(t.Context(), 3, set(map[string]string{"message.max.bytes": "3000"})))
+		alter(c.Node(1).AlterNodes(t.Context(), 3, set(map[string]string{"message.max.bytes": "3000"})))
 		sizes(4000, 4000, 3000)
-		c.Stop(2)
+		c.Stop(3)
 		for i := range 100 {
-			alter(c.Nodes[i%2].AlterTopic(t.Context(), topic, set(map[string]string{"max.message.bytes": fmt.Sprint(2000 - i)})))
+			alter(c.Node(nodetest.NthNode(i, 2)).AlterTopic(t.Context(), topic, set(map[string]string{"max.message.bytes": fmt.Sprint(2000 - i)})))
 		}
-		alter(c.Start(2))
+		alter(c.Start(3))
 		sizes(1901, 1901, 1901)
-		leader := c.Nodes[c.Leader(topic, 0)]
+		leader := c.Node(c.Leader(topic, 0))
 		ack := make(nodetest.Acks, 1)
 		nodetest.Submit(t, leader, topic, nodetest.SubmissionOf(t, 1<<40, 0, ack, string(make([]byte, 1900))))
 		if a := <-ack; !errors.Is(a.Err, partition.ErrTooLarge) {
@@ -75,10 +75,10 @@ func TestDynamicSettingsReachAllReplicas(t *testing.T) {
 		c.StopAll()
 		c.StartAll()
 		sizes(1901, 1901, 1901)
-		alter(c.Nodes[2].AlterTopic(t.Context(), topic, metadata.Change{Replace: true}))
+		alter(c.Node(3).AlterTopic(t.Context(), topic, metadata.Change{Replace: true}))
 		sizes(4000, 4000, 3000)
-		alter(c.Nodes[2].AlterNodes(t.Context(), 3, metadata.Change{Unset: []string{"message.max.bytes"}}))
-		alter(c.Nodes[2].AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Replace: true}))
+		alter(c.Node(3).AlterNodes(t.Context(), 3, metadata.Change{Unset: []string{"message.max.bytes"}}))
+		alter(c.Node(3).AlterNodes(t.Context(), metadata.AllNodes, metadata.Change{Replace: true}))
 		sizes(5000, 5000, 5000)
 	})
 }
@@ -90,18 +90,18 @@ func TestAddPartitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		topic := c.Create(0, nodetest.NewTopic("payments", 2, 3))
+		topic := c.Create(1, nodetest.NewTopic("payments", 2, 3))
 		var all sync.WaitGroup
 		for i := range 9 {
 			all.Go(func() {
-				err := c.Nodes[i%3].AddPartitions(t.Context(), topic, 5, nil, false)
+				err := c.Node(nodetest.NthNode(i, 3)).AddPartitions(t.Context(), topic, 5, nil, false)
 				if err != nil && !errors.Is(err, metadata.ErrInvalidPartitions) {
 					t.Error(err)
 				}
 			})
 		}
 		all.Wait()
-		if err := c.Nodes[2].AddPartitions(t.Context(), topic, 6, [][]int32{{2, 3, 1}}, false); err != nil {
+		if err := c.Node(3).AddPartitions(t.Context(), topic, 6, [][]int32{{2, 3, 1}}, false); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 2 {
@@ -109,24 +109,24 @@ func TestAddPartitions(t *testing.T) {
 				c.StopAll()
 				c.StartAll()
 			}
-			grown := c.AwaitTopic(1, "payments")
+			grown := c.AwaitTopic(2, "payments")
 			if len(grown.Partitions) != 6 || grown.Partitions[5].Replicas[0] != 2 {
 				t.Fatalf("%+v", grown)
 			}
 			for p := range grown.Partitions {
-				leader := c.Nodes[c.Leader(grown, int32(p))]
+				leader := c.Node(c.Leader(grown, int32(p)))
 				if a := nodetest.ProduceAt(t, leader, grown, int32(p), 1<<40, int32(i)); a.Err != nil || int(a.Base) != i {
 					t.Errorf("partition %d: %+v", p, a)
 				}
 			}
 		}
-		if err := c.Nodes[1].DeleteTopic(t.Context(), c.AwaitTopic(1, "payments")); err != nil {
+		if err := c.Node(2).DeleteTopic(t.Context(), c.AwaitTopic(2, "payments")); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(30 * time.Second)
-		for i, n := range c.Nodes {
+		for id, n := range c.All() {
 			if left, err := n.Env.FS.List(n.Parts().Dir.GroupsDir()); err != nil || len(left) != 1 {
-				t.Errorf("node %d still has group directories %v, %v", i+1, left, err)
+				t.Errorf("node %d still has group directories %v, %v", id, left, err)
 			}
 		}
 	})

@@ -16,7 +16,7 @@ import (
 // awakeReplicas returns the number of replicas that are awake on the running nodes.
 func awakeReplicas(c *nodetest.Cluster) (count int) {
 	synctest.Wait()
-	for _, n := range c.Nodes {
+	for _, n := range c.All() {
 		if n != nil {
 			awake, _ := n.Parts().Members.Scheduler.Counts()
 			count += awake
@@ -29,7 +29,7 @@ func awakeReplicas(c *nodetest.Cluster) (count int) {
 func startSleeping(t *testing.T, partitions int32, configure func(*node.Config)) (*nodetest.Cluster, *metadata.Topic) {
 	t.Helper()
 	c := nodetest.StartClusterWith(t, 3, configure)
-	topic := c.Create(0, nodetest.NewTopic("idle", partitions, 3))
+	topic := c.Create(1, nodetest.NewTopic("idle", partitions, 3))
 	awaitSleep(c, topic, 1, 2, 3)
 	return c, topic
 }
@@ -45,7 +45,7 @@ func awaitSleep(c *nodetest.Cluster, topic *metadata.Topic, isr ...int32) time.D
 
 func ledBy(c *nodetest.Cluster, topic *metadata.Topic, isr []int32) bool {
 	for i := range int32(len(topic.Partitions)) {
-		if l := c.Nodes[0].Leadership(topic, i); !slices.Contains(isr, l.Leader) || !slices.Equal(l.InSync, isr) {
+		if l := c.Node(1).Leadership(topic, i); !slices.Contains(isr, l.Leader) || !slices.Equal(l.InSync, isr) {
 			return false
 		}
 	}
@@ -53,7 +53,7 @@ func ledBy(c *nodetest.Cluster, topic *metadata.Topic, isr []int32) bool {
 }
 
 func electionsWon(c *nodetest.Cluster) (count int64) {
-	for _, n := range c.Nodes {
+	for _, n := range c.All() {
 		if n != nil {
 			count += n.Leaders().ElectionsWon()
 		}
@@ -79,7 +79,7 @@ func TestIdlePartitionsSleepUntilWritten(t *testing.T) {
 		}
 
 		awaitSleep(c, topic, 1, 2, 3)
-		leader := c.Nodes[c.Leader(topic, 0)]
+		leader := c.Node(c.Leader(topic, 0))
 		p, _ := leader.Partition(topic.ID, 0)
 		if err := p.ReadIndex(t.Context()); err != nil || awakeReplicas(c) != 0 {
 			t.Errorf("ReadIndex() = %v with %d replicas awake, want nil and none", err, awakeReplicas(c))

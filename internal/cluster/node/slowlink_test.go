@@ -35,22 +35,22 @@ func TestSlowLinksStopNoMajority(t *testing.T) {
 			lag := millis * time.Millisecond
 			t.Run(fmt.Sprint(c.name, " ", lag), func(t *testing.T) {
 				runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
-					var at [3]int
+					var at [3]int32
 					at[leader], at[follower], at[third] = w.Roles()
-					before := w.Nodes[at[third]].Metadata().Leader()
-					var links [][2]int
+					before := w.Node(at[third]).Metadata().Leader()
+					var links [][2]int32
 					for _, link := range c.slow {
-						links = append(links, [2]int{at[link[0]], at[link[1]]})
+						links = append(links, [2]int32{at[link[0]], at[link[1]]})
 					}
 					w.slowDown(lag, links...)
 					nodetest.Advance(2 * metaclient.LeaseDuration)
 					w.CreateOn("payments", nil, at[c.current[0]])
-					var current []int
+					var current []int32
 					for _, role := range c.current {
 						current = append(current, at[role])
 					}
 					w.wantLeasesWithoutElection(current...)
-					if after := w.Nodes[at[third]].Metadata().Leader(); (after != before) != c.replaced {
+					if after := w.Node(at[third]).Metadata().Leader(); (after != before) != c.replaced {
 						t.Errorf("metadata leader = %d after %d, want replaced = %t", after, before, c.replaced)
 					}
 				})
@@ -67,14 +67,14 @@ func TestNodeOnSlowLinksGivesUpQuietPartitions(t *testing.T) {
 			leader, slow, third := w.Roles()
 			pair := w.CreateOn("pair", nil, slow, third)
 			nodetest.Advance(metaclient.LeaseDuration)
-			w.slowDown(lag, [2]int{slow, leader}, [2]int{slow, third})
+			w.slowDown(lag, [2]int32{slow, leader}, [2]int32{slow, third})
 			nodetest.Advance(metaclient.LeaseDuration)
 			for range 20 { // the balancer must not bring it back
-				if nodetest.Advance(time.Second); w.leaderOf(slow) != leader && w.leaderOf(slow) != third {
-					t.Fatalf("%v: leader = %d, want %d or %d", lag, w.leaderOf(slow)+1, leader+1, third+1)
+				if nodetest.Advance(time.Second); w.leaderOf(int(slow-1)) != leader && w.leaderOf(int(slow-1)) != third {
+					t.Fatalf("%v: leader = %d, want %d or %d", lag, w.leaderOf(int(slow-1)), leader, third)
 				}
-				if l := w.Nodes[slow].Leadership(pair, 0); !l.Ready || int(l.Leader) != slow+1 {
-					t.Fatalf("%v: leadership of two replicas = %+v, want leader %d", lag, l, slow+1)
+				if l := w.Node(slow).Leadership(pair, 0); !l.Ready || l.Leader != slow {
+					t.Fatalf("%v: leadership of two replicas = %+v, want leader %d", lag, l, slow)
 				}
 			}
 			w.heal()
@@ -87,13 +87,13 @@ func TestNodeOnSlowLinksGivesUpQuietPartitions(t *testing.T) {
 func TestDrainOverSlowLinks(t *testing.T) {
 	t.Parallel()
 	runWorkload(t, 1, nil, func(t *testing.T, w *workload) {
-		w.slowDown(700*time.Millisecond, [2]int{0, 1}, [2]int{0, 2}, [2]int{1, 2})
-		if nodetest.Advance(metaclient.LeaseDuration); w.leaderOf(0) != 0 {
-			t.Fatalf("leader = %d although no node is faster, want 1", w.leaderOf(0)+1)
+		w.slowDown(700*time.Millisecond, [2]int32{1, 2}, [2]int32{1, 3}, [2]int32{2, 3})
+		if nodetest.Advance(metaclient.LeaseDuration); w.leaderOf(0) != 1 {
+			t.Fatalf("leader = %d although no node is faster, want 1", w.leaderOf(0))
 		}
-		w.Nodes[0].Drain(t.Context())
-		if nodetest.Advance(metaclient.LeaseDuration); w.leaderOf(0) < 1 {
-			t.Errorf("leader = %d after the drain, want 2 or 3", w.leaderOf(0)+1)
+		w.Node(1).Drain(t.Context())
+		if nodetest.Advance(metaclient.LeaseDuration); w.leaderOf(0) < 2 {
+			t.Errorf("leader = %d after the drain, want 2 or 3", w.leaderOf(0))
 		}
 	})
 }
@@ -101,9 +101,9 @@ func TestDrainOverSlowLinks(t *testing.T) {
 // Two nodes with a slow link between them go on while the third is of no use.
 func TestSlowLinkSurvivesThirdNode(t *testing.T) {
 	t.Parallel()
-	for name, fail := range map[string]func(w *workload, third int) (heal func()){
-		"frozen": func(w *workload, third int) func() { return w.Net.Freeze(w.Founders[third]) },
-		"stopped": func(w *workload, third int) func() {
+	for name, fail := range map[string]func(w *workload, third int32) (heal func()){
+		"frozen": func(w *workload, third int32) func() { return w.Net.Freeze(w.Address(third)) },
+		"stopped": func(w *workload, third int32) func() {
 			w.Stop(third)
 			return func() {}
 		},
@@ -111,7 +111,7 @@ func TestSlowLinkSurvivesThirdNode(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			runWorkload(t, 1, nil, func(_ *testing.T, w *workload) {
 				leader, follower, third := w.Roles()
-				w.slowDown(700*time.Millisecond, [2]int{leader, follower})
+				w.slowDown(700*time.Millisecond, [2]int32{leader, follower})
 				nodetest.Advance(metaclient.LeaseDuration)
 				defer fail(w, third)()
 				w.wantLeasesWithoutElection(leader, follower)
@@ -122,7 +122,7 @@ func TestSlowLinkSurvivesThirdNode(t *testing.T) {
 
 const lagStep = 100 * time.Millisecond
 
-func (w *workload) slowDown(lag time.Duration, links ...[2]int) {
+func (w *workload) slowDown(lag time.Duration, links ...[2]int32) {
 	for latency := lagStep; latency <= lag; latency += lagStep {
 		w.setPaths(memnet.Fault{Latency: latency}, links...)
 		nodetest.Advance(lagStep)
@@ -130,14 +130,14 @@ func (w *workload) slowDown(lag time.Duration, links ...[2]int) {
 }
 
 // wantLeasesWithoutElection watches the nodes with these indexes for 15 s.
-func (w *workload) wantLeasesWithoutElection(places ...int) {
+func (w *workload) wantLeasesWithoutElection(places ...int32) {
 	w.T.Helper()
-	before := w.Nodes[places[0]].Parts().Controller.Leadership().Term
+	before := w.Node(places[0]).Parts().Controller.Leadership().Term
 	for range 15 * time.Second / lagStep {
 		nodetest.Advance(lagStep)
-		for _, i := range places {
-			if n := w.Nodes[i]; !n.Metadata().LeaseValid() || n.Parts().Controller.Leadership().Term != before {
-				w.T.Fatalf("node %d: lease = %t in term %d, want a lease in term %d", i+1, n.Metadata().LeaseValid(), n.Parts().Controller.Leadership().Term, before)
+		for _, id := range places {
+			if n := w.Node(id); !n.Metadata().LeaseValid() || n.Parts().Controller.Leadership().Term != before {
+				w.T.Fatalf("node %d: lease = %t in term %d, want a lease in term %d", id, n.Metadata().LeaseValid(), n.Parts().Controller.Leadership().Term, before)
 			}
 		}
 	}

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/node"
-	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
@@ -42,11 +41,11 @@ func TestNodeWithOutdatedDNSRecordRejoins(t *testing.T) {
 					cfg.PeerListener = sourceListener{cfg.PeerListener}
 				})
 				defer cluster.StopAll()
-				topic := cluster.Create(0, nodetest.NewTopic("payments", 1, 3))
-				moved := int(topic.Partitions[0].Replicas[0]) - 1
+				topic := cluster.Create(1, nodetest.NewTopic("payments", 1, 3))
+				moved := topic.Partitions[0].Replicas[0]
 				cluster.Stop(moved)
 				cluster.Leader(topic, 0) // without a failover, the node could win an election on its return
-				cluster.Logs = make([]logtest.Buffer, 3)
+				cluster.CollectLogs()
 				cluster.Configure = func(cfg *node.Config) {
 					var old *memnet.Listener
 					if c.dropsPackets {
@@ -63,7 +62,7 @@ func TestNodeWithOutdatedDNSRecordRejoins(t *testing.T) {
 				if err := cluster.Start(moved); err != nil {
 					t.Fatal(err)
 				}
-				if log := cluster.Logs[moved].String(); strings.Contains(log, "outdated DNS record") != c.behindNAT {
+				if log := cluster.Log(moved).String(); strings.Contains(log, "outdated DNS record") != c.behindNAT {
 					t.Errorf("want a line about DNS only if the peers cannot connect:\n%s", log)
 				}
 				if took := time.Since(start); !c.behindNAT && took > 8*time.Second {

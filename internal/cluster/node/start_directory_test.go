@@ -18,7 +18,6 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
-	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -26,23 +25,23 @@ func TestFoundersLogAndPinTheClusterID(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
-		otherID := c.Nodes[0].ClusterID()
+		otherID := c.Node(1).ClusterID()
 		c.StopAll()
-		for i := range c.FS {
-			c.FS[i] = memfs.New()
+		for _, nodeID := range c.IDs() {
+			c.SetDisk(nodeID, memfs.New())
 		}
-		c.Logs = make([]logtest.Buffer, 3)
+		c.CollectLogs()
 		c.StartAll()
-		id := c.Nodes[0].ClusterID()
+		id := c.Node(1).ClusterID()
 		c.StopAll()
-		for i := range c.Logs {
-			if log := c.Logs[i].String(); !strings.Contains(log, `new cluster in an empty data directory" cluster=`+id) {
-				t.Errorf("node %d did not log the new cluster:\n%s", i+1, log)
+		for _, nodeID := range c.IDs() {
+			if log := c.Log(nodeID).String(); !strings.Contains(log, `new cluster in an empty data directory" cluster=`+id) {
+				t.Errorf("node %d did not log the new cluster:\n%s", nodeID, log)
 			}
 		}
 
 		c.Configure = func(cfg *node.Config) { cfg.ClusterID = otherID }
-		if err := c.Start(0); !errors.Is(err, node.ErrWrongCluster) {
+		if err := c.Start(1); !errors.Is(err, node.ErrWrongCluster) {
 			t.Errorf("start with another cluster's id: %v, want ErrWrongCluster", err)
 		}
 		c.Configure = func(cfg *node.Config) { cfg.ClusterID = id }
@@ -50,13 +49,13 @@ func TestFoundersLogAndPinTheClusterID(t *testing.T) {
 		c.StopAll()
 
 		// All volumes are unmounted, so no other founder could reject the empty directories.
-		for i := range c.FS {
-			c.FS[i] = memfs.New()
-			if err := c.Start(i); !errors.Is(err, node.ErrNoCluster) {
-				t.Errorf("node %d on an empty disk: %v, want ErrNoCluster", i+1, err)
+		for _, nodeID := range c.IDs() {
+			c.SetDisk(nodeID, memfs.New())
+			if err := c.Start(nodeID); !errors.Is(err, node.ErrNoCluster) {
+				t.Errorf("node %d on an empty disk: %v, want ErrNoCluster", nodeID, err)
 			}
-			if names, err := c.FS[i].List("."); err != nil || len(names) > 0 {
-				t.Errorf("node %d left %v on the empty disk (%v)", i+1, names, err)
+			if names, err := c.Disk(nodeID).List("."); err != nil || len(names) > 0 {
+				t.Errorf("node %d left %v on the empty disk (%v)", nodeID, names, err)
 			}
 		}
 	})
@@ -69,10 +68,10 @@ func TestClusterIDOfFounderWithoutStateFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 1)
 		c.StopAll()
-		c.FS[0] = memfs.New()
-		e := nodetest.Env(t, c.FS[0], 0)
+		c.SetDisk(1, memfs.New())
+		e := nodetest.Env(t, c.Disk(1), 0)
 		identity, err := bootstrap.OpenIdentity(bootstrap.IdentityConfig{
-			FS: e.FS, Dir: nodetest.Config.Dir, Random: e.Random, Self: c.Founders[0], Founders: c.Founders, Logger: e.Logger,
+			FS: e.FS, Dir: nodetest.Config.Dir, Random: e.Random, Self: c.Address(1), Founders: c.Founders(), Logger: e.Logger,
 		})
 		if err == nil {
 			err = identity.Bootstrap(t.Context(), nil)
@@ -92,15 +91,16 @@ func TestClusterNodeWithoutIdentityFileIsCorrupt(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		c.StopAll()
-		for i, address := range c.Founders {
-			disk := c.FS[i].(*memfs.FS)
+		for _, id := range c.IDs() {
+			address := c.Address(id)
+			disk := c.Disk(id).(*memfs.FS)
 			if err := disk.Remove(nodetest.Config.Dir + "/identity"); err != nil {
 				t.Fatal(err)
 			}
 			for _, flags := range []node.Config{
-				{PeerAddress: address, Founders: c.Founders},
-				{PeerAddress: address, Join: c.Founders},
-				{PeerAddress: address, Join: c.Founders, NodeID: int32(i) + 1},
+				{PeerAddress: address, Founders: c.Founders()},
+				{PeerAddress: address, Join: c.Founders()},
+				{PeerAddress: address, Join: c.Founders(), NodeID: id},
 			} {
 				c.Launch(disk.KillClone(), flags).WantError(datadir.ErrCorrupt, "lost its identity file")
 			}

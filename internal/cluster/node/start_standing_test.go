@@ -28,7 +28,7 @@ func TestCopiesCannotStopTheOriginals(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := nodetest.StartCluster(t, 3)
 			defer c.StopAll()
-			topic := c.Create(0, nodetest.NewTopic("payments", 1, 3))
+			topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
 			c.StopAll()
 			drill := c.CopyTo("drill")
 			defer drill.StopAll()
@@ -39,13 +39,13 @@ func TestCopiesCannotStopTheOriginals(t *testing.T) {
 			}
 			c.StartAll()
 			if originalDown {
-				c.Stop(1)
+				c.Stop(2)
 			}
 			// Its seeds make the copy dial the originals, whatever addresses it remembers.
-			restarted := c.Launch(drill.FS[1], node.Config{PeerAddress: drill.Founders[1], Join: []string{c.Founders[0], c.Founders[2]}})
+			restarted := c.Launch(drill.Disk(2), node.Config{PeerAddress: drill.Address(2), Join: []string{c.Address(1), c.Address(3)}})
 			defer restarted.Stop()
 			nodetest.Advance(20 * time.Second)
-			leader := c.Nodes[c.Leader(topic, 0)]
+			leader := c.Node(c.Leader(topic, 0))
 			if a := nodetest.ProduceAt(t, leader, topic, 0, nodetest.ProducerID(t, leader), 0); a.Err != nil {
 				t.Fatal(a.Err)
 			}
@@ -61,23 +61,23 @@ func TestCopiesCannotStopTheOriginals(t *testing.T) {
 func TestRestoredNodeWaitsForPausedPeer(t *testing.T) {
 	t.Parallel()
 	nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
-		m.Stop(2)
-		older := m.CopyOf(1)
+		m.Stop(3)
+		older := m.CopyOf(2)
 		for range 5 {
 			m.Write()
 		}
 		nodetest.Advance(3 * time.Second)
-		m.Stop(1)
-		thaw := m.Net.Freeze(m.Founders[0])
-		m.FS[1] = older
-		restored, behind := m.LaunchFounder(1), m.LaunchFounder(2)
+		m.Stop(2)
+		thaw := m.Net.Freeze(m.Address(1))
+		m.SetDisk(2, older)
+		restored, behind := m.LaunchFounder(2), m.LaunchFounder(3)
 		defer restored.Stop()
 		if restored.EndsWithin(20 * time.Second) {
 			t.Errorf("the restored node has started without node 1: %v", restored.Err)
 		}
 		thaw()
 		restored.WantError(identityrules.ErrRestored, "empty this one")
-		m.Set(2, behind.WantNode(3))
+		m.Set(3, behind.WantNode(3))
 		m.Write()
 	})
 }
@@ -90,11 +90,11 @@ func TestSilentPeerDelaysStartWithinLimits(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := nodetest.StartCluster(t, count)
 			defer c.StopAll()
-			c.Stop(1)
 			c.Stop(2)
-			defer c.Net.Freeze(c.Founders[0])()
+			c.Stop(3)
+			defer c.Net.Freeze(c.Address(1))()
 			began := time.Now()
-			if c.MustRestart(1, 2); time.Since(began) > limit {
+			if c.MustRestart(2, 3); time.Since(began) > limit {
 				t.Errorf("the start of %d nodes took %v, want at most %v", count, time.Since(began), limit)
 			}
 		})
@@ -111,40 +111,40 @@ func TestRestartDoesNotWaitForPeerThatWasGone(t *testing.T) {
 		waits  bool
 	}{
 		"gone": {before: func(c *nodetest.Cluster) {
-			c.Net.Freeze(c.Founders[0])
+			c.Net.Freeze(c.Address(1))
 			nodetest.Advance(outage)
-			c.Stop(1)
+			c.Stop(2)
 		}},
 		"gone for a moment": {waits: true, before: func(c *nodetest.Cluster) {
-			c.Net.Freeze(c.Founders[0])
+			c.Net.Freeze(c.Address(1))
 			nodetest.Advance(identityrules.PeerWait / 2)
-			c.Stop(1)
+			c.Stop(2)
 		}},
 		"gone when an old copy was made": {waits: true, before: func(c *nodetest.Cluster) {
-			c.Net.Freeze(c.Founders[0])
+			c.Net.Freeze(c.Address(1))
 			nodetest.Advance(outage)
-			c.Stop(1)
+			c.Stop(2)
 			nodetest.Advance(identityrules.GoneMemory)
 		}},
 		"returned": {waits: true, before: func(c *nodetest.Cluster) {
-			thaw := c.Net.Freeze(c.Founders[0])
+			thaw := c.Net.Freeze(c.Address(1))
 			nodetest.Advance(outage)
 			thaw()
 			nodetest.Advance(5 * time.Second)
-			c.Kill(1)
-			c.Net.Freeze(c.Founders[0])
+			c.Kill(2)
+			c.Net.Freeze(c.Address(1))
 		}},
 		"cut off from node 2 only": {waits: true, before: func(c *nodetest.Cluster) {
-			defer c.Net.Hold(c.Founders[0], c.Founders[1])()
+			defer c.Net.Hold(c.Address(1), c.Address(2))()
 			nodetest.Advance(outage)
-			c.Stop(1)
-			c.Net.Freeze(c.Founders[0])
+			c.Stop(2)
+			c.Net.Freeze(c.Address(1))
 		}},
 		"node 2 was cut off": {waits: true, before: func(c *nodetest.Cluster) {
-			c.Net.Isolate(c.Founders[1])
+			c.Net.Isolate(c.Address(2))
 			nodetest.Advance(outage)
-			c.Stop(1)
-			c.Net.Freeze(c.Founders[0])
+			c.Stop(2)
+			c.Net.Freeze(c.Address(1))
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -155,11 +155,11 @@ func TestRestartDoesNotWaitForPeerThatWasGone(t *testing.T) {
 				test.before(c)
 				for restart := range 2 {
 					began := time.Now()
-					c.MustRestart(1)
+					c.MustRestart(2)
 					if took := time.Since(began); took >= identityrules.PeerWait != test.waits {
 						t.Errorf("restart %d took %v", restart+1, took)
 					}
-					c.Stop(1)
+					c.Stop(2)
 				}
 			})
 		})
@@ -172,7 +172,7 @@ func TestBlankPeerDoesNotDelayStart(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
 		c.StopAll()
-		c.FS[2] = memfs.New()
+		c.SetDisk(3, memfs.New())
 		began := time.Now()
 		if c.StartAll(); time.Since(began) > 10*time.Second {
 			t.Errorf("the start took %v", time.Since(began))
@@ -226,22 +226,22 @@ func TestEmptiedFoundersCreateNoSecondCluster(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := nodetest.StartCluster(t, 3)
 			defer c.StopAll()
-			c.MustStartAt(3, "node4:9192", c.Founders[0])
-			for i := range 3 {
-				c.Stop(i)
-				c.FS[i] = memfs.New()
+			c.MustStartAt(4, "node4:9192", c.Address(1))
+			for _, id := range nodetest.IDs(1, 3) {
+				c.Stop(id)
+				c.SetDisk(id, memfs.New())
 			}
 			nodetest.Advance(time.Minute) // node 4 dials at its lowest rate
 			if firstUndialed {
-				defer c.Net.Hold("node4:9192", c.Founders[0])()
+				defer c.Net.Hold("node4:9192", c.Address(1))()
 			}
 			var founders []*nodetest.Starting
-			for i := range 3 {
-				founders = append(founders, c.LaunchFounder(i))
-				defer founders[i].Stop()
+			for _, id := range nodetest.IDs(1, 3) {
+				founders = append(founders, c.LaunchFounder(id))
+				defer founders[id-1].Stop()
 			}
 			founders[0].WantWaiting("add --join node4:9192")
-			c.Stop(3)
+			c.Stop(4)
 			founders[0].WantWaiting("add --join node4:9192")
 		})
 	}
@@ -253,20 +253,20 @@ func TestCopiedDirectoryIsSuperseded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
-		topic := c.Create(0, nodetest.NewTopic("payments", 3, 3))
+		topic := c.Create(1, nodetest.NewTopic("payments", 3, 3))
 		leader := c.Leader(topic, 0)
-		id := nodetest.ProducerID(t, c.Nodes[leader])
-		e := nodetest.Env(t, c.FS[leader].(*memfs.FS).KillClone(), 0)
+		id := nodetest.ProducerID(t, c.Node(leader))
+		e := nodetest.Env(t, c.Disk(leader).(*memfs.FS).KillClone(), 0)
 		e.Dial = c.Net.Dialer("elsewhere")
 		cfg := nodetest.Config
-		cfg.Founders, cfg.PeerAddress, cfg.PeerListener = c.Founders, c.Founders[leader], c.Net.Listen("elsewhere")
+		cfg.Founders, cfg.PeerAddress, cfg.PeerListener = c.Founders(), c.Address(leader), c.Net.Listen("elsewhere")
 		opened := make(chan error, 1)
 		go func() {
 			_, err := nodetest.TryOpen(t.Context(), e, cfg)
 			opened <- err
 		}()
 		for i := range int32(20) {
-			if a := nodetest.ProduceAt(t, c.Nodes[leader], topic, 0, id, i); a.Err != nil || int32(a.Base) != i {
+			if a := nodetest.ProduceAt(t, c.Node(leader), topic, 0, id, i); a.Err != nil || int32(a.Base) != i {
 				t.Errorf("batch %d: %+v", i, a)
 			}
 			time.Sleep(500 * time.Millisecond)
@@ -275,7 +275,7 @@ func TestCopiedDirectoryIsSuperseded(t *testing.T) {
 			t.Errorf("second process: Open = %v, want ErrSuperseded", err)
 		}
 		if now := c.Leader(topic, 0); now != leader {
-			t.Errorf("the leader has changed from %d to %d", leader+1, now+1)
+			t.Errorf("the leader has changed from %d to %d", leader, now)
 		}
 		c.StopAll()
 	})

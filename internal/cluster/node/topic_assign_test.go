@@ -25,7 +25,7 @@ func startLimitedCluster(t *testing.T, limit int) *nodetest.Cluster {
 	c := nodetest.StartCluster(t, 3)
 	c.StopAll()
 	c.Configure = func(cfg *node.Config) {
-		if cfg.PeerAddress == c.Founders[2] {
+		if cfg.PeerAddress == c.Address(3) {
 			cfg.PartitionsMax = limit
 		}
 	}
@@ -40,8 +40,8 @@ func TestPartitionLimitOfPeerIsEnforced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startLimitedCluster(t, 4)
 		defer c.StopAll()
-		n := c.Nodes[0]
-		topic := c.Create(1, nodetest.NewTopic("fits", 3, 3))
+		n := c.Node(1)
+		topic := c.Create(2, nodetest.NewTopic("fits", 3, 3))
 		wantRejected := func(what string, err error) {
 			t.Helper()
 			if !errors.Is(err, metadata.ErrInvalidPartitions) || !strings.Contains(err.Error(), "2, but node 3 can open only 1 more") {
@@ -56,9 +56,9 @@ func TestPartitionLimitOfPeerIsEnforced(t *testing.T) {
 				wantRejected("manual assignment", err)
 				wantRejected("added partitions", n.AddPartitions(t.Context(), topic, 5, nil, validateOnly))
 			}
-			if c.Nodes[2] != nil {
-				c.Create(0, nodetest.NewTopic("elsewhere", 9, 2))
-				c.Stop(2)
+			if c.Node(3) != nil {
+				c.Create(1, nodetest.NewTopic("elsewhere", 9, 2))
+				c.Stop(3)
 				nodetest.Advance(2 * peers.StatusAgeMax)
 			}
 		}
@@ -78,7 +78,7 @@ func TestConcurrentCreationsFillPeerToItsLimit(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range 12 {
 			all.Go(func() {
-				if _, err := c.Nodes[0].CreateTopic(t.Context(), nodetest.NewTopic(fmt.Sprint("topic", i), 1, 3), false); err == nil {
+				if _, err := c.Node(1).CreateTopic(t.Context(), nodetest.NewTopic(fmt.Sprint("topic", i), 1, 3), false); err == nil {
 					created.Add(1)
 				} else if !errors.Is(err, metadata.ErrInvalidPartitions) {
 					t.Error(err)

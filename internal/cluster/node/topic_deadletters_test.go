@@ -31,17 +31,17 @@ import (
 type letterCluster struct {
 	*nodetest.Cluster
 	topic                   *metadata.Topic
-	sender, receiver, third int
+	sender, receiver, third int32
 }
 
 func withLetterCluster(t *testing.T, replication int16, test func(*testing.T, *letterCluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &letterCluster{Cluster: nodetest.StartClusterWith(t, 3, func(cfg *node.Config) { cfg.Settings.OffsetsReplication = replication })}
 		defer c.StopAll()
-		c.topic = c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{1}, {2}, {3}},
+		c.topic = c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1}, {2}, {3}},
 			Settings: map[string]string{"dedup.by": "key", "dedup.conflict": "dead-letter", "max.message.bytes": "8000000"}})
-		c.receiver = c.Leader(c.Nodes[0].Topics().DeadLetters(), deadletter.PartitionOf(c.topic.ID))
-		c.sender, c.third = (c.receiver+1)%3, (c.receiver+2)%3
+		c.receiver = c.Leader(c.Node(1).Topics().DeadLetters(), deadletter.PartitionOf(c.topic.ID))
+		c.sender, c.third = nodetest.OtherTwo(c.receiver)
 		c.want(nil, "a=1")
 		test(t, c)
 	})
@@ -54,7 +54,7 @@ func (ackError) ReleaseBuffer() {}
 func (c ackError) Done(ack partition.Ack) { c <- ack.Err }
 
 func (c *letterCluster) source() *partition.Replica {
-	p, _ := c.Nodes[c.sender].Partition(c.topic.ID, int32(c.sender))
+	p, _ := c.Node(c.sender).Partition(c.topic.ID, c.sender-1)
 	return p
 }
 
@@ -86,8 +86,8 @@ func (c *letterCluster) retry(records ...string) {
 
 // letters returns the high watermark of the dead-letter partition.
 func (c *letterCluster) letters() batch.Offset {
-	topic, index := c.Nodes[c.sender].Topics().DeadLetters(), deadletter.PartitionOf(c.topic.ID)
-	p, _ := c.Nodes[c.receiver].Partition(topic.ID, index)
+	topic, index := c.Node(c.sender).Topics().DeadLetters(), deadletter.PartitionOf(c.topic.ID)
+	p, _ := c.Node(c.receiver).Partition(topic.ID, index)
 	return p.Status().HighWatermark
 }
 
@@ -98,15 +98,15 @@ func (c *letterCluster) wantLetters(want batch.Offset) {
 	}
 }
 
-func (c *letterCluster) restart(i int) {
+func (c *letterCluster) restart(id int32) {
 	c.T.Helper()
-	if err := c.Start(i); err != nil {
+	if err := c.Start(id); err != nil {
 		c.T.Fatal(err)
 	}
 }
 
-func (c *letterCluster) link(from, to int) memnet.Link {
-	return memnet.Link{c.Founders[from], c.Founders[to]}
+func (c *letterCluster) link(from, to int32) memnet.Link {
+	return memnet.Link{c.Address(from), c.Address(to)}
 }
 
 // A probe that succeeded during the fault would make each conflict delay its partition again.
@@ -120,7 +120,7 @@ func TestUnavailableDeadLettersHoldUpOnlyConflicts(t *testing.T) {
 			return func() { c.restart(c.receiver) }
 		}},
 		"small ISR": {3, func(c *letterCluster) func() {
-			n, change := c.Nodes[c.receiver], metadata.Change{Set: metadata.Settings{"min.insync.replicas": "3"}}
+			n, change := c.Node(c.receiver), metadata.Change{Set: metadata.Settings{"min.insync.replicas": "3"}}
 			if err := n.AlterTopic(c.T.Context(), n.Topics().DeadLetters(), change); err != nil {
 				c.T.Fatal(err)
 			}
@@ -128,9 +128,9 @@ func TestUnavailableDeadLettersHoldUpOnlyConflicts(t *testing.T) {
 			return func() { c.restart(c.third) }
 		}},
 		"full disk": {1, func(c *letterCluster) func() {
-			disk := c.FS[c.receiver].(*memfs.FS)
+			disk := c.Disk(c.receiver).(*memfs.FS)
 			disk.SetCapacity(1)
-			nodetest.Eventually(c.T, "the disk is full", c.Nodes[c.receiver].DiskFull)
+			nodetest.Eventually(c.T, "the disk is full", c.Node(c.receiver).DiskFull)
 			return func() { disk.SetCapacity(1 << 40) }
 		}},
 	} {
@@ -188,7 +188,7 @@ func TestDeadLettersPassThroughAThirdNode(t *testing.T) {
 	withLetterCluster(t, 1, func(t *testing.T, c *letterCluster) {
 		c.Net.SetFault(memnet.Fault{MTU: 1}, c.link(c.sender, c.receiver), c.link(c.receiver, c.sender))
 		nodetest.Eventually(t, "the link is down", func() bool {
-			return !c.Nodes[c.sender].Parts().Transport.Connected(transport.NodeID(c.receiver + 1))
+			return !c.Node(c.sender).Parts().Transport.Connected(transport.NodeID(c.receiver))
 		})
 		for i := range 3 {
 			nodetest.Advance(2 * time.Second)
@@ -202,7 +202,7 @@ func TestAbandonedDeadLettersReleaseTheirMemory(t *testing.T) {
 	withLetterCluster(t, 1, func(t *testing.T, c *letterCluster) {
 		send := func(size, offset uint32) error {
 			request, _ := binary.Append(nil, binary.BigEndian, []uint32{9, 1, uint32(deadletter.PartitionOf(c.topic.ID)), size, offset})
-			_, err := c.Nodes[c.sender].Call(t.Context(), int32(c.receiver+1), peercall.DeadLetters, append(request, 0))
+			_, err := c.Node(c.sender).Call(t.Context(), c.receiver, peercall.DeadLetters, append(request, 0))
 			return err
 		}
 		if errs := []error{send(0, 0), send(1, 0), send(3, 1), send(metadata.DeadLetterBytesMax+1, 0)}; slices.Contains(errs, nil) {
@@ -219,12 +219,12 @@ func TestAbandonedDeadLettersReleaseTheirMemory(t *testing.T) {
 func TestDeadLettersFollowTheSuccessorOfASilentLeader(t *testing.T) {
 	withLetterCluster(t, 3, func(t *testing.T, c *letterCluster) {
 		c.want(nil, "a=2")
-		silent, n := c.receiver, c.Nodes[c.sender]
+		silent, n := c.receiver, c.Node(c.sender)
 		c.Net.SetFault(memnet.Fault{MTU: 1}, c.link(c.sender, silent), c.link(silent, c.sender), c.link(c.third, silent), c.link(silent, c.third))
 		done := c.submit("a=3", "b=1")
 		nodetest.Eventually(t, "another node leads", func() bool {
-			c.receiver = int(n.Leadership(n.Topics().DeadLetters(), deadletter.PartitionOf(c.topic.ID)).Leader) - 1
-			return c.receiver >= 0 && c.receiver != silent
+			c.receiver = n.Leadership(n.Topics().DeadLetters(), deadletter.PartitionOf(c.topic.ID)).Leader
+			return c.receiver >= 1 && c.receiver != silent
 		})
 		elected := time.Now()
 		if err := <-done; err != nil || time.Since(elected) > 100*time.Millisecond {
@@ -237,7 +237,7 @@ func TestDeadLettersFollowTheSuccessorOfASilentLeader(t *testing.T) {
 func TestConflictGetsANewDeadLetterAfterAShortRetention(t *testing.T) {
 	withLetterCluster(t, 1, func(t *testing.T, c *letterCluster) {
 		c.want(nil, "a=2")
-		n, change := c.Nodes[c.receiver], metadata.Change{Set: metadata.Settings{"retention.ms": "240000"}}
+		n, change := c.Node(c.receiver), metadata.Change{Set: metadata.Settings{"retention.ms": "240000"}}
 		if err := n.AlterTopic(t.Context(), n.Topics().DeadLetters(), change); err != nil {
 			t.Fatal(err)
 		}

@@ -36,7 +36,7 @@ func TestNewAndAddedPartitionsFollowThePlacement(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 4)
 		defer c.StopAll()
-		n := c.Nodes[0]
+		n := c.Node(1)
 		for name, test := range map[string]struct {
 			own        map[string]string
 			assignment [][]int32
@@ -52,7 +52,7 @@ func TestNewAndAddedPartitionsFollowThePlacement(t *testing.T) {
 			"manual-apart":    {own: keysIn("topic", ""), assignment: [][]int32{{4, 2, 1}, {2, 4, 1}}},
 		} {
 			sent := maps.Clone(test.own)
-			topic := c.Create(0, node.NewTopic{Name: name, Partitions: 4, Replication: 3, Assignment: test.assignment, Settings: test.own})
+			topic := c.Create(1, node.NewTopic{Name: name, Partitions: 4, Replication: 3, Assignment: test.assignment, Settings: test.own})
 			if got := settings.Load(topic.Settings); !maps.Equal(got, sent) || !maps.Equal(test.own, sent) {
 				t.Errorf("%s: overrides = %v and request = %v, want %v", name, got, test.own, sent)
 			}
@@ -78,9 +78,9 @@ func TestTopicsThatAreKeptTogetherGetDifferentLeaders(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
 		for _, name := range []string{"a", "b", "c"} {
-			c.Create(0, node.NewTopic{Name: name, Partitions: 4, Replication: 3, Settings: keysIn("topic", "")})
+			c.Create(1, node.NewTopic{Name: name, Partitions: 4, Replication: 3, Settings: keysIn("topic", "")})
 		}
-		for id, load := range c.Nodes[0].Topics().Loads() {
+		for id, load := range c.Node(1).Topics().Loads() {
 			if load.Leaders != 4 {
 				t.Errorf("node %d is the preferred leader of %d partitions, want 4", id, load.Leaders)
 			}
@@ -94,10 +94,10 @@ func TestSpreadTopicIsEvenAlthoughOtherTopicsAreNot(t *testing.T) {
 			nodetest.InBubble(t, func(t *testing.T) {
 				c := nodetest.StartCluster(t, nodes)
 				defer c.StopAll()
-				n := c.Nodes[0]
-				c.Create(0, node.NewTopic{Name: "large", Partitions: 20, Replication: 3, Settings: keysIn("topic", "")})
+				n := c.Node(1)
+				c.Create(1, node.NewTopic{Name: "large", Partitions: 20, Replication: 3, Settings: keysIn("topic", "")})
 
-				topic := c.Create(0, node.NewTopic{Name: "spread", Partitions: int32(nodes + 1), Replication: 3, Settings: keysIn("topic", "spread")})
+				topic := c.Create(1, node.NewTopic{Name: "spread", Partitions: int32(nodes + 1), Replication: 3, Settings: keysIn("topic", "spread")})
 				nodetest.MustSucceed(t, n.AddPartitions(t.Context(), topic, int32(2*nodes), nil, false))
 
 				topic, _ = n.Topics().ByID(topic.ID)
@@ -120,10 +120,10 @@ func TestSpreadTopicIsUnevenIfTheLimitsPermitNothingElse(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 4, func(cfg *node.Config) { cfg.PartitionsMax = 10 })
 		defer c.StopAll()
 		nodetest.Advance(leadership.RebalanceDelay) // until the nodes know each other's limits
-		c.Create(0, node.NewTopic{Name: "large", Assignment: slices.Repeat([][]int32{{1, 2, 3}}, 6)})
+		c.Create(1, node.NewTopic{Name: "large", Assignment: slices.Repeat([][]int32{{1, 2, 3}}, 6)})
 
-		c.Create(0, node.NewTopic{Name: "spread", Partitions: 6, Replication: 3, Settings: keysIn("topic", "spread")})
-		if loads := c.Nodes[0].Topics().Loads(); loads[4].Replicas != 6 {
+		c.Create(1, node.NewTopic{Name: "spread", Partitions: 6, Replication: 3, Settings: keysIn("topic", "spread")})
+		if loads := c.Node(1).Topics().Loads(); loads[4].Replicas != 6 {
 			t.Errorf("loads = %v, want all 6 partitions on node 4", loads)
 		}
 	})
@@ -150,11 +150,11 @@ func TestNewTopicIsSpreadIfKeepingItTogetherCostsMore(t *testing.T) {
 				defer c.StopAll()
 				nodetest.Advance(leadership.RebalanceDelay) // until the nodes know each other's limits
 				if test.lastDown {
-					c.Stop(3)
-					nodetest.Eventually(t, "node 4 down", func() bool { return !c.Nodes[0].Available(4) })
+					c.Stop(4)
+					nodetest.Eventually(t, "node 4 down", func() bool { return !c.Node(1).Available(4) })
 				}
 
-				topic := c.Create(0, node.NewTopic{Name: "payments", Partitions: 8, Replication: 2, Settings: keysIn("topic", "")})
+				topic := c.Create(1, node.NewTopic{Name: "payments", Partitions: 8, Replication: 2, Settings: keysIn("topic", "")})
 				if lists := countReplicaLists(topic); (lists == 1) != test.together {
 					t.Errorf("%d replica lists, want together: %v", lists, test.together)
 				}
@@ -169,11 +169,11 @@ func TestAddedPartitionsAreSpreadIfTheTopicsNodesCannotTakeThem(t *testing.T) {
 			nodetest.InBubble(t, func(t *testing.T) {
 				c := nodetest.StartClusterWith(t, 4, func(cfg *node.Config) { cfg.PartitionsMax = limit })
 				defer c.StopAll()
-				n := c.Nodes[0]
-				topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: slices.Repeat([][]int32{{1, 4}}, 4), Settings: keysIn("topic", "")})
+				n := c.Node(1)
+				topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: slices.Repeat([][]int32{{1, 4}}, 4), Settings: keysIn("topic", "")})
 				nodetest.Advance(leadership.RebalanceDelay) // until the nodes know each other's limits
 				if name == "one is down" {
-					c.Stop(3)
+					c.Stop(4)
 					nodetest.Eventually(t, "node 4 down", func() bool { return !n.Available(4) })
 				}
 
@@ -193,9 +193,9 @@ func TestAddedPartitionsJoinTheOthersWhileOneOfThreeNodesIsDown(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 4, func(*node.Config) {})
 		defer c.StopAll()
-		n, nodes := c.Nodes[0], []int32{1, 2, 4}
-		topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: slices.Repeat([][]int32{nodes}, 4), Settings: keysIn("topic", "")})
-		c.Stop(3)
+		n, nodes := c.Node(1), []int32{1, 2, 4}
+		topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: slices.Repeat([][]int32{nodes}, 4), Settings: keysIn("topic", "")})
+		c.Stop(4)
 		nodetest.Eventually(t, "node 4 down", func() bool { return !n.Available(4) })
 
 		nodetest.MustSucceed(t, n.AddPartitions(t.Context(), topic, 6, nil, false))
@@ -212,15 +212,15 @@ func TestAddedPartitionsAvoidAFullDiskOfTheTopicsNodes(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c, disk := nodetest.NewCluster(t, 4), smallDisk()
 		c.Configure = func(cfg *node.Config) { cfg.Settings = smallDiskConfig().Settings }
-		c.FS[3] = disk
+		c.SetDisk(4, disk)
 		c.StartAll()
 		defer c.StopAll()
-		n := c.Nodes[0]
-		topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 4}}, Settings: keysIn("topic", "")})
+		n := c.Node(1)
+		topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 4}}, Settings: keysIn("topic", "")})
 
 		filler := nodetest.DiskFiller{Mem: disk}
 		filler.Fill(t, 40<<10)
-		nodetest.Eventually(t, "node 4 full", c.Nodes[3].DiskFull)
+		nodetest.Eventually(t, "node 4 full", c.Node(4).DiskFull)
 		nodetest.Advance(leadership.RebalanceDelay) // until the other nodes know
 
 		nodetest.MustSucceed(t, n.AddPartitions(t.Context(), topic, 2, nil, false))
@@ -234,19 +234,19 @@ func TestAddedPartitionsAvoidAFullDiskOfTheTopicsNodes(t *testing.T) {
 // Which of the other nodes wins each election is left to chance, so the test parts the leaders itself.
 func TestLeadersReuniteWhileThePreferredOneIsDown(t *testing.T) {
 	for name, fail := range map[string]func(*nodetest.Cluster){
-		"stopped":  func(c *nodetest.Cluster) { c.Stop(0) },
-		"killed":   func(c *nodetest.Cluster) { c.Kill(0) },
-		"isolated": func(c *nodetest.Cluster) { c.Net.Isolate(c.Founders[0]) },
+		"stopped":  func(c *nodetest.Cluster) { c.Stop(1) },
+		"killed":   func(c *nodetest.Cluster) { c.Kill(1) },
+		"isolated": func(c *nodetest.Cluster) { c.Net.Isolate(c.Address(1)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodetest.InBubble(t, func(t *testing.T) {
 				c := nodetest.StartCluster(t, 3)
 				defer c.StopAll()
-				topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: slices.Repeat([][]int32{{1, 3, 2}}, 6), Settings: keysIn("topic", "")})
+				topic := c.Create(2, node.NewTopic{Name: "payments", Assignment: slices.Repeat([][]int32{{1, 3, 2}}, 6), Settings: keysIn("topic", "")})
 				nodetest.Advance(2 * leadership.RebalanceDelay) // past the balancing that the start causes
 				leaders := func() (nodes []int32) {
 					for partition := range int32(6) {
-						nodes = append(nodes, c.Nodes[1].Leadership(topic, partition).Leader)
+						nodes = append(nodes, c.Node(2).Leadership(topic, partition).Leader)
 					}
 					return nodes
 				}
@@ -256,7 +256,7 @@ func TestLeadersReuniteWhileThePreferredOneIsDown(t *testing.T) {
 				split := func() {
 					if before := leaders(); slices.Min(before) == slices.Max(before) {
 						other := 5 - before[5]
-						nodetest.MustSucceed(t, c.Nodes[before[5]-1].Transfer(seglog.GroupID(topic.Partitions[5].Group), other))
+						nodetest.MustSucceed(t, c.Node(before[5]).Transfer(seglog.GroupID(topic.Partitions[5].Group), other))
 						nodetest.Eventually(t, "split leaders", func() bool { return leaders()[5] == other })
 					}
 				}
@@ -288,9 +288,9 @@ func TestChangeOfScopeKeepsThePlacement(t *testing.T) {
 			from, to string
 			want     settings.Placement
 		}{{"partition", "topic", settings.PlaceAuto}, {"topic", "partition", settings.PlaceTogether}} {
-			topic := c.Create(0, node.NewTopic{Name: test.from, Partitions: 2, Replication: 1, Settings: keysIn(test.from, "")})
-			nodetest.AlterTopic(t, c.Nodes[0], topic, "dedup.scope="+test.to)
-			topic, _ = c.Nodes[0].Topics().ByID(topic.ID)
+			topic := c.Create(1, node.NewTopic{Name: test.from, Partitions: 2, Replication: 1, Settings: keysIn(test.from, "")})
+			nodetest.AlterTopic(t, c.Node(1), topic, "dedup.scope="+test.to)
+			topic, _ = c.Node(1).Topics().ByID(topic.ID)
 			if got := settings.TopicPlacement(topic.Settings); got != test.want {
 				t.Errorf("placement after a change from %s to %s scope = %v, want %v", test.from, test.to, got, test.want)
 			}
@@ -305,12 +305,12 @@ func TestLeadersFollowReorderedReplicasSoon(t *testing.T) {
 			nodetest.InBubble(t, func(t *testing.T) {
 				c := nodetest.StartCluster(t, 3)
 				defer c.StopAll()
-				topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}, Settings: keysIn("topic", placement)})
+				topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1, 2, 3}}, Settings: keysIn("topic", placement)})
 				nodetest.Advance(2 * leadership.RebalanceDelay) // past the balancing that the start causes
 
-				nodetest.Reassign(t, c.Nodes[0], topic, 3, 2, 1)
+				nodetest.Reassign(t, c.Node(1), topic, 3, 2, 1)
 				nodetest.Advance(2 * leadership.RebalanceDelay)
-				if leader := c.Nodes[0].Leadership(topic, 0).Leader; leader != 3 {
+				if leader := c.Node(1).Leadership(topic, 0).Leader; leader != 3 {
 					t.Errorf("leader = %d, want 3", leader)
 				}
 			})

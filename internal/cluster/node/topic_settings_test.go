@@ -132,17 +132,17 @@ func TestChangeOfKeysWaitsForAnIsolatedNode(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
 		leader, follower, _ := c.Roles()
-		n, topic := c.Nodes[follower], c.CreateOn("payments", nil, follower)
+		n, topic := c.Node(follower), c.CreateOn("payments", nil, follower)
 		id, began := nodetest.ProducerID(t, n), time.Now()
 		set := func(ctx context.Context, by string) error {
-			return c.Nodes[leader].AlterTopic(ctx, topic, metadata.Change{Set: metadata.Settings{"dedup.by": by}})
+			return c.Node(leader).AlterTopic(ctx, topic, metadata.Change{Set: metadata.Settings{"dedup.by": by}})
 		}
 		err := set(t.Context(), "content")
 		if seen, _ := n.Topics().ByID(topic.ID); err != nil || seen.Settings["dedup.by"] != "content" || time.Since(began) >= peers.StatusInterval {
 			t.Fatalf("with all nodes up: %v after %v, and the leader has %v", err, time.Since(began), seen.Settings)
 		}
 
-		c.Net.Isolate(c.Founders[follower])
+		c.Net.Isolate(c.Address(follower))
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if err := set(short, "none"); !errors.Is(err, node.ErrKeySettingsPending) {
@@ -154,7 +154,7 @@ func TestChangeOfKeysWaitsForAnIsolatedNode(t *testing.T) {
 		if a := nodetest.ProduceAt(t, n, topic, 0, id, 0); !errors.Is(a.Err, raftgroup.ErrNotLeader) {
 			t.Errorf("write under the old settings: %+v", a)
 		}
-		c.Net.Reconnect(c.Founders[follower])
+		c.Net.Reconnect(c.Address(follower))
 	})
 }
 
@@ -183,10 +183,10 @@ func TestKeysAreForgottenExactlyWhenTheirSourceChanged(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := nodetest.StartCluster(t, 3)
 				defer c.StopAll()
-				topic := c.CreateOn("payments", on.Set, 0, 1, 2)
-				nodetest.PutKeys(t, c.Nodes[0], topic, 0, 2, []byte("wrong"))
+				topic := c.CreateOn("payments", on.Set, 1, 2, 3)
+				nodetest.PutKeys(t, c.Node(1), topic, 0, 2, []byte("wrong"))
 				for _, change := range test.changes {
-					if err := c.Nodes[1].AlterTopic(t.Context(), topic, change); err != nil {
+					if err := c.Node(2).AlterTopic(t.Context(), topic, change); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -197,7 +197,7 @@ func TestKeysAreForgottenExactlyWhenTheirSourceChanged(t *testing.T) {
 				for range 2 { // the keys are forgotten only once
 					c.StopAll()
 					c.StartAll()
-					leader := c.Nodes[c.Leader(topic, 0)]
+					leader := c.Node(c.Leader(topic, 0))
 					nodetest.PutKeys(t, leader, topic, 0, 2, []byte("corrected"))
 					nodetest.CheckStored(t, leader, topic, want...)
 				}
@@ -246,10 +246,10 @@ func TestTopicScopeWithContentFallsBackToPartitionScope(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		topic := c.CreateOn("payments", map[string]string{"dedup.by": "content", "dedup.scope": "topic"}, 0)
+		topic := c.CreateOn("payments", map[string]string{"dedup.by": "content", "dedup.scope": "topic"}, 1)
 		for range 2 {
-			nodetest.PutKeys(t, c.Nodes[0], topic, 0, 1, []byte("same"))
+			nodetest.PutKeys(t, c.Node(1), topic, 0, 1, []byte("same"))
 		}
-		nodetest.CheckStored(t, c.Nodes[0], topic, 0)
+		nodetest.CheckStored(t, c.Node(1), topic, 0)
 	})
 }

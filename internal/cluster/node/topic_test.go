@@ -22,18 +22,18 @@ func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.NewCluster(t, 3)
-		e := nodetest.Env(t, c.FS[2], 0)
+		e := nodetest.Env(t, c.Disk(3), 0)
 		identity, err := bootstrap.OpenIdentity(bootstrap.IdentityConfig{
-			FS: c.FS[2], Dir: nodetest.Config.Dir, Random: e.Random, Self: c.Founders[2], Founders: c.Founders, Logger: e.Logger,
+			FS: c.Disk(3), Dir: nodetest.Config.Dir, Random: e.Random, Self: c.Address(3), Founders: c.Founders(), Logger: e.Logger,
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
-		third := transport.Listen(c.Net.Listen(c.Founders[2]), nil, e.Logger, nil, identity.HandleRequest)
+		third := transport.Listen(c.Net.Listen(c.Address(3)), nil, e.Logger, nil, identity.HandleRequest)
 		defer third.Close()
 		done := make(chan error, 2)
-		for i := range 2 {
-			go func() { done <- c.Start(i) }()
+		for _, id := range nodetest.IDs(1, 2) {
+			go func() { done <- c.Start(id) }()
 		}
 		for range 2 {
 			if err := <-done; err != nil {
@@ -43,7 +43,7 @@ func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 		defer c.StopAll()
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		_, err = c.Nodes[0].CreateTopic(ctx, nodetest.NewTopic("early", 1, -1), false)
+		_, err = c.Node(1).CreateTopic(ctx, nodetest.NewTopic("early", 1, -1), false)
 		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, metadata.ErrInvalidReplication) {
 			t.Errorf("CreateTopic = %v, want a timeout and no ErrInvalidReplication", err)
 		}
@@ -51,14 +51,14 @@ func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 			{Name: "wrong", Assignment: [][]int32{{1, 3}, {2, 4}}}, {Name: "wrong", Assignment: [][]int32{{3}, {3, 3}}}, nodetest.NewTopic("wrong", 1, 4),
 		} {
 			began := time.Now()
-			_, err := c.Nodes[0].CreateTopic(t.Context(), wrong, true)
+			_, err := c.Node(1).CreateTopic(t.Context(), wrong, true)
 			if took := time.Since(began); err == nil || took > time.Second {
 				t.Errorf("%+v: %v after %s", wrong, err, took)
 			}
 		}
 		created := make(chan error, 1)
 		go func() {
-			_, err := c.Nodes[0].CreateTopic(t.Context(), node.NewTopic{Name: "early", Assignment: [][]int32{{1, 3}, {3, 2}}}, true)
+			_, err := c.Node(1).CreateTopic(t.Context(), node.NewTopic{Name: "early", Assignment: [][]int32{{1, 3}, {3, 2}}}, true)
 			created <- err
 		}()
 		time.Sleep(5 * time.Second)
@@ -66,7 +66,7 @@ func TestCreateBeforeAllFoundersHaveRegistered(t *testing.T) {
 			t.Errorf("CreateTopic returned %v before the node had registered", <-created)
 		}
 		third.Close()
-		if err := c.Start(2); err != nil {
+		if err := c.Start(3); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-created; err != nil {
@@ -80,7 +80,7 @@ func TestTopicDeletedWhileOpeningLeavesNoReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		defer c.StopAll()
-		n := c.Nodes[0]
+		n := c.Node(1)
 		if err := n.AwaitFounders(t.Context(), nodetest.NewTopic("brief", 8, 3)); err != nil {
 			t.Fatal(err)
 		}
@@ -97,9 +97,9 @@ func TestTopicDeletedWhileOpeningLeavesNoReplicas(t *testing.T) {
 			}
 		}
 		time.Sleep(30 * time.Second)
-		for i, n := range c.Nodes {
+		for id, n := range c.All() {
 			if left := len(n.Parts().Members.All()); left != 1 {
-				t.Errorf("node %d: %d members, want only the metadata group", i+1, left)
+				t.Errorf("node %d: %d members, want only the metadata group", id, left)
 			}
 		}
 	})

@@ -14,7 +14,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
-	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
@@ -30,17 +29,17 @@ type workload struct {
 	producers sync.WaitGroup
 }
 
-// runWorkload runs test in virtual time. Partition i starts with its leader on node i%3, which is
+// runWorkload runs test in virtual time. Partition i starts with its leader on node i%3+1, which is
 // also the preferred one, and the balancer runs every 5 s.
 func runWorkload(t *testing.T, partitions int, settings map[string]string, test func(*testing.T, *workload)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := &workload{acked: make([]atomic.Int64, partitions)}
 		w.Cluster = nodetest.NewCluster(t, 3)
-		w.Logs = make([]logtest.Buffer, 3)
+		w.CollectLogs()
 		w.Configure = func(cfg *node.Config) { cfg.Settings.LeaderBalanceInterval = 5 * time.Second }
-		for i := range w.Nodes {
-			w.FS[i] = errfs.Wrap(w.FS[i], &w.disks[i])
+		for _, id := range w.IDs() {
+			w.SetDisk(id, errfs.Wrap(w.Disk(id), w.faultsOf(id)))
 		}
 		w.StartAll()
 		defer func() {
@@ -53,19 +52,22 @@ func runWorkload(t *testing.T, partitions int, settings map[string]string, test 
 		for i := range int32(partitions) {
 			topic.Assignment = append(topic.Assignment, []int32{i%3 + 1, (i+1)%3 + 1, (i+2)%3 + 1})
 		}
-		w.topic = w.Create(0, topic)
+		w.topic = w.Create(1, topic)
 		awaitInSync(w.Cluster, partitions+1)
 		w.awaitBalance()
 		test(t, w)
 	})
 }
 
+// faultsOf returns the faults of a node's disk.
+func (w *workload) faultsOf(id int32) *errfs.Faults { return &w.disks[id-1] }
+
 // awaitBalance waits until every partition is led by its preferred replica.
 func (w *workload) awaitBalance() {
 	w.T.Helper()
 	nodetest.Eventually(w.T, "the preferred leaders", func() bool {
 		for i := range w.acked {
-			if w.leaderOf(i) != i%3 {
+			if w.leaderOf(i) != nodetest.NthNode(i, 3) {
 				return false
 			}
 		}
@@ -73,16 +75,16 @@ func (w *workload) awaitBalance() {
 	})
 }
 
-// leaderOf returns the index of the node that serves a partition in the highest term, or -1.
-func (w *workload) leaderOf(partition int) int {
-	leader, term := -1, int64(0)
-	for i := range w.Nodes {
-		n := w.NodeAt(i)
+// leaderOf returns the node that serves a partition in the highest term, or 0.
+func (w *workload) leaderOf(partition int) int32 {
+	leader, term := int32(0), int64(0)
+	for _, id := range w.IDs() {
+		n := w.Node(id)
 		if n == nil {
 			continue
 		}
 		if p, ok := n.Partition(w.topic.ID, int32(partition)); ok && p.Leadership().Ready && int64(p.Leadership().Term) > term {
-			leader, term = i, int64(p.Leadership().Term)
+			leader, term = id, int64(p.Leadership().Term)
 		}
 	}
 	return leader
@@ -91,7 +93,7 @@ func (w *workload) leaderOf(partition int) int {
 // produce sends batches of size bytes to every partition, one at a time with a pause between them,
 // until the test ends. A batch without a response is retried when another node leads.
 func (w *workload) produce(size int, pause time.Duration) {
-	id, text := nodetest.ProducerID(w.T, w.Nodes[0]), strings.Repeat("x", size)
+	id, text := nodetest.ProducerID(w.T, w.Node(1)), strings.Repeat("x", size)
 	for i := range w.acked {
 		w.producers.Go(func() {
 			for ; !w.stopped.Load(); time.Sleep(pause) {
@@ -105,10 +107,10 @@ func (w *workload) produce(size int, pause time.Duration) {
 
 func (w *workload) produceOne(partition int, id batch.ProducerID, text string) (acked bool) {
 	leader := w.leaderOf(partition)
-	if leader < 0 {
+	if leader < 1 {
 		return false
 	}
-	p, _ := w.Nodes[leader].Partition(w.topic.ID, int32(partition))
+	p, _ := w.Node(leader).Partition(w.topic.ID, int32(partition))
 	d := make(nodetest.Acks, 1)
 	next := w.acked[partition].Load()
 	s := nodetest.SubmissionOf(w.T, id, batch.Sequence(next), d, text)
@@ -140,7 +142,7 @@ func (w *workload) awaitProgress(limit time.Duration) {
 	for i := range w.acked {
 		for ; w.acked[i].Load() == before[i]; nodetest.Advance(100 * time.Millisecond) {
 			if time.Now().After(deadline) {
-				w.T.Fatalf("partition %d acknowledged nothing for %v; its leader is node %d", i, limit, w.leaderOf(i)+1)
+				w.T.Fatalf("partition %d acknowledged nothing for %v; its leader is node %d", i, limit, w.leaderOf(i))
 			}
 		}
 	}
@@ -154,28 +156,28 @@ func (w *workload) electionsDuring(d time.Duration) int64 {
 }
 
 func (w *workload) elections() (sum int64) {
-	for _, n := range w.Nodes {
+	for _, n := range w.All() {
 		sum += n.Leaders().ElectionsWon()
 	}
 	return sum
 }
 
-// changeMetadata fails the test unless node i creates a topic with a large command within limit.
-func (w *workload) changeMetadata(i int, limit time.Duration) {
+// changeMetadata fails the test unless node id creates a topic with a large command within limit.
+func (w *workload) changeMetadata(id int32, limit time.Duration) {
 	w.T.Helper()
 	ctx, cancel := context.WithTimeout(w.T.Context(), limit)
 	defer cancel()
-	topic := node.NewTopic{Name: strings.Repeat("n", 240), Assignment: slices.Repeat([][]int32{{int32(i) + 1}}, 70)}
-	if _, err := w.Nodes[i].CreateTopic(ctx, topic, false); err != nil {
-		w.T.Fatalf("create a topic on node %d: %v", i+1, err)
+	topic := node.NewTopic{Name: strings.Repeat("n", 240), Assignment: slices.Repeat([][]int32{{id}}, 70)}
+	if _, err := w.Node(id).CreateTopic(ctx, topic, false); err != nil {
+		w.T.Fatalf("create a topic on node %d: %v", id, err)
 	}
 }
 
 // setPaths gives a fault to link directions, as indexes of sender and receiver.
-func (w *workload) setPaths(path memnet.Fault, links ...[2]int) {
+func (w *workload) setPaths(path memnet.Fault, links ...[2]int32) {
 	var named []memnet.Link
 	for _, link := range links {
-		named = append(named, memnet.Link{w.Founders[link[0]], w.Founders[link[1]]})
+		named = append(named, memnet.Link{w.Address(link[0]), w.Address(link[1])})
 	}
 	w.Net.SetFault(path, named...)
 }

@@ -25,7 +25,7 @@ func TestLeadershipSettlesWhenAllReplicasAreCorrupt(t *testing.T) {
 		for k := range 2 {
 			leader := c.Leader(c.Topic, 0)
 			c.CorruptLeader(disks, k)
-			c.AwaitLeader((leader+1)%3, (leader+2)%3)
+			c.AwaitLeader(nodetest.OtherTwo(leader))
 		}
 		c.CorruptLeader(disks, 2)
 		c.AwaitFaults(nil, []int32{1, 2, 3})
@@ -41,20 +41,20 @@ func TestLeadershipSettlesWhenAllReplicasAreCorrupt(t *testing.T) {
 func TestOfflineReplicaIsKnownToAllNodes(t *testing.T) {
 	t.Parallel()
 	nodetest.RunCorruptibleWith(t, nodetest.AtVersion1, func(t *testing.T, c *nodetest.Corruptible) {
-		c.Stop(1)
-		logs := nodetest.FilesOf(t, c.FS[1], 1, ".log")
-		nodetest.RewriteFile(t, c.FS[1], logs[len(logs)-1], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
-		for _, i := range []int{1, 2} {
-			if c.Nodes[i] != nil {
-				c.Stop(i)
+		c.Stop(2)
+		logs := nodetest.FilesOf(t, c.Disk(2), 1, ".log")
+		nodetest.RewriteFile(t, c.Disk(2), logs[len(logs)-1], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+		for _, id := range []int32{2, 3} {
+			if c.Node(id) != nil {
+				c.Stop(id)
 			}
-			if err := c.Start(i); err != nil {
+			if err := c.Start(id); err != nil {
 				t.Fatal(err)
 			}
 			c.AwaitFaults([]int32{2}, []int32{2})
 		}
-		nodetest.Eventually(t, "the advice to finalize", func() bool { return c.Logs[1].Count("oncemq cluster finalize") > 0 })
-		nodetest.DeleteTopic(t, c.Nodes[0], "payments")
+		nodetest.Eventually(t, "the advice to finalize", func() bool { return c.Log(2).Count("oncemq cluster finalize") > 0 })
+		nodetest.DeleteTopic(t, c.Node(1), "payments")
 		c.AwaitFaults(nil, nil)
 	})
 }

@@ -32,19 +32,19 @@ func runDeduplicated(t *testing.T, settings map[string]string, configure func(*n
 			configure(cfg)
 		})}
 		defer c.StopAll()
-		c.Topic = c.CreateOn("payments", settings, 0, 1, 2)
-		c.AwaitLeader(0)
-		nodetest.WantStored(t, c.Nodes[0], c.Topic, 30, nodetest.Numbers(0, 30))
+		c.Topic = c.CreateOn("payments", settings, 1, 2, 3)
+		c.AwaitLeader(1)
+		nodetest.WantStored(t, c.Node(1), c.Topic, 30, nodetest.Numbers(0, 30))
 		nodetest.Advance(3 * time.Second)
 		test(c)
 	})
 }
 
-func whileDown(c *nodetest.Corruptible, i int, change func(fs vfs.FS)) {
+func whileDown(c *nodetest.Corruptible, id int32, change func(fs vfs.FS)) {
 	c.T.Helper()
-	c.Stop(i)
-	if change(c.FS[i]); c.Start(i) != nil {
-		c.T.Fatalf("node %d does not start", i+1)
+	c.Stop(id)
+	if change(c.Disk(id)); c.Start(id) != nil {
+		c.T.Fatalf("node %d does not start", id)
 	}
 }
 
@@ -55,17 +55,17 @@ func TestReplicaWithCorruptKeyRunIsRebuilt(t *testing.T) {
 		corrupt  func(c *nodetest.Corruptible)
 	}{
 		"bad run, found by a lookup": {corrupt: func(c *nodetest.Corruptible) {
-			nodetest.FlipRuns(c.T, c.FS[0])
-			if a := nodetest.SendNumbered(c.T, c.Nodes[0], c.Topic, 3); a.Err == nil {
+			nodetest.FlipRuns(c.T, c.Disk(1))
+			if a := nodetest.SendNumbered(c.T, c.Node(1), c.Topic, 3); a.Err == nil {
 				c.T.Fatalf("a key of the corrupt run got the response %+v", a)
 			}
 		}},
-		"bad run, found by the scrubber": {scrubbed: true, corrupt: func(c *nodetest.Corruptible) { nodetest.FlipRuns(c.T, c.FS[0]) }},
+		"bad run, found by the scrubber": {scrubbed: true, corrupt: func(c *nodetest.Corruptible) { nodetest.FlipRuns(c.T, c.Disk(1)) }},
 		"missing run, found at the start": {corrupt: func(c *nodetest.Corruptible) {
-			whileDown(c, 0, func(fs vfs.FS) { nodetest.RemoveFirst(c.T, fs, ".keys") })
+			whileDown(c, 1, func(fs vfs.FS) { nodetest.RemoveFirst(c.T, fs, ".keys") })
 		}},
 		"missing manifest, found at the start": {corrupt: func(c *nodetest.Corruptible) {
-			whileDown(c, 0, func(fs vfs.FS) { nodetest.RemoveFirst(c.T, fs, prefix.ManifestName) })
+			whileDown(c, 1, func(fs vfs.FS) { nodetest.RemoveFirst(c.T, fs, prefix.ManifestName) })
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -74,15 +74,15 @@ func TestReplicaWithCorruptKeyRunIsRebuilt(t *testing.T) {
 					nodetest.ScrubOften(cfg)
 				}
 			}, func(c *nodetest.Corruptible) {
-				p, _ := c.Nodes[0].Partition(c.Topic.ID, 0)
+				p, _ := c.Node(1).Partition(c.Topic.ID, 0)
 				if _, err := p.DeleteRecords(c.T.Context(), 25); err != nil { // so that only runs have the old keys
 					c.T.Fatal(err)
 				}
 				nodetest.Advance(5 * time.Second)
 				test.corrupt(c)
-				c.AwaitRebuilt(0)
-				c.AwaitLeader(0)
-				nodetest.WantStored(c.T, c.Nodes[0], c.Topic, 32, nodetest.Numbers(30, 32))
+				c.AwaitRebuilt(1)
+				c.AwaitLeader(1)
+				nodetest.WantStored(c.T, c.Node(1), c.Topic, 32, nodetest.Numbers(30, 32))
 			})
 		})
 	}
@@ -96,19 +96,19 @@ func TestKeyRunIsPatchedFromOwnLog(t *testing.T) {
 			nodetest.ShortSegments(cfg)
 		})}
 		defer c.StopAll()
-		c.Topic = c.CreateOn("payments", nodetest.DedupByHeader(), 0, 1)
-		c.AwaitLeader(0)
-		nodetest.WantStored(t, c.Nodes[0], c.Topic, 30, nodetest.Numbers(0, 30))
+		c.Topic = c.CreateOn("payments", nodetest.DedupByHeader(), 1, 2)
+		c.AwaitLeader(1)
+		nodetest.WantStored(t, c.Node(1), c.Topic, 30, nodetest.Numbers(0, 30))
 		for round, corrupt := range []func(){
-			func() { whileDown(c, 0, func(fs vfs.FS) { nodetest.RemoveFirst(t, fs, ".keys") }) },
-			func() { nodetest.FlipRuns(t, c.FS[0]); nodetest.SendNumbered(t, c.Nodes[0], c.Topic, 3) },
+			func() { whileDown(c, 1, func(fs vfs.FS) { nodetest.RemoveFirst(t, fs, ".keys") }) },
+			func() { nodetest.FlipRuns(t, c.Disk(1)); nodetest.SendNumbered(t, c.Node(1), c.Topic, 3) },
 		} {
 			nodetest.Advance(3 * time.Second)
 			corrupt()
 			nodetest.Advance(20 * time.Second)
 			c.AwaitFaults(nil, nil)
-			c.AwaitLeader(0)
-			nodetest.WantStored(t, c.Nodes[0], c.Topic, 31+round, []int{30 + round})
+			c.AwaitLeader(1)
+			nodetest.WantStored(t, c.Node(1), c.Topic, 31+round, []int{30 + round})
 		}
 	})
 }
@@ -118,22 +118,22 @@ func TestKeyRunIsPatchedFromOwnLog(t *testing.T) {
 func TestKeysFramesArePatched(t *testing.T) {
 	runDeduplicated(t, nodetest.DedupByHeader(), nodetest.ScrubOften, func(c *nodetest.Corruptible) {
 		for _, keys := range [][]int{{30, 1, 31, 2}, {32, 3, 33, 4}} {
-			if a := nodetest.SendNumbered(c.T, c.Nodes[0], c.Topic, keys...); a.Err != nil {
+			if a := nodetest.SendNumbered(c.T, c.Node(1), c.Topic, keys...); a.Err != nil {
 				c.T.Fatal(a.Err)
 			}
 		}
 		nodetest.Advance(time.Second)
-		logs := nodetest.Contents(c.T, c.FS[0], 1, ".log")
-		whileDown(c, 0, func(fs vfs.FS) {
+		logs := nodetest.Contents(c.T, c.Disk(1), 1, ".log")
+		whileDown(c, 1, func(fs vfs.FS) {
 			nodetest.FlipInLog(c.T, fs, "<2>", nodetest.InKeysFrame)
 			nodetest.FlipInLog(c.T, fs, "<30>", nodetest.InKeysFrame)
 			nodetest.FlipInLog(c.T, fs, "<31>", 0)
 		})
-		nodetest.Eventually(c.T, "three patched entries", func() bool { return c.Nodes[0].RepairStats().PatchedEntries == 3 })
-		c.AwaitPatched(0)
-		nodetest.WantPrefixes(c.T, logs, nodetest.Contents(c.T, c.FS[0], 1, ".log"))
-		c.AwaitLeader(0)
-		nodetest.WantStored(c.T, c.Nodes[0], c.Topic, 35, []int{34})
+		nodetest.Eventually(c.T, "three patched entries", func() bool { return c.Node(1).RepairStats().PatchedEntries == 3 })
+		c.AwaitPatched(1)
+		nodetest.WantPrefixes(c.T, logs, nodetest.Contents(c.T, c.Disk(1), 1, ".log"))
+		c.AwaitLeader(1)
+		nodetest.WantStored(c.T, c.Node(1), c.Topic, 35, []int{34})
 	})
 }
 
@@ -253,13 +253,13 @@ func TestNewReplicaHasTheKeysThatAcceptLossKeeps(t *testing.T) {
 func replicateAfterLoss(t *testing.T, text string, distance int) {
 	c := &nodetest.Corruptible{Cluster: nodetest.StartClusterWith(t, 3, nodetest.ShortSegments)}
 	defer c.StopAll()
-	c.Topic = c.CreateOn("payments", nodetest.DedupByHeader(), 0)
-	c.AwaitLeader(0)
-	nodetest.WantStored(t, c.Nodes[0], c.Topic, 30, nodetest.Numbers(0, 30))
+	c.Topic = c.CreateOn("payments", nodetest.DedupByHeader(), 1)
+	c.AwaitLeader(1)
+	nodetest.WantStored(t, c.Node(1), c.Topic, 30, nodetest.Numbers(0, 30))
 	nodetest.Advance(time.Second)
 
 	var lost []int
-	whileDown(c, 0, func(fs vfs.FS) {
+	whileDown(c, 1, func(fs vfs.FS) {
 		nodetest.FlipInLog(t, fs, text, distance)
 		plan, err := offline.DiscardCorrupt(nodetest.OfflineEnv(fs, 1), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed)
 		nodetest.MustSucceed(t, err)
@@ -268,19 +268,19 @@ func replicateAfterLoss(t *testing.T, text string, distance int) {
 
 	moveTo(c, 2)
 	moveTo(c, 3)
-	nodetest.WantStored(t, c.Nodes[2], c.Topic, 30, lost)
+	nodetest.WantStored(t, c.Node(3), c.Topic, 30, lost)
 }
 
 // MoveTo reassigns the partition, and waits until the move has ended.
 func moveTo(c *nodetest.Corruptible, nodes ...int32) {
-	n := c.Nodes[nodes[0]-1]
+	n := c.Node(nodes[0])
 	nodetest.Reassign(c.T, n, c.Topic, nodes...)
 	nodetest.Eventually(c.T, "the move to end", func() bool {
 		c.Topic, _ = n.Topics().ByID(c.Topic.ID)
 		p := c.Topic.Partitions[0]
 		return p.Settled() && slices.Equal(p.Replicas, nodes)
 	})
-	c.AwaitLeader(int(nodes[0] - 1))
+	c.AwaitLeader(nodes[0])
 }
 
 // runWithoutFirstFrame runs test on an only replica with the keys 0 to 29. Its first batch has a
@@ -289,13 +289,13 @@ func runWithoutFirstFrame(t *testing.T, test func(c *nodetest.Corruptible)) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := &nodetest.Corruptible{Cluster: nodetest.StartClusterWith(t, 3, nodetest.ShortSegments)}
 		defer c.StopAll()
-		c.Topic = c.CreateOn("payments", nodetest.DedupByHeader(), 0)
-		c.AwaitLeader(0)
-		nodetest.MustSucceed(t, nodetest.SendNumbered(t, c.Nodes[0], c.Topic, -1, 0, 1).Err)
-		nodetest.WantStored(t, c.Nodes[0], c.Topic, 30, nodetest.Numbers(2, 30))
+		c.Topic = c.CreateOn("payments", nodetest.DedupByHeader(), 1)
+		c.AwaitLeader(1)
+		nodetest.MustSucceed(t, nodetest.SendNumbered(t, c.Node(1), c.Topic, -1, 0, 1).Err)
+		nodetest.WantStored(t, c.Node(1), c.Topic, 30, nodetest.Numbers(2, 30))
 		nodetest.Advance(time.Second)
 
-		whileDown(c, 0, func(fs vfs.FS) {
+		whileDown(c, 1, func(fs vfs.FS) {
 			nodetest.FlipInLog(t, fs, "<-1>", nodetest.InKeysFrame)
 			_, err := offline.DiscardCorrupt(nodetest.OfflineEnv(fs, 1), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed)
 			nodetest.MustSucceed(t, err)
@@ -308,36 +308,36 @@ func TestNewReplicaHasAllKeysOfABatchWithoutItsFrame(t *testing.T) {
 	runWithoutFirstFrame(t, func(c *nodetest.Corruptible) {
 		moveTo(c, 2)
 		moveTo(c, 3)
-		nodetest.WantStored(c.T, c.Nodes[2], c.Topic, 30, nil)
+		nodetest.WantStored(c.T, c.Node(3), c.Topic, 30, nil)
 	})
 }
 
 func TestKeyRunOfABatchWithoutItsFrameIsNotPatchedFromTheLog(t *testing.T) {
 	runWithoutFirstFrame(t, func(c *nodetest.Corruptible) {
 		moveTo(c, 1, 2, 3)
-		nodetest.FlipRuns(c.T, c.FS[0])
-		if a := nodetest.SendNumbered(c.T, c.Nodes[0], c.Topic, 0); a.Err == nil {
+		nodetest.FlipRuns(c.T, c.Disk(1))
+		if a := nodetest.SendNumbered(c.T, c.Node(1), c.Topic, 0); a.Err == nil {
 			c.T.Fatalf("a key of the corrupt run got the response %+v", a)
 		}
 
 		nodetest.Advance(30 * time.Second)
 		moveTo(c, 1)
-		nodetest.WantStored(c.T, c.Nodes[0], c.Topic, 30, nil)
+		nodetest.WantStored(c.T, c.Node(1), c.Topic, 30, nil)
 	})
 }
 
 func TestAcceptLossNamesTheCorruptKeysOfABatchWithoutItsFrame(t *testing.T) {
 	runWithoutFirstFrame(t, func(c *nodetest.Corruptible) {
 		t := c.T
-		whileDown(c, 0, func(fs vfs.FS) {
+		whileDown(c, 1, func(fs vfs.FS) {
 			nodetest.FlipRuns(t, fs)
 			plan, err := offline.DiscardCorrupt(nodetest.OfflineEnv(fs, 1), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed)
 			if keys := plan.Partition.Loss.Keys; err != nil || !slices.Equal(keys, []raftlog.OffsetRange{{First: 1, Next: 3}}) {
 				t.Fatalf("forgotten keys = %v, %v, want those of offsets 1 and 2", keys, err)
 			}
 		})
-		c.AwaitLeader(0)
-		nodetest.WantStored(t, c.Nodes[0], c.Topic, 30, []int{0, 1})
+		c.AwaitLeader(1)
+		nodetest.WantStored(t, c.Node(1), c.Topic, 30, []int{0, 1})
 	})
 }
 
@@ -347,12 +347,12 @@ func TestRecoveryWarnsOfForgottenKeys(t *testing.T) {
 	maps.Copy(settings, nodetest.CompactedSoon())
 	runDeduplicated(t, settings, func(*node.Config) {}, func(c *nodetest.Corruptible) {
 		c.StopAll()
-		nodetest.FlipRuns(c.T, c.FS[2])
-		_, err := c.RecoverMetadata(2, 1, 2)
+		nodetest.FlipRuns(c.T, c.Disk(3))
+		_, err := c.RecoverMetadata(3, 1, 2)
 		nodetest.MustSucceed(c.T, err)
-		nodetest.MustSucceed(c.T, c.Start(2))
+		nodetest.MustSucceed(c.T, c.Start(3))
 
-		plan, err := c.Nodes[2].Admin.PlanRecovery(c.T.Context(), nodetest.Lose(1, 2))
+		plan, err := c.Node(3).Admin.PlanRecovery(c.T.Context(), nodetest.Lose(1, 2))
 		if err != nil || !plan.MayForgetKeys {
 			c.T.Errorf("plan = %+v, %v, want a warning about the keys", plan, err)
 		}
@@ -371,32 +371,32 @@ func TestRecoveredPartitionKeepsTheKeysOfItsRecords(t *testing.T) {
 			}
 			runDeduplicated(t, settings, func(*node.Config) {}, func(c *nodetest.Corruptible) {
 				t := c.T
-				c.Stop(2)
-				nodetest.WantStored(t, c.Nodes[0], c.Topic, 40, nodetest.Numbers(30, 40))
+				c.Stop(3)
+				nodetest.WantStored(t, c.Node(1), c.Topic, 40, nodetest.Numbers(30, 40))
 				c.StopAll()
 				if !compacted {
-					nodetest.FlipRuns(t, c.FS[2])
-				} else if len(nodetest.FilesOf(t, c.FS[2], 1, ".prefix")) == 0 {
+					nodetest.FlipRuns(t, c.Disk(3))
+				} else if len(nodetest.FilesOf(t, c.Disk(3), 1, ".prefix")) == 0 {
 					t.Fatal("the survivor has not compacted")
 				}
-				if _, err := c.RecoverMetadata(2, 1, 2); err != nil || c.Start(2) != nil {
+				if _, err := c.RecoverMetadata(3, 1, 2); err != nil || c.Start(3) != nil {
 					t.Fatal(err)
 				}
-				c.RecoverOn(2, "payments forced on 3 from 30", 1, 2)
-				n := c.Nodes[2]
+				c.RecoverOn(3, "payments forced on 3 from 30", 1, 2)
+				n := c.Node(3)
 				if err := n.AlterTopic(t.Context(), c.Topic, metadata.Change{Set: metadata.Settings{"min.insync.replicas": "1"}}); err != nil {
 					t.Fatal(err)
 				}
-				c.AwaitLeader(2)
+				c.AwaitLeader(3)
 				nodetest.WantStored(t, n, c.Topic, 40, nodetest.Numbers(30, 40))
 
-				for i := range 2 {
-					if c.FS[i] = memfs.New(); c.Start(i) != nil {
-						t.Fatalf("node %d does not start", i+1)
+				for _, id := range nodetest.IDs(1, 2) {
+					if c.SetDisk(id, memfs.New()); c.Start(id) != nil {
+						t.Fatalf("node %d does not start", id)
 					}
 				}
-				c.AwaitLeader(0)
-				nodetest.WantStored(t, c.Nodes[0], c.Topic, 41, []int{40})
+				c.AwaitLeader(1)
+				nodetest.WantStored(t, c.Node(1), c.Topic, 41, []int{40})
 			})
 		})
 	}

@@ -29,20 +29,20 @@ func TestScrubberAndPatchHealAllCopies(t *testing.T) {
 	t.Parallel()
 	nodetest.RunCorruptibleWith(t, func(cfg *node.Config) { nodetest.AtVersion1(cfg); nodetest.ScrubOften(cfg) }, func(t *testing.T, c *nodetest.Corruptible) {
 		var logs, snapshots [3][][]byte
-		for i, fs := range c.FS {
-			logs[i], snapshots[i] = nodetest.Contents(t, fs, 1, ".log"), nodetest.Contents(t, fs, 1, ".base")
-			nodetest.FlipRecord(t, fs, nodetest.FilesOf(t, fs, 1, ".log")[1], i)
-			nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, 1, ".base")[i], func(b []byte) []byte { b[60] ^= 1; return b })
+		for id, fs := range c.Disks() {
+			logs[id-1], snapshots[id-1] = nodetest.Contents(t, fs, 1, ".log"), nodetest.Contents(t, fs, 1, ".base")
+			nodetest.FlipRecord(t, fs, nodetest.FilesOf(t, fs, 1, ".log")[1], id)
+			nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, 1, ".base")[id-1], func(b []byte) []byte { b[60] ^= 1; return b })
 		}
 		nodetest.Advance(10 * time.Second)
-		c.AwaitPatched(0, 1, 2)
+		c.AwaitPatched(1, 2, 3)
 		var most int64
-		for i, fs := range c.FS {
-			nodetest.WantPrefixes(t, logs[i], nodetest.Contents(t, fs, 1, ".log"))
-			nodetest.WantPrefixes(t, snapshots[i], nodetest.Contents(t, fs, 1, ".base"))
-			got := c.Nodes[i].RepairStats()
+		for id, fs := range c.Disks() {
+			nodetest.WantPrefixes(t, logs[id-1], nodetest.Contents(t, fs, 1, ".log"))
+			nodetest.WantPrefixes(t, snapshots[id-1], nodetest.Contents(t, fs, 1, ".base"))
+			got := c.Node(id).RepairStats()
 			if got.ScrubFindings == 0 || got.PatchedEntries != 1 || got.PatchedSnapshots != 1 {
-				t.Errorf("node %d: %+v, want findings, 1 entry and 1 snapshot", i+1, got)
+				t.Errorf("node %d: %+v, want findings, 1 entry and 1 snapshot", id, got)
 			}
 			most = max(most, got.ScrubFindings)
 		}
@@ -58,21 +58,21 @@ func TestCorruptTailIsRebuilt(t *testing.T) {
 	t.Parallel()
 	nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
 		c.StopAll()
-		logs := nodetest.FilesOf(t, c.FS[1], 1, ".log")
-		nodetest.RewriteFile(t, c.FS[1], logs[len(logs)-1], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+		logs := nodetest.FilesOf(t, c.Disk(2), 1, ".log")
+		nodetest.RewriteFile(t, c.Disk(2), logs[len(logs)-1], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
 		started := make(chan error)
-		go func() { started <- c.Start(0) }()
-		if err := errors.Join(c.Start(1), <-started); err != nil {
+		go func() { started <- c.Start(1) }()
+		if err := errors.Join(c.Start(2), <-started); err != nil {
 			t.Fatal(err)
 		}
-		if nodetest.Advance(20 * time.Second); !c.HasFirstReplica(1) || c.Nodes[1].RepairStats().PatchedRanges > 0 {
-			t.Fatalf("the replica was rebuilt or patched:\n%s", &c.Logs[1])
+		if nodetest.Advance(20 * time.Second); !c.HasFirstReplica(2) || c.Node(2).RepairStats().PatchedRanges > 0 {
+			t.Fatalf("the replica was rebuilt or patched:\n%s", c.Log(2))
 		}
-		if err := c.Start(2); err != nil {
+		if err := c.Start(3); err != nil {
 			t.Fatal(err)
 		}
-		c.AwaitRebuilt(1)
-		c.Stop(0)
+		c.AwaitRebuilt(2)
+		c.Stop(1)
 		c.Produce(1)
 	})
 }
@@ -82,16 +82,16 @@ func TestCorruptTailIsRebuilt(t *testing.T) {
 func TestRebuildBorrowsFromFilesSetAside(t *testing.T) {
 	t.Parallel()
 	nodetest.RunCorruptibleWith(t, func(cfg *node.Config) { cfg.Settings.ScrubRate = 0 }, func(t *testing.T, c *nodetest.Corruptible) {
-		c.Stop(1)
-		logs := nodetest.FilesOf(t, c.FS[1], 1, ".log")
-		nodetest.RewriteFile(t, c.FS[1], logs[len(logs)-1], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
-		nodetest.FlipFirstRecord(t, c.FS[0], 1)
-		nodetest.FlipFirstRecord(t, c.FS[2], 1)
-		if err := c.Start(1); err != nil {
+		c.Stop(2)
+		logs := nodetest.FilesOf(t, c.Disk(2), 1, ".log")
+		nodetest.RewriteFile(t, c.Disk(2), logs[len(logs)-1], func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+		nodetest.FlipFirstRecord(t, c.Disk(1), 1)
+		nodetest.FlipFirstRecord(t, c.Disk(3), 1)
+		if err := c.Start(2); err != nil {
 			t.Fatal(err)
 		}
-		c.AwaitRebuilt(1)
-		if _, offsets := nodetest.ReadAll(t, c.Nodes[c.Leader(c.Topic, 0)], c.Topic); len(offsets) != 30 {
+		c.AwaitRebuilt(2)
+		if _, offsets := nodetest.ReadAll(t, c.Node(c.Leader(c.Topic, 0)), c.Topic); len(offsets) != 30 {
 			t.Errorf("the leader serves %v, want 30 batches", offsets)
 		}
 	})
@@ -105,15 +105,15 @@ func TestReplicaThatLostEntriesIsRebuilt(t *testing.T) {
 	nodetest.RunCorruptibleWith(t, oneSegment, func(t *testing.T, c *nodetest.Corruptible) {
 		c.Produce(1)
 		synctest.Wait()
-		c.PowerOff(2, rand.New(rand.NewPCG(1, 1)))
-		nodetest.FlipRecord(t, c.FS[2], nodetest.FilesOf(t, c.FS[2], 1, ".log")[0], int(c.Next)-1)
-		if err := c.Start(2); err != nil {
+		c.PowerOff(3, rand.New(rand.NewPCG(1, 1)))
+		nodetest.FlipRecord(t, c.Disk(3), nodetest.FilesOf(t, c.Disk(3), 1, ".log")[0], c.Next)
+		if err := c.Start(3); err != nil {
 			t.Fatal(err)
 		}
 		nodetest.Advance(repair.ComparisonInterval)
-		c.AwaitRebuilt(2)
-		if !strings.Contains(c.Logs[2].String(), repair.ErrLostEntries.Error()) {
-			t.Errorf("the rebuild had another reason:\n%s", c.Logs[2].String())
+		c.AwaitRebuilt(3)
+		if !strings.Contains(c.Log(3).String(), repair.ErrLostEntries.Error()) {
+			t.Errorf("the rebuild had another reason:\n%s", c.Log(3).String())
 		}
 		c.Produce(1)
 	})
@@ -123,15 +123,15 @@ func TestReplicaThatLostEntriesIsRebuilt(t *testing.T) {
 func TestUnpatchableNodeSaysToEmptyTheDirectory(t *testing.T) {
 	t.Parallel()
 	nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
-		c.Stop(2)
-		logs, intact := nodetest.FilesOf(t, c.FS[2], datadir.MetadataGroup, ".log"), c.FS[2].(*memfs.FS)
+		c.Stop(3)
+		logs, intact := nodetest.FilesOf(t, c.Disk(3), datadir.MetadataGroup, ".log"), c.Disk(3).(*memfs.FS)
 		for name, corrupt := range map[string]func([]byte) []byte{
 			logs[len(logs)-1]:               func(b []byte) []byte { return b[:len(b)-1] },
 			nodetest.StateFileOf(t, intact): func(b []byte) []byte { b[100] ^= 1; return b },
 		} {
-			c.FS[2] = intact.KillClone()
-			nodetest.RewriteFile(t, c.FS[2], name, corrupt)
-			if err := c.Start(2); !errors.Is(err, datadir.ErrCorrupt) || !strings.Contains(err.Error(), "empty the data directory") {
+			c.SetDisk(3, intact.KillClone())
+			nodetest.RewriteFile(t, c.Disk(3), name, corrupt)
+			if err := c.Start(3); !errors.Is(err, datadir.ErrCorrupt) || !strings.Contains(err.Error(), "empty the data directory") {
 				t.Errorf("start with corrupt %s = %v, want ErrCorrupt with advice", name, err)
 			}
 		}
@@ -154,7 +154,7 @@ func TestOnlyReplicaIsReadOnlyAfterCorruptStart(t *testing.T) {
 			t.Fatal(err)
 		}
 		nodetest.Close(t, n)
-		nodetest.FlipRecord(t, fs, nodetest.FilesOf(t, fs, 1, ".log")[0], 5)
+		nodetest.FlipRecord(t, fs, nodetest.FilesOf(t, fs, 1, ".log")[0], 6)
 		before := nodetest.Contents(t, fs, 1, "")
 
 		n = nodetest.Open(t, fs, 1)
@@ -244,24 +244,24 @@ func TestFailedPatchesBeforeReopeningCauseNoRebuild(t *testing.T) {
 	nodetest.RunCorruptible(t, func(t *testing.T, c *nodetest.Corruptible) {
 		c.Produce(4)
 		nodetest.Advance(time.Second)
-		c.Net.Isolate(c.Founders[0])
-		if err := nodetest.ReadAt(c.Nodes[0], c.Topic, nodetest.FlipFirstRecord(t, c.FS[0], 0)); !errors.Is(err, partition.ErrCorrupt) {
+		c.Net.Isolate(c.Address(1))
+		if err := nodetest.ReadAt(c.Node(1), c.Topic, nodetest.FlipFirstRecord(t, c.Disk(1), 0)); !errors.Is(err, partition.ErrCorrupt) {
 			t.Fatalf("read of the corrupt batch = %v, want ErrCorrupt", err)
 		}
 		c.StopAll()
-		for i := range 2 {
-			logs := nodetest.FilesOf(t, c.FS[i], 1, ".log")
-			nodetest.FlipRecord(t, c.FS[i], logs[len(logs)-1], 0)
+		for _, id := range nodetest.IDs(1, 2) {
+			logs := nodetest.FilesOf(t, c.Disk(id), 1, ".log")
+			nodetest.FlipRecord(t, c.Disk(id), logs[len(logs)-1], 1)
 		}
-		c.MustRestart(0, 1)
+		c.MustRestart(1, 2)
 		nodetest.Advance(8 * time.Second)
-		c.Net.Isolate(c.Founders[0])
-		c.MustRestart(2)
-		nodetest.Eventually(t, "a leader", func() bool { return c.Nodes[1].Leadership(c.Topic, 0).Ready })
-		c.Net.Reconnect(c.Founders[0])
-		c.AwaitPatched(0, 1)
-		if c.Logs[0].Count("rebuil") > 0 || !c.HasFirstReplica(0) {
-			t.Errorf("the replica was to be rebuilt:\n%s", &c.Logs[0])
+		c.Net.Isolate(c.Address(1))
+		c.MustRestart(3)
+		nodetest.Eventually(t, "a leader", func() bool { return c.Node(2).Leadership(c.Topic, 0).Ready })
+		c.Net.Reconnect(c.Address(1))
+		c.AwaitPatched(1, 2)
+		if c.Log(1).Count("rebuil") > 0 || !c.HasFirstReplica(1) {
+			t.Errorf("the replica was to be rebuilt:\n%s", c.Log(1))
 		}
 	})
 }

@@ -27,18 +27,18 @@ import (
 type Cluster struct {
 	T   *testing.T
 	Net *memnet.Network
-
-	// Start reads these, so a test may change them for a stopped node.
-	Founders  []string // peer addresses
-	FS        []vfs.FS
-	Boots     []byte // boot ID of each machine
+	// Configure, if not nil, changes the configuration at each Start.
 	Configure func(*node.Config)
-	Logs      []logtest.Buffer // if not nil, collects each node's log
 
-	Clocks [7]SkewedClock
+	// Each of these has the element of node 1 first. Tests reach them through access.go.
+	founders []string // peer addresses
+	disks    []vfs.FS
+	boots    []byte
+	logs     []logtest.Buffer // nil until CollectLogs
+	clocks   [7]SkewedClock
 
 	mu    sync.Mutex
-	Nodes []*Node // nil if stopped; written with mu held
+	nodes []*Node // nil if stopped
 }
 
 // SkewedClock is a wall clock that a test can step.
@@ -49,10 +49,10 @@ func (c *SkewedClock) Now() time.Time { return time.Now().Add(time.Duration(c.Ah
 
 // NewCluster returns a stopped cluster of count founders with empty disks.
 func NewCluster(t *testing.T, count int) *Cluster {
-	c := &Cluster{T: t, Net: memnet.New(), Nodes: make([]*Node, count), Boots: make([]byte, count)}
+	c := &Cluster{T: t, Net: memnet.New(), nodes: make([]*Node, count), boots: make([]byte, count)}
 	for i := range count {
-		c.Founders = append(c.Founders, fmt.Sprintf("node%d:9192", i+1))
-		c.FS = append(c.FS, memfs.New())
+		c.founders = append(c.founders, fmt.Sprintf("node%d:9192", i+1))
+		c.disks = append(c.disks, memfs.New())
 	}
 	return c
 }
@@ -75,39 +75,39 @@ func StartClusterWith(t *testing.T, count int, configure func(*node.Config)) *Cl
 // StartAll starts all nodes at once.
 func (c *Cluster) StartAll() {
 	c.T.Helper()
-	c.MustRestart(Numbers(0, len(c.Nodes))...)
+	c.MustRestart(c.IDs()...)
 }
 
-// Start starts node i as a founder, and gives up after a minute.
-func (c *Cluster) Start(i int) error {
-	address := c.Founders[i]
+// Start starts node id as a founder, and gives up after a minute.
+func (c *Cluster) Start(id int32) error {
+	address := c.Address(id)
 	c.Net.Reconnect(address)
 	cfg := Config
-	cfg.Founders = c.Founders
+	cfg.Founders = c.founders
 	cfg.PeerAddress = address
 	cfg.PeerListener = c.Net.Listen(address)
-	cfg.Host = fmt.Sprintf("kafka%d", i+1)
+	cfg.Host = fmt.Sprintf("kafka%d", id)
 	cfg.Port = 9092
 	if c.Configure != nil {
 		c.Configure(&cfg)
 	}
 
-	e := Env(c.T, c.FS[i], c.Boots[i])
+	e := Env(c.T, c.Disk(id), c.Boot(id))
 	e.Dial = c.Net.Dialer(address)
-	e.Clock = &c.Clocks[i]
-	if c.Logs != nil {
-		e.Logger = slog.New(slog.NewTextHandler(&c.Logs[i], nil))
+	e.Clock = c.Clock(id)
+	if c.logs != nil {
+		e.Logger = slog.New(slog.NewTextHandler(c.Log(id), nil))
 	}
-	return c.open(i, e, cfg)
+	return c.open(id, e, cfg)
 }
 
-func (c *Cluster) open(i int, e node.Env, cfg node.Config) error {
-	showLogIfAsked(&e, i+1)
+func (c *Cluster) open(id int32, e node.Env, cfg node.Config) error {
+	showLogIfAsked(&e, id)
 	ctx, cancel := context.WithTimeout(c.T.Context(), time.Minute)
 	defer cancel()
 
 	n, err := OpenWithMover(ctx, e, cfg)
-	c.Set(i, n)
+	c.Set(id, n)
 	return err
 }
 
@@ -117,34 +117,19 @@ func showLogIfAsked(e *node.Env, name any) {
 	}
 }
 
-// NodeAt returns node i, or nil, while other goroutines may start and stop it.
-func (c *Cluster) NodeAt(i int) *Node {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.Nodes[i]
-}
-
-// Set replaces node i and returns the previous one.
-func (c *Cluster) Set(i int, n *Node) (before *Node) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	before, c.Nodes[i] = c.Nodes[i], n
-	return before
-}
-
-// Stop closes node i without draining it.
-func (c *Cluster) Stop(i int) {
+// Stop closes node id without draining it.
+func (c *Cluster) Stop(id int32) {
 	c.T.Helper()
-	Close(c.T, c.Set(i, nil))
+	Close(c.T, c.Set(id, nil))
 }
 
 // StopAll stops all running nodes at once.
 func (c *Cluster) StopAll() {
 	c.T.Helper()
 	var all sync.WaitGroup
-	for i, n := range slices.Clone(c.Nodes) {
+	for id, n := range c.All() {
 		if n != nil {
-			all.Go(func() { c.Stop(i) })
+			all.Go(func() { c.Stop(id) })
 		}
 	}
 	all.Wait()
@@ -152,25 +137,25 @@ func (c *Cluster) StopAll() {
 
 // Kill simulates kill -9: the node's connections close, and its files stay as they are at that
 // moment.
-func (c *Cluster) Kill(i int) {
+func (c *Cluster) Kill(id int32) {
 	c.T.Helper()
-	c.Net.Isolate(c.Founders[i])
-	n := c.Set(i, nil)
-	c.FS[i] = c.FS[i].(*memfs.FS).KillClone()
+	c.Net.Isolate(c.Address(id))
+	n := c.Set(id, nil)
+	c.SetDisk(id, c.Disk(id).(*memfs.FS).KillClone())
 	if err := n.Close(); err != nil {
-		c.T.Logf("close of the killed node %d: %v", i+1, err)
+		c.T.Logf("close of the killed node %d: %v", id, err)
 	}
 }
 
 // PowerOff simulates a power loss: only part of the unsynced data survives.
-func (c *Cluster) PowerOff(i int, rng *rand.Rand) {
+func (c *Cluster) PowerOff(id int32, rng *rand.Rand) {
 	c.T.Helper()
-	c.Net.Isolate(c.Founders[i])
-	n := c.Set(i, nil)
-	c.FS[i] = c.FS[i].(*memfs.FS).CrashClone(50, rng)
-	c.Boots[i]++
+	c.Net.Isolate(c.Address(id))
+	n := c.Set(id, nil)
+	c.SetDisk(id, c.Disk(id).(*memfs.FS).CrashClone(50, rng))
+	c.Reboot(id)
 	if err := n.Close(); err != nil {
-		c.T.Logf("close of the powered-off node %d: %v", i+1, err)
+		c.T.Logf("close of the powered-off node %d: %v", id, err)
 	}
 }
 
@@ -181,7 +166,7 @@ func (c *Cluster) RestartWith(odd int, change func(*settings.Values)) {
 	c.Configure = func(cfg *node.Config) {
 		cfg.Settings.RetentionInterval = time.Second
 		cfg.Settings.ProducerExpiryInterval = time.Second
-		if slices.Index(c.Founders, cfg.PeerAddress) < odd {
+		if slices.Index(c.founders, cfg.PeerAddress) < odd {
 			change(&cfg.Settings)
 		}
 	}
@@ -190,86 +175,87 @@ func (c *Cluster) RestartWith(odd int, change func(*settings.Values)) {
 
 // CrashAll ends all processes at once. A power loss keeps only what was synced.
 func (c *Cluster) CrashAll(powerLoss bool) {
-	for _, address := range c.Founders {
+	for _, address := range c.founders {
 		c.Net.Isolate(address)
 	}
 
-	for i := range c.Nodes {
-		disk := c.FS[i].(*memfs.FS).CrashClone(0, nil)
-		if c.Kill(i); powerLoss {
-			c.FS[i] = disk
-			c.Boots[i]++
+	for _, id := range c.IDs() {
+		disk := c.Disk(id).(*memfs.FS).CrashClone(0, nil)
+		if c.Kill(id); powerLoss {
+			c.SetDisk(id, disk)
+			c.Reboot(id)
 		}
 	}
 }
 
 // StartUnlessCorrupt starts nodes in the background. The result waits for them.
-func (c *Cluster) StartUnlessCorrupt(nodes ...int) (wait func()) {
+func (c *Cluster) StartUnlessCorrupt(nodes ...int32) (wait func()) {
 	var all sync.WaitGroup
-	for _, i := range nodes {
+	for _, id := range nodes {
 		all.Go(func() {
-			if err := c.Start(i); err != nil && !errors.Is(err, datadir.ErrCorrupt) {
-				c.T.Errorf("node %d: %v", i+1, err)
+			if err := c.Start(id); err != nil && !errors.Is(err, datadir.ErrCorrupt) {
+				c.T.Errorf("node %d: %v", id, err)
 			}
 		})
 	}
 	return all.Wait
 }
 
-// Roles waits until the nodes have exchanged their status, and returns the indexes of the metadata
+// Roles waits until the nodes have exchanged their status, and returns the IDs of the metadata
 // leader and its two followers.
-func (c *Cluster) Roles() (leader, follower, third int) {
+func (c *Cluster) Roles() (leader, follower, third int32) {
 	c.T.Helper()
 	Advance(2 * peers.StatusInterval)
-	leader = int(c.Nodes[0].Metadata().Leader()) - 1
-	return leader, (leader + 1) % 3, (leader + 2) % 3
+	leader = int32(c.Node(1).Metadata().Leader())
+	follower, third = OtherTwo(leader)
+	return leader, follower, third
 }
 
-// StartAt starts node i, which may be the next new one, at a peer address and with seeds instead of
+// StartAt starts node id, which may be the next new one, at a peer address and with seeds instead of
 // the founder list. It returns what the node passes to Env.Fatal.
-func (c *Cluster) StartAt(i int, address string, seeds ...string) (fatal <-chan error, err error) {
+func (c *Cluster) StartAt(id int32, address string, seeds ...string) (fatal <-chan error, err error) {
 	c.mu.Lock()
-	if i == len(c.Nodes) {
-		c.Nodes = append(c.Nodes, nil)
-		c.FS = append(c.FS, memfs.New())
-		c.Boots = append(c.Boots, 0)
+	if int(id) == len(c.nodes)+1 {
+		c.nodes = append(c.nodes, nil)
+		c.disks = append(c.disks, memfs.New())
+		c.boots = append(c.boots, 0)
 	}
 
-	e := Env(c.T, c.FS[i], c.Boots[i])
+	e := Env(c.T, c.Disk(id), c.Boot(id))
 	c.mu.Unlock()
 
 	failed := make(chan error, 1)
 	e.Dial = c.Net.Dialer(address)
-	e.Clock = &c.Clocks[i]
+	e.Clock = c.Clock(id)
 	e.Fatal = func(err error) { failed <- err }
 
 	c.Net.Reconnect(address)
 	cfg := Config
-	cfg.Host = fmt.Sprintf("kafka%d", i+1)
+	cfg.Host = fmt.Sprintf("kafka%d", id)
 	cfg.Join = seeds
 	cfg.PeerAddress = address
 	cfg.PeerListener = c.Net.Listen(address)
-	return failed, c.open(i, e, cfg)
+	return failed, c.open(id, e, cfg)
 }
 
 // MustStartAt is StartAt for a start that must succeed.
-func (c *Cluster) MustStartAt(i int, address string, seeds ...string) (fatal <-chan error) {
+func (c *Cluster) MustStartAt(id int32, address string, seeds ...string) (fatal <-chan error) {
 	c.T.Helper()
-	fatal, err := c.StartAt(i, address, seeds...)
+	fatal, err := c.StartAt(id, address, seeds...)
 	if err != nil {
-		c.T.Fatalf("node %d: %v", i+1, err)
+		c.T.Fatalf("node %d: %v", id, err)
 	}
 	return fatal
 }
 
 // MustRestart starts stopped nodes at once, since each may wait for the others.
-func (c *Cluster) MustRestart(nodes ...int) {
+func (c *Cluster) MustRestart(nodes ...int32) {
 	c.T.Helper()
 	var all sync.WaitGroup
-	for _, i := range nodes {
+	for _, id := range nodes {
 		all.Go(func() {
-			if err := c.Start(i); err != nil {
-				c.T.Errorf("node %d: %v", i+1, err)
+			if err := c.Start(id); err != nil {
+				c.T.Errorf("node %d: %v", id, err)
 			}
 		})
 	}
@@ -278,15 +264,15 @@ func (c *Cluster) MustRestart(nodes ...int) {
 	}
 }
 
-// CopyOf returns a copy of node i's disk, with its unsynced data.
-func (c *Cluster) CopyOf(i int) vfs.FS { return c.FS[i].(*memfs.FS).KillClone() }
+// CopyOf returns a copy of node id's disk, with its unsynced data.
+func (c *Cluster) CopyOf(id int32) vfs.FS { return c.Disk(id).(*memfs.FS).KillClone() }
 
 // CopyTo returns a stopped cluster on copies of c's directories, at other addresses of c's network.
 func (c *Cluster) CopyTo(prefix string) *Cluster {
-	copies := &Cluster{T: c.T, Net: c.Net, Nodes: make([]*Node, len(c.Nodes)), Boots: slices.Clone(c.Boots)}
-	for i := range c.Nodes {
-		copies.Founders = append(copies.Founders, fmt.Sprintf("%s%d:9192", prefix, i+1))
-		copies.FS = append(copies.FS, c.CopyOf(i))
+	copies := &Cluster{T: c.T, Net: c.Net, nodes: make([]*Node, c.Size()), boots: slices.Clone(c.boots)}
+	for _, id := range c.IDs() {
+		copies.founders = append(copies.founders, fmt.Sprintf("%s%d:9192", prefix, id))
+		copies.disks = append(copies.disks, c.CopyOf(id))
 	}
 	return copies
 }

@@ -3,6 +3,7 @@ package nodetest
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"syscall"
 	"testing"
@@ -15,7 +16,6 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
-	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
 // Corruptible is a cluster with one partition of three replicas and several sealed segments.
@@ -38,7 +38,7 @@ func RunCorruptibleWith(t *testing.T, configure func(*node.Config), test func(t 
 	synctest.Test(t, func(t *testing.T) {
 		c := &Corruptible{Cluster: StartClusterWith(t, 3, configure)}
 		c.StopAll()
-		c.Logs = make([]logtest.Buffer, 3)
+		c.CollectLogs()
 		c.Configure = func(cfg *node.Config) {
 			cfg.Settings.SegmentEntries = 8
 			cfg.Settings.LeaderBalanceInterval = 2 * time.Second
@@ -47,11 +47,11 @@ func RunCorruptibleWith(t *testing.T, configure func(*node.Config), test func(t 
 		c.StartAll()
 		defer c.StopAll()
 
-		c.Topic = c.Create(0, node.NewTopic{
+		c.Topic = c.Create(1, node.NewTopic{
 			Name: "payments", Partitions: -1, Replication: -1, Assignment: [][]int32{{1, 2, 3}},
 		})
-		c.ID = ProducerID(t, c.Nodes[0])
-		c.AwaitLeader(0)
+		c.ID = ProducerID(t, c.Node(1))
+		c.AwaitLeader(1)
 		c.Produce(30)
 		Advance(time.Second)
 		test(t, c)
@@ -59,7 +59,7 @@ func RunCorruptibleWith(t *testing.T, configure func(*node.Config), test func(t 
 }
 
 // AwaitLeader waits until one of these nodes leads the partition.
-func (c *Corruptible) AwaitLeader(nodes ...int) {
+func (c *Corruptible) AwaitLeader(nodes ...int32) {
 	c.T.Helper()
 	Eventually(c.T, fmt.Sprint("a leader among ", nodes), func() bool {
 		return slices.Contains(nodes, c.Leader(c.Topic, 0))
@@ -70,7 +70,7 @@ func (c *Corruptible) AwaitLeader(nodes ...int) {
 func (c *Corruptible) Produce(count int) {
 	c.T.Helper()
 	for range count {
-		a := ProduceAt(c.T, c.Nodes[c.Leader(c.Topic, 0)], c.Topic, 0, c.ID, c.Next)
+		a := ProduceAt(c.T, c.Node(c.Leader(c.Topic, 0)), c.Topic, 0, c.ID, c.Next)
 		if a.Err != nil || int32(a.Base) != c.Next {
 			c.T.Fatalf("batch %d: %+v", c.Next, a)
 		}
@@ -79,19 +79,19 @@ func (c *Corruptible) Produce(count int) {
 }
 
 // CorruptLeader corrupts segment k on the leader's disk and lets a read find it.
-func (c *Corruptible) CorruptLeader(disks []vfs.FS, k int) {
+func (c *Corruptible) CorruptLeader(disks map[int32]vfs.FS, k int) {
 	c.T.Helper()
 	leader := c.Leader(c.Topic, 0)
-	err := ReadAt(c.Nodes[leader], c.Topic, FlipFirstRecord(c.T, disks[leader], k))
+	err := ReadAt(c.Node(leader), c.Topic, FlipFirstRecord(c.T, disks[leader], k))
 	if !errors.Is(err, partition.ErrCorrupt) {
 		c.T.Fatalf("read of the corrupt batch = %v, want ErrCorrupt", err)
 	}
 }
 
-// FailPatches makes the writes to the sealed segments of node i fail, so that their corruption
+// FailPatches makes the writes to the sealed segments of node id fail, so that their corruption
 // stays. The node must be stopped.
-func (c *Corruptible) FailPatches(i int) {
-	logs := FilesOf(c.T, c.FS[i], 1, ".log")
+func (c *Corruptible) FailPatches(id int32) {
+	logs := FilesOf(c.T, c.Disk(id), 1, ".log")
 	faults := new(errfs.Faults)
 	var sealed []errfs.Fault
 	for _, name := range logs[:len(logs)-1] {
@@ -99,21 +99,22 @@ func (c *Corruptible) FailPatches(i int) {
 	}
 
 	faults.Set(sealed...)
-	c.FS[i] = errfs.Wrap(c.FS[i], faults)
+	c.SetDisk(id, errfs.Wrap(c.Disk(id), faults))
 }
 
-// RestartUnpatchable restarts all nodes with FailPatches, and waits until node 1 leads.
-func (c *Corruptible) RestartUnpatchable() (disks []vfs.FS) {
+// RestartUnpatchable restarts all nodes with FailPatches, and waits until node 1 leads. It returns
+// the nodes' disks without the faults.
+func (c *Corruptible) RestartUnpatchable() (disks map[int32]vfs.FS) {
 	c.StopAll()
-	disks = slices.Clone(c.FS)
-	for i := range c.FS {
-		c.FailPatches(i)
+	disks = maps.Collect(c.Disks())
+	for _, id := range c.IDs() {
+		c.FailPatches(id)
 	}
 	c.StartAll()
-	c.AwaitLeader(0)
+	c.AwaitLeader(1)
 	Eventually(c.T, "all replicas in sync", func() bool {
-		p, open := c.Nodes[0].Partition(c.Topic.ID, 0)
-		return open && len(p.Leadership().InSync) == len(c.Nodes)
+		p, open := c.Node(1).Partition(c.Topic.ID, 0)
+		return open && len(p.Leadership().InSync) == c.Size()
 	})
 	return disks
 }
@@ -122,7 +123,7 @@ func (c *Corruptible) RestartUnpatchable() (disks []vfs.FS) {
 func (c *Corruptible) AwaitFaults(offline, corrupt []int32) {
 	c.T.Helper()
 	Eventually(c.T, fmt.Sprintf("offline replicas %v and corrupt replicas %v", offline, corrupt), func() bool {
-		return !slices.ContainsFunc(c.Nodes, func(n *Node) bool {
+		return !slices.ContainsFunc(c.Nodes(), func(n *Node) bool {
 			if n == nil {
 				return false
 			}
@@ -140,12 +141,12 @@ func (c *Corruptible) AwaitIntactOn(replicas int) {
 	c.T.Helper()
 	var p metadata.Partition
 	Eventually(c.T, fmt.Sprint(replicas, " settled replicas"), func() bool {
-		p = c.AwaitTopic(0, "payments").Partitions[0]
+		p = c.AwaitTopic(1, "payments").Partitions[0]
 		return p.Settled() && len(p.Replicas) == replicas
 	})
 	for _, node := range p.Replicas {
 		for offset := range batch.Offset(c.Next) {
-			if err := ReadAt(c.Nodes[node-1], c.Topic, offset); err != nil {
+			if err := ReadAt(c.Node(node), c.Topic, offset); err != nil {
 				c.T.Fatalf("offset %d on node %d, which stays: %v", offset, node, err)
 			}
 		}
@@ -155,9 +156,9 @@ func (c *Corruptible) AwaitIntactOn(replicas int) {
 // SetFactor starts to change the topic's replication factor.
 func (c *Corruptible) SetFactor(factor int) {
 	c.T.Helper()
-	moves, err := c.Nodes[0].Admin.PlanReplicationFactor(c.T.Context(), c.AwaitTopic(0, "payments"), factor)
+	moves, err := c.Node(1).Admin.PlanReplicationFactor(c.T.Context(), c.AwaitTopic(1, "payments"), factor)
 	if err == nil {
-		err = c.Nodes[0].Admin.Reassign(c.T.Context(), moves)
+		err = c.Node(1).Admin.Reassign(c.T.Context(), moves)
 	}
 	if err != nil {
 		c.T.Fatal(err)
@@ -172,7 +173,7 @@ func (c *Corruptible) PartitionMoves() *MovingPartition {
 // PinTo starts a move to nodes that an operator has chosen.
 func (c *Corruptible) PinTo(nodes ...int32) {
 	c.T.Helper()
-	if err := c.Nodes[0].Admin.Reassign(c.T.Context(), []metadata.Move{{PartitionID: c.PartitionMoves().ID, Nodes: nodes, Pinned: true}}); err != nil {
+	if err := c.Node(1).Admin.Reassign(c.T.Context(), []metadata.Move{{PartitionID: c.PartitionMoves().ID, Nodes: nodes, Pinned: true}}); err != nil {
 		c.T.Fatal(err)
 	}
 }
@@ -180,7 +181,7 @@ func (c *Corruptible) PinTo(nodes ...int32) {
 // WantStableFor checks that the leader does not change for a while.
 func (c *Corruptible) WantStableFor(d time.Duration) {
 	c.T.Helper()
-	n := c.Nodes[c.Leader(c.Topic, 0)]
+	n := c.Node(c.Leader(c.Topic, 0))
 	before := n.Leadership(c.Topic, 0)
 	Advance(d)
 	if after := n.Leadership(c.Topic, 0); after.Leader != before.Leader || after.Epoch != before.Epoch {
@@ -189,11 +190,11 @@ func (c *Corruptible) WantStableFor(d time.Duration) {
 }
 
 // AwaitPatched waits until these nodes have patched something, and no node knows of a fault.
-func (c *Corruptible) AwaitPatched(nodes ...int) {
+func (c *Corruptible) AwaitPatched(nodes ...int32) {
 	c.T.Helper()
 	Eventually(c.T, fmt.Sprint("patches on nodes ", nodes), func() bool {
-		return !slices.ContainsFunc(nodes, func(i int) bool {
-			stats := c.Nodes[i].RepairStats()
+		return !slices.ContainsFunc(nodes, func(id int32) bool {
+			stats := c.Node(id).RepairStats()
 			return stats.PatchedRanges+stats.PatchedSnapshots == 0
 		})
 	})
@@ -201,25 +202,25 @@ func (c *Corruptible) AwaitPatched(nodes ...int) {
 	c.AwaitFaults(nil, nil)
 }
 
-// AwaitRebuilt waits until node i, and no other, has a new replica that votes.
-func (c *Corruptible) AwaitRebuilt(i int) {
+// AwaitRebuilt waits until node id, and no other, has a new replica that votes.
+func (c *Corruptible) AwaitRebuilt(id int32) {
 	c.T.Helper()
 	Eventually(c.T, "the rebuild", func() bool {
-		return !c.HasFirstReplica(i) && !IsMoving(c.AwaitTopic(i, c.Topic.Name))
+		return !c.HasFirstReplica(id) && !IsMoving(c.AwaitTopic(id, c.Topic.Name))
 	})
 	c.AwaitFaults(nil, nil)
 
-	for other := range c.Nodes {
-		if other != i && !c.HasFirstReplica(other) {
-			c.T.Errorf("node %d was rebuilt too", other+1)
+	for _, other := range c.IDs() {
+		if other != id && !c.HasFirstReplica(other) {
+			c.T.Errorf("node %d was rebuilt too", other)
 		}
 	}
 }
 
-// HasFirstReplica reports whether node i knows of no rebuild of its replica.
-func (c *Corruptible) HasFirstReplica(i int) bool {
-	placement, _ := c.Nodes[i].Topics().Placement(metadata.PartitionID{Topic: c.Topic.ID})
-	replica, _ := placement.On(int32(i + 1))
+// HasFirstReplica reports whether node id knows of no rebuild of its replica.
+func (c *Corruptible) HasFirstReplica(id int32) bool {
+	placement, _ := c.Node(id).Topics().Placement(metadata.PartitionID{Topic: c.Topic.ID})
+	replica, _ := placement.On(id)
 	return metadata.IncarnationOf(replica) == metadata.FirstIncarnation
 }
 

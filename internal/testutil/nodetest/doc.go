@@ -5,8 +5,8 @@
 // InBubble. MovingPartition, Corruptible, TightCluster and WALCrash add the data and the faults
 // that many tests begin with. A helper that returns no error fails the test instead.
 //
-// A node given as an int is an index into Cluster.Nodes. One given as an int32 is a node ID, which
-// is the index plus 1. Set NODE_TEST_LOG=1 to see the logs of a cluster's nodes.
+// Nodes are always named by their IDs, which count from 1 and are int32, as in the metadata.
+// Set NODE_TEST_LOG=1 to see the logs of a cluster's nodes.
 //
 // This package imports package node, so the tests of node and of its dependencies must use it from
 // an external test package.

@@ -215,11 +215,11 @@ func WantPrefixes(t *testing.T, before, now [][]byte) {
 }
 
 // FlipRecord corrupts the nth batch of a segment.
-func FlipRecord(t *testing.T, fs vfs.FS, name string, n int) {
+func FlipRecord(t *testing.T, fs vfs.FS, name string, n int32) {
 	t.Helper()
 	RewriteFile(t, fs, name, func(b []byte) []byte {
 		at := 0
-		for range n + 1 {
+		for range n {
 			at += bytes.Index(b[at:], []byte("record")) + 1
 		}
 		b[at] ^= 1

@@ -69,7 +69,7 @@ func (c *Corruptible) ProduceNewest() {
 	d := make(Acks, 1)
 	s := SubmissionOf(c.T, c.ID, batch.Sequence(c.Next), d, NewestRecord)
 	s.Acks = -1
-	Submit(c.T, c.Nodes[0], c.Topic, s)
+	Submit(c.T, c.Node(1), c.Topic, s)
 	if a := <-d; a.Err != nil {
 		c.T.Fatal(a.Err)
 	}
@@ -84,20 +84,20 @@ func RunWithFollowerThatLostEntry(t *testing.T, test func(*testing.T, *Corruptib
 	oneSegment := func(cfg *node.Config) { cfg.Settings.SegmentEntries, cfg.Settings.WALBytes = 1000, 0 }
 	RunCorruptibleWith(t, oneSegment, func(t *testing.T, c *Corruptible) {
 		// Node 3 stays in the metadata group, but its replica gets nothing from node 1.
-		release := c.Net.Hold(c.Founders[0], c.Founders[2])
+		release := c.Net.Hold(c.Address(1), c.Address(3))
 		c.ProduceNewest()
 
-		disk := c.FS[1].(*memfs.FS).CrashClone(0, nil)
-		c.Kill(1)
-		c.FS[1] = disk
-		c.Boots[1]++
-		CorruptNewest(t, c.FS[1], DiskCorruptions["lost write"], true)
+		disk := c.Disk(2).(*memfs.FS).CrashClone(0, nil)
+		c.Kill(2)
+		c.SetDisk(2, disk)
+		c.Reboot(2)
+		CorruptNewest(t, c.Disk(2), DiskCorruptions["lost write"], true)
 
-		started := c.StartUnlessCorrupt(1)
+		started := c.StartUnlessCorrupt(2)
 		Eventually(t, "node 2 finds its loss", func() bool {
-			return c.Logs[1].Count("commit index is past the end of the log") > 0
+			return c.Log(2).Count("commit index is past the end of the log") > 0
 		})
-		c.Kill(0)
+		c.Kill(1)
 		release()
 		started()
 		test(t, c)

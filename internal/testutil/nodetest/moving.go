@@ -57,12 +57,12 @@ func (c *Cluster) WithPartitionOn(nodes ...int32) *MovingPartition {
 // newPartitionOn creates the topic payments and writes its first batch.
 func (c *Cluster) newPartitionOn(nodes []int32) *MovingPartition {
 	c.T.Helper()
-	topic := c.Create(0, node.NewTopic{Name: "payments", Assignment: [][]int32{nodes}})
+	topic := c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{nodes}})
 	m := &MovingPartition{
 		Cluster:  c,
 		ID:       metadata.PartitionID{Topic: topic.ID},
 		Group:    seglog.GroupID(topic.Partitions[0].Group),
-		Producer: ProducerID(c.T, c.Nodes[0]),
+		Producer: ProducerID(c.T, c.Node(1)),
 	}
 	m.Write()
 	return m
@@ -71,7 +71,7 @@ func (c *Cluster) newPartitionOn(nodes []int32) *MovingPartition {
 // Current returns a running node with confirmed metadata.
 func (m *MovingPartition) Current() *Node {
 	m.T.Helper()
-	n := m.Nodes[slices.IndexFunc(m.Nodes, func(n *Node) bool { return n != nil })]
+	n := m.Running()[0]
 	MustSucceed(m.T, n.Metadata().ConfirmRetrying(m.T.Context()))
 	return n
 }
@@ -91,7 +91,7 @@ func (m *MovingPartition) Write() {
 	topic := m.Topic()
 	for sequence := max(m.Written-1, 0); sequence <= m.Written; sequence++ {
 		Eventually(m.T, "an acknowledgment", func() bool {
-			p, ok := m.Nodes[m.Leader(topic, 0)].Partition(topic.ID, 0)
+			p, ok := m.Node(m.Leader(topic, 0)).Partition(topic.ID, 0)
 			acks := make(Acks, 1)
 			s := Submission(m.T, m.Producer, sequence, acks)
 			if s.Acks = -1; !ok || p.Submit(s) != nil {
@@ -119,9 +119,9 @@ func (m *MovingPartition) MoveTo(nodes ...int32) {
 	MustSucceed(m.T, cmp.Or(err, result.Rejected))
 }
 
-// Dirs returns the names of the partition's directories on node i, set aside or not.
-func (m *MovingPartition) Dirs(i int) []string {
-	return slices.DeleteFunc(GroupDirs(m.T, m.FS[i]), func(name string) bool {
+// Dirs returns the names of the partition's directories on node id, set aside or not.
+func (m *MovingPartition) Dirs(id int32) []string {
+	return slices.DeleteFunc(GroupDirs(m.T, m.Disk(id)), func(name string) bool {
 		return !strings.Contains(name, datadir.GroupName(m.Group))
 	})
 }
@@ -138,40 +138,40 @@ func (m *MovingPartition) AwaitSettled(nodes ...int32) {
 	m.Write()
 	topic := m.Topic()
 	running := slices.DeleteFunc(slices.Sorted(slices.Values(nodes)), func(id int32) bool {
-		return m.Nodes[id-1] == nil
+		return m.Node(id) == nil
 	})
-	for i, n := range m.Nodes {
+	for nodeID, n := range m.All() {
 		if n == nil {
 			continue
 		}
 
 		id, _ := topic.Partitions[0].Placement().On(n.NodeID())
 		replicas := min(int(id), 1)
-		Eventually(m.T, fmt.Sprintf("node %d has %d replicas", i+1, replicas), func() bool {
+		Eventually(m.T, fmt.Sprintf("node %d has %d replicas", nodeID, replicas), func() bool {
 			p, open := n.Partition(topic.ID, 0)
 			return open == (id != 0) && (!open || p.Status().HighWatermark == batch.Offset(m.Written)) &&
-				len(m.Dirs(i)) == replicas && n.Stats().Producers == int64(replicas)
+				len(m.Dirs(nodeID)) == replicas && n.Stats().Producers == int64(replicas)
 		})
 
-		Eventually(m.T, fmt.Sprintf("node %d sees the ISR", i+1), func() bool {
+		Eventually(m.T, fmt.Sprintf("node %d sees the ISR", nodeID), func() bool {
 			l := n.Leadership(topic, 0)
 			return l.Ready && len(l.Offline)+len(l.Corrupt) == 0 && slices.Equal(l.InSync, running)
 		})
 	}
 }
 
-// Restart starts the stopped node i.
-func (m *MovingPartition) Restart(i int) {
+// Restart starts the stopped node id.
+func (m *MovingPartition) Restart(id int32) {
 	m.T.Helper()
-	MustSucceed(m.T, m.Start(i))
+	MustSucceed(m.T, m.Start(id))
 }
 
 // ReturnEmpty starts nodes on empty disks, and waits until all Raft groups have grown back.
-func (m *MovingPartition) ReturnEmpty(nodes ...int) {
+func (m *MovingPartition) ReturnEmpty(nodes ...int32) {
 	m.T.Helper()
-	for _, i := range nodes {
-		m.FS[i] = memfs.New()
-		m.Restart(i)
+	for _, id := range nodes {
+		m.SetDisk(id, memfs.New())
+		m.Restart(id)
 	}
 
 	Eventually(m.T, "all Raft groups are settled", func() bool {

@@ -110,10 +110,10 @@ func Submit(t testing.TB, n *Node, topic *metadata.Topic, s *partition.Submissio
 	MustSucceed(t, p.Submit(s))
 }
 
-// SubmitTo submits a batch to a partition's replica on node i, and returns where its result arrives.
-func (c *Cluster) SubmitTo(i int, topic *metadata.Topic, index int32, b []byte, writer *txn.Writer) Acks {
+// SubmitTo submits a batch to a partition's replica on node id, and returns where its result arrives.
+func (c *Cluster) SubmitTo(id int32, topic *metadata.Topic, index int32, b []byte, writer *txn.Writer) Acks {
 	c.T.Helper()
-	p, open := c.Nodes[i].Partition(topic.ID, index)
+	p, open := c.Node(id).Partition(topic.ID, index)
 	header, valid := batch.ParseHeader(b)
 	if !open || !valid {
 		c.T.Fatalf("replica is open: %t, batch is valid: %t", open, valid)

@@ -25,28 +25,28 @@ func ConfirmedWAL(offline.WALDiscardPlan) error { return nil }
 // Lose returns the arguments of a recovery that gives up these nodes.
 func Lose(nodes ...int32) adminapi.RecoverArguments { return adminapi.RecoverArguments{Lost: nodes} }
 
-// RecoverMetadata runs offline.RecoverMetadata on the stopped node i, and accepts its plan.
-func (c *Cluster) RecoverMetadata(i int, lost ...int32) (offline.MetadataRecovery, error) {
-	e := OfflineEnv(c.FS[i], c.Boots[i])
-	e.Dial = c.Net.Dialer(c.Founders[i])
+// RecoverMetadata runs offline.RecoverMetadata on the stopped node id, and accepts its plan.
+func (c *Cluster) RecoverMetadata(id int32, lost ...int32) (offline.MetadataRecovery, error) {
+	e := OfflineEnv(c.Disk(id), c.Boot(id))
+	e.Dial = c.Net.Dialer(c.Address(id))
 	return offline.RecoverMetadata(c.T.Context(), e, Config.Dir, lost, func(offline.MetadataRecovery) error {
 		return nil
 	})
 }
 
 // MustRecoverMetadata is RecoverMetadata for a recovery that must succeed.
-func (c *Cluster) MustRecoverMetadata(i int, lost ...int32) {
+func (c *Cluster) MustRecoverMetadata(id int32, lost ...int32) {
 	c.T.Helper()
-	if _, err := c.RecoverMetadata(i, lost...); err != nil {
+	if _, err := c.RecoverMetadata(id, lost...); err != nil {
 		c.T.Fatal(err)
 	}
 }
 
-// ForceMetadata makes stopped node i the only metadata voter without asking the other survivors, as
+// ForceMetadata makes stopped node id the only metadata voter without asking the other survivors, as
 // release 0.2.0 does.
-func (c *Cluster) ForceMetadata(i int, lost ...int32) {
+func (c *Cluster) ForceMetadata(id int32, lost ...int32) {
 	c.T.Helper()
-	dir := ReplayedDir(c.T, c.FS[i], c.Boots[i])
+	dir := ReplayedDir(c.T, c.Disk(id), c.Boot(id))
 	MustSucceed(c.T, dir.ReadIdentity())
 	end, err := raftlog.ReadEnd(dir.MetadataConfig())
 	MustSucceed(c.T, err)
@@ -54,13 +54,13 @@ func (c *Cluster) ForceMetadata(i int, lost ...int32) {
 	MustSucceed(c.T, dir.Close())
 }
 
-// RecoverOn plans and executes a recovery on node i, and checks both results.
-func (c *Cluster) RecoverOn(i int, want string, lost ...int32) {
+// RecoverOn plans and executes a recovery on node id, and checks both results.
+func (c *Cluster) RecoverOn(id int32, want string, lost ...int32) {
 	c.T.Helper()
 	for _, execute := range []bool{false, true} {
-		run := c.Nodes[i].Admin.PlanRecovery
+		run := c.Node(id).Admin.PlanRecovery
 		if execute {
-			run = c.Nodes[i].Admin.Recover
+			run = c.Node(id).Admin.Recover
 		}
 
 		r, err := run(c.T.Context(), Lose(lost...))
@@ -100,7 +100,7 @@ func (m *MovingPartition) follow(message string) (commands string) {
 			m.T.Fatalf("after %q, a message names no command that works: %s", commands, message)
 		case acceptLoss != nil:
 			node, _ := strconv.Atoi(acceptLoss[1])
-			message = m.AcceptLoss(node - 1)
+			message = m.AcceptLoss(int32(node))
 			commands += "accept-loss; "
 		default:
 			var arguments adminapi.RecoverArguments
@@ -123,12 +123,12 @@ func (m *MovingPartition) follow(message string) (commands string) {
 	return strings.TrimSuffix(commands, "; ")
 }
 
-// AcceptLoss stops node i for offline.DiscardCorrupt, and returns the refusal or "".
-func (m *MovingPartition) AcceptLoss(i int) string {
+// AcceptLoss stops node id for offline.DiscardCorrupt, and returns the refusal or "".
+func (m *MovingPartition) AcceptLoss(id int32) string {
 	m.T.Helper()
-	m.Stop(i)
-	defer m.Restart(i)
-	_, err := offline.DiscardCorrupt(OfflineEnv(m.FS[i], m.Boots[i]), Config.Dir, "payments", 0, Confirmed, Confirmed)
+	m.Stop(id)
+	defer m.Restart(id)
+	_, err := offline.DiscardCorrupt(OfflineEnv(m.Disk(id), m.Boot(id)), Config.Dir, "payments", 0, Confirmed, Confirmed)
 	if err != nil {
 		return err.Error()
 	}

@@ -56,9 +56,9 @@ func (c *Cluster) Launch(fs vfs.FS, flags node.Config) *Starting {
 	return s
 }
 
-// LaunchFounder starts node i in the background. The test must call Stop, or pass the node to Set.
-func (c *Cluster) LaunchFounder(i int) *Starting {
-	return c.Launch(c.FS[i], node.Config{PeerAddress: c.Founders[i], Founders: c.Founders})
+// LaunchFounder starts node id in the background. The test must call Stop, or pass the node to Set.
+func (c *Cluster) LaunchFounder(id int32) *Starting {
+	return c.Launch(c.Disk(id), node.Config{PeerAddress: c.Address(id), Founders: c.Founders()})
 }
 
 // Ended waits for Open to return, and reports whether it did within a minute.

@@ -28,10 +28,15 @@ const (
 // TightCluster has small disks, and fails its test if a write takes one near its low-water mark.
 type TightCluster struct {
 	*Corruptible
-	Fillers []*DiskFiller
-	// Crowded has the free bytes that such a write has left, for each node.
-	Crowded []atomic.Int64
+	fillers []*DiskFiller
+	crowded []atomic.Int64
 }
+
+// Filler returns the other program on a node's disk.
+func (c *TightCluster) Filler(id int32) *DiskFiller { return c.fillers[id-1] }
+
+// Crowded holds the free bytes that a write near the low-water mark has left on a node, or 0.
+func (c *TightCluster) Crowded(id int32) *atomic.Int64 { return &c.crowded[id-1] }
 
 // RunTight runs a parallel test on a TightCluster. configure may be nil.
 func RunTight(t *testing.T, nodes int, configure func(*node.Config), test func(c *TightCluster)) {
@@ -47,19 +52,19 @@ func RunTight(t *testing.T, nodes int, configure func(*node.Config), test func(c
 			}
 		})
 
-		c := &TightCluster{Corruptible: &Corruptible{Cluster: cluster}, Crowded: make([]atomic.Int64, nodes)}
+		c := &TightCluster{Corruptible: &Corruptible{Cluster: cluster}, crowded: make([]atomic.Int64, nodes)}
 		c.StopAll()
-		for i := range nodes {
-			c.shrinkDisk(i)
+		for _, id := range IDs(1, nodes) {
+			c.shrinkDisk(id)
 		}
 		c.StartAll()
 		defer c.StopAll()
 
 		test(c)
 
-		for i := range c.Crowded {
-			if free := c.Crowded[i].Load(); free != 0 {
-				t.Errorf("node %d was left with %d free bytes, and its low-water mark is %d", i+1, free, TightLowWater)
+		for _, id := range c.IDs() {
+			if free := c.Crowded(id).Load(); free != 0 {
+				t.Errorf("node %d was left with %d free bytes, and its low-water mark is %d", id, free, TightLowWater)
 			}
 		}
 	})
@@ -68,27 +73,27 @@ func RunTight(t *testing.T, nodes int, configure func(*node.Config), test func(c
 // SlowCopies makes the copy of 1 MiB take half a minute.
 func SlowCopies(cfg *node.Config) { cfg.Settings.CatchUpRate = 32 << 10 }
 
-func (c *TightCluster) shrinkDisk(i int) {
-	mem := c.FS[i].(*memfs.FS)
+func (c *TightCluster) shrinkDisk(id int32) {
+	mem := c.Disk(id).(*memfs.FS)
 	mem.SetCapacity(tightDiskBytes)
-	c.Fillers = append(c.Fillers, &DiskFiller{Mem: mem})
-	c.FS[i] = errfs.Wrap(mem, OnOp(func(errfs.Op) {
+	c.fillers = append(c.fillers, &DiskFiller{Mem: mem})
+	c.SetDisk(id, errfs.Wrap(mem, OnOp(func(errfs.Op) {
 		if free, _, _ := mem.Space("/"); free < TightLowWater+tightMargin/2 {
-			c.Crowded[i].Store(max(free, 1))
+			c.Crowded(id).Store(max(free, 1))
 		}
-	}))
+	})))
 }
 
-// LeaveRoom lets another program fill the disk of node i, up to room bytes above the copy margin.
-func (c *TightCluster) LeaveRoom(i int, room int64) {
-	c.Fillers[i].Fill(c.T, TightLowWater+tightMargin+room)
+// LeaveRoom lets another program fill the disk of node id, up to room bytes above the copy margin.
+func (c *TightCluster) LeaveRoom(id int32, room int64) {
+	c.Filler(id).Fill(c.T, TightLowWater+tightMargin+room)
 	Advance(time.Second)
 }
 
 // Load creates a topic with one partition of 1 MiB.
 func (c *TightCluster) Load(name string, nodes ...int32) *metadata.Topic {
 	c.T.Helper()
-	topic := c.Create(0, node.NewTopic{Name: name, Assignment: [][]int32{nodes}})
+	topic := c.Create(1, node.NewTopic{Name: name, Assignment: [][]int32{nodes}})
 	c.Append(topic, 64)
 	return topic
 }
@@ -96,7 +101,7 @@ func (c *TightCluster) Load(name string, nodes ...int32) *metadata.Topic {
 // Append stores batches of 16 KiB with acks=all.
 func (c *TightCluster) Append(topic *metadata.Topic, batches int) {
 	c.T.Helper()
-	leader := c.Nodes[c.Leader(topic, 0)]
+	leader := c.Node(c.Leader(topic, 0))
 	id := ProducerID(c.T, leader)
 	for sequence := range batch.Sequence(batches) {
 		d := make(Acks, 1)
@@ -111,7 +116,7 @@ func (c *TightCluster) Append(topic *metadata.Topic, batches int) {
 
 // PlacementOf returns the placement of a topic's partition 0, as node 1 knows it.
 func (c *TightCluster) PlacementOf(topic *metadata.Topic) metadata.Placement {
-	p, _ := c.Nodes[0].Topics().Placement(metadata.PartitionID{Topic: topic.ID})
+	p, _ := c.Node(1).Topics().Placement(metadata.PartitionID{Topic: topic.ID})
 	return p
 }
 

@@ -36,46 +36,46 @@ func Create(t testing.TB, n *Node, name string, partitions int32) *metadata.Topi
 	return topic
 }
 
-// Create creates a topic through node i, within 30 s.
-func (c *Cluster) Create(i int, topic node.NewTopic) *metadata.Topic {
+// Create creates a topic through node id, within 30 s.
+func (c *Cluster) Create(id int32, topic node.NewTopic) *metadata.Topic {
 	c.T.Helper()
 	ctx, cancel := context.WithTimeout(c.T.Context(), 30*time.Second)
 	defer cancel()
-	created, err := c.Nodes[i].CreateTopic(ctx, topic, false)
+	created, err := c.Node(id).CreateTopic(ctx, topic, false)
 	if err != nil {
-		c.T.Fatalf("create %s on node %d: %v", topic.Name, i+1, err)
+		c.T.Fatalf("create %s on node %d: %v", topic.Name, id, err)
 	}
 	return created
 }
 
-// CreateOn creates a topic with one partition on the nodes with these indexes, leader first.
-func (c *Cluster) CreateOn(name string, settings map[string]string, places ...int) *metadata.Topic {
+// CreateOn creates a topic with one partition on the nodes with these IDs, leader first.
+func (c *Cluster) CreateOn(name string, settings map[string]string, places ...int32) *metadata.Topic {
 	c.T.Helper()
 	var replicas []int32
-	for _, i := range places {
-		replicas = append(replicas, int32(i)+1)
+	for _, id := range places {
+		replicas = append(replicas, id)
 	}
 	return c.Create(places[0], node.NewTopic{Name: name, Assignment: [][]int32{replicas}, Settings: settings})
 }
 
-// AwaitTopic waits until node i has a topic.
-func (c *Cluster) AwaitTopic(i int, name string) *metadata.Topic {
+// AwaitTopic waits until node id has a topic.
+func (c *Cluster) AwaitTopic(id int32, name string) *metadata.Topic {
 	c.T.Helper()
 	var topic *metadata.Topic
-	Eventually(c.T, fmt.Sprintf("node %d sees %s", i+1, name), func() (ok bool) {
-		topic, ok = c.Nodes[i].Topics().ByName(name)
+	Eventually(c.T, fmt.Sprintf("node %d sees %s", id, name), func() (ok bool) {
+		topic, ok = c.Node(id).Topics().ByName(name)
 		return ok
 	})
 	return topic
 }
 
-// Leader waits until all running nodes agree on a partition's leader, and returns its index.
-func (c *Cluster) Leader(topic *metadata.Topic, partition int32) int {
+// Leader waits until all running nodes agree on a partition's leader, and returns its ID.
+func (c *Cluster) Leader(topic *metadata.Topic, partition int32) int32 {
 	c.T.Helper()
 	var leader int32
 	Eventually(c.T, fmt.Sprintf("one leader of %s/%d", topic.Name, partition), func() bool {
 		leader = -1
-		for _, n := range c.Nodes {
+		for _, n := range c.All() {
 			if n == nil {
 				continue
 			}
@@ -87,9 +87,9 @@ func (c *Cluster) Leader(topic *metadata.Topic, partition int32) int {
 
 			leader = l.Leader
 		}
-		return c.Nodes[leader-1] != nil
+		return c.Node(leader) != nil
 	})
-	return int(leader) - 1
+	return leader
 }
 
 // EnableTransactions turns transactions on for the cluster, and returns their internal topic.
