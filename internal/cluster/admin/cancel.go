@@ -32,7 +32,7 @@ func (a *Admin) cancelOnce(ctx context.Context, arguments adminapi.CancelArgumen
 		return adminapi.Cancellation{}, err
 	}
 
-	c := a.plannerCluster()
+	c := a.clusterForPlans()
 	topic, exists := c.View.ByName(arguments.Topic)
 	if arguments.Topic != "" && !exists {
 		return adminapi.Cancellation{}, fmt.Errorf("%w: %.300q", metadata.ErrUnknownTopic, arguments.Topic)

@@ -82,7 +82,7 @@ func (m *mover) round(running context.Context) {
 
 // observe advances the mover's times by one round, and returns the cluster with its dead nodes.
 func (m *mover) observe() moveplan.Cluster {
-	cluster, limit := m.plannerCluster(), m.cfg.Settings.NodeDead
+	cluster, limit := m.clusterForPlans(), m.cfg.Settings.NodeDead
 	for id, node := range cluster.Nodes {
 		m.silence[id] += moverInterval
 		if node.Up {
@@ -172,7 +172,7 @@ func (m *mover) place(ctx context.Context, c moveplan.Cluster) error {
 }
 
 func (m *mover) reroute(ctx context.Context) error {
-	c := m.plannerCluster()
+	c := m.clusterForPlans()
 	if len(c.Faulty) == 0 || !anyPartition(c.View, isMoving) {
 		return nil
 	}
@@ -232,7 +232,7 @@ func (m *mover) balance(ctx context.Context) error {
 	}
 	m.quiet, m.unbalanced = 0, 0
 
-	c := m.plannerCluster()
+	c := m.clusterForPlans()
 	m.measure(ctx, &c)
 	moves := moveplan.Balance(c, metadata.ForBalance)
 	if left := moveplan.CountWithoutSpace(c, moves); left > 0 {

@@ -47,7 +47,7 @@ func (a *Admin) Rebalance(ctx context.Context, arguments adminapi.RebalanceArgum
 		return nil, 0, err
 	}
 
-	cluster := a.plannerCluster()
+	cluster := a.clusterForPlans()
 	cluster.IncludePinned = arguments.IncludePinned
 	a.measure(ctx, &cluster)
 	moves = moveplan.Balance(cluster, metadata.ByOperator)
@@ -62,7 +62,7 @@ func (a *Admin) Rebalance(ctx context.Context, arguments adminapi.RebalanceArgum
 // PlanReplicationFactor returns the moves that give a topic's partitions factor replicas, for
 // Reassign. Errors are metadata.ErrNotFinalized and those of moveplan.ChangeFactor.
 func (a *Admin) PlanReplicationFactor(ctx context.Context, topic *metadata.Topic, factor int) ([]metadata.Move, error) {
-	cluster := a.plannerCluster()
+	cluster := a.clusterForPlans()
 	if cluster.View.Version() < metadata.Version2 {
 		return nil, metadata.ErrNotFinalized
 	}
@@ -97,8 +97,8 @@ func (a *Admin) checkRoomFor(moves []metadata.Move) error {
 	return nil
 }
 
-// plannerCluster returns the cluster as this node sees it, without sizes and dead nodes.
-func (a *Admin) plannerCluster() moveplan.Cluster {
+// clusterForPlans returns the cluster as this node sees it, without sizes and dead nodes.
+func (a *Admin) clusterForPlans() moveplan.Cluster {
 	c := moveplan.Cluster{View: a.node.Topics(), Nodes: map[int32]moveplan.Node{}, Faulty: a.node.Leaders().Faulty()}
 	for _, b := range c.View.Brokers() {
 		c.Nodes[b.ID] = moveplan.Node{Up: a.node.Reachable(b.ID), PartitionsMax: a.node.PartitionsMax(b.ID)}

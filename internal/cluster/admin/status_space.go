@@ -14,7 +14,7 @@ import (
 // reportsAndBacklog returns the nodes' reports, and the automatic moves that cannot start.
 func (a *Admin) reportsAndBacklog(ctx context.Context) (nodeReports, moveplan.Backlog) {
 	// The metadata leader decides which nodes are dead, and marks them; see mover.markNodes.
-	c := a.plannerCluster()
+	c := a.clusterForPlans()
 	for id, node := range c.Nodes {
 		member, _ := c.View.Node(id)
 		node.Dead = !node.Up && member.AwaitsBalancing

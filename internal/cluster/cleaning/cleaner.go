@@ -40,7 +40,7 @@ type Config struct {
 // are safe for concurrent use.
 type Cleaner struct {
 	cfg   Config
-	pool  cleanerpool.Pool
+	pool  pool
 	limit rateLimit
 	// backoffChanged wakes runChecks. Its capacity is 1.
 	backoffChanged chan struct{}
@@ -79,7 +79,7 @@ func (c *Cleaner) Add(r *partition.Replica, logger *slog.Logger) {
 }
 
 // StartChecks has Config.Decide called every log.cleaner.backoff.ms, until no topic is compacted.
-// Call it after the placer has got the settings of a compacted topic.
+// Call it after the localreplicas.Manager has got the settings of a compacted topic.
 func (c *Cleaner) StartChecks() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -101,7 +101,7 @@ func (c *Cleaner) runChecks() {
 		}
 
 		compacted := c.compacted()
-		if cleanerpool.Threads(c.cfg.Settings()) > 0 {
+		if regularThreads(c.cfg.Settings()) > 0 {
 			c.cfg.Decide(compacted)
 		}
 

@@ -65,7 +65,7 @@ func (e Eraser) ErasePartitions(ctx context.Context) {
 			continue
 		}
 
-		if err := erase(ctx, e.Disk, r); cleanerpool.IsFailure(err) {
+		if err := erase(ctx, e.Disk, r); isFailure(err) {
 			e.Logger.Warn(eraseFailed, "topic", slot.Topic().Name, "partition", slot.Index(), "error", err)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/cleaner"
 )
 
-// replicaCleaner runs the passes of one replica. It implements cleanerpool.Replica.
+// replicaCleaner runs the passes of one replica. It implements cleanable.
 type replicaCleaner struct {
 	owner   *Cleaner
 	replica *partition.Replica
@@ -31,7 +31,7 @@ func (r replicaCleaner) Clean(ctx context.Context, mapBytes int64) error {
 
 	stats, err := c.runPass(ctx, r.replica, mapBytes)
 	switch {
-	case cleanerpool.IsFailure(err):
+	case isFailure(err):
 		c.failures.Add(1)
 	case err == nil:
 		c.passes.Add(1)
@@ -41,7 +41,7 @@ func (r replicaCleaner) Clean(ctx context.Context, mapBytes int64) error {
 
 	// A round of erasing skips a replica during its pass.
 	if r.replica.EraseDue() {
-		if err := erase(c.cfg.Running, c.cfg.Disk, r.replica); cleanerpool.IsFailure(err) {
+		if err := erase(c.cfg.Running, c.cfg.Disk, r.replica); isFailure(err) {
 			r.logger.Warn(eraseFailed, "error", err)
 		}
 	}

@@ -31,7 +31,7 @@ var (
 	ErrRejected     = errors.New("cluster rejects this data directory")
 )
 
-// Machine holds the standing of one process.
+// Machine holds what is decided so far about whether one process may act as its node.
 type Machine struct {
 	Dir     string // the data directory, for messages
 	refusal error

@@ -55,7 +55,7 @@ func newLeader(t *testing.T) (*Transfers, *fakeReplica) {
 	return &Transfers{
 		Self:           1,
 		Leaders:        leadertable.New(1),
-		Placer:         p,
+		LocalReplicas:  p,
 		Members:        members,
 		Connected:      func(transport.NodeID) bool { return true },
 		Drained:        func(int32) bool { return false },

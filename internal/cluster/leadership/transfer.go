@@ -29,10 +29,10 @@ const (
 // Transfers hands the leadership of local replicas to other nodes. All fields are required. It is
 // safe for concurrent use.
 type Transfers struct {
-	Self    int32
-	Leaders *leadertable.Table
-	Placer  *localreplicas.Placer
-	Members *localreplicas.Members
+	Self          int32
+	Leaders       *leadertable.Table
+	LocalReplicas *localreplicas.Manager
+	Members       *localreplicas.Members
 	// Connected is transport.Transport.Connected.
 	Connected func(transport.NodeID) bool
 	// Drained reports whether an operator keeps leadership away from a node.
@@ -115,7 +115,7 @@ func (t *Transfers) planDrain(round int) []transfer {
 		list = append(list, transfer{member: r, to: candidates[round%len(candidates)]})
 	}
 
-	for slot := range t.Placer.Slots() {
+	for slot := range t.LocalReplicas.Slots() {
 		add(slot.Group(), slot.Partition().Replicas)
 	}
 	add(datadir.MetadataGroup, t.MetadataVoters())
@@ -127,7 +127,7 @@ func (t *Transfers) planDrain(round int) []transfer {
 // failure can have different winners.
 func (t *Transfers) planBalance() []transfer {
 	var list []transfer
-	for slot := range t.Placer.Slots() {
+	for slot := range t.LocalReplicas.Slots() {
 		preferred := slot.Partition().Replicas[0]
 		if preferred == t.Self {
 			continue
@@ -153,7 +153,7 @@ func (t *Transfers) planBalance() []transfer {
 // hasSplitLeaders reports whether a local partition of a topic that is kept together has no leader,
 // or another one than partition 0 although it has the same replicas.
 func (t *Transfers) hasSplitLeaders() bool {
-	for slot := range t.Placer.Slots() {
+	for slot := range t.LocalReplicas.Slots() {
 		topic := slot.Topic()
 		first := &topic.Partitions[0]
 		if !slices.Equal(slot.Partition().Replicas, first.Replicas) || settings.TopicPlacement(topic.Settings) != settings.PlaceTogether {

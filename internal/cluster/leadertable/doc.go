@@ -1,5 +1,5 @@
-// Package leadertable tracks the leader and ISR of every partition in the cluster, so that any node can
-// respond to a Metadata request.
+// Package leadertable tracks the leader and ISR of every partition in the cluster, so that any
+// node can respond to a Metadata request.
 //
 // A Table is fed by the node's own replicas (ApplyLocal) and by the rows that peers send about the
 // Raft groups that they lead (ParseRows, ApplyRemote). The package does no I/O: the node waits on

@@ -12,11 +12,11 @@ import (
 )
 
 // Find returns the slot of a partition, which need not have a replica on this node.
-func (p *Placer) Find(topic [16]byte, index int32) (Slot, bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (m *Manager) Find(topic [16]byte, index int32) (Slot, bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 
-	sets := p.topics[topic]
+	sets := m.topics[topic]
 	at := sort.Search(len(sets), func(i int) bool { return index < sets[i].end() })
 	if index < 0 || at == len(sets) {
 		return Slot{}, false
@@ -26,8 +26,8 @@ func (p *Placer) Find(topic [16]byte, index int32) (Slot, bool) {
 
 // Replica returns the local replica of a partition. ok is false if there is none or it is not open
 // yet.
-func (p *Placer) Replica(topic [16]byte, index int32) (r *partition.Replica, ok bool) {
-	if slot, found := p.Find(topic, index); found {
+func (m *Manager) Replica(topic [16]byte, index int32) (r *partition.Replica, ok bool) {
+	if slot, found := m.Find(topic, index); found {
 		r = slot.Replica()
 	}
 	return r, r != nil
@@ -35,32 +35,32 @@ func (p *Placer) Replica(topic [16]byte, index int32) (r *partition.Replica, ok 
 
 // ReplicaID returns the ID of a partition's local replica, which may be offline or still opening,
 // or 0 if there is none.
-func (p *Placer) ReplicaID(id metadata.PartitionID) seglog.ReplicaID {
-	if slot, ok := p.Find(id.Topic, id.Partition); ok {
+func (m *Manager) ReplicaID(id metadata.PartitionID) seglog.ReplicaID {
+	if slot, ok := m.Find(id.Topic, id.Partition); ok {
 		return seglog.ReplicaID(slot.state().id.Load())
 	}
 	return 0
 }
 
 // Status returns the status of the result of Replica.
-func (p *Placer) Status(id metadata.PartitionID) (_ partition.Status, ok bool) {
-	if r, open := p.Replica(id.Topic, id.Partition); open {
+func (m *Manager) Status(id metadata.PartitionID) (_ partition.Status, ok bool) {
+	if r, open := m.Replica(id.Topic, id.Partition); open {
 		return r.Status(), true
 	}
 	return partition.Status{}, false
 }
 
 // Sets returns the sets of all topics that are not deleted.
-func (p *Placer) Sets() []*Set {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return slices.Concat(slices.Collect(maps.Values(p.topics))...)
+func (m *Manager) Sets() []*Set {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Concat(slices.Collect(maps.Values(m.topics))...)
 }
 
 // Slots yields the slots that have or are to get a replica on this node.
-func (p *Placer) Slots() iter.Seq[Slot] {
+func (m *Manager) Slots() iter.Seq[Slot] {
 	return func(yield func(Slot) bool) {
-		for _, set := range p.Sets() {
+		for _, set := range m.Sets() {
 			for slot := range set.Slots() {
 				if !yield(slot) {
 					return
@@ -71,9 +71,9 @@ func (p *Placer) Slots() iter.Seq[Slot] {
 }
 
 // Replicas returns the replicas that are open.
-func (p *Placer) Replicas() []*partition.Replica {
+func (m *Manager) Replicas() []*partition.Replica {
 	var list []*partition.Replica
-	for slot := range p.Slots() {
+	for slot := range m.Slots() {
 		if r := slot.Replica(); r != nil {
 			list = append(list, r)
 		}

@@ -32,7 +32,7 @@ func NewMembers(backlogBytes int64) *Members {
 	}
 }
 
-// Add makes r the local replica of a Raft group. The Placer removes it when it closes it.
+// Add makes r the local replica of a Raft group. The Manager removes it when it closes it.
 func (m *Members) Add(g seglog.GroupID, id seglog.ReplicaID, r raftgroup.Member) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -18,71 +18,71 @@ const (
 	closeAndDelete
 )
 
-func (p *Placer) queue(set *Set, kind jobKind) {
+func (m *Manager) queue(set *Set, kind jobKind) {
 	jobs := make([]job, len(set.occupied()))
 	for i, partition := range set.occupied() {
 		jobs[i] = job{Slot: set.slot(partition), kind: kind}
 	}
-	p.addQueue(jobs)
+	m.addQueue(jobs)
 }
 
-func (p *Placer) addQueue(jobs []job) {
+func (m *Manager) addQueue(jobs []job) {
 	if len(jobs) > 0 {
-		p.queues = append(p.queues, jobs)
-		p.wakeup.Broadcast()
+		m.queues = append(m.queues, jobs)
+		m.wakeup.Broadcast()
 	}
 }
 
 // Start must be called before Run: topics deleted from now on may have open replicas.
-func (p *Placer) Start() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.started = true
-	p.replaying = true
+func (m *Manager) Start() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.started = true
+	m.replaying = true
 }
 
 // hold keeps a job until EndReplay. It returns false if the replay has already ended.
-func (p *Placer) hold(j job) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if s := j.state(); p.replaying && (j.kind != follow || !s.queued) {
-		p.held = append(p.held, j)
+func (m *Manager) hold(j job) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if s := j.state(); m.replaying && (j.kind != follow || !s.queued) {
+		m.held = append(m.held, j)
 		s.queued = s.queued || j.kind == follow
 	}
-	return p.replaying
+	return m.replaying
 }
 
 // EndReplay queues the held jobs. It returns the topics deleted since Start, whose replicas the
-// placer closes and removes.
-func (p *Placer) EndReplay() []*metadata.Topic {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+// manager closes and removes.
+func (m *Manager) EndReplay() []*metadata.Topic {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 
-	p.replaying = false
-	p.addQueue(p.held)
-	p.held = nil
+	m.replaying = false
+	m.addQueue(m.held)
+	m.held = nil
 
-	deleted := p.deletedInReplay
-	p.deletedInReplay = nil
+	deleted := m.deletedInReplay
+	m.deletedInReplay = nil
 	return deleted
 }
 
-func (p *Placer) next() (job, bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (m *Manager) next() (job, bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 
-	for len(p.queues) == 0 && !p.closed {
-		p.wakeup.Wait()
+	for len(m.queues) == 0 && !m.closed {
+		m.wakeup.Wait()
 	}
-	if p.closed {
+	if m.closed {
 		return job{}, false
 	}
 
-	jobs := p.queues[0]
-	p.queues[0] = nil
-	p.queues = p.queues[1:]
+	jobs := m.queues[0]
+	m.queues[0] = nil
+	m.queues = m.queues[1:]
 	if len(jobs) > 1 {
-		p.queues = append(p.queues, jobs[1:])
+		m.queues = append(m.queues, jobs[1:])
 	}
 
 	if jobs[0].kind == follow {
@@ -92,39 +92,39 @@ func (p *Placer) next() (job, bool) {
 }
 
 // postpone has a slot opened again at the next Resume.
-func (p *Placer) postpone(s Slot) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (m *Manager) postpone(s Slot) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	s.state().waiting.Store(true)
-	p.postponed = append(p.postponed, job{Slot: s, kind: openRetry})
+	m.postponed = append(m.postponed, job{Slot: s, kind: openRetry})
 }
 
 // Resume queues all postponed jobs.
-func (p *Placer) Resume() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.addQueue(p.postponed)
-	p.retrying += len(p.postponed)
-	p.postponed = nil
+func (m *Manager) Resume() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.addQueue(m.postponed)
+	m.retrying += len(m.postponed)
+	m.postponed = nil
 }
 
 // retryDone records that an openRetry job has finished or was postponed again.
-func (p *Placer) retryDone() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.retrying--
+func (m *Manager) retryDone() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.retrying--
 }
 
 // HasPostponed reports whether any replica is waiting for, or undergoing, a retry.
-func (p *Placer) HasPostponed() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return len(p.postponed)+p.retrying > 0
+func (m *Manager) HasPostponed() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.postponed)+m.retrying > 0
 }
 
-func (p *Placer) close() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.closed = true
-	p.wakeup.Broadcast()
+func (m *Manager) close() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.closed = true
+	m.wakeup.Broadcast()
 }

@@ -18,7 +18,7 @@ type Set struct {
 	initial *metadata.Topic
 	topic   atomic.Pointer[metadata.Topic]
 	first   int32
-	// occupiedList is replaced, not modified, with the mutex of the placer held.
+	// occupiedList is replaced, not modified, with the mutex of the manager held.
 	occupiedList atomic.Pointer[[]int32]
 	partitions   []slotState   // indexed from first; empty unless local
 	remaining    atomic.Int32  // jobs of kind openFirst still to finish

@@ -30,7 +30,7 @@ type slotState struct {
 	id atomic.Uint64
 	// waiting is set while replica is a placeholder for a postponed job to replace.
 	waiting atomic.Bool
-	queued  bool // a job of kind follow is queued or held; guarded by the placer's mutex
+	queued  bool // a job of kind follow is queued or held; guarded by the manager's mutex
 	// keyCounts is nil until a replica of the slot has counted something about idempotency keys.
 	keyCounts atomic.Pointer[KeyCounters]
 }

@@ -81,21 +81,21 @@ type WorkerConfig struct {
 // worker carries out jobs. It holds a slot's lock while it changes that slot.
 type worker struct {
 	WorkerConfig
-	placer *Placer
+	manager *Manager
 }
 
 // Run opens and closes queued replicas until ctx ends.
-func (p *Placer) Run(ctx context.Context, cfg WorkerConfig) {
-	stop := context.AfterFunc(ctx, p.close)
+func (m *Manager) Run(ctx context.Context, cfg WorkerConfig) {
+	stop := context.AfterFunc(ctx, m.close)
 	defer stop()
 
-	w := &worker{WorkerConfig: cfg, placer: p}
+	w := &worker{WorkerConfig: cfg, manager: m}
 	creating := make(chan struct{}, creationsMax)
 	var workers sync.WaitGroup
 	for range workerCount {
 		workers.Go(func() {
 			for {
-				j, ok := p.next()
+				j, ok := m.next()
 				switch {
 				case !ok:
 					return
@@ -133,7 +133,7 @@ func (w *worker) openReplica(ctx context.Context, j job) {
 
 	switch j.kind {
 	case openRetry:
-		w.placer.retryDone()
+		w.manager.retryDone()
 		w.OnRetried()
 	case openFirst:
 		if j.set.remaining.Add(-1) == 0 {
@@ -167,10 +167,10 @@ func (w *worker) fillSlot(ctx context.Context, j job, logger *slog.Logger) (*par
 	}
 
 	// A replica keeps its ID when it is forced, but only a closed log can be forced.
-	id := w.placer.wanted(j.Slot)
+	id := w.manager.wanted(j.Slot)
 	if _, due := ForcingDue(w.State, j.Slot, id); due {
 		if r := s.replica.Swap(nil); r != nil {
-			w.placer.members.remove(j.Group())
+			w.manager.members.remove(j.Group())
 			closeReplica(r, logger)
 		}
 	}
@@ -186,7 +186,7 @@ func (w *worker) fillSlot(ctx context.Context, j job, logger *slog.Logger) (*par
 	// corrupt.
 	recorded, _ := w.State.Group(j.Group())
 	exists := recorded.Replica == id && w.State.HasReplica(j.Group())
-	if !exists && w.placer.hold(j) {
+	if !exists && w.manager.hold(j) {
 		return nil, errHeld
 	}
 
@@ -241,12 +241,12 @@ func (w *worker) keepOffline(o Opening, err error) error {
 	case datadir.IsDiskFull(err):
 		o.Logger.Error("disk full; partition is offline until space is freed", "error", err)
 		w.OnDiskFull(err)
-		w.placer.postpone(o.Slot)
+		w.manager.postpone(o.Slot)
 		err = fmt.Errorf("%w: %w", partition.ErrDiskFull, err)
 	case w.Ready() && !datadir.IsNewer(err) && !errors.Is(err, vfs.ErrSync):
 		// The replica has acknowledged nothing yet, so a retry is safe.
 		o.Logger.Error("failed to open partition; it is offline and will be retried", "error", err)
-		w.placer.postpone(o.Slot)
+		w.manager.postpone(o.Slot)
 	default:
 		return err
 	}
@@ -265,7 +265,7 @@ func (w *worker) vacate(ctx context.Context, s Slot, next seglog.ReplicaID, logg
 		if r := s.state().replica.Swap(nil); r != nil {
 			// The transfer spares the others an election. It needs the replica to get messages.
 			w.HandOver(ctx, r)
-			w.placer.members.remove(s.Group())
+			w.manager.members.remove(s.Group())
 			closeReplica(r, logger)
 			w.OnLeft()
 		}
@@ -278,7 +278,7 @@ func (w *worker) vacate(ctx context.Context, s Slot, next seglog.ReplicaID, logg
 func (w *worker) leaveSlot(s Slot, err error, logger *slog.Logger) error {
 	switch {
 	case err == nil:
-		w.placer.release(s)
+		w.manager.release(s)
 	case errors.Is(err, vfs.ErrSync):
 		return err
 	case datadir.IsCorruption(err):
@@ -288,7 +288,7 @@ func (w *worker) leaveSlot(s Slot, err error, logger *slog.Logger) error {
 			w.OnDiskFull(err)
 		}
 		logger.Error("failed to remove replica that has left its partition; retrying", "error", err)
-		w.placer.postpone(s)
+		w.manager.postpone(s)
 	}
 	return nil
 }
@@ -299,11 +299,11 @@ func (w *worker) deleteReplica(s Slot) {
 		w.Logger.Warn("failed to close partition of deleted topic",
 			"topic", s.Topic().Name, "partition", s.index, "error", err)
 	}
-	w.placer.members.remove(s.Group()) // after close, since a concurrent open may have just added it
+	w.manager.members.remove(s.Group()) // after close, since a concurrent open may have just added it
 
-	w.placer.limit.free(1)
+	w.manager.limit.free(1)
 	w.Remove(s.Group())
 	if s.set.unclosed.Add(-1) == 0 {
-		w.placer.markClosed(s.set)
+		w.manager.markClosed(s.set)
 	}
 }

@@ -31,13 +31,13 @@ var errNoRoomForSnapshot = errors.New("the disk has no room for the leader's sna
 
 // CopyReviewerConfig is what a CopyReviewer needs. All fields are required.
 type CopyReviewerConfig struct {
-	Self     int32
-	Metadata Metadata
-	Peers    Peers
-	Leaders  *leadertable.Table
-	Placer   *localreplicas.Placer
-	Gate     *copyspace.Gate
-	Retirer  *Retirer
+	Self          int32
+	Metadata      Metadata
+	Peers         Peers
+	Leaders       *leadertable.Table
+	LocalReplicas *localreplicas.Manager
+	Gate          *copyspace.Gate
+	Retirer       *Retirer
 	// CopyRoom is diskspace.Monitor.CopyRoom.
 	CopyRoom func() int64
 	// Download returns how far a local replica is with the download of a snapshot.
@@ -158,8 +158,8 @@ func (r *CopyReviewer) measure(ctx context.Context, local []localCopy) {
 		// At the start of a rebuild, the slot still has the old replica.
 		var download raftlog.DownloadProgress
 		wanted, _ := c.topic.Partitions[c.id.Partition].Placement().On(r.cfg.Self)
-		replica, open := r.cfg.Placer.Replica(c.id.Topic, c.id.Partition)
-		if open && r.cfg.Placer.ReplicaID(c.id) == wanted {
+		replica, open := r.cfg.LocalReplicas.Replica(c.id.Topic, c.id.Partition)
+		if open && r.cfg.LocalReplicas.ReplicaID(c.id) == wanted {
 			download = r.cfg.Download(c.Group)
 			c.stored = replica.Size()
 		}

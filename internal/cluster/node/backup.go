@@ -14,7 +14,7 @@ func (n *Node) newBackupSource() *backupsource.Source {
 		Export:    func(ctx context.Context) ([]byte, error) { return n.metadata.Export(ctx) },
 		Confirm:   n.Refresh,
 		Leaders:   n.leaders,
-		Replica:   n.placer.Replica,
+		Replica:   n.localReplicas.Replica,
 		OnCorrupt: n.faults.AddCorruptGroup,
 	})
 }

@@ -99,7 +99,7 @@ func checkAgainstMetadata(t *testing.T, c *nodetest.Cluster) {
 				if l := n.Leadership(topic, int32(p)); !l.Ready {
 					t.Errorf("node %d: %s/%d has no leader", id, topic.Name, p)
 				}
-				placed, ok := n.Parts().Placer.Find(topic.ID, int32(p))
+				placed, ok := n.Parts().LocalReplicas.Find(topic.ID, int32(p))
 				if !ok || *placed.Settings() != want {
 					t.Errorf("node %d: %s/%d has wrong settings", id, topic.Name, p)
 				}

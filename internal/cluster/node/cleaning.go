@@ -8,7 +8,7 @@ import (
 func (n *Node) newCleaner() *cleaning.Cleaner {
 	return cleaning.New(cleaning.Config{
 		Disk:            n.space,
-		Sets:            n.placer.Sets,
+		Sets:            n.localReplicas.Sets,
 		Settings:        n.settings,
 		Decide:          n.applyCompaction,
 		Random:          n.env.Random,
@@ -20,7 +20,7 @@ func (n *Node) newCleaner() *cleaning.Cleaner {
 func (n *Node) eraser() cleaning.Eraser {
 	return cleaning.Eraser{
 		Disk:     n.space,
-		Slots:    n.placer.Slots,
+		Slots:    n.localReplicas.Slots,
 		Interval: n.cfg.Settings.EraseInterval,
 		Logger:   n.events.Logger,
 		BeginRound: func() {

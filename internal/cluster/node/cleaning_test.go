@@ -50,7 +50,7 @@ func setPolicy(t *testing.T, n *nodetest.Node, topic *metadata.Topic, policy str
 func cleanerGoroutines() int {
 	buf := make([]byte, 4<<20)
 	stacks := string(buf[:runtime.Stack(buf, true)])
-	return strings.Count(stacks, "cleanerpool.(*Pool).dispatch(") +
+	return strings.Count(stacks, "cleaning.(*pool).dispatch(") +
 		strings.Count(stacks, "cleaning.(*Cleaner).runChecks(")
 }
 

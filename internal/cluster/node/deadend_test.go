@@ -390,7 +390,7 @@ func TestRecoverLeavesIntactOfflineReplicaAlone(t *testing.T) {
 		c.MustRestart(2)
 		nodetest.Advance(5 * time.Second)
 		faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpOpen}, Path: datadir.GroupName(1), Errno: syscall.EMFILE})
-		slot, _ := c.Node(2).Parts().Placer.Find(c.Topic.ID, 0)
+		slot, _ := c.Node(2).Parts().LocalReplicas.Find(c.Topic.ID, 0)
 		c.Node(2).ReopenReplica(slot, slot.Replica()) // as on a full disk
 		nodetest.FlipFirstRecord(t, c.Disk(1), 1)
 		log := c.Node(1).StoredLog(1).Segments()

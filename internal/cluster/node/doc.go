@@ -11,18 +11,18 @@
 //
 // A client asks node 1 for a topic with three replicas. CreateTopic chooses the nodes and sends a
 // command to the metadata leader through package metaclient. Each node applies the command and
-// queues the new partitions in its placer, whose workers create and open the local replicas. The
-// replicas elect a leader, with messages that raftInbox takes from the transport. The winner
-// calls back into its node, and that node tells the others, which direct clients by their
+// queues the new partitions in its localreplicas.Manager, whose workers create and open the local
+// replicas. The replicas elect a leader, with messages that raftInbox takes from the transport. The
+// winner calls back into its node, and that node tells the others, which direct clients by their
 // leadertable.Table. CreateTopic returns once the table of node 1 has a ready leader for every
 // partition. From then on the server gets a replica from Partition and hands batches to it
 // directly.
 //
-// A move changes the partition's placement in the metadata. The placer on the new node creates an
+// A move changes the partition's placement in the metadata. The Manager on the new node creates an
 // empty replica, and the moves.Driver on the leader's node changes the Raft members and reports
 // them. Only then does the old replica get a tombstone, which lets its node delete the files.
-// DeleteTopic likewise only commits a command. Each placer closes its replicas, and their files are
-// removed in the background.
+// DeleteTopic likewise only commits a command. Each Manager closes its replicas, and their files
+// are removed in the background.
 //
 // # What a node does not trust
 //
@@ -38,13 +38,14 @@
 // metadata group to them. start.go has the steps of Open with the reasons for their order, and
 // node.go has Close. Most other files begin with their subject:
 //
-//   - start: the data directory, and whether the cluster accepts it (datadir, bootstrap, standing)
+//   - start: the data directory, and whether the cluster accepts it (datadir, bootstrap,
+//     identityrules)
 //   - metadata: the local replica of the metadata group, and the wait for leases (controller,
 //     metaclient)
 //   - peer, admission: connections, calls and the other nodes (transport, peers, relay, admission)
 //   - topic, settings: the requests that change topics and configs
-//   - replica: opening and hosting the local replicas (placer, producerlimit)
-//   - leader: announcing, transferring and balancing leadership (leaders, leadership)
+//   - replica: opening and hosting the local replicas (localreplicas, producerlimit)
+//   - leader: announcing, transferring and balancing leadership (leadertable, leadership)
 //   - move, repair, expiry, cleaning, space, backup: background work on the replicas (moves, repair,
 //     expiry, cleaning, reclaim, backupsource)
 //
@@ -74,7 +75,7 @@
 //     not fit are rejected beforehand.
 //  8. A node is a member only with the data directory that was last admitted for it (package
 //     bootstrap, peer_roster.go). It opens no replica until the rules of package identityrules accept
-//     that directory, and stops if a peer rejects it later (start_standing.go).
+//     that directory, and stops if a peer rejects it later (start_identity.go).
 //  9. A Raft message reaches a replica only from the node that hosts its sender, and only if it is
 //     addressed to that replica's ID.
 //  10. Whatever all nodes must agree on is decided when a metadata command is applied,

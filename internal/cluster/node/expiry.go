@@ -31,7 +31,7 @@ func (n *Node) poller() *expiry.Poller {
 func (n *Node) recordExpiry() expiry.Records {
 	return expiry.Records{
 		Poller:          n.poller(),
-		Replica:         n.placer.Replica,
+		Replica:         n.localReplicas.Replica,
 		TopicSettings:   topicSettings,
 		ReplicaSettings: partitionSettings,
 		Logger:          n.env.Logger,

@@ -50,38 +50,38 @@ var (
 
 // Parts are the fields of a Node that tests inspect or disturb.
 type Parts struct {
-	Dir         *datadir.Dir
-	Flushers    *raftlog.Flushers
-	Space       *diskspace.Monitor
-	Transport   *transport.Transport
-	Controller  *controller.Controller
-	ProducerIDs *producerids.Issuer
-	Placer      *localreplicas.Placer
-	Members     *localreplicas.Members
-	Limit       *localreplicas.Limit
-	Cleaner     *cleaning.Cleaner
-	Balancer    *leadership.Balancer
-	Producers   *producerlimit.Counter
-	Ready       *atomic.Bool
-	Draining    *atomic.Bool
+	Dir           *datadir.Dir
+	Flushers      *raftlog.Flushers
+	Space         *diskspace.Monitor
+	Transport     *transport.Transport
+	Controller    *controller.Controller
+	ProducerIDs   *producerids.Issuer
+	LocalReplicas *localreplicas.Manager
+	Members       *localreplicas.Members
+	Limit         *localreplicas.Limit
+	Cleaner       *cleaning.Cleaner
+	Balancer      *leadership.Balancer
+	Producers     *producerlimit.Counter
+	Ready         *atomic.Bool
+	Draining      *atomic.Bool
 }
 
 func (n *Node) Parts() Parts {
 	return Parts{
-		Dir:         n.dir,
-		Flushers:    n.flushers,
-		Space:       n.space,
-		Transport:   n.cluster.transport,
-		Controller:  n.metadata,
-		ProducerIDs: n.producerIDs,
-		Placer:      n.placer,
-		Members:     n.members,
-		Limit:       n.partitionLimit,
-		Cleaner:     n.cleaning,
-		Balancer:    &n.balancer,
-		Producers:   &n.producers,
-		Ready:       &n.ready,
-		Draining:    &n.draining,
+		Dir:           n.dir,
+		Flushers:      n.flushers,
+		Space:         n.space,
+		Transport:     n.cluster.transport,
+		Controller:    n.metadata,
+		ProducerIDs:   n.producerIDs,
+		LocalReplicas: n.localReplicas,
+		Members:       n.members,
+		Limit:         n.partitionLimit,
+		Cleaner:       n.cleaning,
+		Balancer:      &n.balancer,
+		Producers:     &n.producers,
+		Ready:         &n.ready,
+		Draining:      &n.draining,
 	}
 }
 

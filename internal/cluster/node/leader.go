@@ -32,7 +32,7 @@ func (n *Node) initLeadership(t *transport.Transport) {
 	n.leading.transfers = leadership.Transfers{
 		Self:           n.NodeID(),
 		Leaders:        n.leaders,
-		Placer:         n.placer,
+		LocalReplicas:  n.localReplicas,
 		Members:        n.members,
 		Connected:      t.Connected,
 		Drained:        n.avoidsLeadership,
@@ -70,7 +70,7 @@ func (n *Node) Leader(topic [16]byte, partition int32) (node int32, term batch.T
 // balanceIfReordered wakes leader balancing if a topic with a placement has new preferred leaders. A
 // rebalance that only reorders replicas has no move whose end would do that.
 func (n *Node) balanceIfReordered(t *metadata.Topic) {
-	slot, known := n.placer.Find(t.ID, 0)
+	slot, known := n.localReplicas.Find(t.ID, 0)
 	if !known || !n.metadataOpen.Load() || settings.TopicPlacement(t.Settings) == settings.PlaceAuto {
 		return
 	}

@@ -28,7 +28,7 @@ func (n *Node) runMaintenance() {
 
 	evictor := producerlimit.Evictor[*partition.Replica]{
 		Counter:    &n.producers,
-		Partitions: n.placer.Replicas,
+		Partitions: n.localReplicas.Replicas,
 		Scan:       func() { n.scheduleOnAll(raftgroup.TaskExpireProducers) },
 	}
 	for {
@@ -51,7 +51,7 @@ func (n *Node) runMaintenance() {
 // scheduleOnAll schedules maintenance tasks on every replica without waiting for them.
 func (n *Node) scheduleOnAll(tasks raftgroup.MaintenanceTask) {
 	n.metadata.ScheduleMaintenance(tasks)
-	for _, p := range n.placer.Replicas() {
+	for _, p := range n.localReplicas.Replicas() {
 		p.ScheduleMaintenance(tasks)
 	}
 }

@@ -107,7 +107,7 @@ func (n *Node) metadataListener(log *raftlog.Log) controller.Listener {
 		Topic: func(t *metadata.Topic) {
 			n.events.Metadata.TopicChanged(t)
 			n.moves.announce(log.AppliedIndex())
-			n.balanceIfReordered(t) // while the placer still has the previous topic
+			n.balanceIfReordered(t) // while the localreplicas.Manager still has the previous topic
 			n.topicChanged(t)
 		},
 		Deleted: func(t *metadata.Topic) {

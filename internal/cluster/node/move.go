@@ -69,17 +69,17 @@ func (n *Node) initMoves() {
 		Logger:        n.events.Logger,
 	})
 	m.reviewer = moves.NewCopyReviewer(moves.CopyReviewerConfig{
-		Self:        n.NodeID(),
-		Metadata:    meta,
-		Peers:       n,
-		Leaders:     n.leaders,
-		Placer:      n.placer,
-		Gate:        m.copies,
-		Retirer:     m.retirer,
-		CopyRoom:    n.space.CopyRoom,
-		Download:    n.repair.logs.DownloadProgress,
-		RebuildOnly: n.repair.rebuilds.RequestOnly,
-		Logger:      n.events.Logger,
+		Self:          n.NodeID(),
+		Metadata:      meta,
+		Peers:         n,
+		Leaders:       n.leaders,
+		LocalReplicas: n.localReplicas,
+		Gate:          m.copies,
+		Retirer:       m.retirer,
+		CopyRoom:      n.space.CopyRoom,
+		Download:      n.repair.logs.DownloadProgress,
+		RebuildOnly:   n.repair.rebuilds.RequestOnly,
+		Logger:        n.events.Logger,
 	})
 }
 

@@ -75,17 +75,17 @@ type Node struct {
 	partitionLimit *localreplicas.Limit
 
 	// The local replicas, and the background work on them.
-	placer   *localreplicas.Placer
-	members  *localreplicas.Members
-	removal  *reclaim.Remover
-	rescuer  *reclaim.Rescuer
-	moves    moveParts
-	faults   *repair.Faults
-	repair   repairParts
-	jobs     workqueue.Queue
-	cleaning *cleaning.Cleaner
-	keys     keyWork
-	backups  *backupsource.Source
+	localReplicas *localreplicas.Manager
+	members       *localreplicas.Members
+	removal       *reclaim.Remover
+	rescuer       *reclaim.Rescuer
+	moves         moveParts
+	faults        *repair.Faults
+	repair        repairParts
+	jobs          workqueue.Queue
+	cleaning      *cleaning.Cleaner
+	keys          keyWork
+	backups       *backupsource.Source
 
 	// Leadership.
 	leaders  *leadertable.Table
@@ -124,7 +124,7 @@ func (n *Node) resume() {
 	if !n.ready.Load() {
 		return // still starting
 	}
-	n.placer.Resume()
+	n.localReplicas.Resume()
 	n.removal.Resume()
 	n.mustFinishRecovery()
 }
@@ -141,7 +141,7 @@ func (n *Node) Close() error {
 		n.cleaning.Close()
 		n.keys.letters.Close()
 		n.tasks.Wait()
-		errs = append(errs, n.placer.CloseAll())
+		errs = append(errs, n.localReplicas.CloseAll())
 	}
 
 	// The metadata group outlasts the partitions, which consult it for their last batches.

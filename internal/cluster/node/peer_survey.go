@@ -58,7 +58,7 @@ func (n *Node) surveyReplicas(ctx context.Context, request survey.Request) ([]su
 	}
 	rows := make([]survey.Replica, len(request.Partitions))
 	for i, id := range request.Partitions {
-		rows[i].ID = n.placer.ReplicaID(id) // before the replica, which may be replaced meanwhile
+		rows[i].ID = n.localReplicas.ReplicaID(id) // before the replica, which may be replaced meanwhile
 		r, open := n.Partition(id.Topic, id.Partition)
 		t, exists := n.Topics().ByID(id.Topic)
 		if !open || !exists || int(id.Partition) >= len(t.Partitions) {

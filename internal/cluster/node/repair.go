@@ -32,7 +32,7 @@ func (n *Node) initRepair() {
 	n.faults = repair.NewFaults(repair.FaultsConfig{
 		Self:     n.NodeID(),
 		Logs:     r.logs,
-		Replicas: n.placer,
+		Replicas: n.localReplicas,
 		Leaders:  n.leaders,
 		Peers:    n.Peers,
 		Notify:   n.notifyFaults,
@@ -44,7 +44,7 @@ func (n *Node) initRepair() {
 	r.patcher = repair.NewPatcher(n.NodeID(), r.logs, n, n.env.Fatal)
 	r.rebuilds = repair.NewRebuilder(repair.RebuilderConfig{
 		Self:       n.NodeID(),
-		Replicas:   n.placer,
+		Replicas:   n.localReplicas,
 		Leaders:    n.leaders,
 		Up:         n.Up,
 		LatestView: n.announcedView,
@@ -52,15 +52,15 @@ func (n *Node) initRepair() {
 		Logger:     n.events.Logger,
 	})
 	r.repairer = repair.NewRepairer(repair.RepairerConfig{
-		Self:     n.NodeID(),
-		Dir:      n.dir,
-		Logs:     r.logs,
-		Faults:   n.faults,
-		Patcher:  r.patcher,
-		Rebuilds: r.rebuilds,
-		Placer:   n.placer,
-		Leaders:  n.leaders,
-		View:     n.Topics,
+		Self:          n.NodeID(),
+		Dir:           n.dir,
+		Logs:          r.logs,
+		Faults:        n.faults,
+		Patcher:       r.patcher,
+		Rebuilds:      r.rebuilds,
+		LocalReplicas: n.localReplicas,
+		Leaders:       n.leaders,
+		View:          n.Topics,
 		CorruptionLog: func(logger *slog.Logger) func(error) {
 			return (&corruptionLog{logger: logger}).report
 		},
@@ -89,7 +89,7 @@ func (n *Node) initFaultFinders() {
 		Logs:     r.logs,
 		Faults:   n.faults,
 		Rebuilds: r.rebuilds,
-		Replicas: n.placer,
+		Replicas: n.localReplicas,
 		Peers:    n,
 		View:     n.Topics,
 	})

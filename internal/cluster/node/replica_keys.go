@@ -127,7 +127,7 @@ func (h *keyHost) KeyMergePause() func() error {
 // maintainKeys lets idle replicas expire their idempotency keys and give memory back, whatever the
 // intervals of the retention and producer checks are.
 func (n *Node) maintainKeys() {
-	for _, r := range n.placer.Replicas() {
+	for _, r := range n.localReplicas.Replicas() {
 		if r.Status().KeysHeld > 0 {
 			r.ScheduleMaintenance(raftgroup.TaskRetention)
 		}
@@ -165,7 +165,7 @@ func (h *keyHost) CountKeys(counts partition.KeyCounts) {
 
 // KeyCounts returns what this node has counted as the leader of a partition since it started.
 func (n *Node) KeyCounts(topic [16]byte, index int32) partition.KeyCounts {
-	if slot, ok := n.placer.Find(topic, index); ok {
+	if slot, ok := n.localReplicas.Find(topic, index); ok {
 		return slot.KeyCounts()
 	}
 	return partition.KeyCounts{}
@@ -182,7 +182,7 @@ type KeyStats struct {
 
 func (n *Node) keyStats() KeyStats {
 	v := KeyStats{Counts: n.keys.counts.Load(), Index: n.keys.budget.Stats()}
-	for _, r := range n.placer.Replicas() {
+	for _, r := range n.localReplicas.Replicas() {
 		v.DiskBytes += r.KeyBytes()
 	}
 	return v

@@ -22,9 +22,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// runPlacer opens and closes queued replicas until the node is closed.
-func (n *Node) runPlacer() {
-	n.placer.Run(n.running, localreplicas.WorkerConfig{
+// runLocalReplicas opens and closes queued replicas until the node is closed.
+func (n *Node) runLocalReplicas() {
+	n.localReplicas.Run(n.running, localreplicas.WorkerConfig{
 		State:      n.dir.State,
 		Logger:     n.env.Logger,
 		Open:       n.openPartition,
@@ -226,5 +226,5 @@ func afterFunc(d time.Duration, f func()) { time.AfterFunc(d, f) }
 // Partition returns the local replica of a partition. ok is false if there is none or it is not
 // open yet.
 func (n *Node) Partition(topic [16]byte, partition int32) (p *partition.Replica, ok bool) {
-	return n.placer.Replica(topic, partition)
+	return n.localReplicas.Replica(topic, partition)
 }

@@ -39,8 +39,9 @@ func (n *Node) storedGroups() (groups []seglog.GroupID, names []string, err erro
 	return slices.Compact(groups), names, nil
 }
 
-// findStoredGroups makes the placer look at every Raft group that an earlier run has left here. Its
-// replica may have got a tombstone since, which a metadata snapshot does not show as a change.
+// findStoredGroups makes the localreplicas.Manager look at every Raft group that an earlier run has
+// left here. Its replica may have got a tombstone since, which a metadata snapshot does not show as
+// a change.
 func (n *Node) findStoredGroups() error {
 	groups, names, err := n.storedGroups()
 	stored := make(map[seglog.GroupID]bool, len(groups))
@@ -54,13 +55,13 @@ func (n *Node) findStoredGroups() error {
 		stored[g] = hasDirectory || recorded.Live
 	}
 
-	n.placer.SetStored(stored)
+	n.localReplicas.SetStored(stored)
 	n.moves.retirer.SetStored(names)
 	return err
 }
 
-// endMetadataReplay finishes the deletions of earlier runs and lets the placer create replicas.
-// The View must include everything that was committed before this run started.
+// endMetadataReplay finishes the deletions of earlier runs and lets the localreplicas.Manager
+// create replicas. The View must include everything that was committed before this run started.
 func (n *Node) endMetadataReplay() error {
 	groups, _, err := n.storedGroups()
 	if err != nil {
@@ -70,7 +71,7 @@ func (n *Node) endMetadataReplay() error {
 	// In this order, a topic that is deleted meanwhile is in view or in closing. Its files are then
 	// not removed under an open replica.
 	view := n.Topics()
-	closing := n.placer.EndReplay()
+	closing := n.localReplicas.EndReplay()
 	n.removal.FinishEarlier(groups, view, closing)
 	return nil
 }

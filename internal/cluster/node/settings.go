@@ -42,7 +42,7 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 	if v.Keys.AcrossPartitions() {
 		s.Keys.Partitions = int32(len(t.Partitions))
 	}
-	n.placer.Add(t, s)
+	n.localReplicas.Add(t, s)
 	if s.Compaction.Compact {
 		n.cleaning.StartChecks()
 	}

@@ -20,7 +20,7 @@ import (
 // effectiveSettingsOf returns the settings of a topic's partition 0 on a node, or nil if the node
 // does not know it.
 func effectiveSettingsOf(n *nodetest.Node, topic *metadata.Topic) *partition.Settings {
-	t, ok := n.Parts().Placer.Find(topic.ID, 0)
+	t, ok := n.Parts().LocalReplicas.Find(topic.ID, 0)
 	if !ok {
 		return nil
 	}

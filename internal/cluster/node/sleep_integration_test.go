@@ -110,7 +110,7 @@ func TestSleepingLeaderFindsFollowerThatIsNotDown(t *testing.T) {
 	t.Parallel()
 	for name, mistake := range map[string]func(*testing.T, *nodetest.Cluster, *metadata.Topic, *partition.Replica){
 		"node is back before the leader learns that it was down": func(_ *testing.T, c *nodetest.Cluster, topic *metadata.Topic, p *partition.Replica) {
-			set, _ := c.Node(1).Parts().Placer.Find(topic.ID, 0)
+			set, _ := c.Node(1).Parts().LocalReplicas.Find(topic.ID, 0)
 			var calls atomic.Int32
 			p.ApplyConfig(func() *partition.Settings {
 				if calls.Add(1) == 2 { // on the loop goroutine

@@ -52,15 +52,15 @@ func (n *Node) retryWithSpace(ctx context.Context, step func() error) error {
 
 func (n *Node) newRescuer() *reclaim.Rescuer {
 	return reclaim.NewRescuer(reclaim.RescuerConfig{
-		Dir:    n.dir,
-		Placer: n.placer,
-		Peers:  n,
-		Full:   n.space.Full,
-		Space:  n.Space,
-		Parked: n.flushers.Parked,
-		Ready:  n.ready.Load,
-		Logger: n.env.Logger,
-		Events: n.events.Logger,
+		Dir:           n.dir,
+		LocalReplicas: n.localReplicas,
+		Peers:         n,
+		Full:          n.space.Full,
+		Space:         n.Space,
+		Parked:        n.flushers.Parked,
+		Ready:         n.ready.Load,
+		Logger:        n.env.Logger,
+		Events:        n.events.Logger,
 		Retry: func() {
 			n.resume()
 			n.scheduleOnAll(raftgroup.TaskRetrySnapshots)

@@ -110,7 +110,8 @@ func (n *Node) startParts(ctx context.Context) error {
 		return err
 	}
 
-	// The metadata says which partitions belong here. Applying it queues them in the placer.
+	// The metadata says which partitions belong here. Applying it queues them in the
+	// localreplicas.Manager.
 	if err := n.openMetadata(ctx); err != nil {
 		return err
 	}
@@ -155,7 +156,7 @@ func (n *Node) initPartitions() {
 	n.members = localreplicas.NewMembers(n.cfg.Memory.Backlog())
 	n.leaders = leadertable.New(n.dir.State.Node().Node)
 	n.events.Leaders.Init(n.NodeID(), n.Up, n.members.Scheduler.Starting)
-	n.placer = localreplicas.New(n.NodeID(), n.dir.Identity.Admitted(), n.partitionLimit, n.members)
+	n.localReplicas = localreplicas.New(n.NodeID(), n.dir.Identity.Admitted(), n.partitionLimit, n.members)
 }
 
 // initUpkeep creates the parts that work on the local replicas in the background. The metadata group
@@ -192,7 +193,7 @@ func (n *Node) prepareLogs(ctx context.Context) error {
 // Existing replicas open at once. Creating replicas and finishing deletions must wait until the
 // View shows everything that was committed before this start; see endMetadataReplay.
 func (n *Node) openPartitions(ctx context.Context) error {
-	n.placer.Start()
+	n.localReplicas.Start()
 
 	// A single node has that View already, because no other node can have committed anything.
 	if !n.cluster.multiNode() {
@@ -202,7 +203,7 @@ func (n *Node) openPartitions(ctx context.Context) error {
 	}
 
 	// The replicas open while the registration waits for a majority.
-	n.tasks.Go(n.runPlacer)
+	n.tasks.Go(n.runLocalReplicas)
 	if err := n.register(ctx); err != nil {
 		return err
 	}
@@ -221,7 +222,7 @@ func (n *Node) openPartitions(ctx context.Context) error {
 		}
 	}
 
-	return n.placer.AwaitAllOpen(ctx)
+	return n.localReplicas.AwaitAllOpen(ctx)
 }
 
 // startUpkeep starts the background work that needs current metadata and the opened replicas.
@@ -246,7 +247,7 @@ func (n *Node) startUpkeep() {
 // while a replica is postponed (it is called again after the retry) or a log was unreadable. A
 // corrupt log counts as read.
 func (n *Node) finishRecovery() error {
-	if n.recovered.Load() || n.unreadable.Load() || n.placer.HasPostponed() {
+	if n.recovered.Load() || n.unreadable.Load() || n.localReplicas.HasPostponed() {
 		return nil
 	}
 

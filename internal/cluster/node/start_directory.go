@@ -211,7 +211,7 @@ func (n *Node) openIdentity(ctx context.Context) error {
 	probe := func(time.Duration) (identityrules.Evidence, error) {
 		return identity.ProbeSeeds(ctx, n.sendBootstrapQuery)
 	}
-	_, err = n.awaitStanding(ctx, "waiting for the nodes to join", nil, probe)
+	_, err = n.awaitIdentityStep(ctx, "waiting for the nodes to join", nil, probe)
 	return err
 }
 

@@ -98,7 +98,7 @@ func (n *Node) createWithAnyName(ctx context.Context, t NewTopic, validateOnly b
 // awaitPartitions waits until each partition from first on has a ready leader, or the topic is
 // deleted. It fails if a partition whose only replica is local cannot be created.
 func (n *Node) awaitPartitions(ctx context.Context, topic *metadata.Topic, first int32) error {
-	if created, ok := n.placer.Find(topic.ID, first); ok {
+	if created, ok := n.localReplicas.Find(topic.ID, first); ok {
 		if err := created.Set().AwaitUsable(ctx); err != nil {
 			return err
 		}
@@ -291,7 +291,7 @@ func (n *Node) reservationError(partitions int) error {
 func (n *Node) awaitLeadership(ctx context.Context, t *metadata.Topic, partition int32, accept func(Leadership) bool) error {
 	for {
 		changed := n.leaders.Changed()
-		slot, there := n.placer.Find(t.ID, partition)
+		slot, there := n.localReplicas.Find(t.ID, partition)
 		if there {
 			t = slot.Topic() // the leader may be on a node that a move has added
 		}
@@ -323,7 +323,7 @@ func (n *Node) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {
 		return err
 	}
 	for {
-		closing := n.placer.Closing(topic.ID)
+		closing := n.localReplicas.Closing(topic.ID)
 		if closing == nil {
 			return nil
 		}
@@ -340,7 +340,7 @@ func (n *Node) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {
 // topicDeleted handles a deleted topic. The metadata group's loop calls it.
 func (n *Node) topicDeleted(t *metadata.Topic) {
 	n.deletions.record(t.Name)
-	n.placer.Remove(t)
+	n.localReplicas.Remove(t)
 	n.leaders.WakeWatchers()
 }
 

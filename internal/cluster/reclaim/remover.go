@@ -50,7 +50,8 @@ type Remover struct {
 func NewRemover(cfg RemoverConfig) *Remover { return &Remover{cfg: cfg} }
 
 // RecordDeletion records a metadata index that covers a topic deletion. The metadata group's loop
-// calls it before the placer learns of the deletion, which is before Controller.Applied advances.
+// calls it before the localreplicas.Manager learns of the deletion, which is before
+// Controller.Applied advances.
 func (r *Remover) RecordDeletion(applied seglog.Index) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -40,9 +40,9 @@ type Peers interface {
 
 // RescuerConfig is what a Rescuer needs. All fields are required.
 type RescuerConfig struct {
-	Dir    *datadir.Dir
-	Placer *localreplicas.Placer
-	Peers  Peers
+	Dir           *datadir.Dir
+	LocalReplicas *localreplicas.Manager
+	Peers         Peers
 	// Full reports whether the disk is below its low-water mark, and Space queries the file system.
 	Full  func() bool
 	Space func() (free, total int64, err error)
@@ -124,7 +124,7 @@ func (r *Rescuer) reopenParked() {
 		}
 	}
 
-	for slot := range r.cfg.Placer.Slots() {
+	for slot := range r.cfg.LocalReplicas.Slots() {
 		p := slot.Replica()
 		if p == nil || len(slot.Partition().Replicas) == 1 || !p.BatchesParked() {
 			continue
@@ -140,13 +140,14 @@ func (r *Rescuer) reopenParked() {
 	}
 }
 
-// Reopen closes p, unless it was deleted or replaced, and has the placer open it again.
+// Reopen closes p, unless it was deleted or replaced, and has the localreplicas.Manager open it
+// again.
 func (r *Rescuer) Reopen(slot localreplicas.Slot, p *partition.Replica) {
 	_ = slot.WhileHolding(p, func() error {
 		logger := r.cfg.Events.With("topic", slot.Topic().Name, "partition", slot.Index())
 		logger.Warn("disk full; reopening replica without its unwritten batches, which it has not acknowledged")
 		r.reopened.Add(1)
-		r.cfg.Placer.Reopen(slot, partition.OpenOffline(p.Status().Term, partition.ErrDiskFull), logger)
+		r.cfg.LocalReplicas.Reopen(slot, partition.OpenOffline(p.Status().Term, partition.ErrDiskFull), logger)
 		return nil
 	})
 }

@@ -173,8 +173,8 @@ func (f *Faults) Corrupt() (count int) {
 }
 
 // Of returns the verdict on the health of this node's replica of a Raft group. No other code
-// judges a replica. The planner and rebuilds read the verdicts from the leader table. Admission,
-// verification and recovery must not act on old ones, and ask for them.
+// judges a replica. Package moveplan and rebuilds read the verdicts from the leader table.
+// Admission, verification and recovery must not act on old ones, and ask for them.
 func (f *Faults) Of(group seglog.GroupID, id metadata.PartitionID) (fault leadertable.Fault) {
 	if log := f.cfg.Logs.Log(group); log != nil && log.Corrupt() {
 		fault = leadertable.Corrupt

@@ -36,15 +36,15 @@ const (
 
 // RepairerConfig is what a Repairer needs. All fields are required.
 type RepairerConfig struct {
-	Self     int32
-	Dir      *datadir.Dir
-	Logs     *Logs
-	Faults   *Faults
-	Patcher  *Patcher
-	Rebuilds *Rebuilder
-	Placer   *localreplicas.Placer
-	Leaders  *leadertable.Table
-	View     func() *metadata.View
+	Self          int32
+	Dir           *datadir.Dir
+	Logs          *Logs
+	Faults        *Faults
+	Patcher       *Patcher
+	Rebuilds      *Rebuilder
+	LocalReplicas *localreplicas.Manager
+	Leaders       *leadertable.Table
+	View          func() *metadata.View
 	// CorruptionLog returns the function to which a read-only replica reports its failed reads.
 	CorruptionLog func(*slog.Logger) func(error)
 }

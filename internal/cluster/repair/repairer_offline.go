@@ -18,7 +18,7 @@ import (
 
 // offlineByCorruption returns a partition's replica, and whether corruption keeps it offline.
 func (r *Repairer) offlineByCorruption(s *storedLog) (*partition.Replica, bool) {
-	p, ok := r.cfg.Placer.Replica(s.cfg.Identity.Topic, s.cfg.Identity.Partition)
+	p, ok := r.cfg.LocalReplicas.Replica(s.cfg.Identity.Topic, s.cfg.Identity.Partition)
 	return p, ok && needsRepair(p.Status().Offline)
 }
 
@@ -26,7 +26,7 @@ func (r *Repairer) offlineByCorruption(s *storedLog) (*partition.Replica, bool) 
 // replaced meanwhile.
 func (r *Repairer) hold(s *storedLog, p *partition.Replica, f func(localreplicas.Slot) error) error {
 	id := s.partition()
-	slot, ok := r.cfg.Placer.Find(id.Topic, id.Partition)
+	slot, ok := r.cfg.LocalReplicas.Find(id.Topic, id.Partition)
 	if !ok {
 		return localreplicas.ErrReplaced
 	}
@@ -62,7 +62,7 @@ func (r *Repairer) reopenOffline(s *storedLog, p *partition.Replica) {
 	err := r.hold(s, p, func(slot localreplicas.Slot) error {
 		status := p.Status()
 		s.logger.Info("reopening offline replica")
-		r.cfg.Placer.Reopen(slot, partition.OpenOffline(status.Term, status.Offline), s.logger)
+		r.cfg.LocalReplicas.Reopen(slot, partition.OpenOffline(status.Term, status.Offline), s.logger)
 		return nil
 	})
 	s.reopening = err == nil

@@ -14,8 +14,8 @@ import (
 func (n *fakeNode) newRepairer() *Repairer {
 	return NewRepairer(RepairerConfig{
 		Self: n.self, Logs: &n.logs, Faults: n.faults, Rebuilds: n.rebuilds, Leaders: n.leaders, View: n.cluster.View,
-		Patcher: NewPatcher(n.self, &n.logs, n, n.fatal),
-		Placer:  &localreplicas.Placer{}, // no replica is offline
+		Patcher:       NewPatcher(n.self, &n.logs, n, n.fatal),
+		LocalReplicas: &localreplicas.Manager{}, // no replica is offline
 	})
 }
 

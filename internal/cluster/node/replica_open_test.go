@@ -62,11 +62,11 @@ func TestRebuildSetsReplicaAside(t *testing.T) {
 		})))
 		m.Restart(3)
 		awaitPlaced(m, 1, 2, 3)
-		n, old := m.Node(3), m.Node(3).Parts().Placer.ReplicaID(m.ID)
+		n, old := m.Node(3), m.Node(3).Parts().LocalReplicas.ReplicaID(m.ID)
 		m.Stop(2)
 		nodetest.Advance(time.Second)
 		n.RequestRebuild(m.ID, errors.New("test"))
-		if nodetest.Advance(10 * time.Second); !m.Placement().Settled() || n.Parts().Placer.ReplicaID(m.ID) != old {
+		if nodetest.Advance(10 * time.Second); !m.Placement().Settled() || n.Parts().LocalReplicas.ReplicaID(m.ID) != old {
 			t.Fatal("the replica was given up while another one was down")
 		}
 		m.Restart(2)
@@ -98,7 +98,7 @@ func awaitPlaced(m *nodetest.MovingPartition, nodes ...int32) {
 		id, _ := placement.On(n.NodeID())
 		available := n.PartitionsMax(n.NodeID()) - min(int(id), 1)
 		nodetest.Eventually(m.T, fmt.Sprintf("node %d has placed replica %x", n.NodeID(), id), func() bool {
-			return n.Parts().Placer.ReplicaID(m.ID) == id && n.Parts().Limit.Available() == available
+			return n.Parts().LocalReplicas.ReplicaID(m.ID) == id && n.Parts().Limit.Available() == available
 		})
 	}
 }

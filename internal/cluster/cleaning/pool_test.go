@@ -1,4 +1,4 @@
-package cleanerpool
+package cleaning
 
 import (
 	"context"
@@ -18,9 +18,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
-// poolFixture is a Pool whose passes only take time.
+// poolFixture is a pool whose passes only take time.
 type poolFixture struct {
-	Pool
+	pool
 	t      *testing.T
 	values atomic.Pointer[settings.Values]
 	log    logtest.Buffer

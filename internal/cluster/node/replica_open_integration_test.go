@@ -147,7 +147,7 @@ func TestReplacedDiskGetsNewReplicas(t *testing.T) {
 		close(creating)
 		awaitPlaced(m, 1, 2, 3)
 		nodetest.Eventually(t, "redundancy", func() bool { return n.MissingRedundancy() == "" })
-		if id := n.Parts().Placer.ReplicaID(m.ID); id <= old || n.Parts().Dir.MetadataReplica() <= old {
+		if id := n.Parts().LocalReplicas.ReplicaID(m.ID); id <= old || n.Parts().Dir.MetadataReplica() <= old {
 			t.Errorf("replica IDs %x and %x, want more than %x", id, n.Parts().Dir.MetadataReplica(), old)
 		}
 	})
@@ -234,7 +234,7 @@ func crashDuring(t *testing.T, change func(*nodetest.MovingPartition), nodes ...
 			})))
 			m.Restart(3)
 			awaitPlaced(m, 1, 2, 3)
-			old := m.Node(3).Parts().Placer.ReplicaID(m.ID)
+			old := m.Node(3).Parts().LocalReplicas.ReplicaID(m.ID)
 			mu.Lock()
 			left = at
 			mu.Unlock()

@@ -37,9 +37,9 @@ func TestSmallTopicOpensBeforeALargeOneIsDone(t *testing.T) {
 	}
 }
 
-// fakeDisk runs a placer for node 1, and opens replicas without files.
+// fakeDisk runs a manager for node 1, and opens replicas without files.
 type fakeDisk struct {
-	*Placer
+	*Manager
 
 	mu      sync.Mutex
 	stored  map[seglog.GroupID]seglog.ReplicaID
@@ -86,10 +86,10 @@ func (d *fakeDisk) isOpen(index int32) bool {
 	return ok && r.Status().Offline == errFake
 }
 
-func startPlacer(t *testing.T) *fakeDisk {
+func startManager(t *testing.T) *fakeDisk {
 	d := &fakeDisk{
-		Placer: New(1, metadata.FirstIncarnation, NewLimit(10), NewMembers(0)),
-		stored: map[seglog.GroupID]seglog.ReplicaID{},
+		Manager: New(1, metadata.FirstIncarnation, NewLimit(10), NewMembers(0)),
+		stored:  map[seglog.GroupID]seglog.ReplicaID{},
 	}
 	d.Start()
 	go d.Run(t.Context(), WorkerConfig{
@@ -121,7 +121,7 @@ func (d *fakeDisk) place(nodes ...int32) *metadata.Topic {
 
 func TestReplayOpensOnlyExistingReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := startPlacer(t)
+		d := startManager(t)
 		d.stored[1] = metadata.ReplicaID(1, metadata.FirstIncarnation)
 		d.place(1, 1)
 		if !d.isOpen(0) || d.isOpen(1) {
@@ -145,7 +145,7 @@ func TestFailedOpenDuringAStart(t *testing.T) {
 		{err: vfs.ErrSync, failsStart: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			d := startPlacer(t)
+			d := startManager(t)
 			d.EndReplay()
 			d.openErr = c.err
 			d.place(1)
@@ -164,7 +164,7 @@ func TestFailedOpenDuringAStart(t *testing.T) {
 
 func TestMovesAndDeletionsReturnCapacity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := startPlacer(t)
+		d := startManager(t)
 		d.EndReplay()
 		d.place(1, 1, 2)
 		synctest.Wait()

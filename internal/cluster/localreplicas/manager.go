@@ -14,9 +14,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// Placer tracks the local replicas and queues the jobs that open and close them. It is safe for
+// Manager tracks the local replicas and queues the jobs that open and close them. It is safe for
 // concurrent use.
-type Placer struct {
+type Manager struct {
 	node     int32
 	admitted uint32
 	limit    *Limit
@@ -32,7 +32,7 @@ type Placer struct {
 	// queues hold at most one job of each kind per partition, and none is empty. They take turns,
 	// so that a large topic does not delay the topics after it.
 	queues    [][]job
-	wakeup    sync.Cond // a job was added, or the placer was closed
+	wakeup    sync.Cond // a job was added, or the manager was closed
 	postponed []job     // open jobs that failed and wait for Resume
 	retrying  int       // unfinished jobs of kind openRetry
 	started   bool
@@ -46,9 +46,9 @@ type Placer struct {
 	held            []job
 }
 
-// New returns the placer of a node. admitted is the first incarnation that its disk may open.
-func New(node int32, admitted uint32, limit *Limit, members *Members) *Placer {
-	p := &Placer{
+// New returns the manager of a node. admitted is the first incarnation that its disk may open.
+func New(node int32, admitted uint32, limit *Limit, members *Members) *Manager {
+	m := &Manager{
 		node:     node,
 		admitted: admitted,
 		limit:    limit,
@@ -56,24 +56,24 @@ func New(node int32, admitted uint32, limit *Limit, members *Members) *Placer {
 		topics:   make(map[[16]byte][]*Set),
 		deleted:  make(map[[16]byte][]*Set),
 	}
-	p.wakeup.L = &p.mu
-	return p
+	m.wakeup.L = &m.mu
+	return m
 }
 
 // SetStored names the Raft groups that had files or a live record at the start, and takes over the
 // map. They get a job even if the metadata places them elsewhere. Call it before the first Add.
-func (p *Placer) SetStored(groups map[seglog.GroupID]bool) { p.stored = groups }
+func (m *Manager) SetStored(groups map[seglog.GroupID]bool) { m.stored = groups }
 
 // Add queues a topic's new and moved partitions and applies settings to all of its partitions. The
 // metadata group's loop calls it before publishing the change. It does not block.
-func (p *Placer) Add(t *metadata.Topic, settings *partition.Settings) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (m *Manager) Add(t *metadata.Topic, settings *partition.Settings) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 
 	first := 0
-	for _, set := range p.topics[t.ID] {
+	for _, set := range m.topics[t.ID] {
 		set.applyConfig(settings)
-		p.followMoves(set, t)
+		m.followMoves(set, t)
 		first += len(set.partitions)
 	}
 	if first == len(t.Partitions) {
@@ -83,29 +83,29 @@ func (p *Placer) Add(t *metadata.Topic, settings *partition.Settings) {
 	var local []int32
 	for i := first; i < len(t.Partitions); i++ {
 		group := seglog.GroupID(t.Partitions[i].Group)
-		if p.stored[group] || p.replicaFor(&t.Partitions[i]) != 0 {
+		if m.stored[group] || m.replicaFor(&t.Partitions[i]) != 0 {
 			local = append(local, int32(i))
 		}
-		delete(p.stored, group)
+		delete(m.stored, group)
 	}
 
 	set := newSet(t, first, local, settings)
-	p.topics[t.ID] = append(p.topics[t.ID], set)
-	p.limit.commit(t.ID, len(local))
-	p.queue(set, openFirst)
+	m.topics[t.ID] = append(m.topics[t.ID], set)
+	m.limit.commit(t.ID, len(local))
+	m.queue(set, openFirst)
 }
 
 // replicaFor returns the replica of a partition that this disk is to run, or 0.
-func (p *Placer) replicaFor(partition *metadata.Partition) seglog.ReplicaID {
-	if !slices.Contains(partition.Replicas, p.node) {
+func (m *Manager) replicaFor(partition *metadata.Partition) seglog.ReplicaID {
+	if !slices.Contains(partition.Replicas, m.node) {
 		return 0
 	}
-	return moverules.LocalReplica(partition.Placement(), p.node, p.admitted)
+	return moverules.LocalReplica(partition.Placement(), m.node, m.admitted)
 }
 
 // followMoves queues the partitions of a set whose local replica differs in t. The caller must hold
 // mu.
-func (p *Placer) followMoves(set *Set, t *metadata.Topic) {
+func (m *Manager) followMoves(set *Set, t *metadata.Topic) {
 	old := set.topic.Swap(t)
 	local := set.occupied()
 
@@ -113,7 +113,7 @@ func (p *Placer) followMoves(set *Set, t *metadata.Topic) {
 	var jobs []job
 	for i := set.first; i < set.end(); i++ {
 		before, now := &old.Partitions[i], &t.Partitions[i]
-		if before.Equal(*now) || p.replicaFor(before) == p.replicaFor(now) && !p.isNewlyForced(before, now) {
+		if before.Equal(*now) || m.replicaFor(before) == m.replicaFor(now) && !m.isNewlyForced(before, now) {
 			continue
 		}
 		if _, occupied := slices.BinarySearch(local, i); !occupied {
@@ -126,83 +126,83 @@ func (p *Placer) followMoves(set *Set, t *metadata.Topic) {
 	}
 
 	if len(added) > 0 {
-		p.limit.free(-len(added))
+		m.limit.free(-len(added))
 		added = append(added, local...)
 		slices.Sort(added)
 		set.occupiedList.Store(&added)
 	}
-	p.addQueue(jobs)
+	m.addQueue(jobs)
 }
 
 // isNewlyForced reports whether a change of a partition makes the local replica its only voter.
-func (p *Placer) isNewlyForced(before, now *metadata.Partition) bool {
+func (m *Manager) isNewlyForced(before, now *metadata.Partition) bool {
 	forced := now.Placement().Forced
-	return forced.Replica.Node() == p.node && forced != before.Placement().Forced
+	return forced.Replica.Node() == m.node && forced != before.Placement().Forced
 }
 
 // wanted returns the replica that a slot is to hold, or 0. The slot stays local until release.
-func (p *Placer) wanted(s Slot) seglog.ReplicaID {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.replicaFor(s.Partition())
+func (m *Manager) wanted(s Slot) seglog.ReplicaID {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.replicaFor(s.Partition())
 }
 
 // release records that a slot has neither a replica nor files, unless it is to get new ones.
 // The caller must hold the slot's lock.
-func (p *Placer) release(s Slot) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (m *Manager) release(s Slot) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	at, occupied := slices.BinarySearch(s.set.occupied(), s.index)
-	if occupied && !s.set.deleted.Load() && p.replicaFor(s.Partition()) == 0 {
+	if occupied && !s.set.deleted.Load() && m.replicaFor(s.Partition()) == 0 {
 		s.set.occupiedList.Store(new(slices.Delete(slices.Clone(s.set.occupied()), at, at+1)))
-		p.limit.free(1)
+		m.limit.free(1)
 	}
 }
 
 // Remove queues the closing of a deleted topic's replicas. Like Add, it is called by the metadata
 // group's loop.
-func (p *Placer) Remove(t *metadata.Topic) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (m *Manager) Remove(t *metadata.Topic) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 
-	if p.replaying {
-		p.deletedInReplay = append(p.deletedInReplay, t)
+	if m.replaying {
+		m.deletedInReplay = append(m.deletedInReplay, t)
 	}
 
-	for _, set := range p.topics[t.ID] {
+	for _, set := range m.topics[t.ID] {
 		set.deleted.Store(true)
 		switch {
-		case !p.started: // it was deleted in an earlier run, so no replica is open
-			p.limit.free(len(set.occupied()))
+		case !m.started: // it was deleted in an earlier run, so no replica is open
+			m.limit.free(len(set.occupied()))
 		case len(set.occupied()) == 0:
 			close(set.allClosed)
 		default:
 			set.unclosed.Store(int32(len(set.occupied())))
-			p.deleted[t.ID] = append(p.deleted[t.ID], set)
-			p.queue(set, closeAndDelete)
+			m.deleted[t.ID] = append(m.deleted[t.ID], set)
+			m.queue(set, closeAndDelete)
 		}
 	}
-	delete(p.topics, t.ID)
+	delete(m.topics, t.ID)
 }
 
 // markClosed records that all replicas of a deleted set are closed.
-func (p *Placer) markClosed(t *Set) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (m *Manager) markClosed(t *Set) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	id := t.Topic().ID
-	p.deleted[id] = slices.DeleteFunc(p.deleted[id], func(set *Set) bool { return set == t })
-	if len(p.deleted[id]) == 0 {
-		delete(p.deleted, id)
+	m.deleted[id] = slices.DeleteFunc(m.deleted[id], func(set *Set) bool { return set == t })
+	if len(m.deleted[id]) == 0 {
+		delete(m.deleted, id)
 	}
 	close(t.allClosed)
 }
 
 // Closing returns a channel that is closed when one more set of a deleted topic is closed, or nil
 // if none is left.
-func (p *Placer) Closing(topic [16]byte) <-chan struct{} {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if sets := p.deleted[topic]; len(sets) > 0 {
+func (m *Manager) Closing(topic [16]byte) <-chan struct{} {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if sets := m.deleted[topic]; len(sets) > 0 {
 		return sets[0].allClosed
 	}
 	return nil
@@ -210,11 +210,11 @@ func (p *Placer) Closing(topic [16]byte) <-chan struct{} {
 
 // Reopen closes a slot's replica and has a worker open it again. Until then the slot holds
 // placeholder. Call it within Slot.WhileHolding.
-func (p *Placer) Reopen(s Slot, placeholder *partition.Replica, logger *slog.Logger) {
-	p.members.remove(s.Group())
+func (m *Manager) Reopen(s Slot, placeholder *partition.Replica, logger *slog.Logger) {
+	m.members.remove(s.Group())
 	closeReplica(s.state().replica.Swap(placeholder), logger)
-	p.postpone(s)
-	p.Resume()
+	m.postpone(s)
+	m.Resume()
 }
 
 func closeReplica(r *partition.Replica, logger *slog.Logger) {
@@ -224,8 +224,8 @@ func closeReplica(r *partition.Replica, logger *slog.Logger) {
 }
 
 // AwaitAllOpen waits until all currently known partitions are open, and returns the first failure.
-func (p *Placer) AwaitAllOpen(ctx context.Context) error {
-	for _, t := range p.Sets() {
+func (m *Manager) AwaitAllOpen(ctx context.Context) error {
+	for _, t := range m.Sets() {
 		if err := t.awaitOpen(ctx); err != nil {
 			return err
 		}
@@ -235,10 +235,10 @@ func (p *Placer) AwaitAllOpen(ctx context.Context) error {
 
 // CloseAll closes all replicas concurrently, since each waits for its accepted batches. Run
 // must have returned.
-func (p *Placer) CloseAll() error {
-	p.mu.Lock()
-	topics := slices.Concat(slices.AppendSeq(slices.Collect(maps.Values(p.topics)), maps.Values(p.deleted))...)
-	p.mu.Unlock()
+func (m *Manager) CloseAll() error {
+	m.mu.Lock()
+	topics := slices.Concat(slices.AppendSeq(slices.Collect(maps.Values(m.topics)), maps.Values(m.deleted))...)
+	m.mu.Unlock()
 
 	var all sync.WaitGroup
 	var mu sync.Mutex

@@ -29,8 +29,8 @@ var ErrRejected = identityrules.ErrRejected
 // append raises the sequence within a second.
 const sequenceInterval = time.Second
 
-// expulsion holds the node's standing, and delivers its refusal to Open, or to Env.Fatal once Open
-// has ended.
+// expulsion holds the node's identityrules.Machine, and delivers its refusal to Open, or to
+// Env.Fatal once Open has ended.
 type expulsion struct {
 	mu        sync.Mutex
 	machine   identityrules.Machine
@@ -55,7 +55,7 @@ func (e *expulsion) cause() error {
 	return e.machine.Refusal()
 }
 
-// decide takes a step of the node's standing. The first refusal ends the node.
+// decide takes a step of the node's identityrules.Machine. The first refusal ends the node.
 func (n *Node) decide(evidence identityrules.Evidence) identityrules.Decision {
 	e := &n.expulsion
 	e.mu.Lock()
@@ -74,9 +74,9 @@ func (n *Node) decide(evidence identityrules.Evidence) identityrules.Decision {
 	return d
 }
 
-// awaitStanding repeats a step of the start, every second and whenever changed is signaled, until
-// the node may go on or is refused. It reports a longer wait under the message waiting.
-func (n *Node) awaitStanding(ctx context.Context, waiting string, changed <-chan struct{},
+// awaitIdentityStep repeats a step of the start, every second and whenever changed is signaled,
+// until the node may go on or is refused. It reports a longer wait under the message waiting.
+func (n *Node) awaitIdentityStep(ctx context.Context, waiting string, changed <-chan struct{},
 	gather func(waited time.Duration) (identityrules.Evidence, error),
 ) (identityrules.Decision, error) {
 	defer n.reportWaiting("")
@@ -126,7 +126,7 @@ func (n *Node) awaitPeers(ctx context.Context, saved datadir.PeersRecord) error 
 		return polled, nil
 	}
 
-	_, err := n.awaitStanding(ctx, "waiting for the peers", t.Answered(), poll)
+	_, err := n.awaitIdentityStep(ctx, "waiting for the peers", t.Answered(), poll)
 	return err
 }
 
@@ -209,7 +209,7 @@ func (n *Node) settleOrder(ctx context.Context) error {
 
 	// Two survivors that each became the only voter would issue the same producer IDs.
 	ask := func(time.Duration) (identityrules.Evidence, error) { return n.askSurvivors(ctx, o), nil }
-	d, err := n.awaitStanding(ctx, "waiting for the other survivors of the recovery", nil, ask)
+	d, err := n.awaitIdentityStep(ctx, "waiting for the other survivors of the recovery", nil, ask)
 	switch {
 	case err != nil:
 		return err

@@ -1,12 +1,4 @@
-// Package cleanerpool decides which of a node's replicas is compacted next.
-//
-// Replicas whose readers wait come first. The others are served in rounds, the dirtiest first
-// within a round, so a busy partition cannot put a quiet one off forever.
-//
-// A pass over a large partition may take an hour. With one cleaner thread, a partition of 1 MiB
-// would wait that long. So once all threads have been busy for 5 s, one extra thread with an eighth
-// of the memory serves the small partitions and those whose readers wait.
-package cleanerpool
+package cleaning
 
 import (
 	"cmp"
@@ -39,8 +31,8 @@ const (
 	postponedRetry = time.Second
 )
 
-// Replica is a replica as the Pool sees it.
-type Replica interface {
+// cleanable is a replica as the pool sees it.
+type cleanable interface {
 	// State does not block. Due is false once the replica is closed.
 	State() partition.Cleaning
 	// Clean runs one pass with a key map of at most mapBytes.
@@ -50,10 +42,10 @@ type Replica interface {
 
 // job is a replica that may have something to clean.
 type job struct {
-	replica Replica
+	replica cleanable
 	state   partition.Cleaning
 	stale   bool   // state must be read again
-	round   uint64 // see Pool.round
+	round   uint64 // see pool.round
 	serial  uint64 // breaks ties
 
 	started   time.Time // of the running pass; zero without one
@@ -75,9 +67,16 @@ func (j *job) precedes(other *job) bool {
 	return cmp.Or(cmp.Compare(j.round, other.round), cmp.Compare(other.dirtyRatio(), j.dirtyRatio()), cmp.Compare(j.serial, other.serial)) < 0
 }
 
-// Pool runs the passes of a node's replicas, log.cleaner.threads at a time. It has no
+// pool runs the passes of a node's replicas, log.cleaner.threads at a time. It has no
 // goroutine while there is nothing to clean.
-type Pool struct {
+//
+// Replicas whose readers wait come first. The others are served in rounds, the dirtiest first
+// within a round, so a busy partition cannot put a quiet one off forever.
+//
+// A pass over a large partition may take an hour. With one cleaner thread, a partition of 1 MiB
+// would wait that long. So once all threads have been busy for 5 s, one extra thread with an eighth
+// of the memory serves the small partitions and those whose readers wait.
+type pool struct {
 	settings func() *settings.Values // call SettingsChanged after a change
 
 	ctx  context.Context
@@ -87,7 +86,7 @@ type Pool struct {
 
 	mu sync.Mutex
 	// jobs is nil unless dispatch runs.
-	jobs map[Replica]*job
+	jobs map[cleanable]*job
 	// round is that of the latest pass. New work joins the next round, so that dirtier partitions
 	// cannot put a pass off forever.
 	round, serial uint64
@@ -95,15 +94,15 @@ type Pool struct {
 	extra         bool              // the extra thread is busy
 }
 
-// Init prepares the zero Pool. current returns the effective broker settings and must not block.
-func (p *Pool) Init(current func() *settings.Values) {
+// Init prepares the zero pool. current returns the effective broker settings and must not block.
+func (p *pool) Init(current func() *settings.Values) {
 	p.settings = current
 	p.ctx, p.stop = context.WithCancel(context.Background())
 	p.wake = make(chan struct{}, 1)
 }
 
 // Close cancels the running passes and waits for them.
-func (p *Pool) Close() {
+func (p *pool) Close() {
 	p.mu.Lock()
 	p.stop()
 	p.mu.Unlock()
@@ -111,7 +110,7 @@ func (p *Pool) Close() {
 }
 
 // Go runs a task for which close waits, unless the pool is closed.
-func (p *Pool) Go(task func()) {
+func (p *pool) Go(task func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ctx.Err() == nil {
@@ -120,14 +119,14 @@ func (p *Pool) Go(task func()) {
 }
 
 // Add has a replica cleaned until nothing is due. It does not block.
-func (p *Pool) Add(replica Replica) {
+func (p *pool) Add(replica cleanable) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ctx.Err() != nil {
 		return
 	}
 	if p.jobs == nil {
-		p.jobs, p.regular = map[Replica]*job{}, map[*job]struct{}{}
+		p.jobs, p.regular = map[cleanable]*job{}, map[*job]struct{}{}
 		p.done.Go(p.dispatch)
 	}
 	if p.jobs[replica] == nil {
@@ -139,17 +138,17 @@ func (p *Pool) Add(replica Replica) {
 }
 
 // SettingsChanged makes the pool read the settings again. It does not block.
-func (p *Pool) SettingsChanged() { workqueue.Signal(p.wake) }
+func (p *pool) SettingsChanged() { workqueue.Signal(p.wake) }
 
 // Idle reports whether the pool holds no replica.
-func (p *Pool) Idle() bool {
+func (p *pool) Idle() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.jobs == nil
 }
 
 // dispatch starts passes until no job is left or the pool is closed.
-func (p *Pool) dispatch() {
+func (p *pool) dispatch() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -168,7 +167,7 @@ func (p *Pool) dispatch() {
 }
 
 // startPasses fills the free threads and returns how long nothing else can start without an event.
-func (p *Pool) startPasses(now time.Time) (wait time.Duration, idle bool) {
+func (p *pool) startPasses(now time.Time) (wait time.Duration, idle bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	wait = passRetryMax
@@ -187,7 +186,7 @@ func (p *Pool) startPasses(now time.Time) (wait time.Duration, idle bool) {
 		return 0, true
 	}
 	v := p.settings()
-	threads, extraBytes := Threads(v), v.CleanerMapBytes/extraMapDivisor
+	threads, extraBytes := regularThreads(v), v.CleanerMapBytes/extraMapDivisor
 	for len(p.regular) < threads {
 		j := p.next(now, func(*job) bool { return true })
 		if j == nil {
@@ -216,7 +215,7 @@ func (p *Pool) startPasses(now time.Time) (wait time.Duration, idle bool) {
 }
 
 // next returns the first of the waiting jobs that are eligible, or nil.
-func (p *Pool) next(now time.Time, eligible func(*job) bool) (first *job) {
+func (p *pool) next(now time.Time, eligible func(*job) bool) (first *job) {
 	for _, j := range p.jobs {
 		if j.started.IsZero() && !j.notBefore.After(now) && eligible(j) && (first == nil || j.precedes(first)) {
 			first = j
@@ -225,18 +224,18 @@ func (p *Pool) next(now time.Time, eligible func(*job) bool) (first *job) {
 	return first
 }
 
-func (p *Pool) start(j *job, now time.Time, mapBytes int64) {
+func (p *pool) start(j *job, now time.Time, mapBytes int64) {
 	j.started, p.round = now, max(p.round, j.round)
 	p.done.Go(func() {
 		err := j.replica.Clean(p.ctx, mapBytes)
-		if delay := p.finish(j, err); IsFailure(err) {
+		if delay := p.finish(j, err); isFailure(err) {
 			j.replica.Logger().Warn("failed to compact partition; retrying", "error", err, "retry_in", delay)
 		}
 	})
 }
 
 // finish frees the thread of a pass, and returns the delay until the replica's next one.
-func (p *Pool) finish(j *job, err error) time.Duration {
+func (p *pool) finish(j *job, err error) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if _, regular := p.regular[j]; regular {
@@ -249,7 +248,7 @@ func (p *Pool) finish(j *job, err error) time.Duration {
 		j.delay = 0
 	case errors.Is(err, partition.ErrPostponed):
 		j.delay = postponedRetry
-	case !IsFailure(err):
+	case !isFailure(err):
 		j.delay = passRetryMin
 	case datadir.IsDiskFull(err): // compaction may be the only way to free space
 		j.delay = max(p.settings().CleanerBackoff, passRetryMin)
@@ -261,15 +260,16 @@ func (p *Pool) finish(j *job, err error) time.Duration {
 	return j.delay
 }
 
-// Threads returns the number of regular cleaner threads, which is 0 if the cleaner is disabled.
-func Threads(v *settings.Values) int {
+// regularThreads returns the number of regular cleaner threads, which is 0 if the cleaner is
+// disabled.
+func regularThreads(v *settings.Values) int {
 	if !v.CleanerEnabled {
 		return 0
 	}
 	return v.CleanerThreads
 }
 
-// IsFailure reports whether a pass that ended with err has failed, and was not merely interrupted.
-func IsFailure(err error) bool {
+// isFailure reports whether a pass that ended with err has failed, and was not merely interrupted.
+func isFailure(err error) bool {
 	return err != nil && !errors.Is(err, partition.ErrInterrupted) && !errors.Is(err, context.Canceled)
 }
