@@ -20,8 +20,8 @@ const (
 	// After at least workBeforeRest a pass rests as long as it has worked, up to restMax. A pass
 	// that saturated the disk or a CPU would make produce requests queue for it.
 	workBeforeRest, restMax = 2 * time.Millisecond, 100 * time.Millisecond
-	// A pass leaves a share of its room to other writes, and at least a share of the free space
-	// floor. The files that a failed pass has published stay, so a share of the room alone would
+	// A pass leaves a part of its room to other writes, and at least a part of the free space
+	// floor. The files that a failed pass has published stay, so a part of the room alone would
 	// shrink with every retry.
 	roomKeptDivisor, freeSpaceFloorDivisor = 8, 4
 	// stepCostMax limits the time that a step is charged under the rate limit. Only a step that was

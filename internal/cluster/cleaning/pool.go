@@ -22,7 +22,7 @@ const (
 	// A partition is small if its pass reads at most smallPassBytes, or 1/smallPassDivisor of what
 	// each running pass reads.
 	smallPassBytes, smallPassDivisor = 256 << 20, 8
-	// extraMapDivisor divides log.cleaner.dedupe.buffer.size to give the extra thread's share.
+	// extraMapDivisor divides log.cleaner.dedupe.buffer.size to give the extra thread's allowance.
 	extraMapDivisor = 8
 	// The delay after a failed pass starts at log.cleaner.backoff.ms and doubles, within these
 	// limits.

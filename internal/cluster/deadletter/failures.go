@@ -95,7 +95,7 @@ func (s *Service) WriteFailures(ctx context.Context, f Failures) (Written, error
 		failures:   f,
 		sourceName: source.Name,
 		idHeader:   settings.TopicKeys(target.Settings).Header,
-		limit:      min(s.cfg.Node.BatchBytesMax(target), metadata.DeadLetterBytesMax),
+		limit:      min(s.cfg.Node.BatchBytesMax(target), metadata.ConflictBytesMax),
 	}
 
 	// As in Kafka, the dead letters of one partition all go to one partition.

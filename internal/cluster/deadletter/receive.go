@@ -78,10 +78,10 @@ func (s *Service) beginUpload(ctx context.Context, c chunk) (*upload, error) {
 	return u, nil
 }
 
-// localLeader returns this node's replica of a dead-letter partition, if that is the leader.
+// localLeader returns this node's replica of a destination, if that is the leader.
 func (s *Service) localLeader(to destination) (*partition.Replica, error) {
 	view := s.cfg.Node.Topics()
-	topic := view.DeadLetters()
+	topic := view.ConflictsTopic()
 	if !to.takesConflicts() {
 		topic, _ = view.ByID(to.topic)
 	}

@@ -17,11 +17,11 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
-// Partitions is the partition count of metadata.DeadLetterTopic.
-const Partitions = metadata.DeadLetterPartitions
+// ConflictsPartitions is the partition count of metadata.ConflictsTopic.
+const ConflictsPartitions = metadata.ConflictsPartitions
 
 const (
-	// batchBytes limits a batch of several dead letters.
+	// batchBytes limits a batch of several conflicts or dead letters.
 	batchBytes = 2 << 20
 	// chunkBytes is the most that one call carries.
 	chunkBytes = 128 << 10
@@ -33,14 +33,16 @@ const (
 	memoryBytes = 32 << 20
 )
 
-// PartitionOf returns the partition with the dead letters of a topic. Topic IDs are random.
-func PartitionOf(topic metadata.ID) int32 { return int32(topic[len(topic)-1] % Partitions) }
+// ConflictsPartition returns the partition with the conflicts of a topic. Topic IDs are random.
+func ConflictsPartition(topic metadata.ID) int32 {
+	return int32(topic[len(topic)-1] % ConflictsPartitions)
+}
 
 // Node is the node on which a Service runs.
 type Node interface {
 	Topics() *metadata.View
-	// DeadLetterTopic returns the internal topic, creating it if necessary.
-	DeadLetterTopic(context.Context) (*metadata.Topic, error)
+	// ConflictsTopic returns the internal topic, creating it if necessary.
+	ConflictsTopic(context.Context) (*metadata.Topic, error)
 	Partition(topic [16]byte, index int32) (*partition.Replica, bool)
 	EffectiveSettings() *settings.Values
 	// BatchBytesMax returns a topic's max.message.bytes.
@@ -59,7 +61,7 @@ type Config struct {
 	Memory        memlimit.Plan
 }
 
-// Service is a node's access to the dead letters. It is safe for concurrent use.
+// Service is a node's writer of conflicts and dead letters. It is safe for concurrent use.
 type Service struct {
 	cfg Config
 	// writes has at most one write and one probe of each leadership of a local partition.

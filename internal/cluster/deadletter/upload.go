@@ -19,8 +19,8 @@ var (
 	errLeaderChanged = errors.New("its leader has changed")
 )
 
-// destination is a partition that takes dead letters. The zero topic stands for
-// metadata.DeadLetterTopic.
+// destination is a partition that takes conflicts or dead letters. The zero topic stands for
+// metadata.ConflictsTopic.
 type destination struct {
 	topic metadata.ID
 	index int32
@@ -28,8 +28,8 @@ type destination struct {
 
 func (d destination) takesConflicts() bool { return d.topic == metadata.ID{} }
 
-// claim waits at most keyround.Timeout for an amount of the destination's share.
-func (d destination) claim(ctx context.Context, shares *memlimit.Allowances, amount int64) (memlimit.Claim, error) {
+// claim waits at most keyround.Timeout for an amount of the destination's allowance.
+func (d destination) claim(ctx context.Context, allowances *memlimit.Allowances, amount int64) (memlimit.Claim, error) {
 	ctx, cancel := context.WithTimeout(ctx, keyround.Timeout)
 	defer cancel()
 
@@ -39,8 +39,8 @@ func (d destination) claim(ctx context.Context, shares *memlimit.Allowances, amo
 		owner.Topic[0] = byte(d.index)
 	}
 
-	shares.Sweep() // the topics of share groups come and go
-	ticket := shares.Enqueue(owner, new(memlimit.Client), amount)
+	allowances.Sweep() // the topics of share groups come and go
+	ticket := allowances.Enqueue(owner, new(memlimit.Client), amount)
 	select {
 	case <-ticket.Granted:
 	case <-ctx.Done():
@@ -109,14 +109,14 @@ func decodeChunk(b []byte) (chunk, error) {
 		data:   b[chunkHeadBytes:],
 	}
 
-	valid := c.to.index < Partitions
+	valid := c.to.index < ConflictsPartitions
 	if field(2)&namesTopic != 0 {
 		n := copy(c.to.topic[:], c.data)
 		c.data = c.data[n:]
 		valid = n == len(c.to.topic) && !c.to.takesConflicts()
 	}
 
-	if !valid || c.size > metadata.DeadLetterBytesMax || c.offset+len(c.data) > c.size {
+	if !valid || c.size > metadata.ConflictBytesMax || c.offset+len(c.data) > c.size {
 		return chunk{}, peercall.ErrMalformed
 	}
 	return c, nil
@@ -177,7 +177,7 @@ func (s *Service) call(ctx context.Context, leader int32, c chunk) error {
 	ctx, cancel := context.WithTimeout(ctx, keyround.Timeout)
 	defer cancel()
 
-	// A stalled dead-letter partition must not take all of the peer's slots for calls.
+	// A stalled destination must not take all of the peer's slots for calls.
 	slot, err := c.to.claim(ctx, &s.calls, 1)
 	if err != nil {
 		return err

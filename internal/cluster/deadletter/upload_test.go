@@ -48,8 +48,8 @@ func FuzzDecodeChunk(f *testing.F) {
 			return
 		}
 
-		inRange := c.to.index >= 0 && (c.to.index < Partitions || !c.to.takesConflicts()) &&
-			c.offset+len(c.data) <= c.size && c.size <= metadata.DeadLetterBytesMax
+		inRange := c.to.index >= 0 && (c.to.index < ConflictsPartitions || !c.to.takesConflicts()) &&
+			c.offset+len(c.data) <= c.size && c.size <= metadata.ConflictBytesMax
 		if !inRange || !bytes.Equal(c.encode(), b) {
 			t.Errorf("%x was accepted as %+v", b, c)
 		}

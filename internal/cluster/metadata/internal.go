@@ -32,13 +32,13 @@ var internalTopics = [...]Traits{
 		Backup:           BackupNever, // a restored coordinator must not finish what the cut left open
 	},
 	{
-		Name:             DeadLetterTopic,
-		note:             deadLetterNote,
+		Name:             ConflictsTopic,
+		note:             conflictsNote,
 		NoAutoCreateFrom: Version3,
 		Spec:             deadLetterSpec,
-		Defaults:         DeadLetterSettings,
-		Protect:          keepDeadLetterSettings,
-		Backup:           BackupLast, // every dropped conflict must have its dead letter
+		Defaults:         ConflictsSettings,
+		Protect:          keepConflictsSettings,
+		Backup:           BackupLast, // every dropped conflict must be in this topic
 	},
 }
 
@@ -156,9 +156,9 @@ func transactionsSpec(s *settings.Values, defaultReplication int16) TopicSpec {
 
 func deadLetterSpec(s *settings.Values, defaultReplication int16) TopicSpec {
 	return TopicSpec{
-		Partitions:  DeadLetterPartitions,
+		Partitions:  ConflictsPartitions,
 		Replication: replicationOr(s.OffsetsReplication, defaultReplication),
-		Settings:    DeadLetterSettings(),
+		Settings:    ConflictsSettings(),
 	}
 }
 

@@ -23,8 +23,9 @@ func TestEachInternalTopicHasARow(t *testing.T) {
 
 func TestInternalTopicsLeaveOlderClustersAlone(t *testing.T) {
 	for _, traits := range internalTopics {
-		// Every release has the offsets topic, and only settings of version 3 lead to dead letters.
-		if traits.CheckCreate == nil && traits.Name != OffsetsTopic && traits.Name != DeadLetterTopic {
+		// Every release has the offsets topic, and only settings of version 3 lead to stored
+		// conflicts.
+		if traits.CheckCreate == nil && traits.Name != OffsetsTopic && traits.Name != ConflictsTopic {
 			t.Errorf("%s has no CheckCreate, so it can be created before its cluster version", traits.Name)
 		}
 		if traits.Coordinated && traits.note != "" {

@@ -241,10 +241,10 @@ func TestUnreportedMovesCountForTheMajority(t *testing.T) {
 }
 
 func TestOnlyTheInternalDeadLetterTopicGrowsWithTheCluster(t *testing.T) {
-	for replicas, settings := range map[int]Settings{1: nil, 3: DeadLetterSettings()} {
+	for replicas, settings := range map[int]Settings{1: nil, 3: ConflictsSettings()} {
 		c := newTestCluster(t, 1)
 		id := c.newID()
-		c.ok(&CreateTopic{Name: DeadLetterTopic, ID: id, Partitions: [][]int32{{1}}, Settings: settings})
+		c.ok(&CreateTopic{Name: ConflictsTopic, ID: id, Partitions: [][]int32{{1}}, Settings: settings})
 		c.join()
 		c.join()
 		c.wantNodes(c.placement(PartitionID{Topic: id}).Wanted, []int32{1, 2, 3}[:replicas]...)

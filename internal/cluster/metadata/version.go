@@ -15,8 +15,8 @@ const (
 	// Version2 adds changes of nodes and replicas.
 	Version2 Version = 2
 	// Version3 adds request_percentage, quotas of IP addresses, dynamic connection limits, shared
-	// batches for HTTP records with idempotency keys, dedup.scope, dedup.header.match, dead letters
-	// and transactions.
+	// batches for HTTP records with idempotency keys, dedup.scope, dedup.header.match, stored
+	// conflicts and transactions.
 	Version3 Version = 3
 	// Version4 adds share groups, mirrors, the keyed hash for conflicts, dedup.placement, the gaps that
 	// are not lag, and the eviction of transactional IDs. Release 0.4.0 has it, so it cannot change.

@@ -116,8 +116,8 @@ func (u unit) canMove(from, to *plannedNode) bool {
 }
 
 // shiftReplicas moves replicas until one of two nodes has the mean count, and at least one. Each
-// topic gives its share first, so that a new node does not get whole topics. The topics that can
-// only move whole have one share between them.
+// topic gives its quota first, so that a new node does not get whole topics. The topics that can
+// only move whole have one quota between them.
 func (l *layout) shiftReplicas(units []unit, from, to *plannedNode) (moved bool) {
 	total := 0
 	for _, n := range l.targets {
@@ -126,14 +126,15 @@ func (l *layout) shiftReplicas(units []unit, from, to *plannedNode) (moved bool)
 	mean := total / len(l.targets)
 	left := max(min(from.replicas-mean, mean-to.replicas, (from.replicas-to.replicas)/2), 1)
 
-	share, quota := left, map[metadata.ID]int{}
+	planned := left
+	quota := map[metadata.ID]int{}
 	for _, p := range l.partitions {
 		if p.isOn(from) {
 			quota[p.quotaKey()]++
 		}
 	}
 	for key, replicas := range quota {
-		quota[key] = replicas * share / from.replicas
+		quota[key] = replicas * planned / from.replicas
 	}
 
 	for _, anyTopic := range []bool{false, true} {
@@ -148,10 +149,10 @@ func (l *layout) shiftReplicas(units []unit, from, to *plannedNode) (moved bool)
 			}
 		}
 	}
-	return left < share
+	return left < planned
 }
 
-// quotaKey names the share of shiftReplicas to which a partition belongs.
+// quotaKey names the quota of shiftReplicas to which a partition belongs.
 func (p *partition) quotaKey() metadata.ID {
 	if p.policy == settings.PlaceTogether {
 		return metadata.ID{} // which no topic has

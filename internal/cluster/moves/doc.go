@@ -1,4 +1,4 @@
-// Package moves carries out one node's share of the changes of placements, which package admin
+// Package moves carries out one node's part in the changes of placements, which package admin
 // plans and the metadata records.
 //
 // Suppose that a replica moves from node 2 to node 3, and node 1 leads. The Driver on node 1 adds

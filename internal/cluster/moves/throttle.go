@@ -54,23 +54,23 @@ func (t *Throttle) rates(id metadata.PartitionID, to int32) raftgroup.Throttle {
 	}
 
 	if settings.Throttles(topic.Settings[settings.LeaderThrottledReplicas], id.Partition, t.cfg.Self) {
-		rates.LeaderRate = rateShare(own.LeaderThrottledRate, 1)
+		rates.LeaderRate = divideRate(own.LeaderThrottledRate, 1)
 	}
 
-	// Leaders enforce the rate of the receiving node, so each of them gets an equal share.
+	// Leaders enforce the rate of the receiving node, so each of them gets an equal part.
 	if settings.Throttles(topic.Settings[settings.FollowerThrottledReplicas], id.Partition, to) {
 		rate := view.EffectiveSettings(t.cfg.Static, to).FollowerThrottledRate
-		rates.FollowerRate = rateShare(rate, t.countSenders(view, to))
+		rates.FollowerRate = divideRate(rate, t.countSenders(view, to))
 	}
 	return rates
 }
 
-// rateShare divides one of Kafka's throttle rates. For raftgroup.Throttle, 0 means no limit.
-func rateShare(rate int64, shares int) int64 {
+// divideRate divides one of Kafka's throttle rates. For raftgroup.Throttle, 0 means no limit.
+func divideRate(rate int64, senders int) int64 {
 	if rate == settings.Unthrottled {
 		return 0
 	}
-	return max(rate/int64(max(shares, 1)), 1)
+	return max(rate/int64(max(senders, 1)), 1)
 }
 
 // countSenders returns how many nodes lead a partition with a throttled learner on a node.

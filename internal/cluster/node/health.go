@@ -34,7 +34,7 @@ const (
 )
 
 // readHealth tracks hung reads. They affect the whole node: each one holds a client connection,
-// with the other partitions of its request, and a share of the memory for responses.
+// with the other partitions of its request, and an allowance of the memory for responses.
 type readHealth struct {
 	watch *vfs.ReadWatch
 	// hung is set while a read hangs, and failing until readRecovery later. probation starts then.

@@ -99,7 +99,7 @@ func TestRebuildOfDivergedReplicaIsWithdrawnAfterSnapshot(t *testing.T) {
 		c.Stop(1) // a leader keeps the segments that a follower needs
 		c.Set(3, n)
 		c.Net.Reconnect(c.Address(3))
-		if nodetest.Advance(repair.ComparisonInterval + 5*time.Second); n.RebuildReason(id) != nil {
+		if nodetest.Advance(repair.ChecksumComparisonInterval + 5*time.Second); n.RebuildReason(id) != nil {
 			t.Errorf("the rebuild is still requested:\n%s", c.Log(3))
 		}
 	})

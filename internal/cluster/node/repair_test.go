@@ -34,9 +34,9 @@ func diverge(c *nodetest.Corruptible, victim int32) {
 		t.Fatal(err)
 	}
 	c.AwaitLeader(1)
-	nodetest.Advance(repair.ComparisonInterval)
+	nodetest.Advance(repair.ChecksumComparisonInterval)
 	c.Produce(1) // after a checksum entry
-	nodetest.Advance(2 * repair.ComparisonInterval)
+	nodetest.Advance(2 * repair.ChecksumComparisonInterval)
 }
 
 // A replica whose producer state a majority contradicts is rebuilt, also if it leads.

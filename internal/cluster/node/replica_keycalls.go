@@ -32,7 +32,7 @@ func (h *topicHost) QueryKeys(q keyround.Query, to []int32, done func([]keyround
 
 // WriteConflicts implements partition.TopicHost.
 func (h *topicHost) WriteConflicts(c partition.Conflicts, done func(error)) {
-	h.letters.Write(h.running, h.id, c, done)
+	h.letters.WriteConflicts(h.running, h.id, c, done)
 }
 
 // keyChecker passes each query to the local replica that find returns.

@@ -152,7 +152,7 @@ func (h *keyHost) DigestKind() keyrules.DigestKind {
 func (h *keyHost) CountKeys(counts partition.KeyCounts) {
 	h.slot.CountKeys(counts)
 	if t, ok := h.metadata.View().ByID(h.slot.ID().Topic); ok {
-		if t.Internal() { // dead letters are counted as conflicts of their own topics
+		if t.Internal() { // stored conflicts are counted for their own topics
 			return
 		}
 		// The conflict that `oncemq verify` sends to its own topic must not fire an alert.

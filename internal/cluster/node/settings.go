@@ -66,8 +66,8 @@ func topicSettings(broker settings.Values, t *metadata.Topic) settings.Values {
 		v.TimestampBeforeMax, v.TimestampAfterMax = math.MaxInt64, math.MaxInt64
 		v.CleanupPolicy, v.Keys.By = settings.PolicyDelete, settings.KeyByNone
 	}
-	if t.HoldsDeadLetters() && v.Retention >= 0 {
-		// Otherwise a repeated conflict would be dropped in favor of a deleted dead letter.
+	if t.HoldsConflicts() && v.Retention >= 0 {
+		// Otherwise a repeated conflict would be dropped in favor of a deleted one.
 		v.Keys.Window = min(v.Keys.Window, max(v.Retention/2, keyrules.ShortestWindow))
 	}
 	if t.IsMirror() { // it follows its source's log start, so an outage of the source deletes nothing
@@ -164,7 +164,7 @@ func compression(v settings.Values) partition.Compression {
 // After a change of idempotency keys, it also waits until no node accepts writes under the old
 // settings. That takes up to 5.5 s after a node has become unreachable.
 func (n *Node) AlterTopic(ctx context.Context, topic *metadata.Topic, change metadata.Change) error {
-	if err := n.prepareDeadLetters(ctx, change.Set, false); err != nil {
+	if err := n.prepareConflictsTopic(ctx, change.Set, false); err != nil {
 		return err
 	}
 	if current, exists := n.Topics().ByID(topic.ID); exists {

@@ -39,7 +39,7 @@ type NewTopic struct {
 // partition whose only replica is local cannot be created yet; and ctx's, after which the topic may
 // exist anyway.
 func (n *Node) CreateTopic(ctx context.Context, t NewTopic, validateOnly bool) (*metadata.Topic, error) {
-	if err := cmp.Or(metadata.CheckReserved(t.Name), n.checkDeadLetterName(t)); err != nil {
+	if err := cmp.Or(metadata.CheckReserved(t.Name), n.checkConflictsName(t)); err != nil {
 		return nil, err
 	}
 	return n.createWithAnyName(ctx, t, validateOnly)
@@ -63,7 +63,7 @@ func (n *Node) createWithAnyName(ctx context.Context, t NewTopic, validateOnly b
 	if err := n.awaitDeletion(ctx, t.Name); err != nil {
 		return nil, err
 	}
-	if err := n.prepareDeadLetters(ctx, t.Settings, validateOnly); err != nil {
+	if err := n.prepareConflictsTopic(ctx, t.Settings, validateOnly); err != nil {
 		return nil, err
 	}
 	command, err := n.planTopic(t)

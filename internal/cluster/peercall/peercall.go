@@ -69,8 +69,8 @@ const (
 	// ReplicaSizes asks for the size of each replica on a node. The request is empty, and the
 	// response has a Raft group and its bytes, both as u64, for each.
 	ReplicaSizes = 30
-	// DeadLetters carries a part of a batch to the leader of a partition that takes dead letters;
-	// see package deadletter. The empty response to the last part follows the commit.
+	// DeadLetters carries a part of a batch to the leader of a partition that takes conflicts or
+	// dead letters; see package deadletter. The empty response to the last part follows the commit.
 	DeadLetters = 31
 	// UnappliedKeys and AppliedKeys ask which idempotency keys a replica has, for a recovery. Requests
 	// and responses are JSON; see package survey.

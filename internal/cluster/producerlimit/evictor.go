@@ -67,8 +67,8 @@ func (e *Evictor[P]) Step(now time.Time, minAge time.Duration) {
 	for _, c := range candidates {
 		// Proportional to its producer count and rounded up: only the partition knows how many are
 		// idle that long.
-		share := (surplus*int64(c.producers) + total - 1) / total
-		c.partition.EvictIdle(idle, int(share))
+		toEvict := (surplus*int64(c.producers) + total - 1) / total
+		c.partition.EvictIdle(idle, int(toEvict))
 	}
 }
 

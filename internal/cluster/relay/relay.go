@@ -1,9 +1,9 @@
 // Package relay connects two nodes through a third while the link between them is down.
 //
-// The third node passes on their calls to the metadata leader, their dead letters, their calls about
-// idempotency keys and transactions, and the messages of the metadata group. The Raft messages of
-// partitions are not relayed. A node finds a route in the statuses of its peers, which list their
-// connections. Nothing takes more than two hops.
+// The third node passes on their calls to the metadata leader, their conflicts and dead letters,
+// their calls about idempotency keys and transactions, and the messages of the metadata group. The
+// Raft messages of partitions are not relayed. A node finds a route in the statuses of its peers,
+// which list their connections. Nothing takes more than two hops.
 package relay
 
 import (

@@ -110,7 +110,7 @@ func TestReplicaThatLostEntriesIsRebuilt(t *testing.T) {
 		if err := c.Start(3); err != nil {
 			t.Fatal(err)
 		}
-		nodetest.Advance(repair.ComparisonInterval)
+		nodetest.Advance(repair.ChecksumComparisonInterval)
 		c.AwaitRebuilt(3)
 		if !strings.Contains(c.Log(3).String(), repair.ErrLostEntries.Error()) {
 			t.Errorf("the rebuild had another reason:\n%s", c.Log(3).String())

@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	// ComparisonInterval is how often the replicas are checked for a mismatch.
-	ComparisonInterval = time.Minute
-	// comparisonBytes is the size of an encoded partition.ChecksumComparison.
-	comparisonBytes = 24
+	// ChecksumComparisonInterval is how often the replicas are checked for a mismatch.
+	ChecksumComparisonInterval = time.Minute
+	// checksumComparisonBytes is the size of an encoded partition.ChecksumComparison.
+	checksumComparisonBytes = 24
 )
 
 // The reasons for which a Comparer requests a rebuild.
@@ -54,9 +54,9 @@ type Comparer struct {
 // NewComparer returns a Comparer that only serves its peers until Run.
 func NewComparer(cfg ComparerConfig) *Comparer { return &Comparer{cfg: cfg} }
 
-// Run checks all local replicas every ComparisonInterval, until ctx ends.
+// Run checks all local replicas every ChecksumComparisonInterval, until ctx ends.
 func (c *Comparer) Run(ctx context.Context) {
-	workqueue.Repeat(ctx, ComparisonInterval, nil, func() {
+	workqueue.Repeat(ctx, ChecksumComparisonInterval, nil, func() {
 		for _, g := range c.cfg.Logs.groups() {
 			if s := c.cfg.Logs.get(g); s != nil { // get also forgets deleted replicas
 				c.compareProducers(ctx, s)
@@ -100,7 +100,7 @@ func (c *Comparer) compareProducers(ctx context.Context, s *storedLog) {
 func (c *Comparer) majorityChecksum(ctx context.Context, s *storedLog, local partition.ChecksumComparison) (uint64, bool) {
 	placement, _ := c.cfg.View().Placement(s.partition())
 	request := binary.BigEndian.AppendUint64(nil, uint64(s.group()))
-	request = appendComparison(request, local)
+	request = appendChecksumComparison(request, local)
 
 	votes := map[uint64]int{}
 	for _, node := range metadata.NodesOf(placement.Voters) {
@@ -110,10 +110,10 @@ func (c *Comparer) majorityChecksum(ctx context.Context, s *storedLog, local par
 		}
 
 		reply, err := c.cfg.Peers.Call(ctx, node, peercall.CompareProducers, request)
-		if err != nil || len(reply) != comparisonBytes {
+		if err != nil || len(reply) != checksumComparisonBytes {
 			continue
 		}
-		if theirs := parseComparison(reply); theirs.Offset == local.Offset && theirs.Leader == local.Leader {
+		if theirs := parseChecksumComparison(reply); theirs.Offset == local.Offset && theirs.Leader == local.Leader {
 			votes[theirs.Own]++
 		}
 	}
@@ -128,11 +128,11 @@ func (c *Comparer) majorityChecksum(ctx context.Context, s *storedLog, local par
 
 // Serve serves peercall.CompareProducers. The response is empty without an open replica.
 func (c *Comparer) Serve(body []byte) ([]byte, error) {
-	if len(body) != 8+comparisonBytes {
+	if len(body) != 8+checksumComparisonBytes {
 		return nil, peercall.ErrMalformed
 	}
 	group := seglog.GroupID(binary.BigEndian.Uint64(body))
-	theirs := parseComparison(body[8:])
+	theirs := parseChecksumComparison(body[8:])
 
 	s := c.cfg.Logs.get(group)
 	if s == nil {
@@ -147,7 +147,7 @@ func (c *Comparer) Serve(body []byte) ([]byte, error) {
 	if theirs.Own != theirs.Leader {
 		c.mismatches.Store(group, true)
 	}
-	return appendComparison(nil, status.ChecksumComparison), nil
+	return appendChecksumComparison(nil, status.ChecksumComparison), nil
 }
 
 // checkLostEntries has a replica rebuilt that lacks entries which it has acknowledged. It withdraws
@@ -168,13 +168,13 @@ func (c *Comparer) checkLostEntries(s *storedLog) {
 	}
 }
 
-func appendComparison(b []byte, c partition.ChecksumComparison) []byte {
+func appendChecksumComparison(b []byte, c partition.ChecksumComparison) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Offset))
 	b = binary.BigEndian.AppendUint64(b, c.Leader)
 	return binary.BigEndian.AppendUint64(b, c.Own)
 }
 
-func parseComparison(b []byte) partition.ChecksumComparison {
+func parseChecksumComparison(b []byte) partition.ChecksumComparison {
 	return partition.ChecksumComparison{
 		Offset: batch.Offset(binary.BigEndian.Uint64(b)),
 		Leader: binary.BigEndian.Uint64(b[8:]),

@@ -24,7 +24,7 @@ func TestOnlyAReplicaThatAMajorityContradictsIsRebuilt(t *testing.T) {
 				n.status.ChecksumComparison = partition.ChecksumComparison{Offset: 3, Leader: 1, Own: test.checksums[node-1]}
 			}
 
-			runFor(t, 2*ComparisonInterval, c.nodes[1].comparer.Run, c.nodes[2].comparer.Run, c.nodes[3].comparer.Run)
+			runFor(t, 2*ChecksumComparisonInterval, c.nodes[1].comparer.Run, c.nodes[2].comparer.Run, c.nodes[3].comparer.Run)
 			for node, n := range c.nodes {
 				if reason := n.rebuilds.Reason(c.id); errors.Is(reason, ErrDiverged) != (node == test.rebuilt) {
 					t.Errorf("%s: reason to rebuild node %d = %v", name, node, reason)

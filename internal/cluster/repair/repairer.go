@@ -309,11 +309,11 @@ func (r *Repairer) intactLeader(s *storedLog) int32 {
 // escalate requests the rebuild of a replica that patching does not repair, or withdraws that
 // request.
 func (r *Repairer) escalate(s *storedLog, c *repairCase) {
-	hopeless := c.findings > 0 && c.failures >= patchAttempts*(1+c.rebuilds)
+	patchesFailed := c.findings > 0 && c.failures >= patchAttempts*(1+c.rebuilds)
 
 	// Only an operator can replace a replica of the metadata group.
 	if s.group() == datadir.MetadataGroup {
-		if hopeless && !c.escalated && len(c.silent) > 0 && c.silent.allResponded() {
+		if patchesFailed && !c.escalated && len(c.silent) > 0 && c.silent.allResponded() {
 			c.escalated = true
 			s.logger.Error("metadata group cannot be patched; stop this node, and "+repairadvice.ReplaceDisk,
 				"error", c.reason)
@@ -324,7 +324,7 @@ func (r *Repairer) escalate(s *storedLog, c *repairCase) {
 	// A rebuild needs an intact leader that already led during the last attempt, and responded to
 	// it. Without one, this replica may hold the only intact copy of some entries.
 	switch {
-	case hopeless && c.silent.responded(c.leader) && c.leader == r.intactLeader(s):
+	case patchesFailed && c.silent.responded(c.leader) && c.leader == r.intactLeader(s):
 		c.escalated = true
 		r.cfg.Rebuilds.Request(s.partition(), c.reason)
 	case c.escalated:

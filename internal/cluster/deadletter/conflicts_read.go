@@ -21,16 +21,16 @@ const (
 	headerBytes = 32
 )
 
-// Log is the part of partition.Replica that ReadPage uses.
+// Log is the part of partition.Replica that ReadConflicts uses.
 type Log interface {
 	Status() partition.Status
 	Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error)
 	FindTime(from, limit batch.Offset, timestamp int64) (batch.Offset, error)
 }
 
-// ReadPage returns dead letters of a topic from the log of PartitionOf(topic). It needs memory for the
-// largest batch in that log, and fails like Log.Read.
-func ReadPage(log Log, topic metadata.ID, a adminapi.ConflictsArguments) (_ adminapi.ConflictPage, err error) {
+// ReadConflicts returns conflicts of a topic from the log of ConflictsPartition(topic). It needs
+// memory for the largest batch in that log, and fails like Log.Read.
+func ReadConflicts(log Log, topic metadata.ID, a adminapi.ConflictsArguments) (_ adminapi.ConflictPage, err error) {
 	status := log.Status()
 	p := page{topic: formatID(topic), key: a.Key, limit: a.Limit, room: a.MaxBytes, conflicts: []adminapi.Conflict{}}
 	p.next = min(max(batch.Offset(a.From), status.LogStart), status.HighWatermark)
@@ -47,7 +47,7 @@ func ReadPage(log Log, topic metadata.ID, a adminapi.ConflictsArguments) (_ admi
 	return adminapi.ConflictPage{Conflicts: p.conflicts, Next: int64(p.next), More: p.next < status.HighWatermark}, err
 }
 
-// MayHaveDeleted reports whether retention or an operator may have deleted a dead letter that was
+// MayHaveDeleted reports whether retention or an operator may have deleted a conflict that was
 // written at or after a time, in Unix milliseconds. Deletion goes from the oldest on, so an older one
 // that is left rules that out.
 func MayHaveDeleted(log Log, since int64) bool {
@@ -60,7 +60,7 @@ func MayHaveDeleted(log Log, since int64) bool {
 	return err != nil || first <= status.LogStart
 }
 
-// page collects the dead letters of one topic.
+// page collects the conflicts of one topic.
 type page struct {
 	topic       []byte // the value of headerTopicID
 	key         []byte // the value of headerKey, or empty for any
@@ -70,7 +70,7 @@ type page struct {
 	full        bool
 }
 
-// fill adds dead letters below end. Other topics share the log, so the search has its own limit.
+// fill adds conflicts below end. Other topics share the log, so the search has its own limit.
 func (p *page) fill(log Log, end batch.Offset) (err error) {
 	var data []byte
 	for scanned := 0; !p.full && p.next < end && scanned < scanBytes; scanned += len(data) {
@@ -89,7 +89,7 @@ func (p *page) fill(log Log, end batch.Offset) (err error) {
 	return nil
 }
 
-// addBatches adds the dead letters of stored batches from p.next on, until the page is full.
+// addBatches adds the conflicts of stored batches from p.next on, until the page is full.
 func (p *page) addBatches(data []byte) error {
 	for len(data) > 0 {
 		h, err := batch.CheckCompacted(data)
@@ -105,7 +105,7 @@ func (p *page) addBatches(data []byte) error {
 				continue
 			}
 
-			// A dead letter that does not fit begins the next page. Only the first one is cut short.
+			// A conflict that does not fit begins the next page. Only the first one is cut short.
 			c := p.decode(&r)
 			p.full = len(p.conflicts) == p.limit || c.Truncated && len(p.conflicts) > 0
 			if p.full {
@@ -125,7 +125,7 @@ func (p *page) selects(r *record.Record) bool {
 	return bytes.Equal(r.LastHeader(headerTopicID), p.topic) && (len(p.key) == 0 || bytes.Equal(r.LastHeader(headerKey), p.key))
 }
 
-// decode copies as much of a dead letter as the page has room for.
+// decode copies as much of a conflict as the page has room for.
 func (p *page) decode(r *record.Record) adminapi.Conflict {
 	number := func(header string) int64 {
 		n, _ := strconv.ParseInt(string(r.LastHeader(header)), 10, 64) // only brokers write it

@@ -14,7 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
-// The headers that follow a record's own in its dead letter. Numbers are decimal.
+// The headers that follow a record's own when it is stored as a conflict. Numbers are decimal.
 const (
 	headerPrefix            = "oncemq.conflict."
 	headerTopic             = headerPrefix + "topic"
@@ -34,8 +34,8 @@ type source struct {
 	name string // of the topic
 }
 
-// letter is a dead letter before it is encoded.
-type letter struct {
+// conflict is a record for metadata.ConflictsTopic before it is encoded.
+type conflict struct {
 	source   source
 	record   record.Record
 	key      []byte // the idempotency key
@@ -43,10 +43,10 @@ type letter struct {
 	id       [sha256.Size]byte
 }
 
-// identify sets the ID by which the dead letter is deduplicated.
-func (l *letter) identify() {
+// identify sets the ID by which the conflict is deduplicated.
+func (c *conflict) identify() {
 	h := sha256.New()
-	for _, field := range [][]byte{l.source.Topic[:], l.key, l.record.Key, l.record.Value} {
+	for _, field := range [][]byte{c.source.Topic[:], c.key, c.record.Key, c.record.Value} {
 		// The length keeps the fields apart, and tells a null field from an empty one.
 		length := int32(len(field))
 		if field == nil {
@@ -55,28 +55,28 @@ func (l *letter) identify() {
 		h.Write(binary.BigEndian.AppendUint32(nil, uint32(length)))
 		h.Write(field)
 	}
-	h.Sum(l.id[:0])
+	h.Sum(c.id[:0])
 }
 
-// headers returns all headers of the dead letter. Their size does not depend on identify.
-func (l *letter) headers() iter.Seq2[[]byte, []byte] {
+// headers returns all headers of the conflict. Their size does not depend on identify.
+func (c *conflict) headers() iter.Seq2[[]byte, []byte] {
 	var added [][2][]byte
 	add := func(name string, value []byte) { added = append(added, [2][]byte{[]byte(name), value}) }
 	addNumber := func(name string, n int64) { add(name, strconv.AppendInt(nil, n, 10)) }
 
-	add(headerTopic, []byte(l.source.name))
-	add(headerTopicID, formatID(l.source.Topic))
-	addNumber(headerPartition, int64(l.source.Partition))
-	addNumber(headerTimestamp, l.record.Timestamp)
-	add(headerKey, l.key)
-	if l.original.Offset >= 0 {
-		addNumber(headerOriginalPartition, int64(l.original.Partition))
-		addNumber(headerOriginalOffset, int64(l.original.Offset))
+	add(headerTopic, []byte(c.source.name))
+	add(headerTopicID, formatID(c.source.Topic))
+	addNumber(headerPartition, int64(c.source.Partition))
+	addNumber(headerTimestamp, c.record.Timestamp)
+	add(headerKey, c.key)
+	if c.original.Offset >= 0 {
+		addNumber(headerOriginalPartition, int64(c.original.Partition))
+		addNumber(headerOriginalOffset, int64(c.original.Offset))
 	}
-	add(metadata.DeadLetterIDHeader, hex.AppendEncode(nil, l.id[:]))
+	add(metadata.ConflictIDHeader, hex.AppendEncode(nil, c.id[:]))
 
 	return func(yield func(name, value []byte) bool) {
-		for name, value := range l.record.Headers() {
+		for name, value := range c.record.Headers() {
 			// A producer's header must not pass for one that the broker has added.
 			if bytes.HasPrefix(name, []byte(headerPrefix)) {
 				name = append([]byte(escapePrefix), name...)

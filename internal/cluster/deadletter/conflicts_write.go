@@ -12,32 +12,32 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
-// Write implements partition.TopicHost.WriteConflicts. keyround.Timeout limits each step and not
-// the whole write, or else a large one could fail at every attempt.
-func (s *Service) Write(ctx context.Context, from metadata.PartitionID, c partition.Conflicts, done func(error)) {
+// WriteConflicts implements partition.TopicHost.WriteConflicts. keyround.Timeout limits each step
+// and not the whole write, or else a large one could fail at every attempt.
+func (s *Service) WriteConflicts(ctx context.Context, from metadata.PartitionID, c partition.Conflicts, done func(error)) {
 	s.writes.Add(func() {
-		to := destination{index: PartitionOf(from.Topic)}
-		w := write{Service: s, source: source{PartitionID: from}, conflicts: c, to: to}
+		to := destination{index: ConflictsPartition(from.Topic)}
+		w := conflictsWrite{Service: s, source: source{PartitionID: from}, conflicts: c, to: to}
 		err := w.run(ctx)
 		if err != nil && !errors.Is(err, partition.ErrTooLarge) {
-			err = fmt.Errorf("partition %d of %s: %w", to.index, metadata.DeadLetterTopic, err)
+			err = fmt.Errorf("partition %d of %s: %w", to.index, metadata.ConflictsTopic, err)
 		}
 		done(err)
 	})
 }
 
-// write is one call of Service.Write.
-type write struct {
+// conflictsWrite is one call of Service.WriteConflicts.
+type conflictsWrite struct {
 	*Service
 	source    source
 	conflicts partition.Conflicts
 	to        destination
 }
 
-// span is the conflicts [from, to), whose dead letters form a batch of size bytes.
+// span is the conflicts [from, to), which form a batch of size bytes.
 type span struct{ from, to, size int }
 
-func (w *write) run(ctx context.Context) error {
+func (w *conflictsWrite) run(ctx context.Context) error {
 	topic, exists := w.cfg.Node.Topics().ByID(w.source.Topic)
 	if !exists {
 		return metadata.ErrUnknownTopic
@@ -53,20 +53,20 @@ func (w *write) run(ctx context.Context) error {
 	return w.withLeader(ctx, target, w.sendAll)
 }
 
-// findPartition returns the dead-letter partition, and creates its topic if necessary.
-func (w *write) findPartition(ctx context.Context) (metadata.PartitionID, error) {
+// findPartition returns the partition of __dedup_conflicts, and creates its topic if necessary.
+func (w *conflictsWrite) findPartition(ctx context.Context) (metadata.PartitionID, error) {
 	ctx, cancel := context.WithTimeout(ctx, keyround.Timeout)
 	defer cancel()
 
-	topic, err := w.cfg.Node.DeadLetterTopic(ctx)
+	topic, err := w.cfg.Node.ConflictsTopic(ctx)
 	if err != nil {
 		return metadata.PartitionID{}, err
 	}
 	return metadata.PartitionID{Topic: topic.ID, Partition: w.to.index}, nil
 }
 
-func (w *write) sendAll(ctx context.Context, leader int32) error {
-	// A write without conflicts is a probe, which asks whether dead letters would be accepted.
+func (w *conflictsWrite) sendAll(ctx context.Context, leader int32) error {
+	// A write without conflicts is a probe, which asks whether conflicts would be accepted.
 	if len(w.conflicts.Deltas) == 0 {
 		return w.send(ctx, leader, w.to, nil)
 	}
@@ -85,29 +85,29 @@ func (w *write) sendAll(ctx context.Context, leader int32) error {
 	return nil
 }
 
-// eachLetter visits the conflicts [from, to). It decompresses their batch at each call, because
+// eachConflict visits the conflicts [from, to). It decompresses their batch at each call, because
 // producers need that memory too, so a write must not hold it while it waits for another node.
-func (w *write) eachLetter(from, to int, visit func(*letter)) error {
+func (w *conflictsWrite) eachConflict(from, to int, visit func(*conflict)) error {
 	c := &w.conflicts
 	result := make(chan error, 1)
 	w.cfg.Decompression.Add(func() {
 		result <- w.cfg.Codecs.Select(c.Batch, c.Header, c.Deltas[from:to], func(i int, r record.Record) {
-			visit(&letter{source: w.source, record: r, key: c.Scheme.KeyOf(&r), original: c.Originals[from+i]})
+			visit(&conflict{source: w.source, record: r, key: c.Scheme.KeyOf(&r), original: c.Originals[from+i]})
 		})
 	})
 	return <-result
 }
 
-// plan divides the dead letters into batches.
-func (w *write) plan() ([]span, error) {
+// plan divides the conflicts into batches.
+func (w *conflictsWrite) plan() ([]span, error) {
 	spans := []span{{size: batch.HeaderSize}}
-	err := w.eachLetter(0, len(w.conflicts.Deltas), func(l *letter) {
+	err := w.eachConflict(0, len(w.conflicts.Deltas), func(c *conflict) {
 		last := &spans[len(spans)-1]
 		count := int32(last.to - last.from)
-		headers := l.headers()
+		headers := c.headers()
 
-		// A batch takes its first dead letter, however large that is.
-		size := last.size + record.Size(count, l.record.Key, l.record.Value, headers)
+		// A batch takes its first conflict, however large that is.
+		size := last.size + record.Size(count, c.record.Key, c.record.Value, headers)
 		if size <= batchBytes || count == 0 {
 			last.to++
 			last.size = size
@@ -115,22 +115,22 @@ func (w *write) plan() ([]span, error) {
 		}
 
 		// A record's size depends on its position in the batch.
-		size = batch.HeaderSize + record.Size(0, l.record.Key, l.record.Value, headers)
+		size = batch.HeaderSize + record.Size(0, c.record.Key, c.record.Value, headers)
 		spans = append(spans, span{from: last.to, to: last.to + 1, size: size})
 	})
 
 	for _, s := range spans {
-		if s.size > metadata.DeadLetterBytesMax {
+		if s.size > metadata.ConflictBytesMax {
 			return nil, fmt.Errorf(
 				"%w: record %d is a conflict, and its dead letter has %d bytes, but %s takes at most %d",
 				partition.ErrTooLarge, w.conflicts.Deltas[s.from], s.size,
-				metadata.DeadLetterTopic, metadata.DeadLetterBytesMax)
+				metadata.ConflictsTopic, metadata.ConflictBytesMax)
 		}
 	}
 	return spans, err
 }
 
-func (w *write) writeSpan(ctx context.Context, leader int32, s span) error {
+func (w *conflictsWrite) writeSpan(ctx context.Context, leader int32, s span) error {
 	claim, err := w.to.claim(ctx, &w.sending, int64(s.size))
 	if err != nil {
 		return err
@@ -139,9 +139,9 @@ func (w *write) writeSpan(ctx context.Context, leader int32, s span) error {
 
 	data := make([]byte, batch.HeaderSize, s.size)
 	var count int32
-	err = w.eachLetter(s.from, s.to, func(l *letter) {
-		l.identify()
-		data = record.AppendWithHeaders(data, count, l.record.Key, l.record.Value, l.headers())
+	err = w.eachConflict(s.from, s.to, func(c *conflict) {
+		c.identify()
+		data = record.AppendWithHeaders(data, count, c.record.Key, c.record.Value, c.headers())
 		count++
 	})
 	if err != nil {
