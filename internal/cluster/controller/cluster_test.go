@@ -68,7 +68,7 @@ func newMetadataCluster(t *testing.T) *metadataCluster {
 			Preferred: n == 1, Stepped: func(step func() bool) { node.step = step },
 		}, Listener{
 			Topic:   func(topic *metadata.Topic) { node.notified = append(node.notified, topic.Name) },
-			Deleted: func(topic *metadata.Topic) { node.notified = append(node.notified, "-"+topic.Name) },
+			Deleted: func(topic *metadata.Topic) { node.notified = append(node.notified, "deleted "+topic.Name) },
 			Nodes:   func(*metadata.View) {},
 		})
 		must(t, err)
@@ -180,7 +180,7 @@ func TestDeposedLeaderCatchesUpBySnapshot(t *testing.T) {
 	if o := <-lost.done; !errors.Is(o.err, raftgroup.ErrLeadershipLost) {
 		t.Fatalf("truncated proposal = %+v, want ErrLeadershipLost", o)
 	}
-	want := []string{"topic-0", "-topic-0"}
+	want := []string{"topic-0", "deleted topic-0"}
 	for i := range 5 {
 		want = append(want, fmt.Sprint("topic-", i+2))
 	}

@@ -98,7 +98,7 @@ func (s *metadataStack) onDeleted(topic *metadata.Topic) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.created = append(s.created, "-"+topic.Name)
+	s.created = append(s.created, "deleted "+topic.Name)
 }
 
 // view returns the current View, or an empty one before the Controller is open.
@@ -298,7 +298,7 @@ func TestListenerGetsCreationsAndDeletionsInOrder(t *testing.T) {
 	if r := propose(&metadata.DeleteTopic{Name: "topic-1", ID: topicCommand(1).ID, Time: 8}); !errors.Is(r.Rejected, metadata.ErrUnknownTopic) {
 		t.Fatalf("%+v", r)
 	}
-	want := []string{"topic-1", "topic-2", "-topic-1"}
+	want := []string{"topic-1", "topic-2", "deleted topic-1"}
 	if notified := s.notified(); !slices.Equal(notified, want) {
 		t.Fatalf("unexpected notifications %v", notified)
 	}

@@ -184,11 +184,23 @@ func TestFailuresAreFoundAmongTheRecordsOfOneBatch(t *testing.T) {
 	b := newFailureBatch(3, 5000, readOnly(storedAs(1, records...)))
 	b.failures.Records = append(b.failures.Records, share.Failed{Range: share.Range{First: 4, Next: 5}, Count: 5, Cause: share.Exhausted})
 
-	var got []string
+	type letter struct{ offset, value, deliveries string }
+	var got []letter
 	for _, r := range built(t, b) {
-		got = append(got, fmt.Sprintf("%s:%s:%s", r.LastHeader(kafkaPrefix+"offset"), r.Value, r.LastHeader(kafkaPrefix+"delivery.count")))
+		got = append(got, letter{
+			offset:     string(r.LastHeader(kafkaPrefix + "offset")),
+			value:      string(r.Value),
+			deliveries: string(r.LastHeader(kafkaPrefix + "delivery.count")),
+		})
 	}
-	if want := []string{"0::2", "1:1:2", "2::2", "4:4:5"}; !slices.Equal(got, want) {
+
+	want := []letter{
+		{offset: "0", deliveries: "2"},
+		{offset: "1", value: "1", deliveries: "2"},
+		{offset: "2", deliveries: "2"},
+		{offset: "4", value: "4", deliveries: "5"},
+	}
+	if !slices.Equal(got, want) {
 		t.Errorf("dead letters = %q, want %q", got, want)
 	}
 }

@@ -12,6 +12,9 @@ import (
 	"pgregory.net/rapid"
 )
 
+// An assignment is written as the node IDs of each partition's replicas. "[[3 1] [3 2]]" puts
+// partition 0 on nodes 3 and 1, and partition 1 on nodes 3 and 2.
+
 // onRacks returns brokers 1, 2, ... on the given racks.
 func onRacks(racks ...string) []Broker {
 	var brokers []Broker

@@ -26,6 +26,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
+// A record is written as KEY=VALUE, and its key is its idempotency key. So "a=2" is a conflict once
+// "a=1" is stored.
+
 // conflictCluster has a partition whose only replica is on the node sender, and which holds the key
 // a. The node receiver leads its partition of __dedup_conflicts.
 type conflictCluster struct {

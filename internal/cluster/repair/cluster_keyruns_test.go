@@ -22,6 +22,9 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
+// "<30>" is the value of the record that nodetest.SendNumbered writes for the idempotency key 30.
+// The tests find the record in a log by that text.
+
 // runDeduplicated runs test on three nodes with the keys 0 to 29 in a partition that node 1 leads.
 func runDeduplicated(t *testing.T, settings map[string]string, configure func(*node.Config), test func(c *nodetest.Corruptible)) {
 	t.Helper()
