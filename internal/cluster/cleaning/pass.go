@@ -7,7 +7,6 @@ import (
 	"runtime"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
-	"github.com/oncemq/oncemq/internal/cluster/cleanerpool"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/cleaner"
 )
