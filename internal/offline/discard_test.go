@@ -28,16 +28,16 @@ func TestDiscardRejectsReplicatedPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
-		topic := c.Create(0, nodetest.NewTopic("payments", 1, 3))
+		topic := c.Create(1, nodetest.NewTopic("payments", 1, 3))
 		leader := c.Leader(topic, 0)
-		nodetest.FillAndTrim(t, c.Nodes[leader], topic, 5, 5) // drops the first segment and its snapshot
+		nodetest.FillAndTrim(t, c.Node(leader), topic, 5, 5) // drops the first segment and its snapshot
 		nodetest.Eventually(t, "the first segment dropped", func() bool {
-			snapshots := nodetest.FilesOf(t, c.FS[leader], 1, ".base")
+			snapshots := nodetest.FilesOf(t, c.Disk(leader), 1, ".base")
 			return len(snapshots) == 1 && !strings.HasSuffix(snapshots[0], "02.base")
 		})
 		c.StopAll()
 		for _, suffixes := range [][]string{{".base"}, {".log"}, {".base", ".log"}} {
-			fs := c.FS[leader].(*memfs.FS).KillClone()
+			fs := c.Disk(leader).(*memfs.FS).KillClone()
 			for _, suffix := range suffixes {
 				nodetest.RewriteFile(t, fs, nodetest.FilesOf(t, fs, 1, suffix)[0], func(b []byte) []byte {
 					b[30] ^= 1
@@ -231,9 +231,9 @@ func TestDiscardHoldsLockDuringConfirmation(t *testing.T) {
 // command that is killed and repeated must still name the group.
 func TestRepeatedAcceptLossNamesGroupsBelowTheLogStart(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
-		l := newLedger(t, ledgerKind{}, nil, 0)
+		l := newLedger(t, ledgerKind{}, nil, 1)
 		l.StopAll()
-		mem := l.FS[0].(*memfs.FS)
+		mem := l.Disk(1).(*memfs.FS)
 		nodetest.FlipInLog(t, mem, "<31>", 0)
 		var killed []*memfs.FS
 		first, err := l.acceptLoss(errfs.Wrap(mem, nodetest.OnOp(func(op errfs.Op) {
@@ -258,17 +258,17 @@ func TestRepeatedAcceptLossNamesGroupsBelowTheLogStart(t *testing.T) {
 // The replica that takes over needs a snapshot at the new log start.
 func TestNodeIsDecommissionedAfterAcceptLoss(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
-		l := newLedger(t, ledgerKind{}, nil, 0)
+		l := newLedger(t, ledgerKind{}, nil, 1)
 		defer l.StopAll()
-		l.Stop(0)
-		nodetest.FlipInLog(t, l.FS[0], "<31>", 0)
-		_, err := l.acceptLoss(l.FS[0], 0)
+		l.Stop(1)
+		nodetest.FlipInLog(t, l.Disk(1), "<31>", 0)
+		_, err := l.acceptLoss(l.Disk(1), 0)
 		nodetest.MustSucceed(t, err)
-		l.MustStartAt(0, l.Founders[0]) // tolerates the exit after the removal
-		l.MustStartAt(3, "node4:9192", l.Founders...)
-		nodetest.MustSucceed(t, l.Nodes[1].Admin.ChangeNodeState(t.Context(), 1, "", metadata.NodeDecommissioning))
+		l.MustStartAt(1, l.Address(1)) // tolerates the exit after the removal
+		l.MustStartAt(4, "node4:9192", l.Founders()...)
+		nodetest.MustSucceed(t, l.Node(2).Admin.ChangeNodeState(t.Context(), 1, "", metadata.NodeDecommissioning))
 		nodetest.Eventually(t, "node 1 is removed", func() bool {
-			node, _ := l.Nodes[1].Topics().Node(1)
+			node, _ := l.Node(2).Topics().Node(1)
 			return node.State == metadata.NodeRemoved
 		})
 	})
@@ -283,16 +283,16 @@ func TestDiscardAfterMoveLeavesPartitionWritable(t *testing.T) {
 		m.AwaitSettled(3)
 		topic := m.Topic()
 		nodetest.Eventually(t, "node 3 knows that the move has ended", func() bool {
-			known, _ := m.Nodes[2].Topics().ByID(topic.ID)
+			known, _ := m.Node(3).Topics().ByID(topic.ID)
 			return known.Partitions[0].Settled()
 		})
-		m.Stop(2)
-		nodetest.CorruptBatch(t, m.FS[2], topic, 1)
-		plan, err := offline.DiscardCorrupt(nodetest.OfflineEnv(m.FS[2], m.Boots[2]), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed)
+		m.Stop(3)
+		nodetest.CorruptBatch(t, m.Disk(3), topic, 1)
+		plan, err := offline.DiscardCorrupt(nodetest.OfflineEnv(m.Disk(3), m.Boot(3)), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed)
 		if err != nil || plan.Partition.Loss.Tail.First != 1 {
 			t.Fatalf("loss = %+v, %v; want the records from offset 1", plan.Partition.Loss, err)
 		}
-		m.Restart(2)
+		m.Restart(3)
 		m.Written = 1
 		m.Write()
 		m.MoveTo(1, 3) // a new replica replays the closing entries
@@ -306,22 +306,22 @@ func TestInspectClusterMember(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
-		c.Create(0, nodetest.NewTopic("payments", 2, 3))
+		c.Create(1, nodetest.NewTopic("payments", 2, 3))
 		c.StopAll()
-		for i, fs := range c.FS {
+		for id, fs := range c.Disks() {
 			found, err := offline.Inspect(nodetest.OfflineEnv(fs, 0), nodetest.Config.Dir)
-			if err != nil || len(found.Problems)+len(found.Warnings) > 0 || len(found.Groups) != 3 || found.Node != int32(i)+1 {
-				t.Errorf("node %d: %+v, %v", i+1, found, err)
+			if err != nil || len(found.Problems)+len(found.Warnings) > 0 || len(found.Groups) != 3 || found.Node != id {
+				t.Errorf("node %d: %+v, %v", id, found, err)
 			}
 			for _, g := range found.Groups {
 				if !g.Opens || len(g.Findings)+len(g.Warnings) > 0 {
-					t.Errorf("node %d: %+v", i+1, g)
+					t.Errorf("node %d: %+v", id, g)
 				}
 			}
 		}
-		log := nodetest.FilesOf(t, c.FS[0], 1, ".log")[0]
-		nodetest.RewriteFile(t, c.FS[0], log, func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
-		if lost, err := offline.DiscardCorrupt(nodetest.OfflineEnv(c.FS[0], 0), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed); err == nil {
+		log := nodetest.FilesOf(t, c.Disk(1), 1, ".log")[0]
+		nodetest.RewriteFile(t, c.Disk(1), log, func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
+		if lost, err := offline.DiscardCorrupt(nodetest.OfflineEnv(c.Disk(1), 0), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, nodetest.Confirmed); err == nil {
 			t.Errorf("DiscardCorrupt of a replicated partition = %+v, want an error", lost)
 		}
 	})
@@ -333,8 +333,8 @@ func TestAcceptLossAmongDuplicatesFrames(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		for _, sent := range [][]batch.Offset{{1, 1, 1}, {1, 3, 3, 1}} {
 			intact := &ledger{Cluster: nodetest.StartClusterWith(t, 3, ledgerConfig)}
-			intact.topic = intact.CreateOn("payments", nodetest.DedupByHeader(), 0)
-			n := intact.Nodes[intact.Leader(intact.topic, 0)]
+			intact.topic = intact.CreateOn("payments", nodetest.DedupByHeader(), 1)
+			n := intact.Node(intact.Leader(intact.topic, 0))
 			nodetest.MustSucceed(t, intact.send(n, 1, -1).Err)
 			p, _ := n.Partition(intact.topic.ID, 0)
 			_, err := p.DeleteRecords(t.Context(), 1)
@@ -346,14 +346,14 @@ func TestAcceptLossAmongDuplicatesFrames(t *testing.T) {
 				nodetest.MustSucceed(t, intact.send(n, record, producers[i]).Err)
 			}
 			intact.StopAll()
-			segment := nodetest.FilesOf(t, intact.FS[0], 1, ".log")[0]
-			for at := len(nodetest.Content(t, intact.FS[0], segment)) - 1; at >= 0; at -= 96 {
+			segment := nodetest.FilesOf(t, intact.Disk(1), 1, ".log")[0]
+			for at := len(nodetest.Content(t, intact.Disk(1), segment)) - 1; at >= 0; at -= 96 {
 				l := intact.fork()
-				nodetest.RewriteFile(t, l.FS[0], segment, func(b []byte) []byte { b[at] ^= 1; return b })
-				plan, err := l.acceptLoss(l.FS[0], 0)
+				nodetest.RewriteFile(t, l.Disk(1), segment, func(b []byte) []byte { b[at] ^= 1; return b })
+				plan, err := l.acceptLoss(l.Disk(1), 0)
 				nodetest.MustSucceed(t, err)
 				l.StartAll()
-				n = l.Nodes[l.Leader(l.topic, 0)]
+				n = l.Node(l.Leader(l.topic, 0))
 				p, _ = n.Partition(l.topic.ID, 0)
 				for i, record := range slices.Backward(sent) {
 					nodetest.MustSucceed(t, l.send(n, record, producers[i]).Err)

@@ -230,12 +230,12 @@ func TestDiscardWALOnlyOnTheOnlyNode(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := nodetest.StartClusterWith(t, count, nodetest.WithSmallWAL)
 			defer c.StopAll()
-			topic := c.Create(0, nodetest.NewTopic("payments", 1, int16(count)))
+			topic := c.Create(1, nodetest.NewTopic("payments", 1, int16(count)))
 			leader := c.Leader(topic, 0)
-			nodetest.FillAndTrim(t, c.Nodes[leader], topic, 5, 0)
+			nodetest.FillAndTrim(t, c.Node(leader), topic, 5, 0)
 			synctest.Wait()
 			c.Kill(leader)
-			fs := c.FS[leader]
+			fs := c.Disk(leader)
 			if err := wal.Remove(fs, nodetest.Config.Dir); err != nil {
 				t.Fatal(err)
 			}
@@ -244,14 +244,15 @@ func TestDiscardWALOnlyOnTheOnlyNode(t *testing.T) {
 			if !errors.Is(started, datadir.ErrCorrupt) || strings.Contains(started.Error(), repairadvice.ReplaceDisk) != (count > 1) {
 				t.Fatalf("%d nodes: start = %v", count, started)
 			}
-			_, err := offline.DiscardWAL(nodetest.OfflineEnv(fs, c.Boots[leader]), nodetest.Config.Dir, nodetest.ConfirmedWAL)
+			_, err := offline.DiscardWAL(nodetest.OfflineEnv(fs, c.Boot(leader)), nodetest.Config.Dir, nodetest.ConfirmedWAL)
 			if count == 1 {
 				if err = errors.Join(err, c.Start(leader)); err != nil {
 					t.Fatal(err)
 				}
 				return
 			}
-			_, recovered := c.RecoverMetadata(leader, int32((leader+1)%3+1), int32((leader+2)%3+1))
+			second, third := nodetest.OtherTwo(leader)
+			_, recovered := c.RecoverMetadata(leader, second, third)
 			if !errors.Is(err, datadir.ErrCorrupt) || !errors.Is(recovered, datadir.ErrCorrupt) || dataListing(t, fs) != before {
 				t.Errorf("DiscardWAL = %v, RecoverMetadata = %v, or files were changed", err, recovered)
 			}
@@ -264,8 +265,8 @@ func TestDiscardWALAfterClusterHasShrunk(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 1, nodetest.WithSmallWAL)
 		defer c.StopAll()
-		n, topic := c.Nodes[0], c.Create(0, nodetest.NewTopic("payments", 1, 1))
-		second := c.Launch(memfs.New(), node.Config{PeerAddress: "node2:9192", Join: c.Founders})
+		n, topic := c.Node(1), c.Create(1, nodetest.NewTopic("payments", 1, 1))
+		second := c.Launch(memfs.New(), node.Config{PeerAddress: "node2:9192", Join: c.Founders()})
 		second.WantNode(2)
 		second.Stop()
 		if err := n.Admin.ChangeNodeState(t.Context(), 2, "", metadata.NodeDecommissioning); err != nil {
@@ -275,22 +276,22 @@ func TestDiscardWALAfterClusterHasShrunk(t *testing.T) {
 		c.Leader(topic, 0)
 		nodetest.FillAndTrim(t, n, topic, 5, 0)
 		synctest.Wait()
-		c.Kill(0)
-		dir := nodetest.ReplayedDir(t, c.CopyOf(0), c.Boots[0])
+		c.Kill(1)
+		dir := nodetest.ReplayedDir(t, c.CopyOf(1), c.Boot(1))
 		nodetest.MustSucceed(t, errors.Join(dir.ReadIdentity(), dir.Close()))
 		if !dir.Identity.MultiNode() {
 			t.Fatal("the cluster has not grown")
 		}
-		if err := wal.Remove(c.FS[0], nodetest.Config.Dir); err != nil {
+		if err := wal.Remove(c.Disk(1), nodetest.Config.Dir); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := offline.DiscardWAL(nodetest.OfflineEnv(c.FS[0], c.Boots[0]), nodetest.Config.Dir, nodetest.ConfirmedWAL); err != nil {
+		if _, err := offline.DiscardWAL(nodetest.OfflineEnv(c.Disk(1), c.Boot(1)), nodetest.Config.Dir, nodetest.ConfirmedWAL); err != nil {
 			t.Fatal(err)
 		}
-		c.MustRestart(0)
+		c.MustRestart(1)
 		c.Leader(topic, 0)
 		nodetest.Eventually(t, "all records are served", func() bool {
-			_, offsets := nodetest.ReadAll(t, c.Nodes[0], topic)
+			_, offsets := nodetest.ReadAll(t, c.Node(1), topic)
 			return len(offsets) == 5
 		})
 	})

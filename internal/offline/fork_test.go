@@ -20,8 +20,8 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-func forkNode(c *nodetest.Cluster, i int, name string) (offline.ForkPlan, error) {
-	return offline.Fork(nodetest.OfflineEnv(c.FS[i], c.Boots[i]), nodetest.Config.Dir, name, func(offline.ForkPlan) error {
+func forkNode(c *nodetest.Cluster, id int32, name string) (offline.ForkPlan, error) {
+	return offline.Fork(nodetest.OfflineEnv(c.Disk(id), c.Boot(id)), nodetest.Config.Dir, name, func(offline.ForkPlan) error {
 		return nil
 	})
 }
@@ -31,8 +31,8 @@ func forkNode(c *nodetest.Cluster, i int, name string) (offline.ForkPlan, error)
 func TestForkRunsBesideTheOriginal(t *testing.T) {
 	t.Parallel()
 	nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
-		original := m.Nodes[0].ClusterID()
-		if _, err := forkNode(m.Cluster, 0, "drill"); !errors.Is(err, datadir.ErrInUse) {
+		original := m.Node(1).ClusterID()
+		if _, err := forkNode(m.Cluster, 1, "drill"); !errors.Is(err, datadir.ErrInUse) {
 			t.Errorf("Fork of a running node = %v, want ErrInUse", err)
 		}
 		m.StopAll()
@@ -41,26 +41,26 @@ func TestForkRunsBesideTheOriginal(t *testing.T) {
 		defer drill.StopAll()
 		m.StartAll()
 		var forked string
-		for _, i := range []int{0, 1, 2, 0} {
-			plan, err := forkNode(drill.Cluster, i, "drill")
+		for _, nodeID := range []int32{1, 2, 3, 1} {
+			plan, err := forkNode(drill.Cluster, nodeID, "drill")
 			if err != nil || plan.To == original || forked != "" && plan.To != forked {
-				t.Fatalf("Fork of node %d = %+v, %v, want the same new cluster for all", i+1, plan, err)
+				t.Fatalf("Fork of node %d = %+v, %v, want the same new cluster for all", nodeID, plan, err)
 			}
 			forked = plan.To
 		}
-		m.Stop(1) // a copy that was not forked could take its place
+		m.Stop(2) // a copy that was not forked could take its place
 		drill.Configure = func(cfg *node.Config) { cfg.ClusterID, cfg.Join = forked, cfg.Founders }
 		drill.StartAll()
 		drill.Write()
-		drill.Stop(2)
-		drill.ReturnEmpty(2)
-		drill.Stop(0)
+		drill.Stop(3)
+		drill.ReturnEmpty(3)
+		drill.Stop(1)
 		drill.Write()
 		nodetest.Advance(10 * time.Second)
-		m.Restart(1)
+		m.Restart(2)
 		m.Write()
 
-		n := drill.Nodes[2]
+		n := drill.Node(3)
 		chunk, err := n.ReadMetadata(t.Context(), adminapi.ReadMetadataArguments{})
 		if err != nil {
 			t.Fatal(err)
@@ -77,7 +77,7 @@ func TestForkRunsBesideTheOriginal(t *testing.T) {
 		if r, err := n.DescribeLog(t.Context(), adminapi.DescribeLogArguments{LogID: log}); err != nil || r.Deleted {
 			t.Errorf("a backup cannot read the fork: %+v, %v", r, err)
 		}
-		if found, err := offline.Inspect(nodetest.OfflineEnv(drill.FS[0], 0), nodetest.Config.Dir); err != nil || found.Cluster != forked || len(found.Problems) > 0 {
+		if found, err := offline.Inspect(nodetest.OfflineEnv(drill.Disk(1), 0), nodetest.Config.Dir); err != nil || found.Cluster != forked || len(found.Problems) > 0 {
 			t.Errorf("Inspect = %+v, %v, want cluster %s without problems", found, err, forked)
 		}
 	})
@@ -93,7 +93,7 @@ func TestForkOfOneDirectoryIsRecovered(t *testing.T) {
 		defer drill.StopAll()
 		m.StartAll()
 		recoverBesideTLS := func() error {
-			e := nodetest.OfflineEnv(drill.CopyOf(0), drill.Boots[0])
+			e := nodetest.OfflineEnv(drill.CopyOf(1), drill.Boot(1))
 			e.Dial = func(context.Context, string) (net.Conn, error) { return nil, transport.ErrTLSRequired }
 			_, err := offline.RecoverMetadata(t.Context(), e, nodetest.Config.Dir, []int32{2, 3}, func(offline.MetadataRecovery) error {
 				return nil
@@ -103,31 +103,31 @@ func TestForkOfOneDirectoryIsRecovered(t *testing.T) {
 		if err := recoverBesideTLS(); !errors.Is(err, metadata.ErrCannotRecover) {
 			t.Errorf("recovery of an unforked copy beside nodes with TLS = %v, want ErrCannotRecover", err)
 		}
-		if _, err := forkNode(drill.Cluster, 0, "drill"); err != nil {
+		if _, err := forkNode(drill.Cluster, 1, "drill"); err != nil {
 			t.Fatal(err)
 		}
 		nodetest.MustSucceed(t, recoverBesideTLS())
-		drill.FS[0] = drill.FS[0].(*memfs.FS).CrashClone(0, nil) // the fork is durable
-		drill.MustRecoverMetadata(0, 2, 3)
-		drill.Restart(0)
-		drill.RecoverOn(0, "payments forced on 1 from 1", 2, 3)
+		drill.SetDisk(1, drill.Disk(1).(*memfs.FS).CrashClone(0, nil)) // the fork is durable
+		drill.MustRecoverMetadata(1, 2, 3)
+		drill.Restart(1)
+		drill.RecoverOn(1, "payments forced on 1 from 1", 2, 3)
 		drill.Write()
 		nodetest.Advance(10 * time.Second)
 		m.Write()
 
 		// A client that learned the address of an original would go on with that cluster.
-		if brokers := drill.Nodes[0].Brokers(); len(brokers) != 1 || brokers[0].ID != 1 {
+		if brokers := drill.Node(1).Brokers(); len(brokers) != 1 || brokers[0].ID != 1 {
 			t.Errorf("brokers of the fork = %+v, want only node 1", brokers)
 		}
-		status, err := drill.Nodes[0].Admin.Status(t.Context(), adminapi.StatusArguments{})
+		status, err := drill.Node(1).Admin.Status(t.Context(), adminapi.StatusArguments{})
 		nodetest.MustSucceed(t, err)
 		if nodes := status.Nodes; nodes[0].Address == "" || nodes[1].Address != "" {
 			t.Errorf("nodes of the fork = %+v, want a client address only for node 1", nodes)
 		}
-		second := drill.Launch(memfs.New(), node.Config{PeerAddress: drill.Founders[1], Join: drill.Founders[:1], NodeID: 2})
+		second := drill.Launch(memfs.New(), node.Config{PeerAddress: drill.Address(2), Join: drill.Addresses(1), NodeID: 2})
 		second.WantNode(2)
 		second.Stop()
-		if brokers := drill.Nodes[0].Brokers(); len(brokers) != 2 || brokers[1].ID != 2 {
+		if brokers := drill.Node(1).Brokers(); len(brokers) != 2 || brokers[1].ID != 2 {
 			t.Errorf("brokers after node 2 has run in the fork = %+v, want nodes 1 and 2", brokers)
 		}
 	})

@@ -40,7 +40,6 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
-	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -101,7 +100,7 @@ func ledgerConfig(cfg *node.Config) {
 }
 
 // newLedger writes a ledger on the given nodes. before, if set, runs before each record.
-func newLedger(t *testing.T, kind ledgerKind, before func(*ledger, batch.Offset), places ...int) *ledger {
+func newLedger(t *testing.T, kind ledgerKind, before func(*ledger, batch.Offset), places ...int32) *ledger {
 	t.Helper()
 	l := &ledger{Cluster: nodetest.StartClusterWith(t, 3, ledgerConfig), ledgerKind: kind}
 	settings := map[string]string{"min.insync.replicas": "1"}
@@ -112,7 +111,7 @@ func newLedger(t *testing.T, kind ledgerKind, before func(*ledger, batch.Offset)
 		maps.Copy(settings, nodetest.CompactedSoon())
 	}
 	l.topic = l.CreateOn("payments", settings, places...)
-	n := l.Nodes[places[0]]
+	n := l.Node(places[0])
 	nodetest.Eventually(t, "a leader", func() bool { return l.leads(places[0]) })
 	p, _ := n.Partition(l.topic.ID, 0)
 	for offset := range batch.Offset(ledgerEnd) {
@@ -146,10 +145,10 @@ func newLedger(t *testing.T, kind ledgerKind, before func(*ledger, batch.Offset)
 }
 
 func (l *ledger) commitGroups() {
-	offsets, err := l.Nodes[0].InternalTopic(l.T.Context(), metadata.OffsetsTopic)
+	offsets, err := l.Node(1).InternalTopic(l.T.Context(), metadata.OffsetsTopic)
 	nodetest.MustSucceed(l.T, err)
 	for _, offset := range ledgerGroups {
-		nodetest.CommitOffset(l.T, l.Nodes[l.Leader(offsets, 0)], groupAt(offset), l.topic, 0, int64(offset))
+		nodetest.CommitOffset(l.T, l.Node(l.Leader(offsets, 0)), groupAt(offset), l.topic, 0, int64(offset))
 	}
 }
 
@@ -206,8 +205,8 @@ func (l *ledger) fork() *ledger {
 	other := *l
 	other.Cluster = nodetest.NewCluster(l.T, 3)
 	other.Configure = l.Configure
-	for i := range l.FS {
-		other.FS[i] = l.CopyOf(i)
+	for _, id := range l.IDs() {
+		other.SetDisk(id, l.CopyOf(id))
 	}
 	return &other
 }
@@ -230,17 +229,17 @@ func within(ranges []raftlog.OffsetRange, offset batch.Offset) bool {
 // wantOrdinary checks the partition that a command has left on the node from. It has lost only what
 // was named, can be backed up and moved to the node to, and both replicas deduplicate exactly the
 // records that remain. It stops the cluster.
-func (l *ledger) wantOrdinary(loss namedLoss, from, to int) {
+func (l *ledger) wantOrdinary(loss namedLoss, from, to int32) {
 	t := l.T
 	t.Helper()
 	defer l.StopAll()
 	t.Log(loss.what)
 	nodetest.Eventually(t, loss.what+": a leader", func() bool { return l.leads(from) })
 	want := slices.DeleteFunc(slices.Clone(l.served), func(o batch.Offset) bool { return within(loss.records, o) })
-	if got := l.read(l.Nodes[from]); !slices.Equal(got, want) {
+	if got := l.read(l.Node(from)); !slices.Equal(got, want) {
 		t.Fatalf("%s: the partition serves %v, want %v", loss.what, got, want)
 	}
-	p, _ := l.Nodes[from].Partition(l.topic.ID, 0)
+	p, _ := l.Node(from).Partition(l.topic.ID, 0)
 	status, groups := p.Status(), map[string]batch.Offset{}
 	// Only a lost end takes its counts with it, unless no snapshot is left.
 	if want := (keyrules.Counts{Stored: int64(status.HighWatermark)}); l.keyed && !loss.noProducers && status.KeyTotals != want {
@@ -262,11 +261,11 @@ func (l *ledger) wantOrdinary(loss namedLoss, from, to int) {
 	l.moveReplicas(loss.what, from, to)
 	l.wantSameState(loss.what, from, to)
 	l.moveReplicas(loss.what, to)
-	if got := l.read(l.Nodes[to]); !slices.Equal(got, want) {
+	if got := l.read(l.Node(to)); !slices.Equal(got, want) {
 		t.Fatalf("%s: the new replica serves %v, want %v", loss.what, got, want)
 	}
-	l.wantResendsStored(loss, l.Nodes[to])
-	l.wantTruthfulRetries(loss, l.Nodes[to], status.HighWatermark)
+	l.wantResendsStored(loss, l.Node(to))
+	l.wantTruthfulRetries(loss, l.Node(to), status.HighWatermark)
 }
 
 // wantTruthfulRetries retries a window of which a part may be lost. No retry is acknowledged with a
@@ -287,13 +286,13 @@ func (l *ledger) wantTruthfulRetries(loss namedLoss, n *nodetest.Node, end batch
 	}
 }
 
-func (l *ledger) moveReplicas(what string, places ...int) {
+func (l *ledger) moveReplicas(what string, places ...int32) {
 	l.T.Helper()
 	var nodes []int32
-	for _, i := range places {
-		nodes = append(nodes, l.Nodes[i].NodeID())
+	for _, nodeID := range places {
+		nodes = append(nodes, l.Node(nodeID).NodeID())
 	}
-	n, id := l.Nodes[places[0]], metadata.PartitionID{Topic: l.topic.ID}
+	n, id := l.Node(places[0]), metadata.PartitionID{Topic: l.topic.ID}
 	nodetest.Eventually(l.T, fmt.Sprint(what, ": a move to ", nodes), func() bool {
 		p, _ := n.Topics().Placement(id)
 		move := metadata.Move{PartitionID: id, Nodes: nodes, Revision: p.Revision, Pinned: true}
@@ -305,23 +304,23 @@ func (l *ledger) moveReplicas(what string, places ...int) {
 	})
 }
 
-func (l *ledger) leads(i int) bool {
-	p, open := l.Nodes[i].Partition(l.topic.ID, 0)
+func (l *ledger) leads(id int32) bool {
+	p, open := l.Node(id).Partition(l.topic.ID, 0)
 	return open && p.Status().Ready
 }
 
 // wantSameState writes a record after a pause, which makes the replicas compare their state.
-func (l *ledger) wantSameState(what string, places ...int) {
+func (l *ledger) wantSameState(what string, places ...int32) {
 	l.T.Helper()
 	nodetest.Advance(time.Minute)
-	nodetest.MustSucceed(l.T, l.send(l.Nodes[places[slices.IndexFunc(places, l.leads)]], ledgerProbe, -1).Err)
+	nodetest.MustSucceed(l.T, l.send(l.Node(places[slices.IndexFunc(places, l.leads)]), ledgerProbe, -1).Err)
 	nodetest.Advance(time.Second)
 	var states []string
-	for _, i := range places {
-		p, _ := l.Nodes[i].Partition(l.topic.ID, 0)
+	for _, id := range places {
+		p, _ := l.Node(id).Partition(l.topic.ID, 0)
 		s := p.Status()
 		if s.Diverged || s.ChecksumComparison.Offset != s.HighWatermark-1 {
-			l.T.Errorf("%s: the last comparison on node %d is %+v", what, i+1, s.ChecksumComparison)
+			l.T.Errorf("%s: the last comparison on node %d is %+v", what, id, s.ChecksumComparison)
 		}
 		states = append(states, fmt.Sprintf("%d producers, %d keys, %+v", s.Producers, s.KeysHeld, s.Compaction))
 	}
@@ -372,7 +371,8 @@ type ledgerSource struct {
 }
 
 func (s ledgerSource) node(id int32) *nodetest.Node {
-	return s.Nodes[slices.IndexFunc(s.Nodes, func(n *nodetest.Node) bool { return n != nil && (id == backup.AnyNode || n.NodeID() == id) })]
+	running := s.Running()
+	return running[slices.IndexFunc(running, func(n *nodetest.Node) bool { return id == backup.AnyNode || n.NodeID() == id })]
 }
 
 func (s ledgerSource) ReadMetadata(ctx context.Context, a adminapi.ReadMetadataArguments) (adminapi.Chunk, error) {
@@ -396,9 +396,9 @@ func (l *ledger) backUp(to vfs.FS) error {
 }
 
 // wantSound checks a stopped node as check-data does.
-func (l *ledger) wantSound(what string, i int) {
+func (l *ledger) wantSound(what string, id int32) {
 	l.T.Helper()
-	found, err := offline.Inspect(nodetest.OfflineEnv(l.FS[i], l.Boots[i]), nodetest.Config.Dir)
+	found, err := offline.Inspect(nodetest.OfflineEnv(l.Disk(id), l.Boot(id)), nodetest.Config.Dir)
 	nodetest.MustSucceed(l.T, err)
 	for _, g := range found.Groups {
 		if !g.Opens || g.Salvageable || len(g.Findings)+len(g.Unfinished) > 0 {
@@ -474,27 +474,27 @@ func TestAcceptLossLeavesOrdinaryPartition(t *testing.T) {
 	forEachLedgerKind(t, func(t *testing.T, kind ledgerKind) {
 		// Half of the kinds get membership entries and checksums, which a new snapshot must fit.
 		intact := newLedger(t, kind, func(l *ledger, offset batch.Offset) {
-			if replicas := map[batch.Offset][]int{30: {0, 1}, 33: {0}}[offset]; replicas != nil && kind.keyed != kind.compacted {
+			if replicas := map[batch.Offset][]int32{30: {1, 2}, 33: {1}}[offset]; replicas != nil && kind.keyed != kind.compacted {
 				l.moveReplicas("history", replicas...)
 			} else if offset == 32 {
 				nodetest.Advance(time.Minute)
 			}
-		}, 0)
+		}, 1)
 		intact.StopAll()
 		for _, fault := range ledgerFaults {
 			if !kind.has(fault.needs) {
 				continue
 			}
 			l := intact.fork()
-			fault.corrupt(t, l.FS[0])
-			plan, err := l.acceptLoss(l.FS[0], 0)
+			fault.corrupt(t, l.Disk(1))
+			plan, err := l.acceptLoss(l.Disk(1), 0)
 			if err != nil {
 				t.Errorf("%s: %v", fault.name, err)
 				continue
 			}
-			l.wantSound(fault.name, 0)
+			l.wantSound(fault.name, 1)
 			l.StartAll()
-			l.wantOrdinary(fault.named(plan), 0, 1)
+			l.wantOrdinary(fault.named(plan), 1, 2)
 		}
 	})
 }
@@ -502,38 +502,38 @@ func TestAcceptLossLeavesOrdinaryPartition(t *testing.T) {
 // A log without a snapshot at its start is reported, served, and repaired without a loss.
 func TestMissingFirstSnapshotIsReportedAndRepaired(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
-		l := newLedger(t, ledgerKind{keyed: true}, nil, 0)
+		l := newLedger(t, ledgerKind{keyed: true}, nil, 1)
 		defer l.StopAll()
-		p, _ := l.Nodes[0].Partition(l.topic.ID, 0)
+		p, _ := l.Node(1).Partition(l.topic.ID, 0)
 		_, err := p.DeleteRecords(t.Context(), ledgerClean)
 		nodetest.MustSucceed(t, err)
 		nodetest.Advance(time.Second)
-		l.served = l.read(l.Nodes[0])
-		l.Stop(0)
-		withoutStart(t, l.FS[0])
-		found, err := offline.Inspect(nodetest.OfflineEnv(l.FS[0], 0), nodetest.Config.Dir)
+		l.served = l.read(l.Node(1))
+		l.Stop(1)
+		withoutStart(t, l.Disk(1))
+		found, err := offline.Inspect(nodetest.OfflineEnv(l.Disk(1), 0), nodetest.Config.Dir)
 		nodetest.MustSucceed(t, err)
 		if !slices.ContainsFunc(found.Groups, func(g offline.GroupInspection) bool { return g.Opens && g.Salvageable && len(g.Findings) == 1 }) {
 			t.Errorf("Inspect = %+v, want one finding in a partition that opens", found.Groups)
 		}
-		l.Logs = make([]logtest.Buffer, 3)
-		nodetest.MustSucceed(t, l.Start(0))
-		if nodetest.Eventually(t, "a leader", func() bool { return l.leads(0) }); l.Logs[0].Count("oncemq accept-loss") != 1 {
-			t.Errorf("the log does not say once what to do:\n%s", &l.Logs[0])
+		l.CollectLogs()
+		nodetest.MustSucceed(t, l.Start(1))
+		if nodetest.Eventually(t, "a leader", func() bool { return l.leads(1) }); l.Log(1).Count("oncemq accept-loss") != 1 {
+			t.Errorf("the log does not say once what to do:\n%s", l.Log(1))
 		}
-		if got := l.read(l.Nodes[0]); !slices.Equal(got, l.served) {
+		if got := l.read(l.Node(1)); !slices.Equal(got, l.served) {
 			t.Errorf("the partition serves %v, want %v", got, l.served)
 		}
 		nodetest.Eventually(t, "the status names accept-loss", func() bool {
-			return repairadvice.ForPartition(l.topic, 0, l.Nodes[0].Leaders(), l.Nodes[0].Up) == repairadvice.AcceptLoss(l.topic.Name, 0, 1)
+			return repairadvice.ForPartition(l.topic, 0, l.Node(1).Leaders(), l.Node(1).Up) == repairadvice.AcceptLoss(l.topic.Name, 0, 1)
 		})
-		l.Stop(0)
-		plan, err := l.acceptLoss(l.FS[0], 0)
+		l.Stop(1)
+		plan, err := l.acceptLoss(l.Disk(1), 0)
 		if loss := plan.Partition.Loss; err != nil || loss.Records() > 0 || loss.Truncates || len(loss.Keys) > 0 {
 			t.Fatalf("DiscardCorrupt = %+v, %v, want no loss", loss, err)
 		}
-		nodetest.MustSucceed(t, l.Start(0))
-		l.wantOrdinary(namedLoss{what: "repaired"}, 0, 1)
+		nodetest.MustSucceed(t, l.Start(1))
+		l.wantOrdinary(namedLoss{what: "repaired"}, 1, 2)
 	})
 }
 
@@ -541,13 +541,13 @@ func TestMissingFirstSnapshotIsReportedAndRepaired(t *testing.T) {
 // and the same groups, and leaves the same files.
 func TestInterruptedAcceptLossNamesTheSameLoss(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
-		intact, rng := newLedger(t, ledgerKind{keyed: true, compacted: true}, nil, 0), mathrand.New(mathrand.NewPCG(1, 1))
+		intact, rng := newLedger(t, ledgerKind{keyed: true, compacted: true}, nil, 1), mathrand.New(mathrand.NewPCG(1, 1))
 		intact.StopAll()
 		for n, fault := range ledgerFaults {
 			l := intact.fork()
-			fault.corrupt(t, l.FS[0])
-			mem := l.FS[0].(*memfs.FS).CrashClone(100, rng) // makes all of it durable
-			l.FS[0] = mem
+			fault.corrupt(t, l.Disk(1))
+			mem := l.Disk(1).(*memfs.FS).CrashClone(100, rng) // makes all of it durable
+			l.SetDisk(1, mem)
 			var crashed [][2]*memfs.FS // by boot
 			plan, err := l.acceptLoss(errfs.Wrap(mem, nodetest.OnOp(func(op errfs.Op) {
 				if !slices.Contains([]errfs.Kind{errfs.OpRead, errfs.OpList, errfs.OpSize, errfs.OpOpen, errfs.OpClose}, op.Kind) {
@@ -559,14 +559,15 @@ func TestInterruptedAcceptLossNamesTheSameLoss(t *testing.T) {
 			for i := n % *nodetest.Stride; i < len(crashed); i += *nodetest.Stride {
 				for boot, fs := range crashed[i] {
 					what := fmt.Sprintf("%s, crash %d of %d, boot %d", fault.name, i, len(crashed), boot)
-					l.FS[0], l.Boots[0] = fs, byte(boot)
+					l.SetDisk(1, fs)
+					l.SetBoot(1, byte(boot))
 					again, err := l.acceptLoss(fs, byte(boot))
 					// Only the last step, which follows the report, leaves nothing to repeat.
 					finished := err != nil && strings.Contains(err.Error(), "not corrupt") && i >= len(crashed)-3
 					if got := fmt.Sprint(fault.named(again)); !finished && (err != nil || got != want) {
 						t.Fatalf("%s: the loss is %s, %v, want %s", what, got, err, want)
 					}
-					if l.wantSound(what, 0); l.derivedFiles() != files {
+					if l.wantSound(what, 1); l.derivedFiles() != files {
 						t.Fatalf("%s: the files are\n%s\nwant\n%s", what, l.derivedFiles(), files)
 					}
 				}
@@ -578,10 +579,10 @@ func TestInterruptedAcceptLossNamesTheSameLoss(t *testing.T) {
 // derivedFiles describes the snapshots, the prefix and the key runs of the replica on node 1.
 func (l *ledger) derivedFiles() string {
 	var text strings.Builder
-	for _, name := range nodetest.FilesOf(l.T, l.FS[0], 1, ".base") {
-		fmt.Fprintf(&text, "%s %08x\n", name, crc32.ChecksumIEEE(nodetest.Content(l.T, l.FS[0], name)))
+	for _, name := range nodetest.FilesOf(l.T, l.Disk(1), 1, ".base") {
+		fmt.Fprintf(&text, "%s %08x\n", name, crc32.ChecksumIEEE(nodetest.Content(l.T, l.Disk(1), name)))
 	}
-	found, err := offline.Inspect(nodetest.OfflineEnv(l.FS[0], l.Boots[0]), nodetest.Config.Dir)
+	found, err := offline.Inspect(nodetest.OfflineEnv(l.Disk(1), l.Boot(1)), nodetest.Config.Dir)
 	nodetest.MustSucceed(l.T, err)
 	p := found.Groups[slices.IndexFunc(found.Groups, func(g offline.GroupInspection) bool { return g.Group == 1 })]
 	fmt.Fprintf(&text, "offsets %d to %d, prefix %x, keys below %d:", p.LogStart, p.Next, p.PrefixDigest, p.Prefix.KeysEnd)
@@ -593,7 +594,7 @@ func (l *ledger) derivedFiles() string {
 
 func TestSkipCorruptLeavesOrdinaryPartition(t *testing.T) {
 	forEachLedgerKind(t, func(t *testing.T, kind ledgerKind) {
-		original, intact := newLedger(t, kind, nil, 0), memfs.New()
+		original, intact := newLedger(t, kind, nil, 1), memfs.New()
 		nodetest.MustSucceed(t, original.backUp(intact))
 		original.StopAll()
 		for _, fault := range []struct {
@@ -622,7 +623,7 @@ func TestSkipCorruptLeavesOrdinaryPartition(t *testing.T) {
 					return b
 				})
 			}
-			l.wantOrdinary(l.restore(copied, fmt.Sprint(fault.texts)), 0, 1)
+			l.wantOrdinary(l.restore(copied, fmt.Sprint(fault.texts)), 1, 2)
 		}
 	})
 }
@@ -630,9 +631,11 @@ func TestSkipCorruptLeavesOrdinaryPartition(t *testing.T) {
 // restore replaces the cluster with a restored node and one that joins it.
 func (l *ledger) restore(from vfs.FS, what string) namedLoss {
 	l.T.Helper()
-	l.FS, l.Nodes = []vfs.FS{memfs.New(), memfs.New()}, l.Nodes[:2]
+	l.ShrinkTo(2)
+	l.SetDisk(1, memfs.New())
+	l.SetDisk(2, memfs.New())
 	r, err := backup.Restore(l.T.Context(), backup.RestoreOptions{
-		BackupFS: from, Dir: "backup", FS: l.FS[0], Data: nodetest.Config.Dir, SkipCorrupt: true, Random: rand.Reader, Progress: &backup.Progress{},
+		BackupFS: from, Dir: "backup", FS: l.Disk(1), Data: nodetest.Config.Dir, SkipCorrupt: true, Random: rand.Reader, Progress: &backup.Progress{},
 	})
 	nodetest.MustSucceed(l.T, err)
 	ranges := func(skipped []backup.SkippedRecords) (ranges []raftlog.OffsetRange) {
@@ -641,21 +644,21 @@ func (l *ledger) restore(from vfs.FS, what string) namedLoss {
 		}
 		return ranges
 	}
-	l.wantSound(what, 0)
+	l.wantSound(what, 1)
 	l.Configure = func(cfg *node.Config) {
 		ledgerConfig(cfg)
-		if cfg.Founders = nil; cfg.PeerAddress != l.Founders[0] {
-			cfg.Join = l.Founders[:1]
-		}
-	}
-	nodetest.MustSucceed(l.T, l.Start(0))
-	loss := namedLoss{what: what, records: ranges(r.Skipped), keys: ranges(r.ForgottenKeys), groups: map[string]batch.Offset{}}
-	for _, offset := range ledgerGroups {
-		if now := batch.Offset(committedOffsets(l.T, l.Nodes[0], "payments", groupAt(offset))[0]); now != offset {
-			loss.groups[groupAt(offset)] = now
+		if cfg.Founders = nil; cfg.PeerAddress != l.Address(1) {
+			cfg.Join = l.Addresses(1)
 		}
 	}
 	nodetest.MustSucceed(l.T, l.Start(1))
+	loss := namedLoss{what: what, records: ranges(r.Skipped), keys: ranges(r.ForgottenKeys), groups: map[string]batch.Offset{}}
+	for _, offset := range ledgerGroups {
+		if now := batch.Offset(committedOffsets(l.T, l.Node(1), "payments", groupAt(offset))[0]); now != offset {
+			loss.groups[groupAt(offset)] = now
+		}
+	}
+	nodetest.MustSucceed(l.T, l.Start(2))
 	return loss
 }
 
@@ -664,9 +667,9 @@ func TestRecoverLeavesOrdinaryPartition(t *testing.T) {
 	forEachLedgerKind(t, func(t *testing.T, kind ledgerKind) {
 		intact := newLedger(t, kind, func(l *ledger, offset batch.Offset) {
 			if offset == ledgerEnd-4 {
-				l.Stop(2)
+				l.Stop(3)
 			}
-		}, 0, 1, 2)
+		}, 1, 2, 3)
 		intact.StopAll()
 		for _, fault := range []ledgerFault{
 			{name: "no corruption", corrupt: func(*testing.T, vfs.FS) {}},
@@ -677,11 +680,11 @@ func TestRecoverLeavesOrdinaryPartition(t *testing.T) {
 				continue
 			}
 			l := intact.fork()
-			fault.corrupt(t, l.FS[2])
-			_, err := l.RecoverMetadata(2, 1, 2)
+			fault.corrupt(t, l.Disk(3))
+			_, err := l.RecoverMetadata(3, 1, 2)
 			nodetest.MustSucceed(t, err)
-			nodetest.MustSucceed(t, l.Start(2))
-			r, err := l.Nodes[2].Admin.Recover(t.Context(), nodetest.Lose(1, 2))
+			nodetest.MustSucceed(t, l.Start(3))
+			r, err := l.Node(3).Admin.Recover(t.Context(), nodetest.Lose(1, 2))
 			nodetest.MustSucceed(t, err)
 			row := r.Partitions[slices.IndexFunc(r.Partitions, func(p adminapi.RecoveredPartition) bool { return p.Topic == "payments" })]
 			loss := namedLoss{what: fault.name, groups: map[string]batch.Offset{}}
@@ -696,9 +699,9 @@ func TestRecoverLeavesOrdinaryPartition(t *testing.T) {
 				loss.groups[g.Group] = batch.Offset(g.NextOffset)
 			}
 			l.Leader(l.topic, 0)
-			l.FS[0] = memfs.New()
-			nodetest.MustSucceed(t, l.Start(0))
-			l.wantOrdinary(loss, 2, 0)
+			l.SetDisk(1, memfs.New())
+			nodetest.MustSucceed(t, l.Start(1))
+			l.wantOrdinary(loss, 3, 1)
 		}
 	})
 }
@@ -713,22 +716,22 @@ func TestInterruptedAcceptLossOnKeptSurvivor(t *testing.T) {
 			m.AwaitSettled(2, 3)
 			topic := m.Topic()
 			m.StopAll()
-			nodetest.CorruptBatch(t, m.FS[1], topic, 1)
-			nodetest.CorruptBatch(t, m.FS[2], topic, 1)
-			m.MustRestart(0, 1, 2)
-			r, err := m.Nodes[0].Admin.Recover(t.Context(), adminapi.RecoverArguments{Keep: []adminapi.KeptReplica{{Topic: "payments", Node: 2}}})
+			nodetest.CorruptBatch(t, m.Disk(2), topic, 1)
+			nodetest.CorruptBatch(t, m.Disk(3), topic, 1)
+			m.MustRestart(1, 2, 3)
+			r, err := m.Node(1).Admin.Recover(t.Context(), adminapi.RecoverArguments{Keep: []adminapi.KeptReplica{{Topic: "payments", Node: 2}}})
 			if err != nil || r.Count != 1 {
 				t.Fatalf("round %d: Recover = %+v, %v, want one partition", round, r, err)
 			}
-			m.Stop(1)
+			m.Stop(2)
 			errBroken := errors.New("broken pipe")
-			_, err = offline.DiscardCorrupt(nodetest.OfflineEnv(m.FS[1], m.Boots[1]), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, func(offline.DiscardPlan) error {
+			_, err = offline.DiscardCorrupt(nodetest.OfflineEnv(m.Disk(2), m.Boot(2)), nodetest.Config.Dir, "payments", 0, nodetest.Confirmed, func(offline.DiscardPlan) error {
 				return errBroken
 			})
 			if !errors.Is(err, errBroken) {
 				t.Fatalf("round %d: DiscardCorrupt = %v, want the error of the report", round, err)
 			}
-			m.Restart(1)
+			m.Restart(2)
 			m.WantFollowed(r.Partitions[0].Remedy, "accept-loss")
 			m.Written = 1
 		}
@@ -757,15 +760,16 @@ func TestDiscardWALMakesTermsJump(t *testing.T) {
 // The replay that replaces snapshots offline gives the bytes that the replicas write.
 func TestOfflineReplayMatchesTheReplicas(t *testing.T) {
 	nodetest.InBubble(t, func(t *testing.T) {
-		l := newLedger(t, ledgerKind{keyed: true}, nil, 0)
+		l := newLedger(t, ledgerKind{keyed: true}, nil, 1)
 		defer l.StopAll()
 		set := metadata.Settings{"message.timestamp.type": "LogAppendTime", "dedup.window.ms": "60000", "dedup.window.min.ms": "60000"}
-		nodetest.MustSucceed(t, l.Nodes[0].AlterTopic(t.Context(), l.topic, metadata.Change{Set: set}))
-		l.moveReplicas("two replicas", 0, 1)
-		l.Stop(0)
-		nodetest.MustSucceed(t, l.Start(0))
-		nodetest.Eventually(t, "a leader", func() bool { return l.leads(0) || l.leads(1) })
-		n := l.Nodes[slices.IndexFunc([]int{0, 1}, l.leads)]
+		nodetest.MustSucceed(t, l.Node(1).AlterTopic(t.Context(), l.topic, metadata.Change{Set: set}))
+		l.moveReplicas("two replicas", 1, 2)
+		l.Stop(1)
+		nodetest.MustSucceed(t, l.Start(1))
+		nodetest.Eventually(t, "a leader", func() bool { return l.leads(1) || l.leads(2) })
+		both := []int32{1, 2}
+		n := l.Node(both[slices.IndexFunc(both, l.leads)])
 		for i := range batch.Offset(100) { // duplicates at first, and then more producers than a partition keeps
 			if nodetest.MustSucceed(t, l.send(n, 2*i+1, nodetest.ProducerID(t, n)).Err); i == 40 {
 				nodetest.Advance(16 * time.Minute)
@@ -773,10 +777,10 @@ func TestOfflineReplayMatchesTheReplicas(t *testing.T) {
 		}
 		nodetest.Advance(time.Second)
 		l.StopAll()
-		segment := nodetest.FilesOf(t, l.FS[0], 1, ".log")[0]
-		header, _, err := seglog.ReadHeader(l.FS[0], segment)
+		segment := nodetest.FilesOf(t, l.Disk(1), 1, ".log")[0]
+		header, _, err := seglog.ReadHeader(l.Disk(1), segment)
 		nodetest.MustSucceed(t, err)
-		cfg := seglog.Config{FS: l.FS[0], Dir: filepath.Dir(segment), Identity: header.Identity}
+		cfg := seglog.Config{FS: l.Disk(1), Dir: filepath.Dir(segment), Identity: header.Identity}
 
 		snapshots := map[seglog.Index]snapshot.Snapshot{}
 		for _, name := range nodetest.FilesOf(t, cfg.FS, 1, ".base") {

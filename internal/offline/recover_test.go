@@ -23,7 +23,7 @@ import (
 func wantOneMetadataGroup(m *nodetest.MovingPartition, recovered int32) {
 	m.T.Helper()
 	var ids []batch.ProducerID
-	for _, n := range m.Nodes[:2] {
+	for _, n := range m.Nodes(1, 2) {
 		if quorum, _ := n.Topics().Placement(metadata.MetadataGroup); quorum.Forced.Replica.Node() != recovered {
 			m.T.Errorf("node %d follows the recovery of replica %x, want node %d", n.NodeID(), quorum.Forced.Replica, recovered)
 		}
@@ -32,7 +32,7 @@ func wantOneMetadataGroup(m *nodetest.MovingPartition, recovered int32) {
 	if ids[0] == ids[1] {
 		m.T.Fatalf("both nodes have issued producer ID %x", ids[0])
 	}
-	m.RecoverOn(0, "", 3, 4, 5)
+	m.RecoverOn(1, "", 3, 4, 5)
 	m.Write()
 }
 
@@ -41,27 +41,27 @@ func wantOneMetadataGroup(m *nodetest.MovingPartition, recovered int32) {
 func TestRecoveryOnTwoSurvivorsLeavesOneMetadataGroup(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
-		first       int
+		first       int32
 		secondNewer bool
-	}{{0, false}, {1, false}, {0, true}} {
+	}{{1, false}, {2, false}, {1, true}} {
 		t.Run(fmt.Sprintf("%+v", tc), func(t *testing.T) {
 			nodetest.WithFiveNodes(t, []int32{1, 2, 3}, func(m *nodetest.MovingPartition) {
 				winner := int32(1)
 				if tc.secondNewer {
-					m.Stop(0)
-					m.Create(1, node.NewTopic{Name: "later", Assignment: [][]int32{{2}}})
+					m.Stop(1)
+					m.Create(2, node.NewTopic{Name: "later", Assignment: [][]int32{{2}}})
 					winner = 2
 				}
 				nodetest.Advance(time.Second)
 				m.StopAll()
-				m.MustRecoverMetadata(0, 3, 4, 5)
 				m.MustRecoverMetadata(1, 3, 4, 5)
+				m.MustRecoverMetadata(2, 3, 4, 5)
 				first := m.LaunchFounder(tc.first)
 				if first.EndsWithin(20 * time.Second) {
-					m.T.Errorf("node %d has started without the other survivor: %v", tc.first+1, first.Err)
+					m.T.Errorf("node %d has started without the other survivor: %v", tc.first, first.Err)
 				}
-				m.Restart(1 - tc.first)
-				m.Set(tc.first, first.WantNode(int32(tc.first)+1))
+				m.Restart(nodetest.ThirdNode(tc.first, 3))
+				m.Set(tc.first, first.WantNode(tc.first))
 				wantOneMetadataGroup(m, winner)
 			})
 		})
@@ -73,9 +73,9 @@ func TestLateRecoveryOfSecondSurvivorIsCanceled(t *testing.T) {
 	t.Parallel()
 	nodetest.WithFiveNodes(t, []int32{1, 2, 3}, func(m *nodetest.MovingPartition) {
 		m.StopAll()
-		m.ForceMetadata(1, 3, 4, 5)
-		m.MustRecoverMetadata(0, 3, 4, 5)
-		m.MustRestart(0, 1)
+		m.ForceMetadata(2, 3, 4, 5)
+		m.MustRecoverMetadata(1, 3, 4, 5)
+		m.MustRestart(1, 2)
 		wantOneMetadataGroup(m, 2)
 	})
 }
@@ -87,16 +87,18 @@ func TestRecoveryOrderWaitsForSpaceAtEveryStep(t *testing.T) {
 	nodetest.WithFiveNodes(t, []int32{1, 2, 3}, func(m *nodetest.MovingPartition) {
 		nodetest.Advance(time.Second)
 		m.StopAll()
-		m.MustRecoverMetadata(0, 3, 4, 5)
-		ordered, other, written := m.FS[0].(*memfs.FS), m.FS[1].(*memfs.FS), m.Written
+		m.MustRecoverMetadata(1, 3, 4, 5)
+		ordered, other, written := m.Disk(1).(*memfs.FS), m.Disk(2).(*memfs.FS), m.Written
 		for i, pending := int64(0), true; pending; i++ {
 			disk := nodetest.FillsUpAfter(i)
-			m.FS[0], m.FS[1], m.Written = errfs.Wrap(ordered.KillClone(), disk), other.KillClone(), written
-			started := m.StartUnlessCorrupt(0, 1)
+			m.SetDisk(1, errfs.Wrap(ordered.KillClone(), disk))
+			m.SetDisk(2, other.KillClone())
+			m.Written = written
+			started := m.StartUnlessCorrupt(1, 2)
 			nodetest.Advance(time.Until(disk.Until) - time.Millisecond)
-			names, _ := m.FS[0].List(nodetest.Config.Dir)
+			names, _ := m.Disk(1).List(nodetest.Config.Dir)
 			pending = slices.Contains(names, nodetest.OrderName)
-			if started(); m.Nodes[0] == nil || !disk.WasFull() {
+			if started(); m.Node(1) == nil || !disk.WasFull() {
 				m.T.Fatalf("full after %d operations: node 1 has not waited for space", i)
 			}
 			nodetest.Advance(3 * diskspace.MinFullDuration)
@@ -112,28 +114,28 @@ func TestRecoveryOrderIsCanceledOrReplaced(t *testing.T) {
 	t.Parallel()
 	nodetest.WithFiveNodes(t, []int32{1, 2, 3}, func(m *nodetest.MovingPartition) {
 		m.StopAll()
-		m.MustRecoverMetadata(0, 3, 4, 5)
-		m.MustRestart(0, 2, 3)
-		m.MustRestart(1, 4)
+		m.MustRecoverMetadata(1, 3, 4, 5)
+		m.MustRestart(1, 3, 4)
+		m.MustRestart(2, 5)
 
-		m.Stop(0)
-		m.Create(1, node.NewTopic{Name: "later", Assignment: [][]int32{{2}}})
+		m.Stop(1)
+		m.Create(2, node.NewTopic{Name: "later", Assignment: [][]int32{{2}}})
 		m.StopAll()
-		m.MustRecoverMetadata(0, 3, 4, 5)
-		older, newer := m.LaunchFounder(0), m.LaunchFounder(1)
+		m.MustRecoverMetadata(1, 3, 4, 5)
+		older, newer := m.LaunchFounder(1), m.LaunchFounder(2)
 		defer older.Stop()
 		older.WantWaiting("majority")
 		newer.Stop()
 		older.Stop()
 
-		m.MustRecoverMetadata(1, 3, 4, 5)
-		alone := m.LaunchFounder(1)
+		m.MustRecoverMetadata(2, 3, 4, 5)
+		alone := m.LaunchFounder(2)
 		defer alone.Stop()
 		alone.WantWaiting("oncemq cluster recover --data " + nodetest.Config.Dir + " --lost 1,3,4,5 --execute")
 		alone.Stop()
-		m.MustRecoverMetadata(1, 1, 3, 4, 5)
-		m.Restart(1)
-		m.AwaitTopic(1, "later")
+		m.MustRecoverMetadata(2, 1, 3, 4, 5)
+		m.Restart(2)
+		m.AwaitTopic(2, "later")
 	})
 }
 
@@ -144,21 +146,21 @@ func TestRecoveryReusesNoReplicaID(t *testing.T) {
 	for _, finished := range []bool{false, true} {
 		nodetest.WithMovingPartition(t, []int32{1, 2, 3}, func(t *testing.T, m *nodetest.MovingPartition) {
 			m.StopAll()
-			m.MustRecoverMetadata(0, 2, 3)
-			m.Restart(0)
+			m.MustRecoverMetadata(1, 2, 3)
+			m.Restart(1)
 			lost := []int32{2, 3}
 			if finished {
-				m.RecoverOn(0, "payments forced on 1 from 1", lost...)
+				m.RecoverOn(1, "payments forced on 1 from 1", lost...)
 				lost = nil
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			if _, err := m.Nodes[0].CreateTopic(ctx, node.NewTopic{Name: "late", Assignment: [][]int32{{1, 2, 3}}}, false); err == nil {
+			if _, err := m.Node(1).CreateTopic(ctx, node.NewTopic{Name: "late", Assignment: [][]int32{{1, 2, 3}}}, false); err == nil {
 				t.Fatal("a topic without a majority has a leader")
 			}
-			topic := m.AwaitTopic(0, "late")
-			m.ID, m.Written, m.Producer = metadata.PartitionID{Topic: topic.ID}, 0, nodetest.ProducerID(t, m.Nodes[0])
-			if _, err := m.Nodes[0].Admin.Recover(t.Context(), nodetest.Lose(lost...)); err != nil {
+			topic := m.AwaitTopic(1, "late")
+			m.ID, m.Written, m.Producer = metadata.PartitionID{Topic: topic.ID}, 0, nodetest.ProducerID(t, m.Node(1))
+			if _, err := m.Node(1).Admin.Recover(t.Context(), nodetest.Lose(lost...)); err != nil {
 				t.Fatal(err)
 			}
 			m.Write()
@@ -168,11 +170,12 @@ func TestRecoveryReusesNoReplicaID(t *testing.T) {
 					t.Errorf("replica %x is assigned again after the partition went on without it", id)
 				}
 			}
-			m.FS[1], m.FS[2] = memfs.New(), memfs.New()
-			m.MustRestart(1, 2)
-			m.Stop(0)
+			m.SetDisk(2, memfs.New())
+			m.SetDisk(3, memfs.New())
+			m.MustRestart(2, 3)
+			m.Stop(1)
 			nodetest.Advance(5 * time.Second)
-			m.Restart(0)
+			m.Restart(1)
 			m.Write()
 		})
 	}
