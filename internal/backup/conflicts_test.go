@@ -35,7 +35,7 @@ func TestBackupHasEveryConflict(t *testing.T) {
 
 	restored, _ := startRestored(t, disk)
 	noError(t, errors.Join(send(restored, "conflict"), send(restored, "after the restore")))
-	p, _ := restored.Node().Partition(restored.Node().Topics().DeadLetters().ID, deadletter.PartitionOf(metadata.ID(created.ID)))
+	p, _ := restored.Node().Partition(restored.Node().Topics().ConflictsTopic().ID, deadletter.ConflictsPartition(metadata.ID(created.ID)))
 	if got, want := int64(p.Status().HighWatermark), conflicts.Load()+1; got != want {
 		t.Errorf("conflicts = %d, want %d", got, want)
 	}

@@ -26,10 +26,10 @@ func FuzzConflictCalls(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		synctest.Test(t, func(t *testing.T) {
 			c := startConflictCluster(t)
-			index := deadletter.PartitionOf(c.create("t", "partition"))
+			index := deadletter.ConflictsPartition(c.create("t", "partition"))
 			c.want("produce", c.produce("t", payment(0, "k", "1"), payment(0, "k", "2")), nil)
 			n := c.brokers[0].Node()
-			leader := n.Leadership(n.Topics().DeadLetters(), index).Leader
+			leader := n.Leadership(n.Topics().ConflictsTopic(), index).Leader
 			sender := c.brokers[int(leader)%len(c.brokers)].Node()
 			_, _ = sender.Call(t.Context(), leader, peercall.DeadLetters, data) // it may be valid
 			_, err := sender.Call(t.Context(), leader, peercall.DeadLetters, chunk(index, len(data), data))

@@ -26,7 +26,7 @@ func TestConflictsOfEachCodecAndSize(t *testing.T) {
 			time.Sleep(time.Millisecond) // for distinct log append times
 		}
 		large := payment(0, "k", "")
-		large.Value = make([]byte, metadata.DeadLetterBytesMax)
+		large.Value = make([]byte, metadata.ConflictBytesMax)
 		err := c.produce("t", payment(0, "k", "small"), large)
 		c.want("too large a conflict", err, kerr.MessageTooLarge)
 

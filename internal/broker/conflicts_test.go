@@ -32,7 +32,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 )
 
-const conflictTopic = metadata.DeadLetterTopic
+const conflictTopic = metadata.ConflictsTopic
 
 // conflictClient is a client of three nodes in virtual time.
 type conflictClient struct {
@@ -204,7 +204,7 @@ func TestConflictsBelongToOneTopicID(t *testing.T) {
 		c.want("delete", c.delete("t"), nil)
 		_, err := c.page(adminapi.ConflictsArguments{Topic: "t"})
 		c.want("deleted topic", err, kerr.UnknownTopicOrPartition)
-		if r := c.consume("User:admin", conflictTopic).Records()[0]; r.Headers[0].Key == posing.Key || r.Partition != deadletter.PartitionOf(next) {
+		if r := c.consume("User:admin", conflictTopic).Records()[0]; r.Headers[0].Key == posing.Key || r.Partition != deadletter.ConflictsPartition(next) {
 			t.Errorf("stored conflict = %+v, want the producer's header under another name", r)
 		}
 
@@ -214,7 +214,7 @@ func TestConflictsBelongToOneTopicID(t *testing.T) {
 		c.want("produce", c.as("User:admin").produce("t", payment(0, "k", "1"), payment(0, "k", "2")), nil)
 		c.wantConflicts("t", "2")
 
-		c.stop(int(n.Leadership(n.Topics().DeadLetters(), deadletter.PartitionOf(next)).Leader))
+		c.stop(int(n.Leadership(n.Topics().ConflictsTopic(), deadletter.ConflictsPartition(next)).Leader))
 		c.wantConflicts("t", "2")
 	})
 }
@@ -239,7 +239,7 @@ func TestNoACLOpensTheConflictTopic(t *testing.T) {
 		c := startConflictCluster(t)
 		c.enforce()
 		app, denied := c.as("User:app"), c.as("User:denied")
-		index := deadletter.PartitionOf(app.create("t", "topic"))
+		index := deadletter.ConflictsPartition(app.create("t", "topic"))
 		app.want("produce", app.produce("t", payment(0, "k", "1"), payment(0, "k", "2")), nil)
 		app.wantConflicts("t", "2")
 		_, err := denied.page(adminapi.ConflictsArguments{Topic: "t"})
@@ -302,7 +302,7 @@ func TestChangesOfTheConflictTopic(t *testing.T) {
 			c.want("alter retention.ms", c.alter(conflictTopic, "retention.ms", retention), nil)
 			_, err := reset()
 			c.want("reset", errors.Join(err, c.brokers[0].Node().Refresh(ctx)), nil)
-			if got, _ := c.brokers[0].Node().Topics().ByName(conflictTopic); !maps.Equal(got.Settings, metadata.DeadLetterSettings()) {
+			if got, _ := c.brokers[0].Node().Topics().ByName(conflictTopic); !maps.Equal(got.Settings, metadata.ConflictsSettings()) {
 				t.Errorf("settings after a reset = %v, want the initial ones", got.Settings)
 			}
 		}

@@ -42,7 +42,7 @@ func TestAlterConfigsKeepsKeysAndConflicts(t *testing.T) {
 		if end := ends["payments"][0].Offset; end != count {
 			t.Errorf("log end offset = %d after %d payments were sent twice, want %[2]d", end, count)
 		}
-		if got := c.brokers[0].Node().Topics().DeadLetters().Settings["retention.ms"]; got != "-1" {
+		if got := c.brokers[0].Node().Topics().ConflictsTopic().Settings["retention.ms"]; got != "-1" {
 			t.Errorf("retention.ms of the conflicts = %q, want -1", got)
 		}
 	})

@@ -22,10 +22,10 @@ import (
 func TestRequestPercentageChargesTheSearchForConflicts(t *testing.T) {
 	runWithQuota(t, server.Config{}, quota.RequestTime, 10, func(t *testing.T, s quotaServer, c *kafkatest.Client) {
 		s.Node.Mu.Lock()
-		s.Node.PlaceTopic(metadata.DeadLetterTopic, slices.Repeat([][]int32{{fakenode.ID}}, deadletter.Partitions), metadata.DeadLetterSettings())
+		s.Node.PlaceTopic(metadata.ConflictsTopic, slices.Repeat([][]int32{{fakenode.ID}}, deadletter.ConflictsPartitions), metadata.ConflictsSettings())
 		s.Node.Mu.Unlock()
 		topic, _ := s.Node.Topics().ByName("t")
-		conflicts := s.Node.At(metadata.DeadLetterTopic, deadletter.PartitionOf(topic.ID))
+		conflicts := s.Node.At(metadata.ConflictsTopic, deadletter.ConflictsPartition(topic.ID))
 		conflicts.SetStatus(func(s *partition.Status) { s.HighWatermark, s.NextOffset = 1, 1 })
 		conflicts.OnRead = func() { elapse(150*time.Millisecond - quota.RequestOverhead) }
 		req := &wire.AdminRequest{Operation: string(adminapi.ReadConflicts), TimeoutMillis: 5000, Arguments: []byte(`{"topic":"t","limit":1,"max_bytes":1}`)}

@@ -23,8 +23,8 @@ var turnsOnKeys = regexp.MustCompile(`(?m)` +
 
 // otherKeyConfigs has the files that have a reason for other settings.
 var otherKeyConfigs = map[string]string{
-	"internal/cluster/metadata/deadletters.go": "the dead letters' topic cannot have dead letters",
-	"internal/tools/verify/load.go":            "it checks partition scope, and sends no conflicts",
+	"internal/cluster/metadata/conflicts.go": "the dead letters' topic cannot have dead letters",
+	"internal/tools/verify/load.go":          "it checks partition scope, and sends no conflicts",
 }
 
 // With dedup.by=header alone, a conflicting record is acknowledged and lost. So whatever turns keys

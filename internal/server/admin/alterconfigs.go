@@ -167,8 +167,8 @@ func (a *alteration) protectInternalTopics(view *metadata.View) {
 	var err error
 	if topic := a.target.topic; topic != nil && topic.Traits().Protect != nil {
 		a.change, err = topic.Traits().Protect(a.change)
-	} else if a.change.Set.NeedDeadLetters() {
-		err = view.CheckDeadLetterName()
+	} else if a.change.Set.NeedConflictsTopic() {
+		err = view.CheckConflictsName()
 	}
 	if err != nil {
 		a.reject(errcode.InvalidConfig, err)

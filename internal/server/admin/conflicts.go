@@ -18,7 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-const msgNoConflictLeader = "the partition of " + metadata.DeadLetterTopic + " with the topic's conflicts has no leader"
+const msgNoConflictLeader = "the partition of " + metadata.ConflictsTopic + " with the topic's conflicts has no leader"
 
 // readConflicts handles adminapi.ReadConflicts. Unlike the operations in the table, it needs a right
 // on a topic and none on the cluster.
@@ -36,7 +36,7 @@ func (h *Handler) readConflicts(ctx context.Context, c *request.Call, encoded []
 	action := wire.KeyAdmin.String() + " " + string(adminapi.ReadConflicts)
 	find := h.Resolver(ctx, request.Access{Session: c.Session, Action: action, Rule: request.Rule{Topics: acl.Read}})
 	topic := find.ByName(a.Topic)
-	switch conflictTopic := find.View.DeadLetters(); {
+	switch conflictTopic := find.View.ConflictsTopic(); {
 	case find.Denied || find.Unconfirmed:
 		code, text := topicDenial(&find.Guard)
 		return h.replyAdmin(c, code, text, nil)
@@ -50,7 +50,7 @@ func (h *Handler) readConflicts(ctx context.Context, c *request.Call, encoded []
 }
 
 func (h *Handler) scanConflicts(ctx context.Context, c *request.Call, conflictTopic, topic *metadata.Topic, a adminapi.ConflictsArguments) error {
-	index := deadletter.PartitionOf(topic.ID)
+	index := deadletter.ConflictsPartition(topic.ID)
 	if leader := h.Node.Leadership(conflictTopic, index).Leader; leader > 0 && leader != h.Node.NodeID() {
 		return h.replyConflicts(c, adminapi.ConflictPage{Redirect: leader})
 	}
@@ -65,7 +65,7 @@ func (h *Handler) scanConflicts(ctx context.Context, c *request.Call, conflictTo
 	release = sync.OnceFunc(release)
 	defer release()
 	work := c.Meter.StartWork()
-	page, err := deadletter.ReadPage(log, topic.ID, a)
+	page, err := deadletter.ReadConflicts(log, topic.ID, a)
 	if !page.More {
 		page.Incomplete = h.whyIncomplete(topic, log, a)
 	}

@@ -24,14 +24,14 @@ import (
 func TestPagesThatWaitForMemoryDoNotDelayOtherScans(t *testing.T) {
 	const large = 64 << 10
 	node := fakenode.TwoPartitions()
-	node.PlaceTopic(metadata.DeadLetterTopic, slices.Repeat([][]int32{{fakenode.ID}}, deadletter.Partitions), metadata.DeadLetterSettings())
+	node.PlaceTopic(metadata.ConflictsTopic, slices.Repeat([][]int32{{fakenode.ID}}, deadletter.ConflictsPartitions), metadata.ConflictsSettings())
 	topic, _ := node.Topics().ByName("t")
 	id := base64.RawURLEncoding.AppendEncode(nil, topic.ID[:])
 	conflict := record.AppendWithHeaders(make([]byte, batch.HeaderSize), 0, nil, make([]byte, large), func(yield func(name, value []byte) bool) {
 		yield([]byte("oncemq.conflict.topic.id"), id)
 	})
 	batch.PutHeader(conflict, 1, 0)
-	node.At(metadata.DeadLetterTopic, deadletter.PartitionOf(topic.ID)).Append(conflict)
+	node.At(metadata.ConflictsTopic, deadletter.ConflictsPartition(topic.ID)).Append(conflict)
 	read := func(bytes int) *wire.AdminRequest {
 		arguments := fmt.Appendf(nil, `{"topic":"t","limit":1,"max_bytes":%d}`, bytes)
 		return &wire.AdminRequest{Operation: string(adminapi.ReadConflicts), TimeoutMillis: 100, Arguments: arguments}

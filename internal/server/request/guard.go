@@ -161,7 +161,7 @@ func (g *Guard) Policy() Policy {
 	if g.mode() != acl.Enforce {
 		return Policy{}
 	}
-	return Policy{true, g.View.ACLs(), g.View.FirstAdmin(), g.View.DeadLetters() != nil}
+	return Policy{true, g.View.ACLs(), g.View.FirstAdmin(), g.View.ConflictsTopic() != nil}
 }
 
 // need is an operation on a resource.
@@ -188,7 +188,7 @@ func (g *Guard) met(n *need) bool {
 // isConflictTopic reports whether r is the internal topic that mixes the records of all topics, on
 // which no ACL grants anything.
 func (g *Guard) isConflictTopic(r acl.Resource) bool {
-	return r == acl.Topic(metadata.DeadLetterTopic) && g.View.DeadLetters() != nil
+	return r == acl.Topic(metadata.ConflictsTopic) && g.View.ConflictsTopic() != nil
 }
 
 // passes reports, without waiting or recording, whether the view lets the client proceed.
