@@ -47,13 +47,14 @@ func (f Finding) String() string { return fmt.Sprintf("%s:%d: %s: %s", f.File, f
 
 // rules return their findings with Rule left empty.
 var rules = map[string]func(*tree) []Finding{
-	"maporder":    checkMapOrder,
-	"concurrency": checkConcurrency,
-	"invariants":  checkInvariants,
-	"conditions":  checkConditions,
-	"layers":      checkLayers,
-	"sleep":       checkSleep,
-	"links":       checkLinks,
+	"maporder":     checkMapOrder,
+	"concurrency":  checkConcurrency,
+	"invariants":   checkInvariants,
+	"conditions":   checkConditions,
+	"layers":       checkLayers,
+	"sleep":        checkSleep,
+	"links":        checkLinks,
+	"packagetable": checkPackageTable,
 }
 
 // exception allows the findings of one rule at one place.

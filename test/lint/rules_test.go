@@ -53,6 +53,13 @@ func TestEachRuleFindsItsViolation(t *testing.T) {
 			files{"internal/server/a_test.go": "package server\nfunc f() { time.Sleep(1) }"}},
 		{"sleep", "test/chaos/a.go:2", "time.Sleep",
 			files{"test/chaos/a.go": "package main\nfunc f() { time.Sleep(1) }"}},
+		{"packagetable", "ARCHITECTURE.md:1", "internal/cluster/b is missing", files{
+			"ARCHITECTURE.md":     clusterHeading + "\n| Job | `a` | text |\n## Other\n| | `b` | text |",
+			clusterDir + "a/a.go": "package a",
+			clusterDir + "b/b.go": "package b",
+		}},
+		{"packagetable", "ARCHITECTURE.md:2", "internal/cluster/a does not exist",
+			files{"ARCHITECTURE.md": clusterHeading + "\n| | `a` | text |"}},
 		{"links", "README.md:2", "dedupe/b.go",
 			files{"README.md": "`a.go` and\n`dedupe/b.go`", coreFile: coreHeader}},
 		{"links", "docs/a.md:1", "docs/b.md", files{"docs/a.md": "[b](b.md)", "b.md": ""}},
