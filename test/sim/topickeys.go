@@ -64,7 +64,7 @@ var topicKeyBugs = []replicaBug{
 		{"|| proposed ||", "|| proposed && false ||"},
 	}, 200},
 	{"topic keys: the fast path ignores intents", freeKeysFile, []edit{
-		{" || intents.Has(fp)", ""},
+		{"|| intents.Has(fp)", "|| intents.Has(fp) && false"},
 	}, 200},
 	{"topic keys: a new leader replies before it has applied its log", keyReplyFile, []edit{
 		{"if err := sm.raft.CheckReady(); err != nil {", `early := sm.raft.TermStart() > 0 && !sm.raft.CaughtUp()
@@ -105,7 +105,7 @@ var topicKeyBugs = []replicaBug{
 	{"topic keys: an intent is always canceled", keyRoundFile, []edit{
 		{"case own < other:", "case false:"},
 	}, 200},
-	{"topic keys: a conflict is acknowledged before its dead letter", keyAskFile, []edit{
+	{"topic keys: a conflict is acknowledged before it is written", keyAskFile, []edit{
 		{"return stepWait", "a.leader.(keyLeader).sm.keys.replaceAsker()\nreturn stepContinue"},
 	}, 200},
 	{"topic keys: a key counts as stored without min.insync.replicas", keyReplyFile, []edit{
