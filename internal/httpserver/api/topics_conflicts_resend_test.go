@@ -181,7 +181,7 @@ func TestResendKeepsItsPartitionBesideAnotherRecordWithTheNewKey(t *testing.T) {
 
 func TestConflictIsDecoded(t *testing.T) {
 	t.Parallel()
-	const topic = "decoded-letters"
+	const topic = "decoded-conflicts"
 	c, registry := withRegistry(t)
 	c.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header", "dedup.conflict=dead-letter")
 	text := fakeregistry.Schema{Text: `"string"`}
