@@ -145,7 +145,7 @@ func TestRecoverFromRetiredDisk(t *testing.T) {
 	})
 }
 
-// submitAll submits the producer's batch with acks=all to node id.
+// submitAll submits the producer's batch with acks=all to a node.
 func submitAll(m *nodetest.MovingPartition, id int32, sequence batch.Sequence) nodetest.Acks {
 	m.T.Helper()
 	acks := make(nodetest.Acks, 1)

@@ -120,7 +120,7 @@ func (c *spaceCluster) deleteRecords() {
 	}
 }
 
-// awaitRecovery waits until node id has space and has applied a new batch.
+// awaitRecovery waits until a node has space and has applied a new batch.
 func (c *spaceCluster) awaitRecovery(id int32) {
 	c.T.Helper()
 	nodetest.Eventually(c.T, "free space", func() bool { return !c.Node(id).Stats().DiskFull })

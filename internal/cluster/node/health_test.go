@@ -20,7 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-// restartWithFaults stops node id and returns the faults of its disk from its next start on.
+// restartWithFaults stops a node and returns the faults of its disk from its next start on.
 func restartWithFaults(c *nodetest.Cluster, id int32) *errfs.Faults {
 	c.Stop(id)
 	faults := &errfs.Faults{}

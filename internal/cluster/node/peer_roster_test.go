@@ -64,7 +64,7 @@ func wantRejected(t *testing.T, err, reason error, remedy string) {
 	}
 }
 
-// wantRejectedStart starts node id, which must fail and change no file but those named.
+// wantRejectedStart starts a node, which must fail and change no file but those named.
 func wantRejectedStart(c *nodetest.Cluster, id int32, address string, reason error, remedy string, changed ...string) {
 	c.T.Helper()
 	before := contentsOf(c.T, c.Disk(id), nodetest.Config.Dir)

@@ -19,7 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-// replicaID returns the ID of node id's replica of the partition.
+// replicaID returns the ID of a node's replica of the partition.
 func replicaID(c *nodetest.Corruptible, id int32) seglog.ReplicaID {
 	recorded, _ := c.Node(id).Parts().Dir.State.Group(1)
 	return recorded.Replica

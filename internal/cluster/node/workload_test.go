@@ -162,7 +162,7 @@ func (w *workload) elections() (sum int64) {
 	return sum
 }
 
-// changeMetadata fails the test unless node id creates a topic with a large command within limit.
+// changeMetadata fails the test unless a node creates a topic with a large command within limit.
 func (w *workload) changeMetadata(id int32, limit time.Duration) {
 	w.T.Helper()
 	ctx, cancel := context.WithTimeout(w.T.Context(), limit)

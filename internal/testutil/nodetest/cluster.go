@@ -78,7 +78,7 @@ func (c *Cluster) StartAll() {
 	c.MustRestart(c.IDs()...)
 }
 
-// Start starts node id as a founder, and gives up after a minute.
+// Start starts a node as a founder, and gives up after a minute.
 func (c *Cluster) Start(id int32) error {
 	address := c.Address(id)
 	c.Net.Reconnect(address)
@@ -117,7 +117,7 @@ func showLogIfAsked(e *node.Env, name any) {
 	}
 }
 
-// Stop closes node id without draining it.
+// Stop closes a node without draining it.
 func (c *Cluster) Stop(id int32) {
 	c.T.Helper()
 	Close(c.T, c.Set(id, nil))
@@ -211,7 +211,7 @@ func (c *Cluster) Roles() (leader, follower, third int32) {
 	return leader, follower, third
 }
 
-// StartAt starts node id, which may be the next new one, at a peer address and with seeds instead of
+// StartAt starts a node, which may be the next new one, at a peer address and with seeds instead of
 // the founder list. It returns what the node passes to Env.Fatal.
 func (c *Cluster) StartAt(id int32, address string, seeds ...string) (fatal <-chan error, err error) {
 	c.mu.Lock()
@@ -264,7 +264,7 @@ func (c *Cluster) MustRestart(nodes ...int32) {
 	}
 }
 
-// CopyOf returns a copy of node id's disk, with its unsynced data.
+// CopyOf returns a copy of a node's disk, with its unsynced data.
 func (c *Cluster) CopyOf(id int32) vfs.FS { return c.Disk(id).(*memfs.FS).KillClone() }
 
 // CopyTo returns a stopped cluster on copies of c's directories, at other addresses of c's network.

@@ -88,7 +88,7 @@ func (c *Corruptible) CorruptLeader(disks map[int32]vfs.FS, k int) {
 	}
 }
 
-// FailPatches makes the writes to the sealed segments of node id fail, so that their corruption
+// FailPatches makes the writes to the sealed segments of a node fail, so that their corruption
 // stays. The node must be stopped.
 func (c *Corruptible) FailPatches(id int32) {
 	logs := FilesOf(c.T, c.Disk(id), 1, ".log")
@@ -202,7 +202,7 @@ func (c *Corruptible) AwaitPatched(nodes ...int32) {
 	c.AwaitFaults(nil, nil)
 }
 
-// AwaitRebuilt waits until node id, and no other, has a new replica that votes.
+// AwaitRebuilt waits until a node, and no other, has a new replica that votes.
 func (c *Corruptible) AwaitRebuilt(id int32) {
 	c.T.Helper()
 	Eventually(c.T, "the rebuild", func() bool {
@@ -217,7 +217,7 @@ func (c *Corruptible) AwaitRebuilt(id int32) {
 	}
 }
 
-// HasFirstReplica reports whether node id knows of no rebuild of its replica.
+// HasFirstReplica reports whether a node knows of no rebuild of its replica.
 func (c *Corruptible) HasFirstReplica(id int32) bool {
 	placement, _ := c.Node(id).Topics().Placement(metadata.PartitionID{Topic: c.Topic.ID})
 	replica, _ := placement.On(id)

@@ -119,7 +119,7 @@ func (m *MovingPartition) MoveTo(nodes ...int32) {
 	MustSucceed(m.T, cmp.Or(err, result.Rejected))
 }
 
-// Dirs returns the names of the partition's directories on node id, set aside or not.
+// Dirs returns the names of the partition's directories on a node, set aside or not.
 func (m *MovingPartition) Dirs(id int32) []string {
 	return slices.DeleteFunc(GroupDirs(m.T, m.Disk(id)), func(name string) bool {
 		return !strings.Contains(name, datadir.GroupName(m.Group))
@@ -160,7 +160,7 @@ func (m *MovingPartition) AwaitSettled(nodes ...int32) {
 	}
 }
 
-// Restart starts the stopped node id.
+// Restart starts a stopped node.
 func (m *MovingPartition) Restart(id int32) {
 	m.T.Helper()
 	MustSucceed(m.T, m.Start(id))

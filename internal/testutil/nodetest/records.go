@@ -110,7 +110,8 @@ func Submit(t testing.TB, n *Node, topic *metadata.Topic, s *partition.Submissio
 	MustSucceed(t, p.Submit(s))
 }
 
-// SubmitTo submits a batch to a partition's replica on node id, and returns where its result arrives.
+// SubmitTo submits a batch to a partition's replica on a node, and returns where its result
+// arrives.
 func (c *Cluster) SubmitTo(id int32, topic *metadata.Topic, index int32, b []byte, writer *txn.Writer) Acks {
 	c.T.Helper()
 	p, open := c.Node(id).Partition(topic.ID, index)

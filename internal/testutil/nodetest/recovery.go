@@ -25,7 +25,7 @@ func ConfirmedWAL(offline.WALDiscardPlan) error { return nil }
 // Lose returns the arguments of a recovery that gives up these nodes.
 func Lose(nodes ...int32) adminapi.RecoverArguments { return adminapi.RecoverArguments{Lost: nodes} }
 
-// RecoverMetadata runs offline.RecoverMetadata on the stopped node id, and accepts its plan.
+// RecoverMetadata runs offline.RecoverMetadata on a stopped node, and accepts its plan.
 func (c *Cluster) RecoverMetadata(id int32, lost ...int32) (offline.MetadataRecovery, error) {
 	e := OfflineEnv(c.Disk(id), c.Boot(id))
 	e.Dial = c.Net.Dialer(c.Address(id))
@@ -42,7 +42,7 @@ func (c *Cluster) MustRecoverMetadata(id int32, lost ...int32) {
 	}
 }
 
-// ForceMetadata makes stopped node id the only metadata voter without asking the other survivors, as
+// ForceMetadata makes a stopped node the only metadata voter without asking the other survivors, as
 // release 0.2.0 does.
 func (c *Cluster) ForceMetadata(id int32, lost ...int32) {
 	c.T.Helper()
@@ -54,7 +54,7 @@ func (c *Cluster) ForceMetadata(id int32, lost ...int32) {
 	MustSucceed(c.T, dir.Close())
 }
 
-// RecoverOn plans and executes a recovery on node id, and checks both results.
+// RecoverOn plans and executes a recovery on a node, and checks both results.
 func (c *Cluster) RecoverOn(id int32, want string, lost ...int32) {
 	c.T.Helper()
 	for _, execute := range []bool{false, true} {
@@ -123,7 +123,7 @@ func (m *MovingPartition) follow(message string) (commands string) {
 	return strings.TrimSuffix(commands, "; ")
 }
 
-// AcceptLoss stops node id for offline.DiscardCorrupt, and returns the refusal or "".
+// AcceptLoss stops a node for offline.DiscardCorrupt, and returns the refusal or "".
 func (m *MovingPartition) AcceptLoss(id int32) string {
 	m.T.Helper()
 	m.Stop(id)

@@ -56,7 +56,7 @@ func (c *Cluster) Launch(fs vfs.FS, flags node.Config) *Starting {
 	return s
 }
 
-// LaunchFounder starts node id in the background. The test must call Stop, or pass the node to Set.
+// LaunchFounder starts a node in the background. The test must call Stop, or pass the node to Set.
 func (c *Cluster) LaunchFounder(id int32) *Starting {
 	return c.Launch(c.Disk(id), node.Config{PeerAddress: c.Address(id), Founders: c.Founders()})
 }

@@ -84,7 +84,7 @@ func (c *TightCluster) shrinkDisk(id int32) {
 	})))
 }
 
-// LeaveRoom lets another program fill the disk of node id, up to room bytes above the copy margin.
+// LeaveRoom lets another program fill the disk of a node, up to room bytes above the copy margin.
 func (c *TightCluster) LeaveRoom(id int32, room int64) {
 	c.Filler(id).Fill(c.T, TightLowWater+tightMargin+room)
 	Advance(time.Second)

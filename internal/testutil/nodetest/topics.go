@@ -36,7 +36,7 @@ func Create(t testing.TB, n *Node, name string, partitions int32) *metadata.Topi
 	return topic
 }
 
-// Create creates a topic through node id, within 30 s.
+// Create creates a topic through a node, within 30 s.
 func (c *Cluster) Create(id int32, topic node.NewTopic) *metadata.Topic {
 	c.T.Helper()
 	ctx, cancel := context.WithTimeout(c.T.Context(), 30*time.Second)
@@ -58,7 +58,7 @@ func (c *Cluster) CreateOn(name string, settings map[string]string, places ...in
 	return c.Create(places[0], node.NewTopic{Name: name, Assignment: [][]int32{replicas}, Settings: settings})
 }
 
-// AwaitTopic waits until node id has a topic.
+// AwaitTopic waits until a node has a topic.
 func (c *Cluster) AwaitTopic(id int32, name string) *metadata.Topic {
 	c.T.Helper()
 	var topic *metadata.Topic
