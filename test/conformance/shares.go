@@ -158,7 +158,7 @@ func (r *shareRun) report(name string, do func() error) error {
 	begin := time.Now()
 	if err := do(); err != nil {
 		fmt.Fprintf(r.out, "%s: %s: FAILED: %v\n", r.name, name, err)
-		return fmt.Errorf("step %s failed", name)
+		return fmt.Errorf("step %s: %w", name, err)
 	}
 	fmt.Fprintf(r.out, "%s: %s: ok, %.1f s\n", r.name, name, time.Since(begin).Seconds())
 	return nil
