@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/testutil/testcache"
+
 	// These imports make the test cache depend on the packages that the other module uses.
 	_ "github.com/oncemq/oncemq/oncemqtest"
 	_ "github.com/oncemq/oncemq/producer"
@@ -89,6 +91,10 @@ func TestProducerLinksNothingOfTheBroker(t *testing.T) {
 // Like `go install ...@VERSION`, another module ignores the godebug line of this module's go.mod.
 func TestCommandAcceptsNegativeSerialNumbersInAnyBuild(t *testing.T) {
 	t.Parallel()
+	if err := testcache.DependOn(t.Context(), modulePath+"/cmd/oncemq"); err != nil {
+		t.Fatal(err)
+	}
+
 	dir := newShop(t)
 	runGo(t, dir, "mod", "edit", "-dropgodebug=x509negativeserial")
 	got := runGo(t, dir, "list", "-f", "{{.DefaultGODEBUG}}", modulePath+"/cmd/oncemq")

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net/http"
 	"os"
 	"os/exec"
@@ -17,13 +16,15 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/testutil/testcache"
 )
 
 // outputBytesMax is how much of the tail of a process's output is kept.
 const outputBytesMax = 64 << 10
 
 // Build puts the oncemq binary into dir and returns its path. The working directory must be
-// inside the module. Call it from a test, not from TestMain: see touchSources.
+// inside the module. Call it from a test, not from TestMain: see package testcache.
 func Build(ctx context.Context, dir string) (string, error) { return build(ctx, dir, "cmd/oncemq") }
 
 // FaultBroker is the package of the binary that ClusterConfig.DiskFaults needs.
@@ -35,11 +36,8 @@ func BuildWithDiskFaults(ctx context.Context, dir string) (string, error) {
 }
 
 func build(ctx context.Context, dir, pkg string) (string, error) {
-	root, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}").Output()
-	if err != nil {
-		return "", fmt.Errorf("find module root: %w", err)
-	}
-	if err := touchSources(strings.TrimSpace(string(root))); err != nil {
+	pkg = "github.com/oncemq/oncemq/" + pkg
+	if err := testcache.DependOn(ctx, pkg); err != nil {
 		return "", err
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -49,29 +47,11 @@ func build(ctx context.Context, dir, pkg string) (string, error) {
 	// Unlike `go build`, `go run` keeps the executable in the build cache, so all tests and programs
 	// share one build. With -exec, it copies the executable instead of running it.
 	binary := filepath.Join(dir, filepath.Base(pkg))
-	cmd := exec.CommandContext(ctx, "go", "run", "-exec", "cp", "github.com/oncemq/oncemq/"+pkg, binary)
+	cmd := exec.CommandContext(ctx, "go", "run", "-exec", "cp", pkg, binary)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build binary: %w\n%s", err, out)
 	}
 	return binary, nil
-}
-
-// touchSources makes the test cache depend on the binary's sources. `go test` reuses a cached
-// result unless an imported package, or a file or directory opened by the test, has changed. The
-// tests do not import the broker, so a broken broker would otherwise pass from the cache.
-func touchSources(root string) error {
-	for _, dir := range []string{"cmd", "internal"} {
-		err := filepath.WalkDir(filepath.Join(root, dir), func(_ string, _ fs.DirEntry, err error) error { return err })
-		if err != nil {
-			return fmt.Errorf("scan sources: %w", err)
-		}
-	}
-	for _, name := range []string{"go.mod", "go.sum"} {
-		if _, err := os.Stat(filepath.Join(root, name)); err != nil {
-			return fmt.Errorf("scan sources: %w", err)
-		}
-	}
-	return nil
 }
 
 // Config describes a broker process.
