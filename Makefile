@@ -14,8 +14,7 @@ CONCURRENT := ./producer $(addprefix ./internal/,base/loglimit base/memlimit bas
 	storage/raftlog tools/localcluster transaction/txncalls transaction/txncoord)
 
 # `make lint` runs all of go vet, so the tests need not repeat a part of it for each set of flags.
-# .ci/run sets TEST_FLAGS to measure each package.
-GO_TEST = go test -vet=off $(TEST_FLAGS)
+GO_TEST = go test -vet=off
 FULL_TEST = $(GO_TEST) -tags integration
 SOAK_TEST = $(GO_TEST) -tags integration,soak -count 1
 
@@ -31,12 +30,12 @@ export MAVEN_OPTS += -XX:TieredStopAtLevel=1 -XX:+UseSerialGC
 # The faults of the short cluster chaos test. soak-chaos has all.
 CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer,large-packets,failed-fsync
 
-SOAK := soak-build soak-containers soak-packages soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim \
+SOAK := soak-build soak-cache soak-containers soak-packages soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim \
 	soak-nodesim soak-planted soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle \
 	soak-transactions soak-share-groups soak-suites soak-fuzz
 
 .PHONY: build docs packages check test lint race sim tools all-tools integration conformance chaos \
-	test-monitoring bench bench-scope soak $(SOAK)
+	test-monitoring stress bench bench-scope soak $(SOAK)
 
 build:
 	go build -o oncemq ./cmd/oncemq
@@ -49,7 +48,7 @@ packages:
 		goreleaser release --snapshot --clean --parallelism 1
 
 # Tests have small heaps, and would spend a fifth of their CPU time on garbage collection.
-test race integration sim lint: export GOGC := 400
+test race integration sim lint stress: export GOGC := 400
 
 # What to run before a commit. Needs only Go.
 check: lint test
@@ -69,7 +68,7 @@ lint:
 	@! gofmt -l . | sed 's/$$/: not formatted/' | grep .
 	set -e; for module in $(MODULES); do (cd $$module && \
 		go mod tidy -diff && go vet -tags integration,soak,containers ./... && $(GOLANGCI_LINT) run ./...); done
-	$(FULL_TEST) ./test/lint
+	$(FULL_TEST) -count 1 ./test/lint
 
 # By default the race detector sleeps for a second at the exit of each test binary.
 race: export GORACE := atexit_sleep_ms=50
@@ -79,7 +78,8 @@ race:
 
 # soak-sim and soak-nodesim run more seeds.
 sim:
-	go run ./test/sim
+	$(FULL_TEST) -timeout 45m ./test/sim -run DefaultSeeds
+	$(FULL_TEST) ./test/sim -skip DefaultSeeds
 	$(FULL_TEST) -timeout 45m ./test/nodesim
 	$(FULL_TEST) -timeout 45m ./test/nodesim -run 'PartialSeeds|DrillSeeds' -partial-seeds 2 -drill-seeds 2 -episodes 3
 
@@ -89,10 +89,9 @@ tools:
 all-tools: tools
 	@test/install-tools helm node prometheus python
 
-# Tests the packages in which the tag adds something to `make test`. The node simulation belongs to
-# `make sim`, and test/lint to `make lint`.
+# Runs the tests that the tag adds or enlarges, except those of `make sim` and `make lint`.
 integration: all-tools
-	$(FULL_TEST) -timeout 30m $(filter-out ./test/nodesim/ ./test/lint/,$(call tests_with,^//go:build.*integration|testsize))
+	go run ./test/integration --except test/sim,test/nodesim,test/lint
 	go run ./test/conformance/apps --only migration
 
 conformance: all-tools
@@ -126,6 +125,29 @@ chaos: tools
 	go run ./test/chaos/transactions --duration 10s
 	go run ./test/chaos/sharegroups --duration 20s
 
+# The changes since BASE, with those that are not committed, decide what `make stress` tests. A file
+# belongs to the package in its directory, or to the one whose testdata it is.
+BASE ?= $(shell git merge-base HEAD origin/main 2>/dev/null || echo HEAD)
+changed_files = $(shell git diff --name-only $(BASE); git ls-files --others --exclude-standard)
+changed_dirs = $(sort $(foreach file,$(changed_files),./$(dir $(firstword $(subst /testdata/,/ ,$(file))))))
+PACKAGES ?= $(foreach dir,$(changed_dirs),$(if $(wildcard $(dir)*.go),$(dir)))
+COUNT ?= 10
+
+# import_paths expands the patterns in $(1). The conformance clients are another module's packages.
+import_paths = $(if $(1),$(shell go list -tags integration $(filter-out ./test/conformance/go/%,$(1))))
+stressed = $(call import_paths,$(PACKAGES))
+stressed_race = $(filter $(call import_paths,$(CONCURRENT)),$(stressed))
+stressed_programs = $(foreach target,conformance chaos,$(if $(findstring /test/$(target),$(stressed)),$(target)))
+STRESS_TEST = test/stress $(GO_TEST) -timeout 0 -count $(COUNT)
+
+# Runs tests COUNT times on overloaded CPUs, in each way in which CI runs them.
+stress: all-tools
+	@$(if $(stressed),,$(error no package has changed since $(BASE): set BASE or PACKAGES))
+	$(STRESS_TEST) -tags integration -skip DefaultSeeds $(stressed)
+	$(if $(stressed_race),$(STRESS_TEST) -race $(stressed_race))
+	$(if $(filter %/internal/broker,$(stressed)),$(STRESS_TEST) -race -tags integration ./internal/broker)
+	$(if $(strip $(stressed_programs)),for i in $$(seq $(COUNT)); do test/stress $(MAKE) $(stressed_programs) || exit; done)
+
 # Rewrites the generated part of docs/evidence.md. Needs a JDK, Maven, the git history and an idle machine.
 # Without cgo, the broker is static like a release.
 bench:
@@ -139,6 +161,10 @@ soak: $(SOAK)
 
 soak-build:
 	GOOS=darwin GOARCH=arm64 go vet -tags integration ./...
+
+# Breaks the broker in a copy of the module, and requires Go to run a cached end-to-end test again.
+soak-cache:
+	$(SOAK_TEST) ./internal/testutil/testcache
 
 # Needs root on Debian or Ubuntu, and starts its own Docker daemon.
 soak-containers: all-tools

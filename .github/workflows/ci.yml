@@ -10,16 +10,30 @@ permissions:
   contents: read
 
 jobs:
+  # Together, these are the targets that .ci/run makes without arguments.
   ci:
+    strategy:
+      fail-fast: false
+      matrix:
+        targets: [lint, test, race, sim, integration, conformance, chaos test-monitoring]
+    name: ${{ matrix.targets }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 45
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod
-          cache-dependency-path: "**/go.sum"
+          cache: false # it would keep the first job's results for all jobs, until go.sum changes
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/go/pkg/mod
+            ~/.cache/go-build
+            ~/.cache/oncemq-lint
+          key: go-${{ matrix.targets }}-${{ github.sha }}
+          restore-keys: go-${{ matrix.targets }}-
       - uses: mamba-org/setup-micromamba@v2
       - name: Allow user namespaces, which the full-disk tests use to mount a small tmpfs
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.targets }}
