@@ -11,8 +11,8 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
-// ConflictTopic stores the conflicting records of all topics with dedup.conflict=dead-letter.
-const ConflictTopic = "__dedup_conflicts"
+// ConflictsTopic stores the conflicting records of all topics with dedup.conflict=dead-letter.
+const ConflictsTopic = "__dedup_conflicts"
 
 // The timeouts of Conflicts and of each of its requests. They leave time for a failover.
 const conflictsTimeout, conflictsCallTimeout = 15 * time.Second, 4 * time.Second
@@ -63,7 +63,7 @@ var ErrNoConflict = errors.New("the topic has no conflict at this position: " +
 
 // Conflict returns one conflict of a topic. yield is as in ConflictsOrYield.
 func (c *Client) Conflict(ctx context.Context, topic string, position int64, yield func() bool) (adminapi.Conflict, error) {
-	a := adminapi.ConflictsArguments{Topic: topic, From: position, Limit: 1, MaxBytes: adminapi.ConflictBytesMax}
+	a := adminapi.ConflictsArguments{Topic: topic, From: position, Limit: 1, MaxBytes: adminapi.ConflictPageBytesMax}
 	page, err := c.ConflictsOrYield(ctx, a, yield)
 	switch {
 	case err != nil:
@@ -77,7 +77,7 @@ func (c *Client) Conflict(ctx context.Context, topic string, position int64, yie
 // keyConflictsTimeout limits KeyConflicts, which must not hold up the lookup of a key for long.
 const keyConflictsTimeout = 3 * time.Second
 
-// KeyConflicts says whether an idempotency key has conflicts. Only ConflictTopic can show that.
+// KeyConflicts says whether an idempotency key has conflicts. Only ConflictsTopic can show that.
 type KeyConflicts struct {
 	// Found is nil if that is not known, and Reason then says why.
 	Found  *bool  `json:"has_conflicts"`

@@ -40,7 +40,7 @@ func TestConflictsOfEachCodecAndSize(t *testing.T) {
 		c.wantPages(adminapi.ConflictsArguments{Topic: "t", From: 3, MaxBytes: 3}, "3~|4~")
 		c.want("produce", c.produce("t", payment(1, "k", "a"), payment(1, "k", "b"), payment(1, "k", "c"), payment(1, "k", "a")), nil)
 		c.wantPages(adminapi.ConflictsArguments{Topic: "t", From: 4, Limit: 2}, "4é a|b c")
-		_, err = c.page(adminapi.ConflictsArguments{Topic: "t", MaxBytes: adminapi.ConflictBytesMax + 1})
+		_, err = c.page(adminapi.ConflictsArguments{Topic: "t", MaxBytes: adminapi.ConflictPageBytesMax + 1})
 		c.want("too large a page", err, kerr.InvalidRequest)
 	})
 }

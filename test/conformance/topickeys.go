@@ -256,7 +256,7 @@ func (r *paymentRun) read(ctx context.Context, topic string) (content history.To
 	}
 	letters, err := jsonLines[struct{ Value string }](ctx, r.commandLine, "key conflicts "+topic)
 	for _, letter := range letters {
-		content.DeadLetters = append(content.DeadLetters, parsePayment(letter.Value))
+		content.Conflicts = append(content.Conflicts, parsePayment(letter.Value))
 	}
 	return content, err
 }

@@ -129,8 +129,8 @@ func (r *paymentRun) askAfterFailover(ctx context.Context) error {
 		return err
 	}
 	result := content.Check(r.acknowledged[paymentsTopic])
-	if !result.OK() || len(content.DeadLetters) != 1 {
-		return fmt.Errorf("want no violation and one dead letter, got %v and %v", result, content.DeadLetters)
+	if !result.OK() || len(content.Conflicts) != 1 {
+		return fmt.Errorf("want no violation and one conflict, got %v and %v", result, content.Conflicts)
 	}
 	holders, err := jsonLines[printedRecord](ctx, r.commandLine, "key get payments invoice-17")
 	if err != nil || !slices.Equal(holders, []printedRecord{{Partition: 0, Offset: 17}}) {

@@ -139,12 +139,12 @@ func (q queueHistory) checkDrained(read *op) {
 		accepted := slices.ContainsFunc(acks, func(o *op) bool {
 			return o.ack == share.Accept && o.code != kerr.InvalidRecordState.Code && since <= o.start && o.start <= read.end
 		})
-		lettered := slices.ContainsFunc(lettersOf[seen.offset], func(l deadLetter) bool { return l.value == seen.value || l.value == noRecord })
+		hasDeadLetter := slices.ContainsFunc(lettersOf[seen.offset], func(l deadLetter) bool { return l.value == seen.value || l.value == noRecord })
 
 		switch {
 		case accepted:
 			q.counts[acceptsVerified]++
-		case lettered:
+		case hasDeadLetter:
 			q.counts[lettersVerified]++
 		case !q.mayBeSkipped(seen):
 			q.report(recordSkipped, slices.Concat(q.sends[seen.value], q.byOffset[seen.offset], []*op{read})...)

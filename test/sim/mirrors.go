@@ -23,7 +23,7 @@ var unverifiedEnds = edit{"&& !logs.reach(reached)", "&& false"}
 
 // mirrorBugs each break one of the invariants of a mirror, or of its promotion.
 var mirrorBugs = []mirrorBug{
-	{mirrorEpisodes, drillBug{"moves under load", "mirror", nodeBug{"nodes: mirror: a copied batch need not start at the log end", overlay{
+	{mirrorEpisodes, drillBug{"moves under load", "mirror", nodeBug{"nodes: mirror: a mirrored batch need not start at the log end", overlay{
 		mirroredDecision: {{"if s.Header.BaseOffset != sm.next {", "if false {"}},
 	}, copyWrong, 5}}},
 	{mirrorEpisodes, drillBug{"source is down", "mirror", nodeBug{"nodes: mirror: retention applies before the promotion", overlay{

@@ -91,7 +91,7 @@ func withDenialAdvice(cmd *cobra.Command, err error) error {
 	switch {
 	case operations == "":
 		return err
-	case slices.Contains(resources, adminclient.ConflictTopic):
+	case slices.Contains(resources, adminclient.ConflictsTopic):
 		return fmt.Errorf("%w\nonly a super user can access the conflicts of all topics; "+
 			"`oncemq key conflicts TOPIC` lists those of one", err)
 	}

@@ -92,7 +92,7 @@ func (p *period) Set(text string) error {
 
 // run prints each page as it arrives, since a topic can have more conflicts than fit in memory.
 func (o conflictsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
-	a := adminapi.ConflictsArguments{Topic: o.topic, Key: []byte(o.key), Limit: adminapi.ConflictsMax, MaxBytes: adminapi.ConflictBytesMax}
+	a := adminapi.ConflictsArguments{Topic: o.topic, Key: []byte(o.key), Limit: adminapi.ConflictsMax, MaxBytes: adminapi.ConflictPageBytesMax}
 	if o.since > 0 {
 		a.Since = env.Now().Add(-o.since).UnixMilli()
 	}
@@ -107,7 +107,7 @@ func (o conflictsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.C
 		}
 		if o.json && len(page.Conflicts) > 0 && page.Conflicts[0].Truncated { // only a page's first can be
 			env.Reporter().Printf("warning: the conflict at position %d is truncated: a super user can consume it from %s",
-				page.Conflicts[0].Position, adminclient.ConflictTopic)
+				page.Conflicts[0].Position, adminclient.ConflictsTopic)
 		}
 		a.From, more, found = page.Next, page.More, found || len(page.Conflicts) > 0
 	}

@@ -74,8 +74,8 @@ func (o deleteOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 	if slices.Contains(o.names, adminclient.OffsetsTopic) {
 		n.Printf("warning: deleting %s deletes all consumer groups and all their committed offsets, and all share groups", adminclient.OffsetsTopic)
 	}
-	if slices.Contains(o.names, adminclient.ConflictTopic) {
-		n.Printf("warning: deleting %s deletes the conflicts of all topics", adminclient.ConflictTopic)
+	if slices.Contains(o.names, adminclient.ConflictsTopic) {
+		n.Printf("warning: deleting %s deletes the conflicts of all topics", adminclient.ConflictsTopic)
 	}
 	warnAboutShareGroups(ctx, n, c, o.names)
 	if !o.yes {

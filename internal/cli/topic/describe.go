@@ -258,7 +258,7 @@ func printKeyScope(out io.Writer, topic string, keys settings.Keys) {
 		return
 	case keys.AcrossPartitions():
 		where = "in the whole topic"
-	case keys.By != settings.KeyByContent && topic != adminclient.ConflictTopic:
+	case keys.By != settings.KeyByContent && topic != adminclient.ConflictsTopic:
 		where += "; with dedup.scope=topic they hold in all partitions"
 	}
 	_ = escape.Linef(out, "idempotency keys hold %s", where) // the caller's buffer keeps the error

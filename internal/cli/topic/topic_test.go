@@ -56,7 +56,7 @@ func TestAlterWarnsOfChangesThatLetDuplicatesIn(t *testing.T) {
 }
 
 func TestDescribeSuggestsTopicScopeOnlyWhereItIsAllowed(t *testing.T) {
-	for topic, want := range map[string]bool{"payments": true, adminclient.ConflictTopic: false} {
+	for topic, want := range map[string]bool{"payments": true, adminclient.ConflictsTopic: false} {
 		var out strings.Builder
 		err := printDescribedTopics(&out, []adminclient.Topic{{Topic: topic, Configs: map[string]string{"dedup.by": "header"}}}, false)
 		if err != nil || strings.Contains(out.String(), "dedup.scope=topic") != want {

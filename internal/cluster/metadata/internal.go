@@ -35,7 +35,7 @@ var internalTopics = [...]Traits{
 		Name:             ConflictsTopic,
 		note:             conflictsNote,
 		NoAutoCreateFrom: Version3,
-		Spec:             deadLetterSpec,
+		Spec:             conflictsSpec,
 		Defaults:         ConflictsSettings,
 		Protect:          keepConflictsSettings,
 		Backup:           BackupLast, // every dropped conflict must be in this topic
@@ -154,7 +154,7 @@ func transactionsSpec(s *settings.Values, defaultReplication int16) TopicSpec {
 	return spec
 }
 
-func deadLetterSpec(s *settings.Values, defaultReplication int16) TopicSpec {
+func conflictsSpec(s *settings.Values, defaultReplication int16) TopicSpec {
 	return TopicSpec{
 		Partitions:  ConflictsPartitions,
 		Replication: replicationOr(s.OffsetsReplication, defaultReplication),

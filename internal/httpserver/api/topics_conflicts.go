@@ -136,7 +136,7 @@ func (c *call) awaitConflict() (position int64, err error) {
 	if err != nil {
 		return 0, badRequest("the position must be a number of at least 0")
 	}
-	return int64(n), c.await(c.api.largeBodies, bodyCopies*adminapi.ConflictBytesMax)
+	return int64(n), c.await(c.api.largeBodies, bodyCopies*adminapi.ConflictPageBytesMax)
 }
 
 // visitRecord is resend.Sender.Visit.

@@ -293,7 +293,7 @@ func TestKeyLookupReportsConflicts(t *testing.T) {
 	check("ab", "true")
 
 	c.setConfig(t, topic, "dedup.conflict", "dead-letter")
-	ends, err := c.admin.ListEndOffsets(testContext(t), adminclient.ConflictTopic)
+	ends, err := c.admin.ListEndOffsets(testContext(t), adminclient.ConflictsTopic)
 	must(t, err)
 	_, err = c.admin.DeleteRecords(testContext(t), ends.Offsets())
 	must(t, err)

@@ -8,8 +8,8 @@ const ReadConflicts Operation[ConflictsArguments, ConflictPage] = "read_conflict
 
 // The limits of a ConflictPage. JSON can take six bytes for each byte of a record.
 const (
-	ConflictsMax     = 1000
-	ConflictBytesMax = 2 << 20
+	ConflictsMax         = 1000
+	ConflictPageBytesMax = 2 << 20
 )
 
 // ConflictsArguments are the arguments of ReadConflicts.
@@ -21,7 +21,7 @@ type ConflictsArguments struct {
 	From  int64 `json:"from,omitempty"`
 	Since int64 `json:"since,omitempty"`
 	// Limit is the most conflicts, from 1 to ConflictsMax. MaxBytes limits their keys, values and
-	// headers together, from 1 to ConflictBytesMax. A conflict that exceeds it alone is truncated.
+	// headers together, from 1 to ConflictPageBytesMax. A conflict that exceeds it alone is truncated.
 	Limit    int `json:"limit"`
 	MaxBytes int `json:"max_bytes"`
 }

@@ -24,8 +24,8 @@ const msgNoConflictLeader = "the partition of " + metadata.ConflictsTopic + " wi
 // on a topic and none on the cluster.
 func (h *Handler) readConflicts(ctx context.Context, c *request.Call, encoded []byte) error {
 	a, err := adminapi.ReadConflicts.DecodeArguments(encoded)
-	if err == nil && (a.Limit < 1 || a.Limit > adminapi.ConflictsMax || a.MaxBytes < 1 || a.MaxBytes > adminapi.ConflictBytesMax) {
-		err = fmt.Errorf("limit must be 1 to %d, and max_bytes 1 to %d", adminapi.ConflictsMax, adminapi.ConflictBytesMax)
+	if err == nil && (a.Limit < 1 || a.Limit > adminapi.ConflictsMax || a.MaxBytes < 1 || a.MaxBytes > adminapi.ConflictPageBytesMax) {
+		err = fmt.Errorf("limit must be 1 to %d, and max_bytes 1 to %d", adminapi.ConflictsMax, adminapi.ConflictPageBytesMax)
 	}
 	if err != nil {
 		return h.replyAdmin(c, errcode.InvalidRequest, errcode.Bound(err.Error()), nil)

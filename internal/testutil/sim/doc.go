@@ -34,7 +34,7 @@
 //
 // Half of those seeds have topic scope. Producers race the same keys into different partitions,
 // partitions are added, and the scope changes (topic.go). Queries and replies are lost, late or
-// misdirected, and writes of dead letters fail or hang (topichost.go).
+// misdirected, and writes of conflicts fail or hang (topichost.go).
 //
 // With every seventh seed, old and new clients also run transactions over all partitions, and
 // zombies compete with their successors (txnclient.go). The coordinator's rules run on a model of
@@ -93,7 +93,7 @@
 //  29. Only a leader replies to a query, and only if it has committed the query's settings.
 //  30. A query or a lookup finds every key that was committed before it and still counts. What it
 //     finds is committed, and on min.insync.replicas replicas.
-//  31. With dedup.conflict=dead-letter, a conflict's dead letter is committed before its batch.
+//  31. With dedup.conflict=dead-letter, a conflict is stored before its batch is committed.
 //  32. A healthy topic rejects no batch, even if its partitions race in lockstep. An outage costs a
 //     partition one timeout, and rejects only the batches that depend on it (topicdrill.go).
 //  33. A marker is sent and written only for a committed decision, which never changes, or to abort

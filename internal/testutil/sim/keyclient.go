@@ -94,8 +94,8 @@ type keyedSend struct {
 	refused  bool         // no attempt can have been accepted
 	verdict  *verdict     // nil until it is committed
 
-	lettered  [maxRecords]bool // the records with a committed dead letter
-	oversized bool             // its dead letters are too large
+	conflictStored [maxRecords]bool // the records that are committed to the conflicts topic
+	oversized      bool             // its conflicts are too large to store
 }
 
 func appendField(b, field []byte) []byte {
@@ -241,7 +241,7 @@ func (c *producer) onKeyError(s *sentBatch, err error) bool {
 		c.failed(s)
 	case errors.Is(err, partition.ErrKeyMissing), errors.Is(err, partition.ErrKeyConflict), oversized:
 		c.world.countIf(keysRejected, !oversized)
-		c.world.countIf(lettersOversized, oversized)
+		c.world.countIf(conflictsOversized, oversized)
 		if s.done && c.idempotent || !oversized && !c.spec.ledger.keys.everRejects(s.keyed) {
 			c.world.fail("group %d: send %d was wrongly rejected: %v", c.spec.group, s.keyed.number, err)
 		}

@@ -42,10 +42,10 @@ type keyModel struct {
 	frame []byte
 	// anonymous holds the duplicates frames without a producer ID, which do not tell their batch.
 	anonymous []*anonymousFrame
-	// consents has the event of the latest query that got each consent.
-	consents map[consent]int
-	// outdated has the consents that a deposed leader has given.
-	outdated map[consent]bool
+	// freeReplies has the event of the latest query that got each such reply.
+	freeReplies map[freeReply]int
+	// outdated has the Free replies that a deposed leader has given.
+	outdated map[freeReply]bool
 }
 
 // storedKey is a committed record with an idempotency key.
@@ -105,7 +105,7 @@ func newKeyModel(w *world, spec *groupSpec) *keyModel {
 	return &keyModel{
 		world: w, ledger: spec.ledger, table: spec.ledger.machine.(*table), partition: spec.id().Partition,
 		byIdentity: map[batch.Identity]*keyedSend{}, byText: map[string][]*storedKey{},
-		consents: map[consent]int{}, outdated: map[consent]bool{},
+		freeReplies: map[freeReply]int{}, outdated: map[freeReply]bool{},
 	}
 }
 
@@ -237,7 +237,7 @@ func (k *keyModel) commit(s *keyedSend, at position, logged []int32) (*verdict, 
 		return nil, fmt.Errorf("send %d is already in entry %d", s.number, s.verdict.index)
 	case v.rejected():
 		return nil, fmt.Errorf("send %d is accepted, want a rejection: %+v", s.number, *v)
-	case s.lacksLetter(v):
+	case s.lacksConflict(v):
 		return nil, fmt.Errorf("send %d is committed before the dead letters of its records %v", s.number, v.conflicts)
 	case len(v.added) > 0 && k.held()+int64(len(v.added)) > at.settings.KeysMax:
 		return nil, fmt.Errorf("send %d adds %d keys to %d, above the limit of %d", s.number, len(v.added), k.held(), at.settings.KeysMax)
@@ -360,7 +360,7 @@ func (k *keyModel) claimAnonymous(s *keyedSend, response batch.Offset) {
 			continue
 		}
 		v := k.decide(s, frame.position, nil)
-		if v.dropped() && !v.rejected() && !s.lacksLetter(v) && v.response == response && k.checkCounts(s, v, frame.counts) == nil {
+		if v.dropped() && !v.rejected() && !s.lacksConflict(v) && v.response == response && k.checkCounts(s, v, frame.counts) == nil {
 			frame.claimed, s.verdict = true, v
 			k.world.counts[anonymousDropped]++
 			return

@@ -114,7 +114,7 @@ func (h *shareHost) delay() time.Duration {
 // storeShareOffset has the coordinator draw a state ID. high is a leader's high watermark.
 func (w *world) storeShareOffset(q *shareQueue, start, high batch.Offset) {
 	log := q.spec.ledger.shares
-	o := &shareOffset{queue: q, number: len(log.byID) + 1, asked: start, reported: start, highThen: high, lettered: map[batch.Offset]bool{}}
+	o := &shareOffset{queue: q, number: len(log.byID) + 1, asked: start, reported: start, highThen: high, hasDeadLetter: map[batch.Offset]bool{}}
 	binary.BigEndian.PutUint64(o.id[:], w.rng.Uint64()|1)
 	w.trace.add(w.now, "g%d: %s gets the state ID %x at offset %d", q.spec.group, q.name, o.id[:2], start)
 
@@ -144,7 +144,7 @@ func (h *shareHost) WriteDeadLetters(letters share.DeadLetters, done func(batch.
 	if hangs || !w.healed && w.now < w.shares.lettersFail || w.fault(w.swarm.ShareFaults) {
 		committed = first + batch.Offset(w.rng.Int64N(int64(next-first)+1))
 		written = []batch.Offset{0, committed}[w.rng.IntN(2)]
-		err = errLetters
+		err = errConflicts
 	}
 	if hangs {
 		delay = w.between(time.Second, 4*time.Second)

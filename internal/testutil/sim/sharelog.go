@@ -63,8 +63,8 @@ type shareOffset struct {
 	first, start batch.Offset
 	records      []*shareRecord
 
-	// lettered has the offsets whose dead letters are committed.
-	lettered map[batch.Offset]bool
+	// hasDeadLetter has the offsets whose dead letters are committed.
+	hasDeadLetter map[batch.Offset]bool
 }
 
 // shareRecord is one offset under one state ID.

@@ -122,8 +122,8 @@ func (l *shareLog) checkFinished(o *shareOffset, at batch.Offset) error {
 	w, r, settings := l.world, o.record(at), o.queue.settings
 	withoutLetters := settings.DeadLetterTopic == "" // no group gets a topic later
 	if r.status != statusOpen {
-		w.countIf(shareLettersWaived, !o.lettered[at])
-		if !o.lettered[at] && !withoutLetters {
+		w.countIf(shareLettersWaived, !o.hasDeadLetter[at])
+		if !o.hasDeadLetter[at] && !withoutLetters {
 			return errors.New("its dead letter is not committed")
 		}
 		return nil
@@ -254,8 +254,8 @@ func (l *shareLog) commitLetters(letters share.DeadLetters, below batch.Offset) 
 	o := l.byID[letters.ID]
 	for _, f := range letters.Records {
 		for at := f.First; at < min(f.Next, below); at++ {
-			l.world.countIf(shareLettersRepeated, o.lettered[at])
-			o.lettered[at] = true
+			l.world.countIf(shareLettersRepeated, o.hasDeadLetter[at])
+			o.hasDeadLetter[at] = true
 		}
 	}
 }

@@ -148,8 +148,8 @@ const (
 	heldInOtherCase    = "originals in another partition with a header in another case"
 	movedAfterExpiry   = "keys added after they expired in another partition"
 	movedAfterEviction = "keys added after another partition evicted them"
-	lettersAcross      = "dead letters with an original in another partition"
-	lettersOversized   = "batches rejected for the size of a dead letter"
+	conflictsAcross    = "dead letters with an original in another partition"
+	conflictsOversized = "batches rejected for the size of a dead letter"
 	lookupsFound       = "lookups that found their key"
 	lookupsMissed      = "lookups that found no key"
 	topicDrills        = "races and outages arranged after healing"
@@ -158,7 +158,7 @@ const (
 var topicSituations = []string{
 	roundsShared, roundsStruck, intentsKept, intentsCanceled, deposedAsked, countsStale, runsSearched, callsCut, callsTimedOut,
 	repliesLate, holdersBelowMinISR, partitionsLeftOut, keysUnchecked, gapsAcross, droppedWhileEmpty, heldBeforeSwitch,
-	heldBeforeGrowth, heldInOtherCase, movedAfterExpiry, movedAfterEviction, lettersAcross, lettersOversized, lookupsFound,
+	heldBeforeGrowth, heldInOtherCase, movedAfterExpiry, movedAfterEviction, conflictsAcross, conflictsOversized, lookupsFound,
 	lookupsMissed, topicDrills, deposedReplied, secretsShared, secretsDiffer,
 }
 

@@ -93,13 +93,13 @@ type Swarm struct {
 	HashFrom    time.Duration // the same for keyed checksums and digests, in addition to CountFrom
 
 	// Race is how many of 1,000 batches are also sent to another partition at once. With 0 the topic
-	// never has topic scope, dead letters or headers in another case.
-	Race           int
-	LatePartitions int           // how many of the Partitions are added under load
-	CallFaults     int           // how many of 1,000 queries and replies are lost, late, repeated or misdirected
-	RoundFaults    int           // how many of 1,000 rounds and commits of keys get a fault
-	LetterOutage   time.Duration // mean time between outages of the dead letters
-	Rescope        time.Duration // mean time between changes of dedup.scope
+	// never has topic scope, stored conflicts or headers in another case.
+	Race            int
+	LatePartitions  int           // how many of the Partitions are added under load
+	CallFaults      int           // how many of 1,000 queries and replies are lost, late, repeated or misdirected
+	RoundFaults     int           // how many of 1,000 rounds and commits of keys get a fault
+	ConflictsOutage time.Duration // mean time between outages of the conflicts topic
+	Rescope         time.Duration // mean time between changes of dedup.scope
 
 	// Transactional is the number of transactional producers, not counting zombies. With them,
 	// CallFaults applies to joins and markers.
@@ -367,7 +367,7 @@ func (s *Swarm) kinds() []kind {
 		{"retain", &s.Retain}, {"expire", &s.Expire}, {"delete", &s.Delete},
 		{"move", &s.Move}, {"quorum", &s.MoveMetadata}, {"decommission", &s.Decommission}, {"rebuild", &s.Rebuild},
 		{"wipe", &s.Wipe}, {"return", &s.Return}, {"slowcleaner", &s.SlowCleaner}, {"reconfigure", &s.Reconfigure},
-		{"rescope", &s.Rescope}, {"letters", &s.LetterOutage},
+		{"rescope", &s.Rescope}, {"letters", &s.ConflictsOutage},
 		{"failover", &s.Failover}, {"forget", &s.Forget}, {"withhold", &s.Withhold}, {"zombie", &s.Zombie}, {"abandon", &s.Abandon},
 		{"resetoffsets", &s.ResetOffsets}, {"deleteoffsets", &s.DeleteOffsets}, {"shareoutage", &s.ShareOutage}, {"stale", &s.Stale},
 	}

@@ -30,7 +30,7 @@ type topicState struct {
 	silent *groupSpec
 	// misleading gets all queries to its partition, unless it is nil.
 	misleading *member
-	// Until these times, writes of dead letters fail or hang.
+	// Until these times, writes of conflicts fail or hang.
 	lettersFail, lettersHang time.Duration
 	// lockstep makes all queries and replies arrive at multiples of lockstepTime.
 	lockstep bool
@@ -40,7 +40,7 @@ type topicState struct {
 func (d drawer) topic(s *Swarm) {
 	s.Race, s.CallFaults, s.RoundFaults = 100+d.IntN(400), d.rate(40), 4+d.IntN(24)
 	s.Partitions, s.Producers = []int{2, 3, 3, 4}[d.IntN(4)], min(s.Producers, 2)
-	s.LatePartitions, s.LetterOutage = min(d.IntN(3), s.Partitions-1), d.maybe(2*time.Second, 8*time.Second)
+	s.LatePartitions, s.ConflictsOutage = min(d.IntN(3), s.Partitions-1), d.maybe(2*time.Second, 8*time.Second)
 	s.Rescope = d.maybe(time.Second, 4*time.Second)
 	s.Think, s.CountFrom = s.Think*time.Duration(s.Partitions)/2, 0
 	s.Safety = s.Safety * 2 / 3 // so that the seed takes no longer than with partition scope
@@ -63,7 +63,7 @@ func (d drawer) topicSettings(k keyrules.Settings, partitions int, optional bool
 	return k
 }
 
-// planTopic schedules the lookups, the changes of the topic and the outages of the dead letters.
+// planTopic schedules the lookups, the changes of the topic and the outages of the conflicts topic.
 func (w *world) planTopic() {
 	s := w.swarm
 	w.topic.partitions = s.Partitions - s.LatePartitions
@@ -78,7 +78,7 @@ func (w *world) planTopic() {
 			w.lookUpKey(w.route(spec), earlier.messages[0].idempotencyKey(spec.ledger.keys.settings))
 		}
 	})
-	w.every(s.LetterOutage, func() {
+	w.every(s.ConflictsOutage, func() {
 		if end := w.now + w.faultDuration(); w.chance(700) {
 			w.topic.lettersFail = end
 		} else {

@@ -97,7 +97,7 @@ func (d *topicDrill) outage() {
 	d.expect("a batch after an outage", nil, promptly, d.send(d.own, dependent))
 }
 
-// leadAgain replaces a leader while the consent to a key is in flight. Another partition stores the
+// leadAgain replaces a leader while a Free reply for a key is in flight. Another partition stores the
 // key, and then the first leader returns and gets it again.
 func (d *topicDrill) leadAgain() {
 	w, m := d.world, d.newMessage()

@@ -10,9 +10,9 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
-// This file carries queries and replies between partitions, and stores dead letters.
+// This file carries queries and replies between partitions, and stores conflicts.
 
-var errLetters = errors.New("injected failure of the dead letters")
+var errConflicts = errors.New("injected failure of the dead letters")
 
 // Partition implements partition.TopicHost.
 func (h *host) Partition() int32 { return h.member.spec.id().Partition }
@@ -161,13 +161,13 @@ func (h *host) WriteConflicts(c partition.Conflicts, done func(error)) {
 	case s != nil && s.oversized:
 		err = partition.ErrTooLarge
 	case w.now < w.topic.lettersHang:
-		delay, err = keyround.Timeout, errLetters
+		delay, err = keyround.Timeout, errConflicts
 	case w.now < w.topic.lettersFail, w.fault(w.swarm.CallFaults):
-		err = errLetters
+		err = errConflicts
 	}
 	w.trace.add(w.now, "g%d: node %d writes the dead letters %v of %v: %v", m.spec.group, m.process.node.id, c.Deltas, c.Originals, err)
 	if s != nil && !s.oversized && (err == nil || w.chance(200)) {
-		w.after(delay/2, func() { m.commitLetters(s, c) })
+		w.after(delay/2, func() { m.commitConflicts(s, c) })
 	}
 	h.After(delay, func() { done(err) })
 }

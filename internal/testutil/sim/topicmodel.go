@@ -14,7 +14,7 @@ import (
 )
 
 // This file relates the key models of a topic's partitions, and checks that no partition adds a key
-// that another holds, that replies to queries are true, and that dead letters precede their
+// that another holds, that replies to queries are true, and that stored conflicts precede their
 // batches.
 //
 // The logs of two partitions have no common order, so the model orders their entries by the events
@@ -22,8 +22,8 @@ import (
 // between its send and its commit. If another partition lost a key within that time, the record may
 // be either stored or dropped.
 
-// consent says that a partition has replied Free for a key to the leader of a term.
-type consent struct {
+// freeReply says that a partition has replied Free for a key to the leader of a term.
+type freeReply struct {
 	partition int32
 	key       string
 	term      batch.Term
@@ -72,7 +72,7 @@ func (k *keyModel) checkAdded(s *keyedSend, key *storedKey) error {
 		// With partition scope, the other partition may have added the key after its reply. If that
 		// scope is newer than this leader knows, the reply may also have come from a deposed leader.
 		asked := other.at.step < s.step && other.partition < at.settings.Partitions
-		outdated := k.outdated[consent{other.partition, string(key.raw), at.term, at.settings.Agreement()}]
+		outdated := k.outdated[freeReply{other.partition, string(key.raw), at.term, at.settings.Agreement()}]
 		binding := other.at.settings.Partitions > 0 || asked && (!outdated || other.at.revision <= at.revision)
 		if binding && other.removed > at.step {
 			return fmt.Errorf("send %d adds the key %q, which partition %d holds at offset %d", s.number, key.raw, other.partition, other.Offset)
@@ -81,8 +81,8 @@ func (k *keyModel) checkAdded(s *keyedSend, key *storedKey) error {
 		w.countIf(movedAfterEviction, other.cause == keysEvicted)
 	}
 	for other := range at.settings.Partitions {
-		if other != k.partition && k.consents[consent{other, string(key.raw), at.term, at.settings.Agreement()}] < s.step {
-			return fmt.Errorf("send %d adds the key %q without the consent of partition %d in term %d under %v",
+		if other != k.partition && k.freeReplies[freeReply{other, string(key.raw), at.term, at.settings.Agreement()}] < s.step {
+			return fmt.Errorf("send %d adds the key %q without a Free reply of partition %d in term %d under %v",
 				s.number, key.raw, other, at.term, at.settings.Agreement())
 		}
 	}
@@ -101,10 +101,10 @@ func finding(reply keyround.Reply, i int) keyround.Finding {
 
 // recordConsent records a reply that has reached the partition that asks.
 func (c *keyCall) recordConsent(from int32, reply keyround.Reply) {
-	consents := c.asker.spec.ledger.keys.consents
+	freeReplies := c.asker.spec.ledger.keys.freeReplies
 	for i, key := range c.Keys {
-		if given := (consent{from, string(key), c.term, c.Agreement}); reply.OK && finding(reply, i).State == keyround.Free {
-			consents[given] = max(consents[given], c.step)
+		if given := (freeReply{from, string(key), c.term, c.Agreement}); reply.OK && finding(reply, i).State == keyround.Free {
+			freeReplies[given] = max(freeReplies[given], c.step)
 		}
 	}
 }
@@ -140,7 +140,7 @@ func (c *keyCall) checkReply(m *member, reply keyround.Reply) {
 		case keyround.Free:
 			w.countIf(intentsCanceled, contested && k.partition > c.From)
 			if outdated {
-				c.asker.spec.ledger.keys.outdated[consent{k.partition, string(key), c.term, c.Agreement}] = true
+				c.asker.spec.ledger.keys.outdated[freeReply{k.partition, string(key), c.term, c.Agreement}] = true
 			} else {
 				m.checkAbsent(text, c.step)
 			}
@@ -199,8 +199,8 @@ func (k *keyModel) sendOf(data []byte, h batch.Header) *keyedSend {
 	return nil
 }
 
-// commitLetters checks and stores the dead letters that a replica has written for a send.
-func (m *member) commitLetters(s *keyedSend, c partition.Conflicts) {
+// commitConflicts checks and stores the conflicts that a replica has written for a send.
+func (m *member) commitConflicts(s *keyedSend, c partition.Conflicts) {
 	w := m.process.node.world
 	for i, delta := range c.Deltas {
 		original := c.Originals[i]
@@ -209,12 +209,12 @@ func (m *member) commitLetters(s *keyedSend, c partition.Conflicts) {
 		if !uncommitted && (key == nil || key.message.samePayload(s.messages[delta])) {
 			w.fail("group %d: record %d of send %d has a dead letter, but no conflict with %+v", m.spec.group, delta, s.number, original)
 		}
-		w.countIf(lettersAcross, holder != m.spec)
-		s.lettered[delta] = true
+		w.countIf(conflictsAcross, holder != m.spec)
+		s.conflictStored[delta] = true
 	}
 }
 
-// lacksLetter reports whether a send has a conflict whose dead letter is due and not committed.
-func (s *keyedSend) lacksLetter(v *verdict) bool {
-	return v.settings.Conflict == keyrules.ConflictDeadLetter && slices.ContainsFunc(v.conflicts, func(delta int32) bool { return !s.lettered[delta] })
+// lacksConflict reports whether a send has a conflict that must be stored, and is not.
+func (s *keyedSend) lacksConflict(v *verdict) bool {
+	return v.settings.Conflict == keyrules.ConflictDeadLetter && slices.ContainsFunc(v.conflicts, func(delta int32) bool { return !s.conflictStored[delta] })
 }

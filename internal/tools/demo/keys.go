@@ -72,7 +72,7 @@ func (s *scene) sendConflict(admin *adminclient.Client) error {
 		return err
 	}
 	page, err := admin.Conflicts(s.ctx, adminapi.ConflictsArguments{
-		Topic: topicName, Limit: adminapi.ConflictsMax, MaxBytes: adminapi.ConflictBytesMax,
+		Topic: topicName, Limit: adminapi.ConflictsMax, MaxBytes: adminapi.ConflictPageBytesMax,
 	})
 	if err != nil {
 		return fmt.Errorf("read the conflicts: %w", err)

@@ -98,8 +98,8 @@ func (k *keyTopic) checkCase(c keyCase, content history.TopicContent) (string, e
 		return "", violationError{fmt.Errorf("%s: %v", text, result.Examples[0])}
 	case c == addedPartition:
 		return text, k.growErr
-	case c == conflict && len(content.DeadLetters) != 1:
-		return "", violationError{fmt.Errorf("one conflict was kept %d times", len(content.DeadLetters))}
+	case c == conflict && len(content.Conflicts) != 1:
+		return "", violationError{fmt.Errorf("one conflict was kept %d times", len(content.Conflicts))}
 	case c == conflict:
 		text += ", 1 conflict kept"
 	}

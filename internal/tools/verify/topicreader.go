@@ -59,7 +59,7 @@ func (t *TopicReader) Content(ctx context.Context, acknowledged []history.Copy) 
 		}
 		content.Logs = append(content.Logs, log)
 	}
-	if content.DeadLetters, err = t.conflicts(ctx, limit); err != nil {
+	if content.Conflicts, err = t.conflicts(ctx, limit); err != nil {
 		return content, fmt.Errorf("read the conflicts of topic %s: %w", t.topic, err)
 	}
 	return content, nil
@@ -87,7 +87,7 @@ func (t *TopicReader) log(ctx context.Context, target Target, end batch.Offset, 
 // conflicts returns the topic's conflicts, and gives up after about conflictsMax.
 func (t *TopicReader) conflicts(ctx context.Context, conflictsMax int) (conflicts []history.Value, err error) {
 	admin := adminclient.New(t.client, adminclient.Timeouts{})
-	a := adminapi.ConflictsArguments{Topic: t.topic, Limit: adminapi.ConflictsMax, MaxBytes: adminapi.ConflictBytesMax}
+	a := adminapi.ConflictsArguments{Topic: t.topic, Limit: adminapi.ConflictsMax, MaxBytes: adminapi.ConflictPageBytesMax}
 	for len(conflicts) <= conflictsMax {
 		page, err := admin.Conflicts(ctx, a)
 		if err != nil {

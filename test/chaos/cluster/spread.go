@@ -134,7 +134,7 @@ func (s *spreadTopic) check() history.Result {
 	}
 	fmt.Fprintf(s.c.Out, "%s: %d keys stored in %d partitions, %d duplicates acknowledged; %d in another partition, "+
 		"of which %d left a gap and %d were conflicts; %d dead letters, %d producers killed\n", s.name, len(copies),
-		len(s.content.Logs), result.Repeats, elsewhere, inGaps, conflicts, len(s.content.DeadLetters), s.kills.Load())
+		len(s.content.Logs), result.Repeats, elsewhere, inGaps, conflicts, len(s.content.Conflicts), s.kills.Load())
 	if inGaps == 0 || inGaps == elsewhere || conflicts == 0 {
 		s.c.fail("inconclusive: %s needs conflicts, mixed batches and batches of only duplicates across partitions", s.name)
 	}

@@ -68,7 +68,7 @@ func newRecord(conflict *adminapi.Conflict, key []byte, t recordio.Topic) (*outg
 func check(conflict *adminapi.Conflict, key []byte, t recordio.Topic) error {
 	switch {
 	case conflict.Truncated:
-		return fmt.Errorf("%w: a super user can consume it from %s", ErrTruncated, adminclient.ConflictTopic)
+		return fmt.Errorf("%w: a super user can consume it from %s", ErrTruncated, adminclient.ConflictsTopic)
 	case t.Keys.By != recordio.ByHeader && t.Keys.By != recordio.ByKey:
 		return fmt.Errorf("%w: it has dedup.by=%s, and a resend needs dedup.by=header or key", produce.ErrKeyIgnored, t.Keys.By)
 	case key == nil && t.Keys.By == recordio.ByKey:

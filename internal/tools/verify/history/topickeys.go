@@ -16,8 +16,8 @@ type Copy struct {
 
 // TopicContent is what a topic with dedup.scope=topic holds.
 type TopicContent struct {
-	Logs        []Read // by partition, each from offset 0 to its end
-	DeadLetters []Value
+	Logs      []Read // by partition, each from offset 0 to its end
+	Conflicts []Value
 }
 
 // Copies returns the stored records by key.
@@ -31,14 +31,14 @@ func (t TopicContent) Copies() map[int64][]Copy {
 	return copies
 }
 
-// Check requires that each acknowledged key is stored once, that each acknowledged conflict has one
-// dead letter, and that each reported offset is negative, a gap or that of a record with the key.
+// Check requires that each acknowledged key is stored once, that each acknowledged conflict is kept
+// once, and that each reported offset is negative, a gap or that of a record with the key.
 // It ignores the keys without an acknowledgment. Result.Sends counts records.
 func (t TopicContent) Check(acknowledged []Copy) Result {
 	result := Result{Sends: len(acknowledged)}
-	copies, letters := t.Copies(), make(map[Value]int)
-	for _, v := range t.DeadLetters {
-		letters[v]++
+	copies, kept := t.Copies(), make(map[Value]int)
+	for _, v := range t.Conflicts {
+		kept[v]++
 	}
 	seenKeys, seenValues := make(map[int64]bool), make(map[Value]bool)
 	for _, a := range acknowledged {
@@ -56,10 +56,10 @@ func (t TopicContent) Check(acknowledged []Copy) Result {
 		}
 		switch {
 		case seenValues[a.Value] || len(stored) != 1 || stored[0].Value == a.Value:
-		case letters[a.Value] == 0:
+		case kept[a.Value] == 0:
 			result.add(&result.Lost, a.example(Lost, "was acknowledged with another payload, which was not kept as a conflict"))
-		case letters[a.Value] > 1:
-			result.add(&result.Duplicate, a.example(Duplicate, "has %d kept conflicts with the same payload", letters[a.Value]))
+		case kept[a.Value] > 1:
+			result.add(&result.Duplicate, a.example(Duplicate, "has %d kept conflicts with the same payload", kept[a.Value]))
 		}
 		seenKeys[a.Value.Number], seenValues[a.Value] = true, true
 	}
