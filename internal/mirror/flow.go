@@ -25,6 +25,9 @@ const (
 
 // flow copies the records of the partitions that it is told to track. It has a fetcher for each
 // broker of the source and a sender for each node of the destination.
+//
+// Before it copies a partition, a check compares the mirror with its source. An obstacle is an error
+// that a retry is not expected to fix, and stops the partition.
 type flow struct {
 	cfg      Config
 	clusters clusters
@@ -367,7 +370,7 @@ func (f *flow) track(topics []*topic, stored map[topicPartition]storedCheckpoint
 }
 
 // adoptDivergences starts a partition afresh if its stored checkpoint has a divergence that is new
-// to it. Another copier may have found it, or the checkpoints were unavailable to track.
+// to it. Another copier may have found it, or the checkpoints were unreadable when track ran.
 func (f *flow) adoptDivergences(stored map[topicPartition]storedCheckpoint) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

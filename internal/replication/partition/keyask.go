@@ -16,8 +16,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
 
-// This file holds what the first batch of the queue needs from other partitions: their replies that
-// its new keys are free (package keyround), and the commit of its conflicts in __dedup_conflicts.
+// This file gets two things from other partitions for the first batch of the queue: their replies
+// that its new keys are free, and the commit of its conflicts in __dedup_conflicts. Package keyround
+// and docs/design/keys.md explain rounds, intents and meetings.
 //
 // The batch that starts a round passes through decideKeyed at least twice. Without a round,
 // checkKeysFree returns stepAsk and startRound sends the queries. After the last reply the decision
@@ -64,7 +65,8 @@ type keyAsker struct {
 	// the same for the partition that takes the conflicts.
 	failing           map[int32]failure
 	conflictPartition failure
-	// conflictWrites lasts until a write succeeds, because writes can fail although probes pass.
+	// conflictWrites is the period in which writes have failed. Only a successful write ends it,
+	// because probes can pass while writes fail.
 	conflictWrites failure
 	// gaveUp is when giveUp last rejected a batch.
 	gaveUp time.Time
@@ -159,7 +161,8 @@ func (a *keyAsker) checkKeysFree(now time.Time, q *queued, added []keyrules.Key)
 
 // retryLater ends a failed attempt. It gives up on the batch if its time is up.
 func (a *keyAsker) retryLater(now time.Time, q *queued, reason error) keyStep {
-	// The time behind a rejected batch counts too, or else the timeouts of a queue would add up.
+	// A batch that has waited behind a rejected one is timed from its arrival. Otherwise each batch
+	// of the queue would add a whole timeout.
 	if q.arrived.Before(a.gaveUp) {
 		q.began = q.arrived
 	}

@@ -117,7 +117,7 @@ func TestMinBytes(t *testing.T) {
 		m.fetch(samePartitions, "partition 0: offset 1 (attempt 1); partition 1: offset 0 (attempt 1)")
 		m.wantTook(75*time.Millisecond + commitTime)
 
-		// A fetch that can have all its records does not wait.
+		// A fetch that can reach MaxRecords does not wait for MinBytes.
 		h.produce(0, 1)
 		m.limit(1).fetch(samePartitions, "partition 0: offset 2 (attempt 1)")
 		m.wantTook(commitTime)
@@ -266,7 +266,8 @@ func TestLongRunOfGapsPassesInFewReads(t *testing.T) {
 	})
 }
 
-// The partition withholds its records, as before a compaction, or retention has just passed them.
+// A read returns nothing if the partition withholds its records, as before a compaction, or if
+// retention has just deleted them.
 func TestEmptyReadSkipsNothingAndCausesNoBusyLoop(t *testing.T) {
 	for _, readErr := range []error{nil, partition.ErrOutOfRange} {
 		run(t, func(t *testing.T, h *harness) {
@@ -613,7 +614,7 @@ func TestPanicInAReadEndsOnlyItsSession(t *testing.T) {
 		m := h.member("a")
 		m.fetch("partitions 0 1", "partition 1: offset 0 (attempt 1)")
 
-		// The request comes from another connection, whose end would not end the session.
+		// A second connection is used, so that the panic ends the session, and not the disconnect.
 		q := h.queues[0]
 		q.OnRead = func() { panic("planted") }
 		q.Append(kafkatest.Plain(1, strings.Repeat("x", 100<<10)))
