@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 // metadataMinAge lets the test's own clients find a new topic or leader quickly.
@@ -78,29 +79,7 @@ func (c *shareCluster) createReplicatedTopic(name string, partitions int32, repl
 	if _, err := c.admin.CreateTopic(c.ctx, partitions, replicas, values, name); err != nil {
 		return fmt.Errorf("create topic %s: %w", name, err)
 	}
-	return eventually(func() error { return c.allNodesKnowLeaders(name) })
-}
-
-// allNodesKnowLeaders fails while a node has not heard of a leader of the topic.
-//
-// Told that a partition has no leader, franz-go fetches it from its first seed broker. If that is the
-// leader, it gets records, but drops their acknowledgments once its metadata names the leader. The
-// records are then delivered again, which no step expects.
-func (c *shareCluster) allNodesKnowLeaders(topic string) error {
-	for _, node := range c.client.SeedBrokers() {
-		req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}
-		resp, err := req.RequestWith(c.ctx, node)
-		if err != nil {
-			return err
-		}
-
-		described := resp.Topics[0]
-		leaderless := func(p kmsg.MetadataResponseTopicPartition) bool { return p.ErrorCode != 0 }
-		if described.ErrorCode != 0 || slices.ContainsFunc(described.Partitions, leaderless) {
-			return fmt.Errorf("a node does not know all leaders of topic %s", topic)
-		}
-	}
-	return nil
+	return eventually(func() error { return kafkatest.CheckLeadersKnown(c.ctx, c.client, name) })
 }
 
 // configureGroup makes a group start at the earliest offset, with further configs as NAME=VALUE.

@@ -3,8 +3,12 @@
 package e2e
 
 import (
+	"fmt"
+
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 // checkShareGroup leaves no group or topic behind.
@@ -24,6 +28,10 @@ func (c *console) checkShareGroup() {
 	_, err := req.RequestWith(c.ctx, c.client)
 	noError(c.t, err)
 
+	eventually(c.t, func() (bool, string) {
+		err := kafkatest.CheckLeadersKnown(c.ctx, c.client, "jobs")
+		return err == nil, fmt.Sprint(err)
+	})
 	member := newFranz(c.t, c.cluster.Node(0), kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"), kgo.ClientID(injected))
 	var records []*kgo.Record
 	for len(records) == 0 {

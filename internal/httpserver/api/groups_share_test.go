@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
 
 func TestShareGroupIsListedDescribedResetAndDeleted(t *testing.T) {
@@ -32,6 +33,8 @@ func TestShareGroupIsListedDescribedResetAndDeleted(t *testing.T) {
 	reset("queue-consumers", `"to":"start","share":true`).wantError(t, 409, "INCONSISTENT_GROUP_PROTOCOL")
 	reset("queue-workers", `"offsets":[{"partition":0,"offset":1},{"partition":1,"offset":4}],"share":true`).want(t, 200, new(any))
 
+	client := c.client(t)
+	eventually(t, func() bool { return kafkatest.CheckLeadersKnown(testContext(t), client, topic) == nil })
 	member := c.client(t, kgo.ShareGroup("queue-workers"), kgo.ConsumeTopics(topic))
 	fetches := member.PollFetches(testContext(t))
 	must(t, fetches.Err())
