@@ -57,6 +57,8 @@ func TestCatchUpReadsOnceInBoundedMemory(t *testing.T) {
 	c.Must(c.Start(follower))
 	c.AwaitNodeReady(follower)
 	c.AwaitInSync(payments)
+	// The metric comes first, so that a read in between cannot make it exceed the disk's count.
+	counted := int64(c.Metric(leader, "oncemq_catchup_read_bytes_total"))
 	read := c.DiskStats(leader).ReadBytes - before
 	_, peak, err := c.Node(leader).Memory()
 	c.Must(err)
@@ -64,7 +66,7 @@ func TestCatchUpReadsOnceInBoundedMemory(t *testing.T) {
 	if read > needed*3/2 || peak-peakBefore > 128<<20 {
 		t.Error("want at most 1.5 times the bytes read, and at most 128 MiB more memory")
 	}
-	if counted := int64(c.Metric(leader, "oncemq_catchup_read_bytes_total")); counted < needed || counted > read {
+	if counted < needed || counted > read {
 		t.Errorf("oncemq_catchup_read_bytes_total = %d, want from %d to %d", counted, needed, read)
 	}
 	c.Must(c.Node(1).Kill())

@@ -70,15 +70,12 @@ func TestRetriesToOneTopicDoNotStopOthers(t *testing.T) {
 	}
 	c.Must(c.Node(follower).Pause())
 	start()
-	produceUntil(c, small, "160 requests to time out", func() bool {
-		return c.Metric(leader, "oncemq_request_duration_seconds_count", `api="Produce"`)-float64(small.Acked()) >= 16+160
+	produceUntil(c, small, "enough timeouts to fill the produce budget", func() bool {
+		return c.Metric(leader, "oncemq_batches_total", `cause="timed_out"`) >= 160
 	})
 	stop()
 	c.AwaitMetric(leader, 0, memoryMetric)
 	c.AwaitMetric(leader, 0, "oncemq_produce_requests_waiting")
-	if n := c.Metric(leader, "oncemq_batches_total", `cause="timed_out"`); n < 128 {
-		t.Errorf("%v batches timed out, want enough to fill the produce budget", n)
-	}
 	c.Must(c.Node(follower).Resume())
 	for _, p := range all {
 		p.Produce(1)
@@ -89,7 +86,7 @@ func TestRetriesToOneTopicDoNotStopOthers(t *testing.T) {
 
 // A topic whose partitions cannot commit on any node takes half of the memory for accepted batches.
 // Its other batches are rejected, and stored once when it recovers.
-func TestTopicThatCannotCommitTakesOnlyItsShare(t *testing.T) {
+func TestTopicThatCannotCommitTakesOnlyItsAllowance(t *testing.T) {
 	const leader, limit = 0, 8 << 20
 	c := startCluster(t, fmt.Sprint("queued.max.request.bytes=", 2*limit))
 	stalled, healthy := c.CreateTopic("stalled", 2, leader), c.CreateTopic("healthy", 1, leader)
@@ -104,7 +101,7 @@ func TestTopicThatCannotCommitTakesOnlyItsShare(t *testing.T) {
 		}
 	}
 	start()
-	produceUntil(c, small, "rejections at the share", func() bool {
+	produceUntil(c, small, "rejections at the allowance", func() bool {
 		return c.Metric(leader, "oncemq_batches_total", `cause="share_full"`) >= 50
 	})
 	stop()

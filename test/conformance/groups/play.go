@@ -133,30 +133,39 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// roundTrip sends a request on a new connection and waits for the response.
-func (p *player) roundTrip(r kmsg.Request) (kmsg.Response, error) {
+// begin sends a request on a new connection. receive waits for the response, and closes it.
+func (p *player) begin(r kmsg.Request) (receive func() (kmsg.Response, error)) {
 	c, err := rawclient.Dial(p.broker, rawclient.Options{Timeout: responseTimeout})
 	if err != nil {
-		return nil, err
+		return func() (kmsg.Response, error) { return nil, err }
 	}
-	defer c.Close()
-	if err := c.Send(r); err != nil {
-		return nil, err
+
+	err = c.Send(r)
+	return func() (kmsg.Response, error) {
+		defer c.Close()
+		if err != nil {
+			return nil, err
+		}
+		return c.Receive()
 	}
-	return c.Receive()
 }
+
+func (p *player) roundTrip(r kmsg.Request) (kmsg.Response, error) { return p.begin(r)() }
 
 // send sends a request, and waits for the response unless that may depend on other members. collect
 // calls read to format the response.
 func (p *player) send(to string, r kmsg.Request, read func(kmsg.Response) string) {
-	exchange := func() {
-		a, err := p.roundTrip(r)
+	// The request must be on its way before the next command, which could otherwise overtake it.
+	receive := p.begin(r)
+	deliver := func() {
+		a, err := receive()
 		p.responses <- response{to: to, read: func() string { return read(a) }, err: err}
 	}
+
 	if key := kmsg.Key(r.Key()); key == kmsg.JoinGroup || key == kmsg.SyncGroup {
-		go exchange()
+		go deliver()
 	} else {
-		exchange()
+		deliver()
 	}
 }
 

@@ -132,7 +132,8 @@ func send(ctx context.Context, args []string) (offsets []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	opts := []kgo.Opt{kgo.ManualFlushing(), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(codec)}
+	batched := make(batchedHook, dialogue.SendBatch)
+	opts := []kgo.Opt{kgo.ManualFlushing(), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(codec), kgo.WithHooks(batched)}
 	if !idempotent {
 		opts = append(opts, kgo.DisableIdempotentWrite())
 	}
@@ -140,16 +141,26 @@ func send(ctx context.Context, args []string) (offsets []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer cl.Close()
+	defer func() { cl.Close() }()
+
 	for batch := range slices.Chunk(pairs, dialogue.SendBatch) {
+		// Without idempotence, the client's sender waits for each response, and then takes whatever
+		// has been produced. That would split the next batch, so each gets a new client.
+		if !idempotent {
+			next, err := client(opts...)
+			if err != nil {
+				return nil, err
+			}
+			cl.Close()
+			cl = next
+		}
+
 		var records []*kgo.Record
-		done := kgo.AbortingFirstErrPromise(cl)
-		for i, p := range batch {
+		for _, p := range batch {
 			records = append(records, &kgo.Record{Topic: topic, Partition: partition, Key: p.Key, Value: p.Value,
 				Headers: []kgo.RecordHeader{{Key: dialogue.KeyHeader, Value: p.Key}}})
-			cl.Produce(ctx, records[i], done.Promise())
 		}
-		if err := errors.Join(cl.Flush(ctx), done.Err()); err != nil {
+		if err := sendBatch(ctx, cl, batched, records); err != nil {
 			return nil, err
 		}
 		for _, r := range records {
@@ -157,6 +168,33 @@ func send(ctx context.Context, args []string) (offsets []string, err error) {
 		}
 	}
 	return offsets, nil
+}
+
+// batchedHook gets an element for each record that has joined a batch.
+type batchedHook chan struct{}
+
+// OnProduceRecordPartitioned implements kgo.HookProduceRecordPartitioned.
+func (h batchedHook) OnProduceRecordPartitioned(*kgo.Record, int32) { h <- struct{}{} }
+
+// sendBatch flushes only when all records are in the batch. An earlier flush can split it.
+func sendBatch(ctx context.Context, cl *kgo.Client, batched batchedHook, records []*kgo.Record) error {
+	results := make(chan error, len(records))
+	for _, r := range records {
+		cl.Produce(ctx, r, func(_ *kgo.Record, err error) { results <- err })
+	}
+	for range records {
+		select {
+		case <-batched:
+		case err := <-results:
+			return err
+		}
+	}
+
+	err := cl.Flush(ctx)
+	for range records {
+		err = errors.Join(err, <-results)
+	}
+	return err
 }
 
 func pay(ctx context.Context, args []string) (places []string, err error) {
