@@ -48,7 +48,7 @@ packages:
 		goreleaser release --snapshot --clean --parallelism 1
 
 # Tests have small heaps, and would spend a fifth of their CPU time on garbage collection.
-test race integration sim lint stress: export GOGC := 400
+test race integration sim lint: export GOGC := 400
 
 # What to run before a commit. Needs only Go.
 check: lint test
@@ -76,9 +76,10 @@ race:
 	$(GO_TEST) -race $(CONCURRENT)
 	$(FULL_TEST) -race ./internal/broker
 
-# soak-sim and soak-nodesim run more seeds.
+# soak-sim and soak-nodesim run more seeds. DefaultSeeds limits the time of each ten seeds, and runs
+# alone so that its cached result does not depend on the files that the other tests read.
 sim:
-	$(FULL_TEST) -timeout 45m ./test/sim -run DefaultSeeds
+	$(FULL_TEST) -timeout 0 ./test/sim -run DefaultSeeds
 	$(FULL_TEST) ./test/sim -skip DefaultSeeds
 	$(FULL_TEST) -timeout 45m ./test/nodesim
 	$(FULL_TEST) -timeout 45m ./test/nodesim -run 'PartialSeeds|DrillSeeds' -partial-seeds 2 -drill-seeds 2 -episodes 3
@@ -127,26 +128,28 @@ chaos: tools
 
 # The changes since BASE, with those that are not committed, decide what `make stress` tests. A file
 # belongs to the package in its directory, or to the one whose testdata it is.
-BASE ?= $(shell git merge-base HEAD origin/main 2>/dev/null || echo HEAD)
+BASE ?= $(shell git merge-base HEAD origin/main 2>/dev/null || git merge-base HEAD main)
 changed_files = $(shell git diff --name-only $(BASE); git ls-files --others --exclude-standard)
 changed_dirs = $(sort $(foreach file,$(changed_files),./$(dir $(firstword $(subst /testdata/,/ ,$(file))))))
-PACKAGES ?= $(foreach dir,$(changed_dirs),$(if $(wildcard $(dir)*.go),$(dir)))
+changed_packages = $(foreach dir,$(filter-out ./test/conformance/go/%,$(changed_dirs)),$(if $(wildcard $(dir)*.go),$(dir)))
+PACKAGES ?= $(changed_packages) $(if $(filter test/conformance/%,$(changed_files)),./test/conformance)
 COUNT ?= 10
 
-# import_paths expands the patterns in $(1). The conformance clients are another module's packages.
-import_paths = $(if $(1),$(shell go list -tags integration $(filter-out ./test/conformance/go/%,$(1))))
+import_paths = $(if $(strip $(1)),$(shell go list -e -tags integration $(1)))
 stressed = $(call import_paths,$(PACKAGES))
 stressed_race = $(filter $(call import_paths,$(CONCURRENT)),$(stressed))
-stressed_programs = $(foreach target,conformance chaos,$(if $(findstring /test/$(target),$(stressed)),$(target)))
-STRESS_TEST = test/stress $(GO_TEST) -timeout 0 -count $(COUNT)
+stressed_programs = $(strip $(foreach target,conformance chaos,$(if $(findstring /test/$(target),$(stressed)),$(target))))
+STRESS_TEST = GOGC=400 test/stress $(GO_TEST) -timeout $(COUNT)h -count $(COUNT)
 
-# Runs tests COUNT times on overloaded CPUs, in each way in which CI runs them.
+# Runs tests COUNT times on overloaded CPUs: at their full size, and with the race detector where
+# `make race` uses it. The default seeds of the simulator do not depend on time.
 stress: all-tools
+	@$(if $(filter file,$(origin PACKAGES)),echo 'testing the packages that have changed since $(BASE)')
 	@$(if $(stressed),,$(error no package has changed since $(BASE): set BASE or PACKAGES))
 	$(STRESS_TEST) -tags integration -skip DefaultSeeds $(stressed)
 	$(if $(stressed_race),$(STRESS_TEST) -race $(stressed_race))
 	$(if $(filter %/internal/broker,$(stressed)),$(STRESS_TEST) -race -tags integration ./internal/broker)
-	$(if $(strip $(stressed_programs)),for i in $$(seq $(COUNT)); do test/stress $(MAKE) $(stressed_programs) || exit; done)
+	$(if $(stressed_programs),for i in $$(seq $(COUNT)); do test/stress $(MAKE) $(stressed_programs) || exit; done)
 
 # Rewrites the generated part of docs/evidence.md. Needs a JDK, Maven, the git history and an idle machine.
 # Without cgo, the broker is static like a release.
@@ -186,7 +189,7 @@ soak-backup:
 	$(SOAK_TEST) -run TestBackupRestoresAndGrows ./test/e2e
 
 soak-race: all-tools
-	$(FULL_TEST) -race -timeout 60m ./...
+	$(FULL_TEST) -race -timeout 60m -skip DefaultSeeds ./...
 
 # The tag soak turns on the latency limits of the end-to-end tests. Needs an idle machine.
 soak-timing: all-tools

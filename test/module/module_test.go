@@ -2,19 +2,17 @@ package module
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/testutil/testcache"
-
-	// These imports make the test cache depend on the packages that the other module uses.
-	_ "github.com/oncemq/oncemq/oncemqtest"
-	_ "github.com/oncemq/oncemq/producer"
 )
 
 const (
@@ -56,9 +54,18 @@ func newShop(t *testing.T) string {
 	return dir
 }
 
+// dependOnPublicCode tells the test cache what the go commands of these tests read.
+var dependOnPublicCode = sync.OnceValue(func() error {
+	return testcache.DependOn(context.Background(), modulePath+"/producer", modulePath+"/oncemqtest", modulePath+"/cmd/oncemq")
+})
+
 // runGo runs the go command in dir, without the network, and returns its standard output.
 func runGo(t *testing.T, dir string, args ...string) string {
 	t.Helper()
+	if err := dependOnPublicCode(); err != nil {
+		t.Fatal(err)
+	}
+
 	cmd := exec.CommandContext(t.Context(), "go", args...)
 	var stderr bytes.Buffer
 	cmd.Dir, cmd.Stderr = dir, &stderr
@@ -91,10 +98,6 @@ func TestProducerLinksNothingOfTheBroker(t *testing.T) {
 // Like `go install ...@VERSION`, another module ignores the godebug line of this module's go.mod.
 func TestCommandAcceptsNegativeSerialNumbersInAnyBuild(t *testing.T) {
 	t.Parallel()
-	if err := testcache.DependOn(t.Context(), modulePath+"/cmd/oncemq"); err != nil {
-		t.Fatal(err)
-	}
-
 	dir := newShop(t)
 	runGo(t, dir, "mod", "edit", "-dropgodebug=x509negativeserial")
 	got := runGo(t, dir, "list", "-f", "{{.DefaultGODEBUG}}", modulePath+"/cmd/oncemq")
