@@ -31,7 +31,7 @@ func TestKeysOfAWholeTopicAcrossAFailover(t *testing.T) {
 	cluster.DropNextProduceResponse()
 	send(0, Record{IdempotencyKey: key}, -1, true)
 	send(0, Record{Headers: []Header{{"Idempotency-Key", []byte(key)}}}, -1, true)
-	send(0, Record{IdempotencyKey: key, Value: []byte("a dead letter")}, -1, true)
+	send(0, Record{IdempotencyKey: key, Value: []byte("a conflict")}, -1, true)
 	send(0, Record{IdempotencyKey: "new"}, 0, false)
 
 	cluster.Kill(cluster.Leader("t", 1))

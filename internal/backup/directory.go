@@ -244,8 +244,8 @@ func (d directory) sweep(m *manifest) error {
 		return err
 	}
 
-	// The mark of a first run stays until there is a manifest. Without either, the next run would take
-	// leftover files for a backup that has lost its manifest.
+	// The mark of a first run stays until there is a manifest. Without either, the next run would
+	// take leftover files for a backup that has lost its manifest.
 	if err := d.remove(d.join(firstRunName)); err != nil {
 		return err
 	}

@@ -113,8 +113,8 @@ func (d *downloader) catchUp(ctx context.Context) error {
 	}
 
 	if !l.isComplete() {
-		// An earlier attempt has skipped entries that only the previous leader's prefix replaced, or has
-		// downloaded a snapshot that needs its key runs.
+		// An earlier attempt has skipped entries that only the previous leader's prefix replaced,
+		// or has downloaded a snapshot that needs its key runs.
 		if err := d.closeSegment(); err != nil {
 			return err
 		}
@@ -233,7 +233,8 @@ func (d *downloader) downloadEntries(ctx context.Context, last uint64) error {
 		}
 	}
 
-	// The end moves only after the entries are checked and written, so that a retry can resume there.
+	// The end moves only after the entries are checked and written, so that a retry can resume
+	// there.
 	end := d.log.End
 	lastEntry, err := end.advanceOver(entries.Data)
 	if err != nil {

@@ -229,8 +229,8 @@ func (r *restorer) open() (err error) {
 		return fmt.Errorf("%w: the manifest is missing", ErrCorrupt)
 	}
 
-	// Additional bytes are from an interrupted run, and are not read. With SkipCorrupt, salvage deals
-	// with the files that are missing or short.
+	// Additional bytes are from an interrupted run, and are not read. With SkipCorrupt, salvage
+	// deals with the files that are missing or short.
 	ignoreExcess := func(vfs.File, int64) error { return nil }
 	if err := r.backup.checkSizes(r.manifest, ignoreExcess); err != nil && !r.SkipCorrupt {
 		return err

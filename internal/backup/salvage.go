@@ -114,8 +114,8 @@ func (r *restorer) forgottenKeys() (list []SkippedRecords) {
 	return list
 }
 
-// newestIntact returns a log's newest run of intact files. A log cannot have an offset gap, and one in a
-// compacted log could hide the tombstone of an older value.
+// newestIntact returns a log's newest run of intact files. A log cannot have an offset gap, and one
+// in a compacted log could hide the tombstone of an older value.
 func (r *restorer) newestIntact(ctx context.Context, l storedLog) (storedLog, error) {
 	kept, err := r.newestSegments(ctx, l)
 	cleanPoint := l.Prefix.CleanPoint

@@ -26,8 +26,8 @@ const (
 // flow copies the records of the partitions that it is told to track. It has a fetcher for each
 // broker of the source and a sender for each node of the destination.
 //
-// Before it copies a partition, a check compares the mirror with its source. An obstacle is an error
-// that a retry is not expected to fix, and stops the partition.
+// Before it copies a partition, a check compares the mirror with its source. An obstacle is an
+// error that a retry is not expected to fix, and stops the partition.
 type flow struct {
 	cfg      Config
 	clusters clusters
@@ -178,7 +178,8 @@ func (f *flow) startChecks(ctx context.Context) (idle time.Duration) {
 			continue
 		}
 
-		// No pause is longer than stoppedPauseMax, so a longer wait means a clock that was set back.
+		// No pause is longer than stoppedPauseMax, so a longer wait means a clock that was set
+		// back.
 		if wait := p.due.Sub(now); wait > 0 && wait <= stoppedPauseMax {
 			idle = min(idle, wait)
 			continue

@@ -14,15 +14,16 @@ import (
 )
 
 const (
-	// allowanceWaitMax limits a request's wait for allowances, whatever its timeout_ms. The connection
-	// is not read meanwhile, and a hang-up can be hidden behind data that the socket has no room for.
+	// allowanceWaitMax limits a request's wait for allowances, whatever its timeout_ms. The
+	// connection is not read meanwhile, and a hang-up can be hidden behind data that the socket has
+	// no room for.
 	allowanceWaitMax = 30 * time.Second
-	// slowAllowance is how long a full allowance may take to turn over before its waiters give way to
-	// requests that need their memory. A faster one only slows its producers down. It exceeds the
-	// commit latency of a saturated disk, since giving way loses a batch with acks=0.
+	// slowAllowance is how long a full allowance may take to turn over before its waiters give way
+	// to requests that need their memory. A faster one only slows its producers down. It exceeds
+	// the commit latency of a saturated disk, since giving way loses a batch with acks=0.
 	slowAllowance = 5 * time.Second
-	// slowWait is when a waiter gives way although its own allowance turns over: it is held up by its
-	// connection's allowance, or by other topics.
+	// slowWait is when a waiter gives way although its own allowance turns over: it is held up by
+	// its connection's allowance, or by other topics.
 	slowWait = 2 * slowAllowance
 )
 
@@ -179,7 +180,8 @@ func (c *connection) submitBatch(p *producedPartition, claim memlimit.Claim) {
 func (c *connection) skip(p *producedPartition) error {
 	s := c.server
 
-	// The producer's later batches will arrive with a sequence gap, which must not look like a loss.
+	// The producer's later batches will arrive with a sequence gap, which must not look like a
+	// loss.
 	p.partition.ExpectRetry(p.id)
 	c.noteSkipped(p)
 

@@ -67,7 +67,8 @@ type Server struct {
 	rejectionLog loglimit.Limiter
 	// noProducerIDLog rate-limits log lines about idempotent producers without a producer ID.
 	noProducerIDLog loglimit.Limiter
-	// Log rate limiters for batches whose allowance was full, and for requests that were ended early.
+	// Log rate limiters for batches whose allowance was full, and for requests that were ended
+	// early.
 	allowanceLog, preemptedLog loglimit.Limiter
 	// storedLate is every partition.Submission.StoredLate.
 	storedLate func(batch.Header)

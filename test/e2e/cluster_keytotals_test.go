@@ -59,7 +59,7 @@ func TestKeyTotalsSurviveFailoverAndRestore(t *testing.T) {
 	}
 }
 
-func TestKeyTotalsMetricOmitsDeadLettersAndVerify(t *testing.T) {
+func TestKeyTotalsMetricOmitsConflictsAndVerify(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir()})
 	for _, topic := range []string{"payments", adminapi.VerifyTopicPrefix + "1"} {

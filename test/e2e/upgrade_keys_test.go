@@ -138,7 +138,7 @@ func resendEverywhere(t *testing.T, c *brokerproc.Cluster, end int64) {
 		noError(t, client.ProduceSync(t.Context(), records...).FirstErr())
 	}
 	if out := mustRun(t, c.Node(0), "", "key", "conflicts", "payments", "--json"); strings.Count(out, "\n") != 1 || !strings.Contains(out, "other-amount") {
-		t.Errorf("dead letters = %s, want that of payment 0", out)
+		t.Errorf("conflicts = %s, want that of payment 0", out)
 	}
 }
 

@@ -13,8 +13,9 @@ import (
 	"strings"
 )
 
-// cacheSafe names the packages that import os/exec although the test cache knows all inputs of their
-// programs. Those are the test binary itself, the go command, and brokers that testcache tracks.
+// cacheSafe names the packages that import os/exec although the test cache knows all inputs of
+// their programs. Those are the test binary itself, the go command, and brokers that testcache
+// tracks.
 var cacheSafe = []string{"brokerproc", "crashtest", "docgen", "testcache"}
 
 // goPackage is a package of the module, as `go list` describes it with the tag.

@@ -19,7 +19,8 @@ const (
 	// roomyDisk is a size that no episode fills.
 	roomyDisk = 128 << 20
 	// systemBytes are taken on each limited disk from the start, and left out of all other sizes. The
-	// copy margin is a share of the whole disk, and must exceed what the clients write in an episode.
+	// copy margin is a part of the whole disk, and must exceed what the clients write in an
+	// episode.
 	systemBytes = 16 << 20
 	// drillLowWater is disk.low.water.bytes on limited disks.
 	drillLowWater = 512 << 10

@@ -8,8 +8,8 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/testcache"
 )
 
-// `make sim` runs the default seeds through this test, so that Go caches the result. The seeds depend
-// only on the source.
+// `make sim` runs the default seeds through this test, so that Go caches the result. The seeds
+// depend only on the source.
 func TestDefaultSeeds(t *testing.T) {
 	if err := testcache.DependOn(t.Context(), "-test", "-tags", "integration", replicaSim); err != nil {
 		t.Fatal(err)

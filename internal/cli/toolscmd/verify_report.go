@@ -104,8 +104,8 @@ type verifyEvidence struct {
 	Violation string         `json:"violation"` // the name of the count, such as "lost"
 	Partition int32          `json:"partition"`
 	Offsets   []batch.Offset `json:"offsets"` // the offsets that the text names
-	// ProducerID is null for an offset gap, a corrupt record, an idempotency key, a transaction or a
-	// share group.
+	// ProducerID is null for an offset gap, a corrupt record, an idempotency key, a transaction or
+	// a share group.
 	ProducerID *batch.ProducerID `json:"producer_id"`
 	Sequence   *batch.Sequence   `json:"sequence"` // the record's sequence
 	Text       string            `json:"text"`     // a description

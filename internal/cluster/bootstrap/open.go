@@ -150,8 +150,8 @@ func (i *Identity) load(stored *identityRecord, used bool) error {
 	return nil
 }
 
-// checkFlags returns the refusal of package identityrules if cfg does not suit the stored identity, which
-// may be nil.
+// checkFlags returns the refusal of package identityrules if cfg does not suit the stored identity,
+// which may be nil.
 func (cfg *IdentityConfig) checkFlags(r *identityRecord, member bool) error {
 	c := identityrules.Configured{Node: cfg.Node, Self: cfg.Self, Founders: cfg.Founders, Join: cfg.Join}
 	if r != nil {

@@ -122,7 +122,7 @@ func (w *conflictsWrite) plan() ([]span, error) {
 	for _, s := range spans {
 		if s.size > metadata.ConflictBytesMax {
 			return nil, fmt.Errorf(
-				"%w: record %d is a conflict, and its dead letter has %d bytes, but %s takes at most %d",
+				"%w: record %d is a conflict that needs %d bytes, but %s takes at most %d",
 				partition.ErrTooLarge, w.conflicts.Deltas[s.from], s.size,
 				metadata.ConflictsTopic, metadata.ConflictBytesMax)
 		}

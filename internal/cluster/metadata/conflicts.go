@@ -13,7 +13,8 @@ const ConflictsTopic = "__dedup_conflicts"
 // ConflictsPartitions is the partition count of the ConflictsTopic.
 const ConflictsPartitions = 8
 
-// ConflictBytesMax is max.message.bytes of the ConflictsTopic.
+// ConflictBytesMax is max.message.bytes of the ConflictsTopic. It also limits a batch of dead
+// letters, which the same calls carry.
 const ConflictBytesMax = 64 << 20
 
 // ConflictIDHeader is dedup.header of the ConflictsTopic.

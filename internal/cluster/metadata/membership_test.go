@@ -240,7 +240,7 @@ func TestUnreportedMovesCountForTheMajority(t *testing.T) {
 	c.ok(c.replaceDisk(4, 5))
 }
 
-func TestOnlyTheInternalDeadLetterTopicGrowsWithTheCluster(t *testing.T) {
+func TestOnlyTheConflictsTopicGrowsWithTheCluster(t *testing.T) {
 	for replicas, settings := range map[int]Settings{1: nil, 3: ConflictsSettings()} {
 		c := newTestCluster(t, 1)
 		id := c.newID()

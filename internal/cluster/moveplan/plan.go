@@ -1,5 +1,6 @@
-// Package moveplan chooses the nodes to which replicas move: away from nodes that leave or are dead,
-// for another replication factor, and for balance. It is pure, and its plans are deterministic.
+// Package moveplan chooses the nodes to which replicas move: away from nodes that leave or are
+// dead, for another replication factor, and for balance. It is pure, and its plans are
+// deterministic.
 //
 // A plan is only a proposal. Package metadata validates each move again when it applies it, and
 // rejects one whose partition has changed in between.

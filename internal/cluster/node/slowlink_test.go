@@ -129,7 +129,7 @@ func (w *workload) slowDown(lag time.Duration, links ...[2]int32) {
 	}
 }
 
-// wantLeasesWithoutElection watches the nodes with these indexes for 15 s.
+// wantLeasesWithoutElection watches the nodes with these IDs for 15 s.
 func (w *workload) wantLeasesWithoutElection(places ...int32) {
 	w.T.Helper()
 	before := w.Node(places[0]).Parts().Controller.Leadership().Term

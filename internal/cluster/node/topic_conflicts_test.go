@@ -113,7 +113,7 @@ func (c *conflictCluster) link(from, to int32) memnet.Link {
 }
 
 // A probe that succeeded during the fault would make each conflict delay its partition again.
-func TestUnavailableDeadLettersHoldUpOnlyConflicts(t *testing.T) {
+func TestUnavailableConflictsTopicHoldsUpOnlyConflicts(t *testing.T) {
 	for name, tc := range map[string]struct {
 		replication int16
 		fault       func(*conflictCluster) (repair func())
@@ -156,11 +156,11 @@ func TestUnavailableDeadLettersHoldUpOnlyConflicts(t *testing.T) {
 	}
 }
 
-func TestCrashBetweenDeadLetterAndBatch(t *testing.T) {
+func TestCrashBetweenConflictAndBatch(t *testing.T) {
 	withConflictCluster(t, 3, func(t *testing.T, c *conflictCluster) {
 		c.Net.SetFault(memnet.Fault{Latency: 50 * time.Millisecond}, c.link(c.receiver, c.sender))
 		done := c.submit("a=2", "b=1")
-		nodetest.Eventually(t, "the dead letter is committed", func() bool { return c.conflicts() == 1 })
+		nodetest.Eventually(t, "the conflict is committed", func() bool { return c.conflicts() == 1 })
 		c.Kill(c.sender)
 		c.restart(c.sender)
 		if err, held := <-done, c.source().Status().KeysHeld; err == nil || held != 1 {
@@ -174,8 +174,8 @@ func TestCrashBetweenDeadLetterAndBatch(t *testing.T) {
 	})
 }
 
-// The letters take several batches, and one of them exceeds the size of a call.
-func TestLargeDeadLettersCrossASlowLink(t *testing.T) {
+// The conflicts take several batches, and one of them exceeds the size of a call.
+func TestLargeConflictsCrossASlowLink(t *testing.T) {
 	withConflictCluster(t, 1, func(t *testing.T, c *conflictCluster) {
 		c.Net.SetFault(memnet.Fault{Rate: 1 << 20}, c.link(c.sender, c.receiver))
 		start := time.Now()
@@ -187,7 +187,7 @@ func TestLargeDeadLettersCrossASlowLink(t *testing.T) {
 	})
 }
 
-func TestDeadLettersPassThroughAThirdNode(t *testing.T) {
+func TestConflictsPassThroughAThirdNode(t *testing.T) {
 	withConflictCluster(t, 1, func(t *testing.T, c *conflictCluster) {
 		c.Net.SetFault(memnet.Fault{MTU: 1}, c.link(c.sender, c.receiver), c.link(c.receiver, c.sender))
 		nodetest.Eventually(t, "the link is down", func() bool {
@@ -201,7 +201,7 @@ func TestDeadLettersPassThroughAThirdNode(t *testing.T) {
 	})
 }
 
-func TestAbandonedDeadLettersReleaseTheirMemory(t *testing.T) {
+func TestAbandonedConflictsReleaseTheirMemory(t *testing.T) {
 	withConflictCluster(t, 1, func(t *testing.T, c *conflictCluster) {
 		send := func(size, offset uint32) error {
 			request, _ := binary.Append(nil, binary.BigEndian, []uint32{9, 1, uint32(deadletter.ConflictsPartition(c.topic.ID)), size, offset})
@@ -219,7 +219,7 @@ func TestAbandonedDeadLettersReleaseTheirMemory(t *testing.T) {
 }
 
 // The batches behind a conflict wait too, so a write must not outlast the leadership of its receiver.
-func TestDeadLettersFollowTheSuccessorOfASilentLeader(t *testing.T) {
+func TestConflictsFollowTheSuccessorOfASilentLeader(t *testing.T) {
 	withConflictCluster(t, 3, func(t *testing.T, c *conflictCluster) {
 		c.want(nil, "a=2")
 		silent, n := c.receiver, c.Node(c.sender)
@@ -237,7 +237,7 @@ func TestDeadLettersFollowTheSuccessorOfASilentLeader(t *testing.T) {
 	})
 }
 
-func TestConflictGetsANewDeadLetterAfterAShortRetention(t *testing.T) {
+func TestConflictIsStoredAgainAfterAShortRetention(t *testing.T) {
 	withConflictCluster(t, 1, func(t *testing.T, c *conflictCluster) {
 		c.want(nil, "a=2")
 		n, change := c.Node(c.receiver), metadata.Change{Set: metadata.Settings{"retention.ms": "240000"}}

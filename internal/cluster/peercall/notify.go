@@ -2,8 +2,8 @@ package peercall
 
 // The kinds of one-way messages between nodes. Each leadercall.Kind is one too.
 const (
-	// NotifyLeaders carries rows of the leader table, as leadertable.GroupRow encodes them. One without
-	// rows asks for all of the recipient's.
+	// NotifyLeaders carries rows of the leader table, as leadertable.GroupRow encodes them. One
+	// without rows asks for all of the recipient's.
 	NotifyLeaders = 1
 	// NotifyDraining announces that the sender is shutting down and accepts no leadership
 	// transfers.

@@ -103,8 +103,9 @@ func (f *File) save() {
 }
 
 // goneAt returns the new GoneAt of a peer. A peer is gone once neither this node nor those that it
-// reaches have been connected to it for identityrules.PeerWait. Only a node with a majority can tell.
-// Otherwise each restart would stop a cluster of three for that long while one machine is dead.
+// reaches have been connected to it for identityrules.PeerWait. Only a node with a majority can
+// tell. Otherwise each restart would stop a cluster of three for that long while one machine is
+// dead.
 func (f *File) goneAt(p datadir.PeerRecord) int64 {
 	if p.Removed || f.cfg.Reachable(int32(p.ID)) {
 		delete(f.silentSince, p.ID)

@@ -1,4 +1,5 @@
-// Package repairadvice tells an operator what to do about corruption that the cluster cannot repair.
+// Package repairadvice tells an operator what to do about corruption that the cluster cannot
+// repair.
 //
 // The cluster status, rebuilds, recovery and accept-loss all take their advice from here, so that
 // none of them names a command that would refuse to run.

@@ -47,7 +47,8 @@ type Config struct {
 	// RequireProtocol is the version to require from the start; see Transport.RequireProtocol.
 	RequireProtocol uint16
 	// Expelled, if not nil, is called once if a peer rejects this process for good. The error wraps a
-	// verdict of package identityrules. The transport then sends and receives nothing, and calls no Down.
+	// verdict of package identityrules. The transport then sends and receives nothing, and calls no
+	// Down.
 	Expelled func(error)
 	// Memory sizes the send queues.
 	Memory memlimit.Plan

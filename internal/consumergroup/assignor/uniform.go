@@ -65,7 +65,7 @@ func (b *balancer) keep(members []Member) {
 			}
 		}
 		for i := range b.held[m] {
-			// In this order a member gives up a share of every topic, not whole topics.
+			// In this order a member gives up a part of every topic, not whole topics.
 			h := &b.held[m][i]
 			h.kept = len(h.partitions)
 			slices.SortFunc(h.partitions, func(x, y partition) int {

@@ -21,7 +21,8 @@ type ConflictsArguments struct {
 	From  int64 `json:"from,omitempty"`
 	Since int64 `json:"since,omitempty"`
 	// Limit is the most conflicts, from 1 to ConflictsMax. MaxBytes limits their keys, values and
-	// headers together, from 1 to ConflictPageBytesMax. A conflict that exceeds it alone is truncated.
+	// headers together, from 1 to ConflictPageBytesMax. A conflict that exceeds it alone is
+	// truncated.
 	Limit    int `json:"limit"`
 	MaxBytes int `json:"max_bytes"`
 }

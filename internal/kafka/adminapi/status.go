@@ -167,8 +167,8 @@ type Duplicates struct {
 
 // ConflictCounts counts what had a known idempotency key and another payload.
 type ConflictCounts struct {
-	// DroppedRecords were acknowledged, whether or not __dedup_conflicts has them. They are among the
-	// records of the Duplicates with the cause known_keys.
+	// DroppedRecords were acknowledged, whether or not __dedup_conflicts has them. They are among
+	// the records of the Duplicates with the cause known_keys.
 	DroppedRecords int64 `json:"dropped_records"`
 	// RejectedBatches failed because of dedup.conflict=reject.
 	RejectedBatches int64 `json:"rejected_batches"`

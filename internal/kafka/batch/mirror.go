@@ -52,8 +52,8 @@ func NewFiller(first, last Offset) []byte {
 	return b
 }
 
-// CheckMirrored is CheckProduce for a batch from MakeMirrored or NewFiller. Unlike a producer's batch, it has
-// a base offset, and may have offset gaps and a log append time.
+// CheckMirrored is CheckProduce for a batch from MakeMirrored or NewFiller. Unlike a producer's
+// batch, it has a base offset, and may have offset gaps and a log append time.
 func CheckMirrored(records []byte) (Header, Fault) {
 	if len(records) == 0 {
 		return Header{}, FaultEmpty

@@ -153,7 +153,8 @@ type DeadLetters struct {
 type Progress struct {
 	Group string
 	Position
-	// Lag is the number of unfinished records below the high watermark, without the known offset gaps.
+	// Lag is the number of unfinished records below the high watermark, without the known offset
+	// gaps.
 	Lag int64
 	// Locked is how many of those a session holds, and DeadLetters how many await a dead letter.
 	Locked, DeadLetters int64

@@ -50,8 +50,8 @@ const (
 	InWindow
 	// OldEpoch (Fenced): the epoch is older than the producer's current epoch.
 	OldEpoch
-	// SequenceGap (OutOfOrder): the batch starts after the expected sequence, so earlier records are
-	// missing.
+	// SequenceGap (OutOfOrder): the batch starts after the expected sequence, so earlier records
+	// are missing.
 	SequenceGap
 	// Stale (OutOfOrder): the batch starts before the expected sequence and matches no batch in the
 	// window. It is too old, or has other boundaries than the stored batches.

@@ -17,8 +17,8 @@ import (
 )
 
 // This file gets two things from other partitions for the first batch of the queue: their replies
-// that its new keys are free, and the commit of its conflicts in __dedup_conflicts. Package keyround
-// and docs/design/keys.md explain rounds, intents and meetings.
+// that its new keys are free, and the commit of its conflicts in __dedup_conflicts. Package
+// keyround and docs/design/keys.md explain rounds, intents and meetings.
 //
 // The batch that starts a round passes through decideKeyed at least twice. Without a round,
 // checkKeysFree returns stepAsk and startRound sends the queries. After the last reply the decision

@@ -35,7 +35,7 @@ var (
 	ErrKeysUnchecked = errors.New("cannot check the idempotency keys")
 	// ErrConflictsUnwritten means that the batch has conflicts that cannot be committed to
 	// __dedup_conflicts. The batch was not accepted (Kafka error code 19).
-	ErrConflictsUnwritten = errors.New("cannot store the dead letters of conflicting records")
+	ErrConflictsUnwritten = errors.New("cannot store the conflicts in __dedup_conflicts")
 )
 
 // RecordsError is an ErrKeyConflict or ErrKeysMixed that names the records.

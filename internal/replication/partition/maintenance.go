@@ -130,8 +130,8 @@ func (r *Replica) DeleteRecords(ctx context.Context, before batch.Offset) (batch
 	return r.DeleteMirrored(ctx, before, nil)
 }
 
-// DeleteMirrored is DeleteRecords for a mirror's copier. It fails with raftgroup.ErrNotLeader if fence
-// is not nil and returns false.
+// DeleteMirrored is DeleteRecords for a mirror's copier. It fails with raftgroup.ErrNotLeader if
+// fence is not nil and returns false.
 func (r *Replica) DeleteMirrored(ctx context.Context, before batch.Offset, fence Fence) (batch.Offset, error) {
 	if r.loop == nil {
 		return -1, r.offline()

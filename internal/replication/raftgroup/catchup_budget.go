@@ -26,7 +26,7 @@ const (
 	regrowthDivisor = 16
 	// minRoundBytes is the least that a round is charged, which limits the number of small rounds.
 	minRoundBytes = 128 << 10
-	// claimTimeout is how long a round keeps its share of the budget without progress.
+	// claimTimeout is how long a round keeps its part of the budget without progress.
 	claimTimeout = 2 * time.Second
 	// maxReads limits the running reads for one peer, including those that have outlived their
 	// claims.

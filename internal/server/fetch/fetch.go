@@ -269,9 +269,9 @@ func (f *fetchCall) plan(minBytes int) bool {
 		urgent = urgent || p.lagging // as in Kafka
 	}
 
-	// These consumers are in the offset gap at the end of the last batch, and get no marker (gap.go).
-	// That batch offers them no record, so it gets only the room that is left, and does not count
-	// toward minBytes.
+	// These consumers are in the offset gap at the end of the last batch, and get no marker
+	// (gap.go). That batch offers them no record, so it gets only the room that is left, and does
+	// not count toward minBytes.
 	for _, p := range inLastGap {
 		f.planPartition(p)
 		f.planned += p.size

@@ -197,7 +197,8 @@ func (e *Env) ValidateRecords(
 
 	// As in Kafka, a wrong max timestamp is corrected instead of rejected, since some clients
 	// always send -1. Retention and timestamp lookups rely on that field: a wrong value would keep
-	// data forever or hide it. In a mirrored batch, the field may hold the source's log append time.
+	// data forever or hide it. In a mirrored batch, the field may hold the source's log append
+	// time.
 	if err == nil && summary.Newest != h.MaxTimestamp && h.AppendTime() == 0 {
 		v.Header = batch.SetMaxTimestamp(b, summary.Newest)
 	}

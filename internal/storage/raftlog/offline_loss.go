@@ -26,8 +26,9 @@ type Loss struct {
 	// Truncates reports that the end of the log is removed, even if Tail counts no record: new
 	// records get offsets from Tail.First on.
 	Truncates bool
-	// Gaps are the offset gaps that the loss leaves in a compacted partition, in order and in place of
-	// Head: its log start stays. Compaction had already removed an unknown number of their records.
+	// Gaps are the offset gaps that the loss leaves in a compacted partition, in order and in place
+	// of Head: its log start stays. Compaction had already removed an unknown number of their
+	// records.
 	Gaps []OffsetRange
 	// Keys are the offsets of other records, which stay or were deleted before, whose idempotency keys
 	// are forgotten. The keys of lost records always are.

@@ -12,9 +12,9 @@ import (
 // CheckLeadersKnown returns an error while a node has not heard of all leaders of a topic, as can
 // happen just after the topic was created.
 //
-// A test must wait for this before it starts a share consumer of franz-go. Told that a partition has
-// no leader, that client fetches it from its first seed broker. If that is the leader, the client
-// gets records, but drops their acknowledgments once its metadata names the leader.
+// A test must wait for this before it starts a share consumer of franz-go. Told that a partition
+// has no leader, that client fetches it from its first seed broker. If that is the leader, the
+// client gets records, but drops their acknowledgments once its metadata names the leader.
 func CheckLeadersKnown(ctx context.Context, client *kgo.Client, topic string) error {
 	req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}
 	cluster, err := req.RequestWith(ctx, client)

@@ -79,7 +79,7 @@ func (d *topicDrill) outage() {
 	case 0:
 		w.topic.lettersFail = math.MaxInt64
 	case 1:
-		w.topic.lettersHang = math.MaxInt64
+		w.topic.conflictsHang = math.MaxInt64
 	default:
 		w.topic.silent = d.other
 		want, dependent, independent = partition.ErrKeysUnchecked, d.newMessage(), stored
@@ -97,8 +97,8 @@ func (d *topicDrill) outage() {
 	d.expect("a batch after an outage", nil, promptly, d.send(d.own, dependent))
 }
 
-// leadAgain replaces a leader while a Free reply for a key is in flight. Another partition stores the
-// key, and then the first leader returns and gets it again.
+// leadAgain replaces a leader while a Free reply for a key is in flight. Another partition stores
+// the key, and then the first leader returns and gets it again.
 func (d *topicDrill) leadAgain() {
 	w, m := d.world, d.newMessage()
 	d.beginLockstep()

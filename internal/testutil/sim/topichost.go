@@ -160,7 +160,7 @@ func (h *host) WriteConflicts(c partition.Conflicts, done func(error)) {
 	switch {
 	case s != nil && s.oversized:
 		err = partition.ErrTooLarge
-	case w.now < w.topic.lettersHang:
+	case w.now < w.topic.conflictsHang:
 		delay, err = keyround.Timeout, errConflicts
 	case w.now < w.topic.lettersFail, w.fault(w.swarm.CallFaults):
 		err = errConflicts

@@ -27,8 +27,8 @@ func copyModule(t *testing.T) string {
 	return dir
 }
 
-// Each case adds a file that makes the broker exit at its start. No package that the end-to-end test
-// imports is changed by that, so only DependOn can tell Go to run the test again.
+// Each case adds a file that makes the broker exit at its start. No package that the end-to-end
+// test imports is changed by that, so only DependOn can tell Go to run the test again.
 func TestChangeOfTheBrokerEndsCachedResult(t *testing.T) {
 	const (
 		endToEndTest = "^TestFranzRoundTrip$"

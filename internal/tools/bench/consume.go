@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// consumer reads its share of the partitions.
+// consumer reads its part of the partitions.
 type consumer struct {
 	client *kgo.Client
 	// Consume mode reads each partition from start until end, by partition number.

@@ -24,8 +24,9 @@ var clusterLoads = []struct {
 	{"three-large", "20,000 records/s, 6 partitions, 64 KiB batches", largeBatches.at(20_000)},
 }
 
-// minRateShare is the share of a run's records that must be acknowledged before its time is over.
-const minRateShare = 0.95
+// minRateFraction is the fraction of a run's records that must be acknowledged before its time is
+// over.
+const minRateFraction = 0.95
 
 // threeNodeRows compares the CPU time of three nodes with Kafka's.
 func threeNodeRows() (all []row) {
@@ -111,7 +112,7 @@ func (l load) costAtRate(ctx context.Context, e endpoint, topic string, duration
 // costOf returns the sample of a run. If the run fell short of the load's rate, it has only the
 // rate that it reached, so that neither its CPU time nor its latency counts.
 func (l load) costOf(s *bench.Stream, used, uncounted time.Duration) sample {
-	if s.RecordsPerSecond < minRateShare*float64(l.rate) {
+	if s.RecordsPerSecond < minRateFraction*float64(l.rate) {
 		return sample{tooSlow: s.RecordsPerSecond}
 	}
 	records := float64(s.Latency.Count)

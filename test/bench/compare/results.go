@@ -105,7 +105,7 @@ func (v values) print(out io.Writer) {
 // result is the latest measurement of a row.
 type result struct {
 	Conditions conditions `json:"conditions"`
-	// StolenPercent is the share of all CPU time that a VM's host took during the row.
+	// StolenPercent is the fraction of all CPU time that a VM's host took during the row.
 	StolenPercent int `json:"stolen_percent"`
 	// Failed means that some runs failed. Values has the others.
 	Failed bool   `json:"failed,omitempty"`

@@ -27,7 +27,7 @@ func parseCPUTicks(stat string) (cpuTicks, error) {
 	return cpuTicks{total: user + nice + system + idle + ioWait + irq + softIRQ + stolen, stolen: stolen}, nil
 }
 
-// stolenPercent returns the share of the time since an earlier reading that the host has taken.
+// stolenPercent returns the fraction of the time since an earlier reading that the host has taken.
 func (t cpuTicks) stolenPercent(earlier cpuTicks) int {
 	return int(100 * (t.stolen - earlier.stolen) / max(t.total-earlier.total, 1))
 }

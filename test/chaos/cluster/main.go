@@ -70,7 +70,7 @@
 // With --spread-keys topic, one more topic has the settings of `topic create --idempotency-keys`.
 // Three such producers send each copy of a key to a random partition, some with another payload,
 // while the topic grows from 2 to 10 partitions. Each acknowledged key must be read exactly once,
-// each acknowledged conflict must have one dead letter, no reported offset may be another key's, and
+// each acknowledged conflict must be kept once, no reported offset may be another key's, and
 // each partition must have counted as many stored records as it has. With --spread-keys partition
 // the topic has that dedup.scope, so the run must fail with duplicates. Its partitions have leaders
 // on several nodes, unless --placement together gives them the same preferred one.

@@ -94,7 +94,7 @@ func (s *spreadTopic) run(ctx context.Context, stop <-chan struct{}) {
 	}
 }
 
-// readBack reads the records and dead letters, and compares the records with the counters. All keys
+// readBack reads the records and conflicts, and compares the records with the counters. All keys
 // are stored by then, so a late request of a killed racer changes neither.
 func (s *spreadTopic) readBack(ctx context.Context) error {
 	client, err := s.newClient(adminclient.Options()...)
@@ -133,7 +133,7 @@ func (s *spreadTopic) check() history.Result {
 		}
 	}
 	fmt.Fprintf(s.c.Out, "%s: %d keys stored in %d partitions, %d duplicates acknowledged; %d in another partition, "+
-		"of which %d left a gap and %d were conflicts; %d dead letters, %d producers killed\n", s.name, len(copies),
+		"of which %d left a gap and %d were conflicts; %d kept conflicts, %d producers killed\n", s.name, len(copies),
 		len(s.content.Logs), result.Repeats, elsewhere, inGaps, conflicts, len(s.content.Conflicts), s.kills.Load())
 	if inGaps == 0 || inGaps == elsewhere || conflicts == 0 {
 		s.c.fail("inconclusive: %s needs conflicts, mixed batches and batches of only duplicates across partitions", s.name)

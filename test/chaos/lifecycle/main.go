@@ -8,7 +8,7 @@
 //	upgrade       roll three nodes of the release --from through each later one to this build
 //	finalize      raise the cluster version
 //	replace       SIGKILL each node in turn, empty its disk, start it and wait only for /readyz
-//	grow          join two nodes, and wait until they hold their share of the replicas
+//	grow          join two nodes, and wait until they hold their part of the replicas
 //	decommission  remove nodes 1 and 2 at once, which are voters of the metadata group
 //	corrupt       flip a bit in each copy of a segment, in different batches, for the scrubber
 //	backup        take a backup, finalize and set quotas, add to the backup, and restore it

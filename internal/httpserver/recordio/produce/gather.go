@@ -60,7 +60,8 @@ func (g *gatherer[K, T]) do(ctx context.Context, key K, item *T, size, limit int
 	}
 	g.mu.Unlock()
 
-	// The last call to leave ends the work and waits for it, so that no goroutine outlives the calls.
+	// The last call to leave ends the work and waits for it, so that no goroutine outlives the
+	// calls.
 	if last && cancel != nil {
 		cancel()
 		<-r.done

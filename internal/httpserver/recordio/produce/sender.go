@@ -155,7 +155,8 @@ func (s *sender) nextPart() (p *part, to route, size int) {
 		keyed := len(r.dedupKey(t.Keys)) > 0
 		own := r.size(t.Keys)
 
-		// The first record is taken even if it exceeds the limit, so that the partition decides on it.
+		// The first record is taken even if it exceeds the limit, so that the partition decides on
+		// it.
 		tooLarge := size+own > limit
 		needsOwnBatch := (keyed || to.keyed) && !t.batching.Unmixed
 		if r.checkKey(t) != nil || count > 0 && (tooLarge || needsOwnBatch) {
@@ -228,7 +229,8 @@ func (s *sender) post(ctx context.Context) (sent int, err error) {
 // takeResults takes the results of a finished part. It returns the most severe error of the records
 // that remain pending.
 func (s *sender) takeResults(p *part) (worst error) {
-	// The loop runs backward, so that the records that remain can move up to the unsent ones in place.
+	// The loop runs backward, so that the records that remain can move up to the unsent ones in
+	// place.
 	rest := len(p.postings)
 	for i := rest - 1; i >= 0; i-- {
 		e := s.pending[i]

@@ -107,8 +107,8 @@ func Previews(ctx context.Context, source *scan.Source, caller *scan.Caller, q Q
 		return p.Size()
 	})
 
-	// The loop runs backward, so that each position ends at its partition's first record that is left
-	// for the next page.
+	// The loop runs backward, so that each position ends at its partition's first record that is
+	// left for the next page.
 	for _, p := range slices.Backward(page.Records[n:]) {
 		*r.cursor.position(p.Partition) = p.Offset
 		page.More = true

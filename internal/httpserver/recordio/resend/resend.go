@@ -73,7 +73,8 @@ type Result struct {
 
 // Send resends one conflict.
 func (s *Sender) Send(ctx context.Context, r Request) (Result, error) {
-	// The topic's ID is taken first, so the conflict cannot belong to an earlier topic of that name.
+	// The topic's ID is taken first, so the conflict cannot belong to an earlier topic of that
+	// name.
 	t, err := s.lookUp(ctx, r.Topic)
 	if err != nil {
 		return Result{}, err

@@ -133,7 +133,8 @@ func (d *decompressor) records(ctx context.Context, b []byte, h batch.Header) (p
 		return plain, err
 	}
 
-	// The usual decompressor is released first, so that no ordinary read waits behind a large batch.
+	// The usual decompressor is released first, so that no ordinary read waits behind a large
+	// batch.
 	d.release()
 	if d.reserved, err = d.memory.reserve(ctx, &d.memory.large, 1, d.sweeping); err != nil {
 		return nil, err

@@ -45,8 +45,8 @@ type matchDownload struct {
 	out  *bufio.Writer // nil during the first step
 	// matches are kept as records, because a line can be many times as large.
 	matches []*render.Whole
-	// room is what further matches may take. large is the size of a record that alone exceeded it, or
-	// 0.
+	// room is what further matches may take. large is the size of a record that alone exceeded it,
+	// or 0.
 	room, large int
 }
 

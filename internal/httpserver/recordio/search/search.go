@@ -70,8 +70,8 @@ type Query struct {
 type Findings struct {
 	// ScannedBytes counts uncompressed batches.
 	ScannedBytes int64
-	// Unexamined counts the records in the range that could not be decoded or compared, and so might
-	// match.
+	// Unexamined counts the records in the range that could not be decoded or compared, and so
+	// might match.
 	Unexamined int64
 	// Skipped, unless nil, has a line for each reason why a part of the range will never be searched.
 	Skipped error
