@@ -49,13 +49,9 @@ func (c *Cluster) Create(id int32, topic node.NewTopic) *metadata.Topic {
 }
 
 // CreateOn creates a topic with one partition on the nodes with these IDs, leader first.
-func (c *Cluster) CreateOn(name string, settings map[string]string, places ...int32) *metadata.Topic {
+func (c *Cluster) CreateOn(name string, settings map[string]string, replicas ...int32) *metadata.Topic {
 	c.T.Helper()
-	var replicas []int32
-	for _, id := range places {
-		replicas = append(replicas, id)
-	}
-	return c.Create(places[0], node.NewTopic{Name: name, Assignment: [][]int32{replicas}, Settings: settings})
+	return c.Create(replicas[0], node.NewTopic{Name: name, Assignment: [][]int32{replicas}, Settings: settings})
 }
 
 // AwaitTopic waits until a node has a topic.
