@@ -127,12 +127,12 @@ chaos: tools
 	go run ./test/chaos/sharegroups --duration 20s
 
 # The changes since BASE, with those that are not committed, decide what `make stress` tests. A file
-# belongs to the package in its directory, or to the one whose testdata it is.
+# belongs to the nearest package above it. Test data and the conformance clients are no packages.
 BASE ?= $(shell git merge-base HEAD origin/main 2>/dev/null || git merge-base HEAD main)
-changed_files = $(shell git diff --name-only $(BASE); git ls-files --others --exclude-standard)
-changed_dirs = $(sort $(foreach file,$(changed_files),./$(dir $(firstword $(subst /testdata/,/ ,$(file))))))
-changed_packages = $(foreach dir,$(filter-out ./test/conformance/go/%,$(changed_dirs)),$(if $(wildcard $(dir)*.go),$(dir)))
-PACKAGES ?= $(changed_packages) $(if $(filter test/conformance/%,$(changed_files)),./test/conformance)
+changed_files = $(shell (git diff --name-only $(BASE); git ls-files --others --exclude-standard) | \
+	sed -e 's|/testdata/.*|/|' -e 's|^test/conformance/go/.*|test/conformance/|')
+package_of = $(if $(wildcard $(1)*.go),./$(1),$(if $(filter ./,$(1)),,$(call package_of,$(dir $(1:/=)))))
+PACKAGES ?= $(sort $(foreach file,$(changed_files),$(call package_of,$(dir $(file)))))
 COUNT ?= 10
 
 import_paths = $(if $(strip $(1)),$(shell go list -e -tags integration $(1)))
