@@ -11,7 +11,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/base/loglimit/limiter.go", "any goroutine logs"},
 	{"concurrency", "internal/base/loglimit/summarizer.go", "any goroutine logs"},
 	{"concurrency", "internal/base/memlimit/budget.go", "all connections reserve from the same budgets"},
-	{"concurrency", "internal/base/memlimit/allowances.go", "all connections and partitions use the same shares"},
+	{"concurrency", "internal/base/memlimit/allowances.go", "all connections and partitions use the same allowances"},
 	{"concurrency", "internal/base/panics/group.go", "runs the workers of a request"},
 	{"concurrency", "internal/base/panics/guard.go", "any goroutine counts its panic"},
 	{"concurrency", "internal/base/panics/panics.go", "ends the process from a goroutine without callers"},

@@ -23,7 +23,7 @@ var turnsOnKeys = regexp.MustCompile(`(?m)` +
 
 // otherKeyConfigs has the files that have a reason for other settings.
 var otherKeyConfigs = map[string]string{
-	"internal/cluster/metadata/conflicts.go": "the dead letters' topic cannot have dead letters",
+	"internal/cluster/metadata/conflicts.go": "the topic of conflicts cannot keep conflicts of its own",
 	"internal/tools/verify/load.go":          "it checks partition scope, and sends no conflicts",
 }
 

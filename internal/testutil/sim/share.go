@@ -24,7 +24,7 @@ type shareState struct {
 	// draining means that the members finish all records of the healed cluster.
 	draining bool
 	// The ends of the outages of the coordinator and of the dead-letter topic.
-	coordinatorDown, lettersFail, conflictsHang time.Duration
+	coordinatorDown, lettersFail, lettersHang time.Duration
 }
 
 // shareQueue is one share group in one partition.
@@ -93,7 +93,7 @@ func (w *world) planShares() {
 	w.every(time.Second, w.maintainShares)
 	w.every(s.Stale, func() { w.victim().loseLease() })
 	w.every(s.ShareOutage, func() {
-		ends := []*time.Duration{&t.coordinatorDown, &t.lettersFail, &t.conflictsHang}
+		ends := []*time.Duration{&t.coordinatorDown, &t.lettersFail, &t.lettersHang}
 		*ends[w.rng.IntN(len(ends))] = w.now + w.between(0, 2*time.Second)
 	})
 }

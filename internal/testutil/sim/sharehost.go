@@ -140,7 +140,7 @@ func (h *shareHost) WriteDeadLetters(letters share.DeadLetters, done func(batch.
 
 	first, next := letters.Records[0].First, letters.Records[len(letters.Records)-1].Next
 	delay, committed, written, err := h.delay(), next, next, error(nil)
-	hangs := !w.healed && w.now < w.shares.conflictsHang
+	hangs := !w.healed && w.now < w.shares.lettersHang
 	if hangs || !w.healed && w.now < w.shares.lettersFail || w.fault(w.swarm.ShareFaults) {
 		committed = first + batch.Offset(w.rng.Int64N(int64(next-first)+1))
 		written = []batch.Offset{0, committed}[w.rng.IntN(2)]

@@ -31,7 +31,7 @@ type topicState struct {
 	// misleading gets all queries to its partition, unless it is nil.
 	misleading *member
 	// Until these times, writes of conflicts fail or hang.
-	lettersFail, conflictsHang time.Duration
+	conflictsFail, conflictsHang time.Duration
 	// lockstep makes all queries and replies arrive at multiples of lockstepTime.
 	lockstep bool
 }
@@ -80,7 +80,7 @@ func (w *world) planTopic() {
 	})
 	w.every(s.ConflictsOutage, func() {
 		if end := w.now + w.faultDuration(); w.chance(700) {
-			w.topic.lettersFail = end
+			w.topic.conflictsFail = end
 		} else {
 			w.topic.conflictsHang = end
 		}
@@ -116,7 +116,7 @@ func (w *world) switchScope() {
 
 // healTopic ends all outages, and adds the remaining partitions.
 func (w *world) healTopic() {
-	w.topic.silent, w.topic.lettersFail, w.topic.conflictsHang = nil, 0, 0
+	w.topic.silent, w.topic.conflictsFail, w.topic.conflictsHang = nil, 0, 0
 	for range w.swarm.LatePartitions {
 		w.addPartition()
 	}

@@ -77,7 +77,7 @@ func (d *topicDrill) outage() {
 	want, dependent, independent := partition.ErrConflictsUnwritten, stored.changed(0), d.newMessage()
 	switch w.rng.IntN(3) {
 	case 0:
-		w.topic.lettersFail = math.MaxInt64
+		w.topic.conflictsFail = math.MaxInt64
 	case 1:
 		w.topic.conflictsHang = math.MaxInt64
 	default:

@@ -162,7 +162,7 @@ func (h *host) WriteConflicts(c partition.Conflicts, done func(error)) {
 		err = partition.ErrTooLarge
 	case w.now < w.topic.conflictsHang:
 		delay, err = keyround.Timeout, errConflicts
-	case w.now < w.topic.lettersFail, w.fault(w.swarm.CallFaults):
+	case w.now < w.topic.conflictsFail, w.fault(w.swarm.CallFaults):
 		err = errConflicts
 	}
 	w.trace.add(w.now, "g%d: node %d writes the dead letters %v of %v: %v", m.spec.group, m.process.node.id, c.Deltas, c.Originals, err)
