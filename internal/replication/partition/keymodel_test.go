@@ -26,7 +26,7 @@ import (
 // Records are written as words, so "a=1 b=2" has the record keys a and b with the values 1 and 2.
 // "x/a=1" also has the header id=x.
 
-var keySeeds = flag.Int("keys.seeds", testsize.Pick(1, 4),
+var keySeeds = flag.Int("keys.seeds", testsize.Pick(1, 20),
 	"number of scripts in TestKeyDecisionsMatchModel; a quarter as many power cut scripts")
 
 // keyedSend is a batch that a client has sent, perhaps several times.
