@@ -33,7 +33,7 @@ type sender struct {
 	backlog int // the charges of the batches that are queued or in flight
 }
 
-// pendingBatch is a batch on its way to a mirror.
+// pendingBatch is a batch for a mirror that is queued or in flight.
 type pendingBatch struct {
 	mirrorrules.MirroredBatch
 	stream *stream

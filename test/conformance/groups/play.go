@@ -155,7 +155,7 @@ func (p *player) roundTrip(r kmsg.Request) (kmsg.Response, error) { return p.beg
 // send sends a request, and waits for the response unless that may depend on other members. collect
 // calls read to format the response.
 func (p *player) send(to string, r kmsg.Request, read func(kmsg.Response) string) {
-	// The request must be on its way before the next command, which could otherwise overtake it.
+	// The request must be sent before the next command, which could otherwise overtake it.
 	receive := p.begin(r)
 	deliver := func() {
 		a, err := receive()

@@ -357,7 +357,7 @@ func (w *Writer) sharedLookUp(ctx context.Context, caller *Caller, name string, 
 	w.lookups.do(ctx, key, &own, 0, 1, func(ctx context.Context, seal func() []*slot) {
 		local, release, err := caller.Borrow(ctx, ForMetadata)
 
-		// No call may join once the request is on its way, or it could get an outdated result.
+		// No call may join once the request is in flight, or it could get an outdated result.
 		slots := seal()
 		result := &lookupResult{err: err}
 		var found recordio.Topic
