@@ -34,8 +34,8 @@ SOAK := soak-build soak-cache soak-containers soak-packages soak-backup soak-upg
 	soak-nodesim soak-planted soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle \
 	soak-transactions soak-share-groups soak-suites soak-fuzz
 
-.PHONY: build docs packages check test lint race sim tools all-tools integration conformance chaos \
-	test-monitoring stress bench bench-scope soak $(SOAK)
+.PHONY: build docs packages check test lint race sim tools all-tools integration conformance \
+	conformance-clients conformance-faults chaos test-monitoring stress bench bench-scope soak $(SOAK)
 
 build:
 	go build -o oncemq ./cmd/oncemq
@@ -95,7 +95,10 @@ integration: all-tools
 	go run ./test/integration --except test/sim,test/nodesim,test/lint
 	go run ./test/conformance/apps --only migration
 
-conformance: all-tools
+# The suites mostly wait for clients and timeouts, so .ci/run makes these two halves side by side.
+conformance: conformance-clients conformance-faults
+
+conformance-clients: all-tools
 	go run ./test/conformance
 	go run ./test/conformance --tools
 	go run ./test/conformance --cluster-tools
@@ -103,12 +106,14 @@ conformance: all-tools
 	go run ./test/conformance --compacted --clients franz-go,sarama,kafka-go,kcat,java
 	go run ./test/conformance --keys --clients franz-go,sarama,kafka-go,kcat,java,confluent-kafka
 	go run ./test/conformance --mirror --clients franz-go,sarama,kafka-go,kcat,java,confluent-kafka
+	go run ./test/conformance --transactions --clients franz-go,sarama
+	go run ./test/conformance/groups
+
+conformance-faults: all-tools
 	$(WITH_NODE) go run ./test/conformance --failover
 	go run ./test/conformance --retries
 	go run ./test/conformance --consumers
-	go run ./test/conformance --transactions --clients franz-go,sarama
 	go run ./test/conformance --shares --clients java,franz-go
-	go run ./test/conformance/groups
 	go run ./test/conformance/apps --only streams-eos-short
 
 test-monitoring: all-tools
