@@ -84,11 +84,14 @@ func TestLivePartitionOvertakesCatchUp(t *testing.T) {
 	p := c.NewProducer(live, 0)
 	c.Must(c.Node(follower).Kill())
 	_, needed := c.fill(backlog, 20)
-	c.Links.Set(leader, follower, brokerproc.Condition{BytesPerSecond: 32 << 20})
+
+	// The link is so slow that the backlog outlasts the follower's start on overloaded CPUs.
+	c.Links.Set(leader, follower, brokerproc.Condition{BytesPerSecond: 8 << 20})
 	before := c.Links.Traffic(leader, follower).Bytes
 	c.Must(c.Start(follower))
 	c.AwaitNodeReady(follower)
 	p.Produce(1)
+
 	began := c.Links.Traffic(leader, follower).Bytes
 	const records = 5
 	p.Produce(records)
@@ -97,6 +100,8 @@ func TestLivePartitionOvertakesCatchUp(t *testing.T) {
 	if ended-before >= needed {
 		t.Errorf("the live partition waited for all %d bytes of the other topic", needed)
 	}
+
+	c.Links.Set(leader, follower, brokerproc.Condition{})
 	c.AwaitInSync(backlog)
 	p.Verify()
 }
