@@ -1,5 +1,5 @@
-// Package moves carries out one node's part in the changes of placements, which package admin
-// plans and the metadata records.
+// Package moves carries out one node's part in the changes of placements. Package moveplan chooses
+// them, package admin starts them, and the metadata records them.
 //
 // Suppose that a replica moves from node 2 to node 3, and node 1 leads. The Driver on node 1 adds
 // the new replica as a learner, and the Throttle limits how fast it is sent the log. On node 3 the
