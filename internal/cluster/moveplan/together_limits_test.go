@@ -11,8 +11,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// wantLists takes each list of replicas with the number of partitions that have it. "[1 2]:4 [2
-// 1]:2" means four partitions on nodes 1 and 2 with node 1 first, and two with node 2 first.
+// wantLists takes each list of replicas with the number of partitions that have it.
+// "[1 2]:4 [2 1]:2" means four partitions on nodes 1 and 2 with node 1 first, and two with node 2
+// first.
 
 // These tests check that replicas, racks and an operator's choices come before dedup.placement.
 

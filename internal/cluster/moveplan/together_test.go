@@ -13,8 +13,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-// wantLists takes each list of replicas with the number of partitions that have it. "[1 2]:4 [2
-// 1]:2" means four partitions on nodes 1 and 2 with node 1 first, and two with node 2 first.
+// wantLists takes each list of replicas with the number of partitions that have it.
+// "[1 2]:4 [2 1]:2" means four partitions on nodes 1 and 2 with node 1 first, and two with node 2
+// first.
 
 func (c *testCluster) topic(name string) *metadata.Topic {
 	topic, _ := c.state.View().ByName(name)

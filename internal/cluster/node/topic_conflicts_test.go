@@ -211,7 +211,7 @@ func TestAbandonedConflictsReleaseTheirMemory(t *testing.T) {
 		if errs := []error{send(0, 0), send(1, 0), send(3, 1), send(metadata.ConflictBytesMax+1, 0)}; slices.Contains(errs, nil) {
 			t.Errorf("invalid chunks: errors = %v, want one for each", errs)
 		}
-		if err := send(16<<20, 0); err != nil { // more than the partition's share
+		if err := send(16<<20, 0); err != nil { // more than the partition's allowance
 			t.Fatal(err)
 		}
 		c.retry("a=2")

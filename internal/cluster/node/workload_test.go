@@ -173,7 +173,7 @@ func (w *workload) changeMetadata(id int32, limit time.Duration) {
 	}
 }
 
-// setPaths gives a fault to link directions, as indexes of sender and receiver.
+// setPaths gives a fault to link directions, each as the node IDs of its sender and receiver.
 func (w *workload) setPaths(path memnet.Fault, links ...[2]int32) {
 	var named []memnet.Link
 	for _, link := range links {

@@ -128,7 +128,8 @@ func RemoveFirst(t *testing.T, fs vfs.FS, suffix string) {
 	MustSucceed(t, fs.Remove(FilesOf(t, fs, 1, suffix)[0]))
 }
 
-// CorruptBatch flips a bit in the nth batch of the first segment of a topic's partition 0.
+// CorruptBatch flips a bit in the first segment of a topic's partition 0. nth counts its batches
+// from 0, like offsets.
 func CorruptBatch(t *testing.T, fs vfs.FS, topic *metadata.Topic, nth int) {
 	t.Helper()
 	RewriteFile(t, fs, FilesOf(t, fs, seglog.GroupID(topic.Partitions[0].Group), ".log")[0], func(b []byte) []byte {
@@ -214,7 +215,7 @@ func WantPrefixes(t *testing.T, before, now [][]byte) {
 	}
 }
 
-// FlipRecord corrupts the nth batch of a segment.
+// FlipRecord corrupts the nth batch of a segment, counting from 1.
 func FlipRecord(t *testing.T, fs vfs.FS, name string, n int32) {
 	t.Helper()
 	RewriteFile(t, fs, name, func(b []byte) []byte {
