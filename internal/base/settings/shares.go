@@ -20,6 +20,18 @@ const (
 	deadLetterPrefixSetting = "errors.deadletterqueue.topic.name.prefix"
 )
 
+// The settings of share groups that Kafka lacks. They need cluster version 5.
+const (
+	// ShareBackoffSetting and ShareBackoffMaxSetting delay the next attempt of a record.
+	ShareBackoffSetting    = "share.retry.backoff.ms"
+	ShareBackoffMaxSetting = "share.retry.backoff.max.ms"
+	// ShareFetchRecordsSetting limits the records of one response.
+	ShareFetchRecordsSetting = "share.fetch.max.records"
+)
+
+// ShareBackoffMaxDefault is the default of ShareBackoffMaxSetting.
+const ShareBackoffMaxDefault = 5 * time.Minute
+
 const (
 	shareIsolationSetting = "share.isolation.level"
 	shareResetSetting     = "share.auto.offset.reset"
@@ -28,11 +40,14 @@ const (
 // ShareOptions holds the settings of a share group for which no broker setting supplies a default.
 // The zero value has their defaults.
 type ShareOptions struct {
-	Reset           OffsetReset // share.auto.offset.reset
-	ReadCommitted   bool        // share.isolation.level
-	NoRenewal       bool        // share.renew.acknowledge.enable is false
-	DeadLetterTopic string      // errors.deadletterqueue.topic.name
-	CopyRecord      bool        // errors.deadletterqueue.copy.record.enable
+	Backoff         time.Duration // share.retry.backoff.ms
+	BackoffMax      time.Duration // share.retry.backoff.max.ms, or 0 for ShareBackoffMaxDefault
+	FetchRecords    int           // share.fetch.max.records
+	Reset           OffsetReset   // share.auto.offset.reset
+	ReadCommitted   bool          // share.isolation.level
+	NoRenewal       bool          // share.renew.acknowledge.enable is false
+	DeadLetterTopic string        // errors.deadletterqueue.topic.name
+	CopyRecord      bool          // errors.deadletterqueue.copy.record.enable
 }
 
 // OffsetReset says where a share group starts in a partition. The zero value means its end.
@@ -55,6 +70,12 @@ var shareOptionSettings = []Setting{
 		func(v *Values, n int64) { v.Share.ReadCommitted = n == 1 }},
 	{"share.renew.acknowledge.enable", boolean, "true", 0, 0, dynamic, "", "Whether the members of a share group may renew their locks.",
 		func(v *Values, n int64) { v.Share.NoRenewal = n == 0 }},
+	{ShareBackoffSetting, integer, "0", 0, math.MaxInt32, dynamic, "", "Delay before a released or expired record is delivered again. It doubles after each further attempt. Other records are delivered meanwhile. Needs cluster version 5.",
+		putDuration(func(v *Values) *time.Duration { return &v.Share.Backoff }, time.Millisecond)},
+	{ShareBackoffMaxSetting, integer, strconv.FormatInt(ShareBackoffMaxDefault.Milliseconds(), 10), 1, math.MaxInt32, dynamic, "", "Limit up to which the delay of share.retry.backoff.ms doubles. At or below that setting, every delay is the same as the first. Needs cluster version 5.",
+		putDuration(func(v *Values) *time.Duration { return &v.Share.BackoffMax }, time.Millisecond)},
+	{ShareFetchRecordsSetting, integer, "0", 0, math.MaxInt32, dynamic, "", "Maximum number of records that a member of a share group gets in one response, even if that splits a batch. A member has one response from each node at a time. 0: as many as the client asks for. Needs cluster version 5.",
+		putNumber(func(v *Values) *int { return &v.Share.FetchRecords })},
 }
 
 var deadLetterQueueSetting = Setting{

@@ -102,6 +102,8 @@ func Load(stored map[string]string) map[string]string {
 // releases would ignore it.
 func (s Setting) MinVersion(value string) int {
 	switch {
+	case s.KnownSince() == 5:
+		return 5
 	case s.needsVersion4(value):
 		return 4
 	case s.needsVersion3(value):
@@ -115,18 +117,19 @@ func (s Setting) MinVersion(value string) int {
 // KnownSince returns the cluster version from which every node accepts the name of a topic or group
 // setting.
 func (s Setting) KnownSince() int {
-	if isShareGroupSetting(s.Name) {
-		return 4
-	}
-
 	switch s.Name {
+	case ShareBackoffSetting, ShareBackoffMaxSetting, ShareFetchRecordsSetting:
+		return 5
 	case SequenceReuseSetting, PlacementSetting:
 		return 4
 	case KeyScopeSetting, KeyHeaderMatchSetting:
 		return 3
-	default:
-		return 1
 	}
+
+	if isShareGroupSetting(s.Name) {
+		return 4
+	}
+	return 1
 }
 
 // needsVersion4 reports whether release 0.3.0 would ignore a canonical value.

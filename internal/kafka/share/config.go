@@ -1,6 +1,7 @@
 package share
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
@@ -13,6 +14,8 @@ type Config struct {
 	Reset settings.OffsetReset
 	// Renewal is share.renew.acknowledge.enable.
 	Renewal bool
+	// FetchRecords is share.fetch.max.records, or 0 for no limit.
+	FetchRecords int
 	// CopyRecord is errors.deadletterqueue.copy.record.enable.
 	CopyRecord bool
 	// SessionTimeout and HeartbeatInterval are those of the members.
@@ -27,12 +30,14 @@ func ConfigOf(broker *settings.Values, own map[string]string) Config {
 		Settings: Settings{
 			LockDuration:    v.ShareLockDuration,
 			DeliveryLimit:   DeliveryCount(v.ShareDeliveries),
+			Backoff:         Backoff{First: v.Share.Backoff, Max: cmp.Or(v.Share.BackoffMax, settings.ShareBackoffMaxDefault)},
 			MaxLocks:        v.ShareLocks,
 			ReadCommitted:   v.Share.ReadCommitted,
 			DeadLetterTopic: v.Share.DeadLetterTopic,
 		},
 		Reset:             v.Share.Reset,
 		Renewal:           !v.Share.NoRenewal,
+		FetchRecords:      v.Share.FetchRecords,
 		CopyRecord:        v.Share.CopyRecord,
 		SessionTimeout:    v.ShareSession,
 		HeartbeatInterval: v.ShareHeartbeat,

@@ -94,12 +94,28 @@ type Settings struct {
 	LockDuration time.Duration
 	// DeliveryLimit is share.delivery.count.limit.
 	DeliveryLimit DeliveryCount
+	Backoff       Backoff
 	// MaxLocks is share.partition.max.record.locks.
 	MaxLocks int64
 	// ReadCommitted is set if share.isolation.level is read_committed.
 	ReadCommitted bool
 	// DeadLetterTopic is errors.deadletterqueue.topic.name, or empty.
 	DeadLetterTopic string
+}
+
+// Backoff delays the next attempt of a record that has returned. The zero value has no delays.
+type Backoff struct {
+	// First is share.retry.backoff.ms, and Max is share.retry.backoff.max.ms.
+	First, Max time.Duration
+}
+
+// After returns the delay after a number of attempts, which is at least 1.
+func (b Backoff) After(attempts DeliveryCount) time.Duration {
+	delay := b.First
+	for ; attempts > 1 && delay > 0 && delay < b.Max; attempts-- {
+		delay = min(2*delay, b.Max)
+	}
+	return delay
 }
 
 // Outcome is what has become of a delivery or a record.
@@ -158,4 +174,6 @@ type Progress struct {
 	Lag int64
 	// Locked is how many of those a session holds, and DeadLetters how many await a dead letter.
 	Locked, DeadLetters int64
+	// Delayed is how many wait for their next attempt; see Backoff.
+	Delayed int64
 }

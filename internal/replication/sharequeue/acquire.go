@@ -92,7 +92,7 @@ func (q *queue) deliver(d *delivery, records share.Range) bool {
 // it, and that 8 has always come with it. Both then have one attempt left. If they went out together
 // once more, 8 would be exhausted although no member has looked at it.
 func (q *queue) allowance(s *session, r share.Acquired) int64 {
-	n := min(r.Len(), q.settings.MaxLocks-q.locks.Offsets())
+	n := min(r.Len(), q.settings.MaxLocks-q.locks.Offsets()+q.delayed.locks)
 
 	// Returned records, and those that await a dead letter, also hold back first deliveries.
 	if r.First >= q.group.Next {

@@ -45,7 +45,7 @@ func (l *Leader) Acknowledge(now time.Time, a Acknowledgment) {
 }
 
 // EndSession returns a session's records, as if their locks had expired, and forgets the session.
-func (l *Leader) EndSession(now time.Time, s Session) { l.touch(now, s.Group).endSession(s.ID) }
+func (l *Leader) EndSession(now time.Time, s Session) { l.touch(now, s.Group).endSession(now, s.ID) }
 
 // Maintain has every group report to its coordinator, and finish the records that need no member.
 func (l *Leader) Maintain(now time.Time) {
@@ -98,7 +98,8 @@ func (l *Leader) Progress() (all []share.Progress) {
 	for _, g := range l.partition.Committed().Groups() {
 		p := share.Progress{Group: g.Name, Position: g.Position()}
 		if at, found := l.search(g.Name); found {
-			p.Locked = l.queues[at].locks.Offsets()
+			p.Delayed = l.queues[at].delayed.locks
+			p.Locked = l.queues[at].locks.Offsets() - p.Delayed
 		}
 
 		// Records that retention has passed are finished soon, unless they await a dead letter.

@@ -100,20 +100,22 @@ func (q *queue) applyAck(now time.Time, s *session, ack share.Ack) (wrote bool) 
 		q.fail(ack.Range, sharestate.Rejected)
 		q.frames.count(share.Rejected, ack.Len())
 	default:
-		return q.giveBack(ack.Range, share.Released, true)
+		return q.giveBack(now, ack.Range, share.Released, true)
 	}
 	return true
 }
 
 // giveBack ends an attempt that has failed, after its records are unlocked. Those at the delivery
 // limit are exhausted, unless mayWrite is false. They then get one more attempt.
-func (q *queue) giveBack(r share.Range, outcome share.Outcome, mayWrite bool) (wrote bool) {
+func (q *queue) giveBack(now time.Time, r share.Range, outcome share.Outcome, mayWrite bool) (wrote bool) {
 	returned := r.Len()
 	for _, span := range slices.Collect(q.group.Unfinished(r)) {
 		if mayWrite && span.Value.Count >= q.settings.DeliveryLimit {
 			q.fail(span.Range, sharestate.Exhausted)
 			q.frames.count(share.Exhausted, span.Len())
 			returned -= span.Len()
+		} else {
+			q.delay(now, span.Range, span.Value.Count)
 		}
 	}
 
@@ -137,7 +139,7 @@ func (q *queue) expireLocks(now time.Time) {
 	if q.firstExpiry.IsZero() || now.Before(q.firstExpiry) {
 		return
 	}
-	q.endLocks(func(l lock) bool { return !now.Before(l.deadline) })
+	q.endLocks(now, func(l lock) bool { return !now.Before(l.deadline) })
 
 	q.firstExpiry = time.Time{}
 	for span := range q.locks.In(sharestate.AllOffsets) {
@@ -145,7 +147,7 @@ func (q *queue) expireLocks(now time.Time) {
 	}
 }
 
-func (q *queue) endSession(id uint64) {
+func (q *queue) endSession(now time.Time, id uint64) {
 	s := q.sessions[id]
 	if s == nil {
 		return
@@ -160,12 +162,12 @@ func (q *queue) endSession(id uint64) {
 		q.endTurn()
 	}
 	if s.locks > 0 {
-		q.endLocks(func(l lock) bool { return l.session == s })
+		q.endLocks(now, func(l lock) bool { return l.session == s })
 	}
 }
 
 // endLocks ends the locks that match, among those whose records have been sent.
-func (q *queue) endLocks(matches func(lock) bool) {
+func (q *queue) endLocks(now time.Time, matches func(lock) bool) {
 	ended := slices.DeleteFunc(slices.Collect(q.locks.In(sharestate.AllOffsets)), func(span sharestate.Span[lock]) bool {
 		return span.Value.deadline.IsZero() || !matches(span.Value)
 	})
@@ -176,6 +178,8 @@ func (q *queue) endLocks(matches func(lock) bool) {
 	mayWrite := q.mayWrite(len(ended))
 	for _, span := range ended {
 		q.unlock(span.Range, span.Value.session)
-		q.giveBack(span.Range, share.Expired, mayWrite)
+		if span.Value.session != &q.delayed {
+			q.giveBack(now, span.Range, share.Expired, mayWrite)
+		}
 	}
 }

@@ -19,6 +19,8 @@ type queue struct {
 
 	sessions map[uint64]*session
 	locks    sharestate.Spans[lock]
+	// delayed has the locks of the records that wait for their next attempt.
+	delayed session
 	// firstExpiry is at or before the earliest deadline of the locks, or zero if none has one.
 	firstExpiry time.Time
 
@@ -61,7 +63,12 @@ func (q *queue) touch(now time.Time) {
 	q.touched = true
 	q.leader.touched = append(q.leader.touched, q)
 
+	backoff := q.settings.Backoff
 	q.settings = q.leader.host.Settings(q.name)
+	if q.settings.Backoff != backoff {
+		q.restartDelays(now)
+	}
+
 	q.expireLocks(now)
 	q.finishDeleted()
 }

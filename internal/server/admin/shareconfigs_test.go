@@ -17,10 +17,12 @@ import (
 
 func TestShareGroupConfigs(t *testing.T) {
 	const (
-		reset, limit   = "share.auto.offset.reset", "share.delivery.count.limit"
-		topic          = "errors.deadletterqueue.topic.name"
-		enable, prefix = "errors.deadletterqueue.group.enable", topic + ".prefix"
-		needs          = ": this needs cluster version 4"
+		reset, limit        = "share.auto.offset.reset", "share.delivery.count.limit"
+		topic               = "errors.deadletterqueue.topic.name"
+		enable, prefix      = "errors.deadletterqueue.group.enable", topic + ".prefix"
+		backoff, backoffMax = "share.retry.backoff.ms", "share.retry.backoff.max.ms"
+		records             = "share.fetch.max.records"
+		needs               = ": this needs cluster version 4"
 	)
 	g, dlq, all := configResource{ofGroup, "workers"}, configResource{ofTopic, "dlq.orders"}, configResource{ofBroker, ""}
 	node := fakenode.New()
@@ -37,8 +39,19 @@ func TestShareGroupConfigs(t *testing.T) {
 			{all, opSet, prefix + "=x", "40 " + prefix + "=x" + needs, "missing"},
 		})
 
+		// A node of release 0.4.0 would deliver at once, and without the limit.
+		if err := node.FinalizeTo(t.Context(), metadata.Version4, nil); err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range []string{backoff, backoffMax, records} {
+			runConfigSteps(t, c, []configStep{{g, opSet, name + "=5", "40 " + name + "=5: this needs cluster version 5", "missing"}})
+		}
+
 		finalize(t, h)
 		runConfigSteps(t, c, []configStep{
+			{g, opSet, backoff + "=5000", "0", "5000 8:"},
+			{g, opSet, backoffMax + "=0", "40 " + backoffMax + "=0", "300000 5:"},
+			{g, opSet, records + "=10", "0", "10 8:"},
 			{g, opSet, limit + "=11", "40 " + limit + " (11) must be from group.share.min.delivery.count.limit (2) to", "5 5:group." + limit},
 			{g, opSet, limit + "=3", "0", "3 8:"},
 			{g, opSet, reset + "=none", "40 " + reset + "=none: must be one of latest, earliest, by_duration", "latest 5:"},
