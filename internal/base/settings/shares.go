@@ -15,6 +15,8 @@ import (
 const (
 	// DeadLetterTopicSetting names a share group's dead-letter topic.
 	DeadLetterTopicSetting = "errors.deadletterqueue.topic.name"
+	// DeadLetterCopySetting puts a copy of each failed record into its dead letter.
+	DeadLetterCopySetting = "errors.deadletterqueue.copy.record.enable"
 	// DeadLetterQueueSetting is the topic setting that admits such dead letters.
 	DeadLetterQueueSetting  = "errors.deadletterqueue.group.enable"
 	deadLetterPrefixSetting = "errors.deadletterqueue.topic.name.prefix"
@@ -60,9 +62,9 @@ type OffsetReset struct {
 
 // shareOptionSettings are the group settings behind ShareOptions.
 var shareOptionSettings = []Setting{
-	{"errors.deadletterqueue.copy.record.enable", boolean, "false", 0, 0, dynamic, "", "Whether a share group's dead letter has the key and value of its record. Otherwise it has only headers that name the record.",
+	{DeadLetterCopySetting, boolean, "false", 0, 0, dynamic, "", "Whether a share group's dead letter has the key and value of its record. Otherwise it has only headers that name the record. A user that turns it on needs the same ACLs as for errors.deadletterqueue.topic.name.",
 		func(v *Values, n int64) { v.Share.CopyRecord = n == 1 }},
-	{DeadLetterTopicSetting, text, "", 0, 0, dynamic, "", "Topic for the records that a share group has rejected or has failed to process. It must exist, start with errors.deadletterqueue.topic.name.prefix and have errors.deadletterqueue.group.enable=true. Empty: such records are only skipped.",
+	{DeadLetterTopicSetting, text, "", 0, 0, dynamic, "", "Topic for the records that a share group has rejected or has failed to process. It must exist, start with errors.deadletterqueue.topic.name.prefix and have errors.deadletterqueue.group.enable=true. The user that sets it needs WRITE on it and READ on the topics that the group reads, and failed records wait while that user lacks them. Empty: such records are only skipped.",
 		putText},
 	{shareResetSetting, text, "latest", 0, 0, dynamic, "", "Where a share group starts in a topic for which it has no offsets. by_duration:PT1H starts with the records of the last hour.",
 		putOffsetReset},
@@ -80,7 +82,7 @@ var shareOptionSettings = []Setting{
 
 var deadLetterQueueSetting = Setting{
 	Name: DeadLetterQueueSetting, Type: boolean, Default: "false", Dynamic: dynamic,
-	Help: "Whether share groups may write their dead letters to this topic. No ACL applies to those writes. Needs cluster version 4.",
+	Help: "Whether share groups may write their dead letters to this topic. max.message.bytes does not limit a single dead letter. Needs cluster version 4.",
 	put:  func(v *Values, n int64) { v.DeadLetterQueue = n == 1 },
 }
 

@@ -1,10 +1,12 @@
 package record
 
 import (
+	"bufio"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"slices"
 
 	"github.com/klauspost/compress/gzip"
@@ -90,17 +92,59 @@ func lz4Level(level int) lz4.CompressionLevel {
 // Compress writes the compressed form of plain to dst and returns its length. It retains neither
 // slice. It fails with ErrNoRoom if dst is too short.
 func (c *Compressor) Compress(dst, plain []byte) (int, error) {
+	return c.compress(dst, len(plain), func(w io.Writer) error {
+		_, err := w.Write(plain)
+		return err
+	})
+}
+
+// CompressRecord is Compress for what AppendWithHeaders appends as the first record of a batch. It
+// makes no uncompressed copy of the record, which can be a thousand times the size of the result.
+func (c *Compressor) CompressRecord(dst, key, value []byte, headers iter.Seq2[[]byte, []byte]) (int, error) {
+	count, headerBytes := measureHeaders(headers)
+
+	return c.compress(dst, Size(0, key, value, headers), func(out io.Writer) error {
+		w := bufio.NewWriterSize(out, xerialBlockBytes) // it keeps its first error for Flush
+		writeNumber := func(n int) { _, _ = w.Write(binary.AppendVarint(w.AvailableBuffer(), int64(n))) }
+		writeField := func(field []byte) {
+			if field == nil {
+				writeNumber(-1)
+				return
+			}
+			writeNumber(len(field))
+			_, _ = w.Write(field)
+		}
+
+		writeNumber(sizeUpToHeaders(0, key, value) + headerBytes)
+		_, _ = w.Write([]byte{0, 0, 0}) // attributes, timestamp delta and offset delta
+		writeField(key)
+		writeField(value)
+
+		writeNumber(int(count))
+		for name, value := range headers {
+			writeField(name)
+			writeField(value)
+		}
+		return w.Flush()
+	})
+}
+
+// compress is Compress for the size bytes that write produces.
+func (c *Compressor) compress(dst []byte, size int, write func(io.Writer) error) (int, error) {
 	c.out = fixedBuffer{dst: dst}
 	defer func() { c.out.dst = nil }()
 	if c.encoder == nil {
-		return c.out.Write(plain)
+		err := write(&c.out)
+		return c.out.used, err
 	}
+
 	if z, ok := c.encoder.(*zstd.Encoder); ok {
-		z.ResetContentSize(&c.out, int64(len(plain))) // saves librdkafka guessing the size
+		z.ResetContentSize(&c.out, int64(size)) // saves librdkafka guessing the size
 	} else {
 		c.encoder.Reset(&c.out)
 	}
-	_, err := c.encoder.Write(plain)
+
+	err := write(c.encoder)
 	if err == nil {
 		err = c.encoder.Close()
 	}
@@ -121,15 +165,16 @@ func (b *fixedBuffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// xerialWriter writes snappy-java's framing, with its block size. It takes one Write per stream.
+// xerialWriter writes snappy-java's framing, with its block size. Each Write ends a block.
 type xerialWriter struct {
-	out   io.Writer
-	chunk []byte
+	out     io.Writer
+	chunk   []byte
+	started bool // the stream has its header
 }
 
 const xerialBlockBytes = 32 << 10
 
-func (w *xerialWriter) Reset(out io.Writer) { w.out = out }
+func (w *xerialWriter) Reset(out io.Writer) { *w = xerialWriter{out: out, chunk: w.chunk} }
 
 func (w *xerialWriter) Close() error { return nil }
 
@@ -137,10 +182,14 @@ func (w *xerialWriter) Write(plain []byte) (int, error) {
 	if w.chunk == nil {
 		w.chunk = make([]byte, 4+s2.MaxEncodedLen(xerialBlockBytes))
 	}
-	header := append(append(w.chunk[:0], xerial...), 0, 0, 0, 1, 0, 0, 0, 1)
-	if _, err := w.out.Write(header); err != nil {
-		return 0, err
+	if !w.started {
+		w.started = true
+		header := append(append(w.chunk[:0], xerial...), 0, 0, 0, 1, 0, 0, 0, 1)
+		if _, err := w.out.Write(header); err != nil {
+			return 0, err
+		}
 	}
+
 	for block := range slices.Chunk(plain, xerialBlockBytes) {
 		n := len(s2.EncodeSnappy(w.chunk[4:], block))
 		binary.BigEndian.PutUint32(w.chunk, uint32(n))

@@ -49,6 +49,34 @@ func text(size int) (b []byte) {
 	return b
 }
 
+func TestCompressRecordEqualsTheAppendedRecord(t *testing.T) {
+	d := NewDecompressor(8 << 20)
+	long := text(100_000)
+
+	for _, e := range encodings {
+		c := newCompressor(t, e)
+		for _, fields := range [][3][]byte{{nil, nil, nil}, {{}, long, []byte("a")}, {long, {}, long}} {
+			key, value := fields[0], fields[1]
+			headers := func(yield func(name, value []byte) bool) {
+				_ = yield([]byte("first"), fields[2]) && yield([]byte("last"), []byte("b"))
+			}
+			want := AppendWithHeaders(nil, 0, key, value, headers)
+
+			dst := make([]byte, CompressedBytesMax(len(want)))
+			n, err := c.CompressRecord(dst, key, value, headers)
+			if err != nil {
+				t.Fatalf("%v level %d: %v", e, e.Level, err)
+			}
+			if got, err := decodeProduced(d, batch.Header{Attributes: int16(e.Codec)}, dst[:n]); err != nil || !bytes.Equal(got, want) {
+				t.Errorf("%v level %d: decoded to %d of %d bytes, error %v", e, e.Level, len(got), len(want), err)
+			}
+			if _, err := c.CompressRecord(dst[:n/2], key, value, headers); !errors.Is(err, ErrNoRoom) {
+				t.Errorf("%v level %d: into half the room: error = %v, want ErrNoRoom", e, e.Level, err)
+			}
+		}
+	}
+}
+
 // Output fits a buffer of exactly its size and no shorter one, and a failure leaves no trace.
 func TestCompressRoundTrip(t *testing.T) {
 	noise := make([]byte, 140_000)

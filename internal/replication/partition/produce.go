@@ -285,7 +285,7 @@ func (settings *Settings) validate(s *Submission, now time.Time, logAppendTime b
 	switch {
 	case s.Invalid:
 		return ErrInvalid
-	case s.Header.Size > settings.MaxMessageBytes:
+	case s.Header.Size > settings.MaxMessageBytes && !s.AnySize:
 		return fmt.Errorf("%w: expected at most %d bytes", ErrTooLarge, settings.MaxMessageBytes)
 	case s.Keyless && settings.Compaction.Compact:
 		return ErrKeyless

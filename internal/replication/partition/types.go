@@ -94,6 +94,9 @@ type Submission struct {
 	Mirror Fence
 	// Keyless means that a record has no key, which a compacted topic does not allow.
 	Keyless bool
+	// AnySize exempts the batch from Settings.MaxMessageBytes. Its writer must keep it within the
+	// highest value of that setting.
+	AnySize bool
 	// Invalid means that the batch must not be stored. A retry of a stored batch is still
 	// acknowledged; any other fails with ErrInvalid.
 	Invalid bool

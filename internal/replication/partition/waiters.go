@@ -81,6 +81,7 @@ func (s *Submission) Detach() *Submission {
 		End:          s.End,
 		Mirror:       s.Mirror,
 		Keyless:      s.Keyless,
+		AnySize:      s.AnySize,
 		Keys:         s.Keys,
 		KeySource:    s.KeySource,
 		Transaction:  s.Transaction,
