@@ -1,0 +1,60 @@
+package sharedlimit
+
+import (
+	"log/slog"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/loglimit"
+)
+
+// Event says that a limit is reached, and who holds the most of it.
+type Event struct {
+	Limit Limit
+	// Claimant has asked for more. Like Holder, it is a principal or a topic, or empty if unknown.
+	Claimant string
+	// Holder is the largest holder, which has Held of Total.
+	Holder      string
+	Held, Total int64
+	// GaveWay means that Holder has lost something to Claimant. Otherwise Claimant was rejected.
+	GaveWay bool
+}
+
+// Rejection returns the Event for a claimant that gets nothing.
+func (l *Ledger[K]) Rejection(limit Limit, claimant K) Event {
+	holder, held := l.Largest()
+	return Event{Limit: limit, Claimant: string(claimant), Holder: string(holder), Held: held, Total: l.total}
+}
+
+// Eviction returns the Event for a claimant to which the largest holder is about to give way.
+func (l *Ledger[K]) Eviction(limit Limit, claimant K) Event {
+	e := l.Rejection(limit, claimant)
+	e.GaveWay = true
+	return e
+}
+
+// Log writes Events, at most one in loglimit.Interval for each limit and outcome. The zero value is
+// ready, and safe for concurrent use.
+type Log struct{ lines loglimit.Limiter }
+
+// Write logs an Event, with further attributes that say where the limit is reached.
+func (l *Log) Write(to *slog.Logger, now time.Time, e Event, where ...any) {
+	type kind struct {
+		limit   string
+		gaveWay bool
+	}
+	suppressed, ok := l.lines.AllowKey(now, kind{e.Limit.Name, e.GaveWay})
+	if !ok {
+		return
+	}
+
+	attributes := []any{
+		"limit", e.Limit.Name, "claimant", loglimit.Text(e.Claimant), "largest_holder", loglimit.Text(e.Holder),
+		"held", e.Held, "total", e.Total, "hint", e.Limit.Remedy, "suppressed", suppressed,
+	}
+	attributes = append(attributes, where...)
+	if e.GaveWay {
+		to.Warn("shared limit reached; the largest holder gives way", attributes...)
+	} else {
+		to.Warn("shared limit reached; request rejected", attributes...)
+	}
+}
