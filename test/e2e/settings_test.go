@@ -223,7 +223,7 @@ var testedElsewhere = map[string]string{
 	"group.share.max.partition.max.record.locks": "internal/cli/command/share_test.go:TestBrokerSetsDefaultsAndLimitsOfShareGroups",
 	"group.share.max.record.lock.duration.ms":    "internal/cli/command/share_test.go:TestBrokerSetsDefaultsAndLimitsOfShareGroups",
 	"group.share.max.session.timeout.ms":         "internal/cli/command/share_test.go:TestBrokerSetsDefaultsAndLimitsOfShareGroups",
-	"group.share.max.share.sessions":             "internal/server/sharefetch/sessions_test.go:TestSessionLimit",
+	"group.share.max.share.sessions":             "internal/server/sharefetch/sessions_limits_test.go:TestSessionLimit",
 	"group.share.max.size":                       "internal/cli/command/share_test.go:TestBrokerSetsDefaultsAndLimitsOfShareGroups",
 	"group.share.min.delivery.count.limit":       "internal/cli/command/share_test.go:TestBrokerSetsDefaultsAndLimitsOfShareGroups",
 	"group.share.min.heartbeat.interval.ms":      "internal/cli/command/share_test.go:TestBrokerSetsDefaultsAndLimitsOfShareGroups",

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/panics"
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -36,6 +37,7 @@ type Env struct {
 	StorageErrorLog loglimit.Limiter
 	// tooLargeLog rate-limits log lines about requests above the size limits.
 	tooLargeLog loglimit.Limiter
+	limitLog    sharedlimit.Log
 	denials     denials
 	auditLimit  auditLimit
 	recent      recentFailures
@@ -86,6 +88,9 @@ func (e *Env) LogStorageError(what string, topic *metadata.Topic, index int32, o
 		e.Log.Error(what, "topic", topic.Name, "partition", index, "offset", int64(offset), "error", err, "suppressed", suppressed)
 	}
 }
+
+// LogLimit logs, rate-limited, that a limit which users share is reached.
+func (e *Env) LogLimit(reached sharedlimit.Event) { e.limitLog.Write(e.Log, e.Now(), reached) }
 
 // ErrorMessage returns the error message for a failure of the node, a partition or the coordinator
 // in a response with the given code; see errcode.Message. A cause that clients must not see is

@@ -10,9 +10,9 @@
 // A fetch waits at all partitions of its session. It takes the turns that they offer until it has
 // enough records or its first delivery is committed, and responds once nothing is left to commit.
 //
-// sessions.go has the sessions, and call.go what both requests do. fetch.go decides which partition
-// to ask, turn.go reads it, and describe.go finds the offsets that have records. The partitions
-// respond through inbox.go.
+// sessions.go has the sessions, sessions_limits.go their limits, and call.go what both requests do.
+// fetch.go decides which partition to ask, turn.go reads it, and describe.go finds the offsets that
+// have records. The partitions respond through inbox.go.
 //
 // Invariants:
 //

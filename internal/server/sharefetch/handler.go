@@ -21,7 +21,7 @@ type Handler struct {
 // New returns a Handler without sessions.
 func New(env *request.Env) *Handler {
 	h := &Handler{Env: env}
-	h.sessions.init(env.Config.Settings.ShareSessions, env.Config.Memory.Requests(sessionsBytesMax))
+	h.sessions.init(env.Config.Settings.ShareSessions, env.Config.Memory.Requests(sessionsBytesMax), env.LogLimit)
 	return h
 }
 
@@ -71,6 +71,8 @@ func (h *Handler) ShareFetch(c *request.Call, req *kmsg.ShareFetchRequest) error
 	} else {
 		f.acknowledgeAndFetch(req)
 	}
+
+	f.dropAbsent()
 	return f.respondToFetch()
 }
 

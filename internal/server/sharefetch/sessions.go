@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
 	"github.com/oncemq/oncemq/internal/security"
@@ -20,24 +21,10 @@ const (
 	finalEpoch   = -1
 )
 
-const (
-	// sessionsBytesMax limits the memory of all sessions, of which one may have half.
-	sessionsBytesMax = 256 << 20
-	// partitionBytes is about the memory for one partition of a session: here, at the partition's
-	// leader, and in a response.
-	partitionBytes = 768
-)
-
 var (
 	sessionNotFound = failure{errcode.ShareSessionNotFound, "the member has no share session on this node"}
 	wrongEpoch      = failure{errcode.InvalidShareSessionEpoch, "the share session expects another epoch"}
 	sessionBusy     = failure{errcode.InvalidShareSessionEpoch, "the share session has a request in flight"}
-	tooManySessions = failure{
-		errcode.ShareSessionLimitReached, "the node has reached group.share.max.share.sessions",
-	}
-	tooManyPartitions = failure{
-		errcode.ShareSessionLimitReached, "the node has no memory for more partitions in share sessions",
-	}
 )
 
 // sessionKey includes the principal, so that no client can use or end another principal's session.
@@ -57,6 +44,9 @@ type session struct {
 	// These fields are guarded by sessions.mu.
 	epoch int32 // of the next request
 	busy  bool  // a request is in flight
+	// charged is the session's part of sessions.rooms. It equals room until the session is evicted.
+	charged int64
+	evicted bool
 
 	// These fields belong to the request in flight.
 	partitions map[metadata.PartitionID]*partition
@@ -65,6 +55,8 @@ type session struct {
 	requests int
 	// room is the number of partitions that the session has memory for. A map never shrinks.
 	room int
+	// unchecked means that it has added partitions that may not exist; see dropAbsent.
+	unchecked bool
 }
 
 // partition is a partition that a session fetches or acknowledges, or at which it may hold locks.
@@ -96,6 +88,7 @@ func (s *session) startFetching(p *partition) {
 		p.added = true
 		p.unreported = true
 		s.fetched = append(s.fetched, p)
+		s.unchecked = true
 	}
 }
 
@@ -131,19 +124,22 @@ func (s *session) hasEnded() bool {
 
 // sessions holds the open share sessions of a node. It is safe for concurrent use.
 type sessions struct {
-	countMax int
-	// roomMax limits room, the sum of all session.room.
-	roomMax int64
-	room    atomic.Int64
+	// countMax and roomMax limit the totals of counts and rooms.
+	countMax, roomMax int64
+	// report logs that a limit is reached. It is called without mu.
+	report func(sharedlimit.Event)
 
 	mu           sync.Mutex
 	byKey        map[sessionKey]*session
 	byConnection map[*request.Session][]*session
 	lastID       uint64
+	// counts has each principal's open sessions, and rooms the partitions that they have memory for.
+	counts, rooms sharedlimit.Ledger[security.Principal]
 }
 
-func (t *sessions) init(countMax int, bytesMax int64) {
-	t.countMax = countMax
+func (t *sessions) init(countMax int, bytesMax int64, report func(sharedlimit.Event)) {
+	t.countMax = int64(countMax)
+	t.report = report
 	t.roomMax = bytesMax / partitionBytes
 	t.byKey = make(map[sessionKey]*session)
 	t.byConnection = make(map[*request.Session][]*session)
@@ -157,13 +153,14 @@ func (t *sessions) count() int {
 
 // open replaces a member's session, if it has one. The caller must release the new one.
 func (t *sessions) open(key sessionKey, connection *request.Session) (*session, failure) {
+	var reached sharedlimit.Event
 	t.mu.Lock()
-	defer t.mu.Unlock()
+	defer t.unlockAndReport(&reached)
 
 	if old := t.byKey[key]; old != nil {
 		t.end(old)
 	}
-	if len(t.byKey) >= t.countMax {
+	if !t.makePlace(key.principal, &reached) {
 		return nil, tooManySessions
 	}
 
@@ -178,6 +175,7 @@ func (t *sessions) open(key sessionKey, connection *request.Session) (*session, 
 		partitions: make(map[metadata.PartitionID]*partition),
 	}
 	t.byKey[key] = s
+	t.counts.Add(key.principal, 1)
 	t.byConnection[connection] = append(t.byConnection[connection], s)
 	return s, failure{}
 }
@@ -206,10 +204,13 @@ func nextEpoch(epoch int32) int32 { return epoch%math.MaxInt32 + 1 }
 
 // release ends a session's request, and with last also the session.
 func (t *sessions) release(s *session, last bool) {
+	s.shrink()
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	s.busy = false
+	t.charge(s, min(s.charged, int64(s.room)))
 	switch {
 	case s.hasEnded():
 		t.dispose(s)
@@ -231,6 +232,7 @@ func (t *sessions) disconnect(connection *request.Session) {
 // disposes of the session.
 func (t *sessions) end(s *session) {
 	delete(t.byKey, s.key)
+	t.counts.Add(s.key.principal, -1)
 	others := slices.DeleteFunc(t.byConnection[s.connection], func(other *session) bool { return other == s })
 	t.byConnection[s.connection] = others
 	if len(others) == 0 {
@@ -248,24 +250,5 @@ func (t *sessions) dispose(s *session) {
 	for _, p := range s.partitions {
 		s.leave(p)
 	}
-	t.room.Add(-int64(s.room))
-}
-
-// partition returns a session's partition, which it adds if necessary. It returns nil if there is
-// no memory for that. Only the session's request in flight may call it.
-func (t *sessions) partition(s *session, id metadata.PartitionID) *partition {
-	if p := s.partitions[id]; p != nil {
-		return p
-	}
-
-	if len(s.partitions) == s.room {
-		s.room++
-		if t.room.Add(1) > t.roomMax || int64(s.room) > t.roomMax/2 {
-			return nil
-		}
-	}
-
-	p := &partition{id: id}
-	s.partitions[id] = p
-	return p
+	t.charge(s, 0)
 }

@@ -1,17 +1,12 @@
 package sharefetch_test
 
 import (
-	"fmt"
-	"net"
-	"net/netip"
 	"strings"
 	"testing"
 	"testing/synctest"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/oncemq/oncemq/internal/base/memlimit"
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
@@ -198,13 +193,7 @@ func TestAnotherPrincipalCannotUseOrEndASession(t *testing.T) {
 		m := h.member("a")
 		m.fetch("partition 0", "partition 0: offset 0 (attempt 1)")
 
-		near, far := net.Pipe()
-		if err := h.Server.ServeConn(t.Context(), far, request.NewHTTPSession("User:other", netip.Addr{})); err != nil {
-			t.Fatal(err)
-		}
-		other := newMember(kafkatest.NewClient(t, near), m.topic, "a")
-		defer other.Close()
-
+		other := h.memberOf("User:other", "a")
 		for _, epoch := range []int32{1, -1} {
 			other.next.ShareSessionEpoch = epoch
 			other.ack("partition 0: reject offset 0", "SHARE_SESSION_NOT_FOUND")
@@ -212,71 +201,5 @@ func TestAnotherPrincipalCannotUseOrEndASession(t *testing.T) {
 		other.fetch("partition 0", nothing)
 		other.ack("partition 0: reject offset 0", "partition 0: INVALID_RECORD_STATE")
 		m.ack("partition 0: accept offset 0", noError)
-	})
-}
-
-func TestSessionLimit(t *testing.T) {
-	values := settings.Defaults()
-	values.ShareSessions = 2
-	runWith(t, server.Config{Settings: &values}, func(t *testing.T, h *harness) {
-		h.member("a").fetch("partition 0", nothing)
-		b := h.member("b")
-		b.fetch("partition 0", nothing)
-
-		c := h.member("c")
-		c.fetch("partition 0", "SHARE_SESSION_LIMIT_REACHED")
-		c.wantTook(maxWait)
-		h.member("a").fetch("partition 0", nothing)
-
-		b.Close()
-		synctest.Wait()
-		h.member("c").fetch("partition 0", nothing)
-	})
-}
-
-// With 96 MiB, all sessions have room for 4,096 partitions, and one for half as many.
-func TestPartitionLimit(t *testing.T) {
-	open := func(m *member, partitions int) string {
-		var numbers strings.Builder
-		for i := range partitions {
-			fmt.Fprint(&numbers, " ", i)
-		}
-		got, _, _ := strings.Cut(m.ask(m.fetchRequest("partitions"+numbers.String())), ";")
-		return got
-	}
-	const served, rejected = "partition 3: UNKNOWN_TOPIC_OR_PARTITION", "SHARE_SESSION_LIMIT_REACHED"
-
-	runWith(t, server.Config{Memory: memlimit.Plan{Limit: 96 << 20}}, func(t *testing.T, h *harness) {
-		for _, step := range []struct {
-			member     string
-			partitions int
-			want       string
-		}{
-			{"a", 2049, rejected}, {"a", 2048, served}, {"b", 2044, served}, {"c", 5, rejected}, {"c", 4, served},
-			{"a", 4, served}, {"d", 2044, served},
-		} {
-			if got := open(h.member(step.member), step.partitions); got != step.want {
-				t.Errorf("%+v: response = %q", step, got)
-			}
-		}
-
-		// A session that outgrows the limit ends.
-		h.produce(0, 1)
-		m := h.member("c")
-		m.fetch("partition 0", "partition 0: offset 0 (attempt 1)")
-		m.fetch("partitions 1 2 3 4", rejected)
-		m.ack("partition 0: accept offset 0", "SHARE_SESSION_NOT_FOUND")
-		h.wantLocks(0, 0)
-	})
-}
-
-// A session that goes through many partitions needs room only for those that it still uses.
-func TestForgottenPartitionsFreeTheirRoom(t *testing.T) {
-	runWith(t, server.Config{Memory: memlimit.Plan{Limit: 1 << 20}}, func(t *testing.T, h *harness) {
-		m := h.member("a")
-		for i := 4; i < 100; i++ {
-			m.fetch(fmt.Sprintf("partition %d; forget partition %d", i, i-1), fmt.Sprintf("partition %d: UNKNOWN_TOPIC_OR_PARTITION", i))
-			m.ack(fmt.Sprintf("partition %d", 1000+i), fmt.Sprintf("partition %d: UNKNOWN_TOPIC_OR_PARTITION", 1000+i))
-		}
 	})
 }
