@@ -71,6 +71,17 @@ func (c *Coordinator) DescribeShare(caller Caller, groupIDs []string) []Result[*
 
 // AlterShareOffsets handles AlterShareGroupOffsets. It is like Commit.
 func (c *Coordinator) AlterShareOffsets(caller Caller, groupID string, offsets []store.Commit) (rows []error, err error) {
+	return c.storeShareOffsets(caller, groupID, offsets, (*sharegroup.Groups).AlterOffsets)
+}
+
+// InitShareOffsets is AlterShareOffsets for only the partitions in which the group has no position.
+func (c *Coordinator) InitShareOffsets(caller Caller, groupID string, offsets []store.Commit) (rows []error, err error) {
+	return c.storeShareOffsets(caller, groupID, offsets, (*sharegroup.Groups).InitOffsets)
+}
+
+func (c *Coordinator) storeShareOffsets(caller Caller, groupID string, offsets []store.Commit,
+	put func(*sharegroup.Groups, store.Time, string, []store.Commit) ([]error, error),
+) (rows []error, err error) {
 	if err := c.CheckShareGroups(); err != nil {
 		return nil, err
 	}
@@ -80,7 +91,7 @@ func (c *Coordinator) AlterShareOffsets(caller Caller, groupID string, offsets [
 		return nil, err
 	}
 	return c.commitInSteps(caller, groupID, offsets, func(s *shard, step []store.Commit, respond func(rowResults)) {
-		rows, err := s.shares.AlterOffsets(s.now(), groupID, step)
+		rows, err := put(s.shares, s.now(), groupID, step)
 		respond(rowResults{rows, err})
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/consumergroup/sharegroup"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -45,8 +46,8 @@ func (e rowError) fields() (code int16, message *string) {
 	return int16(e.code), &e.text
 }
 
-// AlterShareGroupOffsets handles AlterShareGroupOffsets v0. The group must be empty, and is created if
-// needed. Unknown partitions and those of mirrors fail individually.
+// AlterShareGroupOffsets handles AlterShareGroupOffsets v0. The group is created if needed, and must be
+// empty unless the request keeps its offsets. Unknown partitions and those of mirrors fail individually.
 func (h *Handler) AlterShareGroupOffsets(c *request.Call, req *kmsg.AlterShareGroupOffsetsRequest) error {
 	find := c.ConfirmedResolver(c.Ctx)
 	topics := make([]kmsg.AlterShareGroupOffsetsResponseTopic, len(req.Topics))
@@ -77,9 +78,14 @@ func (h *Handler) AlterShareGroupOffsets(c *request.Call, req *kmsg.AlterShareGr
 		}
 	}
 
+	alter := h.coordinator.AlterShareOffsets
+	if wire.KeepsOffsets(req) {
+		alter = h.coordinator.InitShareOffsets
+	}
+
 	errs, err := []error(nil), coordinator.ErrNotCoordinator
 	if !find.Unconfirmed {
-		errs, err = h.coordinator.AlterShareOffsets(callerOf(c), req.GroupID, offsets)
+		errs, err = alter(callerOf(c), req.GroupID, offsets)
 	}
 	for i, err := range errs {
 		rows[i].ErrorCode, rows[i].ErrorMessage = h.rowErrorOf(err).fields()
