@@ -51,6 +51,9 @@ var shareBugs = []replicaBug{
 	{"shares: a record is finished although its dead letter has failed", shareQueueDir + "deadletters.go", []edit{
 		{"q.finishFailed(failed, written)", "q.finishFailed(failed, sharestate.AllOffsets.Next)"},
 	}, 20},
+	{"shares: a group that is used while it parks gives way", shareQueueDir + "places.go", []edit{
+		{"if !unchanged || ", "if !unchanged && false || "},
+	}, 200},
 	{"shares: a leader with stale metadata delivers records", shareQueueDir + "frames.go", []edit{
 		{"!p.MetadataStale() && ", ""},
 	}, 200},

@@ -13,6 +13,8 @@ var (
 		"run fewer members of share groups, or raise group.share.max.share.sessions")
 	ShareSessionMemory = define("partitions in the share sessions of a node",
 		"run fewer members of share groups, subscribe them to fewer partitions, or add nodes")
+	ShareGroups = define("share groups of a partition",
+		"delete share groups that have members or unfinished records and are not needed, with oncemq group delete")
 	Connections = define("connections to a node",
 		"close unused clients, or raise max.connections and the open file limit")
 	GroupState = define("state of a group coordinator",

@@ -31,6 +31,9 @@ func (d *Decoder) within(n, low, high int) int {
 	return n
 }
 
+// Require makes the message invalid unless a condition holds.
+func (d *Decoder) Require(holds bool) { d.invalid = d.invalid || !holds }
+
 // Enum reads a byte that must be from low to high.
 func (d *Decoder) Enum(low, high int) int { return d.within(int(d.Int8()), low, high) }
 

@@ -119,38 +119,38 @@ func (c *Coordinator) DeleteShareOffsets(caller Caller, groupID string, topics [
 // none. All errors are retriable, and ctx cancels only the wait.
 func (c *Coordinator) JoinShare(ctx context.Context, j share.Join) (share.Position, error) {
 	at := metadata.PartitionID{Topic: j.Topic, Partition: j.Partition}
-	return c.servePartition(ctx, j.Group, at, func(s *shard, topic string) (share.Position, error) {
+	return servePartition(ctx, c, j.Group, at, func(s *shard, topic string) (share.Position, error) {
 		return s.shares.Join(s.now(), topic, j)
 	})
 }
 
 // ReportShare stores a partition's start offset if the group's position has the same state ID, and
 // otherwise writes nothing. Its results are those of JoinShare.
-func (c *Coordinator) ReportShare(ctx context.Context, r share.Report) (share.Position, error) {
+func (c *Coordinator) ReportShare(ctx context.Context, r share.Report) (share.Reported, error) {
 	at := metadata.PartitionID{Topic: r.Topic, Partition: r.Partition}
-	return c.servePartition(ctx, r.Group, at, func(s *shard, topic string) (share.Position, error) {
+	return servePartition(ctx, c, r.Group, at, func(s *shard, topic string) (share.Reported, error) {
 		return s.shares.Report(s.now(), topic, r)
 	})
 }
 
 // servePartition runs a call of a partition's leader on the group's shard.
-func (c *Coordinator) servePartition(ctx context.Context, groupID string, at metadata.PartitionID,
-	run func(s *shard, topic string) (share.Position, error),
-) (share.Position, error) {
+func servePartition[V any](ctx context.Context, c *Coordinator, groupID string, at metadata.PartitionID,
+	run func(s *shard, topic string) (V, error),
+) (none V, _ error) {
 	s, err := c.shards.Find(groupID)
 	if err != nil {
-		return share.Position{}, err
+		return none, err
 	}
 	topic, err := c.topicOf(ctx, at)
 	if err != nil {
-		return share.Position{}, err
+		return none, err
 	}
 
 	// Even a position that was not changed needs the ReadIndex round. A deposed coordinator would
 	// return a state ID that its successor has replaced, or none where that has stored one.
-	result, err := coordination.Execute(ctx, s.Shard, always, func(_ coordination.Time, respond func(Result[share.Position])) {
+	result, err := coordination.Execute(ctx, s.Shard, always, func(_ coordination.Time, respond func(Result[V])) {
 		p, err := run(s, topic)
-		respond(Result[share.Position]{p, err})
+		respond(Result[V]{p, err})
 	})
 	return result.Value, cmp.Or(err, result.Err)
 }

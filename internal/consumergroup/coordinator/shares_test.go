@@ -42,7 +42,8 @@ func (n *fakeNode) joinShare(index int32, proposed batch.Offset) (share.Position
 }
 
 func (n *fakeNode) reportShare(p share.Position) (share.Position, error) {
-	return n.groups.ReportShare(n.t.Context(), share.Report{Group: "s", Topic: topicT, Position: p})
+	r, err := n.groups.ReportShare(n.t.Context(), share.Report{Group: "s", Topic: topicT, Position: p})
+	return r.Position, err
 }
 
 func (n *fakeNode) alterShare(start int64) error {

@@ -136,6 +136,12 @@ func (w *world) apply(c metadata.Command) {
 	}
 }
 
+// finalize raises the cluster version to 5, of which the nodes learn at once.
+func (w *world) finalize() {
+	w.apply(&metadata.Finalize{Version: metadata.Version5})
+	w.views[1], w.views[2] = w.state.View(), w.state.View()
+}
+
 func (w *world) createOffsets(id metadata.ID) {
 	w.apply(&metadata.CreateTopic{Name: metadata.OffsetsTopic, ID: id, Partitions: [][]int32{{1}}})
 }
@@ -283,9 +289,9 @@ func (n fakeNode) JoinShare(ctx context.Context, j share.Join) (share.Position, 
 	return n.positions[key], nil
 }
 
-func (n fakeNode) ReportShare(ctx context.Context, r share.Report) (share.Position, error) {
+func (n fakeNode) ReportShare(ctx context.Context, r share.Report) (share.Reported, error) {
 	if err := n.reachCoordinator(ctx); err != nil {
-		return share.Position{}, err
+		return share.Reported{}, err
 	}
 
 	defer n.lock()()
@@ -294,7 +300,7 @@ func (n fakeNode) ReportShare(ctx context.Context, r share.Report) (share.Positi
 	if r.Exists() && n.positions[key].ID == r.ID {
 		n.positions[key] = r.Position
 	}
-	return n.positions[key], nil
+	return share.Reported{Position: n.positions[key], Parked: r.Park}, nil
 }
 
 // fakeReplica implements Replica.

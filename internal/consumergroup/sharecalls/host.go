@@ -8,6 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/share"
@@ -51,6 +52,17 @@ func (h *host) Settings(group string) share.Settings {
 // Count implements sharequeue.Host.
 func (h *host) Count(group string, outcome share.Outcome, records int64) {
 	h.counters.add(group, outcome, records)
+}
+
+// GroupsMax implements sharequeue.Host.
+func (h *host) GroupsMax() int { return share.GroupsPerPartition }
+
+// LogLimit implements sharequeue.Host.
+func (h *host) LogLimit(group string, reached sharedlimit.Event) {
+	if topic, exists := h.parts.Node.Topics().ByID(h.served.Topic); exists {
+		h.limits.Write(h.parts.Node.Events(), monotonic.Now(), reached,
+			"share_group", loglimit.Text(group), "topic", topic.Name, "partition", h.served.Partition)
+	}
 }
 
 // start runs work on a goroutine of its own, and calls done exactly once: with its result, or after

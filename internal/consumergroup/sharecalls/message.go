@@ -19,6 +19,14 @@ const (
 	opJoin leadercall.Op = iota + 1
 	opReport
 	opProgress
+	// The later operations need cluster version 5.
+	opPark
+)
+
+// A reply may end with one extension, which needs cluster version 5 and is left out if it is zero.
+const (
+	hasParked = iota + 1
+	hasDelayed
 )
 
 // callTimeout is above the 2 s that a node may take to confirm its metadata.
@@ -27,7 +35,7 @@ const callTimeout = 3 * time.Second
 // protocol describes the calls. docs/design/formats.md has the layout of their messages.
 var protocol = &leadercall.Protocol[request, reply]{
 	Kind:   leadercall.Shares,
-	LastOp: opProgress,
+	LastOp: opPark,
 
 	Timeout:    callTimeout,
 	LeaderWait: time.Second,
@@ -60,6 +68,10 @@ type reply struct {
 	lag, locked, deadLetters int64
 	logStart, highWatermark  batch.Offset
 	gaps                     gaps.List
+
+	// The extensions, for opPark and opProgress.
+	parked  bool
+	delayed int64
 }
 
 func (q request) target() leadercall.Target { return leadercall.Target{Op: q.op, Partition: q.to} }
@@ -99,7 +111,15 @@ func (r reply) appendTo(b []byte) []byte {
 	}
 
 	b = kbin.AppendInt32(b, int32(len(r.gaps)))
-	return r.gaps.AppendTo(b)
+	b = r.gaps.AppendTo(b)
+
+	switch {
+	case r.parked:
+		b = append(b, hasParked)
+	case r.delayed > 0:
+		b = kbin.AppendInt64(append(b, hasDelayed), r.delayed)
+	}
+	return b
 }
 
 func decodeReply(d *leadercall.Decoder) (r reply) {
@@ -113,10 +133,22 @@ func decodeReply(d *leadercall.Decoder) (r reply) {
 	for range d.Length(gaps.Max) {
 		r.gaps = append(r.gaps, gaps.Range{First: batch.Offset(d.Natural()), Next: batch.Offset(d.Natural())})
 	}
+
+	if len(d.Src) == 0 {
+		return r
+	}
+	switch d.Enum(hasParked, hasDelayed) {
+	case hasParked:
+		r.parked = true
+	case hasDelayed:
+		r.delayed = d.Natural()
+		d.Require(r.delayed > 0)
+	}
 	return r
 }
 
 // answers reports whether a reply has no results that its request does not ask for.
 func (r reply) answers(q request) bool {
-	return q.op == opProgress || r.lag|r.locked|r.deadLetters == 0 && r.logStart|r.highWatermark == 0 && r.gaps == nil
+	hasProgress := r.lag|r.locked|r.deadLetters|r.delayed != 0 || r.logStart|r.highWatermark != 0 || r.gaps != nil
+	return (q.op == opProgress || !hasProgress) && (q.op == opPark || !r.parked)
 }

@@ -18,42 +18,55 @@ var errOtherOffsetsTopic = errors.New("the nodes disagree about which topic is "
 
 // Join implements sharequeue.Host.
 func (h *host) Join(group string, done func(share.Position, error)) {
-	work := func(ctx context.Context) (share.Position, error) { return h.join(ctx, group) }
-	h.startCall(group, "share group cannot join a partition; its fetches wait", work, done)
+	work := func(ctx context.Context) (reply, error) { return h.join(ctx, group) }
+	h.startCall(group, "share group cannot join a partition; its fetches wait", work, func(r reply, err error) {
+		done(r.position, err)
+	})
 }
 
 // Report implements sharequeue.Host.
 func (h *host) Report(group string, p share.Position, done func(share.Position, error)) {
+	h.report(opReport, group, p, func(r reply, err error) { done(r.position, err) })
+}
+
+// Park implements sharequeue.Host. Below cluster version 5 it only reports.
+func (h *host) Park(group string, p share.Position, done func(share.Position, bool, error)) {
+	op := opPark
+	if h.parts.Node.Topics().Version() < metadata.Version5 {
+		op = opReport
+	}
+	h.report(op, group, p, func(r reply, err error) { done(r.position, r.parked, err) })
+}
+
+func (h *host) report(op leadercall.Op, group string, p share.Position, done func(reply, error)) {
 	h.counters.keep(group)
 
-	work := func(ctx context.Context) (share.Position, error) { return h.call(ctx, opReport, group, p) }
+	work := func(ctx context.Context) (reply, error) { return h.call(ctx, op, group, p) }
 	h.startCall(group, "failed to report a share group's start offset; retrying later", work, done)
 }
 
-func (h *host) startCall(
-	group, failure string, work func(context.Context) (share.Position, error), done func(share.Position, error),
-) {
-	start(h.Service, callTimeout, work, func(p share.Position, err error) {
+func (h *host) startCall(group, failure string, work func(context.Context) (reply, error), done func(reply, error)) {
+	start(h.Service, callTimeout, work, func(r reply, err error) {
 		switch {
 		case err != nil:
 			h.warn(failure, group, "error", err)
-		case p.Exists():
+		case r.position.Exists():
 			h.counters.keep(group)
 		}
-		done(p, err)
+		done(r, err)
 	})
 }
 
-func (h *host) join(ctx context.Context, group string) (share.Position, error) {
+func (h *host) join(ctx context.Context, group string) (reply, error) {
 	// The first join is final, and share.auto.offset.reset may just have been set through another node.
 	if err := h.parts.Node.Refresh(ctx); err != nil {
-		return share.Position{}, err
+		return reply{}, err
 	}
 	reset := h.config(group).Reset
 
 	replica, status, err := h.leader(h.served)
 	if err != nil {
-		return share.Position{}, err
+		return reply{}, err
 	}
 
 	// As in Kafka, read_committed makes no difference: open transactions do not lower the offset.
@@ -64,14 +77,14 @@ func (h *host) join(ctx context.Context, group string) (share.Position, error) {
 
 	case reset.ByDuration:
 		// A search reads the disk and may fail, which must not stop a group that has its position.
-		if p, err := h.call(ctx, opReport, group, share.Position{}); err != nil || p.Exists() {
-			return p, err
+		if r, err := h.call(ctx, opReport, group, share.Position{}); err != nil || r.position.Exists() {
+			return r, err
 		}
 
 		log := share.Range{First: status.LogStart, Next: status.HighWatermark}
 		proposed, err = h.findTime(ctx, replica, log, h.parts.Node.ClusterTime().Add(-reset.Age))
 		if err != nil {
-			return share.Position{}, err
+			return reply{}, err
 		}
 	}
 
@@ -107,25 +120,24 @@ func (s *Service) findTime(ctx context.Context, replica Replica, in share.Range,
 }
 
 // call passes a join or a report to the group's coordinator.
-func (h *host) call(ctx context.Context, op leadercall.Op, group string, p share.Position) (share.Position, error) {
+func (h *host) call(ctx context.Context, op leadercall.Op, group string, p share.Position) (reply, error) {
 	to, exists := h.coordinatorOf(group)
 	if !exists {
 		// This node's metadata may only be behind.
 		if err := h.parts.Node.Refresh(ctx); err != nil {
-			return share.Position{}, err
+			return reply{}, err
 		}
 		if to, exists = h.coordinatorOf(group); !exists {
-			return share.Position{}, nil
+			return reply{}, nil
 		}
 	}
 
 	// The partition has been told of a timeout, and may have started its next call.
 	if ctx.Err() != nil {
-		return share.Position{}, context.Cause(ctx)
+		return reply{}, context.Cause(ctx)
 	}
 
-	r, err := h.calls.Call(ctx, request{op: op, to: to, group: group, from: h.served, position: p})
-	return r.position, err
+	return h.calls.Call(ctx, request{op: op, to: to, group: group, from: h.served, position: p})
 }
 
 // coordinatorOf returns a group's partition of __consumer_offsets, if the metadata has that topic.
@@ -138,28 +150,34 @@ func (s *Service) coordinatorOf(group string) (_ metadata.PartitionID, exists bo
 }
 
 // servePosition runs a join or a report at the local coordinator.
-func (s *Service) servePosition(ctx context.Context, q request) (p share.Position, err error) {
+func (s *Service) servePosition(ctx context.Context, q request) (reply, error) {
 	if to, _ := s.coordinatorOf(q.group); to != q.to {
-		return share.Position{}, errOtherOffsetsTopic
+		return reply{}, errOtherOffsetsTopic
 	}
 
-	if q.op == opJoin {
-		join := share.Join{Group: q.group, Topic: q.from.Topic, Partition: q.from.Partition, Proposed: q.position.Start}
-		p, err = s.parts.Coordinator.JoinShare(ctx, join)
-	} else {
-		report := share.Report{Group: q.group, Topic: q.from.Topic, Partition: q.from.Partition, Position: q.position}
-		p, err = s.parts.Coordinator.ReportShare(ctx, report)
-	}
-	if err != nil || p.Exists() {
-		return p, err
+	r, err := s.askCoordinator(ctx, q)
+	if err != nil || r.position.Exists() {
+		return r, err
 	}
 
 	// Both nodes may have missed that the topic was replaced, and its successor may have a position.
 	if err := s.parts.Node.Refresh(ctx); err != nil {
-		return share.Position{}, err
+		return reply{}, err
 	}
 	if to, _ := s.coordinatorOf(q.group); to != q.to {
-		return share.Position{}, errOtherOffsetsTopic
+		return reply{}, errOtherOffsetsTopic
 	}
-	return share.Position{}, nil
+	return reply{}, nil
+}
+
+func (s *Service) askCoordinator(ctx context.Context, q request) (reply, error) {
+	if q.op == opJoin {
+		join := share.Join{Group: q.group, Topic: q.from.Topic, Partition: q.from.Partition, Proposed: q.position.Start}
+		p, err := s.parts.Coordinator.JoinShare(ctx, join)
+		return reply{position: p}, err
+	}
+
+	report := share.Report{Group: q.group, Topic: q.from.Topic, Partition: q.from.Partition, Position: q.position, Park: q.op == opPark}
+	r, err := s.parts.Coordinator.ReportShare(ctx, report)
+	return reply{position: r.Position, parked: r.Parked}, err
 }

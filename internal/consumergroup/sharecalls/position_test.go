@@ -197,3 +197,25 @@ func TestSettingsFollowTheMetadataWithoutAllocating(t *testing.T) {
 		}
 	})
 }
+
+// Release 0.4.0 would take the call for a malformed message.
+func TestGroupParksOnlyFromClusterVersion5(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		p := share.Position{ID: w.join().value.ID, Start: 4}
+		park := func() result[share.Reported] {
+			return await(func(done func(share.Reported, error)) {
+				w.host(0).Park("billing", p, func(p share.Position, parked bool, err error) {
+					done(share.Reported{Position: p, Parked: parked}, err)
+				})
+			})
+		}
+
+		if got := park(); got.err != nil || got.value != (share.Reported{Position: p}) {
+			t.Errorf("at version 4: %+v, want only a report", got)
+		}
+		w.set(w.finalize)
+		if got := park(); got.err != nil || got.value != (share.Reported{Position: p, Parked: true}) {
+			t.Errorf("at version 5: %+v, want the group parked", got)
+		}
+	})
+}

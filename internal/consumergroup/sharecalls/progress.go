@@ -69,7 +69,7 @@ func (s *Service) askLeader(ctx context.Context, group string, p metadata.Partit
 	result := share.LeaderProgress{LogStart: r.logStart, HighWatermark: r.highWatermark, Gaps: r.gaps}
 	if r.position.Exists() {
 		result.Progress = share.Progress{
-			Group: group, Position: r.position, Lag: r.lag, Locked: r.locked, DeadLetters: r.deadLetters,
+			Group: group, Position: r.position, Lag: r.lag, Locked: r.locked, DeadLetters: r.deadLetters, Delayed: r.delayed,
 		}
 	}
 	return result
@@ -98,7 +98,13 @@ func (s *Service) serveProgress(ctx context.Context, q request) (reply, error) {
 			r.lag = g.Lag
 			r.locked = g.Locked
 			r.deadLetters = g.DeadLetters
+			r.delayed = g.Delayed
 		}
+	}
+
+	// Release 0.4.0 would reject the reply.
+	if s.parts.Node.Topics().Version() < metadata.Version5 {
+		r.delayed = 0
 	}
 	return r, nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -44,7 +45,7 @@ type Replica interface {
 // Coordinator is the node's group coordinator. Its methods return soon after ctx has ended.
 type Coordinator interface {
 	JoinShare(ctx context.Context, j share.Join) (share.Position, error)
-	ReportShare(ctx context.Context, r share.Report) (share.Position, error)
+	ReportShare(ctx context.Context, r share.Report) (share.Reported, error)
 }
 
 // Parts are what a Service connects.
@@ -89,6 +90,7 @@ type Service struct {
 	reads    chan struct{}
 	counters counters
 	warnings loglimit.Limiter
+	limits   sharedlimit.Log
 }
 
 // New registers a Service with the Hub of a node that is not open yet. No partition may get a request
@@ -119,9 +121,7 @@ func (s *Service) execute(ctx context.Context, q request) (reply, error) {
 	if q.op == opProgress {
 		return s.serveProgress(ctx, q)
 	}
-
-	position, err := s.servePosition(ctx, q)
-	return reply{position: position}, err
+	return s.servePosition(ctx, q)
 }
 
 // leader returns the local replica of a partition, if that believes that it leads.

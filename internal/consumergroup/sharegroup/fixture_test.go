@@ -144,7 +144,8 @@ func (s *shard) join(topic string, index int32, proposed batch.Offset) (share.Po
 }
 
 func (s *shard) report(topic string, index int32, p share.Position) (share.Position, error) {
-	return s.Report(s.now, topic, share.Report{Group: "g", Topic: s.topics.byName[topic].ID, Partition: index, Position: p})
+	r, err := s.Report(s.now, topic, share.Report{Group: "g", Topic: s.topics.byName[topic].ID, Partition: index, Position: p})
+	return r.Position, err
 }
 
 func (s *shard) commitOf(topic string, index int32, offset int64) []store.Commit {

@@ -35,18 +35,39 @@ func (g *Groups) Join(now store.Time, topic string, j share.Join) (share.Positio
 
 // Report stores a partition's start offset if the group's position has the same state ID. It returns
 // the position afterward, or none.
-func (g *Groups) Report(now store.Time, topic string, r share.Report) (share.Position, error) {
+//
+// A report may lower the offset, after a reset beyond the log's end or an accepted loss. So a late one
+// lowers it too, which the next corrects. A parked position may get no next report, and only rises.
+func (g *Groups) Report(now store.Time, topic string, r share.Report) (share.Reported, error) {
 	at := store.Partition{Topic: topic, Index: r.Partition}
 	stored, err := g.position(r.Group, at, r.Topic)
 	if err != nil {
-		return share.Position{}, err
+		return share.Reported{}, err
 	}
 
-	if r.Exists() && r.ID == stored.Share.ID && r.Start >= 0 && int64(r.Start) != stored.Offset && g.writeErr == nil {
-		stored.Offset = int64(r.Start)
-		g.store.PutPosition(now, r.Group, at, stored)
+	current := r.Exists() && r.ID == stored.Share.ID && r.Start >= 0
+	if current && g.writeErr == nil {
+		stored = g.groups[r.Group].advance(now, at, stored, r)
 	}
-	return PositionOf(stored), nil
+
+	parked := current && r.Park && stored.Share.Parked && stored.Offset == int64(r.Start) && g.groups[r.Group].subscribers[topic] == 0
+	return share.Reported{Position: PositionOf(stored), Parked: parked}, nil
+}
+
+// advance applies a report to the position with its state ID, and returns the result.
+func (gr *group) advance(now store.Time, at store.Partition, stored store.Offset, r share.Report) store.Offset {
+	next := stored
+	if !stored.Share.Parked || int64(r.Start) > stored.Offset {
+		next.Offset = int64(r.Start)
+	}
+	if r.Park && gr.subscribers[at.Topic] == 0 {
+		next.Share.Parked = true
+	}
+
+	if next != stored {
+		gr.owner.store.PutPosition(now, gr.name, at, next)
+	}
+	return next
 }
 
 // PositionOf returns the position that an offset of package store stands for.

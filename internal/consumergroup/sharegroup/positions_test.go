@@ -85,6 +85,66 @@ func TestStaleReportBringsNothingBack(t *testing.T) {
 	}
 }
 
+// park reports whether partition 0 of t may drop the state that has a position.
+func (s *shard) park(p share.Position) bool {
+	s.t.Helper()
+	r, err := s.Report(s.now, "t", share.Report{Group: "g", Topic: s.topics.byName["t"].ID, Position: p, Park: true})
+	s.wantErr(err, nil)
+	return r.Parked
+}
+
+func TestOnlyAnEmptyGroupParks(t *testing.T) {
+	s := newShard(t)
+	s.want(s.beat("a", JoinEpoch, "t"), "2 partitions of t")
+	p := s.must(s.join("t", 0, 5))
+	p.Start = 9
+	if s.park(p) || s.stored("t", 0) != p {
+		t.Errorf("with a member: position = %+v, want %+v and not parked", s.stored("t", 0), p)
+	}
+
+	// A member of other topics needs no place in this one.
+	s.want(s.beat("a", JoinEpoch, "u"), "1 partition of u")
+	s.SetWriteError(store.ErrStateLimit)
+	if s.park(p) {
+		t.Error("parked without a record")
+	}
+	s.SetWriteError(nil)
+	if s.park(share.Position{ID: share.StateID{99}, Start: 9}) || !s.park(p) {
+		t.Error("want only the position with the stored state ID parked")
+	}
+
+	s.want(s.beat("b", JoinEpoch, "t"), "2 partitions of t")
+	if s.park(p) {
+		t.Error("parked again although a member has joined")
+	}
+}
+
+// A deposed leader's call, or one that has timed out, can arrive after the partition has dropped its
+// state. The group would then get accepted records again.
+func TestLateCallDoesNotLowerAParkedPosition(t *testing.T) {
+	s := newShard(t)
+	s.wantErr(s.alter("t", 0, 500), nil) // beyond the log's end
+	parked := share.Position{ID: s.stored("t", 0).ID, Start: 9}
+	late := share.Position{ID: parked.ID, Start: 4}
+	if !s.park(parked) {
+		t.Fatal("the group was not parked")
+	}
+
+	s.failOver()
+	if got := s.must(s.report("t", 0, late)); got != parked || s.park(late) || s.must(s.join("t", 0, 20)) != parked {
+		t.Errorf("position after late calls = %+v, want %+v", s.stored("t", 0), parked)
+	}
+
+	resumed := share.Position{ID: parked.ID, Start: 12}
+	if got := s.must(s.report("t", 0, resumed)); got != resumed {
+		t.Errorf("position after the group has resumed = %+v, want %+v", got, resumed)
+	}
+	s.wantErr(s.alter("t", 0, 1), nil)
+	if got := s.stored("t", 0); got.Start != 1 {
+		t.Errorf("position after a reset = %+v, want offset 1", got)
+	}
+}
+
 func TestDoubtIsAnErrorAndNeverNone(t *testing.T) {
 	s := newShard(t)
 	s.wantErr(s.alter("t", 0, 3), nil)

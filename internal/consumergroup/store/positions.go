@@ -15,14 +15,18 @@ import (
 // ShareState makes an Offset a position. It is zero for a committed offset.
 type ShareState struct {
 	ID [16]byte // a share.StateID
-	// Partitions is the number of partitions that the topic had when the group got its first
-	// position in it.
+	// Partitions is the number of the topic's partitions that are older than the group's start in it.
 	Partitions int32
+	// Parked means that the partition may have dropped its state, so no report may lower the offset.
+	Parked bool
 }
 
 // shareTag is the tagged field of OffsetCommitValue that stores a ShareState in shareBytes. It needs
 // cluster version 4.
 const shareTag, shareBytes = 10_002, 20
+
+// parkedTag is an empty tagged field that stands for ShareState.Parked. It needs cluster version 5.
+const parkedTag = 10_003
 
 // Exists reports whether the offset is a position.
 func (s ShareState) Exists() bool { return s.ID != [16]byte{} }
@@ -33,6 +37,9 @@ func (s ShareState) store(v *kmsg.OffsetCommitValue) {
 		b := append(make([]byte, 0, shareBytes), s.ID[:]...)
 		v.UnknownTags.Set(shareTag, binary.BigEndian.AppendUint32(b, uint32(s.Partitions)))
 	}
+	if s.Exists() && s.Parked {
+		v.UnknownTags.Set(parkedTag, nil)
+	}
 }
 
 // shareStateOf returns the ShareState that a record's value stores.
@@ -42,8 +49,10 @@ func shareStateOf(v *kmsg.OffsetCommitValue) (s ShareState) {
 	}
 	v.UnknownTags.Each(func(tag uint32, b []byte) {
 		if tag == shareTag && len(b) == shareBytes {
-			s = ShareState{ID: [16]byte(b), Partitions: int32(binary.BigEndian.Uint32(b[16:]))}
+			s.ID = [16]byte(b)
+			s.Partitions = int32(binary.BigEndian.Uint32(b[16:]))
 		}
+		s.Parked = s.Parked || tag == parkedTag
 	})
 	return s
 }

@@ -18,4 +18,35 @@ type Report struct {
 	Topic     [16]byte
 	Partition int32
 	Position
+	// Park asks whether the partition may drop the group's state. It needs cluster version 5.
+	Park bool
+}
+
+// Reported is the coordinator's reply to a Report.
+type Reported struct {
+	Position
+	// Parked means that no member subscribes to the topic, and that the coordinator has committed the
+	// reported position and will never lower its offset.
+	Parked bool
+}
+
+// Listing has the groups of one coordinator that read the partitions of one leader.
+type Listing struct {
+	Readers []Reader
+	// Unlisted counts the pairs of a group and a partition that did not fit.
+	Unlisted int64
+}
+
+// Reader is a group that has a position in a topic.
+type Reader struct {
+	Group      string
+	Topic      [16]byte
+	Partitions []ReadPartition
+}
+
+// ReadPartition is where a Reader starts or resumes in one partition. The position has no state ID
+// if the group has yet to join the partition. Its offset may then be outside the log.
+type ReadPartition struct {
+	Index int32
+	Position
 }

@@ -13,6 +13,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -24,7 +25,7 @@ var (
 	// ErrNotLocked rejects all acknowledgments of a request for one partition (INVALID_RECORD_STATE).
 	ErrNotLocked = errors.New("the share session does not hold the lock of an acknowledged record")
 	// ErrTooManyGroups rejects a group beyond GroupsPerPartition (POLICY_VIOLATION).
-	ErrTooManyGroups = errors.New("the partition has reached its limit of 100 share groups")
+	ErrTooManyGroups = errors.New(sharedlimit.ShareGroups.Message())
 	// ErrDiskFull rejects acknowledgments before they are proposed (KAFKA_STORAGE_ERROR).
 	ErrDiskFull = errors.New("the disk has no space for acknowledgments")
 	// ErrNotLeader means that the session has lost its locks, or that the leader cannot confirm its

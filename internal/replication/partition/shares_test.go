@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
@@ -30,6 +31,14 @@ func (h *testShareHost) Report(_ string, p share.Position, done func(share.Posit
 	h.reports = append(h.reports, p)
 	done(p, nil)
 }
+
+func (*testShareHost) Park(_ string, p share.Position, done func(share.Position, bool, error)) {
+	done(p, false, nil)
+}
+
+func (*testShareHost) GroupsMax() int { return share.GroupsPerPartition }
+
+func (*testShareHost) LogLimit(string, sharedlimit.Event) {}
 
 func (*testShareHost) WriteDeadLetters(_ share.DeadLetters, done func(batch.Offset, error)) {
 	done(0, errors.New("the group has no dead-letter topic"))

@@ -25,10 +25,18 @@ type calls struct {
 	inFlight           bool
 	reportDue          bool
 	notBefore          time.Time
+	place              place
 }
 
 // joined reports whether a session may get records.
 func (q *queue) joined(s *session) bool { return q.group != nil && q.calls.confirmed >= s.call }
+
+// needsJoin reports whether a fetch waits for a call to the coordinator.
+func (q *queue) needsJoin(now time.Time) bool {
+	return slices.ContainsFunc(q.turns.waiting, func(s *session) bool {
+		return !q.joined(s) && !now.After(s.fetch.expires)
+	})
+}
 
 // callCoordinator starts a join if a fetch waits for one, and otherwise a report if that is due.
 func (q *queue) callCoordinator(now time.Time) {
@@ -36,54 +44,59 @@ func (q *queue) callCoordinator(now time.Time) {
 		return
 	}
 
-	needsJoin := slices.ContainsFunc(q.turns.waiting, func(s *session) bool {
-		return !q.joined(s) && !now.After(s.fetch.expires)
-	})
-	switch {
+	switch needsJoin := q.needsJoin(now); {
 	case needsJoin && now.Before(q.calls.notBefore):
 		q.wakeAt(now, q.calls.notBefore)
-	case needsJoin && q.group == nil && q.leader.groups() >= share.GroupsPerPartition:
-		q.rejectFetches(share.ErrTooManyGroups)
 	case needsJoin:
-		q.leader.host.Join(q.name, q.startCall())
+		q.startCall()
+		q.leader.host.Join(q.name, q.takePosition)
 	case q.calls.reportDue && q.group != nil:
-		// Only a committed start offset is reported, because a restore resumes from it.
-		if committed := q.leader.partition.Committed().Find(q.group.ID); committed != nil {
-			q.calls.reportDue = false
-			q.leader.host.Report(q.name, committed.Position(), q.startCall())
-		}
+		q.report()
 	}
 }
 
-// groups counts the groups that have state or may be about to get it.
-func (l *Leader) groups() (n int) {
-	for _, q := range l.queues {
-		if q.group != nil || q.calls.inFlight {
-			n++
-		}
+// report passes on the start offset. Only a committed one will do, because a restore resumes from it.
+func (q *queue) report() {
+	committed := q.leader.partition.Committed().Find(q.group.ID)
+	if committed == nil {
+		return
 	}
-	return n
+
+	q.calls.reportDue = false
+	q.startCall()
+	if q.calls.place.asked && q.group.UnfinishedCount() == 0 {
+		q.leader.host.Park(q.name, committed.Position(), q.takeReply)
+	} else {
+		q.leader.host.Report(q.name, committed.Position(), q.takePosition)
+	}
 }
 
-// startCall returns the function that takes the reply to a new call.
-func (q *queue) startCall() func(share.Position, error) {
+func (q *queue) startCall() {
 	q.calls.started++
 	q.calls.inFlight = true
+}
 
-	return func(p share.Position, err error) {
-		q.post(func(now time.Time) {
-			q.calls.inFlight = false
-			if err == nil && q.follow(p) && p.Exists() {
-				q.calls.confirmed = q.calls.started
-			} else {
-				q.calls.notBefore = now.Add(joinPause)
-			}
-		})
-	}
+func (q *queue) takePosition(p share.Position, err error) { q.takeReply(p, false, err) }
+
+// takeReply ends the call in flight. It may be called on any goroutine.
+func (q *queue) takeReply(p share.Position, parked bool, err error) {
+	q.post(func(now time.Time) {
+		q.calls.inFlight = false
+		q.calls.place.asked = false
+		if err != nil || !q.follow(now, p) || !p.Exists() {
+			q.calls.notBefore = now.Add(joinPause)
+			return
+		}
+
+		q.calls.confirmed = q.calls.started
+		if parked {
+			q.giveWay(now, p)
+		}
+	})
 }
 
 // follow gives the queue the coordinator's state ID, and reports whether it could.
-func (q *queue) follow(p share.Position) bool {
+func (q *queue) follow(now time.Time, p share.Position) bool {
 	l := q.leader
 	if q.group == nil && !p.Exists() || q.group != nil && q.group.ID == p.ID {
 		return true
@@ -91,7 +104,25 @@ func (q *queue) follow(p share.Position) bool {
 
 	// Frames name a group only by its state ID.
 	taken := slices.ContainsFunc(l.queues, func(other *queue) bool { return other.group != nil && other.group.ID == p.ID })
-	if taken || !q.mayWrite(1+len(q.name)/changeBytes) {
+	if taken || q.group == nil && !q.claimPlace(now) || !q.replaceState(p) {
+		return false
+	}
+
+	if !p.Exists() {
+		l.logger.Info("share group removed, because its coordinator has no offset for it", "share_group", q.name)
+		return true
+	}
+	l.logger.Info("share group starts at a new offset", "share_group", q.name, "offset", int64(q.group.Next))
+
+	// Retention may have passed the offset while the partition had no state for the group.
+	q.finishDeleted()
+	return true
+}
+
+// replaceState starts anew at a position, or removes the state. It reports whether it could.
+func (q *queue) replaceState(p share.Position) bool {
+	l := q.leader
+	if !q.mayWrite(1 + len(q.name)/changeBytes) {
 		return false
 	}
 
@@ -110,15 +141,10 @@ func (q *queue) follow(p share.Position) bool {
 	if p.Exists() {
 		p.Start = min(p.Start, l.log.HighWatermark)
 		q.group = sharestate.NewGroup(q.name, p)
-		l.logger.Info("share group starts at a new offset", "share_group", q.name, "offset", int64(p.Start))
 	} else {
 		p = share.Position{}
-		l.logger.Info("share group removed, because its coordinator has no offset for it", "share_group", q.name)
 	}
 
 	l.partition.Propose(sharestate.Frame{Group: q.name, Position: p}, func(time.Time) {})
-
-	// Retention may have passed the offset before the group's first fetch.
-	q.finishDeleted()
 	return true
 }

@@ -1,9 +1,7 @@
 package sharequeue
 
 import (
-	"errors"
 	"reflect"
-	"strconv"
 	"testing"
 	"time"
 
@@ -118,23 +116,4 @@ func TestOnlyAReplyWithoutOffsetRemovesTheGroup(t *testing.T) {
 	if len(f.committed.Groups()) != 0 || len(f.leader.queues) != 0 {
 		t.Errorf("%d groups and %d queues are left", len(f.committed.Groups()), len(f.leader.queues))
 	}
-}
-
-func TestGroupsAreLimitedBeforeTheyJoin(t *testing.T) {
-	f := newFixture(t)
-	f.fetch(sessionID(1), upTo(1))
-	f.holdCalls = true
-
-	var last *fetch
-	for i := range share.GroupsPerPartition {
-		last = newFetch(sessionID(10+i), upTo(1))
-		last.Group = strconv.Itoa(i)
-		f.start(last)
-	}
-	if !errors.Is(last.err, share.ErrTooManyGroups) || len(f.calls) != share.GroupsPerPartition-1 {
-		t.Fatalf("the last group got %v after %d joins", last.err, len(f.calls))
-	}
-
-	f.holdCalls = false
-	f.want(f.fetch(sessionID(2), upTo(1)), "offset 1 (attempt 1)")
 }

@@ -44,6 +44,7 @@ type fixture struct {
 	holdCalls bool
 	calls     []func()
 	reports   []share.Position
+	crowd
 
 	// writes has the writes of dead letters that the test has not ended.
 	writes []letterWrite
@@ -114,6 +115,9 @@ func (f *fixture) Join(group string, done func(share.Position, error)) {
 	p, err := f.position, f.callErr
 	if group != testGroup {
 		copy(p.ID[1:], group)
+	}
+	if stored, found := f.parked[group]; found {
+		p = stored
 	}
 
 	if f.holdCalls {

@@ -34,7 +34,11 @@ func NewLeader(cfg Config) *Leader {
 }
 
 // Fetch lets a fetch wait for its turn.
-func (l *Leader) Fetch(now time.Time, f Fetch) { l.touch(now, f.Group).wait(now, f) }
+func (l *Leader) Fetch(now time.Time, f Fetch) {
+	q := l.touch(now, f.Group)
+	q.calls.place.principal = f.Principal
+	q.wait(now, f)
+}
 
 // Acquire locks records, and ends the session's turn.
 func (l *Leader) Acquire(now time.Time, a Acquisition) { l.touch(now, a.Group).acquire(now, a) }

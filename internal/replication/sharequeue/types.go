@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/gaps"
 	"github.com/oncemq/oncemq/internal/kafka/share"
@@ -22,6 +23,8 @@ type Fetch struct {
 	// Added means that the session has just added the partition. Its group may have been reset since
 	// it last had it, so the leader asks the coordinator first.
 	Added bool
+	// Principal is the session's, for the log.
+	Principal string
 	// MaxRecords is the number of records that the fetch wants, at least 1.
 	MaxRecords int
 	// MaxWait is how long the leader keeps the fetch. It is considered once even if that is 0.
@@ -83,6 +86,13 @@ type Host interface {
 	// Report passes the group's committed position to the coordinator, and returns the one that the
 	// coordinator has afterward. It never stores a new state ID.
 	Report(group string, p share.Position, done func(share.Position, error))
+	// Park is Report for a group without unfinished records. parked means that no member subscribes to
+	// the topic, and that the coordinator has committed p and will never lower its offset.
+	Park(group string, p share.Position, done func(_ share.Position, parked bool, _ error))
+	// GroupsMax returns the number of groups that the partition keeps state for.
+	GroupsMax() int
+	// LogLimit logs that a group is rejected because of GroupsMax.
+	LogLimit(group string, reached sharedlimit.Event)
 	// WriteDeadLetters commits dead letters, and may be repeated for the same records. Those of the
 	// records below written are committed, also after an error.
 	WriteDeadLetters(letters share.DeadLetters, done func(written batch.Offset, err error))

@@ -155,6 +155,7 @@ func (f *call) ask(now time.Time, p *partition) {
 	p.leader.Shares().Fetch(f.takeAcks(now, p), sharequeue.Fetch{
 		Session:    f.session.name,
 		Added:      p.added,
+		Principal:  string(f.session.key.principal),
 		MaxRecords: f.maxRecords,
 		MaxWait:    f.deadline.Sub(now),
 		Offer:      func(o sharequeue.Offer) bool { return inbox.offer(p, o) },

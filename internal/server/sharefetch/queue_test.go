@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
@@ -200,6 +201,14 @@ func (q *queue) Join(group string, done func(share.Position, error)) {
 }
 
 func (q *queue) Report(_ string, p share.Position, done func(share.Position, error)) { done(p, nil) }
+
+func (q *queue) Park(_ string, p share.Position, done func(share.Position, bool, error)) {
+	done(p, false, nil)
+}
+
+func (q *queue) GroupsMax() int { return share.GroupsPerPartition }
+
+func (q *queue) LogLimit(string, sharedlimit.Event) {}
 
 func (q *queue) WriteDeadLetters(letters share.DeadLetters, done func(batch.Offset, error)) {
 	done(letters.Records[len(letters.Records)-1].Next, nil)

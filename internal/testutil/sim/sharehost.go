@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
@@ -58,15 +59,43 @@ func (h *shareHost) Join(group string, done func(share.Position, error)) {
 
 // Report implements sharequeue.Host.
 func (h *shareHost) Report(group string, p share.Position, done func(share.Position, error)) {
+	h.report(group, p, false, func(p share.Position, _ bool, err error) { done(p, err) })
+}
+
+// Park implements sharequeue.Host. The members go on, like ones that the group has removed.
+func (h *shareHost) Park(group string, p share.Position, done func(share.Position, bool, error)) {
+	h.report(group, p, h.world.chance(900), done)
+}
+
+func (h *shareHost) report(group string, p share.Position, park bool, done func(share.Position, bool, error)) {
 	q := h.queue(group)
 	h.member.checkAfterTurn(func(applied seglog.Index) error { return q.spec.ledger.shares.checkReport(p, applied) })
 
-	h.callCoordinator(q, done, func() {
-		if q.current != nil && q.current.id == p.ID {
-			q.current.reported = p.Start
+	parked := false
+	h.callCoordinator(q, func(p share.Position, err error) { done(p, parked && err == nil, err) }, func() {
+		o := q.current
+		if o == nil || o.id != p.ID {
+			return
 		}
+
+		if !o.parked || p.Start > o.reported {
+			o.reported = p.Start
+		}
+		o.parked = o.parked || park
+		parked = park && o.reported == p.Start
 	})
 }
+
+// GroupsMax implements sharequeue.Host. In a crowded partition, the groups take turns until the healing.
+func (h *shareHost) GroupsMax() int {
+	if w := h.world; w.swarm.ShareCrowded && !w.healed {
+		return 1
+	}
+	return share.GroupsPerPartition
+}
+
+// LogLimit implements sharequeue.Host.
+func (h *shareHost) LogLimit(string, sharedlimit.Event) { h.world.counts[shareGroupsRejected]++ }
 
 // callCoordinator runs serve at the coordinator, and returns the position that it then has. A call
 // that fails may still be served, even after its failure.

@@ -56,9 +56,13 @@ type shareOffset struct {
 	// before the first, and the event that replaced or deleted the ID, or 0.
 	asked, reported, highThen batch.Offset
 	retired                   int
+	// parked means that reported only rises.
+	parked bool
 
 	// In the partition's log: the entries that began and ended the state, or 0.
 	began, ended seglog.Index
+	// dropped means that the state has ended by giving way, and may resume.
+	dropped bool
 	// records begins at first, and all below start are finished.
 	first, start batch.Offset
 	records      []*shareRecord
@@ -117,11 +121,13 @@ func (l *shareLog) applyReset(i seglog.Index, id share.StateID, rest []byte) err
 	offset, n := binary.Uvarint(rest)
 	start, name := batch.Offset(offset), string(rest[n+1:])
 	old, o := l.groups[name], l.byID[id]
-	if old != nil && old.retired == 0 {
-		return fmt.Errorf("%s loses a state ID that the coordinator still has", name)
-	}
 
 	if old != nil {
+		old.dropped = o == nil && old.parked && old.reported == old.start && old.start == old.next()
+		if old.retired == 0 && !old.dropped {
+			return fmt.Errorf("%s loses a state that the coordinator has neither replaced nor parked", name)
+		}
+
 		old.ended = i
 		l.world.countIf(shareResetsUnfinished, o != nil && old.start < old.next())
 		l.world.countIf(shareGroupsRemoved, o == nil)
@@ -129,6 +135,9 @@ func (l *shareLog) applyReset(i seglog.Index, id share.StateID, rest []byte) err
 	}
 	if id == (share.StateID{}) && old != nil {
 		return nil
+	}
+	if old == nil && o != nil && o.dropped {
+		return l.resume(o, name, start)
 	}
 
 	switch {
@@ -138,6 +147,18 @@ func (l *shareLog) applyReset(i seglog.Index, id share.StateID, rest []byte) err
 		return fmt.Errorf("%s starts at offset %d, want %d within the log from %d to %d", name, start, o.asked, l.logStart(), l.ledger.high)
 	}
 	o.began, o.first, o.start = i, start, start
+	l.groups[name] = o
+	return nil
+}
+
+// resume applies a frame that brings back a dropped state.
+func (l *shareLog) resume(o *shareOffset, name string, start batch.Offset) error {
+	if name != o.queue.name || start != o.start {
+		return fmt.Errorf("%s resumes at offset %d, but %s was dropped at %d", name, start, o.queue.name, o.start)
+	}
+
+	l.world.counts[shareGroupsResumed]++
+	o.dropped, o.ended = false, 0
 	l.groups[name] = o
 	return nil
 }

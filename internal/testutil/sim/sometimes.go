@@ -217,6 +217,8 @@ const (
 	shareCompactedSkipped  = "share groups: compacted offsets finished"
 	shareResetsUnfinished  = "share groups: resets with unfinished records"
 	shareGroupsRemoved     = "share groups: states removed"
+	shareGroupsResumed     = "share groups: parked groups resumed"
+	shareGroupsRejected    = "share groups: rejections at the limit of groups"
 	shareRepliesOutdated   = "share groups: replies overtaken by a reset"
 	shareRepliesOutlived   = "share groups: replies that reached a later leadership"
 	shareLettersRepeated   = "share groups: dead letters written again"
@@ -232,6 +234,7 @@ var shareSituations = []string{
 	shareLastAttempts, shareRenewals, shareLocksLost, shareLimitsReached, shareFetchesHeldBack, shareDeliveriesUnsent,
 	shareAcksRejected, shareStaleRequests, shareDuplicatesSkipped, shareAbortedSkipped, shareCompactedSkipped,
 	shareResetsUnfinished, shareGroupsRemoved, shareRepliesOutdated, shareLettersRepeated, sharesInstalled,
+	shareGroupsResumed,
 }
 
 // Sometimes names the Result.Counts that must not be 0 over 200 or more seeds and 30 with share

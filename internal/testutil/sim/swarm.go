@@ -117,6 +117,8 @@ type Swarm struct {
 	ShareGroups  []share.Settings
 	ShareMembers int
 	ShareFaults  int // how many of 1,000 joins, reports and writes of dead letters fail or are late
+	// ShareCrowded gives each partition a place for only one group.
+	ShareCrowded bool
 	// Mean times between resets and deletions of a start offset, outages of the coordinator or the
 	// dead-letter topic, and periods in which a node's metadata is stale.
 	ResetOffsets, DeleteOffsets, ShareOutage, Stale time.Duration
@@ -165,6 +167,7 @@ func draw(rng *rand.Rand, seed uint64) *Swarm {
 	}
 	if seed > ShareSeeds {
 		d.shares(s)
+		s.ShareCrowded = len(s.ShareGroups) > 1 && seed%3 == 0
 	}
 	s.Settings.RejectReuse = seed%4 < 2
 	s.BacklogBytes = math.MaxInt64
@@ -343,6 +346,9 @@ func (s *Swarm) String() string {
 	}
 	if len(s.ShareGroups) > 0 {
 		text += fmt.Sprintf(", share groups %+v of %d members, share faults %d", s.ShareGroups, s.ShareMembers, s.ShareFaults)
+	}
+	if s.ShareCrowded {
+		text += ", one share group in a partition at a time"
 	}
 	for _, k := range s.kinds() {
 		if *k.mean > 0 {

@@ -1,0 +1,117 @@
+package sharequeue
+
+import (
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
+
+// A partition has a limited number of places for the state of groups. If a group finds none free,
+// all others report to their coordinators. The state of one without unfinished records is only its
+// position, so the coordinator can keep that alone: it parks the group. The partition may then drop
+// the state, and the group's next join brings back the same state ID and offset.
+
+const (
+	// askPause is how long a group that has kept its place is not asked for it again, and how long a
+	// place is sought for a group after its join.
+	askPause = 5 * time.Second
+	// yieldPause keeps a group that has given way from taking its place back before the next join of
+	// the group that wants it. A session can fetch although its group is empty.
+	yieldPause = 5 * joinPause
+)
+
+// place tracks a queue's claim to a place.
+type place struct {
+	// principal is that of the latest fetch, or empty.
+	principal string
+	// wantedUntil is in the future if the group has recently found no place.
+	wantedUntil time.Time
+	// asked is set until the next reply of the coordinator. keptUntil postpones the next question.
+	asked     bool
+	keptUntil time.Time
+}
+
+// claimPlace reports whether a queue without state may have one now. If not, it asks the other
+// groups to give way, and rejects the fetches once none of them will.
+func (q *queue) claimPlace(now time.Time) bool {
+	l := q.leader
+	if used, _ := l.places(now); used < l.host.GroupsMax() {
+		return true
+	}
+
+	q.calls.place.wantedUntil = now.Add(askPause)
+	if !l.askToGiveWay(now) {
+		q.rejectFetches(share.ErrTooManyGroups)
+		l.logLimit(q)
+	}
+	return false
+}
+
+// places counts the groups that have state, and those that wait for a place.
+func (l *Leader) places(now time.Time) (used, wanted int) {
+	for _, q := range l.queues {
+		if q.group != nil {
+			used++
+		} else if now.Before(q.calls.place.wantedUntil) {
+			wanted++
+		}
+	}
+	return used, wanted
+}
+
+// askToGiveWay has the groups with state report, and returns whether a reply may still free a place.
+// Groups with unfinished records report too, because an operator may have deleted them.
+func (l *Leader) askToGiveWay(now time.Time) (pending bool) {
+	for _, q := range l.queues {
+		p := &q.calls.place
+		if q.group != nil && !q.calls.inFlight && !now.Before(p.keptUntil) {
+			q.touch(now)
+			q.calls.reportDue = true
+			p.asked = true
+			p.keptUntil = now.Add(askPause)
+		}
+		pending = pending || p.asked && now.Before(p.keptUntil)
+	}
+	return pending
+}
+
+// giveWay drops the state of a group that is parked at a position, if another group needs its place.
+func (q *queue) giveWay(now time.Time, parked share.Position) {
+	l := q.leader
+	used, wanted := l.places(now)
+
+	// A member may have arrived during the call, and an old session may have got records.
+	unchanged := q.group.Next == parked.Start && q.group.UnfinishedCount() == 0
+	if !unchanged || q.needsJoin(now) || used+wanted <= l.host.GroupsMax() {
+		q.calls.place.keptUntil = time.Time{}
+		return
+	}
+	if !q.replaceState(share.Position{}) {
+		return
+	}
+
+	q.calls.notBefore = now.Add(yieldPause)
+	q.calls.place = place{principal: q.calls.place.principal}
+	l.logger.Info("empty share group gives way to another; its coordinator keeps its offset",
+		"share_group", q.name, "offset", int64(parked.Start))
+}
+
+// logLimit logs a rejection. Groups that have not fetched from this leader have no known holder.
+func (l *Leader) logLimit(rejected *queue) {
+	var holders sharedlimit.Ledger[string]
+	var used int64
+	for _, q := range l.queues {
+		if q.group == nil {
+			continue
+		}
+		used++
+		if principal := q.calls.place.principal; principal != "" {
+			holders.Add(principal, 1)
+		}
+	}
+
+	reached := holders.Rejection(sharedlimit.ShareGroups, rejected.calls.place.principal)
+	reached.Total = used
+	l.host.LogLimit(rejected.name, reached)
+}
