@@ -170,7 +170,7 @@ func TestRecordsWaitUntilTheirDeadLetterTopicTakesThem(t *testing.T) {
 		c.must(err)
 		c.must(altered[0].Err)
 		c.await(func() string { return c.metrics(2)() + c.metrics(3)() }, waitingFor+"0")
-		c.wantLetters(letterTopic, "0:deleted 1:small 2:too-large 3:last")
+		c.wantLetters(letterTopic, "0:deleted 1:small 2:xxxxx 3:last")
 	})
 }
 
@@ -212,7 +212,7 @@ func TestDeadLetterWhoseResponseIsLostIsStoredOnce(t *testing.T) {
 		release()
 
 		c.await(c.metrics(int(from)), waitingFor+"0")
-		c.wantLetters(letterTopic, "0:")
+		c.wantLetters(letterTopic, "0:disabled")
 		if repeats := c.Broker(int(to)).Node().KeyCounts(target.ID, 0).Duplicates; repeats == 0 {
 			t.Error("the write was not repeated")
 		}
@@ -220,12 +220,12 @@ func TestDeadLetterWhoseResponseIsLostIsStoredOnce(t *testing.T) {
 }
 
 // The second write repeats the first with other payloads, as after a change of the group's settings,
-// and adds a record that takes several chunks.
+// and adds a record that takes several chunks. Above max.message.bytes, each is a write of its own.
 func TestDeadLettersUnderEachSettingOfTheirTopic(t *testing.T) {
 	withShareCluster(t, func(t *testing.T, c *shareCluster) {
 		queue := c.create(queueTopic, [][]int32{{1}})
-		write := func(topic string, next batch.Offset, value string) error {
-			failed := []share.Failed{{Range: share.Range{Next: next}, Count: 1, Cause: share.Rejected}}
+		writeSome := func(topic string, r share.Range, value string) (batch.Offset, error) {
+			failed := []share.Failed{{Range: r, Count: 1, Cause: share.Rejected}}
 			written, err := c.Broker(1).Node().DeadLetters().WriteFailures(t.Context(), deadletter.Failures{
 				DeadLetters: share.DeadLetters{Group: shareGroup, ID: share.StateID{1}, Topic: topic, Records: failed},
 				Source:      metadata.PartitionID{Topic: queue.ID},
@@ -238,8 +238,11 @@ func TestDeadLettersUnderEachSettingOfTheirTopic(t *testing.T) {
 					return from + 1, nil
 				},
 			})
-			if err == nil && written.Next != next {
-				t.Errorf("%s: written up to %d, want %d", topic, written.Next, next)
+			return written.Next, err
+		}
+		write := func(topic string, next batch.Offset, value string) (err error) {
+			for r := (share.Range{Next: next}); r.Len() > 0 && err == nil; {
+				r.First, err = writeSome(topic, r, value)
 			}
 			return err
 		}
@@ -252,6 +255,8 @@ func TestDeadLettersUnderEachSettingOfTheirTopic(t *testing.T) {
 			{"dedup.by=none", "0:first 1:first 0:again 1:again 2:again", 0},
 			{"dedup.by=header compression.type=gzip", once, 1},
 			{"dedup.by=header dedup.conflict=reject compression.type=zstd", once, 4},
+			{"dedup.by=header dedup.conflict=reject compression.type=lz4 max.message.bytes=100", once, 3},
+			{"dedup.by=header dedup.scope=topic compression.type=snappy max.message.bytes=100", once, 2},
 			{"dedup.by=header dedup.conflict=dead-letter message.timestamp.type=LogAppendTime", once, 0},
 			{"dedup.by=header dedup.scope=topic message.timestamp.before.max.ms=0 message.timestamp.after.max.ms=0", once, 0},
 		} {
@@ -270,11 +275,13 @@ func TestDeadLettersUnderEachSettingOfTheirTopic(t *testing.T) {
 		}
 
 		c.create("dlq.compacted", [][]int32{{2}}, takesLetters, "cleanup.policy=compact")
+		c.create("dlq.large", [][]int32{{2}}, takesLetters, "cleanup.policy=compact", "compression.type=gzip", "max.message.bytes=100")
 		c.create("dlq.strict", [][]int32{{2, 3, 1}}, takesLetters, "min.insync.replicas=3")
 		c.Stop(3)
 		pass(time.Minute)
 		for topic, want := range map[string]string{
 			"dlq.compacted": "set the topic's cleanup.policy to delete",
+			"dlq.large":     "set the topic's cleanup.policy to delete",
 			"dlq.strict":    "min.insync.replicas",
 			queueTopic:      "would fail in a loop",
 		} {

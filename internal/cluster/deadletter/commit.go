@@ -25,7 +25,7 @@ func (s *Service) commit(ctx context.Context, replica *partition.Replica, to des
 		batch.PutHeader(u.data, 1, 0)
 	}
 
-	submission, err := newSubmission(replica, u.data)
+	submission, err := s.newSubmission(replica, to, u.data)
 	if err != nil {
 		u.drop()
 		return err
@@ -52,40 +52,37 @@ func (s *Service) commitFailures(
 	ctx context.Context, replica *partition.Replica, to destination, submission *partition.Submission, claim memlimit.Claim,
 ) error {
 	for {
-		plain := submission.Batch
-		header := batch.PutHeader(plain, submission.Header.Count, s.cfg.Node.ClusterTime().UnixMilli())
+		received := submission.Batch
+		batch.PutHeader(received, submission.Header.Count, s.cfg.Node.ClusterTime().UnixMilli())
+		header := batch.SetCodec(received, submission.Header.Codec())
+
 		submission.Header = header
+		submission.AnySize = true // the sender exceeds max.message.bytes only for a single dead letter
 		submission.KeySource = &wire.KeySource{Unmixed: true}
 		s.compress(submission, replica.Status().Compression)
 
 		err := submit(ctx, replica, submission, claim)
 		known, named := errors.AsType[*partition.RecordsError](err)
-		if !named {
-			return withAdvice(err)
+		switch {
+		case errors.Is(err, partition.ErrKeyless):
+			return fmt.Errorf("%w: set the topic's cleanup.policy to delete", err)
+		case !named:
+			return err
+		case header.Count == 1: // as in every compressed batch
+			return nil
 		}
 
-		rest := withoutRecords(plain, header, known.Deltas)
+		rest := withoutRecords(received, header, known.Deltas)
 		if rest == nil {
 			return nil
 		}
-		if submission, err = newSubmission(replica, rest); err != nil {
+		if submission, err = s.newSubmission(replica, to, rest); err != nil {
 			return err
 		}
 		if claim, err = to.claim(ctx, &s.receiving, partition.ClaimBytes(len(rest))); err != nil {
 			return err
 		}
 	}
-}
-
-// withAdvice says what an operator can do about a rejection that retries will not end.
-func withAdvice(err error) error {
-	switch {
-	case errors.Is(err, partition.ErrKeyless):
-		return fmt.Errorf("%w: set the topic's cleanup.policy to delete", err)
-	case errors.Is(err, partition.ErrTooLarge):
-		return fmt.Errorf("%w: raise the topic's limit", err)
-	}
-	return err
 }
 
 // withoutRecords returns a copy of an uncompressed batch without the records at the ascending deltas,
@@ -107,16 +104,13 @@ func withoutRecords(b []byte, h batch.Header, deltas []int32) []byte {
 	return rest
 }
 
-// compress applies a topic's compression.type, unless that would make the batch larger.
+// compress applies a topic's compression.type to an uncompressed batch, unless that would enlarge it.
 func (s *Service) compress(submission *partition.Submission, c partition.Compression) {
-	if !c.Enforced || c.Codec == 0 {
+	if !c.Enforced || c.Codec == 0 || submission.Header.Codec() != 0 {
 		return
 	}
 
-	// An encoder takes as much memory as a decoder, and so shares their limit.
-	done := make(chan struct{})
-	s.cfg.Decompression.Add(func() {
-		defer close(done)
+	s.runCodec(func() {
 		compressor, err := record.NewCompressor(record.Encoding{Codec: c.Codec, Level: c.Level})
 		if err != nil {
 			return
@@ -130,28 +124,51 @@ func (s *Service) compress(submission *partition.Submission, c partition.Compres
 			submission.Header = batch.SetCodec(submission.Batch, int8(c.Codec))
 		}
 	})
+}
+
+// runCodec runs a job that uses a decoder, or an encoder, which takes as much memory.
+func (s *Service) runCodec(job func()) {
+	done := make(chan struct{})
+	s.cfg.Decompression.Add(func() {
+		defer close(done)
+		job()
+	})
 	<-done
 }
 
-// newSubmission validates an uncompressed batch that a node has built.
-func newSubmission(replica *partition.Replica, data []byte) (*partition.Submission, error) {
+// newSubmission validates a batch that a node has built. Only a single dead letter may be compressed.
+func (s *Service) newSubmission(replica *partition.Replica, to destination, data []byte) (*partition.Submission, error) {
 	header, fault := batch.CheckProduce(data)
-	if fault != batch.FaultNone || header.Codec() != 0 {
-		return nil, peercall.ErrMalformed
-	}
-	summary, err := record.Check(data[batch.HeaderSize:], header)
-	if err != nil {
+	if fault != batch.FaultNone || header.Codec() != 0 && (to.takesConflicts() || header.Count != 1) {
 		return nil, peercall.ErrMalformed
 	}
 
 	// The time is the broker's own, so message.timestamp.before.max.ms does not apply.
-	s := &partition.Submission{Batch: data, Header: header, MinTimestamp: math.MaxInt64, Keyless: summary.Keyless, Acks: -1}
+	submission := &partition.Submission{Batch: data, Header: header, MinTimestamp: math.MaxInt64, Acks: -1}
+
+	if header.Codec() != 0 { // the partition extracts its idempotency key
+		var err error
+		s.runCodec(func() {
+			err = s.cfg.Codecs.Select(data, header, []int32{0}, func(_ int, r record.Record) { submission.Keyless = r.Key == nil })
+		})
+		if err != nil {
+			return nil, peercall.ErrMalformed
+		}
+		return submission, nil
+	}
+
+	summary, err := record.Check(data[batch.HeaderSize:], header)
+	if err != nil {
+		return nil, peercall.ErrMalformed
+	}
+	submission.Keyless = summary.Keyless
+
 	if scheme := replica.Status().KeyScheme; scheme != nil { // spares the partition a copy of the batch
 		if keys, err := scheme.Extract(data[batch.HeaderSize:], header); err == nil {
-			s.Keys = &keys
+			submission.Keys = &keys
 		}
 	}
-	return s, nil
+	return submission, nil
 }
 
 // submit waits for the result of a submission, and releases the claim.

@@ -6,7 +6,7 @@
 //
 // A dead letter is what is kept of a failure, a record that a share group has rejected or
 // exhausted. It goes to the group's own topic (failures.go), which must qualify for that
-// (failures_target.go).
+// (failures_target.go). A large dead letter is compressed before it is sent (failures_large.go).
 //
 // Both travel the same way. The leader of the record's partition builds a batch and passes it to
 // the leader of the destination partition (upload.go, receive.go), which commits it (commit.go).
@@ -21,6 +21,6 @@
 //     letter.
 //  3. No header of a producer has the name of an added header.
 //  4. A destination that stalls takes neither all memory nor all calls from the others.
-//  5. A dead letter lacks the record that it should copy only if no later attempt could copy it,
-//     and then says why.
+//  5. A dead letter without its record says why. If the group wants a copy, the reason is one that
+//     neither a later attempt nor a setting could change.
 package deadletter

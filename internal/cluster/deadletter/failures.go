@@ -2,6 +2,7 @@ package deadletter
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -32,12 +33,13 @@ var causeMessages = map[share.Outcome]string{
 	share.Exhausted: "Offset delivery count exceeded the threshold.",
 }
 
-// Omission is why a dead letter lacks the record that it should copy.
+// Omission is why a dead letter lacks a copy of its record.
 type Omission string
 
 // The reasons for an omission.
 const (
 	Deleted    Omission = "deleted"
+	Disabled   Omission = "disabled" // the group wants no copies
 	TooLarge   Omission = "too-large"
 	Unreadable Omission = "unreadable"
 )
@@ -68,7 +70,7 @@ type Failures struct {
 type Written struct {
 	// Next is the offset after the last of their records.
 	Next batch.Offset
-	// Omitted has the records that could not be copied, in ascending order.
+	// Omitted has the records that should have been copied and were not, in ascending order.
 	Omitted []Omitted
 }
 
@@ -91,18 +93,39 @@ func (s *Service) WriteFailures(ctx context.Context, f Failures) (Written, error
 		return Written{}, err
 	}
 
-	b := &failureBatch{
+	empty := failureBatch{
 		failures:   f,
 		sourceName: source.Name,
+		target:     new(s.cfg.Node.EffectiveSettings().ForTopic(target.Settings)),
 		idHeader:   settings.TopicKeys(target.Settings).Header,
-		limit:      min(s.cfg.Node.BatchBytesMax(target), metadata.ConflictBytesMax),
+		version:    view.Version(),
+		room:       batchBytes,
+		roomMax:    metadata.ConflictBytesMax,
 	}
 
 	// As in Kafka, the dead letters of one partition all go to one partition.
 	to := destination{topic: target.ID, index: f.Source.Partition % int32(len(target.Partitions))}
+
+	// Only compressing a large dead letter tells its size, and a wait for more memory must not hold
+	// a decompressor. So the batch starts over with more room.
+	for {
+		b := empty
+		switch err := s.writeBatch(ctx, to, &b); {
+		case errors.Is(err, errNeedsRoom):
+			empty.room = min(4*empty.room, empty.roomMax)
+		case err != nil:
+			return Written{}, fmt.Errorf("write to partition %d: %w", to.index, err)
+		default:
+			return b.written, nil
+		}
+	}
+}
+
+// writeBatch builds and commits a batch.
+func (s *Service) writeBatch(ctx context.Context, to destination, b *failureBatch) error {
 	partition := metadata.PartitionID{Topic: to.topic, Partition: to.index}
-	err = s.withLeader(ctx, partition, func(ctx context.Context, leader int32) error {
-		claim, err := to.claim(ctx, &s.sending, int64(b.limit))
+	return s.withLeader(ctx, partition, func(ctx context.Context, leader int32) error {
+		claim, err := to.claim(ctx, &s.sending, int64(b.room))
 		if err != nil {
 			return err
 		}
@@ -115,10 +138,6 @@ func (s *Service) WriteFailures(ctx context.Context, f Failures) (Written, error
 
 		return s.send(ctx, leader, to, b.data)
 	})
-	if err != nil {
-		return Written{}, fmt.Errorf("write to partition %d: %w", to.index, err)
-	}
-	return b.written, nil
 }
 
 // failure is one record that awaits its dead letter.
@@ -132,16 +151,23 @@ type failure struct {
 type failureBatch struct {
 	failures   Failures
 	sourceName string
-	// idHeader is the target's dedup.header, and limit its max.message.bytes.
+	// target has the settings of the dead-letter topic, and idHeader is its dedup.header.
+	target   *settings.Values
 	idHeader string
-	limit    int
+	version  metadata.Version
+	// room is the memory for data, which a large dead letter can have raised up to roomMax.
+	room, roomMax int
 
 	// waiting has the failures that may still be added. It is emptied when the batch is full.
 	waiting []failure
-	// origin ends the idempotency keys of the stored batch that is being added.
-	origin string
+	// origin ends the idempotency keys of the stored batch that is being added, which has sourceCodec.
+	origin      string
+	sourceCodec int8
+	// largeErr is why a large dead letter could not be added.
+	largeErr error
 
 	data    []byte
+	codec   int8
 	count   int32
 	written Written
 }
@@ -163,13 +189,17 @@ func (b *failureBatch) build(ctx context.Context) (err error) {
 	switch {
 	case b.count > 0:
 		batch.PutHeader(b.data, b.count, 0) // the leader sets the time
+		batch.SetCodec(b.data, b.codec)
 		return nil
-	case err != nil:
-		return fmt.Errorf("read the failed record: %w", err)
+	case b.largeErr != nil:
+		return b.largeErr
 	default:
-		return fmt.Errorf("the headers of a dead letter exceed the topic's max.message.bytes of %d: raise it", b.limit)
+		return fmt.Errorf("read the failed record: %w", err)
 	}
 }
+
+// limit returns the size up to which dead letters share a batch.
+func (b *failureBatch) limit() int { return min(b.target.MessageBytes, batchBytes) }
 
 // addRead adds the failures that one read covers.
 func (b *failureBatch) addRead(ctx context.Context) error {
@@ -188,6 +218,7 @@ func (b *failureBatch) addStored(stored Stored) {
 	// under the same state ID. Its batch tells the two apart, and compaction changes neither field.
 	b.origin = fmt.Sprintf("-%d-%d", stored.Term, stored.BaseTimestamp)
 	defer func() { b.origin = "" }()
+	b.sourceCodec = stored.Codec()
 
 	reason := Deleted
 	if b.failures.Copy && stored.Each(b.addRecord) != nil {
@@ -203,16 +234,17 @@ func (b *failureBatch) addRecord(r *record.Record) {
 		return
 	}
 
-	if batch.HeaderSize+record.Size(0, r.Key, r.Value, b.headers(r, "")) > b.limit {
-		b.add(&record.Record{}, TooLarge)
-	} else {
+	size := record.Size(0, r.Key, r.Value, b.headers(r, ""))
+	if b.count > 0 || batch.HeaderSize+size <= b.limit() {
 		b.add(r, "")
+	} else if b.largeErr = b.addLarge(r, size); b.largeErr != nil {
+		b.waiting = nil
 	}
 }
 
 func (b *failureBatch) addWithoutRecords(below batch.Offset, reason Omission) {
 	if !b.failures.Copy {
-		reason = ""
+		reason = Disabled
 	}
 	for len(b.waiting) > 0 && b.waiting[0].offset < below {
 		b.add(&record.Record{}, reason)
@@ -223,7 +255,7 @@ func (b *failureBatch) addWithoutRecords(below batch.Offset, reason Omission) {
 func (b *failureBatch) add(r *record.Record, reason Omission) {
 	headers := b.headers(r, reason)
 	size := len(b.data) + record.Size(b.count, r.Key, r.Value, headers)
-	if size > b.limit || size > batchBytes && b.count > 0 {
+	if size > b.limit() && b.count > 0 {
 		b.waiting = nil
 		return
 	}
@@ -235,7 +267,7 @@ func (b *failureBatch) add(r *record.Record, reason Omission) {
 	b.count++
 
 	b.written.Next = offset + 1
-	if reason != "" {
+	if reason != "" && reason != Disabled {
 		b.written.Omitted = append(b.written.Omitted, Omitted{Offset: offset, Reason: reason})
 	}
 }

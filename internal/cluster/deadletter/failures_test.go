@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
@@ -21,11 +22,17 @@ var errInjected = errors.New("injected failure")
 func newFailureBatch(next batch.Offset, limit int, read ReadFunc) *failureBatch {
 	failed := []share.Failed{{Range: share.Range{Next: next}, Count: 2, Cause: share.Rejected}}
 	letters := share.DeadLetters{Group: "billing", ID: share.StateID{0xab}, Records: failed}
+	target := settings.Defaults()
+	target.MessageBytes = limit
+
 	return &failureBatch{
 		failures:   Failures{DeadLetters: letters, Source: metadata.PartitionID{Partition: 3}, Read: read, Copy: true},
 		sourceName: "payments",
 		idHeader:   "id",
-		limit:      limit,
+		target:     &target,
+		version:    metadata.Version5,
+		room:       batchBytes,
+		roomMax:    batchBytes,
 	}
 }
 
@@ -67,18 +74,22 @@ func readValues(values ...string) ReadFunc {
 	}
 }
 
-// built returns the records of a batch, which must be valid and within its limit.
+// built returns the records of a batch, which must be valid. Several must be within the limit.
 func built(t *testing.T, b *failureBatch) (records []record.Record) {
 	t.Helper()
 	if err := b.build(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	h, fault := batch.CheckProduce(b.data)
-	if fault != batch.FaultNone || h.Size > b.limit {
-		t.Fatalf("the batch has the fault %v and %d bytes, want none and at most %d", fault, h.Size, b.limit)
+	if fault != batch.FaultNone || h.Count > 1 && h.Size > b.target.MessageBytes {
+		t.Fatalf("the batch has the fault %v and %d bytes, want none and at most %d", fault, h.Size, b.target.MessageBytes)
+	}
+	plain, err := record.NewDecompressor(record.WindowMax).Decompress(h, b.data[batch.HeaderSize:])
+	if err != nil {
+		t.Fatal(err)
 	}
 
-	for r, err := range record.All(b.data[batch.HeaderSize:], h) {
+	for r, err := range record.All(plain, h) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -112,11 +123,12 @@ func TestFailureHasKafkasHeadersAndKeepsItsOwn(t *testing.T) {
 		"__dlq.errors.topic=payments", "__dlq.errors.partition=3", "__dlq.errors.offset=0", "__dlq.errors.group=billing",
 		"__dlq.errors.delivery.count=2", "__dlq.errors.message=Offset rejected by client.", "id=ab000000000000000000000000000000-0-4-1000",
 	}
-	if r := built(t, headersOnly)[0]; r.Key != nil || r.Value != nil || !slices.Equal(headerLines(r), added) {
-		t.Errorf("without a copy: %q, %q, %q, want only the headers %q", r.Key, r.Value, headerLines(r), added)
+	want := slices.Insert(slices.Clone(added), len(added)-1, "oncemq.omitted=disabled")
+	if r := built(t, headersOnly)[0]; r.Key != nil || r.Value != nil || !slices.Equal(headerLines(r), want) {
+		t.Errorf("without a copy: %q, %q, %q, want only the headers %q", r.Key, r.Value, headerLines(r), want)
 	}
 
-	want := append([]string{
+	want = append([]string{
 		"trace=own", "oncemq.original.id=own", "oncemq.original.__dlq.errors.offset=own", "oncemq.original.oncemq.omitted=own",
 	}, added...)
 	if r := built(t, newFailureBatch(1, 1000, read))[0]; string(r.Key) != "key" || string(r.Value) != "value" || !slices.Equal(headerLines(r), want) {
@@ -125,16 +137,16 @@ func TestFailureHasKafkasHeadersAndKeepsItsOwn(t *testing.T) {
 }
 
 func TestOnlyAPermanentCauseOmitsARecord(t *testing.T) {
-	b := newFailureBatch(7, 5000, readValues("a", "deleted", strings.Repeat("x", 5000), "unreadable", "b", "failing", "c"))
+	b := newFailureBatch(7, 5000, readValues(strings.Repeat("x", batchBytes), "a", "deleted", "unreadable", "b", "failing", "c"))
 
 	var got []string
 	for _, r := range built(t, b) {
 		got = append(got, string(r.Value)+"/"+string(r.LastHeader(headerOmitted)))
 	}
-	if want := []string{"a/", "/deleted", "/too-large", "/unreadable", "b/"}; !slices.Equal(got, want) {
+	if want := []string{"/too-large", "a/", "/deleted", "/unreadable", "b/"}; !slices.Equal(got, want) {
 		t.Errorf("dead letters = %q, want %q", got, want)
 	}
-	if want := (Written{Next: 5, Omitted: []Omitted{{1, Deleted}, {2, TooLarge}, {3, Unreadable}}}); !reflect.DeepEqual(b.written, want) {
+	if want := (Written{Next: 5, Omitted: []Omitted{{0, TooLarge}, {2, Deleted}, {3, Unreadable}}}); !reflect.DeepEqual(b.written, want) {
 		t.Errorf("written = %v, want %v", b.written, want)
 	}
 
@@ -167,7 +179,7 @@ func TestIdempotencyKeyChangesOnlyWithTheRecordsBatch(t *testing.T) {
 	}
 }
 
-func TestNothingIsOmittedWithoutCopying(t *testing.T) {
+func TestNoOmissionIsReportedWithoutCopying(t *testing.T) {
 	b := newFailureBatch(3, 1000, readValues("deleted", "unreadable", strings.Repeat("x", 5000)))
 	b.failures.Copy = false
 	if built(t, b); !reflect.DeepEqual(b.written, Written{Next: 3}) {
@@ -212,7 +224,8 @@ func TestBatchOfFailuresEndsAtEachLimit(t *testing.T) {
 	}{
 		"max.message.bytes": {limit: 10_000, valueBytes: 3000, want: 3},
 		"batch size":        {limit: 10 * batchBytes, valueBytes: batchBytes / 3, want: 2},
-		"one large record":  {limit: 10 * batchBytes, valueBytes: 2 * batchBytes, want: 1},
+		"one large record":  {limit: 10 * batchBytes, valueBytes: batchBytes - 1000, want: 1},
+		"tiny limit":        {limit: 0, valueBytes: 1, want: 1},
 		"reads":             {limit: batchBytes, valueBytes: 1, want: readsPerWrite},
 	} {
 		values := slices.Repeat([]string{strings.Repeat("x", c.valueBytes)}, 100)
@@ -220,21 +233,5 @@ func TestBatchOfFailuresEndsAtEachLimit(t *testing.T) {
 		if got := len(built(t, b)); got != c.want || !reflect.DeepEqual(b.written, Written{Next: batch.Offset(c.want)}) {
 			t.Errorf("%s: %d dead letters and %+v, want %d complete ones", name, got, b.written, c.want)
 		}
-	}
-}
-
-func TestRecordIsCopiedExactlyIfItFitsAlone(t *testing.T) {
-	read := readValues(strings.Repeat("x", 1000))
-	roomy := newFailureBatch(1, 10_000, read)
-	built(t, roomy)
-
-	if r := built(t, newFailureBatch(1, len(roomy.data), read))[0]; len(r.Value) != 1000 {
-		t.Errorf("at the limit, the value has %d bytes, want 1000", len(r.Value))
-	}
-	if r := built(t, newFailureBatch(1, len(roomy.data)-1, read))[0]; r.Value != nil {
-		t.Errorf("above the limit, the value has %d bytes, want none", len(r.Value))
-	}
-	if err := newFailureBatch(1, 100, read).build(t.Context()); err == nil || !strings.Contains(err.Error(), "max.message.bytes") {
-		t.Errorf("without room for the headers: error = %v, want one that names the setting", err)
 	}
 }

@@ -45,8 +45,6 @@ type Node interface {
 	ConflictsTopic(context.Context) (*metadata.Topic, error)
 	Partition(topic [16]byte, index int32) (*partition.Replica, bool)
 	EffectiveSettings() *settings.Values
-	// BatchBytesMax returns a topic's max.message.bytes.
-	BatchBytesMax(*metadata.Topic) int
 	// ClusterTime returns the time that most nodes agree on.
 	ClusterTime() time.Time
 }

@@ -147,7 +147,7 @@ func (s *Service) withLeader(ctx context.Context, p metadata.PartitionID, work f
 	return err
 }
 
-// send has a leader commit an uncompressed batch. Without data it is a probe.
+// send has a leader commit a batch. Without data it is a probe.
 func (s *Service) send(ctx context.Context, leader int32, to destination, data []byte) error {
 	self := s.cfg.Hub.Self()
 	c := chunk{

@@ -1,0 +1,75 @@
+package deadletter
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
+)
+
+// A large dead letter is one that exceeds the limit of a batch of several. It gets a batch of its
+// own, to which the topic's max.message.bytes does not apply. No limit would do: the record may have
+// filled its own batch before the headers were added, and its producer may compress better than the
+// broker.
+
+// errNeedsRoom means that the first dead letter is large, and does not fit in failureBatch.room.
+var errNeedsRoom = errors.New("the dead letter needs a larger buffer")
+
+// addLarge makes the first waiting failure, with a copy of r, the only dead letter of an empty batch.
+// Its uncompressed size is plainBytes.
+func (b *failureBatch) addLarge(r *record.Record, plainBytes int) error {
+	if plainBytes > record.WindowMax { // no node could decompress it
+		b.add(&record.Record{}, TooLarge)
+		return nil
+	}
+
+	encoding := b.largeEncoding(plainBytes)
+	if encoding.Codec != 0 {
+		if err := b.version.Require(metadata.Version5); err != nil {
+			return fmt.Errorf("compress a dead letter of %d bytes: %w", plainBytes, err)
+		}
+	}
+	compressor, err := record.NewCompressor(encoding)
+	if err != nil {
+		return err
+	}
+
+	data := make([]byte, b.room)
+	n, err := compressor.CompressRecord(data[batch.HeaderSize:], r.Key, r.Value, b.headers(r, ""))
+	switch {
+	case err == nil:
+		b.data = data[:batch.HeaderSize+n]
+		b.codec = int8(encoding.Codec)
+		b.count = 1
+		b.written.Next = r.Offset + 1
+		b.waiting = nil
+		return nil
+	case !errors.Is(err, record.ErrNoRoom):
+		return err
+	case b.room < b.roomMax:
+		return errNeedsRoom
+	default:
+		// No setting could make room, so the record would wait forever, and all later ones behind it.
+		b.add(&record.Record{}, TooLarge)
+		return nil
+	}
+}
+
+// largeEncoding returns how to compress a large dead letter. The record's own codec is the default,
+// because its consumers can read that. It is also the only one that is known to make the record fit.
+func (b *failureBatch) largeEncoding(plainBytes int) record.Encoding {
+	codec := int(b.sourceCodec)
+	if batch.HeaderSize+record.CompressedBytesMax(plainBytes) <= b.roomMax {
+		switch {
+		case b.version < metadata.Version5: // release 0.4.0 takes only uncompressed batches
+			codec = 0
+		case b.target.CompressionType != 0:
+			codec = b.target.CompressionType - 1
+		}
+	}
+
+	levels := [...]int{0, b.target.GzipLevel, 0, b.target.LZ4Level, b.target.ZstdLevel}
+	return record.Encoding{Codec: codec, Level: levels[codec]}
+}
