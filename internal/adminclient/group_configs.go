@@ -3,10 +3,14 @@ package adminclient
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
 // GroupConfig is the effective value of a setting of a consumer group or share group.
@@ -82,5 +86,17 @@ func (c *Client) AlterGroupConfigs(ctx context.Context, group string, set map[st
 	if len(resp.Resources) != 1 {
 		return ErrMissingResult
 	}
-	return ResponseError(resp.Resources[0].ErrorCode, resp.Resources[0].ErrorMessage)
+
+	err = ResponseError(resp.Resources[0].ErrorCode, resp.Resources[0].ErrorMessage)
+	if !errors.Is(err, kerr.TopicAuthorizationFailed) {
+		return err
+	}
+
+	// The only topic that a group's settings need a right on is its dead-letter topic.
+	topic := set[settings.DeadLetterTopicSetting]
+	if topic == "" {
+		stored, _ := c.GroupConfigs(ctx, group) // without it, the advice has a placeholder
+		topic = GroupConfigValue(stored, settings.DeadLetterTopicSetting)
+	}
+	return AboutTopic(cmp.Or(topic, "TOPIC"), err)
 }

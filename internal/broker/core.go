@@ -248,10 +248,11 @@ func (c *Core) startCoordinators(env node.Env, v settings.Values, memory memlimi
 // startShares starts the calls of share groups, which decompress within the server's limits.
 func (c *Core) startShares() {
 	c.Shares.Start(sharecalls.Parts{
-		Node:         c.Node,
-		Coordinator:  c.Groups,
-		Replica:      sharecalls.Local(c.Node.Partition),
-		WriteLetters: c.Node.DeadLetters().WriteFailures,
+		Node:             c.Node,
+		Coordinator:      c.Groups,
+		Replica:          sharecalls.Local(c.Node.Partition),
+		AuthorizeLetters: c.Server.AuthorizeDeadLetters,
+		WriteLetters:     c.Node.DeadLetters().WriteFailures,
 		Decompress: func(b []byte, h batch.Header, use func(plain []byte) error) error {
 			return c.Server.Decompressors.Decompress(nil, b, h, use)
 		},

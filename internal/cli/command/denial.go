@@ -46,7 +46,7 @@ func rightsOf(path string) rights {
 	case "group config":
 		return rights{group: "--operation describe_configs"}
 	case "group alter":
-		return rights{group: "--operation alter_configs"}
+		return rights{topic: "--operation write", group: "--operation alter_configs"}
 	case "transaction list", "transaction describe":
 		return rights{transactionalID: "--operation describe"}
 	case "transaction enable", "transaction disable":

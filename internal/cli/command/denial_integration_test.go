@@ -26,6 +26,7 @@ var mixedCommandLines = []string{
 	"group reset allowed-workers --share --topic allowed --topic t --to beginning --execute",
 	"consume allowed t -e --share-group allowed-workers",
 	"group describe allowed g",
+	"group alter allowed-letters --config errors.deadletterqueue.topic.name=t",
 	"group reset allowed --topic allowed:0 --topic t:0 --to beginning --execute",
 	"group delete allowed --topic allowed:0 --topic t:0 --yes",
 	"group delete allowed-workers --topic allowed --topic t --yes",

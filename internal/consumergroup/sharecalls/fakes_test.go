@@ -113,9 +113,10 @@ func (w *world) start(id int32) {
 	w.services[id] = s
 
 	s.Start(Parts{
-		Node:        n,
-		Coordinator: n,
-		Replica:     n.replica,
+		Node:             n,
+		Coordinator:      n,
+		Replica:          n.replica,
+		AuthorizeLetters: func(context.Context, metadata.Settings, string) error { return nil },
 		WriteLetters: func(ctx context.Context, f deadletter.Failures) (deadletter.Written, error) {
 			return w.writeLetters(ctx, f)
 		},

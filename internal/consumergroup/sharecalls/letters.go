@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
@@ -38,9 +39,21 @@ func (h *host) writeLetters(ctx context.Context, letters share.DeadLetters) (dea
 	if err := h.parts.Node.Refresh(ctx); err != nil {
 		return deadletter.Written{}, err
 	}
-	config := h.config(letters.Group)
+
+	// The settings and their owners must come from one view.
+	view := h.parts.Node.Topics()
+	stored := view.GroupSettings(letters.Group)
+	config := share.ConfigOf(h.parts.Node.EffectiveSettings(), stored)
 	if config.DeadLetterTopic != letters.Topic { // the partition retries with the new setting
 		return deadletter.Written{}, nil
+	}
+
+	source, exists := view.ByID(h.served.Topic)
+	if !exists {
+		return deadletter.Written{}, metadata.ErrUnknownTopic
+	}
+	if err := h.parts.AuthorizeLetters(ctx, stored, source.Name); err != nil {
+		return deadletter.Written{}, err
 	}
 
 	replica, _, err := h.leader(h.served)

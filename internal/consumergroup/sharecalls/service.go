@@ -54,6 +54,8 @@ type Parts struct {
 	Coordinator Coordinator
 	// Replica returns a local replica, if it is open.
 	Replica func(metadata.PartitionID) (Replica, bool)
+	// AuthorizeLetters is request.Env.AuthorizeDeadLetters.
+	AuthorizeLetters func(ctx context.Context, stored metadata.Settings, source string) error
 	// WriteLetters is deadletter.Service.WriteFailures.
 	WriteLetters func(context.Context, deadletter.Failures) (deadletter.Written, error)
 	// Decompress calls use with the uncompressed records of a batch, within the node's memory limits.

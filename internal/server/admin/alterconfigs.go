@@ -222,6 +222,7 @@ func (h *Handler) AlterConfigs(c *request.Call, req *kmsg.AlterConfigsRequest) e
 		for i := 0; i < len(requested.Configs) && a.code == errcode.None; i++ {
 			edit.apply(kmsg.IncrementalAlterConfigOpSet, requested.Configs[i].Name, requested.Configs[i].Value)
 		}
+		edit.authorizeLetters(h, &find.Guard, false)
 		edit.finishReplacement()
 	}
 	all.execute(ctx, h, c, req.ValidateOnly)
@@ -253,6 +254,7 @@ func (h *Handler) IncrementalAlterConfigs(c *request.Call, req *kmsg.Incremental
 		for i := 0; i < len(requested.Configs) && a.code == errcode.None; i++ {
 			edit.apply(requested.Configs[i].Op, requested.Configs[i].Name, requested.Configs[i].Value)
 		}
+		edit.authorizeLetters(h, &find.Guard, true)
 		edit.finish()
 	}
 	all.execute(ctx, h, c, req.ValidateOnly)

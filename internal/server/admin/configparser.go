@@ -105,7 +105,7 @@ func (p *configParser) edit(a *alteration, view *metadata.View) configEdit {
 	case a.target.topic != nil:
 		e.find, e.before = settings.Topic, settings.Load(a.target.topic.Settings)
 	case a.target.group != "":
-		e.find, e.before = settings.Group, view.GroupSettings(a.target.group)
+		e.find, e.before = settings.Group, settings.Load(view.GroupSettings(a.target.group))
 		if err := metadata.CheckConfiguredGroup(a.target.group); err != nil {
 			a.reject(errcode.InvalidRequest, err)
 		}

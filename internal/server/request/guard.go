@@ -148,6 +148,9 @@ func (g *Guard) SuperUser() bool {
 	return p != "" && (p == g.View.FirstAdmin() || slices.Contains(g.env.Config.SuperUsers, p))
 }
 
+// Unrestricted reports whether the client needs no ACLs at present.
+func (g *Guard) Unrestricted() bool { return g.mode() != acl.Enforce || g.SuperUser() }
+
 // Policy is all in the metadata that a Guard's decisions depend on. Equal policies decide alike.
 type Policy struct {
 	enforced      bool
@@ -301,7 +304,7 @@ func (g *Guard) ListsTopic(name string) bool {
 // TopicFilter returns ListsTopic as a function that any goroutine may call, also after the request
 // has ended. It keeps deciding by the guard's current view, and is nil if that allows all topics.
 func (g *Guard) TopicFilter() func(name string) bool {
-	if g.mode() != acl.Enforce || g.SuperUser() {
+	if g.Unrestricted() {
 		return nil
 	}
 	detached := Guard{env: g.env, access: g.access, View: g.View}
@@ -329,7 +332,7 @@ func (g *Guard) Operations(r acl.Resource) int32 {
 	return int32(ops)
 }
 
-// Errors of AuthorizeCluster and AuthorizeSuperUser.
+// Errors of AuthorizeCluster, AuthorizeSuperUser and AuthorizeDeadLetters.
 var (
 	ErrDenied = errors.New("not authorized")
 	// ErrUnconfirmed means that the node's ACLs deny the operation but may be stale.

@@ -1,0 +1,84 @@
+package admin
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// authorizeLetters rejects a change that directs a group's dead letters to a topic which the client
+// may not write, and adds the owners of those configs to any other. Package request explains owners.
+//
+// incremental says that the client has chosen to name each config. AlterConfigs repeats them all, so
+// an admin's unrelated change must not take over what another user has set.
+func (e *configEdit) authorizeLetters(h *Handler, guard *request.Guard, incremental bool) {
+	if e.target.group == "" || e.code != errcode.None {
+		return
+	}
+	after, err := e.change.Apply(e.before)
+	if err != nil { // finish rejects the change
+		return
+	}
+	topic := after[settings.DeadLetterTopicSetting]
+
+	for _, name := range request.LetterSettings {
+		value, set := e.change.Set[name]
+		setting, _ := settings.Group(name) // both exist
+
+		switch {
+		case !set && !slices.Contains(e.change.Unset, name):
+		case !set || value == setting.Default:
+			e.change.Unset = append(e.change.Unset, request.OwnerNoteName(name))
+		case value != e.before[name]:
+			e.requireWrite(guard, name, topic)
+			e.setOwner(guard, name)
+		case incremental && e.takesOver(h, guard, name, topic):
+			e.setOwner(guard, name)
+		default:
+			// The value stays its owner's. Without the condition, it could undo a concurrent change,
+			// and would then have no owner.
+			if e.change.If == nil {
+				e.change.If = metadata.Settings{}
+			}
+			e.change.If[name] = value
+		}
+	}
+}
+
+// requireWrite rejects the change of a config unless the client may write the topic, if there is one.
+func (e *configEdit) requireWrite(guard *request.Guard, name, topic string) {
+	switch {
+	case topic == "" || e.code != errcode.None || guard.Authorize(acl.Write, acl.Topic(topic)):
+	case guard.Unconfirmed:
+		e.reject(errcode.RequestTimedOut, errors.New(msgUnconfirmed))
+	default:
+		e.reject(errcode.TopicAuthorizationFailed, fmt.Errorf("not authorized: %s needs WRITE on topic %s", name, topic))
+	}
+}
+
+// takesOver reports whether a client that repeats a config's value replaces its owner. It does only
+// if that cannot stop dead letters which are being written: the client needs no ACLs, or it may write
+// the topic and the owner may not.
+func (e *configEdit) takesOver(h *Handler, guard *request.Guard, name, topic string) bool {
+	if guard.Unrestricted() {
+		return true
+	}
+
+	owner, owned := h.OwnerGuard(guard.Ctx, e.view.GroupSettings(e.target.group), name)
+	return owned && !owner.Allows(acl.Write, acl.Topic(topic)) && guard.Allows(acl.Write, acl.Topic(topic))
+}
+
+// setOwner makes the client the owner of a config that the change sets, unless it needs no ACLs.
+func (e *configEdit) setOwner(guard *request.Guard, name string) {
+	if note := request.OwnerNoteName(name); guard.Unrestricted() {
+		e.change.Unset = append(e.change.Unset, note)
+	} else {
+		e.change.Set[note] = request.OwnerNote(e.change.Set[name], guard.Client())
+	}
+}

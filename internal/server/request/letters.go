@@ -1,0 +1,82 @@
+package request
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"strconv"
+	"strings"
+
+	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/security/acl"
+)
+
+// The broker writes a share group's dead letters on behalf of the clients that have asked for them.
+// A check at the time of that request is not enough, because the group may begin to read a topic
+// later. So the metadata notes the client with the setting, as its owner, and each write needs the
+// owner's rights.
+//
+// Each of the two settings has its own owner. With one for both, a user could name its own topic, and
+// get the records as soon as an admin turns on copies.
+//
+// A setting has no owner if its client needed no ACLs, or if release 0.4.0 has stored it.
+
+// LetterSettings are the group settings that can have an owner.
+var LetterSettings = [...]string{settings.DeadLetterTopicSetting, settings.DeadLetterCopySetting}
+
+// letterAction stands for the write of dead letters where a denial names its API.
+const letterAction = "DeadLetter"
+
+// OwnerNoteName returns the name under which a group's settings have the owner of one of them.
+func OwnerNoteName(setting string) string { return "owner:" + setting }
+
+// OwnerNote returns the note that makes a client the owner of a setting with this value. Release
+// 0.4.0 leaves the note behind when it changes the setting, so the note counts only for that value.
+func OwnerNote(value string, who acl.Client) string {
+	address, _ := who.Address.WithZone("").MarshalText() // it never fails
+	return fmt.Sprintf("%s %s %+q", value, address, who.Principal)
+}
+
+// OwnerGuard returns a guard for the owner of one of a group's stored settings, if that has an owner.
+func (e *Env) OwnerGuard(ctx context.Context, stored metadata.Settings, setting string) (_ Guard, owned bool) {
+	who, owned := strings.CutPrefix(stored[OwnerNoteName(setting)], stored[setting]+" ")
+	if !owned {
+		return Guard{}, false
+	}
+
+	// A malformed note yields the empty principal, which no ACL allows anything.
+	address, quoted, _ := strings.Cut(who, " ")
+	principal, _ := strconv.Unquote(quoted)
+	session := &Session{Listener: new(Listener), Principal: security.Principal(principal)}
+	session.Address, _ = netip.ParseAddr(address)
+
+	return e.Guard(ctx, Access{Session: session, Action: letterAction}), true
+}
+
+// AuthorizeDeadLetters returns an error, for the operator, unless a share group with these stored
+// settings may write dead letters for the records of a topic. A denial is recorded like a request's.
+func (e *Env) AuthorizeDeadLetters(ctx context.Context, stored metadata.Settings, source string) error {
+	needs := []need{
+		{op: acl.Read, resource: acl.Topic(source)},
+		{op: acl.Write, resource: acl.Topic(stored[settings.DeadLetterTopicSetting])},
+	}
+
+	for _, setting := range LetterSettings {
+		owner, owned := e.OwnerGuard(ctx, stored, setting)
+		for _, n := range needs {
+			switch {
+			case !owned || owner.decide(n):
+			case owner.Unconfirmed:
+				return ErrUnconfirmed
+			default:
+				return fmt.Errorf("%w: %s, who has set the group's %s, lacks %s on topic %s: "+
+					"allow that, or set the config again as a super user",
+					ErrDenied, loglimit.Text(string(owner.Client().Principal)), setting, n.op, n.resource.Name)
+			}
+		}
+	}
+	return nil
+}
