@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/consumergroup/sharecalls"
+	"github.com/oncemq/oncemq/internal/consumergroup/sharemembers"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/offline"
@@ -117,6 +118,8 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	}
 	cfg.Node.Transactions = calls
 	cfg.Node.ShareGroups = shares
+	members := sharemembers.NewTable(cfg.Node.Calls)
+	cfg.Node.Calls.Handle(leadercall.Members, members.Receive)
 
 	n, err := node.Open(ctx, env, cfg.Node)
 	if err != nil {
@@ -141,6 +144,8 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	serverConfig := cfg.serverConfig(n, env.Random)
 	serverConfig.Decompressors = decompressors
 	serverConfig.Panics = env.Panics
+	serverConfig.ShareMembers = members
+	members.SetPeers(c.reservingPeers)
 	served := serverNode{Node: n, Admin: c.Admin, Service: c.Calls, shares: shares, dir: dir}
 	c.Server, err = server.New(serverConfig, served, c.Groups, c.Transactions, env.Logger, env.Clock.Now)
 	if err != nil {
@@ -257,6 +262,18 @@ func (c *Core) startShares() {
 			return c.Server.Decompressors.Decompress(nil, b, h, use)
 		},
 	})
+}
+
+// reservingPeers returns the other nodes, once all of them can reserve the members of share groups.
+func (c *Core) reservingPeers() (nodes []int32) {
+	if c.Node.Topics().Version() < metadata.Version5 {
+		return nil
+	}
+
+	for _, p := range c.Node.Peers() {
+		nodes = append(nodes, int32(p.ID))
+	}
+	return nodes
 }
 
 // Serve serves Kafka clients on listeners, as server.Server does. When ctx ends it calls stopping,

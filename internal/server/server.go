@@ -271,6 +271,7 @@ func (s *Server) ServeConn(ctx context.Context, nc net.Conn, session *request.Se
 	remote := net.TCPAddrFromAddrPort(netip.AddrPortFrom(session.Address, 0))
 	c := newConnection(s, g, givenConn{nc, remote}, session.Listener, g.handlerCtx, g.stopping)
 	*c.session = *session
+	c.session.Muting = new(request.Muting)
 
 	id, loggedIn := sasl.UserIdentity(session.Principal, session.Login)
 	if loggedIn {

@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
@@ -137,6 +139,9 @@ func (c *connection) mute(awaited bool) error {
 	lingers := false // the client has hung up, and its request is to be executed anyway
 	for ; delay > 0; delay = c.meter.Delay() {
 		if !lingers && hungUp(c.nc) {
+			if c.mayAcknowledgeShares() {
+				return nil
+			}
 			if awaited {
 				return drain(errHungUpMuted)
 			}
@@ -147,6 +152,7 @@ func (c *connection) mute(awaited bool) error {
 			}
 		}
 
+		c.session.Muting.Extend(monotonic.Now(), delay)
 		timer.Reset(min(delay, request.Tick))
 		select {
 		case <-timer.C:
@@ -157,6 +163,14 @@ func (c *connection) mute(awaited bool) error {
 		}
 	}
 	return nil
+}
+
+// mayAcknowledgeShares reports whether the request whose head was just read can finish the records of
+// a share session. Such a request is executed if its client gives up waiting. Otherwise the end of the
+// session would fail records that have been processed. It gets no records, and so escapes no quota.
+func (c *connection) mayAcknowledgeShares() bool {
+	key := c.prefix.Key
+	return (key == wire.KeyShareFetch || key == wire.Key(kmsg.ShareAcknowledge)) && c.server.shares.HasSession(c.session)
 }
 
 // throttleMillis returns throttle_time_ms for a response, and keeps a client that pauses for that
@@ -182,7 +196,11 @@ func (c *connection) throttleResponse(call *request.Call) {
 	if fetchesRecords(call.Prefix.Key) {
 		call.Meter.Charge(quota.FetchedBytes, wire.FrameSize(call.Out))
 	}
-	call.Prefix.SetThrottleTime(call.Out, c.throttleMillis(call.Meter))
+
+	// Most clients pause by themselves, so mute never sees their next request.
+	millis := c.throttleMillis(call.Meter)
+	c.session.Muting.Begin(monotonic.Now(), time.Duration(millis)*time.Millisecond)
+	call.Prefix.SetThrottleTime(call.Out, millis)
 }
 
 // chargeProducers charges the batches of a finished call that have added a producer to a partition.

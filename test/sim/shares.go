@@ -45,6 +45,12 @@ var shareBugs = []replicaBug{
 	{"shares: a last attempt comes with other records", shareQueueDir + "acquire.go", []edit{
 		{"(last || s.lastAttempt)", "last"},
 	}, 10},
+	{"shares: a muted session loses its locks", shareQueueDir + "locks.go", []edit{
+		{"l.deadline.Add(l.session.holder.Muted())", "l.deadline"},
+	}, 10},
+	{"shares: a returned record is not delayed", shareQueueDir + "locks.go", []edit{
+		{"q.delay(now, span.Range, span.Value.Count)", ""},
+	}, 10},
 	{"shares: a new session does not wait for the coordinator", shareQueueDir + "turns.go", []edit{
 		{"s.call = q.calls.started + 1", "s.call = q.calls.started"},
 	}, 30},

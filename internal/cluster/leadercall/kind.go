@@ -9,6 +9,7 @@ const (
 	Keys         Kind = 6
 	Transactions Kind = 7
 	Shares       Kind = 8
+	Members      Kind = 9
 )
 
 // kinds has the heading under which docs/design/formats.md describes each Kind.
@@ -16,4 +17,5 @@ var kinds = map[Kind]string{
 	Keys:         "Key queries",
 	Transactions: "Transaction calls",
 	Shares:       "Share group calls",
+	Members:      "Reservations of members",
 }

@@ -66,9 +66,14 @@ func (q *queue) finishGap(gap share.Range) {
 	}
 }
 
-// deliver locks the available ones among records, and returns false if it had to leave any.
+// deliver locks the available ones among records, and returns false if it had to leave any. It passes
+// over the kind of record that the turn is not for.
 func (q *queue) deliver(d *delivery, records share.Range) bool {
 	for _, r := range slices.Collect(q.deliverable(records)) {
+		if q.isLastAttempt(r) != d.LastAttempt {
+			continue
+		}
+
 		n := q.allowance(d.session, r)
 		if d.Exact {
 			n = min(n, int64(d.MaxRecords)-d.records)
@@ -87,12 +92,8 @@ func (q *queue) deliver(d *delivery, records share.Range) bool {
 }
 
 // allowance returns how many of some available records a session may lock now.
-//
-// A last attempt is its session's only lock. Suppose that offset 7 crashes every member that gets
-// it, and that 8 has always come with it. Both then have one attempt left. If they went out together
-// once more, 8 would be exhausted although no member has looked at it.
 func (q *queue) allowance(s *session, r share.Acquired) int64 {
-	n := min(r.Len(), q.settings.MaxLocks-q.locks.Offsets()+q.delayed.locks)
+	n := min(r.Len(), q.freeLocks())
 
 	// Returned records, and those that await a dead letter, also hold back first deliveries.
 	if r.First >= q.group.Next {
@@ -108,12 +109,17 @@ func (q *queue) allowance(s *session, r share.Acquired) int64 {
 	return max(n, 0)
 }
 
-// isLastAttempt reports whether the next delivery of available records would be their last.
-func (q *queue) isLastAttempt(r share.Acquired) bool { return r.Count >= q.settings.DeliveryLimit-1 }
+// freeLocks returns how many more records may be locked to sessions, which can be negative.
+func (q *queue) freeLocks() int64 {
+	return q.settings.MaxLocks - (q.locks.Offsets() - q.delayed.locks)
+}
 
 // lock adds available records to a delivery.
 func (q *queue) lock(d *delivery, r share.Acquired) {
-	d.session.lastAttempt = q.isLastAttempt(r)
+	if d.LastAttempt {
+		q.invitations = invitations{}
+	}
+	d.session.lastAttempt = d.LastAttempt
 	d.session.locks += r.Len()
 	d.records += r.Len()
 
@@ -138,6 +144,9 @@ func (q *queue) send(now time.Time, d *delivery, err error) {
 		d.Done(nil, err)
 		return
 	}
+
+	// The member must not look idle once its fetch has the records.
+	d.session.holder.AddLocks(d.records)
 
 	sent := false
 	if d.session.ended {

@@ -132,10 +132,7 @@ func (q *queue) replaceState(p share.Position) bool {
 		return false
 	}
 
-	for span := range q.locks.In(sharestate.AllOffsets) {
-		span.Value.session.locks = 0
-	}
-	q.locks = sharestate.Spans[lock]{}
+	q.dropLocks()
 	q.group = nil
 
 	if p.Exists() {

@@ -21,7 +21,7 @@ func (q *queue) delay(now time.Time, r share.Range, attempts share.DeliveryCount
 
 	q.locks.Set(r, lock{session: &q.delayed, deadline: now.Add(delay)})
 	q.delayed.locks += r.Len()
-	q.noteDeadline(now.Add(delay))
+	q.noteExpiry(now.Add(delay))
 }
 
 // restartDelays delays all returned records anew. A new leader does not know when they have

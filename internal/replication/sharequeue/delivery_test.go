@@ -87,6 +87,20 @@ func TestRenewalReleaseAndExpiryBelowTheLimitWriteNothing(t *testing.T) {
 	f.wantAck(share.ErrNotLocked, sessionID(1), ack(share.Accept, offset(0)))
 }
 
+func TestMutedTimeDoesNotCountAgainstALock(t *testing.T) {
+	f := newFixture(t)
+	f.holder(sessionID(1)).muted = time.Hour // before the delivery
+	f.fetch(sessionID(1), upTo(2))
+	f.fetch(sessionID(2), upTo(1))
+
+	f.holder(sessionID(1)).muted += time.Minute
+	f.advance(time.Minute + f.settings.LockDuration - time.Millisecond)
+	f.wantAck(share.ErrNotLocked, sessionID(2), ack(share.Accept, offset(2)))
+	f.wantAck(nil, sessionID(1), ack(share.Accept, offset(0)))
+	f.advance(time.Millisecond)
+	f.wantAck(share.ErrNotLocked, sessionID(1), ack(share.Accept, offset(1)))
+}
+
 func TestEveryWayOfFailingExhaustsTheLastAttempt(t *testing.T) {
 	for name, fail := range map[string]func(f *fixture, s sessionID){
 		"release":    func(f *fixture, s sessionID) { f.wantAck(nil, s, ack(share.Release, offset(0))) },
@@ -126,6 +140,11 @@ func TestLastAttemptReturnsIfTheMemberIsNotToBlame(t *testing.T) {
 		"failover": func(f *fixture) {
 			f.fetch(sessionID(1), upTo(1))
 			f.failOver()
+		},
+		"eviction": func(f *fixture) {
+			f.fetch(sessionID(1), upTo(1))
+			f.holder(sessionID(1)).evicted = true
+			f.end(sessionID(1))
 		},
 		"stale settings": func(f *fixture) {
 			f.fetch(sessionID(1), upTo(1))
@@ -193,29 +212,6 @@ func TestSlowDiskCostsARecordNoAttempt(t *testing.T) {
 	f.slowDisk = false
 	f.run()
 	f.want(waiting, "offset 0 (attempt 1)")
-}
-
-func TestLastAttemptIsItsSessionsOnlyLock(t *testing.T) {
-	f := newFixture(t)
-	f.fetch(sessionID(99), upTo(2))
-	f.want(f.fetch(sessionID(1), upTo(1)), "offset 2 (attempt 1)")
-	f.wantAck(nil, sessionID(99), ack(share.Release, offsets(0, 1)))
-	f.fetch(sessionID(99), upTo(2))
-	f.wantAck(nil, sessionID(99), ack(share.Release, offsets(0, 1)))
-
-	busy := f.fetch(sessionID(1), upTo(10))
-	f.want(busy, nothing)
-	f.want(f.fetch(sessionID(2), upTo(10)), "offset 0 (attempt 3)")
-	f.want(f.read(sessionID(3), Acquisition{Read: offsets(0, 8), Records: []share.Range{offsets(0, 8)}, MaxRecords: 9}), "offset 1 (attempt 3)")
-	f.want(busy, "offsets 3-12 (attempt 1)")
-
-	again := f.fetch(sessionID(2), upTo(10))
-	f.want(again, nothing)
-	if !busy.heldBack || !again.heldBack {
-		t.Errorf("held back: %v while the last attempt was next, %v while it was locked", busy.heldBack, again.heldBack)
-	}
-	f.wantAck(nil, sessionID(2), ack(share.Accept, offset(0)))
-	f.want(again, "offsets 13-22 (attempt 1)")
 }
 
 func TestLockLimitCountsOnlyUnfinishedRecords(t *testing.T) {

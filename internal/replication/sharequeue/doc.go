@@ -17,8 +17,10 @@
 // Turns only save work: without them, all waiting fetches would read the same batch. Acquire is
 // correct at any time, so a fetch that is slow to read loses its turn and delays no other.
 //
-// turns.go and acquire.go deliver records, locks.go takes them back, coordinator.go keeps the state
-// ID in step with the group coordinator, and deadletters.go finishes the records that have failed.
+// turns.go and acquire.go deliver records, and lastattempts.go finds members for their last attempts.
+// locks.go takes records back, and delays.go holds them until their next attempt. coordinator.go keeps
+// the state ID in step with the group coordinator, and deadletters.go finishes the records that have
+// failed.
 //
 // # Invariants
 //
@@ -26,7 +28,8 @@
 //  2. A delivery, an accept and a reject are committed before a client learns of them.
 //  3. A lock lasts at least until its delivery is committed, and a delivery that was never sent is
 //     no attempt. So a slow disk exhausts no record.
-//  4. A last attempt is its session's only lock.
+//  4. A last attempt goes only to a Reserved fetch, and is its session's only lock. It holds back no
+//     other session.
 //  5. A session gets records only after a call to the coordinator that began after it arrived.
 //  6. A dead letter is written only after its record's failure is committed, and the record is
 //     finished only after its dead letter is.

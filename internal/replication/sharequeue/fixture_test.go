@@ -49,6 +49,27 @@ type fixture struct {
 	// writes has the writes of dead letters that the test has not ended.
 	writes []letterWrite
 	counts [share.Outcomes]int64
+
+	holders map[uint64]*testHolder // by session
+}
+
+// testHolder implements Holder.
+type testHolder struct {
+	locks   int64
+	muted   time.Duration
+	evicted bool
+}
+
+func (h *testHolder) AddLocks(n int64)     { h.locks += n }
+func (h *testHolder) Locks() int64         { return h.locks }
+func (h *testHolder) Muted() time.Duration { return h.muted }
+func (h *testHolder) Evicted() bool        { return h.evicted }
+
+func (f *fixture) holder(id sessionID) *testHolder {
+	if f.holders[uint64(id)] == nil {
+		f.holders[uint64(id)] = &testHolder{}
+	}
+	return f.holders[uint64(id)]
 }
 
 type proposal struct {
@@ -74,6 +95,7 @@ func newFixture(t *testing.T) *fixture {
 		log:      Log{LastStable: 100, HighWatermark: 100},
 		settings: share.Settings{LockDuration: 30 * time.Second, DeliveryLimit: 3, MaxLocks: 50},
 		position: share.Position{ID: share.StateID{1}},
+		holders:  map[uint64]*testHolder{},
 	}
 	f.failOver()
 	return f
@@ -215,7 +237,8 @@ func offsets(first, last batch.Offset) share.Range { return share.Range{First: f
 
 func offset(only batch.Offset) share.Range { return offsets(only, only) }
 
-// fetch is a request that reads exactly its turn, and finds a record at each offset.
+// fetch is a request that reads exactly its turn, and finds a record at each offset. Its member
+// is idle on all other nodes, so it follows an invitation at once.
 type fetch struct {
 	Fetch
 	// slow means that the fetch takes its turn and does not come back, and gone that it has ended.
@@ -223,12 +246,13 @@ type fetch struct {
 
 	turn     share.Range
 	heldBack bool
+	drain    time.Duration // of its invitation
 	acquired []share.Acquired
 	err      error
 }
 
 func newFetch(id sessionID, records upTo) *fetch {
-	return &fetch{Fetch: Fetch{Session: member(id), MaxRecords: int(records), MaxWait: time.Hour}}
+	return &fetch{Fetch: Fetch{Session: member(id), Mode: Invite, MaxRecords: int(records), MaxWait: time.Hour}}
 }
 
 func (r *fetch) done(acquired []share.Acquired, err error) bool {
@@ -250,11 +274,18 @@ func (r *fetch) String() string {
 }
 
 func (f *fixture) start(r *fetch) *fetch {
+	r.Holder = f.holder(sessionID(r.ID))
 	r.Offer = func(o Offer) bool {
+		if r.drain = max(r.drain, o.Drain); o.Invited && r.Holder.Locks() == 0 {
+			r.Mode = Reserved
+			f.Post(func(now time.Time) { f.leader.Fetch(now, r.Fetch) })
+		}
+
 		r.turn, r.heldBack, r.err = o.Turn, r.heldBack || o.HeldBack, o.Err
 		if o.Turn.Len() > 0 && !r.slow && !r.gone {
 			a := Acquisition{Session: r.Session, Read: o.Turn, Records: []share.Range{o.Turn}, Exact: true, Done: r.done}
 			a.MaxRecords = r.MaxRecords
+			a.LastAttempt = o.LastAttempt
 			f.Post(func(now time.Time) { f.leader.Acquire(now, a) })
 		}
 		return !r.gone

@@ -94,6 +94,7 @@ func (l *Leader) Close() {
 	for _, q := range l.queues {
 		q.rejectFetches(share.ErrNotLeader)
 		q.frames.abandon()
+		q.dropLocks()
 	}
 }
 

@@ -13,24 +13,42 @@ import (
 type lock struct {
 	session *session
 	// deadline is zero until the delivery is committed. Until then nothing but a reset ends the lock.
+	// It is on a clock that stands still while the holder is muted.
 	deadline time.Time
 }
 
+// expiry returns when a lock with a deadline ends, unless its holder is muted before that.
+func (l lock) expiry() time.Time { return l.deadline.Add(l.session.holder.Muted()) }
+
 func (q *queue) startLock(now time.Time, r share.Range, s *session) {
-	deadline := now.Add(q.settings.LockDuration)
-	q.locks.Set(r, lock{session: s, deadline: deadline})
-	q.noteDeadline(deadline)
+	expiry := now.Add(q.settings.LockDuration)
+	q.locks.Set(r, lock{session: s, deadline: expiry.Add(-s.holder.Muted())})
+	q.noteExpiry(expiry)
 }
 
-func (q *queue) noteDeadline(deadline time.Time) {
-	if !deadline.IsZero() && (q.firstExpiry.IsZero() || deadline.Before(q.firstExpiry)) {
-		q.firstExpiry = deadline
+func (q *queue) noteExpiry(expiry time.Time) {
+	if q.firstExpiry.IsZero() || expiry.Before(q.firstExpiry) {
+		q.firstExpiry = expiry
 	}
 }
 
+// unlock ends locks whose delivery is committed.
 func (q *queue) unlock(r share.Range, s *session) {
 	q.locks.Delete(r)
 	s.locks -= r.Len()
+	s.holder.AddLocks(-r.Len())
+}
+
+// dropLocks ends all locks and delays, without counting an attempt as failed.
+func (q *queue) dropLocks() {
+	for span := range q.locks.In(sharestate.AllOffsets) {
+		s := span.Value.session
+		s.locks = 0
+		if !span.Value.deadline.IsZero() {
+			s.holder.AddLocks(-span.Len())
+		}
+	}
+	q.locks = sharestate.Spans[lock]{}
 }
 
 func (q *queue) acknowledge(now time.Time, a Acknowledgment) {
@@ -106,11 +124,11 @@ func (q *queue) applyAck(now time.Time, s *session, ack share.Ack) (wrote bool) 
 }
 
 // giveBack ends an attempt that has failed, after its records are unlocked. Those at the delivery
-// limit are exhausted, unless mayWrite is false. They then get one more attempt.
-func (q *queue) giveBack(now time.Time, r share.Range, outcome share.Outcome, mayWrite bool) (wrote bool) {
+// limit are exhausted, unless mayExhaust is false. They then get one more attempt.
+func (q *queue) giveBack(now time.Time, r share.Range, outcome share.Outcome, mayExhaust bool) (wrote bool) {
 	returned := r.Len()
 	for _, span := range slices.Collect(q.group.Unfinished(r)) {
-		if mayWrite && span.Value.Count >= q.settings.DeliveryLimit {
+		if mayExhaust && span.Value.Count >= q.settings.DeliveryLimit {
 			q.fail(span.Range, sharestate.Exhausted)
 			q.frames.count(share.Exhausted, span.Len())
 			returned -= span.Len()
@@ -139,11 +157,13 @@ func (q *queue) expireLocks(now time.Time) {
 	if q.firstExpiry.IsZero() || now.Before(q.firstExpiry) {
 		return
 	}
-	q.endLocks(now, func(l lock) bool { return !now.Before(l.deadline) })
+	q.endLocks(now, func(l lock) bool { return !now.Before(l.expiry()) })
 
 	q.firstExpiry = time.Time{}
 	for span := range q.locks.In(sharestate.AllOffsets) {
-		q.noteDeadline(span.Value.deadline)
+		if !span.Value.deadline.IsZero() {
+			q.noteExpiry(span.Value.expiry())
+		}
 	}
 }
 
@@ -177,9 +197,10 @@ func (q *queue) endLocks(now time.Time, matches func(lock) bool) {
 
 	mayWrite := q.mayWrite(len(ended))
 	for _, span := range ended {
-		q.unlock(span.Range, span.Value.session)
-		if span.Value.session != &q.delayed {
-			q.giveBack(now, span.Range, share.Expired, mayWrite)
+		s := span.Value.session
+		q.unlock(span.Range, s)
+		if s != &q.delayed {
+			q.giveBack(now, span.Range, share.Expired, mayWrite && !s.holder.Evicted())
 		}
 	}
 }

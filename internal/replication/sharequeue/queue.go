@@ -21,13 +21,14 @@ type queue struct {
 	locks    sharestate.Spans[lock]
 	// delayed has the locks of the records that wait for their next attempt.
 	delayed session
-	// firstExpiry is at or before the earliest deadline of the locks, or zero if none has one.
+	// firstExpiry is at or before the earliest expiry of the locks, or zero if none has one.
 	firstExpiry time.Time
 
-	turns   turns
-	frames  frames
-	calls   calls
-	letters letters
+	turns       turns
+	invitations invitations
+	frames      frames
+	calls       calls
+	letters     letters
 
 	touched bool
 	// timer is when the earliest pending timer fires, or zero.
@@ -36,18 +37,27 @@ type queue struct {
 
 // session is a share session that has fetched from the queue.
 type session struct {
+	holder Holder
 	// call is the number of the first call to the coordinator that began after the session arrived.
 	call uint64
 	// fetch waits for a turn, or is nil.
 	fetch *waitingFetch
-	// locks counts the session's locks. If lastAttempt is set, it has at most one.
+	// locks counts the session's locks, also those of unsent records. With lastAttempt, it has at most
+	// one.
 	locks       int64
 	lastAttempt bool
 	ended       bool
 }
 
 func newQueue(l *Leader, name string, group *sharestate.Group) *queue {
-	return &queue{leader: l, name: name, group: group, sessions: map[uint64]*session{}, letters: letters{due: true}}
+	return &queue{
+		leader:   l,
+		name:     name,
+		group:    group,
+		sessions: map[uint64]*session{},
+		delayed:  session{holder: noHolder{}},
+		letters:  letters{due: true},
+	}
 }
 
 // unused reports whether the queue holds nothing that a new one would lack.

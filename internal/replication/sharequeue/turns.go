@@ -1,6 +1,7 @@
 package sharequeue
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 	"time"
@@ -41,7 +42,7 @@ type waitingFetch struct {
 func (q *queue) wait(now time.Time, f Fetch) {
 	s, known := q.sessions[f.ID]
 	if !known {
-		s = &session{}
+		s = &session{holder: cmp.Or[Holder](f.Holder, noHolder{})}
 		q.sessions[f.ID] = s
 	}
 	if !known || f.Added {
@@ -79,11 +80,14 @@ func (q *queue) endTurn() {
 // offerTurn gives a turn to the fetch that has waited longest among those that can get a record.
 func (q *queue) offerTurn(now time.Time) {
 	t := &q.turns
-	if t.holder != nil || len(t.waiting) == 0 || q.group == nil {
+	if t.holder != nil || len(t.waiting) == 0 {
 		return
 	}
-	first, exists := q.firstAvailable()
-	if !exists {
+
+	first := q.firstAvailable()
+	q.invitations.note(now, first.lastAttempt.Len() > 0)
+	if first == (firstRecords{}) {
+		q.dismissReserved()
 		return
 	}
 
@@ -91,6 +95,7 @@ func (q *queue) offerTurn(now time.Time) {
 		t.pausedUntil = now.Add(writePause)
 	}
 	if now.Before(t.pausedUntil) {
+		q.dismissReserved()
 		q.dropFetches(func(s *session) bool { return now.After(s.fetch.expires) })
 		q.wakeAt(now, t.pausedUntil)
 		return
@@ -99,35 +104,51 @@ func (q *queue) offerTurn(now time.Time) {
 	q.dropFetches(func(s *session) bool { return t.holder == nil && q.offerTo(now, s, first) })
 }
 
-// offerTo tells a fetch whether it can have the first available record, and reports whether that has
+// offerTo tells a fetch whether it can have one of the first records, and reports whether that has
 // ended its wait.
-func (q *queue) offerTo(now time.Time, s *session, first share.Acquired) (over bool) {
+func (q *queue) offerTo(now time.Time, s *session, first firstRecords) (over bool) {
 	f := s.fetch
+	lastAttemptWaits := first.lastAttempt.Len() > 0 && q.freeLocks() > 0
+
 	switch {
 	case now.After(f.expires):
-		return true
 	case !q.joined(s):
 		return false
-	case q.allowance(s, first) > 0:
-		if f.Offer(Offer{Turn: q.turnFor(s, first), ReadCommitted: q.settings.ReadCommitted}) {
-			q.turns.holder = s
-			q.turns.ends = now.Add(turnDuration)
-			q.wakeAt(now, q.turns.ends)
-		}
-		return true
-	case s.locks > 0 && !f.heldBack:
+	case f.Mode == Reserved && q.allowance(s, first.lastAttempt) > 0:
+		offset := first.lastAttempt.First
+		q.giveTurn(now, s, share.Range{First: offset, Next: offset + 1})
+	case f.Mode == Reserved:
+		f.Offer(Offer{NoLastAttempt: true})
+	case lastAttemptWaits && q.invitations.invite(now, s):
+	case q.allowance(s, first.ordinary) > 0:
+		q.giveTurn(now, s, q.turnFor(s, first.ordinary))
+	case (s.locks > 0 || lastAttemptWaits) && !f.heldBack:
 		f.heldBack = true
 		return !f.Offer(Offer{HeldBack: true})
+	default:
+		return false
 	}
-	return false
+	return true
 }
 
-// turnFor returns the offsets that a fetch should read.
+func (q *queue) giveTurn(now time.Time, s *session, turn share.Range) {
+	f := s.fetch
+	if f.Offer(Offer{Turn: turn, LastAttempt: f.Mode == Reserved, ReadCommitted: q.settings.ReadCommitted}) {
+		q.turns.holder = s
+		q.turns.ends = now.Add(turnDuration)
+		q.wakeAt(now, q.turns.ends)
+	}
+}
+
+// turnFor returns the offsets that a fetch should read, unless it is Reserved.
 func (q *queue) turnFor(s *session, first share.Acquired) share.Range {
 	turn := share.Range{First: first.First, Next: first.First}
 	wanted := int64(s.fetch.MaxRecords)
 
 	for r := range q.deliverable(sharestate.AllOffsets) {
+		if q.isLastAttempt(r) {
+			continue
+		}
 		if wanted <= 0 || r.First-turn.Next > turnGapMax {
 			break
 		}
@@ -136,7 +157,7 @@ func (q *queue) turnFor(s *session, first share.Acquired) share.Range {
 		if n > 0 {
 			turn.Next = r.First + batch.Offset(n)
 		}
-		if n < r.Len() || q.isLastAttempt(r) {
+		if n < r.Len() {
 			break
 		}
 		wanted -= n
@@ -144,11 +165,23 @@ func (q *queue) turnFor(s *session, first share.Acquired) share.Range {
 	return turn
 }
 
-func (q *queue) firstAvailable() (share.Acquired, bool) {
-	for r := range q.deliverable(sharestate.AllOffsets) {
-		return r, true
+// firstRecords has the first available records of each kind. Either range may be empty.
+type firstRecords struct{ ordinary, lastAttempt share.Acquired }
+
+func (q *queue) firstAvailable() (first firstRecords) {
+	if q.group == nil {
+		return first
 	}
-	return share.Acquired{}, false
+
+	for r := range q.deliverable(sharestate.AllOffsets) {
+		switch last := q.isLastAttempt(r); {
+		case last && first.lastAttempt.Len() == 0:
+			first.lastAttempt = r
+		case !last && first.ordinary.Len() == 0:
+			first.ordinary = r
+		}
+	}
+	return first
 }
 
 // deliverable yields the available offsets of r that the group may read.

@@ -17,9 +17,50 @@ type Session struct {
 	ID    uint64
 }
 
+// Holder is a session's member, which all partitions of the node share. Its methods are called on
+// their goroutines, and must not block.
+type Holder interface {
+	// AddLocks changes Locks, the number of locked records that the node has sent to the member.
+	AddLocks(n int64)
+	Locks() int64
+	// Muted returns the total time for which the broker has not let the member acknowledge. It never
+	// decreases, and does not count against a lock.
+	Muted() time.Duration
+	// Evicted reports whether the broker has ended the session for its own reasons, which exhausts no
+	// record.
+	Evicted() bool
+}
+
+// noHolder is the Holder of a session without one, such as queue.delayed.
+type noHolder struct{}
+
+func (noHolder) AddLocks(int64)       {}
+func (noHolder) Locks() int64         { return 0 }
+func (noHolder) Muted() time.Duration { return 0 }
+func (noHolder) Evicted() bool        { return false }
+
+// Mode says which records a fetch takes. Only a member that is reserved for last attempts gets one,
+// and it reserves itself upon an invitation; see lastattempts.go.
+type Mode uint8
+
+// The modes of a fetch.
+const (
+	// Ordinary takes all records but last attempts.
+	Ordinary Mode = iota
+	// InviteIfIdle is Ordinary, and takes an invitation while its member has no locks.
+	InviteIfIdle
+	// Invite is Ordinary, and takes any invitation.
+	Invite
+	// Reserved takes one last attempt, and does not wait for one.
+	Reserved
+)
+
 // Fetch asks for a turn to read. It replaces the session's previous Fetch.
 type Fetch struct {
 	Session
+	// Holder is the same in all fetches of a session. It may be nil if their Mode is Ordinary.
+	Holder Holder
+	Mode   Mode
 	// Added means that the session has just added the partition. Its group may have been reset since
 	// it last had it, so the leader asks the coordinator first.
 	Added bool
@@ -29,21 +70,29 @@ type Fetch struct {
 	MaxRecords int
 	// MaxWait is how long the leader keeps the fetch. It is considered once even if that is 0.
 	MaxWait time.Duration
-	// Offer is called with at most one turn or error, and before that at most once with HeldBack. It
-	// runs on the partition's goroutine and must not block. It returns false if the fetch has ended.
-	// A fetch that takes a turn must call Acquire, even if it reads nothing.
+	// Offer is called at most once with HeldBack, and at most once with anything else, which ends the
+	// wait. It runs on the partition's goroutine and must not block. It returns false if the fetch has
+	// ended. A fetch that takes a turn must call Acquire, even if it reads nothing.
 	Offer func(Offer) bool
 }
 
-// Offer is what a waiting fetch is told. One of Turn, HeldBack and Err is set.
+// Offer is what a waiting fetch is told. One of Turn, HeldBack, Invited, NoLastAttempt and Err is set.
 type Offer struct {
 	// Turn starts at the first available offset, and ends where the fetch would have enough records.
 	Turn share.Range
+	// LastAttempt means that the turn is for a Reserved fetch.
+	LastAttempt bool
 	// ReadCommitted means that the turn must be read as a read_committed consumer would.
 	ReadCommitted bool
-	// HeldBack means that records are waiting, and that the session could get them by acknowledging
+	// HeldBack means that records are waiting, and that the member could get them by acknowledging
 	// its own. The fetch goes on waiting.
 	HeldBack bool
+	// Invited means that a last attempt waits. If the member has locks on any node, it should get no
+	// records for up to Drain, so that it becomes idle.
+	Invited bool
+	Drain   time.Duration
+	// NoLastAttempt means that a Reserved fetch cannot have one.
+	NoLastAttempt bool
 	// Err is share.ErrNotLeader or share.ErrTooManyGroups.
 	Err error
 }
@@ -59,6 +108,8 @@ type Acquisition struct {
 	// MaxRecords is the number of records to lock. Without Exact, the last range is locked to its end.
 	MaxRecords int
 	Exact      bool
+	// LastAttempt is that of the turn.
+	LastAttempt bool
 	// Done is called once, on the partition's goroutine, and must not block. It gets the ascending
 	// records once their delivery is committed, or none, or share.ErrNotLeader. If it returns false,
 	// the records will not be sent, and are available again at once.

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/consumergroup/sharemembers"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/audit"
 )
@@ -55,6 +56,8 @@ type Config struct {
 	// Settings are those that the node was started with. Share sessions take their limit from them,
 	// and share groups their defaults. Default: settings.Defaults.
 	Settings *settings.Values
+	// ShareMembers reserves the members of share groups for last attempts. Default: on this node alone.
+	ShareMembers *sharemembers.Table
 	// NoFollowerFetching is replica.selector.class=LeaderSelector: the partitions that this node
 	// leads send no consumer to a follower.
 	NoFollowerFetching bool
@@ -118,6 +121,9 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if c.Settings == nil {
 		c.Settings = new(settings.Defaults())
+	}
+	if c.ShareMembers == nil {
+		c.ShareMembers = sharemembers.NewTable(nil)
 	}
 	if c.NoConnections {
 		c.MaxConnections = 0

@@ -56,11 +56,13 @@ type Session struct {
 	MissedTransactions bool
 	// Lookup is the latest one that the transaction coordinator may rely on. Only handlers may use it.
 	Lookup txn.Lookup
+	// Muting is the time for which quotas have paused the connection.
+	Muting *Muting
 }
 
 // NewSession returns the session of a new connection from remote.
 func NewSession(l *Listener, remote net.Addr) *Session {
-	s := &Session{Listener: l}
+	s := &Session{Listener: l, Muting: new(Muting)}
 	if len(l.SASL) == 0 {
 		s.Principal = security.Anonymous
 	}

@@ -37,6 +37,8 @@ type call struct {
 	// until commitDeadline.
 	acksInFlight, deliveriesInFlight int
 	commitDeadline                   time.Time
+	// deliveriesBegun counts the calls of beginDelivery without their endDelivery.
+	deliveriesBegun int64
 	// firstDelivery is when the first records were committed, or zero.
 	firstDelivery time.Time
 
@@ -73,6 +75,7 @@ func (h *Handler) newCall(c *request.Call, s *session, epoch int32, renews bool)
 		lockDuration: config.LockDuration,
 		rules:        ackRules{renews: renews, renewalEnabled: config.Renewal},
 		inbox:        newInbox(),
+		fetch:        fetch{groupLimit: config.FetchRecords},
 	}
 }
 
@@ -87,6 +90,7 @@ func (f *call) end() {
 	defer f.sessions.release(s, f.closes || !f.finished)
 
 	f.inbox.close()
+	s.holder.AddLocks(-f.deliveriesBegun)
 	for _, p := range f.partitions {
 		if p.delivery != nil {
 			p.delivery.frame.Release()

@@ -40,6 +40,8 @@ type fetch struct {
 	deadline time.Time
 	policy   request.Policy // under which the partitions were admitted
 
+	// groupLimit is share.fetch.max.records, or 0.
+	groupLimit int
 	maxRecords int
 	exact      bool
 	// bytesLeft is what the deliveries leave of the response's limit, and reads is their number.
@@ -63,6 +65,11 @@ func (f *call) acknowledgeAndFetch(req *kmsg.ShareFetchRequest) {
 	f.fetching = true
 	f.maxRecords = int(req.MaxRecords)
 	f.exact = req.ShareAcquireMode == recordLimit
+	if f.groupLimit > 0 {
+		f.maxRecords = min(f.maxRecords, f.groupLimit)
+		f.exact = true
+	}
+
 	f.bytesLeft = min(f.Config.FetchBytesMax, int(req.MaxBytes), f.c.Meter.Burst(quota.FetchedBytes))
 	f.minBytes = min(int(req.MinBytes), f.bytesLeft, readBytesMax)
 	f.inbox.want(f.maxRecords)
@@ -79,10 +86,15 @@ func (f *call) acknowledgeAndFetch(req *kmsg.ShareFetchRequest) {
 		f.deadline = earlier(f.deadline, expiry)
 	}
 
+	// A session with a reservation cannot ask for records before its acknowledgments are applied.
 	f.order(now)
-	f.askIdle(now)
+	if f.session.lastAttempts.reservation == nil {
+		f.askIdle(now)
+	}
 	f.proposeAcks(now)
+
 	f.wait()
+	f.endDrain(f.Now())
 }
 
 // order decides when each partition is asked.
@@ -119,14 +131,25 @@ func (f *call) order(now time.Time) {
 
 // askIdle asks the idle partitions that are due. It returns when the next one is, or the deadline.
 func (f *call) askIdle(now time.Time) (next time.Time) {
-	next = f.deadline
 	if len(f.idle) == 0 || !f.inbox.wantsMore() {
-		return next
+		return f.deadline
+	}
+	if !f.mayAsk(now) {
+		return earlier(f.deadline, now.Add(reservedPoll))
 	}
 
+	// A last attempt comes alone, so it cannot wait for more data.
+	only := f.session.lastAttempts.from
+	if only != nil {
+		f.dropMinimum()
+	}
+
+	next = f.deadline
 	f.idle = slices.DeleteFunc(f.idle, func(p *partition) bool {
 		due := p.notBefore
 		switch {
+		case only != nil && p != only:
+			return false
 		case p.committing.Load(): // for an earlier request
 			due = now.Add(retryPause)
 		case f.favorite != nil && p != f.favorite && due.Before(f.headStartEnd):
@@ -154,6 +177,8 @@ func (f *call) ask(now time.Time, p *partition) {
 	inbox := f.inbox
 	p.leader.Shares().Fetch(f.takeAcks(now, p), sharequeue.Fetch{
 		Session:    f.session.name,
+		Holder:     &f.session.holder,
+		Mode:       f.session.lastAttempts.mode(now),
 		Added:      p.added,
 		Principal:  string(f.session.key.principal),
 		MaxRecords: f.maxRecords,
@@ -176,6 +201,11 @@ func (f *call) handleOffer(p *partition, o sharequeue.Offer, claim int) {
 		f.fail(p, failureOf(o.Err))
 	case o.HeldBack:
 		f.shortenWait(f.Now())
+	case o.Invited:
+		f.acceptInvitation(p, o.Drain)
+	case o.NoLastAttempt:
+		f.session.lastAttempts.release()
+		f.retry(p, 0)
 	default:
 		f.takeTurn(p, o, claim)
 	}

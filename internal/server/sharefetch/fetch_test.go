@@ -81,6 +81,15 @@ func TestMaxRecordsHoldsAcrossPartitions(t *testing.T) {
 	})
 }
 
+func TestGroupLimitsTheRecordsOfAResponse(t *testing.T) {
+	run(t, func(_ *testing.T, h *harness) {
+		h.configure("share.fetch.max.records", "3")
+		h.produce(0, 10)
+		h.member("a").fetch("partition 0", "partition 0: offsets 0-2 (attempt 1)")
+		h.member("b").limit(2).fetch("partition 0", "partition 0: offsets 3-4 (attempt 1)")
+	})
+}
+
 func TestMaxBytes(t *testing.T) {
 	run(t, func(t *testing.T, h *harness) {
 		h.produce(0, 1, 1, 1, 1)
@@ -587,6 +596,48 @@ func TestFetchedBytesCountForTheQuota(t *testing.T) {
 			t.Errorf("the next fetch took %v, want it throttled", other.took)
 		}
 	})
+}
+
+func TestQuotaTakesNoTimeFromALock(t *testing.T) {
+	const accept = "partition 0: accept offset 0"
+	for name, c := range map[string]struct {
+		acknowledge func(m *member, throttle time.Duration)
+		next        string
+	}{
+		"the broker mutes the client": {func(m *member, _ time.Duration) { m.ack(accept, noError) }, nothing},
+		"the client pauses": {func(m *member, throttle time.Duration) {
+			elapse(throttle + 29*time.Second)
+			m.ack(accept, noError)
+		}, nothing},
+		"the client gives up waiting": {func(m *member, _ time.Duration) {
+			m.Send(m.fetchRequest(accept))
+			elapse(10 * time.Second)
+			m.Close()
+			elapse(time.Second)
+		}, nothing},
+		"the client is too slow after its pause": {func(m *member, throttle time.Duration) {
+			elapse(throttle + 31*time.Second)
+			m.ack(accept, "partition 0: INVALID_RECORD_STATE")
+		}, "partition 0: offset 0 (attempt 2)"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(t *testing.T, h *harness) {
+				rates := map[string]float64{quota.FetchedBytes.String(): 1000}
+				h.execute(&metadata.AlterQuotas{Changes: []quota.Change{{Entity: quota.Entity{User: quota.Part{Name: "ANONYMOUS"}}, Rates: rates}}})
+				h.queues[0].Append(kafkatest.Plain(1, strings.Repeat("x", 55_000)))
+
+				m := h.member("a")
+				resp := kafkatest.Ask[*kmsg.ShareFetchResponse](m.Client, m.fetchRequest("partition 0"))
+				throttle := time.Duration(resp.ThrottleMillis) * time.Millisecond
+				if throttle < 40*time.Second {
+					t.Fatalf("the throttle time is %v, which a lock would outlast", throttle)
+				}
+
+				c.acknowledge(m, throttle)
+				h.member("b").fetch("partition 0", c.next)
+			})
+		})
+	}
 }
 
 func TestReadWaitsForMemoryWithoutLocks(t *testing.T) {

@@ -21,12 +21,16 @@ type Handler struct {
 // New returns a Handler without sessions.
 func New(env *request.Env) *Handler {
 	h := &Handler{Env: env}
+	h.sessions.members = env.Config.ShareMembers
 	h.sessions.init(env.Config.Settings.ShareSessions, env.Config.Memory.Requests(sessionsBytesMax), env.LogLimit)
 	return h
 }
 
 // Sessions returns the number of open share sessions.
 func (h *Handler) Sessions() int { return h.sessions.count() }
+
+// HasSession reports whether a connection has opened a share session that has not ended.
+func (h *Handler) HasSession(connection *request.Session) bool { return h.sessions.anyOf(connection) }
 
 // Disconnect ends the share sessions that a connection has opened, and so returns their records.
 func (h *Handler) Disconnect(connection *request.Session) { h.sessions.disconnect(connection) }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/sharemembers"
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/server/errcode"
@@ -40,17 +41,18 @@ type session struct {
 	name       sharequeue.Session
 	connection *request.Session // that has opened it
 	ended      chan struct{}
+	holder     holder
 
 	// These fields are guarded by sessions.mu.
 	epoch int32 // of the next request
 	busy  bool  // a request is in flight
 	// charged is the session's part of sessions.rooms. It equals room until the session is evicted.
 	charged int64
-	evicted bool
 
 	// These fields belong to the request in flight.
-	partitions map[metadata.PartitionID]*partition
-	fetched    []*partition
+	partitions   map[metadata.PartitionID]*partition
+	fetched      []*partition
+	lastAttempts lastAttempts
 	// requests counts the fetches, each of which starts with another partition.
 	requests int
 	// room is the number of partitions that the session has memory for. A map never shrinks.
@@ -124,6 +126,7 @@ func (s *session) hasEnded() bool {
 
 // sessions holds the open share sessions of a node. It is safe for concurrent use.
 type sessions struct {
+	members *sharemembers.Table
 	// countMax and roomMax limit the totals of counts and rooms.
 	countMax, roomMax int64
 	// report logs that a limit is reached. It is called without mu.
@@ -174,6 +177,7 @@ func (t *sessions) open(key sessionKey, connection *request.Session) (*session, 
 		busy:       true,
 		partitions: make(map[metadata.PartitionID]*partition),
 	}
+	s.holder = holder{Member: t.members.Open(string(key.principal), key.group, key.member), muting: connection.Muting}
 	t.byKey[key] = s
 	t.counts.Add(key.principal, 1)
 	t.byConnection[connection] = append(t.byConnection[connection], s)
@@ -219,6 +223,12 @@ func (t *sessions) release(s *session, last bool) {
 	}
 }
 
+func (t *sessions) anyOf(connection *request.Session) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.byConnection[connection]) > 0
+}
+
 func (t *sessions) disconnect(connection *request.Session) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -250,5 +260,7 @@ func (t *sessions) dispose(s *session) {
 	for _, p := range s.partitions {
 		s.leave(p)
 	}
+	s.lastAttempts.release()
+	s.holder.Close()
 	t.charge(s, 0)
 }

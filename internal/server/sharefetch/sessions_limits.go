@@ -69,7 +69,7 @@ func (t *sessions) highest(holder security.Principal, rank func(*session) int64)
 // evict ends a session for another principal's sake. That principal cannot wait for the session's
 // request to end, so the memory counts as free at once, and the request can claim no more.
 func (t *sessions) evict(s *session) {
-	s.evicted = true
+	s.holder.evicted.Store(true)
 	t.charge(s, 0)
 	t.end(s)
 }
@@ -103,7 +103,7 @@ func (t *sessions) grow(s *session) bool {
 
 	claimant := s.key.principal
 	switch {
-	case s.evicted:
+	case s.holder.Evicted():
 		return false
 	case s.charged >= t.roomMax/2:
 		reached = t.rooms.Rejection(sharedlimit.ShareSessionMemory, claimant)

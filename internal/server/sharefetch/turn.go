@@ -50,17 +50,22 @@ func (f *call) takeTurn(p *partition, o sharequeue.Offer, claim int) {
 	}
 
 	var found description
-	if f.fetching {
+	switch {
+	case !f.fetching:
+	case f.beginDelivery(o):
 		found = f.readTurn(p, o, claim)
+	default:
+		f.retry(p, 0)
 	}
 
 	a := sharequeue.Acquisition{
-		Session:    f.session.name,
-		Read:       found.read,
-		Records:    found.records,
-		MaxRecords: claim,
-		Exact:      f.exact,
-		Done:       func([]share.Acquired, error) bool { return false },
+		Session:     f.session.name,
+		Read:        found.read,
+		Records:     found.records,
+		MaxRecords:  claim,
+		Exact:       f.exact,
+		LastAttempt: o.LastAttempt,
+		Done:        func([]share.Acquired, error) bool { return false },
 	}
 	if p.delivery == nil {
 		f.unclaim(claim)
@@ -85,6 +90,7 @@ func (f *call) mayReceive() bool {
 func (f *call) readTurn(p *partition, o sharequeue.Offer, claim int) description {
 	aborted, err := f.read(p, o)
 	if p.delivery == nil {
+		f.endDelivery()
 		f.handleEmptyRead(p, o.Turn.First, err)
 		return description{}
 	}
@@ -193,6 +199,7 @@ func (f *call) handleDelivery(p *partition, acquired []share.Acquired, err error
 	now := f.Now()
 	d := p.delivery
 	f.deliveriesInFlight--
+	f.endDelivery()
 	p.noteDuration(now, now.Sub(d.proposed))
 
 	if len(acquired) > 0 {

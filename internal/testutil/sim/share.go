@@ -49,6 +49,10 @@ func (d drawer) shares(s *Swarm) {
 		if d.IntN(3) > 0 {
 			group.DeadLetterTopic = "dlq.payments"
 		}
+		if d.IntN(2) == 0 {
+			first := d.span(time.Millisecond, 200*time.Millisecond)
+			group.Backoff = share.Backoff{First: first, Max: 3 * first}
+		}
 		s.ShareGroups = append(s.ShareGroups, group)
 	}
 

@@ -46,7 +46,10 @@ func (c *shareMember) act() {
 
 	r := &shareRequest{session: c.session, acks: c.acknowledge(), exact: w.chance(500)}
 	if len(r.acks) == 0 || c.drains || w.chance(700) {
-		r.fetch = sharequeue.Fetch{Session: c.session.Session, Added: c.added, MaxRecords: 1 + w.rng.IntN(12), MaxWait: c.maxWait()}
+		r.fetch = sharequeue.Fetch{
+			Session: c.session.Session, Holder: c.session, Mode: c.mode(), Added: c.added,
+			MaxRecords: 1 + w.rng.IntN(12), MaxWait: c.maxWait(),
+		}
 		c.added = false
 	}
 	c.send(r)
@@ -68,6 +71,13 @@ func (c *shareMember) connect() bool {
 	c.added = true
 	c.held = nil
 	return true
+}
+
+func (c *shareMember) mode() sharequeue.Mode {
+	if c.drains || c.world.chance(700) {
+		return sharequeue.Invite
+	}
+	return sharequeue.Mode(c.world.rng.IntN(int(sharequeue.Reserved) + 1))
 }
 
 func (c *shareMember) maxWait() time.Duration {
@@ -163,6 +173,9 @@ func (c *shareMember) receive(r *shareRequest) {
 		c.session = nil
 	case w.fault(25): // it stalls
 		think = w.between(0, 2*c.queue.settings.LockDuration)
+	case w.fault(25): // a quota mutes it
+		think = w.between(0, 2*c.queue.settings.LockDuration)
+		c.session.mute(think)
 	case c.drains:
 		think = w.between(0, 10*time.Millisecond)
 	}

@@ -192,6 +192,8 @@ func (l *shareLog) checkSent(a *shareAttempt, arrived int, others []*shareAttemp
 		l.world.counts[shareLocksLost]++
 	case !before.mayHaveFailed(a.sent):
 		return fmt.Errorf("session %d has its lock until %v", before.session.ID, before.lockedUntil)
+	case a.sent-before.sent < q.settings.Backoff.After(share.DeliveryCount(before.count)):
+		return fmt.Errorf("its previous attempt began only %v earlier", a.sent-before.sent)
 	case isLast(before):
 		l.world.counts[shareExtraAttempts]++
 	}

@@ -26,12 +26,36 @@ type shareSession struct {
 	replica *member
 	arrived int // the event that last added the partition
 	ended   bool
+	// held and muted implement sharequeue.Holder.
+	held  int64
+	muted time.Duration
 
 	// asked counts the acknowledgments that may have been applied.
 	asked map[shareAsk]int
 	// latest has the latest attempt of each offset, and locks includes all that are still locked.
 	latest map[batch.Offset]*shareAttempt
 	locks  []*shareAttempt
+}
+
+func (s *shareSession) Locks() int64         { return s.held }
+func (s *shareSession) Muted() time.Duration { return s.muted }
+func (*shareSession) Evicted() bool          { return false }
+
+func (s *shareSession) AddLocks(n int64) {
+	if s.held += n; s.held < 0 {
+		s.member.world.fail("group %d: session %d has %d locks", s.replica.spec.group, s.ID, s.held)
+	}
+}
+
+// mute pauses the session, which makes its locks last longer.
+func (s *shareSession) mute(d time.Duration) {
+	s.muted += d
+	for _, a := range s.locks {
+		if s.member.world.now < a.lockedUntil {
+			s.member.world.counts[shareLocksMuted]++
+			a.lockedUntil += d
+		}
+	}
 }
 
 // shareAsk is the acknowledgment of one offset.
@@ -197,10 +221,15 @@ func (r *shareRequest) offer(o sharequeue.Offer) bool {
 		w.counts[shareFetchesHeldBack]++
 		p.later(heldBackWait, r.stopWaiting)
 		return true
+	case o.Invited: // even a busy member comes back at once, and the queue must then give it nothing
+		r.fetch.Mode = sharequeue.Reserved
+		r.fetch.Added = false
+		p.later(w.pace(w.swarm.Turn), r.fetchAgain)
+		return true
 	}
 
 	r.waiting = false
-	if o.Err != nil {
+	if o.Err != nil || o.NoLastAttempt {
 		r.endPart(o.Err)
 		return true
 	}
@@ -219,10 +248,17 @@ func (r *shareRequest) offer(o sharequeue.Offer) bool {
 	return true
 }
 
+func (r *shareRequest) fetchAgain() {
+	if m := r.session.replica; r.waiting && !r.session.ended {
+		m.partition.Shares().Fetch(nil, r.fetch)
+		m.wake()
+	}
+}
+
 // read reads a turn, and finds the offsets that have records.
 func (r *shareRequest) read(o sharequeue.Offer) sharequeue.Acquisition {
 	s, w, m := r.session, r.session.member.world, r.session.replica
-	a := sharequeue.Acquisition{Session: s.Session, MaxRecords: r.fetch.MaxRecords, Exact: r.exact}
+	a := sharequeue.Acquisition{Session: s.Session, MaxRecords: r.fetch.MaxRecords, Exact: r.exact, LastAttempt: o.LastAttempt}
 	if m.closed || m.partition.Status().HighWatermark > m.spec.ledger.high { // only a corrupt replica has had these entries
 		return a
 	}

@@ -205,6 +205,7 @@ const (
 	shareLastAttempts      = "share groups: last attempts"
 	shareExtraAttempts     = "share groups: attempts after a last one whose failure could not be written"
 	shareRenewals          = "share groups: locks renewed"
+	shareLocksMuted        = "share groups: locks extended by a quota"
 	shareLocksLost         = "share groups: records delivered again by another leader"
 	shareLimitsReached     = "share groups: deliveries that reached the limit of locks"
 	shareFetchesHeldBack   = "share groups: fetches held back by their own locks"
@@ -231,10 +232,10 @@ func shareOutcome(o share.Outcome) string { return "share groups: records " + o.
 var shareSituations = []string{
 	shareOutcome(share.Accepted), shareOutcome(share.Rejected), shareOutcome(share.Released), shareOutcome(share.Expired),
 	shareOutcome(share.Exhausted), shareOutcome(share.DeadLettered), shareOutcome(share.Deleted),
-	shareLastAttempts, shareRenewals, shareLocksLost, shareLimitsReached, shareFetchesHeldBack, shareDeliveriesUnsent,
+	shareLastAttempts, shareRenewals, shareLocksMuted, shareLocksLost, shareLimitsReached, shareFetchesHeldBack,
 	shareAcksRejected, shareStaleRequests, shareDuplicatesSkipped, shareAbortedSkipped, shareCompactedSkipped,
 	shareResetsUnfinished, shareGroupsRemoved, shareRepliesOutdated, shareLettersRepeated, sharesInstalled,
-	shareGroupsResumed,
+	shareDeliveriesUnsent, shareGroupsResumed,
 }
 
 // Sometimes names the Result.Counts that must not be 0 over 200 or more seeds and 30 with share

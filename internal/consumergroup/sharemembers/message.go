@@ -1,0 +1,54 @@
+package sharemembers
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
+)
+
+// op is the type of a message. The numbers never change.
+type op uint8
+
+const (
+	// opReserve starts or renews a lease, and gets one of the last three as its reply.
+	opReserve op = iota
+	opRelease
+	opIdle
+	opBusy
+	opRejected
+)
+
+const messageBytes = 4 + 4 + 1 + 16 + 8
+
+var errMalformed = errors.New("malformed message about a share group's member")
+
+type message struct {
+	leadercall.Route
+	op     op
+	member key
+	// serial numbers the reservations of a node, so that it can ignore the replies to earlier ones.
+	serial uint64
+}
+
+func (m message) encode() []byte {
+	b := make([]byte, 0, messageBytes)
+	b = binary.BigEndian.AppendUint32(b, uint32(m.Sender))
+	b = binary.BigEndian.AppendUint32(b, uint32(m.Target))
+	b = append(b, byte(m.op))
+	b = append(b, m.member[:]...)
+	return binary.BigEndian.AppendUint64(b, m.serial)
+}
+
+func parseMessage(b []byte) (message, error) {
+	if len(b) != messageBytes || op(b[8]) > opRejected {
+		return message{}, errMalformed
+	}
+
+	return message{
+		Route:  leadercall.Route{Sender: int32(binary.BigEndian.Uint32(b)), Target: int32(binary.BigEndian.Uint32(b[4:]))},
+		op:     op(b[8]),
+		member: key(b[9:]),
+		serial: binary.BigEndian.Uint64(b[25:]),
+	}, nil
+}

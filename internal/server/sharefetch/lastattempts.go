@@ -1,0 +1,190 @@
+package sharefetch
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/sharemembers"
+	"github.com/oncemq/oncemq/internal/replication/sharequeue"
+	"github.com/oncemq/oncemq/internal/server/request"
+)
+
+// A session takes a last attempt in these steps, which can span several fetches:
+//
+//  1. A partition invites it. It reserves its member, and asks no partition for records.
+//  2. Once the member is idle on all nodes, it asks that partition for the last attempt.
+//  3. Once that is acknowledged, it asks for the next, until the partition has none.
+//
+// If the member stays busy for longer than the invitation allows, the session goes back to ordinary
+// records.
+
+const (
+	// reservedPoll is how often a fetch that a reservation holds back looks at it.
+	reservedPoll = 10 * time.Millisecond
+	// reservedWait limits the wait for the other nodes and for the inviting partition.
+	reservedWait = 2 * sharemembers.ReplyTimeout
+	// invitationPause is how long a session takes no invitation after one has failed.
+	invitationPause = 250 * time.Millisecond
+)
+
+// holder implements sharequeue.Holder.
+type holder struct {
+	*sharemembers.Member
+	muting *request.Muting
+	// evicted means that the session has ended for another principal's sake.
+	evicted atomic.Bool
+}
+
+func (h *holder) Muted() time.Duration { return h.muting.Total() }
+func (h *holder) Evicted() bool        { return h.evicted.Load() }
+
+// lastAttempts is a session's progress in those steps.
+type lastAttempts struct {
+	// reservation is nil outside them. from is the partition that has invited the session.
+	reservation *sharemembers.Reservation
+	from        *partition
+	// drain is that of the invitation, and drainEnds is its end.
+	drain     time.Duration
+	drainEnds time.Time
+	// delivered means that a last attempt is in flight or locked, or was at the latest check.
+	delivered bool
+
+	// The session takes no invitation before idleAfter, and none to drain before drainAfter.
+	idleAfter, drainAfter time.Time
+}
+
+// mode returns how to ask a partition.
+func (l *lastAttempts) mode(now time.Time) sharequeue.Mode {
+	switch {
+	case l.reservation != nil:
+		return sharequeue.Reserved
+	case now.Before(l.idleAfter):
+		return sharequeue.Ordinary
+	case now.Before(l.drainAfter):
+		return sharequeue.InviteIfIdle
+	default:
+		return sharequeue.Invite
+	}
+}
+
+// release ends the reservation, if there is one.
+func (l *lastAttempts) release() {
+	if l.reservation != nil {
+		l.reservation.End()
+	}
+	*l = lastAttempts{idleAfter: l.idleAfter, drainAfter: l.drainAfter}
+}
+
+// giveUp ends a reservation that has failed. The pause leaves a member with long jobs four fifths of
+// its time, however many partitions invite it.
+func (l *lastAttempts) giveUp(now time.Time) {
+	l.idleAfter = now.Add(invitationPause)
+	if l.drain > 0 {
+		l.drainAfter = now.Add(sharequeue.DrainRatio * l.drain)
+	}
+	l.release()
+}
+
+// acceptInvitation reserves the member, unless it has a reservation.
+func (f *call) acceptInvitation(p *partition, drain time.Duration) {
+	l := &f.session.lastAttempts
+	if l.reservation != nil {
+		f.retry(p, 0)
+		return
+	}
+
+	l.reservation = f.session.holder.Reserve(f.lockDuration)
+	if l.reservation == nil {
+		f.retry(p, reservedPoll)
+		return
+	}
+
+	l.from = p
+	l.drain = drain
+	l.drainEnds = f.Now().Add(drain)
+	f.retry(p, 0)
+}
+
+// mayAsk reports whether the fetch may ask for records now. If the session then has a reservation,
+// only its partition may be asked.
+func (f *call) mayAsk(now time.Time) bool {
+	l := &f.session.lastAttempts
+	if l.reservation != nil && f.awaitsIdle(now) {
+		return false
+	}
+
+	if l.reservation == nil && f.session.holder.ReservedElsewhere() {
+		f.shortenWait(now)
+		return false
+	}
+	return true
+}
+
+// awaitsIdle reports whether the reservation must wait. It ends one that has no purpose any more.
+func (f *call) awaitsIdle(now time.Time) bool {
+	l := &f.session.lastAttempts
+	status := l.reservation.Check()
+	f.deadline = earlier(f.deadline, now.Add(reservedWait))
+
+	if l.delivered && f.session.holder.Locks() == 0 {
+		l.delivered = false
+		l.drainEnds = now.Add(l.drain)
+
+		// More last attempts of a slow partition would keep the member from all others.
+		if now.Before(l.from.slowUntil) {
+			l.release()
+			return false
+		}
+	}
+
+	switch {
+	case status == sharemembers.Busy && f.acksInFlight+f.deliveriesInFlight > 0: // those may end its locks
+		return true
+	case l.delivered:
+		f.shortenWait(now)
+		return true
+	case status == sharemembers.Ended: // it has lapsed, or another node has a last attempt
+		l.release()
+		return false
+	case !l.from.fetched, l.from.fetchFailure.failed(), status == sharemembers.Busy && l.drain == 0:
+		l.giveUp(now)
+		return false
+	case status == sharemembers.Busy:
+		f.shortenWait(now)
+	}
+	return status != sharemembers.Idle
+}
+
+// endDrain gives up on a reservation whose time is over. It is called at the end of a fetch, and not
+// at its start: a slow worker acknowledges its records on all nodes together with that fetch.
+func (f *call) endDrain(now time.Time) {
+	l := &f.session.lastAttempts
+	if l.reservation == nil || l.delivered || now.Before(l.drainEnds) {
+		return
+	}
+
+	if l.reservation.Check() != sharemembers.Unknown {
+		l.giveUp(now)
+	}
+}
+
+// beginDelivery reports whether the fetch may use a turn, which may have been asked for before a
+// reservation began. If so, the member counts as busy until endDelivery or the end of the request.
+func (f *call) beginDelivery(o sharequeue.Offer) bool {
+	r := f.session.lastAttempts.reservation
+	if o.LastAttempt != (r != nil) || r != nil && r.Check() != sharemembers.Idle {
+		return false
+	}
+	if !f.session.holder.BeginDelivery() {
+		return false
+	}
+
+	f.session.lastAttempts.delivered = o.LastAttempt
+	f.deliveriesBegun++
+	return true
+}
+
+func (f *call) endDelivery() {
+	f.deliveriesBegun--
+	f.session.holder.AddLocks(-1)
+}

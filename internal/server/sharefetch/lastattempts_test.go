@@ -1,0 +1,157 @@
+package sharefetch_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+)
+
+// leaveLastAttempt produces offset 0 of a partition, and uses up four of its five attempts.
+func (h *harness) leaveLastAttempt(partition int) {
+	h.t.Helper()
+	h.produce(partition, 1)
+
+	for attempt := 1; attempt < 5; attempt++ {
+		m := h.member("failing")
+		m.fetch(fmt.Sprint("partition ", partition), fmt.Sprintf("partition %d: offset 0 (attempt %d)", partition, attempt))
+		m.ack(fmt.Sprintf("partition %d: release offset 0", partition), noError)
+	}
+}
+
+// poll fetches until a response has records, and returns that.
+func (m *member) poll(clauses string) string {
+	m.T.Helper()
+	for began := time.Now(); time.Since(began) < time.Hour; clauses = samePartitions {
+		if got := m.ask(m.fetchRequest(clauses)); got != nothing {
+			return got
+		}
+	}
+	m.T.Fatal("no records within an hour")
+	return nothing
+}
+
+// acceptAll returns the clauses that accept the records of a response with one range in each partition.
+func acceptAll(response string) string {
+	var clauses []string
+	for row := range strings.SplitSeq(response, "; ") {
+		records, _, _ := strings.Cut(row, " (")
+		clauses = append(clauses, strings.Replace(records, ": ", ": accept ", 1))
+	}
+	return strings.Join(clauses, "; ")
+}
+
+func TestLastAttemptComesWithoutTheRecordsOfOtherPartitions(t *testing.T) {
+	run(t, func(t *testing.T, h *harness) {
+		h.leaveLastAttempt(0)
+		h.leaveLastAttempt(1)
+		h.produce(2, 1000)
+
+		// The member takes 20 s for each response, and never has records when it fetches.
+		m := h.member("a").limit(10)
+		clauses := "partitions 0 1 2"
+		for lastAttempts, polls := 0, 0; lastAttempts < 2; polls++ {
+			got := m.poll(clauses)
+			if strings.Contains(got, "attempt 5") {
+				lastAttempts++
+				if strings.Contains(got, ";") {
+					t.Fatalf("a last attempt has come with other records: %s", got)
+				}
+				m.fetch(samePartitions, nothing)
+				m.wantTook(shortWait)
+			}
+
+			if polls > 6 {
+				t.Fatalf("only %d last attempts in %d responses", lastAttempts, polls)
+			}
+			elapse(20 * time.Second)
+			clauses = acceptAll(got)
+		}
+
+		if got := m.poll(clauses); !strings.HasPrefix(got, "partition 2: ") {
+			t.Errorf("response after the last attempts = %q", got)
+		}
+	})
+}
+
+func TestIdleMemberGetsALastAttemptAtOnce(t *testing.T) {
+	run(t, func(_ *testing.T, h *harness) {
+		h.leaveLastAttempt(1)
+		m := h.member("a")
+		m.next.MinBytes = 1 << 20
+		m.fetch("partitions 0 1 2", "partition 1: offset 0 (attempt 5)")
+		m.wantTook(commitTime)
+	})
+}
+
+func TestMemberWithALongJobGoesOnWhileALastAttemptWaits(t *testing.T) {
+	run(t, func(t *testing.T, h *harness) {
+		m := h.member("a").limit(1)
+		h.produce(2, 1)
+		m.fetch("partition 2", "partition 2: offset 0 (attempt 1)")
+		for partition := range 2 {
+			h.leaveLastAttempt(partition)
+		}
+		h.produce(0, 1000)
+		m.fetch("partitions 0 1", "partition 0: offset 1 (attempt 1)")
+
+		// Each short job takes 100 ms, so 25 s have room for 250.
+		jobs := 0
+		clauses := "partition 0: accept offset 1"
+		for began := time.Now(); time.Since(began) < 25*time.Second; jobs++ {
+			got := m.poll(clauses)
+			if !strings.HasSuffix(got, "(attempt 1)") {
+				t.Fatalf("the busy member has got %q", got)
+			}
+			elapse(100 * time.Millisecond)
+			clauses = acceptAll(got)
+		}
+		if jobs < 190 {
+			t.Errorf("the member has done %d short jobs, want about four fifths of 250", jobs)
+		}
+
+		m.ack(clauses+"; partition 2: accept offset 0", noError)
+		elapse(time.Second)
+		m.fetch("forget partition 0", "partition 1: offset 0 (attempt 5)")
+	})
+}
+
+// Like franz-go, the member asks for its next records before it has finished those that it has.
+func TestMemberThatIsNeverIdleIsDrainedForALastAttempt(t *testing.T) {
+	run(t, func(t *testing.T, h *harness) {
+		m := h.member("a").limit(1)
+		h.produce(1, 1000)
+		held := []string{m.poll("partition 1")}
+		h.leaveLastAttempt(0)
+
+		for clauses, began := "partition 0", time.Now(); time.Since(began) < 2*time.Minute; clauses = samePartitions {
+			got := m.ask(m.fetchRequest(clauses))
+			if strings.Contains(got, "attempt 5") {
+				if len(held) > 0 {
+					t.Errorf("the last attempt has come while the member had %q", held)
+				}
+				return
+			}
+
+			if len(held) > 0 {
+				elapse(5 * time.Second)
+				m.ack(acceptAll(held[0]), noError)
+				held = held[1:]
+			}
+			if got != nothing {
+				held = append(held, got)
+			}
+		}
+		t.Error("the last attempt has not come")
+	})
+}
+
+func TestMemberThatForgetsTheInvitingPartitionGoesOn(t *testing.T) {
+	run(t, func(_ *testing.T, h *harness) {
+		h.leaveLastAttempt(0)
+		m := h.member("a")
+		m.fetch("partitions 0 1", "partition 0: offset 0 (attempt 5)")
+		h.produce(1, 1)
+		m.fetch("partition 0: accept offset 0; forget partition 0", "partition 1: offset 0 (attempt 1)")
+	})
+}
