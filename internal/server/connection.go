@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/server/sasl"
@@ -71,28 +72,29 @@ var (
 // connection is one client connection. Its fields belong to the goroutine that calls run, unless
 // noted otherwise.
 type connection struct {
-	server   *Server
-	nc       net.Conn // the socket, also with TLS
-	tls      *tlsConn // nil for plaintext
-	session  *request.Session
-	number   txn.Connection
-	ctx      context.Context // passed to handlers
-	stopping <-chan struct{}
-	in       *bufio.Reader
-	socket   io.Writer // used by one goroutine at a time
-	length   [wire.LengthSize]byte
-	head     [wire.PrefixSize]byte
-	prefix   wire.Prefix
-	out      []byte // reused for small responses
-	ticks    *atomic.Int64
-	group    *connections
-	pending  *pendingLogin // nil on a listener without TLS and SASL, except in the reserve
-	exceeds  error         // the limit for which it is in the reserve; set before run
-	sasl     saslSession
-	admitted bool         // counts for max.connections; guarded by group.mu
-	owner    metadata.ID  // see ownerID
-	meter    *quota.Meter // of the current request; nil until there are quotas
-	mutes    int          // how often a quota has delayed a request
+	server     *Server
+	nc         net.Conn // the socket, also with TLS
+	tls        *tlsConn // nil for plaintext
+	session    *request.Session
+	number     txn.Connection
+	ctx        context.Context // passed to handlers
+	stopping   <-chan struct{}
+	in         *bufio.Reader
+	socket     io.Writer // used by one goroutine at a time
+	length     [wire.LengthSize]byte
+	head       [wire.PrefixSize]byte
+	prefix     wire.Prefix
+	out        []byte // reused for small responses
+	ticks      *atomic.Int64
+	group      *connections
+	pending    *pendingLogin // nil on a listener without TLS and SASL, except in the reserve
+	exceeds    error         // the limit for which it is in the reserve; set under group.mu
+	reserveEnd *time.Timer   // closes it in the reserve
+	sasl       saslSession
+	holder     security.Principal // for whom it counts in max.connections, or empty; guarded by group.mu
+	owner      metadata.ID        // see ownerID
+	meter      *quota.Meter       // of the current request; nil until there are quotas
+	mutes      int                // how often a quota has delayed a request
 
 	// In-flight produce requests; see produce_writer.go. queue is nil until the first one.
 	queue          chan *produceCall

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/security"
 )
 
@@ -24,10 +25,10 @@ type connections struct {
 	mu        sync.Mutex
 	stopped   bool
 	open      map[*connection]struct{}
-	admitted  int // the open connections that have a principal
+	admitted  sharedlimit.Ledger[security.Principal] // the connections that count for max.connections
 	pending   pendingLogins
-	reserve   pendingLogins      // see reserveMax
-	byAddress map[netip.Addr]int // the open connections outside the reserve, by limitedAddress
+	reserve   pendingLogins              // see reserveMax
+	byAddress sharedlimit.Ledger[string] // the open connections outside the reserve, by limitedAddress
 	running   sync.WaitGroup
 	// sasl is closed by watchUsers.
 	sasl     chan struct{}
@@ -37,101 +38,125 @@ type connections struct {
 }
 
 func newConnections() *connections {
-	g := &connections{open: make(map[*connection]struct{}), byAddress: make(map[netip.Addr]int), sasl: make(chan struct{})}
+	g := &connections{open: make(map[*connection]struct{}), sasl: make(chan struct{})}
 	g.ticks.Store(1)
 	return g
 }
 
 // start runs c, or fails with errServerStopping or the limit that c exceeds. A connection that needs a
-// login is pending until admit. It may evict another pending one, as may one that enters the reserve.
+// login is pending until admit.
 func (g *connections) start(c *connection) error {
-	evicted, err := g.add(c, c.server.connectionLimits(c.limitedAddress()))
-	if c.exceeds != nil {
-		c.server.rejectConnection(c, c.exceeds)
-	} else if err == nil {
+	a := g.add(c, c.server.connectionLimits(c.limitedAddress()))
+	if a.exceeds == nil && a.err == nil {
 		c.server.Metrics.ConnsAccepted.Inc()
 	}
-	if evicted != nil {
-		evicted.cancel(errEvicted)
-		evicted.conn.abort(quiet(errEvicted)) // frees its file descriptor before the next Accept
-	}
-	return err
+	return a.finish(c)
 }
 
 // add is the part of start that needs the lock.
-func (g *connections) add(c *connection, limits connectionLimits) (evicted *pendingLogin, _ error) {
+func (g *connections) add(c *connection, limits connectionLimits) (a admission) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if g.stopped {
+		return admission{err: errServerStopping}
+	}
+
+	// Only the login shows whether the largest holder must give way, so it is worth trying if any
+	// principal could get a place.
+	claimant := c.session.Principal
+	if c.needsLogin() {
+		claimant = ""
+	}
+
 	address, delay := c.limitedAddress(), time.Duration(0)
 	switch {
-	case g.stopped:
-		return nil, errServerStopping
-	case g.admitted >= limits.total:
-		c.exceeds = errMaxConnections
+	case !g.hasPlace(claimant, limits.total):
+		g.reject(&a, claimant)
 	case !address.IsValid():
-	case g.byAddress[address] >= limits.perIP:
-		c.exceeds = errConnectionsPerIP
+	case g.byAddress.Held(address.String()) >= int64(limits.perIP):
+		a.exceeds = errConnectionsPerIP
 	default:
 		var ok bool
 		if delay, ok = c.server.throttling.limiter.Connect(address); !ok {
-			c.exceeds, limits.dynamic = errConnectionRate, true
+			a.exceeds = errConnectionRate
+			limits.dynamic = true
 		}
 	}
+
 	switch {
-	case c.exceeds != nil && (!limits.dynamic || !address.IsValid()):
-		return nil, c.exceeds
-	case c.exceeds != nil:
-		evicted = g.reserve.add(c.makePending(), address, reserveMax)
+	case a.exceeds != nil && (!limits.dynamic || !address.IsValid()):
+		a.err = a.exceeds
+		return a
+	case a.exceeds != nil:
+		c.exceeds = a.exceeds
+		a.evicted = g.reserve.add(c.makePending(), address, reserveMax)
 	case c.needsLogin():
-		evicted = g.pending.add(c.makePending(), address, c.server.Config.PendingLoginsMax)
-		g.byAddress[address]++
+		a.evicted = g.pending.add(c.makePending(), address, c.server.Config.PendingLoginsMax)
+		g.countAddress(c, 1)
 	default:
-		c.admitted, g.admitted = true, g.admitted+1
-		g.byAddress[address]++
+		g.takePlace(&a, c, claimant, limits.total)
+		g.countAddress(c, 1)
 	}
+
 	g.open[c] = struct{}{}
 	g.running.Go(func() {
 		c.runAfter(delay)
 		g.remove(c)
 	})
-	return evicted, nil
+	return a
 }
 
 // admit ends the pending login of c, unless it is in the reserve. It fails with errEvicted or
-// errMaxConnections.
-func (g *connections) admit(c *connection) error {
-	limit := c.server.connectionLimits(c.limitedAddress()).total
+// errMaxConnections. Above a dynamic limit, c enters the reserve instead.
+func (g *connections) admit(c *connection, principal security.Principal) error {
+	if c.exceeds != nil {
+		return nil
+	}
+
+	a := g.promote(c, principal, c.server.connectionLimits(c.limitedAddress()))
+	c.limitTimeInReserve()
+	return a.finish(c)
+}
+
+// promote is the part of admit that needs the lock.
+func (g *connections) promote(c *connection, principal security.Principal, limits connectionLimits) (a admission) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	switch {
-	case c.exceeds != nil:
-		return nil
 	case !g.pending.remove(c.pending):
-		return errEvicted
-	case g.admitted >= limit:
-		return errMaxConnections
+		a.err = errEvicted
+	case g.hasPlace(principal, limits.total):
+		g.takePlace(&a, c, principal, limits.total)
+	case limits.dynamic:
+		g.reject(&a, principal)
+		g.countAddress(c, -1)
+		c.exceeds = a.exceeds
+		a.evicted = g.reserve.add(c.pending, c.limitedAddress(), reserveMax)
+	default:
+		g.reject(&a, principal)
+		a.err = a.exceeds
 	}
-	c.admitted, g.admitted = true, g.admitted+1
-	return nil
+	return a
 }
 
 func (g *connections) remove(c *connection) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	delete(g.open, c)
-	switch {
-	case c.exceeds != nil:
+
+	if c.exceeds != nil {
 		g.reserve.remove(c.pending)
 		return
-	case c.admitted:
-		g.admitted--
-	default:
-		g.pending.remove(c.pending)
 	}
-	address := c.limitedAddress()
-	g.byAddress[address]--
-	if g.byAddress[address] == 0 {
-		delete(g.byAddress, address)
+	g.pending.remove(c.pending)
+	g.leavePlace(c)
+	g.countAddress(c, -1)
+}
+
+func (g *connections) countAddress(c *connection, n int64) {
+	if address := c.limitedAddress(); address.IsValid() {
+		g.byAddress.Add(address.String(), n)
 	}
 }
 

@@ -11,7 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
@@ -66,12 +68,91 @@ func (c *connection) limitedAddress() netip.Addr {
 	return c.session.Address.WithZone("")
 }
 
-// rejectConnection counts and logs a connection that exceeds a limit.
-func (s *Server) rejectConnection(c *connection, reason error) {
-	s.Metrics.ConnsRejected.Inc()
+// admission is what a connection's arrival or login leaves to do once connections.mu is released.
+type admission struct {
+	err     error // the reason to close the connection
+	exceeds error // the limit that rejects it or sends it to the reserve
+	// reached and busiest are set at max.connections. busiest is the address with the most connections.
+	reached sharedlimit.Event
+	busiest string
+
+	evicted   *pendingLogin // from the pending logins or the reserve
+	displaced *connection   // of the largest holder
+}
+
+// hasPlace reports whether a principal may have another connection under limit.
+//
+// At the limit, the largest holder gives way to a smaller one that has logged in. Above it nobody
+// does, because an operator who has lowered the limit wants no new connections.
+func (g *connections) hasPlace(claimant security.Principal, limit int) bool {
+	if total := g.admitted.Total(); total != int64(limit) {
+		return total < int64(limit)
+	}
+	_, must := g.admitted.MustGiveWay(claimant)
+	return must && claimant != security.Anonymous
+}
+
+// takePlace counts c for a principal that hasPlace. At the limit it displaces the largest holder's
+// newest connection, which is the least likely to be in use.
+func (g *connections) takePlace(a *admission, c *connection, claimant security.Principal, limit int) {
+	if g.admitted.Total() >= int64(limit) {
+		a.reached = g.admitted.Eviction(sharedlimit.Connections, claimant)
+		a.busiest, _ = g.byAddress.Largest()
+		for other := range g.open {
+			if string(other.holder) == a.reached.Holder && (a.displaced == nil || other.number > a.displaced.number) {
+				a.displaced = other
+			}
+		}
+		g.leavePlace(a.displaced)
+	}
+
+	c.holder = claimant
+	g.admitted.Add(claimant, 1)
+}
+
+// leavePlace undoes takePlace. It is idempotent.
+func (g *connections) leavePlace(c *connection) {
+	if c.holder != "" {
+		g.admitted.Add(c.holder, -1)
+		c.holder = ""
+	}
+}
+
+// reject notes that a principal has no place.
+func (g *connections) reject(a *admission, claimant security.Principal) {
+	a.exceeds = errMaxConnections
+	a.reached = g.admitted.Rejection(sharedlimit.Connections, claimant)
+	a.busiest, _ = g.byAddress.Largest()
+}
+
+// finish closes the connections that make room for c, logs a limit that c has reached, and returns
+// a.err.
+func (a admission) finish(c *connection) error {
+	// Closing at once frees the file descriptor before the next Accept.
+	if a.evicted != nil {
+		a.evicted.cancel(errEvicted)
+		a.evicted.conn.abort(quiet(errEvicted))
+	}
+	if a.displaced != nil {
+		a.displaced.abort(quiet(errMaxConnections))
+	}
+
+	s := c.server
+	if a.exceeds != nil {
+		s.Metrics.ConnsRejected.Inc()
+	}
+	if a.reached != (sharedlimit.Event{}) {
+		s.LogLimit(a.reached, "busiest_address", a.busiest, "remote", c.nc.RemoteAddr().String())
+	} else if a.exceeds != nil {
+		s.logAddressLimit(c, a.exceeds)
+	}
+	return a.err
+}
+
+// logAddressLimit logs a connection that exceeds a limit of its own address.
+func (s *Server) logAddressLimit(c *connection, reason error) {
 	if suppressed, ok := s.connLimitLog.AllowKey(s.Now(), reason); ok {
-		s.Log.Warn("connections rejected: "+reason.Error(), "max_connections", s.connectionLimits(netip.Addr{}).total,
-			"remote", c.nc.RemoteAddr().String(), "suppressed", suppressed)
+		s.Log.Warn("connections rejected: "+reason.Error(), "remote", c.nc.RemoteAddr().String(), "suppressed", suppressed)
 	}
 }
 
@@ -80,10 +161,19 @@ func (c *connection) runAfter(delay time.Duration) {
 	if delay > 0 {
 		wait(c.aborted, c.stopping, delay)
 	}
-	if c.exceeds != nil {
-		defer time.AfterFunc(reserveLifetime, func() { c.abort(quiet(c.exceeds)) }).Stop()
-	}
+
+	c.limitTimeInReserve()
 	c.run()
+	if c.reserveEnd != nil {
+		c.reserveEnd.Stop()
+	}
+}
+
+// limitTimeInReserve closes the connection after reserveLifetime if it has just entered the reserve.
+func (c *connection) limitTimeInReserve() {
+	if reason := c.exceeds; reason != nil {
+		c.reserveEnd = time.AfterFunc(reserveLifetime, func() { c.abort(quiet(reason)) })
+	}
 }
 
 // checkReserve returns the reason to close a connection in the reserve at the request whose head was

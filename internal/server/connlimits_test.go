@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/server"
+	"github.com/oncemq/oncemq/internal/server/sasl"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 )
@@ -155,5 +156,65 @@ func TestReserveNeedsLogin(t *testing.T) {
 		if !responds(c, "adminclient-1", &kmsg.IncrementalAlterConfigsRequest{}) {
 			t.Error("the limit cannot be changed after a login")
 		}
+	})
+}
+
+// wantRejectedLogin checks that a user's connection is closed during its login.
+func (s *saslServer) wantRejectedLogin(user string) {
+	s.t.Helper()
+	c := s.connect()
+	c.Handshake(sasl.Plain)
+	c.Send(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00" + user + "\x00right")})
+	c.WantClosed()
+}
+
+// A principal can have all connections, and loses the newest ones until another has as many.
+func TestPrincipalsShareTheConnections(t *testing.T) {
+	runSASL(t, server.Config{MaxConnections: 4}, func(_ *testing.T, s *saslServer) {
+		var alice []*kafkatest.Client
+		for range 4 {
+			alice = append(alice, s.logIn(as("alice")))
+		}
+		s.wantRejectedLogin("alice")
+		s.wantLog("request rejected", "largest_holder=User:alice held=4 total=4", "busiest_address=192.0.2.1")
+
+		first := s.logIn(as("bob"))
+		s.wantLog("gives way", "claimant=User:bob largest_holder=User:alice")
+		alice[3].WantClosed()
+		overHTTP := s.mustServe("bob", 2)
+		alice[2].WantClosed()
+
+		s.wantRejectedLogin("alice")
+		s.wantRejectedLogin("bob")
+		for _, c := range []*kafkatest.Client{alice[0], alice[1], first, overHTTP} {
+			c.WantOpen()
+		}
+
+		// A displaced connection has given up its place only once.
+		first.Close()
+		synctest.Wait()
+		s.logIn(as("bob")).WantOpen()
+		s.wantRejectedLogin("bob")
+	})
+}
+
+// The largest holder may be the operator, who must still be able to raise the limit.
+func TestLoginWithoutAPlaceEntersTheReserve(t *testing.T) {
+	runSASL(t, server.Config{}, func(t *testing.T, s *saslServer) {
+		s.Node.Apply(&metadata.AlterNodes{Change: metadata.Change{Set: metadata.Settings{"max.connections": "2"}}})
+		s.logIn(as("alice"))
+		s.logIn(as("alice"))
+
+		tool, app := s.logIn(as("alice")), s.logIn(as("alice"))
+		if !responds(tool, "oncemq", &kmsg.IncrementalAlterConfigsRequest{}) {
+			t.Error("the limit cannot be changed")
+		}
+		if responds(app, "app", &kmsg.ApiVersionsRequest{}) {
+			t.Error("an application is served above the limit")
+		}
+		if elapse(time.Minute); responds(tool, "oncemq", &kmsg.ApiVersionsRequest{}) {
+			t.Error("a connection stays open above the limit")
+		}
+		s.logIn(as("bob")).WantOpen()
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/audit"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -43,7 +44,7 @@ func (c *connection) login() error {
 	switch {
 	case err != nil:
 	case len(c.session.Listener.SASL) == 0:
-		err = c.admit()
+		err = c.admit(c.session.Principal)
 	default:
 		err = c.awaitHandshake(ctx)
 	}
@@ -54,13 +55,12 @@ func (c *connection) login() error {
 }
 
 // admit ends the pending login of an authenticated client.
-func (c *connection) admit() error {
+func (c *connection) admit(principal security.Principal) error {
 	if c.tls != nil {
 		c.tls.socket.admitted = true
 	}
-	err := c.group.admit(c)
+	err := c.group.admit(c, principal)
 	if err == errMaxConnections {
-		c.server.rejectConnection(c, err)
 		return quiet(err)
 	}
 	return err
@@ -165,7 +165,7 @@ type saslSession struct {
 // or 0 if it never expires.
 func (c *connection) beginSession(mechanism string, id sasl.Identity) (time.Duration, error) {
 	if !c.sasl.renewing {
-		if err := c.admit(); err != nil {
+		if err := c.admit(id.Principal); err != nil {
 			return 0, err
 		}
 		c.session.Principal = id.Principal

@@ -418,7 +418,7 @@ func TestMaxConnectionsCountsAuthenticatedClients(t *testing.T) {
 		late.Send(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00bob\x00right")})
 		late.WantClosed()
 		s.connect().WantClosed()
-		s.wantLog("max.connections reached")
+		s.wantLog("request rejected", "claimant=User:bob largest_holder=User:alice", "raise max.connections")
 		first.Close()
 		synctest.Wait()
 		s.logIn(as("bob")).WantOpen()

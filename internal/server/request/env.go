@@ -89,8 +89,10 @@ func (e *Env) LogStorageError(what string, topic *metadata.Topic, index int32, o
 	}
 }
 
-// LogLimit logs, rate-limited, that a limit which users share is reached.
-func (e *Env) LogLimit(reached sharedlimit.Event) { e.limitLog.Write(e.Log, e.Now(), reached) }
+// LogLimit logs, rate-limited, that a limit which users share is reached, with further attributes.
+func (e *Env) LogLimit(reached sharedlimit.Event, where ...any) {
+	e.limitLog.Write(e.Log, e.Now(), reached, where...)
+}
 
 // ErrorMessage returns the error message for a failure of the node, a partition or the coordinator
 // in a response with the given code; see errcode.Message. A cause that clients must not see is

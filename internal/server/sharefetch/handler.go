@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -22,7 +23,8 @@ type Handler struct {
 func New(env *request.Env) *Handler {
 	h := &Handler{Env: env}
 	h.sessions.members = env.Config.ShareMembers
-	h.sessions.init(env.Config.Settings.ShareSessions, env.Config.Memory.Requests(sessionsBytesMax), env.LogLimit)
+	report := func(reached sharedlimit.Event) { env.LogLimit(reached) }
+	h.sessions.init(env.Config.Settings.ShareSessions, env.Config.Memory.Requests(sessionsBytesMax), report)
 	return h
 }
 
