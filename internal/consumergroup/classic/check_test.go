@@ -46,8 +46,8 @@ func check(g *Groups) string {
 	if total := bytes + memberBytes + int64(g.Len())<<10; bytes != g.Bytes() || total != g.StateBytes() {
 		return fmt.Sprintf("%d and %d bytes, counted %d and %d", g.Bytes(), g.StateBytes(), bytes, total)
 	}
-	if spareBytes != g.spareBytes {
-		return fmt.Sprintf("%d spare bytes, counted %d", g.spareBytes, spareBytes)
+	if spareBytes != g.spare.Total() {
+		return fmt.Sprintf("%d spare bytes, counted %d", g.spare.Total(), spareBytes)
 	}
 	return ""
 }

@@ -77,7 +77,7 @@ func (g *Groups) CanImport(h Conversion) bool {
 	}
 	return len(h.Members) <= g.settings.MaxSize && slices.Contains(slices.Sorted(maps.Values(supported)), len(h.Members)) &&
 		size <= g.membersLimit(&Join{Group: h.Group, ProtocolType: h.ProtocolType}) &&
-		size+assignments <= g.recordLimit(h.Group, h.ProtocolType) && g.spareBytes+int64(spare) <= spareBytesMax
+		size+assignments <= g.recordLimit(h.Group, h.ProtocolType) && g.fitsSpare(h.Group, spare)
 }
 
 // Import creates a group and writes its record. If it has members, CanImport must hold, and a

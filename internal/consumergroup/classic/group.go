@@ -40,6 +40,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
@@ -77,9 +78,9 @@ type Groups struct {
 	settings Settings
 	newID    func() string
 
-	groups     map[string]*group // those with a record, members or pending members
-	pending    memberSet         // IDs issued with ErrMemberIDRequired and not yet used
-	spareBytes int64             // see spareBytesMax
+	groups  map[string]*group          // those with a record, members or pending members
+	pending memberSet                  // IDs issued with ErrMemberIDRequired and not yet used
+	spare   sharedlimit.Ledger[string] // by owner; see spareBytesMax
 }
 
 // group is one classic group. It implements store.Members.

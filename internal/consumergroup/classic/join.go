@@ -3,6 +3,7 @@ package classic
 import (
 	"bytes"
 
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
@@ -117,7 +118,7 @@ func (g *Groups) CheckJoin(j *Join) error {
 	case j.ProtocolType == "" || len(j.ProtocolType) > store.NameMax || len(j.Protocols) == 0 || len(j.Protocols) > protocolsMax,
 		g.CheckNotShare(j.Group) != nil:
 		return ErrInconsistentProtocol
-	case !g.MayGrow(j.Group):
+	case !g.MayGrow(j.Group, 0):
 		return store.ErrStateLimit
 	}
 	names := make(map[string]bool, len(j.Protocols))
@@ -153,7 +154,23 @@ func (g *Groups) hasSpareBytes(known *member, j *Join) bool {
 	if known != nil {
 		more -= known.spare
 	}
-	return more <= 0 || g.spareBytes+int64(more) <= spareBytesMax
+	return g.fitsSpare(j.Group, more)
+}
+
+// fitsSpare reports whether a group may have more spare bytes, and notes a rejection otherwise. A
+// small owner may exceed spareBytesMax by a small amount, because Java's consumer has two protocols
+// by default.
+func (g *Groups) fitsSpare(group string, more int) bool {
+	if more <= 0 || g.spare.Total()+int64(more) <= spareBytesMax {
+		return true
+	}
+
+	owner := g.Owner(group)
+	if more < spareBytesMax/sharedlimit.SmallDivisor && g.spare.MayExceed(owner, spareBytesMax) {
+		return true
+	}
+	g.NoteRejection(g.spare.Rejection(sharedlimit.GroupProtocols, owner))
+	return false
 }
 
 // supports reports whether the joining member has a protocol that all current members support.
@@ -183,7 +200,7 @@ func (g *Groups) NewMemberID(j *Join) string {
 // issueMemberID creates a pending member, which the group awaits for one session timeout.
 func (g *Groups) issueMemberID(now store.Time, gr *group, j *Join) string {
 	m := &member{group: gr, id: g.NewMemberID(j), footprint: footprint{size: len(j.Group) + len(j.ClientID)}}
-	g.Account(0, m.size)
+	g.Account(gr.name, 0, m.size)
 	m.session.Expired = func(now store.Time) { g.removePending(now, m) }
 	g.SetTimer(&m.session, now+store.Time(j.SessionTimeout))
 	g.pending.add(m)
@@ -198,7 +215,7 @@ func (g *Groups) issueMemberID(now store.Time, gr *group, j *Join) string {
 func (g *Groups) removePending(now store.Time, m *member) {
 	g.StopTimer(&m.session)
 	g.pending.remove(m)
-	g.Account(0, -m.size)
+	g.Account(m.group.name, 0, -m.size)
 	m.group.pending--
 	g.completeIfJoined(now, m.group)
 	g.dropUnused(m.group)

@@ -164,7 +164,7 @@ func TestSoftLimitRejectsOnlyNewState(t *testing.T) {
 	if err := commit("g", 0); err != nil {
 		t.Fatal(err)
 	}
-	g.Account(store.StateBytesMax/2-int(g.StateBytes()), 0)
+	g.Account("other", store.StateBytesMax/2-int(g.StateBytes()), 0)
 	for index := range int32(2) { // the second commit exceeds the soft limit
 		if err := commit("g", 2+index); err != nil != (index == 1) {
 			t.Errorf("partition %d: %v", 2+index, err)

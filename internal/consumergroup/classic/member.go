@@ -19,6 +19,7 @@ type member struct {
 	protocols            []Protocol
 	assignment           []byte
 	footprint
+	spareOwner string // for whom its spare bytes count
 
 	index   int // in its memberSet
 	session store.Timer
@@ -167,8 +168,11 @@ func (g *Groups) remove(m *member, err error) {
 // count adds (by = 1) or subtracts (by = -1) a member's size and protocols in the totals.
 func (g *Groups) count(m *member, by int) {
 	gr := m.group
-	g.Account(0, by*m.size)
-	g.spareBytes += int64(by * m.spare)
+	if by > 0 {
+		m.spareOwner = g.Owner(gr.name)
+	}
+	g.Account(gr.name, 0, by*m.size)
+	g.spare.Add(m.spareOwner, int64(by*m.spare))
 	gr.size += by * m.size
 	for _, p := range m.protocols {
 		gr.supported[p.Name] += by

@@ -100,7 +100,7 @@ func checkGroup(v *kmsg.GroupMetadataValue) error {
 func (g *Groups) reset(gr *group) {
 	g.setRecord(gr, nil)
 	gr.state, gr.since, gr.generation, gr.protocolType, gr.protocol = store.Empty, store.UnknownInstant(), 0, "", ""
-	g.Account(0, -gr.size)
+	g.Account(gr.name, 0, -gr.size)
 	gr.members, gr.leader, gr.size, gr.imported = memberSet{}, nil, 0, false
 	clear(gr.instances)
 	clear(gr.supported)
@@ -142,11 +142,11 @@ func (g *Groups) write(gr *group) {
 // setRecord stores the group's latest value in the log.
 func (g *Groups) setRecord(gr *group, value []byte) {
 	if gr.record != nil {
-		g.Account(-len(gr.name)-len(gr.record), 0)
+		g.Account(gr.name, -len(gr.name)-len(gr.record), 0)
 	}
 	gr.record = value
 	if value != nil {
-		g.Account(len(gr.name)+len(gr.record), 0)
+		g.Account(gr.name, len(gr.name)+len(gr.record), 0)
 	}
 }
 

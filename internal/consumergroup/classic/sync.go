@@ -38,7 +38,7 @@ func (g *Groups) Sync(now store.Time, s *Sync, respond func(Synced)) {
 		m.synced = true
 		g.renewSession(now, m)
 		respond(gr.synced(m))
-	case m == gr.leader && g.StateBytes() > store.StateBytesMax:
+	case m == gr.leader && !g.MayGrow(gr.name, 0):
 		respond(Synced{Err: store.ErrStateLimit})
 	case m == gr.leader && !g.assign(gr, s.Assignments):
 		respond(Synced{Err: store.ErrGroupFull})

@@ -191,7 +191,7 @@ func namesBytes(names []string) int {
 // account adds to the size of the group's records and to its other memory.
 func (gr *group) account(records, memory int) {
 	gr.size += records + memory
-	gr.owner.Account(records, memory)
+	gr.owner.Account(gr.name, records, memory)
 }
 
 // checkGrowth returns store.ErrGroupFull or store.ErrStateLimit if the group may not grow by more
@@ -200,7 +200,7 @@ func (gr *group) checkGrowth(more, record int) error {
 	switch {
 	case record+len(gr.name)+headerBytes > gr.owner.BatchLimit() || more > 0 && gr.size+more > groupBytesMax:
 		return errGroupBytes
-	case more > 0 && (gr.owner.StateBytes()+int64(more) > store.StateBytesMax || !gr.owner.MayGrow(gr.name)):
+	case more > 0 && !gr.owner.MayGrow(gr.name, more):
 		return store.ErrStateLimit
 	}
 	return nil

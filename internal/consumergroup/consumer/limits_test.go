@@ -145,7 +145,7 @@ func TestTooLargeAssignmentIsPostponed(t *testing.T) {
 		g.SetTopics(topics)
 		h := Heartbeat{Group: "g", Member: "a", Epoch: s.heartbeat(g, joining("a", "t")).Epoch, RebalanceTimeout: -1}
 		g.SetBatchLimit(c.batchLimit)
-		g.Account(0, c.used)
+		g.Account("other", 0, c.used)
 		g.SetTopics(topics.with("t", c.partitions))
 		s.now += 1000
 		a := s.heartbeat(g, h)

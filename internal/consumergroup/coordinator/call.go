@@ -11,6 +11,8 @@ import (
 // Caller describes the sender of a request. Closing either channel cancels the wait, but not the
 // request.
 type Caller struct {
+	// Principal becomes the owner of a group that the request makes grow; see store.Store.Owner.
+	Principal         string
 	Stopping, Aborted <-chan struct{}
 	// Taken, if not nil, is called once the request's memory is no longer needed. The response may
 	// take minutes longer during a rebalance.
@@ -52,7 +54,9 @@ func executeOn[A any](s *shard, caller Caller, needsReadIndex func(A) bool, hand
 // start queues a request, as coordination.Start does.
 func start[A any](s *shard, caller Caller, needsReadIndex func(A) bool, handle handler[A]) (coordination.Pending[A], error) {
 	return coordination.Start(s.Shard, caller.cancel(), needsReadIndex, func(now coordination.Time, respond func(A)) {
+		s.groups.SetCaller(caller.Principal)
 		handle(s.groups, store.Time(now), respond)
+		s.groups.SetCaller("")
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
@@ -83,6 +84,7 @@ type Coordinator struct {
 	// events is log behind summarizer, so that rebalances neither block a shard nor flood the log.
 	events     *slog.Logger
 	summarizer *loglimit.Summarizer
+	limitLog   sharedlimit.Log
 
 	workers chan struct{} // has an element for each step of a consumer.Task that is running
 }

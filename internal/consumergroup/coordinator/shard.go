@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/sharegroup"
@@ -72,12 +73,20 @@ func (s *shard) Unload(deposed bool) {
 // TakeRecords implements coordination.Machine.
 func (s *shard) TakeRecords() []coordination.Record {
 	s.holdEvents()
+	s.logRejections()
 	taken := s.groups.TakeRecords()
 	records := make([]coordination.Record, len(taken))
 	for i, r := range taken {
 		records[i] = coordination.Record(r)
 	}
 	return records
+}
+
+func (s *shard) logRejections() {
+	for _, r := range s.groups.TakeRejections() {
+		s.c.limitLog.Write(s.c.events, coordination.MonotonicNow(), r.Event,
+			"partition", s.Index(), "largest_group", loglimit.Text(r.LargestGroup))
+	}
 }
 
 // LiveRecords implements coordination.Machine.

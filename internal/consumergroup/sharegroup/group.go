@@ -69,7 +69,7 @@ func (gr *group) create() {
 func (gr *group) attach() {
 	gr.owner.groups[gr.name] = gr
 	gr.owner.store.Attach(gr.name, gr)
-	gr.owner.store.Account(recordBytes(gr.header()), 0)
+	gr.owner.store.Account(gr.name, recordBytes(gr.header()), 0)
 }
 
 // bumpEpoch raises and writes the group epoch.
@@ -96,7 +96,7 @@ func (gr *group) checkGrowth(m *member, p *profile) error {
 	switch {
 	case record+batchHeaderBytes > s.BatchLimit() || more > 0 && gr.size+more > groupBytesMax:
 		return fmt.Errorf("%w: its subscriptions are too large", store.ErrGroupFull)
-	case more > 0 && (s.StateBytes()+int64(more) > store.StateBytesMax || !s.MayGrow(gr.name)):
+	case more > 0 && !s.MayGrow(gr.name, more):
 		return store.ErrStateLimit
 	}
 	return nil
@@ -127,7 +127,7 @@ func (gr *group) put(p profile) *member {
 // is -1.
 func (gr *group) count(p *profile, sign int) {
 	record, memory := p.bytes(gr.name)
-	gr.owner.store.Account(sign*record, sign*memory)
+	gr.owner.store.Account(gr.name, sign*record, sign*memory)
 	gr.size += sign * (record + memory)
 
 	for _, topic := range p.topics {
@@ -195,7 +195,7 @@ func (gr *group) Restamp(store.Instant) {}
 func (gr *group) Drop() {
 	s := gr.owner.store
 	s.Write(store.Record{Key: headerKey(gr.name)})
-	s.Account(-recordBytes(gr.header()), 0)
+	s.Account(gr.name, -recordBytes(gr.header()), 0)
 	delete(gr.owner.groups, gr.name)
 	s.Detach(gr.name)
 }

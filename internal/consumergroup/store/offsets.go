@@ -92,10 +92,10 @@ func (s *Store) commitOffset(gr *group, p Partition, o timedOffset, counter int6
 func (s *Store) canStore(group string, c Commit) bool {
 	if gr := s.groups[group]; gr != nil {
 		if old, ok := gr.offsets[c.Topic][c.Index]; ok {
-			return len(c.Metadata) <= len(old.Metadata) || s.StateBytes() <= StateBytesMax
+			return len(c.Metadata) <= len(old.Metadata) || s.fits(group, StateBytesMax)
 		}
 	}
-	return s.StateBytes() <= softLimitBytes
+	return s.fits(group, softLimitBytes)
 }
 
 // mayCommit validates the committer's membership. An empty group also accepts commits from
@@ -129,12 +129,14 @@ func (s *Store) putOffset(gr *group, p Partition, o timedOffset) {
 		topic = map[int32]timedOffset{}
 		gr.offsets[p.Topic] = topic
 	}
+
+	more := offsetBytes(gr.name, p, o)
 	if old, ok := topic[p.Index]; ok {
-		s.bytes -= offsetBytes(gr.name, p, old)
+		more -= offsetBytes(gr.name, p, old)
 	} else {
 		gr.offsetCount++
 	}
-	s.bytes += offsetBytes(gr.name, p, o)
+	s.Account(gr.name, int(more), 0)
 	topic[p.Index] = o
 }
 
@@ -145,7 +147,7 @@ func (s *Store) removeOffset(gr *group, p Partition) bool {
 	if !ok {
 		return false
 	}
-	s.bytes -= offsetBytes(gr.name, p, old)
+	s.Account(gr.name, -int(offsetBytes(gr.name, p, old)), 0)
 	gr.offsetCount--
 	delete(topic, p.Index)
 	if len(topic) == 0 {

@@ -17,6 +17,7 @@ type transaction struct {
 	// It is not stored, and empty until the first commit after a replay.
 	id      string
 	offsets map[*pendingOffset]struct{}
+	group   string // of its first offset, for which its own memory counts
 }
 
 // pendingOffset is an offset that is committed if its transaction is.
@@ -76,7 +77,7 @@ func (s *Store) CommitPending(now Time, m Membership, t TxnCommit, offsets []Com
 		p := s.putPending(m.Group, txn.Open{Pair: t.Pair, Ref: t.Ref}, c, s.counter)
 
 		// With the transactional ID, the transaction's further commits need no join.
-		s.memberBytes += int64(len(t.TransactionalID) - len(p.owner.id))
+		s.Account(p.owner.group, 0, len(t.TransactionalID)-len(p.owner.id))
 		p.owner.id = t.TransactionalID
 
 		s.Write(p.record())
@@ -96,7 +97,7 @@ func (s *Store) canStorePending(group string, p Partition) bool {
 			return false
 		}
 	}
-	return s.StateBytes() <= limit
+	return s.fits(group, limit)
 }
 
 // IsOpen reports whether a marker's transaction has pending offsets.
@@ -215,9 +216,9 @@ func (s *Store) putPending(group string, open txn.Open, c Commit, counter int64)
 	// The lookup follows the removal, which closes a transaction that had no other offset.
 	t := s.transaction(open.ID, open.Number)
 	if t == nil {
-		t = &transaction{Open: open, offsets: map[*pendingOffset]struct{}{}}
+		t = &transaction{Open: open, group: group, offsets: map[*pendingOffset]struct{}{}}
 		s.transactions[open.ID] = append(s.transactions[open.ID], t)
-		s.memberBytes += transactionMemory
+		s.Account(group, 0, transactionMemory)
 	}
 
 	if gr.pending == nil {
@@ -231,20 +232,20 @@ func (s *Store) putPending(group string, open txn.Open, c Commit, counter int64)
 	gr.pending[c.Partition] = slices.Insert(gr.pending[c.Partition], i, p)
 
 	t.offsets[p] = struct{}{}
-	s.Account(p.recordBytes(), pendingMemory)
+	s.Account(group, p.recordBytes(), pendingMemory)
 	return p
 }
 
 // removePending removes a pending offset from memory, and its transaction with the last one.
 func (s *Store) removePending(p *pendingOffset) {
-	s.Account(-p.recordBytes(), -pendingMemory)
+	s.Account(p.group.name, -p.recordBytes(), -pendingMemory)
 	removeFrom(p.group.pending, p.Partition, p)
 
 	t := p.owner
 	delete(t.offsets, p)
 	if len(t.offsets) == 0 {
 		removeFrom(s.transactions, t.ID, t)
-		s.memberBytes -= int64(transactionMemory + len(t.id))
+		s.Account(t.group, 0, -transactionMemory-len(t.id))
 	}
 }
 

@@ -145,7 +145,7 @@ func (m *pendingModel) checkOutcome(s *Store, before map[slot]int64) {
 		s.EndTransaction(1, m.markers[open[i].Number-1])
 	}
 	check(false)
-	if s.memberBytes != 0 || s.HasTransactions() {
-		m.t.Errorf("after all markers: %d bytes of transactions, want none", s.memberBytes)
+	if memory := s.StateBytes() - s.Bytes() - groupBytes*int64(s.Len()); memory != 0 || s.HasTransactions() {
+		m.t.Errorf("after all markers: %d bytes of transactions, want none", memory)
 	}
 }

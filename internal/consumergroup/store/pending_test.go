@@ -155,10 +155,10 @@ func TestPendingOffsetLimits(t *testing.T) {
 	}
 	mustStore(t, s.Commit(1, nonMember("g"), slices.Concat(offsetsOf("t", 0, 5), offsetsOf("u", 0, 5))))
 	want("below the soft limit", 1, offsetsOf("t", 1, 7), nil)
-	s.Account(0, softLimitBytes)
+	s.Account("other", 0, softLimitBytes)
 	want("new partition above the soft limit", 1, offsetsOf("t", 2, 7), ErrStateLimit)
 	want("known partition above the soft limit", 1, offsetsOf("t", 0, 7), nil)
-	s.Account(0, StateBytesMax)
+	s.Account("other", 0, StateBytesMax)
 	want("above the limit", 2, offsetsOf("t", 0, 8), ErrStateLimit)
 	s.EndTransaction(1, commitOf(txnOf(1, 1)))
 	wantStable(t, s, "t/0=7 t/1=7 u/0=5")

@@ -12,6 +12,7 @@
 //	Expire                 remove offsets and empty groups that are past their retention
 //	TakeRecords            records that must be committed before earlier responses are sent
 //	TakeEvents             rebalances and timeouts, for the operator log
+//	TakeRejections         requests that a limit has stopped, for the same log
 //	LiveRecords            the current state as records, in chunks, for rewriting the log
 //
 // Invariants:
@@ -19,7 +20,7 @@
 //  1. A group exists while it has Members, offsets or pending offsets, and has the Members of at
 //     most one protocol.
 //  2. The log alone defines the state, and the last record of each key wins.
-//  3. Memory is limited: NameMax for a name, and StateBytesMax for all groups together.
+//  3. Memory is limited: NameMax for a name, and hardLimitBytes for all groups together.
 //  4. A pending offset is deleted only after the record that commits it or a later one, unless its
 //     transaction aborts, or its offset, group or topic is deleted.
 package store
@@ -28,6 +29,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -51,7 +53,7 @@ var (
 	ErrGroupNotFound     = errors.New("group not found")                            // 69
 	ErrGroupSubscribed   = errors.New("group is subscribed to the topic")           // 86
 	// 15 (retriable)
-	ErrStateLimit = errors.New("coordinator state is at its size limit")
+	ErrStateLimit = errors.New(sharedlimit.GroupState.Message())
 )
 
 // Settings are the broker's settings for committed offsets. Names and defaults are Kafka's.
@@ -82,11 +84,11 @@ type Store struct {
 	transactions map[batch.ProducerID][]*transaction
 	counter      int64 // at least that of every pending offset
 
-	timers      timers
-	records     []Record // for TakeRecords
-	events      []Event  // for TakeEvents
-	bytes       int64    // size of LiveRecords
-	memberBytes int64    // memory of all Members and transactions, beyond their records
+	timers  timers
+	records []Record // for TakeRecords
+	events  []Event  // for TakeEvents
+	bytes   int64    // size of LiveRecords
+	usage   usage
 }
 
 // group is one consumer group.
@@ -104,6 +106,7 @@ func New(settings Settings, wallClock func() Timestamp) *Store {
 	return &Store{
 		settings: settings, clock: clock{wall: wallClock}, batchLimit: RecordBytesMax,
 		groups: map[string]*group{}, transactions: map[batch.ProducerID][]*transaction{},
+		usage: usage{owners: map[string]string{}},
 	}
 }
 
@@ -119,6 +122,7 @@ func (s *Store) group(name string) *group {
 	if gr == nil {
 		gr = &group{name: name, members: noMembers{}}
 		s.groups[name] = gr
+		s.Account(name, 0, groupBytes)
 		if len(s.names) > 2*len(s.groups)+1000 {
 			s.sortNames() // prunes deleted names
 		}
@@ -129,8 +133,9 @@ func (s *Store) group(name string) *group {
 
 // dropUnused removes a group that has no Members, offsets or pending offsets.
 func (s *Store) dropUnused(gr *group) {
-	if gr.members == (noMembers{}) && len(gr.offsets) == 0 && len(gr.pending) == 0 {
+	if gr.members == (noMembers{}) && len(gr.offsets) == 0 && len(gr.pending) == 0 && s.groups[gr.name] == gr {
 		delete(s.groups, gr.name)
+		s.Account(gr.name, 0, -groupBytes)
 	}
 }
 
@@ -161,14 +166,6 @@ const (
 	NameMax = 16 << 10
 	// RecordBytesMax limits the batch with the largest record of a group.
 	RecordBytesMax = 32 << 20
-
-	// StateBytesMax limits the state of all groups on one partition of __consumer_offsets; above it
-	// nothing may grow until some state expires. Above softLimitBytes, about 700,000 offsets, new
-	// groups and offsets for new partitions are rejected, so that existing ones keep working.
-	StateBytesMax  = 128 << 20
-	softLimitBytes = StateBytesMax / 2
-	// groupBytes is the approximate size of an empty group.
-	groupBytes = 1 << 10
 )
 
 // SetBatchLimit lowers BatchLimit to the size of the largest batch that the log accepts, in bytes.
@@ -176,24 +173,6 @@ func (s *Store) SetBatchLimit(bytes int) { s.batchLimit = min(bytes, RecordBytes
 
 // BatchLimit returns the limit on a batch with one record, in bytes.
 func (s *Store) BatchLimit() int { return s.batchLimit }
-
-// Account adds to the size of the LiveRecords of all Members, and to the memory that they use
-// beyond that. Both are in bytes and may be negative.
-func (s *Store) Account(records, memory int) {
-	s.bytes += int64(records)
-	s.memberBytes += int64(memory)
-}
-
-// Bytes returns the approximate total size of LiveRecords.
-func (s *Store) Bytes() int64 { return s.bytes }
-
-// StateBytes returns the approximate size of all groups.
-func (s *Store) StateBytes() int64 { return s.bytes + s.memberBytes + groupBytes*int64(len(s.groups)) }
-
-// MayGrow reports whether the state limits allow a group to be created or to grow.
-func (s *Store) MayGrow(group string) bool {
-	return s.StateBytes() <= softLimitBytes || s.StateBytes() <= StateBytesMax && s.Has(group)
-}
 
 // excessNameBytesMax limits what a group ID longer than ordinaryNameBytes adds to one commit.
 const ordinaryNameBytes, excessNameBytesMax = 256, 4 << 20

@@ -32,9 +32,9 @@ func New(env *request.Env, coord *coordinator.Coordinator) *Handler {
 	return h
 }
 
-// callerOf returns the signals that end a wait for the coordinator.
+// callerOf returns a request's principal, and the signals that end its wait for the coordinator.
 func callerOf(c *request.Call) coordinator.Caller {
-	return coordinator.Caller{Stopping: c.Stopping, Aborted: c.Aborted}
+	return coordinator.Caller{Principal: string(c.Session.Principal), Stopping: c.Stopping, Aborted: c.Aborted}
 }
 
 // writerOf is callerOf for a request that changes offsets. If the copier sent it, those are offsets of
