@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/coordination"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -73,8 +74,8 @@ type Coordinator struct {
 	commits, aborts, timeouts             atomic.Int64
 	timeoutLines, fenceLines, markerLines loglimit.Limiter
 
-	evictions, rejections         atomic.Int64
-	evictionLines, rejectionLines loglimit.Limiter
+	evictions, rejections atomic.Int64
+	limitLog              sharedlimit.Log
 
 	mu       sync.Mutex
 	loadedIn map[int32]batch.Term // by partition, the highest term in which this process has loaded it

@@ -307,7 +307,7 @@ func TestMemoryLimitAndEvictionsNeedVersion4(t *testing.T) {
 		if got := c.a.txns.Stats(); got.IDs != 17 || got.Evictions != 4 || got.Rejections != 1 || got.Usage < 0.9 || got.Usage > 1 {
 			t.Errorf("Stats() = %+v, want a full partition after 4 evictions and 1 rejection", got)
 		}
-		if c.logs.Count("transaction coordinator is full") != 2 {
+		if c.logs.Count("shared limit reached") != 2 {
 			t.Errorf("want a warning for each; log:\n%s", c.logs.String())
 		}
 	})

@@ -115,7 +115,7 @@ func (c *Coordinator) write(ctx context.Context, id string, handle handler) txnr
 		case errors.Is(reply.Err, txnrules.ErrDiskFull):
 			return failure(coordination.ErrDiskFull)
 		case errors.Is(reply.Err, txn.ErrFull):
-			s.noteRejection(id)
+			c.rejections.Add(1)
 			return reply
 		default:
 			return reply

@@ -103,7 +103,7 @@ func (s *shard) TakeRecords() []coordination.Record {
 	// No marker may leave before its decision is committed, or the next coordinator could decide
 	// otherwise.
 	effects := s.rules.TakeEffects()
-	if len(effects.Markers) > 0 || len(effects.Decisions) > 0 || effects.Evictions > 0 {
+	if len(effects.Markers) > 0 || len(effects.Decisions) > 0 || len(effects.Reached) > 0 {
 		s.AfterCommit(func() { s.carryOut(effects) })
 	}
 	return records
@@ -116,8 +116,10 @@ func (s *shard) carryOut(effects txnrules.Effects) {
 	for _, d := range effects.Decisions {
 		s.c.count(d)
 	}
-	if effects.Evictions > 0 {
-		s.noteEvictions(effects.Evictions)
+
+	s.c.evictions.Add(int64(effects.Evictions))
+	for _, reached := range effects.Reached {
+		s.c.limitLog.Write(s.c.config.Log, coordination.MonotonicNow(), reached, "partition", s.Index())
 	}
 }
 
@@ -186,23 +188,6 @@ func (s *shard) noteFailure(d txnrules.Delivery, err error) {
 	s.c.config.Log.Warn("failed to write transaction marker; retrying",
 		"topic", name, "partition", d.Participant.Partition, "producer_id", int64(d.Marker.ProducerID),
 		"commit", d.Marker.Commit, "error", err, "suppressed", suppressed)
-}
-
-func (s *shard) noteEvictions(ids int) {
-	s.c.evictions.Add(int64(ids))
-	if suppressed, ok := s.c.evictionLines.Allow(coordination.MonotonicNow()); ok {
-		s.c.config.Log.Warn("transaction coordinator is full; evicting the oldest finished IDs",
-			"partition", s.Index(), "evicted", ids, "suppressed", suppressed)
-	}
-}
-
-// noteRejection notes a request that got txn.ErrFull. Any goroutine may call it.
-func (s *shard) noteRejection(id string) {
-	s.c.rejections.Add(1)
-	if suppressed, ok := s.c.rejectionLines.Allow(coordination.MonotonicNow()); ok {
-		s.c.config.Log.Warn("transaction coordinator is full and cannot evict; request rejected",
-			"partition", s.Index(), "transactional_id", id, "suppressed", suppressed)
-	}
 }
 
 // count notes a committed decision.

@@ -98,7 +98,7 @@ func (m *Machine) add(now Time, r *request, e *entry, req txn.Add) error {
 	}
 
 	// This check is the last, so that no ID is evicted for a request that fails another one.
-	if err := m.makeRoom(now, settings.bytesMax()-participantBytes*int64(len(added)), e); err != nil {
+	if err := m.makeRoom(now, settings.bytesMax()-participantBytes*int64(len(added)), e.owner, e); err != nil {
 		return err
 	}
 

@@ -51,4 +51,5 @@
 //  10. Every change to the stored state is in the next TakeRecords, so the next Machine knows
 //     whatever a Reply or a read has reported. A pause is not stored, and Resume reports its loss.
 //  11. Only finished IDs are evicted, and their pairs stay fenced until they would have expired.
+//  12. No request evicts an ID of a principal that holds less than its own, unless both are small.
 package txnrules

@@ -1,14 +1,19 @@
 package txnrules
 
 import (
+	"cmp"
+	"container/list"
 	"fmt"
 
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/security"
 )
 
 // A full Machine evicts the IDs that have been finished for the longest, which means that they have
 // neither a transaction nor missing markers. An application that uses each ID once, as Flink does,
-// would otherwise block all new IDs until its own expire.
+// would otherwise block all new IDs until its own expire. An eviction can fence a producer, so it
+// takes the IDs of the principal that holds the most, and a small holder needs none.
 //
 // A producer whose ID has expired goes on by sending its old pair to Init. That is not safe after an
 // eviction, which can come much sooner. The producer may be a zombie, and would fence its successor.
@@ -34,21 +39,21 @@ type evictionMark struct {
 
 func (k evictionMark) exists() bool { return k.at != 0 }
 
-// makeRoom evicts IDs other than keep until the state has at most limit bytes. It returns
-// txn.ErrFull if it cannot.
-func (m *Machine) makeRoom(now Time, limit int64, keep *entry) error {
-	next := m.finished.Front()
-	for m.stateBytes() > limit {
-		if next == nil || !m.env.Settings().Evict {
-			return txn.ErrFull
-		}
+// makeRoom evicts IDs other than keep until the state has at most limit bytes, or claimant may exceed
+// that. It returns txn.ErrFull if it cannot.
+func (m *Machine) makeRoom(now Time, limit int64, claimant security.Principal, keep *entry) error {
+	fits := func() bool {
+		return m.stateBytes() <= limit || m.held.MayExceed(claimant, m.env.Settings().NewIDBytesMax())
+	}
+	if fits() {
+		return nil
+	}
 
-		e := next.Value.(*entry)
-		next = next.Next()
-		if e == keep {
-			continue
-		}
-		if now < e.keptUntil() {
+	reached := m.held.Eviction(sharedlimit.TransactionState, claimant)
+	for !fits() {
+		e := m.victim(now, claimant, keep)
+		if e == nil {
+			m.effects.Reached = append(m.effects.Reached, m.held.Rejection(sharedlimit.TransactionState, claimant))
 			return txn.ErrFull
 		}
 
@@ -56,7 +61,39 @@ func (m *Machine) makeRoom(now Time, limit int64, keep *entry) error {
 		m.forget(e)
 		m.effects.Evictions++
 	}
+	m.effects.Reached = append(m.effects.Reached, reached)
 	return nil
+}
+
+// victim returns the ID to evict for claimant, or nil. That is the oldest ID of the largest owner
+// that can spare one, and never an ID of an owner that is smaller than claimant. All small owners
+// count as equal, so that among them the age decides.
+func (m *Machine) victim(now Time, claimant security.Principal, keep *entry) (victim *entry) {
+	settings := m.env.Settings()
+	if !settings.Evict {
+		return nil
+	}
+	size := func(owner security.Principal) int64 {
+		return max(m.held.Held(owner), settings.NewIDBytesMax()/sharedlimit.SmallDivisor)
+	}
+	order := func(a, b *entry) int {
+		return cmp.Or(cmp.Compare(size(b.holder), size(a.holder)), cmp.Compare(a.idleSince, b.idleSince), cmp.Compare(a.id, b.id))
+	}
+
+	for owner, queue := range m.finished {
+		first := queue.Front()
+		if first.Value == keep {
+			first = first.Next()
+		}
+		if first == nil || size(owner) < size(claimant) {
+			continue
+		}
+
+		if e := first.Value.(*entry); now >= e.keptUntil() && (victim == nil || order(e, victim) < 0) {
+			victim = e
+		}
+	}
+	return victim
 }
 
 func (e *entry) keptUntil() Time {
@@ -71,13 +108,29 @@ func (m *Machine) setMark(mark evictionMark) {
 	m.markChanged = true
 }
 
-// requeue makes e the last to be evicted, or takes it out of the queue if it is not finished.
+// requeue makes e the last of its owner's IDs to be evicted, or takes it out of the queue if it is
+// not finished.
 func (m *Machine) requeue(e *entry) {
-	if e.queued != nil {
-		m.finished.Remove(e.queued)
-		e.queued = nil
+	m.dequeue(e)
+	if !e.isFinished() {
+		return
 	}
-	if e.isFinished() {
-		e.queued = m.finished.PushBack(e)
+
+	if m.finished[e.holder] == nil {
+		m.finished[e.holder] = list.New()
+	}
+	e.queued = m.finished[e.holder].PushBack(e)
+}
+
+func (m *Machine) dequeue(e *entry) {
+	if e.queued == nil {
+		return
+	}
+
+	queue := m.finished[e.holder]
+	queue.Remove(e.queued)
+	e.queued = nil
+	if queue.Len() == 0 {
+		delete(m.finished, e.holder)
 	}
 }

@@ -1,11 +1,14 @@
 package txnrules
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/security"
 )
 
 // fill lowers the limit so that each new ID has to displace one, and lets the finished IDs become old
@@ -113,4 +116,62 @@ func TestEviction(t *testing.T) {
 			f.wantIDs(testID)
 		}},
 	})
+}
+
+// startMany initializes n new IDs of a principal, and returns the last one's pair.
+func (f *fixture) startMany(principal security.Principal, prefix string, n int) (last txn.Pair) {
+	f.t.Helper()
+	f.principal = principal
+	for i := range n {
+		last = f.as(fmt.Sprintf("%s%03d", prefix, i)).start()
+	}
+	return last
+}
+
+func (f *fixture) countIDs(prefix string) int {
+	return len(slices.DeleteFunc(f.m.IDs(), func(id string) bool { return !strings.HasPrefix(id, prefix) }))
+}
+
+// A principal that uses each ID once evicts its own, although those of others are older.
+func TestEvictionTakesTheIDsOfTheLargestHolder(t *testing.T) {
+	for _, reload := range []bool{false, true} {
+		f := newFixture(t)
+		idle := f.startMany("User:payments", "p", 10)
+		f.pass(1)
+		f.startMany("User:flink", "a", 40)
+		f.fill()
+		if reload {
+			f.reload()
+		}
+
+		f.startMany("User:flink", "b", 30)
+		f.startMany("User:payments", "q", 5)
+		if p, a := f.countIDs("p"), f.countIDs("a"); p != 10 || a > 5 {
+			t.Fatalf("%d idle IDs of payments and %d of flink are left, want 10 and at most 5", p, a)
+		}
+		f.as("p009").add(idle, pa).ok()
+
+		// The largest holder takes nothing from a smaller one when its own IDs are too young.
+		f.startMany("User:flink", "c", f.countIDs("a"))
+		f.as("d000").init(txn.NoPair).fails(txn.ErrFull)
+	}
+}
+
+// Open transactions cannot be evicted, and stop only their own principal.
+func TestSmallHolderExceedsAFullCoordinator(t *testing.T) {
+	f := newFixture(t)
+	f.principal = "User:greedy"
+	var last txn.Pair
+	for i := range 100 {
+		last = f.as(fmt.Sprint(i)).start()
+		f.add(last, pa).ok()
+	}
+	f.settings.Evict = true
+	f.settings.BytesMax = f.m.stateBytes()
+	f.add(last, pb).fails(txn.ErrFull)
+	f.as("more").init(txn.NoPair).fails(txn.ErrFull)
+
+	f.add(f.startMany("User:payments", "p", 2), pa, pb).ok()
+	f.startMany("User:payments", "q", 2)
+	f.as("r").init(txn.NoPair).fails(txn.ErrFull)
 }

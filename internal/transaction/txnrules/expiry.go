@@ -45,7 +45,6 @@ func (m *Machine) forget(e *entry) {
 	if e.last != nil {
 		delete(m.byNumber, e.last.number)
 	}
-	m.finished.Remove(e.queued)
 	m.remove(e.id)
 
 	// TakeRecords writes a tombstone for an entry that is no longer in the state.
@@ -54,7 +53,7 @@ func (m *Machine) forget(e *entry) {
 
 func (m *Machine) remove(id string) {
 	if e := m.entries[id]; e != nil {
-		m.bytes -= e.bytes
+		m.discount(e)
 		delete(m.entries, id)
 	}
 }

@@ -71,7 +71,7 @@ func (m *Machine) issue(
 
 	switch {
 	case e == nil:
-		if err := m.makeRoom(now, settings.NewIDBytesMax(), nil); err != nil {
+		if err := m.makeRoom(now, settings.NewIDBytesMax(), principal, nil); err != nil {
 			return reject(err)
 		}
 		e = &entry{id: req.TransactionalID, stored: stored{pair: txn.NoPair}}

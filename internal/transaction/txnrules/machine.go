@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/security"
@@ -74,7 +75,9 @@ type Machine struct {
 	entries  map[string]*entry
 	byNumber map[txn.Number]*entry // the ongoing and the last transaction of each ID
 	open     list.List             // of *ongoing, oldest first
-	finished list.List             // of *entry, in the order of eviction
+	// finished has the *entry of each owner's finished IDs, in the order of eviction. No list is empty.
+	finished map[security.Principal]*list.List
+	held     sharedlimit.Ledger[security.Principal] // each owner's records and memory, in bytes
 	mark     evictionMark
 	timers   timers
 	pause    pause
@@ -96,10 +99,11 @@ type entry struct {
 	id string
 	stored
 
-	bytes     int64         // as counted in Machine.bytes
-	dirty     bool          // in Machine.dirty
-	idleSince Time          // the last change; may be negative if that was read from the log
-	queued    *list.Element // in Machine.finished, or nil
+	bytes     int64              // as counted in Machine.bytes
+	holder    security.Principal // the owner for whom Machine.held and Machine.finished have it
+	dirty     bool               // in Machine.dirty
+	idleSince Time               // the last change; may be negative if that was read from the log
+	queued    *list.Element      // in Machine.finished, or nil
 	waiting   []*request
 	// connectionMin is the oldest connection that may begin, extend or end a transaction.
 	connectionMin txn.Connection
@@ -165,7 +169,12 @@ const (
 
 // New returns an empty Machine. Call Replay for each record of the log, and then FinishReplay.
 func New(env Env) *Machine {
-	return &Machine{env: env, entries: map[string]*entry{}, byNumber: map[txn.Number]*entry{}}
+	return &Machine{
+		env:      env,
+		entries:  map[string]*entry{},
+		byNumber: map[txn.Number]*entry{},
+		finished: map[security.Principal]*list.List{},
+	}
 }
 
 // lacksMarkers reports whether a participant of the last transaction may lack its marker.
@@ -183,8 +192,8 @@ func (m *Machine) change(now Time, e *entry) {
 		e.changed = m.env.WallClock()
 	}
 
-	m.requeue(e)
 	m.account(e)
+	m.requeue(e)
 	m.markDirty(e)
 }
 
@@ -195,16 +204,36 @@ func (m *Machine) markDirty(e *entry) {
 	}
 }
 
+// account counts the size of e for its owner.
 func (m *Machine) account(e *entry) {
 	bytes := e.recordBytes()
+	if e.bytes == 0 || e.holder != e.owner {
+		m.discount(e)
+		e.holder = e.owner
+		m.held.Add(e.holder, entryBytes)
+	}
+
 	m.bytes += bytes - e.bytes
+	m.held.Add(e.holder, bytes-e.bytes)
 	e.bytes = bytes
+}
+
+// discount undoes account and requeue.
+func (m *Machine) discount(e *entry) {
+	if e.bytes == 0 {
+		return
+	}
+
+	m.dequeue(e)
+	m.bytes -= e.bytes
+	m.held.Add(e.holder, -e.bytes-entryBytes)
+	e.bytes = 0
 }
 
 // Bytes returns the approximate total size of LiveRecords.
 func (m *Machine) Bytes() int64 { return m.bytes }
 
-func (m *Machine) stateBytes() int64 { return m.bytes + entryBytes*int64(len(m.entries)) }
+func (m *Machine) stateBytes() int64 { return m.held.Total() }
 
 // IDs returns all transactional IDs, sorted.
 func (m *Machine) IDs() []string { return slices.Sorted(maps.Keys(m.entries)) }
@@ -217,6 +246,8 @@ type Effects struct {
 	Decisions []Decision
 	// Evictions is the number of evicted IDs.
 	Evictions int
+	// Reached has an event for each request that has evicted IDs or got txn.ErrFull.
+	Reached []sharedlimit.Event
 }
 
 // Decision is the end of a transaction.

@@ -200,11 +200,11 @@ func TestLimits(t *testing.T) {
 			f.add(p, pa).ok()
 		}},
 		{"state", func(f *fixture, p txn.Pair) {
-			f.m.bytes += StateBytesMax / 2 // in place of 130,000 IDs
+			f.m.held.Add(f.principal, StateBytesMax/2) // in place of 130,000 IDs
 			f.add(p, pa).ok()
 			f.id = "other"
 			f.init(txn.NoPair).fails(txn.ErrFull)
-			f.m.bytes += StateBytesMax / 2
+			f.m.held.Add(f.principal, StateBytesMax/2)
 			f.id = testID
 			f.add(p, pa).ok()
 			f.add(p, pb).fails(txn.ErrFull)
