@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
+	"github.com/oncemq/oncemq/internal/cluster/producerlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -68,7 +69,7 @@ func (c *handoverCluster) fillBelowMark(id int32) { c.disks[id-1].Fill(c.T, 200<
 func (c *handoverCluster) fillBelowFloor(id int32) { c.disks[id-1].Fill(c.T, 56<<10) }
 
 func (c *handoverCluster) reachProducerLimit(id int32) {
-	c.Node(id).Parts().Producers.CountProducers(c.Node(id).Config.Settings.ProducersPerNode)
+	producerlimit.TopicCounter{Counter: c.Node(id).Parts().Producers, Topic: "other"}.CountProducers(c.Node(id).Config.Settings.ProducersPerNode)
 }
 
 // failReads makes the partition's reads fail with an error that does not mean corruption.

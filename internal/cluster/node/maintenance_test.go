@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -94,6 +95,40 @@ func testProducerLimit(t *testing.T, n *nodetest.Node, topics []*metadata.Topic,
 	if a := nodetest.Produce(t, n, topics[0], next+batch.ProducerID(n.Config.Settings.ProducersPerNode), 0); a.Err != nil {
 		t.Fatalf("new producer after the minimum eviction age: %v", a.Err)
 	}
+}
+
+// A topic that has taken all producers of a node leaves another one a sixteenth more.
+func TestFullNodeAdmitsTheProducersOfASmallTopic(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 32
+		c := nodetest.NewCluster(t, 1)
+		c.CollectLogs()
+		c.Configure = func(cfg *node.Config) { cfg.Settings.ProducersPerNode = limit }
+		c.StartAll()
+		defer c.StopAll()
+
+		n := c.Node(1)
+		next := nodetest.ProducerID(t, n)
+		for _, step := range []struct {
+			topic    string
+			admitted int
+		}{{"greedy", limit}, {"payments", 2}, {"late", 0}} {
+			topic := nodetest.Create(t, n, step.topic, 1)
+			for i := range step.admitted + 1 {
+				next++
+				a := nodetest.Produce(t, n, topic, next, 0)
+				if errors.Is(a.Err, partition.ErrTooManyProducers) != (i == step.admitted) {
+					t.Fatalf("producer %d of %s: error = %v, want %d admitted", i, step.topic, a.Err, step.admitted)
+				}
+			}
+		}
+
+		synctest.Wait()
+		if c.Log(1).Count("largest_holder=greedy held=32") != 1 {
+			t.Errorf("want one line with the largest holder; log:\n%s", c.Log(1).String())
+		}
+	})
 }
 
 func TestExpiryAndRetentionRunWhileIdle(t *testing.T) {

@@ -22,7 +22,7 @@ import (
 // what that needs.
 type partitionHost struct {
 	*groupHost
-	*producerlimit.Counter
+	producerlimit.TopicCounter
 	spaceHost
 	metadataHost
 	clockHost
@@ -41,7 +41,12 @@ func (n *Node) newPartitionHost(slot localreplicas.Slot, group *groupHost, event
 	id := slot.ID()
 	return &partitionHost{
 		groupHost: group,
-		Counter:   &n.producers,
+		TopicCounter: producerlimit.TopicCounter{
+			Counter: &n.producers,
+			Topic:   slot.Topic().Name,
+			Log:     events,
+			Now:     n.env.Clock.Now,
+		},
 		spaceHost: spaceHost{space: n.space},
 		metadataHost: metadataHost{
 			slot:      slot,

@@ -39,7 +39,7 @@ func TestOfflinePartitionIsNoEvictionCandidate(t *testing.T) {
 		Partitions: func() []*fakePartition { return []*fakePartition{ready, offline} },
 		Scan:       func() { scans++ },
 	}
-	e.Counter.CountProducers(100)
+	TopicCounter{Counter: e.Counter}.CountProducers(100)
 
 	for range 2 {
 		e.Step(time.Time{}, time.Minute)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -81,8 +82,8 @@ func (sm *stateMachine) admitProducer(now time.Time) error {
 
 	if !sm.host.ReserveProducer() {
 		err := fmt.Errorf("%w: node is at producer.id.max.per.node; new producers are accepted once the least "+
-			"recently used have been idle for %v (producer.id.eviction.min.age.ms)",
-			ErrTooManyProducers, sm.settings.ProducerEvictionMinAge)
+			"recently used have been idle for %v (producer.id.eviction.min.age.ms); %s",
+			ErrTooManyProducers, sm.settings.ProducerEvictionMinAge, sharedlimit.Producers.Remedy)
 		return &localError{error: err, condition: raftgroup.ProducerLimit}
 	}
 	sm.counted++
