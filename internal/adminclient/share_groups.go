@@ -180,6 +180,17 @@ func (g *Group) setSharePartitions(withState []GroupPartition) {
 // partitions. The coordinator accepts that only while the group has no members, and otherwise the
 // error is ErrMemberJoined.
 func (c *Client) alterStartOffsets(ctx context.Context, group string, list []ResetPartition) Results[TopicPartition, struct{}] {
+	return c.putStartOffsets(ctx, group, list, func(*kmsg.AlterShareGroupOffsetsRequest) {})
+}
+
+// InitStartOffsets gives a share group start offsets only in the partitions where it has none. The
+// group may have members. The cluster must have version 5, or existing offsets are replaced.
+func (c *Client) InitStartOffsets(ctx context.Context, group string, list []ResetPartition) Results[TopicPartition, struct{}] {
+	return c.putStartOffsets(ctx, group, list, wire.KeepOffsets)
+}
+
+// putStartOffsets sends AlterShareGroupOffsets requests, which extend may add to.
+func (c *Client) putStartOffsets(ctx context.Context, group string, list []ResetPartition, extend func(*kmsg.AlterShareGroupOffsetsRequest)) Results[TopicPartition, struct{}] {
 	partitions := make([]TopicPartition, len(list))
 	targets := make(map[TopicPartition]int64, len(list))
 	for i, p := range list {
@@ -189,6 +200,7 @@ func (c *Client) alterStartOffsets(ctx context.Context, group string, list []Res
 
 	return c.AskInCommitPages(ctx, group, partitions, func(ctx context.Context, page []TopicPartition) (Results[TopicPartition, struct{}], error) {
 		req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: group}
+		extend(req)
 		for _, t := range ByTopic(page) {
 			topic := kmsg.AlterShareGroupOffsetsRequestTopic{Topic: t.Topic}
 			for _, partition := range t.Partitions {

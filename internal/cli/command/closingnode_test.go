@@ -34,6 +34,8 @@ var clientCommandLines = []string{
 	"consume keyed -e --share-group w",
 	"group alter w --config share.auto.offset.reset=earliest",
 	"group config w",
+	"group create w --share --topic keyed",
+	"group retry w --all",
 	"group list",
 	"group describe g",
 	"group reset g --topic keyed --to beginning --execute",

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/adminclient/queue"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
@@ -47,6 +48,8 @@ func rightsOf(path string) rights {
 		return rights{group: "--operation describe_configs"}
 	case "group alter":
 		return rights{topic: "--operation write", group: "--operation alter_configs"}
+	case "group create", "group retry": // a queue.DeniedError names the right
+		return rights{}
 	case "transaction list", "transaction describe":
 		return rights{transactionalID: "--operation describe"}
 	case "transaction enable", "transaction disable":
@@ -100,6 +103,10 @@ func withDenialAdvice(cmd *cobra.Command, err error) error {
 
 // missingACL returns the flags of `oncemq acl allow` that end a denial.
 func missingACL(cmd *cobra.Command, path string, err error) (operations string, resources []string) {
+	if exact, ok := errors.AsType[*queue.DeniedError](err); ok {
+		return "--operation " + exact.Operation, []string{"--" + exact.Resource, exact.Name}
+	}
+
 	needs := rightsOf(path)
 	denied := func(code *kerr.Error, kind string) (flags []string) {
 		names := adminclient.DeniedNames(err, code)

@@ -38,7 +38,7 @@ var mixedCommandLines = []string{
 
 // deniedResources are all that the user is denied on those lines and on clientCommandLines.
 var deniedResources = map[string][]string{
-	"--topic":            {"t", "keyed", "conflicting", "spare", "mirrored"},
+	"--topic":            {"t", "keyed", "conflicting", "spare", "mirrored", "dlq.w", "retry.w"},
 	"--topic-prefix":     {"oncemq-bench", "oncemq-verify"},
 	"--group":            {"g", "w", "oncemq-mirror"},
 	"--transactional-id": {"open"},

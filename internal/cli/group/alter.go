@@ -42,24 +42,24 @@ members. If one change is invalid, nothing is changed. "oncemq group config" sho
                                       (the default), earliest, or by_duration:PT1H for an hour ago.
   share.record.lock.duration.ms       How long a member has to acknowledge a record.
   share.delivery.count.limit          How often a record is delivered before it has failed.
+  share.retry.backoff.ms              The delay before the second attempt. It doubles for each later
+                                      one, up to share.retry.backoff.max.ms.
+  share.fetch.max.records             How many records a member gets in one response.
   errors.deadletterqueue.topic.name   The topic for the dead letters of rejected and failed records,
                                       which are otherwise dropped. By default its name must begin
-                                      with "dlq.". Create it as the example shows.
+                                      with "dlq.". "oncemq group create" sets one up.
   errors.deadletterqueue.copy.record.enable
                                       With true, a dead letter has its record's key and value.
-                                      Otherwise it only names the record.
+                                      Otherwise it only names the record, which cannot be retried.
 
 Removing the dead-letter topic drops the records that await their dead letters. If there are any, the
 command warns, and if stdin is a terminal, it asks for confirmation unless --yes is given. The count
 includes only the topics that you may describe.
 
 ` + cmdutil.ClientHelp,
-		Example: `  # before the first worker starts: read the old records too, and keep a copy of each that fails
-  oncemq topic create dlq.payments --config errors.deadletterqueue.group.enable=true \
-    --idempotency-keys --config dedup.header=dead-letter-id
-  oncemq group alter workers --config share.auto.offset.reset=earliest \
-    --config errors.deadletterqueue.topic.name=dlq.payments \
-    --config errors.deadletterqueue.copy.record.enable=true
+		Example: `  # slow work: one record at a time, and a minute for each
+  oncemq group alter workers --config share.fetch.max.records=1 \
+    --config share.record.lock.duration.ms=60000
   # revert a setting
   oncemq group alter workers --delete-config share.auto.offset.reset`,
 		Args:              cmdutil.ExactlyOne("group"),
@@ -110,7 +110,7 @@ func (o alteredGroup) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 			env.Reporter().Printf("warning: %s", problem)
 		}
 		if o.omitsCopies(ctx, c) {
-			env.Reporter().Printf("note: the dead letters only name their records, and have no key or value; for a copy, add --config %s=true", copyRecordSetting)
+			env.Reporter().Printf("note: the dead letters only name their records, and have no key or value; for a copy, add --config %s=true", settings.DeadLetterCopySetting)
 		}
 	}
 	if _, set := o.Set[startOfShareGroup]; set {

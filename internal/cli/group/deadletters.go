@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/adminclient/queue"
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
@@ -17,26 +18,21 @@ import (
 
 // This file holds the warnings about a share group's dead letters.
 
-const (
-	copyRecordSetting = "errors.deadletterqueue.copy.record.enable"
-	prefixSetting     = settings.DeadLetterTopicSetting + ".prefix"
-
-	// deadLetterTopicFlags make a topic take dead letters, and store each of them once.
-	deadLetterTopicFlags = "--config " + settings.DeadLetterQueueSetting + "=true --idempotency-keys --config dedup.header=dead-letter-id"
-)
+// deadLetterTopicFlags make a topic take dead letters, and store each of them once.
+const deadLetterTopicFlags = "--config " + settings.DeadLetterQueueSetting + "=true --idempotency-keys --config dedup.header=dead-letter-id"
 
 // deadLetterProblems returns why a topic would not take a group's dead letters, by the rules of
 // package deadletter. Nothing else shows that before records fail. It skips the checks whose requests
 // fail.
 func deadLetterProblems(ctx context.Context, c *cmdutil.Connection, group, topic string) (problems []string) {
 	// No topic setting can fix a wrong name.
-	switch prefix, known := deadLetterPrefix(ctx, c); {
+	switch prefix, known := queue.DeadLetterPrefix(ctx, c.Client); {
 	case strings.HasPrefix(topic, prefix):
 	case known:
 		return []string{fmt.Sprintf("topic %s cannot take dead letters, because its name does not begin with %q (%s); "+
-			"give the group a topic such as %[2]s%[1]s", topic, prefix, prefixSetting)}
+			"give the group a topic such as %[2]s%[1]s", topic, prefix, queue.PrefixSetting)}
 	default:
-		problems = append(problems, fmt.Sprintf("the name of a dead-letter topic must begin with %q, unless the brokers have another %s", prefix, prefixSetting))
+		problems = append(problems, fmt.Sprintf("the name of a dead-letter topic must begin with %q, unless the brokers have another %s", prefix, queue.PrefixSetting))
 	}
 
 	names := []string{topic}
@@ -78,25 +74,6 @@ func deadLetterSettingProblems(topic string, configs map[string]string) (problem
 	return problems
 }
 
-// deadLetterPrefix returns how the name of a dead-letter topic must begin, or the default if a
-// broker's settings cannot be read.
-func deadLetterPrefix(ctx context.Context, c *cmdutil.Connection) (prefix string, known bool) {
-	ctx, cancel := context.WithTimeout(ctx, cmdutil.OptionalTimeout)
-	defer cancel()
-
-	if brokers, _ := c.Admin.ListBrokers(ctx); len(brokers) > 0 {
-		described, _ := c.Admin.DescribeBrokerConfigs(ctx, brokers[0].NodeID)
-		for _, broker := range described {
-			for _, config := range broker.Configs {
-				if config.Key == prefixSetting {
-					return config.MaybeValue(), true
-				}
-			}
-		}
-	}
-	return settings.Defaults().DeadLetterPrefix, false
-}
-
 // readsTopic reports whether a group is known to have offsets or an assignment in a topic.
 func readsTopic(ctx context.Context, c *cmdutil.Connection, group, topic string) bool {
 	ctx, cancel := context.WithTimeout(ctx, cmdutil.OptionalTimeout)
@@ -109,17 +86,17 @@ func readsTopic(ctx context.Context, c *cmdutil.Connection, group, topic string)
 // omitsCopies reports whether dead letters will lack their records' keys and values, although the
 // command line does not ask for that.
 func (o alteredGroup) omitsCopies(ctx context.Context, c *cmdutil.Connection) bool {
-	if _, chosen := o.Set[copyRecordSetting]; chosen {
+	if _, chosen := o.Set[settings.DeadLetterCopySetting]; chosen {
 		return false
 	}
-	if slices.Contains(o.Reset, copyRecordSetting) {
+	if slices.Contains(o.Reset, settings.DeadLetterCopySetting) {
 		return true
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, cmdutil.OptionalTimeout)
 	defer cancel()
 	configs, _ := c.GroupConfigs(ctx, o.Group)
-	return strings.EqualFold(adminclient.GroupConfigValue(configs, copyRecordSetting), "false")
+	return strings.EqualFold(adminclient.GroupConfigValue(configs, settings.DeadLetterCopySetting), "false")
 }
 
 // confirmDroppedRecords warns and asks if the change removes the dead-letter topic while records

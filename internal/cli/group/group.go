@@ -29,12 +29,14 @@ partition, so when a member stops, another resumes from there. "oncemq consume T
 joins one.
 
 A share group reads a topic as a queue. Each record is locked to one member until that member accepts,
-releases or rejects it. "oncemq consume TOPIC --share-group GROUP" joins one.
+releases or rejects it. "oncemq group create" sets one up so that no record is lost, and
+"oncemq consume TOPIC --share-group GROUP" joins one.
 
 A killed consumer remains a member until its session times out, after 45 s with most clients.`,
 	}
 	return cmdutil.WithSubcommands(cmd, listCommand(), withGroupFlag(describeCommand()), withGroupFlag(resetCommand()),
-		withGroupFlag(deleteCommand()), withGroupFlag(configCommand()), withGroupFlag(alterCommand()))
+		withGroupFlag(deleteCommand()), withGroupFlag(configCommand()), withGroupFlag(alterCommand()),
+		withGroupFlag(createCommand()), retryCommand())
 }
 
 // withGroupFlag lets --group stand for the arguments of cmd, as in Kafka's tools.

@@ -1,0 +1,393 @@
+package queue
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/settings"
+)
+
+// groupConfigs make ten attempts within about 20 minutes. The dead-letter topic is added to them.
+var groupConfigs = map[string]string{
+	resetSetting:                    "earliest",
+	"share.isolation.level":         "read_committed",
+	"share.delivery.count.limit":    "10",
+	settings.ShareBackoffSetting:    "5000",
+	settings.ShareBackoffMaxSetting: "300000",
+	settings.DeadLetterCopySetting:  "true",
+}
+
+const (
+	resetSetting     = "share.auto.offset.reset"
+	minInSyncSetting = "min.insync.replicas"
+)
+
+var topicName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,249}$`)
+
+var errOldCluster = errorOf(kerr.UnsupportedVersion,
+	"a queue needs OnceMQ with cluster version 5: upgrade all nodes, then run `oncemq cluster finalize`")
+
+// Created is what the creation of a queue has done.
+type Created struct {
+	Group string `json:"group"`
+	// Subscribe has the topics to which the workers must subscribe. The last is the retry topic.
+	Subscribe []string `json:"subscribe"`
+	// DeadLetterTopic is empty if the group has been set to have none.
+	DeadLetterTopic string   `json:"dead_letter_topic"`
+	Created         bool     `json:"created"`        // false if the group existed already
+	CreatedTopics   []string `json:"created_topics"` // the topics that did not exist
+	// Set has the settings that the group has been given, by name.
+	Set map[string]string `json:"set"`
+	// Kept has the values of the settings that were left different from the requested ones, by name.
+	Kept map[string]string `json:"kept"`
+	// NewPositions is the number of partitions in which the group had no start offset.
+	NewPositions int `json:"new_positions"`
+}
+
+// Changed reports whether the cluster was changed.
+func (c *Created) Changed() bool { return len(c.CreatedTopics)+len(c.Set)+c.NewPositions > 0 }
+
+// plan is what Create has found, and is going to do.
+type plan struct {
+	group   group
+	sources []kadm.TopicDetail
+	// The queue's topics get the highest replication factor and min.insync.replicas of the sources.
+	replicas  int
+	minInSync map[string]string
+
+	// repeat means that an earlier run has given the group its settings.
+	repeat      bool
+	set, kept   map[string]string
+	deadLetters string
+
+	hasDeadLetters, hasRetries bool
+}
+
+// Create makes the group a queue for some topics. configs replace or add to its default settings.
+// Whatever can be checked is checked before the first change. After an error the result has the
+// changes so far, and another call finishes the work.
+func (q *Queue) Create(ctx context.Context, topics []string, configs map[string]string) (Created, error) {
+	retries := RetryTopic(q.Group)
+	topics = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(topics))), func(t string) bool { return t == retries })
+	done := Created{
+		Group:         q.Group,
+		Subscribe:     append(slices.Clone(topics), retries),
+		CreatedTopics: []string{},
+		Set:           map[string]string{},
+		Kept:          map[string]string{},
+	}
+
+	p, err := q.plan(ctx, topics, configs)
+	if err != nil {
+		return done, err
+	}
+	done.DeadLetterTopic = p.deadLetters
+	done.Kept = p.kept
+
+	// A running group fails records as soon as it has the settings, so their topic comes first.
+	if p.deadLetters != "" && !p.hasDeadLetters {
+		if err := q.addTopic(ctx, p, p.deadLetters, deadLetterConfigs, &done); err != nil {
+			return done, err
+		}
+	}
+
+	if len(p.set) > 0 {
+		if err := q.alterGroup(ctx, p.set, false); err != nil {
+			return done, err
+		}
+		done.Set = p.set
+	}
+
+	// The retry topic follows the settings, and so tells a later run that they have been made.
+	if !p.hasRetries {
+		if err := q.addTopic(ctx, p, retries, merge(retryKeyConfigs, retryConfigs), &done); err != nil {
+			return done, err
+		}
+	}
+
+	defaults := settings.Defaults()
+	reset := defaults.ForShareGroup(merge(p.group.own, p.set)).Share.Reset
+	done.NewPositions, err = q.storePositions(ctx, p.sources, reset)
+	done.Created = !p.group.exists && done.NewPositions > 0
+
+	q.warnUnlessSubscribed(p.group)
+	return done, err
+}
+
+func (q *Queue) plan(ctx context.Context, topics []string, configs map[string]string) (p *plan, err error) {
+	retries := RetryTopic(q.Group)
+	switch {
+	case q.Group == "" || !topicName.MatchString(retries):
+		return nil, errorOf(ErrInvalid, "the name becomes part of topic names, so it must have 1 to 243 ASCII letters, digits, dots, underscores and hyphens")
+	case len(topics) == 0:
+		return nil, errorOf(ErrInvalid, "the group needs a topic other than %s", retries)
+	}
+
+	p = new(plan)
+	if p.group, err = q.describeGroup(ctx); err != nil {
+		return nil, err
+	}
+	if _, known := p.group.effective[settings.ShareBackoffSetting]; !known {
+		return nil, errOldCluster
+	}
+	if err := q.planSources(ctx, p, topics); err != nil {
+		return nil, err
+	}
+
+	if _, p.hasRetries, err = q.findTopic(ctx, retries); err != nil {
+		return nil, err
+	}
+	if p.hasRetries {
+		if _, err := q.checkRetryTopic(ctx); err != nil {
+			return nil, err
+		}
+	}
+
+	prefix, prefixKnown := DeadLetterPrefix(ctx, q.Client)
+	p.planSettings(merge(groupConfigs, map[string]string{settings.DeadLetterTopicSetting: deadLetterName(prefix, q.Group)}, configs))
+	if err := q.planDeadLetters(ctx, p, topics, prefix, prefixKnown); err != nil {
+		return nil, err
+	}
+
+	// Even a run that sets nothing validates a setting of cluster version 5. An older coordinator
+	// would replace the positions that storePositions is to keep.
+	probe := map[string]string{settings.ShareBackoffSetting: p.group.effective[settings.ShareBackoffSetting]}
+	return p, q.alterGroup(ctx, merge(probe, p.set), true)
+}
+
+func deadLetterName(prefix, group string) string {
+	if name := "dlq." + group; strings.HasPrefix(name, prefix) {
+		return name
+	}
+	return prefix + group
+}
+
+func (q *Queue) planSources(ctx context.Context, p *plan, topics []string) error {
+	for _, name := range topics {
+		if !topicName.MatchString(name) {
+			return errorOf(ErrInvalid, "invalid topic name %.250q", name)
+		}
+		topic, exists, err := q.findTopic(ctx, name)
+		if err != nil {
+			return err
+		}
+		if !exists {
+			return errorOf(kerr.UnknownTopicOrPartition, "topic %s does not exist; create it first with `oncemq topic create %[1]s`", name)
+		}
+		p.sources = append(p.sources, topic)
+	}
+
+	moves, err := q.Client.MovesOf(ctx, p.sources...)
+	if err != nil {
+		return fmt.Errorf("get the replication factors of the topics: %w", adminclient.Simplify(err))
+	}
+	configs := q.Client.NonDefaultConfigs(ctx, topics)
+
+	minInSync := 0
+	for _, topic := range p.sources {
+		own := configs[topic.Topic]
+		if own.Err != nil {
+			return topicError(own.Err, "describe_configs", topic.Topic, "read the settings of")
+		}
+		n, _ := strconv.Atoi(own.Value[minInSyncSetting]) // 0 for the default
+		minInSync = max(minInSync, n)
+		p.replicas = max(p.replicas, moves.ReplicationFactor(topic))
+	}
+	if minInSync > 0 {
+		p.minInSync = map[string]string{minInSyncSetting: strconv.Itoa(minInSync)}
+	}
+	return nil
+}
+
+// planSettings divides the wanted settings. One that the group has always stays. One that it lacks
+// after an earlier run stays too, because an operator has deleted it.
+func (p *plan) planSettings(wanted map[string]string) {
+	for name := range wanted {
+		_, own := p.group.own[name]
+		p.repeat = p.repeat || own && p.hasRetries
+	}
+
+	p.set = make(map[string]string)
+	p.kept = make(map[string]string)
+	for name, value := range wanted {
+		_, own := p.group.own[name]
+		current, known := p.group.effective[name]
+		switch {
+		case !known || !own && !p.repeat: // the broker rejects an unknown name
+			p.set[name] = value
+		case !strings.EqualFold(current, value):
+			p.kept[name] = current
+		}
+	}
+
+	p.deadLetters = merge(p.group.effective, p.set)[settings.DeadLetterTopicSetting]
+}
+
+func (q *Queue) planDeadLetters(ctx context.Context, p *plan, sources []string, prefix string, prefixKnown bool) error {
+	name := p.deadLetters
+	switch {
+	case name == "":
+		q.warnf("the group has no dead-letter topic, so it drops the records that fail")
+		return nil
+	case !topicName.MatchString(name):
+		return errorOf(ErrInvalid, "%.300q is not a valid name for the dead-letter topic", name)
+	case slices.Contains(sources, name) || name == RetryTopic(q.Group):
+		return errorOf(ErrInvalid, "the group cannot read its own dead-letter topic %s", name)
+	case !prefixKnown:
+		q.warnf("cannot read the brokers' %s, which needs DESCRIBE_CONFIGS on the cluster; unless %s begins with it, failed records wait", PrefixSetting, name)
+	case !strings.HasPrefix(name, prefix):
+		return errorOf(ErrUnsuitable, "topic %s cannot take dead letters, because its name does not begin with %q (%s)", name, prefix, PrefixSetting)
+	}
+
+	if !strings.EqualFold(merge(p.group.effective, p.set)[settings.DeadLetterCopySetting], "true") {
+		q.warnf("without %s=true, dead letters lack their records and cannot be retried", settings.DeadLetterCopySetting)
+	}
+
+	topic, exists, err := q.findTopic(ctx, name)
+	if p.hasDeadLetters = exists; !exists {
+		return err
+	}
+	if !p.hasRetries && q.hasRecords(ctx, topic) {
+		q.warnf("all dead letters in %s count as not retried, even those that a deleted topic %s has had", name, RetryTopic(q.Group))
+	}
+	return q.checkDeadLetterTopic(ctx, name, p.repeat)
+}
+
+// hasRecords reports whether a topic may have had a record.
+func (q *Queue) hasRecords(ctx context.Context, topic kadm.TopicDetail) bool {
+	for _, end := range q.Client.Leaders(q.Now, topic).Offsets(ctx, partitionsOf(topic), adminclient.LogEnd) {
+		if end.Err != nil || end.Value > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+func partitionsOf(topic kadm.TopicDetail) []adminclient.TopicPartition {
+	return adminclient.PartitionsOf(topic.Topic, slices.Sorted(slices.Values(topic.Partitions.Numbers())))
+}
+
+func (q *Queue) alterGroup(ctx context.Context, set map[string]string, dryRun bool) error {
+	ctx, cancel := context.WithTimeout(ctx, q.Client.Timeouts.Request)
+	defer cancel()
+	err := q.Client.AlterGroupConfigs(ctx, q.Group, set, nil, dryRun)
+
+	// The broker writes dead letters with the rights of the user that has configured them.
+	if denied := adminclient.DeniedNames(err, kerr.TopicAuthorizationFailed); len(denied) > 0 {
+		return topicError(err, "write", denied[0], "")
+	}
+	return q.groupError(err, "alter_configs", "configure")
+}
+
+// addTopic creates one of the queue's topics.
+func (q *Queue) addTopic(ctx context.Context, p *plan, name string, configs map[string]string, done *Created) error {
+	created, err := q.createTopic(ctx, name, p.replicas, merge(keepAll, p.minInSync, configs))
+	if created {
+		done.CreatedTopics = append(done.CreatedTopics, name)
+	}
+	if created || err != nil {
+		return err
+	}
+
+	// The other creator may not be a concurrent run, but a client that creates topics automatically.
+	_, err = adminclient.Retry(ctx, q.Client.Timeouts.Request, func(ctx context.Context) (settings.Values, error) {
+		if name == p.deadLetters {
+			return settings.Values{}, q.checkDeadLetterTopic(ctx, name, false)
+		}
+		return q.checkRetryTopic(ctx)
+	})
+	return err
+}
+
+// storePositions gives the group a start offset in each partition that has none, so that its lag is
+// known before a worker starts. It returns their number.
+func (q *Queue) storePositions(ctx context.Context, sources []kadm.TopicDetail, reset settings.OffsetReset) (stored int, err error) {
+	// The client or its node may not know a new topic yet.
+	name := RetryTopic(q.Group)
+	retries, err := adminclient.Retry(ctx, q.Client.Timeouts.Request, func(ctx context.Context) (kadm.TopicDetail, error) {
+		found := q.Client.LookupTopics(ctx, []string{name})[name]
+		return found.Value, found.Err
+	})
+	if err != nil {
+		return 0, topicError(err, "describe", name, "get the metadata of")
+	}
+
+	has, err := q.positions(ctx)
+	if err != nil {
+		return 0, err
+	}
+
+	for _, topic := range append(slices.Clone(sources), retries) {
+		if topic.Topic == name { // no retry may be missed
+			reset = settings.OffsetReset{Earliest: true}
+		}
+		missing := slices.DeleteFunc(partitionsOf(topic), func(at adminclient.TopicPartition) bool { return has[at] })
+		starts, err := q.startOffsets(ctx, topic, missing, reset)
+		if err != nil {
+			return stored, err
+		}
+
+		for _, result := range q.Client.InitStartOffsets(ctx, q.Group, starts) {
+			if err = cmp.Or(err, result.Err); result.Err == nil {
+				stored++
+			}
+		}
+		switch {
+		case errors.Is(err, kerr.PolicyViolation):
+			q.warnf("the group has no start offsets in %s yet: %v", topic.Topic, err)
+		case errors.Is(err, kerr.GroupAuthorizationFailed):
+			return stored, q.groupError(err, "read", "")
+		case err != nil:
+			return stored, topicError(err, "read", topic.Topic, "store the start offsets in")
+		}
+	}
+	return stored, nil
+}
+
+// positions returns the partitions in which the group has a start offset.
+func (q *Queue) positions(ctx context.Context) (map[adminclient.TopicPartition]bool, error) {
+	found := q.Client.SharePartitions(ctx, adminclient.OneGroup(q.Group))[q.Group]
+	has := make(map[adminclient.TopicPartition]bool, len(found.Value))
+	for _, p := range found.Value {
+		has[adminclient.TopicPartition{Topic: p.Topic, Partition: p.Partition}] = true
+	}
+	return has, q.groupError(found.Err, "describe", "get the start offsets of")
+}
+
+// startOffsets returns where the group's first fetch would start in some partitions of a topic.
+func (q *Queue) startOffsets(ctx context.Context, topic kadm.TopicDetail, partitions []adminclient.TopicPartition, reset settings.OffsetReset) ([]adminclient.ResetPartition, error) {
+	timestamp := int64(adminclient.LogEnd)
+	switch {
+	case reset.Earliest:
+		timestamp = adminclient.LogStart
+	case reset.ByDuration:
+		timestamp = max(q.Now().Add(-reset.Age).UnixMilli(), 0)
+	}
+
+	// The ends come first, because they stand in if no record is as new as the timestamp.
+	leaders := q.Client.Leaders(q.Now, topic)
+	ends := leaders.Offsets(ctx, partitions, adminclient.LogEnd)
+	found := leaders.Offsets(ctx, partitions, timestamp)
+
+	starts := make([]adminclient.ResetPartition, len(partitions))
+	for i, at := range partitions {
+		if err := cmp.Or(ends[at].Err, found[at].Err); err != nil {
+			return nil, topicError(err, "describe", at.Topic, "get the offsets of")
+		}
+		starts[i] = adminclient.ResetPartition{Topic: at.Topic, Partition: at.Partition, New: found[at].Value}
+		if starts[i].New < 0 {
+			starts[i].New = ends[at].Value
+		}
+	}
+	return starts, nil
+}

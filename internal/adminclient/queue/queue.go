@@ -1,0 +1,187 @@
+// Package queue sets up a share group as a safe queue, and gives its failed records another try. The
+// commands and the HTTP API share it. It is a Kafka client, so the caller's ACLs apply.
+//
+// A queue has two topics of its own. The broker copies a failed record to the dead-letter topic.
+// Retry copies it from there to the retry topic, which only this group reads. The retry topic is
+// also the only evidence of a retry: each record there names its dead letter, and none is ever
+// deleted. So a retry is one write, and no crash can separate it from its evidence.
+//
+// Invariants:
+//
+//  1. Create changes no position, no setting that the group has, and no existing topic.
+//  2. A dead letter is stored in the retry topic at most once, unless the caller forces it. Retry
+//     reads that topic to its end before each write, and the topic's idempotency keys drop what
+//     another caller has written since.
+//  3. A retried record has the key, value and headers with which it failed, and one set of the
+//     headers that begin with "oncemq.retry.".
+//  4. Every dead letter that Retry is asked for is reported, or Retry fails.
+package queue
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/settings"
+)
+
+// Queue is a share group with its topics. It is not safe for concurrent use.
+type Queue struct {
+	Client *adminclient.Client
+	Group  string
+	// Fetch reads records. If it is nil, Client does, without a limit on memory.
+	Fetch FetchFunc
+	Now   func() time.Time
+
+	// Warnings collects what the operations could not check, or found unsafe.
+	Warnings []string
+}
+
+// RetryTopic returns the name of the topic through which a group gets its failed records again.
+func RetryTopic(group string) string { return "retry." + group }
+
+// The kinds of errors that repeating an operation does not end.
+var (
+	// ErrInvalid is an error in the arguments.
+	ErrInvalid = errors.New("invalid argument")
+	// ErrUnsuitable means that the group or a topic is not as a queue needs it.
+	ErrUnsuitable = errors.New("unsuitable for a queue")
+)
+
+// kindError is an error of a kind, with a text of its own.
+type kindError struct {
+	kind error
+	text string
+}
+
+func (e kindError) Error() string { return e.text }
+
+func (e kindError) Unwrap() error { return e.kind }
+
+func errorOf(kind error, format string, args ...any) error {
+	return kindError{kind: kind, text: fmt.Sprintf(format, args...)}
+}
+
+// DeniedError names the right that the caller lacks. It wraps Kafka's error.
+type DeniedError struct {
+	// Operation is an operation of an ACL, such as "read", and Resource is "topic" or "group".
+	Operation, Resource, Name string
+
+	code error
+}
+
+func (e *DeniedError) Error() string {
+	return fmt.Sprintf("not authorized: this needs %s on the %s %q", strings.ToUpper(e.Operation), e.Resource, e.Name)
+}
+
+func (e *DeniedError) Unwrap() error { return e.code }
+
+// topicError explains the error, if any, of a request that needs an operation on a topic.
+func topicError(err error, operation, topic, doing string) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, kerr.TopicAuthorizationFailed):
+		return &DeniedError{Operation: operation, Resource: "topic", Name: topic, code: kerr.TopicAuthorizationFailed}
+	}
+	return fmt.Errorf("%s topic %s: %w", doing, topic, adminclient.Simplify(err))
+}
+
+// groupError is topicError for the group.
+func (q *Queue) groupError(err error, operation, doing string) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, kerr.GroupAuthorizationFailed):
+		return &DeniedError{Operation: operation, Resource: "group", Name: q.Group, code: kerr.GroupAuthorizationFailed}
+	}
+	return fmt.Errorf("%s the group: %w", doing, adminclient.Simplify(err))
+}
+
+func (q *Queue) warnf(format string, args ...any) {
+	q.Warnings = append(q.Warnings, fmt.Sprintf(format, args...))
+}
+
+// group is what the cluster knows of a share group, which need not exist.
+type group struct {
+	exists bool
+	// members is valid unless hidden is set, because the caller may not describe all their topics.
+	members []adminclient.Member
+	hidden  bool
+	// effective has all settings, and own those that are set on the group.
+	effective, own map[string]string
+}
+
+// describeGroup fails for a consumer group.
+func (q *Queue) describeGroup(ctx context.Context) (group, error) {
+	described := q.Client.GroupMembers(ctx, adminclient.OneGroup(q.Group))[q.Group]
+	g := group{
+		exists:    !errors.Is(described.Err, adminclient.ErrNoGroup),
+		members:   described.Value.Members,
+		hidden:    errors.Is(described.Err, kerr.TopicAuthorizationFailed),
+		effective: make(map[string]string),
+		own:       make(map[string]string),
+	}
+	switch {
+	case !g.exists:
+	case described.Err != nil && !g.hidden:
+		return g, q.groupError(described.Err, "describe", "describe")
+	case !described.Value.IsShare():
+		return g, errorOf(ErrUnsuitable, "it is a consumer group, and a name cannot also belong to a share group")
+	}
+
+	configs, err := q.Client.GroupConfigs(ctx, q.Group)
+	for _, config := range configs {
+		g.effective[config.Name] = config.Value
+		if config.Source == "group" {
+			g.own[config.Name] = config.Value
+		}
+	}
+	return g, q.groupError(err, "describe_configs", "read the settings of")
+}
+
+// warnUnlessSubscribed warns if the group has members, and none of them would get a retried record.
+func (q *Queue) warnUnlessSubscribed(g group) {
+	topic := RetryTopic(q.Group)
+	subscribes := func(m adminclient.Member) bool { return slices.Contains(m.Topics, topic) }
+
+	switch {
+	case g.hidden:
+		q.warnf("cannot tell whether the workers subscribe to %s, which needs DESCRIBE on all their topics", topic)
+	case len(g.members) > 0 && !slices.ContainsFunc(g.members, subscribes):
+		q.warnf("the workers do not subscribe to %s; retried records wait there until they do", topic)
+	}
+}
+
+// findTopic returns a topic's metadata, and whether it exists.
+func (q *Queue) findTopic(ctx context.Context, name string) (_ kadm.TopicDetail, exists bool, _ error) {
+	found := q.Client.LookupTopics(ctx, []string{name})[name]
+	if errors.Is(found.Err, kerr.UnknownTopicOrPartition) {
+		return found.Value, false, nil
+	}
+	return found.Value, found.Err == nil, topicError(found.Err, "describe", name, "get the metadata of")
+}
+
+// topicSettings returns the effective settings of a topic, and fails for a mirror.
+func (q *Queue) topicSettings(ctx context.Context, name string) (settings.Values, error) {
+	configs := q.Client.NonDefaultConfigs(ctx, []string{name})[name]
+	if configs.Err != nil {
+		return settings.Values{}, topicError(configs.Err, "describe_configs", name, "read the settings of")
+	}
+
+	// A mirror that this request misses still rejects every write.
+	if mirrors, _ := q.Client.MirrorStatuses(ctx, name); mirrors[name] != nil {
+		return settings.Values{}, errorOf(ErrUnsuitable, "topic %s is a mirror, which is read-only until `oncemq mirror promote`", name)
+	}
+
+	values := settings.Defaults().ForTopic(configs.Value)
+	values.Keys = settings.TopicKeys(configs.Value)
+	return values, nil
+}

@@ -1,0 +1,151 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/oncemq/oncemq/internal/adminclient/queue"
+	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+)
+
+// createOptions is the command line of `group create`.
+type createOptions struct {
+	group   string
+	topics  []string
+	configs map[string]string // group settings that replace or add to those of a queue
+	json    bool
+}
+
+const createHelp = `Create a share group as a queue that loses no record. The topics must exist, and the cluster needs
+version 5. A consumer group needs no creation.
+
+The group starts at the earliest offset and reads committed records. It makes 10 attempts at a record,
+with delays from 5 s to 5 minutes, about 20 minutes in all. --config changes these settings; see
+"oncemq group alter --help". The command also creates two topics that never delete a record:
+
+  dlq.GROUP     Gets a copy of each record that is rejected or fails its last attempt. If the brokers
+                have another errors.deadletterqueue.topic.name.prefix, that replaces "dlq.".
+  retry.GROUP   Gets the records of "oncemq group retry". The workers must subscribe to it too.
+
+Both have one partition, and the highest replication factor and min.insync.replicas of the topics.
+
+The command can be repeated, also while workers run, for example to add a topic or to finish an
+interrupted run. It never moves a position, and changes neither an existing topic nor a setting that
+the group has. Once retry.GROUP exists, it leaves a configured group's settings alone, and only
+reports those that differ. It fails if one of the two topics exists with unsafe settings.
+
+` + cmdutil.ClientHelp
+
+func createCommand() *cobra.Command {
+	var o createOptions
+	var share bool
+	var configs []string
+	cmd := &cobra.Command{
+		Use:   "create GROUP --share --topic TOPIC",
+		Short: "Create a share group as a queue with delays and dead letters",
+		Long:  createHelp,
+		Example: `  oncemq group create workers --share --topic payments
+  # slow work from two topics, with a minute before the second attempt
+  oncemq group create mailers --share --topic invoices --topic reminders \
+    --config share.fetch.max.records=1 --config share.retry.backoff.ms=60000`,
+		Args:              cmdutil.ExactlyOne("group"),
+		ValidArgsFunction: cobra.NoFileCompletions,
+	}
+	flags := cmd.Flags()
+	client := cmdutil.ClientFlags(cmd)
+	flags.BoolVar(&share, "share", false, "create a share group; required")
+	topicFlag(cmd, &o.topics, "the group reads `TOPIC`; may be repeated")
+	flags.StringArrayVar(&configs, "config", nil, "group setting, `NAME=VALUE`; may be repeated")
+	cmdutil.CompleteSetting(cmd, "config", settings.Groups(), "=")
+	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
+	cmd.RunE = func(_ *cobra.Command, args []string) (err error) {
+		o.group = args[0]
+		switch {
+		case !share:
+			return errors.New("--share is required; a consumer group needs no creation, and `oncemq group reset` sets its offsets")
+		case len(o.topics) == 0:
+			return errors.New("--topic is required")
+		}
+		if o.configs, err = cmdutil.ParseFlag("--config", configs, cmdutil.ParseTopicConfigs); err != nil {
+			return err
+		}
+		return client.Run(o.run)
+	}
+	return cmd
+}
+
+func (o createOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
+	q := queue.Queue{Client: c.Client, Group: o.group, Now: env.Now}
+	done, err := q.Create(ctx, o.topics, o.configs)
+	if err != nil {
+		err = fmt.Errorf("create group %s: %w", escape.Name(o.group), err)
+		if !done.Changed() {
+			return err
+		}
+		err = fmt.Errorf("%w\nthe queue is not complete; repeat the command to finish it", err)
+	}
+
+	printWarnings(env, q.Warnings)
+	if len(done.Kept) > 0 {
+		env.Reporter().Printf("warning: the group keeps %s; `oncemq group alter` changes settings", formatSettings(done.Kept))
+	}
+
+	switch {
+	case !o.json:
+		return errors.Join(printCreated(env.Out, done, err == nil), err)
+	case err != nil: // a script must not take the output for a queue
+		return errors.Join(printCreated(env.Err, done, false), err)
+	}
+	return cmdutil.PrintJSON(env.Out, done)
+}
+
+func printWarnings(env cmdutil.Env, warnings []string) {
+	for _, warning := range warnings {
+		env.Reporter().Printf("warning: %s", warning)
+	}
+}
+
+func printCreated(w io.Writer, done queue.Created, complete bool) error {
+	var lines []string
+	for _, topic := range done.CreatedTopics {
+		lines = append(lines, "created topic "+topic)
+	}
+	if len(done.Set) > 0 {
+		lines = append(lines, "set "+formatSettings(done.Set))
+	}
+	if done.NewPositions > 0 {
+		lines = append(lines, "stored start offsets in "+cmdutil.FormatPartitions(done.NewPositions))
+	}
+
+	if complete {
+		state := "is ready"
+		if !done.Changed() {
+			state = "exists already, and nothing was changed"
+		}
+		lines = append(lines, fmt.Sprintf("share group %s %s; its workers must subscribe to %s", done.Group, state, strings.Join(done.Subscribe, ", ")))
+	}
+
+	for _, line := range lines {
+		if err := escape.Linef(w, "%s", line); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func formatSettings(configs map[string]string) string {
+	var all []string
+	for _, name := range slices.Sorted(maps.Keys(configs)) {
+		all = append(all, name+"="+configs[name])
+	}
+	return strings.Join(all, ", ")
+}
