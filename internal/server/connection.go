@@ -460,7 +460,8 @@ func (c *connection) execute(a api, supported bool, f *request.Frame, size int) 
 		call.ReleaseFrame()
 		err = unsupportedApiVersions(&call, a)
 	} else if call.ClientID, call.Body, err = c.prefix.ParseHeader(f.Buf[:size]); err == nil {
-		call.Aborted = c.watch.begin(c.ticks.Load(), fetchesRecords(a.key) || a.key == wire.KeyListOffsets)
+		readsLog := a.key == wire.KeyFetch || a.key == wire.KeyShareFetch || a.key == wire.KeyListOffsets
+		call.Aborted = c.watch.begin(c.ticks.Load(), readsLog)
 		err = a.handle(&call)
 		c.watch.end()
 	}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -104,17 +103,13 @@ func (c *connection) awaitQuota(size int) error {
 	case c.prefix.Key == wire.KeyProduce:
 		c.meter.Join(quota.ProducedBytes)
 		c.meter.Join(quota.ProducerIDs)
-	case fetchesRecords(c.prefix.Key):
+	case c.prefix.Key == wire.KeyFetch: // ShareFetch withholds its records instead
 		c.meter.Join(quota.FetchedBytes)
 	case request.DelaysMutations(c.prefix):
 		c.meter.Join(quota.Mutations)
 	}
 	return c.mute(awaited)
 }
-
-// fetchesRecords reports whether an API reads records from the log, and counts for
-// consumer_byte_rate.
-func fetchesRecords(key wire.Key) bool { return key == wire.KeyFetch || key == wire.KeyShareFetch }
 
 // mute waits for the meter's delay, and follows a change of the quotas within a tick. If the client
 // hangs up, a request whose response it awaited is not executed: its retry would be charged again.
@@ -139,9 +134,6 @@ func (c *connection) mute(awaited bool) error {
 	lingers := false // the client has hung up, and its request is to be executed anyway
 	for ; delay > 0; delay = c.meter.Delay() {
 		if !lingers && hungUp(c.nc) {
-			if c.mayAcknowledgeShares() {
-				return nil
-			}
 			if awaited {
 				return drain(errHungUpMuted)
 			}
@@ -165,14 +157,6 @@ func (c *connection) mute(awaited bool) error {
 	return nil
 }
 
-// mayAcknowledgeShares reports whether the request whose head was just read can finish the records of
-// a share session. Such a request is executed if its client gives up waiting. Otherwise the end of the
-// session would fail records that have been processed. It gets no records, and so escapes no quota.
-func (c *connection) mayAcknowledgeShares() bool {
-	key := c.prefix.Key
-	return (key == wire.KeyShareFetch || key == wire.Key(kmsg.ShareAcknowledge)) && c.server.shares.HasSession(c.session)
-}
-
 // throttleMillis returns throttle_time_ms for a response, and keeps a client that pauses for that
 // long from being closed as idle. Any goroutine may call it.
 func (c *connection) throttleMillis(meter *quota.Meter) int32 {
@@ -193,13 +177,20 @@ func (c *connection) throttleResponse(call *request.Call) {
 	}
 
 	call.Meter.ChargeRequest()
-	if fetchesRecords(call.Prefix.Key) {
+	if call.Prefix.Key == wire.KeyFetch {
 		call.Meter.Charge(quota.FetchedBytes, wire.FrameSize(call.Out))
 	}
 
-	// Most clients pause by themselves, so mute never sees their next request.
+	// A share consumer cannot acknowledge while it pauses, and franz-go drops its session after a few
+	// seconds of that. So it is told of at most a short part of its debt.
 	millis := c.throttleMillis(call.Meter)
-	c.session.Muting.Begin(monotonic.Now(), time.Duration(millis)*time.Millisecond)
+	if call.Prefix.Key == wire.KeyShareFetch {
+		debt := min(call.Meter.Unmuted().Delay(), quota.ShortDelayMax)
+		millis = max(millis, int32(debt.Milliseconds()))
+	}
+
+	// Most clients pause by themselves, so mute never sees their next request.
+	c.session.Muting.Extend(monotonic.Now(), time.Duration(millis)*time.Millisecond)
 	call.Prefix.SetThrottleTime(call.Out, millis)
 }
 

@@ -19,6 +19,8 @@ type Meter struct {
 type usage struct {
 	tickets [Kinds]ticket
 	worked  atomic.Int64 // the time.Duration that ChargeRequest has yet to charge
+	// unmuted is the usage of Unmuted, or nil before its first call.
+	unmuted atomic.Pointer[usage]
 }
 
 // NewMeter returns the meter of a new connection.
@@ -32,6 +34,18 @@ func (m *Meter) WithID(id []byte) *Meter {
 		return m
 	}
 	return &Meter{m.limiter, Client{User: m.client.User, ID: string(id)}, m.usage}
+}
+
+// Unmuted returns the connection's second meter, whose charges do not count for the Delay of m. Its
+// caller holds back only the work that it charges, so that the connection's other requests go on.
+func (m *Meter) Unmuted() *Meter {
+	if m == nil {
+		return nil
+	}
+	if m.unmuted.Load() == nil {
+		m.unmuted.CompareAndSwap(nil, new(usage))
+	}
+	return &Meter{limiter: m.limiter, client: m.client, usage: m.unmuted.Load()}
 }
 
 // Join makes a connection that is new to its bucket pause for the bucket's debt. Otherwise a client

@@ -13,14 +13,8 @@ type Muting struct {
 	until time.Time
 }
 
-// Begin counts, in advance, the pause that follows a response. Only the goroutine that reads the
-// connection may call Begin and Extend.
-func (m *Muting) Begin(now time.Time, delay time.Duration) {
-	m.total.Add(int64(delay))
-	m.until = now.Add(delay)
-}
-
-// Extend makes the pause last for at least delay from now.
+// Extend makes the pause last for at least delay from now, and counts that in advance. Only the
+// goroutine that reads the connection may call it.
 func (m *Muting) Extend(now time.Time, delay time.Duration) {
 	if more := delay - max(m.until.Sub(now), 0); more > 0 {
 		m.total.Add(int64(more))

@@ -40,6 +40,10 @@ type fetch struct {
 	deadline time.Time
 	policy   request.Policy // under which the partitions were admitted
 
+	// byteQuota is charged for the records. It does not mute the connection, which would keep the
+	// member from acknowledging them.
+	byteQuota *quota.Meter
+
 	// groupLimit is share.fetch.max.records, or 0.
 	groupLimit int
 	maxRecords int
@@ -73,6 +77,9 @@ func (f *call) acknowledgeAndFetch(req *kmsg.ShareFetchRequest) {
 	f.bytesLeft = min(f.Config.FetchBytesMax, int(req.MaxBytes), f.c.Meter.Burst(quota.FetchedBytes))
 	f.minBytes = min(int(req.MinBytes), f.bytesLeft, readBytesMax)
 	f.inbox.want(f.maxRecords)
+
+	f.byteQuota = f.c.Meter.Unmuted()
+	f.byteQuota.Join(quota.FetchedBytes)
 
 	f.partitions = slices.Grow(f.partitions, len(f.session.fetched))
 	for _, p := range f.session.fetched {
@@ -134,6 +141,9 @@ func (f *call) askIdle(now time.Time) (next time.Time) {
 	if len(f.idle) == 0 || !f.inbox.wantsMore() {
 		return f.deadline
 	}
+	if debt := f.byteQuota.Delay(); debt > 0 {
+		return f.awaitQuota(now, debt)
+	}
 	if !f.mayAsk(now) {
 		return earlier(f.deadline, now.Add(reservedPoll))
 	}
@@ -164,6 +174,15 @@ func (f *call) askIdle(now time.Time) (next time.Time) {
 		return true
 	})
 	return next
+}
+
+// awaitQuota is askIdle for a member that is above its consumer_byte_rate. It follows a change of the
+// quota within a tick.
+func (f *call) awaitQuota(now time.Time, debt time.Duration) (next time.Time) {
+	if f.session.holder.Locks() > 0 {
+		f.shortenWait(now)
+	}
+	return earlier(f.deadline, now.Add(min(debt, request.Tick)))
 }
 
 // ask has the fetch wait for a turn at a partition. The partition's acknowledgments go along, and

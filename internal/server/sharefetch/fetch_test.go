@@ -19,7 +19,6 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/security/acl"
-	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
@@ -573,71 +572,6 @@ func TestEveryRequestIsAuthorized(t *testing.T) {
 		m.next = next
 		m.fetch("partition 0: accept offset 0", "partition 0: offset 1 (attempt 1)")
 	})
-}
-
-func TestFetchedBytesCountForTheQuota(t *testing.T) {
-	run(t, func(t *testing.T, h *harness) {
-		rates := map[string]float64{quota.FetchedBytes.String(): 1000}
-		h.execute(&metadata.AlterQuotas{Changes: []quota.Change{{Entity: quota.Entity{User: quota.Part{Name: "ANONYMOUS"}}, Rates: rates}}})
-		for range 3 {
-			h.queues[0].Append(kafkatest.Plain(1, strings.Repeat("x", 15_000)))
-		}
-
-		m := h.member("a")
-		resp := kafkatest.Ask[*kmsg.ShareFetchResponse](m.Client, m.fetchRequest("partition 0"))
-		if got := format(t, resp); got != "partition 0: offset 0 (attempt 1)" || resp.ThrottleMillis < 1000 {
-			t.Errorf("response = %q with a throttle of %d ms, want one batch and a throttle", got, resp.ThrottleMillis)
-		}
-
-		// A new connection does not escape the debt.
-		other := h.member("b")
-		other.fetch("partition 0", "partition 0: offset 1 (attempt 1)")
-		if other.took < time.Second {
-			t.Errorf("the next fetch took %v, want it throttled", other.took)
-		}
-	})
-}
-
-func TestQuotaTakesNoTimeFromALock(t *testing.T) {
-	const accept = "partition 0: accept offset 0"
-	for name, c := range map[string]struct {
-		acknowledge func(m *member, throttle time.Duration)
-		next        string
-	}{
-		"the broker mutes the client": {func(m *member, _ time.Duration) { m.ack(accept, noError) }, nothing},
-		"the client pauses": {func(m *member, throttle time.Duration) {
-			elapse(throttle + 29*time.Second)
-			m.ack(accept, noError)
-		}, nothing},
-		"the client gives up waiting": {func(m *member, _ time.Duration) {
-			m.Send(m.fetchRequest(accept))
-			elapse(10 * time.Second)
-			m.Close()
-			elapse(time.Second)
-		}, nothing},
-		"the client is too slow after its pause": {func(m *member, throttle time.Duration) {
-			elapse(throttle + 31*time.Second)
-			m.ack(accept, "partition 0: INVALID_RECORD_STATE")
-		}, "partition 0: offset 0 (attempt 2)"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			run(t, func(t *testing.T, h *harness) {
-				rates := map[string]float64{quota.FetchedBytes.String(): 1000}
-				h.execute(&metadata.AlterQuotas{Changes: []quota.Change{{Entity: quota.Entity{User: quota.Part{Name: "ANONYMOUS"}}, Rates: rates}}})
-				h.queues[0].Append(kafkatest.Plain(1, strings.Repeat("x", 55_000)))
-
-				m := h.member("a")
-				resp := kafkatest.Ask[*kmsg.ShareFetchResponse](m.Client, m.fetchRequest("partition 0"))
-				throttle := time.Duration(resp.ThrottleMillis) * time.Millisecond
-				if throttle < 40*time.Second {
-					t.Fatalf("the throttle time is %v, which a lock would outlast", throttle)
-				}
-
-				c.acknowledge(m, throttle)
-				h.member("b").fetch("partition 0", c.next)
-			})
-		})
-	}
 }
 
 func TestReadWaitsForMemoryWithoutLocks(t *testing.T) {

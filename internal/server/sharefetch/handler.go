@@ -31,9 +31,6 @@ func New(env *request.Env) *Handler {
 // Sessions returns the number of open share sessions.
 func (h *Handler) Sessions() int { return h.sessions.count() }
 
-// HasSession reports whether a connection has opened a share session that has not ended.
-func (h *Handler) HasSession(connection *request.Session) bool { return h.sessions.anyOf(connection) }
-
 // Disconnect ends the share sessions that a connection has opened, and so returns their records.
 func (h *Handler) Disconnect(connection *request.Session) { h.sessions.disconnect(connection) }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
@@ -59,6 +60,11 @@ func (f *call) respondToFetch() error {
 	defer f.c.Meter.StartWork().End()
 	f.c.Out = resp.AppendTo(f.c.Prefix.BeginResponse(f.c.Out))
 	wire.EndResponse(f.c.Out, 0)
+
+	// Empty responses are free, or a member that polls could never pay its debt.
+	if !f.firstDelivery.IsZero() {
+		f.byteQuota.Charge(quota.FetchedBytes, len(f.c.Out))
+	}
 	f.finished = true
 	return nil
 }

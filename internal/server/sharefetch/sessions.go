@@ -223,12 +223,6 @@ func (t *sessions) release(s *session, last bool) {
 	}
 }
 
-func (t *sessions) anyOf(connection *request.Session) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return len(t.byConnection[connection]) > 0
-}
-
 func (t *sessions) disconnect(connection *request.Session) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
