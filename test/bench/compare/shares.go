@@ -66,6 +66,10 @@ func shareRows() []row {
 			measure: neighborLoad{batchRecords: 150}.measure, targets: beside},
 		{name: "share-java", title: "Java with `record_limit` on three quiet nodes", section: shares, published: []string{p50, p99},
 			measure: (*session).javaRecordLimit},
+		{name: "share-release", title: "a share group without delays, against release 0.4.0", section: shares,
+			measure: (*session).shareCPUAgainstRelease, targets: []target{
+				atMost("CPU beyond the noise, "+singleRecordCPU.name, cpuBeyondNoise(singleRecordCPU.name), 3, "% more"),
+				atMost("CPU beyond the noise, "+fullFetchCPU.name, cpuBeyondNoise(fullFetchCPU.name), 3, "% more")}},
 		{name: "share-others", title: "other topics, against the build before share groups", section: shares,
 			measure: func(s *session, ctx context.Context, v values) error {
 				if err := s.stopPair(); err != nil {
@@ -181,8 +185,11 @@ func shareTable(saved results) string {
 		}
 	}
 
-	others := saved["share-others"]
+	others, release := saved["share-others"], saved["share-release"]
 	return table(append([]string{"Load", "Measure"}, subjects...), lines) +
 		fmt.Sprintf("\n%s, Produce takes %s times the CPU time of the build before\nshare groups, and Fetch %s times.\n",
-			others.label("On other topics"), cpuRatio(others.Values, producing), cpuRatio(others.Values, fetching))
+			others.label("On other topics"), cpuRatio(others.Values, producing), cpuRatio(others.Values, fetching)) +
+		fmt.Sprintf("\n%s takes %s times the CPU time of release 0.4.0 with\n%s, and %s times with %s.\n",
+			release.label("A share group without delays"), cpuRatio(release.Values, singleRecordCPU.name),
+			singleRecordCPU.name, cpuRatio(release.Values, fullFetchCPU.name), fullFetchCPU.name)
 }
