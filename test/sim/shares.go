@@ -40,13 +40,13 @@ var shareBugs = []replicaBug{
 	}, 20},
 
 	{"shares: a delivery that was never sent is a failed attempt", shareQueueDir + "locks.go", []edit{
-		{"span.Value.deadline.IsZero() || !matches(span.Value)", "!matches(span.Value)"},
+		{"!span.Value.deadline.IsZero() && matches(span.Value)", "matches(span.Value)"},
 	}, 30},
 	{"shares: a last attempt comes with other records", shareQueueDir + "acquire.go", []edit{
 		{"(last || s.lastAttempt)", "last"},
 	}, 10},
 	{"shares: a muted session loses its locks", shareQueueDir + "locks.go", []edit{
-		{"l.deadline.Add(l.session.holder.Muted())", "l.deadline"},
+		{"l.deadline.Add(l.session.holder.Paused())", "l.deadline"},
 	}, 10},
 	{"shares: a returned record is not delayed", shareQueueDir + "locks.go", []edit{
 		{"q.delay(now, span.Range, span.Value.Count)", ""},

@@ -3,6 +3,7 @@ package sharemembers
 import (
 	"encoding/binary"
 	"errors"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 )
@@ -19,7 +20,7 @@ const (
 	opRejected
 )
 
-const messageBytes = 4 + 4 + 1 + 16 + 8
+const messageBytes = 4 + 4 + 1 + 16 + 8 + 4
 
 var errMalformed = errors.New("malformed message about a share group's member")
 
@@ -29,6 +30,8 @@ type message struct {
 	member key
 	// serial numbers the reservations of a node, so that it can ignore the replies to earlier ones.
 	serial uint64
+	// pause is that of Reservation.End, in a release.
+	pause time.Duration
 }
 
 func (m message) encode() []byte {
@@ -37,7 +40,8 @@ func (m message) encode() []byte {
 	b = binary.BigEndian.AppendUint32(b, uint32(m.Target))
 	b = append(b, byte(m.op))
 	b = append(b, m.member[:]...)
-	return binary.BigEndian.AppendUint64(b, m.serial)
+	b = binary.BigEndian.AppendUint64(b, m.serial)
+	return binary.BigEndian.AppendUint32(b, uint32(m.pause.Milliseconds()))
 }
 
 func parseMessage(b []byte) (message, error) {
@@ -50,5 +54,6 @@ func parseMessage(b []byte) (message, error) {
 		op:     op(b[8]),
 		member: key(b[9:]),
 		serial: binary.BigEndian.Uint64(b[25:]),
+		pause:  time.Duration(binary.BigEndian.Uint32(b[33:])) * time.Millisecond,
 	}, nil
 }

@@ -112,23 +112,25 @@ func (r *Reservation) Check() Status {
 	return status
 }
 
-// End releases the member. It is idempotent.
-func (r *Reservation) End() {
+// End releases the member, and makes Member.MayDrain false on all nodes for a pause, which may be 0.
+// It is idempotent.
+func (r *Reservation) End(pause time.Duration) {
 	r.member.table.mu.Lock()
 	defer r.member.table.mu.Unlock()
-	r.end()
+	r.end(pause)
 }
 
-func (r *Reservation) end() {
+func (r *Reservation) end(pause time.Duration) {
 	m := r.member
 	if m.own != r {
 		return
 	}
 
 	m.own = nil
+	m.pauseDrains(pause)
 	r.renewal.Stop()
 	for _, p := range r.peers {
-		m.table.send(p.node, opRelease, m.key, r.serial)
+		m.table.send(p.node, message{op: opRelease, member: m.key, serial: r.serial, pause: pause})
 	}
 }
 
@@ -139,7 +141,7 @@ func (r *Reservation) renew() {
 
 	now := monotonic.Now()
 	if r.lapsed(now) {
-		r.end()
+		r.end(0)
 	}
 	if m.own != r {
 		return
@@ -160,12 +162,13 @@ func (r *Reservation) lapsed(now time.Time) bool {
 	return now.Sub(r.checked) >= r.keep
 }
 
-// ask starts or renews the lease at a node. One that cannot be reached is left out at once.
+// ask starts or renews the lease at a node. One that has never been reached is left out at once.
 func (r *Reservation) ask(now time.Time, p *peer) {
-	switch {
-	case !r.member.table.send(p.node, opReserve, r.member.key, r.serial):
+	sent := r.member.table.send(p.node, message{op: opReserve, member: r.member.key, serial: r.serial})
+	if !sent && p.status == Unknown {
 		p.status = Idle
-	case p.asked.IsZero():
+	}
+	if p.asked.IsZero() {
 		p.asked = now
 	}
 }
@@ -173,7 +176,7 @@ func (r *Reservation) ask(now time.Time, p *peer) {
 func (r *Reservation) noteReply(now time.Time, node int32, reply op) {
 	// A node that was left out may have found the member idle too. Both keep it then.
 	if reply == opRejected && !r.wasIdle {
-		r.end()
+		r.end(0)
 		return
 	}
 

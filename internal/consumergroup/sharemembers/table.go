@@ -53,6 +53,8 @@ type Member struct {
 	key   key
 	// locks counts the locked records that the node has sent, and the deliveries in flight.
 	locks atomic.Int64
+	// pauseEnd is the end of the latest pause that a reservation has asked for, or nil.
+	pauseEnd atomic.Pointer[time.Time]
 
 	// These fields are guarded by Table.mu.
 	sessions int
@@ -101,6 +103,18 @@ func (m *Member) AddLocks(n int64) { m.locks.Add(n) }
 
 // Locks returns that number.
 func (m *Member) Locks() int64 { return m.locks.Load() }
+
+// MayDrain reports whether the member may be reserved although it is busy; see Reservation.End.
+func (m *Member) MayDrain() bool {
+	end := m.pauseEnd.Load()
+	return end == nil || !monotonic.Now().Before(*end)
+}
+
+func (m *Member) pauseDrains(pause time.Duration) {
+	if pause > 0 {
+		m.pauseEnd.Store(new(monotonic.Now().Add(pause)))
+	}
+}
 
 // BeginDelivery returns false if another node has reserved the member. Otherwise it adds a lock,
 // which the caller removes once the delivery has added its own or has failed.
@@ -151,10 +165,11 @@ func (t *Table) Receive(from int32, b []byte) error {
 	switch m := t.members[msg.member]; {
 	case msg.op == opReserve:
 		reply := t.member(msg.member).grant(now, msg.Sender)
-		t.send(msg.Sender, reply, msg.member, msg.serial)
+		t.send(msg.Sender, message{op: reply, member: msg.member, serial: msg.serial})
 	case m == nil:
 	case msg.op == opRelease:
 		delete(m.leases, msg.Sender)
+		m.pauseDrains(msg.pause)
 		m.removeIfUnused()
 	case m.own != nil && m.own.serial == msg.serial:
 		m.own.noteReply(now, msg.Sender, msg.op)
@@ -169,7 +184,7 @@ func (m *Member) grant(now time.Time, node int32) op {
 		if r.wasIdle || m.table.network.Self() < node {
 			return opRejected
 		}
-		r.end()
+		r.end(0)
 	}
 
 	if m.leases == nil {
@@ -196,7 +211,7 @@ func (t *Table) sweep(now time.Time) {
 }
 
 // send is called with the mutex, so that a release follows the renewals of its reservation.
-func (t *Table) send(to int32, o op, member key, serial uint64) bool {
-	msg := message{Route: leadercall.Route{Sender: t.network.Self(), Target: to}, op: o, member: member, serial: serial}
+func (t *Table) send(to int32, msg message) bool {
+	msg.Route = leadercall.Route{Sender: t.network.Self(), Target: to}
 	return t.network.Send(to, leadercall.Members, msg.encode())
 }

@@ -122,7 +122,7 @@ func TestMemberIsIdleOnceItHasNoLocksOnAnyNode(t *testing.T) {
 		c.elapse(0)
 		c.want(r, Idle)
 
-		r.End()
+		r.End(0)
 		c.elapse(0)
 		c.wantReservedAt(2, false)
 	})
@@ -169,6 +169,20 @@ func TestReservationOfAMemberThatStopsFetchingLapses(t *testing.T) {
 	})
 }
 
+func TestPauseAfterADrainHoldsOnAllNodes(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		c.members[1].Reserve(keep).End(time.Minute)
+		for _, want := range []bool{false, true} {
+			c.elapse(time.Minute - time.Second)
+			for node, m := range c.members {
+				if m.MayDrain() != want {
+					t.Errorf("node %d may drain the member: %v, want %v", node, !want, want)
+				}
+			}
+		}
+	})
+}
+
 func TestFailedNodeIsLeftOut(t *testing.T) {
 	run(t, func(_ *testing.T, c *cluster) {
 		c.down = 2
@@ -190,7 +204,7 @@ func TestReservationOfAFailedNodeEndsAndLeavesNothing(t *testing.T) {
 		c.elapse(lease)
 		c.wantReservedAt(2, false)
 
-		c.tables[2].Open("User:app", "workers", "b").Reserve(keep).End()
+		c.tables[2].Open("User:app", "workers", "b").Reserve(keep).End(0)
 		c.elapse(0)
 		if left := len(c.tables[3].members); left > 0 {
 			t.Errorf("a node without sessions has %d members", left)

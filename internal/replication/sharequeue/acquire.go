@@ -145,8 +145,10 @@ func (q *queue) send(now time.Time, d *delivery, err error) {
 		return
 	}
 
-	// The member must not look idle once its fetch has the records.
+	// The fetch responds on its own goroutine. By then the member must not look idle, and a pause that
+	// follows the response must extend these locks.
 	d.session.holder.AddLocks(d.records)
+	l := q.newLock(now, d.session)
 
 	sent := false
 	if d.session.ended {
@@ -157,7 +159,7 @@ func (q *queue) send(now time.Time, d *delivery, err error) {
 
 	for _, r := range d.acquired {
 		if sent {
-			q.startLock(now, r.Range, d.session)
+			q.setLock(r.Range, l)
 		} else {
 			q.unlock(r.Range, d.session)
 			q.group.Uncount(r.Range)

@@ -19,9 +19,8 @@ func (q *queue) delay(now time.Time, r share.Range, attempts share.DeliveryCount
 		return
 	}
 
-	q.locks.Set(r, lock{session: &q.delayed, deadline: now.Add(delay)})
+	q.setLock(r, lock{session: &q.delayed, deadline: now.Add(delay)})
 	q.delayed.locks += r.Len()
-	q.noteExpiry(now.Add(delay))
 }
 
 // restartDelays delays all returned records anew. A new leader does not know when they have

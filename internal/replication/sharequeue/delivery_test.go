@@ -87,13 +87,13 @@ func TestRenewalReleaseAndExpiryBelowTheLimitWriteNothing(t *testing.T) {
 	f.wantAck(share.ErrNotLocked, sessionID(1), ack(share.Accept, offset(0)))
 }
 
-func TestMutedTimeDoesNotCountAgainstALock(t *testing.T) {
+func TestPausedTimeDoesNotCountAgainstALock(t *testing.T) {
 	f := newFixture(t)
-	f.holder(sessionID(1)).muted = time.Hour // before the delivery
+	f.holder(sessionID(1)).paused = time.Hour // before the delivery
 	f.fetch(sessionID(1), upTo(2))
 	f.fetch(sessionID(2), upTo(1))
 
-	f.holder(sessionID(1)).muted += time.Minute
+	f.holder(sessionID(1)).paused += time.Minute
 	f.advance(time.Minute + f.settings.LockDuration - time.Millisecond)
 	f.wantAck(share.ErrNotLocked, sessionID(2), ack(share.Accept, offset(2)))
 	f.wantAck(nil, sessionID(1), ack(share.Accept, offset(0)))
@@ -143,7 +143,7 @@ func TestLastAttemptReturnsIfTheMemberIsNotToBlame(t *testing.T) {
 		},
 		"eviction": func(f *fixture) {
 			f.fetch(sessionID(1), upTo(1))
-			f.holder(sessionID(1)).evicted = true
+			f.holder(sessionID(1)).excused = true
 			f.end(sessionID(1))
 		},
 		"stale settings": func(f *fixture) {

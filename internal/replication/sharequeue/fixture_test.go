@@ -56,14 +56,14 @@ type fixture struct {
 // testHolder implements Holder.
 type testHolder struct {
 	locks   int64
-	muted   time.Duration
-	evicted bool
+	paused  time.Duration
+	excused bool
 }
 
-func (h *testHolder) AddLocks(n int64)     { h.locks += n }
-func (h *testHolder) Locks() int64         { return h.locks }
-func (h *testHolder) Muted() time.Duration { return h.muted }
-func (h *testHolder) Evicted() bool        { return h.evicted }
+func (h *testHolder) AddLocks(n int64)      { h.locks += n }
+func (h *testHolder) Locks() int64          { return h.locks }
+func (h *testHolder) Paused() time.Duration { return h.paused }
+func (h *testHolder) Excused() bool         { return h.excused }
 
 func (f *fixture) holder(id sessionID) *testHolder {
 	if f.holders[uint64(id)] == nil {

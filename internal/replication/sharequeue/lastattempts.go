@@ -24,12 +24,14 @@ const (
 	drainAfter = 5 * time.Second
 	// DrainRatio is the time that a last attempt has waited, divided by the limit of a drain.
 	DrainRatio = 4
+	// drainMax limits a drain, during which a group with one member gets no records.
+	drainMax = 5 * time.Minute
 )
 
 // invitations tracks the wait of a queue's last attempts. Each delivery of one resets it.
 type invitations struct {
-	// since is when the wait began, or zero. drainEnds is when the next drain may begin.
-	since, drainEnds time.Time
+	// since is when the wait began, or zero. nextDrain is when the next drain may begin.
+	since, nextDrain time.Time
 }
 
 // isLastAttempt reports whether the next delivery of available records would be their last.
@@ -50,15 +52,15 @@ func (i *invitations) invite(now time.Time, s *session) bool {
 	f := s.fetch
 
 	var drain time.Duration
-	if waited := now.Sub(i.since); f.Mode == Invite && waited >= drainAfter && !now.Before(i.drainEnds) {
-		drain = waited / DrainRatio
+	if waited := now.Sub(i.since); f.Mode == Invite && waited >= drainAfter && !now.Before(i.nextDrain) {
+		drain = min(waited/DrainRatio, drainMax)
 	}
 	if f.Mode == Ordinary || drain == 0 && s.holder.Locks() > 0 {
 		return false
 	}
 
 	if f.Offer(Offer{Invited: true, Drain: drain}) && drain > 0 {
-		i.drainEnds = now.Add(drain)
+		i.nextDrain = now.Add(drain)
 	}
 	return true
 }

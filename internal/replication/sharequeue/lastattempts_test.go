@@ -57,6 +57,27 @@ func TestOneMemberAtATimeIsDrainedForAPartOfTheWait(t *testing.T) {
 	wantDrain(sessionID(2), Invite, 0)
 	f.advance(12 * time.Second)
 	wantDrain(sessionID(2), Invite, 5*time.Second)
+	f.advance(8 * time.Hour)
+	wantDrain(sessionID(1), Invite, drainMax)
+}
+
+func TestLoweredLimitExhaustsNoRecordThatCameWithOthers(t *testing.T) {
+	f := newFixture(t)
+	f.settings.DeliveryLimit = 10
+	for range 3 {
+		f.fetch(sessionID(1), upTo(5))
+		f.wantAck(nil, sessionID(1), ack(share.Release, offsets(0, 4)))
+	}
+
+	f.fetch(sessionID(1), upTo(5))
+	f.settings.DeliveryLimit = 3
+	f.wantAck(nil, sessionID(1), ack(share.Release, offsets(0, 2)))
+	f.end(sessionID(1))
+	f.wantExhausted(0)
+
+	f.want(f.fetch(sessionID(2), upTo(5)), "offset 0 (attempt 5)")
+	f.end(sessionID(2))
+	f.wantExhausted(1)
 }
 
 func TestReservedFetchDoesNotWait(t *testing.T) {

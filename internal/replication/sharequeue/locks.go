@@ -9,21 +9,29 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/sharestate"
 )
 
+// expiryPause is the least time between two searches for expired locks. During an outage, each of
+// thousands of records can have a delay that ends at another time.
+const expiryPause = 20 * time.Millisecond
+
 // lock reserves a record for a session.
 type lock struct {
 	session *session
 	// deadline is zero until the delivery is committed. Until then nothing but a reset ends the lock.
-	// It is on a clock that stands still while the holder is muted.
+	// It is on a clock that stands still while the holder is paused.
 	deadline time.Time
 }
 
-// expiry returns when a lock with a deadline ends, unless its holder is muted before that.
-func (l lock) expiry() time.Time { return l.deadline.Add(l.session.holder.Muted()) }
+// expiry returns when a lock with a deadline ends, unless its holder is paused before that.
+func (l lock) expiry() time.Time { return l.deadline.Add(l.session.holder.Paused()) }
 
-func (q *queue) startLock(now time.Time, r share.Range, s *session) {
-	expiry := now.Add(q.settings.LockDuration)
-	q.locks.Set(r, lock{session: s, deadline: expiry.Add(-s.holder.Muted())})
-	q.noteExpiry(expiry)
+// newLock returns a lock whose duration begins now.
+func (q *queue) newLock(now time.Time, s *session) lock {
+	return lock{session: s, deadline: now.Add(q.settings.LockDuration - s.holder.Paused())}
+}
+
+func (q *queue) setLock(r share.Range, l lock) {
+	q.locks.Set(r, l)
+	q.noteExpiry(l.expiry())
 }
 
 func (q *queue) noteExpiry(expiry time.Time) {
@@ -105,7 +113,7 @@ func (q *queue) holds(s *session, r share.Range) bool {
 // applyAck applies one acknowledgment, and reports whether it has added a change to the next frame.
 func (q *queue) applyAck(now time.Time, s *session, ack share.Ack) (wrote bool) {
 	if ack.Type == share.Renew {
-		q.startLock(now, ack.Range, s)
+		q.setLock(ack.Range, q.newLock(now, s))
 		return false
 	}
 
@@ -118,13 +126,14 @@ func (q *queue) applyAck(now time.Time, s *session, ack share.Ack) (wrote bool) 
 		q.fail(ack.Range, sharestate.Rejected)
 		q.frames.count(share.Rejected, ack.Len())
 	default:
-		return q.giveBack(now, ack.Range, share.Released, true)
+		return q.giveBack(now, ack.Range, share.Released, s.lastAttempt)
 	}
 	return true
 }
 
 // giveBack ends an attempt that has failed, after its records are unlocked. Those at the delivery
-// limit are exhausted, unless mayExhaust is false. They then get one more attempt.
+// limit are exhausted, unless mayExhaust is false. They then get one more attempt. That includes
+// records that were delivered together before the limit was lowered.
 func (q *queue) giveBack(now time.Time, r share.Range, outcome share.Outcome, mayExhaust bool) (wrote bool) {
 	returned := r.Len()
 	for _, span := range slices.Collect(q.group.Unfinished(r)) {
@@ -165,6 +174,9 @@ func (q *queue) expireLocks(now time.Time) {
 			q.noteExpiry(span.Value.expiry())
 		}
 	}
+	if soonest := now.Add(expiryPause); !q.firstExpiry.IsZero() && q.firstExpiry.Before(soonest) {
+		q.firstExpiry = soonest
+	}
 }
 
 func (q *queue) endSession(now time.Time, id uint64) {
@@ -188,9 +200,12 @@ func (q *queue) endSession(now time.Time, id uint64) {
 
 // endLocks ends the locks that match, among those whose records have been sent.
 func (q *queue) endLocks(now time.Time, matches func(lock) bool) {
-	ended := slices.DeleteFunc(slices.Collect(q.locks.In(sharestate.AllOffsets)), func(span sharestate.Span[lock]) bool {
-		return span.Value.deadline.IsZero() || !matches(span.Value)
-	})
+	var ended []sharestate.Span[lock]
+	for span := range q.locks.In(sharestate.AllOffsets) {
+		if !span.Value.deadline.IsZero() && matches(span.Value) {
+			ended = append(ended, span)
+		}
+	}
 	if len(ended) == 0 {
 		return
 	}
@@ -200,7 +215,7 @@ func (q *queue) endLocks(now time.Time, matches func(lock) bool) {
 		s := span.Value.session
 		q.unlock(span.Range, s)
 		if s != &q.delayed {
-			q.giveBack(now, span.Range, share.Expired, mayWrite && !s.holder.Evicted())
+			q.giveBack(now, span.Range, share.Expired, mayWrite && s.lastAttempt && !s.holder.Excused())
 		}
 	}
 }

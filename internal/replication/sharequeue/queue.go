@@ -21,7 +21,7 @@ type queue struct {
 	locks    sharestate.Spans[lock]
 	// delayed has the locks of the records that wait for their next attempt.
 	delayed session
-	// firstExpiry is at or before the earliest expiry of the locks, or zero if none has one.
+	// firstExpiry is when to search for expired locks next, or zero if no lock has a deadline.
 	firstExpiry time.Time
 
 	turns       turns

@@ -23,21 +23,21 @@ type Holder interface {
 	// AddLocks changes Locks, the number of locked records that the node has sent to the member.
 	AddLocks(n int64)
 	Locks() int64
-	// Muted returns the total time for which the broker has not let the member acknowledge. It never
-	// decreases, and does not count against a lock.
-	Muted() time.Duration
-	// Evicted reports whether the broker has ended the session for its own reasons, which exhausts no
-	// record.
-	Evicted() bool
+	// Paused returns the total time for which the member could not acknowledge, through no fault of
+	// its own. It never decreases, and does not count against a lock.
+	Paused() time.Duration
+	// Excused reports that the member's locks end without a fault of their records, which are then not
+	// exhausted.
+	Excused() bool
 }
 
 // noHolder is the Holder of a session without one, such as queue.delayed.
 type noHolder struct{}
 
-func (noHolder) AddLocks(int64)       {}
-func (noHolder) Locks() int64         { return 0 }
-func (noHolder) Muted() time.Duration { return 0 }
-func (noHolder) Evicted() bool        { return false }
+func (noHolder) AddLocks(int64)        {}
+func (noHolder) Locks() int64          { return 0 }
+func (noHolder) Paused() time.Duration { return 0 }
+func (noHolder) Excused() bool         { return false }
 
 // Mode says which records a fetch takes. Only a member that is reserved for last attempts gets one,
 // and it reserves itself upon an invitation; see lastattempts.go.
@@ -51,7 +51,7 @@ const (
 	InviteIfIdle
 	// Invite is Ordinary, and takes any invitation.
 	Invite
-	// Reserved takes one last attempt, and does not wait for one.
+	// Reserved takes one last attempt, and ends at once if none waits.
 	Reserved
 )
 

@@ -130,6 +130,7 @@ func (f *call) acknowledge() {
 	f.admit()
 	f.proposeAcks(f.Now())
 	f.wait()
+	f.reviewReservation(false)
 }
 
 // admit authorizes the topics of the request, and finds the leaders of its partitions.

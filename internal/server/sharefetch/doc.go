@@ -13,7 +13,7 @@
 // sessions.go has the sessions, sessions_limits.go their limits, and call.go what both requests do.
 // fetch.go decides which partition to ask, turn.go reads it, and describe.go finds the offsets that
 // have records. The partitions respond through inbox.go. lastattempts.go keeps other records away from
-// a last attempt.
+// a last attempt, and holder.go tells the partitions about the session's member.
 //
 // Invariants:
 //

@@ -93,6 +93,8 @@ func (f *call) acknowledgeAndFetch(req *kmsg.ShareFetchRequest) {
 		f.deadline = earlier(f.deadline, expiry)
 	}
 
+	f.session.holder.noteFetch(now, slices.ContainsFunc(f.partitions, func(p *partition) bool { return p.acknowledged }))
+
 	// A session with a reservation cannot ask for records before its acknowledgments are applied.
 	f.order(now)
 	if f.session.lastAttempts.reservation == nil {
@@ -101,7 +103,7 @@ func (f *call) acknowledgeAndFetch(req *kmsg.ShareFetchRequest) {
 	f.proposeAcks(now)
 
 	f.wait()
-	f.endDrain(f.Now())
+	f.reviewReservation(true)
 }
 
 // order decides when each partition is asked.
@@ -197,7 +199,7 @@ func (f *call) ask(now time.Time, p *partition) {
 	p.leader.Shares().Fetch(f.takeAcks(now, p), sharequeue.Fetch{
 		Session:    f.session.name,
 		Holder:     &f.session.holder,
-		Mode:       f.session.lastAttempts.mode(now),
+		Mode:       f.session.mode(now),
 		Added:      p.added,
 		Principal:  string(f.session.key.principal),
 		MaxRecords: f.maxRecords,
@@ -223,8 +225,7 @@ func (f *call) handleOffer(p *partition, o sharequeue.Offer, claim int) {
 	case o.Invited:
 		f.acceptInvitation(p, o.Drain)
 	case o.NoLastAttempt:
-		f.session.lastAttempts.release()
-		f.retry(p, 0)
+		f.finishRun(p)
 	default:
 		f.takeTurn(p, o, claim)
 	}

@@ -1,12 +1,11 @@
 package sharefetch
 
 import (
-	"sync/atomic"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/consumergroup/sharemembers"
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
-	"github.com/oncemq/oncemq/internal/server/request"
+	"github.com/oncemq/oncemq/internal/server/errcode"
 )
 
 // A session takes a last attempt in these steps, which can span several fetches:
@@ -27,17 +26,6 @@ const (
 	invitationPause = 250 * time.Millisecond
 )
 
-// holder implements sharequeue.Holder.
-type holder struct {
-	*sharemembers.Member
-	muting *request.Muting
-	// evicted means that the session has ended for another principal's sake.
-	evicted atomic.Bool
-}
-
-func (h *holder) Muted() time.Duration { return h.muting.Total() }
-func (h *holder) Evicted() bool        { return h.evicted.Load() }
-
 // lastAttempts is a session's progress in those steps.
 type lastAttempts struct {
 	// reservation is nil outside them. from is the partition that has invited the session.
@@ -49,59 +37,64 @@ type lastAttempts struct {
 	// delivered means that a last attempt is in flight or locked, or was at the latest check.
 	delivered bool
 
-	// The session takes no invitation before idleAfter, and none to drain before drainAfter.
-	idleAfter, drainAfter time.Time
+	// nextInvitation is when the session takes invitations again.
+	nextInvitation time.Time
 }
 
-// mode returns how to ask a partition.
-func (l *lastAttempts) mode(now time.Time) sharequeue.Mode {
-	switch {
+// mode returns how the session asks a partition.
+func (s *session) mode(now time.Time) sharequeue.Mode {
+	switch l := &s.lastAttempts; {
 	case l.reservation != nil:
 		return sharequeue.Reserved
-	case now.Before(l.idleAfter):
+	case now.Before(l.nextInvitation):
 		return sharequeue.Ordinary
-	case now.Before(l.drainAfter):
-		return sharequeue.InviteIfIdle
-	default:
+	case s.holder.MayDrain():
 		return sharequeue.Invite
+	default:
+		return sharequeue.InviteIfIdle
 	}
 }
 
 // release ends the reservation, if there is one.
 func (l *lastAttempts) release() {
 	if l.reservation != nil {
-		l.reservation.End()
+		l.reservation.End(0)
 	}
-	*l = lastAttempts{idleAfter: l.idleAfter, drainAfter: l.drainAfter}
+	*l = lastAttempts{nextInvitation: l.nextInvitation}
 }
 
 // giveUp ends a reservation that has failed. The pause leaves a member with long jobs four fifths of
 // its time, however many partitions invite it.
 func (l *lastAttempts) giveUp(now time.Time) {
-	l.idleAfter = now.Add(invitationPause)
-	if l.drain > 0 {
-		l.drainAfter = now.Add(sharequeue.DrainRatio * l.drain)
-	}
-	l.release()
+	drained := l.drain - max(l.drainEnds.Sub(now), 0)
+	l.reservation.End(sharequeue.DrainRatio * drained)
+	*l = lastAttempts{nextInvitation: now.Add(invitationPause)}
 }
 
-// acceptInvitation reserves the member, unless it has a reservation.
+// acceptInvitation reserves the member. A further invitation can only lengthen the drain.
 func (f *call) acceptInvitation(p *partition, drain time.Duration) {
 	l := &f.session.lastAttempts
-	if l.reservation != nil {
-		f.retry(p, 0)
-		return
-	}
-
-	l.reservation = f.session.holder.Reserve(f.lockDuration)
 	if l.reservation == nil {
-		f.retry(p, reservedPoll)
-		return
+		if l.reservation = f.session.holder.Reserve(f.lockDuration); l.reservation == nil {
+			f.retry(p, reservedPoll)
+			return
+		}
+		l.from = p
 	}
 
-	l.from = p
-	l.drain = drain
-	l.drainEnds = f.Now().Add(drain)
+	if drain >= l.drain {
+		l.drain = drain
+		l.drainEnds = f.Now().Add(drain)
+	}
+	f.retry(p, 0)
+}
+
+// finishRun handles a partition that has no further last attempt. Its reply may be for an earlier
+// reservation.
+func (f *call) finishRun(p *partition) {
+	if l := &f.session.lastAttempts; p == l.from {
+		l.release()
+	}
 	f.retry(p, 0)
 }
 
@@ -146,7 +139,7 @@ func (f *call) awaitsIdle(now time.Time) bool {
 	case status == sharemembers.Ended: // it has lapsed, or another node has a last attempt
 		l.release()
 		return false
-	case !l.from.fetched, l.from.fetchFailure.failed(), status == sharemembers.Busy && l.drain == 0:
+	case l.from.isLost(), status == sharemembers.Busy && l.drain == 0:
 		l.giveUp(now)
 		return false
 	case status == sharemembers.Busy:
@@ -155,15 +148,28 @@ func (f *call) awaitsIdle(now time.Time) bool {
 	return status != sharemembers.Idle
 }
 
-// endDrain gives up on a reservation whose time is over. It is called at the end of a fetch, and not
-// at its start: a slow worker acknowledges its records on all nodes together with that fetch.
-func (f *call) endDrain(now time.Time) {
+// isLost reports whether the request has shown that the session cannot fetch from a partition.
+func (p *partition) isLost() bool { return !p.fetched || p.fetchFailure.failed() }
+
+// reviewReservation keeps the reservation alive after a request, or gives up on it. The time of a
+// drain is judged at the end of a fetch, and not at its start: a slow worker acknowledges its records
+// on all nodes together with that fetch.
+func (f *call) reviewReservation(fetched bool) {
 	l := &f.session.lastAttempts
-	if l.reservation == nil || l.delivered || now.Before(l.drainEnds) {
+	if l.reservation == nil {
 		return
 	}
 
-	if l.reservation.Check() != sharemembers.Unknown {
+	now := f.Now()
+	hasLastAttempt := l.delivered && f.session.holder.Locks() > f.deliveriesBegun
+	overdue := !now.Before(l.drainEnds)
+	if !fetched && overdue && !l.delivered { // renewals alone must not hold the member for ever
+		return
+	}
+
+	status := l.reservation.Check()
+	lost := l.from.isLost() || l.from.ackFailure.code == errcode.NotLeaderOrFollower
+	if !hasLastAttempt && (lost || fetched && overdue && status != sharemembers.Unknown) {
 		l.giveUp(now)
 	}
 }

@@ -5,6 +5,10 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/sharemembers"
+	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/server"
 )
 
 // leaveLastAttempt produces offset 0 of a partition, and uses up four of its five attempts.
@@ -154,4 +158,81 @@ func TestMemberThatForgetsTheInvitingPartitionGoesOn(t *testing.T) {
 		h.produce(1, 1)
 		m.fetch("partition 0: accept offset 0; forget partition 0", "partition 1: offset 0 (attempt 1)")
 	})
+}
+
+// The member is busy with a record whose lock has expired, while its client keeps the next response.
+func TestLastAttemptIsNotLostInTheBufferOfAClient(t *testing.T) {
+	for name, c := range map[string]struct {
+		then func(*member)
+		want string
+	}{
+		"it is never polled": {func(*member) { elapse(time.Minute) }, "partition 0: offset 0 (attempt 6)"},
+		"it is polled late": {func(m *member) {
+			elapse(25 * time.Second)
+			m.fetch(samePartitions, nothing)
+			elapse(25 * time.Second)
+			m.ack("partition 0: accept offset 0", noError)
+		}, nothing},
+		"it hangs its worker": {func(m *member) {
+			m.fetch(samePartitions, nothing)
+			elapse(time.Minute)
+		}, nothing},
+		"it crashes its worker": {(*member).Close, nothing},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(_ *testing.T, h *harness) {
+				h.produce(1, 1)
+				m := h.member("a")
+				m.fetch("partition 1", "partition 1: offset 0 (attempt 1)")
+				m.fetch("forget partition 1", nothing)
+				elapse(time.Minute)
+
+				h.leaveLastAttempt(0)
+				m.fetch("partition 0", "partition 0: offset 0 (attempt 5)")
+				c.then(m)
+				h.member("b").fetch("partition 0", c.want)
+			})
+		})
+	}
+}
+
+// A reservation that stayed would keep the member from the records of all other nodes.
+func TestReservationEndsWithItsPartition(t *testing.T) {
+	for name, lose := range map[string]func(*harness, *member){
+		"forgotten": func(_ *harness, m *member) { m.fetch("forget partition 0; forget partition 1", nothing) },
+		"moved": func(h *harness, m *member) {
+			m.fetch("forget partition 1", nothing)
+			h.queues[0].SetStatus(func(s *partition.Status) { s.Ready = false })
+			m.fetch(samePartitions, "partition 0: NOT_LEADER")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			members := sharemembers.NewTable(nil)
+			runWith(t, server.Config{ShareMembers: members}, func(t *testing.T, h *harness) {
+				reserved := func() bool {
+					m := members.Open("User:ANONYMOUS", "g", "a")
+					defer m.Close()
+					r := m.Reserve(time.Second)
+					if r != nil {
+						r.End(0)
+					}
+					return r == nil
+				}
+
+				h.produce(1, 1)
+				m := h.member("a")
+				m.fetch("partition 1", "partition 1: offset 0 (attempt 1)")
+				h.leaveLastAttempt(0)
+				m.fetch("partition 0", nothing)
+				elapse(20 * time.Second)
+				if m.fetch(samePartitions, nothing); !reserved() {
+					t.Fatal("the member is not drained")
+				}
+
+				if lose(h, m); reserved() {
+					t.Error("the member is still reserved")
+				}
+			})
+		})
+	}
 }

@@ -251,6 +251,7 @@ func (t *sessions) end(s *session) {
 
 // dispose ends the locks of a session that has ended, and frees its memory.
 func (t *sessions) dispose(s *session) {
+	s.holder.noteEnd()
 	for _, p := range s.partitions {
 		s.leave(p)
 	}

@@ -103,7 +103,7 @@ func (t *sessions) grow(s *session) bool {
 
 	claimant := s.key.principal
 	switch {
-	case s.holder.Evicted():
+	case s.holder.evicted.Load():
 		return false
 	case s.charged >= t.roomMax/2:
 		reached = t.rooms.Rejection(sharedlimit.ShareSessionMemory, claimant)

@@ -205,6 +205,9 @@ func (f *call) handleDelivery(p *partition, acquired []share.Acquired, err error
 	if len(acquired) > 0 {
 		d.acquired = acquired
 		d.batches = keepAcquired(d.batches, acquired)
+		if f.session.lastAttempts.delivered {
+			f.session.holder.noteLastAttempt(now)
+		}
 		if f.firstDelivery.IsZero() {
 			f.firstDelivery = now
 		}

@@ -37,9 +37,9 @@ type shareSession struct {
 	locks  []*shareAttempt
 }
 
-func (s *shareSession) Locks() int64         { return s.held }
-func (s *shareSession) Muted() time.Duration { return s.muted }
-func (*shareSession) Evicted() bool          { return false }
+func (s *shareSession) Locks() int64          { return s.held }
+func (s *shareSession) Paused() time.Duration { return s.muted }
+func (*shareSession) Excused() bool           { return false }
 
 func (s *shareSession) AddLocks(n int64) {
 	if s.held += n; s.held < 0 {
