@@ -31,6 +31,8 @@ var (
 		"delete unused topics, add nodes, or raise partition.max.per.node and restart the node")
 	ClusterPartitions = define("partitions of a cluster",
 		"delete unused topics")
+	HTTPRequests = define("HTTP requests of a node",
+		"send fewer requests at a time, spread them over the nodes, or use a Kafka client")
 )
 
 var all []Limit

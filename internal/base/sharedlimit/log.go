@@ -1,7 +1,9 @@
 package sharedlimit
 
 import (
+	"iter"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
@@ -38,15 +40,39 @@ type Log struct{ lines loglimit.Limiter }
 
 // Write logs an Event, with further attributes that say where the limit is reached.
 func (l *Log) Write(to *slog.Logger, now time.Time, e Event, where ...any) {
-	type kind struct {
-		limit   string
-		gaveWay bool
+	if suppressed, ok := l.lines.AllowKey(now, kind{e.Limit.Name, e.GaveWay}); ok {
+		e.write(to, suppressed, where)
 	}
-	suppressed, ok := l.lines.AllowKey(now, kind{e.Limit.Name, e.GaveWay})
+}
+
+// WriteUnowned logs a rejection at a limit on things that have no owner, such as topics. things
+// yields their names and amounts, and is used only if the line is due.
+//
+// The holders are then families of names. A family, such as "load*", has the names that are equal
+// up to their first digit or separator, as are those that one program makes up.
+func (l *Log) WriteUnowned(to *slog.Logger, now time.Time, limit Limit, claimant string, things iter.Seq2[string, int]) {
+	suppressed, ok := l.lines.AllowKey(now, kind{limit: limit.Name})
 	if !ok {
 		return
 	}
 
+	var families Ledger[string]
+	for name, amount := range things {
+		if i := strings.IndexAny(name, "0123456789.-_"); i >= 0 {
+			name = name[:i] + "*"
+		}
+		families.Add(name, int64(amount))
+	}
+	families.Rejection(limit, claimant).write(to, suppressed, nil)
+}
+
+// kind is what has a rate limit of its own.
+type kind struct {
+	limit   string
+	gaveWay bool
+}
+
+func (e Event) write(to *slog.Logger, suppressed int, where []any) {
 	attributes := []any{
 		"limit", e.Limit.Name, "claimant", loglimit.Text(e.Claimant), "largest_holder", loglimit.Text(e.Holder),
 		"held", e.Held, "total", e.Total, "hint", e.Limit.Remedy, "suppressed", suppressed,

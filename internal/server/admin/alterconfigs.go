@@ -87,6 +87,8 @@ func (l *alterations) execute(ctx context.Context, h *Handler, c *request.Call, 
 		l.list[i].protectCoordinatorTopic()
 		l.list[i].protectInternalTopics(h.Node.Topics())
 	}
+
+	defer l.admitNewGroups(ctx, h, c)()
 	if validateOnly {
 		return
 	}

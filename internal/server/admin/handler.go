@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -26,6 +27,9 @@ type Handler struct {
 	started    time.Time
 	// keptLog rate-limits log lines about configs that AlterConfigs has kept.
 	keptLog loglimit.Limiter
+	// addingGroups counts the groups that requests in flight give their first configs.
+	addingGroups atomic.Int64
+	limitLog     sharedlimit.Log
 }
 
 // New returns a Handler. The caller must call CountDownBrokers once per request.Tick.
