@@ -42,6 +42,7 @@ const (
 )
 
 var (
+	CheckClusterLimit     = (*Node).checkClusterLimit
 	CountNodes            = countNodes
 	ErrKeySettingsPending = errKeySettingsPending
 	PartitionSettings     = partitionSettings

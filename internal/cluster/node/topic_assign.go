@@ -1,12 +1,14 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"sync"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
@@ -17,6 +19,7 @@ import (
 type pendingPartitions struct {
 	// assigning is held from reading the loads until the new partitions are added.
 	assigning sync.Mutex
+	limitLog  sharedlimit.Log
 
 	mu       sync.Mutex
 	assigned map[partitionRange]*pendingRange
@@ -84,6 +87,9 @@ func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 	}
 
 	loads := n.pending.loads(view, key)
+	if err := n.checkClusterLimit(t, view, loads); err != nil {
+		return nil, err
+	}
 	partitions, err := n.assignWithinLimits(t, view.StayingBrokers(), loads, metadata.Assign)
 
 	// Limits, replicas and racks matter more than the placement; see isAsSafe.
@@ -94,6 +100,10 @@ func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 		if preferredErr == nil && (err != nil || slices.ContainsFunc(partitions, asSafe)) {
 			partitions, err = preferred, nil
 		}
+	}
+	if full, ok := errors.AsType[nodeFullError](err); ok {
+		onNode := func(p metadata.Partition) bool { return slices.Contains(p.Replicas, full.node) }
+		n.logPartitionLimit(sharedlimit.NodeReplicas, t, view, onNode)
 	}
 	if err != nil {
 		return nil, err
@@ -259,7 +269,46 @@ func (n *Node) PartitionsMax(node int32) int {
 	return status.PartitionsMax
 }
 
+// nodeFullError rejects partitions because of one node's partition limit.
+type nodeFullError struct {
+	error
+	node int32
+}
+
+func (e nodeFullError) Unwrap() error { return e.error }
+
 func partitionLimitError(node int32, partitions, free int) error {
-	return fmt.Errorf("%w: %d, but node %d can open only %d more: raise its partition.max.per.node and restart it",
-		metadata.ErrInvalidPartitions, partitions, node, free)
+	err := fmt.Errorf("%w: %d, but node %d can open only %d more: %s",
+		metadata.ErrInvalidPartitions, partitions, node, free, sharedlimit.NodeReplicas.Remedy)
+	return nodeFullError{err, node}
+}
+
+// checkClusterLimit rejects and logs new partitions that would exceed metadata.PartitionsMax. The
+// metadata checks that again, for those that other nodes add at the same time.
+func (n *Node) checkClusterLimit(t NewTopic, view *metadata.View, loads metadata.Loads) error {
+	free := metadata.PartitionsMax
+	for _, load := range loads {
+		free -= load.Leaders
+	}
+	more := max(int(t.Partitions), len(t.Assignment))
+	if more <= free {
+		return nil
+	}
+
+	n.logPartitionLimit(sharedlimit.ClusterPartitions, t, view, func(metadata.Partition) bool { return true })
+	return fmt.Errorf("%w: %d, but the cluster can have only %d more: %s",
+		metadata.ErrInvalidPartitions, more, max(free, 0), sharedlimit.ClusterPartitions.Remedy)
+}
+
+// logPartitionLimit logs that a limit on the partitions that count has rejected t.
+func (n *Node) logPartitionLimit(limit sharedlimit.Limit, t NewTopic, view *metadata.View, counts func(metadata.Partition) bool) {
+	n.pending.limitLog.WriteUnowned(n.Events(), n.env.Clock.Now(), limit, t.Name, func(yield func(string, int) bool) {
+		for _, topic := range view.All() {
+			for _, p := range topic.Partitions {
+				if counts(p) && !yield(topic.Name, 1) {
+					return
+				}
+			}
+		}
+	})
 }

@@ -254,3 +254,39 @@ func TestDeleteTopicHonorsDeadline(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestPartitionLimitsLogTheLargestHolder(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.NewCluster(t, 1)
+		c.CollectLogs()
+		c.Configure = func(cfg *node.Config) { cfg.PartitionsMax = 5 }
+		c.StartAll()
+		defer c.StopAll()
+
+		for _, name := range []string{"load1", "load-b", "load2"} {
+			c.Create(1, nodetest.NewTopic(name, 1, 1))
+		}
+		c.Create(1, nodetest.NewTopic("payments", 2, 1))
+
+		n, orders := c.Node(1), nodetest.NewTopic("orders", 2, 1)
+		_, nodeFull := n.CreateTopic(t.Context(), orders, false)
+		clusterWithRoom := func(free int) error {
+			return node.CheckClusterLimit(n.Node, orders, n.Topics(), metadata.Loads{1: {Leaders: metadata.PartitionsMax - free}})
+		}
+		if err := clusterWithRoom(2); err != nil {
+			t.Errorf("the cluster's last partitions: %v", err)
+		}
+
+		for limit, err := range map[string]error{"replicas on a node": nodeFull, "partitions of a cluster": clusterWithRoom(1)} {
+			if !errors.Is(err, metadata.ErrInvalidPartitions) || !strings.Contains(err.Error(), "delete unused topics") {
+				t.Errorf("%s: error = %v, want ErrInvalidPartitions with the remedy", limit, err)
+			}
+
+			synctest.Wait()
+			if c.Log(1).Count(limit+`" claimant=orders largest_holder=load* held=3 total=5`) != 1 {
+				t.Errorf("%s: want one line with the largest holder; log:\n%s", limit, c.Log(1).String())
+			}
+		}
+	})
+}
