@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/httpserver"
 	"github.com/oncemq/oncemq/internal/httpserver/api"
@@ -79,6 +80,7 @@ func (b *Broker) openConsole() {
 		Listeners: b.clientListeners,
 		NodeID:    n.NodeID(), ClusterID: n.ClusterID(), Version: b.cfg.Version, Schemas: b.cfg.Console.Schemas,
 		Now: time.Now, MemoryBytes: b.cfg.Memory.HTTP(api.MemoryBytesDefault), Decompressors: b.core.Server.Config.Decompressors,
+		LogLimit: func(reached sharedlimit.Event) { b.core.Server.LogLimit(reached) },
 	})
 	b.console.Open(httpserver.ConsoleNode{Page: webui.Handler(), API: b.api, LoginOnly: b.loginOnly()})
 }

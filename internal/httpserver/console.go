@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/httpserver/api"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -50,7 +51,7 @@ func (c *Console) Mount(others http.Handler, now func() time.Time) http.Handler 
 		node := c.node.Load()
 		caller, no := c.Access.admit(r, node)
 		if no == nil && !holdConnection(r.Context(), api.OwnerOf(caller)) {
-			no = &refusal{http.StatusServiceUnavailable, "TOO_MANY_REQUESTS", "too many requests are waiting on this node"}
+			no = &refusal{http.StatusServiceUnavailable, "TOO_MANY_REQUESTS", sharedlimit.HTTPRequests.Message()}
 		}
 		if no != nil {
 			no.write(w, isAPI)

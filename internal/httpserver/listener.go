@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/httpserver/api"
 	"github.com/oncemq/oncemq/internal/security"
 )
@@ -40,6 +41,7 @@ type limitListener struct {
 	closed     context.Context
 	stop       context.CancelFunc
 	handshakes loglimit.Limiter
+	limitLog   sharedlimit.Log
 
 	mu       sync.Mutex
 	crowds   map[crowd]*list.List // of *limitConn, in the order of their last progress
@@ -217,12 +219,30 @@ func withConn(ctx context.Context, conn net.Conn) context.Context {
 // holdConnection waits until a request may run, and keeps its connection open until the response is
 // written. If it returns false, the request must not run.
 func holdConnection(ctx context.Context, owner api.Owner) bool {
-	const browserRequests = 6
 	c, ok := ctx.Value(connKey{}).(*limitConn)
-	if !ok {
+	if !ok || c.listener.hold(c, owner) {
 		return true
 	}
+
 	l := c.listener
+	l.limitLog.Write(l.options.Log, l.options.Now(), l.rejection(owner))
+	return false
+}
+
+func (l *limitListener) rejection(claimant api.Owner) sharedlimit.Event {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	var running sharedlimit.Ledger[string]
+	for owner, requests := range l.requests {
+		running.Add(owner.String(), int64(requests))
+	}
+	return running.Rejection(sharedlimit.HTTPRequests, claimant.String())
+}
+
+// hold is holdConnection for a connection of l.
+func (l *limitListener) hold(c *limitConn, owner api.Owner) bool {
+	const browserRequests = 6
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if c.dropped {

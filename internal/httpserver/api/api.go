@@ -28,6 +28,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/search"
@@ -80,6 +81,8 @@ type Config struct {
 	Schemas *schemaregistry.Decoder
 
 	Now func() time.Time
+	// LogLimit, if set, logs that a request has waited in vain for its turn.
+	LogLimit func(sharedlimit.Event)
 }
 
 // API is the handler of all paths under /v1/. It is safe for concurrent use.
@@ -112,14 +115,14 @@ func New(cfg Config) *API {
 		clients:      newPool(cfg),
 		produce:      &producePools{cfg: cfg, byNode: make(map[int32]*pool)},
 		source:       source,
-		searches:     search.NewRunner(source, part),
+		searches:     search.NewRunner(source, part, cfg.LogLimit),
 		writer:       produce.NewWriter(cfg.Node.Batching, cfg.Now),
-		downloads:    turns.New[Owner](downloadsMax),
-		largeRecords: turns.New[Owner](part),
-		smallBodies:  turns.New[Owner](part),
-		largeBodies:  turns.New[Owner](2 * part),
-		batches:      turns.New[Owner](2 * part),
-		decoding:     turns.New[Owner](part),
+		downloads:    turns.New[Owner](downloadsMax).Reporting(cfg.LogLimit),
+		largeRecords: turns.New[Owner](part).Reporting(cfg.LogLimit),
+		smallBodies:  turns.New[Owner](part).Reporting(cfg.LogLimit),
+		largeBodies:  turns.New[Owner](2 * part).Reporting(cfg.LogLimit),
+		batches:      turns.New[Owner](2 * part).Reporting(cfg.LogLimit),
+		decoding:     turns.New[Owner](part).Reporting(cfg.LogLimit),
 	}
 	a.mux = sync.OnceValue(a.newMux)
 	a.drainer = newDrainer()

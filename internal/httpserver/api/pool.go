@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/httpserver/turns"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
@@ -50,6 +51,14 @@ func OwnerOf(s *request.Session) Owner {
 	return Owner{principal: s.Principal}
 }
 
+// String returns the principal, or the network of anonymous callers.
+func (o Owner) String() string {
+	if o.principal == "" {
+		return o.network.String()
+	}
+	return string(o.principal)
+}
+
 // pool lends each request a Kafka client of its caller.
 //
 // A broker responds in order on each connection, and franz-go closes a connection when a request on
@@ -70,7 +79,9 @@ type pooledClient struct {
 	idle   *time.Timer // nil while a request has the client
 }
 
-func newPool(cfg Config) *pool { return &pool{cfg: cfg, turns: turns.New[Owner](clientsMax)} }
+func newPool(cfg Config) *pool {
+	return &pool{cfg: cfg, turns: turns.New[Owner](clientsMax).Reporting(cfg.LogLimit)}
+}
 
 // acquire waits for a client that nobody else uses until release is called.
 func (p *pool) acquire(ctx context.Context, caller *request.Session) (client *kgo.Client, release func(), err error) {
@@ -95,7 +106,8 @@ func (p *pool) acquire(ctx context.Context, caller *request.Session) (client *kg
 // awaitTurn is Queue.Take with the error to respond with.
 func awaitTurn(ctx context.Context, q *turns.Queue[Owner], caller *request.Session, amount int64) (release func(), err error) {
 	if release, err = q.Take(ctx, OwnerOf(caller), amount); err != nil {
-		return nil, newError(http.StatusServiceUnavailable, "TOO_MANY_REQUESTS", "the node is busy, and the request did not get its turn in time")
+		return nil, newError(http.StatusServiceUnavailable, "TOO_MANY_REQUESTS",
+			"the node is busy, and the request did not get its turn in time: %s", sharedlimit.HTTPRequests.Remedy)
 	}
 	return release, nil
 }

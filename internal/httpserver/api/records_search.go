@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
 	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
@@ -192,7 +193,7 @@ func searchError(err error) error {
 	case errors.Is(err, search.ErrStalled):
 		return newError(http.StatusServiceUnavailable, "SEARCH_STALLED", "%v", err)
 	case errors.Is(err, search.ErrSearchesBusy):
-		return newError(http.StatusServiceUnavailable, "TOO_MANY_REQUESTS", "%v", err)
+		return newError(http.StatusServiceUnavailable, "TOO_MANY_REQUESTS", "%v: %s", err, sharedlimit.HTTPRequests.Remedy)
 	}
 	return recordError(err)
 }

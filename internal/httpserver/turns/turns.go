@@ -11,14 +11,19 @@ package turns
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"sync"
+
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 )
 
 // Queue gives turns to the owners that K identifies. It is safe for concurrent use. Its users must
 // limit the number of waiters.
 type Queue[K comparable] struct {
-	limit int64
+	limit  int64
+	report func(sharedlimit.Event) // or nil
 
 	mu      sync.Mutex
 	held    int64
@@ -41,6 +46,13 @@ func New[K comparable](limit int64) *Queue[K] {
 	return &Queue[K]{limit: max(limit, 1), owners: make(map[K]*owner)}
 }
 
+// Reporting makes q call report, if that is not nil, when a wait reaches its deadline. It must be
+// called before Take, and returns q.
+func (q *Queue[K]) Reporting(report func(sharedlimit.Event)) *Queue[K] {
+	q.report = report
+	return q
+}
+
 // Take waits until key may hold amount, which is capped at the limit. It fails only if ctx ends.
 // release is idempotent.
 func (q *Queue[K]) Take(ctx context.Context, key K, amount int64) (release func(), err error) {
@@ -51,8 +63,22 @@ func (q *Queue[K]) Take(ctx context.Context, key K, amount int64) (release func(
 		return sync.OnceFunc(func() { q.leave(key, w) }), nil
 	case <-ctx.Done():
 		q.leave(key, w)
+		if q.report != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			q.report(q.rejection(key))
+		}
 		return nil, ctx.Err()
 	}
+}
+
+func (q *Queue[K]) rejection(claimant K) sharedlimit.Event {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	var held sharedlimit.Ledger[string]
+	for key, o := range q.owners {
+		held.Add(fmt.Sprint(key), o.held)
+	}
+	return held.Rejection(sharedlimit.HTTPRequests, fmt.Sprint(claimant))
 }
 
 // Allowance returns the largest turn that leaves as much to the other owners.

@@ -10,6 +10,7 @@ package search
 import (
 	"runtime"
 
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
 	"github.com/oncemq/oncemq/internal/httpserver/turns"
 )
@@ -25,13 +26,13 @@ type Runner struct {
 }
 
 // NewRunner returns a Runner whose downloads hold up to largeBytes of large matches, and twice as
-// much of others. Both come on top of the memory of source.
-func NewRunner(source *scan.Source, largeBytes int64) *Runner {
+// much of others. Both come on top of the memory of source. logLimit may be nil.
+func NewRunner(source *scan.Source, largeBytes int64, logLimit func(sharedlimit.Event)) *Runner {
 	return &Runner{
 		source:       source,
-		steps:        turns.New[any](stepsMax),
+		steps:        turns.New[any](stepsMax).Reporting(logLimit),
 		cpus:         turns.New[any](int64(runtime.GOMAXPROCS(0) / 2)),
 		matchesBytes: int(2 * largeBytes / MatchDownloadsMax),
-		largeMatches: turns.New[any](largeBytes),
+		largeMatches: turns.New[any](largeBytes).Reporting(logLimit),
 	}
 }

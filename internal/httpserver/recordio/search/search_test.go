@@ -93,7 +93,7 @@ func TestWaitingHolderOfACPUTurnGivesWay(t *testing.T) {
 
 // stepOver returns a step that has sp open on a partition with these batches.
 func stepOver(t *testing.T, filter *recordfilter.Filter, sp *scan.Span, collect collector, batches ...[]byte) *step {
-	runner := NewRunner(scan.NewSource(1, 160<<20, nil, time.Now), 1<<20)
+	runner := NewRunner(scan.NewSource(1, 160<<20, nil, time.Now), 1<<20, nil)
 	runner.cpus = turns.New[any](1)
 	se := &searcher{Query: Query{Filter: filter}, runner: runner, caller: &scan.Caller{Dial: fakeleader.Dial(t, batches...)}}
 

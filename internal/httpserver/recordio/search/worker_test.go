@@ -71,7 +71,7 @@ func TestSearchGivesUpALargeRecordForOthers(t *testing.T) {
 
 			filter, _ := recordfilter.New(recordfilter.Spec{Fields: []string{"a=" + strings.Repeat("1", 4000)}}, schemas)
 			sp := &scan.Span{Until: 1}
-			se := &searcher{Query: Query{Filter: filter}, runner: NewRunner(source, 1<<20), caller: caller}
+			se := &searcher{Query: Query{Filter: filter}, runner: NewRunner(source, 1<<20, nil), caller: caller}
 			s := se.newStep(func(context.Context, *recordio.Topic, int32, *scan.Entry) (keep, error) {
 				return nil, errors.New("no match was expected")
 			})
