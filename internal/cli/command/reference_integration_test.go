@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"go/constant"
 	"go/types"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -14,14 +16,27 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/testutil/docgen"
 )
 
-// The template names each limit by its Go constant or its setting.
+// The template names each limit by its Go constant or its setting. It must have a row for every limit
+// that the log can name as shared.
 func TestReferenceLimits(t *testing.T) {
 	source := docgen.NewSource(t)
+	unlisted := slices.Clone(sharedlimit.All())
 	var page strings.Builder
 	err := template.Must(template.New("limits.tmpl").Funcs(template.FuncMap{
+		"shared": func(name string) (sharedlimit.Limit, error) {
+			i := slices.IndexFunc(unlisted, func(l sharedlimit.Limit) bool { return l.Name == name })
+			if i < 0 {
+				return sharedlimit.Limit{}, fmt.Errorf("unknown or repeated shared limit %q", name)
+			}
+			limit := unlisted[i]
+			unlisted = slices.Delete(unlisted, i, i+1)
+			return limit, nil
+		},
+		"advice": formatRemedy,
 		"const": func(name string) (int64, error) {
 			declared, err := source.Lookup(name)
 			if err != nil {
@@ -45,7 +60,17 @@ func TestReferenceLimits(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if len(unlisted) > 0 {
+		t.Errorf("testdata/limits.tmpl lacks these shared limits: %q", unlisted)
+	}
 	docgen.Check(t, referenceDir+"limits.md", "limits", page.String())
+}
+
+var codeInRemedy = regexp.MustCompile(`\w+(\.\w+)+|oncemq \w+ \w+`)
+
+// formatRemedy returns a limit's remedy as a sentence, with its settings and commands as code.
+func formatRemedy(l sharedlimit.Limit) string {
+	return strings.ToUpper(l.Remedy[:1]) + codeInRemedy.ReplaceAllString(l.Remedy[1:], "`$0`") + "."
 }
 
 // exactBytes formats a size in the largest unit that needs no rounding.
