@@ -237,7 +237,11 @@ func (b *failureBatch) addRecord(r *record.Record) {
 	size := record.Size(0, r.Key, r.Value, b.headers(r, ""))
 	if b.count > 0 || batch.HeaderSize+size <= b.limit() {
 		b.add(r, "")
-	} else if b.largeErr = b.addLarge(r, size); b.largeErr != nil {
+		return
+	}
+
+	b.largeErr = b.addLarge(r, size)
+	if b.largeErr != nil {
 		b.waiting = nil
 	}
 }
