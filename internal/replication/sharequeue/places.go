@@ -27,9 +27,10 @@ type place struct {
 	principal string
 	// wantedUntil is in the future if the group has recently found no place.
 	wantedUntil time.Time
-	// asked is set until the next reply of the coordinator. keptUntil postpones the next question.
-	asked     bool
-	keptUntil time.Time
+	// asked is set until the next reply of the coordinator. keptUntil postpones the next question, unless
+	// the group was busy with unfinished records and no longer is.
+	asked, busy bool
+	keptUntil   time.Time
 }
 
 // claimPlace reports whether a queue without state may have one now. If not, it asks the other
@@ -64,11 +65,17 @@ func (l *Leader) places(now time.Time) (used, wanted int) {
 // Groups with unfinished records report too, because an operator may have deleted them.
 func (l *Leader) askToGiveWay(now time.Time) (pending bool) {
 	for _, q := range l.queues {
+		if q.group == nil {
+			continue
+		}
+
 		p := &q.calls.place
-		if q.group != nil && !q.calls.inFlight && !now.Before(p.keptUntil) {
+		busy := q.group.UnfinishedCount() > 0
+		if !q.calls.inFlight && (!now.Before(p.keptUntil) || p.busy && !busy) {
 			q.touch(now)
 			q.calls.reportDue = true
 			p.asked = true
+			p.busy = busy
 			p.keptUntil = now.Add(askPause)
 		}
 		pending = pending || p.asked && now.Before(p.keptUntil)

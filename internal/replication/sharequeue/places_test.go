@@ -200,6 +200,17 @@ func TestPlacesGoToTheGroupsThatWantThem(t *testing.T) {
 	}
 }
 
+func TestGroupGivesWayOnceItHasFinishedItsRecords(t *testing.T) {
+	f := newCrowdedFixture(t)
+	f.fetch(sessionID(1), upTo(1))
+	f.wantRejected(f.fetchAs("User:new", "new"))
+	f.wantAck(nil, sessionID(1), ack(share.Accept, offset(5)))
+
+	newcomer := f.fetchAs("User:new", "new")
+	f.advance(2 * joinPause)
+	f.want(newcomer, "offset 0 (attempt 1)")
+}
+
 func TestDeletedGroupFreesItsPlaceBeforeItsNextReport(t *testing.T) {
 	f := newCrowdedFixture(t)
 	f.empty = nil
