@@ -19,12 +19,14 @@ type GroupPartition struct {
 	Committed *int64 `json:"committed_offset"`
 	End       *int64 `json:"end_offset"` // the offset of the next record
 	// Lag is the records left to read, or null without a commit. For a share group it is those that are
-	// not finished.
+	// not finished, which may be known before it has a start offset.
 	Lag *int64 `json:"lag"`
 	// Locked is how many records are locked to members of a share group. Only OnceMQ reports it.
 	Locked *int64 `json:"locked,omitempty"`
 	// DeadLetters is how many have failed and wait for their dead letters. Only OnceMQ reports it.
 	DeadLetters *int64 `json:"waiting_dead_letters,omitempty"`
+	// Delayed is how many wait for their next attempt. It is absent if there are none.
+	Delayed int64 `json:"delayed,omitempty"`
 	// Missed is the number of records after the commit that are deleted. It is null without a commit,
 	// and for a share group.
 	Missed *int64  `json:"missed"`
@@ -198,6 +200,11 @@ func (g *Group) SetLag(starts Results[TopicPartition, Start], ends Results[Topic
 	g.Missed = g.total(func(p GroupPartition) *int64 { return p.Missed })
 	g.Locked = g.total(func(p GroupPartition) *int64 { return p.Locked })
 	g.DeadLetters = g.total(func(p GroupPartition) *int64 { return p.DeadLetters })
+
+	g.Delayed = 0
+	for _, p := range g.Partitions {
+		g.Delayed += p.Delayed
+	}
 }
 
 // total adds up a value of the partitions that have an offset. It is nil if there are none, or if
@@ -230,7 +237,7 @@ func (g *Group) LagByTopic() map[string]*int64 {
 	lags := make(map[string]*int64)
 	for _, p := range g.Partitions {
 		switch sum, seen := lags[p.Topic]; {
-		case !p.HasOffset():
+		case !p.HasOffset() && p.Lag == nil:
 		case p.Lag == nil:
 			lags[p.Topic] = nil
 		case !seen:

@@ -44,6 +44,9 @@ type Group struct {
 	Members     []Member `json:"members"`
 	// Partitions holds the partitions with a committed offset or an assigned member.
 	Partitions []GroupPartition `json:"partitions"`
+	// Delayed is the total of a share group's records that wait for their next attempt, as far as
+	// they are known. It is absent if there are none.
+	Delayed int64 `json:"delayed,omitempty"`
 }
 
 // Member is a member of a group.

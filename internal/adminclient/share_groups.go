@@ -130,23 +130,27 @@ func sharePartitions(g kmsg.DescribeShareGroupOffsetsResponseGroup) (list []Grou
 
 func sharePartition(topic string, p *kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition) GroupPartition {
 	r := GroupPartition{Topic: topic, Partition: p.Partition, Err: kerr.ErrorForCode(p.ErrorCode)}
-	if r.Err != nil || p.StartOffset < 0 {
+	if r.Err != nil {
 		return r
 	}
 
-	r.Committed = new(p.StartOffset)
+	// OnceMQ also reports the backlog of a partition in which the group has yet to start.
+	if p.StartOffset >= 0 {
+		r.Committed = new(p.StartOffset)
+	}
 	if p.Lag >= 0 {
 		r.Lag = new(p.Lag)
 	}
 	if locks, reported := wire.ShareLocksOf(p); reported {
 		r.Locked = &locks.Locked
 		r.DeadLetters = &locks.DeadLetters
+		r.Delayed = locks.Delayed
 	}
 	return r
 }
 
 // Available returns how many records a share group has to deliver in a partition whose lag is known.
-// They include the locked ones if the broker does not report those.
+// They include the delayed ones, and the locked ones if the broker does not report those.
 func (p GroupPartition) Available() int64 {
 	if p.Locked == nil {
 		return *p.Lag

@@ -3,6 +3,7 @@ package backup
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -23,7 +24,12 @@ import (
 // setShareOffset sets the start offset of the share group "workers" in orders/0.
 func (n *testNode) setShareOffset(start int64) {
 	n.t.Helper()
-	req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: "workers", Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{
+	n.setOffsetOf("workers", start)
+}
+
+func (n *testNode) setOffsetOf(group string, start int64) {
+	n.t.Helper()
+	req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: group, Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{
 		Topic: "orders", Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: start}},
 	}}}
 	resp, err := req.RequestWith(n.t.Context(), n.client)
@@ -105,6 +111,37 @@ func TestRestoredShareGroupResumesFromItsReportedOffset(t *testing.T) {
 	}
 	if len(ids) != 3 {
 		t.Errorf("the original and two restores have %d state IDs, want 3", len(ids))
+	}
+}
+
+// crowdOut starts other share groups in orders/0 until the group "workers" has given way to them.
+func (n *testNode) crowdOut() {
+	n.t.Helper()
+	topic, _ := n.Node().Topics().ByName("orders")
+	for i := range share.GroupsPerPartition {
+		group := fmt.Sprint("crowd-", i)
+		n.setOffsetOf(group, 0)
+
+		req := kmsg.NewPtrShareFetchRequest()
+		req.GroupID, req.MemberID = &group, new("m")
+		req.MaxWaitMillis, req.MinBytes, req.MaxRecords, req.BatchSize = 60_000, 1, 1, 1
+		req.Topics = []kmsg.ShareFetchRequestTopic{{TopicID: topic.ID, Partitions: make([]kmsg.ShareFetchRequestTopicPartition, 1)}}
+		resp, err := req.RequestWith(n.t.Context(), n.client.Broker(1))
+		if noError(n.t, err); len(resp.Topics) == 0 || len(resp.Topics[0].Partitions[0].AcquiredRecords) == 0 {
+			n.t.Fatalf("group %s got %+v, want a record", group, resp)
+		}
+	}
+}
+
+// The backup has no state of the group in its partition, and no periodic report has been made.
+func TestRestoredShareGroupResumesWhereItGaveWay(t *testing.T) {
+	n, disk := startShareNode(t), memfs.New()
+	n.crowdOut()
+	n.backUp(disk)
+
+	restored, _ := startRestored(t, disk)
+	if first := restored.work(39); first != 20 {
+		t.Errorf("the first record has offset %d, want 20", first)
 	}
 }
 

@@ -359,7 +359,7 @@ func (q *Queue) positions(ctx context.Context) (map[adminclient.TopicPartition]b
 	found := q.Client.SharePartitions(ctx, adminclient.OneGroup(q.Group))[q.Group]
 	has := make(map[adminclient.TopicPartition]bool, len(found.Value))
 	for _, p := range found.Value {
-		has[adminclient.TopicPartition{Topic: p.Topic, Partition: p.Partition}] = true
+		has[adminclient.TopicPartition{Topic: p.Topic, Partition: p.Partition}] = p.HasOffset()
 	}
 	return has, q.groupError(found.Err, "describe", "get the start offsets of")
 }

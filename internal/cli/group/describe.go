@@ -52,8 +52,9 @@ A share group has these columns instead, and a table of its members:
   LAG                    Records from START to END that are not finished.
   LOCKED                 Unfinished records that members are working on.
   DEAD LETTERS           Failed records whose dead letters are not written yet.
+  DELAYED                Records that wait for their next attempt; shown only if there are any.
 
-Only OnceMQ reports the last two; they are "-" otherwise. In JSON, START is committed_offset.
+Only OnceMQ reports the last three; they are "-" otherwise. In JSON, START is committed_offset.
 
 A share group has no "missed" line, because the partition's leader finishes deleted records. The
 leader logs "records were deleted before a share group finished them", and counts them in
@@ -203,7 +204,12 @@ func printShareGroup(out *bufio.Writer, g *adminclient.Group) {
 
 // shareTable returns a row for each partition of a share group.
 func shareTable(g *adminclient.Group) *cmdutil.Table {
-	t := cmdutil.NewTable("TOPIC", "PARTITION", "START", "END", "LAG", "LOCKED", "DEAD LETTERS")
+	columns := []any{"TOPIC", "PARTITION", "START", "END", "LAG", "LOCKED", "DEAD LETTERS"}
+	if g.Delayed > 0 {
+		columns = append(columns, "DELAYED")
+	}
+
+	t := cmdutil.NewTable(columns...)
 	for _, p := range g.Partitions {
 		absent, absentLag := "-", "-"
 		if p.Err != nil {
@@ -212,8 +218,17 @@ func shareTable(g *adminclient.Group) *cmdutil.Table {
 		if p.HasOffset() {
 			absentLag = "?"
 		}
-		t.Add(p.Topic, p.Partition, cmdutil.NumberOr(p.Committed, absent), cmdutil.NumberOr(p.End, "?"),
-			cmdutil.NumberOr(p.Lag, absentLag), cmdutil.NumberOr(p.Locked, absent), cmdutil.NumberOr(p.DeadLetters, absent))
+
+		var delayed any = p.Delayed
+		if p.Locked == nil {
+			delayed = absent
+		}
+
+		cells := []any{
+			p.Topic, p.Partition, cmdutil.NumberOr(p.Committed, absent), cmdutil.NumberOr(p.End, "?"), cmdutil.NumberOr(p.Lag, absentLag),
+			cmdutil.NumberOr(p.Locked, absent), cmdutil.NumberOr(p.DeadLetters, absent), delayed,
+		}
+		t.Add(cells[:len(columns)]...)
 	}
 	return t
 }

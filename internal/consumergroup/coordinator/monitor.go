@@ -130,6 +130,9 @@ func (c *Coordinator) logEvent(e store.Event) {
 		c.events.Warn("consumer group subscribes to too many partitions; keeping its assignment", "group", group, "members", e.Members)
 	case store.ShareMembersChanged:
 		c.events.Info("share group members changed", append(causeAttrs(group, e.Cause), "members", e.Members)...)
+	case store.ShareOriginsFull:
+		c.events.Warn("share group has too many topics to remember; it may miss the first records of new ones",
+			"group", group, "hint", "subscribe to fewer topics, or set share.auto.offset.reset=earliest")
 	case store.ShareMemberTimedOut:
 		c.events.Warn("share group member removed", causeAttrs(group, e.Cause)...)
 	}

@@ -72,7 +72,7 @@ type OffsetQuery struct {
 	Epoch  int32
 	// Stable marks the partitions that have pending offsets (require_stable).
 	Stable bool
-	// Share asks for the positions of a share group instead.
+	// Share asks for sharegroup.Groups.Starts instead.
 	Share bool
 }
 
@@ -96,6 +96,9 @@ func (c *Coordinator) Committed(caller Caller, queries []OffsetQuery) []Result[[
 			}
 			_, offsets := s.groups.Count(q.Group)
 			offsets += s.groups.CountPending(q.Group)
+			if q.Share {
+				offsets = s.shares.StartsMax(q.Group, viewTopics{s.view})
+			}
 			return offsets, offsets
 		},
 		run: func(s *shard, q OffsetQuery) ([]store.Committed, error) {
@@ -103,7 +106,7 @@ func (c *Coordinator) Committed(caller Caller, queries []OffsetQuery) []Result[[
 				return nil, err
 			}
 			if q.Share {
-				return s.groups.Positions(q.Group, q.Partitions), nil
+				return s.shares.Starts(q.Group, q.Partitions, viewTopics{s.view}), nil
 			}
 			if q.Stable {
 				return s.groups.Stable(q.Group, q.Partitions), nil

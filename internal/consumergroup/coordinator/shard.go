@@ -182,7 +182,9 @@ func (s *shard) expire(result cutoffResult) {
 		s.c.log.Debug("offset expiry postponed", "partition", s.Index(), "error", result.err)
 		return
 	}
-	s.groups.Expire(s.now(), store.Horizon{
-		Now: store.Timestamp(result.now.UnixMilli()), Cutoff: store.Timestamp(result.cutoff.UnixMilli()),
-	})
+
+	horizon := store.Horizon{Now: store.Timestamp(result.now.UnixMilli()), Cutoff: store.Timestamp(result.cutoff.UnixMilli())}
+	s.BeforeRequest() // for the current topics
+	s.shares.ExpireOrigins(s.now(), horizon)
+	s.groups.Expire(s.now(), horizon)
 }

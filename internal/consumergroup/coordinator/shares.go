@@ -3,6 +3,7 @@ package coordinator
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
@@ -20,6 +21,7 @@ func (c *Coordinator) newShares(s *store.Store) *sharegroup.Groups {
 			MaxSize:           c.config.Shares.ShareGroupSize,
 			SessionTimeout:    store.Millis(config.SessionTimeout.Milliseconds()),
 			HeartbeatInterval: store.Millis(config.HeartbeatInterval.Milliseconds()),
+			ReadsBacklog:      config.Reset.Earliest || config.Reset.ByDuration,
 		}
 	}
 	return sharegroup.New(s, settingsOf, func() share.StateID { return c.randomID() })
@@ -45,6 +47,20 @@ func (c *Coordinator) ShareHeartbeat(caller Caller, h sharegroup.Heartbeat) shar
 		return sharegroup.Heartbeated{Err: err}
 	}
 
+	a := s.shareHeartbeat(caller, r)
+	if !errors.Is(a.Err, sharegroup.ErrUnconfirmed) {
+		return a
+	}
+
+	// A topic that this node has not heard of yet would count as new, with all its records.
+	if c.node.Refresh(s.Context()) != nil {
+		return sharegroup.Heartbeated{Err: ErrLoading}
+	}
+	r.Confirmed = true
+	return s.shareHeartbeat(caller, r)
+}
+
+func (s *shard) shareHeartbeat(caller Caller, r sharegroup.Request) sharegroup.Heartbeated {
 	// A deposed coordinator could repeat an epoch or an assignment that its successor has replaced.
 	needsReadIndex := func(a sharegroup.Heartbeated) bool { return a.Err != nil || a.Assignment != nil }
 	a, err := executeOn(s, caller, needsReadIndex, func(_ *consumer.Groups, now store.Time, respond func(sharegroup.Heartbeated)) {
@@ -130,6 +146,21 @@ func (c *Coordinator) ReportShare(ctx context.Context, r share.Report) (share.Re
 	at := metadata.PartitionID{Topic: r.Topic, Partition: r.Partition}
 	return servePartition(ctx, c, r.Group, at, func(s *shard, topic string) (share.Reported, error) {
 		return s.shares.Report(s.now(), topic, r)
+	})
+}
+
+// ListShares returns where the share groups of a partition of __consumer_offsets start in the wanted
+// partitions. The result is only for metrics, because it does not prove that this node still leads.
+// wanted must not block.
+func (c *Coordinator) ListShares(ctx context.Context, partition int32, wanted func(topic [16]byte, index int32) bool) (share.Listing, error) {
+	s, err := c.shards.FindPartition(partition)
+	if err != nil {
+		return share.Listing{}, err
+	}
+
+	never := func(share.Listing) bool { return false }
+	return coordination.Execute(ctx, s.Shard, never, func(_ coordination.Time, respond func(share.Listing)) {
+		respond(s.shares.List(viewTopics{s.view}, wanted))
 	})
 }
 

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"errors"
 	"maps"
+	"reflect"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -223,6 +224,53 @@ func TestCoordinatorWithStaleTopicsReturnsErrors(t *testing.T) {
 		pass(2 * refreshRetry * time.Millisecond)
 		if got, err := b.reportShare(p); got != p || err != nil {
 			t.Errorf("report after a confirmation = %+v, %v, want %+v", got, err, p)
+		}
+	})
+}
+
+// The coordinator would take a topic that it has not heard of for one that is newer than the
+// subscription, and the group would get its old records.
+func TestSubscriptionWaitsForCurrentTopics(t *testing.T) {
+	withShareGroups(t, Config{}, func(t *testing.T, c *cluster, a, _ *fakeNode) {
+		c.change(&metadata.Finalize{Version: metadata.Version5})
+		c.change(&metadata.DeleteTopic{Name: "t", ID: topicT})
+		c.set(func() { a.stale = c.state.View() })
+		c.change(&metadata.CreateTopic{Name: "t", ID: metadata.ID{7}, Partitions: [][]int32{{1}}})
+
+		if err := a.shareBeat(sharegroup.JoinEpoch).Err; !errors.Is(err, ErrLoading) {
+			t.Fatalf("with stale metadata: error = %v, want ErrLoading", err)
+		}
+		c.set(func() { a.stale = nil })
+		a.shareBeat(sharegroup.JoinEpoch)
+		if p, err := a.groups.JoinShare(t.Context(), share.Join{Group: "s", Topic: metadata.ID{7}, Proposed: 5}); p.Start != 5 || err != nil {
+			t.Errorf("join = %+v, %v, want the proposed offset", p, err)
+		}
+	})
+}
+
+func TestGroupWithoutMembersFollowsItsTopicUntilItExpires(t *testing.T) {
+	withShareGroups(t, Config{}, func(t *testing.T, c *cluster, a, b *fakeNode) {
+		c.change(&metadata.Finalize{Version: metadata.Version5})
+		if err := a.alterShare(3); err != nil {
+			t.Fatal(err)
+		}
+		c.change(&metadata.DeleteTopic{Name: "t", ID: topicT})
+		pass(retention / 2)
+		c.elect(b, 0)
+		a.learn()
+		c.change(&metadata.CreateTopic{Name: "t", ID: metadata.ID{7}, Partitions: [][]int32{{1}}})
+		synctest.Wait()
+
+		l, err := b.groups.ListShares(t.Context(), 0, func([16]byte, int32) bool { return true })
+		want := []share.Reader{{Group: "s", Topic: metadata.ID{7}, Partitions: []share.ReadPartition{{}}}}
+		if !reflect.DeepEqual(l.Readers, want) || err != nil {
+			t.Fatalf("listing = %+v, %v, want offset 0 in the new topic", l, err)
+		}
+
+		c.change(&metadata.DeleteTopic{Name: "t", ID: metadata.ID{7}})
+		pass(3*retention + 2*time.Hour)
+		if listed, err := b.groups.List(Caller{}); len(listed) > 0 || err != nil {
+			t.Errorf("groups = %+v, %v, want none", listed, err)
 		}
 	})
 }

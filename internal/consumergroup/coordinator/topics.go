@@ -21,6 +21,9 @@ func (s *shard) BeforeRequest() {
 		s.view = view
 		s.groups.SetBatchLimit(s.c.groupBatchLimit())
 	}
+	if view.Version() >= metadata.Version5 {
+		s.shares.EnableOrigins()
+	}
 
 	s.groups.SetTopics(nil)
 	s.shares.SetWriteError(nil)
@@ -105,8 +108,12 @@ func (s *shard) sweep() {
 // finishSweep deletes the offsets of deleted topics and schedules the next sweep.
 func (s *shard) finishSweep(result sweepResult) {
 	now := s.now()
-	if len(result.deleted) > 0 && !s.c.shards.DiskFull() { // else the next sweep finds them again
-		s.groups.DeleteTopicOffsets(result.deleted)
+	if result.err == nil && !s.c.shards.DiskFull() { // else the next sweep finds them again
+		s.shares.SetTopics(viewTopics{s.c.node.Topics()})
+		s.shares.FollowTopics(now)
+		if len(result.deleted) > 0 {
+			s.groups.DeleteTopicOffsets(result.deleted)
+		}
 	}
 	s.sweeping.due = now + store.Time(s.c.config.SweepInterval.Milliseconds())
 	switch {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -76,8 +77,12 @@ type stored struct {
 }
 
 // inWorld runs a test in virtual time, on a cluster of version 4.
-func inWorld(t *testing.T, test func(*testing.T, *world)) {
+func inWorld(t *testing.T, test func(*testing.T, *world)) { inWorldAfter(t, 0, test) }
+
+// inWorldAfter is inWorld, but begins later than 2000.
+func inWorldAfter(t *testing.T, d time.Duration, test func(*testing.T, *world)) {
 	synctest.Test(t, func(t *testing.T) {
+		<-time.After(d)
 		w := &world{
 			t: t, broker: settings.Defaults(), state: metadata.New(),
 			leaders: map[metadata.PartitionID]int32{offsets: 2}, positions: map[stored]share.Position{},
@@ -304,6 +309,25 @@ func (n fakeNode) ReportShare(ctx context.Context, r share.Report) (share.Report
 	return share.Reported{Position: n.positions[key], Parked: r.Park}, nil
 }
 
+func (n fakeNode) ListShares(ctx context.Context, _ int32, wanted func([16]byte, int32) bool) (l share.Listing, _ error) {
+	if err := n.reachCoordinator(ctx); err != nil {
+		return l, err
+	}
+
+	n.mu.Lock()
+	positions := maps.Clone(n.positions)
+	n.mu.Unlock()
+
+	for at, p := range positions {
+		if wanted(paymentsID, at.partition) {
+			l.Readers = append(l.Readers, share.Reader{
+				Group: at.group, Topic: paymentsID, Partitions: []share.ReadPartition{{Index: at.partition, Position: p}},
+			})
+		}
+	}
+	return l, nil
+}
+
 // fakeReplica implements Replica.
 type fakeReplica struct {
 	*world
@@ -378,6 +402,21 @@ func (r *fakeReplica) FindTime(from, limit batch.Offset, timestamp int64) (batch
 		}
 	}
 	return limit, r.readErr
+}
+
+func (r *fakeReplica) NewestTime(from, limit batch.Offset) (int64, error) {
+	if r.onRead != nil {
+		r.onRead()
+	}
+
+	defer r.lock()()
+	newest := int64(-1)
+	for _, b := range r.batches {
+		if h, _ := batch.ParseHeader(b); from < h.NextOffset() && h.BaseOffset < limit {
+			newest = max(newest, h.MaxTimestamp)
+		}
+	}
+	return newest, r.readErr
 }
 
 // Maintain reports the position of each group, as a partition does.

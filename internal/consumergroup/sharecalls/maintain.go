@@ -18,13 +18,14 @@ const (
 // led is a partition with share groups that the node leads.
 type led struct {
 	Replica
+	id     metadata.PartitionID
 	topic  string
-	index  int32
-	groups int
+	groups int // that have state
 }
 
-// ledPartitions returns the partitions with share groups that the node leads, in topic name order.
-func (s *Service) ledPartitions() (all []led) {
+// ledPartitions returns the partitions that the node leads, in topic name order, if they have the state
+// of share groups or are listed.
+func (s *Service) ledPartitions(listed listedGroups) (all []led) {
 	view := s.parts.Node.Topics()
 	if view.Version() < metadata.Version4 {
 		return nil
@@ -32,9 +33,10 @@ func (s *Service) ledPartitions() (all []led) {
 
 	for _, t := range view.All() {
 		for i := range int32(len(t.Partitions)) {
-			replica, status, err := s.leader(metadata.PartitionID{Topic: t.ID, Partition: i})
-			if err == nil && status.ShareGroups > 0 {
-				all = append(all, led{Replica: replica, topic: t.Name, index: i, groups: status.ShareGroups})
+			id := metadata.PartitionID{Topic: t.ID, Partition: i}
+			replica, status, err := s.leader(id)
+			if err == nil && (status.ShareGroups > 0 || len(listed[id]) > 0) {
+				all = append(all, led{Replica: replica, id: id, topic: t.Name, groups: status.ShareGroups})
 			}
 		}
 	}
@@ -51,7 +53,7 @@ func (s *Service) runMaintenance() {
 func (s *Service) maintain() {
 	s.counters.sweep()
 
-	partitions := s.ledPartitions()
+	partitions := s.ledPartitions(nil)
 	total := 0
 	for _, p := range partitions {
 		total += p.groups

@@ -21,12 +21,14 @@ const (
 	opProgress
 	// The later operations need cluster version 5.
 	opPark
+	opList
 )
 
 // A reply may end with one extension, which needs cluster version 5 and is left out if it is zero.
 const (
 	hasParked = iota + 1
 	hasDelayed
+	hasListing
 )
 
 // callTimeout is above the 2 s that a node may take to confirm its metadata.
@@ -35,7 +37,7 @@ const callTimeout = 3 * time.Second
 // protocol describes the calls. docs/design/formats.md has the layout of their messages.
 var protocol = &leadercall.Protocol[request, reply]{
 	Kind:   leadercall.Shares,
-	LastOp: opPark,
+	LastOp: opList,
 
 	Timeout:    callTimeout,
 	LeaderWait: time.Second,
@@ -60,6 +62,8 @@ type request struct {
 	// from is the partition that joins or reports. A join has only the start offset of position.
 	from     metadata.PartitionID
 	position share.Position
+	// leader replaces group in opList. It is the node whose partitions are wanted.
+	leader int32
 }
 
 // reply is the result of a call. A join and a report set only the position.
@@ -69,14 +73,19 @@ type reply struct {
 	logStart, highWatermark  batch.Offset
 	gaps                     gaps.List
 
-	// The extensions, for opPark and opProgress.
+	// The extensions, for opPark, opProgress and opList.
 	parked  bool
 	delayed int64
+	listing share.Listing
 }
 
 func (q request) target() leadercall.Target { return leadercall.Target{Op: q.op, Partition: q.to} }
 
 func (q request) appendTo(b []byte) []byte {
+	if q.op == opList {
+		return kbin.AppendInt32(b, q.leader)
+	}
+
 	b = kbin.AppendBytes(b, []byte(q.group))
 	if q.op == opProgress {
 		return b
@@ -87,6 +96,10 @@ func (q request) appendTo(b []byte) []byte {
 }
 
 func decodeRequest(d *leadercall.Decoder, t leadercall.Target) request {
+	if t.Op == opList {
+		return request{op: t.Op, to: t.Partition, leader: d.Int32()}
+	}
+
 	q := request{op: t.Op, to: t.Partition, group: d.Text(math.MaxInt32)}
 	if q.op != opProgress {
 		q.from = d.Partition()
@@ -118,8 +131,38 @@ func (r reply) appendTo(b []byte) []byte {
 		b = append(b, hasParked)
 	case r.delayed > 0:
 		b = kbin.AppendInt64(append(b, hasDelayed), r.delayed)
+	case r.lists():
+		b = appendListing(append(b, hasListing), r.listing)
 	}
 	return b
+}
+
+func (r reply) lists() bool { return len(r.listing.Readers) > 0 || r.listing.Unlisted > 0 }
+
+func appendListing(b []byte, l share.Listing) []byte {
+	b = kbin.AppendInt64(b, l.Unlisted)
+	b = kbin.AppendInt32(b, int32(len(l.Readers)))
+	for _, r := range l.Readers {
+		b = kbin.AppendBytes(b, []byte(r.Group))
+		b = kbin.AppendUuid(b, r.Topic)
+		b = kbin.AppendInt32(b, int32(len(r.Partitions)))
+		for _, p := range r.Partitions {
+			b = appendPosition(kbin.AppendInt32(b, p.Index), p.Position)
+		}
+	}
+	return b
+}
+
+func decodeListing(d *leadercall.Decoder) share.Listing {
+	l := share.Listing{Unlisted: d.Natural()}
+	for range d.Length(len(d.Src) / share.ReaderBytes) {
+		r := share.Reader{Group: d.Text(math.MaxInt32), Topic: d.Uuid()}
+		for range d.Length(len(d.Src) / share.ReadPartitionBytes) {
+			r.Partitions = append(r.Partitions, share.ReadPartition{Index: d.Int32(), Position: decodePosition(d)})
+		}
+		l.Readers = append(l.Readers, r)
+	}
+	return l
 }
 
 func decodeReply(d *leadercall.Decoder) (r reply) {
@@ -137,12 +180,15 @@ func decodeReply(d *leadercall.Decoder) (r reply) {
 	if len(d.Src) == 0 {
 		return r
 	}
-	switch d.Enum(hasParked, hasDelayed) {
+	switch d.Enum(hasParked, hasListing) {
 	case hasParked:
 		r.parked = true
 	case hasDelayed:
 		r.delayed = d.Natural()
 		d.Require(r.delayed > 0)
+	case hasListing:
+		r.listing = decodeListing(d)
+		d.Require(r.lists())
 	}
 	return r
 }
@@ -150,5 +196,5 @@ func decodeReply(d *leadercall.Decoder) (r reply) {
 // answers reports whether a reply has no results that its request does not ask for.
 func (r reply) answers(q request) bool {
 	hasProgress := r.lag|r.locked|r.deadLetters|r.delayed != 0 || r.logStart|r.highWatermark != 0 || r.gaps != nil
-	return (q.op == opProgress || !hasProgress) && (q.op == opPark || !r.parked)
+	return (q.op == opProgress || !hasProgress) && (q.op == opPark || !r.parked) && (q.op == opList || !r.lists())
 }

@@ -40,6 +40,38 @@ func examples() map[string][]byte {
 		"00" + id + "00" + position + "0000000000000001 0000000000000002 0000000000000003 0000000000000004" +
 			"0000000000000008 00000001 0000000000000006 0000000000000007": respond(progress, nil),
 		"00" + id + "01 00000001 78": respond(reply{}, errors.New("x")),
+
+		"04" + id + to + from + position:                                 ask(request{op: opPark, to: offsets, group: "g", from: payments(3), position: p}),
+		"05" + id + "02000000000000000000000000000000 00000000 00000002": ask(request{op: opList, to: offsets, leader: 2}),
+	}
+}
+
+// extensions has a reply with each extension, by the bytes that it adds to an empty reply.
+func extensions() map[string]reply {
+	reader := share.Reader{Group: "g", Topic: paymentsID, Partitions: []share.ReadPartition{{Index: 3, Position: share.Position{ID: aState, Start: 5}}}}
+	return map[string]reply{
+		"01":                  {parked: true},
+		"02 0000000000000004": {delayed: 4},
+		"03 0000000000000006 00000001 00000001 67 01000000000000000000000000000000 00000001" +
+			"00000003 07000000000000000000000000000000 0000000000000005": {listing: share.Listing{Readers: []share.Reader{reader}, Unlisted: 6}},
+	}
+}
+
+func TestExtensionLayout(t *testing.T) {
+	empty := respond(reply{}, nil)
+	for want, r := range extensions() {
+		message := respond(r, nil)
+		if got := hex.EncodeToString(message[len(empty):]); got != strings.ReplaceAll(want, " ", "") || !bytes.Equal(recode(message), message) {
+			t.Errorf("extension = %s, decoded as %x, want %s", got, recode(message), want)
+		}
+		for n := len(empty) + 1; n < len(message); n++ {
+			if recode(message[:n]) != nil {
+				t.Errorf("accepted %d bytes of %s", n-len(empty), want)
+			}
+		}
+		if r.answers(request{op: opReport}) {
+			t.Errorf("a reply with the extension %s fits a report", want)
+		}
 	}
 }
 
@@ -89,6 +121,9 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 func FuzzDecode(f *testing.F) {
 	for _, message := range examples() {
 		f.Add(message)
+	}
+	for _, r := range extensions() {
+		f.Add(respond(r, nil))
 	}
 	f.Fuzz(func(t *testing.T, message []byte) {
 		if again := recode(message); again != nil && !bytes.Equal(again, message) {

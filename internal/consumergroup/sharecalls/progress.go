@@ -23,14 +23,20 @@ func (s *Service) ShareProgress(ctx context.Context, group string, partitions []
 	stop := context.AfterFunc(s.calls.Running(), cancel)
 	defer stop()
 
-	// Each node has its own workers, so one that does not respond leaves the others their time.
+	results := make([]share.LeaderProgress, len(partitions))
+	s.forEachLeader(partitions, progressCalls, func(i int) { results[i] = s.askLeader(ctx, group, partitions[i]) })
+	return results
+}
+
+// forEachLeader runs ask with the index of each partition, and waits for all. Each leader's node has its
+// own workers, so one that does not respond leaves the others their time.
+func (s *Service) forEachLeader(partitions []metadata.PartitionID, workersPerNode int, ask func(i int)) {
 	byNode := map[int32][]int{}
 	for i, p := range partitions {
 		node := s.hub.Leader(p).Node
 		byNode[node] = append(byNode[node], i)
 	}
 
-	results := make([]share.LeaderProgress, len(partitions))
 	var workers sync.WaitGroup
 	for _, indexes := range byNode {
 		queue := make(chan int, len(indexes))
@@ -39,16 +45,15 @@ func (s *Service) ShareProgress(ctx context.Context, group string, partitions []
 		}
 		close(queue)
 
-		for range min(len(indexes), progressCalls) {
+		for range min(len(indexes), workersPerNode) {
 			workers.Go(func() {
 				for i := range queue {
-					results[i] = s.askLeader(ctx, group, partitions[i])
+					ask(i)
 				}
 			})
 		}
 	}
 	workers.Wait()
-	return results
 }
 
 func (s *Service) askLeader(ctx context.Context, group string, p metadata.PartitionID) share.LeaderProgress {

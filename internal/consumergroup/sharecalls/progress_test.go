@@ -92,3 +92,20 @@ func TestNothingIsAskedBelowClusterVersion4(t *testing.T) {
 		}
 	})
 }
+
+// Release 0.4.0 rejects a reply that has them.
+func TestDelayedRecordsAreSentFromClusterVersion5(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.set(func() {
+			w.replicas[0].groups = []share.Progress{{Group: "billing", Position: share.Position{ID: aState}, Delayed: 3}}
+		})
+		for _, want := range []int64{0, 3} {
+			if got := w.services[2].ShareProgress(t.Context(), "billing", allPayments()[:1])[0]; got.Delayed != want || got.Err != nil {
+				t.Errorf("progress = %+v, want %d delayed records", got, want)
+			}
+			if want == 0 {
+				w.set(w.finalize)
+			}
+		}
+	})
+}

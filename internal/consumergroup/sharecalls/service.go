@@ -38,6 +38,7 @@ type Replica interface {
 	ReadIndex(ctx context.Context) error
 	Read(dst []byte, from batch.Offset, maxBytes int, minOne bool) ([]byte, error)
 	FindTime(from, limit batch.Offset, timestamp int64) (batch.Offset, error)
+	NewestTime(from, limit batch.Offset) (int64, error)
 	Maintain()
 	Progress(ctx context.Context) ([]share.Progress, error)
 }
@@ -46,6 +47,7 @@ type Replica interface {
 type Coordinator interface {
 	JoinShare(ctx context.Context, j share.Join) (share.Position, error)
 	ReportShare(ctx context.Context, r share.Report) (share.Reported, error)
+	ListShares(ctx context.Context, partition int32, wanted func(topic [16]byte, index int32) bool) (share.Listing, error)
 }
 
 // Parts are what a Service connects.
@@ -91,6 +93,8 @@ type Service struct {
 	// reads is a semaphore for the stored batches in memory.
 	reads    chan struct{}
 	counters counters
+	listings listings
+	ages     ages
 	warnings loglimit.Limiter
 	limits   sharedlimit.Log
 }
@@ -99,6 +103,7 @@ type Service struct {
 // about share groups before Start.
 func New(hub *leadercall.Hub, random io.Reader) (*Service, error) {
 	s := &Service{hub: hub, reads: make(chan struct{}, readsMax)}
+	s.ages.lookups = make(chan struct{}, lookupsMax)
 
 	calls, err := leadercall.NewEndpoint(hub, protocol, s.execute, random)
 	if err != nil {
@@ -120,10 +125,14 @@ func (s *Service) Close() { s.calls.Close() }
 
 // execute runs a request on this node.
 func (s *Service) execute(ctx context.Context, q request) (reply, error) {
-	if q.op == opProgress {
+	switch q.op {
+	case opProgress:
 		return s.serveProgress(ctx, q)
+	case opList:
+		return s.serveListing(ctx, q)
+	default:
+		return s.servePosition(ctx, q)
 	}
-	return s.servePosition(ctx, q)
 }
 
 // leader returns the local replica of a partition, if that believes that it leads.

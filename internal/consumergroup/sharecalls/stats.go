@@ -3,7 +3,9 @@ package sharecalls
 import (
 	"context"
 	"maps"
+	"slices"
 	"sync"
+	"time"
 	"unicode/utf8"
 
 	"github.com/oncemq/oncemq/internal/kafka/share"
@@ -15,6 +17,8 @@ const (
 	// idleRoundsMax is the number of report intervals for which counters outlast their group's last
 	// partition on the node, so that a scrape sees their final values.
 	idleRoundsMax = 4
+	// statesTimeout is how long a scrape waits for the partitions.
+	statesTimeout = time.Second
 )
 
 // Counts are a group's records by share.Outcome.
@@ -34,34 +38,100 @@ type PartitionStats struct {
 	Topic     string
 	Partition int32
 	share.Progress
+	// Age is that of the oldest unfinished record, or 0 without a lag.
+	Age time.Duration
 }
 
-// Stats lists about limit pairs of a group and a partition, in topic name order. It leaves out the
-// partitions that have not responded when ctx ends, and the groups whose names are not UTF-8.
-func (s *Service) Stats(ctx context.Context, limit int) Stats {
-	partitions := s.ledPartitions()
-	stats := Stats{Counts: s.counters.snapshot()}
+// row is a PartitionStats with its source. Of log, only the offsets are set.
+type row struct {
+	PartitionStats
+	partition led
+	log       share.LeaderProgress
+}
 
-	// The partitions are asked in parallel, so one that hangs takes no time from the others.
-	results := make([][]share.Progress, len(partitions))
+// Stats lists about limit pairs of a group and a partition, first those that have state. It leaves out
+// the partitions that do not respond in time, and the groups whose names are not UTF-8. It takes at most
+// two seconds, and wakes no Raft group.
+func (s *Service) Stats(ctx context.Context, limit int) Stats {
+	listed, unlisted := s.list(ctx)
+	partitions := s.ledPartitions(listed)
+	states, known := askStates(ctx, partitions, limit)
+
+	var rows, stateless []row
+	for i, p := range partitions {
+		if !known[i] {
+			unlisted += int64(max(p.groups, len(listed[p.id])))
+			continue
+		}
+
+		with, without := rowsOf(p, states[i], listed[p.id])
+		rows = append(rows, with...)
+		stateless = append(stateless, without...)
+	}
+
+	unlisted += int64(len(rows) + len(stateless))
+	rows = append(rows, stateless[:min(len(stateless), max(limit-len(rows), 0))]...)
+	rows = slices.DeleteFunc(rows, func(r row) bool { return !utf8.ValidString(r.Group) })
+	s.setAges(ctx, rows)
+
+	stats := Stats{Unlisted: unlisted - int64(len(rows)), Counts: s.counters.snapshot()}
+	for i := range rows {
+		stats.Partitions = append(stats.Partitions, rows[i].PartitionStats)
+	}
+	return stats
+}
+
+// askStates returns the progress of about limit groups, by partition, and for which partitions that is
+// known. They are asked in parallel, so one that hangs takes no time from the others.
+func askStates(ctx context.Context, partitions []led, limit int) (states [][]share.Progress, known []bool) {
+	ctx, cancel := context.WithTimeout(ctx, statesTimeout)
+	defer cancel()
+
+	states = make([][]share.Progress, len(partitions))
+	known = make([]bool, len(partitions))
 	var asking sync.WaitGroup
 	for i, p := range partitions {
-		if stats.Unlisted < int64(limit) {
-			asking.Go(func() { results[i], _ = p.Progress(ctx) })
+		switch {
+		case p.groups == 0:
+			known[i] = true
+		case limit > 0:
+			asking.Go(func() {
+				var err error
+				states[i], err = p.Progress(ctx)
+				known[i] = err == nil
+			})
 		}
-		stats.Unlisted += int64(p.groups)
+		limit -= p.groups
 	}
 	asking.Wait()
+	return states, known
+}
 
-	for i, p := range partitions {
-		for _, g := range results[i] {
-			if utf8.ValidString(g.Group) {
-				stats.Partitions = append(stats.Partitions, PartitionStats{Topic: p.topic, Partition: p.index, Progress: g})
-			}
-		}
+// rowsOf returns the rows of a partition's groups with and without state. It consumes listed.
+func rowsOf(p led, states []share.Progress, listed map[string]listedPosition) (with, without []row) {
+	status := p.Status()
+	log := share.LeaderProgress{LogStart: status.LogStart, HighWatermark: status.HighWatermark, Gaps: status.Gaps}
+	newRow := func(group string, progress share.Progress) row {
+		progress.Group = group
+		return row{PartitionStats: PartitionStats{Topic: p.topic, Partition: p.id.Partition, Progress: progress}, partition: p, log: log}
 	}
-	stats.Unlisted = max(stats.Unlisted-int64(len(stats.Partitions)), 0) // a group may just have joined
-	return stats
+
+	for _, state := range states {
+		leader := log
+		leader.Progress = state
+
+		progress := state
+		if stored, found := listed[state.Group]; found && !stored.stale {
+			progress = leader.For(stored.Position)
+		}
+		with = append(with, newRow(state.Group, progress))
+		delete(listed, state.Group)
+	}
+
+	for _, group := range slices.Sorted(maps.Keys(listed)) {
+		without = append(without, newRow(group, log.For(listed[group].Position)))
+	}
+	return with, without
 }
 
 // counters has the Counts of the groups in a node's partitions. The zero value is ready for concurrent

@@ -40,6 +40,8 @@ type shard struct {
 	ids       byte // the number of topic IDs so far
 	stateIDs  *int // the number of state IDs so far, also of the shard's predecessors
 	maxSize   int
+	// version5 enables origins, and earliest is share.auto.offset.reset.
+	version5, earliest bool
 }
 
 // newShard returns a shard that has the topics t, with two partitions, and u, with one.
@@ -51,6 +53,13 @@ func newShard(t testing.TB) *shard {
 	return s
 }
 
+func newVersion5Shard(t testing.TB) *shard {
+	s := newShard(t)
+	s.version5 = true
+	s.EnableOrigins()
+	return s
+}
+
 // load replaces the state by that of a log, and returns the number of records that it has skipped.
 func (s *shard) load(log []store.Record) (skipped int) {
 	offsets := store.New(store.Settings{OffsetsRetention: retention}, func() store.Timestamp { return store.Timestamp(s.now) })
@@ -59,7 +68,7 @@ func (s *shard) load(log []store.Record) (skipped int) {
 	s.consumers = consumer.New(classics, consumer.DefaultSettings(), func(string) consumer.Timing { return consumer.DefaultTiming() }, memberID)
 
 	settings := func(string) Settings {
-		return Settings{MaxSize: s.maxSize, SessionTimeout: sessionTimeout, HeartbeatInterval: 5000}
+		return Settings{MaxSize: s.maxSize, SessionTimeout: sessionTimeout, HeartbeatInterval: 5000, ReadsBacklog: s.earliest}
 	}
 	s.Groups = New(offsets, settings, func() share.StateID {
 		*s.stateIDs++
@@ -79,6 +88,9 @@ func (s *shard) load(log []store.Record) (skipped int) {
 	s.consumers.FinishReplay(s.now)
 	s.FinishReplay(s.now)
 	s.SetTopics(s.topics)
+	if s.version5 {
+		s.EnableOrigins()
+	}
 	return skipped
 }
 
@@ -120,6 +132,29 @@ func (s *shard) createTopic(name string, partitions int32) {
 	s.setTopic(Topic{Name: name, ID: [16]byte{s.ids}, Partitions: partitions})
 }
 
+func (s *shard) deleteTopic(name string) { s.setTopic(Topic{Name: name}) }
+
+// sweep deletes the positions of deleted topics, as the coordinator does every few minutes.
+func (s *shard) sweep() {
+	deleted := s.store.Topics()
+	maps.DeleteFunc(deleted, func(t store.Topic, _ bool) bool { return s.topics.byName[t.Name].ID == t.ID })
+	s.FollowTopics(s.now)
+	s.store.DeleteTopicOffsets(deleted)
+}
+
+// expireAfter lets time pass, and then runs a round of expiry.
+func (s *shard) expireAfter(d store.Time) {
+	s.pass(d)
+	h := store.Horizon{Now: store.Timestamp(s.now), Cutoff: store.Timestamp(s.now - retention)}
+	s.ExpireOrigins(s.now, h)
+	s.store.Expire(s.now, h)
+}
+
+func (s *shard) positionCount() int {
+	_, n := s.store.Count("g")
+	return n
+}
+
 func (s *shard) growTopic(name string) {
 	t := s.topics.byName[name]
 	t.Partitions++
@@ -131,6 +166,7 @@ func (s *shard) send(h Heartbeat) Heartbeated {
 	if err != nil {
 		return Heartbeated{Err: err}
 	}
+	r.Confirmed = true
 	return s.Heartbeat(s.now, r)
 }
 
@@ -225,7 +261,7 @@ func (s *shard) liveRecords() (records []store.Record) {
 func (s *shard) state() string {
 	text := fmt.Sprintf("%v, %d bytes, %d in memory\n%x\n", s.store.List(), s.store.Bytes(), s.store.StateBytes(), s.liveRecords())
 	for _, name := range slices.Sorted(maps.Keys(s.groups)) {
-		text += fmt.Sprintln(name, s.groups[name].subscribers, s.groups[name].size)
+		text += fmt.Sprintln(name, s.groups[name].subscribers, s.groups[name].size, s.groups[name].originBytes)
 	}
 	return text
 }

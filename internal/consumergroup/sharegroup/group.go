@@ -31,6 +31,9 @@ type group struct {
 	members     map[string]*member
 	subscribers map[string]int // the number of members, by topic name
 	size        int            // of the members, in bytes
+
+	origins     map[string]origin // those with a record, by topic name
+	originBytes int
 }
 
 // member is a member of a group.
@@ -53,7 +56,10 @@ type profile struct {
 }
 
 func (g *Groups) newGroup(name string) *group {
-	return &group{owner: g, name: name, epoch: 1, members: map[string]*member{}, subscribers: map[string]int{}}
+	return &group{
+		owner: g, name: name, epoch: 1,
+		members: map[string]*member{}, subscribers: map[string]int{}, origins: map[string]origin{},
+	}
 }
 
 func (gr *group) exists() bool { return gr.owner.groups[gr.name] == gr }
@@ -169,7 +175,7 @@ func (gr *group) memberIDs() []string { return slices.Sorted(maps.Keys(gr.member
 func (gr *group) Status() store.Status {
 	s := store.Status{
 		Type: store.TypeShare, ProtocolType: ProtocolType, State: store.Stable,
-		Members: len(gr.members), Since: store.UnknownInstant(),
+		Members: len(gr.members), Since: store.UnknownInstant(), Retained: len(gr.origins) > 0,
 	}
 	if len(gr.members) == 0 {
 		s.State = store.Empty
@@ -193,6 +199,10 @@ func (gr *group) Restamp(store.Instant) {}
 
 // Drop implements store.Members.
 func (gr *group) Drop() {
+	for _, topic := range gr.originNames() {
+		gr.deleteOrigin(topic)
+	}
+
 	s := gr.owner.store
 	s.Write(store.Record{Key: headerKey(gr.name)})
 	s.Account(gr.name, -recordBytes(gr.header()), 0)
@@ -203,6 +213,9 @@ func (gr *group) Drop() {
 // LiveRecords implements store.Members.
 func (gr *group) LiveRecords(record func(store.Record)) {
 	record(gr.header())
+	for _, topic := range gr.originNames() {
+		record(gr.origins[topic].record(gr.name, topic))
+	}
 	for _, id := range gr.memberIDs() {
 		record(gr.members[id].record(gr.name))
 	}

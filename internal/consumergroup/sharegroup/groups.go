@@ -8,6 +8,8 @@
 //	Heartbeat, Describe     join, leave and change a subscription
 //	Join, Report            serve the leader of a partition
 //	AlterOffsets, DeleteOffsets  serve an operator
+//	Starts, List            tell where the groups start, for their lag
+//	FollowTopics, ExpireOrigins  keep track of deleted and new topics
 //
 // Every member gets all partitions of its topics, so there is nothing to rebalance or revoke. Which
 // records are finished is known only to the partitions. The coordinator has a position for each: a
@@ -23,12 +25,16 @@
 //  4. Every prefix of the records is a valid state: a group's header precedes its other records, and
 //     its tombstone follows theirs.
 //  5. The log has every epoch, so a replay fences no member.
-//  6. Memory is limited (checkGrowth), and every record fits in one batch of the log.
+//  6. Memory is limited (checkGrowth, missingOrigins), and every record fits in one batch of the log.
+//  7. A subscription gets its origin from topics at least as new as its request. So a topic that
+//     existed before is never taken for a new one.
 package sharegroup
 
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/share"
@@ -45,11 +51,15 @@ var (
 	ErrNoTopics = errors.New("coordinator has not confirmed its topic metadata")
 )
 
+// ErrUnconfirmed asks the caller to repeat a heartbeat with Request.Confirmed.
+var ErrUnconfirmed = errors.New("a new subscription needs confirmed topic metadata")
+
 // Settings are the effective settings of one group.
 type Settings struct {
 	MaxSize           int          // group.share.max.size
 	SessionTimeout    store.Millis // share.session.timeout.ms
 	HeartbeatInterval store.Millis // share.heartbeat.interval.ms
+	ReadsBacklog      bool         // share.auto.offset.reset is not latest
 }
 
 // Topics is an immutable version of the cluster's topics. Values must be comparable, and unequal if
@@ -57,6 +67,12 @@ type Settings struct {
 type Topics interface {
 	// ByName returns a topic's ID and number of partitions, which is 0 if it does not exist.
 	ByName(name string) (id [16]byte, partitions int32)
+}
+
+// lookUp returns the topic with a name, which has no ID and no partitions if it does not exist.
+func lookUp(topics Topics, name string) Topic {
+	id, partitions := topics.ByName(name)
+	return Topic{Name: name, ID: id, Partitions: partitions}
 }
 
 // Groups holds the share groups of one partition of __consumer_offsets. The rules of store.Store for
@@ -69,9 +85,10 @@ type Groups struct {
 	groups  map[string]*group
 	loading map[string]*loadedGroup // until FinishReplay
 
-	topics        Topics
-	topicsVersion int64 // counts the changes of topics
-	writeErr      error // see SetWriteError
+	topics         Topics
+	topicsVersion  int64 // counts the changes of topics
+	writeErr       error // see SetWriteError
+	originsEnabled bool
 }
 
 // New returns the share groups of an empty store. settings returns the current settings of a group.
@@ -95,6 +112,14 @@ func (g *Groups) SetTopics(topics Topics) {
 // SetWriteError makes the later requests that would add or change a member, or create a position,
 // fail with err. Reports and new assignments are postponed. nil ends that.
 func (g *Groups) SetWriteError(err error) { g.writeErr = err }
+
+// sorted returns the groups, ordered by name.
+func (g *Groups) sorted() (all []*group) {
+	for _, name := range slices.Sorted(maps.Keys(g.groups)) {
+		all = append(all, g.groups[name])
+	}
+	return all
+}
 
 // find returns a share group, or an error that wraps store.ErrGroupNotFound.
 func (g *Groups) find(name string) (*group, error) {

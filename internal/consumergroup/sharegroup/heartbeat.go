@@ -47,7 +47,11 @@ type Topic struct {
 }
 
 // Request is a valid Heartbeat. It shares no slice with the Heartbeat.
-type Request struct{ heartbeat Heartbeat }
+type Request struct {
+	heartbeat Heartbeat
+	// Confirmed means that the topics include all that were created before the request arrived.
+	Confirmed bool
+}
 
 // Check validates a heartbeat and sorts its topics. It needs no Groups, so any goroutine may call
 // it. The error wraps ErrInvalidRequest.
@@ -60,7 +64,7 @@ func Check(h Heartbeat) (Request, error) {
 	sorted := slices.Clone(h.Topics)
 	slices.Sort(sorted)
 	h.Topics = slices.Clone(slices.Compact(sorted))
-	return Request{h}, nil
+	return Request{heartbeat: h}, nil
 }
 
 // problem returns the first rule or limit that h breaks, or "".
@@ -92,12 +96,14 @@ func (h *Heartbeat) problem() string {
 
 // Heartbeat handles ShareGroupHeartbeat. A rejected request changes at most its member's session.
 func (g *Groups) Heartbeat(now store.Time, r Request) Heartbeated {
-	a, err := g.heartbeat(now, &r.heartbeat)
+	a, err := g.heartbeat(now, &r)
 	a.Err = err
 	return a
 }
 
-func (g *Groups) heartbeat(now store.Time, h *Heartbeat) (Heartbeated, error) {
+func (g *Groups) heartbeat(now store.Time, r *Request) (Heartbeated, error) {
+	h := &r.heartbeat
+
 	// Kafka responds to any member of a missing group with GROUP_ID_NOT_FOUND, which ends a Java
 	// consumer. Here a group can vanish under its members, by expiry or with __consumer_offsets, so
 	// they get the error on which they join again.
@@ -126,12 +132,12 @@ func (g *Groups) heartbeat(now store.Time, h *Heartbeat) (Heartbeated, error) {
 	if m != nil {
 		m.renewSession(now)
 	}
-	return gr.serve(now, m, h)
+	return gr.serve(now, m, r)
 }
 
 // serve executes an accepted heartbeat. m is nil for a new member.
-func (gr *group) serve(now store.Time, m *member, h *Heartbeat) (Heartbeated, error) {
-	g := gr.owner
+func (gr *group) serve(now store.Time, m *member, r *Request) (Heartbeated, error) {
+	g, h := gr.owner, &r.heartbeat
 	p := h.appliedTo(m)
 	changed := m == nil || !p.sameDetails(&m.profile)
 	// After any error a client sends its topics again, and may have missed a response.
@@ -145,6 +151,15 @@ func (gr *group) serve(now store.Time, m *member, h *Heartbeat) (Heartbeated, er
 		return Heartbeated{}, ErrNoTopics
 	case changed && g.writeErr != nil:
 		return Heartbeated{}, g.writeErr
+	}
+
+	if changed {
+		if err := gr.checkGrowth(m, &p); err != nil {
+			return Heartbeated{}, err
+		}
+	}
+	if err := gr.subscribe(now, &p, r); err != nil {
+		return Heartbeated{}, err
 	}
 
 	assignment := assignmentOf(p.topics, g.topics)
@@ -163,13 +178,29 @@ func (gr *group) serve(now store.Time, m *member, h *Heartbeat) (Heartbeated, er
 		return a, nil
 	}
 
-	if changed {
-		if err := gr.checkGrowth(m, &p); err != nil {
-			return Heartbeated{}, err
-		}
-	}
 	a.Epoch = gr.update(now, p, h.Epoch)
 	return a, nil
+}
+
+// subscribe writes the origins that a member's topics lack.
+func (gr *group) subscribe(now store.Time, p *profile, r *Request) error {
+	g := gr.owner
+	if g.writeErr != nil {
+		return nil
+	}
+
+	missing, full := gr.missingOrigins(p.topics)
+	if len(missing) > 0 && !r.Confirmed {
+		return ErrUnconfirmed
+	}
+	for _, topic := range missing {
+		gr.putOrigin(now, lookUp(g.topics, topic))
+	}
+
+	if full && r.heartbeat.Topics != nil {
+		g.store.Emit(store.Event{Kind: store.ShareOriginsFull, Group: gr.name})
+	}
+	return nil
 }
 
 // update writes a new or changed member, whose request had the epoch sent, and returns its new epoch.
@@ -217,8 +248,8 @@ func (p *profile) sameDetails(old *profile) bool {
 func assignmentOf(names []string, topics Topics) []Topic {
 	assignment := make([]Topic, 0, len(names))
 	for _, name := range names {
-		if id, partitions := topics.ByName(name); partitions > 0 {
-			assignment = append(assignment, Topic{Name: name, ID: id, Partitions: partitions})
+		if t := lookUp(topics, name); t.Partitions > 0 {
+			assignment = append(assignment, t)
 		}
 	}
 	return assignment

@@ -281,7 +281,7 @@ func TestShareRequestsCannotTouchAConsumerGroup(t *testing.T) {
 		_, err := s.Describe("g", s.topics)
 		s.wantErr(err, store.ErrGroupNotFound)
 
-		if s.must(s.join("t", 0, 0)).Exists() || len(s.store.Positions("g", nil)) > 0 || s.flush() > 0 {
+		if s.must(s.join("t", 0, 0)).Exists() || len(s.Starts("g", nil, s.topics)) > 0 || s.flush() > 0 {
 			t.Error("the consumer group has a position, or was changed")
 		}
 	}

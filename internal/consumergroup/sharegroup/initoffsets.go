@@ -37,12 +37,9 @@ func (gr *group) initOffset(now store.Time, c store.Commit) error {
 		return err
 	}
 
-	// As in Join, the group misses no record of a partition that was added after its start.
-	if g.store.Has(gr.name) {
-		other := g.store.AnyPosition(gr.name, c.Topic)
-		if other.TopicID == c.TopicID && c.Index >= other.Share.Partitions {
-			start = 0
-		}
+	// As in Join, the group misses no record of a new partition.
+	if c.Index >= gr.firstNew(lookUp(g.topics, c.Topic)) {
+		start = 0
 	}
 	c.Offset.Offset = start
 	return gr.alter(now, c)

@@ -23,9 +23,9 @@ func (g *Groups) Join(now store.Time, topic string, j share.Join) (share.Positio
 		return share.Position{}, store.ErrStateLimit
 	}
 
-	// All records of a partition that was added later are newer than the group's start in the topic.
-	// With share.auto.offset.reset=latest, the group would miss those from before this call.
-	o := gr.newPosition(topic, max(int64(j.Proposed), 0))
+	// With share.auto.offset.reset=latest, the group would miss the records that a new partition has got
+	// before this call.
+	o := gr.newPosition(now, topic, max(int64(j.Proposed), 0))
 	if at.Index >= o.Share.Partitions {
 		o.Offset = 0
 	}
@@ -98,22 +98,13 @@ func (g *Groups) checkPartition(at store.Partition, id [16]byte) error {
 	return nil
 }
 
-// newPosition returns a position with a new state ID in a topic that exists. It deletes the group's
-// positions in earlier topics of that name, so that any one position tells the number of partitions.
-func (gr *group) newPosition(topic string, start int64) store.Offset {
-	g := gr.owner
-	id, partitions := g.topics.ByName(topic)
+// newPosition returns a position with a new state ID in a topic that exists.
+func (gr *group) newPosition(now store.Time, topic string, start int64) store.Offset {
+	t := lookUp(gr.owner.topics, topic)
+	state := store.ShareState{ID: gr.owner.newID(), Partitions: gr.firstNew(t)}
 
-	other := g.store.AnyPosition(gr.name, topic)
-	if other.Share.Exists() && other.TopicID != id {
-		g.store.DeletePositions(gr.name, topic, id)
-		other = g.store.AnyPosition(gr.name, topic)
-	}
-	if other.Share.Exists() {
-		partitions = other.Share.Partitions
-	}
-
-	return store.Offset{TopicID: id, Offset: start, Share: store.ShareState{ID: g.newID(), Partitions: partitions}}
+	gr.follow(now, t)
+	return store.Offset{TopicID: t.ID, Offset: start, Share: state}
 }
 
 // NoOffset is the start offset that stands for none. The next Join then chooses one.
@@ -151,24 +142,49 @@ func (gr *group) alter(now store.Time, c store.Commit) error {
 		return store.ErrStateLimit
 	case start == NoOffset:
 		gr.create()
-		g.store.DeletePosition(gr.name, c.Partition)
+		return gr.deletePosition(now, c.Partition)
 	default:
 		gr.create()
-		g.store.PutPosition(now, gr.name, c.Partition, gr.newPosition(c.Topic, max(start, 0)))
+		g.store.PutPosition(now, gr.name, c.Partition, gr.newPosition(now, c.Topic, max(start, 0)))
 	}
+	return nil
+}
+
+// deletePosition leaves the start in one partition to share.auto.offset.reset. For that, no partition
+// may count as new any longer, so the others that do first get their positions.
+func (gr *group) deletePosition(now store.Time, at store.Partition) error {
+	g := gr.owner
+	t := lookUp(g.topics, at.Topic)
+
+	if first := gr.firstNew(t); at.Index >= first && g.originsEnabled {
+		for other := (store.Partition{Topic: at.Topic, Index: first}); other.Index < t.Partitions; other.Index++ {
+			if other == at || g.store.Position(gr.name, other).TopicID == t.ID {
+				continue
+			}
+			if !g.store.CanStorePosition(gr.name, other) {
+				return store.ErrStateLimit
+			}
+			g.store.PutPosition(now, gr.name, other, gr.newPosition(now, at.Topic, 0))
+		}
+		gr.putOrigin(now, t)
+	}
+
+	g.store.DeletePosition(gr.name, at)
 	return nil
 }
 
 // DeleteOffsets handles DeleteShareGroupOffsets. Unless err is set, it returns one error, or nil, per
 // topic.
 func (g *Groups) DeleteOffsets(name string, topics []string) (rows []error, err error) {
-	if _, err := g.emptyGroup(name, g.find); err != nil {
+	gr, err := g.emptyGroup(name, g.find)
+	if err != nil {
 		return nil, err
 	}
 
 	rows = make([]error, len(topics))
 	for i, topic := range topics {
-		if !g.store.DeletePositions(name, topic, [16]byte{}) {
+		hadOrigin := gr.deleteOrigin(topic)
+		if !g.store.DeletePositions(name, topic, [16]byte{}) && !hadOrigin {
 			rows[i] = ErrNoOffsets
 		}
 	}

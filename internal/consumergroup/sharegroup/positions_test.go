@@ -42,9 +42,9 @@ func TestAddedPartitionsStartAtZero(t *testing.T) {
 		t.Errorf("start offsets = %d and %d, want 0 in the added partition and 7 in the other", added.Start, old.Start)
 	}
 
-	// A new topic of that name has its own number of partitions, and none of the old positions.
+	// Below cluster version 5, a new topic of that name has its own number of partitions.
 	s.createTopic("t", 4)
-	if old, p := s.stored("t", 0), s.must(s.join("t", 3, 8)); old.Exists() || p.Start != 8 || len(s.store.Positions("g", nil)) != 1 {
+	if old, p := s.stored("t", 0), s.must(s.join("t", 3, 8)); old.Exists() || p.Start != 8 || s.positionCount() != 1 {
 		t.Errorf("positions in the new topic = %+v and %+v, want none and offset 8", old, p)
 	}
 }
@@ -170,19 +170,15 @@ func TestDoubtIsAnErrorAndNeverNone(t *testing.T) {
 
 func TestGroupExpiresOnlyWithoutPositions(t *testing.T) {
 	s := newShard(t)
-	expire := func() {
-		s.pass(10 * retention)
-		s.store.Expire(s.now, store.Horizon{Now: store.Timestamp(s.now), Cutoff: store.Timestamp(s.now - retention)})
-	}
 	s.wantErr(s.alter("t", 0, 3), nil)
 	s.wantErr(s.alter("u", 0, 4), nil)
-	expire()
-	if n := len(s.store.Positions("g", nil)); n != 2 {
+	s.expireAfter(10 * retention)
+	if n := s.positionCount(); n != 2 {
 		t.Fatalf("%d positions are left, want 2", n)
 	}
 
 	s.store.DeleteTopicOffsets(s.store.Topics())
-	expire()
+	s.expireAfter(10 * retention)
 	s.flush()
 	if s.store.StateBytes() != 0 || s.successor(s.log).store.Len() != 0 {
 		t.Errorf("after the topics were deleted, the state is %s", s.state())
@@ -196,7 +192,7 @@ type model struct {
 	exists     bool
 	members    map[string]*modelMember
 	positions  map[store.Partition]share.Position
-	firstCount map[string]int32 // partitions at the first position, by topic
+	firstCount map[string]int32 // partitions when the group began to read, by topic
 	known      []share.Position // all that were ever returned
 }
 
@@ -219,6 +215,7 @@ func (m *model) heartbeat(topic string) {
 		a := m.beat(id, JoinEpoch, topic)
 		m.wantErr(a.Err, nil)
 		m.members[id], m.exists = &modelMember{topic, a.Epoch, fmt.Sprint(a.Assignment), m.now}, true
+		m.subscribe(topic)
 		return
 	case m.rng.IntN(2) == 0:
 		m.wantErr(m.beat(id, LeaveEpoch).Err, nil)
@@ -229,6 +226,7 @@ func (m *model) heartbeat(topic string) {
 	var topics []string
 	if m.rng.IntN(4) == 0 {
 		c.topic, topics = topic, []string{topic}
+		m.subscribe(topic)
 	}
 	a := m.beat(id, c.epoch, topics...)
 	m.wantErr(a.Err, nil)
@@ -246,11 +244,22 @@ func (m *model) heartbeat(topic string) {
 	}
 }
 
+func (m *model) subscribe(topic string) {
+	if m.version5 {
+		m.begin(topic)
+	}
+}
+
+// begin notes that the group reads a topic.
+func (m *model) begin(topic string) {
+	if _, reads := m.firstCount[topic]; !reads {
+		m.firstCount[topic] = m.topics.byName[topic].Partitions
+	}
+}
+
 // put notes a position with a state ID that was just drawn.
 func (m *model) put(at store.Partition, start batch.Offset, isJoin bool) {
-	if !m.hasTopic(at.Topic) {
-		m.firstCount[at.Topic] = m.topics.byName[at.Topic].Partitions
-	}
+	m.begin(at.Topic)
 	if isJoin && at.Index >= m.firstCount[at.Topic] {
 		start = 0
 	}
@@ -264,16 +273,8 @@ func (m *model) put(at store.Partition, start batch.Offset, isJoin bool) {
 	m.positions[at], m.known, m.exists = p, append(m.known, p), true
 }
 
-func (m *model) hasTopic(topic string) bool {
-	for at := range m.positions {
-		if at.Topic == topic {
-			return true
-		}
-	}
-	return false
-}
-
 func (m *model) forget(topic string) {
+	delete(m.firstCount, topic)
 	maps.DeleteFunc(m.positions, func(at store.Partition, _ share.Position) bool { return at.Topic == topic })
 }
 
@@ -317,7 +318,7 @@ func (m *model) step() {
 	at := store.Partition{Topic: topic, Index: m.rng.Int32N(m.topics.byName[topic].Partitions)}
 	offset := batch.Offset(m.rng.IntN(100))
 
-	switch n := m.rng.IntN(24); {
+	switch n := m.rng.IntN(25); {
 	case n < 6:
 		m.heartbeat(topic)
 	case n < 14:
@@ -334,20 +335,36 @@ func (m *model) step() {
 		if m.operated(m.store.Delete("g"), false) {
 			m.exists = false
 			clear(m.positions)
+			clear(m.firstCount)
 		}
 	case n == 18:
 		m.growTopic(topic)
 	case n == 19:
-		m.createTopic(topic, 1+m.rng.Int32N(3))
-		m.forget(topic)
+		m.recreate(topic)
 	case n == 20:
 		m.failOver()
 		for _, c := range m.members {
 			c.seen = m.now
 		}
+	case n == 21:
+		m.sweep()
 	default:
 		m.pass(sessionTimeout / 2)
 		maps.DeleteFunc(m.members, func(_ string, c *modelMember) bool { return m.now-c.seen >= sessionTimeout })
+	}
+}
+
+func (m *model) recreate(topic string) {
+	m.deleteTopic(topic)
+	if m.rng.IntN(2) == 0 {
+		m.sweep()
+	}
+	m.createTopic(topic, 1+m.rng.Int32N(3))
+
+	_, read := m.firstCount[topic]
+	m.forget(topic)
+	if read && m.version5 {
+		m.firstCount[topic] = 0
 	}
 }
 
@@ -384,10 +401,11 @@ func (m *model) checkLog() {
 }
 
 func TestGroupMatchesAModel(t *testing.T) {
-	for seed := range uint64(testsize.Pick(8, 40)) {
+	for seed := range uint64(testsize.Pick(12, 40)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			newOfVersion := []func(testing.TB) *shard{newShard, newVersion5Shard}[seed%2]
 			m := &model{
-				shard: newShard(t), rng: rand.New(rand.NewPCG(seed, 0)), members: map[string]*modelMember{},
+				shard: newOfVersion(t), rng: rand.New(rand.NewPCG(seed, 0)), members: map[string]*modelMember{},
 				positions: map[store.Partition]share.Position{}, firstCount: map[string]int32{},
 			}
 			for range 120 {

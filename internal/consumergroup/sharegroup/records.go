@@ -11,11 +11,12 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
-// The types of records, stored as the versions of their keys. They need cluster version 4. The
-// numbers follow those of packages consumer and store, and Kafka's tools skip them.
+// The types of records, stored as the versions of their keys. They need cluster version 4, and
+// origins 5. The numbers follow those of packages consumer and store, and Kafka's tools skip them.
 const (
 	headerKind = 1006
 	memberKind = 1007
+	originKind = 1008
 )
 
 // valueVersion starts every value.
@@ -27,6 +28,17 @@ func headerKey(group string) []byte {
 
 func memberKey(group, member string) []byte {
 	return kbin.AppendString(kbin.AppendString(kbin.AppendInt16(nil, memberKind), group), member)
+}
+
+func originKey(group, topic string) []byte {
+	return kbin.AppendString(kbin.AppendString(kbin.AppendInt16(nil, originKind), group), topic)
+}
+
+func (o origin) record(group, topic string) store.Record {
+	b := kbin.AppendUuid(kbin.AppendInt16(nil, valueVersion), o.topic)
+	b = kbin.AppendInt32(b, o.partitions)
+	b = kbin.AppendInt64(b, int64(o.written.Timestamp()))
+	return store.Record{Key: originKey(group, topic), Value: b}
 }
 
 func (gr *group) header() store.Record {
@@ -55,7 +67,7 @@ func recordBytes(r store.Record) int { return len(r.Key) + len(r.Value) }
 
 // IsRecord reports whether a log record is for Groups.Replay. Positions are for package store.
 func IsRecord(r store.Record) bool {
-	return r.KeyVersion() == headerKind || r.KeyVersion() == memberKind
+	return r.KeyVersion() >= headerKind && r.KeyVersion() <= originKind
 }
 
 // loadedGroup is the last value of each key of a group during the replay. The group is built only at
@@ -63,6 +75,7 @@ func IsRecord(r store.Record) bool {
 type loadedGroup struct {
 	epoch   Epoch // 0 without a header
 	members map[string]profile
+	origins map[string]origin
 }
 
 // Replay applies a log record for which IsRecord holds. It returns an error and changes nothing if
@@ -70,7 +83,7 @@ type loadedGroup struct {
 func (g *Groups) Replay(r store.Record) error {
 	key := kbin.Reader{Src: r.Key}
 	kind, name, id := key.Int16(), key.String(), ""
-	if kind == memberKind {
+	if kind != headerKind {
 		id = key.String()
 	}
 	if !key.Ok() || len(key.Src) > 0 {
@@ -79,41 +92,48 @@ func (g *Groups) Replay(r store.Record) error {
 
 	l := g.loading[name]
 	if l == nil {
-		l = &loadedGroup{members: map[string]profile{}}
+		l = &loadedGroup{members: map[string]profile{}, origins: map[string]origin{}}
 	}
 	if err := l.apply(kind, id, r.Value); err != nil {
 		return fmt.Errorf("record type %d of share group %.100q: %w", kind, name, err)
 	}
 
 	g.loading[name] = l
-	if l.epoch == 0 && len(l.members) == 0 {
+	if l.epoch == 0 && len(l.members) == 0 && len(l.origins) == 0 {
 		delete(g.loading, name)
 	}
 	return nil
 }
 
-// apply stores the value of a header, or of the member with an ID.
+// apply stores the value of a header, of the member with an ID, or of the origin of the topic id.
 func (l *loadedGroup) apply(kind int16, id string, value []byte) error {
 	switch {
 	case value == nil && kind == headerKind:
 		l.epoch = 0
+		return nil
+	case value == nil && kind == originKind:
+		delete(l.origins, id)
 		return nil
 	case value == nil:
 		delete(l.members, id)
 		return nil
 	}
 
-	// Both values start with an epoch.
 	r := kbin.Reader{Src: value}
 	if version := r.Int16(); version != valueVersion {
 		return fmt.Errorf("unsupported record value version %d", version)
 	}
+	if kind == originKind {
+		return l.readOrigin(id, &r)
+	}
+
+	// The other values start with an epoch.
 	p := profile{id: id, epoch: Epoch(r.Int32())}
 	if kind == memberKind {
 		p.read(&r)
 	}
 	if !r.Ok() || len(r.Src) > 0 || p.epoch <= 0 {
-		return errors.New("malformed value")
+		return errMalformed
 	}
 
 	if kind == headerKind {
@@ -121,6 +141,18 @@ func (l *loadedGroup) apply(kind int16, id string, value []byte) error {
 	} else {
 		l.members[id] = p
 	}
+	return nil
+}
+
+var errMalformed = errors.New("malformed value")
+
+func (l *loadedGroup) readOrigin(topic string, r *kbin.Reader) error {
+	o := origin{topic: r.Uuid(), partitions: r.Int32(), written: store.Stamped(store.Timestamp(r.Int64()))}
+	if !r.Ok() || len(r.Src) > 0 || o.partitions < 0 {
+		return errMalformed
+	}
+
+	l.origins[topic] = o
 	return nil
 }
 
@@ -167,6 +199,9 @@ func (l *loadedGroup) build(now store.Time, gr *group) {
 		gr.attach()
 	}
 
+	for topic, o := range l.origins {
+		gr.setOrigin(topic, o)
+	}
 	for _, id := range slices.Sorted(maps.Keys(l.members)) {
 		gr.put(l.members[id]).renewSession(now)
 	}
@@ -176,6 +211,9 @@ func (l *loadedGroup) build(now store.Time, gr *group) {
 func (l *loadedGroup) discard(s *store.Store, name string) {
 	for _, id := range slices.Sorted(maps.Keys(l.members)) {
 		s.Write(store.Record{Key: memberKey(name, id)})
+	}
+	for _, topic := range slices.Sorted(maps.Keys(l.origins)) {
+		s.Write(store.Record{Key: originKey(name, topic)})
 	}
 	s.Write(store.Record{Key: headerKey(name)})
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
-// sampleShard has a header, a member and a position.
+// sampleShard has a header, an origin, a member and a position.
 func sampleShard(t testing.TB) *shard {
-	s := newShard(t)
+	s := newVersion5Shard(t)
 	s.want(s.send(Heartbeat{Group: "g", Member: "m", Rack: new("r"), ClientID: "c", ClientHost: "h", Topics: []string{"t"}}), "2 partitions of t")
 	s.must(s.join("t", 1, 5))
 	s.flush()
@@ -21,6 +21,7 @@ func TestStoredBytesNeverChange(t *testing.T) {
 	const id = "01000000000000000000000000000000" // of the topic, and of the state
 	want := []string{
 		"03ee000167=" + "0000" + "00000002",
+		"03f0000167000174=" + "0000" + id + "00000002" + "0000000000000001",
 		"03ef00016700016d=" + "0000" + "00000002" + "00000000" + "0c59411b0d1393ca" + "0272" + "0263" + "0268" + "020274",
 		"000100016700017400000001=" + "0004" + "0000000000000005" + "ffffffff" + "01" + "0000000000000001" +
 			"02" + "0010" + id + "924e14" + id + "00000002",
@@ -37,14 +38,19 @@ func TestStoredBytesNeverChange(t *testing.T) {
 func TestReplaySkipsMalformedRecords(t *testing.T) {
 	s := sampleShard(t)
 	want := s.state()
-	for _, r := range s.liveRecords()[:2] {
+	for _, r := range s.liveRecords()[:3] {
 		malformed := []store.Record{
 			{Key: append(slices.Clone(r.Key), 0), Value: r.Value},
 			{Key: r.Key[:len(r.Key)-1]},
 			{Key: r.Key, Value: append(slices.Clone(r.Value), 0)},
 			{Key: r.Key, Value: append([]byte{0, 1}, r.Value[2:]...)},
-			{Key: r.Key, Value: append([]byte{0, 0, 0xff}, r.Value[3:]...)},
 		}
+
+		// The first number must not be negative. In an origin it follows the topic's ID.
+		negative := slices.Clone(r.Value)
+		negative[map[bool]int{false: 2, true: 18}[r.KeyVersion() == originKind]] = 0xff
+		malformed = append(malformed, store.Record{Key: r.Key, Value: negative})
+
 		for size := range len(r.Value) {
 			malformed = append(malformed, store.Record{Key: r.Key, Value: r.Value[:size]})
 		}

@@ -22,9 +22,7 @@ type Horizon struct{ Now, Cutoff Timestamp }
 // own wall clock. Pending offsets do not expire, and keep their group and their partition's offset.
 func (s *Store) Expire(now Time, h Horizon) {
 	reading, retention := s.clock.read(now), s.settings.OffsetsRetention
-	expired := func(t Instant) bool {
-		return s.clock.capped(t, reading) <= h.Cutoff && s.clock.age(now, t) >= retention
-	}
+	expired := s.Expired(now, h)
 	for _, gr := range s.sorted() {
 		status := gr.members.Status()
 		idle := status.State == Stable || expired(status.Since)
@@ -42,10 +40,18 @@ func (s *Store) Expire(now Time, h Horizon) {
 				}
 			})
 		}
-		if status.State == Empty && !status.Awaited && len(gr.offsets) == 0 && len(gr.pending) == 0 {
+		if status.State == Empty && !status.Awaited && !status.Retained && len(gr.offsets) == 0 && len(gr.pending) == 0 {
 			gr.members.Drop()
 			s.dropUnused(gr)
 		}
+	}
+}
+
+// Expired returns the test by which Expire finds an Instant past offsets.retention.minutes.
+func (s *Store) Expired(now Time, h Horizon) func(Instant) bool {
+	reading := s.clock.read(now)
+	return func(t Instant) bool {
+		return s.clock.capped(t, reading) <= h.Cutoff && s.clock.age(now, t) >= s.settings.OffsetsRetention
 	}
 }
 

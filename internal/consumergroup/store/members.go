@@ -44,6 +44,7 @@ type Status struct {
 	Members                   int
 	Since                     Instant // when the group entered State; used only if that is Empty
 	Awaited                   bool    // a member is about to join
+	Retained                  bool    // the group has other state than offsets, and does not expire
 }
 
 // Membership identifies a member and its generation or member epoch. Generation -1 with an empty
@@ -155,6 +156,8 @@ const (
 	ShareMembersChanged
 	// ShareMemberTimedOut is MemberTimedOut for a share group.
 	ShareMemberTimedOut
+	// ShareOriginsFull means that a share group has no room to remember a subscribed topic.
+	ShareOriginsFull
 )
 
 // Event is a change of a group that an operator may want to know about. All its text, except

@@ -3,6 +3,8 @@ package store
 import (
 	"encoding/binary"
 	"fmt"
+	"iter"
+	"maps"
 	"math"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -68,15 +70,6 @@ func (s *Store) CheckNotShare(group string) error {
 	return nil
 }
 
-// Positions is Committed for a share group. Any other group has no positions.
-func (s *Store) Positions(name string, partitions []Partition) []Committed {
-	gr := s.groups[name]
-	if !gr.isShare() {
-		gr = nil
-	}
-	return gr.committed(partitions)
-}
-
 // Position returns a share group's position in a partition, or the zero Offset.
 func (s *Store) Position(group string, p Partition) Offset {
 	return s.groups[group].offsets[p.Topic][p.Index].Offset
@@ -88,6 +81,11 @@ func (s *Store) AnyPosition(group, topic string) Offset {
 		return o.Offset
 	}
 	return Offset{}
+}
+
+// PositionTopics yields the names of the topics in which a share group has positions, in no order.
+func (s *Store) PositionTopics(group string) iter.Seq[string] {
+	return maps.Keys(s.groups[group].offsets)
 }
 
 // CanStorePosition reports whether the state limits allow PutPosition. The group need not exist yet.

@@ -17,6 +17,7 @@ type listedGroup struct {
 	// These are only for a share group.
 	Locked      *int64 `json:"locked,omitempty"`
 	DeadLetters *int64 `json:"waiting_dead_letters,omitempty"`
+	Delayed     int64  `json:"delayed,omitempty"`
 }
 
 var groupOrders = orders[listedGroup]{
@@ -60,7 +61,7 @@ func listGroups(c *call) (any, error) {
 			}
 			continue
 		}
-		row := listedGroup{ListedGroup: g.listed, Lag: g.Lag, Missed: g.Missed, Locked: g.Locked, DeadLetters: g.DeadLetters}
+		row := listedGroup{ListedGroup: g.listed, Lag: g.Lag, Missed: g.Missed, Locked: g.Locked, DeadLetters: g.DeadLetters, Delayed: g.Delayed}
 		if g.err == nil {
 			row.Members, row.Committed = new(len(g.Members)), sumCommittedOffsets(g.Group, scan.leaders.Topics)
 		} else if !errors.Is(g.err, adminclient.ErrNoGroup) {

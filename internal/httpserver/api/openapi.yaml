@@ -1031,11 +1031,13 @@ components:
               missed: {type: integer, format: int64, nullable: true, description: Records that were deleted before the group committed them.}
               locked: {$ref: "#/components/schemas/Locked"}
               waiting_dead_letters: {$ref: "#/components/schemas/WaitingDeadLetters"}
+              delayed: {$ref: "#/components/schemas/Delayed"}
               committed_offsets: {$ref: "#/components/schemas/OffsetSum"}
         total: {$ref: "#/components/schemas/Total"}
         warnings: {$ref: "#/components/schemas/Warnings"}
     Locked: {type: integer, format: int64, description: "Only for a share group, if it is known. The part of the lag that is locked to members."}
     WaitingDeadLetters: {type: integer, format: int64, description: "Only for a share group, if it is known. The part of the lag that has failed, and waits for its dead letters."}
+    Delayed: {type: integer, format: int64, description: "Only for a share group, if it is not 0. The part of the lag that waits for its next attempt."}
     OffsetSum:
       type: object
       nullable: true
@@ -1064,6 +1066,7 @@ components:
         missed: {type: integer, format: int64, nullable: true, description: The sum over all pages. Null for a share group.}
         locked: {$ref: "#/components/schemas/Locked"}
         waiting_dead_letters: {$ref: "#/components/schemas/WaitingDeadLetters"}
+        delayed: {$ref: "#/components/schemas/Delayed"}
         members:
           type: array
           items:
@@ -1093,6 +1096,7 @@ components:
               missed: {type: integer, format: int64, nullable: true, description: Records that were deleted before the group committed them. They are not lag.}
               locked: {$ref: "#/components/schemas/Locked"}
               waiting_dead_letters: {$ref: "#/components/schemas/WaitingDeadLetters"}
+              delayed: {$ref: "#/components/schemas/Delayed"}
               member_id: {type: string, nullable: true, description: "Null if the partition is unassigned, and for a share group."}
         total: {type: integer, format: int32, description: The number of partitions on all pages.}
         warnings: {$ref: "#/components/schemas/Warnings"}

@@ -30,6 +30,14 @@ type Reported struct {
 	Parked bool
 }
 
+// The limit on the encoded Readers of a Listing, and the sizes of a Reader without its group's name and
+// of a ReadPartition.
+const (
+	ListingBytesMax    = 192 << 10
+	ReaderBytes        = 24
+	ReadPartitionBytes = 28
+)
+
 // Listing has the groups of one coordinator that read the partitions of one leader.
 type Listing struct {
 	Readers []Reader

@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -278,6 +279,35 @@ func TestShareOffsetsComeFromLeadersWithTheSameStateID(t *testing.T) {
 		s.execute(&metadata.CreateTopic{Name: "t", ID: metadata.ID{0xee}, Partitions: [][]int32{{fakenode.ID}}})
 		s.want(s.offsets(), "u/0: start 2, lag -1, LEADER_NOT_AVAILABLE")
 		s.want(s.offsets("t"), "t/0: start -1, lag -1; t/1: start -1, lag -1")
+	})
+}
+
+func TestShareOffsetsShowTheBacklogOfPartitionsThatHaveNotJoined(t *testing.T) {
+	runShares(t, metadata.Version5, func(s *shareClient) {
+		const none = ", locked 0, dead letters 0"
+		setEnd := func(topic [16]byte, index int32, end batch.Offset) {
+			s.Node.Mu.Lock()
+			defer s.Node.Mu.Unlock()
+			s.Node.Shares[fakenode.Key{Topic: topic, Index: index}] = share.LeaderProgress{HighWatermark: end}
+		}
+
+		id := kafkatest.TopicID("t")
+		s.alter(0, 2, "t")
+		s.execute(&metadata.AddPartitions{Name: "t", ID: id, From: 2, Partitions: [][]int32{{fakenode.ID}}})
+		setEnd(id, 2, 4)
+		stored, added := "t/0: start 2, lag 8"+none+"; ", "t/2: start 0, lag 4"+none
+		s.want(s.offsets(), stored+added)
+
+		s.execute(&metadata.AlterGroup{Group: "s", Change: metadata.Change{Set: metadata.Settings{"share.auto.offset.reset": "earliest"}}})
+		s.want(s.offsets(), stored+"t/1: start -1, lag 10"+none+"; "+added)
+		setEnd(id, 1, 0)
+		s.want(s.offsets(), stored+added)
+		s.want(s.offsets("t"), stored+"t/1: start -1, lag -1")
+
+		s.execute(&metadata.DeleteTopic{Name: "t", ID: id})
+		s.execute(&metadata.CreateTopic{Name: "t", ID: metadata.ID{0xee}, Partitions: [][]int32{{fakenode.ID}}})
+		setEnd(metadata.ID{0xee}, 0, 3)
+		s.want(s.offsets(), "t/0: start 0, lag 3"+none)
 	})
 }
 

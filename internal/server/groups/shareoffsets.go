@@ -29,7 +29,8 @@ const msgNoProgress = "the partition's leader did not respond"
 // DescribeShareGroupOffsets handles DescribeShareGroupOffsets v0-1. As in Kafka, a partition without
 // an offset has the start offset -1 and no error, even if it or the group does not exist.
 //
-// The coordinator says where a group has offsets, and the partitions' leaders how far it has come.
+// The coordinator says where a group has offsets, and the partitions' leaders how far it has come. In
+// a topic where it has some, a partition without one also has a lag if its first join would find any.
 func (h *Handler) DescribeShareGroupOffsets(c *request.Call, req *kmsg.DescribeShareGroupOffsetsRequest) error {
 	find := c.ConfirmedResolver(c.Ctx)
 	caller, done := h.readingCallerOf(c)
@@ -56,7 +57,12 @@ func (h *Handler) DescribeShareGroupOffsets(c *request.Call, req *kmsg.DescribeS
 
 	ctx, cancel := h.ChangeContext(c, 0)
 	defer cancel()
-	request.ParallelReads(len(groups), func(i int) { h.addProgress(ctx, req.Groups[i].GroupID, groups[i].started) })
+	request.ParallelReads(len(groups), func(i int) {
+		h.addProgress(ctx, req.Groups[i].GroupID, groups[i].started)
+		if req.Groups[i].Topics == nil {
+			groups[i].dropBlankRows()
+		}
+	})
 
 	resp := kmsg.NewPtrDescribeShareGroupOffsetsResponse()
 	return request.ReplyRows(c, int(size), resp, &resp.Groups, len(groups), func(i int) kmsg.DescribeShareGroupOffsetsResponseGroup {
@@ -123,7 +129,7 @@ type describedOffsets struct {
 	started []startedPartition
 }
 
-// startedPartition is a partition in which a group has a position, with its row of the response.
+// startedPartition is one of sharegroup.Groups.Starts, with its row of the response.
 type startedPartition struct {
 	topic    *metadata.Topic
 	position share.Position
@@ -177,6 +183,15 @@ func (g *describedOffsets) addTopic(name string, topic *metadata.Topic, failure 
 	g.topics = append(g.topics, out)
 }
 
+// dropBlankRows removes the partitions that have neither an offset nor a lag.
+func (g *describedOffsets) dropBlankRows() {
+	for i := range g.topics {
+		g.topics[i].Partitions = slices.DeleteFunc(g.topics[i].Partitions, func(p shareOffsetsPartition) bool {
+			return p.StartOffset < 0 && p.Lag < 0 && p.ErrorCode == 0
+		})
+	}
+}
+
 // bytes returns an upper bound on the encoded size of the topics, with what addProgress may add.
 func (g *describedOffsets) bytes() int {
 	size := len(g.started) * max(wire.ShareLocksBytes, len(msgNoProgress))
@@ -199,20 +214,21 @@ func (h *Handler) addProgress(ctx context.Context, group string, partitions []st
 		ids[i] = metadata.PartitionID{Topic: p.topic.ID, Partition: p.row.Partition}
 	}
 
-	for i, progress := range h.Node.ShareProgress(ctx, group, ids) {
+	for i, leader := range h.Node.ShareProgress(ctx, group, ids) {
 		p, row := partitions[i], partitions[i].row
-		row.StartOffset = int64(p.position.Start)
-		row.LeaderEpoch = h.Node.Leadership(p.topic, row.Partition).Epoch
-
-		switch {
-		case progress.Err != nil:
-			row.ErrorCode, row.ErrorMessage = rowError{errcode.LeaderNotAvailable, msgNoProgress}.fields()
-		case progress.ID == p.position.ID:
-			row.StartOffset, row.Lag = int64(progress.Start), progress.Lag
-			wire.SetShareLocks(row, wire.ShareLocks{Locked: progress.Locked, DeadLetters: progress.DeadLetters})
-		default: // the leader will start at the coordinator's offset once a member fetches
-			row.Lag = progress.LagFrom(p.position.Start)
-			wire.SetShareLocks(row, wire.ShareLocks{})
+		progress := leader.For(p.position)
+		if leader.Err == nil && progress.Start < 0 && progress.Lag == 0 {
+			continue
 		}
+
+		row.StartOffset = int64(progress.Start)
+		row.LeaderEpoch = h.Node.Leadership(p.topic, row.Partition).Epoch
+		if leader.Err != nil {
+			row.ErrorCode, row.ErrorMessage = rowError{errcode.LeaderNotAvailable, msgNoProgress}.fields()
+			continue
+		}
+
+		row.Lag = progress.Lag
+		wire.SetShareLocks(row, wire.ShareLocks{Locked: progress.Locked, DeadLetters: progress.DeadLetters, Delayed: progress.Delayed})
 	}
 }

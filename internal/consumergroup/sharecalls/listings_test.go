@@ -1,0 +1,79 @@
+package sharecalls
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
+
+// wantLags compares the series of a node, each as GROUP/PARTITION=LAG, and the number of unlisted ones.
+func (w *world) wantLags(node int32, limit int, want string, unlisted int64) {
+	w.t.Helper()
+	stats := w.services[node].Stats(w.t.Context(), limit)
+
+	var rows []string
+	for _, p := range stats.Partitions {
+		rows = append(rows, fmt.Sprintf("%s/%d=%d", p.Group, p.Partition, p.Lag))
+	}
+	if got := strings.Join(rows, " "); got != want || stats.Unlisted != unlisted {
+		w.t.Errorf("node %d has %q and %d unlisted, want %q and %d", node, got, stats.Unlisted, want, unlisted)
+	}
+}
+
+// addListedGroups gives two partitions ten records. Partition 0 has the states of the groups active and
+// reset, and node 2 leads partition 1.
+func (w *world) addListedGroups() {
+	w.replicas[0].status.HighWatermark, w.replicas[1].status.HighWatermark = 10, 10
+	w.leaders[payments(1)] = 2
+	w.replicas[0].groups = []share.Progress{
+		{Group: "active", Position: share.Position{ID: aState, Start: 8}, Lag: 1},
+		{Group: "reset", Position: share.Position{ID: aState, Start: 10}},
+	}
+	w.positions = map[stored]share.Position{
+		{"active", 0}: {ID: aState}, {"reset", 0}: {ID: share.StateID{8}, Start: 4}, {"parked", 0}: {ID: aState, Start: 7}, {"parked", 1}: {},
+	}
+}
+
+func TestLeaderReportsTheGroupsOfWhichItHasNoState(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.set(w.addListedGroups)
+		w.wantLags(1, 10, "active/0=1 reset/0=0", 0)
+		if w.sent > 0 {
+			t.Errorf("%d messages were sent below cluster version 5", w.sent)
+		}
+
+		w.set(w.finalize)
+		w.wantLags(1, 10, "active/0=1 reset/0=6 parked/0=3", 0)
+		w.wantLags(2, 10, "parked/1=10", 0)
+		w.wantLags(1, 2, "active/0=1 reset/0=6", 1)
+
+		w.set(func() {
+			w.leaders[payments(1)] = 1
+			delete(w.positions, stored{"parked", 0})
+		})
+		w.wantLags(1, 10, "active/0=1 reset/0=6 parked/1=10", 0)
+		w.wantLags(2, 10, "", 0)
+	})
+}
+
+func TestLagOutlastsTheCoordinator(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.set(w.addListedGroups)
+		w.set(w.finalize)
+		w.stats(10)
+
+		// The partition's state may be newer than a listing from an earlier scrape.
+		w.set(func() {
+			w.lose = true
+			w.replicas[0].status.HighWatermark = 12
+		})
+		began := time.Now()
+		w.wantLags(1, 10, "active/0=1 reset/0=0 parked/0=5", 0)
+		if took := time.Since(began); took != listingTimeout {
+			t.Errorf("the scrape took %v, want %v", took, listingTimeout)
+		}
+	})
+}

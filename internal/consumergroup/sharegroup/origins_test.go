@@ -1,0 +1,164 @@
+package sharegroup
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// logEnd is what the leaders propose, by share.auto.offset.reset=latest.
+const logEnd = 7
+
+// wantStarts has a member subscribe to a topic, and compares the offsets at which its partitions start.
+func (s *shard) wantStarts(topic string, want ...batch.Offset) {
+	s.t.Helper()
+	s.wantErr(s.beat("late", JoinEpoch, topic).Err, nil)
+
+	var got []batch.Offset
+	for index := range s.topics.byName[topic].Partitions {
+		got = append(got, s.must(s.join(topic, index, logEnd)).Start)
+	}
+	if !slices.Equal(got, want) {
+		s.t.Errorf("start offsets in %s = %v, want %v", topic, got, want)
+	}
+}
+
+func TestTopicThatIsNewerThanTheGroupStartsAtZero(t *testing.T) {
+	before := map[string]func(*shard){
+		"subscribed to a missing topic": func(s *shard) {
+			s.deleteTopic("t")
+			s.beat("a", JoinEpoch, "t")
+		},
+		"subscribed later": func(s *shard) {
+			s.deleteTopic("t")
+			s.beat("a", s.beat("a", JoinEpoch, "u").Epoch, "t", "u")
+		},
+		"subscribed to the predecessor": func(s *shard) { s.beat("a", JoinEpoch, "t") },
+		"offset in the predecessor":     func(s *shard) { s.wantErr(s.alter("t", 1, 3), nil) },
+		"subscribed before version 5": func(s *shard) {
+			s.deleteTopic("t")
+			s.originsEnabled = false
+			epoch := s.beat("a", JoinEpoch, "t").Epoch
+			s.EnableOrigins()
+			s.growTopic("u") // finalizing changes the metadata too
+			s.beat("a", epoch)
+		},
+	}
+	events := map[string]func(*shard){
+		"nothing":       func(*shard) {},
+		"failover":      (*shard).failOver,
+		"member leaves": func(s *shard) { s.beat("a", LeaveEpoch) },
+		"housekeeping": func(s *shard) {
+			s.sweep()
+			s.expireAfter(retention / 3)
+			s.failOver()
+		},
+	}
+
+	for state, prepare := range before {
+		for first, whileMissing := range events {
+			for second, afterCreation := range events {
+				t.Run(fmt.Sprint(state, "/", first, "/", second), func(t *testing.T) {
+					s := newVersion5Shard(t)
+					prepare(s)
+					s.deleteTopic("t")
+					whileMissing(s)
+					s.createTopic("t", 3)
+					afterCreation(s)
+					s.wantStarts("t", 0, 0, 0)
+				})
+			}
+		}
+	}
+}
+
+func TestTopicThatIsOlderThanTheGroupFollowsItsReset(t *testing.T) {
+	s := newVersion5Shard(t)
+	s.beat("a", JoinEpoch, "u")
+	s.createTopic("t", 2)
+	s.beat("a", JoinEpoch, "u", "t")
+	s.growTopic("t")
+	s.wantStarts("t", logEnd, logEnd, 0)
+}
+
+func TestDeletedOffsetsInANewTopicFollowTheReset(t *testing.T) {
+	for name, test := range map[string]struct {
+		remove func(*shard) error
+		want   []batch.Offset
+	}{
+		"delete offsets": {func(s *shard) error { return s.deleteOffsets("new") }, []batch.Offset{logEnd, logEnd}},
+		"delete group":   {func(s *shard) error { return s.store.Delete("g") }, []batch.Offset{logEnd, logEnd}},
+		"alter to -1":    {func(s *shard) error { return s.alter("new", 0, NoOffset) }, []batch.Offset{logEnd, 0}},
+	} {
+		for _, joined := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, "/", joined), func(t *testing.T) {
+				s := newVersion5Shard(t)
+				s.beat("a", JoinEpoch, "new")
+				s.createTopic("new", 2)
+				if joined {
+					s.must(s.join("new", 0, logEnd))
+				}
+
+				s.beat("a", LeaveEpoch)
+				s.wantErr(test.remove(s), nil)
+				s.failOver()
+				s.wantStarts("new", test.want...)
+			})
+		}
+	}
+}
+
+func TestOnlyAFirstSubscriptionNeedsConfirmedTopics(t *testing.T) {
+	s := newVersion5Shard(t)
+	unconfirmed := func(member string) error {
+		r, _ := Check(Heartbeat{Group: "g", Member: member, Topics: []string{"t"}})
+		return s.Heartbeat(s.now, r).Err
+	}
+
+	s.wantErr(unconfirmed("a"), ErrUnconfirmed)
+	if s.flush() > 0 {
+		t.Error("the rejected heartbeat has written records")
+	}
+	s.beat("a", JoinEpoch, "t")
+	s.wantErr(unconfirmed("b"), nil)
+}
+
+func TestOriginExpiresLongAfterItsTopic(t *testing.T) {
+	s := newVersion5Shard(t)
+	s.beat("a", JoinEpoch, "t")
+	s.expireAfter(10 * retention)
+
+	// The time counts from the sweep that finds the topic deleted.
+	s.deleteTopic("t")
+	s.expireAfter(1)
+	s.sweep()
+	s.expireAfter(retention - 1)
+	if !s.store.Has("g") {
+		t.Fatal("the group has expired early")
+	}
+
+	s.expireAfter(1)
+	s.flush()
+	if s.store.StateBytes() != 0 || s.successor(s.log).store.Len() != 0 {
+		t.Errorf("the state is %s, want none", s.state())
+	}
+}
+
+func TestOriginsOfAGroupAreLimited(t *testing.T) {
+	s := newVersion5Shard(t)
+	topics := []string{strings.Repeat("no topic has such a name", 20)}
+	for i := range 20_000 {
+		topics = append(topics, fmt.Sprint("topic-", i))
+	}
+
+	s.wantErr(s.beat("a", JoinEpoch, topics...).Err, nil)
+	gr := s.groups["g"]
+	logged := slices.ContainsFunc(s.store.TakeEvents(), func(e store.Event) bool { return e.Kind == store.ShareOriginsFull })
+	if _, kept := gr.origins[topics[0]]; kept || len(gr.origins) < 5000 || gr.originBytes > originBytesMax || !logged {
+		t.Errorf("%d origins take %d bytes, logged: %v", len(gr.origins), gr.originBytes, logged)
+	}
+}

@@ -1,0 +1,75 @@
+package sharegroup
+
+import (
+	"fmt"
+	"math"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+)
+
+func (s *shard) wantDescribed(partitions []store.Partition, want string) {
+	s.t.Helper()
+	var rows []string
+	for _, c := range s.Starts("g", partitions, s.topics) {
+		if c.Offset != nil {
+			rows = append(rows, fmt.Sprintf("%s/%d=%d", c.Topic, c.Index, c.Offset.Offset))
+		}
+	}
+	if got := strings.Join(rows, " "); got != want || partitions == nil && len(rows) > s.StartsMax("g", s.topics) {
+		s.t.Errorf("starts = %q, of at most %d; want %q", got, s.StartsMax("g", s.topics), want)
+	}
+}
+
+func TestStartsIncludeThePartitionsThatHaveNotJoined(t *testing.T) {
+	s := newVersion5Shard(t)
+	s.wantErr(s.alter("t", 0, 3), nil)
+	s.beat("a", JoinEpoch, "u", "new")
+	s.growTopic("t")
+	s.createTopic("new", 1)
+	s.flush()
+
+	s.wantDescribed(nil, "new/0=0 t/0=3 t/2=0")
+	s.earliest = true
+	s.wantDescribed(nil, "new/0=0 t/0=3 t/1=-1 t/2=0")
+	s.wantDescribed([]store.Partition{{Topic: "t", Index: -1}, {Topic: "t", Index: 2}, {Topic: "t", Index: 3}, {Topic: "u"}}, "t/2=0")
+
+	s.deleteTopic("new")
+	s.createTopic("t", 1)
+	s.wantDescribed(nil, "t/0=0")
+	if s.flush() > 0 {
+		t.Error("a description has written records")
+	}
+}
+
+func TestListHasEveryWantedPartitionOfATopic(t *testing.T) {
+	s := newVersion5Shard(t)
+	s.wantErr(s.alter("t", 0, 3), nil)
+	s.growTopic("t")
+	s.growTopic("t")
+
+	got := s.List(s.topics, func(_ [16]byte, index int32) bool { return index != 2 })
+	want := share.Listing{Readers: []share.Reader{{Group: "g", Topic: s.topics.byName["t"].ID, Partitions: []share.ReadPartition{
+		{Index: 0, Position: s.stored("t", 0)}, {Index: 1, Position: share.Position{Start: math.MaxInt64}}, {Index: 3},
+	}}}}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("listing = %+v, want %+v", got, want)
+	}
+}
+
+func TestListCountsWhatDoesNotFit(t *testing.T) {
+	const partitions = 10_000
+	s := newVersion5Shard(t)
+	s.createTopic("t", partitions)
+	s.wantErr(s.alter("t", 0, 3), nil)
+	s.wantErr(s.alter("u", 0, 3), nil)
+
+	l := s.List(s.topics, func([16]byte, int32) bool { return true })
+	listed := len(l.Readers[0].Partitions)
+	if len(l.Readers) != 1 || listed < 5000 || listed*share.ReadPartitionBytes > share.ListingBytesMax || listed+int(l.Unlisted) != partitions+1 {
+		t.Errorf("%d readers with %d partitions, and %d unlisted", len(l.Readers), listed, l.Unlisted)
+	}
+}
