@@ -268,6 +268,19 @@ groups:
             take all of a partition's locks.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
+      # The attempts of a group from `oncemq group create` take about 20 minutes. The maximum outlasts
+      # a change of leader.
+      - alert: OnceMQShareGroupBacklogOld
+        expr: max by (job, group, topic) (oncemq_share_group_oldest_unfinished_age_seconds) > 1800
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Share group {{ $labels.group }} has an old unfinished record in {{ $labels.topic }}
+          description: >-
+            The record has waited {{ $value | humanizeDuration }}. The group's workers are down or too
+            few, or the record keeps failing.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-queue-does-not-drain
+
       # A new leader can count records before its first scrape, which increase() would not show.
       - alert: OnceMQShareGroupMissedRecords
         expr: >-

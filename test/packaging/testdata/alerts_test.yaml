@@ -212,6 +212,21 @@ tests:
       - {expr: *firing, eval_time: 10m, exp_samples: []}
       - {expr: *firing, eval_time: 12m, exp_samples: [{labels: '{alertname="OnceMQNoCopier"}', value: 1}]}
 
+  - name: one share group's oldest record ages across a change of leader, and another's is retried in time
+    interval: 1m
+    input_series:
+      - {series: 'oncemq_share_group_oldest_unfinished_age_seconds{job="oncemq", instance="a", group="idle", topic="t", partition="0"}', values: 1740+60x4 stale}
+      - {series: 'oncemq_share_group_oldest_unfinished_age_seconds{job="oncemq", instance="b", group="idle", topic="t", partition="0"}', values: _x5 2040+60x3}
+      - {series: 'oncemq_share_group_oldest_unfinished_age_seconds{job="oncemq", instance="b", group="idle", topic="t", partition="1"}', values: 0x8}
+      - {series: 'oncemq_share_group_oldest_unfinished_age_seconds{job="oncemq", instance="a", group="retrying", topic="t", partition="0"}', values: 800+60x8}
+      - {series: 'oncemq_share_group_oldest_unfinished_age_seconds{job="oncemq", instance="a", group="drained", topic="t", partition="0"}', values: 9000x4 0x3}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing", group!=""}', eval_time: 6m}
+      - expr: count by (alertname, group, topic) (ALERTS{alertstate="firing", group!=""})
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="OnceMQShareGroupBacklogOld", group="idle", topic="t"}', value: 1}
+
   - name: one share group's dead letters wait across a change of leader, and another's are written
     interval: 1m
     input_series:
