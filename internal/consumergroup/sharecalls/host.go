@@ -35,7 +35,7 @@ func (s *Service) Host(p metadata.PartitionID) sharequeue.Host {
 func (h *host) Settings(group string) share.Settings {
 	view := h.parts.Node.Topics()
 	broker := h.parts.Node.EffectiveSettings()
-	if view != h.view || broker != h.broker || len(h.cached) > share.GroupsPerPartition {
+	if view != h.view || broker != h.broker || len(h.cached) > 2*share.GroupsPerPartition {
 		h.view = view
 		h.broker = broker
 		clear(h.cached)

@@ -11,6 +11,9 @@ import (
 // all others report to their coordinators. The state of one without unfinished records is only its
 // position, so the coordinator can keep that alone: it parks the group. The partition may then drop
 // the state, and the group's next join brings back the same state ID and offset.
+//
+// One unacknowledged record keeps a group in its place, so one principal could take them all. If no
+// group gives way, a principal that holds few places may therefore exceed the limit.
 
 const (
 	// askPause is how long a group that has kept its place is not asked for it again, and how long a
@@ -34,7 +37,7 @@ type place struct {
 }
 
 // claimPlace reports whether a queue without state may have one now. If not, it asks the other
-// groups to give way, and rejects the fetches once none of them will.
+// groups to give way first.
 func (q *queue) claimPlace(now time.Time) bool {
 	l := q.leader
 	if used, _ := l.places(now); used < l.host.GroupsMax() {
@@ -42,10 +45,33 @@ func (q *queue) claimPlace(now time.Time) bool {
 	}
 
 	q.calls.place.wantedUntil = now.Add(askPause)
-	if !l.askToGiveWay(now) {
-		q.rejectFetches(share.ErrTooManyGroups)
-		l.logLimit(q)
+	return !l.askToGiveWay(now) && q.exceedOrReject()
+}
+
+// exceedOrReject reports whether the queue may exceed the limit, and otherwise rejects its fetches.
+func (q *queue) exceedOrReject() bool {
+	l := q.leader
+	claimant := q.calls.place.principal
+
+	// The groups that have not fetched from this leader count as those of one more principal.
+	var holders sharedlimit.Ledger[string]
+	for _, other := range l.queues {
+		if other.group != nil {
+			holders.Add(other.calls.place.principal, 1)
+		}
 	}
+
+	// Every principal is small again after a change of leader, so there is a second limit.
+	limit, used := int64(l.host.GroupsMax()), holders.Total()
+	if used < limit+limit/2 && holders.MayExceed(claimant, limit) {
+		return true
+	}
+
+	holders.Add("", -holders.Held(""))
+	reached := holders.Rejection(sharedlimit.ShareGroups, claimant)
+	reached.Total = used
+	l.host.LogLimit(q.name, reached)
+	q.rejectFetches(share.ErrTooManyGroups)
 	return false
 }
 
@@ -102,23 +128,4 @@ func (q *queue) giveWay(now time.Time, parked share.Position) {
 	q.calls.place = place{principal: q.calls.place.principal}
 	l.logger.Info("empty share group gives way to another; its coordinator keeps its offset",
 		"share_group", q.name, "offset", int64(parked.Start))
-}
-
-// logLimit logs a rejection. Groups that have not fetched from this leader have no known holder.
-func (l *Leader) logLimit(rejected *queue) {
-	var holders sharedlimit.Ledger[string]
-	var used int64
-	for _, q := range l.queues {
-		if q.group == nil {
-			continue
-		}
-		used++
-		if principal := q.calls.place.principal; principal != "" {
-			holders.Add(principal, 1)
-		}
-	}
-
-	reached := holders.Rejection(sharedlimit.ShareGroups, rejected.calls.place.principal)
-	reached.Total = used
-	l.host.LogLimit(rejected.name, reached)
 }

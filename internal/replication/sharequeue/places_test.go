@@ -79,7 +79,7 @@ func TestEmptyGroupGivesWayAndResumes(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newCrowdedFixture(t)
-			newcomer := f.fetchAs("User:new", "new")
+			newcomer := f.fetchAs("User:few", "new")
 			f.advance(joinPause)
 			f.want(newcomer, "offset 0 (attempt 1)")
 			if f.hasState(testGroup) || len(f.committed.Groups()) != share.GroupsPerPartition {
@@ -119,16 +119,16 @@ func TestGroupKeepsItsPlace(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := newCrowdedFixture(t)
 			reason(f)
-			f.wantRejected(f.fetchAs("User:new", "new"))
+			f.wantRejected(f.fetchAs("User:few", "new"))
 
-			want := sharedlimit.Event{Limit: sharedlimit.ShareGroups, Claimant: "User:new", Holder: "User:many", Held: 66, Total: 100}
+			want := sharedlimit.Event{Limit: sharedlimit.ShareGroups, Claimant: "User:few", Holder: "User:many", Held: 66, Total: 100}
 			if !slices.Equal(f.limits, []sharedlimit.Event{want}) {
 				t.Errorf("logged %+v, want %+v", f.limits, want)
 			}
 
 			// A client that keeps fetching does not make the other groups report each time.
 			calls := f.parks + len(f.reports)
-			f.wantRejected(f.fetchAs("User:new", "new"))
+			f.wantRejected(f.fetchAs("User:few", "new"))
 			if more := f.parks + len(f.reports) - calls; more > 0 {
 				t.Errorf("the second fetch has caused %d reports", more)
 			}
@@ -156,7 +156,7 @@ func TestGroupThatIsUsedWhileItParksKeepsItsState(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := newCrowdedFixture(t)
 			f.holdCalls = true
-			newcomer := f.fetchAs("User:new", "new")
+			newcomer := f.fetchAs("User:few", "new")
 			f.reply()
 			if f.parks != 1 {
 				t.Fatalf("%d groups are parking, want 1", f.parks)
@@ -185,7 +185,7 @@ func TestPlacesGoToTheGroupsThatWantThem(t *testing.T) {
 	f.holdCalls = true
 	newcomers := []string{"a", "b", "c"}
 	for _, group := range newcomers {
-		f.fetchAs("User:new", group)
+		f.fetchAs("User:few", group)
 	}
 	f.replyAll()
 	f.advance(joinPause)
@@ -203,10 +203,10 @@ func TestPlacesGoToTheGroupsThatWantThem(t *testing.T) {
 func TestGroupGivesWayOnceItHasFinishedItsRecords(t *testing.T) {
 	f := newCrowdedFixture(t)
 	f.fetch(sessionID(1), upTo(1))
-	f.wantRejected(f.fetchAs("User:new", "new"))
+	f.wantRejected(f.fetchAs("User:few", "new"))
 	f.wantAck(nil, sessionID(1), ack(share.Accept, offset(5)))
 
-	newcomer := f.fetchAs("User:new", "new")
+	newcomer := f.fetchAs("User:few", "new")
 	f.advance(2 * joinPause)
 	f.want(newcomer, "offset 0 (attempt 1)")
 }
@@ -216,7 +216,37 @@ func TestDeletedGroupFreesItsPlaceBeforeItsNextReport(t *testing.T) {
 	f.empty = nil
 	f.deleteGroup("0")
 
-	newcomer := f.fetchAs("User:new", "new")
+	newcomer := f.fetchAs("User:few", "new")
 	f.advance(joinPause)
 	f.want(newcomer, "offset 0 (attempt 1)")
+}
+
+func TestOnePrincipalCannotKeepOthersOut(t *testing.T) {
+	f := newCrowdedFixture(t)
+	f.empty = nil
+	groups := 0
+	admitted := func(principal string) (n int) {
+		for ; ; n++ {
+			groups++
+			r := f.fetchAs(principal, "new-"+strconv.Itoa(groups))
+			f.advance(2 * joinPause)
+			if r.err != nil {
+				return n
+			}
+			f.want(r, "offset 0 (attempt 1)")
+		}
+	}
+
+	if large, small := admitted("User:many"), admitted("User:small"); large != 0 || small != 7 {
+		t.Errorf("the largest holder got %d more places and a new one %d, want 0 and 7", large, small)
+	}
+
+	// A new leader knows no holder.
+	for range 10 {
+		f.failOver()
+		admitted("User:many")
+	}
+	if got := len(f.committed.Groups()); got != 150 {
+		t.Errorf("the partition has %d groups, want 150", got)
+	}
 }

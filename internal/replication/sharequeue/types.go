@@ -64,7 +64,7 @@ type Fetch struct {
 	// Added means that the session has just added the partition. Its group may have been reset since
 	// it last had it, so the leader asks the coordinator first.
 	Added bool
-	// Principal is the session's, for the log.
+	// Principal is the session's. It counts as the holder of its group's place in the partition.
 	Principal string
 	// MaxRecords is the number of records that the fetch wants, at least 1.
 	MaxRecords int
@@ -140,7 +140,7 @@ type Host interface {
 	// Park is Report for a group without unfinished records. parked means that no member subscribes to
 	// the topic, and that the coordinator has committed p and will never lower its offset.
 	Park(group string, p share.Position, done func(_ share.Position, parked bool, _ error))
-	// GroupsMax returns the number of groups that the partition keeps state for.
+	// GroupsMax returns the limit on the groups that the partition keeps state for; see places.go.
 	GroupsMax() int
 	// LogLimit logs that a group is rejected because of GroupsMax.
 	LogLimit(group string, reached sharedlimit.Event)
