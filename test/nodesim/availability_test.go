@@ -27,8 +27,8 @@ type watch struct {
 	transactionalID string
 }
 
-// watched runs an episode while probes write, commit transactions and abandon others. Afterward the
-// operator enlarges the disks, and whatever has waited for space must end.
+// watched runs an episode while probes write, accept records, commit transactions and abandon others.
+// Afterward the operator enlarges the disks, and whatever has waited for space must end.
 func watched(play func(*watch)) func(*drill) {
 	return withoutLoss(func(s *drill) {
 		w := &watch{drill: s}
@@ -70,6 +70,7 @@ func (w *watch) startProbes() {
 		w.probeWrites(t)
 	}
 	w.probeTransactions()
+	w.probeQueue()
 }
 
 // probeWrites writes small records to each partition of a topic.
@@ -82,6 +83,32 @@ func (w *watch) probeWrites(t *drillTopic) {
 			return w.require(commitStalled, t.subject(partition), needs, func() (*op, bool) {
 				o := producer.attempt()
 				return o, o.ok()
+			})
+		})
+	}
+}
+
+// probeQueue has a worker for each partition of a topic accept the records that it writes there.
+func (w *watch) probeQueue() {
+	t := w.createTemporary(plain, "jobs", topicSpec{minInSync: 2, replicas: w.anyPlacement(3), automatic: true})
+	for partition := range t.partitions() {
+		producer := &writer{drillTopic: t, partition: partition, padding: 1}
+		probe := &worker{drillTopic: t, session: w.newSession(w.d.fork(), t.subject(partition), t.topic.name), acceptsAll: true}
+		probe.session.stalls = 0
+
+		// A new share session needs the group's coordinator.
+		needs := func(topic string, index int32) bool {
+			return topic == t.topic.name && index == partition || topic == metadata.OffsetsTopic
+		}
+
+		w.probes.repeat(w.d, 3*time.Second, func(d rng) bool {
+			return w.require(shareStalled, t.subject(partition), needs, func() (*op, bool) {
+				written := producer.attempt()
+				acks := slices.Concat(probe.stepAt(d, partition)[partition], probe.stepAt(d, partition)[partition])
+				if len(acks) == 0 {
+					return written, false
+				}
+				return acks[len(acks)-1], slices.ContainsFunc(acks, (*op).ok)
 			})
 		})
 	}

@@ -20,10 +20,11 @@
 //
 // In a share drill, each topic of the feature also has a share group with a dead-letter topic. Every
 // record must be accepted or have a dead letter, and may return only after an operator's command.
+// With slow workers, a record may be given up only if a worker has failed its last attempt.
 //
 // An outage drill adds disks of limited size, and probes whose waits are checked. A partition with a
-// healthy majority must accept writes and transactions, every transaction must end, and no copy may
-// take a node to its low-water mark.
+// healthy majority must accept writes and transactions and serve its share group, every transaction
+// must end, and no copy may take a node to its low-water mark.
 //
 //	go test -tags integration ./test/nodesim                                             # scenarios and a few seeds
 //	go test -tags integration ./test/nodesim -run TestSeeds -seeds 500 -first-seed 1000  # a long run
@@ -58,6 +59,8 @@
 //	standby, audit, mirrorrules     the copiers, the reads of mirrors, and their rules
 //	mirror, promotion               the source's episodes, and the promotion that ends a drill
 //	shares, queue                   the episodes of share groups, and what the operator does with those
-//	worker, sharerules              their members and their rules
+//	member, worker                  their requests, and the members that acknowledge at random
+//	slowworkers, crew, consumer     the episodes of slow workers, those workers, and their client library
+//	sharerules, attempts            the rules for a group's records, and for their attempts
 //	watchdog                        explains a stop of virtual time
 package nodesim

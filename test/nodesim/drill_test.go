@@ -204,6 +204,7 @@ func startDrill(seed uint64, sc script) *drill {
 	size, f := sc.scenes[0].size, sc.feature
 	s := &drill{cluster: newCluster(seed), d: newRNG(seed).fork(), feature: f, suspects: map[nodeID]bool{}, counts: map[string]int{}}
 	s.history.features = map[string]*feature{}
+	s.history.policies = map[string]queuePolicy{}
 	s.committer = s.newSession(s.d.fork(), busyGroups[0], stableTopic)
 	s.overrides, s.operated, s.settings = sc.settings, true, keepAll
 	s.diskBytes = sc.diskBytes

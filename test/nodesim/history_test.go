@@ -98,7 +98,7 @@ type op struct {
 	config   config       // createTopic, alterConfig, describeConfig
 	replicas [][]nodeID   // createTopic, describeTopic
 	leaders  []leadership // describeTopic
-	count    int          // addPartitions: the new total; shareDelivery: the delivery count
+	count    int          // addPartitions: the new total; shareDelivery, shareAck: the delivery count
 	// offset is the result of produce and fetchOffset, the argument of deleteRecords and
 	// commitOffset, and the first offset that a fetch returned.
 	offset    int64
@@ -112,8 +112,13 @@ type op struct {
 	logStart, highWatermark int64   // fetch
 	values                  []int64 // fetch: from offset on
 
-	ack     share.AckType // shareAck
-	letters []deadLetter  // shareDrained
+	member string        // shareDelivery, shareAck
+	ack    share.AckType // shareAck
+	// For the shareAck of a slow worker: whether it has tried the record, and whether the lock may
+	// have ended before it made the acknowledgment.
+	tried, late bool
+
+	letters []deadLetter // shareDrained
 }
 
 func (o *op) ok() bool    { return o.code == 0 }
@@ -231,6 +236,8 @@ type history struct {
 	deadLetterTopic string
 	rewinds         []time.Duration // when a command may have lost delivery state
 	givenUp         losses
+	policies        map[string]queuePolicy // by topic
+	disturbances    []disturbance
 	// For the liveness checker, in runs that always have a healthy majority.
 	waits    []wait
 	episodes []episode
@@ -285,9 +292,15 @@ func (o *op) String() string {
 	case coordinate, delayed:
 		request = " of " + o.detail
 	case shareDelivery:
-		request = fmt.Sprintf("/%d offset %d value %d count %d", o.partition, o.offset, o.value, o.count)
+		request = fmt.Sprintf("/%d offset %d value %d count %d to %s", o.partition, o.offset, o.value, o.count, o.member)
 	case shareAck:
-		request = fmt.Sprintf("/%d offset %d value %d type %d", o.partition, o.offset, o.value, o.ack)
+		request = fmt.Sprintf("/%d offset %d value %d count %d type %d by %s", o.partition, o.offset, o.value, o.count, o.ack, o.member)
+		if o.tried {
+			request += ", tried"
+		}
+		if o.late {
+			request += ", late"
+		}
 	case shareReset:
 		request = fmt.Sprintf("/%d to offset %d", o.partition, o.offset)
 	case shareDrained:

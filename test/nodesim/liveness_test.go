@@ -16,6 +16,7 @@ const (
 	groupStalled       rule = "a consumer group could not commit in time"
 	transactionStalled rule = "a transaction did not commit in time"
 	transactionOpen    rule = "an abandoned transaction did not end in time"
+	shareStalled       rule = "a share group could not get and accept a record in time"
 	adminStalled       rule = "an admin request did not complete in time"
 	spaceNotFreed      rule = "a full follower did not get its space back"
 	replicaBehind      rule = "a replica did not catch up after the fault"

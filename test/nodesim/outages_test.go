@@ -57,18 +57,19 @@ var everydayOutages = []string{
 }
 
 func outageScript(f *feature, scenes ...scene) script {
-	settings := with(drillSettings, "node.dead.ms", fmt.Sprint(deadAfter.Milliseconds()))
+	settings := with(withShareSettings(drillSettings), "node.dead.ms", fmt.Sprint(deadAfter.Milliseconds()))
 	settings["disk.low.water.bytes"] = fmt.Sprint(drillLowWater)
 	settings["disk.reserve.bytes"] = fmt.Sprint(drillLowWater / 4)
 	settings["transaction.state.log.num.partitions"] = "2"
 	settings["wal.bytes"] = "32768"
 	delete(settings, "log.scrub.interval.ms")
 
-	return script{settings: settings, diskBytes: roomyDisk, extraAge: noRolls, feature: f, scenes: scenes}
+	return script{settings: settings, diskBytes: roomyDisk, extraAge: noRolls, feature: f, scenes: scenes, shareGroups: true}
 }
 
-// In each episode, partitions with a healthy majority accept writes and transactions, every
-// transaction ends, and no copy fills a disk. Without -all-features the seed selects one feature.
+// In each episode, partitions with a healthy majority accept writes and transactions and serve their
+// share groups, every transaction ends, and no copy fills a disk. Without -all-features the seed
+// selects one feature.
 func TestOutageEpisodes(t *testing.T) {
 	t.Parallel()
 	for i, e := range outageEpisodes {

@@ -170,3 +170,45 @@ func TestCheckerShareGroups(t *testing.T) {
 		{"dead letter of the offset's former record", skipped, restored, []*op{produced(6, 101, 0).withKey("b"), drained(101, letter)}},
 	})
 }
+
+func TestCheckerAttempts(t *testing.T) {
+	got := func(second, count int) *op {
+		return at(second, op{kind: shareDelivery, value: 100, count: count, member: "a"})
+	}
+	acked := func(second, count int, ack op) *op {
+		ack.kind, ack.value, ack.count = shareAck, 100, count
+		return at(second, ack)
+	}
+	failed, untried := op{ack: share.Release, tried: true}, op{ack: share.Release}
+	accepted, acceptedLate := op{ack: share.Accept, tried: true}, op{ack: share.Accept, tried: true, late: true}
+	givenUp := func(count int) *op {
+		return at(200, op{kind: shareDrained, values: []int64{100}, highWatermark: 1, letters: []deadLetter{{value: 100, count: count}}})
+	}
+
+	policy := queuePolicy{attempts: 3, lockDuration: 30 * time.Second, backoff: 5 * time.Second, backoffMax: time.Minute, slowWorkers: true}
+	calm := history{policies: map[string]queuePolicy{"orders": policy}}
+	fault := func(second time.Duration, member string) history {
+		return history{policies: calm.policies, disturbances: []disturbance{{second * time.Second, (second + 1) * time.Second, member}}}
+	}
+	unfailed, notLeader := []rule{givenUpUnfailed}, kerr.NotLeaderForPartition.Code
+
+	checkPlantedDrills(t, "plain", []*op{produced(2, 100, 0), got(3, 1), acked(4, 1, failed), got(10, 2), acked(30, 2, untried)}, []plantedDrill{
+		{"waits for twice the backoff", nil, calm, []*op{got(41, 3)}},
+		{"waits for the first backoff again", []rule{retriedEarly}, calm, []*op{got(36, 3)}},
+
+		{"fails its last attempt", nil, calm, []*op{got(50, 3), acked(51, 3, failed), givenUp(3)}},
+		{"has no last attempt", []rule{givenUpEarly}, calm, []*op{givenUp(2)}},
+		{"has two last attempts", []rule{givenUpLate}, calm, []*op{got(50, 3), got(90, 4), acked(91, 4, failed), givenUp(4)}},
+		{"has two because a node fails", nil, fault(51, ""), []*op{got(50, 3), got(90, 4), acked(91, 4, failed), givenUp(4)}},
+
+		{"is not tried", unfailed, calm, []*op{got(50, 3), acked(70, 3, untried), givenUp(3)}},
+		{"is not tried after a node has failed", nil, fault(45, ""), []*op{got(50, 3), acked(70, 3, untried), givenUp(3)}},
+		{"is not tried long after that", unfailed, fault(10, ""), []*op{got(50, 3), acked(70, 3, untried), givenUp(3)}},
+		{"is accepted too late", unfailed, calm, []*op{got(50, 3), acked(85, 3, acceptedLate).fails(kerr.InvalidRecordState.Code), givenUp(3)}},
+		{"is accepted while a node fails", unfailed, fault(51, ""), []*op{got(50, 3), acked(52, 3, accepted).fails(notLeader), givenUp(3)}},
+		{"loses its connection", nil, fault(51, "a"), []*op{got(50, 3), acked(52, 3, accepted).fails(noResponse), givenUp(3)}},
+		{"another member loses its connection", unfailed, fault(51, "b"), []*op{got(50, 3), acked(70, 3, untried), givenUp(3)}},
+		{"is lost with its response", nil, fault(51, "b"), []*op{givenUp(3)}},
+		{"is never seen", unfailed, fault(51, ""), []*op{givenUp(3)}},
+	})
+}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -21,6 +22,7 @@ const deadLetterQueue = "errors.deadletterqueue.group.enable"
 // queue is the share group of one topic.
 type queue struct {
 	group string
+	queuePolicy
 	// background runs with the drill's clients, and foreground in drill.write and drill.drain.
 	background []*worker
 	foreground *worker
@@ -61,10 +63,27 @@ func (s *drill) addQueue(t *drillTopic) {
 	s.alterResource(kmsg.ConfigResourceTypeGroupConfig, t.queue.group, map[string]string{
 		"share.auto.offset.reset":                   "earliest",
 		"share.isolation.level":                     "read_committed",
-		"share.record.lock.duration.ms":             "2000",
-		"share.delivery.count.limit":                "3",
 		"errors.deadletterqueue.topic.name":         s.deadLetters.topic.name,
 		"errors.deadletterqueue.copy.record.enable": "true",
+	})
+
+	policy := queuePolicy{attempts: 3, lockDuration: 2 * time.Second}
+	if s.d.chance(60) {
+		policy.backoff, policy.backoffMax = pick(s.d, 300*time.Millisecond, time.Second), pick(s.d, 1500*time.Millisecond, time.Minute)
+	}
+	s.setPolicy(t, policy)
+}
+
+// setPolicy configures a share group before its first delivery.
+func (s *drill) setPolicy(t *drillTopic, policy queuePolicy) {
+	t.queue.queuePolicy = policy
+	s.record(func(h *history) { h.policies[t.topic.name] = policy })
+
+	s.alterResource(kmsg.ConfigResourceTypeGroupConfig, t.queue.group, map[string]string{
+		"share.delivery.count.limit":    fmt.Sprint(policy.attempts),
+		"share.record.lock.duration.ms": fmt.Sprint(millis(policy.lockDuration)),
+		"share.retry.backoff.ms":        fmt.Sprint(millis(policy.backoff)),
+		"share.retry.backoff.max.ms":    fmt.Sprint(max(millis(policy.backoffMax), 1)),
 	})
 }
 
@@ -140,8 +159,7 @@ func (s *drill) changeQueue(t *drillTopic, starts map[int32]int64, req kmsg.Requ
 	})
 }
 
-// drain requires that a topic's share group finishes the records of a snapshot. It then reads those
-// and their dead letters for the checker.
+// drain requires that a topic's share group finishes the records of a snapshot.
 func (s *drill) drain(t *drillTopic, snapshot []*op) {
 	q, d := t.queue, s.d.fork()
 	for _, partition := range slices.Sorted(maps.Keys(q.advised)) {
@@ -155,10 +173,13 @@ func (s *drill) drain(t *drillTopic, snapshot []*op) {
 		}
 		return t.checkDrained(snapshot)
 	})
-	if q.foreground.exit(d); !drained {
-		return
+	if q.foreground.exit(d); drained {
+		s.readDrained(t, snapshot)
 	}
+}
 
+// readDrained reads the finished records of a snapshot and their dead letters, for the checker.
+func (s *drill) readDrained(t *drillTopic, snapshot []*op) {
 	// Compaction and retention may have removed records of the snapshot before their delivery.
 	var reads []*op
 	for _, earlier := range snapshot {
@@ -215,6 +236,7 @@ func (s *drill) readDeadLetters(t *drillTopic, reads []*op) {
 		}
 
 		letter := deadLetter{id: headers["idempotency-key"], offset: s.parse(headers["__dlq.errors.offset"])}
+		letter.count = int(s.parse(headers["__dlq.errors.delivery.count"]))
 		if headers["oncemq.omitted"] == "" {
 			letter.value = s.valueOf(r)
 		}

@@ -34,11 +34,13 @@ type deadLetter struct {
 	id     string
 	offset int64
 	value  int64 // noRecord if it has no copy
+	count  int   // of its record's deliveries
 }
 
 // queueHistory is the requests for one partition that has a share group, in the order of their end.
 type queueHistory struct {
 	*checker
+	policy   queuePolicy
 	resets   []*op
 	byOffset map[int64][]*op // deliveries and acknowledgments
 	// sends has the produce requests by value, and byKey by record key.
@@ -55,6 +57,7 @@ func (c *checker) checkQueue(ops []*op) {
 	sends, used := ofKind(ops, produce), ofKind(ops, shareDelivery, shareAck)
 	q := queueHistory{
 		checker:  c,
+		policy:   c.policies[ops[0].topic],
 		resets:   ofKind(ops, shareReset),
 		byOffset: groupBy(used, func(o *op) int64 { return o.offset }),
 		sends:    groupBy(sends, func(o *op) int64 { return o.value }),
@@ -70,6 +73,10 @@ func (c *checker) checkQueue(ops []*op) {
 		}
 		if o.kind == shareDelivery {
 			q.checkDelivery(o)
+			q.checkBackoff(o)
+		}
+		if o.ack == share.Accept && o.count >= q.policy.attempts {
+			q.counts[lastAttemptsAccepted]++
 		}
 	}
 	for _, read := range ofKind(ops, shareDrained) {
@@ -82,15 +89,20 @@ func (h *history) rewound(from, until time.Duration) bool {
 	return slices.ContainsFunc(h.rewinds, func(at time.Duration) bool { return from <= at && at <= until })
 }
 
-// checkPair checks two requests for one offset. b has succeeded, and a has not ended after it.
-func (q queueHistory) checkPair(a, b *op) {
+// startsAnew reports whether a command may have changed the delivery state between two requests.
+func (q queueHistory) startsAnew(a, b *op) bool {
 	from := min(a.start, b.start)
 	wasReset := slices.ContainsFunc(q.resets, func(reset *op) bool { return from <= reset.end && reset.start <= b.end })
-	if !a.ok() || wasReset || q.rewound(from, b.end) {
+	return wasReset || q.rewound(from, b.end)
+}
+
+// checkPair checks two requests for one offset. b has succeeded, and a has not ended after it.
+func (q queueHistory) checkPair(a, b *op) {
+	if !a.ok() || q.startsAnew(a, b) {
 		return
 	}
 
-	finishes := func(o *op) bool { return o.kind == shareAck && o.ack != share.Release }
+	finishes := func(o *op) bool { return o.ack == share.Accept || o.ack == share.Reject }
 	switch inOrder := a.end <= b.start; {
 	case finishes(a) && finishes(b):
 		q.report(confirmedTwice, a, b)
@@ -126,6 +138,10 @@ func (q queueHistory) checkDrained(read *op) {
 		if len(copies) > 1 && !q.rewound(0, read.end) {
 			q.report(letterDuplicated, read)
 		}
+	}
+
+	for _, letter := range read.letters {
+		q.checkLetter(letter, read)
 	}
 
 	// After a reset the records must be accepted again.

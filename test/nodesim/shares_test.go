@@ -27,11 +27,15 @@ var everydayShareEpisodes = []string{
 
 // shareScript is a drill in which each topic of the feature has a share group.
 func shareScript(f *feature, scenes ...scene) script {
-	settings := with(drillSettings, "group.share.min.record.lock.duration.ms", "1000")
+	return script{settings: withShareSettings(drillSettings), feature: f, scenes: scenes, shareGroups: true}
+}
+
+// withShareSettings returns a copy of settings that allows short locks and sessions.
+func withShareSettings(settings map[string]string) map[string]string {
+	settings = with(settings, "group.share.min.record.lock.duration.ms", "1000")
 	settings["group.share.min.session.timeout.ms"] = "6000"
 	settings["group.share.session.timeout.ms"] = "6000"
-
-	return script{settings: settings, feature: f, scenes: scenes, shareGroups: true}
+	return settings
 }
 
 // Share groups skip no record in any episode, and repeat none unless an operator has caused that.
