@@ -275,9 +275,10 @@ soak-transactions:
 SHARE_GROUPS_DURATION ?= 30m
 
 # Needs Linux with user namespaces. The second command runs the same check against Apache Kafka.
-soak-share-groups: tools
+soak-share-groups: all-tools
 	go run ./test/chaos/sharegroups --duration $(SHARE_GROUPS_DURATION)
 	$(SOAK_TEST) -v ./internal/tools/verify -run WithoutTheLock
+	go run ./test/conformance --shares --all
 
 # Needs cargo and a C++ compiler, with which it builds librdkafka's tests. The last three commands
 # check that Apache Kafka still gives the responses with which the tests compare OnceMQ.
@@ -287,7 +288,6 @@ soak-suites: all-tools
 	$(WITH_NODE) go run ./test/conformance --failover --all
 	$(WITH_NODE) go run ./test/conformance --retries --all
 	go run ./test/conformance --mirror
-	go run ./test/conformance --shares
 	go run ./test/conformance/apps
 	go run ./test/conformance/access
 	go run ./test/conformance/transactions

@@ -37,8 +37,9 @@
 // responses are lost instead, and retries.go lists the advice. Both also run the earlier versions of
 // clients in deliverers.go, and --all adds the cases that are too slow for CI.
 //
-// With --shares, the clients in shares.go take the steps in sharesteps.go, and read every kind of gap
-// in each of their modes. Their programs have the commands in shareworker.go.
+// With --shares, the clients in shares.go take the steps in sharesteps.go and sharepayments.go, and
+// read every kind of gap in each of their modes. --all adds the steps that are too slow for CI. The
+// programs have the commands in shareworker.go.
 //
 // With --transactions, each suite in transactions.go runs on three nodes of its own. The results
 // must match the table in docs/clients.md.
@@ -133,7 +134,7 @@ type config struct {
 func parseFlags(args []string) (cfg config, err error) {
 	flags := flag.NewFlagSet("conformance", flag.ContinueOnError)
 	names := flags.String("clients", "", "comma-separated clients to run: "+strings.Join(clientNames(true), ", "))
-	flags.BoolVar(&cfg.all, "all", false, "run all clients, the tools and kgo, or all cases of --failover or --retries; the default clients are "+
+	flags.BoolVar(&cfg.all, "all", false, "run all clients, the tools and kgo, or all cases of --failover, --retries or --shares; the default clients are "+
 		strings.Join(clientNames(false), ", "))
 	flags.BoolVar(&cfg.kgo, "kgo", false, "run franz-go's own tests")
 	flags.BoolVar(&cfg.tools, "tools", false, "run Apache Kafka's command-line tools")
@@ -172,7 +173,7 @@ func (cfg config) resolve(flags *flag.FlagSet, names string) (_ config, err erro
 		cfg.clients, err = selectClients(flags, "retries", names, advisedClients(retryAdvice), "all")
 		return cfg, err
 	case cfg.shares:
-		cfg.clients, err = selectClients(flags, "shares", names, shareClientNames())
+		cfg.clients, err = selectClients(flags, "shares", names, shareClientNames(), "all")
 		return cfg, err
 	case cfg.mirror:
 		cfg.clients, err = selectClients(flags, "mirror", names, clientNames(true))

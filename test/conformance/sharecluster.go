@@ -27,6 +27,7 @@ type shareCluster struct {
 	nodes  *brokerproc.Cluster
 	client *kgo.Client
 	admin  *kadm.Client
+	cli    commandLine
 }
 
 func startShareCluster(ctx context.Context, binary, dir string) (*shareCluster, error) {
@@ -45,7 +46,7 @@ func startShareCluster(ctx context.Context, binary, dir string) (*shareCluster, 
 		return nil, err
 	}
 
-	c := &shareCluster{ctx: ctx, nodes: nodes}
+	c := &shareCluster{ctx: ctx, nodes: nodes, cli: commandLine{binary, []string{"-b", nodes.Addr(0)}}}
 	if c.client, err = c.newClient(); err != nil {
 		return nil, errors.Join(err, nodes.Close())
 	}
@@ -181,7 +182,7 @@ func (c *shareCluster) finished(group string, topics ...string) error {
 	return nil
 }
 
-// deadLetters returns the sorted values of a dead-letter topic with one partition.
+// deadLetters returns the sorted values of a dead-letter topic.
 func (c *shareCluster) deadLetters(topic string) (values []string, err error) {
 	ctx, cancel := context.WithTimeout(c.ctx, commandTimeout)
 	defer cancel()
@@ -196,7 +197,9 @@ func (c *shareCluster) deadLetters(topic string) (values []string, err error) {
 	}
 	defer client.Close()
 
-	for int64(len(values)) < ends[topic][0].Offset {
+	var letters int64
+	ends.Each(func(end kadm.ListedOffset) { letters += end.Offset })
+	for int64(len(values)) < letters {
 		fetches := client.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {
 			return nil, err

@@ -37,7 +37,7 @@ var shareClients = []shareClient{
 	{
 		client:   client{name: "java", needs: []string{"java", "javac", "mvn"}, build: javaClasses("java/pom.xml", "4.4.0", "ShareWorkers")},
 		modes:    modesOf("implicit", "explicit"),
-		steps:    append(slices.Clone(commonShareSteps), renewStep, recordLimitStep, lostLockStep),
+		steps:    slices.Concat(commonShareSteps, paymentShareSteps, []shareStep{renewStep, recordLimitStep, lostLockStep}),
 		confirms: true,
 	},
 	{
@@ -48,13 +48,13 @@ var shareClients = []shareClient{
 	{
 		client:   client{name: "confluent-kafka", needs: []string{"python3"}, build: pythonProgram("confluentshare.py")},
 		modes:    []shareMode{{acks: "implicit"}, explicitAcks},
-		steps:    commonShareSteps,
+		steps:    slices.Concat(commonShareSteps, paymentShareSteps),
 		confirms: true,
 	},
 	{
 		client:   client{name: "franz-go", build: goProgram("franzshare")},
 		modes:    modesOf("implicit", "explicit"),
-		steps:    append(slices.Clone(commonShareSteps), renewStep),
+		steps:    slices.Concat(commonShareSteps, paymentShareSteps, []shareStep{renewStep}),
 		confirms: true,
 	},
 }
@@ -111,6 +111,7 @@ func runShares(ctx context.Context, cfg config, root, dir string, out io.Writer)
 		if err != nil {
 			return err
 		}
+		c.steps = slices.DeleteFunc(slices.Clone(c.steps), func(step shareStep) bool { return step.slow && !cfg.all })
 		runs = append(runs, &shareRun{shareClient: c, shareCluster: cluster, program: p, gaps: gaps, out: out})
 	}
 

@@ -11,18 +11,19 @@ import (
 type shareStep struct {
 	name string
 	do   func(r *shareRun, name string) error
+	slow bool // it runs only with --all
 }
 
 var (
 	commonShareSteps = []shareStep{
-		{"defaults", (*shareRun).useDefaults},
-		{"outcomes", (*shareRun).releaseAndReject},
-		{"large-batch", (*shareRun).readLargeBatch},
+		{name: "defaults", do: (*shareRun).useDefaults},
+		{name: "outcomes", do: (*shareRun).releaseAndReject},
+		{name: "large-batch", do: (*shareRun).readLargeBatch},
 	}
-	renewStep       = shareStep{"renew", (*shareRun).renew}
-	recordLimitStep = shareStep{"record-limit", (*shareRun).shareBatch}
+	renewStep       = shareStep{name: "renew", do: (*shareRun).renew}
+	recordLimitStep = shareStep{name: "record-limit", do: (*shareRun).shareBatch}
 	// lostLockStep needs a client that does not fetch ahead, which would lock the record again.
-	lostLockStep = shareStep{"lost-lock", (*shareRun).loseLock}
+	lostLockStep = shareStep{name: "lost-lock", do: (*shareRun).loseLock}
 )
 
 // withWorker calls do with a new member of a group, and then closes it.
@@ -101,12 +102,10 @@ func (r *shareRun) releaseAndReject(name string) error {
 		return "accept"
 	}
 
-	deadLetterTopic := "dlq." + name
-	if err := r.createTopic(deadLetterTopic, 1, "errors.deadletterqueue.group.enable=true"); err != nil {
+	if err := r.keepDeadLetters(name); err != nil {
 		return err
 	}
-	records, err := r.fill(name, []string{"accept", "release", "retry", "accept", "reject", "release", "accept"},
-		"errors.deadletterqueue.topic.name="+deadLetterTopic, "errors.deadletterqueue.copy.record.enable=true")
+	records, err := r.fill(name, []string{"accept", "release", "retry", "accept", "reject", "release", "accept"})
 	if err != nil {
 		return err
 	}
@@ -122,12 +121,7 @@ func (r *shareRun) releaseAndReject(name string) error {
 	if err != nil {
 		return err
 	}
-
-	got, err := r.deadLetters(deadLetterTopic)
-	if want := []string{"reject", "release", "release"}; err == nil && !slices.Equal(got, want) {
-		return fmt.Errorf("the dead letters are %q, want %q", got, want)
-	}
-	return err
+	return r.requireDeadLetters(name, []string{"reject", "release", "release"})
 }
 
 // readLargeBatch reads a batch with more records than the default share.partition.max.record.locks.

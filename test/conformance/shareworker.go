@@ -11,7 +11,8 @@ import (
 // as the other programs do, to these commands:
 //
 //	version                            the client's version
-//	share NAME GROUP TOPICS MODE LIMIT start a worker for comma-separated topics; see shareMode
+//	share NAME GROUP TOPICS MODE LIMIT start a worker for comma-separated topics, with GROUP as its
+//	      WAIT                         client ID; see shareMode
 //	take NAME                          TOPIC PARTITION OFFSET COUNT VALUE of the records of one
 //	                                   short poll, where COUNT is the delivery count
 //	settle NAME TYPE…                  accept, release, reject or renew each of those records
@@ -25,6 +26,8 @@ type shareMode struct {
 	acks string
 	// limit is the records per fetch with record_limit, or 0 for the default, batch_optimized.
 	limit int
+	// fetchWait is fetch.max.wait.ms, or 0 for the default.
+	fetchWait time.Duration
 }
 
 var explicitAcks = shareMode{acks: "explicit"}
@@ -52,17 +55,19 @@ func (d delivery) String() string {
 // shareWorker is a worker of a running program.
 type shareWorker struct {
 	*program
-	name string
-	mode shareMode
+	name  string
+	mode  shareMode
+	polls int // so far
 }
 
 func startShareWorker(p *program, name, group string, mode shareMode, topics ...string) (*shareWorker, error) {
-	_, err := p.call(commandTimeout, "share", name, group, strings.Join(topics, ","), mode.acks, mode.limit)
+	_, err := p.call(commandTimeout, "share", name, group, strings.Join(topics, ","), mode.acks, mode.limit, mode.fetchWait.Milliseconds())
 	return &shareWorker{program: p, name: name, mode: mode}, err
 }
 
 // take polls once.
 func (w *shareWorker) take() ([]delivery, error) {
+	w.polls++
 	lines, err := w.call(commandTimeout, "take", w.name)
 	if err != nil {
 		return nil, fmt.Errorf("take: %w", err)

@@ -49,7 +49,7 @@ class ShareWorkers {
       try {
         switch (words[0]) {
           case "version" -> System.out.println(version);
-          case "share" -> workers.put(words[1], factory.start(config(broker, words[2], words[5]), words[3].split(","), words[4]));
+          case "share" -> workers.put(words[1], factory.start(config(broker, words[2], words[5], words[6]), words[3].split(","), words[4]));
           default -> handle(workers.get(words[1]), words);
         }
       } catch (UnsupportedOperationException e) {
@@ -61,12 +61,15 @@ class ShareWorkers {
     }
   }
 
-  static Map<String, Object> config(String broker, String group, String limit) {
-    Map<String, Object> config = new HashMap<>(Map.of("bootstrap.servers", broker, "group.id", group,
+  static Map<String, Object> config(String broker, String group, String limit, String wait) {
+    Map<String, Object> config = new HashMap<>(Map.of("bootstrap.servers", broker, "group.id", group, "client.id", group,
         "key.deserializer", StringDeserializer.class, "value.deserializer", StringDeserializer.class));
     if (!limit.equals("0")) {
       config.put("share.acquire.mode", "record_limit");
       config.put("max.poll.records", limit);
+    }
+    if (!wait.equals("0")) {
+      config.put("fetch.max.wait.ms", wait);
     }
     return config;
   }

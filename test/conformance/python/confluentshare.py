@@ -16,10 +16,12 @@ def version() -> list[str]:
     return [confluent_kafka.__version__]
 
 
-def share(name: str, group: str, topics: str, mode: str, _limit: str) -> None:
-    config = {"bootstrap.servers": sys.argv[1], "group.id": group}
+def share(name: str, group: str, topics: str, mode: str, _limit: str, wait: str) -> None:
+    config = {"bootstrap.servers": sys.argv[1], "group.id": group, "client.id": group}
     if mode == "explicit":
         config["share.acknowledgement.mode"] = mode
+    if wait != "0":
+        config["fetch.wait.max.ms"] = wait
     workers[name] = ShareConsumer(config)
     workers[name].subscribe(topics.split(","))
 

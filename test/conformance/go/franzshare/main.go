@@ -34,7 +34,7 @@ func main() {
 	dialogue.Serve(map[string]dialogue.Command{
 		"version": dialogue.Version("github.com/twmb/franz-go"),
 		"share": func(args []string) (_ []string, err error) {
-			workers[args[0]], err = start(args[1], args[2], dialogue.Number(args[4]))
+			workers[args[0]], err = start(args[1], args[2], dialogue.Number(args[4]), dialogue.Number(args[5]))
 			return nil, err
 		},
 		"take":    func(args []string) ([]string, error) { return workers[args[0]].take() },
@@ -50,14 +50,17 @@ func main() {
 	})
 }
 
-func start(group, topics string, limit int64) (w *worker, err error) {
+func start(group, topics string, limit, waitMillis int64) (w *worker, err error) {
 	w = new(worker)
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(dialogue.Brokers()...), kgo.ShareGroup(group), kgo.ConsumeTopics(strings.Split(topics, ",")...),
-		kgo.ShareAckCallback(w.acknowledged),
+		kgo.ClientID(group), kgo.ShareAckCallback(w.acknowledged),
 	}
 	if limit > 0 {
 		opts = append(opts, kgo.ShareMaxRecords(int32(limit)), kgo.ShareMaxRecordsStrict())
+	}
+	if waitMillis > 0 {
+		opts = append(opts, kgo.FetchMaxWait(time.Duration(waitMillis)*time.Millisecond))
 	}
 	w.client, err = kgo.NewClient(opts...)
 	return w, err
