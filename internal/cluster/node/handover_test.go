@@ -69,7 +69,8 @@ func (c *handoverCluster) fillBelowMark(id int32) { c.disks[id-1].Fill(c.T, 200<
 func (c *handoverCluster) fillBelowFloor(id int32) { c.disks[id-1].Fill(c.T, 56<<10) }
 
 func (c *handoverCluster) reachProducerLimit(id int32) {
-	producerlimit.TopicCounter{Counter: c.Node(id).Parts().Producers, Topic: "other"}.CountProducers(c.Node(id).Config.Settings.ProducersPerNode)
+	own := producerlimit.TopicCounter{Counter: c.Node(id).Parts().Producers, Topic: c.topic.Name}
+	own.CountProducers(c.Node(id).Config.Settings.ProducersPerNode)
 }
 
 // failReads makes the partition's reads fail with an error that does not mean corruption.
