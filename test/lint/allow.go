@@ -73,6 +73,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/storage/vfs/readwatch.go", "any goroutine reads"},
 
 	{"maporder", "internal/base/memlimit/allowances.go:Sweep", "builds a set"},
+	{"maporder", "internal/base/sharedlimit/ledger.go:Largest", "the maximum is the same in any order"},
 	{"maporder", "internal/consumergroup/consumer/group.go:Subscription", "builds a set"},
 	{"maporder", "internal/consumergroup/store/offsets.go:Topics", "builds a set"},
 	{"maporder", "internal/consumergroup/store/offsets.go:partitionsWhere", "sorts only the few matching offsets"},

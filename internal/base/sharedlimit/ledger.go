@@ -9,6 +9,12 @@
 //     limit (Ledger.MayExceed).
 //
 // limits.go lists the limits with their remedies, and log.go reports that one is reached.
+//
+// Invariants:
+//
+//  1. A holder gives way only to one that has at least two units less.
+//  2. Only a small holder exceeds a limit.
+//  3. Only the log names a holder, and never an error for a client.
 package sharedlimit
 
 // SmallDivisor defines a small holder: it has less than this part of a limit.

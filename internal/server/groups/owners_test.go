@@ -79,13 +79,13 @@ func TestFullCoordinatorStopsOnlyItsLargestHolder(t *testing.T) {
 			n.join("User:greedy", 22<<20)
 		}
 
+		n.wantCommit("User:payments", errcode.None)
+		n.wantJoin("User:payments", errcode.None)
+
 		n.wantJoin("User:greedy", errcode.CoordinatorNotAvailable)
 		n.wantCommit("User:greedy", errcode.CoordinatorNotAvailable)
 		synctest.Wait()
 		h.WantLog("state of a group coordinator", "largest_holder=User:greedy", "oncemq group delete", "largest_group=g")
-
-		n.wantCommit("User:payments", errcode.None)
-		n.wantJoin("User:payments", errcode.None)
 	})
 }
 
@@ -97,9 +97,9 @@ func TestAlternativeProtocolsStopOnlyTheirLargestHolder(t *testing.T) {
 			n.join("User:greedy", 4<<20, 4<<20, 4<<20, 4<<20, 4<<20)
 		}
 
+		n.wantJoin("User:payments", errcode.None)
 		n.wantJoin("User:greedy", errcode.CoordinatorNotAvailable)
 		synctest.Wait()
 		h.WantLog("alternative protocols", "largest_holder=User:greedy", "fewer assignors")
-		n.wantJoin("User:payments", errcode.None)
 	})
 }
