@@ -21,6 +21,19 @@ func TestDescribeShowsDelayedRecords(t *testing.T) {
 	})
 }
 
+// The delay is longer than the time after which the command reports a stall.
+func TestWorkerWaitsForDelayedRecordsBeforeItEnds(t *testing.T) {
+	inQueueTest(t, 1, func(q queueTest) {
+		q.newQueue(1)
+		q.want("group alter w --config share.retry.backoff.ms=90000", 0)
+
+		member := q.member(1)
+		member.MarkAcks(kgo.AckRelease, member.PollFetches(q.Context()).Records()...)
+		member.Close()
+		q.want("consume t --share-group w -e -f delivery=%D", 0, "waiting for records that share.retry.backoff.ms delays\n", "delivery=2")
+	})
+}
+
 // The group has an offset in partition 0, none in partition 1, and is older than partition 2.
 func TestDescribeCountsPartitionsInWhichTheGroupHasNotStarted(t *testing.T) {
 	inQueueTest(t, 2, func(q queueTest) {

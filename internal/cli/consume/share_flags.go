@@ -20,8 +20,8 @@ const shareHelp = `Share groups
   A group that is new to a topic gets only new records. "oncemq group alter" changes that and the
   isolation level, and "oncemq group reset" moves the group, so -o, -p and --isolation-level do not
   apply. Nor do filters, since no other member would get the records that they leave out. -e exits
-  once all records are finished or locked by other members. A record that cannot be decoded is
-  neither printed nor accepted, and ends the command with exit code 1.
+  once all records are finished or locked by other members, and waits for delayed ones. A record
+  that cannot be decoded is neither printed nor accepted, and ends the command with exit code 1.
 
 `
 

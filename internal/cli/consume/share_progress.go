@@ -19,6 +19,9 @@ import (
 // as empty. Kafka reports no lag until a group's first acknowledgment.
 const quietMin = 3 * time.Second
 
+// errOnlyDelayed means that the group's records wait for their next attempt, which can take any time.
+var errOnlyDelayed = errors.New("waiting for records that share.retry.backoff.ms delays")
+
 // shareProgress tells why a member of a share group gets no records, and whether any are left.
 type shareProgress struct {
 	cluster  *adminclient.Client
@@ -32,6 +35,8 @@ type shareProgress struct {
 	troubled bool
 	since    time.Time
 	warned   bool // about the present trouble
+	// delayNoted means that the user knows about errOnlyDelayed.
+	delayNoted bool
 }
 
 // explainStart says which existing records the group will skip, because it is new to their topic.
@@ -107,10 +112,22 @@ func (p *shareProgress) idle(ctx context.Context, trouble error, toEnd bool) (do
 	if trouble == nil {
 		trouble = p.remaining(ctx)
 	}
+	if errors.Is(trouble, errOnlyDelayed) {
+		p.noteDelay()
+	}
 	if trouble != nil && p.now().Sub(p.delivered) >= fetchStallTimeout {
 		return false, fmt.Errorf("no records received for %v: %w", fetchStallTimeout, trouble)
 	}
 	return trouble == nil, nil
+}
+
+// noteDelay keeps a delay from counting as a stall, and explains it once.
+func (p *shareProgress) noteDelay() {
+	p.delivered = p.now()
+	if !p.delayNoted {
+		p.delayNoted = true
+		p.reporter.Printf("%v", errOnlyDelayed)
+	}
 }
 
 // remaining returns nil if the group has no record to deliver, and otherwise says what is left. An
@@ -126,6 +143,7 @@ func (p *shareProgress) remaining(ctx context.Context) error {
 		states[topicPartition{Topic: state.Topic, Partition: state.Partition}] = state
 	}
 
+	var delayed error
 	partitions, _ := chosenPartitions(p.topics, nil)
 	for _, at := range partitions {
 		switch state, listed := states[at]; {
@@ -135,10 +153,12 @@ func (p *shareProgress) remaining(ctx context.Context) error {
 			return fmt.Errorf("get the lag in %v: %w", at, adminclient.Simplify(state.Err))
 		case state.Lag == nil && p.now().Sub(p.since) < quietMin:
 			return fmt.Errorf("the lag in %v is unknown", at)
+		case state.Delayed > 0: // at the limit on unfinished records, they also hold back the others
+			delayed = errOnlyDelayed
 		case state.Lag != nil && state.Available() > 0:
 			return fmt.Errorf("%v has %s to deliver, perhaps behind an open transaction; see `oncemq group describe %s`",
 				at, cmdutil.FormatRecords(state.Available()), textfile.ShellWord(p.group))
 		}
 	}
-	return nil
+	return delayed
 }
