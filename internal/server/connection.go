@@ -161,7 +161,8 @@ func (c *connection) run() {
 	// The end of a share session fails its attempts, and a shutdown is no fault of the members. Their
 	// locks then end with the leaderships, which exhausts no record.
 	if !closed(c.stopping) {
-		c.server.shares.Disconnect(c.session)
+		displaced := closed(c.aborted) && errors.Is(c.closeReason.err, errMaxConnections)
+		c.server.shares.Disconnect(c.session, displaced)
 	}
 
 	// A connection that drains stays open until its produce requests have their responses.

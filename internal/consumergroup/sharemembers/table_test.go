@@ -75,7 +75,7 @@ func (c *cluster) deliverOne(i int) {
 
 // elapse delivers all messages at once for some time.
 func (c *cluster) elapse(d time.Duration) {
-	for end := time.Now().Add(d); ; time.Sleep(askInterval) {
+	for end := time.Now().Add(d); ; <-time.After(askInterval) {
 		synctest.Wait()
 		for len(c.inFlight) > 0 {
 			c.deliverOne(0)

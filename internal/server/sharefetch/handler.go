@@ -32,7 +32,10 @@ func New(env *request.Env) *Handler {
 func (h *Handler) Sessions() int { return h.sessions.count() }
 
 // Disconnect ends the share sessions that a connection has opened, and so returns their records.
-func (h *Handler) Disconnect(connection *request.Session) { h.sessions.disconnect(connection) }
+// If the connection is evicted for another principal's sake, that exhausts none of them.
+func (h *Handler) Disconnect(connection *request.Session, evicted bool) {
+	h.sessions.disconnect(connection, evicted)
+}
 
 // failure is an error code with its message, which may be empty. The zero value is success.
 type failure struct {

@@ -75,7 +75,8 @@ func (l *lastAttempts) giveUp(now time.Time) {
 func (f *call) acceptInvitation(p *partition, drain time.Duration) {
 	l := &f.session.lastAttempts
 	if l.reservation == nil {
-		if l.reservation = f.session.holder.Reserve(f.lockDuration); l.reservation == nil {
+		l.reservation = f.session.holder.Reserve(f.lockDuration)
+		if l.reservation == nil {
 			f.retry(p, reservedPoll)
 			return
 		}

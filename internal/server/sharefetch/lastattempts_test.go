@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/consumergroup/sharemembers"
@@ -20,6 +21,8 @@ func (h *harness) leaveLastAttempt(partition int) {
 		m := h.member("failing")
 		m.fetch(fmt.Sprint("partition ", partition), fmt.Sprintf("partition %d: offset 0 (attempt %d)", partition, attempt))
 		m.ack(fmt.Sprintf("partition %d: release offset 0", partition), noError)
+		m.Close()
+		synctest.Wait()
 	}
 }
 
@@ -232,6 +235,22 @@ func TestReservationEndsWithItsPartition(t *testing.T) {
 				if lose(h, m); reserved() {
 					t.Error("the member is still reserved")
 				}
+			})
+		})
+	}
+}
+
+func TestAnotherPrincipalCannotFailALastAttempt(t *testing.T) {
+	for name, config := range map[string]server.Config{"sessions": withSessions(2), "connections": {MaxConnections: 2}} {
+		t.Run(name, func(t *testing.T) {
+			runWith(t, config, func(_ *testing.T, h *harness) {
+				h.leaveLastAttempt(0)
+				h.memberOf("User:payments", "a").fetch("partition 1", nothing)
+				h.memberOf("User:payments", "b").fetch("partition 0", "partition 0: offset 0 (attempt 5)")
+
+				other := h.memberOf("User:other", "a")
+				other.fetch("partition 0", "partition 0: offset 0 (attempt 6)")
+				h.WantLog("gives way")
 			})
 		})
 	}

@@ -223,11 +223,12 @@ func (t *sessions) release(s *session, last bool) {
 	}
 }
 
-func (t *sessions) disconnect(connection *request.Session) {
+func (t *sessions) disconnect(connection *request.Session, evicted bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	for _, s := range slices.Clone(t.byConnection[connection]) {
+		s.holder.evicted.Store(evicted)
 		t.end(s)
 	}
 }
