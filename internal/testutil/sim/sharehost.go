@@ -64,7 +64,7 @@ func (h *shareHost) Report(group string, p share.Position, done func(share.Posit
 
 // Park implements sharequeue.Host. The members go on, like ones that the group has removed.
 func (h *shareHost) Park(group string, p share.Position, done func(share.Position, bool, error)) {
-	h.report(group, p, h.world.chance(900), done)
+	h.report(group, p, h.world.chance(970), done)
 }
 
 func (h *shareHost) report(group string, p share.Position, park bool, done func(share.Position, bool, error)) {
@@ -84,6 +84,19 @@ func (h *shareHost) report(group string, p share.Position, park bool, done func(
 		o.parked = o.parked || park
 		parked = park && o.reported == p.Start
 	})
+}
+
+// crowd lets two groups compete for one place. They often finish all records, and so can give way.
+func (s *Swarm) crowd() {
+	group := s.ShareGroups[0]
+	group.LockDuration = min(group.LockDuration, 100*time.Millisecond)
+	group.Backoff = share.Backoff{}
+
+	s.ShareCrowded = true
+	s.ShareGroups = []share.Settings{group, group}
+	s.ShareFaults /= 4
+	s.Producers = 1
+	s.Think = max(s.Think, 100*time.Millisecond)
 }
 
 // GroupsMax implements sharequeue.Host. In a crowded partition, the groups take turns until the healing.

@@ -167,7 +167,9 @@ func draw(rng *rand.Rand, seed uint64) *Swarm {
 	}
 	if seed > ShareSeeds {
 		d.shares(s)
-		s.ShareCrowded = len(s.ShareGroups) > 1 && seed%3 == 0
+	}
+	if seed > ShareSeeds && seed%5 == 0 {
+		s.crowd()
 	}
 	s.Settings.RejectReuse = seed%4 < 2
 	s.BacklogBytes = math.MaxInt64
