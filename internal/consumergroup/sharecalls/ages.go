@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
@@ -128,7 +129,7 @@ func (a *ages) observe(now time.Time, rows []row) (needed []lookup) {
 // lookUp runs lookups until its timeout. One that hangs keeps its place in the semaphore, so a stalled
 // disk gets no more of them.
 func (s *Service) lookUp(ctx context.Context, needed []lookup) {
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, lookupTimeout, leadercall.ErrTimeout)
 	defer cancel()
 
 	a := &s.ages

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
@@ -39,7 +40,7 @@ type listedPosition struct {
 // list asks all coordinators about this node's partitions. It also returns how many pairs of a group
 // and a partition they have left out.
 func (s *Service) list(ctx context.Context) (listed listedGroups, unlisted int64) {
-	ctx, cancel := context.WithTimeout(ctx, listingTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, listingTimeout, leadercall.ErrTimeout)
 	defer cancel()
 
 	coordinators := s.coordinators()

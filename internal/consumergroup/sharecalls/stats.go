@@ -8,6 +8,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
@@ -84,7 +85,7 @@ func (s *Service) Stats(ctx context.Context, limit int) Stats {
 // askStates returns the progress of about limit groups, by partition, and for which partitions that is
 // known. They are asked in parallel, so one that hangs takes no time from the others.
 func askStates(ctx context.Context, partitions []led, limit int) (states [][]share.Progress, known []bool) {
-	ctx, cancel := context.WithTimeout(ctx, statesTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, statesTimeout, leadercall.ErrTimeout)
 	defer cancel()
 
 	states = make([][]share.Progress, len(partitions))
