@@ -87,17 +87,14 @@ func (c *shareCluster) wantLag(group, want string) {
 func TestSubscribedWorkerGetsTheFirstRecordsOfANewTopic(t *testing.T) {
 	withShareCluster(t, func(t *testing.T, c *shareCluster) {
 		c.configureGroup("share.auto.offset.reset=")
-		worker := c.client(kgo.ShareGroup(shareGroup), kgo.ConsumeTopics(queueTopic))
-		defer worker.Close()
-		c.poll(worker, 7*time.Second, func(*kgo.Record) {})
+		c.heartbeat("m", 0)
 
-		// The worker learns of the topic with its next heartbeat, which is later than the record.
-		c.create(queueTopic, [][]int32{{1, 2, 3}})
-		c.produceTo(0, "first")
-		var got []string
-		c.poll(worker, 20*time.Second, func(r *kgo.Record) { got = append(got, string(r.Value)) })
-		if !slices.Equal(got, []string{"first"}) {
-			t.Errorf("the worker got %q, want the first record", got)
+		// The topic is created and then recreated, each time with a record before the worker's first fetch.
+		for range 2 {
+			queue := c.create(queueTopic, [][]int32{{1, 2, 3}})
+			c.produceTo(0, "first")
+			c.session("m", 1, queue).wantFetch("0-0#1")
+			c.deleteQueue()
 		}
 	})
 }
