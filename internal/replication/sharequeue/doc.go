@@ -19,8 +19,8 @@
 //
 // turns.go and acquire.go deliver records, and lastattempts.go finds members for their last attempts.
 // locks.go takes records back, and delays.go holds them until their next attempt. coordinator.go keeps
-// the state ID in step with the group coordinator, and deadletters.go finishes the records that have
-// failed.
+// the state ID in step with the group coordinator, places.go limits the number of groups, and
+// deadletters.go finishes the records that have failed.
 //
 // # Invariants
 //
