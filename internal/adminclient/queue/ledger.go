@@ -21,6 +21,8 @@ const (
 type ledger struct {
 	log *topicLog
 	ids map[letterID]bool
+	// closed limits ids to the keys that it has.
+	closed bool
 	// next is the first offset that has not been read.
 	next int64
 
@@ -47,8 +49,10 @@ func (l *ledger) update(ctx context.Context) error {
 		if l.certainFrom == math.MaxInt64 {
 			l.certainFrom = r.Timestamp + clockSkewMax.Milliseconds()
 		}
-		if id := r.LastHeader(headerID); id != nil {
-			l.ids[hashID(id)] = true
+
+		id := hashID(r.LastHeader(headerID))
+		if _, wanted := l.ids[id]; wanted || !l.closed {
+			l.ids[id] = true
 		}
 		return true
 	})
@@ -56,13 +60,13 @@ func (l *ledger) update(ctx context.Context) error {
 	return err
 }
 
-// judge updates the status of a dead letter that has its record.
+// judge updates the status of a dead letter.
 func (l *ledger) judge(letter *Letter) {
 	switch {
-	case letter.Status != Failed:
 	case l.ids[letter.id]:
 		letter.Status = Retried
-	case letter.Time < l.certainFrom:
+		letter.Problem = ""
+	case letter.Status == Failed && letter.Time < l.certainFrom:
 		letter.Status = Uncertain
 		letter.Problem = fmt.Sprintf("it may have been retried already, because records of %s have been deleted", l.log.name)
 	}

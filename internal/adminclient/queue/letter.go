@@ -2,6 +2,7 @@ package queue
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"fmt"
 	"slices"
@@ -83,7 +84,7 @@ type Letter struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"` // the record's partition in that topic
 	Offset    int64  `json:"offset"`    // the record's offset in that partition
-	// Key is the record key. It is absent if that is null or has more than 256 bytes.
+	// Key is the record key. It is absent if that is empty or has more than 256 bytes.
 	Key recordjson.Bytes `json:"key,omitempty"`
 	// IdempotencyKey is the value of the record's header idempotency-key, likewise.
 	IdempotencyKey recordjson.Bytes `json:"idempotency_key,omitempty"`
@@ -95,6 +96,8 @@ type Letter struct {
 	Time        int64  `json:"ts"`           // when the dead letter was written, in Unix milliseconds
 
 	id letterID
+	// blank means that the dead letter has no key, value or headers of its record, and does not say why.
+	blank bool
 }
 
 // letterID is a hash of the ID that the broker gives a dead letter. That ID is better than the
@@ -133,7 +136,8 @@ func parseLetter(group string, partition int32, r *record.Record) (Letter, []hea
 	}
 
 	letter.Status = Failed
-	if reason := omission(r, own, added); reason != "" {
+	letter.blank = r.Key == nil && r.Value == nil && len(own) == 0 && lastValue(added, headerOmitted) == ""
+	if reason := omission(added, letter.blank); reason != "" {
 		letter.Status = NoRecord
 		letter.Problem = "the dead letter has no copy of its record: " + reason
 	}
@@ -161,19 +165,46 @@ func parseLetter(group string, partition int32, r *record.Record) (Letter, []hea
 }
 
 // omission returns why a dead letter lacks its record, or "".
-func omission(r *record.Record, own, added []header) string {
+func omission(added []header, blank bool) string {
 	switch reason := lastValue(added, headerOmitted); {
 	case reason == "disabled":
 		return "the group did not have " + settings.DeadLetterCopySetting + "=true"
 	case reason != "":
 		return fmt.Sprintf("that was %.20s", reason)
-
-	// Release 0.4.0 does not mark the dead letters of a group without copies. A copy of a record with
-	// a null value still has its key or its headers.
-	case r.Key == nil && r.Value == nil && len(own) == 0:
+	case blank:
 		return "there is no key, value or header"
 	}
 	return ""
+}
+
+// checkBlank lets a blank dead letter be retried if its record is still there, and is as empty. The
+// dead letter could otherwise be from release 0.4.0, which does not mark those without a copy.
+func (q *Queue) checkBlank(ctx context.Context, letter *Letter) {
+	if !letter.blank {
+		return
+	}
+	topic, exists, _ := q.findTopic(ctx, letter.Topic)
+	if _, has := topic.Partitions[letter.Partition]; !exists || !has {
+		return
+	}
+
+	source := q.open(topic)
+	all, err := source.span(ctx, letter.Partition)
+	if err != nil {
+		return
+	}
+
+	// After an error the dead letter stays without its record, which is reported.
+	_ = source.read(ctx, all.only(letter.Offset), func(r *record.Record) bool {
+		for range r.Headers() {
+			return false
+		}
+		if r.Key == nil && r.Value == nil {
+			letter.Status = Failed
+			letter.Problem = ""
+		}
+		return false
+	})
 }
 
 func hasName(headers []header, name []byte) bool {

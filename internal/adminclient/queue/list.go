@@ -47,6 +47,9 @@ func (q *Queue) List(ctx context.Context, before Position, limit int) (Page, err
 		page.Next = before.String()
 	}
 
+	for i := range page.Letters {
+		q.checkBlank(ctx, &page.Letters[i])
+	}
 	if len(page.Letters) > 0 {
 		q.judgeAll(ctx, page.Letters)
 		q.warnUnlessSubscribed(g)
@@ -103,6 +106,10 @@ func (q *Queue) judgeAll(ctx context.Context, letters []Letter) {
 	}
 
 	retried := newLedger(q.open(topic))
+	retried.closed = true
+	for _, letter := range letters {
+		retried.ids[letter.id] = false
+	}
 	if err == nil {
 		err = retried.update(ctx)
 	}

@@ -24,6 +24,11 @@ type Span struct {
 	Next, Until int64
 }
 
+// only returns the part of s that has one offset, which may be empty.
+func (s Span) only(offset int64) *Span {
+	return &Span{Partition: s.Partition, Next: max(offset, s.Next), Until: min(offset+1, s.Until)}
+}
+
 // Visitor gets a record that is valid only during the call, and returns false to stop before it.
 type Visitor func(*record.Record) bool
 

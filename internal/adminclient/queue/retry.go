@@ -36,11 +36,9 @@ type Selection struct {
 
 // Tally counts the dead letters that Retry has reported.
 type Tally struct {
-	Sent    int64 `json:"retried"`
-	Earlier int64 `json:"already_retried"`
-	Skipped int64 `json:"skipped"`
+	Sent, Earlier, Skipped int64
 	// Failed counts those that only Selection.DryRun has kept from being retried.
-	Failed int64 `json:"-"`
+	Failed int64
 }
 
 // Add counts one dead letter.
@@ -55,6 +53,14 @@ func (t *Tally) Add(l Letter) {
 	default:
 		t.Skipped++
 	}
+}
+
+func (t Tally) String() string {
+	done := "retried " + humanize.Count(t.Sent, "dead letter")
+	if t.Failed > 0 {
+		done = humanize.Count(t.Failed, "dead letter") + " can be retried"
+	}
+	return fmt.Sprintf("%s; %s retried earlier, %s skipped", done, humanize.Int(t.Earlier), humanize.Int(t.Skipped))
 }
 
 // retrier is one call of Retry.
@@ -178,9 +184,7 @@ func (r *retrier) retryOne(ctx context.Context, at Position) error {
 		if err != nil {
 			return err
 		}
-
-		span := Span{Partition: at.Partition, Next: max(at.Offset, all.Next), Until: min(at.Offset+1, all.Until)}
-		if n, err := r.retryBatch(ctx, &span); err != nil || n > 0 {
+		if n, err := r.retryBatch(ctx, all.only(at.Offset)); err != nil || n > 0 {
 			return err
 		}
 	}
@@ -195,6 +199,9 @@ func (r *retrier) retryBatch(ctx context.Context, span *Span) (int, error) {
 	all, err := r.readBatch(ctx, span)
 	if err != nil || len(all) == 0 {
 		return 0, err
+	}
+	for _, o := range all {
+		r.checkBlank(ctx, &o.Letter)
 	}
 
 	// The retry topic forgets its idempotency keys after dedup.window.ms, so this read comes right

@@ -121,6 +121,11 @@ func (q *Queue) checkDeadLetterTopic(ctx context.Context, name string, lenient b
 	return err
 }
 
+// IsRetryTopic reports whether a topic's idempotency keys are the IDs of retried dead letters.
+func IsRetryTopic(keys settings.Keys) bool {
+	return keys.By == settings.KeyByHeader && keys.Header == headerID
+}
+
 // checkRetryTopic fails if the existing retry topic could lose a record or store it twice.
 func (q *Queue) checkRetryTopic(ctx context.Context) (settings.Values, error) {
 	name := RetryTopic(q.Group)
@@ -130,7 +135,7 @@ func (q *Queue) checkRetryTopic(ctx context.Context) (settings.Values, error) {
 	}
 
 	var f faults
-	if v.Keys.By != settings.KeyByHeader || v.Keys.Header != headerID {
+	if !IsRetryTopic(v.Keys) {
 		f.add("would store concurrent retries twice", retryKeyConfigs)
 	}
 	if deletesRecords(v) {

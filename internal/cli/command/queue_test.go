@@ -12,14 +12,16 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 )
 
 const createQueue = "group create w --share --topic t"
 
-// store writes records to partition 0 of t, with gzip.
+// store writes records with gzip to partition 0 of their topic, which is t by default.
 func (q queueTest) store(records ...*kgo.Record) {
 	q.Helper()
 	client, _ := newClient(q.T, kgo.SeedBrokers(q.cluster.Addr(1)), kgo.Dialer(q.dial), kgo.DefaultProduceTopic("t"),
@@ -152,6 +154,17 @@ func TestGroupCreateChangesNothingIfItCannotSucceed(t *testing.T) {
 	})
 }
 
+func TestGroupCreateNeedsAFinalizedCluster(test *testing.T) {
+	t := mirrorTest{test}
+	at := " -b " + brokertest.Start(test, 1, smallInternalTopics, func(_ int, cfg *broker.Config) { cfg.Version1 = true }).Addr(1)
+	t.want("topic create t"+at, 0)
+	t.want(createQueue+at, exitFailure, "oncemq cluster finalize")
+	t.want("topic list"+at, 0, "!dlq", "!retry")
+
+	t.want("cluster finalize --yes"+at, 0)
+	t.want(createQueue+at, 0, "is ready")
+}
+
 func TestGroupCreateFollowsThePrefixAndTheStartSetting(t *testing.T) {
 	inQueueTest(t, 1, func(q queueTest) {
 		q.produce(0, 3)
@@ -262,7 +275,7 @@ func TestRetryAfterATrimNeedsForce(t *testing.T) {
 		q.work("w", "retry.w", 1, kgo.AckReject)
 		q.want("group retry w 0:1 0:2", 0, "retried 1 dead letter; 1 retried earlier")
 
-		q.want("topic delete retry.w --yes", 0)
+		q.want("topic delete retry.w --yes", 0, "shows which dead letters have been retried")
 		q.want("group retry w --all", exitFailure, "topic retry.w does not exist")
 		q.want(createQueue, 0, "all dead letters in dlq.w count as not retried")
 	})
@@ -295,6 +308,54 @@ func TestRetryTakesOnlyTheGroupsOwnWholeRecords(t *testing.T) {
 				q.Errorf("record %d = %s, want %s", i, got, want)
 			}
 		}
+	})
+}
+
+// Release 0.4.0 writes a dead letter without a copy like the copy of an empty record.
+func TestRetryTellsAnEmptyRecordFromAMissingCopy(t *testing.T) {
+	inQueueTest(t, 1, func(q queueTest) {
+		q.want(createQueue, 0)
+		q.store(&kgo.Record{}, payment("a"))
+		q.work("w", "t", 2, kgo.AckReject)
+
+		old := &kgo.Record{Topic: "dlq.w"}
+		for _, pair := range strings.Fields("topic=t partition=0 offset=1 group=w") {
+			name, value, _ := strings.Cut(pair, "=")
+			old.Headers = append(old.Headers, kgo.RecordHeader{Key: "__dlq.errors." + name, Value: []byte(value)})
+		}
+		old.Headers = append(old.Headers, kgo.RecordHeader{Key: "dead-letter-id", Value: []byte("old")})
+		q.store(old)
+
+		q.want("group retry w --all", exitFailure, `0:0 .* retried\n0:1 .* retried\n0:2 .* no_record\n`)
+		q.want("topic trim t --before end --yes", 0)
+		q.want("group retry w 0:0", 0, "1 retried earlier")
+	})
+}
+
+// The retry topic has forgotten its idempotency keys by the time of the repeat.
+func TestRetryOutlastsAFailoverAndTheKeyWindow(t *testing.T) {
+	inQueueTest(t, 3, func(q queueTest) {
+		q.want(createQueue, 0)
+		q.want("topic alter retry.w --config dedup.window.ms=60000", 0)
+		var payments []*kgo.Record
+		for i := range 15 { // enough for several batches
+			payments = append(payments, payment(fmt.Sprint(i)))
+			payments[i].Value = make([]byte, 100_000)
+		}
+		q.store(payments...)
+		q.work("w", "t", 15, kgo.AckReject)
+
+		for node := 1; node <= 3; node++ {
+			run := q.start(cmdutil.Env{}, fmt.Sprintf("group retry w 0:%d 0:%d", node, node+10))
+			q.cluster.Stop(node)
+			<-run.code
+			q.cluster.Restart(node)
+			q.pause(30 * time.Second)
+		}
+		q.want("group retry w --all", 0)
+		q.pause(5 * time.Minute)
+		q.want("group retry w --all", 0, "retried 0 dead letters; 15 retried earlier")
+		q.work("w", "retry.w", 15, kgo.AckAccept)
 	})
 }
 

@@ -10,7 +10,6 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/adminclient/queue"
 	"github.com/oncemq/oncemq/internal/base/escape"
-	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
@@ -116,11 +115,7 @@ func (o retryOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 	printWarnings(env, q.Warnings)
 	printErr := o.print(env, shown)
 
-	done := "retried " + humanize.Count(tally.Sent, "dead letter")
-	if o.selected.DryRun {
-		done = "dry run: " + humanize.Count(tally.Failed, "dead letter") + " can be retried"
-	}
-	env.Reporter().Printf("%s; %s retried earlier, %s skipped", done, humanize.Int(tally.Earlier), humanize.Int(tally.Skipped))
+	env.Reporter().Printf("%v", tally)
 	return errors.Join(printErr, skipped.Err(), err)
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/adminclient/queue"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
@@ -55,14 +56,19 @@ failure does not affect the other topics.
 	return cmd
 }
 
-// warnAboutShareGroups names the dead-letter topics of share groups. It reads the settings only of
-// topics with the default prefix, so that no other deletion waits for them or is denied them.
+// warnAboutShareGroups names the dead-letter and retry topics of share groups. It reads the settings
+// only of topics with their usual prefixes, so that no other deletion waits for them or is denied them.
 func warnAboutShareGroups(ctx context.Context, n *cmdutil.Reporter, c *cmdutil.Connection, topics []string) {
-	candidates := slices.DeleteFunc(slices.Clone(topics), func(name string) bool { return !strings.HasPrefix(name, "dlq.") })
+	candidates := slices.DeleteFunc(slices.Clone(topics), func(name string) bool {
+		return !strings.HasPrefix(name, "dlq.") && !strings.HasPrefix(name, queue.RetryTopic(""))
+	})
 	configs := c.NonDefaultConfigs(ctx, candidates)
 	for _, name := range candidates {
 		if strings.EqualFold(configs[name].Value[settings.DeadLetterQueueSetting], "true") {
 			n.Printf("warning: %s takes dead letters; without it, a share group that names it stops once enough records have failed", name)
+		}
+		if queue.IsRetryTopic(settings.TopicKeys(configs[name].Value)) {
+			n.Printf("warning: %s shows which dead letters have been retried; without it, `oncemq group retry` would send them again", name)
 		}
 	}
 }
