@@ -95,6 +95,8 @@ type API struct {
 	writer    *produce.Writer
 	produce   *producePools
 	downloads *turns.Queue[Owner]
+	// retries admits one retry of dead letters at a time.
+	retries *turns.Queue[Owner]
 	// largeRecords counts the bytes of consumed records that exceed a page.
 	largeRecords *turns.Queue[Owner]
 	// These count bytes. A call takes its turns in this order, so no two calls wait for each other.
@@ -118,6 +120,7 @@ func New(cfg Config) *API {
 		searches:     search.NewRunner(source, part, cfg.LogLimit),
 		writer:       produce.NewWriter(cfg.Node.Batching, cfg.Now),
 		downloads:    turns.New[Owner](downloadsMax).Reporting(cfg.LogLimit),
+		retries:      turns.New[Owner](1).Reporting(cfg.LogLimit),
 		largeRecords: turns.New[Owner](part).Reporting(cfg.LogLimit),
 		smallBodies:  turns.New[Owner](part).Reporting(cfg.LogLimit),
 		largeBodies:  turns.New[Owner](2 * part).Reporting(cfg.LogLimit),

@@ -16,9 +16,12 @@ import (
 func groupRoutes() []route {
 	return []route{
 		{http.MethodGet, "/v1/groups", []string{"search", "topic", "sort", "offset", "limit"}, withOwnClient(listGroups)},
+		{http.MethodPost, "/v1/groups", nil, withOwnClient(createGroup)},
 		{http.MethodGet, "/v1/groups/{group}", []string{"group", "offset", "limit", "member_offset"}, withOwnClient(getGroup)},
 		{http.MethodDelete, "/v1/groups/{group}", []string{"group"}, withOwnClient(deleteGroup)},
 		{http.MethodPost, "/v1/groups/{group}/reset", []string{"group"}, withOwnClient(resetGroup)},
+		{http.MethodGet, "/v1/groups/{group}/dead-letters", []string{"group", "before", "limit"}, withOwnClient(listDeadLetters)},
+		{http.MethodPost, "/v1/groups/{group}/retry", []string{"group"}, withOwnClient(retryDeadLetters)},
 	}
 }
 

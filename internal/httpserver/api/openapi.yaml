@@ -156,6 +156,19 @@ paths:
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/GroupList"}}}}
         default: {$ref: "#/components/responses/Error"}
+    post:
+      operationId: createGroup
+      summary: Create a share group as a queue with delays and dead letters
+      description: |
+        As `oncemq group create`, and needs the same rights. A denial names the missing one. A repeat
+        finishes an interrupted request. It never moves a position, and changes neither an existing topic
+        nor a setting that the group has. A consumer group's name, or a dead-letter topic or retry topic
+        with unsafe settings, gets 409 UNSUITABLE_FOR_QUEUE.
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/NewGroup"}}}}
+      responses:
+        "200": {description: The group existed already., content: {application/json: {schema: {$ref: "#/components/schemas/CreatedGroup"}}}}
+        "201": {description: Created, content: {application/json: {schema: {$ref: "#/components/schemas/CreatedGroup"}}}}
+        default: {$ref: "#/components/responses/Error"}
 
   /v1/groups/{group}:
     get:
@@ -197,6 +210,40 @@ paths:
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ResetRequest"}}}}
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Reset"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/groups/{group}/dead-letters:
+    get:
+      operationId: listDeadLetters
+      summary: A share group's failed records, and whether they have been retried
+      description: |
+        Needs DESCRIBE and DESCRIBE_CONFIGS on the group, and READ on its dead-letter topic. The list has
+        one partition of that topic after another, each with its newest dead letter first. For their
+        status the node reads all of `retry.GROUP`. Without READ on that topic, they are `uncertain`.
+      parameters:
+        - $ref: "#/components/parameters/group"
+        - $ref: "#/components/parameters/groupName"
+        - {name: before, in: query, description: The `next` of the previous page., schema: {type: string}}
+        - $ref: "#/components/parameters/limit"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/DeadLetterPage"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
+  /v1/groups/{group}/retry:
+    post:
+      operationId: retryDeadLetters
+      summary: Give failed records to a share group again
+      description: |
+        As `oncemq group retry`, and needs the same rights. Each dead letter is retried once, so it is
+        safe to repeat the request after any error. If a selected one cannot be retried, the others
+        still are, and the response is 422 NOT_RETRIED. Nothing is retried after 409
+        UNSUITABLE_FOR_QUEUE.
+      parameters:
+        - $ref: "#/components/parameters/group"
+        - $ref: "#/components/parameters/groupName"
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/RetryRequest"}}}}
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/RetryResult"}}}}
         default: {$ref: "#/components/responses/Error"}
 
   /v1/groups/{group}/records:
@@ -1135,6 +1182,68 @@ components:
               committed_offset: {type: integer, format: int64, nullable: true, description: Before the reset. Null if there was none.}
               new_offset: {type: integer, format: int64}
               dry_run: {type: boolean}
+    QueueWarnings: {type: array, items: {type: string}, description: "What is unsafe about the queue or could not be checked, if anything."}
+    NewGroup:
+      type: object
+      required: [group, share, topics]
+      properties:
+        group: {type: string, description: "Up to 243 letters, digits, dots, underscores and hyphens."}
+        share: {type: boolean, description: Must be true.}
+        topics: {type: array, items: {type: string}, description: The topics that the group reads. They must exist.}
+        configs: {type: object, description: Group settings that replace or add to those of a queue., additionalProperties: {$ref: "#/components/schemas/ConfigValue"}}
+    CreatedGroup:
+      type: object
+      required: [group, subscribe, dead_letter_topic, created, created_topics, set, kept, new_positions]
+      properties:
+        group: {type: string}
+        subscribe: {type: array, items: {type: string}, description: The topics to which the workers must subscribe. The last is the retry topic.}
+        dead_letter_topic: {type: string, description: Empty if the group has been set to have none.}
+        created: {type: boolean, description: False if the group existed already.}
+        created_topics: {type: array, items: {type: string}}
+        set: {type: object, additionalProperties: {type: string}, description: The settings that the group has been given.}
+        kept: {type: object, additionalProperties: {type: string}, description: The values of the settings that were left different from the requested ones.}
+        new_positions: {type: integer, format: int32, description: The number of partitions in which the group had no start offset.}
+        warnings: {$ref: "#/components/schemas/QueueWarnings"}
+    DeadLetterPage:
+      type: object
+      required: [dead_letter_topic, dead_letters]
+      properties:
+        dead_letter_topic: {type: string, description: Empty if the group has none.}
+        dead_letters: {type: array, items: {$ref: "#/components/schemas/DeadLetter"}}
+        next: {type: string, description: "Absent on the last page. An earlier page can be short or empty, if other groups share the topic."}
+        warnings: {$ref: "#/components/schemas/QueueWarnings"}
+    DeadLetter:
+      type: object
+      required: [position, status, sent, topic, partition, offset, reason, attempts, failed_again, ts]
+      properties:
+        position: {type: string, description: "`PARTITION:OFFSET` in the dead-letter topic, which has the whole record."}
+        status: {type: string, enum: [failed, retried, uncertain, no_record], description: "`uncertain` means that the retry topic is trimmed or cannot be read."}
+        sent: {type: boolean, description: Always false in a list.}
+        problem: {type: string, description: Why it cannot be retried.}
+        topic: {type: string, description: "With `partition` and `offset`, where the record was before its first failure."}
+        partition: {type: integer, format: int32}
+        offset: {type: integer, format: int64}
+        key: {$ref: "#/components/schemas/Bytes"}
+        idempotency_key: {$ref: "#/components/schemas/Bytes"}
+        reason: {type: string, enum: [rejected, exhausted]}
+        attempts: {type: integer, format: int32, description: The deliveries since the record was produced or last retried.}
+        failed_again: {type: boolean, description: Whether it is a retry that has failed.}
+        ts: {type: integer, format: int64, description: "When the dead letter was written, in Unix milliseconds."}
+      description: "`idempotency_key` is the record's header `idempotency-key`. It and `key` are absent if they are empty or have more than 256 bytes."
+    RetryRequest:
+      type: object
+      description: Either `positions` or `all` is required.
+      properties:
+        positions: {type: array, maxItems: 1000, items: {type: string}}
+        all: {type: boolean}
+        force: {type: boolean, description: Also retry the dead letters whose status is `uncertain`.}
+    RetryResult:
+      type: object
+      required: [retried, already_retried]
+      properties:
+        retried: {type: integer, format: int64}
+        already_retried: {type: integer, format: int64}
+        warnings: {$ref: "#/components/schemas/QueueWarnings"}
     ConsumedRecords:
       type: object
       required: [records, commit, more]

@@ -46,7 +46,7 @@ func (c routeCase) namesRight() bool {
 	return strings.Contains(c.route, "/records") || strings.Contains(c.route, "/search") || strings.HasSuffix(c.route, "/offsets")
 }
 
-// routeCases has every route. Those that change something come last.
+// routeCases has every route but those of queues. Those that change something come last.
 func routeCases(group string) []routeCase {
 	cluster := []right{{acl.Describe, acl.Cluster}}
 	onTopic := func(op acl.Operation) []right { return []right{{op, acl.Topic(hiddenTopic)}} }
@@ -258,6 +258,64 @@ func (r *rightsTest) checkDeletedUser(t *testing.T) {
 	r.grant(t, browserAddress)
 }
 
+// checkQueueRoute leaves out each right of a case in turn. A denied creation can leave topics behind,
+// so each attempt gets the group that prepare returns.
+func (r *rightsTest) checkQueueRoute(t *testing.T, prepare func() string, caseOf func(group string) routeCase) {
+	for missing := 0; ; missing++ {
+		group := prepare()
+		c := caseOf(group)
+		if missing == len(c.needs) {
+			r.grant(t, browserAddress, c.needs...)
+			if got := r.send(t, c, hiddenTopic, group, asApp("hunter2")...); got.status >= 300 || !strings.Contains(string(got.body), c.shows) {
+				t.Errorf("%s with the needed rights: %d %s, want %s", c.route, got.status, got.body, c.shows)
+			}
+			return
+		}
+
+		r.grant(t, browserAddress, slices.Delete(slices.Clone(c.needs), missing, missing+1)...)
+		got, need := r.send(t, c, hiddenTopic, group, asApp("hunter2")...), c.needs[missing]
+		if got.status != http.StatusForbidden || !strings.Contains(string(got.body), `\"`+need.resource.Name+`\"`) {
+			t.Errorf("%s without %v: %d %s", c.route, need, got.status, got.body)
+		}
+	}
+}
+
+// checkQueueRoutes returns the routes that it has checked.
+func (r *rightsTest) checkQueueRoutes(t *testing.T) []string {
+	var group string
+	groups := 0
+	newGroup := func() string {
+		groups++
+		group = fmt.Sprint("queue", groups)
+		return group
+	}
+
+	create := func(g string) routeCase {
+		source, letters, retries := acl.Topic(hiddenTopic), acl.Topic("dlq."+g), acl.Topic("retry."+g)
+		return routeCase{route: "POST /v1/groups", body: `{"group":"{group}","share":true,"topics":["{topic}"]}`, shows: `"created":true`, needs: []right{
+			{acl.Read, acl.Group(g)}, {acl.AlterConfigs, acl.Group(g)}, {acl.Read, source}, {acl.DescribeConfigs, source},
+			{acl.Create, letters}, {acl.Write, letters}, {acl.Create, retries}, {acl.Read, retries},
+		}}
+	}
+	r.checkQueueRoute(t, newGroup, create)
+
+	toList := []right{{acl.Describe, acl.Group(group)}, {acl.DescribeConfigs, acl.Group(group)}, {acl.Read, acl.Topic("dlq." + group)}}
+	list := routeCase{route: "GET /v1/groups/{group}/dead-letters", needs: toList, shows: `"status":"uncertain"`}
+	retries := acl.Topic("retry." + group)
+	retry := routeCase{route: "POST /v1/groups/{group}/retry", body: `{"all":true}`, shows: `"retried":1`,
+		needs: append(slices.Clone(toList), right{acl.DescribeConfigs, retries}, right{acl.Write, retries}, right{acl.Read, retries})}
+
+	letter := &kgo.Record{Topic: "dlq." + group, Value: []byte(hiddenValue), Headers: []kgo.RecordHeader{
+		{Key: "__dlq.errors.topic", Value: []byte(hiddenTopic)}, {Key: "__dlq.errors.group", Value: []byte(group)}, {Key: "dead-letter-id", Value: []byte("1")},
+	}}
+	earlier := &kgo.Record{Topic: "retry." + group} // an empty topic is not read
+	must(t, r.kafka.ProduceSync(testContext(t), letter, earlier).FirstErr())
+	for _, c := range []routeCase{list, retry} {
+		r.checkQueueRoute(t, func() string { return group }, func(string) routeCase { return c })
+	}
+	return []string{create(group).route, list.route, retry.route}
+}
+
 func TestEveryRouteObeysACLs(t *testing.T) {
 	t.Parallel()
 	r, untested := newRightsTest(t), api.Routes()
@@ -265,6 +323,9 @@ func TestEveryRouteObeysACLs(t *testing.T) {
 	for _, c := range routeCases(r.group) {
 		delete(untested, c.route)
 		t.Run(c.route, func(t *testing.T) { r.check(t, c) })
+	}
+	for _, route := range r.checkQueueRoutes(t) {
+		delete(untested, route)
 	}
 	if len(untested) > 0 {
 		t.Errorf("routeCases lacks %q", slices.Sorted(maps.Keys(untested)))

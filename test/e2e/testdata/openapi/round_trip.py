@@ -97,6 +97,13 @@ def consume() -> None:
     assert call("delete_group", "billing").deleted
 
 
+def queue() -> None:
+    group = models.NewGroup(group="workers", share=True, topics=["payments"])
+    assert call("create_group", body=group, status=201).subscribe == ["payments", "retry.workers"]
+    assert call("list_dead_letters", "workers").dead_letters == []
+    assert call("retry_dead_letters", "workers", body=models.RetryRequest(all_=True)).retried == 0
+
+
 def resolve() -> None:
     position = call("list_conflicts", "payments", key="a").conflicts[0].position
     key = call("get_conflict", "payments", position).resend_key
@@ -126,6 +133,7 @@ def administer() -> None:
 produce()
 read()
 consume()
+queue()
 resolve()
 administer()
 assert not uncalled, f"the round trip lacks {sorted(uncalled)}"

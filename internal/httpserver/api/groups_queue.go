@@ -1,0 +1,173 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/adminclient/queue"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio"
+	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
+	"github.com/oncemq/oncemq/internal/security/acl"
+)
+
+// This file has the routes of a share group as a queue: its creation, its dead letters and their retry.
+
+// queue returns a group for package queue. None of its steps is optional, as in a reset.
+func (c *call) queue(group string) *queue.Queue {
+	admin := c.admin()
+	admin.Timeouts.Request = resetTimeout
+	admin.Timeouts.Retry = resetTimeout
+	return &queue.Queue{Client: admin, Group: group, Fetch: c.fetchSpan, Now: c.api.cfg.Now}
+}
+
+// fetchSpan is a queue.FetchFunc that stays within the node's memory budgets.
+func (c *call) fetchSpan(ctx context.Context, topic kadm.TopicDetail, span *queue.Span, visit queue.Visitor) error {
+	scanner := c.api.source.NewScanner(c.scanCaller(), true)
+	defer scanner.Close()
+	scanner.Metadata = &recordio.Topic{Name: topic.Topic, ID: topic.ID, Leaders: make([]int32, len(topic.Partitions))}
+	scanner.Metadata.Leaders[span.Partition] = topic.Partitions[span.Partition].Leader
+
+	sp := &scan.Span{Partition: span.Partition, Next: span.Next, Until: span.Until, Fixed: true}
+	scanner.Scan(ctx, []*scan.Span{sp}, 0, func(_ *scan.Span, e *scan.Entry) bool { return !e.Unreadable && visit(&e.Record) })
+	span.Next = sp.Next
+	return cmp.Or(sp.Err, sp.Unreadable)
+}
+
+// queueError gives the errors of package queue their status.
+func queueError(err error) error {
+	switch {
+	case errors.Is(err, queue.ErrInvalid):
+		return badRequest("%v", err)
+	case errors.Is(err, queue.ErrUnsuitable):
+		return newError(http.StatusConflict, "UNSUITABLE_FOR_QUEUE", "%v", err)
+	}
+	return err
+}
+
+func createGroup(c *call) (any, error) {
+	var body struct {
+		Group   string                `json:"group"`
+		Share   bool                  `json:"share"`
+		Topics  []string              `json:"topics"`
+		Configs map[string]configText `json:"configs"`
+	}
+	if err := c.decode(&body, settingsBytesMax); err != nil {
+		return nil, err
+	}
+	if !body.Share {
+		return nil, badRequest("share must be true, because a consumer group needs no creation")
+	}
+	configs := make(map[string]string, len(body.Configs))
+	for name, value := range body.Configs {
+		configs[name] = string(value)
+	}
+
+	q := c.queue(body.Group)
+	done, err := q.Create(c.ctx, body.Topics, configs)
+	if err != nil && done.Changed() {
+		err = fmt.Errorf("%w; the queue is not complete, and a repeat of the request finishes it", err)
+	}
+	if done.Created {
+		c.status = http.StatusCreated
+	}
+	return struct {
+		queue.Created
+		Warnings []string `json:"warnings,omitempty"`
+	}{done, q.Warnings}, queueError(err)
+}
+
+func listDeadLetters(c *call) (any, error) {
+	group, nameErr := c.name("group")
+	limit, limitErr := c.intParam("limit", limitDefault, 1, limitMax)
+	before, beforeErr := queue.Newest, error(nil)
+	if c.query.Has("before") {
+		before, beforeErr = queue.ParsePosition(c.query.Get("before"))
+	}
+	if err := cmp.Or(nameErr, limitErr, queueError(beforeErr)); err != nil {
+		return nil, err
+	}
+
+	q := c.queue(group)
+	page, err := q.List(c.ctx, before, int(limit))
+	return struct {
+		queue.Page
+		Warnings []string `json:"warnings,omitempty"`
+	}{page, q.Warnings}, queueError(err)
+}
+
+func retryDeadLetters(c *call) (any, error) {
+	group, err := c.name("group")
+	if err != nil {
+		return nil, err
+	}
+	if err := c.authorize(kmsg.Produce, acl.Write, acl.Topic(queue.RetryTopic(group))); err != nil {
+		return nil, err
+	}
+	selected, err := c.selectedLetters()
+	if err != nil {
+		return nil, err
+	}
+
+	// A retry holds copies of a record, which can exceed every budget.
+	if err := c.await(c.api.retries, 1); err != nil {
+		return nil, err
+	}
+
+	var tally queue.Tally
+	var skipped adminclient.Failures
+	q := c.queue(group)
+	err = q.Retry(c.ctx, selected, func(letter queue.Letter) {
+		tally.Add(letter)
+		if letter.Problem != "" {
+			skipped.Add(errors.New(letter.Problem), "cannot retry %s", letter.Position)
+		}
+	})
+
+	switch {
+	case err != nil && tally != queue.Tally{}:
+		return nil, queueError(fmt.Errorf("%w; it is safe to repeat the request, which has %v", err, tally))
+	case err != nil:
+		return nil, queueError(err)
+	case tally.Skipped > 0:
+		lines := append(warnings(skipped.Summary()), q.Warnings...)
+		return nil, newError(http.StatusUnprocessableEntity, "NOT_RETRIED", "%v: %s", tally, strings.Join(lines, "; "))
+	}
+	return struct {
+		Retried  int64    `json:"retried"`
+		Earlier  int64    `json:"already_retried"`
+		Warnings []string `json:"warnings,omitempty"`
+	}{tally.Sent, tally.Earlier, q.Warnings}, nil
+}
+
+// selectedLetters reads the body of a retry.
+func (c *call) selectedLetters() (queue.Selection, error) {
+	var body struct {
+		Positions []string `json:"positions"`
+		All       bool     `json:"all"`
+		Force     bool     `json:"force"`
+	}
+	if err := c.decode(&body, smallBodyBytesMax); err != nil {
+		return queue.Selection{}, err
+	}
+	if body.All == (len(body.Positions) > 0) || len(body.Positions) > limitMax {
+		return queue.Selection{}, badRequest("either 1 to %d positions or all is required", limitMax)
+	}
+
+	selected := queue.Selection{Force: body.Force}
+	for _, text := range body.Positions {
+		at, err := queue.ParsePosition(text)
+		if err != nil {
+			return selected, queueError(err)
+		}
+		selected.Positions = append(selected.Positions, at)
+	}
+	return selected, nil
+}
