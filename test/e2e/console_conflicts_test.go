@@ -15,7 +15,7 @@ import (
 // openConflict opens the first conflict of an idempotency key.
 func (c *console) openConflict(topic, key string) {
 	c.t.Helper()
-	c.visit("topics/" + topic + "/dead-letters?key=" + key)
+	c.visit("topics/" + topic + "/conflicts?key=" + key)
 	c.shows(column("#conflict-list", 2), key)
 	c.Click("#conflict-list .opener", "")
 }

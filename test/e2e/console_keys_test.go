@@ -127,7 +127,7 @@ func (c *console) checkConflictList() {
 			if (!url.includes("/records")) return response;
 			return new Response((await response.text()).replaceAll('"large"', '"other"'), response);
 		}, null`, nil)
-	c.visit("topics/refunds/dead-letters?from=51&open=51")
+	c.visit("topics/refunds/dead-letters?from=51&open=51") // the tab's name in earlier releases
 	c.mentions(".compared .notice.warning", "has another idempotency key")
 	c.shows(".differences")
 	c.shows(".compared section:first-child h3", "Conflict sent to partition 0") // not "Headers: None"

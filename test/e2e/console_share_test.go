@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -67,4 +68,62 @@ func (c *console) checkShareGroup() {
 	c.shows("#toast", "Deleted group workers.")
 	_, err = c.admin.DeleteTopic(c.ctx, "jobs")
 	noError(c.t, err)
+}
+
+// checkQueue leaves no group or topic behind.
+func (c *console) checkQueue() {
+	c.createTopic("charges", 1, 3)
+	for _, key := range []string{"invoice-1", injected} {
+		c.produce(&kgo.Record{Topic: "charges", Value: []byte("10"), Headers: []kgo.RecordHeader{{Key: "idempotency-key", Value: []byte(key)}}})
+	}
+
+	c.visit("groups")
+	c.Click("button", "Create queue")
+	c.Fill("[name=group]", "chargers")
+	c.Fill("[name=topics]", "charges, missing")
+	c.submit("Create")
+	c.mentions("dialog .result", "topic missing does not exist")
+	c.Fill("[name=topics]", "charges")
+	c.inspect("create-queue")
+	c.submit("Create")
+	c.shows("#offsets tbody tr", "charges 0 0 2 2 0 0", "retry.chargers 0 0 0 0 0 0")
+	c.mentions("#dead-letters", "No failed records")
+
+	member := newFranz(c.t, c.cluster.Node(0), kgo.ShareGroup("chargers"), kgo.ConsumeTopics("charges"))
+	for rejected := 0; rejected < 2; {
+		fetches := member.PollFetches(c.ctx)
+		noError(c.t, fetches.Err())
+		member.MarkAcks(kgo.AckReject, fetches.Records()...)
+		noError(c.t, member.FlushAcks(c.ctx))
+		rejected += fetches.NumRecords()
+	}
+	eventually(c.t, func() (bool, string) {
+		letters := mustRun(c.t, c.cluster.Node(0), "", "group", "retry", "chargers", "--all", "--dry-run")
+		return strings.Count(letters, " failed\n") == 2, letters
+	})
+
+	c.Click("#dead-letters button", "Refresh")
+	c.shows(column("#dead-letters", 3), injected, "invoice-1")
+	c.shows(column("#dead-letters", 4), "Rejected at attempt 1", "Rejected at attempt 1")
+	c.Click("#dead-letters tr:nth-child(2) button", "Retry")
+	c.submit("Retry")
+	c.mentions("dialog .result", "Retried 1 record.")
+	c.mentions("dialog .result", "do not subscribe to retry.chargers")
+	c.inspect("retry-record")
+	c.Click("dialog button", "Close")
+	c.shows(column("#dead-letters", 5), "Retry", "Retried")
+	c.inspectPart("failed-records", "#dead-letters")
+
+	c.Click("#dead-letters button", "Retry all")
+	c.submit("Retry")
+	c.mentions("dialog .result", "Retried 1 record. 1 had been retried before.")
+	c.Click("dialog button", "Close")
+	c.shows(column("#dead-letters", 5), "Retried", "Retried")
+	member.Close()
+
+	c.visit("topics/dlq.chargers/conflicts")
+	c.mentions("#conflict-list", "Dead letters are not conflicts")
+	c.visit("groups")
+	mustRun(c.t, c.cluster.Node(0), "", "group", "delete", "chargers", "--yes")
+	mustRun(c.t, c.cluster.Node(0), "", "topic", "delete", "charges", "dlq.chargers", "retry.chargers", "--yes")
 }

@@ -51,6 +51,7 @@ func TestConsole(t *testing.T) {
 		{"reset offsets", c.checkResetOffsets},
 		{"missed offsets", c.checkMissedOffsets},
 		{"share group", c.checkShareGroup},
+		{"queue", c.checkQueue},
 		{"transactions", c.checkTransactions},
 		{"mirror", c.checkMirror},
 		{"reassignment", c.checkReassignment},
@@ -244,7 +245,7 @@ func (c *console) checkFewRights() {
 	c.inspect("records-denied")
 	c.visit("topics/payments/keys?key=invoice-1")
 	c.shows("#lookup .empty p", "This needs READ on the topic.")
-	c.visit("topics/payments/dead-letters")
+	c.visit("topics/payments/conflicts")
 	c.shows("#conflict-list .empty p", "This needs READ on the topic.")
 	c.Click("button", "Produce record")
 	c.submit("Produce")

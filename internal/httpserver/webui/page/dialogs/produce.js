@@ -229,7 +229,7 @@ function outcome(topic, { partition, offset, duplicate, conflict, conflict_unkno
       (configs["dedup.conflict"] === "dead-letter"
         ? [
             " This record is kept as a ",
-            leave(link(["topics", topic, "dead-letters"]), "conflict"),
+            leave(link(["topics", topic, "conflicts"]), "conflict"),
             ".",
           ]
         : " This record was dropped."),

@@ -235,4 +235,19 @@
  * @property {{ topic: string, partitions: number[] }[]} topics
  */
 
+/**
+ * @typedef {object} DeadLetter
+ * @property {string} position
+ * @property {"failed" | "retried" | "uncertain" | "no_record"} status
+ * @property {string} [problem]
+ * @property {string} topic
+ * @property {number} partition
+ * @property {number} offset
+ * @property {Bytes} [idempotency_key]
+ * @property {"rejected" | "exhausted"} reason
+ * @property {number} attempts
+ * @property {boolean} failed_again
+ * @property {number} ts
+ */
+
 export {};

@@ -11,7 +11,7 @@ import { apiURL, get } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { dateTime, plural } from "../lib/format.js";
 import { reloadAll, useLoader } from "../lib/resources.js";
-import { linkWith, navigate, param } from "../lib/router.js";
+import { link, linkWith, navigate, param } from "../lib/router.js";
 import { conflictDetail } from "./conflict.js";
 import { preview } from "./record.js";
 
@@ -126,6 +126,12 @@ function nothing({ more }, configs) {
     return empty("search", "No conflicts so far", "Choose Newer to continue the search.");
   if (param("hours") || param("from"))
     return empty("search", "No conflicts in this period", "There may be earlier ones.");
+  if (configs?.["errors.deadletterqueue.group.enable"] === "true")
+    return empty("key", "No conflicts", [
+      "Dead letters are not conflicts. They are this topic's records, and the page of their ",
+      h("a", { href: link(["groups"]) }, "group"),
+      " lists them.",
+    ]);
   return empty(
     "key",
     param("key") ? "No conflicts with this key" : "No conflicts",

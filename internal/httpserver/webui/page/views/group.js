@@ -1,5 +1,5 @@
 // @ts-check
-// A consumer group or share group: its members, offsets and lag.
+// A consumer group or share group: its members, offsets, lag and failed records.
 
 import { button } from "../components/controls.js";
 import { empty } from "../components/empty.js";
@@ -14,6 +14,7 @@ import { count, plural } from "../lib/format.js";
 import { refreshMs, useLoader } from "../lib/resources.js";
 import { link } from "../lib/router.js";
 import { name } from "../lib/text.js";
+import { deadLettersCard } from "./dead_letters.js";
 import { groupLag, groupState, isShare } from "./groups.js";
 import { endOffset } from "./partitions.js";
 import { topicLink } from "./topics.js";
@@ -51,6 +52,7 @@ export function groupView(groupName) {
             card({ id: "summary" }, summary(data)),
             card({ id: "members", title: "Members" }, members(data)),
             card({ id: "offsets", title: "Offsets" }, isShare(data) ? queues(data) : offsets(data)),
+            isShare(data) && deadLettersCard(groupName),
           ),
         )
       : card(

@@ -1,11 +1,12 @@
 // @ts-check
 // The list of all consumer groups and share groups, and that of one topic.
 
-import { searchBox } from "../components/controls.js";
+import { button, searchBox } from "../components/controls.js";
 import { empty } from "../components/empty.js";
 import { badge, card, muted } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
 import { minimumFields, perSecond, rankedTable } from "../components/ranking.js";
+import { openCreateQueue } from "../dialogs/create_queue.js";
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { useList } from "../lib/lists.js";
@@ -31,7 +32,11 @@ const measures = [
 
 /** @returns {import("../components/layout.js").View} */
 export function groupsView() {
-  return { title: "Groups", body: groupsCard() };
+  return {
+    title: "Groups",
+    actions: button("plus", "Create queue", openCreateQueue, { class: "primary" }),
+    body: groupsCard(),
+  };
 }
 
 /** @param {string} [topic] lists only the groups of this topic, with their lag and rate in it */

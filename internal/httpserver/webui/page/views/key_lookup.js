@@ -72,7 +72,7 @@ function conflicts(topic, key, { has_conflicts, conflicts_unknown_reason: reason
     "warning",
     h("b", {}, "This key has conflicts:"),
     " it was also sent with another payload. ",
-    h("a", { href: link(["topics", topic, "dead-letters"], { key }) }, "Show its conflicts."),
+    h("a", { href: link(["topics", topic, "conflicts"], { key }) }, "Show its conflicts."),
   );
 }
 

@@ -34,8 +34,8 @@ const tabs = [
   { id: "producers", title: "Producers", draw: producersTab, paged: false },
   { id: "groups", title: "Groups", draw: groupsCard, paged: false },
   { id: "keys", title: "Idempotency keys", draw: keysTab, paged: true },
-  // The ID is part of the URL, so bookmarks depend on it.
-  { id: "dead-letters", title: "Conflicts", draw: conflictsTab, paged: false },
+  // Bookmarks from earlier releases have the alias.
+  { id: "conflicts", alias: "dead-letters", title: "Conflicts", draw: conflictsTab, paged: false },
   { id: "settings", title: "Settings", draw: settingsTab, paged: false },
 ];
 
@@ -45,7 +45,7 @@ const tabs = [
  * @returns {import("../components/layout.js").View}
  */
 export function topicView(name, tabID) {
-  const tab = tabs.find((t) => t.id === (tabID || "records"));
+  const tab = tabs.find((t) => [t.id, t.alias].includes(tabID || "records"));
   /** @type {TopicResource} */
   const topic = use(
     apiURL(["topics", name], tab?.paged ? pageRange() : { offset: 0, limit: pageSize }),
