@@ -93,10 +93,17 @@ func checkQueueWorker(t *testing.T, b *brokerproc.Broker, program func(page stri
 		t.Fatal(err)
 	}
 	eventually(t, func() (bool, string) {
-		letters := mustRun(t, b, "", "consume", "dlq.payments", "-e", "-f", `%s %h\n`)
+		letters := mustRun(t, b, "", "consume", "dlq.workers", "-e", "-f", `%s %h\n`)
 		group := mustRun(t, b, "", "group", "describe", "workers")
 		hasLetter := strings.HasPrefix(letters, "forty idempotency-key=invalid,") && strings.Count(letters, "\n") == 1
 		return strings.Contains(group, "lag 0") && hasLetter, group + letters
+	})
+
+	// The worker gets the retry, and rejects it again.
+	mustRun(t, b, "", "group", "retry", "workers", "--all")
+	eventually(t, func() (bool, string) {
+		letters := mustRun(t, b, "", "consume", "dlq.workers", "-e", "-f", `%s %h\n`)
+		return strings.Count(letters, "forty idempotency-key=invalid,") == 2, letters
 	})
 	_ = worker.Process.Kill()
 	_ = worker.Wait()
