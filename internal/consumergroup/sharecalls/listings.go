@@ -47,7 +47,8 @@ func (s *Service) list(ctx context.Context) (listed listedGroups, unlisted int64
 	replies := make([]reply, len(coordinators))
 	errs := make([]error, len(coordinators))
 	s.forEachLeader(coordinators, listingCalls, func(i int) {
-		if errs[i] = ctx.Err(); errs[i] == nil {
+		errs[i] = ctx.Err()
+		if errs[i] == nil {
 			replies[i], errs[i] = s.calls.Call(ctx, request{op: opList, to: coordinators[i], leader: s.hub.Self()})
 		}
 	})

@@ -60,7 +60,7 @@ func (gr *group) firstNew(t Topic) int32 {
 
 // topicNames returns the names of the topics that have an origin, in order.
 func (gr *group) topicNames() []string {
-	names := slices.AppendSeq(slices.Collect(maps.Keys(gr.origins)), gr.owner.store.PositionTopics(gr.name))
+	names := slices.Concat(gr.originNames(), gr.owner.store.PositionTopics(gr.name))
 	slices.Sort(names)
 	return slices.Compact(names)
 }

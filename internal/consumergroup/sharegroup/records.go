@@ -199,8 +199,8 @@ func (l *loadedGroup) build(now store.Time, gr *group) {
 		gr.attach()
 	}
 
-	for topic, o := range l.origins {
-		gr.setOrigin(topic, o)
+	for _, topic := range slices.Sorted(maps.Keys(l.origins)) {
+		gr.setOrigin(topic, l.origins[topic])
 	}
 	for _, id := range slices.Sorted(maps.Keys(l.members)) {
 		gr.put(l.members[id]).renewSession(now)

@@ -3,9 +3,9 @@ package store
 import (
 	"encoding/binary"
 	"fmt"
-	"iter"
 	"maps"
 	"math"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -83,9 +83,9 @@ func (s *Store) AnyPosition(group, topic string) Offset {
 	return Offset{}
 }
 
-// PositionTopics yields the names of the topics in which a share group has positions, in no order.
-func (s *Store) PositionTopics(group string) iter.Seq[string] {
-	return maps.Keys(s.groups[group].offsets)
+// PositionTopics returns the names of the topics in which a share group has positions, in order.
+func (s *Store) PositionTopics(group string) []string {
+	return slices.Sorted(maps.Keys(s.groups[group].offsets))
 }
 
 // CanStorePosition reports whether the state limits allow PutPosition. The group need not exist yet.
