@@ -137,6 +137,9 @@ func (q *Queue) plan(ctx context.Context, topics []string, configs map[string]st
 	if p.group, err = q.describeGroup(ctx); err != nil {
 		return nil, err
 	}
+
+	// Only a cluster of version 5 lists this setting. An older coordinator would also replace the
+	// positions that storePositions is to keep.
 	if _, known := p.group.effective[settings.ShareBackoffSetting]; !known {
 		return nil, errOldCluster
 	}
@@ -159,10 +162,10 @@ func (q *Queue) plan(ctx context.Context, topics []string, configs map[string]st
 		return nil, err
 	}
 
-	// Even a run that sets nothing validates a setting of cluster version 5. An older coordinator
-	// would replace the positions that storePositions is to keep.
-	probe := map[string]string{settings.ShareBackoffSetting: p.group.effective[settings.ShareBackoffSetting]}
-	return p, q.alterGroup(ctx, merge(probe, p.set), true)
+	if len(p.set) == 0 {
+		return p, nil
+	}
+	return p, q.alterGroup(ctx, p.set, true)
 }
 
 func deadLetterName(prefix, group string) string {
