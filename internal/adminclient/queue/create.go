@@ -257,7 +257,8 @@ func (q *Queue) planDeadLetters(ctx context.Context, p *plan, sources []string, 
 	}
 
 	topic, exists, err := q.findTopic(ctx, name)
-	if p.hasDeadLetters = exists; !exists {
+	p.hasDeadLetters = exists
+	if !exists {
 		return err
 	}
 	if !p.hasRetries && q.hasRecords(ctx, topic) {

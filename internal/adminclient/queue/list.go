@@ -119,7 +119,8 @@ func (q *Queue) judgeAll(ctx context.Context, letters []Letter) {
 
 	for i := range letters {
 		letter := &letters[i]
-		if retried.judge(letter); err != nil && letter.Status == Failed {
+		retried.judge(letter)
+		if err != nil && letter.Status == Failed {
 			letter.Status = Uncertain
 			letter.Problem = "the retry topic could not be read"
 		}
