@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -141,7 +142,7 @@ func TestDeadLettersNeedTheRightsOfEachOwner(t *testing.T) {
 		set.want(g, "ok", letterTopic+"=dlq.b")
 		g.wantLetters(lettersAllowed)
 		g.revoke(acl.Read, acl.Topic("t"))
-		g.wantLetters(lacksRead)
+		g.wantLetters(lacksRead + ": first check that the readers of topic dlq.b may see the records of topic t")
 
 		// A client can neither see nor remove the note, which ends with its config.
 		note := request.OwnerNoteName(letterTopic)
@@ -180,6 +181,10 @@ func TestOwnerIsAuthorizedAsItsClientWas(t *testing.T) {
 		stale[letterTopic] = "dlq.a"
 		g.storeGroup(stale)
 		g.wantLetters(lettersAllowed)
+
+		// The note counts again when that release returns to its value.
+		g.change(&metadata.AlterGroup{Group: "g", Change: metadata.Change{Set: metadata.Settings{letterTopic: "dlq.ab"}}})
+		g.wantLetters("lacks READ")
 	})
 }
 
@@ -223,6 +228,45 @@ func TestRepeatedValueChangesItsOwnerOnlyToRepairIt(t *testing.T) {
 				c.how.want(g, "ok", letterTopic+"=dlq.a")
 				g.change(&metadata.SetACLMode{Mode: acl.Enforce})
 				g.wantLetters(c.want)
+			})
+		})
+	}
+}
+
+// Alice has turned on copies, and may write only dlq.a and dlq.c.
+func TestNewTopicIsRejectedIfTheOwnerOfCopiesMayNotWriteIt(t *testing.T) {
+	const rejected = "40 dead letters would wait, because the user that has turned on copies lacks WRITE on topic dlq.b: set " +
+		letterCopy + " in the same `oncemq group alter`, to true only if that topic's readers may see the group's records"
+	alice := acl.Client{Principal: "User:alice"}
+
+	for name, c := range map[string]struct {
+		how         groupChange
+		assignments []string
+		want        string
+	}{
+		"topic alone":      {groupChange{}, []string{letterTopic + "=dlq.b"}, rejected},
+		"validation":       {groupChange{validateOnly: true}, []string{letterTopic + "=dlq.b"}, rejected},
+		"AlterConfigs":     {groupChange{replace: true}, []string{letterTopic + "=dlq.b", letterCopy + "=true"}, rejected},
+		"copies set again": {groupChange{}, []string{letterTopic + "=dlq.b", letterCopy + "=true"}, "ok"},
+		"copies off":       {groupChange{}, []string{letterTopic + "=dlq.b", letterCopy + "=false"}, "ok"},
+		"alice may write":  {groupChange{}, []string{letterTopic + "=dlq.c"}, "ok"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runGuarded(t, acl.Enforce, func(t *testing.T, g *guarded) {
+				hers := slices.Concat(allowing(acl.Read, acl.Topic("t")), allowing(acl.Write, acl.Topic("dlq.a")), allowing(acl.Write, acl.Topic("dlq.c")))
+				for i := range hers {
+					hers[i].Principal = alice.Principal
+				}
+				clients := allowing(acl.All, acl.Topic("*"))
+				clients[0].Principal = security.Anonymous
+				g.change(&metadata.CreateACLs{ACLs: append(hers, clients...)})
+				g.grant(acl.AlterConfigs, acl.Group("g"))
+				g.storeGroup(metadata.Settings{
+					letterTopic: "dlq.a", letterCopy: "true", request.OwnerNoteName(letterCopy): request.OwnerNote("true", alice),
+				})
+
+				c.how.want(g, c.want, c.assignments...)
+				g.wantLetters(lettersAllowed)
 			})
 		})
 	}

@@ -49,6 +49,27 @@ func (e *configEdit) authorizeLetters(h *Handler, guard *request.Guard, incremen
 			e.change.If[name] = value
 		}
 	}
+
+	if topic != "" && topic != e.before[settings.DeadLetterTopicSetting] {
+		e.requireCopyOwnerWrites(h, guard, topic)
+	}
+}
+
+// requireCopyOwnerWrites rejects a new dead-letter topic that the owner of the copies may not write,
+// because all dead letters would wait. The client does not take over the copies unasked: their owner
+// may have turned them on to get records that it may not read.
+func (e *configEdit) requireCopyOwnerWrites(h *Handler, guard *request.Guard, topic string) {
+	after, err := e.change.Apply(e.view.GroupSettings(e.target.group))
+	if err != nil || e.code != errcode.None {
+		return
+	}
+
+	owner, owned := h.OwnerGuard(guard.Ctx, after, settings.DeadLetterCopySetting)
+	if owned && !owner.Allows(acl.Write, acl.Topic(topic)) {
+		e.reject(errcode.InvalidConfig, fmt.Errorf("dead letters would wait, because the user that has turned on copies lacks WRITE on topic %s: "+
+			"set %s in the same `oncemq group alter`, to true only if that topic's readers may see the group's records",
+			topic, settings.DeadLetterCopySetting))
+	}
 }
 
 // requireWrite rejects the change of a config unless the client may write the topic, if there is one.

@@ -22,7 +22,7 @@ import (
 // Each of the two settings has its own owner. With one for both, a user could name its own topic, and
 // get the records as soon as an admin turns on copies.
 //
-// A setting has no owner if its client needed no ACLs, or if release 0.4.0 has stored it.
+// A setting has no owner if its client needed no ACLs. Release 0.4.0 notes no owner either.
 
 // LetterSettings are the group settings that can have an owner.
 var LetterSettings = [...]string{settings.DeadLetterTopicSetting, settings.DeadLetterCopySetting}
@@ -59,9 +59,10 @@ func (e *Env) OwnerGuard(ctx context.Context, stored metadata.Settings, setting 
 // AuthorizeDeadLetters returns an error, for the operator, unless a share group with these stored
 // settings may write dead letters for the records of a topic. A denial is recorded like a request's.
 func (e *Env) AuthorizeDeadLetters(ctx context.Context, stored metadata.Settings, source string) error {
+	target := stored[settings.DeadLetterTopicSetting]
 	needs := []need{
 		{op: acl.Read, resource: acl.Topic(source)},
-		{op: acl.Write, resource: acl.Topic(stored[settings.DeadLetterTopicSetting])},
+		{op: acl.Write, resource: acl.Topic(target)},
 	}
 
 	for _, setting := range LetterSettings {
@@ -72,9 +73,11 @@ func (e *Env) AuthorizeDeadLetters(ctx context.Context, stored metadata.Settings
 			case owner.Unconfirmed:
 				return ErrUnconfirmed
 			default:
+				// Either remedy releases the records, and the owner may have redirected them to itself.
 				return fmt.Errorf("%w: %s, who has set the group's %s, lacks %s on topic %s: "+
-					"allow that, or set the config again as a super user",
-					ErrDenied, loglimit.Text(string(owner.Client().Principal)), setting, n.op, n.resource.Name)
+					"first check that the readers of topic %s may see the records of topic %s; "+
+					"if so, allow that or set the config again as a super user, and otherwise name another dead-letter topic",
+					ErrDenied, loglimit.Text(string(owner.Client().Principal)), setting, n.op, n.resource.Name, target, source)
 			}
 		}
 	}
