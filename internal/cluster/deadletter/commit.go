@@ -26,6 +26,9 @@ func (s *Service) commit(ctx context.Context, replica *partition.Replica, to des
 	}
 
 	submission, err := s.newSubmission(replica, to, u.data)
+	if err == nil {
+		err = ctx.Err() // the sender repeats a write that it has given up
+	}
 	if err != nil {
 		u.drop()
 		return err

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -72,6 +73,9 @@ type Written struct {
 	Next batch.Offset
 	// Omitted has the records that should have been copied and were not, in ascending order.
 	Omitted []Omitted
+	// Pause accompanies an error. It is how much later than usual the write should be repeated, because
+	// it has read a large batch.
+	Pause time.Duration
 }
 
 // Omitted is a record whose dead letter has only the added headers.
@@ -106,15 +110,16 @@ func (s *Service) WriteFailures(ctx context.Context, f Failures) (Written, error
 	// As in Kafka, the dead letters of one partition all go to one partition.
 	to := destination{topic: target.ID, index: f.Source.Partition % int32(len(target.Partitions))}
 
-	// Only compressing a large dead letter tells its size, and a wait for more memory must not hold
-	// a decompressor. So the batch starts over with more room.
+	// Only the stored batch tells how much memory a large dead letter needs, and a wait for memory must
+	// hold neither that batch nor a decompressor. So the batch starts over with more room.
 	for {
 		b := empty
 		switch err := s.writeBatch(ctx, to, &b); {
 		case errors.Is(err, errNeedsRoom):
-			empty.room = min(4*empty.room, empty.roomMax)
+			empty.room = b.room
+			empty.plainBytes = b.plainBytes
 		case err != nil:
-			return Written{}, fmt.Errorf("write to partition %d: %w", to.index, err)
+			return Written{Pause: b.pause()}, fmt.Errorf("write to partition %d: %w", to.index, err)
 		default:
 			return b.written, nil
 		}
@@ -165,6 +170,8 @@ type failureBatch struct {
 	sourceCodec int8
 	// largeErr is why a large dead letter could not be added.
 	largeErr error
+	// plainBytes is the uncompressed size of the largest stored batch so far.
+	plainBytes int
 
 	data    []byte
 	codec   int8
@@ -221,10 +228,29 @@ func (b *failureBatch) addStored(stored Stored) {
 	b.sourceCodec = stored.Codec()
 
 	reason := Deleted
-	if b.failures.Copy && stored.Each(b.addRecord) != nil {
+	if b.failures.Copy && b.addRecords(stored) != nil {
 		reason = Unreadable
 	}
 	b.addWithoutRecords(stored.NextOffset(), reason)
+}
+
+// addRecords adds the failures whose records a batch has. It fails as Stored.Each does.
+func (b *failureBatch) addRecords(stored Stored) error {
+	// A large record is usually most of its batch. The margin covers the added headers and a weaker
+	// compression than the producer's, so that one pass over the record is enough.
+	if b.count == 0 && b.raiseRoom(stored.Size+stored.Size/4) {
+		b.largeErr = errNeedsRoom
+		b.waiting = nil
+		return nil
+	}
+
+	plainBytes := 0
+	err := stored.Each(func(r *record.Record) {
+		plainBytes += len(r.Encoded)
+		b.addRecord(r)
+	})
+	b.plainBytes = max(b.plainBytes, plainBytes)
+	return err
 }
 
 // addRecord adds the failures up to a record, which need not have failed itself.

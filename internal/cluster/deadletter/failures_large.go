@@ -3,6 +3,7 @@ package deadletter
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -14,8 +15,21 @@ import (
 // filled its own batch before the headers were added, and its producer may compress better than the
 // broker.
 
-// errNeedsRoom means that the first dead letter is large, and does not fit in failureBatch.room.
+// errNeedsRoom means that failureBatch.room has been raised for the first dead letter.
 var errNeedsRoom = errors.New("the dead letter needs a larger buffer")
+
+// raiseRoom raises room towards a size, and reports whether it has changed.
+func (b *failureBatch) raiseRoom(size int) bool {
+	before := b.room
+	b.room = max(b.room, min(size, b.roomMax))
+	return b.room > before
+}
+
+// pause returns Written.Pause. A node decompresses one large batch at a time, also for producers. So a
+// write that keeps failing gets no more bytes per second than an ordinary one.
+func (b *failureBatch) pause() time.Duration {
+	return time.Duration(b.plainBytes/batchBytes) * time.Second
+}
 
 // addLarge makes the first waiting failure, with a copy of r, the only dead letter of an empty batch.
 // Its uncompressed size is plainBytes.
@@ -48,7 +62,7 @@ func (b *failureBatch) addLarge(r *record.Record, plainBytes int) error {
 		return nil
 	case !errors.Is(err, record.ErrNoRoom):
 		return err
-	case b.room < b.roomMax:
+	case b.raiseRoom(batch.HeaderSize + record.CompressedBytesMax(plainBytes)):
 		return errNeedsRoom
 	default:
 		// No setting could make room, so the record would wait forever, and all later ones behind it.

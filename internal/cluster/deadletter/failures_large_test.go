@@ -5,8 +5,10 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 )
 
@@ -79,5 +81,70 @@ func TestLargeRecordIsOmittedOnlyIfNothingCanMakeRoom(t *testing.T) {
 	letter := built(t, largeBatch(gzip, noise(20_000)))[0]
 	if got := string(letter.LastHeader(headerOmitted)); got != "too-large" || letter.Value != nil {
 		t.Errorf("with the most room: %s = %q and %d bytes, want too-large and none", headerOmitted, got, len(letter.Value))
+	}
+}
+
+func TestLargeRecordIsDecompressedOnceIfItsBatchTellsItsSize(t *testing.T) {
+	value := noise(200_000)
+
+	for name, c := range map[string]struct{ storedBytes, want int }{
+		"as large as its batch":          {len(value), 1},
+		"its producer compressed better": {1000, 2},
+	} {
+		passes := 0
+		stored := storedAs(0, record.Record{Value: []byte(value)})
+		stored.Attributes = int16(lz4)
+		stored.Size = c.storedBytes
+		each := stored.Each
+		stored.Each = func(visit func(*record.Record)) error {
+			passes++
+			return each(visit)
+		}
+
+		b := &failureBatch{room: 2000}
+		for err := errNeedsRoom; errors.Is(err, errNeedsRoom); err = b.build(t.Context()) {
+			room := b.room
+			b = newFailureBatch(1, 1000, readOnly(stored))
+			b.room = room
+		}
+		if passes != c.want || len(b.data) < len(value) {
+			t.Errorf("%s: %d passes yield %d bytes, want %d passes and the whole record", name, passes, len(b.data), c.want)
+		}
+	}
+}
+
+// The failed record is small in each case, and its batch is what takes the time.
+func TestPauseGrowsWithTheDecompressedBatch(t *testing.T) {
+	for size, want := range map[int]time.Duration{1 << 20: 0, 20 << 20: 10 * time.Second} {
+		stored := storedAs(0, record.Record{}, record.Record{Offset: 1, Encoded: make([]byte, size)})
+		b := newFailureBatch(1, 1000, readOnly(stored))
+
+		if built(t, b); b.pause() != want {
+			t.Errorf("after a batch of %d bytes: pause = %v, want %v", size, b.pause(), want)
+		}
+	}
+}
+
+func TestCommitTimeoutGrowsWithTheBatch(t *testing.T) {
+	letters := destination{topic: metadata.ID{1}}
+
+	for name, c := range map[string]struct {
+		to    destination
+		size  int
+		codec int8
+		want  time.Duration
+	}{
+		"usual":      {letters, batchBytes, uncompressed, 3 * time.Second},
+		"large":      {letters, 8 << 20, uncompressed, 5 * time.Second},
+		"compressed": {letters, 1000, zstd, 35 * time.Second},
+		"conflicts":  {destination{}, 8 << 20, uncompressed, 3 * time.Second},
+	} {
+		data := make([]byte, c.size)
+		batch.PutHeader(data, 1, 0)
+		batch.SetCodec(data, c.codec)
+
+		if got := c.to.commitTimeout(data); got != c.want {
+			t.Errorf("%s: timeout = %v, want %v", name, got, c.want)
+		}
 	}
 }

@@ -31,9 +31,6 @@ type upload struct {
 
 // receive takes a chunk, and commits the batch after its last one.
 func (s *Service) receive(ctx context.Context, c chunk) error {
-	ctx, cancel := context.WithTimeout(ctx, keyround.Timeout)
-	defer cancel()
-
 	replica, err := s.localLeader(c.to)
 	if err != nil {
 		return err
@@ -56,6 +53,8 @@ func (s *Service) receive(ctx context.Context, c chunk) error {
 	}
 
 	if c.isLast() {
+		ctx, cancel := context.WithTimeout(ctx, c.to.commitTimeout(u.data))
+		defer cancel()
 		return s.commit(ctx, replica, c.to, u)
 	}
 

@@ -25,6 +25,8 @@ const (
 	batchBytes = 2 << 20
 	// chunkBytes is the most that one call carries.
 	chunkBytes = 128 << 10
+	// commitBytesPerSecond is the rate at which a busy leader is expected to check and replicate a batch.
+	commitBytesPerSecond = 4 << 20
 	// callsPerPartition and callsMax limit a node's calls in flight. A peer serves 64 calls of all
 	// kinds at once.
 	callsPerPartition = 2

@@ -6,11 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 )
 
@@ -51,6 +54,21 @@ func (d destination) claim(ctx context.Context, allowances *memlimit.Allowances,
 		return claim, fmt.Errorf("wait for earlier dead letters: %w", ctx.Err())
 	}
 	return claim, nil
+}
+
+// commitTimeout limits the call with the last chunk of a batch. A commit that outlasts it still takes
+// effect, and the repeated write then stores a second copy unless the topic has dedup.by=header.
+func (d destination) commitTimeout(data []byte) time.Duration {
+	if d.takesConflicts() { // a producer is waiting
+		return keyround.Timeout
+	}
+
+	// The leader decompresses a batch to check it, and only then knows its size.
+	size := len(data)
+	if h, _ := batch.ParseHeader(data); h.Codec() != 0 {
+		size = record.WindowMax
+	}
+	return keyround.Timeout + time.Duration(size/commitBytesPerSecond)*time.Second
 }
 
 // uploadID identifies a batch in flight from a node. A restarted node reuses IDs, and the batch's CRC
@@ -157,24 +175,26 @@ func (s *Service) send(ctx context.Context, leader int32, to destination, data [
 		data:   data,
 	}
 	if leader == self {
+		ctx, cancel := context.WithTimeout(ctx, to.commitTimeout(data))
+		defer cancel()
 		return s.receive(ctx, c)
 	}
 
 	// Calls share a connection with heartbeats, which a whole batch would hold up.
 	for {
 		c.data = data[c.offset:min(c.offset+chunkBytes, len(data))]
-		if err := s.call(ctx, leader, c); err != nil {
-			return err
-		}
 		if c.isLast() {
-			return nil
+			return s.call(ctx, leader, c, to.commitTimeout(data))
+		}
+		if err := s.call(ctx, leader, c, keyround.Timeout); err != nil {
+			return err
 		}
 		c.offset += chunkBytes
 	}
 }
 
-func (s *Service) call(ctx context.Context, leader int32, c chunk) error {
-	ctx, cancel := context.WithTimeout(ctx, keyround.Timeout)
+func (s *Service) call(ctx context.Context, leader int32, c chunk, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	// A stalled destination must not take all of the peer's slots for calls.

@@ -109,7 +109,8 @@ func (h *Hub) HandleMethod(method uint8, m Method) {
 func (h *Hub) Method(method uint8) Method { return h.methods[method] }
 
 // CallMethod runs a Method of another node. Meanwhile it holds one of the few slots that the
-// transport has for all calls to that node, so callers must limit their calls in flight.
+// transport has for all calls to that node, so callers must limit their calls in flight, and give ctx a
+// deadline.
 func (h *Hub) CallMethod(ctx context.Context, node int32, method uint8, request []byte) ([]byte, error) {
 	return h.network.Call(ctx, node, method, request)
 }

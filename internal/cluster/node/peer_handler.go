@@ -109,6 +109,10 @@ func (n *Node) peerCalled(ctx context.Context, from transport.NodeID, method uin
 		}
 		return nil, metaclient.ErrNoLeader
 	}
+	if peercall.HasOwnTimeout(method, body) {
+		return n.serve(ctx, from, method, body)
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, peercall.Timeout)
 	defer cancel()
 	return n.serve(ctx, from, method, body)

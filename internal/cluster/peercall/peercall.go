@@ -81,6 +81,16 @@ const (
 // Timeout is the timeout of one call.
 const Timeout = 3 * time.Second
 
+// HasOwnTimeout reports whether a call is exempt from Timeout, also at a node that relays it. The time
+// for DeadLetters depends on the size of the batch, so its caller and its handler each set a limit.
+func HasOwnTimeout(method uint8, request []byte) bool {
+	const relayedMethodAt = 4
+	if method == Relay && len(request) > relayedMethodAt {
+		method = request[relayedMethodAt]
+	}
+	return method == DeadLetters
+}
+
 // ErrMalformed means that a request or a response cannot be decoded.
 var ErrMalformed = errors.New("malformed peer request")
 

@@ -105,13 +105,13 @@ func (r *Relay) NextHop(node int32) transport.NodeID {
 	return transport.NodeID(node)
 }
 
-// Call calls another node, through a third one if the link to it is down.
+// Call calls another node, through a third one if the link to it is down. ctx must have a deadline.
 func (r *Relay) Call(ctx context.Context, node int32, method uint8, request []byte) ([]byte, error) {
 	if via, relayed := r.Via(transport.NodeID(node)); relayed {
 		wrapped := peercall.RelayRequest(transport.NodeID(node), method, request)
-		return r.cfg.Call(ctx, int32(via), peercall.Relay, wrapped)
+		return r.cfg.Transport.Call(ctx, via, peercall.Relay, wrapped)
 	}
-	return r.cfg.Call(ctx, node, method, request)
+	return r.cfg.Transport.Call(ctx, transport.NodeID(node), method, request)
 }
 
 // ServeCall passes a call on over the direct link, so a call takes at most two hops.

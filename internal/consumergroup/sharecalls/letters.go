@@ -10,9 +10,9 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
-// lettersTimeout lets the largest dead letter cross a slow link. Each step of a write also has a limit
-// of a few seconds.
-const lettersTimeout = 30 * time.Second
+// lettersTimeout lets the largest dead letter be compressed, cross a slow link and be committed. Each
+// call of a write also has its own limit.
+const lettersTimeout = 90 * time.Second
 
 // WriteDeadLetters implements sharequeue.Host. It writes one batch, and the partition then asks for
 // the rest.
@@ -30,8 +30,23 @@ func (h *host) WriteDeadLetters(letters share.DeadLetters, done func(written bat
 				"dead_letter_topic", letters.Topic, "records", len(w.Omitted),
 				"first_offset", int64(w.Omitted[0].Offset), "reason", string(w.Omitted[0].Reason))
 		}
+
+		// The partition repeats a write only after it has ended.
+		if w.Pause > 0 {
+			h.after(w.Pause, func() { done(w.Next, err) })
+			return
+		}
 		done(w.Next, err)
 	})
+}
+
+// after calls done after a pause, or as soon as the service stops.
+func (h *host) after(pause time.Duration, done func()) {
+	wait := func(ctx context.Context) (struct{}, error) {
+		<-ctx.Done()
+		return struct{}{}, nil
+	}
+	start(h.Service, pause, wait, func(struct{}, error) { done() })
 }
 
 func (h *host) writeLetters(ctx context.Context, letters share.DeadLetters) (deadletter.Written, error) {
