@@ -62,6 +62,9 @@ func allBugs() (bugs []bug) {
 	for _, b := range shareDrillBugs {
 		bugs = append(bugs, shareDrillBug{b})
 	}
+	for _, b := range slowWorkerBugs {
+		bugs = append(bugs, slowWorkerBug{b})
+	}
 	for _, b := range outageBugs {
 		bugs = append(bugs, outageBug{b})
 	}
