@@ -87,12 +87,15 @@ func (q queueHistory) checkLetter(letter deadLetter, read *op) {
 	evidence := slices.Concat(ops, []*op{read})
 	last := slices.MaxFunc(append(ofKind(ops, shareDelivery), &op{}), func(a, b *op) int { return cmp.Compare(a.count, b.count) })
 
+	// A last attempt that expires in a client's buffer is repeated.
+	buffered := slices.ContainsFunc(ops, func(o *op) bool { return o.late && o.count >= q.policy.attempts })
+
 	switch {
 	case slices.ContainsFunc(ops, func(o *op) bool { return o.ack == share.Reject }):
 	case letter.count < q.policy.attempts:
 		q.report(givenUpEarly, evidence...)
 	case !q.policy.slowWorkers:
-	case letter.count > q.policy.attempts && !q.disturbed(0, read.end, affects("")):
+	case letter.count > q.policy.attempts && !buffered && !q.disturbed(0, read.end, affects("")):
 		q.report(givenUpLate, evidence...)
 	case slices.ContainsFunc(ops, func(o *op) bool { return o.ack == share.Release && o.tried && o.count >= q.policy.attempts }):
 		q.counts[failuresVerified]++

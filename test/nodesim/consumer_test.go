@@ -75,7 +75,9 @@ type lease struct {
 	feed *feed
 	// deadline is until when the consumer may count on the lock.
 	deadline time.Duration
-	ack      *op // nil unless an acknowledgment awaits its result
+	// ended means that the lock is gone, which the application does not know.
+	ended bool
+	ack   *op // nil unless an acknowledgment awaits its result
 }
 
 func startConsumer(t *drillTopic, l library, obeysThrottle bool) *shareConsumer {
@@ -175,7 +177,7 @@ func (c *shareConsumer) commit(verdicts ...verdict) {
 
 	for _, v := range verdicts {
 		ack := c.newAck(v.op, v.as)
-		ack.tried, ack.late = v.tried, c.now() > v.deadline
+		ack.tried, ack.late = v.tried, v.ended || c.now() > v.deadline
 		if !slices.Contains(v.feed.held, v.lease) { // its session has ended
 			c.recordAcks(ack)
 			continue
@@ -318,10 +320,11 @@ func (c *shareConsumer) endAcks(f *feed, sent []*lease) {
 			continue
 		}
 
-		// A late acknowledgment also ends the lock if the record has come to this session again.
-		f.held = slices.DeleteFunc(f.held, func(other *lease) bool {
-			return other == l || ack.ok() && other.partition == l.partition && other.offset == l.offset
-		})
+		// A late acknowledgment ends the new lock if the record has come to this session again.
+		f.held = slices.DeleteFunc(f.held, func(other *lease) bool { return other == l })
+		for _, other := range f.held {
+			other.ended = other.ended || ack.ok() && other.partition == l.partition && other.offset == l.offset
+		}
 	}
 }
 
@@ -352,7 +355,7 @@ func (c *shareConsumer) lastAttemptFrom() nodeID {
 func (c *shareConsumer) checkAlone(l *lease) {
 	for _, f := range c.feeds {
 		for _, other := range f.held {
-			locked := c.now() < other.deadline && (other.ack == nil || other.ack.ack == share.Renew)
+			locked := !other.ended && c.now() < other.deadline && (other.ack == nil || other.ack.ack == share.Renew)
 			if locked && max(l.count, other.count) >= c.queue.attempts && !c.disturbedSince(other.start) {
 				c.violate(lastAttemptShared, "%v\n    while it holds %v", l.op, other.op)
 				return
