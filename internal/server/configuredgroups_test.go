@@ -39,20 +39,20 @@ func (g *guarded) wantConfigured(prefix string, n, want int) {
 	}
 }
 
-func TestLastGroupConfigsAreForSmallHolders(t *testing.T) {
+func TestSmallHoldersExceedTheLimitOfGroupConfigs(t *testing.T) {
 	runGuarded(t, acl.Enforce, func(_ *testing.T, g *guarded) {
 		rightsOn := func(prefix string) []acl.ACL {
 			rights := allowing(acl.AlterConfigs, acl.Group(prefix))
 			rights[0].Pattern = acl.Prefixed
 			return rights
 		}
-		for i := range 9370 {
+		for i := range 9995 {
 			g.change(&metadata.AlterGroup{Group: fmt.Sprint("load-old-", i), Change: metadata.Change{Set: metadata.Settings{"a": "b"}}})
 		}
 
 		g.change(&metadata.CreateACLs{ACLs: rightsOn("load-")})
 		g.wantConfigured("load-", 700, 5)
-		g.WantLog("groups with configs", "largest_holder=load* held=9370")
+		g.WantLog("groups with configs", "largest_holder=load* held=9995")
 		g.wantConfigured("load-", 5, 5) // these have configs already
 
 		g.change(&metadata.DeleteACLs{ACLs: rightsOn("load-")})
@@ -60,6 +60,9 @@ func TestLastGroupConfigsAreForSmallHolders(t *testing.T) {
 		g.wantConfigured("payments-", 600, 600)
 
 		g.change(&metadata.SetACLMode{Mode: acl.Off})
-		g.wantConfigured("any-", 30, 25)
+		g.wantConfigured("any-", 30, 0)
+
+		g.change(&metadata.SetACLMode{Mode: acl.Enforce})
+		g.wantConfigured("payments-new-", 30, 25)
 	})
 }

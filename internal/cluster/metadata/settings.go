@@ -151,9 +151,19 @@ func (c *AlterNodes) apply(s *State) Result {
 
 // Limits on the consumer groups that have settings.
 const (
-	ConfiguredGroupsMax  = 10_000
+	ConfiguredGroupsMax = 10_000
+	// ExtraGroupsMax more groups fit from Version5. Package admin keeps them for principals with few.
+	ExtraGroupsMax       = 625
 	configuredGroupIDMax = 1024 // in bytes
 )
+
+// GroupCapacity returns how many groups can have settings at the view's cluster version.
+func (v *View) GroupCapacity() int {
+	if v.Version() < Version5 {
+		return ConfiguredGroupsMax
+	}
+	return ConfiguredGroupsMax + ExtraGroupsMax
+}
 
 // AlterGroup changes the settings of a consumer group. As in Kafka, the group need not exist, and
 // its settings outlive it. It is rejected with ErrInvalidSetting.
@@ -212,8 +222,8 @@ func (c *AlterGroup) apply(s *State) Result {
 		next.groups = next.groups.removed(p)
 	}
 	if changed != nil {
-		if next.groups.len() >= ConfiguredGroupsMax {
-			return Result{Rejected: fmt.Errorf("%w: at most %d groups can have configs; delete those of unused groups", ErrInvalidSetting, ConfiguredGroupsMax)}
+		if next.groups.len() >= next.GroupCapacity() {
+			return Result{Rejected: fmt.Errorf("%w: at most %d groups can have configs; delete those of unused groups", ErrInvalidSetting, next.GroupCapacity())}
 		}
 		p, _ := next.findGroup(c.Group)
 		next.groups = next.groups.inserted(p, configuredGroup{c.Group, changed})
@@ -228,7 +238,7 @@ func (v *View) addGroups(groups []configuredGroup) error {
 	if len(groups) > 0 && v.Version() < Version2 {
 		return ErrNotFinalized
 	}
-	if len(groups) > ConfiguredGroupsMax {
+	if len(groups) > v.GroupCapacity() {
 		return fmt.Errorf("too many consumer groups with settings: %d", len(groups))
 	}
 	for i, g := range groups {

@@ -126,6 +126,27 @@ func TestConfiguredGroupsAreLimited(t *testing.T) {
 			t.Errorf("%+v at the limit: %v", c, err)
 		}
 	}
+
+	// Release 0.4.0 rejects a snapshot with more groups, so only version 5 has room for them.
+	for _, step := range []struct {
+		version Version
+		want    int
+	}{{Version4, ConfiguredGroupsMax}, {Version5, ConfiguredGroupsMax + ExtraGroupsMax}} {
+		if err := apply(&Finalize{Version: step.version}); err != nil {
+			t.Fatal(err)
+		}
+		for i := range ExtraGroupsMax + 1 {
+			_ = apply(&AlterGroup{fmt.Sprint("extra", i), set}) // the count below shows the rejections
+		}
+
+		parsed, err := Parse(s.AppendTo(nil))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := parsed.View().groups.len(); got != step.want {
+			t.Errorf("version %d: %d groups have settings, want %d", step.version, got, step.want)
+		}
+	}
 }
 
 // A partition's log may hold a revision that a forced recovery or a backup has missed.

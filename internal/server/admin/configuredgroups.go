@@ -11,11 +11,6 @@ import (
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-// reservedGroups is the last part of metadata.ConfiguredGroupsMax. While ACLs are enforced, it is for
-// super users and for principals that hold fewer groups than that. The metadata does not say who has
-// configured a group, so a principal holds those whose configs it may change.
-const reservedGroups = metadata.ConfiguredGroupsMax / sharedlimit.SmallDivisor
-
 var errTooManyGroups = errors.New(sharedlimit.GroupConfigs.Message())
 
 // admitNewGroups rejects the changes that give a group its first configs although the caller may have
@@ -36,7 +31,7 @@ func (l *alterations) admitNewGroups(ctx context.Context, h *Handler, c *request
 	inFlight := int(h.addingGroups.Add(int64(len(adding)))) - len(adding)
 	guard := c.Guard(ctx)
 	groups := guard.View.ConfiguredGroups()
-	admitted := min(len(adding), roomForGroups(&guard, groups, inFlight))
+	admitted := roomForGroups(&guard, groups, inFlight, len(adding))
 	h.addingGroups.Add(int64(admitted - len(adding)))
 
 	for _, a := range adding[admitted:] {
@@ -54,12 +49,21 @@ func (l *alterations) admitNewGroups(ctx context.Context, h *Handler, c *request
 	return func() { h.addingGroups.Add(int64(-admitted)) }
 }
 
-// roomForGroups returns how many more groups the guard's client may configure. The groups in flight
-// may be its own.
-func roomForGroups(guard *request.Guard, configured []string, inFlight int) int {
-	free := max(metadata.ConfiguredGroupsMax-len(configured)-inFlight, 0)
-	if guard.View.ACLMode() != acl.Enforce || guard.SuperUser() {
-		return free
+// roomForGroups returns how many of the wanted groups the guard's client may configure. The groups
+// in flight may be its own.
+//
+// While ACLs are enforced, super users and small holders may exceed metadata.ConfiguredGroupsMax. The
+// metadata does not say who has configured a group, so a principal holds those whose configs it may
+// change.
+func roomForGroups(guard *request.Guard, configured []string, inFlight, wanted int) int {
+	used := len(configured) + inFlight
+	regular := min(wanted, max(metadata.ConfiguredGroupsMax-used, 0))
+	withExtra := min(wanted, max(guard.View.GroupCapacity()-used, 0))
+	switch {
+	case regular == withExtra || guard.View.ACLMode() != acl.Enforce:
+		return regular
+	case guard.SuperUser():
+		return withExtra
 	}
 
 	held := inFlight
@@ -68,5 +72,5 @@ func roomForGroups(guard *request.Guard, configured []string, inFlight int) int 
 			held++
 		}
 	}
-	return max(free-reservedGroups, min(free, reservedGroups-held), 0)
+	return max(regular, min(withExtra, metadata.ConfiguredGroupsMax/sharedlimit.SmallDivisor-held))
 }
