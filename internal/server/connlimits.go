@@ -82,13 +82,13 @@ type admission struct {
 
 // hasPlace reports whether a principal may have another connection under limit.
 //
-// At the limit, the largest holder gives way to a smaller one that has logged in. Above it nobody
+// At the limit, the largest holder gives way to a small one that has logged in. Above it nobody
 // does, because an operator who has lowered the limit wants no new connections.
 func (g *connections) hasPlace(claimant security.Principal, limit int) bool {
 	if total := g.admitted.Total(); total != int64(limit) {
 		return total < int64(limit)
 	}
-	_, must := g.admitted.MustGiveWay(claimant)
+	_, must := g.admitted.MustGiveWay(claimant, int64(limit))
 	return must && claimant != security.Anonymous
 }
 
@@ -96,10 +96,11 @@ func (g *connections) hasPlace(claimant security.Principal, limit int) bool {
 // newest connection, which is the least likely to be in use.
 func (g *connections) takePlace(a *admission, c *connection, claimant security.Principal, limit int) {
 	if g.admitted.Total() >= int64(limit) {
-		a.reached = g.admitted.Eviction(sharedlimit.Connections, claimant)
+		holder, _ := g.admitted.Largest()
+		a.reached = g.admitted.Eviction(sharedlimit.Connections, claimant, holder)
 		a.busiest, _ = g.byAddress.Largest()
 		for other := range g.open {
-			if string(other.holder) == a.reached.Holder && (a.displaced == nil || other.number > a.displaced.number) {
+			if other.holder == holder && (a.displaced == nil || other.number > a.displaced.number) {
 				a.displaced = other
 			}
 		}

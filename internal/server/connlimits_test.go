@@ -159,7 +159,8 @@ func TestReserveNeedsLogin(t *testing.T) {
 	})
 }
 
-// wantRejectedLogin checks that a user's connection is closed during its login.
+// wantRejectedLogin checks that a user's connection is closed during its login. It must get no
+// response, because clients do not retry after SASL_AUTHENTICATION_FAILED.
 func (s *saslServer) wantRejectedLogin(user string) {
 	s.t.Helper()
 	c := s.connect()
@@ -168,7 +169,7 @@ func (s *saslServer) wantRejectedLogin(user string) {
 	c.WantClosed()
 }
 
-// A principal can have all connections, and loses the newest ones until another has as many.
+// A principal can have all connections, and loses the newest ones only to small holders.
 func TestPrincipalsShareTheConnections(t *testing.T) {
 	runSASL(t, server.Config{MaxConnections: 4}, func(_ *testing.T, s *saslServer) {
 		var alice []*kafkatest.Client
@@ -181,20 +182,26 @@ func TestPrincipalsShareTheConnections(t *testing.T) {
 		first := s.logIn(as("bob"))
 		s.wantLog("gives way", "claimant=User:bob largest_holder=User:alice")
 		alice[3].WantClosed()
-		overHTTP := s.mustServe("bob", 2)
+		s.wantRejectedLogin("bob")
+		alice[2].WantOpen()
+		s.createUser("carol")
+		third := s.logIn(as("carol"))
 		alice[2].WantClosed()
 
 		s.wantRejectedLogin("alice")
 		s.wantRejectedLogin("bob")
-		for _, c := range []*kafkatest.Client{alice[0], alice[1], first, overHTTP} {
+		for _, c := range []*kafkatest.Client{alice[0], alice[1], first, third} {
 			c.WantOpen()
 		}
 
 		// A displaced connection has given up its place only once.
 		first.Close()
 		synctest.Wait()
-		s.logIn(as("bob")).WantOpen()
-		s.wantRejectedLogin("bob")
+		s.logIn(as("alice")).WantOpen()
+		s.wantRejectedLogin("alice")
+
+		// An HTTP session displaces a connection as a login does.
+		s.mustServe("bob", 2).WantOpen()
 	})
 }
 

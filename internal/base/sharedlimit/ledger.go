@@ -4,7 +4,7 @@
 // what each *holder* has decides by one of two rules:
 //
 //   - If a client can get the resource back, as it can a connection, the largest holder gives way to
-//     a smaller one (Ledger.MustGiveWay). Holders that want more thus end with equal parts.
+//     a small one (Ledger.MustGiveWay). An application with a leak thus takes little from others.
 //   - If the resource is stored state, nothing can be taken back. Small holders may then exceed the
 //     limit (Ledger.MayExceed).
 //
@@ -12,13 +12,16 @@
 //
 // Invariants:
 //
-//  1. A holder gives way only to one that has at least two units less.
+//  1. MustGiveWay favors only a small holder, which has at least two units less than the largest.
 //  2. Only a small holder exceeds a limit.
 //  3. Only the log names a holder, and never an error for a client.
 package sharedlimit
 
 // SmallDivisor defines a small holder: it has less than this part of a limit.
 const SmallDivisor = 16
+
+// IsSmall reports whether the holder of an amount is small. Zero is small under any positive limit.
+func IsSmall(held, limit int64) bool { return held*SmallDivisor < limit }
 
 // Ledger counts what each holder has of one resource. The zero value is empty. It is not safe for
 // concurrent use, and its results depend only on the order of its calls.
@@ -83,18 +86,19 @@ func (l *Ledger[K]) exceedsLargest(holder K) bool {
 }
 
 // MustGiveWay returns the largest holder, and reports whether that must give something up so that
-// claimant can have one more unit. It must if it has more than claimant would then have, so two
-// holders never take a unit from each other in turn.
-func (l *Ledger[K]) MustGiveWay(claimant K) (holder K, must bool) {
-	holder, held := l.Largest()
-	return holder, held > l.held[claimant]+1
+// claimant can have one more unit. It must if claimant is small and would still have less than the
+// holder has now, so two holders never take a unit from each other in turn.
+func (l *Ledger[K]) MustGiveWay(claimant K, limit int64) (holder K, must bool) {
+	holder, most := l.Largest()
+	held := l.held[claimant]
+	return holder, IsSmall(held, limit) && most > held+1
 }
 
 // MayExceed reports whether claimant may have more although the total has reached limit. It may if
 // it is small, and the limit is not reached without the largest holder. The total thus stays below
 // the limit plus the largest holder's amount, apart from the last claim.
 func (l *Ledger[K]) MayExceed(claimant K, limit int64) bool {
-	if l.held[claimant]*SmallDivisor >= limit {
+	if !IsSmall(l.held[claimant], limit) {
 		return false
 	}
 	_, most := l.Largest()

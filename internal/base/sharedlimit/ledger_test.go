@@ -40,23 +40,25 @@ func TestLargestFollowsEveryChange(t *testing.T) {
 	}
 }
 
-// Holders that all want more end with equal parts, and then take nothing from each other.
-func TestGivingWayEndsInEqualParts(t *testing.T) {
-	var l Ledger[string]
-	l.Add("a", 100)
+// However much the claimants want, each takes only a small part, and nothing moves twice.
+func TestLargestHolderGivesWayOnlyToSmallOnes(t *testing.T) {
+	for _, c := range []struct{ limit, a, b int64 }{{160, 10, 10}, {100, 7, 7}, {16, 1, 1}, {3, 1, 1}, {2, 1, 0}, {1, 0, 0}} {
+		var l Ledger[string]
+		l.Add("large", c.limit)
 
-	moves := 0
-	for range 100 {
-		for _, claimant := range []string{"a", "b", "c"} {
-			if holder, must := l.MustGiveWay(claimant); must {
-				l.Add(holder, -1)
-				l.Add(claimant, 1)
-				moves++
+		var moves int64
+		for range 100 {
+			for _, claimant := range []string{"large", "a", "b"} {
+				if holder, must := l.MustGiveWay(claimant, c.limit); must {
+					l.Add(holder, -1)
+					l.Add(claimant, 1)
+					moves++
+				}
 			}
 		}
-	}
-	if l.Held("a") != 34 || l.Held("b") != 33 || l.Held("c") != 33 || moves != 66 {
-		t.Errorf("after %d moves: %v, want 66 moves, and 34, 33 and 33", moves, l.held)
+		if l.Held("a") != c.a || l.Held("b") != c.b || moves != c.a+c.b {
+			t.Errorf("after %d moves: %v, want %+v", moves, l.held, c)
+		}
 	}
 }
 
@@ -89,7 +91,7 @@ func TestLogLimitsEachKindOfLine(t *testing.T) {
 	to, now := slog.New(slog.NewTextHandler(&out, nil)), time.Unix(1, 0)
 	for range 3 {
 		log.Write(to, now, l.Rejection(Connections, "User:small"), "partition", 4)
-		log.Write(to, now, l.Eviction(Connections, "User:small"))
+		log.Write(to, now, l.Eviction(Connections, "User:small", "User:large"))
 		log.Write(to, now, l.Rejection(ShareSessions, "User:small"))
 	}
 	log.Write(to, now.Add(loglimit.Interval), l.Rejection(Connections, "User:small"))

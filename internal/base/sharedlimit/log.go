@@ -17,8 +17,9 @@ type Event struct {
 	// Holder is the largest holder, which has Held of Total.
 	Holder      string
 	Held, Total int64
-	// GaveWay means that Holder has lost something to Claimant. Otherwise Claimant was rejected.
+	// GaveWay means that Evicted has lost something to Claimant. Otherwise Claimant was rejected.
 	GaveWay bool
+	Evicted string
 }
 
 // Rejection returns the Event for a claimant that gets nothing.
@@ -27,10 +28,11 @@ func (l *Ledger[K]) Rejection(limit Limit, claimant K) Event {
 	return Event{Limit: limit, Claimant: string(claimant), Holder: string(holder), Held: held, Total: l.total}
 }
 
-// Eviction returns the Event for a claimant to which the largest holder is about to give way.
-func (l *Ledger[K]) Eviction(limit Limit, claimant K) Event {
+// Eviction returns the Event for a claimant to which a holder is about to give way.
+func (l *Ledger[K]) Eviction(limit Limit, claimant, evicted K) Event {
 	e := l.Rejection(limit, claimant)
 	e.GaveWay = true
+	e.Evicted = string(evicted)
 	return e
 }
 
@@ -79,7 +81,7 @@ func (e Event) write(to *slog.Logger, suppressed int, where []any) {
 	}
 	attributes = append(attributes, where...)
 	if e.GaveWay {
-		to.Warn("shared limit reached; the largest holder gives way", attributes...)
+		to.Warn("shared limit reached; a holder gives way", append(attributes, "evicted_holder", loglimit.Text(e.Evicted))...)
 	} else {
 		to.Warn("shared limit reached; request rejected", attributes...)
 	}

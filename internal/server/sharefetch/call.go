@@ -1,6 +1,7 @@
 package sharefetch
 
 import (
+	"iter"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -100,10 +101,10 @@ func (f *call) end() {
 	}
 }
 
-// add includes a partition that the request names. It returns nil if the session has no room for
-// it.
-func (f *call) add(topic [16]byte, index int32) *partition {
-	p := f.sessions.partition(f.session, metadata.PartitionID{Topic: topic, Partition: index})
+// add includes one of all the partitions that the request names. It returns nil if the session has
+// no room for them.
+func (f *call) add(topic [16]byte, index int32, all iter.Seq[metadata.PartitionID]) *partition {
+	p := f.sessions.partition(f.session, metadata.PartitionID{Topic: topic, Partition: index}, all)
 	if p != nil {
 		f.include(p)
 	}

@@ -170,10 +170,20 @@ func hasAcknowledgments(req *kmsg.ShareFetchRequest) bool {
 // addFetchRequest takes a request's acknowledgments, and applies its changes to the session. It
 // returns false if the session has no room for them.
 func (f *call) addFetchRequest(req *kmsg.ShareFetchRequest) bool {
+	all := func(yield func(metadata.PartitionID) bool) {
+		for _, topic := range req.Topics {
+			for _, p := range topic.Partitions {
+				if !yield(metadata.PartitionID{Topic: topic.TopicID, Partition: p.Partition}) {
+					return
+				}
+			}
+		}
+	}
+
 	for i := range req.Topics {
 		for j := range req.Topics[i].Partitions {
 			named := &req.Topics[i].Partitions[j]
-			p := f.add(req.Topics[i].TopicID, named.Partition)
+			p := f.add(req.Topics[i].TopicID, named.Partition, all)
 			if p == nil {
 				return false
 			}
@@ -202,10 +212,20 @@ func (f *call) addFetchRequest(req *kmsg.ShareFetchRequest) bool {
 
 // addAcknowledgeRequest is like addFetchRequest, and does not change what the session fetches.
 func (f *call) addAcknowledgeRequest(req *kmsg.ShareAcknowledgeRequest) bool {
+	all := func(yield func(metadata.PartitionID) bool) {
+		for _, topic := range req.Topics {
+			for _, p := range topic.Partitions {
+				if !yield(metadata.PartitionID{Topic: topic.TopicID, Partition: p.Partition}) {
+					return
+				}
+			}
+		}
+	}
+
 	for i := range req.Topics {
 		for j := range req.Topics[i].Partitions {
 			named := &req.Topics[i].Partitions[j]
-			p := f.add(req.Topics[i].TopicID, named.Partition)
+			p := f.add(req.Topics[i].TopicID, named.Partition, all)
 			if p == nil {
 				return false
 			}

@@ -1,6 +1,8 @@
 package sharefetch
 
 import (
+	"cmp"
+	"iter"
 	"maps"
 	"slices"
 
@@ -11,7 +13,7 @@ import (
 )
 
 // A node limits its share sessions, and the partitions in them. At either limit, the principal that
-// holds the most loses a session to one that holds less. Its member then opens a new session, which
+// holds the most loses a session to one that holds little. Its member then opens a new session, which
 // is rejected until there is room.
 
 const (
@@ -44,27 +46,27 @@ func (t *sessions) makePlace(claimant security.Principal, reached *sharedlimit.E
 		return true
 	}
 
-	holder, must := t.counts.MustGiveWay(claimant)
+	holder, must := t.counts.MustGiveWay(claimant, t.countMax)
 	if !must {
 		*reached = t.counts.Rejection(sharedlimit.ShareSessions, claimant)
 		return false
 	}
-	*reached = t.counts.Eviction(sharedlimit.ShareSessions, claimant)
-	t.evict(t.highest(holder, func(s *session) int64 { return int64(s.name.ID) }))
+	*reached = t.counts.Eviction(sharedlimit.ShareSessions, claimant, holder)
+	t.evict(slices.MinFunc(t.heldBy(holder), newestFirst))
 	return true
 }
 
-// highest returns the open session of a principal with the highest positive rank, or nil.
-func (t *sessions) highest(holder security.Principal, rank func(*session) int64) (found *session) {
-	var best int64
+// heldBy returns the open sessions of a principal.
+func (t *sessions) heldBy(holder security.Principal) (held []*session) {
 	for key, s := range t.byKey {
-		if key.principal == holder && rank(s) > best {
-			found = s
-			best = rank(s)
+		if key.principal == holder {
+			held = append(held, s)
 		}
 	}
-	return found
+	return held
 }
+
+func newestFirst(a, b *session) int { return cmp.Compare(b.name.ID, a.name.ID) }
 
 // evict ends a session for another principal's sake. That principal cannot wait for the session's
 // request to end, so the memory counts as free at once, and the request can claim no more.
@@ -80,12 +82,13 @@ func (t *sessions) charge(s *session, room int64) {
 }
 
 // partition returns a session's partition, which it adds if necessary. It returns nil if there is
-// no memory for that. Only the session's request in flight may call it.
-func (t *sessions) partition(s *session, id metadata.PartitionID) *partition {
+// no memory for all partitions that the request has named. Only the session's request in flight may
+// call it.
+func (t *sessions) partition(s *session, id metadata.PartitionID, named iter.Seq[metadata.PartitionID]) *partition {
 	if p := s.partitions[id]; p != nil {
 		return p
 	}
-	if len(s.partitions) == s.room && !t.grow(s) {
+	if len(s.partitions) == s.room && !t.grow(s, s.countNew(named, t.roomMax/2)) {
 		return nil
 	}
 
@@ -94,9 +97,23 @@ func (t *sessions) partition(s *session, id metadata.PartitionID) *partition {
 	return p
 }
 
-// grow gives a session room for one more partition, if necessary by evicting the largest session of
-// the largest holder.
-func (t *sessions) grow(s *session) bool {
+// countNew returns how many of the named partitions the session lacks. It stops above limit.
+func (s *session) countNew(named iter.Seq[metadata.PartitionID], limit int64) int64 {
+	lacking := make(map[metadata.PartitionID]struct{})
+	for id := range named {
+		if s.partitions[id] == nil {
+			lacking[id] = struct{}{}
+		}
+		if int64(len(lacking)) > limit {
+			break
+		}
+	}
+	return int64(len(lacking))
+}
+
+// grow gives a session room for more partitions, or for none of them. No session is thus evicted
+// for a request that then fails.
+func (t *sessions) grow(s *session, more int64) bool {
 	var reached sharedlimit.Event
 	t.mu.Lock()
 	defer t.unlockAndReport(&reached)
@@ -105,25 +122,63 @@ func (t *sessions) grow(s *session) bool {
 	switch {
 	case s.holder.evicted.Load():
 		return false
-	case s.charged >= t.roomMax/2:
-		reached = t.rooms.Rejection(sharedlimit.ShareSessionMemory, claimant)
+	case s.charged+more > t.roomMax/2:
+		// The session is too large by itself, so the log must blame no other holder.
+		var alone sharedlimit.Ledger[security.Principal]
+		alone.Add(claimant, s.charged+more)
+		reached = alone.Rejection(sharedlimit.ShareSessionMemory, claimant)
 		return false
-	case t.rooms.Total() >= t.roomMax:
-		var victim *session
-		if holder, must := t.rooms.MustGiveWay(claimant); must {
-			victim = t.highest(holder, func(other *session) int64 { return other.charged })
-		}
-		if victim == nil {
+	case t.rooms.Total()+more > t.roomMax:
+		victims := t.victims(claimant, more)
+		if len(victims) == 0 {
 			reached = t.rooms.Rejection(sharedlimit.ShareSessionMemory, claimant)
 			return false
 		}
-		reached = t.rooms.Eviction(sharedlimit.ShareSessionMemory, claimant)
-		t.evict(victim)
+
+		reached = t.rooms.Eviction(sharedlimit.ShareSessionMemory, claimant, victims[0].key.principal)
+		for _, victim := range victims {
+			t.evict(victim)
+		}
 	}
 
-	s.room++
+	s.room += int(more)
 	t.charge(s, int64(s.room))
 	return true
+}
+
+// victims returns the sessions of the largest holder that must end so that claimant has room for
+// more partitions, or none if that holder need not give way. It takes the largest sessions first.
+func (t *sessions) victims(claimant security.Principal, more int64) []*session {
+	holder, must := t.rooms.MustGiveWay(claimant, t.roomMax)
+	if !must {
+		return nil
+	}
+
+	held := t.heldBy(holder)
+	slices.SortFunc(held, func(a, b *session) int { return cmp.Or(cmp.Compare(b.charged, a.charged), newestFirst(a, b)) })
+	var freed int64
+	n := 0
+	for ; t.rooms.Total()-freed+more > t.roomMax; n++ {
+		if n == len(held) {
+			return nil
+		}
+		freed += held[n].charged
+	}
+
+	// Whole sessions end, so the holder may be left with less than the claimant. That is allowed only
+	// if a large holder loses to one that stays small, or the two could evict each other in turn. A
+	// claimant that does not stay small may end only one session.
+	had := t.rooms.Held(holder)
+	claimed := t.rooms.Held(claimant) + more
+	staysLarger := had-freed >= claimed
+	allowed := staysLarger && n == 1
+	if sharedlimit.IsSmall(claimed, t.roomMax) {
+		allowed = staysLarger || !sharedlimit.IsSmall(had, t.roomMax)
+	}
+	if !allowed {
+		return nil
+	}
+	return held[:n]
 }
 
 // shrink frees the room of a session that uses less than half of it.

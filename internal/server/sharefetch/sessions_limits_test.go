@@ -91,7 +91,7 @@ func TestSessionLimit(t *testing.T) {
 	})
 }
 
-// A principal can have all sessions, and loses the newest ones until another has as many.
+// A principal can have all sessions, and loses the newest ones only to small holders.
 func TestPrincipalsShareTheSessions(t *testing.T) {
 	runWith(t, withSessions(4), func(t *testing.T, h *harness) {
 		var greedy []*member
@@ -105,14 +105,14 @@ func TestPrincipalsShareTheSessions(t *testing.T) {
 		first := h.memberOf("User:payments", "a")
 		first.fetch("partition 0", "partition 0: offset 0 (attempt 2)")
 		h.WantLog("gives way", "claimant=User:payments largest_holder=User:greedy held=4 total=4")
-		h.memberOf("User:payments", "b").fetch("partition 0", nothing)
+		h.memberOf("User:payments", "b").fetch("partition 0", limitReached)
+		h.memberOf("User:orders", "b").fetch("partition 0", nothing)
 
 		for i, want := range []string{nothing, nothing, "SHARE_SESSION_NOT_FOUND", "SHARE_SESSION_NOT_FOUND"} {
 			greedy[i].fetch(samePartitions, want)
 		}
 		h.memberOf("User:greedy", "3").fetch("partition 0", limitReached)
-		h.memberOf("User:payments", "c").fetch("partition 0", limitReached)
-		h.WantLog("request rejected", "claimant=User:greedy")
+		h.WantLog("request rejected", "largest_holder=User:greedy")
 		first.ack("partition 0: accept offset 0", noError)
 	})
 }
@@ -163,6 +163,52 @@ func TestPrincipalsShareTheMemory(t *testing.T) {
 		h.WantLog("request rejected", "claimant=User:greedy largest_holder=User:greedy")
 		m.ack("partition 0: accept offset 0", noError)
 	})
+}
+
+// Members that keep opening sessions at the memory limit soon stop evicting each other.
+func TestEvictionsForMemoryEnd(t *testing.T) {
+	type team struct{ members, partitions int }
+	for name, c := range map[string]struct {
+		teams []team
+		want  string // the open sessions of each team
+	}{
+		"two large holders":          {[]team{{6, 350}, {6, 350}}, "[6 5]"},
+		"a leak":                     {[]team{{40, 102}, {40, 102}}, "[37 3]"},
+		"one large session":          {[]team{{4, 1024}, {2, 1000}}, "[3 1]"},
+		"too large for one eviction": {[]team{{40, 102}, {1, 1000}}, "[40 0]"},
+		"several evictions":          {[]team{{40, 102}, {1, 200}}, "[38 1]"},
+		"small among large holders":  {[]team{{1, 2048}, {1, 2048}, {1, 3}}, "[0 1 1]"},
+		"equal sessions":             {[]team{{1, 1500}, {1, 1500}, {1, 1500}}, "[1 1 0]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWith(t, littleMemory, func(t *testing.T, h *harness) {
+				h.Node.AddTopic("large", 2048)
+				members := make(map[[2]int]*member)
+				for round := range 3 {
+					open := make([]int, len(c.teams))
+					for i, team := range c.teams {
+						for j := range team.members {
+							m := members[[2]int{i, j}]
+							if m != nil && m.ask(m.ackRequest(noAcks)) == noError {
+								open[i]++
+								continue
+							}
+
+							m = h.memberOf(security.Principal(fmt.Sprint("User:", i)), fmt.Sprint(j)).of("large")
+							members[[2]int{i, j}] = m
+							req := m.fetchRequest(firstPartitions(team.partitions))
+							req.MaxRecords = 0
+							m.ask(req)
+						}
+					}
+					if got := fmt.Sprint(open); round > 0 && got != c.want {
+						t.Errorf("round %d: sessions that stayed open = %s, want %s", round, got, c.want)
+					}
+				}
+				h.Log.Clear()
+			})
+		})
+	}
 }
 
 // However a request names partitions that do not exist, they keep no room from the other sessions.

@@ -12,8 +12,8 @@ import (
 
 // A full Machine evicts the IDs that have been finished for the longest, which means that they have
 // neither a transaction nor missing markers. An application that uses each ID once, as Flink does,
-// would otherwise block all new IDs until its own expire. An eviction can fence a producer, so it
-// takes the IDs of the principal that holds the most, and a small holder needs none.
+// would otherwise block all new IDs until its own expire. An eviction can fence a producer, so a
+// small holder needs none, and no principal's IDs in use are evicted for a larger one.
 //
 // A producer whose ID has expired goes on by sending its old pair to Init. That is not safe after an
 // eviction, which can come much sooner. The producer may be a zombie, and would fence its successor.
@@ -27,6 +27,8 @@ const (
 	// its first transaction. An overload thus delays new producers instead of fencing running ones.
 	keepAfterEnd  Time = 60_000
 	keepAfterInit Time = 5000
+	// abandonedAfter is the idle time after which an ID is evicted first, whoever owns it.
+	abandonedAfter Time = 24 * 60 * 60 * 1000
 )
 
 var errEvicted = fmt.Errorf("%w, or its transactional ID was evicted", txn.ErrFenced)
@@ -49,7 +51,7 @@ func (m *Machine) makeRoom(now Time, limit int64, claimant security.Principal, k
 		return nil
 	}
 
-	reached := m.held.Eviction(sharedlimit.TransactionState, claimant)
+	var reached sharedlimit.Event
 	for !fits() {
 		e := m.victim(now, claimant, keep)
 		if e == nil {
@@ -57,6 +59,9 @@ func (m *Machine) makeRoom(now Time, limit int64, claimant security.Principal, k
 			return txn.ErrFull
 		}
 
+		if !reached.GaveWay {
+			reached = m.held.Eviction(sharedlimit.TransactionState, claimant, e.holder)
+		}
 		m.setMark(evictionMark{at: max(m.env.WallClock(), 1), since: now})
 		m.forget(e)
 		m.effects.Evictions++
@@ -65,10 +70,11 @@ func (m *Machine) makeRoom(now Time, limit int64, claimant security.Principal, k
 	return nil
 }
 
-// victim returns the ID to evict for claimant, or nil. That is the oldest ID of the largest owner
-// that can spare one, and never an ID of an owner that is smaller than claimant. All small owners
-// count as equal, so that among them the age decides.
-func (m *Machine) victim(now Time, claimant security.Principal, keep *entry) (victim *entry) {
+// victim returns the ID to evict for claimant, or nil. An abandoned ID goes first. Next is the oldest
+// ID of the largest owner that can spare one, unless claimant has an older one itself. Owners that
+// are smaller than claimant lose only abandoned IDs. All small owners count as equal, so that among
+// them the age decides.
+func (m *Machine) victim(now Time, claimant security.Principal, keep *entry) *entry {
 	settings := m.env.Settings()
 	if !settings.Evict {
 		return nil
@@ -76,24 +82,41 @@ func (m *Machine) victim(now Time, claimant security.Principal, keep *entry) (vi
 	size := func(owner security.Principal) int64 {
 		return max(m.held.Held(owner), settings.NewIDBytesMax()/sharedlimit.SmallDivisor)
 	}
-	order := func(a, b *entry) int {
-		return cmp.Or(cmp.Compare(size(b.holder), size(a.holder)), cmp.Compare(a.idleSince, b.idleSince), cmp.Compare(a.id, b.id))
-	}
+	byAge := func(a, b *entry) int { return cmp.Or(cmp.Compare(a.idleSince, b.idleSince), cmp.Compare(a.id, b.id)) }
+	bySize := func(a, b *entry) int { return cmp.Or(cmp.Compare(size(b.holder), size(a.holder)), byAge(a, b)) }
 
+	var oldest, ofLargest, own *entry
 	for owner, queue := range m.finished {
 		first := queue.Front()
 		if first.Value == keep {
 			first = first.Next()
 		}
-		if first == nil || size(owner) < size(claimant) {
+		if first == nil {
+			continue
+		}
+		e := first.Value.(*entry)
+		if now < e.keptUntil() {
 			continue
 		}
 
-		if e := first.Value.(*entry); now >= e.keptUntil() && (victim == nil || order(e, victim) < 0) {
-			victim = e
+		if oldest == nil || byAge(e, oldest) < 0 {
+			oldest = e
+		}
+		if size(owner) >= size(claimant) && (ofLargest == nil || bySize(e, ofLargest) < 0) {
+			ofLargest = e
+		}
+		if owner == claimant {
+			own = e
 		}
 	}
-	return victim
+
+	switch {
+	case oldest != nil && now-oldest.idleSince >= abandonedAfter:
+		return oldest
+	case own != nil && own.idleSince < ofLargest.idleSince:
+		return own
+	}
+	return ofLargest
 }
 
 func (e *entry) keptUntil() Time {

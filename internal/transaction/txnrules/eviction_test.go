@@ -145,7 +145,7 @@ func TestEvictionTakesTheIDsOfTheLargestHolder(t *testing.T) {
 		}
 
 		f.startMany("User:flink", "b", 30)
-		f.startMany("User:payments", "q", 5)
+		f.startMany("User:orders", "q", 5)
 		if p, a := f.countIDs("p"), f.countIDs("a"); p != 10 || a > 5 {
 			t.Fatalf("%d idle IDs of payments and %d of flink are left, want 10 and at most 5", p, a)
 		}
@@ -154,6 +154,30 @@ func TestEvictionTakesTheIDsOfTheLargestHolder(t *testing.T) {
 		// The largest holder takes nothing from a smaller one when its own IDs are too young.
 		f.startMany("User:flink", "c", f.countIDs("a"))
 		f.as("d000").init(txn.NoPair).fails(txn.ErrFull)
+	}
+}
+
+// The largest holder keeps its producers while another has IDs that are more likely to be unused.
+func TestEvictionSparesTheLargestHolder(t *testing.T) {
+	for name, c := range map[string]struct {
+		age      Time
+		claimant security.Principal
+	}{
+		"the claimant's older IDs":        {1, "User:flink"},
+		"a smaller owner's abandoned IDs": {abandonedAfter, "User:payments"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			f.startMany("User:flink", "a", 40)
+			f.pass(c.age)
+			f.startMany("User:payments", "p", 60)
+			f.fill()
+
+			f.startMany(c.claimant, "b", 20)
+			if p, a := f.countIDs("p"), f.countIDs("a"); p != 60 || a > 21 {
+				t.Errorf("%d IDs of payments and %d old ones of flink are left, want 60 and at most 21", p, a)
+			}
+		})
 	}
 }
 
