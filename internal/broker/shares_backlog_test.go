@@ -208,10 +208,12 @@ func TestAbandonedGroupGivesWayAndResumes(t *testing.T) {
 		c.produceValues("c")
 		c.produceValues("d")
 		c.wantLag("0", "0=2")
-		wantVisit("0", true, "oncemq group delete")
+		c.setStart("rejected", 0)
+		wantVisit("rejected", true, "oncemq group delete")
 		c.await(c.logs[0].String, `limit="share groups of a partition" claimant=User:ANONYMOUS largest_holder=User:ANONYMOUS held=100`)
 
-		// It resumes under another leadership, after a trim has taken a record of its backlog.
+		// The first group resumes under another leadership, although the partition is still full, and after a trim has
+		// taken a record of its backlog.
 		var before kadm.Offsets
 		before.AddOffset(queueTopic, 0, 3, -1)
 		trimmed, err := c.admin.DeleteRecords(t.Context(), before)

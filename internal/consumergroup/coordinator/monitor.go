@@ -131,8 +131,8 @@ func (c *Coordinator) logEvent(e store.Event) {
 	case store.ShareMembersChanged:
 		c.events.Info("share group members changed", append(causeAttrs(group, e.Cause), "members", e.Members)...)
 	case store.ShareOriginsFull:
-		c.events.Warn("share group has too many topics to remember; it may miss the first records of new ones",
-			"group", group, "hint", "subscribe to fewer topics, or set share.auto.offset.reset=earliest")
+		c.events.Warn("no room to remember a share group's topics; it may miss the first records of new ones",
+			"group", group, "hint", "subscribe to fewer topics, delete unused groups, or set share.auto.offset.reset=earliest")
 	case store.ShareMemberTimedOut:
 		c.events.Warn("share group member removed", causeAttrs(group, e.Cause)...)
 	}

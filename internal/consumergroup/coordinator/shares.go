@@ -24,7 +24,8 @@ func (c *Coordinator) newShares(s *store.Store) *sharegroup.Groups {
 			ReadsBacklog:      config.Reset.Earliest || config.Reset.ByDuration,
 		}
 	}
-	return sharegroup.New(s, settingsOf, func() share.StateID { return c.randomID() })
+	storesOrigins := func() bool { return c.node.Topics().Version() >= metadata.Version5 }
+	return sharegroup.New(s, settingsOf, func() share.StateID { return c.randomID() }, storesOrigins)
 }
 
 // CheckShareGroups returns nil if the cluster has share groups. Otherwise the error wraps
@@ -133,9 +134,9 @@ func (c *Coordinator) DeleteShareOffsets(caller Caller, groupID string, topics [
 // JoinShare returns a share group's committed position in a partition. If there is none and a member
 // subscribes to the topic, it stores one first. The zero Position means that there is certainly
 // none. All errors are retriable, and ctx cancels only the wait.
-func (c *Coordinator) JoinShare(ctx context.Context, j share.Join) (share.Position, error) {
+func (c *Coordinator) JoinShare(ctx context.Context, j share.Join) (share.Reported, error) {
 	at := metadata.PartitionID{Topic: j.Topic, Partition: j.Partition}
-	return servePartition(ctx, c, j.Group, at, func(s *shard, topic string) (share.Position, error) {
+	return servePartition(ctx, c, j.Group, at, func(s *shard, topic string) (share.Reported, error) {
 		return s.shares.Join(s.now(), topic, j)
 	})
 }
@@ -158,10 +159,25 @@ func (c *Coordinator) ListShares(ctx context.Context, partition int32, wanted fu
 		return share.Listing{}, err
 	}
 
-	never := func(share.Listing) bool { return false }
-	return coordination.Execute(ctx, s.Shard, never, func(_ coordination.Time, respond func(share.Listing)) {
-		respond(s.shares.List(viewTopics{s.view}, wanted))
+	names, err := coordination.Execute(ctx, s.Shard, func([]string) bool { return false }, func(_ coordination.Time, respond func([]string)) {
+		respond(s.shares.Names())
 	})
+	if err != nil {
+		return share.Listing{}, err
+	}
+
+	// Every node asks at each scrape, so the shard serves other requests between the steps.
+	lister := s.shares.NewLister(names, wanted)
+	for !lister.Done() {
+		_, err := coordination.Execute(ctx, s.Shard, func(struct{}) bool { return false }, func(_ coordination.Time, respond func(struct{})) {
+			lister.Step(viewTopics{s.view}, stepItems)
+			respond(struct{}{})
+		})
+		if err != nil {
+			return share.Listing{}, err
+		}
+	}
+	return lister.Listing, nil
 }
 
 // servePartition runs a call of a partition's leader on the group's shard.

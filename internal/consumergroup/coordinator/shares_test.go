@@ -39,7 +39,8 @@ func (n *fakeNode) shareBeat(epoch sharegroup.Epoch) sharegroup.Heartbeated {
 }
 
 func (n *fakeNode) joinShare(index int32, proposed batch.Offset) (share.Position, error) {
-	return n.groups.JoinShare(n.t.Context(), share.Join{Group: "s", Topic: topicT, Partition: index, Proposed: proposed})
+	r, err := n.groups.JoinShare(n.t.Context(), share.Join{Group: "s", Topic: topicT, Partition: index, Proposed: proposed})
+	return r.Position, err
 }
 
 func (n *fakeNode) reportShare(p share.Position) (share.Position, error) {
@@ -137,7 +138,8 @@ func TestDeposedCoordinatorReturnsNoPosition(t *testing.T) {
 			func() (share.Position, error) { return a.joinShare(0, 5) },
 			func() (share.Position, error) { return a.reportShare(old) },
 			func() (share.Position, error) {
-				return a.groups.JoinShare(t.Context(), share.Join{Group: "unknown", Topic: topicT})
+				r, err := a.groups.JoinShare(t.Context(), share.Join{Group: "unknown", Topic: topicT})
+				return r.Position, err
 			},
 		} {
 			go func() {

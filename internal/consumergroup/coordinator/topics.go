@@ -21,9 +21,6 @@ func (s *shard) BeforeRequest() {
 		s.view = view
 		s.groups.SetBatchLimit(s.c.groupBatchLimit())
 	}
-	if view.Version() >= metadata.Version5 {
-		s.shares.EnableOrigins()
-	}
 
 	s.groups.SetTopics(nil)
 	s.shares.SetWriteError(nil)
@@ -49,6 +46,11 @@ func (t viewTopics) ByName(name string) (id [16]byte, partitions int32) {
 		return topic.ID, int32(len(topic.Partitions))
 	}
 	return id, 0
+}
+
+func (t viewTopics) IsMirror(name string) bool {
+	topic, ok := t.view.ByName(name)
+	return ok && topic.IsMirror()
 }
 
 func (t viewTopics) Names() []string {

@@ -66,6 +66,7 @@ type world struct {
 	positions      map[stored]share.Position
 	joins          []share.Join
 	reports        int
+	parked         bool // all positions
 
 	writeLetters func(context.Context, deadletter.Failures) (deadletter.Written, error)
 }
@@ -206,7 +207,9 @@ func await[T any](request func(done func(T, error))) result[T] {
 
 // join has the group billing join partition 0.
 func (w *world) join() result[share.Position] {
-	return await(func(done func(share.Position, error)) { w.host(0).Join("billing", done) })
+	return await(func(done func(share.Position, error)) {
+		w.host(0).Join("billing", func(p share.Position, _ bool, err error) { done(p, err) })
+	})
 }
 
 func (w *world) report(p share.Position) result[share.Position] {
@@ -283,16 +286,16 @@ func (n fakeNode) reachCoordinator(ctx context.Context) error {
 	}
 }
 
-func (n fakeNode) JoinShare(ctx context.Context, j share.Join) (share.Position, error) {
+func (n fakeNode) JoinShare(ctx context.Context, j share.Join) (share.Reported, error) {
 	if err := n.reachCoordinator(ctx); err != nil {
-		return share.Position{}, err
+		return share.Reported{}, err
 	}
 
 	defer n.lock()()
 	n.joins = append(n.joins, j)
 	key := stored{j.Group, j.Partition}
 	n.positions[key] = cmp.Or(n.positions[key], share.Position{ID: aState, Start: j.Proposed})
-	return n.positions[key], nil
+	return share.Reported{Position: n.positions[key], Parked: n.parked}, nil
 }
 
 func (n fakeNode) ReportShare(ctx context.Context, r share.Report) (share.Reported, error) {
@@ -306,7 +309,8 @@ func (n fakeNode) ReportShare(ctx context.Context, r share.Report) (share.Report
 	if r.Exists() && n.positions[key].ID == r.ID {
 		n.positions[key] = r.Position
 	}
-	return share.Reported{Position: n.positions[key], Parked: r.Park}, nil
+	n.parked = n.parked || r.Park
+	return share.Reported{Position: n.positions[key], Parked: n.parked}, nil
 }
 
 func (n fakeNode) ListShares(ctx context.Context, _ int32, wanted func([16]byte, int32) bool) (l share.Listing, _ error) {

@@ -28,18 +28,15 @@ type listings struct {
 	latest map[metadata.PartitionID]share.Listing // never modified
 }
 
-// listedGroups has the positions that the coordinators have listed, by partition and group.
-type listedGroups map[metadata.PartitionID]map[string]listedPosition
-
-type listedPosition struct {
-	share.Position
-	// stale means that the position is from an earlier scrape.
+// listing is the reply of one coordinator.
+type listing struct {
+	share.Listing
+	// stale means that the reply is from an earlier scrape.
 	stale bool
 }
 
-// list asks all coordinators about this node's partitions. It also returns how many pairs of a group
-// and a partition they have left out.
-func (s *Service) list(ctx context.Context) (listed listedGroups, unlisted int64) {
+// list asks all coordinators about this node's partitions.
+func (s *Service) list(ctx context.Context) (all []listing) {
 	ctx, cancel := context.WithTimeoutCause(ctx, listingTimeout, leadercall.ErrTimeout)
 	defer cancel()
 
@@ -56,7 +53,6 @@ func (s *Service) list(ctx context.Context) (listed listedGroups, unlisted int64
 	s.listings.mu.Lock()
 	defer s.listings.mu.Unlock()
 
-	listed = listedGroups{}
 	latest := make(map[metadata.PartitionID]share.Listing, len(coordinators))
 	for i, from := range coordinators {
 		l := replies[i].listing
@@ -65,11 +61,10 @@ func (s *Service) list(ctx context.Context) (listed listedGroups, unlisted int64
 		}
 
 		latest[from] = l
-		listed.add(l, errs[i] != nil)
-		unlisted += l.Unlisted
+		all = append(all, listing{Listing: l, stale: errs[i] != nil})
 	}
 	s.listings.latest = latest
-	return listed, unlisted
+	return all
 }
 
 // coordinators returns the partitions of __consumer_offsets, or none below cluster version 5.
@@ -83,14 +78,20 @@ func (s *Service) coordinators() (all []metadata.PartitionID) {
 	return all
 }
 
-func (listed listedGroups) add(l share.Listing, stale bool) {
-	for _, r := range l.Readers {
-		for _, p := range r.Partitions {
-			id := metadata.PartitionID{Topic: r.Topic, Partition: p.Index}
-			if listed[id] == nil {
-				listed[id] = map[string]listedPosition{}
+// pair is a group in a partition.
+type pair struct {
+	group     string
+	partition metadata.PartitionID
+}
+
+// eachListed calls visit for every pair in the listings. They may have far more pairs than a scrape has
+// series, so nothing should be kept for each.
+func eachListed(all []listing, visit func(at pair, p share.Position, stale bool)) {
+	for _, l := range all {
+		for _, r := range l.Readers {
+			for _, p := range r.Partitions {
+				visit(pair{group: r.Group, partition: metadata.PartitionID{Topic: r.Topic, Partition: p.Index}}, p.Position, l.stale)
 			}
-			listed[id][r.Group] = listedPosition{Position: p.Position, stale: stale}
 		}
 	}
 }

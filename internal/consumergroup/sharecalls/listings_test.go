@@ -2,10 +2,12 @@ package sharecalls
 
 import (
 	"fmt"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
@@ -74,6 +76,31 @@ func TestLagOutlastsTheCoordinator(t *testing.T) {
 		w.wantLags(1, 10, "active/0=1 reset/0=0 parked/0=5", 0)
 		if took := time.Since(began); took != listingTimeout {
 			t.Errorf("the scrape took %v, want %v", took, listingTimeout)
+		}
+	})
+}
+
+func TestScrapeAllocatesNothingForThePairsBeyondItsLimit(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		const groups, limit = 10_000, 10
+		var l share.Listing
+		for i := range groups {
+			l.Readers = append(l.Readers, share.Reader{Group: fmt.Sprint(i), Topic: paymentsID, Partitions: []share.ReadPartition{{}, {Index: 1}}})
+		}
+
+		// The scrape reuses that listing, so no memory goes to a reply.
+		w.set(w.finalize)
+		w.set(func() { w.lose = true })
+		s := w.services[1]
+		s.listings.latest = map[metadata.PartitionID]share.Listing{s.coordinators()[0]: l}
+
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		stats := s.Stats(t.Context(), limit)
+		runtime.ReadMemStats(&after)
+
+		if bytes := after.TotalAlloc - before.TotalAlloc; len(stats.Partitions) != limit || stats.Unlisted != 2*groups-limit || bytes > 256<<10 {
+			t.Errorf("%d rows and %d unlisted pairs took %d bytes", len(stats.Partitions), stats.Unlisted, bytes)
 		}
 	})
 }

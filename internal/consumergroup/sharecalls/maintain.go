@@ -24,8 +24,8 @@ type led struct {
 }
 
 // ledPartitions returns the partitions that the node leads, in topic name order, if they have the state
-// of share groups or are listed.
-func (s *Service) ledPartitions(listed listedGroups) (all []led) {
+// of share groups or listed counts a group in them.
+func (s *Service) ledPartitions(listed map[metadata.PartitionID]int) (all []led) {
 	view := s.parts.Node.Topics()
 	if view.Version() < metadata.Version4 {
 		return nil
@@ -35,7 +35,7 @@ func (s *Service) ledPartitions(listed listedGroups) (all []led) {
 		for i := range int32(len(t.Partitions)) {
 			id := metadata.PartitionID{Topic: t.ID, Partition: i}
 			replica, status, err := s.leader(id)
-			if err == nil && (status.ShareGroups > 0 || len(listed[id]) > 0) {
+			if err == nil && (status.ShareGroups > 0 || listed[id] > 0) {
 				all = append(all, led{Replica: replica, id: id, topic: t.Name, groups: status.ShareGroups})
 			}
 		}

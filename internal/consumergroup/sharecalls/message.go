@@ -66,14 +66,14 @@ type request struct {
 	leader int32
 }
 
-// reply is the result of a call. A join and a report set only the position.
+// reply is the result of a call. A join and a report set only the position and parked.
 type reply struct {
 	position                 share.Position
 	lag, locked, deadLetters int64
 	logStart, highWatermark  batch.Offset
 	gaps                     gaps.List
 
-	// The extensions, for opPark, opProgress and opList.
+	// The extensions, for a position, opProgress and opList.
 	parked  bool
 	delayed int64
 	listing share.Listing
@@ -195,6 +195,7 @@ func decodeReply(d *leadercall.Decoder) (r reply) {
 
 // answers reports whether a reply has no results that its request does not ask for.
 func (r reply) answers(q request) bool {
+	asksForPosition := q.op == opJoin || q.op == opReport || q.op == opPark
 	hasProgress := r.lag|r.locked|r.deadLetters|r.delayed != 0 || r.logStart|r.highWatermark != 0 || r.gaps != nil
-	return (q.op == opProgress || !hasProgress) && (q.op == opPark || !r.parked) && (q.op == opList || !r.lists())
+	return (q.op == opProgress || !hasProgress) && (asksForPosition || !r.parked) && (q.op == opList || !r.lists())
 }

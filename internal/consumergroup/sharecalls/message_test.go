@@ -69,8 +69,8 @@ func TestExtensionLayout(t *testing.T) {
 				t.Errorf("accepted %d bytes of %s", n-len(empty), want)
 			}
 		}
-		if r.answers(request{op: opReport}) {
-			t.Errorf("a reply with the extension %s fits a report", want)
+		if r.answers(request{op: opReport}) != r.parked || r.parked && r.answers(request{op: opProgress}) {
+			t.Errorf("a reply with the extension %s fits the wrong request", want)
 		}
 	}
 }

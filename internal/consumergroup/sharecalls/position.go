@@ -17,10 +17,10 @@ import (
 var errOtherOffsetsTopic = errors.New("the nodes disagree about which topic is " + metadata.OffsetsTopic)
 
 // Join implements sharequeue.Host.
-func (h *host) Join(group string, done func(share.Position, error)) {
+func (h *host) Join(group string, done func(share.Position, bool, error)) {
 	work := func(ctx context.Context) (reply, error) { return h.join(ctx, group) }
 	h.startCall(group, "share group cannot join a partition; its fetches wait", work, func(r reply, err error) {
-		done(r.position, err)
+		done(r.position, r.parked, err)
 	})
 }
 
@@ -29,13 +29,14 @@ func (h *host) Report(group string, p share.Position, done func(share.Position, 
 	h.report(opReport, group, p, func(r reply, err error) { done(r.position, err) })
 }
 
-// Park implements sharequeue.Host. Below cluster version 5 it only reports.
+// Park implements sharequeue.Host. Below cluster version 5 it only reports, and the reply to a report
+// does not allow the partition to drop its state.
 func (h *host) Park(group string, p share.Position, done func(share.Position, bool, error)) {
 	op := opPark
 	if h.parts.Node.Topics().Version() < metadata.Version5 {
 		op = opReport
 	}
-	h.report(op, group, p, func(r reply, err error) { done(r.position, r.parked, err) })
+	h.report(op, group, p, func(r reply, err error) { done(r.position, op == opPark && r.parked, err) })
 }
 
 func (h *host) report(op leadercall.Op, group string, p share.Position, done func(reply, error)) {
@@ -173,8 +174,8 @@ func (s *Service) servePosition(ctx context.Context, q request) (reply, error) {
 func (s *Service) askCoordinator(ctx context.Context, q request) (reply, error) {
 	if q.op == opJoin {
 		join := share.Join{Group: q.group, Topic: q.from.Topic, Partition: q.from.Partition, Proposed: q.position.Start}
-		p, err := s.parts.Coordinator.JoinShare(ctx, join)
-		return reply{position: p}, err
+		r, err := s.parts.Coordinator.JoinShare(ctx, join)
+		return reply{position: r.Position, parked: r.Parked}, err
 	}
 
 	report := share.Report{Group: q.group, Topic: q.from.Topic, Partition: q.from.Partition, Position: q.position, Park: q.op == opPark}

@@ -210,12 +210,24 @@ func TestGroupParksOnlyFromClusterVersion5(t *testing.T) {
 			})
 		}
 
+		// A node whose metadata is behind may find a position that another leader has parked.
+		w.set(func() { w.parked = true })
 		if got := park(); got.err != nil || got.value != (share.Reported{Position: p}) {
 			t.Errorf("at version 4: %+v, want only a report", got)
 		}
 		w.set(w.finalize)
 		if got := park(); got.err != nil || got.value != (share.Reported{Position: p, Parked: true}) {
 			t.Errorf("at version 5: %+v, want the group parked", got)
+		}
+
+		for _, reset := range []string{"latest", "by_duration:PT1H"} {
+			w.set(func() { w.configure("share.auto.offset.reset", reset) })
+			got := await(func(done func(bool, error)) {
+				w.host(0).Join("billing", func(_ share.Position, parked bool, err error) { done(parked, err) })
+			})
+			if got.err != nil || !got.value {
+				t.Errorf("join with %s: %+v, want a parked position", reset, got)
+			}
 		}
 	})
 }

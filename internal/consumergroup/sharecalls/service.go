@@ -45,7 +45,7 @@ type Replica interface {
 
 // Coordinator is the node's group coordinator. Its methods return soon after ctx has ended.
 type Coordinator interface {
-	JoinShare(ctx context.Context, j share.Join) (share.Position, error)
+	JoinShare(ctx context.Context, j share.Join) (share.Reported, error)
 	ReportShare(ctx context.Context, r share.Report) (share.Reported, error)
 	ListShares(ctx context.Context, partition int32, wanted func(topic [16]byte, index int32) bool) (share.Listing, error)
 }

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
@@ -28,7 +29,8 @@ type Counts [share.Outcomes]int64
 // Stats describes the share groups in the partitions that a node leads.
 type Stats struct {
 	Partitions []PartitionStats
-	// Unlisted counts the pairs of a group and a partition that Partitions lacks.
+	// Unlisted counts the pairs of a group and a partition that Partitions lacks. It is an estimate if a
+	// coordinator's listing is full.
 	Unlisted int64
 	// Counts is by group. The empty name stands for those beyond a limit, and those that are not UTF-8.
 	Counts map[string]Counts
@@ -54,28 +56,31 @@ type row struct {
 // the partitions that do not respond in time, and the groups whose names are not UTF-8. It takes at most
 // two seconds, and wakes no Raft group.
 func (s *Service) Stats(ctx context.Context, limit int) Stats {
-	listed, unlisted := s.list(ctx)
+	all := s.list(ctx)
+	listed := map[metadata.PartitionID]int{}
+	eachListed(all, func(at pair, _ share.Position, _ bool) { listed[at.partition]++ })
+
 	partitions := s.ledPartitions(listed)
 	states, known := askStates(ctx, partitions, limit)
 
-	var rows, stateless []row
+	t := table{limit: limit, blanks: map[metadata.PartitionID]row{}, withState: map[pair]int{}}
 	for i, p := range partitions {
-		if !known[i] {
-			unlisted += int64(max(p.groups, len(listed[p.id])))
-			continue
+		if known[i] {
+			t.addStates(p, states[i])
+		} else {
+			t.leftOut += int64(max(p.groups, listed[p.id]))
 		}
-
-		with, without := rowsOf(p, states[i], listed[p.id])
-		rows = append(rows, with...)
-		stateless = append(stateless, without...)
 	}
+	eachListed(all, t.addListed)
 
-	unlisted += int64(len(rows) + len(stateless))
-	rows = append(rows, stateless[:min(len(stateless), max(limit-len(rows), 0))]...)
-	rows = slices.DeleteFunc(rows, func(r row) bool { return !utf8.ValidString(r.Group) })
+	pairs := t.leftOut + int64(len(t.rows))
+	for _, l := range all {
+		pairs += l.Unlisted
+	}
+	rows := slices.DeleteFunc(t.rows, func(r row) bool { return !utf8.ValidString(r.Group) })
 	s.setAges(ctx, rows)
 
-	stats := Stats{Unlisted: unlisted - int64(len(rows)), Counts: s.counters.snapshot()}
+	stats := Stats{Unlisted: pairs - int64(len(rows)), Counts: s.counters.snapshot()}
 	for i := range rows {
 		stats.Partitions = append(stats.Partitions, rows[i].PartitionStats)
 	}
@@ -108,31 +113,59 @@ func askStates(ctx context.Context, partitions []led, limit int) (states [][]sha
 	return states, known
 }
 
-// rowsOf returns the rows of a partition's groups with and without state. It consumes listed.
-func rowsOf(p led, states []share.Progress, listed map[string]listedPosition) (with, without []row) {
+// table collects the rows of a scrape. Beyond its limit, it only counts the pairs without state.
+type table struct {
+	rows    []row
+	limit   int
+	leftOut int64
+
+	// blanks has a row without a group for each partition, and withState the indexes in rows.
+	blanks    map[metadata.PartitionID]row
+	withState map[pair]int
+}
+
+// addStates adds a partition and the groups that have state in it.
+func (t *table) addStates(p led, states []share.Progress) {
 	status := p.Status()
-	log := share.LeaderProgress{LogStart: status.LogStart, HighWatermark: status.HighWatermark, Gaps: status.Gaps}
-	newRow := func(group string, progress share.Progress) row {
-		progress.Group = group
-		return row{PartitionStats: PartitionStats{Topic: p.topic, Partition: p.id.Partition, Progress: progress}, partition: p, log: log}
+	r := row{
+		PartitionStats: PartitionStats{Topic: p.topic, Partition: p.id.Partition},
+		partition:      p,
+		log:            share.LeaderProgress{LogStart: status.LogStart, HighWatermark: status.HighWatermark, Gaps: status.Gaps},
 	}
+	t.blanks[p.id] = r
 
 	for _, state := range states {
-		leader := log
-		leader.Progress = state
-
-		progress := state
-		if stored, found := listed[state.Group]; found && !stored.stale {
-			progress = leader.For(stored.Position)
-		}
-		with = append(with, newRow(state.Group, progress))
-		delete(listed, state.Group)
+		r.Progress = state
+		t.withState[pair{group: state.Group, partition: p.id}] = len(t.rows)
+		t.rows = append(t.rows, r)
 	}
+}
 
-	for _, group := range slices.Sorted(maps.Keys(listed)) {
-		without = append(without, newRow(group, log.For(listed[group].Position)))
+// addListed applies a coordinator's position, if its partition was added. A partition's state may be
+// newer than a stale position.
+func (t *table) addListed(at pair, p share.Position, stale bool) {
+	blank, added := t.blanks[at.partition]
+	i, hasState := t.withState[at]
+
+	switch {
+	case !added || hasState && stale:
+	case hasState:
+		t.rows[i] = t.rows[i].at(at.group, p)
+	case len(t.rows) < t.limit:
+		t.rows = append(t.rows, blank.at(at.group, p))
+	default:
+		t.leftOut++
 	}
-	return with, without
+}
+
+// at returns the row of a group whose coordinator has a position.
+func (r row) at(group string, p share.Position) row {
+	leader := r.log
+	leader.Progress = r.Progress
+
+	r.Progress = leader.For(p)
+	r.Group = group
+	return r
 }
 
 // counters has the Counts of the groups in a node's partitions. The zero value is ready for concurrent

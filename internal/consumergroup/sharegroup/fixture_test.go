@@ -27,6 +27,8 @@ func (s *topicSet) ByName(name string) ([16]byte, int32) {
 	return s.byName[name].ID, s.byName[name].Partitions
 }
 
+func (s *topicSet) IsMirror(name string) bool { return s.byName[name].mirror }
+
 func (s *topicSet) Names() []string { return slices.Sorted(maps.Keys(s.byName)) }
 
 // shard has the state machines of one partition of __consumer_offsets, and its log.
@@ -56,7 +58,6 @@ func newShard(t testing.TB) *shard {
 func newVersion5Shard(t testing.TB) *shard {
 	s := newShard(t)
 	s.version5 = true
-	s.EnableOrigins()
 	return s
 }
 
@@ -73,7 +74,7 @@ func (s *shard) load(log []store.Record) (skipped int) {
 	s.Groups = New(offsets, settings, func() share.StateID {
 		*s.stateIDs++
 		return share.StateID{byte(*s.stateIDs), byte(*s.stateIDs >> 8)}
-	})
+	}, func() bool { return s.version5 })
 
 	for _, r := range log {
 		replay := s.consumers.Replay
@@ -88,9 +89,6 @@ func (s *shard) load(log []store.Record) (skipped int) {
 	s.consumers.FinishReplay(s.now)
 	s.FinishReplay(s.now)
 	s.SetTopics(s.topics)
-	if s.version5 {
-		s.EnableOrigins()
-	}
 	return skipped
 }
 
@@ -176,7 +174,8 @@ func (s *shard) beat(member string, epoch Epoch, topics ...string) Heartbeated {
 }
 
 func (s *shard) join(topic string, index int32, proposed batch.Offset) (share.Position, error) {
-	return s.Join(s.now, topic, share.Join{Group: "g", Topic: s.topics.byName[topic].ID, Partition: index, Proposed: proposed})
+	r, err := s.Join(s.now, topic, share.Join{Group: "g", Topic: s.topics.byName[topic].ID, Partition: index, Proposed: proposed})
+	return r.Position, err
 }
 
 func (s *shard) report(topic string, index int32, p share.Position) (share.Position, error) {

@@ -8,7 +8,7 @@
 //	Heartbeat, Describe     join, leave and change a subscription
 //	Join, Report            serve the leader of a partition
 //	AlterOffsets, DeleteOffsets  serve an operator
-//	Starts, List            tell where the groups start, for their lag
+//	Starts, NewLister       tell where the groups start, for their lag
 //	FollowTopics, ExpireOrigins  keep track of deleted and new topics
 //
 // Every member gets all partitions of its topics, so there is nothing to rebalance or revoke. Which
@@ -67,35 +67,38 @@ type Settings struct {
 type Topics interface {
 	// ByName returns a topic's ID and number of partitions, which is 0 if it does not exist.
 	ByName(name string) (id [16]byte, partitions int32)
+	// IsMirror reports whether a topic is a mirror that is not yet promoted.
+	IsMirror(name string) bool
 }
 
 // lookUp returns the topic with a name, which has no ID and no partitions if it does not exist.
 func lookUp(topics Topics, name string) Topic {
 	id, partitions := topics.ByName(name)
-	return Topic{Name: name, ID: id, Partitions: partitions}
+	return Topic{Name: name, ID: id, Partitions: partitions, mirror: topics.IsMirror(name)}
 }
 
 // Groups holds the share groups of one partition of __consumer_offsets. The rules of store.Store for
 // concurrency and responses apply.
 type Groups struct {
-	store    *store.Store
-	settings func(group string) Settings
-	newID    func() share.StateID
+	store         *store.Store
+	settings      func(group string) Settings
+	newID         func() share.StateID
+	storesOrigins func() bool
 
 	groups  map[string]*group
 	loading map[string]*loadedGroup // until FinishReplay
 
-	topics         Topics
-	topicsVersion  int64 // counts the changes of topics
-	writeErr       error // see SetWriteError
-	originsEnabled bool
+	topics        Topics
+	topicsVersion int64 // counts the changes of topics
+	writeErr      error // see SetWriteError
 }
 
 // New returns the share groups of an empty store. settings returns the current settings of a group.
-// newID returns a random state ID that is not zero.
-func New(s *store.Store, settings func(group string) Settings, newID func() share.StateID) *Groups {
+// newID returns a random state ID that is not zero. storesOrigins reports whether origins may have
+// records and outlive their topics, which needs cluster version 5.
+func New(s *store.Store, settings func(group string) Settings, newID func() share.StateID, storesOrigins func() bool) *Groups {
 	return &Groups{
-		store: s, settings: settings, newID: newID,
+		store: s, settings: settings, newID: newID, storesOrigins: storesOrigins,
 		groups: map[string]*group{}, loading: map[string]*loadedGroup{},
 	}
 }

@@ -44,6 +44,7 @@ type Topic struct {
 	Name       string
 	ID         [16]byte
 	Partitions int32
+	mirror     bool
 }
 
 // Request is a valid Heartbeat. It shares no slice with the Heartbeat.
@@ -182,7 +183,7 @@ func (gr *group) serve(now store.Time, m *member, r *Request) (Heartbeated, erro
 	return a, nil
 }
 
-// subscribe writes the origins that a member's topics lack.
+// subscribe writes the origins that a member's topics lack, and moves those of mirrors.
 func (gr *group) subscribe(now store.Time, p *profile, r *Request) error {
 	g := gr.owner
 	if g.writeErr != nil {
@@ -195,6 +196,13 @@ func (gr *group) subscribe(now store.Time, p *profile, r *Request) error {
 	}
 	for _, topic := range missing {
 		gr.putOrigin(now, lookUp(g.topics, topic))
+	}
+
+	// A promotion leaves no trace of the mirror, and may come before the next FollowTopics.
+	for _, topic := range p.topics {
+		if g.topics.IsMirror(topic) {
+			gr.follow(now, lookUp(g.topics, topic))
+		}
 	}
 
 	if full && r.heartbeat.Topics != nil {

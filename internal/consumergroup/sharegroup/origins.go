@@ -15,6 +15,9 @@ import (
 // two partitions. The origin is then A and 2. Partition 2 of A is new, and so is every partition of a
 // topic B that replaces A. If there was no topic, the origin has a zero ID, and any topic is new.
 //
+// A mirror is never new, because its records are the history of another cluster. The origin moves to
+// the mirror with all its partitions, so that this still holds after the promotion.
+//
 // Every position tells its topic's origin. The origin has a record of its own for the time without
 // positions: from the subscription to the first join, and after the topic's deletion.
 
@@ -32,10 +35,6 @@ type origin struct {
 	written    store.Instant
 }
 
-// EnableOrigins lets origins have records from now on, and outlive their topics. It needs cluster
-// version 5.
-func (g *Groups) EnableOrigins() { g.originsEnabled = true }
-
 // originOf returns a topic's origin, or false if the group has not begun to read it.
 func (gr *group) originOf(topic string) (origin, bool) {
 	if o, stored := gr.origins[topic]; stored || !gr.exists() {
@@ -49,9 +48,11 @@ func (gr *group) originOf(topic string) (origin, bool) {
 // firstNew returns the index from which the partitions of a topic are newer than the group's origin.
 func (gr *group) firstNew(t Topic) int32 {
 	switch o, known := gr.originOf(t.Name); {
+	case t.mirror:
+		return t.Partitions
 	case known && o.topic == t.ID:
 		return o.partitions
-	case known && gr.owner.originsEnabled:
+	case known && gr.owner.storesOrigins():
 		return 0
 	default:
 		return t.Partitions
@@ -68,7 +69,7 @@ func (gr *group) topicNames() []string {
 // missingOrigins returns those of the subscribed topics that need an origin and have room for it, and
 // whether others have none.
 func (gr *group) missingOrigins(subscribed []string) (topics []string, full bool) {
-	if !gr.owner.originsEnabled {
+	if !gr.owner.storesOrigins() {
 		return nil, false
 	}
 
@@ -89,7 +90,7 @@ func (gr *group) missingOrigins(subscribed []string) (topics []string, full bool
 
 // putOrigin writes an origin, if origins have records.
 func (gr *group) putOrigin(now store.Time, t Topic) {
-	if s := gr.owner.store; gr.owner.originsEnabled {
+	if s := gr.owner.store; gr.owner.storesOrigins() {
 		o := origin{topic: t.ID, partitions: t.Partitions, written: s.Instant(now)}
 		gr.create()
 		gr.setOrigin(t.Name, o)
@@ -129,9 +130,14 @@ func (gr *group) originRecordBytes(topic string) int {
 // follow moves the origin of a topic that was deleted or created to what has its name now. It then
 // deletes the positions in the earlier topic, so that those under one name belong to one topic.
 func (gr *group) follow(now store.Time, t Topic) {
-	if o, known := gr.originOf(t.Name); known && o.topic != t.ID {
+	switch o, known := gr.originOf(t.Name); {
+	case !known:
+	case t.mirror && (o.topic != t.ID || o.partitions < t.Partitions):
+		gr.putOrigin(now, t)
+	case o.topic != t.ID:
 		gr.putOrigin(now, Topic{Name: t.Name, ID: t.ID})
 	}
+
 	if p := gr.owner.store.AnyPosition(gr.name, t.Name); p.Share.Exists() && p.TopicID != t.ID {
 		gr.owner.store.DeletePositions(gr.name, t.Name, t.ID)
 	}

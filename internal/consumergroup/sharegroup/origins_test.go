@@ -41,9 +41,9 @@ func TestTopicThatIsNewerThanTheGroupStartsAtZero(t *testing.T) {
 		"offset in the predecessor":     func(s *shard) { s.wantErr(s.alter("t", 1, 3), nil) },
 		"subscribed before version 5": func(s *shard) {
 			s.deleteTopic("t")
-			s.originsEnabled = false
+			s.version5 = false
 			epoch := s.beat("a", JoinEpoch, "t").Epoch
-			s.EnableOrigins()
+			s.version5 = true
 			s.growTopic("u") // finalizing changes the metadata too
 			s.beat("a", epoch)
 		},
@@ -83,6 +83,43 @@ func TestTopicThatIsOlderThanTheGroupFollowsItsReset(t *testing.T) {
 	s.beat("a", JoinEpoch, "u", "t")
 	s.growTopic("t")
 	s.wantStarts("t", logEnd, logEnd, 0)
+}
+
+func (s *shard) setMirror(name string, mirror bool) {
+	t := s.topics.byName[name]
+	t.mirror = mirror
+	s.setTopic(t)
+}
+
+func TestPromotedMirrorFollowsTheReset(t *testing.T) {
+	for state, prepare := range map[string]func(*shard){
+		"missing topic": func(s *shard) { s.deleteTopic("t") },
+		"earlier topic": func(s *shard) { s.wantErr(s.alter("t", 0, 3), nil) },
+		"same mirror":   func(s *shard) { s.setMirror("t", true) },
+	} {
+		for event, notice := range map[string]func(*shard){
+			"heartbeat": func(s *shard) { s.beat("a", s.groups["g"].members["a"].epoch) },
+			"sweep":     (*shard).sweep,
+		} {
+			t.Run(state+"/"+event, func(t *testing.T) {
+				s := newVersion5Shard(t)
+				prepare(s)
+				s.beat("a", JoinEpoch, "t")
+				if !s.topics.IsMirror("t") {
+					s.createTopic("t", 2)
+					s.setMirror("t", true)
+				}
+				s.growTopic("t")
+				s.wantDescribed(nil, "")
+				notice(s)
+
+				s.setMirror("t", false)
+				s.failOver()
+				s.growTopic("t")
+				s.wantStarts("t", logEnd, logEnd, logEnd, 0)
+			})
+		}
+	}
 }
 
 func TestDeletedOffsetsInANewTopicFollowTheReset(t *testing.T) {

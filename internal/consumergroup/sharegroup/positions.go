@@ -7,20 +7,20 @@ import (
 )
 
 // Join returns a group's position in a partition of the named topic, or none. If there is none and a
-// member subscribes to the topic, it stores one.
-func (g *Groups) Join(now store.Time, topic string, j share.Join) (share.Position, error) {
+// member subscribes to the topic, it stores one. Parked is set if the position has ever been parked.
+func (g *Groups) Join(now store.Time, topic string, j share.Join) (share.Reported, error) {
 	at := store.Partition{Topic: topic, Index: j.Partition}
 	stored, err := g.position(j.Group, at, j.Topic)
 	gr := g.groups[j.Group]
 	switch {
 	case err != nil || stored.Share.Exists():
-		return PositionOf(stored), err
+		return share.Reported{Position: PositionOf(stored), Parked: stored.Share.Parked}, err
 	case gr == nil || gr.subscribers[topic] == 0:
-		return share.Position{}, nil
+		return share.Reported{}, nil
 	case g.writeErr != nil:
-		return share.Position{}, g.writeErr
+		return share.Reported{}, g.writeErr
 	case !g.store.CanStorePosition(j.Group, at):
-		return share.Position{}, store.ErrStateLimit
+		return share.Reported{}, store.ErrStateLimit
 	}
 
 	// With share.auto.offset.reset=latest, the group would miss the records that a new partition has got
@@ -30,14 +30,15 @@ func (g *Groups) Join(now store.Time, topic string, j share.Join) (share.Positio
 		o.Offset = 0
 	}
 	g.store.PutPosition(now, j.Group, at, o)
-	return PositionOf(o), nil
+	return share.Reported{Position: PositionOf(o)}, nil
 }
 
 // Report stores a partition's start offset if the group's position has the same state ID. It returns
-// the position afterward, or none.
+// the position afterward, or none. Unless r.Park is set, Parked is as for Join.
 //
 // A report may lower the offset, after a reset beyond the log's end or an accepted loss. So a late one
 // lowers it too, which the next corrects. A parked position may get no next report, and only rises.
+// That lasts until it gets a new state ID, because a late report may also follow the next join.
 func (g *Groups) Report(now store.Time, topic string, r share.Report) (share.Reported, error) {
 	at := store.Partition{Topic: topic, Index: r.Partition}
 	stored, err := g.position(r.Group, at, r.Topic)
@@ -50,7 +51,10 @@ func (g *Groups) Report(now store.Time, topic string, r share.Report) (share.Rep
 		stored = g.groups[r.Group].advance(now, at, stored, r)
 	}
 
-	parked := current && r.Park && stored.Share.Parked && stored.Offset == int64(r.Start) && g.groups[r.Group].subscribers[topic] == 0
+	parked := stored.Share.Parked
+	if r.Park {
+		parked = parked && current && stored.Offset == int64(r.Start) && g.groups[r.Group].subscribers[topic] == 0
+	}
 	return share.Reported{Position: PositionOf(stored), Parked: parked}, nil
 }
 
@@ -156,7 +160,7 @@ func (gr *group) deletePosition(now store.Time, at store.Partition) error {
 	g := gr.owner
 	t := lookUp(g.topics, at.Topic)
 
-	if first := gr.firstNew(t); at.Index >= first && g.originsEnabled {
+	if first := gr.firstNew(t); at.Index >= first && g.storesOrigins() {
 		for other := (store.Partition{Topic: at.Topic, Index: first}); other.Index < t.Partitions; other.Index++ {
 			if other == at || g.store.Position(gr.name, other).TopicID == t.ID {
 				continue

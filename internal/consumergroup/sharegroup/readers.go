@@ -1,7 +1,9 @@
 package sharegroup
 
 import (
+	"maps"
 	"math"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -11,7 +13,8 @@ import (
 // This file tells where a group would start in each partition of its topics if a member fetched now.
 // Its backlog is then known without members.
 
-// readTopic is a topic in which a group has a position, or a partition that is newer than its origin.
+// readTopic is a topic in which a group has a position, or an origin and a backlog. That is in a new
+// partition, or in any if the group does not start at the end.
 type readTopic struct {
 	Topic
 	group    *group
@@ -24,7 +27,8 @@ func (gr *group) read(topics Topics, name string) (readTopic, bool) {
 	t.firstNew = gr.firstNew(t.Topic)
 
 	hasPosition := gr.owner.store.AnyPosition(gr.name, name).TopicID == t.ID
-	return t, t.Partitions > 0 && (hasPosition || t.firstNew < t.Partitions)
+	_, hasOrigin := gr.origins[name]
+	return t, t.Partitions > 0 && (hasPosition || t.firstNew < t.Partitions || hasOrigin && gr.owner.settings(gr.name).ReadsBacklog)
 }
 
 // readTopics returns all of a group's readTopics, ordered by name.
@@ -94,28 +98,66 @@ func (g *Groups) StartsMax(name string, topics Topics) (n int) {
 	return n
 }
 
-// List returns where the groups start in the partitions for which wanted is true. It lists them in the
-// order of their names, as far as they fit in share.ListingBytesMax.
-func (g *Groups) List(topics Topics, wanted func(topic [16]byte, index int32) bool) (l share.Listing) {
-	indexes := map[Topic][]int32{}
-	room := share.ListingBytesMax
+// Names returns the names of the groups, in no order.
+func (g *Groups) Names() []string { return slices.Collect(maps.Keys(g.groups)) }
 
-	for _, gr := range g.sorted() {
+// Lister lists where groups start, in steps. It takes them in the order of their names, as far as they
+// fit in share.ListingBytesMax.
+type Lister struct {
+	Listing share.Listing
+
+	owner   *Groups
+	wanted  func(topic [16]byte, index int32) bool
+	names   []string // of the groups that remain
+	indexes map[Topic][]int32
+	room    int
+}
+
+// NewLister returns a Lister for the named groups, and the partitions for which wanted is true. It sorts
+// names and reads no state, so it may run on any goroutine.
+func (g *Groups) NewLister(names []string, wanted func(topic [16]byte, index int32) bool) *Lister {
+	slices.Sort(names)
+	return &Lister{owner: g, wanted: wanted, names: names, indexes: map[Topic][]int32{}, room: share.ListingBytesMax}
+}
+
+// Done reports whether the listing is complete.
+func (l *Lister) Done() bool { return len(l.names) == 0 }
+
+// Step lists about a number of groups and topics. The first group that does not fit ends the listing.
+// The later ones are not visited, and each counts as one unlisted pair.
+func (l *Lister) Step(topics Topics, items int) {
+	for ; items > 0 && !l.Done(); items-- {
+		gr := l.owner.groups[l.names[0]]
+		l.names = l.names[1:]
+		if gr == nil {
+			continue
+		}
+
 		for _, t := range gr.readTopics(topics) {
-			if _, known := indexes[t.Topic]; !known {
-				indexes[t.Topic] = t.partitionsWhere(wanted)
-			}
-
-			all := indexes[t.Topic]
-			fit := min(len(all), max(room-share.ReaderBytes-len(gr.name), 0)/share.ReadPartitionBytes)
-			l.Unlisted += int64(len(all) - fit)
-			if fit > 0 {
-				l.Readers = append(l.Readers, t.reader(all[:fit]))
-				room -= share.ReaderBytes + len(gr.name) + fit*share.ReadPartitionBytes
-			}
+			l.add(t)
+			items--
+		}
+		if l.Listing.Unlisted > 0 {
+			l.Listing.Unlisted += int64(len(l.names))
+			l.names = nil
 		}
 	}
-	return l
+}
+
+func (l *Lister) add(t readTopic) {
+	all, known := l.indexes[t.Topic]
+	if !known {
+		all = t.partitionsWhere(l.wanted)
+		l.indexes[t.Topic] = all
+	}
+
+	header := share.ReaderBytes + len(t.group.name)
+	fit := min(len(all), max(l.room-header, 0)/share.ReadPartitionBytes)
+	l.Listing.Unlisted += int64(len(all) - fit)
+	if fit > 0 {
+		l.Listing.Readers = append(l.Listing.Readers, t.reader(all[:fit]))
+		l.room -= header + fit*share.ReadPartitionBytes
+	}
 }
 
 func (t Topic) partitionsWhere(wanted func(topic [16]byte, index int32) bool) (indexes []int32) {

@@ -25,7 +25,9 @@ func (*testShareHost) Settings(string) share.Settings {
 	return share.Settings{LockDuration: 30 * time.Second, DeliveryLimit: 5, MaxLocks: 2000}
 }
 
-func (*testShareHost) Join(_ string, done func(share.Position, error)) { done(testPosition, nil) }
+func (*testShareHost) Join(_ string, done func(share.Position, bool, error)) {
+	done(testPosition, false, nil)
+}
 
 func (h *testShareHost) Report(_ string, p share.Position, done func(share.Position, error)) {
 	h.reports = append(h.reports, p)

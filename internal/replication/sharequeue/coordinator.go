@@ -49,7 +49,7 @@ func (q *queue) callCoordinator(now time.Time) {
 		q.wakeAt(now, q.calls.notBefore)
 	case needsJoin:
 		q.startCall()
-		q.leader.host.Join(q.name, q.takePosition)
+		q.leader.host.Join(q.name, q.takeJoin)
 	case q.calls.reportDue && q.group != nil:
 		q.report()
 	}
@@ -65,9 +65,9 @@ func (q *queue) report() {
 	q.calls.reportDue = false
 	q.startCall()
 	if q.calls.place.asked && q.group.UnfinishedCount() == 0 {
-		q.leader.host.Park(q.name, committed.Position(), q.takeReply)
+		q.leader.host.Park(q.name, committed.Position(), q.takePark)
 	} else {
-		q.leader.host.Report(q.name, committed.Position(), q.takePosition)
+		q.leader.host.Report(q.name, committed.Position(), q.takeReport)
 	}
 }
 
@@ -76,23 +76,35 @@ func (q *queue) startCall() {
 	q.calls.inFlight = true
 }
 
-func (q *queue) takePosition(p share.Position, err error) { q.takeReply(p, false, err) }
-
-// takeReply ends the call in flight. It may be called on any goroutine.
-func (q *queue) takeReply(p share.Position, parked bool, err error) {
+// takeJoin, takeReport and takePark take the coordinator's replies, on any goroutine.
+func (q *queue) takeJoin(p share.Position, parked bool, err error) {
 	q.post(func(now time.Time) {
-		q.calls.inFlight = false
-		q.calls.place.asked = false
-		if err != nil || !q.follow(now, p) || !p.Exists() {
-			q.calls.notBefore = now.Add(joinPause)
-			return
-		}
+		q.calls.place.returning = parked
+		q.endCall(now, p, err)
+	})
+}
 
-		q.calls.confirmed = q.calls.started
-		if parked {
+func (q *queue) takeReport(p share.Position, err error) { q.takePark(p, false, err) }
+
+func (q *queue) takePark(p share.Position, parked bool, err error) {
+	q.post(func(now time.Time) {
+		if q.endCall(now, p, err) && parked {
 			q.giveWay(now, p)
 		}
 	})
+}
+
+// endCall ends the call in flight, and reports whether the queue has the state for its position.
+func (q *queue) endCall(now time.Time, p share.Position, err error) bool {
+	q.calls.inFlight = false
+	q.calls.place.asked = false
+	if err != nil || !q.follow(now, p) || !p.Exists() {
+		q.calls.notBefore = now.Add(joinPause)
+		return false
+	}
+
+	q.calls.confirmed = q.calls.started
+	return true
 }
 
 // follow gives the queue the coordinator's state ID, and reports whether it could.

@@ -133,7 +133,13 @@ func (f *fixture) Propose(frame sharestate.Frame, committed func(time.Time)) {
 	f.frames++
 }
 
-func (f *fixture) Join(group string, done func(share.Position, error)) {
+func (f *fixture) Join(group string, done func(share.Position, bool, error)) {
+	parked := f.parked[group].Exists()
+	f.callFor(group, func(p share.Position, err error) { done(p, parked, err) })
+}
+
+// callFor replies with the coordinator's position for a group.
+func (f *fixture) callFor(group string, done func(share.Position, error)) {
 	p, err := f.position, f.callErr
 	if group != testGroup {
 		copy(p.ID[1:], group)
@@ -151,7 +157,7 @@ func (f *fixture) Join(group string, done func(share.Position, error)) {
 
 func (f *fixture) Report(group string, p share.Position, done func(share.Position, error)) {
 	f.reports = append(f.reports, p)
-	f.Join(group, done)
+	f.callFor(group, done)
 }
 
 func (f *fixture) WriteDeadLetters(letters share.DeadLetters, done func(batch.Offset, error)) {

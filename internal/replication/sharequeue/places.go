@@ -13,12 +13,15 @@ import (
 // the state, and the group's next join brings back the same state ID and offset.
 //
 // One unacknowledged record keeps a group in its place, so one principal could take them all. If no
-// group gives way, a principal that holds few places may therefore exceed the limit.
+// group gives way, a principal that holds few places may therefore exceed the limit. So may a group
+// that returns, because its workers may only have been down.
 
 const (
-	// askPause is how long a group that has kept its place is not asked for it again, and how long a
-	// place is sought for a group after its join.
-	askPause = 5 * time.Second
+	// askPause is how long a place is sought for a group after its join, and how long a group that has
+	// kept its place is not asked for it again. That pause doubles up to askPauseMax, because a rejected
+	// client keeps fetching, and each round costs a report of every group.
+	askPause    = 5 * time.Second
+	askPauseMax = 30 * time.Second
 	// yieldPause keeps a group that has given way from taking its place back before the next join of
 	// the group that wants it. A session can fetch although its group is empty.
 	yieldPause = 5 * joinPause
@@ -30,10 +33,13 @@ type place struct {
 	principal string
 	// wantedUntil is in the future if the group has recently found no place.
 	wantedUntil time.Time
-	// asked is set until the next reply of the coordinator. keptUntil postpones the next question, unless
-	// the group was busy with unfinished records and no longer is.
+	// returning means that the latest join has found a parked position.
+	returning bool
+	// asked is set from askedAt until the next reply of the coordinator. pause postpones the next
+	// question, unless the group was busy with unfinished records and no longer is.
 	asked, busy bool
-	keptUntil   time.Time
+	askedAt     time.Time
+	pause       time.Duration
 }
 
 // claimPlace reports whether a queue without state may have one now. If not, it asks the other
@@ -61,9 +67,10 @@ func (q *queue) exceedOrReject() bool {
 		}
 	}
 
-	// Every principal is small again after a change of leader, so there is a second limit.
+	// Every principal is small again after a change of leader, so there is a second limit. One principal
+	// can park any number of groups, so those that return leave half of the extra places to small holders.
 	limit, used := int64(l.host.GroupsMax()), holders.Total()
-	if used < limit+limit/2 && holders.MayExceed(claimant, limit) {
+	if used < limit+limit/4 && q.calls.place.returning || used < limit+limit/2 && holders.MayExceed(claimant, limit) {
 		return true
 	}
 
@@ -97,16 +104,26 @@ func (l *Leader) askToGiveWay(now time.Time) (pending bool) {
 
 		p := &q.calls.place
 		busy := q.group.UnfinishedCount() > 0
-		if !q.calls.inFlight && (!now.Before(p.keptUntil) || p.busy && !busy) {
+		if !q.calls.inFlight && (!now.Before(p.askedAt.Add(p.pause)) || p.busy && !busy) {
 			q.touch(now)
 			q.calls.reportDue = true
-			p.asked = true
-			p.busy = busy
-			p.keptUntil = now.Add(askPause)
+			p.ask(now, busy)
 		}
-		pending = pending || p.asked && now.Before(p.keptUntil)
+		pending = pending || p.asked && now.Before(p.askedAt.Add(askPause))
 	}
 	return pending
+}
+
+// ask notes that the group is asked for its place. The pauses start again after a quiet time.
+func (p *place) ask(now time.Time, busy bool) {
+	if now.After(p.askedAt.Add(2 * askPauseMax)) {
+		p.pause = 0
+	}
+
+	p.asked = true
+	p.busy = busy
+	p.askedAt = now
+	p.pause = min(max(2*p.pause, askPause), askPauseMax)
 }
 
 // giveWay drops the state of a group that is parked at a position, if another group needs its place.
@@ -117,7 +134,7 @@ func (q *queue) giveWay(now time.Time, parked share.Position) {
 	// A member may have arrived during the call, and an old session may have got records.
 	unchanged := q.group.Next == parked.Start && q.group.UnfinishedCount() == 0
 	if !unchanged || q.needsJoin(now) || used+wanted <= l.host.GroupsMax() {
-		q.calls.place.keptUntil = time.Time{}
+		q.calls.place.pause = 0
 		return
 	}
 	if !q.replaceState(share.Position{}) {

@@ -32,7 +32,7 @@ func (f *fixture) Park(group string, p share.Position, done func(share.Position,
 	if parked {
 		f.parked[group] = p
 	}
-	f.Join(group, func(p share.Position, err error) { done(p, parked, err) })
+	f.callFor(group, func(p share.Position, err error) { done(p, parked, err) })
 }
 
 // fetchAs starts a fetch of one record for another group than testGroup.
@@ -248,5 +248,56 @@ func TestOnePrincipalCannotKeepOthersOut(t *testing.T) {
 	}
 	if got := len(f.committed.Groups()); got != 150 {
 		t.Errorf("the partition has %d groups, want 150", got)
+	}
+}
+
+func TestParkedGroupReturnsToAFullPartition(t *testing.T) {
+	f := newCrowdedFixture(t)
+	f.fetchAs("User:many", "new")
+	f.advance(yieldPause)
+	if f.hasState(testGroup) {
+		t.Fatal("the empty group has not given way")
+	}
+
+	f.empty = nil
+	returned := f.fetchAs("User:many", testGroup)
+	f.advance(2 * joinPause)
+	f.want(returned, "offset 5 (attempt 1)")
+
+	// The parked groups of one principal leave places for a small holder.
+	for i := range share.GroupsPerPartition / 2 {
+		group := "parked-" + strconv.Itoa(i)
+		f.parked[group] = share.Position{ID: share.StateID{0xff, byte(i)}}
+		f.fetchAs("User:many", group)
+		f.advance(2 * joinPause)
+	}
+	if got := len(f.committed.Groups()); got != 125 {
+		t.Errorf("the partition has %d groups, want 125", got)
+	}
+
+	small := f.fetchAs("User:small", "other")
+	f.advance(2 * joinPause)
+	f.want(small, "offset 0 (attempt 1)")
+}
+
+func TestRejectedGroupCausesFewerReportsOverTime(t *testing.T) {
+	f := newCrowdedFixture(t)
+	f.empty = nil
+	roundsIn := func(d time.Duration) int {
+		before := f.parks
+		for range d / time.Second {
+			f.wantRejected(f.fetchAs("User:few", "new"))
+			f.advance(time.Second - joinPause)
+		}
+		return f.parks - before
+	}
+
+	// The rounds begin after 0, 5, 15, 35, 65 and 95 seconds.
+	if got := roundsIn(2 * time.Minute); got != 6 {
+		t.Errorf("%d rounds in two minutes, want 6", got)
+	}
+	f.advance(time.Minute)
+	if got := roundsIn(10 * time.Second); got != 2 {
+		t.Errorf("%d rounds in 10 s after a quiet minute, want 2", got)
 	}
 }

@@ -132,8 +132,9 @@ type Host interface {
 	// Settings returns a group's current settings. It is called for every request.
 	Settings(group string) share.Settings
 	// Join returns the coordinator's committed position for the group. If there is none and a member
-	// subscribes to the topic, it stores one by share.auto.offset.reset.
-	Join(group string, done func(share.Position, error))
+	// subscribes to the topic, it stores one by share.auto.offset.reset. parked means that the position
+	// has been parked before, so the group may have given way.
+	Join(group string, done func(_ share.Position, parked bool, _ error))
 	// Report passes the group's committed position to the coordinator, and returns the one that the
 	// coordinator has afterward. It never stores a new state ID.
 	Report(group string, p share.Position, done func(share.Position, error))

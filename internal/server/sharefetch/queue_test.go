@@ -194,10 +194,10 @@ func (q *queue) Settings(group string) share.Settings {
 	return share.ConfigOf(new(settings.Defaults()), q.node.Topics().GroupSettings(group)).Settings
 }
 
-func (q *queue) Join(group string, done func(share.Position, error)) {
+func (q *queue) Join(group string, done func(share.Position, bool, error)) {
 	q.joins.Add(1)
 	id := sha256.Sum256([]byte(group))
-	done(share.Position{ID: share.StateID(id[:])}, q.joinErr)
+	done(share.Position{ID: share.StateID(id[:])}, false, q.joinErr)
 }
 
 func (q *queue) Report(_ string, p share.Position, done func(share.Position, error)) { done(p, nil) }

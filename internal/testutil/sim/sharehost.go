@@ -42,7 +42,7 @@ func (h *shareHost) Count(_ string, outcome share.Outcome, records int64) {
 }
 
 // Join implements sharequeue.Host.
-func (h *shareHost) Join(group string, done func(share.Position, error)) {
+func (h *shareHost) Join(group string, done func(share.Position, bool, error)) {
 	w, q := h.world, h.queue(group)
 	high := h.member.partition.Status().HighWatermark
 	proposed := high
@@ -50,7 +50,9 @@ func (h *shareHost) Join(group string, done func(share.Position, error)) {
 		proposed = 0
 	}
 
-	h.callCoordinator(q, done, func() {
+	parked := false
+	h.callCoordinator(q, func(p share.Position, err error) { done(p, parked && err == nil, err) }, func() {
+		parked = q.current != nil && q.current.parked
 		if q.current == nil && (w.healed || w.now >= q.emptyUntil) {
 			w.storeShareOffset(q, proposed, high)
 		}
