@@ -66,7 +66,7 @@ var shareOptionSettings = []Setting{
 		func(v *Values, n int64) { v.Share.CopyRecord = n == 1 }},
 	{DeadLetterTopicSetting, text, "", 0, 0, dynamic, "", "Topic for the records that a share group has rejected or has failed to process. It must exist, start with errors.deadletterqueue.topic.name.prefix and have errors.deadletterqueue.group.enable=true. The user that sets it needs WRITE on it and READ on the topics that the group reads, and failed records wait while that user lacks them. Empty: such records are only skipped.",
 		putText},
-	{shareResetSetting, text, "latest", 0, 0, dynamic, "", "Where a share group starts in a topic for which it has no offsets. by_duration:PT1H starts with the records of the last hour.",
+	{shareResetSetting, text, "latest", 0, 0, dynamic, "", "Where a share group starts in the partitions that exist when it first subscribes to a topic. by_duration:PT1H starts with the records of the last hour. Partitions that are added later start at offset 0, and from cluster version 5 so do topics that are created or recreated later.",
 		putOffsetReset},
 	{shareIsolationSetting, text, "read_uncommitted", 0, 0, dynamic, "", "read_committed: a share group skips aborted records, and waits for open transactions.",
 		func(v *Values, n int64) { v.Share.ReadCommitted = n == 1 }},

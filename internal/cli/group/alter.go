@@ -38,8 +38,9 @@ func alterCommand() *cobra.Command {
 		Long: `Change the settings of a share group or consumer group. The group need not exist, and may have
 members. If one change is invalid, nothing is changed. "oncemq group config" shows all settings.
 
-  share.auto.offset.reset             Where a share group starts in a topic that is new to it: latest
-                                      (the default), earliest, or by_duration:PT1H for an hour ago.
+  share.auto.offset.reset             Where a share group starts in the partitions that exist when
+                                      it first subscribes: latest (the default), earliest, or
+                                      by_duration:PT1H for an hour ago. Later ones start at 0.
   share.record.lock.duration.ms       How long a member has to acknowledge a record.
   share.delivery.count.limit          How often a record is delivered before it has failed.
   share.retry.backoff.ms              The delay before the second attempt. It doubles for each later

@@ -22,11 +22,11 @@ type Report struct {
 	Park bool
 }
 
-// Reported is the coordinator's reply to a Report.
+// Reported is the coordinator's reply to a Join or a Report.
 type Reported struct {
 	Position
-	// Parked means that no member subscribes to the topic, and that the coordinator has committed the
-	// reported position and will never lower its offset.
+	// Parked means that the coordinator will never lower the position's offset. After Report.Park, it
+	// also means that the reported position is committed, and that no member subscribes to the topic.
 	Parked bool
 }
 
@@ -41,7 +41,8 @@ const (
 // Listing has the groups of one coordinator that read the partitions of one leader.
 type Listing struct {
 	Readers []Reader
-	// Unlisted counts the pairs of a group and a partition that did not fit.
+	// Unlisted counts the pairs of a group and a partition that did not fit, and one for each group
+	// after the first that did not.
 	Unlisted int64
 }
 
