@@ -30,6 +30,7 @@ var slowEpisodes = []struct {
 }{
 	{"a backlog of short jobs", func(c *crew) { c.workOff(1, 600, shortJob) }},
 	{"a backlog of long jobs", func(c *crew) { c.workOff(2, 24, longJob) }},
+	{"bursts of long jobs", (*crew).sendBursts},
 	{"records crash their workers", (*crew).crashOften},
 	{"a consumer quota", (*crew).exceedQuota},
 	{"a last attempt waits for long jobs", (*crew).holdBackLastAttempt},
@@ -134,6 +135,21 @@ func (c *crew) anyPartition() int32 { return c.d.Int32N(c.jobs.partitions()) }
 func (c *crew) workOff(workers, records int, takes time.Duration) {
 	c.fill(records, takes)
 	c.hire(workers)
+}
+
+// sendBursts sends a few jobs at a time while a worker is busy. They spend most of their locks in the
+// client's buffer, and may return to it while the worker still has their earlier deliveries.
+func (c *crew) sendBursts() {
+	c.hire(1)
+	for range 6 {
+		for _, jobs := range []int{2, 3 + c.d.IntN(3)} {
+			for range jobs {
+				c.submit(c.anyPartition(), &job{takes: longJob})
+			}
+			pause(c.d.between(0, longJob/2))
+		}
+		pause(c.d.between(3*longJob, 8*longJob))
+	}
 }
 
 // crashOften has records that end the process of each worker that tries them. Each crash also fails

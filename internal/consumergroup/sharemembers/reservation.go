@@ -95,7 +95,7 @@ func (r *Reservation) Check() Status {
 	r.checked = now
 
 	status := Idle
-	if m.Locks() > 0 {
+	if m.busy() {
 		status = Busy
 	}
 	for i := range r.peers {

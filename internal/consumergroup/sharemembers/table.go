@@ -53,6 +53,8 @@ type Member struct {
 	key   key
 	// locks counts the locked records that the node has sent, and the deliveries in flight.
 	locks atomic.Int64
+	// busyUntil is set by StayBusy, or nil.
+	busyUntil atomic.Pointer[time.Time]
 	// pauseEnd is the end of the latest pause that a reservation has asked for, or nil.
 	pauseEnd atomic.Pointer[time.Time]
 
@@ -103,6 +105,14 @@ func (m *Member) AddLocks(n int64) { m.locks.Add(n) }
 
 // Locks returns that number.
 func (m *Member) Locks() int64 { return m.locks.Load() }
+
+// StayBusy makes the member count as busy for a time, even without locks.
+func (m *Member) StayBusy(d time.Duration) { m.busyUntil.Store(new(monotonic.Now().Add(d))) }
+
+func (m *Member) busy() bool {
+	until := m.busyUntil.Load()
+	return m.Locks() > 0 || until != nil && monotonic.Now().Before(*until)
+}
 
 // MayDrain reports whether the member may be reserved although it is busy; see Reservation.End.
 func (m *Member) MayDrain() bool {
@@ -192,7 +202,7 @@ func (m *Member) grant(now time.Time, node int32) op {
 	}
 	m.leases[node] = now.Add(lease)
 
-	if m.Locks() > 0 {
+	if m.busy() {
 		return opBusy
 	}
 	return opIdle

@@ -60,10 +60,11 @@ type testHolder struct {
 	excused bool
 }
 
-func (h *testHolder) AddLocks(n int64)      { h.locks += n }
-func (h *testHolder) Locks() int64          { return h.locks }
-func (h *testHolder) Paused() time.Duration { return h.paused }
-func (h *testHolder) Excused() bool         { return h.excused }
+func (h *testHolder) AddLocks(n int64)       { h.locks += n }
+func (h *testHolder) Locks() int64           { return h.locks }
+func (*testHolder) NoteExpiry(time.Duration) {}
+func (h *testHolder) Paused() time.Duration  { return h.paused }
+func (h *testHolder) Excused() bool          { return h.excused }
 
 func (f *fixture) holder(id sessionID) *testHolder {
 	if f.holders[uint64(id)] == nil {

@@ -166,7 +166,13 @@ func (q *queue) expireLocks(now time.Time) {
 	if q.firstExpiry.IsZero() || now.Before(q.firstExpiry) {
 		return
 	}
-	q.endLocks(now, func(l lock) bool { return !now.Before(l.expiry()) })
+	q.endLocks(now, func(l lock) bool {
+		expired := !now.Before(l.expiry())
+		if expired {
+			l.session.holder.NoteExpiry(q.settings.LockDuration)
+		}
+		return expired
+	})
 
 	q.firstExpiry = time.Time{}
 	for span := range q.locks.In(sharestate.AllOffsets) {

@@ -23,6 +23,8 @@ type Holder interface {
 	// AddLocks changes Locks, the number of locked records that the node has sent to the member.
 	AddLocks(n int64)
 	Locks() int64
+	// NoteExpiry is called when a lock of that duration has expired.
+	NoteExpiry(lockDuration time.Duration)
 	// Paused returns the total time for which the member could not acknowledge, through no fault of
 	// its own. It never decreases, and does not count against a lock.
 	Paused() time.Duration
@@ -34,10 +36,11 @@ type Holder interface {
 // noHolder is the Holder of a session without one, such as queue.delayed.
 type noHolder struct{}
 
-func (noHolder) AddLocks(int64)        {}
-func (noHolder) Locks() int64          { return 0 }
-func (noHolder) Paused() time.Duration { return 0 }
-func (noHolder) Excused() bool         { return false }
+func (noHolder) AddLocks(int64)           {}
+func (noHolder) Locks() int64             { return 0 }
+func (noHolder) NoteExpiry(time.Duration) {}
+func (noHolder) Paused() time.Duration    { return 0 }
+func (noHolder) Excused() bool            { return false }
 
 // Mode says which records a fetch takes. Only a member that is reserved for last attempts gets one,
 // and it reserves itself upon an invitation; see lastattempts.go.

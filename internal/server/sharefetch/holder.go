@@ -11,9 +11,13 @@ import (
 // holder is a session as its partitions see it. It implements sharequeue.Holder.
 //
 // A client such as franz-go fetches ahead, and keeps the response until its application polls. If the
-// application is still busy with records whose locks have expired, the member looks idle, and its last
-// attempt could expire unseen. Such a client sends its next fetch once the response is polled. So the
-// time until that fetch does not count against the last attempt, and an earlier expiry is excused.
+// application is still busy with records whose locks have expired, the member looks idle. Two rules
+// keep its last attempts safe:
+//
+//   - After an expiry it counts as busy for one more lock duration, in which it can finish those
+//     records and any copies of them in its buffer.
+//   - Such a client sends its next fetch once the response is polled. The time until then does not
+//     count against a last attempt, and an earlier expiry is excused.
 type holder struct {
 	*sharemembers.Member
 	muting *request.Muting
@@ -25,10 +29,17 @@ type holder struct {
 	unpolled atomic.Bool
 	buffered atomic.Int64
 
-	// These fields belong to the request in flight. fetchesAhead means that the client has asked for
-	// records without acknowledging any of its own since its latest last attempt, which came at sent.
-	fetchesAhead bool
-	sent         time.Time
+	// fetchesAhead means that the client has asked for records without acknowledging any of its own,
+	// since its latest last attempt.
+	fetchesAhead atomic.Bool
+	// sent is the time of that last attempt, and belongs to the request in flight.
+	sent time.Time
+}
+
+func (h *holder) NoteExpiry(lockDuration time.Duration) {
+	if h.fetchesAhead.Load() {
+		h.StayBusy(lockDuration)
+	}
 }
 
 func (h *holder) Paused() time.Duration { return h.muting.Total() + time.Duration(h.buffered.Load()) }
@@ -41,13 +52,14 @@ func (h *holder) noteFetch(now time.Time, acknowledges bool) {
 		h.buffered.Add(int64(max(now.Sub(h.sent), 0)))
 		h.unpolled.Store(false)
 	}
-	h.fetchesAhead = h.fetchesAhead || !acknowledges && h.Locks() > 0
+	if !acknowledges && h.Locks() > 0 {
+		h.fetchesAhead.Store(true)
+	}
 }
 
 // noteLastAttempt is called when a response has a last attempt.
 func (h *holder) noteLastAttempt(now time.Time) {
-	h.unpolled.Store(h.fetchesAhead)
-	h.fetchesAhead = false
+	h.unpolled.Store(h.fetchesAhead.Swap(false))
 	h.sent = now
 }
 

@@ -37,9 +37,10 @@ type shareSession struct {
 	locks  []*shareAttempt
 }
 
-func (s *shareSession) Locks() int64          { return s.held }
-func (s *shareSession) Paused() time.Duration { return s.muted }
-func (*shareSession) Excused() bool           { return false }
+func (s *shareSession) Locks() int64           { return s.held }
+func (*shareSession) NoteExpiry(time.Duration) {}
+func (s *shareSession) Paused() time.Duration  { return s.muted }
+func (*shareSession) Excused() bool            { return false }
 
 func (s *shareSession) AddLocks(n int64) {
 	if s.held += n; s.held < 0 {
