@@ -77,6 +77,26 @@ func printMirrorCommands(t *testing.T, b *brokerproc.Broker, printed map[string]
 	printed["mirror promote"] = runCLI(t, b, nil, "mirror", "promote", "--force", "--yes", "--json").stdout
 }
 
+// describeDelayedRecord returns the description of a share group whose worker has released a record.
+func describeDelayedRecord(t *testing.T, b *brokerproc.Broker) string {
+	runCLI(t, b, nil, "topic", "create", "delays")
+	runCLI(t, b, strings.NewReader("slow\n"), "produce", "delays")
+	runCLI(t, b, nil, "group", "create", "d", "--share", "--topic", "delays", "--config", "share.retry.backoff.ms=300000")
+
+	member := newFranz(t, b, kgo.ShareGroup("d"), kgo.ConsumeTopics("delays"))
+	var records []*kgo.Record
+	for len(records) == 0 {
+		fetches := member.PollFetches(t.Context())
+		noError(t, fetches.Err())
+		records = fetches.Records()
+	}
+	member.MarkAcks(kgo.AckRelease, records...)
+	noError(t, member.FlushAcks(t.Context()))
+
+	member.Close()
+	return runCLI(t, b, nil, "group", "describe", "d", "--json").stdout
+}
+
 // The commands print exactly the fields and types that docs/reference/json.md is generated from.
 func TestJSONOutputMatchesReference(t *testing.T) {
 	t.Parallel()
@@ -98,6 +118,7 @@ func TestJSONOutputMatchesReference(t *testing.T) {
 		t.Fatal(err)
 	}
 	printMirrorCommands(t, b, printed)
+	printed["group describe"] = describeDelayedRecord(t, b)
 	for _, args := range []string{
 		"group reset h --topic c --to beginning --execute", "group describe h", "topic describe c", "producers c",
 		"transaction list", "transaction describe open", "transaction abort open --yes",
