@@ -71,7 +71,10 @@ func (q queueTest) execute(ctx context.Context, env cmdutil.Env, out *watchedWri
 	if env.Out == nil {
 		env.Out = out
 	}
-	env.Err, env.Now, env.Random, env.Dial = out, time.Now, rand.Float64, q.dial
+	if env.Dial == nil {
+		env.Dial = q.dial
+	}
+	env.Err, env.Now, env.Random = out, time.Now, rand.Float64
 
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
@@ -325,7 +328,7 @@ func TestNewWorkerExplainsThatItSkipsOldRecords(t *testing.T) {
 		q.produce(0, 2)
 		q.want("consume t --share-group early -e", 0, "^0\n1\n$")
 
-		q.want("consume t --share-group w -e", 0, "^oncemq: share group w is new to topic t.*=latest.*`oncemq group reset w --topic t --to beginning --execute`\n$")
+		q.want("consume t --share-group w -e", 0, "^oncemq: share group w is new to topic t.*=latest.*`oncemq group reset w --topic t --to beginning --execute`.*`oncemq group create`.*\n$")
 		q.produce(2, 3)
 		q.want("consume t --share-group w -e --json", 0, `^{[^\n]*"payload":"2","delivery_count":1}\n$`)
 	})

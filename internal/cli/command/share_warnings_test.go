@@ -26,7 +26,7 @@ func TestWorkerWarnsOfALastAttempt(t *testing.T) {
 
 		fail("!last attempt")
 		fail("!last attempt")
-		fail("delivery 3 was the last attempt of t/0 @ 0, so share group w drops it.*`oncemq consume t -p 0 -o 0 -c 1`")
+		fail("delivery 3 was the last attempt of t/0 @ 0, so share group w drops it.*`oncemq group create`.*`oncemq consume t -p 0 -o 0 -c 1`")
 		q.want("consume t -p 0 -o 0 -c 1", 0, "^0\n$")
 
 		q.want("topic create dlq.t --config errors.deadletterqueue.group.enable=true", 0)

@@ -39,7 +39,7 @@ func (w *worker) warnAboutLastAttempts(ctx context.Context, left []delivery) {
 		return
 	}
 
-	fate := "drops it, because it has no dead-letter topic"
+	fate := "drops it, because it has no dead-letter topic (`oncemq group create` gives it one)"
 	if topic := adminclient.GroupConfigValue(configs, settings.DeadLetterTopicSetting); topic != "" {
 		fate = "writes its dead letter to " + topic
 	}

@@ -17,11 +17,12 @@ const shareHelp = `Share groups
   letter or is dropped, and the command warns of that. A failed acknowledgment is reported, and
   causes exit code 1. %D and --json show the delivery count.
 
-  A group that is new to a topic gets only new records. "oncemq group alter" changes that and the
-  isolation level, and "oncemq group reset" moves the group, so -o, -p and --isolation-level do not
-  apply. Nor do filters, since no other member would get the records that they leave out. -e exits
-  once all records are finished or locked by other members, and waits for delayed ones. A record
-  that cannot be decoded is neither printed nor accepted, and ends the command with exit code 1.
+  A group that is new to a topic gets only new records. "oncemq group create" makes a queue that starts
+  at the oldest and reads committed ones, and "oncemq group reset" moves the group, so -o, -p and
+  --isolation-level do not apply. Nor do filters, since no other member would get the records that they
+  leave out. -e exits once all records are finished or locked by other members, and waits for delayed
+  ones. A record that cannot be decoded is neither printed nor accepted, and ends the command with exit
+  code 1.
 
 `
 
@@ -33,8 +34,9 @@ var notForShareGroups = []struct {
 	{[]string{"group"}, "a group is either a consumer group or a share group"},
 	{[]string{"partition"}, "the group assigns the partitions"},
 	{[]string{"offset", "from-beginning"}, "all members have one position; move it with `oncemq group reset GROUP --share`, " +
-		"or choose a new group's with `oncemq group alter GROUP --config share.auto.offset.reset=earliest`"},
-	{[]string{"isolation-level"}, "it is a setting of the group; use `oncemq group alter GROUP --config share.isolation.level=read_committed`"},
+		"or start a new queue at the beginning with `oncemq group create GROUP --share --topic TOPIC`"},
+	{[]string{"isolation-level"}, "it is a setting of the group; `oncemq group create GROUP --share --topic TOPIC` makes a queue " +
+		"that reads committed records, and `oncemq group alter` changes share.isolation.level"},
 	{[]string{"key", "header", "text", "field"}, "no other member would get the records that a filter leaves out; search the topic without a group"},
 }
 

@@ -66,7 +66,8 @@ func (p *shareProgress) explainStart(ctx context.Context, l *adminclient.Leaders
 
 	for _, t := range adminclient.ByTopic(skipped) {
 		p.reporter.Printf("share group %s is new to topic %s, and gets only the records from now on%s; for the older ones, "+
-			"stop its members and run `oncemq group reset %s --topic %[2]s --to beginning --execute`",
+			"stop its members and run `oncemq group reset %s --topic %[2]s --to beginning --execute`; "+
+			"a queue from `oncemq group create` starts with them",
 			p.group, t.Topic, condition, textfile.ShellWord(p.group))
 	}
 }
