@@ -23,6 +23,8 @@ func (c *console) checkShareGroup() {
 		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{
 			{Name: "share.auto.offset.reset", Value: new("earliest")},
 			{Name: "share.record.lock.duration.ms", Value: new("60000")},
+			{Name: "share.retry.backoff.ms", Value: new("300000")},
+			{Name: "share.retry.backoff.max.ms", Value: new("300000")},
 			{Name: "errors.deadletterqueue.topic.name", Value: new("dlq.missing")},
 		},
 	}}
@@ -42,6 +44,7 @@ func (c *console) checkShareGroup() {
 	}
 	member.MarkAcks(kgo.AckAccept, records[0])
 	member.MarkAcks(kgo.AckReject, records[1])
+	member.MarkAcks(kgo.AckRelease, records[2])
 	noError(c.t, member.FlushAcks(c.ctx))
 
 	c.visit("topics/jobs/groups")
@@ -49,7 +52,8 @@ func (c *console) checkShareGroup() {
 	c.Click("#groups a", "workers")
 	c.shows(column("#members", 1), injected)
 	c.shows(column("#members", 4), "jobs")
-	c.shows("#offsets tbody tr", "jobs 0 1 4 3 2 1")
+	c.shows("#offsets tbody tr", "jobs 0 1 4 3 1 1 1")
+	c.mentions("#summary", "Delayed")
 	c.mentions("main .notice", "Waiting for 1 dead letter")
 	c.inspect("share-group")
 	member.Close()
@@ -60,7 +64,7 @@ func (c *console) checkShareGroup() {
 	c.submit("Preview")
 	c.shows(".preview tbody tr", "0 1 0 Goes back 1")
 	c.submit("Commit 1 offset")
-	c.shows("#offsets tbody tr", "jobs 0 0 4 4 0 0")
+	c.shows("#offsets tbody tr", "jobs 0 0 4 4 0 0 0")
 
 	c.Click("button", "Delete")
 	c.mentions("dialog", "share.auto.offset.reset")
@@ -86,7 +90,7 @@ func (c *console) checkQueue() {
 	c.Fill("[name=topics]", "charges")
 	c.inspect("create-queue")
 	c.submit("Create")
-	c.shows("#offsets tbody tr", "charges 0 0 2 2 0 0", "retry.chargers 0 0 0 0 0 0")
+	c.shows("#offsets tbody tr", "charges 0 0 2 2 0 0 0", "retry.chargers 0 0 0 0 0 0 0")
 	c.mentions("#dead-letters", "No failed records")
 
 	member := newFranz(c.t, c.cluster.Node(0), kgo.ShareGroup("chargers"), kgo.ConsumeTopics("charges"))
@@ -116,7 +120,7 @@ func (c *console) checkQueue() {
 
 	c.Click("#dead-letters button", "Retry all")
 	c.submit("Retry")
-	c.mentions("dialog .result", "Retried 1 record. 1 had been retried before.")
+	c.mentions("dialog .result", "Retried 1 record. 1 had been retried before. 1 came from charges.")
 	c.Click("dialog button", "Close")
 	c.shows(column("#dead-letters", 5), "Retried", "Retried")
 	member.Close()

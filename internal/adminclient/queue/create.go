@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -12,8 +13,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
@@ -37,6 +40,15 @@ var topicName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,249}$`)
 var errOldCluster = errorOf(kerr.UnsupportedVersion,
 	"a queue needs OnceMQ with cluster version 5: upgrade all nodes, then run `oncemq cluster finalize`")
 
+// Spec describes the queue to create.
+type Spec struct {
+	Topics []string
+	// Configs replace or add to the default settings.
+	Configs map[string]string
+	// Force creates the retry topic although the dead-letter topic has records.
+	Force bool
+}
+
 // Created is what the creation of a queue has done.
 type Created struct {
 	Group string `json:"group"`
@@ -59,44 +71,49 @@ func (c *Created) Changed() bool { return len(c.CreatedTopics)+len(c.Set)+c.NewP
 
 // plan is what Create has found, and is going to do.
 type plan struct {
-	group   group
-	sources []kadm.TopicDetail
+	group group
+	force bool
+	// positions has the partitions in which the group has a start offset.
+	positions map[adminclient.TopicPartition]bool
+	sources   []kadm.TopicDetail
 	// The queue's topics get the highest replication factor and min.insync.replicas of the sources.
 	replicas  int
 	minInSync map[string]string
 
-	// repeat means that an earlier run has given the group its settings.
-	repeat      bool
 	set, kept   map[string]string
 	deadLetters string
 
 	hasDeadLetters, hasRetries bool
 }
 
-// Create makes the group a queue for some topics. configs replace or add to its default settings.
-// Whatever can be checked is checked before the first change. After an error the result has the
-// changes so far, and another call finishes the work.
-func (q *Queue) Create(ctx context.Context, topics []string, configs map[string]string) (Created, error) {
+// Create makes the group a queue for some topics. Whatever can be checked is checked before the first
+// change. After an error the result has the changes so far, and another call finishes the work.
+func (q *Queue) Create(ctx context.Context, spec Spec) (Created, error) {
 	retries := RetryTopic(q.Group)
-	topics = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(topics))), func(t string) bool { return t == retries })
+	spec.Topics = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(spec.Topics))), func(t string) bool { return t == retries })
 	done := Created{
 		Group:         q.Group,
-		Subscribe:     append(slices.Clone(topics), retries),
+		Subscribe:     append(slices.Clone(spec.Topics), retries),
 		CreatedTopics: []string{},
 		Set:           map[string]string{},
 		Kept:          map[string]string{},
 	}
 
-	p, err := q.plan(ctx, topics, configs)
+	p, err := q.plan(ctx, spec)
 	if err != nil {
 		return done, err
 	}
 	done.DeadLetterTopic = p.deadLetters
 	done.Kept = p.kept
 
-	// A running group fails records as soon as it has the settings, so their topic comes first.
+	// A running group fails records as soon as it has the settings, so the topics come first.
 	if p.deadLetters != "" && !p.hasDeadLetters {
 		if err := q.addTopic(ctx, p, p.deadLetters, deadLetterConfigs, &done); err != nil {
+			return done, err
+		}
+	}
+	if !p.hasRetries {
+		if err := q.addTopic(ctx, p, retries, merge(retryKeyConfigs, retryConfigs), &done); err != nil {
 			return done, err
 		}
 	}
@@ -108,13 +125,6 @@ func (q *Queue) Create(ctx context.Context, topics []string, configs map[string]
 		done.Set = p.set
 	}
 
-	// The retry topic follows the settings, and so tells a later run that they have been made.
-	if !p.hasRetries {
-		if err := q.addTopic(ctx, p, retries, merge(retryKeyConfigs, retryConfigs), &done); err != nil {
-			return done, err
-		}
-	}
-
 	defaults := settings.Defaults()
 	reset := defaults.ForShareGroup(merge(p.group.own, p.set)).Share.Reset
 	done.NewPositions, err = q.storePositions(ctx, p.sources, reset)
@@ -124,7 +134,8 @@ func (q *Queue) Create(ctx context.Context, topics []string, configs map[string]
 	return done, err
 }
 
-func (q *Queue) plan(ctx context.Context, topics []string, configs map[string]string) (p *plan, err error) {
+func (q *Queue) plan(ctx context.Context, spec Spec) (p *plan, err error) {
+	topics := spec.Topics
 	retries := RetryTopic(q.Group)
 	switch {
 	case q.Group == "" || !topicName.MatchString(retries):
@@ -133,7 +144,7 @@ func (q *Queue) plan(ctx context.Context, topics []string, configs map[string]st
 		return nil, errorOf(ErrInvalid, "the group needs a topic other than %s", retries)
 	}
 
-	p = new(plan)
+	p = &plan{force: spec.Force}
 	if p.group, err = q.describeGroup(ctx); err != nil {
 		return nil, err
 	}
@@ -147,18 +158,19 @@ func (q *Queue) plan(ctx context.Context, topics []string, configs map[string]st
 		return nil, err
 	}
 
-	if _, p.hasRetries, err = q.findTopic(ctx, retries); err != nil {
+	if p.positions, err = q.positions(ctx); err != nil {
 		return nil, err
 	}
-	if p.hasRetries {
-		if _, err := q.checkRetryTopic(ctx); err != nil {
-			return nil, err
-		}
+	if err := q.planRetries(ctx, p); err != nil {
+		return nil, err
 	}
 
 	prefix, prefixKnown := DeadLetterPrefix(ctx, q.Client)
-	p.planSettings(merge(groupConfigs, map[string]string{settings.DeadLetterTopicSetting: deadLetterName(prefix, q.Group)}, configs))
+	p.planSettings(merge(groupConfigs, map[string]string{settings.DeadLetterTopicSetting: deadLetterName(prefix, q.Group)}, spec.Configs))
 	if err := q.planDeadLetters(ctx, p, topics, prefix, prefixKnown); err != nil {
+		return nil, err
+	}
+	if err := q.checkOwner(ctx, p, topics); err != nil {
 		return nil, err
 	}
 
@@ -212,21 +224,38 @@ func (q *Queue) planSources(ctx context.Context, p *plan, topics []string) error
 	return nil
 }
 
-// planSettings divides the wanted settings. One that the group has always stays. One that it lacks
-// after an earlier run stays too, because an operator has deleted it.
-func (p *plan) planSettings(wanted map[string]string) {
-	for name := range wanted {
-		_, own := p.group.own[name]
-		p.repeat = p.repeat || own && p.hasRetries
+// planRetries fails if the group would get retries again that it may have finished.
+func (q *Queue) planRetries(ctx context.Context, p *plan) error {
+	name := RetryTopic(q.Group)
+	topic, exists, err := q.findTopic(ctx, name)
+	p.hasRetries = exists
+	if !exists {
+		return err
+	}
+	if _, err := q.checkRetryTopic(ctx); err != nil {
+		return err
+	}
+	if p.positions[adminclient.TopicPartition{Topic: name, Partition: retryPartition}] {
+		return nil
 	}
 
+	span, err := q.open(topic).span(ctx, retryPartition)
+	if err != nil || span.Next == span.Until {
+		return err
+	}
+	return errorOf(ErrUnsuitable, "the group has no start offset in %s, which has %s from earlier retries; "+
+		"to skip them, run `oncemq group reset %s --share --topic %[1]s --to end --execute`, or use --to beginning to deliver them again",
+		name, humanize.Count(span.Until-span.Next, "record"), q.Group)
+}
+
+// planSettings divides the wanted settings into those that the group lacks, and those that it has with
+// another value.
+func (p *plan) planSettings(wanted map[string]string) {
 	p.set = make(map[string]string)
 	p.kept = make(map[string]string)
 	for name, value := range wanted {
-		_, own := p.group.own[name]
-		current, known := p.group.effective[name]
-		switch {
-		case !known || !own && !p.repeat: // the broker rejects an unknown name
+		switch current, own := p.group.own[name]; {
+		case !own:
 			p.set[name] = value
 		case !strings.EqualFold(current, value):
 			p.kept[name] = current
@@ -261,10 +290,77 @@ func (q *Queue) planDeadLetters(ctx context.Context, p *plan, sources []string, 
 	if !exists {
 		return err
 	}
-	if !p.hasRetries && q.hasRecords(ctx, topic) {
-		q.warnf("all dead letters in %s count as not retried, even those that a deleted topic %s has had", name, RetryTopic(q.Group))
+	_, isNew := p.set[settings.DeadLetterTopicSetting]
+	if err := q.checkDeadLetterTopic(ctx, name, !isNew); err != nil {
+		return err
 	}
-	return q.checkDeadLetterTopic(ctx, name, p.repeat)
+
+	// No topic tells its age, so a later retry could not know that the ledger is incomplete.
+	if p.hasRetries || !q.hasRecords(ctx, topic) {
+		return nil
+	}
+	risk := fmt.Sprintf("with a new %s, all dead letters in %s count as not retried", RetryTopic(q.Group), name)
+	if !p.force {
+		return errorOf(ErrUnsuitable, "%s, so if that topic has existed before, some can be retried twice; use force (--force) to create it anyway", risk)
+	}
+	q.warnf("%s", risk)
+	return nil
+}
+
+// checkOwner fails if the caller would become the owner of the group's dead letters, and lacks READ on
+// one of the group's topics. The broker would accept the settings, and then write no dead letter there.
+func (q *Queue) checkOwner(ctx context.Context, p *plan, sources []string) error {
+	if p.deadLetters == "" {
+		return nil
+	}
+
+	known := topicsOf(p.positions)
+	_, setsTopic := p.set[settings.DeadLetterTopicSetting]
+	_, setsCopy := p.set[settings.DeadLetterCopySetting]
+	added := slices.DeleteFunc(slices.Clone(sources), func(topic string) bool { return slices.Contains(known, topic) })
+	if !p.hasRetries {
+		added = append(added, RetryTopic(q.Group))
+	}
+	if !setsTopic && len(added) > 0 {
+		q.warnf("if ACLs are enforced, the user that has set the group's %s needs READ on %s, or failed records wait",
+			settings.DeadLetterTopicSetting, strings.Join(added, ", "))
+	}
+
+	switch {
+	case !setsTopic && !setsCopy:
+		return nil
+	case p.group.hidden:
+		return errorOf(kerr.TopicAuthorizationFailed, "not authorized: dead letters need READ on all topics to which the workers subscribe")
+	}
+
+	topics := slices.Concat(sources, known, []string{RetryTopic(q.Group)})
+	for _, m := range p.group.members {
+		topics = append(topics, m.Topics...)
+	}
+	return q.checkReadable(ctx, slices.Compact(slices.Sorted(slices.Values(topics))))
+}
+
+// checkReadable fails unless the caller has READ on topics, which need not exist.
+func (q *Queue) checkReadable(ctx context.Context, topics []string) error {
+	req := kmsg.NewPtrMetadataRequest()
+	req.IncludeTopicAuthorizedOperations = true
+	for _, name := range topics {
+		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+	}
+
+	resp, err := adminclient.Retry(ctx, q.Client.Timeouts.Request, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
+		return req.RequestWith(ctx, q.Client.Kafka)
+	})
+	if err != nil {
+		return fmt.Errorf("get the rights on the topics: %w", adminclient.Simplify(err))
+	}
+
+	for _, topic := range resp.Topics {
+		if topic.Topic != nil && topic.AuthorizedOperations&(1<<kmsg.ACLOperationRead) == 0 {
+			return topicError(kerr.TopicAuthorizationFailed, "read", *topic.Topic, "")
+		}
+	}
+	return nil
 }
 
 // hasRecords reports whether a topic may have had a record.
@@ -366,6 +462,17 @@ func (q *Queue) positions(ctx context.Context) (map[adminclient.TopicPartition]b
 		has[adminclient.TopicPartition{Topic: p.Topic, Partition: p.Partition}] = p.HasOffset()
 	}
 	return has, q.groupError(found.Err, "describe", "get the start offsets of")
+}
+
+// topicsOf returns the sorted topics in which a group has a start offset.
+func topicsOf(positions map[adminclient.TopicPartition]bool) []string {
+	topics := make(map[string]bool)
+	for at, has := range positions {
+		if has {
+			topics[at.Topic] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(topics))
 }
 
 // startOffsets returns where the group's first fetch would start in some partitions of a topic.

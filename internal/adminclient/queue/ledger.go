@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"math"
@@ -15,6 +16,8 @@ const (
 	retryPartition = 0
 	// clockSkewMax is by how much the leaders of the two topics may disagree about the time.
 	clockSkewMax = time.Minute
+	// forcedMark follows the ID of a dead letter in the idempotency key of a forced retry.
+	forcedMark = "/forced-"
 )
 
 // ledger has the dead letters that the retry topic shows to be retried.
@@ -23,8 +26,8 @@ type ledger struct {
 	ids map[letterID]bool
 	// closed limits ids to the keys that it has.
 	closed bool
-	// next is the first offset that has not been read.
-	next int64
+	// start is the log start offset, and next the first offset that has not been read.
+	start, next int64
 
 	// An operator can trim the topic. A dead letter from before certainFrom, in Unix milliseconds,
 	// may then have been retried by a deleted record.
@@ -39,6 +42,7 @@ func (l *ledger) update(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	l.start = span.Next
 	if span.Next > l.next {
 		l.certainFrom = math.MaxInt64
 	}
@@ -50,7 +54,8 @@ func (l *ledger) update(ctx context.Context) error {
 			l.certainFrom = r.Timestamp + clockSkewMax.Milliseconds()
 		}
 
-		id := hashID(r.LastHeader(headerID))
+		key, _, _ := bytes.Cut(r.LastHeader(headerID), []byte(forcedMark))
+		id := hashID(key)
 		if _, wanted := l.ids[id]; wanted || !l.closed {
 			l.ids[id] = true
 		}
@@ -58,6 +63,12 @@ func (l *ledger) update(ctx context.Context) error {
 	})
 	l.next = span.Next
 	return err
+}
+
+// forcedKey returns the idempotency key for a forced retry. The topic's keys outlast a trim, and would
+// drop a record with the plain ID. Concurrent callers get the same key, and a later trim changes it.
+func (l *ledger) forcedKey(id []byte) []byte {
+	return fmt.Appendf(nil, "%s%s%d", id, forcedMark, l.start)
 }
 
 // judge updates the status of a dead letter.

@@ -2,9 +2,9 @@ package queue
 
 import (
 	"bytes"
-	"context"
 	"crypto/sha256"
 	"fmt"
+	"iter"
 	"slices"
 	"strconv"
 	"strings"
@@ -33,6 +33,8 @@ const (
 const (
 	// shownBytesMax limits each text of a Letter.
 	shownBytesMax = 256
+	// addedHeadersMax is more than the broker adds to a dead letter.
+	addedHeadersMax = 32
 	// offsetMax is the highest offset of a Position.
 	offsetMax = 1<<62 - 1
 )
@@ -66,6 +68,8 @@ const (
 	Uncertain Status = "uncertain"
 	NoRecord  Status = "no_record"
 	TooLarge  Status = "too_large"
+	// OtherTopic means that the record is from a topic that the group is not known to read.
+	OtherTopic Status = "other_topic"
 	// NotFound means that the position has no dead letter of the group.
 	NotFound Status = "not_found"
 )
@@ -75,7 +79,8 @@ type Letter struct {
 	// Position is the dead letter's PARTITION:OFFSET in the dead-letter topic.
 	Position string `json:"position"`
 	// Status is "failed" until the record is "retried". It cannot be retried with "no_record",
-	// "too_large" or "not_found", and only by force with "uncertain".
+	// "too_large" or "not_found". It needs force with "uncertain", and its position or topic with
+	// "other_topic".
 	Status  Status `json:"status"`
 	Sent    bool   `json:"sent"`              // true if this run has retried it
 	Problem string `json:"problem,omitempty"` // why it cannot be retried
@@ -96,8 +101,6 @@ type Letter struct {
 	Time        int64  `json:"ts"`           // when the dead letter was written, in Unix milliseconds
 
 	id letterID
-	// blank means that the dead letter has no key, value or headers of its record, and does not say why.
-	blank bool
 }
 
 // letterID is a hash of the ID that the broker gives a dead letter. That ID is better than the
@@ -122,10 +125,11 @@ func lastValue(headers []header, name string) string {
 }
 
 // parseLetter describes a record of the dead-letter topic. For a dead letter of the group it also
-// returns the headers for the retry, which share memory with r.
-func parseLetter(group string, partition int32, r *record.Record) (Letter, []header) {
+// returns the headers for the retry, which share memory with r. A record can have millions of headers,
+// so they are never collected.
+func parseLetter(group string, partition int32, r *record.Record) (Letter, iter.Seq2[[]byte, []byte]) {
 	letter := Letter{Position: Position{partition, int64(r.Offset)}.String(), Status: NotFound, Time: r.Timestamp}
-	own, added := splitHeaders(r)
+	count, added := addedHeaders(r)
 	switch owner := lastValue(added, letterPrefix+"group"); {
 	case added == nil:
 		letter.Problem = "the record is not a dead letter"
@@ -136,32 +140,52 @@ func parseLetter(group string, partition int32, r *record.Record) (Letter, []hea
 	}
 
 	letter.Status = Failed
-	letter.blank = r.Key == nil && r.Value == nil && len(own) == 0 && lastValue(added, headerOmitted) == ""
-	if reason := omission(added, letter.blank); reason != "" {
+	if reason := omission(added, r.Key == nil && r.Value == nil && count == 0); reason != "" {
 		letter.Status = NoRecord
 		letter.Problem = "the dead letter has no copy of its record: " + reason
 	}
 
-	topic := lastValue(added, letterPrefix+"topic")
-	partitionText := lastValue(added, letterPrefix+"partition")
-	offsetText := lastValue(added, letterPrefix+"offset")
-	letter.FailedAgain = topic == RetryTopic(group)
-	if first := lastValue(own, headerTopic); letter.FailedAgain && first != "" {
-		topic, partitionText, offsetText = first, lastValue(own, headerPartition), lastValue(own, headerOffset)
+	own := ownHeaders(r, count, added)
+	origin := []header{
+		{[]byte(headerTopic), []byte(lastValue(added, letterPrefix+"topic"))},
+		{[]byte(headerPartition), []byte(lastValue(added, letterPrefix+"partition"))},
+		{[]byte(headerOffset), []byte(lastValue(added, letterPrefix+"offset"))},
+	}
+	letter.FailedAgain = lastValue(origin, headerTopic) == RetryTopic(group)
+	if letter.FailedAgain {
+		replaceValues(origin, own)
 	}
 	letter.describe(r, own, added)
-	letter.locate(topic, partitionText, offsetText)
+	letter.locate(lastValue(origin, headerTopic), lastValue(origin, headerPartition), lastValue(origin, headerOffset))
 
 	id := added[len(added)-1].value
 	letter.id = hashID(id)
-	retry := []header{
-		{[]byte(headerTopic), []byte(topic)},
-		{[]byte(headerPartition), []byte(partitionText)},
-		{[]byte(headerOffset), []byte(offsetText)},
-		{[]byte(headerID), id},
+	return letter, withHeaders(own, append(origin, header{[]byte(headerID), id})...)
+}
+
+// replaceValues gives headers the values that others have under their names.
+func replaceValues(headers []header, others iter.Seq2[[]byte, []byte]) {
+	for name, value := range others {
+		if i := indexOf(headers, name); i >= 0 {
+			headers[i].value = value
+		}
 	}
-	own = slices.DeleteFunc(own, func(h header) bool { return hasName(retry, h.name) })
-	return letter, append(own, retry...)
+}
+
+// withHeaders yields headers without those that have a name in last, and then last.
+func withHeaders(headers iter.Seq2[[]byte, []byte], last ...header) iter.Seq2[[]byte, []byte] {
+	return func(yield func(name, value []byte) bool) {
+		for name, value := range headers {
+			if indexOf(last, name) < 0 && !yield(name, value) {
+				return
+			}
+		}
+		for _, h := range last {
+			if !yield(h.name, h.value) {
+				return
+			}
+		}
+	}
 }
 
 // omission returns why a dead letter lacks its record, or "".
@@ -169,82 +193,74 @@ func omission(added []header, blank bool) string {
 	switch reason := lastValue(added, headerOmitted); {
 	case reason == "disabled":
 		return "the group did not have " + settings.DeadLetterCopySetting + "=true"
+	case reason == "too-large":
+		return "the record was too large"
 	case reason != "":
-		return fmt.Sprintf("that was %.20s", reason)
-	case blank:
+		return fmt.Sprintf("the record was %.20s", reason)
+	case blank: // release 0.4.0 does not mark a dead letter without a copy
 		return "there is no key, value or header"
 	}
 	return ""
 }
 
-// checkBlank lets a blank dead letter be retried if its record is still there, and is as empty. The
-// dead letter could otherwise be from release 0.4.0, which does not mark those without a copy.
-func (q *Queue) checkBlank(ctx context.Context, letter *Letter) {
-	if !letter.blank {
-		return
-	}
-	topic, exists, _ := q.findTopic(ctx, letter.Topic)
-	if _, has := topic.Partitions[letter.Partition]; !exists || !has {
-		return
-	}
-
-	source := q.open(topic)
-	all, err := source.span(ctx, letter.Partition)
-	if err != nil {
-		return
-	}
-
-	// After an error the dead letter stays without its record, which is reported.
-	_ = source.read(ctx, all.only(letter.Offset), func(r *record.Record) bool {
-		for range r.Headers() {
-			return false
-		}
-		if r.Key == nil && r.Value == nil {
-			letter.Status = Failed
-			letter.Problem = ""
-		}
-		return false
-	})
+func indexOf(headers []header, name []byte) int {
+	return slices.IndexFunc(headers, func(h header) bool { return bytes.Equal(h.name, name) })
 }
 
-func hasName(headers []header, name []byte) bool {
-	return slices.ContainsFunc(headers, func(h header) bool { return bytes.Equal(h.name, name) })
-}
-
-// splitHeaders returns the headers of the failed record under their own names, and those that the
-// broker has added after them. The last of these is the ID. Both are nil if r is no dead letter.
-func splitHeaders(r *record.Record) (own, added []header) {
-	var all []header
-	first := -1
+// addedHeaders returns how many headers the failed record has, and those that the broker has added
+// after them. The last of these is the ID. They are nil if r is no dead letter.
+func addedHeaders(r *record.Record) (own int, added []header) {
+	seen := 0
 	for name, value := range r.Headers() {
-		if string(name) == letterPrefix+"topic" {
-			first = len(all)
+		switch {
+		case string(name) == letterPrefix+"topic":
+			own = seen
+			added = append(added[:0], header{name, value})
+		case added != nil && len(added) <= addedHeadersMax:
+			added = append(added, header{name, value})
 		}
-		all = append(all, header{name, value})
+		seen++
 	}
-	if first < 0 {
-		return nil, nil
+	if added == nil || len(added) > addedHeadersMax {
+		return 0, nil
 	}
 
-	own, added = all[:first:first], all[first:]
 	id := added[len(added)-1]
 	if len(id.value) == 0 || bytes.HasPrefix(id.name, []byte(letterPrefix)) || string(id.name) == headerOmitted {
-		return nil, nil
-	}
-
-	// The broker has renamed the headers that its own would hide. Without dedup.header on the
-	// dead-letter topic, the record's idempotency key is one of them.
-	for i, h := range own {
-		name, renamed := bytes.CutPrefix(h.name, []byte(originalPrefix))
-		if renamed && (hasName(added, name) || string(name) == headerOmitted) {
-			own[i].name = name
-		}
+		return 0, nil
 	}
 	return own, added
 }
 
+// ownHeaders yields the first count headers of a dead letter, under the names that the record had.
+func ownHeaders(r *record.Record, count int, added []header) iter.Seq2[[]byte, []byte] {
+	return func(yield func(name, value []byte) bool) {
+		left := count
+		for name, value := range r.Headers() {
+			// The broker has renamed the headers that its own would hide. Without dedup.header on the
+			// dead-letter topic, the record's idempotency key is one of them.
+			original, renamed := bytes.CutPrefix(name, []byte(originalPrefix))
+			if renamed && (indexOf(added, original) >= 0 || string(original) == headerOmitted) {
+				name = original
+			}
+
+			if left == 0 || !yield(name, value) {
+				return
+			}
+			left--
+		}
+	}
+}
+
 // describe sets the keys and the reason.
-func (l *Letter) describe(r *record.Record, own, added []header) {
+func (l *Letter) describe(r *record.Record, own iter.Seq2[[]byte, []byte], added []header) {
+	var idempotencyKey []byte
+	for name, value := range own {
+		if bytes.EqualFold(name, []byte("idempotency-key")) {
+			idempotencyKey = value
+		}
+	}
+
 	shown := func(b []byte) recordjson.Bytes {
 		if len(b) > shownBytesMax {
 			return nil
@@ -252,11 +268,7 @@ func (l *Letter) describe(r *record.Record, own, added []header) {
 		return bytes.Clone(b)
 	}
 	l.Key = shown(r.Key)
-	for _, h := range own {
-		if bytes.EqualFold(h.name, []byte("idempotency-key")) {
-			l.IdempotencyKey = shown(h.value)
-		}
-	}
+	l.IdempotencyKey = shown(idempotencyKey)
 
 	l.Attempts, _ = strconv.Atoi(lastValue(added, letterPrefix+"delivery.count"))
 	l.Reason = "exhausted"

@@ -47,9 +47,6 @@ func (q *Queue) List(ctx context.Context, before Position, limit int) (Page, err
 		page.Next = before.String()
 	}
 
-	for i := range page.Letters {
-		q.checkBlank(ctx, &page.Letters[i])
-	}
 	if len(page.Letters) > 0 {
 		q.judgeAll(ctx, page.Letters)
 		q.warnUnlessSubscribed(g)

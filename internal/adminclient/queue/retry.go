@@ -1,13 +1,18 @@
 package queue
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
@@ -28,39 +33,66 @@ const (
 type Selection struct {
 	// Positions is empty for all dead letters that the group has when the retry begins.
 	Positions []Position
+	// Topics limits all dead letters to those of records from these topics. Without it, the topics are
+	// those that the group is known to read, and the other dead letters get the status OtherTopic.
+	Topics []string
 	// Force also retries those with the status Uncertain.
 	Force bool
 	// DryRun only reports the dead letters.
 	DryRun bool
 }
 
+// Fails reports whether a dead letter that Retry has reported makes it a failure. One without its
+// record can never be retried, so it would make every later run for all of them fail. Retry warns of
+// those instead.
+func (s Selection) Fails(l Letter) bool {
+	return l.Problem != "" && (l.Status != NoRecord || len(s.Positions) > 0)
+}
+
 // Tally counts the dead letters that Retry has reported.
 type Tally struct {
-	Sent, Earlier, Skipped int64
-	// Failed counts those that only Selection.DryRun has kept from being retried.
-	Failed int64
+	DryRun bool
+
+	// Due counts those that are retried now, or would be without DryRun.
+	Due, Earlier, Skipped int64
+	// Topics divides Due by the topics of the records.
+	Topics map[string]int64
 }
 
 // Add counts one dead letter.
 func (t *Tally) Add(l Letter) {
 	switch {
-	case l.Sent:
-		t.Sent++
+	case l.Sent || l.Status == Failed:
+		if t.Topics == nil {
+			t.Topics = make(map[string]int64)
+		}
+		t.Due++
+		t.Topics[l.Topic]++
 	case l.Status == Retried:
 		t.Earlier++
-	case l.Status == Failed:
-		t.Failed++
 	default:
 		t.Skipped++
 	}
 }
 
+// Empty reports whether no dead letter has been counted.
+func (t Tally) Empty() bool { return t.Due+t.Earlier+t.Skipped == 0 }
+
 func (t Tally) String() string {
-	done := "retried " + humanize.Count(t.Sent, "dead letter")
-	if t.Failed > 0 {
-		done = humanize.Count(t.Failed, "dead letter") + " can be retried"
+	due := "retried " + humanize.Count(t.Due, "dead letter")
+	if t.DryRun {
+		due = humanize.Count(t.Due, "dead letter") + " can be retried"
 	}
-	return fmt.Sprintf("%s; %s retried earlier, %s skipped", done, humanize.Int(t.Earlier), humanize.Int(t.Skipped))
+	text := fmt.Sprintf("%s; %s retried earlier, %s skipped", due, humanize.Int(t.Earlier), humanize.Int(t.Skipped))
+	if t.Due == 0 {
+		return text
+	}
+
+	var sources []string
+	for _, topic := range slices.Sorted(maps.Keys(t.Topics)) {
+		sources = append(sources, fmt.Sprintf("%s from %s", humanize.Int(t.Topics[topic]), topic))
+	}
+	return text + "; " + strings.Join(sources, ", ")
 }
 
 // retrier is one call of Retry.
@@ -70,26 +102,30 @@ type retrier struct {
 	report func(Letter)
 
 	letters *topicLog
+	// retried is nil in a dry run without a retry topic.
 	retried *ledger
 	// keys and limit are what the retry topic demands of a batch.
 	keys  wire.KeySource
 	limit int
 
-	// foreign counts the records of the dead-letter topic that were passed over.
-	foreign int64
+	// trusted has the topics whose records are retried without their positions.
+	trusted []string
+
+	// foreign and unselected count the records of the dead-letter topic that were passed over: those
+	// of other writers, and those from other topics. uncopied counts the status NoRecord.
+	foreign, unselected, uncopied int64
 }
 
-// outgoing is a dead letter with a copy of its record.
+// outgoing is a dead letter with the record that retries it.
 type outgoing struct {
 	Letter
-	key, value []byte
-	headers    []header
+	retry record.Record
 }
 
 // Retry gives dead letters to the group again, and reports each with its new status. After an error,
 // some that have not been reported may be retried, and it is safe to call Retry again.
 func (q *Queue) Retry(ctx context.Context, s Selection, report func(Letter)) error {
-	r := &retrier{Queue: q, Selection: s, report: report}
+	r := &retrier{Queue: q, Selection: s, report: report, limit: batchBytes}
 	if err := r.prepare(ctx); err != nil {
 		return err
 	}
@@ -105,16 +141,18 @@ func (q *Queue) Retry(ctx context.Context, s Selection, report func(Letter)) err
 	return nil
 }
 
-// prepare fails unless a retry would be stored once, kept, and delivered to the group.
 func (r *retrier) prepare(ctx context.Context) error {
 	g, err := r.describeGroup(ctx)
 	if err != nil {
 		return err
 	}
 	name := g.effective[settings.DeadLetterTopicSetting]
+	_, removed := g.own[settings.DeadLetterTopicSetting]
 	switch {
 	case name == "" && !g.exists:
 		return errorOf(kerr.GroupIDNotFound, "%v", adminclient.ErrNoGroup)
+	case name == "" && removed:
+		return errorOf(ErrUnsuitable, "the group is set to have no dead-letter topic; `oncemq group alter` changes %s", settings.DeadLetterTopicSetting)
 	case name == "":
 		return errorOf(ErrUnsuitable, "the group has no dead-letter topic; `oncemq group create` gives it one")
 	}
@@ -122,6 +160,52 @@ func (r *retrier) prepare(ctx context.Context) error {
 		return err
 	}
 
+	r.trusted = r.Topics
+	if len(r.Positions)+len(r.Topics) == 0 {
+		if r.trusted, err = r.trustedTopics(ctx, g); err != nil {
+			return err
+		}
+	}
+
+	// A dry run is also the list of dead letters, which is useful before any can be retried.
+	err = r.openRetries(ctx, g)
+	if r.DryRun && errors.Is(err, ErrUnsuitable) {
+		r.warnf("%v", err)
+		return nil
+	}
+	return err
+}
+
+// trustedTopics returns the topics that the group is known to read. Any member can subscribe to a topic
+// of its own and reject a forged record, so one member's subscription proves nothing. Nor do start
+// offsets in several topics, because that member leaves one behind.
+func (q *Queue) trustedTopics(ctx context.Context, g group) (topics []string, _ error) {
+	retries := RetryTopic(q.Group)
+	subscribed := false
+	for _, m := range g.members {
+		switch {
+		case !slices.ContainsFunc(m.Topics, func(topic string) bool { return topic != retries }):
+		case subscribed:
+			topics = slices.DeleteFunc(topics, func(topic string) bool { return !slices.Contains(m.Topics, topic) })
+		default:
+			topics = slices.Clone(m.Topics)
+			subscribed = true
+		}
+	}
+	if subscribed {
+		return topics, nil
+	}
+
+	has, err := q.positions(ctx)
+	topics = slices.DeleteFunc(topicsOf(has), func(topic string) bool { return topic == retries })
+	if len(topics) > 1 {
+		return nil, err
+	}
+	return topics, err
+}
+
+// openRetries fails unless a retry would be stored once, kept, and delivered to the group.
+func (r *retrier) openRetries(ctx context.Context, g group) error {
 	topic, exists, err := r.findTopic(ctx, RetryTopic(r.Group))
 	if err != nil {
 		return err
@@ -129,11 +213,12 @@ func (r *retrier) prepare(ctx context.Context) error {
 	if !exists {
 		return r.errNoRetryTopic()
 	}
+	r.retried = newLedger(r.open(topic))
+
 	v, err := r.checkRetryTopic(ctx)
 	if err != nil {
 		return err
 	}
-	r.retried = newLedger(r.open(topic))
 	r.keys = wire.KeySource{By: v.Keys.Source(), Header: v.Keys.Header, IgnoreCase: v.Keys.IgnoreCase, Outcomes: true}
 	r.limit = min(batchBytes, v.MessageBytes/2)
 
@@ -175,6 +260,12 @@ func (r *retrier) retryAll(ctx context.Context) error {
 	if r.foreign > 0 {
 		r.warnf("left out %s in %s that the group has not written", humanize.Count(r.foreign, "record"), r.letters.name)
 	}
+	if r.unselected > 0 {
+		r.warnf("left out %s from other topics", humanize.Count(r.unselected, "dead letter"))
+	}
+	if r.uncopied > 0 {
+		r.warnf("skipped %s without a copy of the record, which cannot be retried", humanize.Count(r.uncopied, "dead letter"))
+	}
 	return nil
 }
 
@@ -200,18 +291,17 @@ func (r *retrier) retryBatch(ctx context.Context, span *Span) (int, error) {
 	if err != nil || len(all) == 0 {
 		return 0, err
 	}
-	for _, o := range all {
-		r.checkBlank(ctx, &o.Letter)
-	}
 
 	// The retry topic forgets its idempotency keys after dedup.window.ms, so this read comes right
 	// before each write.
-	if err := r.retried.update(ctx); err != nil {
-		return 0, err
+	if r.retried != nil {
+		if err := r.retried.update(ctx); err != nil {
+			return 0, err
+		}
 	}
 	var due []*outgoing
 	for _, o := range all {
-		r.retried.judge(&o.Letter)
+		r.judge(&o.Letter)
 		if !r.DryRun && (o.Status == Failed || o.Status == Uncertain && r.Force) {
 			due = append(due, o)
 		}
@@ -228,12 +318,33 @@ func (r *retrier) retryBatch(ctx context.Context, span *Span) (int, error) {
 	return len(all), nil
 }
 
+// judge updates the status of a selected dead letter.
+func (r *retrier) judge(l *Letter) {
+	if r.retried != nil {
+		r.retried.judge(l)
+	}
+
+	switch {
+	case l.Status == Retried || len(r.Positions) > 0:
+	case l.Status == NoRecord:
+		r.uncopied++
+	case !slices.Contains(r.trusted, l.Topic):
+		l.Status = OtherTopic
+		l.Problem = fmt.Sprintf("the record is from %s, to which not all workers are known to subscribe; if that topic is right, select it or the position", l.Topic)
+	}
+}
+
 func (r *retrier) readBatch(ctx context.Context, span *Span) (all []*outgoing, err error) {
 	size := 0
 	err = r.letters.read(ctx, span, func(stored *record.Record) bool {
 		letter, headers := parseLetter(r.Group, span.Partition, stored)
-		if letter.Status == NotFound && len(r.Positions) == 0 {
+		switch {
+		case len(r.Positions) > 0:
+		case letter.Status == NotFound:
 			r.foreign++
+			return true
+		case len(r.Topics) > 0 && !slices.Contains(r.Topics, letter.Topic):
+			r.unselected++
 			return true
 		}
 
@@ -242,13 +353,22 @@ func (r *retrier) readBatch(ctx context.Context, span *Span) (all []*outgoing, e
 			return false
 		}
 
-		for i, h := range headers {
-			headers[i] = header{bytes.Clone(h.name), bytes.Clone(h.value)}
+		o := &outgoing{Letter: letter}
+		if letter.Status == Failed {
+			o.retry = newRecord(stored.Key, stored.Value, headers)
 		}
-		all = append(all, &outgoing{Letter: letter, key: bytes.Clone(stored.Key), value: bytes.Clone(stored.Value), headers: headers})
+		all = append(all, o)
 		return true
 	})
 	return all, err
+}
+
+// newRecord returns a record that shares no memory with the arguments.
+func newRecord(key, value []byte, headers iter.Seq2[[]byte, []byte]) (copied record.Record) {
+	for r := range record.All(record.AppendWithHeaders(nil, 0, key, value, headers), batch.Header{Count: 1}) {
+		copied = r
+	}
+	return copied
 }
 
 // send stores records in the retry topic, and updates their status.
@@ -258,7 +378,9 @@ func (r *retrier) send(ctx context.Context, due []*outgoing) error {
 
 	// The batch needs no producer ID, because its idempotency keys make another attempt safe.
 	var outcomes wire.Outcomes
+	attempts := 0
 	err := retries.ask(ctx, retryPartition, func(ctx context.Context, topic kadm.TopicDetail) (err error) {
+		attempts++
 		outcomes, err = r.produce(ctx, topic, encoded)
 		return err
 	})
@@ -271,15 +393,27 @@ func (r *retrier) send(ctx context.Context, due []*outgoing) error {
 		return topicError(err, "write", retries.name, "write to")
 	}
 
+	// The topic drops a record for its key alone, so only the ledger shows that a retry is there.
+	if len(outcomes) > 0 {
+		if err := r.retried.update(ctx); err != nil {
+			return err
+		}
+	}
+
 	for i, o := range due {
-		if outcomes.Of(i) == wire.OutcomeConflict {
+		switch outcome := outcomes.Of(i); {
+		case outcome == wire.OutcomeConflict:
 			o.Status = Uncertain
 			o.Problem = fmt.Sprintf("%s has another record under the ID of this dead letter", retries.name)
-			continue
+		case outcome != wire.OutcomeStored && !r.retried.ids[o.id]:
+			o.Status = Uncertain
+			o.Problem = fmt.Sprintf("%s has dropped it as a duplicate of a deleted record", retries.name)
+		default:
+			// A duplicate of a repeated request is from the attempt whose response was lost.
+			o.Sent = outcome == wire.OutcomeStored || attempts > 1
+			o.Status = Retried
+			o.Problem = ""
 		}
-		o.Status = Retried
-		o.Problem = ""
-		o.Sent = outcomes.Of(i) == wire.OutcomeStored
 	}
 	return nil
 }
@@ -287,13 +421,11 @@ func (r *retrier) send(ctx context.Context, due []*outgoing) error {
 func (r *retrier) encode(due []*outgoing) []byte {
 	plain := make([]byte, batch.HeaderSize)
 	for i, o := range due {
-		plain = record.AppendWithHeaders(plain, int32(i), o.key, o.value, func(yield func(name, value []byte) bool) {
-			for _, h := range o.headers {
-				if !yield(h.name, h.value) {
-					return
-				}
-			}
-		})
+		headers := o.retry.Headers()
+		if o.Status == Uncertain {
+			headers = withHeaders(headers, header{[]byte(headerID), r.retried.forcedKey(o.retry.LastHeader(headerID))})
+		}
+		plain = record.AppendWithHeaders(plain, int32(i), o.retry.Key, o.retry.Value, headers)
 	}
 	batch.PutHeader(plain, int32(len(due)), r.Now().UnixMilli())
 	if len(plain) <= r.limit {
@@ -325,6 +457,12 @@ func (r *retrier) produce(ctx context.Context, topic kadm.TopicDetail, encoded [
 	wire.RequireKeySource(req, r.keys)
 
 	resp, err := req.RequestWith(ctx, r.leaderOf(topic, retryPartition))
+
+	// franz-go takes a new connection that ends for a wrong setup, which no retry would fix. But writes
+	// have a connection of their own, and the reads have shown that the setup is right.
+	if _, closed := errors.AsType[*kgo.ErrFirstReadEOF](err); closed {
+		return nil, io.EOF
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -141,6 +141,9 @@ func (q *Queue) checkRetryTopic(ctx context.Context) (settings.Values, error) {
 	if deletesRecords(v) {
 		f.add("deletes its records, which may still wait for a worker", keepAll)
 	}
+	if len(f.problems) > 0 {
+		f.repair = merge(f.repair, retryConfigs)
+	}
 	return v, f.err(name)
 }
 

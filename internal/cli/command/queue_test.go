@@ -5,8 +5,12 @@ package command
 import (
 	"context"
 	"fmt"
+	"io"
 	"math/rand/v2"
+	"net"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -104,19 +108,20 @@ func TestGroupCreateMakesAQueueAndCanBeRepeated(t *testing.T) {
 		}
 		q.want("group describe w --json", 0, `"lag":5`)
 
-		// Neither the workers' progress nor an operator's changes are undone.
+		// Neither the workers' progress nor an operator's values are undone.
 		q.work("w", "t", 5, kgo.AckAccept)
 		q.want("group alter w --config share.delivery.count.limit=4 --delete-config share.retry.backoff.ms", 0)
 		q.want("topic alter dlq.w --config retention.ms=86400000", 0)
-		q.want(createQueue+" --config share.retry.backoff.ms=20", 0, "nothing was changed",
-			"keeps share.delivery.count.limit=4, share.retry.backoff.ms=0;", "warning: topic dlq.w deletes its records")
+		q.want(createQueue+" --config share.retry.backoff.ms=20", 0, "set share.retry.backoff.ms=20\n",
+			"keeps share.delivery.count.limit=4;", "warning: topic dlq.w deletes its records")
+		q.want(createQueue, 0, "nothing was changed", "!needs READ")
 		q.work("w", "t", 0, kgo.AckAccept)
 
 		// A topic is added while a worker runs.
 		member := q.member(1)
 		defer member.Close()
 		q.pause(time.Second)
-		q.want(createQueue+" --topic u --json", 0, "the workers do not subscribe to retry.w",
+		q.want(createQueue+" --topic u --json", 0, "the workers do not subscribe to retry.w", "needs READ on u, or",
 			`"subscribe":\["t","u","retry.w"\]`, `"created":false,"created_topics":\[\],"set":{}`, `"new_positions":1`)
 		q.want("group describe w --json", 0, `"topic":"t","partition":0,"committed_offset":5`, `"topic":"u","partition":0,"committed_offset":0`)
 	})
@@ -151,6 +156,52 @@ func TestGroupCreateChangesNothingIfItCannotSucceed(t *testing.T) {
 			q.want(strings.TrimPrefix(strings.Split(failed.out.String(), "`")[1], "oncemq "), 0)
 		}
 		q.want(createQueue, 0, "!warning", "!created topic", "set errors.deadletterqueue.copy")
+		q.want("topic describe retry.w --json", 0, `"max.message.bytes":"67108864"`, `"message.timestamp.type":"LogAppendTime"`)
+	})
+}
+
+func TestGroupCreateCompletesAGroupThatHasARetryTopic(t *testing.T) {
+	inQueueTest(t, 1, func(q queueTest) {
+		q.want("topic create retry.w --config dedup.by=header --config dedup.header=oncemq.retry.id --config retention.ms=-1", 0)
+		q.want("group alter w --config share.auto.offset.reset=earliest", 0)
+		q.want(createQueue, 0, "!keeps", "is ready")
+		q.want("group config w", 0, `level +read_committed +group`, `backoff.ms +5000 +group`, `topic.name +dlq.w +group`)
+	})
+}
+
+func TestGroupCreateMakesNoOwnerThatCannotRead(t *testing.T) {
+	inQueueTest(t, 1, func(q queueTest) {
+		q.want("topic create u", 0)
+		q.want("group reset w --share --topic u --to beginning --execute", 0)
+		q.want("acl mode audit", 0)
+		q.want("acl allow ANONYMOUS --operation all --cluster", 0)
+		q.want("acl allow ANONYMOUS --operation all --group w", 0)
+		q.want("acl allow ANONYMOUS --operation create,write,describe_configs --topic t --topic u --topic dlq.w --topic retry.w", 0)
+		q.want("acl mode enforce", 0)
+
+		for _, topic := range []string{"retry.w", "t", "u"} {
+			q.want(createQueue, exitFailure, `needs READ on the topic "`+topic+`"`, "!created topic")
+			q.want("group config w", 0, "! group\n")
+			q.want("acl allow ANONYMOUS --operation read --topic "+topic, 0)
+		}
+		q.want(createQueue, 0, "is ready")
+	})
+}
+
+func TestGroupCreateDoesNotReplayRetries(t *testing.T) {
+	inQueueTest(t, 1, func(q queueTest) {
+		q.want(createQueue, 0)
+		q.store(payment("a"), payment("b"))
+		q.work("w", "t", 2, kgo.AckReject)
+		q.want("group retry w --all", 0)
+		q.work("w", "retry.w", 2, kgo.AckAccept)
+		q.want("group delete w --yes", 0)
+
+		const skip = "group reset w --share --topic retry.w --to end --execute"
+		q.want(createQueue, exitFailure, "has 2 records from earlier retries", "`oncemq "+skip+"`")
+		q.want(skip, 0)
+		q.want(createQueue, 0)
+		q.work("w", "retry.w", 0, kgo.AckAccept)
 	})
 }
 
@@ -277,7 +328,57 @@ func TestRetryAfterATrimNeedsForce(t *testing.T) {
 
 		q.want("topic delete retry.w --yes", 0, "shows which dead letters have been retried")
 		q.want("group retry w --all", exitFailure, "topic retry.w does not exist")
-		q.want(createQueue, 0, "all dead letters in dlq.w count as not retried")
+		q.want("group retry w --all --dry-run", 0, "warning: topic retry.w does not exist", "3 dead letters can be retried")
+		q.want(createQueue, exitFailure, "some can be retried twice", "!created topic")
+		q.want(createQueue+" --force", 0, "all dead letters in dlq.w count as not retried")
+	})
+}
+
+// The retry topic still knows the idempotency keys of its deleted records.
+func TestForcedRetrySendsATrimmedRetryAgain(t *testing.T) {
+	inQueueTest(t, 1, func(q queueTest) {
+		q.want(createQueue, 0)
+		q.store(payment("a"))
+		q.work("w", "t", 1, kgo.AckReject)
+		q.want("group retry w 0:0", 0)
+		first := q.work("w", "retry.w", 1, kgo.AckAccept)[0]
+
+		for range 2 {
+			q.want("topic trim retry.w --before end --yes", 0)
+			q.want("group retry w 0:0 --force", 0, "retried 1 dead letter;")
+			q.want("group retry w 0:0 --force", 0, "retried 0 dead letters; 1 retried earlier")
+			q.work("w", "retry.w", 1, kgo.AckAccept)
+		}
+		q.want("group retry w --all --dry-run", 0, "0 dead letters can be retried")
+
+		// A deleted record has the key of the next forced retry.
+		id := first.Headers[len(first.Headers)-1]
+		id.Value = fmt.Appendf(nil, "%s/forced-4", id.Value)
+		q.store(&kgo.Record{Topic: "retry.w", Key: first.Key, Value: first.Value, Headers: []kgo.RecordHeader{id}})
+		q.want("topic trim retry.w --before end --yes", 0)
+		q.want("group retry w 0:0 --force", exitFailure, "has dropped it as a duplicate")
+	})
+}
+
+func TestRetryOfAllSkipsTopicsThatTheWorkersDoNotRead(t *testing.T) {
+	inQueueTest(t, 1, func(q queueTest) {
+		q.want(createQueue, 0)
+		q.want("topic create own", 0)
+		q.store(payment("a"), payment("b"), &kgo.Record{Topic: "own", Value: []byte("forged")})
+		q.work("w", "t", 2, kgo.AckReject)
+		q.work("w", "own", 1, kgo.AckReject)
+		q.want("group retry w --all", exitFailure, "retried 0 dead letters; 0 retried earlier, 3 skipped")
+
+		worker := q.member(1)
+		defer worker.Close()
+		intruder, _ := newClient(q.T, kgo.SeedBrokers(q.cluster.Addr(1)), kgo.Dialer(q.dial), kgo.ShareGroup("w"), kgo.ConsumeTopics("t", "own"))
+		defer intruder.Close()
+		q.pause(time.Second)
+		q.want("group retry w --all", exitFailure, `0:2 +own/0 .* other_topic\n`, "1 skipped; 2 from t\n")
+
+		q.want("group retry w 0:2 --topic own", exitUsage, "--topic requires --all")
+		q.want("group retry w --all --topic t", 0, "left out 1 dead letter from other topics")
+		q.want("group retry w --all --topic own", 0, "0 skipped; 1 from own\n")
 	})
 }
 
@@ -298,8 +399,9 @@ func TestRetryTakesOnlyTheGroupsOwnWholeRecords(t *testing.T) {
 		q.work("w", "t", 1, kgo.AckReject)
 
 		q.want("group retry w 0:4", exitFailure, `belongs to the group "other"`)
-		q.want("group retry w --all", exitFailure, "retried 4 dead letters; 0 retried earlier, 1 skipped",
-			"left out 4 records in dlq.all", "cannot retry 0:8: the dead letter has no copy of its record: the group did not have")
+		q.want("group retry w --all", 0, "retried 4 dead letters; 0 retried earlier, 1 skipped",
+			"left out 4 records in dlq.all", "warning: skipped 1 dead letter without a copy")
+		q.want("group retry w 0:8", exitFailure, "cannot retry 0:8: the dead letter has no copy of its record: the group did not have")
 		q.work("other", "retry.other", 0, kgo.AckAccept)
 
 		records := q.work("w", "retry.w", 4, kgo.AckAccept)
@@ -311,25 +413,57 @@ func TestRetryTakesOnlyTheGroupsOwnWholeRecords(t *testing.T) {
 	})
 }
 
-// Release 0.4.0 writes a dead letter without a copy like the copy of an empty record.
-func TestRetryTellsAnEmptyRecordFromAMissingCopy(t *testing.T) {
-	inQueueTest(t, 1, func(q queueTest) {
-		q.want(createQueue, 0)
-		q.store(&kgo.Record{}, payment("a"))
-		q.work("w", "t", 2, kgo.AckReject)
+// responseLoser is a connection that ends once the response to its first Produce request has arrived.
+type responseLoser struct {
+	net.Conn
+	// lose reports whether the response is to be lost.
+	lose     func() bool
+	produced atomic.Bool
+}
 
-		old := &kgo.Record{Topic: "dlq.w"}
-		for _, pair := range strings.Fields("topic=t partition=0 offset=1 group=w") {
-			name, value, _ := strings.Cut(pair, "=")
-			old.Headers = append(old.Headers, kgo.RecordHeader{Key: "__dlq.errors." + name, Value: []byte(value)})
+func (c *responseLoser) Write(request []byte) (int, error) {
+	if len(request) > 6 && request[4] == 0 && request[5] == 0 { // the API key follows the size
+		c.produced.Store(true)
+	}
+	return c.Conn.Write(request)
+}
+
+func (c *responseLoser) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if c.produced.Load() && c.lose() {
+		_ = c.Close()
+		return 0, io.EOF
+	}
+	return n, err
+}
+
+// interruptRetry stops the node that has stored a command's first batch, before the command learns of
+// that. The node is back once the command has ended.
+func (q queueTest) interruptRetry(line string, patterns ...string) {
+	q.Helper()
+	var lost atomic.Bool
+	leader := make(chan int)
+	stopped := make(chan struct{})
+	run := q.start(cmdutil.Env{Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := q.dial(ctx, network, address)
+		if err != nil {
+			return nil, err
 		}
-		old.Headers = append(old.Headers, kgo.RecordHeader{Key: "dead-letter-id", Value: []byte("old")})
-		q.store(old)
+		return &responseLoser{Conn: conn, lose: func() bool {
+			if lost.Swap(true) {
+				return false
+			}
+			leader <- slices.Index(q.brokers, address) + 1
+			<-stopped
+			return true
+		}}, nil
+	}}, line)
 
-		q.want("group retry w --all", exitFailure, `0:0 .* retried\n0:1 .* retried\n0:2 .* no_record\n`)
-		q.want("topic trim t --before end --yes", 0)
-		q.want("group retry w 0:0", 0, "1 retried earlier")
-	})
+	node := <-leader
+	q.cluster.Stop(node)
+	close(stopped)
+	run.want(0, patterns...)
+	q.cluster.Restart(node)
 }
 
 // The retry topic has forgotten its idempotency keys by the time of the repeat.
@@ -345,11 +479,8 @@ func TestRetryOutlastsAFailoverAndTheKeyWindow(t *testing.T) {
 		q.store(payments...)
 		q.work("w", "t", 15, kgo.AckReject)
 
-		for node := 1; node <= 3; node++ {
-			run := q.start(cmdutil.Env{}, fmt.Sprintf("group retry w 0:%d 0:%d", node, node+10))
-			q.cluster.Stop(node)
-			<-run.code
-			q.cluster.Restart(node)
+		for i := range 3 {
+			q.interruptRetry(fmt.Sprintf("group retry w 0:%d 0:%d", i, i+10), "retried 2 dead letters; 0 retried earlier")
 			q.pause(30 * time.Second)
 		}
 		q.want("group retry w --all", 0)

@@ -19,14 +19,14 @@ import (
 
 // createOptions is the command line of `group create`.
 type createOptions struct {
-	group   string
-	topics  []string
-	configs map[string]string // group settings that replace or add to those of a queue
-	json    bool
+	group string
+	spec  queue.Spec
+	json  bool
 }
 
-const createHelp = `Create a share group as a queue that loses no record. The topics must exist, and the cluster needs
-version 5. A consumer group needs no creation.
+const createHelp = `Create a share group as a queue that keeps its failed records. The topics must exist, and the cluster
+needs version 5. A consumer group needs no creation. Retention does not wait for a queue, so give the
+topics one that outlasts a backlog.
 
 The group starts at the earliest offset and reads committed records. It makes 10 attempts at a record,
 with delays from 5 s to 5 minutes, about 20 minutes in all. --config changes these settings; see
@@ -40,8 +40,15 @@ Both have one partition, and the highest replication factor and min.insync.repli
 
 The command can be repeated, also while workers run, for example to add a topic or to finish an
 interrupted run. It never moves a position, and changes neither an existing topic nor a setting that
-the group has. Once retry.GROUP exists, it leaves a configured group's settings alone, and only
-reports those that differ. It fails if one of the two topics exists with unsafe settings.
+the group has. It sets those that the group lacks, even if they were deleted, and reports those that
+differ. It fails if one of the two topics exists with unsafe settings.
+
+It also fails if records could be retried twice: if retry.GROUP has records and the group has no
+position there, or if retry.GROUP is missing and dlq.GROUP has records. "oncemq group reset" settles
+the first case, and --force the second.
+
+The broker writes dead letters with the rights of the user that creates the queue. That user needs
+WRITE on dlq.GROUP, and READ on retry.GROUP and all other topics of the group, for as long as it runs.
 
 ` + cmdutil.ClientHelp
 
@@ -63,19 +70,20 @@ func createCommand() *cobra.Command {
 	flags := cmd.Flags()
 	client := cmdutil.ClientFlags(cmd)
 	flags.BoolVar(&share, "share", false, "create a share group; required")
-	topicFlag(cmd, &o.topics, "the group reads `TOPIC`; may be repeated")
+	topicFlag(cmd, &o.spec.Topics, "the group reads `TOPIC`; may be repeated")
 	flags.StringArrayVar(&configs, "config", nil, "group setting, `NAME=VALUE`; may be repeated")
 	cmdutil.CompleteSetting(cmd, "config", settings.Groups(), "=")
+	flags.BoolVar(&o.spec.Force, "force", false, "create retry.GROUP although dead letters exist, which then count as not retried")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 	cmd.RunE = func(_ *cobra.Command, args []string) (err error) {
 		o.group = args[0]
 		switch {
 		case !share:
 			return errors.New("--share is required; a consumer group needs no creation, and `oncemq group reset` sets its offsets")
-		case len(o.topics) == 0:
+		case len(o.spec.Topics) == 0:
 			return errors.New("--topic is required")
 		}
-		if o.configs, err = cmdutil.ParseFlag("--config", configs, cmdutil.ParseTopicConfigs); err != nil {
+		if o.spec.Configs, err = cmdutil.ParseFlag("--config", configs, cmdutil.ParseTopicConfigs); err != nil {
 			return err
 		}
 		return client.Run(o.run)
@@ -85,7 +93,7 @@ func createCommand() *cobra.Command {
 
 func (o createOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	q := queue.Queue{Client: c.Client, Group: o.group, Now: env.Now}
-	done, err := q.Create(ctx, o.topics, o.configs)
+	done, err := q.Create(ctx, o.spec)
 	if err != nil {
 		err = fmt.Errorf("create group %s: %w", escape.Name(o.group), err)
 		if !done.Changed() {

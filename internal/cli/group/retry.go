@@ -24,7 +24,12 @@ const retryHelp = `Give failed records to a share group again. The command copie
 topic to retry.GROUP, so no other group gets them. "oncemq group create" makes both topics, and the
 workers must subscribe to retry.GROUP.
 
-POSITION is PARTITION:OFFSET in the dead-letter topic. --all --dry-run lists the positions.
+POSITION is PARTITION:OFFSET in the dead-letter topic. --all --dry-run lists the positions. Only the
+group's current dead-letter topic is read, so dead letters in an earlier one are left out.
+
+Any member can make a dead letter of a record from a topic of its own. So --all retries only records
+from the topics to which all workers subscribe, or without workers, from the group's only topic.
+--topic names the topics instead.
 
 A record keeps its key, value and headers, and so its idempotency key. The headers oncemq.retry.topic,
 oncemq.retry.partition and oncemq.retry.offset say where it came from. It gets all its attempts anew.
@@ -33,14 +38,16 @@ If it fails again, it gets a new dead letter, which can be retried in turn.
 Each dead letter is retried once, however late or concurrently the command is repeated. The dead
 letter stays, and retry.GROUP shows that it was retried. So do not delete or trim that topic.
 
-  STATUS   failed      It has not been retried. Only --dry-run shows this.
-           retried     It has been retried, now or earlier.
-           no_record   The dead letter has no copy of its record.
-           too_large   The record exceeds the max.message.bytes of retry.GROUP.
-           not_found   The position has no dead letter of this group.
-           uncertain   retry.GROUP was trimmed, and may have had it. --force retries it.
+  STATUS   failed        It has not been retried. Only --dry-run shows this.
+           retried       It has been retried, now or earlier.
+           no_record     The dead letter has no copy of its record.
+           too_large     The record exceeds the max.message.bytes of retry.GROUP.
+           not_found     The position has no dead letter of this group.
+           other_topic   The record is from another topic. --topic or its position retries it.
+           uncertain     retry.GROUP was trimmed, and may have had it. --force retries it.
 
-The exit code is 1 if a selected dead letter cannot be retried. The others are still retried.
+The exit code is 1 if a selected dead letter cannot be retried. The others are still retried. With
+--all, no_record causes only a warning, because it never changes.
 
 ` + cmdutil.ClientHelp
 
@@ -67,6 +74,7 @@ func retryCommand() *cobra.Command {
 	flags := cmd.Flags()
 	client := cmdutil.ClientFlags(cmd)
 	flags.BoolVar(&all, "all", false, "retry all dead letters of the group that have not been retried")
+	topicFlag(cmd, &o.selected.Topics, "with --all, retry only the records from `TOPIC`; may be repeated")
 	flags.BoolVar(&o.selected.DryRun, "dry-run", false, "list the dead letters without retrying them")
 	flags.BoolVar(&o.selected.Force, "force", false, "also retry those whose status is uncertain")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
@@ -74,6 +82,9 @@ func retryCommand() *cobra.Command {
 		o.group = args[0]
 		if all == (len(args) > 1) {
 			return errors.New("either positions or --all is required; --all --dry-run lists the positions")
+		}
+		if !all && len(o.selected.Topics) > 0 {
+			return errors.New("--topic requires --all")
 		}
 		for _, text := range args[1:] {
 			at, err := queue.ParsePosition(text)
@@ -89,12 +100,12 @@ func retryCommand() *cobra.Command {
 
 func (o retryOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	var shown []queue.Letter
-	var tally queue.Tally
+	tally := queue.Tally{DryRun: o.selected.DryRun}
 	var skipped adminclient.Failures
 	q := queue.Queue{Client: c.Client, Group: o.group, Now: env.Now}
 	err := q.Retry(ctx, o.selected, func(letter queue.Letter) {
 		tally.Add(letter)
-		if letter.Problem != "" {
+		if o.selected.Fails(letter) {
 			skipped.Add(errors.New(letter.Problem), "cannot retry %s", letter.Position)
 		}
 
@@ -106,7 +117,7 @@ func (o retryOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 	})
 	if err != nil {
 		err = fmt.Errorf("retry dead letters of group %s: %w", escape.Name(o.group), err)
-		if tally == (queue.Tally{}) {
+		if tally.Empty() {
 			return err
 		}
 		err = fmt.Errorf("%w\nsome dead letters were not examined; it is safe to repeat the command", err)

@@ -58,6 +58,7 @@ func createGroup(c *call) (any, error) {
 		Share   bool                  `json:"share"`
 		Topics  []string              `json:"topics"`
 		Configs map[string]configText `json:"configs"`
+		Force   bool                  `json:"force"`
 	}
 	if err := c.decode(&body, settingsBytesMax); err != nil {
 		return nil, err
@@ -71,7 +72,7 @@ func createGroup(c *call) (any, error) {
 	}
 
 	q := c.queue(body.Group)
-	done, err := q.Create(c.ctx, body.Topics, configs)
+	done, err := q.Create(c.ctx, queue.Spec{Topics: body.Topics, Configs: configs, Force: body.Force})
 	if err != nil && done.Changed() {
 		err = fmt.Errorf("%w; the queue is not complete, and a repeat of the request finishes it", err)
 	}
@@ -126,25 +127,26 @@ func retryDeadLetters(c *call) (any, error) {
 	q := c.queue(group)
 	err = q.Retry(c.ctx, selected, func(letter queue.Letter) {
 		tally.Add(letter)
-		if letter.Problem != "" {
+		if selected.Fails(letter) {
 			skipped.Add(errors.New(letter.Problem), "cannot retry %s", letter.Position)
 		}
 	})
 
 	switch {
-	case err != nil && tally != queue.Tally{}:
+	case err != nil && !tally.Empty():
 		return nil, queueError(fmt.Errorf("%w; it is safe to repeat the request, which has %v", err, tally))
 	case err != nil:
 		return nil, queueError(err)
-	case tally.Skipped > 0:
+	case skipped.Err() != nil:
 		lines := append(warnings(skipped.Summary()), q.Warnings...)
 		return nil, newError(http.StatusUnprocessableEntity, "NOT_RETRIED", "%v: %s", tally, strings.Join(lines, "; "))
 	}
 	return struct {
-		Retried  int64    `json:"retried"`
-		Earlier  int64    `json:"already_retried"`
-		Warnings []string `json:"warnings,omitempty"`
-	}{tally.Sent, tally.Earlier, q.Warnings}, nil
+		Retried  int64            `json:"retried"`
+		Earlier  int64            `json:"already_retried"`
+		Topics   map[string]int64 `json:"topics,omitempty"`
+		Warnings []string         `json:"warnings,omitempty"`
+	}{tally.Due, tally.Earlier, tally.Topics, q.Warnings}, nil
 }
 
 // selectedLetters reads the body of a retry.
@@ -152,6 +154,7 @@ func (c *call) selectedLetters() (queue.Selection, error) {
 	var body struct {
 		Positions []string `json:"positions"`
 		All       bool     `json:"all"`
+		Topics    []string `json:"topics"`
 		Force     bool     `json:"force"`
 	}
 	if err := c.decode(&body, smallBodyBytesMax); err != nil {
@@ -160,8 +163,11 @@ func (c *call) selectedLetters() (queue.Selection, error) {
 	if body.All == (len(body.Positions) > 0) || len(body.Positions) > limitMax {
 		return queue.Selection{}, badRequest("either 1 to %d positions or all is required", limitMax)
 	}
+	if !body.All && len(body.Topics) > 0 {
+		return queue.Selection{}, badRequest("topics requires all")
+	}
 
-	selected := queue.Selection{Force: body.Force}
+	selected := queue.Selection{Topics: body.Topics, Force: body.Force}
 	for _, text := range body.Positions {
 		at, err := queue.ParsePosition(text)
 		if err != nil {

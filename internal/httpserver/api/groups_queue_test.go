@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/adminclient/queue"
@@ -55,7 +56,12 @@ func (c *cluster) awaitLetters(t *testing.T, group string, n int) (all []string)
 func TestQueueIsCreatedListedAndRetried(t *testing.T) {
 	const topic, retry = "safe-jobs", "/v1/groups/safe/retry"
 	c := shared(t)
-	c.fillForGroups(t, topic) // two partitions with four records each
+	c.do(t, "POST", "/v1/topics", `{"topic":"safe-jobs","partition_count":2}`).want(t, 201, new(any))
+	var jobs []*kgo.Record
+	for i := range int32(8) {
+		jobs = append(jobs, &kgo.Record{Topic: topic, Partition: i % 2, Value: []byte("job")})
+	}
+	must(t, c.client(t, kgo.RecordPartitioner(kgo.ManualPartitioner())).ProduceSync(testContext(t), jobs...).FirstErr())
 	c.do(t, "POST", "/v1/topics", `{"topic":"dlq.safe","partition_count":2,"configs":{"errors.deadletterqueue.group.enable":true}}`).want(t, 201, new(any))
 
 	create := `{"group":"safe","share":true,"topics":["safe-jobs"],"configs":{"share.retry.backoff.ms":10}}`
@@ -75,7 +81,7 @@ func TestQueueIsCreatedListedAndRetried(t *testing.T) {
 
 	c.failRecords(t, "safe", topic, 8)
 	c.awaitLetters(t, "safe", 8)
-	for _, body := range []string{`{}`, `{"positions":[]}`, `{"positions":["0:1"],"all":true}`, `{"positions":["1"]}`} {
+	for _, body := range []string{`{}`, `{"positions":[]}`, `{"positions":["0:1"],"all":true}`, `{"positions":["1"]}`, `{"positions":["0:1"],"topics":["a"]}`} {
 		c.do(t, "POST", retry, body).wantError(t, 400, "INVALID_REQUEST")
 	}
 	if message := c.do(t, "POST", retry, `{"positions":["0:9","1:2"]}`).wantError(t, 422, "NOT_RETRIED"); !strings.Contains(message, "retried 1 dead letter;") {
@@ -86,7 +92,10 @@ func TestQueueIsCreatedListedAndRetried(t *testing.T) {
 		t.Errorf("dead letters = %v, want %v", got, want)
 	}
 
-	for _, want := range []string{`{"retried":7,"already_retried":1,`, `{"retried":0,"already_retried":8,`} {
+	if got := c.do(t, "POST", retry, `{"all":true,"topics":["other"]}`); !strings.Contains(string(got.body), "left out 8 dead letters") {
+		t.Errorf("retry for another topic = %s, want all to be left out", got.body)
+	}
+	for _, want := range []string{`{"retried":7,"already_retried":1,"topics":{"safe-jobs":7},`, `{"retried":0,"already_retried":8,`} {
 		if got := c.do(t, "POST", retry, `{"all":true}`); !strings.HasPrefix(string(got.body), want) {
 			t.Errorf("retry of all = %s, want %s", got.body, want)
 		}
@@ -95,4 +104,10 @@ func TestQueueIsCreatedListedAndRetried(t *testing.T) {
 	if got := strings.Join(c.awaitLetters(t, "safe", 16), " "); strings.Count(got, "failed") != 8 || !strings.Contains(got, "0:4=failed 0:3=retried") {
 		t.Errorf("dead letters = %s, want 8 new ones that have not been retried", got)
 	}
+
+	if _, err := kadm.NewClient(c.client(t)).DeleteTopic(testContext(t), "retry.safe"); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, func() bool { return c.do(t, "POST", "/v1/groups", create).status == 409 })
+	c.do(t, "POST", "/v1/groups", strings.Replace(create, "{", `{"force":true,`, 1)).want(t, 200, new(any))
 }

@@ -163,7 +163,8 @@ paths:
         As `oncemq group create`, and needs the same rights. A denial names the missing one. A repeat
         finishes an interrupted request. It never moves a position, and changes neither an existing topic
         nor a setting that the group has. A consumer group's name, or a dead-letter topic or retry topic
-        with unsafe settings, gets 409 UNSUITABLE_FOR_QUEUE.
+        with unsafe settings, gets 409 UNSUITABLE_FOR_QUEUE. So does a request after which records could be
+        retried twice.
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/NewGroup"}}}}
       responses:
         "200": {description: The group existed already., content: {application/json: {schema: {$ref: "#/components/schemas/CreatedGroup"}}}}
@@ -236,8 +237,8 @@ paths:
       description: |
         As `oncemq group retry`, and needs the same rights. Each dead letter is retried once, so it is
         safe to repeat the request after any error. If a selected one cannot be retried, the others
-        still are, and the response is 422 NOT_RETRIED. Nothing is retried after 409
-        UNSUITABLE_FOR_QUEUE.
+        still are, and the response is 422 NOT_RETRIED. With `all`, one without its record causes only a
+        warning. Nothing is retried after 409 UNSUITABLE_FOR_QUEUE.
       parameters:
         - $ref: "#/components/parameters/group"
         - $ref: "#/components/parameters/groupName"
@@ -1191,6 +1192,7 @@ components:
         share: {type: boolean, description: Must be true.}
         topics: {type: array, items: {type: string}, description: The topics that the group reads. They must exist.}
         configs: {type: object, description: Group settings that replace or add to those of a queue., additionalProperties: {$ref: "#/components/schemas/ConfigValue"}}
+        force: {type: boolean, description: "Create the retry topic although dead letters exist, which then count as not retried."}
     CreatedGroup:
       type: object
       required: [group, subscribe, dead_letter_topic, created, created_topics, set, kept, new_positions]
@@ -1236,6 +1238,7 @@ components:
       properties:
         positions: {type: array, maxItems: 1000, items: {type: string}}
         all: {type: boolean}
+        topics: {type: array, items: {type: string}, description: "With `all`, retry only the records from these topics. By default, a record must be from a topic to which all workers subscribe, or without workers, from the group's only topic."}
         force: {type: boolean, description: Also retry the dead letters whose status is `uncertain`.}
     RetryResult:
       type: object
@@ -1243,6 +1246,7 @@ components:
       properties:
         retried: {type: integer, format: int64}
         already_retried: {type: integer, format: int64}
+        topics: {type: object, additionalProperties: {type: integer, format: int64}, description: The number of retried records from each topic. Absent if there are none.}
         warnings: {$ref: "#/components/schemas/QueueWarnings"}
     ConsumedRecords:
       type: object

@@ -51,6 +51,12 @@ export function openCreateQueue() {
         }),
         "One NAME=VALUE on each line.",
       ),
+      h(
+        "label.check",
+        {},
+        h("input", { type: "checkbox", name: "force" }),
+        "Force it if dead letters exist without a retry topic. They then count as not retried.",
+      ),
     ],
     result: last?.values === values && outcome(last.result),
     async submit() {
@@ -62,6 +68,7 @@ export function openCreateQueue() {
         share: true,
         topics: values.topics.split(/[\s,]+/).filter(Boolean),
         configs: Object.fromEntries(configs),
+        force: Boolean(values.force),
       });
       if (!result.created || result.warnings || Object.keys(result.kept).length > 0) {
         last = { values, result };

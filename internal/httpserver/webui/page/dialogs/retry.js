@@ -8,7 +8,13 @@ import { h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { content, name } from "../lib/text.js";
 
-/** @typedef {{ retried: number, already_retried: number, warnings?: string[] }} Retried */
+/**
+ * @typedef {object} Retried
+ * @property {number} retried
+ * @property {number} already_retried
+ * @property {Record<string, number>} [topics]
+ * @property {string[]} [warnings]
+ */
 
 /**
  * @param {string} group
@@ -31,6 +37,7 @@ export function openRetry(group, letter) {
           : "Each record that has not been retried yet, on any page, goes",
         [" to this group alone, through ", h("code", {}, name(`retry.${group}`)), ". "],
         "It keeps its idempotency key, and gets all its attempts anew. Each failure is retried only once.",
+        !letter && " Records from a topic to which not all workers subscribe are skipped.",
       ),
       uncertain &&
         h(
@@ -50,12 +57,13 @@ export function openRetry(group, letter) {
 }
 
 /** @param {Retried} result */
-function outcome({ retried, already_retried: earlier, warnings = [] }) {
+function outcome({ retried, already_retried: earlier, topics = {}, warnings = [] }) {
   return [
     notice(
       retried > 0 ? "good" : "info",
       `Retried ${plural(retried, "record")}.`,
       earlier > 0 && ` ${count(earlier)} had been retried before.`,
+      Object.entries(topics).map(([topic, n]) => [` ${count(n)} came from `, name(topic), "."]),
     ),
     warnings.map((warning) => notice("warning", content(warning))),
   ];

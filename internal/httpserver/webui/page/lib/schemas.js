@@ -190,6 +190,7 @@
  * @property {number | null} lag
  * @property {number | null} missed
  * @property {number} [locked]
+ * @property {number} [delayed]
  * @property {number} [waiting_dead_letters]
  */
 
@@ -212,6 +213,7 @@
  * @property {number | null} lag
  * @property {number | null} missed
  * @property {number} [locked]
+ * @property {number} [delayed]
  * @property {number} [waiting_dead_letters]
  * @property {string | null} member_id
  */

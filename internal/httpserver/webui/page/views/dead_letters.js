@@ -131,7 +131,7 @@ function footer({ dead_letters: letters, next }) {
   return h(
     "nav.pager",
     { "aria-label": "Pages of failed records" },
-    h("span.range", {}, `${plural(letters.length, "record")}, newest first.`),
+    h("span.range", {}, `${plural(letters.length, "record")}, newest first in each partition.`),
     param("before") && h("a.button.small", { href: linkWith({ before: null }) }, "Newest"),
     next && h("a.button.small", { href: linkWith({ before: next }) }, "Older", icon("right")),
   );

@@ -69,6 +69,7 @@ function summary(group) {
     ["Members", count(group.member_count)],
     ["Lag", groupLag(group)],
     isShare(group) && ["Locked", count(group.locked)],
+    Boolean(group.delayed) && ["Delayed", count(group.delayed)],
     ["Protocol", group.type, group.protocol && ["assignor ", name(group.protocol)]],
     ["Coordinator", `Node ${group.coordinator}`],
   ]);
@@ -191,6 +192,13 @@ function queues({ partitions, total }) {
           class: "number optional",
           hint: "Records that members are working on",
           cell: (p) => count(p.locked),
+        },
+        {
+          title: "Delayed",
+          class: "number optional",
+          hint: "Records that wait for their next attempt",
+          // The field is absent both for 0 and if the leader has reported no locks.
+          cell: (p) => count(p.locked === undefined ? null : (p.delayed ?? 0)),
         },
         {
           title: "Waiting dead letters",
