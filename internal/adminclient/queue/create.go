@@ -130,8 +130,26 @@ func (q *Queue) Create(ctx context.Context, spec Spec) (Created, error) {
 	done.NewPositions, err = q.storePositions(ctx, p.sources, reset)
 	done.Created = !p.group.exists && done.NewPositions > 0
 
+	q.warnOfSkippedRecords(p)
 	q.warnUnlessSubscribed(p.group)
 	return done, err
+}
+
+// warnOfSkippedRecords warns if workers have started before the group was told to begin with the oldest
+// record. Nothing shows whether they have finished the records below their start offsets.
+func (q *Queue) warnOfSkippedRecords(p *plan) {
+	if p.set[resetSetting] != "earliest" {
+		return
+	}
+
+	started := topicsOf(p.positions)
+	for _, topic := range p.sources {
+		if slices.Contains(started, topic.Topic) {
+			q.warnf("the group keeps its start offsets in %s, so it may have skipped the records from before its first worker; "+
+				"to deliver all records, also finished ones, stop the workers and run "+
+				"`oncemq group reset %s --topic %[1]s --to beginning --execute`", topic.Topic, q.Group)
+		}
+	}
 }
 
 func (q *Queue) plan(ctx context.Context, spec Spec) (p *plan, err error) {

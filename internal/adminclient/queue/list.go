@@ -30,6 +30,9 @@ var Newest = Position{Offset: offsetMax}
 func (q *Queue) List(ctx context.Context, before Position, limit int) (Page, error) {
 	g, err := q.describeGroup(ctx)
 	page := Page{Topic: g.effective[settings.DeadLetterTopicSetting], Letters: []Letter{}}
+	if err == nil && !g.exists && len(g.own) == 0 {
+		err = errorOf(kerr.GroupIDNotFound, "the group does not exist")
+	}
 	if err != nil || page.Topic == "" {
 		return page, err
 	}

@@ -169,6 +169,14 @@ func TestGroupCreateCompletesAGroupThatHasARetryTopic(t *testing.T) {
 	})
 }
 
+func TestGroupCreateWarnsOfRecordsThatAnEarlyWorkerHasSkipped(t *testing.T) {
+	inQueueTest(t, 1, func(q queueTest) {
+		q.produce(0, 3)
+		q.want("consume t --share-group w -e", 0, "gets only the records from now on")
+		q.want(createQueue, 0, "may have skipped the records", "group reset w --topic t --to beginning")
+	})
+}
+
 func TestGroupCreateMakesNoOwnerThatCannotRead(t *testing.T) {
 	inQueueTest(t, 1, func(q queueTest) {
 		q.want("topic create u", 0)
@@ -276,6 +284,7 @@ func TestRetryGivesEachDeadLetterToItsGroupOnce(t *testing.T) {
 		q.want("group retry w 1", exitUsage, "PARTITION:OFFSET")
 		q.want("group retry w --all --dry-run", 0, `0:1 +t/0 @ 1 +b +rejected +1 +failed`, "3 dead letters can be retried")
 		q.want("group retry w 0:1 0:3 1:0", exitFailure, "the group has no workers", `0:1 .* retried\n`, "cannot retry 0:3", "cannot retry 1:0", "2 skipped")
+		q.want("group retry w 0:1", 0, `0:1 .* retried earlier\n`)
 
 		var runs []*runningCommand
 		for range 4 {

@@ -80,7 +80,10 @@ func retryCommand() *cobra.Command {
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		o.group = args[0]
-		if all == (len(args) > 1) {
+		if all && len(args) > 1 {
+			return errors.New("positions and --all cannot be combined")
+		}
+		if !all && len(args) == 1 {
 			return errors.New("either positions or --all is required; --all --dry-run lists the positions")
 		}
 		if !all && len(o.selected.Topics) > 0 {
@@ -146,7 +149,11 @@ func (o retryOptions) print(env cmdutil.Env, letters []queue.Letter) error {
 		if len(l.IdempotencyKey) > 0 {
 			key = string(l.IdempotencyKey)
 		}
-		t.Add(l.Position, fmt.Sprintf("%s/%d @ %d", l.Topic, l.Partition, l.Offset), key, l.Reason, l.Attempts, l.Status)
+		status := string(l.Status)
+		if l.Status == queue.Retried && !l.Sent && !o.selected.DryRun {
+			status += " earlier"
+		}
+		t.Add(l.Position, fmt.Sprintf("%s/%d @ %d", l.Topic, l.Partition, l.Offset), key, l.Reason, l.Attempts, status)
 	}
 	return t.Print(env.Out)
 }

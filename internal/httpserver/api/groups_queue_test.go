@@ -69,6 +69,7 @@ func TestQueueIsCreatedListedAndRetried(t *testing.T) {
 	c.do(t, "POST", "/v1/groups", strings.Replace(create, "safe", "a b", 1)).wantError(t, 400, "INVALID_REQUEST")
 	c.do(t, "POST", "/v1/groups", strings.Replace(create, topic, "safe-missing", 1)).wantError(t, 404, "UNKNOWN_TOPIC_OR_PARTITION")
 	c.do(t, "POST", retry, `{"all":true}`).wantError(t, 404, "GROUP_ID_NOT_FOUND")
+	c.do(t, "GET", "/v1/groups/safe/dead-letters", "").wantError(t, 404, "GROUP_ID_NOT_FOUND")
 	c.do(t, "POST", "/v1/groups", create).wantError(t, 409, "UNSUITABLE_FOR_QUEUE")
 	c.do(t, "PATCH", "/v1/topics/dlq.safe/configs", `{"set":{"retention.ms":-1}}`).want(t, 200, new(any))
 
