@@ -79,9 +79,9 @@ func printMirrorCommands(t *testing.T, b *brokerproc.Broker, printed map[string]
 
 // describeDelayedRecord returns the description of a share group whose worker has released a record.
 func describeDelayedRecord(t *testing.T, b *brokerproc.Broker) string {
-	runCLI(t, b, nil, "topic", "create", "delays")
-	runCLI(t, b, strings.NewReader("slow\n"), "produce", "delays")
-	runCLI(t, b, nil, "group", "create", "d", "--share", "--topic", "delays", "--config", "share.retry.backoff.ms=300000")
+	mustRun(t, b, "", "topic", "create", "delays")
+	mustRun(t, b, "slow\n", "produce", "delays")
+	mustRun(t, b, "", "group", "create", "d", "--share", "--topic", "delays", "--config", "share.retry.backoff.ms=300000")
 
 	member := newFranz(t, b, kgo.ShareGroup("d"), kgo.ConsumeTopics("delays"))
 	var records []*kgo.Record
@@ -94,7 +94,7 @@ func describeDelayedRecord(t *testing.T, b *brokerproc.Broker) string {
 	noError(t, member.FlushAcks(t.Context()))
 
 	member.Close()
-	return runCLI(t, b, nil, "group", "describe", "d", "--json").stdout
+	return mustRun(t, b, "", "group", "describe", "d", "--json")
 }
 
 // The commands print exactly the fields and types that docs/reference/json.md is generated from.

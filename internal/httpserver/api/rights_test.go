@@ -302,7 +302,7 @@ func (r *rightsTest) checkQueueRoutes(t *testing.T) []string {
 	toList := []right{{acl.Describe, acl.Group(group)}, {acl.DescribeConfigs, acl.Group(group)}, {acl.Read, acl.Topic("dlq." + group)}}
 	list := routeCase{route: "GET /v1/groups/{group}/dead-letters", needs: toList, shows: `"status":"uncertain"`}
 	retries := acl.Topic("retry." + group)
-	retry := routeCase{route: "POST /v1/groups/{group}/retry", body: `{"all":true}`, shows: `"retried":1`,
+	retry := routeCase{route: "POST /v1/groups/{group}/retry", body: `{"all":true,"topics":["{topic}"]}`, shows: `"retried":1`,
 		needs: append(slices.Clone(toList), right{acl.DescribeConfigs, retries}, right{acl.Write, retries}, right{acl.Read, retries})}
 
 	letter := &kgo.Record{Topic: "dlq." + group, Value: []byte(hiddenValue), Headers: []kgo.RecordHeader{

@@ -221,7 +221,10 @@ func (q *queue) endLocks(now time.Time, matches func(lock) bool) {
 		s := span.Value.session
 		q.unlock(span.Range, s)
 		if s != &q.delayed {
-			q.giveBack(now, span.Range, share.Expired, mayWrite && s.lastAttempt && !s.holder.Excused())
+			// A holder that has just lost its excuse may have been paused in exchange, so the lock must
+			// still match afterward.
+			failed := s.lastAttempt && !s.holder.Excused() && matches(span.Value)
+			q.giveBack(now, span.Range, share.Expired, mayWrite && failed)
 		}
 	}
 }

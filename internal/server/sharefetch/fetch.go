@@ -93,7 +93,8 @@ func (f *call) acknowledgeAndFetch(req *kmsg.ShareFetchRequest) {
 		f.deadline = earlier(f.deadline, expiry)
 	}
 
-	f.session.holder.noteFetch(now, slices.ContainsFunc(f.partitions, func(p *partition) bool { return p.acknowledged }))
+	acknowledges := slices.ContainsFunc(f.partitions, func(p *partition) bool { return p.acknowledged })
+	f.session.holder.noteFetch(now, acknowledges, f.lockDuration)
 
 	// A session with a reservation cannot ask for records before its acknowledgments are applied.
 	f.order(now)

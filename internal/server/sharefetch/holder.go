@@ -47,8 +47,11 @@ func (h *holder) Paused() time.Duration { return h.muting.Total() + time.Duratio
 func (h *holder) Excused() bool { return h.evicted.Load() || h.unpolled.Load() }
 
 // noteFetch is called before a fetch passes on its acknowledgments.
-func (h *holder) noteFetch(now time.Time, acknowledges bool) {
+func (h *holder) noteFetch(now time.Time, acknowledges bool, lockDuration time.Duration) {
 	if h.unpolled.Load() {
+		if h.Locks() == 0 { // the application has only now begun with an expired last attempt
+			h.StayBusy(lockDuration)
+		}
 		h.buffered.Add(int64(max(now.Sub(h.sent), 0)))
 		h.unpolled.Store(false)
 	}

@@ -170,6 +170,10 @@ func TestLastAttemptIsNotLostInTheBufferOfAClient(t *testing.T) {
 		want string
 	}{
 		"it is never polled": {func(*member) { elapse(time.Minute) }, "partition 0: offset 0 (attempt 6)"},
+		"it is polled after its expiry": {func(m *member) {
+			elapse(time.Minute)
+			m.fetch(samePartitions, nothing)
+		}, "partition 0: offset 0 (attempt 6)"},
 		"it is polled late": {func(m *member) {
 			elapse(25 * time.Second)
 			m.fetch(samePartitions, nothing)

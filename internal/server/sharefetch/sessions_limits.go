@@ -131,6 +131,8 @@ func (t *sessions) grow(s *session, more int64) bool {
 	case t.rooms.Total()+more > t.roomMax:
 		victims := t.victims(claimant, more)
 		if len(victims) == 0 {
+			// The session ends because of what others hold.
+			s.holder.evicted.Store(true)
 			reached = t.rooms.Rejection(sharedlimit.ShareSessionMemory, claimant)
 			return false
 		}
