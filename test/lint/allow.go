@@ -75,6 +75,7 @@ var exceptions = []exception{
 	{"maporder", "internal/base/memlimit/allowances.go:Sweep", "builds a set"},
 	{"maporder", "internal/base/sharedlimit/ledger.go:Largest", "the maximum is the same in any order"},
 	{"maporder", "internal/consumergroup/consumer/group.go:Subscription", "builds a set"},
+	{"maporder", "internal/consumergroup/sharegroup/readers.go:Names", "NewLister sorts them, outside the coordinator's goroutine"},
 	{"maporder", "internal/consumergroup/store/offsets.go:Topics", "builds a set"},
 	{"maporder", "internal/consumergroup/store/offsets.go:partitionsWhere", "sorts only the few matching offsets"},
 	{"maporder", "internal/consumergroup/store/positions.go:AnyPosition", "all positions of a topic have the fields that its caller uses"},
