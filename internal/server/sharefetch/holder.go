@@ -28,6 +28,8 @@ type holder struct {
 	// of those waits.
 	unpolled atomic.Bool
 	buffered atomic.Int64
+	// expiredUnpolled means that the last attempt has expired during such a wait.
+	expiredUnpolled atomic.Bool
 
 	// fetchesAhead means that the client has asked for records without acknowledging any of its own,
 	// since its latest last attempt.
@@ -37,6 +39,7 @@ type holder struct {
 }
 
 func (h *holder) NoteExpiry(lockDuration time.Duration) {
+	h.expiredUnpolled.Store(h.unpolled.Load())
 	if h.fetchesAhead.Load() {
 		h.StayBusy(lockDuration)
 	}
@@ -49,7 +52,7 @@ func (h *holder) Excused() bool { return h.evicted.Load() || h.unpolled.Load() }
 // noteFetch is called before a fetch passes on its acknowledgments.
 func (h *holder) noteFetch(now time.Time, acknowledges bool, lockDuration time.Duration) {
 	if h.unpolled.Load() {
-		if h.Locks() == 0 { // the application has only now begun with an expired last attempt
+		if h.expiredUnpolled.Swap(false) { // the application has only now begun with it
 			h.StayBusy(lockDuration)
 		}
 		h.buffered.Add(int64(max(now.Sub(h.sent), 0)))

@@ -261,3 +261,20 @@ func TestAnotherPrincipalCannotFailALastAttempt(t *testing.T) {
 		})
 	}
 }
+
+// franz-go's acknowledgment can overtake its next fetch, which then finds no lock although none has expired.
+func TestPromptWorkerThatFetchesAheadGetsLastAttemptsWithoutAPause(t *testing.T) {
+	run(t, func(_ *testing.T, h *harness) {
+		h.produce(2, 1)
+		m := h.member("a")
+		m.fetch("partition 2", "partition 2: offset 0 (attempt 1)")
+		m.fetch(samePartitions, nothing)
+		m.ack("partition 2: accept offset 0", noError)
+
+		for partition := range 2 {
+			h.leaveLastAttempt(partition)
+			m.fetch(fmt.Sprint("partition ", partition), fmt.Sprintf("partition %d: offset 0 (attempt 5)", partition))
+			m.ack(fmt.Sprintf("partition %d: release offset 0", partition), noError)
+		}
+	})
+}
