@@ -300,7 +300,7 @@ func TestShareCommandsNameTheMissingACL(t *testing.T) {
 func TestWorkerRejectsFlagsThatDoNotApply(t *testing.T) {
 	inQueueTest(t, 1, func(q queueTest) {
 		for flags, reason := range map[string]string{
-			"-G g": "either", "-p 0": "assigns", "-o end": "group reset", "--from-beginning": "share.auto.offset.reset=earliest",
+			"-G g": "either", "-p 0": "assigns", "-o end": "group reset", "--from-beginning": "group create GROUP --share",
 			"--isolation-level read_committed": "share.isolation.level", "--key k": "filter", "--header h": "filter",
 			"--text x": "filter", "--field a=1": "filter", "--share-group=": "a group name is required",
 		} {
