@@ -2,7 +2,7 @@ package sharemembers
 
 import (
 	"crypto/sha256"
-	"fmt"
+	"encoding/binary"
 	"maps"
 	"sync"
 	"sync/atomic"
@@ -68,7 +68,12 @@ type Member struct {
 // Open returns the member of a new session, which must call Close. The name includes the principal,
 // so that no client can hold back the records of another.
 func (t *Table) Open(principal, group, id string) *Member {
-	hash := sha256.Sum256(fmt.Appendf(nil, "%q%q%q", principal, group, id))
+	var name []byte
+	for _, part := range []string{principal, group, id} {
+		name = binary.BigEndian.AppendUint32(name, uint32(len(part)))
+		name = append(name, part...)
+	}
+	hash := sha256.Sum256(name)
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
