@@ -17,7 +17,7 @@ const expiryPause = 20 * time.Millisecond
 type lock struct {
 	session *session
 	// deadline is zero until the delivery is committed. Until then nothing but a reset ends the lock.
-	// It is on a clock that stands still while the holder is paused.
+	// It leaves out the time for which the holder has been paused; see expiry.
 	deadline time.Time
 }
 
