@@ -71,7 +71,7 @@ func (c *checkpointer) record(ctx context.Context, done *completed, fault error)
 			if next.Warning != "" {
 				warnings[at] = next.Warning
 			}
-			if next != stored[at] {
+			if next.offset != stored[at].offset || next.Encode() != stored[at].Encode() {
 				offsets[at] = commit{offset: next.offset, metadata: next.Encode()}
 			}
 		}

@@ -1,10 +1,5 @@
 package adminapi
 
-import (
-	"encoding/json"
-	"fmt"
-)
-
 // A mirror is a read-only topic with the committed records of a topic in another cluster, at the
 // same offsets. docs/design/mirroring.md describes it.
 const (
@@ -30,6 +25,9 @@ const (
 	// SetMirrorState returns once no node accepts a write that the new state forbids. It needs Alter on
 	// the cluster, and can be repeated. After an error, some of the topics may have changed.
 	SetMirrorState Operation[MirrorChange, struct{}] = "set_mirror_state"
+	// OverrideMirrorSettings adds names to Mirror.Overridden of a mirror that is not sealed. It needs
+	// Alter on the cluster, and can be repeated.
+	OverrideMirrorSettings Operation[MirrorOverride, struct{}] = "override_mirror_settings"
 )
 
 // MirrorSource identifies the topic that a mirror copies.
@@ -49,6 +47,12 @@ type NewMirror struct {
 	Overridden []string `json:"overridden,omitempty"`
 	// ValidateOnly means that nothing is created.
 	ValidateOnly bool `json:"validate_only,omitempty"`
+}
+
+// MirrorOverride is the argument of OverrideMirrorSettings.
+type MirrorOverride struct {
+	Topic [16]byte `json:"topic"`
+	Names []string `json:"names"`
 }
 
 // DescribeMirrorsArguments are the arguments of DescribeMirrors.
@@ -90,34 +94,16 @@ const MirrorChangeTopicsMax = 500
 type MirrorChange struct {
 	Topics [][16]byte  `json:"topics"`
 	State  MirrorState `json:"state"`
+	// Promotion, if not nil, is what the topics remember of a change to MirrorPromoted. Release 0.4.0
+	// rejects it.
+	Promotion *MirrorPromotion `json:"promotion,omitempty"`
 }
 
-// Checkpoint is the metadata of a partition's offset in the CheckpointGroup.
-type Checkpoint struct {
-	// Time is in Unix milliseconds, or 0 before the first checkpoint. The mirror has every record that
-	// the source had acknowledged with acks=all and committed by then.
-	Time int64 `json:"time"`
-	// Fault says why Time does not advance.
-	Fault string `json:"fault,omitempty"`
-	// Waiting means that Fault is only a backlog or an open transaction, which end by themselves.
-	Waiting bool `json:"waiting,omitempty"`
-	// Warning says what the mirror may lack although it is being copied.
-	Warning string `json:"warning,omitempty"`
-	// Diverged, unless 0, is an offset below which a copier has found that the source differs. The
-	// finding holds until the source has the mirror's last record below that offset.
-	Diverged int64 `json:"diverged,omitempty"`
-}
-
-// Encode returns the metadata of a committed offset.
-func (c Checkpoint) Encode() string {
-	encoded, _ := json.Marshal(c) // numbers and strings cannot fail
-	return string(encoded)
-}
-
-// ParseCheckpoint decodes the result of Checkpoint.Encode.
-func ParseCheckpoint(metadata string) (c Checkpoint, err error) {
-	if err := json.Unmarshal([]byte(metadata), &c); err != nil {
-		return c, fmt.Errorf("invalid checkpoint of a mirror: %w", err)
-	}
-	return c, nil
+// MirrorPromotion says how mirrors are promoted.
+type MirrorPromotion struct {
+	// Forced means that the mirrors were not compared with their source.
+	Forced bool `json:"forced"`
+	// Checkpoints has a time for each of MirrorChange.Topics: that of its oldest checkpoint in Unix
+	// milliseconds, or 0 if a partition has none.
+	Checkpoints []int64 `json:"checkpoints"`
 }
