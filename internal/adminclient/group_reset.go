@@ -138,7 +138,7 @@ var ErrMemberJoined = errors.New("a member has joined the group")
 func (c *Client) CommitReset(ctx context.Context, group string, share bool, list []ResetPartition) error {
 	commit := c.Commit
 	if share {
-		commit = c.alterStartOffsets
+		commit = c.AlterStartOffsets
 	}
 	results := commit(ctx, group, list)
 

@@ -180,10 +180,10 @@ func (g *Group) setSharePartitions(withState []GroupPartition) {
 	})
 }
 
-// alterStartOffsets gives a share group new start offsets, and discards its delivery state in those
+// AlterStartOffsets gives a share group new start offsets, and discards its delivery state in those
 // partitions. The coordinator accepts that only while the group has no members, and otherwise the
 // error is ErrMemberJoined.
-func (c *Client) alterStartOffsets(ctx context.Context, group string, list []ResetPartition) Results[TopicPartition, struct{}] {
+func (c *Client) AlterStartOffsets(ctx context.Context, group string, list []ResetPartition) Results[TopicPartition, struct{}] {
 	return c.putStartOffsets(ctx, group, list, func(*kmsg.AlterShareGroupOffsetsRequest) {})
 }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -86,6 +87,16 @@ func (t *Topic) CheckWriter(copier bool) error {
 // MirrorCondition returns the Change.If that holds while the topic stays in its MirrorState.
 func (t *Topic) MirrorCondition() Settings {
 	return Settings{mirrorSourceNote: t.Settings[mirrorSourceNote], mirrorSealNote: t.Settings[mirrorSealNote]}
+}
+
+// OverrideChange returns the change that adds names to a mirror's overridden settings.
+func (t *Topic) OverrideChange(names []string) Change {
+	names = slices.Concat(t.Mirror().Overridden, names)
+	slices.Sort(names)
+
+	condition := t.MirrorCondition()
+	condition[mirrorOverriddenNote] = t.Settings[mirrorOverriddenNote]
+	return Change{If: condition, Set: Settings{mirrorOverriddenNote: strings.Join(slices.Compact(names), ",")}}
 }
 
 // MirrorChange returns the change that takes a mirror from its current state to another.

@@ -69,13 +69,16 @@ func (m mirrors) create(ctx context.Context, a adminapi.NewMirror) (none struct{
 // checkNewMirror validates what CreateTopics does not know.
 func checkNewMirror(a adminapi.NewMirror) error {
 	switch {
-	case strings.HasPrefix(a.Topic, "__"):
-		return rejection{errcode.InvalidTopic, "a topic whose name starts with __ cannot be a mirror"}
+	case metadata.TraitsOf(a.Topic).Name != "":
+		return rejection{errcode.InvalidTopic, "an internal topic cannot be a mirror"}
 	case a.Source.Cluster == "" || a.Source.Topic == [16]byte{}:
 		return rejection{errcode.InvalidRequest, "a mirror needs the cluster ID and the topic ID of its source"}
 	}
+	return checkSettingNames(a.Overridden)
+}
 
-	for _, name := range a.Overridden {
+func checkSettingNames(names []string) error {
+	for _, name := range names {
 		if _, err := settings.Topic(name); err != nil {
 			return rejection{errcode.InvalidConfig, errcode.Bound(err.Error())}
 		}
@@ -93,6 +96,26 @@ func asTopic(a adminapi.NewMirror) *kmsg.CreateTopicsRequestTopic {
 		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: new(a.Configs[name])})
 	}
 	return t
+}
+
+// override handles adminapi.OverrideMirrorSettings.
+func (m mirrors) override(ctx context.Context, a adminapi.MirrorOverride) (none struct{}, err error) {
+	if err := checkSettingNames(a.Names); err != nil {
+		return none, err
+	}
+	find, err := m.resolver(ctx, string(adminapi.OverrideMirrorSettings), request.Rule{})
+	if err != nil {
+		return none, err
+	}
+
+	t, exists := find.View.ByID(a.Topic)
+	if !exists {
+		return none, rejection{errcode.UnknownTopicID, fmt.Sprintf("the topic with ID %x does not exist", a.Topic)}
+	}
+	if err := t.CheckWriter(true); err != nil {
+		return none, rejection{errcode.PolicyViolation, err.Error()}
+	}
+	return none, m.h.Node.AlterTopic(ctx, t, t.OverrideChange(a.Names))
 }
 
 // describe handles adminapi.DescribeMirrors.

@@ -47,25 +47,29 @@ func (e rowError) fields() (code int16, message *string) {
 }
 
 // AlterShareGroupOffsets handles AlterShareGroupOffsets v0. The group is created if needed, and must be
-// empty unless the request keeps its offsets. Unknown partitions and those of mirrors fail individually.
+// empty unless the request keeps its offsets. Unknown partitions fail individually, and so do those of
+// mirrors unless the copier sends the request.
 func (h *Handler) AlterShareGroupOffsets(c *request.Call, req *kmsg.AlterShareGroupOffsetsRequest) error {
 	find := c.ConfirmedResolver(c.Ctx)
 	topics := make([]kmsg.AlterShareGroupOffsetsResponseTopic, len(req.Topics))
 	var offsets []store.Commit
+	var ids [][16]byte                                            // of the offsets' topics
 	var rows []*kmsg.AlterShareGroupOffsetsResponseTopicPartition // parallel to offsets
 	for i, requested := range req.Topics {
 		out := &topics[i]
 		out.Topic = requested.Topic
 		out.Partitions = make([]kmsg.AlterShareGroupOffsetsResponseTopicPartition, len(requested.Partitions))
 
-		// Share groups are not mirrored, so not even the copier may set their offsets in a mirror.
 		var failure rowError
 		target := commitTarget{topic: find.ByName(requested.Topic)}
 		if target.topic == nil {
 			failure = lookupError(&find)
 		} else {
 			out.TopicID = target.topic.ID
-			failure.code, failure.text = find.CheckWriter(target.topic, false, errcode.NotCoordinator)
+			failure.code, failure.text = find.CheckWriter(target.topic, c.FromCopier, errcode.NotCoordinator)
+		}
+		if failure.code == errcode.None {
+			ids = append(ids, out.TopicID)
 		}
 
 		code, message := failure.fields()
@@ -85,7 +89,7 @@ func (h *Handler) AlterShareGroupOffsets(c *request.Call, req *kmsg.AlterShareGr
 
 	errs, err := []error(nil), coordinator.ErrNotCoordinator
 	if !find.Unconfirmed {
-		errs, err = alter(callerOf(c), req.GroupID, offsets)
+		errs, err = alter(h.writerOf(c, ids), req.GroupID, offsets)
 	}
 	for i, err := range errs {
 		rows[i].ErrorCode, rows[i].ErrorMessage = h.rowErrorOf(err).fields()
@@ -123,21 +127,32 @@ func (h *Handler) DeleteShareGroupOffsets(c *request.Call, req *kmsg.DeleteShare
 
 	topics := make([]kmsg.DeleteShareGroupOffsetsResponseTopic, len(names))
 	var known []string
+	var ids [][16]byte                                    // parallel to known
 	var rows []*kmsg.DeleteShareGroupOffsetsResponseTopic // parallel to known
 	for i, name := range names {
 		row := &topics[i]
 		row.Topic = name
-		if topic := find.ByName(name); topic != nil {
-			row.TopicID = topic.ID
-			rows, known = append(rows, row), append(known, name)
-		} else {
+		topic := find.ByName(name)
+		if topic == nil {
 			row.ErrorCode, row.ErrorMessage = lookupError(&find).fields()
+			continue
+		}
+		row.TopicID = topic.ID
+
+		// Other clients may delete a mirror's offsets, which the copier then sets again.
+		var failure rowError
+		if c.FromCopier {
+			failure.code, failure.text = find.CheckWriter(topic, true, errcode.NotCoordinator)
+		}
+		row.ErrorCode, row.ErrorMessage = failure.fields()
+		if failure.code == errcode.None {
+			rows, known, ids = append(rows, row), append(known, name), append(ids, topic.ID)
 		}
 	}
 
 	errs, err := []error(nil), coordinator.ErrNotCoordinator
 	if !find.Unconfirmed {
-		errs, err = h.coordinator.DeleteShareOffsets(callerOf(c), req.GroupID, known)
+		errs, err = h.coordinator.DeleteShareOffsets(h.writerOf(c, ids), req.GroupID, known)
 	}
 	for i, err := range errs {
 		rows[i].ErrorCode, rows[i].ErrorMessage = h.rowErrorOf(err).fields()
