@@ -18,6 +18,10 @@ import (
 // A mirror is never new, because its records are the history of another cluster. The origin moves to
 // the mirror with all its partitions, so that this still holds after the promotion.
 //
+// That changes once the copier has set a position in the mirror. The group then reads the source, and
+// the copier cannot tell which of its partitions are new there. So all of them count as new, and one
+// without a position starts at 0.
+//
 // Every position tells its topic's origin. The origin has a record of its own for the time without
 // positions: from the subscription to the first join, and after the topic's deletion.
 
@@ -48,6 +52,8 @@ func (gr *group) originOf(topic string) (origin, bool) {
 // firstNew returns the index from which the partitions of a topic are newer than the group's origin.
 func (gr *group) firstNew(t Topic) int32 {
 	switch o, known := gr.originOf(t.Name); {
+	case t.mirror && gr.hasPosition(t):
+		return 0
 	case t.mirror:
 		return t.Partitions
 	case known && o.topic == t.ID:
@@ -57,6 +63,11 @@ func (gr *group) firstNew(t Topic) int32 {
 	default:
 		return t.Partitions
 	}
+}
+
+// hasPosition reports whether the group has a position in some partition of a topic.
+func (gr *group) hasPosition(t Topic) bool {
+	return gr.exists() && gr.owner.store.AnyPosition(gr.name, t.Name).TopicID == t.ID
 }
 
 // topicNames returns the names of the topics that have an origin, in order.
@@ -131,9 +142,12 @@ func (gr *group) originRecordBytes(topic string) int {
 // deletes the positions in the earlier topic, so that those under one name belong to one topic.
 func (gr *group) follow(now store.Time, t Topic) {
 	switch o, known := gr.originOf(t.Name); {
-	case !known:
-	case t.mirror && (o.topic != t.ID || o.partitions < t.Partitions):
-		gr.putOrigin(now, t)
+	case !known: // so there is no position either, and perhaps no group
+		return
+	case t.mirror:
+		if old := gr.firstNew(t); o.topic != t.ID || o.partitions != old {
+			gr.putOrigin(now, Topic{Name: t.Name, ID: t.ID, Partitions: old})
+		}
 	case o.topic != t.ID:
 		gr.putOrigin(now, Topic{Name: t.Name, ID: t.ID})
 	}

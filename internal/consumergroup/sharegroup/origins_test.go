@@ -122,6 +122,56 @@ func TestPromotedMirrorFollowsTheReset(t *testing.T) {
 	}
 }
 
+// The copier has set a position in partition 0 of a mirror. Partition 1 has none, partition 2 is added
+// to the mirror, and partition 3 to the promoted topic.
+func TestCopiedGroupStartsAtZeroWhereItHasNoPosition(t *testing.T) {
+	before := map[string]func(*shard){
+		"new group": func(*shard) {},
+		"subscribed to the mirror": func(s *shard) {
+			s.beat("a", JoinEpoch, "t")
+			s.beat("a", LeaveEpoch)
+		},
+		"position that the source has removed": func(s *shard) { s.wantErr(s.alter("t", 1, 5), nil) },
+	}
+	events := map[string]func(*shard){
+		"nothing":   func(*shard) {},
+		"sweep":     (*shard).sweep,
+		"heartbeat": func(s *shard) { s.beat("a", JoinEpoch, "t") },
+	}
+
+	for state, prepare := range before {
+		for event, beforePromotion := range events {
+			for _, version5 := range []bool{false, true} {
+				t.Run(fmt.Sprint(state, "/", event, "/", version5), func(t *testing.T) {
+					s := newShard(t)
+					s.version5 = version5
+					s.setMirror("t", true)
+					prepare(s)
+					s.wantErr(s.alter("t", 0, 3), nil)
+					s.wantErr(s.alter("t", 1, NoOffset), nil)
+					s.growTopic("t")
+					beforePromotion(s)
+
+					s.setMirror("t", false)
+					s.failOver()
+					s.growTopic("t")
+					s.wantStarts("t", 3, 0, 0, 0)
+				})
+			}
+		}
+	}
+}
+
+func TestGroupWhoseCopiedOffsetsAreDeletedFollowsTheReset(t *testing.T) {
+	s := newVersion5Shard(t)
+	s.setMirror("t", true)
+	s.wantErr(s.alter("t", 0, 3), nil)
+	s.wantErr(s.deleteOffsets("t"), nil)
+
+	s.setMirror("t", false)
+	s.wantStarts("t", logEnd, logEnd)
+}
+
 func TestDeletedOffsetsInANewTopicFollowTheReset(t *testing.T) {
 	for name, test := range map[string]struct {
 		remove func(*shard) error

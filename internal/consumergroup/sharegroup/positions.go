@@ -25,7 +25,7 @@ func (g *Groups) Join(now store.Time, topic string, j share.Join) (share.Reporte
 
 	// With share.auto.offset.reset=latest, the group would miss the records that a new partition has got
 	// before this call.
-	o := gr.newPosition(now, topic, max(int64(j.Proposed), 0))
+	o := gr.newPosition(now, lookUp(g.topics, topic), max(int64(j.Proposed), 0))
 	if at.Index >= o.Share.Partitions {
 		o.Offset = 0
 	}
@@ -103,8 +103,7 @@ func (g *Groups) checkPartition(at store.Partition, id [16]byte) error {
 }
 
 // newPosition returns a position with a new state ID in a topic that exists.
-func (gr *group) newPosition(now store.Time, topic string, start int64) store.Offset {
-	t := lookUp(gr.owner.topics, topic)
+func (gr *group) newPosition(now store.Time, t Topic, start int64) store.Offset {
 	state := store.ShareState{ID: gr.owner.newID(), Partitions: gr.firstNew(t)}
 
 	gr.follow(now, t)
@@ -148,19 +147,26 @@ func (gr *group) alter(now store.Time, c store.Commit) error {
 		gr.create()
 		return gr.deletePosition(now, c.Partition)
 	default:
+		// Only the copier sets a position in a mirror. No partition is older than the group from then on.
+		t := lookUp(g.topics, c.Topic)
+		if t.mirror {
+			t.Partitions = 0
+		}
+
 		gr.create()
-		g.store.PutPosition(now, gr.name, c.Partition, gr.newPosition(now, c.Topic, max(start, 0)))
+		g.store.PutPosition(now, gr.name, c.Partition, gr.newPosition(now, t, max(start, 0)))
 	}
 	return nil
 }
 
 // deletePosition leaves the start in one partition to share.auto.offset.reset. For that, no partition
-// may count as new any longer, so the others that do first get their positions.
+// may count as new any longer, so the others that do first get their positions. In a mirror the
+// partition stays new.
 func (gr *group) deletePosition(now store.Time, at store.Partition) error {
 	g := gr.owner
 	t := lookUp(g.topics, at.Topic)
 
-	if first := gr.firstNew(t); at.Index >= first && g.storesOrigins() {
+	if first := gr.firstNew(t); at.Index >= first && g.storesOrigins() && !t.mirror {
 		for other := (store.Partition{Topic: at.Topic, Index: first}); other.Index < t.Partitions; other.Index++ {
 			if other == at || g.store.Position(gr.name, other).TopicID == t.ID {
 				continue
@@ -168,7 +174,7 @@ func (gr *group) deletePosition(now store.Time, at store.Partition) error {
 			if !g.store.CanStorePosition(gr.name, other) {
 				return store.ErrStateLimit
 			}
-			g.store.PutPosition(now, gr.name, other, gr.newPosition(now, at.Topic, 0))
+			g.store.PutPosition(now, gr.name, other, gr.newPosition(now, t, 0))
 		}
 		gr.putOrigin(now, t)
 	}

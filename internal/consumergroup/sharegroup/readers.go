@@ -26,9 +26,8 @@ func (gr *group) read(topics Topics, name string) (readTopic, bool) {
 	t := readTopic{Topic: lookUp(topics, name), group: gr}
 	t.firstNew = gr.firstNew(t.Topic)
 
-	hasPosition := gr.owner.store.AnyPosition(gr.name, name).TopicID == t.ID
 	_, hasOrigin := gr.origins[name]
-	return t, t.Partitions > 0 && (hasPosition || t.firstNew < t.Partitions || hasOrigin && gr.owner.settings(gr.name).ReadsBacklog)
+	return t, t.Partitions > 0 && (gr.hasPosition(t.Topic) || t.firstNew < t.Partitions || hasOrigin && gr.owner.settings(gr.name).ReadsBacklog)
 }
 
 // readTopics returns all of a group's readTopics, ordered by name.
