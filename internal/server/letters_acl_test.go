@@ -144,7 +144,7 @@ func TestDeadLettersNeedTheRightsOfEachOwner(t *testing.T) {
 		g.revoke(acl.Read, acl.Topic("t"))
 		g.wantLetters(lacksRead + ": first check that the readers of topic dlq.b may see the records of topic t")
 
-		// A client can neither see nor remove the note, which ends with its config.
+		// An ordinary client can neither set nor remove the note, which ends with its config.
 		note := request.OwnerNoteName(letterTopic)
 		set.want(g, "ok", note)
 		if got := set.send(g, note+"=x"); !strings.HasPrefix(got, "40 ") {

@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -9,10 +10,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server"
+	"github.com/oncemq/oncemq/internal/server/request"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
@@ -88,6 +92,47 @@ func TestCopierChangesNoConfigOfAMirrorThatIsSealedMeanwhile(t *testing.T) {
 		results, err := kadm.NewClient(client).AlterTopicConfigs(t.Context(), change, "t")
 		if topic, _ := node.Topics().ByName("t"); err != nil || results[0].Err == nil || topic.Settings["retention.ms"] != "" {
 			t.Errorf("results = %+v, %v; settings = %v", results, err, topic.Settings)
+		}
+	})
+}
+
+func TestCopierChangesGroupsOnlyWhileAMirrorIsCopied(t *testing.T) {
+	node, setState := nodeWithMirror(t)
+	servertest.Run(t, server.Config{}, node, func(t *testing.T, h *servertest.Harness, _ *kafkatest.Client) {
+		client := h.FranzClient(t, kgo.ClientID(adminapi.CopierClientID))
+		defer client.Close()
+		copier := adminclient.Client{Kafka: client}
+
+		for i, state := range []adminapi.MirrorState{adminapi.MirrorCopying, adminapi.MirrorSealed, adminapi.MirrorPromoted} {
+			var want error
+			if state != adminapi.MirrorCopying {
+				setState(state)
+				want = kerr.PolicyViolation
+			}
+
+			topic := fmt.Sprint("dlq.", i)
+			owner := request.OwnerNote(topic, acl.Client{Principal: "User:team"})
+			err := copier.AlterGroupConfigs(t.Context(), "g", map[string]string{letterTopic: topic, adminapi.OwnerConfig(letterTopic): owner}, nil, false)
+
+			stored := node.Topics().GroupSettings("g")
+			if _, owned := request.Owner(stored, letterTopic); !errors.Is(err, want) || stored[letterTopic] != "dlq.0" || !owned {
+				t.Errorf("%s: error = %v, want %v; stored: %v", state, err, want, stored)
+			}
+		}
+	})
+}
+
+// The client ID proves nothing, and the copier can set a dead-letter topic without an owner.
+func TestCopierOfGroupsNeedsAlterOnTheCluster(t *testing.T) {
+	runGuarded(t, acl.Enforce, func(t *testing.T, g *guarded) {
+		client := g.FranzClient(t, kgo.ClientID(adminapi.CopierClientID))
+		defer client.Close()
+		copier := adminclient.Client{Kafka: client}
+
+		g.grant(acl.AlterConfigs, acl.Group("g"))
+		err := copier.AlterGroupConfigs(t.Context(), "g", map[string]string{letterTopic: "dlq.a"}, nil, false)
+		if !errors.Is(err, kerr.ClusterAuthorizationFailed) {
+			t.Errorf("error = %v, want CLUSTER_AUTHORIZATION_FAILED", err)
 		}
 	})
 }

@@ -71,14 +71,17 @@ func (l *alterations) add(h *Handler, find *request.TopicResolver, r resource) *
 	return a
 }
 
-// keepToMirror rejects a change by the copier unless it is for a mirror that is not sealed.
+// keepToMirror rejects a change by the copier unless it is for a mirror that is not sealed, or for a
+// group while there is such a mirror.
 func (a *alteration) keepToMirror(find *request.TopicResolver) {
-	if a.target.topic == nil {
-		a.reject(errcode.PolicyViolation, fmt.Errorf("the client ID %s can change only mirrors", adminapi.CopierClientID))
-		return
+	switch {
+	case a.target.topic != nil:
+		a.code, a.text = find.CheckWriter(a.target.topic, true, errcode.RequestTimedOut)
+	case a.target.group != "":
+		a.code, a.text = find.CheckGroupCopier()
+	default:
+		a.reject(errcode.PolicyViolation, fmt.Errorf("the client ID %s can change only mirrors and groups", adminapi.CopierClientID))
 	}
-
-	a.code, a.text = find.CheckWriter(a.target.topic, true, errcode.RequestTimedOut)
 }
 
 // execute applies the changes that were not rejected, and audits all.
@@ -97,7 +100,7 @@ func (l *alterations) execute(ctx context.Context, h *Handler, c *request.Call, 
 		if a.code != errcode.None || len(a.change.Set)+len(a.change.Unset) == 0 {
 			return
 		}
-		if l.copier { // the mirror may be sealed before the change is committed
+		if l.copier && a.target.topic != nil { // the mirror may be sealed before the change is committed
 			condition := a.target.topic.MirrorCondition()
 			maps.Copy(condition, a.change.If)
 			a.change.If = condition
@@ -253,10 +256,18 @@ func (h *Handler) IncrementalAlterConfigs(c *request.Call, req *kmsg.Incremental
 			continue
 		}
 		edit := all.configs.edit(a, find.View)
+		copied := c.FromCopier && a.target.group != ""
 		for i := 0; i < len(requested.Configs) && a.code == errcode.None; i++ {
-			edit.apply(requested.Configs[i].Op, requested.Configs[i].Name, requested.Configs[i].Value)
+			config := &requested.Configs[i]
+			if !copied || !edit.copyOwner(config) {
+				edit.apply(config.Op, config.Name, config.Value)
+			}
 		}
-		edit.authorizeLetters(h, &find.Guard, true)
+
+		// The copier may alter the cluster, so it could give itself every right that is checked here.
+		if !copied {
+			edit.authorizeLetters(h, &find.Guard, true)
+		}
 		edit.finish()
 	}
 	all.execute(ctx, h, c, req.ValidateOnly)

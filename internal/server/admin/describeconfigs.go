@@ -179,7 +179,7 @@ func (d *describer) rows(on configTarget, names []string) []configRow {
 				rows = append(rows, d.row(s, d.layers.ResolveGroup(s, d.view.GroupSettings(on.group)), false))
 			}
 		}
-		return rows
+		return append(rows, ownerRows(d.view.GroupSettings(on.group), names)...)
 	}
 	for _, s := range settings.Brokers() {
 		switch _, set := d.layers[settings.FromCluster][s.Name]; {

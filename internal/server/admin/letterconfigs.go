@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -102,4 +104,43 @@ func (e *configEdit) setOwner(guard *request.Guard, name string) {
 	} else {
 		e.change.Set[note] = request.OwnerNote(e.change.Set[name], guard.Client())
 	}
+}
+
+// copyOwner adds the copier's operation on an owner's note to the change, and reports whether the
+// operation is for such a note.
+func (e *configEdit) copyOwner(config *kmsg.IncrementalAlterConfigsRequestResourceConfig) bool {
+	isNote := func(setting string) bool { return config.Name == request.OwnerNoteName(setting) }
+	if e.named[config.Name] || !slices.ContainsFunc(request.LetterSettings[:], isNote) { // apply rejects a duplicate
+		return false
+	}
+	e.named[config.Name] = true
+
+	switch {
+	case config.Op == kmsg.IncrementalAlterConfigOpDelete:
+		e.change.Unset = append(e.change.Unset, config.Name)
+	case config.Op != kmsg.IncrementalAlterConfigOpSet || config.Value == nil:
+		e.reject(errcode.InvalidRequest, fmt.Errorf("%s can only be set to a value, or deleted", config.Name))
+	case e.change.Set == nil:
+		e.change.Set = metadata.Settings{config.Name: *config.Value}
+	default:
+		e.change.Set[config.Name] = *config.Value
+	}
+	return true
+}
+
+// ownerRows describes the notes of a group's owners whose names are among the sorted names.
+func ownerRows(stored metadata.Settings, names []string) (rows []configRow) {
+	for _, setting := range request.LetterSettings {
+		row := kmsg.NewDescribeConfigsResponseResourceConfig()
+		row.Name = request.OwnerNoteName(setting)
+		row.Value = new(stored[row.Name])
+		row.Source = kmsg.ConfigSourceGroupConfig
+		row.ConfigType = kmsg.ConfigTypeString
+		row.ReadOnly = true
+
+		if _, owned := request.Owner(stored, setting); owned && len(names) > 0 && selects(names, row.Name) {
+			rows = append(rows, row)
+		}
+	}
+	return rows
 }

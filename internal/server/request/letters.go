@@ -3,13 +3,11 @@ package request
 import (
 	"context"
 	"fmt"
-	"net/netip"
-	"strconv"
-	"strings"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
@@ -22,7 +20,8 @@ import (
 // Each of the two settings has its own owner. With one for both, a user could name its own topic, and
 // get the records as soon as an admin turns on copies.
 //
-// A setting has no owner if its client needed no ACLs. Release 0.4.0 notes no owner either.
+// A setting has no owner if its client needed no ACLs. Release 0.4.0 notes no owner either. A mirror's
+// copier never becomes an owner: it carries the source's notes over.
 
 // LetterSettings are the group settings that can have an owner.
 var LetterSettings = [...]string{settings.DeadLetterTopicSetting, settings.DeadLetterCopySetting}
@@ -31,7 +30,7 @@ var LetterSettings = [...]string{settings.DeadLetterTopicSetting, settings.DeadL
 const letterAction = "DeadLetter"
 
 // OwnerNoteName returns the name under which a group's settings have the owner of one of them.
-func OwnerNoteName(setting string) string { return "owner:" + setting }
+func OwnerNoteName(setting string) string { return adminapi.OwnerConfig(setting) }
 
 // OwnerNote returns the note that makes a client the owner of a setting with this value. Release
 // 0.4.0 leaves the note behind when it changes the setting, so the note counts only for that value.
@@ -40,19 +39,21 @@ func OwnerNote(value string, who acl.Client) string {
 	return fmt.Sprintf("%s %s %+q", value, address, who.Principal)
 }
 
+// Owner returns the owner of one of a group's stored settings, if that has one.
+func Owner(stored metadata.Settings, setting string) (_ acl.Client, owned bool) {
+	principal, address, owned := adminapi.ParseOwner(stored[setting], stored[OwnerNoteName(setting)])
+	return acl.Client{Principal: security.Principal(principal), Address: address}, owned
+}
+
 // OwnerGuard returns a guard for the owner of one of a group's stored settings, if that has an owner.
 func (e *Env) OwnerGuard(ctx context.Context, stored metadata.Settings, setting string) (_ Guard, owned bool) {
-	who, owned := strings.CutPrefix(stored[OwnerNoteName(setting)], stored[setting]+" ")
+	owner, owned := Owner(stored, setting)
 	if !owned {
 		return Guard{}, false
 	}
 
-	// A malformed note yields the empty principal, which no ACL allows anything.
-	address, quoted, _ := strings.Cut(who, " ")
-	principal, _ := strconv.Unquote(quoted)
-	session := &Session{Listener: new(Listener), Principal: security.Principal(principal)}
-	session.Address, _ = netip.ParseAddr(address)
-
+	session := &Session{Listener: new(Listener), Principal: owner.Principal}
+	session.Address = owner.Address
 	return e.Guard(ctx, Access{Session: session, Action: letterAction}), true
 }
 

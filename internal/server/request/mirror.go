@@ -1,6 +1,8 @@
 package request
 
 import (
+	"slices"
+
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -31,6 +33,23 @@ func (g *Guard) CheckWriter(topic *metadata.Topic, copier bool, retriable errcod
 	}
 	if err := current.CheckWriter(copier); err != nil {
 		return errcode.PolicyViolation, err.Error()
+	}
+	return errcode.None, ""
+}
+
+// CheckGroupCopier is CheckWriter for the copier's change of a group's configs. Nothing ties a group to
+// a mirror, so any mirror that is being copied will do. None is left after a whole promotion.
+func (g *Guard) CheckGroupCopier() (errcode.Code, string) {
+	if !g.Authorize(acl.Alter, acl.Cluster) {
+		return g.DenialCode(errcode.ClusterAuthorizationFailed, errcode.RequestTimedOut), msgCopierDenied
+	}
+
+	g.refresh()
+	switch {
+	case g.Unconfirmed:
+		return errcode.RequestTimedOut, ErrUnconfirmed.Error()
+	case !slices.ContainsFunc(g.View.All(), func(t *metadata.Topic) bool { return t.MirrorState() == adminapi.MirrorCopying }):
+		return errcode.PolicyViolation, "the client ID " + adminapi.CopierClientID + " can change a group only while a mirror is being copied"
 	}
 	return errcode.None, ""
 }
