@@ -91,24 +91,19 @@ func (d *Denial) merge(node int32, more adminapi.Denial) {
 // there is none for a name that `oncemq acl` would take for more than that one resource.
 func Remedies(d adminapi.Denial) []Remedy {
 	remedies := []Remedy{}
-	add := func(purpose, verb, principal string, r adminapi.ACLResource, flags ...string) {
-		if resource, ok := resourceFlags(r); ok && isPlain(principal) {
-			words := slices.Concat([]string{"oncemq", "acl", verb, principal}, flags, resource)
-			for i, word := range words {
-				words[i] = textfile.ShellWord(word)
-			}
-			remedies = append(remedies, Remedy{purpose, strings.Join(words, " ")})
+	add := func(purpose, command string) {
+		if command != "" {
+			remedies = append(remedies, Remedy{purpose, command})
 		}
 	}
 	for _, a := range d.DenyACLs {
-		add("Delete the DENY ACL, for all that it covers", "delete", a.Principal, a.ACLResource,
-			"--permission", "deny", "--operation", strings.ToLower(a.Operation.String()), "--host", a.Host)
+		add("Delete the DENY ACL, for all that it covers", DeleteACLCommand(a))
 	}
 	if !d.NeedsAllow || d.Inexact || strings.Contains(d.Name, "*") {
 		return remedies
 	}
 	allow := func(purpose string, flags ...string) {
-		add(purpose, "allow", d.Principal, adminapi.ACLResource{Type: d.Type, Pattern: kmsg.ACLResourcePatternTypeLiteral, Name: d.Name}, flags...)
+		add(purpose, aclCommand("allow", d.Principal, adminapi.ACLResource{Type: d.Type, Pattern: kmsg.ACLResourcePatternTypeLiteral, Name: d.Name}, flags...))
 	}
 	purpose := "Allow this operation"
 	if d.Type == kmsg.ACLResourceTypeCluster && d.Operation == kmsg.ACLOperationAlter {
@@ -126,6 +121,27 @@ func Remedies(d adminapi.Denial) []Remedy {
 		}
 	}
 	return remedies
+}
+
+// DeleteACLCommand returns the command that deletes exactly one ACL, or "" if its names are not safe
+// to paste.
+func DeleteACLCommand(a adminapi.ACL) string {
+	return aclCommand("delete", a.Principal, a.ACLResource,
+		"--permission", strings.ToLower(a.Permission.String()), "--operation", strings.ToLower(a.Operation.String()), "--host", a.Host)
+}
+
+// aclCommand returns an `oncemq acl` command, or "" if its names are not safe to paste.
+func aclCommand(verb, principal string, r adminapi.ACLResource, flags ...string) string {
+	resource, ok := resourceFlags(r)
+	if !ok || !isPlain(principal) {
+		return ""
+	}
+
+	words := slices.Concat([]string{"oncemq", "acl", verb, principal}, flags, resource)
+	for i, word := range words {
+		words[i] = textfile.ShellWord(word)
+	}
+	return strings.Join(words, " ")
 }
 
 // ResourceFlag returns the flag of `oncemq acl` that names a type of resource.

@@ -43,6 +43,9 @@ type Checkpoint struct {
 
 	// ACLs means that the copier was told to copy ACLs and quotas.
 	ACLs bool `json:"acls,omitempty"`
+	// Copier is the principal of that copier on the destination. Its own ACLs and quotas differ from
+	// the source's on purpose.
+	Copier string `json:"copier,omitempty"`
 	// Differences are those of the copier's last comparison that concern this topic or all topics.
 	// Omitted counts those for which the checkpoint has no room.
 	Differences []Difference `json:"differences,omitempty"`
