@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -65,7 +66,43 @@ func (c *Client) Mirrors(ctx context.Context, topic string) ([]Mirror, error) {
 			mirrors[i].Checkpoints = append(mirrors[i].Checkpoints, checkpoint)
 		}
 	}
+	c.checkEnds(ctx, mirrors)
 	return mirrors, nil
+}
+
+// checkEnds withdraws the checkpoints whose records a mirror has lost, for example in a restore. No
+// copier may be running that would notice. A partition that does not respond in time keeps its
+// checkpoint.
+func (c *Client) checkEnds(ctx context.Context, mirrors []Mirror) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Leader)
+	defer cancel()
+
+	var partitions []TopicPartition
+	for _, m := range mirrors {
+		for i, checkpoint := range m.Checkpoints {
+			if checkpoint.Offset > 0 {
+				partitions = append(partitions, TopicPartition{m.Topic, int32(i)})
+			}
+		}
+	}
+
+	leaders := c.Leaders(time.Now)
+	leaders.SkipLeaderless = true
+	for name, topic := range c.LookupTopics(ctx, ByTopic(partitions).Topics()) {
+		leaders.Topics[name] = topic.Value
+	}
+	ends := leaders.Offsets(ctx, partitions, LogEnd)
+
+	for _, m := range mirrors {
+		for i := range m.Checkpoints {
+			checkpoint := &m.Checkpoints[i]
+			if end := ends.Known(TopicPartition{m.Topic, int32(i)}); end != nil && *end < checkpoint.Offset {
+				checkpoint.Time = 0
+				checkpoint.Fault = "the mirror has lost records of its last checkpoint, and needs a copier"
+				checkpoint.Waiting = false
+			}
+		}
+	}
 }
 
 func (c *Client) describeMirrors(ctx context.Context, topic string) ([]adminapi.Mirror, error) {
@@ -95,6 +132,10 @@ type MirrorStatus struct {
 	Fault string `json:"fault,omitempty"`
 	// Warning says what the mirror may lack although it is being copied.
 	Warning string `json:"warning,omitempty"`
+	// Differences say what an application would miss on the mirror, by the copier's last comparison.
+	Differences []adminapi.Difference `json:"differences,omitempty"`
+	// OmittedDifferences counts further ones, which the copier's JSON output lists.
+	OmittedDifferences int `json:"omitted_differences,omitempty"`
 }
 
 // MirrorStatuses returns the status of at least those topics that are mirrors, by name. It waits at
@@ -116,7 +157,8 @@ func (c *Client) MirrorStatuses(ctx context.Context, topics ...string) (map[stri
 	return statuses, err
 }
 
-// Status summarizes the partitions. It has the first of their faults and of their warnings.
+// Status summarizes the partitions. It has the first of their faults and of their warnings, and
+// all their differences.
 func (m Mirror) Status() MirrorStatus {
 	s := MirrorStatus{State: string(m.State), SourceClusterID: m.Source.Cluster, SourceTopicID: FormatTopicID(m.Source.Topic)}
 	if m.CheckpointErr != nil {
@@ -130,6 +172,13 @@ func (m Mirror) Status() MirrorStatus {
 		}
 		s.Fault = cmp.Or(s.Fault, c.Fault)
 		s.Warning = cmp.Or(s.Warning, c.Warning)
+
+		s.OmittedDifferences = max(s.OmittedDifferences, c.Omitted)
+		for _, d := range c.Differences {
+			if !slices.Contains(s.Differences, d) {
+				s.Differences = append(s.Differences, d)
+			}
+		}
 	}
 	if oldest > 0 {
 		s.Checkpoint = new(time.UnixMilli(oldest).UTC())

@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/mirror/difference"
 )
 
 // refreshInterval is how often offsets are committed although they have not changed. The
@@ -20,8 +21,9 @@ const refreshInterval = time.Hour
 // checkpointer makes the checkpoints of a Copier.
 type checkpointer struct {
 	clusters
-	cfg  Config
-	flow *flow
+	cfg      Config
+	flow     *flow
+	comparer *comparer
 
 	survey    *survey           // the latest; nil until both clusters have responded
 	obstacles map[string]string // the logged ones, by topic
@@ -29,7 +31,12 @@ type checkpointer struct {
 	// more than one interval behind would never reach the newest.
 	pending   *cut
 	refreshed time.Time
-	warned    bool // a fault was logged since the last checkpoint
+	warned    bool      // a fault was logged since the last checkpoint
+	lastRead  time.Time // when the cut of the last checkpoint began
+
+	differences []difference.Difference // those that the latest comparison has left
+	compared    bool                    // there has been a comparison
+	unsettled   *completed              // see settle
 
 	mu       sync.Mutex
 	progress Progress // without what the flow knows
@@ -67,7 +74,7 @@ func (c *checkpointer) run(ctx context.Context) error {
 // completed is a cut whose records and offsets are all on the destination.
 type completed struct {
 	*cut
-	groups int
+	groups []groupChange // those with offsets
 }
 
 // attempt does the first five steps of a checkpoint. It waits for the mirrors until tick ends.
@@ -97,23 +104,30 @@ func (c *checkpointer) attempt(ctx, tick context.Context) (*completed, error) {
 		c.pending = latest
 	}
 
+	trusted, resolveErr := c.resolve(ctx, latest)
+	trim := func(k *cut, groups []groupChange) error {
+		if !trusted {
+			return nil
+		}
+		return c.trim(ctx, k, logs, groups)
+	}
+
 	if reached == nil {
 		// Deleting records is what clears a full disk.
-		groups := c.compareGroups(ctx, latest.groups, latest.ends)
-		trimErr := c.trim(ctx, latest, logs, groups)
-		return nil, cmp.Or(latest.incomplete, c.explainWait(latest, logs), trimErr)
+		trimErr := trim(latest, c.compareGroups(ctx, latest.groups, latest.ends))
+		return nil, cmp.Or(latest.incomplete, c.explainWait(latest, logs, resolveErr), trimErr)
 	}
 
 	// The groups come first, because trim stops at the offsets of those that were not copied.
 	groups := c.compareGroups(ctx, reached.groups, reached.ends)
 	groupErr := c.copyGroups(ctx, reached, groups, latest.groups.onDestination)
-	trimErr := c.trim(ctx, reached, logs, groups)
-	if err := cmp.Or(latest.incomplete, reached.fault, groupErr, trimErr); err != nil {
+	trimErr := trim(reached, groups)
+	if err := cmp.Or(latest.incomplete, reached.fault, groupErr, resolveErr, trimErr); err != nil {
 		return nil, err
 	}
 
 	copied := slices.DeleteFunc(groups, func(g groupChange) bool { return len(g.wanted) == 0 })
-	return &completed{cut: reached, groups: len(copied)}, nil
+	return &completed{cut: reached, groups: copied}, nil
 }
 
 // await returns the latest cut as soon as the flow has reached it. Once tick has ended, it settles
@@ -180,7 +194,7 @@ func (c *checkpointer) readMirrors(ctx context.Context, partitions []topicPartit
 type waiting struct{ error }
 
 // explainWait returns the most serious reason why the mirrors have not reached a cut.
-func (c *checkpointer) explainWait(k *cut, logs mirrorLogs) error {
+func (c *checkpointer) explainWait(k *cut, logs mirrorLogs, resolveErr error) error {
 	state := c.flow.snapshot()
 	var stopped, failing, undecided []error
 	var lag batch.Offset
@@ -203,7 +217,10 @@ func (c *checkpointer) explainWait(k *cut, logs mirrorLogs) error {
 	}
 
 	wait := cmp.Or(summarize(undecided, "partition"), fmt.Errorf("catching up: %d offsets behind the source", lag))
-	return cmp.Or(summarize(stopped, "partition"), summarize(failing, "partition"), logs.err, k.fault, error(waiting{wait}))
+	if is[waiting](resolveErr) {
+		resolveErr = nil // the backlog says more
+	}
+	return cmp.Or(summarize(stopped, "partition"), summarize(failing, "partition"), logs.err, k.fault, resolveErr, error(waiting{wait}))
 }
 
 func stoppedError(p *partition) error { return fmt.Errorf("%v is stopped: %w", p.at, p.fault) }
@@ -244,18 +261,19 @@ func (c *checkpointer) copyGroup(ctx context.Context, g *groupChange, refresh bo
 		offsets = maps.Clone(g.wanted)
 	}
 	maps.DeleteFunc(offsets, func(at topicPartition, _ commit) bool { return superseded(at) })
-
-	if err := c.destination.commit(ctx, g.group, offsets); err != nil {
-		return err
-	}
-
 	deleted := slices.DeleteFunc(g.deleted(), superseded)
-	if err := c.destination.deleteOffsets(ctx, g.group, deleted); err != nil {
-		return err
+
+	var err error
+	if g.share {
+		err = c.destination.replaceStartOffsets(ctx, g, offsets, deleted)
+	} else if err = c.destination.commit(ctx, g.group, offsets); err == nil {
+		err = c.destination.deleteOffsets(ctx, g.group, deleted)
 	}
 
-	g.current = nil
-	return nil
+	if err == nil {
+		g.current = nil
+	}
+	return err
 }
 
 // trim raises the mirrors' log start offsets to those of a cut. It stops at a mirror's end, and at
@@ -312,10 +330,11 @@ func (c *checkpointer) finish(ctx context.Context, done *completed, fault error)
 
 	if c.progress.Checkpoints == 0 || c.warned {
 		c.warned = false
-		c.cfg.Logger.Info("checkpoint completed", "checkpoint", done.time, "partitions", len(done.partitions), "groups", done.groups)
+		c.cfg.Logger.Info("checkpoint completed", "checkpoint", done.time, "partitions", len(done.partitions), "groups", len(done.groups))
 	}
 	c.progress.Checkpoints++
-	c.progress.Checkpoint = done.time
-	c.progress.Groups = done.groups
+	c.lastRead = done.time
+	c.progress.Checkpoint = done.oldestTime()
+	c.progress.Groups = len(done.groups)
 	c.progress.Fault = ""
 }

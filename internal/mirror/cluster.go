@@ -38,14 +38,18 @@ const (
 	changesInFlight = 16
 )
 
+const sourceRole, destinationRole = "source", "destination"
+
 // cluster sends requests to the source or the destination. It is safe for concurrent use.
 type cluster struct {
 	*adminclient.Client
-	role    string // "source" or "destination"
+	role    string // sourceRole or destinationRole
 	options []kgo.Opt
 	now     func() time.Time
 	calls   atomic.Uint32 // spreads operations over the nodes
 	scans   pace          // for the fetches of checks
+	// responsive is the node that has last responded to an operation.
+	responsive atomic.Pointer[kgo.Broker]
 }
 
 // clusters are the two sides of a mirror.
@@ -53,10 +57,10 @@ type clusters struct{ source, destination *cluster }
 
 // openClusters does not connect. writer is the client ID for the destination.
 func openClusters(cfg Config, writer string) (c clusters, err error) {
-	if c.source, err = openCluster(cfg, "source", cfg.Source, readerClientID); err != nil {
+	if c.source, err = openCluster(cfg, sourceRole, cfg.Source, readerClientID); err != nil {
 		return c, err
 	}
-	if c.destination, err = openCluster(cfg, "destination", cfg.Destination, writer); err != nil {
+	if c.destination, err = openCluster(cfg, destinationRole, cfg.Destination, writer); err != nil {
 		c.source.Kafka.Close()
 	}
 	return c, err
@@ -211,7 +215,7 @@ func (c *cluster) mirrors(ctx context.Context) ([]adminapi.Mirror, error) {
 	defer cancel()
 
 	mirrors, err := adminclient.Hedged(ctx, func(ctx context.Context) ([]adminapi.Mirror, error) {
-		return call(ctx, c, adminapi.DescribeMirrors, adminapi.DescribeMirrorsArguments{})
+		return callNodes(ctx, c, c.nodesInTurn(), adminapi.DescribeMirrors, adminapi.DescribeMirrorsArguments{})
 	})
 	switch {
 	case errors.Is(err, adminclient.ErrNotOnceMQ):
@@ -222,16 +226,35 @@ func (c *cluster) mirrors(ctx context.Context) ([]adminapi.Mirror, error) {
 	return mirrors, c.failed("list the mirrors of", err)
 }
 
-// call sends an operation to one node after another, until one responds in time.
-func call[A, R any](ctx context.Context, c *cluster, o adminapi.Operation[A, R], arguments A) (result R, err error) {
+// call sends an operation that changes something. It begins with a node that has just responded,
+// because one that is paused would cost the whole timeout.
+func call[A, R any](ctx context.Context, c *cluster, o adminapi.Operation[A, R], arguments A) (R, error) {
+	nodes := c.nodesInTurn()
+	if first := c.responsive.Load(); first != nil {
+		nodes = slices.Insert(slices.DeleteFunc(nodes, func(node *kgo.Broker) bool { return *node == *first }), 0, first)
+	}
+	return callNodes(ctx, c, nodes, o, arguments)
+}
+
+// nodesInTurn returns the nodes, and begins with another one each time.
+func (c *cluster) nodesInTurn() []*kgo.Broker {
 	nodes := c.Kafka.DiscoveredBrokers()
 	if len(nodes) == 0 {
 		nodes = c.Kafka.SeedBrokers()
 	}
 
 	first := int(c.calls.Add(1) % uint32(len(nodes)))
-	for _, node := range slices.Concat(nodes[first:], nodes[:first]) {
+	return slices.Concat(nodes[first:], nodes[:first])
+}
+
+// callNodes sends an operation to one node after another, until one responds in time.
+func callNodes[A, R any](ctx context.Context, c *cluster, nodes []*kgo.Broker, o adminapi.Operation[A, R], arguments A) (result R, err error) {
+	for _, node := range nodes {
 		result, err = adminclient.Call(ctx, node, o, arguments, c.Timeouts.Request)
+		if err == nil {
+			c.responsive.Store(node)
+		}
+
 		responded := is[adminclient.RejectedError](err) && !errors.Is(err, adminclient.ErrTimedOut)
 		if err == nil || responded || ctx.Err() != nil {
 			break

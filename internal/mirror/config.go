@@ -2,7 +2,6 @@ package mirror
 
 import (
 	"cmp"
-	"context"
 	"log/slog"
 	"time"
 
@@ -22,8 +21,11 @@ type Config struct {
 	Source, Destination []kgo.Opt
 	Selection           Selection
 
-	// Overrides replace settings of the source when a mirror is created.
-	Overrides map[string]string
+	// Overrides replace settings of the source. A mirror remembers their names, and keeps its values of
+	// those settings under a copier that does not have them.
+	Overrides Overrides
+	// ACLs makes a Copier copy ACLs and quotas too. A promotion takes that from the checkpoints.
+	ACLs bool
 	// Replication is the replication factor of new mirrors, or 0 for the destination's default.
 	Replication int16
 
@@ -34,12 +36,6 @@ type Config struct {
 
 	Logger *slog.Logger
 	Now    func() time.Time
-
-	// OnCheckpoint, if not nil, runs in each checkpoint after the topics have been copied.
-	// nameTaken means that the name of a selected topic belongs to something else than its copying
-	// mirror. It does not run while that is unknown, or while no topic is selected. Its error
-	// becomes the checkpoint's fault.
-	OnCheckpoint func(ctx context.Context, nameTaken bool) error
 }
 
 func (c Config) withDefaults() Config {

@@ -20,8 +20,10 @@ type Copier struct {
 
 // NewCopier returns a Copier, which does not connect before Run.
 func NewCopier(cfg Config) (*Copier, error) {
-	if err := configs.Translate(nil, cfg.Overrides).Err(); err != nil {
-		return nil, fmt.Errorf("invalid settings for new mirrors: %w", err)
+	for _, o := range cfg.Overrides {
+		if err := configs.Translate(nil, o.Values).Err(); err != nil {
+			return nil, fmt.Errorf("invalid settings for mirrors: %w", err)
+		}
 	}
 
 	cfg = cfg.withDefaults()
@@ -40,6 +42,7 @@ func (c *Copier) Run(ctx context.Context) error {
 	defer clusters.close()
 	c.flow.clusters = clusters
 	c.checkpoints.clusters = clusters
+	c.checkpoints.comparer = newComparer(clusters, c.cfg)
 
 	var flowing sync.WaitGroup
 	defer flowing.Wait()

@@ -73,7 +73,7 @@ func TestCopierFollowsTopicsPartitionsAndSettings(t *testing.T) {
 		source.createTopic("payroll", 1)
 
 		c := w.startCopier(source, standby, selecting("pay|new", ""), func(cfg *mirror.Config) {
-			cfg.Overrides = map[string]string{"dedup.by": "key"}
+			cfg.Overrides = mirror.Overrides{{Values: map[string]string{"dedup.by": "key"}}}
 		})
 		c.checkpoint()
 		if got := standby.setting("pay", "retention.ms"); got != "10800000" {
@@ -249,9 +249,14 @@ func TestSlowCopierDoesNotUndoALaterCheckpoint(t *testing.T) {
 		release := make(chan struct{})
 		slow := w.startCopier(source, standby, func(cfg *mirror.Config) {
 			cfg.Interval = time.Hour
-			cfg.OnCheckpoint = func(context.Context, bool) error { <-release; return nil }
+			cfg.Timeout = time.Minute
+			cfg.Destination = append(cfg.Destination, w.dialer("copier", func(key kmsg.Key, _ []byte) error {
+				if key == kmsg.Produce {
+					<-release
+				}
+				return nil
+			}))
 		})
-		slow.reaches("pay", 0, 4)
 		w.pause(interval)
 
 		source.commit("billing", "pay", 2)
@@ -312,9 +317,9 @@ func TestCopiersOfDifferentTopicsShareGroups(t *testing.T) {
 		b.checkpoint()
 		standby.wantOffsets("shared", "a/0@1 b/0@1 local/0@0")
 
-		source.deleteTopic("b")
+		b.stop()
 		source.commit("shared", "a", 2)
-		b.heldBack("deleted the topic")
+		source.commit("shared", "b", 2)
 		a.checkpoint()
 		standby.wantOffsets("shared", "a/0@2 b/0@1 local/0@0")
 		if status := standby.status("a"); status.Fault != "" {
@@ -379,40 +384,11 @@ func TestManyPartitionsShareFewConnections(t *testing.T) {
 	})
 }
 
-func TestHookIsToldWhetherANameIsTaken(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startKafka(), w.startSite(1)
-		source.createTopic("pay")
-		var taken, failing atomic.Bool
-		c := w.startCopier(source, standby, func(cfg *mirror.Config) {
-			cfg.OnCheckpoint = func(_ context.Context, nameTaken bool) error {
-				taken.Store(nameTaken)
-				return map[bool]error{true: errors.New("ACLs are not copied")}[failing.Load()]
-			}
-		})
-		c.checkpoint()
-
-		failing.Store(true)
-		c.heldBack("ACLs are not copied")
-		if taken.Load() {
-			t.Error("a name is taken, although there are only mirrors")
-		}
-
-		standby.createTopic("local", 1)
-		source.createTopic("local")
-		c.heldBack("its name is taken")
-		if !taken.Load() {
-			t.Error("no name is taken")
-		}
-	})
-}
-
 func TestCopierWaitsForSelectedTopics(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startKafka(), w.startSite(1)
 		source.createTopic("payments")
-		source.createTopic("__pay")
-		c := w.startCopier(source, standby, selecting("_*pay", ""))
+		c := w.startCopier(source, standby, selecting("pay", ""))
 		c.heldBack("no topic of the source is selected")
 
 		source.createTopic("pay")
@@ -438,28 +414,7 @@ func TestRunRejectsWrongClusters(t *testing.T) {
 			cancel()
 		}
 
-		_, err := mirror.NewCopier(mirror.Config{Overrides: map[string]string{"dedup.by": "luck"}})
+		_, err := mirror.NewCopier(mirror.Config{Overrides: mirror.Overrides{{Values: map[string]string{"dedup.by": "luck"}}}})
 		wantText(t, "error of NewCopier", fmt.Sprint(err), "dedup.by")
 	})
-}
-
-func TestSelectionMatchesWholeNames(t *testing.T) {
-	s, err := mirror.NewSelection("pay|.*log", ".*")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for name, want := range map[string]bool{"pay": true, "changelog": true, "payroll": false, "repay": false, "__log": false} {
-		if s.Topic(name) != want {
-			t.Errorf("Topic(%q) = %t", name, !want)
-		}
-	}
-	if !s.Group("billing") || s.Group("oncemq-mirror") {
-		t.Error("all groups but that of the checkpoints must be selected")
-	}
-
-	for _, patterns := range [][2]string{{"a)|(b", ""}, {"", "["}} {
-		if _, err := mirror.NewSelection(patterns[0], patterns[1]); err == nil {
-			t.Errorf("NewSelection%q succeeded", patterns)
-		}
-	}
 }

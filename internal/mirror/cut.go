@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/humanize"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
 // cut is the state of the source that one checkpoint copies. Its offsets were read in this order:
@@ -24,6 +25,13 @@ type cut struct {
 	groups     sourceGroups
 	ends       positions // those with an error are unknown
 	serial     uint64    // of the flow, after ends were read
+
+	groupsRead time.Time // when the last committed offset was read
+	comparison comparison
+	upstream   map[string]adminclient.Mirror // as in subject
+	copied     map[topicPartition]partition  // the flow's state before ends were read
+	stored     map[topicPartition]storedCheckpoint
+	storedErr  error
 
 	// incomplete says why some records of the source may not be covered. No offset is copied then,
 	// because its group could be ahead of them.
@@ -60,6 +68,38 @@ func (k *cut) reachable(later *cut) bool {
 	})
 }
 
+// upstreamOf returns the source's own checkpoint of a partition, if the topic is a mirror there too.
+func (k *cut) upstreamOf(at topicPartition) (_ adminapi.Checkpoint, chained bool) {
+	m, chained := k.upstream[at.Topic]
+	if int(at.Partition) >= len(m.Checkpoints) {
+		return adminapi.Checkpoint{}, chained
+	}
+	return m.Checkpoints[at.Partition].Checkpoint, true
+}
+
+// timeOf returns the time of a partition's checkpoint in Unix milliseconds. In a chain of clusters,
+// the source lacks what its own copier has not brought yet.
+func (k *cut) timeOf(at topicPartition) int64 {
+	if upstream, chained := k.upstreamOf(at); chained {
+		return min(k.time.UnixMilli(), upstream.Time)
+	}
+	return k.time.UnixMilli()
+}
+
+// oldestTime returns the earliest timeOf, or the zero time if a partition has none.
+func (k *cut) oldestTime() time.Time {
+	oldest := k.time
+	for _, at := range k.partitions {
+		switch t := k.timeOf(at); {
+		case t == 0:
+			return time.Time{}
+		case t < oldest.UnixMilli():
+			oldest = time.UnixMilli(t)
+		}
+	}
+	return oldest
+}
+
 var errNothingSelected = errors.New("no topic of the source is selected: check the pattern for topics, and the right to describe them")
 
 // takeCut does the first two steps of a checkpoint.
@@ -78,6 +118,7 @@ func (c *checkpointer) takeCut(ctx context.Context) (*cut, error) {
 	first := c.survey
 	k.starts = c.source.offsets(ctx, first.source, copiedPartitions(first), adminclient.LogStart)
 	k.groups = c.readGroups(ctx, c.cfg.Selection, false)
+	k.groupsRead = c.cfg.Now()
 
 	// A group may have written to a topic or partition that is newer than the first survey.
 	source, err := c.source.metadata(ctx)
@@ -92,22 +133,25 @@ func (c *checkpointer) takeCut(ctx context.Context) (*cut, error) {
 
 	// A divergence may be known only to the stored checkpoints. Without them, neither offsets nor
 	// log start offsets are copied.
-	stored, storedErr := c.destination.checkpoints(ctx)
-	if storedErr == nil {
-		c.flow.adoptDivergences(stored)
-	} else {
-		k.starts = nil
+	k.stored, k.storedErr = c.destination.checkpoints(ctx)
+	if k.storedErr == nil {
+		c.flow.adoptDivergences(k.stored)
 	}
 
 	k.survey = c.survey
 	k.partitions = copiedPartitions(k.survey)
+	upstream, upstreamErr := c.source.mirrorsByName(ctx, k.survey)
+	k.upstream = upstream
+	k.comparison = c.comparer.compare(ctx, subject{survey: k.survey, groups: k.groups, upstream: upstream, withACLs: c.cfg.ACLs})
+
+	k.copied = c.flow.snapshot().partitions
 	k.ends = c.source.offsets(ctx, source, k.partitions, adminclient.LogEnd)
 	k.serial = c.flow.snapshot().serial
 	c.flow.endStaleStreams(k.ends)
 
 	incomplete, settingsErr := topicErrors(k.survey)
-	k.incomplete = cmp.Or(incomplete, firstError(k.partitions, k.ends), storedErr)
-	k.fault = cmp.Or(settingsErr, k.groups.err, k.groups.destinationErr, c.runHook(ctx))
+	k.incomplete = cmp.Or(incomplete, firstError(k.partitions, k.ends), k.storedErr)
+	k.fault = cmp.Or(settingsErr, k.groups.err, k.groups.destinationErr, upstreamErr, k.comparison.err())
 	return k, nil
 }
 
@@ -117,7 +161,7 @@ func copiedPartitions(s *survey) []topicPartition {
 }
 
 // topicErrors returns why the records of some topic are not copied, and why only the settings of
-// some other are not.
+// some other are not. A deleted topic has no records left that a group could be ahead of.
 func topicErrors(s *survey) (records, settings error) {
 	var recordErrs, settingErrs []error
 	for _, t := range s.topics {
@@ -125,7 +169,7 @@ func topicErrors(s *survey) (records, settings error) {
 		if err == nil && t.sealed() {
 			err = errors.New("its mirror is sealed for a promotion")
 		}
-		if err == nil {
+		if err == nil || t.deleted {
 			continue
 		}
 
@@ -150,18 +194,8 @@ func summarize(errs []error, subject string) error {
 	return fmt.Errorf("%w (and %s)", errs[0], humanize.Count(int64(len(errs)-1), "other "+subject))
 }
 
-func (c *checkpointer) runHook(ctx context.Context) error {
-	// A mirror that cannot be created may have the name of a topic that the user cannot see.
-	unknown := slices.ContainsFunc(c.survey.topics, func(t *topic) bool { return t.create != nil })
-	taken := slices.ContainsFunc(c.survey.topics, func(t *topic) bool { return t.taken || t.sealed() })
-	if c.cfg.OnCheckpoint == nil || unknown && !taken {
-		return nil
-	}
-	return c.cfg.OnCheckpoint(ctx, taken)
-}
-
-// copyTopics copies new topics, partitions and settings, and sets c.survey. A topic that is still
-// outdated afterward has an error.
+// copyTopics copies new topics and partitions, and sets c.survey. A topic that is still outdated
+// afterward has an error.
 func (c *checkpointer) copyTopics(ctx context.Context) error {
 	failures := make(map[string]error)
 	for updates := 0; ; updates++ {
@@ -221,8 +255,7 @@ func (c *checkpointer) updateTopics(ctx context.Context, topics []*topic) map[st
 		case t.create != nil:
 			c.cfg.Logger.Info("mirror created", "topic", t.name, "partitions", t.create.Partitions)
 		default:
-			c.cfg.Logger.Info("mirror updated", "topic", t.name,
-				"partitions", max(t.grow, t.mirror.Partitions), "settings", slices.Sorted(maps.Keys(t.changes)))
+			c.cfg.Logger.Info("mirror updated", "topic", t.name, "partitions", t.grow)
 		}
 	}
 	return failures

@@ -97,7 +97,6 @@ var divergences = map[string]struct {
 		func(_ *kafka, l *kafkaTopic) { l.Truncate(1); l.End = 4; l.produce("e") },
 		"at offset 1: only the mirror has a record there",
 	},
-	"deleted topic": {func(k *kafka, _ *kafkaTopic) { delete(k.topics, "pay") }, "deleted the topic"},
 	"other topic ID": {
 		func(k *kafka, l *kafkaTopic) { k.epoch--; l.id[0]++ }, // the fetches by name go on
 		"recreated the topic",

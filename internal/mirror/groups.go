@@ -3,6 +3,7 @@ package mirror
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -16,13 +17,13 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
-// commit is a committed offset.
+// commit is a committed offset, or the start offset of a share group.
 type commit struct {
 	offset   batch.Offset
 	metadata string
 }
 
-// commits are the committed offsets of one consumer group.
+// commits are the committed offsets of one group.
 type commits = map[topicPartition]commit
 
 type commitsByGroup = adminclient.Results[string, commits]
@@ -30,7 +31,7 @@ type commitsByGroup = adminclient.Results[string, commits]
 // groupList has the selected groups of a cluster.
 type groupList map[string]adminclient.ListedGroup
 
-// isShare reports whether a group is a share group. Those are not copied.
+// isShare reports whether a group is a share group.
 func (l groupList) isShare(group string) bool { return l[group].Type == adminclient.ShareType }
 
 // hasMembers reports whether a group is in use.
@@ -55,8 +56,16 @@ func (c *cluster) listGroups(ctx context.Context, selection Selection) (groupLis
 	return list, nil
 }
 
-// committed returns the offsets of groups. With stable, a group with a pending offset gets
-// UNSTABLE_OFFSET_COMMIT.
+// offsetsOf returns the offsets of groups, whose types are those in a list. stable is as in committed.
+func (c *cluster) offsetsOf(ctx context.Context, types groupList, groups []string, stable bool) commitsByGroup {
+	offsets := c.committed(ctx, slices.DeleteFunc(slices.Clone(groups), types.isShare), stable)
+	shareGroups := slices.DeleteFunc(slices.Clone(groups), func(name string) bool { return !types.isShare(name) })
+	maps.Copy(offsets, c.startOffsets(ctx, shareGroups))
+	return offsets
+}
+
+// committed returns the offsets of consumer groups. With stable, a group with a pending offset
+// gets UNSTABLE_OFFSET_COMMIT.
 func (c *cluster) committed(ctx context.Context, groups []string, stable bool) commitsByGroup {
 	set := adminclient.GroupSet{adminclient.AnyCoordinator: groups}
 	results := adminclient.AskCoordinators(ctx, c.Client, set, func(ctx context.Context, page []string) (commitsByGroup, error) {
@@ -121,6 +130,8 @@ func parseCommitted(shard kgo.ResponseShard, into commitsByGroup) {
 type sourceGroups struct {
 	listed, onDestination groupList
 	offsets               commitsByGroup
+	// opaque are the share groups whose offsets the source is too old to tell.
+	opaque []string
 	// err and destinationErr say why the lists may be incomplete.
 	err, destinationErr error
 }
@@ -133,22 +144,33 @@ func (c clusters) readGroups(ctx context.Context, selection Selection, stable bo
 
 	all := maps.Clone(onDestination)
 	maps.Copy(all, listed)
-	maps.DeleteFunc(all, func(name string, _ adminclient.ListedGroup) bool { return all.isShare(name) })
 
-	offsets := c.source.committed(ctx, slices.Sorted(maps.Keys(all)), stable)
-	return sourceGroups{
+	names := slices.Sorted(maps.Keys(all))
+	groups := sourceGroups{
 		listed:         listed,
 		onDestination:  onDestination,
-		offsets:        offsets,
+		offsets:        c.source.offsetsOf(ctx, all, names, stable),
 		err:            sourceErr,
 		destinationErr: destinationErr,
 	}
+
+	for _, name := range names {
+		if !errors.Is(groups.offsets[name].Err, errNoStartOffsets) {
+			continue
+		}
+		delete(groups.offsets, name)
+		if listed.isShare(name) {
+			groups.opaque = append(groups.opaque, name)
+		}
+	}
+	return groups
 }
 
 // groupChange says how a group on the destination differs from the source, in the copied
 // partitions.
 type groupChange struct {
 	group   string
+	share   bool
 	wanted  commits // all of the source's offsets
 	current commits
 	unknown bool  // current could not be read
@@ -196,11 +218,12 @@ func (c clusters) compareGroups(ctx context.Context, source sourceGroups, ends p
 		}
 	}
 
-	consumerGroups := slices.DeleteFunc(slices.Clone(names), source.onDestination.isShare)
-	current := c.destination.committed(ctx, consumerGroups, false)
+	types := maps.Clone(source.listed)
+	maps.Copy(types, source.onDestination)
+	current := c.destination.offsetsOf(ctx, types, names, false)
 
 	for _, name := range names {
-		g := groupChange{group: name, wanted: within(source.offsets[name].Value), current: within(current[name].Value)}
+		g := groupChange{group: name, share: types.isShare(name), wanted: within(source.offsets[name].Value), current: within(current[name].Value)}
 		for at, wanted := range g.wanted {
 			wanted.offset = min(wanted.offset, ends[at].Value.offset)
 			g.wanted[at] = wanted
@@ -219,15 +242,22 @@ func (c clusters) compareGroups(ctx context.Context, source sourceGroups, ends p
 
 		g.unknown = destinationErr != nil
 		g.err = cmp.Or(sourceErr, destinationErr)
-		if len(g.wanted) > 0 && source.onDestination.isShare(name) {
-			g.err = obstaclef("consumer group %q cannot be copied, because the destination has a share group of that name: "+
-				"delete that one, or use --exclude-groups", name)
+		if _, listed := source.listed[name]; listed && len(g.wanted) > 0 && source.listed.isShare(name) != g.share {
+			g.err = obstaclef("%s %q cannot be copied, because the destination has a %s of that name: "+
+				"delete that one, or use --exclude-groups", groupType(!g.share), name, groupType(g.share))
 		}
 		if g.err != nil || len(g.wanted) > 0 || len(g.current) > 0 {
 			changes = append(changes, g)
 		}
 	}
 	return changes
+}
+
+func groupType(share bool) string {
+	if share {
+		return "share group"
+	}
+	return "consumer group"
 }
 
 func errMembersOnDestination(group string) error {

@@ -17,10 +17,12 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
-// difference is something that the source still does, or that a copier has yet to copy.
-type difference struct{ error }
+// unequal is something that the source still does, or that a copier has yet to copy.
+type unequal struct{ error }
 
-func differencef(format string, args ...any) error { return difference{fmt.Errorf(format, args...)} }
+func (u unequal) Unwrap() error { return u.error }
+
+func unequalf(format string, args ...any) error { return unequal{fmt.Errorf(format, args...)} }
 
 // sealPlanned waits until the mirrors are sealed and equal to the source.
 func (p *promoter) sealPlanned(ctx context.Context) ([]*topic, Report, error) {
@@ -78,7 +80,7 @@ func (p *promoter) trySealing(ctx context.Context, s *survey, first bool) ([]*to
 		if err == nil {
 			return mirrors, report, nil
 		}
-		if !is[difference](err) && !isObstacle(err) {
+		if !is[unequal](err) && !isObstacle(err) {
 			return nil, Report{}, stillSealed{err}
 		}
 		return nil, Report{}, p.unseal(ctx, mirrors, err)
@@ -121,66 +123,104 @@ func (p *promoter) unseal(ctx context.Context, mirrors []*topic, cause error) er
 
 // compareSealed compares the sealed mirrors with the source for the last time.
 func (p *promoter) compareSealed(ctx context.Context, s *survey) (Report, error) {
-	groups, err := p.compare(ctx, s)
+	accepted, err := p.compare(ctx, s)
 	if err != nil {
 		return Report{}, err
 	}
 	if len(s.topics) == 0 || !allSealed(s.topics) {
-		return Report{}, differencef("the mirrors have changed since they were sealed")
+		return Report{}, unequalf("the mirrors have changed since they were sealed")
 	}
 
-	report, err := p.report(ctx, s.topics)
-	for _, name := range slices.Sorted(maps.Keys(groups.listed)) {
-		if groups.listed.isShare(name) {
-			report.warn("share group %q is not copied: before any client starts, set its settings and its start offsets "+
-				"as `oncemq mirror promote --help` describes", name)
-		}
+	state := p.inspect(ctx, p.destination, s.topics)
+	if state.logs.err != nil {
+		return Report{}, state.logs.err
 	}
-	return report, err
+	report := p.report(state)
+	report.Differences = append(report.Differences, accepted...)
+	return report, nil
 }
 
-// compare returns an error unless the source is idle and a checkpoint would find nothing to copy.
-// It reads in the order of a checkpoint, and prefers an obstacle to a reason to wait.
-func (p *promoter) compare(ctx context.Context, s *survey) (sourceGroups, error) {
+// compare returns an error unless the source is idle and a checkpoint would find nothing to copy, and
+// otherwise the differences that the operator accepts. It reads in the order of a checkpoint, and
+// prefers an obstacle to a reason to wait.
+func (p *promoter) compare(ctx context.Context, s *survey) (accepted []adminapi.Difference, _ error) {
 	reasons := compareTopics(s)
 	if i := slices.IndexFunc(reasons, isObstacle); i >= 0 {
-		return sourceGroups{}, reasons[i]
+		return nil, reasons[i]
 	}
 
 	groups := p.readGroups(ctx, p.cfg.Selection, true)
-	ends, logReasons := p.compareLogs(ctx, s)
+	stored, storedErr := p.destination.checkpoints(ctx)
+	upstream, upstreamErr := p.source.mirrorsByName(ctx, s)
+	if names := slices.Sorted(maps.Keys(upstream)); len(names) > 0 {
+		return nil, obstaclef("topic %s is itself a mirror on the source, and may lack records of its own source: promote it there first", names[0])
+	}
+
+	withACLs := slices.ContainsFunc(partitionsOfTopics(s.topics), func(at topicPartition) bool { return stored[at].ACLs })
+	compared := p.comparer.compare(ctx, subject{survey: s, groups: groups, withACLs: withACLs})
+	accepted, remaining := p.judge(compared)
+
+	ends, logReasons := p.compareLogs(ctx, s, stored)
 	memberReasons, offsetReasons := p.compareOffsets(ctx, groups, ends)
 
-	reasons = slices.Concat(memberReasons, reasons, logReasons, offsetReasons)
+	reasons = slices.Concat(memberReasons, reasons, []error{storedErr, upstreamErr}, logReasons, offsetReasons, remaining)
 	if i := slices.IndexFunc(reasons, isObstacle); i >= 0 {
-		return groups, reasons[i]
+		return nil, reasons[i]
 	}
-	return groups, cmp.Or(reasons...)
+	return accepted, cmp.Or(reasons...)
+}
+
+// judge divides the result of a comparison into what the operator accepts, and reasons not to promote.
+//
+// A difference that only an operator can resolve is an obstacle once it has outlasted two
+// checkpoints. The copier may know better: it deletes an ACL if it has seen the source lose it.
+func (p *promoter) judge(c comparison) (accepted []adminapi.Difference, reasons []error) {
+	now := p.cfg.Now()
+	firstSeen := make(map[adminapi.Difference]time.Time)
+
+	for _, d := range c.differences {
+		firstSeen[d.Difference] = cmp.Or(p.firstSeen[d.Difference], now)
+		switch {
+		case slices.Contains(p.Accept, d.Kind):
+			accepted = append(accepted, d.Difference)
+		case d.Resolve == nil && now.Sub(firstSeen[d.Difference]) > 2*p.cfg.Interval:
+			reasons = append(reasons, obstacle{DiffersError{d.Difference}})
+		default:
+			reasons = append(reasons, unequal{DiffersError{d.Difference}})
+		}
+	}
+	p.firstSeen = firstSeen
+
+	for _, kind := range p.Accept {
+		if err := c.errs[kind]; err != nil {
+			accepted = append(accepted, adminapi.Difference{Kind: kind, Text: "not compared: " + err.Error()})
+		}
+	}
+	return accepted, append(reasons, c.err(p.Accept...))
 }
 
 func compareTopics(s *survey) (reasons []error) {
 	for _, t := range s.topics {
 		switch {
+		case t.deleted:
 		case t.err != nil:
 			reasons = append(reasons, fmt.Errorf("topic %s: %w", t.name, t.err))
 		case t.create != nil:
-			reasons = append(reasons, differencef("topic %s has no mirror yet", t.name))
+			reasons = append(reasons, unequalf("topic %s has no mirror yet", t.name))
 		case t.outdated():
-			reasons = append(reasons, differencef("mirror %s lacks partitions or settings of the source", t.name))
+			reasons = append(reasons, unequalf("mirror %s lacks partitions of the source", t.name))
 		}
 	}
 	return reasons
 }
 
 // compareLogs also returns the ends of the partitions that it could compare.
-func (p *promoter) compareLogs(ctx context.Context, s *survey) (ends positions, reasons []error) {
-	stored, err := p.destination.checkpoints(ctx)
-	if err != nil {
-		reasons = append(reasons, err)
-	}
-
+func (p *promoter) compareLogs(ctx context.Context, s *survey, stored map[topicPartition]storedCheckpoint) (ends positions, reasons []error) {
 	var checks []*check
 	for _, t := range s.topics {
+		if t.deleted {
+			continue
+		}
 		for _, at := range t.partitions() {
 			checks = append(checks, &check{
 				at:        at,
@@ -206,13 +246,13 @@ func (p *promoter) compareLogs(ctx context.Context, s *survey) (ends positions, 
 		case err != nil:
 			reason = fmt.Errorf("%v: %w", k.at, err)
 		case lastStable < k.sourceEnd:
-			reason = differencef("%v: a transaction is open on the source at offset %d", k.at, lastStable)
+			reason = unequalf("%v: a transaction is open on the source at offset %d", k.at, lastStable)
 		case k.end < lastStable && stored[k.at].Fault != "":
-			reason = differencef("%v is behind the source; the copier reports: %s", k.at, stored[k.at].Fault)
+			reason = unequalf("%v is behind the source; the copier reports: %s", k.at, stored[k.at].Fault)
 		case k.end < lastStable:
-			reason = differencef("%v is behind the source: stop its producers, and keep a copier running", k.at)
+			reason = unequalf("%v is behind the source: stop its producers, and keep a copier running", k.at)
 		case k.start < k.sourceStart:
-			reason = differencef("%v: the source's log start offset is not copied yet", k.at)
+			reason = unequalf("%v: the source's log start offset is not copied yet", k.at)
 		case k.start > k.sourceStart: // for example after accept-loss
 			reason = obstaclef("%v lacks the offsets %d to %d, which the source still has: "+
 				"stop all copiers, delete the mirror, and copy it again", k.at, k.sourceStart, k.start-1)
@@ -237,11 +277,11 @@ func (p *promoter) compareOffsets(ctx context.Context, groups sourceGroups, ends
 		case groups.listed.hasMembers(g.group) && len(g.wanted) > 0:
 			members = append(members, errMembersOnSource(g.group))
 		case errors.Is(g.err, kerr.UnstableOffsetCommit):
-			offsets = append(offsets, differencef("group %q has offsets in an open transaction on the source", g.group))
+			offsets = append(offsets, unequalf("group %q has offsets in an open transaction on the source", g.group))
 		case g.err != nil:
 			offsets = append(offsets, g.err)
 		case len(g.changed()) > 0 || len(g.deleted()) > 0:
-			offsets = append(offsets, differencef("the offsets of group %q are not copied yet", g.group))
+			offsets = append(offsets, unequalf("the offsets of group %q are not copied yet", g.group))
 		}
 	}
 	return append(members, p.findNewConsumers(ctx, uncommitted, ends)), offsets
@@ -251,7 +291,7 @@ func (p *promoter) compareOffsets(ctx context.Context, groups sourceGroups, ends
 func (p *promoter) findNewConsumers(ctx context.Context, groups groupList, partitions positions) error {
 	var active []adminclient.ListedGroup
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
-		if groups.hasMembers(name) && !groups.isShare(name) {
+		if groups.hasMembers(name) {
 			active = append(active, groups[name])
 		}
 	}
@@ -276,5 +316,5 @@ func (p *promoter) findNewConsumers(ctx context.Context, groups groupList, parti
 }
 
 func errMembersOnSource(group string) error {
-	return differencef("group %q has members on the source", group)
+	return unequalf("group %q has members on the source", group)
 }

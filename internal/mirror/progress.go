@@ -1,6 +1,10 @@
 package mirror
 
-import "time"
+import (
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+)
 
 // Progress is the state of a Copier.
 type Progress struct {
@@ -9,7 +13,7 @@ type Progress struct {
 	// Bytes and Records count what this Copier has stored.
 	Bytes   int64 `json:"bytes"`
 	Records int64 `json:"records"`
-	// Groups is the number of consumer groups in the last checkpoint.
+	// Groups is the number of groups in the last checkpoint.
 	Groups int `json:"groups"`
 	// Checkpoints counts those that this Copier has completed, and Checkpoint is the time of the
 	// last.
@@ -17,6 +21,10 @@ type Progress struct {
 	Checkpoint  time.Time `json:"checkpoint,omitzero"`
 	// Fault says why Checkpoint does not advance.
 	Fault string `json:"fault,omitempty"`
+	// Differences are those that the last comparison has left.
+	Differences []adminapi.Difference `json:"differences,omitempty"`
+	// ACLDifferences counts the ACLs and quotas that differ, even if no application would notice.
+	ACLDifferences int64 `json:"acl_differences"`
 }
 
 // PartitionProgress is the state of one partition of a mirror.

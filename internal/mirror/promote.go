@@ -5,6 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -17,10 +20,21 @@ var (
 	ErrNotReady = errors.New("not ready for promotion")
 )
 
+// DiffersError is a difference that keeps a planned promotion from going on. It is wrapped together
+// with ErrNotReady.
+type DiffersError struct{ adminapi.Difference }
+
+func (e DiffersError) Error() string { return e.String() }
+
 // Promotion says how to promote.
 type Promotion struct {
 	// Force promotes without the source.
 	Force bool
+	// KeepOffsets makes a forced promotion list the groups that may be ahead of their output, and not
+	// rewind them.
+	KeepOffsets bool
+	// Accept has the kinds of differences that a planned promotion only reports.
+	Accept []adminapi.DifferenceKind
 	// Confirm, if not nil, is called by a forced promotion before anything changes. Promote returns
 	// its error.
 	Confirm func(Report) error
@@ -34,6 +48,10 @@ type promoter struct {
 	clusters // without a source if the promotion is forced
 	cfg      Config
 	resumed  bool // the mirrors were all sealed at the start, and still are
+
+	// Only a planned promotion has these.
+	comparer  *comparer
+	firstSeen map[adminapi.Difference]time.Time
 }
 
 // Promote makes the selected mirrors ordinary topics. It can be repeated after any failure.
@@ -43,17 +61,14 @@ type promoter struct {
 func Promote(ctx context.Context, cfg Config, how Promotion) (_ Report, err error) {
 	p := &promoter{Promotion: how, cfg: cfg.withDefaults()}
 	if how.Force {
-		if p.destination, err = openCluster(p.cfg, "destination", cfg.Destination, readerClientID); err != nil {
-			return Report{}, err
-		}
-		defer p.destination.Kafka.Close()
-		return p.run(ctx, p.sealForced)
+		return p.force(ctx)
 	}
 
 	if p.clusters, err = openClusters(p.cfg, readerClientID); err != nil {
 		return Report{}, err
 	}
 	defer p.close()
+	p.comparer = newComparer(p.clusters, p.cfg)
 	return p.run(ctx, p.sealPlanned)
 }
 
@@ -68,7 +83,7 @@ func (p *promoter) run(ctx context.Context, seal func(context.Context) ([]*topic
 		return Report{}, err
 	}
 
-	if err := p.setState(ctx, topics, adminapi.MirrorPromoted); err != nil {
+	if err := p.promote(ctx, topics, &report); err != nil {
 		return Report{}, fmt.Errorf("%w; some mirrors may still be sealed, so promote them again", err)
 	}
 
@@ -78,66 +93,44 @@ func (p *promoter) run(ctx context.Context, seal func(context.Context) ([]*topic
 	return report, nil
 }
 
-func (p *promoter) sealForced(ctx context.Context) ([]*topic, Report, error) {
-	topics, err := p.selectedMirrors(ctx)
-	if err != nil {
-		return nil, Report{}, err
-	}
-	if len(topics) == 0 {
-		return nil, Report{}, ErrNoMirrors
-	}
-	p.resumed = allSealed(topics)
+// promote takes the last step, in which the topics remember their checkpoints.
+func (p *promoter) promote(ctx context.Context, topics []*topic, report *Report) error {
+	for page := range slices.Chunk(topics, adminapi.MirrorChangeTopicsMax) {
+		change := changeOf(page, adminapi.MirrorPromoted)
+		change.Promotion = &adminapi.MirrorPromotion{Forced: p.Force}
+		for _, t := range page {
+			change.Promotion.Checkpoints = append(change.Promotion.Checkpoints, report.checkpoints[t.name])
+		}
 
-	report, err := p.report(ctx, topics)
-	if err == nil && p.Confirm != nil {
-		err = p.Confirm(report)
-	}
-	if err != nil {
-		return nil, Report{}, err
-	}
-
-	err = p.setState(ctx, topics, adminapi.MirrorSealed)
-	if err == nil {
-		topics, report, err = p.reportSealed(ctx)
-	}
-	if err != nil {
-		return nil, Report{}, fmt.Errorf("%w; some mirrors may be sealed, so promote them again", err)
-	}
-	return topics, report, nil
-}
-
-// reportSealed describes the mirrors again, since a copier may have changed them before the seal.
-func (p *promoter) reportSealed(ctx context.Context) ([]*topic, Report, error) {
-	topics, err := p.selectedMirrors(ctx)
-	if err != nil {
-		return nil, Report{}, err
-	}
-	sealed := slices.DeleteFunc(slices.Clone(topics), func(t *topic) bool { return !t.sealed() })
-	if len(sealed) == 0 {
-		return nil, Report{}, errors.New("another command has changed the mirrors")
-	}
-
-	report, err := p.report(ctx, sealed)
-	for _, t := range topics {
-		if !t.sealed() {
-			report.warn("mirror %s was created or unsealed during the promotion, and is still a mirror", t.name)
+		_, err := call(ctx, p.destination, adminapi.SetMirrorState, change)
+		if rejectedWith(err, kerr.InvalidRequest) || rejectedWith(err, kerr.UnsupportedVersion) {
+			report.warn("a node of release 0.4.0 has promoted the topics, so they do not remember their checkpoint: note it now")
+			change.Promotion = nil
+			_, err = call(ctx, p.destination, adminapi.SetMirrorState, change)
+		}
+		if err != nil {
+			return p.destination.failed("promote the mirrors on", err)
 		}
 	}
-	return sealed, report, err
+	return nil
 }
 
-func (p *promoter) selectedMirrors(ctx context.Context) (topics []*topic, _ error) {
+// listMirrors returns all mirrors of the destination, as a survey without a source.
+func (p *promoter) listMirrors(ctx context.Context) (*survey, error) {
 	if _, err := p.destination.metadata(ctx); err != nil {
 		return nil, err
 	}
 
+	s := new(survey)
 	mirrors, err := p.destination.mirrors(ctx)
 	for _, m := range mirrors {
-		if p.cfg.Selection.Topic(m.Topic) {
-			topics = append(topics, &topic{name: m.Topic, mirror: &m})
+		if t := (&topic{name: m.Topic, mirror: &m}); p.cfg.Selection.Topic(m.Topic) {
+			s.topics = append(s.topics, t)
+		} else {
+			s.others = append(s.others, t)
 		}
 	}
-	return topics, err
+	return s, err
 }
 
 func allSealed(topics []*topic) bool {
@@ -146,15 +139,19 @@ func allSealed(topics []*topic) bool {
 
 func (p *promoter) setState(ctx context.Context, topics []*topic, state adminapi.MirrorState) error {
 	for page := range slices.Chunk(topics, adminapi.MirrorChangeTopicsMax) {
-		change := adminapi.MirrorChange{State: state}
-		for _, t := range page {
-			change.Topics = append(change.Topics, t.mirror.ID)
-		}
-		if _, err := call(ctx, p.destination, adminapi.SetMirrorState, change); err != nil {
+		if _, err := call(ctx, p.destination, adminapi.SetMirrorState, changeOf(page, state)); err != nil {
 			return p.destination.failed(fmt.Sprintf("set the mirrors' state to %s on", state), err)
 		}
 	}
 	return nil
+}
+
+func changeOf(topics []*topic, state adminapi.MirrorState) adminapi.MirrorChange {
+	change := adminapi.MirrorChange{State: state}
+	for _, t := range topics {
+		change.Topics = append(change.Topics, t.mirror.ID)
+	}
+	return change
 }
 
 // deleteCheckpoints deletes those of the selected topics that are no mirrors.
@@ -165,11 +162,10 @@ func (p *promoter) deleteCheckpoints(ctx context.Context) error {
 	}
 
 	// The mirrors come second, so that a new one keeps its checkpoints.
-	topics, err := p.selectedMirrors(ctx)
+	mirrors, err := p.listMirrors(ctx)
 	if err != nil {
 		return err
 	}
-	mirrors := &survey{topics: topics}
 
 	var promoted []topicPartition
 	for at := range stored {

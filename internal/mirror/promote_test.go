@@ -93,7 +93,7 @@ func TestPlannedPromotionWaitsUntilNothingIsLeft(t *testing.T) {
 			{"pay/0 is behind the source", func() { catchUp(); source.commit("billing", "pay", 4) }},
 			{`the offsets of group "billing" are not copied yet`, func() { catchUp(); source.deleteRecords("pay", 1) }},
 			{"log start offset is not copied yet", func() { catchUp(); source.alterTopic("pay", "retention.ms=-1") }},
-			{"mirror pay lacks partitions or settings", func() { catchUp(); source.createTopic("new", 1) }},
+			{"mirror pay has other values of retention.ms", func() { catchUp(); source.createTopic("new", 1) }},
 			{"topic new has no mirror yet", catchUp},
 		}
 
@@ -123,13 +123,10 @@ func TestPlannedPromotionWaitsUntilNothingIsLeft(t *testing.T) {
 	})
 }
 
-func TestPlannedPromotionNamesItsLastReasonAndShareGroups(t *testing.T) {
+func TestPlannedPromotionNamesItsLastReason(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startDivergenceTest()
-		source.change(func() {
-			source.groups["billing"].pending = true
-			source.groups["queue"] = &kafkaGroup{share: true}
-		})
+		source.change(func() { source.groups["billing"].pending = true })
 		w.startCopier(source, standby).checkpoint()
 
 		_, err := w.promote(w.config(source, standby), mirror.Promotion{})
@@ -140,9 +137,8 @@ func TestPlannedPromotionNamesItsLastReasonAndShareGroups(t *testing.T) {
 		standby.wantStates("pay:copying")
 
 		source.change(func() { source.groups["billing"].pending = false })
-		report, err := w.promote(w.config(source, standby), mirror.Promotion{})
+		_, err = w.promote(w.config(source, standby), mirror.Promotion{})
 		w.must(err)
-		wantText(t, "warnings", fmt.Sprint(report.Warnings), `share group "queue" is not copied`)
 	})
 }
 

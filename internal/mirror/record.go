@@ -3,16 +3,11 @@ package mirror
 import (
 	"context"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
-
-// faultBytesMax keeps a checkpoint below the default of offset.metadata.max.bytes, even if JSON
-// escapes every byte.
-const faultBytesMax = 600
 
 const tombstoneWarning = "tombstones may be missing: the mirror has lagged by more than delete.retention.ms"
 
@@ -23,10 +18,10 @@ type storedCheckpoint struct {
 	offset batch.Offset
 }
 
-// isBetween reports whether the checkpoint is later than a time. One from the future, by a copier
-// with a wrong clock, is not.
+// isBetween reports whether the checkpoint was read later than a time. One from the future, by a
+// copier with a wrong clock, was not.
 func (s storedCheckpoint) isBetween(after, now time.Time) bool {
-	return s.Time > after.UnixMilli() && s.Time <= now.UnixMilli()
+	return s.ReadTime() > after.UnixMilli() && s.ReadTime() <= now.UnixMilli()
 }
 
 func (c *cluster) checkpoints(ctx context.Context) (map[topicPartition]storedCheckpoint, error) {
@@ -55,15 +50,27 @@ func (c *checkpointer) record(ctx context.Context, done *completed, fault error)
 
 	now := c.cfg.Now()
 	warnings := make(map[topicPartition]string)
+	settled := c.settle(done, stored)
 	offsets := make(commits)
 	for _, t := range c.survey.topics {
+		differences := c.differencesOf(t)
 		for _, at := range t.partitions() {
 			p, tracked := state.partitions[at]
 			if !tracked {
 				continue
 			}
 
-			next := c.advance(stored[at], &p, done, fault)
+			next := stored[at]
+			if !c.isSuperseded(next, done) {
+				next = advance(next, t, &p, done, fault)
+				next.ACLs = c.cfg.ACLs
+				next.Settled = settled(at, next.Settled)
+				if c.compared {
+					next.Differences = differences
+					next.Omitted = 0
+				}
+			}
+
 			if next.Warning == "" && t.mayLackTombstones(stored[at], p.sourceEnd, now) {
 				next.Warning = tombstoneWarning
 				c.cfg.Logger.Warn("mirror has lagged by more than delete.retention.ms; tombstones may be missing", "topic", at.Topic, "partition", at.Partition)
@@ -79,37 +86,67 @@ func (c *checkpointer) record(ctx context.Context, done *completed, fault error)
 	return warnings, c.destination.commit(ctx, adminapi.CheckpointGroup, offsets)
 }
 
-// advance returns a partition's next checkpoint. It leaves a better one of another copier alone.
-func (c *checkpointer) advance(s storedCheckpoint, p *partition, done *completed, fault error) storedCheckpoint {
+// differencesOf returns those that concern a topic, its own first.
+func (c *checkpointer) differencesOf(t *topic) (list []adminapi.Difference) {
+	for _, name := range []string{t.name, ""} {
+		for _, d := range c.differences {
+			if d.Topic == name {
+				list = append(list, d.Difference)
+			}
+		}
+	}
+	return list
+}
+
+// isSuperseded reports whether another copier has stored a better checkpoint than done, or, without
+// done, a recent one.
+func (c *checkpointer) isSuperseded(s storedCheckpoint, done *completed) bool {
 	now := c.cfg.Now()
 	if done != nil {
-		if end, covered := done.ends[p.at]; covered && !s.isBetween(done.time, now) {
-			s.offset = end.Value.offset
-			s.Time = done.time.UnixMilli()
-			s.Fault = ""
-			s.Waiting = false
-			s.Diverged = 0
+		return s.isBetween(done.time, now)
+	}
+
+	byOtherCopier := s.ReadTime() != c.lastRead.UnixMilli()
+	return byOtherCopier && s.isBetween(now.Add(-3*c.cfg.Interval), now)
+}
+
+// advance returns a partition's checkpoint with the time of done, or else with a fault.
+func advance(s storedCheckpoint, t *topic, p *partition, done *completed, fault error) storedCheckpoint {
+	s.Deleted = t.deleted
+	switch {
+	case t.deleted:
+		s.Fault = "the source has deleted the topic: delete the mirror, or promote it to keep its records"
+		s.Waiting = false
+
+	case done == nil:
+		if p.diverged > 0 {
+			s.Diverged = int64(p.diverged)
 		}
-		return s
-	}
+		if isObstacle(p.fault) {
+			fault = stoppedError(p)
+		}
+		s.Fault = fault.Error()
+		s.Waiting = is[waiting](fault) && p.end >= s.offset // else a restore has lost records of the checkpoint
 
-	own, _ := c.status()
-	byOtherCopier := s.Time != own.Checkpoint.UnixMilli()
-	recent := s.isBetween(now.Add(-3*c.cfg.Interval), now)
-	if byOtherCopier && recent {
-		return s
-	}
+	case done.ends.Known(p.at) != nil:
+		s.offset = done.ends[p.at].Value.offset
+		s.Time = done.timeOf(p.at)
+		s.Read = 0
+		s.Fault = ""
+		s.Waiting = false
+		s.Diverged = 0
 
-	if p.diverged > 0 {
-		s.Diverged = int64(p.diverged)
+		// A copier of the source that is behind or dead shows in the age of this checkpoint.
+		if upstream, chained := done.upstreamOf(p.at); chained {
+			s.Read = done.time.UnixMilli()
+			s.Fault = "the source is itself a mirror, whose own checkpoint limits this one"
+			s.Waiting = true
+			if upstream.Fault != "" && !upstream.Waiting {
+				s.Fault = "on the source, which is itself a mirror: " + upstream.Fault
+				s.Waiting = false
+			}
+		}
 	}
-	if isObstacle(p.fault) {
-		fault = stoppedError(p)
-	}
-
-	text := fault.Error()
-	s.Fault = strings.ToValidUTF8(text[:min(len(text), faultBytesMax)], "")
-	s.Waiting = is[waiting](fault) && p.end >= s.offset // else a restore has lost records of the checkpoint
 	return s
 }
 

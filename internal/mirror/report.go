@@ -2,13 +2,15 @@ package mirror
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
 // Report describes the mirrors of a promotion.
@@ -22,18 +24,25 @@ type Report struct {
 	Groups []string `json:"groups"`
 	// BelowStart has the committed offsets whose records the mirrors do not have.
 	BelowStart []GroupBelowStart `json:"below_start,omitempty"`
+	// Rewinds are those that a forced promotion plans, or has done.
+	Rewinds []Rewind `json:"rewinds,omitempty"`
+	// Differences say what an application would miss. A forced promotion has those that the last
+	// checkpoints know, and a planned one those that were accepted.
+	Differences []adminapi.Difference `json:"differences,omitempty"`
 	// Warnings say what the topics may lack, or what could not be found out.
 	Warnings []string `json:"warnings,omitempty"`
 	// Resumed means that an earlier promotion had sealed all these mirrors.
 	Resumed bool `json:"resumed,omitempty"`
+
+	checkpoints map[string]int64 // of each topic, as in adminapi.MirrorPromotion
 }
 
 // PartitionEnd has the log start offset and the end of one partition of a mirror.
 type PartitionEnd struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	Start     int64  `json:"start"` // the log start offset
-	End       int64  `json:"end"`   // the offset of the next record
+	Start     int64  `json:"start"` // the log start offset, or -1 if a forced promotion cannot read it
+	End       int64  `json:"end"`   // the offset of the next record, or -1 likewise
 }
 
 // GroupBelowStart is a committed offset whose record the mirror does not have.
@@ -45,29 +54,18 @@ type GroupBelowStart struct {
 	Start     int64  `json:"start"`  // the partition's log start offset
 }
 
-// report describes mirrors from what the destination knows. It fails only without their ends, so
-// that a coordinator that is down does not prevent a forced promotion.
-func (p *promoter) report(ctx context.Context, topics []*topic) (Report, error) {
-	partitions := partitionsOfTopics(topics)
-	logs := p.destination.readLogs(ctx, partitions)
-	if logs.err != nil {
-		return Report{}, logs.err
+// report describes mirrors from what the destination knows. It names what it could not find out, so
+// that a partition or a coordinator without a leader does not prevent a forced promotion.
+func (p *promoter) report(state inspection) Report {
+	r := Report{Groups: []string{}, Resumed: p.resumed, checkpoints: make(map[string]int64)}
+	r.addEnds(state)
+	r.addCheckpoints(state, p.cfg.Now())
+	if p.Force { // a planned promotion has compared everything itself
+		r.addStoredDifferences(state)
 	}
-
-	r := Report{Groups: []string{}, Resumed: p.resumed}
-	for _, at := range partitions {
-		r.Partitions = append(r.Partitions, PartitionEnd{
-			Topic:     at.Topic,
-			Partition: at.Partition,
-			Start:     int64(logs.starts[at].Value.offset),
-			End:       int64(logs.ends[at].Value.offset),
-		})
-	}
-
-	p.reportCheckpoints(ctx, &r, topics, logs)
-	p.reportGroups(ctx, &r, logs)
-	p.reportKeys(ctx, &r, topics)
-	return r, nil
+	r.addGroups(state)
+	r.addKeyWindows(state, p.cfg.Now())
+	return r
 }
 
 // warn adds a warning, unless the report has it.
@@ -77,92 +75,145 @@ func (r *Report) warn(format string, args ...any) {
 	}
 }
 
-func (p *promoter) reportCheckpoints(ctx context.Context, r *Report, topics []*topic, logs mirrorLogs) {
-	stored, err := p.destination.checkpoints(ctx)
-	if err != nil {
-		r.warn("the checkpoints are unknown: %v", err)
+// differ adds a difference, unless the report has it.
+func (r *Report) differ(kind adminapi.DifferenceKind, format string, args ...any) {
+	if d := (adminapi.Difference{Kind: kind, Text: fmt.Sprintf(format, args...)}); !slices.Contains(r.Differences, d) {
+		r.Differences = append(r.Differences, d)
+	}
+}
+
+func (r *Report) addEnds(state inspection) {
+	offsetIn := func(offsets positions, at topicPartition) int64 {
+		if known := offsets.Known(at); known != nil {
+			return int64(known.offset)
+		}
+		return -1
+	}
+
+	for _, at := range partitionsOfTopics(state.topics) {
+		row := PartitionEnd{Topic: at.Topic, Partition: at.Partition, Start: offsetIn(state.logs.starts, at), End: offsetIn(state.logs.ends, at)}
+		r.Partitions = append(r.Partitions, row)
+		if row.End < 0 {
+			r.differ(adminapi.RecordsDiffer, "%v is unavailable, so its end is unknown and it may lack records of its checkpoint: %v",
+				at, cmp.Or(state.logs.ends[at].Err, state.logs.err))
+		}
+	}
+}
+
+func (r *Report) addCheckpoints(state inspection, now time.Time) {
+	if state.storedErr != nil {
+		r.warn("the checkpoints are unknown: %v", state.storedErr)
 		return
 	}
 
-	var times []int64
-	var fault string
-	for _, at := range partitionsOfTopics(topics) {
-		s := stored[at]
-		if s.offset > logs.ends[at].Value.offset {
-			r.warn("mirror %s has lost records of its last checkpoint", at.Topic)
-			s.Time = 0
+	var times, deleted []int64
+	for _, t := range state.topics {
+		oldest, gone := int64(math.MaxInt64), t.deleted
+		for _, at := range t.partitions() {
+			s := state.stored[at]
+			oldest = min(oldest, r.trustedTime(at, s, state.logs, now))
+			gone = gone || s.Deleted
+			if s.Warning != "" {
+				r.warn("mirror %s: %s", at.Topic, s.Warning)
+			}
 		}
-		if s.Warning != "" {
-			r.warn("mirror %s: %s", at.Topic, s.Warning)
+
+		r.checkpoints[t.name] = oldest
+		if gone {
+			r.warn("the source has deleted topic %s, whose mirror is promoted too", t.name)
+			deleted = append(deleted, oldest)
+		} else {
+			times = append(times, oldest)
 		}
-		times = append(times, s.Time)
-		fault = cmp.Or(fault, s.Fault)
 	}
 
+	// Nobody resends to a topic that was deleted.
+	if len(times) == 0 {
+		times = deleted
+	}
 	if oldest := slices.Min(times); oldest > 0 {
 		r.Checkpoint = time.UnixMilli(oldest).UTC()
 	}
-	if fault != "" && p.Force { // a planned promotion has compared everything itself
+}
+
+// clockErrorMax is by how much a checkpoint may be in the future. The manual's resend begins that long
+// before the checkpoint.
+const clockErrorMax = time.Minute
+
+// trustedTime returns the time of a checkpoint, or 0 if the mirror may not have all its records.
+func (r *Report) trustedTime(at topicPartition, s storedCheckpoint, logs mirrorLogs, now time.Time) int64 {
+	switch end := logs.ends.Known(at); {
+	case end != nil && s.offset > end.offset:
+		r.warn("mirror %s has lost records of its last checkpoint", at.Topic)
+		return 0
+	case s.Time > now.Add(clockErrorMax).UnixMilli():
+		r.warn("the checkpoint of mirror %s is in the future, at %s: the clock of its copier or of this machine is wrong",
+			at.Topic, time.UnixMilli(s.Time).UTC().Format(time.RFC3339))
+		return 0
+	}
+	return s.Time
+}
+
+func (r *Report) addStoredDifferences(state inspection) {
+	var fault string
+	for _, at := range partitionsOfTopics(state.topics) {
+		s := state.stored[at]
+		for _, d := range s.Differences {
+			r.differ(d.Kind, "%s", d.Text)
+		}
+		if s.Omitted > 0 {
+			r.warn("mirror %s has more differences than its checkpoint can list", at.Topic)
+		}
+		if !s.Deleted {
+			fault = cmp.Or(fault, s.Fault)
+		}
+	}
+
+	if fault != "" {
 		r.warn("the checkpoint was held back: %s", fault)
 	}
 }
 
-func (p *promoter) reportGroups(ctx context.Context, r *Report, logs mirrorLogs) {
-	listed, err := p.destination.listGroups(ctx, p.cfg.Selection)
-	names := slices.DeleteFunc(slices.Sorted(maps.Keys(listed)), listed.isShare)
-	offsets := p.destination.committed(ctx, names, false)
+func (r *Report) addGroups(state inspection) {
+	for _, name := range slices.Sorted(maps.Keys(state.offsets)) {
+		offsets := state.offsets[name].Value
+		if len(offsets) > 0 {
+			r.Groups = append(r.Groups, name)
+		}
 
-	for _, name := range names {
-		err = cmp.Or(err, offsets[name].Err)
-		copied := false
-		for _, at := range slices.SortedFunc(maps.Keys(offsets[name].Value), comparePartitions) {
-			if logs.ends.Known(at) == nil {
-				continue
-			}
-			copied = true
-
-			offset := offsets[name].Value[at].offset
-			start := logs.starts[at].Value.offset
-			if offset < start {
+		for _, at := range slices.SortedFunc(maps.Keys(offsets), comparePartitions) {
+			offset := offsets[at].offset
+			if start := state.logs.starts.Known(at); start != nil && offset < start.offset {
 				r.BelowStart = append(r.BelowStart, GroupBelowStart{
 					Group:     name,
 					Topic:     at.Topic,
 					Partition: at.Partition,
 					Offset:    int64(offset),
-					Start:     int64(start),
+					Start:     int64(start.offset),
 				})
 			}
-			if offset > logs.ends[at].Value.offset {
+			if end := state.logs.ends.Known(at); end != nil && offset > end.offset {
 				r.warn("group %q is beyond the end of mirror %s: reset its offsets before it starts", name, at.Topic)
 			}
 		}
-		if copied {
-			r.Groups = append(r.Groups, name)
-		}
 	}
 
-	if err != nil {
-		r.warn("some groups are unknown: %v", err)
+	if state.groupsErr != nil {
+		r.warn("some groups are unknown: %v", state.groupsErr)
 	}
 }
 
-// reportKeys warns of idempotency keys whose windows have started at the copy, which is later than
+// addKeyWindows warns of idempotency keys whose windows have started at the copy, which is later than
 // on the source.
-func (p *promoter) reportKeys(ctx context.Context, r *Report, topics []*topic) {
-	var names []string
-	for _, t := range topics {
-		names = append(names, t.name)
-	}
-	described := p.destination.configs(ctx, names)
-
-	for _, t := range topics {
-		if err := described[t.name].Err; err != nil {
-			r.warn("some settings are unknown: %v", p.destination.failed("read settings on", err))
+func (r *Report) addKeyWindows(state inspection, now time.Time) {
+	for _, t := range state.topics {
+		if err := state.configs[t.name].Err; err != nil {
+			r.warn("some settings are unknown: %v", adminclient.Simplify(err))
 			continue
 		}
 
-		keys := settings.TopicKeys(described[t.name].Value)
-		age := p.cfg.Now().Sub(time.UnixMilli(t.mirror.Created))
+		keys := settings.TopicKeys(state.configs[t.name].Value)
+		age := now.Sub(time.UnixMilli(t.mirror.Created))
 		if keys.By != settings.KeyByNone && age < keys.Window {
 			r.warn("mirror %s is younger than its %s, so it may remember idempotency keys for longer than the source did; "+
 				"that matters only if producers reuse keys", t.name, settings.KeyWindowSetting)

@@ -2,29 +2,33 @@ package mirror
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
-	"strings"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
-// Selection says which topics and consumer groups are copied. The zero value selects all.
-type Selection struct{ topics, groups, excludedTopics, excludedGroups *regexp.Regexp }
+// brokerTopics matches the topics in which Kafka, OnceMQ, or the service that runs a cluster keeps
+// its own state. Some are written without pause, and Metadata does not mark them all as internal.
+var brokerTopics = regexp.MustCompile(`^__(?:consumer_offsets|transaction_state|share_group_state|cluster_metadata|` +
+	`remote_log_metadata|dedup_conflicts|(?:amazon_msk_canary|confluent|redpanda|strimzi|CruiseControl|KafkaCruiseControl).*)$`)
 
-// NewSelection compiles two regular expressions, which must match whole names as in Kafka. An empty
-// one matches all names.
+// Selection says which topics and groups are copied. The zero value selects all.
+type Selection struct{ topics, groups, excludedTopics, excludedGroups Pattern }
+
+// NewSelection compiles two texts for NewPattern.
 func NewSelection(topics, groups string) (s Selection, err error) {
-	if s.topics, err = compileWhole(topics); err != nil {
+	if s.topics, err = NewPattern(topics); err != nil {
 		return Selection{}, fmt.Errorf("invalid pattern for topics: %w", err)
 	}
-	if s.groups, err = compileWhole(groups); err != nil {
+	if s.groups, err = NewPattern(groups); err != nil {
 		return Selection{}, fmt.Errorf("invalid pattern for groups: %w", err)
 	}
 	return s, nil
 }
 
-// Excluding returns the selection without the names that match two further regular expressions. An
-// empty one excludes nothing.
+// Excluding returns the selection without the names that match two further patterns. An empty one
+// excludes nothing.
 func (s Selection) Excluding(topics, groups string) (Selection, error) {
 	excluded, err := NewSelection(topics, groups)
 	s.excludedTopics = excluded.topics
@@ -32,28 +36,36 @@ func (s Selection) Excluding(topics, groups string) (Selection, error) {
 	return s, err
 }
 
-func compileWhole(pattern string) (*regexp.Regexp, error) {
-	if pattern == "" {
-		return nil, nil
-	}
-
-	// The pattern must be valid by itself, or "a)|(b" would escape from the anchors.
-	if _, err := regexp.Compile(pattern); err != nil {
-		return nil, err
-	}
-	return regexp.Compile("^(?:" + pattern + ")$")
-}
-
-// Topic reports whether a topic is selected. One whose name starts with "__" never is.
+// Topic reports whether a topic is selected. The brokers' own topics never are.
 func (s Selection) Topic(name string) bool {
-	return !strings.HasPrefix(name, "__") && selects(name, s.topics, s.excludedTopics)
+	return !brokerTopics.MatchString(name) && selects(name, s.topics, s.excludedTopics)
 }
 
-// Group reports whether a consumer group is selected. The group of the checkpoints never is.
+// Group reports whether a group is selected. The group of the checkpoints never is.
 func (s Selection) Group(name string) bool {
 	return name != adminapi.CheckpointGroup && selects(name, s.groups, s.excludedGroups)
 }
 
-func selects(name string, included, excluded *regexp.Regexp) bool {
-	return (included == nil || included.MatchString(name)) && (excluded == nil || !excluded.MatchString(name))
+func selects(name string, included, excluded Pattern) bool {
+	return included.Matches(name) && (excluded.isZero() || !excluded.Matches(name))
+}
+
+// Override replaces settings of the source in the mirrors that Topics matches.
+type Override struct {
+	Topics Pattern
+	Values map[string]string
+}
+
+// Overrides are applied in their order, so the last one wins.
+type Overrides []Override
+
+// For returns the values for one topic. The caller owns the map.
+func (o Overrides) For(topic string) map[string]string {
+	values := make(map[string]string)
+	for _, override := range o {
+		if override.Topics.Matches(topic) {
+			maps.Copy(values, override.Values)
+		}
+	}
+	return values
 }

@@ -2,31 +2,98 @@ package mirror_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/mirror"
 )
 
 // A committed offset is written as TOPIC/PARTITION@OFFSET, such as "pay/0@7".
 
-// createShareGroup starts a share group at the beginning of partition 0.
-func (s *site) createShareGroup(group, topic string) {
+// moveShareGroup gives a share group a start offset in partition 0, and creates the group if needed.
+func (s *site) moveShareGroup(group, topic string, offset int64) {
 	s.t.Helper()
-	s.must(s.CommitReset(s.t.Context(), group, true, []adminclient.ResetPartition{{Topic: topic}}))
+	s.must(s.CommitReset(s.t.Context(), group, true, []adminclient.ResetPartition{{Topic: topic, New: offset}}))
 }
 
-func TestShareGroupsOnEitherSideAreLeftAlone(t *testing.T) {
+// wantStartOffsets is wantOffsets for a share group.
+func (s *site) wantStartOffsets(group, want string) {
+	s.t.Helper()
+	described := s.SharePartitions(s.t.Context(), adminclient.GroupSet{adminclient.AnyCoordinator: {group}})[group]
+	s.must(described.Err)
+
+	var words []string
+	for _, p := range described.Value {
+		if p.Committed != nil {
+			words = append(words, fmt.Sprintf("%s/%d@%d", p.Topic, p.Partition, *p.Committed))
+		}
+	}
+	if got := strings.Join(words, " "); got != want {
+		s.t.Fatalf("start offsets of share group %s = %q, want %q", group, got, want)
+	}
+}
+
+func TestShareGroupKeepsItsBacklogThroughAPromotion(t *testing.T) {
+	for _, force := range []bool{false, true} {
+		t.Run(fmt.Sprint("force=", force), func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				source, standby := w.startSite(1), w.startSite(1)
+				for _, topic := range []string{"pay", "other"} {
+					source.createTopic(topic, 1)
+					source.produce(topic, 0, "a", "b", "c", "d")
+					source.moveShareGroup("workers", topic, 1)
+				}
+				c := w.startCopier(source, standby)
+				c.checkpoint()
+				standby.wantStartOffsets("workers", "other/0@1 pay/0@1")
+
+				source.moveShareGroup("workers", "pay", 2)
+				w.must(source.DeleteStartOffsets(t.Context(), "workers", []string{"other"})["other"].Err)
+				c.checkpoint()
+
+				report, err := w.promote(w.config(source, standby), mirror.Promotion{Force: force})
+				w.must(err)
+				standby.wantStartOffsets("workers", "pay/0@2")
+				if fmt.Sprint(report.Groups) != "[workers]" || len(report.Warnings)+len(report.Differences) > 0 {
+					t.Errorf("report = %+v, want only the group", report)
+				}
+			})
+		})
+	}
+}
+
+// The source has deleted the records that its group has finished, but the copied group has not moved.
+func TestTrimStopsAtTheStartOffsetOfAShareGroup(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("pay", 1)
+		source.createTopic("receipts", 1)
+		source.produce("pay", 0, "a", "b", "c")
+		source.moveShareGroup("workers", "pay", 1)
+		c := w.startCopier(source, standby)
+		c.checkpoint()
+
+		source.begin("open", "receipts", "B", "C")
+		source.moveShareGroup("workers", "pay", 3)
+		source.deleteRecords("pay", 3)
+		c.heldBack("a transaction is open")
+		standby.wantStartOffsets("workers", "pay/0@1")
+		standby.wantLog("pay", "[1,3) [1:b=b 2:c=c]")
+	})
+}
+
+func TestGroupOfAnotherTypeOnTheStandbyIsAnObstacle(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		source, standby := w.startSite(1), w.startSite(1)
 		source.createTopic("pay", 1)
 		source.produce("pay", 0, "a", "b")
 		source.commit("billing", "pay", 1)
-		source.createShareGroup("theirs", "pay")
-		source.createShareGroup("both", "pay")
+		source.moveShareGroup("both", "pay", 1)
 		standby.createTopic("local", 1)
 		for _, group := range []string{"ours", "both", "billing"} {
-			standby.createShareGroup(group, "local")
+			standby.moveShareGroup(group, "local", 0)
 		}
 
 		c := w.startCopier(source, standby)
@@ -37,12 +104,30 @@ func TestShareGroupsOnEitherSideAreLeftAlone(t *testing.T) {
 		w.must(err)
 		c.checkpoint()
 		standby.wantOffsets("billing", "pay/0@1")
+		standby.wantStartOffsets("ours", "local/0@0")
+		standby.wantStartOffsets("both", "local/0@0 pay/0@1")
+	})
+}
 
-		report, err := w.promote(w.config(source, standby), mirror.Promotion{})
+// Kafka 4.0 lists share groups, but has no API for their offsets.
+func TestShareGroupWithoutReadableOffsetsIsADifference(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startDivergenceTest()
+		standby.createTopic("local", 1)
+		standby.moveShareGroup("ours", "local", 0)
+		c := w.startCopier(source, standby)
+		c.checkpoint()
+		standby.wantDifferences("pay")
+
+		c.stop()
+		source.change(func() { source.groups["queue"] = &kafkaGroup{share: true} })
+		w.startCopier(source, standby).checkpoint()
+		const text = `offsets: share group "queue" is not copied`
+		standby.wantDifferences("pay", text)
+		w.wantNotReady(source, standby, text)
+
+		report, err := w.promote(w.config(source, standby), mirror.Promotion{Accept: []adminapi.DifferenceKind{adminapi.OffsetsDiffer}})
 		w.must(err)
-		if len(report.Warnings) != 2 || fmt.Sprint(report.Groups) != "[billing]" {
-			t.Errorf("report = %+v, want the group billing and two warnings", report)
-		}
-		wantText(t, "warnings", fmt.Sprint(report.Warnings), `share group "both" is not copied`, `share group "theirs" is not copied`)
+		wantText(t, "accepted differences", fmt.Sprint(report.Differences), text)
 	})
 }

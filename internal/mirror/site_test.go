@@ -402,6 +402,16 @@ func (s *site) status(topic string) adminclient.MirrorStatus {
 	return mirrors[0].Status()
 }
 
+// wantDifferences requires that the status of a mirror has exactly one difference with each text.
+func (s *site) wantDifferences(topic string, texts ...string) {
+	s.t.Helper()
+	got := s.status(topic).Differences
+	if len(got) != len(texts) {
+		s.t.Fatalf("differences of mirror %s = %v, want %q", topic, got, texts)
+	}
+	wantText(s.t, "differences", fmt.Sprint(got), texts...)
+}
+
 // config returns the configuration of a copier that is the network's node "copier".
 func (w *world) config(source, destination endpoint, changes ...func(*mirror.Config)) mirror.Config {
 	cfg := mirror.Config{

@@ -3,14 +3,10 @@ package mirror
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
-
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/mirror/configs"
@@ -20,6 +16,7 @@ import (
 type survey struct {
 	source metadata
 	topics []*topic // ordered by name
+	others []*topic // the mirrors of the same source that are not selected
 }
 
 // topic is a selected topic of the source, or a mirror whose topic the source no longer has.
@@ -34,13 +31,17 @@ type topic struct {
 	create  *adminapi.NewMirror
 	grow    int32 // the new number of partitions, or 0
 	changes map[string]*string
+	// newOverrides are the overridden settings that the mirror does not remember yet.
+	newOverrides []string
 
 	err      error // why the topic or its settings cannot be copied
 	taken    bool  // its name belongs to another topic or to a mirror of another topic
 	replaced bool  // the source no longer has the topic that the mirror copies
+	deleted  bool  // and it says that no topic has the name
 }
 
-func (t *topic) outdated() bool { return t.create != nil || t.grow > 0 || len(t.changes) > 0 }
+// outdated reports whether records of the topic have no place on the destination.
+func (t *topic) outdated() bool { return t.create != nil || t.grow > 0 }
 
 func (t *topic) sealed() bool { return t.mirror != nil && t.mirror.State == adminapi.MirrorSealed }
 
@@ -74,6 +75,8 @@ func (s *survey) mirrorOf(name string) *adminapi.Mirror {
 	}
 	return s.topics[i].mirror
 }
+
+func (s *survey) anySealed() bool { return slices.ContainsFunc(s.topics, (*topic).sealed) }
 
 // covers reports whether later metadata of the source has the same selected topics and partitions.
 func (s *survey) covers(later metadata, selection Selection) bool {
@@ -109,6 +112,7 @@ func (c clusters) survey(ctx context.Context, cfg Config, selects func(topic str
 		return nil, err
 	}
 
+	s := &survey{source: source}
 	topics := make(map[string]*topic)
 	for name := range source.topics {
 		if selects(name) {
@@ -116,19 +120,35 @@ func (c clusters) survey(ctx context.Context, cfg Config, selects func(topic str
 		}
 	}
 	for _, m := range mirrors {
-		ours := m.Source.Cluster == source.cluster || topics[m.Topic] != nil || previous.mirrorOf(m.Topic) != nil
-		if ours && selects(m.Topic) {
-			topics[m.Topic] = &topic{name: m.Topic, mirror: &m}
+		sameSource := m.Source.Cluster == source.cluster
+		switch t := (&topic{name: m.Topic, mirror: &m}); {
+		case selects(m.Topic) && (sameSource || topics[m.Topic] != nil || previous.mirrorOf(m.Topic) != nil):
+			topics[m.Topic] = t
+		case sameSource:
+			s.others = append(s.others, t)
 		}
 	}
 
-	s := &survey{source: source}
 	for _, name := range slices.Sorted(maps.Keys(topics)) {
 		c.identify(topics[name], source, destination)
 		s.topics = append(s.topics, topics[name])
 	}
+	c.findDeleted(ctx, s)
 	c.compareSettings(ctx, cfg, s)
 	return s, nil
+}
+
+// findDeleted tells the topics that the source has deleted from those that it hides. A list of all
+// topics lacks both, but a request by name is denied for a hidden one.
+func (c clusters) findDeleted(ctx context.Context, s *survey) {
+	missing := slices.DeleteFunc(slices.Clone(s.topics), func(t *topic) bool { return !t.replaced || t.taken })
+	for page := range slices.Chunk(missing, topicsPerRequest) {
+		named, err := c.source.metadata(ctx, partitionsOfTopics(page)...)
+		for _, t := range page {
+			_, exists := named.topics[t.name]
+			t.deleted = err == nil && named.cluster == s.source.cluster && !exists
+		}
+	}
 }
 
 // identify checks that a topic has its own mirror, or can get one.
@@ -184,11 +204,15 @@ func (c clusters) compareSettings(ctx context.Context, cfg Config, s *survey) {
 }
 
 func (t *topic) planSettings(cfg Config, source metadata, wanted map[string]string) error {
-	overrides := cfg.Overrides
+	given := cfg.Overrides.For(t.name)
+	overrides := make(map[string]string)
+	var remembered []string
 	if t.mirror != nil {
-		overrides = maps.Clone(t.settings)
-		maps.DeleteFunc(overrides, func(name, _ string) bool { return !slices.Contains(t.mirror.Overridden, name) })
+		remembered = t.mirror.Overridden
+		maps.Copy(overrides, t.settings)
+		maps.DeleteFunc(overrides, func(name, _ string) bool { return !slices.Contains(remembered, name) })
 	}
+	maps.Copy(overrides, given)
 
 	plan := configs.Translate(wanted, overrides)
 	if err := plan.Err(); err != nil {
@@ -197,7 +221,12 @@ func (t *topic) planSettings(cfg Config, source metadata, wanted map[string]stri
 
 	if t.mirror != nil {
 		t.changes = plan.Changes(t.settings)
-		maps.DeleteFunc(t.changes, func(name string, _ *string) bool { return slices.Contains(t.mirror.Overridden, name) })
+		for _, name := range remembered {
+			if _, isGiven := given[name]; !isGiven {
+				delete(t.changes, name)
+			}
+		}
+		t.newOverrides = slices.DeleteFunc(slices.Collect(maps.Keys(given)), func(name string) bool { return slices.Contains(remembered, name) })
 		return nil
 	}
 
@@ -211,66 +240,4 @@ func (t *topic) planSettings(cfg Config, source metadata, wanted map[string]stri
 		Overridden:  slices.Sorted(maps.Keys(overrides)),
 	}
 	return nil
-}
-
-// update does what an outdated topic needs. It succeeds if another copier has just done the same.
-func (c *cluster) update(ctx context.Context, t *topic) error {
-	if t.create != nil {
-		_, err := call(ctx, c, adminapi.CreateMirror, *t.create)
-		if rejectedWith(err, kerr.TopicAlreadyExists) {
-			return nil
-		}
-		return c.failed("create its mirror on", err)
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
-	defer cancel()
-	return cmp.Or(
-		c.failed("change its settings on", c.alterSettings(ctx, t)),
-		c.failed("add partitions on", c.addPartitions(ctx, t)))
-}
-
-func (c *cluster) alterSettings(ctx context.Context, t *topic) error {
-	if len(t.changes) == 0 {
-		return nil
-	}
-
-	resource := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t.name}
-	for name, value := range t.changes {
-		config := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: name, Op: kmsg.IncrementalAlterConfigOpSet, Value: value}
-		if value == nil {
-			config.Op = kmsg.IncrementalAlterConfigOpDelete
-		}
-		resource.Configs = append(resource.Configs, config)
-	}
-
-	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
-	req.Resources = append(req.Resources, resource)
-	resp, err := req.RequestWith(ctx, c.Kafka)
-	if err != nil || len(resp.Resources) == 0 {
-		return err
-	}
-	return withMessage(kerr.ErrorForCode(resp.Resources[0].ErrorCode), resp.Resources[0].ErrorMessage)
-}
-
-func (c *cluster) addPartitions(ctx context.Context, t *topic) error {
-	if t.grow == 0 {
-		return nil
-	}
-
-	req := kmsg.NewPtrCreatePartitionsRequest()
-	req.TimeoutMillis = c.brokerTimeoutMillis()
-	req.Topics = append(req.Topics, kmsg.CreatePartitionsRequestTopic{Topic: t.name, Count: t.grow})
-	resp, err := req.RequestWith(ctx, c.Kafka)
-	if err != nil || len(resp.Topics) == 0 {
-		return err
-	}
-	return withMessage(kerr.ErrorForCode(resp.Topics[0].ErrorCode), resp.Topics[0].ErrorMessage)
-}
-
-func ignore(err, expected error) error {
-	if errors.Is(err, expected) {
-		return nil
-	}
-	return err
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/mirror"
 	"github.com/oncemq/oncemq/internal/mirror/preflight"
 )
 
@@ -20,7 +21,7 @@ import (
 type checkOptions struct {
 	source         cmdutil.Brokers
 	topics, groups preflight.Filter
-	overrides      map[string]string
+	overrides      mirror.Overrides
 	json           bool
 }
 
@@ -55,12 +56,12 @@ not describe, so without --topics and --groups it also needs Describe on all top
 	}
 	source := cmdutil.SourceFlags(cmd)
 	selection.addBoth(cmd)
-	cmd.Flags().StringArrayVar(&overrides, "config", nil, "assume that the copier overrides a setting with `NAME=VALUE`; may be repeated")
+	cmd.Flags().StringArrayVar(&overrides, "config", nil, "assume that the copier overrides a setting with `[NAMES:]SETTING=VALUE`; may be repeated")
 	cmdutil.CompleteSetting(cmd, "config", settings.Topics(), "=")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		selected, err := selection.parse(cmd)
+		selected, err := selection.parse()
 		if err != nil {
 			return err
 		}
@@ -87,7 +88,7 @@ func (o checkOptions) run(ctx context.Context, env cmdutil.Env) error {
 	defer c.Close()
 
 	findings := preflight.Run(ctx, c.Client, preflight.Options{
-		Topics: o.topics, Groups: o.groups, Overrides: o.overrides, Now: env.Now,
+		Topics: o.topics, Groups: o.groups, Overrides: o.overrides.For, Now: env.Now,
 		Progress: func(check string) { n.SetStatus("checking " + check) },
 	})
 	n.ClearStatus()

@@ -3,12 +3,16 @@
 package mirrorcmd
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/mirror"
 )
 
@@ -25,8 +29,8 @@ is OnceMQ, or Kafka 2.8 or later. Promotion makes a mirror an ordinary topic.
 --from-config select the source, so neither cluster gets the other's credentials. An address alone
 means plaintext without a login.
 
-A REGEX must match a whole name. Topics that start with __ and the group oncemq-mirror are never
-copied. Nor are share groups, which cannot read a mirror; "oncemq mirror promote --help" has their steps.
+NAMES is a list of regular expressions, separated by commas, that must match whole names. The brokers'
+own topics, such as __consumer_offsets, and the group oncemq-mirror are never copied.
 
 "run" and "promote" need these ACLs:
 
@@ -42,36 +46,52 @@ copied. Nor are share groups, which cannot read a mirror; "oncemq mirror promote
 // selectionFlags are --topics and --groups, and their exclusions.
 type selectionFlags struct{ topics, groups, excludedTopics, excludedGroups string }
 
+// patternList is a flag whose repetitions add to the list.
+type patternList string
+
+func (l *patternList) String() string { return string(*l) }
+
+func (l *patternList) Type() string { return "string" }
+
+// Set rejects an empty value. That is usually an unset variable of a script, and would select
+// everything.
+func (l *patternList) Set(value string) error {
+	if value == "" {
+		return errors.New("a regular expression is required")
+	}
+	if *l != "" {
+		*l += ","
+	}
+	*l += patternList(value)
+	return nil
+}
+
 func addPattern(cmd *cobra.Command, pattern *string, name, usage string) {
-	cmd.Flags().StringVar(pattern, name, "", usage)
+	cmd.Flags().Var((*patternList)(pattern), name, usage)
 	_ = cmd.RegisterFlagCompletionFunc(name, cobra.NoFileCompletions)
 }
 
 func (f *selectionFlags) addTopics(cmd *cobra.Command) {
-	addPattern(cmd, &f.topics, "topics", "select the topics that match `REGEX` (default: all)")
-	addPattern(cmd, &f.excludedTopics, "exclude-topics", "leave out the topics that match `REGEX`")
+	addPattern(cmd, &f.topics, "topics", "select the topics that match `NAMES` (default: all)")
+	addPattern(cmd, &f.excludedTopics, "exclude-topics", "leave out the topics that match `NAMES`")
 }
 
 func (f *selectionFlags) addBoth(cmd *cobra.Command) {
 	f.addTopics(cmd)
-	addPattern(cmd, &f.groups, "groups", "select the consumer groups that match `REGEX` (default: all)")
-	addPattern(cmd, &f.excludedGroups, "exclude-groups", "leave out the consumer groups that match `REGEX`")
+	addPattern(cmd, &f.groups, "groups", "select the groups that match `NAMES` (default: all)")
+	addPattern(cmd, &f.excludedGroups, "exclude-groups", "leave out the groups that match `NAMES`")
 }
 
-// parse rejects a flag that is given but empty. That is usually an unset variable of a script, and
-// would select everything.
-func (f *selectionFlags) parse(cmd *cobra.Command) (mirror.Selection, error) {
-	for _, name := range []string{"topics", "groups", "exclude-topics", "exclude-groups"} {
-		if flag := cmd.Flag(name); flag != nil && flag.Changed && flag.Value.String() == "" {
-			return mirror.Selection{}, fmt.Errorf("--%s: a regular expression is required", name)
-		}
-	}
-
+func (f *selectionFlags) parse() (mirror.Selection, error) {
 	selection, err := mirror.NewSelection(f.topics, f.groups)
 	if err != nil {
 		return selection, err
 	}
 	return selection.Excluding(f.excludedTopics, f.excludedGroups)
+}
+
+func printDifference(w io.Writer, d adminapi.Difference) error {
+	return escape.Linef(w, "difference: %s", escape.Name(d.String()))
 }
 
 // checkPositive validates the value of a flag.

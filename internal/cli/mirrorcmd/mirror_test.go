@@ -30,6 +30,7 @@ func TestStatusJudgesEveryPartition(t *testing.T) {
 		{second: adminapi.Checkpoint{}, want: "no checkpoint yet"},
 		{second: adminapi.Checkpoint{Time: aged(0), Fault: "diverged"}, want: "diverged"},
 		{second: adminapi.Checkpoint{Time: aged(0)}, state: adminapi.MirrorSealed, want: "sealed"},
+		{second: adminapi.Checkpoint{Time: aged(0), Differences: []adminapi.Difference{{}}, Omitted: 2}, want: "3 differences"},
 		{err: errors.New("denied"), want: "unknown"},
 	} {
 		m := adminclient.Mirror{Mirror: adminapi.Mirror{State: c.state}, CheckpointErr: c.err}
@@ -51,7 +52,7 @@ func TestMetricsHaveLimitedSeriesAndCompleteTotals(t *testing.T) {
 		p.Partitions = append(p.Partitions, mirror.PartitionProgress{Topic: fmt.Sprintf("t%05d", i/2), Lag: 3, Stopped: i == 0})
 	}
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(collector(func() summary { return newSummary(p, 0) }))
+	registry.MustRegister(collector(func() summary { return newSummary(p) }))
 	families, err := registry.Gather()
 	if err != nil {
 		t.Fatal(err)

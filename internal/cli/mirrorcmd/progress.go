@@ -6,6 +6,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/mirror"
 )
 
@@ -25,8 +26,10 @@ type summary struct {
 	Lag     int64 `json:"lag"`
 	Records int64 `json:"copied_records"` // the records that this process has stored
 	Bytes   int64 `json:"copied_bytes"`   // the size of their batches
-	// Differences is the number of ACLs and quotas that --acls has left different. The log names them.
-	Differences int64 `json:"acl_differences"`
+	// ACLDifferences is the number of ACLs and quotas that --acls has left different. The log names them.
+	ACLDifferences int64 `json:"acl_differences"`
+	// Differences say what an application would miss on the mirrors, by the last comparison.
+	Differences []adminapi.Difference `json:"differences,omitempty"`
 
 	checkpoints int64
 	topicLags   []topicLag // ordered by topic
@@ -37,16 +40,17 @@ type topicLag struct {
 	lag   int64
 }
 
-func newSummary(p mirror.Progress, differences int64) summary {
+func newSummary(p mirror.Progress) summary {
 	s := summary{
-		Checkpoint:  timeOrNil(p.Checkpoint),
-		Fault:       p.Fault,
-		Partitions:  len(p.Partitions),
-		Groups:      p.Groups,
-		Records:     p.Records,
-		Bytes:       p.Bytes,
-		Differences: differences,
-		checkpoints: p.Checkpoints,
+		Checkpoint:     timeOrNil(p.Checkpoint),
+		Fault:          p.Fault,
+		Partitions:     len(p.Partitions),
+		Groups:         p.Groups,
+		Records:        p.Records,
+		Bytes:          p.Bytes,
+		Differences:    p.Differences,
+		ACLDifferences: p.ACLDifferences,
+		checkpoints:    p.Checkpoints,
 	}
 	for i, partition := range p.Partitions {
 		if i == 0 || partition.Topic != p.Partitions[i-1].Topic {
@@ -71,6 +75,9 @@ func (s summary) line(now time.Time) string {
 
 	line := fmt.Sprintf("%s, lag %s, %s, copied %s (%s)", humanize.Count(int64(s.Topics), "topic"), humanize.Int(s.Lag),
 		checkpoint, cmdutil.FormatRecords(s.Records), cmdutil.FormatBytes(float64(s.Bytes)))
+	if n := len(s.Differences); n > 0 {
+		line += "; " + humanize.Count(int64(n), "difference")
+	}
 	if s.Fault != "" {
 		line += "; fault: " + s.Fault
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/mirror"
 )
 
@@ -23,12 +25,15 @@ type promoteOptions struct {
 	source, destination cmdutil.Brokers // no source with force
 	selection           mirror.Selection
 	timeout             time.Duration
-	force, yes, json    bool
+	accept              []adminapi.DifferenceKind
+	force, keepOffsets  bool
+	yes, json           bool
 }
 
 func promoteCommand() *cobra.Command {
 	var o promoteOptions
 	var selection selectionFlags
+	var accept []string
 	cmd := &cobra.Command{
 		Use:   "promote (--from SOURCE | --force)",
 		Short: "Make mirrors ordinary topics",
@@ -38,21 +43,22 @@ be undone. Restart the clients afterward. If the command is interrupted, run it 
 With --from, nothing is lost. First stop the source's clients and deny them Write there, because nothing
 else keeps them out. Keep the copier running, and give both commands the same topics and groups. The
 command waits until the source has no open transaction and no member in a copied group, and until
-everything is copied.
+everything is copied. It fails on a difference that the copier cannot resolve, unless --accept names its
+kind.
 
-Share groups are not copied. Let them finish their records on the source. After the promotion, and
-before any client starts, repeat what "oncemq group config" shows there with "oncemq group alter", and
-run "oncemq group reset GROUP --share --topic TOPIC --to end --execute". A group that has not finished
-needs its start offsets of the source instead, and gets the records after them again.
-
---force is for a source that is lost. It shows the log ends and the oldest checkpoint, and asks for
-confirmation; without a terminal, --yes is required. What the source had acknowledged after that
-checkpoint may be missing, and its offsets will be used again. Afterward:
+--force is for a source that is lost. It shows the log ends, the oldest checkpoint and the known
+differences, and asks for confirmation; without a terminal, --yes is required. What the source had
+acknowledged after that checkpoint may be missing, and its offsets will be used again. If several copiers
+share the source's topics, the groups are rewound to a time that all their checkpoints have reached.
+Afterward:
 
   Producers     must resend every record that was not acknowledged well before the checkpoint, within
                 dedup.window.ms of it. Idempotency keys then store each record once.
-  Consumers     can see records again.
+  Consumers     can see records again, and so can repeat their output even if they use transactions.
   Applications  that store offsets themselves must lower them to the printed ends.
+
+After either kind of promotion, a share group gets the records from its start offset on, even those that
+it had accepted. "oncemq topic describe" shows a promoted topic's source and checkpoint.
 
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq mirror promote --from old --profile new
@@ -63,19 +69,27 @@ checkpoint may be missing, and its offsets will be used again. Afterward:
 	client, source := cmdutil.ClientFlags(cmd), cmdutil.SourceFlags(cmd)
 	selection.addBoth(cmd)
 	flags.BoolVar(&o.force, "force", false, "promote without the source, and give up what is not copied")
+	flags.BoolVar(&o.keepOffsets, "keep-offsets", false, "with --force, rewind no group, because none writes to the topics of another copier")
+	flags.StringSliceVar(&accept, "accept", nil, "with --from, promote despite differences of these `KINDS`: keys, offsets, settings or rights")
 	flags.DurationVar(&o.timeout, "timeout", 5*time.Minute, "with --from, give up after `DURATION`")
 	cmdutil.YesFlag(cmd, &o.yes)
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		o.selection, err = selection.parse(cmd)
+		o.selection, err = selection.parse()
 		if err := cmp.Or(err, checkPositive("--timeout", o.timeout)); err != nil {
 			return err
 		}
 
+		if o.accept, err = cmdutil.ParseFlag("--accept", accept, parseKinds); err != nil {
+			return err
+		}
+
 		switch {
+		case o.keepOffsets && !o.force:
+			err = errors.New("--keep-offsets needs --force, because a planned promotion rewinds no group")
 		case o.force:
-			if err = cmdutil.ExclusiveFlags(cmd, "force", "from", "from-config", "timeout"); err == nil {
+			if err = cmdutil.ExclusiveFlags(cmd, "force", "from", "from-config", "timeout", "accept"); err == nil {
 				o.destination, err = client.Load()
 			}
 		case flags.Changed("from") || flags.Changed("from-config"):
@@ -89,6 +103,19 @@ checkpoint may be missing, and its offsets will be used again. Afterward:
 		return cmdutil.Failed(o.run(cmd.Context(), cmdutil.EnvOf(cmd)))
 	}
 	return cmd
+}
+
+// acceptableKinds lacks the records, which only a forced promotion gives up.
+var acceptableKinds = []adminapi.DifferenceKind{adminapi.KeysDiffer, adminapi.OffsetsDiffer, adminapi.SettingsDiffer, adminapi.RightsDiffer}
+
+func parseKinds(names []string) (kinds []adminapi.DifferenceKind, _ error) {
+	for _, name := range names {
+		if !slices.Contains(acceptableKinds, adminapi.DifferenceKind(name)) {
+			return nil, fmt.Errorf("invalid value %q: must be keys, offsets, settings or rights", name)
+		}
+		kinds = append(kinds, adminapi.DifferenceKind(name))
+	}
+	return kinds, nil
 }
 
 func (o promoteOptions) run(ctx context.Context, env cmdutil.Env) error {
@@ -129,7 +156,12 @@ func (o promoteOptions) promoteAsPlanned(ctx context.Context, n *cmdutil.Reporte
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
 	defer n.Watch(cmdutil.Waiting("promoting"))()
-	return mirror.Promote(ctx, cfg, mirror.Promotion{Waiting: func(reason string) { n.Printf("waiting: %s", reason) }})
+	report, err := mirror.Promote(ctx, cfg, mirror.Promotion{Accept: o.accept, Waiting: func(reason string) { n.Printf("waiting: %s", reason) }})
+
+	if d, ok := errors.AsType[mirror.DiffersError](err); ok && slices.Contains(acceptableKinds, d.Kind) {
+		err = fmt.Errorf("%w; if the applications can do without that, add --accept %s", err, d.Kind)
+	}
+	return report, err
 }
 
 func (o promoteOptions) promoteByForce(ctx context.Context, env cmdutil.Env, cfg mirror.Config) (mirror.Report, error) {
@@ -143,7 +175,7 @@ func (o promoteOptions) promoteByForce(ctx context.Context, env cmdutil.Env, cfg
 		const consequences = "what the source has acknowledged after the oldest checkpoint may be lost, and a promotion cannot be undone"
 		return env.ConfirmAlways(ctx, consequences, "Promote "+countTopics(plan)+"?")
 	}
-	return mirror.Promote(ctx, cfg, mirror.Promotion{Force: true, Confirm: confirm})
+	return mirror.Promote(ctx, cfg, mirror.Promotion{Force: true, KeepOffsets: o.keepOffsets, Confirm: confirm})
 }
 
 func (o promoteOptions) printResult(w io.Writer, r mirror.Report, now time.Time) error {
@@ -165,12 +197,16 @@ func printReport(w io.Writer, r mirror.Report, now time.Time) error {
 	out := bufio.NewWriter(w) // keeps the first error for Flush
 	rows := cmdutil.NewTable("TOPIC", "PARTITION", "BEGIN", "END")
 	for _, p := range r.Partitions {
-		rows.Add(p.Topic, p.Partition, p.Start, p.End)
+		rows.Add(p.Topic, p.Partition, offsetCell(p.Start), offsetCell(p.End))
 	}
 	_ = rows.Print(out)
+	printRewinds(out, r.Rewinds)
 
 	_ = escape.Linef(out, "oldest checkpoint: %s", formatCheckpoint(timeOrNil(r.Checkpoint), now))
 	_ = escape.Linef(out, "groups: %s", escape.Name(cmp.Or(strings.Join(r.Groups, ", "), "none")))
+	for _, d := range r.Differences {
+		_ = printDifference(out, d)
+	}
 	for _, g := range r.BelowStart {
 		_ = escape.Linef(out, "warning: group %s is at offset %d of %s/%d, which begins at %d",
 			escape.Name(g.Group), g.Offset, escape.Name(g.Topic), g.Partition, g.Start)
@@ -179,6 +215,26 @@ func printReport(w io.Writer, r mirror.Report, now time.Time) error {
 		_ = escape.Linef(out, "warning: %s", escape.Name(warning))
 	}
 	return out.Flush()
+}
+
+func offsetCell(offset int64) any {
+	if offset < 0 {
+		return "?"
+	}
+	return offset
+}
+
+func printRewinds(out *bufio.Writer, rewinds []mirror.Rewind) {
+	if len(rewinds) == 0 {
+		return
+	}
+
+	_ = escape.Linef(out, "these groups go back, because the mirrors of another copier may lack their output (see --keep-offsets):")
+	rows := cmdutil.NewTable("GROUP", "TOPIC", "PARTITION", "FROM", "TO", "AS OF")
+	for _, r := range rewinds {
+		rows.Add(r.Group, r.Topic, r.Partition, r.From, r.To, r.Time.Format(time.RFC3339))
+	}
+	_ = rows.Print(out)
 }
 
 func countTopics(r mirror.Report) string {

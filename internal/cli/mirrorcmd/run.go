@@ -1,13 +1,11 @@
 package mirrorcmd
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
-	"maps"
 	"math"
 	"net"
 
@@ -16,8 +14,6 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/mirror"
-	"github.com/oncemq/oncemq/internal/mirror/access"
-	"github.com/oncemq/oncemq/internal/mirror/configs"
 )
 
 // runOptions is the command line of `mirror run`.
@@ -25,7 +21,6 @@ type runOptions struct {
 	source, destination cmdutil.Brokers
 	// copier lacks its connections, logger and clock.
 	copier        mirror.Config
-	acls          bool
 	metricsListen string
 	json          bool
 }
@@ -33,8 +28,7 @@ type runOptions struct {
 func runCommand() *cobra.Command {
 	var o runOptions
 	var selection selectionFlags
-	var overrides []string
-	var keys bool
+	var overrides overrideFlags
 	var replication int32
 	cmd := &cobra.Command{
 		Use:   "run --from SOURCE",
@@ -44,10 +38,11 @@ as they are committed. At each checkpoint it copies settings, new partitions and
 It only reads the source, and stores nothing itself. So you can restart it at any time, or run two.
 
 The copier outlasts an outage of either cluster. One stopped partition holds back the checkpoint of
-all its topics, so give unrelated topics separate copiers. It logs to stderr.
+all its topics, so you may give unrelated topics separate copiers. Keep the topics that one application
+reads and writes on the same copier. It logs to stderr.
 
---config and --idempotency-keys apply when a mirror is created, and the source's values of those
-settings are never copied.
+--config and the flags for idempotency keys apply to new and existing mirrors. From then on, the
+source's values of those settings are not copied, even by a copier without the flags.
 
 --acls copies all ACLs and quotas, whatever --topics and --groups select. It deletes one only if it
 has seen the source lose it. Others that only the destination has are logged and kept, so review them
@@ -59,26 +54,28 @@ Exit codes: 0 stopped by SIGINT or SIGTERM; 1 a failure that no retry can fix, s
 login at the start; 2 usage error.`,
 		Example: `  oncemq mirror run --from kafka1:9092 -b oncemq1:9092
   oncemq mirror run --from old --profile new --acls --metrics-listen 127.0.0.1:9645
-  oncemq mirror run --from-config kafka.properties --topics payments --idempotency-keys`,
+  oncemq mirror run --from-config kafka.properties --idempotency-keys-for payments,refunds
+  oncemq mirror run --from old --config 'logs-.*:retention.ms=86400000'`,
 		Args: cmdutil.NoArguments,
 	}
 	flags := cmd.Flags()
 	client, source := cmdutil.ClientFlags(cmd), cmdutil.SourceFlags(cmd)
 	selection.addBoth(cmd)
-	flags.StringArrayVar(&overrides, "config", nil, "setting of new mirrors, `NAME=VALUE`, instead of the source's; may be repeated")
+	flags.StringArrayVar(&overrides.assignments, "config", nil, "setting of the mirrors, `[NAMES:]SETTING=VALUE`, instead of the source's; may be repeated")
 	cmdutil.CompleteSetting(cmd, "config", settings.Topics(), "=")
-	flags.BoolVar(&keys, "idempotency-keys", false, `give new mirrors the settings of "topic create --idempotency-keys"`)
+	flags.BoolVar(&overrides.keys, "idempotency-keys", false, `give all mirrors the settings of "topic create --idempotency-keys"`)
+	addPattern(cmd, &overrides.keysFor, "idempotency-keys-for", "give those settings only to the mirrors that match `NAMES`")
 	flags.Int32Var(&replication, "replication-factor", 0, "keep `N` replicas of each new mirror (default: the destination's default.replication.factor)")
-	flags.BoolVar(&o.acls, "acls", false, "also copy ACLs and quotas")
+	flags.BoolVar(&o.copier.ACLs, "acls", false, "also copy ACLs and quotas")
 	flags.DurationVar(&o.copier.Interval, "interval", mirror.DefaultInterval, "begin a checkpoint every `DURATION`")
 	flags.StringVar(&o.metricsListen, "metrics-listen", "", "serve /metrics at `HOST:PORT`, without TLS or a login (default: off)")
 	cmdutil.JSONFlag(cmd, &o.json, "print a JSON object after each checkpoint, and when the fault changes")
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		if o.copier.Selection, err = selection.parse(cmd); err != nil {
+		if o.copier.Selection, err = selection.parse(); err != nil {
 			return err
 		}
-		if o.copier.Overrides, err = settingsOfNewMirrors(overrides, keys); err != nil {
+		if o.copier.Overrides, err = overrides.parse(); err != nil {
 			return err
 		}
 		if flags.Changed("replication-factor") && (replication < 1 || replication > math.MaxInt16) {
@@ -100,27 +97,6 @@ login at the start; 2 usage error.`,
 	return cmd
 }
 
-// settingsOfNewMirrors returns those of --config, which win, and of --idempotency-keys.
-func settingsOfNewMirrors(assignments []string, keys bool) (map[string]string, error) {
-	overrides, err := cmdutil.ParseFlag("--config", assignments, parseOverrides)
-	if err != nil || !keys {
-		return overrides, err
-	}
-
-	merged := settings.RecommendedKeys()
-	maps.Copy(merged, overrides)
-	return merged, nil
-}
-
-// parseOverrides returns only usage errors, so that a service manager does not retry.
-func parseOverrides(assignments []string) (map[string]string, error) {
-	overrides, err := cmdutil.ParseTopicConfigs(assignments)
-	if err != nil {
-		return nil, errors.New(err.Error())
-	}
-	return overrides, configs.Translate(nil, overrides).Err()
-}
-
 func (o runOptions) run(ctx context.Context, env cmdutil.Env) error {
 	n := env.Reporter()
 	log := n.Logger()
@@ -134,26 +110,11 @@ func (o runOptions) run(ctx context.Context, env cmdutil.Env) error {
 	cfg.Logger = log
 	cfg.Now = env.Now
 
-	differences := func() int64 { return 0 }
-	if o.acls {
-		source, sourceErr := o.source.NewClient()
-		destination, destinationErr := o.destination.NewClient()
-		if err := cmp.Or(sourceErr, destinationErr); err != nil {
-			return err
-		}
-		defer source.Kafka.Close()
-		defer destination.Kafka.Close()
-
-		acls := access.NewCopier(source, destination, log)
-		cfg.OnCheckpoint = acls.Copy
-		differences = acls.Differences
-	}
-
 	copier, err := mirror.NewCopier(cfg)
 	if err != nil {
 		return err
 	}
-	summarize := func() summary { return newSummary(copier.Progress(), differences()) }
+	summarize := func() summary { return newSummary(copier.Progress()) }
 
 	if o.metricsListen != "" {
 		server, err := serveMetrics(ctx, o.metricsListen, summarize, log, env.Now)

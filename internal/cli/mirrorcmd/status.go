@@ -39,9 +39,12 @@ the group oncemq-mirror.
               offsets of that time. It is that of the oldest partition.
   STATUS      "ok", or why the mirror is not up to date.
 
-The exit code is 1 if there is no mirror, or if one is sealed, or if a checkpoint is missing, older
-than --max-age or has a fault. A backlog or an open transaction counts only through the age, which is
-right only if this machine and the copier agree on the time.
+Each "difference" below the table is something that an application would miss on the mirrors: records,
+idempotency keys, offsets, settings or rights. The copier compares those at each checkpoint.
+
+The exit code is 1 if there is no mirror, or if one is sealed or has a difference, or if a checkpoint is
+missing, older than --max-age or has a fault. A backlog or an open transaction counts only through the
+age, which is right only if this machine and the copier agree on the time.
 
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq mirror status
@@ -54,7 +57,7 @@ right only if this machine and the copier agree on the time.
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		o.selection, err = selection.parse(cmd)
+		o.selection, err = selection.parse()
 		if err := cmp.Or(err, checkPositive("--max-age", o.maxAge)); err != nil {
 			return err
 		}
@@ -147,6 +150,8 @@ func (o statusOptions) judge(m adminclient.Mirror, now time.Time) mirrorStatus {
 		s.Problem = cmp.Or(s.Fault, fmt.Sprintf("the checkpoint is older than %v: the copier is behind, or is not running", o.maxAge))
 	case s.Checkpoint.Sub(now) > o.maxAge:
 		s.Problem = "the checkpoint is in the future: compare the clocks of this machine and the copier"
+	case len(s.Differences)+s.OmittedDifferences > 0:
+		s.Problem = humanize.Count(int64(len(s.Differences)+s.OmittedDifferences), "difference") + " from the source"
 	default:
 		s.Healthy = true
 	}
@@ -168,7 +173,14 @@ func (o statusOptions) print(w io.Writer, list []mirrorStatus, now time.Time) er
 	}
 	err := rows.Print(w)
 
+	printed := make(map[adminapi.Difference]bool)
 	for _, s := range list {
+		for _, d := range s.Differences {
+			if !printed[d] {
+				printed[d] = true
+				err = cmp.Or(err, printDifference(w, d))
+			}
+		}
 		if s.Warning != "" {
 			err = cmp.Or(err, escape.Linef(w, "warning: %s: %s", escape.Name(s.Topic), escape.Name(s.Warning)))
 		}

@@ -51,8 +51,8 @@ type Filter struct {
 // Options configure Run.
 type Options struct {
 	Topics, Groups Filter
-	// Overrides are the settings that the copier will not take from the source.
-	Overrides map[string]string
+	// Overrides returns the settings of a topic that the copier will not take from the source.
+	Overrides func(topic string) map[string]string
 	Now       func() time.Time
 	// Progress is called with each check that begins.
 	Progress func(check string)

@@ -147,7 +147,7 @@ func TestRunReportsProblemsOfOtherBrokers(t *testing.T) {
 	source := adminclient.New(client, adminclient.Timeouts{Request: time.Minute, Leader: time.Minute, Retry: time.Minute})
 	examine := func(overrides map[string]string) string {
 		var report bytes.Buffer
-		options := Options{Topics: all, Groups: all, Overrides: overrides, Now: time.Now, Progress: func(string) {}}
+		options := Options{Topics: all, Groups: all, Overrides: func(string) map[string]string { return overrides }, Now: time.Now, Progress: func(string) {}}
 		for _, f := range Run(t.Context(), source, options) {
 			fmt.Fprintln(&report, f.Level, f.Check, f.Subject, f.Message)
 		}

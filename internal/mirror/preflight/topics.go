@@ -74,7 +74,7 @@ func (e *examination) judgeSettings(topic string, described []kadm.Config) {
 		}
 	}
 
-	plan := configs.Translate(values, e.Overrides)
+	plan := configs.Translate(values, e.Overrides(topic))
 	for _, err := range plan.Rejected {
 		e.add(Error, topic, "OnceMQ rejects %v; change it on the source, or override it with --config, here and in `oncemq mirror run`", err)
 	}

@@ -1,0 +1,123 @@
+package mirror
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// Rewind takes a group back to its settled offset in one partition. Its mirror has a later checkpoint
+// than those of another copier may have, which can lack what the group has written since.
+type Rewind struct {
+	Group     string    `json:"group"`
+	Topic     string    `json:"topic"`
+	Partition int32     `json:"partition"`
+	From      int64     `json:"from"` // the offset that was copied last
+	To        int64     `json:"to"`   // the offset at which the group continues
+	Time      time.Time `json:"time"` // when the group had that offset on the source
+
+	share bool
+}
+
+// planRewinds finds the groups that may be ahead of their output. It lists those without settled
+// offsets as differences. others are the mirrors that are not promoted.
+func (r *Report) planRewinds(state inspection, others []*topic) {
+	bySource := make(map[string][]*topic)
+	for _, t := range slices.Concat(state.topics, others) {
+		bySource[t.mirror.Source.Cluster] = append(bySource[t.mirror.Source.Cluster], t)
+	}
+	oldest := make(map[string]int64) // by the name of each mirror of a source
+	for _, mirrors := range bySource {
+		checkpoint := oldestCheckpoint(mirrors, state.stored)
+		for _, t := range mirrors {
+			oldest[t.name] = checkpoint
+		}
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(state.offsets)) {
+		offsets := state.offsets[name].Value
+		for _, at := range slices.SortedFunc(maps.Keys(offsets), comparePartitions) {
+			s := state.stored[at]
+			rewind := Rewind{Group: name, Topic: at.Topic, Partition: at.Partition, From: int64(offsets[at].offset), share: state.groups.isShare(name)}
+
+			// A copier of release 0.4.0 settles nothing, nor does one that has died before it met the other.
+			unsettled := s.Settled != nil || oldest[at.Topic] > 0 && s.Time > oldest[at.Topic]
+			var known bool
+			if s.Settled != nil {
+				rewind.To, known = s.Settled.Groups[name]
+				rewind.Time = time.UnixMilli(s.Settled.Time).UTC()
+			}
+
+			switch {
+			case known && rewind.To < rewind.From:
+				r.Rewinds = append(r.Rewinds, rewind)
+			case !known && unsettled && rewind.From > 0:
+				r.listAsAhead([]Rewind{rewind}, "no earlier offsets are known")
+			}
+		}
+	}
+}
+
+// listAsAhead adds a difference for each group and topic of some rewinds that do not happen.
+func (r *Report) listAsAhead(rewinds []Rewind, reason string) {
+	for _, rewind := range rewinds {
+		r.differ(adminapi.OffsetsDiffer, "group %q may be ahead in %s of what it has written to the topics of another copier, and %s: "+
+			"reset it to before the oldest checkpoint if it writes to those", rewind.Group, rewind.Topic, reason)
+	}
+}
+
+// rewind returns the rewinds that have succeeded. A group that fails, for example because it has
+// members, does not keep the mirrors from being promoted.
+func (f *forcedPromoter) rewind(ctx context.Context, topics []*topic, rewinds []Rewind) (done []Rewind, _ error) {
+	if len(rewinds) == 0 {
+		return nil, nil
+	}
+
+	// A sealed mirror accepts no offsets.
+	sealed := slices.DeleteFunc(slices.Clone(topics), func(t *topic) bool { return !t.sealed() })
+	if err := f.setState(ctx, sealed, adminapi.MirrorCopying); err != nil {
+		return nil, err
+	}
+
+	byGroup := make(map[string][]Rewind)
+	for _, r := range rewinds {
+		byGroup[r.Group] = append(byGroup[r.Group], r)
+	}
+	groups := slices.Sorted(maps.Keys(byGroup))
+	errs := make([]error, len(groups))
+	inParallel(len(groups), func(i int) { errs[i] = f.quick.rewindGroup(ctx, byGroup[groups[i]]) })
+
+	for i, group := range groups {
+		if errs[i] != nil {
+			f.cfg.Logger.Warn("failed to rewind a group", "group", group, "error", errs[i])
+			continue
+		}
+		done = append(done, byGroup[group]...)
+	}
+	return done, nil
+}
+
+// rewindGroup drops the offsets' metadata, which describes the later offsets.
+func (c *cluster) rewindGroup(ctx context.Context, rewinds []Rewind) error {
+	offsets := make(commits, len(rewinds))
+	for _, r := range rewinds {
+		offsets[topicPartition{Topic: r.Topic, Partition: r.Partition}] = commit{offset: batch.Offset(r.To)}
+	}
+
+	if rewinds[0].share {
+		return c.setStartOffsets(ctx, rewinds[0].Group, offsets)
+	}
+	return c.commit(ctx, rewinds[0].Group, offsets)
+}
+
+// mergeRewinds returns the later rewinds, after the earlier ones of other groups or partitions.
+func mergeRewinds(earlier, later []Rewind) []Rewind {
+	replaced := func(a Rewind) bool {
+		return slices.ContainsFunc(later, func(b Rewind) bool { return a.Group == b.Group && a.Topic == b.Topic && a.Partition == b.Partition })
+	}
+	return append(slices.DeleteFunc(earlier, replaced), later...)
+}

@@ -1,0 +1,82 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
+
+// This file has the requests for share groups. Only their start offsets are copied, because no API
+// shows which records above them are finished.
+
+// errNoStartOffsets is the result for every share group of a broker that is older than Kafka 4.1.
+var errNoStartOffsets = errors.New("the cluster has no API for the offsets of share groups")
+
+// startOffsets returns the start offsets of share groups.
+func (c *cluster) startOffsets(ctx context.Context, groups []string) commitsByGroup {
+	results := make(commitsByGroup, len(groups))
+	for name, described := range c.SharePartitions(ctx, adminclient.GroupSet{adminclient.AnyCoordinator: groups}) {
+		if adminclient.LacksAPI(described.Err) {
+			results[name] = adminclient.Result[commits]{Err: errNoStartOffsets}
+			continue
+		}
+
+		err := ignore(described.Err, kerr.GroupIDNotFound)
+		offsets := make(commits)
+		for _, p := range described.Value {
+			at := topicPartition{Topic: p.Topic, Partition: p.Partition}
+			err = cmp.Or(err, ignore(p.Err, kerr.UnknownTopicOrPartition))
+
+			switch {
+			case p.Committed != nil:
+				offsets[at] = commit{offset: batch.Offset(*p.Committed)}
+			case c.role == sourceRole && p.Lag != nil && *p.Lag > 0:
+				// The group has yet to start in this partition, and all its records wait for it.
+				offsets[at] = commit{}
+			}
+		}
+
+		err = c.failed(fmt.Sprintf("read the start offsets of share group %q on", name), err)
+		results[name] = adminclient.Result[commits]{Value: offsets, Err: err}
+	}
+	return results
+}
+
+// replaceStartOffsets sets some start offsets of a group, and deletes others.
+func (c *cluster) replaceStartOffsets(ctx context.Context, g *groupChange, offsets commits, deleted []topicPartition) error {
+	// The API deletes whole topics, so their other partitions are set again.
+	topics := adminclient.ByTopic(deleted).Topics()
+	for _, r := range c.DeleteStartOffsets(ctx, g.group, topics) {
+		if err := ignore(r.Err, kerr.GroupIDNotFound); err != nil {
+			return c.failed(fmt.Sprintf("delete start offsets of share group %q on", g.group), err)
+		}
+	}
+	for at, wanted := range g.wanted {
+		if slices.Contains(topics, at.Topic) {
+			offsets[at] = wanted
+		}
+	}
+	return c.setStartOffsets(ctx, g.group, offsets)
+}
+
+func (c *cluster) setStartOffsets(ctx context.Context, group string, offsets commits) error {
+	partitions := slices.SortedFunc(maps.Keys(offsets), comparePartitions)
+	list := make([]adminclient.ResetPartition, len(partitions))
+	for i, at := range partitions {
+		list[i] = adminclient.ResetPartition{Topic: at.Topic, Partition: at.Partition, New: int64(offsets[at].offset)}
+	}
+
+	err := firstError(partitions, c.AlterStartOffsets(ctx, group, list))
+	if errors.Is(err, kerr.PolicyViolation) {
+		err = fmt.Errorf("%w (nodes of release 0.4.0 accept no start offsets in a mirror)", err)
+	}
+	return c.failed(fmt.Sprintf("set the start offsets of share group %q on", group), err)
+}
