@@ -32,8 +32,10 @@ type Topic struct {
 	// has no dedup.by, or its settings are unavailable.
 	KeyScope string `json:"dedup_scope,omitempty"`
 	// Mirror is present if the topic is a mirror, which is read-only until it is promoted.
-	Mirror     *MirrorStatus `json:"mirror,omitempty"`
-	Partitions []Partition   `json:"partitions"`
+	Mirror *MirrorStatus `json:"mirror,omitempty"`
+	// Promotion is present if the topic was a mirror, unless a node of release 0.4.0 has promoted it.
+	Promotion  *Promotion  `json:"promotion,omitempty"`
+	Partitions []Partition `json:"partitions"`
 }
 
 // SetConfigs sets Configs and KeyScope.
@@ -117,21 +119,24 @@ func (l *Leaders) Describe(ctx context.Context, moves Moves, selected []TopicPar
 	var corrupt Results[string, map[int32][]int32]
 	wg.Go(func() { corrupt = l.c.corruptReplicas(ctx, ByTopic(selected).Topics()) })
 	var mirrors map[string]*MirrorStatus
-	var mirrorsErr error
+	var promotions map[string]*Promotion
+	var mirrorsErr, promotionsErr error
 	// Without any leader there is probably no majority, and the request would only time out.
 	if slices.ContainsFunc(selected, func(at TopicPartition) bool { return l.Of(at) >= 0 }) {
 		wg.Go(func() { mirrors, mirrorsErr = l.c.MirrorStatuses(ctx, ByTopic(selected).Topics()...) })
+		wg.Go(func() { promotions, promotionsErr = l.c.KnownPromotions(ctx, ByTopic(selected).Topics()...) })
 	}
 	partitions, warnings := l.DescribePartitions(ctx, selected, missing)
 	wg.Wait()
-	if mirrorsErr != nil {
-		warnings = append(warnings, "cannot "+mirrorsErr.Error())
+	if err := cmp.Or(mirrorsErr, promotionsErr); err != nil {
+		warnings = append(warnings, "cannot "+err.Error())
 	}
 	for i, at := range selected {
 		if i == 0 || selected[i-1].Topic != at.Topic {
 			list = append(list, NewTopic(l.Topics[at.Topic], moves))
 			list[len(list)-1].SetConfigs(configs[at.Topic].Value)
 			list[len(list)-1].Mirror = mirrors[at.Topic]
+			list[len(list)-1].Promotion = promotions[at.Topic]
 		}
 		t := &list[len(list)-1]
 		partitions[i].Corrupt = corrupt[at.Topic].Value[at.Partition]

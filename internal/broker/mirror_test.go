@@ -432,6 +432,12 @@ func TestMirrorsNeedRights(t *testing.T) {
 	if _, err := callAdmin(app, adminapi.CreateMirror, another); !errors.Is(err, kerr.TopicAuthorizationFailed) {
 		t.Errorf("creation without the right to create the topic: %v", err)
 	}
+
+	root.addSealedMirror("hidden").mustSetState(adminapi.MirrorPromoted)
+	root.mustSetState(adminapi.MirrorSealed, adminapi.MirrorPromoted)
+	if list := app.promotions(""); len(list) != 1 || list[0].Topic != "m" {
+		t.Errorf("with rights on one of two topics, the promotions are %+v", list)
+	}
 }
 
 func TestInvalidMirrorsAreNotCreated(t *testing.T) {

@@ -262,7 +262,7 @@ func TestForcedPromotionAfterSourceIsLost(test *testing.T) {
 
 	t.want("mirror promote --force --yes --json"+to, 0, "\noldest checkpoint: 20", `(?m)^\{"partitions":\[\{"topic":"b","partition":0,"start":0,"end":2\}\]`)
 	t.want("mirror promote --force --yes"+to, exitFailure, "no mirror is selected")
-	t.want("topic describe"+to, 0, "!mirror", "!unselected")
+	t.want("topic describe"+to, 0, "!read-only mirror", "\nformer mirror of cluster \\S+, topic ID \\S{22}\npromoted at 20", "!unselected")
 }
 
 func TestMirrorUsageErrors(test *testing.T) {

@@ -46,7 +46,8 @@ func describeCommand() *cobra.Command {
   SIZE       Size of the leader's log on disk, including its idempotency keys.
 
 If a partition has an open transaction, a line gives its last stable offset, at which read_committed
-consumers wait. For a mirror, a line gives its source and its last checkpoint; see "oncemq mirror".
+consumers wait. For a mirror, a line gives its source and its last checkpoint; see "oncemq mirror". A
+promoted topic remembers both, and when it was promoted and whether by force.
 
 For a topic with dedup.by, a line says where its keys hold (dedup.scope). With topic scope, another
 line appears while the leaders are on several nodes. A warning names a header that a leader has
@@ -188,6 +189,7 @@ func printDescribedTopics(w io.Writer, list []adminclient.Topic, asJSON bool) er
 		}
 		_ = escape.Linef(out, "%s: %s, replication factor %d", escape.Name(t.Topic), cmdutil.FormatPartitions(t.PartitionCount), t.ReplicationFactor)
 		printMirror(out, t.Mirror)
+		printPromotion(out, t.Promotion)
 		for _, name := range slices.Sorted(maps.Keys(t.Configs)) {
 			_ = escape.Linef(out, "%s=%s", name, escape.Name(t.Configs[name]))
 		}
@@ -234,6 +236,15 @@ func printMirror(out *bufio.Writer, m *adminclient.MirrorStatus) {
 	if m.Warning != "" {
 		_ = escape.Linef(out, "mirror warning: %s", escape.Name(m.Warning))
 	}
+}
+
+// printPromotion prints what a topic remembers of the mirror that it was.
+func printPromotion(out *bufio.Writer, p *adminclient.Promotion) {
+	if p == nil {
+		return
+	}
+	_ = escape.Linef(out, "former mirror of cluster %s, topic ID %s", escape.Name(p.SourceClusterID), p.SourceTopicID)
+	_ = escape.Linef(out, "%s", p)
 }
 
 // printCorruptReplicas prints a line for each corrupt replica of a partition.

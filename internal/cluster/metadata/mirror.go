@@ -56,16 +56,23 @@ func (t *Topic) Mirror() adminapi.Mirror {
 	m := adminapi.Mirror{Topic: t.Name, ID: t.ID, Partitions: int32(len(t.Partitions)), State: t.MirrorState()}
 
 	// MirrorNotes has written the values, so they parse.
-	topic, cluster, _ := strings.Cut(t.Settings[mirrorSourceNote], "@")
-	id, _ := hex.DecodeString(topic)
-	copy(m.Source.Topic[:], id)
-	m.Source.Cluster = cluster
+	m.Source = parseMirrorSource(t.Settings[mirrorSourceNote])
 	m.Created, _ = strconv.ParseInt(t.Settings[mirrorCreatedNote], 10, 64)
 
 	if names := t.Settings[mirrorOverriddenNote]; names != "" {
 		m.Overridden = strings.Split(names, ",")
 	}
 	return m
+}
+
+// parseMirrorSource decodes the value of a mirrorSourceNote.
+func parseMirrorSource(note string) adminapi.MirrorSource {
+	topic, cluster, _ := strings.Cut(note, "@")
+	id, _ := hex.DecodeString(topic)
+
+	source := adminapi.MirrorSource{Cluster: cluster}
+	copy(source.Topic[:], id)
+	return source
 }
 
 // CheckWriter returns an error that wraps ErrMirror unless the copier, or else another client, may
@@ -99,7 +106,8 @@ func (t *Topic) OverrideChange(names []string) Change {
 	return Change{If: condition, Set: Settings{mirrorOverriddenNote: strings.Join(slices.Compact(names), ",")}}
 }
 
-// MirrorChange returns the change that takes a mirror from its current state to another.
+// MirrorChange returns the change that takes a mirror from its current state to another. With
+// adminapi.MirrorPromoted the topic remembers nothing; see PromotionChange.
 func (t *Topic) MirrorChange(to adminapi.MirrorState) Change {
 	change := Change{If: t.MirrorCondition()}
 	switch to {

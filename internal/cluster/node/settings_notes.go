@@ -18,8 +18,8 @@ import (
 // A note is a fact that the metadata stores among the settings of a node, the cluster or a topic,
 // under a name with a colon. Every release replicates such a name and ignores it, so a note needs
 // no cluster version. Clients can neither see nor change it. The node writes settings.ExpiryNote,
-// keySourceNote and keySecretNote. Other notes mark __dedup_conflicts, a mirror, and a topic's
-// default placement.
+// keySourceNote and keySecretNote. Other notes mark __dedup_conflicts, a mirror, a promoted topic,
+// and a topic's default placement.
 
 // keySourceNote holds a topic's keyrules.Settings.SourceRevision.
 const keySourceNote = "since:dedup.by"

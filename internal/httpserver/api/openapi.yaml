@@ -1387,6 +1387,7 @@ components:
         configs: {type: object, nullable: true, additionalProperties: {type: string}, description: The settings that are not defaults.}
         dedup_scope: {type: string, enum: [partition, topic], description: "Where an idempotency key holds. Absent without `dedup.by`, or if the settings are unavailable."}
         mirror: {$ref: "#/components/schemas/Mirror"}
+        promotion: {$ref: "#/components/schemas/Promotion"}
         partitions: {type: array, items: {$ref: "#/components/schemas/Partition"}}
         total: {$ref: "#/components/schemas/Total"}
         warnings: {$ref: "#/components/schemas/Warnings"}
@@ -1402,6 +1403,16 @@ components:
         checkpoint_error: {type: string, description: Why the checkpoint is unknown. Reading it needs DESCRIBE on the group `oncemq-mirror`.}
         fault: {type: string, description: Why the checkpoint does not advance.}
         warning: {type: string, description: What the mirror may lack although it is being copied.}
+    Promotion:
+      type: object
+      description: Present if the topic was a mirror, unless a node of release 0.4.0 has promoted it.
+      required: [source_cluster_id, source_topic_id, time, checkpoint, forced]
+      properties:
+        source_cluster_id: {type: string}
+        source_topic_id: {type: string}
+        time: {type: string, format: date-time, description: When the topic was promoted.}
+        checkpoint: {type: string, format: date-time, nullable: true, description: "The topic had every record that the source had acknowledged by then. Null if a partition had no checkpoint, or if it is unknown."}
+        forced: {type: boolean, nullable: true, description: "Whether records that the source acknowledged after the checkpoint may be missing. Null if the command of release 0.4.0 has promoted the topic."}
     Partition:
       type: object
       required: [partition, leader, replicas, in_sync_replicas, begin_offset, end_offset, bytes, offline_replicas, corrupt_replicas]

@@ -58,8 +58,10 @@ func getTopic(c *call) (any, error) {
 	wg.Go(func() { configs = c.optionalConfigs([]string{detail.Topic})[detail.Topic] })
 	wg.Go(func() { moves, movesErr = c.admin().MovesOf(c.ctx, detail) })
 	var mirrors map[string]*adminclient.MirrorStatus
-	var mirrorsErr error
+	var promotions map[string]*adminclient.Promotion
+	var mirrorsErr, promotionsErr error
 	wg.Go(func() { mirrors, mirrorsErr = c.admin().MirrorStatuses(c.ctx, detail.Topic) })
+	wg.Go(func() { promotions, promotionsErr = c.admin().KnownPromotions(c.ctx, detail.Topic) })
 	var missing adminclient.Failures
 	partitions, leaderless := c.admin().Leaders(c.api.cfg.Now, detail).DescribePartitions(c.ctx, paged(p, allPartitions(detail)), &missing)
 	wg.Wait()
@@ -70,7 +72,8 @@ func getTopic(c *call) (any, error) {
 	}
 	t := describedTopic{Topic: adminclient.NewTopic(detail, moves), Total: len(detail.Partitions)}
 	t.Mirror = mirrors[detail.Topic]
-	missing.AddError(mirrorsErr)
+	t.Promotion = promotions[detail.Topic]
+	missing.AddError(cmp.Or(mirrorsErr, promotionsErr))
 	missing.Add(configs.Err, "read the settings")
 	if configs.Err == nil {
 		t.SetConfigs(nonDefault(configs.Value))

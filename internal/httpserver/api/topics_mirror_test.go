@@ -50,4 +50,21 @@ func TestMirrorIsDescribedAndRejectsWrites(t *testing.T) {
 			t.Errorf("%s: status %d with %s, want a final error that names the mirror", path, r.status, r.body)
 		}
 	}
+
+	mirrors, err := adminclient.Call(ctx, copier.SeedBrokers()[0], adminapi.DescribeMirrors, adminapi.DescribeMirrorsArguments{Topic: "mirrored"}, patience)
+	must(t, err)
+	ids := [][16]byte{mirrors[0].ID}
+	for _, change := range []adminapi.MirrorChange{
+		{Topics: ids, State: adminapi.MirrorSealed},
+		{Topics: ids, State: adminapi.MirrorPromoted, Promotion: &adminapi.MirrorPromotion{Forced: true, Checkpoints: []int64{5000}}},
+	} {
+		_, err := adminclient.Call(ctx, copier.SeedBrokers()[0], adminapi.SetMirrorState, change, patience)
+		must(t, err)
+	}
+
+	var topic adminclient.Topic
+	c.do(t, "GET", "/v1/topics/mirrored", "").want(t, 200, &topic)
+	if p := topic.Promotion; topic.Mirror != nil || p == nil || p.SourceClusterID != "old" || p.Kind() != "forced" || p.FormatCheckpoint() != "1970-01-01T00:00:05Z" {
+		t.Errorf("promoted topic = %+v, want no mirror, and the source, kind and checkpoint of its promotion", topic)
+	}
 }

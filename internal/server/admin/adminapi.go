@@ -79,6 +79,7 @@ func (h *Handler) operationTable(c *request.Call) []operation {
 		serve(adminapi.SetACLMode, changes, acl.Alter, aclModes{c}.set),
 		serve(adminapi.CreateMirror, changes, acl.Alter, mirrors{h, c}.create),
 		serve(adminapi.DescribeMirrors, reads, noClusterRight, mirrors{h, c}.describe),
+		serve(adminapi.DescribePromotions, reads, noClusterRight, mirrors{h, c}.describePromotions),
 		serve(adminapi.SetMirrorState, changes, acl.Alter, mirrors{h, c}.setState),
 		serve(adminapi.OverrideMirrorSettings, changes, acl.Alter, mirrors{h, c}.override),
 	}

@@ -120,25 +120,37 @@ func (m mirrors) override(ctx context.Context, a adminapi.MirrorOverride) (none 
 
 // describe handles adminapi.DescribeMirrors.
 func (m mirrors) describe(ctx context.Context, a adminapi.DescribeMirrorsArguments) ([]adminapi.Mirror, error) {
-	find, err := m.resolver(ctx, string(adminapi.DescribeMirrors), request.Rule{Topics: acl.Describe})
+	isMirror := func(t *metadata.Topic) (adminapi.Mirror, bool) { return t.Mirror(), t.IsMirror() }
+	return describeEach(ctx, m, string(adminapi.DescribeMirrors), a.Topic, isMirror)
+}
+
+// describePromotions handles adminapi.DescribePromotions.
+func (m mirrors) describePromotions(ctx context.Context, a adminapi.DescribeMirrorsArguments) ([]adminapi.Promotion, error) {
+	return describeEach(ctx, m, string(adminapi.DescribePromotions), a.Topic, (*metadata.Topic).Promotion)
+}
+
+// describeEach describes the topic with a name, or all in the order of their names if that is empty.
+// It omits those that describe rejects, and those that the client may not describe.
+func describeEach[T any](ctx context.Context, m mirrors, operation, name string, describe func(*metadata.Topic) (T, bool)) ([]T, error) {
+	find, err := m.resolver(ctx, operation, request.Rule{Topics: acl.Describe})
 	if err != nil {
 		return nil, err
 	}
 
 	var topics []*metadata.Topic
-	if a.Topic == "" {
+	if name == "" {
 		topics = find.View.All()
-	} else if t, exists := find.View.ByName(a.Topic); exists {
+		slices.SortFunc(topics, func(a, b *metadata.Topic) int { return strings.Compare(a.Name, b.Name) })
+	} else if t, exists := find.View.ByName(name); exists {
 		topics = append(topics, t)
 	}
 
-	list := []adminapi.Mirror{}
+	list := []T{}
 	for _, t := range topics {
-		if t.IsMirror() && find.ListsTopic(t.Name) {
-			list = append(list, t.Mirror())
+		if described, ok := describe(t); ok && find.ListsTopic(t.Name) {
+			list = append(list, described)
 		}
 	}
-	slices.SortFunc(list, func(a, b adminapi.Mirror) int { return strings.Compare(a.Topic, b.Topic) })
 	return list, nil
 }
 
@@ -150,6 +162,9 @@ func (m mirrors) describe(ctx context.Context, a adminapi.DescribeMirrorsArgumen
 func (m mirrors) setState(ctx context.Context, a adminapi.MirrorChange) (none struct{}, err error) {
 	find, err := m.resolver(ctx, string(adminapi.SetMirrorState), request.Rule{})
 	if err != nil {
+		return none, err
+	}
+	if err := checkMirrorChange(a); err != nil {
 		return none, err
 	}
 	topics, err := topicsToChange(find.View, a)
@@ -164,7 +179,7 @@ func (m mirrors) setState(ctx context.Context, a adminapi.MirrorChange) (none st
 	}
 
 	errs := make([]error, len(topics))
-	request.Parallel(len(topics), func(i int) { errs[i] = m.change(ctx, topics[i], a.State) })
+	request.Parallel(len(topics), func(i int) { errs[i] = m.change(ctx, topics[i], a) })
 	for _, err := range errs {
 		if err != nil {
 			return none, err
@@ -173,15 +188,29 @@ func (m mirrors) setState(ctx context.Context, a adminapi.MirrorChange) (none st
 	return none, m.h.Node.AwaitChanges(ctx)
 }
 
-// topicsToChange returns the mirrors that are not in the wanted state yet, or an error if one of the
-// topics cannot get there.
-func topicsToChange(view *metadata.View, a adminapi.MirrorChange) (topics []*metadata.Topic, _ error) {
+// checkpointMax is the last millisecond of the year 9999. JSON has no form for a later time.
+const checkpointMax = 253_402_300_799_999
+
+func checkMirrorChange(a adminapi.MirrorChange) error {
 	states := []adminapi.MirrorState{adminapi.MirrorCopying, adminapi.MirrorSealed, adminapi.MirrorPromoted}
 	if !slices.Contains(states, a.State) || len(a.Topics) > adminapi.MirrorChangeTopicsMax {
 		text := fmt.Sprintf("expected one of the states %q, and at most %d topics", states, adminapi.MirrorChangeTopicsMax)
-		return nil, rejection{errcode.InvalidRequest, text}
+		return rejection{errcode.InvalidRequest, text}
 	}
 
+	switch p := a.Promotion; {
+	case p == nil:
+	case a.State != adminapi.MirrorPromoted || len(p.Checkpoints) != len(a.Topics):
+		return rejection{errcode.InvalidRequest, "a promotion needs the state promoted, and one checkpoint for each topic"}
+	case slices.ContainsFunc(p.Checkpoints, func(at int64) bool { return at < 0 || at > checkpointMax }):
+		return rejection{errcode.InvalidRequest, "a checkpoint must be 0 or a time in Unix milliseconds"}
+	}
+	return nil
+}
+
+// topicsToChange returns the mirrors that are not in the wanted state yet, or an error if one of the
+// topics cannot get there. So a repeated promotion does not replace what a topic remembers.
+func topicsToChange(view *metadata.View, a adminapi.MirrorChange) (topics []*metadata.Topic, _ error) {
 	for _, id := range a.Topics {
 		t, exists := view.ByID(id)
 		if !exists {
@@ -202,8 +231,8 @@ func topicsToChange(view *metadata.View, a adminapi.MirrorChange) (topics []*met
 
 // change commits the new state of one mirror. It fails if another call has changed the mirror to a
 // different state meanwhile.
-func (m mirrors) change(ctx context.Context, t *metadata.Topic, to adminapi.MirrorState) error {
-	err := m.h.Node.AlterTopic(ctx, t, t.MirrorChange(to))
+func (m mirrors) change(ctx context.Context, t *metadata.Topic, a adminapi.MirrorChange) error {
+	err := m.h.Node.AlterTopic(ctx, t, m.plan(t, a))
 	if !errors.Is(err, metadata.ErrInvalidSetting) {
 		return err
 	}
@@ -211,8 +240,23 @@ func (m mirrors) change(ctx context.Context, t *metadata.Topic, to adminapi.Mirr
 	if err := m.h.Node.Refresh(ctx); err != nil {
 		return rejection{errcode.RequestTimedOut, msgUnconfirmed}
 	}
-	if current, exists := m.h.Node.Topics().ByID(t.ID); exists && current.MirrorState() == to {
+	if current, exists := m.h.Node.Topics().ByID(t.ID); exists && current.MirrorState() == a.State {
 		return nil
 	}
 	return rejection{errcode.PolicyViolation, fmt.Sprintf("another command has changed mirror %q: try again", t.Name)}
+}
+
+// plan returns the change for one of a.Topics.
+func (m mirrors) plan(t *metadata.Topic, a adminapi.MirrorChange) metadata.Change {
+	if a.State != adminapi.MirrorPromoted {
+		return t.MirrorChange(a.State)
+	}
+
+	// Retention resumes by this time, so one wrong clock must not decide it.
+	p := adminapi.Promotion{Time: m.h.Node.ClusterTime().UnixMilli()}
+	if a.Promotion != nil {
+		p.Forced = &a.Promotion.Forced
+		p.Checkpoint = a.Promotion.Checkpoints[slices.Index(a.Topics, t.ID)]
+	}
+	return t.PromotionChange(p)
 }

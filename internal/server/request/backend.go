@@ -2,6 +2,7 @@ package request
 
 import (
 	"context"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -112,6 +113,8 @@ type Topics interface {
 	AwaitDeletions(ctx context.Context) error
 	// AwaitChanges is like AwaitDeletions for every change that Topics shows.
 	AwaitChanges(ctx context.Context) error
+	// ClusterTime returns the time that most nodes agree on. It does not block.
+	ClusterTime() time.Time
 	// AlterTopic applies a validated config change and returns once the local replicas use it. It
 	// fails with an error of package metadata or a context error.
 	AlterTopic(ctx context.Context, topic *metadata.Topic, change metadata.Change) error

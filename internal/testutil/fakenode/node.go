@@ -11,6 +11,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -362,6 +363,9 @@ func (n *Node) AwaitDeletions(context.Context) error {
 
 // AwaitChanges implements request.Node.
 func (n *Node) AwaitChanges(ctx context.Context) error { return n.AwaitDeletions(ctx) }
+
+// ClusterTime implements request.Node.
+func (*Node) ClusterTime() time.Time { return time.Now() }
 
 // DeleteTopic implements request.Node.
 func (n *Node) DeleteTopic(ctx context.Context, topic *metadata.Topic) error {

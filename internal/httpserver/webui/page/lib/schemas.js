@@ -114,8 +114,18 @@
  * @property {Record<string, string> | null} configs
  * @property {Scope} [dedup_scope]
  * @property {Mirror} [mirror]
+ * @property {Promotion} [promotion]
  * @property {(Replicas & Log)[]} partitions
  * @property {number} total
+ */
+
+/**
+ * @typedef {object} Promotion
+ * @property {string} source_cluster_id
+ * @property {string} source_topic_id
+ * @property {string} time
+ * @property {string | null} checkpoint
+ * @property {boolean | null} forced
  */
 
 /**

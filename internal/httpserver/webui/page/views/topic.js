@@ -24,6 +24,7 @@ import { settingsTab } from "./settings.js";
 
 /** @typedef {import("../lib/schemas.js").Topic} Topic */
 /** @typedef {import("../lib/schemas.js").Mirror} Mirror */
+/** @typedef {import("../lib/schemas.js").Promotion} Promotion */
 /** @typedef {import("../lib/resources.js").Resource<Topic>} TopicResource */
 
 /** The tabs that are paged list partitions, from the same resource as the summary. */
@@ -90,6 +91,7 @@ function summary(topic) {
   const leaderless = dedup_scope === "topic" && partitions.find((p) => p.leader === null);
   return [
     mirror && mirrorNotice(mirror),
+    topic.promotion && promotionNotice(topic.promotion),
     leaderless &&
       notice(
         "warning",
@@ -124,6 +126,27 @@ function mirrorNotice({ state, source_cluster_id, checkpoint_error, fault, warni
 
 /** @param {Mirror} mirror */
 function checkpointOf({ checkpoint, checkpoint_error }) {
-  if (checkpoint) return dateTime(Date.parse(checkpoint)).slice(0, 19);
+  if (checkpoint) return toSeconds(checkpoint);
   return checkpoint_error ? unknown : "None yet";
+}
+
+/** @param {Promotion} promotion */
+function promotionNotice({ source_cluster_id, source_topic_id, time, checkpoint, forced }) {
+  const how = forced === null ? "" : forced ? " by force" : " as planned";
+  return notice(
+    "info",
+    h("div", {}, `This topic was a mirror of cluster ${source_cluster_id}, topic ID ${source_topic_id}.`),
+    h(
+      "div",
+      {},
+      `It was promoted${how} at ${toSeconds(time)}. `,
+      `Its last checkpoint ${checkpoint ? `was at ${toSeconds(checkpoint)}` : "is unknown"}.`,
+      forced === true && " Records that the source acknowledged after that may be missing.",
+    ),
+  );
+}
+
+/** @param {string} time */
+function toSeconds(time) {
+  return dateTime(Date.parse(time)).slice(0, 19);
 }

@@ -1,0 +1,111 @@
+package adminclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+)
+
+// ErrPromotionsUnknown means that the node that responded cannot tell which topics were promoted.
+// During an upgrade, another node may know of some.
+var ErrPromotionsUnknown = errors.New("the node runs OnceMQ 0.4.0 or older, which does not remember promotions")
+
+// Promotion describes a topic that was a mirror.
+type Promotion struct {
+	SourceClusterID string    `json:"source_cluster_id"` // the ID of the cluster that was copied
+	SourceTopicID   string    `json:"source_topic_id"`   // the topic's ID in that cluster
+	Time            time.Time `json:"time"`              // when the topic was promoted
+	// Checkpoint is the time of the oldest partition's last checkpoint. The topic had every record that
+	// the source had acknowledged by then. It is null if a partition had none, or if it is unknown.
+	Checkpoint *time.Time `json:"checkpoint"`
+	// Forced means that records which the source acknowledged after the checkpoint may be missing. It is
+	// null if the command of release 0.4.0 has promoted the topic, which tells no checkpoint either.
+	Forced *bool `json:"forced"`
+}
+
+// Promotions returns the promoted topics that the client may describe, by name, or only the one named
+// topic if that is not empty. Apache Kafka has none. The error can wrap ErrPromotionsUnknown. The
+// client needs Options.
+func (c *Client) Promotions(ctx context.Context, topic string) (map[string]*Promotion, error) {
+	described, err := ReadAnyNode(ctx, c, adminapi.DescribePromotions, adminapi.DescribeMirrorsArguments{Topic: topic})
+	rejected, _ := errors.AsType[RejectedError](err)
+	switch {
+	case errors.Is(err, ErrNotOnceMQ):
+		err = nil
+	case errors.Is(err, ErrOldRelease), rejected.HasCode(kerr.UnsupportedVersion):
+		err = ErrPromotionsUnknown
+	}
+	if err != nil {
+		return nil, fmt.Errorf("find out which topics were promoted: %w", Simplify(err))
+	}
+
+	promotions := make(map[string]*Promotion, len(described))
+	for _, p := range described {
+		promotions[p.Topic] = newPromotion(p)
+	}
+	return promotions, nil
+}
+
+func newPromotion(p adminapi.Promotion) *Promotion {
+	described := &Promotion{
+		SourceClusterID: p.Source.Cluster,
+		SourceTopicID:   FormatTopicID(p.Source.Topic),
+		Time:            time.UnixMilli(p.Time).UTC(),
+		Forced:          p.Forced,
+	}
+	if p.Checkpoint > 0 {
+		described.Checkpoint = new(time.UnixMilli(p.Checkpoint).UTC())
+	}
+	return described
+}
+
+// KnownPromotions is Promotions for a description of at least these topics, which can do without the
+// result. It waits at most Timeouts.Leader, and an older release has none.
+func (c *Client) KnownPromotions(ctx context.Context, topics ...string) (map[string]*Promotion, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Leader)
+	defer cancel()
+
+	var only string
+	if len(topics) == 1 {
+		only = topics[0]
+	}
+	promotions, err := c.Promotions(ctx, only)
+	if errors.Is(err, ErrPromotionsUnknown) {
+		err = nil
+	}
+	return promotions, err
+}
+
+// Kind returns "forced", "planned" or "unknown".
+func (p *Promotion) Kind() string {
+	switch {
+	case p.Forced == nil:
+		return "unknown"
+	case *p.Forced:
+		return "forced"
+	default:
+		return "planned"
+	}
+}
+
+// FormatCheckpoint returns the checkpoint's time, or "unknown".
+func (p *Promotion) FormatCheckpoint() string {
+	if p.Checkpoint == nil {
+		return "unknown"
+	}
+	return p.Checkpoint.Format(time.RFC3339)
+}
+
+// String returns the time, the kind and the checkpoint.
+func (p *Promotion) String() string {
+	how := ""
+	if p.Forced != nil {
+		how = " (" + p.Kind() + ")"
+	}
+	return fmt.Sprintf("promoted at %s%s; last checkpoint: %s", p.Time.Format(time.RFC3339), how, p.FormatCheckpoint())
+}
