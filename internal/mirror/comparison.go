@@ -10,18 +10,25 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/mirror/access"
 	"github.com/oncemq/oncemq/internal/mirror/difference"
+	"github.com/oncemq/oncemq/internal/mirror/groupconfigs"
 )
 
 // comparer finds what an application would miss on the destination, apart from the records and
 // offsets that the source has got since a checkpoint. Checkpoints and planned promotions share it.
 type comparer struct {
 	clusters
-	cfg  Config
-	acls *access.Copier
+	cfg          Config
+	rights       *access.Comparer
+	groupConfigs *groupconfigs.Comparer
 }
 
 func newComparer(c clusters, cfg Config) *comparer {
-	return &comparer{clusters: c, cfg: cfg, acls: access.NewCopier(c.source.Client, c.destination.Client, cfg.Logger)}
+	return &comparer{
+		clusters:     c,
+		cfg:          cfg,
+		rights:       access.NewComparer(c.source.Client, c.destination.Client, cfg.Logger),
+		groupConfigs: groupconfigs.NewComparer(c.source.Client, c.destination.Client, cfg.Logger),
+	}
 }
 
 // subject is what a comparison is about.
@@ -31,6 +38,8 @@ type subject struct {
 	// upstream has the source's own checkpoints of the topics that are mirrors there too.
 	upstream map[string]adminclient.Mirror
 	withACLs bool
+	// copier is the principal of the copier of ACLs, or "" if that is the caller.
+	copier string
 }
 
 // nameTaken reports whether the name of a selected topic belongs to something else than its copying
@@ -69,7 +78,8 @@ func (c *comparer) compare(ctx context.Context, s subject) comparison {
 		kind    adminapi.DifferenceKind
 		compare func(context.Context, subject) ([]difference.Difference, error)
 	}{
-		{adminapi.RightsDiffer, c.compareACLs},
+		{adminapi.RightsDiffer, c.compareRights},
+		{adminapi.SettingsDiffer, c.compareGroupConfigs},
 	}
 	for _, part := range parts {
 		found, err := part.compare(ctx, s)
@@ -148,15 +158,6 @@ func (c *comparer) settingsToCopy(s subject) (found []difference.Difference) {
 		}))
 	}
 	return found
-}
-
-func (c *comparer) compareACLs(_ context.Context, s subject) ([]difference.Difference, error) {
-	if !s.withACLs || s.nameTaken() || !c.cfg.ACLs {
-		return nil, nil
-	}
-
-	d := difference.New(adminapi.RightsDiffer, "", "the ACLs and quotas are not copied")
-	return []difference.Difference{d.ResolvedBy(func(ctx context.Context) error { return c.acls.Copy(ctx, false) })}, nil
 }
 
 // mirrorsByName returns the cluster's own mirrors among the topics of a survey, with their checkpoints.

@@ -156,8 +156,8 @@ func (p *promoter) compare(ctx context.Context, s *survey) (accepted []adminapi.
 		return nil, obstaclef("topic %s is itself a mirror on the source, and may lack records of its own source: promote it there first", names[0])
 	}
 
-	withACLs := slices.ContainsFunc(partitionsOfTopics(s.topics), func(at topicPartition) bool { return stored[at].ACLs })
-	compared := p.comparer.compare(ctx, subject{survey: s, groups: groups, withACLs: withACLs})
+	withACLs, copier := copierOfACLs(s, stored)
+	compared := p.comparer.compare(ctx, subject{survey: s, groups: groups, withACLs: withACLs, copier: copier})
 	accepted, remaining := p.judge(compared)
 
 	ends, logReasons := p.compareLogs(ctx, s, stored)

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"strconv"
 	"time"
@@ -64,6 +65,7 @@ func (c *checkpointer) record(ctx context.Context, done *completed, fault error)
 			if !c.isSuperseded(next, done) {
 				next = advance(next, t, &p, done, fault)
 				next.ACLs = c.cfg.ACLs
+				next.Copier = cmp.Or(c.comparer.rights.Principal(), next.Copier)
 				next.Settled = settled(at, next.Settled)
 				if c.compared {
 					next.Differences = differences

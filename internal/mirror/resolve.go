@@ -124,5 +124,5 @@ func (c *checkpointer) keep(found []difference.Difference) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.progress.Differences = list
-	c.progress.ACLDifferences = c.comparer.acls.Differences()
+	c.progress.ACLDifferences = c.comparer.rights.Unequal()
 }

@@ -57,7 +57,7 @@ func rightsOf(path string) rights {
 	case "transaction abort":
 		return rights{transactionalID: "--operation write"}
 	case "mirror run", "mirror promote": // on the destination
-		return rights{topic: "--operation all", group: "--operation read,delete", cluster: "--operation alter"}
+		return rights{topic: "--operation all", group: "--operation read,delete,alter_configs", cluster: "--operation alter,alter_configs"}
 	case "mirror status":
 		return rights{topic: "--operation describe", group: "--operation describe"}
 	case "verify", "bench":

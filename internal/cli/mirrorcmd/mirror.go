@@ -34,11 +34,16 @@ own topics, such as __consumer_offsets, and the group oncemq-mirror are never co
 
 "run" and "promote" need these ACLs:
 
-  on the source        Read and DescribeConfigs on the topics, and Describe on the groups
-  on the destination   Alter on the cluster, All on the topics, and Read and Delete on the groups
-                       and on the group oncemq-mirror
-  "run --acls" also    Describe and DescribeConfigs on the source cluster, and AlterConfigs on the
-                       destination cluster`,
+                on the source                  on the destination
+  the topics    Read, DescribeConfigs          All
+  the groups    Describe, DescribeConfigs      Read, Delete, AlterConfigs
+  the cluster   DescribeConfigs                Alter
+  with --acls   also Describe on the cluster   also AlterConfigs on the cluster
+
+On the destination the groups include oncemq-mirror. DescribeConfigs on the source's groups and
+cluster, and AlterConfigs on the destination's groups, are for the groups' configs. Without share
+groups and --acls they are optional. A planned promotion needs the last row if the copier has --acls,
+and a forced one needs nothing on the source.`,
 	}
 	return cmdutil.WithSubcommands(cmd, checkCommand(), runCommand(), statusCommand(), promoteCommand())
 }

@@ -45,10 +45,10 @@ reads and writes on the same copier. It logs to stderr.
 source's values of those settings are not copied, even by a copier without the flags.
 
 --acls copies all ACLs and quotas, whatever --topics and --groups select. It deletes one only if it
-has seen the source lose it. Others that only the destination has are logged and kept, so review them
-after the copier was down. It leaves the copier's own alone, and stops rather than make a change for
-User:* that could lock the copier out. It copies no passwords, and no denial of Write for User:*, which
-a cut-over puts on the source.
+has seen the source lose it. Others that only the destination has are logged and kept. Those that change
+an application's rights on a copied topic or group are differences, which fail a planned promotion. The
+copier leaves its own alone, and stops rather than make a change for User:* that could lock it out. It
+copies no passwords, and no denial of Write for User:*, which a cut-over puts on the source.
 
 Exit codes: 0 stopped by SIGINT or SIGTERM; 1 a failure that no retry can fix, such as a rejected
 login at the start; 2 usage error.`,

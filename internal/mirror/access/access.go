@@ -1,4 +1,5 @@
-// Package access copies ACLs and quotas from a mirror's source, for `oncemq mirror run --acls`.
+// Package access compares the ACLs and quotas of a mirror's source and destination, and resolves the
+// differences for `oncemq mirror run --acls`.
 //
 // Nothing in a cluster says where an ACL or a quota came from, and the copier has no stored state.
 // So these rules apply:
@@ -7,52 +8,65 @@
 //  2. An ACL or quota is deleted only if this process has seen it on the source, and the same
 //     cluster no longer has it. An empty list of ACLs deletes nothing, because a broker also returns
 //     one if its authorizer is off.
-//  3. All else that only the destination has is kept and reported. It is the destination's own, or
-//     it was revoked while no copier ran, and only an operator can tell which.
+//  3. All else that only the destination has is kept and logged. It is the destination's own, or it
+//     was revoked while no copier ran, and only an operator can tell which. It is a difference if it
+//     changes what an application may do; effects.go decides that.
 //  4. The copier never changes its own ACLs and quotas, and makes no change for all users that
 //     could lock it out. A super user needs no such care. A default quota only slows it down, so that
-//     is copied and reported.
-//  5. A denial of Write for all users is reported and not copied, because a cut-over has one.
+//     is copied and logged.
+//  5. A denial of Write for all users is logged and not copied, because a cut-over has one.
 //
-// A stale list from a lagging broker is corrected by the next pass.
+// A stale list from a lagging broker is corrected by the next comparison.
 package access
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
-	"sync/atomic"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/mirror/difference"
+	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
 const (
 	// changesMax limits the ACLs or quota entities of one request.
 	changesMax = 250
-	// loggedMax limits the log lines of one pass with the same message.
+	// loggedMax limits the log lines of one comparison with the same message.
 	loggedMax = 100
+	// listedMax limits the differences of one comparison that each name an ACL or a quota.
+	listedMax = 100
 )
 
-// Copier copies ACLs and quotas. Only Differences is safe for concurrent use.
-type Copier struct {
+// Comparer compares ACLs and quotas. It is not safe for concurrent use, but the Resolve functions of
+// one comparison are.
+type Comparer struct {
 	source, destination *adminclient.Client
 	log                 *slog.Logger
 
-	cluster     string                // the source's ID
-	seenACLs    map[adminapi.ACL]bool // those that the source has had
-	seenQuotas  map[quotaKey]bool
-	reported    map[note]bool // by the last pass
-	differences atomic.Int64
+	cluster    string                // the source's ID
+	seenACLs   map[adminapi.ACL]bool // those that the source has had
+	seenQuotas map[quotaKey]bool
+
+	principal string
+	reported  map[note]bool // by the last comparison
+	unequal   int64
 }
 
-// note is a log line about something that a pass leaves as it is.
+// Subject says what is copied.
+type Subject struct {
+	// Topics and Groups are sorted.
+	Topics, Groups []string
+	// Copier is the copier's principal on the destination, or "" if the caller is the copier.
+	Copier string
+}
+
+// note is a log line about something that the copier leaves as it is.
 type note struct{ message, item string }
 
 // The messages of notes.
@@ -66,80 +80,102 @@ const (
 	noteMode      = "the destination does not enforce ACLs; see `oncemq acl mode`"
 )
 
-// NewCopier returns a copier. The destination's client needs adminclient.Options.
-func NewCopier(source, destination *adminclient.Client, log *slog.Logger) *Copier {
-	return &Copier{source: source, destination: destination, log: log}
+// NewComparer returns a comparer. Both clients need adminclient.Options.
+func NewComparer(source, destination *adminclient.Client, log *slog.Logger) *Comparer {
+	return &Comparer{source: source, destination: destination, log: log}
 }
 
-// Differences returns how many ACLs and quotas differed after the last pass, apart from the copier's
-// own. The log names them.
-func (c *Copier) Differences() int64 { return c.differences.Load() }
+// Unequal returns how many ACLs and quotas the copier leaves different, apart from its own, even if no
+// application would notice. The log names them.
+func (c *Comparer) Unequal() int64 { return c.unequal }
 
-// Copy makes one pass. It changes nothing if nameTaken is set, so that a source which returns after
-// a promotion cannot overwrite the destination's ACLs.
-func (c *Copier) Copy(ctx context.Context, nameTaken bool) error {
-	if nameTaken {
-		return nil
-	}
+// Principal returns the caller's principal on the destination, or "" before the first comparison.
+func (c *Comparer) Principal() string { return c.principal }
 
-	if err := c.checkCluster(ctx); err != nil {
-		return err
-	}
-	mode, err := adminclient.ReadAnyNode(ctx, c.destination, adminapi.DescribeACLMode, struct{}{})
+// Compare only reads. With an error, it returns the differences that it has found so far.
+func (c *Comparer) Compare(ctx context.Context, s Subject) ([]difference.Difference, error) {
+	source, err := readSource(ctx, c.source)
 	if err != nil {
-		return fmt.Errorf("destination: get the ACL mode: %w", adminclient.Simplify(err))
+		return nil, fmt.Errorf("read the rights on the source: %w", err)
 	}
-	self := mode.Principal
-	if mode.SuperUser || mode.Mode == "off" {
-		self = ""
-	}
-
-	aclNotes, aclErr := c.copyACLs(ctx, self)
-	quotaNotes, quotaErr := c.copyQuotas(ctx, mode.Principal)
-	if err := cmp.Or(aclErr, quotaErr); err != nil {
-		return err
-	}
-
-	notes := slices.Concat(aclNotes, quotaNotes)
-	if mode.Mode != "enforce" {
-		notes = append(notes, note{noteMode, "mode " + mode.Mode})
-	}
-	c.report(ctx, notes)
-	return nil
-}
-
-// checkCluster forgets what an earlier cluster at the source's address had.
-func (c *Copier) checkCluster(ctx context.Context) error {
-	metadata, err := request[*kmsg.MetadataResponse](ctx, c.source, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}})
+	destination, err := readDestination(ctx, c.destination, s.Copier)
 	if err != nil {
-		return fmt.Errorf("source: get the cluster ID: %w", err)
+		return nil, fmt.Errorf("read the rights on the destination: %w", err)
 	}
+	c.principal = destination.mode.Principal
 
-	var cluster string
-	if metadata.ClusterID != nil {
-		cluster = *metadata.ClusterID
-	}
-	if c.seenACLs == nil || cluster != c.cluster {
-		c.cluster = cluster
+	// An earlier cluster at the source's address says nothing about this one.
+	if c.seenACLs == nil || source.cluster != c.cluster {
+		c.cluster = source.cluster
 		c.seenACLs = make(map[adminapi.ACL]bool)
 		c.seenQuotas = make(map[quotaKey]bool)
 	}
-	return nil
+
+	e := newEffects(s, source, destination)
+	aclDifferences, aclNotes := c.compareACLs(e)
+	quotaDifferences, quotaNotes, err := c.compareQuotas(ctx, e)
+	if err != nil {
+		return aclDifferences, err
+	}
+
+	if s.Copier == "" { // the notes are about what the copier does
+		c.report(ctx, slices.Concat(aclNotes, quotaNotes))
+	}
+	return slices.Concat(aclDifferences, quotaDifferences), nil
 }
 
-// report logs the notes that the last pass did not have.
-func (c *Copier) report(ctx context.Context, notes []note) {
+func (c *Comparer) compareACLs(e *effects) (found []difference.Difference, _ []note) {
+	self := e.destination.copier
+	if !e.destination.copierNeedsACLs() {
+		self = ""
+	}
+	p := planACLs(e.source.acls, e.destination.acls, c.seenACLs, self)
+
+	resolve := func(ctx context.Context) error { return c.applyPlan(ctx, p) }
+	switch changed := p.changed(); {
+	case p.lockout != nil:
+		found = append(found, differs("%v", p.lockout).ResolvedBy(resolve))
+	case len(changed) > 0:
+		d := differs("the source's change of the ACL %q%s is not copied yet", changed[0], andOthers(len(changed), "ACL"))
+		found = append(found, d.ResolvedBy(resolve))
+	}
+	found = slices.Concat(found, e.ofExtraACLs(p.extra), e.ofOpenResources())
+
+	notes := p.notes
+	if !e.source.hasAuthorizer {
+		notes = append(notes, note{noteSource, "the source has no authorizer"})
+	}
+	if mode := e.destination.mode.Mode; mode != string(acl.Enforce) {
+		notes = append(notes, note{noteMode, "mode " + mode})
+	}
+	return found, notes
+}
+
+func differs(format string, args ...any) difference.Difference {
+	return difference.New(adminapi.RightsDiffer, "", format, args...)
+}
+
+// andOthers returns the words that follow the first of n things.
+func andOthers(n int, thing string) string {
+	if n <= 1 {
+		return ""
+	}
+	return fmt.Sprintf(" (and %s)", humanize.Count(int64(n-1), "other "+thing))
+}
+
+// report logs the notes that the last comparison did not have.
+func (c *Comparer) report(ctx context.Context, notes []note) {
 	current := make(map[note]bool, len(notes))
 	logged := make(map[string]int)
-	var differences int64
+	c.unequal = 0
 	for _, n := range notes {
 		if n.message == noteExtra || n.message == noteRejected || n.message == noteCutOver {
-			differences++
+			c.unequal++
 		}
 		if !c.reported[n] {
 			logged[n.message]++
 			if logged[n.message] > loggedMax {
-				continue // the next pass logs it
+				continue // the next comparison logs it
 			}
 			level := slog.LevelWarn
 			if n.message == noteOwn { // the copier usually has other rights on each side
@@ -150,7 +186,6 @@ func (c *Copier) report(ctx context.Context, notes []note) {
 		current[n] = true
 	}
 	c.reported = current
-	c.differences.Store(differences)
 }
 
 // request sends a request to any node, within the client's timeout.
@@ -158,18 +193,4 @@ func request[Response kmsg.Response](ctx context.Context, c *adminclient.Client,
 	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
 	defer cancel()
 	return adminclient.Request[Response](ctx, c.Kafka, req)
-}
-
-// ListACLs returns the ACLs of a cluster. enabled is false if it has no authorizer.
-func ListACLs(ctx context.Context, c *adminclient.Client) (acls []adminapi.ACL, enabled bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
-	defer cancel()
-
-	acls, err = adminclient.Hedged(ctx, func(ctx context.Context) ([]adminapi.ACL, error) {
-		return adminclient.ListACLs(ctx, c.Kafka, nil)
-	})
-	if errors.Is(err, kerr.SecurityDisabled) {
-		return nil, false, nil
-	}
-	return acls, err == nil, err
 }

@@ -121,7 +121,7 @@ func TestPlanQuotas(t *testing.T) {
 
 	source := parse(of("user", "changed", 2), of("user", "same", 3), of("client-id", adminapi.CopierClientID, 1))
 	destination := parse(of("user", "changed", 1), of("user", "same", 3), of("user", "removed", 1), of("user", "me", 9), of("user", "local", 1))
-	changes, notes := planQuotas(source, destination, seen, "User:me")
+	changes, _, notes := planQuotas(source, destination, seen, "User:me")
 	if got, want := fmt.Sprint(changes), "map[producer_byte_rate of user=changed:2 producer_byte_rate of user=removed:0]"; got != want {
 		t.Errorf("changes = %s, want %s", got, want)
 	}
@@ -156,7 +156,7 @@ func TestDefaultQuotaThatSlowsTheCopierIsReported(t *testing.T) {
 		{"own quota of lower precedence", rates{users: 1}, rates{ownID: 9}, true},
 		{"consumers", rates{{users.entity, quota.FetchedBytes}: 1}, nil, false},
 	} {
-		_, notes := planQuotas(c.source, c.destination, map[quotaKey]bool{}, "User:me")
+		_, _, notes := planQuotas(c.source, c.destination, map[quotaKey]bool{}, "User:me")
 		if got := slices.ContainsFunc(notes, func(n note) bool { return n.message == noteThrottled }); got != c.reported {
 			t.Errorf("%s: notes = %v, want a report: %t", c.name, notes, c.reported)
 		}
@@ -165,7 +165,7 @@ func TestDefaultQuotaThatSlowsTheCopierIsReported(t *testing.T) {
 
 func TestEachDifferenceIsLoggedOnce(t *testing.T) {
 	var log strings.Builder
-	c := NewCopier(nil, nil, slog.New(slog.NewTextHandler(&log, nil)))
+	c := NewComparer(nil, nil, slog.New(slog.NewTextHandler(&log, nil)))
 	notes := []note{{noteOwn, "own"}}
 	for i := range loggedMax + 1 {
 		notes = append(notes, note{noteExtra, fmt.Sprint(i)})
@@ -173,8 +173,8 @@ func TestEachDifferenceIsLoggedOnce(t *testing.T) {
 
 	for _, want := range []int{loggedMax + 1, loggedMax + 2, loggedMax + 2} {
 		c.report(t.Context(), notes)
-		if lines := strings.Count(log.String(), "\n"); lines != want || c.Differences() != loggedMax+1 {
-			t.Fatalf("%d lines and %d differences, want %d and %d", lines, c.Differences(), want, loggedMax+1)
+		if lines := strings.Count(log.String(), "\n"); lines != want || c.Unequal() != loggedMax+1 {
+			t.Fatalf("%d lines and %d differences, want %d and %d", lines, c.Unequal(), want, loggedMax+1)
 		}
 	}
 }

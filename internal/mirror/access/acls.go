@@ -17,7 +17,9 @@ import (
 const allUsers = "User:*"
 
 // CheckACL returns an error if OnceMQ cannot take an ACL.
-func CheckACL(a adminapi.ACL) error {
+func CheckACL(a adminapi.ACL) error { return convert(a).Check() }
+
+func convert(a adminapi.ACL) acl.ACL {
 	return acl.ACL{
 		Resource:   acl.Resource{Type: acl.ResourceType(a.Type), Name: a.Name},
 		Pattern:    acl.PatternType(a.Pattern),
@@ -25,20 +27,27 @@ func CheckACL(a adminapi.ACL) error {
 		Host:       a.Host,
 		Operation:  acl.Operation(a.Operation),
 		Permission: acl.Permission(a.Permission),
-	}.Check()
+	}
 }
 
 // aclChanges are ACLs to create and to delete.
 type aclChanges struct{ create, delete []adminapi.ACL }
 
-// aclPlan is the work of one pass.
+// aclPlan is what the copier has to do.
 type aclPlan struct {
 	// narrowing takes access away, and widening gives it. They are applied in this order, so that no
 	// client ever has more access than both before and after.
 	narrowing, widening aclChanges
 	// lockout is a narrowing change that is not made. Nothing may be widened without it.
 	lockout error
-	notes   []note
+	// extra are the ACLs that only the destination has, and that stay.
+	extra []adminapi.ACL
+	notes []note
+}
+
+// changed returns the ACLs to create or delete.
+func (p aclPlan) changed() []adminapi.ACL {
+	return slices.Concat(p.narrowing.create, p.narrowing.delete, p.widening.create, p.widening.delete)
 }
 
 // planACLs compares both clusters' ACLs, and updates seen. self is the copier's principal on the
@@ -78,6 +87,7 @@ func planACLs(source, destination []adminapi.ACL, seen map[adminapi.ACL]bool, se
 		switch {
 		case wanted[a], a.Principal == self:
 		case !seen[a], len(source) == 0:
+			p.extra = append(p.extra, a)
 			p.notes = append(p.notes, note{noteExtra, a.String()})
 		case a.Permission == kmsg.ACLPermissionTypeDeny:
 			p.widening.delete = append(p.widening.delete, a)
@@ -112,46 +122,31 @@ func setOf(acls []adminapi.ACL) map[adminapi.ACL]bool {
 	return set
 }
 
-func (c *Copier) copyACLs(ctx context.Context, self string) ([]note, error) {
-	source, enabled, err := ListACLs(ctx, c.source)
-	if err != nil {
-		return nil, fmt.Errorf("source: %w", err)
-	}
-	destination, _, err := ListACLs(ctx, c.destination)
-	if err != nil {
-		return nil, fmt.Errorf("destination: %w", err)
-	}
-
-	p := planACLs(source, destination, c.seenACLs, self)
-	if !enabled {
-		p.notes = append(p.notes, note{noteSource, "the source has no authorizer"})
-	}
-
+func (c *Comparer) applyPlan(ctx context.Context, p aclPlan) error {
 	if err := c.applyACLs(ctx, p.narrowing); err != nil {
-		return nil, err
+		return err
 	}
-
 	if p.lockout != nil {
-		return nil, p.lockout
+		return p.lockout
 	}
-	return p.notes, c.applyACLs(ctx, p.widening)
+	return c.applyACLs(ctx, p.widening)
 }
 
-func (c *Copier) applyACLs(ctx context.Context, changes aclChanges) error {
+func (c *Comparer) applyACLs(ctx context.Context, changes aclChanges) error {
 	for page := range slices.Chunk(changes.create, changesMax) {
 		if err := c.createACLs(ctx, page); err != nil {
-			return fmt.Errorf("destination: create ACLs: %w", err)
+			return fmt.Errorf("create ACLs on the destination: %w", err)
 		}
 	}
 	for page := range slices.Chunk(changes.delete, changesMax) {
 		if err := c.deleteACLs(ctx, page); err != nil {
-			return fmt.Errorf("destination: delete ACLs: %w", err)
+			return fmt.Errorf("delete ACLs on the destination: %w", err)
 		}
 	}
 	return nil
 }
 
-func (c *Copier) createACLs(ctx context.Context, acls []adminapi.ACL) error {
+func (c *Comparer) createACLs(ctx context.Context, acls []adminapi.ACL) error {
 	req := kmsg.NewPtrCreateACLsRequest()
 	for _, a := range acls {
 		req.Creations = append(req.Creations, kmsg.CreateACLsRequestCreation{
@@ -176,7 +171,7 @@ func (c *Copier) createACLs(ctx context.Context, acls []adminapi.ACL) error {
 	return nil
 }
 
-func (c *Copier) deleteACLs(ctx context.Context, acls []adminapi.ACL) error {
+func (c *Comparer) deleteACLs(ctx context.Context, acls []adminapi.ACL) error {
 	req := kmsg.NewPtrDeleteACLsRequest()
 	for _, a := range acls {
 		req.Filters = append(req.Filters, kmsg.DeleteACLsRequestFilter{

@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/mirror/difference"
 	"github.com/oncemq/oncemq/internal/security/quota"
 )
 
@@ -72,7 +73,7 @@ func parseQuota(e adminclient.EntityQuotas, name string) (key quotaKey, err erro
 }
 
 // planQuotas is planACLs for quotas. self is the copier's principal, even if it is a super user.
-func planQuotas(source, destination rates, seen map[quotaKey]bool, self string) (changes rates, notes []note) {
+func planQuotas(source, destination rates, seen map[quotaKey]bool, self string) (changes rates, extra []quotaKey, notes []note) {
 	changes = make(rates)
 	maps.DeleteFunc(seen, func(key quotaKey, _ bool) bool { return source[key] == 0 && destination[key] == 0 })
 
@@ -93,6 +94,7 @@ func planQuotas(source, destination rates, seen map[quotaKey]bool, self string) 
 		case seen[key]:
 			changes[key] = 0
 		default:
+			extra = append(extra, key)
 			notes = append(notes, note{noteExtra, key.String()})
 		}
 	}
@@ -106,7 +108,7 @@ func planQuotas(source, destination rates, seen map[quotaKey]bool, self string) 
 			notes = append(notes, note{noteThrottled, key.String()})
 		}
 	}
-	return changes, notes
+	return changes, extra, notes
 }
 
 // ofCopier returns the quota of a kind that applies to the copier, or the zero value if none does.
@@ -121,35 +123,40 @@ func (r rates) ofCopier(kind quota.Kind, self string) quotaKey {
 	return quotaKey{}
 }
 
-func (c *Copier) copyQuotas(ctx context.Context, self string) ([]note, error) {
-	listed, err := c.source.ListQuotas(ctx, c.source.Kafka, kmsg.DescribeClientQuotasRequest{})
+func (c *Comparer) compareQuotas(ctx context.Context, e *effects) ([]difference.Difference, []note, error) {
+	source, rejected, err := listQuotas(ctx, c.source)
 	if err != nil {
-		return nil, fmt.Errorf("source: %w", err)
+		return nil, nil, fmt.Errorf("read the rights on the source: %w", err)
 	}
-	source, rejected := parseQuotas(listed)
-
-	listed, err = c.destination.ListQuotas(ctx, c.destination.Kafka, kmsg.DescribeClientQuotasRequest{})
+	destination, _, err := listQuotas(ctx, c.destination) // what only a newer release knows is left alone
 	if err != nil {
-		return nil, fmt.Errorf("destination: %w", err)
+		return nil, nil, fmt.Errorf("read the rights on the destination: %w", err)
 	}
-	destination, _ := parseQuotas(listed) // what only a newer release knows is left alone
 
-	changes, notes := planQuotas(source, destination, c.seenQuotas, self)
+	changes, extra, notes := planQuotas(source, destination, c.seenQuotas, e.destination.copier)
 	for _, err := range rejected {
 		notes = append(notes, note{noteRejected, err.Error()})
 	}
 
-	keys := slices.SortedFunc(maps.Keys(changes), quotaKey.compare)
+	found := e.ofExtraQuotas(extra)
+	if keys := slices.SortedFunc(maps.Keys(changes), quotaKey.compare); len(keys) > 0 {
+		d := differs("the source's change of the quota %v%s is not copied yet", keys[0], andOthers(len(keys), "quota"))
+		found = append(found, d.ResolvedBy(func(ctx context.Context) error { return c.applyQuotas(ctx, keys, changes) }))
+	}
+	return found, notes, nil
+}
+
+func (c *Comparer) applyQuotas(ctx context.Context, keys []quotaKey, changes rates) error {
 	for page := range slices.Chunk(keys, changesMax) {
 		if err := c.alterQuotas(ctx, page, changes); err != nil {
-			return nil, fmt.Errorf("destination: change quotas: %w", err)
+			return fmt.Errorf("change quotas on the destination: %w", err)
 		}
 	}
-	return notes, nil
+	return nil
 }
 
 // alterQuotas applies the changes of keys, which must be sorted.
-func (c *Copier) alterQuotas(ctx context.Context, keys []quotaKey, changes rates) error {
+func (c *Comparer) alterQuotas(ctx context.Context, keys []quotaKey, changes rates) error {
 	req := kmsg.NewPtrAlterClientQuotasRequest()
 	for i, key := range keys {
 		if i == 0 || key.entity != keys[i-1].entity { // a request may list an entity only once

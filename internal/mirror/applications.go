@@ -1,0 +1,104 @@
+package mirror
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/mirror/access"
+	"github.com/oncemq/oncemq/internal/mirror/difference"
+	"github.com/oncemq/oncemq/internal/mirror/groupconfigs"
+)
+
+// This file connects the parts of the comparison that are not tied to a mirror: rights, and the configs
+// of groups.
+
+func (c *comparer) compareRights(ctx context.Context, s subject) ([]difference.Difference, error) {
+	if !s.withACLs {
+		return nil, nil
+	}
+
+	copied := access.Subject{Groups: slices.Sorted(maps.Keys(s.copiedGroups())), Copier: s.copier}
+	for _, t := range s.topics {
+		if !t.deleted {
+			copied.Topics = append(copied.Topics, t.name)
+		}
+	}
+
+	found, err := c.rights.Compare(ctx, copied)
+	return s.unlessPromoted(found), err
+}
+
+// copierOfACLs reports whether the checkpoints of a survey come from a copier of ACLs, and its principal.
+func copierOfACLs(s *survey, stored map[topicPartition]storedCheckpoint) (withACLs bool, principal string) {
+	for _, at := range partitionsOfTopics(s.topics) {
+		if stored[at].ACLs {
+			return true, stored[at].Copier
+		}
+	}
+	return false, ""
+}
+
+func (c *comparer) compareGroupConfigs(ctx context.Context, s subject) ([]difference.Difference, error) {
+	// A group that is in use on the destination keeps its configs. It may belong to an application that
+	// has moved there earlier.
+	isFree := func(name string) bool {
+		_, exists := s.groups.onDestination[name]
+		return !exists && s.groups.err == nil && s.groups.destinationErr == nil
+	}
+	groups := s.copiedGroups()
+	maps.DeleteFunc(groups, func(name string, g groupconfigs.Group) bool {
+		return s.groups.onDestination.hasMembers(name) || len(g.Topics) == 0 && !isFree(name)
+	})
+
+	found, err := c.groupConfigs.Compare(ctx, groupconfigs.Subject{
+		Groups: groups,
+		TakesUnlisted: func(name string) bool {
+			_, listed := s.groups.listed[name]
+			return !listed && isFree(name) && c.cfg.Selection.Group(name)
+		},
+		OnSource: func(topic string) bool {
+			_, shown := s.source.topics[topic]
+			return shown
+		},
+		Selected: s.selects,
+		WithACLs: s.withACLs,
+	})
+	return s.unlessPromoted(found), err
+}
+
+// copiedGroups returns the source's selected groups, except those that read only other topics.
+func (s subject) copiedGroups() map[string]groupconfigs.Group {
+	groups := make(map[string]groupconfigs.Group)
+	for name := range s.groups.listed {
+		offsets := s.groups.offsets[name]
+		topics := adminclient.ByTopic(slices.Collect(maps.Keys(offsets.Value))).Topics()
+		slices.Sort(topics)
+
+		if slices.ContainsFunc(topics, s.selects) || len(topics) == 0 && offsets.Err == nil {
+			groups[name] = groupconfigs.Group{Share: s.groups.listed.isShare(name), Topics: topics}
+		}
+	}
+	return groups
+}
+
+func (s subject) selects(name string) bool {
+	_, found := slices.BinarySearchFunc(s.topics, name, func(t *topic, name string) int { return strings.Compare(t.name, name) })
+	return found
+}
+
+// unlessPromoted lets no difference be resolved while the destination may have been promoted.
+func (s subject) unlessPromoted(found []difference.Difference) []difference.Difference {
+	if !s.nameTaken() {
+		return found
+	}
+
+	for i, d := range found {
+		if d.Resolve != nil {
+			found[i].Resolve = func(context.Context) error { return difference.ErrInProgress }
+		}
+	}
+	return found
+}
