@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
@@ -41,6 +42,11 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 	s.KeysRevision, s.Keys.SourceRevision = t.SettingsRevision, keySourceRevision(t)
 	if v.Keys.AcrossPartitions() {
 		s.Keys.Partitions = int32(len(t.Partitions))
+	}
+	// The source still has a mirror's records, so a copy that stops would protect none. The setting
+	// returns with the seal, which every node has before any accepts producers.
+	if t.MirrorState() == adminapi.MirrorCopying {
+		s.MinInSync = 1
 	}
 	n.localReplicas.Add(t, s)
 	if s.Compaction.Compact {
