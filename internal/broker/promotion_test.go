@@ -3,6 +3,7 @@ package broker_test
 import (
 	"errors"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -126,4 +127,26 @@ func TestInvalidPromotionChangesNothing(t *testing.T) {
 	if list := m.describe(); len(list) != 1 || list[0].State != adminapi.MirrorSealed {
 		t.Errorf("mirrors = %+v, want the sealed one", list)
 	}
+}
+
+// A standby may have fewer replicas than its source's min.insync.replicas. It describes the value
+// unchanged, so that the copier finds nothing to alter.
+func TestMinInSyncReplicasAboveTheReplicationFactorRejectsNoWrite(t *testing.T) {
+	t.Parallel()
+	copier, other := startMirror(t, brokertest.Start(t, 1).Addr(1), map[string]string{"min.insync.replicas": "2"})
+	admin := kadm.NewClient(copier.Client)
+
+	altered, err := admin.AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Name: "min.insync.replicas", Value: new("3")}}, "m")
+	if err != nil || altered[0].Err != nil {
+		t.Fatal(altered, err)
+	}
+	configs, err := admin.DescribeTopicConfigs(t.Context(), "m")
+	isAltered := func(c kadm.Config) bool { return c.Key == "min.insync.replicas" && c.MaybeValue() == "3" }
+	if err != nil || !slices.ContainsFunc(configs[0].Configs, isAltered) {
+		t.Errorf("configs = %+v, %v; want min.insync.replicas=3", configs, err)
+	}
+
+	copier.wantProduced("0", mirroredBatch(0, 0, "a"))
+	other.mustSetState(adminapi.MirrorSealed, adminapi.MirrorPromoted)
+	other.wantProduced("0", mirroredBatch(0, 0, "b"))
 }

@@ -20,7 +20,7 @@ type Records struct {
 	// Replica returns the local replica of a partition, if it is open.
 	Replica func(topic [16]byte, index int32) (*partition.Replica, bool)
 	// TopicSettings applies a topic's overrides to broker settings, and ReplicaSettings converts
-	// the result to the settings of its replicas.
+	// the result to new settings for its replicas.
 	TopicSettings   func(settings.Values, *metadata.Topic) settings.Values
 	ReplicaSettings func(settings.Values) *partition.Settings
 	// Events is Logger behind the summarizer.
@@ -43,10 +43,13 @@ func appendIfLed(led []ledPartition, id metadata.PartitionID, replica *partition
 	return led
 }
 
-// settingsOf returns what the settings of a topic's replicas are under each of p.settings.
-func (r Records) settingsOf(p *poll, topic *metadata.Topic) []*partition.Settings {
+// settingsOf returns the settings by which a partition's records expire now, under each of
+// p.settings.
+func (r Records) settingsOf(p *poll, topic *metadata.Topic, l ledPartition, now time.Time) []*partition.Settings {
 	return eachNode(p, func(v settings.Values) *partition.Settings {
-		return r.ReplicaSettings(r.TopicSettings(v, topic))
+		s := r.ReplicaSettings(r.TopicSettings(v, topic))
+		allowForOutage(s, topic, l.extent.LatestTimestamp(), now)
+		return s
 	})
 }
 
@@ -104,7 +107,7 @@ func (r Records) retentionLimits(p *poll, l ledPartition) (limits []batch.Offset
 		return nil
 	}
 
-	for _, s := range r.settingsOf(p, topic) {
+	for _, s := range r.settingsOf(p, topic, l, now) {
 		limits = append(limits, l.extent.ExpiredBefore(s, now))
 	}
 	return limits
@@ -151,13 +154,14 @@ func (r Records) compact(p *poll, l ledPartition) {
 		return
 	}
 
-	// Compaction removes records, so the cleanup policy of every node must ask for it.
-	all := r.settingsOf(p, topic)
-	if slices.ContainsFunc(all, func(s *partition.Settings) bool { return !s.Compaction.Compact }) {
-		return
-	}
 	now, ok := p.now(r.Poller.deciders(p, &topic.Partitions[l.id.Partition]))
 	if !ok {
+		return
+	}
+
+	// Compaction removes records, so the cleanup policy of every node must ask for it.
+	all := r.settingsOf(p, topic, l, now)
+	if slices.ContainsFunc(all, func(s *partition.Settings) bool { return !s.Compaction.Compact }) {
 		return
 	}
 

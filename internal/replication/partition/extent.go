@@ -48,6 +48,17 @@ func (e LogExtent) ExpiredBefore(s *Settings, now time.Time) batch.Offset {
 	return min(max(end, e.expiredInFile(s, now.UnixMilli(), max(end, e.start))), e.high)
 }
 
+// LatestTimestamp returns the highest timestamp of the last segment or prefix file that has one, in
+// Unix milliseconds, or -1.
+func (e LogExtent) LatestTimestamp() int64 {
+	for _, run := range slices.Backward(e.runs) {
+		if run.NextOffset > run.FirstOffset && run.MaxTimestamp >= 0 {
+			return run.MaxTimestamp
+		}
+	}
+	return -1
+}
+
 // segmentVersion identifies the entries that a segment had above the clean point at one moment.
 type segmentVersion struct {
 	first      seglog.Index
