@@ -183,8 +183,12 @@ func (s *shard) expire(result cutoffResult) {
 		return
 	}
 
-	horizon := store.Horizon{Now: store.Timestamp(result.now.UnixMilli()), Cutoff: store.Timestamp(result.cutoff.UnixMilli())}
-	s.BeforeRequest() // for the current topics
+	s.BeforeRequest() // for the current topics, which the node has confirmed for the cutoff
+	horizon := store.Horizon{
+		Now:    store.Timestamp(result.now.UnixMilli()),
+		Cutoff: store.Timestamp(result.cutoff.UnixMilli()),
+		Keeps:  func(topic string) bool { return viewTopics{s.view}.wasMirrorAfter(topic, result.cutoff) },
+	}
 	s.shares.ExpireOrigins(s.now(), horizon)
 	s.groups.Expire(s.now(), horizon)
 }

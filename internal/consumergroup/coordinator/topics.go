@@ -3,6 +3,7 @@ package coordinator
 import (
 	"maps"
 	"math"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
@@ -51,6 +52,18 @@ func (t viewTopics) ByName(name string) (id [16]byte, partitions int32) {
 func (t viewTopics) IsMirror(name string) bool {
 	topic, ok := t.view.ByName(name)
 	return ok && topic.IsMirror()
+}
+
+// wasMirrorAfter reports whether a topic is a mirror, or was promoted after a time. No consumer can
+// commit in a mirror, so the retention of its offsets must begin at the promotion.
+func (t viewTopics) wasMirrorAfter(name string, at time.Time) bool {
+	topic, ok := t.view.ByName(name)
+	if !ok {
+		return false
+	}
+
+	p, promoted := topic.Promotion()
+	return topic.IsMirror() || promoted && p.Time > at.UnixMilli()
 }
 
 func (t viewTopics) Names() []string {

@@ -14,7 +14,11 @@ func (s Settings) ExpiryInterval() Millis {
 
 // Horizon is the wall clock time on which the cluster agrees for one call of Expire. Cutoff is the
 // latest timestamp that is past offsets.retention.minutes.
-type Horizon struct{ Now, Cutoff Timestamp }
+type Horizon struct {
+	Now, Cutoff Timestamp
+	// Keeps, if not nil, reports whether a topic's offsets stay whatever their age.
+	Keeps func(topic string) bool
+}
 
 // Expire removes unused offsets, and empty groups that have no offsets left. An offset is removed
 // only if its timestamp (see clock.capped) is past its retention by h, and it is also that old on
@@ -27,7 +31,11 @@ func (s *Store) Expire(now Time, h Horizon) {
 		status := gr.members.Status()
 		idle := status.State == Stable || expired(status.Since)
 		if status.State == Stable || status.State == Empty {
-			s.expireOffsetsOf(gr, func(o timedOffset) bool {
+			s.expireOffsetsOf(gr, func(topic string, o timedOffset) bool {
+				if h.Keeps != nil && h.Keeps(topic) {
+					return false
+				}
+
 				switch age := s.clock.age(now, o.committed); o.Lifetime.tag {
 				case retentionTag:
 					own := Millis(o.Lifetime.value)
@@ -56,8 +64,8 @@ func (s *Store) Expired(now Time, h Horizon) func(Instant) bool {
 }
 
 // expireOffsetsOf removes a group's expired offsets of topics to which no member subscribes.
-func (s *Store) expireOffsetsOf(gr *group, expired func(timedOffset) bool) {
-	candidates := gr.partitionsWhere(func(_ string, o timedOffset) bool { return expired(o) })
+func (s *Store) expireOffsetsOf(gr *group, expired func(topic string, o timedOffset) bool) {
+	candidates := gr.partitionsWhere(expired)
 	if len(candidates) == 0 {
 		return
 	}

@@ -100,7 +100,7 @@ func TestPendingOffsetsKeepTheirGroupAndOffsetFromExpiring(t *testing.T) {
 	mustStore(t, s.Commit(1, nonMember("g"), slices.Concat(offsetsOf("t", 0, 5), offsetsOf("t", 1, 5))))
 	mustStore(t, s.CommitPending(1, nonMember("g"), open, slices.Concat(offsetsOf("t", 1, 7), offsetsOf("t", 2, 7))))
 	mustStore(t, s.CommitPending(1, nonMember("new"), open, offsetsOf("t", 0, 7)))
-	s.Expire(1e6, Horizon{1e6, 1e6})
+	s.Expire(1e6, Horizon{Now: 1e6, Cutoff: 1e6})
 	wantStable(t, s, "t/1=unstable t/2=unstable")
 	if !s.Has("new") {
 		t.Error("a group with only pending offsets has expired")
