@@ -25,10 +25,12 @@ func (c *console) checkMirror() {
 	c.Await(`![...document.querySelectorAll("button")].some((b) => b.textContent.includes("Produce record"))`)
 
 	checkpoint := adminapi.Checkpoint{Time: time.Date(2024, 5, 15, 12, 0, 0, 0, time.UTC).UnixMilli(), Fault: injected}
+	checkpoint.Differences = []adminapi.Difference{{Kind: adminapi.RightsDiffer, Text: injected}}
 	var offsets kadm.Offsets
 	offsets.Add(kadm.Offset{Topic: "standby", LeaderEpoch: -1, Metadata: checkpoint.Encode()})
 	noError(c.t, kadm.NewClient(copier).CommitAllOffsets(c.ctx, adminapi.CheckpointGroup, offsets))
 	c.mentions("#summary .notice", "Fault: "+injected)
+	c.mentions("#summary .notice", "Difference in rights: "+injected)
 	c.mentions("#summary", "2024-05-1") // in any time zone
 	c.inspect("mirror")
 

@@ -124,7 +124,7 @@ func (o promoteOptions) run(ctx context.Context, env cmdutil.Env) error {
 	if err != nil {
 		return err
 	}
-	destination.Close()
+	defer destination.Close()
 
 	cfg := mirror.Config{Destination: destination.Brokers.Options(), Selection: o.selection, Logger: n.Logger(), Now: env.Now}
 	var report mirror.Report
@@ -137,6 +137,8 @@ func (o promoteOptions) run(ctx context.Context, env cmdutil.Env) error {
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return fmt.Errorf("%w; `oncemq mirror status` shows which mirrors remain, and the command can be run again", cmdutil.ErrInterrupted)
+	case errors.Is(err, mirror.ErrNoMirrors):
+		return readPromotions(ctx, env, destination, o.selection).explainNoMirrors(env, err)
 	case err != nil:
 		return err
 	case o.json:

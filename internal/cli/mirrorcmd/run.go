@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/mirror"
@@ -150,7 +151,7 @@ func (o runOptions) checkLogins(ctx context.Context, env cmdutil.Env, log *slog.
 }
 
 func connectToDestination(ctx context.Context, brokers cmdutil.Brokers, n *cmdutil.Reporter) (*cmdutil.Connection, error) {
-	c, err := cmdutil.Connect(ctx, brokers, n)
+	c, err := cmdutil.Connect(ctx, brokers, n, adminclient.Options()...)
 	if err != nil {
 		return nil, fmt.Errorf("destination: %w", err)
 	}

@@ -42,6 +42,9 @@ the group oncemq-mirror.
 Each "difference" below the table is something that an application would miss on the mirrors: records,
 idempotency keys, offsets, settings or rights. The copier compares those at each checkpoint.
 
+A second table has the promoted topics, with their last checkpoints and whether they were forced. They do
+not affect the exit code. To get them as JSON, use "oncemq topic describe --json".
+
 The exit code is 1 if there is no mirror, or if one is sealed or has a difference, or if a checkpoint is
 missing, older than --max-age or has a fault. A backlog or an open transaction counts only through the
 age, which is right only if this machine and the copier agree on the time.
@@ -109,10 +112,15 @@ func (o statusOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 		}
 	}
 	if len(list) == 0 {
-		return errors.New("no selected topic is a mirror that you may describe; `oncemq mirror run` creates mirrors")
+		none := errors.New("no selected topic is a mirror that you may describe; `oncemq mirror run` creates mirrors")
+		return readPromotions(ctx, env, c, o.selection).explainNoMirrors(env, none)
 	}
 
-	if err := cmp.Or(o.print(env.Out, list, now), unreadable); err != nil {
+	err = o.print(env.Out, list, now)
+	if err == nil && !o.json { // scripts take each object for a mirror
+		err = readPromotions(ctx, env, c, o.selection).print(env.Out)
+	}
+	if err := cmp.Or(err, unreadable); err != nil {
 		return err
 	}
 	if unhealthy > 0 {

@@ -236,6 +236,13 @@ func printMirror(out *bufio.Writer, m *adminclient.MirrorStatus) {
 	if m.Warning != "" {
 		_ = escape.Linef(out, "mirror warning: %s", escape.Name(m.Warning))
 	}
+
+	for _, d := range m.Differences {
+		_ = escape.Linef(out, "mirror difference: %s", escape.Name(d.String()))
+	}
+	if m.OmittedDifferences > 0 {
+		_ = escape.Linef(out, "further mirror differences: %d", m.OmittedDifferences)
+	}
 }
 
 // printPromotion prints what a topic remembers of the mirror that it was.

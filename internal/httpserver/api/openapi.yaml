@@ -1403,6 +1403,15 @@ components:
         checkpoint_error: {type: string, description: Why the checkpoint is unknown. Reading it needs DESCRIBE on the group `oncemq-mirror`.}
         fault: {type: string, description: Why the checkpoint does not advance.}
         warning: {type: string, description: What the mirror may lack although it is being copied.}
+        differences: {type: array, items: {$ref: "#/components/schemas/MirrorDifference"}}
+        omitted_differences: {type: integer, description: The number of further differences.}
+    MirrorDifference:
+      type: object
+      description: Something that an application would miss on a mirror, by the copier's last comparison.
+      required: [kind, text]
+      properties:
+        kind: {type: string, enum: [records, keys, offsets, settings, rights]}
+        text: {type: string, description: "What is missing, and what to do."}
     Promotion:
       type: object
       description: Present if the topic was a mirror, unless a node of release 0.4.0 has promoted it.

@@ -33,11 +33,12 @@ func TestMirrorIsDescribedAndRejectsWrites(t *testing.T) {
 		t.Errorf("new mirror = %+v, want its source and no checkpoint", m)
 	}
 
+	checkpoint := adminapi.Checkpoint{Time: 5000, Fault: "diverged", Differences: []adminapi.Difference{{Kind: adminapi.KeysDiffer, Text: "lost"}}, Omitted: 2}
 	var offsets kadm.Offsets
-	offsets.Add(kadm.Offset{Topic: "mirrored", LeaderEpoch: -1, Metadata: adminapi.Checkpoint{Time: 5000, Fault: "diverged"}.Encode()})
+	offsets.Add(kadm.Offset{Topic: "mirrored", LeaderEpoch: -1, Metadata: checkpoint.Encode()})
 	must(t, kadm.NewClient(copier).CommitAllOffsets(ctx, adminapi.CheckpointGroup, offsets))
-	if m := describe(); m.Checkpoint == nil || !m.Checkpoint.Equal(time.Unix(5, 0)) || m.Fault != "diverged" {
-		t.Errorf("mirror = %+v, want the committed time and fault", m)
+	if m := describe(); m.Checkpoint == nil || !m.Checkpoint.Equal(time.Unix(5, 0)) || m.Fault != "diverged" || len(m.Differences) != 1 || m.OmittedDifferences != 2 {
+		t.Errorf("mirror = %+v, want the committed time, fault and differences", m)
 	}
 
 	for path, body := range map[string]string{

@@ -136,6 +136,14 @@
  * @property {string} [checkpoint_error]
  * @property {string} [fault]
  * @property {string} [warning]
+ * @property {MirrorDifference[]} [differences]
+ * @property {number} [omitted_differences]
+ */
+
+/**
+ * @typedef {object} MirrorDifference
+ * @property {"records" | "keys" | "offsets" | "settings" | "rights"} kind
+ * @property {string} text
  */
 
 /**

@@ -113,14 +113,18 @@ function summary(topic) {
 }
 
 /** @param {Mirror} mirror */
-function mirrorNotice({ state, source_cluster_id, checkpoint_error, fault, warning }) {
+function mirrorNotice(mirror) {
+  const { state, source_cluster_id, checkpoint_error, fault, warning } = mirror;
+  const { differences = [], omitted_differences } = mirror;
   return notice(
-    fault || warning ? "warning" : "info",
+    fault || warning || differences.length > 0 || omitted_differences ? "warning" : "info",
     h("div", {}, `This topic is a read-only mirror of cluster ${source_cluster_id}.`),
     state === "sealed" && h("div", {}, "It is sealed, because a promotion has begun."),
     checkpoint_error !== undefined && h("div", {}, `Its checkpoint is unknown: ${checkpoint_error}`),
     fault !== undefined && h("div", {}, `Fault: ${fault}`),
     warning !== undefined && h("div", {}, `Warning: ${warning}`),
+    differences.map(({ kind, text }) => h("div", {}, `Difference in ${kind}: ${text}`)),
+    omitted_differences !== undefined && h("div", {}, `Further differences: ${omitted_differences}`),
   );
 }
 
