@@ -8,12 +8,16 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
 const (
 	// inspectionTimeout limits a request for the report of a forced promotion. That goes on without
 	// what a paused node does not tell.
 	inspectionTimeout = 5 * time.Second
+	// inspectionsMax limits how often the coordinators are asked. The resend depends on the
+	// checkpoints, and a coordinator may be failing over.
+	inspectionsMax = 3
 	// rewindsMax limits how often groups are rewound. A copier that still runs can undo that until the
 	// mirrors are sealed.
 	rewindsMax = 3
@@ -36,14 +40,42 @@ func (p *promoter) force(ctx context.Context) (_ Report, err error) {
 	defer p.destination.Kafka.Close()
 
 	f := &forcedPromoter{promoter: p}
-	impatient := p.cfg
-	impatient.Timeout = min(p.cfg.Timeout, inspectionTimeout)
-	if f.quick, err = openCluster(impatient, destinationRole, p.cfg.Destination, adminapi.CopierClientID); err != nil {
+	if f.quick, err = f.openQuick(); err != nil {
 		return Report{}, err
 	}
-	defer f.quick.Kafka.Close()
+	defer func() { f.quick.Kafka.Close() }()
 
 	return p.run(ctx, f.seal)
+}
+
+func (f *forcedPromoter) openQuick() (*cluster, error) {
+	impatient := f.cfg
+	impatient.Timeout = min(f.cfg.Timeout, inspectionTimeout)
+	return openCluster(impatient, destinationRole, f.cfg.Destination, adminapi.CopierClientID)
+}
+
+// inspect reads what it can about some mirrors.
+func (f *forcedPromoter) inspect(ctx context.Context, topics []*topic) inspection {
+	state := inspection{topics: topics}
+	mayPass := func(err error) bool { return err != nil && !clientsecurity.Denied(err) }
+
+	for attempt := 1; ; attempt++ {
+		// This finds a node that responds. The reads below report it if there is none.
+		_, _ = f.quick.metadata(ctx, partitionsOfTopics(topics[:1])...)
+		state.readOffsets(ctx, f.quick, f.cfg.Selection)
+		if attempt == inspectionsMax || !mayPass(state.storedErr) && !mayPass(state.groupsErr) {
+			break
+		}
+
+		// A client keeps waiting for a coordinator that is paused, so the next attempt has a new one.
+		if fresh, err := f.openQuick(); err == nil {
+			f.quick.Kafka.Close()
+			f.quick = fresh
+		}
+	}
+
+	state.readTopics(ctx, f.quick)
+	return state
 }
 
 func (f *forcedPromoter) seal(ctx context.Context) ([]*topic, Report, error) {
@@ -90,7 +122,7 @@ func (f *forcedPromoter) seal(ctx context.Context) ([]*topic, Report, error) {
 
 // plan describes the selected mirrors, and what the promotion would do to their groups.
 func (f *forcedPromoter) plan(ctx context.Context, s *survey) Report {
-	state := f.inspect(ctx, f.quick, s.topics)
+	state := f.inspect(ctx, s.topics)
 	if state.storedErr == nil {
 		f.stored = state.stored
 	} else if f.stored != nil {

@@ -10,10 +10,6 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 )
 
-// checkpointAttempts is how often a promotion tries to read the checkpoints. The resend depends on
-// them, and their coordinator may be failing over.
-const checkpointAttempts = 3
-
 // inspection is what the destination alone knows about some mirrors. Each part may have failed.
 type inspection struct {
 	topics  []*topic
@@ -28,28 +24,26 @@ type inspection struct {
 	groupsErr error
 }
 
-// inspect reads the parts concurrently, so that a node that does not respond costs its timeouts once.
-func (p *promoter) inspect(ctx context.Context, c *cluster, topics []*topic) inspection {
-	state := inspection{topics: topics}
-	var names []string
-	for _, t := range topics {
+func (s *inspection) names() (names []string) {
+	for _, t := range s.topics {
 		names = append(names, t.name)
 	}
+	return names
+}
 
-	var reads sync.WaitGroup
-	reads.Go(func() { state.configs = c.configs(ctx, names) })
-	reads.Go(func() { state.groups, state.offsets, state.groupsErr = c.groupsIn(ctx, p.cfg.Selection, names) })
+// readOffsets asks the coordinators concurrently, so that one that does not respond costs its timeout
+// once.
+func (s *inspection) readOffsets(ctx context.Context, c *cluster, selection Selection) {
+	var groups sync.WaitGroup
+	groups.Go(func() { s.groups, s.offsets, s.groupsErr = c.groupsIn(ctx, selection, s.names()) })
+	s.stored, s.storedErr = c.checkpoints(ctx)
+	groups.Wait()
+}
 
-	// The ends come after the checkpoints, which a running copier could otherwise take beyond them.
-	for range checkpointAttempts {
-		if state.stored, state.storedErr = c.checkpoints(ctx); state.storedErr == nil {
-			break
-		}
-	}
-	state.logs = c.readLogs(ctx, partitionsOfTopics(topics))
-
-	reads.Wait()
-	return state
+// readTopics must follow readOffsets, or a running copier could take the offsets beyond the ends.
+func (s *inspection) readTopics(ctx context.Context, c *cluster) {
+	s.configs = c.configs(ctx, s.names())
+	s.logs = c.readLogs(ctx, partitionsOfTopics(s.topics))
 }
 
 // groupsIn returns the selected groups, and their offsets in some topics, whose names are ordered.

@@ -131,7 +131,9 @@ func (p *promoter) compareSealed(ctx context.Context, s *survey) (Report, error)
 		return Report{}, unequalf("the mirrors have changed since they were sealed")
 	}
 
-	state := p.inspect(ctx, p.destination, s.topics)
+	state := inspection{topics: s.topics}
+	state.readOffsets(ctx, p.destination, p.cfg.Selection)
+	state.readTopics(ctx, p.destination)
 	if state.logs.err != nil {
 		return Report{}, state.logs.err
 	}

@@ -87,6 +87,9 @@ func (p *promoter) run(ctx context.Context, seal func(context.Context) ([]*topic
 		return Report{}, fmt.Errorf("%w; some mirrors may still be sealed, so promote them again", err)
 	}
 
+	// The applications can start now, so the operator must not be kept waiting.
+	ctx, cancel := context.WithTimeout(ctx, inspectionTimeout)
+	defer cancel()
 	if err := p.deleteCheckpoints(ctx); err != nil {
 		report.warn("the checkpoints were not deleted, and expire like other offsets: %v", err)
 	}

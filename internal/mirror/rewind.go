@@ -38,6 +38,11 @@ func (r *Report) planRewinds(state inspection, others []*topic) {
 		}
 	}
 
+	split := slices.ContainsFunc(partitionsOfTopics(state.topics), func(at topicPartition) bool { return state.stored[at].Settled != nil })
+	if split && state.groupsErr != nil {
+		r.differ(adminapi.OffsetsDiffer, "the groups that are unknown are not rewound, and may be ahead of what they have written to the topics of another copier")
+	}
+
 	for _, name := range slices.Sorted(maps.Keys(state.offsets)) {
 		offsets := state.offsets[name].Value
 		for _, at := range slices.SortedFunc(maps.Keys(offsets), comparePartitions) {
