@@ -424,6 +424,15 @@ groups:
             or `oncemq mirror status` names its fault.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-mirror-is-behind
 
+      - alert: OnceMQMirrorDiffers
+        expr: oncemq_mirror_differences > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: An application would miss something on the mirrors of copier {{ $labels.instance }}
+          description: "`oncemq mirror status` names the records, keys, offsets, settings or rights that differ."
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-mirror-differs-from-its-source
+
       - alert: OnceMQNoCopier
         # A promotion deletes the offsets of that group.
         expr: >-

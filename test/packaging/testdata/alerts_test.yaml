@@ -186,6 +186,8 @@ tests:
       - {series: 'oncemq_mirror_checkpoint_timestamp_seconds{job="oncemq-copier", instance="restarts"}', values: 0+60x5 stale 0 480}
       - {series: 'oncemq_mirror_checkpoint_timestamp_seconds{job="oncemq-copier", instance="stalls"}', values: 0 60 120x6}
       - {series: 'oncemq_mirror_checkpoint_timestamp_seconds{job="oncemq-copier", instance="new"}', values: 0x8}
+      - {series: 'oncemq_mirror_differences{job="oncemq-copier", instance="current"}', values: 2x8}
+      - {series: 'oncemq_mirror_differences{job="oncemq-copier", instance="stalls"}', values: 1 1 1 0 0 0 1 1 1}
     promql_expr_test:
       - expr: *firing
         eval_time: 7m
@@ -193,6 +195,7 @@ tests:
           - {labels: '{alertname="OnceMQMirrorBehind", instance="stalls"}', value: 1}
           - {labels: '{alertname="OnceMQMirrorBehind", instance="new"}', value: 1}
           - {labels: '{alertname="OnceMQCopierDown", instance="down"}', value: 1}
+          - {labels: '{alertname="OnceMQMirrorDiffers", instance="current"}', value: 1}
 
   - name: a copier does not count as a node
     interval: 1m
