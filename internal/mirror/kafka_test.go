@@ -38,7 +38,7 @@ type kafkaTopic struct {
 	sourcelog.Log
 	id       [16]byte
 	settings map[string]*string
-	codes    map[kmsg.Key]*kerr.Error // for ListOffsets and Fetch
+	codes    map[kmsg.Key]*kerr.Error // for Metadata, ListOffsets and Fetch
 	fetched  int64                    // the offset of the last fetch
 }
 
@@ -190,7 +190,13 @@ func (k *kafka) describeTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataRes
 
 	for _, name := range names {
 		described := kmsg.MetadataResponseTopic{Topic: &name, ErrorCode: kerr.UnknownTopicOrPartition.Code}
-		if t := k.topics[name]; t != nil {
+		switch t := k.topics[name]; {
+		case t == nil:
+		case t.codes[kmsg.Metadata] != nil && req.Topics == nil:
+			continue
+		case t.codes[kmsg.Metadata] != nil:
+			described.ErrorCode = t.codes[kmsg.Metadata].Code
+		default:
 			partitions := []kmsg.MetadataResponseTopicPartition{{Leader: 1, LeaderEpoch: k.epoch}}
 			described = kmsg.MetadataResponseTopic{Topic: &name, TopicID: t.id, Partitions: partitions}
 		}
