@@ -29,7 +29,8 @@
 // # Invariants
 //
 //  1. Each added row at or above the key floor is in a run or a memtable, unless a newer row has
-//     its fingerprint. A lookup returns the newest row, and none below the key floor.
+//     its fingerprint. A lookup returns the newest row, and none below the key floor. Prepend lowers
+//     that floor, and no row that it has replaced counts again.
 //  2. A memtable stays until a run has its rows and every open Lookup began after that, so a flush
 //     never hides a row from a Lookup.
 //  3. A read verifies all that it uses. Corruption is an error, never a miss or a match.

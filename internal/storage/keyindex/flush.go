@@ -10,7 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 )
 
-// Flush writes the sealed memtables as runs.
+// Flush writes the sealed memtables and the prepended rows as runs.
 func (x *Index) Flush() error {
 	x.mu.Lock()
 	end := x.sealedEnd
@@ -18,10 +18,19 @@ func (x *Index) Flush() error {
 	return x.flush(end)
 }
 
-// flush returns when the runs have all rows below target.
+// flush returns when the runs have all rows below target, and those that were prepended before.
 func (x *Index) flush(target batch.Offset) error {
 	x.flushMu.Lock()
 	defer x.flushMu.Unlock()
+
+	if err := x.flushMemtables(target); err != nil {
+		return err
+	}
+	return x.flushPrepends()
+}
+
+// flushMemtables is flush without the prepended rows. The caller holds flushMu.
+func (x *Index) flushMemtables(target batch.Offset) error {
 	for {
 		x.mu.Lock()
 		done, tables, end, floor := x.end >= target, x.unflushed(), x.sealedEnd, x.floor

@@ -43,12 +43,16 @@ type Index struct {
 	active   *memtable    // nil or not empty
 	added    batch.Offset // all rows below it have been added
 	lastFull bool         // the previous memtable was full, so the next one starts at full size
+	// replacedBelow is the offset below which prepends have replaced the rows of all memtables.
+	replacedBelow batch.Offset
 
 	flushMu, mergeMu iolock.Mutex
 	closed           atomic.Bool // set under mu
 
 	// sealed has the memtables before active, oldest first. It is replaced under mu.
 	sealed atomic.Pointer[[]*memtable]
+	// prepends has those that a lookup may need, oldest first. It is replaced under mu.
+	prepends atomic.Pointer[[]*prepend]
 
 	mu        sync.Mutex // guards the following fields; never held during I/O
 	runs      []*run     // in offset order; the slice is replaced, never changed
@@ -59,6 +63,8 @@ type Index struct {
 	lookups   []*Lookup    // the open ones, oldest first
 	wantTags  bool         // lookups are expected, so new runs keep their tags
 	mergeDue  bool         // the plan for runs and floor is not empty
+	// prepended counts the calls of Prepend, and prependsWritten those whose rows are in runs.
+	prepended, prependsWritten int
 }
 
 // run is a run of an Index.
@@ -98,6 +104,7 @@ func Open(keys *prefix.Keys, budget *Budget, o Options) *Index {
 	x.sealedEnd = end
 
 	x.sealed.Store(new([]*memtable))
+	x.prepends.Store(new([]*prepend))
 	x.planMerge()
 	return x
 }
@@ -152,8 +159,8 @@ func (x *Index) seal() {
 	}
 }
 
-// Seal declares that all rows below end have been added. The result makes them durable, and may be
-// called any number of times.
+// Seal declares that all rows below end have been added. The result makes them and the prepended
+// ones durable, and may be called any number of times.
 func (x *Index) Seal(end batch.Offset) (prepare func() error) {
 	x.added = max(x.added, end)
 	x.seal()
@@ -174,7 +181,7 @@ func (x *Index) SetFloor(floor batch.Offset) {
 // FlushDue reports whether Flush has work. It seals the memtable early if the budget is exceeded.
 func (x *Index) FlushDue() bool {
 	x.mu.Lock()
-	due := x.sealedEnd > x.end
+	due := x.sealedEnd > x.end || x.prependsWritten < x.prepended
 	x.mu.Unlock()
 
 	if !due && x.overBudget() {
@@ -195,6 +202,9 @@ func (x *Index) Behind() bool {
 	rows := 0
 	for _, m := range x.unflushed() {
 		rows += len(m.rows)
+	}
+	for _, p := range x.unwrittenPrepends() {
+		rows += len(p.table.rows)
 	}
 	return rows >= backlogMemtables*x.memtableRows || rows > 0 && x.overBudget() || len(x.runs) >= runsMax
 }
@@ -217,10 +227,13 @@ func (x *Index) dropFlushed() {
 	// A lookup that began before a flush may not have searched the new run, and needs the memtables
 	// instead.
 	end := x.end
+	prependsWritten := x.prependsWritten
 	if len(x.lookups) > 0 {
 		end = x.lookups[0].end
+		prependsWritten = x.lookups[0].prependsWritten
 	}
 	x.dropSealed(countBelow(*x.sealed.Load(), end))
+	x.dropPrepends(prependsWritten)
 }
 
 // dropSealed drops the oldest n sealed memtables. The caller holds mu.
@@ -255,6 +268,7 @@ func (x *Index) Close() (release func()) {
 	x.mu.Lock()
 	x.closed.Store(true)
 	x.dropSealed(len(*x.sealed.Load()))
+	x.dropPrepends(x.prepended)
 	evicted := x.budget.drop(x.runs, true)
 	x.runs, x.retired, x.mergeDue = nil, append(x.retired, x.runs...), false
 	x.mu.Unlock()

@@ -19,6 +19,8 @@ type Lookup struct {
 	index *Index
 	end   batch.Offset // of the runs when the lookup was opened
 	found []hit        // by key; nil if no run has any
+	// prependsWritten is that of the index when the lookup was opened.
+	prependsWritten int
 }
 
 type hit struct {
@@ -33,7 +35,7 @@ func (x *Index) NewLookup() *Lookup {
 	defer x.mu.Unlock()
 
 	// While the lookup is listed, the memtables above its end stay, even after their flush.
-	l := &Lookup{index: x, end: x.end}
+	l := &Lookup{index: x, end: x.end, prependsWritten: x.prependsWritten}
 	x.lookups = append(x.lookups, l)
 	x.wantTags = true
 	return l
@@ -65,8 +67,14 @@ func (l *Lookup) Find(i int, fp Fingerprint) (Row, bool) {
 	for n := len(sealed) - 1; row == nil && n >= 0; n-- {
 		row = sealed[n].find(&fp)
 	}
-	if row == nil && l.has(int32(i)) {
-		row = &Row{Fingerprint: fp, Offset: l.found[i].offset, Checksum: l.found[i].checksum}
+	if row == nil || row.Offset < x.replacedBelow {
+		row = nil
+		if l.has(int32(i)) {
+			row = &Row{Fingerprint: fp, Offset: l.found[i].offset, Checksum: l.found[i].checksum}
+		}
+		if x.replacedBelow > 0 {
+			row = x.findPrepended(&fp, row)
+		}
 	}
 
 	// An expired row stays until a merge drops it.

@@ -1,19 +1,21 @@
 package keyindex
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"math/bits"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 )
 
 // MergeDue reports whether Merge has work.
 func (x *Index) MergeDue() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return !x.closed.Load() && (x.mergeDue || slices.ContainsFunc(x.retired, unread))
+	return !x.closed.Load() && x.prependsWritten == x.prepended && (x.mergeDue || slices.ContainsFunc(x.retired, unread))
 }
 
 // Merge does one merge or drops the expired runs, and then removes the replaced files in steps. It
@@ -26,6 +28,8 @@ func (x *Index) Merge(pause func() error) error {
 		switch {
 		case x.closed.Load():
 			return fs.ErrClosed
+		case x.Prepending():
+			return errPrependWaits
 		case pause != nil:
 			return pause()
 		}
@@ -36,7 +40,7 @@ func (x *Index) Merge(pause func() error) error {
 	x.mu.Lock()
 	group, floor := x.plan(x.runs, x.floor), x.floor
 	x.mu.Unlock()
-	if err := x.merge(group, floor, step); err != nil {
+	if err := x.merge(group, floor, step); err != nil && !errors.Is(err, errPrependWaits) {
 		return fmt.Errorf("merge key runs: %w", err)
 	}
 	return nil
@@ -55,7 +59,12 @@ func (x *Index) merge(group []*run, floor batch.Offset, pause func() error) (err
 	case group[len(group)-1].Next <= floor:
 		err = x.publish(group, nil, 0)
 	default:
-		err = x.rewrite(group, floor, pause)
+		err = x.rewrite(group, floor, x.keys.NewMergeWriter, func() error {
+			if err := pause(); err != nil {
+				return err
+			}
+			return x.mergeNewer(group, pause)
+		})
 	}
 	if err != nil {
 		if x.closed.Load() {
@@ -68,7 +77,7 @@ func (x *Index) merge(group []*run, floor batch.Offset, pause func() error) (err
 }
 
 // rewrite replaces a group of runs by one with their rows at or above floor.
-func (x *Index) rewrite(group []*run, floor batch.Offset, pause func() error) error {
+func (x *Index) rewrite(group []*run, floor batch.Offset, create func() *prefix.RunWriter, pause func() error) error {
 	if !x.startReading(group) {
 		return fs.ErrClosed
 	}
@@ -84,18 +93,12 @@ func (x *Index) rewrite(group []*run, floor batch.Offset, pause func() error) er
 	}
 	rows := countRows(group)
 	l := newLayout(max(floor, group[0].First), group[len(group)-1].Next, int(rows), x.tagMask)
-	w, err := newWriter(x.keys.NewMergeWriter, x.budget, l, rows > x.runRows/3)
+	w, err := newWriter(create, x.budget, l, rows > x.runRows/3)
 	if err != nil {
 		return err
 	}
 	defer w.close()
-	err = copyRows(w, files, x.memtableRows, func() error {
-		if err := pause(); err != nil {
-			return err
-		}
-		return x.mergeNewer(group, pause)
-	})
-	if err != nil {
+	if err := copyRows(w, files, x.memtableRows, pause); err != nil {
 		return err
 	}
 	return x.publish(group, w, 0)
