@@ -109,8 +109,15 @@ func (s *Source) describeLocal(ctx context.Context, a adminapi.DescribeLogArgume
 		}
 
 		// The files may depend on entries that were applied after c was read.
+		before := c.Last
 		if c, err = s.committed(ctx, a.LogID); err != nil {
 			return adminapi.LogRange{}, err
+		}
+
+		// Learned keys are below the end of the runs, so no snapshot would show that the pinned ones
+		// lack them.
+		if c.KeysLearnedAt > before {
+			return s.describeLocal(ctx, a)
 		}
 		p.end.Store(uint64(c.Last))
 	}

@@ -59,6 +59,7 @@ func (w *keyWork) init(memoryBytes int64, plan memlimit.Plan, large record.Share
 	w.queues[partition.KeyRewrite].Limit = max(plan.Decompressors(runtime.GOMAXPROCS(0)), 2) // each holds an uncompressed batch
 	w.queues[partition.KeyCompare].Limit = 2 * w.queues[partition.KeyRewrite].Limit          // most only read
 	w.queues[partition.KeyResend].Limit = 1
+	w.queues[partition.KeyLearn].Limit = 1
 	w.queues[partition.KeyFlush].Limit = keyFlushesMax
 	w.queues[partition.KeyMerge].Limit = keyMergesMax
 }
@@ -147,6 +148,9 @@ func (h *keyHost) DigestKind() keyrules.DigestKind {
 	}
 	return keyrules.DigestOfKeys
 }
+
+// LearnsKeys implements partition.KeyHost.
+func (h *keyHost) LearnsKeys() bool { return h.metadata.View().Version() >= metadata.Version5 }
 
 // CountKeys implements partition.KeyHost.
 func (h *keyHost) CountKeys(counts partition.KeyCounts) {

@@ -40,6 +40,7 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 	v := topicSettings(*n.settings(), t)
 	s := partitionSettings(v)
 	s.KeysRevision, s.Keys.SourceRevision = t.SettingsRevision, keySourceRevision(t)
+	s.Keys.Mirror = t.IsMirror()
 	if v.Keys.AcrossPartitions() {
 		s.Keys.Partitions = int32(len(t.Partitions))
 	}

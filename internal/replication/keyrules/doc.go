@@ -34,8 +34,9 @@
 //  1. A record is dropped only if its fingerprint is that of an earlier record of its batch, or of
 //     a stored record at or above the key floor.
 //  2. A response names the offsets of the records' originals, or negative ones.
-//  3. The key floor never falls. It passes a key only if the key is older than the window, is
-//     evicted, or was stored before the last change of dedup.by or dedup.header.
+//  3. The key floor falls only with a [Learned] that has the keys in between. It passes a key only
+//     if the key is older than the window, is evicted, or was stored before the last change of
+//     dedup.by or dedup.header, or on a mirror of dedup.header.match.
 //  4. No key is evicted that is younger than dedup.window.min.ms.
 //  5. A leader proposes no settings from older metadata than those in its log.
 package keyrules

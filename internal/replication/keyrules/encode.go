@@ -2,6 +2,7 @@ package keyrules
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"math"
 
@@ -68,10 +69,14 @@ func ParseState(b []byte) (*State, error) {
 		return nil, nil //nolint:nilnil // a nil State is valid
 	}
 
-	c, b, err := cutChange(b)
+	c, rest, err := cutChange(b)
 	if err != nil {
 		return nil, err
 	}
+	if hasLearned(b) {
+		return nil, errors.New("parse key state: its settings have learned keys")
+	}
+	b = rest
 	if len(b) < stateBytes {
 		return nil, fmt.Errorf("parse key state: truncated at %d bytes after the settings", len(b))
 	}

@@ -58,13 +58,14 @@ func fullState(hashed bool) *State {
 
 // Replicas compare encodings, so they do not notice a field that the encoding omits.
 func TestEncodingCoversEveryField(t *testing.T) {
+	notStored := []string{"State.last.Settings.SourceRevision", "State.last.Settings.Mirror", "State.last.Learned"}
 	var wantSet func(name string, v reflect.Value)
 	wantSet = func(name string, v reflect.Value) {
 		if v.Kind() == reflect.Struct {
 			for i := range v.NumField() {
 				wantSet(name+"."+v.Type().Field(i).Name, v.Field(i))
 			}
-		} else if v.IsZero() && name != "State.last.Settings.SourceRevision" { // which the log does not store
+		} else if v.IsZero() && !slices.Contains(notStored, name) {
 			t.Errorf("fullState does not set %s", name)
 		}
 	}

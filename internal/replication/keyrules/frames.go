@@ -36,11 +36,14 @@ const (
 // flagHashed is in the same byte, and needs cluster version 4.
 const flagHashed = 0x20
 
+// flagLearned is in the same byte, and needs cluster version 5. No snapshot has it.
+const flagLearned = keyindex.LearnedFlag
+
 // AppendTo appends the payload of a settings entry to dst and returns the result:
 //
 //	revision u64, floor i64, secret [32], by and flags u8, missing u8, conflict u8,
 //	window i64 (ms), minimum window i64 (ms), keys max i64, u8 length, header name,
-//	with flagTopicScope: partitions i32
+//	with flagTopicScope: partitions i32, with flagLearned: Learned
 func (c Change) AppendTo(dst []byte) []byte {
 	s := c.Settings.canonical()
 	dst = order.AppendUint64(dst, c.Revision)
@@ -57,6 +60,9 @@ func (c Change) AppendTo(dst []byte) []byte {
 	if s.Hashed {
 		by |= flagHashed
 	}
+	if c.Learned != nil {
+		by |= flagLearned
+	}
 	dst = append(dst, by, byte(s.Missing), byte(s.Conflict))
 
 	dst = order.AppendUint64(dst, uint64(s.Window.Milliseconds()))
@@ -68,6 +74,9 @@ func (c Change) AppendTo(dst []byte) []byte {
 	if s.Partitions > 0 {
 		dst = order.AppendUint32(dst, uint32(s.Partitions))
 	}
+	if c.Learned != nil {
+		dst = c.Learned.appendTo(dst)
+	}
 	return dst
 }
 
@@ -75,13 +84,21 @@ func (c Change) AppendTo(dst []byte) []byte {
 // from valid settings. It does not retain b.
 func ParseChange(b []byte) (Change, error) {
 	c, rest, err := cutChange(b)
-	if err == nil && len(rest) > 0 {
-		return Change{}, fmt.Errorf("parse key settings: %d trailing bytes", len(rest))
+	switch {
+	case err == nil && hasLearned(b):
+		c.Learned, err = parseLearned(c, rest)
+	case err == nil && len(rest) > 0:
+		err = fmt.Errorf("parse key settings: %d trailing bytes", len(rest))
 	}
-	return c, err
+	if err != nil {
+		return Change{}, err
+	}
+	return c, nil
 }
 
-// cutChange decodes the Change at the start of b.
+func hasLearned(change []byte) bool { return change[keyindex.LearnedFlagAt]&flagLearned != 0 }
+
+// cutChange decodes the Change at the start of b, up to its Learned.
 func cutChange(b []byte) (c Change, rest []byte, err error) {
 	if len(b) < changeBytes || len(b) < changeBytes+int(b[changeBytes-1]) {
 		return Change{}, nil, fmt.Errorf("parse key settings: truncated at %d bytes", len(b))
@@ -96,7 +113,7 @@ func cutChange(b []byte) (c Change, rest []byte, err error) {
 		Floor:    batch.Offset(order.Uint64(b[8:])),
 		Secret:   Secret(b[16:]),
 		Settings: Settings{
-			By:         By(b[48] &^ (flagIgnoreCase | flagTopicScope | flagHashed)),
+			By:         By(b[48] &^ (flagIgnoreCase | flagTopicScope | flagHashed | flagLearned)),
 			Missing:    Missing(b[49]),
 			Conflict:   Conflict(b[50]),
 			Window:     milliseconds(b[51:]),

@@ -97,6 +97,8 @@ type Settings struct {
 	// SourceRevision is the revision of the topic's settings at which By or Header last changed, or
 	// 0. Keys from before it do not count. The log does not store it.
 	SourceRevision uint64
+	// Mirror means that the topic is a mirror that is not promoted. The log does not store it.
+	Mirror bool
 }
 
 // Enabled reports whether the topic has idempotency keys.
@@ -146,6 +148,7 @@ func (s Settings) canonical() Settings {
 		s.Header, s.IgnoreCase = "", false
 	}
 	s.SourceRevision = 0
+	s.Mirror = false
 	s.Window = s.Window.Truncate(time.Millisecond)
 	s.WindowMin = min(s.WindowMin.Truncate(time.Millisecond), s.Window)
 	return s

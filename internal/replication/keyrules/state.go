@@ -16,6 +16,8 @@ type Change struct {
 	Secret   Secret
 	// Floor is the key floor: the offset below which keys no longer count.
 	Floor batch.Offset
+	// Learned is nil except on a mirror. It needs cluster version 5.
+	Learned *Learned
 }
 
 // State is what a partition knows about its idempotency keys, apart from the fingerprints. It is
@@ -123,6 +125,14 @@ func (s *State) endsKeys(want Settings) bool {
 // Apply applies a settings entry, and returns the number of keys that it removes. A shorter window
 // takes effect at the next clock entry.
 func (s *State) Apply(c Change) (removed int64) {
+	if l := c.Learned; l != nil {
+		removed = s.Apply(Change{Settings: c.Settings, Revision: c.Revision, Secret: c.Secret, Floor: l.Next})
+		if s.last.Floor == l.Next { // accept-loss may have put a higher floor in force
+			s.lowerFloor(c.Floor, l)
+		}
+		return removed
+	}
+
 	floor := max(s.last.Floor, c.Floor)
 	sameSource := c.Settings.SameSource(s.last.Settings) && c.Secret == s.last.Secret
 	removed = s.removeWhile(func(oldest span) bool { return oldest.end <= floor || !sameSource })

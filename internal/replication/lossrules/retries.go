@@ -26,10 +26,22 @@ func (Rules) ForgetLost(snap snapshot.Snapshot, loss raftlog.Loss, entries raftl
 	if err != nil {
 		return nil, err
 	}
-	result, err := s.replayToEnd(loss, entries)
+	var lostKeysEnd batch.Offset
+	result, err := s.replayToEnd(loss, func(visit func(seglog.Entry, batch.Header) error) error {
+		return entries(func(e seglog.Entry, h batch.Header) error {
+			lostKeysEnd = max(lostKeysEnd, learnedAndLost(e, loss))
+			return visit(e, h)
+		})
+	})
 	if err != nil {
 		return nil, err
 	}
+
+	// A replay of the log would add the learned keys of lost records again, and drop their resends.
+	if c, must := s.Keys.Forget(lostKeysEnd); must {
+		result = append(result, seglog.Entry{Kind: seglog.KindKeySettings, Data: c.AppendTo(nil)})
+	}
+
 	var forgotten []dedupe.ExpiredProducer
 	for _, p := range producers(s.table) {
 		switch frames, changes := s.remainingWindow(&p, loss); {
@@ -63,6 +75,23 @@ func (s *state) replayToEnd(loss raftlog.Loss, entries raftlog.EntryWalk) (missi
 		err = s.Apply(missing[i], batch.Header{})
 	}
 	return missing, err
+}
+
+// learnedAndLost returns the offset after the last lost record whose key a mirror has learned by an
+// entry, or 0.
+func learnedAndLost(e seglog.Entry, loss raftlog.Loss) (next batch.Offset) {
+	if e.Kind != seglog.KindKeySettings {
+		return 0
+	}
+
+	if c, _ := keyrules.ParseChange(e.Data); c.Learned != nil { // Apply returns the error
+		for _, row := range c.Learned.Rows {
+			if loss.Skips(raftlog.OffsetRange{First: row.Offset, Next: row.Offset + 1}) {
+				next = row.Offset + 1
+			}
+		}
+	}
+	return next
 }
 
 // framesAfter returns the frames that ForgetLost would put after an expire entry that is not applied yet.

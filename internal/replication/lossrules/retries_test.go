@@ -6,10 +6,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -47,6 +49,30 @@ func afterLoss(t *testing.T, table *dedupe.Table, loss raftlog.Loss) *dedupe.Tab
 		t.Fatal(err)
 	}
 	return s.table
+}
+
+func TestReplayDoesNotBringBackLearnedKeysOfLostRecords(t *testing.T) {
+	keys := keyrules.NewState()
+	keys.Apply(keyrules.Change{Settings: keyrules.Settings{By: keyrules.ByKey, Window: time.Hour, KeysMax: 100}, Floor: 20})
+	learned := keys.Learn(0, []keyindex.Row{{Offset: 3}, {Offset: 7}, {Offset: 15}}, 0)
+	entries := []seglog.Entry{{Kind: seglog.KindKeySettings, Data: learned.AppendTo(nil)}}
+	snap := snapshot.Snapshot{Body: dedupe.New(dedupe.RulesVersion, 0).AppendTo(nil), NextOffset: 20}
+	loss := raftlog.Loss{Head: raftlog.OffsetRange{Next: 10}}
+
+	for range 2 { // the second call adds nothing
+		added, err := Rules{}.ForgetLost(snap, loss, walkOf(entries))
+		if entries = append(entries, added...); err != nil || len(entries) != 2 {
+			t.Fatalf("ForgetLost = %v, %v; want one entry in all", added, err)
+		}
+	}
+
+	s, err := load(snap)
+	if err == nil {
+		err = walkOf(entries)(s.Apply)
+	}
+	if err != nil || s.Keys.Floor() != 8 {
+		t.Errorf("replay = %v, %v; want the key floor 8", s.Keys, err)
+	}
 }
 
 // The test tries every window in which each batch was stored (s), dropped as a duplicate of consecutive

@@ -16,7 +16,8 @@ import (
 
 // This file applies the entries for idempotency keys. It looks nothing up: the leader has decided.
 
-// keySettingsCommand changes the dedup.* settings, or evicts keys by raising the key floor.
+// keySettingsCommand changes the dedup.* settings, evicts keys by raising the key floor, or adds the
+// keys that a mirror has learned by lowering it.
 type keySettingsCommand struct {
 	change keyrules.Change
 	// evicted points to the number of keys that an eviction removes. Only its proposer knows that.
@@ -37,14 +38,28 @@ func (c keySettingsCommand) addToPending(sm *stateMachine) {
 }
 
 func (c keySettingsCommand) apply(sm *stateMachine, _ time.Time) error {
-	if c.change.Floor > sm.highWatermark {
+	learned := c.change.Learned
+	floor := c.change.Floor
+	if learned != nil {
+		floor = learned.Next
+	}
+	if floor > sm.highWatermark {
 		return &MismatchError{
-			Detail: fmt.Sprintf("key floor %d above the high watermark %d", c.change.Floor, sm.highWatermark),
+			Detail: fmt.Sprintf("key floor %d above the high watermark %d", floor, sm.highWatermark),
 		}
 	}
 
 	sm.useKeys()
-	sm.keys.applied = withChange(sm.keys.applied, c.change)
+	k := sm.keys
+	k.applied = withChange(k.applied, c.change)
+
+	if k.applied.Floor() < floor {
+		if k.index.Behind() {
+			k.overflow += len(learned.Rows)
+		}
+		k.index.Prepend(c.change.Floor, learned.Next, learned.Rows)
+		k.learnedAt = sm.raft.Applied() + 1
+	}
 	return nil
 }
 

@@ -239,10 +239,7 @@ func (k *logKeys) find(q *queued, i int, fp keyindex.Fingerprint) (keyindex.Row,
 // stageKeySettings stages a settings entry if the settings differ from those of the log, and are
 // not older.
 func (sm *stateMachine) stageKeySettings() {
-	want := sm.settings.Keys
-	want.Hashed = sm.host.HashesPayloads()
-
-	c, differs := sm.keys.pending.Reconfigure(want, sm.settings.KeysRevision, sm.next, sm.host.NewKeySecret)
+	c, differs := sm.keyChange(sm.keys.pending, sm.next, sm.host.NewKeySecret)
 	if !differs {
 		return
 	}

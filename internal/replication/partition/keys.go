@@ -73,6 +73,16 @@ type keyState struct {
 	// overflow counts the keys applied since the index fell behind.
 	overflow int
 
+	// learner is nil unless this leader learns keys. learning is set while a job for that runs.
+	learner  *keyLearner
+	learning bool
+	// learnedAt is the index of the last applied entry that has lowered the key floor, or 0.
+	learnedAt seglog.Index
+	// mirror follows keyrules.Settings.Mirror at the end of each turn, and mirroredAt is when this
+	// replica last accepted a mirrored batch; see sinceClock.
+	mirror     bool
+	mirroredAt time.Time
+
 	asker   *keyAsker
 	replier keyReplier
 	// meetings is shared by the two, because both queries and replies tell the terms of other
@@ -169,6 +179,7 @@ func (sm *stateMachine) stopServingKeys() {
 		sm.rejectQueued(raftgroup.ErrNotLeader)
 		sm.keys.replier.failAll(raftgroup.ErrNotLeader)
 		sm.keys.meetings = keyround.Meetings{}
+		sm.keys.learner = nil
 		sm.resetPendingKeys()
 		sm.keys.index.DropTags()
 	}
@@ -184,6 +195,8 @@ func (sm *stateMachine) snapshotKeys(s *raftgroup.Snapshot) {
 	if sm.appliedKeys().Held() > 0 {
 		s.KeysNeeded = sm.highWatermark
 		s.Prepare = sm.keys.index.Seal(sm.highWatermark)
+	} else if sm.keys != nil && sm.keys.index.Prepending() { // the runs have rows that must not count again
+		s.Prepare = sm.keys.index.Flush
 	}
 }
 
@@ -266,6 +279,8 @@ func (sm *stateMachine) startDueRunJobs() {
 		k.overflow = 0
 	}
 	index.SetFloor(k.applied.Floor())
+	sm.followPromotion()
+	sm.continueLearning()
 
 	if k.flush.mayStart(sm.raft.Now()) && index.FlushDue() {
 		sm.startFlush()

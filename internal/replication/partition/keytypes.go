@@ -86,6 +86,8 @@ const (
 	// KeyResend reads and compares batches like KeyCompare, for a producer's new epoch. No client
 	// waits for it.
 	KeyResend
+	// KeyLearn reads a mirror's records to learn their keys. No client waits for it.
+	KeyLearn
 	// KeyFlush writes a memtable.
 	KeyFlush
 	// KeyMerge merges key runs or drops expired ones. It may take minutes.
@@ -134,6 +136,8 @@ type KeyHost interface {
 	HashesPayloads() bool
 	// DigestKind returns the newest kind of digest that the cluster version allows.
 	DigestKind() keyrules.DigestKind
+	// LearnsKeys reports whether the cluster version allows keyrules.Learned in the log.
+	LearnsKeys() bool
 }
 
 // TopicHost connects a partition to the others of its topic, and to __dedup_conflicts. No method

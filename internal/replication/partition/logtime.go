@@ -39,7 +39,27 @@ func (sm *stateMachine) logTime(now time.Time) int64 {
 	if applied < 0 {
 		return sm.pending.Clock()
 	}
-	return applied + now.Sub(sm.clockApplied).Milliseconds()
+	return applied + sm.sinceClock(now).Milliseconds()
+}
+
+// sinceClock returns the log time that has passed since the latest applied clock entry.
+//
+// On a mirror that holds idempotency keys, that time ends with the last mirrored batch. An outage of
+// the source would otherwise expire the keys that the resend after a forced promotion needs.
+func (sm *stateMachine) sinceClock(now time.Time) time.Duration {
+	if k := sm.keys; k != nil && k.mirror && k.applied.Held() > 0 {
+		return max(k.mirroredAt.Sub(sm.clockApplied), 0)
+	}
+	return now.Sub(sm.clockApplied)
+}
+
+// followPromotion lets the log time of a promoted mirror go on from where it stood.
+func (sm *stateMachine) followPromotion() {
+	if mirror := sm.settings.Keys.Mirror; mirror != sm.keys.mirror {
+		now := sm.raft.Now()
+		sm.clockApplied = now.Add(-sm.sinceClock(now))
+		sm.keys.mirror = mirror
+	}
 }
 
 // stageClock stages a checksum and a clock entry if the latest clock entry is interval old. The

@@ -39,6 +39,7 @@ func (sm *stateMachine) decideMirrored(now time.Time, q *queued, stale bool) key
 	}
 
 	if sm.keys != nil {
+		sm.keys.mirroredAt = now
 		sm.stageKeySettings()
 	}
 	if s.Header.Control() || !sm.pendingKeys().Enabled() {

@@ -350,6 +350,9 @@ type Committed struct {
 	// Last is the last applied entry, and the offsets are those after it.
 	Last                    seglog.Index
 	LogStart, HighWatermark batch.Offset
+	// KeysLearnedAt is the last entry by which a mirror has learned idempotency keys, or 0. The key
+	// runs have those keys.
+	KeysLearnedAt seglog.Index
 }
 
 // Committed returns a part of the log that includes every batch acknowledged before the call. It
@@ -362,14 +365,26 @@ func (r *Replica) Committed(ctx context.Context) (Committed, error) {
 		return Committed{}, err
 	}
 
-	return raftgroup.Query(ctx, r.loop, func() Committed {
-		return Committed{
+	flush := func() error { return nil }
+	c, err := raftgroup.Query(ctx, r.loop, func() Committed {
+		c := Committed{
 			Log:           r.sm.raft.Log(),
 			Last:          r.sm.raft.Applied(),
 			LogStart:      r.sm.logStart,
 			HighWatermark: r.sm.highWatermark,
 		}
+		if k := r.sm.keys; k != nil {
+			c.KeysLearnedAt = k.learnedAt
+			if k.index.Prepending() {
+				flush = k.index.Flush
+			}
+		}
+		return c
 	})
+	if err != nil {
+		return Committed{}, err
+	}
+	return c, flush()
 }
 
 // Segments returns the stored log for reading, including entries that are not committed, or nil if

@@ -99,7 +99,8 @@ func (c *Core) admitAppend(now time.Time, m *pb.Message) bool {
 	}
 	for i, e := range m.GetEntries() {
 		index, data := seglog.Index(e.GetIndex()), e.GetData()
-		if !raftlog.KindOf(e).IsProduced() || index <= c.lastIndex {
+		frame, _ := raftlog.DecodeCommand(data)
+		if !raftlog.TakesSpace(raftlog.KindOf(e), frame.Payload) || index <= c.lastIndex {
 			continue
 		}
 		if !full {

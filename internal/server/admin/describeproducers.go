@@ -31,7 +31,7 @@ const confirmTimePerPartition = 200 * time.Microsecond
 // node's replicas, with the first offsets of open transactions. OnceMQ's clients can also request
 // each producer's recent batches (wire.ProducerWindow), and only some producers
 // (wire.ProducerRange). They want the current state, so a follower rejects a request for batches
-// with NOT_LEADER_OR_FOLLOWER.
+// with NOT_LEADER_OR_FOLLOWER. So it does with a wire.KeyCoverageRequest.
 func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducersRequest) error {
 	partitions := 0
 	for i := range req.Topics {
@@ -51,11 +51,29 @@ func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducers
 	for i := range req.Topics {
 		found := find.ByName(req.Topics[i].Topic)
 		size += topic + len(req.Topics[i].Topic)
-		for _, index := range req.Topics[i].Partitions {
-			requested = append(requested, producerQuery{topic: found, code: find.Failure(found, errcode.NotLeaderOrFollower), index: index, only: only})
+		q := producerQuery{topic: found, code: find.Failure(found, errcode.NotLeaderOrFollower), only: only}
+
+		keys, wantsKeys := wire.RequestedKeyCoverage(&req.Topics[i])
+		var coverage coverageQuery
+		if keys.Learn && found != nil {
+			q.code, q.text = find.CheckWriter(found, true, errcode.NotLeaderOrFollower)
+			coverage.fence = h.Fence(found.ID)
+		}
+
+		for j, index := range req.Topics[i].Partitions {
+			q.index = index
+			if wantsKeys {
+				coverage.from = keys.From[j]
+				q.keys = new(coverage)
+				size += wire.KeyCoverageBytes
+			}
+			requested = append(requested, q)
 		}
 	}
-	request.ParallelReads(len(requested), func(i int) { requested[i].find(ctx, h, windows) })
+	request.ParallelReads(len(requested), func(i int) {
+		requested[i].find(ctx, h, windows || requested[i].keys != nil)
+		requested[i].findCoverage(ctx, h)
+	})
 	producers := 0
 	for i := range requested {
 		if producers > 0 && producers+requested[i].producers > producersMax {
@@ -73,6 +91,7 @@ func (h *Handler) DescribeProducers(c *request.Call, req *kmsg.DescribeProducers
 			topic.Partitions = make([]kmsg.DescribeProducersResponseTopicPartition, len(req.Topics[i].Partitions))
 			for j := range topic.Partitions {
 				topic.Partitions[j] = requested[j].row(ctx, h, windows)
+				requested[j].keys.addTo(&topic.Partitions[j])
 			}
 			requested = requested[len(topic.Partitions):]
 		}
@@ -85,6 +104,7 @@ type producerQuery struct {
 	topic     *metadata.Topic // nil if not found
 	index     int32
 	only      *wire.ProducerRange // nil for all producers
+	keys      *coverageQuery      // nil unless requested
 	replica   request.Partition
 	known     int // approximate count of all producers
 	producers int // approximate count of those in the response
@@ -101,6 +121,9 @@ func (a *producerQuery) countsOnly() bool { return a.only != nil && a.only.Limit
 // find resolves the partition. A leader confirms its leadership, since clients would take a deposed
 // leader's stale producer state for the current one.
 func (a *producerQuery) find(ctx context.Context, h *Handler, leaderOnly bool) {
+	if a.text != "" { // the client may not change the topic
+		return
+	}
 	if a.code != errcode.None { // the topic was not found but may exist
 		a.text = errcode.MsgTopicUnconfirmed
 		if a.code == errcode.TopicAuthorizationFailed {
@@ -112,7 +135,7 @@ func (a *producerQuery) find(ctx context.Context, h *Handler, leaderOnly bool) {
 	switch {
 	case status.Following && !leaderOnly:
 		code = errcode.None
-	case code == errcode.None && !a.countsOnly():
+	case code == errcode.None && (!a.countsOnly() || a.keys != nil):
 		status, code = h.ConfirmLeader(ctx, replica, a.topic, a.index, -1)
 	}
 	a.replica, a.known, a.producers = replica, status.Producers, status.Producers+status.OpenTransactions

@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
@@ -314,12 +315,18 @@ func (w *Writer) apply(c change) error {
 
 var errGateClosed = fmt.Errorf("%w: the remaining space is kept for votes, metadata and deletion", vfs.ErrDiskFull)
 
+// TakesSpace reports whether a full disk must refuse an entry: a produced one, or a mirror's learned
+// idempotency keys. payload matters only for a frame.
+func TakesSpace(kind seglog.Kind, payload []byte) bool {
+	return kind.IsProduced() || kind == seglog.KindKeySettings && keyindex.LearnedBelow(payload) > 0
+}
+
 // appendGated appends entries like seglog.Log.Append, unless they include produced ones that
 // Config.Gate refuses.
 func (l *Log) appendGated(entries []seglog.Entry) error {
 	var bytes int64
 	for i := range entries {
-		if entries[i].Kind.IsProduced() {
+		if TakesSpace(entries[i].Kind, entries[i].Data) {
 			bytes += int64(len(entries[i].Data))
 		}
 	}

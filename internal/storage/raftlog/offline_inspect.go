@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -45,6 +46,7 @@ type Inspection struct {
 	salvage *prefix.Salvage
 	// framedFrom is the offset after the log's first entry if that is a batch, and otherwise 0. An
 	// earlier loss may have removed that batch's keys frame.
+	// It is also at least the end of the keys that a mirror has learned, which no keys frame has.
 	framedFrom batch.Offset
 	// interrupted is the loss file, or nil.
 	interrupted *lossFile
@@ -151,6 +153,9 @@ func (i *Inspection) readAll(cfg Config) error {
 			i.hasKeys = i.hasKeys || e.Kind == seglog.KindKeys || e.Kind == seglog.KindKeySettings
 			if first && e.Kind == seglog.KindBatch {
 				i.framedFrom = h.NextOffset()
+			}
+			if e.Kind == seglog.KindKeySettings {
+				i.framedFrom = max(i.framedFrom, keyindex.LearnedBelow(e.Data))
 			}
 			first = false
 			return nil

@@ -185,8 +185,6 @@ func (i *Inspection) corruptRuns() (ranges []OffsetRange) {
 // replayedRunRows is the number of rows at which a run of keys from the log is finished.
 const replayedRunRows = 1 << 20
 
-var errReplayed = errors.New("all keys were read")
-
 // replayKeys writes runs with the keys at the wanted offsets, which ascend, from the keys frames of
 // a log that is not open. It fails with ErrKeysNotInLog unless intact entries cover them.
 func replayKeys(ctx context.Context, cfg Config, keys *prefix.Keys, frameRows KeyRows, wanted []OffsetRange) ([]prefix.File, error) {
@@ -214,12 +212,16 @@ func replayKeys(ctx context.Context, cfg Config, keys *prefix.Keys, frameRows Ke
 				if index == starts[0].First && e.Kind == seglog.KindBatch && wanted[0].First < h.NextOffset() {
 					return ErrKeysNotInLog // see Inspection.framedFrom
 				}
+				// Learned keys come later in the log than their records, so it is read to its end.
+				if e.Kind == seglog.KindKeySettings && wanted[0].First < keyindex.LearnedBelow(e.Data) {
+					return ErrKeysNotInLog
+				}
 				return r.visit(index, e, h)
 			},
 		})
 	}
 	switch {
-	case errors.Is(err, errReplayed):
+	case err == nil && len(r.wanted) == 0:
 		return r.written, nil
 	case err == nil:
 		return nil, fmt.Errorf("%w: offsets %d to %d", ErrKeysNotInLog, r.wanted[0].First, r.wanted[0].Next-1)
@@ -239,7 +241,6 @@ type keyReplay struct {
 	written   []prefix.File
 }
 
-// visit returns errReplayed once all wanted ranges are complete.
 func (r *keyReplay) visit(index seglog.Index, e seglog.Entry, h batch.Header) error {
 	if index != r.next { // the entry follows corruption
 		return nil
@@ -270,7 +271,7 @@ func (r *keyReplay) visit(index seglog.Index, e seglog.Entry, h batch.Header) er
 			return err
 		}
 	}
-	return errReplayed
+	return nil
 }
 
 func (r *keyReplay) finishRun() error {

@@ -38,6 +38,8 @@ type keyedShape struct {
 	keysEnd batch.Offset
 	// compacted adds prefix files for the offsets 4-7, 8-11 and 12-14.
 	compacted bool
+	// learnedBelow, unless 0, ends the log with a mirror's learned keys from offset 0 to before it.
+	learnedBelow batch.Offset
 }
 
 func (s keyedShape) build(t *testing.T) *closedGroup {
@@ -67,6 +69,13 @@ func (s keyedShape) build(t *testing.T) *closedGroup {
 		}
 		stored := seglog.Entry{Term: 1, Data: storedBatch(offset, 1, fmt.Sprintf("record %d.", offset))}
 		must(t, log.Append([]seglog.Entry{frame(seglog.KindKeys, offset), stored}))
+	}
+	if s.learnedBelow > 0 {
+		settings := make([]byte, 100)
+		settings[keyindex.LearnedFlagAt] = keyindex.LearnedFlag
+		learned := frame(seglog.KindKeySettings, s.learnedBelow)
+		learned.Data = append(settings, learned.Data...)
+		must(t, log.Append([]seglog.Entry{learned}))
 	}
 	must(t, log.Sync())
 	_, err = cfg.State.SetRecoveryPoint(1, log.End())
@@ -185,7 +194,7 @@ func (p *closedGroup) corrupted(t *testing.T, changes ...string) *memfs.FS {
 
 func TestDiscardAnnouncesEveryForgottenKey(t *testing.T) {
 	repaired := 0
-	for _, shape := range []keyedShape{{18, false}, {30, false}, {18, true}, {6, true}} {
+	for _, shape := range []keyedShape{{keysEnd: 18}, {keysEnd: 30}, {keysEnd: 18, compacted: true}, {keysEnd: 6, compacted: true}} {
 		p := shape.build(t)
 		for seed := range uint64(*mangleSeeds / 3) {
 			disk := p.disk.KillClone()
@@ -340,6 +349,24 @@ func TestPatchKeyRunsForgetsNoKey(t *testing.T) {
 		if intact := len(p.inspect(t, disk, boot1).Prefix.Findings) == 0; !errors.Is(err, c.want) || intact != (c.want == nil) {
 			t.Errorf("%q with floor %d: PatchKeyRuns = %v, want %v; intact: %t", c.changes, c.floor, err, c.want, intact)
 		}
+	}
+}
+
+// The keys frames of records whose keys a mirror has learned are missing, or are of other settings.
+func TestLearnedKeysAreNotRepairedFromKeysFrames(t *testing.T) {
+	p := keyedShape{keysEnd: 18, learnedBelow: 12}.build(t)
+	for change, want := range map[string]error{"flip 6.keys": ErrKeysNotInLog, "flip 12.keys": nil} {
+		cfg := p.on(t, p.corrupted(t, change), boot1)
+		_, err := PatchKeyRuns(t.Context(), cfg, testKeyRows, func([]byte) batch.Offset { return 0 }, func(f func() error) error { return f() })
+		if !errors.Is(err, want) {
+			t.Errorf("%s: PatchKeyRuns = %v, want %v", change, err, want)
+		}
+	}
+
+	var forgotten []OffsetRange
+	err := Settle(p.on(t, p.corrupted(t, "flip 6.keys"), boot1), testRules{}, Loss{}, nil, func(keys []OffsetRange) { forgotten = keys })
+	if want := []OffsetRange{{6, 12}}; err != nil || !slices.Equal(forgotten, want) {
+		t.Errorf("Settle = %v, %v, want %v", forgotten, err, want)
 	}
 }
 

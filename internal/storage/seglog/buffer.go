@@ -40,7 +40,7 @@ func (l *Log) Buffers(entries []Entry) bool {
 		if entries[i].Kind != KindBatch {
 			size += frameHeaderSize
 		}
-		if entries[i].Kind == KindKeys {
+		if hasKeys(entries[i].Kind) {
 			keyBytes += int64(frameHeaderSize + len(entries[i].Data))
 		}
 	}

@@ -41,7 +41,7 @@ func (l *Log) entriesThatFit(staged []record) int {
 
 		t.position += int64(r.length)
 		mayEnd = r.kind != KindKeys
-		if r.kind == KindKeys {
+		if hasKeys(r.kind) {
 			keyBytes += int64(r.length)
 			full = full || !l.keysFit(keyBytes)
 		}
@@ -57,6 +57,10 @@ func (l *Log) entriesThatFit(staged []record) int {
 func (s *segment) mayEnd() bool {
 	return s.tail.entries > 0 && s.records[s.tail.entries-1].kind != KindKeys
 }
+
+// hasKeys reports whether entries of a kind may list idempotency keys, and so count as keys frames
+// for the size of a segment. A mirror's settings entries list those that it has learned.
+func hasKeys(k Kind) bool { return k == KindKeys || k == KindKeySettings }
 
 // keyCounter sums the keys frames of the active segment. It does so only when another one is
 // appended, so that logs without keys pay nothing.
@@ -75,7 +79,7 @@ func (l *Log) keysFit(bytes int64) bool {
 	}
 
 	for _, r := range s.records[c.records:] {
-		if r.kind == KindKeys {
+		if hasKeys(r.kind) {
 			c.bytes += int64(r.length)
 		}
 	}

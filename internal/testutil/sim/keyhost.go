@@ -225,5 +225,8 @@ func (h *host) DigestKind() keyrules.DigestKind {
 	return keyrules.DigestOfKeys
 }
 
+// LearnsKeys implements partition.KeyHost. The simulated topic is no mirror.
+func (h *host) LearnsKeys() bool { return false }
+
 // CountKeys implements partition.KeyHost.
 func (h *host) CountKeys(partition.KeyCounts) {}
