@@ -78,6 +78,7 @@ func (c *comparer) compare(ctx context.Context, s subject) comparison {
 		kind    adminapi.DifferenceKind
 		compare func(context.Context, subject) ([]difference.Difference, error)
 	}{
+		{adminapi.KeysDiffer, c.compareKeys},
 		{adminapi.RightsDiffer, c.compareRights},
 		{adminapi.SettingsDiffer, c.compareGroupConfigs},
 	}

@@ -1,0 +1,163 @@
+package keys
+
+import (
+	"slices"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+)
+
+// The settings that say what a record's key is.
+var keySourceSettings = []string{settings.KeyBySetting, "dedup.header", settings.KeyHeaderMatchSetting}
+
+const keysMaxSetting = "dedup.keys.max"
+
+// side is what one cluster says about the keys of a partition.
+type side struct {
+	wire.KeyCoverage
+	// estimated means that the leader has a release up to 0.4.0. Only End, Held, WindowMillis and
+	// Expired are known then.
+	estimated bool
+}
+
+// partition is what both clusters say about a partition. The source was read first, unless it is
+// estimated.
+type partition struct {
+	topic *Topic
+	// source is nil if it has no keys.
+	source *side
+	mirror side
+	// inWindow is the mirror's first offset whose timestamp is within the window, or -1.
+	inWindow batch.Offset
+}
+
+// lack says why a mirror lacks keys. The zero value means that it has all.
+type lack int
+
+const (
+	lackSettings lack = iota + 1 // its leader does not have the topic's settings yet
+	lackUnread                   // it has yet to learn them
+	lackVersion                  // it could learn them at a newer cluster version
+	lackRoom                     // it has evicted them
+	lackRecords                  // it does not have their records
+)
+
+// finding is the result for one partition.
+type finding struct {
+	lack lack
+	// from is the offset from which the mirror must learn keys, with lackUnread.
+	from batch.Offset
+}
+
+// selects reports whether a partition takes the keys of records as k does.
+func selects(c *wire.KeyCoverage, k settings.Keys) bool {
+	return int(c.By) == k.By && (k.By != settings.KeyByHeader || c.Header == k.Header && c.IgnoreCase == k.IgnoreCase)
+}
+
+// hasSameKeys reports whether the source has keys of the mirror's kind.
+func (p *partition) hasSameKeys() bool {
+	if p.source == nil {
+		return false
+	}
+	if p.source.estimated {
+		return !p.topic.overrides(keySourceSettings...)
+	}
+	return selects(&p.source.KeyCoverage, p.topic.Settings)
+}
+
+// needsWindow reports whether an override asks for keys that the source does not have. Only the
+// records' timestamps then say which are within the window.
+func (p *partition) needsWindow() bool {
+	m := &p.mirror
+	if m.estimated || m.Expired || m.Floor <= m.LogStart {
+		return false
+	}
+	if !p.hasSameKeys() {
+		return p.topic.overrides(keySourceSettings...)
+	}
+	return p.topic.overrides(settings.KeyWindowSetting) && m.WindowMillis > p.source.WindowMillis
+}
+
+// missing returns a lower bound on the source's keys that the mirror lacks, apart from those that it
+// has yet to copy or has let expire.
+func (p *partition) missing() int64 {
+	s, m := p.source, &p.mirror
+	if m.Expired && (s.estimated || m.estimated) {
+		return 0
+	}
+
+	missing := s.Held - m.Held - int64(max(s.End-m.End, 0))
+	if m.Expired {
+		missing -= int64(max(m.Floor-s.Floor, 0))
+	}
+	return missing
+}
+
+// wantedFloor returns the offset from which the mirror must have all keys.
+//
+// That is not below the source's key floor. A key from before dedup.by was set would make the promoted
+// topic drop a record that the source would have stored.
+func (p *partition) wantedFloor() batch.Offset {
+	floor := p.mirror.Floor
+	if p.inWindow >= 0 {
+		floor = min(floor, p.inWindow)
+	}
+
+	switch s := p.source; {
+	case !p.hasSameKeys() || s.Held == 0 || p.mirror.Expired:
+		return floor
+	case s.estimated:
+		// A key takes at least one offset. With offset gaps, the next comparison goes further back.
+		return min(floor, p.mirror.Floor-batch.Offset(max(p.missing(), 0)))
+	default:
+		return min(floor, s.Floor)
+	}
+}
+
+// judge returns what the mirror lacks.
+func (p *partition) judge() finding {
+	m := &p.mirror
+	want := p.topic.Settings
+
+	if m.estimated {
+		if p.hasSameKeys() && p.missing() > 0 {
+			return finding{lack: lackVersion}
+		}
+		return finding{}
+	}
+	if !selects(&m.KeyCoverage, want) || time.Duration(m.WindowMillis)*time.Millisecond != want.Window || m.Max != want.Max {
+		return finding{lack: lackSettings}
+	}
+
+	from := max(p.wantedFloor(), m.LogStart)
+	unread := from < m.Floor
+	lacksKeys := p.hasSameKeys() && p.missing() > 0
+
+	switch {
+	case m.Full && lacksKeys && p.hasLessRoom():
+		return finding{lack: lackRoom}
+	case m.Full:
+		// The source evicts at the same limit, only at slightly other offsets.
+		return finding{}
+	case unread && !m.Learns:
+		return finding{lack: lackVersion}
+	case unread:
+		return finding{lack: lackUnread, from: from}
+	case lacksKeys:
+		return finding{lack: lackRecords}
+	}
+	return finding{}
+}
+
+func (p *partition) hasLessRoom() bool {
+	if p.source.estimated {
+		return p.topic.overrides(keysMaxSetting)
+	}
+	return p.mirror.Max < p.source.Max
+}
+
+func (t *Topic) overrides(names ...string) bool {
+	return slices.ContainsFunc(names, func(name string) bool { return slices.Contains(t.Overridden, name) })
+}
