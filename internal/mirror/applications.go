@@ -20,7 +20,7 @@ func (c *comparer) compareRights(ctx context.Context, s subject) ([]difference.D
 		return nil, nil
 	}
 
-	copied := access.Subject{Groups: slices.Sorted(maps.Keys(s.copiedGroups())), Copier: s.copier}
+	copied := access.Subject{Groups: slices.Sorted(maps.Keys(s.copiedGroups())), Destination: s.destinationID, Copier: s.copier}
 	for _, t := range s.topics {
 		if !t.deleted {
 			copied.Topics = append(copied.Topics, t.name)

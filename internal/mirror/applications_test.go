@@ -305,6 +305,7 @@ func TestGoingBackRevivesNoRevokedACL(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		prod, standby := w.startSecuredPair()
 		prod.createACLs("allow worker read topic pay", "allow team write topic pay")
+		prod.createACLs("allow ops all cluster", "allow ops all topic *", "allow dismissed alter cluster")
 		c := w.startCopier(prod, standby, asCopierUser, copyingACLs)
 		c.checkpoint()
 		prod.createACLs(cutOverDenial)
@@ -313,6 +314,7 @@ func TestGoingBackRevivesNoRevokedACL(t *testing.T) {
 
 		// A copier that still runs after the promotion must not bring the ACL back either.
 		standby.deleteACL("allow worker read topic pay")
+		standby.deleteACL("allow dismissed alter cluster")
 		c = w.startCopier(prod, standby, asCopierUser, copyingACLs)
 		c.heldBack("its name is taken")
 		c.stop()
@@ -322,12 +324,13 @@ func TestGoingBackRevivesNoRevokedACL(t *testing.T) {
 		standby.createACLs(documentedOnSource...)
 		prod.createACLs(documentedOnDestination...)
 		c = w.startCopier(standby, prod, asCopierUser, copyingACLs)
-		c.wantStored(prod, "oncemq acl delete User:worker --permission allow --operation read")
+		c.wantStored(prod, "oncemq acl delete User:worker --permission allow --operation read", "User:dismissed ALTER")
 
 		standby.createACLs(cutOverDenial)
 		back := w.config(standby, prod, asCopierUser)
-		w.wantPromotionFails(back, prod, "rights: only the destination has", "User:worker")
+		w.wantPromotionFails(back, prod, "rights: only the destination has")
 
+		prod.deleteACL("allow dismissed alter cluster")
 		prod.deleteACL("allow worker read topic pay")
 		w.wantPromotionSucceeds(back)
 		prod.loggedIn("team").produce("pay", 0, "a")

@@ -17,6 +17,8 @@ type survey struct {
 	source metadata
 	topics []*topic // ordered by name
 	others []*topic // the mirrors of the same source that are not selected
+
+	destinationID string // of the cluster
 }
 
 // topic is a selected topic of the source, or a mirror whose topic the source no longer has.
@@ -112,7 +114,7 @@ func (c clusters) survey(ctx context.Context, cfg Config, selects func(topic str
 		return nil, err
 	}
 
-	s := &survey{source: source}
+	s := &survey{source: source, destinationID: destination.cluster}
 	topics := make(map[string]*topic)
 	for name := range source.topics {
 		if selects(name) {

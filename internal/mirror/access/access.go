@@ -62,6 +62,8 @@ type Comparer struct {
 type Subject struct {
 	// Topics and Groups are sorted.
 	Topics, Groups []string
+	// Destination is the ID of that cluster.
+	Destination string
 	// Copier is the copier's principal on the destination, or "" if the caller is the copier.
 	Copier string
 }

@@ -28,6 +28,8 @@ type sourceRights struct {
 	hasAuthorizer bool
 	// permissive means that a client may need no ACL for a resource that has none.
 	permissive bool
+	// tookOverFrom has the IDs of the clusters whose standby the source was.
+	tookOverFrom map[string]bool
 }
 
 func readSource(ctx context.Context, c *adminclient.Client) (s sourceRights, err error) {
@@ -46,9 +48,19 @@ func readSource(ctx context.Context, c *adminclient.Client) (s sourceRights, err
 	}
 
 	mode, err := readMode(ctx, c)
-	s.permissive = mode.Mode != string(acl.Enforce)
 	if errors.Is(err, adminclient.ErrNotOnceMQ) {
 		s.permissive, err = mayAllowEveryone(ctx, c, metadata.Brokers.NodeIDs())
+		return s, err
+	}
+	if err != nil {
+		return s, err
+	}
+	s.permissive = mode.Mode != string(acl.Enforce)
+
+	promotions, err := c.KnownPromotions(ctx)
+	s.tookOverFrom = make(map[string]bool)
+	for _, p := range promotions {
+		s.tookOverFrom[p.SourceClusterID] = true
 	}
 	return s, err
 }

@@ -20,8 +20,9 @@ import (
 // copier cannot make equal is a difference only if an application would have other rights on a copied
 // topic or group.
 //
-// A user that may alter the destination's cluster counts as an operator, not as an application. It can
-// give itself any right, and nothing distinguishes it from an operator whom the source has dismissed.
+// A user that may alter the destination's cluster counts as its operator, not as an application. That
+// does not hold on the way back to a cluster whose standby the source was. The source then got the ACLs
+// of that cluster's operators, so it has dismissed those that it lacks.
 
 // accessOperations show records or change something. The others only describe.
 var accessOperations = []acl.Operation{acl.Read, acl.Write, acl.Create, acl.Delete, acl.Alter, acl.AlterConfigs}
@@ -44,11 +45,11 @@ func newEffects(s Subject, source sourceRights, destination destinationRights) *
 		destination: destination,
 		copied:      map[kmsg.ACLResourceType][]string{kmsg.ACLResourceTypeTopic: s.Topics, kmsg.ACLResourceTypeGroup: s.Groups},
 		onSource:    newSet(source.acls),
-		operators:   map[string]bool{destination.copier: true},
+		operators:   map[string]bool{destination.copier: true, destination.mode.Principal: true},
 		open:        make(map[acl.Resource]bool),
 	}
 	for _, a := range destination.acls {
-		if a.Type == kmsg.ACLResourceTypeCluster && a.Principal != allUsers && allows(a, acl.Alter) {
+		if grantsEverything(a) && a.Principal != allUsers && !source.tookOverFrom[s.Destination] {
 			e.operators[a.Principal] = true
 		}
 	}
@@ -135,6 +136,9 @@ func (e *effects) changesRights(a adminapi.ACL) bool {
 	// A host that is no single address matches only the source's ACLs for all hosts.
 	address, _ := netip.ParseAddr(a.Host)
 	client := acl.Client{Principal: security.Principal(a.Principal), Address: address.Unmap()}
+	if grantsEverything(a) {
+		return !e.source.permissive && !e.onSource.Allowed(client, acl.Cluster).Has(acl.Alter)
+	}
 
 	return slices.ContainsFunc(e.covered(a), func(name string) bool {
 		r := resource(a.Type, name)
@@ -209,6 +213,11 @@ func concerns(a adminapi.ACL, op acl.Operation) bool {
 
 func allows(a adminapi.ACL, op acl.Operation) bool {
 	return a.Permission == kmsg.ACLPermissionTypeAllow && concerns(a, op)
+}
+
+// grantsEverything reports whether an ACL lets its user change the ACLs.
+func grantsEverything(a adminapi.ACL) bool {
+	return a.Type == kmsg.ACLResourceTypeCluster && allows(a, acl.Alter)
 }
 
 // newSet leaves out the ACLs that OnceMQ cannot take.

@@ -77,7 +77,7 @@ func TestACLsDifferOnlyIfAnApplicationWouldNotice(t *testing.T) {
 		{name: "monitoring", extra: "allow monitor describe topic *, allow monitor describeconfigs group *, allow monitor describe cluster"},
 		{name: "copier", source: "allow me read topic *", extra: "allow me all topic *"},
 		{name: "operator", extra: "allow ops all cluster, allow ops all topic *, allow root all group *"},
-		{name: "all users are no operator", extra: "allow * alter cluster, allow * read topic pay", want: []string{"on topic pay"}},
+		{name: "all users are no operator", extra: "allow * alter cluster, allow * read topic pay", want: []string{"ALTER on", "on topic pay"}},
 
 		{name: "revoked denial", both: app, extra: "deny app read topic *", want: []string{"deny User:app"}},
 		{name: "denial without effect", both: app, extra: "deny app write topic pay, deny old all topic *"},
