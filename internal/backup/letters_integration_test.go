@@ -77,7 +77,7 @@ func TestRestoreKeepsLargeDeadLettersAndTheOwnersOfTheirConfigs(t *testing.T) {
 		settings.DeadLetterCopySetting:  "true",
 		settings.DeadLetterTopicSetting: "dlq.workers",
 
-		request.OwnerNoteName(settings.DeadLetterTopicSetting): request.OwnerNote("dlq.workers", alice),
+		request.OwnerNoteName(settings.DeadLetterTopicSetting): acl.OwnerNote("dlq.workers", alice),
 	}}})
 
 	n.create("orders", 1)

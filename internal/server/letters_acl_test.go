@@ -109,7 +109,7 @@ func (g *guarded) wantLetters(want string) {
 
 // ownedBy returns stored configs whose dead-letter topic has an owner.
 func ownedBy(who acl.Client, topic string) metadata.Settings {
-	return metadata.Settings{letterTopic: topic, request.OwnerNoteName(letterTopic): request.OwnerNote(topic, who)}
+	return metadata.Settings{letterTopic: topic, request.OwnerNoteName(letterTopic): acl.OwnerNote(topic, who)}
 }
 
 const (
@@ -262,7 +262,7 @@ func TestNewTopicIsRejectedIfTheOwnerOfCopiesMayNotWriteIt(t *testing.T) {
 				g.change(&metadata.CreateACLs{ACLs: append(hers, clients...)})
 				g.grant(acl.AlterConfigs, acl.Group("g"))
 				g.storeGroup(metadata.Settings{
-					letterTopic: "dlq.a", letterCopy: "true", request.OwnerNoteName(letterCopy): request.OwnerNote("true", alice),
+					letterTopic: "dlq.a", letterCopy: "true", request.OwnerNoteName(letterCopy): acl.OwnerNote("true", alice),
 				})
 
 				c.how.want(g, c.want, c.assignments...)

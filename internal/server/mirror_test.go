@@ -111,7 +111,7 @@ func TestCopierChangesGroupsOnlyWhileAMirrorIsCopied(t *testing.T) {
 			}
 
 			topic := fmt.Sprint("dlq.", i)
-			owner := request.OwnerNote(topic, acl.Client{Principal: "User:team"})
+			owner := acl.OwnerNote(topic, acl.Client{Principal: "User:team"})
 			err := copier.AlterGroupConfigs(t.Context(), "g", map[string]string{letterTopic: topic, adminapi.OwnerConfig(letterTopic): owner}, nil, false)
 
 			stored := node.Topics().GroupSettings("g")

@@ -1,11 +1,5 @@
 package adminapi
 
-import (
-	"net/netip"
-	"strconv"
-	"strings"
-)
-
 // A mirror is a read-only topic with the committed records of a topic in another cluster, at the
 // same offsets. docs/design/mirroring.md describes it.
 const (
@@ -40,17 +34,6 @@ const (
 // setting. DescribeConfigs returns it only if the request names it and the setting has an owner. Only
 // the copier may set or delete it, together with the setting.
 func OwnerConfig(setting string) string { return "owner:" + setting }
-
-// ParseOwner returns the client in a note of OwnerConfig. The note counts only for the value of the
-// setting with which it begins. A malformed one yields the empty principal, which no ACL allows
-// anything.
-func ParseOwner(value, note string) (principal string, address netip.Addr, owned bool) {
-	who, owned := strings.CutPrefix(note, value+" ")
-	host, quoted, _ := strings.Cut(who, " ")
-	principal, _ = strconv.Unquote(quoted)
-	address, _ = netip.ParseAddr(host)
-	return principal, address, owned
-}
 
 // MirrorSource identifies the topic that a mirror copies.
 type MirrorSource struct {

@@ -21,7 +21,6 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/mirror/access"
 	"github.com/oncemq/oncemq/internal/mirror/difference"
-	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
@@ -172,8 +171,8 @@ func (c *Comparer) findDeniedOwners(ctx context.Context, queues []startedQueue) 
 // owners returns the clients with whose rights the broker writes the queue's dead letters.
 func (q startedQueue) owners() (owners []acl.Client) {
 	for _, setting := range letterSettings {
-		if principal, address, owned := adminapi.ParseOwner(q.own[setting], q.own[adminapi.OwnerConfig(setting)]); owned {
-			owners = append(owners, acl.Client{Principal: security.Principal(principal), Address: address})
+		if owner, owned := acl.ParseOwnerNote(q.own[setting], q.own[adminapi.OwnerConfig(setting)]); owned {
+			owners = append(owners, owner)
 		}
 	}
 	return slices.Compact(owners)

@@ -102,7 +102,7 @@ func (e *configEdit) setOwner(guard *request.Guard, name string) {
 	if note := request.OwnerNoteName(name); guard.Unrestricted() {
 		e.change.Unset = append(e.change.Unset, note)
 	} else {
-		e.change.Set[note] = request.OwnerNote(e.change.Set[name], guard.Client())
+		e.change.Set[note] = acl.OwnerNote(e.change.Set[name], guard.Client())
 	}
 }
 

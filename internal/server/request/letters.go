@@ -8,7 +8,6 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
-	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
@@ -32,17 +31,9 @@ const letterAction = "DeadLetter"
 // OwnerNoteName returns the name under which a group's settings have the owner of one of them.
 func OwnerNoteName(setting string) string { return adminapi.OwnerConfig(setting) }
 
-// OwnerNote returns the note that makes a client the owner of a setting with this value. Release
-// 0.4.0 leaves the note behind when it changes the setting, so the note counts only for that value.
-func OwnerNote(value string, who acl.Client) string {
-	address, _ := who.Address.WithZone("").MarshalText() // it never fails
-	return fmt.Sprintf("%s %s %+q", value, address, who.Principal)
-}
-
 // Owner returns the owner of one of a group's stored settings, if that has one.
 func Owner(stored metadata.Settings, setting string) (_ acl.Client, owned bool) {
-	principal, address, owned := adminapi.ParseOwner(stored[setting], stored[OwnerNoteName(setting)])
-	return acl.Client{Principal: security.Principal(principal), Address: address}, owned
+	return acl.ParseOwnerNote(stored[setting], stored[OwnerNoteName(setting)])
 }
 
 // OwnerGuard returns a guard for the owner of one of a group's stored settings, if that has an owner.
