@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/replication/sections"
@@ -96,7 +97,7 @@ func (r *restorer) settle(l *restoredLog, w *groupWriter) error {
 	t, _ := r.state.View().ByID(l.TopicID)
 	cfg := raftlog.Config{
 		FS: w.fs, Dir: w.groupDir(l.Group), Identity: w.id, State: w.state, SameBoot: true,
-		Sections: sections.Schema,
+		Sections: sections.Schema, RecordsLostRange: r.state.View().Version() >= metadata.Version5,
 	}
 	return raftlog.Settle(cfg, lossrules.Rules{Version: t.Rules}, l.loss, l.corrupt, func(forgotten []raftlog.OffsetRange) {
 		l.forgotten = raftlog.Subtract(slices.Concat(l.forgotten, forgotten), nil)

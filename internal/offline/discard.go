@@ -72,11 +72,14 @@ func (d *directory) discardCorrupt(name string, partition int32, confirm, report
 	if err := d.clampOffsets(plan); err != nil {
 		return plan, err
 	}
-	return plan, d.discardEntries(topic, plan.Partition, func() error { return report(plan) })
+	return plan, d.discardEntries(view, topic, plan.Partition, func() error { return report(plan) })
 }
 
-func (d *directory) discardEntries(topic *metadata.Topic, p GroupInspection, report func() error) error {
-	return raftlog.DiscardCorrupt(d.logConfig(topic, p.Partition), lossrules.Rules{Version: topic.Rules}, p.wholeLoss, report)
+func (d *directory) discardEntries(view *metadata.View, topic *metadata.Topic, p GroupInspection, report func() error) error {
+	cfg := d.logConfig(topic, p.Partition)
+	// The view may have a finalize that is not committed, but every node has agreed to that one.
+	cfg.RecordsLostRange = view.Version() >= metadata.Version5
+	return raftlog.DiscardCorrupt(cfg, lossrules.Rules{Version: topic.Rules}, p.wholeLoss, report)
 }
 
 func (d *directory) planDiscard(view *metadata.View, topic *metadata.Topic, partition int32) (DiscardPlan, error) {

@@ -161,7 +161,7 @@ func (d *directory) markPossibleLoss(view *metadata.View, whole WALDiscardPlan) 
 		topic, _ := view.ByName(p.Topic)
 		err := d.clampOffsets(plan)
 		if err == nil && p.Salvageable {
-			err = d.discardEntries(topic, p, nil)
+			err = d.discardEntries(view, topic, p, nil)
 		}
 		if err == nil {
 			err = raftlog.RaiseWatermarks(d.logConfig(topic, p.Partition))

@@ -261,6 +261,7 @@ func (l *ledger) wantOrdinary(loss namedLoss, from, to int32) {
 	l.moveReplicas(loss.what, from, to)
 	l.wantSameState(loss.what, from, to)
 	l.moveReplicas(loss.what, to)
+	l.wantLostRange(loss.what, to, loss.lostRange(status.HighWatermark))
 	if got := l.read(l.Node(to)); !slices.Equal(got, want) {
 		t.Fatalf("%s: the new replica serves %v, want %v", loss.what, got, want)
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/lostrange"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/sections"
@@ -74,6 +75,10 @@ func (s *state) Apply(e seglog.Entry, h batch.Header) error {
 	case seglog.KindCompact:
 		var err error
 		s.Compaction, err = sections.ParseCompaction(e.Data)
+		return err
+	case seglog.KindLostRange:
+		var err error
+		s.Lost, err = lostrange.Parse(e.Data)
 		return err
 	case seglog.KindShare:
 		frame, err := sharestate.ParseFrame(e.Data)

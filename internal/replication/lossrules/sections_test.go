@@ -55,6 +55,7 @@ func TestRewindAndReplayKeepEverySection(t *testing.T) {
 		before sections.State
 	}{
 		{seglog.Entry{Kind: seglog.KindEmpty}, example},
+		{seglog.Entry{Kind: seglog.KindLostRange, Data: example.Lost.AppendTo(nil)}, example},
 		{seglog.Entry{Kind: seglog.KindCompact, Data: example.Compaction.AppendTo(nil)}, uncompacted},
 	} {
 		walk := func(visit func(seglog.Entry, batch.Header) error) error { return visit(c.entry, batch.Header{}) }

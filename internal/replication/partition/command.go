@@ -61,6 +61,7 @@ var decoders = map[seglog.Kind]func(payload []byte) (command, error){
 	seglog.KindBegin:           decodeBegin,
 	seglog.KindAborted:         decodeAborted,
 	seglog.KindShare:           decodeShare,
+	seglog.KindLostRange:       decodeLostRange,
 }
 
 // appliedObserver is a command with more to do on the replica that staged it, after apply. leads is

@@ -86,6 +86,7 @@ func (sm *stateMachine) resetPending() {
 	sm.pending = dedupe.NewPendingState(sm.table)
 	sm.next = sm.highWatermark
 	sm.proposedLogStart = sm.logStart
+	sm.proposedLost = sm.lost
 	sm.txns.pending = sm.txns.applied.Clone()
 	sm.shares.pending = sm.shares.applied.Clone()
 }

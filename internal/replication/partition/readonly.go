@@ -46,6 +46,7 @@ func OpenReadOnly(
 	s.InSync = []seglog.ReplicaID{id}
 
 	s.LogStart = log.LogStart
+	s.Lost = log.Lost
 	s.LastStable = log.End
 	s.HighWatermark = log.End
 	s.NextOffset = log.End

@@ -84,7 +84,7 @@ func (s *Settings) expiredBefore(wall int64, segments []seglog.SegmentInfo) batc
 	return end
 }
 
-// deletion is a DeleteRecords call that waits for the log start offset to reach before.
+// deletion is a DeleteRecords call that waits for deletedBelow to reach before.
 type deletion struct {
 	before   batch.Offset
 	fence    Fence // nil unless the copier asks
@@ -105,7 +105,7 @@ func (sm *stateMachine) deleteRecords(d deletion) {
 		sm.finishDeletion(d, errFenced)
 	case d.before < 0 || d.before > sm.highWatermark:
 		sm.finishDeletion(d, fmt.Errorf("%w: %d, the high watermark is %d", ErrOutOfRange, d.before, sm.highWatermark))
-	case d.before <= sm.LogStart():
+	case d.before <= sm.deletedBelow():
 		sm.finishDeletion(d, nil)
 	default:
 		sm.deletions = slices.DeleteFunc(sm.deletions, func(d deletion) bool { return d.canceled() })
@@ -127,19 +127,33 @@ func (sm *stateMachine) failDeletions(err error) {
 	sm.deletions = nil
 }
 
-// proposeLogStart proposes a log start entry for the highest of to and the waiting deletions,
-// unless one is in flight. Requests on a full disk therefore add at most one entry.
+// proposeLogStart proposes to delete the records below the highest of to and the waiting deletions,
+// unless such a proposal is in flight. Requests on a full disk therefore add at most one.
 func (sm *stateMachine) proposeLogStart(to batch.Offset, reason string) {
+	// Retention also passes the empty segments that a loss leaves. That deletes no record, and does
+	// not show that the lost ones would have expired.
+	if to <= sm.LogStart() {
+		to = 0
+	}
 	for _, d := range sm.deletions {
 		if d.before > to {
 			to, reason = d.before, reasonDeleteRecords
 		}
 	}
-	if sm.raft.CheckReady() != nil || sm.proposedLogStart > sm.logStart || to <= sm.LogStart() {
+	inFlight := sm.proposedLogStart > sm.logStart || sm.proposedLost != sm.lost
+	if sm.raft.CheckReady() != nil || inFlight {
 		return
 	}
-	sm.advance = sm.describeAdvance(to, reason)
-	sm.stageCommand(logStartCommand{to})
+
+	// The lost range comes first. If only the log start were committed, retention would not repeat
+	// the deletion.
+	if rest := sm.lost.From(to); rest != sm.lost {
+		sm.stageCommand(lostRangeCommand{rest})
+	}
+	if to > sm.LogStart() {
+		sm.advance = sm.describeAdvance(to, reason)
+		sm.stageCommand(logStartCommand{to})
+	}
 	sm.proposeStaged()
 }
 
@@ -187,7 +201,7 @@ func (sm *stateMachine) onLogStartMoved() {
 	sm.startMoved = false
 	sm.raft.RequestSweep()
 	sm.deletions = slices.DeleteFunc(sm.deletions, func(d deletion) bool {
-		reached := d.before <= sm.LogStart()
+		reached := d.before <= sm.deletedBelow()
 		if reached {
 			sm.finishDeletion(d, nil)
 		}

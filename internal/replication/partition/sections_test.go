@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/lostrange"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/replication/sections"
@@ -28,6 +29,8 @@ func useEverySection(l *clusterNode) snapshot.Sections {
 	byKey(&keyed)
 	c.changeKeys(func(s *keyrules.Settings) { *s = keyed.Keys }, c.nodes...)
 	must(c.T, l.send("a=1 b=2").Err)
+
+	l.setLostRange(lostrange.Of(0, 1))
 
 	// A target inside the active segment seals that segment.
 	compaction := sections.Compaction{Target: l.p.Status().HighWatermark}

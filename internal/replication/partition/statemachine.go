@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/gaps"
+	"github.com/oncemq/oncemq/internal/kafka/lostrange"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/reorder"
@@ -40,6 +41,8 @@ type stateMachine struct {
 	// proposed one; they differ while one is in flight. firstRetained is the first offset of the
 	// prefix and the segments when the log was opened.
 	logStart, proposedLogStart, firstRetained batch.Offset
+	// lost and proposedLost come in the same way from the lost range entries.
+	lost, proposedLost lostrange.Range
 	// compaction comes from the latest applied compact entry.
 	compaction sections.Compaction
 	// offsetGaps has the applied offsets without a record.
@@ -284,6 +287,7 @@ func (sm *stateMachine) appliedSections() sections.State {
 		Transactions: sm.txns.applied,
 		Gaps:         sm.offsetGaps,
 		Shares:       sm.shares.applied,
+		Lost:         sm.lost,
 	}
 }
 
@@ -294,6 +298,7 @@ func (sm *stateMachine) restoreSections(s sections.State) {
 	sm.txns.applied = s.Transactions
 	sm.offsetGaps = s.Gaps
 	sm.shares.applied = s.Shares
+	sm.lost = s.Lost
 	sm.restoreKeys(s.Keys)
 }
 
@@ -350,6 +355,7 @@ func (sm *stateMachine) status() Status {
 		Ready:              sm.raft.Ready(),
 		Term:               sm.raft.Term(),
 		LogStart:           sm.LogStart(),
+		Lost:               sm.lost,
 		HighWatermark:      sm.highWatermark,
 		NextOffset:         sm.next,
 		LastStable:         sm.lastStable(),

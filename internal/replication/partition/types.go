@@ -8,6 +8,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/memlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/gaps"
+	"github.com/oncemq/oncemq/internal/kafka/lostrange"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
@@ -193,6 +194,8 @@ type Status struct {
 	OpenTransactions int
 	// Gaps has the newest offset gaps below HighWatermark. It must not be modified.
 	Gaps gaps.List
+	// Lost covers the offsets that an operator has given up, and that no deletion has passed since.
+	Lost lostrange.Range
 	// LogEnd is the offset after a follower's last record, committed or not. It is set only with
 	// Following.
 	LogEnd batch.Offset

@@ -14,6 +14,7 @@ package sections
 import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/gaps"
+	"github.com/oncemq/oncemq/internal/kafka/lostrange"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/sharestate"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
@@ -27,6 +28,7 @@ type State struct {
 	Transactions txnstate.State
 	Gaps         gaps.State
 	Shares       sharestate.State
+	Lost         lostrange.Range
 }
 
 // TransactionsTag is for the readers of a corrupt log, which must not depend on other sections.
@@ -84,6 +86,14 @@ var table = []section{
 		encode: func(s *State) []byte { return s.Shares.AppendTo(nil) },
 		decode: func(s *State, data []byte) (err error) {
 			s.Shares, err = sharestate.Parse(data)
+			return err
+		},
+	},
+	{
+		tag:    snapshot.LostRangeTag, // from cluster version 5
+		encode: func(s *State) []byte { return s.Lost.AppendTo(nil) },
+		decode: func(s *State, data []byte) (err error) {
+			s.Lost, err = lostrange.Parse(data)
 			return err
 		},
 	},

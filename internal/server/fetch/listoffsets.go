@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/gaps"
+	"github.com/oncemq/oncemq/internal/kafka/lostrange"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -63,12 +64,16 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 	partitions := 0
 	wantsKeys := wire.RequestsKeyStats(req)
 	wantsGaps := wire.RequestsGaps(req)
+	wantsLost := wire.RequestsLostRange(req)
 	for i := range req.Topics {
 		size += topic + len(req.Topics[i].Topic) + len(req.Topics[i].Partitions)*partition
 		partitions += len(req.Topics[i].Partitions)
 	}
 	if wantsKeys {
 		size += partitions * wire.KeyStatsBytes
+	}
+	if wantsLost {
+		size += partitions * wire.LostRangeBytes
 	}
 
 	find := c.Resolver(ctx)
@@ -118,6 +123,9 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 					wire.SetKeyWindow(&topic.Partitions[j], lookups[j].keyWindow)
 				}
 				wire.SetGaps(&topic.Partitions[j], lookups[j].gaps)
+				if wantsLost {
+					wire.SetLostRange(&topic.Partitions[j], lookups[j].lost)
+				}
 				if wantsKeys && !isWriteOnly(&find.Guard, topic.Topic) {
 					h.addKeyStats(&topic.Partitions[j], &lookups[j])
 				}
@@ -143,6 +151,7 @@ type lookup struct {
 	logStart, end batch.Offset
 	term          batch.Term
 	gaps          gaps.List
+	lost          lostrange.Range
 }
 
 // offsetResult is a record's offset, timestamp and leader epoch. All are -1 if there is no record.
@@ -212,6 +221,7 @@ func (l *lookup) confirm(ctx context.Context, h *Handler, version int16) {
 	var status partition.Status
 	status, l.code = h.ConfirmLeader(ctx, l.leader, l.topic, l.requested.Partition, l.requested.CurrentLeaderEpoch)
 	l.logStart = status.LogStart
+	l.lost = status.Lost
 	l.end = status.HighWatermark
 	l.term = status.Term
 	if l.wantsGaps {

@@ -43,6 +43,9 @@ type Config struct {
 	// ForceDue, for DiscardCorrupt and RaiseWatermarks, means that ForceSoleVoter follows and
 	// raises the term. An earlier jump would make the caller take the replica for forced.
 	ForceDue bool
+	// RecordsLostRange, for DiscardCorrupt and Settle, means that the cluster version allows entries
+	// of KindLostRange.
+	RecordsLostRange bool
 	// SegmentBytes and SegmentEntries limit a segment; 0 selects the seglog default.
 	SegmentBytes   int64
 	SegmentEntries int

@@ -174,6 +174,7 @@ func (i *Inspection) planDerived(cfg Config, missingKeys []OffsetRange) {
 	if i.interrupted != nil {
 		i.Loss, s.rewinds = i.interrupted.sum(i.Loss), s.rewinds || i.interrupted.rewinds && !s.fresh
 	}
+	s.lostRange = i.planLostRange(cfg)
 }
 
 // giveUp executes the plan. Each step can be repeated, and the loss file keeps the replica from
@@ -181,7 +182,9 @@ func (i *Inspection) planDerived(cfg Config, missingKeys []OffsetRange) {
 // interruption cannot hide what was lost.
 func (i *Inspection) giveUp(cfg Config, rules LossRules, report func() error) error {
 	s := i.plan
-	err := writeLossFile(cfg, lossFile{loss: &i.Loss, term: max(s.term, i.State.Term), rewinds: s.rewinds, discards: s.discards})
+	err := writeLossFile(cfg, lossFile{
+		loss: &i.Loss, term: max(s.term, i.State.Term), rewinds: s.rewinds, discards: s.discards, lostRange: s.lostRange,
+	})
 	if err == nil {
 		err = cfg.State.RemoveKept(cfg.Identity.Group)
 	}
@@ -207,7 +210,7 @@ func (i *Inspection) giveUp(cfg Config, rules LossRules, report func() error) er
 		err = i.restoreMarkers(cfg)
 	}
 	if err == nil {
-		err = i.settleProducers(cfg, rules)
+		err = i.settleState(cfg, rules)
 	}
 	if err == nil && report != nil {
 		err = report()
@@ -240,11 +243,11 @@ func enterTerm(cfg Config, term uint64) error {
 	return cfg.State.Sync(position)
 }
 
-// settleProducers appends the entries by which the retry of a lost batch is not acknowledged as a
-// duplicate.
-func (i *Inspection) settleProducers(cfg Config, rules LossRules) error {
+// settleState appends the entries by which the retry of a lost batch is not acknowledged as a
+// duplicate, and the lost range.
+func (i *Inspection) settleState(cfg Config, rules LossRules) error {
 	skips := len(i.Loss.skipped()) > 0
-	if !skips && !i.plan.raisesWatermarks {
+	if !skips && !i.plan.raisesWatermarks && i.plan.lostRange == nil {
 		return nil
 	}
 	l := &Log{cfg: cfg, group: cfg.Identity.Group}
@@ -262,6 +265,9 @@ func (i *Inspection) settleProducers(cfg Config, rules LossRules) error {
 	}
 	if i.plan.raisesWatermarks {
 		entries = append(entries, seglog.Entry{Kind: seglog.KindRaiseWatermarks})
+	}
+	if lost := i.plan.lostRange; lost != nil {
+		entries = append(entries, seglog.Entry{Kind: seglog.KindLostRange, Data: lost.AppendTo(nil)})
 	}
 	for k := range entries {
 		entries[k].Version = payloadVersion

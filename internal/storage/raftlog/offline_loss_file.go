@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/lostrange"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -33,6 +34,9 @@ import (
 //	55+1   1 if older values may come back
 //	56+4   number of markers
 //	60     for each: the first offset of its transaction, i64, and the marker
+//
+// A loss that records a lost range has the magic "OMQLOSS3". It has those fields too, and the first
+// and next offset of the range follow the markers.
 const (
 	lossFileName = "loss"
 	// lossFileBytesMax allows for a million ranges.
@@ -44,6 +48,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 var (
 	lossMagic         = [8]byte([]byte("OMQLOSS1"))
 	extendedLossMagic = [8]byte([]byte("OMQLOSS2"))
+	rangeLossMagic    = [8]byte([]byte("OMQLOSS3"))
 )
 
 // ErrLossUnfinished accompanies the *seglog.CorruptionError for which OpenGroup fails after an
@@ -58,7 +63,7 @@ type lossHeader struct {
 	Head, Tail                   OffsetRange
 }
 
-// lossExtension follows the header of a file with extendedLossMagic.
+// lossExtension follows the header, unless that has lossMagic.
 type lossExtension struct {
 	Revives bool
 	Markers uint32
@@ -74,8 +79,9 @@ type savedMarker struct {
 type lossFile struct {
 	loss *Loss // nil if the file is corrupt
 	term uint64
-	// rewinds and discards are those of the discardPlan.
+	// rewinds, discards and lostRange are those of the discardPlan.
 	rewinds, discards bool
+	lostRange         *lostrange.Range
 	// markers are set only in a file that was read. They are written from loss.Transactions.
 	markers []savedMarker
 }
@@ -156,9 +162,13 @@ func encodeLossFile(f lossFile) (b []byte, err error) {
 
 	// A running node writes only the first format, which all releases read.
 	parts := []any{&header}
-	if l.Revives || len(markers) > 0 {
+	if l.Revives || len(markers) > 0 || f.lostRange != nil {
 		header.Magic = extendedLossMagic
 		parts = append(parts, lossExtension{Revives: l.Revives, Markers: uint32(len(markers))}, markers)
+	}
+	if f.lostRange != nil {
+		header.Magic = rangeLossMagic
+		parts = append(parts, f.lostRange)
 	}
 	for _, part := range append(parts, slices.Concat(l.Gaps, l.Keys)) {
 		if b, err = binary.Append(b, binary.BigEndian, part); err != nil {
@@ -172,12 +182,13 @@ func decodeLossFile(b []byte) lossFile {
 	var h lossHeader
 	end := max(len(b)-4, 0)
 	at, err := binary.Decode(b[:end], binary.BigEndian, &h)
-	if err != nil || h.Magic != lossMagic && h.Magic != extendedLossMagic || crc32.Checksum(b[:end], castagnoli) != binary.BigEndian.Uint32(b[end:]) {
+	known := h.Magic == lossMagic || h.Magic == extendedLossMagic || h.Magic == rangeLossMagic
+	if err != nil || !known || crc32.Checksum(b[:end], castagnoli) != binary.BigEndian.Uint32(b[end:]) {
 		return lossFile{}
 	}
 
 	var extension lossExtension
-	if h.Magic == extendedLossMagic {
+	if h.Magic != lossMagic {
 		n, err := binary.Decode(b[at:end], binary.BigEndian, &extension)
 		if err != nil {
 			return lossFile{}
@@ -194,6 +205,15 @@ func decodeLossFile(b []byte) lossFile {
 		at += n
 		markers = append(markers, saved)
 	}
+	var lost *lostrange.Range
+	if h.Magic == rangeLossMagic {
+		lost = new(lostrange.Range)
+		n, err := binary.Decode(b[at:end], binary.BigEndian, lost)
+		if err != nil {
+			return lossFile{}
+		}
+		at += n
+	}
 
 	l := &Loss{Head: h.Head, Tail: h.Tail, Truncates: h.Truncates, Revives: extension.Revives}
 	for ; at+16 <= end; at += 16 {
@@ -204,5 +224,5 @@ func decodeLossFile(b []byte) lossFile {
 			l.Keys = append(l.Keys, r)
 		}
 	}
-	return lossFile{loss: l, term: h.Term, rewinds: h.Rewinds, discards: h.Discards, markers: markers}
+	return lossFile{loss: l, term: h.Term, rewinds: h.Rewinds, discards: h.Discards, lostRange: lost, markers: markers}
 }

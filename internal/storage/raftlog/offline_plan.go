@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/kafka/lostrange"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
@@ -35,6 +36,8 @@ type discardPlan struct {
 	// term, if not 0, is the replica's new term.
 	term uint64
 	keys keyPlan
+	// lostRange, if not nil, is appended to the log.
+	lostRange *lostrange.Range
 }
 
 // planPrefixRepair is makePlan for a group whose only corruption is in its compacted prefix or its

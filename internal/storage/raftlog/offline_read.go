@@ -6,6 +6,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/lostrange"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -164,6 +165,8 @@ type ReadOnlyLog struct {
 	// deleted. If LogStartLimit is higher, an unreadable entry has deleted records up to that offset
 	// at most. Those are served, because hiding them could hide records that were not deleted.
 	LogStart, LogStartLimit batch.Offset
+	// Lost is the latest lost range that is still readable.
+	Lost lostrange.Range
 	// End follows the last record. If CorruptEnd is set, it follows at least one record that
 	// cannot be read, and there may have been more.
 	End        batch.Offset
@@ -206,6 +209,7 @@ func OpenReadOnly(cfg Config) (*ReadOnlyLog, error) {
 	}
 	l.End = max(l.End, l.LogStart, cleanPoint)
 	l.CleanPoint = cleanPoint
+	l.Lost = latestLostRange(l.Snapshot, log)
 	return l, nil
 }
 

@@ -35,6 +35,10 @@ type Inspection struct {
 	// corruption. If LogStartLimit is higher, an unreadable entry moved the log start up to that
 	// offset at most.
 	LogStart, LogStartLimit batch.Offset
+	// LostRange is the payload of the last entry of KindLostRange that was read, also after
+	// corruption. LostRangeAt is its index, or 0 if there is no such entry.
+	LostRange   []byte
+	LostRangeAt Index
 }
 
 // Finding is one corrupt location.
@@ -62,6 +66,8 @@ type inspector struct {
 	badEnd    map[Index]bool // segments with data after their tail
 
 	logStart, logStartLimit batch.Offset
+	lostRange               []byte
+	lostRangeAt             Index
 }
 
 // extendEnd records that the log once reached index and offset.
@@ -167,7 +173,7 @@ func (r *recovery) findRunsAfter(s *segment, t tail, last bool) error {
 			if !more {
 				break
 			}
-			r.inspector.noteLogStart(c.entry)
+			r.inspector.noteEntry(s.first+Index(c.tail.entries)-1, c.entry)
 		}
 		t, bad = c.tail, c.bad
 		r.inspector.addRun(s, from, t, false, bad == nil)
@@ -203,6 +209,7 @@ func (r *recovery) inspection() (Inspection, error) {
 	i := Inspection{
 		Runs: v.runs, EndsClean: v.endsClean, Next: v.end.index, NextOffset: v.end.offset,
 		LogStart: v.logStart, LogStartLimit: v.logStartLimit,
+		LostRange: v.lostRange, LostRangeAt: v.lostRangeAt,
 	}
 	for _, s := range r.segments {
 		info := s.info(s.tail)

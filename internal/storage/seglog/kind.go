@@ -25,6 +25,7 @@ const (
 	KindBegin           Kind = 28 // opens a transaction
 	KindAborted         Kind = 29 // lists aborted transactions
 	KindShare           Kind = 30 // changes the delivery state of a share group
+	KindLostRange       Kind = 31 // sets the offsets that an operator has given up
 	KindCommand         Kind = 32 // metadata group only
 	kindHeader          Kind = 127
 )
@@ -55,6 +56,7 @@ var kinds = [1 << 8]struct {
 	KindBegin:           {class: classPartitionCommand, produced: true, keepsDedupState: true},
 	KindAborted:         {class: classPartitionCommand, keepsDedupState: true},
 	KindShare:           {class: classPartitionCommand, produced: true, keepsDedupState: true},
+	KindLostRange:       {class: classPartitionCommand, keepsDedupState: true},
 	KindCommand:         {class: classMetadataCommand},
 }
 

@@ -1,6 +1,7 @@
 package seglog
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -84,10 +85,14 @@ func (r *recovery) skipEntry(s *segment, t tail) (tail, bool, error) {
 // logStartSize is the length in bytes of a frame of KindLogStart.
 const logStartSize = frameHeaderSize + 8
 
-// noteLogStart raises the known log start if a valid entry moves it.
-func (v *inspector) noteLogStart(e Entry) {
-	if e.Kind == KindLogStart && len(e.Data) == logStartSize-frameHeaderSize {
+// noteEntry takes the log start or the lost range from a valid entry.
+func (v *inspector) noteEntry(index Index, e Entry) {
+	switch {
+	case e.Kind == KindLogStart && len(e.Data) == logStartSize-frameHeaderSize:
 		v.logStart = max(v.logStart, batch.Offset(binary.BigEndian.Uint64(e.Data)))
+	case e.Kind == KindLostRange && index > v.lostRangeAt: // corrupt segments are read again at the end
+		v.lostRange = bytes.Clone(e.Data)
+		v.lostRangeAt = index
 	}
 }
 

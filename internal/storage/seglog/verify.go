@@ -205,7 +205,7 @@ func (s *segment) findingAt(t tail, detail string) Finding {
 func (r *recovery) visit(i Index, e Entry, h batch.Header) error {
 	r.report.Entries++
 	if r.inspector != nil {
-		r.inspector.noteLogStart(e)
+		r.inspector.noteEntry(i, e)
 	}
 	if r.opt.Visit == nil {
 		return nil

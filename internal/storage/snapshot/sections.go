@@ -18,13 +18,15 @@ const sectionHeaderBytes = 6
 // Tag identifies a section. It is at least 1.
 type Tag uint16
 
-// Two tags tie a snapshot to other files of its log. The state machine assigns all others.
+// The log itself reads the sections with these tags. The state machine assigns all others.
 const (
 	// manifestTag is the section for Snapshot.Manifest. It is never among Snapshot.Sections.
 	manifestTag Tag = 2
 	// KeyRunsTag is the section of the state to which the log's key runs belong. In the encoding,
 	// Snapshot.KeysNeeded precedes its data as an i64.
 	KeyRunsTag Tag = 3
+	// LostRangeTag is the section with the offsets that an operator has given up.
+	LostRangeTag Tag = 7
 )
 
 // Sections holds the optional parts of a state machine's state, which are opaque here. None is

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/gaps"
+	"github.com/oncemq/oncemq/internal/kafka/lostrange"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
@@ -24,6 +25,7 @@ func Example(t testing.TB) sections.State {
 	s := sections.State{
 		Compaction: sections.Compaction{Floor: 1, Mark: 2, Target: 3, MarkTime: 4},
 		Keys:       keyrules.NewState(),
+		Lost:       lostrange.Of(2, 3),
 	}
 	s.Keys.Apply(keyrules.Change{Settings: keyrules.Settings{By: keyrules.ByKey, Window: time.Hour, KeysMax: 10}})
 	s.Gaps.Add([]gaps.Range{{First: 1, Next: 2}})

@@ -301,6 +301,8 @@ func (t *table) command(e seglog.Entry) error {
 		}
 	case seglog.KindRaiseWatermarks:
 		return errors.New("expiry watermarks raised without an accepted loss")
+	case seglog.KindLostRange:
+		return errors.New("lost range set without an accepted loss")
 	default:
 		return fmt.Errorf("%w %d", errNoModel, e.Kind)
 	}

@@ -1,0 +1,82 @@
+//go:build integration
+
+package offline_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/lostrange"
+	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
+)
+
+// lostRange returns what a partition must remember of a loss after which its log ends at end.
+func (loss namedLoss) lostRange(end batch.Offset) (lost lostrange.Range) {
+	for _, r := range loss.records {
+		lost = lost.Hull(lostrange.Of(r.First, r.Next).Below(end))
+	}
+	return lost
+}
+
+func (l *ledger) wantLostRange(what string, id int32, want lostrange.Range) {
+	l.T.Helper()
+	nodetest.Eventually(l.T, what+": a leader", func() bool { return l.leads(id) })
+	if p, _ := l.Node(id).Partition(l.topic.ID, 0); p.Status().Lost != want {
+		l.T.Errorf("%s: node %d has the lost range %v, want %v", what, id, p.Status().Lost, want)
+	}
+}
+
+// The range outlasts the segment with its entry, and the log start entry that a restore appends.
+func TestLostRangeSurvivesAnotherLossAndARestore(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
+		l := newLedger(t, ledgerKind{}, nil, 1)
+		defer l.StopAll()
+		lose := func(offset int) {
+			l.Stop(1)
+			inRecords(offset)(t, l.Disk(1))
+			_, err := l.acceptLoss(l.Disk(1), 0)
+			nodetest.MustSucceed(t, err)
+			nodetest.MustSucceed(t, l.Start(1))
+		}
+
+		lose(31)
+		l.wantLostRange("first loss", 1, lostrange.Of(ledgerStart, 32))
+		for offset := batch.Offset(ledgerEnd); offset < 2*ledgerEnd; offset++ {
+			nodetest.MustSucceed(t, l.send(l.Node(1), offset, -1).Err)
+		}
+		nodetest.Advance(time.Second)
+
+		lose(90)
+		l.wantLostRange("second loss", 1, lostrange.Of(ledgerStart, 91))
+
+		backup := memfs.New()
+		nodetest.MustSucceed(t, l.backUp(backup))
+		l.StopAll()
+		l.restore(backup, "restore")
+		l.wantLostRange("restore", 1, lostrange.Of(ledgerStart, 91))
+	})
+}
+
+// Release 0.4.0 could not open a log with a lost range.
+func TestLostRangeNeedsClusterVersion5(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
+		for version, want := range map[metadata.Version]lostrange.Range{metadata.Version4: {}, metadata.Version5: lostrange.Of(2, 3)} {
+			c := nodetest.StartClusterWith(t, 3, nodetest.AtVersion1)
+			nodetest.MustSucceed(t, c.Node(1).FinalizeTo(t.Context(), version, nil))
+			l := &ledger{Cluster: c, topic: c.CreateOn("payments", map[string]string{"min.insync.replicas": "1"}, 1)}
+			l.wantLostRange("no loss", 1, lostrange.Range{})
+			nodetest.FillAndTrim(t, c.Node(1), l.topic, 10, 2)
+
+			c.Stop(1)
+			nodetest.CorruptBatch(t, c.Disk(1), l.topic, 2)
+			_, err := l.acceptLoss(c.Disk(1), 0)
+			nodetest.MustSucceed(t, err)
+			nodetest.MustSucceed(t, c.Start(1))
+			l.wantLostRange("loss", 1, want)
+			c.StopAll()
+		}
+	})
+}
