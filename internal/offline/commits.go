@@ -71,7 +71,7 @@ func (d *directory) planClamps(plans []*DiscardPlan, offsets *metadata.Topic, in
 func (plan *DiscardPlan) addClamps(commits *store.Commits, write offsetsWrite, writable bool) {
 	p, kept := plan.Partition, plan.Partition.Loss.Kept()
 	// A group below the old log start was out of range before, and is left to auto.offset.reset.
-	for _, c := range commits.Clamp(int64(p.Loss.Head.First), int64(kept.First), int64(kept.Next)) {
+	for _, c := range clampsOf(commits, p.Loss.Head.First, kept) {
 		plan.Groups = append(plan.Groups, AffectedGroup{c.Group, batch.Offset(c.From), batch.Offset(c.To), writable})
 		b := record.Append(make([]byte, batch.HeaderSize), 0, c.Record.Key, c.Record.Value)
 		batch.PutHeader(b, 1, c.Committed)
@@ -81,6 +81,13 @@ func (plan *DiscardPlan) addClamps(commits *store.Commits, write offsetsWrite, w
 	if writable && len(write.batches) > 0 {
 		plan.clamps = append(plan.clamps, write)
 	}
+}
+
+// clampsOf leaves out the checkpoint of a mirror. Only an offset beyond the end shows that its time
+// claims records which the mirror has lost.
+func clampsOf(commits *store.Commits, ignoreBelow batch.Offset, kept raftlog.OffsetRange) []store.Clamp {
+	clamps := commits.Clamp(int64(ignoreBelow), int64(kept.First), int64(kept.Next))
+	return slices.DeleteFunc(clamps, func(c store.Clamp) bool { return c.Group == adminapi.CheckpointGroup })
 }
 
 func (d *directory) clampOffsets(plan DiscardPlan) error {
@@ -125,7 +132,7 @@ func CommitsBeyond(view *metadata.View, ends []survey.PartitionEnd, read survey.
 		return nil, err
 	}
 	for _, p := range commits.Partitions() {
-		for _, c := range commits.Of(p).Clamp(0, 0, int64(byPartition[p].Next)) {
+		for _, c := range clampsOf(commits.Of(p), 0, raftlog.OffsetRange{Next: byPartition[p].Next}) {
 			beyond = append(beyond, adminapi.CommitBeyond{Group: c.Group, Topic: p.Topic, Partition: p.Index, Committed: c.From, NextOffset: c.To})
 		}
 	}
