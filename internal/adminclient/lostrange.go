@@ -3,6 +3,7 @@ package adminclient
 import (
 	"context"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -38,6 +39,22 @@ func (c *Client) LookupLeaders(ctx context.Context, now func() time.Time, partit
 		leaders.Topics[name] = topic.Value
 	}
 	return leaders
+}
+
+// readBounds sends its two requests concurrently, so that a paused node does not use up the time of the
+// second.
+func (c *Client) readBounds(ctx context.Context, partitions []TopicPartition) (ends Results[TopicPartition, int64], removed Results[TopicPartition, Removed]) {
+	leaders := func() *Leaders {
+		l := c.LookupLeaders(ctx, time.Now, partitions)
+		l.SkipLeaderless = true
+		return l
+	}
+
+	var reads sync.WaitGroup
+	reads.Go(func() { ends = leaders().Offsets(ctx, partitions, LogEnd) })
+	removed = leaders().Removed(ctx, partitions)
+	reads.Wait()
+	return ends, removed
 }
 
 // LostByMirror returns the difference for offsets that a mirror has lost before its end. Copying only

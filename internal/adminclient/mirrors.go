@@ -70,9 +70,9 @@ func (c *Client) Mirrors(ctx context.Context, topic string) ([]Mirror, error) {
 	return mirrors, nil
 }
 
-// checkEnds withdraws the checkpoints whose records a mirror has lost, for example in a restore. No
-// copier may be running that would notice. A partition that does not respond in time keeps its
-// checkpoint.
+// checkEnds withdraws the checkpoints whose records a mirror has lost at its end, for example in a
+// restore, and lists what it has given up before that. No copier may be running that would notice. A
+// partition that does not respond in time keeps its checkpoint.
 func (c *Client) checkEnds(ctx context.Context, mirrors []Mirror) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Leader)
 	defer cancel()
@@ -86,17 +86,16 @@ func (c *Client) checkEnds(ctx context.Context, mirrors []Mirror) {
 		}
 	}
 
-	leaders := c.Leaders(time.Now)
-	leaders.SkipLeaderless = true
-	for name, topic := range c.LookupTopics(ctx, ByTopic(partitions).Topics()) {
-		leaders.Topics[name] = topic.Value
-	}
-	ends := leaders.Offsets(ctx, partitions, LogEnd)
+	ends, removed := c.readBounds(ctx, partitions)
 
 	for _, m := range mirrors {
 		for i := range m.Checkpoints {
 			checkpoint := &m.Checkpoints[i]
-			if end := ends.Known(TopicPartition{m.Topic, int32(i)}); end != nil && *end < checkpoint.Offset {
+			at := TopicPartition{m.Topic, int32(i)}
+			if lost := removed[at].Value.Lost; !lost.Empty() && !slices.Contains(checkpoint.Differences, LostByMirror(at, lost)) {
+				checkpoint.Differences = append(checkpoint.Differences, LostByMirror(at, lost))
+			}
+			if end := ends.Known(at); end != nil && *end < checkpoint.Offset {
 				checkpoint.Time = 0
 				checkpoint.Fault = "the mirror has lost records of its last checkpoint, and needs a copier"
 				checkpoint.Waiting = false
