@@ -36,6 +36,7 @@ type checkpointer struct {
 
 	differences []difference.Difference // those that the latest comparison has left
 	compared    bool                    // there has been a comparison
+	losses      losses                  // of the current attempt; nil if it has compared none
 	unsettled   *completed              // see settle
 
 	mu       sync.Mutex
@@ -79,9 +80,13 @@ type completed struct {
 
 // attempt does the first five steps of a checkpoint. It waits for the mirrors until tick ends.
 func (c *checkpointer) attempt(ctx, tick context.Context) (*completed, error) {
+	c.losses = nil
 	latest, err := c.takeCut(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if latest.storedErr == nil {
+		c.losses = latest.comparison.losses
 	}
 
 	if c.pending != nil && !c.pending.reachable(latest) {
@@ -120,6 +125,7 @@ func (c *checkpointer) attempt(ctx, tick context.Context) (*completed, error) {
 
 	// The groups come first, because trim stops at the offsets of those that were not copied.
 	groups := c.compareGroups(ctx, reached.groups, reached.ends)
+	c.losses.notePassed(groups, c.cfg.Logger)
 	groupErr := c.copyGroups(ctx, reached, groups, latest.groups.onDestination)
 	trimErr := trim(reached, groups)
 	if err := cmp.Or(latest.incomplete, reached.fault, groupErr, resolveErr, trimErr); err != nil {
@@ -276,8 +282,9 @@ func (c *checkpointer) copyGroup(ctx context.Context, g *groupChange, refresh bo
 	return err
 }
 
-// trim raises the mirrors' log start offsets to those of a cut. It stops at a mirror's end, and at
-// the current offsets of groups, which are those that are older than the cut.
+// trim raises the mirrors' log start offsets to those of a cut. It stops at a mirror's end, at the
+// records that the source has given up, and at the current offsets of groups, which are those that are
+// older than the cut.
 func (c *checkpointer) trim(ctx context.Context, k *cut, logs mirrorLogs, groups []groupChange) error {
 	if k.groups.destinationErr != nil || slices.ContainsFunc(groups, func(g groupChange) bool { return g.unknown }) {
 		return nil // that is the checkpoint's fault already
@@ -287,9 +294,9 @@ func (c *checkpointer) trim(ctx context.Context, k *cut, logs mirrorLogs, groups
 	starts := make(map[topicPartition]batch.Offset)
 	for at, start := range k.starts {
 		p, tracked := state.partitions[at]
-		known := start.Err == nil && logs.starts.Known(at) != nil && logs.ends.Known(at) != nil
+		known := start.Err == nil && logs.starts.Known(at) != nil && logs.ends.Known(at) != nil && c.losses[at] != nil
 		if tracked && known && k.follows(&p) {
-			starts[at] = min(start.Value.offset, p.end, logs.ends[at].Value.offset)
+			starts[at] = min(c.losses.trimmed(at, start.Value.offset), p.end, logs.ends[at].Value.offset)
 		}
 	}
 
@@ -301,7 +308,10 @@ func (c *checkpointer) trim(ctx context.Context, k *cut, logs mirrorLogs, groups
 		}
 	}
 
-	maps.DeleteFunc(starts, func(at topicPartition, start batch.Offset) bool { return start <= logs.starts[at].Value.offset })
+	// A deletion below a mirror's log start offset still narrows its own lost range.
+	maps.DeleteFunc(starts, func(at topicPartition, start batch.Offset) bool {
+		return start <= c.losses[at].mirror.Lost.DeletedBelow(logs.starts[at].Value.offset)
+	})
 	return c.destination.deleteRecords(ctx, logs.metadata, starts)
 }
 

@@ -37,6 +37,7 @@ type subject struct {
 	groups sourceGroups
 	// upstream has the source's own checkpoints of the topics that are mirrors there too.
 	upstream map[string]adminclient.Mirror
+	stored   map[topicPartition]storedCheckpoint
 	withACLs bool
 	// copier is the principal of the copier of ACLs, or "" if that is the caller.
 	copier string
@@ -54,7 +55,8 @@ func (s subject) nameTaken() bool {
 type comparison struct {
 	differences []difference.Difference
 	// errs say why the differences of a kind may be incomplete.
-	errs map[adminapi.DifferenceKind]error
+	errs   map[adminapi.DifferenceKind]error
+	losses losses
 }
 
 // err returns the first error that is not about one of the ignored kinds.
@@ -78,6 +80,10 @@ func (c *comparer) compare(ctx context.Context, s subject) comparison {
 		kind    adminapi.DifferenceKind
 		compare func(context.Context, subject) ([]difference.Difference, error)
 	}{
+		{adminapi.RecordsDiffer, func(ctx context.Context, s subject) (found []difference.Difference, err error) {
+			result.losses, found, err = c.compareLosses(ctx, s)
+			return found, err
+		}},
 		{adminapi.KeysDiffer, c.compareKeys},
 		{adminapi.RightsDiffer, c.compareRights},
 		{adminapi.SettingsDiffer, c.compareGroupConfigs},

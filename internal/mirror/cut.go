@@ -142,7 +142,7 @@ func (c *checkpointer) takeCut(ctx context.Context) (*cut, error) {
 	k.partitions = copiedPartitions(k.survey)
 	upstream, upstreamErr := c.source.mirrorsByName(ctx, k.survey)
 	k.upstream = upstream
-	k.comparison = c.comparer.compare(ctx, subject{survey: k.survey, groups: k.groups, upstream: upstream, withACLs: c.cfg.ACLs})
+	k.comparison = c.comparer.compare(ctx, subject{survey: k.survey, groups: k.groups, upstream: upstream, stored: k.stored, withACLs: c.cfg.ACLs})
 
 	k.copied = c.flow.snapshot().partitions
 	k.ends = c.source.offsets(ctx, source, k.partitions, adminclient.LogEnd)
@@ -150,7 +150,7 @@ func (c *checkpointer) takeCut(ctx context.Context) (*cut, error) {
 	c.flow.endStaleStreams(k.ends)
 
 	incomplete, settingsErr := topicErrors(k.survey)
-	k.incomplete = cmp.Or(incomplete, firstError(k.partitions, k.ends), k.storedErr)
+	k.incomplete = cmp.Or(incomplete, firstError(k.partitions, k.ends), k.storedErr, k.comparison.errs[adminapi.RecordsDiffer])
 	k.fault = cmp.Or(settingsErr, k.groups.err, k.groups.destinationErr, upstreamErr, k.comparison.err())
 	return k, nil
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -74,7 +75,10 @@ func (f *forcedPromoter) inspect(ctx context.Context, topics []*topic) inspectio
 		}
 	}
 
+	var reads sync.WaitGroup
+	reads.Go(func() { state.removed = f.quick.removed(ctx, partitionsOfTopics(topics)) })
 	state.readTopics(ctx, f.quick)
+	reads.Wait()
 	return state
 }
 

@@ -14,6 +14,7 @@ import (
 type inspection struct {
 	topics  []*topic
 	logs    mirrorLogs
+	removed removals // only for a forced promotion
 	configs adminclient.Results[string, map[string]string]
 
 	stored    map[topicPartition]storedCheckpoint

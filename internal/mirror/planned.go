@@ -159,10 +159,10 @@ func (p *promoter) compare(ctx context.Context, s *survey) (accepted []adminapi.
 	}
 
 	withACLs, copier := copierOfACLs(s, stored)
-	compared := p.comparer.compare(ctx, subject{survey: s, groups: groups, withACLs: withACLs, copier: copier})
+	compared := p.comparer.compare(ctx, subject{survey: s, groups: groups, stored: stored, withACLs: withACLs, copier: copier})
 	accepted, remaining := p.judge(compared)
 
-	ends, logReasons := p.compareLogs(ctx, s, stored)
+	ends, logReasons := p.compareLogs(ctx, s, stored, compared.losses)
 	memberReasons, offsetReasons := p.compareOffsets(ctx, groups, ends)
 
 	reasons = slices.Concat(memberReasons, reasons, []error{storedErr, upstreamErr}, logReasons, offsetReasons, remaining)
@@ -217,7 +217,7 @@ func compareTopics(s *survey) (reasons []error) {
 }
 
 // compareLogs also returns the ends of the partitions that it could compare.
-func (p *promoter) compareLogs(ctx context.Context, s *survey, stored map[topicPartition]storedCheckpoint) (ends positions, reasons []error) {
+func (p *promoter) compareLogs(ctx context.Context, s *survey, stored map[topicPartition]storedCheckpoint, lost losses) (ends positions, reasons []error) {
 	var checks []*check
 	for _, t := range s.topics {
 		if t.deleted {
@@ -253,11 +253,8 @@ func (p *promoter) compareLogs(ctx context.Context, s *survey, stored map[topicP
 			reason = unequalf("%v is behind the source; the copier reports: %s", k.at, stored[k.at].Fault)
 		case k.end < lastStable:
 			reason = unequalf("%v is behind the source: stop its producers, and keep a copier running", k.at)
-		case k.start < k.sourceStart:
+		case k.start < lost.trimmed(k.at, k.sourceStart):
 			reason = unequalf("%v: the source's log start offset is not copied yet", k.at)
-		case k.start > k.sourceStart: // for example after accept-loss
-			reason = obstaclef("%v lacks the offsets %d to %d, which the source still has: "+
-				"stop all copiers, delete the mirror, and copy it again", k.at, k.sourceStart, k.start-1)
 		}
 		if reason != nil {
 			reasons = append(reasons, reason)

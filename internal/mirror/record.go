@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -17,6 +18,10 @@ const tombstoneWarning = "tombstones may be missing: the mirror has lagged by mo
 type storedCheckpoint struct {
 	adminapi.Checkpoint
 	offset batch.Offset
+}
+
+func (s storedCheckpoint) lacksTombstones() bool {
+	return strings.HasPrefix(s.Warning, tombstoneWarning)
 }
 
 // isBetween reports whether the checkpoint was read later than a time. One from the future, by a
@@ -62,7 +67,8 @@ func (c *checkpointer) record(ctx context.Context, done *completed, fault error)
 			}
 
 			next := stored[at]
-			if !c.isSuperseded(next, done) {
+			superseded := c.isSuperseded(next, done)
+			if !superseded {
 				next = advance(next, t, &p, done, fault)
 				next.ACLs = c.cfg.ACLs
 				next.Copier = cmp.Or(c.comparer.rights.Principal(), next.Copier)
@@ -73,9 +79,12 @@ func (c *checkpointer) record(ctx context.Context, done *completed, fault error)
 				}
 			}
 
-			if next.Warning == "" && t.mayLackTombstones(stored[at], p.sourceEnd, now) {
+			if !next.lacksTombstones() && t.mayLackTombstones(stored[at], p.sourceEnd, now) {
 				next.Warning = tombstoneWarning
 				c.cfg.Logger.Warn("mirror has lagged by more than delete.retention.ms; tombstones may be missing", "topic", at.Topic, "partition", at.Partition)
+			}
+			if !superseded {
+				next = c.losses.storeIn(next, at)
 			}
 			if next.Warning != "" {
 				warnings[at] = next.Warning

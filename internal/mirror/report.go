@@ -62,6 +62,7 @@ func (p *promoter) report(state inspection) Report {
 	r.addCheckpoints(state, p.cfg.Now())
 	if p.Force { // a planned promotion has compared everything itself
 		r.addStoredDifferences(state)
+		r.addLostRanges(state)
 	}
 	r.addGroups(state)
 	r.addKeyWindows(state, p.cfg.Now())

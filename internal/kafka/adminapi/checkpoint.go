@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/oncemq/oncemq/internal/kafka/lostrange"
 )
 
 const (
@@ -33,13 +35,18 @@ type Checkpoint struct {
 	Fault string `json:"fault,omitempty"`
 	// Waiting means that Fault is only a backlog or an open transaction, which end by themselves.
 	Waiting bool `json:"waiting,omitempty"`
-	// Warning says what the mirror may lack although it is being copied.
+	// Warning says what the mirror may lack although it is being copied, or has beyond its source.
 	Warning string `json:"warning,omitempty"`
 	// Diverged, unless 0, is an offset below which a copier has found that the source differs. The
 	// finding holds until the source has the mirror's last record below that offset.
 	Diverged int64 `json:"diverged,omitempty"`
 	// Deleted means that the source has deleted the topic, so an old Time misses nothing.
 	Deleted bool `json:"deleted,omitempty"`
+
+	// Missed and Passed are parts of the source's lost range, and end with it. Missed covers the records
+	// that were never copied, and Passed those that the mirror has and a group may have skipped.
+	Missed lostrange.Range `json:"missed,omitzero"`
+	Passed lostrange.Range `json:"passed,omitzero"`
 
 	// ACLs means that the copier was told to copy ACLs and quotas.
 	ACLs bool `json:"acls,omitempty"`

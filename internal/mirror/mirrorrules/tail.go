@@ -46,6 +46,9 @@ func (t *Tail) Next() batch.Offset { return t.next }
 // Done reports whether the Tail has found the record, or that there is none.
 func (t *Tail) Done() bool { return t.next >= t.to }
 
+// Last returns the offset of the record, or -1.
+func (t *Tail) Last() batch.Offset { return t.last }
+
 // BatchSize returns the size of the batch with the record, or 0.
 func (t *Tail) BatchSize() int { return t.batchSize }
 
