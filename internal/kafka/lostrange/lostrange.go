@@ -5,7 +5,11 @@
 // delete the only intact copy. So the partition remembers the *lost range* from 100 to 713. A later
 // deletion below offset 300 leaves 300 to 713 of it, and one below 713 or more ends it.
 //
-// A lost end of the log is no part of the range, because new records take its offsets.
+// Invariants:
+//
+//  1. Only a loss widens the range, and only retention or DeleteRecords narrows it.
+//  2. The range ends at or below the end of the log. A lost end is no part of it, because new records
+//     take those offsets.
 package lostrange
 
 import (
