@@ -98,7 +98,7 @@ func (c *checkpointer) attempt(ctx, tick context.Context) (*completed, error) {
 	// The flow's ends are too high if the destination has lost records, so the destination must
 	// confirm them.
 	logs := c.readMirrors(ctx, latest.partitions)
-	if reached != nil && !logs.reach(reached) {
+	if reached != nil && (!logs.reach(reached) || c.losses.predate(latest.copied, c.flow.snapshot())) {
 		reached = nil
 	}
 

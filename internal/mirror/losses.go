@@ -108,6 +108,17 @@ func (l losses) trimmed(at topicPartition, start batch.Offset) batch.Offset {
 	return start
 }
 
+// predate reports whether a stream has skipped records since the comparison. The source may have given
+// them up meanwhile, which only the next comparison can find, and only before the checkpoint passes them.
+func (l losses) predate(before map[topicPartition]partition, now snapshot) bool {
+	for at, loss := range l {
+		if now.partitions[at].skipped > max(before[at].skipped, loss.source.LogStart) {
+			return true
+		}
+	}
+	return false
+}
+
 // notePassed says which groups are about to be moved past records that only the mirror has. They are
 // moved nevertheless, or a promotion would repeat all that they have processed since.
 func (l losses) notePassed(groups []groupChange, logger *slog.Logger) {

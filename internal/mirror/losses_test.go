@@ -2,12 +2,16 @@ package mirror_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -195,6 +199,34 @@ func TestRecordsGivenUpBeforeTheirCopyAreADifference(t *testing.T) {
 		w.must(err)
 		wantLosses(t, report.Differences, missed)
 		standby.wantRecords(0, 15)
+	})
+}
+
+func TestLossDuringACheckpointIsADifference(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startLossTest()
+		source.producePayments(0, 5)
+		c := w.startCopier(source, standby)
+		c.checkpoint()
+		c.stop()
+		source.producePayments(5, 20)
+
+		// The copier reads the source's offsets, and then waits for records that it cannot fetch.
+		var repaired atomic.Bool
+		c = w.startCopier(source, standby, func(cfg *mirror.Config) {
+			cfg.Interval = 60 * interval
+			cfg.Source = append(cfg.Source, w.dialer("copier", func(key kmsg.Key, _ []byte) error {
+				if key == kmsg.Fetch && !repaired.Load() {
+					return errors.New("the link is down")
+				}
+				return nil
+			}))
+		})
+		source.giveUpThrough(9)
+		repaired.Store(true)
+
+		c.checkpoint()
+		wantLosses(t, standby.status("pay").Differences, "given up the offsets 5 to 9")
 	})
 }
 
