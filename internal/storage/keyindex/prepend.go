@@ -18,7 +18,10 @@ import (
 
 // LearnedFlag is set at byte LearnedFlagAt of a key settings entry that has rows for Prepend. Such
 // an entry ends with the argument next as an i64. Package keyrules defines the rest.
-const LearnedFlag, LearnedFlagAt = 0x10, 48
+const (
+	LearnedFlag   = 0x10
+	LearnedFlagAt = 48
+)
 
 // LearnedBelow returns the offset below which the payload of a key settings entry replaces all rows,
 // or 0 if it has no rows.
