@@ -1404,7 +1404,7 @@ components:
         fault: {type: string, description: Why the checkpoint does not advance.}
         warning: {type: string, description: What the mirror may lack although it is being copied.}
         differences: {type: array, items: {$ref: "#/components/schemas/MirrorDifference"}}
-        omitted_differences: {type: integer, description: The number of further differences.}
+        omitted_differences: {type: integer, format: int32, description: The number of further differences.}
     MirrorDifference:
       type: object
       description: Something that an application would miss on a mirror, by the copier's last comparison.
