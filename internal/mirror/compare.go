@@ -20,8 +20,8 @@ func (r checker) compare(ctx context.Context, checks []*check, below func(*check
 	if len(checks) == 0 {
 		return
 	}
-	mirrorNode := checks[0].mirrorLeader.node
-	sourceNode := checks[0].sourceLeader.node
+	mirrorLeader := checks[0].mirrorLeader
+	sourceLeader := checks[0].sourceLeader
 
 	scans := &scanQueues{decompressor: record.NewDecompressor(record.WindowMax)}
 	for _, k := range checks {
@@ -29,15 +29,21 @@ func (r checker) compare(ctx context.Context, checks []*check, below func(*check
 		c.findLastRecord()
 	}
 
-	// Each scan queues the next step of its comparison.
+	// Each scan queues the next step of its comparison. The slow ones wait until all others are done.
 	for len(scans.mirror) > 0 || len(scans.source) > 0 {
-		onMirror := scans.mirror
-		scans.mirror = nil
-		r.destination.scan(ctx, mirrorNode, onMirror)
+		var slowOnMirror, slowOnSource []*scan
+		for len(scans.mirror) > 0 || len(scans.source) > 0 {
+			onMirror := scans.mirror
+			scans.mirror = nil
+			slowOnMirror = append(slowOnMirror, r.destination.scan(ctx, mirrorLeader.node, onMirror)...)
 
-		onSource := scans.source
-		scans.source = nil
-		r.source.scan(ctx, sourceNode, onSource)
+			onSource := scans.source
+			scans.source = nil
+			slowOnSource = append(slowOnSource, r.source.scan(ctx, sourceLeader.node, onSource)...)
+		}
+
+		r.destination.scanSlowly(ctx, mirrorLeader.address, slowOnMirror)
+		r.source.scanSlowly(ctx, sourceLeader.address, slowOnSource)
 	}
 }
 
@@ -133,8 +139,30 @@ type scan struct {
 	done   func(error)
 }
 
-// scan completes scans of partitions that one node leads.
-func (c *cluster) scan(ctx context.Context, node int32, scans []*scan) {
+// next returns the read with which the scan continues.
+func (s *scan) next() read {
+	r := s.read
+	r.offset = s.reader.Next()
+	return r
+}
+
+// add takes the result of that read.
+func (s *scan) add(r *read) (progressed bool) {
+	s.read.err = r.err
+	if r.err == nil {
+		s.read.err = s.reader.Add(r.response)
+	}
+
+	progressed = s.reader.Next() != r.offset
+	if progressed {
+		s.read.bytesMax = max(s.read.bytesMax, scanBytes)
+	}
+	return progressed
+}
+
+// scan completes scans of partitions that one node leads. It does not wait for records, and returns
+// the scans whose records the node withholds, for scanSlowly.
+func (c *cluster) scan(ctx context.Context, node int32, scans []*scan) (slow []*scan) {
 	for {
 		scans = slices.DeleteFunc(scans, func(s *scan) bool {
 			finished := s.read.err != nil || s.reader.Done()
@@ -144,35 +172,37 @@ func (c *cluster) scan(ctx context.Context, node int32, scans []*scan) {
 			return finished
 		})
 		if len(scans) == 0 {
-			return
+			return slow
 		}
 
 		reads := make([]read, len(scans))
 		for i, s := range scans {
-			reads[i] = s.read
-			reads[i].offset = s.reader.Next()
+			reads[i] = s.next()
 		}
 		c.fetch(ctx, c.Kafka.Broker(int(node)), &c.scans, reads, 0)
 
+		var left []*scan
 		progressed := false
 		for i, s := range scans {
-			s.read.err = reads[i].err
-			if s.read.err == nil {
-				s.read.err = s.reader.Add(reads[i].response)
-			}
-			if s.reader.Next() != reads[i].offset {
-				s.read.bytesMax = max(s.read.bytesMax, scanBytes)
+			if reads[i].withheld() {
+				slow = append(slow, s)
 				progressed = true
+				continue
 			}
+			progressed = s.add(&reads[i]) || progressed
+			left = append(left, s)
+		}
+		if len(left) == 0 {
+			return slow
 		}
 
 		// The broker owes the first partition a batch. The others may just have had no room.
-		if first := scans[0]; !progressed && !first.reader.Done() {
+		if first := left[0]; !progressed && !first.reader.Done() {
 			first.read.err = cmp.Or(first.read.err, c.failed("fetch from", errNoBatch))
 		}
 
 		// A long scan must not take every response.
-		scans = append(scans[1:], scans[0])
+		scans = append(left[1:], left[0])
 	}
 }
 

@@ -2,7 +2,7 @@ package mirror
 
 import (
 	"context"
-	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -28,33 +28,48 @@ const (
 	rowBytes = 256
 )
 
-// fetcher reads the streams whose source one broker leads, and passes their batches to the senders.
-// It has a client of its own, because a long poll would block the fetches of the checks.
-type fetcher struct {
-	flow    *flow
-	address string
-	client  *kgo.Client
-	pace    pace
-	wake    signal    // a stream was added, or a sender has room
-	streams []*stream // those that were served last are at the end
+// lane identifies a fetcher.
+type lane struct {
+	address string // of the broker
+	// slow is 0 for the broker's main fetcher, whose streams share each fetch. The fetchers from 1 to
+	// slowConnections read one stream at a time: those whose records the broker has withheld, until
+	// they have caught up.
+	slow int
 }
 
-// fetcherAt returns the fetcher for a broker, and starts it if necessary. The caller holds f.mu.
-func (f *flow) fetcherAt(ctx context.Context, address string) (*fetcher, error) {
-	if r := f.fetchers[address]; r != nil {
+// fetcher reads streams whose source one broker leads, and passes their batches to the senders.
+// It has a client of its own, because a long poll would block the fetches of the checks.
+type fetcher struct {
+	lane
+	flow     *flow
+	client   *kgo.Client
+	pace     pace
+	patience patience  // only for a slow fetcher
+	wake     signal    // a stream was added, or a sender has room
+	streams  []*stream // in the order of the next fetch
+}
+
+// fetcherAt returns a fetcher, and starts it if necessary. The caller holds f.mu.
+func (f *flow) fetcherAt(ctx context.Context, l lane) (*fetcher, error) {
+	if r := f.fetchers[l]; r != nil {
 		return r, nil
 	}
 
-	options := append(slices.Clip(f.clusters.source.options), kgo.SeedBrokers(address))
-	client, err := kgo.NewClient(options...)
+	client, err := f.clusters.source.connectTo(l.address)
 	if err != nil {
-		return nil, fmt.Errorf("create a client for the source's broker at %q: %w", address, err)
+		return nil, err
 	}
 
-	r := &fetcher{flow: f, address: address, client: client, wake: newSignal()}
-	f.fetchers[address] = r
+	r := &fetcher{lane: l, flow: f, client: client, wake: newSignal()}
+	f.fetchers[l] = r
 	f.workers.Go(func() { r.run(ctx) })
 	return r, nil
+}
+
+// add gives the fetcher a stream. The caller holds the flow's mutex.
+func (r *fetcher) add(s *stream) {
+	r.streams = append(r.streams, s)
+	r.wake.send()
 }
 
 func (r *fetcher) run(ctx context.Context) {
@@ -81,6 +96,9 @@ func (r *fetcher) ready() (streams []*stream, wait time.Duration) {
 
 	r.streams = slices.DeleteFunc(r.streams, (*stream).ended)
 	streams = slices.DeleteFunc(slices.Clone(r.streams), func(s *stream) bool { return s.sender.full() })
+	if r.slow > 0 {
+		return streams[:min(len(streams), 1)], r.patience.wait(r.flow.cfg.Timeout)
+	}
 	if len(streams) < len(r.streams) || r.flow.checking > 0 {
 		return streams, shortPoll
 	}
@@ -95,7 +113,7 @@ func (r *fetcher) retire() bool {
 	if len(r.streams) > 0 {
 		return false
 	}
-	delete(r.flow.fetchers, r.address)
+	delete(r.flow.fetchers, r.lane)
 	return true
 }
 
@@ -111,6 +129,7 @@ func (r *fetcher) fetch(ctx context.Context, streams []*stream, wait time.Durati
 	if ctx.Err() != nil {
 		return
 	}
+	exhausted := r.slow > 0 && r.patience.observe(&reads[0], r.flow.cfg.Now().Sub(began), r.flow.cfg.Timeout)
 
 	mirrored := make([][]mirrorrules.MirroredBatch, len(streams))
 	held := 0
@@ -129,7 +148,15 @@ func (r *fetcher) fetch(ctx context.Context, streams []*stream, wait time.Durati
 		progressed = progressed || read.err != nil || s.converter.Next() != read.offset
 	}
 
+	r.flow.mu.Lock()
 	r.deliver(streams, reads, mirrored, size+rowBytes*len(reads))
+	if r.slow > 0 {
+		r.endSlowTurn(ctx, streams[0], exhausted)
+	} else {
+		r.reorder(streams, reads)
+		r.divert(ctx, streams, reads)
+	}
+	r.flow.mu.Unlock()
 
 	// A broker that neither waits nor returns anything new must not cause a busy loop.
 	if !progressed && r.flow.cfg.Now().Sub(began) < wait/2 {
@@ -137,14 +164,11 @@ func (r *fetcher) fetch(ctx context.Context, streams []*stream, wait time.Durati
 	}
 }
 
-// deliver queues the batches of a response that takes up size bytes of memory.
+// deliver queues the batches of a response that takes up size bytes of memory. It and the functions
+// below need the flow's mutex.
 func (r *fetcher) deliver(streams []*stream, reads []read, mirrored [][]mirrorrules.MirroredBatch, size int) {
 	f := r.flow
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
 	senders := make(map[*sender]bool)
-	served := make(map[*stream]bool)
 	for i, s := range streams {
 		if s.ended() {
 			continue
@@ -163,9 +187,7 @@ func (r *fetcher) deliver(streams []*stream, reads []read, mirrored [][]mirrorru
 
 		s.sourceEnd = batch.Offset(read.response.HighWatermark)
 		s.lastStable = batch.Offset(read.response.LastStableOffset)
-		if s.converter.Next() != read.offset {
-			served[s] = true
-		} else if s.pendingBatches == 0 && read.offset >= s.lastStable {
+		if s.converter.Next() == read.offset && s.pendingBatches == 0 && read.offset >= s.lastStable {
 			f.recovered(s.partition)
 		}
 	}
@@ -174,12 +196,99 @@ func (r *fetcher) deliver(streams []*stream, reads []read, mirrored [][]mirrorru
 	for sender := range senders {
 		sender.charge(size)
 	}
+}
 
-	// A broker fills the response in the order of the request, so the streams take turns.
-	r.streams = slices.DeleteFunc(r.streams, func(s *stream) bool { return served[s] })
-	for _, s := range streams {
-		if served[s] {
-			r.streams = append(r.streams, s)
+// reorder sets the order of the next fetch, in which the broker fills the response.
+//
+// A stream goes to the end only if it is still behind after a full share of a response. So the
+// streams that keep up drift to the front, and those with a backlog take turns in the remaining room.
+// One stream that got nothing comes first, because only there may a batch exceed the limits.
+func (r *fetcher) reorder(streams []*stream, reads []read) {
+	const first, last = -1, 1
+
+	places := make(map[*stream]int)
+	starved := false
+	for i, s := range streams {
+		read := &reads[i]
+		switch {
+		case s.ended() || s.caughtUp() || read.withheld():
+		case s.converter.Next() == read.offset:
+			if !starved {
+				places[s] = first
+			}
+			starved = true
+		case read.response.First || len(read.response.RecordBatches) >= read.bytesMax/2:
+			places[s] = last
 		}
 	}
+	slices.SortStableFunc(r.streams, func(a, b *stream) int { return places[a] - places[b] })
+}
+
+// divert passes the streams whose records the broker has withheld to the slow fetchers.
+func (r *fetcher) divert(ctx context.Context, streams []*stream, reads []read) {
+	slowTopics := make(map[string]bool)
+	for i, s := range streams {
+		// Later partitions of that topic may have had no room, but are probably as slow.
+		read := &reads[i]
+		alike := slowTopics[s.at.Topic] && read.behind() && len(read.response.RecordBatches) == 0
+		if s.ended() || !read.withheld() && !alike {
+			continue
+		}
+
+		const message = "source is slow to return records; reading them separately"
+		if r.flow.mayLog(message + s.at.Topic) {
+			r.flow.cfg.Logger.Info(message, "topic", s.at.Topic, "partition", s.at.Partition, "offset", read.offset)
+		}
+		slowTopics[s.at.Topic] = true
+		r.pass(ctx, s, r.shortestSlowLane())
+	}
+}
+
+func (r *fetcher) shortestSlowLane() (shortest lane) {
+	fewest := math.MaxInt
+	for slow := 1; slow <= slowConnections; slow++ {
+		l := lane{address: r.address, slow: slow}
+		streams := 0
+		if other := r.flow.fetchers[l]; other != nil {
+			streams = len(other.streams)
+		}
+
+		if streams < fewest {
+			shortest = l
+			fewest = streams
+		}
+	}
+	return shortest
+}
+
+// endSlowTurn gives the next stream its turn. exhausted means that the longest wait was in vain.
+func (r *fetcher) endSlowTurn(ctx context.Context, s *stream, exhausted bool) {
+	if s.ended() {
+		return
+	}
+
+	// The stream goes on, because a check would only add another slow read.
+	if exhausted {
+		s.fault = r.flow.clusters.source.failed("fetch from", errWithheld)
+		r.flow.logRetry(s.partition)
+	}
+
+	next := r.lane
+	if s.caughtUp() {
+		next.slow = 0
+	}
+	r.pass(ctx, s, next)
+}
+
+// pass moves a stream to the end of a fetcher's streams. This goroutine must not use its converter
+// afterward.
+func (r *fetcher) pass(ctx context.Context, s *stream, to lane) {
+	r.streams = slices.DeleteFunc(r.streams, func(other *stream) bool { return other == s })
+
+	next, err := r.flow.fetcherAt(ctx, to)
+	if err != nil {
+		r.flow.fail(s.partition, err)
+		return
+	}
+	next.add(s)
 }

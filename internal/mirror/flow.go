@@ -23,7 +23,7 @@ const (
 	stoppedPauseMax = 30 * time.Second
 )
 
-// flow copies the records of the partitions that it is told to track. It has a fetcher for each
+// flow copies the records of the partitions that it is told to track. It has fetchers for each
 // broker of the source and a sender for each node of the destination.
 //
 // Before it copies a partition, a check compares the mirror with its source. An obstacle is an
@@ -38,12 +38,12 @@ type flow struct {
 	// not held during a request or a conversion.
 	mu             sync.Mutex
 	partitions     map[topicPartition]*partition
-	fetchers       map[string]*fetcher // by address
-	senders        map[int32]*sender   // by node ID
-	checking       int                 // partitions that are being checked
-	serial         uint64              // counts the times that checks were started
+	fetchers       map[lane]*fetcher
+	senders        map[int32]*sender // by node ID
+	checking       int               // partitions that are being checked
+	serial         uint64            // counts the times that checks were started
 	bytes, records int64
-	logged         map[string]time.Time // when each error that is retried was last logged
+	logged         map[string]time.Time // when each text was last logged; see mayLog
 }
 
 // partition is the state of one partition of a mirror.
@@ -113,6 +113,9 @@ type stream struct {
 
 func (s *stream) ended() bool { return s.partition.stream != s }
 
+// caughtUp reports whether the stream has read up to the last stable offset of its latest fetch.
+func (s *stream) caughtUp() bool { return s.converter.Next() >= s.lastStable }
+
 // signal wakes a goroutine, or ends its next wait.
 type signal chan struct{}
 
@@ -144,7 +147,7 @@ func newFlow(cfg Config) *flow {
 		cfg:        cfg,
 		wake:       newSignal(),
 		partitions: make(map[topicPartition]*partition),
-		fetchers:   make(map[string]*fetcher),
+		fetchers:   make(map[lane]*fetcher),
 		senders:    make(map[int32]*sender),
 		logged:     make(map[string]time.Time),
 	}
@@ -249,7 +252,7 @@ func (f *flow) startStream(ctx context.Context, p *partition, k *check) {
 			"topic", p.at.Topic, "partition", p.at.Partition, "first_offset", k.end, "last_offset", k.sourceStart-1)
 	}
 
-	fetcher, err := f.fetcherAt(ctx, k.sourceLeader.address)
+	fetcher, err := f.fetcherAt(ctx, lane{address: k.sourceLeader.address})
 	if err != nil {
 		f.fail(p, err)
 		return
@@ -263,8 +266,7 @@ func (f *flow) startStream(ctx context.Context, p *partition, k *check) {
 		sender:      f.senderTo(ctx, k.mirrorLeader.node),
 		converter:   mirrorrules.NewConverter(k.end, k.sourceStart),
 	}
-	fetcher.streams = append(fetcher.streams, p.stream)
-	fetcher.wake.send()
+	fetcher.add(p.stream)
 }
 
 // errOvertaken means that a mirror does not end where its stream does. That is no fault, since two
@@ -305,24 +307,30 @@ func (f *flow) stop(p *partition, err error) {
 
 // logRetry logs an error once a minute, however many partitions have it.
 func (f *flow) logRetry(p *partition) {
-	const interval, textsMax = time.Minute, 1000
-
 	// A new partition or a failover takes a few attempts.
 	if p.failures < 4 && (kerr.IsRetriable(p.fault) || errors.Is(p.fault, errNoLeader)) {
 		return
 	}
 
+	if text := p.fault.Error(); f.mayLog(text) {
+		f.cfg.Logger.Warn("failed to copy; retrying", "topic", p.at.Topic, "partition", p.at.Partition, "error", text)
+	}
+}
+
+// mayLog reports true once a minute for each text. The caller holds f.mu.
+func (f *flow) mayLog(text string) bool {
+	const interval, textsMax = time.Minute, 1000
+
 	now := f.cfg.Now()
-	text := p.fault.Error()
 	if last, ok := f.logged[text]; ok && now.Sub(last) < interval {
-		return
+		return false
 	}
 
 	if len(f.logged) >= textsMax {
 		clear(f.logged)
 	}
 	f.logged[text] = now
-	f.cfg.Logger.Warn("failed to copy; retrying", "topic", p.at.Topic, "partition", p.at.Partition, "error", text)
+	return true
 }
 
 // recovered notes that a stream works. A successful check does not show that. The caller holds
