@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/mirror/configs"
 )
 
 type topicPartition = adminclient.TopicPartition
@@ -185,7 +186,8 @@ func (c *cluster) parseMetadata(resp *kmsg.MetadataResponse) (metadata, error) {
 	return m, nil
 }
 
-// configs returns all values of the topics' settings, including the defaults.
+// configs returns all values of the topics' settings, including the defaults. On the destination it
+// omits an inherited configs.MinInSync, as configs.Plan.Changes requires.
 func (c *cluster) configs(ctx context.Context, topics []string) adminclient.Results[string, map[string]string] {
 	type results = adminclient.Results[string, map[string]string]
 	describe := func(ctx context.Context, page []string) (results, error) {
@@ -194,7 +196,9 @@ func (c *cluster) configs(ctx context.Context, topics []string) adminclient.Resu
 		for _, t := range described {
 			values := make(map[string]string, len(t.Configs))
 			for _, config := range t.Configs {
-				if config.Value != nil {
+				inherited := config.Source != kmsg.ConfigSourceDynamicTopicConfig
+				omitted := c.role == destinationRole && config.Key == configs.MinInSync && inherited
+				if config.Value != nil && !omitted {
 					values[config.Key] = *config.Value
 				}
 			}

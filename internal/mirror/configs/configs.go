@@ -8,12 +8,19 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+)
+
+// MinInSync is copied even if it exceeds the mirror's replication factor, because brokers cap it. A
+// mirror inherits it from the destination if the source has 1, which is Kafka's default.
+const MinInSync = "min.insync.replicas"
+
+const (
+	deleteRetention = "delete.retention.ms"
+	unlimited       = "9223372036854775807"
 )
 
 // Plan divides the settings of one topic.
@@ -33,11 +40,14 @@ type Plan struct {
 func Translate(source, overrides map[string]string) Plan {
 	p := Plan{Copied: make(map[string]string), Skipped: make(map[string]string)}
 	wanted := withTimestampLimits(source)
+	if wanted[deleteRetention] == "-1" { // Redpanda's value for tombstones that never expire
+		wanted[deleteRetention] = unlimited
+	}
 	maps.Copy(wanted, overrides)
 
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
 		_, overridden := overrides[name]
-		if reason := skipReason(name); reason != "" && !overridden {
+		if reason := skipReason(name, wanted[name]); reason != "" && !overridden {
 			p.Skipped[name] = reason
 			continue
 		}
@@ -83,9 +93,14 @@ func (p Plan) Initial() map[string]string {
 }
 
 // Changes returns what to alter on a mirror whose DescribeConfigs response has the values current.
-// A nil value deletes the config. There are no changes once they have been applied.
+// They must lack MinInSync if the mirror inherits it. A nil value deletes the config. There are no
+// changes once they have been applied.
 func (p Plan) Changes(current map[string]string) map[string]*string {
 	changes := make(map[string]*string)
+	if p.Skipped[MinInSync] != "" && current[MinInSync] != "" {
+		changes[MinInSync] = nil
+	}
+
 	initial := p.Initial()
 	for name, value := range p.Copied {
 		_, explicit := initial[name]
@@ -113,10 +128,10 @@ func canonical(name, value string) (string, error) {
 }
 
 // skipReason returns why a setting is not copied, or "" if it is.
-func skipReason(name string) string {
+func skipReason(name, value string) string {
 	switch {
-	case name == "min.insync.replicas":
-		return "it depends on the replication factor, which is not copied"
+	case name == MinInSync && value == "1":
+		return "it asks for nothing, and would lower the destination's default"
 	case name == settings.LeaderThrottledReplicas, name == settings.FollowerThrottledReplicas:
 		return "it names the source's nodes"
 	case name == "unclean.leader.election.enable":
@@ -151,7 +166,7 @@ func withTimestampLimits(source map[string]string) map[string]string {
 		return values
 	}
 	for _, name := range []string{timestampBefore, timestampAfter} {
-		if values[name] == "" || values[name] == strconv.FormatInt(math.MaxInt64, 10) {
+		if values[name] == "" || values[name] == unlimited {
 			values[name] = difference
 		}
 	}

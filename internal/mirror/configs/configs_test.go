@@ -4,6 +4,7 @@ import (
 	"maps"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 )
@@ -43,13 +44,22 @@ func describe(broker, own map[string]string) map[string]string {
 	return values
 }
 
+// describeMirror returns the argument for Plan.Changes.
+func describeMirror(broker, own map[string]string) map[string]string {
+	values := describe(broker, own)
+	if own[MinInSync] == "" {
+		delete(values, MinInSync)
+	}
+	return values
+}
+
 // follow applies the changes for a source to the overrides of a mirror, as a broker would.
 func follow(t *testing.T, p Plan, broker, own map[string]string) {
 	t.Helper()
 	if err := p.Err(); err != nil {
 		t.Fatal(err)
 	}
-	for name, value := range p.Changes(describe(broker, own)) {
+	for name, value := range p.Changes(describeMirror(broker, own)) {
 		if delete(own, name); value != nil {
 			own[name] = *value
 		}
@@ -58,7 +68,7 @@ func follow(t *testing.T, p Plan, broker, own map[string]string) {
 	if err := settings.Defaults().CheckKeys(own); err != nil {
 		t.Fatalf("a broker would reject the changes: %v", err)
 	}
-	if again := p.Changes(describe(broker, own)); len(again) > 0 {
+	if again := p.Changes(describeMirror(broker, own)); len(again) > 0 {
 		t.Fatalf("changes after the changes = %v, want none", again)
 	}
 }
@@ -100,7 +110,7 @@ func TestMirrorSettlesOnEffectiveValuesOfSource(t *testing.T) {
 }
 
 func TestSettingsOfSourceClusterAreSkipped(t *testing.T) {
-	const local = "min.insync.replicas=2 unclean.leader.election.enable=true remote.storage.enable=true local.retention.ms=5 " +
+	const local = "min.insync.replicas=1 unclean.leader.election.enable=true remote.storage.enable=true local.retention.ms=5 " +
 		"leader.replication.throttled.replicas=0:7 confluent.value.schema.validation=true"
 	p := Translate(parse(kafka3+local), nil)
 	if err := p.Err(); err != nil {
@@ -110,6 +120,35 @@ func TestSettingsOfSourceClusterAreSkipped(t *testing.T) {
 		if _, copied := p.Copied[name]; copied || p.Skipped[name] == "" {
 			t.Errorf("%s is not skipped with a reason", name)
 		}
+	}
+}
+
+func TestMinInSyncFollowsSourceButNotToOne(t *testing.T) {
+	broker := parse("min.insync.replicas=2")
+	own := map[string]string{}
+	for _, c := range []struct{ source, overrides, want string }{
+		{"1", "", "2"},
+		{"3", "", "3"},
+		{"1", "", "2"},
+		{"3", "min.insync.replicas=1", "1"},
+	} {
+		p := Translate(parse(kafka3+MinInSync+"="+c.source), parse(c.overrides))
+		follow(t, p, broker, own)
+		for _, mirror := range []map[string]string{own, p.Initial()} {
+			if got := describe(broker, mirror)[MinInSync]; got != c.want {
+				t.Errorf("source %s with %q: %s = %s on the mirror, want %s", c.source, c.overrides, MinInSync, got, c.want)
+			}
+		}
+	}
+}
+
+func TestRedpandasTombstonesNeverExpire(t *testing.T) {
+	own := map[string]string{}
+	follow(t, Translate(parse("cleanup.policy=compact delete.retention.ms=-1 redpanda.remote.read=false"), nil), nil, own)
+
+	const century = 100 * 365 * 24 * time.Hour
+	if got := settings.Defaults().ForTopic(own).DeleteRetention; got < century {
+		t.Errorf("the mirror keeps tombstones for %v, want for ever", got)
 	}
 }
 
