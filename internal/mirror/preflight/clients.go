@@ -14,8 +14,8 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
-const shareGroupAction = "a share group is not copied, and cannot read a mirror before its promotion: " +
-	"let it finish its records on the source, and then set it up as `oncemq mirror promote --help` describes"
+const shareGroupNote = "a share group continues at its start offsets, so it gets later records again even if it has accepted them; " +
+	"to avoid that, let it finish its records before the cut-over"
 
 func (e *examination) checkGroups(ctx context.Context) {
 	var missing adminclient.Failures
@@ -30,10 +30,10 @@ func (e *examination) checkGroups(ctx context.Context) {
 	}
 	e.noteHidden(err, "groups", e.Groups.All)
 
-	var supported, serverAssigned []adminclient.ListedGroup
+	var supported, serverAssigned, shares []adminclient.ListedGroup
 	for _, g := range listed {
 		if g.Type == adminclient.ShareType {
-			e.add(Action, g.Group, "%s", shareGroupAction)
+			shares = append(shares, g)
 			continue
 		}
 		if problem := groupTypeProblem(g.Type); problem != "" {
@@ -56,6 +56,16 @@ func (e *examination) checkGroups(ctx context.Context) {
 
 		if d, ok := described[g.Group]; ok && !e.failed(d.Err, g.Group, "Describe on the group and its topics", Unchecked) {
 			e.judgeAssignor(d.Value)
+		}
+	}
+	e.checkShareGroups(ctx, shares)
+}
+
+func (e *examination) checkShareGroups(ctx context.Context, groups []adminclient.ListedGroup) {
+	starts := e.source.SharePartitions(ctx, adminclient.ByCoordinator(groups))
+	for _, g := range groups {
+		if !e.failed(starts[g.Group].Err, g.Group, "Describe on the group", Error) {
+			e.add(Note, g.Group, "%s", shareGroupNote)
 		}
 	}
 }

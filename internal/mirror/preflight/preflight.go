@@ -117,9 +117,14 @@ func denied(err error) bool {
 	return clientsecurity.Denied(err) || errors.Is(err, kerr.TransactionalIDAuthorizationFailed)
 }
 
+// responded reports whether an error is a broker's error code.
+func responded(err error) bool {
+	_, ok := errors.AsType[*kerr.Error](err)
+	return ok
+}
+
 // noteHidden adds a finding if probe, the error for probeName, shows that a list may be incomplete.
 func (e *examination) noteHidden(probe error, kind string, wantsAll bool) {
-	_, responded := errors.AsType[*kerr.Error](probe)
 	level := Note
 	if wantsAll {
 		level = Unchecked
@@ -128,7 +133,7 @@ func (e *examination) noteHidden(probe error, kind string, wantsAll bool) {
 	switch {
 	case denied(probe):
 		e.add(level, "", "the user lacks Describe on all %s, and the source hides those that it may not describe", kind)
-	case probe != nil && !responded:
+	case probe != nil && !responded(probe):
 		e.add(level, "", "cannot tell whether the source hides %s: %v", kind, adminclient.Simplify(probe))
 	}
 }

@@ -64,18 +64,23 @@ func (s troubledSource) respond(request kmsg.Request) kmsg.Response {
 		for key, version := range map[kmsg.Key]int16{
 			kmsg.ApiVersions: 3, kmsg.Metadata: 11, kmsg.Fetch: 12, kmsg.ListOffsets: 6, kmsg.DescribeConfigs: 4, kmsg.ListGroups: 5,
 			kmsg.DescribeGroups: 5, kmsg.DescribeACLs: 2, kmsg.DescribeClientQuotas: 1, kmsg.DescribeUserSCRAMCredentials: 0,
+			kmsg.FindCoordinator: 3, kmsg.DescribeShareGroupOffsets: 0,
 		} {
 			resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key.Int16(), MaxVersion: version})
 		}
 	case *kmsg.MetadataResponse:
 		s.describeTopics(request.(*kmsg.MetadataRequest), resp)
 	case *kmsg.DescribeConfigsResponse:
+		if asked := request.(*kmsg.DescribeConfigsRequest).Resources[0]; asked.ResourceType == kmsg.ConfigResourceTypeBroker {
+			resp.Resources = []kmsg.DescribeConfigsResponseResource{{Configs: []kmsg.DescribeConfigsResponseResourceConfig{{Name: allowEveryone}}}}
+			break
+		}
 		resp.Resources = []kmsg.DescribeConfigsResponseResource{{ResourceName: "old", Configs: []kmsg.DescribeConfigsResponseResourceConfig{
 			{Name: "segment.bytes", Value: new("100")}, {Name: "message.format.version", Value: new("0.10.2-IV0")},
 		}}}
 	case *kmsg.ListOffsetsResponse:
 		resp.Topics = []kmsg.ListOffsetsResponseTopic{{Topic: "old", Partitions: []kmsg.ListOffsetsResponseTopicPartition{
-			{}, {Partition: 1}, {Partition: 2}, {Partition: 3, Offset: s.start.Swap(5)}, {Partition: 4},
+			{}, {Partition: 1}, {Partition: 2}, {Partition: 3, Offset: s.start.Swap(5)}, {Partition: 4}, {Partition: 5},
 		}}}
 	case *kmsg.FetchResponse:
 		asked := request.(*kmsg.FetchRequest).Topics[0].Partitions[0]
@@ -84,8 +89,12 @@ func (s troubledSource) respond(request kmsg.Request) kmsg.Response {
 		if asked.FetchOffset < s.start.Load() {
 			moved = outOfRange
 		}
+		tiered := kmsg.FetchResponseTopicPartition{HighWatermark: 1}
+		if request.(*kmsg.FetchRequest).MaxWaitMillis > 2000 {
+			tiered.RecordBatches = oldMessage
+		}
 		resp.Topics = []kmsg.FetchResponseTopic{{Topic: "old", Partitions: []kmsg.FetchResponseTopicPartition{[]kmsg.FetchResponseTopicPartition{
-			{HighWatermark: 1, RecordBatches: oldMessage}, {HighWatermark: 1}, {ErrorCode: kerr.UnknownServerError.Code}, moved, outOfRange,
+			{HighWatermark: 1, RecordBatches: oldMessage}, {HighWatermark: 1}, {ErrorCode: kerr.UnknownServerError.Code}, moved, outOfRange, tiered,
 		}[asked.Partition]}}}
 	case *kmsg.ListGroupsResponse:
 		resp.Groups = []kmsg.ListGroupsResponseGroup{{Group: "queue", GroupType: "Share"}, {Group: "app", GroupType: "Streams"}, {Group: "x", GroupType: "New"}}
@@ -96,17 +105,32 @@ func (s troubledSource) respond(request kmsg.Request) kmsg.Response {
 				{Principal: "Group:ops", Host: "*", Operation: kmsg.ACLOperationRead, PermissionType: kmsg.ACLPermissionTypeAllow},
 				{Principal: "User:a", Host: "a/b", Operation: kmsg.ACLOperationRead, PermissionType: kmsg.ACLPermissionTypeAllow},
 			},
-		}}
+		}, protected(kmsg.ACLResourceTypeTopic, "secret", kmsg.ACLResourcePatternTypePrefixed),
+			protected(kmsg.ACLResourceTypeGroup, "secret", kmsg.ACLResourcePatternTypeLiteral)}
+	case *kmsg.DescribeGroupsResponse:
+		if slices.Contains(request.(*kmsg.DescribeGroupsRequest).Groups, "secret") {
+			resp.Groups = []kmsg.DescribeGroupsResponseGroup{{Group: "secret", ErrorCode: kerr.GroupAuthorizationFailed.Code}}
+		}
+	case *kmsg.FindCoordinatorResponse:
+		resp.Host, resp.Port = "127.0.0.1", s.port
+	case *kmsg.DescribeShareGroupOffsetsResponse:
+		resp.Groups = []kmsg.DescribeShareGroupOffsetsResponseGroup{{GroupID: "queue"}}
 	case *kmsg.DescribeClientQuotasResponse:
 		resp.Entries = []kmsg.DescribeClientQuotasResponseEntry{{
 			Entity: []kmsg.DescribeClientQuotasResponseEntryEntity{{Type: "user"}},
 			Values: []kmsg.DescribeClientQuotasResponseEntryValue{{Key: "other_rate", Value: 1}},
 		}}
-	case *kmsg.DescribeGroupsResponse, *kmsg.DescribeUserSCRAMCredentialsResponse:
+	case *kmsg.DescribeUserSCRAMCredentialsResponse:
 	default:
 		s.t.Errorf("unexpected request %T", request)
 	}
 	return response
+}
+
+// protected returns a resource with an ACL for another user.
+func protected(kind kmsg.ACLResourceType, name string, pattern kmsg.ACLResourcePatternType) kmsg.DescribeACLsResponseResource {
+	allow := kmsg.DescribeACLsResponseResourceACL{Principal: "User:b", Host: "*", Operation: kmsg.ACLOperationRead, PermissionType: kmsg.ACLPermissionTypeAllow}
+	return kmsg.DescribeACLsResponseResource{ResourceType: kind, ResourceName: name, ResourcePatternType: pattern, ACLs: []kmsg.DescribeACLsResponseResourceACL{allow}}
 }
 
 func (s troubledSource) describeTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
@@ -120,9 +144,12 @@ func (s troubledSource) describeTopics(req *kmsg.MetadataRequest, resp *kmsg.Met
 
 	for _, asked := range req.Topics {
 		topic := kmsg.MetadataResponseTopic{Topic: asked.Topic, ErrorCode: kerr.UnknownTopicOrPartition.Code}
+		if strings.HasPrefix(*asked.Topic, "secret") {
+			topic.ErrorCode = kerr.TopicAuthorizationFailed.Code
+		}
 		if name := *asked.Topic; name == "old" || name == adminclient.TransactionsTopic {
 			topic = kmsg.MetadataResponseTopic{Topic: asked.Topic, Partitions: []kmsg.MetadataResponseTopicPartition{
-				{}, {Partition: 1}, {Partition: 2}, {Partition: 3}, {Partition: 4},
+				{}, {Partition: 1}, {Partition: 2}, {Partition: 3}, {Partition: 4}, {Partition: 5},
 			}}
 		}
 		resp.Topics = append(resp.Topics, topic)
@@ -168,7 +195,11 @@ func TestRunReportsProblemsOfOtherBrokers(t *testing.T) {
 		"unchecked records old/2 UNKNOWN_SERVER_ERROR",
 		"error records old/3 it has records in a format older than v2",
 		"unchecked records old/4 OFFSET_OUT_OF_RANGE",
-		"action groups queue a share group is not copied, and cannot read a mirror",
+		"error records old/5 it has records in a format older than v2",
+		"note groups queue a share group continues at its start offsets",
+		"action acls  the source sets allow.everyone.if.no.acl.found",
+		"unchecked acls  the source hides topics with prefix secret",
+		"unchecked acls  the source hides group secret",
 		"error groups app OnceMQ does not have the Streams rebalance protocol",
 		"error groups x OnceMQ does not have the group protocol new",
 		"unchecked transactions  the source cannot list transactional IDs",

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -85,7 +86,13 @@ func (e *examination) sampleOnce(ctx context.Context, partitions []adminclient.T
 	samples := adminclient.AskLeaders(ctx, e.leaders, pages, known,
 		func(ctx context.Context, leader *kgo.Broker, page []adminclient.TopicPartition) (adminclient.Results[adminclient.TopicPartition, sample], error) {
 			at := page[0]
-			fetched, err := fetch(ctx, leader, at, e.leaders.Topics[at.Topic].ID, starts[at].Value)
+			id := e.leaders.Topics[at.Topic].ID
+			fetched, err := fetch(ctx, leader, at, id, starts[at].Value, 0)
+
+			// Before Kafka 3.8, a read from tiered storage gets only the time that the fetch waits.
+			if err == nil && len(fetched.RecordBatches) == 0 && fetched.HighWatermark > starts[at].Value {
+				fetched, err = fetch(ctx, leader, at, id, starts[at].Value, e.source.Timeouts.Request/2)
+			}
 			if err != nil {
 				return nil, err
 			}
@@ -102,13 +109,17 @@ func (e *examination) sampleOnce(ctx context.Context, partitions []adminclient.T
 	return samples
 }
 
-func fetch(ctx context.Context, leader *kgo.Broker, at adminclient.TopicPartition, id [16]byte, offset int64) (*kmsg.FetchResponseTopicPartition, error) {
+func fetch(
+	ctx context.Context, leader *kgo.Broker, at adminclient.TopicPartition, id [16]byte, offset int64, wait time.Duration,
+) (*kmsg.FetchResponseTopicPartition, error) {
 	partition := kmsg.NewFetchRequestTopicPartition()
 	partition.Partition = at.Partition
 	partition.FetchOffset = offset
 	partition.PartitionMaxBytes = sampleBytes
 
 	req := kmsg.NewPtrFetchRequest()
+	req.MaxWaitMillis = int32(wait.Milliseconds())
+	req.MinBytes = 1
 	req.MaxBytes = sampleBytes
 	req.Topics = []kmsg.FetchRequestTopic{{Topic: at.Topic, TopicID: id, Partitions: []kmsg.FetchRequestTopicPartition{partition}}}
 

@@ -37,6 +37,7 @@ func (e *examination) checkUsersAndACLs(ctx context.Context) {
 		e.add(Note, "", "the source has no authorizer, so there are no ACLs to copy")
 	default:
 		e.judgeACLs(acls)
+		e.checkOpenSource(ctx, acls)
 	}
 }
 
@@ -72,8 +73,7 @@ func (e *examination) judgeACLs(acls []adminapi.ACL) {
 	}
 	e.findings = slices.Compact(e.findings) // the ACLs are sorted by principal
 
-	e.add(Note, "", "examined %s, which `oncemq mirror run --acls` copies; OnceMQ has no allow.everyone.if.no.acl.found",
-		humanize.Count(int64(len(acls)), "ACL"))
+	e.add(Note, "", "examined %s, which `oncemq mirror run --acls` copies", humanize.Count(int64(len(acls)), "ACL"))
 }
 
 func (e *examination) checkQuotas(ctx context.Context) {
