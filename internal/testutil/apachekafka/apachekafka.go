@@ -4,6 +4,8 @@
 // Each node is a combined KRaft broker and controller on loopback addresses, with three listeners:
 // for clients, for other brokers and for controllers. With Config.Links, proxies in front of the
 // last two can partition or slow all traffic between nodes.
+//
+// Tests of migrations also run earlier releases; see Config.Release.
 package apachekafka
 
 import (
@@ -20,6 +22,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -30,12 +34,19 @@ var pom []byte
 const (
 	// clusterID is an arbitrary 16-byte ID for formatting the nodes.
 	clusterID = "b25jZW1xLWNvbXBhcmUhIQ"
+	// metadataVersion is the highest that every Release has.
+	metadataVersion = 11
 	// pollInterval is the time between readiness checks, and pollTimeout limits each check.
 	pollInterval, pollTimeout = 100 * time.Millisecond, 2 * time.Second
 )
 
 // Download fetches Apache Kafka's jars with Maven and returns their directory, which is below dir.
 func Download(ctx context.Context, dir string) (lib string, err error) {
+	return DownloadRelease(ctx, dir, Current)
+}
+
+// DownloadRelease is Download for any release. Each needs its own dir.
+func DownloadRelease(ctx context.Context, dir string, release Release) (lib string, err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", fmt.Errorf("create directory for jars: %w", err)
 	}
@@ -44,7 +55,10 @@ func Download(ctx context.Context, dir string) (lib string, err error) {
 		return "", fmt.Errorf("write pom.xml: %w", err)
 	}
 	lib = filepath.Join(dir, "lib")
-	return lib, DownloadJars(ctx, file, lib)
+	if release == Current {
+		return lib, DownloadJars(ctx, file, lib)
+	}
+	return lib, DownloadJars(ctx, file, lib, "-Dkafka.version="+string(release))
 }
 
 // DownloadJars fetches the dependencies of a pom.xml into lib. It fails unless both mvn and java
@@ -83,6 +97,9 @@ type Config struct {
 	Set   []string // broker settings, NAME=VALUE
 	Heap  string   // per node, in java's syntax; "" means 512m
 
+	// Release is that of the jars. Links need the current one.
+	Release Release
+
 	// Brief turns off the JVM's optimizing compiler, which a short test pays for and does not profit
 	// from. Never set it to measure Kafka's speed.
 	Brief bool
@@ -104,6 +121,8 @@ type Cluster struct {
 	cfg   Config
 	nodes []node
 
+	zooKeeper *zooKeeper // nil with KRaft
+
 	mu        sync.Mutex
 	processes []*Process // the latest process of each node
 }
@@ -115,6 +134,9 @@ func Start(ctx context.Context, cfg Config) (*Cluster, error) {
 	}
 	c := &Cluster{cfg: cfg, processes: make([]*Process, cfg.Nodes)}
 	if err := c.assignAddrs(); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	if err := c.startZooKeeper(); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	for i := range c.nodes {
@@ -217,27 +239,45 @@ func (c *Cluster) NodeID(i int) int32 { return int32(i + 1) }
 // properties returns the contents of a node's server.properties.
 func (c *Cluster) properties(i int) []byte {
 	n := c.nodes[i]
-	var voters []string
-	for other, of := range c.nodes {
-		voters = append(voters, fmt.Sprintf("%d@%s", c.NodeID(other), of.advertisedController))
-	}
 	replication := min(3, c.cfg.Nodes)
-	lines := append([]string{
-		"process.roles=broker,controller",
-		fmt.Sprintf("node.id=%d", c.NodeID(i)),
-		"controller.quorum.voters=" + strings.Join(voters, ","),
-		fmt.Sprintf("listeners=PLAINTEXT://%s,REPLICATION://%s,CONTROLLER://%s", n.kafka, n.replication, n.controller),
-		fmt.Sprintf("advertised.listeners=PLAINTEXT://%s,REPLICATION://%s,CONTROLLER://%s", n.kafka, n.advertisedReplication, n.advertisedController),
+	lines := slices.Concat(c.roleProperties(i), []string{
 		"inter.broker.listener.name=REPLICATION",
-		"controller.listener.names=CONTROLLER",
 		"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,REPLICATION:PLAINTEXT,CONTROLLER:PLAINTEXT",
 		"log.dirs=" + filepath.Join(n.dir, "data"),
 		fmt.Sprintf("offsets.topic.replication.factor=%d", replication),
 		fmt.Sprintf("default.replication.factor=%d", replication),
 		fmt.Sprintf("share.coordinator.state.topic.replication.factor=%d", replication),
 		fmt.Sprintf("share.coordinator.state.topic.min.isr=%d", min(2, replication)),
-	}, c.cfg.Set...)
+	}, c.cfg.Set)
 	return []byte(strings.Join(lines, "\n") + "\n")
+}
+
+// roleProperties returns a node's ID and listeners, and how it reaches the cluster's metadata.
+func (c *Cluster) roleProperties(i int) []string {
+	n := c.nodes[i]
+	listeners := fmt.Sprintf("listeners=PLAINTEXT://%s,REPLICATION://%s", n.kafka, n.replication)
+	advertised := fmt.Sprintf("advertised.listeners=PLAINTEXT://%s,REPLICATION://%s", n.kafka, n.advertisedReplication)
+	if c.zooKeeper != nil {
+		return append(c.zooKeeper.clientProperties(), fmt.Sprintf("broker.id=%d", c.NodeID(i)), listeners, advertised)
+	}
+
+	// Kafka before 3.9 rejects an advertised listener for controllers.
+	if c.cfg.Release == Current {
+		advertised += ",CONTROLLER://" + n.advertisedController
+	}
+
+	var voters []string
+	for other, of := range c.nodes {
+		voters = append(voters, fmt.Sprintf("%d@%s", c.NodeID(other), of.advertisedController))
+	}
+	return []string{
+		"process.roles=broker,controller",
+		fmt.Sprintf("node.id=%d", c.NodeID(i)),
+		"controller.quorum.voters=" + strings.Join(voters, ","),
+		"controller.listener.names=CONTROLLER",
+		listeners + ",CONTROLLER://" + n.controller,
+		advertised,
+	}
 }
 
 func (n node) propertiesFile() string { return filepath.Join(n.dir, "server.properties") }
@@ -251,6 +291,13 @@ func (c *Cluster) format(ctx context.Context, i int) error {
 	if err := os.WriteFile(n.propertiesFile(), c.properties(i), 0o644); err != nil {
 		return fmt.Errorf("write properties of node %d: %w", i+1, err)
 	}
+	if err := c.configureLog4j(n); err != nil {
+		return fmt.Errorf("configure the log of node %d: %w", i+1, err)
+	}
+	if c.zooKeeper != nil {
+		return nil
+	}
+
 	cmd := exec.CommandContext(ctx, "java", "-XX:TieredStopAtLevel=1", "-cp", filepath.Join(c.cfg.Lib, "*"),
 		"kafka.tools.StorageTool", "format", "-t", clusterID, "-c", n.propertiesFile())
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -266,6 +313,9 @@ func (c *Cluster) arguments(i int) []string {
 	args := []string{"-XX:-UseDynamicNumberOfCompilerThreads"}
 	if c.cfg.Brief {
 		args = append(args, "-XX:TieredStopAtLevel=1")
+	}
+	if c.cfg.Release != Current {
+		args = append(args, "-Dlog4j.configuration=file:"+c.nodes[i].log4jFile())
 	}
 	return append(args, "-Xmx"+c.cfg.Heap, "-Xms"+c.cfg.Heap, "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
 		"-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true",
@@ -319,7 +369,7 @@ func (c *Cluster) seesAllBrokers(i int) bool {
 		return false
 	}
 	defer conn.Close()
-	resp, err := conn.Metadata()
+	resp, err := rawclient.Roundtrip[*kmsg.MetadataResponse](conn, &kmsg.MetadataRequest{Version: metadataVersion, Topics: []kmsg.MetadataRequestTopic{}})
 	return err == nil && len(resp.Brokers) == c.cfg.Nodes
 }
 
@@ -330,6 +380,9 @@ func (c *Cluster) Close() error {
 		if p := c.Node(i); p != nil {
 			errs = append(errs, p.Kill())
 		}
+	}
+	if c.zooKeeper != nil {
+		errs = append(errs, c.zooKeeper.process.Kill())
 	}
 	if c.Links != nil {
 		errs = append(errs, c.Links.Close())

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,12 +17,13 @@ import (
 // A cluster is the check's own client of OnceMQ or Apache Kafka.
 type cluster struct {
 	addrs  []string
+	login  []kgo.Opt
 	client *kgo.Client
 	admin  *kadm.Client
 }
 
-func (f *fixture) connect(addrs []string) (*cluster, error) {
-	c := &cluster{addrs: addrs}
+func (f *fixture) connect(addrs []string, login ...kgo.Opt) (*cluster, error) {
+	c := &cluster{addrs: addrs, login: login}
 	var err error
 	if c.client, err = c.newClient(); err != nil {
 		return nil, err
@@ -38,7 +40,7 @@ func (c *cluster) newClient(opts ...kgo.Opt) (*kgo.Client, error) {
 		kgo.RetryBackoffFn(func(int) time.Duration { return pollInterval }),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), // Faust reads snappy only with a further package
 	}
-	return kgo.NewClient(append(defaults, opts...)...)
+	return kgo.NewClient(slices.Concat(defaults, c.login, opts)...)
 }
 
 // bootstrap returns the value of bootstrap.servers.

@@ -76,21 +76,32 @@ func (f *fixture) startKafka(ctx context.Context, nodes int, settings ...string)
 		return nil, nil, err
 	}
 
-	settings = append(settings,
-		"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=3", "log.cleaner.dedupe.buffer.size=4000000",
-		"transaction.state.log.num.partitions=3", "transaction.state.log.min.isr=1",
-		fmt.Sprint("transaction.state.log.replication.factor=", nodes))
-	kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: f.dir, Nodes: nodes, Set: settings, Heap: "320m", Brief: true})
+	kafka, err := f.startNodes(ctx, apachekafka.Config{Lib: lib, Nodes: nodes, Set: settings})
 	if err != nil {
-		return nil, nil, err
-	}
-	f.cleanups = append(f.cleanups, kafka.Close)
-
-	if _, err := kafka.AwaitReady(ctx); err != nil {
 		return nil, nil, err
 	}
 	client, err := f.connect(kafka.Addrs())
 	return kafka, client, err
+}
+
+// startNodes starts small nodes of Apache Kafka in the check's directory, and waits for them.
+func (f *fixture) startNodes(ctx context.Context, cfg apachekafka.Config) (*apachekafka.Cluster, error) {
+	cfg.Dir = f.dir
+	cfg.Heap = "320m"
+	cfg.Brief = true
+	cfg.Set = append(cfg.Set,
+		"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=3", "log.cleaner.dedupe.buffer.size=4000000",
+		"transaction.state.log.num.partitions=3", "transaction.state.log.min.isr=1",
+		fmt.Sprint("transaction.state.log.replication.factor=", cfg.Nodes))
+
+	kafka, err := apachekafka.Start(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	f.cleanups = append(f.cleanups, kafka.Close)
+
+	_, err = kafka.AwaitReady(ctx)
+	return kafka, err
 }
 
 // enableTransactions turns transactions on for the cluster. An application starts too slowly to

@@ -34,6 +34,11 @@ const (
 	abortedValue = "aborted"
 )
 
+// ledgerTopics returns the ledger's topics, with whether they are compacted.
+func ledgerTopics() map[string]bool {
+	return map[string]bool{paymentsTopic: false, balancesTopic: true, stampedTopic: false, highTopic: false}
+}
+
 // ledgerCodecs are in the order of their numbers.
 var ledgerCodecs = []kgo.CompressionCodec{
 	kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression(),

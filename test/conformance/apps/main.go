@@ -18,7 +18,7 @@
 // They resume from a consumer group's offsets and from a checkpoint.
 //
 // The check "migration" moves from Apache Kafka to OnceMQ with `oncemq mirror`, and "way-back" moves
-// the other way with MirrorMaker.
+// the other way with MirrorMaker. The checks "from-kafka-*" follow the guide from three releases.
 //
 // A failed run keeps its directory, with all logs.
 package main
@@ -60,6 +60,9 @@ var applications = []application{
 	{"spark", sparkSteps},
 	{"active-active", activeActiveSteps},
 	{"migration", migrationSteps},
+	{"from-kafka-2.8", zooKeeperMigrationSteps},
+	{"from-kafka-3.7", tieredMigrationSteps},
+	{"from-kafka-4.4", queueMigrationSteps},
 	{"way-back", wayBackSteps},
 	{"streams-eos", streamsExactlyOnceSteps},
 	{"streams-eos-short", streamsShortSteps},

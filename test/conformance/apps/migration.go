@@ -22,16 +22,15 @@ const (
 	roundsPerPhase = 5
 )
 
-// migratedTopics are the source's topics, with whether they are compacted.
-var migratedTopics = map[string]bool{
-	paymentsTopic: false, balancesTopic: true, stampedTopic: false, highTopic: false,
-	textTopic: false, countsTopic: false, streamsRepartition: false, streamsChangelog: true,
-}
-
 // migration moves from three nodes of Apache Kafka to OnceMQ with the commands of `oncemq mirror`.
 // A ledger and Kafka Streams write to Kafka, while a node on each side and the copier are killed.
 type migration struct {
-	f       *fixture
+	f      *fixture
+	topics map[string]bool // of the source, with whether they are compacted
+	groups []string        // the consumer groups
+	source []string        // the flags that name the source
+	flags  []string        // further ones of the copier
+
 	nodes   *apachekafka.Cluster
 	kafka   *cluster
 	ledger  *ledger
@@ -45,7 +44,8 @@ func migrationSteps(f *fixture) []step {
 		"topic.segment.ms=5000", "topic.max.compaction.lag.ms=5000")
 	e.tick = 100 * time.Millisecond
 	e.counts = make(map[string]int)
-	m := &migration{f: f, streams: e}
+	m := &migration{f: f, streams: e, topics: ledgerTopics(), groups: []string{drainedGroup, countGroup}}
+	maps.Copy(m.topics, map[string]bool{textTopic: false, countsTopic: false, streamsRepartition: false, streamsChangelog: true})
 
 	return []step{
 		{"start three nodes of Apache Kafka", sequence(f.enableTransactions, m.startKafka)},
@@ -58,6 +58,9 @@ func migrationSteps(f *fixture) []step {
 		{"stop the clients, Kafka Streams in an open transaction", m.stopClients},
 		{"mirror promote", m.promote},
 		{"records and committed offsets are equal", m.compare},
+		{"min.insync.replicas is copied", func(ctx context.Context) error {
+			return f.oncemq.awaitSettings(ctx, paymentsTopic, "min.insync.replicas=2")
+		}},
 		{"Kafka Streams continues on OnceMQ exactly once", sequence(m.switchClients, e.restart, e.underLoad(e.verify))},
 	}
 }
@@ -68,8 +71,13 @@ func (m *migration) startKafka(ctx context.Context) (err error) {
 		"broker.session.timeout.ms=5000", "broker.heartbeat.interval.ms=500",
 		"log.cleaner.backoff.ms=500", "log.initial.task.delay.ms=500",
 		"transaction.abort.timed.out.transaction.cleanup.interval.ms=500")
+	if err != nil {
+		return err
+	}
+
 	m.f.active = m.kafka
-	return err
+	m.source = []string{"--from", m.kafka.bootstrap()}
+	return nil
 }
 
 func (m *migration) startLedger(ctx context.Context) (err error) {
@@ -82,15 +90,20 @@ func (m *migration) startLedger(ctx context.Context) (err error) {
 
 // check requires that nothing stands in the way, and that the transactional IDs are noticed.
 func (m *migration) check(ctx context.Context) error {
-	printed, err := output(ctx, m.f.binary, "mirror", "check", "--from", m.kafka.bootstrap())
+	printed, err := m.runCheck(ctx)
 	if err == nil && !strings.Contains(printed, ledgerID) {
 		err = fmt.Errorf("the report lacks the transactional IDs that start with %s:\n%s", ledgerID, printed)
 	}
 	return err
 }
 
+func (m *migration) runCheck(ctx context.Context) (printed string, _ error) {
+	return output(ctx, append([]string{m.f.binary, "mirror", "check"}, m.source...)...)
+}
+
 func (m *migration) startCopier(context.Context) (err error) {
-	m.copier, err = m.f.start("copier", m.f.mirror("run", "--from", m.kafka.bootstrap(), "--interval", checkpointInterval.String())...)
+	args := slices.Concat([]string{"run", "--interval", checkpointInterval.String()}, m.source, m.flags)
+	m.copier, err = m.f.start("copier", m.f.mirror(args...)...)
 	return err
 }
 
@@ -108,7 +121,7 @@ func (m *migration) awaitCheckpoint(ctx context.Context) error {
 			return err
 		}
 
-		behind := maps.Clone(migratedTopics)
+		behind := maps.Clone(m.topics)
 		for line := range strings.Lines(printed) {
 			if strings.HasPrefix(line, "oncemq: ") {
 				continue // a warning, such as that a node is down
@@ -184,7 +197,7 @@ func (m *migration) stopClients(ctx context.Context) error {
 
 // promote leaves it to the command to wait for the open transactions and for the copier.
 func (m *migration) promote(ctx context.Context) error {
-	if _, err := output(ctx, m.f.mirror("promote", "--from", m.kafka.bootstrap())...); err != nil {
+	if _, err := output(ctx, append(m.f.mirror("promote"), m.source...)...); err != nil {
 		return err
 	}
 	return m.copier.kill()
@@ -196,7 +209,7 @@ func (m *migration) compare(ctx context.Context) error {
 }
 
 func (m *migration) compareRecords(ctx context.Context) error {
-	for topic, compacted := range migratedTopics {
+	for topic, compacted := range m.topics {
 		want, err := describeTopic(ctx, m.kafka, topic, kgo.ReadCommitted(), compacted)
 		if err != nil {
 			return fmt.Errorf("on Kafka: %w", err)
@@ -247,7 +260,7 @@ func describeTopic(ctx context.Context, c *cluster, topic string, level kgo.Isol
 }
 
 func (m *migration) compareOffsets(ctx context.Context) error {
-	for _, group := range []string{drainedGroup, countGroup} {
+	for _, group := range m.groups {
 		want, wantErr := describeOffsets(ctx, m.kafka, group)
 		got, gotErr := describeOffsets(ctx, m.f.oncemq, group)
 		if err := errors.Join(wantErr, gotErr); err != nil {

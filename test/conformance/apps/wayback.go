@@ -81,20 +81,28 @@ func (m *wayBack) abortTransaction(ctx context.Context) error {
 // manualBlocks returns the code blocks in a language from wayBackHeading to the next heading, with
 // the clusters' addresses in place of the page's.
 func (m *wayBack) manualBlocks(language string) ([]string, error) {
-	page, err := m.f.manual()
+	blocks, err := m.f.manualBlocks(wayBackHeading, language)
+	addresses := strings.NewReplacer("old-1:9092", m.old.bootstrap(), "new-1:9092", m.new.bootstrap())
+	for i := range blocks {
+		blocks[i] = addresses.Replace(blocks[i])
+	}
+	return blocks, err
+}
+
+// manualBlocks returns the code blocks of a language in a section of docs/from-kafka.md.
+func (f *fixture) manualBlocks(heading, language string) (blocks []string, _ error) {
+	page, err := f.manual()
 	if err != nil {
 		return nil, err
 	}
-	_, section, _ := strings.Cut(page, wayBackHeading)
+	_, section, _ := strings.Cut(page, heading)
 	section, _, _ = strings.Cut(section, "\n##")
 
-	addresses := strings.NewReplacer("old-1:9092", m.old.bootstrap(), "new-1:9092", m.new.bootstrap())
-	var blocks []string
 	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(section, -1) {
-		blocks = append(blocks, addresses.Replace(match[1]))
+		blocks = append(blocks, match[1])
 	}
 	if len(blocks) == 0 {
-		return nil, fmt.Errorf("docs/from-kafka.md has no %s block below %q", language, wayBackHeading)
+		return nil, fmt.Errorf("docs/from-kafka.md has no %s block below %q", language, heading)
 	}
 	return blocks, nil
 }
