@@ -171,6 +171,9 @@ func (m Mirror) Status() MirrorStatus {
 		}
 		s.Fault = cmp.Or(s.Fault, c.Fault)
 		s.Warning = cmp.Or(s.Warning, c.Warning)
+		if c.Time > 0 && !c.Compared {
+			s.Warning = cmp.Or(s.Warning, adminapi.NotComparedWarning)
+		}
 
 		s.OmittedDifferences = max(s.OmittedDifferences, c.Omitted)
 		for _, d := range c.Differences {

@@ -14,10 +14,6 @@ import (
 	"github.com/oncemq/oncemq/internal/mirror/difference"
 )
 
-// refreshInterval is how often offsets are committed although they have not changed. The
-// destination would otherwise expire those that the source keeps for a group with members.
-const refreshInterval = time.Hour
-
 // checkpointer makes the checkpoints of a Copier.
 type checkpointer struct {
 	clusters
@@ -37,7 +33,10 @@ type checkpointer struct {
 	differences []difference.Difference // those that the latest comparison has left
 	compared    bool                    // there has been a comparison
 	losses      losses                  // of the current attempt; nil if it has compared none
-	unsettled   *completed              // see settle
+	others      otherMirrors
+	// rejected are the share groups whose offsets a node of release 0.4.0 has rejected.
+	rejected  []string
+	unsettled *completed // see settle
 
 	mu       sync.Mutex
 	progress Progress // without what the flow knows
@@ -83,6 +82,7 @@ func (c *checkpointer) attempt(ctx, tick context.Context) (*completed, error) {
 	c.losses = nil
 	latest, err := c.takeCut(ctx)
 	if err != nil {
+		c.others = otherMirrors{}
 		return nil, err
 	}
 	if latest.storedErr == nil {
@@ -126,7 +126,7 @@ func (c *checkpointer) attempt(ctx, tick context.Context) (*completed, error) {
 	// The groups come first, because trim stops at the offsets of those that were not copied.
 	groups := c.compareGroups(ctx, reached.groups, reached.ends)
 	c.losses.notePassed(groups, c.cfg.Logger)
-	groupErr := c.copyGroups(ctx, reached, groups, latest.groups.onDestination)
+	groupErr := c.copyGroups(ctx, reached, groups, latest.groups.onDestination, trusted)
 	trimErr := trim(reached, groups)
 	if err := cmp.Or(latest.incomplete, reached.fault, groupErr, resolveErr, trimErr); err != nil {
 		return nil, err
@@ -231,57 +231,6 @@ func (c *checkpointer) explainWait(k *cut, logs mirrorLogs, resolveErr error) er
 
 func stoppedError(p *partition) error { return fmt.Errorf("%v is stopped: %w", p.at, p.fault) }
 
-// copyGroups commits and deletes offsets. It updates the current offsets of the groups that it
-// copies.
-func (c *checkpointer) copyGroups(ctx context.Context, k *cut, groups []groupChange, onDestination groupList) error {
-	// A copier that is slow must not take the groups back behind the checkpoint of another.
-	stored, err := c.destination.checkpoints(ctx)
-	if err != nil {
-		return err
-	}
-	superseded := func(at topicPartition) bool { return stored[at].isBetween(k.time, c.cfg.Now()) }
-
-	refresh := k.time.Sub(c.refreshed).Abs() >= refreshInterval
-	errs := make([]error, len(groups))
-	inParallel(len(groups), func(i int) {
-		g := &groups[i]
-		errs[i] = g.err
-		if g.err == nil && onDestination.hasMembers(g.group) {
-			errs[i] = errMembersOnDestination(g.group)
-		}
-		if errs[i] == nil {
-			errs[i] = c.copyGroup(ctx, g, refresh, superseded)
-		}
-	})
-
-	err = summarize(errs, "group")
-	if refresh && err == nil {
-		c.refreshed = k.time
-	}
-	return err
-}
-
-func (c *checkpointer) copyGroup(ctx context.Context, g *groupChange, refresh bool, superseded func(topicPartition) bool) error {
-	offsets := g.changed()
-	if refresh {
-		offsets = maps.Clone(g.wanted)
-	}
-	maps.DeleteFunc(offsets, func(at topicPartition, _ commit) bool { return superseded(at) })
-	deleted := slices.DeleteFunc(g.deleted(), superseded)
-
-	var err error
-	if g.share {
-		err = c.destination.replaceStartOffsets(ctx, g, offsets, deleted)
-	} else if err = c.destination.commit(ctx, g.group, offsets); err == nil {
-		err = c.destination.deleteOffsets(ctx, g.group, deleted)
-	}
-
-	if err == nil {
-		g.current = nil
-	}
-	return err
-}
-
 // trim raises the mirrors' log start offsets to those of a cut. It stops at a mirror's end, at the
 // records that the source has given up, and at the current offsets of groups, which are those that are
 // older than the cut.
@@ -306,6 +255,10 @@ func (c *checkpointer) trim(ctx context.Context, k *cut, logs mirrorLogs, groups
 				starts[at] = min(start, committed.offset)
 			}
 		}
+	}
+
+	for at, start := range starts {
+		starts[at] = min(start, c.earliestRewind(k, at, groups))
 	}
 
 	// A deletion below a mirror's log start offset still narrows its own lost range.

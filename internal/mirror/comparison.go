@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -107,7 +108,7 @@ func (c *comparer) compareSelection(s subject) (found []difference.Difference) {
 	}
 	topics = slices.DeleteFunc(topics, func(name string) bool { return !c.cfg.Selection.Topic(name) })
 
-	for _, text := range c.cfg.Selection.topics.unmatched(topics) {
+	for _, text := range c.cfg.Selection.UnmatchedTopics(topics) {
 		found = append(found, difference.New(adminapi.RecordsDiffer, "",
 			"%q in --topics matches no topic that can be copied: correct it, or allow Describe on the source", text))
 	}
@@ -139,8 +140,12 @@ func opaqueGroups(s subject) (found []difference.Difference) {
 // inheritedDifferences passes on what the source's own mirrors lack.
 func inheritedDifferences(s subject) (found []difference.Difference) {
 	for _, t := range s.topics {
-		for _, d := range s.upstream[t.name].Status().Differences {
+		status := s.upstream[t.name].Status()
+		for _, d := range status.Differences {
 			found = append(found, difference.New(d.Kind, t.name, "on the source, which is itself a mirror: %s", d.Text))
+		}
+		if status.OmittedDifferences > 0 {
+			found = append(found, difference.New(adminapi.RecordsDiffer, t.name, "mirror %s has further differences on the source", t.name))
 		}
 	}
 	return found
@@ -155,7 +160,11 @@ func (c *comparer) settingsToCopy(s subject) (found []difference.Difference) {
 		slices.Sort(names)
 		names = slices.Compact(names)
 
-		d := difference.New(adminapi.SettingsDiffer, t.name, "mirror %s has other values of %s", t.name, strings.Join(names, ", "))
+		d := difference.New(adminapi.SettingsDiffer, t.name, "mirror %s differs from the source or from the copier's flags in %s", t.name, strings.Join(names, ", "))
+		if len(t.changes) == 0 {
+			d.Text = fmt.Sprintf("mirror %s does not remember that %s is overridden, as on nodes of release 0.4.0", t.name, strings.Join(names, ", "))
+		}
+
 		found = append(found, d.ResolvedBy(func(ctx context.Context) error {
 			err := c.destination.copySettings(ctx, t)
 			if err == nil {

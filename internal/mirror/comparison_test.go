@@ -46,6 +46,8 @@ func TestListedNamesAreCopiedAndUnmatchedOnesAreDifferences(t *testing.T) {
 		}
 		wantText(t, "error", err.Error(), `"biling" in --groups matches no group`)
 
+		w.wantNotReady(source, standby, `"pya" is given settings`)
+
 		declined := errors.New("declined")
 		_, err = w.promote(w.config(source, standby), mirror.Promotion{Force: true, Confirm: func(r mirror.Report) error {
 			wantText(t, "differences to confirm", fmt.Sprint(r.Differences), "ordres", "biling", "pya")
@@ -132,16 +134,15 @@ func TestHiddenTopicIsNotTakenForDeleted(t *testing.T) {
 
 // The source goes back to a time with other settings, ACLs, offsets and log start offsets.
 func TestRestoredSourceTakesNothingFromTheStandby(t *testing.T) {
-	for name, restarted := range map[string]bool{"running copier": false, "restarted copier": true} {
-		for _, refilled := range []bool{false, true} {
-			t.Run(fmt.Sprintf("%s, refilled=%t", name, refilled), func(t *testing.T) {
-				inWorld(t, func(t *testing.T, w *world) { w.testRestoredSource(restarted, refilled) })
-			})
-		}
+	for i := range 8 {
+		restarted, refilled, split := i&1 != 0, i&2 != 0, i&4 != 0
+		t.Run(fmt.Sprintf("restarted=%t, refilled=%t, split=%t", restarted, refilled, split), func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) { w.testRestoredSource(restarted, refilled, split) })
+		})
 	}
 }
 
-func (w *world) testRestoredSource(restarted, refilled bool) {
+func (w *world) testRestoredSource(restarted, refilled, split bool) {
 	source, standby := w.startSecuredSite(), w.startSecuredSite()
 	asAdmin := func(cfg *mirror.Config) {
 		cfg.Source = append(cfg.Source, source.login...)
@@ -162,8 +163,14 @@ func (w *world) testRestoredSource(restarted, refilled bool) {
 	w.must(err)
 	source.produce("pay", 0, "b", "c")
 	source.commit("billing", "pay", 2)
-	c := w.startCopier(source, standby, asAdmin)
-	c.checkpoint()
+	source.commit("newcomer", "idle", 1)
+	selections := map[bool][]string{false: {""}, true: {"pay", "idle"}}[split]
+	var copiers []*copier
+	for _, topics := range selections {
+		c := w.startCopier(source, standby, asAdmin, selecting(topics, ""))
+		c.checkpoint()
+		copiers = append(copiers, c)
+	}
 
 	// New records can hide that the log is shorter than the mirror.
 	w.net.Isolate("copier")
@@ -175,16 +182,20 @@ func (w *world) testRestoredSource(restarted, refilled bool) {
 		source.produce("pay", 0, "x", "y", "z")
 	}
 	source.deleteRecords("idle", 1)
-	if restarted {
-		c.stop()
-		c = w.startCopier(source, standby, asAdmin)
+	for i, c := range copiers {
+		if restarted {
+			c.stop()
+			copiers[i] = w.startCopier(source, standby, asAdmin, selecting(selections[i], ""))
+		}
 	}
 	w.net.Reconnect("copier")
-	c.heldBack("pay/0 is stopped")
+	copiers[0].heldBack("pay/0 is stopped")
 
-	// A second copier has only the topic that looks intact.
-	w.startCopier(source, standby, asAdmin, selecting("idle", "")).checkpoint()
-	wantText(w.t, "differences", fmt.Sprint(standby.status("idle").Differences), "the source has lost records of mirror pay")
+	// The second copier has only the topic that looks intact.
+	if split {
+		copiers[1].checkpoint()
+		wantText(w.t, "differences", fmt.Sprint(standby.status("idle").Differences), "the source has lost records of mirror pay")
+	}
 
 	for _, topic := range []string{"pay", "idle"} {
 		if got := standby.setting(topic, "retention.ms") + " " + standby.setting(topic, "dedup.by"); got != "-1 key" {
@@ -196,6 +207,7 @@ func (w *world) testRestoredSource(restarted, refilled bool) {
 		w.t.Errorf("ACLs of the application = %+v, %v; want the one that was copied", acls, err)
 	}
 	standby.wantOffsets("billing", "pay/0@2")
+	standby.wantOffsets("newcomer", "idle/0@1")
 	standby.wantLog("idle", "[0,1) [0:a=a]")
 
 	_, err = w.promote(w.config(source, standby, asAdmin), mirror.Promotion{Force: true})

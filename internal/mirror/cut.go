@@ -90,7 +90,9 @@ func (k *cut) timeOf(at topicPartition) int64 {
 func (k *cut) oldestTime() time.Time {
 	oldest := k.time
 	for _, at := range k.partitions {
+		upstream, _ := k.upstreamOf(at)
 		switch t := k.timeOf(at); {
+		case upstream.Deleted:
 		case t == 0:
 			return time.Time{}
 		case t < oldest.UnixMilli():
@@ -143,6 +145,8 @@ func (c *checkpointer) takeCut(ctx context.Context) (*cut, error) {
 	upstream, upstreamErr := c.source.mirrorsByName(ctx, k.survey)
 	k.upstream = upstream
 	k.comparison = c.comparer.compare(ctx, subject{survey: k.survey, groups: k.groups, upstream: upstream, stored: k.stored, withACLs: c.cfg.ACLs})
+
+	k.comparison.differences = append(k.comparison.differences, c.rejectedGroups()...)
 
 	k.copied = c.flow.snapshot().partitions
 	k.ends = c.source.offsets(ctx, source, k.partitions, adminclient.LogEnd)

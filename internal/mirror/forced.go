@@ -119,7 +119,7 @@ func (f *forcedPromoter) seal(ctx context.Context) ([]*topic, Report, error) {
 		}
 	}
 
-	report.listAsAhead(report.Rewinds, "it could not be rewound")
+	report.listAsAhead(report.Rewinds, "It could not be rewound: if it writes to those topics, reset it to before the oldest checkpoint.")
 	report.Rewinds = rewound
 	return topics, report, nil
 }
@@ -134,9 +134,13 @@ func (f *forcedPromoter) plan(ctx context.Context, s *survey) Report {
 	}
 
 	report := f.report(state)
+	for _, text := range f.cfg.Selection.UnmatchedTopics(state.names()) {
+		report.warn("%q in --topics matches no mirror", text)
+	}
+
 	report.planRewinds(state, s.others)
 	if f.KeepOffsets {
-		report.listAsAhead(report.Rewinds, "its offsets are kept")
+		report.listAsAhead(report.Rewinds, "Its offsets are kept.")
 		report.Rewinds = nil
 	}
 	return report

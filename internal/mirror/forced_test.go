@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/mirror"
@@ -17,8 +18,9 @@ import (
 // A committed offset is written as TOPIC/PARTITION@OFFSET, such as "pay/0@7".
 
 // loseSplitSite lets a service turn orders into payments, each topic with its own copier. That of the
-// payments dies first. It returns the standby and the number of orders.
-func (w *world) loseSplitSite() (_ *site, orders int64) {
+// payments dies first. The service deletes the orders that it has finished. The result is the standby and
+// the number of orders.
+func (w *world) loseSplitSite(finally ...func(*mirror.Config)) (_ *site, orders int64) {
 	source, standby := w.startSite(1), w.startSite(1)
 	source.createTopic("orders", 1)
 	source.createTopic("payments", 1)
@@ -36,6 +38,9 @@ func (w *world) loseSplitSite() (_ *site, orders int64) {
 		source.moveShareGroup("workers", "orders", orders)
 		w.pause(interval / 4)
 	}
+	source.deleteRecords("orders", orders)
+	input.stop()
+	input = w.startCopier(source, standby, append(finally, selecting("orders", ""))...)
 	input.checkpoint()
 	input.stop()
 	source.Stop(1)
@@ -74,6 +79,41 @@ func TestForcedPromotionRewindsGroupsThatAreAheadOfAnotherCopier(t *testing.T) {
 	}
 }
 
+func TestRewindStopsAtTheLogStartOffset(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		later := func(cfg *mirror.Config) { cfg.Now = func() time.Time { return time.Now().Add(2 * time.Hour) } }
+		standby, orders := w.loseSplitSite(later)
+		report, err := w.promote(w.config(standby, standby, later), mirror.Promotion{Force: true})
+		w.must(err)
+
+		standby.wantOffsets("service", fmt.Sprint("orders/0@", orders))
+		wantText(t, "differences", fmt.Sprint(report.Differences), `group "service" may be ahead in orders`, "no longer has all records")
+	})
+}
+
+func TestForcedPromotionKeepsCheckpointsThatItCannotRead(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startDivergenceTest()
+		c := w.startCopier(source, standby)
+		c.checkpoint()
+		c.stop()
+
+		cfg := w.config(source, standby, selecting("pay,pya", ""))
+		cfg.Destination = append(cfg.Destination, w.dialer("promote", func(key kmsg.Key, _ []byte) error {
+			if key == kmsg.OffsetFetch {
+				return errCut
+			}
+			return nil
+		}))
+		report, err := w.promote(cfg, mirror.Promotion{Force: true})
+		w.must(err)
+		wantText(t, "report", fmt.Sprint(report), "the checkpoints are unknown", "cannot be rewound", `"pya" in --topics matches no mirror`)
+
+		_, err = w.promote(w.config(source, standby), mirror.Promotion{Force: true})
+		wantText(t, "error", fmt.Sprint(err), "the last promotion was "+c.Progress().Checkpoint.UTC().Format(time.RFC3339))
+	})
+}
+
 func TestForcedPromotionListsTheGroupsThatItMayNotRewind(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		standby, orders := w.loseSplitSite()
@@ -89,11 +129,19 @@ func TestCheckpointInAChainIsThatOfTheFirstMirror(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		first, second, third := w.startSite(1), w.startSite(1), w.startSite(1)
 		first.createTopic("pay", 1)
+		first.createTopic("scratch", 1)
 		first.produce("pay", 0, "a")
-		near := w.startCopier(first, second, selecting("pay", "missing"))
+		near := w.startCopier(first, second, selecting("", "missing"))
 		near.checkpoint()
 		far := w.startCopier(second, third)
 		far.checkpoint()
+
+		first.deleteTopic("scratch")
+		w.pause(10 * interval)
+		far.checkpoint()
+		if status := third.status("pay"); status.Fault != "" {
+			t.Errorf("status in a healthy chain = %+v", status)
+		}
 
 		near.stop()
 		limit := *second.status("pay").Checkpoint
@@ -132,7 +180,7 @@ func TestCheckpointOfARestoredStandbyIsNotAheadOfItsRecords(t *testing.T) {
 		if !report.Checkpoint.IsZero() {
 			t.Errorf("the forced promotion reports the checkpoint %v", report.Checkpoint)
 		}
-		wantText(t, "warnings", fmt.Sprint(report.Warnings), "has lost records of its last checkpoint")
+		wantText(t, "warnings", fmt.Sprint(report.Warnings), "has lost records of its last checkpoint", "the copier is of release 0.4.0")
 	})
 }
 
@@ -153,7 +201,7 @@ func TestForcedPromotionDistrustsACheckpointInTheFuture(t *testing.T) {
 func TestForcedPromotionGoesOnWithoutOneNode(t *testing.T) {
 	for name, fail := range map[string]func(*site, int){
 		"stopped": (*site).Stop,
-		"paused":  func(s *site, node int) {
+		"paused": func(s *site, node int) {
 			s.Stop(node)
 			s.net.Route(s.Addr(node), memnet.NewListener())
 		},

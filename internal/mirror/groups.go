@@ -56,11 +56,12 @@ func (c *cluster) listGroups(ctx context.Context, selection Selection) (groupLis
 	return list, nil
 }
 
-// offsetsOf returns the offsets of groups, whose types are those in a list. stable is as in committed.
-func (c *cluster) offsetsOf(ctx context.Context, types groupList, groups []string, stable bool) commitsByGroup {
+// offsetsOf returns the offsets of groups, whose types are those in a list. It may leave out the
+// topics that are not selected. stable is as in committed.
+func (c *cluster) offsetsOf(ctx context.Context, types groupList, groups []string, selects func(topic string) bool, stable bool) commitsByGroup {
 	offsets := c.committed(ctx, slices.DeleteFunc(slices.Clone(groups), types.isShare), stable)
 	shareGroups := slices.DeleteFunc(slices.Clone(groups), func(name string) bool { return !types.isShare(name) })
-	maps.Copy(offsets, c.startOffsets(ctx, shareGroups))
+	maps.Copy(offsets, c.startOffsets(ctx, shareGroups, selects))
 	return offsets
 }
 
@@ -149,7 +150,7 @@ func (c clusters) readGroups(ctx context.Context, selection Selection, stable bo
 	groups := sourceGroups{
 		listed:         listed,
 		onDestination:  onDestination,
-		offsets:        c.source.offsetsOf(ctx, all, names, stable),
+		offsets:        c.source.offsetsOf(ctx, all, names, selection.Topic, stable),
 		err:            sourceErr,
 		destinationErr: destinationErr,
 	}
@@ -220,13 +221,20 @@ func (c clusters) compareGroups(ctx context.Context, source sourceGroups, ends p
 
 	types := maps.Clone(source.listed)
 	maps.Copy(types, source.onDestination)
-	current := c.destination.offsetsOf(ctx, types, names, false)
+	isCopied := func(topic string) bool {
+		_, copied := ends[topicPartition{Topic: topic}]
+		return copied
+	}
+	current := c.destination.offsetsOf(ctx, types, names, isCopied, false)
 
 	for _, name := range names {
 		g := groupChange{group: name, share: types.isShare(name), wanted: within(source.offsets[name].Value), current: within(current[name].Value)}
 		for at, wanted := range g.wanted {
 			wanted.offset = min(wanted.offset, ends[at].Value.offset)
 			g.wanted[at] = wanted
+		}
+		if g.share {
+			g.completeTopics()
 		}
 
 		// The destination's own groups are no concern of the copier, which may lack the rights to

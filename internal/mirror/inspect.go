@@ -51,7 +51,7 @@ func (s *inspection) readTopics(ctx context.Context, c *cluster) {
 func (c *cluster) groupsIn(ctx context.Context, selection Selection, topics []string) (groupList, commitsByGroup, error) {
 	listed, err := c.listGroups(ctx, selection)
 	names := slices.Sorted(maps.Keys(listed))
-	offsets := c.offsetsOf(ctx, listed, names, false)
+	offsets := c.offsetsOf(ctx, listed, names, selection.Topic, false)
 
 	for _, name := range names {
 		err = cmp.Or(err, offsets[name].Err)

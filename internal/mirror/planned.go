@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+	"github.com/oncemq/oncemq/internal/mirror/difference"
 )
 
 // unequal is something that the source still does, or that a copier has yet to copy.
@@ -160,6 +161,7 @@ func (p *promoter) compare(ctx context.Context, s *survey) (accepted []adminapi.
 
 	withACLs, copier := copierOfACLs(s, stored)
 	compared := p.comparer.compare(ctx, subject{survey: s, groups: groups, stored: stored, withACLs: withACLs, copier: copier})
+	compared.differences = append(compared.differences, storedSettings(s, stored, compared.differences)...)
 	accepted, remaining := p.judge(compared)
 
 	ends, logReasons := p.compareLogs(ctx, s, stored, compared.losses)
@@ -172,10 +174,29 @@ func (p *promoter) compare(ctx context.Context, s *survey) (accepted []adminapi.
 	return accepted, cmp.Or(reasons...)
 }
 
+// storedSettings returns the differences in settings that only the copier has found, because only it
+// knows its overrides.
+func storedSettings(s *survey, stored map[topicPartition]storedCheckpoint, known []difference.Difference) (found []difference.Difference) {
+	seen := make(map[adminapi.Difference]bool)
+	for _, d := range known {
+		seen[d.Difference] = true
+	}
+
+	for _, at := range partitionsOfTopics(s.topics) {
+		for _, d := range stored[at].Differences {
+			if d.Kind == adminapi.SettingsDiffer && !seen[d] {
+				seen[d] = true
+				found = append(found, difference.Difference{Difference: d})
+			}
+		}
+	}
+	return found
+}
+
 // judge divides the result of a comparison into what the operator accepts, and reasons not to promote.
 //
 // A difference that only an operator can resolve is an obstacle once it has outlasted two
-// checkpoints. The copier may know better: it deletes an ACL if it has seen the source lose it.
+// intervals. The copier may know better: it deletes an ACL if it has seen the source lose it.
 func (p *promoter) judge(c comparison) (accepted []adminapi.Difference, reasons []error) {
 	now := p.cfg.Now()
 	firstSeen := make(map[adminapi.Difference]time.Time)

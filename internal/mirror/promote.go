@@ -77,7 +77,11 @@ func (p *promoter) run(ctx context.Context, seal func(context.Context) ([]*topic
 	topics, report, err := seal(ctx)
 	if errors.Is(err, ErrNoMirrors) {
 		// The previous promotion may have ended just before this step.
-		return Report{}, errors.Join(err, p.deleteCheckpoints(ctx))
+		oldest, deleteErr := p.deleteCheckpoints(ctx)
+		if oldest > 0 {
+			err = fmt.Errorf("%w; the oldest checkpoint of the last promotion was %s", err, time.UnixMilli(oldest).UTC().Format(time.RFC3339))
+		}
+		return Report{}, errors.Join(err, deleteErr)
 	}
 	if err != nil {
 		return Report{}, err
@@ -87,10 +91,15 @@ func (p *promoter) run(ctx context.Context, seal func(context.Context) ([]*topic
 		return Report{}, fmt.Errorf("%w; some mirrors may still be sealed, so promote them again", err)
 	}
 
+	if report.unknownCheckpoints {
+		report.warn("repeat this command once their coordinator responds, and it prints the oldest checkpoint")
+		return report, nil
+	}
+
 	// The applications can start now, so the operator must not be kept waiting.
 	ctx, cancel := context.WithTimeout(ctx, inspectionTimeout)
 	defer cancel()
-	if err := p.deleteCheckpoints(ctx); err != nil {
+	if _, err := p.deleteCheckpoints(ctx); err != nil {
 		report.warn("the checkpoints were not deleted, and expire like other offsets: %v", err)
 	}
 	return report, nil
@@ -107,7 +116,8 @@ func (p *promoter) promote(ctx context.Context, topics []*topic, report *Report)
 
 		_, err := call(ctx, p.destination, adminapi.SetMirrorState, change)
 		if rejectedWith(err, kerr.InvalidRequest) || rejectedWith(err, kerr.UnsupportedVersion) {
-			report.warn("a node of release 0.4.0 has promoted the topics, so they do not remember their checkpoint: note it now")
+			report.warn("a node of release 0.4.0 has promoted the topics, so retention applies at once, " +
+				"and they do not remember their checkpoint: note it now")
 			change.Promotion = nil
 			_, err = call(ctx, p.destination, adminapi.SetMirrorState, change)
 		}
@@ -157,24 +167,30 @@ func changeOf(topics []*topic, state adminapi.MirrorState) adminapi.MirrorChange
 	return change
 }
 
-// deleteCheckpoints deletes those of the selected topics that are no mirrors.
-func (p *promoter) deleteCheckpoints(ctx context.Context) error {
+// deleteCheckpoints deletes those of the selected topics that are no mirrors. It returns the oldest of
+// their times, or 0.
+func (p *promoter) deleteCheckpoints(ctx context.Context) (oldest int64, _ error) {
 	stored, err := p.destination.checkpoints(ctx)
 	if err != nil {
-		return err
+		return 0, err
 	}
 
 	// The mirrors come second, so that a new one keeps its checkpoints.
 	mirrors, err := p.listMirrors(ctx)
 	if err != nil {
-		return err
+		return 0, err
 	}
 
 	var promoted []topicPartition
-	for at := range stored {
+	var times []int64
+	for at, s := range stored {
 		if p.cfg.Selection.Topic(at.Topic) && mirrors.mirrorOf(at.Topic) == nil {
 			promoted = append(promoted, at)
+			times = append(times, s.Time)
 		}
 	}
-	return p.destination.deleteOffsets(ctx, adminapi.CheckpointGroup, promoted)
+	if len(promoted) == 0 {
+		return 0, nil
+	}
+	return slices.Min(times), p.destination.deleteOffsets(ctx, adminapi.CheckpointGroup, promoted)
 }

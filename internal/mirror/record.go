@@ -74,6 +74,7 @@ func (c *checkpointer) record(ctx context.Context, done *completed, fault error)
 				next.Copier = cmp.Or(c.comparer.rights.Principal(), next.Copier)
 				next.Settled = settled(at, next.Settled)
 				if c.compared {
+					next.Compared = true
 					next.Differences = differences
 					next.Omitted = 0
 				}
@@ -123,10 +124,13 @@ func (c *checkpointer) isSuperseded(s storedCheckpoint, done *completed) bool {
 
 // advance returns a partition's checkpoint with the time of done, or else with a fault.
 func advance(s storedCheckpoint, t *topic, p *partition, done *completed, fault error) storedCheckpoint {
-	s.Deleted = t.deleted
+	if t.deleted || s.Read == 0 || done != nil { // else it is the finding of the source's own copier
+		s.Deleted = t.deleted
+	}
+
 	switch {
 	case t.deleted:
-		s.Fault = "the source has deleted the topic: delete the mirror, or promote it to keep its records"
+		s.Fault = "the source has deleted the topic, or has lost it: promote the mirror to keep its records, or else delete it"
 		s.Waiting = false
 
 	case done == nil:
@@ -147,18 +151,27 @@ func advance(s storedCheckpoint, t *topic, p *partition, done *completed, fault 
 		s.Waiting = false
 		s.Diverged = 0
 
-		// A copier of the source that is behind or dead shows in the age of this checkpoint.
 		if upstream, chained := done.upstreamOf(p.at); chained {
-			s.Read = done.time.UnixMilli()
-			s.Fault = "the source is itself a mirror, whose own checkpoint limits this one"
-			s.Waiting = true
-			if upstream.Fault != "" && !upstream.Waiting {
-				s.Fault = "on the source, which is itself a mirror: " + upstream.Fault
-				s.Waiting = false
-			}
+			s.Checkpoint = followUpstream(s.Checkpoint, upstream, done.time)
 		}
 	}
 	return s
+}
+
+// followUpstream returns a checkpoint that was read from a source which is itself a mirror.
+func followUpstream(c, upstream adminapi.Checkpoint, read time.Time) adminapi.Checkpoint {
+	c.Read = read.UnixMilli()
+	c.Deleted = upstream.Deleted
+
+	switch {
+	case upstream.Fault != "":
+		c.Fault = "on the source, which is itself a mirror: " + upstream.Fault
+		c.Waiting = upstream.Waiting
+	case read.Sub(time.UnixMilli(upstream.Time)) > 3*DefaultInterval:
+		c.Fault = "the source is itself a mirror, whose copier is behind or is not running"
+		c.Waiting = true
+	}
+	return c
 }
 
 // mayLackTombstones reports whether the source may have removed a tombstone that it got after a

@@ -34,7 +34,8 @@ type Report struct {
 	// Resumed means that an earlier promotion had sealed all these mirrors.
 	Resumed bool `json:"resumed,omitempty"`
 
-	checkpoints map[string]int64 // of each topic, as in adminapi.MirrorPromotion
+	checkpoints        map[string]int64 // of each topic, as in adminapi.MirrorPromotion
+	unknownCheckpoints bool
 }
 
 // PartitionEnd has the log start offset and the end of one partition of a mirror.
@@ -103,7 +104,8 @@ func (r *Report) addEnds(state inspection) {
 
 func (r *Report) addCheckpoints(state inspection, now time.Time) {
 	if state.storedErr != nil {
-		r.warn("the checkpoints are unknown: %v", state.storedErr)
+		r.warn("the checkpoints are unknown, so the topics cannot remember from when to resend: %v", state.storedErr)
+		r.unknownCheckpoints = true
 		return
 	}
 
@@ -114,6 +116,9 @@ func (r *Report) addCheckpoints(state inspection, now time.Time) {
 			s := state.stored[at]
 			oldest = min(oldest, r.trustedTime(at, s, state.logs, now))
 			gone = gone || s.Deleted
+			if s.Time > 0 && !s.Compared {
+				r.warn("%s", adminapi.NotComparedWarning)
+			}
 			if s.Warning != "" {
 				r.warn("mirror %s: %s", at.Topic, s.Warning)
 			}

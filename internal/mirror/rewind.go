@@ -39,8 +39,9 @@ func (r *Report) planRewinds(state inspection, others []*topic) {
 	}
 
 	split := slices.ContainsFunc(partitionsOfTopics(state.topics), func(at topicPartition) bool { return state.stored[at].Settled != nil })
-	if split && state.groupsErr != nil {
-		r.differ(adminapi.OffsetsDiffer, "the groups that are unknown are not rewound, and may be ahead of what they have written to the topics of another copier")
+	if state.storedErr != nil || split && state.groupsErr != nil {
+		r.differ(adminapi.OffsetsDiffer, "a coordinator does not respond, so its groups cannot be rewound: "+
+			"if several copiers share the source's topics, a group may be ahead of its output")
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(state.offsets)) {
@@ -57,21 +58,26 @@ func (r *Report) planRewinds(state inspection, others []*topic) {
 				rewind.Time = time.UnixMilli(s.Settled.Time).UTC()
 			}
 
+			// A consumer that is below the log start offset may jump to the end.
+			if start := state.logs.starts.Known(at); known && start != nil && rewind.To < min(rewind.From, int64(start.offset)) {
+				r.listAsAhead([]Rewind{rewind}, "The mirror no longer has all records that it would have to read again.")
+				rewind.To = int64(start.offset)
+			}
+
 			switch {
 			case known && rewind.To < rewind.From:
 				r.Rewinds = append(r.Rewinds, rewind)
 			case !known && unsettled && rewind.From > 0:
-				r.listAsAhead([]Rewind{rewind}, "no earlier offsets are known")
+				r.listAsAhead([]Rewind{rewind}, "No earlier offsets are known: if it writes to those topics, reset it to before the oldest checkpoint.")
 			}
 		}
 	}
 }
 
 // listAsAhead adds a difference for each group and topic of some rewinds that do not happen.
-func (r *Report) listAsAhead(rewinds []Rewind, reason string) {
+func (r *Report) listAsAhead(rewinds []Rewind, advice string) {
 	for _, rewind := range rewinds {
-		r.differ(adminapi.OffsetsDiffer, "group %q may be ahead in %s of what it has written to the topics of another copier, and %s: "+
-			"reset it to before the oldest checkpoint if it writes to those", rewind.Group, rewind.Topic, reason)
+		r.differ(adminapi.OffsetsDiffer, "group %q may be ahead in %s of its output to the topics of another copier. %s", rewind.Group, rewind.Topic, advice)
 	}
 }
 

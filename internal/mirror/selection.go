@@ -41,6 +41,9 @@ func (s Selection) Topic(name string) bool {
 	return !brokerTopics.MatchString(name) && selects(name, s.topics, s.excludedTopics)
 }
 
+// UnmatchedTopics returns the items in the list of topics that match none of the names.
+func (s Selection) UnmatchedTopics(names []string) []string { return s.topics.unmatched(names) }
+
 // Group reports whether a group is selected. The group of the checkpoints never is.
 func (s Selection) Group(name string) bool {
 	return name != adminapi.CheckpointGroup && selects(name, s.groups, s.excludedGroups)

@@ -2,8 +2,10 @@ package mirror
 
 import (
 	"math"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 // One checkpoint keeps a group from being ahead of its output only among the topics of one copier.
@@ -43,6 +45,27 @@ func (c *checkpointer) settle(done *completed, stored map[topicPartition]storedC
 		}
 		return before
 	}
+}
+
+// settledRecordsKept is how long a mirror keeps the records from its settled offsets on. Without a
+// limit, a copier that was stopped for good would fill the disk.
+const settledRecordsKept = time.Hour
+
+// earliestRewind returns the lowest offset of a partition to which a forced promotion would rewind one
+// of the groups, or math.MaxInt64.
+func (c *checkpointer) earliestRewind(k *cut, at topicPartition, groups []groupChange) batch.Offset {
+	earliest := batch.Offset(math.MaxInt64)
+	settled := k.stored[at].Settled
+	if settled == nil || c.cfg.Now().Sub(time.UnixMilli(settled.Time)) > settledRecordsKept {
+		return earliest
+	}
+
+	for _, g := range groups {
+		if offset, ok := settled.Groups[g.group]; ok && batch.Offset(offset) < g.wanted[at].offset {
+			earliest = min(earliest, batch.Offset(offset))
+		}
+	}
+	return earliest
 }
 
 // settledIn returns the offsets in a partition. In a chain, they are settled only if the source's are.

@@ -20,8 +20,9 @@ import (
 // errNoStartOffsets is the result for every share group of a broker that is older than Kafka 4.1.
 var errNoStartOffsets = errors.New("the cluster has no API for the offsets of share groups")
 
-// startOffsets returns the start offsets of share groups.
-func (c *cluster) startOffsets(ctx context.Context, groups []string) commitsByGroup {
+// startOffsets returns the start offsets of share groups in the selected topics. A partition of another
+// topic would fail its whole group while it has no leader.
+func (c *cluster) startOffsets(ctx context.Context, groups []string, selects func(topic string) bool) commitsByGroup {
 	results := make(commitsByGroup, len(groups))
 	for name, described := range c.SharePartitions(ctx, adminclient.GroupSet{adminclient.AnyCoordinator: groups}) {
 		if adminclient.LacksAPI(described.Err) {
@@ -32,6 +33,10 @@ func (c *cluster) startOffsets(ctx context.Context, groups []string) commitsByGr
 		err := ignore(described.Err, kerr.GroupIDNotFound)
 		offsets := make(commits)
 		for _, p := range described.Value {
+			if !selects(p.Topic) {
+				continue
+			}
+
 			at := topicPartition{Topic: p.Topic, Partition: p.Partition}
 			err = cmp.Or(err, ignore(p.Err, kerr.UnknownTopicOrPartition))
 
@@ -50,21 +55,29 @@ func (c *cluster) startOffsets(ctx context.Context, groups []string) commitsByGr
 	return results
 }
 
-// replaceStartOffsets sets some start offsets of a group, and deletes others.
-func (c *cluster) replaceStartOffsets(ctx context.Context, g *groupChange, offsets commits, deleted []topicPartition) error {
-	// The API deletes whole topics, so their other partitions are set again.
-	topics := adminclient.ByTopic(deleted).Topics()
-	for _, r := range c.DeleteStartOffsets(ctx, g.group, topics) {
+// completeTopics makes a share group start at 0 where the source has offsets only in other partitions of
+// the topic. The destination does the same, and can delete only the offsets of whole topics.
+func (g *groupChange) completeTopics() {
+	started := make(map[string]bool)
+	for at := range g.wanted {
+		started[at.Topic] = true
+	}
+
+	for _, at := range g.deleted() {
+		if started[at.Topic] {
+			g.wanted[at] = commit{}
+		}
+	}
+}
+
+// replaceStartOffsets sets some start offsets of a group, and deletes those in the topics of deleted.
+func (c *cluster) replaceStartOffsets(ctx context.Context, group string, offsets commits, deleted []topicPartition) error {
+	for _, r := range c.DeleteStartOffsets(ctx, group, adminclient.ByTopic(deleted).Topics()) {
 		if err := ignore(r.Err, kerr.GroupIDNotFound); err != nil {
-			return c.failed(fmt.Sprintf("delete start offsets of share group %q on", g.group), err)
+			return c.failed(fmt.Sprintf("delete start offsets of share group %q on", group), err)
 		}
 	}
-	for at, wanted := range g.wanted {
-		if slices.Contains(topics, at.Topic) {
-			offsets[at] = wanted
-		}
-	}
-	return c.setStartOffsets(ctx, g.group, offsets)
+	return c.setStartOffsets(ctx, group, offsets)
 }
 
 func (c *cluster) setStartOffsets(ctx context.Context, group string, offsets commits) error {
@@ -75,8 +88,5 @@ func (c *cluster) setStartOffsets(ctx context.Context, group string, offsets com
 	}
 
 	err := firstError(partitions, c.AlterStartOffsets(ctx, group, list))
-	if errors.Is(err, kerr.PolicyViolation) {
-		err = fmt.Errorf("%w (nodes of release 0.4.0 accept no start offsets in a mirror)", err)
-	}
 	return c.failed(fmt.Sprintf("set the start offsets of share group %q on", group), err)
 }

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/mirror"
@@ -129,5 +131,46 @@ func TestShareGroupWithoutReadableOffsetsIsADifference(t *testing.T) {
 		report, err := w.promote(w.config(source, standby), mirror.Promotion{Accept: []adminapi.DifferenceKind{adminapi.OffsetsDiffer}})
 		w.must(err)
 		wantText(t, "accepted differences", fmt.Sprint(report.Differences), text)
+	})
+}
+
+func TestShareGroupThatHasStartedInOnePartitionIsCopiedOnce(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("pay", 2)
+		source.produce("pay", 0, "a", "b")
+		source.moveShareGroup("workers", "pay", 1)
+
+		// Without any offset, the group would skip its backlog.
+		c := w.startCopier(source, standby, func(cfg *mirror.Config) {
+			cfg.Destination = append(cfg.Destination, w.dialer("copier", func(key kmsg.Key, _ []byte) error {
+				if key == kmsg.DeleteShareGroupOffsets {
+					t.Error("the copier deletes start offsets")
+				}
+				return nil
+			}))
+		})
+		c.checkpoint()
+		c.checkpoint()
+
+		_, err := w.promote(w.config(source, standby), mirror.Promotion{})
+		w.must(err)
+		standby.wantStartOffsets("workers", "pay/0@1 pay/1@0")
+	})
+}
+
+func TestShareGroupInAnUnselectedTopicWithoutALeaderHoldsNothingBack(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(3), w.startSite(1)
+		source.createTopic("pay", 1)
+		_, err := source.Admin.CreateTopic(t.Context(), 1, 1, nil, "scratch")
+		w.must(err)
+		source.produce("pay", 0, "a")
+		source.moveShareGroup("workers", "pay", 1)
+		source.moveShareGroup("workers", "scratch", 0)
+
+		source.Stop(source.leaderOf("scratch", 0))
+		w.startCopier(source, standby, selecting("pay", "")).checkpoint()
+		standby.wantStartOffsets("workers", "pay/0@1")
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/mirror/difference"
 )
 
 // This file has the requests that create and change mirrors.
@@ -27,20 +28,33 @@ func (c *cluster) update(ctx context.Context, t *topic) error {
 	return c.failed("add partitions on", c.addPartitions(ctx, t))
 }
 
-// copySettings changes a mirror's settings. The mirror first remembers the overridden names, or a
-// copier without those overrides could undo them.
-func (c *cluster) copySettings(ctx context.Context, t *topic) (err error) {
-	if len(t.newOverrides) > 0 {
-		_, err = call(ctx, c, adminapi.OverrideMirrorSettings, adminapi.MirrorOverride{Topic: t.mirror.ID, Names: t.newOverrides})
+// rememberOverrides must precede a change of those settings, or a copier without the overrides could
+// undo it.
+func (c *cluster) rememberOverrides(ctx context.Context, t *topic) error {
+	if len(t.newOverrides) == 0 {
+		return nil
 	}
+	_, err := call(ctx, c, adminapi.OverrideMirrorSettings, adminapi.MirrorOverride{Topic: t.mirror.ID, Names: t.newOverrides})
+	return err
+}
 
-	if err == nil {
+// copySettings changes a mirror's settings. It returns difference.ErrInProgress if a node of release
+// 0.4.0 cannot remember the overrides yet, which hold as long as all copiers have them.
+func (c *cluster) copySettings(ctx context.Context, t *topic) error {
+	err := c.rememberOverrides(ctx, t)
+	tooOld := rejectedWith(err, kerr.UnsupportedVersion)
+
+	if err == nil || tooOld {
 		ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
 		defer cancel()
 		err = c.alterSettings(ctx, t)
 	}
-	if err != nil {
+
+	switch {
+	case err != nil:
 		return fmt.Errorf("topic %s: %w", t.name, c.failed("change its settings on", err))
+	case tooOld:
+		return difference.ErrInProgress
 	}
 	return nil
 }

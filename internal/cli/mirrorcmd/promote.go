@@ -62,7 +62,7 @@ it had accepted. "oncemq topic describe" shows a promoted topic's source and che
 
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq mirror promote --from old --profile new
-  oncemq mirror promote --force --topics 'payments|orders\..*'`,
+  oncemq mirror promote --force --topics 'payments,orders\..*'`,
 		Args: cmdutil.NoArguments,
 	}
 	flags := cmd.Flags()

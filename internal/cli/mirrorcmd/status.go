@@ -45,9 +45,10 @@ idempotency keys, offsets, settings or rights. The copier compares those at each
 A second table has the promoted topics, with their last checkpoints and whether they were forced. They do
 not affect the exit code. To get them as JSON, use "oncemq topic describe --json".
 
-The exit code is 1 if there is no mirror, or if one is sealed or has a difference, or if a checkpoint is
-missing, older than --max-age or has a fault. A backlog or an open transaction counts only through the
-age, which is right only if this machine and the copier agree on the time.
+The exit code is 1 if there is no mirror, or none for a name in --topics, or if one is sealed or has a
+difference, or if a checkpoint is missing, older than --max-age or has a fault. A backlog or an open
+transaction counts only through the age, which is right only if this machine and the copier agree on
+the time.
 
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq mirror status
@@ -98,6 +99,7 @@ func (o statusOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 
 	now := env.Now()
 	var list []mirrorStatus
+	var names []string
 	var unhealthy int64
 	var unreadable error
 	for _, m := range mirrors {
@@ -106,6 +108,7 @@ func (o statusOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 		}
 		s := o.judge(m, now)
 		list = append(list, s)
+		names = append(names, m.Topic)
 		unreadable = m.CheckpointErr
 		if !s.Healthy {
 			unhealthy++
@@ -125,6 +128,9 @@ func (o statusOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 	}
 	if unhealthy > 0 {
 		return fmt.Errorf("not up to date: %s of %s", humanize.Int(unhealthy), humanize.Count(int64(len(list)), "mirror"))
+	}
+	if unmatched := o.selection.UnmatchedTopics(names); len(unmatched) > 0 {
+		return fmt.Errorf("%q in --topics matches no mirror that you may describe", unmatched[0])
 	}
 	return nil
 }

@@ -22,6 +22,9 @@ const (
 	differencesMax = 8
 )
 
+// NotComparedWarning is for a Checkpoint that has a Time, but is not Compared.
+const NotComparedWarning = "the copier is of release 0.4.0, which copies no share groups or group configs, and reports no differences: upgrade it"
+
 // Checkpoint is the metadata of a partition's offset in the CheckpointGroup. Its times are in Unix
 // milliseconds.
 type Checkpoint struct {
@@ -48,6 +51,8 @@ type Checkpoint struct {
 	Missed lostrange.Range `json:"missed,omitzero"`
 	Passed lostrange.Range `json:"passed,omitzero"`
 
+	// Compared is false if the copier is of release 0.4.0, which looks for no differences.
+	Compared bool `json:"compared,omitempty"`
 	// ACLs means that the copier was told to copy ACLs and quotas.
 	ACLs bool `json:"acls,omitempty"`
 	// Copier is the principal of that copier on the destination. Its own ACLs and quotas differ from

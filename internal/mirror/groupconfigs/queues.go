@@ -91,9 +91,9 @@ func (c *Comparer) findMissingTopics(ctx context.Context, s Subject, queues []st
 		switch {
 		case !asked:
 		case errors.Is(described.Err, kerr.UnknownTopicOrPartition):
-			found = append(found, differs("%s has no mirror: select it and allow Describe on the source, or create it on the destination", subject))
+			found = append(found, difference.New(adminapi.RecordsDiffer, "", "%s has no mirror: select it, and allow Describe on the source", subject))
 		case clientsecurity.Denied(described.Err):
-			found = append(found, differs("%s may have no mirror: select it, or allow DescribeConfigs on it on the destination", subject))
+			found = append(found, difference.New(adminapi.RecordsDiffer, "", "%s may have no mirror: select it, or allow DescribeConfigs on it on the destination", subject))
 		case described.Err != nil:
 			err = cmp.Or(err, fmt.Errorf("read the settings of topic %s on the destination: %w", escape.Name(topic), adminclient.Simplify(described.Err)))
 		case topic == q.letters && !described.Value:
