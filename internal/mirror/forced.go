@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
@@ -16,9 +17,9 @@ const (
 	// inspectionTimeout limits a request for the report of a forced promotion. That goes on without
 	// what a paused node does not tell.
 	inspectionTimeout = 5 * time.Second
-	// inspectionsMax limits how often the coordinators are asked. The resend depends on the
+	// coordinatorWait is how long the coordinators are asked again. The resend depends on the
 	// checkpoints, and a coordinator may be failing over.
-	inspectionsMax = 3
+	coordinatorWait = 15 * time.Second
 	// rewindsMax limits how often groups are rewound. A copier that still runs can undo that until the
 	// mirrors are sealed.
 	rewindsMax = 3
@@ -60,11 +61,14 @@ func (f *forcedPromoter) inspect(ctx context.Context, topics []*topic) inspectio
 	state := inspection{topics: topics}
 	mayPass := func(err error) bool { return err != nil && !clientsecurity.Denied(err) }
 
-	for attempt := 1; ; attempt++ {
+	patience, cancel := context.WithTimeout(ctx, coordinatorWait)
+	defer cancel()
+
+	for {
 		// This finds a node that responds. The reads below report it if there is none.
 		_, _ = f.quick.metadata(ctx, partitionsOfTopics(topics[:1])...)
 		state.readOffsets(ctx, f.quick, f.cfg.Selection)
-		if attempt == inspectionsMax || !mayPass(state.storedErr) && !mayPass(state.groupsErr) {
+		if !mayPass(state.storedErr) && !mayPass(state.groupsErr) || !sleep(patience, adminclient.RetryInterval) {
 			break
 		}
 
