@@ -37,6 +37,8 @@ type effects struct {
 	operators map[string]bool
 	// open has the copied resources that clients of the source may use without an ACL.
 	open map[acl.Resource]bool
+	// cutOver has the topics of the cut-over's denials on the source.
+	cutOver map[adminapi.ACLResource]bool
 }
 
 func newEffects(s Subject, source sourceRights, destination destinationRights) *effects {
@@ -47,6 +49,12 @@ func newEffects(s Subject, source sourceRights, destination destinationRights) *
 		onSource:    newSet(source.acls),
 		operators:   map[string]bool{destination.copier: true, destination.mode.Principal: true},
 		open:        make(map[acl.Resource]bool),
+		cutOver:     make(map[adminapi.ACLResource]bool),
+	}
+	for _, a := range source.acls {
+		if isCutOver(a) {
+			e.cutOver[a.ACLResource] = true
+		}
 	}
 	for _, a := range destination.acls {
 		if grantsEverything(a) && a.Principal != allUsers && !source.tookOverFrom[s.Destination] {
@@ -60,8 +68,8 @@ func newEffects(s Subject, source sourceRights, destination destinationRights) *
 	return e
 }
 
-// findOpen ignores the ACLs for all names. The copier's and the cut-over's are of that kind, and the
-// applications have worked without ACLs before those were added.
+// findOpen ignores the ACLs for all names, and those of a cut-over. The applications may have worked
+// without ACLs before those were added.
 func (e *effects) findOpen() {
 	for kind, names := range e.copied {
 		for _, name := range names {
@@ -70,13 +78,20 @@ func (e *effects) findOpen() {
 	}
 
 	for _, a := range e.source.acls {
-		if coversAll(a) || isCutOver(a) {
+		if coversAll(a) || isCutOver(a) || e.mayServeCopier(a) {
 			continue
 		}
 		for _, name := range e.covered(a) {
 			delete(e.open, resource(a.Type, name))
 		}
 	}
+}
+
+// mayServeCopier reports whether an ACL looks like one for the copier's user of the source, whose name
+// is unknown. That user reads all topics, or those that a cut-over would otherwise close to it.
+func (e *effects) mayServeCopier(a adminapi.ACL) bool {
+	reads := a.Operation == kmsg.ACLOperationRead || a.Operation == kmsg.ACLOperationDescribeConfigs
+	return reads && a.Type == kmsg.ACLResourceTypeTopic && (coversAll(a) || e.cutOver[a.ACLResource])
 }
 
 func (e *effects) isOperator(principal string) bool {
@@ -165,9 +180,7 @@ func (e *effects) ofOpenResources() (found []difference.Difference) {
 
 	usable := make(map[acl.Resource]bool)
 	for _, a := range e.destination.acls {
-		// A reader of all topics is usually the copier's user of the source.
-		readsAllTopics := a.Type == kmsg.ACLResourceTypeTopic && coversAll(a)
-		if !e.isOperator(a.Principal) && (allows(a, acl.Write) || allows(a, acl.Read) && !readsAllTopics) {
+		if (allows(a, acl.Write) || allows(a, acl.Read)) && !e.isOperator(a.Principal) && !e.mayServeCopier(a) {
 			for _, name := range e.covered(a) {
 				usable[resource(a.Type, name)] = true
 			}

@@ -91,6 +91,10 @@ func TestACLsDifferOnlyIfAnApplicationWouldNotice(t *testing.T) {
 		{name: "open source, audit mode", permissive: true, audit: true},
 		{name: "open source, rights granted", permissive: true, extra: granted},
 		{name: "open source, cut-over", permissive: true, both: reader, source: cutOver, extra: granted},
+		{name: "open source, cut-over of one topic", permissive: true, both: "allow reader read topic pay, allow reader describeconfigs topic pay",
+			source: "deny * write topic pay", extra: granted},
+		{name: "open source, cut-over without rights", permissive: true, both: "allow reader read topic pay", source: "deny * write topic pay",
+			want: []string{"topic pay (and 1 other topic) needs no ACL", "group billing"}},
 		{name: "revoked on a partly open source", permissive: true, both: app, extra: granted, want: []string{"WRITE on topic pay"}},
 	} {
 		mode := "enforce"
