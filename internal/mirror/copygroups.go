@@ -13,8 +13,8 @@ import (
 	"github.com/oncemq/oncemq/internal/mirror/difference"
 )
 
-// refreshInterval is how often offsets are committed although they have not changed. The
-// destination would otherwise expire those that the source keeps for a group with members.
+// refreshInterval is how often offsets are committed although they have not changed. A
+// destination of release 0.4.0 would otherwise expire those that the source keeps for a group with members.
 const refreshInterval = time.Hour
 
 // copyGroups commits offsets, and deletes others if the source is trusted. It updates the current

@@ -30,14 +30,7 @@ type promoteOptions struct {
 	yes, json           bool
 }
 
-func promoteCommand() *cobra.Command {
-	var o promoteOptions
-	var selection selectionFlags
-	var accept []string
-	cmd := &cobra.Command{
-		Use:   "promote (--from SOURCE | --force)",
-		Short: "Make mirrors ordinary topics",
-		Long: `Make the selected mirrors ordinary topics, which accept producers and no longer the copier. This cannot
+const promoteHelp = `Make the selected mirrors ordinary topics, which accept producers and no longer the copier. This cannot
 be undone. Restart the clients afterward. If the command is interrupted, run it again.
 
 With --from, nothing is lost. First stop the source's clients and deny them Write there, because nothing
@@ -60,7 +53,16 @@ Afterward:
 After either kind of promotion, a share group gets the records from its start offset on, even those that
 it had accepted. "oncemq topic describe" shows a promoted topic's source and checkpoint.
 
-` + cmdutil.ClientHelp,
+`
+
+func promoteCommand() *cobra.Command {
+	var o promoteOptions
+	var selection selectionFlags
+	var accept []string
+	cmd := &cobra.Command{
+		Use:   "promote (--from SOURCE | --force)",
+		Short: "Make mirrors ordinary topics",
+		Long: promoteHelp + cmdutil.ClientHelp,
 		Example: `  oncemq mirror promote --from old --profile new
   oncemq mirror promote --force --topics 'payments,orders\..*'`,
 		Args: cmdutil.NoArguments,
