@@ -42,10 +42,10 @@ func (c *Client) LookupLeaders(ctx context.Context, now func() time.Time, partit
 }
 
 // readBounds sends its two requests concurrently, so that a paused node does not use up the time of the
-// second.
+// second. It has no clock, so only the deadline of ctx ends its retries.
 func (c *Client) readBounds(ctx context.Context, partitions []TopicPartition) (ends Results[TopicPartition, int64], removed Results[TopicPartition, Removed]) {
 	leaders := func() *Leaders {
-		l := c.LookupLeaders(ctx, time.Now, partitions)
+		l := c.LookupLeaders(ctx, func() time.Time { return time.Time{} }, partitions)
 		l.SkipLeaderless = true
 		return l
 	}
