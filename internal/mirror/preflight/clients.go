@@ -15,7 +15,7 @@ import (
 )
 
 const shareGroupNote = "a share group continues at its start offsets, so it gets later records again even if it has accepted them; " +
-	"to avoid that, let it finish its records before the cut-over"
+	"on Kafka, that includes the records of its last acknowledgement"
 
 func (e *examination) checkGroups(ctx context.Context) {
 	var missing adminclient.Failures

@@ -18,10 +18,12 @@ const (
 	workersGroup = "workers" // a share group
 )
 
-// The workers finish some jobs on Kafka, and must get exactly the others on OnceMQ.
+// Kafka stores the start offset from before a group's last acknowledgement. So on OnceMQ the workers
+// must get lastJobs again, and then waitingJobs, but none of earlyJobs.
 var (
-	finishedJobs = []string{"0", "1", "2", "3"}
-	waitingJobs  = []string{"4", "5", "6", "7", "8", "9"}
+	earlyJobs   = []string{"0", "1", "2", "3"}
+	lastJobs    = []string{"4"}
+	waitingJobs = []string{"5", "6", "7", "8", "9"}
 )
 
 // groupConfigs has NAME=VALUE settings of a share group and of a consumer group.
@@ -44,7 +46,9 @@ func queueMigrationSteps(f *fixture) []step {
 		[]step{
 			{"records and committed offsets are equal", g.compare},
 			{"the groups have their configs on OnceMQ", g.checkGroupConfigs},
-			{"the share group gets exactly its backlog on OnceMQ", func(ctx context.Context) error { return f.oncemq.work(ctx, waitingJobs) }},
+			{"the share group continues at its start offset on OnceMQ", func(ctx context.Context) error {
+				return f.oncemq.work(ctx, slices.Concat(lastJobs, waitingJobs))
+			}},
 		})
 }
 
@@ -82,11 +86,13 @@ func (g *guided) leaveBacklog(ctx context.Context) error {
 	if err := g.kafka.createTopic(ctx, jobsTopic, 1); err != nil {
 		return err
 	}
-	if err := add(finishedJobs); err != nil {
-		return err
-	}
-	if err := g.kafka.work(ctx, finishedJobs); err != nil {
-		return err
+	for _, jobs := range [][]string{earlyJobs, lastJobs} {
+		if err := add(jobs); err != nil {
+			return err
+		}
+		if err := g.kafka.work(ctx, jobs); err != nil {
+			return err
+		}
 	}
 	return add(waitingJobs)
 }
