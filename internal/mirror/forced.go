@@ -80,21 +80,10 @@ func (f *forcedPromoter) inspect(ctx context.Context, topics []*topic) inspectio
 	}
 
 	var reads sync.WaitGroup
-	reads.Go(func() { state.removed = f.readRemoved(ctx, partitionsOfTopics(topics)) })
+	reads.Go(func() { state.removed = f.quick.removed(ctx, partitionsOfTopics(topics)) })
 	state.readTopics(ctx, f.quick)
 	reads.Wait()
 	return state
-}
-
-// readRemoved has its own client. franz-go gives up on a request that it would send to an unreachable
-// node twice in a row, which depends on the other requests of the same client.
-func (f *forcedPromoter) readRemoved(ctx context.Context, partitions []topicPartition) removals {
-	c, err := f.openQuick()
-	if err != nil {
-		return f.quick.removed(ctx, partitions)
-	}
-	defer c.Kafka.Close()
-	return c.removed(ctx, partitions)
 }
 
 func (f *forcedPromoter) seal(ctx context.Context) ([]*topic, Report, error) {
