@@ -59,16 +59,10 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 	ctx, cancel := context.WithTimeout(c.Ctx, request.ConfirmTimeout)
 	defer cancel()
 
-	const response, topic, partition = 16, 16, 32 // upper bounds on the fixed parts
-	size := response
-	partitions := 0
+	size, partitions := plainOffsetsSize(req)
 	wantsKeys := wire.RequestsKeyStats(req)
 	wantsGaps := wire.RequestsGaps(req)
 	wantsLost := wire.RequestsLostRange(req)
-	for i := range req.Topics {
-		size += topic + len(req.Topics[i].Topic) + len(req.Topics[i].Partitions)*partition
-		partitions += len(req.Topics[i].Partitions)
-	}
 	if wantsKeys {
 		size += partitions * wire.KeyStatsBytes
 	}
@@ -134,6 +128,18 @@ func (h *Handler) ListOffsets(c *request.Call, req *kmsg.ListOffsetsRequest) err
 		}
 		return resp
 	})
+}
+
+// plainOffsetsSize returns an upper bound on the size of a response without tagged fields, and the
+// number of its partitions.
+func plainOffsetsSize(req *kmsg.ListOffsetsRequest) (size, partitions int) {
+	const response, topic, partition = 16, 16, 32 // upper bounds on the fixed parts
+	size = response
+	for i := range req.Topics {
+		size += topic + len(req.Topics[i].Topic) + len(req.Topics[i].Partitions)*partition
+		partitions += len(req.Topics[i].Partitions)
+	}
+	return size, partitions
 }
 
 // lookup is the ListOffsets request for one partition.
