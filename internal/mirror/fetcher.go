@@ -203,6 +203,9 @@ func (r *fetcher) deliver(streams []*stream, reads []read, mirrored [][]mirrorru
 // A stream goes to the end only if it is still behind after a full share of a response. So the
 // streams that keep up drift to the front, and those with a backlog take turns in the remaining room.
 // One stream that got nothing comes first, because only there may a batch exceed the limits.
+//
+// The turns are those of topics, or a backlog in a thousand partitions would leave the other topics a
+// thousandth of the link.
 func (r *fetcher) reorder(streams []*stream, reads []read) {
 	const first, last = -1, 1
 
@@ -222,6 +225,16 @@ func (r *fetcher) reorder(streams []*stream, reads []read) {
 		}
 	}
 	slices.SortStableFunc(r.streams, func(a, b *stream) int { return places[a] - places[b] })
+
+	rounds := make(map[*stream]int)
+	behind := make(map[string]int) // by topic
+	for _, s := range r.streams {
+		if !s.ended() && !s.caughtUp() {
+			rounds[s] = behind[s.at.Topic]
+			behind[s.at.Topic]++
+		}
+	}
+	slices.SortStableFunc(r.streams, func(a, b *stream) int { return rounds[a] - rounds[b] })
 }
 
 // divert passes the streams whose records the broker has withheld to the slow fetchers.

@@ -1,6 +1,7 @@
 package mirror_test
 
 import (
+	"crypto/rand"
 	"fmt"
 	"net"
 	"slices"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/mirror"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+	"github.com/oncemq/oncemq/internal/testutil/memnet"
 )
 
 // tieredKafka is a scripted source that reads some topics from remote storage, as Kafka 3.7 does.
@@ -240,5 +242,30 @@ func TestStuckRemoteStorageIsReportedAndHoldsUpNoOtherTopic(t *testing.T) {
 		source.setLatency("archive", 2*time.Second)
 		c.checkpoint()
 		standby.wantCopyOf(source, "archive", "pay")
+	})
+}
+
+func TestTopicWithManyPartitionsTakesOneTurn(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		const partitions = 24
+		source.createTopic("bulk", partitions)
+		source.createTopic("pay", 1)
+
+		value := make([]byte, 900<<10)
+		rand.Read(value)
+		for i := range int32(2 * partitions) {
+			source.produce("bulk", i%partitions, string(value))
+		}
+		source.produce("pay", 0, slices.Repeat([]string{string(value)}, 6)...)
+
+		w.net.SetFault(memnet.Fault{Rate: 8 << 20}, memnet.Link{source.Addr(1), "copier"})
+		c := w.startCopier(source, standby)
+		c.reaches("pay", 0, 6)
+
+		// With a turn for each partition, the payments would end last.
+		if copied := c.Progress().Records; copied == 2*partitions+6 {
+			t.Errorf("the payments were complete only after all %d records", copied)
+		}
 	})
 }
