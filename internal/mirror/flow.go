@@ -42,6 +42,7 @@ type flow struct {
 	senders        map[int32]*sender // by node ID
 	checking       int               // partitions that are being checked
 	serial         uint64            // counts the times that checks were started
+	interruptions  uint64            // counts the errors that have ended a stream or a check
 	bytes, records int64
 	logged         map[string]time.Time // when each text was last logged; see mayLog
 }
@@ -278,6 +279,10 @@ func (f *flow) fail(p *partition, err error) {
 	p.stream = nil
 	defer f.wake.send()
 
+	if !errors.Is(err, errOvertaken) {
+		f.interruptions++
+	}
+
 	pauseMax := retryPauseMax
 	switch {
 	case errors.Is(err, errOvertaken):
@@ -442,6 +447,7 @@ func (f *flow) restart(at topicPartition, end batch.Offset) {
 type snapshot struct {
 	partitions     map[topicPartition]partition
 	serial         uint64
+	interruptions  uint64
 	bytes, records int64
 }
 
@@ -450,10 +456,11 @@ func (f *flow) snapshot() snapshot {
 	defer f.mu.Unlock()
 
 	s := snapshot{
-		partitions: make(map[topicPartition]partition, len(f.partitions)),
-		serial:     f.serial,
-		bytes:      f.bytes,
-		records:    f.records,
+		partitions:    make(map[topicPartition]partition, len(f.partitions)),
+		serial:        f.serial,
+		interruptions: f.interruptions,
+		bytes:         f.bytes,
+		records:       f.records,
 	}
 	for at, p := range f.partitions {
 		s.partitions[at] = *p

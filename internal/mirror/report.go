@@ -124,6 +124,11 @@ func (r *Report) addCheckpoints(state inspection, now time.Time) {
 			}
 		}
 
+		if oldest == 0 && slices.ContainsFunc(slices.Collect(maps.Keys(state.groups)), state.groups.isShare) {
+			r.differ(adminapi.OffsetsDiffer, "mirror %s lacks a checkpoint, so share groups may have no start offset there: "+
+				"reset those that read it and start at the latest offset, or they skip its records", t.name)
+		}
+
 		r.checkpoints[t.name] = oldest
 		if gone {
 			r.warn("the source has deleted topic %s, whose mirror is promoted too", t.name)

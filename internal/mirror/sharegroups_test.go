@@ -174,3 +174,19 @@ func TestShareGroupInAnUnselectedTopicWithoutALeaderHoldsNothingBack(t *testing.
 		standby.wantStartOffsets("workers", "pay/0@1")
 	})
 }
+
+func TestForcedPromotionNamesATopicThatShareGroupsHaveNotReached(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("pay", 1)
+		source.moveShareGroup("workers", "pay", 0)
+		c := w.startCopier(source, standby)
+		c.checkpoint()
+
+		source.begin("open", "pay", "undecided")
+		source.createTopic("new", 1)
+		source.produce("new", 0, "a")
+		c.reaches("new", 0, 1)
+		wantText(t, "differences", fmt.Sprint(w.force(standby).Differences), "mirror new lacks a checkpoint, so share groups")
+	})
+}

@@ -3,7 +3,6 @@ package mirror
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
@@ -56,20 +55,19 @@ func (k *cut) hasRecordsOf(p *partition) bool {
 // otherMirrors remembers which mirrors of other copiers the source was found to continue.
 //
 // This copier's own topics may have had no records since a snapshot, and the other copier may be slower
-// to store its finding. No source is restored without breaking the copier's connections, after which
-// the flow checks its partitions again. So the other mirrors are checked whenever the flow has done that.
+// to store its finding. No source is restored without breaking the copier's connections, so the other
+// mirrors are checked again after every error of the flow.
 type otherMirrors struct {
-	serial uint64 // of the flow
-	passed map[topicPartition]bool
+	interruptions uint64 // of the flow
+	passed        map[topicPartition]bool
+	warned        bool
 }
 
 // checkOtherMirrors returns a waiting error if a mirror of another copier could not be checked yet, and
 // another error if the source has lost records of one.
 func (c *checkpointer) checkOtherMirrors(ctx context.Context, k *cut) error {
-	state := c.flow.snapshot()
-	unverified := func(at topicPartition) bool { return !state.partitions[at].verified }
-	if c.others.passed == nil || c.others.serial != state.serial || slices.ContainsFunc(k.partitions, unverified) {
-		c.others = otherMirrors{serial: state.serial, passed: make(map[topicPartition]bool)}
+	if n := c.flow.snapshot().interruptions; c.others.passed == nil || c.others.interruptions != n {
+		c.others = otherMirrors{interruptions: n, passed: make(map[topicPartition]bool)}
 	}
 
 	var checks []*check
@@ -103,6 +101,11 @@ func (c *checkpointer) checkOtherMirrors(ctx context.Context, k *cut) error {
 		default:
 			unknown = waiting{fmt.Errorf("mirror %s of another copier cannot be checked: %w", checked.at.Topic, checked.err)}
 		}
+	}
+
+	if unknown != nil && !c.others.warned {
+		c.others.warned = true
+		c.cfg.Logger.Warn("settings, rights and deletions wait for a check", "error", unknown)
 	}
 	return unknown
 }
