@@ -156,7 +156,7 @@ func (l losses) storeIn(s storedCheckpoint, at topicPartition) storedCheckpoint 
 		warnings = append(warnings, fmt.Sprintf("the source has given up records in the offsets %v of partition %d, which the mirror keeps", loss.kept, at.Partition))
 	}
 	if !s.Passed.Empty() {
-		warnings = append(warnings, fmt.Sprintf("the groups in the copier's log may have skipped the offsets %v, on both clusters", s.Passed))
+		warnings = append(warnings, fmt.Sprintf("some groups may have skipped the offsets %v on both clusters, and the copier's log names them", s.Passed))
 	}
 	s.Warning = strings.Join(warnings, "; ")
 	return s

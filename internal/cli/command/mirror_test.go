@@ -274,20 +274,23 @@ func TestMirrorUsageErrors(test *testing.T) {
 	empty := testcert.WriteFile(t.TempDir(), "empty", nil)
 
 	for line, want := range map[string]string{
-		"check":                                 "either --from or --from-config is required",
-		"check --from kafka":                    "profile kafka does not exist.*an address needs a port",
-		"check --from old --from-config x":      "conflicts with a profile",
-		"check --from-config " + empty:          "lack bootstrap.servers",
-		"check --from old --topics (":           "missing closing",
-		"run --from old --config retention=1":   "did you mean",
-		"run --from old --config retention.ms=": "retention.ms",
-		"run --from old --replication-factor 0": "must be from 1",
-		"run --from old --interval 0s":          "must be positive",
-		"run --from old --metrics-listen 9645":  "must be HOST:PORT",
-		"status --max-age -1s":                  "must be positive",
-		"promote":                               "or --force",
-		"promote --force --from old":            "mutually exclusive",
-		"promote --force --topics=":             "a regular expression is required",
+		"check":                                  "either --from or --from-config is required",
+		"check --from kafka":                     "profile kafka does not exist.*an address needs a port",
+		"check --from old --from-config x":       "conflicts with a profile",
+		"check --from-config " + empty:           "lack bootstrap.servers",
+		"check --from old --topics (":            "missing closing",
+		"run --from old --config retention=1":    "did you mean",
+		"run --from old --config retention.ms=":  "retention.ms",
+		"run --from old --replication-factor 0":  "must be from 1",
+		"run --from old --interval 0s":           "must be positive",
+		"run --from old --metrics-listen 9645":   "must be HOST:PORT",
+		"status --max-age -1s":                   "must be positive",
+		"promote":                                "or --force",
+		"promote --force --from old":             "mutually exclusive",
+		"promote --from old --accept all":        "must be records, keys",
+		"promote --from old --keep-offsets":      "needs --force",
+		"run --from old --config (:dedup.by=key": "missing closing",
+		"promote --force --topics=":              "a regular expression is required",
 	} {
 		t.want("mirror "+line, exitUsage, want)
 	}

@@ -72,7 +72,7 @@ func promoteCommand() *cobra.Command {
 	selection.addBoth(cmd)
 	flags.BoolVar(&o.force, "force", false, "promote without the source, and give up what is not copied")
 	flags.BoolVar(&o.keepOffsets, "keep-offsets", false, "with --force, rewind no group, because none writes to the topics of another copier")
-	flags.StringSliceVar(&accept, "accept", nil, "with --from, promote despite differences of these `KINDS`: keys, offsets, settings or rights")
+	flags.StringSliceVar(&accept, "accept", nil, "with --from, promote despite differences of these `KINDS`: records, keys, offsets, settings or rights")
 	flags.DurationVar(&o.timeout, "timeout", 5*time.Minute, "with --from, give up after `DURATION`")
 	cmdutil.YesFlag(cmd, &o.yes)
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
@@ -107,13 +107,14 @@ func promoteCommand() *cobra.Command {
 	return cmd
 }
 
-// acceptableKinds lacks the records, which only a forced promotion gives up.
-var acceptableKinds = []adminapi.DifferenceKind{adminapi.KeysDiffer, adminapi.OffsetsDiffer, adminapi.SettingsDiffer, adminapi.RightsDiffer}
+var differenceKinds = []adminapi.DifferenceKind{
+	adminapi.RecordsDiffer, adminapi.KeysDiffer, adminapi.OffsetsDiffer, adminapi.SettingsDiffer, adminapi.RightsDiffer,
+}
 
 func parseKinds(names []string) (kinds []adminapi.DifferenceKind, _ error) {
 	for _, name := range names {
-		if !slices.Contains(acceptableKinds, adminapi.DifferenceKind(name)) {
-			return nil, fmt.Errorf("invalid value %q: must be keys, offsets, settings or rights", name)
+		if !slices.Contains(differenceKinds, adminapi.DifferenceKind(name)) {
+			return nil, fmt.Errorf("invalid value %q: must be records, keys, offsets, settings or rights", name)
 		}
 		kinds = append(kinds, adminapi.DifferenceKind(name))
 	}
@@ -162,7 +163,7 @@ func (o promoteOptions) promoteAsPlanned(ctx context.Context, n *cmdutil.Reporte
 	defer n.Watch(cmdutil.Waiting("promoting"))()
 	report, err := mirror.Promote(ctx, cfg, mirror.Promotion{Accept: o.accept, Waiting: func(reason string) { n.Printf("waiting: %s", reason) }})
 
-	if d, ok := errors.AsType[mirror.DiffersError](err); ok && slices.Contains(acceptableKinds, d.Kind) {
+	if d, ok := errors.AsType[mirror.DiffersError](err); ok {
 		err = fmt.Errorf("%w; if the applications can do without that, add --accept %s", err, d.Kind)
 	}
 	return report, err
