@@ -115,10 +115,10 @@ func (e *UnknownError) Brief() string { return fmt.Sprintf("unknown setting %.10
 const suggestBytesMax = 200
 
 // Suggest returns a ": did you mean X?" suffix for an error about an unknown name. X is the closest
-// of names, which must not be empty; names that have name as a prefix are preferred. It returns ""
-// if more than half of the characters would have to change, or name exceeds 200 bytes.
+// of names; those that have name as a prefix are preferred. It returns "" if there are no names, if
+// more than half of the characters would have to change, or if name exceeds 200 bytes.
 func Suggest(name string, names []string) string {
-	if len(name) > suggestBytesMax {
+	if len(names) == 0 || len(name) > suggestBytesMax {
 		return ""
 	}
 	name = strings.ToLower(name)
