@@ -18,6 +18,10 @@ import (
 	"github.com/oncemq/oncemq/internal/mirror/difference"
 )
 
+// quietTime is how long the source must get no record after the seal. Without it, a promotion could fit
+// between two records of a producer that the operator has forgotten.
+const quietTime = 2 * time.Second
+
 // unequal is something that the source still does, or that a copier has yet to copy.
 type unequal struct{ error }
 
@@ -97,6 +101,9 @@ func (p *promoter) trySealing(ctx context.Context, s *survey, first bool) ([]*to
 
 	// The source may change between that comparison and the seal, so it is compared again.
 	err := p.setState(ctx, mirrors, adminapi.MirrorSealed)
+	if err == nil && !sleep(ctx, quietTime) {
+		err = ctx.Err()
+	}
 	if err == nil {
 		s, err = p.clusters.survey(ctx, p.cfg, p.cfg.Selection.Topic, s)
 	}

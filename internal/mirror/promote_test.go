@@ -158,6 +158,28 @@ func TestPlannedPromotionRejectsAMirrorThatLostItsOldestRecords(t *testing.T) {
 	})
 }
 
+func TestPlannedPromotionNoticesAProducerThatStillRuns(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startDivergenceTest()
+		w.startCopier(source, standby).checkpoint()
+
+		const records = 20
+		go func() {
+			for range records {
+				source.produce("pay", "late")
+				w.pause(time.Second)
+			}
+		}()
+
+		report, err := w.promote(w.config(source, standby), mirror.Promotion{})
+		w.must(err)
+		if end := report.Partitions[0].End; end != 4+records {
+			t.Errorf("the mirror was promoted at offset %d, before the producer's last record", end)
+		}
+		w.pause(records * time.Second)
+	})
+}
+
 func TestPlannedPromotionUnsealsOnADifference(t *testing.T) {
 	for name, change := range map[string]func(*kafka){
 		"record": func(k *kafka) { k.produce("pay", "late") },
@@ -301,7 +323,7 @@ func TestForcedPromotionAsksFirstAndReportsFinalEnds(t *testing.T) {
 		if report.Partitions[1].End != 5 || !slices.Equal(report.Groups, []string{"billing"}) {
 			t.Errorf("report = %+v, want the end 5 and the group", report)
 		}
-		wantText(t, "warnings", fmt.Sprint(report.Warnings), "mirror keyed is younger than its dedup.window.ms", "a transaction is open")
+		wantText(t, "warnings", fmt.Sprint(report.Warnings), "for longer than the source did: keyed", "a transaction is open")
 		standby.wantStates("other:copying")
 		standby.wantOffsets("oncemq-mirror", "other/0@0")
 	})

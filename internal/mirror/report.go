@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
@@ -217,6 +218,7 @@ func (r *Report) addGroups(state inspection) {
 // addKeyWindows warns of idempotency keys whose windows have started at the copy, which is later than
 // on the source.
 func (r *Report) addKeyWindows(state inspection, now time.Time) {
+	var young []string
 	for _, t := range state.topics {
 		if err := state.configs[t.name].Err; err != nil {
 			r.warn("some settings are unknown: %v", adminclient.Simplify(err))
@@ -224,10 +226,13 @@ func (r *Report) addKeyWindows(state inspection, now time.Time) {
 		}
 
 		keys := settings.TopicKeys(state.configs[t.name].Value)
-		age := now.Sub(time.UnixMilli(t.mirror.Created))
-		if keys.By != settings.KeyByNone && age < keys.Window {
-			r.warn("mirror %s is younger than its %s, so it may remember idempotency keys for longer than the source did; "+
-				"that matters only if producers reuse keys", t.name, settings.KeyWindowSetting)
+		if keys.By != settings.KeyByNone && now.Sub(time.UnixMilli(t.mirror.Created)) < keys.Window {
+			young = append(young, t.name)
 		}
+	}
+
+	if len(young) > 0 {
+		r.warn("if producers reuse idempotency keys, note that mirrors which are younger than their %s may remember keys for longer than the source did: %s",
+			settings.KeyWindowSetting, strings.Join(young, ", "))
 	}
 }

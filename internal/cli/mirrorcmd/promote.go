@@ -36,8 +36,8 @@ be undone. Restart the clients afterward. If the command is interrupted, run it 
 With --from, nothing is lost. First stop the source's clients and deny them Write there, because nothing
 else keeps them out. Keep the copier running, and give both commands the same topics and groups. The
 command waits until the source has no open transaction and no member in a copied group, and until
-everything is copied. It fails on a difference that the copier cannot resolve, unless --accept names its
-kind.
+everything is copied and no record has arrived for 2 s. It fails on a difference that the copier cannot
+resolve, unless --accept names its kind.
 
 --force is for a source that is lost. It shows the log ends, the oldest checkpoint and the known
 differences, and asks for confirmation; without a terminal, --yes is required. What the source had
@@ -164,7 +164,7 @@ func (o promoteOptions) promoteAsPlanned(ctx context.Context, n *cmdutil.Reporte
 	report, err := mirror.Promote(ctx, cfg, mirror.Promotion{Accept: o.accept, Waiting: func(reason string) { n.Printf("waiting: %s", reason) }})
 
 	if d, ok := errors.AsType[mirror.DiffersError](err); ok {
-		err = fmt.Errorf("%w; if the applications can do without that, add --accept %s", err, d.Kind)
+		err = fmt.Errorf("%w; resolve the differences that `oncemq mirror status` lists, or promote despite them with --accept %s", err, d.Kind)
 	}
 	return report, err
 }
