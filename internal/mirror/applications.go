@@ -28,7 +28,7 @@ func (c *comparer) compareRights(ctx context.Context, s subject) ([]difference.D
 	}
 
 	found, err := c.rights.Compare(ctx, copied)
-	return s.unlessPromoted(found), err
+	return s.postponeIfNameTaken(found), err
 }
 
 // copierOfACLs reports whether the checkpoints of a survey come from a copier of ACLs, and its principal.
@@ -42,22 +42,17 @@ func copierOfACLs(s *survey, stored map[topicPartition]storedCheckpoint) (withAC
 }
 
 func (c *comparer) compareGroupConfigs(ctx context.Context, s subject) ([]difference.Difference, error) {
-	// A group that is in use on the destination keeps its configs. It may belong to an application that
-	// has moved there earlier.
-	isFree := func(name string) bool {
-		_, exists := s.groups.onDestination[name]
-		return !exists && s.groups.err == nil && s.groups.destinationErr == nil
-	}
 	groups := s.copiedGroups()
+	unused := c.unusedOnDestination(ctx, s, groups)
 	maps.DeleteFunc(groups, func(name string, g groupconfigs.Group) bool {
-		return s.groups.onDestination.hasMembers(name) || len(g.Topics) == 0 && !isFree(name)
+		return s.groups.onDestination.hasMembers(name) || len(g.Topics) == 0 && !unused(name)
 	})
 
 	found, err := c.groupConfigs.Compare(ctx, groupconfigs.Subject{
 		Groups: groups,
 		TakesUnlisted: func(name string) bool {
 			_, listed := s.groups.listed[name]
-			return !listed && isFree(name) && c.cfg.Selection.Group(name)
+			return !listed && unused(name) && c.cfg.Selection.Group(name)
 		},
 		OnSource: func(topic string) bool {
 			_, shown := s.source.topics[topic]
@@ -65,8 +60,44 @@ func (c *comparer) compareGroupConfigs(ctx context.Context, s subject) ([]differ
 		},
 		Selected: s.selects,
 		WithACLs: s.withACLs,
+		Now:      c.cfg.Now(),
 	})
-	return s.unlessPromoted(found), err
+	return s.postponeIfNameTaken(found), err
+}
+
+// unusedOnDestination returns whether a group without offsets on the source is known to be unused on the
+// destination. A group with members there, or with offsets in a topic that is no mirror of the source,
+// keeps its configs. It may belong to an application that has moved there earlier.
+func (c *comparer) unusedOnDestination(ctx context.Context, s subject, copied map[string]groupconfigs.Group) func(group string) bool {
+	if s.groups.err != nil || s.groups.destinationErr != nil {
+		return func(string) bool { return false }
+	}
+
+	mirrors := make(map[string]bool)
+	for _, t := range slices.Concat(s.topics, s.others) {
+		mirrors[t.name] = t.mirror != nil
+	}
+	isMirror := func(topic string) bool { return mirrors[topic] }
+
+	onDestination := s.groups.onDestination
+	idle := slices.DeleteFunc(slices.Sorted(maps.Keys(onDestination)), func(name string) bool {
+		return onDestination.hasMembers(name) || len(copied[name].Topics) > 0
+	})
+	offsets := c.destination.offsetsOf(ctx, onDestination, idle, isMirror, false)
+
+	return func(group string) bool {
+		if _, exists := onDestination[group]; !exists {
+			return true
+		}
+		r, isIdle := offsets[group]
+		return isIdle && r.Err == nil && !slices.ContainsFunc(topicsOfCommits(r.Value), func(topic string) bool { return !isMirror(topic) })
+	}
+}
+
+func topicsOfCommits(offsets commits) []string {
+	topics := adminclient.ByTopic(slices.Collect(maps.Keys(offsets))).Topics()
+	slices.Sort(topics)
+	return topics
 }
 
 // copiedGroups returns the source's selected groups, except those that read only other topics.
@@ -74,10 +105,9 @@ func (s subject) copiedGroups() map[string]groupconfigs.Group {
 	groups := make(map[string]groupconfigs.Group)
 	for name := range s.groups.listed {
 		offsets := s.groups.offsets[name]
-		topics := adminclient.ByTopic(slices.Collect(maps.Keys(offsets.Value))).Topics()
-		slices.Sort(topics)
+		topics := slices.DeleteFunc(topicsOfCommits(offsets.Value), func(topic string) bool { return !s.selects(topic) })
 
-		if slices.ContainsFunc(topics, s.selects) || len(topics) == 0 && offsets.Err == nil {
+		if len(topics) > 0 || len(offsets.Value) == 0 && offsets.Err == nil {
 			groups[name] = groupconfigs.Group{Share: s.groups.listed.isShare(name), Topics: topics}
 		}
 	}
@@ -89,8 +119,8 @@ func (s subject) selects(name string) bool {
 	return found
 }
 
-// unlessPromoted lets no difference be resolved while the destination may have been promoted.
-func (s subject) unlessPromoted(found []difference.Difference) []difference.Difference {
+// postponeIfNameTaken lets no difference be resolved while the destination may have been promoted.
+func (s subject) postponeIfNameTaken(found []difference.Difference) []difference.Difference {
 	if !s.nameTaken() {
 		return found
 	}

@@ -1,11 +1,13 @@
 package mirror_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -498,6 +500,109 @@ func TestRightsOfRelease040SufficeWithoutShareGroups(t *testing.T) {
 		standby.createACLs("allow copier alterconfigs group jobs")
 		c.wantStored(standby)
 		standby.wantGroupConfigs("jobs", readsEarliest)
+	})
+}
+
+// requestCounter counts the requests for the configs of one group, and for the list of such groups.
+type requestCounter struct{ describes, lists atomic.Int64 }
+
+func (n *requestCounter) dialer(w *world, group string) kgo.Opt {
+	return w.dialer("copier", func(key kmsg.Key, frame []byte) error {
+		switch {
+		case key == kmsg.DescribeConfigs && bytes.Contains(frame, []byte(group)):
+			n.describes.Add(1)
+		case key == kmsg.ListConfigResources:
+			n.lists.Add(1)
+		}
+		return nil
+	})
+}
+
+func TestConsumerGroupWithoutConfigsIsNotDescribed(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSecuredPair()
+		standby.deleteACL("allow copier alterconfigs cluster")
+		standby.createACLs("allow copier alter cluster")
+		source.commit("unconfigured", "pay", 0)
+		source.commit("billing", "pay", 0)
+		source.configureGroup("billing", longSession)
+		source.startShareGroup("jobs", "pay")
+		standby.configureGroup("jobs", readsEarliest)
+
+		var n requestCounter
+		c := w.startCopier(source, standby, asCopierUser, func(cfg *mirror.Config) {
+			cfg.Source = append(cfg.Source, n.dialer(w, "unconfigured"))
+			cfg.Destination = append(cfg.Destination, n.dialer(w, "unconfigured"))
+		})
+		c.wantStored(standby)
+		standby.wantGroupConfigs("billing", longSession)
+		standby.wantGroupConfigs("jobs")
+
+		source.configureGroup("billing", "consumer.session.timeout.ms")
+		c.wantStored(standby)
+		standby.wantGroupConfigs("billing")
+		if got := n.describes.Load(); got != 0 {
+			t.Errorf("the group without configs is described %d times, want never", got)
+		}
+	})
+}
+
+func TestDeniedConsumerGroupIsRetriedRarely(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSecuredPair()
+		source.deleteACL("allow copier describeconfigs group *")
+		source.deleteACL("allow copier describe,describeconfigs cluster")
+		source.commit("billing", "pay", 0)
+		source.configureGroup("billing", longSession)
+
+		var n requestCounter
+		c := w.startCopier(source, standby, asCopierUser, func(cfg *mirror.Config) {
+			cfg.Source = append(cfg.Source, n.dialer(w, "billing"))
+		})
+		c.wantStored(standby)
+		c.wantStored(standby)
+		if describes, lists := n.describes.Load(), n.lists.Load(); describes != 1 || lists != 1 {
+			t.Errorf("denied requests: %d for the group and %d for the list, want one each", describes, lists)
+		}
+
+		source.createACLs("allow copier describeconfigs group *")
+		w.pause(10 * time.Minute)
+		c.wantStored(standby)
+		standby.wantGroupConfigs("billing", longSession)
+	})
+}
+
+func TestConfigsFollowAQueueWhoseOffsetsWereDeleted(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("pay", 1)
+		source.startShareGroup("jobs", "pay")
+		source.configureGroup("jobs", "share.auto.offset.reset=latest")
+		source.configureGroup("local", readsEarliest)
+		standby.createTopic("own", 1)
+		standby.startShareGroup("local", "own")
+		c := w.startCopier(source, standby)
+		c.wantStored(standby)
+
+		w.must(source.DeleteStartOffsets(t.Context(), "jobs", []string{"pay"})["pay"].Err)
+		source.configureGroup("jobs", readsEarliest)
+		c.wantStored(standby)
+		standby.wantGroupConfigs("jobs", readsEarliest)
+		standby.wantGroupConfigs("local")
+	})
+}
+
+func TestShareGroupOfUnselectedTopicsIsLeftOut(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source := w.startSite(1, brokertest.Settings("group.share.max.record.lock.duration.ms=120000"))
+		standby := w.startSite(1)
+		source.createTopic("pay", 1)
+		source.createTopic("other", 1)
+		source.startShareGroup("jobs", "other")
+		source.configureGroup("jobs", readsEarliest, "share.record.lock.duration.ms=120000")
+
+		w.startCopier(source, standby, selecting("pay", "")).wantStored(standby)
+		standby.wantGroupConfigs("jobs")
 	})
 }
 

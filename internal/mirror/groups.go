@@ -56,8 +56,8 @@ func (c *cluster) listGroups(ctx context.Context, selection Selection) (groupLis
 	return list, nil
 }
 
-// offsetsOf returns the offsets of groups, whose types are those in a list. It may leave out the
-// topics that are not selected. stable is as in committed.
+// offsetsOf returns the offsets of groups, whose types are those in a list. The offsets are reliable
+// only in the selected topics. stable is as in committed.
 func (c *cluster) offsetsOf(ctx context.Context, types groupList, groups []string, selects func(topic string) bool, stable bool) commitsByGroup {
 	offsets := c.committed(ctx, slices.DeleteFunc(slices.Clone(groups), types.isShare), stable)
 	shareGroups := slices.DeleteFunc(slices.Clone(groups), func(name string) bool { return !types.isShare(name) })

@@ -20,8 +20,8 @@ import (
 // errNoStartOffsets is the result for every share group of a broker that is older than Kafka 4.1.
 var errNoStartOffsets = errors.New("the cluster has no API for the offsets of share groups")
 
-// startOffsets returns the start offsets of share groups in the selected topics. A partition of another
-// topic would fail its whole group while it has no leader.
+// startOffsets returns the start offsets of share groups. A partition that cannot be read fails its group
+// only if its topic is selected. Otherwise it gets the offset 0, which shows that the group reads it.
 func (c *cluster) startOffsets(ctx context.Context, groups []string, selects func(topic string) bool) commitsByGroup {
 	results := make(commitsByGroup, len(groups))
 	for name, described := range c.SharePartitions(ctx, adminclient.GroupSet{adminclient.AnyCoordinator: groups}) {
@@ -33,14 +33,14 @@ func (c *cluster) startOffsets(ctx context.Context, groups []string, selects fun
 		err := ignore(described.Err, kerr.GroupIDNotFound)
 		offsets := make(commits)
 		for _, p := range described.Value {
-			if !selects(p.Topic) {
-				continue
-			}
-
 			at := topicPartition{Topic: p.Topic, Partition: p.Partition}
-			err = cmp.Or(err, ignore(p.Err, kerr.UnknownTopicOrPartition))
+			partitionErr := ignore(p.Err, kerr.UnknownTopicOrPartition)
 
 			switch {
+			case partitionErr != nil && selects(p.Topic):
+				err = cmp.Or(err, partitionErr)
+			case partitionErr != nil:
+				offsets[at] = commit{}
 			case p.Committed != nil:
 				offsets[at] = commit{offset: batch.Offset(*p.Committed)}
 			case c.role == sourceRole && p.Lag != nil && *p.Lag > 0:

@@ -75,7 +75,7 @@ type note struct{ message, item string }
 const (
 	noteExtra     = "the source does not have this ACL or quota; delete it here if it was revoked"
 	noteRejected  = "OnceMQ cannot take this ACL or quota of the source"
-	noteCutOver   = "not copying a denial of all writes; create it here yourself unless it is that of a cut-over"
+	noteCutOver   = "not copying a denial of all writes; if it is permanent, create it here after the promotion"
 	noteOwn       = "not copying an ACL or quota of the copier itself"
 	noteThrottled = "a default quota of the source limits the copier; give its user a quota of its own here"
 	noteSource    = "copying no ACLs"
@@ -134,14 +134,13 @@ func (c *Comparer) compareACLs(e *effects) (found []difference.Difference, _ []n
 	p := planACLs(e.source.acls, e.destination.acls, c.seenACLs, self)
 
 	resolve := func(ctx context.Context) error { return c.applyPlan(ctx, p) }
-	switch changed := p.changed(); {
+	switch changes := p.describe(); {
 	case p.lockout != nil:
 		found = append(found, differs("%v", p.lockout).ResolvedBy(resolve))
-	case len(changed) > 0:
-		d := differs("the source's change of the ACL %q%s is not copied yet", changed[0], andOthers(len(changed), "ACL"))
-		found = append(found, d.ResolvedBy(resolve))
+	case changes != "":
+		found = append(found, differs("%s", changes).ResolvedBy(resolve))
 	}
-	found = slices.Concat(found, e.ofExtraACLs(p.extra), e.ofOpenResources())
+	found = slices.Concat(found, e.ofMode(), e.ofCutOvers(), e.ofExtraACLs(p.extra), e.ofOpenResources())
 
 	notes := p.notes
 	if !e.source.hasAuthorizer {

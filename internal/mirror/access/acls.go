@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -45,9 +46,16 @@ type aclPlan struct {
 	notes []note
 }
 
-// changed returns the ACLs to create or delete.
-func (p aclPlan) changed() []adminapi.ACL {
-	return slices.Concat(p.narrowing.create, p.narrowing.delete, p.widening.create, p.widening.delete)
+// describe names the ACLs to create and to delete. It returns "" if there are none.
+func (p aclPlan) describe() string {
+	var parts []string
+	if missing := slices.Concat(p.narrowing.create, p.widening.create); len(missing) > 0 {
+		parts = append(parts, fmt.Sprintf("the source's ACL %q%s is not copied yet", missing[0], andOthers(len(missing), "ACL")))
+	}
+	if revoked := slices.Concat(p.narrowing.delete, p.widening.delete); len(revoked) > 0 {
+		parts = append(parts, fmt.Sprintf("the ACL %q%s is revoked on the source, but not deleted yet", revoked[0], andOthers(len(revoked), "ACL")))
+	}
+	return strings.Join(parts, "; ")
 }
 
 // planACLs compares both clusters' ACLs, and updates seen. self is the copier's principal on the

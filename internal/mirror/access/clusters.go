@@ -26,10 +26,17 @@ type sourceRights struct {
 	cluster       string
 	acls          []adminapi.ACL
 	hasAuthorizer bool
-	// permissive means that a client may need no ACL for a resource that has none.
-	permissive bool
+	// mode is the ACL mode of OnceMQ. It is "" for Kafka, and without an authorizer.
+	mode acl.Mode
+	// allowsEveryone means that Kafka may let every client use a resource that has no ACL.
+	allowsEveryone bool
 	// tookOverFrom has the IDs of the clusters whose standby the source was.
 	tookOverFrom map[string]bool
+}
+
+// enforces reports whether the source denies anything.
+func (s sourceRights) enforces() bool {
+	return s.hasAuthorizer && (s.mode == "" || s.mode == acl.Enforce)
 }
 
 func readSource(ctx context.Context, c *adminclient.Client) (s sourceRights, err error) {
@@ -43,19 +50,18 @@ func readSource(ctx context.Context, c *adminclient.Client) (s sourceRights, err
 		return s, err
 	}
 	if !s.hasAuthorizer {
-		s.permissive = true
 		return s, nil
 	}
 
 	mode, err := readMode(ctx, c)
 	if errors.Is(err, adminclient.ErrNotOnceMQ) {
-		s.permissive, err = mayAllowEveryone(ctx, c, metadata.Brokers.NodeIDs())
+		s.allowsEveryone, err = mayAllowEveryone(ctx, c, metadata.Brokers.NodeIDs())
 		return s, err
 	}
 	if err != nil {
 		return s, err
 	}
-	s.permissive = mode.Mode != string(acl.Enforce)
+	s.mode = acl.Mode(mode.Mode)
 
 	promotions, err := c.KnownPromotions(ctx)
 	s.tookOverFrom = make(map[string]bool)
@@ -66,7 +72,8 @@ func readSource(ctx context.Context, c *adminclient.Client) (s sourceRights, err
 }
 
 // mayAllowEveryone reports whether a broker of Kafka may have allowEveryoneSetting turned on. Kafka
-// lists the settings of an authorizer only if they are set, and usually hides their values.
+// lists the settings of an authorizer only if they are set, and usually hides their values. So
+// an explicit false can look like true, and findOpen also goes by the ACLs.
 func mayAllowEveryone(ctx context.Context, c *adminclient.Client, brokers []int32) (bool, error) {
 	// Any broker speaks for all, so each attempt asks another.
 	var attempts atomic.Int64

@@ -18,11 +18,11 @@ import (
 
 // A healthy standby has ACLs of its own: for the copier, its operators and its monitoring. So what the
 // copier cannot make equal is a difference only if an application would have other rights on a copied
-// topic or group.
+// topic or group, on a transactional ID, or on the cluster.
 //
 // A user that may alter the destination's cluster counts as its operator, not as an application. That
 // does not hold on the way back to a cluster whose standby the source was. The source then got the ACLs
-// of that cluster's operators, so it has dismissed those that it lacks.
+// of that cluster's operators, so those that it lacks were revoked.
 
 // accessOperations show records or change something. The others only describe.
 var accessOperations = []acl.Operation{acl.Read, acl.Write, acl.Create, acl.Delete, acl.Alter, acl.AlterConfigs}
@@ -32,10 +32,12 @@ type effects struct {
 	source      sourceRights
 	destination destinationRights
 
-	copied    map[kmsg.ACLResourceType][]string // sorted
+	compared  map[kmsg.ACLResourceType][]string // the names of the resources, sorted
 	onSource  *acl.Set
 	operators map[string]bool
-	// open has the copied resources that clients of the source may use without an ACL.
+	// addresses has, by principal, one address of each host to which the source binds an allow.
+	addresses map[string][]netip.Addr
+	// open has the compared resources that clients of the source may use without an ACL.
 	open map[acl.Resource]bool
 	// cutOver has the topics of the cut-over's denials on the source.
 	cutOver map[adminapi.ACLResource]bool
@@ -45,40 +47,68 @@ func newEffects(s Subject, source sourceRights, destination destinationRights) *
 	e := &effects{
 		source:      source,
 		destination: destination,
-		copied:      map[kmsg.ACLResourceType][]string{kmsg.ACLResourceTypeTopic: s.Topics, kmsg.ACLResourceTypeGroup: s.Groups},
-		onSource:    newSet(source.acls),
-		operators:   map[string]bool{destination.copier: true, destination.mode.Principal: true},
-		open:        make(map[acl.Resource]bool),
-		cutOver:     make(map[adminapi.ACLResource]bool),
+		compared: map[kmsg.ACLResourceType][]string{
+			kmsg.ACLResourceTypeTopic:           s.Topics,
+			kmsg.ACLResourceTypeGroup:           s.Groups,
+			kmsg.ACLResourceTypeCluster:         {acl.Cluster.Name},
+			kmsg.ACLResourceTypeTransactionalId: transactionalIDs(slices.Concat(source.acls, destination.acls)),
+		},
+		addresses: make(map[string][]netip.Addr),
+		onSource:  newSet(source.acls),
+		operators: map[string]bool{destination.copier: true, destination.mode.Principal: true},
+		open:      make(map[acl.Resource]bool),
+		cutOver:   make(map[adminapi.ACLResource]bool),
 	}
 	for _, a := range source.acls {
 		if isCutOver(a) {
 			e.cutOver[a.ACLResource] = true
 		}
+		if first := hostRange(a).Addr(); first.IsValid() && a.Permission == kmsg.ACLPermissionTypeAllow && !slices.Contains(e.addresses[a.Principal], first) {
+			e.addresses[a.Principal] = append(e.addresses[a.Principal], first)
+		}
 	}
 	for _, a := range destination.acls {
-		if grantsEverything(a) && a.Principal != allUsers && !source.tookOverFrom[s.Destination] {
+		if allowsAlterOnCluster(a) && a.Principal != allUsers && !source.tookOverFrom[s.Destination] {
 			e.operators[a.Principal] = true
 		}
 	}
 
-	if source.permissive {
+	if source.allowsEveryone || !source.enforces() {
 		e.findOpen()
 	}
 	return e
 }
 
-// findOpen ignores the ACLs for all names, and those of a cut-over. The applications may have worked
-// without ACLs before those were added.
+// transactionalIDs returns a sorted sample with one ID for each pattern in the ACLs. Transactional IDs
+// are not copied, so only the ACLs tell which ones the applications use.
+func transactionalIDs(acls []adminapi.ACL) (ids []string) {
+	for _, a := range acls {
+		switch {
+		case a.Type != kmsg.ACLResourceTypeTransactionalId:
+		case a.Pattern == kmsg.ACLResourcePatternTypePrefixed:
+			ids = append(ids, a.Name+"\x00") // no literal ACL has this name
+		default:
+			ids = append(ids, a.Name)
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// findOpen follows Kafka, where any ACL closes the resources that it covers, even one for all names.
+// The ACLs of a cut-over do not count, because the applications have worked before those were added.
 func (e *effects) findOpen() {
-	for kind, names := range e.copied {
+	for kind, names := range e.compared {
 		for _, name := range names {
 			e.open[resource(kind, name)] = true
 		}
 	}
+	if !e.source.enforces() {
+		return
+	}
 
 	for _, a := range e.source.acls {
-		if coversAll(a) || isCutOver(a) || e.mayServeCopier(a) {
+		if isCutOver(a) || e.cutOver[a.ACLResource] && e.mayServeCopier(a) {
 			continue
 		}
 		for _, name := range e.covered(a) {
@@ -98,9 +128,9 @@ func (e *effects) isOperator(principal string) bool {
 	return e.operators[principal] || e.destination.isSuperUser(principal)
 }
 
-// covered returns the names of the copied resources to which an ACL applies.
+// covered returns the names of the compared resources to which an ACL applies.
 func (e *effects) covered(a adminapi.ACL) []string {
-	names := e.copied[a.Type]
+	names := e.compared[a.Type]
 	if coversAll(a) {
 		return names
 	}
@@ -113,17 +143,35 @@ func (e *effects) covered(a adminapi.ACL) []string {
 	return names[first:end]
 }
 
-// ofExtraACLs returns the differences among the ACLs that only the destination has.
-func (e *effects) ofExtraACLs(extra []adminapi.ACL) (found []difference.Difference) {
-	// The denial of an earlier cut-over stays a mistake when the source gets the same one.
+// ofMode finds a destination that would allow what the source denies. A move from Kafka may use the
+// audit mode to find missing ACLs, so only a OnceMQ source counts.
+func (e *effects) ofMode() []difference.Difference {
+	mode := e.destination.mode.Mode
+	if e.source.mode != acl.Enforce || mode == string(acl.Enforce) {
+		return nil
+	}
+	return []difference.Difference{differs("the source enforces ACLs, but the destination's ACL mode is %s: run `oncemq acl mode enforce` there", mode)}
+}
+
+// ofCutOvers finds the denials that an earlier cut-over has left on the destination. They count even if
+// the source has the same ones, because producers would then be denied on both clusters.
+func (e *effects) ofCutOvers() (found []difference.Difference) {
 	for _, a := range e.destination.acls {
-		if isCutOver(a) && coversAll(a) {
-			found = append(found, differs("the destination denies all writes, as after a cut-over: %s", deletion(a)))
+		if !isCutOver(a) || len(found) == listedMax {
+			continue
+		}
+		if topics := e.covered(a); len(topics) > 0 {
+			found = append(found, differs("the destination denies all writes to topic %s%s, as after a cut-over: %s",
+				escape.Name(topics[0]), andOthers(len(topics), "topic"), deletion(a)))
 		}
 	}
+	return found
+}
 
+// ofExtraACLs returns the differences among the ACLs that only the destination has.
+func (e *effects) ofExtraACLs(extra []adminapi.ACL) (found []difference.Difference) {
 	for _, a := range extra {
-		if len(found) < listedMax && !(isCutOver(a) && coversAll(a)) && e.changesRights(a) {
+		if len(found) < listedMax && !isCutOver(a) && e.changesRights(a) {
 			found = append(found, differs("only the destination has the ACL %q: create it on the source too, or %s", a, deletion(a)))
 		}
 	}
@@ -148,20 +196,17 @@ func (e *effects) changesRights(a adminapi.ACL) bool {
 		operations = slices.Concat(operations, []acl.Operation{acl.Describe, acl.DescribeConfigs})
 	}
 
-	// A host that is no single address matches only the source's ACLs for all hosts.
-	address, _ := netip.ParseAddr(a.Host)
-	client := acl.Client{Principal: security.Principal(a.Principal), Address: address.Unmap()}
-	if grantsEverything(a) {
-		return !e.source.permissive && !e.onSource.Allowed(client, acl.Cluster).Has(acl.Alter)
-	}
-
+	addresses := e.addressesToCompare(a)
 	return slices.ContainsFunc(e.covered(a), func(name string) bool {
 		r := resource(a.Type, name)
-		allowed := e.onSource.Allowed(client, r)
+		var allowed acl.Operations
+		for _, address := range addresses {
+			allowed |= e.onSource.Allowed(acl.Client{Principal: security.Principal(a.Principal), Address: address}, r)
+		}
 
 		return slices.ContainsFunc(operations, func(op acl.Operation) bool {
 			switch {
-			case !concerns(a, op) || !r.Type.Operations().Has(op):
+			case !concerns(a, op) || !hasOperation(r.Type, op):
 				return false
 			case denies:
 				return a.Principal == allUsers || e.open[r] || allowed.Has(op)
@@ -169,6 +214,36 @@ func (e *effects) changesRights(a adminapi.ACL) bool {
 			return !e.open[r] && !allowed.Has(op)
 		})
 	})
+}
+
+// addressesToCompare returns the addresses for which the source's decision is compared with an ACL. An
+// invalid address matches only the source's ACLs for all hosts.
+func (e *effects) addressesToCompare(a adminapi.ACL) []netip.Addr {
+	hosts := hostRange(a)
+	if a.Permission == kmsg.ACLPermissionTypeAllow {
+		if hosts.IsSingleIP() {
+			return []netip.Addr{hosts.Addr()}
+		}
+		return []netip.Addr{{}}
+	}
+
+	// A denial matters if the source allows any of its hosts.
+	addresses := []netip.Addr{hosts.Addr()}
+	for _, address := range slices.Concat(e.addresses[a.Principal], e.addresses[allUsers]) {
+		if a.Host == acl.Wildcard || hosts.Contains(address) {
+			addresses = append(addresses, address)
+		}
+	}
+	return addresses
+}
+
+// hostRange returns the addresses of an ACL's host. It is invalid for "*" and for a host name.
+func hostRange(a adminapi.ACL) netip.Prefix {
+	if address, err := netip.ParseAddr(a.Host); err == nil {
+		return netip.PrefixFrom(address.Unmap(), address.Unmap().BitLen())
+	}
+	hosts, _ := netip.ParsePrefix(a.Host)
+	return hosts.Masked()
 }
 
 // ofOpenResources finds the topics and groups that the source's applications use without an ACL. There
@@ -188,7 +263,7 @@ func (e *effects) ofOpenResources() (found []difference.Difference) {
 	}
 
 	for _, kind := range []kmsg.ACLResourceType{kmsg.ACLResourceTypeTopic, kmsg.ACLResourceTypeGroup} {
-		denied := slices.DeleteFunc(slices.Clone(e.copied[kind]), func(name string) bool {
+		denied := slices.DeleteFunc(slices.Clone(e.compared[kind]), func(name string) bool {
 			return !e.open[resource(kind, name)] || usable[resource(kind, name)]
 		})
 		if thing := strings.ToLower(kind.String()); len(denied) > 0 {
@@ -216,6 +291,13 @@ func resource(kind kmsg.ACLResourceType, name string) acl.Resource {
 	return acl.Resource{Type: acl.ResourceType(kind), Name: name}
 }
 
+func hasOperation(kind acl.ResourceType, op acl.Operation) bool {
+	if kind == acl.TransactionalIDType { // which Operations does not cover
+		return op == acl.Write || op == acl.Describe
+	}
+	return kind.Operations().Has(op)
+}
+
 func coversAll(a adminapi.ACL) bool {
 	return a.Name == acl.Wildcard && a.Pattern == kmsg.ACLResourcePatternTypeLiteral
 }
@@ -228,8 +310,8 @@ func allows(a adminapi.ACL, op acl.Operation) bool {
 	return a.Permission == kmsg.ACLPermissionTypeAllow && concerns(a, op)
 }
 
-// grantsEverything reports whether an ACL lets its user change the ACLs.
-func grantsEverything(a adminapi.ACL) bool {
+// allowsAlterOnCluster reports whether an ACL lets its user change the ACLs.
+func allowsAlterOnCluster(a adminapi.ACL) bool {
 	return a.Type == kmsg.ACLResourceTypeCluster && allows(a, acl.Alter)
 }
 

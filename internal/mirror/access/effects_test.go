@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/security/quota"
 )
 
@@ -43,9 +44,11 @@ func parseRules(t *testing.T, text string) (acls []adminapi.ACL) {
 }
 
 // effectsOf is for a copier of the topics pay and refunds, and the group billing. Its user is "me".
-func effectsOf(t *testing.T, source, destination string, permissive bool, mode string) *effects {
+func effectsOf(t *testing.T, source, destination string, kind sourceRights, mode string) *effects {
+	kind.acls = parseRules(t, source)
+	kind.hasAuthorizer = true
 	return newEffects(Subject{Topics: []string{"pay", "refunds"}, Groups: []string{"billing"}},
-		sourceRights{acls: parseRules(t, source), hasAuthorizer: true, permissive: permissive},
+		kind,
 		destinationRights{acls: parseRules(t, destination), copier: "User:me", mode: adminapi.ACLMode{Mode: mode, SuperUsers: []string{"User:root"}}})
 }
 
@@ -61,6 +64,7 @@ func TestACLsDifferOnlyIfAnApplicationWouldNotice(t *testing.T) {
 		name                string
 		both, source, extra string
 		permissive, audit   bool
+		sourceMode          acl.Mode // "" for Kafka
 		want                []string
 	}{
 		{name: "equal", both: app},
@@ -84,13 +88,40 @@ func TestACLsDifferOnlyIfAnApplicationWouldNotice(t *testing.T) {
 		{name: "cut-over", both: app, source: cutOver},
 		{name: "earlier cut-over", both: app, extra: cutOver, want: []string{"denies all writes"}},
 		{name: "earlier and current cut-over", both: app + cutOver, want: []string{"denies all writes"}},
-		{name: "topic frozen on both", both: "deny * write topic pay"},
+		{name: "earlier and current cut-over of one topic", both: "deny * write topic pay", want: []string{"denies all writes to topic pay,"}},
+		{name: "earlier cut-over of a prefix", extra: "deny * write topic ref*", want: []string{"denies all writes to topic refunds,"}},
+		{name: "cut-over of another topic", extra: "deny * write topic other"},
 
-		{name: "open source", permissive: true, both: reader, want: []string{"topic pay (and 1 other topic) needs no ACL", "group billing needs no ACL"}},
+		{name: "denial of an allowed host", both: "allow app read topic pay 10.0.0.1", extra: "deny app read topic pay", want: []string{"deny User:app"}},
+		{name: "denial around an allowed host", both: "allow * read topic pay 10.0.0.1", extra: "deny app read topic pay 10.0.0.0/8", want: []string{"deny User:app"}},
+		{name: "denial within an allowed range", both: "allow app read topic pay 10.0.0.0/8", extra: "deny app read topic pay 10.1.0.0/16", want: []string{"deny User:app"}},
+		{name: "denial of other hosts", both: "allow app read topic pay 10.0.0.1", extra: "deny app read topic pay 10.1.0.0/16, deny app read topic pay 10.0.0.2"},
+
+		{name: "revoked on the cluster", both: app, extra: "allow app create cluster, allow old alterconfigs cluster", want: []string{"CREATE", "ALTER_CONFIGS"}},
+		{name: "denial on the cluster", both: "allow app create cluster", extra: "deny app all cluster, deny old all cluster", want: []string{"deny User:app"}},
+		{name: "revoked transactional ID", both: app, extra: "allow app write transactionalid tx", want: []string{"User:app"}},
+		{name: "transactional IDs narrowed", both: "allow app write transactionalid tx",
+			extra: "allow app write transactionalid tx*, allow app all transactionalid *", want: []string{"WRITE", "ALL"}},
+		{name: "transactional IDs allowed anyway", both: "allow app write transactionalid t*", extra: "allow app write transactionalid tx*"},
+		{name: "denial of transactional IDs", both: "allow app write transactionalid tx-1",
+			extra: "deny app write transactionalid tx*, deny app write transactionalid other", want: []string{"deny User:app"}},
+
+		{name: "both enforce", sourceMode: acl.Enforce, both: app},
+		{name: "only the source enforces", sourceMode: acl.Enforce, audit: true, both: app, want: []string{"ACL mode is audit"}},
+		{name: "both audit", sourceMode: acl.Audit, audit: true, both: app},
+		{name: "audit mode after Kafka", audit: true, both: app},
+		{name: "only the destination enforces", sourceMode: acl.Audit, both: reader + app, want: []string{"topic refunds needs no ACL", "group billing needs no ACL"}},
+
+		{name: "open source", permissive: true, want: []string{"topic pay (and 1 other topic) needs no ACL", "group billing needs no ACL"}},
+		{name: "closed by wildcards", permissive: true, both: reader},
+		{name: "groups closed by a wildcard", permissive: true, both: "allow reader describe group *", want: []string{"topic pay (and 1 other topic) needs no ACL"}},
+		{name: "revoked behind wildcards", permissive: true, both: reader, extra: app, want: []string{"User:app"}},
+		{name: "closed before the cut-over", permissive: true, both: reader + "allow monitor describe topic *", source: cutOver},
+		{name: "open cluster and transactional IDs", permissive: true, extra: granted + "allow app create cluster, allow app write transactionalid tx*"},
 		{name: "partly open source", permissive: true, both: app + "allow app read group b*", want: []string{"topic refunds needs no ACL"}},
 		{name: "open source, audit mode", permissive: true, audit: true},
 		{name: "open source, rights granted", permissive: true, extra: granted},
-		{name: "open source, cut-over", permissive: true, both: reader, source: cutOver, extra: granted},
+		{name: "open source, cut-over", permissive: true, both: "allow reader read topic *", source: cutOver, extra: granted},
 		{name: "open source, cut-over of one topic", permissive: true, both: "allow reader read topic pay, allow reader describeconfigs topic pay",
 			source: "deny * write topic pay", extra: granted},
 		{name: "open source, cut-over without rights", permissive: true, both: "allow reader read topic pay", source: "deny * write topic pay",
@@ -103,7 +134,7 @@ func TestACLsDifferOnlyIfAnApplicationWouldNotice(t *testing.T) {
 		}
 		comparer := NewComparer(nil, nil, slog.New(slog.DiscardHandler))
 		comparer.seenACLs = make(map[adminapi.ACL]bool)
-		found, _ := comparer.compareACLs(effectsOf(t, c.both+","+c.source, c.both+","+c.extra, c.permissive, mode))
+		found, _ := comparer.compareACLs(effectsOf(t, c.both+","+c.source, c.both+","+c.extra, sourceRights{allowsEveryone: c.permissive, mode: c.sourceMode}, mode))
 
 		matches := len(found) == len(c.want)
 		for i := 0; matches && i < len(found); i++ {
@@ -115,13 +146,22 @@ func TestACLsDifferOnlyIfAnApplicationWouldNotice(t *testing.T) {
 	}
 }
 
+func TestPendingChangeSaysWhetherTheACLIsMissingOrRevoked(t *testing.T) {
+	p := planACLs(parseACLs("+new"), parseACLs("+old"), setOf(parseACLs("+old")), "")
+	const want = `the source's ACL "allow User:new READ on topic t" is not copied yet; ` +
+		`the ACL "allow User:old READ on topic t" is revoked on the source, but not deleted yet`
+	if got := p.describe(); got != want {
+		t.Errorf("description = %s, want %s", got, want)
+	}
+}
+
 func TestExtraQuotaDiffersOnlyForAnApplication(t *testing.T) {
 	var extra []quotaKey
 	for _, user := range []quota.Part{{Name: "app"}, {Name: "ops"}, {Name: "local"}, {Default: true}} {
 		extra = append(extra, quotaKey{quota.Entity{User: user}, quota.ProducedBytes})
 	}
 
-	e := effectsOf(t, "allow app read topic pay, allow ops read topic pay", "allow ops alter cluster", false, "enforce")
+	e := effectsOf(t, "allow app read topic pay, allow ops read topic pay", "allow ops alter cluster", sourceRights{}, "enforce")
 	if found := e.ofExtraQuotas(extra); len(found) != 1 || !strings.Contains(fmt.Sprint(found), "user=app") {
 		t.Errorf("differences = %v, want one for the user app", found)
 	}

@@ -21,6 +21,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -30,6 +31,10 @@ import (
 	"github.com/oncemq/oncemq/internal/mirror/difference"
 )
 
+// deniedRetry is how long a denied request is not repeated, unless a share group depends on it. A
+// cluster counts and logs every denial, and a copier may lack these rights for good.
+const deniedRetry = 10 * time.Minute
+
 // Comparer compares the configs of groups. It is not safe for concurrent use, but the Resolve functions
 // of one comparison are.
 type Comparer struct {
@@ -38,28 +43,43 @@ type Comparer struct {
 
 	// seen has the groups whose configs have come from the source. A group without offsets is in none
 	// of the source's lists once it has lost its last config.
-	seen map[string]bool
+	seen   map[string]bool
+	denied denials
 
 	mu       sync.Mutex
 	rejected map[string]string // by group, why the destination has rejected its last change
+}
+
+// denials are the requests that have been denied since a time.
+type denials struct {
+	since                       time.Time
+	groups                      map[string]bool // on either cluster
+	sourceList, destinationList bool
 }
 
 // Subject says what is copied.
 type Subject struct {
 	// Groups are the source's groups whose configs are copied.
 	Groups map[string]Group
-	// TakesUnlisted reports whether the configs of a group are copied that exists only as those.
+	// TakesUnlisted reports whether to copy the configs of a group that the source does not list. Such a
+	// group has configs, but no members or offsets yet.
 	TakesUnlisted func(group string) bool
 	// OnSource reports whether the source shows a topic, and Selected whether this copier mirrors it.
 	OnSource, Selected func(topic string) bool
 	// WithACLs means that another part of the comparison finds the rights that an owner lacks.
 	WithACLs bool
+	// Now is the time of the comparison.
+	Now time.Time
+}
+
+func (s Subject) hasShareGroups() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(s.Groups)), func(g Group) bool { return g.Share })
 }
 
 // Group is a group of the source.
 type Group struct {
 	Share bool
-	// Topics are those in which the group has offsets, in order.
+	// Topics are the selected ones in which the group has offsets, in order.
 	Topics []string
 }
 
@@ -71,17 +91,25 @@ func NewComparer(source, destination *adminclient.Client, log *slog.Logger) *Com
 
 // Compare only reads. With an error, it returns the differences that it has found all the same.
 func (c *Comparer) Compare(ctx context.Context, s Subject) ([]difference.Difference, error) {
+	if c.denied.groups == nil || s.Now.Sub(c.denied.since).Abs() >= deniedRetry {
+		c.denied = denials{since: s.Now, groups: make(map[string]bool)}
+	}
+
 	r, err := c.read(ctx, s)
 	if err != nil {
 		return nil, err
 	}
 
 	var found []difference.Difference
-	if r.listDenied && slices.ContainsFunc(slices.Collect(maps.Values(s.Groups)), func(g Group) bool { return g.Share }) {
+	if c.denied.sourceList && s.hasShareGroups() {
 		found = append(found, differs("the configs of share groups that have not started yet cannot be listed: allow DescribeConfigs on the source's cluster"))
 	}
 
 	seen := make(map[string]bool)
+	for name := range c.denied.groups {
+		seen[name] = c.seen[name]
+	}
+
 	rejected := c.takeRejections()
 	for _, name := range slices.Sorted(maps.Keys(r.wanted)) {
 		wanted, current := r.wanted[name], r.current[name]
@@ -102,14 +130,13 @@ func (c *Comparer) Compare(ctx context.Context, s Subject) ([]difference.Differe
 type readings struct {
 	wanted, current configsByGroup
 	onSource        configured
-	listDenied      bool // on the source
 }
 
 func (c *Comparer) read(ctx context.Context, s Subject) (r readings, err error) {
 	support, err := supportOf(ctx, c.source)
-	if err == nil && support.lists {
+	if err == nil && support.lists && (!c.denied.sourceList || s.hasShareGroups()) {
 		r.onSource, err = listConfigured(ctx, c.source)
-		r.listDenied = r.onSource == nil
+		c.denied.sourceList = err == nil && r.onSource == nil
 	}
 	if err != nil {
 		return r, fmt.Errorf("list the groups with configs on the source: %w", err)
@@ -122,24 +149,43 @@ func (c *Comparer) read(ctx context.Context, s Subject) (r readings, err error) 
 		}
 	}
 	slices.Sort(names)
-	names = slices.Compact(names)
+	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool { return c.denied.groups[name] && !s.Groups[name].Share })
 	if !support.describes || len(names) == 0 {
 		return r, nil
 	}
 
 	// Most groups have no configs, and each description has a row for every setting.
-	onDestination, err := listConfigured(ctx, c.destination)
+	mayHaveOnDestination, err := c.listOnDestination(ctx, s)
 	if err != nil {
 		return r, fmt.Errorf("list the groups with configs on the destination: %w", err)
 	}
-	names = slices.DeleteFunc(names, func(name string) bool { return !r.onSource.mayHave(name) && !onDestination.mayHave(name) })
+	names = slices.DeleteFunc(names, func(name string) bool { return !r.onSource.mayHave(name) && !mayHaveOnDestination(name) })
 
 	// A group that has configs to copy is always described, because that also shows a missing right.
 	r.wanted = describe(ctx, c.source, names)
 	r.current = describe(ctx, c.destination, slices.DeleteFunc(names, func(name string) bool {
-		return len(r.wanted[name].Value.own) == 0 && !onDestination.mayHave(name)
+		return r.wanted[name].Err != nil || len(r.wanted[name].Value.own) == 0 && !mayHaveOnDestination(name)
 	}))
+
+	for name, wanted := range r.wanted {
+		if clientsecurity.Denied(wanted.Err) || clientsecurity.Denied(r.current[name].Err) {
+			c.denied.groups[name] = true
+		}
+	}
 	return r, nil
+}
+
+// listOnDestination returns which groups to check for configs on the destination. Without the right to
+// list them, those are the share groups and the groups whose configs have come from the source.
+func (c *Comparer) listOnDestination(ctx context.Context, s Subject) (func(group string) bool, error) {
+	if !c.denied.destinationList {
+		listed, err := listConfigured(ctx, c.destination)
+		if err != nil || listed != nil {
+			return listed.mayHave, err
+		}
+		c.denied.destinationList = true
+	}
+	return func(group string) bool { return s.Groups[group].Share || c.seen[group] }, nil
 }
 
 // compareGroup is given the reason for which the destination has rejected the group's last change.
