@@ -20,10 +20,12 @@ type cluster struct {
 	login  []kgo.Opt
 	client *kgo.Client
 	admin  *kadm.Client
+
+	fetchWait time.Duration // of the fetches in read.go
 }
 
 func (f *fixture) connect(addrs []string, login ...kgo.Opt) (*cluster, error) {
-	c := &cluster{addrs: addrs, login: login}
+	c := &cluster{addrs: addrs, login: login, fetchWait: pollInterval}
 	var err error
 	if c.client, err = c.newClient(); err != nil {
 		return nil, err

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -31,7 +32,6 @@ func tieredMigrationSteps(f *fixture) []step {
 		"remote.log.storage.manager.class.name=SlowStorage", "remote.log.storage.manager.class.path="+f.path(classesDir),
 		"rsm.config.dir="+f.path(remoteDir), "remote.log.metadata.manager.listener.name=REPLICATION",
 		"rlmm.config.remote.log.metadata.topic.replication.factor=1", "rlmm.config.remote.log.metadata.topic.num.partitions=1")
-	speedUp := func(context.Context) error { return os.Remove(f.path(filepath.Join(remoteDir, "slow"))) }
 
 	return slices.Concat(
 		[]step{
@@ -41,7 +41,7 @@ func tieredMigrationSteps(f *fixture) []step {
 		g.copySteps(),
 		[]step{
 			{"the copier has logged the slow reads", g.checkSlowReadsLogged},
-			{"records and committed offsets are equal", sequence(speedUp, g.compare)},
+			{"records and committed offsets are equal", sequence(g.prepareOwnReads, g.compare)},
 		})
 }
 
@@ -95,6 +95,12 @@ func (g *guided) awaitRemote(ctx context.Context) error {
 		}
 		return err
 	})
+}
+
+// prepareOwnReads keeps the check's own fetches from expiring; SlowStorage.java says why they must not.
+func (g *guided) prepareOwnReads(context.Context) error {
+	g.kafka.fetchWait = 30 * time.Second
+	return os.Remove(g.f.path(filepath.Join(remoteDir, "slow")))
 }
 
 func (g *guided) checkSlowReadsLogged(context.Context) error {

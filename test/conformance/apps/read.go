@@ -81,7 +81,7 @@ func (c *cluster) fetch(ctx context.Context, at kgo.ProcessFetchPartitionOpts) (
 		return nil, 0, err
 	}
 
-	req := rawclient.FetchRequest(rawclient.FetchVersion, rawclient.Topic{Name: at.Topic, ID: id}, at.Partition, batch.Offset(at.Offset), pollInterval)
+	req := rawclient.FetchRequest(rawclient.FetchVersion, rawclient.Topic{Name: at.Topic, ID: id}, at.Partition, batch.Offset(at.Offset), c.fetchWait)
 	if at.IsolationLevel == kgo.ReadCommitted() {
 		req.IsolationLevel = 1
 	}
