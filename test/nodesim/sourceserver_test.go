@@ -23,6 +23,9 @@ var sourceVersions = map[kmsg.Key]int16{
 	kmsg.ApiVersions: 3, kmsg.Metadata: 12, kmsg.DescribeConfigs: 4,
 	kmsg.Fetch: 13, kmsg.ListOffsets: 7,
 	kmsg.FindCoordinator: 3, kmsg.ListGroups: 4, kmsg.DescribeGroups: 5, kmsg.OffsetFetch: 7,
+
+	// These are never sent. Without Produce, franz-go ignores the list, and EndTxn marks the broker as Kafka.
+	kmsg.Produce: 9, kmsg.EndTxn: 3,
 }
 
 // startSource starts the brokers of an empty source, which serve until ctx ends.
@@ -201,7 +204,13 @@ func (s *source) describeTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataRe
 func (s *source) describeConfigs(req *kmsg.DescribeConfigsRequest, resp *kmsg.DescribeConfigsResponse) {
 	for _, asked := range req.Resources {
 		resource := kmsg.DescribeConfigsResponseResource{ResourceType: asked.ResourceType, ResourceName: asked.ResourceName}
-		configs := s.topic(asked.ResourceName, topicID{}).configs
+		var configs map[string]string
+		if asked.ResourceType == kmsg.ConfigResourceTypeTopic {
+			configs = s.topic(asked.ResourceName, topicID{}).configs
+		} else {
+			resource.ErrorCode = kerr.InvalidRequest.Code // groups have configs only since Kafka 4.0
+		}
+
 		for _, name := range slices.Sorted(maps.Keys(configs)) {
 			resource.Configs = append(resource.Configs, kmsg.DescribeConfigsResponseResourceConfig{
 				Name: name, Value: new(configs[name]), Source: kmsg.ConfigSourceDynamicTopicConfig,

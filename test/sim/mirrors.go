@@ -19,7 +19,7 @@ const (
 )
 
 // unverifiedEnds lets a checkpoint trust what the copier believes about the mirrors' ends.
-var unverifiedEnds = edit{"&& !logs.reach(reached)", "&& false"}
+var unverifiedEnds = edit{"!logs.reach(reached)", "false"}
 
 // mirrorBugs each break one of the invariants of a mirror, or of its promotion.
 var mirrorBugs = []mirrorBug{
@@ -47,7 +47,7 @@ var mirrorBugs = []mirrorBug{
 		"internal/server/request/mirror.go":   {{"topic.MirrorState() != adminapi.MirrorCopying", "!topic.IsMirror()"}},
 	}, "a mirror has another end than its promotion reported", 30}}},
 	{mirrorPromotions, drillBug{"planned and a leader is down", "mirror", nodeBug{"nodes: mirror: a planned promotion does not compare after sealing", overlay{
-		"internal/mirror/planned.go": {{"groups, err := p.compare(ctx, s)", "groups, err := sourceGroups{}, error(nil)"}},
+		"internal/mirror/planned.go": {{"accepted, err := p.compare(ctx, s)", "accepted, err := []adminapi.Difference(nil), error(nil)"}},
 	}, "a planned promotion has left something behind", 100}}},
 }
 
