@@ -216,13 +216,15 @@ soak-sim:
 	$(SOAK_TEST) -run MovesSurviveFaults ./internal/replication/raftgroup
 
 soak-nodesim:
-	$(SOAK_TEST) -timeout 60m ./test/nodesim -run 'Seeds|PartialFailure' -skip 'Drill|Outage|Mirror|Share' -seeds 200 -partial-seeds 100 -episodes 3 -all-faults
+	$(SOAK_TEST) -timeout 60m ./test/nodesim -run 'Seeds|PartialFailure' -skip 'Drill|Outage|Mirror|Share|Takeover' -seeds 200 -partial-seeds 100 -episodes 3 -all-faults
 	$(SOAK_TEST) -timeout 120m ./test/nodesim -run DrillEpisodes -all-features -drill-seeds 20
 	$(SOAK_TEST) -timeout 60m ./test/nodesim -run DrillSeeds -drill-seeds 200 -episodes 4
 	$(SOAK_TEST) -timeout 120m ./test/nodesim -run OutageEpisodes -all-features -drill-seeds 6
 	$(SOAK_TEST) -timeout 60m ./test/nodesim -run OutageSeeds -drill-seeds 100 -episodes 3
 	$(SOAK_TEST) -timeout 120m ./test/nodesim -run TestMirror -all-features -drill-seeds 10 -episodes 3
 	$(SOAK_TEST) -timeout 120m ./test/nodesim -run TestShare -all-features -drill-seeds 10 -episodes 3
+	$(SOAK_TEST) -timeout 120m ./test/nodesim -run 'TakeoverEpisodes|TakeoverCutovers' -all-features -drill-seeds 5
+	$(SOAK_TEST) -timeout 60m ./test/nodesim -run TakeoverSeeds -drill-seeds 100
 
 soak-planted:
 	go run ./test/sim --planted

@@ -286,6 +286,9 @@ func (b *drillBackup) restoreAlone(skipCorrupt bool) bool {
 	pause(2 * time.Second) // retention runs
 	for _, t := range b.topics {
 		t.forgetLeaders()
+		if t.bookings != nil {
+			t.bookings.forgetLeaders()
+		}
 		b.checkPosition(t)
 	}
 	return !b.hasFailed()

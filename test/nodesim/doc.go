@@ -22,6 +22,10 @@
 // record must be accepted or have a dead letter, and may return only after an operator's command.
 // With slow workers, a record may be given up only if a worker has failed its last attempt.
 //
+// A takeover has two clusters, a source and its standby, and an episode on either. It ends with a
+// promotion and a resend. Every acknowledged payment must then be stored once, and be processed by a
+// consumer group and by a share group.
+//
 // An outage drill adds disks of limited size, and probes whose waits are checked. A partition with a
 // healthy majority must accept writes and transactions and serve its share group, every transaction
 // must end, and no copy may take a node to its low-water mark.
@@ -33,6 +37,7 @@
 //	go test -tags integration ./test/nodesim -run TestOutage -all-faults -drill-seeds 3  # each outage on each size
 //	go test -tags integration ./test/nodesim -run TestMirror -all-features -drill-seeds 5 # sources and promotions
 //	go test -tags integration ./test/nodesim -run TestShare -all-features -drill-seeds 5  # each drill with share groups
+//	go test -tags integration ./test/nodesim -run TestTakeover -all-features -drill-seeds 5 # each drill on two clusters
 //	go run ./test/sim --planted --only nodes:                          # planted bugs must be found
 //
 // A seed fixes the random choices but not the goroutine schedule, so a failure may need several
@@ -62,5 +67,7 @@
 //	member, worker                  their requests, and the members that acknowledge at random
 //	slowworkers, crew, consumer     the episodes of slow workers, those workers, and their client library
 //	sharerules, attempts            the rules for a group's records, and for their attempts
+//	takeover                        two clusters, and the cutover from one to the other
+//	payments, paymentrules          the application that moves, and its rules
 //	watchdog                        explains a stop of virtual time
 package nodesim

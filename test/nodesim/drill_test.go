@@ -79,6 +79,8 @@ type script struct {
 	failover  *failover // ends a drill with mirrors; nil: a random one
 	// shareGroups gives each topic with applications a share group, apart from stableTopic.
 	shareGroups bool
+	// takeover, if not nil, replaces all other fields.
+	takeover *takeoverScript
 }
 
 // scene is an episode, and the size of the cluster at its beginning.
@@ -127,8 +129,9 @@ func runDrills(t *testing.T, choose func(seed uint64) script) {
 type drill struct {
 	*cluster
 	d        rng
-	feature  *feature // of the topics that the episodes harm
-	standby  *standby // nil unless they are mirrors
+	feature  *feature  // of the topics that the episodes harm
+	standby  *standby  // nil unless they are mirrors
+	takeover *takeover // nil unless the drill is one of two clusters
 	members  []nodeID
 	settings staticSettings // with which the nodes start
 	// suspects are the nodes whose directory was corrupted or misused in this episode. No other node
@@ -159,48 +162,70 @@ type drillTopic struct {
 	feature                *feature
 	background, foreground []*application
 
-	mirror *mirrorState // nil unless the feature is mirrored
+	mirror *mirrorState // nil unless it is a mirror of the scripted source
 	queue  *queue       // nil without a share group
+
+	// In a takeover, original is the source's topic of a mirror, and bookings is where readerGroup
+	// writes the payments of a topic.
+	original, bookings *drillTopic
 }
 
 func (t *drillTopic) partitions() int32 { return int32(len(t.spec.replicas)) }
 
-// runDrill plays episodes until one fails, and returns what happened how often.
+func (t *drillTopic) isMirror() bool { return t.mirror != nil || t.original != nil }
+
+// runDrill returns what happened how often.
 func runDrill(t *testing.T, run string, seed uint64, sc script) (counts map[string]int) {
 	watchdog := startWatchdog(run)
 	defer watchdog.stop()
 	synctest.Test(t, func(t *testing.T) {
 		defer watchdog.feed()()
-		s := startDrill(seed, sc)
-		for _, e := range sc.scenes {
-			if e.size == 1 && len(s.members) > 1 {
-				continue // an earlier episode has added nodes
-			}
-			if len(s.members) != e.size && s.passes() {
-				s.resize(e.size)
-			}
-			if s.passes() {
-				s.play(e.drillEpisode)
-			}
-		}
-		if s.standby != nil {
-			if s.passes() {
-				s.failOver(sc.failover)
-			}
-			s.standby.close()
-		}
-
-		counts = s.finish(t, run)
-		maps.Copy(counts, s.counts)
-		idle := counts[recordsVerified] == 0 || counts[sc.feature.topicsChecked()] == 0 || sc.shareGroups && counts[succeeded(shareAck)] == 0
-		if idle && !t.Failed() {
-			t.Errorf("%s verified nothing: %v", run, counts)
+		if sc.takeover != nil {
+			counts = playTakeover(t, run, seed, *sc.takeover)
+		} else {
+			counts = playDrill(t, run, seed, sc)
 		}
 	})
 	return counts
 }
 
-func startDrill(seed uint64, sc script) *drill {
+// playDrill plays episodes until one fails.
+func playDrill(t *testing.T, run string, seed uint64, sc script) (counts map[string]int) {
+	s := newDrill(seed, sc)
+	s.startNodes()
+	stopStandby := func() {}
+	if sc.feature.mirrored {
+		stopStandby = s.startStandby()
+	}
+	s.createFirstTopics(sc)
+
+	for _, e := range sc.scenes {
+		if e.size == 1 && len(s.members) > 1 {
+			continue // an earlier episode has added nodes
+		}
+		if len(s.members) != e.size && s.passes() {
+			s.resize(e.size)
+		}
+		if s.passes() {
+			s.play(e.drillEpisode)
+		}
+	}
+	if s.standby != nil && s.passes() {
+		s.failOver(sc.failover)
+	}
+	stopStandby()
+
+	counts = s.finish(t, run)
+	maps.Copy(counts, s.counts)
+	idle := counts[recordsVerified] == 0 || counts[sc.feature.topicsChecked()] == 0 || sc.shareGroups && counts[succeeded(shareAck)] == 0
+	if idle && !t.Failed() {
+		t.Errorf("%s verified nothing: %v", run, counts)
+	}
+	return counts
+}
+
+// newDrill returns a drill whose nodes are down.
+func newDrill(seed uint64, sc script) *drill {
 	size, f := sc.scenes[0].size, sc.feature
 	s := &drill{cluster: newCluster(seed), d: newRNG(seed).fork(), feature: f, suspects: map[nodeID]bool{}, counts: map[string]int{}}
 	s.history.features = map[string]*feature{}
@@ -219,27 +244,34 @@ func startDrill(seed uint64, sc script) *drill {
 	if size == 1 {
 		s.machines[1].configure = alone
 	}
+	return s
+}
+
+func (s *drill) startNodes() {
 	s.startAll(s.members...)
-	if size > len(nodes) {
+	if len(s.members) > len(nodes) {
 		s.repair() // waits for the nodes that join
 	}
 	s.awaitCoordinator(busyGroups[0])
 
-	s.note("the feature is %s", f.name)
-	for key, value := range f.clusterConfigs {
+	s.note("the feature is %s", s.feature.name)
+	for key, value := range s.feature.clusterConfigs {
 		s.alter(allBrokers, key, value)
 	}
-	if f.mirrored {
-		s.startStandby()
-	}
+}
+
+func (s *drill) createFirstTopics(sc script) {
 	if sc.shareGroups {
 		s.createDeadLetterTopic()
 	}
 	s.topics = []*drillTopic{
-		s.createWith(plain, stableTopic, topicSpec{extraAge: rarely, minInSync: 2, replicas: s.anyPlacement(1)}),
-		s.createWith(f, "payments", topicSpec{extraAge: sc.extraAge, minInSync: 2, replicas: s.anyPlacement(2)}),
+		s.createStableTopic(),
+		s.createWith(s.feature, "payments", topicSpec{extraAge: sc.extraAge, minInSync: 2, replicas: s.anyPlacement(2)}),
 	}
-	return s
+}
+
+func (s *drill) createStableTopic() *drillTopic {
+	return s.createWith(plain, stableTopic, topicSpec{extraAge: rarely, minInSync: 2, replicas: s.anyPlacement(1)})
 }
 
 // play runs an episode under load, lets the operator repair what it has left, and reads everything.
@@ -337,11 +369,18 @@ func (s *drill) onMember(what string, request func(to nodeID) *op) (last *op) {
 // createWith creates a topic with the settings, the applications and the rule of a feature.
 func (s *drill) createWith(f *feature, name string, spec topicSpec) *drillTopic {
 	spec.configs = f.configs
-	create := s.create
-	if f.mirrored {
-		create = s.createMirror
+	var t *drillTopic
+	switch {
+	case f == mirroredPayments:
+		t = s.takeover.createOnBoth(name, spec)
+	case f == payments:
+		t = s.create(paymentsPrefix+name, spec)
+		defer s.takeover.addPayments(t)
+	case f.mirrored:
+		t = s.createMirror(name, spec)
+	default:
+		t = s.create(name, spec)
 	}
-	t := create(name, spec)
 
 	t.feature = f
 	t.background = s.newApplications(t, "app")

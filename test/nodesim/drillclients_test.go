@@ -102,7 +102,7 @@ func (s *drill) startClients() {
 		for _, a := range t.background {
 			step := a.launch()
 			s.clients.repeat(s.d, 500*time.Millisecond, func(d rng) bool {
-				if step(d) && t.mirror == nil && d.chance(5) {
+				if step(d) && !t.isMirror() && d.chance(5) {
 					t.scan(t.leader(a.partition), a.partition, notFinal)
 				}
 				return true
@@ -277,9 +277,15 @@ func (s *drill) verify(topics ...*drillTopic) {
 			s.verifyMirror(t)
 			continue
 		}
+		if t.original != nil {
+			s.awaitCheckpoint(t)
+			s.write(t, 1, 0)
+			continue
+		}
 
 		for partition := range t.partitions() {
-			if t.spec.configs["dedup.by"] == "" {
+			// A second copy of a payment would hide that the standby has deleted the first.
+			if t.spec.configs["dedup.by"] == "" || t.feature == payments {
 				break
 			}
 			w := &writer{drillTopic: t, partition: partition}
@@ -351,16 +357,17 @@ const readerGroup = "reader"
 
 // commitPosition commits an offset of readerGroup.
 func (s *drill) commitPosition(topic string, partition int32, offset int64) {
-	req := &kmsg.OffsetCommitRequest{Version: 9, Group: readerGroup, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{
+	s.onMember(readerGroup+" commits", func(to nodeID) *op { return s.commitReader(to, topic, partition, offset) })
+}
+
+func (c *cluster) commitReader(to nodeID, topic string, partition int32, offset int64) *op {
+	resp, _ := c.roundtrip(to, &kmsg.OffsetCommitRequest{Version: 9, Group: readerGroup, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{
 		{Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: partition, Offset: offset, LeaderEpoch: -1}}},
-	}}
-	s.onMember(readerGroup+" commits", func(to nodeID) *op {
-		resp, _ := s.roundtrip(to, req)
-		if r, ok := resp.(*kmsg.OffsetCommitResponse); ok {
-			return &op{code: r.Topics[0].Partitions[0].ErrorCode}
-		}
-		return &op{code: noResponse}
-	})
+	}})
+	if r, ok := resp.(*kmsg.OffsetCommitResponse); ok {
+		return &op{code: r.Topics[0].Partitions[0].ErrorCode}
+	}
+	return &op{code: noResponse}
 }
 
 // readerPosition returns the committed offset of readerGroup, or -1.
@@ -378,7 +385,7 @@ func (s *drill) readerPosition(topic string, partition int32) int64 {
 // checkPosition fails if readerGroup has committed an offset outside partition 0 of a topic, from
 // where it would skip records.
 func (s *drill) checkPosition(t *drillTopic) {
-	if t.mirror != nil {
+	if t.isMirror() {
 		return // only the source's groups have offsets in it
 	}
 	position := s.readerPosition(t.topic.name, 0)

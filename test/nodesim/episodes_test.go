@@ -96,8 +96,8 @@ func (s *drill) fill(t *drillTopic) { s.write(t, 12, 1300*time.Millisecond) }
 // log affects the first offset, and a loss at its end the last.
 func (s *drill) fillAndConsume(t *drillTopic) {
 	s.fill(t)
-	if t.mirror != nil {
-		return // only the source's groups have offsets in it
+	if t.isMirror() || t.bookings != nil {
+		return // the copier or the applications commit its offsets
 	}
 	read := s.onMember(t.subject(0)+" is read", func(to nodeID) *op { return t.scan(to, 0, notFinal) })
 	s.commitPosition(t.topic.name, 0, pick(s.d, min(1, read.highWatermark), read.highWatermark))

@@ -293,7 +293,10 @@ func TestKeysHoldWhileLeadersMove(t *testing.T) {
 func TestKeysHoldOnASingleNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := &keyScenario{t: t, drill: startDrill(1, script{settings: drillSettings, feature: plain, scenes: []scene{{size: 1}}})}
+		sc := script{settings: drillSettings, feature: plain, scenes: []scene{{size: 1}}}
+		s := &keyScenario{t: t, drill: newDrill(1, sc)}
+		s.startNodes()
+		s.createFirstTopics(sc)
 		s.raced = s.createRaced(racedTopic, topicScope, s.anyPlacement(3)...)
 		s.whileRacing(3, func() { pause(time.Second) })
 		s.raced.readAll()

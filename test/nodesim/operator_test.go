@@ -257,6 +257,10 @@ func (s *drill) acceptLoss(id nodeID, topic string, partition int32) {
 
 // resetReader moves the offset of readerGroup as the plan of accept-loss advises.
 func (s *drill) resetReader(plan offline.DiscardPlan) {
+	if s.feature.mirrored {
+		return // only the copier may
+	}
+
 	p := plan.Partition
 	for _, g := range plan.Groups {
 		if g.Name == readerGroup && !g.Clamped {
@@ -329,6 +333,9 @@ func (s *drill) recoverWith(via nodeID, arguments adminapi.RecoverArguments) {
 	})
 	for _, g := range result.Groups {
 		s.adviseReset(g.Group, g.Partition, g.NextOffset)
+		if g.Group == readerGroup && !s.feature.mirrored {
+			s.commitPosition(g.Topic, g.Partition, g.NextOffset)
+		}
 	}
 	for _, p := range result.Partitions {
 		if p.Remedy != "" && !s.follow(via, p.Topic, p.Partition, p.Remedy) {

@@ -128,7 +128,7 @@ func (s *drill) failOver(f *failover) {
 		topics = append(topics, s.moveApplications(t, moved, f.force))
 	}
 
-	report, ok := s.promoteDuring(during, f.force)
+	report, ok := s.promoteDuring(during, mirror.Promotion{Force: f.force, Accept: s.acceptedDifferences()}, false)
 	for _, t := range topics {
 		if ok {
 			s.eventually(t.topic.name+" accepts applications", t.accepts)
@@ -143,9 +143,19 @@ func (s *drill) failOver(f *failover) {
 	}
 }
 
+// acceptedDifferences returns the --accept of an operator who has given up records of a mirror.
+func (s *drill) acceptedDifferences() (kinds []adminapi.DifferenceKind) {
+	s.record(func(h *history) {
+		if len(h.lastingLosses()) > 0 {
+			kinds = append(kinds, adminapi.RecordsDiffer)
+		}
+	})
+	return kinds
+}
+
 // promoteDuring runs the command while a leader of a mirror has trouble. The trouble ends a little
 // after the command, or earlier if it blocks the command.
-func (s *drill) promoteDuring(during *trouble, force bool) (report mirror.Report, ok bool) {
+func (s *drill) promoteDuring(during *trouble, how mirror.Promotion, mayRefuse bool) (report mirror.Report, ok bool) {
 	victim := s.anyMirrorLeader()
 
 	done := make(chan struct{})
@@ -153,7 +163,7 @@ func (s *drill) promoteDuring(during *trouble, force bool) (report mirror.Report
 	go func() {
 		defer close(done)
 		pause(d.between(0, time.Second))
-		report, ok = s.standby.promote(d, force)
+		report, ok = s.standby.promote(d, how, mayRefuse)
 	}()
 
 	pause(s.d.between(0, 2*time.Second))
@@ -175,13 +185,18 @@ func (s *drill) copyToReportedEnds(report mirror.Report) {
 	asCopier := s.transportAs(adminapi.CopierClientID)
 	var requests sync.WaitGroup
 	for _, t := range s.standby.mirrors {
-		for _, p := range filter(report.Partitions, func(p mirror.PartitionEnd) bool { return p.Topic == t.topic.name }) {
+		for _, p := range knownEnds(report, t) {
 			for _, to := range s.members {
 				requests.Go(func() { t.requireRejected(asCopier, to, p.Partition, p.End) })
 			}
 		}
 	}
 	requests.Wait()
+}
+
+// knownEnds returns the ends of a topic in a report. A forced promotion lacks those without a leader.
+func knownEnds(report mirror.Report, t *drillTopic) []mirror.PartitionEnd {
+	return filter(report.Partitions, func(p mirror.PartitionEnd) bool { return p.Topic == t.topic.name && p.End >= 0 })
 }
 
 // anyMirrorLeader returns a member that leads a mirror's partition, if possible not the metadata too.
@@ -200,26 +215,32 @@ func (s *drill) anyMirrorLeader() nodeID {
 
 // promote repeats `oncemq mirror promote` until it succeeds. The command has slow links, so that much
 // happens between its steps, and its first run may be killed. The report is empty if a run that
-// failed has promoted the mirrors.
-func (b *standby) promote(d rng, force bool) (report mirror.Report, ok bool) {
+// failed has promoted the mirrors. With mayRefuse, a planned promotion that is not ready is given up.
+func (b *standby) promote(d rng, how mirror.Promotion, mayRefuse bool) (report mirror.Report, ok bool) {
 	delay := linkFault{delay: d.between(0, 300*time.Millisecond)}
-	for _, id := range slices.Concat(nodes, sourceBrokers) {
+	for _, id := range nodes {
 		b.net.set(delay, link{commandHost, id})
+	}
+	for _, id := range b.sourceBrokers {
+		b.sourceNet.set(delay, link{commandHost, id})
 	}
 
 	var err error
 	limit := pick(d, time.Minute, time.Minute, d.between(0, 8*time.Second))
 	for deadline := b.now() + repairMax; b.now() < deadline; limit = time.Minute {
-		h := &host{net: b.net, id: commandHost}
-		kill := time.AfterFunc(limit, h.exit)
+		cfg, kill := b.newProcess(commandHost, b.promoted)
+		killer := time.AfterFunc(limit, kill)
 		ctx, cancel := context.WithTimeout(context.Background(), limit+latency)
-		report, err = mirror.Promote(ctx, b.configOf(h), mirror.Promotion{Force: force})
-		kill.Stop()
+		report, err = mirror.Promote(ctx, cfg, how)
+		killer.Stop()
 		cancel()
 
 		b.note("mirror promote returns %+v with error %v", report, err)
 		if err == nil || errors.Is(err, mirror.ErrNoMirrors) {
 			return report, true
+		}
+		if mayRefuse && errors.Is(err, mirror.ErrNotReady) {
+			return report, false
 		}
 		pause(time.Second)
 	}
@@ -407,8 +428,8 @@ func (s *drill) checkHandover(t *promotedTopic, partition int32, read mirrorLog,
 	if n := len(read.copied); n > 0 && read.copied[n-1].offset > first {
 		s.violate(writersMixed, "%s has the copy %+v after an application's record at %d", t.subject(partition), read.copied[n-1], first)
 	}
-	for _, p := range report.Partitions {
-		if p.Topic == t.topic.name && p.Partition == partition && p.End != first {
+	for _, p := range knownEnds(report, t.drillTopic) {
+		if p.Partition == partition && p.End != first {
 			s.violate(endMoved, "%s was to end at %d, but the first new record is at %d", t.subject(partition), p.End, first)
 		}
 	}

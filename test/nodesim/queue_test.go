@@ -161,21 +161,27 @@ func (s *drill) changeQueue(t *drillTopic, starts map[int32]int64, req kmsg.Requ
 
 // drain requires that a topic's share group finishes the records of a snapshot.
 func (s *drill) drain(t *drillTopic, snapshot []*op) {
-	q, d := t.queue, s.d.fork()
+	q := t.queue
 	for _, partition := range slices.Sorted(maps.Keys(q.advised)) {
 		s.resetQueue(t, partition, q.advised[partition])
 	}
 	clear(q.advised)
 
-	drained := s.insist(q.group+" finishes its records", func() error {
+	if s.workUntilDrained(t, snapshot) {
+		s.readDrained(t, snapshot)
+	}
+}
+
+func (s *drill) workUntilDrained(t *drillTopic, snapshot []*op) bool {
+	q, d := t.queue, s.d.fork()
+	defer q.foreground.exit(d)
+
+	return s.insist(q.group+" finishes its records", func() error {
 		for range 20 {
 			q.foreground.step(d)
 		}
 		return t.checkDrained(snapshot)
 	})
-	if q.foreground.exit(d); drained {
-		s.readDrained(t, snapshot)
-	}
 }
 
 // readDrained reads the finished records of a snapshot and their dead letters, for the checker.

@@ -26,54 +26,77 @@ const (
 
 var copierHosts = []nodeID{301, 302}
 
-// standby is what a drill with mirrors has besides its cluster: a source, and two copiers that run
-// throughout. Their links stall and their processes are killed at random.
+// standby is what a drill with mirrors has besides its cluster: a source, and two copiers. Their
+// links stall and their processes are killed at random.
 type standby struct {
 	*cluster
-	source  *source
+	source  *source       // nil if the source is another drill
 	mirrors []*drillTopic // only for the test's goroutine
-	stop    context.CancelFunc
-	copiers sync.WaitGroup
+	// sourceNet is the network on which the source has these brokers.
+	sourceNet     *network
+	sourceBrokers []nodeID
+	promoted      mirror.Selection // of `oncemq mirror promote`
+	// stops has a function for each of copierHosts that ends its copier for good.
+	stops []func()
 }
 
-func (s *drill) startStandby() {
-	ctx, stop := context.WithCancel(context.Background())
-	b := &standby{cluster: s.cluster, source: startSource(ctx, s.cluster, s.d.fork()), stop: stop}
+// startStandby starts a scripted source, and copiers that run throughout.
+func (s *drill) startStandby() (stop func()) {
+	ctx, stopSource := context.WithCancel(context.Background())
+	b := &standby{cluster: s.cluster, source: startSource(ctx, s.cluster, s.d.fork()), sourceNet: s.net, sourceBrokers: sourceBrokers}
 	s.standby = b
 
 	for _, id := range copierHosts {
-		kills, stalls := s.d.fork(), s.d.fork()
-		b.copiers.Go(func() {
-			for ctx.Err() == nil {
-				b.runCopier(ctx, kills, id)
-			}
-		})
-		b.copiers.Go(func() {
-			for sleep(ctx, stalls.between(time.Second, 8*time.Second)) {
-				b.stallLinks(ctx, stalls, id)
-			}
-		})
+		b.startCopier(s.d, id, mirror.Selection{})
+	}
+	return func() {
+		stopSource()
+		b.stopCopiers()
+		b.source.running.Wait()
 	}
 }
 
-func (b *standby) close() {
-	b.stop()
-	b.copiers.Wait()
-	b.source.running.Wait()
+func (b *standby) startCopier(d rng, id nodeID, selection mirror.Selection) {
+	ctx, cancel := context.WithCancel(context.Background())
+	kills, stalls := d.fork(), d.fork()
+
+	var running sync.WaitGroup
+	running.Go(func() {
+		for ctx.Err() == nil {
+			b.runCopier(ctx, kills, id, selection)
+		}
+	})
+	running.Go(func() {
+		for sleep(ctx, stalls.between(time.Second, 8*time.Second)) {
+			b.stallLinks(ctx, stalls, id)
+		}
+	})
+
+	b.stops = append(b.stops, func() {
+		cancel()
+		running.Wait()
+	})
 }
 
-// configOf returns the configuration of `oncemq mirror` in a process.
-func (b *standby) configOf(h *host) mirror.Config {
-	options := func(ids []nodeID) []kgo.Opt {
+func (b *standby) stopCopiers() {
+	for _, stop := range b.stops {
+		stop()
+	}
+}
+
+// newProcess returns the configuration of a process of `oncemq mirror`, and a function that kills it.
+func (b *standby) newProcess(id nodeID, selection mirror.Selection) (cfg mirror.Config, kill func()) {
+	options := func(h *host, ids []nodeID) []kgo.Opt {
 		var addresses []string
 		for _, id := range ids {
 			addresses = append(addresses, id.kafkaAddress())
 		}
 		return []kgo.Opt{kgo.SeedBrokers(addresses...), kgo.Dialer(h.dialTCP)}
 	}
+	toSource, toStandby := &host{net: b.sourceNet, id: id}, &host{net: b.net, id: id}
 
-	return mirror.Config{
-		Source: options(sourceBrokers), Destination: options(nodes),
+	cfg = mirror.Config{
+		Source: options(toSource, b.sourceBrokers), Destination: options(toStandby, nodes), Selection: selection,
 		Interval: checkpointInterval, Timeout: copierTimeout, Now: time.Now,
 		Logger: slog.New(slog.NewTextHandler(&b.logs, &slog.HandlerOptions{
 			ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
@@ -82,7 +105,11 @@ func (b *standby) configOf(h *host) mirror.Config {
 				}
 				return a
 			},
-		})).With("on", h.id),
+		})).With("on", id),
+	}
+	return cfg, func() {
+		toSource.exit()
+		toStandby.exit()
 	}
 }
 
@@ -97,23 +124,23 @@ func (h *host) dialTCP(ctx context.Context, network, address string) (net.Conn, 
 
 // runCopier runs one process of a copier until it is killed. Requests that a link has held back
 // arrive afterward, even if the next process has started by then.
-func (b *standby) runCopier(ctx context.Context, d rng, id nodeID) {
-	h := &host{net: b.net, id: id}
-	copier, err := mirror.NewCopier(b.configOf(h))
+func (b *standby) runCopier(ctx context.Context, d rng, id nodeID, selection mirror.Selection) {
+	cfg, kill := b.newProcess(id, selection)
+	copier, err := mirror.NewCopier(cfg)
 	if err != nil {
 		b.fail("start a copier: %v", err)
 		<-ctx.Done()
 		return
 	}
 
-	alive, kill := context.WithTimeout(ctx, d.between(time.Second, 40*time.Second))
-	defer kill()
+	alive, cancel := context.WithTimeout(ctx, d.between(time.Second, 40*time.Second))
+	defer cancel()
 
 	// The copier must not get to say goodbye.
 	process, exit := context.WithCancel(context.Background())
 	context.AfterFunc(alive, func() {
 		b.note("the copier on %v is killed", id)
-		h.exit()
+		kill()
 		exit()
 	})
 	if err := copier.Run(process); err != nil {
@@ -124,18 +151,23 @@ func (b *standby) runCopier(ctx context.Context, d rng, id nodeID) {
 
 // stallLinks cuts or delays the requests or the responses between a copier and some brokers.
 func (b *standby) stallLinks(ctx context.Context, d rng, id nodeID) {
+	on, brokers, side := b.net, pick(d, nodes, []nodeID{d.node()}), "standby"
+	if d.chance(33) {
+		on, brokers, side = b.sourceNet, b.sourceBrokers, "source"
+	}
+
 	var links []link
 	direction := pick(d, 0, 0, 1)
-	for _, broker := range pick(d, nodes, []nodeID{d.node()}, sourceBrokers) {
+	for _, broker := range brokers {
 		links = append(links, both(id, broker)[direction])
 	}
 	fault := pick(d, linkFault{cut: true}, linkFault{delay: d.between(latency, time.Second)})
 	duration := d.between(0, copierFaultMax>>d.IntN(3))
 
-	b.note("%v are %v for %v", links, fault, duration)
-	b.net.set(fault, links...)
+	b.note("%v to the %s are %v for %v", links, side, fault, duration)
+	on.set(fault, links...)
 	sleep(ctx, duration)
-	b.net.set(linkFault{}, links...)
+	on.set(linkFault{}, links...)
 }
 
 // sleep is pause, but returns false as soon as ctx ends.
@@ -148,8 +180,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// createMirror creates a topic on the source, waits for its mirror, and moves that to the replicas
-// of the spec, unless those are automatic.
+// createMirror creates a topic on the scripted source, and returns its mirror.
 func (s *drill) createMirror(name string, spec topicSpec) *drillTopic {
 	name += fmt.Sprint(s.serial.Add(1))
 	_, segmentAge := s.newConfig(forever, spec.extraAge)
@@ -158,8 +189,15 @@ func (s *drill) createMirror(name string, spec topicSpec) *drillTopic {
 	t := s.awaitTopic(name, spec)
 	t.mirror = &mirrorState{source: s.standby.source, original: original, seen: map[int64]seenRecord{}}
 	s.standby.mirrors = append(s.standby.mirrors, t)
+	s.placeMirror(t)
+	return t
+}
+
+// placeMirror moves a new mirror to the replicas of its spec, unless those are automatic.
+func (s *drill) placeMirror(t *drillTopic) {
+	name, spec := t.topic.name, t.spec
 	if spec.automatic {
-		return t
+		return
 	}
 
 	for partition, replicas := range spec.replicas {
@@ -171,7 +209,6 @@ func (s *drill) createMirror(name string, spec topicSpec) *drillTopic {
 			return p.Settled() && slices.Equal(p.Replicas, convert[int32](want))
 		})
 	})
-	return t
 }
 
 // metadataOf returns a running node's metadata of a topic.

@@ -14,12 +14,16 @@ const (
 
 	mirroredDecision = "internal/replication/partition/mirror.go"
 	checkpointer     = "internal/mirror/checkpoint.go"
+	comparison       = "internal/mirror/comparison.go"
 
 	copyWrong = "a mirror has a record that the source has not committed there"
 )
 
 // unverifiedEnds lets a checkpoint trust what the copier believes about the mirrors' ends.
 var unverifiedEnds = edit{"!logs.reach(reached)", "false"}
+
+// uncomparedKeys keeps the copier from noticing that a mirror lacks idempotency keys.
+var uncomparedKeys = edit{"{adminapi.KeysDiffer, c.compareKeys},", ""}
 
 // mirrorBugs each break one of the invariants of a mirror, or of its promotion.
 var mirrorBugs = []mirrorBug{
@@ -31,6 +35,7 @@ var mirrorBugs = []mirrorBug{
 	}, "a mirror lacks a record of the source", 5}}},
 	{mirrorEpisodes, drillBug{"moves under load", "keyed mirror", nodeBug{"nodes: mirror: a copied record adds no idempotency key", overlay{
 		mirroredDecision: {{"if s.Header.Control() ||", "if true ||"}},
+		comparison:       {uncomparedKeys},
 	}, "a mirror does not know the key of a copied record", 5}}},
 	{mirrorEpisodes, drillBug{"moves under load", "mirror", nodeBug{"nodes: mirror: offsets are committed before the records", overlay{
 		checkpointer: {{"if c.flow.all(latest.partitions, latest.reachedBy) {", "if true {"}, unverifiedEnds},

@@ -68,7 +68,7 @@ func allBugs() (bugs []bug) {
 	for _, b := range outageBugs {
 		bugs = append(bugs, outageBug{b})
 	}
-	for _, b := range mirrorBugs {
+	for _, b := range slices.Concat(mirrorBugs, takeoverBugs) {
 		bugs = append(bugs, b)
 	}
 	return bugs

@@ -1,0 +1,38 @@
+package main
+
+const (
+	takeoverCutovers = "TestTakeoverCutovers"
+	takeoverEpisodes = "TestTakeoverEpisodes"
+	// anySeed stands for the feature in the tests of takeovers, which have only one.
+	anySeed = ".*"
+
+	paymentLost      = "a payment is not stored"
+	paymentNotWorked = "the share group has not processed a payment"
+)
+
+// takeoverBugs each make an application miss a payment on its standby, or store one twice.
+var takeoverBugs = []mirrorBug{
+	{takeoverCutovers, drillBug{"forced", anySeed, nodeBug{"nodes: takeover: the offsets of share groups are not copied", overlay{
+		checkpointer: {{"err = c.destination.replaceStartOffsets(ctx, g, offsets, deleted)", ""}},
+	}, paymentNotWorked, 10}}},
+	{takeoverCutovers, drillBug{"forced", anySeed, nodeBug{"nodes: takeover: the configs of groups are not copied", overlay{
+		comparison: {{"{adminapi.SettingsDiffer, c.compareGroupConfigs},", ""}},
+	}, paymentNotWorked, 20}}},
+	{takeoverCutovers, drillBug{"forced after one of two copiers has died", anySeed, nodeBug{"nodes: takeover: a group that is ahead is not rewound", overlay{
+		"internal/mirror/rewind.go": {{"case known && rewind.To < rewind.From:", "case false:"}},
+	}, "the consumer group has not processed a payment", 10}}},
+	{takeoverCutovers, drillBug{"forced after a long outage", anySeed, nodeBug{"nodes: takeover: retention resumes at once after a promotion", overlay{
+		"internal/cluster/expiry/mirrors.go": {{"case pausedByPromotion(topic, *period, now):", "case false:"}},
+	}, paymentLost, 5}}},
+	{takeoverCutovers, drillBug{"forced", anySeed, nodeBug{"nodes: takeover: a copied payment adds no idempotency key", overlay{
+		mirroredDecision: {{"if s.Header.Control() ||", "if true ||"}},
+		comparison:       {uncomparedKeys},
+	}, "a payment is stored twice", 10}}},
+	{takeoverCutovers, drillBug{"forced", anySeed, nodeBug{"nodes: takeover: a promoted topic remembers too late a checkpoint", overlay{
+		"internal/mirror/promote.go": {{"report.checkpoints[t.name])", "p.cfg.Now().UnixMilli())"}},
+	}, paymentLost, 50}}},
+
+	{takeoverEpisodes, drillBug{"corruption of an only replica on the source", anySeed, nodeBug{"nodes: takeover: a mirror follows accept-loss on its source", overlay{
+		"internal/mirror/losses.go": {{"return loss.source.Lost.DeletedBelow(start)", "return start"}},
+	}, paymentLost, 30}}},
+}
