@@ -57,8 +57,8 @@ var noEpisode = scene{size: len(nodes)}
 
 // The episodes that run without -all-features.
 var (
-	everydayOnSource  = []string{"lost majority", "corruption of an only replica", "incremental backups"}
-	everydayOnStandby = []string{"lost majority", "corruption of an only replica", "incremental backups"}
+	everydayOnSource  = []string{"lost majority", "corruption of an only replica"}
+	everydayOnStandby = []string{"corruption of an only replica", "incremental backups"}
 )
 
 // Each way to move the application keeps every payment.

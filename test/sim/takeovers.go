@@ -13,7 +13,7 @@ const (
 // takeoverBugs each make an application miss a payment on its standby, or store one twice.
 var takeoverBugs = []mirrorBug{
 	{takeoverCutovers, drillBug{"forced", anySeed, nodeBug{"nodes: takeover: the offsets of share groups are not copied", overlay{
-		checkpointer: {{"err = c.destination.replaceStartOffsets(ctx, g, offsets, deleted)", ""}},
+		"internal/mirror/copygroups.go": {{"err = c.destination.replaceStartOffsets(ctx, g.group, offsets, deleted)", ""}},
 	}, paymentNotWorked, 10}}},
 	{takeoverCutovers, drillBug{"forced", anySeed, nodeBug{"nodes: takeover: the configs of groups are not copied", overlay{
 		comparison: {{"{adminapi.SettingsDiffer, c.compareGroupConfigs},", ""}},
