@@ -298,6 +298,9 @@ func TestSuggestOffersOnlyCloseNames(t *testing.T) {
 		if got := Suggest(name, names); got != want {
 			t.Errorf("Suggest(%q) = %q, want %q", name, got, want)
 		}
+		if got := Suggest(name, nil); got != "" {
+			t.Errorf("Suggest(%q) without names = %q", name, got)
+		}
 	}
 }
 
