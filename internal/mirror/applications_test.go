@@ -306,7 +306,7 @@ func TestPlannedPromotionNeedsTheRightsToBeCopied(t *testing.T) {
 func TestGoingBackRevivesNoRevokedACL(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		prod, standby := w.startSecuredPair()
-		prod.createACLs("allow worker read topic pay", "allow team write topic pay")
+		prod.createACLs("allow worker read topic pay", "allow worker read group unused", "allow team write topic pay")
 		prod.createACLs("allow ops all cluster", "allow ops all topic *", "allow dismissed alter cluster")
 		c := w.startCopier(prod, standby, asCopierUser, copyingACLs)
 		c.checkpoint()
@@ -316,6 +316,7 @@ func TestGoingBackRevivesNoRevokedACL(t *testing.T) {
 
 		// A copier that still runs after the promotion must not bring the ACL back either.
 		standby.deleteACL("allow worker read topic pay")
+		standby.deleteACL("allow worker read group unused")
 		standby.deleteACL("allow dismissed alter cluster")
 		c = w.startCopier(prod, standby, asCopierUser, copyingACLs)
 		c.heldBack("its name is taken")
@@ -326,13 +327,14 @@ func TestGoingBackRevivesNoRevokedACL(t *testing.T) {
 		standby.createACLs(documentedOnSource...)
 		prod.createACLs(documentedOnDestination...)
 		c = w.startCopier(standby, prod, asCopierUser, copyingACLs)
-		c.wantStored(prod, "oncemq acl delete User:worker --permission allow --operation read", "User:dismissed ALTER")
+		c.wantStored(prod, "oncemq acl delete User:worker --permission allow --operation read", "--group unused", "User:dismissed ALTER")
 
 		standby.createACLs(cutOverDenial)
 		back := w.config(standby, prod, asCopierUser)
 		w.wantPromotionFails(back, prod, "rights: only the destination has")
 
 		prod.deleteACL("allow dismissed alter cluster")
+		prod.deleteACL("allow worker read group unused")
 		prod.deleteACL("allow worker read topic pay")
 		w.wantPromotionSucceeds(back)
 		prod.loggedIn("team").produce("pay", 0, "a")

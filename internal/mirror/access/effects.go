@@ -22,7 +22,7 @@ import (
 //
 // A user that may alter the destination's cluster counts as its operator, not as an application. That
 // does not hold on the way back to a cluster whose standby the source was. The source then got the ACLs
-// of that cluster's operators, so those that it lacks were revoked.
+// of that cluster, so those that it lacks were revoked, also for topics and groups that are not copied.
 
 // accessOperations show records or change something. The others only describe.
 var accessOperations = []acl.Operation{acl.Read, acl.Write, acl.Create, acl.Delete, acl.Alter, acl.AlterConfigs}
@@ -41,6 +41,8 @@ type effects struct {
 	open map[acl.Resource]bool
 	// cutOver has the topics of the cut-over's denials on the source.
 	cutOver map[adminapi.ACLResource]bool
+	// wayBack means that the source was the destination's standby.
+	wayBack bool
 }
 
 func newEffects(s Subject, source sourceRights, destination destinationRights) *effects {
@@ -58,6 +60,7 @@ func newEffects(s Subject, source sourceRights, destination destinationRights) *
 		operators: map[string]bool{destination.copier: true, destination.mode.Principal: true},
 		open:      make(map[acl.Resource]bool),
 		cutOver:   make(map[adminapi.ACLResource]bool),
+		wayBack:   source.tookOverFrom[s.Destination],
 	}
 	for _, a := range source.acls {
 		if isCutOver(a) {
@@ -68,7 +71,7 @@ func newEffects(s Subject, source sourceRights, destination destinationRights) *
 		}
 	}
 	for _, a := range destination.acls {
-		if allowsAlterOnCluster(a) && a.Principal != allUsers && !source.tookOverFrom[s.Destination] {
+		if allowsAlterOnCluster(a) && a.Principal != allUsers && !e.wayBack {
 			e.operators[a.Principal] = true
 		}
 	}
@@ -83,16 +86,20 @@ func newEffects(s Subject, source sourceRights, destination destinationRights) *
 // are not copied, so only the ACLs tell which ones the applications use.
 func transactionalIDs(acls []adminapi.ACL) (ids []string) {
 	for _, a := range acls {
-		switch {
-		case a.Type != kmsg.ACLResourceTypeTransactionalId:
-		case a.Pattern == kmsg.ACLResourcePatternTypePrefixed:
-			ids = append(ids, a.Name+"\x00") // no literal ACL has this name
-		default:
-			ids = append(ids, a.Name)
+		if a.Type == kmsg.ACLResourceTypeTransactionalId {
+			ids = append(ids, sampleName(a))
 		}
 	}
 	slices.Sort(ids)
 	return slices.Compact(ids)
+}
+
+// sampleName returns the name of a resource to which an ACL applies.
+func sampleName(a adminapi.ACL) string {
+	if a.Pattern == kmsg.ACLResourcePatternTypePrefixed {
+		return a.Name + "\x00" // no literal ACL has this name
+	}
+	return a.Name
 }
 
 // findOpen follows Kafka, where any ACL closes the resources that it covers, even one for all names.
@@ -196,8 +203,13 @@ func (e *effects) changesRights(a adminapi.ACL) bool {
 		operations = slices.Concat(operations, []acl.Operation{acl.Describe, acl.DescribeConfigs})
 	}
 
+	names := e.covered(a)
+	if len(names) == 0 && e.wayBack && e.source.enforces() {
+		names = []string{sampleName(a)}
+	}
+
 	addresses := e.addressesToCompare(a)
-	return slices.ContainsFunc(e.covered(a), func(name string) bool {
+	return slices.ContainsFunc(names, func(name string) bool {
 		r := resource(a.Type, name)
 		var allowed acl.Operations
 		for _, address := range addresses {
