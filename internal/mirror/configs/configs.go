@@ -131,7 +131,7 @@ func canonical(name, value string) (string, error) {
 func skipReason(name, value string) string {
 	switch {
 	case name == MinInSync && value == "1":
-		return "it asks for nothing, and would lower the destination's default"
+		return "it is Kafka's default, so the mirror has the destination's default"
 	case name == settings.LeaderThrottledReplicas, name == settings.FollowerThrottledReplicas:
 		return "it names the source's nodes"
 	case name == "unclean.leader.election.enable":
