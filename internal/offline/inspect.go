@@ -182,13 +182,20 @@ func (d *directory) inspectTopics(view *metadata.View, result *Inspection) {
 }
 
 func (d *directory) inspectPartition(view *metadata.View, t *metadata.Topic, partition int32) GroupInspection {
-	result := d.inspectGroup(d.logConfig(t, partition))
+	cfg := d.logConfig(t, partition)
+	cfg.LearnsKeys = learnsKeys(view, t)
+
+	result := d.inspectGroup(cfg)
 	result.Topic, result.TopicID, result.Partition, result.Replicas = t.Name, t.ID, partition, len(t.Partitions[partition].Replicas)
 	result.OlderValues = result.Salvageable && result.uncoversOlderValues(view, t)
 	if !d.HoldsOnlyReplica(t, partition) {
 		result.Advice = cmp.Or(result.Advice, repairadvice.OnReplicated(t, partition, d.NodeID()))
 	}
 	return result
+}
+
+func learnsKeys(view *metadata.View, t *metadata.Topic) bool {
+	return t.IsMirror() && view.Version() >= metadata.Version5
 }
 
 // uncoversOlderValues returns the value of OlderValues for Loss.

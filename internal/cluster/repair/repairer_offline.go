@@ -49,7 +49,17 @@ func (r *Repairer) guardFiles(s *storedLog, p *partition.Replica) guard {
 // patchKeyRuns writes the corrupt key runs of the offline replica p again from its own log, and
 // reopens it. Key runs differ between replicas, so no peer can lend them.
 func (r *Repairer) patchKeyRuns(ctx context.Context, s *storedLog, p *partition.Replica) error {
-	runs, err := raftlog.PatchKeyRuns(ctx, s.cfg, keyrules.AppendFrameRows, datadir.KeyFloor, r.guardFiles(s, p))
+	var mirrored bool
+	err := r.hold(s, p, func(slot localreplicas.Slot) error {
+		_, promoted := slot.Topic().Promotion()
+		mirrored = promoted || slot.Topic().IsMirror()
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	runs, err := raftlog.PatchKeyRuns(ctx, s.cfg, keyrules.AppendFrameRows, datadir.KeyFloor, mirrored, r.guardFiles(s, p))
 	if runs > 0 {
 		s.logger.Warn("wrote corrupt key runs again from the log; check this disk", "runs", runs)
 		r.reopenOffline(s, p)

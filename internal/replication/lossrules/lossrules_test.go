@@ -161,7 +161,7 @@ func TestRewindAndReplayKeepTheCounts(t *testing.T) {
 		}
 	}
 	// The originals are in another partition, so no loss here touches the producer.
-	if entries, err := (Rules{}).ForgetLost(empty, raftlog.Loss{Tail: raftlog.OffsetRange{Next: 1}}, walk(log[:2])); err != nil || len(entries) > 0 {
+	if entries, err := (Rules{}).ForgetLost(empty, raftlog.Loss{Tail: raftlog.OffsetRange{Next: 1}}, 0, walk(log[:2])); err != nil || len(entries) > 0 {
 		t.Errorf("ForgetLost = %v, %v, want no entries", entries, err)
 	}
 }

@@ -21,24 +21,17 @@ import (
 // Every replica gets the same state from these entries, also one of release 0.2.0.
 
 // ForgetLost implements raftlog.LossRules.
-func (Rules) ForgetLost(snap snapshot.Snapshot, loss raftlog.Loss, entries raftlog.EntryWalk) ([]seglog.Entry, error) {
+func (Rules) ForgetLost(snap snapshot.Snapshot, loss raftlog.Loss, keyFloor batch.Offset, entries raftlog.EntryWalk) ([]seglog.Entry, error) {
 	s, err := load(snap)
 	if err != nil {
 		return nil, err
 	}
-	var lostKeysEnd batch.Offset
-	result, err := s.replayToEnd(loss, func(visit func(seglog.Entry, batch.Header) error) error {
-		return entries(func(e seglog.Entry, h batch.Header) error {
-			lostKeysEnd = max(lostKeysEnd, learnedAndLost(e, loss))
-			return visit(e, h)
-		})
-	})
+	result, err := s.replayToEnd(loss, entries)
 	if err != nil {
 		return nil, err
 	}
 
-	// A replay of the log would add the learned keys of lost records again, and drop their resends.
-	if c, must := s.Keys.Forget(lostKeysEnd); must {
+	if c, must := s.Keys.Forget(keyFloor); must {
 		result = append(result, seglog.Entry{Kind: seglog.KindKeySettings, Data: c.AppendTo(nil)})
 	}
 
@@ -75,23 +68,6 @@ func (s *state) replayToEnd(loss raftlog.Loss, entries raftlog.EntryWalk) (missi
 		err = s.Apply(missing[i], batch.Header{})
 	}
 	return missing, err
-}
-
-// learnedAndLost returns the offset after the last lost record whose key a mirror has learned by an
-// entry, or 0.
-func learnedAndLost(e seglog.Entry, loss raftlog.Loss) (next batch.Offset) {
-	if e.Kind != seglog.KindKeySettings {
-		return 0
-	}
-
-	if c, _ := keyrules.ParseChange(e.Data); c.Learned != nil { // Apply returns the error
-		for _, row := range c.Learned.Rows {
-			if loss.Skips(raftlog.OffsetRange{First: row.Offset, Next: row.Offset + 1}) {
-				next = row.Offset + 1
-			}
-		}
-	}
-	return next
 }
 
 // framesAfter returns the frames that ForgetLost would put after an expire entry that is not applied yet.

@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -31,12 +32,12 @@ func walkOf(entries []seglog.Entry) raftlog.EntryWalk {
 func afterLoss(t *testing.T, table *dedupe.Table, loss raftlog.Loss) *dedupe.Table {
 	t.Helper()
 	snap := snapshot.Snapshot{Body: table.AppendTo(nil), NextOffset: 1 << 20}
-	entries, err := Rules{}.ForgetLost(snap, loss, walkOf(nil))
+	entries, err := Rules{}.ForgetLost(snap, loss, 0, walkOf(nil))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for written := range len(entries) + 1 {
-		rest, err := Rules{}.ForgetLost(snap, loss, walkOf(entries[:written]))
+		rest, err := Rules{}.ForgetLost(snap, loss, 0, walkOf(entries[:written]))
 		if err != nil || !reflect.DeepEqual(slices.Concat(entries[:written], rest), entries) {
 			t.Fatalf("after %d of the entries %v: ForgetLost = %v, %v", written, entries, rest, err)
 		}
@@ -53,15 +54,18 @@ func afterLoss(t *testing.T, table *dedupe.Table, loss raftlog.Loss) *dedupe.Tab
 
 func TestReplayDoesNotBringBackLearnedKeysOfLostRecords(t *testing.T) {
 	keys := keyrules.NewState()
-	keys.Apply(keyrules.Change{Settings: keyrules.Settings{By: keyrules.ByKey, Window: time.Hour, KeysMax: 100}, Floor: 20})
-	learned := keys.Learn(0, []keyindex.Row{{Offset: 3}, {Offset: 7}, {Offset: 15}}, 0)
-	entries := []seglog.Entry{{Kind: seglog.KindKeySettings, Data: learned.AppendTo(nil)}}
-	snap := snapshot.Snapshot{Body: dedupe.New(dedupe.RulesVersion, 0).AppendTo(nil), NextOffset: 20}
+	keys.Apply(keyrules.Change{Settings: keyrules.Settings{By: keyrules.ByKey, Window: time.Hour, KeysMax: 100}, Floor: 20, Secret: keyrules.Secret{1}})
+	keys.Apply(keys.Learn(0, []keyindex.Row{{Offset: 3}, {Offset: 7}, {Offset: 15}}, 0))
+
+	// The entry with the learned keys precedes the snapshot.
+	var entries []seglog.Entry
+	snap := snapshot.Snapshot{NextOffset: 20}
+	(&state{State: sections.State{Keys: keys}, table: dedupe.New(dedupe.RulesVersion, 0)}).Encode(&snap)
 	loss := raftlog.Loss{Head: raftlog.OffsetRange{Next: 10}}
 
 	for range 2 { // the second call adds nothing
-		added, err := Rules{}.ForgetLost(snap, loss, walkOf(entries))
-		if entries = append(entries, added...); err != nil || len(entries) != 2 {
+		added, err := Rules{}.ForgetLost(snap, loss, 10, walkOf(entries))
+		if entries = append(entries, added...); err != nil || len(entries) != 1 {
 			t.Fatalf("ForgetLost = %v, %v; want one entry in all", added, err)
 		}
 	}
@@ -70,8 +74,8 @@ func TestReplayDoesNotBringBackLearnedKeysOfLostRecords(t *testing.T) {
 	if err == nil {
 		err = walkOf(entries)(s.Apply)
 	}
-	if err != nil || s.Keys.Floor() != 8 {
-		t.Errorf("replay = %v, %v; want the key floor 8", s.Keys, err)
+	if err != nil || s.Keys.Floor() != 10 {
+		t.Errorf("replay = %v, %v; want the key floor 10", s.Keys, err)
 	}
 }
 

@@ -46,6 +46,9 @@ type Config struct {
 	// RecordsLostRange, for DiscardCorrupt and Settle, means that the cluster version allows entries
 	// of KindLostRange.
 	RecordsLostRange bool
+	// LearnsKeys, for Inspect and DiscardCorrupt, means that the partition is a mirror that can learn
+	// idempotency keys from its records again.
+	LearnsKeys bool
 	// SegmentBytes and SegmentEntries limit a segment; 0 selects the seglog default.
 	SegmentBytes   int64
 	SegmentEntries int

@@ -86,7 +86,7 @@ func (s testState) Encode(snap *snapshot.Snapshot) {
 	snap.Sections = s.sections
 }
 
-func (testRules) ForgetLost(_ snapshot.Snapshot, _ Loss, entries EntryWalk) ([]seglog.Entry, error) {
+func (testRules) ForgetLost(_ snapshot.Snapshot, _ Loss, _ batch.Offset, entries EntryWalk) ([]seglog.Entry, error) {
 	return nil, entries(func(seglog.Entry, batch.Header) error { return nil })
 }
 

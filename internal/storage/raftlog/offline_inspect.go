@@ -39,6 +39,7 @@ type Inspection struct {
 	Salvageable bool
 	Loss        Loss
 	// KeyState is the section with snapshot.KeyRunsTag of the newest valid snapshot that has one.
+	// It is nil if a later entry has lowered the key floor.
 	KeyState []byte
 
 	hasKeys bool        // a snapshot or an entry has idempotency keys or their settings
@@ -46,8 +47,10 @@ type Inspection struct {
 	salvage *prefix.Salvage
 	// framedFrom is the offset after the log's first entry if that is a batch, and otherwise 0. An
 	// earlier loss may have removed that batch's keys frame.
-	// It is also at least the end of the keys that a mirror has learned, which no keys frame has.
 	framedFrom batch.Offset
+	// learnedBelow is the end of the keys that a mirror has learned by the entries of the log. No keys
+	// frame has them.
+	learnedBelow batch.Offset
 	// interrupted is the loss file, or nil.
 	interrupted *lossFile
 }
@@ -126,6 +129,8 @@ func (i *Inspection) readAll(cfg Config) error {
 	if err != nil {
 		return err
 	}
+
+	var keyStateAt seglog.Index
 	for _, index := range indexes {
 		snap, err := readGroupSnapshot(cfg, index)
 		if err == nil {
@@ -133,6 +138,7 @@ func (i *Inspection) readAll(cfg Config) error {
 		}
 		if keys, ok := snap.Sections[snapshot.KeyRunsTag]; ok && err == nil {
 			i.KeyState = keys
+			keyStateAt = snap.Index
 			i.hasKeys = true
 		}
 
@@ -149,13 +155,16 @@ func (i *Inspection) readAll(cfg Config) error {
 	first := true
 	i.Log, err = seglog.Inspect(cfg.segments(), seglog.OpenOptions{
 		RecoveryPoint: i.State.RecoveryPoint, SameBoot: cfg.SameBoot,
-		Visit: func(_ seglog.Index, e seglog.Entry, h batch.Header) error {
+		Visit: func(index seglog.Index, e seglog.Entry, h batch.Header) error {
 			i.hasKeys = i.hasKeys || e.Kind == seglog.KindKeys || e.Kind == seglog.KindKeySettings
 			if first && e.Kind == seglog.KindBatch {
 				i.framedFrom = h.NextOffset()
 			}
-			if e.Kind == seglog.KindKeySettings {
-				i.framedFrom = max(i.framedFrom, keyindex.LearnedBelow(e.Data))
+			if e.Kind == seglog.KindKeySettings && keyindex.LearnedBelow(e.Data) > 0 {
+				i.learnedBelow = max(i.learnedBelow, keyindex.LearnedBelow(e.Data))
+				if index > keyStateAt {
+					i.KeyState = nil
+				}
 			}
 			first = false
 			return nil

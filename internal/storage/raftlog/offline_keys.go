@@ -34,6 +34,11 @@ type keyPlan struct {
 	replayed []OffsetRange
 	// forgotten are the offsets of records that are not lost, but whose keys are.
 	forgotten []OffsetRange
+	// floor, if not 0, is the offset to which an entry raises the key floor.
+	floor batch.Offset
+	// checksLearned means that a mirror may have learned some of the replayed keys. Learned keys come
+	// later in the log than their records, so it is then read to its end.
+	checksLearned bool
 }
 
 // planKeys plans the key runs for a log that keeps the entries of run and is replayed from snap.
@@ -60,7 +65,7 @@ func (i *Inspection) planKeys(run seglog.Run, snap snapshot.Snapshot, lost, miss
 
 	// A segment may still have records that an earlier repair has given up, but only below the log
 	// start or the clean point, and never above the KeysEnd that it left.
-	readable := max(i.firstHeaderIn(run), i.framedFrom)
+	readable := max(i.firstHeaderIn(run), i.framedFrom, i.learnedBelow)
 	unflushed := OffsetRange{known, p.end}
 	restorable := []OffsetRange{{max(readable, i.neededFrom()), end}}
 	if !found.ManifestLost {
@@ -70,6 +75,30 @@ func (i *Inspection) planKeys(run seglog.Run, snap snapshot.Snapshot, lost, miss
 	p.forgotten = Subtract(missing, restorable)
 	p.replayed = Subtract(missing, p.forgotten)
 	return p
+}
+
+// planKeyFloor raises the key floor where removing rows from the runs is not enough, and adds the keys
+// below it to the loss, which must be complete otherwise.
+func (i *Inspection) planKeyFloor(cfg Config) {
+	var floor batch.Offset
+
+	// A replica that replays the log would add the learned keys of lost records again, and drop their
+	// resends.
+	for _, lost := range i.Loss.skipped() {
+		if lost.First < i.learnedBelow {
+			floor = min(lost.Next, i.learnedBelow)
+		}
+	}
+
+	// The copier sees only the floor and the number of keys, and has the keys below the floor learned.
+	if n := len(i.Loss.Keys); n > 0 && cfg.LearnsKeys {
+		floor = max(floor, i.Loss.Keys[n-1].Next)
+	}
+
+	if floor = min(floor, i.plan.run.NextOffset); floor > 0 {
+		i.plan.keys.floor = floor
+		i.Loss.Keys = Subtract(slices.Concat(i.Loss.Keys, []OffsetRange{{0, floor}}), i.Loss.skipped())
+	}
 }
 
 // keysNeededUpTo returns the highest KeysNeeded of the valid snapshots that a log can keep if it
@@ -107,7 +136,7 @@ func (p keyPlan) rekey(ctx context.Context, cfg Config, rows KeyRows) prefix.Rek
 		return nil
 	}
 	return func(keys *prefix.Keys, intact []*prefix.Run) ([]prefix.File, batch.Offset, error) {
-		runs, err := replayKeys(ctx, cfg, keys, rows, p.replayed)
+		runs, err := p.replayKeys(ctx, cfg, keys, rows)
 		for i := 0; err == nil && i < len(intact); i++ {
 			var kept []prefix.File
 			kept, err = withoutKeys(keys, intact[i], p.removed)
@@ -152,9 +181,11 @@ var ErrKeysNotInLog = errors.New("the log no longer has the keys of the corrupt 
 
 // PatchKeyRuns writes the corrupt and missing key runs of a Raft group that is not open again from
 // its log, atomically, and returns their number. It forgets no key, so any replica may use it.
-// floor returns the key floor in the section with snapshot.KeyRunsTag. guard is as for Patch. After
-// ErrKeysNotInLog the runs are as before.
-func PatchKeyRuns(ctx context.Context, cfg Config, rows KeyRows, floor func([]byte) batch.Offset, guard func(func() error) error) (int, error) {
+// floor returns the key floor in the section with snapshot.KeyRunsTag. mirrored means that the topic
+// is or was a mirror. guard is as for Patch. After ErrKeysNotInLog the runs are as before.
+func PatchKeyRuns(
+	ctx context.Context, cfg Config, rows KeyRows, floor func([]byte) batch.Offset, mirrored bool, guard func(func() error) error,
+) (int, error) {
 	var i Inspection
 	found, err := findSnapshots(cfg)
 	if err == nil {
@@ -165,7 +196,7 @@ func PatchKeyRuns(ctx context.Context, cfg Config, rows KeyRows, floor func([]by
 	}
 
 	expired := []OffsetRange{{0, floor(found.newest.Sections[snapshot.KeyRunsTag])}}
-	plan := keyPlan{needed: true, end: i.Prefix.KeysEnd, replayed: Subtract(i.corruptRuns(), expired)}
+	plan := keyPlan{needed: true, end: i.Prefix.KeysEnd, replayed: Subtract(i.corruptRuns(), expired), checksLearned: mirrored}
 	if len(plan.replayed) > 0 && plan.replayed[0].First < max(i.neededFrom(), found.newest.LogStart) { // see planKeys
 		return 0, ErrKeysNotInLog
 	}
@@ -185,9 +216,13 @@ func (i *Inspection) corruptRuns() (ranges []OffsetRange) {
 // replayedRunRows is the number of rows at which a run of keys from the log is finished.
 const replayedRunRows = 1 << 20
 
-// replayKeys writes runs with the keys at the wanted offsets, which ascend, from the keys frames of
+// errReplayed ends the reading of the log early.
+var errReplayed = errors.New("all keys were read")
+
+// replayKeys writes runs with the keys at the replayed offsets, which ascend, from the keys frames of
 // a log that is not open. It fails with ErrKeysNotInLog unless intact entries cover them.
-func replayKeys(ctx context.Context, cfg Config, keys *prefix.Keys, frameRows KeyRows, wanted []OffsetRange) ([]prefix.File, error) {
+func (p keyPlan) replayKeys(ctx context.Context, cfg Config, keys *prefix.Keys, frameRows KeyRows) ([]prefix.File, error) {
+	wanted := p.replayed
 	if len(wanted) == 0 {
 		return nil, nil
 	}
@@ -212,7 +247,9 @@ func replayKeys(ctx context.Context, cfg Config, keys *prefix.Keys, frameRows Ke
 				if index == starts[0].First && e.Kind == seglog.KindBatch && wanted[0].First < h.NextOffset() {
 					return ErrKeysNotInLog // see Inspection.framedFrom
 				}
-				// Learned keys come later in the log than their records, so it is read to its end.
+				if len(r.wanted) == 0 && !p.checksLearned {
+					return errReplayed
+				}
 				if e.Kind == seglog.KindKeySettings && wanted[0].First < keyindex.LearnedBelow(e.Data) {
 					return ErrKeysNotInLog
 				}
@@ -221,7 +258,7 @@ func replayKeys(ctx context.Context, cfg Config, keys *prefix.Keys, frameRows Ke
 		})
 	}
 	switch {
-	case err == nil && len(r.wanted) == 0:
+	case errors.Is(err, errReplayed), err == nil && len(r.wanted) == 0:
 		return r.written, nil
 	case err == nil:
 		return nil, fmt.Errorf("%w: offsets %d to %d", ErrKeysNotInLog, r.wanted[0].First, r.wanted[0].Next-1)

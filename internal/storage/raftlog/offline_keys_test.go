@@ -344,7 +344,7 @@ func TestPatchKeyRunsForgetsNoKey(t *testing.T) {
 			}
 		}
 		cfg := p.on(t, errfs.Wrap(disk, p.atEachCrash(disk, check)), boot1)
-		_, err := PatchKeyRuns(t.Context(), cfg, testKeyRows, func([]byte) batch.Offset { return c.floor }, func(f func() error) error { return f() })
+		_, err := PatchKeyRuns(t.Context(), cfg, testKeyRows, func([]byte) batch.Offset { return c.floor }, false, func(f func() error) error { return f() })
 		check(disk, boot1, errfs.Op{})
 		if intact := len(p.inspect(t, disk, boot1).Prefix.Findings) == 0; !errors.Is(err, c.want) || intact != (c.want == nil) {
 			t.Errorf("%q with floor %d: PatchKeyRuns = %v, want %v; intact: %t", c.changes, c.floor, err, c.want, intact)
@@ -357,7 +357,7 @@ func TestLearnedKeysAreNotRepairedFromKeysFrames(t *testing.T) {
 	p := keyedShape{keysEnd: 18, learnedBelow: 12}.build(t)
 	for change, want := range map[string]error{"flip 6.keys": ErrKeysNotInLog, "flip 12.keys": nil} {
 		cfg := p.on(t, p.corrupted(t, change), boot1)
-		_, err := PatchKeyRuns(t.Context(), cfg, testKeyRows, func([]byte) batch.Offset { return 0 }, func(f func() error) error { return f() })
+		_, err := PatchKeyRuns(t.Context(), cfg, testKeyRows, func([]byte) batch.Offset { return 0 }, true, func(f func() error) error { return f() })
 		if !errors.Is(err, want) {
 			t.Errorf("%s: PatchKeyRuns = %v, want %v", change, err, want)
 		}
@@ -367,6 +367,68 @@ func TestLearnedKeysAreNotRepairedFromKeysFrames(t *testing.T) {
 	err := Settle(p.on(t, p.corrupted(t, "flip 6.keys"), boot1), testRules{}, Loss{}, nil, func(keys []OffsetRange) { forgotten = keys })
 	if want := []OffsetRange{{6, 12}}; err != nil || !slices.Equal(forgotten, want) {
 		t.Errorf("Settle = %v, %v, want %v", forgotten, err, want)
+	}
+}
+
+// The learned keys at the end of the log would fail the repair if they were read.
+func TestRepairOfAnOrdinaryTopicStopsAfterTheCorruptRun(t *testing.T) {
+	p := keyedShape{keysEnd: 18, learnedBelow: 12}.build(t)
+	cfg := p.on(t, p.corrupted(t, "flip 6.keys"), boot1)
+	runs, err := PatchKeyRuns(t.Context(), cfg, testKeyRows, func([]byte) batch.Offset { return 0 }, false, func(f func() error) error { return f() })
+	if runs != 1 || err != nil {
+		t.Errorf("PatchKeyRuns = %d, %v; want one run", runs, err)
+	}
+}
+
+// floorRules notes the key floor that ForgetLost gets.
+type floorRules struct {
+	testRules
+	floor *batch.Offset
+}
+
+func (r floorRules) ForgetLost(_ snapshot.Snapshot, _ Loss, keyFloor batch.Offset, _ EntryWalk) ([]seglog.Entry, error) {
+	*r.floor = keyFloor
+	return nil, nil
+}
+
+func TestLossRaisesTheKeyFloorThroughEveryCrash(t *testing.T) {
+	tests := map[string]struct {
+		learnedBelow batch.Offset
+		change       string
+		learns       bool
+		floor        batch.Offset
+		keys         []OffsetRange
+	}{
+		"lost learned keys":    {learnedBelow: 14, change: "remove 8.prefix", floor: 12, keys: []OffsetRange{{0, 8}}},
+		"some of them learned": {learnedBelow: 10, change: "remove 8.prefix", floor: 10, keys: []OffsetRange{{0, 8}}},
+		"none of them learned": {learnedBelow: 8, change: "remove 8.prefix"},
+		"key run of a mirror":  {learnedBelow: 14, change: "flip 6.keys", learns: true, floor: 12, keys: []OffsetRange{{0, 12}}},
+		"after its promotion":  {learnedBelow: 14, change: "flip 6.keys", keys: []OffsetRange{{6, 12}}},
+	}
+	for name, test := range tests {
+		t.Run(name, func(t *testing.T) {
+			p := keyedShape{keysEnd: 18, compacted: true, learnedBelow: test.learnedBelow}.build(t)
+			disk := p.corrupted(t, test.change)
+
+			discard := func(cfg Config) {
+				cfg.LearnsKeys = test.learns
+				plan := Inspect(cfg)
+				if !slices.Equal(plan.Loss.Keys, test.keys) || plan.KeyState != nil {
+					t.Fatalf("the plan gives up the keys %v with the state %q, want %v without one", plan.Loss.Keys, plan.KeyState, test.keys)
+				}
+
+				var floor batch.Offset
+				if err := DiscardCorrupt(cfg, floorRules{floor: &floor}, plan.Loss, nil); err != nil || floor != test.floor {
+					t.Fatalf("DiscardCorrupt = %v with the key floor %d, want %d", err, floor, test.floor)
+				}
+			}
+			resume := func(disk *memfs.FS, boot [16]byte, _ errfs.Op) {
+				if p.inspect(t, disk, boot).Salvageable {
+					discard(p.on(t, disk, boot))
+				}
+			}
+			discard(p.on(t, errfs.Wrap(disk, p.atEachCrash(disk, resume)), boot1))
+		})
 	}
 }
 

@@ -113,9 +113,9 @@ type LossRules interface {
 	// Load returns the state in a snapshot.
 	Load(snap snapshot.Snapshot) (ReplayedState, error)
 	// ForgetLost returns the Kind and Data of the entries to append, so that the producers'
-	// windows have no lost batch. entries lead from snap to the end of the log, and may end with a
-	// part of the result of an earlier call.
-	ForgetLost(snap snapshot.Snapshot, loss Loss, entries EntryWalk) ([]seglog.Entry, error)
+	// windows have no lost batch, and no idempotency key below keyFloor counts. entries lead from snap
+	// to the end of the log, and may end with a part of the result of an earlier call.
+	ForgetLost(snap snapshot.Snapshot, loss Loss, keyFloor batch.Offset, entries EntryWalk) ([]seglog.Entry, error)
 }
 
 // ReplayedState is the part of a partition's state that is opaque here.
@@ -174,6 +174,7 @@ func (i *Inspection) planDerived(cfg Config, missingKeys []OffsetRange) {
 	if i.interrupted != nil {
 		i.Loss, s.rewinds = i.interrupted.sum(i.Loss), s.rewinds || i.interrupted.rewinds && !s.fresh
 	}
+	i.planKeyFloor(cfg)
 	s.lostRange = i.planLostRange(cfg)
 }
 
@@ -246,8 +247,8 @@ func enterTerm(cfg Config, term uint64) error {
 // settleState appends the entries by which the retry of a lost batch is not acknowledged as a
 // duplicate, and the lost range.
 func (i *Inspection) settleState(cfg Config, rules LossRules) error {
-	skips := len(i.Loss.skipped()) > 0
-	if !skips && !i.plan.raisesWatermarks && i.plan.lostRange == nil {
+	forgets := len(i.Loss.skipped()) > 0 || i.plan.keys.floor > 0
+	if !forgets && !i.plan.raisesWatermarks && i.plan.lostRange == nil {
 		return nil
 	}
 	l := &Log{cfg: cfg, group: cfg.Identity.Group}
@@ -256,8 +257,8 @@ func (i *Inspection) settleState(cfg Config, rules LossRules) error {
 		return err
 	}
 	var entries []seglog.Entry
-	if err == nil && skips {
-		entries, err = rules.ForgetLost(l.snap, i.Loss, func(visit func(seglog.Entry, batch.Header) error) error {
+	if err == nil && forgets {
+		entries, err = rules.ForgetLost(l.snap, i.Loss, i.plan.keys.floor, func(visit func(seglog.Entry, batch.Header) error) error {
 			return walkEntries(cfg, l.snap.Index+1, l.segments.LastIndex(), func(_ seglog.Index, e seglog.Entry, h batch.Header) error {
 				return visit(e, h)
 			})
