@@ -41,6 +41,9 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 	s := partitionSettings(v)
 	s.KeysRevision, s.Keys.SourceRevision = t.SettingsRevision, keySourceRevision(t)
 	s.Keys.Mirror = t.IsMirror()
+	if p, _ := t.Promotion(); p.Forced != nil {
+		s.PlannedPromotion = !*p.Forced
+	}
 	if v.Keys.AcrossPartitions() {
 		s.Keys.Partitions = int32(len(t.Partitions))
 	}

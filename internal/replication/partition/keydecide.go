@@ -239,11 +239,16 @@ func (k *logKeys) find(q *queued, i int, fp keyindex.Fingerprint) (keyindex.Row,
 // stageKeySettings stages a settings entry if the settings differ from those of the log, and are
 // not older.
 func (sm *stateMachine) stageKeySettings() {
-	c, differs := sm.keyChange(sm.keys.pending, sm.next, sm.host.NewKeySecret)
+	c, differs, relearns := sm.keyChange(sm.keys.pending, sm.next, sm.host.NewKeySecret)
 	if !differs {
 		return
 	}
+
+	floor := sm.keys.pending.Floor()
 	sm.stageCommand(keySettingsCommand{change: c})
+	if relearns { // no copier may be left to ask for it
+		sm.keys.learnFrom(floor)
+	}
 
 	// What other partitions have said under the old settings is void. So is a response that the
 	// queue waits for, which would then never wake it.

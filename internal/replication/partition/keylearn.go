@@ -36,7 +36,6 @@ var errCannotLearn = fmt.Errorf("%w: the partition cannot learn idempotency keys
 
 // keyLearner is a leader's progress toward a key floor.
 type keyLearner struct {
-	replica *Replica
 	// floor is the pending key floor after the last step. If anything else moves that, the goal is out
 	// of date.
 	goal, floor batch.Offset
@@ -72,13 +71,17 @@ func (r *Replica) startLearning(goal batch.Offset, fence Fence) error {
 	sm.stageKeySettings()
 	sm.proposeStaged()
 
-	k := sm.keys
+	sm.keys.learnFrom(goal)
+	return nil
+}
+
+// learnFrom starts the learner at the pending key floor, or gives it a new goal.
+func (k *keyState) learnFrom(goal batch.Offset) {
 	if k.learner == nil {
-		k.learner = &keyLearner{replica: r, width: firstStepOffsets}
+		k.learner = &keyLearner{width: firstStepOffsets}
 	}
 	k.learner.goal = goal
 	k.learner.floor = k.pending.Floor()
-	return nil
 }
 
 func (sm *stateMachine) learnsKeys() bool {
@@ -86,20 +89,24 @@ func (sm *stateMachine) learnsKeys() bool {
 }
 
 // keyChange returns the entry that puts the topic's settings in force after state, if it needs one.
-// next is the offset of the next batch.
-func (sm *stateMachine) keyChange(state *keyrules.State, next batch.Offset, newSecret func() keyrules.Secret) (keyrules.Change, bool) {
+// next is the offset of the next batch. relearns means that the entry ends keys which must be learned
+// again.
+func (sm *stateMachine) keyChange(
+	state *keyrules.State, next batch.Offset, newSecret func() keyrules.Secret,
+) (c keyrules.Change, differs, relearns bool) {
 	want := sm.settings.Keys
 	want.Hashed = sm.host.HashesPayloads()
 
-	c, differs := state.Reconfigure(want, sm.settings.KeysRevision, next, newSecret)
+	c, differs = state.Reconfigure(want, sm.settings.KeysRevision, next, newSecret)
 	if !differs || !sm.learnsKeys() {
-		return c, differs
+		return c, differs, false
 	}
 
 	// The source has matched headers in any case for a while already. All keys are learned again,
 	// unless that would lose those of removed records.
 	hasAllRecords := state.Floor() >= sm.LogStart() && sm.compaction.Target <= state.Floor()
 	if c.Settings.IgnoreCase && !state.Settings().IgnoreCase && hasAllRecords {
+		relearns = c.Floor < next // or else another dedup.by or header has ended them
 		c.Floor = next
 	}
 
@@ -107,7 +114,7 @@ func (sm *stateMachine) keyChange(state *keyrules.State, next batch.Offset, newS
 	if c.Floor > state.Floor() {
 		c.Learned = &keyrules.Learned{Next: c.Floor}
 	}
-	return c, true
+	return c, true, relearns
 }
 
 // continueLearning starts the next step once the last one is applied and durable. It runs at the end
@@ -134,7 +141,7 @@ func (sm *stateMachine) continueLearning() {
 	step := &learnStep{scheme: k.pending.Scheme(), first: max(l.floor-l.width, lowest), next: l.floor, limit: limit}
 	k.learning = true
 	sm.host.RunKeyJob(KeyLearn, func() {
-		err := step.read(l.replica)
+		err := step.read(sm.replica)
 		sm.loop.Post(func(now time.Time) {
 			k.learning = false
 			if k.learner == l { // or else the replica has stepped down since
@@ -233,7 +240,7 @@ func (r *Replica) KeyCoverage(ctx context.Context, from batch.Offset) (wire.KeyC
 
 func (sm *stateMachine) keyCoverage(from batch.Offset) wire.KeyCoverage {
 	state := sm.appliedKeys().Clone()
-	if c, differs := sm.keyChange(state, sm.highWatermark, func() keyrules.Secret { return keyrules.Secret{} }); differs {
+	if c, differs, _ := sm.keyChange(state, sm.highWatermark, func() keyrules.Secret { return keyrules.Secret{} }); differs {
 		state = withChange(state, c)
 	}
 

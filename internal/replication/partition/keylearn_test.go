@@ -199,6 +199,23 @@ func TestMirrorLearnsKeysAgainWhenHeadersMatchInAnyCase(t *testing.T) {
 	wantAck(t, l.send(withHeaders(0, 10)), 0, 10)
 }
 
+func TestMirrorLearnsErasedKeysWithoutARequest(t *testing.T) {
+	c, l := mirrorCluster(t, keyrules.ByKey)
+	l.copyRecords(0, 5)
+
+	// Keys from before a change of dedup.by stay unknown.
+	c.changeKeys(func(s *keyrules.Settings) { s.By, s.IgnoreCase = keyrules.ByHeader, true }, c.nodes...)
+	l.copyRecords(5, 10)
+	c.changeKeys(func(s *keyrules.Settings) { s.IgnoreCase = false }, c.nodes...)
+	l.copyRecords(10, 20)
+	l.wantKeysFrom(5, 15)
+
+	c.changeKeys(func(s *keyrules.Settings) { s.IgnoreCase = true }, c.nodes...)
+	l.copyRecords(20, 25)
+	c.Until("the end of the learning", func() bool { return l.p.sm.keys.learner == nil })
+	l.wantKeysFrom(5, 20)
+}
+
 // idle lets time pass with the maintenance of a node.
 func (c *cluster) idle(d time.Duration) {
 	for range d / (5 * time.Minute) {

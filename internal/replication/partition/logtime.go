@@ -45,15 +45,16 @@ func (sm *stateMachine) logTime(now time.Time) int64 {
 // sinceClock returns the log time that has passed since the latest applied clock entry.
 //
 // On a mirror that holds idempotency keys, that time ends with the last mirrored batch. An outage of
-// the source would otherwise expire the keys that the resend after a forced promotion needs.
+// the source would otherwise expire the keys that the resend after a forced promotion needs. A
+// planned promotion shows that the source was only quiet, and its keys have aged in that time.
 func (sm *stateMachine) sinceClock(now time.Time) time.Duration {
-	if k := sm.keys; k != nil && k.mirror && k.applied.Held() > 0 {
+	if k := sm.keys; k != nil && k.mirror && k.applied.Held() > 0 && !sm.settings.PlannedPromotion {
 		return max(k.mirroredAt.Sub(sm.clockApplied), 0)
 	}
 	return now.Sub(sm.clockApplied)
 }
 
-// followPromotion lets the log time of a promoted mirror go on from where it stood.
+// followPromotion lets the log time of a promoted mirror continue from the value of sinceClock.
 func (sm *stateMachine) followPromotion() {
 	if mirror := sm.settings.Keys.Mirror; mirror != sm.keys.mirror {
 		now := sm.raft.Now()

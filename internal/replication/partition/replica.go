@@ -91,6 +91,7 @@ func Open(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settin
 	// The state machine posts the results of its jobs to the loop, from the first turn on.
 	r.loop = raftgroup.NewLoop(cfg, sm.raft, (*handler)(r))
 	sm.loop = r.loop
+	sm.replica = r
 	r.loop.Start()
 	return r, nil
 }

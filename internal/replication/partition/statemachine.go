@@ -27,6 +27,8 @@ type stateMachine struct {
 	settings *Settings
 	host     Host
 	logger   *slog.Logger
+	// replica is for the jobs that read the log.
+	replica *Replica
 	// propose is raft.Propose, unless a test watches or drops the proposals.
 	propose func([]*pb.Entry) (seglog.Index, error)
 

@@ -310,6 +310,9 @@ type Settings struct {
 	// KeysRevision is the revision of the topic's settings that Keys is from. Settings in the log
 	// that have a higher one stay in force.
 	KeysRevision uint64
+	// PlannedPromotion means that the topic was a mirror, and was compared with its source when it was
+	// promoted.
+	PlannedPromotion bool
 	// KeyIndex is zero except in tests. It is read when the partition first uses keys.
 	KeyIndex keyindex.Options
 	// RangesPerFrame is 0 except in tests, where it replaces txnstate.RangesPerFrame.
