@@ -82,6 +82,7 @@ func (f *forcedPromoter) inspect(ctx context.Context, topics []*topic) inspectio
 	var reads sync.WaitGroup
 	reads.Go(func() { state.removed = f.quick.removed(ctx, partitionsOfTopics(topics)) })
 	state.readTopics(ctx, f.quick)
+	state.readKeys(ctx, f.quick)
 	reads.Wait()
 	return state
 }

@@ -3,6 +3,7 @@ package mirror_test
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/mirror"
+	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // pay writes the payments with the numbers from first to before next to partition 0 of the topic pay,
@@ -239,10 +241,93 @@ func TestResendAfterALongOutageIsDropped(t *testing.T) {
 		c.stop()
 
 		w.pause(5 * time.Minute)
-		w.force(standby)
+		if report := w.force(standby); len(report.Differences) > 0 {
+			w.t.Fatalf("differences = %v, want none", report.Differences)
+		}
 		standby.wantPaid(0, 12, 2)
 
 		w.pause(3 * time.Minute)
 		standby.wantPaid(0, 1, 1)
+	})
+}
+
+// The link returns for a moment, which is too short for a checkpoint.
+func TestForcedPromotionListsKeysThatWentAfterTheCheckpoint(t *testing.T) {
+	for _, limit := range []string{"dedup.window.ms=60000", "dedup.keys.max=10"} {
+		t.Run(limit, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				source, standby := w.startSite(1), w.startSite(1)
+				source.createTopic("pay", 1, "dedup.by=header", "dedup.window.min.ms=0", limit)
+				source.pay(0, 10)
+				c := w.startCopier(source, standby, func(cfg *mirror.Config) { cfg.Interval = 5 * time.Minute })
+
+				// The second checkpoint has the payments, and is then three minutes old.
+				w.pause(8 * time.Minute)
+				source.pay(10, 20)
+				c.reaches("pay", 0, 20)
+				c.stop()
+				standby.wantDifferences("pay")
+
+				wantText(t, "differences", fmt.Sprint(w.force(standby).Differences), "keys: mirror pay no longer has all idempotency keys")
+			})
+		})
+	}
+}
+
+func TestKeysOfAQuietSourceExpireAtAPlannedPromotion(t *testing.T) {
+	inWorld(t, func(_ *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("pay", 1, "dedup.by=content", "dedup.window.ms=60000")
+		source.pay(0, 3)
+		w.startCopier(source, standby, func(cfg *mirror.Config) { cfg.Interval = 5 * time.Second }).checkpoint()
+
+		w.pause(3 * time.Minute)
+		_, err := w.promote(w.config(source, standby), mirror.Promotion{})
+		w.must(err)
+		standby.wantPaid(0, 3, 3)
+	})
+}
+
+// corruptKeyRuns flips a bit in each key run of the first node.
+func (s *site) corruptKeyRuns() {
+	s.t.Helper()
+	cfg := s.Config(1)
+	groups := filepath.Join(cfg.Dir, nodetest.GroupsName)
+	dirs, err := cfg.FS.List(groups)
+	s.must(err)
+
+	for _, dir := range dirs {
+		names, err := cfg.FS.List(filepath.Join(groups, dir))
+		s.must(err)
+		for _, name := range names {
+			if strings.HasSuffix(name, ".keys") {
+				nodetest.RewriteFile(s.t, cfg.FS, filepath.Join(groups, dir, name), func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
+			}
+		}
+	}
+}
+
+func TestMirrorLearnsTheKeysThatAcceptLossGaveUp(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("pay", 1)
+		c := w.startCopier(source, standby, rarely)
+		c.checkpoint()
+		source.alterTopic("pay", "dedup.by=key")
+		source.pay(0, 10)
+		c.checkpoint()
+		c.checkpoint()
+		c.stop()
+
+		// No file has a payment with this offset, so only the key runs are corrupt.
+		standby.corruptKeyRuns()
+		if loss := standby.giveUp(0, ".log").Partition.Loss; loss.Records() > 0 || fmt.Sprint(loss.Keys) != "[{0 10}]" {
+			t.Fatalf("loss = %+v, want only the keys below offset 10", loss)
+		}
+
+		w.startCopier(source, standby, rarely).checkpoint()
+		standby.wantDifferences("pay")
+		w.force(standby)
+		standby.wantPaid(0, 10, 0)
 	})
 }

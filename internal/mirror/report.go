@@ -65,6 +65,7 @@ func (p *promoter) report(state inspection) Report {
 	if p.Force { // a planned promotion has compared everything itself
 		r.addStoredDifferences(state)
 		r.addLostRanges(state)
+		r.addForgottenKeys(state)
 	}
 	r.addGroups(state)
 	r.addKeyWindows(state, p.cfg.Now())

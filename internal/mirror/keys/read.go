@@ -46,7 +46,8 @@ func (c Comparer) find(ctx context.Context, topics []Topic) (map[topicPartition]
 	r.readSourceCounts(ctx, all)
 	r.readSourceFloors(ctx)
 	r.readMirrors(ctx)
-	r.readSourceCounts(ctx, r.matching(func(p *partition) bool { return p.source != nil && p.source.estimated }))
+	r.readSourceCounts(ctx, r.matching((*partition).hasEstimatedSource))
+	r.readSourceEnds(ctx, r.matching((*partition).hasEstimatedSource))
 	for i := range topics {
 		r.readWindowStarts(ctx, &topics[i], c.Now().Add(-topics[i].Settings.Window).UnixMilli())
 	}
@@ -83,6 +84,16 @@ func (r *reading) readSourceCounts(ctx context.Context, partitions []topicPartit
 	for at, got := range r.source.KeysAtEnds(ctx, partitions) {
 		if r.ok(at, "source", got.Err) {
 			r.partitions[at].source = estimate(got.Value)
+		}
+	}
+}
+
+// readSourceEnds must follow readSourceCounts. A leader reads the end of that response before it counts
+// its keys, so those of a batch in between would look missing.
+func (r *reading) readSourceEnds(ctx context.Context, partitions []topicPartition) {
+	for at, got := range r.source.Offsets(ctx, partitions, adminclient.LogEnd) {
+		if r.ok(at, "source", got.Err) {
+			r.partitions[at].source.End = batch.Offset(got.Value)
 		}
 	}
 }

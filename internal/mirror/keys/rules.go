@@ -56,6 +56,8 @@ func selects(c *wire.KeyCoverage, k settings.Keys) bool {
 	return int(c.By) == k.By && (k.By != settings.KeyByHeader || c.Header == k.Header && c.IgnoreCase == k.IgnoreCase)
 }
 
+func (p *partition) hasEstimatedSource() bool { return p.source != nil && p.source.estimated }
+
 // hasSameKeys reports whether the source has keys of the mirror's kind.
 func (p *partition) hasSameKeys() bool {
 	if p.source == nil {
