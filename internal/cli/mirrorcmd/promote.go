@@ -62,7 +62,7 @@ func promoteCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "promote (--from SOURCE | --force)",
 		Short: "Make mirrors ordinary topics",
-		Long: promoteHelp + cmdutil.ClientHelp,
+		Long:  promoteHelp + cmdutil.ClientHelp,
 		Example: `  oncemq mirror promote --from old --profile new
   oncemq mirror promote --force --topics 'payments,orders\..*'`,
 		Args: cmdutil.NoArguments,
