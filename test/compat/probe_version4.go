@@ -86,7 +86,7 @@ func (p *prober) probeCopier(source string) {
 	if p.failed(name, err) {
 		return
 	}
-	cmd := p.clientCommand("mirror run --topics jobs --json --from " + source + " --metrics-listen " + metrics)
+	cmd := p.clientCommand("mirror run --topics jobs|dlq.jobs --json --from " + source + " --metrics-listen " + metrics)
 	stdout, err := cmd.StdoutPipe()
 	if p.failed(name, err) || p.failed(name, cmd.Start()) {
 		return
