@@ -68,6 +68,9 @@ func (s *statefulSet) checkCopier() {
 	testcert.WriteFile(s.secrets["old"], "client.properties", []byte("bootstrap.servers="+source))
 	testcert.WriteFile(s.secrets["new"], "client.properties", fmt.Appendf(nil, "security.protocol=SASL_SSL\nssl.ca.location=%s/tls.crt\n"+
 		"sasl.mechanism=SCRAM-SHA-512\nsasl.username=admin\nsasl.password=correct horse\n", s.secrets["certificate"]))
+
+	// The source has no ACLs to copy, and a mirror that no application may use would be a difference.
+	s.pods[1].exec("acl", "allow", "User:shop", "--produce", "--topic", "orders.eu")
 	copier, metrics := s.startCopier()
 
 	await(t, "checkpoint in the metrics", func() error {
