@@ -68,28 +68,11 @@ type Member struct {
 // ErrNoGroup means that a group does not exist.
 var ErrNoGroup = errors.New("it does not exist; see `oncemq group list`")
 
-// GroupSet names groups or transactional IDs by the node ID of their coordinator, or under
-// AnyCoordinator.
-type GroupSet map[int32][]string
-
-// AnyCoordinator is the key in a GroupSet of the groups whose coordinator is not known.
-const AnyCoordinator = -1
-
-// AskCoordinators is AskInPages for a GroupSet. The client routes and retries the requests.
-func AskCoordinators[V any](ctx context.Context, c *Client, set GroupSet, ask func(ctx context.Context, page []string) (Results[string, V], error)) Results[string, V] {
-	pages := Paging{100, ShortPageBytes, c.Timeouts.Request} // a group can have thousands of members and offsets
-	return AskNodes(set, func(_ int32, names []string) Results[string, V] {
-		got := AskInPages(ctx, pages, names, NameBytes, ask)
-		return nameDenials(got, kerr.GroupAuthorizationFailed, kerr.TransactionalIDAuthorizationFailed)
-	})
-}
-
 // GroupMembers describes groups of any type without their partitions and lag. The error for a missing
 // group is ErrNoGroup.
 func (c *Client) GroupMembers(ctx context.Context, set GroupSet) Results[string, Group] {
 	return AskCoordinators(ctx, c, set, func(ctx context.Context, page []string) (Results[string, Group], error) {
-		// Retry, because the cluster's first group request creates the offsets topic.
-		got, err := Retry(ctx, c.Timeouts.Request, func(ctx context.Context) (Results[string, Group], error) { return c.describeClassicType(ctx, page) })
+		got, err := c.describeClassicType(ctx, page)
 
 		// Each type has an API of its own, to which the groups of other types do not exist.
 		if others := notFound(got); len(others) > 0 {
@@ -109,18 +92,6 @@ func notFound(groups Results[string, Group]) (names []string) {
 		}
 	}
 	return names
-}
-
-// OneGroup returns the set of a single group.
-func OneGroup(name string) GroupSet { return GroupSet{AnyCoordinator: {name}} }
-
-// filter returns the names for which keep is true.
-func (s GroupSet) filter(keep func(name string) bool) GroupSet {
-	kept := make(GroupSet, len(s))
-	for node, names := range s {
-		kept[node] = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !keep(name) })
-	}
-	return kept
 }
 
 // CommittedOffsets returns the committed offsets of consumer groups. An error for one partition is

@@ -221,42 +221,35 @@ func (l *Leaders) DescribeTransactions(ctx context.Context, ids ...string) Resul
 }
 
 func (l *Leaders) describeTransactions(ctx context.Context, set GroupSet, withTopics bool) Results[string, Transaction] {
-	return AskCoordinators(ctx, l.c, set, func(ctx context.Context, page []string) (Results[string, Transaction], error) {
+	described := AskCoordinators(ctx, l.c, set, func(ctx context.Context, page []string) (Results[string, Transaction], error) {
 		got := make(Results[string, Transaction], len(page))
-		// Retry, because the cluster's first request for a coordinator creates its topic.
-		_, err := Retry(ctx, l.c.Timeouts.Request, func(ctx context.Context) (_ struct{}, retriable error) {
-			pending := slices.DeleteFunc(slices.Clone(page), func(id string) bool { _, done := got[id]; return done })
-			note := func(id string, t Transaction, err error) {
-				switch {
-				case isTransient(err):
-					retriable = err
-				case errors.Is(err, kerr.TransactionalIDNotFound):
-					got[id] = Result[Transaction]{Err: ErrNoTransactionalID}
-				default:
-					got[id] = Result[Transaction]{t, err}
+		for _, shard := range l.c.Kafka.RequestSharded(ctx, &kmsg.DescribeTransactionsRequest{TransactionalIDs: page}) {
+			if shard.Err != nil {
+				for _, id := range shard.Req.(*kmsg.DescribeTransactionsRequest).TransactionalIDs {
+					got[id] = Result[Transaction]{Err: shard.Err}
 				}
+				continue
 			}
-			for _, shard := range l.c.Kafka.RequestSharded(ctx, &kmsg.DescribeTransactionsRequest{TransactionalIDs: pending}) {
-				if shard.Err != nil {
-					for _, id := range shard.Req.(*kmsg.DescribeTransactionsRequest).TransactionalIDs {
-						note(id, Transaction{}, shard.Err)
-					}
-					continue
+
+			for _, s := range shard.Resp.(*kmsg.DescribeTransactionsResponse).TransactionStates {
+				if !withTopics { // each transaction can have 10,000 partitions
+					s.Topics = nil
 				}
-				for _, s := range shard.Resp.(*kmsg.DescribeTransactionsResponse).TransactionStates {
-					if !withTopics { // each transaction can have 10,000 partitions
-						s.Topics = nil
-					}
-					note(s.TransactionalID, transactionOf(s, shard.Meta.NodeID, l.now()), kerr.ErrorForCode(s.ErrorCode))
-				}
+				got[s.TransactionalID] = Result[Transaction]{transactionOf(s, shard.Meta.NodeID, l.now()), kerr.ErrorForCode(s.ErrorCode)}
 			}
-			return struct{}{}, retriable
-		})
-		if errors.Is(err, kerr.CoordinatorNotAvailable) { // Simplify would name the offsets topic
-			err = ErrNoTransactionCoordinator
 		}
-		return got, err
+		return got, nil
 	})
+
+	for id, d := range described {
+		switch {
+		case errors.Is(d.Err, kerr.TransactionalIDNotFound):
+			described[id] = Result[Transaction]{Err: ErrNoTransactionalID}
+		case errors.Is(d.Err, kerr.CoordinatorNotAvailable): // Simplify would name the offsets topic
+			described[id] = Result[Transaction]{Err: ErrNoTransactionCoordinator}
+		}
+	}
+	return described
 }
 
 func transactionOf(s kmsg.DescribeTransactionsResponseTransactionState, coordinator int32, now time.Time) Transaction {

@@ -92,7 +92,7 @@ func openCluster(cfg Config, role string, connection []kgo.Opt, clientID string)
 		return nil, fmt.Errorf("create a client for the %s: %w", role, err)
 	}
 
-	timeouts := adminclient.Timeouts{Request: cfg.Timeout, Leader: cfg.Timeout, Retry: failoverTime}
+	timeouts := adminclient.Timeouts{Request: cfg.Timeout, Leader: cfg.Timeout, Retry: failoverTime, Coordinator: failoverTime}
 	return &cluster{Client: adminclient.New(client, timeouts), role: role, options: options, now: cfg.Now}, nil
 }
 

@@ -87,16 +87,11 @@ func (o deleteOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 	}
 	set := adminclient.GroupSet{adminclient.AnyCoordinator: o.names}
 	responses := adminclient.AskCoordinators(ctx, c.Client, set, func(ctx context.Context, page []string) (adminclient.Results[string, string], error) {
+		deleted, err := c.Admin.DeleteGroups(ctx, page...)
 		got := make(adminclient.Results[string, string], len(page))
-		// Retry only the groups without a response: a second deletion would report a missing group.
-		_, err := cmdutil.WithRetry(ctx, func(ctx context.Context) (kadm.DeleteGroupResponses, error) {
-			page = slices.DeleteFunc(slices.Clone(page), func(name string) bool { _, done := got[name]; return done })
-			responses, err := c.Admin.DeleteGroups(ctx, page...)
-			for name, response := range responses {
-				got[name] = adminclient.Result[string]{Value: response.ErrMessage, Err: response.Err}
-			}
-			return responses, err
-		})
+		for name, response := range deleted {
+			got[name] = adminclient.Result[string]{Value: response.ErrMessage, Err: response.Err}
+		}
 		return got, err
 	})
 	list := make([]cmdutil.Deletion, 0, len(o.names))
