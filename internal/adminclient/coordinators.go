@@ -28,51 +28,55 @@ func (s GroupSet) filter(keep func(name string) bool) GroupSet {
 	return kept
 }
 
-// AskCoordinators is AskInPages for a GroupSet. The client routes the requests. It calls ask again
-// with the names whose coordinator was not reached, for at most Timeouts.Coordinator.
-func AskCoordinators[V any](ctx context.Context, c *Client, set GroupSet, ask func(ctx context.Context, page []string) (Results[string, V], error)) Results[string, V] {
-	askAndRetry := func(ctx context.Context, page []string) (Results[string, V], error) {
-		return retryUnreached(ctx, c, page, ask)
-	}
-
-	pages := Paging{100, ShortPageBytes, c.Timeouts.Request} // a group can have thousands of members and offsets
-	return AskNodes(set, func(_ int32, names []string) Results[string, V] {
-		got := AskInPages(ctx, pages, names, NameBytes, askAndRetry)
-		return nameDenials(got, kerr.GroupAuthorizationFailed, kerr.TransactionalIDAuthorizationFailed)
-	})
-}
-
-// retryUnreached calls ask until each name has a response from its coordinator. The error applies to
-// the names that have none.
+// AskCoordinators is AskInPages for a GroupSet. The client routes the requests. Names whose coordinator
+// was not reached are asked for again: for Timeouts.Coordinator after the last page, and at most until
+// Timeouts.Request has passed since the first.
 //
 // franz-go does not retry the coordinator lookup of a sharded request. That lookup fails while the
 // cluster's first one creates the coordinators' topic, and whenever it goes to a node that is down.
 // A caller that repeats all its requests is not safe from the second case: the client takes the nodes
 // in turn, so the lookup can go to the same node in every round.
-func retryUnreached[V any](ctx context.Context, c *Client, names []string, ask func(context.Context, []string) (Results[string, V], error)) (Results[string, V], error) {
-	done := make(Results[string, V], len(names))
+func AskCoordinators[V any](ctx context.Context, c *Client, set GroupSet, ask func(ctx context.Context, page []string) (Results[string, V], error)) Results[string, V] {
+	pages := Paging{100, ShortPageBytes, c.Timeouts.Request} // a group can have thousands of members and offsets
 
-	// An attempt uses ctx, so that the limit of the retries does not cut off a slow coordinator.
-	_, err := Retry(ctx, cmp.Or(c.Timeouts.Coordinator, c.Timeouts.Request), func(context.Context) (struct{}, error) {
-		got, err := ask(ctx, names)
+	return AskNodes(set, func(_ int32, names []string) Results[string, V] {
+		attempts, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
+		defer cancel()
+		got := AskInPages(ctx, pages, names, NameBytes, ask)
 
-		var pending []string
-		for _, name := range names {
-			if r, ok := got[name]; ok && !unreached(r.Err) {
-				done[name] = r
-			} else {
-				pending = append(pending, name)
-				err = cmp.Or(r.Err, err)
+		// This limit ends only the waits, so that it does not cut off a slow coordinator.
+		waits, cancel := context.WithTimeout(attempts, cmp.Or(c.Timeouts.Coordinator, c.Timeouts.Request))
+		defer cancel()
+
+		for {
+			names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !unreached(got[name].Err) })
+			if len(names) == 0 || !waitToRetry(waits) {
+				return nameDenials(got, kerr.GroupAuthorizationFailed, kerr.TransactionalIDAuthorizationFailed)
+			}
+
+			for name, r := range AskInPages(attempts, pages, names, NameBytes, ask) {
+				if unreached(r.Err) {
+					r.Err = RetriesExhaustedError{likelyCause(got[name].Err, r.Err)}
+				}
+				got[name] = r
 			}
 		}
-
-		names = pending
-		if len(pending) == 0 {
-			return struct{}{}, nil
-		}
-		return struct{}{}, err
 	})
-	return done, err
+}
+
+// likelyCause chooses between the errors of two attempts. An attempt that was skipped or cut off says
+// nothing about the cause.
+func likelyCause(earlier, later error) error {
+	if retried, ok := errors.AsType[RetriesExhaustedError](earlier); ok {
+		earlier = retried.Last
+	}
+
+	_, earlierUnsent := errors.AsType[unsentError](earlier)
+	_, laterUnsent := errors.AsType[unsentError](later)
+	if !earlierUnsent && (laterUnsent || TimedOut(later)) {
+		return earlier
+	}
+	return later
 }
 
 // unreached reports whether err means that no coordinator has served a request.

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
+	"os"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -93,25 +95,64 @@ func TestOnlyNamesWithoutAResponseAreRetried(t *testing.T) {
 	})
 }
 
-func TestCoordinatorTimeoutEndsRetriesButNoAttempt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := &adminclient.Client{Timeouts: adminclient.Timeouts{Request: time.Minute, Coordinator: time.Second}}
-		set := adminclient.OneGroup("g")
+func TestRetriesOfACoordinatorAreLimited(t *testing.T) {
+	const limit = 950 * time.Millisecond // between two attempts
+	down := &net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}
+	type attempt struct {
+		takes time.Duration
+		err   error
+	}
 
-		start := time.Now()
-		missing := adminclient.AskCoordinators(t.Context(), c, set, func(context.Context, []string) (results, error) {
-			return results{"g": {Err: kerr.CoordinatorNotAvailable}}, nil
-		})["g"]
-		if waited := time.Since(start); waited != time.Second || !errors.Is(missing.Err, kerr.CoordinatorNotAvailable) {
-			t.Errorf("without a coordinator: %v after %v, want its error after a second", missing.Err, waited)
-		}
+	// The last attempt of each test repeats.
+	tests := map[string]struct {
+		groups   int
+		attempts []attempt
+		want     error
+		wantTime time.Duration
+	}{
+		"no coordinator":             {1, []attempt{{0, kerr.CoordinatorNotAvailable}}, kerr.CoordinatorNotAvailable, limit},
+		"no coordinator, many pages": {1000, []attempt{{0, kerr.CoordinatorNotAvailable}}, kerr.CoordinatorNotAvailable, limit},
+		"broken connection":          {1, []attempt{{0, io.EOF}, {}}, nil, adminclient.RetryInterval},
+		"host that drops packets":    {1, []attempt{{10 * time.Second, down}, {}}, nil, 10*time.Second + adminclient.RetryInterval},
+		"slow new coordinator":       {1, []attempt{{0, kerr.NotCoordinator}, {10 * time.Second, nil}}, nil, 10*time.Second + adminclient.RetryInterval},
+		"paused coordinator":         {1, []attempt{{time.Hour, nil}}, context.DeadlineExceeded, time.Minute},
+		"paused new coordinator":     {1, []attempt{{0, kerr.NotCoordinator}, {time.Hour, nil}}, kerr.NotCoordinator, time.Minute},
+	}
+	for name, test := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				set := make(adminclient.GroupSet)
+				for i := range test.groups {
+					set[adminclient.AnyCoordinator] = append(set[adminclient.AnyCoordinator], fmt.Sprint(i))
+				}
 
-		slow := adminclient.AskCoordinators(t.Context(), c, set, func(ctx context.Context, _ []string) (results, error) {
-			time.Sleep(10 * time.Second)
-			return results{"g": {Err: ctx.Err()}}, nil
-		})["g"]
-		if slow.Err != nil {
-			t.Errorf("with a slow coordinator: %v", slow.Err)
-		}
-	})
+				calls := 0
+				ask := func(ctx context.Context, page []string) (results, error) {
+					a := test.attempts[min(calls, len(test.attempts)-1)]
+					calls++
+					select {
+					case <-ctx.Done():
+						return nil, ctx.Err()
+					case <-time.After(a.takes):
+					}
+
+					got := make(results)
+					for _, group := range page {
+						got[group] = adminclient.Result[int]{Err: a.err}
+					}
+					return got, nil
+				}
+
+				start := time.Now()
+				c := &adminclient.Client{Timeouts: adminclient.Timeouts{Request: time.Minute, Coordinator: limit}}
+				err := adminclient.AskCoordinators(t.Context(), c, set, ask)["0"].Err
+				if took := time.Since(start); !errors.Is(err, test.want) || took != test.wantTime {
+					t.Errorf("result = %v after %v, want %v after %v", err, took, test.want, test.wantTime)
+				}
+				if err != nil && !adminclient.OutcomeUnknown(err) {
+					t.Errorf("%v says that no attempt had an effect", err)
+				}
+			})
+		})
+	}
 }

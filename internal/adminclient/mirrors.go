@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -42,16 +41,13 @@ func (c *Client) Mirrors(ctx context.Context, topic string) ([]Mirror, error) {
 		return nil, err
 	}
 
-	committed, offsetsErr := Retry(ctx, c.Timeouts.Request, func(ctx context.Context) (kadm.OffsetResponses, error) {
-		r := c.CommittedOffsets(ctx, GroupSet{AnyCoordinator: {adminapi.CheckpointGroup}})[adminapi.CheckpointGroup]
-		return r.Value, r.Err
-	})
+	committed, offsetsErr := c.OffsetsOf(ctx, adminapi.CheckpointGroup, false)
 
 	mirrors := make([]Mirror, len(described))
 	for i, m := range described {
 		mirrors[i].Mirror = m
 		if offsetsErr != nil {
-			mirrors[i].CheckpointErr = fmt.Errorf("read the offsets of group %s: %w", adminapi.CheckpointGroup, Simplify(offsetsErr))
+			mirrors[i].CheckpointErr = fmt.Errorf("read the offsets of group %s: %w", adminapi.CheckpointGroup, offsetsErr)
 			continue
 		}
 

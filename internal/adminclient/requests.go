@@ -151,13 +151,22 @@ func Retry[R any](ctx context.Context, timeout time.Duration, request func(conte
 			err = ErrNoLeader
 		}
 		last, lastErr = response, RetriesExhaustedError{err}
-		timer := time.NewTimer(RetryInterval)
-		select {
-		case <-ctx.Done():
-			timer.Stop()
+		if !waitToRetry(ctx) {
 			return last, lastErr
-		case <-timer.C:
 		}
+	}
+}
+
+// waitToRetry reports whether RetryInterval has passed before ctx ended.
+func waitToRetry(ctx context.Context) bool {
+	timer := time.NewTimer(RetryInterval)
+	defer timer.Stop()
+
+	select {
+	case <-ctx.Done():
+		return false
+	case <-timer.C:
+		return true
 	}
 }
 
