@@ -94,10 +94,11 @@ func (r *restorer) settle(l *restoredLog, w *groupWriter) error {
 	if !lostRecords && len(l.corrupt) == 0 && !keysAhead {
 		return nil
 	}
-	t, _ := r.state.View().ByID(l.TopicID)
+	view := r.state.View()
+	t, _ := view.ByID(l.TopicID)
 	cfg := raftlog.Config{
 		FS: w.fs, Dir: w.groupDir(l.Group), Identity: w.id, State: w.state, SameBoot: true,
-		Sections: sections.Schema, RecordsLostRange: r.state.View().Version() >= metadata.Version5,
+		Sections: sections.Schema, RecordsLostRange: view.Version() >= metadata.Version5, LearnsKeys: view.LearnsKeys(t),
 	}
 	return raftlog.Settle(cfg, lossrules.Rules{Version: t.Rules}, l.loss, l.corrupt, func(forgotten []raftlog.OffsetRange) {
 		l.forgotten = raftlog.Subtract(slices.Concat(l.forgotten, forgotten), nil)
@@ -210,5 +211,25 @@ func (r *restorer) salvageKeys(ctx context.Context, was storedLog, kept *storedL
 	restorable := raftlog.OffsetRange{First: kept.logNeededFrom(), Next: max(was.End.Offset, was.Keys.KeysEnd)}
 	skipped := raftlog.OffsetRange{First: was.LogStart, Next: kept.LogStart}
 	loss.forgotten = raftlog.Subtract(loss.corrupt, []raftlog.OffsetRange{skipped, restorable})
+	if r.DryRun {
+		loss.forgotten = raftlog.Subtract(slices.Concat(loss.forgotten, r.learnedKeysAtRisk(was, loss.corrupt)), []raftlog.OffsetRange{skipped})
+	}
 	return loss, nil
+}
+
+// learnedKeysAtRisk returns the offsets whose keys a topic that is or was a mirror may lose with its
+// corrupt runs. Only settle can tell whether they were learned, in which case the log has no keys frames
+// for them. A mirror then gives up its older keys too.
+func (r *restorer) learnedKeysAtRisk(l storedLog, corrupt []raftlog.OffsetRange) []raftlog.OffsetRange {
+	view := r.state.View()
+	topic, _ := view.ByID(l.TopicID)
+	_, promoted := topic.Promotion()
+
+	switch {
+	case len(corrupt) > 0 && view.LearnsKeys(topic):
+		return []raftlog.OffsetRange{{Next: corrupt[len(corrupt)-1].Next}}
+	case promoted && view.Version() >= metadata.Version5:
+		return corrupt
+	}
+	return nil
 }

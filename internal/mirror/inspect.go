@@ -14,8 +14,8 @@ import (
 type inspection struct {
 	topics  []*topic
 	logs    mirrorLogs
-	removed removals     // only for a forced promotion
-	keys    keyCoverages // likewise
+	removed removals                      // only for a forced promotion
+	keys    map[topicPartition]resendKeys // likewise
 	configs adminclient.Results[string, map[string]string]
 
 	stored    map[topicPartition]storedCheckpoint

@@ -42,8 +42,14 @@ func (c *comparer) compareKeys(ctx context.Context, s subject) ([]difference.Dif
 	return comparer.Compare(ctx, topics)
 }
 
-// keyCoverages has nil for a leader of release 0.4.0.
-type keyCoverages = adminclient.Results[topicPartition, *wire.KeyCoverage]
+// resendKeys says which idempotency keys a partition has, and which a resend needs.
+type resendKeys struct {
+	// coverage is nil for a leader of release 0.4.0.
+	coverage *wire.KeyCoverage
+	// first is the first offset whose timestamp is within the resend, or -1.
+	first batch.Offset
+	err   error
+}
 
 // readKeys asks the available partitions that have idempotency keys. It must follow readTopics.
 func (s *inspection) readKeys(ctx context.Context, c *cluster) {
@@ -53,29 +59,62 @@ func (s *inspection) readKeys(ctx context.Context, c *cluster) {
 			from[at] = 0
 		}
 	}
-
-	if len(from) > 0 {
-		s.keys = c.LookupLeaders(ctx, c.now, slices.Collect(maps.Keys(from))).KeyCoverage(ctx, from, false)
+	if len(from) == 0 {
+		return
 	}
-}
 
-// addForgottenKeys lists the mirrors that lack keys which a resend from their checkpoint needs. That
-// checkpoint cannot know it: the keys expire or are evicted when later records are copied.
-func (r *Report) addForgottenKeys(state inspection) {
-	for _, at := range partitionsOfTopics(state.topics) {
-		switch got := state.keys[at]; {
-		case got.Err != nil:
-			r.warn("mirror %s may have forgotten idempotency keys since its checkpoint: %v", at.Topic, adminclient.Simplify(got.Err))
-		case got.Value != nil && state.storedErr == nil && lacksKeysOfResend(got.Value, state.stored[at].offset):
-			r.differ(adminapi.KeysDiffer, "mirror %s no longer has all idempotency keys since its checkpoint, for example because "+
-				"they have expired or were evicted: a resend from there may store records twice", at.Topic)
+	leaders := c.LookupLeaders(ctx, c.now, slices.Collect(maps.Keys(from)))
+	starts := s.resendStarts()
+	incomplete := make(map[int64][]topicPartition) // by the start of the resend
+
+	s.keys = make(map[topicPartition]resendKeys, len(from))
+	for at, got := range leaders.KeyCoverage(ctx, from, false) {
+		s.keys[at] = resendKeys{coverage: got.Value, first: -1, err: got.Err}
+		if got.Err == nil && got.Value != nil && got.Value.Floor > got.Value.LogStart {
+			incomplete[starts[at.Topic]] = append(incomplete[starts[at.Topic]], at)
+		}
+	}
+
+	for start, partitions := range incomplete {
+		for at, got := range leaders.Offsets(ctx, partitions, start) {
+			s.keys[at] = resendKeys{coverage: s.keys[at].coverage, first: batch.Offset(got.Value), err: got.Err}
 		}
 	}
 }
 
-// lacksKeysOfResend allows for a resend that begins shortly before the checkpoint. If the keys only begin
-// at the checkpoint, with nothing removed, the source had no earlier ones either.
-func lacksKeysOfResend(c *wire.KeyCoverage, checkpoint batch.Offset) bool {
+// resendStarts returns the time from which the manual resends to each topic, in Unix milliseconds.
+func (s *inspection) resendStarts() map[string]int64 {
+	starts := make(map[string]int64, len(s.topics))
+	for _, at := range partitionsOfTopics(s.topics) {
+		start := max(s.stored[at].Time-clockErrorMax.Milliseconds(), 0)
+		if earliest, seen := starts[at.Topic]; !seen || start < earliest {
+			starts[at.Topic] = start
+		}
+	}
+	return starts
+}
+
+// addForgottenKeys lists the mirrors that lack keys which a resend needs. The checkpoint cannot know
+// that: the keys may have expired, been evicted or been given up since.
+func (r *Report) addForgottenKeys(state inspection) {
+	for _, at := range partitionsOfTopics(state.topics) {
+		switch got := state.keys[at]; {
+		case got.err != nil:
+			r.warn("mirror %s may have forgotten idempotency keys since its checkpoint: %v", at.Topic, adminclient.Simplify(got.err))
+		case got.coverage != nil && state.storedErr == nil && got.lacksSome(state.stored[at].offset):
+			r.differ(adminapi.KeysDiffer, "mirror %s no longer has all idempotency keys since a minute before its checkpoint, for example "+
+				"because they have expired or were evicted: a resend may store records twice", at.Topic)
+		}
+	}
+}
+
+// lacksSome reports whether a resend may repeat a record whose key is missing. Producers can set any
+// timestamp, so the offset of the checkpoint counts too.
+func (k resendKeys) lacksSome(checkpoint batch.Offset) bool {
+	c := k.coverage
+	byTime := k.first >= 0 && c.Floor > k.first
+
 	removed := c.Floor > 0 && (c.Expired || c.Full)
-	return c.Floor > max(checkpoint, c.LogStart) || removed && c.Floor >= checkpoint
+	byOffset := c.Floor > max(checkpoint, c.LogStart) || removed && c.Floor >= checkpoint
+	return byTime || byOffset
 }

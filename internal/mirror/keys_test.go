@@ -3,7 +3,6 @@ package mirror_test
 import (
 	"errors"
 	"fmt"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -14,7 +13,6 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/mirror"
-	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // pay writes the payments with the numbers from first to before next to partition 0 of the topic pay,
@@ -274,6 +272,26 @@ func TestForcedPromotionListsKeysThatWentAfterTheCheckpoint(t *testing.T) {
 	}
 }
 
+// The floor stays below the checkpoint, but the resend begins a minute earlier.
+func TestForcedPromotionListsKeysThatWentShortlyBeforeTheCheckpoint(t *testing.T) {
+	for age, listed := range map[time.Duration]bool{0: true, 5 * time.Minute: false} {
+		t.Run(age.String(), func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				source, standby := w.startSite(1), w.startSite(1)
+				source.createTopic("pay", 1, "dedup.by=header", "dedup.window.min.ms=0", "dedup.keys.max=10")
+				source.pay(0, 10)
+				w.pause(age)
+				source.pay(10, 15)
+				w.startCopier(source, standby).checkpoint()
+
+				if got := w.force(standby).Differences; (len(got) > 0) != listed {
+					t.Errorf("differences = %v, want one: %t", got, listed)
+				}
+			})
+		})
+	}
+}
+
 func TestKeysOfAQuietSourceExpireAtAPlannedPromotion(t *testing.T) {
 	inWorld(t, func(_ *testing.T, w *world) {
 		source, standby := w.startSite(1), w.startSite(1)
@@ -285,49 +303,5 @@ func TestKeysOfAQuietSourceExpireAtAPlannedPromotion(t *testing.T) {
 		_, err := w.promote(w.config(source, standby), mirror.Promotion{})
 		w.must(err)
 		standby.wantPaid(0, 3, 3)
-	})
-}
-
-// corruptKeyRuns flips a bit in each key run of the first node.
-func (s *site) corruptKeyRuns() {
-	s.t.Helper()
-	cfg := s.Config(1)
-	groups := filepath.Join(cfg.Dir, nodetest.GroupsName)
-	dirs, err := cfg.FS.List(groups)
-	s.must(err)
-
-	for _, dir := range dirs {
-		names, err := cfg.FS.List(filepath.Join(groups, dir))
-		s.must(err)
-		for _, name := range names {
-			if strings.HasSuffix(name, ".keys") {
-				nodetest.RewriteFile(s.t, cfg.FS, filepath.Join(groups, dir, name), func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
-			}
-		}
-	}
-}
-
-func TestMirrorLearnsTheKeysThatAcceptLossGaveUp(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		source, standby := w.startSite(1), w.startSite(1)
-		source.createTopic("pay", 1)
-		c := w.startCopier(source, standby, rarely)
-		c.checkpoint()
-		source.alterTopic("pay", "dedup.by=key")
-		source.pay(0, 10)
-		c.checkpoint()
-		c.checkpoint()
-		c.stop()
-
-		// No file has a payment with this offset, so only the key runs are corrupt.
-		standby.corruptKeyRuns()
-		if loss := standby.giveUp(0, ".log").Partition.Loss; loss.Records() > 0 || fmt.Sprint(loss.Keys) != "[{0 10}]" {
-			t.Fatalf("loss = %+v, want only the keys below offset 10", loss)
-		}
-
-		w.startCopier(source, standby, rarely).checkpoint()
-		standby.wantDifferences("pay")
-		w.force(standby)
-		standby.wantPaid(0, 10, 0)
 	})
 }

@@ -288,23 +288,12 @@ func TestRestoredStandbyIsCopiedAgain(t *testing.T) {
 		c := w.startCopier(source, standby)
 		c.checkpoint()
 
-		disk := memfs.New()
-		_, err := backup.Run(t.Context(), backup.Options{
-			FS: disk, Dir: "/backup", Source: backupSource{standby}, Timeout: time.Minute, Progress: &backup.Progress{}, Now: time.Now, After: time.After,
-		})
-		w.must(err)
+		disk := standby.backUp()
 		source.produce("pay", "c")
 		source.commit("billing", "pay", 5)
 		c.checkpoint()
 
-		standby.Stop(1)
-		cfg := standby.Config(1)
-		cfg.FS = memfs.New()
-		_, err = backup.Restore(t.Context(), backup.RestoreOptions{
-			BackupFS: disk, Dir: "/backup", FS: cfg.FS, Data: cfg.Dir, Random: rand.Reader, Progress: &backup.Progress{},
-		})
-		w.must(err)
-		standby.Restart(1)
+		standby.restore(disk, backup.RestoreOptions{})
 
 		c.checkpoint()
 		standby.connect()
@@ -313,6 +302,35 @@ func TestRestoredStandbyIsCopiedAgain(t *testing.T) {
 		standby.wantOffsets("billing", "pay/0@5")
 		wantText(t, "log", c.log.String(), "mirror has lost its end")
 	})
+}
+
+// backUp returns a disk with a backup of a single node in /backup.
+func (s *site) backUp() *memfs.FS {
+	s.t.Helper()
+	disk := memfs.New()
+	_, err := backup.Run(s.t.Context(), backup.Options{
+		FS: disk, Dir: "/backup", Source: backupSource{s}, Timeout: time.Minute, Progress: &backup.Progress{}, Now: time.Now, After: time.After,
+	})
+	s.must(err)
+	return disk
+}
+
+// restore restarts a single node from the result of backUp.
+func (s *site) restore(disk *memfs.FS, o backup.RestoreOptions) backup.Restored {
+	s.t.Helper()
+	s.Stop(1)
+	cfg := s.Config(1)
+	cfg.FS = memfs.New()
+
+	o.BackupFS, o.Dir = disk, "/backup"
+	o.FS, o.Data = cfg.FS, cfg.Dir
+	o.Random = rand.Reader
+	o.Progress = &backup.Progress{}
+	restored, err := backup.Restore(s.t.Context(), o)
+	s.must(err)
+
+	s.Restart(1)
+	return restored
 }
 
 // backupSource is the backup.Source of a single node.

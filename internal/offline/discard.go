@@ -79,7 +79,7 @@ func (d *directory) discardEntries(view *metadata.View, topic *metadata.Topic, p
 	cfg := d.logConfig(topic, p.Partition)
 	// The view may have a finalize that is not committed, but every node has agreed to that one.
 	cfg.RecordsLostRange = view.Version() >= metadata.Version5
-	cfg.LearnsKeys = learnsKeys(view, topic)
+	cfg.LearnsKeys = view.LearnsKeys(topic)
 	return raftlog.DiscardCorrupt(cfg, lossrules.Rules{Version: topic.Rules}, p.wholeLoss, report)
 }
 

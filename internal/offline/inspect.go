@@ -183,7 +183,7 @@ func (d *directory) inspectTopics(view *metadata.View, result *Inspection) {
 
 func (d *directory) inspectPartition(view *metadata.View, t *metadata.Topic, partition int32) GroupInspection {
 	cfg := d.logConfig(t, partition)
-	cfg.LearnsKeys = learnsKeys(view, t)
+	cfg.LearnsKeys = view.LearnsKeys(t)
 
 	result := d.inspectGroup(cfg)
 	result.Topic, result.TopicID, result.Partition, result.Replicas = t.Name, t.ID, partition, len(t.Partitions[partition].Replicas)
@@ -192,10 +192,6 @@ func (d *directory) inspectPartition(view *metadata.View, t *metadata.Topic, par
 		result.Advice = cmp.Or(result.Advice, repairadvice.OnReplicated(t, partition, d.NodeID()))
 	}
 	return result
-}
-
-func learnsKeys(view *metadata.View, t *metadata.Topic) bool {
-	return t.IsMirror() && view.Version() >= metadata.Version5
 }
 
 // uncoversOlderValues returns the value of OlderValues for Loss.

@@ -39,6 +39,9 @@ func MirrorNotes(m adminapi.NewMirror, created int64) Settings {
 // IsMirror reports whether the topic is a mirror, sealed or not.
 func (t *Topic) IsMirror() bool { return t.Settings[mirrorSourceNote] != "" }
 
+// LearnsKeys reports whether a topic can learn idempotency keys from its stored records.
+func (v *View) LearnsKeys(t *Topic) bool { return t.IsMirror() && v.Version() >= Version5 }
+
 // MirrorState returns adminapi.MirrorPromoted for every topic that is no mirror.
 func (t *Topic) MirrorState() adminapi.MirrorState {
 	switch {

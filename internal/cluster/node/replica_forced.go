@@ -27,7 +27,7 @@ func (n *Node) openPartitionLog(slot localreplicas.Slot, cfg raftlog.Config, log
 		err = log.Close()
 	}
 	if unsettled && (err == nil || log == nil) {
-		err = settleBeforeForcing(cfg, slot.Topic(), logger)
+		err = settleBeforeForcing(cfg, n.metadata.View(), slot.Topic(), logger)
 	}
 
 	if err == nil {
@@ -48,7 +48,12 @@ func (n *Node) openPartitionLog(slot localreplicas.Slot, cfg raftlog.Config, log
 // settleBeforeForcing replaces the corrupt key runs and the missing first snapshot of a replica
 // that is to be forced. As the only voter it could no longer be rebuilt, and no other replica could
 // be built from it.
-func settleBeforeForcing(cfg raftlog.Config, t *metadata.Topic, logger *slog.Logger) error {
+func settleBeforeForcing(cfg raftlog.Config, view *metadata.View, t *metadata.Topic, logger *slog.Logger) error {
+	// A mirror's key floor rises by an entry. No other replica can have a different one at its index,
+	// because the request to force this one has replaced them all.
+	cfg.LearnsKeys = view.LearnsKeys(t)
+	cfg.Alone = true
+
 	rules := lossrules.Rules{Version: t.Rules}
 	return raftlog.Settle(cfg, rules, raftlog.Loss{}, nil, func(forgotten []raftlog.OffsetRange) {
 		for _, r := range forgotten {
