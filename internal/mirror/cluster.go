@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -251,20 +252,23 @@ func (c *cluster) nodesInTurn() []*kgo.Broker {
 	return slices.Concat(nodes[first:], nodes[:first])
 }
 
-// callNodes sends an operation to one node after another, until one responds in time.
+// callNodes sends an operation to one node after another, until one responds in time. If none does, it
+// prefers a node's own timeout error, which names the cause, to that of a node that is down.
 func callNodes[A, R any](ctx context.Context, c *cluster, nodes []*kgo.Broker, o adminapi.Operation[A, R], arguments A) (result R, err error) {
+	var timedOut error
 	for _, node := range nodes {
 		result, err = adminclient.Call(ctx, node, o, arguments, c.Timeouts.Request)
-		if err == nil {
+		switch rejected := is[adminclient.RejectedError](err); {
+		case err == nil:
 			c.responsive.Store(node)
-		}
-
-		responded := is[adminclient.RejectedError](err) && !errors.Is(err, adminclient.ErrTimedOut)
-		if err == nil || responded || ctx.Err() != nil {
-			break
+			return result, nil
+		case ctx.Err() != nil, rejected && !errors.Is(err, adminclient.ErrTimedOut):
+			return result, err
+		case rejected:
+			timedOut = err
 		}
 	}
-	return result, err
+	return result, cmp.Or(timedOut, err)
 }
 
 // inParallel calls change for the numbers below n, with at most changesInFlight calls at a time.

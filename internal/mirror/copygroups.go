@@ -41,13 +41,14 @@ func (c *checkpointer) copyGroups(ctx context.Context, k *cut, groups []groupCha
 	})
 
 	// The other groups need not wait for an upgrade.
-	c.rejected = nil
+	var rejected []string
 	for i, err := range errs {
 		if groups[i].share && errors.Is(err, kerr.PolicyViolation) {
-			c.rejected = append(c.rejected, groups[i].group)
+			rejected = append(rejected, groups[i].group)
 			errs[i] = nil
 		}
 	}
+	c.setRejected(rejected)
 
 	err = summarize(errs, "group")
 	if refresh && err == nil {
@@ -80,9 +81,20 @@ func (c *checkpointer) copyGroup(ctx context.Context, g *groupChange, refresh, t
 	return err
 }
 
-// rejectedGroups returns a difference for each share group that the last checkpoint has left out.
-func (c *checkpointer) rejectedGroups() (found []difference.Difference) {
-	for _, name := range c.rejected {
+// setRejected notes the share groups that a checkpoint leaves out. Later comparisons list them, but that
+// of this checkpoint is already published.
+func (c *checkpointer) setRejected(groups []string) {
+	added := slices.DeleteFunc(slices.Clone(groups), func(name string) bool { return slices.Contains(c.rejected, name) })
+	c.rejected = groups
+
+	if len(added) > 0 {
+		c.setDifferences(slices.Concat(c.differences, rejections(added...)))
+	}
+}
+
+// rejections returns the differences for share groups whose offsets the destination rejects.
+func rejections(groups ...string) (found []difference.Difference) {
+	for _, name := range groups {
 		found = append(found, difference.New(adminapi.OffsetsDiffer, "",
 			"the destination rejects the start offsets of share group %q: upgrade its nodes of release 0.4.0", name))
 	}

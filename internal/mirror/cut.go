@@ -146,7 +146,7 @@ func (c *checkpointer) takeCut(ctx context.Context) (*cut, error) {
 	k.upstream = upstream
 	k.comparison = c.comparer.compare(ctx, subject{survey: k.survey, groups: k.groups, upstream: upstream, stored: k.stored, withACLs: c.cfg.ACLs})
 
-	k.comparison.differences = append(k.comparison.differences, c.rejectedGroups()...)
+	k.comparison.differences = append(k.comparison.differences, rejections(c.rejected...)...)
 
 	k.copied = c.flow.snapshot().partitions
 	k.ends = c.source.offsets(ctx, source, k.partitions, adminclient.LogEnd)

@@ -68,6 +68,9 @@ func (f *forcedPromoter) inspect(ctx context.Context, topics []*topic) inspectio
 		// This finds a node that responds. The reads below report it if there is none.
 		_, _ = f.quick.metadata(ctx, partitionsOfTopics(topics[:1])...)
 		state.readOffsets(ctx, f.quick, f.cfg.Selection)
+		if state.storedErr == nil {
+			f.stored = state.stored
+		}
 		if !mayPass(state.storedErr) && !mayPass(state.groupsErr) || !sleep(patience, adminclient.RetryInterval) {
 			break
 		}
@@ -77,6 +80,10 @@ func (f *forcedPromoter) inspect(ctx context.Context, topics []*topic) inspectio
 			f.quick.Kafka.Close()
 			f.quick = fresh
 		}
+	}
+
+	if f.stored != nil {
+		state.stored, state.storedErr = f.stored, nil
 	}
 
 	var reads sync.WaitGroup
@@ -132,12 +139,6 @@ func (f *forcedPromoter) seal(ctx context.Context) ([]*topic, Report, error) {
 // plan describes the selected mirrors, and what the promotion would do to their groups.
 func (f *forcedPromoter) plan(ctx context.Context, s *survey) Report {
 	state := f.inspect(ctx, s.topics)
-	if state.storedErr == nil {
-		f.stored = state.stored
-	} else if f.stored != nil {
-		state.stored, state.storedErr = f.stored, nil
-	}
-
 	report := f.report(state)
 	for _, text := range f.cfg.Selection.UnmatchedTopics(state.names()) {
 		report.warn("%q in --topics matches no mirror", text)

@@ -81,6 +81,12 @@ func (p *promoter) trySealing(ctx context.Context, s *survey, first bool) ([]*to
 	// The other topics of an interrupted promotion may be promoted, and in use.
 	if p.resumed {
 		s.topics = mirrors
+
+		// The interrupted command may have sealed them just now. The comparison reports it if ctx ends.
+		if first {
+			sleep(ctx, quietTime)
+		}
+
 		report, err := p.compareSealed(ctx, s)
 		if err == nil {
 			return mirrors, report, nil
@@ -169,6 +175,7 @@ func (p *promoter) compare(ctx context.Context, s *survey) (accepted []adminapi.
 	withACLs, copier := copierOfACLs(s, stored)
 	compared := p.comparer.compare(ctx, subject{survey: s, groups: groups, stored: stored, withACLs: withACLs, copier: copier})
 	compared.differences = append(compared.differences, storedSettings(s, stored, compared.differences)...)
+	compared.differences = append(compared.differences, takeRejected(groups, stored)...)
 	accepted, remaining := p.judge(compared)
 
 	ends, logReasons := p.compareLogs(ctx, s, stored, compared.losses)
@@ -200,6 +207,25 @@ func storedSettings(s *survey, stored map[topicPartition]storedCheckpoint, known
 	return found
 }
 
+// takeRejected removes the offsets of the share groups that the copier cannot copy, so that the promotion
+// does not wait for them, and returns the differences that it has stored for them.
+func takeRejected(groups sourceGroups, stored map[topicPartition]storedCheckpoint) (found []difference.Difference) {
+	isStored := make(map[adminapi.Difference]bool)
+	for _, s := range stored {
+		for _, d := range s.Differences {
+			isStored[d] = true
+		}
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(groups.offsets)) {
+		if d := rejections(name)[0]; isStored[d.Difference] {
+			delete(groups.offsets, name)
+			found = append(found, d)
+		}
+	}
+	return found
+}
+
 // judge divides the result of a comparison into what the operator accepts, and reasons not to promote.
 //
 // A difference that only an operator can resolve is an obstacle once it has outlasted two
@@ -221,12 +247,14 @@ func (p *promoter) judge(c comparison) (accepted []adminapi.Difference, reasons 
 	}
 	p.firstSeen = firstSeen
 
-	for _, kind := range p.Accept {
+	// An operator who accepts a known loss of records has not accepted an unknown one.
+	optional := slices.DeleteFunc(slices.Clone(p.Accept), func(kind adminapi.DifferenceKind) bool { return kind == adminapi.RecordsDiffer })
+	for _, kind := range optional {
 		if err := c.errs[kind]; err != nil {
 			accepted = append(accepted, adminapi.Difference{Kind: kind, Text: "not compared: " + err.Error()})
 		}
 	}
-	return accepted, append(reasons, c.err(p.Accept...))
+	return accepted, append(reasons, c.err(optional...))
 }
 
 func compareTopics(s *survey) (reasons []error) {

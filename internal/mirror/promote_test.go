@@ -180,6 +180,21 @@ func TestPlannedPromotionNoticesAProducerThatStillRuns(t *testing.T) {
 	})
 }
 
+func TestResumedPromotionNoticesAProducerThatStillRuns(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startDivergenceTest()
+		w.startCopier(source, standby).checkpoint()
+		standby.setState("pay", adminapi.MirrorSealed)
+
+		time.AfterFunc(time.Second, func() { source.produce("pay", "late") })
+		_, err := w.promote(w.config(source, standby), mirror.Promotion{})
+		w.must(err)
+
+		w.pause(time.Second)
+		standby.wantCopyOf(source, "pay")
+	})
+}
+
 func TestPlannedPromotionUnsealsOnADifference(t *testing.T) {
 	for name, change := range map[string]func(*kafka){
 		"record": func(k *kafka) { k.produce("pay", "late") },

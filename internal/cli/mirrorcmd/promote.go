@@ -33,11 +33,11 @@ type promoteOptions struct {
 const promoteHelp = `Make the selected mirrors ordinary topics, which accept producers and no longer the copier. This cannot
 be undone. Restart the clients afterward. If the command is interrupted, run it again.
 
-With --from, nothing is lost. First stop the source's clients and deny them Write there, because nothing
-else keeps them out. Keep the copier running, and give both commands the same topics and groups. The
-command waits until the source has no open transaction and no member in a copied group, and until
-everything is copied and no record has arrived for 2 s. It fails on a difference that the copier cannot
-resolve, unless --accept names its kind.
+With --from, nothing is lost unless you accept it. First stop the source's clients and deny them Write
+there, because nothing else keeps them out. Keep the copier running, and give both commands the same
+topics and groups. The command waits until the source has no open transaction and no member in a copied
+group, and until everything is copied and no record has arrived for 2 s. It fails on a difference that
+the copier cannot resolve, unless --accept names its kind.
 
 --force is for a source that is lost. It shows the log ends, the oldest checkpoint and the known
 differences, and asks for confirmation; without a terminal, --yes is required. What the source had
@@ -45,8 +45,9 @@ acknowledged after that checkpoint may be missing, and its offsets will be used 
 share the source's topics, the groups are rewound to a time that all their checkpoints have reached.
 Afterward:
 
-  Producers     must resend every record that was not acknowledged well before the checkpoint, within
-                dedup.window.ms of it. Idempotency keys then store each record once.
+  Producers     must resend every record that was not acknowledged at least a minute before the
+                checkpoint. Resend soon: idempotency keys have only the rest of their dedup.window.ms.
+                They store each record once, unless the report lists a difference in keys.
   Consumers     can see records again, and so can repeat their output even if they use transactions.
   Applications  that store offsets themselves must lower them to the printed ends.
 
