@@ -27,7 +27,7 @@ func (n *Node) openPartitionLog(slot localreplicas.Slot, cfg raftlog.Config, log
 		err = log.Close()
 	}
 	if unsettled && (err == nil || log == nil) {
-		err = settleBeforeForcing(cfg, n.metadata.View(), slot.Topic(), logger)
+		err = n.settleBeforeForcing(cfg, slot.Topic(), logger)
 	}
 
 	if err == nil {
@@ -48,11 +48,19 @@ func (n *Node) openPartitionLog(slot localreplicas.Slot, cfg raftlog.Config, log
 // settleBeforeForcing replaces the corrupt key runs and the missing first snapshot of a replica
 // that is to be forced. As the only voter it could no longer be rebuilt, and no other replica could
 // be built from it.
-func settleBeforeForcing(cfg raftlog.Config, view *metadata.View, t *metadata.Topic, logger *slog.Logger) error {
-	// A mirror's key floor rises by an entry. No other replica can have a different one at its index,
-	// because the request to force this one has replaced them all.
-	cfg.LearnsKeys = view.LearnsKeys(t)
-	cfg.Alone = true
+func (n *Node) settleBeforeForcing(cfg raftlog.Config, t *metadata.Topic, logger *slog.Logger) error {
+	// A mirror's key floor rises by an entry, which must never meet the log of a former member.
+	// With the commit index recorded, every later start sees the request to force this replica.
+	if n.metadata.View().LearnsKeys(t) {
+		if _, err := n.dir.State.SetCommit(metadataGroup, n.metadata.Applied()); err != nil {
+			return err
+		}
+		if _, err := n.dir.State.SyncAll(); err != nil {
+			return err
+		}
+		cfg.LearnsKeys = true
+		cfg.Alone = true
+	}
 
 	rules := lossrules.Rules{Version: t.Rules}
 	return raftlog.Settle(cfg, rules, raftlog.Loss{}, nil, func(forgotten []raftlog.OffsetRange) {
