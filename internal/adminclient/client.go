@@ -34,7 +34,8 @@ type Timeouts struct {
 	// Retry is the time without progress after which Leaders gives up. A later attempt may take twice
 	// as long, or Leader if that is longer.
 	Retry time.Duration
-	// Coordinator is how long AskCoordinators retries. Zero means Request, which is also the maximum.
+	// Coordinator is how long AskCoordinators retries. Zero means Request, which is also the
+	// maximum.
 	Coordinator time.Duration
 }
 

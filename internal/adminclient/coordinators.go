@@ -28,14 +28,14 @@ func (s GroupSet) filter(keep func(name string) bool) GroupSet {
 	return kept
 }
 
-// AskCoordinators is AskInPages for a GroupSet. The client routes the requests. Names whose coordinator
-// was not reached are asked for again: for Timeouts.Coordinator after the last page, and at most until
-// Timeouts.Request has passed since the first.
+// AskCoordinators is AskInPages for a GroupSet. The client routes the requests. Names whose
+// coordinator was not reached are asked for again: for Timeouts.Coordinator after the last page,
+// and at most until Timeouts.Request has passed since the first.
 //
 // franz-go does not retry the coordinator lookup of a sharded request. That lookup fails while the
 // cluster's first one creates the coordinators' topic, and whenever it goes to a node that is down.
-// A caller that repeats all its requests is not safe from the second case: the client takes the nodes
-// in turn, so the lookup can go to the same node in every round.
+// A caller that repeats all its requests is not safe from the second case: the client takes the
+// nodes in turn, so the lookup can go to the same node in every round.
 func AskCoordinators[V any](ctx context.Context, c *Client, set GroupSet, ask func(ctx context.Context, page []string) (Results[string, V], error)) Results[string, V] {
 	pages := Paging{100, ShortPageBytes, c.Timeouts.Request} // a group can have thousands of members and offsets
 
@@ -64,8 +64,8 @@ func AskCoordinators[V any](ctx context.Context, c *Client, set GroupSet, ask fu
 	})
 }
 
-// likelyCause chooses between the errors of two attempts. An attempt that was skipped or cut off says
-// nothing about the cause.
+// likelyCause chooses between the errors of two attempts. An attempt that was skipped or cut off
+// says nothing about the cause.
 func likelyCause(earlier, later error) error {
 	if retried, ok := errors.AsType[RetriesExhaustedError](earlier); ok {
 		earlier = retried.Last

@@ -217,9 +217,9 @@ func (r *restorer) salvageKeys(ctx context.Context, was storedLog, kept *storedL
 	return loss, nil
 }
 
-// learnedKeysAtRisk returns the offsets whose keys a topic that is or was a mirror may lose with its
-// corrupt runs. Only settle can tell whether they were learned, in which case the log has no keys frames
-// for them. A mirror then gives up its older keys too.
+// learnedKeysAtRisk returns the offsets whose keys a topic that is or was a mirror may lose with
+// its corrupt runs. Only settle can tell whether they were learned, in which case the log has no
+// keys frames for them. A mirror then gives up its older keys too.
 func (r *restorer) learnedKeysAtRisk(l storedLog, corrupt []raftlog.OffsetRange) []raftlog.OffsetRange {
 	view := r.state.View()
 	topic, _ := view.ByID(l.TopicID)

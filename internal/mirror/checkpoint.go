@@ -34,8 +34,8 @@ type checkpointer struct {
 	compared    bool                    // there has been a comparison
 	losses      losses                  // of the current attempt; nil if it has compared none
 	others      otherMirrors
-	// rejected are the share groups whose offsets a node of release 0.4.0 has rejected.
-	rejected  []string
+	// rejected means that a node of release 0.4.0 has rejected the offsets of a share group.
+	rejected  bool
 	unsettled *completed // see settle
 
 	mu       sync.Mutex

@@ -252,8 +252,8 @@ func (c *cluster) nodesInTurn() []*kgo.Broker {
 	return slices.Concat(nodes[first:], nodes[:first])
 }
 
-// callNodes sends an operation to one node after another, until one responds in time. If none does, it
-// prefers a node's own timeout error, which names the cause, to that of a node that is down.
+// callNodes sends an operation to one node after another, until one responds in time. If none does,
+// it prefers a node's own timeout error, which names the cause, to that of a node that is down.
 func callNodes[A, R any](ctx context.Context, c *cluster, nodes []*kgo.Broker, o adminapi.Operation[A, R], arguments A) (result R, err error) {
 	var timedOut error
 	for _, node := range nodes {

@@ -17,6 +17,11 @@ import (
 // destination of release 0.4.0 would otherwise expire those that the source keeps for a group with members.
 const refreshInterval = time.Hour
 
+// shareGroupsRejected names no group, so that it needs only one of the few places for differences
+// in a stored checkpoint.
+var shareGroupsRejected = difference.New(adminapi.OffsetsDiffer, "",
+	"the destination rejects the start offsets of share groups: upgrade its nodes of release 0.4.0")
+
 // copyGroups commits offsets, and deletes others if the source is trusted. It updates the current
 // offsets of the groups that it copies.
 func (c *checkpointer) copyGroups(ctx context.Context, k *cut, groups []groupChange, onDestination groupList, trusted bool) error {
@@ -41,14 +46,19 @@ func (c *checkpointer) copyGroups(ctx context.Context, k *cut, groups []groupCha
 	})
 
 	// The other groups need not wait for an upgrade.
-	var rejected []string
+	rejected := false
 	for i, err := range errs {
 		if groups[i].share && errors.Is(err, kerr.PolicyViolation) {
-			rejected = append(rejected, groups[i].group)
+			rejected = true
 			errs[i] = nil
 		}
 	}
-	c.setRejected(rejected)
+
+	// Later comparisons list the rejection. This checkpoint's differences are already published.
+	if rejected && !c.rejected {
+		c.setDifferences(slices.Concat([]difference.Difference{shareGroupsRejected}, c.differences))
+	}
+	c.rejected = rejected
 
 	err = summarize(errs, "group")
 	if refresh && err == nil {
@@ -79,24 +89,4 @@ func (c *checkpointer) copyGroup(ctx context.Context, g *groupChange, refresh, t
 		g.current = nil
 	}
 	return err
-}
-
-// setRejected notes the share groups that a checkpoint leaves out. Later comparisons list them, but that
-// of this checkpoint is already published.
-func (c *checkpointer) setRejected(groups []string) {
-	added := slices.DeleteFunc(slices.Clone(groups), func(name string) bool { return slices.Contains(c.rejected, name) })
-	c.rejected = groups
-
-	if len(added) > 0 {
-		c.setDifferences(slices.Concat(c.differences, rejections(added...)))
-	}
-}
-
-// rejections returns the differences for share groups whose offsets the destination rejects.
-func rejections(groups ...string) (found []difference.Difference) {
-	for _, name := range groups {
-		found = append(found, difference.New(adminapi.OffsetsDiffer, "",
-			"the destination rejects the start offsets of share group %q: upgrade its nodes of release 0.4.0", name))
-	}
-	return found
 }

@@ -146,7 +146,9 @@ func (c *checkpointer) takeCut(ctx context.Context) (*cut, error) {
 	k.upstream = upstream
 	k.comparison = c.comparer.compare(ctx, subject{survey: k.survey, groups: k.groups, upstream: upstream, stored: k.stored, withACLs: c.cfg.ACLs})
 
-	k.comparison.differences = append(k.comparison.differences, rejections(c.rejected...)...)
+	if c.rejected {
+		k.comparison.differences = slices.Insert(k.comparison.differences, 0, shareGroupsRejected)
+	}
 
 	k.copied = c.flow.snapshot().partitions
 	k.ends = c.source.offsets(ctx, source, k.partitions, adminclient.LogEnd)

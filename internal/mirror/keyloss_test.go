@@ -108,7 +108,8 @@ func (w *world) loseLearnedKeys(nodes int, lose func(*site)) (source, standby *s
 	c.checkpoint()
 	c.checkpoint()
 
-	// A new segment brings a snapshot. Without it, a restart would learn the keys from the log again.
+	// A new segment brings a snapshot. Without it, a restart would learn the keys from the log
+	// again.
 	for _, key := range []string{"large", "larger"} {
 		value := make([]byte, 64<<10)
 		rand.Read(value)

@@ -77,7 +77,11 @@ func (s *inspection) readKeys(ctx context.Context, c *cluster) {
 
 	for start, partitions := range incomplete {
 		for at, got := range leaders.Offsets(ctx, partitions, start) {
-			s.keys[at] = resendKeys{coverage: s.keys[at].coverage, first: batch.Offset(got.Value), err: got.Err}
+			k := s.keys[at]
+			if k.err = got.Err; k.err == nil {
+				k.first = batch.Offset(got.Value)
+			}
+			s.keys[at] = k
 		}
 	}
 }
@@ -94,22 +98,22 @@ func (s *inspection) resendStarts() map[string]int64 {
 	return starts
 }
 
-// addForgottenKeys lists the mirrors that lack keys which a resend needs. The checkpoint cannot know
-// that: the keys may have expired, been evicted or been given up since.
+// addForgottenKeys lists the mirrors that lack keys which a resend needs. The checkpoint cannot
+// know that: the keys may have expired, been evicted or been given up since.
 func (r *Report) addForgottenKeys(state inspection) {
 	for _, at := range partitionsOfTopics(state.topics) {
 		switch got := state.keys[at]; {
-		case got.err != nil:
-			r.warn("mirror %s may have forgotten idempotency keys since its checkpoint: %v", at.Topic, adminclient.Simplify(got.err))
 		case got.coverage != nil && state.storedErr == nil && got.lacksSome(state.stored[at].offset):
 			r.differ(adminapi.KeysDiffer, "mirror %s no longer has all idempotency keys since a minute before its checkpoint, for example "+
 				"because they have expired or were evicted: a resend may store records twice", at.Topic)
+		case got.err != nil:
+			r.warn("mirror %s may have forgotten idempotency keys since its checkpoint: %v", at.Topic, adminclient.Simplify(got.err))
 		}
 	}
 }
 
-// lacksSome reports whether a resend may repeat a record whose key is missing. Producers can set any
-// timestamp, so the offset of the checkpoint counts too.
+// lacksSome reports whether a resend may repeat a record whose key is missing. Producers can set
+// any timestamp, so the offset of the checkpoint counts too.
 func (k resendKeys) lacksSome(checkpoint batch.Offset) bool {
 	c := k.coverage
 	byTime := k.first >= 0 && c.Floor > k.first

@@ -82,7 +82,7 @@ func (p *promoter) trySealing(ctx context.Context, s *survey, first bool) ([]*to
 	if p.resumed {
 		s.topics = mirrors
 
-		// The interrupted command may have sealed them just now. The comparison reports it if ctx ends.
+		// The interrupted command may have sealed them just now. If ctx ends, the comparison fails.
 		if first {
 			sleep(ctx, quietTime)
 		}
@@ -175,7 +175,11 @@ func (p *promoter) compare(ctx context.Context, s *survey) (accepted []adminapi.
 	withACLs, copier := copierOfACLs(s, stored)
 	compared := p.comparer.compare(ctx, subject{survey: s, groups: groups, stored: stored, withACLs: withACLs, copier: copier})
 	compared.differences = append(compared.differences, storedSettings(s, stored, compared.differences)...)
-	compared.differences = append(compared.differences, takeRejected(groups, stored)...)
+	if copierWasRejected(s, stored) {
+		// The promotion must not wait for offsets that cannot be copied.
+		maps.DeleteFunc(groups.offsets, func(name string, _ adminclient.Result[commits]) bool { return groups.listed.isShare(name) })
+		compared.differences = append(compared.differences, shareGroupsRejected)
+	}
 	accepted, remaining := p.judge(compared)
 
 	ends, logReasons := p.compareLogs(ctx, s, stored, compared.losses)
@@ -207,23 +211,11 @@ func storedSettings(s *survey, stored map[topicPartition]storedCheckpoint, known
 	return found
 }
 
-// takeRejected removes the offsets of the share groups that the copier cannot copy, so that the promotion
-// does not wait for them, and returns the differences that it has stored for them.
-func takeRejected(groups sourceGroups, stored map[topicPartition]storedCheckpoint) (found []difference.Difference) {
-	isStored := make(map[adminapi.Difference]bool)
-	for _, s := range stored {
-		for _, d := range s.Differences {
-			isStored[d] = true
-		}
-	}
-
-	for _, name := range slices.Sorted(maps.Keys(groups.offsets)) {
-		if d := rejections(name)[0]; isStored[d.Difference] {
-			delete(groups.offsets, name)
-			found = append(found, d)
-		}
-	}
-	return found
+// copierWasRejected reports whether the checkpoint of a selected mirror has shareGroupsRejected.
+func copierWasRejected(s *survey, stored map[topicPartition]storedCheckpoint) bool {
+	return slices.ContainsFunc(partitionsOfTopics(s.topics), func(at topicPartition) bool {
+		return slices.Contains(stored[at].Differences, shareGroupsRejected.Difference)
+	})
 }
 
 // judge divides the result of a comparison into what the operator accepts, and reasons not to promote.

@@ -141,7 +141,9 @@ func TestShareGroupThatTheStandbyRejectsIsADifference(t *testing.T) {
 		source, standby := w.startSite(1), w.startSite(1)
 		source.createTopic("pay", 1)
 		source.produce("pay", 0, "a", "b")
-		source.moveShareGroup("workers", "pay", 1)
+		for i := range 20 { // more than a checkpoint has differences
+			source.moveShareGroup(fmt.Sprint("workers", i), "pay", 1)
+		}
 
 		hideCopier := w.dialer("copier", func(key kmsg.Key, frame []byte) error {
 			if key == kmsg.AlterShareGroupOffsets {
@@ -152,7 +154,7 @@ func TestShareGroupThatTheStandbyRejectsIsADifference(t *testing.T) {
 		w.startCopier(source, standby, rarely, func(cfg *mirror.Config) { cfg.Destination = append(cfg.Destination, hideCopier) })
 
 		// Already the first checkpoint must say what it has left out.
-		const text = `offsets: the destination rejects the start offsets of share group "workers"`
+		const text = `offsets: the destination rejects the start offsets of share groups`
 		w.await(func() string {
 			if mirrors := standby.mirrors(); len(mirrors) == 0 || mirrors[0].Status().Checkpoint == nil {
 				return "no checkpoint"

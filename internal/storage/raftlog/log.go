@@ -37,8 +37,9 @@ type Config struct {
 	// InitialSnapshot is the snapshot that the group was created with, or nil if unknown. It is
 	// used if no snapshot is valid and the log still starts there.
 	InitialSnapshot *snapshot.Snapshot
-	// Alone, for DiscardCorrupt, Settle and AppendBatches, means that this replica is known to be the
-	// only member, whatever its snapshots and entries show. Otherwise they must show that it always was.
+	// Alone, for DiscardCorrupt, Settle and AppendBatches, means that this replica is known to be
+	// the only member, whatever its snapshots and entries show. Otherwise they must show that it
+	// always was.
 	Alone bool
 	// ForceDue, for DiscardCorrupt and RaiseWatermarks, means that ForceSoleVoter follows and
 	// raises the term. An earlier jump would make the caller take the replica for forced.
