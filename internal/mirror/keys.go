@@ -78,7 +78,8 @@ func (s *inspection) readKeys(ctx context.Context, c *cluster) {
 	for start, partitions := range incomplete {
 		for at, got := range leaders.Offsets(ctx, partitions, start) {
 			k := s.keys[at]
-			if k.err = got.Err; k.err == nil {
+			k.err = got.Err
+			if k.err == nil {
 				k.first = batch.Offset(got.Value)
 			}
 			s.keys[at] = k
