@@ -29,7 +29,7 @@ var takeoverBugs = []mirrorBug{
 		comparison:       {uncomparedKeys},
 	}, "a payment is stored twice", 10}}},
 	{takeoverCutovers, drillBug{"forced", anySeed, nodeBug{"nodes: takeover: a promoted topic remembers too late a checkpoint", overlay{
-		"internal/mirror/promote.go": {{"report.checkpoints[t.name])", "p.cfg.Now().UnixMilli())"}},
+		"internal/mirror/promote.go": {{"report.checkpoints[t.name])", "max(report.checkpoints[t.name], p.cfg.Now().UnixMilli()))"}},
 	}, paymentLost, 50}}},
 
 	{takeoverEpisodes, drillBug{"corruption of an only replica on the source", anySeed, nodeBug{"nodes: takeover: a mirror follows accept-loss on its source", overlay{
