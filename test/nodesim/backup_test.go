@@ -76,6 +76,11 @@ func (s *drill) backUpAfterLoss() {
 	updated := b.finish(backup.ErrDiverged)
 	s.note("the accepted loss no longer excuses any record")
 	s.record(func(h *history) {
+		// A client that has read since the loss was right to miss its records, until the restore.
+		if since := h.losses[len(earlier.losses):]; len(since) > 0 {
+			h.ops = filter(h.ops, func(o *op) bool { return o.kind != fetch || o.topic != t.topic.name || o.start < since[0].at })
+		}
+
 		h.losses = earlier.losses
 		h.undone = earlier.undone
 		h.tears = earlier.tears
