@@ -76,9 +76,8 @@ func (s *drill) backUpAfterLoss() {
 	updated := b.finish(backup.ErrDiverged)
 	s.note("the accepted loss no longer excuses any record")
 	s.record(func(h *history) {
-		// A client that has read since the loss was right to miss its records, until the restore.
-		if since := h.losses[len(earlier.losses):]; len(since) > 0 {
-			h.ops = filter(h.ops, func(o *op) bool { return o.kind != fetch || o.topic != t.topic.name || o.start < since[0].at })
+		for _, l := range h.losses[len(earlier.losses):] {
+			excuseLogStart(h.ops, l)
 		}
 
 		h.losses = earlier.losses
@@ -92,6 +91,17 @@ func (s *drill) backUpAfterLoss() {
 	})
 	s.topics = append(s.topics, t)
 	b.restore(false)
+}
+
+// excuseLogStart moves the log start back in the reads that have seen it raised by a loss. They were
+// right until a restore undid the loss. The rules still apply to the records that they returned.
+func excuseLogStart(ops []*op, l loss) {
+	for _, o := range ops {
+		sawLoss := o.kind == fetch && o.topic == l.topic && o.partition == l.partition && o.end >= l.at
+		if sawLoss && l.first < o.logStart && o.logStart <= l.next {
+			o.logStart = l.first
+		}
+	}
 }
 
 // restoreCorruptBackup ends in restore --skip-corrupt, which must lose only what it lists.
