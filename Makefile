@@ -88,7 +88,7 @@ tools:
 	@test/install-tools
 
 all-tools: tools
-	@test/install-tools helm node prometheus python
+	@test/install-tools helm node postgres prometheus python
 
 # Runs the tests that the tag adds or enlarges, except those of `make sim` and `make lint`.
 integration: all-tools
