@@ -17,6 +17,9 @@
 // The checks "quix" and "spark" get the same kills while they merge topics with each kind of gap.
 // They resume from a consumer group's offsets and from a checkpoint.
 //
+// The check "debezium-outbox" kills Connect before it has committed its progress, so that the
+// topic's idempotency keys must drop the repeated events.
+//
 // The check "migration" moves from Apache Kafka to OnceMQ with `oncemq mirror`, and "way-back" moves
 // the other way with MirrorMaker. The checks "from-kafka-*" follow the guide from three releases.
 //
@@ -54,6 +57,7 @@ type step struct {
 var applications = []application{
 	{"connect", connectSteps},
 	{"debezium", debeziumSteps},
+	{"debezium-outbox", outboxRouterSteps},
 	{"streams", streamsSteps},
 	{"spring", springSteps},
 	{"quix", quixSteps},
