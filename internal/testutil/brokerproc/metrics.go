@@ -14,8 +14,11 @@ import (
 type Metrics map[string]float64
 
 // Metrics reads /metrics.
-func (b *Broker) Metrics(ctx context.Context) (Metrics, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+b.cfg.HTTP+"/metrics", nil)
+func (b *Broker) Metrics(ctx context.Context) (Metrics, error) { return ReadMetrics(ctx, b.cfg.HTTP) }
+
+// ReadMetrics reads /metrics from any process, such as a relay, that serves it at HOST:PORT.
+func ReadMetrics(ctx context.Context, addr string) (Metrics, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/metrics", nil)
 	if err != nil {
 		return nil, fmt.Errorf("read metrics: %w", err)
 	}
