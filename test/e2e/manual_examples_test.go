@@ -49,7 +49,7 @@ func TestManualPythonExamples(t *testing.T) {
 	mustRun(t, b, "", "topic", "create", "receipts")
 	mustRun(t, b, "", "topic", "create", "payments", "-p", "3", "--idempotency-keys", "--config", "dedup.conflict=reject")
 	program := func(page string, replacements ...string) *exec.Cmd {
-		replacer := strings.NewReplacer(append(replacements, "localhost:9092", b.Addr())...)
+		replacer := strings.NewReplacer(append(replacements, "localhost:9092", b.Addr(), "localhost:9644", b.Config().HTTP)...)
 		return exec.CommandContext(t.Context(), python, "-c", replacer.Replace(firstBlock(t, page, "python")))
 	}
 
@@ -67,7 +67,60 @@ func TestManualPythonExamples(t *testing.T) {
 	}
 
 	checkReceipts(t, b, program)
+	checkSafeConsumer(t, b, program)
 	checkQueueWorker(t, b, program)
+	checkOutcomesOverHTTP(t, b, program)
+}
+
+// checkSafeConsumer kills the consumer within its first transaction and after it, and expects one
+// entry for each payment.
+func checkSafeConsumer(t *testing.T, b *brokerproc.Broker, program func(page string, replacements ...string) *exec.Cmd) {
+	// A static member takes over from its killed predecessor without waiting for a session timeout.
+	common := []string{
+		"ledger.db", filepath.Join(t.TempDir(), "ledger.db"),
+		`"group.id"`, `"group.instance.id": "ledger-1", "group.id"`,
+	}
+	consumer := func(replacements ...string) *exec.Cmd {
+		return program("docs/duplicates.md#make-the-consumer-safe-too", append(replacements, common...)...)
+	}
+
+	// Closing the consumer commits what it has stored, as the background commit can at any time.
+	const kill = "consumer.close(); import os; os.kill(os.getpid(), 9); "
+	for _, step := range []string{`db.execute("INSERT INTO entries`, "consumer.store_offsets"} {
+		if out, err := consumer(step, kill+step).CombinedOutput(); err == nil || err.Error() != "signal: killed" {
+			t.Fatalf("consumer with a kill before %s: error %v\n%s", step, err, out)
+		}
+	}
+
+	// The last run prints the entries once it has reached the end of all three partitions.
+	const printAtEnd = `ends = globals().get("ends", set()) | {payment.partition()}
+        if len(ends) < 3: continue
+        for [amount] in db.execute("SELECT amount FROM entries"): print(amount.decode())
+        break`
+	last := consumer(
+		"raise KafkaException(payment.error())", printAtEnd,
+		`"auto.offset.reset"`, `"enable.partition.eof": True, "auto.offset.reset"`,
+	)
+	last.Stderr = t.Output()
+	entries, err := last.Output()
+	payments := mustRun(t, b, "", "consume", "payments", "-e")
+	if err != nil || !slices.Equal(slices.Sorted(strings.Lines(string(entries))), slices.Sorted(strings.Lines(payments))) {
+		t.Errorf("error %v and entries:\n%s\nwant:\n%s", err, entries, payments)
+	}
+}
+
+// checkOutcomesOverHTTP expects the outcomes that the program's comments name.
+func checkOutcomesOverHTTP(t *testing.T, b *brokerproc.Broker, program func(page string, replacements ...string) *exec.Cmd) {
+	const section = "docs/duplicates.md#learn-the-outcome-over-http"
+	mustRun(t, b, "", "topic", "alter", "payments", "--config", "dedup.conflict=dead-letter")
+	if out, err := program(section).CombinedOutput(); err != nil || string(out) != "new\nduplicate\nconflict\n" {
+		t.Errorf("error %v and outcomes:\n%s\nwant new, duplicate and conflict", err, out)
+	}
+
+	mustRun(t, b, "", "topic", "alter", "payments", "--config", "dedup.conflict=reject")
+	if out, err := program(section).CombinedOutput(); err == nil || !strings.Contains(string(out), "HTTP Error 422") {
+		t.Errorf("with dedup.conflict=reject: error %v, want status 422\n%s", err, out)
+	}
 }
 
 // checkQueueWorker kills the share consumer after its first charge. It expects that payment to be
@@ -115,12 +168,12 @@ func checkQueueWorker(t *testing.T, b *brokerproc.Broker, program func(page stri
 }
 
 // checkReceipts kills the consume-transform-produce loop between each two steps of a transaction,
-// and expects one receipt for each payment.
+// and expects one receipt for each payment, with its idempotency key.
 func checkReceipts(t *testing.T, b *brokerproc.Broker, program func(page string, replacements ...string) *exec.Cmd) {
-	want := []string{"paid 40.00\n"}
+	want := []string{"paid 40.00 idempotency-key=invoice-1\n"}
 	for i := range 10 {
 		mustRun(t, b, fmt.Sprintln(i), "produce", "payments", "-H", fmt.Sprint("idempotency-key=", i))
-		want = append(want, fmt.Sprintln("paid", i))
+		want = append(want, fmt.Sprintf("paid %d idempotency-key=%d\n", i, i))
 	}
 	slices.Sort(want)
 
@@ -147,7 +200,7 @@ func checkReceipts(t *testing.T, b *brokerproc.Broker, program func(page string,
 
 	// The receipts are complete only when the group has nothing left to process.
 	eventually(t, func() (bool, string) {
-		receipts := mustRun(t, b, "", "consume", "receipts", "-e", "--isolation-level", "read_committed")
+		receipts := mustRun(t, b, "", "consume", "receipts", "-e", "--isolation-level", "read_committed", "-f", `%s %h\n`)
 		group := mustRun(t, b, "", "group", "describe", "receipts")
 		return strings.Contains(group, "lag 0") && slices.Equal(slices.Sorted(strings.Lines(receipts)), want), group + receipts
 	})
