@@ -45,7 +45,7 @@ def main() -> None:
     config = client_config({
         "group.id": "bookkeepers",
         "auto.offset.reset": "earliest",
-        "enable.auto.offset.store": False,  # by default, an offset can be committed before its booking
+        "enable.auto.offset.store": False,  # or an offset could be committed before its booking
         "session.timeout.ms": 10_000,  # how long the partitions of a crashed bookkeeper wait
     })
 

@@ -4,17 +4,16 @@ import logging
 import time
 from contextlib import closing
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult
 
-from common import TOPIC, Payment, client_config, parse_payment, set_up_process, setting
+from common import TOPIC, Payment, client_config, parse_payment, provider_url, set_up_process
 from confluent_kafka import AcknowledgeType, KafkaException, Message, ShareConsumer
 
 GROUP = "chargers"
 
 
-def charge(provider_url: str, payment: Payment) -> None:
+def charge(url: SplitResult, payment: Payment) -> None:
     """Raises ValueError if another attempt would fail too."""
-    url = urlsplit(provider_url)
     connection = HTTPSConnection if url.scheme == "https" else HTTPConnection
     headers = {"Idempotency-Key": payment.key, "Content-Type": "application/json"}
     with closing(connection(url.netloc, timeout=5)) as provider:
@@ -27,10 +26,10 @@ def charge(provider_url: str, payment: Payment) -> None:
         raise HTTPException(f"the provider responded with status {status}")
 
 
-def process(provider_url: str, record: Message) -> AcknowledgeType:
+def process(url: SplitResult, record: Message) -> AcknowledgeType:
     position = f"{record.topic()}/{record.partition()} @ {record.offset()}"
     try:
-        charge(provider_url, parse_payment(record))
+        charge(url, parse_payment(record))
     except (OSError, HTTPException) as error:
         # The provider may have charged it. The key makes the next attempt safe.
         logging.warning("releasing the record: %s: %s", position, error)
@@ -42,7 +41,7 @@ def process(provider_url: str, record: Message) -> AcknowledgeType:
 
 
 def main() -> None:
-    provider_url = setting("PROVIDER_URL")
+    url = provider_url()
     # In the implicit mode, the next poll would accept every record, even one that has failed.
     config = client_config({"group.id": GROUP, "share.acknowledgement.mode": "explicit"})
 
@@ -55,7 +54,7 @@ def main() -> None:
                 if record.error():
                     raise KafkaException(record.error())
                 in_time = time.monotonic() < deadline
-                outcome = process(provider_url, record) if in_time else AcknowledgeType.RELEASE
+                outcome = process(url, record) if in_time else AcknowledgeType.RELEASE
                 consumer.acknowledge(record, outcome)
 
             for partition, error in consumer.commit_sync().items():

@@ -9,8 +9,6 @@ from collections.abc import Iterator
 
 from common import Database, Payment, connect
 
-COLUMNS = "idempotency_key, customer, sequence, cents"
-
 
 def compare(payments: list[Payment], copies: list[Payment], verb: str) -> Iterator[str]:
     expected, found = Counter(payments), Counter(copies)
@@ -39,8 +37,8 @@ def check_ledger(ledger: Database, bookings: list[Payment]) -> Iterator[str]:
 def main() -> int:
     shop, ledger, provider = connect("SHOP_DB"), connect("LEDGER_DB"), connect("PROVIDER_DB")
     payments = [Payment(*row) for row in shop.execute("TABLE payments")]
-    bookings = [Payment(*row) for row in ledger.execute(f"SELECT {COLUMNS} FROM bookings ORDER BY id")]
-    charges = [Payment(*row) for row in provider.execute(f"SELECT {COLUMNS} FROM charges")]
+    bookings = [Payment(*row[1:]) for row in ledger.execute("TABLE bookings ORDER BY id")]
+    charges = [Payment(*row[1:]) for row in provider.execute("TABLE charges")]
 
     for name, rows in ("shop", payments), ("ledger", bookings), ("provider", charges):
         print(f"{name:8} {len(rows):6} payments {sum(row.cents for row in rows) / 100:12.2f}")

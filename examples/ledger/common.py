@@ -11,6 +11,7 @@ import re
 import signal
 import sys
 from typing import Any, NamedTuple
+from urllib.parse import SplitResult, urlsplit
 
 import psycopg
 from confluent_kafka import Message
@@ -27,7 +28,8 @@ class Payment(NamedTuple):
     cents: int
 
     def to_json(self) -> str:
-        return json.dumps({"customer": self.customer, "sequence": self.sequence, "cents": self.cents})
+        fields = {"customer": self.customer, "sequence": self.sequence, "cents": self.cents}
+        return json.dumps(fields)
 
 
 def parse_payment(record: Message) -> Payment:
@@ -53,6 +55,13 @@ def parse_payment(record: Message) -> Payment:
 
 def setting(name: str) -> str:
     return os.environ.get(name) or sys.exit(f"the environment variable {name} is required")
+
+
+def provider_url() -> SplitResult:
+    url = urlsplit(setting("PROVIDER_URL"))
+    if url.scheme not in ("http", "https") or not url.hostname:
+        sys.exit("PROVIDER_URL must be a URL such as http://127.0.0.1:8080")
+    return url
 
 
 def connect(name: str) -> Database:

@@ -4,10 +4,9 @@ import json
 import logging
 import os
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from urllib.parse import urlsplit
 
 import psycopg
-from common import connect, set_up_process, setting
+from common import connect, provider_url, set_up_process
 
 
 def charge(key: str | None, body: bytes) -> int:
@@ -41,5 +40,5 @@ class Handler(BaseHTTPRequestHandler):
 if __name__ == "__main__":
     set_up_process()
     database = connect("PROVIDER_DB")
-    url = urlsplit(setting("PROVIDER_URL"))
-    ThreadingHTTPServer((url.hostname or "127.0.0.1", url.port or 80), Handler).serve_forever()
+    url = provider_url()
+    ThreadingHTTPServer((str(url.hostname), url.port or 80), Handler).serve_forever()
