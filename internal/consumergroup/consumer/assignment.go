@@ -21,6 +21,9 @@ func (p partition) byName() store.Partition {
 	return store.Partition{Topic: p.topic.Value().Name, Index: p.index}
 }
 
+// byID returns the partition as heartbeats name it.
+func (p partition) byID() partitionID { return partitionID{topic: p.topic.Value().ID, index: p.index} }
+
 func comparePartitions(a, b partition) int {
 	if a.topic == b.topic {
 		return cmp.Compare(a.index, b.index)

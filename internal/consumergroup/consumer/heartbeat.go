@@ -143,12 +143,13 @@ func (r *Request) update(p *profile) {
 }
 
 // serve executes an accepted heartbeat. m is nil for a new member. resend asks for the assignment
-// even if it is unchanged.
+// even if the member has confirmed it.
 func (gr *group) serve(now store.Time, m *member, p profile, r *Request, owns func(partition) bool, resend bool) Heartbeated {
 	g := gr.owner
 	m, bumped := gr.setProfile(now, m, p, "")
 	m.maybeResolve(now, r.heartbeat.MayDescribe)
 	gr.maybeAssign(now)
+	m.noteReport(r)
 	changed := (bumped || !m.isSettled()) && m.reconcile(owns)
 	switch {
 	case len(m.revoking) == 0:
@@ -158,8 +159,8 @@ func (gr *group) serve(now store.Time, m *member, p profile, r *Request, owns fu
 	}
 	m.renewSession(now)
 	a := Heartbeated{Member: m.id, Epoch: m.epoch, HeartbeatInterval: g.timing(gr.name).HeartbeatInterval}
-	if changed || resend {
-		a.Assignment = m.assigned.topics()
+	if changed || resend || m.mayLackAssignment(r) {
+		a.Assignment = m.toSend().topics()
 	}
 	return a
 }

@@ -143,7 +143,8 @@ func TestTooLargeAssignmentIsPostponed(t *testing.T) {
 		s, topics := newSetup(), (&testTopics{}).with("t", 2)
 		g := s.newGroups()
 		g.SetTopics(topics)
-		h := Heartbeat{Group: "g", Member: "a", Epoch: s.heartbeat(g, joining("a", "t")).Epoch, RebalanceTimeout: -1}
+		joined := s.heartbeat(g, joining("a", "t"))
+		h := Heartbeat{Group: "g", Member: "a", Epoch: joined.Epoch, RebalanceTimeout: -1, Owned: joined.Assignment}
 		g.SetBatchLimit(c.batchLimit)
 		g.Account("other", 0, c.used)
 		g.SetTopics(topics.with("t", c.partitions))

@@ -34,6 +34,8 @@ type member struct {
 	profile
 	progress
 	target assignment
+	// The digests of assigned, and of the partitions that the member has reported; see noteReport.
+	assignedDigest, reported digest
 	// The sizes of the member's records; 0 if the log has none.
 	profileSize, progressSize, targetSize int
 

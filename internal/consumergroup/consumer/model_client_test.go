@@ -72,6 +72,7 @@ type processState struct {
 	stuck   bool         // it does not apply next
 
 	full, ack bool // the consumer protocol: send all fields, or the owned partitions
+	terse     bool // like librdkafka, it sends no full request because of a lost response
 
 	rejoin, sync bool              // the classic protocol: the next request
 	assignments  map[string][]byte // for the leader's SyncGroup
@@ -98,6 +99,7 @@ func (c *modelClient) disturb() {
 		c.protocol, c.rejoin = pick(c.world, modern, modern, eager, cooperative), true
 		if c.protocol == modern {
 			c.member, c.rejoin = pick(c.world, "", c.name+strconv.Itoa(c.process)), false
+			c.terse = c.chance(50)
 		}
 		c.resubscribe()
 	case c.chance(40):
@@ -163,8 +165,10 @@ func (c *modelClient) disconnect() {
 	c.process++
 	c.waiting = false
 	if c.protocol == modern {
-		// The request may have said that it lacks the partitions in next.
-		c.full, c.next = true, nil
+		c.full = c.full || !c.terse
+		if c.full || c.ack {
+			c.next = nil // the request may have said that it lacks these partitions
+		}
 	} else if c.sync {
 		c.sync, c.rejoin = false, true
 	}
@@ -212,7 +216,10 @@ func (c *modelClient) apply() {
 			c.seen["cooperative revocation"]++
 		}
 	}
-	c.owns, c.next, c.ack = c.next, nil, c.protocol == modern
+
+	// No client acknowledges an assignment that it already has.
+	c.ack = c.ack || c.protocol == modern && !maps.Equal(c.owns, c.next)
+	c.owns, c.next = c.next, nil
 	c.note("%s owns %v", c.name, c.owns.list())
 }
 

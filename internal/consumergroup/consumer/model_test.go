@@ -174,6 +174,11 @@ func (w *world) step() {
 	w.take()
 	w.groups.Advance(w.now)
 	w.take()
+	w.checkOwners()
+}
+
+// checkOwners fails if two clients own one partition.
+func (w *world) checkOwners() {
 	owners := map[store.Partition]string{}
 	for _, c := range w.clients {
 		for p := range c.owns {

@@ -39,6 +39,7 @@ func (m *member) setProgress(next progress) {
 	}
 	gr.account(0, heldBytes*(len(after)-len(before)))
 	m.progress = next
+	m.assignedDigest = next.assigned.digest()
 	if m.isSettled() {
 		gr.settled++
 	}

@@ -60,6 +60,7 @@ type Request struct {
 	heartbeat Heartbeat  // without Topics and Owned
 	topics    *topicList // nil: unchanged
 	owned     map[partitionID]struct{}
+	reported  digest // of owned
 
 	// ChangeErr, if not nil, rejects a heartbeat that would change a member's subscription or other
 	// details, whose record may take megabytes. It does not apply to a join.
@@ -103,6 +104,7 @@ func (s Settings) Check(h *Heartbeat) (*Request, error) {
 			}
 		}
 	}
+	r.reported = r.digest()
 	return r, nil
 }
 
@@ -151,15 +153,15 @@ func (h *Heartbeat) checkSize() string {
 	return ""
 }
 
-// isFull reports whether the request has all fields. A client sends such a request after any error,
-// when it may have missed a response.
+// isFull reports whether the request has all fields. A client sends such a request after most
+// errors, when it may have missed a response.
 func (r *Request) isFull() bool {
 	return r.heartbeat.RebalanceTimeout != -1 && (r.topics != nil || r.heartbeat.Regex != nil) && r.owned != nil
 }
 
 // owns reports whether the sender may own p. A request without the list may own anything.
 func (r *Request) owns(p partition) bool {
-	_, ok := r.owned[partitionID{p.topic.Value().ID, p.index}]
+	_, ok := r.owned[p.byID()]
 	return ok || r.owned == nil
 }
 

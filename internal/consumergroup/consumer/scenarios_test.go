@@ -18,7 +18,7 @@ import (
 
 // TestScenarios runs the files in testdata/scenarios, on the group "g". A client uses the member ID,
 // epoch and instance ID of its last successful request unless member=, epoch= or instance= overrides
-// them. Partitions are written as t/0.
+// them. Partitions are written as t/0. A client gets its assignment again until it sends ack.
 //
 //	new [size=N] [classic-size=N] [policy=upgrade|downgrade|disabled] [interval=0s]
 //	    [session=45s] [async]
