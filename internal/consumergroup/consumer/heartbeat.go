@@ -59,7 +59,7 @@ func (g *Groups) joinConsumer(now store.Time, r *Request) (Heartbeated, error) {
 	if err != nil {
 		return Heartbeated{}, err
 	}
-	return gr.serve(now, m, p, r, r.owns, true), nil
+	return gr.serve(now, m, p, r), nil
 }
 
 var errMemberIDInUse = fmt.Errorf("%w: the member ID is in use with a different instance ID", ErrInvalidRequest)
@@ -94,14 +94,8 @@ func (gr *group) heartbeat(now store.Time, r *Request) (Heartbeated, error) {
 	if err != nil {
 		return Heartbeated{}, err
 	}
-	owns, missed := r.owns, h.Epoch != m.epoch
-	if missed && (h.Epoch != m.previous || !m.explains(r)) {
+	if m.isBehind(r) && (h.Epoch != m.previous || !m.explains(r)) {
 		return Heartbeated{}, fmt.Errorf("%w: got %d, want %d; give up all partitions and rejoin", ErrFencedEpoch, h.Epoch, m.epoch)
-	}
-	if missed {
-		// Unlike in Kafka, such a request releases nothing: it may be an old one that was delayed,
-		// and the member may have taken more partitions since.
-		owns = func(partition) bool { return true }
 	}
 	p := m.profile
 	r.update(&p)
@@ -111,14 +105,20 @@ func (gr *group) heartbeat(now store.Time, r *Request) (Heartbeated, error) {
 	if err := gr.checkProfile(m, &p); err != nil {
 		return Heartbeated{}, err
 	}
-	return gr.serve(now, m, p, r, owns, missed || r.isFull()), nil
+	return gr.serve(now, m, p, r), nil
 }
 
-// explains reports whether a lost response explains r: it lists its partitions, and all of them are
-// assigned to the member.
+// isBehind reports whether r, unless it is a join, has another epoch than the member.
+func (m *member) isBehind(r *Request) bool {
+	return r.heartbeat.Epoch != JoinEpoch && r.heartbeat.Epoch != m.epoch
+}
+
+// explains reports whether a lost response explains r: all partitions that it lists are assigned to
+// the member. Unlike Kafka, it accepts a request without the list, which librdkafka sends after a
+// timeout.
 func (m *member) explains(r *Request) bool {
 	owned, _ := m.assigned.split(r.owns)
-	return r.owned != nil && len(owned) == len(r.owned)
+	return r.owned == nil || len(owned) == len(r.owned)
 }
 
 // update applies the fields that the request has.
@@ -142,15 +142,19 @@ func (r *Request) update(p *profile) {
 	}
 }
 
-// serve executes an accepted heartbeat. m is nil for a new member. resend asks for the assignment
-// even if the member has confirmed it.
-func (gr *group) serve(now store.Time, m *member, p profile, r *Request, owns func(partition) bool, resend bool) Heartbeated {
+// serve executes an accepted heartbeat. m is nil for a new member.
+func (gr *group) serve(now store.Time, m *member, p profile, r *Request) Heartbeated {
 	g := gr.owner
 	m, bumped := gr.setProfile(now, m, p, "")
 	m.maybeResolve(now, r.heartbeat.MayDescribe)
 	gr.maybeAssign(now)
 	m.noteReport(r)
-	changed := (bumped || !m.isSettled()) && m.reconcile(owns)
+
+	// Unlike in Kafka, a request with the previous epoch does not move the member on. It may be an
+	// old one that was delayed, so it must release nothing. And the member must learn its epoch
+	// before the next step, or a second lost response would fence it.
+	behind := m.isBehind(r)
+	changed := !behind && (bumped || !m.isSettled()) && m.reconcile(r.owns)
 	switch {
 	case len(m.revoking) == 0:
 		g.StopTimer(&m.rebalance)
@@ -158,8 +162,9 @@ func (gr *group) serve(now store.Time, m *member, p profile, r *Request, owns fu
 		m.startRebalanceTimeout(now)
 	}
 	m.renewSession(now)
+
 	a := Heartbeated{Member: m.id, Epoch: m.epoch, HeartbeatInterval: g.timing(gr.name).HeartbeatInterval}
-	if changed || resend || m.mayLackAssignment(r) {
+	if changed || behind || r.isFull() || m.mayLackAssignment(r) {
 		a.Assignment = m.toSend().topics()
 	}
 	return a

@@ -263,8 +263,6 @@ func (c *modelClient) consumerHeartbeat() {
 			if behind {
 				c.seen["previous epoch"]++
 			}
-		case errors.Is(a.Err, ErrFencedEpoch) && behind:
-			c.lose()
 		case h.Epoch != JoinEpoch || !errors.Is(a.Err, ErrUnreleasedInstance) && !errors.Is(a.Err, ErrNoTopics):
 			c.fatalf("%s at epoch %d: %v", c.name, c.epoch, a.Err)
 		}

@@ -7,6 +7,7 @@ import (
 
 // Any heartbeat response may be lost, and a client may then send no full request. Unlike in
 // TestModel, time stands still, so no timeout can remove a member that the coordinator waits for.
+// No member may be fenced either.
 func TestLostResponsesDoNotStallARebalance(t *testing.T) {
 	if *modelSeed != 0 {
 		newWorld(t, *modelSeed, map[string]int{}).runWithoutTimeouts()

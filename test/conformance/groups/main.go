@@ -34,6 +34,9 @@
 //	fetch MEMBER                           OffsetFetch as a member
 //	describe-consumers                     ConsumerGroupDescribe
 //	list [types=a,b] [states=a,b]          the scenario's group in ListGroups
+//
+// Where OnceMQ differs on purpose, the command ends with "// OnceMQ: RESPONSE", and a comment above
+// it gives the reason.
 package main
 
 import (
@@ -87,6 +90,12 @@ func run(ctx context.Context, kafka bool, bootstrap, binary string, write bool) 
 		return fmt.Errorf("create working directory: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+
+	want := scenarios
+	if bootstrap == "" && !kafka {
+		want = withDifferences(scenarios)
+	}
+
 	if bootstrap == "" {
 		var stop func() error
 		if bootstrap, stop, err = start(ctx, kafka, binary, dir); err != nil {
@@ -94,7 +103,7 @@ func run(ctx context.Context, kafka bool, bootstrap, binary string, write bool) 
 		}
 		defer func() { err = errors.Join(err, stop()) }()
 	}
-	actual, err := play(ctx, bootstrap, scenarios, write)
+	actual, err := play(ctx, bootstrap, want, write)
 	switch {
 	case err != nil:
 		return err
@@ -103,7 +112,7 @@ func run(ctx context.Context, kafka bool, bootstrap, binary string, write bool) 
 			return fmt.Errorf("write responses: %w", err)
 		}
 	default:
-		return compare(os.Stdout, scenarios, actual)
+		return compare(os.Stdout, want, actual)
 	}
 	return nil
 }
@@ -153,8 +162,30 @@ func compare(out io.Writer, want, got string) error {
 	if failed > 0 {
 		return fmt.Errorf("%d of %d commands got different responses", failed, len(expected))
 	}
-	fmt.Fprintf(out, "%d commands, all responses match Apache Kafka\n", len(expected))
+	fmt.Fprintf(out, "%d commands, all responses match Apache Kafka or a listed difference\n", len(expected))
 	return nil
+}
+
+// differenceMark separates a command from OnceMQ's response, if that differs from Kafka's.
+const differenceMark = " // OnceMQ: "
+
+// withDifferences returns the scenarios in text with the responses that OnceMQ must give.
+func withDifferences(text string) string {
+	var out strings.Builder
+	replaced := false
+	for line := range strings.Lines(text) {
+		if line[0] == '\t' && replaced {
+			continue
+		}
+		out.WriteString(line)
+
+		_, response, differs := strings.Cut(line, differenceMark)
+		replaced = differs
+		if differs {
+			out.WriteString("\t" + response)
+		}
+	}
+	return out.String()
 }
 
 // commands splits text into commands, each with its responses.

@@ -201,6 +201,7 @@ type command struct {
 }
 
 func parse(line string) command {
+	line, _, _ = strings.Cut(line, differenceMark)
 	words := strings.Fields(line)
 	c := command{name: words[0], set: map[string]string{}}
 	for _, word := range words[1:] {
