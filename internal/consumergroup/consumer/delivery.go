@@ -33,19 +33,6 @@ func (a assignment) digest() digest {
 	return d
 }
 
-// digest returns the digest of the partitions that the request lists, or 0 if it has no list.
-func (r *Request) digest() digest {
-	if r.owned == nil {
-		return 0
-	}
-
-	d := emptyDigest
-	for p := range r.owned {
-		d = d.with(p)
-	}
-	return d
-}
-
 // isConfirmed reports whether the member is known to own exactly its assignment.
 func (m *member) isConfirmed() bool { return m.reported == m.assignedDigest && len(m.revoking) == 0 }
 

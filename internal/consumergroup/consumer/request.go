@@ -60,7 +60,7 @@ type Request struct {
 	heartbeat Heartbeat  // without Topics and Owned
 	topics    *topicList // nil: unchanged
 	owned     map[partitionID]struct{}
-	reported  digest // of owned
+	reported  digest // of owned; 0 without a list
 
 	// ChangeErr, if not nil, rejects a heartbeat that would change a member's subscription or other
 	// details, whose record may take megabytes. It does not apply to a join.
@@ -98,14 +98,22 @@ func (s Settings) Check(h *Heartbeat) (*Request, error) {
 	}
 	if h.Owned != nil {
 		r.owned = map[partitionID]struct{}{}
+		r.reported = emptyDigest
 		for _, t := range h.Owned {
 			for _, index := range t.Partitions {
-				r.owned[partitionID{t.ID, index}] = struct{}{}
+				r.addOwned(partitionID{t.ID, index})
 			}
 		}
 	}
-	r.reported = r.digest()
 	return r, nil
+}
+
+// addOwned adds a partition of the request's list, which may have duplicates.
+func (r *Request) addOwned(p partitionID) {
+	if _, ok := r.owned[p]; !ok {
+		r.owned[p] = struct{}{}
+		r.reported = r.reported.with(p)
+	}
 }
 
 // checkFields returns the first of Kafka's rules that h breaks, or "".
