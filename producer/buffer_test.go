@@ -162,7 +162,7 @@ func TestConnectionLimitsRequestsInFlight(t *testing.T) {
 		client, broker := net.Pipe()
 		defer broker.Close()
 		l := newLedger(func() uint64 { return 0 }, new(sync.Map))
-		c := newConn(client, l, config, nil)
+		c := newConn(client, l, config, new(producerconfig.Options), nil)
 		results := make(chan error, 3)
 		for range cap(results) {
 			go func() { results <- c.beginRequest(produceRequest{batches: requestBatches{{}: {}}}) }()

@@ -57,7 +57,7 @@ func (p *Producer) clientOf(l lane) (*client, error) {
 	}
 	c.kafka, err = kgo.NewClient(slices.Concat(p.config.Security.Options(), p.clientOptions(), []kgo.Opt{
 		kgo.BrokerMaxWriteBytes(int32(p.writeBytesMax(l))),
-		kgo.Dialer(p.dialer(c.ledger)),
+		kgo.Dialer(p.dialer(c)),
 		kgo.ProducerBatchMaxBytesFn(func(name string) int32 { return int32(p.batchBytesMax(l, name)) }),
 		kgo.WithCompressor(watchingCompressor{compressor, c.ledger}),
 		kgo.WithHooks(c.ledger, newRefusals(p, c)),
@@ -141,14 +141,20 @@ func (p *Producer) writeBytesMax(l lane) int {
 }
 
 // dialer puts conn above the TLS layer, where requests and responses are readable.
-func (p *Producer) dialer(l *ledger) clientsecurity.DialFunc {
+func (p *Producer) dialer(owner *client) clientsecurity.DialFunc {
 	dial := p.config.Security.Dialer(p.config.ConnectionSetup)
+	abort := func(reason error) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.closeClient(owner, reason)
+	}
+
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		c, err := dial(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}
-		return newConn(c, l, p.config, p.options.OnResponse), nil
+		return newConn(c, owner.ledger, p.config, &p.options, abort), nil
 	}
 }
 

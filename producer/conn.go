@@ -27,10 +27,13 @@ import (
 // traffic that does not fit these rules puts records in doubt.
 type conn struct {
 	net.Conn
-	ledger     *ledger
-	config     *producerconfig.Config
-	onResponse func(*kerr.Error, string) // may be nil
-	ready      bytes.Buffer              // whole responses that Read has yet to return; only Read uses it
+	ledger  *ledger
+	config  *producerconfig.Config
+	options *producerconfig.Options
+	abort   func(error)  // closes the client, which fails its records with that error
+	ready   bytes.Buffer // whole responses that Read has yet to return; only Read uses it
+	// inPinnedCluster means that the broker has the cluster ID of Options.Pin. Only Write uses it.
+	inPinnedCluster bool
 
 	mu       sync.Mutex
 	room     sync.Cond        // signals a change of inFlight
@@ -39,8 +42,8 @@ type conn struct {
 	broken   error
 }
 
-func newConn(c net.Conn, l *ledger, config *producerconfig.Config, onResponse func(*kerr.Error, string)) *conn {
-	tapped := &conn{Conn: c, ledger: l, config: config, onResponse: onResponse}
+func newConn(c net.Conn, l *ledger, config *producerconfig.Config, options *producerconfig.Options, abort func(error)) *conn {
+	tapped := &conn{Conn: c, ledger: l, config: config, options: options, abort: abort}
 	tapped.room.L = &tapped.mu
 	return tapped
 }
@@ -52,6 +55,13 @@ func (c *conn) Write(frame []byte) (int, error) {
 		c.ledger.doubtAll()
 	} else if int16(r.Key) == kmsg.Produce.Int16() {
 		if err := c.beginRequest(r); err != nil {
+			return 0, err
+		}
+		if err := c.checkPin(r); err != nil {
+			c.fail(err)
+			if errors.Is(err, producerconfig.ErrPinned) {
+				c.abort(err)
+			}
 			return 0, err
 		}
 		asks = c.ledger.outcomes.wanted.Load() && wire.KeyProduce.Flexible(r.Version) && frame[len(frame)-1] == 0
@@ -236,8 +246,8 @@ func (c *conn) noteResponse(request produceRequest, frame []byte) ([]byte, error
 				}
 				delete(request.batches, id)
 			}
-			if c.onResponse != nil {
-				c.onResponse(err, reason)
+			if c.options.OnResponse != nil {
+				c.options.OnResponse(err, reason)
 			}
 		}
 	}

@@ -198,7 +198,7 @@ func TestUnexpectedTrafficPutsRecordsInDoubt(t *testing.T) {
 		tr.encode(c.encoded)
 		client, broker := net.Pipe()
 		broker.Close()
-		_, _ = newConn(client, tr.ledger, producerconfig.Default(), nil).Write(c.written)
+		_, _ = newConn(client, tr.ledger, producerconfig.Default(), new(producerconfig.Options), nil).Write(c.written)
 		if got := tr.inDoubt("z") == ""; got != c.want {
 			t.Errorf("%s: notStored = %v, want %v", name, got, c.want)
 		}

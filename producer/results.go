@@ -7,6 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 )
 
 // results tracks records until their result has been delivered. Producer.mu guards it.
@@ -143,7 +145,7 @@ func (p *Producer) explain(s *send, err error) error {
 		return err
 	case closed && s.client.closed == ErrClosed:
 		return withProblem(ErrClosed, s.client.ledger.partitionProblem(s.partitionName()))
-	case closed && isRefusal(s.client.closed):
+	case closed && isRefusal(s.client.closed), errors.Is(s.client.closed, producerconfig.ErrPinned):
 		return s.client.closed
 	case s.cohort.Err() != nil:
 		s.client.expiry = expiry{err, p.sent.Load()}

@@ -13,8 +13,20 @@ import (
 // ErrStopped is the cause for records that are not sent because of Options.StopAtFailure.
 var ErrStopped = errors.New("an earlier record failed")
 
+// ErrPinned is the cause for records that are not sent because of Options.Pin.
+var ErrPinned = errors.New("stopped sending")
+
+// Pin restricts where and until when a producer writes. It is checked as each request is written to
+// its connection, and so covers retries and a process that was paused. It needs acks=1 or acks=all.
+type Pin struct {
+	ClusterID string
+	TopicID   [16]byte
+	// Expired reports whether it is too late to write. It must be safe for concurrent use.
+	Expired func() bool
+}
+
 // Options is what a producer.Option changes. Only Logger and Security have public options.
-// `oncemq produce` sets the other fields, which keeps its needs out of the public API.
+// OnceMQ's commands set the other fields, which keeps their needs out of the public API.
 type Options struct {
 	Logger   *slog.Logger
 	Security clientsecurity.Layers
@@ -29,6 +41,8 @@ type Options struct {
 	Topics map[string]int
 	// Client is applied after the producer's own franz-go options.
 	Client []kgo.Opt
+	// Pin, if not nil, fails all buffered records with ErrPinned once a request would violate it.
+	Pin *Pin
 	// StopAtFailure fails every record that is sent after one has failed in the client.
 	StopAtFailure bool
 	// FindDuplicates looks up the high watermarks, by which the producer recognizes duplicates, for
