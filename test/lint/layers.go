@@ -22,6 +22,7 @@ var layers = []string{
 	"offline",
 	"backup",
 	"mirror",
+	"outbox",
 	"server",
 	"httpserver",
 	"broker",

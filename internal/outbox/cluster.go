@@ -1,0 +1,169 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/base/textfile"
+	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
+	"github.com/oncemq/oncemq/internal/outbox/store"
+)
+
+// Cluster is what a relay needs of the brokers. It must be safe for concurrent use.
+type Cluster interface {
+	// Inspect returns an error unless the topic responds and can take the rows safely.
+	Inspect(ctx context.Context, topic string) (Topic, error)
+	// Promotion returns nil if the topic is not known to have been a mirror, and an error if it still is.
+	Promotion(ctx context.Context, topic string) (*adminclient.Promotion, error)
+	// NewSender returns a Sender that writes only to the topic with these IDs. The caller closes it.
+	NewSender(Topic) (Sender, error)
+}
+
+// Topic is the result of Cluster.Inspect.
+type Topic struct {
+	Name      string
+	ClusterID string
+	ID        [16]byte
+	BytesMax  int64 // max.message.bytes
+	// Window is the age up to which all partitions have their idempotency keys.
+	Window time.Duration
+}
+
+// IDs returns the topic's IDs as the database stores them.
+func (t Topic) IDs() store.IDs {
+	return store.IDs{Cluster: t.ClusterID, Topic: adminclient.FormatTopicID(t.ID)}
+}
+
+// Brokers is the Cluster that speaks Kafka's protocol.
+type Brokers struct {
+	Admin     *adminclient.Client // needs adminclient.Options
+	Addresses []string
+	Security  *clientsecurity.Config // nil for plaintext
+	Now       func() time.Time
+}
+
+// Inspect implements Cluster.
+func (b Brokers) Inspect(ctx context.Context, name string) (Topic, error) {
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+
+	topic, err := b.identify(ctx, name)
+	if err != nil {
+		return topic, err
+	}
+
+	if topic.BytesMax, err = b.checkSettings(ctx, name); err != nil {
+		return topic, err
+	}
+
+	if topic.Window, err = b.Admin.KeyWindow(ctx, b.Now, name); err != nil {
+		return topic, fmt.Errorf("ask the partitions about their idempotency keys: %w", adminclient.Simplify(err))
+	}
+	if topic.Window < windowMin {
+		return topic, fmt.Errorf("the topic has its idempotency keys only for the last %v, and the relay needs %v: "+
+			"raise dedup.window.ms, or wait if the settings have just changed", topic.Window.Truncate(time.Second), windowMin)
+	}
+	return topic, nil
+}
+
+// identify returns a topic with only its IDs, if the user has all rights on it. Trying a send instead
+// would start the window of rows that cannot be stored.
+func (b Brokers) identify(ctx context.Context, name string) (Topic, error) {
+	response, err := adminclient.Hedged(ctx, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
+		request := kmsg.NewPtrMetadataRequest()
+		request.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
+		request.IncludeTopicAuthorizedOperations = true
+		return request.RequestWith(ctx, b.Admin.Kafka)
+	})
+	if err != nil {
+		return Topic{}, fmt.Errorf("the cluster is unavailable: %w", adminclient.Simplify(err))
+	}
+	if len(response.Topics) != 1 || response.ClusterID == nil {
+		return Topic{}, errors.New("the broker's metadata lacks the topic or the cluster ID")
+	}
+
+	topic := response.Topics[0]
+	err = kerr.ErrorForCode(topic.ErrorCode)
+
+	// Without Read, the broker does not report every conflict.
+	const needed = 1<<kmsg.ACLOperationWrite | 1<<kmsg.ACLOperationRead | 1<<kmsg.ACLOperationDescribeConfigs
+	switch {
+	case errors.Is(err, kerr.UnknownTopicOrPartition):
+		return Topic{}, fmt.Errorf("the topic does not exist: run `oncemq topic create %s --idempotency-keys`", textfile.ShellWord(name))
+	case clientsecurity.Denied(err), err == nil && topic.AuthorizedOperations&needed != needed:
+		return Topic{}, errors.New("not authorized to write to the topic, to read it and to read its settings; " +
+			b.Security.GrantAdvice("--operation", "write,read,describe_configs", "--topic", name))
+	case err != nil:
+		return Topic{}, fmt.Errorf("look up the topic: %w", adminclient.Simplify(err))
+	}
+	return Topic{Name: name, ClusterID: *response.ClusterID, ID: topic.TopicID}, nil
+}
+
+// checkSettings returns a topic's max.message.bytes, if it recognizes a row in any partition.
+func (b Brokers) checkSettings(ctx context.Context, name string) (bytesMax int64, err error) {
+	const sizeSetting = "max.message.bytes"
+
+	response, err := adminclient.Hedged(ctx, func(ctx context.Context) (*kmsg.DescribeConfigsResponse, error) {
+		request := kmsg.NewPtrDescribeConfigsRequest()
+		request.Resources = []kmsg.DescribeConfigsRequestResource{{
+			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name,
+			ConfigNames: []string{producerconfig.DedupBy, producerconfig.DedupHeader, settings.KeyScopeSetting, sizeSetting},
+		}}
+		return request.RequestWith(ctx, b.Admin.Kafka)
+	})
+	if err != nil {
+		return 0, fmt.Errorf("read the topic's settings: %w", adminclient.Simplify(err))
+	}
+
+	values := make(map[string]string)
+	for _, resource := range response.Resources {
+		if err := adminclient.CodeError(resource.ErrorCode, resource.ErrorMessage); err != nil {
+			return 0, fmt.Errorf("read the topic's settings: %w", err)
+		}
+		for _, config := range slices.DeleteFunc(resource.Configs, hasNoValue) {
+			values[config.Name] = *config.Value
+		}
+	}
+
+	word := textfile.ShellWord(name)
+	if _, err := producerconfig.KeyHeader(word, values[producerconfig.DedupBy], values[producerconfig.DedupHeader]); err != nil {
+		return 0, err
+	}
+	if values[settings.KeyScopeSetting] != "topic" {
+		return 0, fmt.Errorf("the topic's idempotency keys hold only in one partition: run `oncemq topic alter %s --config dedup.scope=topic`", word)
+	}
+
+	if bytesMax, err = strconv.ParseInt(values[sizeSetting], 10, 32); err != nil {
+		return 0, fmt.Errorf("read the topic's %s: %w", sizeSetting, err)
+	}
+	return bytesMax, nil
+}
+
+func hasNoValue(config kmsg.DescribeConfigsResponseResourceConfig) bool { return config.Value == nil }
+
+// Promotion implements Cluster.
+func (b Brokers) Promotion(ctx context.Context, name string) (*adminclient.Promotion, error) {
+	mirrors, err := b.Admin.MirrorStatuses(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if mirrors[name] != nil {
+		return nil, errors.New("the topic is a mirror, which accepts no records until `oncemq mirror promote`")
+	}
+
+	promotions, err := b.Admin.Promotions(ctx, name)
+	if errors.Is(err, adminclient.ErrPromotionsUnknown) {
+		return nil, nil
+	}
+	return promotions[name], err
+}

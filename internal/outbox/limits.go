@@ -1,0 +1,58 @@
+package outbox
+
+import "time"
+
+// The defaults of Config.
+const (
+	DefaultPollInterval = 20 * time.Millisecond
+	DefaultKeep         = 7 * 24 * time.Hour
+)
+
+// TopicsMax limits the topics that a relay serves.
+const TopicsMax = 1000
+
+const (
+	// A round reads up to roundRowsMax rows with roundBytesMax bytes, or one larger row. It sends up to
+	// keyRowsMax of one record key, each of which takes a round trip.
+	roundRowsMax  = 2000
+	roundBytesMax = 4 << 20
+	keyRowsMax    = 64
+	// skippedKeysMax limits the busy record keys that a round leaves out.
+	skippedKeysMax = 100
+	// relayBytesMax limits the rows of all rounds. A larger row is sent alone.
+	relayBytesMax = 64 << 20
+
+	deleteRowsMax = 1000
+)
+
+const (
+	// The polls slow down by a hundredth of the time without rows, up to idlePollInterval.
+	idlePollInterval = 250 * time.Millisecond
+	// checkInterval is the time between two checks of a topic, and retryInterval that after a failure.
+	checkInterval = 3 * time.Second
+	retryInterval = time.Second
+	leaseDuration = 10 * time.Second
+	// deleteTimeMax is the time after which a check deletes no further batch.
+	deleteTimeMax = time.Second
+	// stopTimeout is how long a relay that stops may take to finish its rounds.
+	stopTimeout = 5 * time.Second
+
+	inspectTimeout  = 15 * time.Second
+	requestTimeout  = 10 * time.Second
+	deliveryTimeout = 20 * time.Second
+	sendTimeout     = deliveryTimeout + 5*time.Second
+)
+
+const (
+	// permitDuration is how long after the start of a topic's check a relay may write to it.
+	permitDuration = time.Minute
+	// windowMarginMin is the least time for which a topic must still remember a row's key when the row is
+	// read. It covers the permit, and as long again for a request that the network or the broker delays.
+	windowMarginMin = 2 * permitDuration
+	// windowMin leaves a new row some time for retries.
+	windowMin = windowMarginMin + 2*time.Minute
+
+	// checkpointMargin is how long before a checkpoint a resend begins. Half of it is for the difference
+	// between the clocks of the database and the copier.
+	checkpointMargin = 10 * time.Minute
+)

@@ -1,0 +1,227 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// Outcome says what has become of a row.
+type Outcome string
+
+// The outcomes. A pending row has none, and all but Sent need an operator.
+const (
+	Pending  Outcome = ""
+	Sent     Outcome = "sent"     // the topic has the record
+	Conflict Outcome = "conflict" // the topic has the idempotency key with another payload
+	Rejected Outcome = "rejected" // the topic does not accept the record
+	Unknown  Outcome = "unknown"  // the record may be stored, and the topic may have forgotten its key
+)
+
+// RowID gives the order of the rows. A failover of the database can give it to another row.
+type RowID int64
+
+// Row is a pending row.
+type Row struct {
+	ID             RowID
+	IdempotencyKey string
+	// Key and Value are nil for NULL. Headers is nil or a JSON object.
+	Key, Value, Headers []byte
+	// Bytes is the size of the four fields above.
+	Bytes int64
+	// Omitted means that Key, Value and Headers were not read, because the row exceeds Selection.BytesMax.
+	Omitted bool
+	// Started means that the row may have been sent before, and Age is the time since the first attempt.
+	Started bool
+	Age     time.Duration
+}
+
+// Result is the outcome of a row.
+type Result struct {
+	Outcome Outcome
+	Detail  string // the reason for an outcome other than Sent; it must not contain NUL
+}
+
+// ErrChanged means that another relay or an operator has changed the rows or their Destination, or that
+// the database has lost commits. Some of the rows may have been updated.
+var ErrChanged = errors.New("the rows have changed since they were read")
+
+// ActiveTopics returns up to limit topics that have pending rows. It reads one index entry for each.
+func (s *Store) ActiveTopics(ctx context.Context, limit int) (topics []string, err error) {
+	tx := s.begin(transactionTimeout)
+	tx.add(`WITH RECURSIVE active (topic) AS (
+			(SELECT topic FROM {outbox} WHERE outcome IS NULL ORDER BY topic LIMIT 1)
+			UNION ALL
+			SELECT (SELECT topic FROM {outbox} WHERE outcome IS NULL AND topic > active.topic ORDER BY topic LIMIT 1)
+			FROM active WHERE topic IS NOT NULL)
+		SELECT topic FROM active WHERE topic IS NOT NULL LIMIT $1`, limit).Query(collect(&topics, pgx.RowTo[string]))
+	err = tx.commit(ctx, "look for pending rows")
+	return topics, err
+}
+
+// Selection limits the rows that Read returns.
+type Selection struct {
+	Topic    string
+	RowsMax  int
+	BytesMax int64
+	// SkippedKeys are record keys whose rows are left out.
+	SkippedKeys [][]byte
+}
+
+// readSQL returns the first pending rows, and the payloads of those that fit into $3 bytes.
+const readSQL = `
+	SELECT id, idempotency_key, bytes, total > $3,
+		CASE WHEN total <= $3 THEN key END, CASE WHEN total <= $3 THEN key_bytes END,
+		CASE WHEN total <= $3 THEN value END, CASE WHEN total <= $3 THEN value_bytes END,
+		CASE WHEN total <= $3 THEN headers::text END,
+		date_part('epoch', statement_timestamp() - first_sent_at)
+	FROM (
+		SELECT *, sum(bytes) OVER (ORDER BY id ROWS UNBOUNDED PRECEDING) AS total
+		FROM (
+			SELECT id, idempotency_key, key, key_bytes, value, value_bytes, headers, first_sent_at,
+				octet_length(idempotency_key) + coalesce(octet_length(key), octet_length(key_bytes), 0)
+					+ coalesce(octet_length(value), octet_length(value_bytes), 0)
+					+ coalesce(octet_length(headers::text), 0) AS bytes
+			FROM {outbox}
+			WHERE topic = $1 AND outcome IS NULL
+				AND ($4::bytea[] IS NULL OR coalesce(coalesce(key_bytes, convert_to(key, 'UTF8')) <> ALL ($4), true))
+			ORDER BY id LIMIT $2) AS pending
+		) AS summed
+	WHERE total - bytes <= $3::bigint
+	ORDER BY id`
+
+// Read returns a topic's first pending rows in the order of their IDs. If it stops at
+// Selection.BytesMax, the last row is Omitted.
+//
+// IDs commit out of order, so every call starts at the lowest pending ID and uses one snapshot. If row A
+// committed before row B was inserted, A has the lower ID, and a snapshot that has B also has A.
+func (s *Store) Read(ctx context.Context, selection Selection) (rows []Row, err error) {
+	tx := s.begin(transactionTimeout)
+	tx.add(readSQL, selection.Topic, selection.RowsMax, selection.BytesMax, selection.SkippedKeys).Query(collect(&rows, scanRow))
+	err = tx.commit(ctx, "read pending rows")
+	return rows, err
+}
+
+func scanRow(source pgx.CollectableRow) (Row, error) {
+	var row Row
+	var keyBytes, valueBytes []byte
+	var age *float64
+	err := source.Scan((*int64)(&row.ID), &row.IdempotencyKey, &row.Bytes, &row.Omitted, &row.Key, &keyBytes, &row.Value, &valueBytes, &row.Headers, &age)
+
+	if keyBytes != nil {
+		row.Key = keyBytes
+	}
+	if valueBytes != nil {
+		row.Value = valueBytes
+	}
+	if age != nil {
+		row.Started = true
+		row.Age = seconds(*age)
+	}
+	return row, err
+}
+
+// seconds converts an age, which an operator can make too large for a Duration.
+func seconds(n float64) time.Duration {
+	const century = 100 * 365 * 24 * 60 * 60
+	return time.Duration(min(max(n, 0), century) * float64(time.Second))
+}
+
+// ofRowsSQL selects the pending rows that rowArguments describes, if the topic still has the Destination.
+//
+// The shared lock orders the statement with Resend: a row is either marked before the resend looks for
+// sent rows, or not at all. The range of IDs limits the scan whatever the statistics say.
+const ofRowsSQL = `
+	WHERE EXISTS (SELECT FROM {topics} WHERE ` + ofDestinationSQL + ` FOR SHARE)
+		AND topic = $1 AND outcome IS NULL AND id BETWEEN $5 AND $6 AND id::text || ' ' || idempotency_key = ANY ($7::text[])`
+
+// rowArguments returns the arguments of ofRowsSQL, followed by more. rows must be in the order of their IDs.
+func rowArguments(d Destination, rows []Row, more ...any) []any {
+	names := make([]string, len(rows))
+	for i, row := range rows {
+		names[i] = strconv.FormatInt(int64(row.ID), 10) + " " + row.IdempotencyKey
+	}
+	return append(d.arguments(int64(rows[0].ID), int64(rows[len(rows)-1].ID), names), more...)
+}
+
+// Start commits first_sent_at for those rows that are not Started, which also makes them durable.
+// rows must be in the order of their IDs. After an error, which may be ErrChanged, none may be sent.
+func (s *Store) Start(ctx context.Context, d Destination, rows []Row) error {
+	var fresh []Row
+	for _, row := range rows {
+		if !row.Started {
+			fresh = append(fresh, row)
+		}
+	}
+	if len(fresh) == 0 {
+		return nil
+	}
+
+	var changed int64
+	tx := s.begin(transactionTimeout)
+	tx.addCounted(&changed, `UPDATE {outbox} SET first_sent_at = statement_timestamp()`+ofRowsSQL+` AND first_sent_at IS NULL`, rowArguments(d, fresh)...)
+	if err := tx.commit(ctx, "set first_sent_at"); err != nil {
+		return err
+	}
+	if changed != int64(len(fresh)) {
+		return ErrChanged
+	}
+	return nil
+}
+
+// Mark gives each row its result, unless that is Pending. Each list must be in the order of the IDs. Mark
+// returns how many rows have got each outcome. The error can be ErrChanged.
+func (s *Store) Mark(ctx context.Context, d Destination, results map[Result][]Row) (map[Outcome]int64, error) {
+	counts := make(map[Outcome]*int64)
+	unmarked := 0
+	tx := s.begin(transactionTimeout)
+	for result, rows := range results {
+		if result.Outcome == Pending {
+			continue
+		}
+		if counts[result.Outcome] == nil {
+			counts[result.Outcome] = new(int64)
+		}
+		unmarked += len(rows)
+		tx.addCounted(counts[result.Outcome], `UPDATE {outbox} SET outcome = $8, detail = nullif($9, ''), done_at = statement_timestamp()`+ofRowsSQL,
+			rowArguments(d, rows, string(result.Outcome), result.Detail)...)
+	}
+	if unmarked == 0 {
+		return nil, nil
+	}
+	if err := tx.commit(ctx, "store the outcomes"); err != nil {
+		return nil, err
+	}
+
+	marked := make(map[Outcome]int64)
+	for outcome, count := range counts {
+		marked[outcome] = *count
+		unmarked -= int(*count)
+	}
+	if unmarked != 0 {
+		return marked, ErrChanged
+	}
+	return marked, nil
+}
+
+// DeleteSent deletes up to limit rows that were sent more than keep ago, if the topic still has the
+// Destination. It returns their number, and records that a resend cannot reach back beyond them.
+func (s *Store) DeleteSent(ctx context.Context, d Destination, keep time.Duration, limit int) (deleted int, err error) {
+	tx := s.begin(transactionTimeout)
+	tx.add(`WITH deleted AS (
+			DELETE FROM {outbox} WHERE topic = $1 AND idempotency_key = ANY (ARRAY (
+				SELECT idempotency_key FROM {outbox}
+				WHERE EXISTS (SELECT FROM {topics} WHERE `+ofDestinationSQL+` FOR SHARE)
+					AND topic = $1 AND outcome = 'sent' AND done_at < statement_timestamp() - make_interval(secs => $5)
+				ORDER BY done_at LIMIT $6 FOR UPDATE SKIP LOCKED))
+			RETURNING done_at),
+		recorded AS (
+			UPDATE {topics} SET deleted_until = greatest(deleted_until, (SELECT max(done_at) FROM deleted))
+			WHERE topic = $1 AND EXISTS (SELECT FROM deleted))
+		SELECT count(*) FROM deleted`, d.arguments(keep.Seconds(), limit)...).QueryRow(scanOne(&deleted))
+	err = tx.commit(ctx, "delete old rows")
+	return deleted, err
+}

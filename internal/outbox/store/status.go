@@ -1,0 +1,73 @@
+package store
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// TopicStatus describes the rows of one topic that are not sent.
+type TopicStatus struct {
+	Topic   string `json:"topic"`
+	Pending int64  `json:"pending"` // the number of rows without an outcome
+	// OldestPendingMillis is the time since the first pending row was inserted, or 0 without one.
+	OldestPendingMillis int64 `json:"oldest_pending_ms"`
+	Conflict            int64 `json:"conflict"` // the number of rows with the outcome "conflict"
+	Rejected            int64 `json:"rejected"` // the number of rows with the outcome "rejected"
+	Unknown             int64 `json:"unknown"`  // the number of rows with the outcome "unknown"
+	// ClusterID is the ID of the cluster that the rows were sent to. It is absent before the first row.
+	ClusterID string `json:"cluster_id,omitempty"`
+	TopicID   string `json:"topic_id,omitempty"` // the topic's ID in that cluster
+	// Relay names the relay that holds the topic's lease, if any.
+	Relay string `json:"relay,omitempty"`
+	// Fault says why the last relay that tried could not send the rows.
+	Fault string `json:"fault,omitempty"`
+	// NeedsResend means that the topic has other IDs, and waits for `oncemq outbox resend`.
+	NeedsResend bool `json:"needs_resend"`
+	// MissingSince is present if a resend needed the rows from that time on, and some had been deleted.
+	MissingSince *time.Time `json:"missing_since,omitempty"`
+}
+
+// Failed returns the number of rows that need an operator.
+func (t TopicStatus) Failed() int64 { return t.Conflict + t.Rejected + t.Unknown }
+
+const statusSQL = `
+	SELECT topic, coalesce(pending, 0),
+		coalesce((SELECT greatest(date_part('epoch', statement_timestamp() - created_at) * 1000, 0)::bigint
+			FROM {outbox} WHERE topic = p.topic AND outcome IS NULL ORDER BY id LIMIT 1), 0),
+		coalesce(conflict, 0), coalesce(rejected, 0), coalesce(unknown, 0),
+		coalesce(cluster_id, ''), coalesce(topic_id, ''),
+		coalesce(CASE WHEN lease_until > statement_timestamp() THEN lease_owner END, ''),
+		coalesce(fault, ''), coalesce(needs_resend, false), missing_since
+	FROM {topics}
+	FULL JOIN (SELECT topic, count(*) AS pending FROM {outbox} WHERE outcome IS NULL GROUP BY topic) AS p USING (topic)
+	FULL JOIN (
+		SELECT topic, count(*) FILTER (WHERE outcome = 'conflict') AS conflict,
+			count(*) FILTER (WHERE outcome = 'rejected') AS rejected, count(*) FILTER (WHERE outcome = 'unknown') AS unknown
+		FROM {outbox} WHERE outcome <> 'sent' GROUP BY topic) AS f USING (topic)
+	ORDER BY topic LIMIT $1`
+
+// Status returns the status of up to limit topics, by name. It reads every pending row.
+func (s *Store) Status(ctx context.Context, limit int) (topics []TopicStatus, err error) {
+	tx := s.begin(transactionTimeout)
+	tx.add(statusSQL, limit).Query(collect(&topics, pgx.RowToStructByPos[TopicStatus]))
+	err = tx.commit(ctx, "read the status")
+	return topics, err
+}
+
+// FailedRow is a row that needs an operator.
+type FailedRow struct {
+	IdempotencyKey string `json:"idempotency_key"`
+	Outcome        string `json:"outcome"` // "conflict", "rejected" or "unknown"
+	Detail         string `json:"detail"`  // the reason for the outcome
+}
+
+// FailedRows returns a topic's first rows that need an operator.
+func (s *Store) FailedRows(ctx context.Context, topic string, limit int) (rows []FailedRow, err error) {
+	tx := s.begin(transactionTimeout)
+	tx.add(`SELECT idempotency_key, outcome, coalesce(detail, '') FROM {outbox} WHERE topic = $1 AND outcome <> 'sent' ORDER BY id LIMIT $2`,
+		topic, limit).Query(collect(&rows, pgx.RowToStructByPos[FailedRow]))
+	err = tx.commit(ctx, "read the failed rows")
+	return rows, err
+}

@@ -1,0 +1,263 @@
+package outbox
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+
+	"github.com/oncemq/oncemq/internal/outbox/store"
+)
+
+// worker sends the rows of one topic, in rounds.
+type worker struct {
+	*Relay
+	topic string
+	log   *slog.Logger
+
+	permit    atomic.Pointer[permit] // nil while the worker must not send
+	lastFault atomic.Pointer[string] // nil unless the last round has failed
+	woken     chan struct{}          // signals pending rows to the worker
+	failed    chan struct{}          // signals to the keeper that the worker has dropped its permit
+
+	// Only run uses the other fields.
+	problems    problemLog
+	sender      Sender // nil until it is needed
+	senderTopic Topic  // without its Window
+	// rowsMax falls to 1 after a failure, and doubles with each success. That finds an invalid row, and
+	// keeps the window of further rows from starting while the topic stores nothing.
+	rowsMax int
+	// skipped are the record keys that have filled the last rounds. The next rounds serve the others.
+	skipped [][]byte
+}
+
+func newWorker(r *Relay, topic string) *worker {
+	log := r.cfg.Logger.With("topic", topic)
+	return &worker{
+		Relay:    r,
+		topic:    topic,
+		log:      log,
+		woken:    make(chan struct{}, 1),
+		failed:   make(chan struct{}, 1),
+		problems: problemLog{log: log, now: r.cfg.Now, failing: "failed to send rows; they stay pending", recovered: "rows are being sent again"},
+		rowsMax:  roundRowsMax,
+	}
+}
+
+// wake asks for a round, and reports whether the worker has a permit.
+func (w *worker) wake() bool {
+	notify(w.woken)
+	return w.permit.Load() != nil
+}
+
+// fault returns why the last round has failed, if it has.
+func (w *worker) fault() store.Fault {
+	if text := w.lastFault.Load(); text != nil {
+		return store.Fault{Text: *text}
+	}
+	return store.Fault{}
+}
+
+// run starts rounds until ctx ends. A round goes on until the context rounds ends.
+func (w *worker) run(ctx, rounds context.Context) {
+	defer w.closeSender()
+
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-w.woken:
+		}
+
+		p := w.permit.Load()
+		if p == nil || hasPassed(p.until, w.cfg.Now()) {
+			continue
+		}
+
+		more, err := w.round(rounds, p)
+		if rounds.Err() != nil {
+			return
+		}
+		w.noteRound(err)
+		if more {
+			w.wake()
+		}
+	}
+}
+
+// noteRound makes the keeper check the topic again after a failure.
+func (w *worker) noteRound(err error) {
+	switch {
+	case err == nil:
+		w.lastFault.Store(nil)
+		w.problems.note(nil)
+		return
+	case !errors.Is(err, store.ErrChanged):
+		w.lastFault.Store(new(describe(err)))
+		w.problems.note(err)
+	}
+
+	w.skipped = nil
+	w.permit.Store(nil)
+	notify(w.failed)
+}
+
+// round sends the first pending rows, and reports whether another round should follow at once.
+func (w *worker) round(ctx context.Context, p *permit) (more bool, err error) {
+	wasSkipping := w.skipped != nil
+	rows, release, err := w.read(ctx, p.topic)
+	if err != nil {
+		return false, err
+	}
+	defer release()
+
+	full := len(rows) == w.rowsMax || len(rows) > 0 && rows[len(rows)-1].Omitted
+
+	// These outcomes come first, because the later rows of their record keys are about to be sent.
+	rows, err = w.setAside(ctx, p, rows)
+	if err != nil {
+		return false, err
+	}
+
+	rows, busy := limitKeys(rows)
+	w.skipped = append(w.skipped, busy...)
+	if !full || len(busy) == 0 || len(w.skipped) > skippedKeysMax {
+		w.skipped = nil
+	}
+
+	if err := w.cfg.Store.Start(ctx, p.destination, rows); err != nil {
+		return false, err
+	}
+
+	results, sendErr := w.send(ctx, p, rows)
+	markErr := w.mark(ctx, p, results)
+	return full || wasSkipping || len(busy) > 0 || w.rowsMax == 1 && len(rows) > 0, cmp.Or(sendErr, markErr)
+}
+
+// read returns the next rows. The caller calls release when it no longer holds them, unless err is set.
+func (w *worker) read(ctx context.Context, topic Topic) (rows []store.Row, release func(), err error) {
+	selection := store.Selection{Topic: w.topic, RowsMax: w.rowsMax, BytesMax: roundBytesMax, SkippedKeys: w.skipped}
+	for {
+		reserved := min(selection.BytesMax, relayBytesMax)
+		if err := w.memory.Acquire(ctx, reserved); err != nil {
+			return nil, nil, err
+		}
+		if rows, err = w.cfg.Store.Read(ctx, selection); err != nil {
+			w.memory.Release(reserved)
+			return nil, nil, err
+		}
+
+		// A topic that stalls holds only what it has read.
+		var used int64
+		for _, row := range rows {
+			if !row.Omitted {
+				used = min(used+row.Bytes, reserved)
+			}
+		}
+		w.memory.Release(reserved - used)
+
+		if len(rows) == 0 || !rows[0].Omitted || topic.verdict(rows[0]).Outcome != store.Pending {
+			return rows, func() { w.memory.Release(used) }, nil
+		}
+
+		// The first row is larger than a round, and the topic accepts it.
+		selection.BytesMax = rows[0].Bytes
+	}
+}
+
+// setAside marks the rows that must not be sent, and returns those that can be.
+func (w *worker) setAside(ctx context.Context, p *permit, rows []store.Row) ([]store.Row, error) {
+	results := make(map[store.Result][]store.Row)
+	rows = slices.DeleteFunc(rows, func(row store.Row) bool {
+		result := p.topic.verdict(row)
+		if result.Outcome != store.Pending {
+			results[result] = append(results[result], row)
+		}
+		return result.Outcome != store.Pending || row.Omitted
+	})
+	return rows, w.mark(ctx, p, results)
+}
+
+// send sends rows until one fails, and returns them by their results. The error is nil if the failure
+// was the fault of a row, which the next rounds then find.
+func (w *worker) send(ctx context.Context, p *permit, rows []store.Row) (map[store.Result][]store.Row, error) {
+	results := make(map[store.Result][]store.Row)
+	if len(rows) == 0 {
+		return results, nil
+	}
+	if err := w.openSender(p.topic); err != nil {
+		return results, err
+	}
+
+	// A row is rejected only after a failure, when it goes alone through a sender with fresh settings.
+	alone := w.rowsMax == 1
+
+	var failed bool
+	var fault error
+	for _, wave := range waves(rows) {
+		for i, delivery := range w.sender.Send(ctx, wave, p.until) {
+			result := delivery.result(alone)
+			results[result] = append(results[result], wave[i])
+
+			failed = failed || delivery.Err != nil
+			if !delivery.Invalid {
+				fault = cmp.Or(fault, delivery.Err)
+			}
+		}
+
+		if failed {
+			w.closeSender()
+			w.rowsMax = 1
+			return results, fault
+		}
+	}
+
+	w.rowsMax = min(2*w.rowsMax, roundRowsMax)
+	return results, nil
+}
+
+// mark stores the outcomes of rows, and logs those that need an operator.
+func (w *worker) mark(ctx context.Context, p *permit, results map[store.Result][]store.Row) error {
+	for _, rows := range results {
+		slices.SortFunc(rows, func(a, b store.Row) int { return cmp.Compare(a.ID, b.ID) })
+	}
+
+	marked, err := w.cfg.Store.Mark(ctx, p.destination, results)
+	for outcome, count := range marked {
+		w.counters.add(w.topic, outcome, count)
+	}
+
+	for result, rows := range results {
+		if result.Outcome != store.Sent && marked[result.Outcome] > 0 {
+			w.log.Error("rows need an operator; see `oncemq outbox status`",
+				"outcome", result.Outcome, "rows", len(rows), "first_idempotency_key", rows[0].IdempotencyKey, "detail", result.Detail)
+		}
+	}
+	return err
+}
+
+// openSender makes w.sender one for the topic's current IDs and size limit.
+func (w *worker) openSender(topic Topic) error {
+	topic.Window = 0
+	if w.sender != nil && w.senderTopic == topic {
+		return nil
+	}
+	w.closeSender()
+
+	sender, err := w.cfg.Cluster.NewSender(topic)
+	if err != nil {
+		return err
+	}
+	w.sender = sender
+	w.senderTopic = topic
+	return nil
+}
+
+func (w *worker) closeSender() {
+	if w.sender != nil {
+		w.sender.Close()
+		w.sender = nil
+	}
+}
