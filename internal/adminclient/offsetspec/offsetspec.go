@@ -48,7 +48,7 @@ func ParseRange(texts []string, now time.Time) (Range, error) {
 	hasStart := false
 	for _, text := range texts {
 		if moment, ok := strings.CutPrefix(text, "e@"); ok {
-			t, err := parseTime(moment, now)
+			t, err := ParseTime(moment, now)
 			if err == nil && !r.Until.IsZero() {
 				err = errors.New("end time given more than once")
 			}
@@ -84,7 +84,7 @@ func (r *Range) parseStart(text string, now time.Time) (err error) {
 	}
 	if moment, ok := strings.CutPrefix(text, "s@"); ok {
 		r.start = fromTime
-		r.From, err = parseTime(moment, now)
+		r.From, err = ParseTime(moment, now)
 		return err
 	}
 	n, err := strconv.ParseInt(text, 10, 64)
@@ -116,9 +116,9 @@ func LacksZone(text string) bool {
 	})
 }
 
-// parseTime parses Unix milliseconds, a date with an optional time, or a negative duration relative
+// ParseTime parses Unix milliseconds, a date with an optional time, or a negative duration relative
 // to now. A duration may begin with whole days of 24 hours.
-func parseTime(text string, now time.Time) (time.Time, error) {
+func ParseTime(text string, now time.Time) (time.Time, error) {
 	if ago, ok := strings.CutPrefix(text, "-"); ok {
 		count, rest, hasDays := strings.Cut(ago, "d")
 		if days, err := strconv.ParseUint(count, 10, 16); hasDays && err == nil {

@@ -34,13 +34,13 @@ func TestParseTime(t *testing.T) {
 		"2026-02-28T23:59:58": time.Date(2026, 2, 28, 23, 59, 58, 0, time.Local), "2026-02-28T23:59:58.5Z": time.Date(2026, 2, 28, 23, 59, 58, 5e8, time.UTC),
 		"2026-02-28T23:59:58+01:00": time.Date(2026, 2, 28, 22, 59, 58, 0, time.UTC),
 	} {
-		if got, err := parseTime(text, now); err != nil || !got.Equal(want) {
-			t.Errorf("parseTime(%s) = %v, %v, want %v", text, got, err, want)
+		if got, err := ParseTime(text, now); err != nil || !got.Equal(want) {
+			t.Errorf("ParseTime(%s) = %v, %v, want %v", text, got, err, want)
 		}
 	}
 	for _, text := range []string{"", "-", "-5", "15m", "--5m", "yesterday", "2026-02-30", "12:00", "1.5", "1d", "-d", "-1d2", "-1d1d", "-1d-1h", "-1h1d", "-999999d"} {
-		if got, err := parseTime(text, now); err == nil {
-			t.Errorf("parseTime(%q) = %v, want an error", text, got)
+		if got, err := ParseTime(text, now); err == nil {
+			t.Errorf("ParseTime(%q) = %v, want an error", text, got)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package cmdutil
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -41,6 +42,14 @@ func ParseFlag[From, To any](flag string, text From, parse func(From) (To, error
 		err = fmt.Errorf("%s: %w", flag, err)
 	}
 	return v, err
+}
+
+// CheckPositive validates the value of a flag.
+func CheckPositive(flag string, value time.Duration) error {
+	if value <= 0 {
+		return fmt.Errorf("%s: invalid value %v: must be positive", flag, value)
+	}
+	return nil
 }
 
 // ParseTopicConfigs parses NAME=VALUE assignments and rejects duplicates. Durations and sizes with

@@ -60,6 +60,8 @@ func rightsOf(path string) rights {
 		return rights{topic: "--operation all", group: "--operation read,delete,alter_configs", cluster: "--operation alter,alter_configs"}
 	case "mirror status":
 		return rights{topic: "--operation describe", group: "--operation describe"}
+	case "outbox run", "outbox resend":
+		return rights{topic: "--operation write,read,describe_configs"}
 	case "verify", "bench":
 		return rights{topic: "--operation all"}
 	case "node list", "cluster status", "user list", "acl list", "acl denials":

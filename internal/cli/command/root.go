@@ -29,6 +29,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/key"
 	"github.com/oncemq/oncemq/internal/cli/mirrorcmd"
 	"github.com/oncemq/oncemq/internal/cli/offlinecmd"
+	"github.com/oncemq/oncemq/internal/cli/outboxcmd"
 	"github.com/oncemq/oncemq/internal/cli/produce"
 	"github.com/oncemq/oncemq/internal/cli/serve"
 	"github.com/oncemq/oncemq/internal/cli/toolscmd"
@@ -90,7 +91,7 @@ fsyncs before it acknowledges, and replicates with Raft.
 	root.AddCommand(
 		serve.Command(process), serve.DevCommand(process.Version), serve.HealthCommand(),
 		topic.Command(), topic.ProducersCommand(), produce.Command(), consume.Command(), group.Command(), key.Command(),
-		transaction.Command(), mirrorcmd.Command(),
+		transaction.Command(), mirrorcmd.Command(), outboxcmd.Command(),
 		clustercmd.NodeCommand(), clustercmd.Command(offlinecmd.RecoverCommand(), offlinecmd.ForkCommand()),
 		access.SecretCommand(), access.UserCommand(), access.ACLCommand(), access.QuotaCommand(),
 		backupcmd.Command(), backupcmd.RestoreCommand(), offlinecmd.CheckDataCommand(), offlinecmd.AcceptLossCommand(),

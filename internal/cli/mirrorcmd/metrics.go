@@ -1,26 +1,13 @@
 package mirrorcmd
 
 import (
-	"context"
 	"fmt"
-	"log/slog"
-	"net"
-	"net/http"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
-
-	"github.com/oncemq/oncemq/internal/httpserver"
 )
 
-const (
-	// topicSeriesMax limits the topics that get their own series, in name order.
-	topicSeriesMax = 1000
-	// scrapesMax limits concurrent scrapes, each of which needs memory for every partition.
-	scrapesMax = 2
-)
+// topicSeriesMax limits the topics that get their own series, in name order.
+const topicSeriesMax = 1000
 
 // totals are the metrics without labels. There is no oncemq_build_info, by which the alerts and the
 // dashboard recognize a broker.
@@ -86,20 +73,4 @@ func collector(summarize func() summary) prometheus.CollectorFunc {
 			}
 		}
 	}
-}
-
-// serveMetrics serves GET /metrics in the background, until the returned server is closed.
-func serveMetrics(ctx context.Context, address string, summarize func() summary, log *slog.Logger, now func() time.Time) (*http.Server, error) {
-	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
-	if err != nil {
-		return nil, fmt.Errorf("--metrics-listen: %w", err)
-	}
-	log.Info("serving metrics", "url", "http://"+listener.Addr().String()+"/metrics")
-
-	registry := prometheus.NewRegistry()
-	registry.MustRegister(collector(summarize), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-
-	routes := http.NewServeMux()
-	routes.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{MaxRequestsInFlight: scrapesMax}))
-	return httpserver.Serve(listener, routes, httpserver.Options{Log: log, Now: now}), nil
 }

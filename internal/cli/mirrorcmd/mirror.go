@@ -99,14 +99,6 @@ func printDifference(w io.Writer, d adminapi.Difference) error {
 	return escape.Linef(w, "difference: %s", escape.Name(d.String()))
 }
 
-// checkPositive validates the value of a flag.
-func checkPositive(flag string, value time.Duration) error {
-	if value <= 0 {
-		return fmt.Errorf("%s: invalid value %v: must be positive", flag, value)
-	}
-	return nil
-}
-
 // timeOrNil returns a checkpoint's time for JSON, in which a missing one is null.
 func timeOrNil(t time.Time) *time.Time {
 	if t.IsZero() {

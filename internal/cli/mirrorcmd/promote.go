@@ -80,7 +80,7 @@ func promoteCommand() *cobra.Command {
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		o.selection, err = selection.parse()
-		if err := cmp.Or(err, checkPositive("--timeout", o.timeout)); err != nil {
+		if err := cmp.Or(err, cmdutil.CheckPositive("--timeout", o.timeout)); err != nil {
 			return err
 		}
 

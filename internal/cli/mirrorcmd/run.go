@@ -7,13 +7,13 @@ import (
 	"io"
 	"log/slog"
 	"math"
-	"net"
 
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/cli/metricsflag"
 	"github.com/oncemq/oncemq/internal/mirror"
 )
 
@@ -21,9 +21,9 @@ import (
 type runOptions struct {
 	source, destination cmdutil.Brokers
 	// copier lacks its connections, logger and clock.
-	copier        mirror.Config
-	metricsListen string
-	json          bool
+	copier  mirror.Config
+	metrics metricsflag.Address
+	json    bool
 }
 
 func runCommand() *cobra.Command {
@@ -69,7 +69,7 @@ login at the start; 2 usage error.`,
 	flags.Int32Var(&replication, "replication-factor", 0, "keep `N` replicas of each new mirror (default: the destination's default.replication.factor)")
 	flags.BoolVar(&o.copier.ACLs, "acls", false, "also copy ACLs and quotas")
 	flags.DurationVar(&o.copier.Interval, "interval", mirror.DefaultInterval, "begin a checkpoint every `DURATION`")
-	flags.StringVar(&o.metricsListen, "metrics-listen", "", "serve /metrics at `HOST:PORT`, without TLS or a login (default: off)")
+	o.metrics.Add(cmd)
 	cmdutil.JSONFlag(cmd, &o.json, "print a JSON object after each checkpoint, and when the fault changes")
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
@@ -83,10 +83,10 @@ login at the start; 2 usage error.`,
 			return fmt.Errorf("--replication-factor: invalid value %d: must be from 1 to %d", replication, math.MaxInt16)
 		}
 		o.copier.Replication = int16(replication)
-		if _, _, err := net.SplitHostPort(o.metricsListen); err != nil && o.metricsListen != "" {
-			return fmt.Errorf("--metrics-listen: invalid value %q: must be HOST:PORT", o.metricsListen)
+		if err := o.metrics.Check(); err != nil {
+			return err
 		}
-		if err := checkPositive("--interval", o.copier.Interval); err != nil {
+		if err := cmdutil.CheckPositive("--interval", o.copier.Interval); err != nil {
 			return err
 		}
 
@@ -117,13 +117,11 @@ func (o runOptions) run(ctx context.Context, env cmdutil.Env) error {
 	}
 	summarize := func() summary { return newSummary(copier.Progress()) }
 
-	if o.metricsListen != "" {
-		server, err := serveMetrics(ctx, o.metricsListen, summarize, log, env.Now)
-		if err != nil {
-			return err
-		}
-		defer server.Close()
+	stopMetrics, err := o.metrics.Serve(ctx, collector(summarize), log, env.Now)
+	if err != nil {
+		return err
 	}
+	defer stopMetrics()
 
 	defer showProgress(env, n, summarize, o.json)()
 	return copier.Run(ctx)

@@ -62,7 +62,7 @@ the time.
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		o.selection, err = selection.parse()
-		if err := cmp.Or(err, checkPositive("--max-age", o.maxAge)); err != nil {
+		if err := cmp.Or(err, cmdutil.CheckPositive("--max-age", o.maxAge)); err != nil {
 			return err
 		}
 		return client.Run(o.run)

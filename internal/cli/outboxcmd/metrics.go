@@ -1,0 +1,93 @@
+package outboxcmd
+
+import (
+	"context"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/oncemq/oncemq/internal/outbox"
+	"github.com/oncemq/oncemq/internal/outbox/store"
+)
+
+// scrapeTimeout is below Prometheus' default timeout, so that a slow database is reported as down.
+const scrapeTimeout = 8 * time.Second
+
+func describe(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc(name, help, labels, nil)
+}
+
+// There is no oncemq_build_info, by which the alerts and the dashboard recognize a broker.
+var (
+	databaseUp = describe("oncemq_outbox_database_up",
+		"1 if the database has responded to this scrape, else 0. The other gauges come from the database, so all relays report the same.")
+	pendingRows = describe("oncemq_outbox_pending_rows",
+		"Rows that have no outcome yet.", "topic")
+	oldestPendingAge = describe("oncemq_outbox_oldest_pending_age_seconds",
+		"Time since the first pending row was inserted, or 0 without one.", "topic")
+	failedRows = describe("oncemq_outbox_failed_rows",
+		"Rows that need an operator, by their outcome: `conflict`, `rejected` or `unknown`. `oncemq outbox status` lists them.", "topic", "outcome")
+	topicFault = describe("oncemq_outbox_topic_fault",
+		"1 while no relay can send to the topic, else 0. `oncemq outbox status` says why.", "topic")
+	topicNeedsOperator = describe("oncemq_outbox_topic_needs_operator",
+		"1 while the topic waits for `oncemq outbox resend`, or if a resend has needed deleted rows, else 0.", "topic")
+	rowsTotal = describe("oncemq_outbox_rows_total",
+		"Rows to which this relay has given an outcome: `sent`, `conflict`, `rejected` or `unknown`.", "topic", "outcome")
+	resentRowsTotal = describe("oncemq_outbox_resent_rows_total",
+		"Rows that this relay has made pending again after a promotion.", "topic")
+)
+
+// scraper is a collector that describes no metrics, because prometheus.CollectorFunc would query the
+// database when it is registered.
+type scraper func(chan<- prometheus.Metric)
+
+// Describe implements prometheus.Collector.
+func (scraper) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (s scraper) Collect(to chan<- prometheus.Metric) { s(to) }
+
+func collector(ctx context.Context, db *store.Store, relay *outbox.Relay) scraper {
+	return func(to chan<- prometheus.Metric) {
+		ctx, cancel := context.WithTimeout(ctx, scrapeTimeout)
+		defer cancel()
+
+		topics, err := db.Status(ctx, outbox.TopicsMax)
+		if err != nil {
+			topics = nil
+		}
+		collect(to, err == nil, topics, relay.Counts())
+	}
+}
+
+func collect(to chan<- prometheus.Metric, up bool, topics []store.TopicStatus, counts map[outbox.Counter]int64) {
+	gauge := func(metric *prometheus.Desc, value float64, labels ...string) {
+		to <- prometheus.MustNewConstMetric(metric, prometheus.GaugeValue, value, labels...)
+	}
+
+	gauge(databaseUp, oneIf(up))
+	for _, t := range topics {
+		gauge(pendingRows, float64(t.Pending), t.Topic)
+		gauge(oldestPendingAge, float64(t.OldestPendingMillis)/1000, t.Topic)
+		gauge(failedRows, float64(t.Conflict), t.Topic, string(store.Conflict))
+		gauge(failedRows, float64(t.Rejected), t.Topic, string(store.Rejected))
+		gauge(failedRows, float64(t.Unknown), t.Topic, string(store.Unknown))
+		gauge(topicFault, oneIf(t.Fault != ""), t.Topic)
+		gauge(topicNeedsOperator, oneIf(t.NeedsResend || t.MissingSince != nil), t.Topic)
+	}
+
+	for counter, rows := range counts {
+		if counter.Outcome == store.Pending {
+			to <- prometheus.MustNewConstMetric(resentRowsTotal, prometheus.CounterValue, float64(rows), counter.Topic)
+		} else {
+			to <- prometheus.MustNewConstMetric(rowsTotal, prometheus.CounterValue, float64(rows), counter.Topic, string(counter.Outcome))
+		}
+	}
+}
+
+func oneIf(condition bool) float64 {
+	if condition {
+		return 1
+	}
+	return 0
+}

@@ -1,0 +1,203 @@
+package outboxcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
+	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/base/humanize"
+	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/outbox"
+	"github.com/oncemq/oncemq/internal/outbox/store"
+)
+
+// resendOptions is the command line of `outbox resend`.
+type resendOptions struct {
+	since              string
+	topics             []string
+	force, dryRun, yes bool
+}
+
+func resendCommand() *cobra.Command {
+	var o resendOptions
+	var database databaseFlags
+	cmd := &cobra.Command{
+		Use:   "resend --db URL --since TIME",
+		Short: "Send rows again after a restore or an accepted loss",
+		Long: `Make the rows pending again that were sent since TIME, and direct all further rows to the cluster that this
+command connects to. A running relay then sends them, and the topic drops those that it already has. Use it
+after a restore or an accepted loss, or for a topic that was created again. A promotion does not need it.
+
+TIME is 2026-01-31T15:04Z, a local time, or -2h for two hours ago by the database's clock. Choose a time
+well before the loss, such as ten minutes before the start of the last backup. -0s sends nothing again.
+
+A row that was first sent before the topic's window for idempotency keys is not sent, because it could be
+stored twice. It gets the outcome "unknown". --force sends such rows too, and those that are unknown already.
+
+` + cmdutil.ConfirmHelp + "\n\n" + cmdutil.ClientHelp,
+		Example: `  oncemq outbox resend --db postgres://relay@db/shop --since 2026-01-31T02:50Z
+  oncemq outbox resend --db postgres://relay@db/shop --since -2h --topic payments --dry-run`,
+		Args: cmdutil.NoArguments,
+	}
+	client := cmdutil.ClientFlags(cmd)
+	database.add(cmd)
+	flags := cmd.Flags()
+	flags.StringVar(&o.since, "since", "", "resend the rows that were sent at or after `TIME`")
+	topics := cmdutil.TopicsFlag(cmd, "resend only to `TOPIC`; may be repeated (default: all topics of the outbox)")
+	flags.BoolVar(&o.force, "force", false, "also send rows whose keys the topic may have forgotten, which can store them twice")
+	flags.BoolVar(&o.dryRun, "dry-run", false, "only show the plan")
+	cmdutil.YesFlag(cmd, &o.yes)
+
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if o.since == "" {
+			return errors.New("--since is required")
+		}
+		if _, err := offsetspec.ParseTime(o.since, time.Time{}); err != nil {
+			return fmt.Errorf("--since: %w", err)
+		}
+		o.topics = topics(nil)
+
+		db, err := database.open()
+		if err != nil {
+			return err
+		}
+		defer db.Close()
+		return client.Run(func(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
+			return o.run(ctx, env, db, outbox.Brokers{Admin: c.Client, Security: c.Brokers.Security, Now: env.Now})
+		})
+	}
+	return cmd
+}
+
+// plannedResend is what the command will do to one topic.
+type plannedResend struct {
+	store.Resend
+	store.ResendCount
+}
+
+func (o resendOptions) run(ctx context.Context, env cmdutil.Env, db *store.Store, cluster outbox.Cluster) error {
+	if err := check(ctx, env, db); err != nil {
+		return err
+	}
+
+	since, err := o.sinceTime(ctx, db)
+	if err != nil {
+		return err
+	}
+	plan, err := o.plan(ctx, db, cluster, since)
+	if err != nil {
+		return err
+	}
+	if err := o.printPlan(env, plan); err != nil || o.dryRun {
+		return err
+	}
+
+	if !o.yes {
+		consequences := "The rows that were sent since " + since.UTC().Format(time.RFC3339) + " become pending, for the cluster above."
+		if err := env.ConfirmAlways(ctx, consequences, "Resend?"); err != nil {
+			return err
+		}
+	}
+
+	for _, p := range plan {
+		rows, _, err := db.Resend(ctx, p.Resend)
+		if err != nil {
+			return fmt.Errorf("topic %s: %w; run the command again", p.From.Topic, err)
+		}
+		if err := escape.Linef(env.Out, "%s: made %s pending", p.From.Topic, humanize.Count(rows, "row")); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sinceTime returns the value of --since by the database's clock.
+func (o resendOptions) sinceTime(ctx context.Context, db *store.Store) (time.Time, error) {
+	now, err := db.Now(ctx)
+	if err != nil {
+		return now, err
+	}
+
+	// A time in the wrong zone would resend nothing, and still release the topics.
+	since, err := offsetspec.ParseTime(o.since, now)
+	if err == nil && since.After(now) {
+		err = fmt.Errorf("--since: %s is in the future: the database's time is %s", since.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+	}
+	return since, err
+}
+
+func (o resendOptions) plan(ctx context.Context, db *store.Store, cluster outbox.Cluster, since time.Time) (plan []plannedResend, err error) {
+	destinations, err := db.Destinations(ctx, outbox.TopicsMax)
+	if err != nil {
+		return nil, err
+	}
+	destinations = slices.DeleteFunc(destinations, func(d store.Destination) bool {
+		return d.IDs == store.IDs{} || len(o.topics) > 0 && !slices.Contains(o.topics, d.Topic)
+	})
+
+	for _, name := range o.topics {
+		if !slices.ContainsFunc(destinations, func(d store.Destination) bool { return d.Topic == name }) {
+			return nil, fmt.Errorf("the outbox has sent no rows to topic %s", name)
+		}
+	}
+	if len(destinations) == 0 {
+		return nil, errors.New("the outbox has sent no rows")
+	}
+
+	for _, d := range destinations {
+		topic, err := cluster.Inspect(ctx, d.Topic)
+		if err == nil {
+			_, err = cluster.Promotion(ctx, d.Topic) // fails for a mirror
+		}
+		if err != nil {
+			return nil, fmt.Errorf("topic %s: %w\nnothing was changed; --topic selects other topics", d.Topic, err)
+		}
+
+		p := plannedResend{Resend: store.Resend{From: d, To: topic.IDs(), Since: &since, Force: o.force}}
+		if p.ResendCount, err = db.CountResend(ctx, p.Resend, topic.AgeMax()); err != nil {
+			return nil, err
+		}
+		plan = append(plan, p)
+	}
+	return plan, nil
+}
+
+func (o resendOptions) printPlan(env cmdutil.Env, plan []plannedResend) error {
+	change := func(from, to string) string {
+		if from == to {
+			return to
+		}
+		return from + " -> " + to
+	}
+
+	table := cmdutil.NewTable("TOPIC", "ROWS", "CLUSTER ID", "TOPIC ID")
+	for _, p := range plan {
+		table.Add(p.From.Topic, p.Rows, change(p.From.IDs.Cluster, p.To.Cluster), change(p.From.IDs.Topic, p.To.Topic))
+	}
+	if err := table.Print(env.Out); err != nil {
+		return err
+	}
+
+	fate := `they will get the outcome "unknown" unless you add --force`
+	if o.force {
+		fate = "they may be stored twice"
+	}
+
+	reporter := env.Reporter()
+	for _, p := range plan {
+		if p.Old > 0 {
+			reporter.Printf("warning: topic %s may have forgotten the keys of %s; %s", p.From.Topic, humanize.Count(p.Old, "row"), fate)
+		}
+		if p.DeletedUntil != nil {
+			reporter.Printf("warning: the rows of topic %s up to %s have been deleted, and cannot be sent again; "+
+				"`oncemq outbox status` will fail until you confirm that", p.From.Topic, p.DeletedUntil.UTC().Format(time.RFC3339))
+		}
+	}
+	return nil
+}
