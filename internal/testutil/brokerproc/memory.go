@@ -9,8 +9,11 @@ import (
 )
 
 // Memory returns the current and peak resident memory of the process, in bytes. It fails except on Linux.
-func (b *Broker) Memory() (now, peak int64, err error) {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", b.PID()))
+func (b *Broker) Memory() (now, peak int64, err error) { return ProcessMemory(b.PID()) }
+
+// ProcessMemory is Memory for any process.
+func ProcessMemory(pid int) (now, peak int64, err error) {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0, 0, fmt.Errorf("read memory use: %w", err)
 	}

@@ -6,18 +6,19 @@
 //
 //	go run ./test/bench/compare
 //	go run ./test/bench/compare --only latency,fetch --rounds 5
+//	go run ./test/bench/compare --only outbox --check
 //	go run ./test/bench/compare --only none
 //
 // Each row is saved in docs/benchmarks.json as soon as it is measured, and the tables are
 // generated from that file. So a run of some rows keeps the others. The exit status is 1 if a
 // row could not be measured; a missed target is only reported, unless --check is set.
 //
-// A full run takes about 55 minutes. It needs Linux, an idle machine, a JDK, Maven, the git history,
-// an open file limit of 20,000 and 10 GiB of disk.
+// A full run takes about an hour. It needs Linux, an idle machine, a JDK, Maven, PostgreSQL, the git
+// history, an open file limit of 20,000 and 10 GiB of disk.
 //
 // A first argument selects a suite of other rows: cluster, follower, idle, startup, tls, keys,
-// scope, compaction, transactions, search or release. A suite prints its results and saves nothing.
-// It has further flags, which -h lists.
+// scope, outbox, compaction, transactions, search or release. A suite prints its results and saves
+// nothing. It has further flags, which -h lists.
 //
 //	go run ./test/bench/compare keys --only held --keys 1000000 --check
 package main
@@ -68,6 +69,7 @@ var suites = map[string]suite{
 	"tls":          {tlsRows, 3, 2 * time.Second},
 	"keys":         {keysRows, 5, 3 * time.Second},
 	"scope":        {scopeRows, 3, 4 * time.Second},
+	"outbox":       {outboxRows, 3, 4 * time.Second},
 	"compaction":   {compactionRows, 5, 3 * time.Second},
 	"transactions": {transactionsRows, 5, 400 * time.Millisecond},
 	"release":      {releaseRows, 3, 2 * time.Second},
@@ -86,7 +88,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	cfg.publish = name == ""
 	flags := flag.NewFlagSet("bench/compare", flag.ContinueOnError)
 	all := suite.define(flags)
-	only := flags.String("only", "", "rows to measure, or none to only generate the pages (default: all): "+rowNames(all))
+	only := flags.String("only", "", "rows to measure, NAME for all NAME-*, or none to only generate the pages (default: all): "+rowNames(all))
 	intFlag(flags, &cfg.rounds, "rounds", suite.rounds, 1, 100, "runs of each subject per row")
 	flags.DurationVar(&cfg.duration, "duration", suite.duration, "measured time of each run, at least 100ms; without a suite at most 30s")
 	flags.DurationVar(&cfg.warmup, "warmup", time.Minute, "load on Apache Kafka before its first run; three nodes get five times as much; 1s to 5m")
@@ -130,7 +132,8 @@ func rowNames(all []row) string {
 	return strings.Join(names, ", ")
 }
 
-// selectRows returns the rows that --only names, in the order of the table.
+// selectRows returns the rows that --only names, in the order of the table. A name that no row has
+// stands for the rows NAME-*.
 func selectRows(all []row, only string) ([]row, error) {
 	switch only {
 	case "":
@@ -138,13 +141,22 @@ func selectRows(all []row, only string) ([]row, error) {
 	case "none":
 		return nil, nil
 	}
-	names := strings.Split(only, ",")
-	for _, name := range names {
-		if !slices.ContainsFunc(all, func(r row) bool { return r.name == name }) {
+
+	selected := make(map[string]bool)
+	for name := range strings.SplitSeq(only, ",") {
+		matches := func(r row) bool { return r.name == name }
+		if !slices.ContainsFunc(all, matches) {
+			matches = func(r row) bool { return strings.HasPrefix(r.name, name+"-") }
+		}
+		if !slices.ContainsFunc(all, matches) {
 			return nil, fmt.Errorf("unknown row %q in --only: must be none, or among %s", name, rowNames(all))
 		}
+
+		for _, r := range all {
+			selected[r.name] = selected[r.name] || matches(r)
+		}
 	}
-	return slices.DeleteFunc(all, func(r row) bool { return !slices.Contains(names, r.name) }), nil
+	return slices.DeleteFunc(all, func(r row) bool { return !selected[r.name] }), nil
 }
 
 func main() { runner.Main("bench/compare", parseFlags, run) }

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -227,30 +226,11 @@ func (b *mirrorBench) catchUpMirrorMaker(ctx context.Context, l backlog) (sample
 	return got, errors.Join(err, b.mirrorMaker.Pause())
 }
 
-// awaitCopy returns the rate at which a process copies a backlog to a topic. The time counts from the
-// last check that found none of its records, so it includes no process's start.
+// awaitCopy returns the rate at which a process copies a backlog to a topic.
 func (b *mirrorBench) awaitCopy(ctx context.Context, p *apachekafka.Process, topic string, l backlog) (sample, error) {
-	total := l.copied(l.ends[topicName])
-	began := time.Now()
-	progressed := false
-
-	err := await(ctx, "the copy of the backlog", pollInterval, func() (bool, error) {
-		select {
-		case <-p.Done():
-			return false, errors.New("the process exited")
-		default:
-		}
-
-		checked := time.Now()
+	rate, err := awaitRecords(ctx, p, l.copied(l.ends[topicName]), func() int64 {
 		ends, _ := b.destinationAdmin.ListEndOffsets(ctx, topic) // it fails until the topic exists
-		copied := l.copied(ends[topic])
-		if progressed = progressed || copied > 0; !progressed {
-			began = checked
-		}
-		return copied >= total, nil
+		return l.copied(ends[topic])
 	})
-	if err != nil {
-		return nil, fmt.Errorf("%w\n%s", err, p.Output())
-	}
-	return rateSample(float64(total) / time.Since(began).Seconds()), nil
+	return rateSample(rate), err
 }

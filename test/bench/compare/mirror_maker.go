@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 
@@ -45,22 +44,11 @@ destination.rebalance.timeout.ms = 600000
 
 // startMirrorMaker starts the version of MirrorMaker 2 that the conformance tests run.
 func (b *mirrorBench) startMirrorMaker(ctx context.Context) (*apachekafka.Process, error) {
-	root, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}").Output()
-	if err != nil {
-		return nil, fmt.Errorf("find the module: %w", err)
-	}
-	pom := filepath.Join(strings.TrimSpace(string(root)), "test", "conformance", "apps", "connect", "pom.xml")
-	lib := filepath.Join(b.dir, "mirrormaker")
-	if err := apachekafka.DownloadJars(ctx, pom, lib); err != nil {
-		return nil, err
-	}
-
 	file := filepath.Join(b.dir, "mm2.properties")
 	properties := fmt.Appendf(nil, mirrorMakerProperties, b.source.addrs[0], strings.Join(b.destination.addrs, ","), topicName)
 	if err := os.WriteFile(file, properties, 0o644); err != nil {
 		return nil, err
 	}
 
-	return apachekafka.StartProcess(filepath.Join(b.dir, "mirrormaker.log"), "java", "-Xmx1g", "-Xms1g", "-XX:+UseG1GC",
-		"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", filepath.Join(lib, "*"), "org.apache.kafka.connect.mirror.MirrorMaker", file)
+	return b.startApplication(ctx, "connect", "org.apache.kafka.connect.mirror.MirrorMaker", file)
 }

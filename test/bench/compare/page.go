@@ -20,7 +20,8 @@ const evidencePage, designPage = "evidence.md", "design/benchmarks.md"
 var pages = map[string]map[string]func(results) string{
 	evidencePage: {
 		"produce": produceTable, "losses": lossTable, "resources": resourceTable,
-		"three-nodes": threeNodeTable, "scopes": scopeTable, "mirrors": mirrorTable, "shares": shareTable, "hardware": hardware,
+		"three-nodes": threeNodeTable, "scopes": scopeTable, "mirrors": mirrorTable, "shares": shareTable,
+		"outbox": outboxTable, "hardware": hardware,
 	},
 	designPage: {
 		"delays": delayTable, "targets": targetTable, "costs": costTable, "references": referenceTable,
@@ -192,11 +193,11 @@ func targetCell(res result, t target) string {
 	return bound
 }
 
-// targetTable judges the figures of threeNodeTable, scopeTable, mirrorTable and shareTable, which
-// users read without targets.
+// targetTable judges the figures of threeNodeTable, scopeTable, mirrorTable, shareTable and
+// outboxTable, which users read without targets.
 func targetTable(saved results) string {
 	var lines [][]string
-	for _, r := range rowsOf(threeNodes, scopes, mirrors, shares) {
+	for _, r := range rowsOf(threeNodes, scopes, mirrors, shares, outboxes) {
 		res := saved[r.name]
 		title := res.label(r.title)
 		for _, t := range r.targets {

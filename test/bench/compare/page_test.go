@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"math"
 	"os"
@@ -13,6 +14,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/tools/bench"
 )
@@ -159,6 +162,48 @@ func TestShareTableComparesKindsOfGroupAndBrokers(t *testing.T) {
 	}
 	wantLines(t, shareTable(saved), "| 500 records per fetch | records/s | 700 | 1,000 | 600 | – |\n", "Produce takes 1.015 ± 0.004 times")
 	wantLines(t, targetTable(saved), "| records/s, × Kafka | ≥ 1 |\n|  | records/s, × a consumer group | ≥ 0.8, missed |")
+}
+
+func TestOutboxTableHasAbsoluteFiguresBesideItsRatios(t *testing.T) {
+	saved := results{
+		"outbox-backlog":  {Values: values{relay: {rowRate: {6000}}, withoutBroker: {rowRate: {10_000}}}},
+		"outbox-debezium": {Values: values{relay: {rowRate: {6000}}, debezium: {rowRate: {4000}}}},
+		"outbox-latency":  {Values: values{relay: {p50: {15}}}},
+		"outbox-poll":     {Values: values{vacuumed: {pollTime: {400}}, notVacuumed: {pollTime: {9000}}, emptyTable: {pollTime: {200}}}},
+		"outbox-memory":   {Values: values{largeBacklog: {resident: {52}}, smallBacklog: {resident: {40}}}},
+	}
+	wantLines(t, outboxTable(saved),
+		"without a broker: 10,000 | 0.600 |", "on Kafka: 4,000 | 1.50 |", "| 15.0 | the poll interval: 20.0 | 0.750 |",
+		"| 400 | an empty table: 200 | 2.00 |", "| 9,000 | an empty table: 200 | 45.0 |", "| 52.0 | a backlog of 100,000: 40.0 | 1.30 |")
+	wantLines(t, targetTable(saved),
+		"without a broker | ≥ 0.7, missed |", "Debezium on Kafka | ≥ 1 |", "poll interval | ≤ 1 |", "empty table | ≤ 3 |", "backlog | ≤ 1.2, missed |")
+}
+
+func TestPaymentCheckRejectsDuplicatesAndDisorder(t *testing.T) {
+	for order, want := range map[string]string{"012": "<nil>", "011": "arrived twice", "021": "after payment 2", "013": "is no payment"} {
+		check := newPaymentCheck("id", 3)
+		var err error
+		for _, digit := range order {
+			id := paymentID(int(digit - '0'))
+			err = errors.Join(err, check.add(&kgo.Record{
+				Key: []byte("c"), Value: []byte(`{"id":"` + id + `","customer":"c"}`), Headers: []kgo.RecordHeader{{Key: "id", Value: []byte(id)}},
+			}))
+		}
+		if !strings.Contains(fmt.Sprint(err), want) || (check.missing == 0) != (err == nil) {
+			t.Errorf("payments %s: %d are missing, with error %v, want %s", order, check.missing, err, want)
+		}
+	}
+}
+
+func TestOnlySelectsARowOrAllWithItsPrefix(t *testing.T) {
+	for only, want := range map[string]string{
+		"mirror":       "mirror",
+		"outbox,fetch": "fetch, outbox-backlog, outbox-debezium, outbox-latency, outbox-poll, outbox-memory",
+	} {
+		if selected, err := selectRows(rows(), only); err != nil || rowNames(selected) != want {
+			t.Errorf("--only %s selects %q with error %v, want %q", only, rowNames(selected), err, want)
+		}
+	}
 }
 
 func TestLagEndsWithTheFirstArrivalOfTheRecord(t *testing.T) {

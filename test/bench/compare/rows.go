@@ -47,6 +47,7 @@ const (
 	scopes
 	mirrors
 	shares
+	outboxes
 	resources
 	paths
 	scaling
@@ -64,7 +65,7 @@ var (
 // rows returns the rows of the pages in the order in which they run. Those against Kafka are
 // adjacent, because they share its warm-up.
 func rows() []row {
-	return slices.Concat(oneNodeRows(), threeNodeRows(), ownRows(), publishedScopes.rows(), mirrorRows(), shareRows())
+	return slices.Concat(oneNodeRows(), threeNodeRows(), ownRows(), publishedScopes.rows(), mirrorRows(), shareRows(), publishedOutbox.rows())
 }
 
 // oneNodeRows compares one node with one of Kafka.
