@@ -118,6 +118,7 @@ func TestPausedRelaySendsOnlyDuplicates(t *testing.T) {
 
 	paused, other := shop.relayTo(site), shop.relayTo(site)
 	paused.beforeSend = once(func() {
+		shop.exec(`UPDATE oncemq_outbox_topics SET lease_until = now() + interval '1 minute'`)
 		if err := other.check(); err != nil || other.worker.permit.Load() != nil {
 			t.Errorf("check = %v, want no permit while the other relay has the lease", err)
 		}

@@ -1,0 +1,260 @@
+//go:build integration
+
+package outbox
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/mirror"
+	"github.com/oncemq/oncemq/internal/outbox/store"
+)
+
+// copier copies the topic from one site to another.
+type copier struct {
+	t    *testing.T
+	cfg  mirror.Config
+	stop func()
+}
+
+// startCopier returns once the mirror has all records so far.
+func startCopier(t *testing.T, from, to *site) *copier {
+	cfg := mirror.Config{
+		Source: []kgo.Opt{kgo.SeedBrokers(from.Addrs()...)}, Destination: []kgo.Opt{kgo.SeedBrokers(to.Addrs()...)},
+		Selection: must(mirror.NewSelection("", ""))(t), Interval: 100 * time.Millisecond, Logger: slog.New(slog.DiscardHandler), Now: time.Now,
+	}
+	running := must(mirror.NewCopier(cfg))(t)
+
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		if err := running.Run(ctx); err != nil {
+			t.Error(err)
+		}
+	}()
+	stop := func() {
+		cancel()
+		<-done
+	}
+	t.Cleanup(stop)
+
+	await(t, "a checkpoint", func() bool { return running.Progress().Checkpoints > 0 })
+	return &copier{t, cfg, stop}
+}
+
+func (c *copier) promote(how mirror.Promotion) {
+	c.t.Helper()
+	must(mirror.Promote(c.t.Context(), c.cfg, how))(c.t)
+	c.stop()
+}
+
+func (s *site) deleteTopic() {
+	s.t.Helper()
+	must(s.brokers.Admin.Admin.DeleteTopic(s.t.Context(), payments))(s.t)
+}
+
+func TestRelayFollowsAForcedPromotionAndThePromotionBack(t *testing.T) {
+	shop, first, second := newShop(t), newSite(t), emptySite(t)
+	old := shop.relayTo(first)
+	shop.pay("a1", "a2", "a3")
+	old.drain()
+
+	copying := startCopier(t, first, second)
+	copying.stop()
+	shop.pay("a4", "a5")
+	old.drain()
+
+	// The database's clock may be five minutes behind the copier's.
+	shop.age(11*time.Minute, "a1")
+	shop.age(5*time.Minute, "a2", "a4")
+
+	relay := shop.relayTo(second)
+	shop.expireLeases()
+	relay.wantFault("the topic is a mirror")
+	copying.promote(mirror.Promotion{Force: true})
+
+	// The old relay has the lease and an acknowledgment from the lost site.
+	shop.pay("a6")
+	old.afterSend = once(func() {
+		relay.permit()
+		shop.want("a1=sent a2=started a3=started a4=started a5=started a6=started")
+	})
+	if err := old.round(); !errors.Is(err, store.ErrChanged) {
+		t.Fatalf("the old relay's round = %v, want ErrChanged", err)
+	}
+	wantError(t, old.check(), "the rows went to cluster")
+
+	shop.pay("a7")
+	relay.drain()
+	second.want("a1 a2 a3 a4 a5 a6 a7")
+	if resent, status := relay.Counts()[Counter{payments, store.Pending}], relay.status(); resent != 4 || status.Fault != "" || status.MissingSince != nil {
+		t.Errorf("%d rows were resent, want 4; status = %+v", resent, status)
+	}
+
+	// After a planned promotion, only a row that went to the source too late is sent again.
+	first.deleteTopic()
+	startCopier(t, second, first).promote(mirror.Promotion{})
+	shop.age(time.Minute, "a2", "a3", "a4", "a5", "a6", "a7")
+	shop.pay("a8")
+	relay.drain()
+
+	back := shop.relayTo(first)
+	back.drain()
+	first.want("a1 a2 a3 a4 a5 a6 a7 a8")
+	if resent := back.Counts()[Counter{payments, store.Pending}]; resent != 1 {
+		t.Errorf("%d rows were resent, want 1", resent)
+	}
+}
+
+// No row is pending, so only the table of topics tells the relay what to check.
+func TestIdleRelayResendsAndReportsDeletedRows(t *testing.T) {
+	shop, first, second := newShop(t), newSite(t), emptySite(t)
+	copying := startCopier(t, first, second)
+	copying.stop()
+
+	old := shop.relayTo(first)
+	old.cfg.Keep = time.Minute
+	shop.pay("a1", "a2")
+	old.drain()
+	shop.age(2*time.Minute, "a1")
+	old.permit()
+	shop.want("a2=sent")
+
+	copying.promote(mirror.Promotion{Force: true})
+	relay := shop.relayTo(second)
+	relay.start()
+	await(t, "the resend", func() bool { return len(second.Records(payments)) > 0 })
+	second.want("a2")
+
+	if status := relay.status(); status.MissingSince == nil || relay.log.Count("have been deleted") != 1 {
+		t.Errorf("the deleted row is not reported: %+v", status)
+	}
+}
+
+func TestOtherIDsWaitForAResend(t *testing.T) {
+	for name, change := range map[string]func(*testing.T, *site) *site{
+		"wrong cluster": func(t *testing.T, _ *site) *site { return newSite(t) },
+		"recreated topic": func(_ *testing.T, s *site) *site {
+			s.deleteTopic()
+			s.create(payments)
+			return s
+		},
+		"standby of another cluster": func(t *testing.T, _ *site) *site {
+			standby := emptySite(t)
+			startCopier(t, newSite(t), standby).promote(mirror.Promotion{Force: true})
+			return standby
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			shop, first := newShop(t), newSite(t)
+			old := shop.relayTo(first)
+			shop.pay("a1", "a2")
+			old.drain()
+			shop.age(time.Hour, "a1")
+			shop.expireLeases()
+
+			found := change(t, first)
+			relay := shop.relayTo(found)
+			shop.pay("a3")
+			relay.wantFault("oncemq outbox resend")
+			if !relay.status().NeedsResend {
+				t.Error("the status does not ask for a resend")
+			}
+			shop.want("a1=sent a2=sent a3=new")
+
+			topic := must(found.brokers.Inspect(t.Context(), payments))(t)
+			resend := store.Resend{From: old.worker.permit.Load().destination, To: topic.IDs(), Since: new(time.Now().Add(-30 * time.Minute))}
+			if rows, incomplete, err := relay.cfg.Store.Resend(t.Context(), resend); rows != 1 || incomplete || err != nil {
+				t.Fatalf("Resend = %d, %v, %v; want one row", rows, incomplete, err)
+			}
+			relay.drain()
+			found.want("a2 a3")
+
+			if _, _, err := relay.cfg.Store.Resend(t.Context(), resend); !errors.Is(err, store.ErrChanged) {
+				t.Errorf("a resend with an outdated plan = %v, want ErrChanged", err)
+			}
+			shop.want("a1=sent a2=sent a3=sent")
+		})
+	}
+}
+
+func TestPermitDoesNotCoverARecreatedTopic(t *testing.T) {
+	shop, site := newShop(t), newSite(t)
+	shop.pay("a1")
+
+	relay := shop.relayTo(site)
+	relay.beforeSend = once(func() {
+		site.deleteTopic()
+		site.create(payments)
+	})
+	wantError(t, relay.round(), "another ID")
+	site.want("")
+	shop.want("a1=started")
+}
+
+// The IDs stay the same after an accepted loss, which may have taken the acknowledged record.
+func TestResendRejectsTheMarksOfEarlierSends(t *testing.T) {
+	shop, site := newShop(t), newSite(t)
+	shop.pay("a1")
+
+	relay := shop.relayTo(site)
+	relay.afterSend = once(func() {
+		d := relay.worker.permit.Load().destination
+		if _, _, err := relay.cfg.Store.Resend(t.Context(), store.Resend{From: d, To: d.IDs, Since: new(time.Time)}); err != nil {
+			t.Error(err)
+		}
+	})
+	if err := relay.round(); !errors.Is(err, store.ErrChanged) {
+		t.Errorf("round = %v, want ErrChanged", err)
+	}
+	shop.want("a1=started")
+}
+
+// A trigger holds a mark open while the resend begins. The resend must not take its snapshot before the
+// mark has committed, whatever the database's default isolation level is.
+func TestResendWaitsForAMarkInProgress(t *testing.T) {
+	shop, site := newShop(t), newSite(t)
+	shop.exec(`CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0 AS
+			'BEGIN PERFORM pg_advisory_xact_lock_shared(1); RETURN NEW; END';
+		CREATE TRIGGER hold AFTER UPDATE ON oncemq_outbox FOR EACH ROW WHEN (NEW.outcome = 'sent') EXECUTE FUNCTION hold();
+		SELECT pg_advisory_lock(1)`)
+	shop.setDefault("default_transaction_isolation = 'repeatable read'")
+	shop.pay("a1")
+
+	waiting := func() string {
+		return shop.query(`SELECT count(*)::text FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`)
+	}
+
+	relay := shop.relayTo(site)
+	p := relay.permit()
+	results := make(chan error, 2)
+	go func() {
+		_, err := relay.worker.round(t.Context(), p)
+		results <- err
+	}()
+	await(t, "the mark", func() bool { return waiting() == "1" })
+
+	// A resend that has waited too long for the lock changes nothing, and is repeated.
+	go func() {
+		for {
+			_, _, err := relay.cfg.Store.Resend(t.Context(), store.Resend{From: p.destination, To: p.destination.IDs, Since: new(time.Time)})
+			if !isLockTimeout(err) {
+				results <- err
+				return
+			}
+		}
+	}()
+	await(t, "the resend", func() bool { return waiting() == "2" })
+
+	shop.exec(`SELECT pg_advisory_unlock(1)`)
+	if err := errors.Join(<-results, <-results); err != nil {
+		t.Fatal(err)
+	}
+	shop.want("a1=started")
+}
