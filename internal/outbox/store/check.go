@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"strings"
@@ -88,8 +89,10 @@ func classify(err error) error {
 		}
 	}
 
-	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
-	if untrusted {
+	// With sslmode=verify-ca, pgx verifies the certificate itself.
+	_, invalid := errors.AsType[*tls.CertificateVerificationError](err)
+	_, unknownCA := errors.AsType[x509.UnknownAuthorityError](err)
+	if invalid || unknownCA {
 		return SetupError{err}
 	}
 	return err

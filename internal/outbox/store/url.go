@@ -4,8 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"regexp"
+	"slices"
 	"strings"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
@@ -28,18 +32,41 @@ func parseURL(url string) (*pgxpool.Config, error) {
 	}
 
 	config, err := pgxpool.ParseConfig(url)
-	if unreadable, ok := errors.AsType[*fs.PathError](err); ok {
+	if unreadable, ok := errors.AsType[*fs.PathError](err); ok && !misplacedSecret.MatchString(unreadable.Path) {
 		return nil, fmt.Errorf("read a file of the database's connection settings: %w", unreadable)
 	}
-	if err != nil {
+	if err != nil || slices.ContainsFunc(namesIn(config.ConnConfig), misplacedSecret.MatchString) {
 		return nil, errInvalidURL
 	}
-
-	// pgx takes anything before an equals sign for a parameter, such as a URL with a misspelled scheme.
-	for name := range config.ConnConfig.RuntimeParams {
-		if strings.ContainsAny(name, ":/@") {
-			return nil, errInvalidURL
-		}
-	}
 	return config, nil
+}
+
+// misplacedSecret matches a name that has swallowed a password or a whole URL, as the user does in
+// "user= password=secret".
+var misplacedSecret = regexp.MustCompile(`(?i)(password|pwd)\s*=|:/|:.*@`)
+
+// namesIn returns the parts of a configuration that pgx or the server may quote in an error.
+func namesIn(config *pgx.ConnConfig) []string {
+	names := []string{config.Host, config.User, config.Database}
+	for _, fallback := range config.Fallbacks {
+		names = append(names, fallback.Host)
+	}
+	for name, value := range config.RuntimeParams {
+		names = append(names, name+"="+value)
+	}
+	return names
+}
+
+// hideParameter replaces the error for a parameter that the server does not know. Its name may be the
+// rest of a password, as in "password=one two=three".
+func hideParameter(err error) error {
+	const undefinedObject = "42704"
+
+	_, atLogin := errors.AsType[*pgconn.ConnectError](err)
+	rejected, ok := errors.AsType[*pgconn.PgError](err)
+	if atLogin && ok && (rejected.Code == undefinedObject || strings.HasPrefix(rejected.Message, "unsupported startup parameter")) {
+		return setupErrorf("the database does not know a parameter of the connection string: check their names, " +
+			"and quote or escape a password that has a space or &")
+	}
+	return err
 }
