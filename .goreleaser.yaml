@@ -35,6 +35,7 @@ archives:
       - { src: packaging/oncemq.toml, strip_parent: true, info: *file }
       - { src: packaging/oncemq.service, dst: systemd/oncemq.service, info: *file }
       - { src: packaging/oncemq-mirror.service, dst: systemd/oncemq-mirror.service, info: *file }
+      - { src: packaging/oncemq-outbox.service, dst: systemd/oncemq-outbox.service, info: *file }
       - { src: packaging/oncemq.sysusers, dst: systemd/oncemq.sysusers, info: *file }
 
 nfpms:
@@ -65,6 +66,9 @@ nfpms:
         file_info: *content
       - src: packaging/generated/oncemq-mirror.service
         dst: /usr/lib/systemd/system/oncemq-mirror.service
+        file_info: *content
+      - src: packaging/generated/oncemq-outbox.service
+        dst: /usr/lib/systemd/system/oncemq-outbox.service
         file_info: *content
       - src: packaging/oncemq.sysusers
         dst: /usr/lib/sysusers.d/oncemq.conf

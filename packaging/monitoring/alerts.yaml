@@ -1,11 +1,12 @@
 # Prometheus alert rules for OnceMQ. Scrape each cluster in a job of its own, with "oncemq" in the
-# job's name. Scrape the copiers of mirrors in jobs whose names begin with "oncemq-copier".
+# job's name. Scrape the copiers of mirrors in jobs whose names begin with "oncemq-copier", and
+# the relays of each outbox table in a job of their own whose name begins with "oncemq-outbox".
 # Critical: data is unavailable or at risk. Warning: act before it is.
 groups:
   - name: oncemq-availability
     rules:
       - alert: OnceMQNodeDown
-        expr: up{job=~".*oncemq.*", job!~"oncemq-copier.*"} == 0
+        expr: up{job=~".*oncemq.*", job!~"oncemq-(copier|outbox).*"} == 0
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -25,7 +26,7 @@ groups:
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-node-is-down
 
       - alert: OnceMQNoTargets
-        expr: absent(up{job=~".*oncemq.*", job!~"oncemq-copier.*"})
+        expr: absent(up{job=~".*oncemq.*", job!~"oncemq-(copier|outbox).*"})
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -453,6 +454,67 @@ groups:
           summary: Copier {{ $labels.instance }} is down
           description: Its mirrors fall behind, unless a second copier runs.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-mirror-is-behind
+
+  - name: oncemq-outbox
+    # All relays of a table report the same rows, so these rules take the maximum of a job.
+    rules:
+      - alert: OnceMQOutboxRowOverdue
+        expr: max by (job, topic) (oncemq_outbox_oldest_pending_age_seconds) > 60
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: A row for topic {{ $labels.topic }} has been pending for {{ $value | humanizeDuration }}
+          description: The relay is catching up, or `oncemq outbox status` names what holds it back.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/outbox.md#a-row-is-overdue
+
+      - alert: OnceMQOutboxRowNeedsOperator
+        expr: max by (job, topic, outcome) (oncemq_outbox_failed_rows) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Rows for topic {{ $labels.topic }} have the outcome {{ $labels.outcome }}
+          description: The topic may lack them, and the relay does not send them again by itself.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/outbox.md#a-row-needs-an-operator
+
+      - alert: OnceMQOutboxTopicNeedsOperator
+        expr: max by (job, topic) (oncemq_outbox_topic_needs_operator) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Topic {{ $labels.topic }} may lack rows that the outbox has sent
+          description: >-
+            `oncemq outbox status` says whether the relay waits for `oncemq outbox resend`, or a
+            resend needed rows that were already deleted. For the latter, see
+            https://github.com/oncemq/oncemq/blob/main/docs/outbox.md#deleted-rows-are-missing
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/outbox.md#resend-after-a-restore
+
+      - alert: OnceMQOutboxDatabaseDown
+        expr: oncemq_outbox_database_up == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Outbox relay {{ $labels.instance }} cannot read its tables
+          description: >-
+            The database is down or unreachable, or the relay has lost its login or its rights. It
+            neither sends nor reports rows meanwhile. Its log has the error.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/outbox.md#database-rights
+
+      - alert: OnceMQOutboxRelayDown
+        expr: up{job=~"oncemq-outbox.*"} == 0 and on (job) up == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Outbox relay {{ $labels.instance }} is down
+          description: Another relay of the job is up, and takes over its topics.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/deploy.md#run-the-outbox-relay
+
+      - alert: OnceMQOutboxNoRelay
+        # The range covers pods that are no longer targets, for an hour.
+        expr: count by (job) (count_over_time(up{job=~"oncemq-outbox.*"}[1h])) unless on (job) up == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: No outbox relay of {{ $labels.job }} is up
+          description: New rows stay pending, and the other alerts of the outbox cannot fire.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/outbox.md#a-row-is-overdue
 
   - name: oncemq-security
     rules:

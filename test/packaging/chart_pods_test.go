@@ -28,7 +28,8 @@ type podContainer struct {
 	Env  []struct {
 		Name, Value string
 		ValueFrom   struct {
-			FieldRef map[string]string `yaml:"fieldRef"`
+			FieldRef     map[string]string          `yaml:"fieldRef"`
+			SecretKeyRef struct{ Name, Key string } `yaml:"secretKeyRef"`
 		} `yaml:"valueFrom"`
 	}
 	Ports []struct {
@@ -294,6 +295,7 @@ func testSecuredChart(t *testing.T, network *localNetwork) {
 	s.pods[1].consume()
 	checkSecuredExternalAccess(t, balancers, publicCA.ClientConfig())
 	s.checkCopier()
+	s.checkRelay()
 
 	anonymous := s.container(s.pods[0].host)
 	anonymous.mount(s.secrets["certificate"], "/tls")

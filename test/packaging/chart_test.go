@@ -28,6 +28,7 @@ settings: {log.retention.ms: 2592000000, log.segment.bytes: 64MiB, auto.create.t
 extraArgs: ["--rack=$(POD_NAME)"]
 external: {enabled: true, domain: kafka.invalid, tlsSecretName: public-certificate, pods: [{}, {advertisedHost: other.invalid, advertisedPort: 443}]}
 mirror: {enabled: true, source: {secretName: old}, destination: {secretName: new}, topics: 'orders\..*', acls: true, extraArgs: [--interval=100ms]}
+outbox: {enabled: true, database: {secretName: shop-db, caSecretName: shop-db-ca}, client: {secretName: relay}, table: public.events}
 monitoring:
   podMonitor: {enabled: true, caSecretName: certificate, loginSecretName: scraper}
   prometheusRule: {enabled: true}
@@ -86,7 +87,7 @@ func renderChart(t *testing.T, values string) map[string]chartObject {
 
 func TestChartPassesLint(t *testing.T) {
 	t.Parallel()
-	for _, values := range []string{"", securedValues, openExternal("type: NodePort"), plaintextMirror} {
+	for _, values := range []string{"", securedValues, openExternal("type: NodePort"), plaintextMirror, plaintextOutbox} {
 		if _, err := helm(t, values, "lint", "--strict"); err != nil {
 			t.Error(err)
 		}
@@ -105,8 +106,12 @@ func TestChartRejectsUnsafeValues(t *testing.T) {
 		"http: {login: true}":                 "needs tls",
 		"tls: {secretname: a}":                "secretname",
 		"mirror: {enabled: true}":             "needs mirror.source",
-		"{tls: {secretName: a}, mirror: {enabled: true, source: {secretName: b}}}": "needs mirror.destination",
-		"mirror: {source: {bootstrap: kafka}}":                                     "bootstrap",
+		"{tls: {secretName: a}, mirror: {enabled: true, source: {secretName: b}}}":   "needs mirror.destination",
+		"mirror: {source: {bootstrap: kafka}}":                                       "bootstrap",
+		"outbox: {enabled: true}":                                                    "needs outbox.database",
+		"{tls: {secretName: a}, outbox: {enabled: true, database: {secretName: b}}}": "needs outbox.client",
+		"outbox: {database: {sslMode: verify}}":                                      "sslMode",
+		"outbox: {database: {password: a}}":                                          "password",
 	} {
 		if _, err := helm(t, values, "template", "pay"); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: error = %v, want one with %q", values, err, want)

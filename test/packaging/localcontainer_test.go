@@ -21,7 +21,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// The Compose file and the chart share one build of the binary.
+// The Compose file, the chart and the relay's unit share one build of the binary.
 func TestDeploymentsRunAsLocalProcesses(t *testing.T) {
 	binary, err := brokerproc.Build(t.Context(), t.TempDir())
 	if err != nil {
@@ -29,6 +29,7 @@ func TestDeploymentsRunAsLocalProcesses(t *testing.T) {
 	}
 	for name, test := range map[string]func(*testing.T, *localNetwork){
 		"compose": testCompose, "chart": testChartLifecycle, "secured chart": testSecuredChart, "single pod": testSinglePodGrows,
+		"relay unit": testRelayUnit,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

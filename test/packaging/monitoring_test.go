@@ -223,11 +223,11 @@ func checkMonitoring(series promSeries, d dashboard, rules []alertRule) (err err
 func TestDashboardAndAlertsUseExistingMetrics(t *testing.T) {
 	c := startMonitoredCluster(t)
 	c.use(t)
-	copier := scrapeCopier(t, c.Addr(1))
+	clients := scrapeCopier(t, c.Addr(1)) + scrapeRelay(t, c.Addr(1))
 	d, rules := readDashboard(t), readAlertRules(t)
 	var series promSeries
 	await(t, "missing from /metrics", func() error { // nodes compare their clocks in the background
-		series = parsePromSeries(c.scrape(t) + copier)
+		series = parsePromSeries(c.scrape(t) + clients)
 		return checkMonitoring(series, d, rules)
 	})
 

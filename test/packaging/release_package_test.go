@@ -48,7 +48,7 @@ func (h releaseHost) dpkg(t *testing.T, wantCalls string, args ...string) string
 
 const (
 	unitReload  = "daemon-reload\n"
-	unitDisable = "disable --now oncemq.service oncemq-mirror.service\n"
+	unitDisable = "disable --now oncemq.service oncemq-mirror.service oncemq-outbox.service\n"
 )
 
 // releaseNextDeb returns a copy of a deb with a higher version and another configuration file.
@@ -79,7 +79,7 @@ func TestReleaseDebKeepsConfigAndData(t *testing.T) {
 
 	releaseWrite(t, h.root+"/etc/systemd/system/oncemq.service", "")
 	releaseContains(t, "the output of dpkg", h.dpkg(t, unitReload, "--install", deb), "/etc/systemd/system/oncemq.service overrides")
-	releaseContains(t, "/etc/passwd", readText(t, h.root+"/etc/passwd"), "oncemq:", "oncemq-mirror:")
+	releaseContains(t, "/etc/passwd", readText(t, h.root+"/etc/passwd"), "oncemq:", "oncemq-mirror:", "oncemq-outbox:")
 	broker = releaseServe(t, unitCommand(t, h.root, unit))
 	broker.roundTrip(t, binary, "installed", "0.1.0")
 	broker.checkConsole(t)
@@ -119,7 +119,7 @@ func TestReleaseDebContents(t *testing.T) {
 			share+"zsh/vendor-completions/_oncemq", share+"fish/vendor_completions.d/oncemq.fish")
 
 		// An unknown directive is only a warning, so any output is a failure.
-		for _, name := range []string{"oncemq.service", "oncemq-mirror.service"} {
+		for _, name := range []string{"oncemq.service", "oncemq-mirror.service", "oncemq-outbox.service"} {
 			unit := root + "/usr/lib/systemd/system/" + name
 			releaseRun(t, "sed", "-i", "s|^ExecStart=|&"+root+"|", unit)
 			if out, err := exec.CommandContext(t.Context(), "systemd-analyze", "verify", unit).CombinedOutput(); err != nil || len(out) > 0 {

@@ -117,6 +117,33 @@ mirror:
       cpu: 250m
       memory: 256Mi
 
+# A Deployment of `oncemq outbox run`, which sends the rows of a PostgreSQL table to this cluster. On a
+# standby, turn it on only after the promotion. The relay reads a changed Secret when it restarts.
+outbox:
+  enabled: false
+  # If one relay fails, another takes over its topics.
+  replicas: 2
+  database:
+    # Required. A Secret with the keys host, dbname, user and password, and port unless that is 5432.
+    secretName: ""
+    # A Secret whose key ca.crt verifies the database's certificate. Empty: the system's CAs.
+    caSecretName: ""
+    # PostgreSQL's sslmode. Set it to disable for a database without TLS.
+    sslMode: verify-full
+  client:
+    # Required with tls or sasl. A Secret with Kafka client properties in the key client.properties.
+    # Its other keys are files in /etc/oncemq/client. The relay connects to the client Service.
+    secretName: ""
+  # [SCHEMA.]NAME. Empty: oncemq_outbox.
+  table: ""
+  # Further arguments, such as --keep=720h, and variables, such as PGTARGETSESSIONATTRS.
+  extraArgs: []
+  extraEnv: []
+  resources:
+    requests:
+      cpu: 250m
+      memory: 256Mi
+
 monitoring:
   # Added to the PodMonitors and the PrometheusRule, for the selectors of your Prometheus.
   labels: {}

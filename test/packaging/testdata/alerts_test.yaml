@@ -197,10 +197,11 @@ tests:
           - {labels: '{alertname="OnceMQCopierDown", instance="down"}', value: 1}
           - {labels: '{alertname="OnceMQMirrorDiffers", instance="current"}', value: 1}
 
-  - name: a copier does not count as a node
+  - name: neither a copier nor an outbox relay counts as a node
     interval: 1m
     input_series:
       - {series: 'up{job="oncemq-copier", instance="a"}', values: 1x6}
+      - {series: 'up{job="oncemq-outbox", instance="b"}', values: 1x6}
     promql_expr_test:
       - {expr: *firing, eval_time: 6m, exp_samples: [{labels: '{alertname="OnceMQNoTargets"}', value: 1}]}
 
@@ -214,6 +215,51 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 10m, exp_samples: []}
       - {expr: *firing, eval_time: 12m, exp_samples: [{labels: '{alertname="OnceMQNoCopier"}', value: 1}]}
+
+  - name: two outbox relays report the same rows, and each problem raises one alert
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq", instance="broker"}', values: 1x5}
+      - {series: 'oncemq_outbox_oldest_pending_age_seconds{job="oncemq-outbox", instance="a", topic="stuck"}', values: 10+60x2 stale}
+      - {series: 'oncemq_outbox_oldest_pending_age_seconds{job="oncemq-outbox", instance="b", topic="stuck"}', values: _ _ 130+60x3}
+      - {series: 'oncemq_outbox_oldest_pending_age_seconds{job="oncemq-outbox", instance="b", topic="busy"}', values: 5x5}
+      - {series: 'oncemq_outbox_oldest_pending_age_seconds{job="oncemq-outbox", instance="b", topic="late"}', values: 0 0 0 70 130 0}
+      - {series: 'oncemq_outbox_failed_rows{job="oncemq-outbox", instance="a", topic="failed", outcome="unknown"}', values: 0x3 2 2}
+      - {series: 'oncemq_outbox_failed_rows{job="oncemq-outbox", instance="b", topic="failed", outcome="unknown"}', values: 0x3 2 2}
+      - {series: 'oncemq_outbox_failed_rows{job="oncemq-outbox", instance="b", topic="dismissed", outcome="conflict"}', values: 1x2 0x2}
+      - {series: 'oncemq_outbox_topic_needs_operator{job="oncemq-outbox", instance="a", topic="restored"}', values: 0x3 1 1}
+      - {series: 'oncemq_outbox_topic_needs_operator{job="oncemq-outbox", instance="b", topic="restored"}', values: 0x3 1 1}
+      - {series: 'oncemq_outbox_topic_needs_operator{job="oncemq-outbox", instance="b", topic="busy"}', values: 0x5}
+    promql_expr_test:
+      - expr: count by (alertname, topic, outcome) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="OnceMQOutboxRowOverdue", topic="stuck"}', value: 1}
+          - {labels: '{alertname="OnceMQOutboxRowNeedsOperator", topic="failed", outcome="unknown"}', value: 1}
+          - {labels: '{alertname="OnceMQOutboxTopicNeedsOperator", topic="restored"}', value: 1}
+
+  - name: an outbox relay or its database restarts or is down, or a table has no relay left
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq", instance="broker"}', values: 1x70}
+      - {series: 'up{job="oncemq-outbox/pair", instance="cut-off"}', values: 1x70}
+      - {series: 'up{job="oncemq-outbox/pair", instance="down"}', values: 1 0x69}
+      - {series: 'up{job="oncemq-outbox/restarts", instance="restarts"}', values: 1 1 1 0 0 1x65}
+      - {series: 'up{job="oncemq-outbox/down", instance="only"}', values: 1 0x69}
+      - {series: 'up{job="oncemq-outbox/gone", instance="only"}', values: 1 1 stale}
+      - {series: 'oncemq_outbox_database_up{job="oncemq-outbox/pair", instance="cut-off"}', values: 1 0x4 1}
+      - {series: 'oncemq_outbox_database_up{job="oncemq-outbox/restarts", instance="restarts"}', values: 1 1 1 stale 0 1}
+    promql_expr_test:
+      - expr: count by (alertname, job, instance) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="OnceMQOutboxDatabaseDown", job="oncemq-outbox/pair", instance="cut-off"}', value: 1}
+          - {labels: '{alertname="OnceMQOutboxRelayDown", job="oncemq-outbox/pair", instance="down"}', value: 1}
+          - {labels: '{alertname="OnceMQOutboxNoRelay", job="oncemq-outbox/down"}', value: 1}
+          - {labels: '{alertname="OnceMQOutboxNoRelay", job="oncemq-outbox/gone"}', value: 1}
+      - expr: count by (job) (ALERTS{alertname="OnceMQOutboxNoRelay"})
+        eval_time: 65m
+        exp_samples: [{labels: '{job="oncemq-outbox/down"}', value: 1}]
 
   - name: one share group's oldest record ages across a change of leader, and another's is retried in time
     interval: 1m

@@ -1,7 +1,7 @@
 {{- /* With --reuse-values, a release from an older chart lacks these values. */ -}}
 {{- $mirror := .Values.mirror | default dict -}}
 {{- if $mirror.enabled -}}
-{{- $name := printf "%s-copier" (include "oncemq.name" .) -}}
+{{- $client := list . "copier" -}}
 {{- $bootstrap := dig "source" "bootstrap" "" $mirror -}}
 {{- $secrets := dict "source" (dig "source" "secretName" "" $mirror) "destination" (dig "destination" "secretName" "" $mirror) -}}
 {{- if not (or $bootstrap $secrets.source) -}}
@@ -10,49 +10,24 @@
 {{- if and (or .Values.tls.secretName .Values.sasl.mechanisms) (not $secrets.destination) -}}
   {{- fail "with tls or sasl, mirror.enabled needs mirror.destination.secretName" -}}
 {{- end -}}
-{{- /* Another name keeps the pod out of the brokers' Services, PodMonitor and disruption budget. */ -}}
-{{- $selector := merge (dict "app.kubernetes.io/name" "oncemq-copier") (include "oncemq.selector" . | fromYaml) -}}
-{{- $labels := merge dict $selector (include "oncemq.labels" . | fromYaml) -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: {{ $name }}
+  name: {{ include "oncemq.name" . }}-copier
   namespace: {{ .Release.Namespace | quote }}
-  labels: {{- toYaml $labels | nindent 4 }}
+  labels: {{- include "oncemq.client.labels" $client | nindent 4 }}
 spec:
   # Two copiers may overlap during an update.
   replicas: 1
   selector:
-    matchLabels: {{- toYaml $selector | nindent 6 }}
+    matchLabels: {{- include "oncemq.client.selector" $client | nindent 6 }}
   template:
-    metadata:
-      labels: {{- merge dict $selector .Values.podLabels | toYaml | nindent 8 }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+    metadata: {{- include "oncemq.client.podMetadata" $client | nindent 6 }}
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
-      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ quote . }}
-        {{- end }}
-      {{- end }}
-      {{- with .Values.priorityClassName }}
-      priorityClassName: {{ quote . }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "oncemq.client.podSpec" . | nindent 6 }}
       containers:
         - name: copier
-          image: {{ include "oncemq.image" . }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "oncemq.client.container" . | nindent 10 }}
           args:
             - mirror
             - run
@@ -83,44 +58,7 @@ spec:
           ports:
             - {name: metrics, containerPort: 9645}
           resources: {{- $mirror.resources | default dict | toYaml | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
-          terminationMessagePolicy: FallbackToLogsOnError
-      {{- if values $secrets | compact }}
-          volumeMounts:
-            {{- range $volume, $secret := $secrets }}
-            {{- if $secret }}
-            - {name: {{ $volume }}, mountPath: /etc/oncemq/{{ $volume }}, readOnly: true}
-            {{- end }}
-            {{- end }}
-      volumes:
-        {{- range $volume, $secret := $secrets }}
-        {{- if $secret }}
-        - name: {{ $volume }}
-          secret: {secretName: {{ quote $secret }}, defaultMode: 0440}
-        {{- end }}
-        {{- end }}
-      {{- end }}
-{{- if .Values.monitoring.podMonitor.enabled }}
----
-apiVersion: monitoring.coreos.com/v1
-kind: PodMonitor
-metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace | quote }}
-  labels: {{- merge dict $labels .Values.monitoring.labels | toYaml | nindent 4 }}
-spec:
-  selector:
-    matchLabels: {{- toYaml $selector | nindent 6 }}
-  podMetricsEndpoints:
-    - port: metrics
-      interval: {{ quote .Values.monitoring.podMonitor.interval }}
-      relabelings:
-        # The alert rules recognize a copier by the start of its job.
-        - {action: replace, targetLabel: job, replacement: "oncemq-copier/{{ .Release.Namespace }}/{{ .Release.Name }}"}
-        - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
-{{- end }}
+          {{- include "oncemq.client.volumeMounts" $secrets | nindent 10 }}
+      {{- include "oncemq.client.volumes" $secrets | nindent 6 }}
+{{ include "oncemq.client.podMonitor" $client }}
 {{- end }}
