@@ -32,7 +32,7 @@ CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer
 
 SOAK := soak-build soak-cache soak-containers soak-packages soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim \
 	soak-nodesim soak-planted soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle \
-	soak-transactions soak-share-groups soak-suites soak-fuzz
+	soak-transactions soak-share-groups soak-ledger soak-suites soak-fuzz
 
 .PHONY: build docs packages check test lint race sim tools all-tools integration conformance \
 	conformance-clients conformance-faults chaos test-monitoring stress bench bench-scope soak $(SOAK)
@@ -122,6 +122,7 @@ test-monitoring: all-tools
 	$(SOAK_TEST) -run TestPrometheus ./test/packaging
 
 chaos: tools
+	@test/install-tools postgres python
 	go run ./test/chaos/single --fault kill --kills 10
 	go run ./test/chaos/single --fault full-disk --hold 300ms
 	go run ./test/chaos/single --fault network --records 10000
@@ -130,6 +131,7 @@ chaos: tools
 	go run ./test/chaos/cluster --duration 45s --faults $(CI_FAULTS)
 	go run ./test/chaos/transactions --duration 10s
 	go run ./test/chaos/sharegroups --duration 20s
+	go run ./test/chaos/ledger --duration 40s
 
 # The changes since BASE, with those that are not committed, decide what `make stress` tests. A file
 # belongs to the nearest package above it. Test data and the conformance clients are no packages.
@@ -281,6 +283,16 @@ soak-share-groups: all-tools
 	go run ./test/chaos/sharegroups --duration $(SHARE_GROUPS_DURATION)
 	$(SOAK_TEST) -v ./internal/tools/verify -run WithoutTheLock
 	go run ./test/conformance --shares --all
+
+LEDGER_DURATION ?= 30m
+
+# Each of the first three commands removes a safeguard, and requires the checker to notice.
+soak-ledger:
+	@test/install-tools postgres python
+	go run ./test/chaos/ledger --without resend
+	go run ./test/chaos/ledger --without keys
+	go run ./test/chaos/ledger --without constraint
+	go run ./test/chaos/ledger --duration $(LEDGER_DURATION) --losses 5
 
 # Needs cargo and a C++ compiler, with which it builds librdkafka's tests. The last three commands
 # check that Apache Kafka still gives the responses with which the tests compare OnceMQ.

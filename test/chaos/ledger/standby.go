@@ -1,0 +1,178 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// This file follows "Keep a standby" in docs/operate.md. The numbers are those of its steps.
+
+// logEnd is a partition's end at a promotion.
+type logEnd struct {
+	Topic     string
+	Partition int
+	End       int64
+}
+
+// keepStandby follows the first steps of the runbook. Step 3 is part of install.
+func (w *world) keepStandby(ctx context.Context) error {
+	if err := w.oncemqAll(ctx, slices.Concat(w.runbook.createCopiers, w.runbook.allowCopiers)...); err != nil {
+		return err
+	}
+
+	w.copier = w.newService("copier", false, func() []string {
+		book := &w.runbook
+		if w.active == w.standby {
+			book = book.swapped
+		}
+		return w.command(with(book.copy, "--interval", "1s")...)
+	})
+	return w.startCopying(ctx, w.standby)
+}
+
+func (w *world) startCopying(ctx context.Context, destination *site) error {
+	w.passive = destination
+	if err := w.copier.Restart(ctx); err != nil {
+		return err
+	}
+	return w.awaitCheckpoint(ctx, time.Now())
+}
+
+// awaitCheckpoint waits until the mirrors have no difference, and all that was acknowledged by a time.
+func (w *world) awaitCheckpoint(ctx context.Context, since time.Time) error {
+	return await(ctx, "a checkpoint on "+w.passive.name, func(ctx context.Context) error {
+		mirrors, err := oncemqJSON[struct{ Checkpoint time.Time }](ctx, w, "mirror", "status", "--profile", w.passive.name)
+		if err != nil {
+			return err
+		}
+		if len(mirrors) != len(topics) {
+			return fmt.Errorf("there are %d mirrors, want %d", len(mirrors), len(topics))
+		}
+
+		for _, mirror := range mirrors {
+			if mirror.Checkpoint.Before(since) {
+				return fmt.Errorf("the checkpoint is from %v, want one since %v", mirror.Checkpoint, since)
+			}
+		}
+		return nil
+	})
+}
+
+// failOver follows "Fail over". The workers and the copier are already down. No application stores
+// offsets itself (step 3), and the relays resend by themselves (step 5).
+func (w *world) failOver(ctx context.Context) error {
+	if err := stopAll(ctx, w.relays...); err != nil {
+		return err
+	}
+
+	promotion, err := oncemqObject[struct{ Partitions []logEnd }](ctx, w, with(w.runbook.force, "--yes")...)
+	if err != nil {
+		return err
+	}
+	w.active = w.standby
+	w.passive = nil
+
+	if err := w.measureLoss(ctx, promotion.Partitions); err != nil {
+		return err
+	}
+	if w.without == "resend" {
+		if err := w.preventResend(ctx); err != nil {
+			return err
+		}
+	}
+	return startAll(ctx, w.clients()...)
+}
+
+// copyBack follows steps 1 to 5 of "Go back".
+func (w *world) copyBack(ctx context.Context) error {
+	w.logf("prod returns, and becomes the standby")
+	if err := w.prod.all().Restart(ctx); err != nil {
+		return err
+	}
+	if err := w.saveUncopied(ctx); err != nil {
+		return err
+	}
+
+	if err := w.deleteTopics(ctx, w.prod); err != nil {
+		return err
+	}
+	if err := w.oncemqAll(ctx, w.runbook.swapped.allowCopiers...); err != nil {
+		return err
+	}
+
+	// No user has changed (step 4), and no ACL was revoked, so no difference may be left (step 5).
+	return w.startCopying(ctx, w.prod)
+}
+
+// saveUncopied reads prod's records from the printed ends on. They must include all that the
+// standby lacked.
+func (w *world) saveUncopied(ctx context.Context) error {
+	saved := keySet{}
+	for _, end := range w.tally.loss.ends {
+		if end.Topic != topic {
+			continue
+		}
+		records, err := w.readTopic(ctx, w.prod, topic, "-p", fmt.Sprint(end.Partition), "-o", fmt.Sprint(end.End))
+		if err != nil {
+			return err
+		}
+		for _, record := range records {
+			saved[record.Key] = true
+		}
+	}
+
+	if lacking := w.tally.loss.uncopied.without(saved); len(lacking) > 0 {
+		return fmt.Errorf("prod lacks %d uncopied payments after the printed ends: %v", len(lacking), lacking)
+	}
+	return nil
+}
+
+// switchBack follows steps 6 and 7 of "Go back". The shop keeps taking payments.
+func (w *world) switchBack(ctx context.Context) error {
+	w.logf("switching back to prod")
+	book := w.runbook.swapped
+	if err := stopAll(ctx, w.clients()...); err != nil {
+		return err
+	}
+	if err := w.oncemqAll(ctx, with(book.deny, "--yes"), book.promote); err != nil {
+		return err
+	}
+	if err := w.copier.stop(ctx); err != nil {
+		return err
+	}
+
+	w.active = w.prod
+	if err := startAll(ctx, w.clients()...); err != nil {
+		return err
+	}
+
+	if err := w.deleteTopics(ctx, w.standby); err != nil {
+		return err
+	}
+	if err := w.oncemq(ctx, with(book.deleteDeny, "--yes")...); err != nil {
+		return err
+	}
+	if err := w.startCopying(ctx, w.standby); err != nil {
+		return err
+	}
+	return w.revokeFurtherRights(ctx)
+}
+
+func (w *world) deleteTopics(ctx context.Context, s *site) error {
+	return w.oncemq(ctx, slices.Concat([]string{"topic", "delete", "--yes", "--profile", s.name}, topics)...)
+}
+
+// revokeFurtherRights deletes the ACLs that let the copier write to prod.
+func (w *world) revokeFurtherRights(ctx context.Context) error {
+	for _, allow := range w.runbook.swapped.allowCopiers {
+		if !slices.Contains(allow, w.prod.name) {
+			continue
+		}
+		if err := w.oncemq(ctx, slices.Concat([]string{"acl", "delete", "--yes"}, allow[2:])...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
