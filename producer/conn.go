@@ -53,6 +53,9 @@ func (c *conn) Write(frame []byte) (int, error) {
 	var asks bool
 	if r, err := parseRequest(frame); err != nil {
 		c.ledger.doubtAll()
+		if c.options.Pin != nil {
+			return 0, fmt.Errorf("check a request against the pin: %w", err)
+		}
 	} else if int16(r.Key) == kmsg.Produce.Int16() {
 		if err := c.beginRequest(r); err != nil {
 			return 0, err

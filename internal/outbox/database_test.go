@@ -3,6 +3,7 @@
 package outbox
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -193,5 +194,27 @@ func TestSchemaRejectsRowsThatCannotBeRecords(t *testing.T) {
 	} {
 		_, err := shop.conn.Exec(t.Context(), `INSERT INTO oncemq_outbox (topic, idempotency_key, value, value_bytes, headers) VALUES ('payments', `+values+`)`)
 		wantError(t, err, "violates")
+	}
+}
+
+// The other names sort before payments, so their rows would fill the result of each poll.
+func TestInvalidTopicsAtTheLimitDoNotStopAKnownOne(t *testing.T) {
+	shop, site := newShop(t), newSite(t)
+	shop.pay("a1")
+	shop.relayTo(site).drain()
+	shop.expireLeases()
+	shop.exec(`INSERT INTO oncemq_outbox_topics (topic) SELECT 'customer ' || n FROM generate_series(1, $1::int) AS n`, TopicsMax)
+
+	relay := shop.relayTo(site)
+	known := newWorker(relay.Relay, payments)
+	relay.workers[payments] = known
+
+	ctx, cancel := context.WithCancel(t.Context())
+	defer relay.running.Wait()
+	defer cancel()
+	wantError(t, relay.serveKnownTopics(ctx, ctx), "limit of 1000 topics")
+
+	if len(known.woken) != 1 || relay.status().ClusterID == "" {
+		t.Error("the known topic was not woken")
 	}
 }

@@ -3,6 +3,7 @@
 package outbox
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"slices"
@@ -159,8 +160,21 @@ func (s *site) produce(idempotencyKey, value string) {
 // want checks the values of the topic's records, in their order.
 func (s *site) want(values string) {
 	s.t.Helper()
+	s.wantValues(s.Records(payments), values)
+}
+
+// wantByKey is want for records that are grouped by their record keys.
+func (s *site) wantByKey(values string) {
+	s.t.Helper()
+	records := s.Records(payments)
+	slices.SortStableFunc(records, func(a, b oncemqtest.Record) int { return bytes.Compare(a.Key, b.Key) })
+	s.wantValues(records, values)
+}
+
+func (s *site) wantValues(records []oncemqtest.Record, values string) {
+	s.t.Helper()
 	var got []string
-	for _, record := range s.Records(payments) {
+	for _, record := range records {
 		got = append(got, fmt.Sprintf("%.20s", record.Value))
 	}
 	if !slices.Equal(got, strings.Fields(values)) {

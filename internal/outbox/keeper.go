@@ -110,7 +110,7 @@ func (k *keeper) follow(ctx context.Context, d store.Destination, topic Topic) (
 	if err != nil {
 		return d, err
 	}
-	since, err := missingSince(d.IDs, topic.IDs(), promotion)
+	since, err := MissingSince(d, topic.IDs(), promotion)
 	if err != nil {
 		return d, err
 	}

@@ -12,14 +12,16 @@ const (
 const TopicsMax = 1000
 
 const (
-	// A round reads up to roundRowsMax rows with roundBytesMax bytes, or one larger row. It sends up to
-	// keyRowsMax of one record key, each of which takes a round trip.
+	// A round reads up to roundRowsMax rows with roundBytesMax bytes, or one larger row. Each row of a
+	// record key takes a round trip, so a key is busy once it has keyRowsMax rows or keyBytesMax bytes.
 	roundRowsMax  = 2000
 	roundBytesMax = 4 << 20
 	keyRowsMax    = 64
+	keyBytesMax   = roundBytesMax / 2
 	// skippedKeysMax limits the busy record keys that a round leaves out.
 	skippedKeysMax = 100
-	// relayBytesMax limits the rows of all rounds. A larger row is sent alone.
+	// relayBytesMax limits the rows of all rounds. A row counts as at most half of it, so that it need not
+	// wait for all other topics.
 	relayBytesMax = 64 << 20
 
 	deleteRowsMax = 1000
@@ -55,4 +57,6 @@ const (
 	// checkpointMargin is how long before a checkpoint a resend begins. Half of it is for the difference
 	// between the clocks of the database and the copier.
 	checkpointMargin = 10 * time.Minute
+	// plannedMargin replaces it after a planned promotion, where new rows should not wait for a long resend.
+	plannedMargin = time.Minute
 )

@@ -97,12 +97,13 @@ func TestRelayFollowsAForcedPromotionAndThePromotionBack(t *testing.T) {
 		t.Errorf("%d rows were resent, want 4; status = %+v", resent, status)
 	}
 
-	// After a planned promotion, only a row that went to the source too late is sent again.
+	// After a planned promotion, only a row that may have gone to the source too late is sent again.
 	first.deleteTopic()
 	startCopier(t, second, first).promote(mirror.Promotion{})
-	shop.age(time.Minute, "a2", "a3", "a4", "a5", "a6", "a7")
+	shop.age(5*time.Minute, "a2", "a3", "a4", "a5", "a6", "a7")
 	shop.pay("a8")
 	relay.drain()
+	shop.age(30*time.Second, "a8")
 
 	back := shop.relayTo(first)
 	back.drain()
@@ -163,8 +164,9 @@ func TestOtherIDsWaitForAResend(t *testing.T) {
 			relay := shop.relayTo(found)
 			shop.pay("a3")
 			relay.wantFault("oncemq outbox resend")
+			shop.relayTo(emptySite(t)).wantFault("does not exist")
 			if !relay.status().NeedsResend {
-				t.Error("the status does not ask for a resend")
+				t.Error("the status does not ask for a resend after another fault")
 			}
 			shop.want("a1=sent a2=sent a3=new")
 
@@ -175,6 +177,9 @@ func TestOtherIDsWaitForAResend(t *testing.T) {
 			}
 			relay.drain()
 			found.want("a2 a3")
+			if former := relay.permit().destination.FormerTopicID; former != resend.From.IDs.Topic {
+				t.Errorf("former topic ID = %q, want %q", former, resend.From.IDs.Topic)
+			}
 
 			if _, _, err := relay.cfg.Store.Resend(t.Context(), resend); !errors.Is(err, store.ErrChanged) {
 				t.Errorf("a resend with an outdated plan = %v, want ErrChanged", err)
@@ -257,4 +262,24 @@ func TestResendWaitsForAMarkInProgress(t *testing.T) {
 		t.Fatal(err)
 	}
 	shop.want("a1=started")
+}
+
+func TestForcedResendSendsRowsOfAnyAge(t *testing.T) {
+	shop, site := newShop(t), newSite(t)
+	shop.pay("a1", "a2", "a3", "a4")
+	shop.exec(`UPDATE oncemq_outbox SET first_sent_at = '2001-01-01', done_at = CASE WHEN id < 4 THEN now() END,
+		outcome = (ARRAY['sent', 'unknown', 'conflict'])[id]`)
+
+	relay := shop.relayTo(site)
+	d := relay.permit().destination
+	resend := store.Resend{From: d, To: d.IDs, Since: new(time.Time), Force: true}
+	if count := must(relay.cfg.Store.CountResend(t.Context(), resend, time.Hour))(t); count.Rows != 3 || count.Old != 3 {
+		t.Errorf("the plan has %+v, want three old rows", count)
+	}
+	if rows, _, err := relay.cfg.Store.Resend(t.Context(), resend); rows != 3 || err != nil {
+		t.Fatalf("Resend = %d, %v; want three rows", rows, err)
+	}
+
+	relay.drain()
+	site.want("a1 a2 a4")
 }

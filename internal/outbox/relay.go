@@ -61,16 +61,26 @@ func (r *Relay) Run(ctx context.Context) error {
 	r.cfg.Logger.Info("relay started", "table", r.cfg.Store.Table().String(), "relay", r.cfg.Name)
 
 	// The rounds in progress may finish. A row that stays unmarked during a long stop would become unknown.
-	rounds, endRounds := context.WithCancel(context.WithoutCancel(ctx))
+	roundCtx, endRounds := context.WithCancel(context.WithoutCancel(ctx))
 	defer endRounds()
 
-	r.poll(ctx, rounds, database)
+	// The known topics come first, so that they get workers even at the limit.
+	topics := &problemLog{log: r.cfg.Logger, now: r.cfg.Now, failing: "some topics may not be served", recovered: "all topics are served"}
+	topics.note(r.serveKnownTopics(ctx, roundCtx))
+	r.running.Go(func() {
+		for sleep(ctx, checkInterval, nil) {
+			if err := r.serveKnownTopics(ctx, roundCtx); ctx.Err() == nil {
+				topics.note(err)
+			}
+		}
+	})
+	r.poll(ctx, roundCtx, database)
 
 	limit := time.AfterFunc(stopTimeout, endRounds)
 	defer limit.Stop()
 	r.running.Wait()
 
-	if err := r.cfg.Store.Release(rounds, r.cfg.Name); err != nil {
+	if err := r.cfg.Store.Release(roundCtx, r.cfg.Name); err != nil {
 		r.cfg.Logger.Warn("another relay must wait for the leases to expire", "error", describe(err))
 	}
 	r.cfg.Logger.Info("relay stopped")
@@ -99,56 +109,55 @@ func (r *Relay) awaitDatabase(ctx context.Context, database *problemLog) error {
 }
 
 // poll wakes the workers of the topics that have pending rows, until ctx ends.
-func (r *Relay) poll(ctx, rounds context.Context, database *problemLog) {
-	limit := &problemLog{log: r.cfg.Logger, now: r.cfg.Now, failing: "some topics are not served", recovered: "all topics are served"}
+func (r *Relay) poll(ctx, roundCtx context.Context, database *problemLog) {
 	lastWork := r.cfg.Now()
-	var listed time.Time
-
 	for {
 		began := r.cfg.Now()
-		active, err := r.cfg.Store.ActiveTopics(ctx, TopicsMax+1)
-
-		// A topic without pending rows needs its keeper too, because a promotion makes rows pending again.
-		var known []store.Destination
-		if err == nil && began.Sub(listed) >= checkInterval {
-			known, err = r.cfg.Store.Destinations(ctx, TopicsMax+1)
-			listed = began
-		}
+		active, err := r.cfg.Store.ActiveTopics(ctx, TopicsMax)
 		if ctx.Err() != nil {
 			return
 		}
 		database.note(err)
 
-		served := true
-		for _, d := range known {
-			served = r.workerOf(ctx, rounds, d.Topic) != nil && served
-		}
 		for _, topic := range active {
-			w := r.workerOf(ctx, rounds, topic)
-			served = w != nil && served
-			if w != nil && w.wake() {
+			if w := r.workerOf(ctx, roundCtx, topic); w != nil && w.wake() {
 				lastWork = began
 			}
-		}
-		if !served {
-			limit.note(fmt.Errorf("the table has more than %d topics", TopicsMax))
-		} else if listed == began {
-			limit.note(nil)
 		}
 
 		interval := max(r.cfg.PollInterval, min(began.Sub(lastWork)/100, idlePollInterval))
 		if err != nil {
 			interval = max(interval, retryInterval)
 		}
-		if !sleep(ctx, interval-r.cfg.Now().Sub(began), nil) {
+
+		// Polls that have become slow take at most half of the time.
+		elapsed := r.cfg.Now().Sub(began)
+		if !sleep(ctx, max(interval-elapsed, min(elapsed, retryInterval)), nil) {
 			return
 		}
 	}
 }
 
+// serveKnownTopics starts the workers of the topics that the database has a Destination for. A topic without
+// pending rows needs its keeper too, because a promotion makes rows pending again.
+func (r *Relay) serveKnownTopics(ctx, roundCtx context.Context) error {
+	known, err := r.cfg.Store.Destinations(ctx, TopicsMax)
+	for _, d := range known {
+		// At the limit, the polls may find only other topics, such as invalid names that a bug has inserted.
+		if w := r.workerOf(ctx, roundCtx, d.Topic); w != nil && len(known) == TopicsMax && d.IDs != (store.IDs{}) {
+			w.wake()
+		}
+	}
+
+	if len(known) == TopicsMax {
+		return fmt.Errorf("the table has reached the limit of %d topics", TopicsMax)
+	}
+	return err
+}
+
 // workerOf returns a topic's worker, and starts it together with its keeper if necessary. It returns nil
 // at TopicsMax.
-func (r *Relay) workerOf(ctx, rounds context.Context, topic string) *worker {
+func (r *Relay) workerOf(ctx, roundCtx context.Context, topic string) *worker {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if w := r.workers[topic]; w != nil || len(r.workers) == TopicsMax {
@@ -159,7 +168,7 @@ func (r *Relay) workerOf(ctx, rounds context.Context, topic string) *worker {
 	r.workers[topic] = w
 
 	ctx, stopWorker := context.WithCancel(ctx)
-	r.running.Go(func() { w.run(ctx, rounds) })
+	r.running.Go(func() { w.run(ctx, roundCtx) })
 	r.running.Go(func() {
 		newKeeper(r, w).run(ctx)
 		stopWorker()

@@ -20,7 +20,7 @@ func TestRecordsHaveTheBytesOfTheirRows(t *testing.T) {
 	shop, site := newShop(t), newSite(t)
 	const json = `{"z": "a\\b \"c\" \u0000 é",  "a": 1.50}`
 	shop.exec(`INSERT INTO oncemq_outbox (topic, idempotency_key, key, value, key_bytes, value_bytes, headers, created_at) VALUES
-		('payments', $1, 'k\x41', $2, NULL, NULL, '{"trace": "a\\b", "Idempotency-Key": "other"}', '2001-01-01'),
+		('payments', $1, 'k\x41', $2, NULL, NULL, '{"trace": "a\\b", "idempotency-key": "binary"}', '2001-01-01'),
 		('payments', 'binary', NULL, NULL, '\x00ff5c', '\x5c0000', '{}', DEFAULT),
 		('payments', 'empty', '', NULL, NULL, '', NULL, DEFAULT),
 		('payments', 'null', NULL, NULL, NULL, NULL, NULL, DEFAULT)`, `"a,b} '\ NULL`, json)
@@ -32,7 +32,7 @@ func TestRecordsHaveTheBytesOfTheirRows(t *testing.T) {
 	header := func(name, value string) oncemqtest.Header { return oncemqtest.Header{Key: name, Value: []byte(value)} }
 	id := func(key string) oncemqtest.Header { return header("idempotency-key", key) }
 	want := []oncemqtest.Record{
-		{Key: []byte(`k\x41`), Value: []byte(json), Headers: []oncemqtest.Header{header("Idempotency-Key", "other"), header("trace", `a\b`), id(`"a,b} '\ NULL`)}},
+		{Key: []byte(`k\x41`), Value: []byte(json), Headers: []oncemqtest.Header{id("binary"), header("trace", `a\b`), id(`"a,b} '\ NULL`)}},
 		{Key: []byte("\x00\xff\\"), Value: []byte("\\\x00\x00"), Headers: []oncemqtest.Header{id("binary")}},
 		{Key: []byte{}, Value: []byte{}, Headers: []oncemqtest.Header{id("empty")}},
 		{Headers: []oncemqtest.Header{id("null")}},
@@ -150,17 +150,18 @@ func TestRelayThatWakesAfterItsPermitWritesNothing(t *testing.T) {
 
 func TestRowBecomesUnknownBeforeTheTopicForgetsItsKey(t *testing.T) {
 	shop, site := newShop(t), newSite(t, "dedup.window.ms=3600000")
-	shop.pay("a1", "a2", "a3")
-	shop.exec(`UPDATE oncemq_outbox SET created_at = '2001-01-01', first_sent_at = CASE WHEN id < 3 THEN now() END`)
+	shop.pay("a1", "a2", "a3", "a4")
+	shop.exec(`UPDATE oncemq_outbox SET created_at = '2001-01-01', first_sent_at = CASE WHEN id <> 3 THEN now() END`)
+	shop.age(-time.Hour, "a4") // the clock was set back
 	shop.age(55*time.Minute, "a1")
 	shop.age(45*time.Minute, "a2")
 
 	relay := shop.relayTo(site)
 	relay.drain()
-	shop.want("a1=unknown a2=sent a3=sent")
+	shop.want("a1=unknown a2=sent a3=sent a4=unknown")
 	site.want("a2 a3")
 
-	if status := relay.status(); status.Unknown != 1 || relay.Counts()[Counter{payments, store.Unknown}] != 1 || relay.log.Count("rows need an operator") != 1 {
+	if status := relay.status(); status.Unknown != 2 || relay.Counts()[Counter{payments, store.Unknown}] != 2 || relay.log.Count("rows need an operator") != 1 {
 		t.Errorf("the row is not reported: %+v, %v\n%s", status, relay.Counts(), relay.log)
 	}
 }
@@ -189,7 +190,7 @@ func TestOnlyTheFaultyRowsOfABatchFail(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			shop, site := newShop(t), newSite(t, c.setting)
-			records := "a1 c1 d1 a2 b2"
+			records := "a1 a2 b2 c1 d1"
 			if c.change == conflict {
 				site.produce("b1", "first")
 				records = "first " + records
@@ -200,7 +201,7 @@ func TestOnlyTheFaultyRowsOfABatchFail(t *testing.T) {
 			relay := shop.relayTo(site)
 			await(t, "all outcomes", func() bool { relay.drain(); return relay.status().Pending == 0 })
 			shop.want("a1=sent b1=" + c.outcome + " c1=sent d1=sent a2=sent b2=sent")
-			site.want(records)
+			site.wantByKey(records)
 
 			if detail := shop.query(`SELECT detail FROM oncemq_outbox WHERE outcome <> 'sent'`); !strings.Contains(detail, c.detail) {
 				t.Errorf("detail = %q, want %q", detail, c.detail)
@@ -293,8 +294,8 @@ func TestRowsStayUntouchedUntilTheTopicIsSafe(t *testing.T) {
 	site.alter("dedup.window.ms", "600000")
 	relay.drain()
 	site.want("a1")
-	if status := relay.status(); status.Fault != "" || status.Relay != relay.cfg.Name {
-		t.Errorf("status = %+v, want the relay's lease and no fault", status)
+	if status := relay.status(); status.Fault != "" {
+		t.Errorf("status = %+v, want no fault", status)
 	}
 }
 

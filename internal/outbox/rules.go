@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -31,43 +32,56 @@ func (e resendError) Error() string {
 	return e.reason + "; check the relay's brokers, or run `oncemq outbox resend`"
 }
 
-// missingSince returns the time from which the rows that went to the topic with the stored IDs may be
-// missing in the topic that has the name now. That is nil if no row has been sent. promotion may be nil.
-// The error is a resendError.
-func missingSince(stored, found store.IDs, promotion *adminclient.Promotion) (*time.Time, error) {
-	if stored == (store.IDs{}) {
-		return nil, nil
-	}
-
-	if promotion == nil || stored != (store.IDs{Cluster: promotion.SourceClusterID, Topic: promotion.SourceTopicID}) {
-		if stored.Cluster == found.Cluster {
-			return nil, resendError{fmt.Sprintf("the topic was created again: its ID is %s, and the rows went to %s", found.Topic, stored.Topic)}
-		}
-		return nil, resendError{fmt.Sprintf("the topic is in cluster %s, and the rows went to cluster %s", found.Cluster, stored.Cluster)}
-	}
+// MissingSince returns the time from which the rows that went to d may be missing in the topic that has
+// the name now, and that has other IDs. That is nil if no row has been sent. promotion may be nil. An
+// error means that only an operator can know.
+func MissingSince(d store.Destination, found store.IDs, promotion *adminclient.Promotion) (*time.Time, error) {
+	stored := d.IDs
+	isSuccessor := promotion != nil && stored == store.IDs{Cluster: promotion.SourceClusterID, Topic: promotion.SourceTopicID}
 
 	switch {
+	case stored == store.IDs{}:
+		return nil, nil
+	case !isSuccessor && stored.Cluster == found.Cluster:
+		return nil, resendError{fmt.Sprintf("the topic was created again: its ID is %s, and the rows went to %s", found.Topic, stored.Topic)}
+	case !isSuccessor:
+		return nil, resendError{fmt.Sprintf("the topic is in cluster %s, and the rows went to cluster %s", found.Cluster, stored.Cluster)}
+	case found.Topic == d.FormerTopicID:
+		return nil, resendError{fmt.Sprintf("a resend has directed the rows away from the promoted topic, to cluster %s", stored.Cluster)}
 	case promotion.Kind() == "planned":
-		// Nothing is missing, unless a relay could still write to the source afterward.
-		return &promotion.Time, nil
+		// Nothing is missing, unless the source still accepted writes during the promotion or after it.
+		return new(cmp.Or(promotion.Checkpoint, &promotion.Time).Add(-plannedMargin)), nil
 	case promotion.Checkpoint == nil:
 		return nil, resendError{"the topic was promoted without a known checkpoint"}
 	}
 	return new(promotion.Checkpoint.Add(-checkpointMargin)), nil
 }
 
-// limitKeys returns the first keyRowsMax rows of each record key, and the keys that have more.
+// limitKeys returns the rows of each record key until it has keyRowsMax rows or keyBytesMax bytes. busy
+// has the keys that reach a limit.
 func limitKeys(rows []store.Row) (kept []store.Row, busy [][]byte) {
-	counts := make(map[string]int, len(rows))
+	type share struct {
+		rows  int
+		bytes int64
+	}
+	isFull := func(s share) bool { return s.rows >= keyRowsMax || s.bytes >= keyBytesMax }
+
+	shares := make(map[string]share, len(rows))
 	for _, row := range rows {
-		if row.Key != nil {
-			counts[string(row.Key)]++
+		if row.Key == nil {
+			kept = append(kept, row)
+			continue
 		}
 
-		switch count := counts[string(row.Key)]; {
-		case row.Key == nil, count <= keyRowsMax:
-			kept = append(kept, row)
-		case count == keyRowsMax+1:
+		s := shares[string(row.Key)]
+		if isFull(s) {
+			continue
+		}
+		kept = append(kept, row)
+
+		s = share{rows: s.rows + 1, bytes: s.bytes + row.Bytes}
+		shares[string(row.Key)] = s
+		if isFull(s) {
 			busy = append(busy, row.Key)
 		}
 	}

@@ -28,9 +28,8 @@ type worker struct {
 	senderTopic Topic  // without its Window
 	// rowsMax falls to 1 after a failure, and doubles with each success. That finds an invalid row, and
 	// keeps the window of further rows from starting while the topic stores nothing.
-	rowsMax int
-	// skipped are the record keys that have filled the last rounds. The next rounds serve the others.
-	skipped [][]byte
+	rowsMax  int
+	fairness fairness
 }
 
 func newWorker(r *Relay, topic string) *worker {
@@ -60,8 +59,8 @@ func (w *worker) fault() store.Fault {
 	return store.Fault{}
 }
 
-// run starts rounds until ctx ends. A round goes on until the context rounds ends.
-func (w *worker) run(ctx, rounds context.Context) {
+// run starts rounds until ctx ends. Only the end of roundCtx interrupts one.
+func (w *worker) run(ctx, roundCtx context.Context) {
 	defer w.closeSender()
 
 	for {
@@ -76,8 +75,8 @@ func (w *worker) run(ctx, rounds context.Context) {
 			continue
 		}
 
-		more, err := w.round(rounds, p)
-		if rounds.Err() != nil {
+		more, err := w.round(roundCtx, p)
+		if roundCtx.Err() != nil {
 			return
 		}
 		w.noteRound(err)
@@ -99,14 +98,15 @@ func (w *worker) noteRound(err error) {
 		w.problems.note(err)
 	}
 
-	w.skipped = nil
+	w.fairness.skipped = nil
 	w.permit.Store(nil)
 	notify(w.failed)
 }
 
 // round sends the first pending rows, and reports whether another round should follow at once.
 func (w *worker) round(ctx context.Context, p *permit) (more bool, err error) {
-	wasSkipping := w.skipped != nil
+	began := w.cfg.Now()
+	skipping := w.fairness.skipped != nil
 	rows, release, err := w.read(ctx, p.topic)
 	if err != nil {
 		return false, err
@@ -122,10 +122,7 @@ func (w *worker) round(ctx context.Context, p *permit) (more bool, err error) {
 	}
 
 	rows, busy := limitKeys(rows)
-	w.skipped = append(w.skipped, busy...)
-	if !full || len(busy) == 0 || len(w.skipped) > skippedKeysMax {
-		w.skipped = nil
-	}
+	w.fairness.noteRead(began, w.cfg.Now(), full, busy)
 
 	if err := w.cfg.Store.Start(ctx, p.destination, rows); err != nil {
 		return false, err
@@ -133,14 +130,18 @@ func (w *worker) round(ctx context.Context, p *permit) (more bool, err error) {
 
 	results, sendErr := w.send(ctx, p, rows)
 	markErr := w.mark(ctx, p, results)
-	return full || wasSkipping || len(busy) > 0 || w.rowsMax == 1 && len(rows) > 0, cmp.Or(sendErr, markErr)
+
+	unfinished := len(rows) > 0 && w.lastSendFailed()
+	return full || skipping || len(busy) > 0 || unfinished, cmp.Or(sendErr, markErr)
 }
+
+func (w *worker) lastSendFailed() bool { return w.rowsMax == 1 }
 
 // read returns the next rows. The caller calls release when it no longer holds them, unless err is set.
 func (w *worker) read(ctx context.Context, topic Topic) (rows []store.Row, release func(), err error) {
-	selection := store.Selection{Topic: w.topic, RowsMax: w.rowsMax, BytesMax: roundBytesMax, SkippedKeys: w.skipped}
+	selection := store.Selection{Topic: w.topic, RowsMax: w.rowsMax, BytesMax: roundBytesMax, SkippedKeys: w.fairness.skipped}
 	for {
-		reserved := min(selection.BytesMax, relayBytesMax)
+		reserved := min(selection.BytesMax, relayBytesMax/2)
 		if err := w.memory.Acquire(ctx, reserved); err != nil {
 			return nil, nil, err
 		}
@@ -192,7 +193,7 @@ func (w *worker) send(ctx context.Context, p *permit, rows []store.Row) (map[sto
 	}
 
 	// A row is rejected only after a failure, when it goes alone through a sender with fresh settings.
-	alone := w.rowsMax == 1
+	alone := w.lastSendFailed()
 
 	var failed bool
 	var fault error

@@ -13,8 +13,8 @@ type Resend struct {
 	To   IDs // may be those of From, as after an accepted loss
 	// Since selects the rows that were done at or after that time. It is nil if nothing is missing.
 	Since *time.Time
-	// Force also selects rows with the outcome Unknown, and makes all count as never sent. So they are
-	// sent even if the topic has forgotten their keys.
+	// Force also selects rows with the outcome Unknown and all Started ones, and makes all count as never
+	// sent. So they are sent even if the topic has forgotten their keys.
 	Force bool
 }
 
@@ -31,11 +31,12 @@ type ResendCount struct {
 const (
 	sentSinceSQL    = `topic = $1 AND outcome = 'sent' AND done_at >= $5::timestamptz`
 	unknownSinceSQL = `topic = $1 AND outcome = 'unknown' AND done_at >= $5::timestamptz`
+	startedSQL      = `topic = $1 AND outcome IS NULL AND first_sent_at IS NOT NULL AND $5::timestamptz IS NOT NULL`
 )
 
 func (r Resend) conditions() []string {
 	if r.Force {
-		return []string{sentSinceSQL, unknownSinceSQL}
+		return []string{startedSQL, sentSinceSQL, unknownSinceSQL}
 	}
 	return []string{sentSinceSQL}
 }
@@ -76,7 +77,8 @@ func (s *Store) Resend(ctx context.Context, r Resend) (rows int64, incomplete bo
 
 	var updated []bool
 	tx.add(`UPDATE {topics}
-		SET cluster_id = $6, topic_id = $7, epoch = epoch + 1, lease_until = NULL, fault = NULL, needs_resend = false,
+		SET cluster_id = $6, topic_id = $7, former_topic_id = coalesce(nullif(topic_id, $7), former_topic_id),
+			epoch = epoch + 1, lease_until = NULL, fault = NULL, needs_resend = false,
 			missing_since = least(missing_since, CASE WHEN deleted_until >= $5::timestamptz THEN $5::timestamptz END)
 		WHERE `+ofDestinationSQL+` RETURNING coalesce(deleted_until >= $5::timestamptz, false)`,
 		r.From.arguments(r.Since, r.To.Cluster, r.To.Topic)...).Query(collect(&updated, pgx.RowTo[bool]))

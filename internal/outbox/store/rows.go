@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"errors"
+	"math"
 	"strconv"
 	"time"
 
@@ -119,15 +120,18 @@ func scanRow(source pgx.CollectableRow) (Row, error) {
 	}
 	if age != nil {
 		row.Started = true
-		row.Age = seconds(*age)
+		row.Age = ageOf(*age)
 	}
 	return row, err
 }
 
-// seconds converts an age, which an operator can make too large for a Duration.
-func seconds(n float64) time.Duration {
-	const century = 100 * 365 * 24 * 60 * 60
-	return time.Duration(min(max(n, 0), century) * float64(time.Second))
+// ageOf converts seconds. A time in the future shows that the clock was set back, so the row can have any age.
+func ageOf(seconds float64) time.Duration {
+	const toleranceSeconds, centurySeconds = 30, 100 * 365 * 24 * 60 * 60
+	if seconds < -toleranceSeconds || seconds > centurySeconds {
+		return math.MaxInt64
+	}
+	return time.Duration(seconds * float64(time.Second))
 }
 
 // ofRowsSQL selects the pending rows that rowArguments describes, if the topic still has the Destination.

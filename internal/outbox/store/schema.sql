@@ -37,16 +37,17 @@ CREATE INDEX {failed_index} ON {outbox} (topic, id) WHERE outcome <> 'sent';
 
 -- The relay keeps one row for each topic here.
 CREATE TABLE {topics} (
-    topic         text PRIMARY KEY,
-    cluster_id    text,                           -- where the topic's rows were sent
-    topic_id      text,
-    epoch         bigint NOT NULL DEFAULT 0,      -- rises when those change, and with each resend
-    lease_owner   text,
-    lease_until   timestamptz,
-    fault         text,                           -- why the rows are not being sent
-    needs_resend  boolean NOT NULL DEFAULT false, -- the fault lasts until `oncemq outbox resend`
-    deleted_until timestamptz,                    -- the latest done_at of a deleted row
-    missing_since timestamptz                     -- the start of a resend that needed deleted rows
+    topic           text PRIMARY KEY,
+    cluster_id      text,                           -- where the topic's rows were sent
+    topic_id        text,
+    former_topic_id text,                           -- the topic_id before this one
+    epoch           bigint NOT NULL DEFAULT 0,      -- rises with each change of those, or resend
+    lease_owner     text,
+    lease_until     timestamptz,
+    fault           text,                           -- why the rows are not being sent
+    needs_resend    boolean NOT NULL DEFAULT false, -- the fault lasts until `oncemq outbox resend`
+    deleted_until   timestamptz,                    -- the latest done_at of a deleted row
+    missing_since   timestamptz                     -- the start of a resend that needed deleted rows
 );
 
 -- The relay checks this comment when it starts.

@@ -46,9 +46,9 @@ const statusSQL = `
 		SELECT topic, count(*) FILTER (WHERE outcome = 'conflict') AS conflict,
 			count(*) FILTER (WHERE outcome = 'rejected') AS rejected, count(*) FILTER (WHERE outcome = 'unknown') AS unknown
 		FROM {outbox} WHERE outcome <> 'sent' GROUP BY topic) AS f USING (topic)
-	ORDER BY topic LIMIT $1`
+	ORDER BY cluster_id IS NULL, topic LIMIT $1`
 
-// Status returns the status of up to limit topics, by name. It reads every pending row.
+// Status returns the status of up to limit topics, in the order of Destinations. It reads every pending row.
 func (s *Store) Status(ctx context.Context, limit int) (topics []TopicStatus, err error) {
 	tx := s.begin(transactionTimeout)
 	tx.add(statusSQL, limit).Query(collect(&topics, pgx.RowToStructByPos[TopicStatus]))

@@ -1,7 +1,7 @@
 // Package store has all SQL of the outbox, for PostgreSQL 14 and later.
 //
 // Each method is one transaction, which it sends in a single write and which needs no session state.
-// So the methods work through PgBouncer, and a process that is paused holds no lock on a row. For the
+// So the methods work through PgBouncer, and no transaction waits for a process that is paused. For the
 // same reason, no statement that changes rows returns a large result, whose reader could stall it.
 //
 // All times are those of the database's clock.

@@ -17,6 +17,8 @@ type Destination struct {
 	Topic string
 	IDs   IDs // zero before the first row
 	Epoch int64
+	// FormerTopicID is the topic ID that was stored before this one.
+	FormerTopicID string
 }
 
 // ofDestinationSQL selects the row of {topics} that Destination.arguments describes.
@@ -27,17 +29,17 @@ func (d Destination) arguments(more ...any) []any {
 	return append([]any{d.Topic, d.IDs.Cluster, d.IDs.Topic, d.Epoch}, more...)
 }
 
-const destinationsSQL = `SELECT topic, coalesce(cluster_id, ''), coalesce(topic_id, ''), epoch FROM {topics} `
+const destinationsSQL = `SELECT topic, coalesce(cluster_id, ''), coalesce(topic_id, ''), epoch, coalesce(former_topic_id, '') FROM {topics} `
 
 func scanDestination(row pgx.CollectableRow) (d Destination, err error) {
-	err = row.Scan(&d.Topic, &d.IDs.Cluster, &d.IDs.Topic, &d.Epoch)
+	err = row.Scan(&d.Topic, &d.IDs.Cluster, &d.IDs.Topic, &d.Epoch, &d.FormerTopicID)
 	return d, err
 }
 
-// Destinations returns those of up to limit topics, by name.
+// Destinations returns those of up to limit topics, by name. Those without IDs come last.
 func (s *Store) Destinations(ctx context.Context, limit int) (list []Destination, err error) {
 	tx := s.begin(transactionTimeout)
-	tx.add(destinationsSQL+`ORDER BY topic LIMIT $1`, limit).Query(collect(&list, scanDestination))
+	tx.add(destinationsSQL+`ORDER BY cluster_id IS NULL, topic LIMIT $1`, limit).Query(collect(&list, scanDestination))
 	err = tx.commit(ctx, "list the topics")
 	return list, err
 }
@@ -67,8 +69,8 @@ type Fault struct {
 }
 
 // Lease takes or renews a topic's lease for a duration, and stores the owner's fault. A duration of 0
-// gives the lease up. It changes nothing and returns false if another owner has the lease, or if the
-// Destination has changed.
+// gives the lease up, and keeps an earlier NeedsResend. It changes nothing and returns false if another owner
+// has the lease, or if the Destination has changed.
 func (s *Store) Lease(ctx context.Context, d Destination, owner string, duration time.Duration, fault Fault) (bool, error) {
 	// A lease that ends too late comes from a clock that has since been set back.
 	const leaseMax = `interval '1 minute'`
@@ -76,7 +78,8 @@ func (s *Store) Lease(ctx context.Context, d Destination, owner string, duration
 	var changed int64
 	tx := s.begin(transactionTimeout)
 	tx.addCounted(&changed, `UPDATE {topics}
-		SET lease_owner = $5, lease_until = statement_timestamp() + make_interval(secs => $6), fault = nullif($7, ''), needs_resend = $8
+		SET lease_owner = $5, lease_until = statement_timestamp() + make_interval(secs => $6),
+			fault = nullif($7, ''), needs_resend = $8 OR needs_resend AND $6 = 0
 		WHERE `+ofDestinationSQL+` AND (lease_owner = $5 OR lease_until IS NULL
 			OR lease_until NOT BETWEEN clock_timestamp() AND clock_timestamp() + `+leaseMax+`)`,
 		d.arguments(owner, duration.Seconds(), fault.Text, fault.NeedsResend)...)
