@@ -39,8 +39,17 @@ func errorMessage(cmd *cobra.Command, args []string, err error) string {
 			inputs = append(inputs, variable)
 		}
 	}
+	for _, argument := range args {
+		if password := passwordParameter.FindString(argument); password != "" {
+			inputs = append(inputs, password)
+		}
+	}
 	return secret.RedactText(text, inputs)
 }
+
+// passwordParameter matches the rest of a PostgreSQL connection string, such as "host=db
+// password=x", from its password on.
+var passwordParameter = regexp.MustCompile(`(?is)password\s*=.*`)
 
 // hideWord replaces word in text, except within a longer word.
 func hideWord(text, word string) string {
@@ -99,7 +108,7 @@ func flagNamed(cmd *cobra.Command, argument string) *pflag.Flag {
 // mayBeSecret reports whether a value of a flag must not be printed.
 func mayBeSecret(flag *pflag.Flag, value string) bool {
 	if placeholder, _ := pflag.UnquoteUsage(flag); placeholder == "URL" {
-		return secret.HideInLocation(value) != value
+		return secret.HideInLocation(value) != value || passwordParameter.MatchString(value)
 	}
 	return isPasswordInPlaceOfFile(flag, value) || secret.HideInURL(value) != value
 }

@@ -212,6 +212,20 @@ func (t secretTest) runWithVariable(cmd *cobra.Command, name, value string) {
 	_ = os.Unsetenv(name)
 }
 
+// A connection string is no URL, and may have its password in any place.
+func TestNoOutboxCommandPrintsAPasswordParameter(t *testing.T) {
+	const db = "host=127.0.0.1 port=0 password = 'zq7a zq7b' dbname=shop" // the port is invalid
+	outbox, _, _ := rootCommand(nil).Find([]string{"outbox"})
+	for _, cmd := range commandTree(outbox) {
+		for _, args := range [][]string{
+			{db}, {"--db", db}, {"--db", db, "--db", db + "2"}, {"--bd=" + db}, {"-db=" + db}, {"--table", db + ".."}, {"--keep", db},
+			{"--db", "port=0", "password=zq7a", "zq7b"},
+		} {
+			secretTest{t}.run(cmd, args...)
+		}
+	}
+}
+
 func TestErrorsStillQuoteWhatIsNoSecret(t *testing.T) {
 	for line, want := range map[string]string{
 		"serve --schema-registry https://u:p@host.invalid --lisen :1":       "did you mean --listen?",
