@@ -30,8 +30,8 @@ func advice(table store.Table, list []topicStatus) (lines []string) {
 			fmt.Sprintf("UPDATE %s SET %s %s", table.Outbox(), pending, row))
 	}
 	if total.Unknown > 0 {
-		add("unknown: Search the topic with `oncemq consume TOPIC -e --header idempotency-key=KEY`, and ask the receiver. "+
-			"If neither has the record, send the row again:",
+		add("unknown: Search the topic with `oncemq consume TOPIC -e --header idempotency-key=KEY`, using the topic's dedup.header "+
+			"as the name, and ask the receiver. If neither has the record, send the row again:",
 			fmt.Sprintf("UPDATE %s SET first_sent_at = NULL, %s %s", table.Outbox(), pending, row))
 	}
 	if total.Failed() > 0 {

@@ -2,10 +2,13 @@ package outboxcmd
 
 import (
 	"context"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/outbox"
 	"github.com/oncemq/oncemq/internal/outbox/store"
 )
@@ -60,29 +63,48 @@ func collector(ctx context.Context, db *store.Store, relay *outbox.Relay) scrape
 	}
 }
 
+// collect adds to counts, which the caller must own.
 func collect(to chan<- prometheus.Metric, up bool, topics []store.TopicStatus, counts map[outbox.Counter]int64) {
 	gauge := func(metric *prometheus.Desc, value float64, labels ...string) {
 		to <- prometheus.MustNewConstMetric(metric, prometheus.GaugeValue, value, labels...)
 	}
+	counter := func(metric *prometheus.Desc, value int64, labels ...string) {
+		to <- prometheus.MustNewConstMetric(metric, prometheus.CounterValue, float64(value), labels...)
+	}
 
 	gauge(databaseUp, oneIf(up))
 	for _, t := range topics {
-		gauge(pendingRows, float64(t.Pending), t.Topic)
-		gauge(oldestPendingAge, float64(t.OldestPendingMillis)/1000, t.Topic)
-		gauge(failedRows, float64(t.Conflict), t.Topic, string(store.Conflict))
-		gauge(failedRows, float64(t.Rejected), t.Topic, string(store.Rejected))
-		gauge(failedRows, float64(t.Unknown), t.Topic, string(store.Unknown))
-		gauge(topicFault, oneIf(t.Fault != ""), t.Topic)
-		gauge(topicNeedsOperator, oneIf(t.NeedsResend || t.MissingSince != nil), t.Topic)
-	}
+		topic := topicLabel(t.Topic)
+		gauge(pendingRows, float64(t.Pending), topic)
+		gauge(oldestPendingAge, float64(t.OldestPendingMillis)/1000, topic)
+		gauge(failedRows, float64(t.Conflict), topic, string(store.Conflict))
+		gauge(failedRows, float64(t.Rejected), topic, string(store.Rejected))
+		gauge(failedRows, float64(t.Unknown), topic, string(store.Unknown))
+		gauge(topicFault, oneIf(t.Fault != ""), topic)
+		gauge(topicNeedsOperator, oneIf(t.NeedsResend || t.MissingSince != nil), topic)
 
-	for counter, rows := range counts {
-		if counter.Outcome == store.Pending {
-			to <- prometheus.MustNewConstMetric(resentRowsTotal, prometheus.CounterValue, float64(rows), counter.Topic)
-		} else {
-			to <- prometheus.MustNewConstMetric(rowsTotal, prometheus.CounterValue, float64(rows), counter.Topic, string(counter.Outcome))
+		// A counter must begin at 0, or increase() misses its first step.
+		for _, outcome := range []store.Outcome{store.Pending, store.Sent, store.Conflict, store.Rejected, store.Unknown} {
+			counts[outbox.Counter{Topic: t.Topic, Outcome: outcome}] += 0
 		}
 	}
+
+	for c, rows := range counts {
+		if c.Outcome == store.Pending {
+			counter(resentRowsTotal, rows, topicLabel(c.Topic))
+		} else {
+			counter(rowsTotal, rows, topicLabel(c.Topic), string(c.Outcome))
+		}
+	}
+}
+
+// topicLabel returns a topic's name as printable text. An application can insert any name, and two
+// topics with the same label would fail the whole scrape.
+func topicLabel(topic string) string {
+	if strings.HasPrefix(topic, `"`) {
+		return strconv.Quote(topic)
+	}
+	return escape.Name(topic)
 }
 
 func oneIf(condition bool) float64 {
