@@ -15,17 +15,19 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/testutil/brokershim"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
+	"github.com/oncemq/oncemq/internal/testutil/pgtest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 func TestEveryClientCommandSkipsANodeThatClosesConnections(t *testing.T) {
+	database := pgtest.New(t, pgtest.Options{})
 	for place, addClosingNode := range brokershim.ClosingNodePlaces {
-		t.Run(place, func(t *testing.T) { runClientCommands(t, addClosingNode) })
+		t.Run(place, func(t *testing.T) { runClientCommands(t, database, addClosingNode) })
 	}
 }
 
-func runClientCommands(t *testing.T, bootstrapFor func(t testing.TB, broker string) string) {
+func runClientCommands(t *testing.T, database *pgtest.Server, bootstrapFor func(t testing.TB, broker string) string) {
 	dir := t.TempDir()
 	t.Chdir(dir)
 	t.Setenv("XDG_CONFIG_HOME", dir)
@@ -42,6 +44,7 @@ func runClientCommands(t *testing.T, bootstrapFor func(t testing.TB, broker stri
 		testcert.WriteFile(dir, "conflict", []byte("a:1\na:2\n"))
 		setup.want("produce conflicting -K : -f conflict", exitFailure, "conflicting lines: 2")
 		setup.want("transaction enable", 0, "enabled")
+		mirrorTest{t}.prepareOutbox(database, " -b "+addr)
 		producer := setup.producer("open")
 		defer producer.Close()
 		setup.begin(producer, "record")
@@ -51,6 +54,10 @@ func runClientCommands(t *testing.T, bootstrapFor func(t testing.TB, broker stri
 			if flags, isCopier := strings.CutPrefix(line, "mirror run "); isCopier {
 				defer mirrorTest{t}.startCopier(flags + " -b " + bootstrap).stop()
 				mirrorTest{t}.await("mirror status -b "+addr, 0)
+				continue
+			}
+			if line == "outbox run" {
+				mirrorTest{t}.relayRow(" -b " + bootstrap).stop()
 				continue
 			}
 			env := cmdutil.Env{In: strings.NewReader("a:1\n"), Out: io.Discard, Err: io.Discard, Now: time.Now, Random: rand.Float64}

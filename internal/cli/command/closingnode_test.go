@@ -11,7 +11,8 @@ import (
 // clientCommandLines has a line for every command that connects to brokers. In this order, all
 // succeed on a single node with the topic t, an open transaction of the ID "open", and a conflict
 // of the topic "conflicting". They run in a directory with the file "password", and with
-// the file "source" for a cluster that has the topic "mirrored".
+// the file "source" for a cluster that has the topic "mirrored". The PG* variables name a database
+// whose outbox has a row for the topic "relayed".
 var clientCommandLines = []string{
 	"topic create keyed --partitions 1 --config dedup.by=key",
 	"topic list",
@@ -58,6 +59,9 @@ var clientCommandLines = []string{
 	"mirror run --from-config source",
 	"mirror status",
 	"mirror promote --from-config source",
+
+	"outbox run",
+	"outbox resend --since -1h --yes",
 
 	"cluster status",
 	"cluster rebalance",

@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
+	"github.com/oncemq/oncemq/internal/testutil/pgtest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 )
 
@@ -38,7 +39,7 @@ var mixedCommandLines = []string{
 
 // deniedResources are all that the user is denied on those lines and on clientCommandLines.
 var deniedResources = map[string][]string{
-	"--topic":            {"t", "keyed", "conflicting", "spare", "mirrored", "dlq.w", "retry.w"},
+	"--topic":            {"t", "keyed", "conflicting", "spare", "mirrored", "relayed", "dlq.w", "retry.w"},
 	"--topic-prefix":     {"oncemq-bench", "oncemq-verify"},
 	"--group":            {"g", "w", "oncemq-mirror"},
 	"--transactional-id": {"open"},
@@ -46,15 +47,22 @@ var deniedResources = map[string][]string{
 
 // The advice after a denial names only resources that were denied, and following it ends the denials.
 func TestAdviceNamesTheDeniedResource(t *testing.T) {
+	database := pgtest.New(t, pgtest.Options{})
+
 	// With DESCRIBE, a command gets past its lookups, and is denied at a later request.
 	for name, rights := range map[string]string{"no rights": "", "describe": "--operation describe --topic * --group *"} {
 		t.Run(name, func(test *testing.T) {
 			t := mirrorTest{test}
 			site := t.prepareDenials()
+			t.prepareOutbox(database, site.admin)
 			for _, line := range slices.Concat(mixedCommandLines, clientCommandLines) {
 				if flags, isCopier := strings.CutPrefix(line, "mirror run "); isCopier { // it logs denials, and goes on
 					defer t.startCopier(flags + site.admin).stop()
 					t.await("mirror status"+site.admin, 0)
+					continue
+				}
+				if line == "outbox run" { // so does the relay
+					t.relayRow(site.admin).stop()
 					continue
 				}
 

@@ -12,10 +12,15 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// TestMain keeps the commands away from the developer's profiles and settings.
+// TestMain keeps the commands away from the developer's profiles, settings and database.
 func TestMain(m *testing.M) {
 	_ = os.Setenv("XDG_CONFIG_HOME", os.DevNull)
 	brokerproc.ClearEnv()
+	for _, variable := range os.Environ() {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "PG") {
+			_ = os.Unsetenv(name)
+		}
+	}
 	goleak.VerifyTestMain(m)
 }
 

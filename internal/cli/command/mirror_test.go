@@ -78,25 +78,29 @@ func (t mirrorTest) eventually(check func() error) {
 	}
 }
 
-// runningCopier is `mirror run` with its metrics, on a terminal.
-type runningCopier struct {
+// runningService is `mirror run` or `outbox run` with its metrics, on a terminal.
+type runningService struct {
 	t    mirrorTest
 	out  watchedWriter
 	stop func() // like SIGTERM; it can be repeated
 }
 
-func (t mirrorTest) startCopier(flags string) *runningCopier {
-	c := &runningCopier{t: t}
+func (t mirrorTest) startCopier(flags string) *runningService {
+	return t.startService("mirror run --interval 50ms " + flags)
+}
+
+func (t mirrorTest) startService(line string) *runningService {
+	c := &runningService{t: t}
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		line := "mirror run --interval 50ms --metrics-listen 127.0.0.1:0 " + flags
+		line += " --metrics-listen 127.0.0.1:0"
 		if code := t.execute(ctx, cmdutil.Env{ErrTerminal: true}, &c.out, line); code != 0 {
 			t.Errorf("%s: exit code %d", line, code)
 		}
 		if t.Failed() {
-			t.Logf("output of the copier:\n%s", &c.out)
+			t.Logf("output of the service:\n%s", &c.out)
 		}
 	}()
 
@@ -108,12 +112,12 @@ func (t mirrorTest) startCopier(flags string) *runningCopier {
 	return c
 }
 
-func (c *runningCopier) awaitOutput(patterns ...string) {
+func (c *runningService) awaitOutput(patterns ...string) {
 	c.t.Helper()
-	c.t.eventually(func() error { return matchAll("output of the copier", c.out.String(), patterns...) })
+	c.t.eventually(func() error { return matchAll("output of the service", c.out.String(), patterns...) })
 }
 
-func (c *runningCopier) awaitMetrics(patterns ...string) (scrape string) {
+func (c *runningService) awaitMetrics(patterns ...string) (scrape string) {
 	c.t.Helper()
 	c.awaitOutput("url=http")
 	url := regexp.MustCompile(`url=(\S+)`).FindStringSubmatch(c.out.String())[1]
@@ -203,7 +207,7 @@ func TestMirrorBetweenSecuredClusters(test *testing.T) {
 	t.want("consume payments -e --group billing"+standby.admin, 0, "(^|\n)c\nd\n", "!b\n")
 }
 
-func (t mirrorTest) checkCopiedAccess(copier *runningCopier, old, standby securedSite) {
+func (t mirrorTest) checkCopiedAccess(copier *runningService, old, standby securedSite) {
 	t.want("acl list app"+standby.admin, 0, "WRITE")
 	t.want("quota list"+standby.admin, 0, "1000", "2000")
 	copier.awaitOutput("the source does not have this ACL.*User:monitor")

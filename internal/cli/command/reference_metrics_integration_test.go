@@ -23,6 +23,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/testutil/docgen"
+	"github.com/oncemq/oncemq/internal/testutil/pgtest"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -123,6 +124,13 @@ func TestReferenceMetricsOfCopier(test *testing.T) {
 	t.want("topic create t -b "+source, 0)
 	scrape := t.startCopier("--from " + source + " -b " + destination).awaitMetrics(`topic="t"`)
 	docgen.Check(t, referenceDir+"metrics.md", "copier", metricTable(scrape))
+}
+
+func TestReferenceMetricsOfRelay(test *testing.T) {
+	t := mirrorTest{test}
+	cluster := " -b " + brokertest.Start(t, 1, smallInternalTopics).Addr(1)
+	t.prepareOutbox(pgtest.New(t, pgtest.Options{}), cluster)
+	docgen.Check(t, referenceDir+"metrics.md", "relay", metricTable(t.relayRow(cluster).awaitMetrics()))
 }
 
 // metricTable lists the metrics of a scrape, apart from those that every Go program has.
