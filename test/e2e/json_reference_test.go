@@ -55,6 +55,7 @@ var jsonOutputs = []jsonOutput{
 	{"node decommission", "cli/clustercmd.changedNode", ""},
 	{"node drain", "cli/clustercmd.changedNode", ""},
 	{"node list", "cli/clustercmd.listedNode", ""},
+	{"outbox status", "cli/outboxcmd.topicStatus", ""},
 	{"produce -v", "", ""},
 	{"producers", "cli/topic.producer", ""},
 	{"profile list", "cli/command.profileSummary", ""},
@@ -93,7 +94,7 @@ var producedFields = []docgen.Field{
 // usualMeanings describes the fields that need no comment in Go.
 var usualMeanings = map[string]string{
 	"topic": "The topic name.", "partition": "The partition number.", "group": "The consumer group or share group.",
-	"node": "The node ID.", "user": "The user name.",
+	"node": "The node ID.", "user": "The user name.", "idempotency_key": "The idempotency key.",
 }
 
 // fields returns all fields of the output, with nested ones named "parent.child" or "parent[].child".

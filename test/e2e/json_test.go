@@ -78,6 +78,15 @@ func printMirrorCommands(t *testing.T, b *brokerproc.Broker, printed map[string]
 	printed["topic describe"] += runCLI(t, b, nil, "topic", "describe", topic, "--json").stdout
 }
 
+// outboxStatusWithAllFields returns the status of a topic that has every kind of problem.
+func outboxStatusWithAllFields(t *testing.T) string {
+	s := newShop(t, freePeer(t))
+	s.exec(`INSERT INTO oncemq_outbox (topic, idempotency_key, outcome, detail) VALUES ('t', 'a', 'rejected', 'too large');
+		INSERT INTO oncemq_outbox_topics (topic, cluster_id, topic_id, lease_owner, lease_until, fault, missing_since)
+		VALUES ('t', 'c', 'i', 'r', 'infinity', 'down', now())`)
+	return s.expect(exitFailure, "oncemq outbox status --json 2>/dev/null")
+}
+
 // describeDelayedRecord returns the description of a share group whose worker has released a record.
 func describeDelayedRecord(t *testing.T, b *brokerproc.Broker) string {
 	mustRun(t, b, "", "topic", "create", "delays")
@@ -119,6 +128,7 @@ func TestJSONOutputMatchesReference(t *testing.T) {
 		t.Fatal(err)
 	}
 	printMirrorCommands(t, b, printed)
+	printed["outbox status"] = outboxStatusWithAllFields(t)
 	printed["group describe"] = describeDelayedRecord(t, b)
 	for _, args := range []string{
 		"group reset h --topic c --to beginning --execute", "group describe h", "topic describe c", "producers c",

@@ -24,6 +24,7 @@ type workstation struct {
 	t      *testing.T
 	dir    string
 	broker *brokerproc.Broker
+	env    []string // further variables, as NAME=VALUE
 }
 
 func newWorkstation(t *testing.T) *workstation {
@@ -51,8 +52,16 @@ func (w *workstation) command(line string) *exec.Cmd {
 	w.t.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, "sh", "-c", line)
 	cmd.Dir = w.dir
-	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(oncemq(w.t))+":"+os.Getenv("PATH"), "XDG_CONFIG_HOME="+w.dir, "BROKER="+w.broker.Addr())
+	cmd.Env = w.environment()
 	return cmd
+}
+
+func (w *workstation) environment() []string {
+	env := append(os.Environ(), "PATH="+filepath.Dir(oncemq(w.t))+":"+os.Getenv("PATH"), "XDG_CONFIG_HOME="+w.dir)
+	if w.broker != nil {
+		env = append(env, "BROKER="+w.broker.Addr())
+	}
+	return append(env, w.env...)
 }
 
 // expect runs a shell line, checks its exit code and that its output has each of texts, and returns
