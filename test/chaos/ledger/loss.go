@@ -67,7 +67,7 @@ func (w *world) copyBacklog(ctx context.Context) error {
 	if err := w.awaitSent(ctx, time.Now(), refusedCustomers); err != nil {
 		return err
 	}
-	return w.awaitCheckpoint(ctx, time.Now())
+	return w.awaitCheckpoint(ctx)
 }
 
 // sentKeys returns the sent payments that were saved after a time, for the customers that match a

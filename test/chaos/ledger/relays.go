@@ -37,11 +37,14 @@ func (w *world) relayFaults() []fault {
 	}
 }
 
-// pauseUntilTakeover wakes a relay only once the other one has sent rows in its place.
+// pauseUntilTakeover wakes a relay only once its lease has ended, and the other relay has sent rows
+// in its place.
 func (w *world) pauseUntilTakeover(ctx context.Context, sender int) error {
 	if err := w.relays[sender].Pause(); err != nil {
 		return err
 	}
+	sleep(ctx, leaseDuration)
+
 	_, err := w.awaitSender(ctx, 1-sender)
 	return errors.Join(err, w.relays[sender].Resume())
 }

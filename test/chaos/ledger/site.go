@@ -26,6 +26,7 @@ type site struct {
 }
 
 func (w *world) startSites(ctx context.Context) (err error) {
+	w.logf("starting the clusters and the databases")
 	if err := os.WriteFile(w.path("password"), []byte(password), 0o600); err != nil {
 		return err
 	}

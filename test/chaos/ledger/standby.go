@@ -37,11 +37,12 @@ func (w *world) startCopying(ctx context.Context, destination *site) error {
 	if err := w.copier.Restart(ctx); err != nil {
 		return err
 	}
-	return w.awaitCheckpoint(ctx, time.Now())
+	return w.awaitCheckpoint(ctx)
 }
 
-// awaitCheckpoint waits until the mirrors have no difference, and all that was acknowledged by a time.
-func (w *world) awaitCheckpoint(ctx context.Context, since time.Time) error {
+// awaitCheckpoint waits until the mirrors have no difference, and all that is acknowledged so far.
+func (w *world) awaitCheckpoint(ctx context.Context) error {
+	since := time.Now()
 	return await(ctx, "a checkpoint on "+w.passive.name, func(ctx context.Context) error {
 		mirrors, err := oncemqJSON[struct{ Checkpoint time.Time }](ctx, w, "mirror", "status", "--profile", w.passive.name)
 		if err != nil {

@@ -57,7 +57,7 @@ func (w *world) play(ctx context.Context) error {
 		faults, w.countResent, w.copyBack,
 		faults, w.switchBack,
 	}
-	return runSteps(ctx, slices.Concat(steps, slices.Repeat(cycle, w.losses), []step{faults, w.drain, w.judge})...)
+	return runSteps(ctx, slices.Concat(steps, slices.Repeat(cycle, w.losses), []step{faults, w.drain, w.awaitCheckpoint, w.judge})...)
 }
 
 func runSteps(ctx context.Context, steps ...step) error {
