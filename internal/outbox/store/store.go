@@ -81,7 +81,7 @@ const settingsSQL = `SELECT
 	set_config('statement_timeout', $1, true), set_config('lock_timeout', '2s', true),
 	set_config('row_security', 'off', true),
 	set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true),
-	set_config('enable_sort', 'off', true), set_config('jit', 'off', true),
+	set_config('jit', 'off', true),
 	set_config('bytea_output', 'hex', true), set_config('datestyle', 'ISO', true)`
 
 // transaction collects statements, which commit then runs.
