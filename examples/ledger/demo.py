@@ -20,11 +20,19 @@ from typing import Any
 HERE = Path(__file__).resolve().parent
 CLONE = HERE.parent.parent
 TIMEOUT_SECONDS = 300
-STOP_SIGNALS = signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGHUP
 TABLES = {"SHOP_DB": "payments", "LEDGER_DB": "bookings", "PROVIDER_DB": "charges"}
 
 # PostgreSQL refuses to run as root.
 POSTGRES_USER: dict[str, Any] = {"user": "nobody", "extra_groups": []} if os.getuid() == 0 else {}
+
+# A signal is only noted here. As an exception, it could interrupt the cleanup, or leave a lock of
+# subprocess.Popen held so that the cleanup hangs.
+signals: list[int] = []
+
+
+def exit_if_interrupted() -> None:
+    if signals:
+        sys.exit(128 + signals[0])
 
 
 class Machine:
@@ -48,6 +56,7 @@ class Machine:
         return port
 
     def run(self, script: str, check: bool = True, **user: Any) -> subprocess.CompletedProcess[str]:
+        exit_if_interrupted()
         result = subprocess.run(["sh", "-ec", script], env=self.env, cwd=self.directory, text=True,
                                 stdout=subprocess.PIPE, stderr=subprocess.STDOUT, **user)
         if check and result.returncode != 0:
@@ -97,8 +106,6 @@ class Machine:
         return int(result.stdout) if result.returncode == 0 else 0
 
     def close(self) -> None:
-        for number in STOP_SIGNALS:  # a second Ctrl-C must not end the cleanup
-            signal.signal(number, signal.SIG_IGN)
         for name in reversed(self.processes):
             self.kill(name)
         self.ports.close()
@@ -122,6 +129,7 @@ def install(directory: Path) -> Path:
     for command in (["go", "build", "-buildvcs=false", "-o", f"{directory}/oncemq", "./cmd/oncemq"],
                     [sys.executable, "-m", "venv", f"{directory}/venv"],
                     [f"{directory}/venv/bin/pip", "install", "-qr", f"{HERE}/requirements.txt"]):
+        exit_if_interrupted()
         subprocess.run(command, cwd=CLONE, env=env, check=True)
     for file in [*HERE.glob("*.py"), *HERE.glob("*.sql"), HERE / "setup.sh"]:
         shutil.copy(file, directory)
@@ -212,8 +220,8 @@ def settle(machine: Machine) -> None:
 
 
 def main() -> None:
-    for number in STOP_SIGNALS:
-        signal.signal(number, signal.default_int_handler)
+    for number in signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGHUP:
+        signal.signal(number, lambda received, _: signals.append(received))
 
     with ExitStack() as cleanup:
         directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="ledger-")))
@@ -231,7 +239,6 @@ def main() -> None:
 if __name__ == "__main__":
     try:
         main()
-    except KeyboardInterrupt:
-        sys.exit(130)
     except (OSError, RuntimeError, subprocess.CalledProcessError) as error:
+        exit_if_interrupted()  # Ctrl-C also makes the running command fail
         sys.exit(f"demo: {error}")
