@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
@@ -52,6 +53,42 @@ func TestOutboxResendAfterRestore(t *testing.T) {
 	}
 	s.expect(0, "oncemq outbox status --json", `"cluster_id":"`+clusterID+`"`)
 	relay.awaitMetrics(map[string]float64{needsOperator: 0})
+}
+
+// A resend that comes before the first relay on a promoted standby must not cancel what that relay
+// would have sent again.
+func TestOutboxResendIncludesRowsOfPromotion(t *testing.T) {
+	t.Parallel()
+	source := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
+	standby := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: quickGroups})
+	s := newShop(t, source.Addr())
+	s.expect(0, "oncemq topic create payments -p 1 --idempotency-keys")
+	relay := s.startRelay("")
+	s.pay("payments", "copied")
+	s.awaitRows("copied=sent")
+
+	copier := startCLI(t, standby, "mirror", "run", "--from", source.Addr(), "--json")
+	for line := ""; !strings.Contains(line, `"checkpoint":"`); {
+		var err error
+		line, err = copier.stdout.ReadString('\n')
+		noError(t, err)
+	}
+	copier.interrupt()
+	copier.mustExit(0)
+
+	s.pay("payments", "uncopied")
+	s.awaitRows("copied=sent uncopied=sent")
+	relay.stop()
+
+	s.setenv("ONCEMQ_BOOTSTRAP=" + standby.Addr())
+	s.expect(exitFailure, "oncemq outbox resend --since -0s --yes", "the topic is a mirror", "nothing was changed")
+	s.expect(0, "oncemq mirror promote --force --yes")
+	s.expect(0, "oncemq outbox resend --since -0s --yes", "made 2 rows pending")
+
+	s.startRelay("")
+	s.awaitRows("copied=sent uncopied=sent")
+	s.wantRecords("payments", "copied uncopied")
+	s.expect(0, "oncemq outbox resend --since -0s --yes", "made 0 rows pending")
 }
 
 func TestOutboxResendToRecreatedTopic(t *testing.T) {

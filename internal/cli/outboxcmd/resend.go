@@ -36,6 +36,7 @@ after a restore or an accepted loss, or for a topic that was created again. A pr
 
 TIME is 2026-01-31T15:04Z, a local time, or -2h for two hours ago by the database's clock. Choose a time
 well before the loss, such as ten minutes before the start of the last backup. -0s sends nothing again.
+After a promotion that no relay has seen yet, the rows that the standby may lack are always included.
 
 A row that was first sent before the topic's window for idempotency keys is not sent, because it could be
 stored twice. It gets the outcome "unknown". --force sends such rows too, and those that are unknown already.
@@ -99,7 +100,7 @@ func (o resendOptions) run(ctx context.Context, env cmdutil.Env, db *store.Store
 	}
 
 	if !o.yes {
-		consequences := "The rows that were sent since " + since.UTC().Format(time.RFC3339) + " become pending, for the cluster above."
+		const consequences = "These rows become pending, and all further rows go to the cluster above."
 		if err := env.ConfirmAlways(ctx, consequences, "Resend?"); err != nil {
 			return err
 		}
@@ -151,21 +152,36 @@ func (o resendOptions) plan(ctx context.Context, db *store.Store, cluster outbox
 	}
 
 	for _, d := range destinations {
-		topic, err := cluster.Inspect(ctx, d.Topic)
-		if err == nil {
-			_, err = cluster.Promotion(ctx, d.Topic) // fails for a mirror
-		}
+		p, err := o.planTopic(ctx, db, cluster, d, since)
 		if err != nil {
 			return nil, fmt.Errorf("topic %s: %w\nnothing was changed; --topic selects other topics", d.Topic, err)
-		}
-
-		p := plannedResend{Resend: store.Resend{From: d, To: topic.IDs(), Since: &since, Force: o.force}}
-		if p.ResendCount, err = db.CountResend(ctx, p.Resend, topic.AgeMax()); err != nil {
-			return nil, err
 		}
 		plan = append(plan, p)
 	}
 	return plan, nil
+}
+
+func (o resendOptions) planTopic(ctx context.Context, db *store.Store, cluster outbox.Cluster, d store.Destination, since time.Time) (p plannedResend, err error) {
+	topic, err := cluster.Inspect(ctx, d.Topic)
+	if err != nil {
+		return p, err
+	}
+	promotion, err := cluster.Promotion(ctx, d.Topic) // fails for a mirror
+	if err != nil {
+		return p, err
+	}
+
+	// Once the new IDs are stored, no relay follows the promotion, so this resend must include its rows.
+	// An error only means that --since is all that is known.
+	if topic.IDs() != d.IDs {
+		if missing, _ := outbox.MissingSince(d, topic.IDs(), promotion); missing != nil && missing.Before(since) {
+			since = *missing
+		}
+	}
+
+	p.Resend = store.Resend{From: d, To: topic.IDs(), Since: &since, Force: o.force}
+	p.ResendCount, err = db.CountResend(ctx, p.Resend, topic.AgeMax())
+	return p, err
 }
 
 func (o resendOptions) printPlan(env cmdutil.Env, plan []plannedResend) error {
@@ -176,9 +192,10 @@ func (o resendOptions) printPlan(env cmdutil.Env, plan []plannedResend) error {
 		return from + " -> " + to
 	}
 
-	table := cmdutil.NewTable("TOPIC", "ROWS", "CLUSTER ID", "TOPIC ID")
+	table := cmdutil.NewTable("TOPIC", "ROWS", "SINCE", "CLUSTER ID", "TOPIC ID")
 	for _, p := range plan {
-		table.Add(p.From.Topic, p.Rows, change(p.From.IDs.Cluster, p.To.Cluster), change(p.From.IDs.Topic, p.To.Topic))
+		table.Add(p.From.Topic, p.Rows, p.Since.UTC().Format(time.RFC3339),
+			change(p.From.IDs.Cluster, p.To.Cluster), change(p.From.IDs.Topic, p.To.Topic))
 	}
 	if err := table.Print(env.Out); err != nil {
 		return err
