@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -172,9 +173,13 @@ func TestOutboxNamesInRowsStayText(t *testing.T) {
 
 	lines := s.expect(exitFailure, "oncemq outbox status --json 2>/dev/null")
 	escapetest.CheckEscaped(t, "status --json", lines)
-	var status struct{ Topic string }
-	noError(t, json.Unmarshal([]byte(strings.Split(lines, "\n")[1]), &status))
-	if status.Topic != hostile {
-		t.Errorf("second topic in JSON = %q, want %q", status.Topic, hostile)
+	var names []string
+	for line := range strings.Lines(lines) {
+		var status struct{ Topic string }
+		noError(t, json.Unmarshal([]byte(line), &status))
+		names = append(names, status.Topic)
+	}
+	if !slices.Contains(names, hostile) {
+		t.Errorf("topics in JSON = %q, want %q among them", names, hostile)
 	}
 }

@@ -75,9 +75,9 @@ The exit code is 1 if a row has been pending for longer than --max-age or has fa
 type topicStatus struct {
 	store.TopicStatus
 	Healthy bool `json:"healthy"` // false if the topic makes the command exit with 1
-	// Problems say why the topic is not healthy.
+	// Problems are the reasons why the topic is not healthy.
 	Problems []string `json:"problems,omitempty"`
-	// FailedRows has the first 20 rows that need an operator.
+	// FailedRows are the first 20 rows that need an operator.
 	FailedRows []store.FailedRow `json:"failed_rows,omitempty"`
 }
 
