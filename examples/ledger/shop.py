@@ -9,15 +9,19 @@ import psycopg
 from common import TOPIC, Database, Payment, connect, set_up_process
 
 
-def save_payment(shop: Database, customer: str, cents: int) -> None:
-    """Saves a payment and its outbox row. The caller's transaction commits both or neither."""
+def save_payment(shop: Database, payment_id: str, customer: str, cents: int) -> None:
+    """Saves a payment and its outbox row. The caller's transaction commits both or neither.
+
+    A caller that has lost the response to its commit must try again with the same payment_id. The
+    primary key then rejects the payment if it was saved.
+    """
     # This locks the customer until the commit. The lock must come before the outbox row, so that
     # the rows of one customer are in order even if several shops run.
     [(sequence,)] = shop.execute(
         "INSERT INTO customers VALUES (%s, 1) ON CONFLICT (customer)"
         " DO UPDATE SET payments = customers.payments + 1 RETURNING payments", [customer])
 
-    payment = Payment(f"payment-{uuid.uuid4()}", customer, sequence, cents)
+    payment = Payment(payment_id, customer, sequence, cents)
     shop.execute("INSERT INTO payments VALUES (%s, %s, %s, %s)", payment)
     shop.execute(
         "INSERT INTO oncemq_outbox (topic, idempotency_key, key, value) VALUES (%s, %s, %s, %s)",
@@ -36,8 +40,10 @@ def main() -> None:
     shop = connect("SHOP_DB")
 
     while count_payments(shop) < count:
+        payment_id = f"payment-{uuid.uuid4()}"  # a real shop gets it with the order
+        customer = f"customer-{random.randrange(customers)}"
         with shop.transaction():
-            save_payment(shop, f"customer-{random.randrange(customers)}", random.randint(1, 9999))
+            save_payment(shop, payment_id, customer, random.randint(1, 9999))
             if random.random() < 0.1:  # the order fails after all, so nothing may be charged
                 raise psycopg.Rollback
         time.sleep(1 / rate)

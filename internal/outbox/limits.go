@@ -36,7 +36,7 @@ const (
 	leaseDuration = 10 * time.Second
 	// deleteTimeMax is the time after which a check deletes no further batch.
 	deleteTimeMax = time.Second
-	// stopTimeout is how long a relay that stops may take to finish its rounds.
+	// stopTimeout is how long a relay that stops may take to finish its rounds, and then to release its leases.
 	stopTimeout = 5 * time.Second
 
 	inspectTimeout  = 15 * time.Second

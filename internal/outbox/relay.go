@@ -80,7 +80,10 @@ func (r *Relay) Run(ctx context.Context) error {
 	defer limit.Stop()
 	r.running.Wait()
 
-	if err := r.cfg.Store.Release(roundCtx, r.cfg.Name); err != nil {
+	// A round that waits for a lost cluster has used up its time, and the database may still work.
+	releaseCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
+	defer cancel()
+	if err := r.cfg.Store.Release(releaseCtx, r.cfg.Name); err != nil {
 		r.cfg.Logger.Warn("another relay must wait for the leases to expire", "error", describe(err))
 	}
 	r.cfg.Logger.Info("relay stopped")

@@ -41,7 +41,7 @@ func advice(table store.Table, list []topicStatus) (lines []string) {
 	for _, s := range list {
 		if s.MissingSince != nil {
 			add(fmt.Sprintf("Topic %q may lack rows that were sent since %s and have been deleted. "+
-				"Insert them again from the application's data, or accept their loss. Then confirm that:", s.Topic, s.MissingSince.UTC().Format(time.RFC3339)),
+				"Insert those again that neither the topic nor the receiver has, or accept their loss. Then confirm that:", s.Topic, s.MissingSince.UTC().Format(time.RFC3339)),
 				fmt.Sprintf("UPDATE %s SET missing_since = NULL WHERE topic = 'TOPIC';", table.Topics()))
 		}
 	}
