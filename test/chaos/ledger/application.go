@@ -67,7 +67,7 @@ func (w *world) installPackages(ctx context.Context) error {
 	return err
 }
 
-// install creates what the example's README asks for, and the applications' users.
+// install creates what the example's setup.sh does, and the applications' users.
 func (w *world) install(ctx context.Context) error {
 	if err := w.createDatabases(ctx); err != nil {
 		return err
