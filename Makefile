@@ -256,7 +256,7 @@ soak-keys: tools
 soak-producer:
 	$(SOAK_TEST) -timeout 30m ./producer -run Truthful -seeds 500 -faults 8 -parallel 8
 
-soak-chaos: tools
+soak-chaos: all-tools
 	go run ./test/chaos/single --fault kill --kills 200
 	go run ./test/chaos/single --fault full-disk
 	go run ./test/chaos/single --fault network
@@ -266,6 +266,7 @@ soak-chaos: tools
 	go run ./test/chaos/groups --protocol consumer --groups 1 --members 10000 --kills 3
 	go run ./test/chaos/cluster --duration 30m --check-timing
 	go run ./test/chaos/cluster --duration 10m --secure
+	$(SOAK_TEST) -timeout 60m ./test/e2e -run TestOutboxUnderFaults -outbox-rounds 30
 
 # Needs the git history and an idle machine.
 soak-lifecycle: tools

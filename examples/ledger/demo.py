@@ -3,6 +3,7 @@
 The application does not need this file, which stands in for a supervisor and an operator.
 """
 
+import io
 import os
 import secrets
 import shutil
@@ -59,6 +60,7 @@ class Machine:
         exit_if_interrupted()
         result = subprocess.run(["sh", "-ec", script], env=self.env, cwd=self.directory, text=True,
                                 stdout=subprocess.PIPE, stderr=subprocess.STDOUT, **user)
+        exit_if_interrupted()  # Ctrl-C has reached the script too
         if check and result.returncode != 0:
             raise RuntimeError(f"{script}\nfailed with:\n{result.stdout}")
         return result
@@ -220,6 +222,8 @@ def settle(machine: Machine) -> None:
 
 
 def main() -> None:
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True)  # also in a pipe
     for number in signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGHUP:
         signal.signal(number, lambda received, _: signals.append(received))
 

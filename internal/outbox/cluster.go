@@ -34,7 +34,8 @@ type Topic struct {
 	Name      string
 	ClusterID string
 	ID        [16]byte
-	BytesMax  int64 // max.message.bytes
+	Header    string // dedup.header
+	BytesMax  int64  // max.message.bytes
 	// Window is the age up to which all partitions have their idempotency keys.
 	Window time.Duration
 }
@@ -43,6 +44,8 @@ type Topic struct {
 func (t Topic) IDs() store.IDs {
 	return store.IDs{Cluster: t.ClusterID, Topic: adminclient.FormatTopicID(t.ID)}
 }
+
+var errNoTopic = errors.New("the topic does not exist")
 
 // Brokers is the Cluster that speaks Kafka's protocol.
 type Brokers struct {
@@ -62,7 +65,7 @@ func (b Brokers) Inspect(ctx context.Context, name string) (Topic, error) {
 		return topic, err
 	}
 
-	if topic.BytesMax, err = b.checkSettings(ctx, name); err != nil {
+	if err := b.addSettings(ctx, &topic); err != nil {
 		return topic, err
 	}
 
@@ -70,7 +73,7 @@ func (b Brokers) Inspect(ctx context.Context, name string) (Topic, error) {
 		return topic, fmt.Errorf("ask the partitions about their idempotency keys: %w", adminclient.Simplify(err))
 	}
 	if topic.Window < windowMin {
-		return topic, fmt.Errorf("the topic has its idempotency keys only for the last %v, and the relay needs %v: "+
+		return topic, fmt.Errorf("the topic remembers idempotency keys for only %v, and the relay needs at least %v: "+
 			"raise dedup.window.ms, or wait if the settings have just changed", topic.Window.Truncate(time.Second), windowMin)
 	}
 	return topic, nil
@@ -98,8 +101,11 @@ func (b Brokers) identify(ctx context.Context, name string) (Topic, error) {
 	// Without Read, the broker does not report every conflict.
 	const needed = 1<<kmsg.ACLOperationWrite | 1<<kmsg.ACLOperationRead | 1<<kmsg.ACLOperationDescribeConfigs
 	switch {
+	case errors.Is(err, kerr.InvalidTopicException):
+		return Topic{}, fmt.Errorf("%q is not a valid name: correct the topic of its rows", name)
 	case errors.Is(err, kerr.UnknownTopicOrPartition):
-		return Topic{}, fmt.Errorf("the topic does not exist: run `oncemq topic create %s --idempotency-keys`", textfile.ShellWord(name))
+		return Topic{}, fmt.Errorf("%w: correct the rows if the name is misspelled, or else run `oncemq topic create %s --idempotency-keys`",
+			errNoTopic, textfile.ShellWord(name))
 	case clientsecurity.Denied(err), err == nil && topic.AuthorizedOperations&needed != needed:
 		return Topic{}, errors.New("not authorized to write to the topic, to read it and to read its settings; " +
 			b.Security.GrantAdvice("--operation", "write,read,describe_configs", "--topic", name))
@@ -109,44 +115,44 @@ func (b Brokers) identify(ctx context.Context, name string) (Topic, error) {
 	return Topic{Name: name, ClusterID: *response.ClusterID, ID: topic.TopicID}, nil
 }
 
-// checkSettings returns a topic's max.message.bytes, if it recognizes a row in any partition.
-func (b Brokers) checkSettings(ctx context.Context, name string) (bytesMax int64, err error) {
+// addSettings sets Header and BytesMax, and fails unless the topic recognizes a row in any partition.
+func (b Brokers) addSettings(ctx context.Context, topic *Topic) error {
 	const sizeSetting = "max.message.bytes"
 
 	response, err := adminclient.Hedged(ctx, func(ctx context.Context) (*kmsg.DescribeConfigsResponse, error) {
 		request := kmsg.NewPtrDescribeConfigsRequest()
 		request.Resources = []kmsg.DescribeConfigsRequestResource{{
-			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name,
+			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic.Name,
 			ConfigNames: []string{producerconfig.DedupBy, producerconfig.DedupHeader, settings.KeyScopeSetting, sizeSetting},
 		}}
 		return request.RequestWith(ctx, b.Admin.Kafka)
 	})
 	if err != nil {
-		return 0, fmt.Errorf("read the topic's settings: %w", adminclient.Simplify(err))
+		return fmt.Errorf("read the topic's settings: %w", adminclient.Simplify(err))
 	}
 
 	values := make(map[string]string)
 	for _, resource := range response.Resources {
 		if err := adminclient.CodeError(resource.ErrorCode, resource.ErrorMessage); err != nil {
-			return 0, fmt.Errorf("read the topic's settings: %w", err)
+			return fmt.Errorf("read the topic's settings: %w", err)
 		}
 		for _, config := range slices.DeleteFunc(resource.Configs, hasNoValue) {
 			values[config.Name] = *config.Value
 		}
 	}
 
-	word := textfile.ShellWord(name)
-	if _, err := producerconfig.KeyHeader(word, values[producerconfig.DedupBy], values[producerconfig.DedupHeader]); err != nil {
-		return 0, err
+	word := textfile.ShellWord(topic.Name)
+	if topic.Header, err = producerconfig.KeyHeader(word, values[producerconfig.DedupBy], values[producerconfig.DedupHeader]); err != nil {
+		return err
 	}
 	if values[settings.KeyScopeSetting] != "topic" {
-		return 0, fmt.Errorf("the topic's idempotency keys hold only in one partition: run `oncemq topic alter %s --config dedup.scope=topic`", word)
+		return fmt.Errorf("the topic's idempotency keys hold only in one partition: run `oncemq topic alter %s --config dedup.scope=topic`", word)
 	}
 
-	if bytesMax, err = strconv.ParseInt(values[sizeSetting], 10, 32); err != nil {
-		return 0, fmt.Errorf("read the topic's %s: %w", sizeSetting, err)
+	if topic.BytesMax, err = strconv.ParseInt(values[sizeSetting], 10, 32); err != nil {
+		return fmt.Errorf("read the topic's %s: %w", sizeSetting, err)
 	}
-	return bytesMax, nil
+	return nil
 }
 
 func hasNoValue(config kmsg.DescribeConfigsResponseResourceConfig) bool { return config.Value == nil }

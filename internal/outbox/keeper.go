@@ -66,6 +66,9 @@ func (k *keeper) check(ctx context.Context, d store.Destination) error {
 	if err == nil && topic.IDs() != d.IDs {
 		d, err = k.follow(ctx, d, topic)
 	}
+	if errors.Is(err, errNoTopic) && d.IDs != (store.IDs{}) {
+		err = resendError{"the topic does not exist, although rows were sent to it, and must be created again"}
+	}
 	if err != nil {
 		// A relay with wrong addresses must not keep the lease from one that can send.
 		_, needsResend := errors.AsType[resendError](err)

@@ -164,7 +164,7 @@ func TestOtherIDsWaitForAResend(t *testing.T) {
 			relay := shop.relayTo(found)
 			shop.pay("a3")
 			relay.wantFault("oncemq outbox resend")
-			shop.relayTo(emptySite(t)).wantFault("does not exist")
+			shop.relayTo(newSite(t, "dedup.scope=partition")).wantFault("only in one partition")
 			if !relay.status().NeedsResend {
 				t.Error("the status does not ask for a resend after another fault")
 			}
@@ -186,6 +186,20 @@ func TestOtherIDsWaitForAResend(t *testing.T) {
 			}
 			shop.want("a1=sent a2=sent a3=sent")
 		})
+	}
+}
+
+// The topic was created after the copier's last checkpoint, so the standby lacks all of its rows.
+func TestMissingTopicWithSentRowsNeedsAnOperator(t *testing.T) {
+	shop := newShop(t)
+	shop.pay("a1")
+	shop.relayTo(newSite(t)).drain()
+	shop.expireLeases()
+
+	relay := shop.relayTo(emptySite(t))
+	relay.wantFault("although rows were sent to it")
+	if !relay.status().NeedsResend {
+		t.Error("the status does not ask for a resend")
 	}
 }
 

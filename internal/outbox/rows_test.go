@@ -20,8 +20,8 @@ func TestRecordsHaveTheBytesOfTheirRows(t *testing.T) {
 	shop, site := newShop(t), newSite(t)
 	const json = `{"z": "a\\b \"c\" \u0000 é",  "a": 1.50}`
 	shop.exec(`INSERT INTO oncemq_outbox (topic, idempotency_key, key, value, key_bytes, value_bytes, headers, created_at) VALUES
-		('payments', $1, 'k\x41', $2, NULL, NULL, '{"trace": "a\\b", "idempotency-key": "binary"}', '2001-01-01'),
-		('payments', 'binary', NULL, NULL, '\x00ff5c', '\x5c0000', '{}', DEFAULT),
+		('payments', $1, 'k\x41', $2, NULL, NULL, '{"trace": "a\\b", "z": ""}', '2001-01-01'),
+		('payments', 'binary', NULL, NULL, '\x00ff5c', '\x5c0000', '{"Idempotency-Key": "binary"}', DEFAULT),
 		('payments', 'empty', '', NULL, NULL, '', NULL, DEFAULT),
 		('payments', 'null', NULL, NULL, NULL, NULL, NULL, DEFAULT)`, `"a,b} '\ NULL`, json)
 	began := time.Now().Truncate(time.Millisecond)
@@ -32,7 +32,7 @@ func TestRecordsHaveTheBytesOfTheirRows(t *testing.T) {
 	header := func(name, value string) oncemqtest.Header { return oncemqtest.Header{Key: name, Value: []byte(value)} }
 	id := func(key string) oncemqtest.Header { return header("idempotency-key", key) }
 	want := []oncemqtest.Record{
-		{Key: []byte(`k\x41`), Value: []byte(json), Headers: []oncemqtest.Header{id("binary"), header("trace", `a\b`), id(`"a,b} '\ NULL`)}},
+		{Key: []byte(`k\x41`), Value: []byte(json), Headers: []oncemqtest.Header{header("trace", `a\b`), header("z", ""), id(`"a,b} '\ NULL`)}},
 		{Key: []byte("\x00\xff\\"), Value: []byte("\\\x00\x00"), Headers: []oncemqtest.Header{id("binary")}},
 		{Key: []byte{}, Value: []byte{}, Headers: []oncemqtest.Header{id("empty")}},
 		{Headers: []oncemqtest.Header{id("null")}},
@@ -175,7 +175,7 @@ func TestRowsWaitAfterTheTopicHasForgottenItsKeys(t *testing.T) {
 
 	shop.exec(`UPDATE oncemq_outbox SET outcome = NULL`)
 	site.alter("dedup.header", "id")
-	relay.wantFault("the topic has its idempotency keys only for the last")
+	relay.wantFault("the topic remembers idempotency keys for only")
 }
 
 func TestOnlyTheFaultyRowsOfABatchFail(t *testing.T) {
@@ -185,6 +185,7 @@ func TestOnlyTheFaultyRowsOfABatchFail(t *testing.T) {
 		"kept conflict":     {"dedup.conflict=dead-letter", conflict, "conflict", "another record key or value"},
 		"rejected conflict": {"dedup.conflict=reject", conflict, "conflict", "another record key or value"},
 		"no record key":     {"cleanup.policy=compact", `UPDATE oncemq_outbox SET key = NULL WHERE idempotency_key = 'b1'`, "rejected", "INVALID_RECORD"},
+		"other key header":  {"dedup.conflict=drop", `UPDATE oncemq_outbox SET headers = '{"idempotency-key": "x"}' WHERE idempotency_key = 'b1'`, "rejected", "differs"},
 		"too large":         {"max.message.bytes=2000", `UPDATE oncemq_outbox SET value = repeat('x', 20e6::int) WHERE idempotency_key = 'b1'`, "rejected", "max.message.bytes=2000"},
 		"too large framed":  {"max.message.bytes=2000", `UPDATE oncemq_outbox SET value = repeat('x', 1990) WHERE idempotency_key = 'b1'`, "rejected", "MESSAGE_TOO_LARGE"},
 	} {
@@ -208,6 +209,22 @@ func TestOnlyTheFaultyRowsOfABatchFail(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestRowIsNotRejectedByAnOutdatedLimit(t *testing.T) {
+	shop, site := newShop(t), newSite(t, "max.message.bytes=2000")
+	shop.pay("a1")
+	shop.exec(`UPDATE oncemq_outbox SET value = repeat('x', 3000)`)
+
+	relay := shop.relayTo(site)
+	outdated := relay.permit()
+	site.alter("max.message.bytes", "4000")
+	if _, err := relay.worker.round(t.Context(), outdated); !errors.Is(err, store.ErrChanged) {
+		t.Errorf("round = %v, want ErrChanged", err)
+	}
+
+	relay.drain()
+	shop.want("a1=sent")
 }
 
 func TestRetryAfterALostResponseStillFindsTheConflict(t *testing.T) {

@@ -29,7 +29,7 @@ func (t Topic) verdict(row store.Row) store.Result {
 type resendError struct{ reason string }
 
 func (e resendError) Error() string {
-	return e.reason + "; check the relay's brokers, or run `oncemq outbox resend`"
+	return e.reason + "; unless the relay has the wrong brokers, it needs `oncemq outbox resend`"
 }
 
 // MissingSince returns the time from which the rows that went to d may be missing in the topic that has

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -41,7 +42,7 @@ var errConflictUnknown = errors.New("the broker has not said whether a record is
 
 // producerSender is the Sender of Brokers.
 type producerSender struct {
-	topic    string
+	topic    Topic
 	producer *producer.Producer
 	now      func() time.Time
 	until    atomic.Pointer[time.Time]
@@ -67,7 +68,7 @@ func (b Brokers) NewSender(t Topic) (Sender, error) {
 	// is recognized by its sequence, such a retry also tells whether each record is a conflict.
 	config.Idempotence = false
 
-	s := &producerSender{topic: t.Name, now: b.Now}
+	s := &producerSender{topic: t, now: b.Now}
 	var err error
 	s.producer, err = producer.New(nil, producer.Option(producerconfig.NewOption(func(o *producerconfig.Options) {
 		o.Config = config
@@ -116,7 +117,7 @@ func (s *producerSender) Send(ctx context.Context, rows []store.Row, until time.
 }
 
 func (s *producerSender) record(row store.Row) (producer.Record, error) {
-	record := producer.Record{Topic: s.topic, Key: row.Key, Value: row.Value, IdempotencyKey: row.IdempotencyKey}
+	record := producer.Record{Topic: s.topic.Name, Key: row.Key, Value: row.Value, IdempotencyKey: row.IdempotencyKey}
 	if row.Headers == nil {
 		return record, nil
 	}
@@ -126,7 +127,13 @@ func (s *producerSender) record(row store.Row) (producer.Record, error) {
 		return record, fmt.Errorf("headers must be an object of strings: %w", err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(headers)) {
-		record.Headers = append(record.Headers, producer.Header{Key: name, Value: []byte(headers[name])})
+		// The producer adds the idempotency key. A consumer could take a second such header for it.
+		switch value := headers[name]; {
+		case !strings.EqualFold(name, s.topic.Header):
+			record.Headers = append(record.Headers, producer.Header{Key: name, Value: []byte(value)})
+		case value != row.IdempotencyKey:
+			return record, fmt.Errorf("the header %s differs from the row's idempotency_key", name)
+		}
 	}
 	return record, nil
 }

@@ -178,6 +178,18 @@ func (w *worker) setAside(ctx context.Context, p *permit, rows []store.Row) ([]s
 		}
 		return result.Outcome != store.Pending || row.Omitted
 	})
+	if len(results) == 0 {
+		return rows, nil
+	}
+
+	// An operator may have raised the limit and made a row pending again since the topic's last check.
+	current, err := w.cfg.Cluster.Inspect(ctx, w.topic)
+	if err != nil {
+		return nil, err
+	}
+	if current.BytesMax != p.topic.BytesMax {
+		return nil, store.ErrChanged
+	}
 	return rows, w.mark(ctx, p, results)
 }
 
@@ -239,7 +251,7 @@ func (w *worker) mark(ctx context.Context, p *permit, results map[store.Result][
 	return err
 }
 
-// openSender makes w.sender one for the topic's current IDs and size limit.
+// openSender makes w.sender one for the topic's current IDs and settings.
 func (w *worker) openSender(topic Topic) error {
 	topic.Window = 0
 	if w.sender != nil && w.senderTopic == topic {

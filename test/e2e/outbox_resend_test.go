@@ -35,7 +35,7 @@ func TestOutboxResendAfterRestore(t *testing.T) {
 
 	const needsOperator = `topic_needs_operator{topic="payments"}`
 	relay.awaitMetrics(map[string]float64{needsOperator: 1})
-	s.expect(exitFailure, "oncemq outbox status", "the topic's IDs have changed", "the topic is in cluster "+clusterID, "`oncemq outbox resend`")
+	s.expect(exitFailure, "oncemq outbox status", "the topic may lack sent rows", "the topic is in cluster "+clusterID, "`oncemq outbox resend`")
 
 	before := s.rows()
 	s.expect(0, "oncemq outbox resend --since -1h --dry-run", "payments  4  ", "-> "+clusterID)

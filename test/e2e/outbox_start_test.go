@@ -68,6 +68,7 @@ func TestOutboxRejectsWrongSetup(t *testing.T) {
 	s.expect(exitFailure, "oncemq outbox run --metrics-listen $PGHOST:$PGPORT", "--metrics-listen: ", "address already in use")
 	s.expect(exitUsage, "oncemq outbox status --max-age 0s", "--max-age: invalid value")
 	s.expect(exitUsage, "oncemq outbox resend", "--since is required")
+	s.expect(exitUsage, "oncemq outbox run --keep 7", "--keep: invalid value", "7d")
 	s.expect(exitUsage, "oncemq outbox resend --since yesterday", "--since: invalid time")
 
 	// Without the guard, the invalid port would still keep the command from a default server.

@@ -78,6 +78,10 @@ func TestOutboxStatusAdviceResolvesFailedRows(t *testing.T) {
 		}
 	}
 	s.runAdvisedSQL(status, "unknown: ", topic, "lost")
+	s.runAdvisedSQL(status, "If the topic has", topic, "stored")
+	s.awaitRows("taken2=sent large=sent lost=sent stored=sent")
+
+	s.exec(`UPDATE @outbox SET outcome = 'unknown' WHERE idempotency_key = 'stored'`)
 	s.runAdvisedSQL(status, "To dismiss", topic, "stored")
 	s.awaitRows("taken2=sent large=sent lost=sent")
 
@@ -121,7 +125,7 @@ func TestOutboxStatusFailsForOverdueRows(t *testing.T) {
 	topic := freshName()
 	s.pay(topic, "a", "b")
 	s.exec(`UPDATE @outbox SET created_at = now() - interval '1 hour' WHERE idempotency_key = 'a'`)
-	s.expect(exitFailure, "oncemq outbox status", "a row is overdue, and no relay serves the topic", " 1h")
+	s.expect(exitFailure, "oncemq outbox status", "a row is overdue; no relay serves the topic", " 1h")
 	s.expect(exitFailure, "oncemq outbox status --json", `"pending":2,"oldest_pending_ms":3`, `"healthy":false`)
 	s.expect(0, "oncemq outbox status --max-age 2h --json", `"healthy":true`)
 

@@ -22,7 +22,8 @@ func advice(table store.Table, list []topicStatus) (lines []string) {
 	}
 
 	if total.Conflict > 0 {
-		add("conflict: Find the stored record with `oncemq key get TOPIC KEY`. If the row is another payment, give it a new key:",
+		add("conflict: Compare the row with the stored record, whose offset is in `oncemq key get TOPIC KEY`. "+
+			"If the row is another payment, give it a new idempotency key:",
 			fmt.Sprintf("UPDATE %s SET idempotency_key = 'NEW', first_sent_at = NULL, %s %s", table.Outbox(), pending, row))
 	}
 	if total.Rejected > 0 {
@@ -33,6 +34,7 @@ func advice(table store.Table, list []topicStatus) (lines []string) {
 		add("unknown: Search the topic with `oncemq consume TOPIC -e --header idempotency-key=KEY`, using the topic's dedup.header "+
 			"as the name, and ask the receiver. If neither has the record, send the row again:",
 			fmt.Sprintf("UPDATE %s SET first_sent_at = NULL, %s %s", table.Outbox(), pending, row))
+		add("If the topic has the record of an unknown row:", fmt.Sprintf("UPDATE %s SET outcome = 'sent', detail = NULL %s", table.Outbox(), row))
 	}
 	if total.Failed() > 0 {
 		add("To dismiss a row without sending it:", fmt.Sprintf("DELETE FROM %s %s", table.Outbox(), row))

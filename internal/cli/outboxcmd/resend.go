@@ -208,6 +208,9 @@ func (o resendOptions) printPlan(env cmdutil.Env, plan []plannedResend) error {
 
 	reporter := env.Reporter()
 	for _, p := range plan {
+		if p.Rows == 0 && p.From.IDs != p.To {
+			reporter.Printf("warning: topic %s has other IDs, and no row was sent since that time; choose an earlier one if it lacks records", p.From.Topic)
+		}
 		if p.Old > 0 {
 			reporter.Printf("warning: topic %s may have forgotten the keys of %s; %s", p.From.Topic, humanize.Count(p.Old, "row"), fate)
 		}

@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/cli/metricsflag"
 	"github.com/oncemq/oncemq/internal/outbox"
@@ -28,6 +30,7 @@ type runOptions struct {
 func runCommand() *cobra.Command {
 	var o runOptions
 	var database databaseFlags
+	var keep string
 	cmd := &cobra.Command{
 		Use:   "run --db URL",
 		Short: "Relay the outbox's rows until stopped",
@@ -51,11 +54,14 @@ login or a missing table at the start; 2 usage error.`,
 	database.add(cmd)
 	cmd.Flags().DurationVar(&o.pollInterval, "poll-interval", outbox.DefaultPollInterval,
 		"look for new rows every `DURATION`; an idle relay slows down to 250ms")
-	cmd.Flags().DurationVar(&o.keep, "keep", outbox.DefaultKeep, "delete sent rows after `DURATION`; they cannot be sent again")
+	cmd.Flags().StringVar(&keep, "keep", fmt.Sprint(outbox.DefaultKeep.Hours()/24, "d"), "delete sent rows after `DURATION`; they cannot be sent again")
 	o.metrics.Add(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		if err := cmp.Or(cmdutil.CheckPositive("--poll-interval", o.pollInterval), cmdutil.CheckPositive("--keep", o.keep), o.metrics.Check()); err != nil {
+		if err := cmp.Or(cmdutil.CheckPositive("--poll-interval", o.pollInterval), o.metrics.Check()); err != nil {
+			return err
+		}
+		if o.keep, err = cmdutil.ParseFlag("--keep", keep, parseKeep); err != nil {
 			return err
 		}
 		if o.brokers, err = client.Load(); err != nil {
@@ -70,6 +76,15 @@ login or a missing table at the start; 2 usage error.`,
 		return cmdutil.Failed(o.run(cmd.Context(), cmdutil.EnvOf(cmd), db))
 	}
 	return cmd
+}
+
+// parseKeep requires a unit, because a number that was meant as days would delete all sent rows at once.
+func parseKeep(text string) (time.Duration, error) {
+	nanoseconds, err := settings.ParseDuration(text, time.Nanosecond)
+	if _, notNumber := strconv.Atoi(text); err != nil || notNumber == nil || nanoseconds <= 0 {
+		return 0, fmt.Errorf("invalid value %q: must be positive, with a unit such as in 12h or 7d", text)
+	}
+	return time.Duration(nanoseconds), nil
 }
 
 func (o runOptions) run(ctx context.Context, env cmdutil.Env, db *store.Store) error {

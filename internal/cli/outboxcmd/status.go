@@ -126,13 +126,8 @@ func (o statusOptions) run(ctx context.Context, env cmdutil.Env, db *store.Store
 
 func problemsOf(t store.TopicStatus, maxAge time.Duration) (problems []string) {
 	if t.OldestPendingMillis > maxAge.Milliseconds() {
-		problem := "a row is overdue"
-		if t.Relay == "" && t.Fault == "" {
-			problem += ", and no relay serves the topic"
-		}
-		problems = append(problems, problem)
+		problems = append(problems, "a row is overdue")
 	}
-
 	if t.Failed() > 0 {
 		problems = append(problems, humanize.Count(t.Failed(), "row")+" failed")
 	}
@@ -140,7 +135,7 @@ func problemsOf(t store.TopicStatus, maxAge time.Duration) (problems []string) {
 		problems = append(problems, "deleted rows may be missing in the topic")
 	}
 	if t.NeedsResend {
-		problems = append(problems, "the topic's IDs have changed")
+		problems = append(problems, "the topic may lack sent rows")
 	}
 	return problems
 }
@@ -162,6 +157,8 @@ func printStatus(w io.Writer, table store.Table, list []topicStatus) error {
 		notes := slices.Clone(s.Problems)
 		if s.Fault != "" {
 			notes = append(notes, s.Fault)
+		} else if s.Relay == "" {
+			notes = append(notes, "no relay serves the topic")
 		}
 		topics.Add(s.Topic, s.Pending, oldest, s.Failed(), cmp.Or(s.Relay, "-"), cmp.Or(strings.Join(notes, "; "), "ok"))
 

@@ -23,7 +23,7 @@ type TopicStatus struct {
 	Relay string `json:"relay,omitempty"`
 	// Fault says why the last relay that tried could not send the rows.
 	Fault string `json:"fault,omitempty"`
-	// NeedsResend means that the topic has other IDs, and waits for `oncemq outbox resend`.
+	// NeedsResend means that the topic is gone or has other IDs, and waits for `oncemq outbox resend`.
 	NeedsResend bool `json:"needs_resend"`
 	// MissingSince is present if a resend needed the rows from that time on, and some had been deleted.
 	MissingSince *time.Time `json:"missing_since,omitempty"`

@@ -129,7 +129,7 @@ func (tx *transaction) commit(ctx context.Context, what string) error {
 	if rejected, ok := errors.AsType[*pgconn.PgError](err); ok && rejected.Code == readOnlyTransaction {
 		tx.store.pool.Reset()
 	}
-	return fmt.Errorf("%s: %w", what, hideParameter(err))
+	return fmt.Errorf("%s: %w", what, explainConnectError(err))
 }
 
 // scanOne returns a callback that scans a statement's only row into targets.

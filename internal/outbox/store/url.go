@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
@@ -55,18 +54,4 @@ func namesIn(config *pgx.ConnConfig) []string {
 		names = append(names, name+"="+value)
 	}
 	return names
-}
-
-// hideParameter replaces the error for a parameter that the server does not know. Its name may be the
-// rest of a password, as in "password=one two=three".
-func hideParameter(err error) error {
-	const undefinedObject = "42704"
-
-	_, atLogin := errors.AsType[*pgconn.ConnectError](err)
-	rejected, ok := errors.AsType[*pgconn.PgError](err)
-	if atLogin && ok && (rejected.Code == undefinedObject || strings.HasPrefix(rejected.Message, "unsupported startup parameter")) {
-		return setupErrorf("the database does not know a parameter of the connection string: check their names, " +
-			"and quote or escape a password that has a space or &")
-	}
-	return err
 }
