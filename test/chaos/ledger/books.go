@@ -25,7 +25,7 @@ type balance struct {
 	Cents    int
 }
 
-// books has what a run has left behind. Records and Bookings are in the order in which they were stored.
+// books has what a run has left behind. Records and Bookings are in their stored order.
 type books struct {
 	Payments, Records, Bookings, Charges []payment
 	Balances                             []balance
