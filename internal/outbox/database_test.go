@@ -165,20 +165,21 @@ func TestRoundReadsNeitherTheHistoryNorTheBacklog(t *testing.T) {
 			shop.exec(statistics[1] + ";")
 
 			relay := shop.relayTo(site)
+			relay.worker.rowsMax = chunkRowsMax
 			must(relay.cfg.Store.ActiveTopics(t.Context(), TopicsMax))(t)
 			succeed(t, relay.round())
 
 			// A connection reports its counts when it ends.
 			relay.cfg.Store.Close()
 			await(t, "the counts", func() bool {
-				return shop.query(`SELECT n_tup_upd::text FROM pg_stat_user_tables WHERE relname = 'oncemq_outbox'`) == fmt.Sprint(2*roundRowsMax)
+				return shop.query(`SELECT n_tup_upd::text FROM pg_stat_user_tables WHERE relname = 'oncemq_outbox'`) == fmt.Sprint(2*chunkRowsMax)
 			})
 
 			var read int
 			succeed(t, shop.conn.QueryRow(t.Context(), `SELECT seq_tup_read + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes WHERE relid = t.relid)
 				FROM pg_stat_user_tables AS t WHERE relname = 'oncemq_outbox'`).Scan(&read))
-			if read < roundRowsMax || read > 5*roundRowsMax {
-				t.Errorf("a round of %d rows has read %d", roundRowsMax, read)
+			if read < chunkRowsMax || read > 5*chunkRowsMax {
+				t.Errorf("a round of %d rows has read %d", chunkRowsMax, read)
 			}
 		})
 	}

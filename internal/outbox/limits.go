@@ -14,10 +14,12 @@ const TopicsMax = 1000
 const (
 	// A round reads up to roundRowsMax rows with roundBytesMax bytes, or one larger row. Each row of a
 	// record key takes a round trip, so a key is busy once it has keyRowsMax rows or keyBytesMax bytes.
-	roundRowsMax  = 2000
+	roundRowsMax  = 10_000
 	roundBytesMax = 4 << 20
 	keyRowsMax    = 64
 	keyBytesMax   = roundBytesMax / 2
+	// chunkRowsMax limits the rows that are started, sent or marked together.
+	chunkRowsMax = 1000
 	// skippedKeysMax limits the busy record keys that a round leaves out.
 	skippedKeysMax = 100
 	// relayBytesMax limits the rows of all rounds. A row counts as at most half of it, so that it need not

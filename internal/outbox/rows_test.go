@@ -73,7 +73,7 @@ func TestLongTransactionDelaysOnlyItsOwnRows(t *testing.T) {
 
 func TestBusyKeysDoNotStarveOthers(t *testing.T) {
 	shop, site := newShop(t), newSite(t)
-	shop.exec(`INSERT INTO oncemq_outbox (topic, idempotency_key, key) SELECT 'payments', n, n / 3000 FROM generate_series(0, 5999) AS n`)
+	shop.exec(`INSERT INTO oncemq_outbox (topic, idempotency_key, key) SELECT 'payments', n, n / $1 FROM generate_series(0, 2 * $1::int - 1) AS n`, roundRowsMax+100)
 	shop.pay("a1")
 
 	relay := shop.relayTo(site)
@@ -269,6 +269,33 @@ func TestFailureOfTheTopicStartsNoFurtherRows(t *testing.T) {
 
 	relay.drain()
 	shop.want("a1=sent a2=sent b1=sent c1=sent d1=sent")
+}
+
+// Each record key has a row in each of four chunks, and the second chunk has a row that fails its batch.
+func TestFailureInAChunkStopsTheLaterOnes(t *testing.T) {
+	shop, site := newShop(t), newSite(t, "cleanup.policy=compact")
+	shop.exec(`INSERT INTO oncemq_outbox (topic, idempotency_key, key, value)
+		SELECT 'payments', n, CASE WHEN n <> $1 THEN n % $1 END, n / $1 FROM generate_series(0, 4 * $1::int - 1) AS n`, chunkRowsMax)
+
+	relay := shop.relayTo(site)
+	succeed(t, relay.round())
+	if got := shop.query(`SELECT DISTINCT concat(value, '=', outcome, first_sent_at IS NULL) FROM oncemq_outbox WHERE value <> '1' ORDER BY 1`); got != "0=sentf 2=f 3=t" {
+		t.Errorf("chunks = %s, want the first sent, the third only started, and the fourth untouched", got)
+	}
+
+	relay.drain()
+	byKey := make(map[string]string)
+	for _, record := range site.Records(payments) {
+		byKey[string(record.Key)] += string(record.Value)
+	}
+	for key, values := range byKey {
+		if values != "0123" && (key != "0" || values != "023") {
+			t.Errorf("key %s has the values %s", key, values)
+		}
+	}
+	if status := relay.status(); len(byKey) != chunkRowsMax || status.Rejected != 1 {
+		t.Errorf("the topic has %d keys, and the status is %+v", len(byKey), status)
+	}
 }
 
 func TestRoundsAreLimitedInBytes(t *testing.T) {

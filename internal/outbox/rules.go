@@ -58,7 +58,7 @@ func MissingSince(d store.Destination, found store.IDs, promotion *adminclient.P
 }
 
 // limitKeys returns the rows of each record key until it has keyRowsMax rows or keyBytesMax bytes. busy
-// has the keys that reach a limit.
+// has the keys that reach a limit. kept reuses the memory of rows.
 func limitKeys(rows []store.Row) (kept []store.Row, busy [][]byte) {
 	type share struct {
 		rows  int
@@ -67,6 +67,7 @@ func limitKeys(rows []store.Row) (kept []store.Row, busy [][]byte) {
 	isFull := func(s share) bool { return s.rows >= keyRowsMax || s.bytes >= keyBytesMax }
 
 	shares := make(map[string]share, len(rows))
+	kept = rows[:0]
 	for _, row := range rows {
 		if row.Key == nil {
 			kept = append(kept, row)

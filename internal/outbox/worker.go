@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/oncemq/oncemq/internal/outbox/store"
 )
 
@@ -124,15 +126,43 @@ func (w *worker) round(ctx context.Context, p *permit) (more bool, err error) {
 	rows, busy := limitKeys(rows)
 	w.fairness.noteRead(began, w.cfg.Now(), full, busy)
 
-	if err := w.cfg.Store.Start(ctx, p.destination, rows); err != nil {
-		return false, err
+	err = w.deliver(ctx, p, rows)
+	unfinished := len(rows) > 0 && w.lastSendFailed()
+	return full || skipping || len(busy) > 0 || unfinished, err
+}
+
+// deliver starts, sends and marks rows, one chunk after the other, until one fails. While a chunk is sent,
+// the database starts the next one and marks the previous one.
+func (w *worker) deliver(ctx context.Context, p *permit, rows []store.Row) error {
+	var starting, marking errgroup.Group
+	start := func(chunk []store.Row) {
+		starting.Go(func() error { return w.cfg.Store.Start(ctx, p.destination, chunk) })
 	}
 
-	results, sendErr := w.send(ctx, p, rows)
-	markErr := w.mark(ctx, p, results)
+	chunks := slices.Collect(slices.Chunk(rows, chunkRowsMax))
+	if len(chunks) > 0 {
+		start(chunks[0])
+	}
 
-	unfinished := len(rows) > 0 && w.lastSendFailed()
-	return full || skipping || len(busy) > 0 || unfinished, cmp.Or(sendErr, markErr)
+	var sendErr error
+	for i, chunk := range chunks {
+		if starting.Wait() != nil {
+			break
+		}
+		if i+1 < len(chunks) {
+			start(chunks[i+1])
+		}
+
+		var results map[store.Result][]store.Row
+		results, sendErr = w.send(ctx, p, chunk)
+
+		markErr := marking.Wait()
+		marking.Go(func() error { return w.mark(ctx, p, results) })
+		if sendErr != nil || w.lastSendFailed() || markErr != nil {
+			break
+		}
+	}
+	return cmp.Or(sendErr, starting.Wait(), marking.Wait())
 }
 
 func (w *worker) lastSendFailed() bool { return w.rowsMax == 1 }
@@ -197,9 +227,6 @@ func (w *worker) setAside(ctx context.Context, p *permit, rows []store.Row) ([]s
 // was the fault of a row, which the next rounds then find.
 func (w *worker) send(ctx context.Context, p *permit, rows []store.Row) (map[store.Result][]store.Row, error) {
 	results := make(map[store.Result][]store.Row)
-	if len(rows) == 0 {
-		return results, nil
-	}
 	if err := w.openSender(p.topic); err != nil {
 		return results, err
 	}
@@ -233,10 +260,6 @@ func (w *worker) send(ctx context.Context, p *permit, rows []store.Row) (map[sto
 
 // mark stores the outcomes of rows, and logs those that need an operator.
 func (w *worker) mark(ctx context.Context, p *permit, results map[store.Result][]store.Row) error {
-	for _, rows := range results {
-		slices.SortFunc(rows, func(a, b store.Row) int { return cmp.Compare(a.ID, b.ID) })
-	}
-
 	marked, err := w.cfg.Store.Mark(ctx, p.destination, results)
 	for outcome, count := range marked {
 		w.counters.add(w.topic, outcome, count)

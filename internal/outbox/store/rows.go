@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
 )
 
 // Outcome says what has become of a row.
@@ -101,28 +103,38 @@ const readSQL = `
 // committed before row B was inserted, A has the lower ID, and a snapshot that has B also has A.
 func (s *Store) Read(ctx context.Context, selection Selection) (rows []Row, err error) {
 	tx := s.begin(transactionTimeout)
-	tx.add(readSQL, selection.Topic, selection.RowsMax, selection.BytesMax, selection.SkippedKeys).Query(collect(&rows, scanRow))
+	tx.add(readSQL, selection.Topic, selection.RowsMax, selection.BytesMax, selection.SkippedKeys).Query(func(source pgx.Rows) error {
+		rows, err = scanRows(source)
+		return err
+	})
 	err = tx.commit(ctx, "read pending rows")
 	return rows, err
 }
 
-func scanRow(source pgx.CollectableRow) (Row, error) {
+func scanRows(source pgx.Rows) (rows []Row, err error) {
 	var row Row
 	var keyBytes, valueBytes []byte
-	var age *float64
-	err := source.Scan((*int64)(&row.ID), &row.IdempotencyKey, &row.Bytes, &row.Omitted, &row.Key, &keyBytes, &row.Value, &valueBytes, &row.Headers, &age)
+	var age pgtype.Float8
 
-	if keyBytes != nil {
-		row.Key = keyBytes
-	}
-	if valueBytes != nil {
-		row.Value = valueBytes
-	}
-	if age != nil {
-		row.Started = true
-		row.Age = ageOf(*age)
-	}
-	return row, err
+	targets := []any{(*int64)(&row.ID), &row.IdempotencyKey, &row.Bytes, &row.Omitted, &row.Key, &keyBytes, &row.Value, &valueBytes, &row.Headers, &age}
+	_, err = pgx.ForEachRow(source, targets, func() error {
+		if keyBytes != nil {
+			row.Key = keyBytes
+		}
+		if valueBytes != nil {
+			row.Value = valueBytes
+		}
+		row.Started = age.Valid
+		row.Age = ageOf(age.Float64)
+
+		// append alone would grow a long slice by only a quarter each time.
+		if len(rows) == cap(rows) {
+			rows = slices.Grow(rows, len(rows))
+		}
+		rows = append(rows, row)
+		return nil
+	})
+	return rows, err
 }
 
 // ageOf converts seconds. A time in the future shows that the clock was set back, so the row can have any age.
@@ -142,19 +154,21 @@ const ofRowsSQL = `
 	WHERE EXISTS (SELECT FROM {topics} WHERE ` + ofDestinationSQL + ` FOR SHARE)
 		AND topic = $1 AND outcome IS NULL AND id BETWEEN $5 AND $6 AND id::text || ' ' || idempotency_key = ANY ($7::text[])`
 
-// rowArguments returns the arguments of ofRowsSQL, followed by more. rows must be in the order of their IDs.
+// rowArguments returns the arguments of ofRowsSQL, followed by more. rows must not be empty.
 func rowArguments(d Destination, rows []Row, more ...any) []any {
+	first, last := rows[0].ID, rows[0].ID
 	names := make([]string, len(rows))
 	for i, row := range rows {
+		first, last = min(first, row.ID), max(last, row.ID)
 		names[i] = strconv.FormatInt(int64(row.ID), 10) + " " + row.IdempotencyKey
 	}
-	return append(d.arguments(int64(rows[0].ID), int64(rows[len(rows)-1].ID), names), more...)
+	return append(d.arguments(int64(first), int64(last), names), more...)
 }
 
 // Start commits first_sent_at for those rows that are not Started, which also makes them durable.
-// rows must be in the order of their IDs. After an error, which may be ErrChanged, none may be sent.
+// After an error, which may be ErrChanged, none may be sent.
 func (s *Store) Start(ctx context.Context, d Destination, rows []Row) error {
-	var fresh []Row
+	fresh := make([]Row, 0, len(rows))
 	for _, row := range rows {
 		if !row.Started {
 			fresh = append(fresh, row)
@@ -176,8 +190,8 @@ func (s *Store) Start(ctx context.Context, d Destination, rows []Row) error {
 	return nil
 }
 
-// Mark gives each row its result, unless that is Pending. Each list must be in the order of the IDs. Mark
-// returns how many rows have got each outcome. The error can be ErrChanged.
+// Mark gives each row its result, unless that is Pending. It returns
+// how many rows have got each outcome. The error can be ErrChanged.
 func (s *Store) Mark(ctx context.Context, d Destination, results map[Result][]Row) (map[Outcome]int64, error) {
 	counts := make(map[Outcome]*int64)
 	unmarked := 0

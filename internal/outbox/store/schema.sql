@@ -1,8 +1,8 @@
 -- The application inserts a row in its own transaction, and `oncemq outbox run` sends it.
 CREATE TABLE {outbox} (
     -- The application sets these columns.
-    topic           text NOT NULL,
-    idempotency_key text NOT NULL CHECK (octet_length(idempotency_key) BETWEEN 1 AND 1024),
+    topic           text COLLATE "C" NOT NULL,
+    idempotency_key text COLLATE "C" NOT NULL CHECK (octet_length(idempotency_key) BETWEEN 1 AND 1024),
     key             text,  -- the record key, sent as UTF-8
     value           text,
     key_bytes       bytea, -- in place of key, for binary data
@@ -24,6 +24,8 @@ CREATE TABLE {outbox} (
     CHECK (key IS NULL OR key_bytes IS NULL),
     CHECK (value IS NULL OR value_bytes IS NULL)
 ) WITH (
+    -- With room in its page, setting first_sent_at changes no index. That doubles the table's size.
+    fillfactor = 50,
     -- Each poll reads past the index entries of sent rows until a vacuum has removed them.
     autovacuum_vacuum_scale_factor = 0,
     autovacuum_vacuum_threshold = 100000,
@@ -37,7 +39,7 @@ CREATE INDEX {failed_index} ON {outbox} (topic, id) WHERE outcome <> 'sent';
 
 -- The relay keeps one row for each topic here.
 CREATE TABLE {topics} (
-    topic           text PRIMARY KEY,
+    topic           text COLLATE "C" PRIMARY KEY,
     cluster_id      text,                           -- where the topic's rows were sent
     topic_id        text,
     former_topic_id text,                           -- the topic_id before this one
