@@ -21,11 +21,12 @@ const (
 	clusterIDResponseBytesMax = 1 << 20
 )
 
-// checkPin returns an error if a produce request must not be written. Unless the connection has merely
-// failed, the error wraps producerconfig.ErrPinned.
+// checkPin returns an error if a produce request must not be written. Unless the connection has
+// merely failed, the error wraps producerconfig.ErrPinned.
 //
 // A request names its topic by ID, but a restored or forked cluster has the same topic IDs, and may
-// have the same addresses. So each connection also asks for the cluster ID, before its first request.
+// have the same addresses. So each connection also asks for the cluster ID, before its first
+// request.
 func (c *conn) checkPin(r produceRequest) error {
 	pin := c.options.Pin
 	if pin == nil {

@@ -23,9 +23,11 @@ import (
 type Cluster interface {
 	// Inspect returns an error unless the topic responds and can take the rows safely.
 	Inspect(ctx context.Context, topic string) (Topic, error)
-	// Promotion returns nil if the topic is not known to have been a mirror, and an error if it still is.
+	// Promotion returns nil if the topic is not known to have been a mirror, and an error if it
+	// still is.
 	Promotion(ctx context.Context, topic string) (*adminclient.Promotion, error)
-	// NewSender returns a Sender that writes only to the topic with these IDs. The caller closes it.
+	// NewSender returns a Sender that writes only to the topic with these IDs. The caller closes
+	// it.
 	NewSender(Topic) (Sender, error)
 }
 
@@ -79,8 +81,8 @@ func (b Brokers) Inspect(ctx context.Context, name string) (Topic, error) {
 	return topic, nil
 }
 
-// identify returns a topic with only its IDs, if the user has all rights on it. Trying a send instead
-// would start the window of rows that cannot be stored.
+// identify returns a topic with only its IDs, if the user has all rights on it. Trying a send
+// instead would start the window of rows that cannot be stored.
 func (b Brokers) identify(ctx context.Context, name string) (Topic, error) {
 	response, err := adminclient.Hedged(ctx, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
 		request := kmsg.NewPtrMetadataRequest()
@@ -115,7 +117,8 @@ func (b Brokers) identify(ctx context.Context, name string) (Topic, error) {
 	return Topic{Name: name, ClusterID: *response.ClusterID, ID: topic.TopicID}, nil
 }
 
-// addSettings sets Header and BytesMax, and fails unless the topic recognizes a row in any partition.
+// addSettings sets Header and BytesMax, and fails unless the topic recognizes a row in any
+// partition.
 func (b Brokers) addSettings(ctx context.Context, topic *Topic) error {
 	const sizeSetting = "max.message.bytes"
 

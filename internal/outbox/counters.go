@@ -7,7 +7,8 @@ import (
 	"github.com/oncemq/oncemq/internal/outbox/store"
 )
 
-// Counter names a number of rows. The outcome Pending stands for rows that a promotion has made pending.
+// Counter names a number of rows. The outcome Pending stands for rows that a promotion has made
+// pending.
 type Counter struct {
 	Topic   string
 	Outcome store.Outcome

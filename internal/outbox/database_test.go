@@ -33,7 +33,8 @@ func succeed(t *testing.T, err error) {
 	}
 }
 
-// The replica that takes over gives the ID of a1 to b1, while the relay has an acknowledgment for a1.
+// The replica that takes over gives the ID of a1 to b1, while the relay has an acknowledgment for
+// a1.
 func TestFailoverOfTheDatabaseReusesAnID(t *testing.T) {
 	t.Parallel()
 	primary := pgtest.New(t, pgtest.Options{})
@@ -150,8 +151,8 @@ func TestDefaultsOfTheDatabaseChangeNoRecord(t *testing.T) {
 	must(relay.cfg.Store.Now(t.Context()))(t)
 }
 
-// The statistics are taken before the backlog arrives, or never. The server counts the index entries and
-// the rows that the relay reads.
+// The statistics are taken before the backlog arrives, or never. The server counts the index
+// entries and the rows that the relay reads.
 func TestRoundReadsNeitherTheHistoryNorTheBacklog(t *testing.T) {
 	const history, backlog = 30_000, 30_000
 	for name, statistics := range map[string][2]string{"none": {}, "stale": {"ANALYZE"}, "current": {"", "ANALYZE"}} {

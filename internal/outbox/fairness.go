@@ -2,19 +2,20 @@ package outbox
 
 import "time"
 
-// fairness keeps busy record keys from starving the others. After a round that they have filled, the next
-// round skips them. That goes on until a round finds no further busy key.
+// fairness keeps busy record keys from starving the others. After a round that they have filled,
+// the next round skips them. That goes on until a round finds no further busy key.
 type fairness struct {
 	skipped [][]byte
 	// pausedUntil is the time before which no key is skipped.
 	pausedUntil time.Time
 }
 
-// skipPauseFactor limits skipping to about a fifth of the time. A read that skips a key passes over the
-// key's whole backlog, so doing that in every other round would take quadratic time.
+// skipPauseFactor limits skipping to about a fifth of the time. A read that skips a key passes over
+// the key's whole backlog, so doing that in every other round would take quadratic time.
 const skipPauseFactor = 4
 
-// noteRead chooses the keys that the next read skips. full means that this one has stopped at a limit.
+// noteRead chooses the keys that the next read skips. full means that this one has stopped at a
+// limit.
 func (f *fairness) noteRead(began, ended time.Time, full bool, busy [][]byte) {
 	if full && len(busy) > 0 && len(f.skipped) < skippedKeysMax && !ended.Before(f.pausedUntil) {
 		f.skipped = append(f.skipped, busy...)

@@ -65,8 +65,8 @@ func (s *shop) exec(sql string, arguments ...any) {
 
 const insertSQL = `INSERT INTO oncemq_outbox (topic, idempotency_key, key, value) VALUES ('payments', $1, left($1, 1), $1)`
 
-// pay inserts a row for each name, which is its idempotency key and its value. The name's first letter is
-// the record key.
+// pay inserts a row for each name, which is its idempotency key and its value. The name's first
+// letter is the record key.
 func (s *shop) pay(names ...string) {
 	s.t.Helper()
 	for _, name := range names {

@@ -8,8 +8,8 @@ import (
 	"github.com/oncemq/oncemq/internal/outbox/store"
 )
 
-// keeper decides whether this relay may send a topic's rows. It has a goroutine of its own, so that a
-// check that waits for a slow node does not delay the rows.
+// keeper decides whether this relay may send a topic's rows. It has a goroutine of its own, so that
+// a check that waits for a slow node does not delay the rows.
 type keeper struct {
 	*Relay
 	worker   *worker
@@ -86,7 +86,8 @@ func (k *keeper) check(ctx context.Context, d store.Destination) error {
 		return nil
 	}
 
-	// Only a new permit needs to wake the worker, which then finds out whether its fault has passed.
+	// Only a new permit needs to wake the worker, which then finds out whether its fault has
+	// passed.
 	if k.worker.permit.Swap(&permit{destination: d, topic: topic, until: began.Add(permitDuration)}) == nil {
 		k.worker.wake()
 	}
@@ -104,8 +105,8 @@ func (k *keeper) noteLease(leased bool) {
 	k.leased = leased
 }
 
-// follow stores the IDs of the topic that has the name now, if it is known which rows that topic lacks.
-// It returns the new Destination, or d with an error.
+// follow stores the IDs of the topic that has the name now, if it is known which rows that topic
+// lacks. It returns the new Destination, or d with an error.
 func (k *keeper) follow(ctx context.Context, d store.Destination, topic Topic) (store.Destination, error) {
 	k.worker.permit.Store(nil)
 
@@ -149,8 +150,8 @@ func (k *keeper) giveUpLease(ctx context.Context, d store.Destination, fault sto
 	_, _ = k.cfg.Store.Lease(ctx, d, k.cfg.Name, 0, fault)
 }
 
-// deleteOldRows runs only while the topic is known to have the rows. So an outage or a wrong address
-// keeps all that a resend may need.
+// deleteOldRows runs only while the topic is known to have the rows. So an outage or a wrong
+// address keeps all that a resend may need.
 func (k *keeper) deleteOldRows(ctx context.Context, d store.Destination) error {
 	for began := k.cfg.Now(); k.cfg.Now().Sub(began) < deleteTimeMax; {
 		deleted, err := k.cfg.Store.DeleteSent(ctx, d, k.cfg.Keep, deleteRowsMax)

@@ -12,8 +12,9 @@ const (
 const TopicsMax = 1000
 
 const (
-	// A round reads up to roundRowsMax rows with roundBytesMax bytes, or one larger row. Each row of a
-	// record key takes a round trip, so a key is busy once it has keyRowsMax rows or keyBytesMax bytes.
+	// A round reads up to roundRowsMax rows with roundBytesMax bytes, or one larger row. Each row
+	// of a record key takes a round trip, so a key is busy once it has keyRowsMax rows or
+	// keyBytesMax bytes.
 	roundRowsMax  = 10_000
 	roundBytesMax = 4 << 20
 	keyRowsMax    = 64
@@ -22,8 +23,8 @@ const (
 	chunkRowsMax = 1000
 	// skippedKeysMax limits the busy record keys that a round leaves out.
 	skippedKeysMax = 100
-	// relayBytesMax limits the rows of all rounds. A row counts as at most half of it, so that it need not
-	// wait for all other topics.
+	// relayBytesMax limits the rows of all rounds. A row counts as at most half of it, so that it
+	// need not wait for all other topics.
 	relayBytesMax = 64 << 20
 
 	deleteRowsMax = 1000
@@ -32,13 +33,15 @@ const (
 const (
 	// The polls slow down by a hundredth of the time without rows, up to idlePollInterval.
 	idlePollInterval = 250 * time.Millisecond
-	// checkInterval is the time between two checks of a topic, and retryInterval that after a failure.
+	// checkInterval is the time between two checks of a topic, and retryInterval that after a
+	// failure.
 	checkInterval = 3 * time.Second
 	retryInterval = time.Second
 	leaseDuration = 10 * time.Second
 	// deleteTimeMax is the time after which a check deletes no further batch.
 	deleteTimeMax = time.Second
-	// stopTimeout is how long a relay that stops may take to finish its rounds, and then to release its leases.
+	// stopTimeout is how long a relay that stops may take to finish its rounds, and then to release
+	// its leases.
 	stopTimeout = 5 * time.Second
 
 	inspectTimeout  = 15 * time.Second
@@ -50,15 +53,17 @@ const (
 const (
 	// permitDuration is how long after the start of a topic's check a relay may write to it.
 	permitDuration = time.Minute
-	// windowMarginMin is the least time for which a topic must still remember a row's key when the row is
-	// read. It covers the permit, and as long again for a request that the network or the broker delays.
+	// windowMarginMin is the least time for which a topic must still remember a row's key when the
+	// row is read. It covers the permit, and as long again for a request that the network or the
+	// broker delays.
 	windowMarginMin = 2 * permitDuration
 	// windowMin leaves a new row some time for retries.
 	windowMin = windowMarginMin + 2*time.Minute
 
-	// checkpointMargin is how long before a checkpoint a resend begins. Half of it is for the difference
-	// between the clocks of the database and the copier.
+	// checkpointMargin is how long before a checkpoint a resend begins. Half of it is for the
+	// difference between the clocks of the database and the copier.
 	checkpointMargin = 10 * time.Minute
-	// plannedMargin replaces it after a planned promotion, where new rows should not wait for a long resend.
+	// plannedMargin replaces it after a planned promotion, where new rows should not wait for a
+	// long resend.
 	plannedMargin = time.Minute
 )

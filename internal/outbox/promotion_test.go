@@ -97,7 +97,8 @@ func TestRelayFollowsAForcedPromotionAndThePromotionBack(t *testing.T) {
 		t.Errorf("%d rows were resent, want 4; status = %+v", resent, status)
 	}
 
-	// After a planned promotion, only a row that may have gone to the source too late is sent again.
+	// After a planned promotion, only a row that may have gone to the source too late is sent
+	// again.
 	first.deleteTopic()
 	startCopier(t, second, first).promote(mirror.Promotion{})
 	shop.age(5*time.Minute, "a2", "a3", "a4", "a5", "a6", "a7")
@@ -235,8 +236,8 @@ func TestResendRejectsTheMarksOfEarlierSends(t *testing.T) {
 	shop.want("a1=started")
 }
 
-// A trigger holds a mark open while the resend begins. The resend must not take its snapshot before the
-// mark has committed, whatever the database's default isolation level is.
+// A trigger holds a mark open while the resend begins. The resend must not take its snapshot before
+// the mark has committed, whatever the database's default isolation level is.
 func TestResendWaitsForAMarkInProgress(t *testing.T) {
 	shop, site := newShop(t), newSite(t)
 	shop.exec(`CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0 AS

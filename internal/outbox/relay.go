@@ -48,8 +48,8 @@ func NewRelay(cfg Config) *Relay {
 	}
 }
 
-// Run relays until ctx ends, and then returns nil. It waits for a database or a cluster that is down. The
-// only error is a store.SetupError at the start. Run may be called once.
+// Run relays until ctx ends, and then returns nil. It waits for a database or a cluster that is
+// down. The only error is a store.SetupError at the start. Run may be called once.
 func (r *Relay) Run(ctx context.Context) error {
 	database := &problemLog{
 		log: r.cfg.Logger, now: r.cfg.Now,
@@ -60,7 +60,8 @@ func (r *Relay) Run(ctx context.Context) error {
 	}
 	r.cfg.Logger.Info("relay started", "table", r.cfg.Store.Table().String(), "relay", r.cfg.Name)
 
-	// The rounds in progress may finish. A row that stays unmarked during a long stop would become unknown.
+	// The rounds in progress may finish. A row that stays unmarked during a long stop would become
+	// unknown.
 	roundCtx, endRounds := context.WithCancel(context.WithoutCancel(ctx))
 	defer endRounds()
 
@@ -141,12 +142,13 @@ func (r *Relay) poll(ctx, roundCtx context.Context, database *problemLog) {
 	}
 }
 
-// serveKnownTopics starts the workers of the topics that the database has a Destination for. A topic without
-// pending rows needs its keeper too, because a promotion makes rows pending again.
+// serveKnownTopics starts the workers of the topics that the database has a Destination for. A
+// topic without pending rows needs its keeper too, because a promotion makes rows pending again.
 func (r *Relay) serveKnownTopics(ctx, roundCtx context.Context) error {
 	known, err := r.cfg.Store.Destinations(ctx, TopicsMax)
 	for _, d := range known {
-		// At the limit, the polls may find only other topics, such as invalid names that a bug has inserted.
+		// At the limit, the polls may find only other topics, such as invalid names that a bug has
+		// inserted.
 		if w := r.workerOf(ctx, roundCtx, d.Topic); w != nil && len(known) == TopicsMax && d.IDs != (store.IDs{}) {
 			w.wake()
 		}
@@ -158,8 +160,8 @@ func (r *Relay) serveKnownTopics(ctx, roundCtx context.Context) error {
 	return err
 }
 
-// workerOf returns a topic's worker, and starts it together with its keeper if necessary. It returns nil
-// at TopicsMax.
+// workerOf returns a topic's worker, and starts it together with its keeper if necessary. It
+// returns nil at TopicsMax.
 func (r *Relay) workerOf(ctx, roundCtx context.Context, topic string) *worker {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -183,7 +185,8 @@ func (r *Relay) workerOf(ctx, roundCtx context.Context, topic string) *worker {
 	return w
 }
 
-// sleep waits for a duration or for a signal, whose channel may be nil. It returns false if ctx has ended.
+// sleep waits for a duration or for a signal, whose channel may be nil. It returns false if ctx has
+// ended.
 func sleep(ctx context.Context, d time.Duration, signal <-chan struct{}) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

@@ -111,7 +111,8 @@ func TestRowIsStartedAndNoTransactionIsOpenDuringItsSend(t *testing.T) {
 	}
 }
 
-// The first relay is paused after it has read its rows, and goes on when the second has sent later ones.
+// The first relay is paused after it has read its rows, and goes on when the second has sent later
+// ones.
 func TestPausedRelaySendsOnlyDuplicates(t *testing.T) {
 	shop, site := newShop(t), newSite(t)
 	shop.pay("a1", "a2")
@@ -271,7 +272,8 @@ func TestFailureOfTheTopicStartsNoFurtherRows(t *testing.T) {
 	shop.want("a1=sent a2=sent b1=sent c1=sent d1=sent")
 }
 
-// Each record key has a row in each of four chunks, and the second chunk has a row that fails its batch.
+// Each record key has a row in each of four chunks, and the second chunk has a row that fails its
+// batch.
 func TestFailureInAChunkStopsTheLaterOnes(t *testing.T) {
 	shop, site := newShop(t), newSite(t, "cleanup.policy=compact")
 	shop.exec(`INSERT INTO oncemq_outbox (topic, idempotency_key, key, value)

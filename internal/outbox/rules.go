@@ -9,8 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/outbox/store"
 )
 
-// AgeMax returns the time after its first attempt from which a row is no longer sent to the topic. The
-// margin grows with the window, which an eviction can shorten between two checks.
+// AgeMax returns the time after its first attempt from which a row is no longer sent to the topic.
+// The margin grows with the window, which an eviction can shorten between two checks.
 func (t Topic) AgeMax() time.Duration { return t.Window - max(windowMarginMin, t.Window/10) }
 
 // verdict returns the result of a row that must not be sent to the topic, or the outcome Pending.
@@ -32,9 +32,9 @@ func (e resendError) Error() string {
 	return e.reason + "; unless the relay has the wrong brokers, it needs `oncemq outbox resend`"
 }
 
-// MissingSince returns the time from which the rows that went to d may be missing in the topic that has
-// the name now, and that has other IDs. That is nil if no row has been sent. promotion may be nil. An
-// error means that only an operator can know.
+// MissingSince returns the time from which the rows that went to d may be missing in the topic that
+// has the name now, and that has other IDs. That is nil if no row has been sent. promotion may be
+// nil. An error means that only an operator can know.
 func MissingSince(d store.Destination, found store.IDs, promotion *adminclient.Promotion) (*time.Time, error) {
 	stored := d.IDs
 	isSuccessor := promotion != nil && stored == store.IDs{Cluster: promotion.SourceClusterID, Topic: promotion.SourceTopicID}
@@ -49,7 +49,8 @@ func MissingSince(d store.Destination, found store.IDs, promotion *adminclient.P
 	case found.Topic == d.FormerTopicID:
 		return nil, resendError{fmt.Sprintf("a resend has directed the rows away from the promoted topic, to cluster %s", stored.Cluster)}
 	case promotion.Kind() == "planned":
-		// Nothing is missing, unless the source still accepted writes during the promotion or after it.
+		// Nothing is missing, unless the source still accepted writes during the promotion or after
+		// it.
 		return new(cmp.Or(promotion.Checkpoint, &promotion.Time).Add(-plannedMargin)), nil
 	case promotion.Checkpoint == nil:
 		return nil, resendError{"the topic was promoted without a known checkpoint"}
@@ -57,8 +58,8 @@ func MissingSince(d store.Destination, found store.IDs, promotion *adminclient.P
 	return new(promotion.Checkpoint.Add(-checkpointMargin)), nil
 }
 
-// limitKeys returns the rows of each record key until it has keyRowsMax rows or keyBytesMax bytes. busy
-// has the keys that reach a limit. kept reuses the memory of rows.
+// limitKeys returns the rows of each record key until it has keyRowsMax rows or keyBytesMax bytes.
+// busy has the keys that reach a limit. kept reuses the memory of rows.
 func limitKeys(rows []store.Row) (kept []store.Row, busy [][]byte) {
 	type share struct {
 		rows  int
@@ -89,10 +90,12 @@ func limitKeys(rows []store.Row) (kept []store.Row, busy [][]byte) {
 	return kept, busy
 }
 
-// waves divides rows into lists that must be sent one after the other. The first list has the first row
-// of each record key, and all rows without one. The second has the second row of each key, and so on.
+// waves divides rows into lists that must be sent one after the other. The first list has the first
+// row of each record key, and all rows without one. The second has the second row of each key, and
+// so on.
 //
-// Two rows of a key are never in flight together, because the first could fail and the second succeed.
+// Two rows of a key are never in flight together, because the first could fail and the second
+// succeed.
 func waves(rows []store.Row) (list [][]store.Row) {
 	counts := make(map[string]int, len(rows))
 	for _, row := range rows {
@@ -110,7 +113,8 @@ func waves(rows []store.Row) (list [][]store.Row) {
 	return list
 }
 
-// result returns the outcome of a row after a delivery. alone means that no other row was sent with it.
+// result returns the outcome of a row after a delivery. alone means that no other row was sent with
+// it.
 func (d Delivery) result(alone bool) store.Result {
 	switch {
 	case d.Conflict:

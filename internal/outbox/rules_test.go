@@ -28,7 +28,8 @@ func TestRowThatMayBeAConflictStaysPending(t *testing.T) {
 	}
 }
 
-// The standby's promotion names the first cluster forever, also after an operator has gone back to that.
+// The standby's promotion names the first cluster forever, also after an operator has gone back to
+// that.
 func TestAbandonedStandbyIsNotFollowedAgain(t *testing.T) {
 	d := store.Destination{IDs: store.IDs{Cluster: "first", Topic: "a"}, FormerTopicID: "b"}
 	promotion := &adminclient.Promotion{SourceClusterID: "first", SourceTopicID: "a", Checkpoint: new(time.Unix(1e9, 0)), Forced: new(true)}

@@ -21,8 +21,9 @@ import (
 
 // Sender sends rows to one topic. Only one goroutine may use it.
 type Sender interface {
-	// Send sends rows in any order, and returns a Delivery for each. It writes nothing to a broker after
-	// the time until. When ctx ends, the remaining rows fail. After a failure, it must be closed.
+	// Send sends rows in any order, and returns a Delivery for each. It writes nothing to a broker
+	// after the time until. When ctx ends, the remaining rows fail. After a failure, it must be
+	// closed.
 	Send(ctx context.Context, rows []store.Row, until time.Time) []Delivery
 	Close()
 }
@@ -64,8 +65,9 @@ func (b Brokers) NewSender(t Topic) (Sender, error) {
 	config.DeliveryTimeout = deliveryTimeout
 	config.MaxBlock = deliveryTimeout
 
-	// The idempotency keys drop a retry, and no two rows in flight need an order. Unlike a batch that
-	// is recognized by its sequence, such a retry also tells whether each record is a conflict.
+	// The idempotency keys drop a retry, and no two rows in flight need an order. Unlike a batch
+	// that is recognized by its sequence, such a retry also tells whether each record is a
+	// conflict.
 	config.Idempotence = false
 
 	s := &producerSender{topic: t, now: b.Now}
@@ -80,7 +82,8 @@ func (b Brokers) NewSender(t Topic) (Sender, error) {
 
 func (s *producerSender) expired() bool { return hasPassed(*s.until.Load(), s.now()) }
 
-// hasPassed also asks the wall clock, because the monotonic clock stops while a machine is suspended.
+// hasPassed also asks the wall clock, because the monotonic clock stops while a machine is
+// suspended.
 func hasPassed(deadline, now time.Time) bool {
 	return now.After(deadline) || now.Round(0).After(deadline.Round(0))
 }

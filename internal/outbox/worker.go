@@ -28,8 +28,8 @@ type worker struct {
 	problems    problemLog
 	sender      Sender // nil until it is needed
 	senderTopic Topic  // without its Window
-	// rowsMax falls to 1 after a failure, and doubles with each success. That finds an invalid row, and
-	// keeps the window of further rows from starting while the topic stores nothing.
+	// rowsMax falls to 1 after a failure, and doubles with each success. That finds an invalid row,
+	// and keeps the window of further rows from starting while the topic stores nothing.
 	rowsMax  int
 	fairness fairness
 }
@@ -131,8 +131,8 @@ func (w *worker) round(ctx context.Context, p *permit) (more bool, err error) {
 	return full || skipping || len(busy) > 0 || unfinished, err
 }
 
-// deliver starts, sends and marks rows, one chunk after the other, until one fails. While a chunk is sent,
-// the database starts the next one and marks the previous one.
+// deliver starts, sends and marks rows, one chunk after the other, until one fails. While a chunk
+// is sent, the database starts the next one and marks the previous one.
 func (w *worker) deliver(ctx context.Context, p *permit, rows []store.Row) error {
 	var starting, marking errgroup.Group
 	start := func(chunk []store.Row) {
@@ -167,7 +167,8 @@ func (w *worker) deliver(ctx context.Context, p *permit, rows []store.Row) error
 
 func (w *worker) lastSendFailed() bool { return w.rowsMax == 1 }
 
-// read returns the next rows. The caller calls release when it no longer holds them, unless err is set.
+// read returns the next rows. The caller calls release when it no longer holds them, unless err is
+// set.
 func (w *worker) read(ctx context.Context, topic Topic) (rows []store.Row, release func(), err error) {
 	selection := store.Selection{Topic: w.topic, RowsMax: w.rowsMax, BytesMax: roundBytesMax, SkippedKeys: w.fairness.skipped}
 	for {
@@ -212,7 +213,8 @@ func (w *worker) setAside(ctx context.Context, p *permit, rows []store.Row) ([]s
 		return rows, nil
 	}
 
-	// An operator may have raised the limit and made a row pending again since the topic's last check.
+	// An operator may have raised the limit and made a row pending again since the topic's last
+	// check.
 	current, err := w.cfg.Cluster.Inspect(ctx, w.topic)
 	if err != nil {
 		return nil, err
@@ -223,15 +225,16 @@ func (w *worker) setAside(ctx context.Context, p *permit, rows []store.Row) ([]s
 	return rows, w.mark(ctx, p, results)
 }
 
-// send sends rows until one fails, and returns them by their results. The error is nil if the failure
-// was the fault of a row, which the next rounds then find.
+// send sends rows until one fails, and returns them by their results. The error is nil if the
+// failure was the fault of a row, which the next rounds then find.
 func (w *worker) send(ctx context.Context, p *permit, rows []store.Row) (map[store.Result][]store.Row, error) {
 	results := make(map[store.Result][]store.Row)
 	if err := w.openSender(p.topic); err != nil {
 		return results, err
 	}
 
-	// A row is rejected only after a failure, when it goes alone through a sender with fresh settings.
+	// A row is rejected only after a failure, when it goes alone through a sender with fresh
+	// settings.
 	alone := w.lastSendFailed()
 
 	var failed bool

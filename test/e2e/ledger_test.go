@@ -19,8 +19,8 @@ import (
 
 const ledgerDir = "../../examples/ledger"
 
-// The command of the example's README prints what the page shows, apart from the numbers, and leaves
-// no file or process behind.
+// The command of the example's README prints what the page shows, apart from the numbers, and
+// leaves no file or process behind.
 func TestLedgerDemo(t *testing.T) {
 	t.Parallel()
 	example := shellExamples(t, readPage(t, "examples/ledger/README.md"))[0]

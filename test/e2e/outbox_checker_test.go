@@ -90,15 +90,16 @@ func checkRowsStoredOnce(written []writtenRow, table map[string]tableRow, record
 	return violations
 }
 
-// checkKeyOrder checks that a row precedes those of its topic and record key that were inserted after
-// its commit, or later in its transaction.
+// checkKeyOrder checks that a row precedes those of its topic and record key that were inserted
+// after its commit, or later in its transaction.
 func checkKeyOrder(written []writtenRow, records []topicRecord) (violations []string) {
 	rows := make(map[string]writtenRow)
 	for _, row := range written {
 		rows[row.name] = row
 	}
 
-	// The rows with the latest INSERT so far are kept for each key, and for each key and transaction.
+	// The rows with the latest INSERT so far are kept for each key, and for each key and
+	// transaction.
 	type scope struct {
 		topic, key  string
 		transaction int64

@@ -102,8 +102,8 @@ func newOutboxWorld(t *testing.T) *outboxWorld {
 	return w
 }
 
-// await fails the test unless a query returns true in time. The test goes on, so that the checker can
-// say what is wrong.
+// await fails the test unless a query returns true in time. The test goes on, so that the checker
+// can say what is wrong.
 func (w *outboxWorld) await(what, query string, arguments ...any) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), recoveryTimeout)
@@ -199,8 +199,8 @@ func (w *outboxWorld) pauseRelayBeyondLease() func() {
 	}
 }
 
-// takeLease gives a topic's lease to a new relay, as a jump of the database's clock can. Both relays
-// then send the same rows until the first one checks its lease.
+// takeLease gives a topic's lease to a new relay, as a jump of the database's clock can. Both
+// relays then send the same rows until the first one checks its lease.
 func (w *outboxWorld) takeLease() func() {
 	topic, holder := w.leaseHolder()
 	w.relays[1-holder].stop()

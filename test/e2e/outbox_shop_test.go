@@ -90,7 +90,8 @@ func (s *shop) pay(topic string, names ...string) {
 	}
 }
 
-// rows returns all rows as KEY=OUTCOME. A pending row is "new", or "started" if it has first_sent_at.
+// rows returns all rows as KEY=OUTCOME. A pending row is "new", or "started" if it has
+// first_sent_at.
 func (s *shop) rows() (list string) {
 	s.t.Helper()
 	const row = `idempotency_key || '=' || coalesce(outcome, CASE WHEN first_sent_at IS NULL THEN 'new' ELSE 'started' END)`
@@ -121,8 +122,8 @@ func (s *shop) wantRecords(topic, want string) {
 	}
 }
 
-// awaitOutput repeats a shell line until its output matches a pattern, and returns the pattern's last
-// group.
+// awaitOutput repeats a shell line until its output matches a pattern, and returns the pattern's
+// last group.
 func (s *shop) awaitOutput(line, pattern string) (group string) {
 	s.t.Helper()
 	eventually(s.t, func() (bool, string) {
@@ -146,8 +147,8 @@ type relayProcess struct {
 	metrics string // HOST:PORT
 }
 
-// startRelay takes flags in the syntax of the shell. Unless the test kills or stops the relay, it must
-// exit with 0 on SIGTERM at the end.
+// startRelay takes flags in the syntax of the shell. Unless the test kills or stops the relay, it
+// must exit with 0 on SIGTERM at the end.
 func (s *shop) startRelay(flags string) *relayProcess {
 	s.t.Helper()
 	log, err := os.CreateTemp(s.dir, "relay-*.log")

@@ -169,9 +169,9 @@ func TestOutboxWaitsForDatabaseAndCluster(t *testing.T) {
 // databasePassword has the characters that a URL or a password file must escape.
 const databasePassword = plantedPassword + ` /?#@%:\`
 
-// newSecuredShop returns a shop whose database and cluster need TLS and a login. The commands log in
-// to the database as "relay", with exactly the rights that the relay needs. The profile "relay" has
-// no ACLs yet.
+// newSecuredShop returns a shop whose database and cluster need TLS and a login. The commands log
+// in to the database as "relay", with exactly the rights that the relay needs. The profile "relay"
+// has no ACLs yet.
 func newSecuredShop(t *testing.T) *shop {
 	server := pgtest.New(t, pgtest.Options{Password: databasePassword, CA: testcert.NewCA()})
 	s := openShop(newWorkstation(t), server.Database(t))

@@ -26,7 +26,8 @@ func (s *shop) advised(status, pattern string, placeholders ...string) string {
 	return strings.NewReplacer(placeholders...).Replace(match[len(match)-1])
 }
 
-// runAdvisedSQL gives psql the statement below the line that begins with a text. It must change one row.
+// runAdvisedSQL gives psql the statement below the line that begins with a text. It must change one
+// row.
 func (s *shop) runAdvisedSQL(status, text, topic, key string) {
 	s.t.Helper()
 	s.save("advice.sql", s.advised(status, "(?m)^"+text+".*\n(.*)", "TOPIC", topic, "KEY", key, "NEW", key+"2"))

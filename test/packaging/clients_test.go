@@ -63,7 +63,8 @@ func (s *statefulSet) writeAdminProperties(secret string) {
 	testcert.WriteFile(s.secrets[secret], "client.properties", fmt.Appendf(nil, properties, s.secrets["certificate"]))
 }
 
-// startClient starts a pod of the Deployment "copier" or "outbox", and returns the URL of its metrics.
+// startClient starts a pod of the Deployment "copier" or "outbox", and returns the URL of its
+// metrics.
 func (s *statefulSet) startClient(name string) (pod *localContainer, metrics string) {
 	deployment := s.objects["Deployment/pay-oncemq-"+name]
 	var template podTemplate

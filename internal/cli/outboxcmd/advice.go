@@ -7,8 +7,8 @@ import (
 	"github.com/oncemq/oncemq/internal/outbox/store"
 )
 
-// advice returns the lines that tell an operator what to do. The statements have placeholders instead of
-// the rows' names, which an application has chosen, so that they are safe to paste.
+// advice returns the lines that tell an operator what to do. The statements have placeholders
+// instead of the rows' names, which an application has chosen, so that they are safe to paste.
 func advice(table store.Table, list []topicStatus) (lines []string) {
 	const row = "WHERE topic = 'TOPIC' AND idempotency_key = 'KEY' AND outcome <> 'sent';"
 	const pending = "outcome = NULL, detail = NULL, done_at = NULL"

@@ -40,8 +40,8 @@ var (
 		"Rows that this relay has made pending again after a promotion.", "topic")
 )
 
-// scraper is a collector that describes no metrics, because prometheus.CollectorFunc would query the
-// database when it is registered.
+// scraper is a collector that describes no metrics, because prometheus.CollectorFunc would query
+// the database when it is registered.
 type scraper func(chan<- prometheus.Metric)
 
 // Describe implements prometheus.Collector.

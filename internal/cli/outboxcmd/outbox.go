@@ -1,5 +1,5 @@
-// Package outboxcmd implements `oncemq outbox`. Package outbox does the relaying, and its package store
-// has the SQL.
+// Package outboxcmd implements `oncemq outbox`. Package outbox does the relaying, and its package
+// store has the SQL.
 package outboxcmd
 
 import (

@@ -171,8 +171,8 @@ func (o resendOptions) planTopic(ctx context.Context, db *store.Store, cluster o
 		return p, err
 	}
 
-	// Once the new IDs are stored, no relay follows the promotion, so this resend must include its rows.
-	// An error only means that --since is all that is known.
+	// Once the new IDs are stored, no relay follows the promotion, so this resend must include its
+	// rows. An error only means that --since is all that is known.
 	if topic.IDs() != d.IDs {
 		if missing, _ := outbox.MissingSince(d, topic.IDs(), promotion); missing != nil && missing.Before(since) {
 			since = *missing

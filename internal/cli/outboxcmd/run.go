@@ -78,7 +78,8 @@ login or a missing table at the start; 2 usage error.`,
 	return cmd
 }
 
-// parseKeep requires a unit, because a number that was meant as days would delete all sent rows at once.
+// parseKeep requires a unit, because a number that was meant as days would delete all sent rows at
+// once.
 func parseKeep(text string) (time.Duration, error) {
 	nanoseconds, err := settings.ParseDuration(text, time.Nanosecond)
 	if _, notNumber := strconv.Atoi(text); err != nil || notNumber == nil || nanoseconds <= 0 {

@@ -25,8 +25,8 @@ func setupErrorf(format string, arguments ...any) error {
 	return SetupError{fmt.Errorf(format, arguments...)}
 }
 
-// Check returns a SetupError if the database rejects the login, or lacks the tables in this release's
-// version. Other errors can pass, as when the database is down.
+// Check returns a SetupError if the database rejects the login, or lacks the tables in this
+// release's version. Other errors can pass, as when the database is down.
 func (s *Store) Check(ctx context.Context) error {
 	var server int
 	var database, comment string
@@ -62,8 +62,8 @@ func (s *Store) Check(ctx context.Context) error {
 	return nil
 }
 
-// CheckRights returns a SetupError if the user lacks a right that a relay needs. Otherwise a missing
-// DELETE would show only when the first rows are old enough.
+// CheckRights returns a SetupError if the user lacks a right that a relay needs. Otherwise a
+// missing DELETE would show only when the first rows are old enough.
 func (s *Store) CheckRights(ctx context.Context) error {
 	tx := s.begin(transactionTimeout)
 	tx.add(`UPDATE {outbox} SET (first_sent_at, outcome, detail, done_at) = (NULL, NULL, NULL, NULL) WHERE false`)
@@ -98,7 +98,8 @@ func classify(err error) error {
 	return err
 }
 
-// isPgBouncerRejection reports whether PgBouncer has rejected a login. It has one code for all errors.
+// isPgBouncerRejection reports whether PgBouncer has rejected a login. It has one code for all
+// errors.
 func isPgBouncerRejection(err *pgconn.PgError) bool {
 	const protocolViolation = "08P01"
 	return err.Code == protocolViolation && (strings.Contains(err.Message, "authentication failed") || strings.HasPrefix(err.Message, "no such "))

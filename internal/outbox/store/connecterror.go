@@ -32,7 +32,8 @@ func explainConnectError(err error) error {
 		return err
 	}
 
-	// The name of an unknown parameter may be the rest of a password, as in "password=one two=three".
+	// The name of an unknown parameter may be the rest of a password, as in "password=one
+	// two=three".
 	rejected, ok := errors.AsType[*pgconn.PgError](err)
 	if ok && (rejected.Code == undefinedObject || strings.HasPrefix(rejected.Message, "unsupported startup parameter")) {
 		return setupErrorf("the database does not know a parameter of the connection string: check their names, " +

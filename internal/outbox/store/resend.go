@@ -13,8 +13,8 @@ type Resend struct {
 	To   IDs // may be those of From, as after an accepted loss
 	// Since selects the rows that were done at or after that time. It is nil if nothing is missing.
 	Since *time.Time
-	// Force also selects rows with the outcome Unknown and all Started ones, and makes all count as never
-	// sent. So they are sent even if the topic has forgotten their keys.
+	// Force also selects rows with the outcome Unknown and all Started ones, and makes all count as
+	// never sent. So they are sent even if the topic has forgotten their keys.
 	Force bool
 }
 
@@ -59,14 +59,15 @@ func (s *Store) CountResend(ctx context.Context, r Resend, age time.Duration) (c
 	return count, err
 }
 
-// Resend makes the selected rows pending and stores the new Destination, in one transaction. It returns
-// the number of those rows, and whether some of them had been deleted, which Status then reports. The
-// error is ErrChanged if the Destination is no longer r.From.
+// Resend makes the selected rows pending and stores the new Destination, in one transaction. It
+// returns the number of those rows, and whether some of them had been deleted, which Status then
+// reports. The error is ErrChanged if the Destination is no longer r.From.
 func (s *Store) Resend(ctx context.Context, r Resend) (rows int64, incomplete bool, err error) {
 	const unchanged = `EXISTS (SELECT FROM {topics} WHERE ` + ofDestinationSQL + `)`
 	tx := s.begin(resendTimeout)
 
-	// The lock waits for marks in progress, which the following statements then see, and rejects later ones.
+	// The lock waits for marks in progress, which the following statements then see, and rejects
+	// later ones.
 	tx.add(`SELECT FROM {topics} WHERE topic = $1 FOR UPDATE`, r.From.Topic)
 
 	for _, condition := range r.conditions() {

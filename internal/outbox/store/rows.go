@@ -35,9 +35,11 @@ type Row struct {
 	Key, Value, Headers []byte
 	// Bytes is the size of the four fields above.
 	Bytes int64
-	// Omitted means that Key, Value and Headers were not read, because the row exceeds Selection.BytesMax.
+	// Omitted means that Key, Value and Headers were not read, because the row exceeds
+	// Selection.BytesMax.
 	Omitted bool
-	// Started means that the row may have been sent before, and Age is the time since the first attempt.
+	// Started means that the row may have been sent before, and Age is the time since the first
+	// attempt.
 	Started bool
 	Age     time.Duration
 }
@@ -48,11 +50,12 @@ type Result struct {
 	Detail  string // the reason for an outcome other than Sent; it must not contain NUL
 }
 
-// ErrChanged means that another relay or an operator has changed the rows or their Destination, or that
-// the database has lost commits. Some of the rows may have been updated.
+// ErrChanged means that another relay or an operator has changed the rows or their Destination, or
+// that the database has lost commits. Some of the rows may have been updated.
 var ErrChanged = errors.New("the rows have changed since they were read")
 
-// ActiveTopics returns up to limit topics that have pending rows. It reads one index entry for each.
+// ActiveTopics returns up to limit topics that have pending rows. It reads one index entry for
+// each.
 func (s *Store) ActiveTopics(ctx context.Context, limit int) (topics []string, err error) {
 	tx := s.begin(transactionTimeout)
 	tx.add(`WITH RECURSIVE active (topic) AS (
@@ -99,8 +102,9 @@ const readSQL = `
 // Read returns a topic's first pending rows in the order of their IDs. If it stops at
 // Selection.BytesMax, the last row is Omitted.
 //
-// IDs commit out of order, so every call starts at the lowest pending ID and uses one snapshot. If row A
-// committed before row B was inserted, A has the lower ID, and a snapshot that has B also has A.
+// IDs commit out of order, so every call starts at the lowest pending ID and uses one snapshot. If
+// row A committed before row B was inserted, A has the lower ID, and a snapshot that has B also has
+// A.
 func (s *Store) Read(ctx context.Context, selection Selection) (rows []Row, err error) {
 	tx := s.begin(transactionTimeout)
 	tx.add(readSQL, selection.Topic, selection.RowsMax, selection.BytesMax, selection.SkippedKeys).Query(func(source pgx.Rows) error {
@@ -137,7 +141,8 @@ func scanRows(source pgx.Rows) (rows []Row, err error) {
 	return rows, err
 }
 
-// ageOf converts seconds. A time in the future shows that the clock was set back, so the row can have any age.
+// ageOf converts seconds. A time in the future shows that the clock was set back, so the row can
+// have any age.
 func ageOf(seconds float64) time.Duration {
 	const toleranceSeconds, centurySeconds = 30, 100 * 365 * 24 * 60 * 60
 	if seconds < -toleranceSeconds || seconds > centurySeconds {
@@ -146,10 +151,11 @@ func ageOf(seconds float64) time.Duration {
 	return time.Duration(seconds * float64(time.Second))
 }
 
-// ofRowsSQL selects the pending rows that rowArguments describes, if the topic still has the Destination.
+// ofRowsSQL selects the pending rows that rowArguments describes, if the topic still has the
+// Destination.
 //
-// The shared lock orders the statement with Resend: a row is either marked before the resend looks for
-// sent rows, or not at all. The range of IDs limits the scan whatever the statistics say.
+// The shared lock orders the statement with Resend: a row is either marked before the resend looks
+// for sent rows, or not at all. The range of IDs limits the scan whatever the statistics say.
 const ofRowsSQL = `
 	WHERE EXISTS (SELECT FROM {topics} WHERE ` + ofDestinationSQL + ` FOR SHARE)
 		AND topic = $1 AND outcome IS NULL AND id BETWEEN $5 AND $6 AND id::text || ' ' || idempotency_key = ANY ($7::text[])`

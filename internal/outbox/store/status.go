@@ -16,16 +16,19 @@ type TopicStatus struct {
 	Conflict            int64 `json:"conflict"` // the number of rows with the outcome "conflict"
 	Rejected            int64 `json:"rejected"` // the number of rows with the outcome "rejected"
 	Unknown             int64 `json:"unknown"`  // the number of rows with the outcome "unknown"
-	// ClusterID is the ID of the cluster that the rows were sent to. It is absent before the first row.
+	// ClusterID is the ID of the cluster that the rows were sent to. It is absent before the first
+	// row.
 	ClusterID string `json:"cluster_id,omitempty"`
 	TopicID   string `json:"topic_id,omitempty"` // the topic's ID in that cluster
 	// Relay names the relay that holds the topic's lease, if any.
 	Relay string `json:"relay,omitempty"`
 	// Fault says why the last relay that tried could not send the rows.
 	Fault string `json:"fault,omitempty"`
-	// NeedsResend means that the topic is gone or has other IDs, and waits for `oncemq outbox resend`.
+	// NeedsResend means that the topic is gone or has other IDs, and waits for `oncemq outbox
+	// resend`.
 	NeedsResend bool `json:"needs_resend"`
-	// MissingSince is present if a resend needed the rows from that time on, and some had been deleted.
+	// MissingSince is present if a resend needed the rows from that time on, and some had been
+	// deleted.
 	MissingSince *time.Time `json:"missing_since,omitempty"`
 }
 
@@ -48,7 +51,8 @@ const statusSQL = `
 		FROM {outbox} WHERE outcome <> 'sent' GROUP BY topic) AS f USING (topic)
 	ORDER BY cluster_id IS NULL, topic LIMIT $1`
 
-// Status returns the status of up to limit topics, in the order of Destinations. It reads every pending row.
+// Status returns the status of up to limit topics, in the order of Destinations. It reads every
+// pending row.
 func (s *Store) Status(ctx context.Context, limit int) (topics []TopicStatus, err error) {
 	tx := s.begin(transactionTimeout)
 	tx.add(statusSQL, limit).Query(collect(&topics, pgx.RowToStructByPos[TopicStatus]))

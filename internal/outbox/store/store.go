@@ -1,8 +1,9 @@
 // Package store has all SQL of the outbox, for PostgreSQL 14 and later.
 //
-// Each method is one transaction, which it sends in a single write and which needs no session state.
-// So the methods work through PgBouncer, and no transaction waits for a process that is paused. For the
-// same reason, no statement that changes rows returns a large result, whose reader could stall it.
+// Each method is one transaction, which it sends in a single write and which needs no session
+// state. So the methods work through PgBouncer, and no transaction waits for a process that is
+// paused. For the same reason, no statement that changes rows returns a large result, whose reader
+// could stall it.
 //
 // All times are those of the database's clock.
 package store
@@ -24,20 +25,22 @@ const (
 	connectionsMax = 8
 	connectTimeout = 10 * time.Second
 
-	// transactionTimeout limits a transaction, and resendTimeout one that may change millions of rows.
+	// transactionTimeout limits a transaction, and resendTimeout one that may change millions of
+	// rows.
 	transactionTimeout = 30 * time.Second
 	resendTimeout      = time.Hour
 )
 
-// Store is a pool of connections to the database of one outbox table. It is safe for concurrent use.
+// Store is a pool of connections to the database of one outbox table. It is safe for concurrent
+// use.
 type Store struct {
 	table Table
 	names *strings.Replacer
 	pool  *pgxpool.Pool
 }
 
-// Open returns a Store that has not connected yet, and that the caller must close. url is a PostgreSQL
-// connection string, which the PG* variables complete. No error quotes it.
+// Open returns a Store that has not connected yet, and that the caller must close. url is a
+// PostgreSQL connection string, which the PG* variables complete. No error quotes it.
 func Open(url string, table Table) (*Store, error) {
 	config, err := parseURL(url)
 	if err != nil {
@@ -73,8 +76,9 @@ func (s *Store) Close() { s.pool.Close() }
 //   - A synchronous commit also makes all rows durable that the transaction has read.
 //   - A short wait for locks keeps one blocked topic from using up the connections.
 //   - A row security policy must fail the query instead of hiding rows.
-//   - The statistics usually say that no row is pending. With a backlog, every plan but the scan of a
-//     partial index would read all of it for each round. The cost of a disabled plan would start JIT.
+//   - The statistics usually say that no row is pending. With a backlog, every plan but the scan of
+//     a partial index would read all of it for each round. The cost of a disabled plan would start
+//     JIT.
 const settingsSQL = `SELECT
 	set_config('synchronous_commit',
 		CASE current_setting('synchronous_commit') WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, true),
@@ -114,7 +118,8 @@ func (tx *transaction) addCounted(count *int64, sql string, arguments ...any) {
 // readOnlyTransaction is PostgreSQL's error code for a write on a replica.
 const readOnlyTransaction = "25006"
 
-// commit runs the statements. what names them in an error, after which they may have been committed.
+// commit runs the statements. what names them in an error, after which they may have been
+// committed.
 func (tx *transaction) commit(ctx context.Context, what string) error {
 	ctx, cancel := context.WithTimeout(ctx, tx.timeout)
 	defer cancel()

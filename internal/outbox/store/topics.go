@@ -7,8 +7,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// IDs identify a topic. Its name does not: a standby, a restored cluster or a recreated topic has the
-// same name and other records.
+// IDs identify a topic. Its name does not: a standby, a restored cluster or a recreated topic has
+// the same name and other records.
 type IDs struct{ Cluster, Topic string }
 
 // Destination says where a topic's rows have gone. A change to a row counts only while the stored
@@ -44,8 +44,8 @@ func (s *Store) Destinations(ctx context.Context, limit int) (list []Destination
 	return list, err
 }
 
-// Track returns the Destination of a topic, and creates it if the topic has pending rows. A topic that
-// has none and was never sent to is forgotten, and then found is false.
+// Track returns the Destination of a topic, and creates it if the topic has pending rows. A topic
+// that has none and was never sent to is forgotten, and then found is false.
 func (s *Store) Track(ctx context.Context, topic string) (d Destination, found bool, err error) {
 	const hasPendingRows = `EXISTS (SELECT FROM {outbox} WHERE topic = $1 AND outcome IS NULL)`
 
@@ -68,9 +68,9 @@ type Fault struct {
 	NeedsResend bool
 }
 
-// Lease takes or renews a topic's lease for a duration, and stores the owner's fault. A duration of 0
-// gives the lease up, and keeps an earlier NeedsResend. It changes nothing and returns false if another owner
-// has the lease, or if the Destination has changed.
+// Lease takes or renews a topic's lease for a duration, and stores the owner's fault. A duration of
+// 0 gives the lease up, and keeps an earlier NeedsResend. It changes nothing and returns false if
+// another owner has the lease, or if the Destination has changed.
 func (s *Store) Lease(ctx context.Context, d Destination, owner string, duration time.Duration, fault Fault) (bool, error) {
 	// A lease that ends too late comes from a clock that has since been set back.
 	const leaseMax = `interval '1 minute'`

@@ -196,8 +196,8 @@ func (b *sandbox) signal(signal syscall.Signal) error {
 	return syscall.Kill(b.process.pid, signal)
 }
 
-// signalAll signals the program and its children. Each child of PostgreSQL has a session of its own,
-// so no process group has them all.
+// signalAll signals the program and its children. Each child of PostgreSQL has a session of its
+// own, so no process group has them all.
 func (b *sandbox) signalAll(signal syscall.Signal) error {
 	// A stopped parent neither starts children nor frees their IDs.
 	if err := b.signal(syscall.SIGSTOP); err != nil {

@@ -30,8 +30,8 @@ func (s *session) startApplication(ctx context.Context, project, class string, a
 	return apachekafka.StartProcess(filepath.Join(s.dir, project+".log"), "java", append(java, args...)...)
 }
 
-// awaitWhileRunning is await for the work of a process. It fails if the process exits, and its error
-// has the process's output.
+// awaitWhileRunning is await for the work of a process. It fails if the process exits, and its
+// error has the process's output.
 func awaitWhileRunning(ctx context.Context, p *apachekafka.Process, what string, done func() (bool, error)) error {
 	err := await(ctx, what, pollInterval, func() (bool, error) {
 		select {

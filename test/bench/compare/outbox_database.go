@@ -53,8 +53,8 @@ func (b *outboxBench) newDatabase(ctx context.Context, schema string) (*database
 	return db, nil
 }
 
-// withOutbox calls f with a new database that has the relay's tables. It then drops the database, so
-// that no autovacuum of it disturbs the next run.
+// withOutbox calls f with a new database that has the relay's tables. It then drops the database,
+// so that no autovacuum of it disturbs the next run.
 func (b *outboxBench) withOutbox(ctx context.Context, f func(*database) error) error {
 	schema, err := exec.CommandContext(ctx, b.cfg.binary, "outbox", "schema").Output()
 	if err != nil {
@@ -81,8 +81,8 @@ func (b *outboxBench) dropDatabase(ctx context.Context, name string) error {
 // insertOutbox is an argument of insertPayments, whose destination is a topic.
 const insertOutbox = "INSERT INTO oncemq_outbox (topic, idempotency_key, key, value) SELECT $3, id, customer, value FROM payments"
 
-// isRelayed reports whether none of a number of payments is pending. It looks at the last one first,
-// because a search for pending rows would compete with the relay.
+// isRelayed reports whether none of a number of payments is pending. It looks at the last one
+// first, because a search for pending rows would compete with the relay.
 func (db *database) isRelayed(ctx context.Context, count int) (relayed bool, err error) {
 	const query = `SELECT CASE WHEN outcome IS NULL THEN false ELSE NOT EXISTS (SELECT FROM oncemq_outbox WHERE outcome IS NULL) END
 		FROM oncemq_outbox WHERE topic = $1 AND idempotency_key = $2`

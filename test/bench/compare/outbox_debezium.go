@@ -163,7 +163,8 @@ func (r *router) drain(ctx context.Context) (sample, error) {
 		return nil, err
 	}
 
-	// A running connector would read the WAL of the relay's turn, and the JVMs may still be compiling.
+	// A running connector would read the WAL of the relay's turn, and the JVMs may still be
+	// compiling.
 	jvms := endpoint{pids: append([]int{r.worker.PID()}, r.kafka.pids...)}
 	return sample{rowRate: rate}, errors.Join(r.stop(ctx), r.kafka.verifyPayments(ctx, topic, "id", r.backlog), jvms.settle(ctx))
 }

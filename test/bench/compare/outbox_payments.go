@@ -21,7 +21,8 @@ const (
 )
 
 // selectPayments returns the payments $1 to $2. An ID is the payment's number as a UUID, so IDs
-// ascend like those of version 7. A hash picks one of 10,000 customers. A value has about 200 bytes.
+// ascend like those of version 7. A hash picks one of 10,000 customers. A value has about 200
+// bytes.
 const selectPayments = `
 	SELECT id, customer, format(
 		'{"id":"%s","customer":"%s","amount":"%s.00","currency":"EUR","iban":"DE89370400440532013000","reference":"%s"}',
@@ -36,8 +37,9 @@ func paymentNumber(id string) (int, error) {
 	return int(n), err
 }
 
-// insertPayments inserts the payments from 0 on. In insert, a query named payments has the rows, and
-// $3 is the destination. It leaves the statistics current and no dirty pages, as after a long outage.
+// insertPayments inserts the payments from 0 on. In insert, a query named payments has the rows,
+// and $3 is the destination. It leaves the statistics current and no dirty pages, as after a long
+// outage.
 func insertPayments(ctx context.Context, conn *pgx.Conn, insert, destination string, count int) error {
 	for first := 0; first < count; first += paymentsPerTransaction {
 		last := min(first+paymentsPerTransaction, count) - 1

@@ -124,7 +124,8 @@ func (db *database) withRelay(ctx context.Context, cluster outbox.Cluster, f fun
 	return errors.Join(err, <-stopped)
 }
 
-// instantCluster has every topic, and is its own outbox.Sender, which acknowledges each row at once.
+// instantCluster has every topic, and is its own outbox.Sender, which acknowledges each row at
+// once.
 type instantCluster struct{}
 
 func (instantCluster) Inspect(_ context.Context, name string) (outbox.Topic, error) {

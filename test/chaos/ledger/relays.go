@@ -81,8 +81,8 @@ func (w *world) topicIDs(ctx context.Context) (clusterID, topicID string, _ erro
 	return cluster.ID, described.ID, errors.Join(clusterErr, topicErr)
 }
 
-// awaitRelaysOnActiveSite waits until a relay has stored the active topic's ID. Only from then on do
-// the rows' outcomes refer to that topic.
+// awaitRelaysOnActiveSite waits until a relay has stored the active topic's ID. Only from then on
+// do the rows' outcomes refer to that topic.
 func (w *world) awaitRelaysOnActiveSite(ctx context.Context) error {
 	var topicID string
 	err := await(ctx, "the topic's ID", func(ctx context.Context) (err error) {

@@ -19,8 +19,8 @@ type service struct {
 	name, log string
 	// command is called at each start, so that a restarted client gets the active site's addresses.
 	command func() []string
-	// supervised is set for the example's programs, which exit on errors by design. Any other program
-	// that exits by itself fails the run.
+	// supervised is set for the example's programs, which exit on errors by design. Any other
+	// program that exits by itself fails the run.
 	supervised bool
 	abort      func(error)
 

@@ -19,7 +19,8 @@ const (
 	lockDuration   = 4 * time.Second
 )
 
-// site is a cluster that requires logins and enforces ACLs. Its admin's profile has the site's name.
+// site is a cluster that requires logins and enforces ACLs. Its admin's profile has the site's
+// name.
 type site struct {
 	name string
 	*brokerproc.Cluster

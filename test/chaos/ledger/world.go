@@ -29,7 +29,8 @@ type world struct {
 	runbook        runbook
 
 	prod, standby *site
-	// active is the site that the clients use. passive has the mirrors, and is nil while a site is lost.
+	// active is the site that the clients use. passive has the mirrors, and is nil while a site is
+	// lost.
 	active, passive *site
 	copier          *service
 	application
