@@ -45,7 +45,7 @@ func TestRecordsHaveTheBytesOfTheirRows(t *testing.T) {
 		got[i].Offset, got[i].Timestamp = 0, time.Time{}
 	}
 	if !reflect.DeepEqual(got, want) {
-		t.Errorf("records = %q\nwant %q", got, want)
+		t.Errorf("records = %#v\nwant %#v", got, want)
 	}
 }
 
