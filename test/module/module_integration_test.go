@@ -3,6 +3,7 @@
 package module
 
 import (
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -45,6 +46,12 @@ func TestManualAndUserCodeRunInAnotherModule(t *testing.T) {
 		t.Fatal(err)
 	}
 	runGo(t, dir, "work", "init", ".", source)
+
+	// A workspace reads the go.mod file of every requirement, but building this test has downloaded
+	// only those that it imports. Listing the graph downloads the rest.
+	if output, err := exec.CommandContext(t.Context(), "go", "mod", "graph").CombinedOutput(); err != nil {
+		t.Fatalf("go mod graph: %v\n%s", err, output)
+	}
 
 	output := runGo(t, dir, "test", "-count=1", "-v", "-vet=off", "-timeout=5m", ".")
 	for _, match := range testFunc.FindAllStringSubmatch(tests, -1) {
