@@ -175,7 +175,9 @@ const databasePassword = plantedPassword + ` /?#@%:\`
 func newSecuredShop(t *testing.T) *shop {
 	server := pgtest.New(t, pgtest.Options{Password: databasePassword, CA: testcert.NewCA()})
 	s := openShop(newWorkstation(t), server.Database(t))
-	s.setenv("PGSSLMODE=verify-full", "PGSSLROOTCERT="+server.CAFile())
+
+	// psql 14 does not match the IP addresses in a certificate.
+	s.setenv("PGHOST=localhost", "PGSSLMODE=verify-full", "PGSSLROOTCERT="+server.CAFile())
 	passwords := s.save("pgpass", "*:*:*:*:"+strings.NewReplacer(`:`, `\:`, `\`, `\\`).Replace(databasePassword))
 	noError(t, os.Chmod(passwords, 0o600))
 	s.createOutbox()
