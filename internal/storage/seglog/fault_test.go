@@ -147,6 +147,12 @@ func TestRollTruncatesFailedWrite(t *testing.T) {
 	check(t, l, []Entry{first, other}, m.rng)
 }
 
+// failsRollRetriably reports whether a roll can be retried after op has failed. A failed sync is
+// fatal, and a roll ignores a failure to free spare space.
+func failsRollRetriably(op errfs.Op) bool {
+	return op.Kind != errfs.OpSyncData && op.Kind != errfs.OpSyncDir && op.Kind != errfs.OpTruncate
+}
+
 // After a roll fails at any operation, the caller appends an entry that would fit into the old
 // segment. No index is used twice.
 func TestAppendAfterFailedRollKeepsIndexesUnique(t *testing.T) {
@@ -159,8 +165,8 @@ func TestAppendAfterFailedRollKeepsIndexesUnique(t *testing.T) {
 		inject := false
 		injector := errfs.OnIndex(n, errfs.ENOSPC)
 		cfg := testConfig(errfs.Wrap(disk, injectorFunc(func(op errfs.Op) error {
-			if !inject || op.Kind == errfs.OpSyncData || op.Kind == errfs.OpSyncDir {
-				return nil // a failed sync is fatal
+			if !inject || !failsRollRetriably(op) {
+				return nil
 			}
 			return injector.Inject(op)
 		})))

@@ -82,6 +82,7 @@ func Open(cfg Config, opt OpenOptions) (*Log, Report, error) {
 		r.truncateTornTail,
 		r.rewrite,
 		r.repairIndexes,
+		r.freeSpareSpace,
 	}
 	for _, step := range steps {
 		if err == nil {

@@ -113,8 +113,6 @@ func (l *Log) roll() error {
 	old := l.active()
 	a := &l.appender
 
-	// The truncation also frees the space that a buffer has reserved and not used.
-	a.dirtyTail = a.dirtyTail || old.buffered.reserved > old.tail.position
 	if err := l.truncateDirtyTail(old); err != nil {
 		return err
 	}
@@ -130,6 +128,9 @@ func (l *Log) roll() error {
 		return err
 	}
 	a.finishRollStep()
+
+	// On a full disk, the new segment may need this space.
+	old.freeSpareSpace()
 
 	// A roll that has failed continues with the files that it has created.
 	if a.next == nil {

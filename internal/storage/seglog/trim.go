@@ -86,7 +86,11 @@ func (t *Trim) prepare(v view, first Index, pace func(int) error) error {
 	if err := s.writeHeader(cfg); err != nil {
 		return err
 	}
-	return t.copyEntries(int64(start.position), pace)
+	if err := t.copyEntries(int64(start.position), pace); err != nil {
+		return err
+	}
+	s.freeSpareSpace()
+	return nil
 }
 
 // copyEntries fills the copy and its index from a position of the source on. A failed sync is not

@@ -59,7 +59,7 @@ func TestFailedRollCanBeRetried(t *testing.T) {
 			injector := errfs.OnIndex(n, errfs.ENOSPC)
 			inject := false
 			s.cfg.FS = errfs.Wrap(s.disk, injectorFunc(func(op errfs.Op) error {
-				if !inject || op.Kind == errfs.OpSyncData || op.Kind == errfs.OpSyncDir {
+				if !inject || !failsRollRetriably(op) {
 					return nil
 				}
 				return injector.Inject(op)

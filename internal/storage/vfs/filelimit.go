@@ -370,6 +370,14 @@ func (f *limitedFile) Size() (size int64, err error) {
 	return size, err
 }
 
+func (f *limitedFile) Allocated() (bytes int64, err error) {
+	err = f.withHandle("stat", func(handle File) (err error) {
+		bytes, err = handle.Allocated()
+		return err
+	})
+	return bytes, err
+}
+
 func (f *limitedFile) Close() error {
 	f.use.Lock()
 	defer f.use.Unlock()

@@ -270,6 +270,16 @@ func (f osFile) Size() (int64, error) {
 	return info.Size(), nil
 }
 
+func (f osFile) Allocated() (int64, error) {
+	const blockBytes = 512 // the unit of st_blocks on every file system
+
+	var stat unix.Stat_t
+	err := control(f.File, "stat", func(fd int) error {
+		return ignoringInterrupts(func() error { return unix.Fstat(fd, &stat) })
+	})
+	return stat.Blocks * blockBytes, err
+}
+
 // control calls op with the descriptor of f. Unlike os.File.Fd, it keeps f open during the call.
 func control(f *os.File, name string, op func(fd int) error) error {
 	conn, err := f.SyscallConn()

@@ -22,6 +22,9 @@ func TestReserveKeepsSizeAndTruncateReleasesIt(t *testing.T) {
 		if err := errors.Join(err, unix.Stat(name, &stat)); err != nil || stat.Size != 3 || (stat.Blocks*512 >= reserved) != allocated {
 			t.Fatalf("%d bytes in %d blocks, %v; want 3 bytes, and reserved space: %t", stat.Size, stat.Blocks, err, allocated)
 		}
+		if bytes, err := f.Allocated(); err != nil || (bytes >= reserved) != allocated {
+			t.Fatalf("Allocated = %d, %v; want reserved space: %t", bytes, err, allocated)
+		}
 	}
 	check(f.WriteVAt([][]byte{[]byte("abc")}, 0), false)
 	if err := f.Reserve(3, reserved); errors.Is(err, errors.ErrUnsupported) {

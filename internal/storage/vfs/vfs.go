@@ -102,6 +102,9 @@ type File interface {
 	BypassCache()
 	// Size returns the size in bytes.
 	Size() (int64, error)
+	// Allocated returns the disk space that the file takes, in bytes. That includes space beyond its
+	// end, which a Truncate to its size frees.
+	Allocated() (int64, error)
 	// Close releases the file without syncing it. Later calls fail with fs.ErrClosed.
 	Close() error
 }

@@ -364,6 +364,13 @@ func (f *file) Size() (int64, error) {
 	return f.f.Size()
 }
 
+func (f *file) Allocated() (int64, error) {
+	if err := f.w.check(OpSize, f.name, 0); err != nil {
+		return 0, err
+	}
+	return f.f.Allocated()
+}
+
 // Close closes the file even if an error is injected.
 func (f *file) Close() error {
 	return errors.Join(f.w.check(OpClose, f.name, 0), f.f.Close())

@@ -296,6 +296,15 @@ func (f *file) Size() (int64, error) {
 	return f.content.size, nil
 }
 
+func (f *file) Allocated() (int64, error) {
+	err := f.lockAndCheck("stat", 0)
+	defer f.fs.mu.Unlock()
+	if err != nil {
+		return 0, err
+	}
+	return int64(f.content.usedPages()) * pageSize, nil
+}
+
 func (f *file) Close() error {
 	err := f.lockAndCheck("close", 0)
 	defer f.fs.mu.Unlock()
