@@ -122,7 +122,12 @@ func (c *connection) sendSpliced(b []byte, splices []request.Splice) error {
 			return err
 		}
 
-		if err := c.sendRange(s.Batches, b[len(b):cap(b)]); err != nil {
+		// The response's buffer has room for the batches that were left out of it.
+		spare := b[len(b):cap(b)]
+		if err := c.sendRange(s.Batches, spare); err != nil {
+			if reason, _ := errors.AsType[closeReason](err); reason.mode != closeQuiet {
+				s.Verify(spare)
+			}
 			return err
 		}
 		sent = s.At

@@ -92,7 +92,7 @@ func (c *cluster) fillSegments() (topic, *producer) {
 	c.t.Helper()
 	payments := c.CreateTopic("payments", 1, 0)
 	p := c.NewProducer(payments, 0)
-	p.RecordBytes = 500 // the whole log is too small for sendfile, which verifies nothing
+	p.RecordBytes = 500 // the whole log is too small for sendfile, which verifies no checksum
 	p.Produce(40)
 	return payments, p
 }

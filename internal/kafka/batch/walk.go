@@ -11,8 +11,16 @@ import (
 // StartsWith reports whether b starts with a whole batch that has the given offset and term. It returns
 // the batch's size in bytes and the offset after it.
 func StartsWith(b []byte, base Offset, term Term) (size int, next Offset, ok bool) {
-	size, ok = sizeOf(b)
-	ok = ok && b[atMagic] == 2 &&
+	if size, next, ok = StartsWithHeader(b, base, term); !ok || size > len(b) {
+		return 0, 0, false
+	}
+	return size, next, true
+}
+
+// StartsWithHeader is StartsWith for a batch of which b may hold only the header.
+func StartsWithHeader(b []byte, base Offset, term Term) (size int, next Offset, ok bool) {
+	size, _ = sizeOf(b)
+	ok = size >= HeaderSize && b[atMagic] == 2 &&
 		Offset(binary.BigEndian.Uint64(b[atBaseOffset:])) == base &&
 		Term(binary.BigEndian.Uint32(b[atTerm:])) == term
 	if !ok {

@@ -121,8 +121,8 @@ func (r *Replica) available(from, end batch.Offset, maxBytes int) (a Availabilit
 
 // Fresh returns the file ranges that Read without minOne would copy, to be sent without verifying
 // their checksums. It returns nil unless this process wrote all of them within the last minute. It
-// also does so if they may end the log with an offset gap, and on any error. The caller then falls
-// back to Read.
+// also does so if they may end the log with an offset gap, if their segment is marked as corrupt or
+// a header is wrong, and on any error. The caller then falls back to Read.
 func (r *Replica) Fresh(from batch.Offset, maxBytes int) []seglog.Range {
 	return r.freshBefore(from, math.MaxInt64, maxBytes)
 }
@@ -160,7 +160,7 @@ func (r *Replica) freshBefore(from, end batch.Offset, maxBytes int) []seglog.Ran
 	if _, next := ranges[len(ranges)-1].Offsets(); next == end && r.mayHaveOffsetGaps(next) {
 		return nil
 	}
-	if slices.ContainsFunc(ranges, func(part seglog.Range) bool { return !part.HeaderMatches() }) {
+	if slices.ContainsFunc(ranges, func(part seglog.Range) bool { return !part.MaySend() }) {
 		return nil
 	}
 	return ranges

@@ -369,7 +369,7 @@ func (p *fetchedPartition) splice(c *request.Call, e *wire.FetchEncoder) (wire.F
 	result := p.result(errcode.None)
 	at := e.SplicedPartition(result, size)
 	for _, r := range ranges {
-		c.Splices = append(c.Splices, request.Splice{At: at, Batches: r})
+		c.Splices = append(c.Splices, request.Splice{At: at, Batches: r, Log: p.partition})
 	}
 	return result, true
 }

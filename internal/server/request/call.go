@@ -122,6 +122,14 @@ const KeptBufferBytes = 16 << 10
 type Splice struct {
 	At      int // position in Call.Out before which it is inserted
 	Batches seglog.Range
+	Log     Log // that holds the batches
+}
+
+// Verify reads the batches again after they could not be sent, as a fetch of older batches does. That
+// read reports corruption or a failing disk, and so starts the repair. buffer is overwritten.
+func (s Splice) Verify(buffer []byte) {
+	first, _ := s.Batches.Offsets()
+	_, _ = s.Log.Read(buffer[:0], first, s.Batches.Length, false)
 }
 
 // The memory that a handler may hold, besides the request and the response, for each entry and each

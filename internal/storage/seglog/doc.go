@@ -78,7 +78,7 @@
 //	(L11) A read that finds corruption, or cannot read, marks its segment as corrupt. The
 //	      corruption mark ends only when the segment leaves the log or all of it is verified, by
 //	      Open or VerifyCorrupt. SaveCorrupt carries these marks across a restart. They never
-//	      keep a read from being tried.
+//	      keep a read from being tried, but only reads that verify checksums may serve the segment.
 //	(L12) Patch writes only bytes that the log once had in the same place, and only after an
 //	      intact entry or segment header has proved it (patch.go).
 //	(L13) Appends stay in memory only within disk space that is reserved for them, and are written
@@ -93,6 +93,6 @@
 // (L1) to (L4) for everything from OpenOptions.From on. Every read verifies what it returns,
 // including checksums, so corrupt data is never served, however old it is. A read that hits
 // corruption in a sealed segment first rescans that segment once, since only the index may be
-// wrong; the index is then rebuilt and the read retried. Only Range.Send verifies nothing: it is
-// for recently appended batches (see Freshness).
+// wrong; the index is then rebuilt and the read retried. Only Range.Send and Range.ReadChunk
+// verify no checksum: they are for recently appended batches (see Freshness and Range.MaySend).
 package seglog

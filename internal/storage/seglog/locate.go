@@ -10,6 +10,7 @@ import (
 // Range is a run of consecutive batches in one segment. It is valid until the log is closed or the
 // segment is removed.
 type Range struct {
+	log      *Log
 	segment  *segment
 	Position int64 // in bytes
 	Length   int   // of the batches, in bytes
@@ -63,7 +64,7 @@ func (l *Log) locate(q request, dst []Range) ([]Range, error) {
 	// The read starts at record n of segment k, and takes later segments from their start.
 	k := sort.Search(len(v.segments), func(k int) bool { return v.segments[k].firstOffset > q.from }) - 1
 	n, err := v.search(k, q.from)
-	c := collector{request: q, ranges: dst}
+	c := collector{log: l, request: q, ranges: dst}
 	for ; err == nil && k < len(v.segments) && !c.full; k++ {
 		err = c.addSegment(v, k, n)
 		n = 0
@@ -118,6 +119,7 @@ func (s *segment) searchChunk(is func(record) bool) ([]record, int, error) {
 // collector builds ranges from index records.
 type collector struct {
 	request
+	log    *Log
 	ranges []Range
 	bytes  int // total size of ranges
 	full   bool
@@ -243,6 +245,7 @@ func (c *collector) add(s *segment, r *record, next batch.Offset) error {
 		return nil
 	}
 	c.ranges = append(c.ranges, Range{
+		log:      c.log,
 		segment:  s,
 		Position: int64(r.position),
 		Length:   int(r.length),

@@ -34,6 +34,18 @@ type corruptionMark struct {
 // Corrupt reports whether the log has a corrupt segment. It takes no lock.
 func (l *Log) Corrupt() bool { return l.corrupt.Load() }
 
+// isMarked reports whether a segment is marked as corrupt. It takes no lock in an intact log.
+func (l *Log) isMarked(s *segment) bool {
+	if !l.Corrupt() {
+		return false
+	}
+
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	_, marked := l.marks[s.first]
+	return marked
+}
+
 // CorruptSegments returns the corrupt segments, oldest first.
 func (l *Log) CorruptSegments() []CorruptSegment {
 	l.mu.RLock()

@@ -14,8 +14,9 @@ import (
 // were removed, Read repeats the Locate, after rebuilding a wrong index.
 //
 // Valid batches before corruption are returned without an error, so the next read starts at the
-// corruption. Read returns a *CorruptionError if the first batch is corrupt, and ErrOutOfRange if
-// the data was removed.
+// corruption. The segment is marked at once, because that read might verify no checksum. Read
+// returns a *CorruptionError if the first batch is corrupt, and ErrOutOfRange if the data was
+// removed.
 func (l *Log) Read(dst []byte, ranges []Range) ([]byte, error) {
 	if len(ranges) == 0 {
 		return dst, nil
@@ -38,9 +39,13 @@ func (l *Log) Read(dst []byte, ranges []Range) ([]byte, error) {
 		again = true
 		return err
 	})
-	return out, err
+	if len(out) > len(dst) {
+		return out, nil
+	}
+	return dst, err
 }
 
+// read appends the batches in ranges to dst. With a *CorruptionError it appends those before it.
 func (l *Log) read(dst []byte, ranges []Range) ([]byte, error) {
 	out := dst
 	for _, r := range ranges {
@@ -50,11 +55,11 @@ func (l *Log) read(dst []byte, ranges []Range) ([]byte, error) {
 		out = out[:len(out)+complete]
 
 		err = l.checkRemoved(err, r.segment)
-		if _, corrupt := errors.AsType[*CorruptionError](err); corrupt && len(out) > len(dst) {
-			break // the next read starts at the corruption
-		}
 		if err != nil {
-			return dst, fmt.Errorf("read offset %d: %w", r.first, err)
+			if _, corrupt := errors.AsType[*CorruptionError](err); !corrupt {
+				out = dst
+			}
+			return out, fmt.Errorf("read offset %d: %w", r.first, err)
 		}
 	}
 	return out, nil

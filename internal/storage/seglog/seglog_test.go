@@ -364,6 +364,9 @@ func checkLocate(t testing.TB, l *Log, entries []Entry, from, limit batch.Offset
 		t.Fatalf("offset %d, limit %d, %d bytes, min one %v: got %d bytes in %d ranges, want %d in %d or more",
 			from, limit, maxBytes, minOne, len(got)-6, len(ranges)-1, len(want), runs)
 	}
+	if !maySend(ranges[1:]) {
+		t.Fatalf("offset %d: intact batches may not be sent", from)
+	}
 	if chunks, err := readChunks(ranges[1:]); err != nil || !bytes.Equal(chunks, want) {
 		t.Fatalf("offset %d: ReadChunk returned %d bytes and %v, want %d bytes", from, len(chunks), err, len(want))
 	}

@@ -46,9 +46,6 @@ type segment struct {
 	// unwritten stands in for an index that a full disk has kept from being rebuilt. Readers need
 	// no lock.
 	unwritten atomic.Pointer[[]record]
-
-	// suspect means that Range.ReadChunk has failed, so that only Log.Read may return batches.
-	suspect atomic.Bool
 }
 
 // tail is the state of a segment after its last entry.

@@ -165,7 +165,7 @@ func TestReadChunkPassesOnNoMoreThanTheCorruptByte(t *testing.T) {
 		}
 		if err != nil {
 			failures++
-			if ranges[0].HeaderMatches() {
+			if _, _ = c.Read(nil, ranges); ranges[0].MaySend() {
 				t.Errorf("byte %d is corrupt: the next fetch would fail in the same way", at)
 			}
 		}
@@ -227,7 +227,7 @@ func sendFetch(b *testing.B, l *Log, from batch.Offset, socket *os.File, buffer 
 	must(b, err)
 
 	for _, r := range ranges {
-		if !r.HeaderMatches() {
+		if !r.MaySend() {
 			b.Fatal("a header does not match the index")
 		}
 
