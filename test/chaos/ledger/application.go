@@ -51,7 +51,7 @@ func (w *world) build(ctx context.Context) (err error) {
 	installed := make(chan error, 1)
 	go func() { installed <- w.installPackages(ctx) }()
 	if w.without == "keys" {
-		w.binary, err = buildWithoutKeys(ctx, w.dir)
+		w.binary, err = keylessEdits.Build(ctx, w.dir)
 	} else {
 		w.binary, err = brokerproc.Build(ctx, w.dir)
 	}

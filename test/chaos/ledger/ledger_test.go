@@ -47,7 +47,7 @@ func TestCheckerFindsEachViolation(t *testing.T) {
 // Only `make soak-ledger` builds with these edits, so a change of the code would go unnoticed.
 func TestKeylessEditsStillApply(t *testing.T) {
 	t.Chdir("../../..")
-	if _, err := writeKeylessOverlay(t.TempDir()); err != nil {
+	if _, err := keylessEdits.WriteOverlay(t.TempDir()); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -2,13 +2,10 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
-	"strings"
+
+	"github.com/oncemq/oncemq/test/internal/planted"
 )
 
 // removals has the kinds of violation that the loss of a site causes without each safeguard. The
@@ -22,9 +19,9 @@ var removals = map[string][]string{
 // keylessEdits make a mirror store its records without their idempotency keys, and keep the copier
 // from noticing that. Settings cannot do so, because the relay does not resend to a topic that
 // reports no keys or a short window.
-var keylessEdits = []struct{ file, old, new string }{
-	{"internal/replication/partition/mirror.go", "if s.Header.Control() ||", "if true ||"},
-	{"internal/mirror/comparison.go", "{adminapi.KeysDiffer, c.compareKeys},", ""},
+var keylessEdits = planted.Bug{
+	{File: "internal/replication/partition/mirror.go", Old: "if s.Header.Control() ||", New: "if true ||"},
+	{File: "internal/mirror/comparison.go", Old: "{adminapi.KeysDiffer, c.compareKeys},", New: ""},
 }
 
 // preventResend stores the promoted topic's IDs, so that the relays notice no promotion.
@@ -38,47 +35,6 @@ func (w *world) preventResend(ctx context.Context) error {
 
 func (w *world) dropConstraint(ctx context.Context) error {
 	return w.ledgerDB.exec(ctx, "ALTER TABLE bookings DROP CONSTRAINT booked_once")
-}
-
-// buildWithoutKeys builds the binary with keylessEdits into dir, and returns its path.
-func buildWithoutKeys(ctx context.Context, dir string) (string, error) {
-	overlay, err := writeKeylessOverlay(dir)
-	if err != nil {
-		return "", err
-	}
-
-	binary := filepath.Join(dir, "oncemq")
-	if out, err := exec.CommandContext(ctx, "go", "build", "-overlay", overlay, "-o", binary, "./cmd/oncemq").CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build binary: %w\n%s", err, out)
-	}
-	return binary, nil
-}
-
-// writeKeylessOverlay puts the edited files into dir, and returns the path for `go build -overlay`.
-func writeKeylessOverlay(dir string) (string, error) {
-	replace := map[string]string{}
-	for _, edit := range keylessEdits {
-		source, err := os.ReadFile(edit.file)
-		if err != nil {
-			return "", err
-		}
-		if n := strings.Count(string(source), edit.old); n != 1 {
-			return "", fmt.Errorf("%s: found %d occurrences of %q, want 1", edit.file, n, edit.old)
-		}
-
-		replace[edit.file] = filepath.Join(dir, filepath.Base(edit.file))
-		edited := strings.Replace(string(source), edit.old, edit.new, 1)
-		if err := os.WriteFile(replace[edit.file], []byte(edited), 0o644); err != nil {
-			return "", err
-		}
-	}
-
-	overlay := filepath.Join(dir, "overlay.json")
-	text, err := json.Marshal(map[string]any{"Replace": replace})
-	if err != nil {
-		return "", err
-	}
-	return overlay, os.WriteFile(overlay, text, 0o644)
 }
 
 // judgeRemoval fails unless the checker finds the removal's kinds of violation, and no other.
