@@ -32,7 +32,7 @@ CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer
 
 SOAK := soak-build soak-cache soak-containers soak-packages soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim \
 	soak-nodesim soak-planted soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle \
-	soak-transactions soak-share-groups soak-ledger soak-suites soak-fuzz
+	soak-transactions soak-share-groups soak-ledger soak-filesystems soak-suites soak-fuzz
 
 .PHONY: build docs packages check test lint race sim tools all-tools integration conformance \
 	conformance-clients conformance-faults chaos test-monitoring stress bench bench-scope soak $(SOAK)
@@ -294,6 +294,12 @@ soak-ledger:
 	go run ./test/chaos/ledger --without keys
 	go run ./test/chaos/ledger --without constraint
 	go run ./test/chaos/ledger --duration $(LEDGER_DURATION) --losses 5
+
+# Needs Linux and root. The first command plants a bug, and requires the checker to find it.
+soak-filesystems:
+	@test/install-tools filesystems
+	go run ./test/chaos/filesystems --planted
+	go run ./test/chaos/filesystems
 
 # Needs cargo and a C++ compiler, with which it builds librdkafka's tests. The last three commands
 # check that Apache Kafka still gives the responses with which the tests compare OnceMQ.
