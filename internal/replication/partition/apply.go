@@ -100,9 +100,7 @@ func (sm *stateMachine) applyBatch(now time.Time, e *pb.Entry, frame *keyrules.K
 	}
 	sm.highWatermark = h.NextOffset()
 	sm.next = max(sm.next, sm.highWatermark) // a leader's proposals may be further ahead
-	if sm.segmentClock < 0 {
-		sm.segmentClock = sm.table.Clock()
-	}
+	sm.segmentAge.add(h, now, sm.table.Clock())
 
 	if frame != nil {
 		sm.addKeys(*frame, h)

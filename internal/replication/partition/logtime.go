@@ -83,6 +83,20 @@ func (sm *stateMachine) stageClock(now time.Time, interval time.Duration) {
 	sm.stageCommand(clockCommand{ms})
 }
 
+// saveLogTime proposes a clock entry on a partition that gets no batches, so that the next restart
+// or failover does not undo the aging of its producers. Each entry wakes all replicas, so they get
+// rarer the longer a leader serves: about 20 in its first day, and 15 more in its first month. A
+// change of leader then loses at most a fifth of that leader's time, plus the time between two calls.
+func (sm *stateMachine) saveLogTime(now time.Time) {
+	// On a full disk, at most one entry waits.
+	if sm.raft.CheckReady() != nil || sm.host.MetadataStale() || sm.pending.Clock() != sm.table.Clock() {
+		return
+	}
+
+	sm.stageClock(now, max(now.Sub(sm.servingSince)/5, maxClockInterval))
+	sm.proposeStaged()
+}
+
 // idleBefore returns the log time up to which a producer has certainly been idle for idle. A
 // producer's time is that of the clock entry before its last batch, which was up to one clock
 // interval old. For batches of earlier leaders or settings that interval is unknown, so the maximum

@@ -21,6 +21,10 @@ func (sm *stateMachine) expire(now time.Time) {
 
 	idle := max(sm.settings.ProducerExpiration, sm.host.ProducerExpirationMin())
 	sm.removeIdle(now, seglog.KindExpire, idle, sm.pending.Producers())
+
+	if sm.pending.Producers() > 0 {
+		sm.saveLogTime(now)
+	}
 }
 
 // evict removes up to most producers that have been idle for both idle and the minimum eviction

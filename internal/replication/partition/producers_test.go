@@ -518,3 +518,50 @@ func TestIdleTimeAfterRestartAssumesMaxClockInterval(t *testing.T) {
 		t.Fatal("batch written after the restart did not expire by the current settings")
 	}
 }
+
+// On a partition without further batches, a producer ages while its node is up, however often that
+// restarts. Downtime does not count.
+func TestIdleProducerExpiresAcrossRestarts(t *testing.T) {
+	const checkInterval = 10 * time.Minute
+	daily := func(c *Settings) { c.ProducerExpiration = oneDay }
+
+	for _, uptime := range []time.Duration{20 * time.Minute, 3 * time.Hour, 23 * time.Hour} {
+		s := openWith(t, memfs.New(), 1, daily)
+		s.accepted(next(7, 0))
+
+		var served time.Duration
+		for s.remembered(next(7, 0)) && served < 2*oneDay {
+			s.clock.Advance(checkInterval)
+			s.maintain(raftgroup.TaskExpireProducers)
+			if served += checkInterval; served%uptime == 0 {
+				s.clock.Advance(30 * oneDay)
+				s = s.reopen(daily)
+			}
+		}
+		if served < oneDay || served > 30*time.Hour {
+			t.Errorf("restarts after %v: the producer lasted for %v of uptime, want 24h to 30h", uptime, served)
+		}
+
+		before := len(s.kinds())
+		s.clock.Advance(30 * oneDay)
+		s.maintain(raftgroup.TaskExpireProducers)
+		if added := s.kinds()[before:]; len(added) > 0 {
+			t.Errorf("restarts after %v: a partition without producers wrote %v", uptime, added)
+		}
+		s.close()
+	}
+}
+
+func TestIdlePartitionWritesEverFewerClockEntries(t *testing.T) {
+	s := openWith(t, memfs.New(), 1, func(c *Settings) { c.ProducerExpiration = 365 * oneDay })
+	defer s.close()
+	s.accepted(next(7, 0))
+
+	for range 31 * 24 {
+		s.clock.Advance(time.Hour)
+		s.maintain(raftgroup.TaskExpireProducers)
+	}
+	if clocks := len(s.clocks()); clocks > 30 {
+		t.Errorf("%d clock entries in an idle month, want at most 30", clocks)
+	}
+}

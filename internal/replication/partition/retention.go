@@ -54,7 +54,7 @@ func (sm *stateMachine) checkRetention(now time.Time, check retentionCheck) {
 // if the log start offset lies within it: the leader has deleted a segment that ends there, and the
 // follower can do the same only after a roll. The same goes for the compaction target.
 func (sm *stateMachine) rollDue(now time.Time, active seglog.SegmentInfo) bool {
-	aged := sm.segmentClock >= 0 && sm.logTime(now)-sm.segmentClock >= sm.settings.SegmentAge.Milliseconds()
+	aged := sm.segmentAge.reached(sm.settings.SegmentAge, now, sm.logTime(now))
 	return aged || sm.compaction.Target > active.FirstOffset ||
 		sm.raft.TermStart() == 0 && sm.LogStart() > active.FirstOffset
 }

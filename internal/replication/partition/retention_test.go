@@ -140,10 +140,9 @@ func TestSegmentRollsByAge(t *testing.T) {
 	s.clock.Advance(23 * time.Hour)
 	s.maintain(raftgroup.TaskRetention)
 	s.checkFiles(1)
-	s.close()
-	s = openWith(t, fs, 1, day) // the age counts from the first batch, across a restart
+	s = s.reopen(day) // the age counts from the first batch, across a restart
 	s.fill(7, 1, 1)
-	s.clock.Advance(24*time.Hour - time.Millisecond)
+	s.clock.Advance(time.Hour - time.Millisecond)
 	s.maintain(raftgroup.TaskRetention)
 	s.checkFiles(1)
 	s.clock.Advance(time.Millisecond)

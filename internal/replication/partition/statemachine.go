@@ -62,8 +62,10 @@ type stateMachine struct {
 	// inheritedClock is the log time of the latest clock entry proposed by an earlier leader or
 	// under other settings, or -1.
 	inheritedClock int64
-	// segmentClock is the log time of the first applied batch in the segment being applied, or -1.
-	segmentClock int64
+	// servingSince is when this replica last started serving as the leader.
+	servingSince time.Time
+	// segmentAge decides when segment.ms has passed.
+	segmentAge segmentAge
 	// appendTimes is what the latest retention check found.
 	appendTimes appendTimes
 	// counted is how many of the node's producer count belong to this partition.
@@ -134,7 +136,7 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 		proposedLogStart: snapshot.LogStart,
 		firstRetained:    cfg.Log.FirstOffset(),
 		clockApplied:     cfg.Clock.Now(),
-		segmentClock:     -1,
+		segmentAge:       segmentAge{storedBelow: segments.NextOffset()},
 		claimReserve:     cfg.ClaimSpace,
 	}
 
@@ -190,7 +192,8 @@ func (sm *stateMachine) StartServing() {
 
 	// Log time continues from the last clock entry. The time since then does not count, which can
 	// only delay an expiry.
-	sm.clockApplied = sm.raft.Now()
+	sm.servingSince = sm.raft.Now()
+	sm.clockApplied = sm.servingSince
 	sm.table.RewindArrivals()
 
 	sm.firstRetained = sm.raft.Log().FirstOffset() // a full follower deletes ahead of its log
@@ -268,7 +271,7 @@ func (sm *stateMachine) Fail(err error) {
 
 // Snapshot implements raftgroup.StateMachine.
 func (sm *stateMachine) Snapshot() raftgroup.Snapshot {
-	sm.segmentClock = -1 // a snapshot starts a segment
+	sm.segmentAge.restart() // a snapshot starts a segment
 
 	s := raftgroup.Snapshot{
 		LogStart:   sm.logStart,
@@ -334,7 +337,7 @@ func (sm *stateMachine) Restore(now time.Time, b snapshot.Snapshot, parsed any) 
 
 	sm.clockApplied = now
 	sm.inheritedClock = sm.table.Clock()
-	sm.segmentClock = -1
+	sm.segmentAge.restart()
 
 	// The entries that would clear these are never applied here.
 	sm.sequenceGaps = reorder.Gaps{}

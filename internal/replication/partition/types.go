@@ -295,7 +295,7 @@ type Settings struct {
 	// LagMax is how long a lagging replica stays in the ISR (replica.lag.time.max.ms). 0 means 30
 	// s.
 	LagMax time.Duration
-	// SegmentAge is the log time after which a segment is rolled (log.roll.ms). SegmentBytes is the
+	// SegmentAge is the age at which a segment is rolled (log.roll.ms). SegmentBytes is the
 	// segment size (log.segment.bytes); 0 keeps the size that the log was opened with.
 	SegmentAge   time.Duration
 	SegmentBytes int64
