@@ -109,6 +109,26 @@ func TestInvalidChangesAreRejected(t *testing.T) {
 	}
 }
 
+func TestUnchangedQuotasKeepTheSet(t *testing.T) {
+	u, other := Part{Name: "u"}, Part{Name: "other"}
+	set := newNode(t, rate(u, Part{}, Mutations, 1)).set
+
+	for name, changes := range map[string][]Change{
+		"the same rate":           {rate(u, Part{}, Mutations, 1)},
+		"a quota that is not set": {rate(other, Part{}, Mutations, 0), rate(u, Part{}, FetchedBytes, 0)},
+		"a change that is undone": {rate(u, Part{}, Mutations, 2), rate(u, Part{}, Mutations, 1)},
+	} {
+		if next, err := set.With(changes); next != set || err != nil {
+			t.Errorf("%s: With = %p, %v, want the same set %p", name, next, err, set)
+		}
+	}
+
+	next, err := set.With([]Change{rate(u, Part{}, FetchedBytes, 5), rate(u, Part{}, Mutations, 1)})
+	if err != nil || next.Rates(Entity{User: u})[FetchedBytes] != 5 || set.Rates(Entity{User: u})[FetchedBytes] != 0 {
+		t.Errorf("a change followed by an unchanged quota: With = %+v, %v, and the old set is %+v", next, err, set)
+	}
+}
+
 func TestConnectionsTakeTurns(t *testing.T) {
 	n := newNode(t, rate(anyone, Part{}, ProducedBytes, 100))
 	first, second := n.charge("u", "", 300), n.charge("u", "", 500)

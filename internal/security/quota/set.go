@@ -27,18 +27,33 @@ type Set struct {
 
 // With returns the set after the changes. The error wraps ErrInvalid.
 func (s *Set) With(changes []Change) (*Set, error) {
+	changed := map[Entity]Rates{}
+	for _, c := range changes {
+		rates, again := changed[c.Entity]
+		if !again {
+			rates = s.Rates(c.Entity)
+		}
+		rates, err := c.apply(rates)
+		if err != nil {
+			return nil, err
+		}
+		changed[c.Entity] = rates
+	}
+
+	// Tools such as Strimzi set every quota again and again, which must not copy all the others.
+	maps.DeleteFunc(changed, func(e Entity, rates Rates) bool { return rates == s.Rates(e) })
+	if len(changed) == 0 {
+		return s, nil
+	}
+
 	next := map[Entity]Rates{}
 	if s != nil {
 		next = maps.Clone(s.rates)
 	}
-	for _, c := range changes {
-		rates, err := c.apply(next[c.Entity])
-		if err != nil {
-			return nil, err
-		}
-		next[c.Entity] = rates
+	for e, rates := range changed {
+		next[e] = rates
 		if rates == (Rates{}) {
-			delete(next, c.Entity)
+			delete(next, e)
 		}
 	}
 	switch {
