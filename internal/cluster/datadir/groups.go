@@ -71,10 +71,20 @@ func (d *Dir) PartitionConfig(t *metadata.Topic, partition int32) raftlog.Config
 	return cfg
 }
 
+// A start replays the metadata log from the snapshot at the start of its last segment. A command
+// can take a thousand times as long to apply as a batch, because it copies a part of the state, so
+// these segments are much shorter than a partition's.
+const (
+	metadataSegmentEntries = 512
+	metadataSegmentBytes   = 4 << 20
+)
+
 // MetadataConfig returns the log configuration of the metadata group.
 func (d *Dir) MetadataConfig() raftlog.Config {
 	cfg := d.GroupConfig(MetadataGroup, [16]byte{}, -1)
 	cfg.Identity.Replica = cmp.Or(cfg.Identity.Replica, d.MetadataReplica())
+	cfg.SegmentEntries = min(cmp.Or(cfg.SegmentEntries, metadataSegmentEntries), metadataSegmentEntries)
+	cfg.SegmentBytes = min(cmp.Or(cfg.SegmentBytes, metadataSegmentBytes), metadataSegmentBytes)
 	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, initialVoters(d.FoundingPlacement()), metadata.New().AppendTo(nil))
 	return cfg
 }
