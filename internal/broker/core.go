@@ -237,7 +237,7 @@ func (c *Core) startCoordinators(env node.Env, v settings.Values, memory memlimi
 		Memory:       memory,
 		Random:       env.Random,
 		Log:          env.Logger,
-		WallClock:    env.Clock.Now,
+		Clock:        env.Clock.Now,
 	})
 
 	// The calls need both coordinators, and a running coordinator makes calls.

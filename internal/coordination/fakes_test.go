@@ -28,6 +28,7 @@ type fakeNode struct {
 	mu       sync.Mutex
 	batches  [][]byte
 	next     batch.Offset
+	start    batch.Offset            // of the last DeleteRecords, which removes nothing
 	unlisted bool                    // Partition does not find the replica
 	held     bool                    // the test completes the submissions in pending
 	pending  []*partition.Submission // in order
@@ -49,7 +50,7 @@ func within(t *testing.T, prepare func(n *fakeNode), test func(t *testing.T, n *
 		n := &fakeNode{t: t, view: state.View()}
 		n.Runtime = New(Config{
 			Node: n, Topic: "state", Subject: "table", Headroom: func() int64 { return 1 << 40 },
-			Log: slog.New(slog.NewTextHandler(&n.lines, nil)), WallClock: time.Now,
+			Log: slog.New(slog.NewTextHandler(&n.lines, nil)), Clock: time.Now,
 		}, func(s *Shard) *table { return &table{Shard: s, values: map[string]string{}} })
 		if prepare != nil {
 			prepare(n)
@@ -101,8 +102,11 @@ func (n *fakeNode) ReadIndex(context.Context) error { return nil }
 func (n *fakeNode) Watch(partition.Watcher)         {}
 func (n *fakeNode) Unwatch(partition.Watcher)       {}
 
-func (n *fakeNode) DeleteRecords(context.Context, batch.Offset) (batch.Offset, error) {
-	return -1, errors.ErrUnsupported
+func (n *fakeNode) DeleteRecords(_ context.Context, before batch.Offset) (batch.Offset, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.start = before
+	return before, nil
 }
 
 func (n *fakeNode) Partition([16]byte, int32) (Partition, bool) {

@@ -51,7 +51,6 @@ func (s *Shard) replayRange(at, end batch.Offset, unread *unreadable) (err error
 		if len(buffer) == 0 {
 			return fmt.Errorf("%w: no data at offset %d", errUnreadable, at)
 		}
-		s.rewriting.grow(len(buffer))
 
 		for rest := buffer; len(rest) > 0; {
 			h, ok := batch.ParseHeader(rest)
@@ -59,6 +58,7 @@ func (s *Shard) replayRange(at, end batch.Offset, unread *unreadable) (err error
 				return fmt.Errorf("%w: no batch at offset %d", errUnreadable, at)
 			}
 			s.replay(rest[:h.Size], h, unread)
+			s.rewriting.grow(h)
 			rest = rest[h.Size:]
 			at = h.NextOffset()
 		}
@@ -123,8 +123,13 @@ func encode(records []Record, milliseconds int64) (b []byte, h batch.Header, n i
 	return b, h, n
 }
 
-// rewriteFactor is the ratio of log size to live state at which the log is rewritten.
-const rewriteFactor = 4
+const (
+	// rewriteFactor is the ratio of log size to live state at which the log is rewritten.
+	rewriteFactor = 4
+	// rewriteSpan is the time between the first and the last batch at which a log of any size is
+	// rewritten. A quiet partition would otherwise collect a new segment every week, for years.
+	rewriteSpan = 7 * 24 * time.Hour
+)
 
 // rewriting takes the place of log compaction. Every change adds a record, and a new coordinator
 // must replay them all before it serves. So when most of the log is obsolete, the shard appends the
@@ -135,9 +140,9 @@ const rewriteFactor = 4
 // of b between them is repeated in b's chunk. Once both chunks are committed, the log start offset
 // moves to 9,000.
 type rewriting struct {
-	stage    rewriteStage
-	logBytes int64 // size of the log from the log start offset
-	newBytes int64 // bytes appended since the rewrite started
+	stage  rewriteStage
+	log    extent // the log from the log start offset
+	newLog extent // what was appended since the rewrite started
 	// high watermark at the start; lower offsets are obsolete once all chunks commit
 	from   batch.Offset
 	next   string // next name to write
@@ -153,21 +158,39 @@ const (
 	trimming                  // advancing the log start offset
 )
 
+// extent describes consecutive batches.
+type extent struct {
+	bytes int64
+	// first and last are the timestamps of those batches, in Unix milliseconds. A wrong clock costs at
+	// most a needless rewrite.
+	first, last int64
+}
+
+func (e *extent) grow(h batch.Header) {
+	if e.bytes == 0 {
+		e.first = h.MaxTimestamp
+	}
+	e.last = h.MaxTimestamp
+	e.bytes += int64(h.Size)
+}
+
 // grow accounts for a batch in the log.
-func (r *rewriting) grow(bytes int) {
-	r.logBytes += int64(bytes)
-	r.newBytes += int64(bytes)
+func (r *rewriting) grow(h batch.Header) {
+	r.log.grow(h)
+	r.newLog.grow(h)
 }
 
 // rewrite returns the next chunk of live state, if one is due.
 func (s *Shard) rewrite() []Record {
 	r := &s.rewriting
 
+	large := r.log.bytes >= s.c.config.RewriteBytesMin && r.log.bytes > rewriteFactor*s.machine.Bytes()
+	old := max(r.log.last-r.log.first, r.log.first-r.log.last) >= rewriteSpan.Milliseconds()
+
 	// Nothing is deleted until the new copy is complete, so the disk must have space for all of it.
-	due := r.logBytes >= s.c.config.RewriteBytesMin && r.logBytes > rewriteFactor*s.machine.Bytes()
-	if r.stage == notRewriting && due && s.c.config.Headroom() > s.machine.Bytes() {
+	if r.stage == notRewriting && (large || old) && s.c.config.Headroom() > s.machine.Bytes() {
 		r.stage = writing
-		r.newBytes = 0
+		r.newLog = extent{}
 		r.next = ""
 		r.from = s.partition.Status().HighWatermark
 	}
@@ -218,5 +241,5 @@ func (s *Shard) trim() {
 // end finishes the rewrite after the log start offset has advanced.
 func (r *rewriting) end() {
 	r.stage = notRewriting
-	r.logBytes = r.newBytes
+	r.log = r.newLog
 }

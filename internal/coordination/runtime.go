@@ -67,8 +67,9 @@ type Config struct {
 	// RewriteBytesMin is the smallest log size at which a partition is rewritten; 0 means 1 MiB.
 	RewriteBytesMin int64
 	Log             *slog.Logger
-	// WallClock is this node's own clock, which may step. It only stamps batches.
-	WallClock func() time.Time
+	// Clock is this node's own clock, like time.Now. Its wall time may step, and only stamps batches.
+	// Timeouts and ages use its monotonic reading.
+	Clock func() time.Time
 }
 
 // Runtime runs a Shard with a Machine of type M for each partition that this node leads. It is safe
@@ -107,7 +108,7 @@ type partitionID struct {
 func New[M Machine](config Config, newMachine func(*Shard) M) *Runtime[M] {
 	config.RewriteBytesMin = cmp.Or(config.RewriteBytesMin, 1<<20)
 	r := &Runtime[M]{
-		common:     common{config: config, began: MonotonicNow()},
+		common:     common{config: config, began: config.Clock()},
 		newMachine: newMachine,
 		rescan:     make(chan struct{}, 1),
 		shards:     make(map[partitionID]*Shard),

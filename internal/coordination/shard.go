@@ -111,7 +111,7 @@ func (s *Shard) Term() batch.Term { return s.term }
 func (s *Shard) Context() context.Context { return s.ctx }
 
 // Now returns the time for timeouts.
-func (s *Shard) Now() Time { return Time(1 + MonotonicNow().Sub(s.c.began).Milliseconds()) }
+func (s *Shard) Now() Time { return Time(1 + s.c.config.Clock().Sub(s.c.began).Milliseconds()) }
 
 // Post runs f on the shard's goroutine, after the functions posted earlier, unless the shard is
 // discarded first. It never blocks and bypasses the limits on requests, so it is for the results of
@@ -302,13 +302,13 @@ func (s *Shard) enqueue(records []Record, rewrite bool) {
 	for len(records) > 0 {
 		// The timestamp comes from this node's own clock, because the partition validates it
 		// against that. Expiry does not use it.
-		b, header, n := encode(records, s.c.config.WallClock().UnixMilli())
+		b, header, n := encode(records, s.c.config.Clock().UnixMilli())
 		records = records[n:]
 
 		s.batches++
 		s.inFlight = append(s.inFlight, pendingBatch{batch: b, header: header, number: s.batches, rewrite: rewrite})
 
-		s.rewriting.grow(len(b))
+		s.rewriting.grow(header)
 		if rewrite {
 			s.rewriting.chunks++
 		}

@@ -1,6 +1,7 @@
 package coordination
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -125,6 +126,38 @@ func TestStalledLogStopsRequestsButNotPosts(t *testing.T) {
 		n.complete(0, nil)
 		if !requested {
 			t.Error("the request did not run after a commit")
+		}
+	})
+}
+
+// A quiet log is rewritten with the first record that is a week later than its oldest, also if
+// another shard wrote that one. It is left alone while nothing is written.
+func TestQuietLogIsRewrittenWeekly(t *testing.T) {
+	const day = 24 * time.Hour
+	inherit := func(n *fakeNode) {
+		b, _, _ := encode([]Record{{[]byte("old"), []byte("1")}}, time.Now().Add(-3*day).UnixMilli())
+		n.append(b)
+	}
+
+	within(t, inherit, func(t *testing.T, n *fakeNode) {
+		var rewrites []int
+		for today := range 20 {
+			before := n.start
+			n.put("k", "v").want(t, "", nil)
+			if n.start > before {
+				rewrites = append(rewrites, today)
+			}
+			pass(day)
+		}
+		if want := []int{4, 11, 18}; !slices.Equal(rewrites, want) {
+			t.Errorf("rewrites on the days %v, want %v", rewrites, want)
+		}
+
+		before := n.next
+		pass(30 * day)
+		n.get("old").want(t, "1", nil)
+		if n.next != before {
+			t.Errorf("an idle log grew from offset %d to %d", before, n.next)
 		}
 	})
 }

@@ -90,8 +90,7 @@ type Coordinator struct {
 }
 
 // New returns a coordinator that is idle until Start. random must be cryptographically secure and
-// never fail. now is this node's wall clock, which may step; timeouts use the runtime's monotonic
-// clock.
+// never fail. now is coordination.Config.Clock.
 func New(config Config, node Node, random io.Reader, log *slog.Logger, now func() time.Time) *Coordinator {
 	if len(config.Consumer.Assignors) == 0 {
 		config.Consumer = consumer.DefaultSettings()
@@ -105,7 +104,7 @@ func New(config Config, node Node, random io.Reader, log *slog.Logger, now func(
 	c := &Coordinator{workers: make(chan struct{}, workersMax), config: config, node: node, random: random, log: log}
 	c.shards = coordination.New(coordination.Config{
 		Node: node, Topic: metadata.OffsetsTopic, Subject: "consumer group", Headroom: node.OffsetsHeadroom,
-		RewriteBytesMin: config.RewriteBytesMin, Log: log, WallClock: now,
+		RewriteBytesMin: config.RewriteBytesMin, Log: log, Clock: now,
 	}, c.newShard)
 	c.summarizer = loglimit.NewSummarizer(log, coordination.MonotonicNow, eventBreakdown)
 	c.events = c.summarizer.Logger()

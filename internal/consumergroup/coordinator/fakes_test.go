@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
+	"github.com/oncemq/oncemq/internal/testutil/bubbleclock"
 )
 
 // cluster is an in-memory cluster whose nodes each have a replica of the single partition of
@@ -252,17 +253,17 @@ func (n *fakeNode) Refresh(context.Context) error {
 	return nil
 }
 
-// now is the node's wall clock, without a monotonic reading.
+// now is the node's clock.
 func (n *fakeNode) now() time.Time {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return time.Now().Round(0).Add(n.skew)
+	return bubbleclock.Now(n.skew)
 }
 
 func (n *fakeNode) ClusterTime() time.Time {
 	var clocks []time.Time
 	for _, node := range n.nodes {
-		clocks = append(clocks, node.now())
+		clocks = append(clocks, node.now().Round(0))
 	}
 	slices.SortFunc(clocks, time.Time.Compare)
 	return clocks[len(clocks)/2]

@@ -61,8 +61,8 @@ type Config struct {
 	// Random must be safe for concurrent use and never fail.
 	Random io.Reader
 	Log    *slog.Logger
-	// WallClock is this node's own clock, which may step. Timeouts use the monotonic clock.
-	WallClock func() time.Time
+	// Clock is coordination.Config.Clock.
+	Clock func() time.Time
 }
 
 // Coordinator is this node's transaction coordinator. It is safe for concurrent use.
@@ -94,7 +94,7 @@ func New(config Config) *Coordinator {
 		Headroom:        config.Node.OffsetsHeadroom,
 		RewriteBytesMin: config.RewriteBytesMin,
 		Log:             config.Log,
-		WallClock:       config.WallClock,
+		Clock:           config.Clock,
 	}, c.newShard)
 	return c
 }

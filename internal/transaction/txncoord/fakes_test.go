@@ -79,7 +79,7 @@ func within(t *testing.T, test func(t *testing.T, c *cluster)) {
 			n := &fakeNode{cluster: c, watchers: map[partition.Watcher]struct{}{}, changed: make(chan struct{})}
 			n.txns = New(Config{
 				Node: n, WriteMarker: c.writeMarker, TimeoutMax: time.Hour, IDExpiration: expiration, RewriteBytesMin: 4096,
-				Random: rand.Reader, Log: c.logs.Logger(), WallClock: time.Now, Memory: memlimit.Plan{Limit: 8 << 20},
+				Random: rand.Reader, Log: c.logs.Logger(), Clock: time.Now, Memory: memlimit.Plan{Limit: 8 << 20},
 			})
 			n.txns.Start()
 			defer n.txns.Close()
