@@ -227,6 +227,7 @@ soak-nodesim:
 	$(SOAK_TEST) -timeout 120m ./test/nodesim -run TestShare -all-features -drill-seeds 10 -episodes 3
 	$(SOAK_TEST) -timeout 120m ./test/nodesim -run 'TakeoverEpisodes|TakeoverCutovers' -all-features -drill-seeds 5
 	$(SOAK_TEST) -timeout 60m ./test/nodesim -run TakeoverSeeds -drill-seeds 100
+	$(SOAK_TEST) -timeout 60m ./test/nodesim -run TestYears -months 24 -v
 
 soak-planted:
 	go run ./test/sim --planted

@@ -286,11 +286,7 @@ func (c *cluster) metadataLeader() nodeID {
 // close stops everything and returns the history.
 func (c *cluster) close() *history {
 	c.net.set(linkFault{}, slices.Concat(linksOf(1), linksOf(2))...)
-	for _, clients := range c.idle {
-		for _, client := range clients {
-			client.Close()
-		}
-	}
+	c.disconnect()
 	for _, m := range c.machines {
 		if p := m.process.Swap(nil); p != nil {
 			p.disk.Set()
@@ -299,6 +295,18 @@ func (c *cluster) close() *history {
 	}
 	c.running.Wait()
 	return &c.history
+}
+
+// disconnect closes the clients' idle connections.
+func (c *cluster) disconnect() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, clients := range c.idle {
+		for _, client := range clients {
+			client.Close()
+		}
+	}
+	clear(c.idle)
 }
 
 func (c *cluster) record(change func(*history)) {

@@ -30,6 +30,9 @@
 // healthy majority must accept writes and transactions and serve its share group, every transaction
 // must end, and no copy may take a node to its low-water mark.
 //
+// The last kind follows a cluster through years of daily jobs and restarts. What it uses must depend
+// only on what is alive, and whatever should have expired must be gone.
+//
 //	go test -tags integration ./test/nodesim                                             # scenarios and a few seeds
 //	go test -tags integration ./test/nodesim -run TestSeeds -seeds 500 -first-seed 1000  # a long run
 //	go test -tags integration ./test/nodesim -run TestPartialFailure -all-faults         # each partial failure
@@ -38,6 +41,7 @@
 //	go test -tags integration ./test/nodesim -run TestMirror -all-features -drill-seeds 5 # sources and promotions
 //	go test -tags integration ./test/nodesim -run TestShare -all-features -drill-seeds 5  # each drill with share groups
 //	go test -tags integration ./test/nodesim -run TestTakeover -all-features -drill-seeds 5 # each drill on two clusters
+//	go test -tags integration ./test/nodesim -run TestYears -months 24 -v                # two years
 //	go run ./test/sim --planted --only nodes:                          # planted bugs must be found
 //
 // A seed fixes the random choices but not the goroutine schedule, so a failure may need several
@@ -69,5 +73,7 @@
 //	sharerules, attempts            the rules for a group's records, and for their attempts
 //	takeover                        two clusters, and the cutover from one to the other
 //	payments, paymentrules          the application that moves, and its rules
+//	years, dailyjobs                the calendar of a cluster's years, and the jobs of its clients
+//	expired, footprint              the monthly checks of what is left, and of what the nodes use
 //	watchdog                        explains a stop of virtual time
 package nodesim

@@ -104,14 +104,17 @@ func (b livenessBug) find(ctx context.Context, _ config, tmp string) (string, er
 
 // findWith runs the seeds of a test sequentially. A seed that reports a different violation does
 // not count.
-func (b nodeBug) findWith(ctx context.Context, test, tmp string) (string, error) {
+func (b nodeBug) findWith(ctx context.Context, test, tmp string, flags ...string) (string, error) {
 	binary, err := b.edits.build(ctx, nodeSim, tmp)
 	if err != nil {
 		return "", err
 	}
 	for seed := uint64(1); seed <= b.maxSeeds && ctx.Err() == nil; seed++ {
-		text, err := exec.CommandContext(ctx, binary, "-test.run", test, "-test.timeout", "5m",
-			"-seeds", "1", "-partial-seeds", "1", "-episodes", "3", "-all-features", "-nodes", "3", "-first-seed", fmt.Sprint(seed)).CombinedOutput()
+		arguments := []string{
+			"-test.run", test, "-test.timeout", "5m", "-first-seed", fmt.Sprint(seed),
+			"-seeds", "1", "-partial-seeds", "1", "-episodes", "3", "-all-features", "-nodes", "3",
+		}
+		text, err := exec.CommandContext(ctx, binary, append(arguments, flags...)...).CombinedOutput()
 		switch failure := failureLine.FindString(string(text)); {
 		case err == nil:
 		case failure == "":

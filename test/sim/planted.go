@@ -56,6 +56,9 @@ func allBugs() (bugs []bug) {
 	for _, b := range livenessBugs {
 		bugs = append(bugs, b)
 	}
+	for _, b := range yearsBugs {
+		bugs = append(bugs, b)
+	}
 	for _, b := range drillBugs {
 		bugs = append(bugs, b)
 	}
