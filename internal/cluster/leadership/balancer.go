@@ -41,7 +41,8 @@ type BalancerConfig struct {
 	Fetch          func(context.Context, transport.NodeID, seglog.Index) (peers.Status, error)
 }
 
-// Balancer returns the leadership of partitions to their preferred replicas.
+// Balancer returns the leadership of partitions to their preferred replicas, and gathers the leaders
+// of the topics that are kept together.
 type Balancer struct {
 	cfg BalancerConfig
 
@@ -53,7 +54,8 @@ type Balancer struct {
 type peerConnection struct {
 	process uint64
 	at      time.Time
-	// breaks counts the reconnections to this process since it last stayed connected for settleMax.
+	// breaks counts the reconnections to this process, and the returns of leaderships that it had
+	// lost, since it last went settleMax without one. at is the time of the latest.
 	breaks uint
 }
 
@@ -65,11 +67,7 @@ func (b *Balancer) Init(cfg BalancerConfig) {
 
 // Connected reports that a peer has connected. Calls for one peer must not overlap.
 func (b *Balancer) Connected(node transport.NodeID, process uint64) {
-	c := peerConnection{process: process, at: monotonic.Now()}
-	if last := b.connection(node); last.process == process && monotonic.Since(last.at) < settleMax {
-		c.breaks = last.breaks + 1
-	}
-	b.connections.Store(node, c)
+	b.connections.Store(node, b.connection(node).afterBreak(process))
 	b.Wake()
 }
 
@@ -77,6 +75,15 @@ func (b *Balancer) connection(node transport.NodeID) peerConnection {
 	stored, _ := b.connections.Load(node)
 	c, _ := stored.(peerConnection)
 	return c
+}
+
+// afterBreak returns the state of a peer that starts over now, with the given process.
+func (c peerConnection) afterBreak(process uint64) peerConnection {
+	next := peerConnection{process: process, at: monotonic.Now()}
+	if c.process == process && monotonic.Since(c.at) < settleMax {
+		next.breaks = c.breaks + 1
+	}
+	return next
 }
 
 // settled reports whether the peer has stayed connected long enough to get leadership back. From
@@ -88,7 +95,7 @@ func (c peerConnection) settled() bool {
 }
 
 // Wake reports that a node has connected or recovered, and may be the preferred leader of partitions
-// led here, or that its failure may have split the leaders of a topic that is kept together.
+// led here.
 func (b *Balancer) Wake() { workqueue.Signal(b.woken) }
 
 // Run transfers leadership to the preferred replicas, periodically and after a node returns,
@@ -111,42 +118,46 @@ func (b *Balancer) Run(ctx context.Context) {
 		case <-ticker.C:
 		}
 
-		if b.cfg.FlushDelay() >= slowFlush && postponements < PostponementsMax {
-			postponements++
+		if b.postpones(&postponements) {
 			settled.Reset(RebalanceDelay)
 			continue
 		}
-		postponements = 0
 
 		if !b.cfg.Draining() {
-			// No event announces that partition 0 has a leader again, or that its leader has joined
-			// an ISR, so the rounds repeat until one finds the leaders together.
-			if b.cfg.Transfers.hasSplitLeaders() {
+			due, retry := b.withoutUnfitPeers(ctx, b.cfg.Transfers.planBalance())
+			if retry {
 				b.Wake()
 			}
-
-			due := b.withoutUnfitPeers(ctx, b.cfg.Transfers.planBalance())
 			b.cfg.Transfers.transferAll(ctx, due, balanceConcurrency)
 		}
 	}
 }
 
+// postpones reports whether a round waits for faster flushes. count is how many rounds in a row have
+// waited.
+func (b *Balancer) postpones(count *int) bool {
+	if b.cfg.FlushDelay() >= slowFlush && *count < PostponementsMax {
+		*count++
+		return true
+	}
+	*count = 0
+	return false
+}
+
 // withoutUnfitPeers removes the transfers to peers that have not settled or do not respond to a
-// call within an election timeout, and has the balancer try those again. Such a peer can be in the
+// call within an election timeout, and reports whether there were any. Such a peer can be in the
 // ISR, but its campaign would only depose a leader that works. It does the same for a peer that
 // clients may not find in DNS yet.
-func (b *Balancer) withoutUnfitPeers(ctx context.Context, transfers []transfer) []transfer {
+func (b *Balancer) withoutUnfitPeers(ctx context.Context, transfers []transfer) (_ []transfer, removed bool) {
 	unfit := map[int32]bool{}
-	return slices.DeleteFunc(transfers, func(t transfer) bool {
+	fit := slices.DeleteFunc(transfers, func(t transfer) bool {
 		if _, known := unfit[t.to]; !known {
 			peer := transport.NodeID(t.to)
 			unfit[t.to] = !b.connection(peer).settled() || b.cfg.NameMayBeStale(peer) || !b.responds(ctx, peer)
-			if unfit[t.to] {
-				b.Wake()
-			}
 		}
 		return unfit[t.to]
 	})
+	return fit, len(fit) < len(transfers)
 }
 
 func (b *Balancer) responds(ctx context.Context, peer transport.NodeID) bool {

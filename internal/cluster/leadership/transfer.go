@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
@@ -122,50 +121,27 @@ func (t *Transfers) planDrain(round int) []transfer {
 	return list
 }
 
-// planBalance returns the partitions led here whose preferred replica could take over. If it cannot,
-// a topic that is kept together follows the leader of its partition 0, because the elections after a
-// failure can have different winners.
+// planBalance returns the partitions led here whose preferred replica could take over.
 func (t *Transfers) planBalance() []transfer {
 	var list []transfer
 	for slot := range t.LocalReplicas.Slots() {
-		preferred := slot.Partition().Replicas[0]
-		if preferred == t.Self {
-			continue
-		}
-		r, open := t.Members.Get(slot.Group())
-		if !open {
-			continue
-		}
-
-		faulty := func(node int32) bool { return t.Leaders.Fault(uint32(node), slot.Group()) != 0 }
-		candidates := slices.DeleteFunc(t.transferees(r.Leadership()), faulty)
-		to, topic := preferred, slot.Topic()
-		if !slices.Contains(candidates, to) && settings.TopicPlacement(topic.Settings) == settings.PlaceTogether {
-			to = t.Leaders.Leadership(&topic.Partitions[0]).Leader
-		}
-		if slices.Contains(candidates, to) {
-			list = append(list, transfer{member: r, to: to})
+		if due, ok := t.plan(slot.Group(), slot.Partition().Replicas[0]); ok {
+			list = append(list, due)
 		}
 	}
 	return list
 }
 
-// hasSplitLeaders reports whether a local partition of a topic that is kept together has no leader,
-// or another one than partition 0 although it has the same replicas.
-func (t *Transfers) hasSplitLeaders() bool {
-	for slot := range t.LocalReplicas.Slots() {
-		topic := slot.Topic()
-		first := &topic.Partitions[0]
-		if !slices.Equal(slot.Partition().Replicas, first.Replicas) || settings.TopicPlacement(topic.Settings) != settings.PlaceTogether {
-			continue
-		}
-
-		leader, _ := t.Leaders.Leader(slot.Group())
-		if leader != t.Leaders.Leadership(first).Leader {
-			return true
-		}
+// plan returns the transfer of a Raft group to a node, if the group is led here and that node has
+// an intact replica that could take over.
+func (t *Transfers) plan(g seglog.GroupID, to int32) (_ transfer, ok bool) {
+	if to == t.Self {
+		return transfer{}, false
 	}
-	return false
+
+	r, open := t.Members.Get(g)
+	ok = open && slices.Contains(t.transferees(r.Leadership()), to) && t.Leaders.Fault(uint32(to), g) == 0
+	return transfer{member: r, to: to}, ok
 }
 
 // transferees returns the nodes that can take over from a local leader: in the ISR, connected and

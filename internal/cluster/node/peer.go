@@ -80,6 +80,7 @@ func (n *Node) joinPeers(ctx context.Context) error {
 	n.run(n.peerFile.Run)
 	if n.cfg.Settings.LeaderBalance {
 		n.run(n.balancer.Run)
+		n.run(n.balancer.RunGathering)
 	}
 	return nil
 }

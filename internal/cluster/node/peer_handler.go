@@ -2,12 +2,9 @@ package node
 
 import (
 	"context"
-	"slices"
 
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 )
@@ -60,11 +57,6 @@ func (n *Node) peerDown(node transport.NodeID) {
 	n.members.Scheduler.NodeDown(uint32(node))
 	if r, ok := n.members.Get(metadataGroup); ok {
 		r.ReportNodeDown(uint32(node))
-	}
-
-	together := func(t *metadata.Topic) bool { return settings.TopicPlacement(t.Settings) == settings.PlaceTogether }
-	if n.metadataOpen.Load() && slices.ContainsFunc(n.Topics().All(), together) {
-		n.balancer.Wake()
 	}
 }
 
