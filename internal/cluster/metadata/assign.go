@@ -33,18 +33,26 @@ func (l Loads) Add(replicas []int32, n int) {
 
 // Assign chooses the nodes for each partition of a new topic, preferred leader first. A partition's
 // replicas are on distinct nodes and on as many racks as possible. Within that constraint, replicas
-// and preferred leaders are balanced across nodes. A node without a rack counts as its own rack.
+// go to the least loaded nodes, and the preferred leaders are spread over those. A node without a
+// rack counts as its own rack.
 //
 // Broker IDs must be distinct, and a broker missing from load has none. The result is
 // deterministic. Errors wrap ErrInvalidReplication or ErrInvalidPartitions.
 func Assign(brokers []Broker, load Loads, partitions int32, replication int16) ([][]int32, error) {
-	return newAssigner(brokers, load).assign(partitions, replication)
+	return newAssigner(brokers, load, nil).assign(partitions, replication)
 }
 
-// AssignSpread is Assign for a topic that is balanced by itself. own is the load of the topic's
-// existing partitions, and the load of the cluster only breaks ties.
+// AssignLeadersFirst is Assign that spreads the preferred leaders over all brokers, even over those
+// that have the most replicas. The leaders in own count as theirs: those of the topic's existing
+// partitions.
+func AssignLeadersFirst(brokers []Broker, load, own Loads, partitions int32, replication int16) ([][]int32, error) {
+	return newAssigner(brokers, load, own).assignLeadersFirst(partitions, replication)
+}
+
+// AssignSpread is AssignLeadersFirst for a topic whose replicas are balanced by themselves too. The
+// load of the cluster only breaks ties.
 func AssignSpread(brokers []Broker, load, own Loads, partitions int32, replication int16) ([][]int32, error) {
-	p := newAssigner(brokers, own)
+	p := newAssigner(brokers, own, own)
 	slices.SortStableFunc(p.nodes, func(a, b *candidate) int {
 		return cmp.Or(cmp.Compare(load[a.id].Replicas, load[b.id].Replicas), cmp.Compare(load[a.id].Leaders, load[b.id].Leaders))
 	})
@@ -53,7 +61,7 @@ func AssignSpread(brokers []Broker, load, own Loads, partitions int32, replicati
 	}
 	p.turn = 0
 
-	return p.assign(partitions, replication)
+	return p.assignLeadersFirst(partitions, replication)
 }
 
 func (p *assigner) assign(partitions int32, replication int16) ([][]int32, error) {
@@ -67,24 +75,50 @@ func (p *assigner) assign(partitions int32, replication int16) ([][]int32, error
 		return nil, fmt.Errorf("%w: %d, must be 1 to %d", ErrInvalidPartitions, partitions, PartitionsPerTopicMax)
 	}
 
-	chosen := make([][]*candidate, partitions)
-	for i := range chosen {
-		chosen[i] = p.choose(int(replication))
+	assignment := make([][]int32, partitions)
+	for i := range assignment {
+		assignment[i] = p.choose(int(replication))
 		p.turn++
 	}
-	p.balanceLeaders(chosen)
-	assignment := make([][]int32, partitions)
-	for i, replicas := range chosen {
-		for _, c := range replicas {
-			assignment[i] = append(assignment[i], c.id)
-		}
+
+	leaders := leadersOf(assignment)
+	SpreadLeaders(assignment, func(node int32) (LeaderLoad, bool) { return p.byID[node].leaders, true })
+	for i, replicas := range assignment {
+		p.countShift(leaders[i], replicas[0])
 	}
 	return assignment, nil
+}
+
+func leadersOf(assignment [][]int32) []int32 {
+	leaders := make([]int32, len(assignment))
+	for i, replicas := range assignment {
+		leaders[i] = replicas[0]
+	}
+	return leaders
+}
+
+func (p *assigner) assignLeadersFirst(partitions int32, replication int16) ([][]int32, error) {
+	assignment, err := p.assign(partitions, replication)
+	for _, replicas := range assignment {
+		from := p.byID[replicas[0]]
+		to := p.best(p.nodes, compareAsLeaders)
+		if from.leaders.Own-to.leaders.Own < 2 {
+			continue
+		}
+
+		if !slices.Contains(replicas, to.id) {
+			p.admit(replicas, to)
+		}
+		makePreferred(replicas, to.id)
+		p.countShift(from.id, to.id)
+	}
+	return assignment, err
 }
 
 // assigner is the state of one Assign call.
 type assigner struct {
 	nodes []*candidate
+	byID  map[int32]*candidate
 	racks []int // replicas of the current partition on each rack
 	// turn rotates the order among equally loaded nodes, so that single-partition topics do not all
 	// go to the first node.
@@ -92,17 +126,16 @@ type assigner struct {
 }
 
 type candidate struct {
-	Load
 	id       int32
-	position int // index in placement.nodes
+	position int // index in assigner.nodes
 	rack     int
+	replicas int
+	leaders  LeaderLoad
 	taken    bool // has a replica of the current partition
-	// led lists the partitions whose preferred leader is or was this node, by their other nodes.
-	led map[*candidate][][]*candidate
 }
 
-func newAssigner(brokers []Broker, load Loads) *assigner {
-	p := &assigner{}
+func newAssigner(brokers []Broker, load, own Loads) *assigner {
+	p := &assigner{byID: map[int32]*candidate{}}
 	racks := map[string]int{}
 	for _, b := range slices.SortedFunc(slices.Values(brokers), func(a, b Broker) int { return cmp.Compare(a.ID, b.ID) }) {
 		rack, known := racks[b.Rack]
@@ -111,117 +144,82 @@ func newAssigner(brokers []Broker, load Loads) *assigner {
 			racks[b.Rack] = rack
 			p.racks = append(p.racks, 0)
 		}
-		p.nodes = append(p.nodes, &candidate{Load: load[b.ID], id: b.ID, position: len(p.nodes), rack: rack})
+
+		p.byID[b.ID] = &candidate{
+			id:       b.ID,
+			position: len(p.nodes),
+			rack:     rack,
+			replicas: load[b.ID].Replicas,
+			leaders:  LeaderLoad{Own: own[b.ID].Leaders, Total: load[b.ID].Leaders},
+		}
+		p.nodes = append(p.nodes, p.byID[b.ID])
 		p.turn += load[b.ID].Replicas
 	}
 	return p
 }
 
 // choose picks the nodes of one partition.
-func (p *assigner) choose(replication int) []*candidate {
+func (p *assigner) choose(replication int) []int32 {
 	clear(p.racks)
 	for _, c := range p.nodes {
 		c.taken = false
 	}
-	replicas := make([]*candidate, replication)
-	for i := range replicas {
-		best := p.best(p.nodes, func(c *candidate) (int, int) {
-			if c.taken {
-				return replication, 0 // worse than any rack
-			}
-			return p.racks[c.rack], c.Replicas
+	neighbors := func(c *candidate) int {
+		if c.taken {
+			return replication // worse than any rack
+		}
+		return p.racks[c.rack]
+	}
+
+	chosen := make([]*candidate, replication)
+	replicas := make([]int32, replication)
+	for i := range chosen {
+		best := p.best(p.nodes, func(a, b *candidate) int {
+			return cmp.Or(cmp.Compare(neighbors(a), neighbors(b)), cmp.Compare(a.replicas, b.replicas))
 		})
 		best.taken = true
-		best.Replicas++
+		best.replicas++
 		p.racks[best.rack]++
-		replicas[i] = best
+		chosen[i] = best
+		replicas[i] = best.id
 	}
-	leader := p.best(replicas, func(c *candidate) (int, int) { return c.Leaders, c.Replicas })
-	leader.Leaders++
-	makePreferred(replicas, leader)
+
+	leader := p.best(chosen, compareAsLeaders)
+	leader.leaders = leader.leaders.plus(1)
+	makePreferred(replicas, leader.id)
 	return replicas
 }
 
-// best returns the candidate with the smallest key, breaking ties by turn.
-func (p *assigner) best(of []*candidate, key func(*candidate) (int, int)) *candidate {
+func compareAsLeaders(a, b *candidate) int {
+	return cmp.Or(a.leaders.compare(b.leaders), cmp.Compare(a.replicas, b.replicas))
+}
+
+// best returns the smallest candidate, breaking ties by turn.
+func (p *assigner) best(of []*candidate, compare func(a, b *candidate) int) *candidate {
 	n := len(p.nodes)
 	return slices.MinFunc(of, func(a, b *candidate) int {
-		a1, a2 := key(a)
-		b1, b2 := key(b)
-		return cmp.Or(cmp.Compare(a1, b1), cmp.Compare(a2, b2),
-			cmp.Compare((a.position+n-p.turn%n)%n, (b.position+n-p.turn%n)%n))
+		return cmp.Or(compare(a, b), cmp.Compare((a.position+n-p.turn%n)%n, (b.position+n-p.turn%n)%n))
 	})
 }
 
-// makePreferred moves leader to the front of replicas.
-func makePreferred(replicas []*candidate, leader *candidate) {
-	at := slices.Index(replicas, leader)
-	replicas[0], replicas[at] = replicas[at], replicas[0]
+// countShift counts a change of a partition's preferred leader.
+func (p *assigner) countShift(from, to int32) {
+	p.byID[from].leaders = p.byID[from].leaders.plus(-1)
+	p.byID[to].leaders = p.byID[to].leaders.plus(1)
 }
 
-// balanceLeaders shifts preferred leadership along chains of nodes that share partitions, until no
-// chain ends at a node with at least two leaders fewer than its start.
-func (p *assigner) balanceLeaders(chosen [][]*candidate) {
-	for _, replicas := range chosen {
-		recordLed(replicas)
+// admit puts a node in place of the partition's fullest one. If the partition is in that node's rack
+// already, the replica comes from there, so that the partition loses no rack.
+func (p *assigner) admit(replicas []int32, to *candidate) {
+	others := slices.DeleteFunc(slices.Clone(replicas), func(id int32) bool { return p.byID[id].rack != to.rack })
+	if len(others) == 0 {
+		others = replicas
 	}
-	for p.shiftLeadership() {
-	}
-}
 
-// recordLed adds a partition to those of its preferred leader.
-func recordLed(replicas []*candidate) {
-	leader := replicas[0]
-	if leader.led == nil {
-		leader.led = map[*candidate][][]*candidate{}
-	}
-	for _, follower := range replicas[1:] {
-		leader.led[follower] = append(leader.led[follower], replicas)
-	}
-}
-
-// ledWith returns a partition that c leads and that has a replica on follower, or nil.
-func (c *candidate) ledWith(follower *candidate) []*candidate {
-	for led := c.led[follower]; len(led) > 0; led = led[1:] {
-		if led[0][0] == c {
-			return led[0]
-		}
-		c.led[follower] = led[1:]
-	}
-	return nil
-}
-
-// shiftLeadership finds one such chain by breadth-first search, and reports whether it found one.
-// Its cost does not depend on the number of partitions.
-func (p *assigner) shiftLeadership() bool {
-	for _, from := range p.nodes {
-		// via is the partition through which the search reached each node.
-		via := map[*candidate][]*candidate{from: nil}
-		for queue := []*candidate{from}; len(queue) > 0; queue = queue[1:] {
-			if to := queue[0]; to.Leaders < from.Leaders-1 {
-				to.Leaders++
-				from.Leaders--
-				for to != from {
-					replicas := via[to]
-					previous := replicas[0]
-					makePreferred(replicas, to)
-					recordLed(replicas)
-					to = previous
-				}
-				return true
-			}
-			for _, next := range p.nodes {
-				if _, seen := via[next]; seen {
-					continue
-				}
-				if replicas := queue[0].ledWith(next); replicas != nil {
-					via[next] = replicas
-					queue = append(queue, next)
-				}
-			}
-		}
-	}
-	return false
+	from := slices.MaxFunc(others, func(a, b int32) int { return cmp.Compare(p.byID[a].replicas, p.byID[b].replicas) })
+	replicas[slices.Index(replicas, from)] = to.id
+	p.byID[from].replicas--
+	to.replicas++
 }
 
 // CheckAssignment validates a manual replica assignment: all partitions need the same nonzero

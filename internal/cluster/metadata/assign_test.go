@@ -38,7 +38,7 @@ func TestAssign(t *testing.T) {
 		{"one replica each", []string{"", "", ""}, nil, 4, 1, "[[1] [2] [3] [1]]"},
 		{"existing topic", []string{"", "", ""}, map[int32]Load{1: {1, 1}}, 1, 1, "[[2]]"},
 		{"tie broken by turn", []string{"", "", ""}, map[int32]Load{1: {1, 1}, 2: {2, 1}, 3: {1, 1}}, 1, 1, "[[3]]"},
-		{"new node", []string{"", "", ""}, map[int32]Load{1: {9, 5}, 2: {9, 4}}, 2, 2, "[[3 1] [3 2]]"},
+		{"new node", []string{"", "", ""}, map[int32]Load{1: {9, 5}, 2: {9, 4}}, 2, 2, "[[3 1] [2 3]]"},
 		{"two racks", []string{"a", "a", "b", "b"}, nil, 4, 2, "[[1 3] [2 4] [3 1] [4 2]]"},
 		{"more replicas than racks", []string{"a", "a", "b"}, nil, 1, 3, "[[1 3 2]]"},
 		{"rack with one node", []string{"a", "a", "b"}, nil, 2, 2, "[[1 3] [2 3]]"},

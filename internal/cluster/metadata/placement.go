@@ -94,6 +94,12 @@ func (p Placement) Settled() bool {
 		!slices.ContainsFunc(p.Wanted, func(r seglog.ReplicaID) bool { return !slices.Contains(p.Voters, r) })
 }
 
+// FirstUnpinned returns the index of the first partition that no operator has placed, or else 0.
+// That partition stands for a topic that is kept together.
+func (t *Topic) FirstUnpinned() int {
+	return max(slices.IndexFunc(t.Partitions, func(p Partition) bool { return p.placement == nil || !p.placement.Pinned }), 0)
+}
+
 // Repairing reports whether the group may still have a member that never runs again.
 func (p Placement) Repairing() bool { return len(p.Lost) > 0 }
 

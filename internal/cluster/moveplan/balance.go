@@ -18,14 +18,16 @@ const (
 )
 
 // Balance brings each topic to its dedup.placement and spreads each partition over racks. It then
-// evens out the nodes' replica counts, bytes and preferred leaders, as far as the copies fit. The
-// moves record reason.
+// spreads the preferred leaders of each class, and evens out the nodes' replica counts and bytes, as
+// far as the copies fit. The moves record reason.
 func Balance(c Cluster, reason metadata.Reason) []metadata.Move {
 	l := newLayout(c)
 	movable := l.movable(c.IncludePinned)
 
 	// A later step can make way for an earlier one, which the next plan must not be left to find.
-	// The repetition ends, because each step improves its own goal and harms no earlier one.
+	// The repetition ends, because each step improves its own goal and harms no more
+	// important one. The leaders of a class are more important than counts and bytes. They still come
+	// last, since the copies for those often spread them too.
 	for changed := true; changed; {
 		before := make([][]*plannedNode, len(movable))
 		for i, p := range movable {
@@ -38,7 +40,8 @@ func Balance(c Cluster, reason metadata.Reason) []metadata.Move {
 		l.scatter(units)
 		l.evenOut(func(n *plannedNode) int64 { return int64(n.replicas) }, 1, func(from, to *plannedNode) bool { return l.shiftReplicas(units, from, to) })
 		l.evenOut(func(n *plannedNode) int64 { return n.bytes }, bytesToleranceMin, func(from, to *plannedNode) bool { return swapReplicas(units, from, to) })
-		balanceLeaders(units)
+		l.balanceLeaders(units)
+		l.copyLeaders(units)
 
 		changed = !slices.EqualFunc(movable, before, func(p *partition, nodes []*plannedNode) bool { return slices.Equal(p.nodes, nodes) })
 	}
@@ -130,7 +133,7 @@ func (l *layout) shiftReplicas(units []unit, from, to *plannedNode) (moved bool)
 	quota := map[metadata.ID]int{}
 	for _, p := range l.partitions {
 		if p.isOn(from) {
-			quota[p.quotaKey()]++
+			quota[p.class()]++
 		}
 	}
 	for key, replicas := range quota {
@@ -141,23 +144,15 @@ func (l *layout) shiftReplicas(units []unit, from, to *plannedNode) (moved bool)
 		for _, u := range units {
 			// A unit that is larger than half the difference would only reverse it.
 			closer := 2*len(u) <= from.replicas-to.replicas
-			due := anyTopic || 2*quota[u[0].quotaKey()] >= len(u)
-			if left > 0 && closer && due && u.withinLimit(to) && u.canMove(from, to) && u.staysSpread(from, to) {
+			due := anyTopic || 2*quota[u[0].class()] >= len(u)
+			if left > 0 && closer && due && u.withinLimit(to) && u.canMove(from, to) && u.staysSpread(from, to) && u.leadersStaySpread(from, to) {
 				u.move(from, to)
-				quota[u[0].quotaKey()] -= len(u)
+				quota[u[0].class()] -= len(u)
 				left -= len(u)
 			}
 		}
 	}
 	return left < planned
-}
-
-// quotaKey names the quota of shiftReplicas to which a partition belongs.
-func (p *partition) quotaKey() metadata.ID {
-	if p.policy == settings.PlaceTogether {
-		return metadata.ID{} // which no topic has
-	}
-	return p.id.Topic
 }
 
 // swapReplicas exchanges large units of one node for small ones of another, as long as that brings
@@ -175,7 +170,9 @@ func swapReplicas(units []unit, from, to *plannedNode) (swapped bool) {
 
 	for _, large := range slices.Backward(bySize(from, to)) {
 		candidates := byCount[len(large)]
-		at := slices.IndexFunc(candidates, func(u unit) bool { return large.swapStaysSpread(u, from, to) })
+		at := slices.IndexFunc(candidates, func(u unit) bool {
+			return large.swapStaysSpread(u, from, to) && large.swapKeepsLeadersSpread(u, from, to)
+		})
 		if at < 0 {
 			continue
 		}
@@ -190,36 +187,4 @@ func swapReplicas(units []unit, from, to *plannedNode) (swapped bool) {
 		}
 	}
 	return swapped
-}
-
-// balanceLeaders reorders replicas, which copies nothing, until no unit has a follower that would
-// lead fewer partitions with it than its preferred leader does now. For a topic with
-// dedup.placement=spread, its own partitions count before all others.
-func balanceLeaders(units []unit) {
-	// Large units go first. Small ones could otherwise make up for two large ones on one node.
-	units = slices.Clone(units)
-	slices.SortStableFunc(units, func(a, b unit) int { return cmp.Compare(len(b), len(a)) })
-
-	for changed := true; changed; {
-		changed = false
-		for _, u := range units {
-			// compare compares the load of a, with more partitions, to that of b.
-			compare := func(a *plannedNode, more int, b *plannedNode) int {
-				byTotal := cmp.Compare(a.leaders+more, b.leaders)
-				if u[0].policy != settings.PlaceSpread {
-					return byTotal
-				}
-				topic := u[0].id.Topic
-				return cmp.Or(cmp.Compare(a.byTopic[topic].Leaders+more, b.byTopic[topic].Leaders), byTotal)
-			}
-
-			best := slices.MinFunc(u.nodes(), func(a, b *plannedNode) int { return compare(a, 0, b) })
-			if best.Up && compare(best, len(u), u.nodes()[0]) < 0 {
-				nodes := slices.Clone(u.nodes())
-				nodes[slices.Index(nodes, best)], nodes[0] = nodes[0], best
-				u.set(nodes)
-				changed = true
-			}
-		}
-	}
 }

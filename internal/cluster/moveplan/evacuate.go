@@ -17,6 +17,12 @@ import (
 func Evacuate(c Cluster) []metadata.Move {
 	l := newLayout(c)
 	l.evacuate(c)
+
+	// The order of the replicas is kept where an operator has chosen it, or nothing moves.
+	l.balanceLeaders(slices.DeleteFunc(unitsOf(l.partitions), func(u unit) bool {
+		return u.isPinned() || slices.ContainsFunc(u, func(p *partition) bool { return !p.hasNewNodes() })
+	}))
+
 	return append(l.moves(metadata.ForEvacuation), l.replaceVoters(c)...)
 }
 

@@ -32,6 +32,9 @@ func ChangeFactor(c Cluster, topic *metadata.Topic, factor int) ([]metadata.Move
 		changed = append(changed, p)
 	}
 
+	// A lower factor keeps the preferred leaders, and leaves fewer ways to spread them afterward.
+	l.balanceLeaders(unitsOf(changed))
+
 	for _, whole := range unitsOf(changed) {
 		for _, u := range whole.splitIfFaulty(factor) {
 			u.shrink(factor)
@@ -42,7 +45,7 @@ func ChangeFactor(c Cluster, topic *metadata.Topic, factor int) ([]metadata.Move
 			}
 		}
 	}
-	balanceLeaders(unitsOf(changed))
+	l.balanceLeaders(unitsOf(changed))
 	return l.moves(metadata.ByOperator), nil
 }
 
@@ -104,17 +107,18 @@ func (l *layout) extend(u unit, factor int) error {
 			return fmt.Errorf("%w: %d, but too few nodes are up and below their partition limit; see `oncemq node list`",
 				metadata.ErrInvalidReplication, factor)
 		}
-		u.set(append(slices.Clone(u.nodes()), to))
+		u.add(to)
 	}
 	return nil
 }
 
 // surplus returns the replica to remove: the one with the highest risk, else one that is still
-// being copied, else in a shared rack, else on the fullest node.
+// being copied, else in a shared rack, else a follower, else on the fullest node.
 func (u unit) surplus() *plannedNode {
+	follows := func(n *plannedNode) int { return min(slices.Index(u.nodes(), n), 1) }
 	return slices.MaxFunc(u.nodes(), func(a, b *plannedNode) int {
 		return cmp.Or(cmp.Compare(u.risk(a), u.risk(b)), cmp.Compare(u.copiesTo(a), u.copiesTo(b)),
-			cmp.Compare(u.neighbors(a, nil), u.neighbors(b, nil)),
+			cmp.Compare(u.neighbors(a, nil), u.neighbors(b, nil)), cmp.Compare(follows(a), follows(b)),
 			cmp.Compare(a.replicas, b.replicas), cmp.Compare(a.id, b.id))
 	})
 }

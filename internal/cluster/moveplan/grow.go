@@ -29,7 +29,7 @@ func Grow(c Cluster) []metadata.Move {
 			grown = append(grown, p)
 		}
 	}
-	balanceLeaders(unitsOf(grown))
+	l.balanceLeaders(unitsOf(grown))
 
 	return l.moves(metadata.ForGrowth)
 }
@@ -56,7 +56,7 @@ func (l *layout) grow(c Cluster) {
 				if to == nil {
 					continue
 				}
-				u.set(append(slices.Clone(u.nodes()), to))
+				u.add(to)
 				unfinished = append(unfinished, unitsOf(belowGoal(u))...)
 			}
 		}

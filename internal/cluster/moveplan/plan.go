@@ -15,6 +15,8 @@
 //  4. Partitions that have the same nodes keep having the same if their topic is kept together
 //     (settings.PlaceTogether). They part only for lack of room, for faulty replicas, or because an
 //     operator pins or moves some or cancels a move. Balance then gathers them again.
+//  5. A topic's preferred leaders are spread before the nodes' totals are evened out. The topics
+//     that are kept together are spread among themselves, as if each were one partition.
 package moveplan
 
 import (
@@ -69,7 +71,11 @@ type plannedNode struct {
 	// The totals of its wanted replicas.
 	replicas, leaders int
 	bytes             int64
-	byTopic           map[metadata.ID]metadata.Load
+	replicasByTopic   map[metadata.ID]int
+	// leadersByClass counts the partitions with partition.counted that prefer it as their leader.
+	leadersByClass map[metadata.ID]int
+	// togetherLeaders counts all such partitions of the topics that are kept together.
+	togetherLeaders int
 }
 
 type partition struct {
@@ -80,6 +86,8 @@ type partition struct {
 	bytes     int64
 	faulty    []int32
 	nodes     []*plannedNode // preferred leader first
+	// counted is false for all but one partition of a topic that is kept together.
+	counted bool
 	// lacksSpace is set if only disk space has kept a replica from a node.
 	lacksSpace bool
 	// lowersGoal is metadata.Move.LowersGoal, which needs a move even if the nodes stay.
@@ -97,7 +105,9 @@ func newLayout(c Cluster) *layout {
 			staying: member.State.Staying(),
 			awaited: member.Awaited,
 			space:   spaceOf(c, b.ID),
-			byTopic: map[metadata.ID]metadata.Load{},
+
+			replicasByTopic: map[metadata.ID]int{},
+			leadersByClass:  map[metadata.ID]int{},
 		}
 		l.nodes[b.ID] = n
 		if n.Up && n.staying {
@@ -106,6 +116,7 @@ func newLayout(c Cluster) *layout {
 	}
 	for _, t := range c.View.All() {
 		policy := settings.TopicPlacement(t.Settings)
+		first := t.FirstUnpinned()
 		for i, stored := range t.Partitions {
 			p := &partition{
 				id:        metadata.PartitionID{Topic: t.ID, Partition: int32(i)},
@@ -114,6 +125,7 @@ func newLayout(c Cluster) *layout {
 				policy:    policy,
 				bytes:     c.Bytes[stored.Group],
 				faulty:    c.Faulty[stored.Group],
+				counted:   policy != settings.PlaceTogether || i == first,
 			}
 			var nodes []*plannedNode
 			for _, id := range stored.Replicas[:stored.ReplicationFactor()] {
@@ -138,15 +150,32 @@ func (p *partition) count(times int) {
 		n.replicas += times
 		n.bytes += int64(times) * p.bytes
 		n.incoming += int64(times) * p.bytesReserved(n)
-		own := n.byTopic[p.id.Topic]
-		own.Replicas += times
-		if i == 0 {
-			n.leaders += times
-			own.Leaders += times
+		n.replicasByTopic[p.id.Topic] += times
+		if i > 0 {
+			continue
 		}
-		n.byTopic[p.id.Topic] = own
+
+		n.leaders += times
+		if p.counted {
+			n.leadersByClass[p.class()] += times
+		}
+		if p.policy == settings.PlaceTogether {
+			n.togetherLeaders += times
+		}
 	}
 }
+
+// class names the partitions that are spread among themselves: those of one topic, or those of all
+// the topics that are kept together.
+func (p *partition) class() metadata.ID {
+	if p.policy == settings.PlaceTogether {
+		return togetherClass
+	}
+	return p.id.Topic
+}
+
+// togetherClass is the class of the topics that are kept together. No topic has this ID.
+var togetherClass = metadata.ID{}
 
 func (p *partition) nodeIDs() []int32 {
 	ids := make([]int32, len(p.nodes))
@@ -154,6 +183,11 @@ func (p *partition) nodeIDs() []int32 {
 		ids[i] = n.id
 	}
 	return ids
+}
+
+// hasNewNodes reports whether the plan has changed the partition's nodes or their order.
+func (p *partition) hasNewNodes() bool {
+	return !slices.Equal(p.nodeIDs(), metadata.NodesOf(p.placement.Wanted))
 }
 
 func (p *partition) isOn(n *plannedNode) bool { return slices.Contains(p.nodes, n) }
@@ -172,10 +206,9 @@ func (l *layout) moves(reason metadata.Reason) []metadata.Move {
 
 	var moves []metadata.Move
 	for _, p := range l.partitions {
-		nodes := p.nodeIDs()
-		if p.lowersGoal || !slices.Equal(nodes, metadata.NodesOf(p.placement.Wanted)) {
+		if p.lowersGoal || p.hasNewNodes() {
 			moves = append(moves, metadata.Move{
-				PartitionID: p.id, Revision: p.placement.Revision, Nodes: nodes, Pinned: p.placement.Pinned, LowersGoal: p.lowersGoal,
+				PartitionID: p.id, Revision: p.placement.Revision, Nodes: p.nodeIDs(), Pinned: p.placement.Pinned, LowersGoal: p.lowersGoal,
 				Reason: p.reasonFor(reason),
 			})
 		}

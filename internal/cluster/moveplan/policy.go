@@ -71,11 +71,11 @@ func (l *layout) scatter(units []unit) {
 		for _, from := range u.nodes() {
 			best := from
 			for _, to := range l.targets {
-				if to.byTopic[topic].Replicas < best.byTopic[topic].Replicas && u.withinLimit(to) && u.canMove(from, to) {
+				if to.replicasByTopic[topic] < best.replicasByTopic[topic] && u.withinLimit(to) && u.canMove(from, to) {
 					best = to
 				}
 			}
-			if from.byTopic[topic].Replicas-best.byTopic[topic].Replicas >= 2 {
+			if from.replicasByTopic[topic]-best.replicasByTopic[topic] >= 2 {
 				u.move(from, best)
 			}
 		}
@@ -85,7 +85,7 @@ func (l *layout) scatter(units []unit) {
 // staysSpread reports whether a replica can move without undoing scatter.
 func (u unit) staysSpread(from, to *plannedNode) bool {
 	topic := u[0].id.Topic
-	return u[0].policy != settings.PlaceSpread || from.byTopic[topic].Replicas > to.byTopic[topic].Replicas
+	return u[0].policy != settings.PlaceSpread || from.replicasByTopic[topic] > to.replicasByTopic[topic]
 }
 
 // swapStaysSpread reports whether a replica on from can be exchanged for one of other on to without

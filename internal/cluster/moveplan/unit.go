@@ -63,6 +63,19 @@ func (u unit) move(from, to *plannedNode) {
 	u.set(nodes)
 }
 
+// add gives the unit replicas on another node, which may become its preferred leader.
+func (u unit) add(to *plannedNode) {
+	leads := u.wouldLead(to, nil)
+	u.set(append(slices.Clone(u.nodes()), to))
+	if leads {
+		u.prefer(to)
+	}
+}
+
+func (u unit) isPinned() bool {
+	return slices.ContainsFunc(u, func(p *partition) bool { return p.placement.Pinned })
+}
+
 func (u unit) isOn(n *plannedNode) bool { return u[0].isOn(n) }
 
 // neighbors counts the replicas in the rack of n, other than on n and except. A node without a rack
@@ -173,6 +186,7 @@ func (l *layout) spare(u unit, from *plannedNode, urgent urgency) *plannedNode {
 		if best == nil || cmp.Or(
 			cmp.Compare(u.neighbors(n, from), u.neighbors(best, from)),
 			cmp.Compare(u.copiesTo(n), u.copiesTo(best)),
+			cmp.Compare(u.rankAsLeader(n, from), u.rankAsLeader(best, from)),
 			cmp.Compare(n.replicas, best.replicas),
 			cmp.Compare(n.bytes, best.bytes),
 		) < 0 {

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -67,11 +66,11 @@ func (n *Node) Leader(topic [16]byte, partition int32) (node int32, term batch.T
 	return n.leaders.Leader(seglog.GroupID(t.Partitions[partition].Group))
 }
 
-// balanceIfReordered wakes leader balancing if a topic with a placement has new preferred leaders. A
-// rebalance that only reorders replicas has no move whose end would do that.
+// balanceIfReordered wakes leader balancing if a topic has new preferred leaders. A rebalance that
+// only reorders replicas has no move whose end would do that.
 func (n *Node) balanceIfReordered(t *metadata.Topic) {
 	slot, known := n.localReplicas.Find(t.ID, 0)
-	if !known || !n.metadataOpen.Load() || settings.TopicPlacement(t.Settings) == settings.PlaceAuto {
+	if !known || !n.metadataOpen.Load() {
 		return
 	}
 

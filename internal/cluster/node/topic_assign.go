@@ -31,18 +31,24 @@ type partitionRange struct {
 	first int
 }
 
+func (r partitionRange) isIn(view *metadata.View) bool {
+	t, ok := view.ByName(r.topic)
+	return ok && len(t.Partitions) > r.first
+}
+
 // pendingRange is the load of a partitionRange. Of several requests for it, only one can succeed,
 // and only the first is counted.
 type pendingRange struct {
 	loads    metadata.Loads
+	together bool // its topic is kept together
 	requests int
 }
 
-func (p *pendingPartitions) add(key partitionRange, loads metadata.Loads) {
+func (p *pendingPartitions) add(key partitionRange, loads metadata.Loads, together bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.assigned[key] == nil {
-		p.assigned[key] = &pendingRange{loads: loads}
+		p.assigned[key] = &pendingRange{loads: loads, together: together}
 	}
 	p.assigned[key].requests++
 }
@@ -64,7 +70,7 @@ func (p *pendingPartitions) loads(view *metadata.View, except partitionRange) me
 	defer p.mu.Unlock()
 	loads := view.Loads()
 	for key, pending := range p.assigned {
-		if t, ok := view.ByName(key.topic); key == except || ok && len(t.Partitions) > key.first {
+		if key == except || key.isIn(view) {
 			continue
 		}
 		for node, more := range pending.loads {
@@ -72,6 +78,32 @@ func (p *pendingPartitions) loads(view *metadata.View, except partitionRange) me
 		}
 	}
 	return loads
+}
+
+// togetherLeaders counts the preferred leaders of the topics that are kept together, including the
+// pending ones other than except. topics counts each topic once, and partitions each partition.
+func (p *pendingPartitions) togetherLeaders(view *metadata.View, except partitionRange) (topics, partitions metadata.Loads) {
+	topics, partitions = metadata.Loads{}, metadata.Loads{}
+	for _, t := range view.All() {
+		if settings.TopicPlacement(t.Settings) == settings.PlaceTogether {
+			leader := t.Partitions[t.FirstUnpinned()].Replicas[:1]
+			topics.Add(leader, 1)
+			partitions.Add(leader, len(t.Partitions))
+		}
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for key, pending := range p.assigned {
+		if !pending.together || key.first > 0 || key == except || key.isIn(view) {
+			continue
+		}
+		for node, load := range pending.loads {
+			topics.Add([]int32{node}, min(load.Leaders, 1))
+			partitions.Add([]int32{node}, load.Leaders)
+		}
+	}
+	return topics, partitions
 }
 
 // assignPending returns the replica assignment of a topic's new partitions, which start at index
@@ -93,7 +125,7 @@ func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 	partitions, err := n.assignWithinLimits(t, view.StayingBrokers(), loads, metadata.Assign)
 
 	// Limits, replicas and racks matter more than the placement; see isAsSafe.
-	if placed, choose := withPlacement(t, view); choose != nil {
+	if placed, choose := n.withPlacement(t, view, key); choose != nil {
 		preferred, preferredErr := n.assignWithinLimits(placed, view.StayingBrokers(), loads, choose)
 		joinsOthers := placed.Assignment != nil
 		asSafe := func(others []int32) bool { return n.isAsSafe(view, preferred[0], others, joinsOthers) }
@@ -109,7 +141,7 @@ func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 		return nil, err
 	}
 
-	n.pending.add(key, loadsOf(partitions))
+	n.pending.add(key, loadsOf(partitions), settings.TopicPlacement(t.Settings) == settings.PlaceTogether)
 	return partitions, nil
 }
 
@@ -117,18 +149,19 @@ func (n *Node) assignPending(t NewTopic, first int) ([][]int32, error) {
 type assignFunc func(brokers []metadata.Broker, loads metadata.Loads, partitions int32, replication int16) ([][]int32, error)
 
 // withPlacement returns the request and the function that give new partitions their topic's
-// dedup.placement. The function is nil if that is auto, or if the assignment is manual.
-func withPlacement(t NewTopic, view *metadata.View) (NewTopic, assignFunc) {
-	topic, exists := view.ByName(t.Name)
-
-	switch placement := settings.TopicPlacement(t.Settings); {
-	case t.Assignment != nil || placement == settings.PlaceAuto:
+// dedup.placement. The function is nil if the assignment is manual.
+func (n *Node) withPlacement(t NewTopic, view *metadata.View, key partitionRange) (NewTopic, assignFunc) {
+	if t.Assignment != nil {
 		return t, nil
-	case placement == settings.PlaceTogether:
+	}
+
+	topic, exists := view.ByName(t.Name)
+	placement := settings.TopicPlacement(t.Settings)
+	if placement == settings.PlaceTogether {
 		if exists {
 			t.Assignment = joinOthers(topic, int(t.Partitions), view.StayingBrokers())
 		}
-		return t, assignTogether
+		return t, assignTogether(n.pending.togetherLeaders(view, key))
 	}
 
 	own := metadata.Loads{}
@@ -137,15 +170,28 @@ func withPlacement(t NewTopic, view *metadata.View) (NewTopic, assignFunc) {
 			own.Add(metadata.NodesOf(p.Placement().Wanted), 1)
 		}
 	}
+	assign := metadata.AssignLeadersFirst
+	if placement == settings.PlaceSpread {
+		assign = metadata.AssignSpread
+	}
 	return t, func(brokers []metadata.Broker, loads metadata.Loads, partitions int32, replication int16) ([][]int32, error) {
-		return metadata.AssignSpread(brokers, loads, own, partitions, replication)
+		return assign(brokers, loads, own, partitions, replication)
 	}
 }
 
-// assignTogether gives all partitions the nodes that metadata.Assign chooses for one.
-func assignTogether(brokers []metadata.Broker, loads metadata.Loads, partitions int32, replication int16) ([][]int32, error) {
-	first, err := metadata.Assign(brokers, loads, 1, replication)
-	return slices.Repeat(first, int(partitions)), err
+// assignTogether returns the function that gives all partitions the same nodes. Their preferred
+// leader is the node that leads the fewest topics that are kept together, and then the fewest of
+// their partitions. The arguments are the results of togetherLeaders.
+func assignTogether(ledTopics, ledPartitions metadata.Loads) assignFunc {
+	return func(brokers []metadata.Broker, loads metadata.Loads, partitions int32, replication int16) ([][]int32, error) {
+		compared := metadata.Loads{}
+		for node, load := range loads {
+			compared[node] = metadata.Load{Replicas: load.Replicas, Leaders: ledPartitions[node].Leaders}
+		}
+
+		first, err := metadata.AssignLeadersFirst(brokers, compared, ledTopics, 1, replication)
+		return slices.Repeat(first, int(partitions)), err
+	}
 }
 
 // isAsSafe reports whether nodes are in as many racks as others, and as many of them can store
@@ -237,9 +283,7 @@ func withDefaultPlacement(t NewTopic, version metadata.Version) map[string]strin
 // joinOthers returns the assignment that puts more partitions on the wanted nodes of a topic that is
 // kept together. It returns nil if one of those nodes is leaving the cluster.
 func joinOthers(topic *metadata.Topic, more int, staying []metadata.Broker) [][]int32 {
-	// An operator may have pinned some partitions away from the rest.
-	unpinned := slices.IndexFunc(topic.Partitions, func(p metadata.Partition) bool { return !p.Placement().Pinned })
-	nodes := metadata.NodesOf(topic.Partitions[max(unpinned, 0)].Placement().Wanted)
+	nodes := metadata.NodesOf(topic.Partitions[topic.FirstUnpinned()].Placement().Wanted)
 	assignment := slices.Repeat([][]int32{nodes}, more)
 	if metadata.CheckAssignment(assignment, staying) != nil {
 		return nil
