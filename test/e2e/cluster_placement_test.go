@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
@@ -96,5 +98,43 @@ func TestCreateTopicsReportsTheDefaultPlacement(t *testing.T) {
 				t.Errorf("%s with dedup.scope=%s: placement = %q, want %q", request, scope, placement.MaybeValue(), want)
 			}
 		}
+	}
+}
+
+// Without leader balancing, only the command can move the leaders.
+func TestRebalanceSharesOutAndGathersTopicsWithKeys(t *testing.T) {
+	t.Parallel()
+	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{noLeaderRebalance}})
+	client := newFranz(t, c.Node(0))
+
+	create := kmsg.NewPtrCreateTopicsRequest()
+	for range 3 {
+		topic := kmsg.CreateTopicsRequestTopic{Topic: freshName(), NumPartitions: -1, ReplicationFactor: -1}
+		topic.Configs = []kmsg.CreateTopicsRequestTopicConfig{{Name: "dedup.placement", Value: new("together")}}
+		topic.ReplicaAssignment = []kmsg.CreateTopicsRequestTopicReplicaAssignment{
+			{Partition: 0, Replicas: []int32{1, 2, 3}}, {Partition: 1, Replicas: []int32{2, 1, 3}},
+		}
+		create.Topics = append(create.Topics, topic)
+	}
+	created, err := create.RequestWith(t.Context(), client)
+	noError(t, err)
+	for _, topic := range created.Topics {
+		noError(t, kerr.ErrorForCode(topic.ErrorCode))
+	}
+
+	// The command has asked this node, and the others may learn of the leaders a moment later.
+	mustRun(t, c.Node(0), "", "cluster", "rebalance", "--wait")
+	described, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), client.SeedBrokers()[0])
+	noError(t, err)
+
+	led := map[int32]string{}
+	for _, topic := range described.Topics {
+		if first, second := topic.Partitions[0].Leader, topic.Partitions[1].Leader; first != second {
+			t.Errorf("topic %s has the leaders %d and %d, want one", *topic.Topic, first, second)
+		}
+		led[topic.Partitions[0].Leader] = *topic.Topic
+	}
+	if len(led) != 3 {
+		t.Errorf("topics by leader = %v, want one for each node", led)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/humanize"
@@ -17,7 +18,7 @@ type rebalanceOptions struct {
 	// includePinned also moves the partitions that an operator has placed.
 	includePinned bool
 	dryRun        bool // only print the moves
-	wait          bool // until no partition is moving
+	wait          bool // until no partition is moving, and the leaders are gathered
 	json          bool
 }
 
@@ -32,6 +33,10 @@ kafka-reassign-partitions stay where they are. Clients keep working meanwhile, a
 replica.catchup.rate limits the copying. This also gathers or spreads each topic as its
 dedup.placement says.
 
+Each topic's preferred leaders are spread over the nodes, and the topics that are kept together are
+spread among themselves. --wait also elects the preferred leaders of those topics, and waits until
+each has one leader.
+
 ` + cmdutil.WaitHelp + "\n\n" + cmdutil.ClientHelp,
 		Example: `  # only print the moves
   oncemq cluster rebalance --dry-run
@@ -41,7 +46,7 @@ dedup.placement says.
 	client := cmdutil.ClientFlags(cmd)
 	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "print the moves without starting them")
 	cmd.Flags().BoolVar(&o.includePinned, "include-pinned", false, "also move partitions that were placed with kafka-reassign-partitions")
-	cmdutil.WaitFlag(cmd, &o.wait, "no partition is moving")
+	cmdutil.WaitFlag(cmd, &o.wait, "no partition is moving, and each topic that is kept together has one leader")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := cmdutil.ExclusiveFlags(cmd, "wait", "dry-run"); err != nil {
@@ -81,12 +86,37 @@ func (o rebalanceOptions) run(ctx context.Context, env cmdutil.Env, a *cmdutil.C
 		return err
 	}
 
+	return o.await(ctx, env, a, plan, s.Moving)
+}
+
+// await waits until the moves have ended and the leaders are gathered. moving counts the partitions
+// that were moving before.
+func (o rebalanceOptions) await(ctx context.Context, env cmdutil.Env, a *cmdutil.ClusterAdmin, plan adminapi.Plan, moving int) error {
 	// Only the node that gave the latest status is known to have seen the moves end.
-	done := untilRebalanced(env.Reporter(), plan, func() (replicaNodes, error) { return listReplicas(ctx, a.Node()) })
-	if _, err := a.Wait(ctx, adminapi.StatusArguments{}, done); err != nil || o.json || plan.Count+s.Moving == 0 {
+	list := func() (topicPartitions, error) { return listPartitions(ctx, a.Node()) }
+	if _, err := a.Wait(ctx, adminapi.StatusArguments{}, untilRebalanced(env.Reporter(), plan, list)); err != nil {
 		return err
 	}
-	return escape.Linef(env.Out, "no partition is moving any more")
+	if !o.json && plan.Count+moving > 0 {
+		if err := escape.Linef(env.Out, "no partition is moving any more"); err != nil {
+			return err
+		}
+	}
+	if len(plan.Together) == 0 {
+		return nil
+	}
+
+	g := gatherer{
+		reporter: env.Reporter(),
+		topics:   plan.Together,
+		list:     list,
+		elect:    func(topics []kmsg.ElectLeadersRequestTopic) error { return electPreferred(ctx, a.Node(), topics) },
+		elected:  map[string]bool{},
+	}
+	if _, err := a.Wait(ctx, adminapi.StatusArguments{}, g.progress); err != nil || o.json || len(g.elected) == 0 {
+		return err
+	}
+	return escape.Linef(env.Out, "gathered the leaders of %s", humanize.Count(int64(len(g.elected)), "topic"))
 }
 
 // print prints a plan. moving counts the partitions that were moving before.

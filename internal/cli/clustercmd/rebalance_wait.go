@@ -13,28 +13,28 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
-// replicaNodes has the nodes of each partition's replicas.
-type replicaNodes map[adminclient.TopicPartition][]int32
+// topicPartitions has the partitions of each topic by their indexes.
+type topicPartitions map[string]map[int32]kmsg.MetadataResponseTopicPartition
 
 // untilRebalanced is the Goal that no partition is moving. It fails if one of the moves has ended
 // on the nodes where it began.
-func untilRebalanced(reporter *cmdutil.Reporter, plan adminapi.Plan, list func() (replicaNodes, error)) cmdutil.Goal {
+func untilRebalanced(reporter *cmdutil.Reporter, plan adminapi.Plan, list func() (topicPartitions, error)) cmdutil.Goal {
 	return func(s adminapi.Status) (cmdutil.WorkLeft, error) {
 		if s.Moving > 0 || plan.Count == 0 {
 			return cmdutil.UntilMoved(s)
 		}
 
-		replicas, err := list()
+		topics, err := list()
 		if err != nil {
 			// The wait continues, if necessary with another node.
 			return cmdutil.WorkLeft{Steps: 1, Text: fmt.Sprint("checking the moves: ", adminclient.Simplify(err))}, nil
 		}
-		return cmdutil.WorkLeft{}, checkMoved(reporter, plan, replicas)
+		return cmdutil.WorkLeft{}, checkMoved(reporter, plan, topics)
 	}
 }
 
-// listReplicas returns the replicas of all partitions that the principal may describe.
-func listReplicas(ctx context.Context, node *kgo.Broker) (replicaNodes, error) {
+// listPartitions returns all partitions that the principal may describe.
+func listPartitions(ctx context.Context, node *kgo.Broker) (topicPartitions, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmdutil.RequestTimeout)
 	defer cancel()
 
@@ -43,29 +43,30 @@ func listReplicas(ctx context.Context, node *kgo.Broker) (replicaNodes, error) {
 		return nil, err
 	}
 
-	replicas := replicaNodes{}
+	topics := topicPartitions{}
 	for _, t := range resp.Topics {
 		if t.Topic == nil {
 			continue
 		}
+		topics[*t.Topic] = map[int32]kmsg.MetadataResponseTopicPartition{}
 		for _, p := range t.Partitions {
-			replicas[adminclient.TopicPartition{Topic: *t.Topic, Partition: p.Partition}] = p.Replicas
+			topics[*t.Topic][p.Partition] = p
 		}
 	}
-	return replicas, nil
+	return topics, nil
 }
 
 // checkMoved fails for a partition that is still on its old nodes. It accepts any other nodes,
 // because a later move may have taken the partition there.
-func checkMoved(reporter *cmdutil.Reporter, plan adminapi.Plan, replicas replicaNodes) error {
+func checkMoved(reporter *cmdutil.Reporter, plan adminapi.Plan, topics topicPartitions) error {
 	unchecked := plan.Count - len(plan.Moves)
 	var unmoved []adminapi.Move
 	for _, m := range plan.Moves {
-		nodes, listed := replicas[adminclient.TopicPartition{Topic: m.Topic, Partition: m.Partition}]
+		p, listed := topics[m.Topic][m.Partition]
 		switch {
 		case !listed:
 			unchecked++
-		case sameNodes(nodes, m.From) && !sameNodes(nodes, m.To):
+		case sameNodes(p.Replicas, m.From) && !sameNodes(p.Replicas, m.To):
 			unmoved = append(unmoved, m)
 		}
 	}

@@ -69,6 +69,9 @@ type Plan struct {
 	Pinned int `json:"pinned,omitempty"`
 	// WithoutSpace counts the further partitions that Rebalance would move if the disks had room.
 	WithoutSpace int `json:"without_space,omitempty"`
+	// Together names the topics that are kept together, whether or not Rebalance moves them. Release
+	// 0.4.0 does not send it.
+	Together []string `json:"together,omitempty"`
 }
 
 // CancelArguments are the arguments of CancelMoves.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/server/errcode"
@@ -45,6 +46,9 @@ func (h *Handler) rebalance(ctx context.Context, a adminapi.RebalanceArguments) 
 	plan := describePlan(before, moves)
 	plan.WithoutSpace = withoutSpace
 	for _, t := range before.All() {
+		if settings.TopicPlacement(t.Settings) == settings.PlaceTogether {
+			plan.Together = append(plan.Together, t.Name)
+		}
 		for _, p := range t.Partitions {
 			if !a.IncludePinned && p.Placement().Pinned {
 				plan.Pinned++
