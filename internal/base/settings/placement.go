@@ -10,11 +10,11 @@ const PlacementSetting = "dedup.placement"
 type Placement int
 
 const (
-	// PlaceAuto balances each partition by the load of the nodes alone.
+	// PlaceAuto spreads the preferred leaders, and places the other replicas by the nodes' loads.
 	PlaceAuto Placement = iota
 	// PlaceTogether gives all partitions the same replicas and the same preferred leader.
 	PlaceTogether
-	// PlaceSpread spreads the topic over the nodes, even if other topics then load them unevenly.
+	// PlaceSpread spreads all replicas of the topic, even if the nodes' loads are then uneven.
 	PlaceSpread
 )
 
