@@ -131,11 +131,23 @@ func (l *layout) copyLeaders(units []unit) {
 	for _, class := range classesOf(units) {
 		slices.SortStableFunc(class, compareBytes)
 		share := func(n *plannedNode) int64 { return int64(class[0].share(n)) }
-
-		l.evenOut(share, 1, func(from, to *plannedNode) bool {
-			return slices.ContainsFunc(class, func(u unit) bool { return u.leader() == from && u.moveLeaderTo(to) })
-		})
+		l.evenOut(share, 1, func(from, to *plannedNode) bool { return l.shiftLeaders(class, from, to) })
 	}
+}
+
+// shiftLeaders moves leaders of a class until one of two nodes has about the mean share, and at least
+// one.
+func (l *layout) shiftLeaders(class []unit, from, to *plannedNode) (moved bool) {
+	mean := len(class) / len(l.targets)
+	for _, u := range class {
+		if moved && (u.share(from) <= mean+1 || u.share(to) >= mean) {
+			break
+		}
+		if u.leader() == from && u.moveLeaderTo(to) {
+			moved = true
+		}
+	}
+	return moved
 }
 
 // moveLeaderTo makes a node the unit's preferred leader, and reports whether that was possible. If
