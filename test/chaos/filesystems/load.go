@@ -54,6 +54,9 @@ func (c *cluster) underLoad(ctx context.Context, workloads []verify.Options, fau
 	l := &load{cluster: c, compacted: compacted, counters: map[string]*atomic.Int64{}}
 	l.counters["acknowledged in topic "+compactedTopic] = &compacted.acknowledged
 
+	ctx, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+
 	// A workload that ends early also ends the faults, which would otherwise wait for its progress.
 	loading, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -85,6 +88,9 @@ func (c *cluster) underLoad(ctx context.Context, workloads []verify.Options, fau
 	}
 	if err != nil {
 		c.logf("stopping the load: %v", err)
+	}
+	if c.checkRunning() != nil {
+		abort(errors.New("not checked, because a node is down"))
 	}
 
 	stop(nil)

@@ -20,8 +20,9 @@ const (
 	bootIDPath = "/proc/sys/kernel/random/boot_id"
 
 	// The control file proves that a power cut is one. It holds syncedText, and unsyncedText is
-	// written over that just before each cut.
-	controlFile, syncedText, unsyncedText = "control", "this write was synced", "this write must be lost"
+	// written over that just before each cut. They have the same length, because a new file size
+	// could reach the journal without the data.
+	controlFile, syncedText, unsyncedText = "control", "keep", "lose"
 )
 
 // cutPower makes the disk lose all writes that have not reached its device.
