@@ -9,6 +9,9 @@
 // Stopping at the copy margin protects the producers, but is not enough for the copies. Ten copies of
 // 10 GiB that share 60 GiB would all stop at 60%, and none would ever vote. So the node regularly
 // passes its copies to Gate.Review, which lets six of them finish and holds the other four.
+//
+// The margin is there for the producers, so it makes no sense to hold a repair of a few bytes while
+// they write megabytes. Repairs that are small beside the free space therefore go on within it.
 package copyspace
 
 import (
@@ -18,6 +21,10 @@ import (
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
+
+// smallDivisor limits the repairs within the copy margin. Together they may lack at most the free
+// space above the low-water mark divided by it.
+const smallDivisor = 64
 
 // Disk is the part of a diskspace.Monitor that a Gate reads.
 type Disk interface {
@@ -31,6 +38,8 @@ type Copy struct {
 	Group seglog.GroupID
 	// BytesLeft is what the replica has yet to store.
 	BytesLeft int64
+	// Measured means that BytesLeft is known. Otherwise it may be too low.
+	Measured bool
 	// Repair means that it takes the place of a lost replica.
 	Repair bool
 	// Download means that it is a voter that downloads a snapshot, and not a new replica.
@@ -55,6 +64,9 @@ type division struct {
 	copies  []Copy
 	room    int64
 	waiting Waiting
+	// small has the repairs that may go on within the copy margin, each with the bytes that it must
+	// leave above the low-water mark. That stops one that grows before the next Review.
+	small map[seglog.GroupID]int64
 }
 
 // NewGate returns a Gate that holds copies only at the copy margin until its first Review.
@@ -66,7 +78,7 @@ func NewGate(disk Disk) *Gate {
 
 // HoldsNewReplica reports whether a replica that does not vote yet must take no more records.
 func (g *Gate) HoldsNewReplica(group seglog.GroupID) bool {
-	return g.disk.Within(g.disk.Margin()) || g.Waiting()[group] > 0
+	return g.Waiting()[group] > 0 || g.disk.Within(g.Kept(group, false))
 }
 
 // HoldsDownload reports whether a voter must take no more of a snapshot of which it lacks bytesLeft.
@@ -76,7 +88,23 @@ func (g *Gate) HoldsDownload(group seglog.GroupID, bytesLeft int64) bool {
 	}
 
 	g.downloading.Store(true)
-	return g.HalfMarginUsed() || bytesLeft > g.disk.CopyRoom()+g.halfMargin() || g.Waiting()[group] > 0
+	if g.Waiting()[group] > 0 {
+		return true
+	}
+	kept := g.Kept(group, true)
+	return g.disk.Within(kept) || bytesLeft > g.disk.CopyRoom()+g.disk.Margin()-kept
+}
+
+// Kept returns the bytes that a copy must leave free above the low-water mark.
+func (g *Gate) Kept(group seglog.GroupID, votes bool) int64 {
+	kept := g.disk.Margin()
+	if votes {
+		kept = g.halfMargin()
+	}
+	if less, small := g.last.Load().small[group]; small {
+		return min(kept, less)
+	}
+	return kept
 }
 
 // halfMargin is the part of the copy margin that may be used for a while. A download may take it,
@@ -103,13 +131,23 @@ func (g *Gate) Review(copies []Copy) {
 
 // divide gives the room to the copies that fit, in their order.
 func (g *Gate) divide(copies []Copy, room int64) *division {
-	d := &division{copies: copies, room: room, waiting: Waiting{}}
+	d := &division{copies: copies, room: room, waiting: Waiting{}, small: map[seglog.GroupID]int64{}}
+
+	// free is the space above the low-water mark that no copy has been given.
+	free := func() int64 { return room + g.disk.Margin() }
+	full := g.disk.Within(0)
 
 	var held []Copy
+	var smallBytes int64
 	for _, c := range copies {
-		if c.BytesLeft <= room || c.Download && c.BytesLeft <= room+g.halfMargin() {
+		switch {
+		case c.BytesLeft <= room || c.Download && c.BytesLeft <= room+g.halfMargin():
 			room -= c.BytesLeft
-		} else {
+		case c.rank() == 0 && c.Measured && !full && smallBytes+c.BytesLeft <= free()/smallDivisor:
+			smallBytes += c.BytesLeft
+			room -= c.BytesLeft
+			d.small[c.Group] = free() / 2
+		default:
 			held = append(held, c)
 		}
 	}

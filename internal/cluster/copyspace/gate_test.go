@@ -2,7 +2,10 @@ package copyspace
 
 import (
 	"maps"
+	"slices"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // roomOf is a disk with that many bytes above the low-water mark, of which 10 are the copy margin.
@@ -46,6 +49,63 @@ func TestReviewAdmitsWholeCopies(t *testing.T) {
 				}
 				if held != (test.want[c.Group] > 0) {
 					t.Errorf("copy %+v: held = %t", c, held)
+				}
+			}
+		})
+	}
+}
+
+// largeDisk is roomOf with a copy margin of 1 MiB.
+type largeDisk struct {
+	free int64
+	full bool
+}
+
+func (*largeDisk) Margin() int64             { return 1 << 20 }
+func (d *largeDisk) Within(bytes int64) bool { return d.full || d.free < bytes }
+func (d *largeDisk) CopyRoom() int64         { return d.free - d.Margin() }
+
+func TestSmallRepairsGoOnWithinTheMargin(t *testing.T) {
+	const free = 64_000
+	repair := func(group seglog.GroupID, bytes int64) Copy {
+		return Copy{Group: group, BytesLeft: bytes, Measured: true, Repair: true}
+	}
+
+	for name, test := range map[string]struct {
+		full   bool
+		copies []Copy
+		held   []seglog.GroupID
+	}{
+		"small repair":                {copies: []Copy{repair(1, 1000)}},
+		"repair that has caught up":   {copies: []Copy{repair(1, 0)}},
+		"small download":              {copies: []Copy{{Group: 1, BytesLeft: 1000, Measured: true, Download: true}}},
+		"larger repair":               {copies: []Copy{repair(1, 1001)}, held: []seglog.GroupID{1}},
+		"small repairs add up":        {copies: []Copy{repair(1, 400), repair(2, 400), repair(3, 400)}, held: []seglog.GroupID{3}},
+		"small beside a large repair": {copies: []Copy{repair(1, 1<<30), repair(2, 346)}, held: []seglog.GroupID{1}},
+		"unknown size":                {copies: []Copy{{Group: 1, Repair: true}}, held: []seglog.GroupID{1}},
+		"move":                        {copies: []Copy{{Group: 1, BytesLeft: 346, Measured: true}}, held: []seglog.GroupID{1}},
+		"full disk":                   {full: true, copies: []Copy{repair(1, 346)}, held: []seglog.GroupID{1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			disk := &largeDisk{free: free, full: test.full}
+			g := NewGate(disk)
+			g.Review(test.copies)
+
+			holds := func(c Copy) bool {
+				return !c.Download && g.HoldsNewReplica(c.Group) || g.HoldsDownload(c.Group, c.BytesLeft)
+			}
+			for _, c := range test.copies {
+				want := slices.Contains(test.held, c.Group)
+				if holds(c) != want || g.Waiting()[c.Group] > 0 != want {
+					t.Errorf("copy %+v: held = %t, waiting = %v, want held = %t", c, holds(c), g.Waiting(), want)
+				}
+			}
+
+			// A copy may turn out larger than it was measured.
+			disk.free = free / 3
+			for _, c := range test.copies {
+				if !holds(c) {
+					t.Errorf("copy %+v goes on after it has taken two thirds of the free space", c)
 				}
 			}
 		})

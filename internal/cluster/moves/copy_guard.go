@@ -40,13 +40,7 @@ func (g *CopyGuard) Install(cfg *raftgroup.Config) {
 	cfg.SpendSpace = func(bytes int) bool { return space.Spend(int64(bytes)) || space.Within(space.Margin()) }
 
 	// So could the parts of several downloads that arrive together.
-	cfg.AdmitPart = func(bytes int) bool {
-		kept := space.Margin()
-		if g.votes() {
-			kept /= 2 // the install frees the voter's old files
-		}
-		return space.SpendAbove(int64(bytes), kept)
-	}
+	cfg.AdmitPart = func(bytes int) bool { return space.SpendAbove(int64(bytes), g.Gate.Kept(group, g.votes())) }
 
 	// If writes depend on this voter, its download goes on regardless, provided that it can finish.
 	cfg.ClaimSpace = func(bytes int) bool {

@@ -165,6 +165,7 @@ func (r *CopyReviewer) measure(ctx context.Context, local []localCopy) {
 		}
 
 		c.BytesLeft = download.Missing
+		c.Measured = c.Download || c.total > 0
 		if !c.Download {
 			c.BytesLeft = max(c.BytesLeft, c.total-c.stored-download.Received)
 		}

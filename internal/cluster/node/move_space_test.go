@@ -97,6 +97,43 @@ func TestRebuildWithoutRoomForTwoCopies(t *testing.T) {
 	})
 }
 
+// Node 3 accepts new records, but has used three quarters of its copy margin.
+func TestSmallRebuildGoesOnWithinTheMargin(t *testing.T) {
+	for name, create := range map[string]func(*nodetest.TightCluster) *metadata.Topic{
+		"from the log": func(c *nodetest.TightCluster) *metadata.Topic {
+			c.Topic = c.Create(1, node.NewTopic{Name: "small", Assignment: [][]int32{{1, 2, 3}}})
+			c.AwaitLeader(1)
+			leader := c.Node(1)
+			acks := make(nodetest.Acks, 1)
+			nodetest.Submit(c.T, leader, c.Topic, nodetest.SubmissionOf(c.T, nodetest.ProducerID(c.T, leader), 0, acks, "payment"))
+			nodetest.MustSucceed(c.T, nodetest.Await(c.T, acks).Err)
+			return c.Topic
+		},
+		"from a snapshot": func(c *nodetest.TightCluster) *metadata.Topic {
+			k := createCompacted(c)
+			k.last = k.model.Next(k.rng, k.id, 1, 10, time.Now())
+			k.send(c.Node(1))
+			k.awaitCompacted(c.Nodes()...)
+			return k.topic
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			nodetest.RunTight(t, 3, nil, func(c *nodetest.TightCluster) {
+				small := create(c)
+				c.LeaveRoom(3, -nodetest.TightMargin*3/4)
+
+				c.Node(3).RequestRebuild(metadata.PartitionID{Topic: small.ID}, repair.ErrLostEntries)
+				c.AwaitRebuilt(3)
+
+				c.Filler(3).Clear(c.T)
+				if free := c.Crowded(3).Swap(0); free < nodetest.TightLowWater {
+					c.T.Errorf("node 3 had %d free bytes, which is below its low-water mark", free)
+				}
+			})
+		})
+	}
+}
+
 func TestRebuiltReplicaIsOutOfSyncFromTheStart(t *testing.T) {
 	nodetest.RunTight(t, 3, nodetest.SlowCopies, func(c *nodetest.TightCluster) {
 		topic := c.Load("a", 1, 2, 3)

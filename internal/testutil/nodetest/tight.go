@@ -21,8 +21,8 @@ const (
 	TightDead = 20 * time.Second
 
 	tightDiskBytes = 8 << 20
-	// tightMargin is the copy margin of such a disk.
-	tightMargin = tightDiskBytes / 20
+	// TightMargin is the copy margin of such a disk.
+	TightMargin = tightDiskBytes / 20
 )
 
 // TightCluster has small disks, and fails its test if a write takes one near its low-water mark.
@@ -78,7 +78,7 @@ func (c *TightCluster) shrinkDisk(id int32) {
 	mem.SetCapacity(tightDiskBytes)
 	c.fillers = append(c.fillers, &DiskFiller{Mem: mem})
 	c.SetDisk(id, errfs.Wrap(mem, OnOp(func(errfs.Op) {
-		if free, _, _ := mem.Space("/"); free < TightLowWater+tightMargin/2 {
+		if free, _, _ := mem.Space("/"); free < TightLowWater+TightMargin/2 {
 			c.Crowded(id).Store(max(free, 1))
 		}
 	})))
@@ -86,7 +86,7 @@ func (c *TightCluster) shrinkDisk(id int32) {
 
 // LeaveRoom lets another program fill the disk of a node, up to room bytes above the copy margin.
 func (c *TightCluster) LeaveRoom(id int32, room int64) {
-	c.Filler(id).Fill(c.T, TightLowWater+tightMargin+room)
+	c.Filler(id).Fill(c.T, TightLowWater+TightMargin+room)
 	Advance(time.Second)
 }
 
