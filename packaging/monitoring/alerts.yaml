@@ -141,7 +141,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The disk of {{ $labels.instance }} is full
-          description: New batches are rejected. Delete records or topics, or enlarge the disk.
+          description: New batches are rejected. Delete records or topics, or enlarge the disk. If the node is out of inodes, deleting records does not help.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-full-disk
 
       - alert: OnceMQDiskAlmostFull

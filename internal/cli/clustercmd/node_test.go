@@ -14,6 +14,27 @@ func TestDecommissionProgressNamesItsObstacle(t *testing.T) {
 	}
 }
 
+func TestStatusTellsInodesFromDiskSpace(t *testing.T) {
+	var out strings.Builder
+	err := printStatus(&out, adminapi.Status{Nodes: []adminapi.Node{
+		{ID: 1, DiskFull: true},
+		{ID: 2, DiskFull: true, OutOfInodes: true},
+		{ID: 3, OutOfInodes: true},
+	}})
+
+	for text, want := range map[string]bool{
+		"Node 1 is out of disk space": true,
+		"Node 1 is out of inodes":     false,
+		"Node 2 is out of disk space": false,
+		"Node 2 is out of inodes":     true,
+		"Node 3 is out of inodes":     true,
+	} {
+		if err != nil || strings.Contains(out.String(), text) != want {
+			t.Errorf("status = %q, %v; want it to contain %q: %t", out.String(), err, text, want)
+		}
+	}
+}
+
 func TestDrainProgressNamesNodesThatTakeNoLeaders(t *testing.T) {
 	left, err := untilDrained(1)(adminapi.Status{Nodes: []adminapi.Node{
 		{ID: 1, State: adminapi.NodeDrained, Up: true, Leaders: 3}, {ID: 2, State: adminapi.NodeDrained, Up: true},

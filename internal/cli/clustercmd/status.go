@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/storage/diskspace"
 )
 
 // statusOptions is the command line of `cluster status`.
@@ -89,7 +90,10 @@ func printStatus(w io.Writer, s adminapi.Status) error {
 		escape.Linef(w, ""),
 		nodeTable(s, false).Print(w))
 	for _, n := range s.Nodes {
-		if n.DiskFull {
+		switch {
+		case n.OutOfInodes:
+			err = errors.Join(err, escape.Linef(w, "Node %d is out of inodes: %s", n.ID, diskspace.InodeAdvice))
+		case n.DiskFull:
 			err = errors.Join(err, escape.Linef(w, "Node %d is out of disk space, and stores no new records", n.ID))
 		}
 		if n.WaitsFor != "" {

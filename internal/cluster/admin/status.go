@@ -86,6 +86,7 @@ func (a *Admin) describeNodes(view *metadata.View, reports nodeReports) []admina
 		if r, ok := reports[m.ID]; ok {
 			nodes[i].Up, nodes[i].VersionMax, nodes[i].FreeBytes = true, new(int16(r.VersionMax)), r.FreeBytes
 			nodes[i].DiskFull = r.DiskFull
+			nodes[i].OutOfInodes = r.OutOfInodes
 		}
 	}
 	return nodes

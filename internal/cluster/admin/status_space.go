@@ -50,7 +50,11 @@ func (w spaceWaits) count(topics []*metadata.Topic) (count int) {
 func (w spaceWaits) heldCopies(p metadata.Partition) (needs []string) {
 	const mebibyte = 1 << 20
 	for _, node := range p.Replicas {
-		if bytes := w.reports[node].WaitingCopies[seglog.GroupID(p.Group)]; bytes > 0 {
+		report := w.reports[node]
+		switch bytes := report.WaitingCopies[seglog.GroupID(p.Group)]; {
+		case bytes > 0 && report.OutOfInodes:
+			needs = append(needs, fmt.Sprintf("free inodes on node %d", node))
+		case bytes > 0:
 			needs = append(needs, fmt.Sprintf("%d MiB more disk space on node %d", (bytes+mebibyte-1)/mebibyte, node))
 		}
 	}
@@ -62,7 +66,10 @@ func (w spaceWaits) explain(row *adminapi.Partition, p metadata.Partition) {
 	needs := w.heldCopies(p)
 	if len(needs) == 0 {
 		for _, node := range p.Replicas[:p.ReplicationFactor()] {
-			if w.reports[node].DiskFull {
+			switch report := w.reports[node]; {
+			case report.OutOfInodes:
+				needs = append(needs, fmt.Sprintf("free inodes on node %d", node))
+			case report.DiskFull:
 				needs = append(needs, fmt.Sprintf("disk space on node %d", node))
 			}
 		}

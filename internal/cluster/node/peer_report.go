@@ -26,6 +26,7 @@ func (n *Node) localReport(ctx context.Context) peercall.Report {
 		CopyRoom:      new(n.space.CopyRoom()),
 		WaitingCopies: n.moves.copies.Waiting(),
 		DiskFull:      n.space.Full(),
+		OutOfInodes:   n.space.OutOfInodes(),
 	}
 	report.BytesLeft, report.BytesTotal = n.copyProgress(ctx)
 	if free, _, err := n.Space(); err == nil {

@@ -18,15 +18,18 @@ import (
 // spaceRetryInterval is how often a start that waits for disk space tries again.
 const spaceRetryInterval = time.Second
 
-const waitingForSpace = "disk full; waiting for free space to start"
+const (
+	waitingForSpace  = "disk full; waiting for free space to start"
+	waitingForInodes = "out of inodes; delete other files on the file system, or enlarge it, to start"
+)
 
 // retryWithSpace runs a startup step, and repeats it while it fails for lack of space. It releases
 // the reserve first, and then waits for an operator, since nothing that frees space runs yet.
 func (n *Node) retryWithSpace(ctx context.Context, step func() error) error {
-	for waiting := false; ; {
+	for waiting := ""; ; {
 		err := step()
 		if !datadir.IsDiskFull(err) {
-			if waiting {
+			if waiting != "" {
 				n.reportWaiting("")
 			}
 			return err
@@ -36,11 +39,15 @@ func (n *Node) retryWithSpace(ctx context.Context, step func() error) error {
 			continue
 		}
 
-		if !waiting {
-			waiting = true
-			n.env.Logger.Error(waitingForSpace, "dir", n.cfg.Dir, "error", err)
+		reason := waitingForSpace
+		if diskspace.LacksInodes(n.env.FS, n.cfg.Dir) {
+			reason = waitingForInodes
 		}
-		n.reportWaiting(waitingForSpace)
+		if reason != waiting {
+			waiting = reason
+			n.env.Logger.Error(reason, "dir", n.cfg.Dir, "error", err)
+		}
+		n.reportWaiting(reason)
 
 		select {
 		case <-ctx.Done():

@@ -123,6 +123,8 @@ type Report struct {
 	CopyRoom      *int64                   `json:"copy_room,omitempty"`
 	WaitingCopies map[seglog.GroupID]int64 `json:"waiting_copies,omitempty"`
 	DiskFull      bool                     `json:"disk_full,omitempty"`
+	// OutOfInodes is diskspace.Monitor.OutOfInodes. Release 0.4.0 does not send it.
+	OutOfInodes bool `json:"out_of_inodes,omitempty"`
 	// Quorum is set by the metadata leader.
 	Quorum *adminapi.Quorum `json:"quorum,omitempty"`
 	// BytesLeft has, for up to adminapi.ListedMax moving partitions that the node leads, what their

@@ -810,7 +810,7 @@ components:
     Node:
       type: object
       required: [node, address, peer_address, rack, state, up, max_cluster_version, replicas, leaders, sole_leaders, free_bytes, disk_full,
-        waits_for]
+        out_of_inodes, waits_for]
       properties:
         node: {type: integer, format: int32}
         address: {type: string}
@@ -824,6 +824,7 @@ components:
         sole_leaders: {type: integer, format: int32, description: Led partitions that no other active node has a replica of.}
         free_bytes: {type: integer, format: int64, nullable: true}
         disk_full: {type: boolean, description: Whether it rejects new batches for lack of space.}
+        out_of_inodes: {type: boolean, description: Whether it cannot create files for lack of inodes.}
         waits_for: {type: string, description: "What holds up its decommission, or empty."}
     Quorum:
       type: object

@@ -61,6 +61,8 @@ type Node struct {
 	SoleLeaders int    `json:"sole_leaders"`
 	FreeBytes   *int64 `json:"free_bytes"` // the free space on its disk
 	DiskFull    bool   `json:"disk_full"`  // true if it rejects new batches for lack of space
+	// OutOfInodes is true if it cannot create files for lack of inodes.
+	OutOfInodes bool `json:"out_of_inodes"`
 	// WaitsFor is what holds up the node's decommission, or empty.
 	WaitsFor string `json:"waits_for"`
 }

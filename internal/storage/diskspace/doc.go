@@ -10,6 +10,8 @@
 // free space floor, a quarter of the low-water mark. The rest is left to votes, metadata and
 // deletion.
 //
+// A lack of inodes fails writes in the same way. The Monitor only reports it differently.
+//
 // Copies of replicas stop earlier than producers, at the copy margin above the low-water mark.
 //
 // Invariants:

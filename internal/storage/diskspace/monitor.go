@@ -62,6 +62,7 @@ type Monitor struct {
 
 	writeFailed      chan struct{} // capacity 1: a write failed for lack of space
 	full             atomic.Bool
+	outOfInodes      atomic.Bool
 	reserveEnabled   atomic.Bool
 	allowance        allowance
 	writing          atomic.Int64 // bytes between BeginWrite and EndWrite
@@ -156,7 +157,8 @@ func (m *Monitor) check() time.Duration {
 	m.renewSpending(free - m.cfg.LowWaterBytes)
 	m.updateMargin(free-m.cfg.LowWaterBytes, total)
 	m.updateState(free, total)
-	if m.reserveEnabled.Load() && !m.full.Load() && !m.reserveUnsupported && free-m.cfg.ReserveBytes >= m.resumeThreshold() {
+	hasRoom := !m.full.Load() && !m.OutOfInodes() && free-m.cfg.ReserveBytes >= m.resumeThreshold()
+	if m.reserveEnabled.Load() && !m.reserveUnsupported && hasRoom {
 		m.ensureReserve()
 	}
 	if free < m.cfg.LowWaterBytes+m.cfg.ReserveBytes+fastMargin {
@@ -173,17 +175,19 @@ func (m *Monitor) resumeThreshold() int64 { return m.cfg.LowWaterBytes + m.cfg.L
 
 func (m *Monitor) updateState(free, total int64) {
 	parked := m.cfg.Parked()
+	failing := parked > 0 || m.cfg.Now().Before(m.fullUntil)
+	m.updateInodes(failing)
+
 	if waiting := parked > 0 || m.loggedParked && m.justRetried; waiting != m.loggedParked {
 		m.loggedParked = waiting
 		if waiting {
 			m.cfg.Logger.Error("disk full; accepted writes are waiting for free space, no data is lost",
-				"dir", m.cfg.Dir, "free", free, "partitions", parked)
+				"dir", m.cfg.Dir, "free", free, "out_of_inodes", m.OutOfInodes(), "partitions", parked)
 		} else {
 			m.cfg.Logger.Info("pending writes completed after disk was full", "dir", m.cfg.Dir, "free", free)
 		}
 	}
 	was := m.full.Load()
-	failing := parked > 0 || m.cfg.Now().Before(m.fullUntil)
 	full := failing || free < m.cfg.LowWaterBytes || was && free < m.resumeThreshold()
 	m.full.Store(full)
 	m.updateFloor(free, total, failing)
@@ -191,11 +195,15 @@ func (m *Monitor) updateState(free, total int64) {
 		return
 	}
 	m.loggedFull = full
-	if full {
+	switch {
+	case full && m.OutOfInodes() && free >= m.cfg.LowWaterBytes:
+		m.cfg.Logger.Warn("out of inodes; rejecting new batches", "dir", m.cfg.Dir, "advice", InodeAdvice)
+		m.cfg.OnFull()
+	case full:
 		m.cfg.Logger.Warn("disk space low; rejecting new batches",
 			"dir", m.cfg.Dir, "free", free, "low_water", m.cfg.LowWaterBytes)
 		m.cfg.OnFull()
-	} else {
+	default:
 		m.cfg.Logger.Info("disk space recovered; accepting batches",
 			"dir", m.cfg.Dir, "free", free, "low_water", m.cfg.LowWaterBytes)
 		m.cfg.OnRecovered()
@@ -224,6 +232,7 @@ func (m *Monitor) ensureReserve() {
 		return
 	}
 	m.cfg.Logger.Warn("failed to allocate disk reserve; retrying", "error", err)
+	m.updateInodes(vfs.IsDiskFull(err))
 }
 
 func (m *Monitor) createReserve() error {

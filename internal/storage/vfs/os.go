@@ -107,12 +107,30 @@ func flock(f *os.File, how int) error {
 }
 
 func (osFS) Space(dir string) (free, total int64, err error) {
-	var stat unix.Statfs_t
-	if err := ignoringInterrupts(func() error { return unix.Statfs(dir, &stat) }); err != nil {
-		return 0, 0, &fs.PathError{Op: "statfs", Path: dir, Err: err}
+	stat, err := statFileSystem(dir)
+	if err != nil {
+		return 0, 0, err
 	}
 	unit := blockSize(&stat)
 	return blocksToBytes(stat.Bavail, unit), blocksToBytes(stat.Blocks, unit), nil
+}
+
+func (osFS) FreeInodes(dir string) (int64, error) {
+	stat, err := statFileSystem(dir)
+	if err != nil {
+		return 0, err
+	}
+	if stat.Files == 0 { // Btrfs allocates inodes on demand, and counts none
+		return math.MaxInt64, nil
+	}
+	return int64(min(stat.Ffree, math.MaxInt64)), nil
+}
+
+func statFileSystem(dir string) (stat unix.Statfs_t, _ error) {
+	if err := ignoringInterrupts(func() error { return unix.Statfs(dir, &stat) }); err != nil {
+		return stat, &fs.PathError{Op: "statfs", Path: dir, Err: err}
+	}
+	return stat, nil
 }
 
 // blocksToBytes returns the size of blocks, capped at math.MaxInt64: some network file systems

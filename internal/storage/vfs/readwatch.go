@@ -53,6 +53,12 @@ func (w *ReadWatch) Space(dir string) (free, total int64, err error) {
 	return w.FS.Space(dir)
 }
 
+// FreeInodes implements FS.
+func (w *ReadWatch) FreeInodes(dir string) (int64, error) {
+	defer w.begin().Add(-1)
+	return w.FS.FreeInodes(dir)
+}
+
 func (w *ReadWatch) file(f File, err error) (File, error) {
 	if err != nil {
 		return nil, err

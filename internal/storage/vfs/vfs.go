@@ -65,6 +65,9 @@ type FS interface {
 	// Space returns the bytes available to this user, and the total bytes, of the disk that holds
 	// dir.
 	Space(dir string) (free, total int64, err error)
+	// FreeInodes returns how many more files and directories the file system of dir can hold, or
+	// math.MaxInt64 if it has no such limit.
+	FreeInodes(dir string) (int64, error)
 }
 
 // File is an open file. It has no position: each call takes an offset.

@@ -254,6 +254,13 @@ func (w *wrapper) Space(dir string) (free, total int64, err error) {
 	return w.fs.Space(dir)
 }
 
+func (w *wrapper) FreeInodes(dir string) (int64, error) {
+	if err := w.check(OpSpace, dir, 0); err != nil {
+		return 0, err
+	}
+	return w.fs.FreeInodes(dir)
+}
+
 // span is a range of bytes in a file.
 type span struct{ start, end int64 }
 

@@ -31,6 +31,9 @@ func (f *FS) Space(dir string) (free, total int64, err error) {
 	return max(pages-f.used, 0) * pageSize, pages * pageSize, nil
 }
 
+// FreeInodes implements vfs.FS. The number of files is not limited.
+func (f *FS) FreeInodes(string) (int64, error) { return math.MaxInt64, nil }
+
 // pages returns the size of the disk in pages.
 func (f *FS) pages() int64 {
 	if f.capacity == 0 {

@@ -96,7 +96,8 @@ export function nodeList(ids) {
 export function health(cluster) {
   const nodes = members(cluster);
   const down = nodes.filter((n) => !n.up).map((n) => n.node);
-  const full = nodes.filter((n) => n.disk_full).map((n) => n.node);
+  const full = nodes.filter((n) => n.disk_full && !n.out_of_inodes).map((n) => n.node);
+  const noInodes = nodes.filter((n) => n.out_of_inodes).map((n) => n.node);
   /** @type {(n: number, one: string, many: string) => string | false} */
   const partitions = (n, one, many) =>
     n > 0 && `${plural(n, "partition")} ${n === 1 ? one : many}.`;
@@ -104,6 +105,8 @@ export function health(cluster) {
     !cluster.current && "This node cannot reach a majority, so what it reports may be outdated.",
     down.length > 0 && `${nodeList(down)} ${down.length === 1 ? "is" : "are"} down.`,
     full.length > 0 && `${nodeList(full)} ${full.length === 1 ? "is" : "are"} out of disk space.`,
+    noInodes.length > 0 &&
+      `${nodeList(noInodes)} ${noInodes.length === 1 ? "is" : "are"} out of inodes.`,
     partitions(
       cluster.leaderless,
       "has no leader and serves no client",
@@ -122,7 +125,7 @@ export function health(cluster) {
 
   if (!cluster.current) return { tone: "bad", title: "No quorum", text };
   if (cluster.leaderless > 0) return { tone: "bad", title: "Partly unavailable", text };
-  const lacksSpace = full.length > 0 || cluster.waiting_for_space > 0;
+  const lacksSpace = full.length + noInodes.length > 0 || cluster.waiting_for_space > 0;
   if (down.length > 0 || cluster.under_replicated > 0 || lacksSpace) {
     return {
       tone: "warning",

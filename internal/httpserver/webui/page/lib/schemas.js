@@ -12,6 +12,7 @@
  * @property {number} leaders
  * @property {number | null} free_bytes
  * @property {boolean} disk_full
+ * @property {boolean} out_of_inodes
  * @property {string} waits_for
  */
 
