@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // Inspection is the result of Inspect.
@@ -189,6 +190,9 @@ func (d *directory) inspectPartition(view *metadata.View, t *metadata.Topic, par
 	result.Topic, result.TopicID, result.Partition, result.Replicas = t.Name, t.ID, partition, len(t.Partitions[partition].Replicas)
 	result.OlderValues = result.Salvageable && result.uncoversOlderValues(view, t)
 	if !d.HoldsOnlyReplica(t, partition) {
+		if result.Advice == repairadvice.RepairFileSystem { // a rebuild needs no operator
+			result.Advice = ""
+		}
 		result.Advice = cmp.Or(result.Advice, repairadvice.OnReplicated(t, partition, d.NodeID()))
 	}
 	return result
@@ -223,6 +227,9 @@ func (d *directory) inspectGroup(cfg raftlog.Config) GroupInspection {
 	if at := slices.IndexFunc(found.Log.Findings, raftlog.IsForeign); at >= 0 {
 		result.Advice = fmt.Sprintf("%q is not a file of the log: move it out of the data directory, or undo its renaming, "+
 			"and run `oncemq check-data` again", found.Log.Findings[at].File)
+	}
+	if vfs.IsUnreadable(found.Err) && !found.Salvageable {
+		result.Advice = cmp.Or(result.Advice, repairadvice.RepairFileSystem)
 	}
 	if limit := found.Log.LogStartLimit; found.Salvageable && limit > found.Loss.Kept().First {
 		result.Warnings = append(result.Warnings, fmt.Sprintf(

@@ -57,10 +57,12 @@ func IsCorruption(err error) bool {
 // IsCorruptWAL reports whether err is corruption in the write-ahead log.
 func IsCorruptWAL(err error) bool { return isA[*wal.CorruptionError](err) }
 
-// IsUnreadable reports whether a read failed because of corruption that the disk detected.
+// IsUnreadable reports whether err is corruption that the disk has detected, and that may therefore be
+// transient: a failed read of any file, or any failed call on a partition's files (see
+// raftlog.Config.Blame).
 func IsUnreadable(err error) bool {
-	bad, ok := errors.AsType[*fs.PathError](err)
-	return ok && bad.Op == "read" && vfs.IsUnreadable(bad)
+	fault := vfs.AsFault(err)
+	return fault != nil && (fault.Op == "read" || IsCorruption(err))
 }
 
 // IsDiskFull reports whether a retry may succeed once there is space. That is never so after a

@@ -234,8 +234,12 @@ func ForcingDue(state State, s Slot, id seglog.ReplicaID) (_ metadata.Forced, du
 // keepOffline stores a placeholder for a replica that failed to open. It returns err instead if the
 // failure is fatal for the node.
 func (w *worker) keepOffline(o Opening, err error) error {
+	// A replica that the disk keeps from being created, or its predecessor from being removed, has
+	// nothing to repair.
+	blocked := vfs.IsUnreadable(err) && !w.State.HasReplica(o.Slot.Group())
+
 	switch {
-	case datadir.IsCorruption(err) || datadir.IsUnreadable(err):
+	case !blocked && (datadir.IsCorruption(err) || datadir.IsUnreadable(err)):
 		o.Logger.Error("partition is corrupt and stays offline unless other replicas repair it; "+
 			"see `oncemq check-data`", "error", err)
 	case datadir.IsDiskFull(err):
@@ -243,7 +247,7 @@ func (w *worker) keepOffline(o Opening, err error) error {
 		w.OnDiskFull(err)
 		w.manager.postpone(o.Slot)
 		err = fmt.Errorf("%w: %w", partition.ErrDiskFull, err)
-	case w.Ready() && !datadir.IsNewer(err) && !errors.Is(err, vfs.ErrSync):
+	case (w.Ready() || blocked) && !datadir.IsNewer(err) && !errors.Is(err, vfs.ErrSync):
 		// The replica has acknowledged nothing yet, so a retry is safe.
 		o.Logger.Error("failed to open partition; it is offline and will be retried", "error", err)
 		w.manager.postpone(o.Slot)

@@ -19,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/reclaim"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 const (
@@ -120,16 +121,18 @@ func (r *Retirer) remove(ctx context.Context, cfg raftlog.Config, logger *slog.L
 		logger.Info("deleted replica that has left its partition")
 	case datadir.IsDiskFull(err):
 		_ = reclaim.ShedIndexes(r.cfg.Dir, cfg.Identity.Group) // the retry reports a bad directory
+	case vfs.IsUnreadable(err) && !errors.Is(err, vfs.ErrSync):
+		// A later replica of the partition needs the directory's name.
+		logger.Warn("failed to delete replica that has left its partition; setting it aside", "error", err)
+		if _, err = r.moveAside(cfg); err == nil {
+			r.removed.Add(1)
+		}
 	}
 	return err
 }
 
 func (r *Retirer) setAside(cfg raftlog.Config, logger *slog.Logger) error {
-	name := fmt.Sprintf(asideFormat, uint64(cfg.Identity.Group), metadata.IncarnationOf(cfg.Identity.Replica))
-	dir := filepath.Join(r.cfg.Dir.GroupsDir(), name)
-
-	err := raftlog.SetAside(cfg, dir)
-	r.hasAside.Store(true) // the directory may exist even after an error
+	dir, err := r.moveAside(cfg)
 	if err != nil {
 		return err
 	}
@@ -137,6 +140,16 @@ func (r *Retirer) setAside(cfg raftlog.Config, logger *slog.Logger) error {
 	r.rebuilt.Add(1)
 	logger.Info("set replica aside until it is rebuilt", "dir", dir)
 	return nil
+}
+
+// moveAside calls raftlog.SetAside, and returns the new directory.
+func (r *Retirer) moveAside(cfg raftlog.Config) (string, error) {
+	name := fmt.Sprintf(asideFormat, uint64(cfg.Identity.Group), metadata.IncarnationOf(cfg.Identity.Replica))
+	dir := filepath.Join(r.cfg.Dir.GroupsDir(), name)
+
+	err := raftlog.SetAside(cfg, dir)
+	r.hasAside.Store(true) // the directory may exist even after an error
+	return dir, err
 }
 
 // parseAside returns the Raft group and incarnation in the name of a directory that was set aside.

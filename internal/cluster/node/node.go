@@ -53,7 +53,7 @@ type Node struct {
 	space    *diskspace.Monitor
 	reads    readHealth
 	// recovered is set once the state file records that all logs were read back since the machine
-	// booted. unreadable is set if a log could not be read.
+	// booted. unreadable is set if the disk kept a log from opening.
 	recovered, unreadable atomic.Bool
 
 	// The other nodes.

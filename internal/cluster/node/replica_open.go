@@ -61,17 +61,18 @@ func (n *Node) openPartition(o localreplicas.Opening) (*partition.Replica, error
 
 	logConfig := n.dir.PartitionConfig(topic, o.Slot.Index())
 	logConfig.Identity.Replica = o.Replica
+	logConfig.Isolated = true
 	if n.cluster.multiNode() { // a standalone node has no votes to keep its reserve for
 		logConfig.Gate = n.space
 	}
 	log, err := n.openPartitionLog(o.Slot, logConfig, o.Logger)
 	if err != nil {
-		return nil, err
+		return nil, logConfig.Blame(err)
 	}
 
 	r, err := n.startReplica(o, logConfig.Identity, log)
 	if err != nil {
-		return nil, errors.Join(err, log.Close())
+		return nil, errors.Join(logConfig.Blame(err), log.Close())
 	}
 
 	// From here on the replica gets the messages of its Raft group.
@@ -177,6 +178,9 @@ func logRecovery(cfg raftlog.Config, log *raftlog.Log, r raftlog.Report, logger 
 	}
 	for _, name := range r.RebuiltIndexes {
 		logger.Warn("rebuilding missing or invalid index", "file", name)
+	}
+	for _, name := range r.UnwrittenIndexes {
+		logger.Warn("disk fails on an index file; holding the index in memory; check this disk", "file", name)
 	}
 
 	file := func(first seglog.Index) string { return filepath.Join(cfg.Dir, fmt.Sprintf("%020d.base", first)) }

@@ -54,7 +54,7 @@ func TestRebuildSetsReplicaAside(t *testing.T) {
 		var setAside atomic.Bool
 		creating := make(chan struct{})
 		m.SetDisk(3, errfs.Wrap(m.Disk(3), nodetest.OnOp(func(op errfs.Op) {
-			if strings.Contains(op.Path, ".aside") {
+			if op.Kind == errfs.OpRename && strings.HasSuffix(op.Path, datadir.GroupName(m.Group)) {
 				setAside.Store(true)
 			} else if op.Kind == errfs.OpCreate && strings.Contains(op.Path, datadir.GroupName(m.Group)) && setAside.Load() {
 				<-creating

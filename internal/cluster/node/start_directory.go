@@ -308,6 +308,10 @@ func (n *Node) replayWAL() error {
 			"if they were moved, put them back and restart",
 			"partitions", report.Missing)
 	}
+	for _, fault := range report.Faults {
+		n.env.Logger.Warn("failed to write back a partition's records from the write-ahead log; they are kept",
+			"error", fault)
+	}
 	return err
 }
 

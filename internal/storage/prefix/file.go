@@ -149,7 +149,7 @@ func readFailure(path string, position int64, err error) error {
 	case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
 		return corruptf(path, position, "file is too short")
 	case vfs.IsUnreadable(err):
-		return corruptf(path, position, "unreadable: %v", err)
+		return seglog.UnreadableAt(path, position, err)
 	}
 	return fmt.Errorf("read %s: %w", path, err)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 const (
@@ -114,7 +115,7 @@ func (s *Salvage) repairFile(pass *Pass, v survey) ([]File, error) {
 // quarantine copies what is readable of a file, if it exists, without syncing the directory.
 func (s *Store) quarantine(name string) (err error) {
 	file, err := s.cfg.FS.Open(s.cfg.path(name))
-	if errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) || vfs.IsUnreadable(err) {
 		return nil
 	}
 	if err != nil {
@@ -122,6 +123,9 @@ func (s *Store) quarantine(name string) (err error) {
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
 	size, err := file.Size()
+	if vfs.IsUnreadable(err) {
+		return nil
+	}
 	if err != nil {
 		return err
 	}

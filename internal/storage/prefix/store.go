@@ -72,10 +72,11 @@ type Store struct {
 	temporaries int          // the number of temporary names used
 	failed      error        // the first failed fsync
 
-	mu         sync.Mutex // guards the following fields; never held during I/O
-	holds      map[File]int
-	epoch      int // the number of installs and cuts begun
-	corruption *seglog.CorruptionError
+	mu           sync.Mutex // guards the following fields; never held during I/O
+	holds        map[File]int
+	epoch        int // the number of installs and cuts begun
+	corruption   *seglog.CorruptionError
+	onCorruption func() // may be nil
 }
 
 // noManifest is shared by all stores without a manifest.

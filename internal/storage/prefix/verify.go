@@ -136,11 +136,27 @@ func (s *Store) noteCorruption(err error) {
 	if !ok {
 		return
 	}
+
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if slices.ContainsFunc(s.Manifest().AllFiles(), func(f File) bool { return s.cfg.path(f.Name()) == corruption.File }) {
+	listed := slices.ContainsFunc(s.Manifest().AllFiles(), func(f File) bool { return s.cfg.path(f.Name()) == corruption.File })
+	news := listed && (s.corruption == nil || s.corruption.File != corruption.File)
+	if listed {
 		s.corruption = corruption
 	}
+	notify := s.onCorruption
+	s.mu.Unlock()
+
+	if news && notify != nil {
+		notify()
+	}
+}
+
+// OnCorruption sets the function that is called when Corruption names another file, whichever read
+// has found it corrupt. It must not block.
+func (s *Store) OnCorruption(notify func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.onCorruption = notify
 }
 
 func (s *Store) forgetCorruption(f File) {

@@ -96,7 +96,7 @@ func removeDirectory(cfg Config) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return errors.Join(cfg.State.RemoveKept(cfg.Identity.Group), cfg.State.ClearEndUnchecked(cfg.Identity.Group))
+	return errors.Join(cfg.State.RemoveObsoleteKept(cfg.Identity.Group), cfg.State.ClearEndUnchecked(cfg.Identity.Group))
 }
 
 func removeFiles(cfg Config) error {
@@ -104,18 +104,24 @@ func removeFiles(cfg Config) error {
 	if err != nil {
 		return err
 	}
+
+	// A file on which the disk fails must not keep the others from being removed.
+	var fault error
 	for _, name := range names {
-		if err := cfg.FS.Remove(filepath.Join(cfg.Dir, name)); err != nil {
+		switch err := cfg.FS.Remove(filepath.Join(cfg.Dir, name)); {
+		case vfs.IsUnreadable(err):
+			fault = err
+		case err != nil:
 			return err
 		}
 	}
-	return nil
+	return fault
 }
 
 // SetAside ends a closed replica without deleting its files: it moves them to dir, which must be
 // beside cfg.Dir, and writes the replica's tombstone. The Raft group can then get a replica with a
 // higher ID. If the replica's deletion has started, or it was never fully created, SetAside deletes
-// it instead.
+// it instead, and sets aside only what the disk keeps it from deleting.
 //
 // It writes an intent that release 0.1.0 cannot read. After an error or a crash, repeat the call or
 // call DeleteGroups.
@@ -137,13 +143,21 @@ func setAside(cfg Config, dir string) error {
 		return err
 	}
 	if keep {
-		if err := moveFiles(cfg.FS, cfg.Dir, dir); err != nil {
+		if err := moveDirectory(cfg.FS, cfg.Dir, dir); err != nil {
 			return err
 		}
 	}
-	if err := removeDirectory(cfg); err != nil {
+
+	err := removeDirectory(cfg)
+	if vfs.IsUnreadable(err) && !errors.Is(err, vfs.ErrSync) {
+		if err = moveDirectory(cfg.FS, cfg.Dir, dir); err == nil {
+			err = removeDirectory(cfg)
+		}
+	}
+	if err != nil {
 		return err
 	}
+
 	if err := cfg.FS.SyncDir(filepath.Dir(cfg.Dir)); err != nil {
 		return err
 	}
@@ -151,6 +165,20 @@ func setAside(cfg Config, dir string) error {
 		return state.DeleteReplicas(statefile.Replica{Group: g, ID: recorded.Replica})
 	}
 	return nil
+}
+
+// moveDirectory gives a directory, if it exists, another name within its parent. That works even if
+// the directory cannot be listed, or has a file with a corrupt inode. The caller must sync the
+// parent.
+func moveDirectory(fsys vfs.FS, from, to string) error {
+	switch err := fsys.Rename(from, to); {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case errors.Is(err, fs.ErrExist): // release 0.4.0 moved one file at a time, and was interrupted
+		return moveFiles(fsys, from, to)
+	default:
+		return err
+	}
 }
 
 // moveFiles durably moves the files of a directory, if it exists, to one beside it.

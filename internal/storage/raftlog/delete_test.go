@@ -218,6 +218,23 @@ func TestSetAsideEveryCrash(t *testing.T) {
 	}
 }
 
+// Release 0.4.0 moved one file at a time, and may have been interrupted after any of them.
+func TestSetAsideContinuesAMoveOfSingleFiles(t *testing.T) {
+	disk := diskWithGroups(t, 1)
+	state, _ := openState(t, disk, boot1)
+	cfg := logConfig(disk, state, 1)
+	want := contentOf(t, disk, cfg.Dir)
+	must(t, state.Begin(statefile.Intent{Kind: statefile.IntentSetAside}, 1))
+	must(t, disk.MkdirAll(asideDir))
+	moved := slices.Min(slices.Collect(maps.Keys(want)))
+	must(t, disk.Rename(filepath.Join(cfg.Dir, moved), filepath.Join(asideDir, moved)))
+
+	must(t, SetAside(cfg, asideDir))
+	if got := contentOf(t, disk, asideDir); !maps.Equal(got, want) || state.Recorded(1).Live {
+		t.Errorf("%d files were set aside, want %d and a tombstone", len(got), len(want))
+	}
+}
+
 // A deletion takes over from an interrupted SetAside, and SetAside completes a deletion.
 func TestSetAsideAndDeleteCompleteEachOther(t *testing.T) {
 	disk := diskWithGroups(t, 2)

@@ -67,7 +67,9 @@ func (w *Writer) flush() (handedOff bool, err error) {
 	}
 
 	// A small append ends here: its frame makes it durable and delivers the responses.
+	appends := len(w.entries) > 0
 	if w.joinFrame(before, true) {
+		w.hasAppended.Store(true)
 		return true, nil
 	}
 
@@ -82,7 +84,7 @@ func (w *Writer) flush() (handedOff bool, err error) {
 	// The sync also covers the earlier flushes that no frame has made durable. A flush without
 	// entries otherwise needs none, since it was queued after the writes that it depends on.
 	switch {
-	case len(w.entries) > 0 || len(w.wal.logged) > 0:
+	case appends || len(w.wal.logged) > 0:
 		err = w.syncSegment()
 	case w.wal.bypass:
 		// A checkpoint may be waiting for this segment.
@@ -90,6 +92,9 @@ func (w *Writer) flush() (handedOff bool, err error) {
 	}
 	if err != nil {
 		return false, err
+	}
+	if appends {
+		w.hasAppended.Store(true)
 	}
 
 	// The commit of a membership entry is recorded after the entry and before any response, so

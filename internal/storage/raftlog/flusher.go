@@ -257,6 +257,7 @@ func (f *Flushers) schedule(w *Writer) {
 // finishFlush sets the writer's next state after a flush and runs the callbacks.
 func (f *Flushers) finishFlush(w *Writer, err error) {
 	if err != nil {
+		err = w.isolate(err)
 		w.skipFrame()
 
 		// Earlier flushes must leave their frames before the writer parks or fails. If they have

@@ -55,6 +55,8 @@ type Config struct {
 	SegmentEntries int
 	// Gate, if set, admits the writes of batches, their keys, received files and merged key runs.
 	Gate prefix.Gate
+	// Isolated means that the node can go on without this group; see Blame.
+	Isolated bool
 }
 
 func (c Config) segments() seglog.Config {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"path/filepath"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -204,6 +205,21 @@ func PatchKeyRuns(
 		return 0, vfs.WrapDiskFull(err)
 	}
 	return len(i.Prefix.CorruptRuns), nil
+}
+
+// MayPatchKeyRun reports whether the log seems to have all the keys that still count in the run with a
+// given path, so that it is worth closing for PatchKeyRuns. It reads only the newest snapshot. floor is
+// as for PatchKeyRuns. It is safe for concurrent use.
+func (l *Log) MayPatchKeyRun(path string, floor func([]byte) batch.Offset) bool {
+	m := l.prefix.Manifest()
+	k := slices.IndexFunc(m.Runs, func(f prefix.File) bool { return f.Name() == filepath.Base(path) })
+	found, err := findSnapshots(l.cfg)
+	if k < 0 || err != nil || l.segments.Corrupt() {
+		return false
+	}
+
+	first := max(m.Runs[k].First, floor(found.newest.Sections[snapshot.KeyRunsTag]))
+	return first >= m.Runs[k].Next || first >= max(m.Start, m.CleanPoint, found.newest.LogStart, l.segments.FirstOffset())
 }
 
 func (i *Inspection) corruptRuns() (ranges []OffsetRange) {

@@ -187,6 +187,9 @@ func (i *Inspection) giveUp(cfg Config, rules LossRules, report func() error) er
 		loss: &i.Loss, term: max(s.term, i.State.Term), rewinds: s.rewinds, discards: s.discards, lostRange: s.lostRange,
 	})
 	if err == nil {
+		err = restoreKept(cfg)
+	}
+	if err == nil {
 		err = cfg.State.RemoveKept(cfg.Identity.Group)
 	}
 	if err == nil {

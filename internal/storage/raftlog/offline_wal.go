@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -117,6 +118,11 @@ func DiscardWAL(s *statefile.File, groupDir func(seglog.GroupID) string, opens f
 	_, err := r.addValidRecords()
 	if err == nil {
 		err = r.restore()
+	}
+	for _, g := range slices.Sorted(maps.Keys(r.faults)) {
+		if err == nil && opens(g) { // repair would fail, and only after the WAL is void
+			err = r.faults[g]
+		}
 	}
 	if err == nil {
 		err = r.keepIncomplete(func(last segmentID) bool { return opens(last.group) })

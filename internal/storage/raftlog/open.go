@@ -38,7 +38,8 @@ type Report struct {
 // Errors leave the files unchanged, except for such an intent and for vfs.ErrDiskFull: recovery
 // rewrites data, which may need space, and the call may then be retried. A *seglog.CorruptionError,
 // which includes a lost vote, or a *snapshot.CorruptionError means that the group is unusable as it
-// is.
+// is. With Config.Isolated, any fault of the disk on the group's files is such an error, and may
+// follow some of the changes that a recovery makes.
 func OpenGroup(cfg Config) (*Log, Report, error) {
 	l := &Log{cfg: cfg, group: cfg.Identity.Group}
 	report, err := l.open()
@@ -46,7 +47,7 @@ func OpenGroup(cfg Config) (*Log, Report, error) {
 		if l.segments != nil {
 			err = errors.Join(err, l.segments.Close())
 		}
-		return nil, report, fmt.Errorf("open group %d: %w", l.group, vfs.WrapDiskFull(err))
+		return nil, report, fmt.Errorf("open group %d: %w", l.group, vfs.WrapDiskFull(cfg.Blame(err)))
 	}
 	return l, report, nil
 }
@@ -66,6 +67,10 @@ func (l *Log) open() (Report, error) {
 		return Report{}, cmp.Or(err, errLossUnfinished(l.cfg))
 	}
 	if err := checkEndKnown(l.cfg); err != nil {
+		return Report{}, err
+	}
+
+	if err := restoreKept(l.cfg); err != nil {
 		return Report{}, err
 	}
 

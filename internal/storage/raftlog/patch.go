@@ -149,6 +149,9 @@ func NewSalvage(cfg Config) *seglog.Salvage { return seglog.NewSalvage(cfg.segme
 // Patch or VerifyCorrupt.
 func (l *Log) Patch(ctx context.Context, lenders []Lender) (Patched, error) {
 	patched, err := l.segments.Patch(ctx, entryLenders(lenders))
+	if errors.Is(err, vfs.ErrSync) { // a verification would read from the page cache
+		return Patched{Patched: patched}, err
+	}
 	for range 2 { // the first verification may have to rebuild an index
 		l.segments.VerifyCorrupt(ctx)
 	}
@@ -173,7 +176,7 @@ func (l *Log) ScrubSnapshot(first seglog.Index, pace func(bytes int) error) erro
 		_, err = readGroupSnapshot(l.cfg, first-1)
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
-		return err
+		return snapshot.ReadFailure(path, err)
 	}
 	if l.HasSnapshot(first) {
 		return &snapshot.CorruptionError{Path: path, Detail: "file is missing"}

@@ -22,6 +22,25 @@ import (
 // may allocate its whole size first, and any other file may be the one that is missing. So a start
 // first checks each log, and keeps the records of every one that would not open. A command keeps the
 // records of all logs that it leaves closed.
+//
+// The records are also kept if the disk fails while they are written back. After a failed fsync the
+// segment reads as complete although the disk may lack them, so restoreKept writes them once more
+// before the log is used.
+
+// restoreKept writes and syncs the records that a replay has kept for a group, if there are any.
+func restoreKept(cfg Config) error {
+	g := cfg.Identity.Group
+	records, err := cfg.State.Kept(g)
+	if len(records) == 0 || err != nil {
+		return err
+	}
+
+	r := newReplay(cfg.State, func(seglog.GroupID) string { return cfg.Dir })
+	for _, record := range records {
+		r.addKept(g, record)
+	}
+	return r.restoreSegment(segmentID{g, records[0].End.Segment})
+}
 
 // keepIncomplete durably keeps the records of the groups that are not about to open, and removes
 // those of deleted replicas. opens is called, concurrently, with the last segment of each group.
@@ -77,7 +96,7 @@ func (r *replay) findIncomplete(opens func(last segmentID) bool) {
 	complete := make([]bool, len(groups))
 	_ = inParallel(len(groups), func(i int) error {
 		last := segmentID{groups[i], ends[groups[i]].Segment}
-		complete[i] = opens(last) || r.isSealed(last)
+		complete[i] = r.faults[last.group] == nil && opens(last) || r.isSealed(last)
 		return nil
 	})
 

@@ -30,6 +30,9 @@ type ReplayReport struct {
 	// Missing is the number of groups whose files were not found whole. Their records are kept, and a
 	// later replay writes them again.
 	Missing int
+	// Faults has the errors of the groups on whose segments the disk has failed. Their records are kept
+	// too, and they do not count as Missing.
+	Faults map[seglog.GroupID]error
 }
 
 // ReplayWAL makes the appends that only the WAL has kept durable in their segments, raises the
@@ -37,6 +40,7 @@ type ReplayReport struct {
 // Raft group is opened or changed. groupDir returns a group's directory, and schema is the groups'
 // Config.Sections.
 //
+// If the disk fails on a group's segment, only that group is affected; see ReplayReport.Faults.
 // A *wal.CorruptionError changes nothing, and means that the node must not start. After any other
 // error or a crash the WAL stays, and the call may be repeated, except after vfs.ErrSync.
 func ReplayWAL(s *statefile.File, groupDir func(seglog.GroupID) string, schema snapshot.Schema) (ReplayReport, error) {
@@ -63,7 +67,17 @@ func (r *replay) replayAll(opens func(last segmentID) bool) (ReplayReport, error
 	if err != nil {
 		return ReplayReport{}, fmt.Errorf("replay WAL: %w", vfs.WrapDiskFull(err))
 	}
-	return ReplayReport{Groups: len(r.ends), Bytes: r.bytes, Missing: len(r.incomplete)}, nil
+
+	report := ReplayReport{Groups: len(r.ends), Bytes: r.bytes}
+	if len(r.faults) > 0 {
+		report.Faults = r.faults
+	}
+	for _, g := range r.incomplete {
+		if r.faults[g] == nil {
+			report.Missing++
+		}
+	}
+	return report, nil
 }
 
 // replay is the state of one read of the WAL. Nothing else uses the state file meanwhile.
@@ -76,6 +90,8 @@ type replay struct {
 	proven map[seglog.GroupID]seglog.RecoveryPoint
 	// kept has the recovery points of the groups whose records an earlier replay has kept.
 	kept map[seglog.GroupID]seglog.RecoveryPoint
+	// faults has an error for each group on whose segments the disk has failed.
+	faults map[seglog.GroupID]error
 	// incomplete are the groups whose records are kept, ascending.
 	incomplete []seglog.GroupID
 	contents   *wal.Contents
@@ -95,6 +111,7 @@ func newReplay(s *statefile.File, groupDir func(seglog.GroupID) string) *replay 
 		groupDir: groupDir,
 		proven:   map[seglog.GroupID]seglog.RecoveryPoint{},
 		kept:     map[seglog.GroupID]seglog.RecoveryPoint{},
+		faults:   map[seglog.GroupID]error{},
 		runs:     map[segmentID][]seglog.StoredRun{},
 		ends:     map[seglog.GroupID]seglog.RecoveryPoint{},
 	}
@@ -103,14 +120,19 @@ func newReplay(s *statefile.File, groupDir func(seglog.GroupID) string) *replay 
 // scan gathers the records that earlier replays have kept, and sets and returns r.contents.
 func (r *replay) scan() (*wal.Contents, error) {
 	err := r.state.VisitKept(func(g seglog.GroupID, record *wal.Record) {
-		id := segmentID{g, record.End.Segment}
-		r.runs[id] = append(r.runs[id], seglog.StoredRun{Position: record.Position(), Bytes: record.Data[0]})
+		r.addKept(g, record)
 		r.kept[g] = r.state.Recorded(g).RecoveryPoint
 	})
 	if err == nil {
 		r.contents, err = wal.Scan(r.state.FS(), r.state.Dir(), r.state.WALLayout())
 	}
 	return r.contents, err
+}
+
+// addKept adds a record that an earlier replay has kept to runs.
+func (r *replay) addKept(g seglog.GroupID, record *wal.Record) {
+	id := segmentID{g, record.End.Segment}
+	r.runs[id] = append(r.runs[id], seglog.StoredRun{Position: record.Position(), Bytes: record.Data[0]})
 }
 
 func (r *replay) run(opens func(last segmentID) bool) error {
@@ -171,10 +193,25 @@ func (r *replay) segments() []segmentID {
 	})
 }
 
-// restore writes and syncs the gathered runs.
+// restore writes and syncs the gathered runs. It notes the faults of the disk in r.faults, and returns
+// other errors, such as a lack of space or file descriptors.
 func (r *replay) restore() error {
 	ids := r.segments()
-	return inParallel(len(ids), func(i int) error { return r.restoreSegment(ids[i]) })
+	faults := make([]error, len(ids))
+	err := inParallel(len(ids), func(i int) error {
+		err := r.restoreSegment(ids[i])
+		if vfs.IsUnreadable(err) {
+			faults[i], err = err, nil
+		}
+		return err
+	})
+
+	for i, fault := range faults {
+		if fault != nil {
+			r.faults[ids[i].group] = fault
+		}
+	}
+	return err
 }
 
 // restoreAndForget is restore for a WAL that is written back in rounds, to limit the memory.

@@ -42,6 +42,9 @@ func (s writerState) unfinished() bool { return s == writerQueued || s == writer
 
 // Writer executes the storage messages of one Raft group.
 type Writer struct {
+	// hasAppended is set once a flush has stored an entry; see isolate.
+	hasAppended atomic.Bool
+
 	flushers *Flushers
 	log      *Log
 	sink     Sink

@@ -21,7 +21,18 @@ type CorruptionError struct {
 	File     string
 	Position int64 // byte at which the corruption starts
 	Detail   string
-	cause    error // of a failed read, or nil
+	cause    error // of a failed call, or nil
+}
+
+// UnreadableAt returns the corruption of a file that cannot be read at a position because of cause.
+func UnreadableAt(file string, position int64, cause error) *CorruptionError {
+	return &CorruptionError{File: file, Position: position, Detail: fmt.Sprintf("unreadable: %v", cause), cause: cause}
+}
+
+// CorruptionOf returns the corruption that the disk has reported by failing a call on a whole file or
+// directory.
+func CorruptionOf(fault *fs.PathError) *CorruptionError {
+	return &CorruptionError{File: fault.Path, Detail: fmt.Sprintf("%s failed: %v", fault.Op, fault.Err), cause: fault}
 }
 
 func (e *CorruptionError) Error() string {
@@ -36,7 +47,7 @@ func (e *CorruptionError) Unwrap() error { return e.cause }
 // file.
 func (s *segment) readFailure(position int64, err error) error {
 	if vfs.IsUnreadable(err) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, fs.ErrNotExist) {
-		return &CorruptionError{File: s.name, Position: position, Detail: fmt.Sprintf("unreadable: %v", err), cause: err}
+		return UnreadableAt(s.name, position, err)
 	}
 	return fmt.Errorf("read %s: %w", s.name, err)
 }

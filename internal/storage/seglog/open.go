@@ -40,6 +40,9 @@ type Report struct {
 	QuarantineFile string
 	// RebuiltIndexes lists the index files that were missing or disagreed with their segment.
 	RebuiltIndexes []string
+	// UnwrittenIndexes lists those of them that the disk has kept from being replaced. They are held
+	// in memory.
+	UnwrittenIndexes []string
 	// CompletedIndex is the last segment's index file if it only lacked its last records, as it does
 	// when a process ends between a write and the segment's sync.
 	CompletedIndex string
@@ -62,7 +65,7 @@ type Report struct {
 //   - Trailing zeros in a file are a clean end.
 //   - Everything after the recovery point is rewritten in place and synced. After a failed fsync,
 //     reads return data that is not on disk and that another fsync alone would not write.
-//   - Index files that disagree with their segment are rebuilt.
+//   - Index files that disagree with their segment, or on which the disk fails, are rebuilt.
 //   - For a segment before From, Open checks only the header, the size, the end of the index and
 //     the last entry's header. If they disagree, it scans the segment without visiting it. Reads
 //     detect corruption elsewhere in the segment.
@@ -79,9 +82,10 @@ func Open(cfg Config, opt OpenOptions) (*Log, Report, error) {
 
 		// The indexes come last, because an index record claims that its entry is durable.
 		r.removeLeftovers,
-		r.truncateTornTail,
-		r.rewrite,
-		r.repairIndexes,
+		r.discardUnreadableIndexes,
+		func() error { return r.withNewIndexes(r.truncateTornTail) },
+		func() error { return r.withNewIndexes(r.rewrite) },
+		func() error { return r.withNewIndexes(r.repairIndexes) },
 		r.freeSpareSpace,
 	}
 	for _, step := range steps {
@@ -118,6 +122,8 @@ type recovery struct {
 
 	badHeaders   map[Index]*CorruptionError // segments with a bad header, which Inspect skips
 	invalidIndex map[Index]bool             // segments whose index file disagrees with them
+	// segments whose index file was given up because the disk failed on it
+	discardedIndexes []Index
 	// the recovery point is at the end of an entry or header
 	recoveryPointFound bool
 	// the last segment's tail at the recovery point, or its start if the point is not in it
@@ -248,12 +254,14 @@ func (r *recovery) openFiles(s *segment) error {
 	}
 	s.setFile(file)
 
-	// A missing index is rebuilt later.
+	// An index that is missing or cannot be opened is rebuilt later.
 	idx, err := r.cfg.FS.Open(segmentName(r.cfg.Dir, s.first, indexSuffix))
 	switch {
 	case err == nil:
 		vfs.MarkDerived(idx)
 		s.idx = idx
+	case vfs.IsUnreadable(err):
+		s.indexUnreadable = true
 	case !errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("open index: %w", err)
 	}

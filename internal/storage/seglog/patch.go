@@ -83,7 +83,7 @@ func Patch(ctx context.Context, cfg Config, opt PatchOptions) (Patched, error) {
 
 // Patch is the function Patch for the corrupt segments of an open log. Appends and reads go on
 // meanwhile. The corruption marks stay until VerifyCorrupt. vfs.ErrSync is permanent, as after
-// Sync.
+// Sync, unless it concerns only a sealed segment. The caller must then close the log.
 func (l *Log) Patch(ctx context.Context, lenders []Lender) (Patched, error) {
 	v, corrupt := l.view(), l.CorruptSegments()
 	if err := l.flushBuffer(v); err != nil {
@@ -107,7 +107,7 @@ func (l *Log) changeSegment(s *segment, change func() error) error {
 	l.removal.Lock()
 	defer l.removal.Unlock()
 	l.mu.RLock()
-	closed, failed := l.closed, l.failed
+	closed, failed, sealed := l.closed, l.failed, s != l.segments[len(l.segments)-1]
 	l.mu.RUnlock()
 	switch {
 	case closed:
@@ -117,7 +117,13 @@ func (l *Log) changeSegment(s *segment, change func() error) error {
 	case !l.has(s):
 		return errSegmentRemoved
 	}
-	return l.failSync(change())
+
+	// The active segment must still be synced, so that the log can close without the WAL.
+	err := change()
+	if fault := vfs.AsFault(err); sealed && fault != nil && fault.Path == s.name {
+		return err
+	}
+	return l.failSync(err)
 }
 
 // patcher is the state of one Patch.

@@ -17,7 +17,7 @@ func (r *recovery) removeLeftovers() error {
 		if err := s.close(); err != nil {
 			return fmt.Errorf("close incomplete segment: %w", err)
 		}
-		hadIndex := s.idx != nil
+		hadIndex := s.idx != nil || s.indexUnreadable
 		s.file = nil
 		s.idx = nil
 		if err := r.cfg.FS.Remove(s.name); err != nil {
@@ -29,7 +29,7 @@ func (r *recovery) removeLeftovers() error {
 	}
 
 	for _, name := range r.leftover {
-		if err := r.cfg.FS.Remove(filepath.Join(r.cfg.Dir, name)); err != nil {
+		if err := removeUnread(r.cfg.FS, filepath.Join(r.cfg.Dir, name)); err != nil {
 			return fmt.Errorf("remove leftover file: %w", err)
 		}
 	}
@@ -101,15 +101,15 @@ func (r *recovery) repairIndexes() error {
 
 		// An index that only lacks its last records needs no second scan.
 		var err error
-		if r.indexLags && !sealed {
-			r.report.CompletedIndex = name
-			if _, err = s.completeIndex(nil); isOutOfSpace(err) {
-				// The next Sync completes it.
-				r.report.CompletedIndex = ""
+		lags := r.indexLags && !sealed
+		if lags {
+			switch _, err = s.completeIndex(nil); {
+			case err == nil:
+				r.report.CompletedIndex = name
+			case isOutOfSpace(err): // the next Sync completes it
 				err = nil
 			}
 		} else {
-			r.report.RebuiltIndexes = append(r.report.RebuiltIndexes, name)
 			err = r.repairIndex(s, name)
 		}
 
@@ -119,6 +119,11 @@ func (r *recovery) repairIndexes() error {
 		}
 		if err != nil {
 			return fmt.Errorf("rebuild index of %s: %w", s.name, err)
+		}
+
+		r.invalidIndex[s.first] = false
+		if !lags {
+			r.report.RebuiltIndexes = append(r.report.RebuiltIndexes, name)
 		}
 	}
 	return nil
@@ -252,7 +257,9 @@ type indexReader struct {
 	mismatch bool
 	// the first mismatch is the end of the file
 	endsEarly bool
-	want      []byte
+	// the first mismatch is a fault of the disk
+	unreadable bool
+	want       []byte
 }
 
 // next returns the next record, or nil at the end of the file, at a partial record or on a read
@@ -274,6 +281,7 @@ func (c *indexReader) next() []byte {
 		}
 		if err != nil {
 			c.mismatch = true
+			c.unreadable = vfs.IsUnreadable(err)
 			return nil
 		}
 	}

@@ -3,6 +3,8 @@ package seglog
 import (
 	"cmp"
 	"fmt"
+
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // This file decides where segments end.
@@ -125,6 +127,10 @@ func (l *Log) roll() error {
 
 	// Open may use a sealed segment's index without a scan.
 	if err := old.syncIndex(); err != nil {
+		// Open does not sync the last index, so it would keep a file that fails every roll.
+		if vfs.IsUnreadable(err) {
+			_ = l.cfg.FS.Remove(segmentName(l.cfg.Dir, old.first, indexSuffix))
+		}
 		return err
 	}
 	a.finishRollStep()

@@ -67,10 +67,12 @@ func (l *Log) scrub(of *segment, end tail, sealed bool, pace func(int) error) (v
 	}
 	s.file = pacedFile{file, pace}
 	defer func() { err = errors.Join(err, s.close()) }()
-	if sealed {
+	if _, inMemory := of.idx.(*memoryIndex); inMemory {
+		s.idx = of.idx
+	} else if sealed {
 		if idx, err := l.cfg.FS.Open(segmentName(l.cfg.Dir, s.first, indexSuffix)); err == nil {
 			s.idx = pacedFile{idx, pace}
-		} else if !errors.Is(err, fs.ErrNotExist) {
+		} else if !errors.Is(err, fs.ErrNotExist) && !vfs.IsUnreadable(err) {
 			return false, fmt.Errorf("open index: %w", err)
 		}
 	}

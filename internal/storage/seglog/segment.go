@@ -32,6 +32,8 @@ type segment struct {
 	name         string        // path of the segment file
 	file, idx    vfs.File      // nil only before first use, if creation failed or the index is missing
 	buffered     *bufferedFile // file, if the segment belongs to a Log
+	// indexUnreadable means that the disk failed when Open opened or read the index file.
+	indexUnreadable bool
 
 	// Guarded by Log.mu while the segment is active, and immutable once it is sealed.
 	tail    tail

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"slices"
+	"strings"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -20,11 +21,15 @@ const (
 	maxUnreadablePages = 1024
 )
 
-// tolerantFS opens files whose unreadable pages read as zeros, so that a scan can pass them.
+// tolerantFS opens files whose unreadable pages read as zeros, so that a scan can pass them. A
+// segment that the disk cannot open or stat reads as empty.
 type tolerantFS struct{ vfs.FS }
 
 func (t tolerantFS) Open(name string) (vfs.File, error) {
 	file, err := t.FS.Open(name)
+	if vfs.IsUnreadable(err) && strings.HasSuffix(name, logSuffix) {
+		file, err = missingFile{}, nil
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -35,6 +40,14 @@ func (t tolerantFS) Open(name string) (vfs.File, error) {
 type tolerantFile struct {
 	vfs.File
 	unreadable map[int64]bool // by page number
+}
+
+func (f *tolerantFile) Size() (int64, error) {
+	size, err := f.File.Size()
+	if vfs.IsUnreadable(err) {
+		return 0, nil
+	}
+	return size, err
 }
 
 func (f *tolerantFile) ReadAt(b []byte, off int64) (int, error) {

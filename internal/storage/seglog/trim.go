@@ -210,7 +210,9 @@ func settleTrim(cfg Config, names []string, first Index, ownSuffix string) error
 	// The first sync covers the rename of a process that was killed.
 	for _, step := range [][]string{nil, unused, {name(trimSuffix)}} {
 		for _, name := range step {
-			if err := cfg.FS.Remove(filepath.Join(cfg.Dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			err := cfg.FS.Remove(filepath.Join(cfg.Dir, name))
+			mayStay := IsIndexName(name) && vfs.IsUnreadable(err) // see removeUnread
+			if err != nil && !errors.Is(err, fs.ErrNotExist) && !mayStay {
 				return err
 			}
 		}

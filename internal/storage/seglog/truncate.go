@@ -21,7 +21,7 @@ func (l *Log) DropBefore(first Index) error {
 	defer l.removal.Unlock()
 	err := l.detachBefore(first)
 	for err == nil && len(l.dropped) > 0 {
-		if err = l.failSync(removeSegment(l.cfg, l.dropped[0].first)); err == nil {
+		if err = l.failSync(l.dropped[0].remove(l.cfg)); err == nil {
 			l.dropped = l.dropped[1:]
 		}
 	}

@@ -173,6 +173,7 @@ func (r *recovery) scanSegment(k int) (complete bool, err error) {
 
 	// Index records are written after the sync, so the last segment's index may lag.
 	r.invalidIndex[s.first] = !check.complete()
+	s.indexUnreadable = s.indexUnreadable || check.unreadable
 	if indexed := int(check.at / recordSize); last && check.endsEarly {
 		r.indexLags = true
 		s.unindexed = s.tail.entries - indexed

@@ -3,6 +3,7 @@ package snapshot
 import (
 	"errors"
 	"fmt"
+	"io"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -35,7 +36,7 @@ func Write(fsys vfs.FS, dir string, snap Snapshot) error {
 func Read(fsys vfs.FS, path string, schema Schema) (Snapshot, error) {
 	file, err := fsys.Open(path)
 	if err != nil {
-		return Snapshot{}, fmt.Errorf("read snapshot: %w", err)
+		return Snapshot{}, fmt.Errorf("read snapshot: %w", ReadFailure(path, err))
 	}
 	snap, err := ReadAndClose(file, path, schema)
 	if err != nil {
@@ -59,16 +60,25 @@ func ReadAndClose(file vfs.File, path string, schema Schema) (Snapshot, error) {
 func readSnapshotBytes(file vfs.File, path string) ([]byte, error) {
 	size, err := file.Size()
 	if err != nil {
-		return nil, err
+		return nil, ReadFailure(path, err)
 	}
 	if size > MaxBytes {
 		return nil, &CorruptionError{Path: path, Detail: fmt.Sprintf("too large: %d bytes", size)}
 	}
 	b := make([]byte, size)
 	if n, err := file.ReadAt(b, 0); n < len(b) {
-		return nil, &CorruptionError{Path: path, Detail: fmt.Sprintf("unreadable: %v", err)}
+		return nil, ReadFailure(path, err)
 	}
 	return b, nil
+}
+
+// ReadFailure returns a *CorruptionError if the error of a call on a snapshot file means that its data
+// is lost. It returns any other error unchanged, such as a lack of file descriptors.
+func ReadFailure(path string, err error) error {
+	if vfs.IsUnreadable(err) || errors.Is(err, io.EOF) {
+		return &CorruptionError{Path: path, Detail: fmt.Sprintf("unreadable: %v", err), cause: err}
+	}
+	return err
 }
 
 // List returns the indexes of the snapshots in a Raft group's directory in ascending

@@ -70,7 +70,11 @@ type Snapshot struct {
 type CorruptionError struct {
 	Path   string
 	Detail string
+	cause  error // of a failed call, or nil
 }
+
+// Unwrap returns the error of the file system if the snapshot is unreadable, and otherwise nil.
+func (e *CorruptionError) Unwrap() error { return e.cause }
 
 func (e *CorruptionError) Error() string {
 	return fmt.Sprintf("snapshot %s is corrupt: %s", e.Path, e.Detail)

@@ -16,17 +16,18 @@ import (
 )
 
 // A replay may find a group's files missing or incomplete, for example because an operator has moved
-// them. The other groups must start, so the WAL is removed, but it may have the only copy of the
-// last segment's end. The replay therefore keeps those bytes in a file of their own, and every
-// later replay tries them again. Earlier segments need no such file, because they were synced when
-// they were sealed.
+// them, or the disk may fail on them. The other groups must start, so the WAL is removed, but it may
+// have the only copy of the last segment's end. The replay therefore keeps those bytes in a file of
+// their own, and every later replay or opening of the group tries them again. Earlier segments need no
+// such file, because they were synced when they were sealed.
 //
 // The file counts only while it ends at the replica's recovery point, and it is removed when the
 // log opens or its loss is accepted. So it never overwrites newer entries.
 
 const keptPrefix = "unreplayed-"
 
-func (f *File) keptPath(g seglog.GroupID) string {
+// KeptPath returns the name of the file with a Raft group's kept records.
+func (f *File) KeptPath(g seglog.GroupID) string {
 	return filepath.Join(f.dir, fmt.Sprintf("%s%016x", keptPrefix, uint64(g)))
 }
 
@@ -39,8 +40,8 @@ func (f *File) VisitKept(visit func(seglog.GroupID, *wal.Record)) error {
 
 	for _, g := range groupsNamed(names, keptPrefix) {
 		f.kept[g] = true
-		records, err := f.readKept(g)
-		if err != nil && !vfs.IsUnreadable(err) && !errors.Is(err, fs.ErrNotExist) {
+		records, err := f.Kept(g)
+		if err != nil {
 			return err
 		}
 		for _, record := range records {
@@ -61,16 +62,29 @@ func groupsNamed(names []string, prefix string) (groups []seglog.GroupID) {
 	return groups
 }
 
-// readKept returns nil if the group's file is corrupt or no longer counts. The recovery point then
-// makes raftlog.OpenGroup report any entries that the segment lacks.
+// Kept returns the records that are kept for a Raft group, which are all of one segment. There are
+// none if their file is corrupt or no longer counts. The recovery point then makes raftlog.OpenGroup
+// report any entries that the segment lacks. It must follow VisitKept.
+func (f *File) Kept(g seglog.GroupID) ([]*wal.Record, error) {
+	if !f.kept[g] {
+		return nil, nil
+	}
+
+	records, err := f.readKept(g)
+	if vfs.IsUnreadable(err) || errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
+	return records, err
+}
+
 func (f *File) readKept(g seglog.GroupID) (_ []*wal.Record, err error) {
-	file, err := f.fs.Open(f.keptPath(g))
+	file, err := f.fs.Open(f.KeptPath(g))
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
 
-	group := f.table.groups[g]
+	group := f.Recorded(g)
 	size, err := file.Size()
 	if err != nil || size > wal.FrameBytes(int64(group.RecoveryPoint.Position)) {
 		return nil, err
@@ -95,7 +109,7 @@ func (f *File) readKept(g seglog.GroupID) (_ []*wal.Record, err error) {
 // Keep durably stores the WAL records of a Raft group's last segment, in place of any earlier
 // ones. It must follow VisitKept, and nothing else may use the File during the call.
 func (f *File) Keep(g seglog.GroupID, records []*wal.Record) error {
-	if err := vfs.WriteDurable(f.fs, f.dir, f.keptPath(g), wal.EncodeRecords(records, f.owner.Cluster)); err != nil {
+	if err := vfs.WriteDurable(f.fs, f.dir, f.KeptPath(g), wal.EncodeRecords(records, f.owner.Cluster)); err != nil {
 		return err
 	}
 	f.kept[g] = true
@@ -107,7 +121,7 @@ func (f *File) RemoveKept(g seglog.GroupID) error {
 	if !f.kept[g] {
 		return nil
 	}
-	if err := f.fs.Remove(f.keptPath(g)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := f.fs.Remove(f.KeptPath(g)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if err := f.fs.SyncDir(f.dir); err != nil {
@@ -116,14 +130,23 @@ func (f *File) RemoveKept(g seglog.GroupID) error {
 	return nil
 }
 
-// RemoveKeptOfDeleted calls RemoveKept for the Raft groups without a live replica. Nothing else may
-// use the File during the call.
+// RemoveObsoleteKept is RemoveKept for a replica that never opens again. The file may stay if the disk
+// fails on it, because it counts for no other replica.
+func (f *File) RemoveObsoleteKept(g seglog.GroupID) error {
+	if err := f.RemoveKept(g); !vfs.IsUnreadable(err) || errors.Is(err, vfs.ErrSync) {
+		return err
+	}
+	return nil
+}
+
+// RemoveKeptOfDeleted calls RemoveObsoleteKept for the Raft groups without a live replica. Nothing
+// else may use the File during the call.
 func (f *File) RemoveKeptOfDeleted() error {
 	for _, g := range slices.Sorted(maps.Keys(f.kept)) {
 		if f.table.groups[g].Live {
 			continue
 		}
-		if err := f.RemoveKept(g); err != nil {
+		if err := f.RemoveObsoleteKept(g); err != nil {
 			return err
 		}
 	}

@@ -85,7 +85,7 @@ func (s *script) step() string {
 	case 2:
 		return "remove " + errorClass(s.fs.Remove(s.name()))
 	case 3:
-		// no directories: Rename is specified for files only
+		// no directories: Rename is specified for them only in one case
 		names := []string{"a", "b", "d/a", "d/e/a", "missing"}
 		from, to := names[s.rng.IntN(len(names))], names[s.rng.IntN(len(names))]
 		return "rename " + errorClass(s.fs.Rename(filepath.Join(s.dir, from), filepath.Join(s.dir, to)))

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -38,7 +39,19 @@ func IsDiskFull(err error) bool {
 // IsUnreadable reports whether err means that the disk or the file system has lost data: an I/O
 // error, or a failed checksum of its own.
 func IsUnreadable(err error) bool {
-	return errors.Is(err, unix.EIO) || errors.Is(err, unix.EBADMSG) || errors.Is(err, errFileSystemCorrupt)
+	return errors.Is(err, unix.EIO) || errors.Is(err, unix.EBADMSG) || errors.Is(err, ErrFileSystemCorrupt)
+}
+
+// AsFault returns the failed call in err if IsUnreadable is true for it, and otherwise nil. The path
+// of a rename is its old name.
+func AsFault(err error) *fs.PathError {
+	if failed, ok := errors.AsType[*fs.PathError](err); ok && IsUnreadable(failed) {
+		return failed
+	}
+	if failed, ok := errors.AsType[*os.LinkError](err); ok && IsUnreadable(failed) {
+		return &fs.PathError{Op: failed.Op, Path: failed.Old, Err: failed.Err}
+	}
+	return nil
 }
 
 // isUnsyncable reports whether FS.SyncDir has failed because the directory is closed to this process

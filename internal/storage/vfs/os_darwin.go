@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// errFileSystemCorrupt is the error for corrupt file system structures.
-const errFileSystemCorrupt = unix.EIO
+// ErrFileSystemCorrupt is the error for corrupt file system structures.
+const ErrFileSystemCorrupt = unix.EIO
 
 // syncData makes the content and size of fd durable. It uses F_FULLFSYNC, because fsync on macOS
 // leaves them in the drive's cache.

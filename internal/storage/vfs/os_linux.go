@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// errFileSystemCorrupt is what ext4 and XFS call EFSCORRUPTED.
-const errFileSystemCorrupt = unix.EUCLEAN
+// ErrFileSystemCorrupt is what ext4 and XFS call EFSCORRUPTED.
+const ErrFileSystemCorrupt = unix.EUCLEAN
 
 // syncData makes the content and size of fd durable.
 func syncData(fd int) error { return unix.Fdatasync(fd) }

@@ -50,7 +50,8 @@ type FS interface {
 	Open(name string) (File, error)
 	// Remove removes a file or an empty directory. Open Files of a removed file stay usable.
 	Remove(name string) error
-	// Rename renames a file, atomically replacing any file named newName.
+	// Rename renames a file, atomically replacing any file named newName. It also renames a
+	// directory without open files within its parent, if newName does not exist.
 	Rename(oldName, newName string) error
 	// MkdirAll creates a directory and its missing parents. Each is durable once its parent is
 	// synced.

@@ -8,7 +8,8 @@
 //		errfs.On(errfs.OpWrite, errfs.ShortWrite(100, syscall.ENOSPC))))
 //
 // Faults is an Injector that also delays or hangs operations, and that can change during a test.
-// FileLimit is a separate wrapper that limits the number of open files.
+// BadInode fails one file under whichever name it has. FileLimit is a separate wrapper that limits the
+// number of open files.
 package errfs
 
 import (

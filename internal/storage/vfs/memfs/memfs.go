@@ -180,7 +180,7 @@ func (f *FS) Remove(name string) error {
 	return nil
 }
 
-// Rename implements vfs.FS. It renames files, not directories.
+// Rename implements vfs.FS.
 func (f *FS) Rename(oldName, newName string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -197,7 +197,7 @@ func (f *FS) Rename(oldName, newName string) error {
 		return err
 	}
 	target := newDir.entries[newBase]
-	if n.isDir() || newBase == "" || target != nil && target.isDir() {
+	if n.isDir() && (target != nil || newDir != oldDir) || newBase == "" || target != nil && target.isDir() {
 		return &fs.PathError{Op: "rename", Path: newName, Err: syscall.EEXIST}
 	}
 	if target == n {
