@@ -71,6 +71,7 @@ func (s staticSettings) byName() map[string]string {
 type machine struct {
 	disk       *memfs.FS
 	diskFaults []errfs.Fault
+	badInodes  []*errfs.BadInode // from the next start on
 	clock      clock
 	boots      byte
 	founders   []string                // the list of the next start; nil: the right one
@@ -167,7 +168,7 @@ func (c *cluster) start(id nodeID, settings staticSettings) {
 		}
 	}
 	env := node.Env{
-		FS: errfs.Wrap(c.withGauge(m, p), &p.disk), Clock: &m.clock, Random: c.random, Dial: p.host.dial, Boot: [16]byte{1, m.boots},
+		FS: errfs.Wrap(m.withBadInodes(c.withGauge(m, p)), &p.disk), Clock: &m.clock, Random: c.random, Dial: p.host.dial, Boot: [16]byte{1, m.boots},
 		Logger: c.logger(id), Fatal: fatal,
 	}
 	cfg := broker.CoreConfig{Settings: settings.byName(), Node: node.Config{

@@ -62,6 +62,7 @@
 //	features, rules                 the kinds of topic on which each episode runs, and their rules
 //	session, transactor             connections that delay requests, and transactional clients
 //	corruption, operator, plans     the storage faults, the operator, and what that operator confirms
+//	inodes                          the episode with files on which the disk fails
 //	backup, changes                 episodes with backups, and with moves and changed settings
 //	outages, availability, disks    the episodes, probes and disks of outage drills
 //	source, sourcelog, sourceserver the source of mirrors: its applications, its logs and its protocol

@@ -70,6 +70,8 @@ var drillEpisodes = []drillEpisode{
 	{"corruption while a backup holds files", anyCluster, (*drill).corruptDuringBackup},
 	{"backup after an accepted loss", anyCluster, (*drill).backUpAfterLoss},
 	{"restore of a corrupt backup", anyCluster, (*drill).restoreCorruptBackup},
+
+	{"bad inodes", anyCluster, withoutLoss((*drill).startWithBadInodes)},
 }
 
 // withoutLoss marks an episode that harms only a minority, so that no command may propose a loss.

@@ -34,6 +34,10 @@ var drillBugs = []drillBug{
 		"internal/backup/downloader.go": {{"if mayDrop && ", "if false && mayDrop && "}},
 	}, "a record was deleted before it expired", 20}},
 
+	{"bad inodes", "plain", nodeBug{"nodes: drill: a replay drops the records that it cannot write back", overlay{
+		raftlogDir + "wal_keep.go": {{"r.faults[last.group] == nil && opens(last)", "r.faults[last.group] != nil || opens(last)"}},
+	}, "the operator is at a dead end", 20}},
+
 	{"connections stall", "transactional", nodeBug{"nodes: drill: an abandoned connection begins a transaction", overlay{
 		"internal/transaction/txnrules/connections.go": {{"(e, c, located); err != nil {", "(e, c, located); false {"}},
 	}, "a transaction is torn", 20}},

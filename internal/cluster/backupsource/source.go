@@ -44,8 +44,6 @@ type Config struct {
 	Leaders *leadertable.Table
 	// Replica returns the local replica of a partition, if it is open.
 	Replica func(topic [16]byte, index int32) (*partition.Replica, bool)
-	// OnCorrupt is called when a prefix file or key run of a Raft group is found corrupt.
-	OnCorrupt func(seglog.GroupID)
 }
 
 // Source serves the requests of backups. Its methods are safe for concurrent use.
@@ -157,19 +155,14 @@ func splitManifest(m prefix.Manifest) (files, keys prefix.Manifest) {
 
 // ReadLog serves adminapi.ReadLog.
 func (s *Source) ReadLog(ctx context.Context, a adminapi.ReadLogArguments) (adminapi.Chunk, error) {
-	placed, err := s.findLog(ctx, a.LogID)
-	if err != nil {
+	if _, err := s.findLog(ctx, a.LogID); err != nil {
 		return adminapi.Chunk{}, err
 	}
 
 	// Reads of entries renew the pin too, since their run may still need the files.
 	p := s.pins.renew(a)
 	if a.File != nil {
-		chunk, err := p.read(*a.File)
-		if errors.Is(err, partition.ErrCorrupt) {
-			s.cfg.OnCorrupt(seglog.GroupID(placed.Group))
-		}
-		return chunk, err
+		return p.read(*a.File)
 	}
 
 	c, err := s.committed(ctx, a.LogID)

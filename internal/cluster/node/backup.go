@@ -9,13 +9,12 @@ import (
 
 func (n *Node) newBackupSource() *backupsource.Source {
 	return backupsource.New(backupsource.Config{
-		Dir:       n.dir,
-		View:      n.Topics,
-		Export:    func(ctx context.Context) ([]byte, error) { return n.metadata.Export(ctx) },
-		Confirm:   n.Refresh,
-		Leaders:   n.leaders,
-		Replica:   n.localReplicas.Replica,
-		OnCorrupt: n.faults.AddCorruptGroup,
+		Dir:     n.dir,
+		View:    n.Topics,
+		Export:  func(ctx context.Context) ([]byte, error) { return n.metadata.Export(ctx) },
+		Confirm: n.Refresh,
+		Leaders: n.leaders,
+		Replica: n.localReplicas.Replica,
 	})
 }
 

@@ -122,16 +122,10 @@ func (f *Faults) AddCorrupt(s Suspect) {
 // wake lets a corrupt leader that sleeps transfer its leadership.
 func (f *Faults) wake(g seglog.GroupID) { f.cfg.Wake(g) }
 
-// AddCorruptGroup is AddCorrupt for the current replica of a Raft group, if its log is open.
-func (f *Faults) AddCorruptGroup(g seglog.GroupID) {
-	if s := f.cfg.Logs.get(g); s != nil && s.log != nil {
-		f.AddCorrupt(s.suspect())
-	}
-}
-
 // Watch tracks a newly opened log from its first corruption on.
 func (f *Faults) Watch(s Suspect) {
 	s.log.OnCorruptionChange(func() { f.Add(s) })
+	s.prefix.OnCorruption(func() { f.AddCorrupt(s) })
 	if f.Has(s.id.Group) { // it has a corruption mark, or replaces a log that was closed
 		f.Add(s)
 	}

@@ -9,7 +9,9 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -34,9 +36,31 @@ type storedLog struct {
 	badSnapshots []seglog.Index
 	verification verification
 
-	// reopening is set once the node is to open the log again, and readOnly once it was tried to
-	// serve it for reading. They belong to the Repairer.
-	reopening, readOnly bool
+	// failedWrite is set if the disk has failed a write to the log, or to an earlier storedLog of its
+	// replica within failedWritePause.
+	failedWrite atomic.Pointer[failedWriteError]
+
+	// reopening is set once the node is to open the log again, readOnly once it was tried to serve it
+	// for reading, and recomputed once it was tried to write its corrupt key runs again. They belong
+	// to the Repairer.
+	reopening, readOnly, recomputed bool
+}
+
+// failedWritePause is how long a log stays closed after a failed write. It is long enough for
+// patchAttempts, so that a replica with intact peers is rebuilt instead.
+const failedWritePause = time.Minute
+
+// failedWriteError keeps a log closed that would open, only to fail at its next write.
+type failedWriteError struct {
+	error
+	at time.Time
+}
+
+func (e *failedWriteError) Unwrap() error { return e.error }
+
+// keepClosed makes the attempts to open the log fail with err for failedWritePause.
+func (s *storedLog) keepClosed(err error) {
+	s.failedWrite.Store(&failedWriteError{error: err, at: monotonic.Now()})
 }
 
 func (s *storedLog) group() seglog.GroupID { return s.cfg.Identity.Group }
@@ -80,18 +104,23 @@ type Logs struct {
 }
 
 // OpenVerified is raftlog.OpenGroup, but fails while a key run is still corrupt that an earlier
-// attempt has found so. The caller must pass the result to Opened.
+// attempt has found so, and soon after a failed write. The caller must pass the result to Opened.
 func (l *Logs) OpenVerified(ctx context.Context, cfg raftlog.Config) (*raftlog.Log, raftlog.Report, error) {
-	log, report, err := raftlog.OpenGroup(cfg)
-	if err != nil {
-		return log, report, err
+	last := l.get(cfg.Identity.Group)
+	if last == nil {
+		return raftlog.OpenGroup(cfg)
 	}
-	if last := l.get(cfg.Identity.Group); last == nil || !last.hasCorruptRun() {
-		return log, report, nil
+	if failed := last.failedWrite.Load(); failed != nil && monotonic.Since(failed.at) < failedWritePause {
+		return nil, raftlog.Report{}, failed
 	}
 
-	// Opening reads no key run, so the replica would go offline again at its next lookup. One that
-	// stays unopened is rebuilt or served for reading instead.
+	log, report, err := raftlog.OpenGroup(cfg)
+	if err != nil || !last.hasCorruptRun() {
+		return log, report, err
+	}
+
+	// Opening reads no key run, so the replica would go offline again at its next lookup. While it
+	// stays unopened, the Repairer writes the runs again.
 	for _, f := range log.Prefix().Manifest().Runs {
 		if err := log.Prefix().VerifyFile(f, func(int) error { return ctx.Err() }); err != nil {
 			return nil, report, errors.Join(fmt.Errorf("verify key runs: %w", err), log.Close())
@@ -103,6 +132,9 @@ func (l *Logs) OpenVerified(ctx context.Context, cfg raftlog.Config) (*raftlog.L
 // Opened records the result of opening or creating a log.
 func (l *Logs) Opened(cfg raftlog.Config, logger *slog.Logger, log *raftlog.Log, err error) {
 	s := &storedLog{cfg: cfg, logger: logger, log: log, openErr: err}
+	if failed, ok := errors.AsType[*failedWriteError](err); ok {
+		s.failedWrite.Store(failed)
+	}
 
 	l.mu.Lock()
 	defer l.mu.Unlock()

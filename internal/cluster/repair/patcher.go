@@ -88,7 +88,7 @@ func recheckPrefix(ctx context.Context, store *prefix.Store) error {
 			continue
 		}
 		if err := store.VerifyFile(f, func(int) error { return ctx.Err() }); err != nil {
-			return fmt.Errorf("a prefix file or key run is repaired only by a rebuild: %w", err)
+			return fmt.Errorf("no replica can lend a prefix file or key run: %w", err)
 		}
 	}
 	return nil

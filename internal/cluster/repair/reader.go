@@ -149,9 +149,6 @@ func (r *reading) readPrefix(s *storedLog, position seglog.Index) {
 		}
 
 		r.report(s, err)
-		if datadir.IsCorruption(err) {
-			r.faults.AddCorrupt(s.suspect())
-		}
 		position = end
 		r.advanceTo(position)
 	}

@@ -3,6 +3,7 @@ package repair
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"sync"
@@ -17,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 const (
@@ -189,9 +191,11 @@ func (r *Repairer) findings(s *storedLog) int {
 // step takes the next step of a case.
 func (r *Repairer) step(ctx context.Context, s *storedLog, c *repairCase) {
 	// Once the log opens, the earlier attempts no longer count. They concerned only what kept it
-	// from opening.
+	// from opening. Once it is closed, its key runs can be written again.
 	if c.unopened && s.log != nil {
 		c.failures = 0
+	}
+	if c.unopened != (s.log == nil) {
 		c.endBackoff()
 	}
 	c.unopened = s.log == nil
@@ -230,6 +234,7 @@ func (r *Repairer) patchIfDue(ctx context.Context, s *storedLog, c *repairCase) 
 	newLeader := leader != 0 && leader != c.leader
 	if newLeader || !monotonic.Now().Before(c.due) {
 		c.leader = leader
+		c.findings = findings
 		r.attemptPatch(ctx, s, c)
 	}
 }
@@ -238,23 +243,37 @@ func (r *Repairer) patchIfDue(ctx context.Context, s *storedLog, c *repairCase) 
 func (r *Repairer) attemptPatch(ctx context.Context, s *storedLog, c *repairCase) {
 	lenders, silent := r.cfg.Patcher.lenders(ctx, s.group(), r.replicaNodes(s))
 	p, offline := r.offlineByCorruption(s)
+	unreadable := datadir.IsUnreadable(s.openErr)
 
 	var patched raftlog.Patched
 	var err error
 	switch {
 	case s.log != nil:
 		patched, err = r.cfg.Patcher.patchOpen(ctx, s, lenders)
-	case len(lenders) == 0:
-		return // an only replica is left untouched for accept-loss
 	case !offline:
 		return // it is still being opened
-	default:
+	case len(lenders) > 0:
 		patched, err = patchClosed(ctx, s, lenders, r.guardFiles(s, p))
-		if isCorruptRun(s.openErr) {
-			err = r.patchKeyRuns(ctx, s, p)
-		}
+	case !unreadable && !s.hasCorruptRun():
+		return // an only replica is left untouched for accept-loss
+	}
+	if isCorruptRun(s.openErr) && !errors.Is(err, vfs.ErrSync) {
+		err = r.patchKeyRuns(ctx, s, p)
+	}
+
+	// After a failed fsync the files may read as repaired although they are not. That ends the process
+	// only for the metadata group.
+	unsynced := errors.Is(err, vfs.ErrSync)
+	if err = s.cfg.Blame(err); unsynced && !errors.Is(err, vfs.ErrSync) {
+		s.keepClosed(err)
+	}
+	if reason := s.reasonToClose(); reason != nil && p != nil && !offline {
+		offline = p.FailCorrupt(ctx, reason) == nil
 	}
 	r.cfg.Patcher.report(s, patched, err)
+
+	// The call that has kept the log from opening has only just failed at the first attempt.
+	mayOpen := s.log != nil || patched != (raftlog.Patched{}) || unreadable && c.failures > 0
 
 	// Every attempt is recorded as a failure, since the case ends if no finding is left.
 	c.backoff = min(max(2*c.backoff, faultInterval), patchBackoffMax)
@@ -268,8 +287,6 @@ func (r *Repairer) attemptPatch(ctx context.Context, s *storedLog, c *repairCase
 		return
 	}
 
-	readableAgain := err == nil && datadir.IsUnreadable(s.openErr)
-	mayOpen := s.log != nil || patched != (raftlog.Patched{}) || readableAgain
 	switch {
 	case offline && mayOpen:
 		r.reopenOffline(s, p)

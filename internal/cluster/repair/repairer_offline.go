@@ -2,6 +2,7 @@ package repair
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
@@ -46,9 +47,28 @@ func (r *Repairer) guardFiles(s *storedLog, p *partition.Replica) guard {
 	}
 }
 
+// reasonToClose returns why a replica whose log is open cannot be repaired while it runs, or nil.
+func (s *storedLog) reasonToClose() error {
+	if s.log == nil {
+		return nil
+	}
+	if failed := s.failedWrite.Load(); failed != nil {
+		return failed.error
+	}
+
+	// Key runs are written again only in a closed log. If that cannot succeed, the replica is of more
+	// use running: it votes, and serves until a lookup needs the corrupt part.
+	if corruption := s.log.Prefix().Corruption(); isCorruptRun(corruption) && s.log.MayPatchKeyRun(corruption.File, datadir.KeyFloor) {
+		return corruption
+	}
+	return nil
+}
+
 // patchKeyRuns writes the corrupt key runs of the offline replica p again from its own log, and
 // reopens it. Key runs differ between replicas, so no peer can lend them.
 func (r *Repairer) patchKeyRuns(ctx context.Context, s *storedLog, p *partition.Replica) error {
+	s.recomputed = true
+
 	var mirrored bool
 	err := r.hold(s, p, func(slot localreplicas.Slot) error {
 		_, promoted := slot.Topic().Promotion()
@@ -62,6 +82,10 @@ func (r *Repairer) patchKeyRuns(ctx context.Context, s *storedLog, p *partition.
 	runs, err := raftlog.PatchKeyRuns(ctx, s.cfg, keyrules.AppendFrameRows, datadir.KeyFloor, mirrored, r.guardFiles(s, p))
 	if runs > 0 {
 		s.logger.Warn("wrote corrupt key runs again from the log; check this disk", "runs", runs)
+	}
+
+	// If no run is corrupt now, the error was transient.
+	if _, pending := s.cfg.State.Pending(s.group()); err == nil && !pending {
 		r.reopenOffline(s, p)
 	}
 	return err
@@ -71,6 +95,10 @@ func (r *Repairer) patchKeyRuns(ctx context.Context, s *storedLog, p *partition.
 func (r *Repairer) reopenOffline(s *storedLog, p *partition.Replica) {
 	err := r.hold(s, p, func(slot localreplicas.Slot) error {
 		status := p.Status()
+		if s.log != nil && errors.Is(status.Offline, raftlog.ErrUnwritable) {
+			s.keepClosed(status.Offline)
+		}
+
 		s.logger.Info("reopening offline replica")
 		r.cfg.LocalReplicas.Reopen(slot, partition.OpenOffline(status.Term, status.Offline), s.logger)
 		return nil
@@ -90,6 +118,11 @@ func (r *Repairer) ServeReadOnly() {
 
 func (r *Repairer) serveReadOnly(s *storedLog) {
 	if s.log != nil || s.readOnly {
+		return
+	}
+
+	// A corrupt key run needs no operator unless the log lacks its keys.
+	if isCorruptRun(s.openErr) && !s.recomputed {
 		return
 	}
 

@@ -354,6 +354,19 @@ func (r *Replica) setStatus(now Status, oldestUse time.Time) {
 
 var _ raftgroup.Member = (*Replica)(nil)
 
+// FailCorrupt takes the replica offline for corruption that is repaired only while its log is closed.
+// A leader first asks a follower to take over. It fails like raftgroup.Query.
+func (r *Replica) FailCorrupt(ctx context.Context, corruption error) error {
+	if r.loop == nil {
+		return r.offline()
+	}
+	_, err := raftgroup.Query(ctx, r.loop, func() struct{} {
+		r.loop.FailCorrupt(corruption)
+		return struct{}{}
+	})
+	return err
+}
+
 // Tick implements raftgroup.Member.
 func (r *Replica) Tick() { r.loop.Tick() }
 

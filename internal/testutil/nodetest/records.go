@@ -259,10 +259,9 @@ func CheckStored(t *testing.T, n *Node, topic *metadata.Topic, want ...batch.Off
 	}
 }
 
-// SendNumbered submits one batch without a producer ID. Each number is a record's idempotency key,
+// NumberedBatch returns a batch without a producer ID. Each number is a record's idempotency key,
 // and modulo 5 its record key. A negative number gives a record without an idempotency key.
-func SendNumbered(t *testing.T, n *Node, topic *metadata.Topic, numbers ...int) partition.Ack {
-	t.Helper()
+func NumberedBatch(numbers ...int) []byte {
 	b := make([]byte, batch.HeaderSize)
 	for i, number := range numbers {
 		r := kmsg.Record{
@@ -275,8 +274,19 @@ func SendNumbered(t *testing.T, n *Node, topic *metadata.Topic, numbers ...int) 
 		body := r.AppendTo(nil)[1:] // without the length 0
 		b = append(binary.AppendVarint(b, int64(len(body))), body...)
 	}
+
+	batch.PutHeader(b, int32(len(numbers)), time.Now().UnixMilli())
+	return b
+}
+
+// SendNumbered submits a NumberedBatch to partition 0, and returns the response.
+func SendNumbered(t *testing.T, n *Node, topic *metadata.Topic, numbers ...int) partition.Ack {
+	t.Helper()
+	b := NumberedBatch(numbers...)
+	header, _ := batch.ParseHeader(b)
+
 	d := make(Acks, 1)
-	Submit(t, n, topic, &partition.Submission{Batch: b, Header: batch.PutHeader(b, int32(len(numbers)), time.Now().UnixMilli()), Done: d, Acks: -1})
+	Submit(t, n, topic, &partition.Submission{Batch: b, Header: header, Done: d, Acks: -1})
 	return <-d
 }
 
