@@ -16,7 +16,7 @@ import (
 )
 
 // diskBytes is the size of each image. XFS needs at least 300 MB.
-const diskBytes = 512 << 20
+const diskBytes, blockBytes = 512 << 20, 4096
 
 // fileSystem is a type of file system.
 type fileSystem struct {

@@ -6,12 +6,11 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/oncemq/oncemq/test/internal/smalldisk"
 )
 
 // ballastDir has the files that fill a disk.
@@ -23,19 +22,29 @@ func (d *disk) fillBytes() error {
 	if err != nil {
 		return err
 	}
-
-	// Allocating most of the space is much faster than writing it.
-	const written = 4 << 20
-	var stat unix.Statfs_t
-	if err := unix.Statfs(dir, &stat); err != nil {
+	f, err := os.OpenFile(filepath.Join(dir, "bytes"), os.O_CREATE|os.O_WRONLY, 0o600)
+	if err != nil {
+		return unlessFull(err)
+	}
+	defer f.Close()
+	end, err := f.Seek(0, io.SeekEnd)
+	if err != nil {
 		return err
 	}
-	if size := int64(stat.Bavail)*int64(stat.Bsize) - written; size > 0 {
-		if err := allocate(filepath.Join(dir, rand.Text()), size); err != nil {
-			return unlessFull(err)
+
+	// Allocating the space is much faster than writing it.
+	for size := int64(diskBytes); size >= blockBytes; {
+		switch err := unix.Fallocate(int(f.Fd()), 0, end, size); err {
+		case nil:
+			end += size
+		case unix.ENOSPC:
+			size /= 2
+		case unix.EINTR:
+		default:
+			return fmt.Errorf("allocate %s: %w", f.Name(), err)
 		}
 	}
-	return unlessFull(smalldisk.Fill(filepath.Join(dir, "written"), 0))
+	return nil
 }
 
 // fillInodes takes all free inodes. A further call takes what has been freed since.
@@ -61,18 +70,6 @@ func (d *disk) makeBallastDir() (string, error) {
 	}
 	defer dir.Close()
 	return dir.Name(), checkMountedFrom(dir, d.loop.Name())
-}
-
-func allocate(name string, size int64) error {
-	f, err := os.Create(name)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	if err := unix.Fallocate(int(f.Fd()), 0, 0, size); err != nil {
-		return fmt.Errorf("allocate %s: %w", name, err)
-	}
-	return nil
 }
 
 func unlessFull(err error) error {

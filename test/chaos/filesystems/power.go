@@ -53,7 +53,7 @@ func (d *disk) shutDown() error {
 // failDevice shrinks the loop device to its first block, which Btrfs does not use, so that all
 // further I/O fails. It stands in for the shutdown ioctl, which Btrfs lacks in Linux 6.18.
 func (d *disk) failDevice() error {
-	status := unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR, Sizelimit: 4096}
+	status := unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR, Sizelimit: blockBytes}
 	if err := unix.IoctlLoopSetStatus64(int(d.loop.Fd()), &status); err != nil {
 		return fmt.Errorf("shrink %s: %w", d.loop.Name(), err)
 	}
