@@ -116,6 +116,16 @@ func startTrial(seed uint64) *trial {
 	s.producer, s.victim = s.awaitProducer(), s.d.node()
 	s.probes.watch(s.d, s.create(stableTopic, topicSpec{retention: forever, extraAge: rarely, replicas: spread(3)}), s.producer)
 	s.probes.watch(s.d, s.create(rollingTopic, topicSpec{retention: outageMax + time.Second, replicas: spread(3)}), s.producer)
+
+	// Gathering this topic's leaders must stay within the limit on leader epochs.
+	together := topicSpec{
+		retention: forever,
+		extraAge:  rarely,
+		replicas:  slices.Repeat([][]nodeID{ledBy(s.victim)}, 3),
+		configs:   map[string]string{"dedup.placement": "together"},
+	}
+	s.probes.watch(s.d, s.create("together", together), s.producer)
+
 	for _, group := range busyGroups {
 		s.probes.watchGroup(s.d, s.cluster, group, topicRef{name: stableTopic})
 	}

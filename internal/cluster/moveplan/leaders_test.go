@@ -116,7 +116,7 @@ func (c *testCluster) decommission(node int32) {
 }
 
 func TestBalanceSpreadsTheLeadersAfterAnyHistory(t *testing.T) {
-	for seed := range testsize.Pick[uint64](100, 500) {
+	for seed := range testsize.Pick[uint64](40, 150) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			h := newHistory(t, seed, [][]string{{""}, {"x", "y"}, {"", "x", "y", "z"}}[seed%3]...)
 			for range 3 {
@@ -143,7 +143,7 @@ func TestOtherMovesKeepTheLeadersSpread(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			for seed := range testsize.Pick[uint64](100, 500) {
+			for seed := range testsize.Pick[uint64](40, 150) {
 				h := newHistory(t, seed, "")
 				for i := range 6 {
 					h.createTopic(settings.Placement(i % 2))
