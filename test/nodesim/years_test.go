@@ -52,6 +52,8 @@ type years struct {
 	d     rng
 	today int // counts from 0
 	ids   map[string]topicID
+	// timedOut is set once a request has not succeeded.
+	timedOut bool
 	// written has the times of each topic's records, for the topics whose retention is checked.
 	written map[string][]writtenRecord
 }
@@ -80,6 +82,9 @@ func TestYears(t *testing.T) {
 		var footprints []footprint
 		for month := 1; month <= *months && !y.failed(); month++ {
 			y.runMonth(month)
+			if y.failed() {
+				return
+			}
 			y.checkExpired()
 
 			footprints = append(footprints, y.measure())
@@ -173,7 +178,8 @@ func askAll[R kmsg.Response](y *years, req kmsg.Request, code func(R) int16) {
 }
 
 func askOneOf[R kmsg.Response](y *years, ids []nodeID, req kmsg.Request, code func(R) int16) (served nodeID) {
-	if y.failed() {
+	// After one timeout, the rest of the day must not wait for many more.
+	if y.timedOut {
 		return 0
 	}
 
@@ -189,6 +195,7 @@ func askOneOf[R kmsg.Response](y *years, ids []nodeID, req kmsg.Request, code fu
 
 	what := fmt.Sprintf("%s succeeds on day %d", kmsg.NameForKey(req.Key()), y.today)
 	if !y.eventually(what, func() bool { return slices.ContainsFunc(ids, serves) }) {
+		y.timedOut = true
 		y.fail("the last responses were %v", results)
 	}
 	return served
