@@ -294,11 +294,13 @@ func testBadInode(t *testing.T, s stoppedNode, op errfs.Op, errno syscall.Errno)
 			t.Errorf("the log does not name the bad file:\n%s", &logs)
 		}
 
-		if round == 0 {
-			nodetest.Advance(2 * time.Minute)
-			if n.Stats().WAL.Checkpoints == 0 {
-				t.Error("the WAL had no checkpoint")
+		// An append may bypass the WAL, so the other topic gets records until one has led to a checkpoint.
+		for sent := 0; round == 0 && n.Stats().WAL.Checkpoints == 0; sent++ {
+			if sent == 20 {
+				t.Fatal("the WAL had no checkpoint")
 			}
+			nodetest.MustSucceed(t, nodetest.SendNumbered(t, n, s.other, -1).Err)
+			nodetest.Advance(time.Minute)
 		}
 		wantNoSilentGap(t, n, s.payments)
 		s = s.afterPowerLoss()
