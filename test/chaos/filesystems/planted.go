@@ -16,7 +16,7 @@ import (
 // commit index is recorded, by which the node would notice the loss before any client does.
 var skippedSync = planted.Bug{
 	{File: "internal/storage/raftlog/wal_flush.go", Old: "if a == nil || u.bypass ||", New: "if true || u.bypass ||"},
-	{File: "internal/storage/raftlog/flush.go", Old: "case len(w.entries) > 0 ||", New: "case len(w.entries) > 0 && w.log.group == 0 ||"},
+	{File: "internal/storage/raftlog/flush.go", Old: "case appends ||", New: "case appends && w.log.group == 0 ||"},
 	{File: "internal/storage/raftlog/recorder.go", Old: "if !r.withCommits.Load() {", New: "if true {"},
 }
 
