@@ -62,6 +62,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/storage/raftlog/wal_flush.go", "loops and flushers reuse the flushes that join the WAL"},
 	{"concurrency", "internal/storage/raftlog/wal_replay.go", "syncs the replayed segments in parallel"},
 	{"concurrency", "internal/storage/raftlog/writer.go", "the queue between a loop and its flusher"},
+	{"concurrency", "internal/storage/seglog/badindex.go", "readers use an index in memory while the appender writes it"},
 	{"concurrency", "internal/storage/seglog/buffer.go", "readers and the scrubber share the appender's buffer"},
 	{"concurrency", "internal/storage/seglog/framed.go", "concurrent readers share a pool of buffers"},
 	{"concurrency", "internal/storage/seglog/log.go", "readers run concurrently with the appender"},
