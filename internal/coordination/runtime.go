@@ -321,8 +321,8 @@ func PartitionOf(key string, partitions int) int32 {
 	return max(hash, -hash, 0) % int32(partitions) // math.MinInt32 maps to 0
 }
 
-// MonotonicNow reads the clock of the shards' timers. Only differences of its readings are
-// meaningful.
+// MonotonicNow reads the clock of the runtime's timers, which paces reloads and log lines. Only
+// differences of its readings are meaningful.
 //
-//nolint:forbidigo // timeouts must run on the same clock as the timers
+//nolint:forbidigo // these intervals must run on the same clock as the timers
 func MonotonicNow() time.Time { return time.Now() }

@@ -86,6 +86,10 @@ func (d *Dir) MetadataConfig() raftlog.Config {
 	cfg.SegmentEntries = min(cmp.Or(cfg.SegmentEntries, metadataSegmentEntries), metadataSegmentEntries)
 	cfg.SegmentBytes = min(cmp.Or(cfg.SegmentBytes, metadataSegmentBytes), metadataSegmentBytes)
 	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, initialVoters(d.FoundingPlacement()), metadata.New().AppendTo(nil))
+
+	// The metadata group cannot be rebuilt, so a corrupt snapshot must be borrowed. Another node has
+	// it only if its segment begins at the same entry.
+	cfg.AlignedFrom = cfg.InitialSnapshot.Index + 1
 	return cfg
 }
 

@@ -5,11 +5,13 @@ import (
 	"strconv"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/security/quota"
+	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -58,4 +60,40 @@ func TestMetadataLogForgetsItsHistory(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Only a node whose segment starts at the same entry can lend a snapshot. A roll that the nodes make
+// at different entries, as after a change of users or an upgrade, must not set them apart for good.
+func TestCorruptMetadataSnapshotIsBorrowedAfterUnevenRolls(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
+		uneven := map[string]int{"kafka1": 60, "kafka2": 70, "kafka3": 80}
+		c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) { cfg.Settings.SegmentEntries = uneven[cfg.Host] })
+		defer c.StopAll()
+		execute := func(commands int) {
+			leader, _, _ := c.Roles()
+			for i := range commands {
+				nodetest.MustSucceed(t, c.Node(leader).Execute(t.Context(), &metadata.AlterQuotas{Changes: []quota.Change{{
+					Entity: quota.Entity{User: quota.Part{Name: "application"}},
+					Rates:  map[string]float64{"producer_byte_rate": float64(i + 1)},
+				}}}))
+			}
+			nodetest.Advance(time.Second)
+		}
+		execute(100)
+
+		c.StopAll()
+		c.Configure = func(cfg *node.Config) { cfg.Settings.SegmentEntries = 1 << 18 }
+		c.StartAll()
+		execute(600)
+
+		for _, id := range c.IDs() {
+			c.Stop(id)
+			for _, name := range nodetest.FilesOf(t, c.Disk(id), datadir.MetadataGroup, snapshot.Suffix) {
+				nodetest.RewriteFile(t, c.Disk(id), name, func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
+			}
+			if err := c.Start(id); err != nil {
+				t.Fatalf("start of node %d with a corrupt snapshot: %v", id, err)
+			}
+		}
+	})
 }

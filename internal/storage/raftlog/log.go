@@ -53,6 +53,8 @@ type Config struct {
 	// SegmentBytes and SegmentEntries limit a segment; 0 selects the seglog default.
 	SegmentBytes   int64
 	SegmentEntries int
+	// AlignedFrom is seglog.Config.AlignedFrom.
+	AlignedFrom seglog.Index
 	// Gate, if set, admits the writes of batches, their keys, received files and merged key runs.
 	Gate prefix.Gate
 	// Isolated means that the node can go on without this group; see Blame.
@@ -66,6 +68,7 @@ func (c Config) segments() seglog.Config {
 		Identity:       c.Identity,
 		SegmentBytes:   c.SegmentBytes,
 		SegmentEntries: c.SegmentEntries,
+		AlignedFrom:    c.AlignedFrom,
 	}
 }
 

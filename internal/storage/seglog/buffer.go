@@ -52,7 +52,7 @@ func (l *Log) Buffers(entries []Entry) bool {
 
 	// The entries must fit into the buffer, and into the segment without a roll.
 	return s.buffered.takes(s.tail.position, size) &&
-		s.tail.entries+len(entries) <= l.cfg.SegmentEntries &&
+		len(entries) <= l.entriesLeft() &&
 		s.tail.position+size <= l.maxSegmentBytes() &&
 		(keyBytes == 0 || l.keysFit(keyBytes))
 }

@@ -17,6 +17,21 @@ func (l *Log) SetSegmentBytes(bytes int64) { l.segmentBytes.Store(bytes) }
 
 func (l *Log) maxSegmentBytes() int64 { return cmp.Or(l.segmentBytes.Load(), l.cfg.SegmentBytes) }
 
+// entriesLeft returns how many more entries Config.SegmentEntries allows in the active segment. The
+// result is negative if the segment was written under a higher limit.
+func (l *Log) entriesLeft() int {
+	s := l.active()
+	if l.cfg.AlignedFrom == 0 {
+		return l.cfg.SegmentEntries - s.tail.entries
+	}
+
+	// The segment ends before the first boundary after its last entry.
+	span := Index(l.cfg.SegmentEntries)
+	last := s.first + Index(max(s.tail.entries, 1)) - 1
+	boundary := last + span - (last-l.cfg.AlignedFrom)%span
+	return int(boundary-s.first) - s.tail.entries
+}
+
 // entriesThatFit returns how many of the entries fit into the active segment. Any one entry fits
 // into an empty segment or behind a keys frame.
 func (l *Log) entriesThatFit(staged []record) int {
@@ -28,6 +43,7 @@ func (l *Log) entriesThatFit(staged []record) int {
 
 	s := l.active()
 	maxBytes := l.maxSegmentBytes()
+	left := l.entriesLeft()
 	t := s.tail
 	full := l.appender.rollPutOff
 	var keyBytes int64
@@ -48,7 +64,7 @@ func (l *Log) entriesThatFit(staged []record) int {
 			full = full || !l.keysFit(keyBytes)
 		}
 
-		if end >= 0 && (full || t.entries+i >= l.cfg.SegmentEntries || t.position > maxBytes) {
+		if end >= 0 && (full || i >= left || t.position > maxBytes) {
 			return end
 		}
 	}

@@ -483,6 +483,34 @@ func TestSegmentFillsToExactLimit(t *testing.T) {
 	}
 }
 
+// An extra roll at any entry adds one segment, and moves none of the others.
+func TestAlignedSegmentsBeginAtFixedIndexes(t *testing.T) {
+	for before := 1; before < 14; before++ {
+		m := newEntryGen(1)
+		cfg := testConfig(newDisk(t))
+		cfg.SegmentEntries = 5
+		cfg.AlignedFrom = 2
+		l := create(t, cfg)
+
+		var entries []Entry
+		for range 14 {
+			entries = append(entries, m.frame(KindCommand, 8))
+		}
+		must(t, l.Append(entries[:before]))
+		must(t, l.Roll())
+		must(t, l.Append(entries[before:]))
+
+		var got []Index
+		for _, s := range l.Segments() {
+			got = append(got, s.First)
+		}
+		want := slices.Compact(slices.Sorted(slices.Values([]Index{2, 7, 12, 2 + Index(before)})))
+		if !slices.Equal(got, want) {
+			t.Errorf("roll after %d entries: the segments begin at %v, want %v", before, got, want)
+		}
+	}
+}
+
 // A batch starts a new range even if its position equals the end of the previous segment's range.
 func TestRangesDoNotSpanSegments(t *testing.T) {
 	m := newEntryGen(1)

@@ -266,6 +266,9 @@ type Config struct {
 	// SegmentEntries is the maximum number of entries per segment. It limits the active segment's
 	// in-memory index (32 bytes per entry) and the scan at startup. 0 means 262,144.
 	SegmentEntries int
+	// AlignedFrom, unless it is 0, is the lowest index that the log can have. A segment then begins at
+	// every multiple of SegmentEntries after it, wherever the previous one began.
+	AlignedFrom Index
 	// SegmentKeyBytes is the maximum size of a segment's keys frames, exceeded only by a single larger
 	// one. It limits the memory of a restart, which holds them until they are applied. 0 means 32 MiB.
 	SegmentKeyBytes int64
