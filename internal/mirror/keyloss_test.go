@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/mirror"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
+	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -146,4 +147,29 @@ func TestForcedPromotionListsKeysThatWereGivenUp(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The log cannot restore learned keys, so closing the only replica for that would only stop the mirror.
+func TestMirrorCopiesOnWithCorruptLearnedKeys(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		var logs logtest.Buffer
+		source, standby := w.loseLearnedKeys(1, func(s *site) {
+			s.Stop(1)
+			cfg := s.Config(1)
+			s.corruptKeyRuns(cfg.FS, cfg.Dir)
+			cfg.Settings["log.scrub.interval.ms"] = "5000"
+			cfg.Logger = logs.Logger()
+			s.Restart(1)
+			s.connect()
+		})
+
+		w.pause(time.Minute)
+		if logs.Count("scrubber found corruption") == 0 || logs.Count("writes are rejected") > 0 {
+			t.Fatalf("want the scrubber to find the run, and the replica to stay writable:\n%s", &logs)
+		}
+
+		source.pay(10, 12)
+		w.startCopier(source, standby, rarely).checkpoint()
+		standby.wantCopyOf(source, "pay")
+	})
 }

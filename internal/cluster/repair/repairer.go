@@ -267,7 +267,7 @@ func (r *Repairer) attemptPatch(ctx context.Context, s *storedLog, c *repairCase
 	if err = s.cfg.Blame(err); unsynced && !errors.Is(err, vfs.ErrSync) {
 		s.keepClosed(err)
 	}
-	if reason := s.reasonToClose(); reason != nil && p != nil && !offline {
+	if reason := s.reasonToClose(ctx); reason != nil && p != nil && !offline {
 		offline = p.FailCorrupt(ctx, reason) == nil
 	}
 	r.cfg.Patcher.report(s, patched, err)

@@ -48,7 +48,7 @@ func (r *Repairer) guardFiles(s *storedLog, p *partition.Replica) guard {
 }
 
 // reasonToClose returns why a replica whose log is open cannot be repaired while it runs, or nil.
-func (s *storedLog) reasonToClose() error {
+func (s *storedLog) reasonToClose(ctx context.Context) error {
 	if s.log == nil {
 		return nil
 	}
@@ -58,7 +58,7 @@ func (s *storedLog) reasonToClose() error {
 
 	// Key runs are written again only in a closed log. If that cannot succeed, the replica is of more
 	// use running: it votes, and serves until a lookup needs the corrupt part.
-	if corruption := s.log.Prefix().Corruption(); isCorruptRun(corruption) && s.log.MayPatchKeyRun(corruption.File, datadir.KeyFloor) {
+	if corruption := s.log.Prefix().Corruption(); isCorruptRun(corruption) && s.log.MayPatchKeyRuns(ctx, datadir.KeyFloor) {
 		return corruption
 	}
 	return nil

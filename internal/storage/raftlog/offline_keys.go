@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"path/filepath"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -207,19 +206,43 @@ func PatchKeyRuns(
 	return len(i.Prefix.CorruptRuns), nil
 }
 
-// MayPatchKeyRun reports whether the log seems to have all the keys that still count in the run with a
-// given path, so that it is worth closing for PatchKeyRuns. It reads only the newest snapshot. floor is
-// as for PatchKeyRuns. It is safe for concurrent use.
-func (l *Log) MayPatchKeyRun(path string, floor func([]byte) batch.Offset) bool {
-	m := l.prefix.Manifest()
-	k := slices.IndexFunc(m.Runs, func(f prefix.File) bool { return f.Name() == filepath.Base(path) })
+// MayPatchKeyRuns reports whether the log seems to have all the keys that still count in its corrupt
+// runs, so that it is worth closing for PatchKeyRuns. It verifies the runs whose keys the log lacks,
+// and any error counts as no. floor is as for PatchKeyRuns. It is safe for concurrent use.
+func (l *Log) MayPatchKeyRuns(ctx context.Context, floor func([]byte) batch.Offset) bool {
 	found, err := findSnapshots(l.cfg)
-	if k < 0 || err != nil || l.segments.Corrupt() {
+	if err != nil || l.segments.Corrupt() {
+		return false
+	}
+	learnedBelow, err := l.learnedBelow()
+	if err != nil {
 		return false
 	}
 
-	first := max(m.Runs[k].First, floor(found.newest.Sections[snapshot.KeyRunsTag]))
-	return first >= m.Runs[k].Next || first >= max(m.Start, m.CleanPoint, found.newest.LogStart, l.segments.FirstOffset())
+	m := l.prefix.Manifest()
+	countsFrom := floor(found.newest.Sections[snapshot.KeyRunsTag])
+	storedFrom := max(m.Start, m.CleanPoint, found.newest.LogStart, l.segments.FirstOffset(), learnedBelow)
+	return !slices.ContainsFunc(m.Runs, func(f prefix.File) bool {
+		lacksKeys := max(f.First, countsFrom) < min(f.Next, storedFrom)
+		return lacksKeys && l.prefix.VerifyFile(f, func(int) error { return ctx.Err() }) != nil
+	})
+}
+
+// learnedBelow returns the end of the keys that a mirror has learned, which have no keys frames.
+func (l *Log) learnedBelow() (end batch.Offset, _ error) {
+	indexes, err := l.segments.FrameIndexes(seglog.KindKeySettings, 0, l.segments.LastIndex(), math.MaxInt)
+	if err != nil {
+		return 0, err
+	}
+
+	for _, index := range indexes {
+		e, err := l.segments.Entry(index)
+		if err != nil {
+			return 0, err
+		}
+		end = max(end, keyindex.LearnedBelow(e.Data))
+	}
+	return end, nil
 }
 
 func (i *Inspection) corruptRuns() (ranges []OffsetRange) {

@@ -370,6 +370,33 @@ func TestLearnedKeysAreNotRepairedFromKeysFrames(t *testing.T) {
 	}
 }
 
+// A replica that is closed for a repair that fails stays offline, so the open log must foresee that.
+// The log lacks the keys before its start, and the learned ones.
+func TestOpenLogPredictsWhetherKeyRunsCanBePatched(t *testing.T) {
+	for _, learnedBelow := range []batch.Offset{0, 12} {
+		p := keyedShape{keysEnd: 18, learnedBelow: learnedBelow}.build(t)
+		for _, changes := range [][]string{
+			{"flip 0.keys"}, {"flip 6.keys"}, {"flip 12.keys"},
+			{"flip 0.keys", "flip 12.keys"}, {"flip 6.keys", "flip 12.keys"},
+		} {
+			for _, at := range []batch.Offset{0, 6, 12} {
+				floor := func([]byte) batch.Offset { return at }
+				cfg := p.on(t, p.corrupted(t, changes...), boot1)
+				l, _, err := OpenGroup(cfg)
+				must(t, err)
+				predicted := l.MayPatchKeyRuns(t.Context(), floor)
+				must(t, l.Close())
+
+				_, err = PatchKeyRuns(t.Context(), cfg, testKeyRows, floor, true, func(f func() error) error { return f() })
+				if predicted != (err == nil) {
+					t.Errorf("%q, learned below %d, floor %d: MayPatchKeyRuns = %t, but PatchKeyRuns = %v",
+						changes, learnedBelow, at, predicted, err)
+				}
+			}
+		}
+	}
+}
+
 // The learned keys at the end of the log would fail the repair if they were read.
 func TestRepairOfAnOrdinaryTopicStopsAfterTheCorruptRun(t *testing.T) {
 	p := keyedShape{keysEnd: 18, learnedBelow: 12}.build(t)

@@ -28,37 +28,44 @@ var ErrNoFrame = errors.New("no such frame")
 // FindFrame returns the first frame of a kind that follows all batches below offset from and whose
 // index is at most last, or ErrNoFrame. It reads the index from that offset on.
 func (l *Log) FindFrame(kind Kind, from batch.Offset, last Index) (Entry, error) {
-	var found Index
+	found, err := l.FrameIndexes(kind, from, last, 1)
+	if err != nil {
+		return Entry{}, err
+	}
+	if len(found) == 0 {
+		return Entry{}, ErrNoFrame
+	}
+	return l.Entry(found[0])
+}
+
+// FrameIndexes is like FindFrame, but returns the indexes of up to limit frames, ascending.
+func (l *Log) FrameIndexes(kind Kind, from batch.Offset, last Index, limit int) (found []Index, _ error) {
 	err := l.retryRead(func() (err error) {
-		found, err = l.findFrame(kind, from, last)
+		found, err = l.frameIndexes(kind, from, last, limit)
 		return err
 	})
 	if err != nil {
-		return Entry{}, fmt.Errorf("find frame from offset %d in log %s: %w", from, l.cfg.Dir, err)
+		return nil, fmt.Errorf("find frame from offset %d in log %s: %w", from, l.cfg.Dir, err)
 	}
-	if found == 0 {
-		return Entry{}, ErrNoFrame
-	}
-	return l.Entry(found)
+	return found, nil
 }
 
-// findFrame returns the index for FindFrame, or 0.
-func (l *Log) findFrame(kind Kind, from batch.Offset, last Index) (found Index, err error) {
+func (l *Log) frameIndexes(kind Kind, from batch.Offset, last Index, limit int) (found []Index, err error) {
 	v := l.view()
 	k := sort.Search(len(v.segments), func(k int) bool { return v.tailOf(k).offset >= from })
 	if k == len(v.segments) {
-		return 0, nil
+		return nil, nil
 	}
 
 	n, err := v.firstRecord(k, func(r record) bool { return r.offset >= from })
-	for ; err == nil && found == 0 && k < len(v.segments); k, n = k+1, 0 {
+	for ; err == nil && len(found) < limit && k < len(v.segments); k, n = k+1, 0 {
 		i := v.segments[k].first + Index(n)
 		err = v.each(k, n, func(r record) bool {
 			if i <= last && r.kind == kind {
-				found = i
+				found = append(found, i)
 			}
 			i++
-			return found == 0 && i <= last
+			return len(found) < limit && i <= last
 		})
 	}
 	return found, l.checkRemoved(err, v.segments[0], v.segments[len(v.segments)-1])
