@@ -393,6 +393,50 @@ func TestOnlyReplicaIsReadAroundBadInode(t *testing.T) {
 	})
 }
 
+// A batch whose fsync has failed can still be read, but a reboot gives its offset to another record. A
+// consumer that had got the batch would skip that record.
+func TestOnlyReplicaServesNoBatchThatItCannotSync(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []errfs.Kind{errfs.OpSyncData, errfs.OpWrite} {
+		t.Run(string(kind), func(t *testing.T) {
+			nodetest.InBubble(t, func(t *testing.T) {
+				s := stoppedNode{disk: memfs.New(), boot: 1}
+				var faults errfs.Faults
+				n, err := s.open(t, errfs.Wrap(s.disk, &faults), &logtest.Buffer{}, func(error) {})
+				nodetest.MustSucceed(t, err)
+				topic, err := n.CreateTopic(t.Context(), node.NewTopic{Name: "payments", Partitions: 1, Replication: -1}, false)
+				nodetest.MustSucceed(t, err)
+				nodetest.Advance(time.Second)
+
+				// A large batch bypasses the WAL, so it needs an fsync of its segment.
+				segment := nodetest.FilesOf(t, s.disk, 1, ".log")[0]
+				faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpSyncData}, Path: segment, Errno: syscall.EIO})
+				if nodetest.SendNumbered(t, n, topic, nodetest.Numbers(0, 5000)...).Err == nil {
+					t.Fatal("the batch was acknowledged without an fsync")
+				}
+				s = s.clone()
+				_ = n.Close() // it fails after a fatal error
+
+				inode := errfs.NewBadInode(segment, syscall.EIO, kind)
+				n = s.mustOpen(t, inode.Wrap(s.disk), &logtest.Buffer{})
+				defer nodetest.Close(t, n)
+				nodetest.Advance(5 * time.Second)
+				p, _ := n.Partition(topic.ID, 0)
+				if read, _ := p.Read(nil, 0, 1, true); len(read) > 0 {
+					t.Fatal("a consumer gets the batch that is not on disk")
+				}
+
+				// The batch is served once a start has made it durable.
+				inode.Heal()
+				nodetest.Eventually(t, "the partition to serve", func() bool { return isServing(n, topic) })
+				if records, _ := nodetest.ReadAll(t, n, topic); len(records) == 0 {
+					t.Error("the segment never had the batch")
+				}
+			})
+		})
+	}
+}
+
 // An index that can be neither opened nor removed hinders neither the scrubber nor retention.
 func TestSegmentWithBadIndexIsScrubbedAndDeleted(t *testing.T) {
 	t.Parallel()

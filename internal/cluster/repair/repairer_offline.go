@@ -157,6 +157,12 @@ func (r *Repairer) openReadOnly(s *storedLog, p *partition.Replica, topic string
 		return
 	}
 
+	// A consumer that has read a batch which then vanishes would skip the next one at its offset.
+	if log.MayServeUnsynced(s.openErr) {
+		s.logger.Warn("not serving the corrupt replica, because its newest records may not be on disk", "error", s.openErr)
+		return
+	}
+
 	id := s.cfg.Identity
 	status := p.Status()
 	if isCorruptRun(s.openErr) {

@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"fmt"
+	"strings"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // ReadGroup returns the newest valid snapshot of a Raft group that is not open, and calls visit
@@ -171,6 +173,18 @@ type ReadOnlyLog struct {
 	// cannot be read, and there may have been more.
 	End        batch.Offset
 	CorruptEnd bool
+
+	// hasUnprovenBatch is set if a batch follows the recovery point, so that it may not be on disk.
+	hasUnprovenBatch bool
+}
+
+// MayServeUnsynced reports whether the log may have a batch that only the page cache holds, given the
+// error of OpenGroup. That is so if OpenGroup has failed to write or sync a segment. Such a batch was
+// never acknowledged, and another may get its offset after a reboot.
+func (l *ReadOnlyLog) MayServeUnsynced(openErr error) bool {
+	fault := vfs.AsFault(openErr)
+	return l.hasUnprovenBatch && fault != nil && fault.Op != "open" && fault.Op != "read" &&
+		strings.HasSuffix(fault.Path, segmentSuffix)
 }
 
 // OpenReadOnly reads a corrupt Raft group from its newest valid snapshot on, and changes nothing.
@@ -183,6 +197,10 @@ func OpenReadOnly(cfg Config) (*ReadOnlyLog, error) {
 	recorded, _ := cfg.State.Group(group)
 	l := &ReadOnlyLog{Segments: NewSalvage(cfg)}
 	opt := seglog.OpenOptions{RecoveryPoint: recorded.RecoveryPoint, SameBoot: cfg.SameBoot}
+	opt.Visit = func(index seglog.Index, e seglog.Entry, _ batch.Header) error {
+		l.hasUnprovenBatch = l.hasUnprovenBatch || e.Kind == seglog.KindBatch && index > recorded.RecoveryPoint.Index
+		return nil
+	}
 	if found, err := findSnapshots(cfg); err == nil {
 		opt.From, l.LogStart = found.newest.Index+1, found.newest.LogStart
 		l.Snapshot = found.newest
