@@ -311,7 +311,7 @@ func (p partitionReport) text(soundWAL bool) string {
 	case p.onlyLacksStart:
 		state = "CORRUPT, can be read and written, but neither backed up nor copied to another node"
 	case !p.Sound && p.onlyRunsCorrupt:
-		state = "CORRUPT, all records can be read, but writes fail once a corrupt key run is needed"
+		state = "CORRUPT, all records can be read, but a key run is corrupt; a running node writes it again if the log has its keys"
 	case !p.Sound:
 		state = "CORRUPT, can be opened, but the corrupt records cannot be read"
 	}

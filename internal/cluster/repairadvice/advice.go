@@ -20,8 +20,9 @@ const ReplaceDisk = "if the other nodes of the cluster are intact, empty the dat
 	"same command: the node is then rebuilt from them, which needs a finalized cluster (`oncemq cluster finalize`)"
 
 // RepairFileSystem says what to do about an only replica that has a file on which the disk fails.
-const RepairFileSystem = "the disk fails on this file, and its records may be intact: unmount the file system and repair it " +
-	"with fsck or xfs_repair, or copy the data directory to another disk; then run `oncemq check-data` again"
+const RepairFileSystem = "the disk fails on this file, and its records may be intact: unmount the file system " +
+	"and save an image of its device, because a repair can delete the file; then repair it with fsck or xfs_repair, " +
+	"and run `oncemq check-data` again"
 
 // AcceptLoss names the command for a corrupt replica that is, or is to be, the only member.
 func AcceptLoss(topic string, partition, node int32) string {
