@@ -240,7 +240,7 @@ func (w *worker) keepOffline(o Opening, err error) error {
 
 	switch {
 	case !blocked && (datadir.IsCorruption(err) || datadir.IsUnreadable(err)):
-		o.Logger.Error("partition is corrupt and stays offline unless other replicas repair it; "+
+		o.Logger.Error("partition is corrupt and stays offline until it is repaired; "+
 			"see `oncemq check-data`", "error", err)
 	case datadir.IsDiskFull(err):
 		o.Logger.Error("disk full; partition is offline until space is freed", "error", err)

@@ -347,7 +347,9 @@ func OfAck(ack partition.Ack, h batch.Header) (Code, string, bool) {
 	case errors.Is(ack.Err, partition.ErrTooLarge) && !errors.Is(ack.Err, keyrules.ErrTooManyKeys):
 		text += fmt.Sprintf(", got %d: send smaller batches or raise max.message.bytes", h.Size)
 	case errors.Is(ack.Err, partition.ErrDiskFull):
-		c, text = StorageError, text+": writes are rejected until space is freed; delete records or topics, lower log.retention.*, or grow the disk, then retry"
+		c = StorageError
+		text += ": writes are rejected until space is freed; delete records or topics, lower log.retention.*, " +
+			"or grow the disk, then retry; if the disk is out of inodes, see `oncemq cluster status`"
 	case errors.Is(ack.Err, raftgroup.ErrLeadershipLost):
 		c, text = NotEnoughAfterAppend, text+": the batch may or may not be stored; retry to find out"
 	}
