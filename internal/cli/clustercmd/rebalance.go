@@ -35,7 +35,7 @@ dedup.placement says.
 
 Each topic's preferred leaders are spread over the nodes, and the topics that are kept together are
 spread among themselves. --wait also elects the preferred leaders of those topics, and waits until
-each has one leader.
+each has one leader. If it gathers no further topic for two minutes, it says why and fails.
 
 ` + cmdutil.WaitHelp + "\n\n" + cmdutil.ClientHelp,
 		Example: `  # only print the moves
@@ -112,6 +112,7 @@ func (o rebalanceOptions) await(ctx context.Context, env cmdutil.Env, a *cmdutil
 		list:     list,
 		elect:    func(topics []kmsg.ElectLeadersRequestTopic) error { return electPreferred(ctx, a.Node(), topics) },
 		elected:  map[string]bool{},
+		now:      env.Now,
 	}
 	if _, err := a.Wait(ctx, adminapi.StatusArguments{}, g.progress); err != nil || o.json || len(g.elected) == 0 {
 		return err

@@ -1,10 +1,13 @@
 package clustercmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -14,6 +17,15 @@ import (
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+)
+
+const (
+	// stallMax is how long the wait lasts without gathering another topic. It is longer than the
+	// nodes wait for a peer whose connection keeps breaking.
+	stallMax = 2 * time.Minute
+	// checkGapMax is the most that the time between two checks counts towards stallMax. A longer gap
+	// may be an outage of the cluster, after which the leaders need time to gather.
+	checkGapMax = 10 * time.Second
 )
 
 // gatherer gives each topic that is kept together one leader, the preferred one if that can lead.
@@ -26,6 +38,11 @@ type gatherer struct {
 	elect    func([]kmsg.ElectLeadersRequestTopic) error
 	// elected has the topics for which an election was requested.
 	elected map[string]bool
+
+	now     func() time.Time
+	checked time.Time     // when the leaders were last checked
+	fewest  int           // the fewest unfinished topics that a check has found
+	stalled time.Duration // since fewest last fell
 }
 
 // progress is the Goal that each topic has one leader. It requests the elections that are due.
@@ -52,6 +69,12 @@ func (g *gatherer) progress(s adminapi.Status) (cmdutil.WorkLeft, error) {
 		return cmdutil.WorkLeft{}, nil
 	}
 
+	if g.hasStalled(len(unfinished)) {
+		g.warnOfStall(unfinished, topics, s)
+		return cmdutil.WorkLeft{}, fmt.Errorf("the moves have ended, but the leaders of %s could not be gathered; "+
+			"see `oncemq cluster status`, and then run this command again", humanize.Count(int64(len(unfinished)), "topic"))
+	}
+
 	text := fmt.Sprintf("gathering the leaders of %s, such as %s", humanize.Count(int64(len(unfinished)), "topic"), unfinished[0])
 	if len(elections) > 0 {
 		if err := g.elect(elections); err != nil {
@@ -62,6 +85,59 @@ func (g *gatherer) progress(s adminapi.Status) (cmdutil.WorkLeft, error) {
 		g.elected[e.Topic] = true
 	}
 	return cmdutil.WorkLeft{Steps: len(unfinished), Text: text}, nil
+}
+
+// hasStalled records a check, and reports whether the wait has made no progress for stallMax.
+func (g *gatherer) hasStalled(unfinished int) bool {
+	now := g.now()
+	g.stalled += min(now.Sub(g.checked), checkGapMax)
+	g.checked = now
+
+	if g.fewest == 0 || unfinished < g.fewest {
+		g.fewest = unfinished
+		g.stalled = 0
+	}
+	return g.stalled >= stallMax
+}
+
+// warnOfStall says for each unfinished topic what keeps it from being gathered.
+func (g *gatherer) warnOfStall(unfinished []string, topics topicPartitions, s adminapi.Status) {
+	for _, name := range unfinished {
+		var reasons []string
+		for _, set := range byReplicas(topics[name]) {
+			if slices.ContainsFunc(set, func(p metadataPartition) bool { return p.Leader != p.Replicas[0] }) {
+				reasons = append(reasons, obstacle(set, s))
+			}
+		}
+		slices.Sort(reasons)
+		g.reporter.Printf("cannot gather topic %s: %s", name, strings.Join(slices.Compact(reasons), "; "))
+	}
+}
+
+// obstacle explains why the preferred leader does not lead all of the given partitions, which have
+// the same replicas.
+func obstacle(set []metadataPartition, s adminapi.Status) string {
+	preferred := set[0].Replicas[0]
+	for _, n := range s.Nodes {
+		switch {
+		case n.ID != preferred:
+		case !n.Up:
+			return fmt.Sprintf("its preferred leader, node %d, is down", preferred)
+		case n.State != adminapi.NodeActive:
+			return fmt.Sprintf("its preferred leader, node %d, is %s", preferred, n.State)
+		}
+	}
+
+	slices.SortFunc(set, func(a, b metadataPartition) int { return cmp.Compare(a.Partition, b.Partition) })
+	for _, p := range set {
+		switch {
+		case p.Leader < 0:
+			return fmt.Sprintf("partition %d has no leader", p.Partition)
+		case !slices.Contains(p.ISR, preferred):
+			return fmt.Sprintf("its preferred leader, node %d, is not in the ISR of partition %d", preferred, p.Partition)
+		}
+	}
+	return fmt.Sprintf("the elections of its preferred leader, node %d, have failed", preferred)
 }
 
 // inspect returns the partitions of a topic whose preferred leader should be elected now, and
