@@ -90,6 +90,9 @@ func (d *Dir) MetadataConfig() raftlog.Config {
 	// The metadata group cannot be rebuilt, so a corrupt snapshot must be borrowed. Another node has
 	// it only if its segment begins at the same entry.
 	cfg.AlignedFrom = cfg.InitialSnapshot.Index + 1
+
+	// Deleting a topic frees inodes, so its command must not wait for one.
+	cfg.SoftLimits = true
 	return cfg
 }
 

@@ -55,6 +55,8 @@ type Config struct {
 	SegmentEntries int
 	// AlignedFrom is seglog.Config.AlignedFrom.
 	AlignedFrom seglog.Index
+	// SoftLimits is seglog.Config.SoftLimits.
+	SoftLimits bool
 	// Gate, if set, admits the writes of batches, their keys, received files and merged key runs.
 	Gate prefix.Gate
 	// Isolated means that the node can go on without this group; see Blame.
@@ -69,6 +71,7 @@ func (c Config) segments() seglog.Config {
 		SegmentBytes:   c.SegmentBytes,
 		SegmentEntries: c.SegmentEntries,
 		AlignedFrom:    c.AlignedFrom,
+		SoftLimits:     c.SoftLimits,
 	}
 }
 

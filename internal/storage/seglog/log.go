@@ -124,8 +124,9 @@ func (l *Log) Append(entries []Entry) error {
 		var err error
 		n := l.entriesThatFit(staged[:len(entries)])
 		if n == 0 {
-			err = l.roll()
-		} else {
+			n, err = l.rollOrOverrun(len(entries))
+		}
+		if n > 0 {
 			err = l.write(entries[:n], staged[:n], staged[n].offset)
 		}
 		if err != nil {

@@ -2,6 +2,7 @@ package seglog
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -124,6 +125,30 @@ func (l *Log) Roll() error {
 		return fmt.Errorf("roll log %s: %w", l.cfg.Dir, err)
 	}
 	return nil
+}
+
+// overrunBytesMax is the size at which a segment ends in spite of Config.SoftLimits.
+const overrunBytesMax = 1 << 30
+
+// rollOrOverrun starts a new segment for entries that do not fit into the active one. If
+// Config.SoftLimits lets the active segment take some of them instead, it returns how many.
+func (l *Log) rollOrOverrun(entries int) (int, error) {
+	err := l.roll()
+	if !l.cfg.SoftLimits || entries == 0 || !vfs.IsDiskFull(err) || errors.Is(err, vfs.ErrSync) {
+		return 0, err
+	}
+
+	// Without free bytes, the active segment could not grow either.
+	s := l.active()
+	if free, statErr := l.cfg.FS.FreeInodes(l.cfg.Dir); statErr != nil || free > 0 || s.tail.position >= overrunBytesMax {
+		return 0, err
+	}
+
+	// The files of the failed roll must be gone for good before their first index is used here.
+	if err := l.TruncateSuffix(s.next().index); err != nil {
+		return 0, err
+	}
+	return 1, nil
 }
 
 // roll seals the active segment and activates a new one.

@@ -269,6 +269,8 @@ type Config struct {
 	// AlignedFrom, unless it is 0, is the lowest index that the log can have. A segment then begins at
 	// every multiple of SegmentEntries after it, wherever the previous one began.
 	AlignedFrom Index
+	// SoftLimits lets Append exceed the limits of a segment if there are no inodes for the next one.
+	SoftLimits bool
 	// SegmentKeyBytes is the maximum size of a segment's keys frames, exceeded only by a single larger
 	// one. It limits the memory of a restart, which holds them until they are applied. 0 means 32 MiB.
 	SegmentKeyBytes int64
