@@ -135,8 +135,14 @@ func stopNodes(t *testing.T) map[string]stoppedNode {
 			spec := node.NewTopic{Name: topic.name, Partitions: 1, Replication: -1, Settings: nodetest.DedupByHeader()}
 			created, err := n.CreateTopic(t.Context(), spec, false)
 			nodetest.MustSucceed(t, err)
-			nodetest.WantStored(t, n, created, paymentKeys, nodetest.Numbers(0, paymentKeys))
 			*topic.into = created
+
+			// sendPayments waits before each record, so the records cannot outrun the creation of the WAL.
+			before := n.Stats().WAL.Records
+			sent := sendPayments(t, n, created, 0, paymentKeys, func() bool { return false })
+			if logged := n.Stats().WAL.Records - before; sent != paymentKeys || logged < paymentKeys/2 {
+				t.Fatalf("%s has stored %d records, %d of them through the WAL", topic.name, sent, logged)
+			}
 		}
 		synctest.Wait()
 
@@ -294,7 +300,8 @@ func testBadInode(t *testing.T, s stoppedNode, op errfs.Op, errno syscall.Errno)
 			t.Errorf("the log does not name the bad file:\n%s", &logs)
 		}
 
-		// An append may bypass the WAL, so the other topic gets records until one has led to a checkpoint.
+		// Appends bypass the WAL until its first file has been created in the background, which may
+		// be after all of those above. So the other topic gets records until there is a checkpoint.
 		for sent := 0; round == 0 && n.Stats().WAL.Checkpoints == 0; sent++ {
 			if sent == 20 {
 				t.Fatal("the WAL had no checkpoint")
