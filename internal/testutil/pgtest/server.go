@@ -47,6 +47,8 @@ type Options struct {
 	Password string
 	// CA issues the server's certificate. If it is set, the server accepts only TLS.
 	CA *testcert.CA
+	// Hosts are the names and addresses in that certificate, by default those of loopback.
+	Hosts []string
 }
 
 // Server is a PostgreSQL server with a data directory of its own. Any goroutine may connect to it
@@ -111,7 +113,7 @@ func (s *Server) initialize(ctx context.Context) error {
 
 	transport := "host"
 	if ca := s.options.CA; ca != nil {
-		pair := ca.Server()
+		pair := ca.Server(s.options.Hosts...)
 		err := errors.Join(
 			s.box.write("data/ca.crt", string(ca.PEM)),
 			s.box.write("data/server.crt", string(pair.CertPEM)),
