@@ -30,7 +30,7 @@ export MAVEN_OPTS += -XX:TieredStopAtLevel=1 -XX:+UseSerialGC
 # The faults of the short cluster chaos test. soak-chaos has all.
 CI_FAULTS := kill,kill-most,kill-all,pause,isolate,one-way,restart,slow,transfer,large-packets,failed-fsync
 
-SOAK := soak-build soak-cache soak-containers soak-packages soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim \
+SOAK := soak-build soak-cache soak-containers soak-packages soak-machines soak-backup soak-upgrade soak-race soak-timing soak-mutants soak-sim \
 	soak-nodesim soak-planted soak-producer soak-cleaner soak-keys soak-chaos soak-lifecycle \
 	soak-transactions soak-share-groups soak-ledger soak-filesystems soak-suites soak-fuzz
 
@@ -40,12 +40,15 @@ SOAK := soak-build soak-cache soak-containers soak-packages soak-backup soak-upg
 build:
 	go build -o oncemq ./cmd/oncemq
 
-# Builds a release's archives and packages into dist/, and publishes nothing. GoReleaser reads the
-# commit only if the clone has a remote, so the variables give it one.
+# Publishes nothing. GoReleaser reads the commit only if the clone has a remote, so the variables
+# give it one.
+RELEASE = GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0=remote.origin.url GIT_CONFIG_VALUE_0=https://github.com/oncemq/oncemq \
+	goreleaser release --snapshot --clean --parallelism 1
+
+# Builds a release's archives and packages into dist/.
 packages:
 	@test/install-tools goreleaser
-	GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0=remote.origin.url GIT_CONFIG_VALUE_0=https://github.com/oncemq/oncemq \
-		goreleaser release --snapshot --clean --parallelism 1
+	$(RELEASE)
 
 # Tests have small heaps, and would spend a fifth of their CPU time on garbage collection.
 test race integration sim lint: export GOGC := 400
@@ -185,6 +188,13 @@ soak-containers: all-tools
 soak-packages: packages
 	test/install-tools packages
 	$(SOAK_TEST) -timeout 30m -run 'TestRelease|TestImage' ./test/packaging
+
+# Needs root on Debian for amd64. Builds the packages only for that platform, into dist/machines.
+soak-machines:
+	@test/install-tools goreleaser machines postgres
+	sed -e 's/goos: .*/goos: [linux]/' -e 's/goarch: .*/goarch: [amd64]/' -e '$$a dist: dist/machines' \
+		.goreleaser.yaml | $(RELEASE) --skip archive --config -
+	$(SOAK_TEST) -timeout 3h -v ./test/machines
 
 # Takes a stopped cluster back to release 0.1.0 and forward again, and upgrades one of release 0.4.0
 # under load. Needs the git history.
