@@ -133,8 +133,8 @@ func changesDisk(op errfs.Op) bool {
 	return slices.Contains([]errfs.Kind{errfs.OpCreate, errfs.OpWrite, errfs.OpSyncData, errfs.OpSyncDir, errfs.OpRename, errfs.OpRemove}, op.Kind)
 }
 
-// With the default interval, deleted data is in no file after an hour, and an idle node then stops
-// writing.
+// With the default interval, deleted data is in no file after an hour, and an idle node without
+// producers then stops writing.
 func TestDeletedDataLeavesEveryFile(t *testing.T) {
 	t.Parallel()
 	for _, activity := range []string{"quiet", "busy", "killed"} {
@@ -144,6 +144,7 @@ func TestDeletedDataLeavesEveryFile(t *testing.T) {
 				mem, cfg := memfs.New(), nodetest.Config
 				eraseConfig(&cfg)
 				cfg.Settings.WALBytes = 8 << 20 // the writes below do not fill one file
+				cfg.Settings.ProducerExpiration = 90 * time.Minute
 				n := nodetest.OpenWith(t, errfs.Wrap(mem, nodetest.OnOp(func(op errfs.Op) {
 					if changesDisk(op) {
 						changes.Add(1)
@@ -168,12 +169,18 @@ func TestDeletedDataLeavesEveryFile(t *testing.T) {
 				}
 				wantErased(t, mem)
 				wantErasedAfterRestart(t, mem.CrashClone(0, nil), id, "power loss")
-				if before := changes.Load(); activity == "quiet" {
+				wantKept(t, n, id)
+
+				if activity == "quiet" {
+					nodetest.Advance(time.Hour) // a partition saves its log time until its producers expire
+					before := changes.Load()
 					if nodetest.Advance(time.Hour); changes.Load() != before {
 						t.Errorf("an idle node changed its disk %d times", changes.Load()-before)
 					}
+					if p, _ := n.Partition(trimmed.ID, 0); p.Status().LogStart != 2 {
+						t.Errorf("log start offset = %d after the idle hours, want 2", p.Status().LogStart)
+					}
 				}
-				wantKept(t, n, id)
 			})
 		})
 	}
