@@ -168,7 +168,9 @@ var settingCases = map[string]settingCase{
 	"producer.id.max.per.partition":            {"1", nil, (*settingEnv).rejectsSecondProducer},
 	"producer.sequence.reuse": {"reject", nil, func(s *settingEnv) {
 		id := newProducerID(s.t, s.c)
-		mustStore(s.t, s.c, s.topic, rawclient.Idempotent(id, 0, 0, []byte("a")).Bytes(), 0)
+		original := rawclient.Idempotent(id, 0, 0, []byte("a"))
+		original.Timestamp = time.Now().UnixMilli() // retention must not delete it before the comparison
+		mustStore(s.t, s.c, s.topic, original.Bytes(), 0)
 		a := produce(s.t, s.c, s.topic, rawclient.Idempotent(id, 0, 0, []byte("b")).Bytes())
 		s.must(a.Code == 45, "other records with the same sequence got code %d", a.Code)
 	}},
