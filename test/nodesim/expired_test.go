@@ -109,7 +109,7 @@ func (y *years) listOffset(topic string, timestamp int64) (offset int64) {
 }
 
 // checkAccounts reads the compacted topic. A tombstone waits for its segment to roll and be cleaned,
-// which the dirty ratio can put off by one more segment, and then for delete.retention.ms.
+// which the dirty ratio can delay by one more segment, and then for delete.retention.ms.
 func (y *years) checkAccounts() {
 	delete(y.written, accountsTopic)
 

@@ -72,8 +72,8 @@ func (d *Dir) PartitionConfig(t *metadata.Topic, partition int32) raftlog.Config
 }
 
 // A start replays the metadata log from the snapshot at the start of its last segment. A command
-// can take a thousand times as long to apply as a batch, because it copies a part of the state, so
-// these segments are much shorter than a partition's.
+// copies a part of the state, and so takes far longer to apply than a batch. These segments are
+// therefore much shorter than a partition's.
 const (
 	metadataSegmentEntries = 512
 	metadataSegmentBytes   = 4 << 20
