@@ -37,6 +37,9 @@ func currentConditions(ctx context.Context, cfg config, dir string) conditions {
 		Build: "commit " + output("git", "rev-parse", "--short", "HEAD"),
 		Flags: fmt.Sprintf("--rounds %d --duration %v --warmup %v", cfg.rounds, cfg.duration, cfg.warmup),
 	}
+	if rate := cfg.maintenance.rate; rate != defaultPaymentRate {
+		c.Flags += fmt.Sprint(" --payment-rate ", rate)
+	}
 	if cfg.binary != "" {
 		c.Build = output(cfg.binary, "--version")
 	}

@@ -6,11 +6,15 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/oncemq/oncemq/internal/testutil/faultdisk"
 )
@@ -76,6 +80,32 @@ func rawSyncTime(dir string) (float64, error) {
 		return nil
 	})
 	return median(times), err
+}
+
+// evictFromCache evicts the files below dir from the page cache. A broker may delete them meanwhile.
+func evictFromCache(dir string) error {
+	return filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err == nil && d.Type().IsRegular() {
+			err = evictFile(path)
+		}
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		return err
+	})
+}
+
+func evictFile(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }()
+
+	if err := f.Sync(); err != nil { // dirty pages are not evicted
+		return err
+	}
+	return os.NewSyscallError("fadvise", unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
 }
 
 // withRules applies rules while f runs. It returns the number of operations that each matched, and

@@ -51,7 +51,20 @@ func tinyBatch(first, step, count int) []byte {
 
 // fill stores the keys from 0 to below keys, and returns how many batches it had to send again.
 func (n *keyedNode) fill(ctx context.Context, keys int) (retries int, err error) {
-	conn, err := n.endpoint().dial()
+	if retries, err = sendKeys(ctx, n.endpoint(), n.keyed, 0, keys); err != nil {
+		return retries, err
+	}
+	m, err := n.Node(0).Metrics(ctx)
+	if held, _ := m.Sum("oncemq_dedup_keys"); err == nil && held != float64(keys) {
+		err = fmt.Errorf("the broker holds %.0f of %d keys", held, keys)
+	}
+	return retries, err
+}
+
+// sendKeys sends the keys from first to below end to the first node, which must lead the topic. It
+// returns how many batches it had to send again.
+func sendKeys(ctx context.Context, e endpoint, topic rawclient.Topic, first, end int) (retries int, err error) {
+	conn, err := e.dial()
 	if err != nil {
 		return 0, err
 	}
@@ -59,12 +72,12 @@ func (n *keyedNode) fill(ctx context.Context, keys int) (retries int, err error)
 	var inFlight [][]byte
 	send := func(batch []byte) error {
 		inFlight = append(inFlight, batch)
-		return conn.Send(rawclient.ProduceRequest(rawclient.ProduceVersion, n.keyed, 0, batch))
+		return conn.Send(rawclient.ProduceRequest(rawclient.ProduceVersion, topic, 0, batch))
 	}
 	progress := time.Now()
-	for next := 0; (next < keys || len(inFlight) > 0) && err == nil; {
-		if next < keys && len(inFlight) < fillInFlight {
-			err = send(tinyBatch(next, 1, min(fillBatchKeys, keys-next)))
+	for next := first; (next < end || len(inFlight) > 0) && err == nil; {
+		if next < end && len(inFlight) < fillInFlight {
+			err = send(tinyBatch(next, 1, min(fillBatchKeys, end-next)))
 			next += fillBatchKeys
 			continue
 		}
@@ -82,13 +95,6 @@ func (n *keyedNode) fill(ctx context.Context, keys int) (retries int, err error)
 		default:
 			err = &rawclient.CodeError{Call: "produce", Code: result.Code, Text: result.Text}
 		}
-	}
-	if err != nil {
-		return retries, err
-	}
-	m, err := n.Node(0).Metrics(ctx)
-	if held, _ := m.Sum("oncemq_dedup_keys"); err == nil && held != float64(keys) {
-		err = fmt.Errorf("the broker holds %.0f of %d keys", held, keys)
 	}
 	return retries, err
 }

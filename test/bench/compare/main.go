@@ -17,8 +17,8 @@
 // history, an open file limit of 20,000 and 10 GiB of disk.
 //
 // A first argument selects a suite of other rows: cluster, follower, idle, startup, tls, keys,
-// scope, outbox, compaction, transactions, search or release. A suite prints its results and saves
-// nothing. It has further flags, which -h lists.
+// scope, outbox, compaction, transactions, search, maintenance or release. A suite prints its results
+// and saves nothing. It has further flags, which -h lists.
 //
 //	go run ./test/bench/compare keys --only held --keys 1000000 --check
 package main
@@ -49,6 +49,7 @@ type config struct {
 	binary, baseline string
 	faultBinary      string // if empty, built on first use
 	dir, docs        string
+	maintenance      maintenanceFlags
 }
 
 // suite is a list of rows, with its defaults of --rounds and --duration.
@@ -73,6 +74,7 @@ var suites = map[string]suite{
 	"compaction":   {compactionRows, 5, 3 * time.Second},
 	"transactions": {transactionsRows, 5, 400 * time.Millisecond},
 	"release":      {releaseRows, 3, 2 * time.Second},
+	"maintenance":  {func(*flag.FlagSet) []row { return maintenanceRows("") }, 1, 4 * time.Second},
 	"search":       {searchRows, 3, 5 * time.Second},
 }
 
@@ -88,10 +90,13 @@ func parseFlags(args []string) (cfg config, err error) {
 	cfg.publish = name == ""
 	flags := flag.NewFlagSet("bench/compare", flag.ContinueOnError)
 	all := suite.define(flags)
+	if cfg.publish || name == "maintenance" {
+		cfg.maintenance.define(flags, cfg.publish)
+	}
 	only := flags.String("only", "", "rows to measure, NAME for all NAME-*, or none to only generate the pages (default: all): "+rowNames(all))
 	intFlag(flags, &cfg.rounds, "rounds", suite.rounds, 1, 100, "runs of each subject per row")
 	flags.DurationVar(&cfg.duration, "duration", suite.duration, "measured time of each run, at least 100ms; without a suite at most 30s")
-	flags.DurationVar(&cfg.warmup, "warmup", time.Minute, "load on Apache Kafka before its first run; three nodes get five times as much; 1s to 5m")
+	flags.DurationVar(&cfg.warmup, "warmup", time.Minute, "load on Apache Kafka before its first run; the rows three-* get five times as much; 1s to 5m")
 	flags.BoolVar(&cfg.check, "check", false, "fail unless all targets of the measured rows hold")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
 	flags.StringVar(&cfg.faultBinary, "fault-binary", "", "replaces --binary in runs with disk faults (default: build ./internal/testutil/brokerproc/faultbroker)")
@@ -159,7 +164,10 @@ func selectRows(all []row, only string) ([]row, error) {
 	return slices.DeleteFunc(all, func(r row) bool { return !selected[r.name] }), nil
 }
 
-func main() { runner.Main("bench/compare", parseFlags, run) }
+func main() {
+	becomeBareSync()
+	runner.Main("bench/compare", parseFlags, run)
+}
 
 func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	var saved results
@@ -176,7 +184,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, s.stopPair(), os.RemoveAll(s.dir)) }()
+	defer func() { err = errors.Join(err, s.stopPair(), s.removePaymentClusters(), os.RemoveAll(s.dir)) }()
 	var failures []error
 	for _, r := range cfg.rows {
 		started := time.Now()
@@ -204,7 +212,7 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		if !cfg.publish {
 			continue
 		}
-		saved[r.name] = res
+		saved[cfg.savedName(r)] = res
 		if err := errors.Join(saved.save(cfg.docs), writePages(cfg.docs, saved)); err != nil {
 			return err
 		}

@@ -21,11 +21,11 @@ var pages = map[string]map[string]func(results) string{
 	evidencePage: {
 		"produce": produceTable, "losses": lossTable, "resources": resourceTable,
 		"three-nodes": threeNodeTable, "scopes": scopeTable, "mirrors": mirrorTable, "shares": shareTable,
-		"outbox": outboxTable, "hardware": hardware,
+		"outbox": outboxTable, "maintenance": maintenanceTable, "hardware": hardware,
 	},
 	designPage: {
 		"delays": delayTable, "targets": targetTable, "costs": costTable, "references": referenceTable,
-		"paths": pathTable, "scaling": scalingTable, "runs": runList,
+		"paths": pathTable, "scaling": scalingTable, "runs": runList, "maintenance-details": maintenanceDetails,
 	},
 }
 
@@ -193,11 +193,11 @@ func targetCell(res result, t target) string {
 	return bound
 }
 
-// targetTable judges the figures of threeNodeTable, scopeTable, mirrorTable, shareTable and
-// outboxTable, which users read without targets.
+// targetTable judges the figures of threeNodeTable, scopeTable, mirrorTable, shareTable,
+// outboxTable and maintenanceTable, which users read without targets.
 func targetTable(saved results) string {
 	var lines [][]string
-	for _, r := range rowsOf(threeNodes, scopes, mirrors, shares, outboxes) {
+	for _, r := range append(rowsOf(threeNodes, scopes, mirrors, shares, outboxes), publishedMaintenance(saved)...) {
 		res := saved[r.name]
 		title := res.label(r.title)
 		for _, t := range r.targets {
@@ -308,11 +308,12 @@ func hardware(saved results) string {
 func runList(saved results) string {
 	groups := make(map[string][]string)
 	stolen := make(map[string]int)
-	for _, r := range rows() {
+	for _, r := range append(rows(), atOtherRates(saved, rows())...) {
 		if res, ok := saved[r.name]; ok {
 			c := res.Conditions
 			run := res.label(fmt.Sprintf("- %s, %s, on %s", c.Date, c.Build, c.Machine)) + ":\n  `go run ./test/bench/compare " + c.Flags
-			groups[run] = append(groups[run], r.name)
+			name, _, _ := strings.Cut(r.name, "@") // the flags have the rate
+			groups[run] = append(groups[run], name)
 			stolen[run] = max(stolen[run], res.StolenPercent)
 		}
 	}

@@ -48,6 +48,7 @@ const (
 	mirrors
 	shares
 	outboxes
+	maintenance
 	resources
 	paths
 	scaling
@@ -65,7 +66,8 @@ var (
 // rows returns the rows of the pages in the order in which they run. Those against Kafka are
 // adjacent, because they share its warm-up.
 func rows() []row {
-	return slices.Concat(oneNodeRows(), threeNodeRows(), ownRows(), publishedScopes.rows(), mirrorRows(), shareRows(), publishedOutbox.rows())
+	return slices.Concat(oneNodeRows(), threeNodeRows(), ownRows(), publishedScopes.rows(), mirrorRows(), shareRows(), publishedOutbox.rows(),
+		maintenanceRows(maintenancePrefix))
 }
 
 // oneNodeRows compares one node with one of Kafka.

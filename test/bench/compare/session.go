@@ -38,6 +38,8 @@ type session struct {
 
 	pair      *pair  // started on first use
 	kafkaJars string // their directory, once Kafka has been started
+	// paymentClusters holds the clusters of the rows of maintenance, by subject.
+	paymentClusters map[string]*paymentCluster
 	// baselineCommit is the commit of cfg.baseline, if the session has built it.
 	baselineCommit string
 }
@@ -68,6 +70,11 @@ func (s *session) measure(ctx context.Context, r row) (result, error) {
 	res := result{Conditions: s.conditions, Values: values{}, Failed: true}
 	if r.section != againstKafka && r.section != threeNodes && r.section != shares {
 		if err := s.stopPair(); err != nil {
+			return res, err
+		}
+	}
+	if r.section != maintenance {
+		if err := s.removePaymentClusters(); err != nil {
 			return res, err
 		}
 	}

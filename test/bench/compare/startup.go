@@ -9,12 +9,9 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/oncemq/oncemq/internal/tools/bench"
 )
@@ -199,18 +196,5 @@ func (b *startupSuite) evictCache(data string) error {
 	if !b.cold {
 		return nil
 	}
-	return filepath.WalkDir(data, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || !d.Type().IsRegular() {
-			return err
-		}
-		f, err := os.OpenFile(path, os.O_RDWR, 0)
-		if err != nil {
-			return err
-		}
-		defer func() { _ = f.Close() }()
-		if err := f.Sync(); err != nil { // dirty pages are not evicted
-			return err
-		}
-		return os.NewSyscallError("fadvise", unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
-	})
+	return evictFromCache(data)
 }

@@ -9,7 +9,7 @@ import (
 
 // cpuTicks is the time of all CPUs since the machine started. The stolen part is the time in which
 // a VM had work, but its host ran something else.
-type cpuTicks struct{ total, stolen int64 }
+type cpuTicks struct{ total, idle, stolen int64 }
 
 func readCPUTicks() (cpuTicks, error) {
 	stat, err := os.ReadFile("/proc/stat")
@@ -24,10 +24,16 @@ func parseCPUTicks(stat string) (cpuTicks, error) {
 	if _, err := fmt.Sscanf(stat, "cpu %d %d %d %d %d %d %d %d", &user, &nice, &system, &idle, &ioWait, &irq, &softIRQ, &stolen); err != nil {
 		return cpuTicks{}, fmt.Errorf("parse /proc/stat: %w", err)
 	}
-	return cpuTicks{total: user + nice + system + idle + ioWait + irq + softIRQ + stolen, stolen: stolen}, nil
+	return cpuTicks{total: user + nice + system + idle + ioWait + irq + softIRQ + stolen, idle: idle + ioWait, stolen: stolen}, nil
 }
 
 // stolenPercent returns the fraction of the time since an earlier reading that the host has taken.
 func (t cpuTicks) stolenPercent(earlier cpuTicks) int {
 	return int(100 * (t.stolen - earlier.stolen) / max(t.total-earlier.total, 1))
+}
+
+// busyPercent returns the fraction of the time since an earlier reading that the CPUs were not
+// idle, or NaN if no tick has passed.
+func (t cpuTicks) busyPercent(earlier cpuTicks) float64 {
+	return 100 * (1 - float64(t.idle-earlier.idle)/float64(t.total-earlier.total))
 }

@@ -1,0 +1,189 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+)
+
+// This file has the rows that measure the latency of payments while a cluster does other work.
+
+const (
+	// latestRelease is the subject that runs brokerproc.FourthRelease.
+	latestRelease = "0.4.0"
+
+	maintenancePrefix  = "maintenance-"
+	defaultPaymentRate = 500
+)
+
+// The measures of the rows of maintenance, besides p50, p99, elapsedTime and throughput.
+const (
+	slowest, bareSyncP99, cpusBusy = "max, ms", "bare sync p99, ms", "CPUs busy, %"
+	timesQuiet, untilCalm          = "p99 ÷ quiet", "until the disk is calm, s"
+)
+
+// maintenanceFlags holds the flags of the rows of maintenance.
+type maintenanceFlags struct {
+	rate, topicMiB int
+	subjects       []string
+	timeline       bool
+}
+
+// define adds the flags. A published run has only those that the pages can describe.
+func (f *maintenanceFlags) define(flags *flag.FlagSet, publish bool) {
+	intFlag(flags, &f.rate, "payment-rate", defaultPaymentRate, 1, 100_000, "maintenance: payments per second; each rate has its own saved results")
+
+	f.subjects, f.topicMiB = []string{oncemq, latestRelease, kafka}, 1024
+	names := "oncemq,release,kafka"
+	if !publish {
+		f.subjects, names = []string{oncemq}, "oncemq"
+		intFlag(flags, &f.topicMiB, "size", f.topicMiB, 4, 2047, "MiB of the topic that the work is on")
+		flags.BoolVar(&f.timeline, "timeline", false, "print the slowest payment and bare sync of each half second")
+	}
+
+	flags.Func("subjects", "maintenance: some of oncemq, release and kafka (default "+names+")", func(list string) error {
+		f.subjects = nil
+		for name := range strings.SplitSeq(list, ",") {
+			subject, ok := map[string]string{"oncemq": oncemq, "release": latestRelease, "kafka": kafka}[name]
+			if !ok || slices.Contains(f.subjects, subject) {
+				return errors.New("must list oncemq, release or kafka, each at most once")
+			}
+			f.subjects = append(f.subjects, subject)
+		}
+		return nil
+	})
+}
+
+// maintenanceRows returns a row for each work, with a prefix before its name.
+func maintenanceRows(prefix string) (all []row) {
+	for _, w := range works() {
+		all = append(all, row{name: prefix + w.name, title: w.title, section: maintenance, measure: w.measure, targets: w.targets()})
+	}
+	return all
+}
+
+func (w work) targets() []target {
+	const kafkas, releases = "× Kafka", "× " + latestRelease
+	besideNeighbor := atMost("p99", ratio(p99, kafka), 0.5, kafkas)
+
+	switch w.name {
+	case quietWork.name:
+		return nil
+	case "replay":
+		return []target{besideNeighbor}
+	case "bulk":
+		return []target{besideNeighbor, atLeast("throughput beyond the noise", bulkBeyondNoise, 0.9, releases)}
+	}
+
+	targets := []target{atMost("p99", own(timesQuiet), 3, "× quiet")}
+	if w.onKafka {
+		targets = append(targets, atMost("p99", ratio(p99, kafka), 1, kafkas))
+	}
+	return append(targets, atMost("time", ratio(elapsedTime, latestRelease), 1.5, releases))
+}
+
+// bulkBeyondNoise divides this build's best throughput by the release's worst.
+func bulkBeyondNoise(v values) float64 {
+	now, before := v[oncemq][throughput], v[latestRelease][throughput]
+	if len(now) == 0 || len(before) == 0 {
+		return math.NaN()
+	}
+	return slices.Max(now) / slices.Min(before)
+}
+
+// measure runs the work on each subject that has it.
+func (w work) measure(s *session, ctx context.Context, v values) error {
+	var contenders []contender
+	for _, subject := range s.cfg.maintenance.subjects {
+		if subject == kafka && !w.onKafka {
+			continue
+		}
+		contenders = append(contenders, contender{subject, func() (sample, error) {
+			got, err := w.runOn(ctx, s, subject)
+			if err != nil { // the next row must not inherit a cluster in an unknown state
+				return nil, errors.Join(err, s.removePaymentCluster(subject))
+			}
+			return got, nil
+		}})
+	}
+	return s.alternate(ctx, v, contenders...)
+}
+
+// runOn measures the work once, and compares it with the quiet runs of the same cluster.
+func (w work) runOn(ctx context.Context, s *session, subject string) (sample, error) {
+	c, err := s.paymentCluster(ctx, subject)
+	if err != nil {
+		return nil, err
+	}
+
+	if w.name != quietWork.name && len(c.quietP99s) == 0 {
+		quiet, err := quietWork.runOn(ctx, s, subject)
+		if err != nil {
+			return nil, fmt.Errorf("quiet run: %w", err)
+		}
+		s.record(values{}, subject+", quiet", quiet)
+	}
+
+	got, err := c.takeTurn(ctx, w)
+	if err != nil {
+		return nil, err
+	}
+
+	if w.name == quietWork.name {
+		c.quietP99s = append(c.quietP99s, got[p99])
+	} else {
+		got[timesQuiet] = got[p99] / median(c.quietP99s)
+	}
+	if w.hasThroughput {
+		got[throughput] = mebibytes(c.topicBytes) / got[elapsedTime]
+	}
+	return got, nil
+}
+
+// paymentCluster returns a subject's cluster, which it starts on first use.
+func (s *session) paymentCluster(ctx context.Context, subject string) (_ *paymentCluster, err error) {
+	if c := s.paymentClusters[subject]; c != nil {
+		return c, nil
+	}
+
+	c := &paymentCluster{session: s, binary: s.cfg.binary, topicBytes: int64(s.cfg.maintenance.topicMiB) * mib}
+	if subject == latestRelease {
+		if err := s.buildBaseline(ctx, brokerproc.FourthRelease); err != nil {
+			return nil, err
+		}
+		c.binary = s.cfg.baseline
+	}
+
+	if s.paymentClusters == nil {
+		s.paymentClusters = make(map[string]*paymentCluster)
+	}
+	s.paymentClusters[subject] = c // the caller removes it after an error
+	if subject == kafka {
+		return c, c.startKafka(ctx)
+	}
+	return c, c.startOnceMQ(ctx)
+}
+
+func (s *session) removePaymentCluster(subject string) error {
+	c := s.paymentClusters[subject]
+	if c == nil {
+		return nil
+	}
+	delete(s.paymentClusters, subject)
+	return c.remove()
+}
+
+func (s *session) removePaymentClusters() (err error) {
+	for subject := range s.paymentClusters {
+		err = errors.Join(err, s.removePaymentCluster(subject))
+	}
+	return err
+}

@@ -1,0 +1,89 @@
+//go:build linux
+
+package main
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// savedName returns the name under which a row's result is saved. A row of maintenance has a result
+// for each rate of payments, such as maintenance-backup@100.
+func (cfg config) savedName(r row) string {
+	if r.section != maintenance || cfg.maintenance.rate == defaultPaymentRate {
+		return r.name
+	}
+	return fmt.Sprint(r.name, "@", cfg.maintenance.rate)
+}
+
+// atOtherRates returns a copy of each row for each of its results at another rate than the default.
+func atOtherRates(saved results, of []row) (copies []row) {
+	for _, r := range of {
+		for _, name := range slices.Sorted(maps.Keys(saved)) {
+			if rate, ok := strings.CutPrefix(name, r.name+"@"); ok {
+				other := r
+				other.name = name
+				other.title = fmt.Sprintf("%s, at %s payments/s", r.title, rate)
+				copies = append(copies, other)
+			}
+		}
+	}
+	return copies
+}
+
+// publishedMaintenance returns the rows at the default rate, followed by those at other rates.
+func publishedMaintenance(saved results) []row {
+	return append(rowsOf(maintenance), atOtherRates(saved, rowsOf(maintenance))...)
+}
+
+// maintenanceTable has a line for each work, also before it is measured.
+func maintenanceTable(saved results) string {
+	var lines [][]string
+	for _, r := range publishedMaintenance(saved) {
+		res := saved[r.name]
+		v := res.Values
+		line := []string{
+			res.label(r.title), cell(v, oncemq, p99), cell(v, oncemq, timesQuiet), cell(v, oncemq, bareSyncP99),
+			cell(v, latestRelease, p99), cell(v, kafka, p99),
+		}
+
+		for _, subject := range []string{oncemq, latestRelease, kafka} {
+			took := number(v.median(subject, elapsedTime))
+			if len(r.targets) == 0 { // the quiet cluster has no work to time
+				took = "–"
+			}
+			line = append(line, took)
+		}
+		lines = append(lines, line)
+	}
+
+	return table([]string{
+		"Meanwhile", "p99, ms", "× quiet", "Bare sync, ms", latestRelease + ", ms", "Kafka, ms",
+		"Time, s", latestRelease + ", s", "Kafka, s",
+	}, lines)
+}
+
+// maintenanceDetails has the figures that maintenanceTable leaves out, for the measured subjects.
+func maintenanceDetails(saved results) string {
+	measures := []string{p50, slowest, bareSyncP99, cpusBusy, untilCalm, throughput}
+
+	var lines [][]string
+	for _, r := range publishedMaintenance(saved) {
+		res := saved[r.name]
+		title := res.label(r.title)
+		for _, subject := range []string{oncemq, latestRelease, kafka} {
+			if res.Values[subject] == nil {
+				continue
+			}
+
+			line := []string{title, subject}
+			for _, measure := range measures {
+				line = append(line, cell(res.Values, subject, measure))
+			}
+			lines, title = append(lines, line), ""
+		}
+	}
+	return table(append([]string{"Meanwhile", "Subject"}, measures...), lines)
+}

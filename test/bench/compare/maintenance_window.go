@@ -1,0 +1,219 @@
+//go:build linux
+
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/tools/bench/finetimer"
+	"github.com/oncemq/oncemq/test/internal/stats"
+)
+
+// paymentBytes is the size of a payment's value.
+const paymentBytes = 200
+
+// timing is a payment or a bare sync. Its latency counts from when it was due.
+type timing struct {
+	due     time.Time
+	latency time.Duration
+}
+
+// latenciesIn returns the latencies of what was due from one time until before another, in
+// milliseconds.
+func latenciesIn(timings []timing, from, until time.Time) (latencies []float64) {
+	for _, t := range timings {
+		if !t.due.Before(from) && t.due.Before(until) {
+			latencies = append(latencies, millis(t.latency))
+		}
+	}
+	return latencies
+}
+
+// window has the times of a run. It opens when the work begins, and stays open after the work until
+// the disk is calm, because writeback and discards can come seconds later.
+type window struct {
+	opened, workEnded, calmSince, closed time.Time
+	cpusBusy                             float64 // during the work, in percent
+}
+
+// measureWindow measures the payments and the bare sync beside a work.
+func (c *paymentCluster) measureWindow(ctx context.Context, w work) (sample, error) {
+	probe, err := startBareSync(c.scratch)
+	if err != nil {
+		return nil, err
+	}
+
+	var win window
+	payments, err := c.whilePaying(ctx, c.cfg.maintenance.rate, func() (err error) {
+		win, err = c.runInWindow(ctx, w, probe)
+		return err
+	})
+	syncs := probe.stop()
+	if err != nil {
+		return nil, err
+	}
+
+	if c.cfg.maintenance.timeline {
+		c.printTimeline(win, payments, syncs)
+	}
+	return win.summarize(payments, syncs)
+}
+
+func (c *paymentCluster) runInWindow(ctx context.Context, w work, probe *bareSync) (win window, err error) {
+	// The preparation's own writes and discards must be over.
+	calm := c.cfg.duration / 2
+	if _, _, err := probe.awaitCalm(ctx, calm); err != nil {
+		return win, err
+	}
+
+	before, err := readCPUTicks()
+	if err != nil {
+		return win, err
+	}
+	win.opened = time.Now()
+	if err := w.do(c, ctx); err != nil {
+		return win, err
+	}
+	win.workEnded = time.Now()
+	after, err := readCPUTicks()
+	if err != nil {
+		return win, err
+	}
+	win.cpusBusy = after.busyPercent(before)
+
+	c.syncDisk()
+	win.calmSince, win.closed, err = probe.awaitCalm(ctx, calm)
+	return win, err
+}
+
+func (win window) summarize(payments, syncs []timing) (sample, error) {
+	paid, synced := latenciesIn(payments, win.opened, win.closed), latenciesIn(syncs, win.opened, win.closed)
+	if len(paid) == 0 || len(synced) == 0 {
+		return nil, errors.New("no payment or no bare sync was due in the measured time; raise --duration")
+	}
+
+	return sample{
+		p50: stats.Percentile(paid, 50), p99: stats.Percentile(paid, 99), slowest: slices.Max(paid),
+		bareSyncP99: stats.Percentile(synced, 99), cpusBusy: win.cpusBusy,
+		elapsedTime: win.workEnded.Sub(win.opened).Seconds(), untilCalm: win.calmSince.Sub(win.opened).Seconds(),
+	}, nil
+}
+
+func (c *paymentCluster) printTimeline(win window, payments, syncs []timing) {
+	const interval = 500 * time.Millisecond
+	for from := win.opened; from.Before(win.closed); from = from.Add(interval) {
+		highest := func(timings []timing) float64 {
+			return slices.Max(append(latenciesIn(timings, from, from.Add(interval)), 0))
+		}
+
+		phase := "work"
+		if from.After(win.workEnded) {
+			phase = "after"
+		}
+		fmt.Fprintf(c.out, "    %5.1f s %-5s payment %7.1f ms, bare sync %7.1f ms\n", from.Sub(win.opened).Seconds(), phase, highest(payments), highest(syncs))
+	}
+}
+
+// whilePaying sends payments at a fixed rate while f runs, and returns when all that were due are
+// acknowledged.
+func (c *paymentCluster) whilePaying(ctx context.Context, rate int, f func() error) ([]timing, error) {
+	// With the client's default backoffs, a change of leader would mostly measure those.
+	client, err := kgo.NewClient(kgo.SeedBrokers(c.brokers.endpoint().addrs...), kgo.DefaultProduceTopic(paymentTopic),
+		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()),
+		kgo.MetadataMinAge(pollInterval), kgo.RetryBackoffFn(func(int) time.Duration { return pollInterval }))
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+
+	p := &payer{client: client, value: newPayload()[:paymentBytes], nextKey: rand.Uint64()}
+	for range paymentPartitions {
+		p.send(ctx, time.Now())
+	}
+	if err := p.flush(ctx); err != nil {
+		return nil, err
+	}
+
+	sending, stop := context.WithCancel(ctx)
+	sent := make(chan error, 1)
+	go func() { sent <- p.sendAtRate(ctx, sending, rate) }()
+	err = f()
+	stop()
+	if err != nil {
+		client.Close() // the sender may be waiting for a cluster that has failed
+		<-sent
+		return nil, err
+	}
+
+	if err := cmp.Or(<-sent, p.flush(ctx)); err != nil {
+		return nil, err
+	}
+	return p.acknowledged, nil
+}
+
+// payer sends payments, each with a new idempotency key.
+type payer struct {
+	client  *kgo.Client
+	value   []byte
+	nextKey uint64
+
+	mu           sync.Mutex
+	acknowledged []timing
+	failure      error
+}
+
+func (p *payer) send(ctx context.Context, due time.Time) {
+	p.nextKey++
+	record := &kgo.Record{Value: p.value, Headers: []kgo.RecordHeader{{Key: keyHeader, Value: appendKey(nil, p.nextKey)}}}
+
+	p.client.Produce(ctx, record, func(_ *kgo.Record, err error) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.acknowledged = append(p.acknowledged, timing{due: due, latency: time.Since(due)})
+		p.failure = cmp.Or(p.failure, err)
+	})
+}
+
+// sendAtRate sends each payment when it is due, until sending ends and none is overdue.
+func (p *payer) sendAtRate(ctx, sending context.Context, rate int) error {
+	timer, err := finetimer.New(ctx)
+	if err != nil {
+		return err
+	}
+	defer timer.Close()
+
+	var stopped time.Time
+	for due := time.Now(); stopped.IsZero() || due.Before(stopped); due = due.Add(time.Second / time.Duration(rate)) {
+		if err := timer.SleepUntil(due); err != nil {
+			return err
+		}
+		p.send(ctx, due)
+
+		if stopped.IsZero() && sending.Err() != nil {
+			stopped = time.Now()
+		}
+	}
+	return nil
+}
+
+func (p *payer) flush(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
+	defer cancel()
+	err := p.client.Flush(ctx)
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err = cmp.Or(err, p.failure); err != nil {
+		return fmt.Errorf("send payments: %w", err)
+	}
+	return nil
+}
