@@ -14,6 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/storage/pacing"
 )
 
 // checkIntervalMin keeps a tiny log.cleaner.backoff.ms from flooding the peers with polls.
@@ -21,7 +22,8 @@ const checkIntervalMin = 50 * time.Millisecond
 
 // Config is what a Cleaner needs. All fields but DecompressLarge are required.
 type Config struct {
-	Disk Disk
+	Disk  Disk
+	Pacer *pacing.Pacer
 	// Sets returns a new slice with the node's partitions.
 	Sets func() []*localreplicas.Set
 	// Settings returns the effective broker settings, and must not block.
@@ -40,7 +42,7 @@ type Config struct {
 type Cleaner struct {
 	cfg   Config
 	pool  pool
-	limit rateLimit
+	limit pacing.Limit // log.cleaner.io.max.bytes.per.second, for all passes together
 	// backoffChanged wakes runChecks. Its capacity is 1.
 	backoffChanged chan struct{}
 

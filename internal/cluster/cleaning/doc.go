@@ -3,6 +3,6 @@
 //
 // Package expiry decides how far a log may be compacted, and package cleaner does one pass. This
 // package decides which replica is next (pool.go), and keeps the work from hurting producers. A
-// Pace leaves them disk space and time, and all passes together stay within
-// log.cleaner.io.max.bytes.per.second.
+// Room leaves them disk space, the node's pacing.Pacer leaves them time, and all passes together
+// stay within log.cleaner.io.max.bytes.per.second.
 package cleaning

@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -23,6 +24,7 @@ const eraseFailed = "failed to erase deleted records; will retry"
 // Eraser removes deleted data from the files that are still in use. All fields are required.
 type Eraser struct {
 	Disk  Disk
+	Pacer *pacing.Pacer
 	Slots func() iter.Seq[localreplicas.Slot]
 	// Interval is log.erase.interval.ms.
 	Interval time.Duration
@@ -42,7 +44,10 @@ func (e Eraser) Run(ctx context.Context) {
 	var copier sync.WaitGroup
 	copier.Go(func() {
 		for range sealed {
-			pause(ctx, delay)
+			select {
+			case <-ctx.Done():
+			case <-time.After(delay):
+			}
 			e.ErasePartitions(ctx)
 		}
 	})
@@ -64,19 +69,19 @@ func (e Eraser) ErasePartitions(ctx context.Context) {
 			continue
 		}
 
-		if err := erase(ctx, e.Disk, r); isFailure(err) {
+		if err := erase(e.Pacer.Start(ctx), e.Disk, r); isFailure(err) {
 			e.Logger.Warn(eraseFailed, "topic", slot.Topic().Name, "partition", slot.Index(), "error", err)
 		}
 	}
 }
 
 // erase shares the disk with producers as a cleaner pass does.
-func erase(ctx context.Context, disk Disk, r *partition.Replica) error {
-	pace := NewPace(disk)
+func erase(task *pacing.Task, disk Disk, r *partition.Replica) error {
+	room := NewRoom(disk)
 	return r.Erase(func(written int) error {
-		if err := pace.Step(ctx, int64(written)); err != nil {
+		if err := room.Claim(int64(written)); err != nil {
 			return err
 		}
-		return ctx.Err()
+		return task.Step()
 	})
 }

@@ -4,12 +4,16 @@ import (
 	"context"
 	"io"
 	"log/slog"
-	"runtime"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/cleaner"
+	"github.com/oncemq/oncemq/internal/storage/pacing"
 )
+
+// A step of a pass has at most cleanStepBytes. Under a rate limit it also takes at most
+// 1/cleanStepsPerSecond, so that a closing replica never waits long.
+const cleanStepBytes, cleanStepsPerSecond = 256 << 10, 20
 
 // replicaCleaner runs the passes of one replica. It implements cleanable.
 type replicaCleaner struct {
@@ -40,7 +44,7 @@ func (r replicaCleaner) Clean(ctx context.Context, mapBytes int64) error {
 
 	// A round of erasing skips a replica during its pass.
 	if r.replica.EraseDue() {
-		if err := erase(c.cfg.Running, c.cfg.Disk, r.replica); isFailure(err) {
+		if err := erase(c.cfg.Pacer.Start(c.cfg.Running), c.cfg.Disk, r.replica); isFailure(err) {
 			r.logger.Warn(eraseFailed, "error", err)
 		}
 	}
@@ -48,13 +52,13 @@ func (r replicaCleaner) Clean(ctx context.Context, mapBytes int64) error {
 }
 
 func (c *Cleaner) runPass(ctx context.Context, r *partition.Replica, mapBytes int64) (cleaner.Stats, error) {
-	pace := NewPace(c.cfg.Disk)
+	room, task := NewRoom(c.cfg.Disk), c.cfg.Pacer.Start(ctx)
 	options := cleaner.Options{
 		MapBytes:        mapBytes,
-		FileBytes:       pace.fileBytes(),
+		FileBytes:       room.fileBytes(),
 		DecompressLarge: c.cfg.DecompressLarge,
 		StepBytes:       c.stepBytes,
-		Pace:            func(read, written int) error { return c.step(ctx, pace, read, written) },
+		Pace:            func(read, written int) error { return c.step(room, task, int64(read), int64(written)) },
 	}
 	if _, err := io.ReadFull(c.cfg.Random, options.Salt[:]); err != nil {
 		return cleaner.Stats{}, err
@@ -67,18 +71,14 @@ func (c *Cleaner) stepBytes() int {
 }
 
 // step counts a step of a pass, and waits until the pass may continue.
-func (c *Cleaner) step(ctx context.Context, pace *Pace, read, written int) error {
-	if err := pace.Step(ctx, int64(written)); err != nil {
+func (c *Cleaner) step(room *Room, task *pacing.Task, read, written int64) error {
+	if err := room.Claim(written); err != nil {
 		return err
 	}
-	c.read.Add(int64(read))
-	c.written.Add(int64(written))
+	c.read.Add(read)
+	c.written.Add(written)
 
-	paused := monotonic.Now()
-	runtime.Gosched() // requests must not wait until the scheduler preempts a pass
-	c.limit.wait(ctx, read+written, c.cfg.Settings().CleanerRate)
-
-	// Waiting is not work, so it must not lengthen the next rest.
-	pace.rested = pace.rested.Add(monotonic.Since(paused))
-	return ctx.Err()
+	// A step that was sized before the rate was lowered is charged at most one second.
+	rate := c.cfg.Settings().CleanerRate
+	return task.StepWithin(&c.limit, min(read+written, rate), rate)
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -38,6 +39,10 @@ type Dir struct {
 	// SegmentBytes and SegmentEntries are passed on to each raftlog.Config.
 	SegmentBytes   int64
 	SegmentEntries int
+	// Pacer paces the background work on the disk, and Freer is the layer of FS that frees large
+	// files. Only a running node has them.
+	Pacer *pacing.Pacer
+	Freer *pacing.Freer
 
 	// Identity is set by ReadIdentity, or by a starting node. State is set by OpenState, ReadState
 	// and CreateState. Most other methods need both.

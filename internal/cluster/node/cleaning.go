@@ -8,6 +8,7 @@ import (
 func (n *Node) newCleaner() *cleaning.Cleaner {
 	return cleaning.New(cleaning.Config{
 		Disk:            n.space,
+		Pacer:           n.dir.Pacer,
 		Sets:            n.localReplicas.Sets,
 		Settings:        n.settings,
 		Decide:          n.applyCompaction,
@@ -20,6 +21,7 @@ func (n *Node) newCleaner() *cleaning.Cleaner {
 func (n *Node) eraser() cleaning.Eraser {
 	return cleaning.Eraser{
 		Disk:     n.space,
+		Pacer:    n.dir.Pacer,
 		Slots:    n.localReplicas.Slots,
 		Interval: n.cfg.Settings.EraseInterval,
 		Logger:   n.events.Logger,

@@ -84,6 +84,8 @@ type Config struct {
 	// OpenFiles limits the open files of the data directory, not counting those currently in use;
 	// see vfs.LimitOpenFiles. 0 means no limit.
 	OpenFiles int
+	// FreeUnitBytes is pacing.FreerConfig.UnitBytes. It is for simulations, whose files are small.
+	FreeUnitBytes int64
 	// Memory sizes the memory budgets that have no setting. By default there is no memory limit.
 	Memory memlimit.Plan
 	// DecompressLarge, if set, decompresses large batches for the log cleaner and for deduplication.

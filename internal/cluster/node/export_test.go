@@ -130,7 +130,7 @@ func (n *Node) MetadataStale(group seglog.GroupID) bool {
 }
 
 func (n *Node) KeyMergePause() func() error {
-	return (&keyHost{space: n.space, running: n.running}).KeyMergePause()
+	return (&keyHost{space: n.space, pacer: n.dir.Pacer, running: n.running}).KeyMergePause()
 }
 
 func (n *Node) OpenGroup(cfg raftlog.Config, logger *slog.Logger) (*raftlog.Log, error) {

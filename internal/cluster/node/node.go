@@ -135,6 +135,9 @@ func (n *Node) Close() error {
 	n.ready.Store(false)
 	var errs []error
 
+	// A job that removes many files must not prolong the stop by freeing them in steps.
+	n.dir.Freer.Close()
+
 	// The tasks end first, so that none opens a replica while the replicas are closed.
 	if n.stop != nil { // nil if Open has failed early
 		n.stop()

@@ -72,7 +72,7 @@ func (n *Node) initRepair() {
 // initFaultFinders creates the parts that look for faults which no request has run into.
 func (n *Node) initFaultFinders() {
 	r := &n.repair
-	reader := repair.NewReader(r.logs, n.faults, n.env.Fatal)
+	reader := repair.NewReader(r.logs, n.faults, n.dir.Pacer, n.env.Fatal)
 	r.verifier = repair.NewVerifier(reader, n.Topics, n.settings)
 	r.scrubber = repair.NewScrubber(repair.ScrubberConfig{
 		Reader:   reader,

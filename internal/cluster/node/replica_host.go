@@ -62,6 +62,7 @@ func (n *Node) newPartitionHost(slot localreplicas.Slot, group *groupHost, event
 			keys:     &n.keys,
 			metadata: n.metadata,
 			space:    n.space,
+			pacer:    n.dir.Pacer,
 			random:   n.env.Random,
 			fatal:    n.env.Fatal,
 			running:  n.running,

@@ -24,6 +24,7 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
+	"github.com/oncemq/oncemq/internal/storage/pacing"
 )
 
 // The jobs of each kind that run at once. A replica has at most one of each.
@@ -80,6 +81,7 @@ type keyHost struct {
 	keys     *keyWork
 	metadata *controller.Controller
 	space    *diskspace.Monitor
+	pacer    *pacing.Pacer
 	random   io.Reader
 	fatal    func(error)
 	running  context.Context
@@ -112,13 +114,12 @@ func (h *keyHost) NewKeySecret() (s keyrules.Secret) {
 // KeyMergePause implements partition.KeyHost. A merge rests and claims disk space like a cleaner
 // pass, but ignores the cleaner's settings: lookups get slower while runs pile up.
 func (h *keyHost) KeyMergePause() func() error {
-	pace := cleaning.NewPace(h.space)
+	room, task := cleaning.NewRoom(h.space), h.pacer.Start(h.running)
 	return func() error {
-		if h.running.Err() != nil {
+		if task.Step() != nil {
 			return fs.ErrClosed
 		}
-		runtime.Gosched()
-		if pace.Step(h.running, keyMergeStepBytes) != nil {
+		if room.Claim(keyMergeStepBytes) != nil {
 			return errNoRoomToMerge
 		}
 		return nil

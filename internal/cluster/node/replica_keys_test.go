@@ -24,8 +24,9 @@ func TestKeyMergeIsPaced(t *testing.T) {
 		pause := n.KeyMergePause()
 		nodetest.Advance(50 * time.Millisecond)
 		began := time.Now()
-		if err := pause(); err != nil || time.Since(began) != 50*time.Millisecond {
-			t.Errorf("after 50 ms of work: rested for %v, %v", time.Since(began), err)
+		n.Parts().Dir.Pacer.ObserveSync(began.Add(-time.Second))
+		if err := pause(); err != nil || time.Since(began) != 100*time.Millisecond {
+			t.Errorf("after 50 ms of work and a slow sync: rested for %v, %v", time.Since(began), err)
 		}
 		n.Parts().Space.Spend(n.Parts().Space.Room() - node.KeyMergeStepBytes)
 		if err := pause(); err == nil || errors.Is(err, vfs.ErrDiskFull) || n.DiskFull() {

@@ -89,7 +89,7 @@ func (n *Node) createGroup(cfg raftlog.Config) (*raftlog.Log, error) {
 
 func (n *Node) initSpace() {
 	n.space = diskspace.New(diskspace.Config{
-		FS:            n.env.FS,
+		FS:            n.reads.watch, // beneath the Freer, since a released reserve must be free at once
 		Dir:           n.cfg.Dir,
 		Now:           n.env.Clock.Now,
 		Logger:        n.env.Logger,
@@ -110,6 +110,10 @@ func (n *Node) initSpace() {
 		OnRecovered: n.resume,
 	})
 }
+
+// nearlyFull reports whether the disk is within its copy margin of being full, or has not been
+// measured yet.
+func (n *Node) nearlyFull() bool { return n.space == nil || n.space.Within(n.space.Margin()) }
 
 // Space returns the free and total bytes of the data directory's file system.
 // It fails while reads hang, since the query may be one of them.

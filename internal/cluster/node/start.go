@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
@@ -14,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/producerlimit"
+	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -43,8 +45,12 @@ func Open(ctx context.Context, env Env, cfg Config) (*Node, error) {
 
 // newNode creates the parts that need neither the disk nor the network.
 func newNode(env Env, cfg Config) *Node {
+	var n *Node
+	pacer := pacing.New(pacing.Config{Now: monotonic.Now, After: time.After, NearlyFull: func() bool { return n.nearlyFull() }})
+
 	reads := vfs.WatchReads(env.FS)
-	env.FS = reads
+	freer := pacing.NewFreer(pacing.FreerConfig{FS: reads, Pacer: pacer, UnitBytes: cfg.FreeUnitBytes})
+	env.FS = freer
 	if cfg.OpenFiles > 0 {
 		env.FS = vfs.LimitOpenFiles(env.FS, cfg.OpenFiles)
 	}
@@ -54,7 +60,7 @@ func newNode(env Env, cfg Config) *Node {
 		cfg.Calls = leadercall.NewHub()
 	}
 
-	n := &Node{
+	n = &Node{
 		env:    env,
 		cfg:    cfg,
 		events: eventlog.New(env.Logger),
@@ -64,6 +70,8 @@ func newNode(env Env, cfg Config) *Node {
 			Boot:           env.Boot,
 			SegmentBytes:   cfg.Settings.SegmentBytes,
 			SegmentEntries: cfg.Settings.SegmentEntries,
+			Pacer:          pacer,
+			Freer:          freer,
 			Creator:        raftlog.Creator{After: afterFunc},
 		},
 		reads:              readHealth{watch: reads},
@@ -147,6 +155,7 @@ func (n *Node) openStorage(ctx context.Context) error {
 
 	events := raftlog.Events{Fatal: n.env.Fatal, Full: n.space.ReportFull}
 	n.flushers = raftlog.NewFlushers(flusherCount, n.dir.State, events)
+	n.flushers.SetPacer(n.dir.Pacer)
 	return nil
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
+	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -78,7 +79,7 @@ func (c *fakeCluster) newNode(self int32) *fakeNode {
 		Self: self, Logs: &n.logs, Replicas: n, Leaders: n.leaders, Peers: n.Peers, Notify: n.notify,
 		Wake: func(seglog.GroupID) {}, Logger: n.lines.Logger(), Fatal: n.fatal,
 	})
-	n.reader = NewReader(&n.logs, n.faults, n.fatal)
+	n.reader = NewReader(&n.logs, n.faults, pacing.New(pacing.Config{Now: time.Now, After: time.After}), n.fatal)
 	n.rebuilds = NewRebuilder(RebuilderConfig{
 		Self: self, Replicas: n, Leaders: n.leaders, Up: n.Up, Execute: c.Execute, Logger: n.lines.Logger(),
 		LatestView: func() (*metadata.View, error) { return c.View(), nil },

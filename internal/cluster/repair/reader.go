@@ -6,9 +6,9 @@ import (
 	"io/fs"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -18,11 +18,9 @@ const (
 	// limits how many small files are read. Opening them takes CPU time, which an idle node with
 	// thousands of partitions would notice.
 	scrubFileCost = 1 << 20
-	// minPause is the shortest sleep between reads.
-	minPause = 20 * time.Millisecond
-	// filesPause is how much of scrubFileCost is paid in one sleep. Waking an idle process takes
-	// more CPU time than reading a small file.
-	filesPause = 2 * time.Second
+	// filesPauseSeconds is how much of scrubFileCost is paid in one sleep. Waking an idle process
+	// takes more CPU time than reading a small file.
+	filesPauseSeconds = 2
 )
 
 // A position within a log is the index at or after which the next segment starts. After the
@@ -38,14 +36,15 @@ const (
 type Reader struct {
 	logs   *Logs
 	faults *Faults
+	pacer  *pacing.Pacer
 	fatal  func(error)
 
 	bytes, findings atomic.Int64
 }
 
 // NewReader returns a Reader that calls fatal after a failed fsync.
-func NewReader(logs *Logs, faults *Faults, fatal func(error)) *Reader {
-	return &Reader{logs: logs, faults: faults, fatal: fatal}
+func NewReader(logs *Logs, faults *Faults, pacer *pacing.Pacer, fatal func(error)) *Reader {
+	return &Reader{logs: logs, faults: faults, pacer: pacer, fatal: fatal}
 }
 
 // reading is one goroutine's use of a Reader. It ends with ctx.
@@ -59,8 +58,10 @@ type reading struct {
 	// advanced, if set, gets the position within the log after each file.
 	advanced func(position seglog.Index)
 
-	debt  time.Duration // the time that the reads since the last pause take at the rate
-	files time.Duration // the same for fileCost, until it is added to debt
+	task  *pacing.Task // nil before the first read
+	limit pacing.Limit
+	// files is the sum of fileCost that the limit has not been charged yet.
+	files int64
 	// incomplete is set once a file was not read for another reason than corruption.
 	incomplete bool
 }
@@ -171,31 +172,22 @@ func (r *reading) report(s *storedLog, results ...error) {
 	}
 }
 
-// duration returns how long a read may take at the rate.
-func (r *reading) duration(bytes int) time.Duration {
-	return time.Duration(bytes) * time.Second / time.Duration(r.rate)
-}
-
 // chargeFile counts fileCost against the rate.
-func (r *reading) chargeFile() {
-	r.files += r.duration(r.fileCost)
-	if r.files >= filesPause {
-		r.debt += r.files
+func (r *reading) chargeFile() { r.files += int64(r.fileCost) }
+
+// pace waits until a read is within the rate, and may rest. It fails once ctx has ended.
+func (r *reading) pace(bytes int) error {
+	if r.task == nil {
+		r.task = r.pacer.Start(r.ctx)
+	}
+
+	charged := int64(bytes)
+	if r.files/filesPauseSeconds >= r.rate {
+		charged += r.files
 		r.files = 0
 	}
-}
 
-// pace waits until a read is within the rate. It fails once ctx has ended.
-func (r *reading) pace(bytes int) error {
-	r.debt += r.duration(bytes)
-	if r.debt >= minPause {
-		select {
-		case <-r.ctx.Done():
-		case <-time.After(r.debt):
-		}
-		r.debt = 0
-	}
-
+	err := r.task.StepWithin(&r.limit, charged, r.rate)
 	r.bytes.Add(int64(bytes))
-	return r.ctx.Err()
+	return err
 }

@@ -133,7 +133,7 @@ func (p *pass) write(h batch.Header, b []byte) error {
 // anything. Only the end of a pass raises the tombstone floor of an otherwise unchanged manifest.
 func (p *pass) publish(cleanPoint batch.Offset) error {
 	m := p.store.Manifest()
-	c := prefix.Change{Remove: p.replaced, Start: p.Start, CleanPoint: cleanPoint, Pause: p.flushPace}
+	c := prefix.Change{Remove: p.replaced, Start: p.Start, CleanPoint: cleanPoint}
 	c.Floor = min(p.Floor, max(cleanPoint, m.CleanPoint))
 	if len(p.replaced) == 0 && cleanPoint <= m.CleanPoint && (cleanPoint == 0 || c.Floor <= m.Floor) {
 		return nil

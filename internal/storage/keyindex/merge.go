@@ -18,9 +18,8 @@ func (x *Index) MergeDue() bool {
 	return !x.closed.Load() && x.prependsWritten == x.prepended && (x.mergeDue || slices.ContainsFunc(x.retired, unread))
 }
 
-// Merge does one merge or drops the expired runs, and then removes the replaced files in steps. It
-// calls pause, which may be nil, about every 2 MiB. pause may sleep. Its error ends a merge, but
-// only hurries a removal: the disk may be full.
+// Merge does one merge or drops the expired runs, and then removes the replaced files. It calls pause,
+// which may be nil, about every 2 MiB. pause may sleep, and its error ends the merge.
 func (x *Index) Merge(pause func() error) error {
 	x.mergeMu.Lock()
 	defer x.mergeMu.Unlock()
@@ -36,7 +35,7 @@ func (x *Index) Merge(pause func() error) error {
 		return nil
 	}
 	// Replaced files go first, because the merge may need their space.
-	x.removeRetired(step)
+	x.removeRetired()
 	x.mu.Lock()
 	group, floor := x.plan(x.runs, x.floor), x.floor
 	x.mu.Unlock()
@@ -46,9 +45,9 @@ func (x *Index) Merge(pause func() error) error {
 	return nil
 }
 
-func (x *Index) removeRetired(pause func() error) {
+func (x *Index) removeRetired() {
 	for r := x.takeRetired(); r != nil; r = x.takeRetired() {
-		_ = r.ReleaseGradually(pause) // after an error of pause, the file is removed at once
+		r.Release()
 	}
 }
 
@@ -72,7 +71,7 @@ func (x *Index) merge(group []*run, floor batch.Offset, pause func() error) (err
 		}
 		return err
 	}
-	x.removeRetired(pause)
+	x.removeRetired()
 	return nil
 }
 

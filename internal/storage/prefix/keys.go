@@ -108,20 +108,10 @@ type Run struct {
 
 // Release ends the hold, and may be called again. If nothing else holds or lists the run, it
 // removes the file; only then does it wait for the disk.
-func (r *Run) Release() { _ = r.ReleaseGradually(func() error { return nil }) } // only pause can fail
-
-// ReleaseGradually is Release, and calls pause between the steps in which a large file is freed.
-// pause may sleep. After its error, which is returned, the rest of the file is removed at once.
-func (r *Run) ReleaseGradually(pause func() error) error {
-	s := r.store
-	switch {
-	case r.released.Swap(true) || s.unholdShared(r.File):
-	case r.Bytes > shrinkStepBytes:
-		return s.releaseGradually(r.File, pause)
-	default:
-		s.lockAndRelease(&[]File{r.File})
+func (r *Run) Release() {
+	if !r.released.Swap(true) && !r.store.unholdShared(r.File) {
+		r.store.lockAndRelease(&[]File{r.File})
 	}
-	return nil
 }
 
 // Corruptf returns a *seglog.CorruptionError for a position in the run, and records it for

@@ -43,9 +43,6 @@ type Change struct {
 	// Start, CleanPoint and Floor raise the manifest's fields; lower values are ignored. The first
 	// change of a prefix must set Start to the log start offset.
 	Start, CleanPoint, Floor batch.Offset
-	// Pause, if set, is called between the steps in which large removed files are freed. It may sleep.
-	// Publish returns its error, although the change is applied by then.
-	Pause func() error
 }
 
 // Publish durably applies a change, shows it to readers, and removes the replaced files. It fails
@@ -53,7 +50,6 @@ type Change struct {
 // change may be published again.
 func (p *Pass) Publish(c Change) error {
 	s := p.store
-	var large []File
 	err := s.change(func() error {
 		if p.Superseded() || s.staged != nil {
 			return ErrSuperseded
@@ -62,18 +58,8 @@ func (p *Pass) Publish(c Change) error {
 		if err != nil {
 			return err
 		}
-		large = slices.DeleteFunc(slices.Clone(c.Remove), func(f File) bool {
-			return c.Pause == nil || f.Bytes <= shrinkStepBytes || !s.Manifest().lists(f)
-		})
-		s.hold(large)
 		return p.commit(m, c.Add)
 	})
-	for ; err == nil && len(large) > 0; large = large[1:] {
-		err = s.releaseGradually(large[0], c.Pause)
-	}
-	if len(large) > 0 {
-		s.lockAndRelease(&large)
-	}
 	if err != nil {
 		return fmt.Errorf("publish compacted prefix: %w", err)
 	}

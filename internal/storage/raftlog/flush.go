@@ -85,7 +85,7 @@ func (w *Writer) flush() (handedOff bool, err error) {
 	// entries otherwise needs none, since it was queued after the writes that it depends on.
 	switch {
 	case appends || len(w.wal.logged) > 0:
-		err = w.syncSegment()
+		err = w.syncForResponses()
 	case w.wal.bypass:
 		// A checkpoint may be waiting for this segment.
 		err = w.leaveWAL()
@@ -105,6 +105,15 @@ func (w *Writer) flush() (handedOff bool, err error) {
 
 	w.respond()
 	return false, nil
+}
+
+// syncForResponses is syncSegment for a flush whose responses wait for it. Small appends get here
+// if the WAL is off or has no space, and background work must make way for them too.
+func (w *Writer) syncForResponses() error {
+	if pacer := w.flushers.pacer; w.size+w.wal.bytes < defaultLargeFlushBytes {
+		defer pacer.ObserveSync(pacer.Now())
+	}
+	return w.syncSegment()
 }
 
 // syncSegment syncs the segment and advances the recovery point. That much is done even after

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
@@ -70,7 +71,8 @@ type Flushers struct {
 
 	recorder recorder
 	meter    diskMeter
-	wal      *writeAhead // nil without a WAL
+	wal      *writeAhead   // nil without a WAL
+	pacer    *pacing.Pacer // may be nil
 }
 
 // job is the work of one flusher at a time: a *Writer, or a job of the WAL.
@@ -92,6 +94,9 @@ func NewFlushers(n int, state *statefile.File, events Events) *Flushers {
 	}
 	return f
 }
+
+// SetPacer has the syncs of small appends reported to p. Call it before the first Writer exists.
+func (f *Flushers) SetPacer(p *pacing.Pacer) { f.pacer = p }
 
 // Step does the flush or the work on the WAL that has waited longest, and reports whether there was
 // any. It is only for Flushers without goroutines, and for one caller at a time.

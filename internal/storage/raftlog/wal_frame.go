@@ -134,7 +134,10 @@ func (f *Flushers) newFrame() *frame {
 // execute writes the frame, and completes the oldest frames as far as they have ended.
 func (fr *frame) execute(f *Flushers) {
 	a := f.wal
+	began := f.pacer.Now()
 	err := fr.writer.Write(fr.slot, fr.records)
+	f.pacer.ObserveSync(began)
+
 	if vfs.IsDiskFull(err) {
 		a.warn(err)
 	} else if err != nil {

@@ -20,6 +20,16 @@ func AlignedBuffer(size int) []byte {
 	return b[skip : skip+size : skip+size]
 }
 
+// TruncateUnit returns the largest piece in which Linux caches a file: 2 MiB with pages of 4 KiB.
+// File.Truncate overwrites the cut part of such a piece with zeros, even if a socket has yet to send
+// it after File.SendAt. A truncation to a multiple of the unit overwrites nothing.
+func TruncateUnit() int64 {
+	const pageTableEntryBytes, cachePagesMax = 8, 2048
+
+	page := int64(unix.Getpagesize())
+	return page * min(page/pageTableEntryBytes, cachePagesMax)
+}
+
 func (f osFile) BypassCache() { f.setDirect(true) }
 
 // setDirect turns direct I/O on or off, and reports whether that changed anything.

@@ -378,6 +378,14 @@ func (f *limitedFile) Allocated() (bytes int64, err error) {
 	return bytes, err
 }
 
+func (f *limitedFile) IsOrphan() (orphan bool) {
+	_ = f.withHandle("stat", func(handle File) error {
+		orphan = handle.IsOrphan()
+		return nil
+	})
+	return orphan
+}
+
 func (f *limitedFile) Close() error {
 	f.use.Lock()
 	defer f.use.Unlock()

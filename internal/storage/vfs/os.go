@@ -298,6 +298,17 @@ func (f osFile) Allocated() (int64, error) {
 	return stat.Blocks * blockBytes, err
 }
 
+func (f osFile) IsOrphan() bool {
+	var stat unix.Stat_t
+	err := control(f.File, "stat", func(fd int) error {
+		if err := ignoringInterrupts(func() error { return unix.Fstat(fd, &stat) }); err != nil {
+			return err
+		}
+		return checkOnlyOpen(fd)
+	})
+	return err == nil && stat.Nlink == 0
+}
+
 // control calls op with the descriptor of f. Unlike os.File.Fd, it keeps f open during the call.
 func control(f *os.File, name string, op func(fd int) error) error {
 	conn, err := f.SyscallConn()

@@ -44,6 +44,9 @@ func allocate(fd int, size int64) error {
 // reserve fails, because APFS copies on write.
 func reserve(int, int64, int64) error { return unix.ENOTSUP }
 
+// checkOnlyOpen fails, because macOS cannot tell who else has a file open.
+func checkOnlyOpen(int) error { return unix.ENOTSUP }
+
 // blockSize returns the unit of the block counts in stat, in bytes.
 func blockSize(stat *unix.Statfs_t) uint64 { return uint64(stat.Bsize) }
 

@@ -30,6 +30,16 @@ func reserve(fd int, off, n int64) error {
 	return unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, off, n)
 }
 
+// checkOnlyOpen fails if the file of fd is open or mapped anywhere else. Only then does the kernel
+// deny a write lease, provided that this user owns the file and the file system has leases.
+func checkOnlyOpen(fd int) error {
+	if _, err := unix.FcntlInt(uintptr(fd), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
+		return err
+	}
+	_, err := unix.FcntlInt(uintptr(fd), unix.F_SETLEASE, unix.F_UNLCK)
+	return err
+}
+
 // blockSize returns the unit of the block counts in stat, in bytes.
 func blockSize(stat *unix.Statfs_t) uint64 {
 	if stat.Frsize > 0 {

@@ -78,7 +78,7 @@ type File interface {
 	// SendAt sends up to n bytes (n >= 1) at off to a non-blocking socket with sendfile. It returns
 	// the number of bytes sent, 0 if the socket is full, and io.EOF at the end of the file. The
 	// socket may read the file's pages later, so the bytes must never be overwritten with different
-	// content.
+	// content. Truncate may do that too; see TruncateUnit.
 	SendAt(socket uintptr, off int64, n int) (int, error)
 	// WriteAt writes all of p or returns an error, after which any part may have been written.
 	io.WriterAt
@@ -109,6 +109,9 @@ type File interface {
 	// Allocated returns the disk space that the file takes, in bytes. That includes space beyond its
 	// end, which a Truncate to its size frees.
 	Allocated() (int64, error)
+	// IsOrphan reports whether the file has no name left, and is not open anywhere else in any
+	// process. It returns false if the file system cannot tell.
+	IsOrphan() bool
 	// Close releases the file without syncing it. Later calls fail with fs.ErrClosed.
 	Close() error
 }

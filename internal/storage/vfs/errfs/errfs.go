@@ -379,6 +379,8 @@ func (f *file) Allocated() (int64, error) {
 	return f.f.Allocated()
 }
 
+func (f *file) IsOrphan() bool { return f.w.check(OpSize, f.name, 0) == nil && f.f.IsOrphan() }
+
 // Close closes the file even if an error is injected.
 func (f *file) Close() error {
 	return errors.Join(f.w.check(OpClose, f.name, 0), f.f.Close())

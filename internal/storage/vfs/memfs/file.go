@@ -305,6 +305,12 @@ func (f *file) Allocated() (int64, error) {
 	return int64(f.content.usedPages()) * pageSize, nil
 }
 
+func (f *file) IsOrphan() bool {
+	err := f.lockAndCheck("stat", 0)
+	defer f.fs.mu.Unlock()
+	return err == nil && f.node.removed && f.node.opened == 1
+}
+
 func (f *file) Close() error {
 	err := f.lockAndCheck("close", 0)
 	defer f.fs.mu.Unlock()
