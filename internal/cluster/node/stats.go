@@ -40,6 +40,10 @@ type Stats struct {
 	DiskFree, DiskSize int64
 	DiskFull           bool
 	Parked             int
+	// DiskFreeing is the bytes of deleted files that are not free yet.
+	DiskFreeing int64
+	// BackgroundRest is how long background work has rested for slow syncs.
+	BackgroundRest time.Duration
 	// Reopened counts the replicas that gave up batches which did not fit on the disk.
 	Reopened int64
 	// WAL describes the write-ahead log.
@@ -78,6 +82,8 @@ func (n *Node) Stats() Stats {
 		ElectionsWon:     n.leaders.ElectionsWon(),
 		DiskFull:         n.space.Full(),
 		Parked:           n.flushers.Parked(),
+		DiskFreeing:      n.dir.Freer.PendingBytes(),
+		BackgroundRest:   n.dir.Pacer.Rested(),
 		Reopened:         n.rescuer.Reopened(),
 		MetadataCurrent:  n.client.LeaseValid(),
 		Drift:            n.peers.Drift(),

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -49,7 +50,8 @@ type Freer struct {
 	close context.CancelFunc
 
 	// turn is held during a step, so that the disk has only one at a time.
-	turn iolock.Mutex
+	turn    iolock.Mutex
+	pending atomic.Int64 // see PendingBytes
 
 	mu      sync.Mutex
 	emptied sync.Cond   // broadcast when queue has become empty
@@ -94,6 +96,7 @@ func (f *Freer) Remove(name string) error {
 		return err
 	}
 
+	f.pending.Add(file.size)
 	if !f.enqueue(file) {
 		for f.step(file) {
 		}
@@ -194,6 +197,9 @@ func (f *Freer) work(oldest *freeFile, task *Task) {
 
 // step frees a part of a file, and reports whether more is left. Otherwise it has closed the file.
 func (f *Freer) step(file *freeFile) (more bool) {
+	before := file.size
+	defer func() { f.pending.Add(file.size - before) }()
+
 	if !f.hurries() {
 		f.turn.Lock()
 		defer f.turn.Unlock()
@@ -201,6 +207,7 @@ func (f *Freer) step(file *freeFile) (more bool) {
 	}
 	if !more {
 		_ = file.Close() // this frees the remainder, unless somebody else has the file
+		file.size = 0
 	}
 	return more
 }
@@ -222,6 +229,9 @@ func (f *Freer) shorten(file *freeFile) bool {
 	// A file system with a journal would otherwise collect the steps, and discard them together.
 	return file.size > 0 && file.Truncate(file.size) == nil && file.SyncData() == nil
 }
+
+// PendingBytes returns the size of the removed files whose space is not free yet.
+func (f *Freer) PendingBytes() int64 { return f.pending.Load() }
 
 // Wait returns when the space of all removed files is free.
 func (f *Freer) Wait() {
