@@ -13,8 +13,8 @@
 // generated from that file. So a run of some rows keeps the others. The exit status is 1 if a
 // row could not be measured; a missed target is only reported, unless --check is set.
 //
-// A full run takes about an hour. It needs Linux, an idle machine, a JDK, Maven, PostgreSQL, the git
-// history, an open file limit of 20,000 and 10 GiB of disk.
+// A full run takes up to two hours. It needs Linux, an idle machine, a JDK, Maven, PostgreSQL, the
+// git history, an open file limit of 20,000 and 20 GiB of disk.
 //
 // A first argument selects a suite of other rows: cluster, follower, idle, startup, tls, keys,
 // scope, outbox, compaction, transactions, search, maintenance or release. A suite prints its results

@@ -31,8 +31,8 @@ type brokerSet interface {
 
 	// logDir returns the directory that has a node's partitions.
 	logDir(node int) string
-	// hasCompacted reports whether a node has finished a pass over a topic in this turn.
-	hasCompacted(ctx context.Context, node int, topic string) (bool, error)
+	// cleanerPasses returns a number that rises when a node has compacted a topic for the first time.
+	cleanerPasses(ctx context.Context, node int, topic string) (int, error)
 	remove() error
 }
 
@@ -86,17 +86,14 @@ func (o oncemqSet) emptyDisk(node int) error { return os.RemoveAll(o.Config(node
 
 func (o oncemqSet) logDir(node int) string { return filepath.Join(o.Config(node).Data, "groups") }
 
-func (o oncemqSet) hasCompacted(ctx context.Context, node int, _ string) (bool, error) {
+func (o oncemqSet) cleanerPasses(ctx context.Context, node int, _ string) (int, error) {
 	m, err := o.Node(node).Metrics(ctx)
 	passes, _ := m.Sum("oncemq_cleaner_passes_total")
-	running, _ := m.Sum("oncemq_cleaner_passes_running")
-	return passes > 0 && running == 0, err
+	return int(passes), err
 }
 
 // kafkaSet is a brokerSet that keeps running between its turns, so that its JVMs stay warm.
-type kafkaSet struct {
-	*apachekafka.Cluster
-}
+type kafkaSet struct{ *apachekafka.Cluster }
 
 func (k kafkaSet) endpoint() endpoint { return endpointOf(k.Cluster) }
 
@@ -136,10 +133,10 @@ func (k kafkaSet) emptyDisk(node int) error {
 
 func (k kafkaSet) logDir(node int) string { return filepath.Join(k.Data(node), "data") }
 
-// hasCompacted looks for the topic in the file that Kafka's cleaner writes after each pass.
-func (k kafkaSet) hasCompacted(_ context.Context, node int, topic string) (bool, error) {
+// cleanerPasses looks for the topic in the file that Kafka's cleaner writes after each pass.
+func (k kafkaSet) cleanerPasses(_ context.Context, node int, topic string) (int, error) {
 	text, err := os.ReadFile(filepath.Join(k.logDir(node), "cleaner-offset-checkpoint"))
-	return strings.Contains(string(text), "\n"+topic+" "), err
+	return strings.Count(string(text), "\n"+topic+" "), err
 }
 
 func (k kafkaSet) remove() error { return k.Close() }

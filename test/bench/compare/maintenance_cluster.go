@@ -223,7 +223,8 @@ func (c *paymentCluster) awaitBothTopics(ctx context.Context, what string, check
 }
 
 func (c *paymentCluster) awaitPreferredLeaders(ctx context.Context) error {
-	if c.other.Name == mirroredTopic { // the copier chose its replicas
+	// No work uses a topic that another has changed, and a mirror may prefer another leader.
+	if !c.filled {
 		if err := c.deleteOther(ctx); err != nil {
 			return err
 		}
@@ -360,6 +361,11 @@ func (c *paymentCluster) ensureFilled(ctx context.Context) error {
 	if c.filled {
 		return nil
 	}
+	return c.refill(ctx)
+}
+
+// refill fills a new topic. Unlike those of the bulk producer, its records have keys.
+func (c *paymentCluster) refill(ctx context.Context) error {
 	if err := c.replaceOther(ctx); err != nil {
 		return err
 	}

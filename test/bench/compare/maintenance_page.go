@@ -80,7 +80,11 @@ func maintenanceDetails(saved results) string {
 
 			line := []string{title, subject}
 			for _, measure := range measures {
-				line = append(line, cell(res.Values, subject, measure))
+				text := cell(res.Values, subject, measure)
+				if subject == oncemq && measure == bareSyncP99 {
+					text = "in Evidence" // no figure is on both pages
+				}
+				line = append(line, text)
 			}
 			lines, title = append(lines, line), ""
 		}

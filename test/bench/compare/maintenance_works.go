@@ -54,7 +54,7 @@ func works() []work {
 		{name: "retention", title: "retention deletes a segment", onKafka: true,
 			prepare: filled, do: (*c).expireSegment},
 		{name: "compaction", title: "the topic is compacted", onKafka: true,
-			prepare: []step{(*c).replaceOther, (*c).fill, (*c).awaitLastReplica}, do: (*c).compact},
+			prepare: []step{(*c).refill}, do: (*c).compact},
 		{name: "merge", title: "key runs are merged",
 			prepare: []step{(*c).prepareMerge}, do: (*c).merge},
 		{name: "mirror", title: "a mirror catches up",
@@ -151,14 +151,22 @@ func (c *paymentCluster) expireSegment(ctx context.Context) error {
 	})
 }
 
-func (c *paymentCluster) compact(ctx context.Context) error {
+func (c *paymentCluster) compact(ctx context.Context) (err error) {
+	var before [replicas]int
+	for node := range replicas {
+		if before[node], err = c.brokers.cleanerPasses(ctx, node, c.other.Name); err != nil {
+			return err
+		}
+	}
+
 	if err := c.alterOther(ctx, map[string]string{"cleanup.policy": "compact"}); err != nil {
 		return err
 	}
 
 	for node := range replicas {
 		err := await(ctx, fmt.Sprint("a pass on node ", node+1), 2*scrapeInterval, func() (bool, error) {
-			return c.brokers.hasCompacted(ctx, node, c.other.Name)
+			passes, err := c.brokers.cleanerPasses(ctx, node, c.other.Name)
+			return passes > before[node], err
 		})
 		if err != nil {
 			return err
@@ -286,10 +294,6 @@ func (c *paymentCluster) stopLastNode(ctx context.Context) error {
 }
 
 func (c *paymentCluster) emptyLastDisk(context.Context) error { return c.brokers.emptyDisk(lastNode) }
-
-func (c *paymentCluster) awaitLastReplica(ctx context.Context) error {
-	return c.awaitReplica(ctx, lastNode)
-}
 
 func (c *paymentCluster) returnLastNode(ctx context.Context) error {
 	return c.returnNode(ctx, lastNode)

@@ -9,13 +9,20 @@ import (
 	"testing"
 )
 
+func TestMain(m *testing.M) {
+	becomeBareSync()
+	m.Run()
+}
+
 // A minimal run reports on each target, and leaves no files behind.
 func TestSuitesRun(t *testing.T) {
 	for args, targets := range map[string]int{
-		"cluster --partitions 3 --producers 1":                                           6,
-		"scope --only scope-6,scope-latency,scope-links,scope-failover":                  7,
+		"cluster --partitions 3 --producers 1":                          6,
+		"scope --only scope-6,scope-latency,scope-links,scope-failover": 7,
+		// Deletions are left out, because other tests change the disk's free space.
+		"maintenance --only bulk,replay,backup,restore,rebuild --size 4":                 10,
 		"startup --producers 500 --producer-partitions 3 --log-mib 8 --log-partitions 2": 3,
-		"transactions --only one":                                                        5,
+		"transactions --only one": 5,
 	} {
 		dir := t.TempDir()
 		cfg, err := parseFlags(append(strings.Fields(args), "--rounds", "1", "--duration", "100ms", "--dir", dir))
