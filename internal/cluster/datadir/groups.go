@@ -60,6 +60,7 @@ func (d *Dir) GroupConfig(group seglog.GroupID, topic [16]byte, partition int32)
 		SegmentBytes:   d.SegmentBytes,
 		SegmentEntries: d.SegmentEntries,
 		Sections:       sections.Schema,
+		Pacer:          d.Pacer,
 	}
 }
 

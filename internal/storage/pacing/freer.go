@@ -14,13 +14,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-const (
-	// freeingFilesMax limits the removed files that a Freer keeps open for its background job.
-	freeingFilesMax = 16
-	// freeUnitsMax limits a step on an idle disk, so that the first write after a quiet time does not
-	// wait for a whole file.
-	freeUnitsMax = 16
-)
+// freeingFilesMax limits the removed files that a Freer keeps open for its background job.
+const freeingFilesMax = 16
 
 // FreerConfig is what a Freer needs.
 type FreerConfig struct {
@@ -223,8 +218,8 @@ func (f *Freer) shorten(file *freeFile) bool {
 	file.shortened = true
 
 	unit := f.cfg.UnitBytes
-	units := min(f.cfg.Pacer.WriteStep()/max(unit, StepBytes), freeUnitsMax)
-	file.size = ((file.size-1)/unit + 1 - max(units, 1)) * unit
+	units := max(f.cfg.Pacer.BackgroundStep()/vfs.TruncateUnit(), 1)
+	file.size = ((file.size-1)/unit + 1 - units) * unit
 
 	// A file system with a journal would otherwise collect the steps, and discard them together.
 	return file.size > 0 && file.Truncate(file.size) == nil && file.SyncData() == nil

@@ -101,9 +101,10 @@ func TestLargeFileIsFreedInSteps(t *testing.T) {
 func TestIdleDiskGetsLargerSteps(t *testing.T) {
 	testFreer(t, func(t *testing.T, f *freerTest) {
 		time.Sleep(2 * idleAfter)
-		f.create("/large", 2*freeUnitsMax*unit+1)
+		units := backgroundStepMax / vfs.TruncateUnit()
+		f.create("/large", int(2*units*unit+1))
 		check(t, f.Remove("/large"))
-		f.wantSteps(freeUnitsMax+1, 1, 0)
+		f.wantSteps(units+1, 1, 0)
 	})
 }
 

@@ -9,8 +9,12 @@ import (
 const (
 	// StepBytes is what a large write puts into one sync on a disk that syncs within stepLatency. A
 	// slower disk gets as many times more, or its latency would limit the throughput.
-	StepBytes   = 2 << 20
+	StepBytes   = 512 << 10
 	stepLatency = time.Millisecond
+
+	// backgroundStepMax limits a step of background work, so that the first write after a quiet time
+	// does not wait for a whole file.
+	backgroundStepMax = 32 << 20
 
 	// A sync is slow if it takes slowFactor times as long as usual, and at least slowMin. Background
 	// work then rests for restPerSlowSync times the duration of that sync.
@@ -117,6 +121,10 @@ func (p *Pacer) WriteStep() int64 {
 	}
 	return StepBytes * max(int64(p.usual/stepLatency), 1)
 }
+
+// BackgroundStep is WriteStep for background work, which takes steps of up to 32 MiB even on an idle
+// disk.
+func (p *Pacer) BackgroundStep() int64 { return min(p.WriteStep(), backgroundStepMax) }
 
 // Rested returns the total time that Tasks have rested for slow syncs.
 func (p *Pacer) Rested() time.Duration {

@@ -209,7 +209,6 @@ func (w *RunWriter) write(p []byte) (err error) {
 		if w.out, err = w.store.lockAndCreate(); err != nil {
 			return err
 		}
-		w.out.step = writerSyncInterval
 	}
 	return w.out.write(p)
 }

@@ -8,13 +8,9 @@ import (
 	"io/fs"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
-
-// A file is synced after every syncInterval bytes while it is written, because the syncs of produce
-// requests on the same disk wait behind each sync. Passes recur and nothing waits for most of them,
-// so a Writer takes smaller steps.
-const syncInterval, writerSyncInterval = 4 << 20, 1 << 20
 
 // output is a file that is being written under a temporary name.
 type output struct {
@@ -23,7 +19,6 @@ type output struct {
 	file   vfs.File // nil once closed
 	size   int64
 	synced int64
-	step   int64 // bytes between syncs
 	hash   hash.Hash
 	// uncached, if set, takes all further writes.
 	uncached *uncachedWriter
@@ -41,7 +36,7 @@ func (s *Store) createTemporary() (*output, error) {
 		path := s.nextTemporary()
 		file, err := s.cfg.FS.Create(path)
 		if err == nil {
-			return &output{store: s, path: path, file: file, step: syncInterval, hash: sha256.New()}, nil
+			return &output{store: s, path: path, file: file, hash: sha256.New()}, nil
 		}
 		if !errors.Is(err, fs.ErrExist) {
 			return nil, err
@@ -75,7 +70,9 @@ func (o *output) write(parts ...[]byte) error {
 		o.hash.Write(p)
 		o.size += int64(len(p))
 	}
-	if o.size-o.synced < o.step {
+
+	// The syncs of produce requests on the same disk wait behind each sync of this file.
+	if o.size-o.synced < o.store.cfg.Pacer.BackgroundStep() {
 		return nil
 	}
 	return o.sync()
@@ -158,7 +155,7 @@ func (o *output) abort(cause error) {
 }
 
 // chunkBytes is the size of a write that bypasses the page cache.
-const chunkBytes = 1 << 20
+const chunkBytes = pacing.StepBytes
 
 // uncachedWriter appends to a file in aligned chunks that bypass the page cache. Filling the cache
 // would take a quarter of a pass's CPU time, and evict the recent records that consumers read.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -50,6 +51,8 @@ type Config struct {
 	BlockBytes int
 	// Gate, if set, admits the writes of Keys.NewMergeWriter.
 	Gate Gate
+	// Pacer, if set, sizes the steps in which files are synced.
+	Pacer *pacing.Pacer
 }
 
 func (c *Config) path(name string) string { return filepath.Join(c.Dir, name) }

@@ -13,8 +13,8 @@ import (
 const batchCRCStart = 21
 
 // Writer writes one prefix file. It buffers the index and a block of 64 KiB, and creates the file
-// when the first block is full. From 1 MiB on it buffers another MiB. After an error it has removed
-// the file, and all calls fail. It is not safe for concurrent use.
+// when the first block is full. From 512 KiB on it buffers as much again. After an error it has
+// removed the file, and all calls fail. It is not safe for concurrent use.
 type Writer struct {
 	pass  *Pass
 	out   *output // nil until the first write
@@ -80,10 +80,10 @@ func (w *Writer) flush(data []byte) (err error) {
 		if w.out, err = s.lockAndCreate(); err != nil {
 			return err
 		}
-		w.out.step, header = writerSyncInterval, encodeFileHeader(s.cfg.Identity)
+		header = encodeFileHeader(s.cfg.Identity)
 	}
 	if o := w.out; o.uncached == nil && o.size >= chunkBytes { // a small file needs no chunk
-		o.uncached, o.step = newUncachedWriter(o.file, o.size), syncInterval
+		o.uncached = newUncachedWriter(o.file, o.size)
 	}
 	w.block.crc = checksum(data)
 	header = be.AppendUint32(be.AppendUint32(header, uint32(len(data))), w.block.crc)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -53,6 +54,8 @@ type Config struct {
 	// SegmentBytes and SegmentEntries limit a segment; 0 selects the seglog default.
 	SegmentBytes   int64
 	SegmentEntries int
+	// Pacer, if set, sizes the steps in which background work syncs its files.
+	Pacer *pacing.Pacer
 	// AlignedFrom is seglog.Config.AlignedFrom.
 	AlignedFrom seglog.Index
 	// SoftLimits is seglog.Config.SoftLimits.
@@ -68,6 +71,7 @@ func (c Config) segments() seglog.Config {
 		FS:             c.segmentFS(),
 		Dir:            c.Dir,
 		Identity:       c.Identity,
+		Pacer:          c.Pacer,
 		SegmentBytes:   c.SegmentBytes,
 		SegmentEntries: c.SegmentEntries,
 		AlignedFrom:    c.AlignedFrom,

@@ -17,8 +17,9 @@ func (c Config) prefix() prefix.Config {
 	state, group, replica := c.State, c.Identity.Group, c.Identity.Replica
 	recorded, _ := state.Group(group)
 	return prefix.Config{
-		FS: c.FS, Dir: c.Dir, Identity: c.Identity, Gate: c.Gate, Recorded: prefix.Generation(recorded.Manifest),
-		Record: func(g prefix.Generation) error { return state.RecordManifest(group, replica, uint64(g)) },
+		FS: c.FS, Dir: c.Dir, Identity: c.Identity, Gate: c.Gate, Pacer: c.Pacer,
+		Recorded: prefix.Generation(recorded.Manifest),
+		Record:   func(g prefix.Generation) error { return state.RecordManifest(group, replica, uint64(g)) },
 	}
 }
 

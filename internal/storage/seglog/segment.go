@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -274,6 +275,8 @@ type Config struct {
 	// SegmentKeyBytes is the maximum size of a segment's keys frames, exceeded only by a single larger
 	// one. It limits the memory of a restart, which holds them until they are applied. 0 means 32 MiB.
 	SegmentKeyBytes int64
+	// Pacer, if set, sizes the steps in which the copy of a trimmed segment is synced.
+	Pacer *pacing.Pacer
 }
 
 // syncDir makes the names of the log's files durable.

@@ -24,11 +24,7 @@ import (
 // step 2 the segments overlap, and the marker tells that from corruption: if its segment exists,
 // the earlier ones are not part of the log.
 
-const (
-	trimSuffix = ".trim"
-	// trimSyncBytes is how much of a copy is written per sync. The syncs of appends wait for as much.
-	trimSyncBytes = 1 << 20
-)
+const trimSuffix = ".trim"
 
 // Trim is a durable copy of the end of a sealed segment, which is not part of the log yet.
 type Trim struct {
@@ -112,7 +108,7 @@ func (t *Trim) copyEntries(from int64, pace func(int) error) error {
 		}
 		r.position -= uint32(shift)
 		_, _ = index.Write(r.appendTo(index.AvailableBuffer())) // Flush returns the error
-		if _, err := entries.Write(b); err != nil || c.tail.position-synced < trimSyncBytes {
+		if _, err := entries.Write(b); err != nil || c.tail.position-synced < t.log.cfg.Pacer.BackgroundStep() {
 			return err
 		}
 		synced = c.tail.position
