@@ -82,7 +82,7 @@ func rawSyncTime(dir string) (float64, error) {
 	return median(times), err
 }
 
-// evictFromCache evicts the files below dir from the page cache. A broker may delete them meanwhile.
+// evictFromCache evicts the files below dir from the page cache. They may be deleted meanwhile.
 func evictFromCache(dir string) error {
 	return filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() {

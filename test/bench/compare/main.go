@@ -17,8 +17,8 @@
 // git history, an open file limit of 20,000 and 20 GiB of disk.
 //
 // A first argument selects a suite of other rows: cluster, follower, idle, startup, tls, keys,
-// scope, outbox, compaction, transactions, search, maintenance or release. A suite prints its results
-// and saves nothing. It has further flags, which -h lists.
+// scope, outbox, compaction, transactions, search, maintenance or release. A suite prints its
+// results and saves nothing. It has further flags, which -h lists.
 //
 //	go run ./test/bench/compare keys --only held --keys 1000000 --check
 package main

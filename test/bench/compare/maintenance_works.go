@@ -241,8 +241,8 @@ func (c *paymentCluster) awaitRuns(ctx context.Context, memtables int) error {
 
 const mirroredTopic = "mirrored"
 
-// prepareSource starts the node that a mirror copies. That node would have a disk of its own, so its
-// topic stays in the page cache.
+// prepareSource starts the node that a mirror copies. That node would have a disk of its own, so
+// its topic stays in the page cache.
 func (c *paymentCluster) prepareSource(ctx context.Context) (err error) {
 	if c.source != nil {
 		return c.source.start(ctx, 0)
