@@ -382,8 +382,11 @@ func (c *paymentCluster) fill(ctx context.Context) error {
 
 // fillTopic writes records with random keys, of which a compaction would keep three quarters.
 func fillTopic(ctx context.Context, e endpoint, topic string, bytes int64) error {
+	ctx, cancel := context.WithTimeout(ctx, awaitTimeout)
+	defer cancel()
+
 	client, err := kgo.NewClient(kgo.SeedBrokers(e.addrs[0]), kgo.DefaultProduceTopic(topic), kgo.MetadataMinAge(pollInterval),
-		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(bulkBatchBytes), kgo.RecordDeliveryTimeout(awaitTimeout))
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(bulkBatchBytes))
 	if err != nil {
 		return err
 	}
@@ -392,9 +395,14 @@ func fillTopic(ctx context.Context, e endpoint, topic string, bytes int64) error
 	records, value := uint64(bytes/recordBytes), newPayload()[keyBytes:]
 	rng := rand.New(rand.NewPCG(3, 4))
 	var first kgo.FirstErrPromise
-	for range records {
+	for i := uint64(0); i < records && ctx.Err() == nil; i++ {
 		key := binary.BigEndian.AppendUint64(nil, rng.Uint64N(records*5/3))
 		client.Produce(ctx, &kgo.Record{Key: key, Value: value}, first.Promise())
 	}
-	return cmp.Or(client.Flush(ctx), first.Err())
+
+	// first.Err would wait for the batches in flight, which stopped nodes never acknowledge.
+	if err := cmp.Or(client.Flush(ctx), ctx.Err()); err != nil {
+		return err
+	}
+	return first.Err()
 }

@@ -129,7 +129,7 @@ func (c *paymentCluster) whilePaying(ctx context.Context, rate int, f func() err
 	// With the client's default backoffs, a change of leader would mostly measure those.
 	client, err := kgo.NewClient(kgo.SeedBrokers(c.brokers.endpoint().addrs...), kgo.DefaultProduceTopic(paymentTopic),
 		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()),
-		kgo.MetadataMinAge(pollInterval), kgo.RetryBackoffFn(func(int) time.Duration { return pollInterval }))
+		kgo.MaxBufferedRecords(1<<20), kgo.MetadataMinAge(pollInterval), kgo.RetryBackoffFn(func(int) time.Duration { return pollInterval }))
 	if err != nil {
 		return nil, err
 	}

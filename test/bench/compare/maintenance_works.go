@@ -33,7 +33,8 @@ type step func(*paymentCluster, context.Context) error
 var quietWork = work{name: "quiet", title: "nothing", onKafka: true, do: (*paymentCluster).doNothing}
 
 // works returns the works in an order in which most find the topic filled. Those that restart nodes
-// come last, because they leave Kafka with cold JVMs.
+// come late, because they leave Kafka with cold JVMs. The mirror comes last, because it leaves the
+// 50 partitions of __consumer_offsets behind.
 func works() []work {
 	type c = paymentCluster
 	filled := []step{(*c).ensureFilled}
@@ -57,14 +58,14 @@ func works() []work {
 			prepare: []step{(*c).refill}, do: (*c).compact},
 		{name: "merge", title: "key runs are merged",
 			prepare: []step{(*c).prepareMerge}, do: (*c).merge},
-		{name: "mirror", title: "a mirror catches up",
-			prepare: []step{(*c).deleteOther, (*c).prepareSource}, do: (*c).mirror},
 		{name: "catch-up", title: "a node returns and catches up", onKafka: true,
 			prepare: []step{(*c).replaceOther, (*c).stopLastNode, (*c).fill}, do: (*c).returnLastNode},
 		{name: "rebuild", title: "a node with an empty disk is rebuilt", onKafka: true,
 			prepare: []step{(*c).ensureFilled, (*c).stopLastNode, (*c).emptyLastDisk}, do: (*c).returnLastNode},
 		{name: "rolling", title: "all nodes restart in turn", onKafka: true,
 			prepare: filled, do: (*c).restartInTurn},
+		{name: "mirror", title: "a mirror catches up",
+			prepare: []step{(*c).deleteOther, (*c).prepareSource}, do: (*c).mirror},
 	}
 }
 
