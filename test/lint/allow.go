@@ -112,6 +112,7 @@ var exceptions = []exception{
 	{"sleep", "internal/server/reaper_test.go:TestSlowSenderStaysConnected", inBubble},
 	{"sleep", "internal/server/throttle_test.go:elapse", inBubble},
 	{"sleep", "internal/storage/diskspace/monitor_test.go:advance", inBubble},
+	{"sleep", "internal/storage/pacing/pacer_test.go:advance", inBubble},
 	{"sleep", "internal/testutil/memnet/network.go:Write", inBubble},
 	{"sleep", "internal/testutil/nodetest/wait.go:Advance", inBubble},
 	{"sleep", "internal/transaction/txncoord/fakes_test.go:pass", inBubble},

@@ -100,7 +100,7 @@ func TestLargeFileIsFreedInSteps(t *testing.T) {
 
 func TestIdleDiskGetsLargerSteps(t *testing.T) {
 	testFreer(t, func(t *testing.T, f *freerTest) {
-		time.Sleep(2 * idleAfter)
+		advance(2 * idleAfter)
 		units := backgroundStepMax / vfs.TruncateUnit()
 		f.create("/large", int(2*units*unit+1))
 		check(t, f.Remove("/large"))

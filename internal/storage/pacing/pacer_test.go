@@ -14,11 +14,14 @@ const ms = time.Millisecond
 
 func newPacer() *Pacer { return New(Config{Now: time.Now, After: time.After}) }
 
+// advance lets virtual time pass.
+func advance(d time.Duration) { time.Sleep(d) }
+
 // syncFor reports syncs that each take the same time, one after another.
 func syncFor(p *Pacer, total, each time.Duration) {
 	for end := time.Now().Add(total); time.Now().Before(end); {
 		began := p.Now()
-		time.Sleep(each)
+		advance(each)
 		p.ObserveSync(began)
 	}
 }
@@ -32,7 +35,7 @@ func slowdown(t *testing.T, p *Pacer, each time.Duration) float64 {
 	began := time.Now()
 	task := p.Start(t.Context())
 	for range 1000 {
-		time.Sleep(ms)
+		advance(ms)
 		if err := task.Step(); err != nil {
 			t.Error(err)
 		}
@@ -114,7 +117,7 @@ func TestWriteStepFollowsTheDisk(t *testing.T) {
 				t.Errorf("with syncs of %v: WriteStep = %d, want %d", usual, got, want)
 			}
 
-			time.Sleep(2 * idleAfter)
+			advance(2 * idleAfter)
 			if got := p.WriteStep(); got != math.MaxInt64 {
 				t.Errorf("on an idle disk: WriteStep = %d, want no limit", got)
 			}
@@ -128,7 +131,7 @@ func TestTasksShareALimit(t *testing.T) {
 			p := newPacer()
 			p.cfg.NearlyFull = func() bool { return true } // an operator's limit holds even then
 			var limit Limit
-			time.Sleep(time.Hour) // gives no credit
+			advance(time.Hour) // gives no credit
 
 			began := time.Now()
 			var tasks sync.WaitGroup
