@@ -48,6 +48,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/storage/keyindex/tags.go", "tags may be evicted during a lookup"},
 	{"concurrency", "internal/storage/pacing/freer.go", "frees removed files in the background"},
 	{"concurrency", "internal/storage/pacing/pacer.go", "all flushers and background tasks of a node share the disk"},
+	{"concurrency", "internal/storage/pacing/stepper.go", "parallel writers take turns with their syncs"},
 	{"concurrency", "internal/storage/pacing/task.go", "tasks wait for their rests, and share a rate"},
 	{"concurrency", "internal/storage/prefix/file.go", "concurrent readers share a pool of buffers"},
 	{"concurrency", "internal/storage/prefix/hold.go", "a pin may be released during a read"},
