@@ -153,8 +153,18 @@ func splitManifest(m prefix.Manifest) (files, keys prefix.Manifest) {
 	return m, keys
 }
 
-// ReadLog serves adminapi.ReadLog.
+// ReadLog serves adminapi.ReadLog. It rests before it responds while the node's small syncs are
+// slow. No pause of commits waits for that, because a backup reads no log during its pause.
 func (s *Source) ReadLog(ctx context.Context, a adminapi.ReadLogArguments) (adminapi.Chunk, error) {
+	task := s.cfg.Dir.Pacer.Start(ctx)
+	chunk, err := s.readLog(ctx, a)
+	if err != nil {
+		return adminapi.Chunk{}, err
+	}
+	return chunk, task.Step()
+}
+
+func (s *Source) readLog(ctx context.Context, a adminapi.ReadLogArguments) (adminapi.Chunk, error) {
 	if _, err := s.findLog(ctx, a.LogID); err != nil {
 		return adminapi.Chunk{}, err
 	}
