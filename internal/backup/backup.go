@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -19,7 +20,7 @@ import (
 // roundsMax limits how often a run returns for partitions that were created meanwhile.
 const roundsMax = 3
 
-// Options configures Run. All fields but SkipUnavailable are required.
+// Options configures Run. All fields but SkipUnavailable and DiskClock are required.
 type Options struct {
 	FS     vfs.FS
 	Dir    string
@@ -31,7 +32,10 @@ type Options struct {
 	SkipUnavailable bool
 	Now             func() time.Time
 	After           func(time.Duration) <-chan time.Time
-	Progress        *Progress
+	// DiskClock times the syncs, so that the steps in which files are written suit the disk. Without
+	// it, all steps have the smallest size.
+	DiskClock func() time.Time
+	Progress  *Progress
 }
 
 // run is the state of one call of Run.
@@ -53,6 +57,7 @@ type run struct {
 // directory holds the previous backup, or the new one if that was complete. The errors include
 // ErrInUse, ErrNewerFormat, ErrCorrupt, ErrDiverged, ErrUnavailable and those of the file system.
 func Run(ctx context.Context, o Options) (_ Summary, err error) {
+	o.FS = pacing.NewStepper(o.FS, o.DiskClock)
 	d := directory{o.FS, o.Dir}
 	if err := d.checkOwn(); err != nil {
 		return Summary{}, err

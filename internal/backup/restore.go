@@ -9,6 +9,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
@@ -18,6 +19,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/sections"
+	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -46,7 +48,9 @@ type RestoreOptions struct {
 	SkipCorrupt bool
 	Random      io.Reader // cryptographically secure
 	Boot        [16]byte  // the machine's boot ID
-	Progress    *Progress
+	// DiskClock is that of Options.
+	DiskClock func() time.Time
+	Progress  *Progress
 }
 
 // Restored describes a restored cluster. `oncemq restore --json` prints it, so its field names are
@@ -247,7 +251,7 @@ func (r *restorer) open() (err error) {
 }
 
 func (r *restorer) restore(ctx context.Context) (err error) {
-	if r.target, err = openTarget(r.FS, r.Data); err != nil {
+	if r.target, err = openTarget(pacing.NewStepper(r.FS, r.DiskClock), r.Data); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.target.close(err != nil)) }()

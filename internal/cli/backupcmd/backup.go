@@ -88,6 +88,7 @@ type backedUp struct {
 
 // backUp creates or updates a backup, and prints what it covers.
 func backUp(ctx context.Context, env cmdutil.Env, o backupOptions) error {
+	defer spareCPUs()()
 	n := env.Reporter()
 	c, err := cmdutil.Connect(ctx, o.brokers, n, adminclient.Options()...)
 	if err != nil {
@@ -97,8 +98,8 @@ func backUp(ctx context.Context, env cmdutil.Env, o backupOptions) error {
 	var progress backup.Progress
 	end := showCopy(n, &progress)
 	s, err := backup.Run(ctx, backup.Options{
-		FS: vfs.OS(), Dir: o.dir, Source: newBackupSource(c), Timeout: o.timeout, SkipUnavailable: o.skipUnavailable,
-		Now: env.Now, After: time.After, Progress: &progress,
+		FS: freeInSteps(ctx, vfs.OS()), Dir: o.dir, Source: newBackupSource(c), Timeout: o.timeout, SkipUnavailable: o.skipUnavailable,
+		Now: env.Now, After: time.After, DiskClock: time.Now, Progress: &progress,
 	})
 	end()
 	if err != nil {

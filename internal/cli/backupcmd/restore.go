@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -18,7 +19,7 @@ import (
 
 // RestoreCommand returns `oncemq restore`.
 func RestoreCommand() *cobra.Command {
-	o := backup.RestoreOptions{BackupFS: vfs.OSForReading(), FS: vfs.OS(), Random: rand.Reader}
+	o := backup.RestoreOptions{BackupFS: vfs.OSForReading(), Random: rand.Reader, DiskClock: time.Now}
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "restore DIR --data NEW",
@@ -87,8 +88,11 @@ Clients
 	return cmd
 }
 
-// restore restores or verifies a backup, and prints what may be lost. It sets o.Progress.
+// restore restores or verifies a backup, and prints what may be lost. It sets o.FS and
+// o.Progress.
 func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJSON bool) error {
+	defer spareCPUs()()
+	o.FS = freeInSteps(ctx, vfs.OS())
 	o.Progress = &backup.Progress{}
 	end := showCopy(env.Reporter(), o.Progress)
 	r, err := backup.Restore(ctx, o)
