@@ -98,8 +98,8 @@ func backUp(ctx context.Context, env cmdutil.Env, o backupOptions) error {
 	var progress backup.Progress
 	end := showCopy(n, &progress)
 	s, err := backup.Run(ctx, backup.Options{
-		FS: freeInSteps(ctx, vfs.OS()), Dir: o.dir, Source: newBackupSource(c), Timeout: o.timeout, SkipUnavailable: o.skipUnavailable,
-		Now: env.Now, After: time.After, DiskClock: time.Now, Progress: &progress,
+		FS: freeInSteps(ctx, vfs.OS(), env.Now), Dir: o.dir, Source: newBackupSource(c), Timeout: o.timeout, SkipUnavailable: o.skipUnavailable,
+		Now: env.Now, After: time.After, DiskClock: env.Now, Progress: &progress,
 	})
 	end()
 	if err != nil {

@@ -10,10 +10,10 @@ import (
 
 // freeInSteps returns a file system whose Remove frees a large file in steps, because a broker may
 // use the same disk. Once ctx has ended, it frees files at once.
-func freeInSteps(ctx context.Context, fsys vfs.FS) vfs.FS {
+func freeInSteps(ctx context.Context, fsys vfs.FS, now func() time.Time) vfs.FS {
 	// The command cannot see a broker's syncs, so its own show how fast and how busy the disk is.
-	pacer := pacing.New(pacing.Config{Now: time.Now, After: time.After})
-	timed := vfs.Timed(fsys, time.Now, func(took time.Duration) { pacer.ObserveSync(time.Now().Add(-took)) })
+	pacer := pacing.New(pacing.Config{Now: now, After: time.After})
+	timed := vfs.Timed(fsys, now, func(took time.Duration) { pacer.ObserveSync(now().Add(-took)) })
 
 	freer := pacing.NewFreer(pacing.FreerConfig{FS: timed, Pacer: pacer})
 	context.AfterFunc(ctx, freer.Close)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -15,7 +16,7 @@ func TestRemoveFreesALargeFileInSmallStepsBeforeItReturns(t *testing.T) {
 		const units = 4
 		var truncations errfs.Faults
 		truncations.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpTruncate}, Delay: 1})
-		fsys := freeInSteps(t.Context(), errfs.Wrap(memfs.New(), &truncations))
+		fsys := freeInSteps(t.Context(), errfs.Wrap(memfs.New(), &truncations), time.Now)
 
 		file, err := fsys.Create("/large")
 		if err != nil {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -19,7 +18,7 @@ import (
 
 // RestoreCommand returns `oncemq restore`.
 func RestoreCommand() *cobra.Command {
-	o := backup.RestoreOptions{BackupFS: vfs.OSForReading(), Random: rand.Reader, DiskClock: time.Now}
+	o := backup.RestoreOptions{BackupFS: vfs.OSForReading(), Random: rand.Reader}
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "restore DIR --data NEW",
@@ -88,11 +87,12 @@ Clients
 	return cmd
 }
 
-// restore restores or verifies a backup, and prints what may be lost. It sets o.FS and
-// o.Progress.
+// restore restores or verifies a backup, and prints what may be lost. It sets o.FS,
+// o.DiskClock and o.Progress.
 func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJSON bool) error {
 	defer spareCPUs()()
-	o.FS = freeInSteps(ctx, vfs.OS())
+	o.FS = freeInSteps(ctx, vfs.OS(), env.Now)
+	o.DiskClock = env.Now
 	o.Progress = &backup.Progress{}
 	end := showCopy(env.Reporter(), o.Progress)
 	r, err := backup.Restore(ctx, o)

@@ -30,7 +30,7 @@ const (
 // together. So parallel writers take turns with their full steps, but sync small files together.
 //
 // The size of a step follows the disk. If the disk writes 500 MiB/s and a small sync takes 0.5 ms,
-// a step settles at 0.75 MiB, whose sync takes 2 ms. If a small sync takes 20 ms, it grows to 30 MiB.
+// a step settles at 0.75 MiB, whose sync takes 2 ms. With 20 ms, a step grows to 30 MiB.
 //
 // The kernel reports a failed sync only once, and a caller may retry or ignore a write. So once a
 // sync has failed, all writes and syncs of all files return that error.
