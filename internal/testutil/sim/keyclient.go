@@ -21,7 +21,8 @@ import (
 // This file holds the messages of a topic with idempotency keys, and checks the responses to them.
 
 // The headers of a record. sendHeader identifies its keyedSend, and is no part of its payload.
-const sendHeader = "send"
+// retryHeader is what an interceptor adds to a retry. As one of keyHeaders, it would change the keys.
+const sendHeader, retryHeader = "send", "again"
 
 var keyHeaders = [2]string{"id", "trace"}
 
@@ -118,7 +119,7 @@ func (s *keyedSend) appendRecord(b []byte, delta int32) []byte {
 		}
 	}
 	if m.traced {
-		headers, count = appendField(appendField(headers, []byte("trace")), []byte("retry")), count+1
+		headers, count = appendField(appendField(headers, []byte(retryHeader)), []byte("retry")), count+1
 	}
 	body := appendField(appendField(binary.AppendVarint([]byte{0, 0}, int64(delta)), m.key), m.value)
 	return appendField(b, append(binary.AppendVarint(body, int64(count)), headers...))
