@@ -24,6 +24,9 @@
 // Most seeds have a write-ahead log of small files, with faults aimed at its writes, checkpoints and
 // replays (wal.go).
 //
+// Half of the seeds free removed files in steps, which rest while flushes are slow. Other programs
+// read some of those files, and faults are aimed between the steps (freeing.go).
+//
 // With every fifth seed the partitions are compacted. Records have keys, and some are tombstones
 // (compaction.go). Passes run step by step between the other events, with faults aimed at them, and
 // cleaners pause while their nodes lead (cleaner.go).
@@ -122,4 +125,7 @@
 //  45. No session gets records under a state ID that was replaced before it arrived, or from a node
 //     with stale metadata. A partition's state IDs follow the coordinator's in order.
 //  46. After healing, every lock expires, and new members finish every record without polling.
+//  47. A removed file is shortened only once its removal is durable and it has no other reader. No
+//     start finds such a file, and the space of all removed files is free in the end (freeing.go).
+//  48. On a full disk, a removal frees its file at once, and an earlier one does so without a rest.
 package sim

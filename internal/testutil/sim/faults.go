@@ -58,6 +58,7 @@ func (w *world) plan() {
 	w.every(s.Compact, w.checkCompaction)
 	onOne(2*time.Second, (*node).erase)
 	w.every(s.SlowCleaner, w.slowCleaner)
+	w.every(s.Interrupt, func() { w.interruptDue = true })
 	if w.deduplicating() {
 		w.every(s.Reconfigure, w.reconfigure)
 		w.every(2*time.Second, func() { w.scheduleMaintenance(raftgroup.TaskExpireProducers) })
@@ -112,6 +113,7 @@ func (n *node) crash(p *process) {
 	w.trace.add(w.now, "node %d crashes", n.id)
 	w.counts["crashes"]++
 	n.countBuffered(walBufferKilled)
+	n.countPartial(freeKilled)
 	p.end()
 	n.disk = n.disk.KillClone()
 	n.onExit()
@@ -165,6 +167,7 @@ func (n *node) powerOff() {
 	w.trace.add(w.now, "node %d loses power", n.id)
 	w.counts["power failures"]++
 	n.countBuffered(walBufferCut)
+	n.countPartial(freeCut)
 	n.process.end()
 	n.disk = n.disk.CrashClone(w.swarm.Unsynced, w.rng)
 	n.boot++

@@ -31,6 +31,7 @@ func (w *world) checkFinalState() {
 	}
 	w.checkErased()
 	w.checkProducerStates()
+	w.checkFreed()
 }
 
 // checkGaps checks that no gap hides a record, which would understate what a group has missed.

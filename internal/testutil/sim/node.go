@@ -67,6 +67,7 @@ type process struct {
 	keyBudget *keyindex.Budget // nil until a replica needs it
 	pings     map[uint32]ping  // by node
 	mute      bool             // its Raft messages are lost
+	fs        *freer
 	state     *statefile.File
 	flushers  *raftlog.Flushers
 	replicas  map[seglog.GroupID]*member
@@ -182,7 +183,11 @@ func (p *process) open() error {
 		return err
 	}
 	p.stateFaults.process = p
-	disk := errfs.Wrap(n.disk, &p.stateFaults)
+	if err := n.disk.Removals().Unsafe; err != nil {
+		return err
+	}
+	p.fs = newFreer(p)
+	disk := errfs.Wrap(p.fs, &p.stateFaults)
 	state, report, err := statefile.Open(disk, dataDir, [16]byte{n.boot})
 	if errors.Is(err, statefile.ErrNotExist) {
 		report.SameBoot = true
@@ -209,6 +214,7 @@ func (p *process) open() error {
 		return err
 	}
 	p.flushers = raftlog.NewFlushers(0, state, raftlog.Events{Fatal: p.fatal, Full: p.onDiskFull})
+	p.flushers.SetPacer(p.fs.pacer)
 	p.enableWAL()
 	for _, m := range p.ordered() {
 		if err := m.open(); err != nil {
@@ -251,7 +257,7 @@ func (p *process) load(spec *groupSpec, id seglog.ReplicaID) (*member, error) {
 func (p *process) logConfig(spec *groupSpec, id seglog.ReplicaID) raftlog.Config {
 	n := p.node
 	cfg := raftlog.Config{
-		FS: n.disk, Dir: spec.dir(), State: p.state, SameBoot: p.sameBoot, Identity: spec.identity(id),
+		FS: p.fs, Dir: spec.dir(), State: p.state, SameBoot: p.sameBoot, Identity: spec.identity(id),
 		SegmentBytes: n.world.swarm.SegmentBytes, SegmentEntries: n.world.swarm.SegmentEntries,
 		Sections: sections.Schema,
 	}
@@ -418,12 +424,13 @@ func (p *process) flush() {
 		return
 	}
 	p.flushing = true
-	w := p.node.world
+	w, began := p.node.world, p.fs.pacer.Now()
 	p.later(w.pace(w.swarm.Flush), func() {
 		if p.flushing = false; p.node.stalled {
 			return
 		}
 		if p.stepFlushers() && !p.ended {
+			p.fs.pacer.ObserveSync(began) // the delay of this event stands for that of the sync
 			p.wake()
 		}
 	})

@@ -169,7 +169,7 @@ func (p *process) sweepAside(view *metadata.View) error {
 			continue
 		}
 		w.checkDeletion(spec, id)
-		if err := raftlog.RemoveAside(p.node.disk, dataDir+"/groups/"+name); err != nil {
+		if err := raftlog.RemoveAside(p.fs, dataDir+"/groups/"+name); err != nil {
 			return err
 		}
 	}

@@ -251,7 +251,7 @@ var Sometimes = slices.Concat([]string{
 	segmentsTrimmed,
 	passesDone, passesInterrupted, passesFailed, passesCrashed, marksLowered, readsWithheld, restoresAcross, ledAfterEntries, ledAfterPrefix,
 	stepCreate, stepPropose, stepApplied, stepRecord, stepReport, stepRetire, stepPatch,
-}, walSituations, keySituations, topicSituations, txnSituations, shareSituations)
+}, walSituations, freeSituations, keySituations, topicSituations, txnSituations, shareSituations)
 
 func (w *world) countIf(situation string, reached bool) {
 	if reached {

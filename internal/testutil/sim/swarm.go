@@ -57,6 +57,11 @@ type Swarm struct {
 	WALBytes  int64
 	WALFaults int
 
+	// FreeUnitBytes, if not 0, is the step in which removed files are freed. Interrupt is the mean time
+	// between the faults that are aimed at such a step.
+	FreeUnitBytes int64
+	Interrupt     time.Duration
+
 	// BacklogBytes limits the appends that a node has received and not written.
 	BacklogBytes int64
 	// RoundBytes, if not 0, is the size of a round of catch-up, so that a small log takes several.
@@ -179,6 +184,7 @@ func draw(rng *rand.Rand, seed uint64) *Swarm {
 	if seed%3 == 1 {
 		s.RoundBytes = 128 << (seed / 3 % 4)
 	}
+	s.freeing(seed)
 	return s
 }
 
@@ -334,6 +340,9 @@ func (s *Swarm) String() string {
 	if s.WALBytes > 0 {
 		text += fmt.Sprintf(", WAL of about %d bytes, WAL faults %d", s.WALBytes, s.WALFaults)
 	}
+	if s.FreeUnitBytes > 0 {
+		text += fmt.Sprintf(", files freed in steps of %d bytes", s.FreeUnitBytes)
+	}
 	if s.Settings.Compaction.Compact {
 		text += fmt.Sprintf(", compaction %+v every %v, pass faults %d", s.Settings.Compaction, s.Compact, s.PassFaults)
 	}
@@ -372,7 +381,7 @@ func (s *Swarm) kinds() []kind {
 		{"crash", &s.Crash}, {"power", &s.Power}, {"blackout", &s.Blackout}, {"stop", &s.Stop}, {"pause", &s.Pause}, {"cut", &s.Cut},
 		{"reset", &s.Reset}, {"full", &s.Full}, {"sync", &s.SyncFailure}, {"clock", &s.ClockJump}, {"transfer", &s.Transfer},
 		{"leap", &s.Leap}, {"rest", &s.Rest}, {"lull", &s.Lull}, {"hang", &s.Hang}, {"rot", &s.Rot}, {"depose", &s.Depose},
-		{"retain", &s.Retain}, {"expire", &s.Expire}, {"delete", &s.Delete},
+		{"retain", &s.Retain}, {"expire", &s.Expire}, {"delete", &s.Delete}, {"interrupt", &s.Interrupt},
 		{"move", &s.Move}, {"quorum", &s.MoveMetadata}, {"decommission", &s.Decommission}, {"rebuild", &s.Rebuild},
 		{"wipe", &s.Wipe}, {"return", &s.Return}, {"slowcleaner", &s.SlowCleaner}, {"reconfigure", &s.Reconfigure},
 		{"rescope", &s.Rescope}, {"letters", &s.ConflictsOutage},

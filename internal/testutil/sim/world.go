@@ -70,6 +70,8 @@ type world struct {
 	resting   bool          // clients start no requests for a while
 	lullEnd   time.Duration // clients start no requests until then
 	processes uint64        // started so far
+	// interruptDue aims a fault at the next step that leaves a file partly freed.
+	interruptDue bool
 
 	nodes         []*node
 	net           *network

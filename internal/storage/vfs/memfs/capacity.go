@@ -2,6 +2,7 @@ package memfs
 
 import (
 	"math"
+	"slices"
 	"syscall"
 )
 
@@ -54,13 +55,19 @@ func (f *FS) reservePages(pages int) error {
 // unlink records that a file has lost its name. Its pages are freed once it is no longer open.
 func (f *FS) unlink(n *node) {
 	n.removed = true
+	n.removedAfter = f.removals.Total
+	f.removals.Total++
+	f.nameless = append(f.nameless, n)
 	f.release(n)
 }
 
 func (f *FS) release(n *node) {
-	if n.removed && n.opened == 0 {
-		f.used -= int64(n.content.usedPages())
+	if !n.removed || n.opened > 0 {
+		return
 	}
+
+	f.used -= int64(n.content.usedPages())
+	f.nameless = slices.DeleteFunc(f.nameless, func(other *node) bool { return other == n })
 }
 
 // usedBelow counts the pages of all files below n.

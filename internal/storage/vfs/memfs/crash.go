@@ -79,6 +79,7 @@ func (f *FS) CrashClone(unsyncedPercent int, rng *rand.Rand) *FS {
 	c := cloner{copies: map[*node]*node{}, content: func(old *content) content { return old.crash(&odds) }, view: left}
 	clone := &FS{root: c.copy(f.root), locked: map[string]bool{}, capacity: f.capacity}
 	clone.used = usedBelow(clone.root)
+	clone.removals.Unsafe = findShortened(clone.root, "")
 	return clone
 }
 
@@ -133,7 +134,7 @@ func (c *cloner) copy(n *node) *node {
 	if copied := c.copies[n]; copied != nil {
 		return copied
 	}
-	copied := &node{}
+	copied := &node{shortened: n.shortened}
 	c.copies[n] = copied
 	if !n.isDir() {
 		copied.content = c.content(&n.content)

@@ -241,6 +241,9 @@ func (f *file) Truncate(size int64) error {
 	if size < 0 {
 		return f.invalid("truncate")
 	}
+	if f.node.removed && size < f.content.size {
+		f.fs.noteShortened(f)
+	}
 	before := f.content.usedPages()
 	f.content.truncate(size)
 	f.fs.used -= int64(before - f.content.usedPages())
@@ -319,6 +322,7 @@ func (f *file) Close() error {
 	}
 	f.closed = true
 	f.node.opened--
+	f.fs.handles--
 	f.fs.release(f.node)
 	return nil
 }

@@ -37,6 +37,10 @@ type FS struct {
 
 	capacity int64 // in pages, 0 for unlimited; see SetCapacity
 	used     int64 // in pages
+
+	handles  int      // open Files
+	nameless []*node  // the removed files that are open
+	removals Removals // without what follows from nameless
 }
 
 // node is a file or a directory. A directory has entries, a file has content.
@@ -46,6 +50,9 @@ type node struct {
 	content content
 	opened  int  // open Files, not counting those of the file system that this one was cloned from
 	removed bool // the node has no name
+
+	removedAfter int  // the number of earlier removals
+	shortened    bool // the file was truncated while it had no name
 }
 
 // change is the effect of one call on directories. It becomes durable, or is lost, atomically.
@@ -154,6 +161,7 @@ func (f *FS) Open(name string) (vfs.File, error) {
 
 func (f *FS) handle(name string, n *node) *file {
 	n.opened++
+	f.handles++
 	return &file{fs: f, name: name, node: n, content: &n.content}
 }
 
