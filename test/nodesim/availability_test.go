@@ -45,7 +45,7 @@ func watched(play func(*watch)) func(*drill) {
 
 		for _, t := range w.created {
 			t.takeSnapshot(t.partitions())
-			w.onMember(t.topic.name+" is deleted", func(to nodeID) *op { return w.deleteTopic(to, t.topic) })
+			w.deleteAnywhere(t)
 		}
 	})
 }

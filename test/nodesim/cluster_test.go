@@ -78,6 +78,8 @@ type machine struct {
 	configure  func(*node.Config)      // changes the flags of each start; may be nil
 	process    atomic.Pointer[process] // nil: down
 	filled     atomic.Bool             // another program has taken the disk below its low-water mark
+	// freeStepExtra lengthens the steps in which the disk frees a file.
+	freeStepExtra atomic.Int64
 }
 
 // process is one run of a broker.
@@ -92,6 +94,7 @@ type process struct {
 	exitReason      error // valid once exited is set
 	stop            context.CancelFunc
 	done            chan struct{}
+	freeStepsBefore int // on its disk, by earlier processes
 }
 
 // cluster is three founders and any nodes that join them, the connections of their clients, and
@@ -111,8 +114,10 @@ type cluster struct {
 	requestTimeout time.Duration
 	operated       bool
 	diskBytes      int64 // the size of a new disk in a drill; 0: unlimited
+	freeUnit       int64 // node.Config.FreeUnitBytes of the next starts
 
 	mu      sync.Mutex
+	tallies map[string]int // what the history does not show
 	history history
 	idle    map[nodeID][]*rawclient.Client
 }
@@ -132,6 +137,7 @@ func newCluster(seed uint64) *cluster {
 		net: newNetwork(), machines: map[nodeID]*machine{}, began: time.Now(),
 		random: &lockedRandom{source: rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8), byte(seed >> 16)})},
 		idle:   map[nodeID][]*rawclient.Client{}, requestTimeout: clientTimeout,
+		freeUnit: freeUnitOf(seed), tallies: map[string]int{},
 	}
 	for _, id := range nodes {
 		c.machines[id] = &machine{disk: memfs.New()}
@@ -152,8 +158,9 @@ func (c *cluster) now() time.Duration { return time.Since(c.began) }
 // start starts a broker and does not wait for it: it opens only once it reaches a majority.
 func (c *cluster) start(id nodeID, settings staticSettings) {
 	m := c.machines[id]
+	disk := m.disk
 	ctx, stop := context.WithCancel(context.Background())
-	p := &process{host: &host{net: c.net, id: id}, stop: stop, done: make(chan struct{})}
+	p := &process{host: &host{net: c.net, id: id}, stop: stop, done: make(chan struct{}), freeStepsBefore: disk.Removals().Steps}
 	p.poweredOn.Store(true)
 	p.setDiskFaults(m.diskFaults)
 	m.process.Store(p)
@@ -172,7 +179,7 @@ func (c *cluster) start(id nodeID, settings staticSettings) {
 		Logger: c.logger(id), Fatal: fatal,
 	}
 	cfg := broker.CoreConfig{Settings: settings.byName(), Node: node.Config{
-		Dir: dataDir, Host: id.String(), Port: 9092,
+		Dir: dataDir, Host: id.String(), Port: 9092, FreeUnitBytes: c.freeUnit,
 		PeerAddress: id.peerAddress(), PeerListener: p.host.listen(id.peerAddress()),
 	}}
 	maps.Copy(cfg.Settings, c.overrides)
@@ -190,6 +197,7 @@ func (c *cluster) start(id nodeID, settings staticSettings) {
 	}
 	c.running.Go(func() {
 		defer close(p.done)
+		defer c.checkRemovals(p, disk)
 		b, err := broker.OpenCore(ctx, env, cfg)
 		if fatal(err); err != nil {
 			return
@@ -215,6 +223,7 @@ func (c *cluster) powerOff(id nodeID, rng *rand.Rand) {
 	p := m.process.Swap(nil)
 	p.poweredOn.Store(false)
 	p.host.powerOff()
+	c.countInterrupted(m.disk)
 	m.disk = m.disk.CrashClone(50, rng)
 	m.boots++
 	p.disk.Set()
@@ -314,6 +323,12 @@ func (c *cluster) record(change func(*history)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	change(&c.history)
+}
+
+func (c *cluster) tally(what string, n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.tallies[what] += n
 }
 
 // note adds a line for the reader of a failure.

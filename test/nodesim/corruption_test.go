@@ -52,6 +52,7 @@ func (s *drill) end(how ending, ids ...nodeID) {
 	}
 	for _, p := range ended {
 		if !p.poweredOn.Load() {
+			s.countInterrupted(s.machines[p.host.id].disk)
 			s.boot(p.host.id, how, remains(s.machines[p.host.id].disk, how, s.d.fork()))
 		}
 		p.disk.Set()

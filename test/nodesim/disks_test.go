@@ -71,13 +71,14 @@ type gauge struct {
 
 // withGauge returns the disk for a new process.
 func (c *cluster) withGauge(m *machine, p *process) vfs.FS {
+	var disk vfs.FS = slowFreeing{m.disk, &m.freeStepExtra}
 	if c.diskBytes == 0 {
-		return m.disk
+		return disk
 	}
 
 	// Write buffers reserve up to 256 KiB for each partition, which is out of scale on these disks. A
 	// broker has no buffers on a file system that cannot reserve space.
-	disk := errfs.Wrap(m.disk, errfs.PathSuffix(".log", errfs.On(errfs.OpAllocate, errfs.Fail(errors.ErrUnsupported))))
+	disk = errfs.Wrap(disk, errfs.PathSuffix(".log", errfs.On(errfs.OpAllocate, errfs.Fail(errors.ErrUnsupported))))
 	return errfs.Wrap(disk, &gauge{cluster: c, machine: m, process: p, disk: m.disk})
 }
 
@@ -119,6 +120,7 @@ func (s *drill) shrinkDisks(size func(used int64) int64) {
 	pause(2 * time.Second)
 
 	for _, id := range s.members {
+		s.awaitFreed(id, freeMax)
 		s.resizeDisk(id, size(s.usedBytes(id)))
 	}
 

@@ -30,6 +30,9 @@
 // healthy majority must accept writes and transactions and serve its share group, every transaction
 // must end, and no copy may take a node to its low-water mark.
 //
+// In most seeds of every kind, removed files are freed in steps, which the disks judge. Two more tests
+// require that background work finishes on slow disks, and does not wait on a nearly full one.
+//
 // The last kind follows a cluster through years of daily jobs and restarts. What it uses must depend
 // only on what is alive, and whatever should have expired must be gone.
 //
@@ -63,6 +66,7 @@
 //	session, transactor             connections that delay requests, and transactional clients
 //	corruption, operator, plans     the storage faults, the operator, and what that operator confirms
 //	inodes                          the episode with files on which the disk fails
+//	freeing, pacing                 the rules for removed files, and the tests of slow and nearly full disks
 //	backup, changes                 episodes with backups, and with moves and changed settings
 //	outages, availability, disks    the episodes, probes and disks of outage drills
 //	source, sourcelog, sourceserver the source of mirrors: its applications, its logs and its protocol

@@ -232,7 +232,9 @@ func newDrill(seed uint64, sc script) *drill {
 	s.history.policies = map[string]queuePolicy{}
 	s.committer = s.newSession(s.d.fork(), busyGroups[0], stableTopic)
 	s.overrides, s.operated, s.settings = sc.settings, true, keepAll
-	s.diskBytes = sc.diskBytes
+	if s.diskBytes = sc.diskBytes; s.diskBytes > 0 {
+		s.freeUnit *= limitedFreeUnits
+	}
 
 	s.members = nodes[:min(size, len(nodes))]
 	for _, id := range s.members {
@@ -287,6 +289,9 @@ func (s *drill) play(e drillEpisode) {
 	if s.stopClients(); healthy {
 		s.verify(s.topics...)
 		s.verifyCommit()
+		for _, id := range s.members {
+			s.awaitFreed(id, freeMax)
+		}
 	}
 	clear(s.suspects)
 	s.lossForbidden = false

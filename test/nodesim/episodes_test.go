@@ -72,6 +72,7 @@ var drillEpisodes = []drillEpisode{
 	{"restore of a corrupt backup", anyCluster, (*drill).restoreCorruptBackup},
 
 	{"bad inodes", anyCluster, withoutLoss((*drill).startWithBadInodes)},
+	{"crash while files are freed", anyCluster, withoutLoss((*drill).interruptFreeing)},
 }
 
 // withoutLoss marks an episode that harms only a minority, so that no command may propose a loss.

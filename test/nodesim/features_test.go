@@ -33,9 +33,7 @@ var features = []*feature{
 	{name: "compacted", configs: compactedConfigs, workload: updateAndDelete, rule: (*checker).checkCompacted},
 	{name: "keyed", configs: topicScope, workload: resendKeys, rule: (*checker).checkKeyed},
 	transactional,
-
-	// A partition of this feature has every kind of file.
-	{name: "compacted with keys", configs: with(compactedConfigs, "dedup.by", "header"), workload: resendKeys, rule: (*checker).checkCompacted},
+	compactedWithKeys,
 	{name: "compacted with transactions", configs: compactedConfigs, clusterConfigs: transactionsOn, workload: transact, rule: (*checker).checkTransactions},
 }
 
@@ -49,6 +47,11 @@ var mirrorFeatures = []*feature{
 var (
 	plain         = &feature{name: "plain", workload: appendRecords, rule: (*checker).checkRecords}
 	transactional = &feature{name: "transactional", clusterConfigs: transactionsOn, workload: transact, rule: (*checker).checkTransactions}
+
+	// A partition of this feature has every kind of file.
+	compactedWithKeys = &feature{
+		name: "compacted with keys", configs: with(compactedConfigs, "dedup.by", "header"), workload: resendKeys, rule: (*checker).checkCompacted,
+	}
 )
 
 var (

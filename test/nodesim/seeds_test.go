@@ -32,7 +32,7 @@ var expectedCounts = []string{
 	cutBothWays, cutOneWay, cutToLeader, isolation, shortDelay, longDelay, connectionReset,
 	cleanRestart, powerLoss, otherSettings, shortMajority, clockAhead, clockBehind,
 	recordsVerified, recordsExpired, recordsTrimmed, retriesVerified, commitsVerified,
-	scansVerified, tombstonesExpired, prefixesSent, copiesDropped,
+	scansVerified, tombstonesExpired, prefixesSent, copiesDropped, freeSteps,
 	succeeded(createTopic), succeeded(deleteTopic), succeeded(addPartitions), succeeded(alterConfig),
 	succeeded(describeConfig), succeeded(deleteRecords),
 }
@@ -88,6 +88,9 @@ func runSeed(t *testing.T, seed uint64) map[string]int {
 	w.clients.Wait()
 	c.checkRecovery(topicNames, slices.Concat(busyGroups, idleGroups))
 	r.readAll()
+	for _, id := range nodes {
+		c.awaitFreed(id, freeMax)
+	}
 	maps.Copy(n.counts, k.checkReplicas())
 	counts := c.finish(t, fmt.Sprint("seed ", seed))
 	maps.Copy(counts, n.counts)
@@ -99,6 +102,7 @@ func (c *cluster) finish(t *testing.T, run string) map[string]int {
 	t.Helper()
 	h := c.close()
 	v := check(h)
+	maps.Copy(v.counts, c.tallies)
 	if len(v.violations) > 0 {
 		t.Errorf("%s: %s", run, v.describe(h))
 	}
