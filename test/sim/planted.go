@@ -26,7 +26,7 @@ type bug interface {
 }
 
 func allBugs() (bugs []bug) {
-	for _, b := range slices.Concat(replicaBugs, sleepBugs, walBugs) {
+	for _, b := range slices.Concat(replicaBugs, sleepBugs, walBugs, freeingBugs) {
 		bugs = append(bugs, b)
 	}
 	for _, b := range testedBugs {
@@ -70,6 +70,9 @@ func allBugs() (bugs []bug) {
 	}
 	for _, b := range outageBugs {
 		bugs = append(bugs, outageBug{b})
+	}
+	for _, b := range pacingBugs {
+		bugs = append(bugs, b)
 	}
 	for _, b := range slices.Concat(mirrorBugs, takeoverBugs) {
 		bugs = append(bugs, b)
