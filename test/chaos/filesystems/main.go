@@ -13,6 +13,7 @@
 //  3. A control write that was not synced survives a power cut, or a full disk rejects nothing.
 //  4. A broker exits by itself or logs corruption, or `oncemq check-data` finds any at the end.
 //  5. Segments take much more disk space than their records.
+//  6. A power cut between the steps in which a file is freed costs disk space.
 //
 // It needs root, and `test/install-tools filesystems`. It runs in mount and PID namespaces of its
 // own, so even SIGKILL leaves no mount, loop device or broker behind. The seed repeats the order of
@@ -28,6 +29,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
@@ -44,6 +46,7 @@ type config struct {
 	nodes       []int
 	rounds      int
 	planted     bool
+	only        string
 	seed        uint64
 	binary      string
 }
@@ -57,6 +60,7 @@ func parseFlags(args []string) (config, error) {
 	nodes := flags.Int("nodes", 0, "number of nodes, 1 or 3 (default: both in turn)")
 	flags.IntVar(&cfg.rounds, "rounds", 4, "rounds of all faults, for each file system and number of nodes")
 	flags.BoolVar(&cfg.planted, "planted", false, "build a broker that skips a sync, and require the checkers to find lost records")
+	flags.StringVar(&cfg.only, "only", "", "run only one test: faults, space or freeing (default: all)")
 	flags.Uint64Var(&cfg.seed, "seed", uint64(rand.Uint32()), "random seed of the faults")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build one)")
 	if err := runner.Parse(flags, args); err != nil {
@@ -77,6 +81,9 @@ func parseFlags(args []string) (config, error) {
 		cfg.nodes = []int{*nodes}
 	default:
 		return cfg, errors.New("--nodes must be 1 or 3")
+	}
+	if !slices.Contains([]string{"", "faults", "space", "freeing"}, cfg.only) || cfg.planted && cfg.only != "" {
+		return cfg, errors.New("--only must be faults, space or freeing, and cannot be combined with --planted")
 	}
 	if cfg.rounds < 1 {
 		return cfg, errors.New("--rounds must be at least 1")
@@ -135,15 +142,30 @@ func runIn(ctx context.Context, cfg config, dir string, out io.Writer) (err erro
 		}
 
 		for _, nodes := range cfg.nodes {
-			if err := test(fmt.Sprint(nodes), nodes, body); err != nil {
+			if cfg.selects("faults") {
+				err = test(fmt.Sprint(nodes), nodes, body)
+			}
+			if err != nil {
 				return err
 			}
 		}
-		if !cfg.planted {
-			if err := test("space", 1, testSpace); err != nil {
-				return err
-			}
+		if cfg.selects("space") {
+			err = test("space", 1, testSpace)
+		}
+		if err == nil && cfg.selects("freeing") {
+			err = test("freeing", 1, testFreeing)
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// selects reports whether a test is to run.
+func (cfg config) selects(test string) bool {
+	if cfg.planted {
+		return test == "faults"
+	}
+	return cfg.only == "" || cfg.only == test
 }
