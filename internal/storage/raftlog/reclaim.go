@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -66,7 +67,13 @@ func (l *Log) recordLogStart(first seglog.Index) error {
 
 // writeSnapshot writes a snapshot of this log. The caller must hold filesMu.
 func (l *Log) writeSnapshot(b snapshot.Snapshot) error {
-	err := snapshot.Write(l.cfg.FS, l.cfg.Dir, b)
+	// The state of a million producers can take over 100 MiB, which is too much for one sync.
+	fsys := l.cfg.FS
+	if int64(len(b.Body)) > l.cfg.Pacer.BackgroundStep() {
+		fsys = pacing.NewStepper(fsys, l.cfg.Pacer.Now)
+	}
+
+	err := snapshot.Write(fsys, l.cfg.Dir, b)
 	if errors.Is(err, vfs.ErrSync) {
 		l.segments.Fail(err)
 	}
