@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"syscall"
@@ -279,6 +280,10 @@ func TestDeletionInStepsReportsEveryFailedDirectorySync(t *testing.T) {
 					return
 				}
 
+				// The steps come before any later sync could make the removal durable.
+				d.step(math.MaxInt)
+				must(t, d.mem.Removals().Unsafe)
+
 				// A directory that is durably gone has nothing left to lose.
 				if err == nil && describeFiles(t, d.mem.CrashClone(0, nil), boot2) == deletedLog {
 					continue
@@ -289,7 +294,6 @@ func TestDeletionInStepsReportsEveryFailedDirectorySync(t *testing.T) {
 				if !errors.Is(err, syscall.EIO) {
 					t.Errorf("after %v, the deletion and the next roll return %v", failure, err)
 				}
-				must(t, d.mem.Removals().Unsafe)
 			}
 		})
 	}
