@@ -28,6 +28,9 @@ var (
 
 func (l *Loop[S]) Core() *Core { return l.core }
 
+// LimitDrops replaces maxDropBytes.
+func (l *Loop[S]) LimitDrops(bytes int64) { l.snapshots.dropBytes = bytes }
+
 // FailWrite simulates a failure of the flushers.
 func (l *Loop[S]) FailWrite(err error) { l.box.Failed(err) }
 

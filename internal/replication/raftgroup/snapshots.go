@@ -22,6 +22,9 @@ const (
 	// newest is kept whatever its size, because it shortens the next restart most.
 	maxPendingSnapshots     = 16
 	maxPendingSnapshotBytes = 32 << 20
+	// maxDropBytes is about the most that one job deletes. Freeing a GiB can take seconds, in which
+	// the job holds a worker, and the log can be neither truncated nor closed.
+	maxDropBytes = 1 << 30
 )
 
 // pendingSnapshots queues the snapshots that were taken at segment boundaries and are not written
@@ -115,7 +118,8 @@ type snapshotWriter struct {
 	// that must happen at once, not when the next batch arrives.
 	flush func()
 	// flushers learn of a job that ran out of space, so that the node releases its reserve.
-	flushers *raftlog.Flushers
+	flushers  *raftlog.Flushers
+	dropBytes int64 // maxDropBytes, except in tests
 
 	// troubled is set from a failed job until retry. Any goroutine may read it.
 	troubled atomic.Bool
@@ -137,14 +141,15 @@ type snapshotWriter struct {
 
 func newSnapshotWriter(cfg Config, s *pendingSnapshots, post func(task) bool, flush func()) *snapshotWriter {
 	return &snapshotWriter{
-		log:      cfg.Log,
-		pending:  s,
-		host:     cfg.Host,
-		logger:   cfg.Logger,
-		post:     post,
-		flush:    flush,
-		flushers: cfg.Flushers,
-		sweep:    true,
+		log:       cfg.Log,
+		pending:   s,
+		host:      cfg.Host,
+		logger:    cfg.Logger,
+		post:      post,
+		flush:     flush,
+		flushers:  cfg.Flushers,
+		dropBytes: maxDropBytes,
+		sweep:     true,
 	}
 }
 
@@ -181,16 +186,28 @@ func (k *snapshotWriter) startNext(start batch.Offset, needed seglog.Index) {
 	}
 
 	// A follower with a full disk may delete up to its leader's log start offset.
-	drop := k.log.DropBefore
 	if k.leaderStart > start {
 		if further, ok := dropBoundary(k.log, k.leaderStart, needed); ok && further > first {
-			first = further
-			drop = k.log.Reclaim
+			k.drop(further, k.log.Reclaim, false)
+			return
 		}
 	}
 	if first > 0 {
-		k.drop(first, drop)
+		part := k.limitDrop(first)
+		k.drop(part, k.log.DropBefore, part < first)
 	}
+}
+
+// limitDrop returns the segment before which the next job deletes, on the way to the one at first.
+func (k *snapshotWriter) limitDrop(first seglog.Index) seglog.Index {
+	var bytes int64
+	for _, s := range k.log.Segments().Segments() {
+		if bytes >= k.dropBytes && s.First < first && k.log.HasSnapshot(s.First) {
+			return s.First
+		}
+		bytes += s.Bytes
+	}
+	return first
 }
 
 // reclaim has the segments below start deleted, a committed log start offset that this replica may
@@ -272,9 +289,11 @@ func (k *snapshotWriter) reportFailure(err error) {
 	}
 }
 
-func (k *snapshotWriter) drop(first seglog.Index, drop func(seglog.Index) error) {
+// drop deletes the segments before first in a job. With more, the sweep goes on after a success.
+func (k *snapshotWriter) drop(first seglog.Index, drop func(seglog.Index) error, more bool) {
 	k.run(func() error { return drop(first) }, func(err error) {
 		k.undeletedBefore = 0
+		k.sweep = k.sweep || more && err == nil
 		if err != nil {
 			// Segments that a failed Reclaim has left in the log must not go to DropBefore.
 			k.undeletedBefore = min(first, k.log.Segments().FirstIndex())
