@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -92,4 +93,87 @@ func TestBulkNotificationsLeaveRoomForOthers(t *testing.T) {
 			t.Error("the urgent notification waited for more than the write in progress")
 		}
 	})
+}
+
+func testAppend(group seglog.GroupID, index uint64, size int) item {
+	return item{group: group, message: &pb.Message{Type: pb.MsgApp.Enum(), Index: &index}, size: size}
+}
+
+// A small append gets into the next write, even if other Raft groups have filled the queue.
+func TestSmallAppendsOvertakeFullQueue(t *testing.T) {
+	const bulk, payments = 1, 2
+	q := newQueue(4 * mib)
+	q.push(testAppend(payments, 1, mib))
+	for q.push(testAppend(bulk, 0, mib)) == queued {
+	}
+	q.take(nil, 0) // the large append of the payments no longer holds up their small ones
+	q.push(testAppend(bulk, 0, mib))
+
+	if got := q.push(testAppend(payments, 2, kib)); got != queued {
+		t.Fatalf("push = %v, want the small append queued", got)
+	}
+	if batch, _, _ := q.take(nil, 0); len(batch) != 2 || batch[0].group != payments {
+		t.Errorf("next write = %v, want the small append and then a large one", batch)
+	}
+
+	q = newQueue(4 * mib)
+	if q.push(testAppend(payments, 1, kib)); q.idle() {
+		t.Error("the queue is idle with a small append, so a direct write could overtake it")
+	}
+}
+
+// Whatever the sizes, a Raft group's appends stay in order, a bulk message follows the earlier ones,
+// and small appends leave room in each write for a large one.
+func TestAppendsOfOneGroupStayInOrder(t *testing.T) {
+	for seed := range uint64(20) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		q := newQueue(1 << 30)
+		live := map[seglog.GroupID][]uint64{} // queued appends, except for bulk ones
+		isBulk := map[uint64]bool{}
+
+		take := func() {
+			waiting := len(q.items)
+			batch, _, _ := q.take(nil, 0)
+			if waiting > 0 && len(q.items) == waiting {
+				t.Fatalf("seed %d: a write took none of %d ordinary items", seed, waiting)
+			}
+
+			for _, i := range batch {
+				index, earlier := i.message.GetIndex(), live[i.group]
+				if len(earlier) > 0 && earlier[0] < index {
+					t.Fatalf("seed %d: append %d has overtaken append %d", seed, index, earlier[0])
+				}
+				if !isBulk[index] {
+					live[i.group] = earlier[1:]
+				}
+			}
+		}
+
+		for index := range uint64(2000) {
+			group := 1 + seglog.GroupID(rng.IntN(20))
+			size := smallAppendBytes
+			if rng.IntN(1+int(seed*seed)) == 0 {
+				size += rng.IntN(mib)
+			}
+
+			if isBulk[index] = rng.IntN(20) == 0; isBulk[index] {
+				q.pushBulk(testAppend(group, index, size), 1<<30)
+			} else {
+				q.push(testAppend(group, index, size))
+				live[group] = append(live[group], index)
+			}
+			if rng.IntN(30) == 0 {
+				take()
+			}
+		}
+
+		for !q.idle() {
+			take()
+		}
+		for group, left := range live {
+			if len(left) > 0 {
+				t.Errorf("seed %d: appends %v of group %d were not sent", seed, left, group)
+			}
+		}
+	}
 }

@@ -39,8 +39,8 @@
 //     reason, and both sides log it once a minute. Only an acceptor that has passed the dialer's
 //     check can stop the dialer, and no dialer can stop an acceptor.
 //  2. Messages on one connection are delivered in order, and so are a Raft group's MsgApps, except
-//     that bulk traffic can be overtaken (see SendBulk and NotifyBulk), and that the metadata
-//     group's MsgApps overtake those of other Raft groups.
+//     that bulk traffic can be overtaken (see SendBulk and NotifyBulk), and that small MsgApps and
+//     those of the metadata group overtake the MsgApps of other Raft groups.
 //  3. All connections attached to a peer belong to one of its processes. Down is called once per
 //     process, when its last connection has closed and its last message was delivered; only then is
 //     a later process attached. A second concurrent process is fenced (identityrules.Fence).

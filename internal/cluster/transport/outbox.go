@@ -315,5 +315,5 @@ func (c *connection) hasUnsent() bool {
 func (q *queue) idle() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return !q.closed && len(q.metadata.items)+len(q.items)+len(q.bulk)+len(q.snapshots) == 0
+	return !q.closed && len(q.metadata.items)+len(q.small.items)+len(q.items)+len(q.bulk)+len(q.snapshots) == 0
 }

@@ -21,6 +21,9 @@ const (
 	// batchBytes limits the bytes dequeued for one write. At least one message is always taken.
 	batchBytes = mib
 
+	// smallAppendBytes is the largest append that overtakes those of other Raft groups.
+	smallAppendBytes = 32 * kib
+
 	// metadataGroup is the Raft group of the cluster metadata. A node loses its lease if that
 	// group's appends wait for 5 s, so they overtake those of the partitions.
 	metadataGroup seglog.GroupID = 0
@@ -82,10 +85,13 @@ type queue struct {
 	max  int
 	wake chan struct{} // signaled when there may be something to take
 
-	mu            sync.Mutex
-	metadata      lane   // the metadata group's appends
-	lane                 // the ordinary items
-	taken         uint64 // ordinary items taken so far
+	mu       sync.Mutex
+	metadata lane   // the metadata group's appends
+	small    lane   // small appends; at most batchBytes, so that one take gets them all
+	lane            // the ordinary items
+	taken    uint64 // ordinary items taken so far
+	// lastAppends has, for each Raft group, the value of taken at which its ordinary appends are gone.
+	lastAppends   map[seglog.GroupID]uint64
 	bulk          []bulkItem
 	bulkBytes     int
 	ping          kind // kindPing or kindPong when one is due
@@ -95,7 +101,9 @@ type queue struct {
 	closed        bool
 }
 
-func newQueue(max int) *queue { return &queue{max: max, wake: make(chan struct{}, 1)} }
+func newQueue(max int) *queue {
+	return &queue{max: max, wake: make(chan struct{}, 1), lastAppends: map[seglog.GroupID]uint64{}}
+}
 
 func (q *queue) signal() {
 	select {
@@ -117,14 +125,10 @@ const (
 // the lane is at most half full, so that small items cannot starve it. The lane then holds at most
 // half its size plus that item.
 func (q *queue) push(i item) pushResult {
-	l := &q.lane
-	if i.group == metadataGroup && i.message.GetType() == pb.MsgApp {
-		l = &q.metadata
-	}
-
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
+	l := q.laneOf(&i)
 	switch {
 	case q.closed:
 		return queueClosed
@@ -134,8 +138,28 @@ func (q *queue) push(i item) pushResult {
 
 	l.items = append(l.items, i)
 	l.bytes += i.size
+	if l == &q.lane && i.message.GetType() == pb.MsgApp {
+		q.lastAppends[i.group] = q.taken + uint64(len(l.items))
+	}
 	q.signal()
 	return queued
+}
+
+// laneOf returns the lane for an item. The caller holds q.mu.
+//
+// A bulk producer can fill the ordinary lane with more than a link carries in half a second, and a
+// payment should not wait for that. But its append must stay behind those of its own Raft group.
+func (q *queue) laneOf(i *item) *lane {
+	switch {
+	case i.message.GetType() != pb.MsgApp:
+		return &q.lane
+	case i.group == metadataGroup:
+		return &q.metadata
+	case i.size <= smallAppendBytes && q.small.bytes+i.size <= batchBytes && q.lastAppends[i.group] <= q.taken:
+		return &q.small
+	default:
+		return &q.lane
+	}
 }
 
 // pushSnapshot appends a MsgSnap. The queue holds snapshotsOpen of them, or more within
@@ -167,19 +191,23 @@ func (q *queue) due(k kind) {
 	q.signal()
 }
 
-// take appends the metadata group's appends to batch and, once none is left, ordinary and then bulk
-// items. It also returns the snapshot whose turn it is, or nil, and the ping or pong that is due,
-// or 0.
+// take appends the metadata group's appends to batch and, once none is left, the small appends and
+// some ordinary and bulk items. It also returns the snapshot whose turn it is, or nil, and the ping or
+// pong that is due, or 0.
 func (q *queue) take(batch []item, turn int) ([]item, *outgoingSnapshot, kind) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
 	batch = q.metadata.take(batch)
 	if len(q.metadata.items) == 0 {
+		batch = q.small.take(batch)
 		before := len(batch)
 		batch = q.lane.take(batch)
 		q.taken += uint64(len(batch) - before)
 		batch = q.takeBulk(batch)
+	}
+	if len(q.items) == 0 {
+		clear(q.lastAppends)
 	}
 
 	ping := q.ping
@@ -209,10 +237,11 @@ func (q *queue) close() ([]item, []*outgoingSnapshot) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	items := slices.Concat(q.metadata.items, q.items)
+	items := slices.Concat(q.metadata.items, q.small.items, q.items)
 	snapshots := q.snapshots
 
 	q.metadata = lane{}
+	q.small = lane{}
 	q.lane = lane{}
 	q.snapshots = nil
 	q.snapshotBytes = 0
