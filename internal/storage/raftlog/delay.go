@@ -61,6 +61,8 @@ func (f *Flushers) Tick() {
 	defer f.mu.Unlock()
 	m := &f.meter
 	now := Ticks(m.now.Add(1))
+	f.expireTurns(now)
+
 	if m.unfinished > 0 {
 		m.stalled.Add(1)
 		return

@@ -54,7 +54,7 @@ type Events struct {
 
 // Flushers is a node's fixed pool of goroutines that write and sync. Raft groups are flushed in
 // parallel, each by one goroutine at a time. Everything queued for a group meanwhile shares its
-// next sync.
+// next sync, unless that is more than a step (turns.go).
 type Flushers struct {
 	state  *statefile.File
 	events Events
@@ -65,6 +65,7 @@ type Flushers struct {
 	urgent  []job     // the same for writers that only vote, which are taken first
 	parked  []*Writer // writers in writerParked, in the order in which they hit the full disk
 	voting  []*Writer // writers in writerQueued that wait for the next sync of votes
+	turns   turns     // large flushes, before they get into waiting
 	closed  bool
 	stepped bool // there are no goroutines; immutable
 	done    sync.WaitGroup
@@ -95,8 +96,12 @@ func NewFlushers(n int, state *statefile.File, events Events) *Flushers {
 	return f
 }
 
-// SetPacer has the syncs of small appends reported to p. Call it before the first Writer exists.
-func (f *Flushers) SetPacer(p *pacing.Pacer) { f.pacer = p }
+// SetPacer has the syncs of small appends reported to p, and makes large flushes take turns within
+// its steps. Call it before the first Writer exists.
+func (f *Flushers) SetPacer(p *pacing.Pacer) {
+	f.pacer = p
+	f.SetSteps(defaultLargeFlushBytes, func() int64 { return largeFlushStep(p) })
+}
 
 // Step does the flush or the work on the WAL that has waited longest, and reports whether there was
 // any. It is only for Flushers without goroutines, and for one caller at a time.
@@ -230,7 +235,7 @@ func (f *Flushers) take() job {
 
 	if w, ok := j.(*Writer); ok {
 		// A flush that was parked, has voted or has waited for frames resumes with its own
-		// messages. A new flush takes all that are pending.
+		// messages, and a large one has got them with its turn. Any other takes all that are pending.
 		if len(w.flushing) == 0 {
 			w.flushing, w.pending = w.pending, w.flushing
 			w.unpacked = false
@@ -311,8 +316,13 @@ func (f *Flushers) finishFlush(w *Writer, err error) {
 func (f *Flushers) enqueue(w *Writer) {
 	w.setState(writerQueued)
 	w.waitingSince.CompareAndSwap(0, f.meter.now.Load())
-	f.expectFlush(w)
+	if f.turns.needsTurn(w) {
+		f.turns.waiting = append(f.turns.waiting, w)
+		f.beginTurns()
+		return
+	}
 
+	f.expectFlush(w)
 	if w.onlyVotes() {
 		f.urgent = append(f.urgent, w)
 	} else {

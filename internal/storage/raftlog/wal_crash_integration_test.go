@@ -50,7 +50,7 @@ func TestWALSurvivesEveryCrash(t *testing.T) {
 	}
 	wantSeen(t, seen, seenReplayCrash, seenCheckpointCrash, seenVoidedCrash, seenTornThenCrash, seenReuse, seenErased,
 		seenRecreated, seenShared, seenCleanStop, seenInMemory, seenBufferedCrash, seenBufferedCut, seenBufferedRoll,
-		seenReorderedCrash, seenPipelined, seenSuspended)
+		seenReorderedCrash, seenPipelined, seenSuspended, seenPartialTurn)
 }
 
 // Each operation fails once. The next process finds all acknowledged entries, and continues.

@@ -353,6 +353,7 @@ const (
 	seenBufferedCut     = "truncation with a buffer"
 	seenBufferedRoll    = "roll with a buffer"
 	seenBufferedFull    = "full disk with a buffer"
+	seenPartialTurn     = "turn that leaves messages pending"
 )
 
 // walScript drives a walNode at random. It continues on the disks that its crashes leave.
@@ -534,7 +535,15 @@ func (c *walScript) restart() error {
 	if c.rng.IntN(10) == 0 {
 		cfg.Bytes = 0
 	}
-	return c.start(0, cfg)
+	if err := c.start(0, cfg); err != nil {
+		return err
+	}
+
+	// The steps may be smaller than a flush that suits the WAL, so that turns meet frames in flight.
+	if cfg.LargeFlushBytes%2 == 0 {
+		c.flushers.SetSteps(400, func() int64 { return cfg.LargeFlushBytes / 2 })
+	}
+	return nil
 }
 
 // step makes one random call.
@@ -598,6 +607,7 @@ func (c *walScript) stepFlushers() {
 		u := &g.w.wal
 		c.count(seenPipelined, u.inFrames > 1 && len(c.flushers.wal.frames) > 1)
 		c.count(seenSuspended, g.w.state == writerLogged && len(g.w.flushing) > 0)
+		c.count(seenPartialTurn, g.w.turn.bytes > 0 && len(g.w.pending) > 0)
 		c.count(seenStranded, u.stranded() && u.inFrames > 0)
 	}
 }

@@ -382,6 +382,7 @@ func TestConcurrentGroupsShareWAL(t *testing.T) {
 				return nil
 			})
 			must(t, n.start(flushers, WALConfig{Bytes: 16 * wal.BlockBytes, LargeFlushBytes: 1000, BufferAfter: 1}))
+			n.flushers.SetSteps(700, func() int64 { return 1500 })
 			var groups sync.WaitGroup
 			for _, g := range n.groups {
 				groups.Go(func() { driveGroup(t, g, rand.New(rand.NewPCG(uint64(g.id), 1))) })

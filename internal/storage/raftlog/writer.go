@@ -30,7 +30,7 @@ type writerState uint8
 
 const (
 	writerIdle   writerState = iota
-	writerQueued             // being flushed, or waiting for a flusher or a vote
+	writerQueued             // being flushed, or waiting for a turn, a flusher or a vote
 	writerLogged             // only waiting for WAL frames
 	writerParked             // in Flushers.parked: its flush hit a full disk
 	// writerFailed is final: its flush failed, and later entries must not be written after a gap.
@@ -53,6 +53,7 @@ type Writer struct {
 	state writerState
 	// messages for the next flush, in order (see coalesce); nil means Roll
 	pending      []*pb.Message
+	turn         turn
 	closing      bool      // a full disk fails the writer instead of parking it
 	stateChanged sync.Cond // broadcast when state changes
 
@@ -98,8 +99,11 @@ func (f *Flushers) NewWriter(log *Log, sink Sink) *Writer {
 	return w
 }
 
-// setState changes the state. The caller must hold flushers.mu.
+// setState changes the state, and ends the writer's turn: every flush that ends or is suspended gets
+// here. The caller must hold flushers.mu.
 func (w *Writer) setState(state writerState) {
+	w.flushers.endTurn(w)
+
 	if w.state.unfinished() {
 		w.flushers.meter.unfinished--
 	}

@@ -1,0 +1,161 @@
+package raftlog
+
+import (
+	"slices"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/storage/pacing"
+	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
+	"github.com/oncemq/oncemq/internal/storage/wal"
+)
+
+// steppingNode starts a node whose flushes are large from 1,000 bytes, in steps of 5,000.
+func steppingNode(t *testing.T, groups, flushers int) *walNode {
+	t.Helper()
+	n := newWALNode(t, groups)
+	must(t, n.start(flushers, WALConfig{Bytes: 64 * wal.BlockBytes, LargeFlushBytes: 1000}))
+	n.flushers.SetSteps(1000, func() int64 { return 5000 })
+	return n
+}
+
+// unacked returns how many messages of each group lack their responses.
+func (n *walNode) unacked() (messages []int) {
+	for _, g := range n.groups {
+		messages = append(messages, len(g.versions)-1)
+	}
+	return messages
+}
+
+// Backlogs are written a step at a time and in rotation, and a small flush waits for only one step.
+func TestLargeFlushesTakeTurns(t *testing.T) {
+	n := steppingNode(t, 3, 0)
+	n.addToAll(10)
+	for _, g := range n.groups[:2] {
+		for range 5 {
+			g.add(2000)
+		}
+	}
+	n.groups[2].add(10)
+
+	// The first message of each group has found room in the step at once.
+	want := [][]int{{4, 5, 1}, {4, 4, 1}, {2, 4, 1}, {2, 4, 0}, {2, 2, 0}, {0, 2, 0}, {0, 0, 0}}
+	var got [][]int
+	for before := n.unacked(); n.flushers.Step(); before = n.unacked() {
+		if after := n.unacked(); !slices.Equal(before, after) {
+			got = append(got, after)
+			n.checkCrashes()
+		}
+	}
+	if !slices.EqualFunc(got, want, slices.Equal) {
+		t.Errorf("messages without responses after each flush = %v, want %v", got, want)
+	}
+}
+
+// With the node's pacer, large flushes take turns only while there are small writes to protect.
+func TestLargeFlushesRunTogetherWithoutSmallWrites(t *testing.T) {
+	const groups, size = 4, pacerSteps * pacing.StepBytes * 2 / 5
+	synctest.Test(t, func(t *testing.T) {
+		n := newWALNode(t, groups)
+		must(t, n.start(groups, WALConfig{Bytes: 64 * wal.BlockBytes}))
+		n.flushers.SetPacer(pacing.New(pacing.Config{Now: time.Now, After: time.After}))
+
+		syncsAtOnce := func() int {
+			var mu sync.Mutex
+			var syncs int
+			resume := make(chan struct{})
+			n.inject = on(errfs.OpSyncData, ".log", func() error {
+				mu.Lock()
+				syncs++
+				mu.Unlock()
+				<-resume
+				return nil
+			})
+			for _, g := range n.groups {
+				g.add(size)
+			}
+			synctest.Wait()
+
+			defer synctest.Wait()
+			defer close(resume)
+			return syncs
+		}
+
+		if got := syncsAtOnce(); got != groups {
+			t.Errorf("without small writes: %d syncs at once, want %d", got, groups)
+		}
+		n.groups[0].add(10)
+		synctest.Wait()
+		n.groups[0].add(10)
+		synctest.Wait()
+		if got := syncsAtOnce(); got != 2 {
+			t.Errorf("after small writes: %d syncs at once, want the 2 that fit into a step", got)
+		}
+		time.Sleep(2 * stepsAfterSmallSync)
+		if got := syncsAtOnce(); got != groups {
+			t.Errorf("after the small writes have ended: %d syncs at once, want %d", got, groups)
+		}
+		must(t, n.stop())
+	})
+}
+
+// However a large flush fails to end, the other Raft groups get their turns.
+func TestStuckFlushGivesUpItsTurn(t *testing.T) {
+	write, sync := []errfs.Kind{errfs.OpWrite}, []errfs.Kind{errfs.OpSyncData}
+	for name, test := range map[string]struct {
+		fault errfs.Fault
+		ticks Ticks
+	}{
+		"hung write": {errfs.Fault{Kinds: write, Hang: true}, turnTicks},
+		"hung sync":  {errfs.Fault{Kinds: sync, Hang: true}, turnTicks},
+		"full disk":  {errfs.Fault{Kinds: write, Errno: syscall.ENOSPC}, 0},
+		"I/O error":  {errfs.Fault{Kinds: write, Errno: syscall.EIO}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := steppingNode(t, 2, 2)
+				var faults errfs.Faults
+				n.inject = faults.Inject
+				test.fault.Path = groupDir(1)
+				faults.Set(test.fault)
+
+				for _, g := range n.groups {
+					g.add(6000)
+					synctest.Wait()
+				}
+				var ticks Ticks
+				for ; !n.groups[1].acked() && ticks < 100; ticks++ {
+					n.flushers.Tick()
+					synctest.Wait()
+				}
+				if ticks != test.ticks || n.groups[0].acked() {
+					t.Errorf("after %d ticks, messages without responses = %v, want [1 0] after %d", ticks, n.unacked(), test.ticks)
+				}
+
+				faults.Set()
+				must(t, n.stop())
+			})
+		})
+	}
+}
+
+// The node's lease depends on the metadata group, so that does not queue behind the partitions.
+func TestMetadataGroupNeedsNoTurn(t *testing.T) {
+	n := newWALNode(t, 3)
+	n.groups[2].id = 0
+	must(t, n.start(0, WALConfig{}))
+	n.flushers.SetSteps(1000, func() int64 { return 5000 })
+	n.addToAll(10)
+
+	for _, g := range n.groups {
+		g.add(6000)
+	}
+	n.flushers.Step()
+	n.flushers.Step()
+	if got, want := n.unacked(), []int{0, 1, 0}; !slices.Equal(got, want) {
+		t.Errorf("messages without responses after two flushes = %v, want %v", got, want)
+	}
+}
