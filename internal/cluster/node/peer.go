@@ -62,6 +62,7 @@ func (n *Node) joinPeers(ctx context.Context) error {
 	n.client = n.newClient(t)
 	n.initPeerParts()
 	n.cluster.catchUp = raftgroup.NewCatchUpBudget(t, n.cfg.Memory)
+	n.cluster.catchUp.SetStep(n.dir.Pacer.WriteStep)
 	n.cluster.listener.Start(t)
 
 	// Each peer gives its verdict in the handshake.

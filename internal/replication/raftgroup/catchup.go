@@ -227,7 +227,7 @@ func (c *Core) beginRound(now time.Time, v *peerProgress, least int, read func(l
 	if !k.budget.beginRead(now, v.claim, urgent) {
 		return
 	}
-	v.reading, limit = true, min(max(min(limit, v.throttled.grant.bytes), least), k.budget.readBytes)
+	v.reading, limit = true, min(max(min(limit, v.throttled.grant.bytes), least), k.budget.roundLimit(urgent))
 	budget, clock, claim, id := k.budget, k.clock, v.claim, v.id
 	k.background(func() task {
 		r := read(limit)

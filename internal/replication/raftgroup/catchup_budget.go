@@ -1,7 +1,9 @@
 package raftgroup
 
 import (
+	"cmp"
 	"container/list"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -56,6 +58,8 @@ type CatchUpBudget struct {
 	window int
 	// readBytes is roundBytes, except in simulations.
 	readBytes int
+	// step returns how many bytes may be being read for one peer; see SetStep.
+	step func() int64
 
 	mu    sync.Mutex
 	peers []*peerBudget
@@ -84,6 +88,7 @@ type peerBudget struct {
 	active         []*claim
 	bytes          int // charged to active
 	reads          int
+	lastRead       int // the size of the last round that was read, or 0
 	polled         time.Time
 }
 
@@ -97,6 +102,8 @@ type claim struct {
 
 	bytes    int
 	deadline time.Time
+	// readUntil is the time until which a granted claim counts as being read, unless its read has ended.
+	readUntil time.Time
 
 	sent bool // for SentRounds; the owner's loop sets it without the lock
 }
@@ -110,8 +117,25 @@ func NewCatchUpBudget(bulk BulkPeers, memory memlimit.Plan) *CatchUpBudget {
 func newCatchUpBudget(bulk BulkPeers, window int) *CatchUpBudget {
 	return &CatchUpBudget{
 		bulk: bulk, window: window, readBytes: roundBytes,
+		step:     func() int64 { return math.MaxInt64 },
 		learners: learnerThrottle{followers: map[uint32]*bucket{}},
 	}
+}
+
+// SetStep limits the rounds that are being read for one peer to the bytes that step returns, which is
+// meant to be pacing.Pacer.WriteStep. Call it before the budget is used.
+//
+// Eight rounds that are read at once fill the disk's queue and occupy as many CPUs, and then arrive
+// together. One after another they deliver about as much. A read starts as soon as the last one has
+// ended, so nothing rests, and urgent claims do not wait at all.
+func (b *CatchUpBudget) SetStep(step func() int64) { b.step = step }
+
+// roundLimit returns the most bytes that a round should read.
+func (b *CatchUpBudget) roundLimit(urgent bool) int {
+	if urgent {
+		return b.readBytes
+	}
+	return int(min(int64(b.readBytes), b.step()))
 }
 
 // Stats returns the current statistics, or zeros for a nil budget.
@@ -183,14 +207,16 @@ func (c *claim) dequeue() {
 func (b *CatchUpBudget) beginRead(now time.Time, c *claim, urgent bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	p := c.peer
+	promoted := urgent && c.queue == &p.normal
 	if c.bytes == 0 && (urgent || c.place == nil) { // promoted, or expired before it was used
 		c.enqueue(urgent)
 	}
-	if p := c.peer; c.bytes == 0 && now.Sub(p.polled) >= pollInterval {
+	if c.bytes == 0 && (promoted || now.Sub(p.polled) >= pollInterval) {
 		b.grant(now, p)
 	}
 	if c.bytes > 0 {
-		c.peer.reads++
+		p.reads++
 	}
 	return c.bytes > 0
 }
@@ -200,6 +226,8 @@ func (b *CatchUpBudget) endRead(now time.Time, c *claim, bytes int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	c.peer.reads--
+	c.peer.lastRead = max(bytes, minRoundBytes)
+	c.readUntil = time.Time{}
 	b.stats.ReadBytes += int64(bytes)
 	if c.bytes > 0 {
 		c.charge(max(bytes, minRoundBytes))
@@ -254,14 +282,20 @@ func (b *CatchUpBudget) grant(now time.Time, p *peerBudget) {
 	})
 	for p.urgent.Len()+p.normal.Len() > 0 && b.hasRoom(p) {
 		queue := &p.urgent
-		p.streak++
-		if p.urgent.Len() == 0 || p.streak > urgentStreak && p.normal.Len() > 0 {
+		switch {
+		case p.normal.Len() == 0 || p.urgent.Len() > 0 && p.streak < urgentStreak:
+			p.streak++
+		case p.urgent.Len() > 0 || b.stepHasRoom(now, p):
 			queue, p.streak = &p.normal, 0
+		default:
+			return
 		}
+
 		c := queue.Front().Value.(*claim)
 		c.dequeue()
 		c.charge(roundBytes)
 		c.deadline = now.Add(claimTimeout)
+		c.readUntil = now.Add(pollInterval)
 		p.active = append(p.active, c)
 		c.owner.wake()
 	}
@@ -272,4 +306,17 @@ func (b *CatchUpBudget) grant(now time.Time, p *peerBudget) {
 func (b *CatchUpBudget) hasRoom(p *peerBudget) bool {
 	return p.bytes+roundBytes <= b.window && p.reads < maxReads &&
 		(b.bulk == nil || b.bulk.BulkBytes(p.node) < min(b.window, maxBulkBytes))
+}
+
+// stepHasRoom reports whether another round may be read beside those that are being read. Each is
+// taken to be as large as the last, so that many small partitions are still read in parallel. A read
+// counts only for pollInterval, because it or its loop may hang.
+func (b *CatchUpBudget) stepHasRoom(now time.Time, p *peerBudget) bool {
+	var reading int64
+	for _, c := range p.active {
+		if now.Before(c.readUntil) {
+			reading++
+		}
+	}
+	return reading == 0 || (reading+1)*int64(cmp.Or(p.lastRead, roundBytes)) <= b.step()
 }

@@ -69,3 +69,58 @@ func TestBudgetLimitsHungReads(t *testing.T) {
 		t.Errorf("%d reads started, want %d", reads, maxReads)
 	}
 }
+
+// steppedBudget has room for eight rounds in its window, and for half a round in its step.
+func steppedBudget() *CatchUpBudget {
+	b := NewCatchUpBudget(nil, memlimit.Plan{})
+	b.SetStep(func() int64 { return roundBytes / 2 })
+	return b
+}
+
+// beginReads claims ten rounds and returns those that may be read, and those that have to wait.
+func beginReads(b *CatchUpBudget, now time.Time, urgent bool) (reading, waiting []*claim) {
+	for range 10 {
+		if c := b.claim(now, 2, urgent, &catchUp{wake: func() {}}); b.beginRead(now, c, urgent) {
+			reading = append(reading, c)
+		} else {
+			waiting = append(waiting, c)
+		}
+	}
+	return reading, waiting
+}
+
+// The next reads begin as soon as the last one ends, as many as fit into a step at its size.
+func TestBudgetReadsOneStepAtATime(t *testing.T) {
+	for bytes, want := range map[int]int{roundBytes / 2: 1, roundBytes / 8: 4, 100: 7} {
+		now, b := time.Unix(1, 0), steppedBudget()
+		reading, _ := beginReads(b, now, false)
+		if len(reading) != 1 {
+			t.Fatalf("%d reads began at first, want 1", len(reading))
+		}
+
+		b.endRead(now, reading[0], bytes)
+		if got := b.Stats().Active - 1; got != want {
+			t.Errorf("after a read of %d bytes: %d more were granted, want %d", bytes, got, want)
+		}
+	}
+}
+
+func TestHungReadGivesUpItsStep(t *testing.T) {
+	now, b := time.Unix(1, 0), steppedBudget()
+	_, waiting := beginReads(b, now, false)
+	if !b.beginRead(now.Add(pollInterval), waiting[0], false) {
+		t.Errorf("after %v, the next read still waits for the first", pollInterval)
+	}
+}
+
+// A follower on which writes depend gets full rounds, and as many as the window holds.
+func TestUrgentClaimsTakeNoSteps(t *testing.T) {
+	now, b := time.Unix(1, 0), steppedBudget()
+	beginReads(b, now, false)
+	if reading, _ := beginReads(b, now, true); len(reading) != 7 {
+		t.Errorf("%d urgent reads began beside another one, want 7", len(reading))
+	}
+	if urgent, other := b.roundLimit(true), b.roundLimit(false); urgent != roundBytes || other != roundBytes/2 {
+		t.Errorf("urgent rounds have %d bytes and others %d, want a full round and a step", urgent, other)
+	}
+}

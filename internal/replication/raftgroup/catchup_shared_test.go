@@ -132,3 +132,52 @@ func TestWaitingForCatchUpReadsIsNoReasonToResign(t *testing.T) {
 		}
 	}
 }
+
+// With a step of one read, a partition that cannot commit still does not wait for the others.
+func TestPartitionThatCannotCommitWaitsForNoStep(t *testing.T) {
+	s := newSharedBudget(t, 3)
+	s.budget.SetStep(func() int64 { return 1 })
+	for range 10 {
+		if s.advance(100 * time.Millisecond); s.budget.Stats().Active > 0 {
+			break
+		}
+	}
+	s.want(t, 1, 2)
+
+	// The clock stands still, so the first read keeps the step.
+	last := s.partitions[2]
+	s.hung[2] = false
+	last.nodes[1].Kill(true)
+	p := last.nodes[0].submit(sequence(0), -1)
+	last.Run()
+	if !p.ended() || p.ack.Err != nil {
+		t.Errorf("batch has ended = %v with %+v, want success", p.ended(), p.ack)
+	}
+}
+
+// Steps limit no rate: a follower on a long link catches up with a partition that receives many steps
+// in each round trip.
+func TestSteppedCatchUpOutrunsProducers(t *testing.T) {
+	const size, perRoundTrip = 1000, 20
+	c := newCluster(t, 211, func(c *cluster) {
+		c.budget = raftgroup.NewCatchUpBudget(nil, memlimit.Plan{})
+		c.budget.SetStep(func() int64 { return size })
+	})
+	l := c.leader()
+	_, back := c.others(l)
+	back.Kill(true)
+	l.p.ReportUnreachable(uint32(back.ID))
+	l.storeBatches(500, size)
+
+	back.Start()
+	c.Delay = roundTrip / 2
+	took := c.roundTripsUntil("the follower", func() bool {
+		for range perRoundTrip {
+			l.submit(batchOf(-1, -1, -1, 1, make([]byte, size)), -1)
+		}
+		return l.core.Applied() > 500 && back.core.Applied()+3*perRoundTrip >= l.core.Applied()
+	})
+	if took > 30 {
+		t.Errorf("the follower needed %d round trips, want at most 30", took)
+	}
+}

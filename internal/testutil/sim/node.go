@@ -216,6 +216,9 @@ func (p *process) open() error {
 	p.flushers = raftlog.NewFlushers(0, state, raftlog.Events{Fatal: p.fatal, Full: p.onDiskFull})
 	p.flushers.SetPacer(p.fs.pacer)
 	p.enableWAL()
+	if bytes := int64(p.node.world.swarm.RoundBytes); bytes > 0 {
+		p.flushers.SetSteps(bytes/2, func() int64 { return bytes })
+	}
 	for _, m := range p.ordered() {
 		if err := m.open(); err != nil {
 			return fmt.Errorf("start group %d: %w", m.spec.group, err)
@@ -310,6 +313,7 @@ func (m *member) open() error {
 func (m *member) openWith(cfg raftgroup.Config) (err error) {
 	if bytes := m.process.node.world.swarm.RoundBytes; bytes > 0 {
 		m.catchUp = raftgroup.NewSmallCatchUpBudget(bytes, 8)
+		m.catchUp.SetStep(func() int64 { return int64(bytes) })
 		cfg.CatchUp = m.catchUp
 	}
 	if m.spec.group == 0 {

@@ -64,7 +64,8 @@ type Swarm struct {
 
 	// BacklogBytes limits the appends that a node has received and not written.
 	BacklogBytes int64
-	// RoundBytes, if not 0, is the size of a round of catch-up, so that a small log takes several.
+	// RoundBytes, if not 0, is the size of a round of catch-up and of a step of large flushes, so that
+	// a small log takes several.
 	RoundBytes int
 
 	SegmentBytes   int64
