@@ -14,7 +14,7 @@ const (
 
 // freeingBugs each remove one rule of freeing a file in steps.
 var freeingBugs = []replicaBug{
-	{"pacing: a file is shortened before its removal is durable", freerFile, []edit{{"!f.syncRemoval(name)", "false"}}, 20},
+	{"pacing: a file is shortened before its removal is durable", freerFile, []edit{{"f.FS.SyncDir(filepath.Dir(name))", "func(string) error { return nil }(filepath.Dir(name))"}}, 20},
 	{"pacing: a file is shortened under its reader", freerFile, []edit{{"!file.IsOrphan()", "false"}}, 20},
 	{"pacing: files are freed in steps on a full disk", freerFile, []edit{{"f.cfg.Pacer.nearlyFull()", "false"}}, 50},
 	{"pacing: the job ends with its first file", freerFile, []edit{{"if len(f.queue) == 0 {", "if !more {"}}, 20},
@@ -29,10 +29,10 @@ var testedPacingBugs = []testedBug{
 		{"filepath.Dir(name)", "filepath.Dir(filepath.Dir(name))"},
 	}, raftlogDir + "TestDeletionInStepsSurvivesEveryCrash"},
 	{"pacing: a removal swallows a failed directory sync", freerFile, []edit{
-		{"f.failed[dir] = err", ""},
+		{"return f.syncFailure(err)", "return nil"},
 	}, raftlogDir + "TestDeletionInStepsReportsEveryFailedDirectorySync"},
 	{"pacing: a file is shortened after a failed directory sync", freerFile, []edit{
-		{"!f.syncRemoval(name)", "!f.syncRemoval(name) && false"},
+		{"_ = file.Close()\n\t\treturn f.syncFailure(err)", "f.enqueue(file)\n\t\treturn f.syncFailure(err)"},
 	}, raftlogDir + "TestDeletionInStepsReportsEveryFailedDirectorySync"},
 }
 
@@ -53,7 +53,7 @@ var pacingBugs = []pacingBug{
 		nodeDir + "space.go": {{"n.space.Within(n.space.Margin())", "n.space.Full()"}},
 	}, spaceKept, 3}},
 	{"TestSeeds", nodeBug{"nodes: pacing: a node stops before its files are freed", overlay{
-		nodeDir + "node.go": {{"n.dir.Freer.Close()", ""}},
+		nodeDir + "node.go": {{"n.dir.Freer.Wait()", ""}},
 	}, spaceKept, 20}},
 }
 

@@ -16,7 +16,7 @@ func freeInSteps(ctx context.Context, fsys vfs.FS, now func() time.Time) vfs.FS 
 	timed := vfs.Timed(fsys, now, func(took time.Duration) { pacer.ObserveSync(now().Add(-took)) })
 
 	freer := pacing.NewFreer(pacing.FreerConfig{FS: timed, Pacer: pacer})
-	context.AfterFunc(ctx, freer.Close)
+	context.AfterFunc(ctx, freer.Stop)
 	return waitingFreer{freer}
 }
 

@@ -90,7 +90,6 @@ Clients
 // restore restores or verifies a backup, and prints what may be lost. It sets o.FS,
 // o.DiskClock and o.Progress.
 func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJSON bool) error {
-	defer spareCPUs()()
 	o.FS = freeInSteps(ctx, vfs.OS(), env.Now)
 	o.DiskClock = env.Now
 	o.Progress = &backup.Progress{}

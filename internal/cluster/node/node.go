@@ -136,7 +136,7 @@ func (n *Node) Close() error {
 	var errs []error
 
 	// A job that removes many files must not prolong the stop by freeing them in steps.
-	n.dir.Freer.Close()
+	n.dir.Freer.Stop()
 
 	// The tasks end first, so that none opens a replica while the replicas are closed.
 	if n.stop != nil { // nil if Open has failed early
@@ -163,6 +163,7 @@ func (n *Node) Close() error {
 
 	// The lock is released after the last write.
 	errs = append(errs, n.dir.Close())
+	n.dir.Freer.Wait()
 	n.events.Close()
 	return errors.Join(errs...)
 }

@@ -111,6 +111,16 @@ func (n *Node) initSpace() {
 	})
 }
 
+// freeingFilesMax returns how many deleted files may wait to be freed, given Config.OpenFiles. Their
+// descriptors come on top of that limit. More files would prolong a stop, which frees them all.
+func freeingFilesMax(openFiles int) int {
+	const most, divisor = 256, 10
+	if openFiles == 0 {
+		return most
+	}
+	return min(openFiles/divisor+1, most)
+}
+
 // nearlyFull reports whether the disk is within its copy margin of being full, or has not been
 // measured yet.
 func (n *Node) nearlyFull() bool { return n.space == nil || n.space.Within(n.space.Margin()) }

@@ -49,7 +49,13 @@ func newNode(env Env, cfg Config) *Node {
 	pacer := pacing.New(pacing.Config{Now: monotonic.Now, After: time.After, NearlyFull: func() bool { return n.nearlyFull() }})
 
 	reads := vfs.WatchReads(env.FS)
-	freer := pacing.NewFreer(pacing.FreerConfig{FS: reads, Pacer: pacer, UnitBytes: cfg.FreeUnitBytes})
+	freer := pacing.NewFreer(pacing.FreerConfig{
+		FS:        reads,
+		Pacer:     pacer,
+		UnitBytes: cfg.FreeUnitBytes,
+		FilesMax:  freeingFilesMax(cfg.OpenFiles),
+		Fatal:     env.Fatal,
+	})
 	env.FS = freer
 	if cfg.OpenFiles > 0 {
 		env.FS = vfs.LimitOpenFiles(env.FS, cfg.OpenFiles)

@@ -227,7 +227,10 @@ func (c *Core) beginRound(now time.Time, v *peerProgress, least int, read func(l
 	if !k.budget.beginRead(now, v.claim, urgent) {
 		return
 	}
-	v.reading, limit = true, min(max(min(limit, v.throttled.grant.bytes), least), k.budget.roundLimit(urgent))
+
+	// A window with room for only one round of full size would also have only one small round in flight.
+	fullSize := urgent || k.budget.window-v.windowCut < 2*roundBytes
+	v.reading, limit = true, min(max(min(limit, v.throttled.grant.bytes), least), k.budget.roundLimit(fullSize))
 	budget, clock, claim, id := k.budget, k.clock, v.claim, v.id
 	k.background(func() task {
 		r := read(limit)

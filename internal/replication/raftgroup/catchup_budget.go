@@ -131,8 +131,8 @@ func newCatchUpBudget(bulk BulkPeers, window int) *CatchUpBudget {
 func (b *CatchUpBudget) SetStep(step func() int64) { b.step = step }
 
 // roundLimit returns the most bytes that a round should read.
-func (b *CatchUpBudget) roundLimit(urgent bool) int {
-	if urgent {
+func (b *CatchUpBudget) roundLimit(fullSize bool) int {
+	if fullSize {
 		return b.readBytes
 	}
 	return int(min(int64(b.readBytes), b.step()))

@@ -29,7 +29,7 @@ func BenchmarkSyncBesideSteps(b *testing.B) {
 			pacer := newPacer()
 			freer := NewFreer(FreerConfig{FS: vfs.OS(), Pacer: pacer})
 			if !c.freeSteps {
-				freer.Close()
+				freer.Stop()
 			}
 
 			var writing, freeing []time.Duration

@@ -11,5 +11,5 @@
 //  2. Nothing rests while no small sync is slow, or while the disk is nearly full.
 //  3. A file is shortened only after its removal is durable, and only if it has no other name and
 //     nobody else has it open. So neither a reader nor the next start sees a part of it.
-//  4. Freer.Remove waits neither for a rest nor for all steps of another file.
+//  4. Freer.Remove waits neither for a rest nor for another file.
 package pacing

@@ -4,25 +4,30 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
 
-	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// freeingFilesMax limits the removed files that a Freer keeps open for its background job.
-const freeingFilesMax = 16
+// defaultFilesMax is FreerConfig.FilesMax if that is 0.
+const defaultFilesMax = 16
 
-// FreerConfig is what a Freer needs.
+// FreerConfig is what a Freer needs. FS and Pacer are required.
 type FreerConfig struct {
 	FS    vfs.FS
 	Pacer *Pacer
 	// UnitBytes is the smallest step. 0 means vfs.TruncateUnit, and only simulations may use another.
 	UnitBytes int64
+	// FilesMax limits the removed files that stay open for the background job. 0 means 16.
+	FilesMax int
+	// Fatal, if set, is also told of a failed directory sync, because some callers ignore the error of
+	// a removal and the kernel reports it only once.
+	Fatal func(error)
 	// Go runs a job in the background. nil means on a new goroutine.
 	Go func(job func())
 }
@@ -40,44 +45,43 @@ type FreerConfig struct {
 // A file is freed at once, as by any other file system, if the disk is nearly full.
 type Freer struct {
 	vfs.FS
-	cfg   FreerConfig
-	ctx   context.Context // ends with Close
-	close context.CancelFunc
+	cfg  FreerConfig
+	ctx  context.Context // ends with Stop
+	stop context.CancelFunc
 
-	// turn is held during a step, so that the disk has only one at a time.
-	turn    iolock.Mutex
 	pending atomic.Int64 // see PendingBytes
 
 	mu      sync.Mutex
 	emptied sync.Cond   // broadcast when queue has become empty
 	queue   []*freeFile // oldest first; a job is scheduled or running unless it is empty
-	// failed has the errors of the Freer's own directory syncs. The kernel reports each only once, so
-	// the next SyncDir of that directory must return it.
-	failed map[string]error
 }
 
-// freeFile is an open file whose removal is durable.
+// freeFile is an open file that nobody else can reach.
 type freeFile struct {
 	vfs.File
-	size      int64
-	shortened bool
+	size int64
 }
 
-// NewFreer returns a Freer on cfg.FS. The caller must call Close.
+// NewFreer returns a Freer on cfg.FS. To end its work, call Stop and Wait.
 func NewFreer(cfg FreerConfig) *Freer {
 	cfg.UnitBytes = cmp.Or(cfg.UnitBytes, vfs.TruncateUnit())
+	cfg.FilesMax = cmp.Or(cfg.FilesMax, defaultFilesMax)
+	if cfg.Fatal == nil {
+		cfg.Fatal = func(error) {}
+	}
 	if cfg.Go == nil {
 		cfg.Go = func(job func()) { go job() }
 	}
 
-	f := &Freer{FS: cfg.FS, cfg: cfg, failed: map[string]error{}}
-	f.ctx, f.close = context.WithCancel(context.Background())
+	f := &Freer{FS: cfg.FS, cfg: cfg}
+	f.ctx, f.stop = context.WithCancel(context.Background())
 	f.emptied.L = &f.mu
 	return f
 }
 
-// Remove implements vfs.FS. The space of a large file becomes free only afterward. If many such
-// files are waiting for that, Remove takes the steps itself, without rests.
+// Remove implements vfs.FS. The space of a large file becomes free only afterward. If FilesMax files
+// are waiting for that, Remove takes the steps itself, without rests. An error with vfs.ErrSync means
+// that the name is gone, but that the sync of its directory has failed.
 func (f *Freer) Remove(name string) error {
 	file := f.openIfLarge(name)
 	err := f.FS.Remove(name)
@@ -85,10 +89,17 @@ func (f *Freer) Remove(name string) error {
 		return err
 	}
 
-	// Without the sync, a power loss could bring the name back, but not the file's end.
-	if err != nil || !f.syncRemoval(name) {
+	// An operator's hard link or another program's read must find the whole file. A file without a
+	// name gets no new readers, so one check is enough.
+	if err != nil || !file.IsOrphan() {
 		_ = file.Close() // nothing was written
 		return err
+	}
+
+	// Without the sync, a power loss could bring the name back, but not the file's end.
+	if err := f.FS.SyncDir(filepath.Dir(name)); err != nil {
+		_ = file.Close()
+		return f.syncFailure(err)
 	}
 
 	f.pending.Add(file.size)
@@ -102,7 +113,7 @@ func (f *Freer) Remove(name string) error {
 // openIfLarge returns the file if it should be freed in steps, and otherwise nil. Errors only lead
 // to an ordinary removal.
 func (f *Freer) openIfLarge(name string) *freeFile {
-	if f.hurries() {
+	if f.freesAtOnce() {
 		return nil
 	}
 	file, err := f.FS.Open(name)
@@ -118,37 +129,17 @@ func (f *Freer) openIfLarge(name string) *freeFile {
 	return &freeFile{File: file, size: size}
 }
 
-// hurries reports whether files are to be freed at once.
-func (f *Freer) hurries() bool { return f.ctx.Err() != nil || f.cfg.Pacer.nearlyFull() }
+// freesAtOnce reports whether there is no time for steps.
+func (f *Freer) freesAtOnce() bool { return f.ctx.Err() != nil || f.cfg.Pacer.nearlyFull() }
 
-// syncRemoval makes the removal of a file durable, and reports whether that has succeeded.
-func (f *Freer) syncRemoval(name string) bool {
-	dir := filepath.Dir(name)
-	err := f.FS.SyncDir(dir)
-	if err == nil {
-		return true
-	}
+// syncFailure returns the result of a Remove whose SyncDir has failed.
+func (f *Freer) syncFailure(err error) error {
 	if failed, ok := errors.AsType[*fs.PathError](err); ok && failed.Op == "open" {
-		return false // for example at the open file limit, which says nothing about the disk
+		return nil // for example at the open file limit, which says nothing about the disk
 	}
 
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.failed[dir] = err
-	return false
-}
-
-// SyncDir implements vfs.FS.
-func (f *Freer) SyncDir(dir string) error {
-	err := f.FS.SyncDir(dir)
-	dir = filepath.Clean(dir)
-
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if earlier := f.failed[dir]; earlier != nil {
-		delete(f.failed, dir)
-		return errors.Join(err, earlier)
-	}
+	err = fmt.Errorf("sync directory: %w: %w", vfs.ErrSync, err)
+	f.cfg.Fatal(err)
 	return err
 }
 
@@ -159,7 +150,7 @@ func (f *Freer) BulkSync(dir string) func() error { return vfs.BulkSync(f.FS, di
 func (f *Freer) enqueue(file *freeFile) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if len(f.queue) >= freeingFilesMax {
+	if len(f.queue) >= f.cfg.FilesMax {
 		return false
 	}
 
@@ -174,7 +165,7 @@ func (f *Freer) enqueue(file *freeFile) bool {
 // work takes a step for the oldest file, and schedules the next one.
 func (f *Freer) work(oldest *freeFile, task *Task) {
 	more := f.step(oldest)
-	_ = task.Step() // after Close, the remaining files take one step each
+	_ = task.Step() // after Stop, the remaining files take one step each
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -195,13 +186,9 @@ func (f *Freer) step(file *freeFile) (more bool) {
 	before := file.size
 	defer func() { f.pending.Add(file.size - before) }()
 
-	if !f.hurries() {
-		f.turn.Lock()
-		defer f.turn.Unlock()
-		more = f.shorten(file)
-	}
+	more = !f.freesAtOnce() && f.shorten(file)
 	if !more {
-		_ = file.Close() // this frees the remainder, unless somebody else has the file
+		_ = file.Close() // this frees the remainder
 		file.size = 0
 	}
 	return more
@@ -210,13 +197,6 @@ func (f *Freer) step(file *freeFile) (more bool) {
 // shorten frees the end of a file, and reports whether it has. The steps only spread the cost of the
 // removal, so an error just ends them.
 func (f *Freer) shorten(file *freeFile) bool {
-	// An operator's hard link or another program's read must find the whole file. A file without a
-	// name gets no new readers, so one check is enough.
-	if !file.shortened && !file.IsOrphan() {
-		return false
-	}
-	file.shortened = true
-
 	unit := f.cfg.UnitBytes
 	units := max(f.cfg.Pacer.BackgroundStep()/vfs.TruncateUnit(), 1)
 	file.size = ((file.size-1)/unit + 1 - units) * unit
@@ -237,9 +217,5 @@ func (f *Freer) Wait() {
 	}
 }
 
-// Close frees the waiting files at once, and returns when that is done. The Freer remains usable,
-// but takes no more steps.
-func (f *Freer) Close() {
-	f.close()
-	f.Wait()
-}
+// Stop has the waiting files and all later ones freed at once. It does not wait for that.
+func (f *Freer) Stop() { f.stop() }

@@ -101,7 +101,7 @@ func TestLargeFileIsFreedInSteps(t *testing.T) {
 func TestIdleDiskGetsLargerSteps(t *testing.T) {
 	testFreer(t, func(t *testing.T, f *freerTest) {
 		advance(2 * idleAfter)
-		units := backgroundStepMax / vfs.TruncateUnit()
+		units := idleStepBytes / vfs.TruncateUnit()
 		f.create("/large", int(2*units*unit+1))
 		check(t, f.Remove("/large"))
 		f.wantSteps(units+1, 1, 0)
@@ -157,7 +157,7 @@ func TestNearlyFullDiskGetsItsSpaceAtOnce(t *testing.T) {
 // A Remove may hold locks, so it must not wait for the background job.
 func TestRemoveTakesItsOwnStepsIfManyFilesWait(t *testing.T) {
 	testFreer(t, func(t *testing.T, f *freerTest) {
-		for i := range freeingFilesMax {
+		for i := range defaultFilesMax {
 			f.create(fmt.Sprint("/", i), 2*unit)
 			check(t, f.Remove(fmt.Sprint("/", i)))
 		}
@@ -169,8 +169,8 @@ func TestRemoveTakesItsOwnStepsIfManyFilesWait(t *testing.T) {
 		began := time.Now()
 		check(t, f.Remove("/last"))
 
-		if took := time.Since(began); took != 40*ms || f.used() != 2*freeingFilesMax {
-			t.Errorf("Remove took %v and left %d units used, want four steps and %d", took, f.used(), 2*freeingFilesMax)
+		if took := time.Since(began); took != 40*ms || f.used() != 2*defaultFilesMax {
+			t.Errorf("Remove took %v and left %d units used, want four steps and %d", took, f.used(), 2*defaultFilesMax)
 		}
 		if f.runJobs(func() {}); f.used() != 0 || f.cfg.Pacer.Rested() == 0 {
 			t.Errorf("the job left %d units used, and rested for %v", f.used(), f.cfg.Pacer.Rested())
@@ -190,7 +190,8 @@ func TestFailureLeavesNoPartOfAFile(t *testing.T) {
 			err := f.Remove("/large")
 			f.runJobs(func() {})
 
-			if f.faults.Hits() == 0 || (err != nil) != (kind == errfs.OpRemove) || (err == nil) != (f.used() == 0) {
+			fails := kind == errfs.OpRemove || kind == errfs.OpSyncDir
+			if f.faults.Hits() == 0 || (err != nil) != fails || (f.used() != 0) != (kind == errfs.OpRemove) {
 				t.Errorf("%s failed %d times: Remove = %v, and %d units are used", kind, f.faults.Hits(), err, f.used())
 			}
 			if file, err := f.disk.CrashClone(0, nil).Open("/large"); err == nil {
@@ -202,20 +203,38 @@ func TestFailureLeavesNoPartOfAFile(t *testing.T) {
 	}
 }
 
-func TestFailedDirectorySyncReachesTheCaller(t *testing.T) {
+func TestFailedDirectorySyncIsFatal(t *testing.T) {
 	testFreer(t, func(t *testing.T, f *freerTest) {
+		var fatal error
+		f.cfg.Fatal = func(err error) { fatal = err }
 		f.create("/large", 3*unit)
 		f.faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpSyncDir}, Errno: syscall.EIO})
-		check(t, f.Remove("/large"))
-		f.faults.Set()
 
-		if first, second := f.SyncDir("/"), f.SyncDir("/"); !errors.Is(first, syscall.EIO) || second != nil {
-			t.Errorf("two calls of SyncDir = %v and %v, want the error once", first, second)
+		if err := f.Remove("/large"); !errors.Is(err, vfs.ErrSync) || !errors.Is(fatal, syscall.EIO) {
+			t.Errorf("Remove = %v, and Fatal got %v; want a failed sync for both", err, fatal)
 		}
 	})
 }
 
-func TestCloseFreesTheRemainderAtOnce(t *testing.T) {
+func TestHungFileStopsNoOtherRemoval(t *testing.T) {
+	testFreer(t, func(t *testing.T, f *freerTest) {
+		f.cfg.Go = func(job func()) { go job() }
+		f.cfg.FilesMax = 1
+		f.create("/hung", 3*unit)
+		f.create("/healthy", 5*unit)
+		f.faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpTruncate}, Path: "hung", Hang: true})
+		check(t, f.Remove("/hung"))
+		synctest.Wait()
+
+		if check(t, f.Remove("/healthy")); f.used() != 3 {
+			t.Errorf("%d units are used, want those of the hung file", f.used())
+		}
+		f.faults.Set()
+		f.Wait()
+	})
+}
+
+func TestStopFreesTheRemainderAtOnce(t *testing.T) {
 	testFreer(t, func(t *testing.T, f *freerTest) {
 		f.cfg.Go = func(job func()) { go job() }
 		f.faults.Set(errfs.Fault{Kinds: []errfs.Kind{errfs.OpTruncate}, Delay: time.Second})
@@ -224,8 +243,9 @@ func TestCloseFreesTheRemainderAtOnce(t *testing.T) {
 		synctest.Wait()
 
 		began := time.Now()
-		if f.Close(); time.Since(began) != time.Second || f.used() != 0 {
-			t.Errorf("Close took %v and left %d units used, want one step and none", time.Since(began), f.used())
+		f.Stop()
+		if f.Wait(); time.Since(began) != time.Second || f.used() != 0 {
+			t.Errorf("Wait took %v and left %d units used, want one step and none", time.Since(began), f.used())
 		}
 	})
 }

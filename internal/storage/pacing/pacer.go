@@ -12,9 +12,9 @@ const (
 	StepBytes   = 512 << 10
 	stepLatency = time.Millisecond
 
-	// backgroundStepMax limits a step of background work, so that the first write after a quiet time
-	// does not wait for a whole file.
-	backgroundStepMax = 32 << 20
+	// idleStepBytes is a step of background work on an idle disk. Larger ones would hardly be faster,
+	// and the first write after a quiet time waits for one.
+	idleStepBytes = 8 << 20
 
 	// A sync is slow if it takes slowFactor times as long as usual, and at least slowMin. Background
 	// work then rests for restPerSlowSync times the duration of that sync.
@@ -131,9 +131,13 @@ func (p *Pacer) SyncedWithin(d time.Duration) bool {
 	return !p.syncedAt.IsZero() && now.Sub(p.syncedAt) <= d
 }
 
-// BackgroundStep is WriteStep for background work, which takes steps of up to 32 MiB even on an idle
-// disk.
-func (p *Pacer) BackgroundStep() int64 { return min(p.WriteStep(), backgroundStepMax) }
+// BackgroundStep is WriteStep for background work, which takes steps of 8 MiB on an idle disk.
+func (p *Pacer) BackgroundStep() int64 {
+	if step := p.WriteStep(); step < math.MaxInt64 {
+		return step
+	}
+	return idleStepBytes
+}
 
 // Rested returns the total time that Tasks have rested for slow syncs.
 func (p *Pacer) Rested() time.Duration {

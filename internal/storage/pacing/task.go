@@ -27,7 +27,7 @@ type Task struct {
 	pacer     *Pacer
 	ctx       context.Context
 	resumedAt time.Time
-	earned    time.Duration // how long the Task may rest
+	mayRest   time.Duration // for the work so far
 }
 
 // Start returns the Task of work that begins now, and that ends early with ctx.
@@ -53,9 +53,9 @@ func (t *Task) pause(now time.Time, least time.Duration) error {
 		return t.ctx.Err()
 	}
 
-	t.earned = min(t.earned+restPerWork*worked, restMax)
-	rest := t.pacer.takeRest(now, t.earned)
-	t.earned -= rest
+	t.mayRest = min(t.mayRest+restPerWork*worked, restMax)
+	rest := t.pacer.takeRest(now, t.mayRest)
+	t.mayRest -= rest
 
 	if wait := max(rest, least); wait > 0 {
 		select {

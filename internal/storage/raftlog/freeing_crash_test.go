@@ -27,6 +27,7 @@ type freeingDisk struct {
 	mem    *memfs.FS
 	inject func(errfs.Op) error // may be nil
 	steps  []func()
+	fatal  error // with which the node would exit
 }
 
 func newFreeingDisk(t *testing.T, unitBytes int64) *freeingDisk {
@@ -44,7 +45,8 @@ func newFreeingDisk(t *testing.T, unitBytes int64) *freeingDisk {
 	})
 	d.Freer = pacing.NewFreer(pacing.FreerConfig{
 		FS: errfs.Wrap(d.mem, injector), Pacer: pacer, UnitBytes: unitBytes,
-		Go: func(step func()) { d.steps = append(d.steps, step) },
+		Fatal: func(err error) { d.fatal = err },
+		Go:    func(step func()) { d.steps = append(d.steps, step) },
 	})
 	return d
 }
@@ -262,7 +264,7 @@ func TestDeletionInStepsSurvivesEveryCrash(t *testing.T) {
 }
 
 // The kernel reports a failed directory sync once. Even if the Freer is the one to get that error, the
-// log must fail before it relies on the directory again.
+// node must exit or the log fail before it relies on the directory again.
 func TestDeletionInStepsReportsEveryFailedDirectorySync(t *testing.T) {
 	for _, c := range deletions(t) {
 		t.Run(c.name, func(t *testing.T) {
@@ -284,11 +286,7 @@ func TestDeletionInStepsReportsEveryFailedDirectorySync(t *testing.T) {
 				d.step(math.MaxInt)
 				must(t, d.mem.Removals().Unsafe)
 
-				// A directory that is durably gone has nothing left to lose.
-				if err == nil && describeFiles(t, d.mem.CrashClone(0, nil), boot2) == deletedLog {
-					continue
-				}
-				if err == nil {
+				if err = errors.Join(err, d.fatal); err == nil {
 					err = errors.Join(appendBatch(l, l.segments.NextOffset()), l.segments.Roll(), l.segments.Sync())
 				}
 				if !errors.Is(err, syscall.EIO) {
