@@ -98,7 +98,10 @@ func (f *Flushers) beginTurns() {
 	t := &f.turns
 	for len(t.waiting) > 0 {
 		w := t.waiting[0]
-		step := t.step()
+
+		// Steps cost throughput. A follower must keep up with replicas that take none, so its steps
+		// grow with its backlog.
+		step := max(t.step(), entryBytes(w.pending...)/2)
 		messages, bytes := w.nextFlush(step)
 		if len(t.running) > 0 && t.bytes+bytes > step {
 			return

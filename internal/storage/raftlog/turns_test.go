@@ -55,6 +55,24 @@ func TestLargeFlushesTakeTurns(t *testing.T) {
 	}
 }
 
+// A replica whose backlog grows takes larger steps, or it could never catch up with one that has none.
+func TestStepsGrowWithTheBacklog(t *testing.T) {
+	n := steppingNode(t, 1, 0)
+	n.addToAll(10)
+	for range 41 {
+		n.groups[0].add(2000)
+	}
+
+	want := []int{40, 20, 10, 5, 3, 1, 0}
+	var got []int
+	for n.flushers.Step() {
+		got = append(got, n.unacked()[0])
+	}
+	if got = slices.Compact(got); !slices.Equal(got, want) {
+		t.Errorf("messages without responses after each flush = %v, want %v", got, want)
+	}
+}
+
 // With the node's pacer, large flushes take turns only while there are small writes to protect.
 func TestLargeFlushesRunTogetherWithoutSmallWrites(t *testing.T) {
 	const groups, size = 4, pacerSteps * pacing.StepBytes * 2 / 5
