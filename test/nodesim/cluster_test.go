@@ -223,7 +223,6 @@ func (c *cluster) powerOff(id nodeID, rng *rand.Rand) {
 	p := m.process.Swap(nil)
 	p.poweredOn.Store(false)
 	p.host.powerOff()
-	c.countInterrupted(m.disk)
 	m.disk = m.disk.CrashClone(50, rng)
 	m.boots++
 	p.disk.Set()

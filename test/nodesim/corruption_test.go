@@ -52,7 +52,6 @@ func (s *drill) end(how ending, ids ...nodeID) {
 	}
 	for _, p := range ended {
 		if !p.poweredOn.Load() {
-			s.countInterrupted(s.machines[p.host.id].disk)
 			s.boot(p.host.id, how, remains(s.machines[p.host.id].disk, how, s.d.fork()))
 		}
 		p.disk.Set()

@@ -16,11 +16,8 @@ const (
 	spaceKept      rule = "the space of a removed file is not freed"
 )
 
-// What is counted of that.
-const (
-	freeSteps       = "steps that shortened a removed file"
-	freeInterrupted = "fault: crash or power loss with a partly freed file"
-)
+// freeSteps is what is counted of that.
+const freeSteps = "steps that shortened a removed file"
 
 const (
 	// freeUnit makes most files take several steps.
@@ -79,11 +76,6 @@ func (c *cluster) checkRemovals(p *process, disk *memfs.FS) {
 	if p.poweredOn.Load() && r.Open > 0 {
 		c.violate(spaceKept, "%v has stopped with %d removed files open", p.host.id, r.Open)
 	}
-}
-
-// countInterrupted is called for a disk whose process ends abruptly.
-func (c *cluster) countInterrupted(disk *memfs.FS) {
-	c.tally(freeInterrupted, min(disk.Removals().Partial, 1))
 }
 
 // awaitFreed requires that a node frees all files that it has removed so far, within a limit.

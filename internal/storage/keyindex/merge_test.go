@@ -178,13 +178,16 @@ func TestJobsRunConcurrentlyWithTheLoop(t *testing.T) {
 }
 
 // The node's pause fails on a full disk, which is when the space is needed most.
-func TestExpiredRunsAreRemovedAlthoughPausesFail(t *testing.T) {
+func TestExpiredRunsAreRemovedWithoutPauses(t *testing.T) {
 	const rows = 1000
 	f := newFixture(t, NewBudget(unlimited), Options{MemtableRows: 1 << 17})
 	f.addRun(0, rows)
 	f.addRun(rows, 2*rows)
 	f.SetFloor(2 * rows)
-	err := f.Merge(func() error { return errors.New("no room") })
+	err := f.Merge(func() error {
+		t.Error("the removal has paused")
+		return nil
+	})
 	if err != nil || f.MergeDue() {
 		t.Fatalf("Merge = %v, and MergeDue = %v; want all runs gone", err, f.MergeDue())
 	}

@@ -88,10 +88,7 @@ func (f *Freer) Remove(name string) error {
 	if file == nil {
 		return err
 	}
-
-	// An operator's hard link or another program's read must find the whole file. A file without a
-	// name gets no new readers, so one check is enough.
-	if err != nil || !file.IsOrphan() {
+	if err != nil {
 		_ = file.Close() // nothing was written
 		return err
 	}
@@ -100,6 +97,13 @@ func (f *Freer) Remove(name string) error {
 	if err := f.FS.SyncDir(filepath.Dir(name)); err != nil {
 		_ = file.Close()
 		return f.syncFailure(err)
+	}
+
+	// An operator's hard link or another program's read must find the whole file. The check comes
+	// last, when any open that raced with the removal has ended.
+	if !file.IsOrphan() {
+		_ = file.Close()
+		return nil
 	}
 
 	f.pending.Add(file.size)

@@ -85,7 +85,7 @@ func TestSocketSendsTheBytesOfAFreedFile(t *testing.T) {
 	check(t, errors.Join(file.Close(), sender.Close()))
 
 	if steps := removeAndFree(t, name); steps != 2 {
-		t.Errorf("the file was truncated %d times, want 2", steps)
+		t.Errorf("the file was truncated %d times, want 2; the temporary directory must support file leases", steps)
 	}
 	if got, err := io.ReadAll(receiver); err != nil || want == 0 || !bytes.Equal(got, content(want)) {
 		t.Errorf("received %d of %d bytes, of which %d are zeros: %v", len(got), want, bytes.Count(got, []byte{0}), err)

@@ -216,6 +216,24 @@ func TestFailedDirectorySyncIsFatal(t *testing.T) {
 	})
 }
 
+// The open file limit says nothing about the disk, and must not end the process.
+func TestDirectoryThatCannotBeOpenedLeadsToAnOrdinaryRemoval(t *testing.T) {
+	testFreer(t, func(t *testing.T, f *freerTest) {
+		f.cfg.Fatal = func(err error) { t.Errorf("Fatal got %v", err) }
+		f.FS = unopenedDirs{f.FS}
+		f.create("/large", 3*unit)
+
+		check(t, f.Remove("/large"))
+		f.wantSteps()
+	})
+}
+
+type unopenedDirs struct{ vfs.FS }
+
+func (unopenedDirs) SyncDir(dir string) error {
+	return &fs.PathError{Op: "open", Path: dir, Err: syscall.EMFILE}
+}
+
 func TestHungFileStopsNoOtherRemoval(t *testing.T) {
 	testFreer(t, func(t *testing.T, f *freerTest) {
 		f.cfg.Go = func(job func()) { go job() }

@@ -26,7 +26,7 @@ const (
 	smoothing = 16
 	// usualGrowth is the time in which the usual duration may double.
 	usualGrowth = 5 * time.Minute
-	// idleAfter is the time without small syncs after which large writes take no steps.
+	// idleAfter is the time without small syncs after which a disk is idle.
 	idleAfter = 10 * time.Second
 )
 

@@ -33,9 +33,9 @@ func largeFlushStep(p *pacing.Pacer) int64 {
 //
 // Suppose that six partitions have 10 MiB each to write. If six flushers did that at once, they
 // would occupy as many CPUs and then queue 60 MiB at the disk, ahead of the next WAL frame. Instead,
-// large flushes take turns, and together write one step at a time. Each takes only the pending
-// messages that fit into a step, and is an ordinary flush otherwise: it could have started before
-// the others were submitted. The next turn begins as soon as there is room, so nothing rests.
+// large flushes take turns, and together normally write one step at a time. Each takes only the
+// pending messages that fit into a step, and is an ordinary flush otherwise: it could have started
+// before the others were submitted. The next turn begins once there is room, so nothing rests.
 type turns struct {
 	// step returns the size of a step, in bytes. If it is nil, no flush waits.
 	step func() int64
@@ -99,8 +99,8 @@ func (f *Flushers) beginTurns() {
 	for len(t.waiting) > 0 {
 		w := t.waiting[0]
 
-		// Steps cost throughput. A follower must keep up with replicas that take none, so its steps
-		// grow with its backlog.
+		// Steps cost throughput, so they grow with the backlog. Otherwise a follower could fall ever
+		// further behind replicas that take none.
 		step := max(t.step(), entryBytes(w.pending...)/2)
 		messages, bytes := w.nextFlush(step)
 		if len(t.running) > 0 && t.bytes+bytes > step {

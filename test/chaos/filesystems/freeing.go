@@ -6,7 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 	"syscall"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
@@ -65,13 +70,19 @@ func (c *cluster) pauseWhileFreeing(ctx context.Context, before int64) (held int
 		if err := c.fillAndDelete(ctx, fmt.Sprint("large", attempt)); err != nil {
 			return 0, err
 		}
+		for ctx.Err() == nil && !isFreeing(node.PID()) {
+			if free, err := c.freeBytes(); err != nil || before-free <= 2*freedSlack {
+				break // the node was faster
+			}
+			sleep(ctx, time.Millisecond)
+		}
 		if err := node.Signal(syscall.SIGSTOP); err != nil {
 			return 0, err
 		}
 		sleep(ctx, pollInterval) // the current step ends
 
 		free, err := c.freeBytes()
-		if held = before - free; err != nil || held > 2*freedSlack {
+		if held = before - free; err != nil || held > 2*freedSlack && isFreeing(node.PID()) {
 			return held, err
 		}
 		if err := node.Signal(syscall.SIGCONT); err != nil {
@@ -79,6 +90,16 @@ func (c *cluster) pauseWhileFreeing(ctx context.Context, before int64) (held int
 		}
 	}
 	return 0, fmt.Errorf("the space of %d deleted topics was free at once", freeingAttempts)
+}
+
+// isFreeing reports whether a process has the deleted segment open, and has shortened it.
+func isFreeing(pid int) bool {
+	descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
+	return slices.ContainsFunc(descriptors, func(descriptor string) bool {
+		name, _ := os.Readlink(descriptor)
+		info, err := os.Stat(descriptor)
+		return err == nil && strings.HasSuffix(name, ".log (deleted)") && info.Size() < freedBytes
+	})
 }
 
 // fillAndDelete creates a topic with one segment of freedBytes, and deletes it.
