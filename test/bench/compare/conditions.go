@@ -40,6 +40,9 @@ func currentConditions(ctx context.Context, cfg config, dir string) conditions {
 	if rate := cfg.maintenance.rate; rate != defaultPaymentRate {
 		c.Flags += fmt.Sprint(" --payment-rate ", rate)
 	}
+	if size := cfg.maintenance.topicMiB; size != defaultTopicMiB {
+		c.Flags += fmt.Sprint(" --size ", size)
+	}
 	if cfg.binary != "" {
 		c.Build = output(cfg.binary, "--version")
 	}

@@ -22,12 +22,17 @@ const (
 
 	maintenancePrefix  = "maintenance-"
 	defaultPaymentRate = 500
+	defaultTopicMiB    = 1024
+
+	// minQuietRuns keeps one stall of a VM's disk from deciding the median of the quiet runs.
+	minQuietRuns = 3
 )
 
 // The measures of the rows of maintenance, besides p50, p99, elapsedTime and throughput.
 const (
 	slowest, bareSyncP99, cpusBusy = "max, ms", "bare sync p99, ms", "CPUs busy, %"
 	timesQuiet, untilCalm          = "p99 ÷ quiet", "until the disk is calm, s"
+	p99InWork, dataSize            = "p99 during the work, ms", "data, MiB"
 )
 
 // maintenanceFlags holds the flags of the rows of maintenance.
@@ -40,12 +45,12 @@ type maintenanceFlags struct {
 // define adds the flags. A published run has only those that the pages can describe.
 func (f *maintenanceFlags) define(flags *flag.FlagSet, publish bool) {
 	intFlag(flags, &f.rate, "payment-rate", defaultPaymentRate, 1, 100_000, "maintenance: payments per second; each rate has its own saved results")
+	intFlag(flags, &f.topicMiB, "size", defaultTopicMiB, 4, 2047, "maintenance: MiB of the topic that the work is on")
 
-	f.subjects, f.topicMiB = []string{oncemq, latestRelease, kafka}, 1024
+	f.subjects = []string{oncemq, latestRelease, kafka}
 	names := "oncemq,release,kafka"
 	if !publish {
 		f.subjects, names = []string{oncemq}, "oncemq"
-		intFlag(flags, &f.topicMiB, "size", f.topicMiB, 4, 2047, "MiB of the topic that the work is on")
 		flags.BoolVar(&f.timeline, "timeline", false, "print the slowest payment and bare sync of each half second")
 	}
 
@@ -74,12 +79,12 @@ func (w work) targets() []target {
 	const kafkas, releases = "× Kafka", "× " + latestRelease
 	besideNeighbor := atMost("p99", ratio(p99, kafka), 0.5, kafkas)
 
-	switch w.name {
-	case quietWork.name:
+	switch {
+	case w.name == quietWork.name, w.underQuota:
 		return nil
-	case "replay":
+	case w.name == "replay":
 		return []target{besideNeighbor}
-	case "bulk":
+	case w.name == "bulk", w.name == "large":
 		return []target{besideNeighbor, atLeast("throughput beyond the noise", bulkBeyondNoise, 0.9, releases)}
 	}
 
@@ -103,7 +108,7 @@ func bulkBeyondNoise(v values) float64 {
 func (w work) measure(s *session, ctx context.Context, v values) error {
 	var contenders []contender
 	for _, subject := range s.cfg.maintenance.subjects {
-		if subject == kafka && !w.onKafka {
+		if subject == kafka && !w.onKafka || subject != oncemq && w.underQuota {
 			continue
 		}
 		contenders = append(contenders, contender{subject, func() (sample, error) {
@@ -123,27 +128,37 @@ func (w work) runOn(ctx context.Context, s *session, subject string) (sample, er
 	if err != nil {
 		return nil, err
 	}
+	return c.compareWithQuiet(w, subject, func(w work) (sample, error) { return c.takeTurn(ctx, w) })
+}
 
-	if w.name != quietWork.name && len(c.quietP99s) == 0 {
-		quiet, err := quietWork.runOn(ctx, s, subject)
+// compareWithQuiet runs a work, after any quiet runs that the cluster still lacks.
+func (c *paymentCluster) compareWithQuiet(w work, subject string, run func(work) (sample, error)) (sample, error) {
+	for w.name != quietWork.name && len(c.quietP99s) < minQuietRuns {
+		quiet, err := c.compareWithQuiet(quietWork, subject, run)
 		if err != nil {
 			return nil, fmt.Errorf("quiet run: %w", err)
 		}
-		s.record(values{}, subject+", quiet", quiet)
+		c.record(values{}, subject+", quiet", quiet)
 	}
 
-	got, err := c.takeTurn(ctx, w)
+	got, err := run(w)
 	if err != nil {
 		return nil, err
 	}
-
 	if w.name == quietWork.name {
 		c.quietP99s = append(c.quietP99s, got[p99])
-	} else {
-		got[timesQuiet] = got[p99] / median(c.quietP99s)
+		return got, nil
+	}
+
+	got[timesQuiet] = got[p99] / median(c.quietP99s)
+	switch {
+	case w.underQuota:
+		got[dataSize] = mebibytes(c.bytesUnderQuota())
+	case w.name != "merge": // its size is a number of keys
+		got[dataSize] = mebibytes(c.topicBytes)
 	}
 	if w.hasThroughput {
-		got[throughput] = mebibytes(c.topicBytes) / got[elapsedTime]
+		got[throughput] = got[dataSize] / got[elapsedTime]
 	}
 	return got, nil
 }

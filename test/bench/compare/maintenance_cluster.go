@@ -29,12 +29,14 @@ const (
 	paymentTopic = "payments"
 	// bulkBatchBytes limits the batches of the topic that the work is on.
 	bulkBatchBytes = 256 << 10
+	// The producer of large batches writes to several partitions, whose flushes then compete.
+	largeBatchBytes, largePartitions = 1_000_000, 6
 	// lastNode leads no partition, because every topic has the replicas 1, 2 and 3 in this order.
 	lastNode = replicas - 1
 )
 
 // paymentCluster is one subject's three nodes, which all rows of maintenance share. It has the
-// topic of payments, and at most one other topic, which has one partition.
+// topic of payments, and at most one other topic.
 type paymentCluster struct {
 	*session
 	brokers    brokerSet
@@ -44,7 +46,7 @@ type paymentCluster struct {
 
 	other     rawclient.Topic // its name is "" while there is none
 	topics    int             // the number of topics so far, which makes their names unique
-	filled    bool            // the other topic has topicBytes of records, and no work has changed it
+	filled    bool            // the other topic has topicBytes in one partition, and no work has changed it
 	source    *nodes          // of a mirror; started on first use
 	quietP99s []float64
 }
@@ -133,6 +135,9 @@ func (c *paymentCluster) takeTurn(ctx context.Context, w work) (sample, error) {
 	}
 
 	got, err := c.measureWindow(ctx, w)
+	if err == nil && w.underQuota {
+		err = c.deleteQuotas(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -232,10 +237,10 @@ func (c *paymentCluster) awaitPreferredLeaders(ctx context.Context) error {
 	return c.awaitBothTopics(ctx, "node 1 to lead", c.leadsOrElects)
 }
 
-// replicaBytes returns the size of a node's replica of the other topic.
+// replicaBytes returns the size of a node's replicas of the other topic.
 func (c *paymentCluster) replicaBytes(node int) (bytes int64, err error) {
 	err = c.ask(node, func(conn *rawclient.Client) error {
-		req := &kmsg.DescribeLogDirsRequest{Version: 4, Topics: []kmsg.DescribeLogDirsRequestTopic{{Topic: c.other.Name, Partitions: []int32{0}}}}
+		req := &kmsg.DescribeLogDirsRequest{Version: 4} // of all topics
 		resp, err := rawclient.Roundtrip[*kmsg.DescribeLogDirsResponse](conn, req)
 		if err != nil {
 			return err
@@ -243,6 +248,9 @@ func (c *paymentCluster) replicaBytes(node int) (bytes int64, err error) {
 
 		for _, dir := range resp.Dirs {
 			for _, t := range dir.Topics {
+				if t.Topic != c.other.Name {
+					continue
+				}
 				for _, p := range t.Partitions {
 					bytes += p.Size
 				}
@@ -264,15 +272,19 @@ func (c *paymentCluster) awaitReplica(ctx context.Context, node int) error {
 // replaceOther replaces the other topic by an empty one. Its segments are a little smaller than its
 // records will be, so a fill seals exactly one.
 func (c *paymentCluster) replaceOther(ctx context.Context) error {
-	return c.replaceOtherWith(ctx, map[string]string{"segment.bytes": fmt.Sprint(c.topicBytes)})
+	return c.replaceOtherWith(ctx, 1, map[string]string{"segment.bytes": fmt.Sprint(c.topicBytes)})
 }
 
-func (c *paymentCluster) replaceOtherWith(ctx context.Context, configs map[string]string) (err error) {
+func (c *paymentCluster) replaceOtherForLargeBatches(ctx context.Context) error {
+	return c.replaceOtherWith(ctx, largePartitions, nil)
+}
+
+func (c *paymentCluster) replaceOtherWith(ctx context.Context, partitions int32, configs map[string]string) (err error) {
 	if err := c.deleteOther(ctx); err != nil {
 		return err
 	}
 	c.topics++
-	c.other, err = c.createTopic(ctx, fmt.Sprint("other-", c.topics), 1, configs)
+	c.other, err = c.createTopic(ctx, fmt.Sprint("other-", c.topics), partitions, configs)
 	return err
 }
 
@@ -281,14 +293,29 @@ func (c *paymentCluster) deleteOther(ctx context.Context) error {
 	if c.other.Name == "" {
 		return nil
 	}
-	bytes, err := c.replicaBytes(0)
-	if err != nil {
-		return err
+
+	var total int64
+	for node := range replicas { // a follower may be behind
+		bytes, err := c.replicaBytes(node)
+		if err != nil {
+			return err
+		}
+		total += bytes
 	}
 
 	name := c.other.Name
 	c.other, c.filled = rawclient.Topic{}, false
-	return c.awaitFreed(ctx, replicas*bytes, func() error { return c.brokers.endpoint().deleteTopic(name) })
+	err := c.awaitFreed(ctx, total, func() error { return c.brokers.endpoint().deleteTopic(name) })
+	c.freedAt = time.Now()
+	return err
+}
+
+// afterRemoval follows a removal of files by the benchmark itself, and returns that removal's
+// error. The file system discards their blocks only once the removal is durable.
+func (c *paymentCluster) afterRemoval(err error) error {
+	c.syncDisk()
+	c.freedAt = time.Now()
+	return err
 }
 
 // alterOther sets configs of the other topic, after which it no longer counts as filled.

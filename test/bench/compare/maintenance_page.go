@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 )
@@ -45,13 +46,14 @@ func maintenanceTable(saved results) string {
 		res := saved[r.name]
 		v := res.Values
 		line := []string{
-			res.label(r.title), cell(v, oncemq, p99), cell(v, oncemq, timesQuiet), cell(v, oncemq, bareSyncP99),
+			res.label(r.title), wholeNumber(v.median(oncemq, dataSize)),
+			cell(v, oncemq, p99), cell(v, oncemq, timesQuiet), cell(v, oncemq, bareSyncP99),
 			cell(v, latestRelease, p99), cell(v, kafka, p99),
 		}
 
 		for _, subject := range []string{oncemq, latestRelease, kafka} {
-			took := number(v.median(subject, elapsedTime))
-			if len(r.targets) == 0 { // the quiet cluster has no work to time
+			took := cell(v, subject, elapsedTime)
+			if strings.HasPrefix(r.name, maintenancePrefix+quietWork.name) { // it has no work to time
 				took = "–"
 			}
 			line = append(line, took)
@@ -60,14 +62,21 @@ func maintenanceTable(saved results) string {
 	}
 
 	return table([]string{
-		"Meanwhile", "p99, ms", "× quiet", "Bare sync, ms", latestRelease + ", ms", "Kafka, ms",
+		"Meanwhile", "MiB", "p99, ms", "× quiet", "Bare sync, ms", latestRelease + ", ms", "Kafka, ms",
 		"Time, s", latestRelease + ", s", "Kafka, s",
 	}, lines)
 }
 
+func wholeNumber(x float64) string {
+	if math.IsNaN(x) {
+		return number(x)
+	}
+	return withSeparators(int(x))
+}
+
 // maintenanceDetails has the figures that maintenanceTable leaves out, for the measured subjects.
 func maintenanceDetails(saved results) string {
-	measures := []string{p50, slowest, bareSyncP99, cpusBusy, untilCalm, throughput}
+	measures := []string{p50, p99InWork, slowest, bareSyncP99, cpusBusy, untilCalm, throughput}
 
 	var lines [][]string
 	for _, r := range publishedMaintenance(saved) {

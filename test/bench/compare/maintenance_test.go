@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"io"
 	"maps"
 	"strings"
 	"testing"
@@ -45,9 +46,32 @@ func TestWindowCountsWhatWasDueInIt(t *testing.T) {
 
 	got, err := win.summarize(payments, syncs)
 
-	want := sample{p50: 2, p99: 700, slowest: 700, bareSyncP99: 400, cpusBusy: 80, elapsedTime: 1, untilCalm: 2}
+	want := sample{p50: 2, p99: 700, p99InWork: 2, slowest: 700, bareSyncP99: 400, cpusBusy: 80, elapsedTime: 1, untilCalm: 2}
 	if err != nil || !maps.Equal(got, want) {
 		t.Errorf("summarize = %v, %v, want %v", got, err, want)
+	}
+}
+
+func TestOneStalledQuietRunDoesNotChangeTimesQuiet(t *testing.T) {
+	for stalled := range 3 {
+		c := &paymentCluster{session: &session{out: io.Discard}}
+		quietRuns := 0
+		run := func(w work) (sample, error) {
+			if w.name != quietWork.name {
+				return sample{p99: 10}, nil
+			}
+			if quietRuns++; quietRuns == stalled+1 {
+				return sample{p99: 284}, nil
+			}
+			return sample{p99: 2}, nil
+		}
+
+		for range 2 {
+			got, err := c.compareWithQuiet(work{name: "backup"}, oncemq, run)
+			if err != nil || got[timesQuiet] != 5 || quietRuns != 3 {
+				t.Errorf("stall in quiet run %d: %v × quiet after %d quiet runs, error %v; want 5 after 3", stalled+1, got[timesQuiet], quietRuns, err)
+			}
+		}
 	}
 }
 
@@ -56,7 +80,7 @@ func TestMaintenanceAtALowerRateIsSavedBesideTheDefault(t *testing.T) {
 	measure := func(latency float64, args ...string) string {
 		page, _, err := runWith(t, docs, func(cfg *config) {
 			cfg.rows[0].measure = func(_ *session, _ context.Context, v values) error {
-				v.add(oncemq, sample{p99: latency, timesQuiet: latency / 2, bareSyncP99: 3, elapsedTime: 8})
+				v.add(oncemq, sample{dataSize: 512, p99: latency, timesQuiet: latency / 2, bareSyncP99: 3, elapsedTime: 8})
 				v.add(latestRelease, sample{p99: 800, elapsedTime: 5})
 				v.add(kafka, sample{p99: 150, elapsedTime: 1})
 				return nil
@@ -69,21 +93,23 @@ func TestMaintenanceAtALowerRateIsSavedBesideTheDefault(t *testing.T) {
 	}
 
 	measure(10)
-	page := measure(4, "--payment-rate", "100")
+	page := measure(4, "--payment-rate", "100", "--size", "512")
 
 	wantLines(t, page,
-		"| the topic is deleted | 10.0 | 5.00 | 3.00 | 800 | 150 | 8.00 | 5.00 | 1.00 |\n",
-		"| the topic is deleted, at 100 payments/s | 4.00 | 2.00 |",
+		"| the topic is deleted | 512 | 10.0 | 5.00 | 3.00 | 800 | 150 | 8.00 | 5.00 | 1.00 |\n",
+		"| the topic is deleted, at 100 payments/s | 512 | 4.00 | 2.00 |",
 		"| the topic is deleted | p99, × quiet | ≤ 3, missed |\n|  | p99, × Kafka | ≤ 1 |\n|  | time, × 0.4.0 | ≤ 1.5, missed |\n",
 		"| the topic is deleted, at 100 payments/s | p99, × quiet | ≤ 3 |\n",
-		"--payment-rate 100 --only maintenance-delete`")
+		"--payment-rate 100 --size 512 --only maintenance-delete`")
 }
 
 func TestBulkThroughputMissesOnlyBeyondTheNoise(t *testing.T) {
-	for want, runs := range map[string][]float64{"| ≥ 0.9 |": {60, 95}, "| ≥ 0.9, missed |": {60, 85}} {
-		saved := results{"maintenance-bulk": {Values: values{oncemq: {throughput: runs}, latestRelease: {throughput: {100, 140}}}}}
-		if !strings.Contains(targetTable(saved), "throughput beyond the noise, × 0.4.0 "+want) {
-			t.Errorf("runs of %v MiB/s: the targets lack %q", runs, want)
+	for _, name := range []string{"maintenance-bulk", "maintenance-large"} {
+		for want, runs := range map[int][]float64{0: {60, 95}, 1: {60, 85}} {
+			saved := results{name: {Values: values{oncemq: {throughput: runs}, latestRelease: {throughput: {100, 140}}}}}
+			if got := strings.Count(targetTable(saved), "throughput beyond the noise, × 0.4.0 | ≥ 0.9, missed |"); got != want {
+				t.Errorf("%s, runs of %v MiB/s: %d targets are missed, want %d", name, runs, got, want)
+			}
 		}
 	}
 }

@@ -69,7 +69,11 @@ func (c *paymentCluster) measureWindow(ctx context.Context, w work) (sample, err
 }
 
 func (c *paymentCluster) runInWindow(ctx context.Context, w work, probe *bareSync) (win window, err error) {
-	// The preparation's own writes and discards must be over.
+	// The preparation's own writes and discards must be over. A virtual disk can be calm for two
+	// seconds after a deletion, and stall only then.
+	if err := pause(ctx, time.Until(c.freedAt.Add(c.cfg.duration*3/2))); err != nil {
+		return win, err
+	}
 	calm := c.cfg.duration / 2
 	if _, _, err := probe.awaitCalm(ctx, calm); err != nil {
 		return win, err
@@ -101,11 +105,15 @@ func (win window) summarize(payments, syncs []timing) (sample, error) {
 		return nil, errors.New("no payment or no bare sync was due in the measured time; raise --duration")
 	}
 
-	return sample{
+	got := sample{
 		p50: stats.Percentile(paid, 50), p99: stats.Percentile(paid, 99), slowest: slices.Max(paid),
 		bareSyncP99: stats.Percentile(synced, 99), cpusBusy: win.cpusBusy,
 		elapsedTime: win.workEnded.Sub(win.opened).Seconds(), untilCalm: win.calmSince.Sub(win.opened).Seconds(),
-	}, nil
+	}
+	if inWork := latenciesIn(payments, win.opened, win.workEnded); len(inWork) > 0 {
+		got[p99InWork] = stats.Percentile(inWork, 99)
+	}
+	return got, nil
 }
 
 func (c *paymentCluster) printTimeline(win window, payments, syncs []timing) {

@@ -22,7 +22,8 @@ import (
 type work struct {
 	name, title   string
 	onKafka       bool     // Kafka has an equivalent
-	hasThroughput bool     // the work writes or reads the whole topic as fast as it can
+	hasThroughput bool     // the work writes or reads as fast as it may
+	underQuota    bool     // the work runs only on this build, and its quotas are deleted afterwards
 	set           []string // if not nil, replaces the settings of OnceMQ's nodes
 	prepare       []step   // not measured
 	do            step     // returns when the work has ended
@@ -40,10 +41,16 @@ func works() []work {
 	filled := []step{(*c).ensureFilled}
 	return []work{
 		quietWork,
-		{name: "bulk", title: "a producer writes at full speed", onKafka: true, hasThroughput: true,
+		{name: "large", title: "a producer writes 1 MB batches to 6 partitions", onKafka: true, hasThroughput: true,
+			prepare: []step{(*c).replaceOtherForLargeBatches}, do: (*c).produceLarge},
+		{name: "large-quota", title: "that producer has a quota of 16 MiB/s", hasThroughput: true, underQuota: true,
+			prepare: []step{(*c).replaceOtherForLargeBatches, (*c).setQuotas}, do: (*c).produceUnderQuota},
+		{name: "bulk", title: "a producer writes 256 KiB batches to 1 partition", onKafka: true, hasThroughput: true,
 			prepare: []step{(*c).replaceOther}, do: (*c).produceBulk},
 		{name: "replay", title: "a consumer replays the topic", onKafka: true, hasThroughput: true,
 			prepare: filled, do: (*c).replay},
+		{name: "replay-quota", title: "that consumer has a quota of 16 MiB/s", hasThroughput: true, underQuota: true,
+			prepare: []step{(*c).ensureFilled, (*c).setQuotas}, do: (*c).replayUnderQuota},
 		{name: "backup", title: "`oncemq backup`",
 			prepare: []step{(*c).ensureFilled, (*c).removeBackups}, do: (*c).backUp},
 		{name: "restore", title: "`oncemq restore`",
@@ -86,23 +93,13 @@ func runCommand(ctx context.Context, binary string, args ...string) error {
 
 func (c *paymentCluster) bootstrap() string { return strings.Join(c.brokers.endpoint().addrs, ",") }
 
-// produceBulk runs this build's client for every subject, as replay does. In the benchmark's own
-// process, a client would delay the producer of payments.
-func (c *paymentCluster) produceBulk(ctx context.Context) error {
-	c.filled = true
-	return runCommand(ctx, c.cfg.binary, "bench", "-b", c.bootstrap(), "--topic", c.other.Name, "--timeout", waitTimeout.String(),
-		"--records", fmt.Sprint(c.topicBytes/recordBytes), "--batch-size", fmt.Sprint(bulkBatchBytes))
-}
-
-func (c *paymentCluster) replay(ctx context.Context) error {
-	return runCommand(ctx, c.cfg.binary, "consume", c.other.Name, "-b", c.bootstrap(), "--count", fmt.Sprint(c.topicBytes/recordBytes), "--format", "%p")
-}
-
 func (c *paymentCluster) backupDir() string { return filepath.Join(c.scratch, "backup") }
 
 func (c *paymentCluster) restoredDir() string { return filepath.Join(c.scratch, "restored") }
 
-func (c *paymentCluster) removeBackups(context.Context) error { return os.RemoveAll(c.backupDir()) }
+func (c *paymentCluster) removeBackups(context.Context) error {
+	return c.afterRemoval(os.RemoveAll(c.backupDir()))
+}
 
 func (c *paymentCluster) backUp(ctx context.Context) error {
 	return runCommand(ctx, c.binary, "backup", c.backupDir(), "-b", c.bootstrap())
@@ -118,7 +115,7 @@ func (c *paymentCluster) prepareRestore(ctx context.Context) error {
 			return err
 		}
 	}
-	return errors.Join(os.RemoveAll(c.restoredDir()), evictFromCache(c.backupDir()))
+	return errors.Join(c.afterRemoval(os.RemoveAll(c.restoredDir())), evictFromCache(c.backupDir()))
 }
 
 func (c *paymentCluster) restore(ctx context.Context) error {
@@ -190,7 +187,7 @@ func (c *paymentCluster) memtables() int {
 
 // prepareMerge stores keys until one more batch sets off a merge of each size.
 func (c *paymentCluster) prepareMerge(ctx context.Context) error {
-	if err := c.replaceOtherWith(ctx, map[string]string{"dedup.by": "header"}); err != nil {
+	if err := c.replaceOtherWith(ctx, 1, map[string]string{"dedup.by": "header"}); err != nil {
 		return err
 	}
 
@@ -294,7 +291,9 @@ func (c *paymentCluster) stopLastNode(ctx context.Context) error {
 	})
 }
 
-func (c *paymentCluster) emptyLastDisk(context.Context) error { return c.brokers.emptyDisk(lastNode) }
+func (c *paymentCluster) emptyLastDisk(context.Context) error {
+	return c.afterRemoval(c.brokers.emptyDisk(lastNode))
+}
 
 func (c *paymentCluster) returnLastNode(ctx context.Context) error {
 	return c.returnNode(ctx, lastNode)

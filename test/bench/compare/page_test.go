@@ -319,7 +319,7 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 		"--only latency,typo", "--rounds 0", "--duration 0s", "--warmup 1h", "latency",
 		"cluster --partitions 10001", "cluster --producers 0", "cluster --batch 1023", "cluster --rate 0", "cluster --duration 99ms",
 		"cluster surplus", "startup --producers -1", "startup --batches 6", "startup --log-partitions 0", "tls --only latency",
-		"--size 64", "--payment-rate 0", "maintenance --size 2048", "maintenance --subjects typo", "maintenance --subjects kafka,kafka",
+		"--timeline", "--payment-rate 0", "maintenance --size 2048", "maintenance --subjects typo", "maintenance --subjects kafka,kafka",
 	} {
 		if _, err := parseFlags(strings.Fields(args)); err == nil {
 			t.Errorf("%q was accepted", args)
