@@ -6,12 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
-	"slices"
-	"strings"
 	"syscall"
-	"time"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
@@ -70,11 +65,9 @@ func (c *cluster) pauseWhileFreeing(ctx context.Context, before int64) (held int
 		if err := c.fillAndDelete(ctx, fmt.Sprint("large", attempt)); err != nil {
 			return 0, err
 		}
-		for ctx.Err() == nil && !isFreeing(node.PID()) {
-			if free, err := c.freeBytes(); err != nil || before-free <= 2*freedSlack {
-				break // the node was faster
-			}
-			sleep(ctx, time.Millisecond)
+		shortened, err := c.awaitFirstStep(ctx, before)
+		if err != nil {
+			return 0, err
 		}
 		if err := node.Signal(syscall.SIGSTOP); err != nil {
 			return 0, err
@@ -82,7 +75,7 @@ func (c *cluster) pauseWhileFreeing(ctx context.Context, before int64) (held int
 		sleep(ctx, pollInterval) // the current step ends
 
 		free, err := c.freeBytes()
-		if held = before - free; err != nil || held > 2*freedSlack && isFreeing(node.PID()) {
+		if held = before - free; err != nil || shortened && held > 2*freedSlack {
 			return held, err
 		}
 		if err := node.Signal(syscall.SIGCONT); err != nil {
@@ -92,14 +85,23 @@ func (c *cluster) pauseWhileFreeing(ctx context.Context, before int64) (held int
 	return 0, fmt.Errorf("the space of %d deleted topics was free at once", freeingAttempts)
 }
 
-// isFreeing reports whether a process has the deleted segment open, and has shortened it.
-func isFreeing(pid int) bool {
-	descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
-	return slices.ContainsFunc(descriptors, func(descriptor string) bool {
-		name, _ := os.Readlink(descriptor)
-		info, err := os.Stat(descriptor)
-		return err == nil && strings.HasSuffix(name, ".log (deleted)") && info.Size() < freedBytes
-	})
+// awaitFirstStep waits until the node has shortened the deleted segment. It returns false if the space
+// is back before that was seen.
+func (c *cluster) awaitFirstStep(ctx context.Context, before int64) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
+	defer cancel()
+	for {
+		metrics, err := c.brokers.Node(0).Metrics(ctx)
+		if err != nil {
+			return false, err
+		}
+		if left, _ := metrics.Sum("oncemq_disk_freeing_bytes"); left > 0 && left < freedBytes {
+			return true, nil
+		}
+		if free, err := c.freeBytes(); err != nil || before-free <= 2*freedSlack {
+			return false, err
+		}
+	}
 }
 
 // fillAndDelete creates a topic with one segment of freedBytes, and deletes it.
