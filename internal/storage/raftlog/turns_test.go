@@ -113,6 +113,7 @@ func TestLargeFlushesRunTogetherWithoutSmallWrites(t *testing.T) {
 			t.Errorf("after small writes: %d syncs at once, want the 2 that fit into a step", got)
 		}
 		time.Sleep(2 * stepsAfterSmallSync)
+		synctest.Wait() // for the WAL's idle job, which uses n.inject
 		if got := syncsAtOnce(); got != groups {
 			t.Errorf("after the small writes have ended: %d syncs at once, want %d", got, groups)
 		}
