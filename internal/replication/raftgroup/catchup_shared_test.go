@@ -144,7 +144,7 @@ func TestPartitionThatCannotCommitWaitsForNoStep(t *testing.T) {
 	}
 	s.want(t, 1, 2)
 
-	// The clock stands still, so the first read keeps the step.
+	// The clock does not advance, so the first read keeps the step.
 	last := s.partitions[2]
 	s.hung[2] = false
 	last.nodes[1].Kill(true)

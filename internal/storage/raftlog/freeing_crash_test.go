@@ -33,7 +33,7 @@ type freeingDisk struct {
 func newFreeingDisk(t *testing.T, unitBytes int64) *freeingDisk {
 	d := &freeingDisk{mem: newStateFS(t)}
 
-	// The clock stands still after one sync, so that each step has one unit and nothing rests.
+	// The clock stops after one sync, so that each step has one unit and nothing rests.
 	pacer := pacing.New(pacing.Config{Now: func() time.Time { return time.Unix(1, 0) }})
 	pacer.ObserveSync(pacer.Now())
 
