@@ -134,10 +134,12 @@ func (c *paymentCluster) printTimeline(win window, payments, syncs []timing) {
 // whilePaying sends payments at a fixed rate while f runs, and returns when all that were due are
 // acknowledged.
 func (c *paymentCluster) whilePaying(ctx context.Context, rate int, f func() error) ([]timing, error) {
-	// With the client's default backoffs, a change of leader would mostly measure those.
+	// With the client's default backoffs, a change of leader would mostly measure those. Without
+	// AlwaysRetryEOF, it fails a payment if a node stops before its first response on a connection.
 	client, err := kgo.NewClient(kgo.SeedBrokers(c.brokers.endpoint().addrs...), kgo.DefaultProduceTopic(paymentTopic),
 		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()), kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()),
-		kgo.MaxBufferedRecords(1<<20), kgo.MetadataMinAge(pollInterval), kgo.RetryBackoffFn(func(int) time.Duration { return pollInterval }))
+		kgo.MaxBufferedRecords(1<<20), kgo.MetadataMinAge(pollInterval), kgo.RetryBackoffFn(func(int) time.Duration { return pollInterval }),
+		kgo.AlwaysRetryEOF())
 	if err != nil {
 		return nil, err
 	}
