@@ -15,7 +15,10 @@ const (
 	turnTicks Ticks = 2
 	// pacerSteps is the size of a step of large flushes, in the steps of background work. Producers
 	// wait for these flushes, and smaller steps would cost them throughput.
-	pacerSteps = 4
+	pacerSteps = 2
+	// backlogSteps is the most steps that a partition's backlog is divided into. Steps cost throughput,
+	// so without this limit a follower could fall ever further behind replicas that take none.
+	backlogSteps = 8
 	// stepsAfterSmallSync is how long large flushes take steps after a small sync. It is short, since
 	// even a pure bulk load begins with a few small writes.
 	stepsAfterSmallSync = time.Second
@@ -99,9 +102,7 @@ func (f *Flushers) beginTurns() {
 	for len(t.waiting) > 0 {
 		w := t.waiting[0]
 
-		// Steps cost throughput, so they grow with the backlog. Otherwise a follower could fall ever
-		// further behind replicas that take none.
-		step := max(t.step(), entryBytes(w.pending...)/2)
+		step := max(t.step(), entryBytes(w.pending...)/backlogSteps)
 		messages, bytes := w.nextFlush(step)
 		if len(t.running) > 0 && t.bytes+bytes > step {
 			return

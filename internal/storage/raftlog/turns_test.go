@@ -63,7 +63,8 @@ func TestStepsGrowWithTheBacklog(t *testing.T) {
 		n.groups[0].add(2000)
 	}
 
-	want := []int{40, 20, 10, 5, 3, 1, 0}
+	// A flush takes an eighth of the messages, until that is less than the two that fit into a step.
+	want := []int{40, 35, 31, 28, 25, 22, 20, 18, 16, 14, 12, 10, 8, 6, 4, 2, 0}
 	var got []int
 	for n.flushers.Step() {
 		got = append(got, n.unacked()[0])
