@@ -7,7 +7,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 
@@ -31,8 +30,10 @@ const (
 // The measures of the rows of maintenance, besides p50, p99, elapsedTime and throughput.
 const (
 	slowest, bareSyncP99, cpusBusy = "max, ms", "bare sync p99, ms", "CPUs busy, %"
-	timesQuiet, untilCalm          = "p99 ÷ quiet", "until the disk is calm, s"
-	p99InWork, dataSize            = "p99 during the work, ms", "data, MiB"
+	p99UntilCalm, dataSize         = "p99 until the disk is calm, ms", "data, MiB"
+	timesQuiet, timesQuietNoStalls = "p99 ÷ quiet", "p99 without host stalls ÷ quiet"
+	p99NoStalls, bareSyncNoStalls  = "p99 without host stalls, ms", "bare sync p99 without host stalls, ms"
+	inHostStalls                   = "payments in host stalls, %"
 )
 
 // maintenanceFlags holds the flags of the rows of maintenance.
@@ -80,35 +81,29 @@ func (w work) targets() []target {
 	besideNeighbor := atMost("p99", ratio(p99, kafka), 0.5, kafkas)
 
 	switch {
-	case w.name == quietWork.name, w.underQuota:
+	case w.name == quietWork.name, w.underQuota, w.isControl:
 		return nil
 	case w.name == "replay":
 		return []target{besideNeighbor}
 	case w.name == "bulk", w.name == "large":
-		return []target{besideNeighbor, atLeast("throughput beyond the noise", bulkBeyondNoise, 0.9, releases)}
+		return []target{besideNeighbor, atLeast("throughput", ratio(throughput, latestRelease), 0.9, releases)}
 	}
 
-	targets := []target{atMost("p99", own(timesQuiet), 3, "× quiet")}
+	targets := []target{
+		atMost("p99", own(timesQuiet), 3, "× quiet"),
+		atMost("p99 without host stalls", own(timesQuietNoStalls), 3, "× quiet"),
+	}
 	if w.onKafka {
 		targets = append(targets, atMost("p99", ratio(p99, kafka), 1, kafkas))
 	}
 	return append(targets, atMost("time", ratio(elapsedTime, latestRelease), 1.5, releases))
 }
 
-// bulkBeyondNoise divides this build's best throughput by the release's worst.
-func bulkBeyondNoise(v values) float64 {
-	now, before := v[oncemq][throughput], v[latestRelease][throughput]
-	if len(now) == 0 || len(before) == 0 {
-		return math.NaN()
-	}
-	return slices.Max(now) / slices.Min(before)
-}
-
 // measure runs the work on each subject that has it.
 func (w work) measure(s *session, ctx context.Context, v values) error {
 	var contenders []contender
 	for _, subject := range s.cfg.maintenance.subjects {
-		if subject == kafka && !w.onKafka || subject != oncemq && w.underQuota {
+		if subject == kafka && !w.onKafka || subject != oncemq && (w.underQuota || w.isControl) {
 			continue
 		}
 		contenders = append(contenders, contender{subject, func() (sample, error) {
@@ -146,15 +141,16 @@ func (c *paymentCluster) compareWithQuiet(w work, subject string, run func(work)
 		return nil, err
 	}
 	if w.name == quietWork.name {
-		c.quietP99s = append(c.quietP99s, got[p99])
+		c.quietP99s = append(c.quietP99s, got[p99NoStalls]) // earlier runs have caused any stalls
 		return got, nil
 	}
 
 	got[timesQuiet] = got[p99] / median(c.quietP99s)
+	got[timesQuietNoStalls] = got[p99NoStalls] / median(c.quietP99s)
 	switch {
 	case w.underQuota:
 		got[dataSize] = mebibytes(c.bytesUnderQuota())
-	case w.name != "merge": // its size is a number of keys
+	case w.name != "merge" && w.name != "control-cpu": // these have no size in bytes
 		got[dataSize] = mebibytes(c.topicBytes)
 	}
 	if w.hasThroughput {

@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
@@ -31,8 +30,6 @@ type brokerSet interface {
 
 	// logDir returns the directory that has a node's partitions.
 	logDir(node int) string
-	// cleanerPasses returns a number that rises when a node has compacted a topic for the first time.
-	cleanerPasses(ctx context.Context, node int, topic string) (int, error)
 	remove() error
 }
 
@@ -86,12 +83,6 @@ func (o oncemqSet) emptyDisk(node int) error { return os.RemoveAll(o.Config(node
 
 func (o oncemqSet) logDir(node int) string { return filepath.Join(o.Config(node).Data, "groups") }
 
-func (o oncemqSet) cleanerPasses(ctx context.Context, node int, _ string) (int, error) {
-	m, err := o.Node(node).Metrics(ctx)
-	passes, _ := m.Sum("oncemq_cleaner_passes_total")
-	return int(passes), err
-}
-
 // kafkaSet is a brokerSet that keeps running between its turns, so that its JVMs stay warm.
 type kafkaSet struct{ *apachekafka.Cluster }
 
@@ -132,11 +123,5 @@ func (k kafkaSet) emptyDisk(node int) error {
 }
 
 func (k kafkaSet) logDir(node int) string { return filepath.Join(k.Data(node), "data") }
-
-// cleanerPasses looks for the topic in the file that Kafka's cleaner writes after each pass.
-func (k kafkaSet) cleanerPasses(_ context.Context, node int, topic string) (int, error) {
-	text, err := os.ReadFile(filepath.Join(k.logDir(node), "cleaner-offset-checkpoint"))
-	return strings.Count(string(text), "\n"+topic+" "), err
-}
 
 func (k kafkaSet) remove() error { return k.Close() }

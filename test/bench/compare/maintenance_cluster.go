@@ -305,17 +305,7 @@ func (c *paymentCluster) deleteOther(ctx context.Context) error {
 
 	name := c.other.Name
 	c.other, c.filled = rawclient.Topic{}, false
-	err := c.awaitFreed(ctx, total, func() error { return c.brokers.endpoint().deleteTopic(name) })
-	c.freedAt = time.Now()
-	return err
-}
-
-// afterRemoval follows a removal of files by the benchmark itself, and returns that removal's
-// error. The file system discards their blocks only once the removal is durable.
-func (c *paymentCluster) afterRemoval(err error) error {
-	c.syncDisk()
-	c.freedAt = time.Now()
-	return err
+	return c.awaitFreed(ctx, total, func() error { return c.brokers.endpoint().deleteTopic(name) })
 }
 
 // alterOther sets configs of the other topic, after which it no longer counts as filled.

@@ -47,7 +47,7 @@ func maintenanceTable(saved results) string {
 		v := res.Values
 		line := []string{
 			res.label(r.title), wholeNumber(v.median(oncemq, dataSize)),
-			cell(v, oncemq, p99), cell(v, oncemq, timesQuiet), cell(v, oncemq, bareSyncP99),
+			cell(v, oncemq, p99), cell(v, oncemq, p99NoStalls), cell(v, oncemq, bareSyncNoStalls),
 			cell(v, latestRelease, p99), cell(v, kafka, p99),
 		}
 
@@ -62,7 +62,7 @@ func maintenanceTable(saved results) string {
 	}
 
 	return table([]string{
-		"Meanwhile", "MiB", "p99, ms", "× quiet", "Bare sync, ms", latestRelease + ", ms", "Kafka, ms",
+		"Meanwhile", "MiB", "p99, ms", "Without host stalls, ms", "Bare sync, ms", latestRelease + ", ms", "Kafka, ms",
 		"Time, s", latestRelease + ", s", "Kafka, s",
 	}, lines)
 }
@@ -76,7 +76,7 @@ func wholeNumber(x float64) string {
 
 // maintenanceDetails has the figures that maintenanceTable leaves out, for the measured subjects.
 func maintenanceDetails(saved results) string {
-	measures := []string{p50, p99InWork, slowest, bareSyncP99, cpusBusy, untilCalm, throughput}
+	measures := []string{p50, p99NoStalls, inHostStalls, p99UntilCalm, bareSyncNoStalls, cpusBusy, throughput}
 
 	var lines [][]string
 	for _, r := range publishedMaintenance(saved) {
@@ -90,7 +90,7 @@ func maintenanceDetails(saved results) string {
 			line := []string{title, subject}
 			for _, measure := range measures {
 				text := cell(res.Values, subject, measure)
-				if subject == oncemq && measure == bareSyncP99 {
+				if subject == oncemq && (measure == p99NoStalls || measure == bareSyncNoStalls) {
 					text = "in Evidence" // no figure is on both pages
 				}
 				line = append(line, text)

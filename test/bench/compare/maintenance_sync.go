@@ -65,14 +65,14 @@ func startBareSync(dir string) (*bareSync, error) {
 func (b *bareSync) collect(out io.Reader) {
 	defer close(b.exited)
 	for {
-		var due, latency int64
-		if _, err := fmt.Fscanln(out, &due, &latency); err != nil {
+		var due, latency, reports int64
+		if _, err := fmt.Fscanln(out, &due, &latency, &reports); err != nil {
 			_ = b.cmd.Wait() // it ends only by a kill, or with an error on stderr
 			return
 		}
 
 		b.mu.Lock()
-		b.syncs = append(b.syncs, timing{due: time.Unix(0, due), latency: time.Duration(latency)})
+		b.syncs = append(b.syncs, timing{due: time.Unix(0, due), latency: time.Duration(latency), memoryReports: reports})
 		b.mu.Unlock()
 	}
 }
@@ -84,8 +84,8 @@ func (b *bareSync) stop() []timing {
 	return b.syncs
 }
 
-// awaitCalm waits until no sync has been slow for a period, and returns its start and end.
-func (b *bareSync) awaitCalm(ctx context.Context, period time.Duration) (since, until time.Time, err error) {
+// awaitCalm waits until no sync has been slow for a period, and returns the end of that period.
+func (b *bareSync) awaitCalm(ctx context.Context, period time.Duration) (until time.Time, err error) {
 	began := time.Now()
 	err = await(ctx, "the disk to be calm", pollInterval, func() (calm bool, _ error) {
 		select {
@@ -96,27 +96,27 @@ func (b *bareSync) awaitCalm(ctx context.Context, period time.Duration) (since, 
 
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		since, until, calm = calmPeriod(b.syncs, began, period)
+		until, calm = calmUntil(b.syncs, began, period)
 		return calm, nil
 	})
-	return since, until, err
+	return until, err
 }
 
-// calmPeriod returns the time after began in which the latest syncs were not slow, and whether that
-// is a whole period. A disk that is always slow counts as calm after 15 periods.
-func calmPeriod(syncs []timing, began time.Time, period time.Duration) (since, until time.Time, calm bool) {
+// calmUntil returns when the latest sync was due, and whether no sync was slow for a whole period
+// between began and then. A disk that is always slow counts as calm after 15 periods.
+func calmUntil(syncs []timing, began time.Time, period time.Duration) (until time.Time, calm bool) {
 	if len(syncs) == 0 {
-		return began, began, false
+		return began, false
 	}
 
-	since, until = began, syncs[len(syncs)-1].due
+	since, until := began, syncs[len(syncs)-1].due
 	for _, s := range slices.Backward(syncs) {
-		if done := s.due.Add(s.latency); s.latency > slowSync && done.After(began) {
-			since = done
+		if s.latency > slowSync && s.done().After(began) {
+			since = s.done()
 			break
 		}
 	}
-	return since, until, until.Sub(since) >= period || until.Sub(began) >= 15*period
+	return until, until.Sub(since) >= period || until.Sub(began) >= 15*period
 }
 
 // becomeBareSync returns at once, unless startBareSync has started this process.
@@ -127,7 +127,8 @@ func becomeBareSync() {
 	}
 }
 
-// syncForever prints when each sync was due and its latency, in nanoseconds.
+// syncForever prints when each sync was due and its latency, in nanoseconds, and the number of
+// memory reports so far.
 func syncForever(name string, out io.Writer) error {
 	file, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|unix.O_DIRECT|unix.O_DSYNC, 0o600)
 	if err != nil {
@@ -150,7 +151,13 @@ func syncForever(name string, out io.Writer) error {
 		if _, err := file.WriteAt(block, 0); err != nil {
 			return err
 		}
-		if _, err := fmt.Fprintln(out, due.UnixNano(), int64(time.Since(due))); err != nil {
+		latency := time.Since(due)
+
+		reports, err := readMemoryReports()
+		if err != nil {
+			return err
+		}
+		if _, err := fmt.Fprintln(out, due.UnixNano(), int64(latency), reports); err != nil {
 			return err
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"io"
 	"maps"
-	"strings"
 	"testing"
 	"time"
 )
@@ -20,35 +19,66 @@ func TestWindowStaysOpenUntilTheDiskIsCalm(t *testing.T) {
 	const began = 1000
 	for name, test := range map[string]struct {
 		syncs []timing
-		since int64
 		calm  bool
 	}{
-		"no sync yet":                   {nil, began, false},
-		"a sync that hangs":             {[]timing{timingAt(990, 1)}, began, false},
-		"less than a period":            {[]timing{timingAt(1099, 1)}, began, false},
-		"a whole period":                {[]timing{timingAt(1100, 1)}, began, true},
-		"a slow sync before":            {[]timing{timingAt(800, 60), timingAt(1100, 1)}, began, true},
-		"a slow sync that ends in it":   {[]timing{timingAt(990, 60), timingAt(1100, 1)}, 1050, false},
-		"a period after the slow syncs": {[]timing{timingAt(1000, 60), timingAt(1200, 60), timingAt(1360, 1)}, 1260, true},
-		"a disk that is always slow":    {[]timing{timingAt(2500, 60)}, 2560, true},
+		"no sync yet":                   {nil, false},
+		"a sync that hangs":             {[]timing{timingAt(990, 1)}, false},
+		"less than a period":            {[]timing{timingAt(1099, 1)}, false},
+		"a whole period":                {[]timing{timingAt(1100, 1)}, true},
+		"a slow sync before":            {[]timing{timingAt(800, 60), timingAt(1100, 1)}, true},
+		"a slow sync that ends in it":   {[]timing{timingAt(990, 60), timingAt(1100, 1)}, false},
+		"a period after the slow syncs": {[]timing{timingAt(1000, 60), timingAt(1200, 60), timingAt(1360, 1)}, true},
+		"a disk that is always slow":    {[]timing{timingAt(2500, 60)}, true},
 	} {
-		since, _, calm := calmPeriod(test.syncs, time.UnixMilli(began), 100*time.Millisecond)
-		if since.UnixMilli() != test.since || calm != test.calm {
-			t.Errorf("%s: calm = %v since %d, want %v since %d", name, calm, since.UnixMilli(), test.calm, test.since)
+		if _, calm := calmUntil(test.syncs, time.UnixMilli(began), 100*time.Millisecond); calm != test.calm {
+			t.Errorf("%s: calm = %v, want %v", name, calm, test.calm)
 		}
 	}
 }
 
 func TestWindowCountsWhatWasDueInIt(t *testing.T) {
-	win := window{opened: time.UnixMilli(1000), workEnded: time.UnixMilli(2000), calmSince: time.UnixMilli(3000), closed: time.UnixMilli(4000), cpusBusy: 80}
+	win := window{opened: time.UnixMilli(1000), workEnded: time.UnixMilli(2000), closed: time.UnixMilli(4000), cpusBusy: 80}
 	payments := []timing{timingAt(999, 9000), timingAt(1000, 1), timingAt(1500, 2), timingAt(3999, 700), timingAt(4000, 9000)}
-	syncs := []timing{timingAt(999, 9000), timingAt(2500, 400)}
+	syncs := []timing{timingAt(999, 9000), timingAt(1500, 4), timingAt(2500, 400)}
 
 	got, err := win.summarize(payments, syncs)
 
-	want := sample{p50: 2, p99: 700, p99InWork: 2, slowest: 700, bareSyncP99: 400, cpusBusy: 80, elapsedTime: 1, untilCalm: 2}
+	want := sample{
+		p50: 1, p99: 2, slowest: 2, p99UntilCalm: 700, bareSyncP99: 4, cpusBusy: 80, elapsedTime: 1,
+		p99NoStalls: 2, bareSyncNoStalls: 4, inHostStalls: 0,
+	}
 	if err != nil || !maps.Equal(got, want) {
 		t.Errorf("summarize = %v, %v, want %v", got, err, want)
+	}
+}
+
+// The disk stalls twice. Only the longer stall ends with a report, so the other one must still count.
+func TestOnlyStallsWithAMemoryReportAreLeftOut(t *testing.T) {
+	win := window{opened: time.UnixMilli(1000), workEnded: time.UnixMilli(2000), closed: time.UnixMilli(2000)}
+	syncs := []timing{timingAt(1000, 1), timingAt(1010, 40), timingAt(1500, 1), timingAt(1510, 90), timingAt(1700, 1)}
+	syncs[3].memoryReports, syncs[4].memoryReports = 2, 2
+	payments := []timing{timingAt(1012, 38), timingAt(1490, 1), timingAt(1499, 101), timingAt(1599, 2), timingAt(1600, 1)}
+
+	got, err := win.summarize(payments, syncs)
+
+	if err != nil || got[p99] != 101 || got[p99NoStalls] != 38 || got[bareSyncNoStalls] != 40 || got[inHostStalls] != 40 {
+		t.Errorf("summarize = %v, %v; want a p99 of 101, and 38 and 40 without 40%% of the payments", got, err)
+	}
+}
+
+func TestMemoryReportsAreSummedOverTheCPUs(t *testing.T) {
+	const others = "           CPU0       CPU1\n 31:          0         64  PCI-MSIX-0000:00:01.0    3-edge      virtio0-stats\n"
+	const reports = " 32:         36          5  PCI-MSIX-0000:00:01.0    4-edge      virtio0-reporting_vq\n"
+
+	if without, with := parseMemoryReports(others), parseMemoryReports(others+reports); without != 0 || with != 41 {
+		t.Errorf("%d reports without the interrupt and %d with it, want 0 and 41", without, with)
+	}
+}
+
+func TestBusyPercentIgnoresTheSampledTimes(t *testing.T) {
+	after := cpuTicks{total: 1000, idle: 150}
+	if got := after.busyPercent(cpuTicks{}, time.Second, 2); got != 25 {
+		t.Errorf("busyPercent = %v, want 25", got)
 	}
 }
 
@@ -61,9 +91,9 @@ func TestOneStalledQuietRunDoesNotChangeTimesQuiet(t *testing.T) {
 				return sample{p99: 10}, nil
 			}
 			if quietRuns++; quietRuns == stalled+1 {
-				return sample{p99: 284}, nil
+				return sample{p99NoStalls: 284}, nil
 			}
-			return sample{p99: 2}, nil
+			return sample{p99NoStalls: 2}, nil
 		}
 
 		for range 2 {
@@ -80,7 +110,7 @@ func TestMaintenanceAtALowerRateIsSavedBesideTheDefault(t *testing.T) {
 	measure := func(latency float64, args ...string) string {
 		page, _, err := runWith(t, docs, func(cfg *config) {
 			cfg.rows[0].measure = func(_ *session, _ context.Context, v values) error {
-				v.add(oncemq, sample{dataSize: 512, p99: latency, timesQuiet: latency / 2, bareSyncP99: 3, elapsedTime: 8})
+				v.add(oncemq, sample{dataSize: 512, p99: latency, timesQuiet: latency / 2, p99NoStalls: latency / 2, bareSyncNoStalls: 3, elapsedTime: 8})
 				v.add(latestRelease, sample{p99: 800, elapsedTime: 5})
 				v.add(kafka, sample{p99: 150, elapsedTime: 1})
 				return nil
@@ -98,18 +128,7 @@ func TestMaintenanceAtALowerRateIsSavedBesideTheDefault(t *testing.T) {
 	wantLines(t, page,
 		"| the topic is deleted | 512 | 10.0 | 5.00 | 3.00 | 800 | 150 | 8.00 | 5.00 | 1.00 |\n",
 		"| the topic is deleted, at 100 payments/s | 512 | 4.00 | 2.00 |",
-		"| the topic is deleted | p99, × quiet | ≤ 3, missed |\n|  | p99, × Kafka | ≤ 1 |\n|  | time, × 0.4.0 | ≤ 1.5, missed |\n",
+		"| the topic is deleted | p99, × quiet | ≤ 3, missed |\n|  | p99 without host stalls, × quiet | ≤ 3, not measured |\n|  | p99, × Kafka | ≤ 1 |\n|  | time, × 0.4.0 | ≤ 1.5, missed |\n",
 		"| the topic is deleted, at 100 payments/s | p99, × quiet | ≤ 3 |\n",
 		"--payment-rate 100 --size 512 --only maintenance-delete`")
-}
-
-func TestBulkThroughputMissesOnlyBeyondTheNoise(t *testing.T) {
-	for _, name := range []string{"maintenance-bulk", "maintenance-large"} {
-		for want, runs := range map[int][]float64{0: {60, 95}, 1: {60, 85}} {
-			saved := results{name: {Values: values{oncemq: {throughput: runs}, latestRelease: {throughput: {100, 140}}}}}
-			if got := strings.Count(targetTable(saved), "throughput beyond the noise, × 0.4.0 | ≥ 0.9, missed |"); got != want {
-				t.Errorf("%s, runs of %v MiB/s: %d targets are missed, want %d", name, runs, got, want)
-			}
-		}
-	}
 }

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -25,13 +26,19 @@ const paymentBytes = 200
 type timing struct {
 	due     time.Time
 	latency time.Duration
+	// memoryReports is the result of readMemoryReports after a bare sync.
+	memoryReports int64
 }
+
+func (t timing) done() time.Time { return t.due.Add(t.latency) }
+
+func (t timing) dueIn(from, until time.Time) bool { return !t.due.Before(from) && t.due.Before(until) }
 
 // latenciesIn returns the latencies of what was due from one time until before another, in
 // milliseconds.
 func latenciesIn(timings []timing, from, until time.Time) (latencies []float64) {
 	for _, t := range timings {
-		if !t.due.Before(from) && t.due.Before(until) {
+		if t.dueIn(from, until) {
 			latencies = append(latencies, millis(t.latency))
 		}
 	}
@@ -41,8 +48,8 @@ func latenciesIn(timings []timing, from, until time.Time) (latencies []float64) 
 // window has the times of a run. It opens when the work begins, and stays open after the work until
 // the disk is calm, because writeback and discards can come seconds later.
 type window struct {
-	opened, workEnded, calmSince, closed time.Time
-	cpusBusy                             float64 // during the work, in percent
+	opened, workEnded, closed time.Time
+	cpusBusy                  float64 // during the work, in percent
 }
 
 // measureWindow measures the payments and the bare sync beside a work.
@@ -69,13 +76,9 @@ func (c *paymentCluster) measureWindow(ctx context.Context, w work) (sample, err
 }
 
 func (c *paymentCluster) runInWindow(ctx context.Context, w work, probe *bareSync) (win window, err error) {
-	// The preparation's own writes and discards must be over. A virtual disk can be calm for two
-	// seconds after a deletion, and stall only then.
-	if err := pause(ctx, time.Until(c.freedAt.Add(c.cfg.duration*3/2))); err != nil {
-		return win, err
-	}
+	// The preparation's own writes and discards must be over.
 	calm := c.cfg.duration / 2
-	if _, _, err := probe.awaitCalm(ctx, calm); err != nil {
+	if _, err := probe.awaitCalm(ctx, calm); err != nil {
 		return win, err
 	}
 
@@ -92,32 +95,44 @@ func (c *paymentCluster) runInWindow(ctx context.Context, w work, probe *bareSyn
 	if err != nil {
 		return win, err
 	}
-	win.cpusBusy = after.busyPercent(before)
+	win.cpusBusy = after.busyPercent(before, win.workEnded.Sub(win.opened), runtime.NumCPU())
 
 	c.syncDisk()
-	win.calmSince, win.closed, err = probe.awaitCalm(ctx, calm)
+	win.closed, err = probe.awaitCalm(ctx, calm)
 	return win, err
 }
 
+// summarize returns the measures of a run. All but p99UntilCalm cover only the time of the work, so
+// that the idle time after a short work does not lower them.
 func (win window) summarize(payments, syncs []timing) (sample, error) {
-	paid, synced := latenciesIn(payments, win.opened, win.closed), latenciesIn(syncs, win.opened, win.closed)
+	measured := max(win.workEnded.Sub(win.opened), 2*bareSyncInterval) // a work may end between two syncs
+	inWork := func(timings []timing) []float64 { return latenciesIn(timings, win.opened, win.opened.Add(measured)) }
+	paid, synced := inWork(payments), inWork(syncs)
 	if len(paid) == 0 || len(synced) == 0 {
-		return nil, errors.New("no payment or no bare sync was due in the measured time; raise --duration")
+		return nil, errors.New("no payment or no bare sync was due during the work; raise --payment-rate")
 	}
 
 	got := sample{
 		p50: stats.Percentile(paid, 50), p99: stats.Percentile(paid, 99), slowest: slices.Max(paid),
-		bareSyncP99: stats.Percentile(synced, 99), cpusBusy: win.cpusBusy,
-		elapsedTime: win.workEnded.Sub(win.opened).Seconds(), untilCalm: win.calmSince.Sub(win.opened).Seconds(),
+		p99UntilCalm: stats.Percentile(latenciesIn(payments, win.opened, win.closed), 99),
+		bareSyncP99:  stats.Percentile(synced, 99), cpusBusy: win.cpusBusy,
+		elapsedTime: win.workEnded.Sub(win.opened).Seconds(),
 	}
-	if inWork := latenciesIn(payments, win.opened, win.workEnded); len(inWork) > 0 {
-		got[p99InWork] = stats.Percentile(inWork, 99)
+
+	// A work that lies wholly within a host stall keeps its figures.
+	paidOutside, syncedOutside := inWork(outsideHostStalls(payments, syncs)), inWork(outsideHostStalls(syncs, syncs))
+	got[inHostStalls] = 100 * float64(len(paid)-len(paidOutside)) / float64(len(paid))
+	if len(paidOutside) == 0 || len(syncedOutside) == 0 {
+		paidOutside, syncedOutside = paid, synced
 	}
+	got[p99NoStalls] = stats.Percentile(paidOutside, 99)
+	got[bareSyncNoStalls] = stats.Percentile(syncedOutside, 99)
 	return got, nil
 }
 
 func (c *paymentCluster) printTimeline(win window, payments, syncs []timing) {
 	const interval = 500 * time.Millisecond
+	outside := outsideHostStalls(payments, syncs)
 	for from := win.opened; from.Before(win.closed); from = from.Add(interval) {
 		highest := func(timings []timing) float64 {
 			return slices.Max(append(latenciesIn(timings, from, from.Add(interval)), 0))
@@ -127,7 +142,8 @@ func (c *paymentCluster) printTimeline(win window, payments, syncs []timing) {
 		if from.After(win.workEnded) {
 			phase = "after"
 		}
-		fmt.Fprintf(c.out, "    %5.1f s %-5s payment %7.1f ms, bare sync %7.1f ms\n", from.Sub(win.opened).Seconds(), phase, highest(payments), highest(syncs))
+		fmt.Fprintf(c.out, "    %5.1f s %-5s payment %7.1f ms, without host stalls %7.1f ms, bare sync %7.1f ms\n",
+			from.Sub(win.opened).Seconds(), phase, highest(payments), highest(outside), highest(syncs))
 	}
 }
 

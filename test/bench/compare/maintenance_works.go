@@ -24,6 +24,7 @@ type work struct {
 	onKafka       bool     // Kafka has an equivalent
 	hasThroughput bool     // the work writes or reads as fast as it may
 	underQuota    bool     // the work runs only on this build, and its quotas are deleted afterwards
+	isControl     bool     // the work is no broker's, and runs only beside this build
 	set           []string // if not nil, replaces the settings of OnceMQ's nodes
 	prepare       []step   // not measured
 	do            step     // returns when the work has ended
@@ -39,8 +40,7 @@ var quietWork = work{name: "quiet", title: "nothing", onKafka: true, do: (*payme
 func works() []work {
 	type c = paymentCluster
 	filled := []step{(*c).ensureFilled}
-	return []work{
-		quietWork,
+	return slices.Concat([]work{quietWork}, controls(), []work{
 		{name: "large", title: "a producer writes 1 MB batches to 6 partitions", onKafka: true, hasThroughput: true,
 			prepare: []step{(*c).replaceOtherForLargeBatches}, do: (*c).produceLarge},
 		{name: "large-quota", title: "that producer has a quota of 16 MiB/s", hasThroughput: true, underQuota: true,
@@ -73,7 +73,7 @@ func works() []work {
 			prepare: filled, do: (*c).restartInTurn},
 		{name: "mirror", title: "a mirror catches up",
 			prepare: []step{(*c).deleteOther, (*c).prepareSource}, do: (*c).mirror},
-	}
+	})
 }
 
 func (c *paymentCluster) doNothing(ctx context.Context) error { return pause(ctx, 2*c.cfg.duration) }
@@ -98,7 +98,7 @@ func (c *paymentCluster) backupDir() string { return filepath.Join(c.scratch, "b
 func (c *paymentCluster) restoredDir() string { return filepath.Join(c.scratch, "restored") }
 
 func (c *paymentCluster) removeBackups(context.Context) error {
-	return c.afterRemoval(os.RemoveAll(c.backupDir()))
+	return os.RemoveAll(c.backupDir())
 }
 
 func (c *paymentCluster) backUp(ctx context.Context) error {
@@ -115,7 +115,7 @@ func (c *paymentCluster) prepareRestore(ctx context.Context) error {
 			return err
 		}
 	}
-	return errors.Join(c.afterRemoval(os.RemoveAll(c.restoredDir())), evictFromCache(c.backupDir()))
+	return errors.Join(os.RemoveAll(c.restoredDir()), evictFromCache(c.backupDir()))
 }
 
 func (c *paymentCluster) restore(ctx context.Context) error {
@@ -149,22 +149,16 @@ func (c *paymentCluster) expireSegment(ctx context.Context) error {
 	})
 }
 
-func (c *paymentCluster) compact(ctx context.Context) (err error) {
-	var before [replicas]int
-	for node := range replicas {
-		if before[node], err = c.brokers.cleanerPasses(ctx, node, c.other.Name); err != nil {
-			return err
-		}
-	}
-
+// compact waits until each replica has lost most of the quarter that fillTopic makes obsolete.
+func (c *paymentCluster) compact(ctx context.Context) error {
 	if err := c.alterOther(ctx, map[string]string{"cleanup.policy": "compact"}); err != nil {
 		return err
 	}
 
 	for node := range replicas {
 		err := await(ctx, fmt.Sprint("a pass on node ", node+1), 2*scrapeInterval, func() (bool, error) {
-			passes, err := c.brokers.cleanerPasses(ctx, node, c.other.Name)
-			return passes > before[node], err
+			bytes, err := c.replicaBytes(node)
+			return bytes < c.topicBytes*4/5, err
 		})
 		if err != nil {
 			return err
@@ -292,7 +286,7 @@ func (c *paymentCluster) stopLastNode(ctx context.Context) error {
 }
 
 func (c *paymentCluster) emptyLastDisk(context.Context) error {
-	return c.afterRemoval(c.brokers.emptyDisk(lastNode))
+	return c.brokers.emptyDisk(lastNode)
 }
 
 func (c *paymentCluster) returnLastNode(ctx context.Context) error {

@@ -184,11 +184,11 @@ func delayTable(saved results) string {
 	return table([]string{"Delay", "Load", "Result", "Target"}, lines)
 }
 
-// targetCell has the bound of a target, and says whether it is missed.
+// targetCell has the bound of a target, and says so unless it holds.
 func targetCell(res result, t target) string {
 	bound := strings.TrimSuffix(t.bound(), " "+t.unit)
-	if _, verdict := t.judge(res); verdict == missed {
-		return bound + ", missed"
+	if _, verdict := t.judge(res); verdict != holds {
+		return bound + ", " + strings.ToLower(verdict)
 	}
 	return bound
 }

@@ -118,7 +118,7 @@ func TestDelayTableCountsInMeasuredDelays(t *testing.T) {
 	}),
 		"| 10 ms round trip | produce | 1.00 round trips | ≤ 1.25 |",
 		"|  | offset commit | 3.00 round trips | ≤ 1.25, missed |",
-		"(RUN FAILED) | 200 records/s, 6 partitions | 1.50 syncs | ≤ 1.35 |")
+		"(RUN FAILED) | 200 records/s, 6 partitions | 1.50 syncs | ≤ 1.35, run failed |")
 }
 
 func TestScopeTableLeavesItsTargetsToTheDesignPage(t *testing.T) {

@@ -40,8 +40,6 @@ type session struct {
 	kafkaJars string // their directory, once Kafka has been started
 	// paymentClusters holds the clusters of the rows of maintenance, by subject.
 	paymentClusters map[string]*paymentCluster
-	// freedAt is when one of those clusters last had files deleted.
-	freedAt time.Time
 	// baselineCommit is the commit of cfg.baseline, if the session has built it.
 	baselineCommit string
 }

@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"time"
 )
 
 // cpuTicks is the time of all CPUs since the machine started. The stolen part is the time in which
@@ -32,8 +33,11 @@ func (t cpuTicks) stolenPercent(earlier cpuTicks) int {
 	return int(100 * (t.stolen - earlier.stolen) / max(t.total-earlier.total, 1))
 }
 
-// busyPercent returns the fraction of the time since an earlier reading that the CPUs were not
-// idle, or NaN if no tick has passed.
-func (t cpuTicks) busyPercent(earlier cpuTicks) float64 {
-	return 100 * (1 - float64(t.idle-earlier.idle)/float64(t.total-earlier.total))
+// busyPercent returns the fraction of the time since an earlier reading that the CPUs were not idle.
+// It does not use the total, because Linux measures only idle time exactly. It samples the other
+// times at its timer tick, with which a load at a fixed rate can coincide.
+func (t cpuTicks) busyPercent(earlier cpuTicks, elapsed time.Duration, cpus int) float64 {
+	const tick = 10 * time.Millisecond
+	idle := time.Duration(t.idle-earlier.idle) * tick
+	return 100 * max(1-idle.Seconds()/elapsed.Seconds()/float64(cpus), 0)
 }
