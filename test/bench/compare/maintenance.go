@@ -29,7 +29,7 @@ const (
 
 // The measures of the rows of maintenance, besides p50, p99, elapsedTime and throughput.
 const (
-	slowest, bareSyncP99, cpusBusy = "max, ms", "bare sync p99, ms", "CPUs busy, %"
+	slowest, bareSyncP99           = "max, ms", "bare sync p99, ms"
 	p99UntilCalm, dataSize         = "p99 until the disk is calm, ms", "data, MiB"
 	timesQuiet, timesQuietNoStalls = "p99 ÷ quiet", "p99 without host stalls ÷ quiet"
 	p99NoStalls, bareSyncNoStalls  = "p99 without host stalls, ms", "bare sync p99 without host stalls, ms"

@@ -76,7 +76,7 @@ func wholeNumber(x float64) string {
 
 // maintenanceDetails has the figures that maintenanceTable leaves out, for the measured subjects.
 func maintenanceDetails(saved results) string {
-	measures := []string{p50, p99NoStalls, inHostStalls, p99UntilCalm, bareSyncNoStalls, cpusBusy, throughput}
+	measures := []string{p50, p99NoStalls, inHostStalls, p99UntilCalm, bareSyncNoStalls, throughput}
 
 	var lines [][]string
 	for _, r := range publishedMaintenance(saved) {

@@ -37,14 +37,14 @@ func TestWindowStaysOpenUntilTheDiskIsCalm(t *testing.T) {
 }
 
 func TestWindowCountsWhatWasDueInIt(t *testing.T) {
-	win := window{opened: time.UnixMilli(1000), workEnded: time.UnixMilli(2000), closed: time.UnixMilli(4000), cpusBusy: 80}
+	win := window{opened: time.UnixMilli(1000), workEnded: time.UnixMilli(2000), closed: time.UnixMilli(4000)}
 	payments := []timing{timingAt(999, 9000), timingAt(1000, 1), timingAt(1500, 2), timingAt(3999, 700), timingAt(4000, 9000)}
 	syncs := []timing{timingAt(999, 9000), timingAt(1500, 4), timingAt(2500, 400)}
 
 	got, err := win.summarize(payments, syncs)
 
 	want := sample{
-		p50: 1, p99: 2, slowest: 2, p99UntilCalm: 700, bareSyncP99: 4, cpusBusy: 80, elapsedTime: 1,
+		p50: 1, p99: 2, slowest: 2, p99UntilCalm: 700, bareSyncP99: 4, elapsedTime: 1,
 		p99NoStalls: 2, bareSyncNoStalls: 4, inHostStalls: 0,
 	}
 	if err != nil || !maps.Equal(got, want) {
@@ -72,13 +72,6 @@ func TestMemoryReportsAreSummedOverTheCPUs(t *testing.T) {
 
 	if without, with := parseMemoryReports(others), parseMemoryReports(others+reports); without != 0 || with != 41 {
 		t.Errorf("%d reports without the interrupt and %d with it, want 0 and 41", without, with)
-	}
-}
-
-func TestBusyPercentIgnoresTheSampledTimes(t *testing.T) {
-	after := cpuTicks{total: 1000, idle: 150}
-	if got := after.busyPercent(cpuTicks{}, time.Second, 2); got != 25 {
-		t.Errorf("busyPercent = %v, want 25", got)
 	}
 }
 

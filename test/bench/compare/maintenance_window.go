@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -47,10 +46,7 @@ func latenciesIn(timings []timing, from, until time.Time) (latencies []float64) 
 
 // window has the times of a run. It opens when the work begins, and stays open after the work until
 // the disk is calm, because writeback and discards can come seconds later.
-type window struct {
-	opened, workEnded, closed time.Time
-	cpusBusy                  float64 // during the work, in percent
-}
+type window struct{ opened, workEnded, closed time.Time }
 
 // measureWindow measures the payments and the bare sync beside a work.
 func (c *paymentCluster) measureWindow(ctx context.Context, w work) (sample, error) {
@@ -82,20 +78,11 @@ func (c *paymentCluster) runInWindow(ctx context.Context, w work, probe *bareSyn
 		return win, err
 	}
 
-	before, err := readCPUTicks()
-	if err != nil {
-		return win, err
-	}
 	win.opened = time.Now()
 	if err := w.do(c, ctx); err != nil {
 		return win, err
 	}
 	win.workEnded = time.Now()
-	after, err := readCPUTicks()
-	if err != nil {
-		return win, err
-	}
-	win.cpusBusy = after.busyPercent(before, win.workEnded.Sub(win.opened), runtime.NumCPU())
 
 	c.syncDisk()
 	win.closed, err = probe.awaitCalm(ctx, calm)
@@ -115,8 +102,7 @@ func (win window) summarize(payments, syncs []timing) (sample, error) {
 	got := sample{
 		p50: stats.Percentile(paid, 50), p99: stats.Percentile(paid, 99), slowest: slices.Max(paid),
 		p99UntilCalm: stats.Percentile(latenciesIn(payments, win.opened, win.closed), 99),
-		bareSyncP99:  stats.Percentile(synced, 99), cpusBusy: win.cpusBusy,
-		elapsedTime: win.workEnded.Sub(win.opened).Seconds(),
+		bareSyncP99:  stats.Percentile(synced, 99), elapsedTime: win.workEnded.Sub(win.opened).Seconds(),
 	}
 
 	// A work that lies wholly within a host stall keeps its figures.
