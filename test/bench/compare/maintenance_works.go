@@ -170,14 +170,9 @@ func (c *paymentCluster) compact(ctx context.Context) error {
 // A partition writes a key run for every memtableKeys, and merges mergeWidth runs of one size.
 const memtableKeys, mergeWidth = 1 << 16, 4
 
-// memtables returns the number of first runs that end up in the largest merge: 64 for 1 GiB.
-func (c *paymentCluster) memtables() int {
-	count := mergeWidth
-	for int64(count*mergeWidth)*16*mib <= c.topicBytes {
-		count *= mergeWidth
-	}
-	return count
-}
+// memtables is the number of first runs that end up in the largest merge. With more, the partition
+// would take a snapshot, whose small run changes which runs are merged.
+const memtables = mergeWidth * mergeWidth
 
 // prepareMerge stores keys until one more batch sets off a merge of each size.
 func (c *paymentCluster) prepareMerge(ctx context.Context) error {
@@ -186,7 +181,7 @@ func (c *paymentCluster) prepareMerge(ctx context.Context) error {
 	}
 
 	// Runs that piled up would be merged in other groups, so each waits for the previous merges.
-	last := c.memtables() - 1
+	last := memtables - 1
 	for i := range last {
 		if _, err := sendKeys(ctx, c.brokers.endpoint(), c.other, i*memtableKeys, (i+1)*memtableKeys); err != nil {
 			return err
@@ -201,18 +196,18 @@ func (c *paymentCluster) prepareMerge(ctx context.Context) error {
 }
 
 func (c *paymentCluster) merge(ctx context.Context) error {
-	keys := c.memtables() * memtableKeys
+	keys := memtables * memtableKeys
 	if _, err := sendKeys(ctx, c.brokers.endpoint(), c.other, keys-fillBatchKeys, keys); err != nil {
 		return err
 	}
-	return errors.Join(c.awaitRuns(ctx, c.memtables()), c.awaitFilesClosed(ctx))
+	return errors.Join(c.awaitRuns(ctx, memtables), c.awaitFilesClosed(ctx))
 }
 
 // awaitRuns waits until each node has written that many memtables, and has no merge left to do.
-func (c *paymentCluster) awaitRuns(ctx context.Context, memtables int) error {
+func (c *paymentCluster) awaitRuns(ctx context.Context, written int) error {
 	want := 0
-	for ; memtables > 0; memtables /= mergeWidth {
-		want += memtables % mergeWidth
+	for ; written > 0; written /= mergeWidth {
+		want += written % mergeWidth
 	}
 
 	return await(ctx, fmt.Sprint(want, " key runs on each node"), pollInterval, func() (bool, error) {
