@@ -122,15 +122,6 @@ func (p *Pacer) WriteStep() int64 {
 	return StepBytes * max(int64(p.usual/stepLatency), 1)
 }
 
-// SyncedWithin reports whether a small sync has ended within the last d.
-func (p *Pacer) SyncedWithin(d time.Duration) bool {
-	now := p.cfg.Now()
-
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return !p.syncedAt.IsZero() && now.Sub(p.syncedAt) <= d
-}
-
 // BackgroundStep is WriteStep for background work, which takes steps of 8 MiB on an idle disk.
 func (p *Pacer) BackgroundStep() int64 {
 	if step := p.WriteStep(); step < math.MaxInt64 {

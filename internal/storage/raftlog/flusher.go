@@ -100,7 +100,7 @@ func NewFlushers(n int, state *statefile.File, events Events) *Flushers {
 // its steps. Call it before the first Writer exists.
 func (f *Flushers) SetPacer(p *pacing.Pacer) {
 	f.pacer = p
-	f.SetSteps(defaultLargeFlushBytes, func() int64 { return largeFlushStep(p) })
+	f.SetSteps(defaultLargeFlushBytes, f.pacedStep)
 }
 
 // Step does the flush or the work on the WAL that has waited longest, and reports whether there was
@@ -316,7 +316,10 @@ func (f *Flushers) finishFlush(w *Writer, err error) {
 func (f *Flushers) enqueue(w *Writer) {
 	w.setState(writerQueued)
 	w.waitingSince.CompareAndSwap(0, f.meter.now.Load())
-	if f.turns.needsTurn(w) {
+
+	large := f.turns.needsTurn(w)
+	f.turns.noteFlush(w, large, f.pacer.Now())
+	if large {
 		f.turns.waiting = append(f.turns.waiting, w)
 		f.beginTurns()
 		return

@@ -6,8 +6,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
-
-	"github.com/oncemq/oncemq/internal/storage/pacing"
 )
 
 const (
@@ -19,18 +17,10 @@ const (
 	// backlogSteps is the most steps that a partition's backlog is divided into. Steps cost throughput,
 	// so without this limit a follower could fall ever further behind replicas that take none.
 	backlogSteps = 8
-	// stepsAfterSmallSync is how long large flushes take steps after a small sync. It is short, since
+	// turnsAfterSmallFlush is how long large flushes take turns after a small one. It is short, since
 	// even a pure bulk load begins with a few small writes.
-	stepsAfterSmallSync = time.Second
+	turnsAfterSmallFlush = time.Second
 )
-
-// largeFlushStep returns how many bytes the large flushes of a node may write at a time.
-func largeFlushStep(p *pacing.Pacer) int64 {
-	if step := p.WriteStep(); step < math.MaxInt64 && p.SyncedWithin(stepsAfterSmallSync) {
-		return pacerSteps * step
-	}
-	return math.MaxInt64
-}
 
 // turns keeps large flushes from delaying small ones. It is guarded by Flushers.mu.
 //
@@ -44,6 +34,8 @@ type turns struct {
 	step func() int64
 	// largeBytes is the size of entries from which a flush needs a turn.
 	largeBytes int64
+	// smallAt is when a flush was last queued that turns should protect; see noteFlush.
+	smallAt time.Time
 
 	waiting []*Writer // in writerQueued, oldest first
 	running []*Writer // those whose turn has neither ended nor expired
@@ -62,6 +54,28 @@ type turn struct {
 func (f *Flushers) SetSteps(largeBytes int64, step func() int64) {
 	f.turns.largeBytes = largeBytes
 	f.turns.step = step
+}
+
+// pacedStep is the step of a node with a pacer. It has no limit while there is nothing to protect.
+// The caller must hold f.mu.
+func (f *Flushers) pacedStep() int64 {
+	step := f.pacer.WriteStep()
+	if step == math.MaxInt64 || f.pacer.Now().Sub(f.turns.smallAt) > turnsAfterSmallFlush {
+		return math.MaxInt64
+	}
+	return pacerSteps * step
+}
+
+// noteFlush records the size of a flush that is being queued. A small one counts only if its Raft
+// group has had no large one lately, because a bulk producer sends some small batches too, and turns
+// would cost it throughput for nobody's benefit.
+func (t *turns) noteFlush(w *Writer, large bool, now time.Time) {
+	switch {
+	case large:
+		w.largeAt = now
+	case now.Sub(w.largeAt) > turnsAfterSmallFlush && entryBytes(w.pending...) > 0:
+		t.smallAt = now
+	}
 }
 
 // needsTurn reports whether the next flush of w is large. The metadata group never waits, because

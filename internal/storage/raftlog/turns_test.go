@@ -106,14 +106,24 @@ func TestLargeFlushesRunTogetherWithoutSmallWrites(t *testing.T) {
 		if got := syncsAtOnce(); got != groups {
 			t.Errorf("without small writes: %d syncs at once, want %d", got, groups)
 		}
-		n.groups[0].add(10)
-		synctest.Wait()
-		n.groups[0].add(10)
-		synctest.Wait()
+		writeSmall := func() {
+			for range 2 {
+				n.groups[0].add(10)
+				synctest.Wait()
+			}
+		}
+		writeSmall()
+		if got := syncsAtOnce(); got != groups {
+			t.Errorf("after small writes among a group's large ones: %d syncs at once, want %d", got, groups)
+		}
+
+		time.Sleep(2 * turnsAfterSmallFlush)
+		synctest.Wait() // for the WAL's idle job, which uses n.inject
+		writeSmall()
 		if got := syncsAtOnce(); got != 2 {
 			t.Errorf("after small writes: %d syncs at once, want the 2 that fit into a step", got)
 		}
-		time.Sleep(2 * stepsAfterSmallSync)
+		time.Sleep(2 * turnsAfterSmallFlush)
 		synctest.Wait() // for the WAL's idle job, which uses n.inject
 		if got := syncsAtOnce(); got != groups {
 			t.Errorf("after the small writes have ended: %d syncs at once, want %d", got, groups)

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
@@ -54,6 +55,7 @@ type Writer struct {
 	// messages for the next flush, in order (see coalesce); nil means Roll
 	pending      []*pb.Message
 	turn         turn
+	largeAt      time.Time // when its last large flush was queued
 	closing      bool      // a full disk fails the writer instead of parking it
 	stateChanged sync.Cond // broadcast when state changes
 
