@@ -316,10 +316,8 @@ func (f *Flushers) finishFlush(w *Writer, err error) {
 func (f *Flushers) enqueue(w *Writer) {
 	w.setState(writerQueued)
 	w.waitingSince.CompareAndSwap(0, f.meter.now.Load())
-
-	large := f.turns.needsTurn(w)
-	f.turns.noteFlush(w, large, f.pacer.Now())
-	if large {
+	if f.turns.needsTurn(w) {
+		w.largeAt = f.pacer.Now()
 		f.turns.waiting = append(f.turns.waiting, w)
 		f.beginTurns()
 		return

@@ -17,9 +17,9 @@ const (
 	// backlogSteps is the most steps that a partition's backlog is divided into. Steps cost throughput,
 	// so without this limit a follower could fall ever further behind replicas that take none.
 	backlogSteps = 8
-	// turnsAfterSmallFlush is how long large flushes take turns after a small one. It is short, since
-	// even a pure bulk load begins with a few small writes.
-	turnsAfterSmallFlush = time.Second
+	// turnsAfterSmallAppend is how long large flushes take turns after a small append. It is short,
+	// since even a pure bulk load begins with a few small writes.
+	turnsAfterSmallAppend = time.Second
 )
 
 // turns keeps large flushes from delaying small ones. It is guarded by Flushers.mu.
@@ -34,7 +34,7 @@ type turns struct {
 	step func() int64
 	// largeBytes is the size of entries from which a flush needs a turn.
 	largeBytes int64
-	// smallAt is when a flush was last queued that turns should protect; see noteFlush.
+	// smallAt is the time of the last small append that turns should protect; see noteAppend.
 	smallAt time.Time
 
 	waiting []*Writer // in writerQueued, oldest first
@@ -60,21 +60,21 @@ func (f *Flushers) SetSteps(largeBytes int64, step func() int64) {
 // The caller must hold f.mu.
 func (f *Flushers) pacedStep() int64 {
 	step := f.pacer.WriteStep()
-	if step == math.MaxInt64 || f.pacer.Now().Sub(f.turns.smallAt) > turnsAfterSmallFlush {
+	if step == math.MaxInt64 || f.pacer.Now().Sub(f.turns.smallAt) > turnsAfterSmallAppend {
 		return math.MaxInt64
 	}
 	return pacerSteps * step
 }
 
-// noteFlush records the size of a flush that is being queued. A small one counts only if its Raft
-// group has had no large one lately, because a bulk producer sends some small batches too, and turns
-// would cost it throughput for nobody's benefit.
-func (t *turns) noteFlush(w *Writer, large bool, now time.Time) {
-	switch {
-	case large:
-		w.largeAt = now
-	case now.Sub(w.largeAt) > turnsAfterSmallFlush && entryBytes(w.pending...) > 0:
-		t.smallAt = now
+// noteAppend keeps the turns in force after a small append, unless its Raft group has had a large
+// flush lately. A bulk producer sends some small batches too, and turns for those would cost it
+// throughput for nobody's benefit. The caller must hold f.mu.
+func (f *Flushers) noteAppend(w *Writer, m *pb.Message) {
+	if len(m.GetEntries()) == 0 || entryBytes(m) >= f.turns.largeBytes {
+		return
+	}
+	if now := f.pacer.Now(); now.Sub(w.largeAt) > turnsAfterSmallAppend {
+		f.turns.smallAt = now
 	}
 }
 

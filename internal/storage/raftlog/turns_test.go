@@ -79,7 +79,7 @@ func TestLargeFlushesRunTogetherWithoutSmallWrites(t *testing.T) {
 	const groups, size = 4, pacerSteps * pacing.StepBytes * 2 / 5
 	synctest.Test(t, func(t *testing.T) {
 		n := newWALNode(t, groups)
-		must(t, n.start(groups, WALConfig{Bytes: 64 * wal.BlockBytes}))
+		must(t, n.start(groups, WALConfig{Bytes: 4 << 20, BufferAfter: 1}))
 		n.flushers.SetPacer(pacing.New(pacing.Config{Now: time.Now, After: time.After}))
 
 		syncsAtOnce := func() int {
@@ -117,13 +117,15 @@ func TestLargeFlushesRunTogetherWithoutSmallWrites(t *testing.T) {
 			t.Errorf("after small writes among a group's large ones: %d syncs at once, want %d", got, groups)
 		}
 
-		time.Sleep(2 * turnsAfterSmallFlush)
-		synctest.Wait() // for the WAL's idle job, which uses n.inject
-		writeSmall()
+		// Steady small writes mostly go to the segment's buffer, and never reach a flusher.
+		for range 50 {
+			time.Sleep(turnsAfterSmallAppend / 10)
+			writeSmall()
+		}
 		if got := syncsAtOnce(); got != 2 {
 			t.Errorf("after small writes: %d syncs at once, want the 2 that fit into a step", got)
 		}
-		time.Sleep(2 * turnsAfterSmallFlush)
+		time.Sleep(2 * turnsAfterSmallAppend)
 		synctest.Wait() // for the WAL's idle job, which uses n.inject
 		if got := syncsAtOnce(); got != groups {
 			t.Errorf("after the small writes have ended: %d syncs at once, want %d", got, groups)

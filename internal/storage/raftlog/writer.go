@@ -184,6 +184,7 @@ func (w *Writer) queue(m *pb.Message) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	invariant.Check(!f.closed, "storage message after close")
+	f.noteAppend(w, m)
 
 	// A busy writer is scheduled again when its flush or its frame ends.
 	w.pending = coalesce(w.pending, m)
