@@ -13,7 +13,7 @@ const (
 	turnTicks Ticks = 2
 	// pacerSteps is the size of a step of large flushes, in the steps of background work. Producers
 	// wait for these flushes, and smaller steps would cost them throughput.
-	pacerSteps = 2
+	pacerSteps = 4
 	// backlogSteps is the most steps that a partition's backlog is divided into. Steps cost throughput,
 	// so without this limit a follower could fall ever further behind replicas that take none.
 	backlogSteps = 8
