@@ -317,7 +317,6 @@ func (f *Flushers) enqueue(w *Writer) {
 	w.setState(writerQueued)
 	w.waitingSince.CompareAndSwap(0, f.meter.now.Load())
 	if f.turns.needsTurn(w) {
-		w.largeAt = f.pacer.Now()
 		f.turns.waiting = append(f.turns.waiting, w)
 		f.beginTurns()
 		return

@@ -66,14 +66,20 @@ func (f *Flushers) pacedStep() int64 {
 	return pacerSteps * step
 }
 
-// noteAppend keeps the turns in force after a small append, unless its Raft group has had a large
-// flush lately. A bulk producer sends some small batches too, and turns for those would cost it
-// throughput for nobody's benefit. The caller must hold f.mu.
+// noteAppend keeps the turns in force after a small append, unless its Raft group has had a large one
+// lately. A bulk producer sends some small batches too, and turns for those would cost it throughput
+// for nobody's benefit. The size of a flush would not do, because small appends add up behind a slow
+// sync, which is when they need the turns most. The caller must hold f.mu.
 func (f *Flushers) noteAppend(w *Writer, m *pb.Message) {
-	if len(m.GetEntries()) == 0 || entryBytes(m) >= f.turns.largeBytes {
+	bytes := entryBytes(m)
+	if bytes == 0 {
 		return
 	}
-	if now := f.pacer.Now(); now.Sub(w.largeAt) > turnsAfterSmallAppend {
+
+	now := f.pacer.Now()
+	if bytes >= f.turns.largeBytes {
+		w.largeAt = now
+	} else if now.Sub(w.largeAt) > turnsAfterSmallAppend {
 		f.turns.smallAt = now
 	}
 }

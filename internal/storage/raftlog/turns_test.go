@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"math"
 	"slices"
 	"sync"
 	"syscall"
@@ -190,4 +191,33 @@ func TestMetadataGroupNeedsNoTurn(t *testing.T) {
 	if got, want := n.unacked(), []int{0, 1, 0}; !slices.Equal(got, want) {
 		t.Errorf("messages without responses after two flushes = %v, want %v", got, want)
 	}
+}
+
+// Small appends that add up to a large flush behind a slow sync are no bulk load.
+func TestBacklogOfSmallAppendsKeepsTheTurnsInForce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newWALNode(t, 1)
+		must(t, n.start(1, WALConfig{}))
+		n.flushers.SetPacer(pacing.New(pacing.Config{Now: time.Now, After: time.After}))
+		n.inject = on(errfs.OpSyncData, ".log", func() error {
+			time.Sleep(turnsAfterSmallAppend / 10)
+			return nil
+		})
+
+		for range 5 {
+			for range 5 {
+				n.groups[0].add(defaultLargeFlushBytes / 2)
+				synctest.Wait()
+			}
+			time.Sleep(turnsAfterSmallAppend / 2)
+		}
+
+		n.flushers.mu.Lock()
+		step := n.flushers.pacedStep()
+		n.flushers.mu.Unlock()
+		if step == math.MaxInt64 {
+			t.Error("large flushes take no turns")
+		}
+		must(t, n.stop())
+	})
 }

@@ -55,7 +55,7 @@ type Writer struct {
 	// messages for the next flush, in order (see coalesce); nil means Roll
 	pending      []*pb.Message
 	turn         turn
-	largeAt      time.Time // when its last large flush was queued
+	largeAt      time.Time // when its last large append was submitted
 	closing      bool      // a full disk fails the writer instead of parking it
 	stateChanged sync.Cond // broadcast when state changes
 
