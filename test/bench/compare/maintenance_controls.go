@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"syscall"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -38,6 +39,7 @@ func controls() []work {
 func (c *paymentCluster) compute(ctx context.Context) error {
 	for range runtime.NumCPU() {
 		cmd := exec.Command("sha256sum", "/dev/zero")
+		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // it would never end by itself
 		if err := cmd.Start(); err != nil {
 			return err
 		}
