@@ -21,7 +21,7 @@ func TestSuitesRun(t *testing.T) {
 		"scope --only scope-6,scope-latency,scope-links,scope-failover": 7,
 		// Deletions are left out, because other tests change the disk's free space.
 		"maintenance --only control-disk-512,large-quota,bulk,replay,replay-quota,backup,restore,rebuild --size 4": 13,
-		"startup --producers 500 --producer-partitions 3 --log-mib 8 --log-partitions 2":                  3,
+		"startup --producers 500 --producer-partitions 3 --log-mib 8 --log-partitions 2":                           3,
 		"transactions --only one": 5,
 	} {
 		dir := t.TempDir()
