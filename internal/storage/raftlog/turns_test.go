@@ -199,16 +199,20 @@ func TestBacklogOfSmallAppendsKeepsTheTurnsInForce(t *testing.T) {
 		n := newWALNode(t, 1)
 		must(t, n.start(1, WALConfig{}))
 		n.flushers.SetPacer(pacing.New(pacing.Config{Now: time.Now, After: time.After}))
-		n.inject = on(errfs.OpSyncData, ".log", func() error {
-			time.Sleep(turnsAfterSmallAppend / 10)
-			return nil
-		})
 
 		for range 5 {
+			resume := make(chan struct{})
+			n.inject = on(errfs.OpSyncData, ".log", func() error {
+				<-resume
+				return nil
+			})
 			for range 5 {
 				n.groups[0].add(defaultLargeFlushBytes / 2)
 				synctest.Wait()
 			}
+
+			close(resume)
+			synctest.Wait()
 			time.Sleep(turnsAfterSmallAppend / 2)
 		}
 
