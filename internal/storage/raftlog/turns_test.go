@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -196,16 +197,20 @@ func TestMetadataGroupNeedsNoTurn(t *testing.T) {
 // Small appends that add up to a large flush behind a slow sync are no bulk load.
 func TestBacklogOfSmallAppendsKeepsTheTurnsInForce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		var held atomic.Pointer[chan struct{}]
 		n := newWALNode(t, 1)
+		n.inject = on(errfs.OpSyncData, ".log", func() error {
+			if resume := held.Load(); resume != nil {
+				<-*resume
+			}
+			return nil
+		})
 		must(t, n.start(1, WALConfig{}))
 		n.flushers.SetPacer(pacing.New(pacing.Config{Now: time.Now, After: time.After}))
 
 		for range 5 {
 			resume := make(chan struct{})
-			n.inject = on(errfs.OpSyncData, ".log", func() error {
-				<-resume
-				return nil
-			})
+			held.Store(&resume)
 			for range 5 {
 				n.groups[0].add(defaultLargeFlushBytes / 2)
 				synctest.Wait()
