@@ -504,7 +504,7 @@ groups:
         annotations:
           summary: Outbox relay {{ $labels.instance }} is down
           description: Another relay of the job is up, and takes over its topics.
-          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/deploy.md#run-the-outbox-relay
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/outbox.md#run-the-outbox-relay
 
       - alert: OnceMQOutboxNoRelay
         # The range covers pods that are no longer targets, for an hour.

@@ -23,7 +23,7 @@ const (
 	paymentPartitions = 6
 )
 
-// paymentWorker is the mode of the worker in docs/clients.md. An acknowledgment waits for the fetch in
+// paymentWorker is the mode of the worker in docs/queues.md. An acknowledgment waits for the fetch in
 // flight, so the fetch wait is shortened like the other times.
 var paymentWorker = shareMode{acks: explicitAcks.acks, fetchWait: 50 * time.Millisecond}
 
@@ -204,7 +204,7 @@ func (r *shareRun) keepDeadLetters(group string, configs ...string) error {
 }
 
 // workSlowly requires that a backlog has no dead letter, although its worker releases most records
-// untried. Like the worker of docs/clients.md with long charges, it has time for one in each poll.
+// untried. Like the worker of docs/queues.md with long charges, it has time for one in each poll.
 func (r *shareRun) workSlowly(name string) error {
 	const chargeTime = 20 * time.Millisecond
 

@@ -126,7 +126,7 @@ func checkOutcomesOverHTTP(t *testing.T, b *brokerproc.Broker, program func(page
 // checkQueueWorker kills the share consumer after its first charge. It expects that payment to be
 // charged again with the same key, and a dead letter for a payment that is invalid.
 func checkQueueWorker(t *testing.T, b *brokerproc.Broker, program func(page string, replacements ...string) *exec.Cmd) {
-	const section = "docs/clients.md#use-a-topic-as-a-queue"
+	const section = "docs/queues.md"
 	for line := range strings.Lines(strings.ReplaceAll(firstBlock(t, section, "sh"), "\\\n", "")) {
 		mustRun(t, b, "", strings.Fields(line)[1:]...)
 	}
@@ -183,12 +183,12 @@ func checkReceipts(t *testing.T, b *brokerproc.Broker, program func(page string,
 		{"producer.commit_transaction()", kill},
 		{"producer.commit_transaction()", "producer.commit_transaction(); " + kill},
 	} {
-		if out, err := program("docs/clients.md", step...).CombinedOutput(); err == nil || err.Error() != "signal: killed" {
+		if out, err := program("docs/transactions.md", step...).CombinedOutput(); err == nil || err.Error() != "signal: killed" {
 			t.Fatalf("loop with %q: error %v, want a kill\n%s", step[1], err, out)
 		}
 	}
 
-	loop := program("docs/clients.md")
+	loop := program("docs/transactions.md")
 	loop.Stderr = t.Output()
 	if err := loop.Start(); err != nil {
 		t.Fatal(err)

@@ -91,14 +91,14 @@ func startCopier(t *testing.T, o *operator, m *machine) *service {
 	o.run("oncemq topic create --partitions 1 " + s.topic + onSource)
 
 	s.configureLogin(t, o, "destination.properties", "copier")
-	for line := range strings.Lines(manual(t, "operate.md", "--save-profile standby-copier")) {
+	for line := range strings.Lines(manual(t, "standby.md", "--save-profile standby-copier")) {
 		if grant, found := strings.CutSuffix(line, " --profile standby\n"); found && strings.Contains(grant, "acl allow") {
 			o.run(grant)
 		}
 	}
 	s.configure("source.properties", s.unit, o.read("source.properties"))
-	s.configure("options", "root", manual(t, "deploy.md", "MIRROR_OPTIONS="))
-	m.run(manual(t, "deploy.md", "enable --now oncemq-mirror"))
+	s.configure("options", "root", manual(t, "standby.md", "MIRROR_OPTIONS="))
+	m.run(manual(t, "standby.md", "enable --now oncemq-mirror"))
 	return s
 }
 
@@ -136,8 +136,8 @@ func startRelay(t *testing.T, o *operator, m *machine) *service {
 	s.configureLogin(t, o, "client.properties", "relay")
 	o.run(strings.ReplaceAll(manual(t, "outbox.md", "acl allow User:relay"), "payments", s.topic))
 	s.configure("database-ca.crt", s.unit, string(ca.PEM))
-	s.configure("options", "root", manual(t, "deploy.md", "OUTBOX_OPTIONS="))
-	m.run(manual(t, "deploy.md", "enable --now oncemq-outbox"))
+	s.configure("options", "root", manual(t, "outbox.md", "OUTBOX_OPTIONS="))
+	m.run(manual(t, "outbox.md", "enable --now oncemq-outbox"))
 	return s
 }
 

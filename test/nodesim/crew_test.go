@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// workTime is how long a worker spends on the records of one poll, as in docs/clients.md.
+	// workTime is how long a worker spends on the records of one poll, as in docs/queues.md.
 	workTime = 20 * time.Second
 	// renewEvery is how often a worker renews the lock of a job that runs in the background.
 	renewEvery = 10 * time.Second
@@ -94,7 +94,7 @@ func (c *crew) renewing() int {
 	return len(filter(c.workers, func(w *slowWorker) bool { return w.background.Load() > 0 }))
 }
 
-// slowWorker is the worker of docs/clients.md. It takes whatever all nodes have sent, works for
+// slowWorker is the worker of docs/queues.md. It takes whatever all nodes have sent, works for
 // workTime, and releases the other records untried.
 type slowWorker struct {
 	crew *crew

@@ -19,7 +19,7 @@ import (
 
 // A takeover is two drills on networks of their own: a source with the application of
 // payments_test.go, and its standby. Either may have an episode. Then the application moves as
-// docs/operate.md says, and paymentrules_test.go judges the result.
+// docs/standby.md says, and paymentrules_test.go judges the result.
 
 const (
 	inputTopics  = `pay\..*`

@@ -109,7 +109,7 @@ func (s *statefulSet) checkRelay() {
 	checkRelayed(t, relay, metrics, table, s.pods[1].exec)
 }
 
-// testRelayUnit runs the unit's command with the options that docs/deploy.md shows.
+// testRelayUnit runs the unit's command with the options that docs/outbox.md shows.
 func testRelayUnit(t *testing.T, network *localNetwork) {
 	const table = "billing.outbox"
 	unit := readText(t, "../../packaging/oncemq-outbox.service")
@@ -128,7 +128,7 @@ func testRelayUnit(t *testing.T, network *localNetwork) {
 	relay.mount(config, path.Dir(submatches(`(?m)^EnvironmentFile=(.*)`, unit)[0]))
 
 	// Of two variables with the same name, the later one counts.
-	options := submatches(`(?m)^ +((?:PG[A-Z]+|OUTBOX_OPTIONS)=.*)`, strings.ReplaceAll(readText(t, "../../docs/deploy.md"), "'", ""))
+	options := submatches(`(?m)^ +((?:PG[A-Z]+|OUTBOX_OPTIONS)=.*)`, strings.ReplaceAll(readText(t, "../../docs/outbox.md"), "'", ""))
 	relay.env = append(options, "PGHOST="+database["host"], "PGPORT="+database["port"],
 		"PGUSER="+database["user"], "PGPASSWORD="+database["password"])
 

@@ -44,7 +44,7 @@ func (a *application) clients() []*service { return slices.Concat(a.relays, a.wo
 
 // build reads the runbook, builds the binary, and installs the example's packages.
 func (w *world) build(ctx context.Context) (err error) {
-	if w.runbook, err = readRunbook("docs/operate.md"); err != nil {
+	if w.runbook, err = readRunbook("docs/standby.md"); err != nil {
 		return err
 	}
 

@@ -6,7 +6,7 @@
 //	go run ./test/chaos/ledger --without resend
 //
 // It kills and pauses all of them. It also loses the first site with uncopied payments and a
-// queue's backlog, fails over, and goes back, with the commands of docs/operate.md. At the end, the
+// queue's backlog, fails over, and goes back, with the commands of docs/standby.md. At the end, the
 // topic, the ledger and the provider must each have every committed payment once, and nothing else.
 //
 // --without removes one safeguard, and runs only the loss of the site. Such a run succeeds only if

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// runbook has the commands of "Keep a standby" in docs/operate.md, without the program's name. The
+// runbook has the commands of docs/standby.md, without the program's name. The
 // test reads them from the manual, so that it fails if the manual is wrong.
 type runbook struct {
 	createCopiers, allowCopiers            [][]string
@@ -22,8 +22,7 @@ func readRunbook(path string) (runbook, error) {
 	if err != nil {
 		return runbook{}, fmt.Errorf("read the runbook: %w", err)
 	}
-	_, text, _ := strings.Cut(string(page), "\n## Keep a standby\n")
-	text, _, _ = strings.Cut(text, "\n### Drill\n")
+	text, _, _ := strings.Cut(string(page), "\n## Drill\n")
 
 	book, err := parseRunbook(text)
 	if err != nil {

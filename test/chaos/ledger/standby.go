@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// This file follows "Keep a standby" in docs/operate.md. The numbers are those of its steps.
+// This file follows docs/standby.md. The numbers are those of its steps.
 
 // logEnd is a partition's end at a promotion.
 type logEnd struct {
