@@ -10,7 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
 
-// The first section of docs/security.md that has shell blocks works as written, on free ports.
+// The secured cluster on one machine in docs/security.md works as written, on free ports.
 func TestSecurityWalkthrough(t *testing.T) {
 	t.Parallel()
 	_, section, _ := strings.Cut(readPage(t, "docs/security.md"), "\n## A secured cluster")
