@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
@@ -15,7 +16,31 @@ func ChangeFactor(c Cluster, topic *metadata.Topic, factor int) ([]metadata.Move
 	if staying := len(c.View.StayingBrokers()); factor < 1 || factor > staying {
 		return nil, fmt.Errorf("%w: %d, must be from 1 to the number of nodes, %d", metadata.ErrInvalidReplication, factor, staying)
 	}
+
+	if moves, err := newLayout(c).changeFactor(topic, factor); err == nil {
+		return moves, nil
+	}
+
+	// Nodes are chosen for one partition after another, and the placement decides between equally
+	// good ones. If room is scarce, only the choices for an ordinary topic may leave enough of it.
 	l := newLayout(c)
+	l.planApart(topic.ID)
+	return l.changeFactor(topic, factor)
+}
+
+// planApart makes the plan treat a topic that is kept together like an ordinary one.
+func (l *layout) planApart(topic metadata.ID) {
+	for _, p := range l.partitions {
+		if p.id.Topic == topic && p.policy == settings.PlaceTogether {
+			p.count(-1)
+			p.policy = settings.PlaceAuto
+			p.counted = true
+			p.count(1)
+		}
+	}
+}
+
+func (l *layout) changeFactor(topic *metadata.Topic, factor int) ([]metadata.Move, error) {
 	var changed []*partition
 	for _, p := range l.partitions {
 		if p.id.Topic != topic.ID {

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/copyspace"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // wantLists takes each list of replicas with the number of partitions that have it.
@@ -31,7 +32,7 @@ func (c *testCluster) countRacks(nodes []int32) int {
 
 // The same request for the same topic with dedup.placement=auto is the reference.
 func TestKeepingTogetherCostsAFactorChangeNoReplica(t *testing.T) {
-	for seed := range uint64(600) {
+	for seed := range testsize.Pick[uint64](2500, 10_000) {
 		rng := rand.New(rand.NewPCG(seed, 2))
 		c := newRandomCluster(t, rng)
 		topic := c.create("d", 6, 1, 2, 3)
@@ -42,8 +43,9 @@ func TestKeepingTogetherCostsAFactorChangeNoReplica(t *testing.T) {
 				faulty[p.Group] = []int32{1 + rng.Int32N(3)}
 			}
 		}
-		for node, load := range c.state.View().Loads() {
-			c.nodes[node] = Node{Up: rng.IntN(5) > 0, PartitionsMax: load.Replicas + 1 + rng.IntN(9)}
+		loads := c.state.View().Loads()
+		for node := int32(1); node <= 6; node++ {
+			c.nodes[node] = Node{Up: rng.IntN(5) > 0, PartitionsMax: loads[node].Replicas + 1 + rng.IntN(9)}
 			disks[node] = Disk{Room: rng.Int64N(900)}
 		}
 		if seed%4 == 0 {
@@ -172,8 +174,9 @@ func TestBalanceTakesNoRackFromAPartition(t *testing.T) {
 		}
 		c.apply(&metadata.CreateTopic{Name: "d", ID: metadata.ID{'d'}, Partitions: assignment})
 		c.place("d", settings.PlaceTogether)
-		for node, load := range c.state.View().Loads() {
-			c.nodes[node] = Node{Up: true, PartitionsMax: load.Replicas + rng.IntN(6)}
+		loads := c.state.View().Loads()
+		for node := int32(1); node <= 6; node++ {
+			c.nodes[node] = Node{Up: true, PartitionsMax: loads[node].Replicas + rng.IntN(6)}
 		}
 
 		for _, m := range Balance(c.cluster(), metadata.ForBalance) {
