@@ -164,7 +164,7 @@ func (b *scopeSuite) compare(name, title string, l scopeLoad, targets ...target)
 		}
 		return err
 	}
-	return row{name: name, title: title, section: scopes, measure: measure, targets: targets, published: []string{l.measure, ofPartitionScope}}
+	return row{name: name, title: title, section: scopes, measure: measure, targets: targets, published: []string{l.measure}}
 }
 
 // cpuDuring returns the CPU time that the nodes use while f runs, and profiles one of them.

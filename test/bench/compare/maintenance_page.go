@@ -5,7 +5,6 @@ package main
 import (
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"strings"
 )
@@ -34,55 +33,41 @@ func atOtherRates(saved results, of []row) (copies []row) {
 	return copies
 }
 
-// publishedMaintenance returns the rows at the default rate, followed by those at other rates.
-func publishedMaintenance(saved results) []row {
-	return append(rowsOf(maintenance), atOtherRates(saved, rowsOf(maintenance))...)
+// isCommonMaintenance reports whether a row's p99 is on the page for users.
+func isCommonMaintenance(r row) bool {
+	common := []string{"quiet", "large", "large-quota", "replay", "replay-quota", "backup", "delete", "rolling"}
+	return slices.Contains(common, strings.TrimPrefix(r.name, maintenancePrefix))
 }
 
-// maintenanceTable has a line for each work, also before it is measured.
-func maintenanceTable(saved results) string {
+func commonMaintenanceTable(saved results) string {
+	return maintenanceTable(saved, rowsWhere(func(r row) bool { return r.section == maintenance && isCommonMaintenance(r) }))
+}
+
+func otherMaintenanceTable(saved results) string {
+	all := append(rowsOf(maintenance), atOtherRates(saved, rowsOf(maintenance))...)
+	return maintenanceTable(saved, slices.DeleteFunc(all, isCommonMaintenance))
+}
+
+// maintenanceTable has the p99 of the payments during each work, also before it is measured.
+func maintenanceTable(saved results, of []row) string {
 	var lines [][]string
-	for _, r := range publishedMaintenance(saved) {
+	for _, r := range of {
 		res := saved[r.name]
 		v := res.Values
-		line := []string{
-			res.label(r.title), wholeNumber(v.median(oncemq, dataSize)),
-			cell(v, oncemq, p99), cell(v, oncemq, p99NoStalls), cell(v, oncemq, bareSyncNoStalls),
-			cell(v, latestRelease, p99), cell(v, kafka, p99),
-		}
-
-		for _, subject := range []string{oncemq, latestRelease, kafka} {
-			took := cell(v, subject, elapsedTime)
-			if strings.HasPrefix(r.name, maintenancePrefix+quietWork.name) { // it has no work to time
-				took = "–"
-			}
-			line = append(line, took)
-		}
-		lines = append(lines, line)
+		lines = append(lines, []string{res.label(r.title), cell(v, oncemq, p99), cell(v, oncemq, p99NoStalls), cell(v, kafka, p99)})
 	}
-
-	return table([]string{
-		"Meanwhile", "MiB", "p99, ms", "Without host stalls, ms", "Bare sync, ms", latestRelease + ", ms", "Kafka, ms",
-		"Time, s", latestRelease + ", s", "Kafka, s",
-	}, lines)
+	return table([]string{"Meanwhile", oncemq, "OnceMQ without host stalls", kafka}, lines)
 }
 
-func wholeNumber(x float64) string {
-	if math.IsNaN(x) {
-		return number(x)
-	}
-	return withSeparators(int(x))
-}
-
-// maintenanceDetails has the figures that maintenanceTable leaves out, for the measured subjects.
+// maintenanceDetails has further figures of the measured brokers, at the default rate.
 func maintenanceDetails(saved results) string {
-	measures := []string{p50, p99NoStalls, inHostStalls, p99UntilCalm, bareSyncNoStalls, throughput}
+	measures := []string{p50, p99UntilCalm, bareSyncNoStalls, elapsedTime}
 
 	var lines [][]string
-	for _, r := range publishedMaintenance(saved) {
+	for _, r := range rowsOf(maintenance) {
 		res := saved[r.name]
 		title := res.label(r.title)
-		for _, subject := range []string{oncemq, latestRelease, kafka} {
+		for _, subject := range []string{oncemq, kafka} {
 			if res.Values[subject] == nil {
 				continue
 			}
@@ -90,13 +75,13 @@ func maintenanceDetails(saved results) string {
 			line := []string{title, subject}
 			for _, measure := range measures {
 				text := cell(res.Values, subject, measure)
-				if subject == oncemq && (measure == p99NoStalls || measure == bareSyncNoStalls) {
-					text = "in Evidence" // no figure is on both pages
+				if measure == elapsedTime && r.name == maintenancePrefix+quietWork.name {
+					text = noFigure // it has no work to time
 				}
 				line = append(line, text)
 			}
 			lines, title = append(lines, line), ""
 		}
 	}
-	return table(append([]string{"Meanwhile", "Subject"}, measures...), lines)
+	return table(append([]string{"Meanwhile", "Broker"}, measures...), lines)
 }

@@ -119,9 +119,15 @@ func TestMaintenanceAtALowerRateIsSavedBesideTheDefault(t *testing.T) {
 	page := measure(4, "--payment-rate", "100", "--size", "512")
 
 	wantLines(t, page,
-		"| the topic is deleted | 512 | 10.0 | 5.00 | 3.00 | 800 | 150 | 8.00 | 5.00 | 1.00 |\n",
-		"| the topic is deleted, at 100 payments/s | 512 | 4.00 | 2.00 |",
-		"| the topic is deleted | p99, × quiet | ≤ 3, missed |\n|  | p99 without host stalls, × quiet | ≤ 3, not measured |\n|  | p99, × Kafka | ≤ 1 |\n|  | time, × 0.4.0 | ≤ 1.5, missed |\n",
-		"| the topic is deleted, at 100 payments/s | p99, × quiet | ≤ 3 |\n",
+		"| the topic is deleted | 10.0 | 5.00 | 150 |\n",
+		"| the topic is deleted, at 100 payments/s | 4.00 | 2.00 | 150 |\n",
+		"| the topic is deleted | OnceMQ | – | – | 3.00 | 8.00 |\n|  | Kafka | – | – | – | 1.00 |\n",
 		"--payment-rate 100 --size 512 --only maintenance-delete`")
+
+	saved, err := loadResults(docs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantVerdicts(t, saved, "maintenance-delete", missed, notMeasured, holds, missed)
+	wantVerdicts(t, saved, "maintenance-delete@100", holds, notMeasured, holds, missed)
 }

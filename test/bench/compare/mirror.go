@@ -47,7 +47,7 @@ func mirrorRows() []row {
 				atLeast("catch-up", catchUpToProduce, 0.8, "× Produce"),
 				atLeast("catch-up", catchUpToMirrorMaker, 1, "× MirrorMaker 2"),
 				atMost("p99 lag", lagToProduce, 3, "× the p99 of Produce")}},
-		{name: "mirror-others", title: "other topics, against the build before mirrors", section: mirrors,
+		{name: "mirror-others", title: "other topics, against the build before mirrors",
 			// The margin shrinks with the number of clusters, not with their time.
 			measure: func(s *session, ctx context.Context, v values) error {
 				return s.cpuAgainstCommit(ctx, v, beforeMirroring, 4*s.cfg.rounds, s.cfg.duration/2)

@@ -119,26 +119,22 @@ func (b *outboxBench) memory(ctx context.Context, v values) error {
 
 // outboxTable has a line for each comparison, also before it is measured.
 func outboxTable(saved results) string {
-	line := func(name, title, measure, subject, other, otherTitle string, ratio figure) []string {
-		res := saved[name]
-		return []string{res.label(title), cell(res.Values, subject, measure), otherTitle + ": " + cell(res.Values, other, measure), number(ratio(res.Values))}
-	}
-	latency := saved["outbox-latency"]
+	latency, poll := saved["outbox-latency"], saved["outbox-poll"]
+	interval := millis(outbox.DefaultPollInterval)
 	backlog := withSeparators(publishedOutbox.backlog)
 	large := withSeparators(publishedOutbox.large)
 	tenth := withSeparators(publishedOutbox.large / 10)
-	pollBeforeVacuum := quotient(medianOf(notVacuumed, pollTime), medianOf(emptyTable, pollTime))
 
-	return table([]string{"Measure", "Result", "Compared with", "Ratio"}, [][]string{
-		line("outbox-backlog", "rows/s from a backlog of "+backlog, rowRate, relay, withoutBroker, "the same queries without a broker", rateToQueries),
-		line("outbox-debezium", "the same, in other runs", rowRate, relay, debezium, "Debezium's outbox router on Kafka", rateToDebezium),
+	return table(pairHeader, [][]string{
+		pairLine(saved["outbox-backlog"], "rows/s from a backlog of "+backlog, rowRate, relay, withoutBroker, "the same queries without a broker"),
+		pairLine(saved["outbox-debezium"], "the same, in other runs", rowRate, relay, debezium, "Debezium's outbox router on Kafka"),
 		{
 			latency.label("from commit to acknowledgment at 100 rows/s, p50, ms"), cell(latency.Values, relay, p50),
-			"the poll interval: " + number(millis(outbox.DefaultPollInterval)), number(latencyToPoll(latency.Values)),
+			"the poll interval: " + number(interval), ratioCell(latency.Values.median(relay, p50), interval),
 		},
-		{"the same, p99, ms", cell(latency.Values, relay, p99), "–", "–"},
-		line("outbox-poll", "a poll with "+large+" sent rows, µs", pollTime, vacuumed, emptyTable, "an empty table", pollGrowth),
-		line("outbox-poll", "the same before a vacuum", pollTime, notVacuumed, emptyTable, "an empty table", pollBeforeVacuum),
-		line("outbox-memory", "the relay's peak memory with a backlog of "+large+", MiB", resident, largeBacklog, smallBacklog, "a backlog of "+tenth, memoryGrowth),
+		{"the same, p99, ms", cell(latency.Values, relay, p99), noFigure, noFigure},
+		pairLine(poll, "a poll with "+large+" sent rows, µs", pollTime, vacuumed, emptyTable, "an empty table"),
+		pairLine(poll, "the same before a vacuum", pollTime, notVacuumed, emptyTable, "an empty table"),
+		pairLine(saved["outbox-memory"], "the relay's peak memory with a backlog of "+large+", MiB", resident, largeBacklog, smallBacklog, "a backlog of "+tenth),
 	})
 }

@@ -9,23 +9,24 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 )
 
 // The pages, by their paths in the docs directory. The first is for users and the second for
-// contributors, and no figure is on both.
+// contributors, and no figure is on both. Neither shows targets or earlier builds: a run prints those.
 const evidencePage, designPage = "evidence.md", "design/benchmarks.md"
 
 // pages holds the generated parts of each page, by the names in their markers.
 var pages = map[string]map[string]func(results) string{
 	evidencePage: {
-		"produce": produceTable, "losses": lossTable, "resources": resourceTable,
-		"three-nodes": threeNodeTable, "scopes": scopeTable, "mirrors": mirrorTable, "shares": shareTable,
-		"outbox": outboxTable, "maintenance": maintenanceTable, "hardware": hardware,
+		"produce": produceTable, "scopes": scopeThroughputTable, "maintenance": commonMaintenanceTable, "hardware": hardware,
 	},
 	designPage: {
-		"delays": delayTable, "targets": targetTable, "costs": costTable, "references": referenceTable,
-		"paths": pathTable, "scaling": scalingTable, "runs": runList, "maintenance-details": maintenanceDetails,
+		"costs": costTable, "references": referenceTable, "three-latency": threeNodeLatencyTable, "three-nodes": threeNodeTable,
+		"delays": delayTable, "scope-latency": scopeLatencyTable, "mirrors": mirrorTable, "shares": shareTable, "outbox": outboxTable,
+		"maintenance": otherMaintenanceTable, "maintenance-details": maintenanceDetails,
+		"resources": resourceTable, "paths": pathTable, "scaling": scalingTable, "runs": runList,
 	},
 }
 
@@ -85,8 +86,35 @@ func cell(v values, subject, measure string) string {
 	return text
 }
 
-func rowsOf(sections ...section) []row {
-	return slices.DeleteFunc(rows(), func(r row) bool { return !slices.Contains(sections, r.section) })
+// ratioCell divides two figures as the pages print them, so that a reader gets the same result. The
+// targets may use pairedRatio instead, which no reader could derive from the medians.
+func ratioCell(a, b float64) string {
+	x := asPrinted(a) / asPrinted(b)
+	switch {
+	case math.IsNaN(x) || math.IsInf(x, 0):
+		return number(x)
+	case x < 9.95:
+		return fmt.Sprintf("%#.2g", x) // a few short runs support no third digit
+	}
+	return withSeparators(int(math.Round(x)))
+}
+
+// asPrinted rounds x as number does.
+func asPrinted(x float64) float64 {
+	rounded, err := strconv.ParseFloat(strings.ReplaceAll(number(x), ",", ""), 64)
+	if err != nil { // the dash of a missing figure
+		return math.NaN()
+	}
+	return rounded
+}
+
+// rowsWhere returns the rows for which keep is true.
+func rowsWhere(keep func(row) bool) []row {
+	return slices.DeleteFunc(rows(), func(r row) bool { return !keep(r) })
+}
+
+func rowsOf(s section) []row {
+	return rowsWhere(func(r row) bool { return r.section == s })
 }
 
 // label marks the text that names a row if some of the row's runs failed.
@@ -97,56 +125,88 @@ func (r result) label(text string) string {
 	return text
 }
 
-// comparison returns a table with a column for each subject, and a line for each row and measure
-// that has a value.
-func comparison(saved results, of []row, subjects []string, measures ...string) string {
+// column is a part of a table that has a line for each row and measure.
+type column struct {
+	header string
+	cell   func(v values, measure string) string
+}
+
+// columnsOf returns a column for each subject.
+func columnsOf(subjects ...string) (columns []column) {
+	for _, subject := range subjects {
+		columns = append(columns, titledColumn(subject, subject))
+	}
+	return columns
+}
+
+func titledColumn(header, subject string) column {
+	return column{header, func(v values, measure string) string { return cell(v, subject, measure) }}
+}
+
+// withKafka returns the columns of OnceMQ, Kafka and their ratio, followed by other subjects.
+func withKafka(others ...string) []column {
+	ratio := column{"OnceMQ ÷ Kafka", func(v values, measure string) string {
+		return ratioCell(v.median(oncemq, measure), v.median(kafka, measure))
+	}}
+	return slices.Concat(columnsOf(oncemq, kafka), []column{ratio}, columnsOf(others...))
+}
+
+// comparison returns a table with a line for each row and measure that has a value. Without
+// measures, it has those that each row publishes.
+func comparison(saved results, of []row, columns []column, measures ...string) string {
+	header := []string{"Load", "Measure"}
+	for _, c := range columns {
+		header = append(header, c.header)
+	}
+
 	var lines [][]string
 	for _, r := range of {
 		v, title := saved[r.name].Values, saved[r.name].label(r.title)
-		for _, measure := range measures {
-			cells, measured := []string{title, measure}, false
-			for _, subject := range subjects {
-				cells = append(cells, cell(v, subject, measure))
-				measured = measured || len(v[subject][measure]) > 0
+		shown := measures
+		if len(shown) == 0 {
+			shown = r.published
+		}
+		for _, measure := range shown {
+			var cells []string
+			for _, c := range columns {
+				cells = append(cells, c.cell(v, measure))
 			}
-			if measured && r.shows(measure) {
-				lines, title = append(lines, cells), ""
+			measured := slices.ContainsFunc(cells, func(text string) bool { return text != noFigure })
+			if r.shows(measure) && (measured || saved[r.name].Failed) {
+				lines, title = append(lines, append([]string{title, measure}, cells...)), ""
 			}
 		}
 	}
-	return table(append([]string{"Load", "Measure"}, subjects...), lines)
+	return table(header, lines)
 }
 
-var brokers = []string{oncemq, kafka, kafkaFlush}
+// headlineClusterRow is the one load of three nodes whose latency is on the page for users.
+const headlineClusterRow = "three-latency"
 
 func produceTable(saved results) string {
-	return comparison(saved, rowsOf(againstKafka, threeNodes), brokers, throughput, p50, p99)
+	of := rowsWhere(func(r row) bool { return r.section == againstKafka || r.name == headlineClusterRow })
+	return comparison(saved, of, withKafka(kafkaFlush), throughput, p50, p99)
 }
 
-// threeNodeTable has a line for each load, also before it is measured.
+func threeNodeLatencyTable(saved results) string {
+	of := rowsWhere(func(r row) bool { return r.section == threeNodes && r.name != headlineClusterRow })
+	return comparison(saved, of, withKafka(), p50, p99)
+}
+
 func threeNodeTable(saved results) string {
-	var lines [][]string
-	for _, r := range rowsOf(threeNodes) {
-		res, t := saved[r.name], r.targets[0]
-		cells := []string{res.label(strings.TrimPrefix(r.title, "three nodes, "))}
-		for _, subject := range []string{oncemq, kafka, bareWAL} {
-			cells = append(cells, cell(res.Values, subject, cpuPerRecord))
-		}
-		lines = append(lines, append(cells, number(t.figure(res.Values))))
-	}
-	return table([]string{"Load", oncemq, kafka, "Bare WAL", "OnceMQ ÷ Kafka"}, lines)
+	return comparison(saved, rowsOf(threeNodes), withKafka(bareWAL), cpuPerRecord)
 }
 
 func costTable(saved results) string {
-	return comparison(saved, rowsOf(againstKafka), brokers, p999, cpuPerGiB)
+	return comparison(saved, rowsOf(againstKafka), withKafka(kafkaFlush), p999, cpuPerGiB)
 }
 
 func referenceTable(saved results) string {
-	return comparison(saved, rowsOf(againstKafka), []string{bareWAL, rawDisk}, throughput, p50, p99, cpuPerGiB)
+	return comparison(saved, rowsOf(againstKafka), columnsOf(bareWAL, rawDisk), throughput, p50, p99, cpuPerGiB)
 }
 
 func resourceTable(saved results) string {
-	return comparison(saved, rowsOf(resources), []string{oncemq}, readyTime, resident)
+	return comparison(saved, rowsOf(resources), columnsOf(oncemq), readyTime, resident)
 }
 
 func pathTable(saved results) string {
@@ -162,7 +222,8 @@ func pathTable(saved results) string {
 	return table([]string{"Load", "Subject", "Measure", "Result"}, lines)
 }
 
-// delayTable has a line for each target and published measure of the rows that were measured.
+// delayTable has the published measures of each measured row. A row without any has its latencies,
+// which its targets compute in units of the measured delay.
 func delayTable(saved results) string {
 	var lines [][]string
 	for _, r := range rowsOf(delays) {
@@ -171,110 +232,59 @@ func delayTable(saved results) string {
 			continue
 		}
 		title := res.label(r.title)
-		for _, t := range r.targets {
-			measured, _ := t.judge(res)
-			lines, title = append(lines, []string{title, t.name, measured, targetCell(res, t)}), ""
+		if len(r.published) == 0 {
+			for _, t := range r.targets {
+				measured, _ := t.judge(res)
+				lines, title = append(lines, []string{title, t.name, measured}), ""
+			}
 		}
 		for _, measure := range r.published {
 			for _, subject := range slices.Sorted(maps.Keys(res.Values)) {
-				lines = append(lines, []string{"", subject + ": " + measure, cell(res.Values, subject, measure), "–"})
+				lines, title = append(lines, []string{title, subject + ": " + measure, cell(res.Values, subject, measure)}), ""
 			}
 		}
 	}
-	return table([]string{"Delay", "Load", "Result", "Target"}, lines)
+	return table([]string{"Delay", "Load", "Result"}, lines)
 }
 
-// targetCell has the bound of a target, and says so unless it holds.
-func targetCell(res result, t target) string {
-	bound := strings.TrimSuffix(t.bound(), " "+t.unit)
-	if _, verdict := t.judge(res); verdict != holds {
-		return bound + ", " + strings.ToLower(verdict)
-	}
-	return bound
+var keyedColumns = []column{
+	titledColumn("Partition scope", partitionScope),
+	titledColumn("Partition scope, one leader", oneLeader),
+	titledColumn("`--idempotency-keys`", topicScope),
+	titledColumn("Topic scope, spread", spreadScope),
 }
 
-// targetTable judges the figures of threeNodeTable, scopeTable, mirrorTable, shareTable,
-// outboxTable and maintenanceTable, which users read without targets.
-func targetTable(saved results) string {
-	var lines [][]string
-	for _, r := range append(rowsOf(threeNodes, scopes, mirrors, shares, outboxes), publishedMaintenance(saved)...) {
-		res := saved[r.name]
-		title := res.label(r.title)
-		for _, t := range r.targets {
-			lines, title = append(lines, []string{title, t.name + ", " + t.unit, targetCell(res, t)}), ""
-		}
-	}
-	return table([]string{"Load", "Measure", "Target"}, lines)
+func scopeThroughputTable(saved results) string {
+	of := rowsWhere(func(r row) bool { return r.section == scopes && r.shows(throughput) })
+	return comparison(saved, of, append([]column{titledColumn("No keys", noKeys)}, keyedColumns...))
 }
 
-// scopeTable has a line for each published measure, also before it is measured.
-func scopeTable(saved results) string {
-	var lines [][]string
-	for _, r := range rowsOf(scopes) {
-		res := saved[r.name]
-		title := res.label(r.title)
-		for _, measure := range r.published {
-			cells := []string{title, measure}
-			for _, subject := range scopeSubjects {
-				cells = append(cells, cell(res.Values, subject, measure))
-			}
-			lines, title = append(lines, cells), ""
-		}
+// scopeLatencyTable leaves out the topic without keys, whose latency produceTable and delayTable have.
+func scopeLatencyTable(saved results) string {
+	of := rowsWhere(func(r row) bool { return r.section == scopes && !r.shows(throughput) })
+	return comparison(saved, of, keyedColumns)
+}
+
+// pairHeader is the header of a table whose lines come from pairLine.
+var pairHeader = []string{"Measure", "Result", "Compared with", "Ratio"}
+
+// pairLine compares a measure of two subjects.
+func pairLine(res result, title, measure, subject, other, otherTitle string) []string {
+	v := res.Values
+	return []string{
+		res.label(title), cell(v, subject, measure), otherTitle + ": " + cell(v, other, measure),
+		ratioCell(v.median(subject, measure), v.median(other, measure)),
 	}
-	return table([]string{"Load", "Measure", "No keys", "Partition scope", "Partition scope, one leader", "`--idempotency-keys`",
-		"Topic scope, spread"}, lines)
 }
 
 // mirrorTable has a line for each comparison, also before it is measured.
 func mirrorTable(saved results) string {
-	mirror, others := saved["mirror"], saved["mirror-others"]
-	against := func(title, measure, other string, ratio figure) []string {
-		return []string{title, cell(mirror.Values, copier, measure), other + ": " + cell(mirror.Values, other, measure), number(ratio(mirror.Values))}
-	}
-
-	return table([]string{"Measure", "Result", "Compared with", "Ratio"}, [][]string{
-		against(mirror.label("catch-up, MiB/s"), throughput, directProduce, catchUpToProduce),
-		against("", throughput, mirrorMaker, catchUpToMirrorMaker),
-		against("p99 lag at half that rate, ms", p99, directProduce, lagToProduce),
-		{
-			others.label("CPU of Produce to other topics, µs/record"), cell(others.Values, oncemq+": "+producing, cpuPerRecord),
-			"before mirrors: " + cell(others.Values, baseline+": "+producing, cpuPerRecord), cpuRatio(others.Values, producing),
-		},
+	res := saved["mirror"]
+	return table(pairHeader, [][]string{
+		pairLine(res, "catch-up, MiB/s", throughput, copier, directProduce, directProduce),
+		pairLine(res, "the same", throughput, copier, mirrorMaker, mirrorMaker),
+		pairLine(res, "p99 lag at half that rate, ms", p99, copier, directProduce, directProduce),
 	})
-}
-
-// cpuRatio formats a result of cpuAgainstCommit with its margin.
-func cpuRatio(v values, work string) string {
-	extra := v.median(work, extraCPU)
-	if math.IsNaN(extra) {
-		return number(extra)
-	}
-	return fmt.Sprintf("%.3f ± %.3f", 1+extra/100, v.median(work, extraCPUMargin)/100)
-}
-
-// lossTable has the worst ratio of each measure in which either configuration of Kafka is better.
-func lossTable(saved results) string {
-	var lines [][]string
-	for _, measure := range []string{throughput, p50, p99, p999, cpuPerGiB} {
-		for _, other := range []string{kafka, kafkaFlush} {
-			var line []string
-			worst := 1.0
-			for _, r := range rowsOf(againstKafka) {
-				x := ratio(measure, other)(saved[r.name].Values)
-				behind := x
-				if measure == throughput {
-					behind = 1 / x
-				}
-				if r.shows(measure) && behind > worst {
-					worst, line = behind, []string{measure, number(x) + " × " + other, saved[r.name].label(r.title)}
-				}
-			}
-			if line != nil {
-				lines = append(lines, line)
-			}
-		}
-	}
-	return table([]string{"Measure", "OnceMQ at its worst", "Load"}, lines)
 }
 
 func scalingTable(saved results) string {
@@ -304,26 +314,30 @@ func hardware(saved results) string {
 	return strings.Join(slices.Sorted(maps.Keys(machines)), "")
 }
 
-// runList lists the rows by how they were measured, since the pages can combine several runs.
+// runList lists the published rows by how they were measured, since the pages can combine several runs.
 func runList(saved results) string {
+	published := rowsWhere(func(r row) bool { return r.section != notOnPage })
 	groups := make(map[string][]string)
 	stolen := make(map[string]int)
-	for _, r := range append(rows(), atOtherRates(saved, rows())...) {
+	for _, r := range slices.Concat(published, atOtherRates(saved, published)) {
 		if res, ok := saved[r.name]; ok {
 			c := res.Conditions
-			run := res.label(fmt.Sprintf("- %s, %s, on %s", c.Date, c.Build, c.Machine)) + ":\n  `go run ./test/bench/compare " + c.Flags
+			cpus, _, _ := strings.Cut(c.Machine, ", ") // hardware has the rest
+			run := fmt.Sprintf("| %s | %s | %s | `%s", res.label(c.Date), c.Build, cpus, c.Flags)
 			name, _, _ := strings.Cut(r.name, "@") // the flags have the rate
 			groups[run] = append(groups[run], name)
 			stolen[run] = max(stolen[run], res.StolenPercent)
 		}
 	}
+
 	var text strings.Builder
+	text.WriteString(table([]string{"Date", "Build", "Machine", "Flags", "Stolen CPU time"}, nil))
 	for _, run := range slices.Sorted(maps.Keys(groups)) {
 		text.WriteString(run)
-		if len(groups[run]) < len(rows()) {
+		if len(groups[run]) < len(published) {
 			text.WriteString(" --only " + strings.Join(groups[run], ","))
 		}
-		fmt.Fprintf(&text, "`.\n  During a row, the VM's host took up to %d %% of the time of all CPUs.\n", stolen[run])
+		fmt.Fprintf(&text, "` | %d %% |\n", stolen[run])
 	}
 	return text.String()
 }

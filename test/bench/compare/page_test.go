@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -86,19 +87,23 @@ func TestPagesMatchSavedResults(t *testing.T) {
 	}
 }
 
-func TestPagesShowMediansAndWorstLosses(t *testing.T) {
+func TestPagesShowEachMedianOnce(t *testing.T) {
 	docs := newDocs(t)
 	if err := (results{
-		"many-partitions": {Values: values{oncemq: {p50: {9, 1, 2}, p99: {8}}, kafka: {p50: {1}, p99: {10}}}},
-		"latency":         {Values: values{oncemq: {p50: {3}}, kafka: {p50: {2}}}},
-		"small-batches":   {Values: values{oncemq: {throughput: {1}, p50: {50}}, kafka: {throughput: {4}, p50: {1}}}},
-		"large-batches":   {Values: values{oncemq: {throughput: {3}}, kafka: {throughput: {4}}}},
+		"many-partitions":   {Values: values{oncemq: {p50: {9, 1, 2}, p99: {8}}, kafka: {p50: {1}, p99: {10}}}},
+		"small-batches":     {Values: values{oncemq: {throughput: {1}, p50: {50}}, kafka: {throughput: {4}, p50: {1}}}},
+		"three-latency":     {Values: values{oncemq: {p50: {101}}}},
+		"three-small":       {Values: values{oncemq: {p50: {102}}}},
+		"scope-6":           {Values: values{topicScope: {throughput: {103}}}},
+		"scope-latency":     {Values: values{topicScope: {p50: {104}}}},
+		"maintenance-quiet": {Values: values{oncemq: {p99: {105}}}},
+		"maintenance-scrub": {Values: values{oncemq: {p99: {106}}}},
 	}).save(docs); err != nil {
 		t.Fatal(err)
 	}
 	page, _, err := runWith(t, docs, func(*config) {}, "--only", "none")
-	if err != nil || strings.Contains(page, "outdated") || strings.Count(page, "| 2.00 (1.00 to 9.00) |") != 1 {
-		t.Errorf("error %v; want every generated part replaced, and the median once", err)
+	if err != nil || strings.Contains(page, "outdated") {
+		t.Errorf("error %v; want every generated part replaced", err)
 	}
 	for _, parts := range pages {
 		for part := range parts {
@@ -106,62 +111,149 @@ func TestPagesShowMediansAndWorstLosses(t *testing.T) {
 			wantLines(t, page, pageBefore+begin, end+pageAfter)
 		}
 	}
-	wantLines(t, page, "---|\n"+
-		"| MiB/s | 0.250 × Kafka | flat out, 100 partitions, 16 KiB batches |\n"+
-		"| p50, ms | 2.00 × Kafka | 10,000 records/s, 1,000 partitions |\n\n")
+
+	for _, figure := range []string{"2.00 (1.00 to 9.00)", "101", "102", "103", "104", "105", "106"} {
+		if count := strings.Count(page, "| "+figure+" |"); count != 1 {
+			t.Errorf("the pages have %s %d times, want once", figure, count)
+		}
+	}
+	wantLines(t, page,
+		"| p50, ms | 2.00 (1.00 to 9.00) | 1.00 | 2.0 | – |\n|  | p99, ms | 8.00 | 10.0 | 0.80 | – |\n"+
+			"| flat out, 100 partitions, 16 KiB batches | MiB/s | 1.00 | 4.00 | 0.25 | – |\n| three nodes")
+}
+
+// Each ratio on the real pages must follow from the two cells before it.
+func TestEveryRatioIsTheQuotientOfTheFiguresBesideIt(t *testing.T) {
+	// A cell may have a subject before its median, and a range after it.
+	figureIn := func(text string) float64 {
+		_, figure, hasSubject := strings.Cut(text, ": ")
+		if !hasSubject {
+			figure = text
+		}
+		figure, _, _ = strings.Cut(figure, " (")
+		x, err := strconv.ParseFloat(strings.ReplaceAll(figure, ",", ""), 64)
+		if err != nil {
+			t.Fatalf("cell %q: %v", text, err)
+		}
+		return x
+	}
+
+	for page := range pages {
+		checked, column := 0, -1
+		for line := range strings.Lines(readPage(t, "../../../docs", page)) {
+			cells := strings.Split(strings.TrimSuffix(line, " |\n"), " | ")
+			header := slices.IndexFunc(cells, func(text string) bool { return text == "Ratio" || strings.Contains(text, "÷") })
+			switch {
+			case !strings.HasPrefix(line, "|"):
+				column = -1
+			case header >= 0:
+				column = header
+			case column >= 0 && column < len(cells) && cells[column] != noFigure:
+				_, decimals, _ := strings.Cut(cells[column], ".")
+				want := figureIn(cells[column-2]) / figureIn(cells[column-1])
+				if strconv.FormatFloat(want, 'f', len(decimals), 64) != strings.ReplaceAll(cells[column], ",", "") {
+					t.Errorf("%s: the figures of this line give %.4g:\n%s", page, want, line)
+				}
+				checked++
+			}
+		}
+		if checked == 0 {
+			t.Errorf("found no ratio in %s", page)
+		}
+	}
+}
+
+func TestRatioIsThatOfTheRoundedFigures(t *testing.T) {
+	for _, c := range []struct {
+		a, b float64
+		want string
+	}{
+		{1.2549, 1.004, "1.2"}, // 1.25 ÷ 1.00, and halves round to even
+		{1.346, 0.9996, "1.4"}, // 1.35 ÷ 1.00, although the exact ratio is below 1.35
+		{20_480, 1716, "12"},
+		{17.4, 205, "0.085"},
+		{1, math.NaN(), noFigure},
+		{1, 0, noFigure},
+	} {
+		if got := ratioCell(c.a, c.b); got != c.want {
+			t.Errorf("ratioCell(%v, %v) = %q, want %q", c.a, c.b, got, c.want)
+		}
+	}
 }
 
 func TestDelayTableCountsInMeasuredDelays(t *testing.T) {
 	wantLines(t, delayTable(results{
 		"link-latency": {Values: values{leaderRead: {p50: {12}, roundTrip: {12}}, offsetCommit: {p50: {33}, roundTrip: {11}}}},
 		"sync-one":     {Failed: true, Values: values{syncLoads(1)[0].name: {p50: {9}, syncTime: {6}}}},
+		"link-rebuild": {Values: values{oncemq: {throughput: {90}}, undelayed: {throughput: {100}}}},
 	}),
-		"| 10 ms round trip | produce | 1.00 round trips | ≤ 1.25 |",
-		"|  | offset commit | 3.00 round trips | ≤ 1.25, missed |",
-		"(RUN FAILED) | 200 records/s, 6 partitions | 1.50 syncs | ≤ 1.35, run failed |")
+		"| 10 ms round trip | produce | 1.00 round trips |\n",
+		"|  | offset commit | 3.00 round trips |\n",
+		"(RUN FAILED) | 200 records/s, 6 partitions | 1.50 syncs |\n",
+		"rebuild of a replica | OnceMQ: MiB/s | 90.0 |\n|  | OnceMQ, without delay: MiB/s | 100 |\n")
 }
 
-func TestScopeTableLeavesItsTargetsToTheDesignPage(t *testing.T) {
+// wantVerdicts checks the verdicts on the targets of a row, in their order.
+func wantVerdicts(t *testing.T, saved results, name string, want ...string) {
+	t.Helper()
+	var got []string
+	for _, r := range slices.Concat(rows(), atOtherRates(saved, rows())) {
+		if r.name != name {
+			continue
+		}
+		for _, target := range r.targets {
+			_, verdict := target.judge(saved[name])
+			got = append(got, verdict)
+		}
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("verdicts of %s = %q, want %q", name, got, want)
+	}
+}
+
+func TestScopeTablesSeparateThroughputFromLatency(t *testing.T) {
 	saved := results{
 		"scope-6": {Values: values{
 			partitionScope: {throughput: {50}}, topicScope: {throughput: {45}, ofPartitionScope: {0.9}},
 			spreadScope: {throughput: {25}, ofPartitionScope: {0.5}},
 		}},
 		"scope-32":       {Values: values{topicScope: {ofPartitionScope: {0.7}}}},
+		"scope-100":      {Failed: true},
+		"scope-latency":  {Values: values{noKeys: {p50: {2}}, topicScope: {p50: {3}}}},
 		"scope-failover": {Values: values{topicScope: {"ms after a kill": {10}}, spreadScope: {"ms after a kill": {101}}}},
 	}
-	wantLines(t, scopeTable(saved),
-		"| flat out, 6 partitions | MiB/s | – | 50.0 | – | 45.0 | 25.0 |\n|  | × partition scope | – | – | – | 0.900 | 0.500 |\n",
-		"| flat out, 100 partitions | MiB/s | – | – | – | – | – |\n",
-		"| ms after a kill | – | – | – | 10.0 | 101 |\n")
-	wantLines(t, targetTable(saved), "| ≥ 0.85 |", "| ≥ 0.75, missed |", "| ≤ 100, missed |")
+	wantLines(t, scopeThroughputTable(saved),
+		"---|\n| flat out, 6 partitions | MiB/s | – | 50.0 | – | 45.0 | 25.0 |\n"+
+			"| flat out, 100 partitions (RUN FAILED) | MiB/s | – | – | – | – | – |\n")
+	wantLines(t, scopeLatencyTable(saved), "| p50, ms | – | – | 3.00 | – |\n", "| ms after a kill | – | – | 10.0 | 101 |\n")
+	wantVerdicts(t, saved, "scope-6", holds)
+	wantVerdicts(t, saved, "scope-32", missed)
+	wantVerdicts(t, saved, "scope-failover", holds, missed, notMeasured, notMeasured)
 }
 
-func TestMirrorTableComparesRunsOfTheSameRound(t *testing.T) {
+// The median of each round's ratio is 2.5 for the lag, and the ratio of the medians is 3.8.
+func TestMirrorTableDividesMediansWhileTargetsCompareRounds(t *testing.T) {
 	saved := results{
 		"mirror": {Values: values{
-			copier:        {throughput: {70, 90, 80}, p99: {20}},
-			directProduce: {throughput: {100, 120, 160}, p99: {10}},
+			copier:        {throughput: {70, 90, 80}, p99: {190, 260, 100}},
+			directProduce: {throughput: {100, 120, 160}, p99: {140, 50, 40}},
 			mirrorMaker:   {throughput: {35, 30, 40}},
 		}},
 		"mirror-others": {Values: values{producing: {extraCPU: {1.5}, extraCPUMargin: {0.4}}}},
 	}
 	wantLines(t, mirrorTable(saved),
-		"| catch-up, MiB/s | 80.0 | Produce: 120 (100 to 160) | 0.700 |\n|  | 80.0 | MirrorMaker 2: 35.0 | 2.00 |\n",
-		"| 20.0 | Produce: 10.0 | 2.00 |\n",
-		"| 1.015 ± 0.004 |\n")
-	wantLines(t, targetTable(saved), "× Produce | ≥ 0.8, missed |", "× MirrorMaker 2 | ≥ 1 |", "% more | ≤ 1, missed |")
+		"| catch-up, MiB/s | 80.0 | Produce: 120 (100 to 160) | 0.67 |\n| the same | 80.0 | MirrorMaker 2: 35.0 | 2.3 |\n",
+		"| 190 (100 to 260) | Produce: 50.0 (40.0 to 140) | 3.8 |\n")
+	wantVerdicts(t, saved, "mirror", missed, holds, holds)
+	wantVerdicts(t, saved, "mirror-others", missed)
 }
 
 func TestShareTableComparesKindsOfGroupAndBrokers(t *testing.T) {
-	saved := results{
-		"share-500": {Values: values{
-			shareGroup.on(oncemq): {recordRate: {700}}, consumerGroup.on(oncemq): {recordRate: {1000}}, shareGroup.on(kafka): {recordRate: {600}},
-		}},
-		"share-others": {Values: values{producing: {extraCPU: {1.5}, extraCPUMargin: {0.4}}}},
-	}
-	wantLines(t, shareTable(saved), "| 500 records per fetch | records/s | 700 | 1,000 | 600 | – |\n", "Produce takes 1.015 ± 0.004 times")
-	wantLines(t, targetTable(saved), "| records/s, × Kafka | ≥ 1 |\n|  | records/s, × a consumer group | ≥ 0.8, missed |")
+	saved := results{"share-500": {Values: values{
+		shareGroup.on(oncemq): {recordRate: {700}}, consumerGroup.on(oncemq): {recordRate: {1000}}, shareGroup.on(kafka): {recordRate: {600}},
+	}}}
+	wantLines(t, shareTable(saved), "| 500 records per fetch | records/s | 700 | 1,000 | 600 | – |\n")
+	wantVerdicts(t, saved, "share-500", holds, missed)
 }
 
 func TestOutboxTableHasAbsoluteFiguresBesideItsRatios(t *testing.T) {
@@ -173,10 +265,18 @@ func TestOutboxTableHasAbsoluteFiguresBesideItsRatios(t *testing.T) {
 		"outbox-memory":   {Values: values{largeBacklog: {resident: {52}}, smallBacklog: {resident: {40}}}},
 	}
 	wantLines(t, outboxTable(saved),
-		"without a broker: 10,000 | 0.600 |", "on Kafka: 4,000 | 1.50 |", "| 15.0 | the poll interval: 20.0 | 0.750 |",
-		"| 400 | an empty table: 200 | 2.00 |", "| 9,000 | an empty table: 200 | 45.0 |", "| 52.0 | a backlog of 100,000: 40.0 | 1.30 |")
-	wantLines(t, targetTable(saved),
-		"without a broker | ≥ 0.7, missed |", "Debezium on Kafka | ≥ 1 |", "poll interval | ≤ 1 |", "empty table | ≤ 3 |", "backlog | ≤ 1.2, missed |")
+		"without a broker: 10,000 | 0.60 |", "on Kafka: 4,000 | 1.5 |", "| 15.0 | the poll interval: 20.0 | 0.75 |",
+		"| 400 | an empty table: 200 | 2.0 |", "| 9,000 | an empty table: 200 | 45 |", "| 52.0 | a backlog of 100,000: 40.0 | 1.3 |")
+	for name, want := range map[string]string{
+		"outbox-backlog": missed, "outbox-debezium": holds, "outbox-latency": holds, "outbox-poll": holds, "outbox-memory": missed,
+	} {
+		wantVerdicts(t, saved, name, want)
+	}
+}
+
+func TestRowsAgainstEarlierBuildsAreNotPublished(t *testing.T) {
+	saved := results{"fetch": {}, "mirror-others": {}, "share-others": {}, "share-release": {}}
+	wantLines(t, runList(saved), " --only fetch`")
 }
 
 func TestPaymentCheckRejectsDuplicatesAndDisorder(t *testing.T) {
@@ -223,7 +323,7 @@ func TestThreeNodeTableCountsNeitherCompilersNorSlowRuns(t *testing.T) {
 	v.add(oncemq, run(940, 100*time.Millisecond, 0))
 	v.add(kafka, run(990, 900*time.Millisecond, 400*time.Millisecond))
 	v.add(bareWAL, run(500, 100*time.Millisecond, 0))
-	wantLines(t, threeNodeTable(results{"three-latency": {Values: v}}), "| 1,000 records/s, 6 partitions | 300 | 500 | – | 0.600 |\n")
+	wantLines(t, threeNodeTable(results{"three-latency": {Values: v}}), "6 partitions | CPU, µs/record | 300 | 500 | 0.60 | – |\n")
 }
 
 func TestOneRecordFasterThanTheDelayFailsTheRun(t *testing.T) {
@@ -244,7 +344,6 @@ func TestVerdictsArePrintedButNotPublished(t *testing.T) {
 			}
 		}
 	}, "--only", "many-partitions,start", "--binary", "true")
-	page = strings.Replace(page, targetTable(nil), "", 1) // it shows its targets also without results
 	if err != nil || strings.Contains(page, "≤") {
 		t.Errorf("error %v; want pages without targets:\n%s", err, page)
 	}

@@ -112,13 +112,13 @@ func ownRows() []row {
 		syncRow("sync-one", "5 ms per sync, one node", 1, 1.35, append(syncLoads(1), severalProducers...)),
 		syncRow("sync-three", "5 ms per sync, three nodes", replicas, 1.45, syncLoads(1)),
 		syncRow("sync-three-slow", "20 ms per sync, three nodes", replicas, 1.45, syncLoads(4)),
-		{name: "link-rebuild", title: "30 ms round trip", section: delays,
+		{name: "link-rebuild", title: "30 ms round trip, rebuild of a replica", section: delays, published: []string{throughput},
 			measure: (*session).linkRebuild, targets: []target{
-				atLeast("rebuild of a replica", ratio(throughput, undelayed), 0.7, undelayeds)}},
-		{name: "link-produce", title: "30 ms round trip", section: delays,
+				atLeast("throughput", ratio(throughput, undelayed), 0.7, undelayeds)}},
+		{name: "link-produce", title: "30 ms round trip, flat out to one partition", section: delays, published: []string{throughput},
 			measure: (*session).linkProduce, targets: []target{
-				atLeast("flat out, one partition", ratio(throughput, undelayed), 0.7, undelayeds)}},
-		{name: "cluster-batches", title: "no delay, three nodes", section: delays, published: []string{cpuPerGiB},
+				atLeast("throughput", ratio(throughput, undelayed), 0.7, undelayeds)}},
+		{name: "cluster-batches", title: "no delay, three nodes", section: delays, published: []string{throughput, cpuPerGiB},
 			measure: (*session).clusterBatches, targets: []target{
 				atLeast(manySmall, quotient(medianOf(manySmall, throughput), medianOf(fewLarge, throughput)), 0.8, "× the rate of 512 KiB batches")}},
 		{name: "idempotence", title: "cost of idempotence", section: paths, published: []string{cpuPerRecord},
@@ -249,12 +249,15 @@ func (t target) judge(r result) (measured, verdict string) {
 	return measured, verdict
 }
 
+// noFigure stands for what was not measured.
+const noFigure = "–"
+
 // number formats x with at least three significant digits and thousands separators, or NaN as a
 // dash.
 func number(x float64) string {
 	switch {
 	case math.IsNaN(x) || math.IsInf(x, 0):
-		return "–"
+		return noFigure
 	case math.Abs(x) < 99.95:
 		return fmt.Sprintf("%#.3g", x)
 	}

@@ -66,15 +66,12 @@ func shareRows() []row {
 			measure: neighborLoad{batchRecords: 150}.measure, targets: beside},
 		{name: "share-java", title: "Java with `record_limit` on three quiet nodes", section: shares, published: []string{p50, p99},
 			measure: (*session).javaRecordLimit},
-		{name: "share-release", title: "a share group without delays, against release 0.4.0", section: shares,
+		{name: "share-release", title: "a share group without delays, against release 0.4.0",
 			measure: (*session).shareCPUAgainstRelease, targets: []target{
 				atMost("CPU beyond the noise, "+singleRecordCPU.name, cpuBeyondNoise(singleRecordCPU.name), 3, "% more"),
 				atMost("CPU beyond the noise, "+fullFetchCPU.name, cpuBeyondNoise(fullFetchCPU.name), 3, "% more")}},
-		{name: "share-others", title: "other topics, against the build before share groups", section: shares,
+		{name: "share-others", title: "other topics, against the build before share groups",
 			measure: func(s *session, ctx context.Context, v values) error {
-				if err := s.stopPair(); err != nil {
-					return err
-				}
 				return s.cpuAgainstCommit(ctx, v, beforeShareGroups, 4*s.cfg.rounds, s.cfg.duration/2)
 			},
 			targets: []target{
@@ -168,28 +165,7 @@ func (p *pair) warmUpGroups(ctx context.Context, total time.Duration) error {
 	return nil
 }
 
-// shareTable has a line for each published measure, also before it is measured, and then the cost
-// for other topics.
 func shareTable(saved results) string {
-	subjects := []string{shareGroup.on(oncemq), consumerGroup.on(oncemq), shareGroup.on(kafka), consumerGroup.on(kafka)}
-	var lines [][]string
-	for _, r := range rowsOf(shares) {
-		res := saved[r.name]
-		title := res.label(r.title)
-		for _, measure := range r.published {
-			cells := []string{title, measure}
-			for _, subject := range subjects {
-				cells = append(cells, cell(res.Values, subject, measure))
-			}
-			lines, title = append(lines, cells), ""
-		}
-	}
-
-	others, release := saved["share-others"], saved["share-release"]
-	return table(append([]string{"Load", "Measure"}, subjects...), lines) +
-		fmt.Sprintf("\n%s, Produce takes %s times the CPU time of the build before\nshare groups, and Fetch %s times.\n",
-			others.label("On other topics"), cpuRatio(others.Values, producing), cpuRatio(others.Values, fetching)) +
-		fmt.Sprintf("\n%s takes %s times the CPU time of release 0.4.0 with\n%s, and %s times with %s.\n",
-			release.label("A share group without delays"), cpuRatio(release.Values, singleRecordCPU.name),
-			singleRecordCPU.name, cpuRatio(release.Values, fullFetchCPU.name), fullFetchCPU.name)
+	return comparison(saved, rowsOf(shares),
+		columnsOf(shareGroup.on(oncemq), consumerGroup.on(oncemq), shareGroup.on(kafka), consumerGroup.on(kafka)))
 }
