@@ -173,7 +173,7 @@ func (c *console) checkUnusualKeyStates() {
 			return Response.json(JSON.parse(await response.text(), change), response);
 		}, `+reload, nil)
 	c.visit("topics/payments/keys?key=invoice-1")
-	c.mentions("#keys .figures", "including dropped conflicts")
+	c.mentions("#keys .figures", "duplicates and conflicts")
 	c.shows("#lookup :is(.notice, .empty p)", "no leader")
 	c.mentions("#summary", "has no leader, so the topic accepts no new idempotency key")
 	c.screenshot("lookup-failed")

@@ -303,7 +303,7 @@ func TestKeyConflictsAreReported(t *testing.T) {
 		}
 	}
 	for args, want := range map[string]string{
-		"topic describe " + topic.Name: "PARTITION KEYS HELD EFFECTIVE WINDOW DUPLICATES CONFLICTS 0 3 1h 3 2 PARTITION TOTAL STORED TOTAL DUPLICATE TOTAL CONFLICTING TOTAL UNCHECKED 0 3 2 1 1",
+		"topic describe " + topic.Name: "PARTITION KEYS HELD EFFECTIVE WINDOW DROPPED CONFLICTS 0 3 1h 3 2 PARTITION TOTAL STORED TOTAL DUPLICATE TOTAL CONFLICTING TOTAL UNCHECKED 0 3 2 1 1",
 		"producers " + topic.Name:      "0-2 @ 0, 3-4 duplicates",
 	} {
 		if out := mustRun(t, b, "", strings.Fields(args)...); !strings.Contains(strings.Join(strings.Fields(out), " "), want) {

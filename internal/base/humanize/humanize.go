@@ -8,6 +8,7 @@ package humanize
 import (
 	"fmt"
 	"strings"
+	"time"
 )
 
 // Int formats n with thousands separators.
@@ -29,4 +30,10 @@ func Count(n int64, thing string) string {
 		return "1 " + thing
 	}
 	return Int(n) + " " + thing + "s"
+}
+
+// Duration formats d as whole seconds without trailing zero units, such as 24h or 1h30m.
+func Duration(d time.Duration) string {
+	text := d.Truncate(time.Second).String()
+	return strings.Replace(strings.Replace(text, "h0m0s", "h", 1), "m0s", "m", 1)
 }

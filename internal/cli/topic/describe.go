@@ -8,7 +8,6 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
@@ -56,12 +56,13 @@ ignored in the last 24 hours only because of its case. There is a second table:
   KEYS HELD         Idempotency keys that the partition knows.
   EFFECTIVE WINDOW  dedup.window.ms, or less if dedup.keys.max has evicted keys early, or
                     the settings have changed.
-  DUPLICATES        Records that were acknowledged and not stored, including dropped conflicts.
+  DROPPED           Records that were acknowledged and not stored: both duplicates and conflicts.
+                    In JSON, this is "duplicates".
   CONFLICTS         Records with a known key and another payload, whether dropped or rejected.
 
 The leader's node counts the last two in memory, so they fall at a restart or a leader change. From
 cluster version 3 on, a third table has totals that survive both. It counts each acknowledged record
-once:
+once, so a DROPPED record is either in TOTAL DUPLICATE or in TOTAL CONFLICTING:
 
   TOTAL STORED       Records with a new key.
   TOTAL DUPLICATE    Records with a known key and the same payload, which were dropped.
@@ -301,12 +302,12 @@ func printKeys(out io.Writer, partitions []adminclient.Partition) {
 	if !slices.ContainsFunc(partitions, func(p adminclient.Partition) bool { return p.Keys != nil }) {
 		return
 	}
-	rows := cmdutil.NewTable("PARTITION", "KEYS HELD", "EFFECTIVE WINDOW", "DUPLICATES", "CONFLICTS")
+	rows := cmdutil.NewTable("PARTITION", "KEYS HELD", "EFFECTIVE WINDOW", "DROPPED", "CONFLICTS")
 	for _, p := range partitions {
 		if k := p.Keys; k == nil {
 			rows.Add(p.Partition, "?", "?", "?", "?")
 		} else {
-			rows.Add(p.Partition, k.Held, formatWindow(k.Window), k.Duplicates, k.Conflicts)
+			rows.Add(p.Partition, k.Held, humanize.Duration(time.Duration(k.Window)*time.Millisecond), k.Duplicates, k.Conflicts)
 		}
 	}
 	_ = rows.Print(out) // the caller's buffer keeps the error
@@ -337,11 +338,4 @@ func printKeyTotals(out io.Writer, partitions []adminclient.Partition) {
 	if known > 0 {
 		_ = rows.Print(out) // the caller's buffer keeps the error
 	}
-}
-
-// formatWindow formats milliseconds as whole seconds without trailing zero units, such as 24h or
-// 1h30m.
-func formatWindow(millis int64) string {
-	text := (time.Duration(millis) * time.Millisecond).Truncate(time.Second).String()
-	return strings.Replace(strings.Replace(text, "h0m0s", "h", 1), "m0s", "m", 1)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
@@ -117,7 +118,7 @@ func (k keyChange) warn(n *cmdutil.Reporter) {
 		}
 		n.Printf("warning: topic %s has idempotency keys, and more partitions make keys move: "+
 			"a resend of a record from the last %s that then goes to another partition is stored again%s",
-			k.topic, formatWindow(k.after.Window.Milliseconds()), advice)
+			k.topic, humanize.Duration(k.after.Window), advice)
 	}
 }
 

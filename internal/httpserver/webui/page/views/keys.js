@@ -32,7 +32,7 @@ const replicatedCounters = [
 
 /** @type {Counter[]} Those that exist below cluster version 3. */
 const leaderCounters = [
-  { title: "Duplicates", hint: "including dropped conflicts", of: (p) => p.dedup?.duplicates },
+  { title: "Dropped", hint: "duplicates and conflicts", of: (p) => p.dedup?.duplicates },
   { title: "Conflicts", hint: "known key, other payload", of: (p) => p.dedup?.conflicts },
 ];
 
