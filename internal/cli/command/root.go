@@ -70,19 +70,20 @@ func execute(ctx context.Context, root *cobra.Command, args []string) int {
 func rootCommand(fsys vfs.FS) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "oncemq",
-		Short: "A Kafka-compatible message broker that deduplicates retries",
-		Long: `OnceMQ is a Kafka-compatible message broker. It deduplicates the retries of idempotent producers,
-fsyncs before it acknowledges, and replicates with Raft.
+		Short: "A Kafka-compatible message broker that stores each payment once",
+		Long: `OnceMQ is a Kafka-compatible message broker for records that must be neither lost nor repeated, such
+as payments. A topic with idempotency keys stores a payment once, even if your application sends it
+again. The brokers fsync before they acknowledge, and replicate with Raft.
 
-  oncemq serve                   start a broker on 127.0.0.1:9092, with its data in ./oncemq-data
-  oncemq topic create payments   create a topic
-  oncemq produce payments        send lines from stdin as records
-  oncemq consume payments        print the records
-  oncemq cluster status          show the nodes and the partitions that need attention
-  oncemq demo                    watch three brokers deduplicate a retried payment
-  oncemq dev --nodes 3           start a temporary cluster
-  oncemq verify --chaos          check a cluster for lost and duplicated records
-  oncemq bench --rate 1000       measure throughput and latency`,
+Start a broker with "oncemq serve". Then, in another terminal:
+
+  oncemq topic create payments --idempotency-keys
+  echo 40.00 | oncemq produce payments -H idempotency-key=invoice-17   # stored
+  echo 40.00 | oncemq produce payments -H idempotency-key=invoice-17   # acknowledged, not stored
+  oncemq consume payments -e                                           # prints it once
+
+"oncemq demo" shows the same with three brokers, and "oncemq cluster check" tests a cluster before it
+goes into production.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
