@@ -53,7 +53,7 @@ linters:
         # Pure core, thin shell.
         randomness:
           files:
-            - "**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,offline,backup,mirror,outbox,server,httpserver}/**"
+            - "**/internal/{base,kafka,adminclient,security,storage,replication,cluster,consumergroup,offline,backup,mirror,outbox,checklist,server,httpserver}/**"
             - "**/internal/cli/**"
             - "!**/internal/cli/{cmdutil/env,access/secret,access/user_password,backupcmd/restore,toolscmd/verify}.go"
             - "!$test"

@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
@@ -182,4 +183,35 @@ func (m Mirror) Status() MirrorStatus {
 		s.Checkpoint = new(time.UnixMilli(oldest).UTC())
 	}
 	return s
+}
+
+// CheckpointAgeMax is the age above which a mirror counts as behind, unless the user chooses another.
+const CheckpointAgeMax = time.Minute
+
+// Problem says why the mirror is not up to date, or is empty if it is.
+func (m Mirror) Problem(now time.Time, maxAge time.Duration) string {
+	var failure string // a fault that is more than a wait
+	for _, c := range m.Checkpoints {
+		if !c.Waiting {
+			failure = cmp.Or(failure, c.Fault)
+		}
+	}
+
+	switch s := m.Status(); {
+	case m.State == adminapi.MirrorSealed:
+		return "sealed by an unfinished promotion: run `oncemq mirror promote` again"
+	case m.CheckpointErr != nil:
+		return "the checkpoint is unknown"
+	case failure != "":
+		return failure
+	case s.Checkpoint == nil:
+		return cmp.Or(s.Fault, "no checkpoint yet: the copier is catching up, or is not running")
+	case now.Sub(*s.Checkpoint) > maxAge:
+		return cmp.Or(s.Fault, fmt.Sprintf("the checkpoint is older than %v: the copier is behind, or is not running", maxAge))
+	case s.Checkpoint.Sub(now) > maxAge:
+		return "the checkpoint is in the future: compare the clocks of this machine and the copier"
+	case len(s.Differences)+s.OmittedDifferences > 0:
+		return humanize.Count(int64(len(s.Differences)+s.OmittedDifferences), "difference") + " from the source"
+	}
+	return ""
 }

@@ -113,7 +113,7 @@ func (c *comparer) compareSelection(s subject) (found []difference.Difference) {
 			"%q in --topics matches no topic that can be copied: correct it, or allow Describe on the source", text))
 	}
 	for _, o := range c.cfg.Overrides {
-		for _, text := range o.Topics.unmatched(topics) {
+		for _, text := range o.Topics.Unmatched(topics) {
 			found = append(found, difference.New(adminapi.SettingsDiffer, "", "%q is given settings, but matches no selected topic", text))
 		}
 	}
@@ -121,7 +121,7 @@ func (c *comparer) compareSelection(s subject) (found []difference.Difference) {
 	if s.groups.err != nil {
 		return found
 	}
-	for _, text := range c.cfg.Selection.groups.unmatched(slices.Collect(maps.Keys(s.groups.listed))) {
+	for _, text := range c.cfg.Selection.groups.Unmatched(slices.Collect(maps.Keys(s.groups.listed))) {
 		found = append(found, difference.New(adminapi.OffsetsDiffer, "",
 			"%q in --groups matches no group of the source: correct it, or allow Describe there", text))
 	}

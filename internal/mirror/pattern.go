@@ -75,17 +75,23 @@ func splitList(text string) (items []string) {
 	return items
 }
 
-func (p Pattern) isZero() bool { return p.items == nil }
+// IsZero reports whether the pattern's text was empty.
+func (p Pattern) IsZero() bool { return p.items == nil }
+
+// ListsOnly reports whether the pattern has items, and each is spelled like one of the names.
+func (p Pattern) ListsOnly(names []string) bool {
+	return !p.IsZero() && !slices.ContainsFunc(p.items, func(item patternItem) bool { return !slices.Contains(names, item.text) })
+}
 
 // Matches reports whether the pattern matches a name.
 func (p Pattern) Matches(name string) bool {
 	matches := func(item patternItem) bool { return item.MatchString(name) }
-	return p.isZero() || slices.ContainsFunc(p.items, matches) || p.whole != nil && p.whole.MatchString(name)
+	return p.IsZero() || slices.ContainsFunc(p.items, matches) || p.whole != nil && p.whole.MatchString(name)
 }
 
-// unmatched returns the items that match none of the names. One such as ".*" or "^$", which matches
+// Unmatched returns the items that match none of the names. One such as ".*" or "^$", which matches
 // the empty name, expects nothing in particular and is left out.
-func (p Pattern) unmatched(names []string) (texts []string) {
+func (p Pattern) Unmatched(names []string) (texts []string) {
 	for _, item := range p.items {
 		if !item.MatchString("") && !slices.ContainsFunc(names, item.MatchString) {
 			texts = append(texts, item.text)

@@ -42,7 +42,7 @@ func (s Selection) Topic(name string) bool {
 }
 
 // UnmatchedTopics returns the items in the list of topics that match none of the names.
-func (s Selection) UnmatchedTopics(names []string) []string { return s.topics.unmatched(names) }
+func (s Selection) UnmatchedTopics(names []string) []string { return s.topics.Unmatched(names) }
 
 // Group reports whether a group is selected. The group of the checkpoints never is.
 func (s Selection) Group(name string) bool {
@@ -50,7 +50,7 @@ func (s Selection) Group(name string) bool {
 }
 
 func selects(name string, included, excluded Pattern) bool {
-	return included.Matches(name) && (excluded.isZero() || !excluded.Matches(name))
+	return included.Matches(name) && (excluded.IsZero() || !excluded.Matches(name))
 }
 
 // Override replaces settings of the source in the mirrors that Topics matches.

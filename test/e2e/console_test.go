@@ -74,7 +74,7 @@ func (c *console) checkEmptyCluster() {
 	c.shows(".verdict h2", "Healthy")
 	c.shows(column("#nodes", 3), c.cluster.Addrs()...)
 	c.shows("#topics .command code", "oncemq topic create payments --partitions 6")
-	c.shows("aside nav a", "Overview", "Topics", "Groups", "Replicas", "Access", "Settings")
+	c.shows("aside nav a", "Overview", "Topics", "Groups", "Replicas", "Access", "Settings", "Checklist")
 	c.inspect("overview-empty")
 	c.Click("aside a", "Groups")
 	c.shows(".empty h3", "No groups to show")

@@ -31,6 +31,7 @@ var jsonOutputs = []jsonOutput{
 	{"backup", "cli/backupcmd.backedUp", ""},
 	{"bench", "tools/bench.Result", ""},
 	{"check-data", "cli/offlinecmd.checkReport", ""},
+	{"cluster check", "checklist.Result", ""},
 	{"cluster finalize", "cli/clustercmd.finalized", ""},
 	{"cluster fork", "cli/offlinecmd.forkedDirectory", ""},
 	{"cluster cancel-moves", "cli/clustercmd.plannedMove", ""},

@@ -145,7 +145,7 @@ func TestJSONOutputMatchesReference(t *testing.T) {
 		"acl mode audit", "acl allow u --produce -t a", "acl deny u --produce -t b", "acl list", "acl delete u --yes",
 		"acl deny ANONYMOUS --operation all -t b", "topic describe b", "acl deny ANONYMOUS --operation read -t k", "topic describe k", "acl denials",
 		"verify --duration 1ms -p 1 --idempotency-keys", "bench e2e --rate 1000 --records 2 -p 1",
-		"topic alter b --replication-factor 1", "node list", "cluster status", "cluster finalize", "cluster rebalance",
+		"topic alter b --replication-factor 1", "node list", "cluster status", "cluster check", "cluster finalize", "cluster rebalance",
 		"cluster cancel-moves", "cluster recover", "node decommission 1 --cancel", "node drain 1 --cancel",
 	} {
 		run(args)

@@ -23,6 +23,7 @@ var layers = []string{
 	"backup",
 	"mirror",
 	"outbox",
+	"checklist",
 	"server",
 	"httpserver",
 	"broker",

@@ -16,12 +16,12 @@ import (
 func Command(more ...*cobra.Command) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cluster",
-		Short: "Show the state of a cluster, rebalance, recover or fork it, and finalize an upgrade",
+		Short: "Show, check, rebalance, recover or fork a cluster, and finalize an upgrade",
 		Long: `Manage a OnceMQ cluster. Any node accepts these commands on its Kafka port. "oncemq node" manages
 single nodes.`,
 	}
 	cmd.AddCommand(more...)
-	return cmdutil.WithSubcommands(cmd, statusCommand(), rebalanceCommand(), cancelMovesCommand(), finalizeCommand())
+	return cmdutil.WithSubcommands(cmd, statusCommand(), checkCommand(), rebalanceCommand(), cancelMovesCommand(), finalizeCommand())
 }
 
 func findNode(s adminapi.Status, id int32) (adminapi.Node, bool) {

@@ -61,6 +61,9 @@ func TestAdviceNamesTheDeniedResource(t *testing.T) {
 					t.await("mirror status"+site.admin, 0)
 					continue
 				}
+				if strings.HasPrefix(line, "cluster check") { // it names the right for each thing that it has not checked
+					continue
+				}
 				if line == "outbox run" { // so does the relay
 					t.relayRow(site.admin).stop()
 					continue

@@ -3,7 +3,6 @@
 package mirrorcmd
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -51,40 +50,15 @@ and a forced one needs nothing on the source.`,
 // selectionFlags are --topics and --groups, and their exclusions.
 type selectionFlags struct{ topics, groups, excludedTopics, excludedGroups string }
 
-// patternList is a flag whose repetitions add to the list.
-type patternList string
-
-func (l *patternList) String() string { return string(*l) }
-
-func (l *patternList) Type() string { return "string" }
-
-// Set rejects an empty value. That is usually an unset variable of a script, and would select
-// everything.
-func (l *patternList) Set(value string) error {
-	if value == "" {
-		return errors.New("a regular expression is required")
-	}
-	if *l != "" {
-		*l += ","
-	}
-	*l += patternList(value)
-	return nil
-}
-
-func addPattern(cmd *cobra.Command, pattern *string, name, usage string) {
-	cmd.Flags().Var((*patternList)(pattern), name, usage)
-	_ = cmd.RegisterFlagCompletionFunc(name, cobra.NoFileCompletions)
-}
-
 func (f *selectionFlags) addTopics(cmd *cobra.Command) {
-	addPattern(cmd, &f.topics, "topics", "select the topics that match `NAMES` (default: all)")
-	addPattern(cmd, &f.excludedTopics, "exclude-topics", "leave out the topics that match `NAMES`")
+	cmdutil.PatternFlag(cmd, &f.topics, "topics", "select the topics that match `NAMES` (default: all)")
+	cmdutil.PatternFlag(cmd, &f.excludedTopics, "exclude-topics", "leave out the topics that match `NAMES`")
 }
 
 func (f *selectionFlags) addBoth(cmd *cobra.Command) {
 	f.addTopics(cmd)
-	addPattern(cmd, &f.groups, "groups", "select the groups that match `NAMES` (default: all)")
-	addPattern(cmd, &f.excludedGroups, "exclude-groups", "leave out the groups that match `NAMES`")
+	cmdutil.PatternFlag(cmd, &f.groups, "groups", "select the groups that match `NAMES` (default: all)")
+	cmdutil.PatternFlag(cmd, &f.excludedGroups, "exclude-groups", "leave out the groups that match `NAMES`")
 }
 
 func (f *selectionFlags) parse() (mirror.Selection, error) {

@@ -65,7 +65,7 @@ login at the start; 2 usage error.`,
 	flags.StringArrayVar(&overrides.assignments, "config", nil, "setting of the mirrors, `[NAMES:]SETTING=VALUE`, instead of the source's; may be repeated")
 	cmdutil.CompleteSetting(cmd, "config", settings.Topics(), "=")
 	flags.BoolVar(&overrides.keys, "idempotency-keys", false, `give all mirrors the settings of "topic create --idempotency-keys"`)
-	addPattern(cmd, &overrides.keysFor, "idempotency-keys-for", "give those settings only to the mirrors that match `NAMES`")
+	cmdutil.PatternFlag(cmd, &overrides.keysFor, "idempotency-keys-for", "give those settings only to the mirrors that match `NAMES`")
 	flags.Int32Var(&replication, "replication-factor", 0, "keep `N` replicas of each new mirror (default: the destination's default.replication.factor)")
 	flags.BoolVar(&o.copier.ACLs, "acls", false, "also copy ACLs and quotas")
 	flags.DurationVar(&o.copier.Interval, "interval", mirror.DefaultInterval, "begin a checkpoint every `DURATION`")

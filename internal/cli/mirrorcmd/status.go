@@ -57,7 +57,7 @@ the time.
 	}
 	client := cmdutil.ClientFlags(cmd)
 	selection.addTopics(cmd)
-	cmd.Flags().DurationVar(&o.maxAge, "max-age", time.Minute, "fail if a checkpoint is older than `DURATION`")
+	cmd.Flags().DurationVar(&o.maxAge, "max-age", adminclient.CheckpointAgeMax, "fail if a checkpoint is older than `DURATION`")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
@@ -136,38 +136,15 @@ func (o statusOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 }
 
 func (o statusOptions) judge(m adminclient.Mirror, now time.Time) mirrorStatus {
-	s := mirrorStatus{Topic: m.Topic, MirrorStatus: m.Status()}
-	var failure string // a fault that is more than a wait
+	s := mirrorStatus{Topic: m.Topic, MirrorStatus: m.Status(), Problem: m.Problem(now, o.maxAge)}
+	s.Healthy = s.Problem == ""
 	for i, c := range m.Checkpoints {
-		if !c.Waiting {
-			failure = cmp.Or(failure, c.Fault)
-		}
-
 		p := partitionStatus{Partition: i, Fault: c.Fault, Warning: c.Warning}
 		if c.Time > 0 {
 			p.Offset = new(c.Offset)
 			p.Checkpoint = timeOrNil(time.UnixMilli(c.Time))
 		}
 		s.Partitions = append(s.Partitions, p)
-	}
-
-	switch {
-	case m.State == adminapi.MirrorSealed:
-		s.Problem = "sealed by an unfinished promotion: run `oncemq mirror promote` again"
-	case m.CheckpointErr != nil:
-		s.Problem = "the checkpoint is unknown"
-	case failure != "":
-		s.Problem = failure
-	case s.Checkpoint == nil:
-		s.Problem = cmp.Or(s.Fault, "no checkpoint yet: the copier is catching up, or is not running")
-	case now.Sub(*s.Checkpoint) > o.maxAge:
-		s.Problem = cmp.Or(s.Fault, fmt.Sprintf("the checkpoint is older than %v: the copier is behind, or is not running", o.maxAge))
-	case s.Checkpoint.Sub(now) > o.maxAge:
-		s.Problem = "the checkpoint is in the future: compare the clocks of this machine and the copier"
-	case len(s.Differences)+s.OmittedDifferences > 0:
-		s.Problem = humanize.Count(int64(len(s.Differences)+s.OmittedDifferences), "difference") + " from the source"
-	default:
-		s.Healthy = true
 	}
 	return s
 }

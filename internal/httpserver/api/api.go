@@ -97,6 +97,8 @@ type API struct {
 	downloads *turns.Queue[Owner]
 	// retries admits one retry of dead letters at a time.
 	retries *turns.Queue[Owner]
+	// checks admits one check of the cluster at a time.
+	checks *turns.Queue[Owner]
 	// largeRecords counts the bytes of consumed records that exceed a page.
 	largeRecords *turns.Queue[Owner]
 	// These count bytes. A call takes its turns in this order, so no two calls wait for each other.
@@ -121,6 +123,7 @@ func New(cfg Config) *API {
 		writer:       produce.NewWriter(cfg.Node.Batching, cfg.Now),
 		downloads:    turns.New[Owner](downloadsMax).Reporting(cfg.LogLimit),
 		retries:      turns.New[Owner](1).Reporting(cfg.LogLimit),
+		checks:       turns.New[Owner](1).Reporting(cfg.LogLimit),
 		largeRecords: turns.New[Owner](part).Reporting(cfg.LogLimit),
 		smallBodies:  turns.New[Owner](part).Reporting(cfg.LogLimit),
 		largeBodies:  turns.New[Owner](2 * part).Reporting(cfg.LogLimit),
@@ -197,6 +200,7 @@ func routes() []route {
 		[]route{{http.MethodGet, "/v1/openapi.yaml", nil, getDescription}},
 		[]route{{http.MethodGet, "/v1/listeners", nil, listListeners}},
 		withClient(clusterRoutes()),
+		checklistRoutes(),
 		withClient(settingsRoutes()),
 		withClient(accessRoutes()),
 		withClient(groupRoutes()),

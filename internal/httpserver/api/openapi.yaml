@@ -54,6 +54,28 @@ paths:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Cluster"}}}}
         default: {$ref: "#/components/responses/Error"}
 
+  /v1/cluster/check:
+    get:
+      operationId: checkCluster
+      summary: The findings of `oncemq cluster check`
+      description: |
+        Needs DESCRIBE on the cluster. A complete check also needs DESCRIBE and DESCRIBE_CONFIGS on
+        the cluster, the topics and the groups, and READ on the topics without idempotency keys.
+        What you may not see is in `not_checked`. The status is 200 whatever the check finds. A node
+        runs one check at a time, which can take 20 s.
+
+        A list of topics has regular expressions, separated by commas, that must match whole names.
+        It can have 4 KiB. `limit` applies to the findings of each check.
+      parameters:
+        - {name: payment_topics, in: query, description: The topics that must have idempotency keys., schema: {type: string}}
+        - {name: topics, in: query, description: Check only these topics and the payment topics., schema: {type: string}}
+        - {name: exclude_topics, in: query, description: The topics to leave out., schema: {type: string}}
+        - {name: skip, in: query, description: "The checks to leave out, separated by commas.", schema: {type: string}}
+        - $ref: "#/components/parameters/limit"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/CheckList"}}}}
+        default: {$ref: "#/components/responses/Error"}
+
   /v1/stats:
     get:
       operationId: getStats
@@ -925,6 +947,35 @@ components:
             patched_ranges: {type: integer, format: int64}
             patched_snapshots: {type: integer, format: int64}
             rebuilt_replicas: {type: integer, format: int64}
+    CheckList:
+      type: object
+      required: [checks]
+      properties:
+        checks: {type: array, items: {$ref: "#/components/schemas/Check"}}
+    Check:
+      type: object
+      required: [check, status, scope, skipped_topics, findings, total, not_checked]
+      properties:
+        check: {type: string, description: "The name of the check, such as `auto-create`."}
+        status:
+          type: string
+          description: "`not_checked` means that there is no finding, but something could not be examined."
+          enum: [ok, failed, not_checked, skipped]
+        scope: {type: string, description: "What the check has examined, such as `3 topics`, or why it was skipped."}
+        skipped_topics: {type: integer, format: int32, description: The number of topics that the selection has kept from this check.}
+        findings: {type: array, items: {$ref: "#/components/schemas/Finding"}}
+        total: {type: integer, format: int32, description: The number of all findings of this check.}
+        not_checked: {type: array, items: {type: string}, description: "What could not be examined, and why. A failed check can have entries too."}
+    Finding:
+      type: object
+      required: [kind, name, problem, risk, fix]
+      properties:
+        kind: {type: string, enum: [cluster, node, topic, group]}
+        name: {type: string, description: "The node's ID or the subject's name, or empty for the cluster."}
+        problem: {type: string, description: What was found.}
+        risk: {type: string, description: What can happen because of it.}
+        fix: {type: string, description: What to do.}
+        command: {type: string, description: "The shell command for the fix, if there is one."}
     SettingList:
       type: object
       required: [nodes, settings]

@@ -57,6 +57,7 @@ func routeCases(group string) []routeCase {
 		{route: "GET /v1/session", shows: `"User:app"`},
 		{route: "GET /v1/listeners", shows: `"security_protocol":"SASL_SSL","sasl_mechanisms":["PLAIN"]`},
 		{route: "GET /v1/cluster", needs: cluster, shows: `"nodes"`},
+		{route: "GET /v1/cluster/check", needs: cluster, shows: `"check":"replicas"`},
 		{route: "GET /v1/stats", needs: cluster, shows: `"started_ms"`},
 		{route: "GET /v1/settings", needs: []right{{acl.DescribeConfigs, acl.Cluster}}, shows: `"log.dirs"`},
 		{route: "GET /v1/denials", needs: cluster, shows: `"principals"`},

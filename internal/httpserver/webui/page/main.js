@@ -13,6 +13,7 @@ import { dropUnused } from "./lib/resources.js";
 import { route } from "./lib/router.js";
 import { plainName } from "./lib/text.js";
 import { accessView } from "./views/access.js";
+import { checklistView } from "./views/checklist.js";
 import { frame } from "./views/frame.js";
 import { groupView } from "./views/group.js";
 import { groupsView } from "./views/groups.js";
@@ -36,6 +37,7 @@ function viewOf([section, name, tab], shared) {
   if (section === "transactions") return transactionsView();
   if (section === "access") return accessView();
   if (section === "replicas") return replicasView(shared);
+  if (section === "checklist") return checklistView();
   if (section === "settings") return nodeSettingsView();
   return {
     title: "Not found",

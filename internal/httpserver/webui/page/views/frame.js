@@ -25,6 +25,7 @@ const sections = [
   ["replicas", "Replicas", "moves"],
   ["access", "Access", "lock"],
   ["settings", "Settings", "settings"],
+  ["checklist", "Checklist", "good"],
 ];
 
 /**

@@ -1,0 +1,153 @@
+package checklist
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/base/textfile"
+	"github.com/oncemq/oncemq/internal/security"
+)
+
+// This file has the checks of the nodes, the share groups and the cluster as a whole.
+
+// ErrNodeDown is the error for what only a node that is down could tell.
+var ErrNodeDown = errors.New("it is down")
+
+// nodesWith returns the nodes whose value of a setting is known, and makes them the scope of the check.
+func (v *verdict) nodesWith(s *Snapshot, setting string) (list []*Node) {
+	v.incomplete(s.ClusterErr)
+	for i := range s.Nodes {
+		n := &s.Nodes[i]
+		err := n.Configs.Err
+		if _, reported := n.Configs.Values[setting]; err == nil && !reported {
+			err = fmt.Errorf("its release does not have %s", setting)
+		}
+		if v.knows(n.subject(), err) {
+			list = append(list, n)
+		}
+	}
+
+	v.Scope = count(len(list), "node")
+	return list
+}
+
+func checkAutoCreate(v *verdict, s *Snapshot) {
+	for _, n := range v.nodesWith(s, autoCreateSetting) {
+		if n.Configs.Values[autoCreateSetting] != "false" {
+			v.add(n.subject(), advice{
+				"A misspelled or deleted topic is created automatically, without idempotency keys.",
+				"Restart each of these nodes with --set auto.create.topics.enable=false.",
+			}, "", autoCreateSetting+" is true")
+		}
+	}
+}
+
+func checkSequenceReuse(v *verdict, s *Snapshot) {
+	const risk = "New records that a faulty client sends with used sequence numbers are acknowledged and lost."
+	const problem = sequenceReuseSetting + " is acknowledge"
+
+	topics := v.topics(s, "topic", func(t *Topic) bool { return t.isOrdinary() && v.knows(t.subject(), t.Configs.Err) })
+	for _, t := range topics {
+		if t.Configs.Own[sequenceReuseSetting] && t.Configs.Values[sequenceReuseSetting] != "reject" {
+			v.addSetting(t, advice{risk, "Make the topic reject such records."}, sequenceReuseSetting+"=reject", problem)
+		}
+	}
+
+	// The nodes' value does not matter if every topic has its own.
+	if len(topics) > 0 && !slices.ContainsFunc(topics, func(t *Topic) bool { return !t.Configs.Own[sequenceReuseSetting] }) {
+		return
+	}
+
+	for _, n := range v.nodesWith(s, sequenceReuseSetting) {
+		fix := "Restart each of these nodes with --set producer.sequence.reuse=reject, or set it on every topic."
+		if n.Configs.Own[sequenceReuseSetting] {
+			fix = "Set producer.sequence.reuse=reject with kafka-configs.sh, whose earlier value overrides the nodes' own, or set it on every topic."
+		}
+		if n.Configs.Values[sequenceReuseSetting] != "reject" {
+			v.add(n.subject(), advice{risk, fix}, "", problem)
+		}
+	}
+	v.Scope += " and " + count(len(topics), "topic")
+}
+
+func checkDeadLetters(v *verdict, s *Snapshot) {
+	v.incomplete(s.GroupsErrs...)
+	v.SkippedTopics = s.SkippedTopics
+
+	examined := 0
+	for i := range s.Groups {
+		g := &s.Groups[i]
+		if !v.knows(g.subject(), g.Configs.Err) {
+			continue
+		}
+		examined++
+
+		switch {
+		case g.KeepsFailedRecords():
+		case g.Configs.Values[settings.DeadLetterTopicSetting] == "":
+			v.add(g.subject(), advice{
+				"A record that is rejected, or fails its last attempt, is dropped.",
+				"Make the group a queue with dead letters. That also sets the attempts and delays that it lacks.",
+			}, v.command("group create", g.Name, queueFlags(g)...), "it has no dead-letter topic")
+		default:
+			v.add(g.subject(), advice{
+				"A dead letter only names its record, so the record cannot be retried.",
+				"Copy the failed records into their dead letters.",
+			}, v.command("group alter", g.Name, "--config", settings.DeadLetterCopySetting+"=true"), settings.DeadLetterCopySetting+" is false")
+		}
+	}
+	v.Scope = count(examined, "share group")
+}
+
+// queueFlags returns the flags of `oncemq group create` for a group that exists.
+func queueFlags(g *Group) []string {
+	if len(g.Topics) == 0 {
+		return []string{"--share", "--topic", "TOPIC"}
+	}
+
+	flags := []string{"--share"}
+	for _, topic := range g.Topics {
+		flags = append(flags, "--topic", textfile.ShellWord(topic))
+	}
+	return flags
+}
+
+func checkSecurity(v *verdict, s *Snapshot) {
+	const risk = "Anyone who reaches a node can read, write and delete every topic."
+
+	v.Scope = "the cluster"
+	if v.incomplete(s.ACLsErr) {
+		return
+	}
+
+	if s.ACLs.Mode != "enforce" {
+		v.add(theCluster, advice{risk, "Give each application a user and ACLs as in docs/security.md, and only then enforce them."},
+			v.command("acl mode enforce", ""), "the ACL mode is "+s.ACLs.Mode)
+	}
+	if slices.Contains(s.ACLs.SuperUsers, string(security.Anonymous)) {
+		v.add(theCluster, advice{risk, "Remove User:ANONYMOUS from super.users, and restart the nodes."}, "", "clients without a login are super users")
+	}
+}
+
+func checkClusterVersion(v *verdict, s *Snapshot) {
+	v.Scope = "the cluster"
+	v.incomplete(s.ClusterErr)
+
+	newest := s.Version
+	for i := range s.Nodes {
+		n := &s.Nodes[i]
+		if n.VersionMax == 0 {
+			v.knows(n.subject(), ErrNodeDown)
+		}
+		newest = max(newest, n.VersionMax)
+	}
+
+	if newest > s.Version {
+		v.add(theCluster, advice{
+			"Until an upgrade is finalized, the protections that need the new formats are off.",
+			"Upgrade every node, and finalize once you are sure that you will not roll back.",
+		}, v.command("cluster finalize", ""), fmt.Sprintf("its version is %d, and a node supports %d", s.Version, newest))
+	}
+}
