@@ -45,9 +45,9 @@ acknowledged after that checkpoint may be missing, and its offsets will be used 
 share the source's topics, the groups are rewound to a time that all their checkpoints have reached.
 Afterward:
 
-  Producers     must resend every record that was not acknowledged at least a minute before the
-                checkpoint. Resend soon: idempotency keys have only the rest of their dedup.window.ms.
-                They store each record once, unless the report lists a difference in keys.
+  Producers     must resend their recent records, including acknowledged ones. Begin one minute before
+                the checkpoint. Idempotency keys store each record once, unless they have reached the
+                end of dedup.window.ms or the report lists a difference in keys.
   Consumers     can see records again, and so can repeat their output even if they use transactions.
   Applications  that store offsets themselves must lower them to the printed ends.
 
@@ -191,7 +191,8 @@ func (o promoteOptions) printResult(w io.Writer, r mirror.Report, now time.Time)
 
 	next := "stop the copier, and start the clients on this cluster"
 	if o.force {
-		next = "keep clients away from the source, restart them on this cluster, and resend what was not acknowledged well before the checkpoint\n" +
+		next = "keep clients away from the source, and restart them on this cluster\n" +
+			"resend the recent records, including acknowledged ones, beginning one minute before the oldest checkpoint\n" +
 			"an application that stores offsets itself must lower them to END"
 	}
 	_, err := fmt.Fprintf(w, "promoted %s\n%s\n", countTopics(r), next)
