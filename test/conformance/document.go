@@ -8,7 +8,7 @@ import (
 
 // The markers around the generated part of a document.
 const (
-	documentBegin = "<!-- written by go run ./test/conformance --all --write docs/clients.md -->\n"
+	documentBegin = "<!-- written by go run ./test/conformance --all --write docs/reference/clients.md -->\n"
 	documentEnd   = "<!-- end -->\n"
 )
 

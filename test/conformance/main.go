@@ -42,7 +42,7 @@
 // programs have the commands in shareworker.go.
 //
 // With --transactions, each suite in transactions.go runs on three nodes of its own. The results
-// must match the table in docs/clients.md.
+// must match the table in docs/reference/clients.md.
 //
 // With --security, five clients run the steps in security.go with each mechanism, and the tools run
 // securitytools.txt. confluent-kafka also changes the user of a running producer, in rotation.go.

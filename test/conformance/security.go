@@ -20,7 +20,7 @@ import (
 var securityToolsScript string
 
 // securityMarker begins the generated security table of a document.
-const securityMarker = "<!-- written by go run ./test/conformance --security --write docs/clients.md -->\n"
+const securityMarker = "<!-- written by go run ./test/conformance --security --write docs/reference/clients.md -->\n"
 
 // secureClients are the clients that --security runs by default.
 var secureClients = []string{"franz-go", "sarama", "kcat", "java", "confluent-kafka"}

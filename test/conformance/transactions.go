@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	transactionsBegin = "<!-- written by go run ./test/conformance --transactions --write docs/clients.md -->\n"
+	transactionsBegin = "<!-- written by go run ./test/conformance --transactions --write docs/reference/clients.md -->\n"
 	transactionsHead  = "| Client | Tests | Passed | Not passed |\n|---|---|---|---|\n"
 	// suiteTimeout limits the build and the run of one suite.
 	suiteTimeout = 30 * time.Minute
@@ -67,7 +67,7 @@ func selectSuites(list string) ([]string, error) {
 }
 
 // runTransactions runs the selected suites. It writes their table with --write, and otherwise
-// checks that docs/clients.md has their rows.
+// checks that docs/reference/clients.md has their rows.
 func runTransactions(ctx context.Context, cfg config, root, dir string, out io.Writer) error {
 	var rows []string
 	var errs []error
@@ -92,13 +92,13 @@ func runTransactions(ctx context.Context, cfg config, root, dir string, out io.W
 	if cfg.write != "" {
 		return writeBetween(cfg.write, transactionsBegin, transactionsHead+strings.Join(rows, ""))
 	}
-	page, err := os.ReadFile(filepath.Join(root, "docs", "clients.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs", "reference", "clients.md"))
 	if err != nil {
 		return fmt.Errorf("read the document: %w", err)
 	}
 	for _, row := range rows {
 		if !strings.Contains(string(page), row) {
-			errs = append(errs, fmt.Errorf("docs/clients.md lacks the row %q; update it with --write", row))
+			errs = append(errs, fmt.Errorf("docs/reference/clients.md lacks the row %q; update it with --write", row))
 		}
 	}
 	return errors.Join(errs...)

@@ -103,7 +103,7 @@ func wantServiceWithOneCopy(t *testing.T, b *brokerproc.Broker) {
 	awaitPrinted(t, b, "cluster status", `[1-9]\d* under-replicated`)
 }
 
-// stayOnOneNode follows "Stay on fewer nodes" in docs/operate.md.
+// stayOnOneNode follows "Stay on fewer nodes" in docs/reference/operations.md.
 func stayOnOneNode(t *testing.T, b *brokerproc.Broker) {
 	for line := range strings.Lines(runLine(t, b, "topic describe --under-replicated --json")) {
 		var described struct{ Topic string }

@@ -5,6 +5,7 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -33,8 +34,7 @@ func TestManualWalkthrough(t *testing.T) {
 				}
 				got += out
 			}
-			want := omissions.Replace(regexp.QuoteMeta("\n" + e.output))
-			if e.output != "" && !regexp.MustCompile("^"+want+"$").MatchString("\n"+got) {
+			if !e.matches(got) {
 				t.Errorf("%s:\n%sprints:\n%sbut the page shows:\n%s", page, e.script, got, e.output)
 			}
 		}
@@ -54,6 +54,12 @@ var (
 
 // shellExample is an sh block, with the output that its page shows, if any.
 type shellExample struct{ script, output string }
+
+// matches reports whether got is the output that the page shows. Any output matches if it shows none.
+func (e shellExample) matches(got string) bool {
+	want := omissions.Replace(regexp.QuoteMeta("\n" + e.output))
+	return e.output == "" || regexp.MustCompile("^"+want+"$").MatchString("\n"+got)
+}
 
 func readPage(t *testing.T, path string) string {
 	t.Helper()
@@ -107,6 +113,8 @@ type manualReader struct {
 	// kafkaPort and httpPort are the server's replacements for ":9092" and ":9644".
 	kafkaPort, httpPort string
 	stopServer          func()
+	// serverInput is the server's stdin, at which `oncemq dev` takes faults.
+	serverInput io.Writer
 }
 
 // run runs one command line, and returns its stdout and stderr.
@@ -142,6 +150,9 @@ func (r *manualReader) startServer(line string) string {
 	}
 	cmd := pageShell(r.t, r.dir, "exec "+line)
 	cmd.Stdout, cmd.Stderr = log, log
+	if r.serverInput, err = cmd.StdinPipe(); err != nil {
+		r.t.Fatal(err)
+	}
 	if err := cmd.Start(); err != nil {
 		r.t.Fatal(err)
 	}

@@ -40,7 +40,7 @@ func (t *tree) brokenReferences(name, line string) []string {
 	follow := func(target, anchor string) {
 		if _, err := fs.Stat(t.fsys, target); err != nil {
 			broken = append(broken, target)
-		} else if anchor != "" && !hasHeading(t.texts[target], anchor) {
+		} else if anchor != "" && !hasAnchor(t.texts[target], anchor) {
 			broken = append(broken, target+"#"+anchor)
 		}
 	}
@@ -73,8 +73,12 @@ func (t *tree) hasGoFile(suffix string) bool {
 	return false
 }
 
-// hasHeading reports whether a document has a heading with the anchor, as GitHub derives it.
-func hasHeading(document, anchor string) bool {
+// hasAnchor reports whether a document has the anchor, as an HTML ID or as GitHub derives it from a
+// heading.
+func hasAnchor(document, anchor string) bool {
+	if strings.Contains(document, `<a id="`+anchor+`">`) {
+		return true
+	}
 	for _, m := range heading.FindAllStringSubmatch(codeBlock.ReplaceAllString(document, ""), -1) {
 		if strings.ReplaceAll(notInAnchor.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-") == anchor {
 			return true

@@ -10,7 +10,7 @@
 // link hangs, crawls or fails, while a majority stays healthy. The checker then also limits how
 // long clients wait and how often leaders change.
 //
-// A third kind, a drill, has storage faults and an operator who follows docs/troubleshooting.md.
+// A third kind, a drill, has storage faults and an operator who follows docs/reference/recovery.md.
 // A record may then disappear only if the operator has confirmed a command that names its offset.
 // Each episode runs on each feature: plain, compacted, keyed and transactional topics. Most
 // also run on four and five nodes.

@@ -20,7 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-// The operator of a drill follows docs/troubleshooting.md, and calls what the commands call.
+// The operator of a drill follows docs/reference/recovery.md, and calls what the commands call.
 
 const (
 	// repairMax is how long the cluster and the operator may take to end all trouble.

@@ -121,7 +121,7 @@ func (v *verdict) compare(delta int32, m *message, originals []*message) {
 	}
 }
 
-// decide applies the rules of docs/duplicates.md to a batch at a position. It looks in other
+// decide applies the rules of docs/reference/idempotency-keys.md to a batch at a position. It looks in other
 // partitions only for the records that are not in logged, and leaves the rest to checkAdded.
 func (k *keyModel) decide(s *keyedSend, at position, logged []int32) *verdict {
 	v := &verdict{position: at, response: at.next}
