@@ -171,9 +171,10 @@ func (o checkOptions) printFindings(out *bufio.Writer, r checklist.Result) {
 			if alike > o.limit {
 				continue
 			}
-			_ = escape.Linef(out, "  %s: %s", escape.Name(f.Subject()), escape.Name(f.Problem))
+			_ = escape.Linef(out, "  %s: %s", f.Subject(), f.Problem)
 			if f.Command != "" {
-				_ = escape.Linef(out, "    %s", escape.Name(f.Command))
+				// The double quotes of escape.Name would let a shell expand what a name contains.
+				_ = escape.Linef(out, "    %s", f.Command)
 			}
 		}
 
@@ -199,7 +200,7 @@ func printNotChecked(out *bufio.Writer, results []checklist.Result) {
 	}
 
 	for _, reason := range reasons {
-		_ = escape.Linef(out, "Not checked: %s", escape.Name(reason))
+		_ = escape.Linef(out, "Not checked: %s", reason)
 		_ = escape.Linef(out, "  Affects: %s", strings.Join(checks[reason], ", "))
 		_ = out.WriteByte('\n')
 	}

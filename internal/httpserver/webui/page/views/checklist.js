@@ -66,7 +66,7 @@ export function checklistView() {
   );
 
   const note =
-    "Name the topics that keep payments, because those must have idempotency keys. Topics are regular expressions, and commas separate several values.";
+    "Payment topics must have idempotency keys. Give topics as regular expressions, separated by commas.";
   return {
     title: "Checklist",
     body: [
@@ -109,7 +109,8 @@ function verdict(checks, checkedAt) {
   const skipped = checks.filter((c) => c.status === "skipped").length;
   const skippedTopics = Math.max(...checks.map((c) => c.skipped_topics));
   const sentences = [
-    findings > 0 ? `${plural(findings, "finding")}.` : "No findings.",
+    findings === 0 && incomplete === 0 && "No findings.",
+    findings > 0 && `${plural(findings, "finding")}.`,
     incomplete > 0 && `${plural(incomplete, "check")} could not be completed.`,
     skipped > 0 && `Skipped ${plural(skipped, "check")}.`,
     skippedTopics > 0 && `Skipped ${plural(skippedTopics, "topic")}.`,
@@ -121,7 +122,7 @@ function verdict(checks, checkedAt) {
       "small",
       {},
       [`Checked at ${timeOfDay(checkedAt)}. `, h("code", {}, "oncemq cluster check")],
-      " makes the same checks, and docs/production.md has what no broker can tell.",
+      " makes the same checks, and docs/production.md lists what you must check yourself.",
     ),
   );
 }

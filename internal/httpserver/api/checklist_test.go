@@ -1,0 +1,36 @@
+package api_test
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/oncemq/oncemq/internal/checklist"
+)
+
+func TestCheckLimitsItsFindings(t *testing.T) {
+	var got struct {
+		Checks []struct {
+			checklist.Result
+			Total int
+		}
+	}
+	c := shared(t)
+	eventually(t, func() bool { // a busy node may time out
+		c.do(t, http.MethodGet, "/v1/cluster/check?limit=2&skip=idempotence,mirrors", "").want(t, http.StatusOK, &got)
+		for _, r := range got.Checks {
+			if skipped := strings.Contains("payment-keys idempotence mirrors", r.Check); skipped != (r.Status == checklist.Skipped) {
+				t.Fatalf("%s has the status %s", r.Check, r.Status)
+			}
+			if r.Check == "auto-create" && (r.Total != 3 || len(r.Findings) != 2) {
+				t.Logf("%+v, want 2 of 3 findings", r)
+				return false
+			}
+		}
+		return len(got.Checks) == len(checklist.Names())
+	})
+
+	for _, query := range []string{"skip=typo", "topics=(", "limit=0", "payment_topics=" + strings.Repeat("a", 5000)} {
+		c.do(t, http.MethodGet, "/v1/cluster/check?"+query, "").wantError(t, http.StatusBadRequest, "INVALID_REQUEST")
+	}
+}
