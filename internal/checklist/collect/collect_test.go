@@ -28,16 +28,15 @@ type site struct {
 	*testing.T
 	network *memnet.Network
 	cluster *brokertest.Cluster
-	admin   *adminclient.Client
+	admin   *kadm.Client
 }
 
-func onSite(t *testing.T, nodes int, test func(site)) {
-	synctest.Test(t, func(t *testing.T) {
-		s := site{T: t, network: memnet.New()}
-		s.cluster = brokertest.Start(t, nodes, brokertest.OnNetwork(s.network))
-		s.admin = adminclient.New(s.client(adminclient.Options()...), adminclient.Timeouts{Request: 10 * time.Second, Leader: 3 * time.Second, Retry: 10 * time.Second})
-		test(s)
-	})
+// startSite must run in a synctest bubble.
+func startSite(t *testing.T, nodes int) site {
+	s := site{T: t, network: memnet.New()}
+	s.cluster = brokertest.Start(t, nodes, brokertest.OnNetwork(s.network))
+	s.admin = kadm.NewClient(s.client())
+	return s
 }
 
 func (s site) must(err error) {
@@ -59,7 +58,7 @@ func (s site) client(options ...kgo.Opt) *kgo.Client {
 }
 
 func (s site) create(partitions int32, configs map[string]*string, names ...string) {
-	created, err := s.admin.Admin.CreateTopics(s.Context(), partitions, -1, configs, names...)
+	created, err := s.admin.CreateTopics(s.Context(), partitions, -1, configs, names...)
 	s.must(err)
 	s.must(created.Error())
 }
@@ -71,9 +70,10 @@ func (s site) produce(client *kgo.Client, records ...*kgo.Record) {
 
 // check returns the result of one check, on a machine whose clock is ahead by a duration.
 func (s site) check(name string, ahead time.Duration) checklist.Result {
-	time.Sleep(time.Second) // the client keeps metadata for a moment
+	timeouts := adminclient.Timeouts{Request: 10 * time.Second, Leader: 3 * time.Second, Retry: 10 * time.Second}
+	client := adminclient.New(s.client(adminclient.Options()...), timeouts)
 	now := func() time.Time { return time.Now().Add(ahead) }
-	results := checklist.Judge(collect.Snapshot(s.Context(), s.admin, now, collect.Selection{}, nil), checklist.Options{})
+	results := checklist.Judge(collect.Snapshot(s.Context(), client, now, collect.Selection{}, nil), checklist.Options{})
 	return results[slices.Index(checklist.Names(), name)]
 }
 
@@ -90,7 +90,8 @@ func (s site) wantFindings(r checklist.Result, want ...string) {
 
 // The topics fill several pages of each request, and their batches several responses.
 func TestEveryTopicIsSampled(t *testing.T) {
-	onSite(t, 1, func(s site) {
+	synctest.Test(t, func(t *testing.T) {
+		s := startSite(t, 1)
 		var names, unsafe []string
 		var plain, idempotent []*kgo.Record
 		for i := range 600 {
@@ -118,13 +119,14 @@ func TestEveryTopicIsSampled(t *testing.T) {
 }
 
 func TestFindingAboutIdempotenceEnds(t *testing.T) {
-	onSite(t, 1, func(s site) {
+	synctest.Test(t, func(t *testing.T) {
+		s := startSite(t, 1)
 		s.create(1, nil, "fixed", "idle", "trimmed")
 		s.produce(s.client(kgo.DisableIdempotentWrite()), &kgo.Record{Topic: "fixed"}, &kgo.Record{Topic: "idle"}, &kgo.Record{Topic: "trimmed"})
 		s.wantFindings(s.check("idempotence", 0), "fixed", "idle", "trimmed")
 
 		s.produce(s.client(), &kgo.Record{Topic: "fixed"})
-		trimmed, err := s.admin.Admin.DeleteRecords(s.Context(), kadm.OffsetsList{{Topic: "trimmed", At: 1}}.Offsets())
+		trimmed, err := s.admin.DeleteRecords(s.Context(), kadm.OffsetsList{{Topic: "trimmed", At: 1}}.Offsets())
 		s.must(err)
 		s.must(trimmed.Error())
 		s.wantFindings(s.check("idempotence", 23*time.Hour), "idle")
@@ -134,7 +136,8 @@ func TestFindingAboutIdempotenceEnds(t *testing.T) {
 
 // The finding ends without further records, and keys that expire on time do not bring it back.
 func TestKeyWindowGrowsBack(t *testing.T) {
-	onSite(t, 1, func(s site) {
+	synctest.Test(t, func(t *testing.T) {
+		s := startSite(t, 1)
 		s.create(1, map[string]*string{"dedup.by": new("key"), "dedup.keys.max": new("4"), "dedup.window.ms": new("60000"), "dedup.window.min.ms": new("0")}, "payments")
 		producer := s.client()
 		pay := func() { s.produce(producer, &kgo.Record{Topic: "payments", Key: []byte(rand.Text())}) }
@@ -145,7 +148,7 @@ func TestKeyWindowGrowsBack(t *testing.T) {
 		evicting := s.check("key-window", 0)
 		s.wantFindings(evicting, "payments")
 		_, limit, _ := strings.Cut(evicting.Findings[0].Command, "dedup.keys.max=")
-		altered, err := s.admin.Admin.AlterTopicConfigs(s.Context(), []kadm.AlterConfig{{Name: "dedup.keys.max", Value: &limit}}, "payments")
+		altered, err := s.admin.AlterTopicConfigs(s.Context(), []kadm.AlterConfig{{Name: "dedup.keys.max", Value: &limit}}, "payments")
 		s.must(err)
 		s.must(altered[0].Err)
 		s.wantFindings(s.check("key-window", 0), "payments")
@@ -160,14 +163,15 @@ func TestKeyWindowGrowsBack(t *testing.T) {
 }
 
 func TestFrozenNodeIsNotCheckedInTime(t *testing.T) {
-	onSite(t, 3, func(s site) {
+	synctest.Test(t, func(t *testing.T) {
+		s := startSite(t, 3)
 		s.create(6, nil, "orders")
 		s.produce(s.client(), &kgo.Record{Topic: "orders"})
 		defer s.network.Freeze(s.cluster.Addr(3), s.cluster.Config(3).PeerListen)()
 
 		began := time.Now()
 		r := s.check("auto-create", 0)
-		if took := time.Since(began); took > collect.Timeout+time.Second || len(r.Findings) != 2 || !strings.HasPrefix(fmt.Sprint(r.NotChecked), "[node 3: ") {
+		if took := time.Since(began); took > collect.Timeout || len(r.Findings) != 2 || !strings.HasPrefix(fmt.Sprint(r.NotChecked), "[node 3: ") {
 			s.Errorf("after %v: %+v, want findings for two nodes, and node 3 as not checked", took, r)
 		}
 	})

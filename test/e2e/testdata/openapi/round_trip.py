@@ -118,6 +118,9 @@ def administer() -> None:
     assert len(call("get_cluster").nodes) == len(call("get_stats").nodes) == 3
     assert len(call("list_listeners").listeners[0].bootstrap_servers) == 3
     assert call("list_settings").nodes == [1, 2, 3]
+    checks = {c.check: c for c in call("check_cluster", skip="idempotence").checks}
+    assert checks["security"].findings[0].command == "oncemq acl mode enforce"
+    assert checks["idempotence"].status == "skipped"
     assert call("get_acl_mode").mode == "audit"
     for operation in "list_users", "list_ac_ls", "list_quotas", "list_denials", "list_transactions":
         assert call(operation).total > 0, operation
