@@ -66,7 +66,7 @@ func TestClusterCheckEndsAfterItsFixes(t *testing.T) {
 	c := checkedCluster{workstation: &workstation{t: t, dir: t.TempDir()}}
 	c.nodes = launchCluster(t, brokerproc.ClusterConfig{
 		Nodes: 3,
-		Set:   []string{"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1"},
+		Set:   []string{"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1", "offsets.topic.replication.factor=1"},
 		Args:  []string{"--peer-tls=off", "--sasl=SCRAM-SHA-512", "--bootstrap-user=admin", "--bootstrap-password-file", c.save("admin.pw", plantedPassword)},
 	})
 	_, err := c.nodes.AwaitReady(t.Context())
@@ -80,15 +80,19 @@ func TestClusterCheckEndsAfterItsFixes(t *testing.T) {
 		oncemq topic create refunds -p 2 --replication-factor 2 --config dedup.by=header --config producer.sequence.reuse=acknowledge
 		echo 40.00 | oncemq produce refunds
 		oncemq group reset workers --share --topic payments --to beginning --execute
+		oncemq topic create invoices --idempotency-keys --config dedup.missing=reject
 		oncemq acl mode audit --yes`)
 	c.fix(
 		"payment-keys topic payments", "key-settings topic refunds", "key-settings topic refunds", "missing-keys topic refunds",
 		"sequence-reuse topic refunds", "sequence-reuse node 1", "sequence-reuse node 2", "sequence-reuse node 3",
 		"auto-create node 1", "auto-create node 2", "auto-create node 3",
-		"replicas topic refunds", "min-insync topic payments", "dead-letters group workers", "security cluster",
+		"replicas topic __consumer_offsets", "replicas topic __dedup_conflicts", "replicas topic refunds", "min-insync topic payments",
+		"dead-letters group workers", "security cluster",
 	)
 
 	c.restartWithPrintedSettings()
+	c.expect(0, "oncemq topic alter __consumer_offsets --config min.insync.replicas=3")
+	c.fix("min-insync topic __consumer_offsets")
 	c.await()
 	c.checkIdempotence()
 	c.checkKeyWindow()
