@@ -233,7 +233,7 @@ func (r *Report) addKeyWindows(state inspection, now time.Time) {
 	}
 
 	if len(young) > 0 {
-		r.warn("if producers reuse idempotency keys, note that mirrors which are younger than their %s may remember keys for longer than the source did: %s",
+		r.warn("these mirrors are younger than their %s, and may remember keys for longer than the source did: %s; that matters only if a new record reuses a key",
 			settings.KeyWindowSetting, strings.Join(young, ", "))
 	}
 }

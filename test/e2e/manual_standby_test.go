@@ -50,12 +50,12 @@ func TestManualStandbyDrill(t *testing.T) {
 	t.Parallel()
 	s := newTwoSites(t)
 	out := s.run(s.drill)
-	if strings.Count(out, "nothing new") != 1 || len(regexp.MustCompile(`(?m)^40\.00$`).FindAllString(out, -1)) != 2 {
+	if strings.Count(out, "nothing new") != 1 || len(regexp.MustCompile(`(?m)^payment [12]$`).FindAllString(out, -1)) != 2 {
 		t.Errorf("want one duplicate and two records in:\n%s", out)
 	}
 }
 
-// The records that the first step of "Go back" saves reach the standby whole, and each only once.
+// The records that "Send uncopied payments" saves reach the standby whole, and each only once.
 func TestManualSavesUncopiedRecords(t *testing.T) {
 	t.Parallel()
 	s := newTwoSites(t)
@@ -69,10 +69,10 @@ func TestManualSavesUncopiedRecords(t *testing.T) {
 	}
 	pay(s.prod, "uncopied")
 
-	_, step, _ := strings.Cut(readPage(t, "docs/standby.md"), "\n## Go back\n")
-	step, _, _ = strings.Cut(step, "\n2. ")
-	commands := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(step, -1)
-	for _, command := range commands {
+	s.run(firstBlock(t, "docs/standby.md#go-back", "sh"))
+	_, section, _ := strings.Cut(readPage(t, "docs/standby.md"), "\n### Send uncopied payments\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	for _, command := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1) {
 		s.run(strings.ReplaceAll(command[1], "-o 1500", "-o 1"))
 	}
 

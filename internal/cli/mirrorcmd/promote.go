@@ -46,8 +46,8 @@ share the source's topics, the groups are rewound to a time that all their check
 Afterward:
 
   Producers     must resend their recent records, including acknowledged ones. Begin one minute before
-                the checkpoint. Idempotency keys store each record once, unless they have reached the
-                end of dedup.window.ms or the report lists a difference in keys.
+                the oldest checkpoint. Idempotency keys store each record once, unless they have reached
+                the end of dedup.window.ms or the report lists a difference in keys.
   Consumers     can see records again, and so can repeat their output even if they use transactions.
   Applications  that store offsets themselves must lower them to the printed ends.
 

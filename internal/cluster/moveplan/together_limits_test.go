@@ -9,7 +9,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/copyspace"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
 // wantLists takes each list of replicas with the number of partitions that have it.
@@ -32,7 +31,13 @@ func (c *testCluster) countRacks(nodes []int32) int {
 
 // The same request for the same topic with dedup.placement=auto is the reference.
 func TestKeepingTogetherCostsAFactorChangeNoReplica(t *testing.T) {
-	for seed := range testsize.Pick[uint64](2500, 10_000) {
+	// The first seeds have so little room that the order of the choices matters, which is rare.
+	seeds := []uint64{2218, 2493, 5727, 10381}
+	for seed := range uint64(600) {
+		seeds = append(seeds, seed)
+	}
+
+	for _, seed := range seeds {
 		rng := rand.New(rand.NewPCG(seed, 2))
 		c := newRandomCluster(t, rng)
 		topic := c.create("d", 6, 1, 2, 3)

@@ -10,9 +10,9 @@ import (
 // runbook has the commands of docs/standby.md, without the program's name. The
 // test reads them from the manual, so that it fails if the manual is wrong.
 type runbook struct {
-	createCopiers, allowCopiers            [][]string
-	copy, force, deny, promote, deleteDeny []string
-	swapped                                *runbook // with prod and standby swapped
+	createCopiers, allowCopiers, revokeCopier [][]string
+	copy, force, deny, promote, deleteDeny    []string
+	swapped                                   *runbook // with prod and standby swapped
 }
 
 var siteName = regexp.MustCompile(`\b(prod|standby)\b`)
@@ -52,11 +52,12 @@ func parseRunbook(text string) (book runbook, err error) {
 	book = runbook{
 		createCopiers: all("user create"),
 		allowCopiers:  all("acl allow"),
+		revokeCopier:  all("acl delete User:copier"),
 		copy:          all("mirror run")[0],
 		force:         all("mirror promote --force")[0],
 		deny:          all("acl deny")[0],
 		promote:       all("mirror promote --from")[0],
-		deleteDeny:    all("acl delete")[0],
+		deleteDeny:    all("acl delete 'User:*'")[0],
 	}
 	return book, err
 }

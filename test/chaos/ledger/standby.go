@@ -167,11 +167,8 @@ func (w *world) deleteTopics(ctx context.Context, s *site) error {
 
 // revokeFurtherRights deletes the ACLs that let the copier write to prod.
 func (w *world) revokeFurtherRights(ctx context.Context) error {
-	for _, allow := range w.runbook.swapped.allowCopiers {
-		if !slices.Contains(allow, w.prod.name) {
-			continue
-		}
-		if err := w.oncemq(ctx, slices.Concat([]string{"acl", "delete", "--yes"}, allow[2:])...); err != nil {
+	for _, revoke := range w.runbook.revokeCopier {
+		if err := w.oncemq(ctx, with(revoke, "--yes")...); err != nil {
 			return err
 		}
 	}
