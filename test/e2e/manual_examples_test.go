@@ -127,7 +127,7 @@ func checkOutcomesOverHTTP(t *testing.T, b *brokerproc.Broker, program func(page
 // charged again with the same key, and a dead letter for a payment that is invalid.
 func checkQueueWorker(t *testing.T, b *brokerproc.Broker, program func(page string, replacements ...string) *exec.Cmd) {
 	const section = "docs/queues.md"
-	for line := range strings.Lines(strings.ReplaceAll(firstBlock(t, section, "sh"), "\\\n", "")) {
+	for line := range strings.Lines(strings.ReplaceAll(firstBlock(t, section+"#create-the-queue", "sh"), "\\\n", "")) {
 		mustRun(t, b, "", strings.Fields(line)[1:]...)
 	}
 	mustRun(t, b, "forty\n", "produce", "payments", "-H", "idempotency-key=invalid")

@@ -22,8 +22,8 @@ import (
 // The commands of the tutorial work in reading order, and print what the page shows.
 func TestManualTutorial(t *testing.T) {
 	t.Parallel()
-	// From this sentence on, the page asks the reader to wait for each output.
-	once, repeated, found := strings.Cut(readPage(t, "docs/tutorial.md"), "repeat the command until")
+	// This sentence tells the reader to repeat each later command until it prints its output.
+	once, repeated, found := strings.Cut(readPage(t, "docs/tutorial.md"), "From here on, if the page shows an output")
 	if !found {
 		t.Fatal("the tutorial does not say from where its commands may be repeated")
 	}
