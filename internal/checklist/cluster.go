@@ -33,12 +33,17 @@ func (v *verdict) nodesWith(s *Snapshot, setting string) (list []*Node) {
 	return list
 }
 
+// restartWith returns the fix for a static setting. A flag would work too, but only until the next start.
+func restartWith(line string) string {
+	return "Add `" + line + "` under [broker] in the configuration file of each of these nodes, and restart them one at a time."
+}
+
 func checkAutoCreate(v *verdict, s *Snapshot) {
 	for _, n := range v.nodesWith(s, autoCreateSetting) {
 		if n.Configs.Values[autoCreateSetting] != "false" {
 			v.add(n.subject(), advice{
 				"A misspelled or deleted topic is created automatically, without idempotency keys.",
-				"Restart each of these nodes with --set auto.create.topics.enable=false.",
+				restartWith(autoCreateSetting + " = false"),
 			}, "", autoCreateSetting+" is true")
 		}
 	}
@@ -61,7 +66,7 @@ func checkSequenceReuse(v *verdict, s *Snapshot) {
 	}
 
 	for _, n := range v.nodesWith(s, sequenceReuseSetting) {
-		fix := "Restart each of these nodes with --set producer.sequence.reuse=reject, or set it on every topic."
+		fix := restartWith(sequenceReuseSetting+` = "reject"`) + " Or set it on every topic."
 		if n.Configs.Own[sequenceReuseSetting] {
 			fix = "Set producer.sequence.reuse=reject with kafka-configs.sh, whose earlier value overrides the nodes' own, or set it on every topic."
 		}

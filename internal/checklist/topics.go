@@ -185,7 +185,7 @@ func checkIdempotence(v *verdict, s *Snapshot) {
 			b := t.Batches[i]
 			v.add(t.subject(), advice{
 				"A producer without idempotence stores a record again when it retries.",
-				"Set enable.idempotence=true in the producer; see docs/clients.md. The finding ends with the partition's next batch, or after 24 hours.",
+				"Set enable.idempotence=true in the producer; see docs/clients.md. The finding clears when an idempotent producer writes to the partition, or after 24 hours.",
 			}, "", fmt.Sprintf("the newest batch of partition %d, at offset %d, has no producer ID", b.Partition, b.Offset))
 		}
 	}

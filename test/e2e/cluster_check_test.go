@@ -100,7 +100,7 @@ func TestClusterCheckEndsAfterItsFixes(t *testing.T) {
 	c.expect(0, checkPayments, "payment-keys     ok      2 payment topics", "dead-letters     ok      1 share group")
 }
 
-// restartWithPrintedSettings restarts one node at a time with each --set that a fix names.
+// restartWithPrintedSettings restarts one node at a time with each line of TOML that a fix names.
 func (c checkedCluster) restartWithPrintedSettings() {
 	for node := range c.nodes.Nodes() {
 		var want, set []string
@@ -110,8 +110,9 @@ func (c checkedCluster) restartWithPrintedSettings() {
 			}
 		}
 		for _, f := range c.await(want...) {
-			if _, rest, _ := strings.Cut(f.Fix, "--set "); f.Name == fmt.Sprint(node+1) {
-				set = append(set, strings.TrimRight(strings.Fields(rest)[0], ".,"))
+			if f.Name == fmt.Sprint(node+1) {
+				line := strings.Split(f.Fix, "`")[1]
+				set = append(set, strings.NewReplacer(" ", "", `"`, "").Replace(line))
 			}
 		}
 

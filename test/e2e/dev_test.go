@@ -55,7 +55,7 @@ func startDev(t *testing.T, args ...string) *devProcess {
 	d.addresses = strings.Split(strings.TrimSpace(list), ",")
 	d.console = strings.Fields(d.awaitLine(d.stdout, "Console: "))[1]
 	d.awaitLine(d.stdout, "removes its data in "+temp)
-	d.awaitLine(d.stdout, "oncemq consume payments -b "+d.addresses[0])
+	d.awaitLine(d.stdout, "oncemq consume invoices -b "+d.addresses[0])
 	d.awaitLine(d.stdout, "Type here")
 	return d
 }

@@ -146,7 +146,7 @@ func (q *Queue) warnOfSkippedRecords(p *plan) {
 	for _, topic := range p.sources {
 		if slices.Contains(started, topic.Topic) {
 			q.warnf("the group keeps its start offsets in %s, so it may have skipped the records from before its first worker; "+
-				"to deliver all records, also finished ones, stop the workers and run "+
+				"to deliver all records, which repeats the finished ones, stop the workers and run "+
 				"`oncemq group reset %s --topic %[1]s --to beginning --execute`", topic.Topic, q.Group)
 		}
 	}
@@ -215,7 +215,7 @@ func (q *Queue) planSources(ctx context.Context, p *plan, topics []string) error
 			return err
 		}
 		if !exists {
-			return errorOf(kerr.UnknownTopicOrPartition, "topic %s does not exist; create it first with `oncemq topic create %[1]s`", name)
+			return errorOf(kerr.UnknownTopicOrPartition, "topic %s does not exist; create it first, for payments with `oncemq topic create %[1]s --idempotency-keys`", name)
 		}
 		p.sources = append(p.sources, topic)
 	}

@@ -77,13 +77,13 @@ again. The brokers fsync before they acknowledge, and replicate with Raft.
 
 Start a broker with "oncemq serve". Then, in another terminal:
 
-  oncemq topic create payments --idempotency-keys
-  echo 40.00 | oncemq produce payments -H idempotency-key=invoice-17   # stored
-  echo 40.00 | oncemq produce payments -H idempotency-key=invoice-17   # acknowledged, not stored
-  oncemq consume payments -e                                           # prints it once
+  oncemq topic create invoices --idempotency-keys
+  echo 40.00 | oncemq produce invoices -H idempotency-key=invoice-17   # stored
+  echo 40.00 | oncemq produce invoices -H idempotency-key=invoice-17   # acknowledged, not stored
+  oncemq consume invoices -e                                           # prints it once
 
-"oncemq demo" shows the same with three brokers, and "oncemq cluster check" tests a cluster before it
-goes into production.`,
+"oncemq demo" shows the same with three brokers, and "oncemq cluster check --payment-topics invoices"
+tests a cluster before it goes into production.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}

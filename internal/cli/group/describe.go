@@ -51,7 +51,8 @@ A share group has these columns instead, and a table of its members:
   START                  All records before this offset are finished; "-" if the group has none yet.
   LAG                    Records from START to END that are not finished.
   LOCKED                 Unfinished records that members are working on.
-  DEAD LETTERS           Failed records whose dead letters are not written yet.
+  WAITING DEAD LETTERS   Failed records whose dead letters are not written yet. "oncemq group retry
+                         GROUP --all --dry-run" lists those that are written.
   DELAYED                Records that wait for their next attempt; shown only if there are any.
 
 Only OnceMQ reports the last three; they are "-" otherwise. In JSON, START is committed_offset.
@@ -204,7 +205,7 @@ func printShareGroup(out *bufio.Writer, g *adminclient.Group) {
 
 // shareTable returns a row for each partition of a share group.
 func shareTable(g *adminclient.Group) *cmdutil.Table {
-	columns := []any{"TOPIC", "PARTITION", "START", "END", "LAG", "LOCKED", "DEAD LETTERS"}
+	columns := []any{"TOPIC", "PARTITION", "START", "END", "LAG", "LOCKED", "WAITING DEAD LETTERS"}
 	if g.Delayed > 0 {
 		columns = append(columns, "DELAYED")
 	}

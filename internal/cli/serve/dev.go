@@ -146,9 +146,9 @@ func devBanner(addresses, consoles []string, dir string) string {
 		bootstrap = " -b " + addresses[0]
 	}
 	fmt.Fprintf(&b, `Try in another terminal:
-  oncemq topic create payments%[1]s
-  echo 40.00 | oncemq produce payments%[1]s
-  oncemq consume payments%[1]s
+  oncemq topic create invoices --idempotency-keys%[1]s
+  echo 40.00 | oncemq produce invoices -H idempotency-key=invoice-17%[1]s
+  oncemq consume invoices%[1]s
 
 Type here to inject a fault: drop, slow 1 500ms, stop 1, kill 1, restart 1, or help.
 `, bootstrap)
