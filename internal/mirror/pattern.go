@@ -4,6 +4,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/oncemq/oncemq/internal/base/regexpsize"
 )
 
 // Pattern is a list of regular expressions, separated by commas, that must match whole names as in
@@ -35,6 +37,15 @@ func NewPattern(text string) (p Pattern, err error) {
 		p.items = append(p.items, patternItem{text: item, Regexp: compiled})
 	}
 	return p, nil
+}
+
+// PatternSize returns the regexpsize of a list, as one expression or as its items, whichever is larger.
+func PatternSize(text string) int {
+	items := 0
+	for _, item := range splitList(text) {
+		items += regexpsize.Of(item)
+	}
+	return max(items, regexpsize.Of(text))
 }
 
 func compileWhole(expression string) (*regexp.Regexp, error) {

@@ -6,13 +6,14 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/regexpsize"
 	"github.com/oncemq/oncemq/internal/checklist"
 	"github.com/oncemq/oncemq/internal/checklist/collect"
+	"github.com/oncemq/oncemq/internal/mirror"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
-// patternBytesMax limits a list of regular expressions, because compiling one takes much more memory
-// than its text.
+// patternBytesMax limits the text of a list of regular expressions.
 const patternBytesMax = 4 << 10
 
 // checkResult is the result of a check with at most a page of its findings.
@@ -65,8 +66,11 @@ func checkCluster(c *call) (any, error) {
 
 func (c *call) checkedTopics() (collect.Selection, error) {
 	topics, excluded, payments := c.query.Get("topics"), c.query.Get("exclude_topics"), c.query.Get("payment_topics")
-	if max(len(topics), len(excluded), len(payments)) > patternBytesMax {
-		return collect.Selection{}, badRequest("a list of topics must have at most %d bytes", patternBytesMax)
+	for _, list := range []string{topics, excluded, payments} {
+		if len(list) > patternBytesMax || mirror.PatternSize(list) > regexpsize.Max {
+			return collect.Selection{}, badRequest("a list of topics must have at most %d bytes, and %d elements once its repetitions are written out",
+				patternBytesMax, regexpsize.Max)
+		}
 	}
 
 	selection, err := collect.NewSelection(topics, excluded, payments)

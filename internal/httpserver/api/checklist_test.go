@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -30,7 +31,12 @@ func TestCheckLimitsItsFindings(t *testing.T) {
 		return len(got.Checks) == len(checklist.Names())
 	})
 
-	for _, query := range []string{"skip=typo", "topics=(", "limit=0", "payment_topics=" + strings.Repeat("a", 5000)} {
+	// After \Q, the rest is a literal in the whole list, but not in its items.
+	large := strings.Repeat(",(.?){999}", 400)
+	for _, query := range []string{
+		"skip=typo", "topics=(", "limit=0", "payment_topics=" + strings.Repeat("a", 5000),
+		"topics=" + url.QueryEscape(large), "exclude_topics=" + url.QueryEscape(strings.ReplaceAll(large, ",", "")), "payment_topics=" + url.QueryEscape(`\Q`+large),
+	} {
 		c.do(t, http.MethodGet, "/v1/cluster/check?"+query, "").wantError(t, http.StatusBadRequest, "INVALID_REQUEST")
 	}
 }

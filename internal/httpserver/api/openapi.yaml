@@ -65,7 +65,8 @@ paths:
         runs one check at a time, which can take 20 s.
 
         A list of topics has regular expressions, separated by commas, that must match whole names.
-        It can have 4 KiB. `limit` applies to the findings of each check.
+        It can have 4 KiB, and 10,000 elements once repetitions such as `{100}` are written out.
+        `limit` applies to the findings of each check.
       parameters:
         - {name: payment_topics, in: query, description: The topics that must have idempotency keys., schema: {type: string}}
         - {name: topics, in: query, description: Check only these topics and the payment topics., schema: {type: string}}

@@ -3,12 +3,12 @@ package txns
 import (
 	"context"
 	"regexp"
-	"regexp/syntax"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/regexpsize"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/security/acl"
@@ -130,12 +130,8 @@ func filterOf(req *kmsg.ListTransactionsRequest, nowMillis int64) func(txn.Descr
 	}
 }
 
-// Limits of the pattern for transactional IDs: its bytes, and its size once counted repetitions are
-// written out, which bounds the steps per character of an ID.
-const (
-	patternBytesMax = 4 << 10
-	patternSizeMax  = 10_000
-)
+// patternBytesMax limits the text of the pattern for transactional IDs.
+const patternBytesMax = 4 << 10
 
 // compilePattern returns a function that reports whether a pattern matches a whole ID. An absent or
 // empty pattern matches all IDs. ok is false for one that is invalid or above the limits.
@@ -144,10 +140,7 @@ func compilePattern(pattern *string) (matches func(id string) bool, ok bool) {
 		return func(string) bool { return true }, true
 	}
 
-	if len(*pattern) > patternBytesMax {
-		return nil, false
-	}
-	if tree, err := syntax.Parse(*pattern, syntax.Perl); err != nil || sizeOf(tree) > patternSizeMax {
+	if len(*pattern) > patternBytesMax || regexpsize.Of(*pattern) > regexpsize.Max {
 		return nil, false
 	}
 
@@ -158,17 +151,4 @@ func compilePattern(pattern *string) (matches func(id string) bool, ok bool) {
 	}
 	re.Longest()
 	return func(id string) bool { return re.FindString(id) == id }, true
-}
-
-// sizeOf returns about the number of instructions that a regular expression compiles to. It cannot
-// overflow, since the parser limits the product of nested repetitions to 1,000.
-func sizeOf(tree *syntax.Regexp) int {
-	size := 1
-	if tree.Op == syntax.OpLiteral {
-		size = len(tree.Rune)
-	}
-	for _, sub := range tree.Sub {
-		size += sizeOf(sub)
-	}
-	return size * max(tree.Min, tree.Max, 1)
 }
