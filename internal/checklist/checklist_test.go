@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
@@ -55,6 +57,15 @@ func safeCluster() cluster {
 	}
 	s.Groups = []Group{{Name: "workers", Configs: configs("errors.deadletterqueue.topic.name=dlq.workers errors.deadletterqueue.copy.record.enable=true")}}
 	return cluster{s, &s.Topics[0], &s.Topics[1], &s.Topics[2], &s.Topics[3], &s.Groups[0]}
+}
+
+// allowEveryone adds an ACL for a topic, and returns it for further changes.
+func (c cluster) allowEveryone(operation kmsg.ACLOperation, topic string) *adminapi.ACL {
+	c.PublicACLs = append(c.PublicACLs, adminapi.ACL{
+		Principal: "User:*", Permission: kmsg.ACLPermissionTypeAllow, Operation: operation, Host: "*",
+		ACLResource: adminapi.ACLResource{Type: kmsg.ACLResourceTypeTopic, Pattern: kmsg.ACLResourcePatternTypeLiteral, Name: topic},
+	})
+	return &c.PublicACLs[len(c.PublicACLs)-1]
 }
 
 // summarize returns a line for each finding, for each thing not checked, and for each skipped check.
@@ -119,7 +130,7 @@ var judgeCases = map[string]struct {
 		func(c cluster) {
 			c.payments.Configs.set("dedup.by=content dedup.scope=partition dedup.conflict=drop dedup.missing=store")
 		},
-		[]string{"key-settings: topic payments: dedup.scope is partition, and it has 2 partitions"}},
+		[]string{"payment-keys: topic payments: dedup.by is content", "key-settings: topic payments: dedup.scope is partition, and it has 2 partitions"}},
 	"dropped conflicts": {func(c cluster) { c.payments.Configs.set("dedup.conflict=drop") },
 		[]string{"key-settings: topic payments: dedup.conflict is drop" + alter + "dedup.conflict=dead-letter"}},
 	"rejected conflicts": {func(c cluster) { c.payments.Configs.set("dedup.conflict=reject") }, nil},
@@ -202,6 +213,12 @@ var judgeCases = map[string]struct {
 	"dead letters without their records": {func(c cluster) { c.workers.Configs.set("errors.deadletterqueue.copy.record.enable=false") },
 		[]string{"dead-letters: group workers: errors.deadletterqueue.copy.record.enable is false; " +
 			"oncemq group alter workers --config errors.deadletterqueue.copy.record.enable=true"}},
+	"a group that is set to have no dead letters": {func(c cluster) { c.workers.Configs.set("errors.deadletterqueue.topic.name=!") },
+		[]string{"dead-letters: group workers: it has no dead-letter topic; " +
+			"oncemq group alter workers --delete-config errors.deadletterqueue.topic.name && oncemq group create workers --share --topic TOPIC"}},
+	"a deleted dead-letter topic": {func(c cluster) { c.workers.DeadLettersMissing = true },
+		[]string{"dead-letters: group workers: its dead-letter topic dlq.workers does not exist; oncemq group create workers --share --topic TOPIC"}},
+	"a hidden dead-letter topic": {func(c cluster) { c.workers.DeadLettersErr = errDenied }, []string{"dead-letters? group workers: denied"}},
 	"groups that are unknown": {func(c cluster) {
 		c.GroupsErrs = []error{nil, errors.New("no coordinator")}
 		c.workers.Configs = Configs{Err: errDenied}
@@ -216,6 +233,26 @@ var judgeCases = map[string]struct {
 	"ACLs are only audited": {func(c cluster) { c.ACLs.Mode = "audit" }, []string{"security: cluster: the ACL mode is audit; oncemq acl mode enforce"}},
 	"anonymous super users": {func(c cluster) { c.ACLs.SuperUsers = []string{"User:ANONYMOUS"} },
 		[]string{"security: cluster: clients without a login are super users"}},
+	"ACLs that open the payments or the cluster": {func(c cluster) {
+		c.allowEveryone(kmsg.ACLOperationAll, "*")
+		c.allowEveryone(kmsg.ACLOperationRead, "payments")
+		c.allowEveryone(kmsg.ACLOperationWrite, "pay").Pattern = kmsg.ACLResourcePatternTypePrefixed
+		c.allowEveryone(kmsg.ACLOperationAlter, "kafka-cluster").Type = kmsg.ACLResourceTypeCluster
+	}, []string{
+		"security: cluster: it has the ACL: allow User:* ALL on all topics",
+		"security: cluster: it has the ACL: allow User:* READ on topic payments",
+		"security: cluster: it has the ACL: allow User:* WRITE on topics with prefix pay",
+		"security: cluster: it has the ACL: allow User:* ALTER on the cluster",
+	}},
+	"ACLs for everyone that are harmless": {func(c cluster) {
+		c.allowEveryone(kmsg.ACLOperationDescribe, "*")
+		c.allowEveryone(kmsg.ACLOperationAll, "receipts")
+		c.allowEveryone(kmsg.ACLOperationAll, "pay")
+		c.allowEveryone(kmsg.ACLOperationAll, "*").Host = "127.0.0.1"
+		c.allowEveryone(kmsg.ACLOperationRead, "*").Type = kmsg.ACLResourceTypeGroup
+		c.allowEveryone(kmsg.ACLOperationWrite, "*").Permission = kmsg.ACLPermissionTypeDeny
+	}, nil},
+	"ACLs that are unknown": {func(c cluster) { c.PublicACLsErr = errDenied }, []string{"security? denied"}},
 	"an upgrade has begun": {func(c cluster) { c.Nodes[0].VersionMax = 6 },
 		[]string{"cluster-version: cluster: its version is 5, and a node supports 6; oncemq cluster finalize"}},
 

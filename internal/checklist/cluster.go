@@ -4,10 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/textfile"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
 // This file has the checks of the nodes, the share groups and the cluster as a whole.
@@ -53,7 +58,7 @@ func checkSequenceReuse(v *verdict, s *Snapshot) {
 	const risk = "New records that a faulty client sends with used sequence numbers are acknowledged and lost."
 	const problem = sequenceReuseSetting + " is acknowledge"
 
-	topics := v.topics(s, "topic", func(t *Topic) bool { return t.isOrdinary() && v.knows(t.subject(), t.Configs.Err) })
+	topics := v.topics(s, "topic", func(t *Topic) bool { return t.IsOrdinary() && v.knows(t.subject(), t.Configs.Err) })
 	for _, t := range topics {
 		if t.Configs.Own[sequenceReuseSetting] && t.Configs.Values[sequenceReuseSetting] != "reject" {
 			v.addSetting(t, advice{risk, "Make the topic reject such records."}, sequenceReuseSetting+"=reject", problem)
@@ -87,15 +92,26 @@ func checkDeadLetters(v *verdict, s *Snapshot) {
 		if !v.knows(g.subject(), g.Configs.Err) {
 			continue
 		}
+		v.knows(g.subject(), g.DeadLettersErr)
 		examined++
 
+		create := v.command("group create", g.Name, queueFlags(g)...)
 		switch {
 		case g.KeepsFailedRecords():
-		case g.Configs.Values[settings.DeadLetterTopicSetting] == "":
+		case g.DeadLetterTopic() == "":
+			if g.Configs.Own[settings.DeadLetterTopicSetting] { // group create keeps a group's own settings
+				create = v.command("group alter", g.Name, "--delete-config", settings.DeadLetterTopicSetting) + " && " + create
+			}
 			v.add(g.subject(), advice{
 				"A record that is rejected, or fails its last attempt, is dropped.",
-				"Make the group a queue with dead letters. That also sets the attempts and delays that it lacks.",
-			}, v.command("group create", g.Name, queueFlags(g)...), "it has no dead-letter topic")
+				"Make the group a queue with dead letters, and subscribe its workers to retry.GROUP too. " +
+					"The group also gets a queue's other configs, such as read_committed; see docs/queues.md.",
+			}, create, "it has no dead-letter topic")
+		case g.DeadLettersMissing:
+			v.add(g.subject(), advice{
+				"A failed record waits for its dead letter, and enough of them stop the queue.",
+				"Create the queue again, which adds the topic.",
+			}, create, "its dead-letter topic "+g.DeadLetterTopic()+" does not exist")
 		default:
 			v.add(g.subject(), advice{
 				"A dead letter only names its record, so the record cannot be retried.",
@@ -134,6 +150,33 @@ func checkSecurity(v *verdict, s *Snapshot) {
 	if slices.Contains(s.ACLs.SuperUsers, string(security.Anonymous)) {
 		v.add(theCluster, advice{risk, "Remove User:ANONYMOUS from super.users, and restart the nodes."}, "", "clients without a login are super users")
 	}
+
+	v.incomplete(s.PublicACLsErr)
+	for _, a := range s.PublicACLs {
+		if endangersPayments(a, s.Topics) {
+			v.add(theCluster, advice{
+				"Anyone who reaches a node has this right, even without a login.",
+				"Give each application a user and its own ACLs, and then remove this ACL with `oncemq acl delete`.",
+			}, "", "it has the ACL: "+a.String())
+		}
+	}
+}
+
+// endangersPayments reports whether an ACL lets any host do more than describe the cluster, all topics
+// or a payment topic. One for other topics can be deliberate.
+func endangersPayments(a adminapi.ACL, topics []Topic) bool {
+	harmless := []kmsg.ACLOperation{kmsg.ACLOperationDescribe, kmsg.ACLOperationDescribeConfigs, kmsg.ACLOperationIdempotentWrite}
+	if a.Permission != kmsg.ACLPermissionTypeAllow || a.Host != acl.Wildcard || slices.Contains(harmless, a.Operation) {
+		return false
+	}
+	if a.Type != kmsg.ACLResourceTypeTopic {
+		return a.Type == kmsg.ACLResourceTypeCluster
+	}
+
+	if a.Pattern == kmsg.ACLResourcePatternTypePrefixed {
+		return slices.ContainsFunc(topics, func(t Topic) bool { return t.Payments && strings.HasPrefix(t.Name, a.Name) })
+	}
+	return a.Name == acl.Wildcard || slices.ContainsFunc(topics, func(t Topic) bool { return t.Payments && t.Name == a.Name })
 }
 
 func checkClusterVersion(v *verdict, s *Snapshot) {

@@ -39,6 +39,9 @@ type Snapshot struct {
 
 	ACLs    adminapi.ACLMode
 	ACLsErr error
+	// PublicACLs are those that apply to clients without a login, if ACLs are enforced.
+	PublicACLs    []adminapi.ACL
+	PublicACLsErr error
 
 	// Topics are the selected topics, and SkippedTopics counts the others.
 	Topics        []Topic
@@ -96,15 +99,15 @@ type Topic struct {
 func (t *Topic) Keys() settings.Keys { return settings.TopicKeys(t.Configs.Values) }
 
 // HasKeys reports whether the topic is known to have idempotency keys that applications choose.
-func (t *Topic) HasKeys() bool { return t.isOrdinary() && t.Keys().By != settings.KeyByNone }
+func (t *Topic) HasKeys() bool { return t.IsOrdinary() && t.Keys().By != settings.KeyByNone }
 
 // NeedsIdempotence reports whether only an idempotent producer keeps a retry out of the topic.
 func (t *Topic) NeedsIdempotence() bool {
-	return t.isOrdinary() && t.Mirror == nil && t.Configs.Err == nil && !t.HasKeys()
+	return t.IsOrdinary() && t.Mirror == nil && t.Configs.Err == nil && !t.HasKeys()
 }
 
-// isOrdinary reports whether applications write to the topic.
-func (t *Topic) isOrdinary() bool { return !t.Internal && !t.Queue }
+// IsOrdinary reports whether applications write to the topic.
+func (t *Topic) IsOrdinary() bool { return !t.Internal && !t.Queue }
 
 // Mirror is the state of a topic that is a mirror.
 type Mirror struct {
@@ -124,12 +127,17 @@ type Batch struct {
 type Group struct {
 	Name    string
 	Configs Configs
+	// DeadLettersMissing means that the group's dead-letter topic does not exist.
+	DeadLettersMissing bool
+	DeadLettersErr     error
 	// Topics are those that the group is known to read, if it does not keep its failed records.
 	Topics []string
 }
 
 // KeepsFailedRecords reports whether the group has dead letters from which a record can be retried.
 func (g *Group) KeepsFailedRecords() bool {
-	v := g.Configs.Values
-	return v[settings.DeadLetterTopicSetting] != "" && v[settings.DeadLetterCopySetting] == "true"
+	return g.DeadLetterTopic() != "" && !g.DeadLettersMissing && g.Configs.Values[settings.DeadLetterCopySetting] == "true"
 }
+
+// DeadLetterTopic returns the name of the group's dead-letter topic, or "" if it has none.
+func (g *Group) DeadLetterTopic() string { return g.Configs.Values[settings.DeadLetterTopicSetting] }

@@ -42,7 +42,7 @@ func (v *verdict) topics(s *Snapshot, kind string, match func(*Topic) bool) (lis
 // topicsWithKeys is topics for those with idempotency keys.
 func (v *verdict) topicsWithKeys(s *Snapshot) []*Topic {
 	list := v.topics(s, "topic", func(t *Topic) bool {
-		return t.isOrdinary() && v.knows(t.subject(), t.Configs.Err) && t.HasKeys()
+		return t.IsOrdinary() && v.knows(t.subject(), t.Configs.Err) && t.HasKeys()
 	})
 	v.Scope += " with keys"
 	return list
@@ -67,8 +67,17 @@ func checkPaymentKeys(v *verdict, s *Snapshot) {
 	}
 
 	v.incomplete(s.PaymentsErrs...)
-	for _, t := range v.topics(s, "payment topic", func(t *Topic) bool { return t.Payments && t.isOrdinary() }) {
-		if !v.knows(t.subject(), t.Configs.Err) || t.HasKeys() {
+	for _, t := range v.topics(s, "payment topic", func(t *Topic) bool { return t.Payments && t.IsOrdinary() }) {
+		if !v.knows(t.subject(), t.Configs.Err) {
+			continue
+		}
+		if t.Keys().By == settings.KeyByContent {
+			v.add(t.subject(), advice{
+				"Two payments with the same content are stored once, and one that is sent again with a new timestamp in it twice.",
+				"Make the producers send the header idempotency-key, and then set dedup.by=header.",
+			}, "", "dedup.by is content")
+		}
+		if t.HasKeys() {
 			continue
 		}
 
@@ -97,7 +106,8 @@ func checkKeySettings(v *verdict, s *Snapshot) {
 			v.add(t.subject(), advice{otherPartition, "Make the producers send the header idempotency-key, and then set dedup.by=header " +
 				"and dedup.scope=topic, which dedup.by=content does not allow."}, "", scope)
 		default:
-			v.addSetting(t, advice{otherPartition, "Make each key hold in the whole topic."}, settings.KeyScopeSetting+"="+settings.TopicScope, scope)
+			v.addSetting(t, advice{otherPartition, "Once no idempotency key is longer than 1,024 bytes, make each one hold in the whole topic."},
+				settings.KeyScopeSetting+"="+settings.TopicScope, scope)
 		}
 
 		// Records with the same content cannot conflict.
@@ -175,7 +185,7 @@ func enoughKeys(keys settings.Keys, effective time.Duration) int64 {
 
 func checkIdempotence(v *verdict, s *Snapshot) {
 	topics := v.topics(s, "topic", func(t *Topic) bool {
-		return t.isOrdinary() && v.knows(t.subject(), t.Configs.Err) && t.NeedsIdempotence()
+		return t.IsOrdinary() && v.knows(t.subject(), t.Configs.Err) && t.NeedsIdempotence()
 	})
 	v.Scope += " without keys"
 

@@ -94,6 +94,8 @@ func TestClusterCheckEndsAfterItsFixes(t *testing.T) {
 	c.expect(0, "oncemq topic alter __consumer_offsets --config min.insync.replicas=3")
 	c.fix("min-insync topic __consumer_offsets")
 	c.await()
+	c.checkDeadLetters()
+	c.checkOpenings()
 	c.checkIdempotence()
 	c.checkKeyWindow()
 	c.checkMirror()
@@ -123,6 +125,27 @@ func (c checkedCluster) restartWithPrintedSettings() {
 		noError(c.t, c.nodes.StartWith(node, func(cfg *brokerproc.Config) { cfg.Set = slices.Concat(cfg.Set, set) }))
 		c.expect(0, "oncemq cluster status --wait")
 	}
+}
+
+func (c checkedCluster) checkDeadLetters() {
+	for _, change := range []string{"topic delete dlq.workers --yes", "group alter workers --config errors.deadletterqueue.topic.name= --yes"} {
+		c.expect(0, "oncemq "+change)
+		c.fix("dead-letters group workers")
+		c.await()
+	}
+}
+
+// checkOpenings makes the mistakes that would let an unsafe cluster pass.
+func (c checkedCluster) checkOpenings() {
+	for _, principal := range []string{"'User:*'", "User:ANONYMOUS"} {
+		c.expect(0, "oncemq acl allow "+principal+" --operation write --topic payments")
+		c.await("security cluster")
+		c.expect(0, "oncemq acl delete "+principal+" --operation write --topic payments --yes")
+		c.await()
+	}
+
+	c.expect(exitFailure, checkPayments+" --exclude-topics refunds", `"refunds" matches only topics that are excluded`)
+	c.expect(exitFailure, "oncemq cluster check --payment-topics retry.workers", `"retry.workers" matches only topics`)
 }
 
 func (c checkedCluster) checkIdempotence() {

@@ -37,6 +37,7 @@ func TestConsoleShowsTheChecklist(t *testing.T) {
 
 			c.Fill("[name=skip]", "typo"+string(browser.Enter))
 			c.mentions("#checklist .empty", `unknown check "typo"`)
+			c.Fill("[name=payment_topics]", "payments")
 			c.Fill("[name=exclude_topics]", "refunds")
 			c.Fill("[name=skip]", "dead-letters"+string(browser.Enter))
 			c.shows("#checklist .notice.good p", "No findings. Skipped 1 check. Skipped 1 topic.")

@@ -25,6 +25,8 @@ import (
 	"github.com/oncemq/oncemq/internal/checklist"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
 // Timeout limits Snapshot. It fits into the time of a request to the HTTP API.
@@ -98,7 +100,22 @@ func (c *collector) readCluster(ctx context.Context) {
 	}
 	c.ACLs, err = adminclient.ReadAnyNode(ctx, c.client, adminapi.DescribeACLMode, struct{}{})
 	c.ACLsErr = explain(err, "DESCRIBE on the cluster")
+	if c.ACLs.Mode == "enforce" {
+		c.readPublicACLs(ctx)
+	}
 	asking.Wait()
+}
+
+func (c *collector) readPublicACLs(ctx context.Context) {
+	for _, principal := range []security.Principal{acl.Everyone, security.Anonymous} {
+		list, err := adminclient.Hedged(ctx, func(ctx context.Context) ([]adminapi.ACL, error) {
+			return adminclient.ListACLs(ctx, c.client.Kafka, new(string(principal)))
+		})
+		if err != nil && !errors.Is(err, kerr.SecurityDisabled) {
+			c.PublicACLsErr = explain(err, "DESCRIBE on the cluster")
+		}
+		c.PublicACLs = append(c.PublicACLs, list...)
+	}
 }
 
 // readNode asks a node for its own settings, because only it knows how it was started.

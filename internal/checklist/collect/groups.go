@@ -2,12 +2,15 @@ package collect
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/checklist"
 )
 
@@ -32,18 +35,23 @@ func (c *collector) readGroups(ctx context.Context) {
 	}
 	configs := c.readConfigs(ctx, kmsg.ConfigResourceTypeGroupConfig, names, checklist.GroupSettings, "the group")
 
+	groups := make([]checklist.Group, len(names))
+	for i, name := range names {
+		groups[i] = checklist.Group{Name: name, Configs: configs[name]}
+	}
+	c.findDeadLetterTopics(ctx, groups)
+
 	var unsafe []adminclient.ListedGroup
-	for _, g := range listed {
-		if group := (checklist.Group{Configs: configs[g.Group]}); !group.KeepsFailedRecords() {
-			unsafe = append(unsafe, g)
+	for i := range groups {
+		if !groups[i].KeepsFailedRecords() {
+			unsafe = append(unsafe, listed[i])
 		}
 	}
 
 	// The finding does not depend on the topics, so a failure only makes its command less exact.
 	positions := c.client.SharePartitions(ctx, adminclient.ByCoordinator(unsafe))
-	for _, name := range names {
-		g := checklist.Group{Name: name, Configs: configs[name]}
-		for _, p := range positions[name].Value {
+	for _, g := range groups {
+		for _, p := range positions[g.Name].Value {
 			g.Topics = append(g.Topics, p.Topic)
 		}
 		slices.Sort(g.Topics)
@@ -51,6 +59,28 @@ func (c *collector) readGroups(ctx context.Context) {
 
 		if len(g.Topics) == 0 || slices.ContainsFunc(g.Topics, c.selection.selects) {
 			c.Groups = append(c.Groups, g)
+		}
+	}
+}
+
+// findDeadLetterTopics asks for the topics by name, because a list of all topics does not tell a missing
+// one from a hidden one.
+func (c *collector) findDeadLetterTopics(ctx context.Context, groups []checklist.Group) {
+	var names []string
+	for i := range groups {
+		if name := groups[i].DeadLetterTopic(); name != "" {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	topics := c.readConfigs(ctx, kmsg.ConfigResourceTypeTopic, slices.Compact(names), []string{settings.DeadLetterQueueSetting}, "its dead-letter topic")
+
+	for i := range groups {
+		g := &groups[i]
+		if err := topics[g.DeadLetterTopic()].Err; errors.Is(err, kerr.UnknownTopicOrPartition) {
+			g.DeadLettersMissing = true
+		} else {
+			g.DeadLettersErr = err
 		}
 	}
 }

@@ -34,7 +34,6 @@ func (c *collector) readTopics(ctx context.Context) *adminclient.Leaders {
 
 	visible := all.Names()
 	c.TopicsErrs = unmatched(c.selection.topics, visible)
-	c.PaymentsErrs = unmatched(c.selection.payments, visible)
 	if !c.selection.isComplete(visible) {
 		c.TopicsErrs = append(c.TopicsErrs, c.findHiddenTopics(ctx, all))
 	}
@@ -54,7 +53,27 @@ func (c *collector) readTopics(ctx context.Context) *adminclient.Leaders {
 		leaders.Topics[name] = detail
 		c.Topics = append(c.Topics, c.newTopic(detail, configs[name]))
 	}
+
+	c.findUnexaminedPayments(visible)
 	return leaders
+}
+
+// findUnexaminedPayments records each name for payment topics that no check would look at.
+func (c *collector) findUnexaminedPayments(visible []string) {
+	c.PaymentsErrs = unmatched(c.selection.payments, visible)
+
+	var examined []string
+	for i := range c.Topics {
+		if t := &c.Topics[i]; t.IsOrdinary() {
+			examined = append(examined, t.Name)
+		}
+	}
+	unknown := c.selection.payments.Unmatched(visible)
+	for _, item := range c.selection.payments.Unmatched(examined) {
+		if !slices.Contains(unknown, item) {
+			c.PaymentsErrs = append(c.PaymentsErrs, fmt.Errorf("%.300q matches only topics that are excluded, internal, or for a queue's failed records", item))
+		}
+	}
 }
 
 func (c *collector) newTopic(detail kadm.TopicDetail, configs checklist.Configs) checklist.Topic {
