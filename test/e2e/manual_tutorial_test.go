@@ -52,10 +52,11 @@ func TestManualTutorial(t *testing.T) {
 	for _, e := range examples[1:] {
 		mustWork(e)
 	}
+	killed := false
 	for _, e := range shellExamples(t, repeated) {
 		if strings.Contains(e.script, "shop.py") {
-			_, err := fmt.Fprintln(cluster.serverInput, "kill 2")
-			noError(t, err)
+			killSecondNode(t, cluster.serverInput, brokers)
+			killed = true
 		}
 		if e.output == "" {
 			mustWork(e)
@@ -63,6 +64,23 @@ func TestManualTutorial(t *testing.T) {
 		}
 		eventually(t, func() (bool, string) { return works(e) })
 	}
+	if !killed {
+		t.Error("the tutorial has no step at which to kill a node")
+	}
+}
+
+// killSecondNode types the tutorial's fault into `oncemq dev`, and waits until the node's port is closed.
+func killSecondNode(t *testing.T, dev io.Writer, brokers string) {
+	_, err := fmt.Fprintln(dev, "kill 2")
+	noError(t, err)
+
+	eventually(t, func() (bool, string) {
+		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", strings.Split(brokers, ",")[1])
+		if err == nil {
+			noError(t, conn.Close())
+		}
+		return err != nil, "node 2 still accepts connections"
+	})
 }
 
 // tutorialTerminal is one shell, which keeps its directory, variables and jobs between scripts.
