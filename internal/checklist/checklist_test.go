@@ -218,6 +218,14 @@ var judgeCases = map[string]struct {
 			"oncemq group alter workers --delete-config errors.deadletterqueue.topic.name && oncemq group create workers --share --topic TOPIC"}},
 	"a deleted dead-letter topic": {func(c cluster) { c.workers.DeadLettersMissing = true },
 		[]string{"dead-letters: group workers: its dead-letter topic dlq.workers does not exist; oncemq group create workers --share --topic TOPIC"}},
+	"the copier would undo a change of a group that reads a mirror": {func(c cluster) {
+		c.payments.Mirror = &Mirror{}
+		c.Groups = []Group{{Name: "copied", Topics: []string{"payments"}}, {Name: "unknown"}, {Name: "local", Topics: []string{"receipts"}}}
+	}, []string{
+		"dead-letters: group copied: it does not keep its failed records",
+		"dead-letters: group unknown: it does not keep its failed records",
+		"dead-letters: group local: it has no dead-letter topic; oncemq group create local --share --topic receipts",
+	}},
 	"a hidden dead-letter topic": {func(c cluster) { c.workers.DeadLettersErr = errDenied }, []string{"dead-letters? group workers: denied"}},
 	"groups that are unknown": {func(c cluster) {
 		c.GroupsErrs = []error{nil, errors.New("no coordinator")}

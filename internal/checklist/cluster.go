@@ -98,6 +98,11 @@ func checkDeadLetters(v *verdict, s *Snapshot) {
 		create := v.command("group create", g.Name, queueFlags(g)...)
 		switch {
 		case g.KeepsFailedRecords():
+		case isCopied(g, s.Topics):
+			v.add(g.subject(), advice{
+				"After a promotion, a record that fails could not be retried.",
+				"The copier would undo a change here. Make the group a queue on the source and copy its topics, or wait for the promotion.",
+			}, "", "it does not keep its failed records")
 		case g.DeadLetterTopic() == "":
 			if g.Configs.Own[settings.DeadLetterTopicSetting] { // group create keeps a group's own settings
 				create = v.command("group alter", g.Name, "--delete-config", settings.DeadLetterTopicSetting) + " && " + create
@@ -120,6 +125,13 @@ func checkDeadLetters(v *verdict, s *Snapshot) {
 		}
 	}
 	v.Scope = count(examined, "share group")
+}
+
+// isCopied reports whether a group reads a mirror, or may do so, in which case the copier sets its configs.
+func isCopied(g *Group, topics []Topic) bool {
+	return slices.ContainsFunc(topics, func(t Topic) bool {
+		return t.Mirror != nil && (len(g.Topics) == 0 || slices.Contains(g.Topics, t.Name))
+	})
 }
 
 // queueFlags returns the flags of `oncemq group create` for a group that exists.
