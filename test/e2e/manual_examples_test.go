@@ -214,7 +214,7 @@ func TestManualComparisonOfLastRecords(t *testing.T) {
 	t.Parallel()
 	old := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	mirror := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
-	script := strings.NewReplacer("old-1:9092", old.Addr(), "new-1:9092", mirror.Addr()).Replace(firstBlock(t, "docs/from-kafka.md", "bash"))
+	script := strings.NewReplacer("oncemq-1:9092", old.Addr(), "kafka-1:9092", mirror.Addr()).Replace(firstBlock(t, "docs/from-kafka.md", "bash"))
 	expect := func(situation string, same bool) {
 		t.Helper()
 		out, err := pageShell(t, t.TempDir(), script).Output()

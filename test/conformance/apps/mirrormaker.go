@@ -10,8 +10,8 @@ import (
 
 // This file has what the checks of MirrorMaker 2 share.
 
-// mirrorGroup is the group of MirrorMaker's workers on the cluster with the alias new.
-const mirrorGroup = "old-mm2"
+// mirrorGroup returns the group that MirrorMaker's workers have on the target, for the source's alias.
+func mirrorGroup(source string) string { return source + "-mm2" }
 
 // mirrorMaker writes MirrorMaker's properties and returns its command.
 func (f *fixture) mirrorMaker(ctx context.Context, properties []string) ([]string, error) {

@@ -117,7 +117,7 @@ func connectExactlyOnceSteps(f *fixture) []step {
 // worker reads its offsets topic to the end before it fences tasks, so a restart waits for the
 // timeout of a transaction that is open there. The check shortens that from a minute.
 func mirrorExactlyOnceSteps(f *fixture) []step {
-	e := &exactlyOnce{f: f, output: "old." + textTopic, groups: []string{mirrorGroup}, send: f.sendAs(countText)}
+	e := &exactlyOnce{f: f, output: "old." + textTopic, groups: []string{mirrorGroup("old")}, send: f.sendAs(countText)}
 	e.start = f.starter("mirrormaker", func(ctx context.Context) ([]string, error) {
 		addr, err := brokerproc.FreeAddr()
 		if err != nil {

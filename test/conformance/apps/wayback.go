@@ -21,6 +21,8 @@ const (
 
 	// wayBackHeading starts the section of docs/from-kafka.md that wayBack follows.
 	wayBackHeading = "# Go back to Kafka\n"
+	// wayBackSource is the alias of OnceMQ in the section's configuration of MirrorMaker.
+	wayBackSource = "oncemq"
 )
 
 // wayBack follows docs/from-kafka.md from OnceMQ to Apache Kafka, with the page's own MirrorMaker
@@ -55,10 +57,15 @@ func (m *wayBack) startKafka(ctx context.Context) (err error) {
 var (
 	paymentsSettings = []string{"retention.ms=2592000000", "max.message.bytes=2000000"}
 	balancesSettings = append(eagerCompaction(""), "cleanup.policy=compact", "delete.retention.ms=3600000")
+
+	// Kafka would reject a topic with these settings, so the page's configuration must leave them out.
+	ownSettings = []string{"dedup.window.ms=604800000", "producer.sequence.reuse=reject"}
 )
 
 func (m *wayBack) createTopics(ctx context.Context) error {
-	return errors.Join(m.old.createTopic(ctx, paymentsTopic, 3, paymentsSettings...), m.old.createTopic(ctx, balancesTopic, 2, balancesSettings...))
+	return errors.Join(
+		m.old.createTopic(ctx, paymentsTopic, 3, slices.Concat(paymentsSettings, ownSettings)...),
+		m.old.createTopic(ctx, balancesTopic, 2, balancesSettings...))
 }
 
 // abortTransaction writes records that must not be copied. They also make the clusters' offsets
@@ -82,7 +89,7 @@ func (m *wayBack) abortTransaction(ctx context.Context) error {
 // the clusters' addresses in place of the page's.
 func (m *wayBack) manualBlocks(language string) ([]string, error) {
 	blocks, err := m.f.manualBlocks(wayBackHeading, language)
-	addresses := strings.NewReplacer("old-1:9092", m.old.bootstrap(), "new-1:9092", m.new.bootstrap())
+	addresses := strings.NewReplacer("oncemq-1:9092", m.old.bootstrap(), "kafka-1:9092", m.new.bootstrap())
 	for i := range blocks {
 		blocks[i] = addresses.Replace(blocks[i])
 	}
@@ -120,7 +127,7 @@ func (m *wayBack) command(ctx context.Context, extra ...string) ([]string, error
 	if err != nil {
 		return nil, err
 	}
-	return m.f.mirrorMaker(ctx, slices.Concat(manual, quickMirror("old", "new", len(m.new.addrs)), extra))
+	return m.f.mirrorMaker(ctx, slices.Concat(manual, quickMirror(wayBackSource, "kafka", len(m.new.addrs)), extra))
 }
 
 func (m *wayBack) start(ctx context.Context) error {
@@ -135,14 +142,14 @@ func (m *wayBack) start(ctx context.Context) error {
 // kill kills MirrorMaker once it has committed its position in every partition.
 func (m *wayBack) kill(ctx context.Context) error {
 	for _, topic := range []string{paymentsTopic, balancesTopic} {
-		if err := awaitMirrored(ctx, "old", m.old, m.new, topic); err != nil {
+		if err := awaitMirrored(ctx, wayBackSource, m.old, m.new, topic); err != nil {
 			return err
 		}
 	}
 	if err := m.mirror.kill(); err != nil {
 		return err
 	}
-	return m.new.removeMembers(ctx, mirrorGroup)
+	return m.new.removeMembers(ctx, mirrorGroup(wayBackSource))
 }
 
 // send writes payments and balances to the old cluster. Each round overwrites ten balances, adds
