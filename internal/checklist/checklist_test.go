@@ -118,6 +118,8 @@ var judgeCases = map[string]struct {
 	"no payment topic is named": {func(c cluster) { c.PaymentsNamed = false }, []string{"payment-keys skipped"}},
 	"a payment topic without keys": {func(c cluster) { c.receipts.Payments = true },
 		[]string{"payment-keys: topic receipts: dedup.by is none; oncemq topic alter receipts --idempotency-keys --config dedup.missing=reject"}},
+	"a payment topic that takes the customer for the payment": {func(c cluster) { c.payments.Configs.set("dedup.by=key") },
+		[]string{"payment-keys: topic payments: dedup.by is key"}},
 	"a misspelled payment topic": {func(c cluster) { c.PaymentsErrs = []error{errors.New("no match")} }, []string{"payment-keys? no match"}},
 
 	"partition scope": {func(c cluster) { c.payments.Configs.set("dedup.scope=partition") },
@@ -220,12 +222,14 @@ var judgeCases = map[string]struct {
 		[]string{"dead-letters: group workers: its dead-letter topic dlq.workers does not exist; oncemq group create workers --share --topic TOPIC"}},
 	"the copier would undo a change of a group that reads a mirror": {func(c cluster) {
 		c.payments.Mirror = &Mirror{}
-		c.Groups = []Group{{Name: "copied", Topics: []string{"payments"}}, {Name: "unknown"}, {Name: "local", Topics: []string{"receipts"}}}
+		c.Groups = []Group{{Name: "copied", Topics: []string{"payments"}}, {Name: "local", Topics: []string{"receipts"}}}
 	}, []string{
 		"dead-letters: group copied: it does not keep its failed records",
-		"dead-letters: group unknown: it does not keep its failed records",
 		"dead-letters: group local: it has no dead-letter topic; oncemq group create local --share --topic receipts",
 	}},
+	"a topic that accepts no dead letters": {func(c cluster) { c.workers.DeadLettersDisabled = true },
+		[]string{"dead-letters: group workers: its dead-letter topic has errors.deadletterqueue.group.enable=false; " +
+			"oncemq topic alter dlq.workers --config errors.deadletterqueue.group.enable=true"}},
 	"a hidden dead-letter topic": {func(c cluster) { c.workers.DeadLettersErr = errDenied }, []string{"dead-letters? group workers: denied"}},
 	"groups that are unknown": {func(c cluster) {
 		c.GroupsErrs = []error{nil, errors.New("no coordinator")}
@@ -246,11 +250,13 @@ var judgeCases = map[string]struct {
 		c.allowEveryone(kmsg.ACLOperationRead, "payments")
 		c.allowEveryone(kmsg.ACLOperationWrite, "pay").Pattern = kmsg.ACLResourcePatternTypePrefixed
 		c.allowEveryone(kmsg.ACLOperationAlter, "kafka-cluster").Type = kmsg.ACLResourceTypeCluster
+		c.allowEveryone(kmsg.ACLOperationRead, "dlq.workers").Host = "0.0.0.0/0"
 	}, []string{
 		"security: cluster: it has the ACL: allow User:* ALL on all topics",
 		"security: cluster: it has the ACL: allow User:* READ on topic payments",
 		"security: cluster: it has the ACL: allow User:* WRITE on topics with prefix pay",
 		"security: cluster: it has the ACL: allow User:* ALTER on the cluster",
+		"security: cluster: it has the ACL: allow User:* READ on topic dlq.workers from 0.0.0.0/0",
 	}},
 	"ACLs for everyone that are harmless": {func(c cluster) {
 		c.allowEveryone(kmsg.ACLOperationDescribe, "*")

@@ -83,6 +83,8 @@ func checkSequenceReuse(v *verdict, s *Snapshot) {
 }
 
 func checkDeadLetters(v *verdict, s *Snapshot) {
+	const waits = "A failed record waits for its dead letter, and enough of them stop the queue."
+
 	v.incomplete(s.GroupsErrs...)
 	v.SkippedTopics = s.SkippedTopics
 
@@ -113,10 +115,12 @@ func checkDeadLetters(v *verdict, s *Snapshot) {
 					"The group also gets a queue's other configs, such as read_committed; see docs/queues.md.",
 			}, create, "it has no dead-letter topic")
 		case g.DeadLettersMissing:
-			v.add(g.subject(), advice{
-				"A failed record waits for its dead letter, and enough of them stop the queue.",
-				"Create the queue again, which adds the topic.",
-			}, create, "its dead-letter topic "+g.DeadLetterTopic()+" does not exist")
+			v.add(g.subject(), advice{waits, "Create the queue again, which adds the topic."},
+				create, "its dead-letter topic "+g.DeadLetterTopic()+" does not exist")
+		case g.DeadLettersDisabled:
+			v.add(g.subject(), advice{waits, "Let the topic accept dead letters."},
+				v.command("topic alter", g.DeadLetterTopic(), "--config", settings.DeadLetterQueueSetting+"=true"),
+				"its dead-letter topic has "+settings.DeadLetterQueueSetting+"=false")
 		default:
 			v.add(g.subject(), advice{
 				"A dead letter only names its record, so the record cannot be retried.",
@@ -127,11 +131,9 @@ func checkDeadLetters(v *verdict, s *Snapshot) {
 	v.Scope = count(examined, "share group")
 }
 
-// isCopied reports whether a group reads a mirror, or may do so, in which case the copier sets its configs.
+// isCopied reports whether a group reads a mirror, in which case the copier sets its configs.
 func isCopied(g *Group, topics []Topic) bool {
-	return slices.ContainsFunc(topics, func(t Topic) bool {
-		return t.Mirror != nil && (len(g.Topics) == 0 || slices.Contains(g.Topics, t.Name))
-	})
+	return slices.ContainsFunc(topics, func(t Topic) bool { return t.Mirror != nil && slices.Contains(g.Topics, t.Name) })
 }
 
 // queueFlags returns the flags of `oncemq group create` for a group that exists.
@@ -167,28 +169,32 @@ func checkSecurity(v *verdict, s *Snapshot) {
 	for _, a := range s.PublicACLs {
 		if endangersPayments(a, s.Topics) {
 			v.add(theCluster, advice{
-				"Anyone who reaches a node has this right, even without a login.",
+				"Every client has this right, or at least every one without a login.",
 				"Give each application a user and its own ACLs, and then remove this ACL with `oncemq acl delete`.",
 			}, "", "it has the ACL: "+a.String())
 		}
 	}
 }
 
-// endangersPayments reports whether an ACL lets any host do more than describe the cluster, all topics
-// or a payment topic. One for other topics can be deliberate.
+// endangersPayments reports whether an ACL lets any host do more than describe the cluster, all topics,
+// a payment topic or a queue's own topic. One for other topics can be deliberate.
 func endangersPayments(a adminapi.ACL, topics []Topic) bool {
 	harmless := []kmsg.ACLOperation{kmsg.ACLOperationDescribe, kmsg.ACLOperationDescribeConfigs, kmsg.ACLOperationIdempotentWrite}
-	if a.Permission != kmsg.ACLPermissionTypeAllow || a.Host != acl.Wildcard || slices.Contains(harmless, a.Operation) {
+	anyHost := a.Host == acl.Wildcard || strings.HasSuffix(a.Host, "/0")
+	if a.Permission != kmsg.ACLPermissionTypeAllow || !anyHost || slices.Contains(harmless, a.Operation) {
 		return false
 	}
 	if a.Type != kmsg.ACLResourceTypeTopic {
 		return a.Type == kmsg.ACLResourceTypeCluster
 	}
 
-	if a.Pattern == kmsg.ACLResourcePatternTypePrefixed {
-		return slices.ContainsFunc(topics, func(t Topic) bool { return t.Payments && strings.HasPrefix(t.Name, a.Name) })
+	prefixed := a.Pattern == kmsg.ACLResourcePatternTypePrefixed
+	if !prefixed && a.Name == acl.Wildcard {
+		return true
 	}
-	return a.Name == acl.Wildcard || slices.ContainsFunc(topics, func(t Topic) bool { return t.Payments && t.Name == a.Name })
+	return slices.ContainsFunc(topics, func(t Topic) bool {
+		return (t.Payments || t.Queue) && (t.Name == a.Name || prefixed && strings.HasPrefix(t.Name, a.Name))
+	})
 }
 
 func checkClusterVersion(v *verdict, s *Snapshot) {

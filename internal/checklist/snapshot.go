@@ -127,16 +127,18 @@ type Batch struct {
 type Group struct {
 	Name    string
 	Configs Configs
-	// DeadLettersMissing means that the group's dead-letter topic does not exist.
-	DeadLettersMissing bool
-	DeadLettersErr     error
+	// DeadLettersMissing means that the group's dead-letter topic does not exist, and
+	// DeadLettersDisabled that the topic does not accept dead letters.
+	DeadLettersMissing, DeadLettersDisabled bool
+	DeadLettersErr                          error
 	// Topics are those that the group is known to read, if it does not keep its failed records.
 	Topics []string
 }
 
 // KeepsFailedRecords reports whether the group has dead letters from which a record can be retried.
 func (g *Group) KeepsFailedRecords() bool {
-	return g.DeadLetterTopic() != "" && !g.DeadLettersMissing && g.Configs.Values[settings.DeadLetterCopySetting] == "true"
+	hasTopic := g.DeadLetterTopic() != "" && !g.DeadLettersMissing && !g.DeadLettersDisabled
+	return hasTopic && g.Configs.Values[settings.DeadLetterCopySetting] == "true"
 }
 
 // DeadLetterTopic returns the name of the group's dead-letter topic, or "" if it has none.

@@ -71,13 +71,15 @@ func checkPaymentKeys(v *verdict, s *Snapshot) {
 		if !v.knows(t.subject(), t.Configs.Err) {
 			continue
 		}
-		if t.Keys().By == settings.KeyByContent {
-			v.add(t.subject(), advice{
-				"Two payments with the same content are stored once, and one that is sent again with a new timestamp in it twice.",
-				"Make the producers send the header idempotency-key, and then set dedup.by=header.",
-			}, "", "dedup.by is content")
+		if t.Keys().By == settings.KeyByHeader {
+			continue
 		}
 		if t.HasKeys() {
+			v.add(t.subject(), advice{
+				"The topic recognizes a payment by its record key or content, so it can take another payment for a duplicate.",
+				"Make the producers send the header idempotency-key, and then set dedup.by=header, which forgets all keys. " +
+					"If each record key is a payment's ID, do not name the topic as a payment topic; the other checks still cover it.",
+			}, "", "dedup.by is "+t.Configs.Values[settings.KeyBySetting])
 			continue
 		}
 

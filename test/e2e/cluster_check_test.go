@@ -133,6 +133,12 @@ func (c checkedCluster) checkDeadLetters() {
 		c.fix("dead-letters group workers")
 		c.await()
 	}
+
+	// The topic now looks like an application's, so the fixes for its keys are left out.
+	c.expect(0, "oncemq topic alter dlq.workers --config errors.deadletterqueue.group.enable=false")
+	findings := c.await("key-settings topic dlq.workers", "missing-keys topic dlq.workers", "dead-letters group workers")
+	c.expect(0, findings[2].Command)
+	c.await()
 }
 
 // checkOpenings makes the mistakes that would let an unsafe cluster pass.

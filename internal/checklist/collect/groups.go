@@ -77,10 +77,13 @@ func (c *collector) findDeadLetterTopics(ctx context.Context, groups []checklist
 
 	for i := range groups {
 		g := &groups[i]
-		if err := topics[g.DeadLetterTopic()].Err; errors.Is(err, kerr.UnknownTopicOrPartition) {
+		switch topic := topics[g.DeadLetterTopic()]; {
+		case errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
 			g.DeadLettersMissing = true
-		} else {
-			g.DeadLettersErr = err
+		case topic.Err != nil:
+			g.DeadLettersErr = topic.Err
+		default:
+			g.DeadLettersDisabled = topic.Values[settings.DeadLetterQueueSetting] == "false"
 		}
 	}
 }

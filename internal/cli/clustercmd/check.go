@@ -30,7 +30,7 @@ type checkOptions struct {
 const checkHelp = `Test a running cluster against the checklist in docs/production.md. Each finding comes with its risk
 and its fix. The command changes nothing.
 
-  payment-keys     A topic in --payment-topics has no idempotency keys, or has dedup.by=content.
+  payment-keys     A topic in --payment-topics does not take idempotency keys from a header.
   key-settings     A topic's keys hold in only one of its partitions, or it discards conflicts.
   missing-keys     A topic with keys accepts records without one.
   key-window       A topic remembers its keys for less than dedup.window.ms.
