@@ -421,10 +421,12 @@ func TestKeySettingsChangeUnderLoad(t *testing.T) {
 	}
 }
 
-// An only replica with a corrupt key file rejects batches instead of guessing.
-func TestCorruptKeyFileStopsWrites(t *testing.T) {
+// An only replica with a corrupt key file rejects a batch instead of guessing. It then writes the file
+// again from its log, and still knows every key.
+func TestCorruptKeyFileStopsWritesUntilItIsRepaired(t *testing.T) {
 	t.Parallel()
-	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: []string{"log.segment.entries=16"}})
+	// The scrubber could otherwise have the file repaired before the batch arrives.
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data", Set: []string{"log.segment.entries=16", "log.scrub.rate=0"}})
 	c := dial(t, b)
 	topic, other := newKeyedTopic(t, c), newKeyedTopic(t, c)
 	for n := 0; n < 1000; n += 50 {
@@ -438,7 +440,11 @@ func TestCorruptKeyFileStopsWrites(t *testing.T) {
 	c = dial(t, b)
 	mustReject(t, c, topic, keyed(numberedKeys(0, 1001)), 56, "")
 	mustStore(t, c, other, keyed("a"), 0)
-	eventually(t, func() (bool, string) { return brokerMetric(t, b, "oncemq_replicas_corrupt") == 1, b.Output() })
+
+	eventually(t, func() (bool, string) { return produce(t, c, topic, keyed(numberedKeys(0, 1001))).Code == 0, b.Output() })
+	if stored := strings.Count(mustRun(t, b, "", "consume", topic.Name, "-e", "-f", `%o\n`), "\n"); stored != 1001 {
+		t.Errorf("%d records after the repair, want 1001", stored)
+	}
 }
 
 // corruptKeyFiles flips a bit in the middle of each key run of a stopped broker.
