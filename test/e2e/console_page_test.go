@@ -79,6 +79,10 @@ func newConsole(t *testing.T, cfg brokerproc.ClusterConfig, opts ...kgo.Opt) *co
 // visit follows a link to a route, without loading the page again.
 func (c *console) visit(route string) {
 	c.t.Helper()
+
+	// After a click, the browser can delay hashchange. The page would then never show the clicked
+	// route, and would keep the data that it had loaded before.
+	c.Eval(`import("./console/lib/redraw.js").then(({ redraw }) => redraw())`, nil)
 	c.Eval(fmt.Sprintf(`new Promise((resolve) => { location.hash = %s; setTimeout(resolve); })`, browser.Literal("#/"+route)), nil)
 }
 
