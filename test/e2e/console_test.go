@@ -156,7 +156,12 @@ func (c *console) checkPolling() {
 	c.Fill("[name=topic]", "unfinished")
 	c.awaitRefresh("stats")
 	c.Await(`document.activeElement.value === "unfinished"`)
+
+	// A refresh that ends after Escape, but before the close event, must not open the dialog again.
+	c.Eval(`import("./console/lib/redraw.js").then(({ redraw }) =>
+		new MutationObserver(redraw).observe(document.querySelector("dialog"), { attributeFilter: ["open"] }))`, nil)
 	c.Press(browser.Escape)
+	c.Await(`!document.querySelector("dialog").open && !document.querySelector("dialog form")`)
 
 	// A reload makes each request due at once, so its timer fires before the test's.
 	var sent []int

@@ -56,7 +56,9 @@ export function dialog() {
   // The close event comes in a later task, by which time another form may have been opened.
   const onclose = (/** @type {{ target: HTMLDialogElement }} */ { target }) =>
     target.open || closeDialog();
-  return h("dialog", { "aria-labelledby": "dialog-title", onclose }, open && form(open));
+  // Escape sends cancel at once. A drawing before the close event would otherwise reopen the dialog.
+  const props = { "aria-labelledby": "dialog-title", onclose, oncancel: closeDialog };
+  return h("dialog", props, open && form(open));
 }
 
 export function syncDialog() {
