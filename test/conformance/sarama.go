@@ -32,6 +32,13 @@ func runSarama(ctx context.Context, env suiteEnv) (string, testResults, error) {
 	if err := copySarama(module, copied); err != nil {
 		return "", nil, fmt.Errorf("copy sarama: %w", err)
 	}
+
+	// The tests of DescribeTransactions and ListTransactions send one request and do not retry.
+	// sarama's own setup waits for preferred leaders, but not for those of __transaction_state.
+	if err := settleTransactionCoordinators(env.cluster.Addrs()); err != nil {
+		return "", nil, err
+	}
+
 	control := httptest.NewServer(nodeControl(env.cluster))
 	defer control.Close()
 	results, err := goTest(ctx, copied, []string{"SUITE_BROKERS=" + strings.Join(env.cluster.Addrs(), ","), "SUITE_CONTROL=" + control.URL},
