@@ -84,10 +84,14 @@ func conflictConfigs(scope string) map[string]*string {
 	}
 }
 
+// create creates a topic, and lets all nodes learn its leaders. CreateTopics waits only until the
+// node that serves it knows them, and the client may ask another one next.
 func (c conflictClient) create(topic, scope string) metadata.ID {
 	c.t.Helper()
 	r, err := c.Admin.CreateTopic(c.t.Context(), 3, 3, conflictConfigs(scope), topic)
 	c.want("create "+topic, err, nil)
+
+	pass(time.Second)
 	return metadata.ID(r.ID)
 }
 
