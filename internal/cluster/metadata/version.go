@@ -21,12 +21,15 @@ const (
 	// Version4 adds share groups, mirrors, the keyed hash for conflicts, dedup.placement, the gaps that
 	// are not lag, and the eviction of transactional IDs. Release 0.4.0 has it, so it cannot change.
 	Version4 Version = 4
-	// Version5 has the formats that release 0.4.0 does not know. It is not released, so features can
-	// join it.
+	// Version5 adds the keys that mirrors learn, lost ranges, and the delays and parked positions of
+	// share groups. Release 0.5.0 has it, so it cannot change.
 	Version5 Version = 5
+	// Version6 has the formats that release 0.5.0 does not know. It is not released, so features can
+	// join it.
+	Version6 Version = 6
 	// VersionMax is the highest version that this release supports. The identity file and the peer
 	// protocol have the same version numbers, so raise versionMax of package transport with it.
-	VersionMax = Version5
+	VersionMax = Version6
 )
 
 // Require returns an error that matches ErrNotFinalized and names the remedy if v is below needed.

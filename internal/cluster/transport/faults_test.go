@@ -97,7 +97,7 @@ func (w *testNetwork) breakOne(random *rand.Rand) {
 func TestDialerRejectsWrongAcceptor(t *testing.T) {
 	right := accept{Protocol2, testCluster, 2, diskOf(2), 77, introduction{}}
 	for text, change := range map[string]func(*accept){
-		"chose peer protocol version 6": func(a *accept) { a.version = 6 },
+		"chose peer protocol version 7": func(a *accept) { a.version = 7 },
 		"node 2 belongs to":             func(a *accept) { a.cluster[0] = 9 },
 		"but node 3 responded":          func(a *accept) { a.node = 3 },
 		"node 2 has disk id":            func(a *accept) { a.disk[0] = 9 },

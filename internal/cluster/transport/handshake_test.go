@@ -67,11 +67,12 @@ func TestVersionNegotiation(t *testing.T) {
 			change func(*hello)
 			text   string
 		}{
-			{func(h *hello) { h.versionMin, h.versionMax = 6, 7 }, "node 1 supports peer protocol versions 6 to 7, node 2 supports 2 to 5"},
+			{func(h *hello) { h.versionMin, h.versionMax = 7, 8 }, "node 1 supports peer protocol versions 7 to 8, node 2 supports 2 to 6"},
 			{func(h *hello) { h.versionMin, h.versionMax = 1, 1 }, "upgrade all nodes to 0.2.0 first"},
 			{func(h *hello) { h.versionMin, h.versionMax = 1, 2 }, ""}, // release 0.2.0
 			{func(h *hello) { h.versionMin, h.versionMax = 2, 3 }, ""}, // release 0.3.0
 			{func(h *hello) { h.versionMin, h.versionMax = 2, 4 }, ""}, // release 0.4.0
+			{func(h *hello) { h.versionMin, h.versionMax = 2, 5 }, ""}, // release 0.5.0
 			{func(h *hello) { h.versionMin, h.versionMax = 0, 0 }, "node 1 supports peer protocol versions 0 to 0"},
 			{func(h *hello) { h.channel = 2 }, "requested channel 2"},
 			{func(h *hello) { h.versionMin, h.versionMax = 0, 9 }, ""},

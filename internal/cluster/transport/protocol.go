@@ -7,13 +7,14 @@ const (
 	Protocol1 = 1
 	// Protocol2 adds an introduction to the handshake.
 	Protocol2 = 2
-	// Protocol3 to Protocol5 have the frames of Protocol2.
+	// Protocol3 to Protocol6 have the frames of Protocol2.
 	Protocol3 = 3
 	Protocol4 = 4
 	Protocol5 = 5
+	Protocol6 = 6
 
 	versionMin = Protocol2
-	versionMax = Protocol5
+	versionMax = Protocol6
 )
 
 // FirstReleaseAdvice completes "node N runs" for a peer that is too old.
