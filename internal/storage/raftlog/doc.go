@@ -51,6 +51,7 @@
 //  1. No response is delivered before the data it acknowledges is durable. A flush writes and syncs
 //     the vote, writes the entries, syncs the segment or a copy in the WAL, and then delivers the
 //     responses, after those of the group's earlier flushes. Only flushes through the WAL overlap.
+//     Each flush first checks that it has written all of its messages (flush_messages.go).
 //  2. A group's storage messages are executed in the order in which Raft produced them, for any
 //     number of flushers.
 //  3. A group's recovery point is a lower bound on what is durable: it is written only after the

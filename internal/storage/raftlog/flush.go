@@ -8,10 +8,8 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
-	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -103,6 +101,7 @@ func (w *Writer) flush() (handedOff bool, err error) {
 		return false, err
 	}
 
+	w.checkWritten(w.log.segments.LastIndex())
 	w.respond()
 	return false, nil
 }
@@ -144,17 +143,6 @@ func (w *Writer) respond() {
 	}
 }
 
-// endFlush forgets the current flush. The caller must hold flushers.mu.
-func (w *Writer) endFlush() {
-	clear(w.flushing)
-	clear(w.entries)
-	clear(w.responses)
-	w.flushing = w.flushing[:0]
-	w.flushingSince.Store(0)
-	w.unpacked = false
-	w.wal.bypass = false
-}
-
 // rolled returns the first indexes of the existing segments that were started since the last call.
 func (w *Writer) rolled() []seglog.Index {
 	newest := w.log.segments.End().Segment
@@ -192,81 +180,6 @@ func (w *Writer) advanceRecoveryPoint() error {
 
 	w.flushers.recorder.schedule(w.log.group, end)
 	return nil
-}
-
-// change is an operation on the log between two entries of a flush: a truncation, a snapshot
-// install or, if neither is set, a roll.
-type change struct {
-	after        int                // number of the flush's entries to append first
-	truncateFrom seglog.Index       // first entry to remove, or 0
-	snap         *snapshot.Snapshot // snapshot that replaces the whole log, or nil
-}
-
-// unpackMessages collects the entries, changes and responses of w.flushing.
-func (w *Writer) unpackMessages() {
-	// A flush that resumes keeps its progress.
-	if w.unpacked {
-		return
-	}
-	w.unpacked = true
-
-	w.entries = w.entries[:0]
-	w.changes = w.changes[:0]
-	w.responses = w.responses[:0]
-	w.appended = 0
-	w.size = 0
-
-	next := w.log.segments.LastIndex() + 1
-	for _, m := range w.flushing {
-		if m == nil { // Roll
-			w.changes = append(w.changes, change{after: len(w.entries)})
-			continue
-		}
-
-		if s := m.GetSnapshot(); s != nil {
-			snap := w.decodeSnapshot(s)
-			w.changes = append(w.changes, change{after: len(w.entries), snap: &snap})
-			next = snap.Index + 1
-		}
-
-		w.commits.observe(m)
-		next = w.unpackEntries(m.GetEntries(), next)
-		w.responses = append(w.responses, m.GetResponses()...)
-	}
-	w.uncoveredBytes += w.size
-}
-
-// unpackEntries collects the entries of one message. next is the log's next index before them, and
-// the result is the next index after them.
-func (w *Writer) unpackEntries(entries []*pb.Entry, next seglog.Index) seglog.Index {
-	for i, e := range entries {
-		index := seglog.Index(e.GetIndex())
-
-		// Raft has no message for a truncation. It sends entries that overlap the log.
-		if i == 0 && index < next {
-			w.changes = append(w.changes, change{after: len(w.entries), truncateFrom: index})
-			next = index
-		}
-
-		invariant.Check(index == next, "group %d stores entry %d, expected %d", w.log.group, index, next)
-		next++
-		w.entries = append(w.entries, toLog(e))
-		w.size += int64(len(e.GetData()))
-	}
-	return next
-}
-
-// decodeSnapshot decodes a Raft snapshot that the receiver has already verified.
-func (w *Writer) decodeSnapshot(s *pb.Snapshot) snapshot.Snapshot {
-	snap, err := snapshot.Decode("received snapshot", s.GetData(), w.log.Schema())
-	meta := s.GetMetadata()
-	identity := w.log.cfg.Identity
-	invariant.Check(err == nil, "snapshot of group %d was not verified: %v", w.log.group, err)
-	invariant.Check(snap.Cluster == identity.Cluster && snap.Group == identity.Group &&
-		uint64(snap.Index) == meta.GetIndex() && uint64(snap.Term) == meta.GetTerm(),
-		"group %d received a snapshot of group %d, index %d, term %d labeled as index %d, term %d",
-		identity.Group, snap.Group, snap.Index, snap.Term, meta.GetIndex(), meta.GetTerm())
-	return snap.AsReceived()
 }
 
 // write appends the remaining entries and executes each change at its position.

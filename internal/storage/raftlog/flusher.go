@@ -236,10 +236,7 @@ func (f *Flushers) take() job {
 	if w, ok := j.(*Writer); ok {
 		// A flush that was parked, has voted or has waited for frames resumes with its own
 		// messages, and a large one has got them with its turn. Any other takes all that are pending.
-		if len(w.flushing) == 0 {
-			w.flushing, w.pending = w.pending, w.flushing
-			w.unpacked = false
-		}
+		w.takePending(len(w.pending))
 		w.flushingSince.CompareAndSwap(0, f.meter.now.Load())
 		w.wal.bypass = w.wal.bypass || w.wal.syncDue
 	}

@@ -128,8 +128,7 @@ func (f *Flushers) beginTurns() {
 			return
 		}
 
-		w.flushing = append(w.flushing, w.pending[:messages]...)
-		w.pending = slices.Delete(w.pending, 0, messages)
+		w.takePending(messages)
 		w.turn = turn{bytes: bytes, began: Ticks(f.meter.now.Load())}
 
 		t.waiting[0] = nil

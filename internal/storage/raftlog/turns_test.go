@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/storage/pacing"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
@@ -229,4 +230,37 @@ func TestBacklogOfSmallAppendsKeepsTheTurnsInForce(t *testing.T) {
 		}
 		must(t, n.stop())
 	})
+}
+
+// The flush that syncs for a stranded one has no messages. If it is parked, it takes those that have
+// arrived when it resumes, with or without a turn.
+func TestParkedFlushWithoutMessagesWritesLaterOnes(t *testing.T) {
+	for _, size := range []int{10, 2000} {
+		n := steppingNode(t, 1, 0)
+		g := n.groups[0]
+		n.addToAll(10)
+
+		n.inject = func(op errfs.Op) error {
+			if op.Kind == errfs.OpWrite && (inWAL(op) || seglog.IsIndexName(op.Path)) {
+				return syscall.ENOSPC
+			}
+			return nil
+		}
+		n.addToAll(10)
+		if n.flushers.Parked() != 1 || len(g.w.flushing) > 0 {
+			t.Fatalf("%d writers are parked, with %d messages; want one without any", n.flushers.Parked(), len(g.w.flushing))
+		}
+
+		g.add(size)
+		n.inject = healthy
+		n.flushers.Retry()
+		n.settle()
+
+		// Like the response to a heartbeat, this one acknowledges the whole log.
+		g.add()
+		if n.settle(); !g.acked() {
+			t.Fatalf("append of %d bytes: %d messages have no response", size, len(g.versions)-1)
+		}
+		n.checkCrashes()
+	}
 }

@@ -96,6 +96,8 @@ func (w *Writer) joinFrame(before seglog.RecoveryPoint, byFlusher bool) bool {
 	if !w.suitsWAL() || end.Segment != before.Segment {
 		return false
 	}
+	w.checkWritten(end.Index)
+
 	l := loggedFlushes.Get().(*loggedFlush)
 	l.record = wal.Record{
 		Group:   w.log.group,

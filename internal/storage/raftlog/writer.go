@@ -64,8 +64,8 @@ type Writer struct {
 	waitingSince, flushingSince atomic.Int64
 
 	// Owned by the flusher that is flushing this writer.
-	flushing       []*pb.Message // messages of the current flush; empty if there is none
-	unpacked       bool          // the fields from here to responses reflect flushing
+	flushing       []*pb.Message // messages of the current flush; see takePending
+	unpacked       int           // how many of them the fields from here to responses reflect
 	entries        []seglog.Entry
 	appended       int      // number of entries already in the log
 	changes        []change // remaining changes, in order
@@ -199,7 +199,7 @@ func (w *Writer) queue(m *pb.Message) {
 	// An append to the segment's buffer does no I/O, so the loop takes the place of a flusher and
 	// saves waking one.
 	w.setState(writerQueued)
-	w.flushing, w.pending = w.pending, w.flushing
+	w.takePending(len(w.pending))
 	w.waitingSince.CompareAndSwap(0, f.meter.now.Load())
 	w.flushingSince.Store(f.meter.now.Load())
 
