@@ -250,6 +250,10 @@ func TestForcedPromotionAfterSourceIsLost(test *testing.T) {
 	copier.stop()
 	old.Stop(1)
 
+	t.want("group delete oncemq-mirror --yes"+to, exitFailure, "a failover needs")
+	t.want("group delete oncemq-mirror --topic a --yes"+to, exitFailure, "a failover needs")
+	t.want("group reset oncemq-mirror --all-topics --to beginning --execute"+to, exitFailure, "is a mirror")
+
 	t.await("mirror status --max-age 1ms"+to, exitFailure, "older than 1ms", "not up to date: 2 of 2 mirrors")
 	t.want("mirror promote --from "+old.Addr(1)+to, exitFailure, "source: cannot reach a broker", "!-b ")
 	t.want("mirror promote --force"+to, exitFailure, "\na +0 +0 +2\nb +0 +0 +2\noldest checkpoint: 20", "pass --yes")

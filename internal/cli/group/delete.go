@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
 // deleteOptions is the command line of `group delete`.
@@ -115,6 +116,8 @@ func groupError(err error, text string) error {
 		return errors.New("it has active members; stop them first (`oncemq group describe` lists them)")
 	case errors.Is(err, kerr.GroupSubscribedToTopic):
 		return errors.New("the group is subscribed to the topic; stop its members first")
+	case errors.Is(err, kerr.PolicyViolation):
+		return adminapi.ErrCheckpointsNeeded
 	}
 	return adminclient.BrokerError(err, text)
 }

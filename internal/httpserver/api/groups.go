@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
 func groupRoutes() []route {
@@ -94,6 +95,8 @@ func deleteGroup(c *call) (any, error) {
 		return nil, noSuchGroup(name)
 	case errors.Is(err, kerr.NonEmptyGroup):
 		return nil, newError(http.StatusConflict, kerr.NonEmptyGroup.Message, "group %.200q has active members; stop them first", name)
+	case errors.Is(err, kerr.PolicyViolation):
+		return nil, newError(http.StatusConflict, kerr.PolicyViolation.Message, "%v", adminapi.ErrCheckpointsNeeded)
 	case errors.Is(err, kerr.GroupAuthorizationFailed):
 		return nil, rejection(kerr.GroupAuthorizationFailed, "not authorized: deleting a group needs DELETE on the group")
 	case err != nil:

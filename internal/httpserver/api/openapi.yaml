@@ -211,7 +211,9 @@ paths:
     delete:
       operationId: deleteGroup
       summary: Delete a group and its offsets
-      description: Needs DELETE on the group. A group with members gets 409 NON_EMPTY_GROUP, and a retry gets 404.
+      description: |
+        Needs DELETE on the group. A group with members gets 409 NON_EMPTY_GROUP, and a retry gets
+        404. The group `oncemq-mirror` gets 409 POLICY_VIOLATION while there are mirrors.
       parameters:
         - $ref: "#/components/parameters/group"
         - $ref: "#/components/parameters/groupName"

@@ -52,6 +52,10 @@ func TestMirrorIsDescribedAndRejectsWrites(t *testing.T) {
 		}
 	}
 
+	if r := c.do(t, "DELETE", "/v1/groups/"+adminapi.CheckpointGroup, ""); r.status != 409 || !strings.Contains(string(r.body), "a failover needs") {
+		t.Errorf("deletion of the checkpoints: status %d with %s, want 409 with the reason", r.status, r.body)
+	}
+
 	mirrors, err := adminclient.Call(ctx, copier.SeedBrokers()[0], adminapi.DescribeMirrors, adminapi.DescribeMirrorsArguments{Topic: "mirrored"}, patience)
 	must(t, err)
 	ids := [][16]byte{mirrors[0].ID}

@@ -3,6 +3,7 @@ package adminapi
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -24,6 +25,10 @@ const (
 
 // NotComparedWarning is for a Checkpoint that has a Time, but is not Compared.
 const NotComparedWarning = "the copier is of release 0.4.0, which copies no share groups or group configs, and reports no differences: upgrade it"
+
+// ErrCheckpointsNeeded rejects the deletion of the CheckpointGroup, or of a mirror's offsets in it.
+var ErrCheckpointsNeeded = errors.New("the group " + CheckpointGroup + " holds the checkpoints of the mirrors, which a failover needs; " +
+	"it can be deleted once every mirror is promoted or deleted")
 
 // Checkpoint is the metadata of a partition's offset in the CheckpointGroup. Its times are in Unix
 // milliseconds.

@@ -20,6 +20,7 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/consumergroup/sharegroup"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
@@ -198,6 +199,7 @@ var errorCodes = []struct {
 	{metadata.ErrTooManyACLs, PolicyViolation},
 	{metadata.ErrLockOut, PolicyViolation},
 	{metadata.ErrMirror, PolicyViolation},
+	{adminapi.ErrCheckpointsNeeded, PolicyViolation},
 	{ErrGroupDenied, GroupAuthorizationFailed},
 	{ErrTopicDenied, TopicAuthorizationFailed},
 	{session.ErrNotFound, FetchSessionIDNotFound},

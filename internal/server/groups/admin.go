@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -147,7 +148,7 @@ func (h *Handler) DeleteGroups(c *request.Call, req *kmsg.DeleteGroupsRequest) e
 	ids := distinct(req.Groups)
 	guard := c.Guard(c.Ctx)
 	results := forAuthorized(&guard, ids, itself, func(ids []string) []coordinator.Result[struct{}] {
-		return h.coordinator.Delete(callerOf(c), ids)
+		return h.deleteGroups(c, &guard, ids)
 	})
 	const response, row = 16, 16 // upper bounds on the fixed parts
 	size := response
@@ -165,6 +166,29 @@ func (h *Handler) DeleteGroups(c *request.Call, req *kmsg.DeleteGroupsRequest) e
 		}
 		return row
 	})
+}
+
+// deleteGroups deletes distinct groups, but keeps the checkpoints while there are mirrors. Their group
+// has no members, so it looks abandoned to operators and to cleanup jobs.
+func (h *Handler) deleteGroups(c *request.Call, guard *request.Guard, ids []string) []coordinator.Result[struct{}] {
+	at := slices.Index(ids, adminapi.CheckpointGroup)
+	if at < 0 {
+		return h.coordinator.Delete(callerOf(c), ids)
+	}
+
+	var kept coordinator.Result[struct{}]
+	guard.Confirm()
+	switch {
+	case guard.Unconfirmed:
+		kept.Err = coordinator.ErrNotCoordinator
+	case slices.ContainsFunc(guard.View.All(), (*metadata.Topic).IsMirror):
+		kept.Err = adminapi.ErrCheckpointsNeeded
+	default:
+		return h.coordinator.Delete(callerOf(c), ids)
+	}
+
+	others := h.coordinator.Delete(callerOf(c), slices.Concat(ids[:at], ids[at+1:]))
+	return slices.Insert(others, at, kept)
 }
 
 // distinct removes repeated IDs in place and keeps the order.
@@ -193,12 +217,17 @@ func (h *Handler) OffsetDelete(c *request.Call, req *kmsg.OffsetDeleteRequest) e
 		out.Topic, out.Partitions = requested.Topic, make([]kmsg.OffsetDeleteResponseTopicPartition, len(requested.Partitions))
 		size += topic + len(requested.Topic) + partition*len(requested.Partitions)
 
-		// Other clients may delete a mirror's offsets, which the copier then commits again.
+		// Other clients may delete a mirror's offsets, which the copier then commits again. It cannot
+		// do that for the checkpoints once the source is lost.
 		forbidden := errcode.None
-		if known != nil && c.FromCopier {
+		switch {
+		case known == nil:
+		case c.FromCopier:
 			if forbidden, _ = find.CheckWriter(known, true, errcode.NotCoordinator); forbidden == errcode.None {
 				topics = append(topics, known.ID)
 			}
+		case req.Group == adminapi.CheckpointGroup && known.IsMirror():
+			forbidden = errcode.PolicyViolation
 		}
 
 		for j, p := range requested.Partitions {
