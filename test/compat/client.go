@@ -65,6 +65,9 @@ func (c *Client) DialOptions() []kgo.Opt {
 	return []kgo.Opt{kgo.SeedBrokers(c.addrs...), kgo.Dialer(dial)}
 }
 
+// Addrs returns the addresses of the nodes.
+func (c *Client) Addrs() []string { return c.addrs }
+
 // Close closes the client's connections.
 func (c *Client) Close() { c.Admin.Close() }
 
@@ -187,6 +190,17 @@ func (c *Client) Offsets(ctx context.Context, topic string, partition int32) (st
 		return err
 	})
 	return start, end, err
+}
+
+// AwaitEnd waits until the high watermark of a topic's first partition is at least end.
+func (c *Client) AwaitEnd(ctx context.Context, topic string, end int64) error {
+	return Retry(ctx, func() error {
+		_, reached, err := c.Offsets(ctx, topic, 0)
+		if err == nil && reached < end {
+			return fmt.Errorf("%s ends at %d, want %d: %w", topic, reached, end, kerr.OffsetNotAvailable)
+		}
+		return err
+	})
 }
 
 // OffsetAt returns the offset of the first record whose timestamp is at least millis.

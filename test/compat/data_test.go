@@ -146,6 +146,12 @@ func checkDirectories(t *testing.T, dir string, m *compat.Manifest, boot [16]byt
 		c.checkQueue(restored)
 		c.checkMirrors()
 	}
+	if m.Version5 != nil {
+		c.checkLearnedKeys()
+		c.checkPromotedTopic()
+		c.checkDelayedQueue(restored)
+		c.checkOutbox(restored)
+	}
 	if m.Version3 != nil {
 		c.checkInvoices("before finalize")
 		c.must("finalize", func() error { return c.client.Finalize(c.ctx) })
@@ -189,6 +195,11 @@ func (c checker) checkMetadata() {
 	}
 	if c.want.Version4 != nil {
 		for _, name := range []string{compat.PlainMirror, compat.KeyedMirror, compat.QueueTopic, compat.QueueDeadLetters} {
+			delete(m.Topics, name)
+		}
+	}
+	if c.want.Version5 != nil {
+		for _, name := range compat.Version5Topics {
 			delete(m.Topics, name)
 		}
 	}
@@ -422,6 +433,9 @@ func (c checker) checkGroups() {
 	want := slices.Collect(maps.Keys(c.want.Groups))
 	if c.want.Version4 != nil {
 		want = append(want, compat.ShareGroup)
+	}
+	if c.want.Version5 != nil {
+		want = append(want, compat.DelayGroup)
 	}
 	slices.Sort(want)
 	c.equal("groups", listed.Groups(), want)

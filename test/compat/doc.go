@@ -6,11 +6,11 @@
 //	surface.txt   what programs can rely on, one fact per line; see Probe
 //	limits.txt    the lowest and highest value of each setting, as NAME=VALUE
 //	NAME.tar.gz   the data directories of a cluster, after a clean stop or kill -9, and any backup
-//	NAME.json     the Manifest of that archive
+//	NAME.json     the Manifest of that archive, with a dump of any outbox
 //
 // The tests pick up every such directory. To add one, run this in a checkout of the release:
 //
-//	go run ./test/compat/generate --binary ./oncemq --release v0.5.0
+//	go run ./test/compat/generate --binary ./oncemq --release v0.6.0
 //
 // The files of a release never change. A test that fails on them has found a broken guarantee.
 package compat

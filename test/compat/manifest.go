@@ -37,6 +37,8 @@ type Manifest struct {
 	Version3 *Version3Data `json:"version3,omitempty"`
 	// Version4 is like Version3 for cluster version 4.
 	Version4 *Version4Data `json:"version4,omitempty"`
+	// Version5 is like Version3 for cluster version 5.
+	Version5 *Version5Data `json:"version5,omitempty"`
 }
 
 // Topic is a topic in a Manifest.

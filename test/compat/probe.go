@@ -37,6 +37,7 @@ func Probe(ctx context.Context, binary, release string) ([]string, error) {
 	p.withBroker("data", p.probeBroker)
 	p.withBroker("features", p.probeFeatures)
 	p.withBroker("queues", p.probeVersion4)
+	p.withBroker("retries", p.probeVersion5)
 	p.probeOfflineCommands()
 	return slices.Sorted(maps.Keys(p.facts)), errors.Join(p.errs...)
 }

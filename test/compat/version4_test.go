@@ -75,7 +75,7 @@ func (c checker) checkQueue(restored bool) {
 	}
 	got := map[int64]int16{}
 	for got[last] == 0 {
-		counts, err := c.client.Work(c.ctx, [16]byte(queue.TopicID), decide)
+		counts, err := c.client.Work(c.ctx, queue.Subscription(), decide)
 		if err != nil {
 			c.Fatalf("share group: %v", err)
 		}
@@ -84,13 +84,7 @@ func (c checker) checkQueue(restored bool) {
 	c.equal("delivery counts", got, want)
 
 	letters := slices.Concat(queue.DeadLetters, []string{compat.JobValue(last)})
-	c.must("wait for the dead letter", func() error {
-		_, end, err := c.client.Offsets(c.ctx, compat.QueueDeadLetters, 0)
-		if err == nil && end < int64(len(letters)) {
-			return kerr.OffsetNotAvailable
-		}
-		return err
-	})
+	c.must("wait for the dead letter", func() error { return c.client.AwaitEnd(c.ctx, compat.QueueDeadLetters, int64(len(letters))) })
 	c.equal("dead letters of the share group", c.readCommitted(compat.QueueDeadLetters), slices.Sorted(slices.Values(letters)))
 }
 
@@ -98,18 +92,11 @@ func (c checker) checkQueue(restored bool) {
 // they must continue at their ends and know the idempotency keys of the source.
 func (c checker) checkMirrors() {
 	data := c.want.Version4
-	produce := func(topic, value string) (int64, error) {
-		b := rawclient.Plain([]byte(value))
-		b.Keys = b.Records
-		b.Timestamp = c.want.StoppedAt.UnixMilli()
-		return c.client.Produce(c.ctx, topic, 0, b.Bytes())
-	}
-
 	c.checkMirrorSources()
 	for topic, m := range data.Mirrors {
 		c.checkOffsets("of the mirror", topic, 0, 0, m.EndOffset)
 		c.equal("records of "+topic, c.readMirror(topic, m.EndOffset), m.Values)
-		if _, err := produce(topic, "early"); !errors.Is(err, kerr.PolicyViolation) {
+		if _, err := c.produceKeyed(topic, "early"); !errors.Is(err, kerr.PolicyViolation) {
 			c.Errorf("%s: produce to the mirror = %v, want %v", topic, err, kerr.PolicyViolation)
 		}
 	}
@@ -123,28 +110,44 @@ func (c checker) checkMirrors() {
 	}
 	c.equal("promoted partitions", len(report.Partitions), len(data.Mirrors))
 
-	for want, value := range keyed.Values {
-		if offset, err := produce(compat.KeyedMirror, value); err != nil || offset != want {
-			c.Errorf("%s: offset of a resend = %d, %v, want %d", compat.KeyedMirror, offset, err, want)
-		}
-	}
+	c.checkResends(compat.KeyedMirror, keyed)
 	for topic, m := range data.Mirrors {
-		if offset, err := produce(topic, "new"); err != nil || offset != m.EndOffset {
+		if offset, err := c.produceKeyed(topic, "new"); err != nil || offset != m.EndOffset {
 			c.Errorf("%s: offset after the promotion = %d, %v, want %d", topic, offset, err, m.EndOffset)
 		}
 	}
 }
 
-// checkMirrorSources checks what a copier needs to continue: each mirror's source and checkpoint.
-func (c checker) checkMirrorSources() {
+// produceKeyed sends a record whose key is its value, and returns its offset.
+func (c checker) produceKeyed(topic, value string) (int64, error) {
+	b := rawclient.Plain([]byte(value))
+	b.Keys = b.Records
+	b.Timestamp = c.want.StoppedAt.UnixMilli()
+	return c.client.Produce(c.ctx, topic, 0, b.Bytes())
+}
+
+// checkResends sends each record of a promoted topic again, which must get its original offset.
+func (c checker) checkResends(topic string, content compat.Mirror) {
+	for want, value := range content.Values {
+		if offset, err := c.produceKeyed(topic, value); err != nil || offset != want {
+			c.Errorf("%s: offset of a resend = %d, %v, want %d", topic, offset, err, want)
+		}
+	}
+}
+
+// newAdmin returns a client for OnceMQ's own requests, which the test's cleanup closes.
+func (c checker) newAdmin() *adminclient.Client {
 	cl, err := c.client.NewKafkaClient(adminclient.Options()...)
 	if err != nil {
 		c.Fatal(err)
 	}
-	defer cl.Close()
+	c.Cleanup(cl.Close)
+	return adminclient.New(cl, adminclient.Timeouts{Request: hangTimeout, Leader: hangTimeout})
+}
 
-	timeouts := adminclient.Timeouts{Request: hangTimeout, Leader: hangTimeout}
-	statuses, err := adminclient.New(cl, timeouts).MirrorStatuses(c.ctx)
+// checkMirrorSources checks what a copier needs to continue: each mirror's source and checkpoint.
+func (c checker) checkMirrorSources() {
+	statuses, err := c.newAdmin().MirrorStatuses(c.ctx)
 	if err != nil {
 		c.Fatal(err)
 	}

@@ -1,7 +1,7 @@
 // Command generate records a release for the compatibility tests: it writes the release's directory
-// under test/compat/testdata. Run it from the repository root:
+// under test/compat/testdata. It needs PostgreSQL. Run it from the repository root:
 //
-//	go run ./test/compat/generate --binary ./oncemq --release v0.5.0
+//	go run ./test/compat/generate --binary ./oncemq --release v0.6.0
 package main
 
 import (

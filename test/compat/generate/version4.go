@@ -79,7 +79,7 @@ func (w *workload) addJobs(n int) {
 func (w *workload) work(decide func(offset int64) int8) {
 	queue := &w.manifest.Version4.Queue
 	w.do("work on the queue", func() error {
-		counts, err := w.client.Work(w.ctx, [16]byte(queue.TopicID), decide)
+		counts, err := w.client.Work(w.ctx, queue.Subscription(), decide)
 		for offset, count := range counts {
 			switch decide(offset) {
 			case compat.Release:
@@ -120,18 +120,19 @@ func (w *workload) fillMirrors() error {
 	source.order("order 1", kgo.TryCommit)
 	source.order("order 2", kgo.TryAbort)
 	source.order("order 3", kgo.TryCommit)
-	source.refund("refund 1", "refund 2", "refund 1")
+	source.sendKeyed(compat.KeyedMirror, "refund 1", "refund 2", "refund 1")
 	source.run("group", "reset", copiedGroup, "--topic", compat.PlainMirror, "--to", "2", "--execute")
 	w.copyFrom(source, map[string]int64{compat.PlainMirror: 6, compat.KeyedMirror: 3})
 
 	source.order("order 4", kgo.TryAbort)
-	source.refund("refund 3", "refund 2", "refund 4", "refund 3")
+	source.sendKeyed(compat.KeyedMirror, "refund 3", "refund 2", "refund 4", "refund 3")
 	w.copyFrom(source, map[string]int64{compat.PlainMirror: 8, compat.KeyedMirror: 7})
 
 	data.Mirrors[compat.PlainMirror] = compat.Mirror{EndOffset: 8, Values: map[int64]string{0: "order 1", 4: "order 3"}}
 	data.Mirrors[compat.KeyedMirror] = compat.Mirror{
 		EndOffset: 7, Values: map[int64]string{0: "refund 1", 1: "refund 2", 3: "refund 3", 5: "refund 4"},
 	}
+	w.learnAndPromote(source)
 	w.noteCommits(copiedGroup)
 	w.noteCommits(checkpointGroup)
 	return errors.Join(source.err, w.err)
@@ -154,8 +155,8 @@ func (w *workload) order(value string, end kgo.TransactionEndTry) {
 	})
 }
 
-// refund writes one batch to the topic of KeyedMirror.
-func (w *workload) refund(values ...string) {
+// sendKeyed writes one batch in which each value is also its record's key.
+func (w *workload) sendKeyed(topic string, values ...string) {
 	b := rawclient.Plain()
 	for _, value := range values {
 		b.Records = append(b.Records, []byte(value))
@@ -163,23 +164,15 @@ func (w *workload) refund(values ...string) {
 	b.Keys = b.Records
 	b.Timestamp = time.Now().UnixMilli()
 
-	w.do("write refunds", func() error {
-		_, err := w.client.Produce(w.ctx, compat.KeyedMirror, 0, b.Bytes())
+	w.do("write to "+topic, func() error {
+		_, err := w.client.Produce(w.ctx, topic, 0, b.Bytes())
 		return err
 	})
 }
 
 // copyFrom runs the copier until the checkpoint of each mirror has its end offset.
 func (w *workload) copyFrom(source *workload, ends map[string]int64) {
-	if source.err != nil || w.err != nil {
-		return
-	}
-	copier := w.command("mirror", "run", "--from", source.cluster.Addr(0), "--interval", "1s")
-	if w.err = copier.Start(); w.err != nil {
-		return
-	}
-
-	w.do("wait for a checkpoint", func() error {
+	w.copyUntil(source, func() error {
 		checkpoints, err := w.client.Admin.FetchOffsets(w.ctx, checkpointGroup)
 		for topic, end := range ends {
 			if got := checkpoints[topic][0].At; got != end {
@@ -188,7 +181,15 @@ func (w *workload) copyFrom(source *workload, ends map[string]int64) {
 		}
 		return err
 	})
-	w.err = errors.Join(w.err, copier.Process.Signal(os.Interrupt), copier.Wait())
+}
+
+// copyUntil runs the copier while done returns a retriable error.
+func (w *workload) copyUntil(source *workload, done func() error, flags ...string) {
+	if source.err != nil {
+		return
+	}
+	args := []string{"mirror", "run", "--from", source.cluster.Addr(0), "--interval", "1s"}
+	w.runUntil(append(args, flags...), done)
 }
 
 // noteCommits adds the offsets that the copier has committed for a group to the manifest.

@@ -140,7 +140,10 @@ func (w *workload) fill() {
 	w.send(w.newProducer("unreplicated", 0), 2)
 	w.fillTrimmed()
 	w.fillVersion3()
+	w.manifest.Version5 = &compat.Version5Data{}
 	w.fillVersion4()
+	w.fillDelayedQueue()
+	w.do("fill the outbox", w.fillOutbox)
 	w.consumeInGroup("audit", "codecs")
 	w.commit("billing", "payments", 1, 2, "")
 	time.Sleep(settleTime)
@@ -210,6 +213,20 @@ func (w *workload) run(args ...string) {
 		}
 		return nil
 	})
+}
+
+// runUntil runs a command that does not end by itself, while done returns a retriable error.
+func (w *workload) runUntil(args []string, done func() error) {
+	if w.err != nil {
+		return
+	}
+	service := w.command(args...)
+	if w.err = service.Start(); w.err != nil {
+		return
+	}
+
+	w.do("wait for "+strings.Join(args, " "), done)
+	w.err = errors.Join(w.err, service.Process.Signal(os.Interrupt), service.Wait())
 }
 
 // requireFile fails unless each data directory has a file that matches pattern and contains text.
