@@ -196,11 +196,11 @@ soak-machines:
 		.goreleaser.yaml | $(RELEASE) --skip archive --config -
 	$(SOAK_TEST) -timeout 3h -v ./test/machines
 
-# Takes a stopped cluster back to release 0.1.0 and forward again, and upgrades one of release 0.4.0
+# Takes a stopped cluster back to release 0.1.0 and forward again, and upgrades one of release 0.5.0
 # under load. Needs the git history.
 soak-upgrade: tools
 	$(SOAK_TEST) -timeout 30m -run TestRollbackAndUpgrade ./test/e2e
-	go run ./test/chaos/lifecycle --from 0.4.0 --steps upgrade,backup
+	go run ./test/chaos/lifecycle --from 0.5.0 --steps upgrade,backup
 
 soak-backup:
 	$(SOAK_TEST) -run TestBackupRestoresAndGrows ./test/e2e
@@ -261,7 +261,7 @@ soak-keys: tools
 			--clients none --producers 1 --partitions 1 --rate 10 \
 			--faults kill,kill-most,kill-all,pause,isolate,one-way,restart,transfer || exit; \
 	done
-	go run ./test/chaos/lifecycle --from 0.4.0 --steps upgrade,finalize
+	go run ./test/chaos/lifecycle --from 0.5.0 --steps upgrade,finalize
 	go run ./test/bench/compare keys --check
 
 soak-producer:

@@ -112,7 +112,7 @@ func TestBackupRestoresAndGrows(t *testing.T) {
 // The runbook also restores the backups of earlier releases, with their replication factors.
 func TestBackupRestoresAndGrowsFromEarlierReleases(t *testing.T) {
 	t.Parallel()
-	for _, release := range []string{brokerproc.SecondRelease, brokerproc.ThirdRelease, brokerproc.FourthRelease} {
+	for _, release := range []string{brokerproc.SecondRelease, brokerproc.ThirdRelease, brokerproc.FourthRelease, brokerproc.FifthRelease} {
 		t.Run(release, func(t *testing.T) { followRestoreRunbook(t, buildRelease(t, release)) })
 	}
 }

@@ -144,6 +144,7 @@ func TestRollbackAndUpgradeFromLaterReleasesUntilFinalized(t *testing.T) {
 		metadata.Version2: brokerproc.SecondRelease,
 		metadata.Version3: brokerproc.ThirdRelease,
 		metadata.Version4: brokerproc.FourthRelease,
+		metadata.Version5: brokerproc.FifthRelease,
 	}
 	for version := metadata.Version2; version < metadata.VersionMax; version++ {
 		commit := commits[version]

@@ -116,7 +116,7 @@ func TestReleasedVersionsKeepTheirCommands(t *testing.T) {
 		26: &AlterQuotas{}, 28: &AlterGroup{},
 	}
 	for _, row := range commands {
-		if row.since <= Version4 && released[row.number] == nil {
+		if row.since <= Version5 && released[row.number] == nil {
 			t.Errorf("%T: since = %d, but that cluster version was released without the command", row.of, row.since)
 		}
 	}

@@ -7,12 +7,13 @@ import (
 	"path/filepath"
 )
 
-// The commits of the releases 0.1.0, 0.2.0, 0.3.0 and 0.4.0.
+// The commits of the releases 0.1.0 to 0.5.0.
 const (
 	FirstRelease  = "c1ec665"
 	SecondRelease = "0639203d"
 	ThirdRelease  = "f537ab2f"
 	FourthRelease = "3b026cec"
+	FifthRelease  = "b618ffbf"
 )
 
 // BuildFirstRelease compiles release 0.1.0 in dir, an absolute path, and returns the binary's path.

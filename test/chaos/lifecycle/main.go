@@ -62,13 +62,16 @@ type release struct {
 	clusterVersion int16    // of a cluster that it creates
 }
 
-var commits = []string{brokerproc.FirstRelease, brokerproc.SecondRelease, brokerproc.ThirdRelease, brokerproc.FourthRelease}
+var commits = []string{
+	brokerproc.FirstRelease, brokerproc.SecondRelease, brokerproc.ThirdRelease, brokerproc.FourthRelease, brokerproc.FifthRelease,
+}
 
 var releases = map[string]release{
 	"0.1.0": {commits, 1},
 	"0.2.0": {commits[1:], 2},
 	"0.3.0": {commits[2:], 3},
 	"0.4.0": {commits[3:], 4},
+	"0.5.0": {commits[4:], 5},
 }
 
 func (cfg config) has(step string) bool { return slices.Contains(cfg.steps, step) }
@@ -88,7 +91,7 @@ func parseFlags(args []string) (config, error) {
 	flags.BoolVar(&cfg.checkTiming, "check-timing", false, "fail if produce p99 more than doubles during moves (default: only report it)")
 	flags.BoolVar(&cfg.kcat, "kcat", true, "also produce with kcat, which must be installed")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build it)")
-	from := flags.String("from", "0.1.0", "release to upgrade from: 0.1.0, 0.2.0, 0.3.0 or 0.4.0")
+	from := flags.String("from", "0.1.0", "release to upgrade from: 0.1.0, 0.2.0, 0.3.0, 0.4.0 or 0.5.0")
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
