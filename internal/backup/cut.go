@@ -117,7 +117,8 @@ func (r *run) askForEnds(ctx context.Context, groups []uint64) ends {
 }
 
 // extend downloads the entries of a log up to end. It keeps the prefix, the key runs and the log
-// start offset, because the leader's may depend on later entries.
+// start offset, because the leader's may depend on later entries. Without leaderKeys, the downloader
+// takes no snapshot that needs key runs: the stored ones were pinned before it.
 func (r *run) extend(ctx context.Context, l *storedLog, end seglog.Index) error {
 	if l.AsOf != r.next.Started {
 		return unavailable(errors.New("it was just created"))
@@ -127,7 +128,6 @@ func (r *run) extend(ctx context.Context, l *storedLog, end seglog.Index) error 
 	}
 
 	d := r.newDownloader(l)
-	d.leaderKeys = l.Keys
 	_, err := d.describe(ctx)
 	if err == nil {
 		err = d.downloadUpTo(ctx, end)

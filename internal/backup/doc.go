@@ -30,8 +30,9 @@
 //  5. A prefix is replaced as a whole, and the downloaded log continues it without an offset gap up
 //     to the last entry that its cleaner had applied. So no tombstone is missed for a value that
 //     stays.
-//  6. The key runs are replaced as a whole, and reach as far as every downloaded snapshot needs. A
-//     restore removes the keys of all records that it leaves out, so that their resends are stored.
+//  6. The key runs are replaced as a whole. They were pinned after every downloaded snapshot that
+//     needs them, and reach as far as it needs. A restore removes the keys of all records that it
+//     leaves out, so that their resends are stored.
 //  7. Every transaction is committed in all of its downloaded partitions or in none, unless the
 //     manifest says otherwise (cut.go).
 //  8. A restore replaces the state IDs of all share groups, so that they resume from their start

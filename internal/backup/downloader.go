@@ -39,7 +39,7 @@ type downloader struct {
 	file            vfs.File // the last segment, if it is open
 	restarts        int
 	downloadedFiles int        // prefix files and key runs
-	leaderKeys      storedKeys // as of the last call of describe
+	leaderKeys      storedKeys // pinned for the last call of catchUp
 }
 
 func (r *run) newDownloader(l *storedLog) *downloader {
@@ -112,7 +112,7 @@ func (d *downloader) catchUp(ctx context.Context) error {
 		return err
 	}
 
-	if !l.isComplete() {
+	if !l.isComplete() || d.hasSnapshotOfEarlierLeader() {
 		// An earlier attempt has skipped entries that only the previous leader's prefix replaced,
 		// or has downloaded a snapshot that needs its key runs.
 		if err := d.closeSegment(); err != nil {
@@ -278,7 +278,7 @@ func (d *downloader) beginSegment(ctx context.Context, first seglog.Index) error
 	if err != nil {
 		return err
 	}
-	if snap.KeysNeeded > d.leaderKeys.KeysEnd { // it was written after describe
+	if snap.KeysNeeded > d.leaderKeys.KeysEnd { // it needs runs that were pinned after it
 		return errNoSnapshot
 	}
 

@@ -219,6 +219,16 @@ func (l *storedLog) keysNeeded() (needed batch.Offset) {
 	return needed
 }
 
+// hasSnapshotOfEarlierLeader reports whether an earlier attempt has downloaded a snapshot for which
+// this leader's key runs end too early. The stored runs cannot stand in, however far they reach: they
+// were pinned before that snapshot, and lack the keys that a mirror has learned in between.
+func (d *downloader) hasSnapshotOfEarlierLeader() bool {
+	return slices.ContainsFunc(d.log.Segments, func(s segment) bool {
+		same := func(old segment) bool { return old.Start == s.Start }
+		return s.KeysNeeded > d.leaderKeys.KeysEnd && !slices.ContainsFunc(d.previous.Segments, same)
+	})
+}
+
 // downloadKeys replaces the stored key runs with the leader's, unless those end too early for the
 // snapshots of an earlier leader. It prefers the leader's even if the stored ones suffice, because
 // they lack the keys of any records that the cluster has given up.

@@ -320,6 +320,10 @@ func (r *restorer) replay(ctx context.Context, l *storedLog, v logVisitor) error
 		})
 	}
 
+	if !l.Keys.IsZero() {
+		v = &learnedKeysFilter{logVisitor: v, keysEnd: l.Keys.KeysEnd}
+	}
+
 	var commits *commitReader
 	if l.Topic == metadata.OffsetsTopic {
 		commits = newCommitReader(v, l, r.logs)
