@@ -42,21 +42,20 @@ func followRestoreRunbook(t *testing.T, binary string) {
 	original := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Binary: binary, Set: twoCopies})
 	dir := fillAndBackUp(t, original.Node(0))
 
-	// Steps 2 to 5, for the first node.
+	// Steps 2 to 4, for the first node.
 	data, clusterID := restoreBackup(t, dir)
 	pinned := fmt.Sprintf("cluster-id = %q\n", clusterID)
-	keepExpired := "[broker]\n" + runbookSettings(t)
-	first := ownBroker(t, brokerproc.Config{Data: data, Set: twoCopies, Peer: freePeer(t), Args: configArguments(t, pinned+keepExpired)})
+	checkOften := "[broker]\nlog.retention.check.interval.ms = 100\n"
+	first := ownBroker(t, brokerproc.Config{Data: data, Set: twoCopies, Peer: freePeer(t), Args: configArguments(t, pinned+checkOften)})
 	wantUnderReplicated(t, first)
-	wantExpiryPostponed(t, first)
 
 	// The new cluster ID keeps a node of the drill from joining the original by mistake.
 	stray := append(serveArgs(t, t.TempDir()), "--peer-listen", freePeer(t), "--join", original.Config(0).Peer)
 	wantExitAndOutput(t, 2, "belongs to cluster", append(stray, configArguments(t, pinned)...)...)
 
-	// Steps 5 and 6. No command adds the replicas.
+	// Steps 4 and 5. No command adds the replicas.
 	nodes := []*brokerproc.Broker{first}
-	joining := configArguments(t, fmt.Sprintf("join = [%q]\n", first.Config().Peer)+pinned+keepExpired)
+	joining := configArguments(t, fmt.Sprintf("join = [%q]\n", first.Config().Peer)+pinned+checkOften)
 	for range 2 {
 		nodes = append(nodes, ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: twoCopies, Peer: freePeer(t), Args: joining}))
 	}
@@ -68,20 +67,22 @@ func followRestoreRunbook(t *testing.T, binary string) {
 	awaitPrinted(t, first, "group describe billing --json", `"committed_offset":1\b`)
 	awaitPrinted(t, first, "consume expired -e", `^old\n$`)
 
-	// Step 7. Of the records that are sent again, only the one that the backup lacks is stored.
+	// Step 6. Of the records that are sent again, only the one that the backup lacks is stored.
 	mustRun(t, first, "before\nafter\n", "produce", "payments")
 	runLine(t, first, "backup "+t.TempDir())
 
-	// Step 8. Expiry resumes, except where the retention was raised.
-	runLine(t, first, "topic alter kept --config retention.ms=-1")
-	for i, node := range nodes {
+	// Retention is paused, until the operator lowers it.
+	runLine(t, first, "topic alter expired --config retention.ms=1")
+	awaitPrinted(t, first, "topic describe expired --json", `"begin_offset":1\b`)
+
+	// Step 7.
+	for i, node := range nodes[1:] {
 		cfg := node.Config()
-		cfg.Args = configArguments(t, pinned+"[broker]\nlog.retention.check.interval.ms = 100\n")
+		cfg.Args = configArguments(t, pinned+checkOften)
 		terminate(t, node)
-		nodes[i] = ownBroker(t, cfg)
-		runLine(t, nodes[i], "cluster status --wait")
+		nodes[i+1] = ownBroker(t, cfg)
+		runLine(t, nodes[i+1], "cluster status --wait")
 	}
-	awaitPrinted(t, nodes[1], "topic describe expired --json", `"begin_offset":1\b`)
 
 	// The restored disk can now fail.
 	noError(t, nodes[0].Kill())
@@ -117,23 +118,6 @@ func fillAndBackUp(t *testing.T, b *brokerproc.Broker) (dir string) {
 
 	mustRun(t, b, "after\n", "produce", "payments")
 	return dir
-}
-
-// wantExpiryPostponed checks the settings of step 4. Even the default intervals outlast the test.
-func wantExpiryPostponed(t *testing.T, b *brokerproc.Broker) {
-	t.Helper()
-	described, err := kadm.NewClient(impatientClient(t, []string{b.Addr()})).DescribeBrokerConfigs(t.Context(), 1)
-	noError(t, err)
-
-	values := map[string]string{}
-	for _, config := range described[0].Configs {
-		values[config.Key] = config.MaybeValue()
-	}
-	for _, name := range []string{"log.retention.check.interval.ms", "offsets.retention.check.interval.ms"} {
-		if year := 365 * 24 * time.Hour; values[name] != fmt.Sprint(year.Milliseconds()) {
-			t.Errorf("%s = %q, want a year", name, values[name])
-		}
-	}
 }
 
 // wantUnderReplicated checks that nothing calls the only node of a restored cluster healthy.
@@ -188,18 +172,6 @@ func wantReplicaCount(t *testing.T, b *brokerproc.Broker, topic string, want int
 		t.Fatalf("topic %s has the replicas %v, want %d", topic, got, want)
 	}
 	awaitPrinted(t, b, "topic describe "+topic, fmt.Sprint("replication factor ", want))
-}
-
-// runbookSettings returns the lines that step 4 adds to the configuration files.
-func runbookSettings(t *testing.T) string {
-	page, err := os.ReadFile("../../docs/operate.md")
-	noError(t, err)
-
-	block := regexp.MustCompile("(?s)\n## Restore\n.*?```toml\n(.*?)```").FindSubmatch(page)
-	if block == nil {
-		t.Fatal("the runbook has no settings")
-	}
-	return string(block[1])
 }
 
 func restoreBackup(t *testing.T, dir string) (data, clusterID string) {

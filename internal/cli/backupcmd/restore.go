@@ -51,8 +51,9 @@ Settings and retention
   restores only those that keep data for longer than the defaults, and lists them. A backup made by
   release 0.2.0 has no static settings.
 
-  The node deletes expired records at its first retention check. That is 5 minutes after it starts
-  (log.retention.check.interval.ms), or sooner if its disk is full.
+  No record expires until retention.ms has passed since the node's first start, so topics can grow
+  to twice their usual size. Committed offsets and tombstones also get their whole period again.
+  retention.bytes applies at once.
 
 Clients
   Restart all producers and consumers. A producer that keeps running gets
@@ -140,7 +141,7 @@ func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJS
 			"Next:",
 			"  1. Stop the old cluster's nodes, and all producers and consumers.",
 			"  2. Run `oncemq serve --data "+o.Data+"` with the old static settings. A backup of release 0.2.0 or earlier lacks",
-			"     the old nodes' retention. Expired records are deleted at the first retention check, by default after 5 minutes.",
+			"     the old nodes' retention. No record expires until retention.ms has passed since this start; retention.bytes applies at once.",
 			"     Leave out --founders, --join and --node-id, and change any --cluster-id to the new ID.",
 			"  3. Give this node --peer-listen, start the others with --join, and run `oncemq cluster status --wait`. Partitions grow",
 			"     back to their replication factor, and reject acks=all while they have fewer replicas than min.insync.replicas.",

@@ -8,7 +8,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 )
 
-// This file keeps an outage of a mirror's source from expiring what no consumer could read during it.
+// This file keeps an outage from expiring what no consumer could read during it. That is the outage of
+// a mirror's source, or the time from a backup until its restored cluster starts.
 //
 // Three settings give consumers a period in which to read: retention.ms for a record,
 // min.compaction.lag.ms for a value that was replaced, and delete.retention.ms for a tombstone.
@@ -21,6 +22,8 @@ import (
 // are then too old, but they stay for another day. A planned promotion follows the source closely, and
 // such a pause would only double the topic's size. So its pause is at most the age of its checkpoint.
 //
+// The first start of a restored cluster counts as a forced promotion of all topics.
+//
 // retention.bytes applies at once. An outage adds no bytes, and the limit protects the disk.
 
 // forever is a period that nothing reaches.
@@ -28,7 +31,7 @@ const forever = time.Duration(math.MaxInt64)
 
 // allowForOutage extends the periods in the settings of one partition. newest is the timestamp of its
 // newest records in Unix milliseconds.
-func allowForOutage(s *partition.Settings, topic *metadata.Topic, newest int64, now time.Time) {
+func allowForOutage(s *partition.Settings, view *metadata.View, topic *metadata.Topic, newest int64, now time.Time) {
 	for _, period := range []*time.Duration{&s.Retention, &s.Compaction.MinLag, &s.Compaction.DeleteRetention} {
 		switch {
 		case *period <= 0: // it has no limit, or leaves consumers no time anyway
@@ -36,6 +39,8 @@ func allowForOutage(s *partition.Settings, topic *metadata.Topic, newest int64, 
 			idle := max(now.Sub(time.UnixMilli(newest)), 0)
 			*period += min(idle, forever-*period)
 		case pausedByPromotion(topic, *period, now):
+			*period = forever
+		case view.RestoredAfter(now.Add(-*period)):
 			*period = forever
 		}
 	}

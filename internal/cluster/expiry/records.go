@@ -48,7 +48,7 @@ func appendIfLed(led []ledPartition, id metadata.PartitionID, replica *partition
 func (r Records) settingsOf(p *poll, topic *metadata.Topic, l ledPartition, now time.Time) []*partition.Settings {
 	return eachNode(p, func(v settings.Values) *partition.Settings {
 		s := r.ReplicaSettings(r.TopicSettings(v, topic))
-		allowForOutage(s, topic, l.extent.LatestTimestamp(), now)
+		allowForOutage(s, p.view, topic, l.extent.LatestTimestamp(), now)
 		return s
 	})
 }

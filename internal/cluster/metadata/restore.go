@@ -2,12 +2,38 @@ package metadata
 
 import (
 	"fmt"
+	"maps"
+	"strconv"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // RestoredNode is the only node of a restored cluster.
 const RestoredNode = 1
+
+// RestoreNote is a hidden setting of a restored cluster. It holds the time of the cluster's first
+// start in Unix milliseconds, from which retention begins again. The time of the restore would not
+// do, because the copy takes long and the start may come later still.
+const RestoreNote = "restored:time"
+
+// notStarted is the RestoreNote until the first start.
+const notStarted = "pending"
+
+// RestoredAfter reports whether the cluster was restored from a backup, and did not start until after
+// a time.
+func (v *View) RestoredAfter(at time.Time) bool {
+	note := v.Settings(AllNodes)[RestoreNote]
+	started, err := strconv.ParseInt(note, 10, 64)
+	return note == notStarted || err == nil && started > at.UnixMilli()
+}
+
+// FirstStartChange returns the change of AllNodes that records the first start of a restored cluster.
+// due is false for any other start.
+func (v *View) FirstStartChange(now time.Time) (_ Change, due bool) {
+	change := Change{Set: Settings{RestoreNote: strconv.FormatInt(now.UnixMilli(), 10)}}
+	return change, v.Settings(AllNodes)[RestoreNote] == notStarted
+}
 
 // Restored returns the state of a new cluster at VersionMax whose only node has the given disk and
 // all of s's partitions. It keeps the topics, the deletions and the cluster-wide settings, and skips
@@ -33,10 +59,12 @@ func (s *State) Restored(cluster, disk ID, skipBlocks uint32) (*State, error) {
 	if len(s.view.skips) > 0 { // the Raft groups that a forced recovery skipped are not deleted ones
 		b.Skips, b.NextIncarnation = s.view.skips, s.view.nextIncarnation
 	}
-	b.Settings = nil
-	if len(s.view.Settings(AllNodes)) > 0 {
-		b.Settings = map[int32]Settings{AllNodes: s.view.Settings(AllNodes)}
-	}
+
+	clusterWide := Settings{}
+	maps.Copy(clusterWide, s.view.Settings(AllNodes))
+	clusterWide[RestoreNote] = notStarted
+	b.Settings = map[int32]Settings{AllNodes: clusterWide}
+
 	for _, t := range b.Topics {
 		for i, p := range t.Partitions {
 			t.Partitions[i] = p.restored()

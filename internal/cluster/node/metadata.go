@@ -160,6 +160,10 @@ func (n *Node) tryRegister(ctx context.Context) error {
 		return err
 	}
 
+	if err := repeatWhileUnknown(ctx, n.noteFirstStart); err != nil {
+		return err
+	}
+
 	// The peers must respect this node's retention settings even while it is down.
 	return repeatWhileUnknown(ctx, n.noteStaticSettings)
 }

@@ -19,7 +19,7 @@ import (
 // under a name with a colon. Every release replicates such a name and ignores it, so a note needs
 // no cluster version. Clients can neither see nor change it. The node writes settings.ExpiryNote,
 // keySourceNote and keySecretNote. Other notes mark __dedup_conflicts, a mirror, a promoted topic,
-// and a topic's default placement.
+// a restored cluster, and a topic's default placement.
 
 // keySourceNote holds a topic's keyrules.Settings.SourceRevision.
 const keySourceNote = "since:dedup.by"
@@ -58,6 +58,20 @@ func (n *Node) noteStaticSettings(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("record static settings: %w", err)
 	}
+	return nil
+}
+
+// noteFirstStart updates the metadata.RestoreNote if a restored cluster starts for the first time.
+func (n *Node) noteFirstStart(ctx context.Context) error {
+	change, due := n.Topics().FirstStartChange(n.env.Clock.Now())
+	if !due {
+		return nil
+	}
+
+	if err := n.AlterNodes(ctx, metadata.AllNodes, change); err != nil {
+		return fmt.Errorf("record the first start after a restore: %w", err)
+	}
+	n.env.Logger.Info("first start after a restore; records and committed offsets are kept for a whole retention period")
 	return nil
 }
 

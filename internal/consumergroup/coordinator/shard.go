@@ -187,7 +187,11 @@ func (s *shard) expire(result cutoffResult) {
 	horizon := store.Horizon{
 		Now:    store.Timestamp(result.now.UnixMilli()),
 		Cutoff: store.Timestamp(result.cutoff.UnixMilli()),
-		Keeps:  func(topic string) bool { return viewTopics{s.view}.wasMirrorAfter(topic, result.cutoff) },
+
+		// No consumer could commit while the cluster was only a backup, or the topic a mirror.
+		Keeps: func(topic string) bool {
+			return s.view.RestoredAfter(result.cutoff) || viewTopics{s.view}.wasMirrorAfter(topic, result.cutoff)
+		},
 	}
 	s.shares.ExpireOrigins(s.now(), horizon)
 	s.groups.Expire(s.now(), horizon)
