@@ -225,6 +225,7 @@ soak-sim:
 	go run ./test/sim --seeds 5000
 	$(SOAK_TEST) ./internal/consumergroup/consumer -run TestModel -model.seeds 3000
 	$(SOAK_TEST) ./internal/storage/raftlog -run 'TestWAL|KillThenCrash' -wal.seeds 80 -nested.seeds 4
+	$(SOAK_TEST) ./internal/storage/raftlog -run EveryWriteMeetsEveryFault -sweep.stride 1
 	$(SOAK_TEST) -run MovesSurviveFaults ./internal/replication/raftgroup
 
 soak-nodesim:

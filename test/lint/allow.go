@@ -97,6 +97,7 @@ var exceptions = []exception{
 	{"sleep", "test/conformance/go/kafkago/main.go:connect", "polls until the client has metadata"},
 	{"sleep", "test/compat/generate/workload.go:fill", "lets a released binary write its recovery points"},
 	{"sleep", "internal/broker/lowdisk_test.go:pass", inBubble},
+	{"sleep", "internal/storage/raftlog/sweep_node_test.go:sleep", inBubble},
 	{"sleep", "internal/cluster/node/fulldisk_test.go:sendUntil", inBubble},
 	{"sleep", "internal/cluster/node/workload_test.go:produce", inBubble},
 	{"sleep", "internal/cluster/transport/faults_test.go:breakConnections", inBubble},

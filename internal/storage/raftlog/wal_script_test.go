@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -53,6 +54,9 @@ type logVersion struct {
 	entries []*pb.Entry // from index 2
 	kept    int         // entries shared with the previous version
 	serial  uint64      // the index of the message's response
+	// term and commit must be in the state file once the message has its response.
+	term   uint64
+	commit seglog.Index
 }
 
 // groupModel is what a crash may leave of a Raft group.
@@ -102,7 +106,7 @@ func (g *walGroup) Flushed(responses []*pb.Message, _ []seglog.Index) {
 	}
 }
 
-func (g *walGroup) Failed(err error) { g.node.failed = err }
+func (g *walGroup) Failed(err error) { g.node.report(&g.node.failed, err) }
 
 // acked reports whether all messages have their responses.
 func (g *walGroup) acked() bool { return len(g.versions) == 1 }
@@ -121,16 +125,32 @@ func (g *walGroup) submit(kept int, sizes ...int) {
 		entries = append(entries, entry(uint64(kept)+2, g.term, nil))
 	}
 	for _, size := range sizes {
-		var offset batch.Offset
-		for _, e := range entries {
-			offset += batch.Offset(min(len(e.GetData()), 1))
-		}
 		payload := fmt.Sprintf("%d %x %d %s", g.id, g.replica, last.serial, strings.Repeat("x", size))
-		entries = append(entries, entry(uint64(len(entries))+2, g.term, storedBatch(offset, batch.Term(g.term), payload)))
+		entries = append(entries, entry(uint64(len(entries))+2, g.term, storedBatch(nextOffset(entries), batch.Term(g.term), payload)))
 	}
-	g.versions = append(slices.Clip(g.versions), logVersion{entries, kept, last.serial + 1})
 	g.log.Staged(entries[kept:])
-	g.w.Submit(storageAppend(g.term, 0, last.serial+1, entries[kept:]...))
+	g.w.Submit(g.expect(logVersion{entries: entries, kept: kept}))
+}
+
+// expect adds v to the model as its newest version, and returns the message that leads to it.
+func (g *walGroup) expect(v logVersion) *pb.Message {
+	last := g.newest()
+	v.serial = last.serial + 1
+	v.term = g.term
+	v.commit = max(v.commit, last.commit)
+	g.versions = append(slices.Clip(g.versions), v)
+
+	m := storageAppend(g.term, 0, v.serial, v.entries[v.kept:]...)
+	m.Commit = new(uint64(max(v.commit, 1)))
+	return m
+}
+
+// nextOffset returns the offset after entries, whose batches have one record each.
+func nextOffset(entries []*pb.Entry) (offset batch.Offset) {
+	for _, e := range entries {
+		offset += batch.Offset(min(len(e.GetData()), 1))
+	}
+	return offset
 }
 
 // add submits a message that appends batches of the given sizes.
@@ -148,11 +168,19 @@ func (g *walGroup) load(cfg Config) (*Log, []*pb.Entry, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	var entries []*pb.Entry
-	if last := uint64(log.Segments().LastIndex()); last > 1 {
-		if entries, err = log.entriesUpToSize(2, last+1, 1<<62); err != nil {
-			return nil, nil, err
-		}
+
+	// A snapshot stands for the entries up to its index, which no message overwrites.
+	first := uint64(log.RetainedFrom())
+	stored, err := log.entriesUpToSize(first, uint64(log.Segments().LastIndex())+1, 1<<62)
+	if err != nil {
+		return nil, nil, err
+	}
+	entries := slices.Concat(g.newest().entries[:first-2], stored)
+
+	acked := g.versions[0]
+	if recorded, _ := cfg.State.Group(g.id); recorded.Term < acked.term || recorded.Commit < acked.commit {
+		g.node.t.Errorf("group %d: term %d and commit index %d are recorded, but %d and %d are acknowledged",
+			g.id, recorded.Term, recorded.Commit, acked.term, acked.commit)
 	}
 	if !g.allows(entries) {
 		g.node.t.Errorf("group %d: its %d entries match none of %d versions; %d entries are acknowledged",
@@ -209,9 +237,24 @@ type walNode struct {
 	sameBoot  bool
 	flushers  *Flushers
 	replaying bool
-	failed    error // the last error of a Sink
-	fatal     error
-	warnings  int
+
+	mu       sync.Mutex // taken by the flushers to write the fields below
+	failed   error      // the last error of a Sink
+	fatal    error
+	warnings int
+}
+
+// report sets n.failed or n.fatal.
+func (n *walNode) report(field *error, err error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	*field = err
+}
+
+func (n *walNode) warn(error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.warnings++
 }
 
 // newWALNode returns a node that is not started, whose groups are created by the first start.
@@ -258,8 +301,8 @@ func (n *walNode) start(flushers int, cfg WALConfig) error {
 	if err := state.BeginRun(true); err != nil {
 		return err
 	}
-	n.flushers = NewFlushers(flushers, state, Events{Fatal: func(err error) { n.fatal = err }, Full: func(error) {}})
-	cfg.Warn = func(error) { n.warnings++ }
+	n.flushers = NewFlushers(flushers, state, Events{Fatal: func(err error) { n.report(&n.fatal, err) }, Full: func(error) {}})
+	cfg.Warn = n.warn
 	n.flushers.EnableWAL(cfg)
 	for _, g := range n.groups {
 		if err := g.open(); err != nil {
