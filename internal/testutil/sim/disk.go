@@ -39,6 +39,7 @@ func (n *node) freeDisk() {
 	n.world.trace.add(n.world.now, "disk of node %d has space again", n.id)
 	n.disk.SetCapacity(0)
 	n.full = false
+	n.refusing = false
 }
 
 // stall stalls the disk for a while. No I/O completes, but the process keeps running.

@@ -24,6 +24,9 @@
 // Most seeds have a write-ahead log of small files, with faults aimed at its writes, checkpoints and
 // replays (wal.go).
 //
+// In a third of the seeds, any call of a flusher may fail, or be the first of a period in which no
+// write finds space (callfaults.go).
+//
 // Half of the seeds free removed files in steps, which rest while flushes are slow. Other programs
 // read some of those files, and faults are aimed between the steps (freeing.go).
 //

@@ -11,7 +11,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
-	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/sections"
@@ -50,7 +49,9 @@ type node struct {
 	ended   time.Duration
 	full    bool // the process has noticed that the disk is full
 	stalled bool // the disk is stalled
-	held    bool // the node stays down
+	// refusing is set while every call that needs space fails; see callFaults.
+	refusing bool
+	held     bool // the node stays down
 	// cleanerResumes is the end of a pause of the cleaner.
 	cleanerResumes time.Duration
 	keysIndex      uint64 // of the latest world.keySettings that the node knows
@@ -68,6 +69,7 @@ type process struct {
 	pings     map[uint32]ping  // by node
 	mute      bool             // its Raft messages are lost
 	fs        *freer
+	files     vfs.FS // fs with callFaults
 	state     *statefile.File
 	flushers  *raftlog.Flushers
 	replicas  map[seglog.GroupID]*member
@@ -187,7 +189,8 @@ func (p *process) open() error {
 		return err
 	}
 	p.fs = newFreer(p)
-	disk := errfs.Wrap(p.fs, &p.stateFaults)
+	p.files = errfs.Wrap(p.fs, callFaults{p})
+	disk := errfs.Wrap(p.files, &p.stateFaults)
 	state, report, err := statefile.Open(disk, dataDir, [16]byte{n.boot})
 	if errors.Is(err, statefile.ErrNotExist) {
 		report.SameBoot = true
@@ -260,7 +263,7 @@ func (p *process) load(spec *groupSpec, id seglog.ReplicaID) (*member, error) {
 func (p *process) logConfig(spec *groupSpec, id seglog.ReplicaID) raftlog.Config {
 	n := p.node
 	cfg := raftlog.Config{
-		FS: p.fs, Dir: spec.dir(), State: p.state, SameBoot: p.sameBoot, Identity: spec.identity(id),
+		FS: p.files, Dir: spec.dir(), State: p.state, SameBoot: p.sameBoot, Identity: spec.identity(id),
 		SegmentBytes: n.world.swarm.SegmentBytes, SegmentEntries: n.world.swarm.SegmentEntries,
 		Sections: sections.Schema,
 	}
@@ -477,10 +480,12 @@ func (p *process) fatal(err error) {
 	w.after(0, func() { p.node.crash(p) })
 }
 
-// onDiskFull handles raftlog.Events.Full.
+// onDiskFull handles raftlog.Events.Full. A disk that refuses writes still reports free space, so its
+// process may go on accepting appends.
 func (p *process) onDiskFull(err error) {
-	p.node.world.trace.add(p.node.world.now, "node %d: full: %v", p.node.id, err)
-	p.node.full = true
+	n, w := p.node, p.node.world
+	w.trace.add(w.now, "node %d: full: %v", n.id, err)
+	n.full = n.full || !n.refusing || w.chance(200)
 }
 
 // end ends the process. Its waiters never get a response.
@@ -493,78 +498,6 @@ func (p *process) end() {
 		p.node.world.after(p.node.world.between(0, p.node.world.swarm.Latency), c.broken)
 	}
 }
-
-// host implements partition.Host.
-type host struct{ member *member }
-
-// DiskFull implements partition.Host.
-func (h *host) DiskFull() bool { return h.member.process.node.full }
-
-// DiskLow implements partition.Host. It holds on every other node, so that both ways of rolling a
-// segment are simulated.
-func (h *host) DiskLow() bool { return h.DiskFull() || h.member.process.node.id%2 == 0 }
-
-// ClaimSpace implements partition.Host.
-func (h *host) ClaimSpace(int) bool { return !h.DiskFull() }
-
-// Background implements partition.Host.
-func (h *host) Background(run func()) {
-	p := h.member.process
-	if len(p.jobs) < jobsMax {
-		p.jobs = append(p.jobs, job{h.member, run})
-	}
-}
-
-// ClockCorrection implements partition.Host.
-func (h *host) ClockCorrection() time.Duration { return 0 }
-
-// Conditions implements partition.Host.
-func (h *host) Conditions(bool) raftgroup.Conditions { return 0 }
-
-// ReserveProducer implements partition.Host.
-func (h *host) ReserveProducer() bool { return true }
-
-// MetadataStale implements partition.Host.
-func (h *host) MetadataStale() bool { return h.member.process.node.stale() }
-
-// ProducerExpirationMin implements partition.Host.
-func (h *host) ProducerExpirationMin() time.Duration { return 0 }
-
-// RecoveringReplicas implements partition.Host. No simulated partition is recovered.
-func (h *host) RecoveringReplicas() int { return 0 }
-
-// Rules implements partition.Host. The nodes learn of an upgrade one after another.
-func (h *host) Rules() uint16 {
-	n := h.member.process.node
-	if n.world.now < n.world.swarm.Upgrade*time.Duration(n.id) {
-		return dedupe.Rules1
-	}
-	return dedupe.RulesVersion
-}
-
-// CountProducers implements partition.Host.
-func (h *host) CountProducers(int) {}
-
-// ProducersRemoved implements partition.Host.
-func (h *host) ProducersRemoved(int, bool) {}
-
-// CountResend implements partition.Host.
-func (h *host) CountResend() { h.member.process.node.world.counts[resendsFound]++ }
-
-// ReportCorruption implements partition.Host.
-func (h *host) ReportCorruption(err error) {
-	m := h.member
-	w := m.process.node.world
-	if m.expectedCorruption(err) {
-		w.trace.add(w.now, "node %d group %d is corrupt: %v", m.process.node.id, m.spec.group, err)
-		w.counts[corruptAtRuntime]++
-		return
-	}
-	w.fail("node %d group %d: unexpected corruption: %v", m.process.node.id, m.spec.group, err)
-}
-
-// LeadershipChanged implements partition.Host.
-func (h *host) LeadershipChanged(l raftgroup.Leadership) { h.member.onLeadershipChange(l) }
 
 func newLogger(w *world) *slog.Logger {
 	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{

@@ -56,6 +56,8 @@ type Swarm struct {
 	// WALFaults scales the faults that are aimed at its writes, checkpoints and replays.
 	WALBytes  int64
 	WALFaults int
+	// FlushFaults is how many of 1,000 calls of the flushers fail, or are the first to find no space.
+	FlushFaults int
 
 	// FreeUnitBytes, if not 0, is the step in which removed files are freed. Interrupt is the mean time
 	// between the faults that are aimed at such a step.
@@ -186,6 +188,7 @@ func draw(rng *rand.Rand, seed uint64) *Swarm {
 		s.RoundBytes = 128 << (seed / 3 % 4)
 	}
 	s.freeing(seed)
+	s.flushFaults(seed)
 	return s
 }
 
@@ -341,6 +344,9 @@ func (s *Swarm) String() string {
 	if s.WALBytes > 0 {
 		text += fmt.Sprintf(", WAL of about %d bytes, WAL faults %d", s.WALBytes, s.WALFaults)
 	}
+	if s.FlushFaults > 0 {
+		text += fmt.Sprintf(", flush faults %d", s.FlushFaults)
+	}
 	if s.FreeUnitBytes > 0 {
 		text += fmt.Sprintf(", files freed in steps of %d bytes", s.FreeUnitBytes)
 	}
@@ -392,7 +398,8 @@ func (s *Swarm) kinds() []kind {
 }
 
 // Keep disables all but the named faults and maintenance tasks, and enables those if the seed had
-// not. Message and WAL faults are unchanged. Use it to minimize a failure or to target a scenario.
+// not. Message, WAL and flush faults are unchanged. Use it to minimize a failure or to target a
+// scenario.
 func (s *Swarm) Keep(names []string) {
 	for _, k := range s.kinds() {
 		switch {

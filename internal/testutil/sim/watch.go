@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/statefile"
 )
 
 // watched is what has been observed of one replica in one process.
@@ -85,25 +86,13 @@ func (m *member) watch() {
 	case now.LogStart > now.HighWatermark || now.HighWatermark > now.NextOffset:
 		w.fail("node %d group %d: inconsistent offsets: %+v", n, m.spec.group, now)
 	}
-	last := m.log.Segments().LastIndex()
-	switch {
-	case last < m.watched.last:
-		w.counts["truncations"]++
-	case m.log.Segments().FirstIndex() > m.watched.last+1 && m.watched.last > 0:
-		w.counts["installs"]++
-		if first := m.log.FirstOffset(); first > logStart {
-			w.fail("node %d group %d: installed a snapshot at offset %d; the committed log starts at %d", n, m.spec.group, first, logStart)
-		}
-		m.watched.installed = true
-		w.countIf(txnsInstalled, now.OpenTransactions > 0)
-		w.countIf(sharesInstalled, now.ShareGroups > 0)
-		m.checkInstalledKeys()
-		if w.compacting() {
-			m.checkInstalled()
-		}
-		w.after(w.between(0, time.Second), func() { w.leadAgain(m.spec, n) })
+
+	// An install that waits for space may have replaced the segments and not yet the prefix.
+	if intent, _ := m.process.state.Pending(m.spec.group); intent.Kind == statefile.IntentInstall {
+		return
 	}
-	m.watched.last = last
+
+	m.watchLog(now, logStart)
 	if w.compacting() {
 		m.watchCompaction(before, now)
 	}
@@ -126,6 +115,31 @@ func (m *member) watch() {
 	if now.LogStart > before.LogStart {
 		m.checkAppendTime(now.LogStart)
 	}
+}
+
+// watchLog counts a truncation, and checks a snapshot that has replaced the log. logStart is the
+// committed log start offset.
+func (m *member) watchLog(now partition.Status, logStart batch.Offset) {
+	w, n := m.process.node.world, m.process.node.id
+	last := m.log.Segments().LastIndex()
+	switch {
+	case last < m.watched.last:
+		w.counts["truncations"]++
+	case m.log.Segments().FirstIndex() > m.watched.last+1 && m.watched.last > 0:
+		w.counts["installs"]++
+		if first := m.log.FirstOffset(); first > logStart {
+			w.fail("node %d group %d: installed a snapshot at offset %d; the committed log starts at %d", n, m.spec.group, first, logStart)
+		}
+		m.watched.installed = true
+		w.countIf(txnsInstalled, now.OpenTransactions > 0)
+		w.countIf(sharesInstalled, now.ShareGroups > 0)
+		m.checkInstalledKeys()
+		if w.compacting() {
+			m.checkInstalled()
+		}
+		w.after(w.between(0, time.Second), func() { w.leadAgain(m.spec, n) })
+	}
+	m.watched.last = last
 }
 
 // checkAppendTime checks that retention deleted no batch without timestamps before its time.
