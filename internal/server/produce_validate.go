@@ -270,7 +270,7 @@ func (k *produceCheck) logMissingProducerID(topic *metadata.Topic) {
 
 // checkProducer rejects a batch for a mirror, or with a producer ID that its client may not use.
 func (k *produceCheck) checkProducer(p *producedPartition, topic *metadata.Topic) rejection {
-	code, text := k.topics.CheckWriter(topic, false, errcode.NotLeaderOrFollower)
+	code, text := k.topics.CheckProducer(topic)
 	if code == errcode.None {
 		return k.owners.check(p)
 	}

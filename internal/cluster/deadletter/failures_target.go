@@ -28,6 +28,8 @@ func checkTarget(broker *settings.Values, t *metadata.Topic) error {
 		return errors.New("the topic is internal: give the group another topic")
 	case t.IsMirror():
 		return errors.New("the topic is a mirror: promote it, or give the group another topic")
+	case t.HandedOverTo() != "":
+		return t.CheckHandover()
 	case keys.By != settings.KeyByNone && keys.By != settings.KeyByHeader:
 		return fmt.Errorf("dedup.by=%s would drop the dead letters of different records: set it to header or none",
 			keys.Source())

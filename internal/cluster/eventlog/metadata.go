@@ -53,6 +53,13 @@ func (m *Metadata) TopicChanged(t *metadata.Topic) {
 	if state := t.MirrorState(); state != old.MirrorState() {
 		m.log.Info("mirror state changed", "topic", t.Name, "state", string(state), "previous", string(old.MirrorState()))
 	}
+	switch to, previous := t.HandedOverTo(), old.HandedOverTo(); {
+	case to == previous:
+	case to != "":
+		m.log.Info("topic handed over to another cluster; it is read-only here", "topic", t.Name, "cluster", loglimit.Text(to))
+	default:
+		m.log.Info("handover canceled; the topic is writable again", "topic", t.Name, "cluster", loglimit.Text(previous))
+	}
 	m.partitionsMoved(old, t)
 	if len(t.Partitions) != len(old.Partitions) {
 		m.log.Info("partitions added", "topic", t.Name, "partitions", len(t.Partitions), "previous_partitions", len(old.Partitions))

@@ -21,7 +21,7 @@ const (
 	mirrorSealNote = "mirror:sealed"
 )
 
-// ErrMirror rejects a write that the topic's adminapi.MirrorState forbids.
+// ErrMirror rejects a write that the topic's adminapi.MirrorState or its handover forbids.
 var ErrMirror = errors.New("write rejected")
 
 // MirrorNotes returns the hidden settings of a new mirror. created is in Unix milliseconds.

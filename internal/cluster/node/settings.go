@@ -41,6 +41,7 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 	s := partitionSettings(v)
 	s.KeysRevision, s.Keys.SourceRevision = t.SettingsRevision, keySourceRevision(t)
 	s.Keys.Mirror = t.IsMirror()
+	s.HandedOverTo = t.HandedOverTo()
 	if p, _ := t.Promotion(); p.Forced != nil {
 		s.PlannedPromotion = !*p.Forced
 	}

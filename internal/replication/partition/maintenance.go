@@ -46,6 +46,9 @@ func (r *Replica) ScheduleMaintenance(tasks raftgroup.MaintenanceTask) {
 func (r *Replica) ApplyConfig(newest func() *Settings) {
 	r.mu.Lock()
 	r.settings = newest()
+	if r.loop != nil {
+		r.sm.newest.Store(r.settings)
+	}
 	r.mu.Unlock()
 	if r.loop != nil {
 		r.loop.Post(func(time.Time) { r.sm.applyConfig(newest()) })

@@ -122,6 +122,12 @@ func (sm *stateMachine) respondUnlessNew(
 		return d, false
 	}
 
+	// Nobody would read a new batch of a topic that another cluster has taken over.
+	if to := sm.newest.Load().HandedOverTo; to != "" {
+		sm.rejectInvalid(now, s, d, fmt.Errorf("%w, because it was handed over to cluster %s: connect to that cluster", ErrHandedOver, to))
+		return d, false
+	}
+
 	// A full disk comes before a sequence gap. A client that got a disk error for one batch and a
 	// gap for the next would conclude that records were lost.
 	if err := sm.checkCanStore(now, s); err != nil {
@@ -241,7 +247,8 @@ func (sm *stateMachine) checkTemporarySequenceGap(
 	return nil
 }
 
-// rejectInvalid rejects a batch for its content. The batch must not be a retry of a stored one.
+// rejectInvalid rejects a batch for its content or its topic. The batch must not be a retry of a
+// stored one.
 func (sm *stateMachine) rejectInvalid(now time.Time, s *Submission, d dedupe.Decision, reason error) {
 	// The producer may split or correct its first batch, so no later one may start its state.
 	if d.AddsProducer() {

@@ -27,6 +27,9 @@ type stateMachine struct {
 	settings *Settings
 	host     Host
 	logger   *slog.Logger
+	// newest is ahead of settings while a change waits in the mailbox. Replica.ApplyConfig sets it, so
+	// a decision that follows Host.MetadataStale sees every handover that the node's lease covers.
+	newest atomic.Pointer[Settings]
 	// replica is for the jobs that read the log.
 	replica *Replica
 	// propose is raft.Propose, unless a test watches or drops the proposals.
@@ -152,6 +155,7 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 	sm.propose = sm.raft.Propose
 	sm.restoreSections(state)
 	sm.raft.AddConditions(sm.conditions)
+	sm.newest.Store(settings)
 	sm.applyConfig(settings)
 
 	// An only replica will commit all that it has stored. In a replicated group, a leader may still

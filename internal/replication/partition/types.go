@@ -39,6 +39,9 @@ var (
 	// ErrInvalid means that Submission.Invalid is set and the batch is not a retry of a stored
 	// batch. The submitter has the reason and the Kafka error code.
 	ErrInvalid = errors.New("invalid batch")
+	// ErrHandedOver means that Settings.HandedOverTo is set, and the batch is not a retry of a stored
+	// batch (Kafka error code 44).
+	ErrHandedOver = errors.New("the topic is read-only here")
 	// ErrDiskFull means that the disk has too little space for new batches. The batch was not
 	// accepted (Kafka error code 56).
 	ErrDiskFull = errors.New("disk is full")
@@ -313,6 +316,9 @@ type Settings struct {
 	// PlannedPromotion means that the topic was a mirror, and was compared with its source when it was
 	// promoted.
 	PlannedPromotion bool
+	// HandedOverTo, if not empty, is the ID of the cluster that has taken the topic over. The partition
+	// then stores no new batch, apart from the markers of its open transactions.
+	HandedOverTo string
 	// KeyIndex is zero except in tests. It is read when the partition first uses keys.
 	KeyIndex keyindex.Options
 	// RangesPerFrame is 0 except in tests, where it replaces txnstate.RangesPerFrame.

@@ -82,6 +82,10 @@ func (h *Handler) operationTable(c *request.Call) []operation {
 		serve(adminapi.DescribePromotions, reads, noClusterRight, mirrors{h, c}.describePromotions),
 		serve(adminapi.SetMirrorState, changes, acl.Alter, mirrors{h, c}.setState),
 		serve(adminapi.OverrideMirrorSettings, changes, acl.Alter, mirrors{h, c}.override),
+		serve(adminapi.DescribeHandovers, reads, noClusterRight, mirrors{h, c}.describeHandovers),
+		serve(adminapi.HandOver, changes, acl.Alter, mirrors{h, c}.handOver),
+		serve(adminapi.ConfirmHandover, reads, acl.Alter, mirrors{h, c}.confirmHandover),
+		serve(adminapi.CancelHandovers, changes, acl.Alter, mirrors{h, c}.cancelHandovers),
 	}
 }
 

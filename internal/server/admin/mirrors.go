@@ -36,6 +36,10 @@ func (m mirrors) resolver(ctx context.Context, operation string, rule request.Ru
 	return find, nil
 }
 
+func unknownTopicID(id [16]byte) error {
+	return rejection{errcode.UnknownTopicID, fmt.Sprintf("the topic with ID %x does not exist", id)}
+}
+
 // create handles adminapi.CreateMirror.
 func (m mirrors) create(ctx context.Context, a adminapi.NewMirror) (none struct{}, err error) {
 	if err := checkNewMirror(a); err != nil {
@@ -110,7 +114,7 @@ func (m mirrors) override(ctx context.Context, a adminapi.MirrorOverride) (none 
 
 	t, exists := find.View.ByID(a.Topic)
 	if !exists {
-		return none, rejection{errcode.UnknownTopicID, fmt.Sprintf("the topic with ID %x does not exist", a.Topic)}
+		return none, unknownTopicID(a.Topic)
 	}
 	if err := t.CheckWriter(true); err != nil {
 		return none, rejection{errcode.PolicyViolation, err.Error()}
@@ -214,7 +218,7 @@ func topicsToChange(view *metadata.View, a adminapi.MirrorChange) (topics []*met
 	for _, id := range a.Topics {
 		t, exists := view.ByID(id)
 		if !exists {
-			return nil, rejection{errcode.UnknownTopicID, fmt.Sprintf("the topic with ID %x does not exist", id)}
+			return nil, unknownTopicID(id)
 		}
 
 		switch from := t.MirrorState(); {

@@ -154,6 +154,7 @@ var errorCodes = []struct {
 	{partition.ErrTimestamp, InvalidTimestamp},
 	{partition.ErrKeyless, InvalidRecord},
 	{partition.ErrInvalid, InvalidRecord},
+	{partition.ErrHandedOver, PolicyViolation},
 	{partition.ErrKeyMissing, InvalidRecord},
 	{partition.ErrKeyConflict, InvalidRecord},
 	{keyrules.ErrKeyTooLong, InvalidRecord},

@@ -108,6 +108,7 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"partition.ErrTooLarge":            {partition.ErrTooLarge, 10},
 		"partition.ErrInterrupted":         {partition.ErrInterrupted, none},
 		"partition.ErrKeyless":             {partition.ErrKeyless, 87},
+		"partition.ErrHandedOver":          {partition.ErrHandedOver, 44},
 		"partition.ErrKeyMissing":          {partition.ErrKeyMissing, 87},
 		"partition.ErrKeyConflict":         {partition.ErrKeyConflict, 87},
 		"partition.ErrNotJoined":           {partition.ErrNotJoined, 19},

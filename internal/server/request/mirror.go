@@ -1,6 +1,7 @@
 package request
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -12,17 +13,28 @@ import (
 
 const msgCopierDenied = "the client ID " + adminapi.CopierClientID + " needs Alter on the cluster"
 
-// CheckWriter keeps the copier to mirrors, and other clients away from them. It returns errcode.None
-// if the client may write to the topic, and otherwise a code with its message. A rejection is final,
-// so the metadata is confirmed first. If that fails, the code is retriable.
+// CheckWriter keeps the copier to mirrors, and other clients away from them and from topics that are
+// handed over. It returns errcode.None if the client may write to the topic, and otherwise a code with
+// its message.
 //
-// For other clients the result stays true, because no topic becomes a mirror. The copier's requests
-// also need a Fence.
+// No topic becomes a mirror, so only the copier's requests also need a Fence.
 func (g *Guard) CheckWriter(topic *metadata.Topic, copier bool, retriable errcode.Code) (errcode.Code, string) {
 	if copier && !g.Authorize(acl.Alter, acl.Cluster) {
 		return g.DenialCode(errcode.ClusterAuthorizationFailed, retriable), msgCopierDenied
 	}
-	if topic.CheckWriter(copier) == nil {
+	return g.checkPolicy(topic, retriable, func(t *metadata.Topic) error { return cmp.Or(t.CheckWriter(copier), t.CheckHandover()) })
+}
+
+// CheckProducer is CheckWriter for a producer's batch. It leaves a handover to the partition, which
+// alone can tell a new batch from the retry of a stored one.
+func (g *Guard) CheckProducer(topic *metadata.Topic) (errcode.Code, string) {
+	return g.checkPolicy(topic, errcode.NotLeaderOrFollower, func(t *metadata.Topic) error { return t.CheckWriter(false) })
+}
+
+// checkPolicy confirms the metadata before it rejects a topic, because POLICY_VIOLATION is final. If
+// that fails, the code is retriable.
+func (g *Guard) checkPolicy(topic *metadata.Topic, retriable errcode.Code, check func(*metadata.Topic) error) (errcode.Code, string) {
+	if check(topic) == nil {
 		return errcode.None, ""
 	}
 
@@ -31,7 +43,7 @@ func (g *Guard) CheckWriter(topic *metadata.Topic, copier bool, retriable errcod
 	if g.Unconfirmed || !exists {
 		return retriable, errcode.MsgTopicUnconfirmed
 	}
-	if err := current.CheckWriter(copier); err != nil {
+	if err := check(current); err != nil {
 		return errcode.PolicyViolation, err.Error()
 	}
 	return errcode.None, ""

@@ -170,8 +170,8 @@ func (f *call) admit() {
 func findTopic(find *request.TopicResolver, id [16]byte) (*metadata.Topic, failure) {
 	topic := find.ByID(id)
 
-	// Clients take the rejection of a mirror as final, and it may just have been promoted.
-	if topic != nil && topic.IsMirror() {
+	// Clients take the rejection of a read-only topic as final, and it may just have become writable.
+	if topic != nil && readOnlyFailure(topic).failed() {
 		find.Confirm()
 		if find.Unconfirmed {
 			return nil, failure{errcode.NotLeaderOrFollower, errcode.MsgTopicUnconfirmed}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
 	"github.com/oncemq/oncemq/internal/security/quota"
@@ -29,8 +30,15 @@ const (
 	headStart = 2 * time.Millisecond
 )
 
-var mirrorRejected = failure{
-	errcode.PolicyViolation, "the topic is a mirror, which share groups cannot read until `oncemq mirror promote`",
+// readOnlyFailure keeps share groups from the topics whose records are processed on another cluster.
+func readOnlyFailure(t *metadata.Topic) failure {
+	if t.IsMirror() {
+		return failure{errcode.PolicyViolation, "the topic is a mirror, which share groups cannot read until `oncemq mirror promote`"}
+	}
+	if err := t.CheckHandover(); err != nil {
+		return failure{errcode.PolicyViolation, err.Error()}
+	}
+	return failure{}
 }
 
 // fetch is the part of a call that gets records.
@@ -126,8 +134,8 @@ func (f *call) order(now time.Time) {
 		case p.fetchFailure.failed():
 			f.shortenWait(now)
 			continue
-		case p.topic.IsMirror():
-			p.fetchFailure = mirrorRejected
+		case readOnlyFailure(p.topic).failed():
+			p.fetchFailure = readOnlyFailure(p.topic)
 			continue
 		case now.Before(p.slowUntil): // it is asked only if the others have no records
 			p.notBefore = now.Add(min(retryPause, f.deadline.Sub(now)/2))
