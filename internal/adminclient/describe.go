@@ -34,7 +34,9 @@ type Topic struct {
 	// Mirror is present if the topic is a mirror, which is read-only until it is promoted.
 	Mirror *MirrorStatus `json:"mirror,omitempty"`
 	// Promotion is present if the topic was a mirror, unless a node of release 0.4.0 has promoted it.
-	Promotion  *Promotion  `json:"promotion,omitempty"`
+	Promotion *Promotion `json:"promotion,omitempty"`
+	// Handover is present if a planned promotion on another cluster has made the topic read-only.
+	Handover   *Handover   `json:"handover,omitempty"`
 	Partitions []Partition `json:"partitions"`
 }
 
@@ -120,15 +122,17 @@ func (l *Leaders) Describe(ctx context.Context, moves Moves, selected []TopicPar
 	wg.Go(func() { corrupt = l.c.corruptReplicas(ctx, ByTopic(selected).Topics()) })
 	var mirrors map[string]*MirrorStatus
 	var promotions map[string]*Promotion
-	var mirrorsErr, promotionsErr error
+	var handovers map[string]*Handover
+	var mirrorsErr, promotionsErr, handoversErr error
 	// Without any leader there is probably no majority, and the request would only time out.
 	if slices.ContainsFunc(selected, func(at TopicPartition) bool { return l.Of(at) >= 0 }) {
 		wg.Go(func() { mirrors, mirrorsErr = l.c.MirrorStatuses(ctx, ByTopic(selected).Topics()...) })
 		wg.Go(func() { promotions, promotionsErr = l.c.KnownPromotions(ctx, ByTopic(selected).Topics()...) })
+		wg.Go(func() { handovers, handoversErr = l.c.KnownHandovers(ctx, ByTopic(selected).Topics()...) })
 	}
 	partitions, warnings := l.DescribePartitions(ctx, selected, missing)
 	wg.Wait()
-	if err := cmp.Or(mirrorsErr, promotionsErr); err != nil {
+	if err := cmp.Or(mirrorsErr, promotionsErr, handoversErr); err != nil {
 		warnings = append(warnings, "cannot "+err.Error())
 	}
 	for i, at := range selected {
@@ -137,6 +141,7 @@ func (l *Leaders) Describe(ctx context.Context, moves Moves, selected []TopicPar
 			list[len(list)-1].SetConfigs(configs[at.Topic].Value)
 			list[len(list)-1].Mirror = mirrors[at.Topic]
 			list[len(list)-1].Promotion = promotions[at.Topic]
+			list[len(list)-1].Handover = handovers[at.Topic]
 		}
 		t := &list[len(list)-1]
 		partitions[i].Corrupt = corrupt[at.Topic].Value[at.Partition]

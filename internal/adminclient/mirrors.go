@@ -15,7 +15,9 @@ import (
 )
 
 // ErrCommitToMirror explains kerr.PolicyViolation for OffsetCommit, whose response has no message.
-var ErrCommitToMirror error = codedError{"the topic is a mirror, and accepts no offsets until `oncemq mirror promote`", kerr.PolicyViolation}
+var ErrCommitToMirror error = codedError{
+	"the topic is a mirror, or was handed over to another cluster, and so accepts no offsets: see `oncemq topic describe`", kerr.PolicyViolation,
+}
 
 // Mirror is a mirror with its checkpoints.
 type Mirror struct {

@@ -49,7 +49,7 @@ var unprintedFields = map[string]string{
 	"produce -v":             "duplicate conflict",
 	"profile list":           "mechanism user error",
 	"restore":                "lowered_offsets[] raised_offsets skipped_records[] forgotten_keys undecided_transactions older_values inherited_configs backup.transactions_may_be_torn",
-	"topic describe":         "partitions[].grows_to partitions[].dedup mirror.checkpoint_error mirror.fault mirror.warning mirror.differences mirror.omitted_differences",
+	"topic describe":         "partitions[].grows_to partitions[].dedup mirror.checkpoint_error mirror.fault mirror.warning mirror.differences mirror.omitted_differences handover",
 	"user create":            "profile_path",
 	"verify":                 "evidence[] transactions. share_groups.",
 }

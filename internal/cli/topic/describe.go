@@ -191,6 +191,9 @@ func printDescribedTopics(w io.Writer, list []adminclient.Topic, asJSON bool) er
 		_ = escape.Linef(out, "%s: %s, replication factor %d", escape.Name(t.Topic), cmdutil.FormatPartitions(t.PartitionCount), t.ReplicationFactor)
 		printMirror(out, t.Mirror)
 		printPromotion(out, t.Promotion)
+		if h := t.Handover; h != nil {
+			_ = escape.Linef(out, "read-only: handed over to cluster %s at %s", escape.Name(h.ClusterID), h.Time.Format(time.RFC3339))
+		}
 		for _, name := range slices.Sorted(maps.Keys(t.Configs)) {
 			_ = escape.Linef(out, "%s=%s", name, escape.Name(t.Configs[name]))
 		}

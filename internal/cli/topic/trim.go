@@ -140,9 +140,12 @@ func (o trimOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connec
 
 // explainPolicy returns the reason for POLICY_VIOLATION, which the response does not have.
 func (o trimOptions) explainPolicy(ctx context.Context, c *cmdutil.Connection) error {
+	handovers, handoversErr := c.KnownHandovers(ctx, o.topic)
 	switch mirrors, err := c.MirrorStatuses(ctx, o.topic); {
-	case err != nil:
-		return errors.New("the topic is only compacted, or is a mirror")
+	case err != nil || handoversErr != nil:
+		return errors.New("the topic is only compacted, or is a mirror or handed over")
+	case handovers[o.topic] != nil:
+		return fmt.Errorf("the topic is read-only, because it was handed over to cluster %s", handovers[o.topic].ClusterID)
 	case mirrors[o.topic] != nil:
 		return errors.New("the topic is a mirror: trim its source")
 	}

@@ -1443,6 +1443,7 @@ components:
         dedup_scope: {type: string, enum: [partition, topic], description: "Where an idempotency key holds. Absent without `dedup.by`, or if the settings are unavailable."}
         mirror: {$ref: "#/components/schemas/Mirror"}
         promotion: {$ref: "#/components/schemas/Promotion"}
+        handover: {$ref: "#/components/schemas/Handover"}
         partitions: {type: array, items: {$ref: "#/components/schemas/Partition"}}
         total: {$ref: "#/components/schemas/Total"}
         warnings: {$ref: "#/components/schemas/Warnings"}
@@ -1467,6 +1468,13 @@ components:
       properties:
         kind: {type: string, enum: [records, keys, offsets, settings, rights]}
         text: {type: string, description: "What is missing, and what to do."}
+    Handover:
+      type: object
+      description: Present if a planned promotion on another cluster has made the topic read-only. Records and offset commits get 400 with `POLICY_VIOLATION`.
+      required: [cluster_id, time]
+      properties:
+        cluster_id: {type: string, description: The cluster that takes the topic over.}
+        time: {type: string, format: date-time, description: When the topic became read-only.}
     Promotion:
       type: object
       description: Present if the topic was a mirror, unless a node of release 0.4.0 has promoted it.

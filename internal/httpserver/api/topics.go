@@ -59,9 +59,11 @@ func getTopic(c *call) (any, error) {
 	wg.Go(func() { moves, movesErr = c.admin().MovesOf(c.ctx, detail) })
 	var mirrors map[string]*adminclient.MirrorStatus
 	var promotions map[string]*adminclient.Promotion
-	var mirrorsErr, promotionsErr error
+	var handovers map[string]*adminclient.Handover
+	var mirrorsErr, promotionsErr, handoversErr error
 	wg.Go(func() { mirrors, mirrorsErr = c.admin().MirrorStatuses(c.ctx, detail.Topic) })
 	wg.Go(func() { promotions, promotionsErr = c.admin().KnownPromotions(c.ctx, detail.Topic) })
+	wg.Go(func() { handovers, handoversErr = c.admin().KnownHandovers(c.ctx, detail.Topic) })
 	var missing adminclient.Failures
 	partitions, leaderless := c.admin().Leaders(c.api.cfg.Now, detail).DescribePartitions(c.ctx, paged(p, allPartitions(detail)), &missing)
 	wg.Wait()
@@ -73,7 +75,8 @@ func getTopic(c *call) (any, error) {
 	t := describedTopic{Topic: adminclient.NewTopic(detail, moves), Total: len(detail.Partitions)}
 	t.Mirror = mirrors[detail.Topic]
 	t.Promotion = promotions[detail.Topic]
-	missing.AddError(cmp.Or(mirrorsErr, promotionsErr))
+	t.Handover = handovers[detail.Topic]
+	missing.AddError(cmp.Or(mirrorsErr, promotionsErr, handoversErr))
 	missing.Add(configs.Err, "read the settings")
 	if configs.Err == nil {
 		t.SetConfigs(nonDefault(configs.Value))

@@ -116,8 +116,15 @@
  * @property {Scope} [dedup_scope]
  * @property {Mirror} [mirror]
  * @property {Promotion} [promotion]
+ * @property {Handover} [handover]
  * @property {(Replicas & Log)[]} partitions
  * @property {number} total
+ */
+
+/**
+ * @typedef {object} Handover
+ * @property {string} cluster_id
+ * @property {string} time
  */
 
 /**

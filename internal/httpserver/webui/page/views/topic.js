@@ -92,6 +92,11 @@ function summary(topic) {
   return [
     mirror && mirrorNotice(mirror),
     topic.promotion && promotionNotice(topic.promotion),
+    topic.handover &&
+      notice(
+        "warning",
+        `This topic is read-only. It was handed over to cluster ${topic.handover.cluster_id} at ${toSeconds(topic.handover.time)}.`,
+      ),
     leaderless &&
       notice(
         "warning",
