@@ -35,7 +35,7 @@ const paymentKeys = 20
 var (
 	paymentsDir = filepath.Join(nodetest.Config.Dir, datadir.RelativeGroupDir(1))
 	// diskErrnos mean that a file is corrupt, and resourceErrnos do not.
-	diskErrnos     = []syscall.Errno{syscall.EIO, vfs.ErrFileSystemCorrupt, syscall.EBADMSG}
+	diskErrnos     = errfs.MediumErrnos
 	resourceErrnos = []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EMFILE, syscall.ENFILE}
 )
 

@@ -41,11 +41,20 @@ func (f osFile) setDirect(on bool) (changed bool) {
 	return changed
 }
 
-// ReadAt returns to the page cache if direct I/O rejects the alignment.
+// ReadAt returns to the page cache if direct I/O rejects the alignment. If a page is unreadable, it
+// returns all bytes before that page.
 func (f osFile) ReadAt(p []byte, off int64) (int, error) {
 	n, err := f.File.ReadAt(p, off)
 	if errors.Is(err, unix.EINVAL) && f.setDirect(false) {
-		return f.File.ReadAt(p, off)
+		n, err = f.File.ReadAt(p, off)
+	}
+
+	// Linux reads ahead in pieces of many pages, and one bad page fails every read of its piece. Once
+	// the piece has left the cache, the next read starts with single pages.
+	for read := 1; read > 0 && IsUnreadable(err); n += read {
+		at, unit := off+int64(n), TruncateUnit()
+		f.DropCache(at-at%unit, unit)
+		read, err = f.File.ReadAt(p[n:], at)
 	}
 	return n, err
 }

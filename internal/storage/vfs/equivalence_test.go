@@ -88,6 +88,9 @@ func (s *script) step() string {
 		// no directories: Rename is specified for them only in one case
 		names := []string{"a", "b", "d/a", "d/e/a", "missing"}
 		from, to := names[s.rng.IntN(len(names))], names[s.rng.IntN(len(names))]
+		if s.rng.IntN(3) == 0 {
+			return "link " + errorClass(s.fs.Link(filepath.Join(s.dir, from), filepath.Join(s.dir, to)))
+		}
 		return "rename " + errorClass(s.fs.Rename(filepath.Join(s.dir, from), filepath.Join(s.dir, to)))
 	case 4:
 		dirs := []string{"d", "d/e", "z/z"}

@@ -36,10 +36,21 @@ func IsDiskFull(err error) bool {
 	return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)
 }
 
-// IsUnreadable reports whether err means that the disk or the file system has lost data: an I/O
-// error, or a failed checksum of its own.
+// unreadableErrnos are the errors by which a disk or a file system reports lost data. The page cache
+// turns every failed read into EIO, but direct I/O and the metadata of XFS pass on the status of the
+// block device.
+var unreadableErrnos = []error{
+	unix.EIO,
+	unix.ENODATA,         // a medium error, such as a bad sector
+	unix.EILSEQ,          // a protection error: the checksum of the device or of dm-integrity has failed
+	unix.EBADMSG,         // a checksum of the file system has failed
+	ErrFileSystemCorrupt, // a structure of the file system is invalid
+}
+
+// IsUnreadable reports whether err means that the disk or the file system has lost data. A lack of
+// resources, or a device that is gone or does not respond, says nothing about the data.
 func IsUnreadable(err error) bool {
-	return errors.Is(err, unix.EIO) || errors.Is(err, unix.EBADMSG) || errors.Is(err, ErrFileSystemCorrupt)
+	return err != nil && slices.ContainsFunc(unreadableErrnos, func(errno error) bool { return errors.Is(err, errno) })
 }
 
 // AsFault returns the failed call in err if IsUnreadable is true for it, and otherwise nil. The path

@@ -57,6 +57,8 @@ func (osFS) Remove(name string) error { return os.Remove(name) }
 
 func (osFS) Rename(oldName, newName string) error { return os.Rename(oldName, newName) }
 
+func (osFS) Link(oldName, newName string) error { return os.Link(oldName, newName) }
+
 func (osFS) MkdirAll(name string) error { return os.MkdirAll(name, dirPermissions) }
 
 func (osFS) List(dir string) ([]string, error) {

@@ -53,6 +53,9 @@ type FS interface {
 	// Rename renames a file, atomically replacing any file named newName. It also renames a
 	// directory without open files within its parent, if newName does not exist.
 	Rename(oldName, newName string) error
+	// Link gives a file a second name, which counts as a creation. It returns fs.ErrExist if newName
+	// exists. Some file systems have no links, so it is only for a file that cannot be copied.
+	Link(oldName, newName string) error
 	// MkdirAll creates a directory and its missing parents. Each is durable once its parent is
 	// synced.
 	MkdirAll(name string) error

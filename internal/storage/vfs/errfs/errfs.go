@@ -8,8 +8,8 @@
 //		errfs.On(errfs.OpWrite, errfs.ShortWrite(100, syscall.ENOSPC))))
 //
 // Faults is an Injector that also delays or hangs operations, and that can change during a test.
-// BadInode fails one file under whichever name it has. FileLimit is a separate wrapper that limits the
-// number of open files.
+// BadInode fails one file under whichever name it has, and BadPage one of its pages. FileLimit is a
+// separate wrapper that limits the number of open files.
 package errfs
 
 import (
@@ -33,6 +33,7 @@ const (
 	OpOpen     Kind = "open"
 	OpRemove   Kind = "remove"
 	OpRename   Kind = "rename"
+	OpLink     Kind = "link"
 	OpMkdirAll Kind = "mkdir"
 	OpList     Kind = "list"
 	OpSyncDir  Kind = "syncdir"
@@ -50,7 +51,7 @@ const (
 // Op is an operation that is about to run.
 type Op struct {
 	Kind Kind
-	Path string // the old name for a rename
+	Path string // the old name for a rename or link
 	Off  int64  // offset of a read or write, otherwise 0
 }
 
@@ -218,6 +219,13 @@ func (w *wrapper) Rename(oldName, newName string) error {
 		return err
 	}
 	return w.fs.Rename(oldName, newName)
+}
+
+func (w *wrapper) Link(oldName, newName string) error {
+	if err := w.check(OpLink, oldName, 0); err != nil {
+		return err
+	}
+	return w.fs.Link(oldName, newName)
 }
 
 func (w *wrapper) MkdirAll(name string) error {

@@ -52,8 +52,12 @@ func (f *FS) reservePages(pages int) error {
 	return nil
 }
 
-// unlink records that a file has lost its name. Its pages are freed once it is no longer open.
+// unlink records that a file has lost a name. Its pages are freed once it has none and is not open.
 func (f *FS) unlink(n *node) {
+	if n.linked && f.root.contains(n) {
+		return
+	}
+
 	n.removed = true
 	n.removedAfter = f.removals.Total
 	f.removals.Total++
@@ -71,10 +75,20 @@ func (f *FS) release(n *node) {
 }
 
 // usedBelow counts the pages of all files below n.
-func usedBelow(n *node) int64 {
+func usedBelow(n *node) int64 { return usedOnce(n, map[*node]bool{}) }
+
+// usedOnce is usedBelow without the files in counted, to which it adds those with several names.
+func usedOnce(n *node, counted map[*node]bool) int64 {
+	if counted[n] {
+		return 0
+	}
+	if n.linked {
+		counted[n] = true
+	}
+
 	used := int64(n.content.usedPages())
 	for _, child := range n.entries {
-		used += usedBelow(child)
+		used += usedOnce(child, counted)
 	}
 	return used
 }

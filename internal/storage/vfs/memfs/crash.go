@@ -134,7 +134,7 @@ func (c *cloner) copy(n *node) *node {
 	if copied := c.copies[n]; copied != nil {
 		return copied
 	}
-	copied := &node{shortened: n.shortened}
+	copied := &node{shortened: n.shortened, linked: n.linked}
 	c.copies[n] = copied
 	if !n.isDir() {
 		copied.content = c.content(&n.content)

@@ -50,6 +50,7 @@ type node struct {
 	content content
 	opened  int  // open Files, not counting those of the file system that this one was cloned from
 	removed bool // the node has no name
+	linked  bool // the node has had several names
 
 	removedAfter int  // the number of earlier removals
 	shortened    bool // the file was truncated while it had no name
@@ -216,6 +217,40 @@ func (f *FS) Rename(oldName, newName string) error {
 		f.unlink(target)
 	}
 	return nil
+}
+
+// Link implements vfs.FS.
+func (f *FS) Link(oldName, newName string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	n, err := f.find("link", oldName)
+	if err != nil {
+		return err
+	}
+	dir, base, err := f.parent("link", newName)
+	if err != nil {
+		return err
+	}
+
+	if base == "" || dir.entries[base] != nil {
+		return &fs.PathError{Op: "link", Path: newName, Err: syscall.EEXIST}
+	}
+	if n.isDir() {
+		return &fs.PathError{Op: "link", Path: oldName, Err: syscall.EPERM}
+	}
+	n.linked = true
+	f.apply(change{{dir, base, n}})
+	return nil
+}
+
+// contains reports whether a file has a name in the directory n or below it.
+func (n *node) contains(file *node) bool {
+	for _, child := range n.entries {
+		if child == file || child.contains(file) {
+			return true
+		}
+	}
+	return false
 }
 
 // MkdirAll implements vfs.FS.
