@@ -163,6 +163,7 @@ func TestInterruptedDiscardWALOutlastsCorruption(t *testing.T) {
 		if _, err := offline.DiscardWAL(nodetest.OfflineEnv(failing, 2), nodetest.Config.Dir, nodetest.ConfirmedWAL); err == nil {
 			t.Fatal("DiscardWAL did not fail")
 		}
+		nodetest.MustSucceed(t, c.FS.Rename(nodetest.FirstWALFile+vfs.QuarantineSuffix, nodetest.FirstWALFile))
 		nodetest.RewriteFile(t, c.FS, nodetest.FirstWALFile, func([]byte) []byte { return intact })
 		if _, err := nodetest.TryOpen(t.Context(), nodetest.Env(t, c.FS, 2), nodetest.Config); !errors.Is(err, datadir.ErrCorrupt) || !strings.Contains(err.Error(), "interrupted") {
 			t.Fatalf("Open = %v", err)

@@ -228,7 +228,7 @@ func (d *directory) inspectGroup(cfg raftlog.Config) GroupInspection {
 		result.Advice = fmt.Sprintf("%q is not a file of the log: move it out of the data directory, or undo its renaming, "+
 			"and run `oncemq check-data` again", found.Log.Findings[at].File)
 	}
-	if vfs.IsUnreadable(found.Err) && !found.Salvageable {
+	if (vfs.IsUnreadable(found.Err) || found.Prefix.HasBadInode()) && !found.Salvageable {
 		result.Advice = cmp.Or(result.Advice, repairadvice.RepairFileSystem)
 	}
 	if limit := found.Log.LogStartLimit; found.Salvageable && limit > found.Loss.Kept().First {

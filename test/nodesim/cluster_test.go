@@ -72,6 +72,7 @@ type machine struct {
 	disk       *memfs.FS
 	diskFaults []errfs.Fault
 	badInodes  []*errfs.BadInode // from the next start on
+	badPage    *errfs.BadPage    // likewise, and for offline commands; may be nil
 	clock      clock
 	boots      byte
 	founders   []string                // the list of the next start; nil: the right one

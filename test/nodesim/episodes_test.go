@@ -73,6 +73,7 @@ var drillEpisodes = []drillEpisode{
 
 	{"bad inodes", anyCluster, withoutLoss((*drill).startWithBadInodes)},
 	{"crash while files are freed", anyCluster, withoutLoss((*drill).interruptFreeing)},
+	{"unreadable page of an only replica", anyCluster, (*drill).acceptLossOfPage},
 }
 
 // withoutLoss marks an episode that harms only a minority, so that no command may propose a loss.

@@ -7,7 +7,6 @@ import (
 	"path"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -18,7 +17,37 @@ func (m *machine) withBadInodes(disk vfs.FS) vfs.FS {
 	for _, inode := range m.badInodes {
 		disk = inode.Wrap(disk)
 	}
-	return disk
+	return m.withBadPage(disk)
+}
+
+func (m *machine) withBadPage(disk vfs.FS) vfs.FS {
+	if m.badPage == nil {
+		return disk
+	}
+	return m.badPage.Wrap(disk)
+}
+
+// acceptLossOfPage makes a page of an only replica unreadable. The page stays so until the replica is
+// writable and has been copied.
+func (s *drill) acceptLossOfPage() {
+	t := s.createOnlyReplica()
+	owner, dir := t.spec.replicas[0][0], dataDir+s.directoryOf(t)
+	pause(3 * time.Second)
+	s.end(s.anyEnding(), owner)
+
+	m := s.machines[owner]
+	files := imageOf(m.disk)
+	names := slices.Concat(s.filesIn(owner, dir, ".log"), s.filesIn(owner, dir, pick(s.d, ".prefix", ".keys", ".base", ".idx")))
+	name := pick(s.d, filter(names, func(name string) bool { return len(files[name]) > 0 })...)
+	position := s.d.IntN(len(files[name]))
+	s.note("on %v the page with byte %d of %s is unreadable", owner, position, name)
+	s.counts["unreadable pages"]++
+	s.suspects[owner] = true
+	m.badPage = errfs.NewBadPage(name, int64(position), pick(s.d, errfs.MediumErrnos...))
+
+	s.startAll(owner)
+	s.replicate(t)
+	m.badPage = nil
 }
 
 // startWithBadInodes restarts a node on which the disk fails on two files. One is the last segment of
@@ -71,7 +100,7 @@ func (s *drill) filesIn(id nodeID, dir, suffix string) []string {
 
 // breakInode makes some kinds of calls on a file of a stopped node fail, or all if kinds is nil.
 func (s *drill) breakInode(id nodeID, name string, kinds []errfs.Kind) {
-	inode := errfs.NewBadInode(name, pick(s.d, syscall.EIO, vfs.ErrFileSystemCorrupt, syscall.EBADMSG), kinds...)
+	inode := errfs.NewBadInode(name, pick(s.d, errfs.MediumErrnos...), kinds...)
 	s.note("on %v the disk fails: %v", id, inode)
 	s.counts["bad inodes"]++
 	s.machines[id].badInodes = append(s.machines[id].badInodes, inode)

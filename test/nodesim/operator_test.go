@@ -167,7 +167,7 @@ func (s *drill) checkStatus() error {
 // a node whose own files are corrupt is restarted, so that it repairs them or exits.
 func (s *drill) checkData(id nodeID, restart bool) error {
 	env := s.offlineEnv(id)
-	env.FS = s.machines[id].disk.KillClone()
+	env.FS = s.machines[id].withBadPage(s.machines[id].disk.KillClone())
 	found, err := offline.Inspect(env, dataDir)
 	if err != nil || len(found.Problems) > 0 {
 		if restart && s.suspects[id] {
@@ -205,7 +205,7 @@ func (s *drill) acceptLossIfStillCorrupt(id nodeID, was offline.GroupInspection)
 func (s *drill) offlineEnv(id nodeID) offline.Env {
 	m := s.machines[id]
 	return offline.Env{
-		FS: m.disk, Boot: [16]byte{1, m.boots},
+		FS: m.withBadPage(m.disk), Boot: [16]byte{1, m.boots},
 		Dial: (&host{net: s.net, id: id}).dial,
 	}
 }
@@ -217,7 +217,10 @@ func (s *drill) runOffline(id nodeID, name string, command func(offline.Env) err
 	how := pick(d, byKill, byPowerCut)
 	crash := &interrupter{d: d.fork(), crash: func() *memfs.FS { return remains(disk, how, d) }}
 	interrupted, twice := d.chance(40), d.chance(50)
-	env.FS = errfs.Wrap(disk, crash)
+	if s.machines[id].badPage != nil { // it follows the renames of the whole command
+		interrupted = false
+	}
+	env.FS = errfs.Wrap(env.FS, crash)
 	s.note("the operator runs %s on %v", name, id)
 	s.counts["operator: "+name]++
 	if err := command(env); err != nil {

@@ -316,8 +316,11 @@ func (p partitionReport) text(soundWAL bool) string {
 		state = "CORRUPT, can be opened, but the corrupt records cannot be read"
 	}
 	_ = escape.Linef(&b, "%s: %s", p.name(), state)
-	offsets := describeOffsets(p.Begin, p.End)
-	_ = escape.Linef(&b, "    %s; %s in %s, %s", offsets, humanize.Count(p.Bytes, "byte"), humanize.Count(int64(p.Segments), "segment"), p.Directory)
+	content := fmt.Sprintf("%s; %s in %s", describeOffsets(p.Begin, p.End), humanize.Count(p.Bytes, "byte"), humanize.Count(int64(p.Segments), "segment"))
+	if !p.Opens && p.Segments == 0 {
+		content = "no segment could be examined"
+	}
+	_ = escape.Linef(&b, "    %s, %s", content, p.Directory)
 	if c := p.Compacted; c != nil {
 		_ = escape.Linef(&b, "    compacted below offset %d: %s, %s in %s", c.CleanPoint,
 			humanize.Count(c.Records, "record"), humanize.Count(c.Bytes, "byte"), humanize.Count(int64(c.Files), "file"))

@@ -12,18 +12,13 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-const (
-	// quarantineSuffix is appended to the name of a corrupt file's copy, which nothing reads.
-	quarantineSuffix = ".bad"
-	// quarantineChunk is the unit in which a corrupt file is copied, and in which unreadable bytes
-	// become zeros.
-	quarantineChunk = 4 << 10
-)
+// quarantineChunk is the unit in which a corrupt file is copied.
+const quarantineChunk = 64 << 10
 
 // Repair durably replaces the manifest with one that lists only intact batches, so that the
 // unreadable ranges of Inspect look like the offset gaps of compaction. It raises the start and the
 // clean point to at least the given offsets, and extends the last batch as Store.Cut does. Each
-// corrupt file is first copied to a quarantine file. The same manifest has the key runs of rekey,
+// corrupt file is first kept as a quarantine file. The same manifest has the key runs of rekey,
 // or the intact ones if that is nil. The Salvage must not be used afterward. After an error or a
 // crash all is either repaired or as it was.
 func (s *Salvage) Repair(start, cleanPoint batch.Offset, rekey Rekey) error {
@@ -112,10 +107,30 @@ func (s *Salvage) repairFile(pass *Pass, v survey) ([]File, error) {
 	return w.finishCopy(v.file.OldestTombstone)
 }
 
-// quarantine copies what is readable of a file, if it exists, without syncing the directory.
-func (s *Store) quarantine(name string) (err error) {
-	file, err := s.cfg.FS.Open(s.cfg.path(name))
-	if errors.Is(err, fs.ErrNotExist) || vfs.IsUnreadable(err) {
+// quarantine keeps a corrupt file, if it exists, without syncing the directory. The file keeps its own
+// name too, because the manifest still lists it.
+func (s *Store) quarantine(name string) error {
+	path := s.cfg.path(name)
+	err := s.copyFile(path, path+vfs.QuarantineSuffix)
+	if fault := vfs.AsFault(err); fault == nil || fault.Path != path {
+		return err
+	}
+
+	// An unreadable page cannot be copied, but a rescue tool may still read it from the file itself.
+	kept, err := vfs.QuarantineName(s.cfg.FS, path)
+	if err != nil {
+		return err
+	}
+	if err := s.cfg.FS.Link(path, kept); !vfs.IsUnreadable(err) { // a bad inode cannot be removed either
+		return err
+	}
+	return nil
+}
+
+// copyFile copies the file at path, if it exists, without syncing the directory.
+func (s *Store) copyFile(path, to string) (err error) {
+	file, err := s.cfg.FS.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
@@ -123,33 +138,30 @@ func (s *Store) quarantine(name string) (err error) {
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
 	size, err := file.Size()
-	if vfs.IsUnreadable(err) {
-		return nil
-	}
 	if err != nil {
 		return err
 	}
+
 	out, err := s.lockAndCreate()
 	if err != nil {
 		return err
 	}
 	defer out.abort(nil)
-	r := reader{file: file, path: s.cfg.path(name)}
+	r := reader{file: file, path: path}
 	for position := int64(0); position < size; position += quarantineChunk {
 		b := r.buffer(int(min(quarantineChunk, size-position)))
-		if err := r.readAt(b, position); isCorruption(err) {
-			clear(b)
-		} else if err != nil {
+		if err := r.readAt(b, position); err != nil {
 			return err
 		}
 		if err := out.write(b); err != nil {
 			return err
 		}
 	}
+
 	if err := out.syncAndClose(); err != nil {
 		return err
 	}
-	return s.cfg.FS.Rename(out.path, r.path+quarantineSuffix)
+	return s.cfg.FS.Rename(out.path, to)
 }
 
 // IsRunName reports whether a name or path is that of a key run.

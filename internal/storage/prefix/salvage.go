@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/iolock"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // Salvage reads the intact batches of a prefix that is not open and may be corrupt. Only Repair
@@ -165,6 +166,15 @@ type Inspection struct {
 	// nothing shows whether they have keys that were given up since. CorruptRuns each have a finding.
 	KeysEnd           batch.Offset
 	Runs, CorruptRuns []File
+}
+
+// HasBadInode reports whether the disk fails to open or stat a file with batches. A repair of the file
+// system may bring back all of them.
+func (i Inspection) HasBadInode() bool {
+	return slices.ContainsFunc(i.Findings, func(f *seglog.CorruptionError) bool {
+		fault := vfs.AsFault(f)
+		return fault != nil && fault.Op != "read" && strings.HasSuffix(fault.Path, fileSuffix)
+	})
 }
 
 // Inspect reads all files and verifies their SHA-256. Its errors are those of the file system.

@@ -13,9 +13,6 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// badSuffix is appended to the name of a snapshot that is kept only for the operator.
-const badSuffix = ".bad"
-
 // DiscardCorrupt removes the corruption from the log of a partition with one replica, at the cost
 // of Inspection.Loss. The Raft group must not be open. Removed entries are kept in .cut files and
 // unusable snapshots and corrupt prefix files in .bad files. The log start offset is preserved or
@@ -121,8 +118,7 @@ func quarantineSnapshots(cfg Config, which func(seglog.Index) bool) error {
 		if !which(index) {
 			continue
 		}
-		path := snapshot.Path(cfg.Dir, index)
-		if err := cfg.FS.Rename(path, path+badSuffix); err != nil {
+		if err := vfs.Quarantine(cfg.FS, snapshot.Path(cfg.Dir, index)); err != nil {
 			return fmt.Errorf("quarantine snapshot: %w", err)
 		}
 	}

@@ -258,7 +258,7 @@ func TestDiscardWithoutValidSnapshotKeepsLog(t *testing.T) {
 			if result := p.discardAndCheck(t, disk, boot1, fmt.Sprint("corrupt snapshots: ", bad)); !strings.HasSuffix(result, "end, empty state") {
 				t.Fatalf("corrupt snapshots %v, %d segments missing: unexpected outcome %s", bad, kept, result)
 			}
-			if _, there := filesOf(t, disk, p.cfg.Dir)[filepath.Base(p.path(p.firsts[2], snapshot.Suffix))+badSuffix]; there != bad {
+			if _, there := filesOf(t, disk, p.cfg.Dir)[filepath.Base(p.path(p.firsts[2], snapshot.Suffix))+vfs.QuarantineSuffix]; there != bad {
 				t.Fatalf("corrupt snapshot quarantined = %v, want %v", there, bad)
 			}
 		}

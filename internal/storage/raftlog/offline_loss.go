@@ -187,10 +187,7 @@ func (i *Inspection) giveUp(cfg Config, rules LossRules, report func() error) er
 		loss: &i.Loss, term: max(s.term, i.State.Term), rewinds: s.rewinds, discards: s.discards, lostRange: s.lostRange,
 	})
 	if err == nil {
-		err = restoreKept(cfg)
-	}
-	if err == nil {
-		err = cfg.State.RemoveKept(cfg.Identity.Group)
+		err = i.settleKept(cfg)
 	}
 	if err == nil {
 		err = enterTerm(cfg, s.term)
@@ -223,6 +220,21 @@ func (i *Inspection) giveUp(cfg Config, rules LossRules, report func() error) er
 		return err
 	}
 	return removeLossFile(cfg)
+}
+
+// settleKept writes back the records that a replay of the WAL has kept, and ends their file before the
+// log changes. Unless the whole log is intact, that file may be the only copy of lost records.
+func (i *Inspection) settleKept(cfg Config) error {
+	err := restoreKept(cfg)
+	if i.plan.keepsEntries && err == nil {
+		return cfg.State.RemoveKept(cfg.Identity.Group)
+	}
+
+	// The plan gives up the entries of an unreadable page, into which nothing can be written.
+	if err != nil && (i.plan.keepsEntries || !vfs.IsUnreadable(err) || errors.Is(err, vfs.ErrSync)) {
+		return err
+	}
+	return cfg.State.QuarantineKept(cfg.Identity.Group)
 }
 
 // termAfterLoss returns the term by which a backup can tell that the replica has given up records.

@@ -95,7 +95,8 @@ func (i *Inspection) mayDiscard(cfg Config) bool {
 	lostVote := func(r seglog.Run) bool { return uint64(r.LastTerm) > i.State.Term }
 	return cfg.Identity.Group != 0 && i.State.Term < math.MaxInt32 &&
 		(i.PendingIntent == "" || i.PendingIntent == intentNames[statefile.IntentDiscard]) && (cfg.Alone || i.alwaysAlone(cfg)) &&
-		!slices.ContainsFunc(i.Log.Runs, lostVote) && !slices.ContainsFunc(i.Log.Findings, IsForeign)
+		!slices.ContainsFunc(i.Log.Runs, lostVote) && !slices.ContainsFunc(i.Log.Findings, IsForeign) &&
+		!i.Prefix.HasBadInode()
 }
 
 // alwaysAlone reports whether the initial snapshot and every valid one list only this replica, and

@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -166,7 +167,7 @@ func TestDiscardInPrefixLeavesTheLogAlone(t *testing.T) {
 	after := filesOf(t, disk, p.cfg.Dir)
 	for name, content := range before {
 		if name == p.prefixFile(1) {
-			name += badSuffix
+			name += vfs.QuarantineSuffix
 		}
 		if name != prefix.ManifestName && after[name] != content {
 			t.Errorf("%s has changed", name)

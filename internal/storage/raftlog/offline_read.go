@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -30,13 +31,15 @@ func ReadGroup(cfg Config, visit func(seglog.Entry) error) (snapshot.Snapshot, e
 }
 
 // inspectFrom inspects the log as OpenGroup would read it from snap. It visits the entries after
-// snap in order, up to the end or the first corruption.
+// snap in order, up to the end or the first corruption. An unreadable page is an error, because
+// the log may have more entries at the next read.
 func inspectFrom(cfg Config, snap snapshot.Snapshot, visit func(seglog.Entry) error) (seglog.Inspection, error) {
 	known, _ := cfg.State.Group(cfg.Identity.Group)
-	return inspectWithPoint(cfg, snap, known.RecoveryPoint, visit)
+	log, err := inspectWithPoint(cfg, snap, known.RecoveryPoint, visit)
+	return log, cmp.Or(err, log.ReadErr)
 }
 
-// inspectWithPoint is inspectFrom with another recovery point than the recorded one.
+// inspectWithPoint is inspectFrom with any recovery point. An unreadable page is only a finding.
 func inspectWithPoint(cfg Config, snap snapshot.Snapshot, point seglog.RecoveryPoint, visit func(seglog.Entry) error) (seglog.Inspection, error) {
 	next := snap.Index + 1
 	return seglog.Inspect(cfg.segments(), seglog.OpenOptions{

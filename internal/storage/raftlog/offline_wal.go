@@ -104,7 +104,8 @@ func checkEndKnown(cfg Config) error {
 
 // DiscardWAL replaces ReplayWAL for a corrupt WAL, on a node whose partitions have no other
 // replicas. It writes the valid frames back, calls repair, which may open and change the logs, and
-// removes the WAL. The recovery points rise only up to the first lost frame, so OpenGroup ends a log
+// ends the WAL. Its files are quarantined, since the lost frames have the only copy of their records.
+// The recovery points rise only up to the first lost frame, so OpenGroup ends a log
 // at the first gap that such a frame has left, and quarantines the rest as a torn tail. Those of
 // incomplete groups rise to their last record, so that the kept records count.
 //
@@ -136,6 +137,9 @@ func DiscardWAL(s *statefile.File, groupDir func(seglog.GroupID) string, opens f
 		}
 		// The logs are about to change, and no replay may write old records over them.
 		err = s.BeginWALDiscard(points)
+	}
+	if err == nil {
+		err = wal.Quarantine(s.FS(), s.Dir())
 	}
 	if err == nil {
 		err = repair()

@@ -295,7 +295,7 @@ func TestOpenRemovesLeftoverSnapshots(t *testing.T) {
 	must(t, c.log.DropBefore(firsts[2]))
 	must(t, c.close())
 	left := []string{c.path(2, snapshot.Suffix), c.path(firsts[1], snapshot.Suffix), c.path(firsts[2], snapshot.Suffix) + vfs.TemporarySuffix}
-	stays := []string{c.path(2, snapshot.Suffix) + badSuffix, c.path(9, ".cut"), filepath.Join(c.cfg.Dir, "note")}
+	stays := []string{c.path(2, snapshot.Suffix) + vfs.QuarantineSuffix, c.path(9, ".cut"), filepath.Join(c.cfg.Dir, "note")}
 	for _, name := range append(slices.Clone(left), stays...) {
 		writeFile(t, mem, name, []byte("x"))
 	}

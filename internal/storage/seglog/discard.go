@@ -15,6 +15,7 @@ import (
 // DiscardCorrupt removes the entries from index from on from a corrupt log, so that Open finds a
 // log that ends with entry from-1. Removed data goes to quarantine files: segments that start at or
 // after from are renamed, and the end of the segment before them is copied, which needs disk space.
+// If that end is unreadable, the segment is quarantined whole, and its other entries are copied.
 // The log must not be open. An earlier recovery point is invalid afterward and must not be passed
 // to Open.
 //
@@ -84,6 +85,7 @@ func removeStrayIndexes(cfg Config, names []string) error {
 // openTo opens the segment that starts at first and scans it so that its tail is just before entry
 // from.
 func openTo(cfg Config, first, from Index) (*segment, error) {
+	cfg.FS = tolerantFS{FS: cfg.FS} // the scan reads ahead
 	r := &recovery{cfg: cfg, segments: []*segment{newSegment(cfg.Dir, logPosition{index: first})}}
 	s := r.segments[0]
 	err := r.openFiles(s)
@@ -97,6 +99,8 @@ func openTo(cfg Config, first, from Index) (*segment, error) {
 	if err != nil {
 		return nil, errors.Join(err, r.close())
 	}
+
+	s.setFile(tolerantOf(s.file).File) // no copy may have zeros in place of a page
 	return s, nil
 }
 
@@ -133,6 +137,25 @@ func quarantineSegment(cfg Config, first Index) error {
 // quarantineTail moves the bytes after the tail to a quarantine file, or just truncates them if
 // they are all zeros.
 func (s *segment) quarantineTail(cfg Config) error {
+	err := s.copyTail(cfg)
+	if fault := vfs.AsFault(err); fault != nil && fault.Path == s.name {
+		return s.quarantineAndReplace(cfg)
+	}
+	if err == nil {
+		err = s.truncateOrRemoveIndex(cfg)
+	}
+	if err != nil {
+		return err
+	}
+
+	if err := s.file.Truncate(s.tail.position); err != nil {
+		return fmt.Errorf("truncate segment: %w", err)
+	}
+	return s.sync()
+}
+
+// copyTail copies the bytes after the tail to a quarantine file, unless they are all zeros.
+func (s *segment) copyTail(cfg Config) error {
 	var w window
 	if err := w.open(s.file, windowBytes); err != nil {
 		return fmt.Errorf("stat segment: %w", err)
@@ -141,12 +164,48 @@ func (s *segment) quarantineTail(cfg Config) error {
 	if err != nil {
 		return fmt.Errorf("read segment %s: %w", s.name, err)
 	}
+
 	if !zeros {
-		if _, err := copyToQuarantine(cfg, s, s.tail.position, w.size); err != nil {
-			return err
-		}
+		_, err = copyToQuarantine(cfg, s, s.tail.position, w.size)
 	}
-	return s.truncateToTail()
+	return err
+}
+
+// quarantineAndReplace makes the segment's file a quarantine file, and replaces it with a copy that
+// ends at the tail. A truncation would free an unreadable page, which a rescue tool may still read. The
+// file is linked and not renamed, so that no crash leaves the log without the segment.
+func (s *segment) quarantineAndReplace(cfg Config) error {
+	name, err := quarantineName(cfg, s.first, 0)
+	if err != nil {
+		return err
+	}
+	if err := cfg.FS.Link(s.name, name); err != nil {
+		return fmt.Errorf("quarantine segment: %w", err)
+	}
+	if err := cfg.syncDir(); err != nil {
+		return err
+	}
+
+	if err := s.truncateOrRemoveIndex(cfg); err != nil {
+		return err
+	}
+	if err := copyToFile(cfg, s.name, nil, s.file, 0, s.tail.position); err != nil {
+		return fmt.Errorf("copy the intact entries of %s: %w", s.name, err)
+	}
+	return nil
+}
+
+// truncateOrRemoveIndex removes the index records after the tail. If the disk fails on the index, it
+// gives up the whole file, which Open rebuilds.
+func (s *segment) truncateOrRemoveIndex(cfg Config) error {
+	err := s.truncateIndex()
+	if !vfs.IsUnreadable(err) {
+		return err
+	}
+
+	_ = s.idx.Close() // its content is given up
+	s.idx = nil
+	return removeUnread(cfg.FS, segmentName(cfg.Dir, s.first, indexSuffix))
 }
 
 // A quarantine file holds data removed from a log. It is named after the segment, the position and

@@ -74,7 +74,8 @@
 //	      a crash leaves no gap. Only Reset removes all; its caller records that it has started.
 //	(L10) Corrupt data is never deleted. Open rejects it. DiscardCorrupt, and truncation after a
 //	      machine crash, make a quarantine file durable before they shorten the log. Only a
-//	      single partial entry is truncated without one if the disk has no space for it.
+//	      single partial entry is truncated without one if the disk has no space for it. An
+//	      unreadable page is corrupt data, and cannot be copied, so its whole file is kept.
 //	(L11) A read that finds corruption, or cannot read, marks its segment as corrupt. The
 //	      corruption mark ends only when the segment leaves the log or all of it is verified, by
 //	      Open or VerifyCorrupt. SaveCorrupt carries these marks across a restart. They never

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -16,6 +17,8 @@ type Inspection struct {
 	Segments []SegmentInfo
 	// Findings lists the corruption by Finding.Index. It is empty if Open would succeed.
 	Findings []Finding
+	// ReadErr is the error of the first unreadable page of a segment, or nil. The next read may succeed.
+	ReadErr error
 	// TornBytes is the length of the torn tail that Open would truncate.
 	TornBytes int64
 	// InvalidIndexes lists the index files of scanned segments that are missing or disagree with
@@ -77,14 +80,20 @@ func (v *inspector) extendEnd(index Index, offset batch.Offset) {
 
 // Inspect reads and validates a log as Open would, but continues after corruption as far as the
 // files allow, and changes nothing. The log must not be open. OpenOptions.Visit is also called for
-// segments after a corrupt one, which shows as a gap in its indexes. The errors are I/O errors,
-// errors of Visit, *FormatError and *IdentityError.
+// segments after a corrupt one, which shows as a gap in its indexes. An unreadable page is
+// corruption. The errors are other I/O errors, errors of Visit, *FormatError and *IdentityError.
 func Inspect(cfg Config, opt OpenOptions) (Inspection, error) {
+	cfg.FS = tolerantFS{FS: cfg.FS}
+	return inspect(cfg, opt)
+}
+
+// inspect is Inspect on a tolerantFS.
+func inspect(cfg Config, opt OpenOptions) (Inspection, error) {
 	cfg, err := cfg.withDefaults()
 	r := &recovery{cfg: cfg, opt: opt, inspector: &inspector{badEnd: map[Index]bool{}}}
 	var result Inspection
 	for _, step := range []func() error{
-		r.list, r.readHeaders, r.scan, r.validateEnd, r.inspectRest,
+		r.list, r.readHeaders, r.scan, r.validateEnd, r.checkTailReadable, r.inspectRest,
 		func() (err error) { result, err = r.inspection(); return err },
 	} {
 		if err == nil {
@@ -116,6 +125,26 @@ func (r *recovery) reportBadHeader(s *segment, corruption *CorruptionError, befo
 func (r *recovery) isCorrupt(s *segment) bool {
 	return r.inspector != nil && (r.badHeaders[s.first] != nil ||
 		slices.ContainsFunc(r.inspector.findings, func(f Finding) bool { return f.File == s.name }))
+}
+
+// checkTailReadable reports an unreadable page in what would otherwise be a torn tail. Open does not
+// truncate that, because the page may have acknowledged entries and may be readable next time.
+func (r *recovery) checkTailReadable() error {
+	if r.bad == nil || r.isCorrupt(r.segments[len(r.segments)-1]) {
+		return nil
+	}
+
+	s, w := r.segments[len(r.segments)-1], &r.window
+	for at := s.tail.position; at < w.size; at += windowBytes {
+		_, err := w.stored(at, min(windowBytes, w.size-at))
+		if isInvalidEntry(err) {
+			return r.reportCorruption(s.findingAt(s.tail, err.Error()))
+		}
+		if err != nil {
+			return fmt.Errorf("read segment %s: %w", s.name, err)
+		}
+	}
+	return nil
 }
 
 // inspectRest looks past each finding for further corruption and for the end of the log.
@@ -217,6 +246,7 @@ func (r *recovery) inspection() (Inspection, error) {
 			info.FirstOffset, info.NextOffset, info.Bytes = -1, -1, 0
 		}
 		i.Segments = append(i.Segments, info)
+		i.ReadErr = cmp.Or(i.ReadErr, tolerantOf(s.file).Unreadable(0, math.MaxUint32))
 		if r.invalidIndex[s.first] && s.unindexed == 0 {
 			i.InvalidIndexes = append(i.InvalidIndexes, segmentName(r.cfg.Dir, s.first, indexSuffix))
 		}

@@ -229,7 +229,6 @@ func (p *patcher) findCorruptRanges(ctx context.Context, k int) (starts []cursor
 		if err != nil {
 			return nil, err
 		}
-		clean = clean && s.pages.readable(t.position, s.r.window.size)
 		switch {
 		case clean && p.endsSegment(c):
 			p.starts[c.index] = c.logPosition
@@ -327,7 +326,7 @@ func (s *suspectSegment) holds(position int64, want []byte) (bool, error) {
 		return false, nil
 	}
 	have, err := s.r.window.at(position, int64(len(want)))
-	return err == nil && bytes.Equal(have, want) && s.pages.readable(position, end), err
+	return err == nil && bytes.Equal(have, want) && s.r.window.checkReadable(position, end) == nil, err
 }
 
 // rewrite writes the proven entries from c on, and the headers between them.

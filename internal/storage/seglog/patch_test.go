@@ -280,8 +280,10 @@ func (b *badSectors) Open(name string) (vfs.File, error) {
 }
 
 func (f badSectorFile) ReadAt(b []byte, off int64) (int, error) {
-	if !(&tolerantFile{unreadable: f.pages}).readable(off, off+int64(len(b))) {
-		return 0, &fs.PathError{Op: "read", Path: f.name, Err: syscall.EIO}
+	for page := range f.pages {
+		if off/pageBytes <= page && page*pageBytes < off+int64(len(b)) {
+			return 0, &fs.PathError{Op: "read", Path: f.name, Err: syscall.EIO}
+		}
 	}
 	return f.File.ReadAt(b, off)
 }

@@ -33,11 +33,12 @@ type salvagedSegment struct {
 // NewSalvage returns a Salvage of a log that is not open.
 func NewSalvage(cfg Config) *Salvage { return &Salvage{cfg: cfg} }
 
-// Inspect is the function Inspect, except that unreadable pages count as corrupt and not as errors.
+// Inspect is the function Inspect, except that a segment with a bad inode counts as empty and not as
+// an error.
 func (s *Salvage) Inspect(opt OpenOptions) (Inspection, error) {
 	cfg := s.cfg
-	cfg.FS = tolerantFS{cfg.FS}
-	return Inspect(cfg, opt)
+	cfg.FS = tolerantFS{FS: cfg.FS, skipsBadInodes: true}
+	return inspect(cfg, opt)
 }
 
 // Starts returns First, FirstOffset and PreviousTerm of the segments whose headers are intact,

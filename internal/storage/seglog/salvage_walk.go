@@ -79,7 +79,7 @@ func (s *suspectSegment) visitCorruptMarker(t tail, visit func(Index, Entry, bat
 		return nil
 	}
 	stored, err := s.r.window.at(t.position, int64(batch.MarkerSize))
-	if err != nil {
+	if err != nil || s.r.window.checkReadable(t.position, t.position+int64(batch.MarkerSize)) != nil {
 		return err
 	}
 

@@ -26,6 +26,8 @@ type window struct {
 	size int64 // of the file
 	pos  int64 // file position of part
 	part []byte
+	// tolerant is set if unreadable pages read as zeros, and do not fail.
+	tolerant *vfs.TolerantFile
 }
 
 // at returns the n bytes at pos, which must exist, valid until the next call. The buffer grows to
@@ -61,8 +63,28 @@ func (w *window) open(file vfs.File, readBytes int64) error {
 	if n := min(readBytes, size); int64(cap(w.part)) < n {
 		w.part = make([]byte, n)
 	}
-	*w = window{file: file, size: size, part: w.part[:0]}
+	*w = window{file: file, size: size, part: w.part[:0], tolerant: tolerantOf(file)}
 	return err
+}
+
+// checkReadable returns an invalidEntryError if zeros have stood in for any of the bytes [from, to).
+func (w *window) checkReadable(from, to int64) error {
+	if err := w.tolerant.Unreadable(from, to); err != nil {
+		return invalidEntryError(err.Error())
+	}
+	return nil
+}
+
+// stored is like at, but the bytes must be those of the file.
+func (w *window) stored(pos, n int64) ([]byte, error) {
+	b, err := w.at(pos, n)
+	if err == nil {
+		err = w.checkReadable(pos, pos+n)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return b, nil
 }
 
 // entry returns the length bytes at pos, which must exist and claim to be an entry. A large entry's
@@ -82,7 +104,7 @@ func (w *window) entry(pos, length int64) ([]byte, error) {
 			crc = crc32.Update(0, castagnoli, b[:atCRC])
 		}
 		for at := pos + atKind; at < pos+length; at += int64(len(b)) {
-			if b, err = w.at(at, min(windowBytes, pos+length-at)); err != nil {
+			if b, err = w.stored(at, min(windowBytes, pos+length-at)); err != nil {
 				return nil, err
 			}
 			crc = crc32.Update(crc, castagnoli, b)
@@ -91,15 +113,15 @@ func (w *window) entry(pos, length int64) ([]byte, error) {
 			return nil, invalidEntryError(fmt.Sprintf("checksum mismatch in entry of %d bytes", length))
 		}
 	}
-	return w.at(pos, length)
+	return w.stored(pos, length)
 }
 
-// zerosFrom reports whether the file has only zeros from pos on.
+// zerosFrom reports whether the file has only zeros from pos on. An unreadable page may have more.
 func (w *window) zerosFrom(pos int64) (bool, error) {
 	for pos < w.size {
 		n := min(windowBytes, w.size-pos)
 		b, err := w.at(pos, n)
-		if err != nil {
+		if err != nil || w.checkReadable(pos, pos+n) != nil {
 			return false, err
 		}
 		for _, c := range b {
@@ -203,7 +225,7 @@ func readCandidate(w *window, at int64) ([]byte, error) {
 		return nil, invalidEntryError("entry starts beyond 4 GiB")
 	}
 
-	b, err := w.at(at, prefixSize)
+	b, err := w.stored(at, prefixSize)
 	if err != nil {
 		return nil, err
 	}

@@ -189,15 +189,24 @@ func (s *segment) syncIndex() error {
 // truncateToTail durably removes the bytes after the tail. It truncates the index first, so that a
 // process crash in between leaves no record without its entry.
 func (s *segment) truncateToTail() error {
-	if s.idx != nil {
-		if err := s.idx.Truncate(int64(s.indexed()) * recordSize); err != nil {
-			return fmt.Errorf("truncate index: %w", err)
-		}
+	if err := s.truncateIndex(); err != nil {
+		return err
 	}
 	if err := s.file.Truncate(s.tail.position); err != nil {
 		return fmt.Errorf("truncate segment: %w", err)
 	}
 	return s.sync()
+}
+
+// truncateIndex removes the records after the tail from the index file, if there is one.
+func (s *segment) truncateIndex() error {
+	if s.idx == nil {
+		return nil
+	}
+	if err := s.idx.Truncate(int64(s.indexed()) * recordSize); err != nil {
+		return fmt.Errorf("truncate index: %w", err)
+	}
+	return nil
 }
 
 // close closes the open files.
@@ -211,8 +220,7 @@ func (s *segment) close() error {
 	return errors.Join(errs...)
 }
 
-// pageBytes is the unit in which the kernel reads a file, and in which a read fails.
-const pageBytes = 4096
+const pageBytes = vfs.PageBytes
 
 // readPrefix fills b from position on. If a part is unreadable, it returns the number of bytes
 // before the first bad page, so that the entries there can still be served.

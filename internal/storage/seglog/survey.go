@@ -4,99 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"slices"
-	"strings"
-
-	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-const (
-	// stretchBytes is the size at which a survey ends a stretch, and so about the most that a read
-	// scans to find its entry.
-	stretchBytes = 1 << 20
-	// maxUnreadablePages is the number of pages of one file that may fail before the disk counts
-	// as dead. Each failed read can take seconds.
-	maxUnreadablePages = 1024
-)
-
-// tolerantFS opens files whose unreadable pages read as zeros, so that a scan can pass them. A
-// segment that the disk cannot open or stat reads as empty.
-type tolerantFS struct{ vfs.FS }
-
-func (t tolerantFS) Open(name string) (vfs.File, error) {
-	file, err := t.FS.Open(name)
-	if vfs.IsUnreadable(err) && strings.HasSuffix(name, logSuffix) {
-		file, err = missingFile{}, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	return &tolerantFile{File: file, unreadable: map[int64]bool{}}, nil
-}
-
-// tolerantFile is a file of a tolerantFS. It is not safe for concurrent use.
-type tolerantFile struct {
-	vfs.File
-	unreadable map[int64]bool // by page number
-}
-
-func (f *tolerantFile) Size() (int64, error) {
-	size, err := f.File.Size()
-	if vfs.IsUnreadable(err) {
-		return 0, nil
-	}
-	return size, err
-}
-
-func (f *tolerantFile) ReadAt(b []byte, off int64) (int, error) {
-	if f.readable(off, off+int64(len(b))) {
-		if n, err := f.File.ReadAt(b, off); !vfs.IsUnreadable(err) {
-			return n, err
-		}
-	}
-	for n := 0; n < len(b); {
-		at := off + int64(n)
-		page := b[n:min(len(b), n+int(pageBytes-at%pageBytes))]
-		if !f.unreadable[at/pageBytes] {
-			read, err := f.File.ReadAt(page, at)
-			if read < len(page) && (!vfs.IsUnreadable(err) || len(f.unreadable) == maxUnreadablePages) {
-				return n + read, err
-			} else if read < len(page) {
-				f.unreadable[at/pageBytes] = true
-			}
-		}
-		if f.unreadable[at/pageBytes] {
-			clear(page)
-		}
-		n += len(page)
-	}
-	return len(b), nil
-}
-
-// readable reports whether no read of the bytes [from, to) has failed.
-func (f *tolerantFile) readable(from, to int64) bool {
-	for page := from / pageBytes; len(f.unreadable) > 0 && page*pageBytes < to; page++ {
-		if f.unreadable[page] {
-			return false
-		}
-	}
-	return true
-}
-
-// missingFile stands in for a segment file that does not exist. It is empty, and only read.
-type missingFile struct{ vfs.File }
-
-func (missingFile) ReadAt([]byte, int64) (int, error) { return 0, io.EOF }
-func (missingFile) Size() (int64, error)              { return 0, nil }
-func (missingFile) Close() error                      { return nil }
+// stretchBytes is the size at which a survey ends a stretch, and so about the most that a read scans
+// to find its entry.
+const stretchBytes = 1 << 20
 
 // suspectSegment is a segment that may be corrupt anywhere, opened with handles of its own.
 type suspectSegment struct {
 	*segment
-	r     recovery // its window is on the segment
-	pages *tolerantFile
+	r recovery // its window is on the segment
 	// validHeader reports that the header is intact, and placed that the segment's first offset and
 	// previous term are known, from the header or another source.
 	validHeader, placed bool
@@ -105,15 +24,14 @@ type suspectSegment struct {
 // openSuspect opens the segment that starts at first. A missing file counts as empty. It fails for
 // the file of another log or of a newer format.
 func openSuspect(cfg Config, first Index) (*suspectSegment, error) {
-	cfg.FS = tolerantFS{cfg.FS}
+	cfg.FS = tolerantFS{FS: cfg.FS, skipsBadInodes: true}
 	s := &suspectSegment{segment: newSegment(cfg.Dir, logPosition{index: first}), r: recovery{cfg: cfg}}
 	err := s.r.openFiles(s.segment)
 	if errors.Is(err, fs.ErrNotExist) {
-		s.setFile(&tolerantFile{File: missingFile{}})
+		s.setFile(missingFile{})
 		err = nil
 	}
 	if err == nil {
-		s.pages = s.buffered.File.(*tolerantFile)
 		err = s.r.window.open(s.file, windowBytes)
 	}
 	if err == nil {
@@ -161,7 +79,7 @@ func (s *suspectSegment) surveyFrom(ctx context.Context, t tail, v *survey) (tai
 	c := scanner{s: s.segment, w: &s.r.window, tail: t}
 	for from := t; ; {
 		more, err := c.next()
-		if more = more && s.pages.readable(t.position, c.tail.position); more {
+		if more {
 			t = c.tail
 		}
 		if t != from && (!more || t.position-from.position >= stretchBytes) {

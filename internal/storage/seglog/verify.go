@@ -72,11 +72,15 @@ func (r *recovery) acceptUnscanned(k int) (bool, error) {
 	t := tail{entries: int(n), offset: end.offset, term: end.term}
 	agrees, err := r.tailMatches(s, &t)
 	if err == nil && agrees {
-		if agrees, err = r.head.zerosFrom(t.position); agrees {
-			s.tail = t
-		}
+		agrees, err = r.head.zerosFrom(t.position)
 	}
-	return agrees, err
+
+	// These reads would fail Open, so Inspect must scan for the entry that is affected.
+	if !agrees || r.head.checkReadable(0, r.head.size) != nil {
+		return false, err
+	}
+	s.tail = t
+	return true, nil
 }
 
 // tailMatches reports whether the last index records, the last entry's header and the file size

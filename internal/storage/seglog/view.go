@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
 // view is an immutable snapshot of the log for readers. It needs no lock, because the appender only
@@ -378,7 +379,12 @@ func (l *Log) rebuildIndex(corruption *CorruptionError) (*segment, error) {
 	}
 	s.rescanned = true
 
+	// An unreadable last page cannot be overwritten in part, so the file must lose it first.
 	_, err := s.writeIndex(&window{})
+	if fault := vfs.AsFault(err); fault != nil && IsIndexName(fault.Path) && s.idx.Truncate(0) == nil {
+		_, err = s.writeIndex(&window{})
+	}
+
 	var unwritten []record
 	if isOutOfSpace(err) { // the next scrub writes the file
 		_ = s.idx.Truncate(0) // a part of it would only use up the space that deletions need

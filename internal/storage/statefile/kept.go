@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -22,7 +21,9 @@ import (
 // such file, because they were synced when they were sealed.
 //
 // The file counts only while it ends at the replica's recovery point, and it is removed when the
-// log opens or its loss is accepted. So it never overwrites newer entries.
+// log opens. So it never overwrites newer entries. If a loss is accepted instead, or the file is
+// unreadable, it becomes a quarantine file, which stays until the operator or its group's deletion
+// removes it.
 
 const keptPrefix = "unreplayed-"
 
@@ -54,12 +55,18 @@ func (f *File) VisitKept(visit func(seglog.GroupID, *wal.Record)) error {
 // groupsNamed returns the Raft groups whose IDs follow a prefix in names.
 func groupsNamed(names []string, prefix string) (groups []seglog.GroupID) {
 	for _, name := range names {
-		hex, ok := strings.CutPrefix(name, prefix)
-		if number, err := strconv.ParseUint(hex, 16, 64); ok && err == nil {
-			groups = append(groups, seglog.GroupID(number))
+		if g, ok := groupNamed(name, prefix); ok {
+			groups = append(groups, g)
 		}
 	}
 	return groups
+}
+
+// groupNamed returns the Raft group whose ID follows a prefix in name.
+func groupNamed(name, prefix string) (seglog.GroupID, bool) {
+	hex, ok := strings.CutPrefix(name, prefix)
+	number, err := strconv.ParseUint(hex, 16, 64)
+	return seglog.GroupID(number), ok && err == nil
 }
 
 // Kept returns the records that are kept for a Raft group, which are all of one segment. There are
@@ -116,12 +123,31 @@ func (f *File) Keep(g seglog.GroupID, records []*wal.Record) error {
 	return nil
 }
 
-// RemoveKept durably removes a group's file, if the replay has found or written one.
+// RemoveKept durably removes a group's file, if the replay has found or written one. An unreadable file
+// is quarantined instead, because its records were not written back.
 func (f *File) RemoveKept(g seglog.GroupID) error {
 	if !f.kept[g] {
 		return nil
 	}
-	if err := f.fs.Remove(f.KeptPath(g)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if _, err := f.readKept(g); vfs.IsUnreadable(err) {
+		return f.QuarantineKept(g)
+	}
+	return f.syncChange(f.fs.Remove(f.KeptPath(g)))
+}
+
+// QuarantineKept durably renames a group's file to a quarantine file, if the replay has found or
+// written one.
+func (f *File) QuarantineKept(g seglog.GroupID) error {
+	if !f.kept[g] {
+		return nil
+	}
+	return f.syncChange(vfs.Quarantine(f.fs, f.KeptPath(g)))
+}
+
+// syncChange syncs the data directory after a removal or rename that has returned err. The file may
+// have been gone before, by a call that did not get as far as the sync.
+func (f *File) syncChange(err error) error {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if err := f.fs.SyncDir(f.dir); err != nil {
@@ -130,23 +156,38 @@ func (f *File) RemoveKept(g seglog.GroupID) error {
 	return nil
 }
 
-// RemoveObsoleteKept is RemoveKept for a replica that never opens again. The file may stay if the disk
-// fails on it, because it counts for no other replica.
+// RemoveObsoleteKept durably removes the file of a replica that never opens again.
 func (f *File) RemoveObsoleteKept(g seglog.GroupID) error {
-	if err := f.RemoveKept(g); !vfs.IsUnreadable(err) || errors.Is(err, vfs.ErrSync) {
+	if !f.kept[g] {
+		return nil
+	}
+	return f.removeObsolete(f.KeptPath(g))
+}
+
+// removeObsolete durably removes a file that counts for no replica, and so may stay if the disk fails
+// on it.
+func (f *File) removeObsolete(path string) error {
+	if err := f.syncChange(f.fs.Remove(path)); !vfs.IsUnreadable(err) || errors.Is(err, vfs.ErrSync) {
 		return err
 	}
 	return nil
 }
 
-// RemoveKeptOfDeleted calls RemoveObsoleteKept for the Raft groups without a live replica. Nothing
-// else may use the File during the call.
+// RemoveKeptOfDeleted removes the files of the Raft groups without a live replica, including their
+// quarantine files. Nothing else may use the File during the call.
 func (f *File) RemoveKeptOfDeleted() error {
-	for _, g := range slices.Sorted(maps.Keys(f.kept)) {
-		if f.table.groups[g].Live {
+	names, err := f.fs.List(f.dir)
+	if err != nil {
+		return err
+	}
+
+	for _, name := range names {
+		stem, _, _ := strings.Cut(name, ".")
+		g, ok := groupNamed(stem, keptPrefix)
+		if !ok || f.table.groups[g].Live {
 			continue
 		}
-		if err := f.RemoveObsoleteKept(g); err != nil {
+		if err := f.removeObsolete(filepath.Join(f.dir, name)); err != nil {
 			return err
 		}
 	}

@@ -1,9 +1,7 @@
 package statefile
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
 	"path/filepath"
 	"slices"
 
@@ -46,11 +44,8 @@ func (f *File) ClearEndUnchecked(g seglog.GroupID) error {
 	if !f.EndUnchecked(g) {
 		return nil
 	}
-	if err := f.fs.Remove(f.uncheckedPath(g)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := f.syncChange(f.fs.Remove(f.uncheckedPath(g))); err != nil {
 		return err
-	}
-	if err := f.fs.SyncDir(f.dir); err != nil {
-		return fmt.Errorf("%w: %w", vfs.ErrSync, err)
 	}
 
 	f.mu.Lock()

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -89,16 +91,41 @@ func Remove(fsys vfs.FS, dataDir string) error {
 	var err error
 	dir := filepath.Join(dataDir, DirName)
 	names, _ := fsys.List(dir)
-	for _, name := range names {
+	for _, name := range slices.DeleteFunc(names, isQuarantined) {
 		err = errors.Join(err, fsys.Remove(filepath.Join(dir, name)))
 	}
 	if err != nil {
 		return fmt.Errorf("remove WAL: %w", err)
 	}
 
-	_ = fsys.Remove(dir) // it may be missing or a mount point
+	_ = fsys.Remove(dir) // it may be missing, a mount point, or have quarantine files
 	return nil
 }
+
+// Quarantine durably renames the files with the frames of a corrupt WAL, so that Remove leaves them to
+// the operator. The layout must start at Discarding. The call may be repeated.
+func Quarantine(fsys vfs.FS, dataDir string) error {
+	dir := filepath.Join(dataDir, DirName)
+	names, err := fsys.List(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+
+	for _, name := range slices.DeleteFunc(names, isQuarantined) {
+		if err == nil && name != endMarkName {
+			err = vfs.Quarantine(fsys, filepath.Join(dir, name))
+		}
+	}
+	if err == nil {
+		err = fsys.SyncDir(dir)
+	}
+	if err != nil {
+		return fmt.Errorf("quarantine WAL: %w", err)
+	}
+	return nil
+}
+
+func isQuarantined(name string) bool { return strings.HasSuffix(name, vfs.QuarantineSuffix) }
 
 // Writer writes frames to prepared files, one at a time. Each frame in flight needs a Writer, and
 // so has an open file of its own: the kernel reports a failed write to only one sync per open file.

@@ -144,7 +144,11 @@ func (c *Contents) load(number int) error {
 	n := 0
 	file, err := c.fs.Open(fileName(c.dataDir, number))
 	if err == nil {
-		n, err = file.ReadAt(c.buf, 0)
+		tolerant := vfs.Tolerate(file) // the frames after an unreadable page are still valid
+		n, err = tolerant.ReadAt(c.buf, 0)
+		if fault := tolerant.Unreadable(0, int64(n)); fault != nil {
+			c.corrupt(number, "%v", fault)
+		}
 		_ = file.Close() // it was only read
 	}
 	clear(c.buf[n:])
