@@ -26,13 +26,15 @@ type fileSystem struct {
 	cutPower func(*disk) error
 	// limitedInodes is set if the inodes can run out while bytes are free.
 	limitedInodes bool
+	// checksumsData is set if a flipped bit makes its page unreadable.
+	checksumsData bool
 }
 
 // The options only keep the number of inodes small enough to use up quickly.
 var fileSystems = map[string]fileSystem{
 	"ext4":  {name: "ext4", options: []string{"-T", "default", "-N", "8192"}, cutPower: (*disk).shutDown, limitedInodes: true},
 	"xfs":   {name: "xfs", options: []string{"-i", "maxpct=1"}, cutPower: (*disk).shutDown, limitedInodes: true},
-	"btrfs": {name: "btrfs", cutPower: (*disk).failDevice},
+	"btrfs": {name: "btrfs", cutPower: (*disk).failDevice, checksumsData: true},
 }
 
 // disk is a file system in an image file.

@@ -14,6 +14,7 @@
 //  4. A broker exits by itself or logs corruption, or `oncemq check-data` finds any at the end.
 //  5. Segments take much more disk space than their records.
 //  6. A power cut between the steps in which a file is freed costs disk space.
+//  7. A flipped bit on Btrfs costs more records than it must, or leaves its partition unwritable.
 //
 // It needs root, and `test/install-tools filesystems`. It runs in mount and PID namespaces of its
 // own, so even SIGKILL leaves no mount, loop device or broker behind. The seed repeats the order of
@@ -60,7 +61,7 @@ func parseFlags(args []string) (config, error) {
 	nodes := flags.Int("nodes", 0, "number of nodes, 1 or 3 (default: both in turn)")
 	flags.IntVar(&cfg.rounds, "rounds", 4, "rounds of all faults, for each file system and number of nodes")
 	flags.BoolVar(&cfg.planted, "planted", false, "build a broker that skips a sync, and require the checkers to find lost records")
-	flags.StringVar(&cfg.only, "only", "", "run only one test: faults, space or freeing (default: all)")
+	flags.StringVar(&cfg.only, "only", "", "run only one test: faults, space, freeing or pages (default: all)")
 	flags.Uint64Var(&cfg.seed, "seed", uint64(rand.Uint32()), "random seed of the faults")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build one)")
 	if err := runner.Parse(flags, args); err != nil {
@@ -82,8 +83,8 @@ func parseFlags(args []string) (config, error) {
 	default:
 		return cfg, errors.New("--nodes must be 1 or 3")
 	}
-	if !slices.Contains([]string{"", "faults", "space", "freeing"}, cfg.only) || cfg.planted && cfg.only != "" {
-		return cfg, errors.New("--only must be faults, space or freeing, and cannot be combined with --planted")
+	if !slices.Contains([]string{"", "faults", "space", "freeing", "pages"}, cfg.only) || cfg.planted && cfg.only != "" {
+		return cfg, errors.New("--only must be faults, space, freeing or pages, and cannot be combined with --planted")
 	}
 	if cfg.rounds < 1 {
 		return cfg, errors.New("--rounds must be at least 1")
@@ -154,6 +155,9 @@ func runIn(ctx context.Context, cfg config, dir string, out io.Writer) (err erro
 		}
 		if err == nil && cfg.selects("freeing") {
 			err = test("freeing", 1, testFreeing)
+		}
+		if err == nil && cfg.selects("pages") && kind.checksumsData {
+			err = test("pages", 1, testPages)
 		}
 		if err != nil {
 			return err
