@@ -8,6 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
 // GroupPartition is a group's position in one partition.
@@ -27,6 +29,8 @@ type GroupPartition struct {
 	DeadLetters *int64 `json:"waiting_dead_letters,omitempty"`
 	// Delayed is how many wait for their next attempt. It is absent if there are none.
 	Delayed int64 `json:"delayed,omitempty"`
+	// Deliveries is nil unless ExportShareGroups has asked a cluster that tells them.
+	Deliveries *share.Deliveries `json:"-"`
 	// Missed is the number of records after the commit that are deleted. It is null without a commit,
 	// and for a share group.
 	Missed *int64  `json:"missed"`

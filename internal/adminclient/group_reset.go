@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
+	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
 // Reset says where the committed offsets of a consumer group, or the start offsets of a share
@@ -45,6 +46,8 @@ type ResetPartition struct {
 	TopicID [16]byte `json:"-"`
 	// Metadata is committed with the new offset.
 	Metadata string `json:"-"`
+	// Deliveries is stored with a share group's new start offset in a mirror, from cluster version 6.
+	Deliveries share.Deliveries `json:"-"`
 }
 
 // InitialCountPrefix begins the metadata with which `oncemq consume` notes how many partitions a topic
@@ -127,8 +130,11 @@ func (r Reset) target(committed *int64, begin, end, since int64) (offset int64, 
 func (c *Client) AskInCommitPages(ctx context.Context, group string, partitions []TopicPartition,
 	ask func(ctx context.Context, page []TopicPartition) (Results[TopicPartition, struct{}], error),
 ) Results[TopicPartition, struct{}] {
-	pages := Paging{LongPageBytes / ItemBytes, LongPageBytes, c.Timeouts.Request}
-	return AskInPages(ctx, pages, partitions, func(p TopicPartition) int { return len(group) + len(p.Topic) }, ask)
+	return AskInPages(ctx, c.commitPages(), partitions, func(p TopicPartition) int { return len(group) + len(p.Topic) }, ask)
+}
+
+func (c *Client) commitPages() Paging {
+	return Paging{LongPageBytes / ItemBytes, LongPageBytes, c.Timeouts.Request}
 }
 
 // ErrMemberJoined means that the coordinator rejected a commit because the group has a member.

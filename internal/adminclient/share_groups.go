@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
@@ -96,12 +97,24 @@ func shareGroup(g kmsg.ShareGroupDescribeResponseGroup, coordinator int32) Group
 // SharePartitions returns the partitions in which share groups have state, with their start
 // offsets, lag and locks. A partition can have an error of its own.
 func (c *Client) SharePartitions(ctx context.Context, set GroupSet) Results[string, []GroupPartition] {
+	return c.describeShareOffsets(ctx, set, kmsg.Tags{})
+}
+
+// ExportShareGroups is SharePartitions with the groups' deliveries, if the cluster has version 6.
+func (c *Client) ExportShareGroups(ctx context.Context, set GroupSet) Results[string, []GroupPartition] {
+	var tags kmsg.Tags
+	wire.SetDeliveries(&tags, "")
+	return c.describeShareOffsets(ctx, set, tags)
+}
+
+// describeShareOffsets sends DescribeShareGroupOffsets requests whose groups have the tagged fields.
+func (c *Client) describeShareOffsets(ctx context.Context, set GroupSet, tags kmsg.Tags) Results[string, []GroupPartition] {
 	patient := *c
 	patient.Timeouts.Request += shareLeaderWait
 	return AskCoordinators(ctx, &patient, set, func(ctx context.Context, page []string) (Results[string, []GroupPartition], error) {
 		req := kmsg.NewPtrDescribeShareGroupOffsetsRequest()
 		for _, name := range page {
-			req.Groups = append(req.Groups, kmsg.DescribeShareGroupOffsetsRequestGroup{GroupID: name})
+			req.Groups = append(req.Groups, kmsg.DescribeShareGroupOffsetsRequestGroup{GroupID: name, UnknownTags: tags})
 		}
 
 		got := make(Results[string, []GroupPartition], len(page))
@@ -145,6 +158,9 @@ func sharePartition(topic string, p *kmsg.DescribeShareGroupOffsetsResponseGroup
 		r.Locked = &locks.Locked
 		r.DeadLetters = &locks.DeadLetters
 		r.Delayed = locks.Delayed
+	}
+	if deliveries, reported := wire.DeliveriesOf(&p.UnknownTags); reported {
+		r.Deliveries = new(share.Deliveries(deliveries))
 	}
 	return r
 }
@@ -196,20 +212,25 @@ func (c *Client) InitStartOffsets(ctx context.Context, group string, list []Rese
 // putStartOffsets sends AlterShareGroupOffsets requests, which extend may add to.
 func (c *Client) putStartOffsets(ctx context.Context, group string, list []ResetPartition, extend func(*kmsg.AlterShareGroupOffsetsRequest)) Results[TopicPartition, struct{}] {
 	partitions := make([]TopicPartition, len(list))
-	targets := make(map[TopicPartition]int64, len(list))
+	targets := make(map[TopicPartition]ResetPartition, len(list))
 	for i, p := range list {
 		partitions[i] = TopicPartition{p.Topic, p.Partition}
-		targets[partitions[i]] = p.New
+		targets[partitions[i]] = p
 	}
+	size := func(p TopicPartition) int { return len(group) + len(p.Topic) + len(targets[p].Deliveries) }
 
-	return c.AskInCommitPages(ctx, group, partitions, func(ctx context.Context, page []TopicPartition) (Results[TopicPartition, struct{}], error) {
+	return AskInPages(ctx, c.commitPages(), partitions, size, func(ctx context.Context, page []TopicPartition) (Results[TopicPartition, struct{}], error) {
 		req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: group}
 		extend(req)
 		for _, t := range ByTopic(page) {
 			topic := kmsg.AlterShareGroupOffsetsRequestTopic{Topic: t.Topic}
 			for _, partition := range t.Partitions {
-				start := targets[TopicPartition{t.Topic, partition}]
-				topic.Partitions = append(topic.Partitions, kmsg.AlterShareGroupOffsetsRequestTopicPartition{Partition: partition, StartOffset: start})
+				target := targets[TopicPartition{t.Topic, partition}]
+				row := kmsg.AlterShareGroupOffsetsRequestTopicPartition{Partition: partition, StartOffset: target.New}
+				if target.Deliveries != "" {
+					wire.SetDeliveries(&row.UnknownTags, string(target.Deliveries))
+				}
+				topic.Partitions = append(topic.Partitions, row)
 			}
 			req.Topics = append(req.Topics, topic)
 		}

@@ -15,13 +15,20 @@ import (
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
+	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
 // commit is a committed offset, or the start offset of a share group.
 type commit struct {
 	offset   batch.Offset
 	metadata string
+	// deliveries is a share group's state from offset on, unless its cluster leaves that untold.
+	deliveries share.Deliveries
+	untold     bool
 }
+
+// reach returns the offset from which the group has processed nothing.
+func (c commit) reach() batch.Offset { return max(c.offset, c.deliveries.Next()) }
 
 // commits are the committed offsets of one group.
 type commits = map[topicPartition]commit
@@ -198,6 +205,17 @@ func (g groupChange) deleted() (list []topicPartition) {
 	return list
 }
 
+// storable returns what the destination can store of the source's commit, in place of its current one
+// and in a partition that ends at end.
+func (c commit) storable(current commit, end batch.Offset) commit {
+	if current.untold || c.reach() > end {
+		c.deliveries = ""
+	}
+	c.untold = current.untold
+	c.offset = min(c.offset, end)
+	return c
+}
+
 // compareGroups returns the groups that have or may have an offset in the partitions of ends, on
 // either cluster, ordered by name. No wanted offset is above its partition's end.
 func (c clusters) compareGroups(ctx context.Context, source sourceGroups, ends positions) (changes []groupChange) {
@@ -229,12 +247,11 @@ func (c clusters) compareGroups(ctx context.Context, source sourceGroups, ends p
 
 	for _, name := range names {
 		g := groupChange{group: name, share: types.isShare(name), wanted: within(source.offsets[name].Value), current: within(current[name].Value)}
-		for at, wanted := range g.wanted {
-			wanted.offset = min(wanted.offset, ends[at].Value.offset)
-			g.wanted[at] = wanted
-		}
 		if g.share {
 			g.completeTopics()
+		}
+		for at, wanted := range g.wanted {
+			g.wanted[at] = wanted.storable(g.current[at], ends[at].Value.offset)
 		}
 
 		// The destination's own groups are no concern of the copier, which may lack the rights to
@@ -261,8 +278,8 @@ func (c clusters) compareGroups(ctx context.Context, source sourceGroups, ends p
 	return changes
 }
 
-func groupType(share bool) string {
-	if share {
+func groupType(isShare bool) string {
+	if isShare {
 		return "share group"
 	}
 	return "consumer group"

@@ -153,6 +153,9 @@ func (p *promoter) compareSealed(ctx context.Context, s *survey) (Report, error)
 	}
 	report := p.report(state)
 	report.Differences = append(report.Differences, accepted...)
+	if err := p.warnOfRepeats(ctx, state, &report); err != nil {
+		return Report{}, err
+	}
 	return report, nil
 }
 
@@ -328,7 +331,7 @@ func (p *promoter) compareOffsets(ctx context.Context, groups sourceGroups, ends
 		case g.err != nil:
 			offsets = append(offsets, g.err)
 		case len(g.changed()) > 0 || len(g.deleted()) > 0:
-			offsets = append(offsets, unequalf("the offsets of group %q are not copied yet", g.group))
+			offsets = append(offsets, g.notCopiedYet())
 		}
 	}
 	return append(members, p.findNewConsumers(ctx, uncommitted, ends)), offsets

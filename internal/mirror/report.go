@@ -205,7 +205,7 @@ func (r *Report) addGroups(state inspection) {
 					Start:     int64(start.offset),
 				})
 			}
-			if end := state.logs.ends.Known(at); end != nil && offset > end.offset {
+			if end := state.logs.ends.Known(at); end != nil && offsets[at].reach() > end.offset {
 				r.warn("group %q is beyond the end of mirror %s: reset its offsets before it starts", name, at.Topic)
 			}
 		}

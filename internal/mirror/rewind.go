@@ -16,7 +16,7 @@ type Rewind struct {
 	Group     string    `json:"group"`
 	Topic     string    `json:"topic"`
 	Partition int32     `json:"partition"`
-	From      int64     `json:"from"` // the offset that was copied last
+	From      int64     `json:"from"` // the offset that was copied last, or the end of a share group's deliveries
 	To        int64     `json:"to"`   // the offset at which the group continues
 	Time      time.Time `json:"time"` // when the group had that offset on the source
 
@@ -47,15 +47,22 @@ func (r *Report) planRewinds(state inspection, others []*topic) {
 	for _, name := range slices.Sorted(maps.Keys(state.offsets)) {
 		offsets := state.offsets[name].Value
 		for _, at := range slices.SortedFunc(maps.Keys(offsets), comparePartitions) {
-			s := state.stored[at]
-			rewind := Rewind{Group: name, Topic: at.Topic, Partition: at.Partition, From: int64(offsets[at].offset), share: state.groups.isShare(name)}
+			s, copied := state.stored[at], offsets[at]
+			rewind := Rewind{Group: name, Topic: at.Topic, Partition: at.Partition, From: int64(copied.reach()), share: state.groups.isShare(name)}
 
 			// A copier of release 0.4.0 settles nothing, nor does one that has died before it met the other.
 			unsettled := s.Settled != nil || oldest[at.Topic] > 0 && s.Time > oldest[at.Topic]
 			var known bool
 			if s.Settled != nil {
 				rewind.To, known = s.Settled.Groups[name]
+				rewind.To = min(rewind.To, int64(copied.offset))
 				rewind.Time = time.UnixMilli(s.Settled.Time).UTC()
+			}
+
+			// A share group would skip the new records that reuse the lost offsets of its deliveries.
+			if end := state.logs.ends.Known(at); !known && end != nil && copied.offset <= end.offset && copied.reach() > end.offset {
+				rewind.To, known = int64(copied.offset), true
+				rewind.Time = time.UnixMilli(s.Time).UTC()
 			}
 
 			// A consumer that is below the log start offset may jump to the end.
@@ -112,7 +119,7 @@ func (f *forcedPromoter) rewind(ctx context.Context, topics []*topic, rewinds []
 	return done, nil
 }
 
-// rewindGroup drops the offsets' metadata, which describes the later offsets.
+// rewindGroup drops the offsets' metadata and a share group's deliveries, which describe later offsets.
 func (c *cluster) rewindGroup(ctx context.Context, rewinds []Rewind) error {
 	offsets := make(commits, len(rewinds))
 	for _, r := range rewinds {

@@ -14,8 +14,9 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// This file has the requests for share groups. Only their start offsets are copied, because no API
-// shows which records above them are finished.
+// This file has the requests for share groups. A start offset is copied together with the group's
+// deliveries, which say what is finished above it, if both clusters have version 6. The destination
+// replaces both at once, so deliveries are exactly as old as the offsets of their checkpoint.
 
 // errNoStartOffsets is the result for every share group of a broker that is older than Kafka 4.1.
 var errNoStartOffsets = errors.New("the cluster has no API for the offsets of share groups")
@@ -24,7 +25,7 @@ var errNoStartOffsets = errors.New("the cluster has no API for the offsets of sh
 // only if its topic is selected. Otherwise it gets the offset 0, which shows that the group reads it.
 func (c *cluster) startOffsets(ctx context.Context, groups []string, selects func(topic string) bool) commitsByGroup {
 	results := make(commitsByGroup, len(groups))
-	for name, described := range c.SharePartitions(ctx, adminclient.GroupSet{adminclient.AnyCoordinator: groups}) {
+	for name, described := range c.ExportShareGroups(ctx, adminclient.GroupSet{adminclient.AnyCoordinator: groups}) {
 		if adminclient.LacksAPI(described.Err) {
 			results[name] = adminclient.Result[commits]{Err: errNoStartOffsets}
 			continue
@@ -42,7 +43,7 @@ func (c *cluster) startOffsets(ctx context.Context, groups []string, selects fun
 			case partitionErr != nil:
 				offsets[at] = commit{}
 			case p.Committed != nil:
-				offsets[at] = commit{offset: batch.Offset(*p.Committed)}
+				offsets[at] = startOffsetOf(p)
 			case c.role == sourceRole && p.Lag != nil && *p.Lag > 0:
 				// The group has yet to start in this partition, and all its records wait for it.
 				offsets[at] = commit{}
@@ -53,6 +54,14 @@ func (c *cluster) startOffsets(ctx context.Context, groups []string, selects fun
 		results[name] = adminclient.Result[commits]{Value: offsets, Err: err}
 	}
 	return results
+}
+
+func startOffsetOf(p adminclient.GroupPartition) commit {
+	start := commit{offset: batch.Offset(*p.Committed), untold: p.Deliveries == nil}
+	if p.Deliveries != nil {
+		start.deliveries = *p.Deliveries
+	}
+	return start
 }
 
 // completeTopics makes a share group start at 0 where the source has offsets only in other partitions of
@@ -84,7 +93,8 @@ func (c *cluster) setStartOffsets(ctx context.Context, group string, offsets com
 	partitions := slices.SortedFunc(maps.Keys(offsets), comparePartitions)
 	list := make([]adminclient.ResetPartition, len(partitions))
 	for i, at := range partitions {
-		list[i] = adminclient.ResetPartition{Topic: at.Topic, Partition: at.Partition, New: int64(offsets[at].offset)}
+		start := offsets[at]
+		list[i] = adminclient.ResetPartition{Topic: at.Topic, Partition: at.Partition, New: int64(start.offset), Deliveries: start.deliveries}
 	}
 
 	err := firstError(partitions, c.AlterStartOffsets(ctx, group, list))

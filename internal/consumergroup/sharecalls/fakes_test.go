@@ -445,3 +445,7 @@ func (r *fakeReplica) Progress(ctx context.Context) ([]share.Progress, error) {
 	}
 	return groups, nil
 }
+
+func (r *fakeReplica) Export(ctx context.Context, group string) (share.Progress, error) {
+	return progressOf(ctx, r, request{op: opProgress, group: group})
+}

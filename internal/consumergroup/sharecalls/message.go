@@ -19,9 +19,11 @@ const (
 	opJoin leadercall.Op = iota + 1
 	opReport
 	opProgress
-	// The later operations need cluster version 5.
+	// The next two operations need cluster version 5.
 	opPark
 	opList
+	// opExport is opProgress with the group's deliveries. It needs cluster version 6.
+	opExport
 )
 
 // A reply may end with one extension, which needs cluster version 5 and is left out if it is zero.
@@ -31,13 +33,17 @@ const (
 	hasListing
 )
 
+// hasDeliveries precedes the deliveries of a reply's position, which come last unless they are empty.
+// They need cluster version 6.
+const hasDeliveries = hasListing + 1
+
 // callTimeout is above the 2 s that a node may take to confirm its metadata.
 const callTimeout = 3 * time.Second
 
 // protocol describes the calls. docs/design/formats.md has the layout of their messages.
 var protocol = &leadercall.Protocol[request, reply]{
 	Kind:   leadercall.Shares,
-	LastOp: opList,
+	LastOp: opExport,
 
 	Timeout:    callTimeout,
 	LeaderWait: time.Second,
@@ -81,13 +87,15 @@ type reply struct {
 
 func (q request) target() leadercall.Target { return leadercall.Target{Op: q.op, Partition: q.to} }
 
+func (q request) asksForProgress() bool { return q.op == opProgress || q.op == opExport }
+
 func (q request) appendTo(b []byte) []byte {
 	if q.op == opList {
 		return kbin.AppendInt32(b, q.leader)
 	}
 
 	b = kbin.AppendBytes(b, []byte(q.group))
-	if q.op == opProgress {
+	if q.asksForProgress() {
 		return b
 	}
 
@@ -101,7 +109,7 @@ func decodeRequest(d *leadercall.Decoder, t leadercall.Target) request {
 	}
 
 	q := request{op: t.Op, to: t.Partition, group: d.Text(math.MaxInt32)}
-	if q.op != opProgress {
+	if !q.asksForProgress() {
 		q.from = d.Partition()
 		q.position = decodePosition(d)
 	}
@@ -133,6 +141,10 @@ func (r reply) appendTo(b []byte) []byte {
 		b = kbin.AppendInt64(append(b, hasDelayed), r.delayed)
 	case r.lists():
 		b = appendListing(append(b, hasListing), r.listing)
+	}
+
+	if r.position.Deliveries != "" {
+		b = kbin.AppendBytes(append(b, hasDeliveries), []byte(r.position.Deliveries))
 	}
 	return b
 }
@@ -177,9 +189,18 @@ func decodeReply(d *leadercall.Decoder) (r reply) {
 		r.gaps = append(r.gaps, gaps.Range{First: batch.Offset(d.Natural()), Next: batch.Offset(d.Natural())})
 	}
 
-	if len(d.Src) == 0 {
-		return r
+	if len(d.Src) > 0 && d.Src[0] != hasDeliveries {
+		r.decodeExtension(d)
 	}
+	if len(d.Src) > 0 {
+		d.Enum(hasDeliveries, hasDeliveries)
+		r.position.Deliveries = share.Deliveries(d.Text(share.DeliveriesBytesMax))
+		d.Require(r.position.Deliveries != "")
+	}
+	return r
+}
+
+func (r *reply) decodeExtension(d *leadercall.Decoder) {
 	switch d.Enum(hasParked, hasListing) {
 	case hasParked:
 		r.parked = true
@@ -190,12 +211,12 @@ func decodeReply(d *leadercall.Decoder) (r reply) {
 		r.listing = decodeListing(d)
 		d.Require(r.lists())
 	}
-	return r
 }
 
 // answers reports whether a reply has no results that its request does not ask for.
 func (r reply) answers(q request) bool {
 	asksForPosition := q.op == opJoin || q.op == opReport || q.op == opPark
 	hasProgress := r.lag|r.locked|r.deadLetters|r.delayed != 0 || r.logStart|r.highWatermark != 0 || r.gaps != nil
-	return (q.op == opProgress || !hasProgress) && (asksForPosition || !r.parked) && (q.op == opList || !r.lists())
+	return (q.asksForProgress() || !hasProgress) && (asksForPosition || !r.parked) && (q.op == opList || !r.lists()) &&
+		(asksForPosition || q.op == opExport || r.position.Deliveries == "")
 }

@@ -41,7 +41,8 @@ func examples() map[string][]byte {
 			"0000000000000008 00000001 0000000000000006 0000000000000007": respond(progress, nil),
 		"00" + id + "01 00000001 78": respond(reply{}, errors.New("x")),
 
-		"04" + id + to + from + position:                                 ask(request{op: opPark, to: offsets, group: "g", from: payments(3), position: p}),
+		"04" + id + to + from + position: ask(request{op: opPark, to: offsets, group: "g", from: payments(3), position: p}),
+		"06" + id + to:                   ask(request{op: opExport, to: offsets, group: "g"}),
 		"05" + id + "02000000000000000000000000000000 00000000 00000002": ask(request{op: opList, to: offsets, leader: 2}),
 	}
 }
@@ -71,6 +72,21 @@ func TestExtensionLayout(t *testing.T) {
 		}
 		if r.answers(request{op: opReport}) != r.parked || r.parked && r.answers(request{op: opProgress}) {
 			t.Errorf("a reply with the extension %s fits the wrong request", want)
+		}
+	}
+}
+
+func TestDeliveriesFollowTheExtension(t *testing.T) {
+	for _, r := range []reply{{}, {delayed: 4}} {
+		without := respond(r, nil)
+		r.position.Deliveries = "d"
+		message := respond(r, nil)
+
+		if got := hex.EncodeToString(message[len(without):]); got != "040000000164" || !bytes.Equal(recode(message), message) {
+			t.Errorf("deliveries = %s, decoded as %x", got, recode(message))
+		}
+		if !r.answers(request{op: opExport}) || r.answers(request{op: opProgress}) {
+			t.Error("a reply with deliveries must fit an export, and no request for progress")
 		}
 	}
 }

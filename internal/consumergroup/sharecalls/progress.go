@@ -11,20 +11,40 @@ import (
 )
 
 const (
-	// progressTimeout limits one ShareProgress, and progressCalls its calls in flight to each node.
+	// progressTimeout limits one ShareProgress or ExportShares, and progressCalls its calls in flight to each node.
 	progressTimeout = 10 * time.Second
 	progressCalls   = 256
 )
 
 // ShareProgress implements request.Node.
 func (s *Service) ShareProgress(ctx context.Context, group string, partitions []metadata.PartitionID) []share.LeaderProgress {
+	return s.askLeaders(ctx, partitions, func(ctx context.Context, p metadata.PartitionID) share.LeaderProgress {
+		return s.askLeader(ctx, request{op: opProgress, to: p, group: group}, metadata.Version4)
+	})
+}
+
+// ExportShares implements request.Node.
+func (s *Service) ExportShares(ctx context.Context, group string, partitions []metadata.PartitionID, reserve func(bytes int) error) []share.LeaderProgress {
+	return s.askLeaders(ctx, partitions, func(ctx context.Context, p metadata.PartitionID) share.LeaderProgress {
+		result := s.askLeader(ctx, request{op: opExport, to: p, group: group}, metadata.Version6)
+		if err := reserve(len(result.Deliveries)); err != nil {
+			return share.LeaderProgress{Err: err}
+		}
+		return result
+	})
+}
+
+// askLeaders returns the result of ask for each partition, within progressTimeout.
+func (s *Service) askLeaders(ctx context.Context, partitions []metadata.PartitionID,
+	ask func(context.Context, metadata.PartitionID) share.LeaderProgress,
+) []share.LeaderProgress {
 	ctx, cancel := context.WithTimeoutCause(ctx, progressTimeout, leadercall.ErrTimeout)
 	defer cancel()
 	stop := context.AfterFunc(s.calls.Running(), cancel)
 	defer stop()
 
 	results := make([]share.LeaderProgress, len(partitions))
-	s.forEachLeader(partitions, progressCalls, func(i int) { results[i] = s.askLeader(ctx, group, partitions[i]) })
+	s.forEachLeader(partitions, progressCalls, func(i int) { results[i] = ask(ctx, partitions[i]) })
 	return results
 }
 
@@ -56,9 +76,10 @@ func (s *Service) forEachLeader(partitions []metadata.PartitionID, workersPerNod
 	workers.Wait()
 }
 
-func (s *Service) askLeader(ctx context.Context, group string, p metadata.PartitionID) share.LeaderProgress {
+// askLeader makes a call that needs a cluster version.
+func (s *Service) askLeader(ctx context.Context, q request, needs metadata.Version) share.LeaderProgress {
 	switch {
-	case s.parts.Node.Topics().Version() < metadata.Version4:
+	case s.parts.Node.Topics().Version() < needs:
 		return share.LeaderProgress{Err: metadata.ErrNotFinalized}
 	case ctx.Err() != nil:
 		return share.LeaderProgress{Err: context.Cause(ctx)}
@@ -66,7 +87,7 @@ func (s *Service) askLeader(ctx context.Context, group string, p metadata.Partit
 
 	ctx, cancel := s.calls.WithTimeout(ctx)
 	defer cancel()
-	r, err := s.calls.Call(ctx, request{op: opProgress, to: p, group: group})
+	r, err := s.calls.Call(ctx, q)
 	if err != nil {
 		return share.LeaderProgress{Err: err}
 	}
@@ -74,7 +95,7 @@ func (s *Service) askLeader(ctx context.Context, group string, p metadata.Partit
 	result := share.LeaderProgress{LogStart: r.logStart, HighWatermark: r.highWatermark, Gaps: r.gaps}
 	if r.position.Exists() {
 		result.Progress = share.Progress{
-			Group: group, Position: r.position, Lag: r.lag, Locked: r.locked, DeadLetters: r.deadLetters, Delayed: r.delayed,
+			Group: q.group, Position: r.position, Lag: r.lag, Locked: r.locked, DeadLetters: r.deadLetters, Delayed: r.delayed,
 		}
 	}
 	return result
@@ -90,21 +111,15 @@ func (s *Service) serveProgress(ctx context.Context, q request) (reply, error) {
 		return reply{}, err
 	}
 
-	groups, err := replica.Progress(ctx)
+	g, err := progressOf(ctx, replica, q)
 	if err != nil {
 		return reply{}, err
 	}
 
 	status := replica.Status()
-	r := reply{logStart: status.LogStart, highWatermark: status.HighWatermark, gaps: status.Gaps}
-	for _, g := range groups {
-		if g.Group == q.group {
-			r.position = g.Position
-			r.lag = g.Lag
-			r.locked = g.Locked
-			r.deadLetters = g.DeadLetters
-			r.delayed = g.Delayed
-		}
+	r := reply{
+		position: g.Position, lag: g.Lag, locked: g.Locked, deadLetters: g.DeadLetters, delayed: g.Delayed,
+		logStart: status.LogStart, highWatermark: status.HighWatermark, gaps: status.Gaps,
 	}
 
 	// Release 0.4.0 would reject the reply.
@@ -112,4 +127,19 @@ func (s *Service) serveProgress(ctx context.Context, q request) (reply, error) {
 		r.delayed = 0
 	}
 	return r, nil
+}
+
+// progressOf returns what a request asks about its group, which is zero if the group has no state.
+func progressOf(ctx context.Context, replica Replica, q request) (share.Progress, error) {
+	if q.op == opExport {
+		return replica.Export(ctx, q.group)
+	}
+
+	groups, err := replica.Progress(ctx)
+	for _, g := range groups {
+		if g.Group == q.group {
+			return g, nil
+		}
+	}
+	return share.Progress{}, err
 }

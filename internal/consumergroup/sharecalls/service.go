@@ -41,6 +41,7 @@ type Replica interface {
 	NewestTime(from, limit batch.Offset) (int64, error)
 	Maintain()
 	Progress(ctx context.Context) ([]share.Progress, error)
+	Export(ctx context.Context, group string) (share.Progress, error)
 }
 
 // Coordinator is the node's group coordinator. Its methods return soon after ctx has ended.
@@ -81,6 +82,10 @@ func (r localReplica) Maintain() { r.Shares().Maintain() }
 
 func (r localReplica) Progress(ctx context.Context) ([]share.Progress, error) {
 	return r.Shares().Progress(ctx)
+}
+
+func (r localReplica) Export(ctx context.Context, group string) (share.Progress, error) {
+	return r.Shares().Export(ctx, group)
 }
 
 // Service makes and serves the calls of one node. It is safe for concurrent use, and only methods with
@@ -126,7 +131,7 @@ func (s *Service) Close() { s.calls.Close() }
 // execute runs a request on this node.
 func (s *Service) execute(ctx context.Context, q request) (reply, error) {
 	switch q.op {
-	case opProgress:
+	case opProgress, opExport:
 		return s.serveProgress(ctx, q)
 	case opList:
 		return s.serveListing(ctx, q)

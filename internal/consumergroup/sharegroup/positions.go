@@ -60,7 +60,9 @@ func (g *Groups) Report(now store.Time, topic string, r share.Report) (share.Rep
 
 // advance applies a report to the position with its state ID, and returns the result.
 func (gr *group) advance(now store.Time, at store.Partition, stored store.Offset, r share.Report) store.Offset {
+	// The partition reports only a committed state, so its log has the deliveries now.
 	next := stored
+	next.Share.Deliveries = ""
 	if !stored.Share.Parked || int64(r.Start) > stored.Offset {
 		next.Offset = int64(r.Start)
 	}
@@ -76,7 +78,7 @@ func (gr *group) advance(now store.Time, at store.Partition, stored store.Offset
 
 // PositionOf returns the position that an offset of package store stands for.
 func PositionOf(o store.Offset) share.Position {
-	return share.Position{ID: o.Share.ID, Start: batch.Offset(o.Offset)}
+	return share.Position{ID: o.Share.ID, Start: batch.Offset(o.Offset), Deliveries: o.Share.Deliveries}
 }
 
 // position returns a group's position in a partition of the topic with an ID, or the zero Offset.
@@ -117,7 +119,7 @@ const NoOffset = -1
 // returns one error, or nil, per offset.
 //
 // Each position gets a new state ID even if its offset stays, because the partition may have
-// delivered records since it last reported.
+// delivered records since it last reported. It keeps no deliveries but those in the offset's Share.
 func (g *Groups) AlterOffsets(now store.Time, name string, offsets []store.Commit) (rows []error, err error) {
 	gr, err := g.emptyGroup(name, g.findOrNew)
 	if err != nil {
@@ -140,6 +142,12 @@ func (gr *group) alter(now store.Time, c store.Commit) error {
 		return err
 	}
 
+	if c.Share.Deliveries != "" {
+		if err := g.store.CheckDeliveries(gr.name, c); err != nil {
+			return err
+		}
+	}
+
 	switch start := c.Offset.Offset; {
 	case !g.store.CanStorePosition(gr.name, c.Partition):
 		return store.ErrStateLimit
@@ -154,7 +162,9 @@ func (gr *group) alter(now store.Time, c store.Commit) error {
 		}
 
 		gr.create()
-		g.store.PutPosition(now, gr.name, c.Partition, gr.newPosition(now, t, max(start, 0)))
+		o := gr.newPosition(now, t, max(start, 0))
+		o.Share.Deliveries = c.Share.Deliveries
+		g.store.PutPosition(now, gr.name, c.Partition, o)
 	}
 	return nil
 }

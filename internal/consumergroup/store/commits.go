@@ -125,15 +125,23 @@ type Clamp struct {
 
 // Clamp returns the moves that bring the committed offsets into the range from low to high
 // inclusive, ordered by group. It leaves out the offsets below ignoreBelow, and applies nothing.
+// A position also moves if its deliveries end above high. It loses them, and From is their end.
 // Moves of pending offsets follow. These stay pending, since their transactions may yet abort.
 func (c *Commits) Clamp(ignoreBelow, low, high int64) []Clamp {
 	var clamps []Clamp
 	for _, name := range slices.Sorted(maps.Keys(c.byGroup)) {
 		value := c.byGroup[name]
 		from, to := value.Offset, min(max(value.Offset, low), high)
+
+		// New records will reuse the offsets above high, so no deliveries may name those.
+		if next := int64(shareStateOf(&value).Deliveries.Next()); next > high {
+			from = next
+			dropDeliveries(&value)
+		}
 		if from < ignoreBelow || from == to {
 			continue
 		}
+
 		value.Version, value.Offset, value.LeaderEpoch = offsetValueVersion, to, -1
 		clamps = append(clamps, Clamp{
 			Group: name, From: from, To: to, Committed: value.CommitTimestamp,

@@ -27,6 +27,9 @@ type Offset struct {
 	Lifetime    Lifetime
 }
 
+// textBytes returns the size of the fields whose length varies.
+func (o Offset) textBytes() int { return len(o.Metadata) + len(o.Share.Deliveries) }
+
 // timedOffset is an Offset with the time of its commit.
 type timedOffset struct {
 	Offset
@@ -92,7 +95,7 @@ func (s *Store) commitOffset(gr *group, p Partition, o timedOffset, counter int6
 func (s *Store) canStore(group string, c Commit) bool {
 	if gr := s.groups[group]; gr != nil {
 		if old, ok := gr.offsets[c.Topic][c.Index]; ok {
-			return len(c.Metadata) <= len(old.Metadata) || s.fits(group, StateBytesMax)
+			return c.textBytes() <= old.textBytes() || s.fits(group, StateBytesMax)
 		}
 	}
 	return s.fits(group, softLimitBytes)

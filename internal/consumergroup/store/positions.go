@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
 // The offsets of a share group are called positions. They have the records, the limits and the
@@ -21,6 +23,8 @@ type ShareState struct {
 	Partitions int32
 	// Parked means that the partition may have dropped its state, so no report may lower the offset.
 	Parked bool
+	// Deliveries is that of share.Position.
+	Deliveries share.Deliveries
 }
 
 // shareTag is the tagged field of OffsetCommitValue that stores a ShareState in shareBytes. It needs
@@ -29,6 +33,9 @@ const shareTag, shareBytes = 10_002, 20
 
 // parkedTag is an empty tagged field that stands for ShareState.Parked. It needs cluster version 5.
 const parkedTag = 10_003
+
+// deliveriesTag is the tagged field that stores ShareState.Deliveries. It needs cluster version 6.
+const deliveriesTag = 10_004
 
 // Exists reports whether the offset is a position.
 func (s ShareState) Exists() bool { return s.ID != [16]byte{} }
@@ -42,6 +49,20 @@ func (s ShareState) store(v *kmsg.OffsetCommitValue) {
 	if s.Exists() && s.Parked {
 		v.UnknownTags.Set(parkedTag, nil)
 	}
+	if s.Exists() && s.Deliveries != "" {
+		v.UnknownTags.Set(deliveriesTag, []byte(s.Deliveries))
+	}
+}
+
+// dropDeliveries removes ShareState.Deliveries from a record's value, but not from its copies.
+func dropDeliveries(v *kmsg.OffsetCommitValue) {
+	var kept kmsg.Tags
+	v.UnknownTags.Each(func(tag uint32, b []byte) {
+		if tag != deliveriesTag {
+			kept.Set(tag, b)
+		}
+	})
+	v.UnknownTags = kept
 }
 
 // shareStateOf returns the ShareState that a record's value stores.
@@ -53,6 +74,9 @@ func shareStateOf(v *kmsg.OffsetCommitValue) (s ShareState) {
 		if tag == shareTag && len(b) == shareBytes {
 			s.ID = [16]byte(b)
 			s.Partitions = int32(binary.BigEndian.Uint32(b[16:]))
+		}
+		if tag == deliveriesTag {
+			s.Deliveries = share.Deliveries(b)
 		}
 		s.Parked = s.Parked || tag == parkedTag
 	})
@@ -91,6 +115,18 @@ func (s *Store) PositionTopics(group string) []string {
 // CanStorePosition reports whether the state limits allow PutPosition. The group need not exist yet.
 func (s *Store) CanStorePosition(group string, p Partition) bool {
 	return s.canStore(group, Commit{Partition: p})
+}
+
+// CheckDeliveries returns an error unless the limits allow PutPosition for a position with deliveries.
+func (s *Store) CheckDeliveries(group string, c Commit) error {
+	const headerBytes = 256 // of the batch, the record and its tagged fields
+	switch {
+	case c.RecordBytes(group)+headerBytes > s.BatchLimit():
+		return ErrMetadataTooLarge
+	case !s.canStore(group, c):
+		return ErrStateLimit
+	}
+	return nil
 }
 
 // PutPosition writes a share group's position.

@@ -9,8 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
 )
 
-// Shares is a replica's API for share groups. It is safe for concurrent use. No method but Progress
-// blocks, so the caller must limit its requests in flight. One caller's requests are handled in call
+// Shares is a replica's API for share groups. It is safe for concurrent use. Only Progress and Export
+// block, so the caller must limit its requests in flight. One caller's requests are handled in call
 // order. A replica that does not lead ends them with share.ErrNotLeader, possibly within the call.
 //
 // No request may be made before the cluster has version 4.
@@ -84,22 +84,32 @@ func (s Shares) Maintain() {
 // Progress describes the partition's share groups, ascending by name. It fails with
 // share.ErrNotLeader or the context's error. To exclude a deposed leader, call ReadIndex first.
 func (s Shares) Progress(ctx context.Context) ([]share.Progress, error) {
-	result := make(chan []share.Progress, 1)
-	s.r.postShareTask(func(_ time.Time, l *sharequeue.Leader) {
+	return askShareLeader(ctx, s.r, func(_ time.Time, l *sharequeue.Leader) []share.Progress { return l.Progress() })
+}
+
+// Export is sharequeue.Leader.Export, and otherwise like Progress.
+func (s Shares) Export(ctx context.Context, group string) (share.Progress, error) {
+	return askShareLeader(ctx, s.r, func(now time.Time, l *sharequeue.Leader) share.Progress { return l.Export(now, group) })
+}
+
+// askShareLeader runs ask in the Leader's next step, and waits for its result.
+func askShareLeader[T any](ctx context.Context, r *Replica, ask func(time.Time, *sharequeue.Leader) T) (none T, _ error) {
+	result := make(chan T, 1)
+	r.postShareTask(func(now time.Time, l *sharequeue.Leader) {
 		if l != nil {
-			result <- l.Progress()
+			result <- ask(now, l)
 		}
 		close(result)
 	})
 
 	select {
-	case progress, leads := <-result:
+	case value, leads := <-result:
 		if !leads {
-			return nil, share.ErrNotLeader
+			return none, share.ErrNotLeader
 		}
-		return progress, nil
+		return value, nil
 	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+		return none, context.Cause(ctx)
 	}
 }
 

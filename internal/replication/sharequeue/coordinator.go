@@ -124,7 +124,10 @@ func (q *queue) follow(now time.Time, p share.Position) bool {
 		l.logger.Info("share group removed, because its coordinator has no offset for it", "share_group", q.name)
 		return true
 	}
-	l.logger.Info("share group starts at a new offset", "share_group", q.name, "offset", int64(q.group.Next))
+	l.logger.Info("share group starts at a new offset", "share_group", q.name, "offset", int64(q.group.Position().Start))
+
+	// The position's deliveries may include returned records.
+	q.restartDelays(now)
 
 	// Retention may have passed the offset while the partition had no state for the group.
 	q.finishDeleted()
@@ -134,7 +137,7 @@ func (q *queue) follow(now time.Time, p share.Position) bool {
 // replaceState starts anew at a position, or removes the state. It reports whether it could.
 func (q *queue) replaceState(p share.Position) bool {
 	l := q.leader
-	if !q.mayWrite(1 + len(q.name)/changeBytes) {
+	if !q.mayWrite(1 + (len(q.name)+len(p.Deliveries))/changeBytes) {
 		return false
 	}
 
@@ -148,12 +151,23 @@ func (q *queue) replaceState(p share.Position) bool {
 	q.group = nil
 
 	if p.Exists() {
+		// If the log has lost records of the deliveries, new records will reuse their offsets.
+		if p.Deliveries.Next() > l.log.HighWatermark || !sharestate.ValidDeliveries(p.Deliveries) {
+			l.logger.Warn("the copied state of a share group does not fit the log; finished records may be delivered again",
+				"share_group", q.name, "offset", int64(p.Start))
+			p.Deliveries = ""
+		}
 		p.Start = min(p.Start, l.log.HighWatermark)
 		q.group = sharestate.NewGroup(q.name, p)
 	} else {
 		p = share.Position{}
 	}
 
-	l.partition.Propose(sharestate.Frame{Group: q.name, Position: p}, func(time.Time) {})
+	l.partition.Propose(sharestate.Frame{Group: q.name, Position: p}, func(time.Time) {
+		// Failed records among the deliveries get their dead letters only after this commit.
+		if p.Deliveries != "" {
+			q.post(func(time.Time) { q.letters.due = true })
+		}
+	})
 	return true
 }

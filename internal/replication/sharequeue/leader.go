@@ -101,27 +101,47 @@ func (l *Leader) Close() {
 // Progress describes the groups of the committed state, ascending by name.
 func (l *Leader) Progress() (all []share.Progress) {
 	for _, g := range l.partition.Committed().Groups() {
-		p := share.Progress{Group: g.Name, Position: g.Position()}
-		if at, found := l.search(g.Name); found {
-			p.Delayed = l.queues[at].delayed.locks
-			p.Locked = l.queues[at].locks.Offsets() - p.Delayed
-		}
-
-		// Records that retention has passed are finished soon, unless they await a dead letter.
-		p.Start = max(p.Start, l.log.Start)
-		p.Lag = l.records(share.Range{First: max(g.Next, l.log.Start), Next: l.log.HighWatermark})
-		for span := range g.Unfinished(sharestate.AllOffsets) {
-			if span.Value.Status == sharestate.Open {
-				p.Lag += l.records(share.Range{First: max(span.First, l.log.Start), Next: span.Next})
-				continue
-			}
-			p.Start = min(p.Start, span.First)
-			p.Lag += span.Len()
-			p.DeadLetters += span.Len()
-		}
-		all = append(all, p)
+		all = append(all, l.progressOf(g))
 	}
 	return all
+}
+
+// Export describes one group of the committed state, with its Deliveries. The result is zero if the
+// group has no state.
+func (l *Leader) Export(now time.Time, group string) share.Progress {
+	groups := l.partition.Committed().Groups()
+	at := slices.IndexFunc(groups, func(g *sharestate.Group) bool { return g.Name == group })
+	if at < 0 {
+		return share.Progress{}
+	}
+
+	p := l.progressOf(groups[at])
+	p.Deliveries = groups[at].Deliveries(p.Start)
+
+	// An earlier leader may have written a dead letter without finishing its record. Only this cluster
+	// would recognize a second one, so that must not wait for Maintain.
+	if p.DeadLetters > 0 {
+		l.touch(now, group)
+	}
+	return p
+}
+
+func (l *Leader) progressOf(g *sharestate.Group) share.Progress {
+	p := share.Progress{Group: g.Name, Position: g.Position()}
+	p.Lag, p.DeadLetters = g.Backlog(share.Range{First: l.log.Start, Next: l.log.HighWatermark}, l.log.Gaps)
+	if at, found := l.search(g.Name); found {
+		p.Delayed = l.queues[at].delayed.locks
+		p.Locked = l.queues[at].locks.Offsets() - p.Delayed
+	}
+
+	// Records that retention has passed are finished soon, unless they await a dead letter.
+	p.Start = max(p.Start, l.log.Start)
+	for span := range g.Unfinished(share.Range{Next: l.log.Start}) {
+		if span.Value.Status != sharestate.Open {
+			p.Start = min(p.Start, span.First)
+		}
+	}
+	return p
 }
 
 // records returns how many offsets of r are not known to be gaps.

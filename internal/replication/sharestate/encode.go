@@ -25,6 +25,9 @@ type Frame struct {
 const (
 	formReset   = 1
 	formChanges = 2
+	// formImport is a reset whose Position has Deliveries. It is one frame, so that no leader can find
+	// the new state ID without them. It needs cluster version 6.
+	formImport = 3
 )
 
 var errInvalid = errors.New("invalid state of share groups")
@@ -32,9 +35,14 @@ var errInvalid = errors.New("invalid state of share groups")
 // AppendTo appends the encoded frame to dst and returns the result.
 func (f *Frame) AppendTo(dst []byte) []byte {
 	if f.Group != "" {
-		dst = append(append(dst, formReset), f.ID[:]...)
+		form := byte(formReset)
+		if f.Deliveries != "" {
+			form = formImport
+		}
+
+		dst = append(append(dst, form), f.ID[:]...)
 		dst = binary.AppendUvarint(dst, uint64(f.Start))
-		return appendName(dst, f.Group)
+		return append(appendName(dst, f.Group), f.Deliveries...)
 	}
 
 	dst = append(append(dst, formChanges), f.ID[:]...)
@@ -47,12 +55,16 @@ func (f *Frame) AppendTo(dst []byte) []byte {
 // ParseFrame decodes the output of Frame.AppendTo, and rejects all else. It does not retain b.
 func ParseFrame(b []byte) (Frame, error) {
 	d := decoder{rest: b}
-	form := d.number(formChanges)
+	form := d.number(formImport)
 	f := Frame{Position: share.Position{ID: d.id()}}
 
-	if form == formReset {
+	if form == formReset || form == formImport {
 		f.Start = d.offset()
 		f.Group = d.name()
+	}
+	if form == formImport {
+		f.Deliveries = share.Deliveries(d.take(len(d.rest)))
+		d.require(f.Exists() && ValidDeliveries(f.Deliveries))
 	}
 	for form == formChanges && len(d.rest) > 0 {
 		f.Changes = append(f.Changes, d.span(Finished))

@@ -20,6 +20,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/gaps"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
@@ -55,9 +56,14 @@ type Group struct {
 	unfinished Spans[Record] // all below Next
 }
 
-// NewGroup returns the state of a group that starts at a position.
+// NewGroup returns the state of a group that starts at a position. It ignores Deliveries that it cannot
+// decode, which leaves their records unfinished.
 func NewGroup(name string, p share.Position) *Group {
-	return &Group{Name: name, ID: p.ID, Next: p.Start}
+	g := &Group{Name: name, ID: p.ID, Next: p.Start}
+	for _, c := range parseDeliveries(p.Deliveries) {
+		g.Apply(c)
+	}
+	return g
 }
 
 // Position returns the state ID and the first offset that is not finished.
@@ -73,6 +79,27 @@ func (g *Group) Unfinished(r share.Range) iter.Seq[Span[Record]] { return g.unfi
 
 // UnfinishedCount returns the number of unfinished offsets below Next.
 func (g *Group) UnfinishedCount() int64 { return g.unfinished.Offsets() }
+
+// Backlog counts the unfinished records in a log's range of offsets, and those among them that await a
+// dead letter. The latter also count below that range.
+func (g *Group) Backlog(log share.Range, known gaps.List) (lag, deadLetters int64) {
+	records := func(r share.Range) int64 {
+		if r = r.Within(log); r.Len() == 0 {
+			return 0
+		}
+		return known.Records(r.First, r.Next)
+	}
+
+	lag = records(share.Range{First: g.Next, Next: log.Next})
+	for span := range g.Unfinished(AllOffsets) {
+		if span.Value.Status == Open {
+			lag += records(span.Range)
+		} else {
+			deadLetters += span.Len()
+		}
+	}
+	return lag + deadLetters, deadLetters
+}
 
 // Apply makes one change. It does not affect records that are already finished.
 func (g *Group) Apply(c Change) {

@@ -178,6 +178,8 @@ func FuzzFrames(f *testing.F) {
 	first := reset("g", testID, 3)
 	second := changes(testID, change(3, 9, Open, 1), change(4, 5, Finished, 0), change(20, 21, Exhausted, 5))
 	f.Add(first.AppendTo(nil), second.AppendTo(nil))
+	first.Deliveries = "\x01\x09\x03\x01\x00\x02\x05\x03\x00"
+	f.Add(first.AppendTo(nil), second.AppendTo(nil))
 
 	f.Fuzz(func(t *testing.T, a, b []byte) {
 		var s State

@@ -76,9 +76,18 @@ func (h *Handler) AlterShareGroupOffsets(c *request.Call, req *kmsg.AlterShareGr
 		for j, p := range requested.Partitions {
 			row := &out.Partitions[j]
 			row.Partition, row.ErrorCode, row.ErrorMessage = p.Partition, code, message
-			if failure.code == errcode.None {
-				rows, offsets = append(rows, row), append(offsets, target.commit(p.Partition, p.StartOffset, -1, nil))
+			if failure.code != errcode.None {
+				continue
 			}
+
+			deliveries, err := importedDeliveries(&p, c.FromCopier, find.View.Version())
+			if err != nil {
+				row.ErrorCode, row.ErrorMessage = h.rowErrorOf(err).fields()
+				continue
+			}
+			offset := target.commit(p.Partition, p.StartOffset, -1, nil)
+			offset.Share.Deliveries = deliveries
+			rows, offsets = append(rows, row), append(offsets, offset)
 		}
 	}
 

@@ -57,12 +57,18 @@ func (h *Handler) DescribeShareGroupOffsets(c *request.Call, req *kmsg.DescribeS
 
 	ctx, cancel := h.ChangeContext(c, 0)
 	defer cancel()
+	var budget exportBudget
 	request.ParallelReads(len(groups), func(i int) {
-		h.addProgress(ctx, req.Groups[i].GroupID, groups[i].started)
+		exported := budget.newExport(&req.Groups[i], find.View.Version())
+		h.addProgress(ctx, req.Groups[i].GroupID, groups[i].started, exported)
+		if exported != nil && exported.full.Load() {
+			groups[i] = describedOffsets{failure: h.rowErrorOf(coordinator.ErrResponseFull)}
+		}
 		if req.Groups[i].Topics == nil {
 			groups[i].dropBlankRows()
 		}
 	})
+	size += responseSize(budget.used.Load())
 
 	resp := kmsg.NewPtrDescribeShareGroupOffsetsResponse()
 	return request.ReplyRows(c, int(size), resp, &resp.Groups, len(groups), func(i int) kmsg.DescribeShareGroupOffsetsResponseGroup {
@@ -192,9 +198,10 @@ func (g *describedOffsets) dropBlankRows() {
 	}
 }
 
-// bytes returns an upper bound on the encoded size of the topics, with what addProgress may add.
+// bytes returns an upper bound on the encoded size of the topics, with what addProgress may add apart
+// from deliveries.
 func (g *describedOffsets) bytes() int {
-	size := len(g.started) * max(wire.ShareLocksBytes, len(msgNoProgress))
+	size := len(g.started) * max(wire.ShareLocksBytes+wire.DeliveriesTagBytes, len(msgNoProgress))
 	for _, t := range g.topics {
 		size += shareTopicBytes + len(t.Topic)
 		for _, p := range t.Partitions {
@@ -204,8 +211,9 @@ func (g *describedOffsets) bytes() int {
 	return size
 }
 
-// addProgress asks the leaders of the partitions, and completes their rows.
-func (h *Handler) addProgress(ctx context.Context, group string, partitions []startedPartition) {
+// addProgress asks the leaders of the partitions, and completes their rows. It adds the deliveries
+// unless exported is nil.
+func (h *Handler) addProgress(ctx context.Context, group string, partitions []startedPartition, exported *export) {
 	if len(partitions) == 0 {
 		return
 	}
@@ -214,9 +222,16 @@ func (h *Handler) addProgress(ctx context.Context, group string, partitions []st
 		ids[i] = metadata.PartitionID{Topic: p.topic.ID, Partition: p.row.Partition}
 	}
 
-	for i, leader := range h.Node.ShareProgress(ctx, group, ids) {
+	var leaders []share.LeaderProgress
+	if exported == nil {
+		leaders = h.Node.ShareProgress(ctx, group, ids)
+	} else {
+		leaders = h.Node.ExportShares(ctx, group, ids, exported.reserve)
+	}
+
+	for i, leader := range leaders {
 		p, row := partitions[i], partitions[i].row
-		progress := leader.For(p.position)
+		progress := progressIn(leader, p.position)
 		if leader.Err == nil && progress.Start < 0 && progress.Lag == 0 {
 			continue
 		}
@@ -230,5 +245,10 @@ func (h *Handler) addProgress(ctx context.Context, group string, partitions []st
 
 		row.Lag = progress.Lag
 		wire.SetShareLocks(row, wire.ShareLocks{Locked: progress.Locked, DeadLetters: progress.DeadLetters, Delayed: progress.Delayed})
+
+		// Only a leader's deliveries are reserved yet.
+		if exported != nil && (progress.ID == leader.ID || exported.reserve(len(progress.Deliveries)) == nil) {
+			wire.SetDeliveries(&row.UnknownTags, string(progress.Deliveries))
+		}
 	}
 }

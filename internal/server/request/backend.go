@@ -31,6 +31,9 @@ type Node interface {
 	// ShareProgress asks the confirmed leaders of partitions, on any node, about a share group. It
 	// returns one result for each, in order, within 10 s.
 	ShareProgress(ctx context.Context, group string, partitions []metadata.PartitionID) []share.LeaderProgress
+	// ExportShares is ShareProgress with the group's deliveries, and needs cluster version 6. It passes
+	// the size of each result's deliveries to reserve, concurrently. An error of that replaces the result.
+	ExportShares(ctx context.Context, group string, partitions []metadata.PartitionID, reserve func(bytes int) error) []share.LeaderProgress
 }
 
 // Cluster is the node's view of its cluster.

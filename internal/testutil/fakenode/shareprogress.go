@@ -21,3 +21,14 @@ func (n *Node) ShareProgress(_ context.Context, _ string, partitions []metadata.
 	}
 	return results
 }
+
+// ExportShares implements request.Node like ShareProgress.
+func (n *Node) ExportShares(ctx context.Context, group string, partitions []metadata.PartitionID, reserve func(int) error) []share.LeaderProgress {
+	results := n.ShareProgress(ctx, group, partitions)
+	for i, r := range results {
+		if err := reserve(len(r.Deliveries)); err != nil {
+			results[i] = share.LeaderProgress{Err: err}
+		}
+	}
+	return results
+}

@@ -1,0 +1,317 @@
+package mirror_test
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/backup"
+	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/mirror"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
+)
+
+// The tests of this file run real members of the share group jobs on the topic pay. A delivery is
+// written as OFFSET#COUNT, such as "0#2" for the second delivery of offset 0.
+
+// jobs is one unfinished record, and the 20 that are accepted behind it.
+const jobs = 21
+
+// work runs a member for some seconds, and returns its deliveries by offset. It accepts each record,
+// unless others has another status for the offset. It keeps a record with the status 0 until it closes.
+func (s *site) work(others map[int64]kgo.AckStatus) string {
+	s.t.Helper()
+	worker := s.newClient(kgo.ShareGroup("jobs"), kgo.ConsumeTopics("pay"), kgo.WithDecompressor(decompressor{}))
+	defer worker.Close()
+
+	// A further poll would accept the records that are kept.
+	ctx, cancel := context.WithTimeout(s.t.Context(), 10*time.Second)
+	defer cancel()
+	records := worker.PollFetches(ctx).Records()
+	slices.SortFunc(records, func(a, b *kgo.Record) int { return int(a.Offset - b.Offset) })
+
+	var words []string
+	for _, r := range records {
+		words = append(words, fmt.Sprintf("%d#%d", r.Offset, r.DeliveryCount()))
+		if status, listed := others[r.Offset]; !listed {
+			r.Ack(kgo.AckAccept)
+		} else if status != 0 {
+			r.Ack(status)
+		}
+	}
+	s.must(worker.FlushAcks(s.t.Context()))
+	return strings.Join(words, " ")
+}
+
+func (s *site) wantWork(want string) {
+	s.t.Helper()
+	if got := s.work(nil); got != want {
+		s.t.Fatalf("deliveries = %q, want %q", got, want)
+	}
+}
+
+// firstDeliveries returns those of the offsets below next.
+func firstDeliveries(next int) string {
+	var words []string
+	for offset := range next {
+		words = append(words, fmt.Sprint(offset, "#1"))
+	}
+	return strings.Join(words, " ")
+}
+
+// workBehindOneJob produces the jobs to a group that starts at 0, and accepts all but the first and others.
+func (s *site) workBehindOneJob(others map[int64]kgo.AckStatus) {
+	s.t.Helper()
+	s.producePayments(0, jobs)
+
+	statuses := map[int64]kgo.AckStatus{0: 0}
+	maps.Copy(statuses, others)
+	if got := s.work(statuses); got != firstDeliveries(jobs) {
+		s.t.Fatalf("deliveries on the source = %q, want all jobs", got)
+	}
+}
+
+func (s *site) startJobs() {
+	s.t.Helper()
+	s.createTopic("pay", 1)
+	s.startShareGroup("jobs", "pay")
+	s.workBehindOneJob(nil)
+}
+
+func (s *site) jobsInPay() adminclient.GroupPartition {
+	s.t.Helper()
+	described := s.SharePartitions(s.t.Context(), adminclient.GroupSet{adminclient.AnyCoordinator: {"jobs"}})["jobs"]
+	s.must(described.Err)
+	return described.Value[slices.IndexFunc(described.Value, func(p adminclient.GroupPartition) bool { return p.Topic == "pay" })]
+}
+
+// switchOver runs a planned promotion, and requires one warning with each text.
+func (w *world) switchOver(cfg mirror.Config, warnings ...string) {
+	w.t.Helper()
+	report, err := w.promote(cfg, mirror.Promotion{})
+	w.must(err)
+
+	got := slices.DeleteFunc(report.Warnings, func(text string) bool { return !strings.Contains(text, "share group") })
+	if len(got) != len(warnings) {
+		w.t.Fatalf("warnings = %q, want %q", got, warnings)
+	}
+	wantText(w.t, "warnings", fmt.Sprint(got), warnings...)
+}
+
+func TestSwitchOverRepeatsNoFinishedJob(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(3), w.startSite(3)
+		source.createTopic("pay", 1)
+		source.createQueueOnPay()
+		source.configureGroup("jobs", "share.retry.backoff.ms=0")
+		c := w.startCopier(source, standby)
+		c.checkpoint()
+		source.workBehindOneJob(map[int64]kgo.AckStatus{5: kgo.AckReject, 9: 0})
+		source.producePayments(jobs, jobs+1)
+
+		w.switchOver(w.config(source, standby))
+		c.stop()
+		if lag := *standby.jobsInPay().Lag; lag != 3 {
+			t.Errorf("lag before the first fetch = %d, want 3", lag)
+		}
+
+		// The state must outlast restarts, first at the coordinator and then in the partition.
+		for _, want := range []string{"0#2 9#2 21#1", "0#3"} {
+			standby.restartAll()
+			if got := standby.work(map[int64]kgo.AckStatus{0: 0}); got != want {
+				t.Fatalf("deliveries = %q, want %q", got, want)
+			}
+			w.pause(time.Minute) // the partition reports
+		}
+		if letters := standby.logs("dlq.jobs")[0].records; len(letters) != 1 {
+			t.Errorf("dead letters = %v, want only that of offset 5", letters)
+		}
+	})
+}
+
+func (s *site) restartAll() {
+	s.StopAll()
+	for node := range s.addresses {
+		s.Restart(node + 1)
+	}
+	s.pause(5 * time.Second)
+	s.connect()
+}
+
+func TestFinishedJobsAreCopiedWithTheDocumentedACLs(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSecuredPair()
+		source.startShareGroup("jobs", "pay")
+		source.workBehindOneJob(nil)
+
+		w.startCopier(source, standby, asCopierUser).checkpoint()
+		w.switchOver(w.config(source, standby, asCopierUser))
+		standby.wantWork("0#2")
+	})
+}
+
+func TestSwitchOverLeavesAWaitingDeadLetterToTheStandby(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("pay", 1)
+		source.createQueueOnPay()
+		source.configureGroup("jobs", "share.retry.backoff.ms=0")
+		source.alterTopic("dlq.jobs", "errors.deadletterqueue.group.enable=false")
+		source.workBehindOneJob(map[int64]kgo.AckStatus{5: kgo.AckReject})
+
+		w.startCopier(source, standby).checkpoint()
+		w.switchOver(w.config(source, standby), "await their dead letters")
+		standby.alterTopic("dlq.jobs", "errors.deadletterqueue.group.enable=true")
+		standby.wantWork("0#2")
+
+		w.pause(5 * time.Second)
+		letters := standby.logs("dlq.jobs")[0].records
+		if len(letters) != 1 || letters[0].Value != paymentAt(5) || *standby.jobsInPay().Lag != 0 {
+			t.Errorf("dead letters = %v with the lag %d, want only that of offset 5", letters, *standby.jobsInPay().Lag)
+		}
+	})
+}
+
+// The start offset stays 0 in all cases, so only the finished records tell the states apart.
+func TestStandbyFollowsAQueueThatChangesAfterAnInterruptedPromotion(t *testing.T) {
+	changes := map[string]struct {
+		change func(source *site)
+		want   string
+	}{
+		"reset": {func(s *site) { s.startShareGroup("jobs", "pay") }, firstDeliveries(jobs)},
+		"deleted and created": {func(s *site) {
+			_, err := s.Admin.DeleteGroup(s.t.Context(), "jobs")
+			s.must(err)
+			s.startShareGroup("jobs", "pay")
+		}, firstDeliveries(jobs)},
+		"reset and worked on": {func(s *site) {
+			s.startShareGroup("jobs", "pay")
+			s.work(map[int64]kgo.AckStatus{0: 0, 7: 0})
+		}, "0#2 7#2"},
+		"delivered again": {func(s *site) { s.work(map[int64]kgo.AckStatus{0: 0}) }, "0#3"},
+	}
+
+	for name, tc := range changes {
+		for _, force := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s/force=%t", name, force), func(t *testing.T) {
+				inWorld(t, func(t *testing.T, w *world) {
+					source, standby := w.startSite(1), w.startSite(1)
+					source.startJobs()
+					c := w.startCopier(source, standby)
+					c.checkpoint()
+					standby.setState("pay", adminapi.MirrorSealed)
+					tc.change(source)
+
+					if force { // the promotion is given up, and the site is lost later
+						standby.setState("pay", adminapi.MirrorCopying)
+						c.checkpoint()
+						w.force(standby)
+					} else {
+						w.switchOver(w.config(source, standby))
+					}
+					standby.wantWork(tc.want)
+				})
+			})
+		}
+	}
+}
+
+func TestPlannedPromotionWaitsForFinishedJobsThatAreNotCopied(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("pay", 1)
+		source.startShareGroup("jobs", "pay")
+		source.workBehindOneJob(map[int64]kgo.AckStatus{7: 0})
+		c := w.startCopier(source, standby)
+		c.checkpoint()
+		c.stop()
+
+		source.work(map[int64]kgo.AckStatus{0: 0})
+		w.wantPromotionFails(w.config(source, standby), standby, `the finished records of share group "jobs" are not copied yet`)
+	})
+}
+
+// startSiteAt starts a single node at a cluster version.
+func (w *world) startSiteAt(version int16) *site {
+	s := w.startSite(1, brokertest.Settings("transactions.enable=false"), func(_ int, cfg *broker.Config) { cfg.Version1 = true })
+
+	req := kmsg.NewPtrUpdateFeaturesRequest()
+	req.FeatureUpdates = []kmsg.UpdateFeaturesRequestFeatureUpdate{{Feature: "oncemq.version", MaxVersionLevel: version, UpgradeType: 1}}
+	resp, err := req.RequestWith(w.t.Context(), s.Kafka)
+	w.must(err)
+	w.must(kerr.ErrorForCode(resp.ErrorCode))
+
+	s.connect() // the first client remembers that the share group APIs were missing
+	return s
+}
+
+func TestSwitchOverBelowClusterVersion6SaysThatJobsMayRepeat(t *testing.T) {
+	for reason, versions := range map[string][2]int16{"the source is not OnceMQ at": {5, 6}, "the destination is below": {6, 5}} {
+		t.Run(reason, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				source, standby := w.startSiteAt(versions[0]), w.startSiteAt(versions[1])
+				source.startJobs()
+				source.moveShareGroup("drained", "pay", jobs)
+
+				w.startCopier(source, standby).checkpoint()
+				w.switchOver(w.config(source, standby), `"jobs" continues at its oldest unfinished record of pay, `+
+					"so finished records may be delivered again: "+reason)
+				standby.wantWork(firstDeliveries(jobs))
+			})
+		})
+	}
+}
+
+// The standby may lack what the workers have written for the finished jobs.
+func TestForcedPromotionRewindsFinishedJobsThatAreAheadOfAnotherCopier(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("pay", 1)
+		source.createTopic("receipts", 1)
+		source.startShareGroup("jobs", "pay")
+		input := w.startCopier(source, standby, selecting("pay", ""))
+		output := w.startCopier(source, standby, selecting("receipts", ""))
+		w.pause(10 * interval)
+
+		output.stop()
+		source.workBehindOneJob(nil)
+		input.checkpoint()
+		input.stop()
+
+		if rewinds := w.force(standby).Rewinds; len(rewinds) != 1 || rewinds[0].From != jobs || rewinds[0].To != 0 {
+			t.Errorf("rewinds = %+v, want one from %d to 0", rewinds, jobs)
+		}
+		standby.wantWork(firstDeliveries(jobs))
+	})
+}
+
+// New records get the offsets of finished ones, before the group's first fetch.
+func TestFinishedJobsThatTheStandbyLosesHideNoNewOnes(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.startJobs()
+		c := w.startCopier(source, standby)
+		c.checkpoint()
+		w.switchOver(w.config(source, standby))
+		c.stop()
+
+		const kept = 15
+		standby.restore(standby.backUp(), backup.RestoreOptions{})
+		standby.connect()
+		if loss := standby.giveUp(kept, ".log").Partition.Loss; !loss.Truncates {
+			t.Fatalf("loss = %+v, want the end of the log", loss)
+		}
+		standby.producePayments(kept, jobs)
+		standby.wantWork(firstDeliveries(jobs))
+	})
+}

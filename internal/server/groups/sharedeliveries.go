@@ -1,0 +1,81 @@
+package groups
+
+import (
+	"fmt"
+	"sync/atomic"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/sharestate"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+)
+
+// This file has what the APIs for a share group's offsets do with its deliveries. The copier of mirrors
+// reads those on the source, and stores them with the start offsets on the destination.
+
+// exportBytesMax limits the deliveries in one response.
+const exportBytesMax = 32 << 20
+
+// exportBudget counts the bytes of the deliveries that a request has gathered.
+type exportBudget struct{ used atomic.Int64 }
+
+// export is the part of an exportBudget that one group uses. Its methods may be called concurrently.
+type export struct {
+	budget *exportBudget
+	used   atomic.Int64
+	full   atomic.Bool
+}
+
+// newExport returns nil unless a query asks for deliveries, and can have them. A list of topics could
+// repeat one partition's deliveries many times.
+func (b *exportBudget) newExport(q *shareOffsetsQuery, version metadata.Version) *export {
+	if _, asks := wire.DeliveriesOf(&q.UnknownTags); !asks || q.Topics != nil || version < metadata.Version6 {
+		return nil
+	}
+	return &export{budget: b}
+}
+
+// reserve returns coordinator.ErrResponseFull unless the response has room for more deliveries.
+func (e *export) reserve(bytes int) error {
+	e.used.Add(int64(bytes))
+	if e.budget.used.Add(int64(bytes)) > exportBytesMax && bytes > 0 {
+		e.full.Store(true)
+	}
+	if e.full.Load() {
+		e.budget.used.Add(-e.used.Swap(0)) // the group fails, and leaves its room to the others
+		return coordinator.ErrResponseFull
+	}
+	return nil
+}
+
+// progressIn is share.LeaderProgress.For, and also counts the deliveries of a stored position that the
+// leader has yet to take.
+func progressIn(leader share.LeaderProgress, stored share.Position) share.Progress {
+	p := leader.For(stored)
+	if stored.Deliveries != "" && stored.ID != leader.ID {
+		log := share.Range{First: leader.LogStart, Next: leader.HighWatermark}
+		p.Lag, p.DeadLetters = sharestate.NewGroup("", stored).Backlog(log, leader.Gaps)
+	}
+	return p
+}
+
+// importedDeliveries returns the deliveries in a partition of an AlterShareGroupOffsets request. Below
+// cluster version 6 it ignores them, as older releases do.
+func importedDeliveries(p *kmsg.AlterShareGroupOffsetsRequestTopicPartition, copier bool, version metadata.Version) (share.Deliveries, error) {
+	encoded, _ := wire.DeliveriesOf(&p.UnknownTags)
+	d := share.Deliveries(encoded)
+
+	switch {
+	case d == "" || version < metadata.Version6:
+		return "", nil
+	case !copier:
+		return "", fmt.Errorf("%w: only the copier of a mirror may set deliveries", errcode.ErrInvalidRequest)
+	case !sharestate.ValidDeliveries(d):
+		return "", fmt.Errorf("%w: the deliveries are malformed", errcode.ErrInvalidRequest)
+	}
+	return d, nil
+}

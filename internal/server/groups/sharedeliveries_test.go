@@ -1,0 +1,103 @@
+package groups_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/share"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/testutil/fakenode"
+	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
+)
+
+// someDeliveries says that offset 3 has been delivered twice, and that 4 to 8 are finished.
+const someDeliveries = "\x01\x09\x03\x01\x00\x02\x05\x03\x00"
+
+// addMirror creates the mirror copy, whose leader has the offsets 0 to 9.
+func (s *shareClient) addMirror() {
+	notes := metadata.MirrorNotes(adminapi.NewMirror{Source: adminapi.MirrorSource{Cluster: "old", Topic: [16]byte{1}}}, 1)
+	s.Node.Mu.Lock()
+	defer s.Node.Mu.Unlock()
+
+	s.Node.PlaceTopic("copy", [][]int32{{fakenode.ID}}, notes)
+	s.Node.Shares[fakenode.Key{Topic: kafkatest.TopicID("copy")}] = share.LeaderProgress{HighWatermark: 10}
+}
+
+// importDeliveries sets the start offset 3 in partition 0 of a topic.
+func (s *shareClient) importDeliveries(clientID, topic, deliveries string) string {
+	p := kmsg.AlterShareGroupOffsetsRequestTopicPartition{StartOffset: 3}
+	wire.SetDeliveries(&p.UnknownTags, deliveries)
+	req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: "s"}
+	req.Topics = []kmsg.AlterShareGroupOffsetsRequestTopic{{Topic: topic, Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{p}}}
+
+	client := s.FranzClient(s.t, kgo.ClientID(clientID))
+	defer client.Close()
+	resp, err := req.RequestWith(s.t.Context(), client.SeedBrokers()[0])
+	if err != nil || resp.ErrorCode != 0 {
+		s.t.Fatalf("response = %+v, error %v", resp, err)
+	}
+	return codeName(resp.Topics[0].Partitions[0].ErrorCode)
+}
+
+// export returns the deliveries of the first partition, "untold", or the name of the group's error.
+func (s *shareClient) export(topics ...kmsg.DescribeShareGroupOffsetsRequestGroupTopic) string {
+	query := kmsg.DescribeShareGroupOffsetsRequestGroup{GroupID: "s", Topics: topics}
+	wire.SetDeliveries(&query.UnknownTags, "")
+	req := &kmsg.DescribeShareGroupOffsetsRequest{Version: 1, Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{query}}
+
+	g := kafkatest.Ask[*kmsg.DescribeShareGroupOffsetsResponse](s.c, req).Groups[0]
+	if g.ErrorCode != 0 {
+		return codeName(g.ErrorCode)
+	}
+	if deliveries, told := wire.DeliveriesOf(&g.Topics[0].Partitions[0].UnknownTags); told {
+		return deliveries
+	}
+	return "untold"
+}
+
+func TestOnlyTheCopierSetsDeliveries(t *testing.T) {
+	runShares(t, metadata.Version6, func(s *shareClient) {
+		s.addMirror()
+		s.want(s.importDeliveries("app", "t", someDeliveries), "INVALID_REQUEST")
+		s.want(s.importDeliveries(adminapi.CopierClientID, "t", someDeliveries), "POLICY_VIOLATION")
+		s.want(s.importDeliveries(adminapi.CopierClientID, "copy", someDeliveries[:6]), "INVALID_REQUEST")
+		s.want(s.offsets(), "")
+
+		s.want(s.importDeliveries(adminapi.CopierClientID, "copy", someDeliveries), "NONE")
+		s.want(s.offsets(), "copy/0: start 3, lag 2, locked 0, dead letters 0")
+		s.want(s.export(), someDeliveries)
+		s.want(s.export(kmsg.DescribeShareGroupOffsetsRequestGroupTopic{Topic: "copy", Partitions: []int32{0}}), "untold")
+	})
+}
+
+// A node of release 0.5.0 could be asked to join, or to apply the frame.
+func TestDeliveriesNeedClusterVersion6(t *testing.T) {
+	runShares(t, metadata.Version5, func(s *shareClient) {
+		s.addMirror()
+		s.want(s.importDeliveries(adminapi.CopierClientID, "copy", someDeliveries), "NONE")
+		s.want(s.offsets(), "copy/0: start 3, lag 7, locked 0, dead letters 0")
+		s.want(s.export(), "untold")
+	})
+}
+
+func TestDeliveriesOfAResponseAreLimited(t *testing.T) {
+	runShares(t, metadata.Version6, func(s *shareClient) {
+		const partitions = 257
+		largest := share.Position{ID: share.StateID{1}, Deliveries: share.Deliveries(strings.Repeat("x", share.DeliveriesBytesMax))}
+
+		s.Node.AddTopic("wide", partitions)
+		for i := range int32(partitions) {
+			s.alter(i, 0, "wide")
+			<-s.events
+			s.Node.Mu.Lock()
+			s.Node.Shares[fakenode.Key{Topic: kafkatest.TopicID("wide"), Index: i}] = share.LeaderProgress{Progress: share.Progress{Position: largest}}
+			s.Node.Mu.Unlock()
+		}
+		s.want(s.export(), "COORDINATOR_LOAD_IN_PROGRESS")
+	})
+}
