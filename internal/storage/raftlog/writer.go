@@ -180,6 +180,21 @@ func (w *Writer) Roll() { w.queue(nil) }
 
 // queue adds m, or a roll if m is nil, to the next flush, and starts that flush if it can.
 func (w *Writer) queue(m *pb.Message) {
+	if inMemory := w.addPending(m); !inMemory || w.flushInMemory() {
+		return
+	}
+
+	// A flusher resumes the flush where it has stopped.
+	f := w.flushers
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	w.flushingSince.Store(0)
+	f.enqueue(w)
+}
+
+// addPending adds m to the pending messages and schedules the writer. If inMemory is true, the
+// caller owns the writer instead of a flusher, and must go on with flushInMemory.
+func (w *Writer) addPending(m *pb.Message) (inMemory bool) {
 	f := w.flushers
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -189,11 +204,11 @@ func (w *Writer) queue(m *pb.Message) {
 	// A busy writer is scheduled again when its flush or its frame ends.
 	w.pending = coalesce(w.pending, m)
 	if w.state != writerIdle && (w.state != writerLogged || !w.mayOverlap()) {
-		return
+		return false
 	}
 	if !w.mayFlushInMemory(m) {
 		f.enqueue(w)
-		return
+		return false
 	}
 
 	// An append to the segment's buffer does no I/O, so the loop takes the place of a flusher and
@@ -202,16 +217,7 @@ func (w *Writer) queue(m *pb.Message) {
 	w.takePending(len(w.pending))
 	w.waitingSince.CompareAndSwap(0, f.meter.now.Load())
 	w.flushingSince.Store(f.meter.now.Load())
-
-	f.mu.Unlock()
-	joined := w.flushInMemory()
-	f.mu.Lock()
-
-	// A flusher resumes the flush where it has stopped.
-	if !joined {
-		w.flushingSince.Store(0)
-		f.enqueue(w)
-	}
+	return true
 }
 
 // coalesce adds m, or a roll if m is nil, to the messages of the next flush, which writes all their
