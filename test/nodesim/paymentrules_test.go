@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/share"
@@ -17,6 +18,7 @@ const (
 	paymentDuplicated rule = "a payment is stored twice"
 	paymentNotBooked  rule = "the consumer group has not processed a payment"
 	paymentNotWorked  rule = "the share group has not processed a payment"
+	paymentRepeated   rule = "a planned promotion repeats a finished job"
 )
 
 // paymentsVerified is the key of checkResult.counts for the payments that have needed no excuse.
@@ -29,6 +31,10 @@ type paymentCheck struct {
 
 	topic, group            string // the group is the share group
 	bookingTopic, deadTopic string
+
+	// planned means that the promotion was. No operator has touched the share group after lastStretch.
+	planned     bool
+	lastStretch time.Duration
 
 	resent map[int64]bool
 	// What the standby holds at the end, by value.
@@ -75,6 +81,29 @@ func (c paymentCheck) check(counts map[string]int) finding {
 		default:
 			return findingOf(broken, "%s has %d copies of %d; seen there before: %v, resent: %v, sent to the source: %v, booked there: %v",
 				c.topic, c.stored[value], value, copied[value], c.resent[value], sends, bookingsOf[value])
+		}
+	}
+	return c.checkRepeats(counts)
+}
+
+// checkRepeats requires that a planned promotion delivers no record whose accept or reject the source
+// has confirmed.
+func (c paymentCheck) checkRepeats(counts map[string]int) finding {
+	if !c.planned {
+		return finding{}
+	}
+
+	finishes := func(o *op) bool { return o.kind == shareAck && o.ok() && (o.ack == share.Accept || o.ack == share.Reject) }
+	deliveries := filter(c.standby.ops, func(o *op) bool { return o.kind == shareDelivery && o.topic == c.topic })
+	for _, done := range filter(c.source.ops, func(o *op) bool { return finishes(o) && o.topic == c.topic && o.start >= c.lastStretch }) {
+		for _, got := range filter(deliveries, func(o *op) bool { return o.partition == done.partition }) {
+			if got.offset == done.offset {
+				return findingOf(paymentRepeated, "on the source: %v, on the standby: %v", done, got)
+			}
+		}
+
+		if slices.ContainsFunc(deliveries, func(o *op) bool { return o.partition == done.partition && o.offset < done.offset }) {
+			counts["takeover: finished jobs behind an unfinished one"]++
 		}
 	}
 	return finding{}

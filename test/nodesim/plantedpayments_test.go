@@ -38,7 +38,13 @@ func TestCheckerPayments(t *testing.T) {
 		copied         = func(c *paymentCheck) {
 			c.standby.ops = append(c.standby.ops, &op{kind: fetch, topic: "pay", offset: 5, values: []int64{1}})
 		}
-		forgotten = func(c *paymentCheck) {
+		planned  = func(c *paymentCheck) { c.planned = true }
+		repeated = func(c *paymentCheck) {
+			c.source.ops = append(c.source.ops, &op{kind: shareAck, topic: "pay", offset: 5, value: 1, ack: share.Accept})
+			c.standby.ops = append(c.standby.ops, &op{kind: shareDelivery, topic: "pay", offset: 5, value: 1})
+		}
+		unconfirmed = func(c *paymentCheck) { c.source.ops[2].code = noResponse }
+		forgotten   = func(c *paymentCheck) {
 			c.standby.duplicates = losses{{at: time.Minute, topic: "pay", first: 5, next: 6}}
 		}
 	)
@@ -87,6 +93,10 @@ func TestCheckerPayments(t *testing.T) {
 		{"not accepted", paymentNotWorked, changes{released}},
 		{"dead letter", "", changes{released, dead}},
 		{"dead letters given up", "", changes{released, onStandby("dlq", 0, 1)}},
+
+		{"repeated by a planned promotion", paymentRepeated, changes{planned, repeated}},
+		{"repeated by a forced promotion", "", changes{repeated}},
+		{"repeated after an unconfirmed accept", "", changes{planned, repeated, unconfirmed}},
 	} {
 		c := plantedPayment()
 		for _, change := range tc.changes {

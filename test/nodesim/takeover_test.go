@@ -117,6 +117,8 @@ type takeover struct {
 	bookings  *drillTopic
 	// watchers read the mirrors while the source has its episode. It is nil at other times.
 	watchers *probes
+	// lastStretch is when the share groups had finished all earlier payments.
+	lastStretch time.Duration
 }
 
 func playTakeover(t *testing.T, run string, seed uint64, sc takeoverScript) (counts map[string]int) {
@@ -275,7 +277,7 @@ func (k *takeover) moveApplication(c cutover) {
 	if !c.force {
 		if report, promoted := k.switchOver(); promoted {
 			k.source.end(byKill, k.source.members...)
-			k.finishWork(report)
+			k.finishWork(report, true)
 			return
 		}
 	}
@@ -283,7 +285,7 @@ func (k *takeover) moveApplication(c cutover) {
 	k.loseSource(c.split)
 	pause(max(expiresAt-s.now(), 0))
 	if report, ok := k.failOver(); ok {
-		k.finishWork(report)
+		k.finishWork(report, false)
 	}
 }
 
@@ -308,6 +310,7 @@ func (k *takeover) beginLastStretch(c cutover) (expiresAt time.Duration) {
 		}
 	}
 
+	k.lastStretch = s.now()
 	s.startClients()
 	pause(s.d.between(3*checkpointInterval, 6*checkpointInterval))
 	if c.split {
@@ -395,7 +398,7 @@ func (k *takeover) promote(how mirror.Promotion, mayRefuse bool) (report mirror.
 }
 
 // finishWork resends the recent payments, runs both groups to the end, and applies the rules.
-func (k *takeover) finishWork(report mirror.Report) {
+func (k *takeover) finishWork(report mirror.Report, planned bool) {
 	s := k.standby
 	s.standby.stopCopiers()
 	s.serial.Add(k.source.serial.Load()) // new payments need new keys
@@ -419,6 +422,7 @@ func (k *takeover) finishWork(report mirror.Report) {
 
 		c := paymentCheck{
 			source: &k.source.history, standby: &s.history, differences: report.Differences,
+			planned: planned, lastStretch: k.lastStretch,
 			topic: t.topic.name, group: t.queue.group, bookingTopic: bookings.topic.name, deadTopic: deadLetters.topic.name,
 			resent: resent, stored: s.countValues(t), booked: s.countValues(bookings), dead: s.countValues(deadLetters),
 		}
