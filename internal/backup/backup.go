@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -41,12 +42,13 @@ type Options struct {
 // run is the state of one call of Run.
 type run struct {
 	Options
-	dir     directory
-	next    manifest
-	logs    map[seglog.GroupID]storedLog
-	view    *metadata.View // the metadata that next lists
-	timeout atomic.Int64   // a time.Duration
-	skipped atomic.Bool    // a partition was unavailable
+	dir      directory
+	previous *manifest // nil in the first run
+	next     manifest
+	logs     map[seglog.GroupID]storedLog
+	view     *metadata.View // the metadata that next lists
+	timeout  atomic.Int64   // a time.Duration
+	skipped  atomic.Bool    // a partition was unavailable
 	// prefixFiles has the names of the complete prefix files and key runs in the directory.
 	prefixFiles sync.Map
 	// corrupt has the names of the files that verify has found corrupt, and whether each is repaired.
@@ -75,6 +77,8 @@ func Run(ctx context.Context, o Options) (_ Summary, err error) {
 	previous, err := d.readManifest()
 	if err == nil && previous == nil {
 		err = d.markFirstRun()
+	} else if err == nil {
+		err = d.checkDeletedSizes(previous.Deleted)
 	}
 	if err == nil { // a killed run may not have synced the manifest's name, on which sweep relies
 		err = vfs.SyncDirAndParents(o.FS, o.Dir)
@@ -92,7 +96,7 @@ func Run(ctx context.Context, o Options) (_ Summary, err error) {
 		err = r.verify(ctx, previous)
 	}
 	if err == nil {
-		err = r.downloadCluster(ctx)
+		err = r.stage(ctx)
 	}
 	if err != nil {
 		return Summary{}, errors.Join(err, d.sweep(previous))
@@ -107,33 +111,13 @@ func Run(ctx context.Context, o Options) (_ Summary, err error) {
 	}
 
 	s := r.next.summary()
-	s.DroppedTopics = droppedTopics(previous, &r.next)
+	s.DroppedTopics = []string{}
 	s.CorruptFiles = r.corruptFiles()
 	return s, nil
 }
 
-// droppedTopics returns the names of the topics that previous, which may be nil, has and next does
-// not. A topic that was deleted and created again counts.
-func droppedTopics(previous, next *manifest) []string {
-	dropped := []string{}
-	if previous == nil {
-		return dropped
-	}
-
-	kept := map[metadata.ID]bool{}
-	for _, l := range next.Logs {
-		kept[l.TopicID] = true
-	}
-	for _, l := range previous.Logs {
-		if l.Partition == 0 && !kept[l.TopicID] {
-			dropped = append(dropped, l.Topic)
-		}
-	}
-	return dropped
-}
-
 func newRun(o Options, previous *manifest) *run {
-	r := &run{Options: o, dir: directory{o.FS, o.Dir}, logs: map[seglog.GroupID]storedLog{}}
+	r := &run{Options: o, dir: directory{o.FS, o.Dir}, previous: previous, logs: map[seglog.GroupID]storedLog{}}
 	r.next = manifest{Run: 1, Started: o.Now().UTC()}
 	r.timeout.Store(int64(o.Timeout))
 	if previous == nil {
@@ -142,6 +126,7 @@ func newRun(o Options, previous *manifest) *run {
 
 	r.next.Cluster = previous.Cluster
 	r.next.Run = previous.Run + 1
+	r.next.Deleted = slices.Clone(previous.Deleted)
 	for _, l := range previous.Logs {
 		r.logs[l.Group] = l
 		for _, f := range l.immutableFiles() {
@@ -151,36 +136,49 @@ func newRun(o Options, previous *manifest) *run {
 	return r
 }
 
-// downloadCluster downloads the cluster and stages the manifest.
-func (r *run) downloadCluster(ctx context.Context) error {
+// stage downloads the cluster and stages the manifest.
+func (r *run) stage(ctx context.Context) error {
+	body, err := r.downloadCluster(ctx)
+	if err != nil {
+		return err
+	}
+	if err := r.finishDeleted(ctx); err != nil {
+		return err
+	}
+
+	r.next.Format = r.next.lowestFormat()
+	return r.dir.stage(&r.next, body)
+}
+
+// downloadCluster brings the next manifest up to date, and returns the metadata.
+func (r *run) downloadCluster(ctx context.Context) ([]byte, error) {
 	for attempt := 1; ; attempt++ {
 		body, err := r.downloadLogs(ctx)
-		if err != nil {
-			return err
-		}
-		if r.next.Format != transactionsFormat {
-			return r.dir.stage(&r.next, body)
+		if err != nil || !r.next.hasTransactions() {
+			return body, err
 		}
 
 		// A cut reads the metadata again and changes r.next, so the manifest is saved before it.
 		uncut := r.next
 		uncut.Torn = true
 		if r.SkipUnavailable && r.skipped.Load() {
-			return r.stageUncut(uncut, body)
+			r.next = uncut
+			return body, nil
 		}
 
 		switch cutBody, err := r.cut(ctx); {
 		case err == nil:
-			return r.dir.stage(&r.next, cutBody)
+			return cutBody, nil
 		case ctx.Err() != nil:
-			return context.Cause(ctx)
+			return nil, context.Cause(ctx)
 		case !errors.Is(err, ErrUnavailable):
-			return err
+			return nil, err
 		case attempt < cutAttempts:
 		case r.SkipUnavailable:
-			return r.stageUncut(uncut, body)
+			r.next = uncut
+			return body, nil
 		default:
-			return fmt.Errorf("keep transactions whole: %w", err)
+			return nil, fmt.Errorf("keep transactions whole: %w", err)
 		}
 
 		select {
@@ -188,11 +186,6 @@ func (r *run) downloadCluster(ctx context.Context) error {
 		case <-r.After(time.Duration(attempt) * time.Second): // a coordinator may be failing over
 		}
 	}
-}
-
-func (r *run) stageUncut(m manifest, body []byte) error {
-	r.next = m
-	return r.dir.stage(&r.next, body)
 }
 
 // downloadLogs brings all stored logs up to date in the phases of phaseOrder, and returns the
@@ -271,7 +264,7 @@ func (r *run) readMetadata(ctx context.Context) ([]byte, error) {
 }
 
 func (r *run) listLogs(view *metadata.View) error {
-	// A log may leave the backup only if its topic was deleted. Otherwise the cluster has lost it.
+	// A log may leave the metadata only if its topic was deleted. Otherwise the cluster has lost it.
 	for _, l := range r.logs {
 		t, ok := view.ByID(l.TopicID)
 		kept := ok && int(l.Partition) < len(t.Partitions) && t.Partitions[l.Partition].Group == uint64(l.Group)
@@ -281,30 +274,32 @@ func (r *run) listLogs(view *metadata.View) error {
 		}
 	}
 
+	if err := r.keepDeleted(view); err != nil {
+		return err
+	}
+
 	r.view = view
-	r.next.Format = plainFormat
 	r.next.Logs = nil
 	for _, t := range view.All() {
-		for i, p := range t.Partitions {
-			l := r.logs[seglog.GroupID(p.Group)]
-			l.Group = seglog.GroupID(p.Group)
-			l.Topic = t.Name
-			l.TopicID = t.ID
-			l.Partition = int32(i)
-			if l.order() == metadata.BackupNever { // an empty log is never stale
-				l.AsOf = r.next.Started
-			}
-
-			switch {
-			case t.Name == metadata.TransactionsTopic:
-				r.next.Format = transactionsFormat
-			case !l.Prefix.IsZero() || !l.Keys.IsZero():
-				r.next.Format = max(r.next.Format, prefixFormat)
-			}
-			r.next.Logs = append(r.next.Logs, l)
-		}
+		r.next.Logs = append(r.next.Logs, r.logsOf(t)...)
 	}
 	return nil
+}
+
+// logsOf returns a stored log for each partition of a topic. It is empty if no run has copied it.
+func (r *run) logsOf(t *metadata.Topic) (logs []storedLog) {
+	for i, p := range t.Partitions {
+		l := r.logs[seglog.GroupID(p.Group)]
+		l.Group = seglog.GroupID(p.Group)
+		l.Topic = t.Name
+		l.TopicID = t.ID
+		l.Partition = int32(i)
+		if l.order() == metadata.BackupNever { // an empty log is never stale
+			l.AsOf = r.next.Started
+		}
+		logs = append(logs, l)
+	}
+	return logs
 }
 
 // update brings a stored log up to date. It leaves l as it is if the topic was deleted or the

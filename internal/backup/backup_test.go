@@ -72,19 +72,16 @@ func TestBatchLargerThanAChunk(t *testing.T) {
 	n.wantRestores(disk)
 }
 
-func TestBackupDropsWhatTheClusterHasDeleted(t *testing.T) {
+func TestBackupDropsTheRecordsThatTheClusterHasDeleted(t *testing.T) {
 	n, disk := startFilledNode(t), memfs.New()
-	n.create("old", 1)
 	n.backUp(disk)
 	first := names(t, disk, backupDir+"/files")
 	n.trim(15, 2)
-	_, err := n.admin.DeleteTopic(t.Context(), "old")
-	noError(t, err)
-	if s := n.backUp(disk); s.Records != 5 || s.Topics != 1 || !slices.Equal(s.DroppedTopics, []string{"old"}) {
-		t.Fatalf("summary = %+v, want 5 records in 1 topic, and old dropped", s)
+	if s := n.backUp(disk); s.Records != 5 || s.Topics != 1 {
+		t.Fatalf("summary = %+v, want 5 records in 1 topic", s)
 	}
-	if left := names(t, disk, backupDir+"/files"); len(left) > len(first)-2 {
-		t.Fatalf("files = %v, want no deleted topic or segment of %v", left, first)
+	if left := names(t, disk, backupDir+"/files"); len(left) >= len(first) {
+		t.Fatalf("files = %v, want no deleted segment of %v", left, first)
 	}
 	n.wantRestores(disk)
 

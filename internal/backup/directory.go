@@ -113,6 +113,27 @@ func (d directory) markFirstRun() error {
 	return d.write(d.join(firstRunName), nil)
 }
 
+// checkIsBackup rejects a directory without a manifest.
+func (d directory) checkIsBackup() error {
+	names, err := d.fs.List(d.path)
+	switch {
+	case err != nil || slices.Contains(names, manifestName):
+		return err
+	case slices.Contains(names, filesName):
+		return fmt.Errorf("%w: there is no manifest: it was removed, or no run of `oncemq backup` has completed", ErrCorrupt)
+	}
+	return errors.New("not a backup: expected a directory that `oncemq backup` wrote")
+}
+
+// requireManifest is readManifest for a directory that must have one.
+func (d directory) requireManifest() (*manifest, error) {
+	m, err := d.readManifest()
+	if err == nil && m == nil {
+		err = fmt.Errorf("%w: the manifest is missing", ErrCorrupt)
+	}
+	return m, err
+}
+
 // readManifest returns nil if there is none.
 func (d directory) readManifest() (*manifest, error) {
 	text, err := d.readWhole(d.join(manifestName))
@@ -175,17 +196,22 @@ func (d directory) write(path string, whole []byte) error {
 // the other files must be durable already.
 func (d directory) stage(m *manifest, metadataBody []byte) error {
 	m.Metadata.add(metadataBody)
+	if err := d.write(d.file(metadataName(m.Run)), metadataBody); err != nil {
+		return err
+	}
+	if err := d.fs.SyncDir(d.join(filesName)); err != nil {
+		return err
+	}
+	return d.stageManifest(m)
+}
+
+// stageManifest writes m under a temporary name.
+func (d directory) stageManifest(m *manifest) error {
 	text, err := m.encode()
-	if err == nil {
-		err = d.write(d.file(metadataName(m.Run)), metadataBody)
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		err = d.fs.SyncDir(d.join(filesName))
-	}
-	if err == nil {
-		err = d.write(d.join(manifestTemporary), text)
-	}
-	return err
+	return d.write(d.join(manifestTemporary), text)
 }
 
 // commit replaces the manifest with the staged one. After an error either may be in effect.
@@ -198,8 +224,7 @@ func (d directory) commit() error {
 
 // checkSizes calls longer for each listed file that has additional bytes. It returns ErrCorrupt if
 // one is missing or too short.
-func (d directory) checkSizes(m *manifest, longer func(file vfs.File, listed int64) error) error {
-	listed := m.files()
+func (d directory) checkSizes(listed map[string]content, longer func(file vfs.File, listed int64) error) error {
 	for _, name := range slices.Sorted(maps.Keys(listed)) {
 		file, err := d.fs.Open(d.file(name))
 		if errors.Is(err, fs.ErrNotExist) {
@@ -222,15 +247,26 @@ func (d directory) checkSizes(m *manifest, longer func(file vfs.File, listed int
 	return nil
 }
 
-// sweep removes the files and bytes that the durable manifest m, which may be nil, does not list.
-func (d directory) sweep(m *manifest) error {
-	if err := d.checkSizes(m, vfs.File.Truncate); err != nil {
-		return err
+// checkDeletedSizes is checkSizes for the files of deleted topics. Its error names the topic.
+func (d directory) checkDeletedSizes(topics []deletedTopic) error {
+	for _, t := range topics {
+		if err := d.checkSizes(filesOf(t.Logs), ignoreExcess); err != nil {
+			return &DeletedTopicError{Topic: t.String(), err: err}
+		}
 	}
+	return nil
+}
+
+// ignoreExcess lets checkSizes accept the bytes that an interrupted run has appended.
+func ignoreExcess(vfs.File, int64) error { return nil }
+
+// removeUnlisted durably removes the files that the durable manifest m, which may be nil, does not list.
+func (d directory) removeUnlisted(m *manifest) error {
 	names, err := d.fs.List(d.join(filesName))
 	if err != nil {
 		return err
 	}
+
 	listed := m.files()
 	for _, name := range names {
 		if _, keep := listed[name]; !keep && ownFile.MatchString(name) {
@@ -238,6 +274,17 @@ func (d directory) sweep(m *manifest) error {
 				return err
 			}
 		}
+	}
+	return d.fs.SyncDir(d.join(filesName))
+}
+
+// sweep removes the files and bytes that the durable manifest m, which may be nil, does not list.
+func (d directory) sweep(m *manifest) error {
+	if err := d.checkSizes(m.files(), vfs.File.Truncate); err != nil {
+		return err
+	}
+	if err := d.removeUnlisted(m); err != nil {
+		return err
 	}
 
 	if err := d.remove(d.join(manifestTemporary)); err != nil || m == nil {

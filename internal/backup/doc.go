@@ -22,9 +22,10 @@
 //     offset is not ahead of the records. __dedup_conflicts follows them, so that it has every
 //     conflict that they have dropped. The metadata is downloaded last, so that it covers every
 //     producer ID.
-//  3. A run drops records from the backup only if the cluster has deleted their topic, moved the
-//     log start offset past them or compacted them away. It fails if the cluster has lost them in
-//     any other way. Without a manifest it removes only the files of an interrupted first run.
+//  3. A run drops records from the backup only if the cluster has moved the log start offset past
+//     them or compacted them away. It keeps a deleted topic until Prune removes it (deleted.go), and
+//     fails if the cluster has lost records in any other way. Without a manifest it removes only
+//     the files of an interrupted first run.
 //  4. A restored directory gets its state file last, atomically, after all data was verified and is
 //     durable. No broker starts on Raft groups without a state file.
 //  5. A prefix is replaced as a whole, and the downloaded log continues it without an offset gap up
@@ -37,4 +38,5 @@
 //     manifest says otherwise (cut.go).
 //  8. A restore replaces the state IDs of all share groups, so that they resume from their start
 //     offsets in __consumer_offsets and not from the later state of their partitions.
+//  9. A restore brings a deleted topic back only on request, and lists those that it leaves out.
 package backup

@@ -9,19 +9,20 @@ import (
 	"slices"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
-// The versions of the manifest and of the files that it lists. Only a backup with a compacted prefix
-// or key runs has the second, and only one with __transaction_state has the third.
+// The versions of the manifest and of the files that it lists. A backup has the lowest one that suffices,
+// so that earlier releases read it unless they would misread it.
 const (
 	plainFormat        = 1
-	prefixFormat       = 2
-	transactionsFormat = 3
+	prefixFormat       = 2 // with a compacted prefix or key runs
+	transactionsFormat = 3 // with __transaction_state
+	deletedFormat      = 4 // with deleted topics, whose files an earlier release would remove
+	formatMax          = deletedFormat
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -40,6 +41,34 @@ type manifest struct {
 	Torn bool `json:"torn,omitempty"`
 	// Logs has every partition in the metadata, by topic name and index.
 	Logs []storedLog `json:"logs"`
+	// Deleted has the topics that the metadata no longer has, in the order in which runs noticed that.
+	Deleted []deletedTopic `json:"deleted,omitempty"`
+}
+
+// allLogs returns the logs of the existing and of the deleted topics.
+func (m *manifest) allLogs() []storedLog {
+	logs := slices.Clone(m.Logs)
+	for _, t := range m.Deleted {
+		logs = append(logs, t.Logs...)
+	}
+	return logs
+}
+
+func (m *manifest) hasTransactions() bool {
+	return slices.ContainsFunc(m.Logs, func(l storedLog) bool { return l.Topic == metadata.TransactionsTopic })
+}
+
+// lowestFormat returns the format that the manifest's content needs.
+func (m *manifest) lowestFormat() int {
+	switch {
+	case len(m.Deleted) > 0:
+		return deletedFormat
+	case m.hasTransactions():
+		return transactionsFormat
+	case slices.ContainsFunc(m.Logs, func(l storedLog) bool { return !l.Prefix.IsZero() || !l.Keys.IsZero() }):
+		return prefixFormat
+	}
+	return plainFormat
 }
 
 // content describes the start of a file. Later bytes are from an interrupted run.
@@ -107,6 +136,14 @@ func (l *storedLog) records() int64 {
 	return count
 }
 
+// bytes returns the size of the log's files.
+func (l *storedLog) bytes() (total int64) {
+	for _, f := range l.files() {
+		total += f.Bytes
+	}
+	return total
+}
+
 func (l *storedLog) String() string { return fmt.Sprintf("%s/%d", l.Topic, l.Partition) }
 
 // segment is a file with a snapshot and the entries that follow it.
@@ -161,12 +198,18 @@ func segmentName(group seglog.GroupID, s segment) string {
 
 // files returns the listed files by name. A nil manifest lists none.
 func (m *manifest) files() map[string]content {
-	files := map[string]content{}
 	if m == nil {
-		return files
+		return nil
 	}
+	files := filesOf(m.allLogs())
 	files[metadataName(m.Run)] = m.Metadata
-	for _, l := range m.Logs {
+	return files
+}
+
+// filesOf returns the files of some logs by name.
+func filesOf(logs []storedLog) map[string]content {
+	files := map[string]content{}
+	for _, l := range logs {
 		for _, f := range l.files() {
 			files[f.name] = f.content
 		}
@@ -196,8 +239,8 @@ func decodeManifest(text []byte) (*manifest, error) {
 
 	// The format is read alone first, because a newer manifest may not decode and is not corrupt.
 	var version struct{ Format int }
-	if json.Unmarshal(line, &version) == nil && version.Format > transactionsFormat {
-		return nil, fmt.Errorf("%w: the backup has format %d, this version reads up to %d", ErrNewerFormat, version.Format, transactionsFormat)
+	if json.Unmarshal(line, &version) == nil && version.Format > formatMax {
+		return nil, fmt.Errorf("%w: the backup has format %d, this version reads up to %d", ErrNewerFormat, version.Format, formatMax)
 	}
 
 	m := &manifest{}
@@ -215,86 +258,15 @@ func (m *manifest) check() error {
 	if m.Format < plainFormat || m.Cluster == (metadata.ID{}) {
 		return errors.New("no format or cluster")
 	}
-	for _, l := range m.Logs {
+	for _, l := range m.allLogs() {
 		if !l.isComplete() {
 			return fmt.Errorf("the files of %s do not cover offsets %d to %d", &l, l.LogStart, l.End.Offset)
 		}
 	}
+	for _, t := range m.Deleted {
+		if err := t.check(); err != nil {
+			return err
+		}
+	}
 	return nil
-}
-
-// Summary describes a backup. `oncemq backup --json` prints it, so its field names are stable.
-type Summary struct {
-	ClusterID string `json:"cluster_id"` // the cluster that was backed up
-	// AsOf is the start of the last run, by the clock of its machine. The backup has all that was
-	// acknowledged with acks=all before then, except in stale partitions.
-	AsOf time.Time `json:"as_of"`
-	// Topics is the number of topics. Like the next two counts, it leaves out __consumer_offsets
-	// and __transaction_state.
-	Topics         int `json:"topics"`
-	PartitionCount int `json:"partition_count"` // the number of partitions
-	// Records is the number of records, including the offsets that duplicates left unused.
-	Records    int64       `json:"records"`
-	Bytes      int64       `json:"bytes"` // the size of all files
-	Partitions []Partition `json:"partitions"`
-	// DroppedTopics holds the deleted topics that this run removed from the backup.
-	DroppedTopics []string `json:"dropped_topics,omitzero"`
-	// CorruptFiles holds the files of earlier runs that this run found corrupt, and copied again or
-	// dropped.
-	CorruptFiles []string `json:"corrupt_files,omitzero"`
-	// TornTransactions is true if a transaction may be committed in only some of its partitions,
-	// because of --skip-unavailable or --skip-corrupt.
-	TornTransactions bool `json:"transactions_may_be_torn,omitempty"`
-}
-
-// Partition describes the records of a partition in a backup.
-type Partition struct {
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	LogStart  int64  `json:"start_offset"` // the first offset in the backup
-	End       int64  `json:"end_offset"`   // the first offset that may be missing
-	// AsOf is the start of the last run that copied the partition. If it is null, the partition is
-	// restored empty.
-	AsOf *time.Time `json:"as_of"`
-	// Stale means that the last run did not copy the partition.
-	Stale bool `json:"stale"`
-}
-
-func (m *manifest) summary() Summary {
-	s := Summary{
-		ClusterID:        bootstrap.FormatClusterID(m.Cluster),
-		AsOf:             m.Started,
-		Partitions:       []Partition{},
-		TornTransactions: m.Torn,
-	}
-	for _, c := range m.files() {
-		s.Bytes += c.Bytes
-	}
-	for _, l := range m.Logs {
-		if l.order() == metadata.BackupNever {
-			continue
-		}
-
-		p := Partition{
-			Topic:     l.Topic,
-			Partition: l.Partition,
-			LogStart:  int64(l.LogStart),
-			End:       int64(l.End.Offset),
-			Stale:     !l.AsOf.Equal(m.Started),
-		}
-		if !l.AsOf.IsZero() {
-			p.AsOf = &l.AsOf
-		}
-		s.Partitions = append(s.Partitions, p)
-
-		if metadata.IsCoordinatorTopic(l.Topic) {
-			continue
-		}
-		if l.Partition == 0 {
-			s.Topics++
-		}
-		s.PartitionCount++
-		s.Records += l.records()
-	}
-	return s
 }

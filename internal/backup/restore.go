@@ -16,7 +16,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/pacing"
@@ -46,8 +45,11 @@ type RestoreOptions struct {
 	DryRun bool
 	// SkipCorrupt restores each partition's newest run of intact files instead of failing.
 	SkipCorrupt bool
-	Random      io.Reader // cryptographically secure
-	Boot        [16]byte  // the machine's boot ID
+	// Undelete has the deleted topics to bring back. The others are left out, and only a DryRun
+	// without SkipCorrupt reads their files.
+	Undelete []Undeletion
+	Random   io.Reader // cryptographically secure
+	Boot     [16]byte  // the machine's boot ID
 	// DiskClock is that of Options.
 	DiskClock func() time.Time
 	Progress  *Progress
@@ -59,6 +61,9 @@ type Restored struct {
 	// ClusterID is the ID of the new cluster, or null if the backup was only verified.
 	ClusterID *string `json:"cluster_id"`
 	Backup    Summary `json:"backup"`
+	// Undeleted holds the deleted topics that --undelete brings back. The backup's totals count them,
+	// and its deleted topics are only those that are left out.
+	Undeleted []UndeletedTopic `json:"undeleted_topics,omitempty"`
 	// Lowered are the committed offsets that were beyond the end of their log.
 	Lowered []LoweredOffset `json:"lowered_offsets"`
 	// Raised holds the committed offsets that pointed to skipped records at the start of a log.
@@ -94,11 +99,12 @@ type LoweredOffset struct {
 // restorer is the state of one call of Restore.
 type restorer struct {
 	RestoreOptions
-	backup   directory
-	manifest *manifest
-	state    *metadata.State
-	logs     map[store.Partition]*restoredLog
-	target   *target // nil to verify only
+	backup    directory
+	manifest  *manifest
+	state     *metadata.State
+	logs      map[store.Partition]*restoredLog
+	undeleted []undeletedTopic
+	target    *target // nil to verify only
 
 	mu    sync.Mutex
 	moved []LoweredOffset
@@ -122,7 +128,7 @@ func (r *restorer) log(l *storedLog) *restoredLog {
 // file systems.
 func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error) {
 	r := &restorer{RestoreOptions: o, backup: directory{o.BackupFS, o.Dir}}
-	if err := r.checkIsBackup(); err != nil {
+	if err := r.backup.checkIsBackup(); err != nil {
 		return result, err
 	}
 	if o.Data != "" {
@@ -144,10 +150,8 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 
 	result = Restored{Lowered: []LoweredOffset{}, Skipped: []SkippedRecords{}, DroppedSettings: []int32{}}
 	o.Progress.TotalPartitions.Store(int64(len(r.manifest.Logs)))
-	logBytes := r.manifest.summary().Bytes - r.manifest.Metadata.Bytes
-	o.Progress.TotalBytes.Store(logBytes)
+	o.Progress.TotalBytes.Store(r.bytesToRead())
 	if o.SkipCorrupt {
-		o.Progress.TotalBytes.Add(logBytes) // they are read twice
 		if err := r.salvage(ctx, &result); err != nil {
 			return result, err
 		}
@@ -155,7 +159,7 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 
 	// The summary comes after salvage, so that its totals leave out the skipped records.
 	result.Backup = r.manifest.summary()
-	if len(result.Skipped) > 0 && r.manifest.Format == transactionsFormat {
+	if len(result.Skipped) > 0 && r.manifest.hasTransactions() {
 		result.Backup.TornTransactions = true
 	}
 
@@ -164,7 +168,7 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 	}
 
 	if o.DryRun {
-		err = forEach(ctx, len(r.manifest.Logs), r.restoreLog)
+		err = r.verify(ctx)
 	} else if err = r.restore(ctx); err == nil {
 		result.ClusterID = new(bootstrap.FormatClusterID(r.target.cluster))
 	}
@@ -173,8 +177,34 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 	return result, err
 }
 
-// reportChanges adds the forgotten keys, the dropped settings and the moved offsets to result.
+// bytesToRead returns the total for the progress.
+func (r *restorer) bytesToRead() (total int64) {
+	logs := r.manifest.Logs
+	switch {
+	case r.SkipCorrupt:
+		logs = slices.Concat(logs, logs) // they are read twice
+	case r.DryRun:
+		logs = r.manifest.allLogs()
+	}
+
+	for _, l := range logs {
+		total += l.bytes()
+	}
+	return total
+}
+
+// verify reads what a restore would. Without SkipCorrupt it vouches for the deleted topics too.
+func (r *restorer) verify(ctx context.Context) error {
+	if err := forEach(ctx, len(r.manifest.Logs), r.restoreLog); err != nil || r.SkipCorrupt {
+		return err
+	}
+	return r.verifyDeleted(ctx)
+}
+
+// reportChanges adds the undeleted topics, the forgotten keys, the dropped settings and the moved
+// offsets to result.
 func (r *restorer) reportChanges(result *Restored) {
+	result.Undeleted = r.describeUndeleted()
 	result.ForgottenKeys = r.forgottenKeys()
 
 	for _, b := range r.state.View().Brokers() {
@@ -213,30 +243,24 @@ func (r *restorer) inheritSettings() (map[string]string, error) {
 	return inherited, cmp.Or(err, result.Rejected)
 }
 
-func (r *restorer) checkIsBackup() error {
-	names, err := r.BackupFS.List(r.Dir)
-	switch {
-	case err != nil || slices.Contains(names, manifestName):
-		return err
-	case slices.Contains(names, filesName):
-		return fmt.Errorf("%w: there is no manifest: it was removed, or no run of `oncemq backup` has completed", ErrCorrupt)
-	}
-	return errors.New("not a backup: expected a directory that `oncemq backup` wrote")
-}
-
 // open reads all of the backup but the segments, prefix files and key runs.
 func (r *restorer) open() (err error) {
-	if r.manifest, err = r.backup.readManifest(); err != nil {
+	if r.manifest, err = r.backup.requireManifest(); err != nil {
 		return err
 	}
-	if r.manifest == nil {
-		return fmt.Errorf("%w: the manifest is missing", ErrCorrupt)
+	listed := map[string]content{metadataName(r.manifest.Run): r.manifest.Metadata}
+	if err := r.backup.checkSizes(listed, ignoreExcess); err != nil {
+		return err
+	}
+	if r.state, err = r.backup.readMetadata(r.manifest); err != nil {
+		return err
+	}
+	if err := r.undelete(); err != nil {
+		return err
 	}
 
-	// Additional bytes are from an interrupted run, and are not read. With SkipCorrupt, salvage
-	// deals with the files that are missing or short.
-	ignoreExcess := func(vfs.File, int64) error { return nil }
-	if err := r.backup.checkSizes(r.manifest, ignoreExcess); err != nil && !r.SkipCorrupt {
+	// With SkipCorrupt, salvage deals with the files that are missing or short.
+	if err := r.backup.checkSizes(filesOf(r.manifest.Logs), ignoreExcess); err != nil && !r.SkipCorrupt {
 		return err
 	}
 
@@ -245,9 +269,7 @@ func (r *restorer) open() (err error) {
 		l := &r.manifest.Logs[i]
 		r.logs[store.Partition{Topic: l.Topic, Index: l.Partition}] = &restoredLog{storedLog: l}
 	}
-
-	r.state, err = r.backup.readMetadata(r.manifest)
-	return err
+	return nil
 }
 
 func (r *restorer) restore(ctx context.Context) (err error) {
@@ -342,6 +364,10 @@ func (r *restorer) replay(ctx context.Context, l *storedLog, v logVisitor) error
 		return nil
 	}
 
+	if err := r.recommit(commits); err != nil {
+		return err
+	}
+
 	// The lock also covers Random.
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -364,82 +390,3 @@ type discard struct{}
 
 func (discard) snapshot(snapshot.Snapshot) error { return nil }
 func (discard) entry(seglog.Entry) error         { return nil }
-
-// commitReader collects the committed offsets in a partition of __consumer_offsets, as its
-// coordinator would, while it passes the log on.
-type commitReader struct {
-	logVisitor
-	log     *storedLog
-	logs    map[store.Partition]*restoredLog
-	commits *store.CommitSet
-	next    batch.Offset // of the next record that is appended
-}
-
-func newCommitReader(next logVisitor, log *storedLog, logs map[store.Partition]*restoredLog) *commitReader {
-	commits := store.NewCommitSet(func(p store.Partition) (id [16]byte, exists bool) {
-		if l, exists := logs[p]; exists {
-			return l.TopicID, true
-		}
-		return id, false
-	})
-	return &commitReader{logVisitor: next, log: log, logs: logs, commits: commits, next: log.End.Offset}
-}
-
-func (c *commitReader) entry(e seglog.Entry) error {
-	h, ok := batch.ParseHeader(e.Data)
-	readable := e.Kind == seglog.KindBatch && ok && h.Codec() == 0
-	if readable && h.NextOffset() > c.log.LogStart {
-		for r, err := range record.All(e.Data[batch.HeaderSize:], h) {
-			if err == nil {
-				c.commits.Replay(store.Record{Key: r.Key, Value: r.Value})
-			}
-		}
-	}
-	return c.logVisitor.entry(e)
-}
-
-// append adds a record with a timestamp to the end of the log.
-func (c *commitReader) append(r store.Record, timestamp int64) error {
-	b := record.Append(make([]byte, batch.HeaderSize), 0, r.Key, r.Value)
-	batch.PutHeader(b, 1, timestamp)
-	batch.SetOffsetAndTerm(b, c.next, c.log.End.Term)
-	c.next++
-	return c.logVisitor.entry(seglog.Entry{Kind: seglog.KindBatch, Term: c.log.End.Term, Data: b})
-}
-
-// replaceStateIDs makes every share group start anew at the offsets that its coordinator had. The
-// partitions were downloaded later, so they may call a record finished although the backup lacks
-// what the member wrote for it to another topic.
-func (c *commitReader) replaceStateIDs(random io.Reader) error {
-	for _, p := range c.commits.Partitions() {
-		if err := c.commits.Of(p).ReplaceStateIDs(random, c.append); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// move appends a commit for each offset beyond the end of its log, at which the consumer group
-// would skip the records that reuse those offsets. It does the same for an offset among the records
-// that are lost at the start, from which auto.offset.reset could skip all the others.
-func (c *commitReader) move() (moved []LoweredOffset, err error) {
-	for _, p := range c.commits.Partitions() {
-		l := c.logs[p]
-		lost := l.loss.Head
-		clamps := c.commits.Of(p).Clamp(int64(lost.First), int64(lost.Next), int64(l.End.Offset))
-
-		for _, clamp := range clamps {
-			if err := c.append(clamp.Record, clamp.Committed); err != nil {
-				return nil, err
-			}
-			moved = append(moved, LoweredOffset{
-				Group:     clamp.Group,
-				Topic:     p.Topic,
-				Partition: p.Index,
-				From:      clamp.From,
-				To:        clamp.To,
-			})
-		}
-	}
-	return moved, nil
-}

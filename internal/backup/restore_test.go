@@ -24,9 +24,7 @@ import (
 
 func (n *testNode) committed() int64 {
 	n.t.Helper()
-	offsets, err := n.admin.FetchOffsets(n.t.Context(), "billing")
-	noError(n.t, err)
-	return offsets["orders"][0].At
+	return n.committedIn("orders")
 }
 
 func TestRestoreKeepsEverythingInANewCluster(t *testing.T) {
@@ -189,7 +187,7 @@ func TestRestoreRejectsNewerBackup(t *testing.T) {
 	n.backUp(disk)
 	changes := map[string]func(d directory, m *manifest, body []byte) []byte{
 		"format": func(_ directory, m *manifest, body []byte) []byte {
-			m.Format = transactionsFormat + 1
+			m.Format = formatMax + 1
 			return body
 		},
 		"metadata": func(_ directory, _ *manifest, body []byte) []byte {

@@ -55,7 +55,7 @@ func (l *storedLog) files() (files []logFile) {
 // filesToVerify returns the files that a run verifies if it follows m and starts at now.
 func (m *manifest) filesToVerify(now time.Time) []logFile {
 	var files []logFile
-	for _, l := range m.Logs {
+	for _, l := range m.allLogs() {
 		files = append(files, l.files()...)
 	}
 	slices.SortFunc(files, func(a, b logFile) int { return strings.Compare(a.name, b.name) })

@@ -156,6 +156,9 @@ type drillBackup struct {
 	*drill
 	asOf     time.Duration // when the last successful run began
 	failures atomic.Int64  // selects the member that stands for backup.AnyNode
+	// downtime passes between the loss of the nodes and the restore, which brings undelete back.
+	downtime time.Duration
+	undelete []backup.Undeletion
 }
 
 // newBackup makes a backup in a new directory.
@@ -228,10 +231,13 @@ func (b *drillBackup) run(allowed error) (succeeded, interrupted bool) {
 // its replication factor without a command.
 func (b *drillBackup) restore(skipCorrupt bool) {
 	factors := b.replicationFactors()
-	if !b.restoreAlone(skipCorrupt) {
-		return
+	if b.restoreAlone(skipCorrupt) {
+		b.growBack(factors)
 	}
+}
 
+// growBack joins two nodes to the restored one.
+func (b *drillBackup) growBack(factors map[string]int) {
 	b.joinSingleNode(defaultRetention)
 	if !b.repair() {
 		return
@@ -280,11 +286,12 @@ func (b *drillBackup) restoreAlone(skipCorrupt bool) bool {
 	for _, id := range b.members {
 		b.machines[id].disk = b.newDisk()
 	}
+	pause(b.downtime)
 	b.note("the operator restores the backup")
 	env := b.offlineEnv(1)
 	restored, err := backup.Restore(context.Background(), backup.RestoreOptions{
 		BackupFS: b.machines[backupHost].disk, Dir: dataDir, FS: env.FS, Data: dataDir, SkipCorrupt: skipCorrupt,
-		Random: b.random, Boot: env.Boot, Progress: &backup.Progress{},
+		Undelete: b.undelete, Random: b.random, Boot: env.Boot, Progress: &backup.Progress{},
 	})
 	if err != nil {
 		b.violate(deadEnd, "restore: %v", err)

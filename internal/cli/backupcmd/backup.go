@@ -46,8 +46,11 @@ started, and anything later may be missing. Static settings, from flags and conf
 included.
 
 DIR must be empty, missing or a backup of the same cluster. A later run copies only what is new, and
-drops the topics and records that the cluster has deleted; to keep an older state, copy DIR between
-runs. A run that fails or is interrupted leaves the previous backup valid.
+drops the records that retention, trimming or compaction has removed; to keep an older state, copy DIR
+between runs. A run that fails or is interrupted leaves the previous backup valid.
+
+A deleted topic stays in the backup with its configs and committed offsets, and every run lists it.
+"oncemq restore --undelete" brings it back, and "oncemq backup prune" removes it.
 
 A transaction is in the backup with all its records and offsets, or not at all. For that, a run holds
 back the cluster's commits of transactions for a moment, and never longer than 2 seconds at a time.
@@ -60,6 +63,7 @@ one again. "oncemq restore DIR --dry-run" verifies all of them at once.
   oncemq backup /mnt/backup/payments --json | jq .as_of`,
 		Args: cmdutil.ExactlyOne("backup directory"),
 	}
+	cmd.AddCommand(pruneCommand())
 	client := cmdutil.ClientFlags(cmd)
 	cmd.Flags().DurationVar(&o.timeout, "timeout", 30*time.Second, "how long a partition may be unavailable before the backup fails")
 	cmd.Flags().BoolVar(&o.skipUnavailable, "skip-unavailable", false, "keep the previous copy of an unavailable partition and list it, instead of failing")
@@ -109,11 +113,8 @@ func backUp(ctx context.Context, env cmdutil.Env, o backupOptions) error {
 		return cmdutil.PrintJSON(env.Out, backedUp{o.dir, progress.Bytes.Load(), s})
 	}
 	lines := []string{fmt.Sprintf("backed up cluster %s to %s: %s (%s copied now)", s.ClusterID, o.dir, describeBackup(s), cmdutil.FormatBytes(float64(progress.Bytes.Load())))}
-	var dropped []string
-	for _, topic := range s.DroppedTopics {
-		dropped = append(dropped, "  "+topic)
-	}
-	lines = appendList(lines, "The cluster has deleted these topics, so their records are no longer in the backup:", dropped)
+	lines = appendList(lines, "The cluster has deleted these topics. The backup keeps them for `oncemq restore --undelete`, until `oncemq backup prune`:",
+		describeDeleted(s.DeletedTopics))
 	var corrupt []string
 	for _, name := range s.CorruptFiles {
 		corrupt = append(corrupt, "  "+name)
@@ -124,11 +125,14 @@ func backUp(ctx context.Context, env cmdutil.Env, o backupOptions) error {
 
 func explainBackupError(ctx context.Context, err error) error {
 	const kept = "any previous backup in the directory is unchanged"
+	deleted, inDeletedTopic := errors.AsType[*backup.DeletedTopicError](err)
 	switch {
 	case ctx.Err() != nil:
 		return fmt.Errorf("%w; %s", cmdutil.ErrInterrupted, kept)
 	case errors.Is(err, backup.ErrDiverged):
 		return fmt.Errorf("%w\nkeep this backup, which is unchanged, and back up to a new directory", err)
+	case errors.Is(err, backup.ErrCorrupt) && inDeletedTopic:
+		return fmt.Errorf("%w\nback up to a new directory, or give the topic up with `oncemq backup prune DIR %s`", err, deleted.Topic)
 	case errors.Is(err, backup.ErrCorrupt):
 		return fmt.Errorf("%w\nback up to a new directory", err)
 	case errors.Is(err, backup.ErrUnavailable):

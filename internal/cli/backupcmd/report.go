@@ -34,11 +34,23 @@ func describeCoverage(s backup.Summary) []string {
 	lines := appendList([]string{
 		"The backup has the topics, configs, committed offsets and retained records that were acknowledged with acks=all before " + s.AsOf.Format(time.RFC3339) + ".",
 		"Anything later may be missing; --json lists the end offset of each partition.",
-	}, "Exceptions, which were unavailable or just being created:", stale)
+	}, "Exceptions, which were unavailable, just being created or deleted:", stale)
 	if s.TornTransactions {
-		lines = append(lines, "WARNING: partitions were unavailable or corrupt, so a transaction may be committed in only some of its partitions.")
+		lines = append(lines, "WARNING: partitions were unavailable, corrupt or deleted, so a transaction may be committed in only some of its partitions.")
 	}
 	return lines
+}
+
+func describeDeleted(topics []backup.DeletedTopic) (lines []string) {
+	for _, t := range topics {
+		lines = append(lines, "  "+t.String()+": "+describeContent(t))
+	}
+	return lines
+}
+
+func describeContent(t backup.DeletedTopic) string {
+	return fmt.Sprintf("%s, %s, %s, offsets of %s, as of %s", humanize.Count(int64(t.PartitionCount), "partition"), humanize.Count(t.Records, "record"),
+		cmdutil.FormatBytes(float64(t.Bytes)), humanize.Count(int64(len(t.Groups)), "group"), t.AsOf.Format(time.RFC3339))
 }
 
 // appendList appends a heading and the first items, unless there are none.

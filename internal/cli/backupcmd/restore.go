@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/backup"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -33,6 +35,11 @@ Replicas
   asks for more. To stay on one node, run "oncemq topic alter TOPIC --replication-factor 1".
   Offset commits, transaction outcomes and conflicts are stored with one copy until a second
   node can take them.
+
+Deleted topics
+  A topic that was deleted before the last backup run is left out and listed. --undelete brings it
+  back with its configs and committed offsets, as of the last run that copied it. If several had its
+  name, choose one as NAME@ID. If another topic has the name now, append =NEW_NAME.
 
 What may be lost
   Records, commits and topic changes from after the start of the last backup run. New records reuse
@@ -61,12 +68,14 @@ Clients
 
 ` + backupExitHelp,
 		Example: `  oncemq restore /mnt/backup/payments --data /var/lib/oncemq
+  oncemq restore /mnt/backup/payments --data /var/lib/oncemq --undelete orders=orders-old
   oncemq restore /mnt/backup/payments --dry-run`,
 		Args: cmdutil.ExactlyOne("backup directory"),
 	}
 	data := cmd.Flags().String("data", "", "empty or missing data directory `NEW`")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "only verify the backup and show what it holds")
 	cmd.Flags().BoolVar(&o.SkipCorrupt, "skip-corrupt", false, "leave out corrupt or missing segment files and list the lost records, instead of failing")
+	undelete := cmd.Flags().StringSlice("undelete", nil, "bring back the deleted topic `NAME[@ID][=NEW_NAME]`; may be repeated")
 	cmdutil.JSONFlag(cmd, &asJSON, cmdutil.JSONUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.Dir, err = cmdutil.AbsolutePath(args[0]); err != nil {
@@ -80,12 +89,44 @@ Clients
 				return err
 			}
 		}
+		if o.Undelete, err = parseUndeletions(*undelete); err != nil {
+			return err
+		}
 		if o.Boot, err = broker.BootID(); err != nil {
 			return cmdutil.Failed(err)
 		}
 		return cmdutil.Failed(restore(cmd.Context(), cmdutil.EnvOf(cmd), o, asJSON))
 	}
 	return cmd
+}
+
+func parseUndeletions(values []string) (undeletions []backup.Undeletion, _ error) {
+	var topics []string
+	for _, value := range values {
+		topic, name, renamed := strings.Cut(value, "=")
+		if topic == "" || renamed && name == "" {
+			return nil, fmt.Errorf("--undelete: invalid value %q: must be NAME[@ID][=NEW_NAME]", value)
+		}
+		topics = append(topics, topic)
+		undeletions = append(undeletions, backup.Undeletion{Topic: topic, As: name})
+	}
+	return undeletions, cmdutil.RejectDuplicates("topic", topics)
+}
+
+// explainRestoreError adds the next step to an error of backup.Restore.
+func explainRestoreError(o backup.RestoreOptions, err error) error {
+	deleted, inDeletedTopic := errors.AsType[*backup.DeletedTopicError](err)
+	switch {
+	case errors.Is(err, backup.ErrCorrupt) && inDeletedTopic:
+		return fmt.Errorf("%w\nall topics that were not deleted are intact; give this one up with `oncemq backup prune DIR %s`, or use another copy", err, deleted.Topic)
+	case errors.Is(err, backup.ErrCorrupt) && !o.SkipCorrupt:
+		return fmt.Errorf("%w\nuse another copy of the backup; if its manifest and metadata are intact, --skip-corrupt restores the rest", err)
+	case errors.Is(err, backup.ErrNoSuchTopic):
+		return fmt.Errorf("%w\n--dry-run without --undelete lists the deleted topics; one that was deleted after the last backup run is restored anyway", err)
+	case errors.Is(err, metadata.ErrTopicExists):
+		return fmt.Errorf("%w\nrestore it under another name with --undelete NAME=NEW_NAME", err)
+	}
+	return err
 }
 
 // restore restores or verifies a backup, and prints what may be lost. It sets o.FS,
@@ -101,10 +142,8 @@ func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJS
 		err = cmdutil.ErrInterrupted
 	}
 	switch {
-	case errors.Is(err, backup.ErrCorrupt) && !o.SkipCorrupt:
-		return fmt.Errorf("restore %s: %w\nuse another copy of the backup; if its manifest and metadata are intact, --skip-corrupt restores the rest", o.Dir, err)
 	case err != nil:
-		return fmt.Errorf("restore %s: %w", o.Dir, err)
+		return fmt.Errorf("restore %s: %w", o.Dir, explainRestoreError(o, err))
 	case asJSON:
 		return cmdutil.PrintJSON(env.Out, r)
 	}
@@ -117,6 +156,8 @@ func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJS
 		lines[0] = fmt.Sprintf("restored cluster %s to %s, as node 1 of the new cluster %s: %s", r.Backup.ClusterID, o.Data, *r.ClusterID, describeBackup(r.Backup))
 	}
 	lines = append(lines, describeCoverage(r.Backup)...)
+	lines = appendList(lines, "A restore brings back these deleted topics:", describeUndeleted(r.Undeleted))
+	lines = appendList(lines, "A restore leaves out these deleted topics, unless --undelete names them:", describeDeleted(r.Backup.DeletedTopics))
 	lines = appendList(lines, "A restore also loses these records, because of corrupt or missing files:", describeSkipped(r.Skipped))
 	lines = appendList(lines, "A restore aborts these transactions even if they were committed, so read_committed consumers lose their records:",
 		describeUndecided(r.Undecided))
@@ -149,6 +190,17 @@ func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJS
 			"  4. Restart all producers and consumers. A record that a restarted producer sends again is deduplicated only by an idempotency key.")
 	}
 	return printLines(env.Out, lines)
+}
+
+func describeUndeleted(topics []backup.UndeletedTopic) (lines []string) {
+	for _, t := range topics {
+		line := fmt.Sprintf("  %s as %s: %s", t.String(), t.As, describeContent(t.DeletedTopic))
+		if len(t.LostGroups) > 0 {
+			line += "; WARNING: these groups lose their offsets in it: " + strings.Join(t.LostGroups, ", ")
+		}
+		lines = append(lines, line)
+	}
+	return lines
 }
 
 func describeMoved(offsets []backup.LoweredOffset) (lines []string) {

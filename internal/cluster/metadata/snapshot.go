@@ -85,20 +85,24 @@ func (s *State) AppendTo(dst []byte) []byte {
 		}
 	}
 	for _, t := range s.view.All() {
-		partitions := make([]snapshotPartition, len(t.Partitions))
-		for j, p := range t.Partitions {
-			partitions[j] = snapshotPartition{p.Group, p.Replicas, p.placement}
-		}
-		b.Topics = append(b.Topics, snapshotTopic{
-			Name: t.Name, ID: t.ID, Rules: t.Rules, ProducerIDFloor: t.ProducerIDFloor, Settings: t.Settings, Partitions: partitions,
-			SettingsRevision: t.SettingsRevision,
-		})
+		b.Topics = append(b.Topics, t.snapshot())
 	}
 	text, err := json.Marshal(b)
 	if err != nil {
 		invariant.Bug("encode cluster metadata: %v", err)
 	}
 	return append(dst, text...)
+}
+
+func (t *Topic) snapshot() snapshotTopic {
+	partitions := make([]snapshotPartition, len(t.Partitions))
+	for i, p := range t.Partitions {
+		partitions[i] = snapshotPartition{p.Group, p.Replicas, p.placement}
+	}
+	return snapshotTopic{
+		Name: t.Name, ID: t.ID, Rules: t.Rules, ProducerIDFloor: t.ProducerIDFloor, Settings: t.Settings, Partitions: partitions,
+		SettingsRevision: t.SettingsRevision,
+	}
 }
 
 // Parse decodes the result of AppendTo. Invalid JSON or an unknown field is an ErrNewerVersion. A
