@@ -65,13 +65,7 @@ func Prune(o PruneOptions) (pruned []DeletedTopic, _ Summary, err error) {
 			return nil, Summary{}, err
 		}
 	}
-
-	s := m.summary()
-	s.DroppedTopics = []string{}
-	for _, t := range pruned {
-		s.DroppedTopics = append(s.DroppedTopics, t.Topic)
-	}
-	return pruned, s, nil
+	return pruned, m.summary(), nil
 }
 
 // prune removes the selected deleted topics from the manifest, and returns them.

@@ -24,8 +24,7 @@ type Summary struct {
 	// DeletedTopics holds the topics that the cluster has deleted, and that the backup keeps until they
 	// are pruned. A restore leaves them out, and of the totals only the bytes include them.
 	DeletedTopics []DeletedTopic `json:"deleted_topics"`
-	// DroppedTopics holds the deleted topics that the command removed from the backup, which only
-	// `backup prune` does.
+	// DroppedTopics is always empty, since a run no longer removes a deleted topic.
 	DroppedTopics []string `json:"dropped_topics,omitzero"`
 	// CorruptFiles holds the files of earlier runs that this run found corrupt, and copied again or
 	// dropped.

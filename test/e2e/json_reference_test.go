@@ -29,6 +29,7 @@ var jsonOutputs = []jsonOutput{
 	{"acl list", "kafka/adminapi.ACL", ""},
 	{"acl mode", "cli/access.aclModeResult", ""},
 	{"backup", "cli/backupcmd.backedUp", ""},
+	{"backup prune", "cli/backupcmd.pruned", ""},
 	{"bench", "tools/bench.Result", ""},
 	{"check-data", "cli/offlinecmd.checkReport", ""},
 	{"cluster check", "checklist.Result", ""},

@@ -48,7 +48,7 @@ var unprintedFields = map[string]string{
 	"mirror status":          "problem checkpoint_error fault warning differences omitted_differences partitions[].fault partitions[].warning",
 	"produce -v":             "duplicate conflict",
 	"profile list":           "mechanism user error",
-	"restore":                "lowered_offsets[] raised_offsets skipped_records[] forgotten_keys undecided_transactions older_values inherited_configs backup.transactions_may_be_torn",
+	"restore":                "lowered_offsets[] raised_offsets skipped_records[] forgotten_keys undecided_transactions older_values inherited_configs undeleted_topics[].groups_without_offsets backup.transactions_may_be_torn",
 	"topic describe":         "partitions[].grows_to partitions[].dedup mirror.checkpoint_error mirror.fault mirror.warning mirror.differences mirror.omitted_differences handover",
 	"user create":            "profile_path",
 	"verify":                 "evidence[] transactions. share_groups.",
@@ -151,8 +151,11 @@ func TestJSONOutputMatchesReference(t *testing.T) {
 		run(args)
 	}
 	backup := t.TempDir()
-	run("backup " + backup)
-	_, printed["restore"] = runToEnd(t, "restore", backup, "--data", t.TempDir(), "--json")
+	for _, args := range []string{"topic create d1", "topic create d2", "backup " + backup, "topic delete d1 d2", "backup " + backup} {
+		run(args)
+	}
+	_, printed["restore"] = runToEnd(t, "restore", backup, "--data", t.TempDir(), "--undelete", "d1", "--json")
+	_, printed["backup prune"] = runToEnd(t, "backup", "prune", backup, "d1", "--yes", "--json")
 	terminate(t, b)
 	_, printed["check-data"] = runToEnd(t, "check-data", b.Config().Data, "--json")
 	runToEnd(t, "profile", "create", "json", "-b", b.Addr())

@@ -49,6 +49,10 @@ func (s *drill) restoreDeletedTopic() {
 	s.writeSome(brief)
 	factors[brief.topic.name] = s.replicationFactors()[brief.topic.name]
 	b.finish(nil)
+	logStart := func() int64 {
+		return s.onMember(brief.subject(0)+" is read", func(to nodeID) *op { return brief.scan(to, 0, notFinal) }).logStart
+	}
+	expired := logStart() // some records are written with old timestamps
 
 	b.downtime = 2 * retention
 	b.undelete = []backup.Undeletion{{Topic: t.topic.name}}
@@ -61,9 +65,8 @@ func (s *drill) restoreDeletedTopic() {
 		s.violate(commitLost, "%s has the offset %d in the undeleted %s, want %d", readerGroup, got, t.subject(0), position)
 	}
 	brief.forgetLeaders()
-	read := s.onMember(brief.subject(0)+" is read", func(to nodeID) *op { return brief.scan(to, 0, notFinal) })
-	if read.logStart > 0 {
-		s.violate(recordDeleted, "%s starts at offset %d right after the restore", brief.subject(0), read.logStart)
+	if got := logStart(); got > expired {
+		s.violate(recordDeleted, "%s starts at offset %d right after the restore, want %d", brief.subject(0), got, expired)
 	}
 	b.growBack(factors)
 }

@@ -75,10 +75,10 @@ func parseAge(text string) (time.Duration, error) {
 
 // pruned is the output of `backup prune`.
 type pruned struct {
-	Directory string                `json:"directory"`     // the backup directory
-	Topics    []backup.DeletedTopic `json:"pruned_topics"` // the topics that were removed
-	DryRun    bool                  `json:"dry_run"`       // whether they were only listed
-	backup.Summary
+	Directory string                `json:"directory"`      // the backup directory
+	Topics    []backup.DeletedTopic `json:"pruned_topics"`  // the topics that were removed
+	DryRun    bool                  `json:"dry_run"`        // whether they were only listed
+	Kept      []backup.DeletedTopic `json:"deleted_topics"` // the deleted topics that the backup still keeps
 }
 
 // prune removes deleted topics from a backup, and prints those that are left.
@@ -102,7 +102,7 @@ func prune(ctx context.Context, env cmdutil.Env, o pruneOptions) error {
 	case err != nil:
 		return fmt.Errorf("prune %s: %w", o.dir, err)
 	case o.json:
-		return cmdutil.PrintJSON(env.Out, pruned{Directory: o.dir, Topics: topics, DryRun: o.dryRun, Summary: s})
+		return cmdutil.PrintJSON(env.Out, pruned{Directory: o.dir, Topics: topics, DryRun: o.dryRun, Kept: s.DeletedTopics})
 	}
 
 	verb := "removed"
