@@ -11,12 +11,13 @@ import (
 )
 
 // Rewind takes a group back to its settled offset in one partition. Its mirror has a later checkpoint
-// than those of another copier may have, which can lack what the group has written since.
+// than those of another copier may have, which can lack what the group has written since. A share group
+// also goes back to its start offset if its mirror has lost records that it had got.
 type Rewind struct {
 	Group     string    `json:"group"`
 	Topic     string    `json:"topic"`
 	Partition int32     `json:"partition"`
-	From      int64     `json:"from"` // the offset that was copied last, or the end of a share group's deliveries
+	From      int64     `json:"from"` // the offset that was copied last; for a share group, the one after its last delivery
 	To        int64     `json:"to"`   // the offset at which the group continues
 	Time      time.Time `json:"time"` // when the group had that offset on the source
 

@@ -315,3 +315,30 @@ func TestFinishedJobsThatTheStandbyLosesHideNoNewOnes(t *testing.T) {
 		standby.wantWork(firstDeliveries(jobs))
 	})
 }
+
+// A recovery from a lost majority can shorten a mirror without changing the offsets of its groups.
+func TestForcedPromotionDropsFinishedJobsBeyondTheMirror(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		const kept = 15
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("pay", 1)
+		source.startShareGroup("jobs", "pay")
+		source.producePayments(0, kept)
+		c := w.startCopier(source, standby)
+		c.checkpoint()
+		c.stop()
+
+		source.producePayments(kept, jobs)
+		source.work(map[int64]kgo.AckStatus{0: 0})
+		exported := source.ExportShareGroups(t.Context(), adminclient.GroupSet{adminclient.AnyCoordinator: {"jobs"}})["jobs"]
+		w.must(exported.Err)
+		asCopier := adminclient.New(standby.newClient(kgo.ClientID(adminapi.CopierClientID)), standby.Timeouts)
+		w.must(asCopier.CommitReset(t.Context(), "jobs", true, []adminclient.ResetPartition{{Topic: "pay", Deliveries: *exported.Value[0].Deliveries}}))
+
+		if rewinds := w.force(standby).Rewinds; len(rewinds) != 1 || rewinds[0].From != jobs || rewinds[0].To != 0 {
+			t.Errorf("rewinds = %+v, want one from %d to 0", rewinds, jobs)
+		}
+		standby.producePayments(kept, jobs)
+		standby.wantWork(firstDeliveries(jobs))
+	})
+}

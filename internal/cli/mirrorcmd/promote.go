@@ -51,8 +51,8 @@ Afterward:
   Consumers     can see records again, and so can repeat their output even if they use transactions.
   Applications  that store offsets themselves must lower them to the printed ends.
 
-After either kind of promotion, a share group gets the records from its start offset on, even those that
-it had accepted. "oncemq topic describe" shows a promoted topic's source and checkpoint.
+A share group keeps its finished records if both clusters have cluster version 6. Otherwise it gets all
+records from its start offset on. "oncemq topic describe" shows a promoted topic's source and checkpoint.
 
 `
 
@@ -236,7 +236,7 @@ func printRewinds(out *bufio.Writer, rewinds []mirror.Rewind) {
 		return
 	}
 
-	_ = escape.Linef(out, "these groups go back, because the mirrors of another copier may lack their output (see --keep-offsets):")
+	_ = escape.Linef(out, "these groups go back, because the mirrors may lack records that they have read or written (see --keep-offsets):")
 	rows := cmdutil.NewTable("GROUP", "TOPIC", "PARTITION", "FROM", "TO", "AS OF")
 	for _, r := range rewinds {
 		rows.Add(r.Group, r.Topic, r.Partition, r.From, r.To, r.Time.Format(time.RFC3339))
