@@ -74,9 +74,8 @@ func (b shareDrillBug) find(ctx context.Context, _ config, tmp string) (string, 
 
 var shareDrillBugs = []drillBug{
 	{"share offsets are reset and deleted", "plain", nodeBug{"nodes: shares: a reset keeps the state ID", overlay{
-		"internal/consumergroup/sharegroup/positions.go": {{"g.store.PutPosition(now, gr.name, c.Partition, gr.newPosition(now, t, max(start, 0)))",
-			"o := gr.newPosition(now, t, start)\nif old := g.store.Position(gr.name, c.Partition); old.Share.Exists() { o.Share = old.Share }\n" +
-				"g.store.PutPosition(now, gr.name, c.Partition, o)"}},
+		"internal/consumergroup/sharegroup/positions.go": {{"o.Share.Deliveries = c.Share.Deliveries",
+			"if old := g.store.Position(gr.name, c.Partition); old.Share.Exists() { o.Share = old.Share }"}},
 	}, "a share group has skipped a record", 20}},
 	{"connections stall", "transactional", nodeBug{"nodes: shares: a fetch ignores the aborted transactions", overlay{
 		"internal/server/sharefetch/turn.go": {{"describe(p.delivery.batches, aborted,", "describe(p.delivery.batches, aborted[:0],"}},
