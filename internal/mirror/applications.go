@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/mirror/access"
 	"github.com/oncemq/oncemq/internal/mirror/difference"
 	"github.com/oncemq/oncemq/internal/mirror/groupconfigs"
+	"github.com/oncemq/oncemq/internal/mirror/origin"
 )
 
 // This file connects the parts of the comparison that are not tied to a mirror: rights, and the configs
@@ -20,7 +21,12 @@ func (c *comparer) compareRights(ctx context.Context, s subject) ([]difference.D
 		return nil, nil
 	}
 
-	copied := access.Subject{Groups: slices.Sorted(maps.Keys(s.copiedGroups())), Destination: s.destinationID, Copier: s.copier}
+	history, err := c.historyOf(ctx, s, func(stored storedCheckpoint) *origin.List { return stored.OwnRights })
+	if err != nil {
+		return nil, err
+	}
+
+	copied := access.Subject{Groups: slices.Sorted(maps.Keys(s.copiedGroups())), History: history, Copier: s.copier}
 	for _, t := range s.topics {
 		if !t.deleted {
 			copied.Topics = append(copied.Topics, t.name)
@@ -29,6 +35,25 @@ func (c *comparer) compareRights(ctx context.Context, s subject) ([]difference.D
 
 	found, err := c.rights.Compare(ctx, copied)
 	return s.postponeIfNameTaken(found), err
+}
+
+// historyOf returns what the checkpoints know of the destination's own items of one kind.
+func (c *comparer) historyOf(ctx context.Context, s subject, own func(storedCheckpoint) *origin.List) (origin.History, error) {
+	h := origin.History{Unreadable: s.storedErr != nil, Observer: s.forPromotion}
+	for _, at := range partitionsOfTopics(s.topics) {
+		if list := own(s.stored[at]); list != nil && !slices.Contains(h.Lists, *list) {
+			h.Lists = append(h.Lists, *list)
+		}
+	}
+	if len(h.Lists) > 0 {
+		return h, nil
+	}
+
+	promotions, err := c.source.KnownPromotions(ctx)
+	for _, p := range promotions {
+		h.WayBack = h.WayBack || p.SourceClusterID == s.destinationID
+	}
+	return h, c.source.failed("look for an earlier promotion on", err)
 }
 
 // copierOfACLs reports whether the checkpoints of a survey come from a copier of ACLs, and its principal.
@@ -42,6 +67,11 @@ func copierOfACLs(s *survey, stored map[topicPartition]storedCheckpoint) (withAC
 }
 
 func (c *comparer) compareGroupConfigs(ctx context.Context, s subject) ([]difference.Difference, error) {
+	history, err := c.historyOf(ctx, s, func(stored storedCheckpoint) *origin.List { return stored.OwnGroups })
+	if err != nil {
+		return nil, err
+	}
+
 	groups := s.copiedGroups()
 	unused := c.unusedOnDestination(ctx, s, groups)
 	maps.DeleteFunc(groups, func(name string, g groupconfigs.Group) bool {
@@ -60,6 +90,7 @@ func (c *comparer) compareGroupConfigs(ctx context.Context, s subject) ([]differ
 		},
 		Selected: s.selects,
 		WithACLs: s.withACLs,
+		History:  history,
 		Now:      c.cfg.Now(),
 	})
 	return s.postponeIfNameTaken(found), err

@@ -37,9 +37,12 @@ type subject struct {
 	*survey
 	groups sourceGroups
 	// upstream has the source's own checkpoints of the topics that are mirrors there too.
-	upstream map[string]adminclient.Mirror
-	stored   map[topicPartition]storedCheckpoint
-	withACLs bool
+	upstream  map[string]adminclient.Mirror
+	stored    map[topicPartition]storedCheckpoint
+	storedErr error
+	// forPromotion means that the caller is a planned promotion, and not a copier.
+	forPromotion bool
+	withACLs     bool
 	// copier is the principal of the copier of ACLs, or "" if that is the caller.
 	copier string
 }

@@ -144,7 +144,9 @@ func (c *checkpointer) takeCut(ctx context.Context) (*cut, error) {
 	k.partitions = copiedPartitions(k.survey)
 	upstream, upstreamErr := c.source.mirrorsByName(ctx, k.survey)
 	k.upstream = upstream
-	k.comparison = c.comparer.compare(ctx, subject{survey: k.survey, groups: k.groups, upstream: upstream, stored: k.stored, withACLs: c.cfg.ACLs})
+	k.comparison = c.comparer.compare(ctx, subject{
+		survey: k.survey, groups: k.groups, upstream: upstream, stored: k.stored, storedErr: k.storedErr, withACLs: c.cfg.ACLs,
+	})
 
 	if c.rejected {
 		k.comparison.differences = slices.Insert(k.comparison.differences, 0, shareGroupsRejected)

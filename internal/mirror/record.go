@@ -72,6 +72,8 @@ func (c *checkpointer) record(ctx context.Context, done *completed, fault error)
 				next = advance(next, t, &p, done, fault)
 				next.ACLs = c.cfg.ACLs
 				next.Copier = cmp.Or(c.comparer.rights.Principal(), next.Copier)
+				next.OwnRights = c.comparer.rights.NextOwn(next.OwnRights)
+				next.OwnGroups = c.comparer.groupConfigs.NextOwn(next.OwnGroups)
 				next.Settled = settled(at, next.Settled)
 				if c.compared {
 					next.Compared = true

@@ -63,6 +63,10 @@ type Checkpoint struct {
 	// Copier is the principal of that copier on the destination. Its own ACLs and quotas differ from
 	// the source's on purpose.
 	Copier string `json:"copier,omitempty"`
+	// OwnRights and OwnGroups list the ACLs and quotas, and the groups with configs, that the copier knows
+	// to be the destination's own. Package mirror/origin defines their form. Nil means unknown.
+	OwnRights *string `json:"own_rights,omitempty"`
+	OwnGroups *string `json:"own_groups,omitempty"`
 	// Differences are those of the copier's last comparison that concern this topic or all topics.
 	// Omitted counts those for which the checkpoint has no room.
 	Differences []Difference `json:"differences,omitempty"`
@@ -106,7 +110,8 @@ const (
 func (c Checkpoint) ReadTime() int64 { return cmp.Or(c.Read, c.Time) }
 
 // Encode returns the metadata of a committed offset. It shortens long texts. To stay within the limit
-// on metadata, it then omits differences down to the first, settled offsets, and the rest.
+// on metadata, it then omits differences down to the first, settled offsets, the other
+// differences, and what is the destination's own.
 func (c Checkpoint) Encode() string {
 	c.Fault = shorten(c.Fault)
 	total := len(c.Differences) + c.Omitted
@@ -127,6 +132,8 @@ func (c Checkpoint) Encode() string {
 			c.Settled = c.Settled.shortened()
 		case len(c.Differences) > 0:
 			c.Differences = c.Differences[:len(c.Differences)-1]
+		case c.OwnRights != nil || c.OwnGroups != nil:
+			c.OwnRights, c.OwnGroups = nil, nil
 		default:
 			return string(encoded)
 		}

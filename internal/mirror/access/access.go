@@ -1,16 +1,15 @@
 // Package access compares the ACLs and quotas of a mirror's source and destination, and resolves the
 // differences for `oncemq mirror run --acls`.
 //
-// Nothing in a cluster says where an ACL or a quota came from, and the copier has no stored state.
-// So these rules apply:
+// Nothing in a cluster says where an ACL or a quota came from, so these rules apply:
 //
 //  1. What the source has is created on the destination, if OnceMQ accepts it.
 //  2. An ACL or quota is deleted only if this process has seen it on the source, and the same
 //     cluster no longer has it. An empty list of ACLs deletes nothing, because a broker also returns
 //     one if its authorizer is off.
-//  3. All else that only the destination has is kept and logged. It is the destination's own, or it
-//     was revoked while no copier ran, and only an operator can tell which. It is a difference if it
-//     changes what an application may do; effects.go decides that.
+//  3. All else that only the destination has is kept and logged. It is a difference if the source may
+//     have revoked it, which package origin decides. The destination's own is one only if it changes what
+//     an application may do; effects.go decides that.
 //  4. The copier never changes its own ACLs and quotas, and makes no change for all users that
 //     could lock it out. A super user needs no such care. A default quota only slows it down, so that
 //     is copied and logged.
@@ -31,6 +30,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/mirror/difference"
+	"github.com/oncemq/oncemq/internal/mirror/origin"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
@@ -52,6 +52,7 @@ type Comparer struct {
 	cluster    string                // the source's ID
 	seenACLs   map[adminapi.ACL]bool // those that the source has had
 	seenQuotas map[quotaKey]bool
+	origins    origin.Tracker
 
 	principal string
 	reported  map[note]bool // by the last comparison
@@ -62,8 +63,7 @@ type Comparer struct {
 type Subject struct {
 	// Topics and Groups are sorted.
 	Topics, Groups []string
-	// Destination is the ID of that cluster.
-	Destination string
+	History        origin.History
 	// Copier is the copier's principal on the destination, or "" if the caller is the copier.
 	Copier string
 }
@@ -94,6 +94,9 @@ func (c *Comparer) Unequal() int64 { return c.unequal }
 // Principal returns the caller's principal on the destination, or "" before the first comparison.
 func (c *Comparer) Principal() string { return c.principal }
 
+// NextOwn is origin.Tracker.Next for the ACLs and quotas.
+func (c *Comparer) NextOwn(stored *origin.List) *origin.List { return c.origins.Next(stored) }
+
 // Compare only reads. With an error, it returns the differences that it has found so far.
 func (c *Comparer) Compare(ctx context.Context, s Subject) ([]difference.Difference, error) {
 	source, err := readSource(ctx, c.source)
@@ -114,25 +117,46 @@ func (c *Comparer) Compare(ctx context.Context, s Subject) ([]difference.Differe
 	}
 
 	e := newEffects(s, source, destination)
-	aclDifferences, aclNotes := c.compareACLs(e)
-	quotaDifferences, quotaNotes, err := c.compareQuotas(ctx, e)
+	acls := c.planACLs(e)
+	quotas, err := c.planQuotas(ctx, destination.copier)
+	if err == nil {
+		e.doubted = c.findDoubted(s.History, source, acls.extra, quotas.extra)
+	}
+
+	aclDifferences, aclNotes := c.compareACLs(e, acls)
 	if err != nil {
 		return aclDifferences, err
 	}
 
 	if s.Copier == "" { // the notes are about what the copier does
-		c.report(ctx, slices.Concat(aclNotes, quotaNotes))
+		c.report(ctx, slices.Concat(aclNotes, quotas.notes))
 	}
-	return slices.Concat(aclDifferences, quotaDifferences), nil
+	return slices.Concat(aclDifferences, c.compareQuotas(e, quotas)), nil
 }
 
-func (c *Comparer) compareACLs(e *effects) (found []difference.Difference, _ []note) {
+// findDoubted returns the extra ACLs and quotas that the source may have revoked.
+func (c *Comparer) findDoubted(h origin.History, source sourceRights, acls []adminapi.ACL, quotas []quotaKey) map[string]bool {
+	extra := make(map[string]bool)
+	if source.hasAuthorizer { // otherwise it lists no ACLs, whatever it has
+		for _, a := range acls {
+			extra[a.String()] = c.seenACLs[a]
+		}
+	}
+	for _, key := range quotas {
+		extra[key.String()] = false // one that the source has had is deleted
+	}
+	return c.origins.Update(h, extra)
+}
+
+func (c *Comparer) planACLs(e *effects) aclPlan {
 	self := e.destination.copier
 	if !e.destination.copierNeedsACLs() {
 		self = ""
 	}
-	p := planACLs(e.source.acls, e.destination.acls, c.seenACLs, self)
+	return planACLs(e.source.acls, e.destination.acls, c.seenACLs, self)
+}
 
+func (c *Comparer) compareACLs(e *effects, p aclPlan) (found []difference.Difference, _ []note) {
 	resolve := func(ctx context.Context) error { return c.applyPlan(ctx, p) }
 	switch changes := p.describe(); {
 	case p.lockout != nil:

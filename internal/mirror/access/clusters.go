@@ -30,8 +30,6 @@ type sourceRights struct {
 	mode acl.Mode
 	// allowsEveryone means that Kafka may let every client use a resource that has no ACL.
 	allowsEveryone bool
-	// tookOverFrom has the IDs of the clusters whose standby the source was.
-	tookOverFrom map[string]bool
 }
 
 // enforces reports whether the source denies anything.
@@ -58,16 +56,7 @@ func readSource(ctx context.Context, c *adminclient.Client) (s sourceRights, err
 		s.allowsEveryone, err = mayAllowEveryone(ctx, c, metadata.Brokers.NodeIDs())
 		return s, err
 	}
-	if err != nil {
-		return s, err
-	}
 	s.mode = acl.Mode(mode.Mode)
-
-	promotions, err := c.KnownPromotions(ctx)
-	s.tookOverFrom = make(map[string]bool)
-	for _, p := range promotions {
-		s.tookOverFrom[p.SourceClusterID] = true
-	}
 	return s, err
 }
 

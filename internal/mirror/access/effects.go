@@ -20,9 +20,9 @@ import (
 // copier cannot make equal is a difference only if an application would have other rights on a copied
 // topic or group, on a transactional ID, or on the cluster.
 //
-// A user that may alter the destination's cluster counts as its operator, not as an application. That
-// does not hold on the way back to a cluster whose standby the source was. The source then got the ACLs
-// of that cluster, so those that it lacks were revoked, also for topics and groups that are not copied.
+// A user that may alter the destination's cluster counts as its operator, not as an application.
+//
+// None of this excuses an ACL or a quota that the source may have revoked.
 
 // accessOperations show records or change something. The others only describe.
 var accessOperations = []acl.Operation{acl.Read, acl.Write, acl.Create, acl.Delete, acl.Alter, acl.AlterConfigs}
@@ -41,8 +41,8 @@ type effects struct {
 	open map[acl.Resource]bool
 	// cutOver has the topics of the cut-over's denials on the source.
 	cutOver map[adminapi.ACLResource]bool
-	// wayBack means that the source was the destination's standby.
-	wayBack bool
+	// doubted has the extra ACLs and quotas that the source may have revoked, by their String.
+	doubted map[string]bool
 }
 
 func newEffects(s Subject, source sourceRights, destination destinationRights) *effects {
@@ -60,7 +60,6 @@ func newEffects(s Subject, source sourceRights, destination destinationRights) *
 		operators: map[string]bool{destination.copier: true, destination.mode.Principal: true},
 		open:      make(map[acl.Resource]bool),
 		cutOver:   make(map[adminapi.ACLResource]bool),
-		wayBack:   source.tookOverFrom[s.Destination],
 	}
 	for _, a := range source.acls {
 		if isCutOver(a) {
@@ -71,7 +70,7 @@ func newEffects(s Subject, source sourceRights, destination destinationRights) *
 		}
 	}
 	for _, a := range destination.acls {
-		if allowsAlterOnCluster(a) && a.Principal != allUsers && !e.wayBack {
+		if allowsAlterOnCluster(a) && a.Principal != allUsers {
 			e.operators[a.Principal] = true
 		}
 	}
@@ -178,7 +177,12 @@ func (e *effects) ofCutOvers() (found []difference.Difference) {
 // ofExtraACLs returns the differences among the ACLs that only the destination has.
 func (e *effects) ofExtraACLs(extra []adminapi.ACL) (found []difference.Difference) {
 	for _, a := range extra {
-		if len(found) < listedMax && !isCutOver(a) && e.changesRights(a) {
+		switch {
+		case len(found) == listedMax || isCutOver(a):
+		case e.doubted[a.String()] && !e.destination.isSuperUser(a.Principal) && a.Principal != e.destination.copier:
+			found = append(found, differs("only the destination has the ACL %q, which the source may have revoked: "+
+				"create it on the source too, or %s", a, deletion(a)))
+		case e.changesRights(a):
 			found = append(found, differs("only the destination has the ACL %q: create it on the source too, or %s", a, deletion(a)))
 		}
 	}
@@ -203,13 +207,8 @@ func (e *effects) changesRights(a adminapi.ACL) bool {
 		operations = slices.Concat(operations, []acl.Operation{acl.Describe, acl.DescribeConfigs})
 	}
 
-	names := e.covered(a)
-	if len(names) == 0 && e.wayBack && e.source.enforces() {
-		names = []string{sampleName(a)}
-	}
-
 	addresses := e.addressesToCompare(a)
-	return slices.ContainsFunc(names, func(name string) bool {
+	return slices.ContainsFunc(e.covered(a), func(name string) bool {
 		r := resource(a.Type, name)
 		var allowed acl.Operations
 		for _, address := range addresses {
@@ -287,12 +286,13 @@ func (e *effects) ofOpenResources() (found []difference.Difference) {
 }
 
 // ofExtraQuotas returns the differences among the quotas that only the destination has. Those are the
-// limits for a user whom the source's ACLs name. The others may protect the destination.
+// doubted ones, and the limits for a user whom the source's ACLs name. The others may protect the
+// destination.
 func (e *effects) ofExtraQuotas(extra []quotaKey) (found []difference.Difference) {
 	for _, key := range extra {
 		principal := security.UserPrefix + key.entity.User.Name
 		isApplication := key.entity.User.Name != "" && e.onSource.Names(security.Principal(principal)) && !e.isOperator(principal)
-		if isApplication && len(found) < listedMax {
+		if (isApplication || e.doubted[key.String()]) && len(found) < listedMax {
 			found = append(found, differs("only the destination has the quota %v: set it on the source too, or delete it with `oncemq quota delete`", key))
 		}
 	}

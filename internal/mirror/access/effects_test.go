@@ -134,7 +134,8 @@ func TestACLsDifferOnlyIfAnApplicationWouldNotice(t *testing.T) {
 		}
 		comparer := NewComparer(nil, nil, slog.New(slog.DiscardHandler))
 		comparer.seenACLs = make(map[adminapi.ACL]bool)
-		found, _ := comparer.compareACLs(effectsOf(t, c.both+","+c.source, c.both+","+c.extra, sourceRights{allowsEveryone: c.permissive, mode: c.sourceMode}, mode))
+		e := effectsOf(t, c.both+","+c.source, c.both+","+c.extra, sourceRights{allowsEveryone: c.permissive, mode: c.sourceMode}, mode)
+		found, _ := comparer.compareACLs(e, comparer.planACLs(e))
 
 		matches := len(found) == len(c.want)
 		for i := 0; matches && i < len(found); i++ {

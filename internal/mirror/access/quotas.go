@@ -123,27 +123,37 @@ func (r rates) ofCopier(kind quota.Kind, self string) quotaKey {
 	return quotaKey{}
 }
 
-func (c *Comparer) compareQuotas(ctx context.Context, e *effects) ([]difference.Difference, []note, error) {
+// quotaPlan has the results of planQuotas.
+type quotaPlan struct {
+	changes rates
+	extra   []quotaKey
+	notes   []note
+}
+
+func (c *Comparer) planQuotas(ctx context.Context, self string) (p quotaPlan, _ error) {
 	source, rejected, err := listQuotas(ctx, c.source)
 	if err != nil {
-		return nil, nil, fmt.Errorf("read the rights on the source: %w", err)
+		return p, fmt.Errorf("read the rights on the source: %w", err)
 	}
 	destination, _, err := listQuotas(ctx, c.destination) // what only a newer release knows is left alone
 	if err != nil {
-		return nil, nil, fmt.Errorf("read the rights on the destination: %w", err)
+		return p, fmt.Errorf("read the rights on the destination: %w", err)
 	}
 
-	changes, extra, notes := planQuotas(source, destination, c.seenQuotas, e.destination.copier)
+	p.changes, p.extra, p.notes = planQuotas(source, destination, c.seenQuotas, self)
 	for _, err := range rejected {
-		notes = append(notes, note{noteRejected, err.Error()})
+		p.notes = append(p.notes, note{noteRejected, err.Error()})
 	}
+	return p, nil
+}
 
-	found := e.ofExtraQuotas(extra)
-	if keys := slices.SortedFunc(maps.Keys(changes), quotaKey.compare); len(keys) > 0 {
+func (c *Comparer) compareQuotas(e *effects, p quotaPlan) []difference.Difference {
+	found := e.ofExtraQuotas(p.extra)
+	if keys := slices.SortedFunc(maps.Keys(p.changes), quotaKey.compare); len(keys) > 0 {
 		d := differs("the source's change of the quota %v%s is not copied yet", keys[0], andOthers(len(keys), "quota"))
-		found = append(found, d.ResolvedBy(func(ctx context.Context) error { return c.applyQuotas(ctx, keys, changes) }))
+		found = append(found, d.ResolvedBy(func(ctx context.Context) error { return c.applyQuotas(ctx, keys, p.changes) }))
 	}
-	return found, notes, nil
+	return found
 }
 
 func (c *Comparer) applyQuotas(ctx context.Context, keys []quotaKey, changes rates) error {

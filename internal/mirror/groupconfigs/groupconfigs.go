@@ -9,6 +9,8 @@
 //     neither the group's other configs nor the checkpoint.
 //  4. A missing right is a difference only for a share group. Without its configs a queue skips or
 //     loses records, whereas those of a consumer group are only timeouts.
+//  5. A group that only the destination knows keeps its configs. They are a difference if the source may
+//     have deleted them, which package origin decides.
 package groupconfigs
 
 import (
@@ -29,6 +31,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/mirror/difference"
+	"github.com/oncemq/oncemq/internal/mirror/origin"
 )
 
 // deniedRetry is how long a denied request is not repeated, unless a share group depends on it. A
@@ -43,8 +46,9 @@ type Comparer struct {
 
 	// seen has the groups whose configs have come from the source. A group without offsets is in none
 	// of the source's lists once it has lost its last config.
-	seen   map[string]bool
-	denied denials
+	seen    map[string]bool
+	denied  denials
+	origins origin.Tracker
 
 	mu       sync.Mutex
 	rejected map[string]string // by group, why the destination has rejected its last change
@@ -68,6 +72,7 @@ type Subject struct {
 	OnSource, Selected func(topic string) bool
 	// WithACLs means that another part of the comparison finds the rights that an owner lacks.
 	WithACLs bool
+	History  origin.History
 	// Now is the time of the comparison.
 	Now time.Time
 }
@@ -89,6 +94,9 @@ func NewComparer(source, destination *adminclient.Client, log *slog.Logger) *Com
 	return &Comparer{source: source, destination: destination, log: log}
 }
 
+// NextOwn is origin.Tracker.Next for the groups with configs.
+func (c *Comparer) NextOwn(stored *origin.List) *origin.List { return c.origins.Next(stored) }
+
 // Compare only reads. With an error, it returns the differences that it has found all the same.
 func (c *Comparer) Compare(ctx context.Context, s Subject) ([]difference.Difference, error) {
 	if c.denied.groups == nil || s.Now.Sub(c.denied.since).Abs() >= deniedRetry {
@@ -104,6 +112,8 @@ func (c *Comparer) Compare(ctx context.Context, s Subject) ([]difference.Differe
 	if c.denied.sourceList && s.hasShareGroups() {
 		found = append(found, differs("the configs of share groups that have not started yet cannot be listed: allow DescribeConfigs on the source's cluster"))
 	}
+
+	found = append(found, c.compareExtra(s, r)...)
 
 	seen := make(map[string]bool)
 	for name := range c.denied.groups {
@@ -126,10 +136,33 @@ func (c *Comparer) Compare(ctx context.Context, s Subject) ([]difference.Differe
 	return append(found, ofQueues...), cmp.Or(err, queueErr)
 }
 
+// compareExtra finds the groups that may have lost their last config on the source while no copier saw it.
+func (c *Comparer) compareExtra(s Subject, r readings) (found []difference.Difference) {
+	if r.onSource == nil || r.onDestination == nil {
+		return nil
+	}
+
+	extra := make(map[string]bool)
+	for name := range r.onDestination {
+		if _, compared := r.wanted[name]; !compared && !r.onSource[name] {
+			extra[name] = false
+		}
+	}
+
+	// Whether a group counts can change, so the tracker follows all of them.
+	for _, name := range slices.Sorted(maps.Keys(c.origins.Update(s.History, extra))) {
+		if s.TakesUnlisted(name) {
+			found = append(found, differs("only the destination has configs of group %q, which the source may have deleted: "+
+				"set them on the source too, or delete them with `oncemq group alter`", name))
+		}
+	}
+	return found
+}
+
 // readings are the configs of the groups that may have some on either cluster.
 type readings struct {
-	wanted, current configsByGroup
-	onSource        configured
+	wanted, current         configsByGroup
+	onSource, onDestination configured
 }
 
 func (c *Comparer) read(ctx context.Context, s Subject) (r readings, err error) {
@@ -150,14 +183,19 @@ func (c *Comparer) read(ctx context.Context, s Subject) (r readings, err error) 
 	}
 	slices.Sort(names)
 	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool { return c.denied.groups[name] && !s.Groups[name].Share })
-	if !support.describes || len(names) == 0 {
+	if !support.describes || len(names) == 0 && r.onSource == nil {
 		return r, nil
 	}
 
 	// Most groups have no configs, and each description has a row for every setting.
-	mayHaveOnDestination, err := c.listOnDestination(ctx, s)
-	if err != nil {
+	if r.onDestination, err = c.listOnDestination(ctx); err != nil {
 		return r, fmt.Errorf("list the groups with configs on the destination: %w", err)
+	}
+
+	// Without the right to list them, the share groups are checked, and the groups whose configs have come
+	// from the source.
+	mayHaveOnDestination := func(group string) bool {
+		return r.onDestination[group] || r.onDestination == nil && (s.Groups[group].Share || c.seen[group])
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return !r.onSource.mayHave(name) && !mayHaveOnDestination(name) })
 
@@ -175,17 +213,15 @@ func (c *Comparer) read(ctx context.Context, s Subject) (r readings, err error) 
 	return r, nil
 }
 
-// listOnDestination returns which groups to check for configs on the destination. Without the right to
-// list them, those are the share groups and the groups whose configs have come from the source.
-func (c *Comparer) listOnDestination(ctx context.Context, s Subject) (func(group string) bool, error) {
-	if !c.denied.destinationList {
-		listed, err := listConfigured(ctx, c.destination)
-		if err != nil || listed != nil {
-			return listed.mayHave, err
-		}
-		c.denied.destinationList = true
+// listOnDestination returns nil if the user lacks the right.
+func (c *Comparer) listOnDestination(ctx context.Context) (configured, error) {
+	if c.denied.destinationList {
+		return nil, nil
 	}
-	return func(group string) bool { return s.Groups[group].Share || c.seen[group] }, nil
+
+	listed, err := listConfigured(ctx, c.destination)
+	c.denied.destinationList = err == nil && listed == nil
+	return listed, err
 }
 
 // compareGroup is given the reason for which the destination has rejected the group's last change.
