@@ -38,7 +38,10 @@ var (
 	}
 )
 
-const cutOverDenial = "deny * write topic *"
+const (
+	cutOverDenial = "deny * write topic *"
+	mayHandOver   = "allow copier alter cluster" // on the source of a planned promotion
+)
 
 func (s *site) aclsOf(rule string) *kadm.ACLBuilder {
 	s.t.Helper()
@@ -240,7 +243,7 @@ func TestQueueSwitchesOverWithTheDocumentedACLs(t *testing.T) {
 			t.Errorf("ACLDifferences = %d, want the 3 ACLs of the standby's operator and monitor", got)
 		}
 
-		source.createACLs(cutOverDenial)
+		source.createACLs(cutOverDenial, mayHandOver)
 		c.wantStored(standby)
 		w.wantPromotionSucceeds(w.config(source, standby, asCopierUser))
 		c.stop()
@@ -282,7 +285,7 @@ func TestPlannedPromotionNeedsTheRightsToBeCopied(t *testing.T) {
 
 		c = w.startCopier(source, standby, asCopierUser, copyingACLs)
 		c.wantStored(standby)
-		source.createACLs("deny copier describe cluster")
+		source.createACLs("deny copier describe cluster", mayHandOver)
 		w.wantPromotionFails(w.config(source, standby, asCopierUser), standby, "read the rights on the source")
 		source.deleteACL("deny copier describe cluster")
 
@@ -310,7 +313,7 @@ func TestGoingBackRevivesNoRevokedACL(t *testing.T) {
 		prod.createACLs("allow ops all cluster", "allow ops all topic *", "allow dismissed alter cluster")
 		c := w.startCopier(prod, standby, asCopierUser, copyingACLs)
 		c.checkpoint()
-		prod.createACLs(cutOverDenial)
+		prod.createACLs(cutOverDenial, mayHandOver)
 		w.wantPromotionSucceeds(w.config(prod, standby, asCopierUser))
 		c.stop()
 
@@ -492,7 +495,7 @@ func TestRightsOfRelease040SufficeWithoutShareGroups(t *testing.T) {
 		const unread = `share group "jobs" cannot be read: allow DescribeConfigs`
 		c.wantStored(standby, "allow DescribeConfigs on the source's cluster", unread)
 
-		source.createACLs("allow copier describeconfigs cluster")
+		source.createACLs("allow copier describeconfigs cluster", mayHandOver)
 		c.wantStored(standby, unread)
 		w.wantPromotionFails(w.config(source, standby, asCopierUser), standby, unread)
 

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 // The errors that Promote wraps.
@@ -52,12 +53,16 @@ type promoter struct {
 	// Only a planned promotion has these.
 	comparer  *comparer
 	firstSeen map[adminapi.Difference]time.Time
+	handover  handoverStage
+	// firstEnds has the source's high watermarks as the promotion first read them.
+	firstEnds map[topicPartition]batch.Offset
 }
 
 // Promote makes the selected mirrors ordinary topics. It can be repeated after any failure.
 //
 // A planned promotion needs a running Copier. It waits until nothing is left to copy or ctx ends,
-// and fails at once for what waiting cannot fix.
+// and fails at once for what waiting cannot fix. If the source can hand its topics over, they are
+// read-only there after a success.
 func Promote(ctx context.Context, cfg Config, how Promotion) (_ Report, err error) {
 	p := &promoter{Promotion: how, cfg: cfg.withDefaults()}
 	if how.Force {
@@ -69,7 +74,13 @@ func Promote(ctx context.Context, cfg Config, how Promotion) (_ Report, err erro
 	}
 	defer p.close()
 	p.comparer = newComparer(p.clusters, p.cfg)
-	return p.run(ctx, p.sealPlanned)
+	p.firstEnds = make(map[topicPartition]batch.Offset)
+
+	report, err := p.run(ctx, p.sealPlanned)
+	if errors.Is(err, ErrNotReady) {
+		err = p.giveUp(ctx, err)
+	}
+	return report, err
 }
 
 // run promotes the mirrors that seal has sealed.

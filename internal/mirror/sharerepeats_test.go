@@ -155,7 +155,7 @@ func TestFinishedJobsAreCopiedWithTheDocumentedACLs(t *testing.T) {
 		source.workBehindOneJob(nil)
 
 		w.startCopier(source, standby, asCopierUser).checkpoint()
-		w.switchOver(w.config(source, standby, asCopierUser))
+		w.switchOver(w.config(source, standby, asAdminUser))
 		standby.wantWork("0#2")
 	})
 }

@@ -50,6 +50,7 @@ var jsonOutputs = []jsonOutput{
 	{"group list", "adminclient.ListedGroup", ""},
 	{"group reset", "adminclient.ResetPartition", ""},
 	{"group retry", "adminclient/queue.Letter", ""},
+	{"mirror cancel", "mirror.Cancellation", ""},
 	{"mirror check", "mirror/preflight.Finding", ""},
 	{"mirror promote", "mirror.Report", ""},
 	{"mirror run", "cli/mirrorcmd.summary", ""},

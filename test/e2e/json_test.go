@@ -74,6 +74,7 @@ func printMirrorCommands(t *testing.T, b *brokerproc.Broker, printed map[string]
 
 	printed["mirror status"] = runCLI(t, b, nil, "mirror", "status", "--json").stdout
 	printed["topic describe"] = runCLI(t, b, nil, "topic", "describe", topic, "--json").stdout
+	printed["mirror cancel"] = runCLI(t, b, nil, append([]string{"mirror", "cancel"}, selection...)...).stdout
 	printed["mirror promote"] = runCLI(t, b, nil, "mirror", "promote", "--force", "--yes", "--json").stdout
 	printed["topic describe"] += runCLI(t, b, nil, "topic", "describe", topic, "--json").stdout
 }

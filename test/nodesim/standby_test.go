@@ -36,6 +36,7 @@ type standby struct {
 	sourceNet     *network
 	sourceBrokers []nodeID
 	promoted      mirror.Selection // of `oncemq mirror promote`
+	withACLs      bool             // of the copiers; it changes only while none runs
 	// stops has a function for each of copierHosts that ends its copier for good.
 	stops []func()
 }
@@ -97,7 +98,7 @@ func (b *standby) newProcess(id nodeID, selection mirror.Selection) (cfg mirror.
 
 	cfg = mirror.Config{
 		Source: options(toSource, b.sourceBrokers), Destination: options(toStandby, nodes), Selection: selection,
-		Interval: checkpointInterval, Timeout: copierTimeout, Now: time.Now,
+		Interval: checkpointInterval, Timeout: copierTimeout, ACLs: b.withACLs, Now: time.Now,
 		Logger: slog.New(slog.NewTextHandler(&b.logs, &slog.HandlerOptions{
 			ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 				if a.Key == slog.TimeKey {

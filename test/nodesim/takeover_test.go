@@ -43,6 +43,8 @@ type cutover struct {
 	split bool
 	// expire makes the outage so long that all payments are older than retention.ms.
 	expire bool
+	// forgetful leaves producers running during a planned promotion, and interrupted kills its first run.
+	forgetful, interrupted bool
 }
 
 var cutovers = []cutover{
@@ -51,6 +53,8 @@ var cutovers = []cutover{
 	{name: "forced after one of two copiers has died", force: true, split: true},
 	{name: "forced after a long outage", force: true, expire: true},
 	{name: "planned with two copiers", split: true},
+	{name: "planned with forgotten producers", forgetful: true},
+	{name: "planned after an interruption", interrupted: true},
 }
 
 var noEpisode = scene{size: len(nodes)}
@@ -104,7 +108,10 @@ func TestTakeoverSeeds(t *testing.T) {
 		return script{takeover: &takeoverScript{
 			standby: pick(d, drillEpisodes...).inTurn(d.Uint64()),
 			source:  pick(d, drillEpisodes...).inTurn(d.Uint64()),
-			cutover: cutover{name: "random", force: d.chance(70), split: d.chance(50), expire: d.chance(30)},
+			cutover: cutover{
+				name: "random", force: d.chance(70), split: d.chance(50), expire: d.chance(30),
+				forgetful: d.chance(50), interrupted: d.chance(30),
+			},
 		}}
 	})
 }
@@ -115,6 +122,8 @@ type takeover struct {
 	// originals are the source's topics with payments, and bookings is their output there.
 	originals []*drillTopic
 	bookings  *drillTopic
+	// selections has the topics of each copier.
+	selections []mirror.Selection
 	// watchers read the mirrors while the source has its episode. It is nil at other times.
 	watchers *probes
 	// lastStretch is when the share groups had finished all earlier payments.
@@ -166,17 +175,23 @@ func startTakeover(seed uint64, sc takeoverScript) *takeover {
 	source.topics = []*drillTopic{source.createStableTopic()}
 
 	all := s.selection(inputTopics + "," + outputTopics)
-	selections := []mirror.Selection{all, all}
+	k.selections = []mirror.Selection{all, all}
 	if sc.split {
-		selections = []mirror.Selection{s.selection(inputTopics), s.selection(outputTopics)}
+		k.selections = []mirror.Selection{s.selection(inputTopics), s.selection(outputTopics)}
 	}
 	s.standby = &standby{cluster: s.cluster, sourceNet: source.net, sourceBrokers: nodes, promoted: all}
-	for i, id := range copierHosts {
-		s.standby.startCopier(s.d, id, selections[i])
-	}
+	k.startCopiers()
 
 	s.createFirstTopics(script{})
 	return k
+}
+
+func (k *takeover) startCopiers() {
+	s := k.standby
+	s.standby.stops = nil
+	for i, id := range copierHosts {
+		s.standby.startCopier(s.d, id, k.selections[i])
+	}
 }
 
 func (s *drill) selection(topics string) mirror.Selection {
@@ -275,7 +290,7 @@ func (k *takeover) moveApplication(c cutover) {
 	expiresAt := k.beginLastStretch(c)
 
 	if !c.force {
-		if report, promoted := k.switchOver(); promoted {
+		if report, promoted := k.switchOver(c); promoted {
 			k.source.end(byKill, k.source.members...)
 			k.finishWork(report, true)
 			return
@@ -320,10 +335,17 @@ func (k *takeover) beginLastStretch(c cutover) (expiresAt time.Duration) {
 }
 
 // switchOver tries a planned promotion. Only an operator's plan on either cluster may prevent it.
-func (k *takeover) switchOver() (report mirror.Report, promoted bool) {
+func (k *takeover) switchOver(c cutover) (report mirror.Report, promoted bool) {
 	s := k.standby
 	k.source.stopClients()
 	mayRefuse := k.source.hasRecovered() || s.hasRecovered()
+	if c.interrupted && !mayRefuse {
+		k.interruptPromotion()
+	}
+	if c.forgetful {
+		finish := k.forgetProducers()
+		defer func() { finish(promoted) }()
+	}
 	report, _ = k.promote(mirror.Promotion{}, mayRefuse)
 
 	var mirrors []adminapi.Mirror

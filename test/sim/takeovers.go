@@ -6,8 +6,9 @@ const (
 	// anySeed stands for the feature in the tests of takeovers, which have only one.
 	anySeed = ".*"
 
-	paymentLost      = "a payment is not stored"
-	paymentNotWorked = "the share group has not processed a payment"
+	paymentLost        = "a payment is not stored"
+	promotedIncomplete = "a planned promotion has succeeded although the clusters differ"
+	paymentNotWorked   = "the share group has not processed a payment"
 )
 
 // takeoverBugs each make an application miss a payment on its standby, or store one twice.
@@ -31,6 +32,15 @@ var takeoverBugs = []mirrorBug{
 	{takeoverCutovers, drillBug{"forced", anySeed, nodeBug{"nodes: takeover: a promoted topic remembers too late a checkpoint", overlay{
 		"internal/mirror/promote.go": {{"report.checkpoints[t.name])", "max(report.checkpoints[t.name], p.cfg.Now().UnixMilli()))"}},
 	}, paymentLost, 50}}},
+	{takeoverCutovers, drillBug{"planned with forgotten producers", anySeed, nodeBug{"nodes: takeover: the source accepts writes after a handover", overlay{
+		"internal/cluster/node/settings.go": {{"s.HandedOverTo = t.HandedOverTo()", ""}},
+	}, "the old cluster has acknowledged a payment that the new one lacks", 20}}},
+	{takeoverCutovers, drillBug{"planned after an interruption", anySeed, nodeBug{"nodes: takeover: a repeated promotion drops a topic without a mirror", overlay{
+		"internal/mirror/planned.go": {{"return from != nil &&", "return t.mirror == nil || from != nil &&"}},
+	}, promotedIncomplete, 3}}},
+	{takeoverCutovers, drillBug{"planned after an interruption", anySeed, nodeBug{"nodes: takeover: a revoked ACL passes for the standby's own", overlay{
+		"internal/mirror/origin/origin.go": {{"suspect = len(h.Lists) > 0 || h.WayBack", "suspect = h.WayBack"}},
+	}, promotedIncomplete, 3}}},
 
 	{takeoverEpisodes, drillBug{"corruption of an only replica on the source", anySeed, nodeBug{"nodes: takeover: a mirror follows accept-loss on its source", overlay{
 		"internal/mirror/losses.go": {{"return loss.source.Lost.DeletedBelow(start)", "return start"}},

@@ -58,6 +58,7 @@ var clientCommandLines = []string{
 
 	"mirror run --from-config source",
 	"mirror status",
+	"mirror cancel --from-config source",
 	"mirror promote --from-config source",
 
 	"outbox run",

@@ -58,6 +58,8 @@ func rightsOf(path string) rights {
 		return rights{transactionalID: "--operation write"}
 	case "mirror run", "mirror promote": // on the destination
 		return rights{topic: "--operation all", group: "--operation read,delete,alter_configs", cluster: "--operation alter,alter_configs"}
+	case "mirror cancel":
+		return rights{topic: "--operation describe", cluster: "--operation alter"}
 	case "mirror status":
 		return rights{topic: "--operation describe", group: "--operation describe"}
 	case "outbox run", "outbox resend":

@@ -201,6 +201,8 @@ func TestMirrorBetweenSecuredClusters(test *testing.T) {
 	t.want("mirror status"+to, exitFailure, "the checkpoint is unknown", "acl allow User:new-copier --operation describe --group oncemq-mirror")
 	t.want("acl delete new-copier --permission deny --yes"+standby.admin, 0)
 
+	t.want("mirror promote"+from+to, exitFailure, "needs Alter on the source's cluster", "!waiting", "!acl allow")
+	t.want("acl allow old-copier --operation alter --cluster"+old.admin, 0)
 	t.want("mirror promote"+from+to, 0, "\npayments +0 +0 +3\n", "groups: billing\n", "promoted 1 topic\n")
 	t.want("mirror status"+to, exitFailure, "no selected topic is a mirror")
 	t.want("produce payments -p 0"+standby.admin+" < d\n", 0)

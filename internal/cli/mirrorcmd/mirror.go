@@ -41,10 +41,11 @@ own topics, such as __consumer_offsets, and the group oncemq-mirror are never co
 
 On the destination the groups include oncemq-mirror. DescribeConfigs on the source's groups and
 cluster, and AlterConfigs on the destination's groups, are for the groups' configs. Without share
-groups and --acls they are optional. A planned promotion needs the last row if the copier has --acls,
-and a forced one needs nothing on the source.`,
+groups and --acls they are optional. A planned promotion also needs Alter on the source's cluster, if
+that is OnceMQ at cluster version 6 or later, and the last row if the copier has --acls. A forced one
+needs nothing on the source.`,
 	}
-	return cmdutil.WithSubcommands(cmd, checkCommand(), runCommand(), statusCommand(), promoteCommand())
+	return cmdutil.WithSubcommands(cmd, checkCommand(), runCommand(), statusCommand(), promoteCommand(), cancelCommand())
 }
 
 // selectionFlags are --topics and --groups, and their exclusions.

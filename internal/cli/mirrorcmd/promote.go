@@ -33,11 +33,14 @@ type promoteOptions struct {
 const promoteHelp = `Make the selected mirrors ordinary topics, which accept producers and no longer the copier. This cannot
 be undone. Restart the clients afterward. If the command is interrupted, run it again.
 
-With --from, nothing is lost unless you accept it. First stop the source's clients and deny them Write
-there, because nothing else keeps them out. Keep the copier running, and give both commands the same
-topics and groups. The command waits until the source has no open transaction and no member in a copied
-group, and until everything is copied and no record has arrived for 2 s. It fails on a difference that
-the copier cannot resolve, unless --accept names its kind.
+With --from, nothing is lost unless you accept it. First stop the source's clients. Keep the copier
+running, and give both commands the same topics and groups. The command waits until the source has no
+open transaction and no member in a copied group, and until everything is copied and no record has
+arrived for 2 s. It fails on a difference that the copier cannot resolve, unless --accept names its kind.
+
+It makes the topics read-only on the source before its last comparison, which needs Alter on that
+cluster. It undoes that if it fails, and "oncemq mirror cancel" does so if it was killed. On Kafka, and
+below cluster version 6, deny Write on the source first, because nothing else keeps its clients out.
 
 --force is for a source that is lost. It shows the log ends, the oldest checkpoint and the known
 differences, and asks for confirmation; without a terminal, --yes is required. What the source had
@@ -140,7 +143,11 @@ func (o promoteOptions) run(ctx context.Context, env cmdutil.Env) error {
 
 	switch {
 	case err != nil && ctx.Err() != nil:
-		return fmt.Errorf("%w; `oncemq mirror status` shows which mirrors remain, and the command can be run again", cmdutil.ErrInterrupted)
+		next := "`oncemq mirror status` shows which mirrors remain, and the command can be run again"
+		if !o.force {
+			next += ", or given up with `oncemq mirror cancel`"
+		}
+		return fmt.Errorf("%w; %s", cmdutil.ErrInterrupted, next)
 	case errors.Is(err, mirror.ErrNoMirrors):
 		return readPromotions(ctx, env, destination, o.selection).explainNoMirrors(env, err)
 	case err != nil:

@@ -11,7 +11,7 @@ import (
 // test reads them from the manual, so that it fails if the manual is wrong.
 type runbook struct {
 	createCopiers, allowCopiers, revokeCopier [][]string
-	copy, force, deny, promote, deleteDeny    []string
+	copy, force, promote                      []string
 	swapped                                   *runbook // with prod and standby swapped
 }
 
@@ -55,9 +55,7 @@ func parseRunbook(text string) (book runbook, err error) {
 		revokeCopier:  all("acl delete User:copier"),
 		copy:          all("mirror run")[0],
 		force:         all("mirror promote --force")[0],
-		deny:          all("acl deny")[0],
 		promote:       all("mirror promote --from")[0],
-		deleteDeny:    all("acl delete 'User:*'")[0],
 	}
 	return book, err
 }

@@ -133,11 +133,10 @@ func (w *world) saveUncopied(ctx context.Context) error {
 // switchBack follows steps 6 and 7 of "Go back". The shop keeps taking payments.
 func (w *world) switchBack(ctx context.Context) error {
 	w.logf("switching back to prod")
-	book := w.runbook.swapped
 	if err := stopAll(ctx, w.clients()...); err != nil {
 		return err
 	}
-	if err := w.oncemqAll(ctx, with(book.deny, "--yes"), book.promote); err != nil {
+	if err := w.oncemq(ctx, w.runbook.swapped.promote...); err != nil {
 		return err
 	}
 	if err := w.copier.stop(ctx); err != nil {
@@ -150,9 +149,6 @@ func (w *world) switchBack(ctx context.Context) error {
 	}
 
 	if err := w.deleteTopics(ctx, w.standby); err != nil {
-		return err
-	}
-	if err := w.oncemq(ctx, with(book.deleteDeny, "--yes")...); err != nil {
 		return err
 	}
 	if err := w.startCopying(ctx, w.standby); err != nil {

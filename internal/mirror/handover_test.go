@@ -1,0 +1,239 @@
+package mirror_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/mirror"
+	"github.com/oncemq/oncemq/internal/testutil/sourcelog"
+)
+
+func (s *site) clusterID() string {
+	s.t.Helper()
+	metadata, err := s.Admin.BrokerMetadata(s.t.Context())
+	s.must(err)
+	return metadata.Cluster
+}
+
+// tryToProduce writes a value to partition 0 with a new producer.
+func (s *site) tryToProduce(topic, value string) error {
+	client := s.newClient(kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	defer client.Close()
+
+	_, _, err := client.ProducerID(s.t.Context())
+	s.must(err)
+	return client.ProduceSync(s.t.Context(), &kgo.Record{Topic: topic, Value: []byte(value)}).FirstErr()
+}
+
+func (s *site) wantReadOnly(topic string) {
+	s.t.Helper()
+	if err := s.tryToProduce(topic, "late"); !errors.Is(err, kerr.PolicyViolation) {
+		s.t.Fatalf("produce to %s: %v, want POLICY_VIOLATION", topic, err)
+	}
+}
+
+// startPair returns two sites with the topic pay, and the copier of that topic.
+func (w *world) startPair(sourceNodes int) (source, standby *site, _ *copier) {
+	source, standby = w.startSite(sourceNodes), w.startSite(1)
+	source.createTopic("pay", 1)
+	source.produce("pay", 0, "a")
+
+	c := w.startCopier(source, standby, selecting("pay|new", ""))
+	c.checkpoint()
+	return source, standby, c
+}
+
+func TestPromotedTopicsStayReadOnlyOnTheSource(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby, _ := w.startPair(1)
+		source.createTopic("other", 1)
+		w.wantPromotionSucceeds(w.config(source, standby, selecting("pay", "")))
+		source.wantReadOnly("pay")
+
+		source.Stop(1)
+		source.Restart(1)
+		source.wantReadOnly("pay")
+		source.produce("other", 0, "a")
+		standby.wantCopyOf(source, "pay")
+	})
+}
+
+// The producer is too fast for the mirror ever to be equal, or so slow that it fits around the seal.
+func TestPlannedPromotionStopsAForgottenProducer(t *testing.T) {
+	for _, pause := range []time.Duration{20 * time.Millisecond, 700 * time.Millisecond, 5 * time.Second} {
+		t.Run(pause.String(), func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				source, standby, _ := w.startPair(3)
+				var acknowledged []string
+				stopped := make(chan error, 1)
+				go func() {
+					var err error
+					for deadline := time.Now().Add(promotionTimeout); err == nil && time.Now().Before(deadline); w.pause(pause) {
+						value := strconv.Itoa(len(acknowledged))
+						if err = source.Kafka.ProduceSync(t.Context(), &kgo.Record{Topic: "pay", Value: []byte(value)}).FirstErr(); err == nil {
+							acknowledged = append(acknowledged, value)
+						}
+					}
+					stopped <- err
+				}()
+
+				w.pause(time.Second)
+				_, err := w.promote(w.config(source, standby), mirror.Promotion{})
+				if produceErr := <-stopped; err != nil || !errors.Is(produceErr, kerr.PolicyViolation) {
+					t.Fatalf("promotion: %v; producer: %v, want success and POLICY_VIOLATION", err, produceErr)
+				}
+
+				var stored []string
+				for _, r := range standby.logs("pay")[0].records[1:] {
+					stored = append(stored, r.Value)
+				}
+				if !slices.Equal(stored, acknowledged) {
+					t.Errorf("the standby has %v, want the acknowledged records %v", stored, acknowledged)
+				}
+			})
+		})
+	}
+}
+
+// The leader has proposed a batch before the handover, and its disk stores it only much later.
+func TestPlannedPromotionWaitsForABatchThatCommitsLate(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		disk := new(slowDisk)
+		source, standby := w.startSite(1, disk.option), w.startSite(1)
+		source.createTopic("pay", 1)
+		source.produce("pay", 0, "a")
+		w.startCopier(source, standby).checkpoint()
+
+		disk.stallOn("slow payment", 8*time.Second)
+		produced := make(chan error, 1)
+		source.Kafka.Produce(t.Context(), &kgo.Record{Topic: "pay", Value: []byte("slow payment")}, func(_ *kgo.Record, err error) { produced <- err })
+		w.pause(100 * time.Millisecond)
+
+		w.wantPromotionSucceeds(w.config(source, standby))
+		w.must(<-produced)
+		if records := standby.logs("pay")[0].records; !slices.ContainsFunc(records, func(r sourcelog.Record) bool { return r.Value == "slow payment" }) {
+			t.Errorf("the standby has %v, and lacks an acknowledged record", records)
+		}
+	})
+}
+
+func TestShareGroupGetsNoRecordOnTheSourceAfterAPromotion(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("pay", 1)
+		source.createQueueOnPay()
+		source.produce("pay", 0, "a")
+		w.startCopier(source, standby).checkpoint()
+		w.wantPromotionSucceeds(w.config(source, standby))
+
+		onSource, onStandby := source.acknowledgeAll(kgo.AckAccept), standby.acknowledgeAll(kgo.AckAccept)
+		if len(onSource) > 0 || !slices.Equal(onStandby, []string{"a"}) {
+			t.Errorf("the workers got %v on the source and %v on the standby, want the job only on the standby", onSource, onStandby)
+		}
+	})
+}
+
+func TestPlannedPromotionWithoutAlterOnTheSourceChangesNothing(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSecuredPair()
+		w.startCopier(source, standby, asCopierUser).checkpoint()
+		source.join("billing", "pay") // the error must not wait for this member
+
+		began := time.Now()
+		_, err := w.promote(w.config(source, standby, asCopierUser), mirror.Promotion{})
+		if !errors.Is(err, mirror.ErrNotReady) || time.Since(began) >= time.Second {
+			t.Fatalf("promotion after %v: %v, want ErrNotReady at once", time.Since(began), err)
+		}
+		wantText(t, "error", err.Error(), "needs Alter on the source's cluster")
+		standby.wantStates("pay:copying")
+		source.produce("pay", 0, "a")
+	})
+}
+
+func TestTopicIsHandedOverToOnlyOneCluster(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby, _ := w.startPair(1)
+		second := w.startSite(1)
+		w.startCopier(source, second).checkpoint()
+
+		w.wantPromotionSucceeds(w.config(source, standby))
+		w.wantNotReady(source, second, "handed over to cluster "+standby.clusterID())
+		source.wantReadOnly("pay")
+	})
+}
+
+func TestFailedPromotionMakesTheSourceWritableAgain(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby, c := w.startPair(1)
+		c.stop()
+
+		// The topic appears between the handover and the last comparison, and no copier runs.
+		time.AfterFunc(time.Second, func() {
+			source.wantReadOnly("pay")
+			source.createTopic("new", 1)
+		})
+		w.wantPromotionFails(w.config(source, standby), standby, "topic new has no mirror yet")
+		w.must(source.tryToProduce("pay", "b"))
+	})
+}
+
+func TestPromotionFromKafkaSaysThatWritesMustBeDenied(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startDivergenceTest()
+		w.startCopier(source, standby).checkpoint()
+
+		report, err := w.promote(w.config(source, standby), mirror.Promotion{})
+		w.must(err)
+		wantText(t, "warnings", fmt.Sprint(report.Warnings), "the source still accepts writes")
+	})
+}
+
+// The source changes before the repeated command starts, or while it waits for the source to be quiet.
+func TestResumedPromotionComparesEverythingAgain(t *testing.T) {
+	changes := map[string]func(*site){
+		"topic new has no mirror yet": func(s *site) { s.createTopic("new", 1) },
+		"retention.ms":                func(s *site) { s.alterTopic("pay", "retention.ms=-1") },
+	}
+	for reason, change := range changes {
+		for _, delay := range []time.Duration{0, 2 * time.Second} {
+			t.Run(fmt.Sprint(reason, " after ", delay), func(t *testing.T) {
+				inWorld(t, func(t *testing.T, w *world) {
+					source, standby, c := w.startPair(1)
+					c.stop()
+					standby.setState("pay", adminapi.MirrorSealed)
+					time.AfterFunc(delay, func() { change(source) })
+					w.pause(time.Second)
+
+					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+					defer cancel()
+					_, err := mirror.Promote(ctx, w.config(source, standby), mirror.Promotion{})
+					wantText(t, "error", fmt.Sprint(err), reason)
+					standby.wantStates("pay:copying")
+				})
+			})
+		}
+	}
+}
+
+// Only a topic that was promoted from the source is left out, and not any other with its name.
+func TestResumedPromotionRejectsATakenName(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby, c := w.startPair(1)
+		c.stop()
+		standby.setState("pay", adminapi.MirrorSealed)
+		source.createTopic("new", 1)
+		standby.createTopic("new", 1)
+
+		_, err := w.promote(w.config(source, standby), mirror.Promotion{})
+		wantText(t, "error", fmt.Sprint(err), "topic new: its name is taken")
+	})
+}
