@@ -31,9 +31,17 @@ func (m *machine) withBadPage(disk vfs.FS) vfs.FS {
 // writable and has been copied.
 func (s *drill) acceptLossOfPage() {
 	t := s.createOnlyReplica()
-	owner, dir := t.spec.replicas[0][0], dataDir+s.directoryOf(t)
 	pause(3 * time.Second)
+
+	// The cluster may have moved the replica since its creation, and may do so until the node is down.
+	owner, dir := nodeID(s.firstPartition(t).Replicas[0]), dataDir+s.directoryOf(t)
 	s.end(s.anyEnding(), owner)
+	if len(s.filesIn(owner, dir, ".log")) == 0 {
+		s.note("%v no longer has the replica", owner)
+		s.startAll(owner)
+		s.replicate(t)
+		return
+	}
 
 	m := s.machines[owner]
 	files := imageOf(m.disk)
