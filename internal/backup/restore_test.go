@@ -109,6 +109,10 @@ func TestRestoredNodeInheritsLongerRetention(t *testing.T) {
 					t.Errorf("inherited settings = %v", r.InheritedSettings)
 				}
 				n = startNode(t, data, append(changes, with("log.retention.check.interval.ms", "5"))...)
+
+				// The pause after a restore would keep the records too.
+				longAgo := metadata.Change{Set: metadata.Settings{metadata.RestoreNote: "0"}}
+				noError(t, n.Node().AlterNodes(t.Context(), metadata.AllNodes, longAgo))
 			}
 			for range 2 {
 				restart()

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/backup"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -305,6 +306,9 @@ func (b *drillBackup) restoreAlone(skipCorrupt bool) bool {
 
 	b.startAll(1)
 	b.awaitStart(1)
+	if b.downtime == 0 {
+		b.endRetentionPause()
+	}
 	pause(2 * time.Second) // retention runs
 	for _, t := range b.topics {
 		t.forgetLeaders()
@@ -314,6 +318,14 @@ func (b *drillBackup) restoreAlone(skipCorrupt bool) bool {
 		b.checkPosition(t)
 	}
 	return !b.hasFailed()
+}
+
+// endRetentionPause backdates the first start of the restored node, so that only the inherited settings
+// keep its records.
+func (b *drillBackup) endRetentionPause() {
+	n := b.machines[1].process.Load().broker.Load().Node
+	change := metadata.Change{Set: metadata.Settings{metadata.RestoreNote: "0"}}
+	b.eventually("retention resumes", func() bool { return n.AlterNodes(context.Background(), metadata.AllNodes, change) == nil })
 }
 
 // forgetLeaders restarts the clients of a restored topic, whose leader epochs may be lower now.

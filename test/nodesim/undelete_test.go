@@ -44,17 +44,14 @@ func (s *drill) restoreDeletedTopic() {
 	s.startAll(victim)
 	b.finish(nil)
 
-	const retention = 2 * time.Minute
-	brief := s.createWith(plain, "brief", topicSpec{retention: retention, replicas: s.anyPlacement(1)})
+	// The records of a drill are oldAge old when they are written.
+	const lifetime = 2 * time.Minute
+	brief := s.createWith(plain, "brief", topicSpec{retention: oldAge + lifetime, replicas: s.anyPlacement(1)})
 	s.writeSome(brief)
 	factors[brief.topic.name] = s.replicationFactors()[brief.topic.name]
 	b.finish(nil)
-	logStart := func() int64 {
-		return s.onMember(brief.subject(0)+" is read", func(to nodeID) *op { return brief.scan(to, 0, notFinal) }).logStart
-	}
-	expired := logStart() // some records are written with old timestamps
 
-	b.downtime = 2 * retention
+	b.downtime = 2 * lifetime
 	b.undelete = []backup.Undeletion{{Topic: t.topic.name}}
 	s.topics = append(s.topics, t)
 	if !b.restoreAlone(false) {
@@ -65,8 +62,9 @@ func (s *drill) restoreDeletedTopic() {
 		s.violate(commitLost, "%s has the offset %d in the undeleted %s, want %d", readerGroup, got, t.subject(0), position)
 	}
 	brief.forgetLeaders()
-	if got := logStart(); got > expired {
-		s.violate(recordDeleted, "%s starts at offset %d right after the restore, want %d", brief.subject(0), got, expired)
+	read := s.onMember(brief.subject(0)+" is read", func(to nodeID) *op { return brief.scan(to, 0, notFinal) })
+	if read.logStart > 0 {
+		s.violate(recordDeleted, "%s starts at offset %d right after the restore", brief.subject(0), read.logStart)
 	}
 	b.growBack(factors)
 }

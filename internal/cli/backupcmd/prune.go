@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -91,8 +90,11 @@ func prune(ctx context.Context, env cmdutil.Env, o pruneOptions) error {
 		if o.yes {
 			return nil
 		}
-		consequences := "The backup may have the only copy of these deleted topics:\n" + strings.Join(describeDeleted(topics), "\n")
-		return env.ConfirmAlways(ctx, consequences, "Remove them for good?")
+
+		for _, t := range topics {
+			env.Reporter().Printf("to be removed: %s: %s", t, describeContent(t))
+		}
+		return env.ConfirmAlways(ctx, "the backup may have the only copy of these records", "Remove the listed topics for good?")
 	}
 
 	topics, s, err := backup.Prune(options)

@@ -18,14 +18,7 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
-// RestoreCommand returns `oncemq restore`.
-func RestoreCommand() *cobra.Command {
-	o := backup.RestoreOptions{BackupFS: vfs.OSForReading(), Random: rand.Reader}
-	var asJSON bool
-	cmd := &cobra.Command{
-		Use:   "restore DIR --data NEW",
-		Short: "Create a new cluster of one node from a backup",
-		Long: `Verify the backup in DIR and write it into the empty data directory NEW, as node 1 of a cluster with
+const restoreHelp = `Verify the backup in DIR and write it into the empty data directory NEW, as node 1 of a cluster with
 a new ID. Topic IDs, configs, offsets and committed offsets stay the same. A restore that fails
 leaves nothing that a broker would start on. Run the command as the user that runs the broker.
 
@@ -66,7 +59,16 @@ Clients
   Restart all producers and consumers. A producer that keeps running gets
   OUT_OF_ORDER_SEQUENCE_NUMBER (45) if its last batches are lost.
 
-` + backupExitHelp,
+` + backupExitHelp
+
+// RestoreCommand returns `oncemq restore`.
+func RestoreCommand() *cobra.Command {
+	o := backup.RestoreOptions{BackupFS: vfs.OSForReading(), Random: rand.Reader}
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "restore DIR --data NEW",
+		Short: "Create a new cluster of one node from a backup",
+		Long:  restoreHelp,
 		Example: `  oncemq restore /mnt/backup/payments --data /var/lib/oncemq
   oncemq restore /mnt/backup/payments --data /var/lib/oncemq --undelete orders=orders-old
   oncemq restore /mnt/backup/payments --dry-run`,

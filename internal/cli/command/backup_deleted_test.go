@@ -44,7 +44,7 @@ func TestBackupKeepsADeletedTopicUntilItIsPruned(t *testing.T) {
 
 		q.wantOffline("backup prune "+dir, exitUsage, "either a topic or --older-than")
 		q.wantOffline("backup prune "+dir+" --older-than 30 --yes", exitUsage, "with a unit")
-		q.wantOffline("backup prune "+dir+" t", exitFailure, listed, "pass --yes")
+		q.wantOffline("backup prune "+dir+" t", exitFailure, "to be removed: "+listed, "pass --yes")
 		q.wantOffline("backup prune "+dir+" t --dry-run", 0, "would remove 1 deleted topic", listed)
 		q.wantOffline("backup prune "+dir+" --older-than 1m --yes", 0, "removed 0 deleted topics", "keeps these", listed)
 

@@ -40,7 +40,7 @@ func allowForOutage(s *partition.Settings, view *metadata.View, topic *metadata.
 			*period += min(idle, forever-*period)
 		case pausedByPromotion(topic, *period, now):
 			*period = forever
-		case view.RestoredAfter(now.Add(-*period)):
+		case view.RestoredAfter(now.Add(-*period).UnixMilli()):
 			*period = forever
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"strconv"
-	"time"
 
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -21,17 +20,17 @@ const RestoreNote = "restored:time"
 const notStarted = "pending"
 
 // RestoredAfter reports whether the cluster was restored from a backup, and did not start until after
-// a time.
-func (v *View) RestoredAfter(at time.Time) bool {
+// a time in Unix milliseconds.
+func (v *View) RestoredAfter(at int64) bool {
 	note := v.Settings(AllNodes)[RestoreNote]
 	started, err := strconv.ParseInt(note, 10, 64)
-	return note == notStarted || err == nil && started > at.UnixMilli()
+	return note == notStarted || err == nil && started > at
 }
 
 // FirstStartChange returns the change of AllNodes that records the first start of a restored cluster.
-// due is false for any other start.
-func (v *View) FirstStartChange(now time.Time) (_ Change, due bool) {
-	change := Change{Set: Settings{RestoreNote: strconv.FormatInt(now.UnixMilli(), 10)}}
+// now is in Unix milliseconds. due is false for any other start.
+func (v *View) FirstStartChange(now int64) (_ Change, due bool) {
+	change := Change{Set: Settings{RestoreNote: strconv.FormatInt(now, 10)}}
 	return change, v.Settings(AllNodes)[RestoreNote] == notStarted
 }
 

@@ -63,7 +63,7 @@ func (n *Node) noteStaticSettings(ctx context.Context) error {
 
 // noteFirstStart updates the metadata.RestoreNote if a restored cluster starts for the first time.
 func (n *Node) noteFirstStart(ctx context.Context) error {
-	change, due := n.Topics().FirstStartChange(n.env.Clock.Now())
+	change, due := n.Topics().FirstStartChange(n.env.Clock.Now().UnixMilli())
 	if !due {
 		return nil
 	}

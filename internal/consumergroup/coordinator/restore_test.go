@@ -29,7 +29,7 @@ func TestOffsetsExpireOnlyARetentionAfterTheFirstStartOfARestoredCluster(t *test
 		wantOffset(t, a, 7)
 
 		c.set(func() {
-			started, _ := c.state.View().FirstStartChange(time.Now())
+			started, _ := c.state.View().FirstStartChange(time.Now().UnixMilli())
 			c.apply(&metadata.AlterNodes{Node: metadata.AllNodes, Change: started})
 		})
 		c.elect(b, 0)

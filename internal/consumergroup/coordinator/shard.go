@@ -190,7 +190,7 @@ func (s *shard) expire(result cutoffResult) {
 
 		// No consumer could commit while the cluster was only a backup, or the topic a mirror.
 		Keeps: func(topic string) bool {
-			return s.view.RestoredAfter(result.cutoff) || viewTopics{s.view}.wasMirrorAfter(topic, result.cutoff)
+			return s.view.RestoredAfter(result.cutoff.UnixMilli()) || viewTopics{s.view}.wasMirrorAfter(topic, result.cutoff)
 		},
 	}
 	s.shares.ExpireOrigins(s.now(), horizon)
