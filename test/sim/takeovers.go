@@ -11,7 +11,7 @@ const (
 	paymentNotWorked   = "the share group has not processed a payment"
 )
 
-// takeoverBugs each make an application miss a payment on its standby, or store one twice.
+// takeoverBugs each make an application miss a payment on its standby, or store or process one twice.
 var takeoverBugs = []mirrorBug{
 	{takeoverCutovers, drillBug{"forced", anySeed, nodeBug{"nodes: takeover: the offsets of share groups are not copied", overlay{
 		"internal/mirror/copygroups.go": {{"err = c.destination.replaceStartOffsets(ctx, g.group, offsets, deleted)", ""}},
@@ -19,6 +19,9 @@ var takeoverBugs = []mirrorBug{
 	{takeoverCutovers, drillBug{"forced", anySeed, nodeBug{"nodes: takeover: the configs of groups are not copied", overlay{
 		comparison: {{"{adminapi.SettingsDiffer, c.compareGroupConfigs},", ""}},
 	}, paymentNotWorked, 20}}},
+	{takeoverCutovers, drillBug{"planned", anySeed, nodeBug{"nodes: takeover: the finished records of share groups are not copied", overlay{
+		"internal/mirror/sharegroups.go": {{"start.deliveries = *p.Deliveries", ""}},
+	}, "a planned promotion repeats a finished job", 10}}},
 	{takeoverCutovers, drillBug{"forced after one of two copiers has died", anySeed, nodeBug{"nodes: takeover: a group that is ahead is not rewound", overlay{
 		"internal/mirror/rewind.go": {{"case known && rewind.To < rewind.From:", "case false:"}},
 	}, "the consumer group has not processed a payment", 10}}},
