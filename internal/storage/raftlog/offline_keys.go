@@ -275,9 +275,10 @@ func (p keyPlan) replayKeys(ctx context.Context, cfg Config, keys *prefix.Keys, 
 			r.next = s.First
 		}
 	}
+	var log seglog.Inspection
 	if r.next > 0 {
 		known, _ := cfg.State.Group(cfg.Identity.Group)
-		_, err = seglog.Inspect(cfg.segments(), seglog.OpenOptions{
+		log, err = seglog.Inspect(cfg.segments(), seglog.OpenOptions{
 			RecoveryPoint: known.RecoveryPoint, SameBoot: cfg.SameBoot, From: r.next,
 			Visit: func(index seglog.Index, e seglog.Entry, h batch.Header) error {
 				if ctx.Err() != nil {
@@ -297,6 +298,8 @@ func (p keyPlan) replayKeys(ctx context.Context, cfg Config, keys *prefix.Keys, 
 		})
 	}
 	switch {
+	case err == nil && p.checksLearned && len(log.Findings) > 0:
+		return nil, fmt.Errorf("%w: the entry with learned keys may be hidden: %w", ErrKeysNotInLog, firstFinding(log))
 	case errors.Is(err, errReplayed), err == nil && len(r.wanted) == 0:
 		return r.written, nil
 	case err == nil:

@@ -133,8 +133,11 @@ type ReplayedState interface {
 // finished. If all agrees, it writes and reports nothing.
 //
 // The newest snapshot, the segments after it and the manifest must be intact; DiscardCorrupt
-// handles the other cases. The replica must be the only member, or be forced before it runs again.
-// After a crash or an error, repeat the call.
+// handles the other cases. Settle changes nothing in a log with an unreadable page, because nobody
+// confirms its plan and the next read may succeed.
+//
+// The replica must be the only member, or be forced before it runs again. After a crash or an error,
+// repeat the call.
 func Settle(cfg Config, rules LossRules, loss Loss, missing []OffsetRange, report func(forgotten []OffsetRange)) error {
 	i := Inspection{Loss: loss}
 	i.State, _ = cfg.State.Group(cfg.Identity.Group)
@@ -149,10 +152,12 @@ func Settle(cfg Config, rules LossRules, loss Loss, missing []OffsetRange, repor
 		i.plan = discardPlan{run: i.runOf(found.newest), snap: found.newest, keepsEntries: true, raisesWatermarks: loss.Truncates}
 		i.planDerived(cfg, missing)
 		if i.interrupted != nil || i.plan.keys.needed || i.plan.rewinds || loss.Head.Len() > 0 || loss.Truncates {
-			err = i.giveUp(cfg, rules, func() error {
-				report(i.Loss.Keys)
-				return nil
-			})
+			if err = i.Log.ReadErr; err == nil {
+				err = i.giveUp(cfg, rules, func() error {
+					report(i.Loss.Keys)
+					return nil
+				})
+			}
 		}
 	}
 	if err != nil {
