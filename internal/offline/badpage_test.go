@@ -252,7 +252,7 @@ func (s pagedNode) recoverFromBadPage(t *testing.T, at pageAt, page *errfs.BadPa
 	}
 
 	s.wantRecovered(t, fs, loss)
-	if lost := loss.Records() > 0 || len(loss.Gaps) > 0; lost && at.holdsRecords() && len(page.Names()) == 0 {
+	if lost := loss.Records() > 0 || loss.Truncates || len(loss.Gaps) > 0; lost && at.holdsRecords() && len(page.Names()) == 0 {
 		t.Error("the unreadable page was deleted, although it has the only copy of lost records")
 	}
 	return loss
@@ -272,7 +272,8 @@ func TestAcceptLossWithEachUnreadablePage(t *testing.T) {
 		want := twin.inspect(t, twin.disk).Loss
 
 		loss := s.recoverFromBadPage(t, at, page)
-		if loss.Records() > want.Records() || !slices.Equal(loss.Gaps, want.Gaps) {
+		kept, wantKept := loss.Kept(), want.Kept() // Records misses those that the plan cannot prove
+		if loss.Records() > want.Records() || loss.Truncates && kept.Len() < wantKept.Len() || !slices.Equal(loss.Gaps, want.Gaps) {
 			t.Errorf("the loss is %+v, but with corrupt bytes it is %+v", loss, want)
 		}
 	})

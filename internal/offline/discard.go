@@ -68,11 +68,16 @@ func (d *directory) discardCorrupt(name string, partition int32, confirm, report
 	if err := d.openForWriting(); err != nil {
 		return plan, err
 	}
-	// The offsets go first: once the log is repaired, a repeated call finds nothing left to do.
-	if err := d.clampOffsets(plan); err != nil {
-		return plan, err
-	}
-	return plan, d.discardEntries(view, topic, plan.Partition, func() error { return report(plan) })
+
+	// The committed offsets move only after the records are given up. That is refused if a page has
+	// become readable again, and a group that had moved would skip or repeat intact records. The loss
+	// is not finished yet, so after a crash a repeated call plans the same offsets.
+	return plan, d.discardEntries(view, topic, plan.Partition, func() error {
+		if err := d.clampOffsets(plan); err != nil {
+			return err
+		}
+		return report(plan)
+	})
 }
 
 func (d *directory) discardEntries(view *metadata.View, topic *metadata.Topic, p GroupInspection, report func() error) error {

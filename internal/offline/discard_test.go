@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -370,4 +371,34 @@ func TestAcceptLossAmongDuplicatesFrames(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The page that the plan gives up is readable again when the operator confirms. A group that was moved
+// to the planned log start would skip intact records.
+func TestRefusedDiscardMovesNoCommittedOffset(t *testing.T) {
+	t.Parallel()
+	stopped, _, names := withGroups(t)
+	var moved int
+	for _, path := range nodetest.FilesOf(t, stopped, 1, ".log") {
+		mem, page := stopped.KillClone(), errfs.NewBadPage(path, 0, syscall.EIO)
+		confirm := func(plan offline.DiscardPlan) error {
+			moved += len(plan.Groups)
+			page.SetReadable(true)
+			return nil
+		}
+		_, err := offline.DiscardCorrupt(nodetest.OfflineEnv(page.Wrap(mem), 1), nodetest.Config.Dir, "payments", 0, confirm, nodetest.Confirmed)
+		if err == nil || !strings.Contains(err.Error(), "not corrupt") {
+			t.Fatalf("%s: DiscardCorrupt = %v, want it refused", path, err)
+		}
+
+		n := nodetest.Open(t, mem, 1)
+		if got := committedOffsets(t, n, "payments", names...); !slices.Equal(got, []int64{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10}) {
+			t.Errorf("%s: committed offsets = %v, want them unchanged", path, got)
+		}
+		nodetest.Close(t, n)
+	}
+
+	if moved == 0 {
+		t.Error("no plan would have moved a group")
+	}
 }
