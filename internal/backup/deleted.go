@@ -23,7 +23,7 @@ var ErrNoSuchTopic = errors.New("the backup has no such deleted topic")
 // deletedTopic is what a backup keeps of a deleted topic.
 type deletedTopic struct {
 	Topic metadata.SavedTopic `json:"topic"`
-	// Noticed is the start of the run that found the topic deleted.
+	// Noticed is the result of noticedAt.
 	Noticed time.Time           `json:"noticed"`
 	Logs    []storedLog         `json:"logs"` // by partition
 	Commits []store.SavedCommit `json:"commits,omitempty"`
@@ -36,7 +36,8 @@ type DeletedTopic struct {
 	TopicID string `json:"topic_id"`
 	// AsOf is the start of the last run that copied a partition of the topic. Later records may be missing.
 	AsOf time.Time `json:"as_of"`
-	// Noticed is the start of the run that found the topic deleted.
+	// Noticed is the start of the run that found the topic deleted, or the time of the deletion by the
+	// cluster's clock if that is later.
 	Noticed        time.Time `json:"deletion_noticed"`
 	PartitionCount int       `json:"partition_count"` // the number of partitions
 	Records        int64     `json:"records"`         // the number of records
@@ -136,10 +137,20 @@ func (r *run) keepDeleted(view *metadata.View) error {
 
 	for _, t := range before.All() {
 		if gone[t.ID] {
-			r.next.Deleted = append(r.next.Deleted, deletedTopic{Topic: t.Saved(), Noticed: r.next.Started, Logs: r.logsOf(t)})
+			r.next.Deleted = append(r.next.Deleted, deletedTopic{Topic: t.Saved(), Noticed: r.noticedAt(view, t.Name), Logs: r.logsOf(t)})
 		}
 	}
 	return nil
+}
+
+// noticedAt returns the time from which Prune counts the age of a topic that this run found deleted.
+// That is the start of the run, unless the cluster has a later time for the deletion. A run whose clock
+// is far behind would otherwise let the next scheduled prune remove the topic.
+func (r *run) noticedAt(view *metadata.View, topic string) time.Time {
+	if ms, known := view.DeletedAt(topic); known && ms > r.next.Started.UnixMilli() {
+		return time.UnixMilli(ms).UTC()
+	}
+	return r.next.Started
 }
 
 // finishDeleted gives the topics that this run found deleted their committed offsets, and checks that

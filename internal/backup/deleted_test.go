@@ -420,3 +420,43 @@ func TestPruneSurvivesEveryCrashAndError(t *testing.T) {
 		}
 	}
 }
+
+// The clock of these runs is decades behind the cluster's.
+func TestSlowClockDoesNotAgeADeletedTopic(t *testing.T) {
+	hourAgo := time.Now().Add(-time.Hour)
+	_, disk, _ := backUpAndDelete(t)
+
+	pruned, _, err := Prune(PruneOptions{FS: disk, Dir: backupDir, NoticedBefore: hourAgo, DryRun: true})
+	if err != nil || len(pruned) > 0 {
+		t.Errorf("Prune = %v, %v, want no topic, because the deletion was less than an hour ago", pruned, err)
+	}
+}
+
+func TestDeletedOffsetsTopicCanBeUndeleted(t *testing.T) {
+	n, disk := startFilledNode(t), memfs.New()
+	n.backUp(disk)
+	deleted, err := n.admin.DeleteTopic(t.Context(), metadata.OffsetsTopic)
+	noError(t, errors.Join(err, deleted.Err))
+	n.backUp(disk)
+
+	restored, _ := startUndeleted(t, disk, Undeletion{Topic: metadata.OffsetsTopic})
+	restored.wantOrders("orders", 20, 7)
+}
+
+func TestTopicKeepsItsKeysUnderAnotherName(t *testing.T) {
+	n, disk := startKeyedNode(t, "compact"), memfs.New()
+	n.backUp(disk)
+	n.deleteOrders()
+	n.backUp(disk)
+	renamed, _ := startUndeleted(t, disk, Undeletion{Topic: "orders", As: "old"})
+
+	// wantStored sends to "orders", so the topic gets that name back in the same way.
+	disk = memfs.New()
+	renamed.backUp(disk)
+	deleted, err := renamed.admin.DeleteTopic(t.Context(), "old")
+	noError(t, errors.Join(err, deleted.Err))
+	renamed.backUp(disk)
+
+	restored, _ := startUndeleted(t, disk, Undeletion{Topic: "old", As: "orders"})
+	restored.wantStored(0, 31, []int{30})
+}
