@@ -26,9 +26,10 @@ func describeCoverage(s backup.Summary) []string {
 	var stale []string
 	for _, p := range s.Partitions {
 		if p.AsOf == nil {
-			stale = append(stale, fmt.Sprintf("  %s/%d: all records are missing", p.Topic, p.Partition))
+			stale = append(stale, fmt.Sprintf("  %s/%d: never copied; none of its records are in the backup", p.Topic, p.Partition))
 		} else if p.Stale {
-			stale = append(stale, fmt.Sprintf("  %s/%d: records from offset %d on are missing (as of %s)", p.Topic, p.Partition, p.End, p.AsOf.Format(time.RFC3339)))
+			stale = append(stale, fmt.Sprintf("  %s/%d: copied as of %s; any records from offset %d on are not in the backup",
+				p.Topic, p.Partition, p.AsOf.Format(time.RFC3339), p.End))
 		}
 	}
 	lines := appendList([]string{

@@ -36,11 +36,13 @@ func TestBackupKeepsADeletedTopicUntilItIsPruned(t *testing.T) {
 		q.wantOffline("backup prune "+dir+" t --yes", exitFailure, "no such deleted topic", "run `oncemq backup` first")
 
 		q.want("topic create t", 0)
+		q.pause(time.Second)
 		q.want("backup "+dir, 0, "The backup keeps them", listed)
 		q.wantOffline("restore "+dir+" --data "+q.TempDir(), 0, "leaves out these deleted topics", listed)
 		q.wantOffline("restore "+dir+" --dry-run --undelete t", exitFailure, "already exists", "NAME=NEW_NAME")
 		q.wantOffline("restore "+dir+" --dry-run --undelete t=", exitUsage, "invalid value")
-		q.wantOffline("restore "+dir+" --data "+q.TempDir()+" --undelete t=old", 0, "2 topics", "brings back", " as old: 1 partition", "!leaves out")
+		q.wantOffline("restore "+dir+" --data "+q.TempDir()+" --undelete t=old", 0, "2 topics", "brings back", " as old: 1 partition", "!leaves out",
+			`old/0: copied as of \S+; any records from offset 3 on are not in the backup`, "!are missing", "!read-only")
 
 		q.wantOffline("backup prune "+dir, exitUsage, "either a topic or --older-than")
 		q.wantOffline("backup prune "+dir+" --older-than 30 --yes", exitUsage, "with a unit")
