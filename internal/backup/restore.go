@@ -64,6 +64,9 @@ type Restored struct {
 	// Undeleted holds the deleted topics that --undelete brings back. The backup's totals count them,
 	// and its deleted topics are only those that are left out.
 	Undeleted []UndeletedTopic `json:"undeleted_topics,omitempty"`
+	// HandedOver holds the topics that are restored read-only, because a planned promotion has handed
+	// them over to another cluster.
+	HandedOver []HandedOverTopic `json:"handed_over_topics,omitempty"`
 	// Lowered are the committed offsets that were beyond the end of their log.
 	Lowered []LoweredOffset `json:"lowered_offsets"`
 	// Raised holds the committed offsets that pointed to skipped records at the start of a log.
@@ -84,6 +87,12 @@ type Restored struct {
 	// InheritedSettings are the old nodes' settings that keep data for longer than the defaults, which
 	// they replace in the new cluster.
 	InheritedSettings map[string]string `json:"inherited_configs,omitempty"`
+}
+
+// HandedOverTopic is a topic that was read-only when it was backed up.
+type HandedOverTopic struct {
+	Topic     string `json:"topic"`
+	ClusterID string `json:"cluster_id"` // the cluster that it was handed over to
 }
 
 // LoweredOffset is a committed offset, or a share group's start offset, that was moved to the end of
@@ -201,11 +210,17 @@ func (r *restorer) verify(ctx context.Context) error {
 	return r.verifyDeleted(ctx)
 }
 
-// reportChanges adds the undeleted topics, the forgotten keys, the dropped settings and the moved
-// offsets to result.
+// reportChanges adds the undeleted and the read-only topics, the forgotten keys, the dropped settings
+// and the moved offsets to result.
 func (r *restorer) reportChanges(result *Restored) {
 	result.Undeleted = r.describeUndeleted()
 	result.ForgottenKeys = r.forgottenKeys()
+
+	for _, t := range r.state.View().All() {
+		if to := t.HandedOverTo(); to != "" {
+			result.HandedOver = append(result.HandedOver, HandedOverTopic{Topic: t.Name, ClusterID: to})
+		}
+	}
 
 	for _, b := range r.state.View().Brokers() {
 		if len(settings.Load(r.state.View().Settings(b.ID))) > 0 {

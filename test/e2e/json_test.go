@@ -48,7 +48,7 @@ var unprintedFields = map[string]string{
 	"mirror status":          "problem checkpoint_error fault warning differences omitted_differences partitions[].fault partitions[].warning",
 	"produce -v":             "duplicate conflict",
 	"profile list":           "mechanism user error",
-	"restore":                "lowered_offsets[] raised_offsets skipped_records[] forgotten_keys undecided_transactions older_values inherited_configs undeleted_topics[].groups_without_offsets backup.transactions_may_be_torn",
+	"restore":                "lowered_offsets[] raised_offsets skipped_records[] forgotten_keys undecided_transactions older_values inherited_configs undeleted_topics[].groups_without_offsets handed_over_topics backup.transactions_may_be_torn",
 	"topic describe":         "partitions[].grows_to partitions[].dedup mirror.checkpoint_error mirror.fault mirror.warning mirror.differences mirror.omitted_differences handover",
 	"user create":            "profile_path",
 	"verify":                 "evidence[] transactions. share_groups.",

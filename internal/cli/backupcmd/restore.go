@@ -34,6 +34,11 @@ Deleted topics
   back with its configs and committed offsets, as of the last run that copied it. If several had its
   name, choose one as NAME@ID. If another topic has the name now, append =NEW_NAME.
 
+Read-only topics
+  A topic that a planned promotion had handed over to another cluster is restored read-only and
+  listed. If that cluster is lost, or no client has used it, make the topic writable with
+  "oncemq mirror cancel --force --from ADDRESS", where ADDRESS is that of the restored node.
+
 What may be lost
   Records, commits and topic changes from after the start of the last backup run. New records reuse
   the offsets of lost ones, and consumer groups read again what they processed after that time. A
@@ -160,6 +165,7 @@ func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJS
 	lines = append(lines, describeCoverage(r.Backup)...)
 	lines = appendList(lines, "A restore brings back these deleted topics:", describeUndeleted(r.Undeleted))
 	lines = appendList(lines, "A restore leaves out these deleted topics, unless --undelete names them:", describeDeleted(r.Backup.DeletedTopics))
+	lines = append(lines, describeHandedOver(r.HandedOver)...)
 	lines = appendList(lines, "A restore also loses these records, because of corrupt or missing files:", describeSkipped(r.Skipped))
 	lines = appendList(lines, "A restore aborts these transactions even if they were committed, so read_committed consumers lose their records:",
 		describeUndecided(r.Undecided))
@@ -203,6 +209,20 @@ func describeUndeleted(topics []backup.UndeletedTopic) (lines []string) {
 		lines = append(lines, line)
 	}
 	return lines
+}
+
+// describeHandedOver lists the read-only topics, and says how to make them writable.
+func describeHandedOver(topics []backup.HandedOverTopic) []string {
+	if len(topics) == 0 {
+		return nil
+	}
+
+	var items []string
+	for _, t := range topics {
+		items = append(items, fmt.Sprintf("  %s: handed over to cluster %s", t.Topic, t.ClusterID))
+	}
+	return append(appendList(nil, "These topics are restored read-only, because of a planned promotion:", items),
+		"If that cluster is lost or unused, make them writable with `oncemq mirror cancel --force --from ADDRESS`, where ADDRESS is that of the restored node.")
 }
 
 func describeMoved(offsets []backup.LoweredOffset) (lines []string) {

@@ -25,6 +25,11 @@ func TestSwitchOverLeavesTheSourceReadOnly(test *testing.T) {
 	t.want("topic describe a"+at, 0, `\nread-only: handed over to cluster \S+ at 20\S+Z\n`)
 	t.want("topic describe a --json"+at, 0, `"handover":\{"cluster_id":"\S+","time":"20\S+"\}`)
 
+	backup := t.TempDir()
+	t.want("backup "+backup+at, 0)
+	t.want("restore "+backup+" --data "+t.TempDir(), 0, `restored read-only.*\n  a: handed over to cluster \S+\n`, "mirror cancel --force --from")
+	t.want("restore "+backup+" --dry-run --json", 0, `"handed_over_topics":\[\{"topic":"a","cluster_id":"\S+?"\}\]`)
+
 	t.want("mirror cancel"+from+to, exitFailure, "two clusters would accept writes: the mirror of topic a was promoted")
 	t.want("mirror cancel --force"+from, exitFailure, `\na +\S+ +20\S+Z\n`, "pass --yes")
 	t.want("produce a"+at+" < 2\n", exitFailure)
