@@ -197,7 +197,7 @@ func (n *sweepNode) arrive(sizes ...int) {
 }
 
 // background runs steps in order on a goroutine, like a replica's background job. It repeats a step
-// while that finds the disk full, and gives up at any other error.
+// while that finds the disk full, and gives up at any other error, which the fault must explain.
 func (n *sweepNode) background(steps ...func() error) {
 	n.jobs.Go(func() {
 		for _, step := range steps {
@@ -206,11 +206,31 @@ func (n *sweepNode) background(steps ...func() error) {
 				n.sleep(sweepTick)
 				err = step()
 			}
+
 			if err != nil {
+				if !n.mayFail() {
+					n.t.Errorf("background job: %v", err)
+				}
 				return
 			}
 		}
 	})
+}
+
+// afterPowerLoss returns a background step that cuts the power of a copy of the disk, and passes check
+// the configuration of g on that copy.
+func (n *sweepNode) afterPowerLoss(g *walGroup, check func(Config)) func() error {
+	return func() error {
+		disk := n.mem.CrashClone(0, nil)
+		state, _, err := openReplayed(disk, boot2)
+		if err != nil {
+			n.t.Errorf("start after a power loss: %v", err)
+			return nil
+		}
+
+		check(g.config(disk, state, false))
+		return state.Close()
+	}
 }
 
 // sleep lets virtual time pass.

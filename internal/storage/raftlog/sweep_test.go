@@ -12,6 +12,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
+	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
@@ -146,9 +148,13 @@ var waysOfWriting = []wayOfWriting{
 			func() error { return g.log.DropBefore(snap.Index + 1) },
 		)
 	}},
-	{name: "close of a writer", typical: "syncdata .log", prepare: func(n *sweepNode, _ *walGroup) {
-		n.groups[2].add(small)
-	}, act: func(n *sweepNode, _ *walGroup) {
+	{name: "trim", typical: "create .trim", prepare: sealWithSnapshot, act: func(n *sweepNode, g *walGroup) {
+		n.background(func() error { return g.log.Trim(1, testRules{}, func(int) error { return nil }) })
+	}},
+	{name: "key run and manifest", typical: "create .prefix.tmp", act: publishKeyRun},
+	{name: "creation of a replica", typical: "rename " + snapshot.Suffix, act: createReplica},
+	{name: "deletion of a replica", typical: "remove .log", prepare: appendToLastGroup, act: deleteLastGroup},
+	{name: "close of a writer", typical: "syncdata .log", prepare: appendToLastGroup, act: func(n *sweepNode, _ *walGroup) {
 		n.background(func() error {
 			n.groups[2].w.Close()
 			return nil
@@ -159,6 +165,8 @@ var waysOfWriting = []wayOfWriting{
 func appendSmall(_ *sweepNode, g *walGroup) { g.add(small) }
 
 func appendLarge(_ *sweepNode, g *walGroup) { g.add(large) }
+
+func appendToLastGroup(n *sweepNode, _ *walGroup) { n.groups[2].add(small) }
 
 func withBuffers(_ *walNode, cfg *WALConfig) { cfg.BufferAfter = 1 }
 
@@ -178,6 +186,64 @@ func addSegment(n *sweepNode, g *walGroup) {
 	g.w.Roll()
 	n.serve()
 	g.add(small)
+}
+
+// sealWithSnapshot starts a segment, and adds the snapshot that precedes it.
+func sealWithSnapshot(n *sweepNode, g *walGroup) {
+	snap := g.snapshotAfter(g.newest().entries)
+	addSegment(n, g)
+	n.serve()
+	n.background(func() error { return g.log.AddSnapshot(snap) })
+}
+
+// publishKeyRun writes a run with the key of the first record, and lists it in the manifest.
+func publishKeyRun(n *sweepNode, g *walGroup) {
+	publish := func() error {
+		keys := g.log.Prefix().Keys()
+		run, err := keyindex.WriteRun(keys, 0, 1, []keyindex.Row{rowAt(0)})
+		if err == nil {
+			err = keys.Publish(prefix.KeyChange{Add: []*prefix.Run{run}, End: 1})
+		}
+		return g.log.PrefixError(err)
+	}
+
+	n.background(publish, n.afterPowerLoss(g, func(cfg Config) {
+		if i := Inspect(cfg); i.Err != nil || len(i.Prefix.Runs) != 1 || len(i.Prefix.Findings) > 0 {
+			n.t.Errorf("prefix = %+v, %v, want one intact key run", i.Prefix, i.Err)
+		}
+	}))
+}
+
+// createReplica creates a fourth Raft group, which shares the state file with the others.
+func createReplica(n *sweepNode, _ *walGroup) {
+	g := &walGroup{node: n.walNode, id: 4, groupModel: groupModel{replica: logReplica}}
+	snap := g.snapshotAfter([]*pb.Entry{entry(1, 1, nil)})
+	create := func() error {
+		if _, known := n.state.Group(g.id); known { // the next write of the state file completes it
+			_, err := n.state.SyncAll()
+			return err
+		}
+		return CreateGroup(g.config(n.fs, n.state, true), snap)
+	}
+
+	n.background(create, n.afterPowerLoss(g, func(cfg Config) {
+		if err := Inspect(cfg).Err; err != nil {
+			n.t.Errorf("the new replica does not open: %v", err)
+		}
+	}))
+}
+
+// deleteLastGroup deletes the third Raft group, whose records stay in the WAL among those of the others.
+func deleteLastGroup(n *sweepNode, _ *walGroup) {
+	g := n.groups[2]
+	n.groups = n.groups[:2]
+	remove := func() error { return DeleteGroups(n.t.Context(), []Config{g.config(n.fs, n.state, true)})[0] }
+
+	n.background(g.close, remove, n.afterPowerLoss(g, func(cfg Config) {
+		if names, _ := cfg.FS.List(cfg.Dir); cfg.State.Undeleted(g.id) || len(names) > 0 {
+			n.t.Errorf("the deleted replica is back, with the files %v", names)
+		}
+	}))
 }
 
 // rewriteState fills the state file with doubts that cancel each other.
