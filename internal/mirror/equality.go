@@ -218,6 +218,8 @@ func (p *promoter) compareOffsets(ctx context.Context, groups sourceGroups, ends
 			members = append(members, errMembersOnDestination(g.group))
 		case groups.listed.hasMembers(g.group) && len(g.wanted) > 0:
 			members = append(members, errMembersOnSource(g.group))
+		case g.locked: // a worker keeps its locks when it misses its heartbeats
+			members = append(members, unequalf("share group %q has locked records on the source", g.group))
 		case errors.Is(g.err, kerr.UnstableOffsetCommit):
 			offsets = append(offsets, unequalf("group %q has offsets in an open transaction on the source", g.group))
 		case g.err != nil:

@@ -25,6 +25,8 @@ type commit struct {
 	// deliveries is a share group's state from offset on, unless its cluster leaves that untold.
 	deliveries share.Deliveries
 	untold     bool
+	// locked means that a worker can still change the deliveries by acknowledging a record.
+	locked bool
 }
 
 // reach returns the offset from which the group has processed nothing.
@@ -182,6 +184,7 @@ type groupChange struct {
 	wanted  commits // all of the source's offsets
 	current commits
 	unknown bool  // current could not be read
+	locked  bool  // a worker on the source holds a record
 	err     error // why the group cannot be copied
 }
 
@@ -211,7 +214,7 @@ func (c commit) storable(current commit, end batch.Offset) commit {
 	if current.untold || c.reach() > end {
 		c.deliveries = ""
 	}
-	c.untold = current.untold
+	c.untold, c.locked = current.untold, current.locked
 	c.offset = min(c.offset, end)
 	return c
 }
@@ -251,6 +254,7 @@ func (c clusters) compareGroups(ctx context.Context, source sourceGroups, ends p
 			g.completeTopics()
 		}
 		for at, wanted := range g.wanted {
+			g.locked = g.locked || wanted.locked
 			g.wanted[at] = wanted.storable(g.current[at], ends[at].Value.offset)
 		}
 

@@ -60,6 +60,7 @@ func startOffsetOf(p adminclient.GroupPartition) commit {
 	start := commit{offset: batch.Offset(*p.Committed), untold: p.Deliveries == nil}
 	if p.Deliveries != nil {
 		start.deliveries = *p.Deliveries
+		start.locked = p.Locked != nil && *p.Locked > 0
 	}
 	return start
 }

@@ -241,6 +241,48 @@ func TestPlannedPromotionWaitsForFinishedJobsThatAreNotCopied(t *testing.T) {
 	})
 }
 
+// A worker that has missed its heartbeats is no member any more, but keeps its locks.
+func TestPlannedPromotionWaitsForAJobThatIsLockedWithoutAMember(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("pay", 1)
+		source.startShareGroup("jobs", "pay")
+		source.producePayments(0, 1)
+		topics, err := source.Admin.ListTopics(t.Context(), "pay")
+		w.must(err)
+
+		worker := source.newClient().SeedBrokers()[0]
+		fetch := kmsg.NewPtrShareFetchRequest()
+		fetch.GroupID, fetch.MemberID = new("jobs"), new("worker")
+		fetch.MaxWaitMillis, fetch.MinBytes, fetch.MaxRecords, fetch.BatchSize = 2000, 1, 1, 1
+		fetch.Topics = []kmsg.ShareFetchRequestTopic{{TopicID: topics["pay"].ID, Partitions: make([]kmsg.ShareFetchRequestTopicPartition, 1)}}
+		_, err = fetch.RequestWith(t.Context(), worker)
+		w.must(err)
+		w.startCopier(source, standby).checkpoint()
+
+		promoted := make(chan error, 1)
+		go func() {
+			_, err := w.promote(w.config(source, standby), mirror.Promotion{})
+			promoted <- err
+		}()
+		w.pause(10 * time.Second)
+
+		accept := []kmsg.ShareAcknowledgeRequestTopicPartitionAcknowledgementBatch{{AcknowledgeTypes: []int8{int8(kgo.AckAccept)}}}
+		acknowledged, err := (&kmsg.ShareAcknowledgeRequest{
+			GroupID: fetch.GroupID, MemberID: fetch.MemberID, ShareSessionEpoch: 1,
+			Topics: []kmsg.ShareAcknowledgeRequestTopic{{
+				TopicID: topics["pay"].ID, Partitions: []kmsg.ShareAcknowledgeRequestTopicPartition{{AcknowledgementBatches: accept}},
+			}},
+		}).RequestWith(t.Context(), worker)
+		w.must(err)
+		w.must(kerr.ErrorForCode(acknowledged.ErrorCode))
+		w.must(kerr.ErrorForCode(acknowledged.Topics[0].Partitions[0].ErrorCode))
+
+		w.must(<-promoted)
+		standby.wantWork("")
+	})
+}
+
 // startSiteAt starts a single node at a cluster version.
 func (w *world) startSiteAt(version int16) *site {
 	s := w.startSite(1, brokertest.Settings("transactions.enable=false"), func(_ int, cfg *broker.Config) { cfg.Version1 = true })
