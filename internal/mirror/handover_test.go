@@ -237,3 +237,43 @@ func TestResumedPromotionRejectsATakenName(t *testing.T) {
 		wantText(t, "error", fmt.Sprint(err), "topic new: its name is taken")
 	})
 }
+
+// promoteFirstOfTwo leaves the topic first promoted and pay sealed, as a command that dies between the two.
+func (w *world) promoteFirstOfTwo() (source, standby *site) {
+	source, standby = w.startSite(1), w.startSite(1)
+	source.createTopic("first", 1)
+	source.createTopic("pay", 1)
+	w.startCopier(source, standby).checkpoint()
+
+	w.promoteUntilKilled(w.config(source, standby), names(string(adminapi.ConfirmHandover)))
+	standby.setState("first", adminapi.MirrorPromoted)
+	return source, standby
+}
+
+func TestPartialPromotionIsFinishedWithATopicThatWasCreatedMeanwhile(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.promoteFirstOfTwo()
+		source.createTopic("new", 1)
+		source.produce("new", 0, "a")
+
+		w.wantPromotionSucceeds(w.config(source, standby))
+		standby.wantStates("")
+		standby.wantCopyOf(source, "new")
+		for _, topic := range []string{"first", "pay", "new"} {
+			source.wantReadOnly(topic)
+		}
+	})
+}
+
+// A forced promotion that is interrupted leaves the same state.
+func TestResumedPromotionRejectsAPromotedTopicThatTheSourceStillWrites(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.promoteFirstOfTwo()
+		_, err := mirror.CancelByForce(t.Context(), w.config(source, standby), func([]adminapi.Handover) error { return nil })
+		w.must(err)
+		source.produce("first", 0, "only on the source")
+
+		_, err = w.promote(w.config(source, standby), mirror.Promotion{})
+		wantText(t, "error", fmt.Sprint(err), "topic first: its name is taken")
+	})
+}

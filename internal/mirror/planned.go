@@ -72,6 +72,9 @@ func (p *promoter) trySealing(ctx context.Context, s *survey, first bool) ([]*to
 
 	// A sealed mirror accepts no copier, so it is sealed only once nothing is left to copy.
 	if !p.resumed {
+		if err := p.dropPromoted(ctx, s); err != nil {
+			return nil, Report{}, err
+		}
 		if _, err := p.compare(ctx, s); err != nil {
 			if is[onlyProducing](err) {
 				err = cmp.Or(p.handOver(ctx, s, mirrors), err)
@@ -114,23 +117,51 @@ func (p *promoter) seal(ctx context.Context, before *survey, mirrors []*topic) (
 	if err != nil {
 		return nil, err
 	}
-	if p.resumed {
-		if err := p.dropPromoted(ctx, s); err != nil {
-			return nil, err
-		}
+	if err := p.dropPromoted(ctx, s); err != nil {
+		return nil, err
 	}
 	return s, p.confirmHandover(ctx, s)
 }
 
-// dropPromoted removes the topics from a survey that an interrupted command has promoted. They may be in
-// use already.
+// dropPromoted removes the topics from a survey that an earlier command has promoted and handed over.
+// They may be in use already. One whose original is still writable may lack records, and so stays as an
+// obstacle. For a source without handovers, only a resumed promotion removes them.
 func (p *promoter) dropPromoted(ctx context.Context, s *survey) error {
-	promotions, err := p.destination.KnownPromotions(ctx)
+	promoted, err := p.promotedTopics(ctx, s)
+	if err != nil || len(promoted) == 0 {
+		return err
+	}
+	handovers, err := p.selectedHandovers(ctx)
+	if err != nil {
+		return err
+	}
+
+	handedOver := make(map[string]bool)
+	for _, h := range handovers {
+		handedOver[h.Topic] = h.Cluster == s.destinationID
+	}
+
 	s.topics = slices.DeleteFunc(s.topics, func(t *topic) bool {
-		from := promotions[t.name]
-		return from != nil && from.SourceClusterID == s.source.cluster && from.SourceTopicID == adminclient.FormatTopicID(s.source.topics[t.name].id)
+		return promoted[t.name] && (handedOver[t.name] || p.resumed && p.handover == sourceCannotHandOver)
 	})
-	return p.destination.failed("list the promoted topics of", err)
+	return nil
+}
+
+// promotedTopics returns the names of the survey's topics whose mirrors the destination has promoted.
+func (p *promoter) promotedTopics(ctx context.Context, s *survey) (map[string]bool, error) {
+	if !slices.ContainsFunc(s.topics, func(t *topic) bool { return t.taken }) {
+		return nil, nil
+	}
+
+	promotions, err := p.destination.KnownPromotions(ctx)
+	promoted := make(map[string]bool)
+	for _, t := range s.topics {
+		from, original := promotions[t.name], s.source.topics[t.name]
+		if from != nil && from.SourceClusterID == s.source.cluster && from.SourceTopicID == adminclient.FormatTopicID(original.id) {
+			promoted[t.name] = true
+		}
+	}
+	return promoted, p.destination.failed("list the promoted topics of", err)
 }
 
 // unseal lets the copier go on, even if ctx has ended, and returns the cause.
