@@ -201,7 +201,7 @@ func (m Mirror) Problem(now time.Time, maxAge time.Duration) string {
 
 	switch s := m.Status(); {
 	case m.State == adminapi.MirrorSealed:
-		return "sealed by an unfinished promotion: run `oncemq mirror promote` again"
+		return "sealed by an unfinished promotion: run `oncemq mirror promote` again, or `oncemq mirror cancel`"
 	case m.CheckpointErr != nil:
 		return "the checkpoint is unknown"
 	case failure != "":

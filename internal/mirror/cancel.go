@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
@@ -58,11 +59,47 @@ func Cancel(ctx context.Context, cfg Config) (_ Cancellation, err error) {
 	}
 	defer p.close()
 
-	plan, err := p.planCancellation(ctx)
-	if err := cmp.Or(err, plan.refusal); err != nil {
+	plan, s, err := p.planCancellation(ctx)
+	if err == nil {
+		err = p.checkCancellation(ctx, plan, s)
+	}
+	if err != nil {
 		return Cancellation{}, err
 	}
 	return plan.result(), p.cancel(ctx, plan)
+}
+
+// checkCancellation returns an error unless every selected topic will be written only on the source.
+// A selection without mirrors is an error, because a success would hide a typo or swapped clusters.
+func (p *promoter) checkCancellation(ctx context.Context, plan cancellationPlan, s *survey) error {
+	// A source without handovers cannot tell which topics were promoted.
+	promoted, err := p.promotedTopics(ctx, s)
+	if err := cmp.Or(plan.refusal, err); err != nil {
+		return err
+	}
+
+	var mirrors []string
+	for _, t := range s.topics {
+		if promoted[t.name] {
+			return fmt.Errorf("%w: the mirror of topic %s was promoted", ErrPromoted, t.name)
+		}
+		if t.mirror != nil && t.mirror.Source.Cluster == s.source.cluster {
+			mirrors = append(mirrors, t.name)
+		}
+	}
+
+	if len(mirrors) == 0 {
+		return errNoMirrorsOf(s)
+	}
+	return p.checkSelected(mirrors, "mirror of the source")
+}
+
+// checkSelected returns an error if an item in the list of topics matches none of the names.
+func (p *promoter) checkSelected(names []string, kind string) error {
+	if unmatched := p.cfg.Selection.UnmatchedTopics(names); len(unmatched) > 0 {
+		return fmt.Errorf("%q in --topics matches no %s", unmatched[0], kind)
+	}
+	return nil
 }
 
 // CancelByForce makes the source's selected topics writable without asking the destination, which may
@@ -73,6 +110,14 @@ func CancelByForce(ctx context.Context, cfg Config, confirm func([]adminapi.Hand
 		return Cancellation{}, err
 	}
 	defer p.source.Kafka.Close()
+
+	source, err := p.source.metadata(ctx)
+	if err == nil {
+		err = p.checkSelected(slices.Collect(maps.Keys(source.topics)), "topic of the source")
+	}
+	if err != nil {
+		return Cancellation{}, err
+	}
 
 	var plan cancellationPlan
 	if plan.handovers, err = p.selectedHandovers(ctx); err == nil && len(plan.handovers) > 0 {
@@ -90,15 +135,15 @@ func (p *promoter) selectedHandovers(ctx context.Context) ([]adminapi.Handover, 
 	return handovers, p.source.failed("list the handovers of", ignore(err, adminclient.ErrNoHandovers))
 }
 
-func (p *promoter) planCancellation(ctx context.Context) (plan cancellationPlan, _ error) {
+func (p *promoter) planCancellation(ctx context.Context) (plan cancellationPlan, _ *survey, _ error) {
 	// The handovers must be read before the mirrors.
 	handovers, err := p.selectedHandovers(ctx)
 	if err != nil {
-		return plan, err
+		return plan, nil, err
 	}
 	s, err := p.clusters.survey(ctx, p.cfg, p.cfg.Selection.Topic, nil)
 	if err != nil {
-		return plan, err
+		return plan, nil, err
 	}
 
 	for _, t := range s.topics {
@@ -118,7 +163,7 @@ func (p *promoter) planCancellation(ctx context.Context) (plan cancellationPlan,
 			plan.handovers = append(plan.handovers, h)
 		}
 	}
-	return plan, nil
+	return plan, s, nil
 }
 
 // cancel unseals first, because that fails for a mirror that has been promoted meanwhile.

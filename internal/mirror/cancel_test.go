@@ -149,3 +149,40 @@ func TestOnlyForceCancelsWithoutTheMirror(t *testing.T) {
 		w.must(source.tryToProduce("pay", "b"))
 	})
 }
+
+func TestCancellationThatMissesItsMirrorsFails(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby, _ := w.startPair(1)
+		w.promoteUntilKilled(w.config(source, standby), names(string(adminapi.ConfirmHandover)))
+
+		for _, c := range []struct {
+			cfg  mirror.Config
+			want string
+		}{
+			{w.config(standby, source), "no mirror is selected"},
+			{w.config(source, standby, selecting("typo", "")), "no mirror is selected"},
+			{w.config(source, standby, selecting("pay,typo", "")), `"typo" in --topics matches no mirror`},
+		} {
+			_, err := mirror.Cancel(t.Context(), c.cfg)
+			wantText(t, "error", fmt.Sprint(err), c.want)
+		}
+		standby.wantStates("pay:sealed")
+		source.wantReadOnly("pay")
+	})
+}
+
+// The operator would take a success as a sign that the denial of writes can be lifted.
+func TestFinishedPromotionFromASourceWithoutHandoversCannotBeCanceled(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSiteAt(5), w.startSite(1)
+		source.createTopic("pay", 1)
+		source.createTopic("other", 1)
+		w.startCopier(source, standby).checkpoint()
+		_, err := w.promote(w.config(source, standby, selecting("pay", "")), mirror.Promotion{})
+		w.must(err)
+
+		if _, err := mirror.Cancel(t.Context(), w.config(source, standby)); !errors.Is(err, mirror.ErrPromoted) {
+			t.Errorf("Cancel: %v, want ErrPromoted", err)
+		}
+	})
+}

@@ -134,7 +134,7 @@ func (p *promoter) giveUp(ctx context.Context, cause error) error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.cfg.Timeout)
 		defer cancel()
 
-		plan, err := p.planCancellation(ctx)
+		plan, _, err := p.planCancellation(ctx)
 		if err == nil {
 			err = p.cancel(ctx, plan)
 		}

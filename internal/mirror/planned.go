@@ -62,7 +62,7 @@ func (e stillSealed) Unwrap() error { return e.error }
 func (p *promoter) trySealing(ctx context.Context, s *survey, first bool) ([]*topic, Report, error) {
 	mirrors := slices.DeleteFunc(slices.Clone(s.topics), func(t *topic) bool { return t.mirror == nil })
 	if len(mirrors) == 0 {
-		return nil, Report{}, fmt.Errorf("%w that copies the source, whose cluster ID is %q", ErrNoMirrors, s.source.cluster)
+		return nil, Report{}, errNoMirrorsOf(s)
 	}
 	p.resumed = allSealed(mirrors) && (first || p.resumed)
 
@@ -98,6 +98,10 @@ func (p *promoter) trySealing(ctx context.Context, s *survey, first bool) ([]*to
 		return nil, Report{}, stillSealed{err}
 	}
 	return nil, Report{}, p.unseal(ctx, mirrors, err)
+}
+
+func errNoMirrorsOf(s *survey) error {
+	return fmt.Errorf("%w that copies the source, whose cluster ID is %q", ErrNoMirrors, s.source.cluster)
 }
 
 // seal stops all writes to the mirrors and, if possible, to their originals. It returns a new survey.

@@ -31,10 +31,11 @@ func TestSwitchOverLeavesTheSourceReadOnly(test *testing.T) {
 	t.want("restore "+backup+" --dry-run --json", 0, `"handed_over_topics":\[\{"topic":"a","cluster_id":"\S+?"\}\]`)
 
 	t.want("mirror cancel"+from+to, exitFailure, "two clusters would accept writes: the mirror of topic a was promoted")
+	t.want("mirror cancel --force --yes --topics a,typo"+from, exitFailure, `"typo" in --topics matches no topic`)
 	t.want("mirror cancel --force"+from, exitFailure, `\na +\S+ +20\S+Z\n`, "pass --yes")
 	t.want("produce a"+at+" < 2\n", exitFailure)
 
-	t.want("mirror cancel --force --yes"+from, 0, "topics made writable on the source: a\n")
+	t.want("mirror cancel --force --yes"+from, 0, "topics made writable on the source: a\n", "without --force")
 	t.want("produce a"+at+" < 2\n", 0)
 	t.want("topic describe a"+at, 0, "!read-only")
 }

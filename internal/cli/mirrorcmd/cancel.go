@@ -96,7 +96,11 @@ func (o cancelOptions) run(ctx context.Context, env cmdutil.Env) error {
 	}
 
 	names := func(topics []string) string { return escape.Name(cmp.Or(strings.Join(topics, ", "), "none")) }
-	_, err = fmt.Fprintf(env.Out, "topics made writable on the source: %s\nmirrors unsealed: %s\n", names(result.Writable), names(result.Unsealed))
+	unsealed := names(result.Unsealed)
+	if o.force {
+		unsealed += "; if `oncemq mirror status` shows sealed mirrors, repeat this command without --force"
+	}
+	_, err = fmt.Fprintf(env.Out, "topics made writable on the source: %s\nmirrors unsealed: %s\n", names(result.Writable), unsealed)
 	return err
 }
 
