@@ -93,7 +93,9 @@ func (c paymentCheck) checkRepeats(counts map[string]int) finding {
 		return finding{}
 	}
 
-	finishes := func(o *op) bool { return o.kind == shareAck && o.ok() && (o.ack == share.Accept || o.ack == share.Reject) }
+	finishes := func(o *op) bool {
+		return o.kind == shareAck && o.ok() && (o.ack == share.Accept || o.ack == share.Reject)
+	}
 	deliveries := filter(c.standby.ops, func(o *op) bool { return o.kind == shareDelivery && o.topic == c.topic })
 	for _, done := range filter(c.source.ops, func(o *op) bool { return finishes(o) && o.topic == c.topic && o.start >= c.lastStretch }) {
 		for _, got := range filter(deliveries, func(o *op) bool { return o.partition == done.partition }) {
