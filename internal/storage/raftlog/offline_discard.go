@@ -25,8 +25,8 @@ import (
 // loss from retention.
 //
 // confirmed is the Inspection.Loss that the operator has seen. The call changes nothing if it would
-// now lose more, as after a read error that comes and goes. The markers of its Transactions are
-// appended to what is left.
+// now lose more or keep another range, as after a read error that comes and goes. The markers of its
+// Transactions are appended to what is left.
 //
 // report, if set, is called when the log is repaired. After a crash or an error up to its end,
 // OpenGroup fails until the call is repeated, and Inspect still shows the whole loss.
@@ -49,8 +49,9 @@ func discardCorrupt(cfg Config, rules LossRules, confirmed Loss, report func() e
 		return i.Err
 	case i.Loss.exceeds(confirmed):
 		return errors.New("the loss has grown since it was confirmed: check the disk, and run the command again")
-	case len(confirmed.Transactions) > 0 && i.Loss.Kept() != confirmed.Kept():
-		// A marker could end a later transaction than the one for which it was found.
+	case i.Loss.Kept() != confirmed.Kept():
+		// A marker could end a later transaction than the one for which it was found, and the caller
+		// would move consumer groups past intact records.
 		return errors.New("the loss has changed since it was confirmed: check the disk, and run the command again")
 	}
 	i.Loss.Transactions = confirmed.Transactions

@@ -92,3 +92,21 @@ func TestDiscardLosesNoMoreThanWasConfirmed(t *testing.T) {
 		}
 	}
 }
+
+// The caller moves committed offsets into the confirmed range, so its groups would skip or repeat the
+// records that can be kept after all.
+func TestDiscardKeepsNoOtherRangeThanWasConfirmed(t *testing.T) {
+	p := keyedShape{keysEnd: 18}.build(t)
+	confirmed := p.inspect(t, p.corrupted(t, "flip record 7.", "flip record 19."), boot1).Loss
+
+	disk := p.corrupted(t, "flip record 7.")
+	if kept := p.inspect(t, disk, boot1).Loss.Kept(); kept == confirmed.Kept() {
+		t.Fatalf("both plans keep %v", kept)
+	}
+
+	before := filesOf(t, disk, p.cfg.Dir)
+	err := DiscardCorrupt(p.on(t, disk, boot1), testRules{}, confirmed, nil)
+	if err == nil || !maps.Equal(filesOf(t, disk, p.cfg.Dir), before) {
+		t.Errorf("DiscardCorrupt = %v, or files were changed", err)
+	}
+}
