@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/adminclient/queue"
 	"github.com/oncemq/oncemq/internal/backup"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -31,7 +32,12 @@ const jobs = 21
 // unless others has another status for the offset. It keeps a record with the status 0 until it closes.
 func (s *site) work(others map[int64]kgo.AckStatus) string {
 	s.t.Helper()
-	worker := s.newClient(kgo.ShareGroup("jobs"), kgo.ConsumeTopics("pay"), kgo.WithDecompressor(decompressor{}))
+	return s.workOn("pay", others)
+}
+
+func (s *site) workOn(topic string, others map[int64]kgo.AckStatus) string {
+	s.t.Helper()
+	worker := s.newClient(kgo.ShareGroup("jobs"), kgo.ConsumeTopics(topic), kgo.WithDecompressor(decompressor{}))
 	defer worker.Close()
 
 	// A further poll would accept the records that are kept.
@@ -178,6 +184,83 @@ func TestSwitchOverLeavesAWaitingDeadLetterToTheStandby(t *testing.T) {
 		letters := standby.logs("dlq.jobs")[0].records
 		if len(letters) != 1 || letters[0].Value != paymentAt(5) || *standby.jobsInPay().Lag != 0 {
 			t.Errorf("dead letters = %v with the lag %d, want only that of offset 5", letters, *standby.jobsInPay().Lag)
+		}
+	})
+}
+
+// retryDeadLetters returns what `oncemq group retry` would print as its summary.
+func (s *site) retryDeadLetters() (string, error) {
+	var tally queue.Tally
+	q := queue.Queue{Client: s.Client, Group: "jobs", Now: time.Now}
+	err := q.Retry(s.t.Context(), queue.Selection{}, tally.Add)
+	return tally.String(), err
+}
+
+func TestSwitchOverRepeatsNoRetry(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSite(1), w.startSite(1)
+		source.createTopic("pay", 1)
+		source.createQueueOnPay()
+		source.configureGroup("jobs", "share.retry.backoff.ms=0")
+		c := w.startCopier(source, standby)
+		source.workBehindOneJob(map[int64]kgo.AckStatus{5: kgo.AckReject, 6: kgo.AckReject, 7: kgo.AckReject})
+		w.pause(time.Second)
+
+		// The first retry stays unfinished, the second succeeds, and the third gets a new dead letter.
+		_, err := source.retryDeadLetters()
+		w.must(err)
+		if got := source.workOn("retry.jobs", map[int64]kgo.AckStatus{0: 0, 2: kgo.AckReject}); got != firstDeliveries(3) {
+			t.Fatalf("retries on the source = %q, want three", got)
+		}
+
+		w.switchOver(w.config(source, standby))
+		c.stop()
+		if _, err := source.retryDeadLetters(); !strings.Contains(fmt.Sprint(err), standby.clusterID()) {
+			t.Errorf("retry on the source: %v, want an error that names the standby", err)
+		}
+
+		summary, err := standby.retryDeadLetters()
+		w.must(err)
+		wantText(t, "summary", summary, "retried 1 dead letter; 3 retried earlier, 0 skipped")
+		if got, want := standby.workOn("retry.jobs", nil), "0#2 3#1"; got != want {
+			t.Errorf("retries on the standby = %q, want %q", got, want)
+		}
+		standby.wantWork("0#2")
+	})
+}
+
+// The deliveries have tens of KiB, and cross the network between the leaders and the coordinators.
+func TestSwitchOverCarriesThousandsOfScatteredJobs(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		const unfinished = 9500
+		limits := brokertest.Settings("group.share.max.partition.max.record.locks=10000", "group.share.partition.max.record.locks=10000")
+		source, standby := w.startSite(3, limits), w.startSite(3, limits)
+		source.createTopic("pay", 1)
+		source.startShareGroup("jobs", "pay")
+		source.configureGroup("jobs", "share.retry.backoff.ms=600000", "share.retry.backoff.max.ms=600000")
+
+		var records []*kgo.Record
+		for range unfinished {
+			records = append(records, kgo.StringRecord("released"), kgo.StringRecord("accepted"))
+		}
+		producer := source.newClient(kgo.DefaultProduceTopic("pay"), kgo.ProducerBatchMaxBytes(2000))
+		w.must(producer.ProduceSync(t.Context(), records...).FirstErr())
+
+		worker := source.newClient(kgo.ShareGroup("jobs"), kgo.ConsumeTopics("pay"), kgo.WithDecompressor(decompressor{}))
+		statuses := map[string]kgo.AckStatus{"released": kgo.AckRelease, "accepted": kgo.AckAccept}
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		for ctx.Err() == nil {
+			worker.PollFetches(ctx).EachRecord(func(r *kgo.Record) { r.Ack(statuses[string(r.Value)]) })
+		}
+		worker.Close()
+
+		w.startCopier(source, standby).checkpoint()
+		w.switchOver(w.config(source, standby))
+		standby.configureGroup("jobs", "share.retry.backoff.ms=0")
+
+		if got := standby.acknowledgeAll(kgo.AckAccept); len(got) != unfinished || slices.Contains(got, "accepted") {
+			t.Errorf("the standby delivered %d jobs, want only the %d that were released", len(got), unfinished)
 		}
 	})
 }
