@@ -52,6 +52,13 @@ func TestHandedOverTopicIsReadOnlyUntilThatIsCanceled(t *testing.T) {
 	if altered, err := kadm.NewClient(c.Client).AlterTopicConfigsState(t.Context(), nil, "m"); err != nil || altered[0].Err != nil {
 		t.Fatalf("AlterConfigs: %+v, %v", altered, err)
 	}
+
+	// IncrementalAlterConfigs ignores the deletion of a name that it does not know.
+	hidden := []kadm.AlterConfig{{Op: kadm.DeleteConfig, Name: "handover:cluster"}}
+	if altered, err := kadm.NewClient(c.Client).AlterTopicConfigs(t.Context(), hidden, "m"); err != nil || altered[0].Err != nil {
+		t.Fatalf("IncrementalAlterConfigs: %+v, %v", altered, err)
+	}
+
 	if got := c.writes(0, 2); got != "44 44 44 44" {
 		t.Errorf("error codes = %s, want POLICY_VIOLATION for every write", got)
 	}
@@ -90,6 +97,9 @@ func TestRetryOfAStoredBatchSucceedsAfterAHandover(t *testing.T) {
 			c.wantProduced("0", kafkatest.Batch(1, 0, 0, 1, "a"))
 			c.wantProduced("44", kafkatest.Batch(1, 0, 1, 1, "b"))
 			c.wantProduced("44", kafkatest.Batch(1, 0, 2, 1, "c")) // and no sequence gap
+
+			// A resend is a new batch, even if the topic has its idempotency key.
+			c.wantProduced("44", kafkatest.Batch(2, 0, 0, 1, "a"))
 		})
 	}
 }
