@@ -66,6 +66,16 @@ func copierOfACLs(s *survey, stored map[topicPartition]storedCheckpoint) (withAC
 	return false, ""
 }
 
+const revokedWarning = "an ACL or a quota that the source has revoked may still be in force here, because the copier is of release 0.5.0 " +
+	"or older, or this cluster has too many of its own: compare `oncemq acl list` and `oncemq quota list` of both clusters"
+
+// lacksOwnRights reports whether the checkpoints of a survey come from a copier of ACLs, and do not say
+// which ones are the destination's own. A promotion then takes every extra ACL and quota for one of those.
+func lacksOwnRights(s *survey, stored map[topicPartition]storedCheckpoint) bool {
+	withACLs, _ := copierOfACLs(s, stored)
+	return withACLs && !slices.ContainsFunc(partitionsOfTopics(s.topics), func(at topicPartition) bool { return stored[at].OwnRights != nil })
+}
+
 func (c *comparer) compareGroupConfigs(ctx context.Context, s subject) ([]difference.Difference, error) {
 	history, err := c.historyOf(ctx, s, func(stored storedCheckpoint) *origin.List { return stored.OwnGroups })
 	if err != nil {

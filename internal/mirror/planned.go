@@ -201,6 +201,9 @@ func (p *promoter) compareSealed(ctx context.Context, s *survey) (Report, error)
 	if p.handover == sourceCannotHandOver {
 		report.warn(writableWarning)
 	}
+	if lacksOwnRights(s, state.stored) {
+		report.warn(revokedWarning)
+	}
 	report.Differences = append(report.Differences, accepted...)
 	if err := p.warnOfRepeats(ctx, state, &report); err != nil {
 		return Report{}, err

@@ -1,6 +1,8 @@
 package mirror_test
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -101,6 +103,27 @@ func TestPlannedPromotionWaitsForARevocationJustBeforeIt(t *testing.T) {
 			t.Errorf("after the promotion, the standby has %+v (error %v), want no such ACL", left, err)
 		}
 	})
+}
+
+// The checkpoints cannot list so many ACLs of the standby's own. Those of release 0.5.0 list none either.
+func TestPlannedPromotionWarnsIfItCannotTellRevokedRights(t *testing.T) {
+	for own, wantWarning := range map[int]bool{0: false, 201: true} {
+		t.Run(fmt.Sprint(own, " own ACLs"), func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				source, standby := w.startSecuredPair()
+				for i := range own {
+					standby.createACLs(fmt.Sprintf("allow monitor describe topic local-%d", i))
+				}
+				w.startCopier(source, standby, asCopierUser, copyingACLs).wantStored(standby)
+
+				report, err := w.promote(w.config(source, standby, asAdminUser), mirror.Promotion{})
+				w.must(err)
+				if strings.Contains(fmt.Sprint(report.Warnings), "may still be in force") != wantWarning {
+					t.Errorf("warnings = %q, want one about revoked rights: %t", report.Warnings, wantWarning)
+				}
+			})
+		})
+	}
 }
 
 func TestGoingBackRevivesNothingThatWasRevoked(t *testing.T) {
