@@ -21,7 +21,9 @@ func (c *comparer) compareRights(ctx context.Context, s subject) ([]difference.D
 		return nil, nil
 	}
 
-	history, err := c.historyOf(ctx, s, func(stored storedCheckpoint) *origin.List { return stored.OwnRights })
+	// Every copier of ACLs copies all of them, so the checkpoints of the source's other mirrors count too.
+	mirrors := slices.Concat(s.topics, s.others)
+	history, err := c.historyOf(ctx, s, mirrors, func(stored storedCheckpoint) *origin.List { return stored.OwnRights })
 	if err != nil {
 		return nil, err
 	}
@@ -37,10 +39,10 @@ func (c *comparer) compareRights(ctx context.Context, s subject) ([]difference.D
 	return s.postponeIfNameTaken(found), err
 }
 
-// historyOf returns what the checkpoints know of the destination's own items of one kind.
-func (c *comparer) historyOf(ctx context.Context, s subject, own func(storedCheckpoint) *origin.List) (origin.History, error) {
+// historyOf returns what the checkpoints of some mirrors know of the destination's own items of one kind.
+func (c *comparer) historyOf(ctx context.Context, s subject, mirrors []*topic, own func(storedCheckpoint) *origin.List) (origin.History, error) {
 	h := origin.History{Unreadable: s.storedErr != nil, Observer: s.forPromotion}
-	for _, at := range partitionsOfTopics(s.topics) {
+	for _, at := range partitionsOfTopics(mirrors) {
 		if list := own(s.stored[at]); list != nil && !slices.Contains(h.Lists, *list) {
 			h.Lists = append(h.Lists, *list)
 		}
@@ -77,7 +79,7 @@ func lacksOwnRights(s *survey, stored map[topicPartition]storedCheckpoint) bool 
 }
 
 func (c *comparer) compareGroupConfigs(ctx context.Context, s subject) ([]difference.Difference, error) {
-	history, err := c.historyOf(ctx, s, func(stored storedCheckpoint) *origin.List { return stored.OwnGroups })
+	history, err := c.historyOf(ctx, s, s.topics, func(stored storedCheckpoint) *origin.List { return stored.OwnGroups })
 	if err != nil {
 		return nil, err
 	}

@@ -87,6 +87,23 @@ func TestPlannedPromotionKeepsNothingThatWasRevokedAfterTheLastCheckpoint(t *tes
 	})
 }
 
+// Its own mirrors have no checkpoints yet, as at the first copy, but those of the other copier count.
+func TestSecondCopierDoesNotTakeARevokedACLForTheStandbysOwn(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby := w.startSecuredPair()
+		source.createACLs("allow dismissed alter cluster")
+		first := w.startCopier(source, standby, asCopierUser, copyingACLs, selecting("pay", ""))
+		first.wantStored(standby)
+		first.stop()
+
+		source.deleteACL("allow dismissed alter cluster")
+		source.createTopic("other", 1)
+		w.startCopier(source, standby, asCopierUser, copyingACLs, selecting("other", "")).checkpoint()
+
+		w.wantPromotionFails(w.config(source, standby, asAdminUser), standby, "only the destination has", "User:dismissed")
+	})
+}
+
 // A copier that keeps running deletes what is revoked, and the promotion waits for that.
 func TestPlannedPromotionWaitsForARevocationJustBeforeIt(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
