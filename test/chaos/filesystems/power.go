@@ -19,9 +19,9 @@ const (
 
 	bootIDPath = "/proc/sys/kernel/random/boot_id"
 
-	// The control file proves that a power cut is one. It holds syncedText, and unsyncedText is
-	// written over that just before each cut. They have the same length, because a new file size
-	// could reach the journal without the data.
+	// The control file proves that a power cut is one. It begins with syncedText, and unsyncedText
+	// is written over that just before each cut. Its size stays the same, because a new size could
+	// reach the journal without the data.
 	controlFile, syncedText, unsyncedText = "control", "keep", "lose"
 )
 
@@ -72,7 +72,8 @@ func (d *disk) restorePower() (err error) {
 	if d.control, err = os.OpenFile(d.path(controlFile), os.O_RDWR, 0); err != nil {
 		return err
 	}
-	text, err := io.ReadAll(d.control)
+	text := make([]byte, len(syncedText))
+	_, err = io.ReadFull(d.control, text)
 	if err == nil && string(text) != syncedText {
 		return fmt.Errorf("after the power cut, %s has %q, want %q", d.control.Name(), text, syncedText)
 	}
@@ -92,7 +93,10 @@ func (d *disk) createControl() (err error) {
 		}
 	}
 
-	_, err = d.control.WriteString(syncedText)
+	// Btrfs keeps a file of less than a block in its metadata, where that flag has no effect.
+	block := make([]byte, blockBytes)
+	copy(block, syncedText)
+	_, err = d.control.Write(block)
 	return errors.Join(err, d.control.Sync(), d.root.Sync())
 }
 
