@@ -39,7 +39,10 @@ var takeoverBugs = []mirrorBug{
 		"internal/cluster/node/settings.go": {{"s.HandedOverTo = t.HandedOverTo()", ""}},
 	}, "the old cluster has acknowledged a payment that the new one lacks", 20}}},
 	{takeoverCutovers, drillBug{"planned after an interruption", anySeed, nodeBug{"nodes: takeover: a repeated promotion drops a topic without a mirror", overlay{
-		"internal/mirror/planned.go": {{"return from != nil &&", "return t.mirror == nil || from != nil &&"}},
+		"internal/mirror/planned.go": {
+			{"if err != nil || len(promoted) == 0 {", "if err != nil {"},
+			{"return promoted[t.name] &&", "return p.resumed && t.mirror == nil || promoted[t.name] &&"},
+		},
 	}, promotedIncomplete, 3}}},
 	{takeoverCutovers, drillBug{"planned after an interruption", anySeed, nodeBug{"nodes: takeover: a revoked ACL passes for the standby's own", overlay{
 		"internal/mirror/origin/origin.go": {{"suspect = len(h.Lists) > 0 || h.WayBack", "suspect = h.WayBack"}},
