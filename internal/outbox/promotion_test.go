@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/mirror"
 	"github.com/oncemq/oncemq/internal/outbox/store"
 )
@@ -98,9 +99,11 @@ func TestRelayFollowsAForcedPromotionAndThePromotionBack(t *testing.T) {
 	}
 
 	// After a planned promotion, only a row that may have gone to the source too late is sent
-	// again.
+	// again. The source is left writable, like one below cluster version 6.
 	first.deleteTopic()
-	startCopier(t, second, first).promote(mirror.Promotion{})
+	copying = startCopier(t, second, first)
+	copying.promote(mirror.Promotion{})
+	must(mirror.CancelByForce(t.Context(), copying.cfg, func([]adminapi.Handover) error { return nil }))(t)
 	shop.age(5*time.Minute, "a2", "a3", "a4", "a5", "a6", "a7")
 	shop.pay("a8")
 	relay.drain()
