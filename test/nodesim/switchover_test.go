@@ -30,9 +30,12 @@ func (k *takeover) forgetProducers() (finish func(promoted bool)) {
 	source, producers := k.source, &probes{}
 	acknowledged := make([][]int64, len(k.originals))
 
+	// All have the same pace. One fast producer would keep a promotion waiting for a quiet source, and so
+	// hide that it misses the slow ones.
+	pace := pick(source.d, 100*time.Millisecond, time.Second, 5*time.Second)
 	for i, t := range k.originals {
 		w := &writer{drillTopic: t, partition: source.d.Int32N(t.partitions())}
-		producers.repeat(source.d, pick(source.d, 100*time.Millisecond, time.Second, 5*time.Second), func(rng) bool {
+		producers.repeat(source.d, pace, func(rng) bool {
 			if o := w.attempt(); o.ok() {
 				acknowledged[i] = append(acknowledged[i], o.value)
 			}
