@@ -195,8 +195,9 @@ func (p *promoter) compareLogs(ctx context.Context, s *survey, stored map[topicP
 			reason = unequalf("%v: the source's log start offset is not copied yet", k.at)
 		}
 
-		// A copier that is down or far behind is no reason to make the source read-only yet.
-		if is[unequal](reason) && k.end > p.firstEnds[k.at] && k.end < k.sourceEnd {
+		// A copier that is down or far behind is no reason to make the source read-only yet. The last
+		// stable offset is read later than the high watermark, and so can be above it.
+		if is[unequal](reason) && k.end > p.firstEnds[k.at] && k.end < max(k.sourceEnd, lastStable) {
 			reason = stillProducing{reason}
 		}
 		if reason != nil {

@@ -2,6 +2,7 @@ package mirror_test
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/mirror"
@@ -65,6 +67,34 @@ func TestPromotedTopicsStayReadOnlyOnTheSource(t *testing.T) {
 		source.produce("other", 0, "a")
 		standby.wantCopyOf(source, "pay")
 	})
+}
+
+// A comparison reads the source's high watermark, and then its last stable offset. With many partitions
+// and a slow link, some record always arrives in between, although the copier has kept up until then.
+func TestPlannedPromotionStopsAProducerThatWritesDuringEachComparison(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		source, standby, _ := w.startPair(1)
+
+		cfg := w.config(source, standby)
+		cfg.Source = append(cfg.Source, w.dialer("promote", func(key kmsg.Key, frame []byte) error {
+			if key == kmsg.ListOffsets && readsCommitted(frame) {
+				_ = source.tryToProduce("pay", "b") // it fails after the handover
+				w.pause(interval)
+			}
+			return nil
+		}))
+
+		w.wantPromotionSucceeds(cfg)
+		source.wantReadOnly("pay")
+		standby.wantCopyOf(source, "pay")
+	})
+}
+
+// readsCommitted reports whether a ListOffsets request of a flexible version has that isolation level.
+func readsCommitted(frame []byte) bool {
+	const clientIDAt, tagsBytes, replicaIDBytes = 12, 1, 4
+	body := frame[clientIDAt+2+int(binary.BigEndian.Uint16(frame[clientIDAt:]))+tagsBytes:]
+	return body[replicaIDBytes] == 1
 }
 
 // The producer is too fast for the mirror ever to be equal, or so slow that it fits around the seal.
