@@ -14,6 +14,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // The commands of a new user's first pages work in reading order, and print what the pages show.
@@ -96,9 +97,15 @@ func shellExamples(t *testing.T, markdown string) []shellExample {
 // and profiles go to dir. A timeout kills its children too.
 func pageShell(t *testing.T, dir, script string) *exec.Cmd {
 	t.Helper()
-	path := filepath.Dir(oncemq(t)) + ":" + os.Getenv("PATH")
+	oncemq(t) // the build does not count toward the timeout
 	ctx, cancel := context.WithTimeout(t.Context(), 4*waitTimeout)
 	t.Cleanup(cancel)
+	return pageShellUntil(ctx, t, dir, script)
+}
+
+// pageShellUntil is pageShell for a command that runs until ctx ends.
+func pageShellUntil(ctx context.Context, t *testing.T, dir, script string) *exec.Cmd {
+	path := filepath.Dir(oncemq(t)) + ":" + os.Getenv("PATH")
 	cmd := exec.CommandContext(ctx, "bash", "-euc", script)
 	cmd.Dir, cmd.SysProcAttr = dir, &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
@@ -148,7 +155,11 @@ func (r *manualReader) startServer(line string) string {
 		out, _ := os.ReadFile(log.Name())
 		return string(out)
 	}
-	cmd := pageShell(r.t, r.dir, "exec "+line)
+
+	// A server has to outlast all commands of a page, so only its start and its stop have timeouts.
+	ctx, kill := context.WithCancel(r.t.Context())
+	r.t.Cleanup(kill)
+	cmd := pageShellUntil(ctx, r.t, r.dir, "exec "+line)
 	cmd.Stdout, cmd.Stderr = log, log
 	if r.serverInput, err = cmd.StdinPipe(); err != nil {
 		r.t.Fatal(err)
@@ -157,6 +168,7 @@ func (r *manualReader) startServer(line string) string {
 		r.t.Fatal(err)
 	}
 	r.stopServer = sync.OnceFunc(func() {
+		defer time.AfterFunc(4*waitTimeout, kill).Stop()
 		_ = cmd.Process.Signal(syscall.SIGTERM)
 		if err := cmd.Wait(); err != nil {
 			r.t.Errorf("%s: %v\n%s", line, err, output())
