@@ -231,7 +231,7 @@ func (p *Producer) isDuplicate(s *send) bool {
 	}
 	end := &view.ends[r.Partition]
 	duplicate := r.Offset < *end
-	if p.config.Idempotence { // which implies acks=all, and keeps later records behind this one
+	if p.config.Idempotence { // which keeps later records behind this one
 		*end = max(*end, r.Offset+1)
 	}
 	return duplicate

@@ -260,6 +260,7 @@ type record struct {
 	timeout   time.Duration // of the client and of its request; 0: the usual ones
 	key       string        // if set, the value is also the idempotency key, in a header
 	tombstone bool          // needs a key; only the header then has the value
+	acksOne   bool          // acks=1 instead of acks=all
 
 	// For a transactional record.
 	epoch           batch.Epoch
@@ -307,7 +308,7 @@ func (c *cluster) newRecord(producer batch.ProducerID, sequence batch.Sequence, 
 	return record{producer: producer, sequence: sequence, value: c.serial.Add(1), timestamp: (c.now() - age).Truncate(time.Millisecond)}
 }
 
-// produce sends a record with acks=all.
+// produce sends a record. The checkers hold every acknowledgment to the same rules, whatever its acks.
 func (c *cluster) produce(to nodeID, t topicRef, partition int32, r record) *op {
 	return c.produceVia(c.roundtrip, to, t, partition, r)
 }
@@ -319,6 +320,9 @@ func (c *cluster) produceVia(via transport, to nodeID, t topicRef, partition int
 	}
 	req := rawclient.ProduceRequest(cmp.Or(r.version, t.version(13)), rawclient.Topic{Name: t.name, ID: t.id}, partition, r.encode(c.began))
 	req.TimeoutMillis = millis(cmp.Or(r.timeout, produceTimeout))
+	if r.acksOne {
+		req.Acks = 1
+	}
 	if r.transaction != nil {
 		req.TransactionID = &r.transactionalID
 	}

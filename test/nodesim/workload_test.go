@@ -190,6 +190,7 @@ func (w *workload) runProducer(d rng, name string, partition int32) {
 				age = oldAge
 			}
 			r := w.newRecord(producer, sequence, age)
+			r.acksOne = r.value%3 == 0
 			sequence++
 			for ; w.active(); pause(50 * time.Millisecond) {
 				o := w.produce(to, w.ref(d, name), partition, r)

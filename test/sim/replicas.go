@@ -19,7 +19,11 @@ const (
 
 var replicaBugs = []replicaBug{
 	{"a retry is acknowledged before its original is committed", partitionDir + "acks.go", []edit{
-		{"case f != nil && (w.all || !onDisk):", "case f != nil && !w.all && !onDisk:"},
+		{"case f != nil && (w.all || !applied):", "case f != nil && !w.all && !applied:"},
+	}, 50},
+	{"acks=1 gets its response before the commit", partitionDir + "acks.go", []edit{
+		{"func (sm *stateMachine) Replicated() {", "func (sm *stateMachine) Replicated() {\n" +
+			"sm.flight.eachUnapplied(func(f *inFlight) { if f.index > 0 && f.index <= sm.raft.FlushedIndex() { sm.releaseCommitted(f) } })"},
 	}, 50},
 	{"appends are not fsynced", "internal/storage/raftlog/flush.go", []edit{
 		{"w.log.segments.Sync()", "error(nil)"},

@@ -12,9 +12,9 @@ import (
 )
 
 // That a batch is a retry does not mean that its original is safe: the original may be only in this
-// leader's memory. So a batch and its retries wait in the same place, the original's inFlight. With
-// acks=all they wait until it is applied and fsynced on min.insync.replicas replicas, and with
-// acks=1 until the leader has fsynced it.
+// leader's memory. So a batch and its retries wait in the same place, the original's inFlight. They
+// wait until it is committed and applied, whatever their acks, because a failover can drop any entry
+// before that. With acks=all they also wait until min.insync.replicas replicas have fsynced it.
 //
 // A leader that steps down keeps its waiters. If it has proposed entry 9 in term 3 and applies that
 // entry as a follower, they succeed, provided that a majority is enough for them. If entry 9 of
@@ -30,8 +30,7 @@ type response struct {
 	submission *Submission // nil likewise
 	ack        Ack
 	held       charge // nothing for a new batch, whose entry holds the charge
-	// all is true for acks=all, which waits for the commit and min.insync.replicas. Other responses
-	// wait only for the leader's fsync.
+	// all is true for acks=all, which waits for min.insync.replicas besides the commit.
 	all bool
 }
 
@@ -62,13 +61,13 @@ type waitingRetry struct {
 // awaitOriginal holds w, a retry with the decision d, until its original satisfies w's acks. d.Base
 // is -1 for an applied batch whose offset is not known.
 func (sm *stateMachine) awaitOriginal(id batch.Identity, d dedupe.Decision, w response) {
-	f, onDisk := sm.findOriginal(id, d)
+	f, applied := sm.findOriginal(id, d)
 	switch {
-	case f != nil && (w.all || !onDisk):
+	case f != nil && (w.all || !applied):
 		// The original is not safe enough yet, so the retry shares its fate.
 		f.retries = append(f.retries, w)
 	case f != nil:
-		// The leader's fsync is all that this retry asks for.
+		// The commit is all that this retry asks for.
 		sm.respond(&w)
 	default:
 		invariant.Check(d.Base < sm.highWatermark, "original of a retried batch is neither applied nor in flight")
@@ -84,31 +83,27 @@ func (sm *stateMachine) awaitOriginal(id batch.Identity, d dedupe.Decision, w re
 }
 
 // findOriginal returns the original of a retry with the decision d if that is in flight, and whether
-// this leader has fsynced it.
-func (sm *stateMachine) findOriginal(id batch.Identity, d dedupe.Decision) (f *inFlight, onDisk bool) {
+// it is applied.
+func (sm *stateMachine) findOriginal(id batch.Identity, d dedupe.Decision) (f *inFlight, applied bool) {
 	if d.Dropped {
 		return sm.flight.findDropped(id)
 	}
 	return sm.flight.find(d.Base)
 }
 
-// Replicated implements raftgroup.StateMachine. It responds to the batches and retries that are now
-// on enough disks.
-func (sm *stateMachine) Replicated() {
-	// acks=1 and acks=0 wait only for this leader's fsync.
-	for {
-		f := sm.flight.nextFlushed(sm.raft.FlushedIndex())
-		if f == nil {
-			break
+// releaseCommitted responds to the waiters of an applied entry that do not have acks=all. They must
+// not wait behind an earlier entry that lacks min.insync.replicas.
+func (sm *stateMachine) releaseCommitted(f *inFlight) {
+	f.eachResponse(func(w *response) {
+		if !w.all {
+			sm.respond(w)
 		}
-		f.eachResponse(func(w *response) {
-			if !w.all {
-				sm.respond(w)
-			}
-		})
-	}
+	})
+}
 
-	// acks=all waits for the commit and for min.insync.replicas.
+// Replicated implements raftgroup.StateMachine. It responds to the batches and retries with acks=all
+// that are now on enough disks.
+func (sm *stateMachine) Replicated() {
 	sm.releaseReplicated()
 	for len(sm.waitingRetries) > 0 && sm.retryIndex() >= sm.waitingRetries[0].index {
 		sm.respond(&sm.waitingRetries[0].response)
@@ -143,7 +138,7 @@ func (sm *stateMachine) releaseReplicated() {
 		// Such a replica knows only that a majority has the entry, which may be too few.
 		sure := sm.stillLeads(&f) || sm.raft.MajoritySuffices()
 		f.eachResponse(func(w *response) {
-			if w.all && !sure {
+			if !sure {
 				sm.respondError(w, errReplicasUnknown)
 				return
 			}

@@ -32,6 +32,7 @@ func (sm *stateMachine) Apply(now time.Time, e *pb.Entry) error {
 	f.late.stored() // reports a batch whose producer has stopped waiting
 
 	sm.shrinkCharge(&f.held, submissionBytes) // Raft no longer holds the batch
+	sm.releaseCommitted(f)
 	sm.releaseReplicated()
 	return nil
 }

@@ -105,7 +105,7 @@ func TestHungSearchHoldsProbesAndLimitedMemory(t *testing.T) {
 }
 
 // While nothing commits, Raft's copies stay charged, whether their waiters were canceled or
-// acknowledged with acks=1. Retries and held rejections add nothing.
+// still wait. Retries and held rejections add nothing.
 func TestUncommittedBatchesStayCharged(t *testing.T) {
 	for _, truncated := range []bool{false, true} {
 		c, l := fullISR(t, 2)

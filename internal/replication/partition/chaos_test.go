@@ -27,7 +27,6 @@ type chaosRequest struct {
 	id       int
 	sequence batch.Sequence
 	to       *clusterNode
-	acks     int16
 }
 
 // turn injects a random fault and advances the producers.
@@ -99,7 +98,7 @@ func (c *chaos) produce() {
 			acks = 1
 		}
 		p := to.submit(c.batch(id, c.next[id]), acks)
-		c.asked = append(c.asked, &chaosRequest{pending: p, id: id, sequence: c.next[id], to: to, acks: acks})
+		c.asked = append(c.asked, &chaosRequest{pending: p, id: id, sequence: c.next[id], to: to})
 	}
 }
 
@@ -107,8 +106,7 @@ func (c *chaos) batch(id int, first batch.Sequence) []byte {
 	return batchOf(batch.ProducerID(id+1), 0, first, 1, []byte(fmt.Sprintf("%d of %d %0*d", first, id, 50*(id+1), 0)))
 }
 
-// checkResponses checks the responses that have arrived. A batch is retried until acks=all
-// succeeds; a success with acks=1 may be lost, so it does not count.
+// checkResponses checks the responses that have arrived. A batch is retried until it succeeds.
 func (c *chaos) checkResponses() {
 	waiting := c.asked[:0]
 	for _, q := range c.asked {
@@ -126,7 +124,6 @@ func (c *chaos) checkResponses() {
 func (c *chaos) checkResponse(q *chaosRequest) {
 	key := fmt.Sprint(q.id, " ", q.sequence)
 	switch err := q.ack.Err; {
-	case err == nil && q.acks == 1:
 	case err == nil:
 		if had, known := c.stored[q.ack.Base]; known && had != key {
 			c.T.Fatalf("offset %d was acknowledged for %q and then for %q", q.ack.Base, had, key)

@@ -45,7 +45,7 @@
 //  4. Every replica repeats the decision when it applies a batch. On another outcome it goes
 //     offline with a MismatchError, and the requests that wait for that entry or a later one fail.
 //  5. The high watermark is the offset after the last applied batch. It is published before the
-//     responses, so a read that starts after an acks=all response finds the record.
+//     responses, so a read that starts after an acknowledgment finds the record.
 //  6. Once Raft has accepted a batch, the batch and its recognized retries end in success,
 //     raftgroup.ErrLeadershipLost, raftgroup.ErrStopped or ErrCanceled, never in an error that
 //     means "not stored".

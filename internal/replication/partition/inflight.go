@@ -24,10 +24,10 @@ import (
 // expire and evict entries because no two name the same producer, share frames by the requests and
 // locks that cause them, and the other entries because there is at most one of each kind.
 type inFlightQueue struct {
-	// queue[first:] holds the entries: queue[first:applied] are applied, queue[first:staged] are
-	// proposed, and queue[first:onDisk] are known to be fsynced by this leader.
-	queue                          []inFlight
-	first, applied, onDisk, staged int
+	// queue[first:] holds the entries: queue[first:applied] are applied, and queue[first:staged] are
+	// proposed.
+	queue                  []inFlight
+	first, applied, staged int
 }
 
 // inFlight is a batch, a keys frame or a command in the inFlightQueue.
@@ -62,7 +62,6 @@ func (fq *inFlightQueue) addStaged(b inFlight) {
 		fq.queue = fq.queue[:n]
 
 		fq.applied -= fq.first
-		fq.onDisk -= fq.first
 		fq.staged -= fq.first
 		fq.first = 0
 	}
@@ -98,25 +97,24 @@ func (fq *inFlightQueue) removeFrom(at int) []inFlight {
 	fq.queue = fq.queue[:at]
 
 	fq.staged = min(fq.staged, at)
-	fq.onDisk = min(fq.onDisk, at)
 	return truncated
 }
 
-// find returns the batch at base, or nil, and whether this leader has fsynced it.
-func (fq *inFlightQueue) find(base batch.Offset) (b *inFlight, onDisk bool) {
+// find returns the batch at base, or nil, and whether it is applied.
+func (fq *inFlightQueue) find(base batch.Offset) (b *inFlight, applied bool) {
 	waiting := fq.queue[fq.first:]
 	i := sort.Search(len(waiting), func(i int) bool { return waiting[i].next > base })
 	if i == len(waiting) || waiting[i].base != base {
 		return nil, false
 	}
-	return &waiting[i], fq.first+i < fq.onDisk
+	return &waiting[i], fq.first+i < fq.applied
 }
 
 // findDropped is find for a batch that had only duplicates, and so has no offset.
-func (fq *inFlightQueue) findDropped(id batch.Identity) (b *inFlight, onDisk bool) {
+func (fq *inFlightQueue) findDropped(id batch.Identity) (b *inFlight, applied bool) {
 	for i := len(fq.queue) - 1; i >= fq.first; i-- {
 		if b := &fq.queue[i]; b.id == id && b.dropped() {
-			return b, i < fq.onDisk
+			return b, i < fq.applied
 		}
 	}
 	return nil, false
@@ -150,23 +148,12 @@ func (fq *inFlightQueue) pop(enough seglog.Index) (inFlight, bool) {
 	oldest := fq.queue[fq.first]
 	fq.queue[fq.first] = inFlight{}
 	fq.first++
-	fq.onDisk = max(fq.onDisk, fq.first)
 
 	// An empty queue starts again at the front of its slice.
 	if fq.first == len(fq.queue) {
 		*fq = inFlightQueue{queue: fq.queue[:0]}
 	}
 	return oldest, true
-}
-
-// nextFlushed returns each entry up to end, the leader's last fsynced index, once. It returns nil
-// when there are no more.
-func (fq *inFlightQueue) nextFlushed(end seglog.Index) *inFlight {
-	if fq.onDisk == fq.staged || fq.queue[fq.onDisk].index > end {
-		return nil
-	}
-	fq.onDisk++
-	return &fq.queue[fq.onDisk-1]
 }
 
 // awaited reports whether a response waits for the entry.

@@ -81,34 +81,19 @@ func TestDuplicatesWaitForTheirOwnEntry(t *testing.T) {
 		n.Frozen = true
 	}
 	original := l.submitKeyed(recordsOf(-1, 0, "b=1"), -1)
-	var fsynced, committed []*pending
+	var one, all []*pending
 	for _, b := range [][]byte{recordsOf(-1, 0, "a=1"), recordsOf(-1, 0, "b=1"), recordsOf(7, 0, "a=1"), recordsOf(7, 0, "a=1")} {
-		fsynced, committed = append(fsynced, l.submitKeyed(b, 1)), append(committed, l.submitKeyed(b, -1))
+		one, all = append(one, l.submitKeyed(b, 1)), append(all, l.submitKeyed(b, -1))
 	}
 	c.Run()
-	wantWaiting(t, slices.Concat(fsynced, committed)...)
+	wantWaiting(t, slices.Concat(one, all)...)
 	l.Frozen = false
 	c.Run()
-	wantWaiting(t, append(committed, original)...)
+	wantWaiting(t, append(slices.Concat(one, all), original)...)
 	c.nodes[1].Frozen = false
 	for i, base := range []batch.Offset{0, 1, 0, 0} {
-		early := fsynced[i].ended()
-		c.Until("the commit", committed[i].ended)
-		if !early || fsynced[i].ack.Base != base || committed[i].ack.Base != base {
-			t.Errorf("batch %d: acks=1 got %+v, acks=all %+v; want base %d", i, fsynced[i].ack, committed[i].ack, base)
-		}
-	}
-}
-
-// The leader's fsync wakes its loop for a queued batch with acks=1, although commits may be late.
-func TestQueuedBatchWithOneAckNeedsNoFollower(t *testing.T) {
-	c, l := keysCluster(t, nil)
-	wantAck(t, l.send("a=1"), 0, 0)
-	c.Advance(time.Second)
-	l.Isolate(true)
-	p := l.submit(recordsOf(7, 0, "b=1"), 1)
-	if c.Run(); !p.ended() {
-		t.Fatal("no response after the leader's fsync")
+		c.expect(one[i], base, nil)
+		c.expect(all[i], base, nil)
 	}
 }
 

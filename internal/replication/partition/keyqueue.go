@@ -126,9 +126,6 @@ func (sm *stateMachine) decideQueued(now time.Time) {
 			break
 		}
 
-		if q.s.Acks != -1 {
-			sm.raft.AwaitFlush() // the response is due at the fsync, which must wake the loop
-		}
 		canceled = canceled || q.s.canceled.Load()
 		q.closeLookup()
 		decided++

@@ -141,7 +141,12 @@ func TestHeadKeepsAKeyThatWasAddedAgain(t *testing.T) {
 	c.Run()
 	a.Frozen = false
 	c.Until("the first batch", first.ended)
-	again := l.submit(recordsOf(8, 0, "b=1"), 1)
+	again := l.submit(recordsOf(8, 0, "b=1"), -1)
+	c.Run()
+	if len(l.p.sm.keys.queue) > 0 {
+		t.Fatal("the batch was not decided while the second one was in flight")
+	}
+	c.Lose = nil
 	c.Until("the response", again.ended)
 	wantAck(t, again.ack, 3, 1)
 }

@@ -31,8 +31,7 @@ import (
 //   - A batch with A and B is rewritten without A, and proposed behind a keys frame that lists B.
 //     Every replica takes B from that frame, if the batch is the next entry (keyapply.go).
 //   - A batch with only A becomes a duplicates frame, which advances the producer's sequence. It
-//     follows the original in the log, so its response cannot precede the original's fsync or,
-//     with acks=all, its commit.
+//     follows the original in the log, so its response cannot precede the original's commit.
 //
 // With dedup.scope=topic, the leader also asks the other partitions about the keys that it lacks
 // (keyAsker), and they ask it (keyReplier).

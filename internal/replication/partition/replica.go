@@ -259,11 +259,6 @@ func (h *handler) Admit(now time.Time, submissions []*Submission) {
 	// sequence gap. Only then is its wait ended.
 	canceled := slices.ContainsFunc(submissions, func(s *Submission) bool { return s.canceled.Load() })
 
-	// Without acks=all, the response is due at this leader's fsync, which must then wake the loop.
-	if slices.ContainsFunc(submissions, func(s *Submission) bool { return s.Acks != -1 }) {
-		r.sm.raft.AwaitFlush()
-	}
-
 	r.sm.produce(now, submissions)
 	if canceled {
 		r.sm.endCanceled()
@@ -284,8 +279,8 @@ func (h *handler) Publish() {
 	// This adds to sm.responses, which are delivered below.
 	sm.releaseRejections()
 
-	// The status goes out before any response, so that a read which starts after an acks=all
-	// response finds the record below the high watermark.
+	// The status goes out before any response, so that a read which starts after an
+	// acknowledgment finds the record below the high watermark.
 	r.setStatus(sm.status(), sm.oldestUse())
 
 	if l := sm.shares.leader; l != nil {

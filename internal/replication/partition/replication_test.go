@@ -71,36 +71,32 @@ func sequence(i int) []byte {
 }
 
 // The next leader truncates a deposed leader's batches in flight. Their producer gets an unknown
-// outcome, and the retry is stored. A waiter never gets the result of another entry at the same
-// index.
+// outcome, also with acks=1, and the retry is stored. A waiter never gets the result of another
+// entry at the same index.
 func TestTruncatedBatchFailsWithLeadershipLost(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	old := c.leader()
 	old.stored(sequence(0))
 	old.Isolate(true)
 	lost, again := old.submit(sequence(1), -1), old.submit(sequence(1), -1)
-	expired := old.submit(batchOf(8, 0, 0, 3, []byte("of another producer")), 1)
+	other := batchOf(8, 0, 0, 3, []byte("of another producer"))
+	one, oneAgain := old.submit(other, 1), old.submit(other, 1)
 	c.Run()
-	if lost.ended() || again.ended() || !expired.ended() || expired.ack.Err != nil {
-		t.Fatalf("leader without a majority: acks=all done = %v, %v, acks=1 response = %+v; want only acks=1 to succeed", lost.ended(), again.ended(), expired.ack)
-	}
+	wantWaiting(t, lost, again, one, oneAgain)
 	next := c.leader(old.ID)
 	for i := range 3 { // at the same indexes
 		next.stored(batchOf(-1, -1, -1, 1, []byte(fmt.Sprint("other ", i))))
 	}
-	if lost.ended() {
-		t.Fatalf("partitioned leader responded with %+v", lost.ack)
-	}
+	wantWaiting(t, lost, again, one, oneAgain)
 	old.Isolate(false)
-	c.Until("the responses", func() bool { return lost.ended() && again.ended() })
-	if !errors.Is(lost.ack.Err, raftgroup.ErrLeadershipLost) || !errors.Is(again.ack.Err, raftgroup.ErrLeadershipLost) {
-		t.Fatalf("responses for truncated batches = %+v, %+v; want ErrLeadershipLost", lost.ack, again.ack)
+	for _, p := range []*pending{lost, again, one, oneAgain} {
+		c.expect(p, -1, raftgroup.ErrLeadershipLost)
 	}
 	if base := next.stored(sequence(1)); base != 4 {
 		t.Fatalf("retry's offset = %d, want 4", base)
 	}
-	if a := next.produce(batchOf(8, 0, 0, 3, []byte("of another producer"))); a.Err != nil || a.Base != 5 || a.Decision.Outcome == dedupe.Duplicate {
-		t.Fatalf("retry of a lost acks=1 batch = %+v, want a new append at offset 5", a)
+	if a := next.produce(other); a.Err != nil || a.Base != 5 || a.Decision.Outcome == dedupe.Duplicate {
+		t.Fatalf("retry of a truncated acks=1 batch = %+v, want a new append at offset 5", a)
 	}
 }
 
@@ -273,11 +269,14 @@ func TestAcks1AfterWaitingAcksAllReleasesMailbox(t *testing.T) {
 	a.Frozen = true
 	one := l.submit(batchOf(8, 0, 0, 1, make([]byte, 1000)), 1)
 	c.Advance(300 * time.Millisecond)
-	if got := l.p.loop.HeldBytes(); !one.ended() || got != one.size+2*submissionBytes {
-		t.Fatalf("unapplied batch: done = %v, %d bytes held; want done with its full size held", one.ended(), got)
+	if got := l.p.loop.HeldBytes(); one.ended() || got != one.size+2*submissionBytes {
+		t.Fatalf("uncommitted batch: done = %v, %d bytes held; want it to wait with its full size held", one.ended(), got)
 	}
 	a.Frozen = false
 	c.Advance(300 * time.Millisecond)
+	if !one.ended() || one.ack.Err != nil {
+		t.Fatalf("committed batch: done = %v, response %+v; want success", one.ended(), one.ack)
+	}
 	held(1)
 	l.Frozen = true
 	last := l.submit(batchOf(8, 0, 1, 1, make([]byte, 1000)), 1)

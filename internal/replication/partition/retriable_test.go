@@ -108,17 +108,14 @@ func TestTruncationKeepsGapsRetriable(t *testing.T) {
 	next.stored(batchOf(-1, -1, -1, 1, []byte("at the same index")))
 	old.Isolate(false)
 	c.Until("the responses", func() bool { return all.ended() && leader.ended() })
-	if !errors.Is(all.ack.Err, raftgroup.ErrLeadershipLost) || leader.ack.Err != nil {
+	if !errors.Is(all.ack.Err, raftgroup.ErrLeadershipLost) || !errors.Is(leader.ack.Err, raftgroup.ErrLeadershipLost) {
 		t.Fatalf("unexpected responses %+v, %+v", all.ack, leader.ack)
 	}
 	c.Until("the old leader to lead again", func() bool { next.p.TransferLeadership(old.ReplicaID()); return old.p.Status().Ready })
 	wantGapAfterRejection(t, old.produce(sequence(2)))
 	old.stored(sequence(1))
 	old.stored(sequence(2))
-	goneOn := batchOf(8, 0, 1, 1, []byte("its producer has gone on"))
-	wantGapAfterFailover(t, old.produce(goneOn))
-	c.Advance(reorder.GracePeriod)
-	wantRejected(t, old.produce(goneOn), dedupe.UnknownProducerNotFromZero)
+	wantGapAfterRejection(t, old.produce(batchOf(8, 0, 1, 1, []byte("follows the batch with acks=1"))))
 }
 
 // The first batch of a possibly expired producer is truncated. The next batch is not accepted in

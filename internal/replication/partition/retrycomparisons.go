@@ -104,11 +104,6 @@ func (sm *stateMachine) queueRetryComparison(s *Submission, d dedupe.Decision) {
 	c.producers[s.Header.ProducerID]++
 	w := &retryComparison{s: s, decision: d, awaited: sm.unwrittenOriginal(s.Header.Identity(), d)}
 	c.waiting = append(c.waiting, w)
-
-	// The job reads the original from the log, so the end of its write must wake the loop.
-	if w.awaited > 0 {
-		sm.raft.AwaitFlush()
-	}
 }
 
 // unwrittenOriginal returns 0 if this replica's log has the original of a retry. Otherwise it

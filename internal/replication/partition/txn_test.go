@@ -242,7 +242,7 @@ func TestDeposedLeaderConfirmsNoMarker(t *testing.T) {
 	c.leader(old.ID).beginTransaction(1, 0, 0, 7)
 	old.Isolate(false)
 	c.expect(marker, -1, raftgroup.ErrNotLeader)
-	c.expect(data, -1, raftgroup.ErrLeadershipLost) // although it has acks=1
+	c.expect(data, -1, raftgroup.ErrLeadershipLost)
 }
 
 func TestTransactionsSurviveFailoverAndRestart(t *testing.T) {

@@ -87,7 +87,7 @@ func joinOf(s *Submission) txn.Join {
 func (sm *stateMachine) decideTransactional(now time.Time, b parked, stale bool) {
 	invariant.Check(b.s.Transaction != nil, "transactional batch without a transactional ID")
 
-	// With less than acks=all, the producer could commit after a failover has lost this batch.
+	// A transaction's records need min.insync.replicas, as its markers do.
 	b.s.Acks = -1
 
 	// While a join is in flight, all batches of its producer wait, which keeps their order.

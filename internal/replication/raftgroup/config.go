@@ -72,8 +72,7 @@ type Config struct {
 	// Watched, if not nil, reports whether clients wait for new entries. It must not block.
 	Watched func() bool
 	// LateCommits lets this replica, as a follower, learn of a commit up to 200 ms late while
-	// nothing calls Loop.ReportRead. The state machine must call Core.AwaitFlush where that
-	// applies.
+	// nothing calls Loop.ReportRead.
 	LateCommits bool
 	// Stepped is for simulations. If it is set, the Loop starts no goroutine and passes it a
 	// function that runs one turn and reports whether there was any work.

@@ -60,10 +60,9 @@ type Core struct {
 	// turn.
 	timeoutNow *pb.Message
 
-	solo         solo
-	stored       storedState
-	late         lateCommits
-	flushAwaited bool // see AwaitFlush
+	solo   solo
+	stored storedState
+	late   lateCommits
 
 	reconciler       reconciler
 	resignation      resignation

@@ -161,7 +161,8 @@ func TestResponseNeverWaitsForATick(t *testing.T) {
 		leaderLast  bool
 		otherFrozen bool
 	}{
-		"acks=1":                       {acks: 1, leaderLast: true, otherFrozen: true},
+		"acks=1, the leader last":      {acks: 1, leaderLast: true, otherFrozen: true},
+		"acks=1, a follower last":      {acks: 1, otherFrozen: true},
 		"acks=all, the leader last":    {acks: -1, leaderLast: true, otherFrozen: true},
 		"acks=all, a follower last":    {acks: -1, otherFrozen: true},
 		"all in sync, the leader last": {acks: -1, minInSync: 3, leaderLast: true},
@@ -173,7 +174,7 @@ func TestResponseNeverWaitsForATick(t *testing.T) {
 			if test.leaderLast {
 				last = l
 			}
-			a.Frozen, b.Frozen = test.acks == 1, test.otherFrozen
+			b.Frozen = test.otherFrozen
 			last.Frozen = true
 			p := l.submit(sequence(1), test.acks)
 			if c.Run(); p.ended() {

@@ -65,11 +65,6 @@ func isAck(m *pb.Message) bool { return m.GetType() == pb.MsgAppResp && !m.GetRe
 // acksLeader reports whether a response of a flush is a follower's acknowledgment.
 func acksLeader(m *pb.Message) bool { return isAck(m) && m.GetTo() != m.GetFrom() }
 
-// AwaitFlush tells a leader that a response waits for Core.FlushedIndex, and not for the commit. It
-// holds for the entries proposed up to the end of this turn. It does not block, but only keeps the
-// wakeFilter from holding back their flushes.
-func (c *Core) AwaitFlush() { c.flushAwaited = true }
-
 // wakeFilter returns the filter for what can wait after a turn with the given peer messages.
 func (c *Core) wakeFilter(received []*pb.Message) wakeFilter {
 	switch {
@@ -90,15 +85,13 @@ func (c *Core) followerWakeFilter(received []*pb.Message) wakeFilter {
 }
 
 func (c *Core) leaderWakeFilter() wakeFilter {
-	c.flushAwaited = c.flushAwaited && c.followers.flushed < c.lastIndex
-
 	// Acknowledgments of applied entries can wait only if nothing but the commit depends on them.
 	steady := len(c.voters) > 1 && c.Ready() && c.MajoritySuffices() && c.membershipIdle() &&
 		len(c.space.peers) == 0 && !c.transferring(c.now)
 	f := wakeFilter{
 		term:       uint64(c.term),
 		applied:    c.applied,
-		flushes:    !c.flushAwaited,
+		flushes:    true,
 		heartbeats: c.applied == c.lastIndex,
 	}
 

@@ -35,7 +35,7 @@ type StateMachine interface {
 	StartServing()
 	// StepDown is called when this replica stops being the leader.
 	StepDown()
-	// Replicated is called when Core.FlushedIndex or Core.MinISRIndex may have advanced.
+	// Replicated is called when Core.MinISRIndex may have advanced.
 	Replicated()
 	// Truncate reports that the unapplied entries from index from on were removed from the log.
 	Truncate(from seglog.Index)

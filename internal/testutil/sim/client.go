@@ -346,7 +346,7 @@ func (c *producer) stored(s *sentBatch, base batch.Offset) {
 	}
 	if base < 0 {
 		c.spec.history.Acknowledged(s.id)
-	} else if c.acks == -1 {
+	} else {
 		c.world.counts["acked"]++
 		c.spec.history.Stored(s.id, base)
 		c.spec.ledger.acked = max(c.spec.ledger.acked, base+batch.Offset(s.count))

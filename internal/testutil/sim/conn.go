@@ -138,18 +138,15 @@ func (a *attempt) Done(ack partition.Ack) {
 	c.deliver()
 }
 
-// checkStored checks an acknowledgment when it is made. The batch must be in the leader's log and,
-// with acks=all, in enough others.
+// checkStored checks an acknowledgment when it is made. The batch must be in the leader's log and
+// in enough others.
 func (w *world) checkStored(a *attempt) {
 	spec := a.producer.spec
 	leader := a.conn.process.replicas[spec.group]
 	if leader.log.Segments().NextOffset() <= a.ack.Base {
 		w.fail("replica %x of group %d: offset %d is acknowledged but not in the leader's log", leader.id, spec.group, a.ack.Base)
 	}
-	if a.producer.acks != -1 {
-		return
-	}
-	if w.checkQuorum(leader, a.ack.Base, 0); a.send.keyed != nil {
+	if w.checkQuorum(leader, a.producer.acks, a.ack.Base, 0); a.send.keyed != nil {
 		w.checkKeyedAck(leader, a)
 	}
 }

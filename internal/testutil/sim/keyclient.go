@@ -196,7 +196,7 @@ func (w *world) newMessage(n int) *message {
 	return m
 }
 
-// checkKeyedAck checks an acknowledgment with acks=all against the model, when it is made.
+// checkKeyedAck checks an acknowledgment against the model, when it is made.
 func (w *world) checkKeyedAck(leader *member, a *attempt) {
 	k, s, ack := leader.spec.ledger.keys, a.send.keyed, a.ack
 	if leader.compare(leader.log.AppliedIndex()); k.ledger.last() < leader.log.AppliedIndex() {
@@ -225,7 +225,7 @@ func (w *world) checkKeyedAck(leader *member, a *attempt) {
 		w.counts[mixedRetried]++
 	}
 	if v.dropped() {
-		w.checkQuorum(leader, v.next-1, v.index)
+		w.checkQuorum(leader, a.producer.acks, v.next-1, v.index)
 	}
 }
 

@@ -195,11 +195,14 @@ func (m *member) watchMembership() {
 	m.watched.members = now.Index
 }
 
-// checkQuorum checks that an acks=all batch is on a majority of the voters and on
+// checkQuorum checks that an acknowledged batch is on a majority of the voters and, with acks=all, on
 // min.insync.replicas of them, in a membership that can have committed or acknowledged it.
 // A batch that took no offset has the one before it as base, and its entry as index.
-func (w *world) checkQuorum(leader *member, base batch.Offset, index seglog.Index) {
-	spec := leader.spec
+func (w *world) checkQuorum(leader *member, acks int16, base batch.Offset, index seglog.Index) {
+	spec, minInSync := leader.spec, 0
+	if acks == -1 {
+		minInSync = w.swarm.MinInSync
+	}
 	leader.compare(leader.log.AppliedIndex())
 	has := func(id seglog.ReplicaID) bool {
 		if m := w.replica(spec, nodeOf(uint64(id))); m != nil && m.id == id {
@@ -210,7 +213,7 @@ func (w *world) checkQuorum(leader *member, base batch.Offset, index seglog.Inde
 	all := spec.ledger.configurations
 	for at := len(all) - 1; at >= 0; at-- {
 		c := all[at]
-		if c.hasQuorum(has) && count(c.Voters, has) >= min(w.swarm.MinInSync, len(c.Voters)) {
+		if c.hasQuorum(has) && count(c.Voters, has) >= min(minInSync, len(c.Voters)) {
 			return
 		}
 		if at+1 < len(all) && all[at+1].high <= base { // one commit can cover a change and the batch

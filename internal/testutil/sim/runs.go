@@ -57,7 +57,7 @@ func (c *producer) checkRetry(a *attempt, ack partition.Ack) {
 		if c.world.counts[ackedWithoutOffset]++; len(c.spec.nodes) == 1 || slices.Contains(c.recent, s) && c.sent-s.position <= maxInFlight {
 			c.world.fail("group %d: batch %d of producer %d was acknowledged without an offset", c.spec.group, s.position, s.number)
 		}
-	case c.acks != -1 || ack.Base >= l.high:
+	case ack.Base >= l.high:
 	case ms != l.machine.(*table).appendTimes[ack.Base]:
 		c.world.fail("group %d: offset %d was acknowledged with append time %d, which is not in the log", c.spec.group, ack.Base, ms)
 	case ms != 0 && ack.Decision.Outcome == dedupe.Duplicate:

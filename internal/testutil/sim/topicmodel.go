@@ -185,7 +185,7 @@ func (m *member) checkHeld(raw []byte, asked int, offset batch.Offset) {
 	if key := m.spec.ledger.keys.keyAt(offset); key == nil || !bytes.Equal(key.raw, raw) || key.removed < asked {
 		n.world.fail("node %d group %d reports the key %q at offset %d, where no such key is committed", n.id, m.spec.group, raw, offset)
 	} else if !m.closed && !m.process.ended {
-		n.world.checkQuorum(m, offset, 0)
+		n.world.checkQuorum(m, -1, offset, 0)
 	}
 }
 

@@ -147,7 +147,7 @@ func (p *process) submitTransactional(spec *groupSpec, s *partition.Submission, 
 	p.waiting++
 	s.Done = txnCompletion(func(ack partition.Ack) {
 		if p.waiting--; ack.Err == nil && ack.Base >= 0 {
-			w.checkQuorum(m, ack.Base, 0)
+			w.checkQuorum(m, -1, ack.Base, 0)
 		}
 		p.later(0, func() {
 			if m == nil || !m.closed {

@@ -121,12 +121,13 @@ func (r *racer) finish(ctx context.Context, last []history.Value) {
 	})
 }
 
-// withClient calls use with a new client, in a random codec and idempotent or not. It then closes
-// the client's connections without waiting for the records in flight.
+// withClient calls use with a new client, in a random codec, idempotent or not, and with acks=all
+// or acks=1. It then closes the client's connections without waiting for the records in flight.
 func (r *racer) withClient(use func(*kgo.Client)) {
 	options := []kgo.Opt{kgo.ProducerBatchCompression(pick(r.rng, racerCodecs)), kgo.ProducerLinger(time.Millisecond)}
 	if r.rng.IntN(2) == 0 {
-		options = append(options, kgo.DisableIdempotentWrite())
+		acks := pick(r.rng, []kgo.Acks{kgo.AllISRAcks(), kgo.LeaderAck()})
+		options = append(options, kgo.DisableIdempotentWrite(), kgo.RequiredAcks(acks))
 	}
 	client, err := r.topic.newClient(append(options, r.topic.options...)...)
 	if err != nil {
