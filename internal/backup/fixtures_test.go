@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -140,7 +141,7 @@ func (n *testNode) contents() string {
 	n.t.Helper()
 	var text strings.Builder
 	for _, topic := range n.Node().Topics().All() {
-		fmt.Fprintf(&text, "%s %x %v\n", topic.Name, topic.ID, topic.Settings)
+		fmt.Fprintf(&text, "%s %x %v\n", topic.Name, topic.ID, settings.WithKeptDefaults(topic.Settings))
 		if topic.Name == metadata.OffsetsTopic {
 			continue
 		}

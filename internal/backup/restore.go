@@ -247,7 +247,7 @@ func (r *restorer) inheritSettings() (map[string]string, error) {
 	view := r.state.View()
 	inherited := settings.NotedExpiry(view.Settings(metadata.AllNodes))
 	for _, b := range view.Brokers() {
-		inherited = settings.Inherit(inherited, view.Settings(b.ID))
+		inherited = settings.Inherit(nil, inherited, view.Settings(b.ID))
 	}
 	if len(inherited) == 0 {
 		return nil, nil

@@ -81,54 +81,50 @@ func TestRestoredNodeInheritsLongerRetention(t *testing.T) {
 	with := func(name, value string) func(*broker.Config) {
 		return func(cfg *broker.Config) { cfg.Settings[name] = value }
 	}
-	for name, value := range map[string]string{"log.retention.ms": "-1", "log.retention.hours": "240", "log.cleanup.policy": ""} {
-		t.Run(name, func(t *testing.T) {
-			n := startNode(t, memfs.New(), with(name, value), with("offsets.retention.minutes", "14400"))
-			for topic, configs := range map[string]map[string]*string{
-				"kept": nil, "later": {"retention.ms": new("1"), "cleanup.policy": new("delete")},
-			} {
-				_, err := n.admin.CreateTopic(t.Context(), 1, 1, configs, topic)
-				noError(t, err)
-			}
-			noError(t, n.client.ProduceSync(t.Context(), &kgo.Record{Topic: "kept", Timestamp: time.Now().Add(-8 * day)}).FirstErr())
-			status := func(topic string) partition.Status {
-				found, _ := n.Node().Topics().ByName(topic)
-				p, _ := n.Node().Partition(found.ID, 0)
-				return p.Status()
-			}
-			awaitEmpty := func(topic string) {
-				for s := status(topic); s.LogStart < s.HighWatermark; s = status(topic) {
-					<-time.After(time.Millisecond)
-				}
-			}
-			restart := func(changes ...func(*broker.Config)) {
-				disk, data := memfs.New(), memfs.New()
-				n.backUp(disk)
-				r, err := restore(t, disk, data)
-				if noError(t, err); r.InheritedSettings["offsets.retention.minutes"] != "14400" || len(r.InheritedSettings) != 2 {
-					t.Errorf("inherited settings = %v", r.InheritedSettings)
-				}
-				n = startNode(t, data, append(changes, with("log.retention.check.interval.ms", "5"))...)
-
-				// The pause after a restore would keep the records too.
-				longAgo := metadata.Change{Set: metadata.Settings{metadata.RestoreNote: "0"}}
-				noError(t, n.Node().AlterNodes(t.Context(), metadata.AllNodes, longAgo))
-			}
-			for range 2 {
-				restart()
-				for range 2 { // a whole retention check lies between the two deletions
-					noError(t, n.client.ProduceSync(t.Context(), &kgo.Record{Topic: "later"}).FirstErr())
-					awaitEmpty("later")
-				}
-				_, cutoff, err := n.Node().OffsetExpiryCutoff(t.Context())
-				if noError(t, err); status("kept").LogStart != 0 || time.Since(cutoff) < 9*day {
-					t.Fatalf("log start = %d, and offsets from before %v expire", status("kept").LogStart, cutoff)
-				}
-			}
-			restart(with("log.retention.ms", "1"), with("log.cleanup.policy", "compact,delete"))
-			awaitEmpty("kept")
-		})
+	n := startNode(t, memfs.New(), with("log.cleanup.policy", ""), with("transactional.id.expiration.ms", "864000000"))
+	for topic, configs := range map[string]map[string]*string{
+		"kept": {"retention.ms": new("1")}, "later": {"retention.ms": new("1"), "cleanup.policy": new("delete")},
+	} {
+		_, err := n.admin.CreateTopic(t.Context(), 1, 1, configs, topic)
+		noError(t, err)
 	}
+	noError(t, n.client.ProduceSync(t.Context(), &kgo.Record{Topic: "kept"}).FirstErr())
+	status := func(topic string) partition.Status {
+		found, _ := n.Node().Topics().ByName(topic)
+		p, _ := n.Node().Partition(found.ID, 0)
+		return p.Status()
+	}
+	awaitEmpty := func(topic string) {
+		for s := status(topic); s.LogStart < s.HighWatermark; s = status(topic) {
+			<-time.After(time.Millisecond)
+		}
+	}
+	restart := func(changes ...func(*broker.Config)) {
+		disk, data := memfs.New(), memfs.New()
+		n.backUp(disk)
+		r, err := restore(t, disk, data)
+		if noError(t, err); r.InheritedSettings["transactional.id.expiration.ms"] != "864000000" || len(r.InheritedSettings) != 2 {
+			t.Errorf("inherited settings = %v", r.InheritedSettings)
+		}
+		n = startNode(t, data, append(changes, with("log.retention.check.interval.ms", "5"))...)
+
+		// The pause after a restore would keep the records too.
+		longAgo := metadata.Change{Set: metadata.Settings{metadata.RestoreNote: "0"}}
+		noError(t, n.Node().AlterNodes(t.Context(), metadata.AllNodes, longAgo))
+	}
+	for range 2 {
+		restart()
+		for range 2 { // a whole retention check lies between the two deletions
+			noError(t, n.client.ProduceSync(t.Context(), &kgo.Record{Topic: "later"}).FirstErr())
+			awaitEmpty("later")
+		}
+		cutoff, err := n.Node().TransactionExpiryCutoff(t.Context())
+		if noError(t, err); status("kept").LogStart != 0 || time.Since(cutoff) < 9*day {
+			t.Fatalf("log start = %d, and transactional IDs from before %v expire", status("kept").LogStart, cutoff)
+		}
+	}
+	restart(with("log.cleanup.policy", "compact,delete"))
+	awaitEmpty("kept")
 }
 
 func TestRestoreLowersOffsetBeyondTheLog(t *testing.T) {

@@ -105,19 +105,19 @@ func TestPaymentsWithReusedSequencesAreStoredOnce(t *testing.T) {
 	})
 }
 
-func TestSettingRejectsReusedSequences(t *testing.T) {
+func TestReusedSequencesAreRejectedByDefault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startConflictCluster(t)
 		_, err := c.Admin.CreateTopic(t.Context(), 1, 3, map[string]*string{"cleanup.policy": new("delete")}, "plain")
 		c.want("create", err, nil)
 		p := c.sequencedProducer("plain")
 		c.want("original", p.send(0, "a"), nil)
-		c.want("other records by default", p.send(0, "b"), nil)
-
-		c.want("alter", c.alter("plain", "producer.sequence.reuse", "reject"), nil)
-		time.Sleep(time.Second) // the other nodes learn of the change
-		c.want("other records", p.send(0, "b"), kerr.OutOfOrderSequenceNumber)
+		c.want("other records by default", p.send(0, "b"), kerr.OutOfOrderSequenceNumber)
 		c.want("retry", p.send(0, "a"), nil)
+
+		c.want("alter", c.alter("plain", "producer.sequence.reuse", "acknowledge"), nil)
+		time.Sleep(time.Second) // the other nodes learn of the change
+		c.want("other records", p.send(0, "b"), nil)
 		c.wantValues("plain", "0 a")
 	})
 }

@@ -51,6 +51,12 @@ func serverSettings(v settings.Values) server.Config {
 
 // groupsConfig picks the settings that the group coordinator applies.
 func groupsConfig(v settings.Values) coordinator.Config {
+	// The poll of all nodes decides which offsets expire, and the store only checks their age again.
+	// Without a limit of this node's own, that matters only below cluster version 6.
+	if v.OffsetsRetention < 0 {
+		v = v.With(settings.EarlierBrokerDefaults())
+	}
+
 	return coordinator.Config{
 		Classic: classic.Settings{
 			SessionTimeoutMin: store.Millis(v.GroupSessionMin.Milliseconds()), SessionTimeoutMax: store.Millis(v.GroupSessionMax.Milliseconds()),

@@ -19,6 +19,9 @@ func TestSettingsReachTheirOwners(t *testing.T) {
 	groups := strings.Fields("ConsumerGroupSize GroupInitialDelay GroupSessionMax GroupSessionMin GroupSize OffsetMetadataBytes OffsetsInterval OffsetsRetention")
 	fields := reflect.TypeFor[settings.Values]()
 	for i := range fields.NumField() {
+		if !fields.Field(i).IsExported() {
+			continue
+		}
 		var v settings.Values
 		const odd = 1234577
 		var want any = int64(odd)

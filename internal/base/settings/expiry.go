@@ -25,14 +25,17 @@ var inheritable = []string{
 // Expiry returns the settings by which a node deletes data, as With reads them.
 func (v Values) Expiry() map[string]string {
 	format := func(n int64) string { return strconv.FormatInt(max(n, -1), 10) }
-	retention := v.Retention.Milliseconds()
-	if v.Retention < 0 {
-		retention = -1
+	orUnlimited := func(d, unit time.Duration) string {
+		if d < 0 {
+			return "-1"
+		}
+		return format(int64(d / unit))
 	}
+
 	return map[string]string{
-		"log.retention.ms":          format(retention),
+		"log.retention.ms":          orUnlimited(v.Retention, time.Millisecond),
 		"log.retention.bytes":       format(v.RetentionBytes),
-		"offsets.retention.minutes": format(int64(v.OffsetsRetention / time.Minute)),
+		"offsets.retention.minutes": orUnlimited(v.OffsetsRetention, time.Minute),
 		"producer.id.expiration.ms": format(v.ProducerExpiration.Milliseconds()),
 
 		"transactional.id.expiration.ms": format(v.TransactionalIDExpiration.Milliseconds()),
@@ -63,8 +66,12 @@ func FormatExpiry(set map[string]string) string {
 }
 
 // Inherit returns the inherited settings after a node with these stored settings has left.
-func Inherit(inherited, stored map[string]string) map[string]string {
-	current, leaving := Defaults().With(inherited).Expiry(), Defaults().With(NotedExpiry(stored)).With(stored).Expiry()
+// defaultNotes are those of the cluster version.
+func Inherit(defaultNotes, inherited, stored map[string]string) map[string]string {
+	defaults := Defaults().With(defaultNotes)
+	current := defaults.With(inherited).Expiry()
+	leaving := defaults.With(NotedExpiry(stored)).With(stored).Expiry()
+
 	result := map[string]string{}
 	maps.Copy(result, inherited)
 	for _, name := range inheritable {

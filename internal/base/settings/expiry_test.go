@@ -8,6 +8,9 @@ import (
 // Of the nodes that leave, in any order, the value that keeps data longest is inherited. It replaces
 // a default, but no other value.
 func TestLongestValueIsInheritedAndReplacesOnlyTheDefault(t *testing.T) {
+	inherit := func(inherited, stored map[string]string) map[string]string {
+		return Inherit(EarlierBrokerDefaults(), inherited, stored)
+	}
 	for name, test := range map[string]struct{ short, long, longest string }{
 		"log.retention.ms":                  {"1", "704800000", "-1"},
 		"log.cleanup.policy":                {"compact,delete", "", ""},
@@ -17,16 +20,16 @@ func TestLongestValueIsInheritedAndReplacesOnlyTheDefault(t *testing.T) {
 		"producer.id.expiration.ms":         {"1", "90000000", "100000000"},
 	} {
 		node := func(value string) map[string]string {
-			return map[string]string{ExpiryNote: FormatExpiry(Defaults().With(map[string]string{name: value}).Expiry())}
+			return map[string]string{ExpiryNote: FormatExpiry(Defaults().With(EarlierBrokerDefaults()).With(map[string]string{name: value}).Expiry())}
 		}
-		if got := Inherit(nil, node(test.short)); len(got) > 0 {
+		if got := inherit(nil, node(test.short)); len(got) > 0 {
 			t.Errorf("%s=%s: inherited %v, want nothing", name, test.short, got)
 		}
 		want := map[string]string{name: test.longest}
 		for _, got := range []map[string]string{
-			Inherit(Inherit(nil, node(test.long)), node(test.longest)),
-			Inherit(Inherit(nil, node(test.longest)), node(test.long)),
-			Inherit(nil, want), // a dynamic config of the node
+			inherit(inherit(nil, node(test.long)), node(test.longest)),
+			inherit(inherit(nil, node(test.longest)), node(test.long)),
+			inherit(nil, want), // a dynamic config of the node
 		} {
 			if !maps.Equal(got, want) {
 				t.Errorf("inherited %v, want %v", got, want)

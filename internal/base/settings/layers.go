@@ -19,12 +19,13 @@ const (
 	FromGroup Source = 8
 )
 
-// Layers holds the broker settings of each source, by name.
+// Layers holds the broker settings of each source, by name. FromDefault holds notes, such as those
+// of EarlierBrokerDefaults.
 type Layers map[Source]map[string]string
 
 // Values returns the effective broker settings.
 func (l Layers) Values() Values {
-	return Defaults().With(l[FromStatic]).With(l[FromCluster]).With(l[FromNode])
+	return Defaults().With(l[FromDefault]).With(l[FromStatic]).With(l[FromCluster]).With(l[FromNode])
 }
 
 // Value is one candidate value of a setting: a synonym, in the terms of DescribeConfigs.
@@ -54,7 +55,7 @@ func (l Layers) Resolve(s Setting) []Value {
 		}
 	}
 	if last := chain[len(chain)-1]; last.Default != "" {
-		values = append(values, Value{last.Name, last.Default, FromDefault})
+		values = append(values, Value{last.Name, last.TopicDefault(l[FromDefault]), FromDefault})
 	}
 	return values
 }
@@ -65,10 +66,25 @@ func (l Layers) ResolveTopic(s Setting, own map[string]string) []Value {
 	if text, set := loadValue(own, s.Name); set {
 		values = append(values, Value{s.Name, text, FromTopic})
 	}
-	if followed, ok := find(brokers, s.Fallback); ok {
-		return append(values, l.Resolve(followed)...)
+
+	followed, ok := find(brokers, s.Fallback)
+	if !ok {
+		return append(values, Value{s.Name, s.TopicDefault(own), FromDefault})
 	}
-	return append(values, Value{s.Name, s.TopicDefault(own), FromDefault})
+
+	values = append(values, l.Resolve(followed)...)
+	if noted, ok := own[defaultPrefix+s.Name]; ok {
+		values[len(values)-1].Text = noted
+	}
+	return values
+}
+
+// TopicDefault returns the default of a setting for a topic with the given stored settings.
+func (s Setting) TopicDefault(stored map[string]string) string {
+	if noted, ok := stored[defaultPrefix+s.Name]; ok {
+		return noted
+	}
+	return s.Default
 }
 
 // ResolveGroup is Resolve for a setting of a consumer group. own holds the group's overrides.

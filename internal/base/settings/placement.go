@@ -23,10 +23,9 @@ var placements = []string{PlaceAuto: "auto", PlaceTogether: "together", PlaceSpr
 // String returns the value as it is written in dedup.placement.
 func (p Placement) String() string { return placements[p] }
 
-// togetherNote marks a topic for which auto means together. It is a note and not an override, since
-// tools that manage topics would report an override as drift. The replica lists cannot take its
+// togetherNote marks a topic for which auto means together. The replica lists cannot take its
 // place: a restore makes them equal for every topic, and a canceled move makes them differ.
-const togetherNote = "default:" + PlacementSetting
+const togetherNote = defaultPrefix + PlacementSetting
 
 // TopicPlacement returns the placement in effect for a topic with the given stored settings.
 func TopicPlacement(stored map[string]string) Placement {
@@ -35,15 +34,6 @@ func TopicPlacement(stored map[string]string) Placement {
 		return PlaceTogether
 	}
 	return placement
-}
-
-// TopicDefault returns the default of a topic setting for a topic with the given stored settings.
-// Only that of PlacementSetting differs between topics.
-func (s Setting) TopicDefault(stored map[string]string) string {
-	if s.Name == PlacementSetting && stored[togetherNote] != "" {
-		return PlaceTogether.String()
-	}
-	return s.Default
 }
 
 // WithTogetherAsDefault returns a copy of a new topic's settings, under which dedup.placement=auto

@@ -1,7 +1,7 @@
 // Package settings defines the broker, topic and group settings: names, types, defaults, limits,
-// descriptions and precedence. Names and defaults are Kafka's where Kafka has the setting. Every
-// setting of Kafka 4.4 is known; one without an effect in OnceMQ accepts only its default, unless
-// every value is harmless.
+// descriptions and precedence. Names are Kafka's where Kafka has the setting, and so are the
+// defaults that lose no data. Every setting of Kafka 4.4 is known; one without an effect in OnceMQ
+// accepts only its default, unless every value is harmless.
 //
 // Invariants:
 //
@@ -62,7 +62,7 @@ type Values struct {
 	OffsetsPartitions     int32         // offsets.topic.num.partitions
 	// offsets.topic.replication.factor; negative: min(3, nodes)
 	OffsetsReplication     int16
-	OffsetsRetention       time.Duration // offsets.retention.minutes
+	OffsetsRetention       time.Duration // offsets.retention.minutes; negative: no limit
 	OffsetsSegmentBytes    int64         // offsets.topic.segment.bytes
 	PartitionsPerNode      int           // partition.max.per.node
 	ProducerEvictionMinAge time.Duration // producer.id.eviction.min.age.ms
@@ -152,6 +152,9 @@ type Values struct {
 	RejectSequenceReuse bool // producer.sequence.reuse
 
 	Keys Keys // dedup.*, which only ForTopic changes
+
+	// configured are the settings that do not have their default, so that no note replaces it.
+	configured settingSet
 }
 
 // Defaults returns the default values of all settings.
@@ -226,10 +229,12 @@ func (v Values) ForTopic(set map[string]string) Values {
 }
 
 // apply applies settings in table order, so among log.retention.hours, .minutes and .ms the finest
-// unit comes last and wins.
+// unit comes last and wins. A note applies only to a setting that no source has set.
 func (v Values) apply(table []Setting, set map[string]string) Values {
 	for _, s := range table {
-		if value, ok := loadValue(set, s.Name); ok {
+		if value, ok := loadValue(set, s.Name); ok && s.set(&v, value) == nil {
+			v.configured |= settingSets[s.Name]
+		} else if value, ok := set[defaultPrefix+s.Name]; ok && v.configured&settingSets[s.Name] == 0 {
 			_ = s.set(&v, value) // an invalid value leaves v unchanged
 		}
 	}

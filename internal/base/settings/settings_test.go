@@ -13,18 +13,24 @@ import (
 	"pgregory.net/rapid"
 )
 
+// effect returns v without the record of which settings were set.
+func effect(v Values) Values {
+	v.configured = 0
+	return v
+}
+
 func TestDefaults(t *testing.T) {
 	want := Values{
 		AutoCreateTopics: true, CompressedCheck: true, ConnectionIdleMax: 10 * time.Minute, ConnectionsPerIP: math.MaxInt32, Connections: 10_000, FetchBytes: 55 << 20, FetchSessions: 1000,
 		FollowerFetching: true, PartitionsPerNode: 200_000, ScrubInterval: 7 * 24 * time.Hour, ScrubRate: 8 << 20, EraseInterval: 30 * time.Minute,
 		GzipLevel: -1, LZ4Level: 9, ZstdLevel: 3, NodeDead: 30 * time.Minute, ReplicaBalance: BalanceOnJoin,
 		LeaderBalance: true, LeaderBalanceInterval: 5 * time.Minute, MessageBytes: 1048588, MinInSync: 1, ReplicaLagMax: 30 * time.Second, Replication: -1,
-		NumPartitions: 1, ProducerEvictionMinAge: 15 * time.Minute, ProducerExpiration: 24 * time.Hour, ProducerExpiryInterval: 10 * time.Minute,
+		NumPartitions: 1, ProducerEvictionMinAge: 15 * time.Minute, ProducerExpiration: 30 * day, ProducerExpiryInterval: 10 * time.Minute,
 		ProducersPerNode: 2_000_000, ProducersPerPartition: 100_000, QueuedRequestBytes: 256 << 20, RequestBytes: 100 << 20,
-		Retention: 7 * 24 * time.Hour, RetentionBytes: -1, RetentionInterval: 5 * time.Minute, SegmentAge: 7 * 24 * time.Hour,
+		RejectSequenceReuse: true, Retention: -1, RetentionBytes: -1, RetentionInterval: 5 * time.Minute, SegmentAge: 7 * 24 * time.Hour,
 		GroupInitialDelay: 3 * time.Second, GroupSessionMax: 30 * time.Minute, GroupSessionMin: 6 * time.Second, GroupSize: math.MaxInt32,
 		OffsetMetadataBytes: 4096, OffsetsInterval: 10 * time.Minute, OffsetsPartitions: 50, OffsetsReplication: -1,
-		OffsetsRetention: 7 * 24 * time.Hour, OffsetsSegmentBytes: 100 << 20,
+		OffsetsRetention: -1, OffsetsSegmentBytes: 100 << 20,
 		CatchUpRate: 100 << 20, FollowerThrottledRate: Unthrottled, LeaderThrottledRate: Unthrottled,
 		SegmentBytes: 1 << 30, SegmentEntries: 1 << 18, TimestampAfterMax: 3_600_000, TimestampBeforeMax: math.MaxInt64,
 		WALBytes: 256 << 20, KeyMemoryBytes: 512 << 20,
@@ -73,7 +79,7 @@ func TestEachSettingChangesOnlyItsField(t *testing.T) {
 			t.Fatal(err)
 		}
 		var changed []string
-		is, was := reflect.ValueOf(got), reflect.ValueOf(Defaults())
+		is, was := reflect.ValueOf(effect(got)), reflect.ValueOf(Defaults())
 		for i := range is.NumField() {
 			if !is.Field(i).Equal(was.Field(i)) {
 				changed = append(changed, is.Type().Field(i).Name)
@@ -132,8 +138,8 @@ func TestFinestTimeUnitWins(t *testing.T) {
 		{"log.retention.hours=2 log.retention.ms=-1", -1, 168 * time.Hour},
 		{"log.retention.hours=-1 log.retention.minutes=5", 5 * time.Minute, 168 * time.Hour},
 		{"log.retention.hours=-1", -1, 168 * time.Hour},
-		{"log.roll.ms=5 log.roll.hours=6", 168 * time.Hour, 5 * time.Millisecond},
-		{"log.roll.hours=6", 168 * time.Hour, 6 * time.Hour},
+		{"log.roll.ms=5 log.roll.hours=6", -1, 5 * time.Millisecond},
+		{"log.roll.hours=6", -1, 6 * time.Hour},
 	} {
 		if v, err := parseValues(strings.Fields(c.given)); err != nil || v.Retention != c.retention || v.SegmentAge != c.roll {
 			t.Errorf("%s: retention %v, roll %v, %v", c.given, v.Retention, v.SegmentAge, err)
@@ -203,7 +209,10 @@ func TestParseEnforcesLimits(t *testing.T) {
 		fields := reflect.ValueOf(v)
 		for i := range fields.NumField() {
 			name, field := fields.Type().Field(i).Name, fields.Field(i)
-			if d, ok := field.Interface().(time.Duration); ok && (d < -1 || d > maxDurationMillis*time.Millisecond) {
+			if field.Type() != reflect.TypeFor[time.Duration]() {
+				continue
+			}
+			if d := time.Duration(field.Int()); d < -1 || d > maxDurationMillis*time.Millisecond {
 				t.Fatalf("%s=%d sets %s to %v, which is out of range", s.Name, n, name, d)
 			}
 		}
@@ -245,17 +254,23 @@ func TestResolvedValueMatchesEffectiveValue(t *testing.T) {
 			}
 		}
 		set(topics, own, "topic")
-		v := Defaults().With(layers[FromStatic]).With(layers[FromCluster]).With(layers[FromNode])
+		if rapid.Bool().Draw(t, "below version 6") {
+			layers[FromDefault], own = EarlierBrokerDefaults(), WithEarlierDefaults(own)
+		} else if rapid.Bool().Draw(t, "created below version 6") {
+			own = WithKeptDefaults(WithEarlierDefaults(own))
+		}
+
+		v := Defaults().With(layers[FromStatic]).With(layers[FromDefault]).With(layers[FromCluster]).With(layers[FromNode])
 		for _, s := range table {
 			if values := layers.Resolve(s); s.put != nil && timeUnit(s.Name) <= time.Millisecond && (len(values) > 0 || s.Type != text) {
-				if reported := v.With(map[string]string{s.Name: values[0].TextFor(s)}); reported != v {
+				if reported := v.With(map[string]string{s.Name: values[0].TextFor(s)}); effect(reported) != effect(v) {
 					t.Fatalf("%s: reported %+v, effective %+v", s.Name, values, v)
 				}
 			}
 		}
 		v = v.ForTopic(own)
 		for _, s := range topics {
-			if reported := v.ForTopic(map[string]string{s.Name: layers.ResolveTopic(s, own)[0].TextFor(s)}); reported != v {
+			if reported := v.ForTopic(map[string]string{s.Name: layers.ResolveTopic(s, own)[0].TextFor(s)}); effect(reported) != effect(v) {
 				t.Fatalf("topic setting %s: reported %+v, effective %+v", s.Name, layers.ResolveTopic(s, own), v)
 			}
 		}
@@ -276,7 +291,7 @@ func TestResolveTopicOrdersByPrecedence(t *testing.T) {
 		reported = append(reported, fmt.Sprintf("%d:%s=%s=%s", v.Source, v.Name, v.Text, v.TextFor(s)))
 	}
 	want := "1:retention.ms=6=6 2:log.retention.ms=7=7 3:log.retention.ms=8=8 " +
-		"4:log.retention.minutes=3=180000 4:log.retention.hours=2=7200000 5:log.retention.hours=168=604800000"
+		"4:log.retention.minutes=3=180000 4:log.retention.hours=2=7200000 5:log.retention.hours=-1=-1"
 	if got := strings.Join(reported, " "); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}

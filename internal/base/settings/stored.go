@@ -137,6 +137,8 @@ func (s Setting) needsVersion4(value string) bool {
 	switch {
 	case isShareGroupSetting(s.Name):
 		return true
+	case s.Name == SequenceReuseSetting:
+		return value != s.TopicDefault(earlierBrokerNotes)
 	case s.KnownSince() == 4, s.Name == DeadLetterQueueSetting, s.Name == deadLetterPrefixSetting:
 		return value != s.Default
 	default:
@@ -149,7 +151,7 @@ func (s Setting) needsVersion4(value string) bool {
 func (s Setting) needsVersion3(value string) bool {
 	switch {
 	case s.KnownSince() == 3, s.Name == TransactionsSetting:
-		return value != s.Default
+		return value != s.TopicDefault(earlierTopicNotes)
 	case s.Name == KeyConflictSetting:
 		return value == DeadLetter
 	default:

@@ -117,7 +117,7 @@ func TestExtremeValuesHaveTheirEffect(t *testing.T) {
 	} {
 		expected := Defaults()
 		want(&expected)
-		if got, err := parseValues([]string{given}); err != nil || got != expected {
+		if got, err := parseValues([]string{given}); err != nil || effect(got) != expected {
 			t.Errorf("%s: parseValues() = %+v, %v,\nwant %+v", given, got, err, expected)
 		}
 	}

@@ -51,7 +51,8 @@ const rackAwareSelector = "org.apache.kafka.common.replica.RackAwareReplicaSelec
 // may be 0.
 var nonzero = []string{
 	"compression.gzip.level", "connections.max.idle.ms", "default.replication.factor", "log.retention.hours",
-	"log.retention.minutes", "log.retention.ms", "offsets.topic.replication.factor", "transaction.state.log.replication.factor",
+	"log.retention.minutes", "log.retention.ms", "offsets.retention.minutes", "offsets.topic.replication.factor",
+	"transaction.state.log.replication.factor",
 }
 
 // Effective reports whether the setting's value changes what the broker does.

@@ -41,7 +41,8 @@ type Poller struct {
 }
 
 // Cutoff returns the time that the clocks of this node and of a majority have reached, and that
-// time less the highest age in the settings of any node. After an error nothing may be expired.
+// time less the highest age in the settings of any node. A negative age is unlimited. After an error
+// nothing may be expired.
 func (pl *Poller) Cutoff(
 	ctx context.Context, age func(settings.Values) time.Duration,
 ) (now, cutoff time.Time, _ error) {
@@ -54,7 +55,12 @@ func (pl *Poller) Cutoff(
 	if !ok {
 		return time.Time{}, time.Time{}, errNoMajority
 	}
-	return now, now.Add(-slices.Max(eachNode(p, age))), nil
+
+	ages := eachNode(p, age)
+	if slices.Min(ages) < 0 {
+		return now, now.Add(-math.MaxInt64), nil
+	}
+	return now, now.Add(-slices.Max(ages)), nil
 }
 
 // ProducerExpiration returns the highest producer.id.expiration.ms of any node. If the poll fails,

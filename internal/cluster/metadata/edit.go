@@ -81,14 +81,20 @@ func (e *edit) place(id PartitionID, p Placement) {
 		e.quorum, e.membership = p, true
 		return
 	}
-	t := e.topics[id.Topic]
+	t := e.topic(id.Topic)
+	t.Partitions[id.Partition] = t.Partitions[id.Partition].WithPlacement(p)
+}
+
+// topic returns the edit's own copy of an existing topic, for the caller to change.
+func (e *edit) topic(id ID) *Topic {
+	t := e.topics[id]
 	if t == nil {
-		old, _ := e.ByID(id.Topic)
+		old, _ := e.ByID(id)
 		t = new(*old)
 		t.Partitions = slices.Clone(t.Partitions)
-		e.topics[id.Topic], e.order = t, append(e.order, t)
+		e.topics[id], e.order = t, append(e.order, t)
 	}
-	t.Partitions[id.Partition] = t.Partitions[id.Partition].WithPlacement(p)
+	return t
 }
 
 // placementsOn yields the Raft groups that have a live replica on a node, the metadata group first.

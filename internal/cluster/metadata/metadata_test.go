@@ -14,6 +14,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -179,8 +180,8 @@ func outcome(r Result, err error) string {
 
 func showTopic(t *Topic) string {
 	text := fmt.Sprintf("%s %x rules=%d floor=%d", t.Name, t.ID, t.Rules, t.ProducerIDFloor)
-	if len(t.Settings) > 0 {
-		text += fmt.Sprintf(" %v", t.Settings)
+	if set := settings.WithoutEarlierDefaults(t.Settings); len(set) > 0 {
+		text += fmt.Sprintf(" %v", set)
 	}
 	text += ":"
 	for _, p := range t.Partitions {

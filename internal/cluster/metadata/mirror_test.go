@@ -1,6 +1,7 @@
 package metadata
 
 import (
+	"maps"
 	"testing"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
@@ -34,7 +35,7 @@ func TestDelayedCommandsForAMirrorAreRejected(t *testing.T) {
 	c.ok(plan(adminapi.MirrorPromoted))
 	c.rejected(seal, ErrInvalidSetting, "changed meanwhile")
 	c.rejected(grow(2), ErrMirror, "not a mirror")
-	if topic, _ := c.View().ByID(id); len(topic.Settings) > 0 {
+	if topic, _ := c.View().ByID(id); !maps.Equal(topic.Settings, c.View().WithTopicDefaults(nil)) {
 		t.Errorf("the promoted topic has the settings %v", topic.Settings)
 	}
 }

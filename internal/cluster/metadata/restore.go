@@ -64,10 +64,8 @@ func (s *State) Restored(cluster, disk ID, skipBlocks uint32) (*State, error) {
 	clusterWide[RestoreNote] = notStarted
 	b.Settings = map[int32]Settings{AllNodes: clusterWide}
 
-	for _, t := range b.Topics {
-		for i, p := range t.Partitions {
-			t.Partitions[i] = p.restored()
-		}
+	for i, t := range s.view.All() {
+		b.Topics[i] = t.Saved().snapshotTopic // with the earlier defaults, which a snapshot may omit
 	}
 	restored, err := b.state()
 	if err == nil {

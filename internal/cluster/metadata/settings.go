@@ -79,7 +79,7 @@ func (v *View) Settings(node int32) Settings { return v.settings[node] }
 
 // EffectiveSettings applies the dynamic broker settings of a node to those it was started with.
 func (v *View) EffectiveSettings(static settings.Values, node int32) settings.Values {
-	return static.With(v.Settings(AllNodes)).With(v.Settings(node))
+	return static.With(v.Version().BrokerDefaults()).With(v.Settings(AllNodes)).With(v.Settings(node))
 }
 
 // AlterTopic changes the settings of the topic with this name and ID. It is rejected with
@@ -99,6 +99,7 @@ func (c *AlterTopic) apply(s *State) Result {
 	if changed.Settings, err = c.Change.Apply(topic.Settings); err != nil {
 		return Result{Rejected: fmt.Errorf("topic %q: %w", c.Name, err)}
 	}
+	changed.Settings = s.view.WithTopicDefaults(changed.Settings)
 	if s.view.Version() >= Version2 {
 		changed.SettingsRevision++
 	}

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -85,7 +86,11 @@ func (s *State) AppendTo(dst []byte) []byte {
 		}
 	}
 	for _, t := range s.view.All() {
-		b.Topics = append(b.Topics, t.snapshot())
+		saved := t.snapshot()
+		if s.view.Version() < Version6 {
+			saved.Settings = settings.WithoutEarlierDefaults(t.Settings)
+		}
+		b.Topics = append(b.Topics, saved)
 	}
 	text, err := json.Marshal(b)
 	if err != nil {
@@ -188,9 +193,9 @@ func (s *State) addNodes(nodes []snapshotNode, version Version) error {
 	return nil
 }
 
-func (s *State) addSettings(settings map[int32]Settings) error {
-	for _, id := range slices.Sorted(maps.Keys(settings)) {
-		set := settings[id]
+func (s *State) addSettings(byNode map[int32]Settings) error {
+	for _, id := range slices.Sorted(maps.Keys(byNode)) {
+		set := byNode[id]
 		if id != AllNodes && !s.isRegistered(id) || len(set) == 0 {
 			return fmt.Errorf("invalid entry of %d settings for node %d", len(set), id)
 		}
@@ -198,7 +203,7 @@ func (s *State) addSettings(settings map[int32]Settings) error {
 			return err
 		}
 	}
-	s.view.settings = settings
+	s.view.settings = byNode
 	return nil
 }
 
@@ -218,7 +223,8 @@ func (s *State) readTopic(b *snapshotTopic) (*Topic, error) {
 		return nil, err
 	}
 	s.partitions += n
-	t := &Topic{Name: b.Name, ID: b.ID, Rules: b.Rules, ProducerIDFloor: b.ProducerIDFloor, Settings: b.Settings, Partitions: make([]Partition, n)}
+	t := &Topic{Name: b.Name, ID: b.ID, Rules: b.Rules, ProducerIDFloor: b.ProducerIDFloor, Partitions: make([]Partition, n)}
+	t.Settings = s.view.WithTopicDefaults(b.Settings)
 	t.SettingsRevision = b.SettingsRevision
 	for i, p := range b.Partitions {
 		if err := s.view.checkPartition(p); err != nil {

@@ -60,7 +60,8 @@ func (c *CreateTopic) apply(s *State) Result {
 	if err := c.Settings.check(); err != nil {
 		return Result{Rejected: fmt.Errorf("topic %q: %w", c.Name, err)}
 	}
-	topic := &Topic{Name: c.Name, ID: c.ID, Rules: c.Rules, ProducerIDFloor: c.ProducerIDFloor, Settings: c.Settings}
+	topic := &Topic{Name: c.Name, ID: c.ID, Rules: c.Rules, ProducerIDFloor: c.ProducerIDFloor}
+	topic.Settings = s.view.WithTopicDefaults(c.Settings)
 	if err := s.addPartitions(topic, c.Partitions); err != nil {
 		return Result{Rejected: err}
 	}

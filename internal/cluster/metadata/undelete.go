@@ -35,7 +35,7 @@ func (s *State) Undelete(saved SavedTopic, name string) error {
 		ID:               saved.ID,
 		Rules:            saved.Rules,
 		ProducerIDFloor:  saved.ProducerIDFloor,
-		Settings:         saved.Settings,
+		Settings:         s.view.WithTopicDefaults(saved.Settings),
 		SettingsRevision: saved.SettingsRevision,
 	}
 	deletions := s.snapshotDeletions()

@@ -74,6 +74,7 @@ func (c *Finalize) edit(e *edit) error {
 		return nil
 	case e.Version() >= Version2:
 		e.version, e.membership = c.Version, true
+		e.updateTopicDefaults()
 		return nil
 	case len(c.Founders) == 0:
 		return fmt.Errorf("%w: no founders", ErrInvalidCluster)
@@ -95,5 +96,6 @@ func (c *Finalize) edit(e *edit) error {
 		}
 	}
 	e.version, e.nextIncarnation, e.quorum = c.Version, FirstIncarnation+1, initialPlacement(sorted(voters))
+	e.updateTopicDefaults()
 	return nil
 }

@@ -121,6 +121,7 @@ func (n *Node) metadataListener(log *raftlog.Log) controller.Listener {
 			n.applyBrokerSettings(view)
 		},
 		Membership: func(view *metadata.View) {
+			n.applyBrokerSettings(view) // the cluster version decides their defaults
 			n.quorumChanged(view)
 			n.nodesChanged(view)
 			n.moves.announce(log.AppliedIndex())

@@ -91,7 +91,7 @@ func TestCreationDoesNotOvertakeTheBarrier(t *testing.T) {
 		}()
 		nodetest.Advance(time.Second) // the creation now waits at the barrier
 		second := &metadata.CreateTopic{Name: spec.Name, ID: metadata.ID{2}, Partitions: spec.Assignment, Rules: n.Rules()}
-		if err := errors.Join(n.Execute(t.Context(), second), n.DeleteTopic(t.Context(), node.Planned(second))); err != nil {
+		if err := errors.Join(n.Execute(t.Context(), second), n.DeleteTopic(t.Context(), node.Planned(second, n.Topics()))); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-delayed; !errors.Is(err, metadata.ErrTopicExists) {

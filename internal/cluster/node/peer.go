@@ -123,7 +123,7 @@ func (n *Node) initPeerParts() {
 		Self:       n.NodeID(),
 		Logger:     n.env.Logger,
 		Now:        n.env.Clock.Now,
-		Settings:   n.cfg.Settings.Expiry,
+		Settings:   func() map[string]string { return n.staticSettings().Expiry() },
 		Peers:      n.roster.Peers,
 		Call:       t.Call,
 		BeforePoll: n.followFinalizedPeer,

@@ -27,7 +27,7 @@ func (n *Node) serveStatus(ctx context.Context, body []byte) ([]byte, error) {
 	report := peers.Report{
 		Applied:       n.metadata.Applied(),
 		Clock:         n.env.Clock.Now().UnixMilli(),
-		Settings:      n.cfg.Settings.Expiry(),
+		Settings:      n.staticSettings().Expiry(),
 		PartitionsMax: n.cfg.PartitionsMax,
 		SlowStart:     !n.ready.Load() && monotonic.Since(n.cluster.started) > slowStart,
 		ReadsHung:     n.reads.failing.Load() || n.reads.probation.Load(),

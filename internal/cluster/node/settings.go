@@ -22,6 +22,12 @@ func (n *Node) settings() *settings.Values { return n.effective.Load() }
 // EffectiveSettings is settings for the parts above the node, which must not modify the result.
 func (n *Node) EffectiveSettings() *settings.Values { return n.settings() }
 
+// staticSettings returns the settings of this node's start, with the defaults of the cluster version.
+// It takes that version from the data directory, because peers report before the metadata is open.
+func (n *Node) staticSettings() settings.Values {
+	return n.cfg.Settings.With(n.dir.Identity.Version().BrokerDefaults())
+}
+
 // applyBrokerSettings recomputes the effective settings and passes a change on to all partitions.
 // The metadata group's loop calls it.
 func (n *Node) applyBrokerSettings(view *metadata.View) {

@@ -19,7 +19,7 @@ import (
 // under a name with a colon. Every release replicates such a name and ignores it, so a note needs
 // no cluster version. Clients can neither see nor change it. The node writes settings.ExpiryNote,
 // keySourceNote and keySecretNote. Other notes mark __dedup_conflicts, a mirror, a promoted topic,
-// a restored cluster, and a topic's default placement.
+// a restored cluster, and a topic's own defaults.
 
 // keySourceNote holds a topic's keyrules.Settings.SourceRevision.
 const keySourceNote = "since:dedup.by"
@@ -50,8 +50,8 @@ func keepingNote(change metadata.Change, stored metadata.Settings, name string) 
 // noteStaticSettings updates the settings.ExpiryNote of a node that has just registered. A single
 // node needs it only for its backups, and so only if it keeps data for longer than the defaults.
 func (n *Node) noteStaticSettings(ctx context.Context) error {
-	static, noted := n.cfg.Settings.Expiry(), settings.NotedExpiry(n.Topics().Settings(n.NodeID()))
-	if maps.Equal(static, noted) || noted == nil && !n.cluster.multiNode() && len(settings.Inherit(nil, static)) == 0 {
+	static, noted := n.staticSettings().Expiry(), settings.NotedExpiry(n.Topics().Settings(n.NodeID()))
+	if maps.Equal(static, noted) || noted == nil && !n.cluster.multiNode() && len(settings.Inherit(n.Topics().Version().BrokerDefaults(), nil, static)) == 0 {
 		return nil
 	}
 	err := n.AlterNodes(ctx, n.NodeID(), metadata.Change{Set: metadata.Settings{settings.ExpiryNote: settings.FormatExpiry(static)}})
@@ -93,7 +93,7 @@ func (n *Node) InheritSettings(ctx context.Context, node int32) error {
 	view := n.Topics()
 	cluster := view.Settings(metadata.AllNodes)
 	before := settings.NotedExpiry(cluster)
-	after := settings.Inherit(before, view.Settings(node))
+	after := settings.Inherit(view.Version().BrokerDefaults(), before, view.Settings(node))
 	if maps.Equal(before, after) {
 		return nil
 	}

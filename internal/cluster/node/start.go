@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/eventlog"
@@ -88,7 +89,7 @@ func newNode(env Env, cfg Config) *Node {
 		retentionRequested: make(chan struct{}, 1),
 		producers:          producerlimit.Counter{Limit: int64(cfg.Settings.ProducersPerNode)},
 	}
-	n.effective.Store(&cfg.Settings)
+	n.effective.Store(new(cfg.Settings.With(settings.EarlierBrokerDefaults()))) // until the metadata has a version
 	n.keys.init(cfg.Settings.KeyMemoryBytes, cfg.Memory, cfg.DecompressLarge)
 	n.keys.letters = n.newDeadLetters()
 	return n

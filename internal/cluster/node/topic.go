@@ -72,7 +72,7 @@ func (n *Node) createWithAnyName(ctx context.Context, t NewTopic, validateOnly b
 		return nil, err
 	case validateOnly:
 		n.pending.remove(t.Name, 0)
-		return planned(command), nil
+		return planned(command, n.Topics()), nil
 	}
 	if n.Topics().Version() >= metadata.Version3 {
 		command.Predecessor = &predecessor
@@ -90,7 +90,7 @@ func (n *Node) createWithAnyName(ctx context.Context, t NewTopic, validateOnly b
 	}
 	topic, ok := n.Topics().ByID(command.ID)
 	if !ok { // deleted in the meantime
-		return planned(command), nil
+		return planned(command, n.Topics()), nil
 	}
 	return topic, n.awaitPartitions(ctx, topic, 0)
 }
@@ -116,8 +116,9 @@ func (n *Node) awaitPartitions(ctx context.Context, topic *metadata.Topic, first
 }
 
 // planned returns the topic that a command would create, without Raft groups.
-func planned(c *metadata.CreateTopic) *metadata.Topic {
-	t := &metadata.Topic{Name: c.Name, ID: c.ID, Partitions: make([]metadata.Partition, len(c.Partitions)), Settings: c.Settings}
+func planned(c *metadata.CreateTopic, view *metadata.View) *metadata.Topic {
+	t := &metadata.Topic{Name: c.Name, ID: c.ID, Partitions: make([]metadata.Partition, len(c.Partitions))}
+	t.Settings = view.WithTopicDefaults(c.Settings)
 	for i, replicas := range c.Partitions {
 		t.Partitions[i].Replicas = replicas
 	}
@@ -130,7 +131,7 @@ func (n *Node) planTopic(t NewTopic) (command *metadata.CreateTopic, err error) 
 	if err := n.Topics().CheckNewTopic(t.Name); err != nil {
 		return nil, err
 	}
-	t.Settings = withDefaultPlacement(t, n.Topics().Version())
+	t.Settings = withDefaultPlacement(t, n.Topics())
 	noted, err := n.noteKeySecret(&metadata.Topic{Name: t.Name, Settings: t.Settings}, metadata.Change{Set: t.Settings})
 	if err != nil {
 		return nil, err

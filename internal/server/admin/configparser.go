@@ -71,7 +71,11 @@ func ParseTopicConfigs(configs, static map[string]string, view *metadata.View) (
 		list = append(list, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: new(configs[name])})
 	}
 	p := configParser{layers: func(view *metadata.View) settings.Layers {
-		return settings.Layers{settings.FromCluster: view.Settings(metadata.AllNodes), settings.FromStatic: static}
+		return settings.Layers{
+			settings.FromCluster: view.Settings(metadata.AllNodes),
+			settings.FromStatic:  static,
+			settings.FromDefault: view.Version().BrokerDefaults(),
+		}
 	}}
 	return p.topicSettings(list, view)
 }
@@ -300,6 +304,8 @@ func (p *configParser) checkKeys(own map[string]string, view *metadata.View) err
 	if !slices.ContainsFunc(slices.Collect(maps.Keys(own)), settings.IsKeySetting) {
 		return nil
 	}
+
+	own = view.WithTopicDefaults(own)
 	if err := p.layers(view).Values().CheckKeys(own); err != nil {
 		return err
 	}
@@ -349,7 +355,10 @@ func (e *configEdit) checkTopicKeys(after metadata.Settings) error {
 	if !relevant { // a conflict with a node's config file must not block other changes
 		return nil
 	}
-	return e.parser.checkKeys(after, e.view)
+
+	noted := settings.DefaultNotes(e.target.topic.Settings)
+	maps.Copy(noted, after)
+	return e.parser.checkKeys(noted, e.view)
 }
 
 // checkDefaultPolicy returns an error if new broker configs would make a topic inherit a cleanup

@@ -99,13 +99,13 @@ func TestDescribeConfigs(t *testing.T) {
 				t.Fatalf("v%d: %d rows, want 4 with all topic and broker configs", v, len(resp.Resources))
 			}
 			for i, want := range []string{
-				"own retention.ms=5 1:retention.ms=5 2:log.retention.ms=7 3:log.retention.ms=6 4:log.retention.hours=1 5:log.retention.hours=168",
+				"own retention.ms=5 1:retention.ms=5 2:log.retention.ms=7 3:log.retention.ms=6 4:log.retention.hours=1 5:log.retention.hours=-1",
 				"own cleanup.policy=delete 5:log.cleanup.policy=delete",
 				"own remote.storage.enable=false 5:remote.storage.enable=false",
-				"plain retention.ms=7 2:log.retention.ms=7 3:log.retention.ms=6 4:log.retention.hours=1 5:log.retention.hours=168",
+				"plain retention.ms=7 2:log.retention.ms=7 3:log.retention.ms=6 4:log.retention.hours=1 5:log.retention.hours=-1",
 				"plain segment.ms=7200000 4:log.roll.hours=2 5:log.roll.hours=168",
 				"plain segment.bytes=70000 3:log.segment.bytes=70000 5:log.segment.bytes=1073741824",
-				"7 log.retention.ms=7 2:log.retention.ms=7 3:log.retention.ms=6 4:log.retention.hours=1 5:log.retention.hours=168",
+				"7 log.retention.ms=7 2:log.retention.ms=7 3:log.retention.ms=6 4:log.retention.hours=1 5:log.retention.hours=-1",
 				"7 num.partitions=1 read-only 5:num.partitions=1",
 				"7 ssl.key.password=null read-only",
 				"7 controller.quorum.voters= read-only",
@@ -246,7 +246,7 @@ func TestAlterConfigs(t *testing.T) {
 		} {
 			view := func() string {
 				if topic, _ := node.Topics().ByName("orders"); x.on.kind == ofTopic {
-					return fmt.Sprint(topic.Settings)
+					return fmt.Sprint(settings.WithoutEarlierDefaults(topic.Settings))
 				}
 				if x.on == all {
 					return fmt.Sprint(node.Topics().Settings(metadata.AllNodes))

@@ -129,6 +129,7 @@ func (h *Handler) layers(view *metadata.View) settings.Layers {
 		settings.FromNode:    view.Settings(h.Node.NodeID()),
 		settings.FromCluster: view.Settings(metadata.AllNodes),
 		settings.FromStatic:  h.staticConfig(),
+		settings.FromDefault: view.Version().BrokerDefaults(),
 	}
 }
 

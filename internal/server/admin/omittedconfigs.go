@@ -85,8 +85,11 @@ func (e *configEdit) inheritedValues() []settings.Values {
 			delete(layers, e.source())
 		}
 		values[i] = layers.Values()
-		if topic := e.target.topic; topic != nil && topic.Traits().Defaults != nil {
-			values[i] = values[i].ForTopic(topic.Traits().Defaults()) // see protectInternalTopics
+		if topic := e.target.topic; topic != nil {
+			values[i] = values[i].ForTopic(settings.DefaultNotes(topic.Settings))
+			if topic.Traits().Defaults != nil {
+				values[i] = values[i].ForTopic(topic.Traits().Defaults()) // see protectInternalTopics
+			}
 		}
 	}
 	return values

@@ -48,7 +48,7 @@ func storedConfigs(node *fakenode.Node, r configResource) metadata.Settings {
 		return node.Topics().Settings(fakenode.ID)
 	}
 	topic, _ := node.Topics().ByName(r.name)
-	return topic.Settings
+	return settings.WithoutEarlierDefaults(topic.Settings)
 }
 
 func mustSet(t *testing.T, c *kafkatest.Client, r configResource, assignments ...string) {
@@ -106,7 +106,10 @@ var omissions = []struct{ topic, broker, kept, reset string }{
 }
 
 func TestAlterConfigsResetsOnlyWhatProtectsNoData(t *testing.T) {
-	static := map[string]string{"log.retention.bytes": "1000", "log.cleaner.max.compaction.lag.ms": "2000"}
+	static := map[string]string{
+		"log.retention.bytes": "1000", "log.retention.hours": "168", "log.cleaner.max.compaction.lag.ms": "2000",
+		"producer.id.expiration.ms": "86400000", "producer.sequence.reuse": "acknowledge",
+	}
 	runOnOrders(t, static, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
 		for _, o := range omissions {
 			for r, name := range map[configResource]string{ordersTopic: o.topic, thisBroker: o.broker, allBrokers: o.broker} {
