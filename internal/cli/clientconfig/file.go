@@ -239,7 +239,7 @@ type Consumer struct {
 	Partitions []int32 // of each topic; empty: all, or those that the group assigns
 	Range      offsetspec.Range
 	// Isolation is the isolation level. It is empty if nothing has chosen one, which means
-	// ReadUncommitted.
+	// ReadCommitted.
 	Isolation Isolation
 }
 

@@ -30,7 +30,7 @@ func TestConsumeEndsBehindCompactedAbortedRecords(t *testing.T) {
 		begin("open", 40_000)
 		x.must(aborted.EndTransaction(t.Context(), kgo.TryAbort))
 
-		x.awaitSuccess("consume t -e -f %k", func(out string) bool { return !strings.Contains(out, "aborted") })
+		x.awaitSuccess("consume t -e --isolation-level read_uncommitted -f %k", func(out string) bool { return !strings.Contains(out, "aborted") })
 		x.want("consume t -e --isolation-level read_committed -f %k,", 0, "an open transaction holds.*\ncommitted,$")
 	}, append(smallSegments, "log.cleaner.backoff.ms=100")...)
 }

@@ -16,9 +16,9 @@ func TestConsumeSavesTheCommittedRecordsOfAReadOnlyPartition(t *testing.T) {
 	corruptRecord(t, dir, "open-4.")
 	withBroker(t, dir, func(_ *rawclient.Client, addr string) {
 		x := transactionTest{t, addr}
-		x.awaitSuccess("consume t -o beginning -c 1", func(out string) bool { return out != "" })
+		x.awaitSuccess("consume t -o beginning -c 1 --isolation-level read_uncommitted", func(out string) bool { return out != "" })
 
-		const save = "consume t -e --isolation-level read_committed -f %k"
+		const save = "consume t -e -f %k"
 		got := runAt(t, addr, save)
 		keys := strings.Join(regexp.MustCompile(`(committed|aborted|open)-\d`).FindAllString(got.out, -1), " ")
 		if keys != "committed-0 committed-1 committed-2 committed-3 committed-4" || got.code != exitFailure {
@@ -31,6 +31,6 @@ func TestConsumeSavesTheCommittedRecordsOfAReadOnlyPartition(t *testing.T) {
 		}
 
 		x.want(save+" -o 16", 0, "^$")
-		x.want("consume t -e -f %k", exitFailure, `(?s)aborted-4.*may include aborted records`)
+		x.want("consume t -e --isolation-level read_uncommitted -f %k", exitFailure, "aborted-4")
 	}, smallSegments...)
 }

@@ -63,14 +63,15 @@ func (t transactionTest) checkDescriptions() {
 func (t transactionTest) checkReaders() {
 	const held = "[^\n]*at offset 5[^\n]*\n"
 	t.want("consume t -e --isolation-level read_committed", 0, "^"+held+"kept\n$")
-	t.want("consume t -e -o -1 --isolation-level read_committed", 0, "^"+held+"kept\n$")
-	t.want("consume t -e", 0, "^kept\nx\ny\nz\nopen\n$")
+	t.want("consume t -e", 0, "^"+held+"kept\n$")
+	t.want("consume t -e -o -1", 0, "^"+held+"kept\n$")
+	t.want("consume t -e --isolation-level read_uncommitted", 0, "^kept\nx\ny\nz\nopen\n$")
 	t.want("consume t -e --isolation-level serializable", exitUsage, "must be read_committed")
-	t.want("consume t -e --group g --isolation-level read_committed", 0, "kept\n$")
+	t.want("consume t -e --group g", 0, "kept\n$")
 	t.want("group describe g --json", 0, `"committed_offset":5,"end_offset":7,.*"last_stable_offset":5`)
 	t.want("group reset g --topic t --to end --execute", 0, "open transaction from offset 5")
 	// An offset past the last stable one is not past the log end, which would start over.
-	t.want("consume t -e --group g --isolation-level read_committed", 0, "^"+held+"$")
+	t.want("consume t -e --group g", 0, "^"+held+"$")
 }
 
 // checkHarmlessAborts commits the transaction of b, and leaves the producer usable.

@@ -96,11 +96,11 @@ Schemas
   with exit code 1.
 
 Transactions
-  As in Kafka, the records of open and aborted transactions are printed too, unless you pass
-  --isolation-level read_committed. A partition then ends at its last stable offset, where its oldest
-  open transaction begins: -e stops there with a warning, and -o end starts there.
+  As in kcat, only committed records are printed. A partition therefore ends at its last stable offset,
+  where its oldest open transaction begins: -e stops there with a warning, and -o end starts there.
+  --isolation-level read_uncommitted also prints the records of open and aborted transactions.
   In a corrupt partition with one replica, a transaction may have no known outcome. With -e and no
-  --group, read_committed leaves its records out, names their offsets on stderr, and exits with 1.
+  --group, the command leaves its records out, names their offsets on stderr, and exits with 1.
 
 Output
   By default each value is printed unchanged, followed by a newline or the -D delimiter. -K prints
@@ -199,7 +199,7 @@ func (o options) interrupted(printed int64) error {
 	return fmt.Errorf("%w after %s", cmdutil.ErrInterrupted, cmdutil.FormatRecords(printed))
 }
 
-func (o options) committedOnly() bool { return o.Isolation == clientconfig.ReadCommitted }
+func (o options) committedOnly() bool { return o.Isolation != clientconfig.ReadUncommitted }
 
 // checksTimes reports whether the range applies to the timestamp of each record, as in a search over
 // HTTP. A group would commit the records after the range, and so never see them.
@@ -315,7 +315,7 @@ func rangeFlags(cmd *cobra.Command, o *options) (read func() (startGiven bool, e
 
 // isolationFlag adds --isolation-level. The returned function sets to after the flags are parsed.
 func isolationFlag(cmd *cobra.Command, to *clientconfig.Isolation) (read func() error) {
-	level := cmd.Flags().String("isolation-level", "", "isolation `LEVEL`: read_committed or read_uncommitted (default: read_uncommitted)")
+	level := cmd.Flags().String("isolation-level", "", "isolation `LEVEL`: read_committed or read_uncommitted (default: read_committed)")
 	cmdutil.CompleteWord(cmd, "isolation-level", string(clientconfig.ReadCommitted), string(clientconfig.ReadUncommitted))
 	return func() (err error) {
 		if cmd.Flags().Changed("isolation-level") {

@@ -89,8 +89,7 @@ type partitionState struct {
 	code     *kerr.Error
 	replicas int
 
-	transactional bool // a record of a transaction was read
-	takenOver     bool // passUndecided fetches in place of the client
+	takenOver bool // passUndecided fetches in place of the client
 }
 
 // unreadable reports whether the latest probe got a storage error from the only replica.
@@ -283,7 +282,6 @@ func (c *consumer) handleRecord(stop context.Context, r *kgo.Record) error {
 	}
 	c.offsetsDone += r.Offset + 1 - at.next
 	at.next, at.probed, at.code = r.Offset+1, false, nil
-	at.transactional = at.transactional || r.Attrs.IsTransactional()
 	if c.o.toEnd && at.next >= at.end {
 		c.finish(partition)
 	}

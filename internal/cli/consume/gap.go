@@ -98,9 +98,6 @@ func (c *consumer) noteProbe(partition topicPartition, err error, replicas int) 
 	code, _ := errors.AsType[*kerr.Error](err)
 	if code == kerr.KafkaStorageError && at.code != code {
 		c.reporter.Printf("%v is corrupt or offline at offset %d: %s (%d); see the broker's log", partition, at.next, code.Message, code.Code)
-		if at.transactional && !c.o.committedOnly() {
-			c.reporter.Printf("warning: the output may include aborted records of %v; --isolation-level read_committed leaves them out", partition)
-		}
 	}
 	at.code, at.replicas = code, replicas
 }

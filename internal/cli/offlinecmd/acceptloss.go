@@ -24,8 +24,8 @@ the log start offset loses no records, and deleted records stay deleted.
 
 This is the last resort, for a partition with one replica. A running node repairs a replicated
 partition from the other nodes without loss. On a single node, prefer a recent backup. First save
-the intact records with "oncemq consume -e --isolation-level read_committed", while the broker still
-serves them. Then stop the broker, since none may be using the directory.
+the intact records with "oncemq consume -e", while the broker still serves them. Then stop the
+broker, since none may be using the directory.
 
 The command prints every offset range that would be lost and asks for a confirmation phrase that
 names the first offset; scripts pass it with --confirm. The discarded data stays next to the log in
