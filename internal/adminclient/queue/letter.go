@@ -9,9 +9,12 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // The headers that the broker adds to a dead letter; see docs/design/formats.md.
@@ -29,6 +32,20 @@ const (
 	headerPartition = "oncemq.retry.partition"
 	headerOffset    = "oncemq.retry.offset"
 )
+
+// OriginOf returns the topic to which a retried record was first produced. keys are those of the topic
+// that the record is in, and retried is false unless that is a retry topic.
+func OriginOf(r *kgo.Record, keys wire.KeySource) (topic string, retried bool) {
+	if keys.Header != headerID {
+		return "", false
+	}
+	for _, h := range slices.Backward(r.Headers) {
+		if h.Key == headerTopic {
+			return string(h.Value), topicName.Match(h.Value)
+		}
+	}
+	return "", false
+}
 
 const (
 	// shownBytesMax limits each text of a Letter.

@@ -9,7 +9,8 @@
 // commitTracker explains how. initialCounts explains where added partitions start.
 //
 // In a share group, a worker takes the place of the consumer. It gets its records from a
-// shareSource, and heldRecords accepts them under the same conditions.
+// shareSource, and heldRecords accepts them under the same conditions. With --exec, worker.execute
+// accepts a record once a program has processed it.
 package consume
 
 import (
@@ -171,7 +172,9 @@ const consumeExamples = `  # all existing records
   oncemq consume payments -e --schema-registry http://localhost:8081 --key pay-17
   # records since the previous run
   oncemq consume payments --group billing -e
-  # a worker on a queue, until that is empty
+  # a worker on a queue, which accepts each payment that ./charge has processed
+  oncemq consume payments --share-group workers --exec ./charge
+  # print and accept the records of a queue, until that is empty
   oncemq consume payments --share-group workers -e
   # copy a topic with its settings, partitions and timestamps; if it has dedup.by, the copy drops
   # records that repeat an idempotency key
@@ -189,6 +192,9 @@ type options struct {
 	format  *recordfmt.Format
 
 	shareGroup string // the share group to join; empty: none
+	exec       string // the shell command that processes each record; empty: records are printed
+	// secondSignal ends at the second signal. It is set in a group of either kind.
+	secondSignal context.Context
 }
 
 // interrupted returns the result of a run that a signal stopped: an error only if it had an end.
@@ -237,7 +243,7 @@ func Command() *cobra.Command {
 	topicsOf := cmdutil.TopicsFlag(cmd, "`TOPIC[,...]` to read, in addition to the arguments; may be repeated")
 	flags.Int32SliceVarP(&o.Partitions, "partition", "p", nil, "read partition `N[,...]` (default: all)")
 	cmd.Flag("partition").DefValue = "" // pflag would print it as []
-	checkGroup, checkShareGroup := groupFlag(cmd, &o.Group), shareGroupFlag(cmd, &o.shareGroup)
+	checkGroup, checkShareGroup := groupFlag(cmd, &o.Group), shareGroupFlags(cmd, &o)
 	readRange, readIsolation := rangeFlags(cmd, &o), isolationFlag(cmd, &o.Isolation)
 	readSelection := selectionFlags(cmd, &o.selection)
 	flags.StringVarP(&format, "format", "f", "", "output `FORMAT` of each record")
@@ -267,6 +273,9 @@ func Command() *cobra.Command {
 		} else if err := client.Config.ConfigureConsumer(&o.Consumer, startGiven); err != nil {
 			return err
 		}
+		if o.exec != "" && !flags.Changed("delimiter") {
+			delimiter = ""
+		}
 		if o.format, err = consumeFormat(cmd, format, separator, delimiter, asJSON); err != nil {
 			return err
 		}
@@ -276,10 +285,14 @@ func Command() *cobra.Command {
 		if o.Group != "" || o.shareGroup != "" {
 			// Survive a second signal while leaving the group, because timeout(1) sends two at
 			// once. A third signal kills the process.
-			_, release := cmdutil.SecondSignal(cmd.Context())
+			var release func()
+			o.secondSignal, release = cmdutil.SecondSignal(cmd.Context())
 			defer release()
-			// When the reader exits, the command still has to commit and leave the group.
-			signal.Ignore(syscall.SIGPIPE)
+			// When the reader exits, the command still has to commit and leave the group. The program of
+			// --exec would inherit an ignored signal.
+			if o.exec == "" {
+				signal.Ignore(syscall.SIGPIPE)
+			}
 		}
 		return cmdutil.Failed(run(cmd.Context(), cmdutil.EnvOf(cmd), o))
 	}

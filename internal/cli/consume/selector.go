@@ -65,12 +65,15 @@ func newSelector(chosen selection, n *cmdutil.Reporter, now func() time.Time) *s
 }
 
 // readKeySources finds the topics that accept the header of their idempotency key in any case.
-// Other brokers ignore the question.
-func (s *selector) readKeySources(ctx context.Context, client kmsg.Requestor, topics []string) error {
-	if s.filter == nil || !s.filter.HasHeaders() {
-		return nil
+func (s *selector) readKeySources(ctx context.Context, client kmsg.Requestor, topics []string) (err error) {
+	if s.filter != nil && s.filter.HasHeaders() {
+		s.keySources, err = readKeySources(ctx, client, topics)
 	}
+	return err
+}
 
+// readKeySources returns where each topic has its idempotency keys. Other brokers ignore the question.
+func readKeySources(ctx context.Context, client kmsg.Requestor, topics []string) (map[string]wire.KeySource, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	for _, topic := range topics {
 		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &topic})
@@ -83,22 +86,22 @@ func (s *selector) readKeySources(ctx context.Context, client kmsg.Requestor, to
 		return attempt.RequestWith(ctx, client)
 	})
 	if ctx.Err() != nil {
-		return cmdutil.ErrInterrupted
+		return nil, cmdutil.ErrInterrupted
 	}
 	if err != nil {
-		return fmt.Errorf("get the idempotency key settings: %w", err)
+		return nil, fmt.Errorf("get the idempotency key settings: %w", err)
 	}
 
-	s.keySources = make(map[string]wire.KeySource)
+	sources := make(map[string]wire.KeySource)
 	for i := range resp.Topics {
 		topic := &resp.Topics[i]
 		name := *cmp.Or(topic.Topic, new(""))
 		if err := kerr.ErrorForCode(topic.ErrorCode); err != nil {
-			return fmt.Errorf("get the idempotency key settings of topic %s: %w", name, err)
+			return nil, fmt.Errorf("get the idempotency key settings of topic %s: %w", name, err)
 		}
-		s.keySources[name] = wire.KeySourceOf(topic)
+		sources[name] = wire.KeySourceOf(topic)
 	}
-	return nil
+	return sources, nil
 }
 
 // examined is what a selector has found out about a record.

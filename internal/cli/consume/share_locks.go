@@ -125,7 +125,26 @@ func (h *heldRecords) accept(ctx context.Context, taken int64) {
 		h.printed = h.printed[1:]
 	}
 	h.mu.Unlock()
+	h.acceptAll(ctx, done)
+}
 
+// settle accepts or releases the record of peek.
+func (h *heldRecords) settle(ctx context.Context, ack share.AckType) {
+	h.mu.Lock()
+	record := h.records[h.next : h.next+1]
+	h.next++
+	h.mu.Unlock()
+
+	if ack == share.Accept {
+		h.acceptAll(ctx, record)
+		return
+	}
+	for p, err := range h.acknowledge(ctx, ack, rangesOf(record)) {
+		h.loseLocks(p, err) // the record returns all the same when its lock ends
+	}
+}
+
+func (h *heldRecords) acceptAll(ctx context.Context, done []delivery) {
 	ranges := rangesOf(done)
 	failed := h.acknowledge(ctx, share.Accept, ranges)
 	for _, p := range sortedPartitions(failed) {
@@ -172,7 +191,7 @@ func (h *heldRecords) renew(ctx context.Context) {
 			h.loseLocks(p, err)
 		}
 		h.unrenewable[p] = true
-		h.reporter.Printf("warning: failed to renew the locks in %v, so the records that the reader has not taken may be delivered again: %v",
+		h.reporter.Printf("warning: failed to renew the locks in %v, so the records that are not accepted yet may be delivered again: %v",
 			p.topicPartition, adminclient.Simplify(err))
 	}
 }

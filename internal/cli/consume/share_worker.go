@@ -38,6 +38,8 @@ var (
 // It fetches, prints, waits until the reader has taken the records or they are durable in the output
 // file, accepts them, and only then fetches again. A record that it leaves uses up a delivery
 // attempt, so it asks for one record at first, and for more only while the reader keeps up.
+//
+// With --exec it always asks for one record, and passes that to a program instead of printing it.
 type worker struct {
 	o        options
 	env      cmdutil.Env
@@ -48,12 +50,17 @@ type worker struct {
 	out      *output
 	text     []byte // reused buffer for one formatted record
 
+	// These are used only with --exec.
+	program program
+	keys    keyFinder
+	failed  failedRecords
+
 	pace       int   // the number of records that the reader is expected to take soon
-	printed    int64 // records
+	printed    int64 // records, or runs of the program
 	unaccepted int64 // printed records whose acceptance has failed
 	left       int64 // records that the end of the run returns to the group
-	// failure is a record that cannot be decoded or a failed fsync. It ends the run, and is kept apart
-	// from the errors that a signal or a closed pipe explains.
+	// failure is a record that cannot be decoded, a failed fsync or a program that cannot start. It ends
+	// the run, and is kept apart from the errors that a signal or a closed pipe explains.
 	failure error
 }
 
@@ -71,9 +78,21 @@ func consumeShared(stop context.Context, env cmdutil.Env, o options) error {
 	if err != nil {
 		return err
 	}
-	progress := &shareProgress{cluster: c.Client, group: o.shareGroup, topics: l.Topics, reporter: n, now: env.Now}
-	progress.explainStart(stop, l)
-	if env.OutReceiptOnly {
+	w := &worker{
+		o:        o,
+		env:      env,
+		reporter: n,
+		selector: newSelector(o.selection, n, env.Now),
+		out:      newOutput(env.Out, env.OutPipe, env.Now),
+		pace:     1,
+	}
+	if err := w.prepareProgram(stop, c.Kafka); err != nil {
+		return err
+	}
+
+	w.progress = &shareProgress{cluster: c.Client, group: o.shareGroup, topics: l.Topics, reporter: n, now: env.Now}
+	w.progress.explainStart(stop, l)
+	if env.OutReceiptOnly && o.exec == "" {
 		n.Printf("warning: stdout is a socket whose reader this command cannot see, so a record is accepted " +
 			"once the other end has received it; a reader that exits early loses what it has not read")
 	}
@@ -82,19 +101,9 @@ func consumeShared(stop context.Context, env cmdutil.Env, o options) error {
 	always := context.WithoutCancel(stop)
 	member := newShareMember(c.Client, o.shareGroup, o.topics, env.Random)
 	defer member.start(always)()
-	source := &shareSource{cluster: c.Client, member: member, topics: l.Topics}
-	defer source.close(always)
+	w.source = &shareSource{cluster: c.Client, member: member, topics: l.Topics}
+	defer w.source.close(always)
 
-	w := &worker{
-		o:        o,
-		env:      env,
-		reporter: n,
-		source:   source,
-		progress: progress,
-		selector: newSelector(o.selection, n, env.Now),
-		out:      newOutput(env.Out, env.OutPipe, env.Now),
-		pace:     1,
-	}
 	connected, cancel := c.Reach.UntilRefused(stop)
 	defer cancel()
 	return w.outcome(stop, w.run(connected))
@@ -105,11 +114,16 @@ func (w *worker) run(stop context.Context) error {
 	// After a signal, the fetch in flight and the reader have drainMax to finish their records.
 	working, cancel := context.WithCancel(context.WithoutCancel(stop))
 	defer cancel()
-	defer context.AfterFunc(stop, func() { time.AfterFunc(drainMax, cancel) })()
+	deliver, grace := w.deliver, drainMax
+	if w.o.exec != "" {
+		deliver, grace = w.execute, execDrainMax
+		defer context.AfterFunc(w.o.secondSignal, cancel)()
+	}
+	defer context.AfterFunc(stop, func() { time.AfterFunc(grace, cancel) })()
 	w.out.abandonWrites(working, w.env)
 
 	w.progress.advance()
-	for w.o.count == 0 || w.printed < w.o.count {
+	for w.wantsMore() {
 		if stop.Err() != nil {
 			return context.Cause(stop)
 		}
@@ -119,7 +133,7 @@ func (w *worker) run(stop context.Context) error {
 
 		f, err := w.source.next(working, w.limit())
 		if len(f.records) > 0 {
-			err = errors.Join(w.deliver(working, f), err)
+			err = errors.Join(deliver(working, f), err)
 			w.progress.advance()
 		}
 		if err != nil || w.failure != nil {
@@ -134,6 +148,9 @@ func (w *worker) run(stop context.Context) error {
 	}
 	return nil
 }
+
+// wantsMore reports whether the requested count has not been reached.
+func (w *worker) wantsMore() bool { return w.o.count == 0 || w.printed < w.o.count }
 
 // limit returns how many records to ask for.
 func (w *worker) limit() int {
@@ -165,14 +182,7 @@ func (w *worker) deliver(ctx context.Context, f fetched) error {
 
 	stopSettling()
 	held.accept(always, taken)
-	w.unaccepted += held.unaccepted
-
-	left := held.left()
-	w.left += int64(len(left))
-	if lost := int64(len(held.lost)); lost > 0 {
-		w.reporter.Printf("warning: lost the locks of %s before printing; %s", cmdutil.FormatRecords(lost), attemptCounts)
-	}
-	w.warnAboutLastAttempts(always, append(left, held.lost...))
+	w.account(always, held)
 
 	if err = errors.Join(err, takeErr); err == nil && w.failure == nil && held.unread() {
 		return errWorkerClosed
@@ -180,12 +190,24 @@ func (w *worker) deliver(ctx context.Context, f fetched) error {
 	return err
 }
 
+// account counts and reports the records of a fetch that were not acknowledged.
+func (w *worker) account(ctx context.Context, held *heldRecords) {
+	w.unaccepted += held.unaccepted
+
+	left := held.left()
+	w.left += int64(len(left))
+	if lost := int64(len(held.lost)); lost > 0 {
+		w.reporter.Printf("warning: lost the locks of %s before printing; %s", cmdutil.FormatRecords(lost), attemptCounts)
+	}
+	w.warnAboutLastAttempts(ctx, append(left, held.lost...))
+}
+
 // print prints the held records, up to the requested count.
 //
 // A record that cannot be decoded ends the run. Printing it as it is stored would finish it unseen,
 // and going on with a wrong schema would use up the attempts of every record in the queue.
 func (w *worker) print(ctx context.Context, held *heldRecords) error {
-	for d, ok := held.peek(); ok && (w.o.count == 0 || w.printed < w.o.count); d, ok = held.peek() {
+	for d, ok := held.peek(); ok && w.wantsMore(); d, ok = held.peek() {
 		found, err := w.selector.tryPatiently(ctx, d.Record)
 		if errors.Is(err, schemaregistry.ErrUnavailable) || ctx.Err() != nil {
 			return fmt.Errorf("stopped before %s: %w", placeOf(d.Record), cmp.Or(err, ctx.Err()))
@@ -251,6 +273,11 @@ func (w *worker) outcome(stop context.Context, err error) error {
 		err = errors.Join(w.failure, err)
 	}
 
+	// A worker without an end has reported each failure, and the group tries those records again.
+	if err == nil && (w.o.toEnd || w.o.count > 0) {
+		err = w.failed.err()
+	}
+
 	if w.left > 0 {
 		note := fmt.Errorf("left %s unaccepted; %s", cmdutil.FormatRecords(w.left), attemptCounts)
 		if err == nil || errors.Is(err, adminclient.ErrInterrupted) {
@@ -261,7 +288,11 @@ func (w *worker) outcome(stop context.Context, err error) error {
 	}
 
 	if w.unaccepted > 0 {
-		failure := fmt.Errorf("printed %s that may not be accepted, and may be delivered again", cmdutil.FormatRecords(w.unaccepted))
+		done := "printed"
+		if w.o.exec != "" {
+			done = "processed"
+		}
+		failure := fmt.Errorf("%s %s that may not be accepted, and may be delivered again", done, cmdutil.FormatRecords(w.unaccepted))
 		if errors.Is(err, adminclient.ErrInterrupted) {
 			return failure
 		}
