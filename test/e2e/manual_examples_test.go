@@ -200,11 +200,11 @@ func checkReceipts(t *testing.T, b *brokerproc.Broker, program func(page string,
 
 	// The receipts are complete only when the group has nothing left to process.
 	eventually(t, func() (bool, string) {
-		receipts := mustRun(t, b, "", "consume", "receipts", "-e", "--isolation-level", "read_committed", "-f", `%s %h\n`)
+		receipts := mustRun(t, b, "", "consume", "receipts", "-e", "-f", `%s %h\n`)
 		group := mustRun(t, b, "", "group", "describe", "receipts")
 		return strings.Contains(group, "lag 0") && slices.Equal(slices.Sorted(strings.Lines(receipts)), want), group + receipts
 	})
-	if got := strings.Count(mustRun(t, b, "", "consume", "receipts", "-e"), "\n"); got != len(want)+2 {
+	if got := strings.Count(mustRun(t, b, "", "consume", "receipts", "-e", "--isolation-level", "read_uncommitted"), "\n"); got != len(want)+2 {
 		t.Errorf("%d receipts with the aborted ones, want %d", got, len(want)+2)
 	}
 }

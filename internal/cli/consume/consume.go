@@ -172,10 +172,8 @@ const consumeExamples = `  # all existing records
   oncemq consume payments -e --schema-registry http://localhost:8081 --key pay-17
   # records since the previous run
   oncemq consume payments --group billing -e
-  # a worker on a queue, which accepts each payment that ./charge has processed
-  oncemq consume payments --share-group workers --exec ./charge
-  # print and accept the records of a queue, until that is empty
-  oncemq consume payments --share-group workers -e
+  # a worker that runs a command for each record of a queue, until that is empty
+  oncemq consume payments --share-group workers -e --exec 'echo "$ONCEMQ_IDEMPOTENCY_KEY: $(cat)"'
   # copy a topic with its settings, partitions and timestamps; if it has dedup.by, the copy drops
   # records that repeat an idempotency key
   oncemq topic create copy --like payments
