@@ -88,10 +88,15 @@ func WithoutEarlierDefaults(stored map[string]string) map[string]string {
 // WithKeptDefaults returns a topic's stored settings with only those earlier defaults that it keeps
 // from cluster version 6.
 func WithKeptDefaults(stored map[string]string) map[string]string {
-	hasKeys := stored[KeyBySetting] != "" && stored[KeyBySetting] != keySources[KeyByNone]
 	return withoutNotes(stored, func(d EarlierDefault) bool {
-		return d.KeptBy == KeptByNothing || d.KeptBy == KeptByTopicsWithKeys && !hasKeys
+		return d.KeptBy == KeptByNothing || d.KeptBy == KeptByTopicsWithKeys && !HasKeys(stored)
 	})
+}
+
+// HasKeys reports whether a topic's stored settings turn idempotency keys on. The metadata depends on
+// the result, so a value of dedup.by counts even if this release does not know it.
+func HasKeys(stored map[string]string) bool {
+	return stored[KeyBySetting] != "" && stored[KeyBySetting] != keySources[KeyByNone]
 }
 
 // withoutNotes returns stored without the notes of some earlier defaults, or nil if nothing is left.

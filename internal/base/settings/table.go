@@ -114,7 +114,7 @@ var table = []Setting{
 	{"allow.everyone.if.no.acl.found", boolean, "false", 0, 0, static, "", "Enforced ACLs deny what no ACL allows. Allow User:* instead, or use `oncemq acl mode audit`.", nil},
 	{"authorizer.class.name", text, "", 0, 0, static, "", "If set, a cluster whose ACL mode was never set enforces ACLs. Needs a super user and cluster version 2.",
 		func(v *Values, n int64) { v.Authorizer = n > 0 }},
-	{"auto.create.topics.enable", boolean, "true", 0, 0, static, "", "Create a missing topic when a client that allows auto-creation requests it.",
+	{"auto.create.topics.enable", boolean, "true", 0, 0, static, "", "Create a missing topic when a client that allows auto-creation requests it, unless a topic of that name had idempotency keys when it was deleted.",
 		func(v *Values, n int64) { v.AutoCreateTopics = n == 1 }},
 	{"auto.leader.rebalance.enable", boolean, "true", 0, 0, static, "", "Move leadership to each partition's preferred (first) replica whenever it can lead.",
 		func(v *Values, n int64) { v.LeaderBalance = n == 1 }},

@@ -114,3 +114,15 @@ func TestKeysThatAreTurnedOnAtVersion6HaveTheNewDefaults(t *testing.T) {
 		}
 	}
 }
+
+func TestDeletionRecordsKeysOnlyFromVersion6(t *testing.T) {
+	for _, version := range []Version{Version5, Version6} {
+		s := atVersion5(t)
+		mustApply(t, s, &Finalize{Version: version}, &DeleteTopic{Name: "plain", ID: ID{1}}, &DeleteTopic{Name: "keyed", ID: ID{2}})
+
+		view := reparsed(t, s).View()
+		if plain, keyed := view.DeletedWithKeys("plain"), view.DeletedWithKeys("keyed"); plain || keyed != (version == Version6) {
+			t.Errorf("version %d: DeletedWithKeys = %t for the plain topic, and %t for the keyed one", version, plain, keyed)
+		}
+	}
+}

@@ -17,6 +17,8 @@ type deletion struct {
 	name string
 	id   ID
 	time int64 // milliseconds, by the proposer's clock
+	// hadKeys means that the topic had idempotency keys. It is recorded from Version6.
+	hadKeys bool
 }
 
 // deletions is a View's record of deleted topics.
@@ -48,6 +50,13 @@ func (v *View) LastDeleted(name string) ID {
 		return v.deleted.names.at(p).id
 	}
 	return ID{}
+}
+
+// DeletedWithKeys reports whether the latest deleted topic of this name is known to have had
+// idempotency keys.
+func (v *View) DeletedWithKeys(name string) bool {
+	p, found := v.deleted.findName(name)
+	return found && v.deleted.names.at(p).hadKeys
 }
 
 // GroupDeleted reports whether a Raft group belonged to a deleted topic. It is false for a group
@@ -131,6 +140,8 @@ type snapshotDeletion struct {
 	Name string `json:"name"`
 	ID   ID     `json:"id"`
 	Time int64  `json:"time"`
+
+	HadKeys bool `json:"had_keys,omitempty"`
 }
 
 type snapshotGroupRange struct {
@@ -149,7 +160,7 @@ func (s *State) snapshotDeletions() snapshotDeletions {
 		DeletedGroups: []snapshotGroupRange{}, // encodes as [], not null
 	}
 	for i, d := range s.deletions {
-		b.Deleted[i] = snapshotDeletion{Name: d.name, ID: d.id, Time: d.time}
+		b.Deleted[i] = snapshotDeletion{Name: d.name, ID: d.id, Time: d.time, HadKeys: d.hadKeys}
 	}
 	for _, g := range s.view.deleted.groups.all() {
 		b.DeletedGroups = append(b.DeletedGroups, snapshotGroupRange{First: g.first, Last: g.last})
@@ -171,7 +182,7 @@ func (s *State) addDeletions(b *snapshotDeletions) error {
 			return fmt.Errorf("deleted topic %q: ID %x is zero or not unique", d.Name, d.ID)
 		}
 		s.deletedIDs[d.ID] = true
-		s.deletions = append(s.deletions, &deletion{name: d.Name, id: d.ID, time: d.Time})
+		s.deletions = append(s.deletions, &deletion{name: d.Name, id: d.ID, time: d.Time, hadKeys: d.HadKeys})
 	}
 	names := slices.Clone(s.deletions)
 	slices.SortStableFunc(names, func(a, b *deletion) int { return strings.Compare(a.name, b.name) })

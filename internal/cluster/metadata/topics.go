@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/clienterr"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -179,6 +180,7 @@ func (c *DeleteTopic) apply(s *State) Result {
 	}
 	next := s.view.without(topic)
 	entry := &deletion{name: c.Name, id: c.ID, time: c.Time}
+	entry.hadKeys = s.view.Version() >= Version6 && settings.HasKeys(topic.Settings)
 	next.deleted.add(entry)
 	next.deleted.addGroups(topic.Partitions)
 	s.deletions, s.deletedIDs[c.ID] = append(s.deletions, entry), true

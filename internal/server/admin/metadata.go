@@ -217,6 +217,9 @@ func (h *Handler) autoCreate(ctx context.Context, c *request.Call, guard *reques
 			if from := metadata.TraitsOf(*row.name).NoAutoCreateFrom; from != 0 && guard.View.Version() >= from {
 				continue // a consumer that starts early must not take the name
 			}
+			if guard.View.DeletedWithKeys(*row.name) {
+				continue // its producers would go on, and the new topic would store each of their resends
+			}
 			if !guard.AuthorizeEither(acl.Create, acl.Topic(*row.name), acl.Create) {
 				row.code = guard.DenialCode(errcode.TopicAuthorizationFailed, errcode.LeaderNotAvailable)
 				continue

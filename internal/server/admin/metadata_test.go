@@ -71,6 +71,28 @@ func TestMetadata(t *testing.T) {
 	})
 }
 
+func TestDeletedTopicWithKeysIsNotCreatedAutomatically(t *testing.T) {
+	node := fakenode.New()
+	servertest.Run(t, request.Config{}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		finalize(t, h)
+		createAndDelete := func(name, by string) {
+			node.Mu.Lock()
+			defer node.Mu.Unlock()
+			id := kafkatest.TopicID("deleted " + name)
+			node.Apply(&metadata.CreateTopic{Name: name, ID: id, Partitions: [][]int32{{fakenode.ID}}, Settings: metadata.Settings{"dedup.by": by}})
+			node.Apply(&metadata.DeleteTopic{Name: name, ID: id})
+		}
+		createAndDelete("payments", "header")
+		createAndDelete("logs", "none")
+
+		for name, want := range map[string]string{"payments": "payments:3", "logs": "logs:0 0@7/-1"} {
+			if got := servertest.FormatMetadata(t, kafkatest.Ask[*kmsg.MetadataResponse](c, kafkatest.Metadata(3, name))); got != want {
+				t.Errorf("response = %q, want %q", got, want)
+			}
+		}
+	})
+}
+
 func TestAutoCreate(t *testing.T) {
 	node := fakenode.New()
 	servertest.Run(t, request.Config{NumPartitions: 3}, node, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
