@@ -8,7 +8,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/base/escape"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
@@ -27,7 +29,8 @@ func finalizeCommand() *cobra.Command {
 		Short: "Raise the cluster version after an upgrade",
 		Long: `Raise the cluster version, once all nodes run the new release. Until then the nodes write only the
 old formats, so each can be rolled back, and features that need the new formats are unavailable. New
-clusters start at the newest version.
+clusters start at the newest version. A version can also change defaults, which the command lists
+before it asks.
 
 This cannot be undone: an older release can then neither open a data directory nor join the cluster.
 If the command fails halfway, run it again.
@@ -91,11 +94,16 @@ func (o finalizeOptions) finalize(ctx context.Context, env cmdutil.Env, a *cmdut
 	if old := nodeIDs(s, func(n adminapi.Node) bool { return n.VersionMax != nil && *n.VersionMax < f.Version }); len(old) > 0 {
 		return f, fmt.Errorf("version %d is not supported by %s: upgrade first", f.Version, cmdutil.NameNodes(old))
 	}
+
+	// The node checks this too. Checking here avoids a question that cannot lead anywhere.
+	if err := o.checkNodes(s); err != nil && !o.yes {
+		return f, err
+	}
+	if s.Version < newDefaultsVersion && f.Version >= newDefaultsVersion {
+		listNewDefaults(env.Reporter())
+	}
+
 	if !o.yes {
-		// The node checks this too. Checking here avoids a question that cannot lead anywhere.
-		if err := o.checkNodes(s); err != nil {
-			return f, err
-		}
 		consequences := fmt.Sprintf("this raises the cluster version from %d to %d and cannot be undone: "+
 			"older releases can then no longer open the data directories or join the cluster", s.Version, f.Version)
 		if len(o.without) > 0 {
@@ -108,6 +116,25 @@ func (o finalizeOptions) finalize(ctx context.Context, env cmdutil.Env, a *cmdut
 	defer env.Reporter().Watch(cmdutil.Waiting("finalizing"))()
 	_, err = cmdutil.Change(ctx, a, adminapi.Finalize, adminapi.FinalizeArguments{Without: o.without})
 	return f, err
+}
+
+// newDefaultsVersion is the cluster version at which settings.EarlierDefaults end.
+const newDefaultsVersion = int16(metadata.Version6)
+
+// reach says where a new default applies, by what keeps the earlier one.
+var reach = map[settings.Keeper]string{
+	settings.KeptByNothing:        "everywhere",
+	settings.KeptByTopics:         "in new topics",
+	settings.KeptByTopicsWithKeys: "in topics that get idempotency keys later",
+}
+
+// listNewDefaults says what each new default does, and to what it applies.
+func listNewDefaults(r *cmdutil.Reporter) {
+	r.Printf("cluster version %d has new defaults, which apply unless a setting overrides them:", newDefaultsVersion)
+	for _, d := range settings.EarlierDefaults() {
+		r.Printf("  %s (%s): %s", d.Name, reach[d.KeptBy], d.Change)
+	}
+	r.Printf("`oncemq cluster check` names what keeps an earlier default, and the changelog says how to restore each one")
 }
 
 // checkNodes returns an error if a node that is not left out is down.
