@@ -231,7 +231,7 @@ func TestPromotionFromKafkaSaysThatWritesMustBeDenied(t *testing.T) {
 func TestResumedPromotionComparesEverythingAgain(t *testing.T) {
 	changes := map[string]func(*site){
 		"topic new has no mirror yet": func(s *site) { s.createTopic("new", 1) },
-		"retention.ms":                func(s *site) { s.alterTopic("pay", "retention.ms=-1") },
+		"retention.ms":                func(s *site) { s.alterTopic("pay", "retention.ms=864000000") },
 	}
 	for reason, change := range changes {
 		for _, delay := range []time.Duration{0, 2 * time.Second} {

@@ -92,7 +92,7 @@ func TestPlannedPromotionWaitsUntilNothingIsLeft(t *testing.T) {
 			{"pay/0: a transaction is open on the source at offset 2", func() { undo() }},
 			{"pay/0 is behind the source", func() { catchUp(); source.commit("billing", "pay", 4) }},
 			{`the offsets of group "billing" are not copied yet`, func() { catchUp(); source.deleteRecords("pay", 1) }},
-			{"log start offset is not copied yet", func() { catchUp(); source.alterTopic("pay", "retention.ms=-1") }},
+			{"log start offset is not copied yet", func() { catchUp(); source.alterTopic("pay", "retention.ms=864000000") }},
 			{"flags in retention.ms", func() { catchUp(); source.createTopic("new", 1) }},
 			{"topic new has no mirror yet", catchUp},
 		}

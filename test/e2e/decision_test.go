@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -39,6 +41,11 @@ func (w *decisionRun) send(epoch batch.Epoch, sequence batch.Sequence, count, pa
 		p := fmt.Appendf(nil, "batch %d record %d ", w.sent, i)
 		records = append(records, append(p, bytes.Repeat([]byte("."), max(0, payloadSize-len(p)))...))
 	}
+	return w.produce(epoch, sequence, records), records
+}
+
+func (w *decisionRun) produce(epoch batch.Epoch, sequence batch.Sequence, records [][]byte) rawclient.ProduceResult {
+	w.t.Helper()
 	raw := rawclient.Idempotent(w.id, epoch, sequence, records...).Bytes()
 	a, err := w.c.Produce(w.produceVersion, w.topic, 0, raw)
 	if err != nil {
@@ -47,7 +54,7 @@ func (w *decisionRun) send(epoch batch.Epoch, sequence batch.Sequence, count, pa
 	if a.AppendTime != -1 {
 		w.t.Errorf("sequence %d: append time = %d, want -1 for a CreateTime topic", sequence, a.AppendTime)
 	}
-	return a, records
+	return a
 }
 
 // stored expects the batch to be appended.
@@ -58,10 +65,10 @@ func (w *decisionRun) stored(epoch batch.Epoch, sequence batch.Sequence, count i
 	w.log = append(w.log, records...)
 }
 
-// duplicate expects the original offset and no write.
+// duplicate sends the records at an offset again, and expects that offset and no write.
 func (w *decisionRun) duplicate(epoch batch.Epoch, sequence batch.Sequence, count int, original batch.Offset) {
 	w.t.Helper()
-	a, _ := w.send(epoch, sequence, count, smallPayloadSize)
+	a := w.produce(epoch, sequence, w.log[original:][:count])
 	w.expect("retry", epoch, sequence, count, a, 0, original)
 }
 
@@ -78,6 +85,23 @@ func (w *decisionRun) expect(what string, epoch batch.Epoch, sequence batch.Sequ
 		w.t.Fatalf("epoch %d sequence %d, %d records, %s: got code %d offset %d (%s), want code %d offset %d",
 			epoch, sequence, count, what, a.Code, a.Base, a.Text, code, base)
 	}
+}
+
+// alter changes one setting and returns the error code and message.
+func alter(t *testing.T, c *rawclient.Client, kind kmsg.ConfigResourceType, resource, name, value string) (int16, string) {
+	t.Helper()
+	req, row := kmsg.NewPtrIncrementalAlterConfigsRequest(), kmsg.NewIncrementalAlterConfigsRequestResource()
+	req.Version, row.ResourceType, row.ResourceName = 1, kind, resource
+	row.Configs = []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}}
+	req.Resources = append(req.Resources, row)
+	a, err := rawclient.Roundtrip[*kmsg.IncrementalAlterConfigsResponse](c, req)
+	if err != nil || len(a.Resources) != 1 {
+		t.Fatalf("%+v, %v", a, err)
+	}
+	if a.Resources[0].ErrorMessage == nil {
+		return a.Resources[0].ErrorCode, ""
+	}
+	return a.Resources[0].ErrorCode, *a.Resources[0].ErrorMessage
 }
 
 // decisions has one scenario for each row of the deduplication decision table.
@@ -167,12 +191,19 @@ var decisions = []struct {
 	}},
 	{"stricter: duplicates are detected before the size limit", func(w *decisionRun) {
 		w.stored(0, 0, 3)
-		a, _ := w.send(0, 0, 3, maxMessageBytes/2)
-		w.expect("retry above max.message.bytes", 0, 0, 3, a, 0, 0)
-		a, _ = w.send(0, 3, 3, maxMessageBytes/2)
-		w.expect("new batch above max.message.bytes", 0, 3, 3, a, codeTooLarge, noOffset)
+		if code, text := alter(w.t, w.c, kmsg.ConfigResourceTypeTopic, w.topic.Name, "max.message.bytes", "100"); code != 0 {
+			w.t.Fatalf("lower max.message.bytes: code %d (%s)", code, text)
+		}
+		w.duplicate(0, 0, 3, 0)
+		w.rejected(0, 3, 3, codeTooLarge)
 		w.rejected(0, 6, 1, codeOutOfOrder) // the rejected batch consumed no sequence
-		w.stored(0, 3, 3)
+		w.stored(0, 3, 1)
+	}},
+	{"stricter: other records with the sequences of a stored batch are no duplicate", func(w *decisionRun) {
+		w.stored(0, 0, 3)
+		w.rejected(0, 0, 3, codeOutOfOrder)
+		w.duplicate(0, 0, 3, 0)
+		w.stored(0, 3, 1)
 	}},
 	{"producers have separate state", func(w *decisionRun) {
 		w.stored(0, 0, 3)

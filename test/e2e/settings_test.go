@@ -385,23 +385,6 @@ func (s *settingEnv) commit(text string) int16 {
 	}
 }
 
-// alter changes one setting and returns the error code and message.
-func alter(t *testing.T, c *rawclient.Client, kind kmsg.ConfigResourceType, resource, name, value string) (int16, string) {
-	t.Helper()
-	req, row := kmsg.NewPtrIncrementalAlterConfigsRequest(), kmsg.NewIncrementalAlterConfigsRequestResource()
-	req.Version, row.ResourceType, row.ResourceName = 1, kind, resource
-	row.Configs = []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}}
-	req.Resources = append(req.Resources, row)
-	a, err := rawclient.Roundtrip[*kmsg.IncrementalAlterConfigsResponse](c, req)
-	if err != nil || len(a.Resources) != 1 {
-		t.Fatalf("%+v, %v", a, err)
-	}
-	if a.Resources[0].ErrorMessage == nil {
-		return a.Resources[0].ErrorCode, ""
-	}
-	return a.Resources[0].ErrorCode, *a.Resources[0].ErrorMessage
-}
-
 // Every supported setting takes effect wherever it can be set: at startup, dynamically for all
 // brokers, and per topic.
 func TestEverySupportedSettingTakesEffect(t *testing.T) {

@@ -128,7 +128,7 @@ func TestKeysSharingAFieldDifferOnlyInUnit(t *testing.T) {
 		v := settings.Defaults().With(given)
 		changed := ""
 		for i := range reflect.TypeFor[settings.Values]().NumField() {
-			if !reflect.ValueOf(v).Field(i).Equal(reflect.ValueOf(settings.Defaults()).Field(i)) {
+			if field := reflect.ValueOf(v).Field(i); field.CanInterface() && !field.Equal(reflect.ValueOf(settings.Defaults()).Field(i)) {
 				changed = reflect.TypeOf(v).Field(i).Name
 			}
 		}

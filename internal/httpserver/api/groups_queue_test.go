@@ -62,7 +62,7 @@ func TestQueueIsCreatedListedAndRetried(t *testing.T) {
 		jobs = append(jobs, &kgo.Record{Topic: topic, Partition: i % 2, Value: []byte("job")})
 	}
 	must(t, c.client(t, kgo.RecordPartitioner(kgo.ManualPartitioner())).ProduceSync(testContext(t), jobs...).FirstErr())
-	c.do(t, "POST", "/v1/topics", `{"topic":"dlq.safe","partition_count":2,"configs":{"errors.deadletterqueue.group.enable":true}}`).want(t, 201, new(any))
+	c.do(t, "POST", "/v1/topics", `{"topic":"dlq.safe","partition_count":2,"configs":{"retention.ms":604800000,"errors.deadletterqueue.group.enable":true}}`).want(t, 201, new(any))
 
 	create := `{"group":"safe","share":true,"topics":["safe-jobs"],"configs":{"share.retry.backoff.ms":10}}`
 	c.do(t, "POST", "/v1/groups", strings.Replace(create, "true", "false", 1)).wantError(t, 400, "INVALID_REQUEST")
