@@ -3,6 +3,7 @@ package broker_test
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"hash/crc32"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -119,6 +121,27 @@ func TestReusedSequencesAreRejectedByDefault(t *testing.T) {
 		time.Sleep(time.Second) // the other nodes learn of the change
 		c.want("other records", p.send(0, "b"), nil)
 		c.wantValues("plain", "0 a")
+	})
+}
+
+func TestReusedSequencesAreRejectedAfterTheOriginalIsDeleted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startConflictCluster(t)
+		_, err := c.Admin.CreateTopic(t.Context(), 1, 3, map[string]*string{"cleanup.policy": new("delete")}, "plain")
+		c.want("create", err, nil)
+		p := c.sequencedProducer("plain")
+		c.want("original", p.send(0, "a"), nil)
+		time.Sleep(time.Second) // all nodes learn of the leader
+
+		var all kadm.Offsets
+		all.AddOffset("plain", 0, -1, -1)
+		deleted, err := c.Admin.DeleteRecords(t.Context(), all)
+		c.want("delete records", errors.Join(err, deleted.Error()), nil)
+		time.Sleep(time.Minute) // the segment is removed
+
+		c.want("other records", p.send(0, "b"), kerr.OutOfOrderSequenceNumber)
+		c.want("retry", p.send(0, "a"), nil)
+		c.wantValues("plain", "")
 	})
 }
 

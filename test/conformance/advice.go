@@ -61,8 +61,8 @@ const pacedInterval = 300 * time.Millisecond
 
 // The values of advice.config.
 const (
-	rejectReuse    = "producer.sequence.reuse=reject"
-	partitionScope = "dedup.scope=partition"
+	acknowledgeReuse = "producer.sequence.reuse=acknowledge"
+	partitionScope   = "dedup.scope=partition"
 )
 
 // harm is what happens to a payment although its send has succeeded.

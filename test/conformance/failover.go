@@ -30,19 +30,17 @@ var kafkajsAdvice = slices.Concat(
 	advice{name: "idempotent, idempotency keys, no record key", options: "idempotent no-record-key",
 		keys: true, shows: reusedSequence("keys")}.each("kafkajs"),
 
-	advice{name: "idempotent, reuse rejected", options: "idempotent",
-		config: rejectReuse, mayFail: true, shows: reusedSequence("rejected")}.each("kafkajs"),
-	advice{name: "idempotent, reuse rejected, a partition instead of a record key", options: "idempotent no-record-key set-partition",
-		config: rejectReuse, mayFail: true, shows: reusedSequence("rejected")}.each("kafkajs"),
-	advice{name: "idempotent, reuse rejected, no record key", options: "idempotent no-record-key",
-		config: rejectReuse, mayFail: true, harm: duplicates}.slowly("kafkajs"),
+	advice{name: "idempotent", options: "idempotent", mayFail: true, shows: reusedSequence("rejected")}.each("kafkajs"),
+	advice{name: "idempotent, a partition instead of a record key", options: "idempotent no-record-key set-partition",
+		mayFail: true, shows: reusedSequence("rejected")}.each("kafkajs"),
+	advice{name: "idempotent, no record key", options: "idempotent no-record-key", mayFail: true, harm: duplicates}.slowly("kafkajs"),
 
 	advice{name: "idempotent, one send at a time", options: "idempotent serial", mayFail: true}.each("kafkajs"),
 	advice{name: "idempotent, one send at a time, a partition instead of a record key",
 		options: "idempotent serial no-record-key set-partition", mayFail: true}.slowly("kafkajs"),
 	advice{name: "idempotent, one send at a time, no record key", options: "idempotent serial no-record-key",
-		mayFail: true, harm: loses}.each("kafkajs"),
+		mayFail: true, harm: duplicates}.each("kafkajs"),
 
-	advice{name: "idempotent", options: "idempotent", mayFail: true, harm: loses}.each("kafkajs"),
+	advice{name: "idempotent, reuse acknowledged", options: "idempotent", config: acknowledgeReuse, mayFail: true, harm: loses}.each("kafkajs"),
 	advice{name: "idempotent, many messages in a send", options: "idempotent together", mayFail: true, harm: loses}.each("kafkajs"),
 )

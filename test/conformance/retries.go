@@ -33,23 +33,20 @@ var plainRetries = during(lostResponses,
 // changedRetries has what can make a retry differ from its original. Old versions of sarama send one
 // message at a time here, so that a retry has the sequences of its original.
 var changedRetries = during(lostResponses,
-	advice{name: "tracing, no record key", options: "trace-interceptor no-record-key",
-		config: rejectReuse, shows: retried, quiet: true}.each("java-2.8"),
-	advice{name: "tracing", options: "trace-interceptor", config: rejectReuse, shows: retried, quiet: true}.each("java", "sarama", "franz-go"),
+	advice{name: "tracing, no record key", options: "trace-interceptor no-record-key", shows: retried, quiet: true}.each("java-2.8"),
+	advice{name: "tracing", options: "trace-interceptor", shows: retried, quiet: true}.each("java", "sarama", "franz-go"),
 
 	withOldSarama(advice{name: "tracing", options: "serial trace-interceptor", shows: changedRetry, quiet: true}),
-	withOldSarama(advice{name: "tracing, reuse rejected", options: "serial trace-interceptor",
-		config: rejectReuse, shows: changedRetry, quiet: true}),
 	withOldSarama(advice{name: "idempotency keys from an interceptor", options: "serial key-interceptor",
 		keys: true, shows: changedRetry, quiet: true}),
 	withOldSarama(advice{name: "idempotency keys, unstable encoder", options: "serial unstable-encoder",
 		keys: true, shows: changedRetry, quiet: true}),
-	withOldSarama(advice{name: "the key's header on an ordinary topic, unstable encoder, reuse rejected",
-		options: "serial unstable-encoder idempotency-key", config: rejectReuse, shows: changedRetry, quiet: true}),
+	withOldSarama(advice{name: "the key's header on an ordinary topic, unstable encoder",
+		options: "serial unstable-encoder idempotency-key", shows: changedRetry, quiet: true}),
 
 	// Without an idempotency key, the broker cannot tell such a retry from a new record.
-	advice{name: "unstable encoder, reuse rejected", options: "serial unstable-encoder",
-		config: rejectReuse, mayFail: true, shows: reusedSequence("rejected")}.each("sarama-1.29"),
+	advice{name: "unstable encoder", options: "serial unstable-encoder",
+		mayFail: true, shows: reusedSequence("rejected")}.each("sarama-1.29"),
 )
 
 func withOldSarama(a advice) []advice {
@@ -100,9 +97,9 @@ var deliveryTimeouts = during(outage(2100*time.Millisecond, 2),
 
 	// Before 1.61.1, sarama sends waiting messages under its new epoch with their old sequences.
 	advice{name: "too few retries", options: saramaTimeout, mayFail: true, shows: retried, quiet: true}.each("sarama"),
-	advice{name: "too few retries", options: saramaTimeout, mayFail: true, harm: loses}.slowly("sarama-1.61.0"),
-	advice{name: "too few retries, reuse rejected", options: saramaTimeout,
-		config: rejectReuse, mayFail: true, shows: reusedSequence("rejected")}.slowly("sarama-1.61.0"),
+	advice{name: "too few retries", options: saramaTimeout, mayFail: true, shows: reusedSequence("rejected")}.slowly("sarama-1.61.0"),
+	advice{name: "too few retries, reuse acknowledged", options: saramaTimeout,
+		config: acknowledgeReuse, mayFail: true, harm: loses}.slowly("sarama-1.61.0"),
 	advice{name: "too few retries, idempotency keys", options: saramaTimeout, keys: true, shows: knownKey}.slowly("sarama-1.61.0", "sarama-1.29"),
 )
 

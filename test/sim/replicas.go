@@ -25,6 +25,9 @@ var replicaBugs = []replicaBug{
 		{"func (sm *stateMachine) Replicated() {", "func (sm *stateMachine) Replicated() {\n" +
 			"sm.flight.eachUnapplied(func(f *inFlight) { if f.index > 0 && f.index <= sm.raft.FlushedIndex() { sm.releaseCommitted(f) } })"},
 	}, 50},
+	{"records are removed without the digests of their batches", partitionDir + "digests.go", []edit{
+		{"if len(missing) == 0 {", "if true {"},
+	}, 50},
 	{"appends are not fsynced", "internal/storage/raftlog/flush.go", []edit{
 		{"w.log.segments.Sync()", "error(nil)"},
 	}, 50},

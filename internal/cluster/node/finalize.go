@@ -206,6 +206,8 @@ func newestRules(view *metadata.View) uint16 {
 		return dedupe.Rules1
 	case view.Version() < metadata.Version4:
 		return dedupe.Rules2
+	case view.Version() < metadata.Version6:
+		return dedupe.Rules3
 	}
-	return dedupe.Rules3
+	return dedupe.Rules4
 }

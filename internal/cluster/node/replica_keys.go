@@ -60,6 +60,7 @@ func (w *keyWork) init(memoryBytes int64, plan memlimit.Plan, large record.Share
 	w.queues[partition.KeyRewrite].Limit = max(plan.Decompressors(runtime.GOMAXPROCS(0)), 2) // each holds an uncompressed batch
 	w.queues[partition.KeyCompare].Limit = 2 * w.queues[partition.KeyRewrite].Limit          // most only read
 	w.queues[partition.KeyResend].Limit = 1
+	w.queues[partition.KeyDigest].Limit = 2
 	w.queues[partition.KeyLearn].Limit = 1
 	w.queues[partition.KeyFlush].Limit = keyFlushesMax
 	w.queues[partition.KeyMerge].Limit = keyMergesMax

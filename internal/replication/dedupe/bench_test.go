@@ -133,6 +133,24 @@ func BenchmarkMemory(b *testing.B) {
 	}
 }
 
+// BenchmarkDigestsMemory reports what a producer costs more, on the heap and in a snapshot, once all
+// five of its batches are removed.
+func BenchmarkDigestsMemory(b *testing.B) {
+	const n = 100_000
+	for b.Loop() {
+		table, _ := filled(n)
+		table.KeepDigests(nil) // switches the rules
+		list := digestsFor(table, NewPendingState(table).WithoutDigest(batch.MaxBaseOffset, n*windowMax))
+		encoded := len(table.AppendTo(nil))
+		before := heapBytes()
+
+		table.KeepDigests(list)
+		b.ReportMetric(float64(heapBytes()-before)/n, "heap-B/producer")
+		b.ReportMetric(float64(len(table.AppendTo(nil))-encoded)/n, "snapshot-B/producer")
+		runtime.KeepAlive(list)
+	}
+}
+
 func heapBytes() uint64 {
 	runtime.GC()
 	runtime.GC()

@@ -29,6 +29,11 @@
 // dropped. It enters the window like a stored one, with a response in place of offsets. A batch
 // that loses only some records keeps its offsets and sequences, and is an ordinary batch here.
 //
+// # Digests
+//
+// From [Rules4], a batch in a window can have a [Digest], with which package partition compares a
+// retry once the batch's records are removed. No decision of this package depends on it.
+//
 // # Runs
 //
 // A client limits its batches in flight per connection. While five wait for a deposed leader, it
@@ -78,9 +83,10 @@
 // Every replica applies committed entries to its Table: batches with [Table.Record] or
 // [Table.RecordDuplicates], clock entries with [Table.SetClock], rules entries with
 // [Table.SetRules], leader change entries with [Table.SetLeaderStart], expire and evict entries
-// with [Table.Expire]. The leader then calls [PendingState.Applied] or
-// [PendingState.ExpireApplied]. A Table depends only on these entries, so equal logs give equal
-// tables, and [Table.AppendTo] encodes equal tables as equal bytes.
+// with [Table.Expire], digests entries with [Table.KeepDigests]. The leader then calls
+// [PendingState.Applied], [PendingState.ExpireApplied] or [PendingState.DigestsApplied]. A Table
+// depends only on these entries, so equal logs give equal tables, and [Table.AppendTo] encodes equal
+// tables as equal bytes.
 //
 // A snapshot is encoded from a [Table.Clone] on another goroutine. DescribeProducers copies the
 // table incrementally with [Table.AppendProducerStates], so that produce requests run in between.

@@ -23,6 +23,12 @@ const (
 	extraBytes       = 8
 )
 
+// A producer's flags, besides those of its dropped batches.
+const (
+	flagExtras  = 1 << 0
+	flagDigests = 1 << 6
+)
+
 // AppendTo appends the table's canonical encoding to dst and returns the result. Equal tables give
 // equal bytes. Integers are big-endian:
 //
@@ -31,16 +37,17 @@ const (
 //	u32 count, producers ascending {id i64, epoch i16, next sequence i32, clock i64, u8 count,
 //	    batches oldest first {base sequence i32, last sequence i32, base offset i64},
 //	    [run length u32, records under the newest leader u32, flags u8,
-//	    if flag 0 is set: an append time i64 (0: none) per batch, oldest first]}
+//	    if flag 0 is set: an append time i64 (0: none) per batch, oldest first,
+//	    if flag 6 is set: a digest (0: none) per batch, oldest first]}
 //
 // Rules1 lacks the fields in brackets. Flag 1 + i means that batch i is dropped: its base offset is
 // the last offset before it, and its response replaces the append time. Flag 0 is set if any append
-// time or response is not 0.
+// time or response is not 0, and flag 6 if any digest is not, which needs Rules4.
 func (t *Table) AppendTo(dst []byte) []byte {
 	dst = appendHeader(dst, t.rules, t.clock, t.leaderStart, &t.watermarks)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(t.producers.n))
 	for _, e := range t.producers.ascending() {
-		dst = e.value.appendTo(dst, e.id, t.rules, t.extrasOf(e.id))
+		dst = e.value.appendTo(dst, e.id, t.rules, t.extrasOf(e.id), t.digestsOf(e.id))
 	}
 	return dst
 }
@@ -63,7 +70,7 @@ func appendHeader(dst []byte, rules uint16, clock int64, leaderStart batch.Offse
 	return dst
 }
 
-func (p *producer) appendTo(dst []byte, id batch.ProducerID, rules uint16, x extras) []byte {
+func (p *producer) appendTo(dst []byte, id batch.ProducerID, rules uint16, x extras, kept digests) []byte {
 	order := binary.BigEndian
 	dst = order.AppendUint64(dst, uint64(id))
 	dst = order.AppendUint16(dst, uint16(p.epoch))
@@ -82,12 +89,20 @@ func (p *producer) appendTo(dst []byte, id batch.ProducerID, rules uint16, x ext
 
 	dst = order.AppendUint32(dst, p.run.length)
 	dst = order.AppendUint32(dst, p.run.recent)
-	if x == (extras{}) {
-		return append(dst, p.dropped<<1)
+
+	flags := len(dst)
+	dst = append(dst, p.dropped<<1)
+	if x != (extras{}) {
+		dst[flags] |= flagExtras
+		for k := range int(p.n) {
+			dst = order.AppendUint64(dst, uint64(x.of(p, k)))
+		}
 	}
-	dst = append(dst, p.dropped<<1|1)
-	for k := range int(p.n) {
-		dst = order.AppendUint64(dst, uint64(x.of(p, k)))
+	if kept != (digests{}) {
+		dst[flags] |= flagDigests
+		for k := range int(p.n) {
+			dst = append(dst, kept.of(p, k)[:]...)
+		}
 	}
 	return dst
 }
@@ -185,7 +200,7 @@ func (t *Table) parseProducers(r *reader) error {
 	return nil
 }
 
-// parseRunAndExtras decodes the fields that Rules2 adds to a producer.
+// parseRunAndExtras decodes the fields that Rules2 and Rules4 add to a producer.
 func (t *Table) parseRunAndExtras(r *reader, id batch.ProducerID, p *producer) error {
 	if !r.has(runBytes) {
 		return r.fail("producer %d: truncated run", id)
@@ -194,14 +209,14 @@ func (t *Table) parseRunAndExtras(r *reader, id batch.ProducerID, p *producer) e
 
 	flags := r.src[r.at]
 	r.at++
-	p.dropped = flags >> 1
-	if p.dropped>>p.n != 0 {
+	p.dropped = flags &^ flagDigests >> 1
+	if p.dropped>>p.n != 0 || flags&flagDigests != 0 && t.rules < Rules4 {
 		return r.fail("producer %d: invalid flags %#x", id, flags)
 	}
 
 	// Extras that are truncated stay zero, and AppendTo never writes extras that are all zero.
 	var x extras
-	hasExtras := flags&1 != 0
+	hasExtras := flags&flagExtras != 0
 	if hasExtras && r.has(int(p.n)*extraBytes) {
 		for i := range int(p.n) {
 			x[int(p.n)-1-i] = int64(r.u64())
@@ -211,6 +226,27 @@ func (t *Table) parseRunAndExtras(r *reader, id batch.ProducerID, p *producer) e
 		return r.fail("producer %d: invalid append times or responses", id)
 	}
 	t.setExtras(id, x)
+
+	if flags&flagDigests != 0 {
+		return t.parseDigests(r, id, p)
+	}
+	return nil
+}
+
+// parseDigests decodes the digests of a producer's window.
+func (t *Table) parseDigests(r *reader, id batch.ProducerID, p *producer) error {
+	if !r.has(int(p.n) * digestBytes) {
+		return r.fail("producer %d: truncated digests", id)
+	}
+
+	var kept digests
+	for i := range int(p.n) {
+		*kept.of(p, i) = r.digest()
+	}
+	if kept == (digests{}) {
+		return r.fail("producer %d: all digests are zero", id)
+	}
+	t.setDigests(id, kept)
 	return nil
 }
 
@@ -227,6 +263,11 @@ func (r *reader) has(n int) bool { return len(r.src)-r.at >= n }
 func (r *reader) u16() uint16 { r.at += 2; return binary.BigEndian.Uint16(r.src[r.at-2:]) }
 func (r *reader) u32() uint32 { r.at += 4; return binary.BigEndian.Uint32(r.src[r.at-4:]) }
 func (r *reader) u64() uint64 { r.at += 8; return binary.BigEndian.Uint64(r.src[r.at-8:]) }
+
+func (r *reader) digest() Digest {
+	r.at += digestBytes
+	return Digest(r.src[r.at-digestBytes:])
+}
 
 func (r *reader) fail(format string, args ...any) error {
 	return fmt.Errorf("parse %s at byte %d: %w", r.what, r.at, fmt.Errorf(format, args...))

@@ -50,6 +50,7 @@ type PendingState struct {
 type pendingProducer struct {
 	producer
 	extras     extras
+	digests    digests
 	pending    uint32 // number of pending proposals, >= 1
 	notInTable bool   // the table lacks the producer until its oldest pending batch is applied
 }
@@ -133,15 +134,7 @@ func (ps *PendingState) record(s batch.Identity, at placement) {
 	known := ps.find(s)
 	mustAppend(known, ps.watermarks, s, at)
 
-	// A producer's first pending proposal copies its state from the table into the overlay.
-	p := ps.overlay.get(s.ID)
-	if p == nil {
-		p = ps.overlay.add(s.ID)
-		if known != nil {
-			p.producer = *known
-			p.extras = ps.table.extrasOf(s.ID)
-		}
-	}
+	p := ps.overlaid(s.ID, known)
 	if known == nil {
 		p.notInTable = true
 		ps.producerDelta++
@@ -156,8 +149,25 @@ func (ps *PendingState) record(s batch.Identity, at placement) {
 	if rules2 {
 		p.extras.add(&p.producer, at.extra)
 	}
+	p.digests.advance(&p.producer)
 
 	p.pending++
+}
+
+// overlaid returns a producer's place in the overlay. Its first pending proposal copies its state
+// there from the table. known is the result of find.
+func (ps *PendingState) overlaid(id batch.ProducerID, known *producer) *pendingProducer {
+	if p := ps.overlay.get(id); p != nil {
+		return p
+	}
+
+	p := ps.overlay.add(id)
+	if known != nil {
+		p.producer = *known
+		p.extras = ps.table.extrasOf(id)
+		p.digests = ps.table.digestsOf(id)
+	}
+	return p
 }
 
 // Applied must be called after the producer's oldest pending batch is recorded in the table. The
@@ -282,7 +292,7 @@ func (ps *PendingState) OldestClock() int64 {
 // and a last batch at or before the given log time. It updates ps.oldest.
 func (ps *PendingState) scanIdle(before int64, limit int) []idleProducer {
 	// Producers with pending proposals can be skipped: their last batch follows every applied clock
-	// entry.
+	// entry, or else DigestsApplied lowers the bound.
 	ps.oldest = ps.table.clock
 
 	var found []idleProducer
@@ -331,18 +341,18 @@ func (ps *PendingState) Checksum() uint64 {
 	b := appendHeader(nil, rules, ps.Clock(), ps.LeaderStart(), ps.watermarks)
 	sum := uint64(crc32.Checksum(b, castagnoli))
 
-	add := func(id batch.ProducerID, p *producer, x extras) {
-		b = p.appendTo(b[:0], id, rules, x)
+	add := func(id batch.ProducerID, p *producer, x extras, kept digests) {
+		b = p.appendTo(b[:0], id, rules, x, kept)
 		sum += uint64(crc32.Checksum(b, castagnoli))
 	}
 	for id, p := range ps.table.producers.all {
 		if ps.overlay.get(id) == nil {
-			add(id, p, ps.table.extrasOf(id))
+			add(id, p, ps.table.extrasOf(id), ps.table.digestsOf(id))
 		}
 	}
 	for id, p := range ps.overlay.all {
 		if p.n != 0 {
-			add(id, &p.producer, p.extras)
+			add(id, &p.producer, p.extras, p.digests)
 		}
 	}
 	return sum

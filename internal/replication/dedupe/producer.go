@@ -306,14 +306,18 @@ func (t *Table) extrasOf(id batch.ProducerID) extras {
 	return extras{}
 }
 
-func (t *Table) setExtras(id batch.ProducerID, x extras) {
-	switch kept, none := t.extras.get(id), x == (extras{}); {
+func (t *Table) setExtras(id batch.ProducerID, x extras) { setSparse(&t.extras, id, x) }
+
+// setSparse sets the value for id in a map that holds no zero values.
+func setSparse[T comparable](m *byID[T], id batch.ProducerID, value T) {
+	var zero T
+	switch kept, none := m.get(id), value == zero; {
 	case kept == nil && none:
 	case kept == nil:
-		*t.extras.add(id) = x
+		*m.add(id) = value
 	case none:
-		t.extras.remove(id)
+		m.remove(id)
 	default:
-		*kept = x
+		*kept = value
 	}
 }

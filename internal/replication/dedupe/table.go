@@ -16,8 +16,10 @@ const (
 	Rules2 uint16 = 2
 	// Rules3 decides like Rules2. From cluster version 4, it lets a partition remember its gaps.
 	Rules3 uint16 = 3
+	// Rules4 decides like Rules3. From cluster version 6, it lets a window have digests.
+	Rules4 uint16 = 4
 	// RulesVersion is the newest version.
-	RulesVersion = Rules3
+	RulesVersion = Rules4
 )
 
 // SupportsRules reports whether this build implements a rules version.
@@ -33,6 +35,8 @@ type Table struct {
 	// Both are zero under Rules1.
 	leaderStart batch.Offset // of the latest leader change entry
 	extras      byID[extras] // of the producers that have any
+	// digests is empty below Rules4.
+	digests byID[digests] // of the producers that have any
 }
 
 // New returns the table of a new partition. It panics unless SupportsRules(rules). Producer IDs in
@@ -86,6 +90,7 @@ func (t *Table) Clone() *Table {
 	c.watermarks = t.watermarks.clone()
 	c.producers = t.producers.clone()
 	c.extras = t.extras.clone()
+	c.digests = t.digests.clone()
 	return &c
 }
 
@@ -181,6 +186,10 @@ func (t *Table) record(s batch.Identity, at placement) {
 		x.add(p, at.extra)
 		t.setExtras(s.ID, x)
 	}
+	if x := t.digests.get(s.ID); x != nil {
+		x.advance(p)
+		t.setDigests(s.ID, *x)
+	}
 }
 
 // mustAppend panics, before any state changes, unless the batch may be placed there. Callers
@@ -211,6 +220,7 @@ func (t *Table) Expire(list []ExpiredProducer) {
 
 		t.producers.remove(f.ID)
 		t.setExtras(f.ID, extras{})
+		t.setDigests(f.ID, digests{})
 		t.watermarks.add(f.ID)
 	}
 }

@@ -94,13 +94,23 @@ func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss raftlog.Lo
 // shortenWindow leaves a producer only those of its first n batches that follow the last lost one. Without
 // any, the producer resumes at any sequence.
 func (s *state) shortenWindow(p *dedupe.ProducerState, n int, loss raftlog.Loss) {
-	s.table.Expire([]dedupe.ExpiredProducer{expired(p)})
 	first := n
 	for ; first > 0; first-- {
 		if _, lost := s.batchOf(p, first-1, loss); lost {
 			break
 		}
 	}
+
+	var kept []dedupe.BatchDigest
+	for i := first; i < n; i++ {
+		frame, _ := s.batchOf(p, i, loss)
+		last := p.Decide(frame.Identity).Last
+		if digest, _ := s.table.Digest(frame.Identity, last); digest != (dedupe.Digest{}) {
+			kept = append(kept, dedupe.BatchDigest{Identity: frame.Identity, Last: last, Digest: digest})
+		}
+	}
+
+	s.table.Expire([]dedupe.ExpiredProducer{expired(p)})
 	for i := first; i < n; i++ {
 		frame, _ := s.batchOf(p, i, loss)
 		if d := p.Decide(frame.Identity); d.Dropped {
@@ -108,6 +118,9 @@ func (s *state) shortenWindow(p *dedupe.ProducerState, n int, loss raftlog.Loss)
 		} else {
 			s.table.Record(frame.Identity, d.Base, d.AppendTime)
 		}
+	}
+	if len(kept) > 0 {
+		s.table.KeepDigests(kept)
 	}
 }
 

@@ -34,6 +34,32 @@ func TestReplayKnowsEveryKindOfEntry(t *testing.T) {
 	}
 }
 
+// The digest of a deleted batch survives a replay, and the rewinding of its producer's later batch.
+func TestReplayAndRewindKeepDigests(t *testing.T) {
+	first, second := batch.Identity{ID: 7}, batch.Identity{ID: 7, First: 1, Last: 1}
+	kept := dedupe.BatchDigest{Identity: first, Last: 5, Digest: dedupe.Digest{1}}
+	s := &state{table: dedupe.New(dedupe.RulesVersion, 0)}
+	s.table.Record(first, 5, 0)
+	entry := seglog.Entry{Kind: seglog.KindDigests, Data: dedupe.AppendDigests(nil, []dedupe.BatchDigest{kept})}
+	if err := s.Apply(entry, batch.Header{}); err != nil {
+		t.Fatal(err)
+	}
+	s.table.Record(second, 10, 0)
+
+	var later snapshot.Snapshot
+	s.Encode(&later)
+	rewound, err := Rules{}.Rewind(later, 10, raftlog.Loss{}, func(visit func(seglog.Entry, batch.Header) error) error {
+		return visit(seglog.Entry{Kind: seglog.KindBatch}, batch.Header{BaseOffset: 10, ProducerID: 7, BaseSequence: 1})
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	table := rewound.(*state).table
+	if got, _ := table.Digest(first, 5); got != kept.Digest || table.Decide(second).Outcome != dedupe.Append {
+		t.Errorf("digest = %x, second batch = %+v; want %x and an append", got, table.Decide(second), kept.Digest)
+	}
+}
+
 // A producer has written at offset 5, and writes again only after the snapshot that is rewound. If its first
 // batch is lost, the second must not keep that in the window.
 func TestRewindForgetsProducersOfLostBatches(t *testing.T) {

@@ -109,6 +109,10 @@ func (s *state) applyCommand(e seglog.Entry) error {
 		list, err := dedupe.ParseExpired(e.Data)
 		s.table.Expire(list)
 		return err
+	case e.Kind == seglog.KindDigests:
+		list, err := dedupe.ParseDigests(e.Data)
+		s.table.KeepDigests(list)
+		return err
 	case e.Kind == seglog.KindRaiseWatermarks:
 		s.table.RaiseAllWatermarks()
 	case e.Kind == seglog.KindLeaderChange && len(e.Data) == 8:

@@ -159,7 +159,9 @@ func (n *clusterNode) stored(b []byte) batch.Offset {
 
 // deleteBefore advances the log start offset.
 func (n *clusterNode) deleteBefore(offset batch.Offset) {
-	n.p.loop.Post(func(time.Time) { n.p.sm.proposeLogStart(offset, reasonDeleteRecords) })
+	n.p.loop.Post(func(time.Time) {
+		n.p.sm.deleteRecords(deletion{before: offset, done: func(batch.Offset, error) {}, canceled: func() bool { return false }})
+	})
 	n.c.Run()
 }
 

@@ -55,6 +55,7 @@ var decoders = map[seglog.Kind]func(payload []byte) (command, error){
 	seglog.KindLogStart:        decodeLogStart,
 	seglog.KindRaiseWatermarks: decodeRaiseWatermarks,
 	seglog.KindChecksum:        decodeChecksum,
+	seglog.KindDigests:         decodeDigests,
 	seglog.KindLeaderChange:    decodeLeaderChange,
 	seglog.KindCompact:         decodeCompact,
 	seglog.KindKeySettings:     decodeKeySettings,

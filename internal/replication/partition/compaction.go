@@ -109,6 +109,10 @@ func (sm *stateMachine) checkCompaction(now time.Time, check compactionCheck) {
 	if active := runs[len(runs)-1]; active.First <= sm.raft.Applied() && (d.roll || sm.rollDue(now, active)) {
 		sm.raft.RequestRoll()
 	}
+	if d.next.Target > sm.compaction.Target && sm.awaitDigests(d.next.Target) {
+		sm.digestJob.compaction = &check
+		return
+	}
 	switch {
 	case d.newMark:
 		sm.stageClock(now, 0)

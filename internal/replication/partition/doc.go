@@ -74,4 +74,6 @@
 //     has not arrived since the call.
 //  19. A batch with remembered sequences is stored or gets ErrSequenceReused only if it provably
 //     differs from its original. It is stored only if all its records have idempotency keys.
+//  20. From dedupe.Rules4, the digests of the batches in the producers' windows precede the entry
+//     that lets their records be removed, unless a full disk has no room for them (digests.go).
 package partition

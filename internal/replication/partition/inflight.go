@@ -21,8 +21,9 @@ import (
 //
 // The queue is bounded: batches and retries by their charges (waiters.go), clock entries and
 // the entries for idempotency keys and transactions because each goes with the decision on a batch,
-// expire and evict entries because no two name the same producer, share frames by the requests and
-// locks that cause them, and the other entries because there is at most one of each kind.
+// expire and evict entries because no two name the same producer, digests entries because no two
+// name the same batch, share frames by the requests and locks that cause them, and the other entries
+// because there is at most one of each kind.
 type inFlightQueue struct {
 	// queue[first:] holds the entries: queue[first:applied] are applied, and queue[first:staged] are
 	// proposed.

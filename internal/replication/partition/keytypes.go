@@ -86,6 +86,8 @@ const (
 	// KeyResend reads and compares batches like KeyCompare, for a producer's new epoch. No client
 	// waits for it.
 	KeyResend
+	// KeyDigest reads batches like KeyCompare, to keep their digests. A deletion waits for it.
+	KeyDigest
 	// KeyLearn reads a mirror's records to learn their keys. No client waits for it.
 	KeyLearn
 	// KeyFlush writes a memtable.
@@ -113,7 +115,7 @@ type KeyCounts struct {
 }
 
 // KeyHost is what idempotency keys need from the node. No method may block. A partition that has
-// never had keys calls only RunKeyJob and KeyCodecs, for KeyCompare and KeyResend.
+// never had keys calls only RunKeyJob and KeyCodecs, for KeyCompare, KeyResend and KeyDigest.
 type KeyHost interface {
 	// RunKeyJob runs job once, soon, on another goroutine. A replica has at most one job of each
 	// kind at a time. Jobs of different kinds must not wait for each other.

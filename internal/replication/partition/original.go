@@ -13,7 +13,7 @@ import (
 
 // This file is the job that compares a batch with the original whose sequences it has. It finds a
 // difference only where it can prove one: a true retry must never fail, nor be stored twice. So an
-// original that is deleted, or cannot be read for any reason, counts as unknown.
+// original that cannot be read for any reason, and has left no digest, counts as unknown.
 
 // maxSearchedFrames limits the search for an original's frame. Batches that have only duplicates
 // take no offsets, so any number of frames can lie at one offset.
@@ -24,6 +24,8 @@ type retry struct {
 	data     []byte
 	header   batch.Header
 	decision dedupe.Decision
+	// kept is the digest that the producer state has of the original, or zero.
+	kept keyrules.Digest
 }
 
 // retryRules is what a job needs of the partition's settings.
@@ -39,35 +41,52 @@ func (r *Replica) compareWithOriginal(sent retry, rules retryRules) (keyrules.Li
 	id := sent.header.Identity()
 	d := sent.decision
 
-	// An original with only duplicates left no records, just a frame with a digest of its keys.
+	// The records that are left come first, because they also show what a retry has changed. An
+	// original with only duplicates has none that could differ.
+	ofStored := keyrules.SameRecords
+	var stored []byte
+	var err error
+	if !d.Dropped {
+		ofStored = keyrules.UnknownRecords
+		stored, err = r.readBatch(id, d.Base)
+	}
+	if stored != nil {
+		ofStored, err = r.host.KeyCodecs().CompareRetry(rules.keys, stored, sent.data)
+		if h, _ := batch.ParseHeader(stored); err != nil || ofStored == keyrules.OtherRecords || h.Count == sent.header.Count {
+			return ofStored, err
+		}
+	}
+
+	// Only a digest covers the other records. The producer state has one if they may have been
+	// removed, and the log has one if they were duplicates.
+	digest := sent.kept
+	if digest == (keyrules.Digest{}) && err == nil && rules.scheme.Hashed() {
+		digest, err = r.readKeysDigest(id, d, stored)
+	}
+	if digest == (keyrules.Digest{}) {
+		return keyrules.UnknownRecords, err
+	}
+	if rules.scheme.HasDigest(digest) {
+		return rules.scheme.CompareDigest(r.host.KeyCodecs(), sent.data, sent.header, digest, ofStored)
+	}
+	return r.host.KeyCodecs().CompareRecordsDigest(rules.keys, sent.data, digest)
+}
+
+// digestOriginal returns the digest by which compareWithOriginal can do without the batch that id
+// and d name, or zero. It reads the disk, and must not run on the loop goroutine.
+func (r *Replica) digestOriginal(id batch.Identity, d dedupe.Decision, keys keyrules.Settings) (keyrules.Digest, error) {
 	if d.Dropped {
-		return r.compareKeys(sent, rules.scheme, keyrules.SameRecords, d.Last+1, func(e seglog.Entry) (keyrules.Digest, bool) {
-			if e.Kind != seglog.KindDuplicates {
-				return keyrules.Digest{}, false
-			}
-			frame, err := keyrules.ParseDuplicates(e.Data)
-			return frame.Digest, err == nil && frame.Identity == id
-		})
+		return r.readKeysDigest(id, d, nil)
 	}
 
 	stored, err := r.readBatch(id, d.Base)
 	if stored == nil {
-		return keyrules.UnknownRecords, err
+		return keyrules.Digest{}, err
 	}
-	h, _ := batch.ParseHeader(stored)
-	ofRecords, err := r.host.KeyCodecs().CompareRetry(rules.keys, stored, sent.data)
-	if err != nil || ofRecords == keyrules.OtherRecords || h.Count == sent.header.Count {
-		return ofRecords, err
+	if h, _ := batch.ParseHeader(stored); batch.Offset(h.Count) <= d.Last-d.Base { // it has lost records
+		return r.readKeysDigest(id, d, stored)
 	}
-
-	// The original has lost records. If they were duplicates, its keys frame still covers them.
-	return r.compareKeys(sent, rules.scheme, ofRecords, d.Base, func(e seglog.Entry) (keyrules.Digest, bool) {
-		if e.Kind != seglog.KindKeys {
-			return keyrules.Digest{}, false
-		}
-		frame, err := keyrules.ParseKeys(e.Data)
-		return frame.Digest, err == nil && frame.Belongs(h)
-	})
+	return r.host.KeyCodecs().DigestRecords(keys, stored)
 }
 
 // readBatch returns the batch that was stored at base with the identity id. It returns nil if the read
@@ -87,26 +106,41 @@ func (r *Replica) readBatch(id batch.Identity, base batch.Offset) ([]byte, error
 	return stored, nil
 }
 
-// compareKeys compares the idempotency keys of sent with the digest in its original's frame, which
-// lies at offset. digestOf recognizes that frame. ofStored is as in Scheme.CompareDigest.
-func (r *Replica) compareKeys(
-	sent retry, scheme *keyrules.Scheme, ofStored keyrules.Likeness,
-	offset batch.Offset, digestOf func(seglog.Entry) (keyrules.Digest, bool),
-) (keyrules.Likeness, error) {
-	if !scheme.Hashed() {
-		return keyrules.UnknownRecords, nil
+// readKeysDigest returns the digest of the idempotency keys of an original that has lost duplicates,
+// or zero. It is in the duplicates frame of a dropped batch, and otherwise in the keys frame of the
+// batch stored, which is nil if it is gone.
+func (r *Replica) readKeysDigest(id batch.Identity, d dedupe.Decision, stored []byte) (keyrules.Digest, error) {
+	h, isStored := batch.ParseHeader(stored)
+	offset := d.Base
+	switch {
+	case d.Dropped:
+		offset = d.Last + 1
+	case !isStored:
+		return keyrules.Digest{}, nil
 	}
 
+	digestOf := func(e seglog.Entry) (_ keyrules.Digest, found bool) {
+		switch {
+		case d.Dropped && e.Kind == seglog.KindDuplicates:
+			frame, err := keyrules.ParseDuplicates(e.Data)
+			return frame.Digest, err == nil && frame.Identity == id
+		case !d.Dropped && e.Kind == seglog.KindKeys:
+			frame, err := keyrules.ParseKeys(e.Data)
+			return frame.Digest, err == nil && frame.Belongs(h)
+		default:
+			return keyrules.Digest{}, false
+		}
+	}
 	frame, err := r.log.LastFrameAt(offset, maxSearchedFrames, func(e seglog.Entry) bool {
-		_, ok := digestOf(e)
-		return ok
+		_, found := digestOf(e)
+		return found
 	})
 	if err != nil {
-		return keyrules.UnknownRecords, unlessGone(r.readError(offset, err))
+		return keyrules.Digest{}, unlessGone(r.readError(offset, err))
 	}
 
-	original, _ := digestOf(frame)
-	return scheme.CompareDigest(r.host.KeyCodecs(), sent.data, sent.header, original, ofStored)
+	digest, _ := digestOf(frame)
+	return digest, nil
 }
 
 // unlessGone returns the error of a read, or nil if it only says that the log no longer has the entry.

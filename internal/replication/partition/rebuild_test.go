@@ -62,6 +62,12 @@ func (r *rebuilt) visit(index seglog.Index, e seglog.Entry, h batch.Header) erro
 			})
 		}
 		r.table.Expire(list)
+	case seglog.KindDigests:
+		list, err := dedupe.ParseDigests(e.Data)
+		if err != nil {
+			return err
+		}
+		r.table.KeepDigests(list)
 	case seglog.KindLogStart:
 		r.logStart = max(r.logStart, batch.Offset(number))
 	case seglog.KindEmpty:

@@ -164,8 +164,9 @@ func newReplay(t *testing.T, seed uint64) *replay {
 // Now implements raftgroup.Clock.
 func (r *replay) Now() time.Time { return r.now }
 
-// fresh returns the initial table, in which producers of ID block 0 may start at any sequence.
-func (r *replay) fresh() *dedupe.Table { return dedupe.New(dedupe.RulesVersion, 1) }
+// fresh returns the initial table, in which producers of ID block 0 may start at any sequence. Its
+// rules have no digests, because the script has no log from which a job could compute them.
+func (r *replay) fresh() *dedupe.Table { return dedupe.New(dedupe.Rules3, 1) }
 
 // openReplica is like Open, but makes the script the handler of the loop, and shows it all
 // proposals.

@@ -43,7 +43,9 @@ func (sm *stateMachine) checkRetention(now time.Time, check retentionCheck) {
 		if expired := min(check.expired, check.limit); expired > to && check.retention == sm.settings.Retention {
 			to, reason = expired, reasonTime
 		}
-		sm.proposeLogStart(to, reason)
+		if postponed := sm.proposeLogStart(to, reason); postponed {
+			sm.digestJob.retention = &check
+		}
 	}
 	if active := segments[len(segments)-1]; active.First <= sm.raft.Applied() && sm.rollDue(now, active) {
 		sm.raft.RequestRoll()
@@ -128,8 +130,9 @@ func (sm *stateMachine) failDeletions(err error) {
 }
 
 // proposeLogStart proposes to delete the records below the highest of to and the waiting deletions,
-// unless such a proposal is in flight. Requests on a full disk therefore add at most one.
-func (sm *stateMachine) proposeLogStart(to batch.Offset, reason string) {
+// unless such a proposal is in flight. Requests on a full disk therefore add at most one. It is
+// postponed while batches below that offset lack their digests.
+func (sm *stateMachine) proposeLogStart(to batch.Offset, reason string) (postponed bool) {
 	// Retention also passes the empty segments that a loss leaves. That deletes no record, and does
 	// not show that the lost ones would have expired.
 	if to <= sm.LogStart() {
@@ -142,7 +145,10 @@ func (sm *stateMachine) proposeLogStart(to batch.Offset, reason string) {
 	}
 	inFlight := sm.proposedLogStart > sm.logStart || sm.proposedLost != sm.lost
 	if sm.raft.CheckReady() != nil || inFlight {
-		return
+		return false
+	}
+	if to > sm.LogStart() && sm.awaitDigests(to) {
+		return true
 	}
 
 	// The lost range comes first. If only the log start were committed, retention would not repeat
@@ -155,6 +161,7 @@ func (sm *stateMachine) proposeLogStart(to batch.Offset, reason string) {
 		sm.stageCommand(logStartCommand{to})
 	}
 	sm.proposeStaged()
+	return false
 }
 
 // logStartCommand advances the log start offset.

@@ -17,8 +17,8 @@ import (
 )
 
 // This file holds the batches with remembered sequences while a job compares them with their
-// originals (original.go). The producer state knows nothing about a batch's content, so a new batch
-// costs nothing for this, and any replica that has the original can compare.
+// originals (original.go). The producer state knows nothing about a batch's content while the log
+// has it (digests.go), so a new batch costs nothing for this, and any replica can compare.
 //
 // A batch keeps the decision that it got on arrival. Deciding again after the job could fail a true
 // retry, because later batches may have pushed its original out of the window. That decision holds
@@ -47,6 +47,8 @@ type retryComparison struct {
 	// awaited is the entry that must be written before the original can be read, or 0. A retry
 	// could not be acknowledged any sooner.
 	awaited seglog.Index
+	// kept is the digest of the original with which the batch's job has started, or zero.
+	kept keyrules.Digest
 }
 
 // useRetryComparisons returns sm.retryComparisons, which a partition gets with its first retry.
@@ -144,8 +146,9 @@ func (r *Replica) startRetryComparisons() {
 			break
 		}
 		if w.awaited <= sm.writtenIndex() {
+			w.kept = sm.keptDigest(w)
 			started = append(started, w)
-			retries = append(retries, retry{data: bytes.Clone(w.s.Batch), header: w.s.Header, decision: w.decision})
+			retries = append(retries, retry{data: bytes.Clone(w.s.Batch), header: w.s.Header, decision: w.decision, kept: w.kept})
 			copied += len(w.s.Batch)
 		}
 	}
@@ -171,6 +174,12 @@ func (r *Replica) startRetryComparisons() {
 	})
 }
 
+// keptDigest returns the digest that the producer state has of the original of w, or zero.
+func (sm *stateMachine) keptDigest(w *retryComparison) keyrules.Digest {
+	digest, _ := sm.pending.Digest(w.s.Header.Identity(), w.decision.Last)
+	return keyrules.Digest(digest)
+}
+
 // logFailedRetryComparison logs why a job could not compare a batch, unless err is nil.
 func (sm *stateMachine) logFailedRetryComparison(now time.Time, err error) {
 	if err == nil {
@@ -186,6 +195,14 @@ func (sm *stateMachine) logFailedRetryComparison(now time.Time, err error) {
 func (sm *stateMachine) finishRetryComparisons(now time.Time, results map[*retryComparison]keyrules.Likeness) {
 	sm.raft.SetNow(now)
 	sm.retryComparisons.running = false
+
+	// An original may have been removed before the job could read it. The next job has its digest,
+	// and repeats all comparisons to keep their order.
+	if slices.ContainsFunc(sm.retryComparisons.waiting, func(w *retryComparison) bool {
+		return results[w] == keyrules.UnknownRecords && w.kept == (keyrules.Digest{}) && sm.keptDigest(w) != w.kept
+	}) {
+		return
+	}
 
 	var found []keyrules.Likeness
 	compared := sm.retryComparisons.take(func(w *retryComparison) bool {

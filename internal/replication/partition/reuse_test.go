@@ -440,8 +440,7 @@ func TestReusedSequenceWithinATransaction(t *testing.T) {
 	c.expect(submit(restamped(recordsOf(7, 0, "debit=1"))), 0, nil)
 }
 
-// What is left of an original after a snapshot, compaction and retention still counts, and a retry
-// succeeds when nothing is left.
+// An original is compared after a snapshot, and after compaction has removed some or all of it.
 func TestComparisonWithAnOldOriginal(t *testing.T) {
 	settings := func(s *Settings) {
 		compacted(s)
@@ -462,22 +461,12 @@ func TestComparisonWithAnOldOriginal(t *testing.T) {
 	s.put("a=3 c=3 d=3")
 	s.compact()
 	wantReuseRejected(t, send(7, "a=1 b=2 c=1"))
-	wantReuse(t, send(7, "a=1 b=1 c=1"), 0, ReuseUnknown)
-	wantReuse(t, send(8, "d=1"), 3, ReuseUnknown)
+	wantReuseRejected(t, send(7, "a=2 b=1 c=1"))
+	wantReuse(t, send(7, "a=1 b=1 c=1"), 0, NotReused)
+	wantReuseRejected(t, send(8, "d=2"))
+	wantReuse(t, send(8, "d=1"), 3, NotReused)
 	wantReuseRejected(t, send(9, "e=2"))
 	wantReuse(t, send(9, "e=1"), 4, NotReused)
-}
-
-func TestRetryOfADeletedOriginalIsAcknowledged(t *testing.T) {
-	s := openWith(t, memfs.New(), 1, func(s *Settings) { s.RejectReuse, s.Retention = true, time.Minute })
-	defer s.close()
-	b := keyed(7, 0, s.clock.Now(), "a=1")
-	wantReuse(t, s.produce(b), 0, NotReused)
-
-	s.roll()
-	s.clock.Advance(time.Hour)
-	s.maintain(raftgroup.TaskRetention)
-	wantReuse(t, s.produce(b), 0, ReuseUnknown)
 }
 
 // A retry of a batch of duplicates is not stored, even when its keys would now be new.

@@ -365,7 +365,8 @@ func (s *stack) staysIdle() bool {
 	idle := true
 	for turn := 0; idle && turn < 5; turn++ {
 		s.do(func(time.Time) {
-			busy := core.LastIndex() > applied || s.partition.loop.Flushing() || s.host.jobsStarted.Load() > jobs
+			busy := core.LastIndex() > applied || s.partition.loop.Flushing() || s.host.jobsStarted.Load() > jobs ||
+				s.partition.sm.digestJob.running
 			idle = !busy || core.Offline() != nil
 		})
 	}

@@ -89,6 +89,7 @@ type stateMachine struct {
 	rejections       []*pendingRejection // ascending by index
 	retryComparisons *retryComparisons   // nil until the first retry
 	resendChecks     *resendChecks       // nil until a producer's first new epoch
+	digestJob        digestJob
 	sequenceGaps     reorder.Gaps
 	priorWindows     reorder.PriorTermWindows
 	// keys is nil unless the settings or the log have ever enabled idempotency keys.
@@ -282,7 +283,7 @@ func (sm *stateMachine) Snapshot() raftgroup.Snapshot {
 		NextOffset: sm.highWatermark,
 		Sections:   sm.appliedSections().Encode(),
 		Body:       sm.table.Clone(),
-		Size:       tableBytes + sm.table.Producers()*producerBytes + sm.table.TimedProducers()*appendTimesBytes,
+		Size:       clonedBytes(sm.table),
 	}
 	sm.snapshotKeys(&s)
 	return s
@@ -312,12 +313,18 @@ func (sm *stateMachine) restoreSections(s sections.State) {
 }
 
 // A cloned table takes about producerBytes per producer, appendTimesBytes more for each with log
-// append times, and tableBytes for its expiry watermarks. Its encoding is never larger.
+// append times, digestsBytes more for each with digests, and tableBytes for its expiry watermarks.
+// Its encoding is never larger.
 const (
 	producerBytes    = 176
 	appendTimesBytes = 88
+	digestsBytes     = 176
 	tableBytes       = 10 << 10
 )
+
+func clonedBytes(t *dedupe.Table) int {
+	return tableBytes + t.Producers()*producerBytes + t.TimedProducers()*appendTimesBytes + t.DigestedProducers()*digestsBytes
+}
 
 // ParseSnapshot implements raftgroup.StateMachine.
 func (sm *stateMachine) ParseSnapshot(b snapshot.Snapshot) (any, error) {

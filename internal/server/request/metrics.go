@@ -85,7 +85,7 @@ func NewMetrics(keys []wire.Key) *Metrics {
 			Help: "Operations that the ACLs do not allow, by API and ACL mode. In audit mode they are performed. The use of another principal's producer ID is always counted under enforce."}, []string{"api", "mode"}),
 		reused: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "oncemq_reused_sequences_total",
 			Help: "Batches with the sequence numbers of a stored batch but other records, by outcome. acknowledged: the records are lost. rejected: the producer got error 45. keys: their idempotency keys decided."}, []string{"outcome"}),
-		unverified: counter("oncemq_unverified_retries_total", "Batches acknowledged as retries although their original could not be compared in full, usually because it was deleted."),
+		unverified: counter("oncemq_unverified_retries_total", "Batches acknowledged as retries although their original could not be compared in full."),
 		changed:    counter("oncemq_changed_retries_total", "Retries whose client had changed their headers or, in records with an idempotency key, their record keys or values. They are acknowledged, and the original stays."),
 		apis:       make(map[wire.Key]apiMetrics),
 	}

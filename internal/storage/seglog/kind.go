@@ -27,6 +27,7 @@ const (
 	KindShare           Kind = 30 // changes the delivery state of a share group
 	KindLostRange       Kind = 31 // sets the offsets that an operator has given up
 	KindCommand         Kind = 32 // metadata group only
+	KindDigests         Kind = 34 // stands for batches in the producers' windows that are to be removed
 	kindHeader          Kind = 127
 )
 
@@ -48,6 +49,7 @@ var kinds = [1 << 8]struct {
 	KindLogStart:        {class: classPartitionCommand, keepsDedupState: true},
 	KindRaiseWatermarks: {class: classPartitionCommand},
 	KindChecksum:        {class: classPartitionCommand, keepsDedupState: true},
+	KindDigests:         {class: classPartitionCommand},
 	KindLeaderChange:    {class: classPartitionCommand},
 	KindCompact:         {class: classPartitionCommand, keepsDedupState: true},
 	KindKeySettings:     {class: classPartitionCommand},

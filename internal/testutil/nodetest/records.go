@@ -127,7 +127,7 @@ func (c *Cluster) SubmitTo(id int32, topic *metadata.Topic, index int32, b []byt
 }
 
 // Produce submits a single-record batch to partition 0 and returns the result. Unlike ProduceAt, it
-// does not wait for replication.
+// ignores min.insync.replicas.
 func Produce(t testing.TB, n *Node, topic *metadata.Topic, id batch.ProducerID, sequence batch.Sequence) partition.Ack {
 	t.Helper()
 	d := make(Acks, 1)

@@ -135,7 +135,7 @@ func (h *host) RunKeyJob(kind partition.KeyJob, run func()) {
 				w.strikeRun(p)
 			}
 			run()
-			if kind != partition.KeyCompare && kind != partition.KeyResend { // partitions without keys have those too
+			if kind != partition.KeyCompare && kind != partition.KeyResend && kind != partition.KeyDigest { // partitions without keys have those too
 				m.checkRuns()
 			}
 			p.wake()

@@ -191,6 +191,7 @@ func (l *ledger) applyKind(i seglog.Index, e seglog.Entry) (err error) {
 	case seglog.KindLogStart:
 		l.logStart = max(l.logStart, batch.Offset(number(e.Data)))
 		l.txns.dropBefore(l.logStart)
+		err = l.checkDigests(batch.Offset(number(e.Data)))
 	case seglog.KindBegin:
 		err = l.applyBegin(i, e)
 	case seglog.KindAborted:
@@ -200,6 +201,9 @@ func (l *ledger) applyKind(i seglog.Index, e seglog.Entry) (err error) {
 	case seglog.KindCompact:
 		var c sections.Compaction
 		c, err = sections.ParseCompaction(e.Data)
+		if err == nil && c.Target > l.keyed.state().Target {
+			err = l.checkDigests(c.Target)
+		}
 		l.keyed.states = append(l.keyed.states, compactionState{Compaction: c})
 		if stable := max(l.txns.stableAt(l.high), l.logStart); c.Target > stable {
 			err = fmt.Errorf("compaction target %d is above the last stable offset %d", c.Target, stable)
@@ -299,6 +303,8 @@ func (t *table) command(e seglog.Entry) error {
 			t.txns.removed[f.ID] = true
 			delete(t.runs, f.ID)
 		}
+	case seglog.KindDigests:
+		return t.keepDigests(e.Data)
 	case seglog.KindRaiseWatermarks:
 		return errors.New("expiry watermarks raised without an accepted loss")
 	case seglog.KindLostRange:

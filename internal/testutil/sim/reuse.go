@@ -91,6 +91,7 @@ func (c *producer) checkReuse(a *attempt, ack partition.Ack) (notStored bool) {
 			w.fail("group %d: reused sequences get %+v with RejectReuse=%t", c.spec.group, ack, w.swarm.Settings.RejectReuse)
 		}
 		w.countIf(reusesRejected, rejected)
+		w.countIf(reusesOfRemoved, c.spec.ledger.hasDigest(c.reuses))
 		w.countIf(reusesAcknowledged, !rejected)
 		return true
 	case ack.Err == nil && ack.Reuse != partition.ReuseUnknown && !w.mayPassForRetry(c.reuses.keyed, s.keyed):

@@ -29,6 +29,7 @@ const (
 	ackedWithoutOffset   = "retries from before a leader change acknowledged without an offset"
 	retriesWithTime      = "retries acknowledged with a log append time"
 	reusesAcknowledged   = "batches with reused sequences acknowledged and not stored"
+	reusesOfRemoved      = "sequences of removed batches reused and recognized"
 	reusesRejected       = "batches with reused sequences rejected"
 	restampedRetries     = "retries with new timestamps recognized"
 	changedRetries       = "retries with other headers or values recognized"
@@ -241,7 +242,7 @@ var shareSituations = []string{
 // Sometimes names the Result.Counts that must not be 0 over 200 or more seeds and 30 with share
 // groups. A situation that is never reached is never checked.
 var Sometimes = slices.Concat([]string{
-	ackedWithoutOffset, retriesWithTime, reusesAcknowledged, reusesRejected, restampedRetries, changedRetries, resendsFound,
+	ackedWithoutOffset, retriesWithTime, reusesAcknowledged, reusesRejected, reusesOfRemoved, restampedRetries, changedRetries, resendsFound,
 	leaderAgain, leaderAgainTruncated, producersExpired, expiryWithBatches, expiryTruncated, snapshotLed, snapshotOvertaken, falseNodeDown, readsDropped,
 	inheritedAcked, windowsMoved, wrapped, leaderFull, leaderStalled, newerLogOffline, corruptAtOpen, corruptAtRuntime,
 	untimedExpired, exitAsleep, nodeDownAsleep, cutAsleep, drills, entriesOverlapped, partsOverlapped,
