@@ -9,7 +9,7 @@ import (
 //
 // Tags that are cached or being loaded get at most seven eighths of the limit, and memtables the
 // rest. Beyond the limit, a merge takes up to 12 MiB for the tags of its run, and a lookup holds
-// evicted tags until it ends.
+// those of the run that it is searching, even if they are evicted.
 type Budget struct {
 	limit         atomic.Int64
 	tagBytes      atomic.Int64 // cached or not
@@ -103,6 +103,26 @@ func (b *Budget) use(dst []*tags, runs []*run) []*tags {
 		dst = append(dst, r.cache.tags)
 	}
 	return dst
+}
+
+// touch marks runs as used by a lookup, which keeps it from evicting one of them for another.
+func (b *Budget) touch(runs []*run) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.clock++
+	for _, r := range runs {
+		r.cache.lastUse = b.clock
+	}
+}
+
+// hold returns a reference to the tags of a run, or nil if they are not cached.
+func (b *Budget) hold(e *cacheEntry) *tags {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if e.tags != nil {
+		e.tags.references.Add(1)
+	}
+	return e.tags
 }
 
 // tagBytesPerDiskKey is about how many bytes of tags can be loaded for the cost of looking up one

@@ -176,3 +176,49 @@ func TestTagsThatAreBeingLoadedCountTowardsTheLimit(t *testing.T) {
 		t.Fatal("the failed load still takes room")
 	}
 }
+
+// Without dedup.keys.max, the tags of a window can be many times as large as the budget.
+func TestKeysFarBeyondTheBudgetAreAllFound(t *testing.T) {
+	const limit, keys, step = 16 << 10, 60_000, 100 // the tags have about 180 kB
+	budget := NewBudget(limit)
+	f := newFixture(t, budget, Options{MemtableRows: 64, RunRows: 1024})
+
+	var peak int64
+	f.inject = func(errfs.Op) error {
+		peak = max(peak, budget.Stats().Bytes)
+		return nil
+	}
+	for from := 0; from < keys; from += step {
+		rows, err := f.lookUp(append(keyRange(from, from+5), key(from/2)))
+		if check(t, err); len(rows) != min(from, 1) {
+			t.Fatalf("after %d keys, the lookup of new ones and an old one found the offsets %v", from, offsets(rows))
+		}
+		f.Add(rowRange(from, from+step))
+		check(t, f.settle())
+	}
+
+	f.wantKeys(0, keys, keys+step)
+	if peak > 2*limit {
+		t.Errorf("up to %d bytes were in use with a limit of %d", peak, limit)
+	}
+}
+
+func TestSlowLookupKeepsNoEvictedTags(t *testing.T) {
+	f := newFixture(t, NewBudget(unlimited), Options{})
+	for from := 0; from < 3000; from += 1000 {
+		f.addRun(from, from+1000)
+	}
+	f.readsForNewKeys()
+
+	during := int64(-1)
+	f.inject = func(op errfs.Op) error {
+		if op.Kind == errfs.OpRead && during < 0 {
+			f.budget.setLimit(0)
+			during = f.budget.Stats().Bytes
+		}
+		return nil
+	}
+	if f.wantKeys(0, 3000, 3100); during != 0 {
+		t.Errorf("%d bytes were in use while the lookup waited for the disk, want 0", during)
+	}
+}

@@ -16,7 +16,8 @@ import (
 const (
 	// backlogMemtables is how many full memtables may wait for a flush before the index is behind.
 	backlogMemtables = 8
-	// runsMax is the number of runs at which the index is behind. Only failing merges lead there.
+	// runsMax is the number of runs at which the index is behind, which bounds the memory for their
+	// list. It takes failing merges, or more than 30 billion keys within the window.
 	runsMax = 4096
 )
 

@@ -126,17 +126,16 @@ func (l *Lookup) Run(fps []Fingerprint) error {
 	for _, r := range runs {
 		r.readers++
 	}
-	all := x.budget.use(nil, runs)
+	x.budget.touch(runs)
 	x.mu.Unlock()
 	defer x.stopReading(runs)
-	defer releaseTags(all)
 
 	// The newest run comes first, and a key keeps the first row that is found.
 	l.found = nil
 	s := search{Lookup: l, fps: fps}
 	var err error
 	for i := len(runs) - 1; i >= 0 && err == nil; i-- {
-		err = s.searchRun(runs[i], all[i])
+		err = s.searchRun(runs[i])
 	}
 
 	switch {
@@ -186,11 +185,14 @@ type search struct {
 	hits       int
 }
 
-// searchRun looks for the keys that no newer run has. t is the run's tags, or nil.
-func (s *search) searchRun(r *run, t *tags) (err error) {
-	// Most keys are new and match no tag, so the file is usually not opened.
+// searchRun looks for the keys that no newer run has.
+func (s *search) searchRun(r *run) (err error) {
+	// Most keys are new and match no tag, so the file is usually not opened. The tags are released
+	// before any read: a lookup that waits for the disk must not keep evicted ones in memory.
+	t := s.index.budget.hold(&r.cache)
 	if t != nil {
 		s.candidates = t.match(s.candidates[:0], r.layout.Load(), s.fps)
+		t.release()
 		if len(s.candidates) == 0 {
 			return nil
 		}
