@@ -150,7 +150,7 @@ func (s *State) FloorExpired(logTime int64) bool {
 // so the room that it has just left does not count.
 func (s *State) Full() bool {
 	room := s.Settings().KeysMax - s.Held()
-	return s.Enabled() && (room <= 0 || s.removed >= 0 && room <= 4*s.last.Settings.KeysMax/evictionDivisor)
+	return s.Enabled() && (room <= 0 || s.removed >= 0 && room <= s.last.Settings.KeysMax/(evictionDivisor/4))
 }
 
 // ErrTooManyRows is the error of AppendStoredRows at its limit.

@@ -2,6 +2,7 @@ package keyrules
 
 import (
 	"fmt"
+	"math"
 	"time"
 )
 
@@ -11,6 +12,10 @@ const (
 	LongestWindow  = 30 * 24 * time.Hour
 	HeaderBytesMax = 255
 )
+
+// NoKeysMax is the KeysMax of a topic without dedup.keys.max. It needs cluster version 6, because it
+// also changes the length of spans.
+const NoKeysMax = math.MaxInt64
 
 // By is dedup.by: where a record's idempotency key comes from. The numbers are stored in the log.
 type By uint8
@@ -89,7 +94,7 @@ type Settings struct {
 	// Window is the log time for which a key counts, in whole milliseconds. Keys that are younger
 	// than both Window and WindowMin are never evicted.
 	Window, WindowMin time.Duration
-	// KeysMax limits the keys that one partition holds.
+	// KeysMax limits the keys that one partition holds, or is NoKeysMax.
 	KeysMax int64
 	// Hashed means that new keys get keyed checksums, and that frames may have a Digest. It is no
 	// topic setting: it comes with cluster version 4, and stays on while the topic has keys.

@@ -10,7 +10,7 @@ import (
 
 // Log times, in milliseconds.
 const (
-	// minute is the length of a span, and the age that the clock entry before a batch never
+	// minute is the shortest length of a span, and the age that the clock entry before a batch never
 	// reaches.
 	minute = 60_000
 	// idleClockInterval limits the log time that a restart or failover of an idle partition loses.
@@ -21,6 +21,8 @@ const (
 	// evictionDivisor sets the fraction of dedup.keys.max at which a span ends early. An eviction
 	// removes whole spans, and would otherwise empty a partition that fills within a minute.
 	evictionDivisor = 64
+	// spansPerWindow divides the window of a topic without dedup.keys.max.
+	spansPerWindow = 24 * 60
 	// spansMax limits the list, at 24 bytes a span. It covers the minutes of LongestWindow and the
 	// spans that end early. Beyond it the last span grows, which only makes keys last longer.
 	spansMax = int(LongestWindow/time.Minute) + 4096
@@ -31,6 +33,19 @@ type span struct {
 	clock int64        // log time of the clock entry before the last batch
 	end   batch.Offset // after the last batch
 	keys  int64
+}
+
+// spanLength returns the log time that one span covers, in milliseconds.
+//
+// Every replica has its spans in memory and in each snapshot, and no budget covers them. The minutes
+// of 30 days would take 1 MiB for each partition. So the spans grow with the window, and take about
+// 35 KiB, at the price that a key of such a window lasts up to 30 minutes longer. Evictions need
+// minutes, to tell which keys have reached dedup.window.min.ms.
+func (s *Settings) spanLength() int64 {
+	if s.KeysMax != NoKeysMax {
+		return minute
+	}
+	return max(s.Window.Milliseconds()/spansPerWindow, minute)
 }
 
 // minAge returns the age that every key of the span has certainly reached.
@@ -61,10 +76,10 @@ func (s *State) AddKeys(clock int64, count int, next batch.Offset) {
 		return
 	}
 
-	// A span ends with its minute, or earlier if an eviction would otherwise remove too many keys
-	// at once.
+	// A span ends early if an eviction would otherwise remove too many keys at once.
 	clock = max(clock, s.open.clock, s.removed)
-	ends := clock/minute != s.open.clock/minute || s.open.keys >= s.last.Settings.KeysMax/evictionDivisor
+	length := s.last.Settings.spanLength()
+	ends := clock/length != s.open.clock/length || s.open.keys >= s.last.Settings.KeysMax/evictionDivisor
 	if s.held > 0 && ends && s.spans() < spansMax {
 		s.closed = append(s.closed, s.open)
 		s.open.keys = 0

@@ -256,3 +256,28 @@ func TestSpansOfTheLongestWindowAreLimited(t *testing.T) {
 func (c Change) evicts(s *State) bool {
 	return c.Floor > s.Floor() && c.Settings.Enabled() && c.Settings.SameSource(s.Settings())
 }
+
+// A partition gets a million keys a minute for two windows, which is far more than any dedup.keys.max.
+func TestStateWithoutKeysMaxStaysSmallAndForgetsNoKeyEarly(t *testing.T) {
+	const perMinute = 1_000_000
+	window := LongestWindow.Milliseconds()
+	s := stateWith(Settings{By: ByHeader, Header: "id", Window: LongestWindow, KeysMax: NoKeysMax})
+
+	for now := int64(0); now < 2*window; now += minute {
+		s.Expire(now)
+		if _, evicts, err := s.Admit(now, perMinute); evicts || err != nil || s.Full() {
+			t.Fatalf("minute %d: evicts = %t, error = %v, full = %t", now/minute, evicts, err, s.Full())
+		}
+		s.AddKeys(now, perMinute, batch.Offset((now/minute+1)*perMinute))
+
+		oldest := int64(s.Floor()) / perMinute * minute
+		if age := now - oldest; age < min(now, window) || age > window+31*minute || s.Size() > 36<<10 {
+			t.Fatalf("minute %d: the oldest key is %d minutes old, and the state has %d bytes", now/minute, age/minute, s.Size())
+		}
+	}
+
+	restored, err := ParseState(s.AppendTo(nil))
+	if must(t, err); restored.Checksum() != s.Checksum() || restored.Held() < window/minute*perMinute {
+		t.Errorf("restored state = %v, want %v", restored, s)
+	}
+}

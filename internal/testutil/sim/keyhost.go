@@ -38,7 +38,7 @@ func (d drawer) keys(s *Swarm) {
 }
 
 func (d drawer) keySettings(s *Swarm) keyrules.Settings {
-	k := keyrules.Settings{By: keyrules.ByHeader + keyrules.By(d.IntN(3)), Window: time.Duration(60+d.IntN(180)) * time.Second, KeysMax: 1 << 30}
+	k := keyrules.Settings{By: keyrules.ByHeader + keyrules.By(d.IntN(3)), Window: time.Duration(60+d.IntN(180)) * time.Second, KeysMax: keyrules.NoKeysMax}
 	if k.By == keyrules.ByHeader || s.Settings.Compaction.Compact {
 		k.By, k.Header = keyrules.ByHeader, keyHeaders[d.IntN(len(keyHeaders))]
 	}
@@ -69,7 +69,7 @@ func (w *world) reconfigure() {
 func (w *world) healKeys() {
 	next := w.keySettings[len(w.keySettings)-1]
 	if next.WindowMin > 0 {
-		next.KeysMax = 1 << 30
+		next.KeysMax = keyrules.NoKeysMax
 	}
 	w.announceKeySettings(next)
 }

@@ -38,7 +38,7 @@ func (w *world) drillTopic() {
 	order := w.rng.Perm(len(w.partitions))
 	d := &topicDrill{world: w, own: w.partitions[order[0]], other: w.partitions[order[1]], settings: keyrules.Settings{
 		By: keyrules.ByHeader, Header: keyHeaders[0], Partitions: int32(len(w.partitions)),
-		Conflict: keyrules.ConflictDeadLetter, Window: 3 * time.Minute, KeysMax: 1 << 30,
+		Conflict: keyrules.ConflictDeadLetter, Window: 3 * time.Minute, KeysMax: keyrules.NoKeysMax,
 	}}
 	w.swarm.RequestTimeout = livenessMax
 	d.wait(w.swarm.Safety + w.skipped + max(w.swarm.MaxDowntime, keyround.Timeout) - w.now) // for the last faults
