@@ -119,7 +119,9 @@ func (p *producedPartition) recordErrors() wire.RecordErrors {
 	case errors.Is(p.ack.Err, partition.ErrKeyless):
 		return wire.RecordErrors{Indexes: p.keyless, Message: msgKeyless}
 	case errors.Is(p.ack.Err, partition.ErrKeyMissing) && p.keys != nil:
-		return wire.RecordErrors{Indexes: p.keys.missing, Message: msgKeyMissing}
+		// Java and librdkafka show a record's message instead of the batch's, which names the headers.
+		first, _ := errcode.Message(errcode.InvalidRecord, p.ack.Err)
+		return wire.RecordErrors{Indexes: p.keys.missing, Message: msgKeyMissing, First: first}
 	default:
 		return wire.RecordErrors{}
 	}

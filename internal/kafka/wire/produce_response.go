@@ -33,6 +33,8 @@ type ProduceResult struct {
 type RecordErrors struct {
 	Indexes []int32
 	Message string
+	// First, unless it is empty, is the message of the first record. It may be too long to repeat.
+	First string
 }
 
 // ProduceEncoder appends the body of a Produce response, v0 to v13, to Dst. Call Begin; then Topic,
@@ -73,9 +75,11 @@ func (e *ProduceEncoder) Partition(r ProduceResult) {
 	}
 	if e.Version >= 8 {
 		dst = appendArrayLength(dst, len(r.RecordErrors.Indexes), e.flexible())
+		message := cmp.Or(r.RecordErrors.First, r.RecordErrors.Message)
 		for _, index := range r.RecordErrors.Indexes {
 			dst = binary.BigEndian.AppendUint32(dst, uint32(index))
-			dst = appendNoTags(appendMessage(dst, r.RecordErrors.Message, e.flexible()), e.flexible())
+			dst = appendNoTags(appendMessage(dst, message, e.flexible()), e.flexible())
+			message = r.RecordErrors.Message
 		}
 		dst = appendMessage(dst, r.Message, e.flexible())
 	}

@@ -1,6 +1,7 @@
 package keyrules
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -99,7 +100,7 @@ func (s *State) Decide(
 	}
 	if k.Missing > 0 && settings.Missing == MissingReject {
 		return Verdict{}, fmt.Errorf("%w: record %d of %d has %s, and dedup.missing=reject",
-			ErrMissingKey, k.firstMissing, k.Records, settings.lack())
+			ErrMissingKey, k.firstMissing, k.Records, settings.lack(k.firstHeaders))
 	}
 
 	v := s.findDuplicates(k, lookup, elsewhere)
@@ -134,10 +135,10 @@ func (k *Keys) CheckLimits() error {
 }
 
 // lack describes a record without an idempotency key.
-func (s *Settings) lack() string {
+func (s *Settings) lack(headers string) string {
 	switch s.By {
 	case ByHeader:
-		return fmt.Sprintf("no value in a header %q", s.Header)
+		return fmt.Sprintf("no value in a header %q (its headers: %s)", s.Header, cmp.Or(headers, "none"))
 	case ByKey:
 		return "no record key"
 	default:

@@ -180,3 +180,30 @@ func TestRewrittenBatchMayGrowUpToTheLimit(t *testing.T) {
 		t.Errorf("above the limit: error = %v, want ErrNoRoom", err)
 	}
 }
+
+func TestMissingKeyErrorNamesTheHeaders(t *testing.T) {
+	settings := testSettings()
+	settings.Missing = MissingReject
+	s := stateWith(settings)
+
+	secret := []byte("secret")
+	for want, headers := range map[string][]kmsg.Header{
+		`(its headers: none)`:                  nil,
+		`(its headers: "i_d", "trace")`:        {{Key: "i_d", Value: secret}, {Key: "trace", Value: secret}},
+		`(its headers: "id" (empty))`:          {{Key: "id", Value: []byte{}}},
+		`(its headers: "\x1b[2J\n\xff\u202e")`: {{Key: "\x1b[2J\n\xff\u202e", Value: secret}},
+		`\x00\x00"... and 998 more)`:           slices.Repeat([]kmsg.Header{{Key: strings.Repeat("\x00", 1000), Value: secret}}, 1000),
+	} {
+		keys := extract(t, s.Scheme(), payment("a", "1"), kmsg.Record{Headers: headers}, payment("", "2"))
+		_, err := s.Decide(keys, nil, nil)
+		if !errors.Is(err, ErrMissingKey) {
+			t.Fatalf("error = %v, want %v", err, ErrMissingKey)
+		}
+
+		text := err.Error()
+		named := strings.Contains(text, `record 1 of 3 has no value in a header "id"`) && strings.Contains(text, want)
+		if !named || len(text) > 750 || strings.Contains(text, string(secret)) {
+			t.Errorf("error = %q, want at most 750 bytes with %q and no value", text, want)
+		}
+	}
+}

@@ -2,7 +2,9 @@ package keyrules
 
 import (
 	"encoding/binary"
+	"fmt"
 	"math/bits"
+	"strconv"
 
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
@@ -60,6 +62,8 @@ type Keys struct {
 	TooMany bool
 
 	firstMissing int32 // an offset delta
+	// firstHeaders lists the headers of that record for an error message. It is set only with ByHeader.
+	firstHeaders string
 	// firsts holds, for each key of List, the position of the first with its fingerprint. It is nil
 	// if all fingerprints differ.
 	firsts []int32
@@ -77,6 +81,9 @@ func (k *Keys) noteMissing(r *record.Record, delta int32) {
 	k.Missing++
 	if k.Missing == 1 {
 		k.firstMissing = delta
+		if k.scheme.by == ByHeader {
+			k.firstHeaders = listHeaders(r)
+		}
 	}
 
 	if name, value := k.scheme.headerInOtherCase(r); len(value) > 0 {
@@ -85,6 +92,42 @@ func (k *Keys) noteMissing(r *record.Record, delta int32) {
 			k.Spelling = string(name)
 		}
 	}
+}
+
+const (
+	// listedNameBytes is how much listHeaders shows of one name.
+	listedNameBytes = 64
+	// listedHeadersBytes is the length from which it only counts further headers.
+	listedHeadersBytes = 300
+)
+
+// listHeaders returns the quoted names of a record's headers, or "" if it has none. The names come
+// from a client, so their length and number are limited. Values may be secret, and are left out.
+func listHeaders(r *record.Record) string {
+	var list []byte
+	omitted := 0
+	for name, value := range r.Headers() {
+		if len(list) >= listedHeadersBytes {
+			omitted++
+			continue
+		}
+		if len(list) > 0 {
+			list = append(list, ", "...)
+		}
+
+		list = strconv.AppendQuote(list, string(name[:min(len(name), listedNameBytes)]))
+		if len(name) > listedNameBytes {
+			list = append(list, "..."...)
+		}
+		if len(value) == 0 {
+			list = append(list, " (empty)"...)
+		}
+	}
+
+	if omitted > 0 {
+		list = fmt.Appendf(list, " and %d more", omitted)
+	}
+	return string(list)
 }
 
 // keepRaw copies the next key of a batch whose records have plainBytes. Keys often have one length.
