@@ -257,8 +257,8 @@ soak-keys: tools
 	go test ./internal/replication/keyrules -run NONE -fuzz FuzzExtractAndRewrite -fuzztime 30s
 	$(SOAK_TEST) ./internal/replication/partition -run 'KeyDecisions|KeepsKeysExact' -keys.seeds 1000
 	go run ./test/chaos/cluster --keys --duration 30m
-	for placement in together spread; do \
-		go run ./test/chaos/cluster --spread-keys topic --placement $$placement --duration 30m \
+	for variant in together spread 'spread --dead-letter-conflicts'; do \
+		go run ./test/chaos/cluster --spread-keys topic --placement $$variant --duration 30m \
 			--clients none --producers 1 --partitions 1 --rate 10 \
 			--faults kill,kill-most,kill-all,pause,isolate,one-way,restart,transfer || exit; \
 	done

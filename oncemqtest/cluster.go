@@ -238,7 +238,8 @@ func (c *Cluster) CreateTopicWithConfigs(name string, partitions int, configs ma
 
 // IdempotencyKeys returns the configs that `oncemq topic create --idempotency-keys` sets, for
 // [Cluster.CreateTopicWithConfigs]. The topic then stores one record for each value of the header
-// idempotency-key, in whichever partition. The caller may change the map.
+// idempotency-key, in whichever partition, and rejects a conflict and a record without that header.
+// The caller may change the map.
 func IdempotencyKeys() map[string]string { return settings.RecommendedKeys() }
 
 // Leader returns the ID of the node that leads a partition, and waits for an election if necessary.

@@ -13,7 +13,7 @@ import (
 func TestFlushAndCloseReturnTheFailedRecords(t *testing.T) {
 	t.Parallel()
 	ctx, cluster := hangContext(t), oncemqtest.Start(t)
-	cluster.CreateTopicWithConfigs("payments", 2, map[string]string{"dedup.by": "header"})
+	cluster.CreateTopicWithConfigs("payments", 2, map[string]string{"dedup.by": "header", "dedup.missing": "store"})
 	p := newProducer(t, cluster.BootstrapServers())
 	// The first record does not enter the buffer, and the broker rejects the second one's timestamp.
 	record := func(partition int32) producer.Record {

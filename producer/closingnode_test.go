@@ -3,7 +3,6 @@ package producer
 import (
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/testutil/brokershim"
 	"github.com/oncemq/oncemq/oncemqtest"
 )
@@ -11,7 +10,7 @@ import (
 func TestProducerSkipsANodeThatClosesConnections(t *testing.T) {
 	t.Parallel()
 	cluster := oncemqtest.Start(t)
-	cluster.CreateTopicWithConfigs("t", 1, settings.RecommendedKeys())
+	cluster.CreateTopicWithConfigs("t", 1, map[string]string{"dedup.by": "header", "dedup.missing": "store"})
 
 	// Each call has a producer of its own, which has yet to find a working node.
 	for place, addClosingNode := range brokershim.ClosingNodePlaces {

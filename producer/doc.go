@@ -40,11 +40,11 @@
 // [Producer.LookupKey] finds the stored record. Create the topic with
 // `oncemq topic create --idempotency-keys`, so that no conflicting record is lost.
 //
-// With dedup.scope=topic, which `oncemq topic create --idempotency-keys` sets, a key holds in all
-// partitions. While one of them is unavailable, the producer retries records with new keys until
-// delivery.timeout.ms. By default each partition has its own keys, so every send must have the same
-// Key and Partition, other clients must use the same partitioner, and the partition count must stay
-// the same.
+// With the default, dedup.scope=topic, a key holds in all partitions. While one of them is
+// unavailable, the producer retries records with new keys until delivery.timeout.ms. With
+// dedup.scope=partition each partition has its own keys, so every send must have the same Key and
+// Partition, other clients must use the same partitioner, and the partition count must stay the
+// same.
 //
 // A record with a known IdempotencyKey and another Key or Value is a conflict. By default the
 // broker acknowledges and drops it, so the send succeeds although that payload is not stored. With

@@ -9,7 +9,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/producerconfig"
 	"github.com/oncemq/oncemq/oncemqtest"
 )
@@ -17,7 +16,7 @@ import (
 func TestKeysOfAWholeTopicAcrossAFailover(t *testing.T) {
 	t.Parallel()
 	cluster := oncemqtest.Start(t, oncemqtest.Nodes(3))
-	cluster.CreateTopicWithConfigs("t", 2, settings.RecommendedKeys())
+	cluster.CreateTopicWithConfigs("t", 2, map[string]string{"dedup.by": "header", "dedup.conflict": "dead-letter"})
 	p, at, key := open(t, cluster.BootstrapServers(), eager), time.Now().Truncate(time.Second), strings.Repeat("\xff", 1024)
 	send := func(partition int32, r Record, offset int64, duplicate bool) {
 		t.Helper()
@@ -39,8 +38,8 @@ func TestKeysOfAWholeTopicAcrossAFailover(t *testing.T) {
 	if err != nil || len(found.Holders) != 1 {
 		t.Fatalf("lookup = %+v, %v, want one holder", found, err)
 	}
-	if h, day := found.Holders[0], 24*time.Hour; h.Partition != 1 || h.Offset != 0 || !h.Timestamp.Equal(at) || h.Remaining.Round(day) != day {
-		t.Errorf("holder = %+v, want offset 0 of partition 1 at %v for about a day", h, at)
+	if h, day := found.Holders[0], 24*time.Hour; h.Partition != 1 || h.Offset != 0 || !h.Timestamp.Equal(at) || h.Remaining.Round(day) != 30*day {
+		t.Errorf("holder = %+v, want offset 0 of partition 1 at %v for about 30 days", h, at)
 	}
 	if found, err := p.LookupKey(t.Context(), "t", "overridden"); err != nil || len(found.Holders) > 0 || found.Incomplete != nil {
 		t.Errorf("lookup of an absent key = %+v, %v", found, err)

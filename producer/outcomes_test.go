@@ -11,7 +11,7 @@ import (
 func TestReceiptTellsConflictsOrSaysThatItCannot(t *testing.T) {
 	t.Parallel()
 	cluster := oncemqtest.Start(t)
-	cluster.CreateTopicWithConfigs("t", 1, map[string]string{"dedup.by": "header"})
+	cluster.CreateTopicWithConfigs("t", 1, map[string]string{"dedup.by": "header", "dedup.conflict": "drop"})
 	p := open(t, cluster.BootstrapServers(), "linger.ms=60000")
 
 	// sendBatch sends pairs of idempotency key and value in one batch.

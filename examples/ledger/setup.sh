@@ -9,8 +9,6 @@ printf '%s\n' "$outbox" | psql -d "$SHOP_DB" -v ON_ERROR_STOP=1 -f - -f shop.sql
 psql -d "$LEDGER_DB" -v ON_ERROR_STOP=1 -f ledger.sql
 psql -d "$PROVIDER_DB" -v ON_ERROR_STOP=1 -f provider.sql
 
-# Retention does not wait for consumers, so any limit could delete a payment that is not booked yet.
-oncemq topic create payments -b "$BOOTSTRAP_SERVERS" --partitions 6 --idempotency-keys \
-  --config dedup.missing=reject --config dedup.window.ms=604800000 --config retention.ms=-1
+oncemq topic create payments -b "$BOOTSTRAP_SERVERS" --partitions 6 --idempotency-keys
 oncemq group create chargers -b "$BOOTSTRAP_SERVERS" --share --topic payments \
   --config share.fetch.max.records=10

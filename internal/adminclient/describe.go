@@ -28,6 +28,9 @@ type Topic struct {
 	ReplicationFactor int `json:"replication_factor"`
 	// Configs holds the non-default settings by name, or null if they are unavailable.
 	Configs map[string]string `json:"configs"`
+	// EarlierDefaults holds by name the defaults of idempotency keys that the topic has from before
+	// cluster version 6.
+	EarlierDefaults map[string]string `json:"earlier_defaults,omitempty"`
 	// KeyScope is where an idempotency key holds: "partition" or "topic". It is absent if the topic
 	// has no dedup.by, or its settings are unavailable.
 	KeyScope string `json:"dedup_scope,omitempty"`
@@ -40,9 +43,13 @@ type Topic struct {
 	Partitions []Partition `json:"partitions"`
 }
 
-// SetConfigs sets Configs and KeyScope.
+// SetConfigs sets Configs, EarlierDefaults and KeyScope from a result of NonDefaultConfigs, or nil.
 func (t *Topic) SetConfigs(configs map[string]string) {
-	t.Configs, t.KeyScope = configs, settings.TopicKeys(configs).Scope()
+	if configs != nil {
+		t.Configs = settings.Load(configs)
+	}
+	t.EarlierDefaults = settings.EarlierKeyDefaults(configs)
+	t.KeyScope = settings.TopicKeys(configs).Scope()
 }
 
 // Partition describes one partition. Unknown values are null.

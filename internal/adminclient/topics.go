@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
@@ -44,7 +45,8 @@ func InSync(p kadm.PartitionDetail) []int32 {
 	return slices.DeleteFunc(slices.Clone(p.ISR), func(node int32) bool { return slices.Contains(p.OfflineReplicas, node) })
 }
 
-// NonDefaultConfigs returns the settings that are set on each topic or on the brokers.
+// NonDefaultConfigs returns the settings that are set on each topic or on the brokers, with the notes
+// of settings.NoteDefaults.
 func (c *Client) NonDefaultConfigs(ctx context.Context, topics []string) Results[string, map[string]string] {
 	return AskAboutTopics(ctx, c.topicPages(), topics, func(ctx context.Context, page []string) (Results[string, map[string]string], error) {
 		got := make(Results[string, map[string]string], len(page))
@@ -56,16 +58,52 @@ func (c *Client) NonDefaultConfigs(ctx context.Context, topics []string) Results
 				got[topic.Name] = Result[map[string]string]{Err: BrokerError(topic.Err, topic.ErrMessage)}
 				continue
 			}
-			set := make(map[string]string)
-			for _, config := range topic.Configs {
-				if config.Source != kmsg.ConfigSourceDefaultConfig {
-					set[config.Key] = config.MaybeValue()
-				}
-			}
-			got[topic.Name] = Result[map[string]string]{Value: set}
+			got[topic.Name] = Result[map[string]string]{Value: NonDefault(topic.Configs)}
 		}
 		return got, err
 	})
+}
+
+// NonDefault is NonDefaultConfigs for the described configs of one topic.
+func NonDefault(configs []kadm.Config) map[string]string {
+	set := make(map[string]string)
+	defaults := make(map[string]string)
+	for _, config := range configs {
+		switch {
+		case config.Source != kmsg.ConfigSourceDefaultConfig:
+			set[config.Key] = config.MaybeValue()
+		case config.Value != nil:
+			defaults[config.Key] = *config.Value
+		}
+
+		// The default counts again once an override is removed.
+		for _, synonym := range config.Synonyms {
+			if synonym.Source == kmsg.ConfigSourceDefaultConfig && synonym.Key == config.Key && synonym.Value != nil {
+				defaults[config.Key] = *synonym.Value
+			}
+		}
+	}
+
+	settings.NoteDefaults(set, defaults)
+	return set
+}
+
+// HasEarlierDefaults reports whether a new topic gets the defaults from before cluster version 6. It
+// needs no ACL.
+func (c *Client) HasEarlierDefaults(ctx context.Context) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeouts.Request)
+	defer cancel()
+
+	resp, err := Hedged(ctx, func(ctx context.Context) (*kmsg.MetadataResponse, error) {
+		req := kmsg.NewPtrMetadataRequest()
+		req.Topics = []kmsg.MetadataRequestTopic{} // nil would ask for all
+		wire.RequestClusterVersion(req)
+		return req.RequestWith(ctx, c.Kafka)
+	})
+	if err != nil {
+		return false, err
+	}
+	return wire.HasEarlierDefaults(resp), nil
 }
 
 // corruptReplicas returns the nodes with a corrupt replica, by topic and partition. They are nil if

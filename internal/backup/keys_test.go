@@ -24,6 +24,7 @@ func startKeyedNode(t *testing.T, policy string) *testNode {
 	n := startNode(t, memfs.New(), manualCleaning)
 	_, err := n.admin.CreateTopic(t.Context(), 1, 1, map[string]*string{
 		"dedup.by": new("header"), "cleanup.policy": &policy, "retention.ms": new("-1"), "min.cleanable.dirty.ratio": new("0"),
+		"dedup.missing": new("store"), // the records that roll its segments have no key
 	}, "orders")
 	noError(t, err)
 	n.wantStored(0, 30, span(0, 30))

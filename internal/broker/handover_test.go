@@ -90,7 +90,7 @@ func TestRetryOfAStoredBatchSucceedsAfterAHandover(t *testing.T) {
 		t.Run("dedup.by="+by, func(t *testing.T) {
 			t.Parallel()
 			cluster := brokertest.Start(t, 1)
-			c := startOriginal(t, cluster.Addr(1), map[string]*string{"dedup.by": &by})
+			c := startOriginal(t, cluster.Addr(1), map[string]*string{"dedup.by": &by, "dedup.missing": new("store")})
 			c.wantProduced("0", kafkatest.Batch(1, 0, 0, 1, "a"))
 			c.mustHandOver()
 

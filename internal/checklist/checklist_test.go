@@ -41,7 +41,7 @@ type cluster struct {
 
 // safeCluster follows the manual. Its topic of payments has once stored records without a key.
 func safeCluster() cluster {
-	const inherited = "min.insync.replicas=1 producer.sequence.reuse=reject "
+	const inherited = "min.insync.replicas=1 producer.sequence.reuse=reject dedup.window.ms=86400000 "
 	s := &Snapshot{Version: 5, ACLs: adminapi.ACLMode{Mode: "enforce", SuperUsers: []string{"User:admin"}}, PaymentsNamed: true}
 	for id := range int32(3) {
 		s.Nodes = append(s.Nodes, Node{ID: id + 1, VersionMax: 5, Configs: configs(inherited + "auto.create.topics.enable=false")})

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -18,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/mirror/configs"
@@ -101,6 +103,8 @@ func openCluster(cfg Config, role string, connection []kgo.Opt, clientID string)
 type metadata struct {
 	cluster string
 	topics  map[string]topicMetadata // without those that do not exist
+	// earlierDefaults means that a new topic gets the defaults from before cluster version 6.
+	earlierDefaults bool
 }
 
 type topicMetadata struct {
@@ -145,6 +149,9 @@ func (c *cluster) metadata(ctx context.Context, of ...topicPartition) (metadata,
 		for _, name := range names {
 			req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
 		}
+		if c.role == destinationRole {
+			wire.RequestClusterVersion(req)
+		}
 		return req.RequestWith(ctx, c.Kafka)
 	})
 	if err == nil {
@@ -168,6 +175,7 @@ func (c *cluster) parseMetadata(resp *kmsg.MetadataResponse) (metadata, error) {
 	}
 
 	m := metadata{cluster: *resp.ClusterID, topics: make(map[string]topicMetadata, len(resp.Topics))}
+	m.earlierDefaults = wire.HasEarlierDefaults(resp)
 	for _, t := range resp.Topics {
 		if t.Topic == nil || t.ErrorCode == kerr.UnknownTopicOrPartition.Code {
 			continue
@@ -188,7 +196,7 @@ func (c *cluster) parseMetadata(resp *kmsg.MetadataResponse) (metadata, error) {
 }
 
 // configs returns all values of the topics' settings, including the defaults. On the destination it
-// omits an inherited configs.MinInSync, as configs.Plan.Changes requires.
+// omits some inherited ones and adds notes, as configs.Plan.Changes requires.
 func (c *cluster) configs(ctx context.Context, topics []string) adminclient.Results[string, map[string]string] {
 	type results = adminclient.Results[string, map[string]string]
 	describe := func(ctx context.Context, page []string) (results, error) {
@@ -198,10 +206,13 @@ func (c *cluster) configs(ctx context.Context, topics []string) adminclient.Resu
 			values := make(map[string]string, len(t.Configs))
 			for _, config := range t.Configs {
 				inherited := config.Source != kmsg.ConfigSourceDynamicTopicConfig
-				omitted := c.role == destinationRole && config.Key == configs.MinInSync && inherited
+				omitted := c.role == destinationRole && configs.Omits(config.Key) && inherited
 				if config.Value != nil && !omitted {
 					values[config.Key] = *config.Value
 				}
+			}
+			if c.role == destinationRole {
+				maps.Copy(values, settings.DefaultNotes(adminclient.NonDefault(t.Configs)))
 			}
 			got[t.Name] = adminclient.Result[map[string]string]{Value: values, Err: t.Err}
 		}

@@ -44,11 +44,11 @@ func rarely(cfg *mirror.Config) { cfg.Interval = 30 * time.Second }
 // The copier brings the payments 10 to 19 before the settings that give them their keys.
 func TestMirrorLearnsTheKeysOfRecordsThatOvertookTheirSettings(t *testing.T) {
 	tests := map[string]struct{ before, changes []string }{
-		"turned on":         {changes: []string{"dedup.by=header"}},
-		"other source":      {before: []string{"dedup.by=key"}, changes: []string{"dedup.by=header"}},
-		"other header":      {before: []string{"dedup.by=header"}, changes: []string{"dedup.header=Payment-ID"}},
-		"any case":          {before: []string{"dedup.by=header", "dedup.header=payment-id"}, changes: []string{"dedup.header.match=ignore-case"}},
-		"across partitions": {changes: []string{"dedup.by=header", "dedup.scope=topic"}},
+		"turned on":     {changes: []string{"dedup.by=header"}},
+		"other source":  {before: []string{"dedup.by=key"}, changes: []string{"dedup.by=header"}},
+		"other header":  {before: []string{"dedup.by=header"}, changes: []string{"dedup.header=Payment-ID"}},
+		"any case":      {before: []string{"dedup.by=header", "dedup.header=payment-id", "dedup.header.match=exact", "dedup.missing=store"}, changes: []string{"dedup.header.match=ignore-case"}},
+		"per partition": {changes: []string{"dedup.by=header", "dedup.scope=partition"}},
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"regexp"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -57,6 +58,9 @@ func selects(name string, included, excluded Pattern) bool {
 type Override struct {
 	Topics Pattern
 	Values map[string]string
+	// Protects marks the override of --idempotency-keys. A mirror then also gets the settings without
+	// which its source's values or earlier defaults would let it store a copy or lose a conflict.
+	Protects bool
 }
 
 // Overrides are applied in their order, so the last one wins.
@@ -71,4 +75,9 @@ func (o Overrides) For(topic string) map[string]string {
 		}
 	}
 	return values
+}
+
+// protect reports whether an override with Protects applies to a topic.
+func (o Overrides) protect(topic string) bool {
+	return slices.ContainsFunc(o, func(override Override) bool { return override.Protects && override.Topics.Matches(topic) })
 }

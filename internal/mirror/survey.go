@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/mirror/configs"
 )
@@ -19,6 +20,8 @@ type survey struct {
 	others []*topic // the mirrors of the same source that are not selected
 
 	destinationID string // of the cluster
+	// earlierDefaults means that a new mirror gets the defaults from before cluster version 6.
+	earlierDefaults bool
 }
 
 // topic is a selected topic of the source, or a mirror whose topic the source no longer has.
@@ -47,8 +50,8 @@ func (t *topic) outdated() bool { return t.create != nil || t.grow > 0 }
 
 func (t *topic) sealed() bool { return t.mirror != nil && t.mirror.State == adminapi.MirrorSealed }
 
-func isCompacted(settings map[string]string) bool {
-	return strings.Contains(settings["cleanup.policy"], "compact")
+func isCompacted(values map[string]string) bool {
+	return strings.Contains(values["cleanup.policy"], "compact")
 }
 
 // partitions returns those of the mirror.
@@ -114,7 +117,7 @@ func (c clusters) survey(ctx context.Context, cfg Config, selects func(topic str
 		return nil, err
 	}
 
-	s := &survey{source: source, destinationID: destination.cluster}
+	s := &survey{source: source, destinationID: destination.cluster, earlierDefaults: destination.earlierDefaults}
 	topics := make(map[string]*topic)
 	for name := range source.topics {
 		if selects(name) {
@@ -200,12 +203,12 @@ func (c clusters) compareSettings(ctx context.Context, cfg Config, s *survey) {
 
 		t.mayBeCompacted = t.err != nil || isCompacted(t.settings) || isCompacted(wanted[t.name].Value)
 		if t.err == nil {
-			t.err = t.planSettings(cfg, s.source, wanted[t.name].Value)
+			t.err = t.planSettings(cfg, s, wanted[t.name].Value)
 		}
 	}
 }
 
-func (t *topic) planSettings(cfg Config, source metadata, wanted map[string]string) error {
+func (t *topic) planSettings(cfg Config, s *survey, wanted map[string]string) error {
 	given := cfg.Overrides.For(t.name)
 	overrides := make(map[string]string)
 	var remembered []string
@@ -215,6 +218,13 @@ func (t *topic) planSettings(cfg Config, source metadata, wanted map[string]stri
 		maps.DeleteFunc(overrides, func(name, _ string) bool { return !slices.Contains(remembered, name) })
 	}
 	maps.Copy(overrides, given)
+
+	if cfg.Overrides.protect(t.name) {
+		for name, value := range t.missingProtections(s, wanted, overrides) {
+			given[name] = value
+			overrides[name] = value
+		}
+	}
 
 	plan := configs.Translate(wanted, overrides)
 	if err := plan.Err(); err != nil {
@@ -232,14 +242,27 @@ func (t *topic) planSettings(cfg Config, source metadata, wanted map[string]stri
 		return nil
 	}
 
-	original := source.topics[t.name]
+	original := s.source.topics[t.name]
 	t.create = &adminapi.NewMirror{
 		Topic:       t.name,
 		Partitions:  int32(len(original.leaders)),
 		Replication: cfg.Replication,
 		Configs:     plan.Initial(),
-		Source:      adminapi.MirrorSource{Cluster: source.cluster, Topic: original.id},
+		Source:      adminapi.MirrorSource{Cluster: s.source.cluster, Topic: original.id},
 		Overridden:  slices.Sorted(maps.Keys(overrides)),
 	}
 	return nil
+}
+
+// missingProtections returns the further overrides that --idempotency-keys needs for this mirror.
+func (t *topic) missingProtections(s *survey, wanted, overrides map[string]string) map[string]string {
+	after := settings.DefaultNotes(t.settings)
+	maps.Copy(after, configs.Translate(wanted, overrides).Copied)
+	if s.earlierDefaults {
+		after = settings.WithEarlierDefaults(after)
+	}
+
+	missing := settings.TopicKeys(after).MissingProtections()
+	maps.DeleteFunc(missing, func(name, _ string) bool { return overrides[name] != "" })
+	return missing
 }

@@ -111,6 +111,17 @@ func (p *producedPartition) recordErrors() wire.RecordErrors {
 		return wire.RecordErrors{Indexes: []int32{long.Delta}, Message: keyrules.ErrKeyTooLong.Error()}
 	}
 
+	if missing, ok := errors.AsType[*keyrules.MissingError](p.ack.Err); ok {
+		// A partition that had no keys yet when the batch was validated knows only of the first record.
+		indexes := []int32{missing.Delta}
+		if p.keys != nil && len(p.keys.missing) > 0 {
+			indexes = p.keys.missing
+		}
+
+		// Java and librdkafka show a record's message instead of the batch's, which names the headers.
+		return wire.RecordErrors{Indexes: indexes, Message: msgKeyMissing, First: missing.Error()}
+	}
+
 	switch named, ok := errors.AsType[*partition.RecordsError](p.ack.Err); {
 	case ok && p.mixed():
 		return wire.RecordErrors{Indexes: named.Deltas, Message: errcode.MsgKeyDuplicate}
@@ -118,10 +129,6 @@ func (p *producedPartition) recordErrors() wire.RecordErrors {
 		return wire.RecordErrors{Indexes: named.Deltas, Message: errcode.MsgKeyConflict}
 	case errors.Is(p.ack.Err, partition.ErrKeyless):
 		return wire.RecordErrors{Indexes: p.keyless, Message: msgKeyless}
-	case errors.Is(p.ack.Err, partition.ErrKeyMissing) && p.keys != nil:
-		// Java and librdkafka show a record's message instead of the batch's, which names the headers.
-		first, _ := errcode.Message(errcode.InvalidRecord, p.ack.Err)
-		return wire.RecordErrors{Indexes: p.keys.missing, Message: msgKeyMissing, First: first}
 	default:
 		return wire.RecordErrors{}
 	}

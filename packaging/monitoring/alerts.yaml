@@ -360,7 +360,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Node {{ $labels.instance }} evicts idempotency keys early
-          description: Keys last less than dedup.window.ms. Raise dedup.keys.max.
+          description: Keys last less than dedup.window.ms. Remove or raise the topic's dedup.keys.max.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
       - alert: OnceMQIdempotencyKeyConflicts

@@ -11,9 +11,14 @@ import (
 // This file probes what came with release 0.3.0. That needs further topics, so it has a broker of
 // its own, and the facts of the other one stay those of the earlier releases.
 
+// keysOfRelease5 give a topic the settings that --idempotency-keys gave it up to release 0.5.0.
+const keysOfRelease5 = "--config dedup.conflict=dead-letter --config dedup.header.match=ignore-case " +
+	"--config dedup.missing=store --config dedup.scope=topic"
+
 // keyCommands run in order, before keyRequests.
 var keyCommands = []clientCase{
 	{line: "topic create invoices --idempotency-keys --json"},
+	{line: "topic alter invoices " + keysOfRelease5},
 	{line: "produce invoices -H idempotency-key=invoice-1 -v --json", stdin: `{"payload": "40.00"}`},
 	{line: "produce invoices -v --json -H idempotency-key=invoice-1", stdin: `{"payload": "40.00"}`},
 	{line: "key get invoices invoice-1 --json"},

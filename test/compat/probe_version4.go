@@ -14,6 +14,7 @@ import (
 
 var conflictCommands = []clientCase{
 	{line: "topic create charges --idempotency-keys"},
+	{line: "topic alter charges " + keysOfRelease5},
 	{line: "produce charges --json -v", stdin: `{"payload": "40.00", "idempotency_key": "charge-1"}`},
 	{line: "produce charges -v --json", stdin: `{"payload": "99.00", "idempotency_key": "charge-1"}`},
 	{line: "produce charges --from-line 9", stdin: "40.00"},

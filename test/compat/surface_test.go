@@ -6,6 +6,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -99,6 +100,10 @@ func TestSettingLimitsOfEveryReleaseAreAccepted(t *testing.T) {
 	}
 }
 
+// changedKeyDefault matches the facts that the safe defaults of idempotency keys have ended.
+var changedKeyDefault = regexp.MustCompile(`^topic-setting dedup\.(conflict|header\.match|keys\.max|missing|scope|window\.ms): default ` +
+	`|^run topic create invoices --idempotency-keys --json: json \.configs\.dedup\.(conflict|header\.match|scope) `)
+
 func TestSurfaceOfEveryReleaseIsKept(t *testing.T) {
 	t.Parallel()
 	binary, err := brokerproc.Build(t.Context(), t.TempDir())
@@ -115,7 +120,7 @@ func TestSurfaceOfEveryReleaseIsKept(t *testing.T) {
 		t.Fatal("the probe timed out")
 	}
 	for _, release := range releases(t) {
-		recorded := readLines(t, filepath.Join(release, "surface.txt"))
+		recorded := slices.DeleteFunc(readLines(t, filepath.Join(release, "surface.txt")), changedKeyDefault.MatchString)
 		if report := lostFacts(recorded, facts); report != "" {
 			t.Errorf("facts of %s that no longer hold (-), with new facts on the same subjects (+):\n%s",
 				filepath.Base(release), report)

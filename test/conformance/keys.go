@@ -120,7 +120,10 @@ func (r *keyedRun) createTopic() error {
 	if r.client == "kcat" { // it cannot give each record its own header
 		by = "key"
 	}
-	_, err = conn.CreateReplicatedTopic(keyedName, int32(len(codecs)), 1, map[string]string{"dedup.by": by})
+
+	// Each partition gets the same keys, and a duplicate has another value than its original.
+	configs := map[string]string{"dedup.by": by, "dedup.scope": "partition", "dedup.conflict": "drop"}
+	_, err = conn.CreateReplicatedTopic(keyedName, int32(len(codecs)), 1, configs)
 	return err
 }
 

@@ -114,7 +114,7 @@ func (g *gapTopics) expect(topic string, partition int32, values []string) {
 
 // writeDuplicates has the first, middle or last records of batches dropped, also at the log end.
 func (g *gapTopics) writeDuplicates(topic string) error {
-	if err := g.createTopic(topic, 1, "dedup.by=key"); err != nil {
+	if err := g.createTopic(topic, 1, "dedup.by=key", "dedup.conflict=drop"); err != nil {
 		return err
 	}
 

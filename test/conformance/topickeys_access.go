@@ -30,7 +30,7 @@ func runKeyAccess(ctx context.Context, binary, dir string, out io.Writer) (err e
 		user, line, want string // want is part of the output, or of the error if fails is set
 		fails            bool
 	}{
-		{adminUser, "topic alter alice --idempotency-keys", "", false},
+		{adminUser, "topic alter alice --idempotency-keys --config dedup.conflict=dead-letter", "", false},
 		{"alice", "produce alice -H idempotency-key=invoice-17 -f " + amounts, "conflicting lines: 2", true},
 		{"alice", "key conflicts alice", "other-amount", false},
 		{"bob", "key conflicts alice", "grant access", true},

@@ -34,8 +34,8 @@ var outageStep = paymentStep{"NOT_ENOUGH_REPLICAS while a partition is down", (*
 const paymentsTopic = "payments"
 
 // keysAcrossNodes are the flags of a topic whose leaders check keys over the network, and fail one
-// by one.
-const keysAcrossNodes = "--idempotency-keys --config dedup.placement=spread"
+// by one. A conflict does not fail its batch, so that the offsets of its neighbors can be checked.
+const keysAcrossNodes = "--idempotency-keys --config dedup.conflict=dead-letter --config dedup.placement=spread"
 
 // duplicatesFirst starts a partition and a producer with whole batches of duplicates. The same
 // producer must then be able to store new keys.
@@ -99,8 +99,8 @@ func (r *paymentRun) changeAmount(ctx context.Context) error {
 func (r *paymentRun) addPartitions(ctx context.Context) error {
 	p := invoices("grown", 0, 100)
 	for _, commands := range [][]string{
-		{"topic create grown -p 2 --config dedup.by=header"},
-		{"topic alter grown --idempotency-keys", "topic alter grown --partitions 5"},
+		{"topic create grown -p 2 --config dedup.by=header --config dedup.scope=partition"},
+		{"topic alter grown --delete-config dedup.scope", "topic alter grown --partitions 5"},
 	} {
 		for _, line := range commands {
 			if _, err := r.oncemq(ctx, line); err != nil {

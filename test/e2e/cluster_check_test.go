@@ -77,10 +77,10 @@ func TestClusterCheckEndsAfterItsFixes(t *testing.T) {
 	c.expect(0, `set -e
 		oncemq cluster status --wait
 		oncemq topic create payments -p 2 --replication-factor 3 --config min.insync.replicas=3
-		oncemq topic create refunds -p 2 --replication-factor 2 --config dedup.by=header --config producer.sequence.reuse=acknowledge
+		oncemq topic create refunds -p 2 --replication-factor 2 --config dedup.by=header --config dedup.scope=partition --config dedup.conflict=drop --config dedup.missing=store --config producer.sequence.reuse=acknowledge
 		echo 40.00 | oncemq produce refunds
 		oncemq group reset workers --share --topic payments --to beginning --execute
-		oncemq topic create invoices --idempotency-keys --config dedup.missing=reject
+		oncemq topic create invoices --idempotency-keys --config dedup.conflict=dead-letter
 		oncemq acl mode audit --yes`)
 	c.fix(
 		"payment-keys topic payments", "key-settings topic refunds", "key-settings topic refunds", "missing-keys topic refunds",

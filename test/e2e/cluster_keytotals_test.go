@@ -16,7 +16,7 @@ import (
 func TestKeyTotalsSurviveFailoverAndRestore(t *testing.T) {
 	t.Parallel()
 	c := startClusterWith(t, brokerproc.ClusterConfig{Nodes: 3, Set: []string{"log.segment.entries=16"}})
-	topic, err := dialNode(t, c, 0).CreateReplicatedTopic(freshName(), 2, 3, keyConfigs("dedup.scope=topic", "dedup.placement=spread"))
+	topic, err := dialNode(t, c, 0).CreateReplicatedTopic(freshName(), 2, 3, keyConfigs(dropConflicts, storeMissing, "dedup.placement=spread"))
 	noError(t, err)
 	mustRun(t, c.Node(0), "k:a\n", "produce", topic.Name, "-p", "1", "-K", ":", "-H", "idempotency-key=a")
 	mustRun(t, c.Node(0), "b\nc\n", "produce", topic.Name, "-p", "1")
@@ -63,7 +63,7 @@ func TestKeyTotalsMetricOmitsConflictsAndVerify(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir()})
 	for _, topic := range []string{"payments", adminapi.VerifyTopicPrefix + "1"} {
-		mustRun(t, b, "", "topic", "create", topic, "--idempotency-keys")
+		mustRun(t, b, "", "topic", "create", topic, "--idempotency-keys", "--config", "dedup.conflict=dead-letter")
 		if e := runCLI(t, b, strings.NewReader("40\n41\n41\n"), "produce", topic, "-H", "idempotency-key=a"); !strings.Contains(e.stderr, "conflicting lines: 2-3") {
 			t.Fatalf("produce: %+v, want two conflicts", e)
 		}

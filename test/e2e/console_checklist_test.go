@@ -21,7 +21,7 @@ func TestConsoleShowsTheChecklist(t *testing.T) {
 			c.oncemq("group", "reset", injected, "--share", "--topic", "payments", "--to", "beginning", "--execute")
 		},
 		steps: func(c *console) {
-			c.oncemq("topic", "alter", "payments", "--delete-config", "dedup.missing")
+			c.oncemq("topic", "alter", "payments", "--config", "dedup.missing=store")
 			c.logIn("operator", "")
 			c.Click("aside a", "Checklist")
 			c.shows(verdict, "2 findings. Skipped 1 check.")

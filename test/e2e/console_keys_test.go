@@ -14,7 +14,7 @@ import (
 )
 
 var recommendedKeys = []string{
-	"dedup.by=header", "dedup.header.match=ignore-case", "dedup.scope=topic", "dedup.conflict=dead-letter",
+	"dedup.by=header", "dedup.header.match=ignore-case", "dedup.scope=topic", "dedup.conflict=reject", "dedup.missing=reject",
 }
 
 const (
@@ -32,6 +32,17 @@ func withHTTPStyleKey(topic, key, value string) *kgo.Record {
 func (c *console) awaitRecommendedKeys(topic string) {
 	c.t.Helper()
 	for name, value := range settings.RecommendedKeys() {
+		c.awaitSetting(topic, name, value)
+	}
+}
+
+// overrideSettings sets NAME=VALUE pairs on a topic.
+func (c *console) overrideSettings(topic string, assignments ...string) {
+	c.t.Helper()
+	for _, assignment := range assignments {
+		name, value, _ := strings.Cut(assignment, "=")
+		_, err := c.admin.AlterTopicConfigs(c.ctx, []kadm.AlterConfig{{Name: name, Value: &value}}, topic)
+		noError(c.t, err)
 		c.awaitSetting(topic, name, value)
 	}
 }
@@ -56,6 +67,8 @@ func (c *console) checkRecommendedKeys() {
 	c.submit("Create")
 	c.mentions("#summary", "Scope of keys Whole topic")
 	c.awaitRecommendedKeys("refunds")
+	c.overrideSettings("refunds", "dedup.conflict=dead-letter", "dedup.missing=store")
+	c.refresh()
 
 	c.Click(".tabs a", "Conflicts")
 	c.shows("#conflict-list .empty h3", "No conflicts")
@@ -78,7 +91,7 @@ func (c *console) checkRecommendedKeys() {
 
 func (c *console) checkKeyLookup() {
 	c.Click(".tabs a", "Idempotency keys")
-	c.shows("#keys tbody tr", "0 0 1 d 0 0 0 0", "1 1 1 d 1 0 0 0", "2 0 1 d 0 1 1 0")
+	c.shows("#keys tbody tr", "0 0 30 d 0 0 0 0", "1 1 30 d 1 0 0 0", "2 0 30 d 0 1 1 0")
 	c.mentions("#keys header", topicScopeCost)
 	c.Fill("[name=lookup]", injected+string(browser.Enter))
 	c.mentions("#lookup .notice", "No partition holds "+injected)
@@ -138,26 +151,26 @@ func (c *console) checkConflictList() {
 // settings.
 func (c *console) checkPartitionScope() {
 	c.produce(withHTTPStyleKey("payments", "invoice-2", "12.50"))
-	_, err := c.admin.AlterTopicConfigs(c.ctx, []kadm.AlterConfig{{Name: "dedup.conflict", Value: new("reject")}}, "payments")
-	noError(c.t, err)
-	c.awaitSetting("payments", "dedup.conflict", "reject")
+	c.overrideSettings("payments", "dedup.conflict=reject")
 	c.visit("topics/payments/keys")
 	c.mentions("#keys .notice", "Idempotency-Key")
 	c.mentions("#keys .notice", "set dedup.header.match=ignore-case")
 	c.mentions("#keys .figures", "Unchecked 1")
 	c.screenshot("keys-misspelled")
 	c.Click("button", "Use recommended settings")
-	c.shows("dialog .notice", "The topic will acknowledge conflicts instead of rejecting them.", topicScopeNote)
+	c.shows("dialog .notice", topicScopeNote)
 	c.submit("Save")
 	c.awaitRecommendedKeys("payments")
 	c.mentions("#summary", "Whole topic")
 
 	c.visit("topics/payments/settings?changed=true")
-	for setting, warning := range map[string]string{"dedup.scope": "Keys count per partition", "dedup.by": "will forget"} {
-		c.Click(`[aria-label="Reset `+setting+`"]`, "")
-		c.mentions("dialog .notice", warning)
-		c.Click("dialog button", "Close")
-	}
+	c.Click(`[aria-label="Edit dedup.scope"]`, "")
+	c.Fill("dialog [name=value]", "partition")
+	c.mentions("dialog .notice", "Keys count per partition")
+	c.Click("dialog button", "Close")
+	c.Click(`[aria-label="Reset dedup.by"]`, "")
+	c.mentions("dialog .notice", "will forget")
+	c.Click("dialog button", "Close")
 }
 
 // checkUnusualKeyStates makes the responses look like those of cluster version 2, and of

@@ -41,14 +41,8 @@ func (c *console) checkCreateTopic() {
 	}
 	c.awaitSetting("payments", "retention.ms", "86400000")
 
-	// The next steps check the console on a topic that has only dedup.by, as another tool can create.
-	var resets []kadm.AlterConfig
-	for _, name := range []string{settings.KeyScopeSetting, settings.KeyHeaderMatchSetting, settings.KeyConflictSetting} {
-		resets = append(resets, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: name})
-	}
-	_, err = c.admin.AlterTopicConfigs(c.ctx, resets, "payments")
-	noError(c.t, err)
-	c.awaitSetting("payments", settings.KeyConflictSetting, "drop")
+	// The next steps check the console on a topic with the weakest settings.
+	c.overrideSettings("payments", "dedup.header.match=exact", "dedup.conflict=drop", "dedup.missing=store")
 	c.visit("topics/payments")
 	c.refresh()
 }

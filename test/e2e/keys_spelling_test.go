@@ -13,6 +13,7 @@ func TestHeaderInAnotherCaseIsReported(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	topic := createKeyedTopic(t, b, 1)
+	mustRun(t, b, "", "topic", "alter", topic, "--config", "dedup.header.match=exact", "--config", "dedup.scope=partition")
 	const perPartition, warning = "keys hold per partition; with dedup.scope=topic", `does not use the header "Op"`
 	for _, step := range []struct {
 		change     string
@@ -23,9 +24,9 @@ func TestHeaderInAnotherCaseIsReported(t *testing.T) {
 	}{
 		{"--config=dedup.missing=store", 0, 1, perPartition, true},
 		{"--config=dedup.missing=reject", exitFailure, 2, perPartition, true},
-		{"--idempotency-keys", 0, 2, "keys hold in the whole topic", false},
+		{"--delete-config=dedup.header.match --delete-config=dedup.scope", 0, 2, "keys hold in the whole topic", false},
 	} {
-		mustRun(t, b, "", "topic", "alter", topic, step.change)
+		mustRun(t, b, "", append([]string{"topic", "alter", topic}, strings.Fields(step.change)...)...)
 		if e := runCLI(t, b, strings.NewReader("40.00\n"), "produce", topic, "-H", "Op=private"); e.code != step.code {
 			t.Errorf("%+v: produce: %+v", step, e)
 		}

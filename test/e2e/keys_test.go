@@ -75,6 +75,13 @@ func numberedKeys(first, end int) string {
 	return words.String()
 }
 
+// The overrides that make a topic accept what it would otherwise reject or drop.
+const (
+	dropConflicts  = "dedup.conflict=drop"
+	storeMissing   = "dedup.missing=store"
+	partitionScope = "dedup.scope=partition"
+)
+
 // keyConfigs returns dedup.by=header and the given NAME=VALUE assignments as topic configs.
 func keyConfigs(assignments ...string) map[string]string {
 	configs := map[string]string{"dedup.by": "header"}
@@ -198,7 +205,7 @@ func TestKeysByRecordKeyAndContent(t *testing.T) {
 	pairs := rawclient.Plain([]byte("1"), []byte("2"), []byte("1"), []byte("1"), []byte("b1"), []byte("1"))
 	pairs.Keys, pairs.Timestamp = [][]byte{[]byte("ab"), []byte("ab"), []byte("ab"), []byte("c"), []byte("a")}, time.Now().UnixMilli()
 	for by, want := range map[string]string{"key": "0:1 3:1 4:b1 5:1", "content": "0:1 1:2 3:1 4:b1 5:1"} {
-		topic := newKeyedTopic(t, c, "dedup.by="+by)
+		topic := newKeyedTopic(t, c, "dedup.by="+by, dropConflicts, storeMissing)
 		mustStore(t, c, topic, pairs.Bytes(), 0)
 		mustDeliver(t, b, topic, want)
 	}
@@ -244,7 +251,7 @@ func TestMissingEmptyAndHugeKeys(t *testing.T) {
 	t.Parallel()
 	b := sharedBroker(t)
 	c := dial(t, b)
-	topic := newKeyedTopic(t, c)
+	topic := newKeyedTopic(t, c, storeMissing, partitionScope)
 	huge := strings.Repeat("h", 400_000)
 	mustStore(t, c, topic, keyed("-x -x =y =y"), 0)
 	mustStore(t, c, topic, keyed(huge+"1=one "+huge+"2=two"), 4)
@@ -278,7 +285,7 @@ func TestKeyConflictsAreReported(t *testing.T) {
 	t.Parallel()
 	b := ownBroker(t, brokerproc.Config{Data: t.TempDir() + "/data"})
 	c := dial(t, b)
-	topic, plain := newKeyedTopic(t, c, "dedup.window.ms=3600000"), newTopic(t, c, 1)
+	topic, plain := newKeyedTopic(t, c, "dedup.window.ms=3600000", dropConflicts, storeMissing, partitionScope), newTopic(t, c, 1)
 	id := newProducerID(t, c)
 	mustStore(t, c, topic, keyedFrom(id, 0, "private=1 b -c"), 0)
 	mustStore(t, c, topic, keyedFrom(id, 3, "private=2 b"), 0)
@@ -377,7 +384,7 @@ func TestKeySettingsChangeUnderLoad(t *testing.T) {
 	t.Parallel()
 	b := sharedBroker(t)
 	c, load := dial(t, b), dial(t, b)
-	topic := newKeyedTopic(t, c)
+	topic := newKeyedTopic(t, c, storeMissing)
 	id, stop, sent := newProducerID(t, load), make(chan struct{}), make(chan int)
 	go func() {
 		n := 0

@@ -73,8 +73,7 @@ func TestLedgerPrograms(t *testing.T) {
 
 func checkLedgerSetsBadRecordsAside(t *testing.T, l *ledger) {
 	// Without keys, the topic passes duplicates and conflicts on, as it does after its window.
-	l.mustRun(`oncemq topic alter payments --yes --config dedup.by=none \
-		--delete-config dedup.missing --delete-config dedup.scope --delete-config dedup.conflict`)
+	l.mustRun(`oncemq topic alter payments --yes --config dedup.by=none`)
 	send := func(key, value string) {
 		args := []string{"produce", "payments", "-k", "customer"}
 		if key != "" {

@@ -47,7 +47,7 @@ func TestManualPythonExamples(t *testing.T) {
 	})
 	mustRun(t, b, "", "transaction", "enable")
 	mustRun(t, b, "", "topic", "create", "receipts")
-	mustRun(t, b, "", "topic", "create", "payments", "-p", "3", "--idempotency-keys", "--config", "dedup.conflict=reject")
+	mustRun(t, b, "", "topic", "create", "payments", "-p", "3", "--idempotency-keys")
 	program := func(page string, replacements ...string) *exec.Cmd {
 		replacer := strings.NewReplacer(append(replacements, "localhost:9092", b.Addr(), "localhost:9644", b.Config().HTTP)...)
 		return exec.CommandContext(t.Context(), python, "-c", replacer.Replace(firstBlock(t, page, "python")))

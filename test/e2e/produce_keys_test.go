@@ -53,6 +53,7 @@ func TestProduceTakesKeysFromField(t *testing.T) {
 	t.Parallel()
 	b := sharedBroker(t)
 	topic := createKeyedTopic(t, b, 1)
+	mustRun(t, b, "", "topic", "alter", topic, "--config", dropConflicts)
 	produce := func(input string, args ...string) result {
 		return runCLI(t, b, strings.NewReader(input), append([]string{"produce", topic, "--idempotency-field", "id"}, args...)...)
 	}
@@ -93,7 +94,7 @@ func TestProduceMarksDuplicatesInEveryMode(t *testing.T) {
 		"content": {stored, dropped, "0 @ 1\n"},
 	} {
 		topic := freshName()
-		mustRun(t, b, "", "topic", "create", topic, "-p", "1", "--config", "dedup.by="+by)
+		mustRun(t, b, "", "topic", "create", topic, "-p", "1", "--config", "dedup.by="+by, "--config", dropConflicts)
 		for i, value := range []string{"40.00", "40.00", "99.00"} {
 			e := runCLI(t, b, strings.NewReader(value), "produce", topic, "-k", "a", "-H", "idempotency-key=a", "-v")
 			if (e.code != 0) != (want[i] == conflict) || e.stdout != topic+"/"+want[i] || strings.Contains(e.stderr, "nothing new") != (want[i] == dropped) {
@@ -114,6 +115,7 @@ func TestConsumeExitsAtTrailingGap(t *testing.T) {
 	t.Parallel()
 	b := sharedBroker(t)
 	topic, group := createKeyedTopic(t, b, 2), freshName()
+	mustRun(t, b, "", "topic", "alter", topic, "--config", partitionScope)
 	for _, partition := range []string{"0", "1"} {
 		mustRun(t, b, strings.Repeat(`{"id":1}`+"\n", 3), "produce", topic, "-p", partition, "-z", "zstd", "--idempotency-field", "id", "-X", "linger.ms=60000")
 	}

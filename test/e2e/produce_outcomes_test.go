@@ -28,7 +28,7 @@ func TestProduceReportsEachLinesOutcome(t *testing.T) {
 		"-f " + saveFile(t, input), "-X linger.ms=60000", "-X linger.ms=60000 -z zstd", "-X linger.ms=60000 -X acks=1", "-X linger.ms=0",
 	} {
 		topic := freshName()
-		mustRun(t, b, "", "topic", "create", topic, "-p", "3", "--idempotency-keys")
+		mustRun(t, b, "", "topic", "create", topic, "-p", "3", "--idempotency-keys", "--config", "dedup.conflict=dead-letter")
 		produce := func(more ...string) result {
 			args := slices.Concat([]string{"produce", topic, "--idempotency-field", "id"}, strings.Fields(flags), more)
 			e := runCLI(t, b, strings.NewReader(input), args...)
@@ -56,7 +56,7 @@ func TestProduceReportsEachLinesOutcome(t *testing.T) {
 func TestProducePrintsOutcomesInInputOrder(t *testing.T) {
 	t.Parallel()
 	b, topic := sharedBroker(t), freshName()
-	mustRun(t, b, "", "topic", "create", topic, "-p", "3", "--idempotency-keys")
+	mustRun(t, b, "", "topic", "create", topic, "-p", "3", "--idempotency-keys", "--config", "dedup.conflict=dead-letter")
 
 	var first, second strings.Builder
 	var want []string

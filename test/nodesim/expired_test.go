@@ -140,12 +140,12 @@ func (y *years) checkProducers(topic string, most int) {
 	})
 }
 
-// checkKeys allows the idempotency keys of the last days. Each day has one.
+// checkKeys allows the idempotency keys of the default window and of a few days more. Each day has one.
 func (y *years) checkKeys() {
 	replica, open := y.machines[veteran].process.Load().broker.Load().Node.Partition(y.ids[paymentsTopic], 0)
 	if !open {
 		y.fail("%v has no replica of %s", veteran, paymentsTopic)
-	} else if held := replica.Status().KeysHeld; held > int64(recentDays) {
+	} else if held := replica.Status().KeysHeld; held > 30+int64(recentDays) {
 		y.violate(notExpired, "%s has %d idempotency keys on day %d", paymentsTopic, held, y.today)
 	}
 }

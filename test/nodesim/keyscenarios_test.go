@@ -261,7 +261,7 @@ func TestRecreatedTopicStoresItsKeysAgain(t *testing.T) {
 
 // The old partitions get no batch between the two changes, so only queries tell them of either.
 func TestPartitionsAddedDirectlyAfterASwitchOfScope(t *testing.T) {
-	runKeyScenario(t, map[string]string{"dedup.by": "header"}, spread(3), func(s *keyScenario) {
+	runKeyScenario(t, with(topicScope, "dedup.scope", "partition"), spread(3), func(s *keyScenario) {
 		s.alter(racedTopic, "dedup.scope", "topic")
 		s.addPartitions(1, racedTopic, racedPartitionsMax)
 		for _, key := range append(s.held, s.newKey()) {

@@ -34,14 +34,10 @@ const (
 var keepAll = map[string]string{"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
 
 // deadLetterConfigs make a topic take dead letters, and store each once despite a failover.
-var deadLetterConfigs = map[string]string{
-	settings.DeadLetterQueueSetting: "true",
-	settings.KeyBySetting:           "header",
-	"dedup.header":                  "dead-letter-id",
-}
+var deadLetterConfigs = merge(settings.QueueKeys("dead-letter-id"), map[string]string{settings.DeadLetterQueueSetting: "true"})
 
 // retryKeyConfigs make a topic drop the second of two concurrent retries.
-var retryKeyConfigs = map[string]string{settings.KeyBySetting: "header", "dedup.header": headerID}
+var retryKeyConfigs = settings.QueueKeys(headerID)
 
 // retryConfigs are the other settings of a new retry topic. A broker default for compression.type
 // could enlarge a record beyond the limit, and the ledger compares times with those of dead letters.

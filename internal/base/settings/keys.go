@@ -3,6 +3,8 @@ package settings
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"math"
 	"strings"
 	"time"
 )
@@ -18,6 +20,8 @@ const (
 	KeyScopeSetting       = "dedup.scope"
 	KeyWindowSetting      = "dedup.window.ms"
 	KeyWindowMinSetting   = "dedup.window.min.ms"
+	KeyMissingSetting     = "dedup.missing"
+	KeysMaxSetting        = "dedup.keys.max"
 	keyHeaderSetting      = "dedup.header"
 )
 
@@ -45,19 +49,47 @@ const (
 	TopicScope = "topic"       // of dedup.scope
 )
 
-// RecommendedKeys returns the topic configs with which a record is stored once whichever partition
-// it is sent to and however its header is capitalized, and no conflicting record is lost.
+// RecommendedKeys returns the topic configs of --idempotency-keys. With the defaults of cluster
+// version 6, a record is then stored once whichever partition it is sent to and however its header is
+// capitalized, and none is acknowledged and lost. A topic with earlier defaults also needs
+// Keys.MissingProtections.
 func RecommendedKeys() map[string]string {
+	return map[string]string{KeyBySetting: keySources[KeyByHeader]}
+}
+
+// QueueKeys returns the configs with which OnceMQ's own topics, such as those for dead letters, keep
+// the IDs in a header.
+//
+// Their writers repeat an ID only for the same event, but its payload can differ, and nobody could act
+// on a rejection. They choose the partition, and must go on while another one is unavailable.
+func QueueKeys(header string) map[string]string {
 	return map[string]string{
-		KeyBySetting: keySources[KeyByHeader], KeyScopeSetting: TopicScope,
-		KeyConflictSetting: DeadLetter, KeyHeaderMatchSetting: IgnoreCase,
+		KeyBySetting:       keySources[KeyByHeader],
+		keyHeaderSetting:   header,
+		KeyConflictSetting: "drop",
+		KeyMissingSetting:  "store",
+		KeyScopeSetting:    partitionScope,
+		KeyWindowSetting:   dayMillis,
 	}
 }
+
+// NoKeysMax is Keys.Max of a topic without a limit.
+const NoKeysMax = math.MaxInt64
 
 const (
 	keyHeaderBytesMax  = 255
 	keyWindowMaxMillis = 30 * 24 * 3600 * 1000
+	partitionScope     = "partition"
+	dayMillis          = "86400000"
 )
+
+// sourceDefaults has the defaults that depend on dedup.by. A record key or a payload can repeat for
+// good reasons, and a longer window would drop more of those records. A whole payload is too large to
+// send to the other partitions.
+var sourceDefaults = map[string]map[string]string{
+	keySources[KeyByKey]:     {KeyWindowSetting: dayMillis},
+	keySources[KeyByContent]: {KeyWindowSetting: dayMillis, KeyScopeSetting: partitionScope},
+}
 
 // Keys holds a topic's settings of idempotency keys. No broker setting supplies their defaults:
 // nodes may have different config files, and a leader change must not change what is a duplicate.
@@ -71,31 +103,38 @@ type Keys struct {
 	Conflict      int           // dedup.conflict
 	Window        time.Duration // dedup.window.ms
 	WindowMin     time.Duration // dedup.window.min.ms; above Window it counts as Window
-	Max           int64         // dedup.keys.max
+	Max           int64         // dedup.keys.max, or NoKeysMax
 }
 
 // keySettings are the topic settings behind Keys, sorted by name.
 var keySettings = []Setting{
 	{KeyBySetting, text, "none", 0, 0, dynamic, "", "Idempotency key of a record. A record whose key is known within dedup.scope is dropped. header: the header named by dedup.header. key: the record key, so later records with that key are dropped. content: record key and value. A compacted topic allows only header. Needs cluster version 2.",
 		putNumber(func(v *Values) *int { return &v.Keys.By })},
-	{KeyConflictSetting, text, "drop", 0, 0, dynamic, "", "What happens to a record with a known idempotency key and another payload. drop: it is acknowledged and not stored. reject: its batch fails with INVALID_RECORD (87). dead-letter: it is written to __dedup_conflicts and then acknowledged, which needs cluster version 3.",
+	{KeyConflictSetting, text, "reject", 0, 0, dynamic, "", "What happens to a record with a known idempotency key and another payload. drop: it is acknowledged and not stored. reject: its batch fails with INVALID_RECORD (87). dead-letter: it is written to __dedup_conflicts and then acknowledged, which needs cluster version 3.",
 		putNumber(func(v *Values) *int { return &v.Keys.Conflict })},
 	{keyHeaderSetting, text, "idempotency-key", 0, 0, dynamic, "", "Name of the header with the idempotency key. The last header of this name counts. With any dedup.by, the header also tells a retry from a batch that reuses its sequences.",
 		putText},
-	{KeyHeaderMatchSetting, text, "exact", 0, 0, dynamic, "", "How header names are compared with dedup.header. ignore-case: ASCII letters match in either case, and the exact spelling wins if both occur. It needs cluster version 3.",
+	{KeyHeaderMatchSetting, text, IgnoreCase, 0, 0, dynamic, "", "How header names are compared with dedup.header. ignore-case: ASCII letters match in either case, and the exact spelling wins if both occur. It needs cluster version 3.",
 		func(v *Values, n int64) { v.Keys.IgnoreCase = n == 1 }},
-	{"dedup.keys.max", long, "100000000", 1, 10_000_000_000, dynamic, "", "Maximum number of idempotency keys per partition. The oldest keys are evicted first.",
-		putNumber(func(v *Values) *int64 { return &v.Keys.Max })},
-	{"dedup.missing", text, "store", 0, 0, dynamic, "", "What happens to a record whose idempotency key is absent or empty. store: it is stored unchecked. reject: its batch fails with INVALID_RECORD (87).",
+	{KeysMaxSetting, long, "-1", -1, 10_000_000_000, dynamic, "", "Maximum number of idempotency keys per partition. The oldest keys are evicted first, even within their window. -1 means no limit, and needs cluster version 6; dedup.memory.bytes still bounds the memory.",
+		putKeysMax},
+	{KeyMissingSetting, text, "reject", 0, 0, dynamic, "", "What happens to a record whose idempotency key is absent or empty. store: it is stored unchecked. reject: its batch fails with INVALID_RECORD (87).",
 		func(v *Values, n int64) { v.Keys.RejectMissing = n == 1 }},
 	{PlacementSetting, text, "auto", 0, 0, dynamic, "", "Where the partitions are placed. together: all have the same replicas and preferred leader, so that dedup.scope=topic checks keys within one node. spread: they are spread over the nodes. auto: together if the topic was created with dedup.scope=topic at cluster version 4 or later, and no manual assignment spread it; otherwise as for any topic. The next rebalance applies a change, including the automatic one after a node joins. Leaders that a failover has split are gathered only with auto.leader.rebalance.enable, or by oncemq cluster rebalance --wait. together and spread need cluster version 4.",
 		func(v *Values, n int64) { v.Keys.Placement = Placement(n) }},
-	{KeyScopeSetting, text, "partition", 0, 0, dynamic, "", "Where an idempotency key holds. partition: a copy that is sent to another partition is stored. topic: a key holds in all partitions, and no new key is accepted while one of them is unavailable. topic needs cluster version 3, excludes dedup.by=content and limits keys to 1,024 bytes.",
+	{KeyScopeSetting, text, TopicScope, 0, 0, dynamic, "", "Where an idempotency key holds. partition: a copy that is sent to another partition is stored. topic: a key holds in all partitions, and no new key is accepted while one of them is unavailable. topic needs cluster version 3 and limits keys to 1,024 bytes. With dedup.by=content, partition is the default and the only value.",
 		func(v *Values, n int64) { v.Keys.TopicScope = n == 1 }},
 	{KeyWindowMinSetting, long, "900000", 0, keyWindowMaxMillis, dynamic, "", "Minimum age of a key that dedup.keys.max may evict. While all keys are younger, new ones get NOT_ENOUGH_REPLICAS (19). It cannot exceed dedup.window.ms.",
 		putDuration(func(v *Values) *time.Duration { return &v.Keys.WindowMin }, time.Millisecond)},
-	{KeyWindowSetting, long, "86400000", 60_000, keyWindowMaxMillis, dynamic, "", "Time for which a partition holds an idempotency key, not counting downtime.",
+	{KeyWindowSetting, long, "2592000000", 60_000, keyWindowMaxMillis, dynamic, "", "Time for which a partition holds an idempotency key, not counting downtime. With dedup.by=key or content, the default is 86400000 (24 hours).",
 		putDuration(func(v *Values) *time.Duration { return &v.Keys.Window }, time.Millisecond)},
+}
+
+func putKeysMax(v *Values, n int64) {
+	v.Keys.Max = n
+	if n < 0 {
+		v.Keys.Max = NoKeysMax
+	}
 }
 
 var defaultKeys = func() Keys {
@@ -132,8 +171,59 @@ func (k Keys) Scope() string {
 	case k.AcrossPartitions():
 		return TopicScope
 	default:
-		return "partition"
+		return partitionScope
 	}
+}
+
+// MissingProtections returns the overrides without which a topic with these settings would store a
+// copy or lose a conflict. --idempotency-keys adds them where a topic has earlier defaults. They need
+// cluster version 3.
+func (k Keys) MissingProtections() map[string]string {
+	missing := map[string]string{}
+	if k.Conflict == KeyConflictDrop {
+		missing[KeyConflictSetting] = DeadLetter
+	}
+	if !k.IgnoreCase {
+		missing[KeyHeaderMatchSetting] = IgnoreCase
+	}
+	if !k.TopicScope && k.By != KeyByContent {
+		missing[KeyScopeSetting] = TopicScope
+	}
+	return missing
+}
+
+// NoteDefaults adds notes to a topic's overrides for those of its defaults, as a broker describes them,
+// that this release would not assume. TopicKeys and ForTopic then give a client the effective values.
+func NoteDefaults(own, defaults map[string]string) {
+	for name, value := range defaults {
+		if s, known := find(topics, name); known && value != s.TopicDefault(own) {
+			own[defaultPrefix+name] = value
+		}
+	}
+}
+
+// AllDefaultNotes is DefaultNotes with further notes for the defaults that follow from dedup.by.
+func AllDefaultNotes(stored map[string]string) map[string]string {
+	notes := map[string]string{}
+	for name, value := range sourceDefaults[stored[KeyBySetting]] {
+		notes[defaultPrefix+name] = value
+	}
+	maps.Copy(notes, DefaultNotes(stored))
+	return notes
+}
+
+// EarlierKeyDefaults returns by name the defaults of idempotency keys that a topic with these stored
+// settings has from before cluster version 6. It is nil if there are none.
+func EarlierKeyDefaults(stored map[string]string) (earlier map[string]string) {
+	for _, d := range earlierDefaults {
+		if IsKeySetting(d.Name) && stored[defaultPrefix+d.Name] == d.Value {
+			if earlier == nil {
+				earlier = map[string]string{}
+			}
+			earlier[d.Name] = d.Value
+		}
+	}
+	return earlier
 }
 
 // MissesHeader reports whether only the case of its name keeps a header from being the idempotency

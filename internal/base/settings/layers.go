@@ -84,6 +84,9 @@ func (s Setting) TopicDefault(stored map[string]string) string {
 	if noted, ok := stored[defaultPrefix+s.Name]; ok {
 		return noted
 	}
+	if ofSource, ok := sourceDefaults[stored[KeyBySetting]][s.Name]; ok {
+		return ofSource
+	}
 	return s.Default
 }
 

@@ -231,11 +231,14 @@ func (v Values) ForTopic(set map[string]string) Values {
 // apply applies settings in table order, so among log.retention.hours, .minutes and .ms the finest
 // unit comes last and wins. A note applies only to a setting that no source has set.
 func (v Values) apply(table []Setting, set map[string]string) Values {
+	ofSource := sourceDefaults[set[KeyBySetting]]
 	for _, s := range table {
 		if value, ok := loadValue(set, s.Name); ok && s.set(&v, value) == nil {
 			v.configured |= settingSets[s.Name]
 		} else if value, ok := set[defaultPrefix+s.Name]; ok && v.configured&settingSets[s.Name] == 0 {
 			_ = s.set(&v, value) // an invalid value leaves v unchanged
+		} else if value, ok := ofSource[s.Name]; ok {
+			_ = s.set(&v, value) // the table's values are valid
 		}
 	}
 	return v

@@ -34,7 +34,10 @@ func TestDefaults(t *testing.T) {
 		CatchUpRate: 100 << 20, FollowerThrottledRate: Unthrottled, LeaderThrottledRate: Unthrottled,
 		SegmentBytes: 1 << 30, SegmentEntries: 1 << 18, TimestampAfterMax: 3_600_000, TimestampBeforeMax: math.MaxInt64,
 		WALBytes: 256 << 20, KeyMemoryBytes: 512 << 20,
-		Keys:          Keys{Header: "idempotency-key", Window: day, WindowMin: 15 * time.Minute, Max: 100_000_000},
+		Keys: Keys{
+			Header: "idempotency-key", IgnoreCase: true, TopicScope: true, RejectMissing: true, Conflict: KeyConflictReject,
+			Window: 30 * day, WindowMin: 15 * time.Minute, Max: NoKeysMax,
+		},
 		CleanupPolicy: "delete", CleanerBackoff: 15 * time.Second, CleanerEnabled: true, CleanerMapBytes: 128 << 20, CleanerRate: Unthrottled,
 		CleanerThreads: 1, CompactionMaxLag: 100 * 365 * day, DeleteRetention: day, MinDirtyRatio: 0.5,
 		AssignmentInterval: time.Second, AssignmentIntervalMax: 15 * time.Second,

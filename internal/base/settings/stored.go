@@ -102,6 +102,8 @@ func Load(stored map[string]string) map[string]string {
 // releases would ignore it.
 func (s Setting) MinVersion(value string) int {
 	switch {
+	case s.Name == KeysMaxSetting && value == s.Default:
+		return 6
 	case s.KnownSince() == 5:
 		return 5
 	case s.needsVersion4(value):

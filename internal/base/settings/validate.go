@@ -52,7 +52,7 @@ const rackAwareSelector = "org.apache.kafka.common.replica.RackAwareReplicaSelec
 var nonzero = []string{
 	"compression.gzip.level", "connections.max.idle.ms", "default.replication.factor", "log.retention.hours",
 	"log.retention.minutes", "log.retention.ms", "offsets.retention.minutes", "offsets.topic.replication.factor",
-	"transaction.state.log.replication.factor",
+	"transaction.state.log.replication.factor", KeysMaxSetting,
 }
 
 // Effective reports whether the setting's value changes what the broker does.

@@ -32,7 +32,7 @@ func TestClusterCheckSelectsTopics(test *testing.T) {
 	t := mirrorTest{test}
 	at := " -b " + brokertest.Start(t, 1, smallInternalTopics).Addr(1)
 	check := "cluster check --skip replicas,security,auto-create,sequence-reuse" + at
-	t.want("topic create payments --idempotency-keys --config dedup.missing=reject"+at, 0)
+	t.want("topic create payments --idempotency-keys --config dedup.conflict=dead-letter"+at, 0)
 	for _, topic := range []string{"logs-1", "logs-2", "logs-3"} {
 		t.want("topic create "+topic+at, 0)
 		t.want("produce -X enable.idempotence=false "+topic+at+" < a\n", 0)

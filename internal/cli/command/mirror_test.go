@@ -160,7 +160,7 @@ func TestMirrorBetweenSecuredClusters(test *testing.T) {
 	t := mirrorTest{test}
 	old, standby := t.startSecuredSite("old"), t.startSecuredSite("new")
 	from, to := " --from-config "+old.copier, " -F "+standby.copier
-	t.want("topic create payments -p 2 --config retention.ms=-1 --config min.insync.replicas=1 --idempotency-keys"+old.admin, 0)
+	t.want("topic create payments -p 2 --config retention.ms=-1 --config min.insync.replicas=1 --idempotency-keys --config dedup.missing=store"+old.admin, 0)
 	t.want("produce payments -p 0"+old.admin+" < a\nb\nc\n", 0)
 	t.want("group reset billing --topic payments:0 --to 2 --execute"+old.admin, 0)
 
@@ -247,7 +247,7 @@ func TestForcedPromotionAfterSourceIsLost(test *testing.T) {
 
 	copier := t.startCopier("--json --exclude-topics un.* --idempotency-keys --config retention.ms=2d --from " + old.Addr(1) + to)
 	copier.awaitOutput(`\{"checkpoint":"20[^"]+Z","topics":2,"partitions":2,"stopped_partitions":0,"groups":0,"lag":0,"copied_records":4,`)
-	t.await("topic describe a --json"+to, 0, `"retention.ms":"172800000"`, `"dedup.scope":"topic"`, `"mirror":\{"state":"copying",.*"checkpoint":"20`)
+	t.await("topic describe a --json"+to, 0, `"retention.ms":"172800000"`, `"dedup_scope":"topic"`, `"dedup.missing":"store"`, `"mirror":\{"state":"copying",.*"checkpoint":"20`)
 	t.want("mirror status --topics a --json"+to, 0, `^\{"topic":"a","healthy":true,.*"partitions":\[\{"partition":0,"offset":2,.*\n$`)
 	copier.stop()
 	old.Stop(1)

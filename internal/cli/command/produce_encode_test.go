@@ -28,7 +28,7 @@ func TestProduceEncodesJSONWithASubject(outer *testing.T) {
 		t.must(os.WriteFile(name, []byte(text), 0o600))
 	}
 
-	t.want("topic create t --partitions 1 --idempotency-keys", 0, "created")
+	t.want("topic create t --partitions 1 --idempotency-keys --config dedup.missing=store", 0, "created")
 	produce := "produce t --schema-registry " + registry.URL
 	good := produce + " --value-subject t-value --idempotency-field id -f good"
 	t.want(good, 0, `as avro with schema \d+, which is version 1 of subject t-value`)

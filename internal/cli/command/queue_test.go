@@ -104,7 +104,8 @@ func TestGroupCreateMakesAQueueAndCanBeRepeated(t *testing.T) {
 		q.want("group config w", 0, `reset +earliest +group`, `level +read_committed +group`, `count.limit +10 +group`, `backoff.ms +20 +group`,
 			`backoff.max.ms +300000 +group`, `topic.name +dlq.w +group`, `copy.record.enable +true +group`)
 		for _, topic := range []string{"dlq.w", "retry.w"} {
-			q.want("topic describe --json "+topic, 0, `"replication_factor":3`, `"min.insync.replicas":"3"`, `"retention.ms":"-1"`, `"dedup.by":"header"`)
+			q.want("topic describe --json "+topic, 0, `"replication_factor":3`, `"min.insync.replicas":"3"`, `"retention.ms":"-1"`, `"dedup.by":"header"`,
+				`"dedup.conflict":"drop"`, `"dedup.missing":"store"`, `"dedup_scope":"partition"`)
 		}
 		q.want("group describe w --json", 0, `"lag":5`)
 

@@ -28,7 +28,7 @@ func (f overrideFlags) parse() (list mirror.Overrides, _ error) {
 		if err != nil {
 			return nil, fmt.Errorf("--idempotency-keys-for: %w", err)
 		}
-		list = append(list, mirror.Override{Topics: topics, Values: settings.RecommendedKeys()})
+		list = append(list, mirror.Override{Topics: topics, Values: settings.RecommendedKeys(), Protects: true})
 	}
 
 	given, err := cmdutil.ParseFlag("--config", f.assignments, parseOverrides)

@@ -43,7 +43,8 @@ all its topics, so you may give unrelated topics separate copiers. Keep the topi
 reads and writes on the same copier. It logs to stderr.
 
 --config and the flags for idempotency keys apply to new and existing mirrors. From then on, the
-source's values of those settings are not copied, even by a copier without the flags.
+source's values of those settings are not copied, even by a copier without the flags. If its source
+has no idempotency keys, a mirror accepts records without one, unless you add --config dedup.missing=reject.
 
 --acls copies all ACLs and quotas, whatever --topics and --groups select. It deletes one only if it
 has seen the source lose it. Others that only the destination has are logged and kept. Those that change
@@ -64,8 +65,8 @@ login at the start; 2 usage error.`,
 	selection.addBoth(cmd)
 	flags.StringArrayVar(&overrides.assignments, "config", nil, "setting of the mirrors, `[NAMES:]SETTING=VALUE`, instead of the source's; may be repeated")
 	cmdutil.CompleteSetting(cmd, "config", settings.Topics(), "=")
-	flags.BoolVar(&overrides.keys, "idempotency-keys", false, `give all mirrors the settings of "topic create --idempotency-keys"`)
-	cmdutil.PatternFlag(cmd, &overrides.keysFor, "idempotency-keys-for", "give those settings only to the mirrors that match `NAMES`")
+	flags.BoolVar(&overrides.keys, "idempotency-keys", false, "give all mirrors dedup.by=header")
+	cmdutil.PatternFlag(cmd, &overrides.keysFor, "idempotency-keys-for", "give that setting only to the mirrors that match `NAMES`")
 	flags.Int32Var(&replication, "replication-factor", 0, "keep `N` replicas of each new mirror (default: the destination's default.replication.factor)")
 	flags.BoolVar(&o.copier.ACLs, "acls", false, "also copy ACLs and quotas")
 	flags.DurationVar(&o.copier.Interval, "interval", mirror.DefaultInterval, "begin a checkpoint every `DURATION`")

@@ -47,7 +47,7 @@ func allowOnlyWrite(t *testing.T, cluster *oncemqtest.Cluster, topic string) {
 
 func TestWriteOnlyUserLearnsOfFewConflicts(t *testing.T) {
 	cluster := oncemqtest.Start(t)
-	cluster.CreateTopicWithConfigs("t", 1, map[string]string{"dedup.by": "header"})
+	cluster.CreateTopicWithConfigs("t", 1, map[string]string{"dedup.by": "header", "dedup.conflict": "drop"})
 	allowOnlyWrite(t, cluster, "t")
 	line := func(id, amount int) string { return fmt.Sprintf(`{"id":%d,"amount":%d}`+"\n", id, amount) }
 

@@ -86,7 +86,7 @@ Idempotency keys
                             line is a conflict. Do not load a file that is still being written: a
                             line that is cut short uses up its key.
 
-  With dedup.scope=topic, which "oncemq topic create --idempotency-keys" sets, a key holds in all
+  With dedup.scope=topic, which is the default, an idempotency key holds in all of the topic's
   partitions. Otherwise a line that goes to another partition is stored again, so keep the record
   keys, -p and the topic's partition count the same. With these flags, a record without a record key
   or partition goes to the partition of its idempotency key, so add -k or -p to keep the lines in

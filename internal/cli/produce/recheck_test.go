@@ -52,7 +52,7 @@ func TestLostResponseDoesNotHideADroppedLine(t *testing.T) {
 	} {
 		for _, scope := range []string{"partition", "topic"} {
 			topic := c.name + "-" + scope
-			cluster.CreateTopicWithConfigs(topic, 2, map[string]string{"dedup.by": "header", "dedup.scope": scope})
+			cluster.CreateTopicWithConfigs(topic, 2, map[string]string{"dedup.by": "header", "dedup.scope": scope, "dedup.conflict": "drop"})
 			args := append(strings.Fields(c.flags), topic, "-p", "1")
 			if _, stderr, err := produceBatch(t, cluster, original, args...); err != nil || !strings.Contains(stderr, "; 1 stored\n") {
 				t.Fatalf("%s: the original: error = %v, stderr = %q", topic, err, stderr)

@@ -40,7 +40,7 @@ which the cluster must reject. Other clients are not affected.
 With --idempotency-keys the topic has dedup.by=header. The producers send the same keys, send them
 twice and are restarted, and each key must be stored once. A cluster without that feature fails.
 Each restart abandons the records in flight, so fewer are acknowledged than sent.
-A second topic, with the settings of "topic create --idempotency-keys", checks keys across
+A second topic, with dedup.scope=topic and dedup.conflict=dead-letter, checks keys across
 partitions: racing copies, a new partition, no record key, the header Idempotency-Key, a conflict,
 lookup and the counters. This creates the internal topic __dedup_conflicts if the cluster lacks it.
 That topic remains after the run, and keeps the conflict until it expires.

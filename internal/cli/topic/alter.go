@@ -52,7 +52,7 @@ A topic with idempotency keys rejects transactional records. If the topic has tr
 the command names them and asks before it turns keys on; without a terminal, --yes is then required.
 
 Changing dedup.by, or the dedup.header in use, makes the topic forget all its keys. Therefore
---idempotency-keys does not replace dedup.by=key or content. Its other settings keep the keys.
+--idempotency-keys does not replace dedup.by=key or content.
 
 --replication-factor adds or removes replicas in the background, while clients keep working. Lowering
 it deletes copies, so the command asks for confirmation; without a terminal, --yes is required.
@@ -212,6 +212,9 @@ func (o alterOptions) apply(ctx context.Context, env cmdutil.Env, c *cmdutil.Con
 		return plan, err
 	}
 	keys.warn(n)
+	if o.keys && lacksProtections(keys.after, o.set) {
+		n.Printf("warning: topic %s keeps overrides with which it stores copies or loses conflicts; `oncemq topic describe` lists them", o.topic)
+	}
 	if _, set := o.set[settings.PlacementSetting]; set || slices.Contains(o.reset, settings.PlacementSetting) {
 		n.Printf("note: a change of %s applies at the next rebalance; `oncemq cluster rebalance` starts one", settings.PlacementSetting)
 	}
@@ -353,13 +356,18 @@ func (o alterOptions) applyTo(before map[string]string) map[string]string {
 }
 
 // planKeys returns the effect on the idempotency keys of a topic with that many partitions. If the
-// topic's settings cannot be read, the result is empty, and only --idempotency-keys fails.
+// topic's settings cannot be read, the result is empty, and only --idempotency-keys fails. That
+// flag's further settings are added to o.set.
 func (o alterOptions) planKeys(ctx context.Context, c *cmdutil.Connection, partitions int) (keyChange, error) {
 	grows := o.partitions != brokerDefault
 	if !grows && !slices.ContainsFunc(slices.AppendSeq(slices.Clone(o.reset), maps.Keys(o.set)), settings.IsKeySetting) {
 		return keyChange{}, nil
 	}
 	before := c.NonDefaultConfigs(ctx, []string{o.topic})[o.topic]
+	if o.keys && before.Err == nil {
+		addProtections(o.set, o.applyTo(before.Value))
+	}
+
 	k := keyChange{
 		topic: o.topic, set: o.set, partitions: max(partitions, int(o.partitions)), exists: true, grows: grows,
 		before: settings.TopicKeys(before.Value), after: settings.TopicKeys(o.applyTo(before.Value)),

@@ -131,6 +131,11 @@ func (o createOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 			return fmt.Errorf("--like: %w", err)
 		}
 	}
+	keys, err := o.planKeys(ctx, c)
+	if err != nil {
+		return fmt.Errorf("create topic %s: %w", o.name, err)
+	}
+
 	ctx, cancel := waitForPartitions(ctx, c, o.partitions)
 	defer cancel()
 	request := c.Admin.CreateTopics
@@ -160,7 +165,7 @@ func (o createOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 		if o.partitions != brokerDefault && int(o.partitions) != made.Partitions {
 			n.Printf("topic %s exists with %s, not the requested %d", o.name, cmdutil.FormatPartitions(made.Partitions), o.partitions)
 		}
-		warnIfKeysDiffer(ctx, n, c, o.name, o.configs)
+		warnIfKeysDiffer(ctx, n, c, o.name, o.configs, o.keys)
 	case errors.Is(response.Err, kerr.TopicAlreadyExists):
 		return fmt.Errorf("topic %s already exists; use --if-not-exists to ignore this", o.name)
 	case response.Err != nil:
@@ -172,7 +177,7 @@ func (o createOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conn
 	default:
 		minimum := response.Configs[minInSync]
 		warnAboutReplication(n, int(response.ReplicationFactor), minimum.MaybeValue())
-		keyChange{topic: o.name, set: o.configs, after: settings.TopicKeys(o.configs), partitions: made.Partitions}.warn(n)
+		keyChange{topic: o.name, set: o.configs, after: keys, partitions: made.Partitions}.warn(n)
 		if o.keys {
 			made.Configs = o.configs
 		}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -206,7 +207,7 @@ func printDescribedTopics(w io.Writer, list []adminclient.Topic, asJSON bool) er
 			rows.Add(p.Partition, cmdutil.NumberOr(p.Leader, "none"), cmdutil.FormatNodes(p.Replicas), cmp.Or(cmdutil.FormatNodes(p.InSync), "?"), cmdutil.NumberOr(p.Begin, "?"), cmdutil.NumberOr(p.End, "?"), size)
 		}
 		_ = rows.Print(out)
-		printKeyScope(out, t.Topic, settings.TopicKeys(t.Configs))
+		printKeyScope(out, t)
 		printSplitLeaders(out, t)
 		printKeys(out, t.Partitions)
 		printKeyTotals(out, t.Partitions)
@@ -272,18 +273,26 @@ func printCorruptReplicas(out *bufio.Writer, p adminclient.Partition) {
 	}
 }
 
-// printKeyScope prints where a topic's idempotency keys hold, if it has any.
-func printKeyScope(out io.Writer, topic string, keys settings.Keys) {
+// printKeyScope prints where a topic's idempotency keys hold, if it has any, and their earlier
+// defaults.
+func printKeyScope(out io.Writer, t adminclient.Topic) {
+	keys := settings.TopicKeys(t.Configs)
 	where := "per partition"
 	switch {
 	case keys.By == settings.KeyByNone:
 		return
-	case keys.AcrossPartitions():
+	case t.KeyScope == settings.TopicScope:
 		where = "in the whole topic"
-	case keys.By != settings.KeyByContent && topic != adminclient.ConflictsTopic:
+	case keys.By != settings.KeyByContent && t.Topic != adminclient.ConflictsTopic:
 		where += "; with dedup.scope=topic they hold in all partitions"
 	}
 	_ = escape.Linef(out, "idempotency keys hold %s", where) // the caller's buffer keeps the error
+
+	inEffect := maps.Clone(t.EarlierDefaults)
+	maps.DeleteFunc(inEffect, func(name, _ string) bool { return t.Configs[name] != "" })
+	if len(inEffect) > 0 {
+		_ = escape.Linef(out, "defaults from before cluster version 6: %s", strings.Join(formatConfigs(inEffect), ", "))
+	}
 }
 
 // printSplitLeaders prints a line if the leaders of a topic with topic scope are on several nodes.
@@ -295,7 +304,7 @@ func printSplitLeaders(out io.Writer, t adminclient.Topic) {
 		}
 	}
 
-	if len(leaders) > 1 && settings.TopicKeys(t.Configs).AcrossPartitions() {
+	if len(leaders) > 1 && t.KeyScope == settings.TopicScope {
 		_ = escape.Linef(out, "the leaders are on several nodes, so new keys are checked over the network; see dedup.placement") // the caller's buffer keeps the error
 	}
 }

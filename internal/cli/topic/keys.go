@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
@@ -19,14 +20,18 @@ import (
 // idempotency keys.
 
 const keysHelp = `--idempotency-keys makes the topic store one record for each value of the header idempotency-key.
-It needs cluster version 3 and stands for these settings, each of which --config overrides:
+It sets dedup.by=header, whose defaults --config overrides:
 
-  dedup.by=header                 The idempotency key is in a header.
+  dedup.window.ms=2592000000      A key is remembered for 30 days.
   dedup.header.match=ignore-case  Idempotency-Key is the same header.
   dedup.scope=topic               A key holds in all partitions. While one partition is
                                   unavailable, the topic accepts no new key.
-  dedup.conflict=dead-letter      A record with a known key and another payload is kept for
-                                  "oncemq key conflicts".`
+  dedup.conflict=reject           A record with a known key and another payload is rejected.
+  dedup.missing=reject            A record without a key is rejected.
+
+Below cluster version 6, and on a topic that has had keys since then, the defaults are weaker. The
+flag then also sets dedup.header.match=ignore-case and dedup.scope=topic, and dedup.conflict=dead-letter
+unless conflicts are rejected.`
 
 // manyPartitions is the partition count above which topic scope causes a warning.
 const manyPartitions = 32
@@ -44,6 +49,36 @@ func withRecommendedKeys(configs map[string]string) map[string]string {
 	merged := settings.RecommendedKeys()
 	maps.Copy(merged, configs)
 	return merged
+}
+
+// addProtections adds to set what --idempotency-keys needs on a topic with earlier defaults. after has
+// the topic's settings and notes once set applies. What set has already is the user's choice.
+func addProtections(set, after map[string]string) {
+	if settings.EarlierKeyDefaults(after) == nil {
+		return
+	}
+	for name, value := range settings.TopicKeys(after).MissingProtections() {
+		if _, chosen := set[name]; !chosen {
+			set[name] = value
+		}
+	}
+}
+
+// planKeys completes the settings of --idempotency-keys, and returns the new topic's settings of
+// idempotency keys.
+func (o createOptions) planKeys(ctx context.Context, c *cmdutil.Connection) (settings.Keys, error) {
+	if settings.TopicKeys(o.configs).By == settings.KeyByNone {
+		return settings.TopicKeys(o.configs), nil
+	}
+
+	earlier, err := c.HasEarlierDefaults(ctx)
+	if err != nil || !earlier {
+		return settings.TopicKeys(o.configs), adminclient.Simplify(err)
+	}
+	if o.keys {
+		addProtections(o.configs, settings.WithEarlierDefaults(o.configs))
+	}
+	return settings.TopicKeys(settings.WithEarlierDefaults(o.configs)), nil
 }
 
 // keyChange is what a command does to a topic's idempotency keys.
@@ -72,12 +107,8 @@ func (k keyChange) checkFlag() error {
 	if !k.forgets() || k.before.By == settings.KeyByHeader {
 		return nil
 	}
-	keep := "--config dedup.by=" + k.before.Source()
-	if k.before.By == settings.KeyByContent {
-		keep += " --config dedup.scope=partition"
-	}
 	return fmt.Errorf("--idempotency-keys would make the topic forget its keys, because it has dedup.by=%s: "+
-		"add %s to keep them, or change dedup.by first", k.before.Source(), keep)
+		"add --config dedup.by=%[1]s to keep them, or change dedup.by first", k.before.Source())
 }
 
 // warn prints how the change lets duplicates in, and what topic scope costs.
@@ -97,11 +128,11 @@ func (k keyChange) warn(n *cmdutil.Reporter) {
 	case was && !now:
 		n.Printf("warning: with dedup.scope=partition, topic %s stores a resend again if it goes to another partition", k.topic)
 	}
-	if k.before.Conflict == settings.KeyConflictReject && k.after.Conflict == settings.KeyConflictDeadLetter {
-		n.Printf("warning: topic %s will acknowledge conflicts instead of rejecting them; --config dedup.conflict=reject prevents that", k.topic)
-	}
 	if set := settings.TopicKeys(k.set); set.By == settings.KeyByHeader && set.Header != k.after.Header {
 		n.Printf("note: topic %s keeps dedup.header=%s, so producers must put the idempotency key in that header", k.topic, k.after.Header)
+	}
+	if k.exists && k.before.By == settings.KeyByNone && k.after.By != settings.KeyByNone && k.after.RejectMissing {
+		n.Printf("note: topic %s will reject records without an idempotency key; --config dedup.missing=store accepts them", k.topic)
 	}
 	if now && !was {
 		n.Printf("note: with dedup.scope=topic, the topic accepts no new idempotency key while one of its partitions is unavailable, "+
@@ -137,8 +168,9 @@ func pauseBefore(ctx context.Context, n *cmdutil.Reporter, action string) error 
 }
 
 // warnIfKeysDiffer warns if a topic that exists already lacks requested settings of idempotency
-// keys, because the success of --if-not-exists suggests that it has them.
-func warnIfKeysDiffer(ctx context.Context, n *cmdutil.Reporter, c *cmdutil.Connection, topic string, requested map[string]string) {
+// keys, because the success of --if-not-exists suggests that it has them. flag means
+// --idempotency-keys.
+func warnIfKeysDiffer(ctx context.Context, n *cmdutil.Reporter, c *cmdutil.Connection, topic string, requested map[string]string, flag bool) {
 	if settings.TopicKeys(requested).By == settings.KeyByNone {
 		return
 	}
@@ -149,7 +181,18 @@ func warnIfKeysDiffer(ctx context.Context, n *cmdutil.Reporter, c *cmdutil.Conne
 	}
 	has := settings.TopicKeys(actual.Value)
 	maps.Copy(actual.Value, requested)
-	if settings.TopicKeys(actual.Value) != has {
+	if settings.TopicKeys(actual.Value) != has || flag && lacksProtections(has, requested) {
 		n.Printf("warning: topic %s exists without the requested settings of idempotency keys; set them with `oncemq topic alter`", topic)
 	}
+}
+
+// lacksProtections reports whether a topic is less safe than --idempotency-keys promises, in a setting
+// that the command line does not choose.
+func lacksProtections(k settings.Keys, set map[string]string) bool {
+	for name := range k.MissingProtections() {
+		if _, chosen := set[name]; !chosen {
+			return true
+		}
+	}
+	return false
 }

@@ -18,6 +18,7 @@ func TestAlterWarnsOfChangesThatLetDuplicatesIn(t *testing.T) {
 	type configs = map[string]string
 	const forgets, off = "forget its idempotency keys", "dedup.window.ms has no effect"
 	byHeader, byKey, window := configs{"dedup.by": "header"}, configs{"dedup.by": "key"}, configs{"dedup.window.ms": "60000"}
+	perPartition := configs{"dedup.by": "key", "dedup.scope": "partition"}
 	safe, scope := settings.RecommendedKeys(), configs{"dedup.scope": "topic"}
 	for _, c := range []struct {
 		before, set configs
@@ -30,13 +31,13 @@ func TestAlterWarnsOfChangesThatLetDuplicatesIn(t *testing.T) {
 		{before: byHeader, reset: []string{"dedup.by"}, want: forgets},
 		{before: configs{}, set: window, want: off},
 		{before: configs{}, set: scope, want: "dedup.scope has no effect"},
-		{before: byKey, growTo: 2, want: "stored again; --config dedup.scope=topic prevents that"},
+		{before: perPartition, growTo: 2, want: "stored again; --config dedup.scope=topic prevents that"},
 		{before: configs{"dedup.by": "content"}, growTo: 2, want: "stored again\n"},
-		{before: byKey, set: scope, want: "no new idempotency key while"},
-		{before: safe, reset: []string{"dedup.scope"}, want: "stores a resend again"},
+		{before: perPartition, set: scope, want: "no new idempotency key while"},
+		{before: safe, set: configs{"dedup.scope": "partition"}, want: "stores a resend again"},
 		{before: safe, growTo: 33, want: "all 33 partitions"},
-		{before: configs{"dedup.by": "header", "dedup.conflict": "reject"}, set: safe, want: "instead of rejecting them"},
-		{before: byKey, set: scope, want: "a key above 1024 bytes"},
+		{before: configs{}, set: safe, want: "will reject records without an idempotency key"},
+		{before: perPartition, set: scope, want: "a key above 1024 bytes"},
 		{before: configs{"dedup.header": "op"}, set: safe, want: "keeps dedup.header=op"},
 		{before: configs{}, set: byHeader, want: "does not learn the idempotency keys"},
 		{before: configs{"dedup.by": "header", "dedup.header": "op"}, set: configs{"dedup.by": "header", "dedup.header": "op"}},
@@ -58,7 +59,7 @@ func TestAlterWarnsOfChangesThatLetDuplicatesIn(t *testing.T) {
 func TestDescribeSuggestsTopicScopeOnlyWhereItIsAllowed(t *testing.T) {
 	for topic, want := range map[string]bool{"payments": true, adminclient.ConflictsTopic: false} {
 		var out strings.Builder
-		err := printDescribedTopics(&out, []adminclient.Topic{{Topic: topic, Configs: map[string]string{"dedup.by": "header"}}}, false)
+		err := printDescribedTopics(&out, []adminclient.Topic{{Topic: topic, Configs: map[string]string{"dedup.by": "header"}, KeyScope: "partition"}}, false)
 		if err != nil || strings.Contains(out.String(), "dedup.scope=topic") != want {
 			t.Errorf("%s: output %q, error %v", topic, &out, err)
 		}

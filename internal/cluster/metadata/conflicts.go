@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
 // ConflictsTopic stores the conflicting records of all topics with dedup.conflict=dead-letter.
@@ -28,12 +30,14 @@ const conflictsNote = "internal:dead-letters"
 // default that could reject or lose a conflict.
 func ConflictsSettings() Settings {
 	const day = 24 * 3600 * 1000
-	return Settings{
+	initial := Settings{
 		conflictsNote: "true", "cleanup.policy": "delete", "compression.type": "producer",
 		"max.message.bytes": fmt.Sprint(ConflictBytesMax), "message.timestamp.type": "LogAppendTime",
-		"dedup.by": "header", "dedup.header": ConflictIDHeader, "dedup.window.min.ms": "0",
-		"retention.ms": fmt.Sprint(30 * int64(day)), "retention.bytes": "-1", "segment.ms": fmt.Sprint(day),
+		"dedup.window.min.ms": "0",
+		"retention.ms":        fmt.Sprint(30 * int64(day)), "retention.bytes": "-1", "segment.ms": fmt.Sprint(day),
 	}
+	maps.Copy(initial, settings.QueueKeys(ConflictIDHeader))
+	return initial
 }
 
 // keepConflictsSettings returns a change of the ConflictsTopic that resets settings to

@@ -90,7 +90,7 @@ func totals(t *testing.T, c *cluster) map[string]int64 {
 func TestStatsCountRecordsAndKnownKeys(t *testing.T) {
 	c := shared(t)
 	const topic = "stats"
-	_, err := c.admin.CreateTopic(testContext(t), 1, 3, map[string]*string{"dedup.by": new("key")}, topic)
+	_, err := c.admin.CreateTopic(testContext(t), 1, 3, map[string]*string{"dedup.by": new("key"), "dedup.conflict": new("drop"), "dedup.missing": new("store")}, topic)
 	must(t, err)
 	before := totals(t, c)
 	client := c.client(t, kgo.DefaultProduceTopic(topic), kgo.ConsumeTopics(topic))

@@ -1440,6 +1440,7 @@ components:
         partition_count: {type: integer, format: int32}
         replication_factor: {type: integer, format: int32}
         configs: {type: object, nullable: true, additionalProperties: {type: string}, description: The settings that are not defaults.}
+        earlier_defaults: {type: object, additionalProperties: {type: string}, description: "The defaults of idempotency keys that the topic has from before cluster version 6, if any."}
         dedup_scope: {type: string, enum: [partition, topic], description: "Where an idempotency key holds. Absent without `dedup.by`, or if the settings are unavailable."}
         mirror: {$ref: "#/components/schemas/Mirror"}
         promotion: {$ref: "#/components/schemas/Promotion"}

@@ -168,13 +168,13 @@ func TestBatchWithRepeatedKeys(t *testing.T) {
 		status   int
 		conflict string
 	}{
-		"default": {"retention.ms=-1", nil, 200, "!0@0"}, "dead-letter": {"dedup.conflict=dead-letter", nil, 200, "!0@0"},
+		"drop": {"dedup.conflict=drop", nil, 200, "!0@0"}, "dead-letter": {"dedup.conflict=dead-letter", nil, 200, "!0@0"},
 		"reject":    {"dedup.conflict=reject", nil, 422, "IDEMPOTENCY_KEY_CONFLICT"},
 		"version-2": {"dedup.conflict=reject", &produce.Batching{BytesMax: 1 << 20}, 422, "IDEMPOTENCY_KEY_CONFLICT"},
 	} {
 		topic, c := "batch-repeats-"+name, shared(t).withDial(t, shared(t).nodes[0].Dial)
 		c.batching.Store(x.batching)
-		c.recordTopic(t, topic, [][]int32{{2}, {3}}, "dedup.by=header", x.config)
+		c.recordTopic(t, topic, [][]int32{{2}, {3}}, "dedup.by=header", "dedup.missing=store", "dedup.scope=partition", x.config)
 		lines := []string{line(0, "a", "1"), line(0, "a", "1"), line(0, "", "2"), line(0, "a", "other"), line(1, "a", "3"), line(0, "b", "4")}
 		c.wantBatch(t, topic, x.status, "0@0 =0@0 0@1 "+x.conflict+" 1@0 0@2", lines...)
 		c.wantBatch(t, topic, x.status, "=0@0 =0@0 0@3 "+x.conflict+" =1@0 =0@2", lines...)
@@ -193,7 +193,7 @@ func TestFirstRecordWithAKeyWinsInTopicScope(t *testing.T) {
 		}
 		return nil
 	})
-	shared(t).recordTopic(t, topic, oneOnEachNode, "dedup.by=header", "dedup.scope=topic", "max.message.bytes=1000")
+	shared(t).recordTopic(t, topic, oneOnEachNode, "dedup.by=header", "dedup.conflict=drop", "max.message.bytes=1000")
 	c.wantBatch(t, topic, 422, "1@0 !1@0 =1@0 0@0 MESSAGE_TOO_LARGE 0@1", line(1, "a", "first"), line(0, "a", "second"), line(2, "a", "first"),
 		line(0, "b", "1"), line(2, "c", strings.Repeat("x", 1000)), line(0, "c", "2"))
 }
@@ -275,7 +275,7 @@ func TestStatusAllowsARetryOnlyIfThatRepeatsNoRecord(t *testing.T) {
 		{[2]string{"", "b"}, false, 422, "0@0 NOT_STORED NOT_STORED"},
 	} {
 		topic := fmt.Sprint("batch-status-", i)
-		shared(t).recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header", "max.message.bytes=1000")
+		shared(t).recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header", "dedup.missing=store", "max.message.bytes=1000")
 		ctx, hangUp := context.WithCancel(t.Context())
 		var second atomic.Bool
 		c := shared(t).withHook(t, func(address string, key kmsg.Key, frame []byte) error {

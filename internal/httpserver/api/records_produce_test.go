@@ -239,7 +239,7 @@ func TestHangUpDoesNotAffectTheNextRecord(t *testing.T) {
 		conn, err := c.nodes[0].Dial(dialing, s, address)
 		return &deafConn{Conn: conn, deafen: func() bool { return first.CompareAndSwap(false, true) }}, err
 	})
-	c.recordTopic(t, "hang-up", [][]int32{{2}}, "dedup.by=header")
+	c.recordTopic(t, "hang-up", [][]int32{{2}}, "dedup.by=header", "dedup.missing=store")
 	done := make(chan outcome)
 	go func() { done <- c.post(ctx, "hang-up", `{"value":"a"}`, "a") }()
 	id := *c.wantValues(t, "hang-up", "wait_ms=20000", "a").Records[0].ProducerID

@@ -59,7 +59,7 @@ func TestDuplicateOnANodeThatNamesNoOriginals(t *testing.T) {
 	const topic, unmixedTag = "originals-old", 20306
 	c := shared(t).withOldNode2(t, kmsg.Produce, unmixedTag)
 	c.batching.Store(&produce.Batching{BytesMax: 4000})
-	c.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header")
+	c.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header", "dedup.conflict=drop")
 	c.wantOriginal(t, topic, `{"value":1}`, "a", "new")
 	const want = `{"topic":"originals-old","partition":0,"offset":0,"duplicate":true,"conflict_unknown":true}`
 	if got := c.do(t, "POST", "/v1/topics/"+topic+"/records", `{"value":2}`, keyHeader, "a").body; string(bytes.TrimSpace(got)) != want {
@@ -79,7 +79,7 @@ func TestSharedBatchesInTopicScope(t *testing.T) {
 	for _, lossy := range []bool{false, true} {
 		topic := fmt.Sprint("scope-shared-", lossy)
 		c := shared(t).withLosses(t, func(frame []byte) bool { return lossy && bytes.Count(frame, []byte(keyHeader)) > 1 })
-		c.recordTopic(t, topic, oneOnEachNode, "dedup.by=header", "dedup.scope=topic", "dedup.header.match=ignore-case", "dedup.conflict=dead-letter")
+		c.recordTopic(t, topic, oneOnEachNode, "dedup.by=header", "dedup.missing=store", "dedup.conflict=dead-letter")
 		for i := range 3 {
 			c.wantOriginal(t, topic, fmt.Sprintf(`{"value":1,"partition":%d}`, i), fmt.Sprint("old", i), "new")
 		}
@@ -126,7 +126,7 @@ func TestHeaderMatchThatChangesDuringARequestIsFollowed(t *testing.T) {
 	t.Parallel()
 	const topic = "match-changes"
 	base := shared(t)
-	base.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header")
+	base.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header", "dedup.header.match=exact", "dedup.conflict=drop", "dedup.missing=store")
 	base.wantOriginal(t, topic, `{"value":1}`, "a", "new")
 	change := sync.OnceFunc(func() {
 		base.setConfig(t, topic, "dedup.header.match", "ignore-case")

@@ -111,7 +111,7 @@ func valueRecord(partition int32, value string, millis int64) *kgo.Record {
 
 func TestReadShowsRecordsOfEveryCodec(t *testing.T) {
 	c := shared(t)
-	c.recordTopic(t, "codecs", [][]int32{{2}}, "dedup.by=header", "dedup.header=id")
+	c.recordTopic(t, "codecs", [][]int32{{2}}, "dedup.by=header", "dedup.header=id", "dedup.missing=store")
 	text := strings.Repeat("<b>é", 100)
 	for i, codec := range []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()} {
 		c.sendBatches(t, "codecs", []*kgo.Record{

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/security/acl"
 )
 
@@ -118,13 +119,21 @@ func configValue(configs []topicConfig, name string) *string {
 	return nil
 }
 
-// nonDefault returns the settings that are set on the topic or on the brokers.
+// nonDefault returns the settings that are set on the topic or on the brokers, with the notes of
+// settings.NoteDefaults.
 func nonDefault(configs []topicConfig) map[string]string {
 	set := make(map[string]string)
+	defaults := make(map[string]string)
 	for _, s := range configs {
-		if !s.IsDefault && s.Value != nil {
+		switch {
+		case s.Value == nil:
+		case s.IsDefault:
+			defaults[s.Name] = *s.Value
+		default:
 			set[s.Name] = *s.Value
 		}
 	}
+
+	settings.NoteDefaults(set, defaults)
 	return set
 }

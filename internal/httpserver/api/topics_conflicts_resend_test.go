@@ -304,7 +304,7 @@ func TestWriteOnlyCallerCannotGuessAStoredValue(t *testing.T) {
 	t.Parallel()
 	const topic, guesses, secret = "guessed", 20_000, 12_345
 	c := shared(t)
-	c.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header")
+	c.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header", "dedup.conflict=drop")
 	writer := c.grantTopic(t, "User:guesser", topic, kadm.OpWrite)
 	reader := c.grantTopic(t, "User:owner", topic, kadm.OpWrite, kadm.OpRead)
 	post := func(as []string, body string) (b batchResponse) {

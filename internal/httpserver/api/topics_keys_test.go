@@ -21,7 +21,7 @@ func TestKeyTotalsSurviveLeaderChanges(t *testing.T) {
 	t.Parallel()
 	c, ctx := shared(t), testContext(t)
 	const topic, record = "key-counts", `{"key":"a","value":"1"}`
-	_, err := c.admin.CreateTopic(ctx, 1, 3, map[string]*string{"dedup.by": new("key")}, topic)
+	_, err := c.admin.CreateTopic(ctx, 1, 3, map[string]*string{"dedup.by": new("key"), "dedup.conflict": new("drop")}, topic)
 	must(t, err)
 	c.wantStored(t, topic, record, 0, false)
 	for i, replicas := range [][]int32{{3, 1, 2}, {2, 3, 1}, {1, 2, 3}} {
@@ -59,7 +59,7 @@ func TestTopicShowsKeyScopeAndHeaderInAnotherCase(t *testing.T) {
 	t.Parallel()
 	c := shared(t)
 	const topic = "key-spelling"
-	c.postTopic(t, topic, smallTopic+`,"configs":{"dedup.by":"header"}`)
+	c.postTopic(t, topic, smallTopic+`,"configs":{"dedup.by":"header","dedup.header.match":"exact","dedup.missing":"store","dedup.scope":"partition"}`)
 	record := &kgo.Record{Topic: topic, Headers: []kgo.RecordHeader{{Key: "Idempotency-Key", Value: []byte("17")}}}
 	must(t, c.client(t).ProduceSync(testContext(t), record).FirstErr())
 	check := func(scope, spelling string, warnings int) {

@@ -32,6 +32,8 @@ type Plan struct {
 	// Rejected has an error for each invalid value or conflict. It is empty if the topic can be
 	// mirrored.
 	Rejected []error
+
+	keys keyPlan
 }
 
 // Translate returns the plan for a topic. source has all values of its DescribeConfigs response,
@@ -43,6 +45,7 @@ func Translate(source, overrides map[string]string) Plan {
 	if wanted[deleteRetention] == "-1" { // Redpanda's value for tombstones that never expire
 		wanted[deleteRetention] = unlimited
 	}
+	p.keys = planKeys(wanted, overrides)
 	maps.Copy(wanted, overrides)
 
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
@@ -81,31 +84,46 @@ func (p Plan) Err() error {
 	return errors.New(strings.Join(texts, "; "))
 }
 
-// Initial returns the configs with which the mirror is created. They omit a default value where no
-// broker setting could give the mirror another behavior.
+// Initial returns the configs with which the mirror is created. They omit a default value where
+// neither a broker setting nor the cluster version could give the mirror another behavior.
 func (p Plan) Initial() map[string]string {
 	initial := maps.Clone(p.Copied)
 	maps.DeleteFunc(initial, func(name, value string) bool {
 		s, _ := settings.Topic(name) // Translate has found it
-		return value == s.Default && (s.Fallback == "" || !s.Effective())
+		earlier, current := defaultsOf(s, p.Copied[settings.KeyBySetting])
+		return value == earlier && value == current && (s.Fallback == "" || !s.Effective())
 	})
+	if p.keys.needsStore(p.Copied) {
+		initial[settings.KeyMissingSetting] = storeMissing
+	}
 	return initial
 }
 
-// Changes returns what to alter on a mirror whose DescribeConfigs response has the values current.
-// They must lack MinInSync if the mirror inherits it. A nil value deletes the config. There are no
-// changes once they have been applied.
+// Changes returns what to alter on a mirror. current has the values of its DescribeConfigs response
+// without those that it inherits and Omits names, and with the notes of settings.NoteDefaults. A nil
+// value deletes the config. There are no changes once they have been applied.
 func (p Plan) Changes(current map[string]string) map[string]*string {
 	changes := make(map[string]*string)
 	if p.Skipped[MinInSync] != "" && current[MinInSync] != "" {
 		changes[MinInSync] = nil
 	}
 
+	// The defaults of idempotency keys are those of the dedup.by that the mirror is about to get.
+	after := make(map[string]string)
+	maps.Copy(after, current)
+	maps.Copy(after, p.Copied)
+	p.keys.addChanges(changes, after)
+
 	initial := p.Initial()
 	for name, value := range p.Copied {
 		_, explicit := initial[name]
+		has, described := current[name]
+		if s, _ := settings.Topic(name); !described && settings.IsKeySetting(name) {
+			has = s.TopicDefault(after)
+		}
+
 		switch {
-		case current[name] == value:
+		case has == value:
 		case name == settings.KeyWindowMinSetting && !explicit:
 			changes[name] = nil // its default may exceed dedup.window.ms, but a value that is set may not
 		default:
@@ -114,6 +132,9 @@ func (p Plan) Changes(current map[string]string) map[string]*string {
 	}
 	return changes
 }
+
+// Omits reports whether the argument of Plan.Changes must lack a setting that the mirror inherits.
+func Omits(name string) bool { return name == MinInSync || settings.IsKeySetting(name) }
 
 func canonical(name, value string) (string, error) {
 	s, err := settings.Topic(name)

@@ -12,8 +12,6 @@ import (
 // The settings that say what a record's key is.
 var keySourceSettings = []string{settings.KeyBySetting, "dedup.header", settings.KeyHeaderMatchSetting}
 
-const keysMaxSetting = "dedup.keys.max"
-
 // side is what one cluster says about the keys of a partition.
 type side struct {
 	wire.KeyCoverage
@@ -155,7 +153,7 @@ func (p *partition) judge() finding {
 
 func (p *partition) hasLessRoom() bool {
 	if p.source.estimated {
-		return p.topic.overrides(keysMaxSetting)
+		return p.topic.overrides(settings.KeysMaxSetting)
 	}
 	return p.mirror.Max < p.source.Max
 }

@@ -44,6 +44,19 @@ func (e *TooLongError) Error() string {
 
 func (e *TooLongError) Unwrap() error { return ErrKeyTooLong }
 
+// MissingError names the first record of a batch that has no idempotency key.
+type MissingError struct {
+	Delta   int32
+	records int32
+	lack    string
+}
+
+func (e *MissingError) Error() string {
+	return fmt.Sprintf("%v: record %d of %d has %s, and dedup.missing=reject", ErrMissingKey, e.Delta, e.records, e.lack)
+}
+
+func (e *MissingError) Unwrap() error { return ErrMissingKey }
+
 // Outcome says what is stored for a batch. The zero value is invalid.
 type Outcome uint8
 
@@ -99,8 +112,7 @@ func (s *State) Decide(
 		return Verdict{}, err
 	}
 	if k.Missing > 0 && settings.Missing == MissingReject {
-		return Verdict{}, fmt.Errorf("%w: record %d of %d has %s, and dedup.missing=reject",
-			ErrMissingKey, k.firstMissing, k.Records, settings.lack(k.firstHeaders))
+		return Verdict{}, &MissingError{Delta: k.firstMissing, records: k.Records, lack: settings.lack(k.firstHeaders)}
 	}
 
 	v := s.findDuplicates(k, lookup, elsewhere)

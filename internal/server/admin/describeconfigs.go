@@ -208,9 +208,9 @@ func (d *describer) ofTopic(own map[string]string, names []string) []configRow {
 	for i, s := range d.topics {
 		switch _, set := own[s.Name]; {
 		case !selects(names, s.Name):
+		case !set && len(names) == 0 && int(d.version) < s.KnownSince():
 		case set || s.TopicDefault(own) != s.Default:
 			rows = append(rows, d.row(s, d.layers.ResolveTopic(s, own), false))
-		case len(names) == 0 && int(d.version) < s.KnownSince():
 		default:
 			rows = append(rows, d.common[i])
 		}

@@ -35,8 +35,15 @@ func (h *Handler) Metadata(c *request.Call, req *kmsg.MetadataRequest) error {
 	if withKeys {
 		size += len(listRows()) * wire.KeySourceBytes
 	}
+	withVersion := wire.RequestsClusterVersion(req)
+	if withVersion {
+		size += wire.ClusterVersionBytes
+	}
 	return c.Reply(size, func() kmsg.Response {
 		resp := kmsg.NewPtrMetadataResponse()
+		if withVersion {
+			wire.SetClusterVersion(resp, uint16(h.Node.Topics().Version()))
+		}
 		clusterID := h.Node.ClusterID()
 		// any node accepts controller requests
 		resp.ClusterID, resp.ControllerID = &clusterID, h.Node.NodeID()

@@ -86,7 +86,7 @@ func (e *configEdit) inheritedValues() []settings.Values {
 		}
 		values[i] = layers.Values()
 		if topic := e.target.topic; topic != nil {
-			values[i] = values[i].ForTopic(settings.DefaultNotes(topic.Settings))
+			values[i] = values[i].ForTopic(settings.AllDefaultNotes(topic.Settings))
 			if topic.Traits().Defaults != nil {
 				values[i] = values[i].ForTopic(topic.Traits().Defaults()) // see protectInternalTopics
 			}

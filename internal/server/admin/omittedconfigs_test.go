@@ -71,15 +71,15 @@ func changeOrders(node *fakenode.Node, set metadata.Settings) {
 // omission must reset. Either is empty if there is none.
 var omissions = []struct{ topic, broker, kept, reset string }{
 	{"dedup.by", "", "header", "none"},
-	{"dedup.conflict", "", "reject", "drop"},
+	{"dedup.conflict", "", "dead-letter", "reject"},
 	{"dedup.header", "", "payment-id", "idempotency-key"},
-	{"dedup.header.match", "", "ignore-case", "exact"},
-	{"dedup.keys.max", "", "200000000", "100000000"},
-	{"dedup.missing", "", "reject", "store"},
+	{"dedup.header.match", "", "exact", "ignore-case"},
+	{"dedup.keys.max", "", "200000000", "-1"},
+	{"dedup.missing", "", "store", "reject"},
 	{"dedup.placement", "", "spread", "auto"},
-	{"dedup.scope", "", "topic", "partition"},
+	{"dedup.scope", "", "partition", "topic"},
 	{"dedup.window.min.ms", "", "3600000", "900000"},
-	{"dedup.window.ms", "", "604800000", "86400000"},
+	{"dedup.window.ms", "", "604800000", "2592000000"},
 	{"cleanup.policy", "log.cleanup.policy", "compact", "compact,delete"},
 	{"delete.retention.ms", "log.cleaner.delete.retention.ms", "86400001", "0"},
 	{"message.timestamp.type", "log.message.timestamp.type", "LogAppendTime", "CreateTime"},
@@ -131,6 +131,18 @@ func TestAlterConfigsResetsOnlyWhatProtectsNoData(t *testing.T) {
 		}
 		wantKept(t, h, c, allBrokers, "transactions.enable=true")
 		wantKept(t, h, c, ordersTopic, "cleanup.policy=")
+	})
+}
+
+// The default of the setting is 30 days, but that of this topic is 24 hours.
+func TestAlterConfigsKeepsAWindowAboveTheDefaultOfItsSource(t *testing.T) {
+	runOnOrders(t, nil, func(t *testing.T, h *servertest.Harness, c *kafkatest.Client) {
+		changeOrders(h.Node, metadata.Settings{"dedup.by": "key", "dedup.window.ms": "2592000000"})
+		alter(c, ordersTopic, nil, false, "dedup.by=key")
+		if got := storedConfigs(h.Node, ordersTopic); got["dedup.window.ms"] == "" {
+			t.Errorf("overrides = %v, want the window among them", got)
+		}
+		h.WantLog(keptLog, "orders", "dedup.window.ms=2592000000")
 	})
 }
 

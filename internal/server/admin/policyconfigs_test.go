@@ -199,9 +199,9 @@ func TestIdempotencyKeyConfigs(t *testing.T) {
 			{orders, opSet, "dedup.header=", "40 dedup.header=: must be 1 to 255 printable", "LogAppendTime 1:"},
 			{orders, opSet, "dedup.header=a\x1b[2J", "40", "LogAppendTime 1:"},
 			{orders, opSet, "dedup.header=" + strings.Repeat("h", 256), "40", "LogAppendTime 1:"},
-			{orders, opSet, "dedup.keys.max=0", "40", "100000000 5:"},
-			{orders, opSet, "dedup.window.ms=59999", "40", "86400000 5:"},
-			{orders, opSet, "dedup.window.ms=2592000001", "40", "86400000 5:"},
+			{orders, opSet, "dedup.keys.max=0", "40", "-1 5:"},
+			{orders, opSet, "dedup.window.ms=59999", "40", "2592000000 5:"},
+			{orders, opSet, "dedup.window.ms=2592000001", "40", "2592000000 5:"},
 			{orders, opSet, "dedup.memory.bytes=2000000", "40 unknown setting", "missing"},
 			{all, opSet, "dedup.by=key", "40 unknown setting", "missing"},
 			{configResource{ofTopic, "__consumer_offsets"}, opSet, "dedup.by=header", "40 dedup.by of __consumer_offsets must be none", "none 5:"},
@@ -269,7 +269,7 @@ func TestKeyConfigsOfVersion3(t *testing.T) {
 		finalize(t, h)
 		const excluded = "40 dedup.scope=topic cannot be combined with dedup.by=content"
 		runConfigSteps(t, c, []configStep{
-			{orders, nil, "dedup.scope=topic|dedup.by=content", excluded, "partition 5:"},
+			{orders, nil, "dedup.scope=topic|dedup.by=content", excluded, "topic 5:"},
 			{orders, opSet, "dedup.by=content", "0", "content 1:"},
 			{orders, opSet, "dedup.scope=topic", excluded, "partition 5:"},
 			{orders, opSet, "dedup.scope=topic|dedup.by=key|dedup.header.match=ignore-case|dedup.conflict=dead-letter", "0", "topic 1:"},

@@ -37,7 +37,7 @@ func attempts(events []Event) (lines []string) {
 	}
 	for _, e := range ofType(events, TypeAttempt) {
 		r, a, response := e.Request, e.Attempt, responses[e.Request.Number]
-		if a.Action == ActionRejected && response.Error != "OUT_OF_ORDER_SEQUENCE_NUMBER" {
+		if a.Action == ActionRejected && response.Error != "OUT_OF_ORDER_SEQUENCE_NUMBER" && response.Error != "INVALID_RECORD" {
 			continue
 		}
 		lines = append(lines, fmt.Sprintf("%s epoch %d seq %d, expects %d: %s at %d, %s %d, log end %d",
@@ -75,7 +75,7 @@ var wantScenes = map[Scene]struct {
 		"B epoch 0 seq 1, expects 1: dropped at 0, acknowledged 0, log end 1",
 		"C epoch 0 seq 0, expects 0: dropped at 0, acknowledged 0, log end 1",
 		"D epoch 0 seq 0, expects 0: dropped at -1, acknowledged -2147483648, log end 0",
-		"B epoch 0 seq 2, expects 2: dropped at 0, acknowledged 0, log end 1",
+		"B epoch 0 seq 2, expects 2: rejected at -1, rejected -1, log end 1",
 	}, checkKeysAreTaught},
 	SceneKillLeader: {[]batch.Offset{0}, []string{
 		"A epoch 0 seq 0, expects 0: appended at 0, timed_out -1, log end 3",
@@ -153,7 +153,7 @@ func checkSlowFollowerIsBehind(t *testing.T, events []Event) {
 func checkKeysAreTaught(t *testing.T, events []Event) {
 	for _, want := range []string{
 		"topic create payments --idempotency-keys", "accepts no new key", "to partition 1", "finds key in partition 0",
-		"finds a conflict", "conflict: 45.00 for invoice-1", "finds partition 0, offset 0",
+		"finds a conflict", "rejects with INVALID_RECORD", "finds partition 0, offset 0",
 	} {
 		if !slices.ContainsFunc(events, func(e Event) bool { return strings.Contains(e.Text, want) }) {
 			t.Errorf("no event says %q", want)
@@ -238,16 +238,16 @@ func TestStoredRetryIsReportedAsBrokenGuarantee(t *testing.T) {
 	}
 }
 
-// The defaults stand in for brokers that ignore dedup.scope and dedup.conflict.
+// The overrides stand in for brokers that ignore dedup.scope and dedup.conflict.
 func TestStoredCopyAndMissingConflictAreReportedAsBrokenGuarantees(t *testing.T) {
 	t.Parallel()
 	sc := withKeys
-	sc.configs = map[string]string{"dedup.by": "header"}
+	sc.configs = map[string]string{"dedup.by": "header", "dedup.scope": "partition", "dedup.conflict": "drop"}
 	events, err := record(t, sc)
 	if !errors.Is(err, ErrGuaranteeBroken) {
 		t.Fatalf("error = %v, want ErrGuaranteeBroken", err)
 	}
-	const want = "GUARANTEE BROKEN: The conflict should be kept once. The log should hold 1 charge."
+	const want = "GUARANTEE BROKEN: The conflict should be rejected. The log should hold 1 charge."
 	if text := ofType(events, TypeResult)[0].Text; !strings.HasSuffix(text, want) {
 		t.Errorf("result = %q, want it to end with %q", text, want)
 	}

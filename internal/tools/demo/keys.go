@@ -1,14 +1,15 @@
 package demo
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/settings"
-	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/keylookup"
 )
 
@@ -19,7 +20,7 @@ var withKeys = script{
 	name: SceneWithKeys, title: "With idempotency keys", configs: settings.RecommendedKeys(),
 	text: `Now the topic is that of "oncemq topic create payments --idempotency-keys", and each ` +
 		"record has its invoice in the header " + keyHeader + ". A key holds in all partitions for " +
-		"24 hours. The cost: while one partition is unavailable, the topic accepts no new key.",
+		"30 days. The cost: while one partition is unavailable, the topic accepts no new key.",
 	copies: 1, lesson: "No copy was stored.",
 	steps: func(s *scene) error {
 		if err := threeDuplicates(s, keyed); err != nil {
@@ -35,7 +36,7 @@ var withKeys = script{
 		if err := s.sendToAddedPartition(admin); err != nil {
 			return err
 		}
-		if err := s.sendConflict(admin); err != nil {
+		if err := s.sendConflict(); err != nil {
 			return err
 		}
 		return s.lookUpKey(client)
@@ -65,23 +66,21 @@ func (s *scene) sendToAddedPartition(admin *adminclient.Client) error {
 	return s.complete(p)
 }
 
-// sendConflict sends a known key with another amount, and reads the conflict back.
-func (s *scene) sendConflict(admin *adminclient.Client) error {
+// sendConflict sends a known key with another amount, which the leader must reject.
+func (s *scene) sendConflict() error {
 	s.note("Producer B sends %s with another amount, %s. That is a conflict.", conflicting.Invoice, conflicting.Amount)
-	if err := s.send("B", keyed, []Payment{conflicting}, 0); err != nil {
+	p, err := s.producer("B", keyed)
+	if err != nil {
 		return err
 	}
-	page, err := admin.Conflicts(s.ctx, adminapi.ConflictsArguments{
-		Topic: topicName, Limit: adminapi.ConflictsMax, MaxBytes: adminapi.ConflictPageBytesMax,
-	})
-	if err != nil {
-		return fmt.Errorf("read the conflicts: %w", err)
-	}
-	if len(page.Conflicts) != 1 || paymentOf(page.Conflicts[0].Value) != conflicting {
-		s.violations = append(s.violations, "The conflict should be kept once.")
+	p.send([]Payment{conflicting})
+	switch err := s.complete(p); {
+	case err == nil:
+		s.violations = append(s.violations, "The conflict should be rejected.")
 		return nil
+	case !errors.Is(err, kerr.InvalidRecord):
+		return err
 	}
-	s.note(`"oncemq key conflicts %s" shows the conflict: %s for %s.`, topicName, conflicting.Amount, conflicting.Invoice)
 	return nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/base/humanize"
@@ -79,7 +80,7 @@ func (s *scene) complete(p *producer) error {
 		if err != nil {
 			return err
 		}
-		if x.response.Outcome == OutcomeAcknowledged {
+		if x.response.Outcome == OutcomeAcknowledged || x.response.Error == kerr.InvalidRecord.Message {
 			return p.awaitDelivery()
 		}
 	}

@@ -13,7 +13,7 @@ func rowOf(r *Request, response *Response, a Attempt, before, after observation)
 	row := Row{
 		Attempt: fmt.Sprint(r.Number), BatchCarries: describeBatch(r),
 		LeaderExpects: describeExpected(r, before), LogAfter: "empty",
-		LeaderDoes: describeAction(r, a, after) + ", " + describeEnding(response, after),
+		LeaderDoes: describeAction(r, a) + ", " + describeEnding(response, after),
 	}
 	if r.Retry {
 		row.Attempt += ", retry"
@@ -64,7 +64,7 @@ func describeExpected(r *Request, before observation) string {
 	}
 }
 
-func describeAction(r *Request, a Attempt, after observation) string {
+func describeAction(r *Request, a Attempt) string {
 	switch {
 	case a.Action == ActionAppended && len(r.Payments) == 1:
 		return fmt.Sprintf("appends at offset %d", a.Offset)
@@ -74,8 +74,8 @@ func describeAction(r *Request, a Attempt, after observation) string {
 		return fmt.Sprintf("finds seq %d in its window", r.Sequence)
 	case a.Action == ActionDropped && a.Offset < 0:
 		return "finds key in partition 0, stores nothing"
-	case a.Action == ActionDropped && !after.holds(a.Offset, r.Payments):
-		return "finds a conflict, sets it aside"
+	case a.Action == ActionRejected && r.IdempotencyKey != "" && r.Payments[0] == conflicting:
+		return "finds a conflict"
 	case a.Action == ActionDropped:
 		return fmt.Sprintf("knows key %s, stores nothing", r.IdempotencyKey)
 	case len(a.Window) > 0 && r.Sequence < a.Window[0]:

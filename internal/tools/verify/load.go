@@ -239,10 +239,12 @@ func (r *run) flush(ctx context.Context, p *Producer) error {
 // KeyHeader is the default dedup.header, under which Producer.SendKey sends a key.
 const KeyHeader = "idempotency-key"
 
-// keyConfigs makes a topic use idempotency keys, and keep them for longer than any run.
+// keyConfigs makes a topic use idempotency keys, and keep them for longer than any run. The markers
+// at the end of a run have no key.
 var keyConfigs = []kmsg.CreateTopicsRequestTopicConfig{
 	{Name: "dedup.by", Value: new("header")},
 	{Name: "dedup.header", Value: new(KeyHeader)},
+	{Name: "dedup.missing", Value: new("store")},
 	{Name: "dedup.window.ms", Value: new("2592000000")},
 }
 

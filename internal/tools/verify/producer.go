@@ -162,7 +162,9 @@ func (p *Producer) produce(ctx context.Context, size int, invoke func() (history
 	p.mu.Unlock()
 	record := &kgo.Record{Topic: o.target.Topic, Partition: o.target.Partition, Value: history.AppendPayload(nil, value, size)}
 	if o.keyed {
-		record.Headers = []kgo.RecordHeader{{Key: KeyHeader, Value: value.IdempotencyKey()}}
+		// Each partition has a history of its own, whatever the topic's dedup.scope is.
+		key := fmt.Appendf(value.IdempotencyKey(), "@%d", o.target.Partition)
+		record.Headers = []kgo.RecordHeader{{Key: KeyHeader, Value: key}}
 	}
 	p.client.Produce(ctx, record, func(r *kgo.Record, err error) {
 		if err == nil || ctx.Err() == nil && !errors.Is(err, kgo.ErrClientClosed) {

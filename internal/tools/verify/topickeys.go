@@ -31,9 +31,10 @@ const (
 	keysPerCase = 100
 )
 
-// topicScopeConfigs returns keyConfigs with the settings of `topic create --idempotency-keys`.
+// topicScopeConfigs returns keyConfigs with the settings that the checks need at any cluster version.
+// A conflict must not fail its batch, whose other records are checked too.
 func topicScopeConfigs() []kmsg.CreateTopicsRequestTopicConfig {
-	recommended := settings.RecommendedKeys()
+	recommended := settings.TopicKeys(settings.WithEarlierDefaults(nil)).MissingProtections()
 	configs := slices.DeleteFunc(slices.Clone(keyConfigs), func(c kmsg.CreateTopicsRequestTopicConfig) bool {
 		return recommended[c.Name] != ""
 	})

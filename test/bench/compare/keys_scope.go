@@ -50,9 +50,10 @@ func scopeConfigs(subject string) map[string]string {
 	case noKeys:
 		return nil
 	case partitionScope:
-		return map[string]string{settings.KeyBySetting: configs[settings.KeyBySetting]}
+		configs[settings.KeyScopeSetting] = "partition"
 	case oneLeader:
-		return map[string]string{settings.KeyBySetting: configs[settings.KeyBySetting], settings.PlacementSetting: "together"}
+		configs[settings.KeyScopeSetting] = "partition"
+		configs[settings.PlacementSetting] = "together"
 	case spreadScope:
 		configs[settings.PlacementSetting] = "spread"
 	}

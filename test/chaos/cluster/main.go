@@ -70,10 +70,11 @@
 // With --spread-keys topic, one more topic has the settings of `topic create --idempotency-keys`.
 // Three such producers send each copy of a key to a random partition, some with another payload,
 // while the topic grows from 2 to 10 partitions. Each acknowledged key must be read exactly once,
-// each acknowledged conflict must be kept once, no reported offset may be another key's, and
+// no conflict may be acknowledged, no reported offset may be another key's, and
 // each partition must have counted as many stored records as it has. With --spread-keys partition
 // the topic has that dedup.scope, so the run must fail with duplicates. Its partitions have leaders
-// on several nodes, unless --placement together gives them the same preferred one.
+// on several nodes, unless --placement together gives them the same preferred one. With
+// --dead-letter-conflicts, conflicts are acknowledged, and each must be kept once.
 //
 // With --secure the clients connect with TLS and log in, ACLs are enforced, sessions expire after
 // 10 s, and the nodes use mutual TLS. Their certificate is replaced every 11 s and the cluster secret
@@ -125,6 +126,7 @@ type config struct {
 	keys        bool
 	spreadKeys  string // a dedup.scope, or ""
 	placement   string // the dedup.placement of that topic
+	deadLetters bool   // that topic has dedup.conflict=dead-letter
 	clients     []string
 }
 
@@ -153,6 +155,7 @@ func parseFlags(args []string) (config, error) {
 	flags.BoolVar(&cfg.secure, "secure", false, "use TLS, SASL, ACLs and peer TLS, and rotate the certificate and the cluster secret")
 	flags.BoolVar(&cfg.keys, "keys", false, "add two topics with idempotency keys, and racing producers that are killed and resend")
 	flags.StringVar(&cfg.spreadKeys, "spread-keys", "", "add a growing topic with this dedup.scope, whose keys go to random partitions: topic, or partition to see the check fail")
+	flags.BoolVar(&cfg.deadLetters, "dead-letter-conflicts", false, "with --spread-keys: give that topic dedup.conflict=dead-letter")
 	flags.StringVar(&cfg.placement, "placement", "spread", "with --spread-keys: that topic's dedup.placement, together or spread")
 	names := flags.String("clients", strings.Join(clients, ","), "comma-separated clients to run besides the raw producers and franz-go, or none")
 	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run; for disk faults, a build of faultbroker (default: build it)")
@@ -181,8 +184,8 @@ func parseFlags(args []string) (config, error) {
 	if cfg.placement != "together" && cfg.placement != "spread" {
 		return cfg, fmt.Errorf("--placement: %q is not together or spread", cfg.placement)
 	}
-	if cfg.placement == "together" && cfg.spreadKeys == "" {
-		return cfg, errors.New("--placement needs --spread-keys")
+	if (cfg.placement == "together" || cfg.deadLetters) && cfg.spreadKeys == "" {
+		return cfg, errors.New("--placement and --dead-letter-conflicts need --spread-keys")
 	}
 	if cfg.rate < 0 || cfg.duration < 0 || cfg.p99 < 0 || cfg.worst < 0 {
 		return cfg, fmt.Errorf("--rate, --duration, --p99 and --worst must be at least 0")

@@ -2,11 +2,13 @@ package main
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
@@ -41,9 +43,14 @@ type race struct {
 	options  []kgo.Opt     // of the racers' clients
 	// newRecord returns a record with the key, and the function to call once it is acknowledged.
 	newRecord func(key history.Value, rng *rand.Rand) (record *kgo.Record, acknowledged func())
+	// rejectsConflicts means that a record can fail for a conflict in its batch. The racer then
+	// sends its key again.
+	rejectsConflicts bool
 
 	began time.Time
 	kills atomic.Int64
+	// rejected counts the records that have failed for a conflict.
+	rejected atomic.Int64
 }
 
 // runRacers produces until stop is closed, and every key and then last are acknowledged. It also
@@ -91,6 +98,8 @@ type racer struct {
 
 	mu    sync.Mutex
 	ahead map[int64]bool // the acknowledged keys above acked
+	// failed has the keys to send again, because their batches were rejected.
+	failed []int64
 }
 
 // run lives one life after another until stop is closed.
@@ -100,6 +109,9 @@ func (r *racer) run(ctx context.Context, stop <-chan struct{}) {
 		r.withClient(func(client *kgo.Client) {
 			next := max(r.acked.Load()-r.rng.Int64N(maxForgotten), 0)
 			for r.topic.c.sleepUnless(life, stop, time.Duration(r.rng.Int64N(int64(maxRacerPause)))) {
+				for _, key := range r.takeFailed() {
+					r.send(life, client, history.Value{Number: key})
+				}
 				next = r.sendDue(life, client, next)
 			}
 			running = life.Err() != nil
@@ -113,7 +125,10 @@ func (r *racer) run(ctx context.Context, stop <-chan struct{}) {
 // still has in flight is then a duplicate. All racers must have stopped.
 func (r *racer) finish(ctx context.Context, last []history.Value) {
 	r.withClient(func(client *kgo.Client) {
-		r.sendDue(ctx, client, r.acked.Load())
+		end := r.sendDue(ctx, client, r.acked.Load())
+		for r.topic.rejectsConflicts && client.Flush(ctx) == nil && r.acked.Load() < end {
+			r.send(ctx, client, history.Value{Number: r.acked.Load()})
+		}
 		for _, key := range last {
 			r.send(ctx, client, key)
 		}
@@ -154,6 +169,11 @@ func (r *racer) send(life context.Context, client *kgo.Client, key history.Value
 	k := r.topic
 	record, acknowledged := k.newRecord(key, r.rng)
 	client.Produce(life, record, func(_ *kgo.Record, err error) {
+		if k.rejectsConflicts && errors.Is(err, kerr.InvalidRecord) {
+			k.rejected.Add(1)
+			r.noteFailed(key.Number)
+			return
+		}
 		if err != nil {
 			if life.Err() == nil {
 				k.c.Violate("%s: franz-go failed key %v: %v", k.name, key, err)
@@ -176,4 +196,20 @@ func (r *racer) advance(key int64) {
 	for next := r.acked.Load(); r.ahead[next]; next = r.acked.Add(1) {
 		delete(r.ahead, next)
 	}
+}
+
+func (r *racer) noteFailed(key int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if key >= r.acked.Load() && !r.ahead[key] {
+		r.failed = append(r.failed, key)
+	}
+}
+
+func (r *racer) takeFailed() []int64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	failed := r.failed
+	r.failed = nil
+	return failed
 }

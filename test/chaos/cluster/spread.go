@@ -36,6 +36,13 @@ type spreadTopic struct {
 
 	mu           sync.Mutex
 	acknowledged []history.Copy
+	stored       map[int64]bool // the keys of acknowledged
+}
+
+func (s *spreadTopic) isAcknowledged(key int64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.stored[key]
 }
 
 func (c *chaosTest) createSpread(ctx context.Context) error {
@@ -47,26 +54,34 @@ func (c *chaosTest) createSpread(ctx context.Context) error {
 	anywhere := kgo.BasicConsistentPartitioner(func(string) func(*kgo.Record, int) int {
 		return func(r *kgo.Record, partitions int) int { return int(r.Partition) % partitions }
 	})
-	c.spread = new(spreadTopic)
+	c.spread = &spreadTopic{stored: make(map[int64]bool)}
 	c.spread.race = race{
-		c: c, name: "cluster-spread", interval: spreadKeyInterval, newRecord: c.spread.invoke,
+		c: c, name: "cluster-spread", interval: spreadKeyInterval, newRecord: c.spread.invoke, rejectsConflicts: !c.cfg.deadLetters,
 		options: []kgo.Opt{kgo.RecordPartitioner(anywhere), kgo.MetadataMaxAge(metadataInterval)},
 	}
-	_, err = conn.CreateReplicatedTopic(c.spread.name, spreadPartitionsFirst, int16(min(3, c.cfg.nodes)), map[string]string{
-		"dedup.by": "header", "dedup.scope": c.cfg.spreadKeys, "dedup.conflict": "dead-letter", "dedup.header.match": "ignore-case",
-		"dedup.placement": c.cfg.placement,
-	})
+
+	configs := map[string]string{"dedup.by": "header", "dedup.placement": c.cfg.placement}
+	if c.cfg.spreadKeys != "topic" {
+		configs["dedup.scope"] = c.cfg.spreadKeys
+	}
+	if c.cfg.deadLetters {
+		configs["dedup.conflict"] = "dead-letter"
+	}
+	_, err = conn.CreateReplicatedTopic(c.spread.name, spreadPartitionsFirst, int16(min(3, c.cfg.nodes)), configs)
 	return err
 }
 
 func (s *spreadTopic) invoke(key history.Value, rng *rand.Rand) (*kgo.Record, func()) {
-	if rng.IntN(conflictOneIn) == 0 {
+	// If conflicts are rejected, only an acknowledged key gets another payload. Otherwise that payload
+	// could be stored first, and the racers would resend the usual one forever.
+	if rng.IntN(conflictOneIn) == 0 && (!s.rejectsConflicts || s.isAcknowledged(key.Number)) {
 		key.Producer = 1 + rng.Int32N(otherPayloads)
 	}
 	record := verify.CopyRecord(s.name, rng.Int32(), pick(rng, []string{verify.KeyHeader, "Idempotency-Key"}), key)
 	return record, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
+		s.stored[key.Number] = true
 		s.acknowledged = append(s.acknowledged, history.Copy{Value: key, Partition: record.Partition, Offset: batch.Offset(record.Offset)})
 	}
 }
@@ -135,6 +150,11 @@ func (s *spreadTopic) check() history.Result {
 	fmt.Fprintf(s.c.Out, "%s: %d keys stored in %d partitions, %d duplicates acknowledged; %d in another partition, "+
 		"of which %d left a gap and %d were conflicts; %d kept conflicts, %d producers killed\n", s.name, len(copies),
 		len(s.content.Logs), result.Repeats, elsewhere, inGaps, conflicts, len(s.content.Conflicts), s.kills.Load())
+	if s.rejectsConflicts {
+		fmt.Fprintf(s.c.Out, "%s: %d records failed for a conflict in their batch\n", s.name, s.rejected.Load())
+		s.checkNoConflictAcknowledged()
+		conflicts = int(s.rejected.Load())
+	}
 	if inGaps == 0 || inGaps == elsewhere || conflicts == 0 {
 		s.c.fail("inconclusive: %s needs conflicts, mixed batches and batches of only duplicates across partitions", s.name)
 	}
@@ -142,4 +162,14 @@ func (s *spreadTopic) check() history.Result {
 		s.c.fail("inconclusive: no added partition of %s has stored a record", s.name)
 	}
 	return harness.WithPrefix(result, s.name)
+}
+
+// checkNoConflictAcknowledged reports each acknowledgment of another payload than the stored one.
+func (s *spreadTopic) checkNoConflictAcknowledged() {
+	copies := s.content.Copies()
+	for _, a := range s.acknowledged {
+		if stored := copies[a.Value.Number]; len(stored) == 1 && stored[0].Value != a.Value {
+			s.c.Violate("%s acknowledged a conflict with key %d", s.name, a.Value.Number)
+		}
+	}
 }

@@ -87,8 +87,7 @@ func (w *world) install(ctx context.Context) error {
 	// The queue retries sooner and more often than by default. A run then does not wait for minutes
 	// after a few failed attempts, and a payment still outlasts three minutes of them.
 	for _, command := range []string{
-		fmt.Sprintf("topic create payments --partitions %d --idempotency-keys --config dedup.missing=reject "+
-			"--config dedup.window.ms=604800000 --config retention.ms=-1", partitions),
+		fmt.Sprintf("topic create payments --partitions %d --idempotency-keys", partitions),
 		"group create chargers --share --topic payments --config share.fetch.max.records=10 " +
 			"--config share.delivery.count.limit=25 --config share.retry.backoff.ms=500 --config share.retry.backoff.max.ms=10000",
 		"acl allow User:relay --operation write,read,describe,describe_configs --topic payments",

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"maps"
 	"context"
 	"errors"
 	"fmt"
@@ -126,7 +127,9 @@ func (c *lifecycle) prepare(ctx context.Context) (string, error) {
 	}
 	if c.cfg.racesKeys() {
 		c.keys = &keyRace{c: c}
-		if _, err := conn.CreateReplicatedTopic(keyTopic, keyPartitions, founders, settings.RecommendedKeys()); err != nil {
+		configs := settings.RecommendedKeys()
+		maps.Copy(configs, settings.TopicKeys(settings.WithEarlierDefaults(configs)).MissingProtections())
+		if _, err := conn.CreateReplicatedTopic(keyTopic, keyPartitions, founders, configs); err != nil {
 			return "", err
 		}
 	}

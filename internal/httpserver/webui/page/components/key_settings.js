@@ -4,20 +4,23 @@
 import { clusterVersion } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
-import { recommendedKeys } from "../lib/key_configs.js";
+import { keyDefaults, missingProtections, recommendedKeys } from "../lib/key_configs.js";
 import { name } from "../lib/text.js";
 import { field, select } from "./controls.js";
 import { notice } from "./layout.js";
 
-/** @typedef {Record<string, string | undefined>} Configs A setting that is absent has its default. */
+/** @typedef {import("../lib/key_configs.js").Configs} Configs With the defaults of effectiveKeys. */
+/** @typedef {import("../lib/key_configs.js").Settings} Settings */
 /** @typedef {import("./dialog.js").Values} Values */
 
-const recommended = Object.entries(recommendedKeys);
-/** @type {Record<string, string>} What each recommended setting does. */
+/** @type {Record<string, string>} What each safe setting does. */
 const effects = {
-  "dedup.header.match": "The header's name can be in any case.",
-  "dedup.scope": "A key holds in all partitions.",
-  "dedup.conflict": "A known key with another payload is kept for review.",
+  "dedup.header.match=ignore-case": "The header's name can be in any case.",
+  "dedup.scope=topic": "A key holds in all partitions.",
+  "dedup.conflict=reject": "A known key with another payload is rejected.",
+  "dedup.conflict=dead-letter": "A known key with another payload is kept for review.",
+  "dedup.missing=reject": "A record without a key is rejected.",
+  "dedup.missing=store": "A record without a key is stored unchecked.",
 };
 const recommendedClusterVersion = 3;
 /** The partition count above which topic scope causes a warning. */
@@ -37,30 +40,26 @@ export function keyHeader(configs) {
  * Whether a topic has keys in a header without all recommended settings. With keys of another kind,
  * those settings would make it forget them.
  *
- * @param {Configs} configs
+ * @param {Settings} topic
  */
-export function lacksRecommended(configs) {
+export function lacksRecommended(topic) {
   return (
-    configs["dedup.by"] === "header" &&
-    recommended.some(([setting, value]) => configs[setting] !== value)
+    topic.configs?.["dedup.by"] === "header" && Object.keys(missingProtections(topic)).length > 0
   );
 }
 
 /**
  * Returns the settings that keyFields stand for. Keys per partition differ from the recommended ones
- * only in their scope and source, so that a conflicting record is not lost either way. A topic
- * that rejects conflicts loses none, and keeps that setting.
+ * only in their scope and source, so that a conflicting record is not lost either way.
  *
  * @param {Values} values
- * @param {Configs} [current] those of an existing topic
+ * @param {Settings} topic
  * @returns {Configs}
  */
-export function chosenKeys(values, current = {}) {
-  if (values.recommended) return { ...recommendedKeys };
+export function chosenKeys(values, topic) {
+  if (values.recommended) return recommendedKeys(topic);
   if (!values.by || lacksClusterVersion()) return { "dedup.by": values.by || undefined };
-
-  const rejects = current["dedup.conflict"] === "reject" && { "dedup.conflict": "reject" };
-  return { ...recommendedKeys, "dedup.by": values.by, "dedup.scope": "partition", ...rejects };
+  return { ...recommendedKeys(topic), "dedup.by": values.by, "dedup.scope": "partition" };
 }
 
 /** Whether the cluster would reject the recommended settings. */
@@ -106,7 +105,7 @@ export function keyFields(values, configs, { optional } = {}) {
 /** @param {Configs} configs */
 function discardsConflicts(configs) {
   const canConflict = ["header", "key"].includes(configs["dedup.by"] ?? "none");
-  return canConflict && (configs["dedup.conflict"] ?? "drop") === "drop";
+  return canConflict && configs["dedup.conflict"] === "drop";
 }
 
 /**
@@ -129,7 +128,7 @@ function modeHint(by, configs) {
  * @param {string} [alternative] what to do while the cluster version is too low
  */
 export function recommendedSettings(configs, alternative) {
-  const items = recommended.map(([setting, value]) =>
+  const items = ["dedup.by", ...Object.keys(keyDefaults)].map((setting) =>
     h(
       "li",
       {},
@@ -137,11 +136,9 @@ export function recommendedSettings(configs, alternative) {
       h(
         "small",
         {},
-        configs[setting] !== value
-          ? "Overridden by the other settings."
-          : setting === "dedup.by"
-            ? modeHint(value, configs)
-            : effects[setting],
+        setting === "dedup.by"
+          ? modeHint(configs[setting], configs)
+          : (effects[`${setting}=${configs[setting]}`] ?? "Overridden by the other settings."),
       ),
     ),
   );
@@ -190,9 +187,7 @@ export function keyWarnings(before, after, partitions) {
 
 /** @param {Configs} configs */
 function scopeOf(configs) {
-  return (configs["dedup.by"] ?? "none") === "none"
-    ? null
-    : (configs["dedup.scope"] ?? "partition");
+  return (configs["dedup.by"] ?? "none") === "none" ? null : configs["dedup.scope"];
 }
 
 /** @param {number} partitions of a topic with topic scope */

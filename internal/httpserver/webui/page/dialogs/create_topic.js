@@ -6,6 +6,7 @@ import { openDialog } from "../components/dialog.js";
 import { chosenKeys, keyFields, keyWarnings } from "../components/key_settings.js";
 import { apiURL, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
+import { effectiveKeys, newTopic } from "../lib/key_configs.js";
 import { parsePairs } from "../lib/pairs.js";
 import { link, navigate } from "../lib/router.js";
 import { name } from "../lib/text.js";
@@ -54,13 +55,14 @@ export function openCreateTopic() {
 /** @param {import("../components/dialog.js").Values} values */
 function keyChoice(values) {
   // An unfinished line is an error only once the form is submitted.
-  const configs = configsOf({
+  const set = configsOf({
     ...values,
     configs: (values.configs ?? "")
       .split("\n")
       .filter((line) => line.indexOf("=") > 0)
       .join("\n"),
   });
+  const configs = effectiveKeys(newTopic(), set);
   return [
     keyFields(values, configs, { optional: true }),
     keyWarnings({}, configs, Number(values.partitions)),
@@ -74,7 +76,7 @@ function configsOf(values) {
     value.trim(),
   ]);
   return {
-    ...chosenKeys(values),
+    ...chosenKeys(values, newTopic()),
     "cleanup.policy": values.cleanup || undefined,
     ...Object.fromEntries(others),
   };

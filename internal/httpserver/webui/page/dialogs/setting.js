@@ -8,6 +8,7 @@ import { transactionsWarning } from "../components/transactional_writers.js";
 import { apiURL, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { bytes, duration } from "../lib/format.js";
+import { effectiveKeys } from "../lib/key_configs.js";
 import { name } from "../lib/text.js";
 
 /** @typedef {import("../lib/schemas.js").Config} Config */
@@ -64,7 +65,7 @@ export function openEditSetting(topic, config, described) {
 function warnings({ data }, setting, value) {
   return (
     data?.configs &&
-    keyWarnings(data.configs, { ...data.configs, [setting]: value }, data.partition_count)
+    keyWarnings(effectiveKeys(data), effectiveKeys(data, { [setting]: value }), data.partition_count)
   );
 }
 

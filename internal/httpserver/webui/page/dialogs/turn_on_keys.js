@@ -11,21 +11,23 @@ import {
 import { transactionsWarning } from "../components/transactional_writers.js";
 import { apiURL, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
+import { effectiveKeys } from "../lib/key_configs.js";
 
-/** @param {import("../lib/schemas.js").Topic} topic with dedup.by=none or header */
-export function openTurnOnKeys({ topic, configs, partition_count }) {
+/** @param {import("../lib/schemas.js").Topic} described with dedup.by=none or header */
+export function openTurnOnKeys(described) {
+  const { topic, configs, partition_count } = described;
   const hasKeys = configs?.["dedup.by"] === "header";
   openDialog(
     (values) => {
-      const set = chosenKeys(values, configs ?? {});
-      const after = { ...configs, ...set };
+      const set = chosenKeys(values, described);
+      const after = effectiveKeys(described, set);
       return {
         title: hasKeys ? "Use the recommended settings" : "Turn on idempotency keys",
         action: hasKeys ? "Save" : "Turn on",
         body: [
           !hasKeys && transactionsWarning(topic),
           hasKeys ? recommendedSettings(after) : keyFields(values, after),
-          keyWarnings(configs ?? {}, after, partition_count),
+          keyWarnings(effectiveKeys(described), after, partition_count),
           h(
             "p.muted",
             {},

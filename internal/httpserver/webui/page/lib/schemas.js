@@ -113,6 +113,7 @@
  * @property {number} partition_count
  * @property {number} replication_factor
  * @property {Record<string, string> | null} configs
+ * @property {Record<string, string>} [earlier_defaults]
  * @property {Scope} [dedup_scope]
  * @property {Mirror} [mirror]
  * @property {Promotion} [promotion]

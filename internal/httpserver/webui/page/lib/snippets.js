@@ -56,7 +56,7 @@ const acknowledgedNote =
  * @param {string} separator
  */
 function keyConfigs(format, separator) {
-  return Object.entries(recommendedKeys)
+  return Object.entries(recommendedKeys())
     .map(([name, value]) => format(quote(name), quote(value)))
     .join(separator);
 }
@@ -124,7 +124,7 @@ export function curlSnippet(topic, principal) {
   const variables = user === null ? [] : [passwordVariable];
   if (location.protocol === "https:") variables.push(["CURL_CA_BUNDLE", caMeaning]);
   const commands = [
-    post("-sS", ["topics"], { topic, configs: recommendedKeys }),
+    post("-sS", ["topics"], { topic, configs: recommendedKeys() }),
     post(
       "-sS --retry 5",
       ["topics", topic, "records"],

@@ -16,6 +16,7 @@ import { pageSize, pager, table } from "../components/table.js";
 import { openTurnOnKeys } from "../dialogs/turn_on_keys.js";
 import { h } from "../lib/dom.js";
 import { count, duration, sum } from "../lib/format.js";
+import { effectiveKeys } from "../lib/key_configs.js";
 import { name, shellWord } from "../lib/text.js";
 import { lookupCard } from "./key_lookup.js";
 
@@ -67,7 +68,8 @@ export function keysTab(topicName, topic) {
 
 /** @param {Topic} topic */
 function keys(topic) {
-  const { configs, partitions, dedup_scope } = topic;
+  const { partitions, dedup_scope } = topic;
+  const configs = topic.configs && effectiveKeys(topic);
   if (!configs && !partitions.some((p) => p.dedup)) {
     return empty(
       "lock",
@@ -79,7 +81,7 @@ function keys(topic) {
     return empty(
       "key",
       "Idempotency keys are off",
-      "An idempotent producer covers only its own retries. With keys, the topic also drops a record whose idempotency key it has stored, by default for 24 hours.",
+      "An idempotent producer covers only its own retries. With keys, the topic also drops a record whose idempotency key it has stored, by default for 30 days.",
       `oncemq topic alter ${shellWord(topic.topic)} --idempotency-keys`,
       button("key", "Turn on keys", () => openTurnOnKeys(topic), { class: "primary" }),
     );
@@ -117,8 +119,7 @@ function keys(topic) {
           paged && " The sums cover only the partitions on this page.",
         ),
       ),
-      configs &&
-        lacksRecommended(configs) &&
+      lacksRecommended(topic) &&
         button("key", "Use recommended settings", () => openTurnOnKeys(topic)),
     ),
     dedup_scope === "topic" && manyPartitionsWarning(topic.partition_count),
@@ -163,9 +164,9 @@ function keys(topic) {
 }
 
 /**
- * Puts the settings in words. They exist only per topic, so one that is absent has its default.
+ * Puts the settings in words.
  *
- * @param {Record<string, string>} configs
+ * @param {import("../lib/key_configs.js").Configs} configs
  */
 function rules(configs) {
   const by = configs["dedup.by"];
@@ -181,7 +182,7 @@ function rules(configs) {
     by === "header" ? header : by === "key" ? "its record key" : "its key and value",
     by !== "content" && [
       `. One without it is ${configs["dedup.missing"] === "reject" ? "rejected" : "stored unchecked"}`,
-      `, and a conflict is ${conflictOutcomes[configs["dedup.conflict"] ?? "drop"]}`,
+      `, and a conflict is ${conflictOutcomes[String(configs["dedup.conflict"])]}`,
     ],
     ".",
   ];
