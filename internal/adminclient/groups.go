@@ -47,6 +47,9 @@ type Group struct {
 	// Delayed is the total of a share group's records that wait for their next attempt, as far as
 	// they are known. It is absent if there are none.
 	Delayed int64 `json:"delayed,omitempty"`
+	// Idle is how long a consumer group has had no member and no commit, in milliseconds. It is null
+	// for a share group. Only OnceMQ reports it, from cluster version 6.
+	Idle *int64 `json:"idle_ms"`
 }
 
 // Member is a member of a group.
@@ -196,6 +199,9 @@ type ListedGroup struct {
 	Members      *int   `json:"member_count"` // the number of members
 	Type         string `json:"type"`         // "classic", "consumer" or "share"
 	Coordinator  int32  `json:"-"`
+	// Idle is how long a consumer group has had no member and no commit, in milliseconds. It is null
+	// for a share group. Only OnceMQ reports it, from cluster version 6.
+	Idle *int64 `json:"idle_ms"`
 }
 
 // ByCoordinator returns the names of groups.
@@ -211,10 +217,11 @@ func ByCoordinator(groups []ListedGroup) GroupSet {
 // their member counts. It adds what it could not list to missing.
 func (l *Leaders) ListGroups(ctx context.Context, states []string, missing *Failures) []ListedGroup {
 	c := l.c
+	req := kmsg.ListGroupsRequest{StatesFilter: states}
+	wire.RequestIdle(&req.UnknownTags)
+
 	partitions, responses, err := askCoordinatorsOf(ctx, l, OffsetsTopic, func(ctx context.Context, leader *kgo.Broker) (*kmsg.ListGroupsResponse, error) {
-		req := kmsg.NewPtrListGroupsRequest()
-		req.StatesFilter = states
-		resp, err := req.RequestWith(ctx, leader)
+		resp, err := new(req).RequestWith(ctx, leader)
 		if err != nil {
 			return nil, err
 		}
@@ -222,11 +229,11 @@ func (l *Leaders) ListGroups(ctx context.Context, states []string, missing *Fail
 	})
 	missing.Add(err, "list groups: get metadata of topic %s", OffsetsTopic)
 	if partitions == nil {
-		listed, err := Retry(ctx, c.Timeouts.Request, func(ctx context.Context) (kadm.ListedGroups, error) { return c.Admin.ListGroups(ctx, states...) })
+		listed, err := Retry(ctx, c.Timeouts.Request, func(ctx context.Context) (groupsByName, error) { return c.listOnAllBrokers(ctx, req) })
 		missing.Add(err, "list groups")
-		return sortGroups(listed)
+		return listed.sorted()
 	}
-	listed, merged := make(kadm.ListedGroups), make(map[*kmsg.ListGroupsResponse]bool)
+	listed, merged := make(groupsByName), make(map[*kmsg.ListGroupsResponse]bool)
 	for _, p := range partitions {
 		r := responses[p]
 		missing.Add(r.Err, "list the groups stored in %v", p)
@@ -234,11 +241,25 @@ func (l *Leaders) ListGroups(ctx context.Context, states []string, missing *Fail
 			continue
 		}
 		merged[r.Value] = true
-		for _, g := range r.Value.Groups {
-			listed[g.Group] = kadm.ListedGroup{Coordinator: l.Of(p), Group: g.Group, GroupType: g.GroupType, ProtocolType: g.ProtocolType, State: g.GroupState}
-		}
+		listed.add(r.Value, l.Of(p))
 	}
-	return sortGroups(listed)
+	return listed.sorted()
+}
+
+// listOnAllBrokers is for a user who may not describe the coordinators' topic. With an error, it
+// returns the groups of the brokers that have responded.
+func (c *Client) listOnAllBrokers(ctx context.Context, req kmsg.ListGroupsRequest) (groupsByName, error) {
+	listed := make(groupsByName)
+	var failure error
+	for _, shard := range c.Kafka.RequestSharded(ctx, &req) {
+		err := shard.Err
+		if resp, responded := shard.Resp.(*kmsg.ListGroupsResponse); responded && err == nil {
+			listed.add(resp, shard.Meta.NodeID)
+			err = kerr.ErrorForCode(resp.ErrorCode)
+		}
+		failure = cmp.Or(failure, err)
+	}
+	return listed, failure
 }
 
 // askCoordinatorsOf sends a listing request to the leaders of a coordinator's topic, and returns
@@ -277,11 +298,20 @@ func askCoordinatorsOf[R any](ctx context.Context, l *Leaders, name string, ask 
 	}), nil
 }
 
-func sortGroups(listed kadm.ListedGroups) []ListedGroup {
-	list := make([]ListedGroup, 0, len(listed))
-	for _, g := range listed.Sorted() {
-		list = append(list, ListedGroup{Group: g.Group, State: g.State, ProtocolType: g.ProtocolType, Coordinator: g.Coordinator,
-			Type: cmp.Or(strings.ToLower(g.GroupType), classicType)}) // old brokers have no other
+type groupsByName map[string]ListedGroup
+
+func (m groupsByName) add(resp *kmsg.ListGroupsResponse, coordinator int32) {
+	for _, g := range resp.Groups {
+		m[g.Group] = ListedGroup{
+			Group: g.Group, State: g.GroupState, ProtocolType: g.ProtocolType, Coordinator: coordinator,
+			Type: cmp.Or(strings.ToLower(g.GroupType), classicType), // old brokers have no other
+			Idle: idleMillis(&g.UnknownTags),
+		}
 	}
+}
+
+func (m groupsByName) sorted() []ListedGroup {
+	list := slices.AppendSeq(make([]ListedGroup, 0, len(m)), maps.Values(m))
+	slices.SortFunc(list, func(a, b ListedGroup) int { return cmp.Compare(a.Group, b.Group) })
 	return list
 }

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"io"
+	"maps"
 
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -67,6 +68,7 @@ func (c *commitReader) replaceStateIDs(random io.Reader) error {
 // would skip the records that reuse those offsets. It does the same for an offset among the records
 // that are lost at the start, from which auto.offset.reset could skip all the others.
 func (c *commitReader) move() (moved []LoweredOffset, err error) {
+	c.commits.IncludeAdded(maps.Keys(c.logs))
 	for _, p := range c.commits.Partitions() {
 		l := c.logs[p]
 		lost := l.loss.Head

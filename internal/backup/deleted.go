@@ -200,6 +200,14 @@ func (r *run) saveCommits(ctx context.Context, topics []deletedTopic) error {
 		}
 	}
 
+	var partitions []store.Partition
+	for name, t := range noticed {
+		for index := range t.Logs {
+			partitions = append(partitions, store.Partition{Topic: name, Index: int32(index)})
+		}
+	}
+	commits.IncludeAdded(slices.Values(partitions))
+
 	for _, p := range commits.Partitions() {
 		t := noticed[p.Topic]
 		t.Commits = append(t.Commits, commits.Of(p).Saved()...)

@@ -137,6 +137,21 @@ func TestRestoreLowersOffsetBeyondTheLog(t *testing.T) {
 	}
 }
 
+func TestRestoredGroupStartsAtZeroInAnAddedPartition(t *testing.T) {
+	n, disk := startFilledNode(t), memfs.New()
+	orders, _ := n.Node().Topics().ByName("orders")
+	added := int32(len(orders.Partitions))
+	noError(t, n.Node().AddPartitions(t.Context(), orders, added+1, nil, false))
+	n.backUp(disk)
+
+	restored, _ := startRestored(t, disk)
+	offsets, err := restored.admin.FetchOffsets(t.Context(), "billing")
+	noError(t, err)
+	if o, found := offsets.Lookup("orders", added); !found || o.At != 0 || len(offsets["orders"]) != 2 {
+		t.Fatalf("offsets = %+v, want the commit in partition 0, and 0 in partition %d", offsets, added)
+	}
+}
+
 func wantRejected(t *testing.T, disk vfs.FS, want error, what string) {
 	t.Helper()
 	data := memfs.New()

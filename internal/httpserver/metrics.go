@@ -453,7 +453,8 @@ var (
 	shareGroups    = gauge("oncemq_share_groups", "Share groups that this node coordinates, by Kafka group state.", "state")
 	groupLoads     = counter("oncemq_group_loads_total", "Times that a __consumer_offsets partition was loaded from its log.")
 	groupSkipped   = counter("oncemq_group_records_skipped_total", "Records in __consumer_offsets that were skipped as corrupt or of an unknown type.")
-	groupsUnlisted = gauge("oncemq_group_offsets_unlisted", "Committed offsets without their own series, because of the series limit or a group name that is not valid text.")
+	groupsUnlisted = gauge("oncemq_group_offsets_unlisted", "Committed offsets without their own series, because of the series limit or a group name that is not valid text. The groups that have been idle longest are left out first.")
+	groupUsage     = gauge("oncemq_group_state_usage_ratio", "State of the fullest __consumer_offsets partition that this node coordinates, as a fraction of the limit at which new groups are rejected.")
 	groupOffset    = gauge("kafka_consumergroup_current_offset", "Committed offset of a consumer group. Reported by the coordinator.", "consumergroup", "topic", "partition")
 	groupLag       = gauge("kafka_consumergroup_lag", "Lag of a consumer group in records, without those before the log start offset. Reported by the coordinator if it has an in-sync replica.", "consumergroup", "topic", "partition")
 	groupMembers   = gauge("kafka_consumergroup_members", "Members of a consumer group. Reported by the coordinator.", "consumergroup")
@@ -472,7 +473,7 @@ type groupCollector struct {
 
 // Describe implements prometheus.Collector.
 func (c groupCollector) Describe(to chan<- *prometheus.Desc) {
-	for _, f := range []metric{groups, shareGroups, groupLoads, groupSkipped, groupsUnlisted, groupOffset, groupLag, groupMembers} {
+	for _, f := range []metric{groups, shareGroups, groupLoads, groupSkipped, groupsUnlisted, groupUsage, groupOffset, groupLag, groupMembers} {
 		to <- f.desc
 	}
 }
@@ -491,6 +492,7 @@ func (c groupCollector) Collect(to chan<- prometheus.Metric) {
 	s.put(groupLoads, v.Loads)
 	s.put(groupSkipped, v.Skipped)
 	s.put(groupsUnlisted, v.Unlisted)
+	to <- prometheus.MustNewConstMetric(groupUsage.desc, groupUsage.kind, v.Usage)
 	for _, o := range v.Committed {
 		s.put(groupOffset, o.Offset, o.Group, o.Topic, strconv.Itoa(int(o.Index)))
 		if lag, known := c.lag(o.Topic, o.Index, o.Offset); known && o.Offset >= 0 {

@@ -208,6 +208,22 @@ func (g groupChange) deleted() (list []topicPartition) {
 	return list
 }
 
+// keepAddedPartitions leaves out the destination's offsets of 0 in the partitions in which the source
+// has none, as long as the group reads their topic. The destination reports 0 in a partition that was
+// added after the group began. Kafka does not, and deleting the offset would make the group skip the
+// partition's first records after a promotion.
+func (g groupChange) keepAddedPartitions() {
+	read := make(map[string]bool)
+	for at := range g.wanted {
+		read[at.Topic] = true
+	}
+
+	maps.DeleteFunc(g.current, func(at topicPartition, current commit) bool {
+		_, exists := g.wanted[at]
+		return !exists && read[at.Topic] && current == commit{}
+	})
+}
+
 // storable returns what the destination can store of the source's commit, in place of its current one
 // and in a partition that ends at end.
 func (c commit) storable(current commit, end batch.Offset) commit {
@@ -252,6 +268,8 @@ func (c clusters) compareGroups(ctx context.Context, source sourceGroups, ends p
 		g := groupChange{group: name, share: types.isShare(name), wanted: within(source.offsets[name].Value), current: within(current[name].Value)}
 		if g.share {
 			g.completeTopics()
+		} else {
+			g.keepAddedPartitions()
 		}
 		for at, wanted := range g.wanted {
 			g.locked = g.locked || wanted.locked

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 
@@ -61,6 +62,7 @@ func (d *directory) planClamps(plans []*DiscardPlan, offsets *metadata.Topic, in
 	if err := raftlog.ReadBatches(cfg, replayCommits(commits, found.LogStart)); err != nil {
 		return false, fmt.Errorf("read %s/%d: %w", offsets.Name, index, err)
 	}
+	commits.IncludeAdded(maps.Keys(byPartition))
 	for _, p := range commits.Partitions() {
 		byPartition[p].addClamps(commits.Of(p), offsetsWrite{topic: offsets, partition: index}, writable)
 	}

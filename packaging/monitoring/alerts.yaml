@@ -211,6 +211,16 @@ groups:
           description: Consumer groups may have lost offsets. The log names the first record.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
+      # Committed offsets do not expire by default, so the state grows until groups are deleted.
+      - alert: OnceMQGroupCoordinatorFillingUp
+        expr: oncemq_group_state_usage_ratio > 0.5
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} has used over half of its room for groups
+          description: New groups are rejected at the limit. Run oncemq group delete --idle 30d.
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
+
       - alert: OnceMQWriteAheadLogBypassed
         expr: rate(oncemq_wal_bypasses_total[5m]) > 0
         for: 15m

@@ -90,7 +90,7 @@ func TestActiveGroupRejectsOffsetChanges(t *testing.T) {
 		})
 	}
 	described(`2 members, .*\nTOPIC.*\n` + topic + ` +0 +1 +1 +0 +oncemq +\S+ +oncemq-.*\n- +- +- +- +- +oncemq +\S+ +oncemq-.*\n$`)
-	list := `{"group":"` + topic + `","state":"Stable","protocol_type":"consumer","member_count":2,"type":"classic"}` + "\n"
+	list := `{"group":"` + topic + `","state":"Stable","protocol_type":"consumer","member_count":2,"type":"classic","idle_ms":0}` + "\n"
 	if out := mustRun(t, b, "", "group", "list", "--json", "--state", "stable"); !strings.Contains(out, list) {
 		t.Errorf("group list = %s, want it to contain %s", out, list)
 	}

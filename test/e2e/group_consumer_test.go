@@ -33,7 +33,7 @@ func TestGroupCommandsWithTheConsumerProtocol(t *testing.T) {
 			t.Errorf("%s: code %d, output %q; want %d and a match of %s", args, e.code, e.stdout+e.stderr, code, pattern)
 		}
 	}
-	want("group list --state stable", `\ng +Stable +consumer +1 +consumer\n`, 0)
+	want("group list --state stable", `\ng +Stable +consumer +1 +consumer +0s\n`, 0)
 	want("group describe g", `^g: Stable, 1 member, protocol consumer/uniform, type consumer, epoch \d+, .*lag 1\n.*\n`+topic+` +0 +1 +2 +1 +kgo `, 0)
 	want("group describe g --json", `"type":"consumer","group_epoch":\d+,.*"type":"consumer","member_epoch":\d+`, 0)
 	want("group reset g --all-topics --to end --execute", "stop them first", exitFailure)

@@ -128,6 +128,25 @@ func TestKcatGroup(t *testing.T) {
 	}
 }
 
+// librdkafka starts at the end by default, and commits nothing until it has received a record.
+func TestKcatGroupReadsAnAddedPartitionFromItsStart(t *testing.T) {
+	t.Parallel()
+	b := ownBroker(t, brokerproc.Config{Data: t.TempDir(), Set: quickGroups})
+	topic := createTopic(t, b, 1)
+	consume := func() string { return string(runKcat(t, nil, "-b", b.Addr(), "-e", "-q", "-G", "readers", topic)) }
+
+	runKcat(t, []byte("history\n"), "-P", "-b", b.Addr(), "-t", topic)
+	if got := consume(); got != "" {
+		t.Fatalf("a new group got %q, want nothing", got)
+	}
+
+	mustRun(t, b, "", "topic", "alter", topic, "--partitions", "2")
+	runKcat(t, []byte("first\n"), "-P", "-b", b.Addr(), "-t", topic, "-p", "1")
+	if got := consume(); got != "first\n" {
+		t.Errorf("got %q, want the first record of the added partition", got)
+	}
+}
+
 func TestKcatContinuesAfterProducerExpiry(t *testing.T) {
 	t.Parallel()
 	b := expiringBroker(t, time.Second)

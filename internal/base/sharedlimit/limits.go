@@ -18,7 +18,7 @@ var (
 	Connections = define("connections to a node",
 		"close unused clients, or raise max.connections and the open file limit")
 	GroupState = define("state of a group coordinator",
-		"delete unused groups with oncemq group delete, or lower offsets.retention.minutes")
+		"delete abandoned groups with oncemq group delete --idle 30d, or set offsets.retention.minutes")
 	GroupProtocols = define("alternative protocols at a group coordinator",
 		"configure fewer assignors for consumers with large subscriptions")
 	GroupConfigs = define("groups with configs",

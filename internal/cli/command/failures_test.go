@@ -122,9 +122,9 @@ func TestGroupCommandsReportWhatIsMissing(t *testing.T) {
 	list, describe := words("group list"), words("group describe")
 	reset, execute := words("group reset a --shift 1 --all-topics"), words("group reset a --shift 1 --execute --all-topics")
 	checkFaults(t, map[string]faultCase{
-		"coordinator down": {list, nodeDown, "a Empty - 0 classic", "list the groups stored in __consumer_offsets/1: broker unreachable"},
-		"no coordinator":   {list, noLeader(adminclient.OffsetsTopic), "a Empty - 0 classic", "list the groups stored in __consumer_offsets/1: no leader"},
-		"no members":       {list, delay[*kmsg.DescribeGroupsResponse](time.Hour), "a Empty - 0 classic b Empty - ? classic", "count the members of group b: request timed out"},
+		"coordinator down": {list, nodeDown, "a Empty - 0 classic -", "list the groups stored in __consumer_offsets/1: broker unreachable"},
+		"no coordinator":   {list, noLeader(adminclient.OffsetsTopic), "a Empty - 0 classic -", "list the groups stored in __consumer_offsets/1: no leader"},
+		"no members":       {list, delay[*kmsg.DescribeGroupsResponse](time.Hour), "a Empty - 0 classic - b Empty - ? classic -", "count the members of group b: request timed out"},
 		"no offsets":       {describe, delay[*kmsg.OffsetFetchResponse](time.Hour), "a: Empty", "describe group b: request timed out"},
 		"no end offset":    {describe, noLeader("t"), "t 0 4 10 6 - - - t 1 4 ? ?", "get the end offset of t/1: no leader"},
 		"unreadable commit": {describe, edit(func(r *kmsg.OffsetFetchResponse) {
@@ -167,7 +167,7 @@ func TestFaultsThatLeaveTheResultComplete(t *testing.T) {
 				return time.Second
 			}
 			return 0
-		}), "a Empty - 0 classic b Empty - 0 classic", ""},
+		}), "a Empty - 0 classic - b Empty - 0 classic -", ""},
 		"many producers": {words("producers t"), func(f *fakeCluster) {
 			f.topics["t"][1] = 1
 			edit(func(r *kmsg.DescribeProducersResponse) {

@@ -43,7 +43,7 @@ func checkLargeCluster(t *testing.T, size clusterSize) (traffic map[string]int) 
 		"topic delete":         {words("topic delete", topics...), "deleted topic", size.topics},
 		"topic trim":           {words("topic trim wide --before 3"), "begins at offset 3\n", size.widePartitions},
 		"producers":            {words("producers wide"), " 77 ", size.widePartitions},
-		"group list":           {words("group list"), "  0        classic\n", size.groups + 1},
+		"group list":           {words("group list"), "  0        classic  ", size.groups + 1},
 		"group describe":       {words("group describe --json"), `"end_offset":10,"lag":6`, size.groups + partitions},
 		"group delete":         {words("group delete", groups...), "deleted group", size.groups},
 		"group delete --topic": {words("group delete all", selection...), "deleted offset", partitions},

@@ -183,7 +183,7 @@ func TestShareGroupIsDescribedResetAndDeleted(t *testing.T) {
 			q.Fatal(err)
 		}
 
-		q.want("group list", 0, `w +Stable +share +1 +share\n`)
+		q.want("group list", 0, `w +Stable +share +1 +share +-\n`)
 		q.want("group describe", 0, `^w: share group, Stable, 1 member, coordinator 1, lag 8\n`,
 			`START +END +LAG +LOCKED +WAITING DEAD LETTERS\nt +0 +1 +10 +8 +\d +1\n`, "dead letters keep waiting", `TOPICS\njava .* t\n$`)
 		q.want("group describe w --json", 0, `"type":"share"`, `"lag":8,"missed":null,"locked":\d,"waiting_dead_letters":1,"members"`,

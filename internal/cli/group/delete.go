@@ -26,13 +26,7 @@ type deleteOptions struct {
 	json     bool
 }
 
-func deleteCommand() *cobra.Command {
-	var o deleteOptions
-	var topics []string
-	cmd := &cobra.Command{
-		Use:   "delete GROUP...",
-		Short: "Delete groups or some of their offsets",
-		Long: `Delete consumer groups or share groups with all their offsets. This cannot be undone: if stdin is a
+const deleteHelp = `Delete consumer groups or share groups with all their offsets. This cannot be undone: if stdin is a
 terminal, the command asks for confirmation unless --yes is given. Consumers that join later start
 as a new group. A share group's waiting dead letters are not written.
 
@@ -44,12 +38,37 @@ A group with members cannot be deleted; stop them first. A failure does not affe
 With --topic, only the group's offsets in those topics are deleted. A share group must have no
 members for that, and its offsets are deleted in whole topics.
 
-` + cmdutil.ClientHelp,
+With --idle, the command selects the consumer groups that have had no member and no commit for that
+long. It prints them with their lag, and asks; without a terminal it needs --yes. A group that is
+active again before its deletion is kept, which causes exit code 1. Share groups are never selected.
+A consumer that assigns partitions itself is no member, so it looks idle while it commits nothing.
+
+` + cmdutil.ClientHelp
+
+func deleteCommand() *cobra.Command {
+	var o deleteOptions
+	var topics []string
+	var idle string
+	var dryRun bool
+	cmd := &cobra.Command{
+		Use:   "delete (GROUP... | --idle TIME)",
+		Short: "Delete groups or some of their offsets",
+		Long:  deleteHelp,
 		Example: `  # the group no longer reads this topic
   oncemq group delete billing --topic payments
   # in a script that may run again
-  oncemq group delete billing --if-exists`,
-		Args:              cmdutil.AtLeastOne("group"),
+  oncemq group delete billing --if-exists
+  # see which groups were abandoned, and what they have not read
+  oncemq group delete --idle 30d --dry-run`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if !cmd.Flags().Changed("idle") {
+				return cmdutil.AtLeastOne("group")(cmd, args)
+			}
+			if len(args) > 0 {
+				return errors.New("--idle selects the groups, so none may be named")
+			}
+			return nil
+		},
 		ValidArgsFunction: cmdutil.CompleteGroups,
 	}
 	flags := cmd.Flags()
@@ -57,11 +76,26 @@ members for that, and its offsets are deleted in whole topics.
 	cmdutil.YesFlag(cmd, &o.yes)
 	topicFlag(cmd, &topics, "delete only offsets in `TOPIC[:PARTITION,...]`; may be repeated")
 	flags.BoolVar(&o.ifExists, "if-exists", false, "succeed if a group does not exist")
+	flags.StringVar(&idle, "idle", "", "delete the consumer groups that have been idle for at least `TIME`, such as 30d")
+	flags.BoolVar(&dryRun, "dry-run", false, "with --idle, only print the groups")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		o.names = args
 		if _, err := client.Load(); err != nil {
 			return err
+		}
+		if flags.Changed("idle") {
+			if err := cmdutil.ExclusiveFlags(cmd, "idle", "topic", "if-exists"); err != nil {
+				return err
+			}
+			selected := deleteIdleOptions{dryRun: dryRun, yes: o.yes, json: o.json}
+			if selected.idle, err = cmdutil.ParseFlag("--idle", idle, parseIdle); err != nil {
+				return err
+			}
+			return client.Run(selected.run)
+		}
+		if dryRun {
+			return errors.New("--dry-run needs --idle")
 		}
 		if len(topics) == 0 {
 			return client.Run(o.run)

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -29,9 +30,11 @@ func describeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "describe [GROUP...]",
 		Short: "Show the offsets, lag and members of groups",
-		Long: `Show the coordinator, total lag and partitions of the given groups, or of all groups.
+		Long: `Show the coordinator, total lag and partitions of the given groups, or of all groups. After a
+minute without a member or a commit, a consumer group also shows how long it has been idle.
 
-  COMMITTED              Offset at which the group resumes; "-" if it has none.
+  COMMITTED              Offset at which the group resumes; "-" if it has none. It is 0 in a
+                         partition that was added after the group began to read the topic.
   END                    Offset of the next record.
   LAG                    Records from COMMITTED to END that are not deleted.
   CLIENT, HOST, MEMBER   Assigned member; "-" if there is none.
@@ -106,6 +109,7 @@ func (o describeOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Co
 		}
 	}
 	c.Leaders(env.Now).AddLag(ctx, list, metadata.CheckTopicName, &missing)
+	c.AddIdle(ctx, list, &missing)
 	if ctx.Err() != nil {
 		return cmdutil.ErrInterrupted
 	}
@@ -127,6 +131,10 @@ func explainMissingGroup(ctx context.Context, c *cmdutil.Connection, name string
 	return err
 }
 
+// idleShownMin is the shortest idle time in the summary of a group. A consumer that assigns partitions
+// itself is no member, so its group is idle between any two commits.
+const idleShownMin = time.Minute
+
 func printDescribedGroups(env cmdutil.Env, list []adminclient.Group, asJSON bool) error {
 	if asJSON {
 		return cmdutil.PrintJSON(env.Out, list...)
@@ -142,6 +150,9 @@ func printDescribedGroups(env cmdutil.Env, list []adminclient.Group, asJSON bool
 		}
 
 		about := []string{g.State, humanize.Count(int64(len(g.Members)), "member")}
+		if g.Idle != nil && *g.Idle >= idleShownMin.Milliseconds() {
+			about = append(about, "idle "+formatIdle(g.Idle))
+		}
 		if g.ProtocolType != "" {
 			about = append(about, "protocol "+escape.Name(strings.TrimSuffix(g.ProtocolType+"/"+g.Protocol, "/")))
 		}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -17,13 +18,15 @@ import (
 
 // listOptions is the command line of `group list`.
 type listOptions struct {
-	states []string // values from groupStates; empty: all
+	states []string      // values from groupStates; empty: all
+	idle   time.Duration // 0: all
 	json   bool
 }
 
 func listCommand() *cobra.Command {
 	var o listOptions
 	var states []string
+	var idle string
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List consumer groups and share groups",
@@ -35,20 +38,31 @@ func listCommand() *cobra.Command {
   MEMBERS    Number of members.
   TYPE       share for a share group. Otherwise the members' group.protocol: classic, or consumer
              if the broker assigns partitions.
+  IDLE       Time since a consumer group last had a member or committed an offset. Committed offsets
+             do not expire by default; "oncemq group delete --idle" deletes abandoned groups. Only
+             OnceMQ reports it, from cluster version 6.
 
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq group list
   # groups without members
-  oncemq group list --state Empty --json | jq -r .group`,
+  oncemq group list --state Empty --json | jq -r .group
+  # consumer groups that look abandoned
+  oncemq group list --idle 30d`,
 		Args: cmdutil.NoArguments,
 	}
 	client := cmdutil.ClientFlags(cmd)
 	cmd.Flags().StringSliceVar(&states, "state", nil, "list only groups in `STATE[,...]`")
 	cmdutil.CompleteWord(cmd, "state", groupStates...)
+	cmd.Flags().StringVar(&idle, "idle", "", "list only consumer groups that have been idle for at least `TIME`, such as 30d")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		if o.states, err = cmdutil.ParseFlag("--state", states, parseGroupStates); err != nil {
 			return err
+		}
+		if cmd.Flags().Changed("idle") {
+			if o.idle, err = cmdutil.ParseFlag("--idle", idle, parseIdle); err != nil {
+				return err
+			}
 		}
 		return client.Run(o.run)
 	}
@@ -77,12 +91,20 @@ func parseGroupStates(names []string) ([]string, error) {
 func (o listOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	var missing adminclient.Failures
 	list := c.Leaders(env.Now).ListGroups(ctx, o.states, &missing)
-	described := c.GroupMembers(ctx, adminclient.ByCoordinator(list))
+	if o.idle > 0 {
+		list = selectIdle(list, o.idle, &missing)
+	}
+
+	// An idle group has no members to count, and there can be very many of those.
+	isIdle := func(g adminclient.ListedGroup) bool { return g.Idle != nil && *g.Idle > 0 }
+	described := c.GroupMembers(ctx, adminclient.ByCoordinator(slices.DeleteFunc(slices.Clone(list), isIdle)))
 	if ctx.Err() != nil {
 		return cmdutil.ErrInterrupted
 	}
 	for i, g := range list {
 		switch d := described[g.Group]; {
+		case isIdle(g):
+			list[i].Members = new(0)
 		case d.Err == nil:
 			list[i].Members = new(len(d.Value.Members))
 		case !errors.Is(d.Err, adminclient.ErrNoGroup): // deleted since it was listed, or of an unknown type
@@ -96,9 +118,9 @@ func printGroups(env cmdutil.Env, list []adminclient.ListedGroup, asJSON bool) e
 	if asJSON || len(list) == 0 {
 		return cmdutil.PrintJSON(env.Out, list...)
 	}
-	t := cmdutil.NewTable("GROUP", "STATE", "PROTOCOL", "MEMBERS", "TYPE")
+	t := cmdutil.NewTable("GROUP", "STATE", "PROTOCOL", "MEMBERS", "TYPE", "IDLE")
 	for _, g := range list {
-		t.Add(g.Group, g.State, cmp.Or(g.ProtocolType, "-"), cmdutil.NumberOr(g.Members, "?"), g.Type)
+		t.Add(g.Group, g.State, cmp.Or(g.ProtocolType, "-"), cmdutil.NumberOr(g.Members, "?"), g.Type, formatIdle(g.Idle))
 	}
 	return t.Print(env.Out)
 }

@@ -39,7 +39,8 @@ const alterHelp = `Change the settings or the replication factor of a topic, or 
 all changes first; if one is invalid, nothing is changed.
 
 Partitions can be added but not removed. Existing records stay in place, and a key may map to another
-partition afterward, so its records are not ordered across the change.
+partition afterward, so its records are not ordered across the change. A group that already reads
+the topic starts at the beginning of an added partition.
 
 With idempotency keys and dedup.scope=partition, a resend that goes to another partition is stored
 again. The command warns before it adds partitions to such a topic, and on a terminal waits 10 s for

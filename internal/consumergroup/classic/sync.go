@@ -49,6 +49,7 @@ func (g *Groups) Sync(now store.Time, s *Sync, respond func(Synced)) {
 		if m != gr.leader {
 			return
 		}
+		g.NoteSubscription(gr.name)
 		g.enter(now, gr, store.Stable)
 		g.emit(store.RebalanceCompleted, gr, store.Cause{})
 		g.write(gr)

@@ -173,6 +173,8 @@ func (t *assignTask) finish(now store.Time) {
 	if !gr.exists() || !t.fits(now) {
 		return
 	}
+
+	gr.owner.NoteSubscription(gr.name)
 	for i, m := range t.members {
 		if gr.members[m.id] == m && !slices.Equal(m.target, t.targets[i]) {
 			m.setTarget(t.targets[i])

@@ -40,8 +40,9 @@ type Node interface {
 	// block.
 	ClusterTime() time.Time
 	// OffsetExpiryCutoff returns the time that the clocks of a majority of the nodes have reached,
-	// and the time before which committed offsets are expired by every node's settings. It may
-	// block. After an error nothing may be expired.
+	// and the time before which committed offsets are expired by every node's settings. If one of
+	// those is unlimited, the two are the longest Duration apart. It may block. After an error nothing
+	// may be expired.
 	OffsetExpiryCutoff(ctx context.Context) (now, cutoff time.Time, err error)
 	// OffsetsHeadroom returns the free bytes for new writes to __consumer_offsets. At 0 or less the
 	// partitions still accept a little, such as the record of a session timeout. It does not block.

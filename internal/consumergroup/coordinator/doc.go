@@ -12,8 +12,8 @@
 //
 //  1. Reads and rejections wait for a ReadIndex round. So a committed offset never regresses or
 //     appears to be missing, and a deposed coordinator never rejects a member.
-//  2. A large request runs in steps, between which the shard serves others (stepItems). Large
-//     assignments and regexes run beside it (runTask).
+//  2. A large request or a list of all groups runs in steps, between which the shard serves others
+//     (stepItems). Large assignments and regexes run beside it (runTask).
 //  3. Timeouts use monotonic time and stored times use Node.ClusterTime. Offsets expire only by a
 //     cutoff that the other nodes have just confirmed (askCutoff).
 //  4. A commit for a deleted topic never replaces an offset of a newer topic with the same name

@@ -95,7 +95,7 @@ func (c *Coordinator) Committed(caller Caller, queries []OffsetQuery) []Result[[
 				return len(q.Partitions), 0
 			}
 			_, offsets := s.groups.Count(q.Group)
-			offsets += s.groups.CountPending(q.Group)
+			offsets += s.groups.CountPending(q.Group) + s.groups.CountAdded(q.Group)
 			if q.Share {
 				offsets = s.shares.StartsMax(q.Group, viewTopics{s.view})
 			}
@@ -145,13 +145,25 @@ func (c *Coordinator) Describe(caller Caller, groupIDs []string) []Result[*class
 // Delete handles DeleteGroups. It always waits for ReadIndex, because a deletion may write no
 // record.
 func (c *Coordinator) Delete(caller Caller, groupIDs []string) []Result[struct{}] {
+	return c.deleteEach(caller, groupIDs, func(s *shard, id string) error { return s.groups.Delete(id) })
+}
+
+// DeleteIdle is Delete for the consumer groups that have been idle for at least a time. The others
+// get store.ErrNotIdle. No commit or join can come between the check and the deletion.
+func (c *Coordinator) DeleteIdle(caller Caller, groupIDs []string, least time.Duration) []Result[struct{}] {
+	return c.deleteEach(caller, groupIDs, func(s *shard, id string) error {
+		return s.groups.DeleteIdle(s.now(), id, store.Millis(least.Milliseconds()))
+	})
+}
+
+func (c *Coordinator) deleteEach(caller Caller, groupIDs []string, remove func(*shard, string) error) []Result[struct{}] {
 	return (&bulk[string, struct{}]{
 		items: groupIDs, group: itself, writes: true,
 		cost: func(s *shard, id string) (handled, gathered int) {
 			_, offsets := s.groups.Count(id)
 			return offsets + s.groups.CountPending(id), 0
 		},
-		run: func(s *shard, id string) (struct{}, error) { return struct{}{}, s.groups.Delete(id) },
+		run: func(s *shard, id string) (struct{}, error) { return struct{}{}, remove(s, id) },
 	}).execute(c, caller)
 }
 
@@ -170,31 +182,6 @@ func (c *Coordinator) DeleteOffsets(caller Caller, groupID string, partitions []
 		}
 		respond(rowResults{rows, err})
 	})
-}
-
-// List handles ListGroups. It returns all groups that this node coordinates, or ErrLoading while
-// any of its partitions is loading.
-func (c *Coordinator) List(caller Caller) ([]store.Listed, error) {
-	var all []store.Listed
-	var total gathering
-	for i := range int32(c.shards.Partitions()) {
-		s, err := c.shards.FindPartition(i)
-		if errors.Is(err, ErrNotCoordinator) {
-			continue
-		}
-		if err == nil && !total.large && len(all) > stepItems {
-			err = total.admit(caller)
-		}
-		if err != nil {
-			return nil, err
-		}
-		listed, err := executeOn(s, caller, always, func(g *consumer.Groups, _ store.Time, respond func([]store.Listed)) { respond(g.List()) })
-		if err != nil { // leadership moved; the new leader will list these groups
-			return nil, ErrLoading
-		}
-		all = append(all, listed...)
-	}
-	return all, nil
 }
 
 // confirmWait is how long a joining member waits for a confirmation of the metadata.

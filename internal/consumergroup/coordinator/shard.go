@@ -28,6 +28,7 @@ type shard struct {
 	shares     *sharegroup.Groups // on the store of groups
 	view       *metadata.View     // of the last BeforeRequest
 	sweeping   sweeping
+	adoption   adoption
 	expiryDue  store.Time // when the next round of offset expiry is due
 	clockCheck store.Time // when the next check for a wall clock step is due
 
@@ -60,6 +61,7 @@ func (s *shard) FinishReplay(now coordination.Time) {
 	s.shares.FinishReplay(store.Time(now))
 	s.sweeping.due = store.Time(now)
 	s.scheduleExpiry()
+	s.awaitOrigins()
 	s.logMove("coordinator loaded consumer groups")
 }
 
@@ -112,6 +114,7 @@ func (s *shard) Advance(at coordination.Time) {
 	s.groups.Advance(now)
 	if s.sweeping.due <= now {
 		s.sweep()
+		s.warnOfLimit()
 	}
 	if s.expiryDue <= now {
 		s.askCutoff()
@@ -120,6 +123,7 @@ func (s *shard) Advance(at coordination.Time) {
 		s.checkTransactions(now)
 	}
 	if s.clockCheck <= now {
+		s.BeforeRequest() // an adoption may be due on a shard that gets no requests
 		s.groups.CorrectTimestamps(now)
 		s.clockCheck = now + clockCheckInterval
 	}
@@ -185,8 +189,9 @@ func (s *shard) expire(result cutoffResult) {
 
 	s.BeforeRequest() // for the current topics, which the node has confirmed for the cutoff
 	horizon := store.Horizon{
-		Now:    store.Timestamp(result.now.UnixMilli()),
-		Cutoff: store.Timestamp(result.cutoff.UnixMilli()),
+		Now:       store.Timestamp(result.now.UnixMilli()),
+		Cutoff:    store.Timestamp(result.cutoff.UnixMilli()),
+		Unlimited: result.now.Sub(result.cutoff) == math.MaxInt64,
 
 		// No consumer could commit while the cluster was only a backup, or the topic a mirror.
 		Keeps: func(topic string) bool {

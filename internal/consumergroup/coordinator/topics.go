@@ -36,10 +36,11 @@ func (s *shard) BeforeRequest() {
 	if s.sweeping.refreshed && !diskFull {
 		s.groups.SetTopics(viewTopics{view})
 	}
+	s.setCatalog(view, diskFull)
 }
 
-// viewTopics implements consumer.Topics and sharegroup.Topics. A view also holds the ACLs, so a
-// change of rights resolves the regexes again.
+// viewTopics implements consumer.Topics, sharegroup.Topics and store.Catalog. A view also holds the
+// ACLs, so a change of rights resolves the regexes again.
 type viewTopics struct{ view *metadata.View }
 
 func (t viewTopics) ByName(name string) (id [16]byte, partitions int32) {
@@ -135,6 +136,7 @@ func (s *shard) finishSweep(result sweepResult) {
 	case s.sweeping.refreshed:
 	case result.err == nil:
 		s.sweeping.refreshed = true
+		s.BeforeRequest() // for the origins, which must not wait for a request
 		close(s.confirmed)
 	default:
 		s.sweeping.due = min(s.sweeping.due, now+refreshRetry)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"iter"
 	"maps"
 	"slices"
 
@@ -16,16 +17,17 @@ import (
 type CommitSet struct {
 	topicID     func(Partition) ([16]byte, bool)
 	byPartition map[Partition]*Commits
+	origins     map[string]map[string]origin // by topic and group
 }
 
 // NewCommitSet returns an empty set. topicID returns the ID of a partition's topic, or false if the
 // partition does not exist.
 func NewCommitSet(topicID func(Partition) ([16]byte, bool)) *CommitSet {
-	return &CommitSet{topicID: topicID, byPartition: map[Partition]*Commits{}}
+	return &CommitSet{topicID: topicID, byPartition: map[Partition]*Commits{}, origins: map[string]map[string]origin{}}
 }
 
-// Replay applies the next record of the log. It skips a record that is unreadable or not an offset,
-// and does not retain r.
+// Replay applies the next record of the log. It skips a record that is unreadable, or neither an
+// offset nor an origin, and does not retain r.
 func (s *CommitSet) Replay(r Record) {
 	var key kmsg.OffsetCommitKey
 	switch version := versionOf(r.Key); {
@@ -33,9 +35,42 @@ func (s *CommitSet) Replay(r Record) {
 		if p, err := decodePending(r); err == nil && s.track(p.Partition) {
 			s.byPartition[p.Partition].applyPending(string(r.Key), p)
 		}
+	case version == originKeyVersion:
+		s.replayOrigin(r)
 	case version < 0 || version > offsetKeyVersion || key.ReadFrom(r.Key) != nil:
 	case s.track(Partition{key.Topic, key.Partition}):
 		s.byPartition[Partition{key.Topic, key.Partition}].apply(key.Group, r)
+	}
+}
+
+func (s *CommitSet) replayOrigin(r Record) {
+	switch group, topic, o, err := decodeOrigin(r); {
+	case err != nil:
+	case r.Value == nil:
+		delete(s.origins[topic], group)
+	case s.origins[topic] == nil:
+		s.origins[topic] = map[string]origin{group: o}
+	default:
+		s.origins[topic][group] = o
+	}
+}
+
+// IncludeAdded adds a commit of offset 0 for each group to which one of the partitions is an added
+// one without a commit. It must follow the replay.
+func (s *CommitSet) IncludeAdded(partitions iter.Seq[Partition]) {
+	for p := range partitions {
+		for group, o := range s.origins[p.Topic] {
+			if p.Index < o.partitions || !s.track(p) {
+				continue
+			}
+
+			c := s.byPartition[p]
+			if _, committed := c.byGroup[group]; !committed && c.topicID == o.topic {
+				c.byGroup[group] = kmsg.OffsetCommitValue{
+					Version: offsetValueVersion, LeaderEpoch: -1, CommitTimestamp: int64(o.written), TopicID: o.topic,
+				}
+			}
+		}
 	}
 }
 

@@ -3,6 +3,7 @@ package store
 import (
 	"cmp"
 	"encoding/binary"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -16,6 +17,9 @@ func (s Settings) ExpiryInterval() Millis {
 // latest timestamp that is past offsets.retention.minutes.
 type Horizon struct {
 	Now, Cutoff Timestamp
+	// Unlimited means that no offset expires, not even by its Lifetime. Some clients send a retention
+	// time that their users have never chosen.
+	Unlimited bool
 	// Keeps, if not nil, reports whether a topic's offsets stay whatever their age.
 	Keeps func(topic string) bool
 }
@@ -25,6 +29,11 @@ type Horizon struct {
 // the monotonic clock. The second condition protects a single node, whose Horizon steps with its
 // own wall clock. Pending offsets do not expire, and keep their group and their partition's offset.
 func (s *Store) Expire(now Time, h Horizon) {
+	if h.Unlimited {
+		s.dropVacantGroups()
+		return
+	}
+
 	reading, retention := s.clock.read(now), s.settings.OffsetsRetention
 	expired := s.Expired(now, h)
 	for _, gr := range s.sorted() {
@@ -47,10 +56,48 @@ func (s *Store) Expire(now Time, h Horizon) {
 					return idle && expired(o.committed)
 				}
 			})
+			if idle {
+				s.expireOriginsOf(gr, h)
+			}
 		}
-		if status.State == Empty && !status.Awaited && !status.Retained && len(gr.offsets) == 0 && len(gr.pending) == 0 {
+		if gr.isVacant() {
 			gr.members.Drop()
 			s.dropUnused(gr)
+		}
+	}
+}
+
+// isVacant reports whether a group has neither members nor anything that they would miss.
+func (gr *group) isVacant() bool {
+	if gr.hasOffsets() {
+		return false
+	}
+	status := gr.members.Status()
+	return status.State == Empty && !status.Awaited && !status.Retained
+}
+
+func (s *Store) dropVacantGroups() {
+	for gr := range s.groupsFrom("") {
+		if gr.isVacant() {
+			gr.members.Drop()
+			s.dropUnused(gr)
+		}
+	}
+}
+
+// expireOriginsOf removes an idle group's origins in the topics that it has ceased to read.
+func (s *Store) expireOriginsOf(gr *group, h Horizon) {
+	unread := slices.DeleteFunc(gr.originTopics(), func(topic string) bool {
+		return len(gr.offsets[topic]) > 0 || len(gr.pending) > 0 || h.Keeps != nil && h.Keeps(topic)
+	})
+	if len(unread) == 0 {
+		return
+	}
+
+	subscribed := gr.members.Subscription()
+	for _, topic := range unread {
+		if !subscribed.has(topic) {
+			s.deleteOrigin(gr, topic)
 		}
 	}
 }
@@ -71,9 +118,16 @@ func (s *Store) expireOffsetsOf(gr *group, expired func(topic string, o timedOff
 	}
 	subscribed := gr.members.Subscription()
 	for _, p := range candidates {
-		if !subscribed.has(p.Topic) && len(gr.pending[p]) == 0 {
-			s.deleteOffset(gr, p)
+		if subscribed.has(p.Topic) || len(gr.pending[p]) > 0 {
+			continue
 		}
+
+		// The group must not go back to 0 in a partition that it has read. The added partitions below
+		// this one are older than the expired commit, so their start expires too.
+		if o, ok := gr.origins[p.Topic]; ok && p.Index >= o.partitions {
+			s.writeOrigin(gr, p.Topic, o.topic, p.Index+1)
+		}
+		s.deleteOffset(gr, p)
 	}
 }
 
@@ -96,8 +150,8 @@ const (
 const lifetimeMax = 1 << 62
 
 // RetainFor returns the Lifetime for the retention time of OffsetCommit v2-4. It replaces
-// Settings.OffsetsRetention and counts from the commit, even if the group had members since. -1
-// means none, and other negative times mean 0.
+// Settings.OffsetsRetention unless that is unlimited, and counts from the commit, even if the group
+// had members since. -1 means none, and other negative times mean 0.
 func RetainFor(retention Millis) Lifetime {
 	if retention == -1 {
 		return Lifetime{}

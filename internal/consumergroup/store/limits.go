@@ -10,7 +10,7 @@ import "github.com/oncemq/oncemq/internal/base/sharedlimit"
 
 const (
 	// StateBytesMax limits the state of all groups on one partition of __consumer_offsets; above it
-	// nothing may grow until some state expires. Above softLimitBytes, about 700,000 offsets, new
+	// nothing may grow until some state is deleted. Above softLimitBytes, about 700,000 offsets, new
 	// groups and offsets for new partitions are rejected, so that existing ones keep working.
 	StateBytesMax  = 128 << 20
 	softLimitBytes = StateBytesMax / 2
@@ -78,6 +78,9 @@ func (s *Store) Bytes() int64 { return s.bytes }
 
 // StateBytes returns the approximate size of all groups.
 func (s *Store) StateBytes() int64 { return s.usage.byGroup.Total() }
+
+// Usage returns the size of all groups as a fraction of the limit for new groups and offsets.
+func (s *Store) Usage() float64 { return float64(s.StateBytes()) / softLimitBytes }
 
 // MayGrow reports whether the state limits allow a group to be created, or to grow by more bytes.
 func (s *Store) MayGrow(group string, more int) bool {

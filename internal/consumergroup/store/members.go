@@ -1,6 +1,11 @@
 package store
 
-import "github.com/oncemq/oncemq/internal/base/invariant"
+import (
+	"iter"
+	"slices"
+
+	"github.com/oncemq/oncemq/internal/base/invariant"
+)
 
 // The types of groups, named as in Kafka.
 const (
@@ -101,15 +106,20 @@ type Listed struct {
 	Members                          int
 }
 
-// List handles ListGroups. It returns all groups, sorted by name.
-func (s *Store) List() []Listed {
-	all := s.sorted()
-	listed := make([]Listed, len(all))
-	for i, gr := range all {
-		status := gr.members.Status()
-		listed[i] = Listed{gr.name, status.Type, status.ProtocolType, status.State, status.Members}
+// List returns all groups, sorted by name.
+func (s *Store) List() []Listed { return slices.Collect(s.ListFrom("")) }
+
+// ListFrom yields the groups in name order, starting at the first one >= from, so that a caller can
+// serve other requests between the parts of a long list.
+func (s *Store) ListFrom(from string) iter.Seq[Listed] {
+	return func(yield func(Listed) bool) {
+		for gr := range s.groupsFrom(from) {
+			status := gr.members.Status()
+			if !yield(Listed{gr.name, status.Type, status.ProtocolType, status.State, status.Members}) {
+				return
+			}
+		}
 	}
-	return listed
 }
 
 // Delete handles DeleteGroups for one group, including its committed and pending offsets.
@@ -127,6 +137,7 @@ func (s *Store) Delete(group string) error {
 		for _, p := range gr.pendingPartitions() {
 			s.deletePendingWhere(gr, p, anyPending)
 		}
+		s.deleteOrigins(gr)
 		gr.members.Drop()
 		s.dropUnused(gr)
 		return nil

@@ -50,6 +50,8 @@ type Committed struct {
 	Offset *Offset
 	// Unstable means that the partition has a pending offset. Offset then tells only its topic ID.
 	Unstable bool
+	// Added means that Offset is no commit, but the start of an added partition.
+	Added bool
 }
 
 // Commit handles OffsetCommit. The result has one error, or nil, per offset. The caller must have
@@ -85,6 +87,7 @@ func (s *Store) commitEach(now Time, m Membership, offsets []Commit, put func(Co
 // commitOffset writes a committed offset, and then deletes the partition's pending offsets with a
 // lower counter. In the other order, a crash could lose both.
 func (s *Store) commitOffset(gr *group, p Partition, o timedOffset, counter int64) {
+	s.noteCommit(gr, p.Topic, o.Offset)
 	s.putOffset(gr, p, o)
 	s.Write(offsetRecord(gr.name, p, o))
 	s.deletePendingWhere(gr, p, func(pending *pendingOffset) bool { return pending.counter < counter })
@@ -134,11 +137,19 @@ func (s *Store) putOffset(gr *group, p Partition, o timedOffset) {
 	}
 
 	more := offsetBytes(gr.name, p, o)
-	if old, ok := topic[p.Index]; ok {
+	old, replaces := topic[p.Index]
+	if replaces {
 		more -= offsetBytes(gr.name, p, old)
 	} else {
 		gr.offsetCount++
+		s.countTopic(Topic{p.Topic, o.TopicID}, 1)
 	}
+	if replaces && old.TopicID != o.TopicID {
+		s.countTopic(Topic{p.Topic, old.TopicID}, -1)
+		s.countTopic(Topic{p.Topic, o.TopicID}, 1)
+	}
+
+	gr.lastCommit = later(gr.lastCommit, o.committed)
 	s.Account(gr.name, int(more), 0)
 	topic[p.Index] = o
 }
@@ -152,6 +163,7 @@ func (s *Store) removeOffset(gr *group, p Partition) bool {
 	}
 	s.Account(gr.name, -int(offsetBytes(gr.name, p, old)), 0)
 	gr.offsetCount--
+	s.countTopic(Topic{p.Topic, old.TopicID}, -1)
 	delete(topic, p.Index)
 	if len(topic) == 0 {
 		delete(gr.offsets, p.Topic)
@@ -176,19 +188,23 @@ func (s *Store) MayFetch(m Membership) error {
 
 // Committed handles OffsetFetch for one group. It returns one entry per partition, or all
 // offsets in order if partitions is nil. A share group has none.
+//
+// An added partition has offset 0 until the group commits there. If partitions names it, the caller
+// must check that it exists, since the catalog may be older than the client's metadata.
 func (s *Store) Committed(group string, partitions []Partition) []Committed {
 	gr := s.groups[group]
 	if gr.isShare() {
 		gr = nil
+	}
+	if partitions == nil && gr != nil {
+		partitions = append(gr.partitions(), s.added(gr)...)
+		slices.SortFunc(partitions, Partition.compare)
 	}
 	return gr.committed(partitions)
 }
 
 // committed is Committed for a group that may be nil.
 func (gr *group) committed(partitions []Partition) []Committed {
-	if partitions == nil && gr != nil {
-		partitions = gr.partitions()
-	}
 	all := make([]Committed, len(partitions))
 	for i, p := range partitions {
 		all[i].Partition = p
@@ -197,6 +213,9 @@ func (gr *group) committed(partitions []Partition) []Committed {
 		}
 		if o, ok := gr.offsets[p.Topic][p.Index]; ok {
 			all[i].Offset = new(o.Offset)
+		} else if from, reads := gr.origins[p.Topic]; reads && p.Index >= from.partitions {
+			all[i].Offset = new(from.start())
+			all[i].Added = true
 		}
 	}
 	return all
@@ -253,8 +272,14 @@ func (s *Store) DeleteOffsets(group string, partitions []Partition) ([]error, er
 			errs[i] = ErrGroupSubscribed
 			continue
 		}
+		if err := s.leaveToReset(gr, p); err != nil {
+			errs[i] = err
+			continue
+		}
+
 		s.deleteOffset(gr, p)
 		s.deletePendingWhere(gr, p, anyPending)
+		s.dropBareOrigin(gr, p.Topic)
 	}
 	s.dropUnused(gr)
 	return errs, nil
@@ -266,26 +291,33 @@ type Topic struct {
 	ID   [16]byte
 }
 
-// Topics returns the topics that have committed or pending offsets.
+// countTopic changes the number of committed offsets and origins that name a topic.
+func (s *Store) countTopic(t Topic, by int) {
+	s.topics[t] += by
+	if s.topics[t] == 0 {
+		delete(s.topics, t)
+	}
+}
+
+// Topics returns the topics that have committed offsets, pending offsets or origins. Its time does not
+// grow with the number of groups.
 func (s *Store) Topics() map[Topic]bool {
-	topics := make(map[Topic]bool)
-	for _, gr := range s.groups {
-		for name, partitions := range gr.offsets {
-			for _, o := range partitions {
-				topics[Topic{name, o.TopicID}] = true
-			}
-		}
-		for at, pending := range gr.pending {
-			for _, p := range pending {
-				topics[Topic{at.Topic, p.TopicID}] = true
+	topics := make(map[Topic]bool, len(s.topics))
+	for t := range s.topics {
+		topics[t] = true
+	}
+	for _, open := range s.transactions {
+		for _, t := range open {
+			for p := range t.offsets {
+				topics[Topic{p.Topic, p.TopicID}] = true
 			}
 		}
 	}
 	return topics
 }
 
-// DeleteTopicOffsets deletes, in all groups, the committed and pending offsets of deleted topics
-// with exactly these topic IDs.
+// DeleteTopicOffsets deletes, in all groups, the committed offsets, pending offsets and origins of
+// deleted topics with exactly these topic IDs.
 func (s *Store) DeleteTopicOffsets(deleted map[Topic]bool) {
 	for _, gr := range s.sorted() {
 		for _, p := range gr.partitionsWhere(func(topic string, o timedOffset) bool { return deleted[Topic{topic, o.TopicID}] }) {
@@ -293,6 +325,11 @@ func (s *Store) DeleteTopicOffsets(deleted map[Topic]bool) {
 		}
 		for _, p := range gr.pendingPartitions() {
 			s.deletePendingWhere(gr, p, func(pending *pendingOffset) bool { return deleted[Topic{p.Topic, pending.TopicID}] })
+		}
+		for _, topic := range gr.originTopics() {
+			if deleted[Topic{topic, gr.origins[topic].topic}] {
+				s.deleteOrigin(gr, topic)
+			}
 		}
 		s.dropUnused(gr)
 	}

@@ -166,7 +166,7 @@ func (s *Store) Stable(group string, partitions []Partition) []Committed {
 	}
 
 	if partitions == nil {
-		partitions = slices.Concat(gr.partitions(), gr.pendingPartitions())
+		partitions = slices.Concat(gr.partitions(), gr.pendingPartitions(), s.added(gr))
 		slices.SortFunc(partitions, Partition.compare)
 		partitions = slices.Compact(partitions)
 	}

@@ -181,6 +181,7 @@ func (s *Store) DeleteForeignOffsets(group string) {
 	}
 
 	if isShare {
+		s.deleteOrigins(gr)
 		for _, p := range gr.pendingPartitions() {
 			s.deletePendingWhere(gr, p, anyPending)
 		}

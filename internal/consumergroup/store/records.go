@@ -3,7 +3,6 @@ package store
 import (
 	"encoding/binary"
 	"fmt"
-	"sort"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -39,11 +38,15 @@ func (s *Store) TakeRecords() []Record {
 	return records
 }
 
-// Replay applies the log record of a committed or pending offset. It returns an error and changes
-// nothing if the record is corrupt or of another type; replay can continue with the next record.
+// Replay applies the log record of a committed offset, a pending offset or an origin. It returns an
+// error and changes nothing if the record is corrupt or of another type; replay can continue with the
+// next record.
 func (s *Store) Replay(r Record) error {
-	if r.KeyVersion() == pendingKeyVersion {
+	switch r.KeyVersion() {
+	case pendingKeyVersion:
 		return s.replayPending(r)
+	case originKeyVersion:
+		return s.replayOrigin(r)
 	}
 	if version := r.KeyVersion(); version < 0 || version > offsetKeyVersion {
 		return fmt.Errorf("unsupported record key version %d", version)
@@ -122,17 +125,16 @@ func offsetBytes(group string, p Partition, o timedOffset) int64 {
 // This lets the caller rewrite the log in chunks while the state changes. Call TakeRecords first
 // and append each chunk after its records.
 func (s *Store) LiveRecords(from string, record func(Record) bool) (next string) {
-	s.sortNames()
 	more := true
-	for _, name := range s.names[sort.SearchStrings(s.names, from):] {
-		gr := s.groups[name]
-		if gr == nil {
-			continue
-		}
+	for gr := range s.groupsFrom(from) {
+		name := gr.name
 		if !more {
 			return name
 		}
 		gr.members.LiveRecords(func(r Record) { more = record(r) })
+		for _, topic := range gr.originTopics() {
+			more = record(gr.origins[topic].record(name, topic))
+		}
 		for _, p := range gr.partitions() {
 			more = record(offsetRecord(name, p, gr.offsets[p.Topic][p.Index]))
 		}

@@ -7,6 +7,7 @@
 //	Replay, FinishReplay   load the offsets from the log
 //	Commit, Committed, ... handle the requests that are the same for both protocols
 //	CommitPending          store offsets for a transaction, until EndTransaction
+//	NoteSubscription, ...  keep the origins, by which a group starts at 0 in an added partition
 //	Position, PutPosition  keep the start offsets of share groups
 //	Deadline, Advance      fire the protocols' timers
 //	Expire                 remove offsets and empty groups that are past their retention
@@ -17,8 +18,8 @@
 //
 // Invariants:
 //
-//  1. A group exists while it has Members, offsets or pending offsets, and has the Members of at
-//     most one protocol.
+//  1. A group exists while it has Members, offsets, pending offsets or origins, and has the
+//     Members of at most one protocol.
 //  2. The log alone defines the state, and the last record of each key wins.
 //  3. Memory is limited: NameMax for a name, and hardLimitBytes for all groups together.
 //  4. A pending offset is deleted only after the record that commits it or a later one, unless its
@@ -27,6 +28,7 @@ package store
 
 import (
 	"errors"
+	"iter"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/sharedlimit"
@@ -77,8 +79,11 @@ type Store struct {
 	batchLimit int // see SetBatchLimit
 
 	groups  map[string]*group
-	names   []string // of all groups, possibly including deleted ones; sorted if inOrder
-	inOrder bool
+	names   []string // of all groups, possibly including deleted ones
+	inOrder int      // so many of the first names are sorted and distinct
+
+	topics  map[Topic]int // how many committed offsets and origins name each topic
+	origins origins
 
 	// transactions are the open ones. A producer ID has several only after a record was skipped.
 	transactions map[batch.ProducerID][]*transaction
@@ -98,6 +103,8 @@ type group struct {
 	offsets     map[string]map[int32]timedOffset
 	offsetCount int
 	pending     map[Partition][]*pendingOffset // ordered by counter; at most one per transaction
+	origins     map[string]origin              // by topic
+	lastCommit  Instant
 }
 
 // New returns an empty Store. wallClock supplies record timestamps and may step in either
@@ -106,7 +113,8 @@ func New(settings Settings, wallClock func() Timestamp) *Store {
 	return &Store{
 		settings: settings, clock: clock{wall: wallClock}, batchLimit: RecordBytesMax,
 		groups: map[string]*group{}, transactions: map[batch.ProducerID][]*transaction{},
-		usage: usage{owners: map[string]string{}},
+		usage: usage{owners: map[string]string{}}, topics: map[Topic]int{},
+		origins: origins{catalog: noTopics{}, waiting: map[string]struct{}{}},
 	}
 }
 
@@ -124,40 +132,73 @@ func (s *Store) group(name string) *group {
 		s.groups[name] = gr
 		s.Account(name, 0, groupBytes)
 		if len(s.names) > 2*len(s.groups)+1000 {
-			s.sortNames() // prunes deleted names
+			s.pruneNames()
 		}
-		s.names, s.inOrder = append(s.names, name), false
+		s.names = append(s.names, name)
 	}
 	return gr
 }
 
-// dropUnused removes a group that has no Members, offsets or pending offsets.
+// dropUnused removes a group that has no Members, offsets, pending offsets or origins.
 func (s *Store) dropUnused(gr *group) {
-	if gr.members == (noMembers{}) && len(gr.offsets) == 0 && len(gr.pending) == 0 && s.groups[gr.name] == gr {
+	if gr.members == (noMembers{}) && !gr.hasOffsets() && s.groups[gr.name] == gr {
 		delete(s.groups, gr.name)
+		delete(s.origins.waiting, gr.name)
 		s.Account(gr.name, 0, -groupBytes)
 	}
 }
 
-// sorted returns all groups, sorted by name.
-func (s *Store) sorted() []*group {
-	s.sortNames()
-	all := make([]*group, 0, len(s.groups))
-	for _, name := range s.names {
-		if gr := s.groups[name]; gr != nil {
-			all = append(all, gr)
-		}
-	}
-	return all
+// hasOffsets reports whether the group has committed offsets, pending offsets or origins.
+func (gr *group) hasOffsets() bool {
+	return len(gr.offsets) > 0 || len(gr.pending) > 0 || len(gr.origins) > 0
 }
 
+// sorted returns all groups, sorted by name.
+func (s *Store) sorted() []*group {
+	return slices.AppendSeq(make([]*group, 0, len(s.groups)), s.groupsFrom(""))
+}
+
+// groupsFrom yields the groups in name order, starting at the first one >= from. The caller must not
+// create a group meanwhile.
+func (s *Store) groupsFrom(from string) iter.Seq[*group] {
+	return func(yield func(*group) bool) {
+		s.sortNames()
+		first, _ := slices.BinarySearch(s.names, from)
+		for _, name := range s.names[first:] {
+			if gr := s.groups[name]; gr != nil && !yield(gr) {
+				return
+			}
+		}
+	}
+}
+
+// sortNames merges the new names into the sorted ones. Sorting all of them would make each new group
+// pay for the abandoned ones.
 func (s *Store) sortNames() {
-	if s.inOrder {
+	old, added := s.names[:s.inOrder], s.names[s.inOrder:]
+	if len(added) == 0 {
 		return
 	}
-	slices.Sort(s.names)
-	s.names = slices.DeleteFunc(slices.Compact(s.names), func(name string) bool { return s.groups[name] == nil })
-	s.inOrder = true
+	slices.Sort(added)
+
+	merged := make([]string, 0, len(s.names))
+	for _, name := range slices.Compact(added) {
+		before, listed := slices.BinarySearch(old, name)
+		if !listed {
+			merged = append(append(merged, old[:before]...), name)
+			old = old[before:]
+		}
+	}
+	merged = append(merged, old...)
+	s.names = merged
+	s.inOrder = len(merged)
+}
+
+// pruneNames removes the names of deleted groups.
+func (s *Store) pruneNames() {
+	s.sortNames()
+	s.names = slices.DeleteFunc(s.names, func(name string) bool { return s.groups[name] == nil })
+	s.inOrder = len(s.names)
 }
 
 const (

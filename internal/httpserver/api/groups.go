@@ -69,6 +69,7 @@ func getGroup(c *call) (any, error) {
 	groups, leaders := []adminclient.Group{described.Value}, admin.Leaders(c.api.cfg.Now)
 	leaders.SkipLeaderless = true
 	leaders.AddLag(c.ctx, groups, metadata.CheckTopicName, &missing)
+	admin.AddIdle(c.ctx, groups, &missing)
 	g := groups[0]
 	g.Members, g.Partitions = paged(page{int(memberOffset), partitions.limit}, g.Members), paged(partitions, g.Partitions)
 	return struct {

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 
@@ -21,7 +22,8 @@ type listedGroup struct {
 }
 
 var groupOrders = orders[listedGroup]{
-	"lag": func(g listedGroup) *int64 { return g.Lag },
+	"idle": func(g listedGroup) *int64 { return g.Idle },
+	"lag":  func(g listedGroup) *int64 { return g.Lag },
 	"members": func(g listedGroup) *int64 {
 		if g.Members == nil {
 			return nil
@@ -49,7 +51,15 @@ func listGroups(c *call) (any, error) {
 	var missing adminclient.Failures
 	scan := c.newGroupScan(&missing)
 	listed := slices.DeleteFunc(scan.leaders.ListGroups(c.ctx, nil, &missing), func(g adminclient.ListedGroup) bool { return !l.matches(g.Group) })
-	total, all := len(listed), ofTopic || l.value != nil
+
+	// The list has the idle times, so that order needs no description of all the abandoned groups.
+	byIdle := c.query.Get("sort") == "idle"
+	if byIdle {
+		idle := func(g adminclient.ListedGroup) int64 { return *cmp.Or(g.Idle, new(int64(-1))) }
+		slices.SortStableFunc(listed, func(a, b adminclient.ListedGroup) int { return cmp.Compare(idle(b), idle(a)) })
+	}
+
+	total, all := len(listed), ofTopic || l.value != nil && !byIdle
 	if !all {
 		listed = paged(l.page, listed)
 	}

@@ -42,7 +42,7 @@ func TestShareGroupIsListedDescribedResetAndDeleted(t *testing.T) {
 	must(t, member.FlushAcks(testContext(t)))
 
 	wantText(path, `"type":"share"`, `"member_count":1`, `"topics":["queue-jobs"]`, `"committed_offset":2,"end_offset":4,"lag":2,"locked":`, `"waiting_dead_letters":0`)
-	wantText("/v1/groups?topic="+topic, `"group":"queue-workers","lag":2,"locked":`, `"sum":6`)
+	wantText("/v1/groups?topic="+topic, `"group":"queue-workers","idle_ms":null,"lag":2,"locked":`, `"sum":6`)
 	wantText("/v1/topics?activity=true&search="+topic, `"max_lag":2,"max_lag_group":"queue-workers"`)
 	reset("queue-workers", `"to":"start"`).wantError(t, 409, "NON_EMPTY_GROUP")
 	c.do(t, "DELETE", path, "").wantError(t, 409, "NON_EMPTY_GROUP")

@@ -102,6 +102,29 @@ func TestGroupsAreSearchedAndPagedWithTheirLag(t *testing.T) {
 	c.do(t, "GET", "/v1/groups/unknown", "").wantError(t, 404, "GROUP_ID_NOT_FOUND")
 }
 
+func TestGroupsAreSortedByTheirIdleTime(t *testing.T) {
+	c := shared(t)
+	c.fillForGroups(t, "idle-groups")
+	c.commitOffsets(t, "idle-older", "idle-groups", 0)
+
+	var g groupPage
+	eventually(t, func() bool {
+		c.getWhole(t, "/v1/groups/idle-older", &g)
+		return g.Idle != nil && *g.Idle > 0
+	})
+
+	// Each coordinator measures at its own moment, so the commits must be far enough apart.
+	var list groupList
+	eventually(t, func() bool {
+		c.commitOffsets(t, "idle-newer", "idle-groups", 0)
+		c.getWhole(t, "/v1/groups?search=idle-&sort=idle", &list)
+		return *list.Groups[0].Idle > *list.Groups[1].Idle && list.Groups[0].Group == "idle-older"
+	})
+	if list.Total != 2 || *list.Groups[0].Idle < *g.Idle {
+		t.Errorf("list = %s, want two groups, the first idle for at least %d ms", asJSON(t, list), *g.Idle)
+	}
+}
+
 func TestDeletedRecordsAreMissedAndNotLag(t *testing.T) {
 	c := shared(t)
 	c.fillForGroups(t, "trimmed-groups")

@@ -173,7 +173,7 @@ paths:
           in: query
           description: Only the groups with a committed offset or an assigned member in this topic. `lag`, `missed` and `committed_offsets` then count only this topic. Needs DESCRIBE on it.
           schema: {type: string}
-        - {name: sort, in: query, description: "Numbers sort largest first, and null last.", schema: {type: string, enum: [name, lag, members], default: name}}
+        - {name: sort, in: query, description: "Numbers sort largest first, and null last.", schema: {type: string, enum: [name, lag, members, idle], default: name}}
         - $ref: "#/components/parameters/offset"
         - $ref: "#/components/parameters/listLimit"
       responses:
@@ -1123,13 +1123,14 @@ components:
           type: array
           items:
             type: object
-            required: [group, state, type, protocol_type, member_count, lag, missed, committed_offsets]
+            required: [group, state, type, protocol_type, member_count, idle_ms, lag, missed, committed_offsets]
             properties:
               group: {type: string}
               state: {type: string, example: Stable}
               type: {type: string, example: classic}
               protocol_type: {type: string}
               member_count: {type: integer, format: int32, nullable: true}
+              idle_ms: {$ref: "#/components/schemas/Idle"}
               lag: {type: integer, format: int64, nullable: true, description: Also null if nothing is committed.}
               missed: {type: integer, format: int64, nullable: true, description: Records that were deleted before the group committed them.}
               locked: {$ref: "#/components/schemas/Locked"}
@@ -1138,6 +1139,11 @@ components:
               committed_offsets: {$ref: "#/components/schemas/OffsetSum"}
         total: {$ref: "#/components/schemas/Total"}
         warnings: {$ref: "#/components/schemas/Warnings"}
+    Idle:
+      type: integer
+      format: int64
+      nullable: true
+      description: How long a consumer group has had no member and no commit, in milliseconds. Null for a share group, and below cluster version 6.
     Locked: {type: integer, format: int64, description: "Only for a share group, if it is known. The part of the lag that is locked to members."}
     WaitingDeadLetters: {type: integer, format: int64, description: "Only for a share group, if it is known. The part of the lag that has failed, and waits for its dead letters."}
     Delayed: {type: integer, format: int64, description: "Only for a share group, if it is not 0. The part of the lag that waits for its next attempt."}
@@ -1156,7 +1162,7 @@ components:
       properties: {group: {type: string}, deleted: {type: boolean}}
     Group:
       type: object
-      required: [group, type, group_epoch, state, protocol_type, protocol, coordinator, lag, missed, members, member_count, partitions, total]
+      required: [group, type, group_epoch, state, protocol_type, protocol, coordinator, idle_ms, lag, missed, members, member_count, partitions, total]
       properties:
         group: {type: string}
         type: {type: string, enum: [classic, consumer, share]}
@@ -1165,6 +1171,7 @@ components:
         protocol_type: {type: string}
         protocol: {type: string, description: The partition assignor.}
         coordinator: {type: integer, format: int32}
+        idle_ms: {$ref: "#/components/schemas/Idle"}
         lag: {type: integer, format: int64, nullable: true, description: The sum over all pages. Also null if nothing is committed.}
         missed: {type: integer, format: int64, nullable: true, description: The sum over all pages. Null for a share group.}
         locked: {$ref: "#/components/schemas/Locked"}

@@ -2,8 +2,10 @@ package groups
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -13,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/security/acl"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -23,16 +26,17 @@ import (
 func (h *Handler) ListGroups(c *request.Call, req *kmsg.ListGroupsRequest) error {
 	caller, done := h.readingCallerOf(c)
 	defer done()
-	listed, err := []store.Listed(nil), coordinator.ErrLoading
+	listed, err := []coordinator.Summary(nil), coordinator.ErrLoading
 	if !h.HasLeaderlessPartition(metadata.OffsetsTopic) {
 		listed, err = h.coordinator.List(caller)
 	}
 	wantsState, wantsType := filterOf(req.StatesFilter), filterOf(req.TypesFilter)
 	guard := c.Guard(c.Ctx)
-	listed = slices.DeleteFunc(listed, func(g store.Listed) bool {
+	listed = slices.DeleteFunc(listed, func(g coordinator.Summary) bool {
 		return !wantsState(g.State) || !wantsType(g.Type) || !guard.ListsGroup(g.Group)
 	})
-	const response, row = 16, 48 // upper bounds on the fixed parts
+	wantsIdle := reportsIdle(&guard, &req.UnknownTags)
+	const response, row = 16, 48 + wire.IdleBytes // upper bounds on the fixed parts
 	size := response
 	for i := range listed {
 		size += row + len(listed[i].Group) + len(listed[i].ProtocolType)
@@ -48,8 +52,17 @@ func (h *Handler) ListGroups(c *request.Call, req *kmsg.ListGroupsRequest) error
 	return request.ReplyRows(c, size, resp, &resp.Groups, len(listed), func(i int) kmsg.ListGroupsResponseGroup {
 		row, g := kmsg.NewListGroupsResponseGroup(), listed[i]
 		row.Group, row.ProtocolType, row.GroupState, row.GroupType = g.Group, g.ProtocolType, g.State, g.Type
+		if wantsIdle {
+			wire.SetIdle(&row.UnknownTags, g.Idle)
+		}
 		return row
 	})
+}
+
+// reportsIdle reports whether the groups of a response get their idle times. A client takes those as
+// proof that DeleteGroups obeys its condition, so no node may go back to a release that does not.
+func reportsIdle(guard *request.Guard, requested *kmsg.Tags) bool {
+	return wire.HasIdle(requested) && guard.View.Version() >= metadata.Version6
 }
 
 // filterOf returns a function that reports whether filter is empty or contains a value, ignoring
@@ -77,7 +90,14 @@ func (h *Handler) DescribeGroups(c *request.Call, req *kmsg.DescribeGroupsReques
 	results := forAuthorized(&guard, ids, itself, func(ids []string) []coordinator.Result[*classic.Description] {
 		return h.coordinator.Describe(caller, ids)
 	})
-	const response, row, message = 16, 64, 128 // upper bounds on the fixed parts
+	var idle []coordinator.Result[time.Duration]
+	if reportsIdle(&guard, &req.UnknownTags) {
+		idle = forAuthorized(&guard, ids, itself, func(ids []string) []coordinator.Result[time.Duration] {
+			return h.coordinator.IdleTimes(caller, ids)
+		})
+	}
+
+	const response, row, message = 16, 64 + wire.IdleBytes, 128 // upper bounds on the fixed parts
 	size := responseSize(response)
 	for _, id := range ids {
 		if size += responseSize(row + len(id)); c.Version() >= 6 {
@@ -97,6 +117,9 @@ func (h *Handler) DescribeGroups(c *request.Call, req *kmsg.DescribeGroupsReques
 		row := h.describedGroup(ids[i], results[i].Value, results[i].Err)
 		if req.IncludeAuthorizedOperations && results[i].Err == nil {
 			row.AuthorizedOperations = guard.Operations(acl.Group(ids[i]))
+		}
+		if idle != nil && idle[i].Err == nil {
+			wire.SetIdle(&row.UnknownTags, idle[i].Value)
 		}
 		return row
 	})
@@ -143,12 +166,13 @@ func (h *Handler) groupMessage(err error) string {
 }
 
 // DeleteGroups handles DeleteGroups v0-3. Each consumer group is deleted independently, with all
-// its offsets. A duplicate gets one row.
+// its offsets. A duplicate gets one row. A request with an idle time keeps the groups that have been
+// active within it.
 func (h *Handler) DeleteGroups(c *request.Call, req *kmsg.DeleteGroupsRequest) error {
 	ids := distinct(req.Groups)
 	guard := c.Guard(c.Ctx)
 	results := forAuthorized(&guard, ids, itself, func(ids []string) []coordinator.Result[struct{}] {
-		return h.deleteGroups(c, &guard, ids)
+		return deleteGroups(&guard, ids, h.remover(c, req))
 	})
 	const response, row = 16, 16 // upper bounds on the fixed parts
 	size := response
@@ -168,12 +192,30 @@ func (h *Handler) DeleteGroups(c *request.Call, req *kmsg.DeleteGroupsRequest) e
 	})
 }
 
+// remover deletes groups, and returns a result for each.
+type remover func(ids []string) []coordinator.Result[struct{}]
+
+// remover returns the deletion that a request asks for.
+func (h *Handler) remover(c *request.Call, req *kmsg.DeleteGroupsRequest) remover {
+	if !wire.HasIdle(&req.UnknownTags) {
+		return func(ids []string) []coordinator.Result[struct{}] { return h.coordinator.Delete(callerOf(c), ids) }
+	}
+
+	least, ok := wire.Idle(&req.UnknownTags)
+	if !ok {
+		least = math.MaxInt64 // no group meets a condition that cannot be read
+	}
+	return func(ids []string) []coordinator.Result[struct{}] {
+		return h.coordinator.DeleteIdle(callerOf(c), ids, least)
+	}
+}
+
 // deleteGroups deletes distinct groups, but keeps the checkpoints while there are mirrors. Their group
 // has no members, so it looks abandoned to operators and to cleanup jobs.
-func (h *Handler) deleteGroups(c *request.Call, guard *request.Guard, ids []string) []coordinator.Result[struct{}] {
+func deleteGroups(guard *request.Guard, ids []string, remove remover) []coordinator.Result[struct{}] {
 	at := slices.Index(ids, adminapi.CheckpointGroup)
 	if at < 0 {
-		return h.coordinator.Delete(callerOf(c), ids)
+		return remove(ids)
 	}
 
 	var kept coordinator.Result[struct{}]
@@ -184,10 +226,10 @@ func (h *Handler) deleteGroups(c *request.Call, guard *request.Guard, ids []stri
 	case slices.ContainsFunc(guard.View.All(), (*metadata.Topic).IsMirror):
 		kept.Err = adminapi.ErrCheckpointsNeeded
 	default:
-		return h.coordinator.Delete(callerOf(c), ids)
+		return remove(ids)
 	}
 
-	others := h.coordinator.Delete(callerOf(c), slices.Concat(ids[:at], ids[at+1:]))
+	others := remove(slices.Concat(ids[:at], ids[at+1:]))
 	return slices.Insert(others, at, kept)
 }
 

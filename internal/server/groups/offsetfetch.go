@@ -12,9 +12,9 @@ import (
 )
 
 // OffsetFetch handles OffsetFetch v1-10; from v8 a request can name several consumer groups. A
-// partition without a commit has offset -1 and no error, even in an unknown group. With
-// require_stable, a partition with a pending offset gets UNSTABLE_OFFSET_COMMIT. From v9 a member
-// of the consumer protocol sends its epoch.
+// partition without a commit has offset -1 and no error, even in an unknown group, or offset 0 if it
+// was added after the group began to read its topic. With require_stable, a partition with a pending
+// offset gets UNSTABLE_OFFSET_COMMIT. From v9 a member of the consumer protocol sends its epoch.
 func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) error {
 	single := c.Version() < 8
 	if single {
@@ -211,8 +211,8 @@ func fillOffset(row *kmsg.OffsetFetchResponseGroupTopicPartition, c store.Commit
 }
 
 // currentOffsets returns the committed offsets for each query, omitting those of topics that are
-// not listed, and of deleted topics even if the name was reused. find must come from
-// LeasedResolver.
+// not listed, of deleted topics even if the name was reused, and of added partitions that do not
+// exist. find must come from LeasedResolver.
 func (h *Handler) currentOffsets(c *request.Call, caller coordinator.Caller, find *request.TopicResolver,
 	listed func(topic string) bool, queries []coordinator.OffsetQuery,
 ) []coordinator.Result[[]store.Committed] {
@@ -235,13 +235,13 @@ func (h *Handler) currentOffsets(c *request.Call, caller coordinator.Caller, fin
 			return false
 		}
 		topic, ok := find.View.ByName(o.Topic)
-		return !ok || topic.ID != o.Offset.TopicID
+		return !ok || topic.ID != o.Offset.TopicID || o.Added && int(o.Index) >= len(topic.Partitions)
 	}
 	if !slices.ContainsFunc(results, func(r result) bool { return slices.ContainsFunc(r.Value, outdated) }) {
 		return results
 	}
 	*find = c.ConfirmedResolver(c.Ctx)
-	if find.Unconfirmed { // the topic may be newer than the view
+	if find.Unconfirmed { // the topic or partition may be newer than the view
 		return unconfirmed()
 	}
 	for _, r := range results {

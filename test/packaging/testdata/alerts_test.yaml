@@ -161,6 +161,18 @@ tests:
           - {labels: '{alertname="OnceMQTransactionsStalled", job="oncemq"}', value: 1}
           - {labels: '{alertname="OnceMQTransactionOpenTooLong", job="oncemq-2"}', value: 1}
 
+  - name: one group coordinator is more than half full
+    interval: 1m
+    input_series:
+      - {series: 'up{job="oncemq", instance="a"}', values: 1x20}
+      - {series: 'oncemq_group_state_usage_ratio{job="oncemq", instance="a"}', values: 0.6x20}
+      - {series: 'oncemq_group_state_usage_ratio{job="oncemq", instance="b"}', values: 0.4x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m}
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: [{labels: '{alertname="OnceMQGroupCoordinatorFillingUp", instance="a"}', value: 1}]
+
   - name: one transaction coordinator evicts, and another rejects a burst
     interval: 1m
     input_series:

@@ -214,6 +214,7 @@
  * @property {string} state
  * @property {string} type
  * @property {number | null} member_count
+ * @property {number | null} idle_ms
  * @property {number | null} lag
  * @property {number | null} missed
  * @property {number} [locked]

@@ -15,7 +15,7 @@ import { refreshMs, useLoader } from "../lib/resources.js";
 import { link } from "../lib/router.js";
 import { name } from "../lib/text.js";
 import { deadLettersCard } from "./dead_letters.js";
-import { groupLag, groupState, isShare } from "./groups.js";
+import { groupIdle, groupLag, groupState, isShare } from "./groups.js";
 import { endOffset } from "./partitions.js";
 import { topicLink } from "./topics.js";
 
@@ -68,6 +68,7 @@ function summary(group) {
     ["State", groupState(group.state)],
     ["Members", count(group.member_count)],
     ["Lag", groupLag(group)],
+    !isShare(group) && !group.member_count && ["Idle", groupIdle(group)],
     isShare(group) && ["Locked", count(group.locked)],
     Boolean(group.delayed) && ["Delayed", count(group.delayed)],
     ["Protocol", group.type, group.protocol && ["assignor ", name(group.protocol)]],

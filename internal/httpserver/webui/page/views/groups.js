@@ -8,7 +8,7 @@ import { loaded } from "../components/loaded.js";
 import { minimumFields, perSecond, rankedTable } from "../components/ranking.js";
 import { openCreateQueue } from "../dialogs/create_queue.js";
 import { h } from "../lib/dom.js";
-import { count } from "../lib/format.js";
+import { count, duration } from "../lib/format.js";
 import { useList } from "../lib/lists.js";
 import { OffsetRates } from "../lib/rates.js";
 import { link, param } from "../lib/router.js";
@@ -26,6 +26,7 @@ const rates = new OffsetRates();
 /** @type {import("../components/ranking.js").Measure<Row>[]} */
 const measures = [
   { id: "members", label: "Min. members", value: (g) => g.member_count },
+  { id: "idle", label: "Min. days idle", unit: 86_400_000, value: (g) => g.idle_ms },
   { id: "lag", label: "Min. lag", value: (g) => g.lag },
   { id: "rate", label: "Min. records/s", value: (g) => g.rate },
 ];
@@ -95,6 +96,13 @@ function groupTable(list, topic) {
       { title: "Protocol", class: "optional", cell: (g) => g.type },
       { title: "Members", class: "number", sort: "members", cell: (g) => count(g.member_count) },
       {
+        title: "Idle",
+        class: "number optional",
+        hint: "Time since the consumer group last had a member or committed an offset",
+        sort: "idle",
+        cell: groupIdle,
+      },
+      {
         title: topic ? "Lag in this topic" : "Lag",
         class: "number",
         hint: `Records that the group has yet to read${where}, or as a share group to finish`,
@@ -125,6 +133,12 @@ function listedLag(group) {
 /** @param {{ type: string }} group */
 export function isShare({ type }) {
   return type === "share";
+}
+
+/** @param {{ idle_ms: number | null }} group */
+export function groupIdle({ idle_ms: idle }) {
+  if (idle === null) return count(null);
+  return idle < 1000 ? muted("Active") : duration(idle);
 }
 
 /** @param {string} state */
