@@ -58,7 +58,7 @@ func (y *years) setUpJobs() {
 	y.awaitCoordinator("workers")
 
 	y.create(eventsTopic, nodes, nil)
-	y.create(paymentsTopic, []nodeID{2, 3, 1}, map[string]string{"dedup.by": "header"})
+	y.create(paymentsTopic, []nodeID{2, 3, 1}, map[string]string{"dedup.by": "header", "dedup.window.ms": fmt.Sprint(day.Milliseconds())})
 	y.create(accountsTopic, []nodeID{1, 3, 2}, map[string]string{"cleanup.policy": "compact"})
 	for _, name := range slices.Sorted(maps.Keys(slowTopics)) {
 		y.create(name, slowTopics[name], nil)
@@ -111,6 +111,7 @@ func (y *years) runDailyJobs() {
 
 	y.transact()
 	y.joinGroups()
+	y.growReports()
 	y.configureGroup(named("queue", y.today), "share.auto.offset.reset", new("earliest"))
 	y.workOn(named("queue", y.today))
 	y.workOn("workers")
@@ -248,6 +249,29 @@ func (y *years) joinGroups() {
 			{Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1}}},
 		}}, func(r *kmsg.OffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
 	}
+}
+
+// growReports adds a partition to yesterday's topic. The group that reads it must start at 0 there
+// after the next night's restarts.
+func (y *years) growReports() {
+	if y.today >= 1 {
+		grown := []kmsg.CreatePartitionsRequestTopic{{Topic: named("report", y.today-1), Count: 2}}
+		ask(y, &kmsg.CreatePartitionsRequest{Version: 3, TimeoutMillis: millis(adminTimeout), Topics: grown},
+			func(r *kmsg.CreatePartitionsResponse) int16 {
+				return orIgnored(r.Topics[0].ErrorCode, kerr.InvalidPartitions)
+			})
+	}
+	if y.today < 2 {
+		return
+	}
+
+	asked := []kmsg.OffsetFetchRequestTopic{{Topic: named("report", y.today-2), Partitions: []int32{1}}}
+	ask(y, &kmsg.OffsetFetchRequest{Version: 7, Group: "reports", Topics: asked}, func(r *kmsg.OffsetFetchResponse) int16 {
+		if r.ErrorCode == 0 && r.Topics[0].Partitions[0].Offset != 0 {
+			y.fail("the offset in the added partition of %s is %d, want 0", asked[0].Topic, r.Topics[0].Partitions[0].Offset)
+		}
+		return r.ErrorCode
+	})
 }
 
 // workOn has a new member of a share group accept the payments that are waiting.

@@ -27,14 +27,16 @@ const (
 	veteran nodeID = 3
 )
 
-// defaultExpiry and yearSettings keep the defaults of all ages, such as a week of retention.
-var defaultExpiry = staticSettings{records: inherited, offsets: 7 * day}
+// finiteExpiry and yearSettings give everything a finite age. With the defaults, records and offsets
+// would stay, and hide what grows by mistake.
+var finiteExpiry = staticSettings{records: week, offsets: week}
 
 func yearSettings() map[string]string {
 	settings := withShareSettings(map[string]string{
 		"group.initial.rebalance.delay.ms":      "0",
 		"group.consumer.min.session.timeout.ms": "6000",
 		"group.consumer.session.timeout.ms":     "6000",
+		"producer.id.expiration.ms":             fmt.Sprint(day.Milliseconds()),
 		"transaction.state.log.num.partitions":  "3",
 	})
 	for _, name := range []string{
@@ -138,7 +140,7 @@ func (y *years) restartAtNight() {
 // startAll starts nodes, and waits until they are open.
 func (y *years) startAll(ids ...nodeID) {
 	for _, id := range ids {
-		y.start(id, defaultExpiry)
+		y.start(id, finiteExpiry)
 	}
 	y.eventually("the nodes have started", func() bool {
 		return !slices.ContainsFunc(ids, func(id nodeID) bool { return y.machines[id].process.Load().broker.Load() == nil })
