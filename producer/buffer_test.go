@@ -165,7 +165,10 @@ func TestConnectionLimitsRequestsInFlight(t *testing.T) {
 		c := newConn(client, l, config, new(producerconfig.Options), nil)
 		results := make(chan error, 3)
 		for range cap(results) {
-			go func() { results <- c.beginRequest(produceRequest{batches: requestBatches{{}: {}}}) }()
+			go func() {
+				_, err := c.beginRequest(produceRequest{batches: requestBatches{{}: {}}})
+				results <- err
+			}()
 		}
 		synctest.Wait()
 		if len(results) != 2 {

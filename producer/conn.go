@@ -50,14 +50,15 @@ func newConn(c net.Conn, l *ledger, config *producerconfig.Config, options *prod
 
 // Write implements net.Conn.
 func (c *conn) Write(frame []byte) (int, error) {
-	var asks bool
+	var parts net.Buffers // of the request with OnceMQ's tagged fields, if it can have them
 	if r, err := parseRequest(frame); err != nil {
 		c.ledger.doubtAll()
 		if c.options.Pin != nil {
 			return 0, fmt.Errorf("check a request against the pin: %w", err)
 		}
 	} else if int16(r.Key) == kmsg.Produce.Int16() {
-		if err := c.beginRequest(r); err != nil {
+		known, err := c.beginRequest(r)
+		if err != nil {
 			return 0, err
 		}
 		if err := c.checkPin(r); err != nil {
@@ -67,23 +68,24 @@ func (c *conn) Write(frame []byte) (int, error) {
 			}
 			return 0, err
 		}
-		asks = c.ledger.outcomes.wanted.Load() && wire.KeyProduce.Flexible(r.Version) && frame[len(frame)-1] == 0
+		if wire.KeyProduce.Flexible(r.Version) && frame[len(frame)-1] == 0 {
+			parts = withOutcomesRequest(frame, known)
+		}
 	}
 
-	n, err := c.writeFrame(frame, asks)
+	n, err := c.writeFrame(frame, parts)
 	if err != nil {
 		c.fail(err)
 	}
 	return n, err
 }
 
-// writeFrame writes a request, and adds the request for outcomes if asks is set.
-func (c *conn) writeFrame(frame []byte, asks bool) (int, error) {
-	if !asks {
+// writeFrame writes a request, or parts in its place unless that is nil.
+func (c *conn) writeFrame(frame []byte, parts net.Buffers) (int, error) {
+	if parts == nil {
 		return c.Conn.Write(frame)
 	}
 
-	parts := withOutcomesRequest(frame)
 	n, err := parts.WriteTo(c.Conn)
 	return min(int(n), len(frame)), err
 }
@@ -122,17 +124,20 @@ func parseRequest(frame []byte) (r produceRequest, err error) {
 			}
 			r.batches[partitionID{string(topic.Name), topic.ID, partition.Index}] = &requestBatch{
 				timestamp: header.BaseTimestamp, payload: addChecksum(0, partition.Records[batch.HeaderSize:]),
-				records: header.Count,
+				records: header.Count, identity: header.Identity(), position: len(r.batches),
 			}
 		}
 	}
 	return r, nil
 }
 
-// beginRequest registers a produce request. It also enforces max.in.flight.requests.per.connection,
-// for which franz-go has no option with idempotence. The read timeout limits that wait.
-func (c *conn) beginRequest(r produceRequest) error {
+// beginRequest registers a produce request, and returns the conflicts that it must name. It also
+// enforces max.in.flight.requests.per.connection, for which franz-go has no option with idempotence.
+// The read timeout limits that wait.
+func (c *conn) beginRequest(r produceRequest) (wire.KnownConflicts, error) {
 	c.ledger.beginRequest(r.batches) // before the wait, so that other partitions do not depend on it
+	known := r.batches.knownConflicts()
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for len(c.inFlight) >= c.config.InFlight {
@@ -147,7 +152,7 @@ func (c *conn) beginRequest(r produceRequest) error {
 	default:
 		c.inFlight = append(c.inFlight, r)
 	}
-	return c.broken
+	return known, c.broken
 }
 
 // Read implements net.Conn. It holds a produce response back until all of it has arrived.
@@ -211,7 +216,8 @@ func (c *conn) receive(data []byte) (taken bool, err error) {
 // record, franz-go takes a sequence error for harmless, whatever its options say, and resends the
 // batch under a new epoch. That stores the batch twice if an earlier attempt succeeded.
 //
-// If a batch has outcomes, its base offset in that frame is a ticket of outcomeTable.
+// If a batch has outcomes, its base offset in that frame is a ticket of outcomeTable. A
+// batch that the broker would accept without its conflicts has the error resendCode.
 func (c *conn) noteResponse(request produceRequest, frame []byte) ([]byte, error) {
 	response := kmsg.ProduceResponse{Version: request.Version}
 	header := kbin.Reader{Src: frame}
@@ -236,17 +242,8 @@ func (c *conn) noteResponse(request produceRequest, frame []byte) ([]byte, error
 			}
 			reason := reasonOf(partition.ErrorMessage)
 			if id := (partitionID{t.Topic, t.TopicID, partition.Partition}); request.batches[id] != nil {
+				changed = c.ledger.noteOutcomes(id, request.batches[id], &t.Partitions[i]) || changed
 				c.ledger.noteResponse(id, request.batches[id], err, reason)
-				if outcomes := wire.OutcomesOf(&partition); outcomes != nil && partition.ErrorCode == 0 {
-					t.Partitions[i].BaseOffset = c.ledger.outcomes.add(describedBatch{
-						partition: id, records: int64(request.batches[id].records), base: partition.BaseOffset,
-						hasNew: !wire.IsDuplicate(&partition), outcomes: outcomes,
-					})
-					changed = true
-				}
-				if index, found := wire.RejectedConflict(&partition); found {
-					c.ledger.noteConflict(id, request.batches[id], index)
-				}
 				delete(request.batches, id)
 			}
 			if c.options.OnResponse != nil {

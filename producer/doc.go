@@ -37,8 +37,7 @@
 // On a OnceMQ topic with dedup.by=header, only the first record with a given IdempotencyKey is
 // stored within the topic's dedup.window.ms, whichever producer sends it.
 // [Producer.SendWithReceipt] reports whether a record was stored, a duplicate or a conflict, and
-// [Producer.LookupKey] finds the stored record. Create the topic with
-// `oncemq topic create --idempotency-keys`, so that no conflicting record is lost.
+// [Producer.LookupKey] finds the stored record.
 //
 // With the default, dedup.scope=topic, a key holds in all partitions. While one of them is
 // unavailable, the producer retries records with new keys until delivery.timeout.ms. With
@@ -46,11 +45,11 @@
 // Partition, other clients must use the same partitioner, and the partition count must stay the
 // same.
 //
-// A record with a known IdempotencyKey and another Key or Value is a conflict. By default the
-// broker acknowledges and drops it, so the send succeeds although that payload is not stored. With
-// dedup.conflict=dead-letter the send succeeds too, and `oncemq key conflicts` shows the payload.
-// With dedup.conflict=reject the send fails, together with the other records of its batch. In each
-// case, only its [Receipt] tells a conflict from the other records.
+// A record with a known IdempotencyKey and another Key or Value is a conflict. By default its send
+// fails with [ErrConflict], and `oncemq key conflicts` shows the payload. No other record fails with
+// it, and the others keep their order. With idempotence, their batch needs one retry for that. A
+// broker of release 0.5.0 or older fails the whole batch instead. With dedup.conflict=dead-letter or
+// drop the send succeeds although the payload is not stored, which only its [Receipt] tells.
 //
 // The send fails with [ErrKeyIgnored] if the topic lacks dedup.by=header. While it sends, the
 // producer reads the topic's settings every 5 seconds, and relies on none older than 15 seconds. A
@@ -61,8 +60,8 @@
 // # Order
 //
 // With idempotence, records of one partition are stored in the order in which they were sent. When
-// a record in the buffer fails, the records behind it in that partition fail with it. A record
-// that failed in doubt may be stored after later ones.
+// a record in the buffer fails, the records behind it in that partition fail with it, unless it
+// is a conflict. A record that failed in doubt may be stored after later ones.
 //
 // # Properties
 //

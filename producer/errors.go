@@ -38,6 +38,10 @@ var (
 	// lacks dedup.by=header, or has settings that the user may not read. The outcome is
 	// [ErrNotStored].
 	ErrKeyIgnored = producerconfig.ErrKeyIgnored
+	// ErrConflict means that the topic has the record's idempotency key with another Key or Value,
+	// and has rejected the record. Sending it again fails too, until the key expires. The outcome is
+	// [ErrNotStored], unless a response was lost.
+	ErrConflict = errors.New("idempotency key conflict")
 )
 
 // ConfigError is the error of [New] for a property that is missing, invalid, unsupported or in

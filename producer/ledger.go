@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
 // batchErrors reject a batch for its content. franz-go gets them only from the response for the
@@ -109,6 +110,10 @@ type writtenBatch struct {
 	// doubtful is last as of the latest attempt that was not rejected. A success counts too, because
 	// franz-go may drop or ignore its response and fail the records.
 	doubtful uint64
+	// conflicts has the outcomes with which the batch was last rejected for its conflicts, and
+	// rejectedAs its identity then. A later batch can have the same batchKey, but not that identity.
+	conflicts  wire.Outcomes
+	rejectedAs batch.Identity
 }
 
 // doubt covers the next failed records of a partition, which are the rest of a batch in doubt.
@@ -132,9 +137,12 @@ type requestBatch struct {
 	timestamp int64  // of the first record
 	payload   uint32 // checksum of what follows the header
 	records   int32
+	identity  batch.Identity
+	position  int // among the batches of its request
 	// These are set by beginRequest.
-	key     batchKey
-	written *writtenBatch
+	key       batchKey
+	written   *writtenBatch
+	conflicts wire.Outcomes // written.conflicts at that time
 }
 
 // partitionName names a partition as a record does. The topic is empty if only its ID is known.
@@ -249,7 +257,8 @@ func (l *ledger) sweep() {
 	for _, a := range l.byID {
 		kept := make(map[batchKey]*writtenBatch) // a map does not shrink
 		for key, b := range a.batches {
-			if b.inFlight > 0 || b.doubtful > a.completed && !all {
+			awaited := b.doubtful > a.completed || b.conflicts != nil && b.last > a.completed
+			if b.inFlight > 0 || awaited && !all {
 				kept[key] = b
 			} else {
 				a.forgotten = max(a.forgotten, b.doubtful)
@@ -307,6 +316,9 @@ func (l *ledger) beginRequest(batches requestBatches) {
 			l.batches++
 		}
 		b.written.records, b.written.last = max(b.written.records, encoded.records), l.lastSent()
+		if b.written.rejectedAs == b.identity {
+			b.conflicts = b.written.conflicts
+		}
 		b.written.inFlight++
 		a.inFlight++
 	}

@@ -5,7 +5,6 @@ import (
 	"net"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
@@ -21,9 +20,6 @@ const ticketMin = 1 << 62
 // a ticket, from a range that no other response has. If the ticket is 2^62+10, the record with the
 // offset 2^62+12 is the third of that very batch.
 type outcomeTable struct {
-	// wanted means that requests ask for outcomes.
-	wanted atomic.Bool
-
 	mu     sync.Mutex
 	issued int64 // the number of records in all batches so far
 	// batches is ordered by ticket. It has the batches whose records are not finished yet, and those
@@ -39,6 +35,21 @@ type describedBatch struct {
 	base      int64 // the real base offset
 	hasNew    bool  // some record was stored
 	outcomes  wire.Outcomes
+	// rejects means that the conflicts in outcomes are rejected. known has the outcomes with which an
+	// earlier attempt was rejected, if any.
+	rejects bool
+	known   wire.Outcomes
+}
+
+// recordOutcome is what a response has said about one record.
+type recordOutcome struct {
+	offset  int64 // the real one
+	outcome wire.Outcome
+	// rejected means that the record is or may be a conflict, for which its send must fail.
+	rejected bool
+	// retried means that outcome comes from a rejection, and the accepted attempt has lost its
+	// response. That attempt has stored the record if its key had just expired.
+	retried bool
 }
 
 // add returns the ticket of a batch.
@@ -52,12 +63,11 @@ func (t *outcomeTable) add(b describedBatch) (ticket int64) {
 	return b.ticket
 }
 
-// take returns the real offset and the outcome of a record, given the offset that franz-go has
-// reported. described is false if the response had no outcomes. The records of a partition must be taken
-// in order.
-func (t *outcomeTable) take(reported int64) (offset int64, outcome wire.Outcome, described bool) {
+// take returns the outcome of a record, given the offset that franz-go has reported. described is
+// false if the response had no outcomes. The records of a partition must be taken in order.
+func (t *outcomeTable) take(reported int64) (r recordOutcome, described bool) {
 	if reported < ticketMin {
-		return reported, wire.OutcomeStored, false
+		return recordOutcome{offset: reported}, false
 	}
 
 	t.mu.Lock()
@@ -65,7 +75,7 @@ func (t *outcomeTable) take(reported int64) (offset int64, outcome wire.Outcome,
 
 	at := slices.IndexFunc(t.batches, func(b describedBatch) bool { return reported < b.ticket+b.records })
 	if at < 0 || reported < t.batches[at].ticket {
-		return unknown, wire.OutcomeStored, false
+		return recordOutcome{offset: unknown}, false
 	}
 	b := t.batches[at]
 	index := reported - b.ticket
@@ -75,7 +85,26 @@ func (t *outcomeTable) take(reported int64) (offset int64, outcome wire.Outcome,
 			return other.partition == b.partition && other.ticket <= b.ticket
 		})
 	}
-	return b.offsetOf(index), b.outcomes.Of(int(index)), true
+	return b.outcomeOf(index), true
+}
+
+// outcomeOf combines what the acknowledgment and an earlier rejection say about a record.
+func (b describedBatch) outcomeOf(index int64) recordOutcome {
+	r := recordOutcome{offset: b.offsetOf(index), outcome: b.outcomes.Of(int(index))}
+	known := b.known.Of(int(index))
+
+	// A user without READ is told only once which of the dropped records are conflicts.
+	if r.outcome == wire.OutcomeDropped && known != wire.OutcomeStored {
+		r.outcome = known
+	}
+
+	// The response to a retry describes no record.
+	r.rejected = b.rejects && r.outcome.MayConflict() || r.outcome == wire.OutcomeUnknown && known.MayConflict()
+	if r.rejected && r.outcome == wire.OutcomeUnknown {
+		r.outcome = known
+		r.retried = true
+	}
+	return r
 }
 
 // offsetOf returns the offset of a record or of its original, which is negative if it is not known.
@@ -94,9 +123,9 @@ func (b describedBatch) offsetOf(index int64) int64 {
 
 // withOutcomesRequest returns the parts of a produce request that asks for outcomes, given a whole
 // frame that ends without tagged fields.
-func withOutcomesRequest(frame []byte) net.Buffers {
+func withOutcomesRequest(frame []byte, known wire.KnownConflicts) net.Buffers {
 	body := frame[wire.LengthSize : len(frame)-1]
-	tags := wire.AppendOutcomesRequest(nil)
+	tags := wire.AppendIsolationRequest(nil, known)
 	length := binary.BigEndian.AppendUint32(nil, uint32(len(body)+len(tags)))
 	return net.Buffers{length, body, tags}
 }
@@ -104,8 +133,8 @@ func withOutcomesRequest(frame []byte) net.Buffers {
 // settle sets the offset of an acknowledged record, and what is known of its outcome. It must be
 // called in the order of each partition. p.mu must be held.
 func (p *Producer) settle(s *send) {
-	offset, outcome, described := s.client.ledger.outcomes.take(s.record.Offset)
-	s.record.Offset = offset
+	r, described := s.client.ledger.outcomes.take(s.record.Offset)
+	s.record.Offset = r.offset
 
 	// This runs for every record, because it also keeps track of the committed offsets.
 	s.duplicate = p.isDuplicate(s)
@@ -113,48 +142,15 @@ func (p *Producer) settle(s *send) {
 	switch {
 	case !described: // an older broker, or a topic without idempotency keys
 		s.conflictUnknown = s.keys != nil || p.options.FindDuplicates
-	case outcome == wire.OutcomeUnknown:
+	case r.outcome == wire.OutcomeUnknown:
 		s.conflictUnknown = true
 	default:
-		s.duplicate = outcome != wire.OutcomeStored
-		s.conflict = outcome == wire.OutcomeConflict
-		s.conflictUnknown = outcome == wire.OutcomeDropped
+		s.duplicate = r.outcome != wire.OutcomeStored
+		s.conflict = r.outcome == wire.OutcomeConflict
+		s.conflictUnknown = r.outcome == wire.OutcomeDropped
 	}
-}
 
-// rejectedConflict is the record for which dedup.conflict=reject has rejected a batch.
-type rejectedConflict struct {
-	batch batchKey
-	index int // in the batch
-	// failed counts the records of the batch that have failed so far.
-	failed int
-}
-
-// noteConflict records that the record with the given index has caused the rejection of a batch.
-func (l *ledger) noteConflict(partition partitionID, b *requestBatch, index int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	l.attemptsOf(partition).conflict = &rejectedConflict{batch: b.key, index: index}
-}
-
-// isRejectedConflict reports whether a record is the one that noteConflict has named. It must be
-// called for each record that fails with INVALID_RECORD, in the order of its partition.
-func (l *ledger) isRejectedConflict(s *send) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	for _, a := range l.candidates(s.partitionName()) {
-		c := a.conflict
-		if c == nil || c.failed == 0 && c.batch != s.key {
-			continue
-		}
-
-		c.failed++
-		if c.failed > c.index {
-			a.conflict = nil
-			return true
-		}
+	if r.rejected {
+		s.reject(r)
 	}
-	return false
 }

@@ -68,8 +68,8 @@ func TestOutcomeTableForgetsIgnoredResponses(t *testing.T) {
 		{ticket: other, offset: 20, known: true},
 		{ticket: 7, offset: 7, known: false},
 	} {
-		if offset, outcome, known := table.take(c.ticket); offset != c.offset || outcome != wire.OutcomeStored || known != c.known {
-			t.Errorf("take(%d) = %d, %d, %v; want offset %d, known %v", c.ticket, offset, outcome, known, c.offset, c.known)
+		if r, known := table.take(c.ticket); r.offset != c.offset || r.outcome != wire.OutcomeStored || known != c.known {
+			t.Errorf("take(%d) = %d, %d, %v; want offset %d, known %v", c.ticket, r.offset, r.outcome, known, c.offset, c.known)
 		}
 	}
 	if len(table.batches) > 0 {

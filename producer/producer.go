@@ -116,7 +116,8 @@ func parse(properties map[string]string, built clientsecurity.Layers, logger *sl
 // Neither affects other records.
 //
 // On a topic with idempotency keys, success can also mean that the broker has dropped the record as
-// a duplicate or a conflict. [Producer.SendWithReceipt] tells them apart.
+// a duplicate. A conflict fails with [ErrConflict], unless the topic has another dedup.conflict than
+// reject. [Producer.SendWithReceipt] tells all of these apart.
 //
 // Each call waits for linger.ms and a round trip. For throughput, use SendAsync or several
 // goroutines.
@@ -127,7 +128,7 @@ func (p *Producer) Send(ctx context.Context, r Record) (Metadata, error) {
 
 // SendWithReceipt is like [Producer.Send], but also reports whether the record is a conflict.
 func (p *Producer) SendWithReceipt(ctx context.Context, r Record) (Receipt, error) {
-	return p.sendAndWait(ctx, r, recipient{wantsReceipt: true})
+	return p.sendAndWait(ctx, r, recipient{})
 }
 
 func (p *Producer) sendAndWait(ctx context.Context, r Record, to recipient) (Receipt, error) {
@@ -169,7 +170,7 @@ func (p *Producer) SendAsync(ctx context.Context, r Record, done func(Metadata, 
 // SendAsyncWithReceipt is like [Producer.SendAsync], but also reports whether the record is a
 // conflict.
 func (p *Producer) SendAsyncWithReceipt(ctx context.Context, r Record, done func(Receipt, error)) {
-	p.sendAsync(ctx, r, recipient{doneWithReceipt: done, wantsReceipt: true})
+	p.sendAsync(ctx, r, recipient{doneWithReceipt: done})
 }
 
 func (p *Producer) sendAsync(ctx context.Context, r Record, to recipient) {
@@ -185,12 +186,11 @@ func (p *Producer) sendAsync(ctx context.Context, r Record, to recipient) {
 	}
 }
 
-// recipient says who gets the result of a record. At most one of its first three fields is set.
+// recipient says who gets the result of a record. At most one of its fields is set.
 type recipient struct {
 	done            func(Metadata, error) // for SendAsync
 	doneWithReceipt func(Receipt, error)  // for SendAsyncWithReceipt
 	finished        chan struct{}         // for Send and SendWithReceipt
-	wantsReceipt    bool
 }
 
 func (r *recipient) hasCallback() bool { return r.done != nil || r.doneWithReceipt != nil }
@@ -221,7 +221,10 @@ type send struct {
 
 	recipient
 	failure *SendError
-	key     batchKey // set with failure
+	key     batchKey // set if franz-go has failed the record
+	// rejected means that the broker has acknowledged the batch without this record, so that failure
+	// needs no outcome from the ledger.
+	rejected bool
 
 	duplicate, conflict, conflictUnknown bool // as in Receipt
 }
@@ -271,9 +274,6 @@ func (p *Producer) start(ctx context.Context, r Record, to recipient) (*send, *S
 	if err != nil {
 		return nil, newSendError(r.Topic, false, err)
 	}
-	if keys != nil || to.wantsReceipt {
-		s.client.ledger.outcomes.wanted.Store(true)
-	}
 	// franz-go fails a whole partition when the context of its first record ends, so it never gets
 	// the caller's.
 	s.client.kafka.Produce(s.cohort.Context, &s.record, s.client.promise)
@@ -284,6 +284,11 @@ func (p *Producer) result(s *send) (Receipt, error) {
 	if s.failure != nil {
 		receipt := noReceipt(s.record.Topic)
 		receipt.Conflict = s.conflict
+		if s.rejected {
+			receipt.Partition = s.record.Partition
+			receipt.Duplicate = s.duplicate
+			receipt.ConflictUnknown = s.conflictUnknown
+		}
 		return receipt, s.failure
 	}
 

@@ -44,7 +44,8 @@ type Header struct {
 	Value []byte
 }
 
-// Metadata says where a record is stored. After a failed send, Partition and Offset are -1.
+// Metadata says where a record is stored. After a failed send, Offset is -1, and so is Partition
+// unless the record has failed for its known idempotency key.
 type Metadata struct {
 	Topic string
 	// Partition is the one to which the record was sent. With dedup.scope=topic, the original of a
@@ -67,8 +68,8 @@ type Metadata struct {
 type Receipt struct {
 	Metadata
 	// Conflict means that the record's idempotency key is known with another Key or Value, so this
-	// payload is not in the topic. The send succeeds unless the topic has dedup.conflict=reject. In a
-	// batch that is rejected for that reason, only the first conflict has this field set.
+	// payload is not in the topic. The send fails with [ErrConflict], unless the topic has
+	// dedup.conflict=dead-letter or drop.
 	Conflict bool
 	// ConflictUnknown means that the broker has not said what became of the record, which may
 	// therefore be stored, a duplicate or a conflict. That happens after a retry. With acks=0 and with
@@ -76,7 +77,8 @@ type Receipt struct {
 	// Duplicate is still true if the offset is negative, or was committed before the record was sent.
 	//
 	// A broker also limits how many conflicts it reports to a user who may not read the topic. Beyond
-	// that limit, each dropped record has both Duplicate and ConflictUnknown.
+	// that limit, each dropped record has both Duplicate and ConflictUnknown. With
+	// dedup.conflict=reject, its send then fails with [ErrInDoubt].
 	ConflictUnknown bool
 }
 

@@ -77,7 +77,7 @@ func (p *Producer) completeHeld(c *client, name partitionName) {
 	for len(c.held[name]) > 0 {
 		s := c.held[name][0]
 		c.held[name] = c.held[name][1:]
-		if s.failure != nil {
+		if s.failure != nil && !s.rejected {
 			p.mu.Unlock()
 			s.setOutcome(c.ledger.awaitOutcome(s))
 			p.mu.Lock()
@@ -126,6 +126,9 @@ func (p *Producer) complete(s *send) {
 func (p *Producer) fail(s *send, err error) {
 	s.failure = newSendError(s.record.Topic, true, p.explain(s, err))
 	s.conflict = errors.Is(err, kerr.InvalidRecord) && s.client.ledger.isRejectedConflict(s)
+	if s.conflict {
+		s.failure.Err = conflictError{s.failure.Err}
+	}
 	p.buffer.stopped = p.options.StopAtFailure
 	if isOneOf(err, clientEndingErrors) {
 		p.retire(s.client)

@@ -11,7 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
-// ConflictsTopic stores the conflicting records of all topics with dedup.conflict=dead-letter.
+// ConflictsTopic stores the conflicting records of all topics without dedup.conflict=drop.
 const ConflictsTopic = "__dedup_conflicts"
 
 // The timeouts of Conflicts and of each of its requests. They leave time for a failover.

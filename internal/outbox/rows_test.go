@@ -212,6 +212,36 @@ func TestOnlyTheFaultyRowsOfABatchFail(t *testing.T) {
 	}
 }
 
+// countingCluster counts the senders, each of which opens its own connections.
+type countingCluster struct {
+	Cluster
+	senders *int
+}
+
+func (c countingCluster) NewSender(topic Topic) (Sender, error) {
+	*c.senders++
+	return c.Cluster.NewSender(topic)
+}
+
+func TestRejectedConflictsNeedNoNewConnections(t *testing.T) {
+	shop, site := newShop(t), newSite(t, "dedup.conflict=reject")
+	for _, key := range []string{"a1", "b1", "b2"} {
+		site.produce(key, "first")
+	}
+	shop.pay("a1", "b1", "c1", "a2", "b2", "b3")
+
+	var senders int
+	relay := shop.relayTo(site)
+	relay.cfg.Cluster = countingCluster{Cluster: relay.cfg.Cluster, senders: &senders}
+	relay.drain()
+
+	shop.want("a1=conflict b1=conflict c1=sent a2=sent b2=conflict b3=sent")
+	site.want("first first first c1 a2 b3")
+	if senders != 1 {
+		t.Errorf("the relay has opened %d senders, want 1", senders)
+	}
+}
+
 func TestRowIsNotRejectedByAnOutdatedLimit(t *testing.T) {
 	shop, site := newShop(t), newSite(t, "max.message.bytes=2000")
 	shop.pay("a1")

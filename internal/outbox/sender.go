@@ -31,7 +31,8 @@ type Sender interface {
 // Delivery is what became of one attempt to send a row. The zero value means that the topic has the
 // record, from this attempt or an earlier one.
 type Delivery struct {
-	// Conflict means that the topic has the idempotency key with another payload, whatever Err is.
+	// Conflict means that the topic has the idempotency key with another payload. It is no
+	// failure of the Sender, whether the topic rejects or drops the record.
 	Conflict bool
 	// Err means that the row may or may not be stored.
 	Err error
@@ -142,12 +143,15 @@ func (s *producerSender) record(row store.Row) (producer.Record, error) {
 }
 
 func newDelivery(receipt producer.Receipt, err error) Delivery {
-	if err == nil && receipt.ConflictUnknown {
-		err = errConflictUnknown
+	switch {
+	case receipt.Conflict:
+		return Delivery{Conflict: true}
+	case receipt.ConflictUnknown:
+		return Delivery{Err: errConflictUnknown}
 	}
 
 	invalid := errors.Is(err, kerr.MessageTooLarge) || errors.Is(err, kerr.RecordListTooLarge) || errors.Is(err, kerr.InvalidRecord)
-	return Delivery{Conflict: receipt.Conflict, Err: err, Invalid: invalid}
+	return Delivery{Err: err, Invalid: invalid}
 }
 
 // Close implements Sender.

@@ -15,7 +15,6 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/security/quota"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
@@ -99,8 +98,8 @@ type producedPartition struct {
 	// keyless has the indexes of the first records without a key, if the topic is compacted.
 	keyless []int32
 	keys    *batchKeys // nil unless the partition has idempotency keys
-	// writeOnly is the principal, if it has asked for outcomes and may not read the topic.
-	writeOnly security.Principal
+	// prober is submission.Probes, if that is set.
+	prober prober
 
 	// compression is the topic's, and plainBytes the uncompressed size of the records. frame holds
 	// the submitted batch. If that is a recompressed one, mem covers it.

@@ -5,8 +5,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/server/errcode"
 )
 
 // A node reports disclosureBurst conflicts at once to a principal that may not read their topics, and
@@ -21,6 +25,7 @@ const (
 // Such a principal can send many payloads with one idempotency key, and see which is no conflict. Each
 // wrong guess is a conflict, and an honest producer has few of those. So only conflicts are counted,
 // and beyond the limit a response says which records were dropped, but not which of them are conflicts.
+// The rejection of a batch cannot be hidden, so the partition asks a prober before it decides on one.
 //
 // The zero value is ready, and safe for concurrent use.
 type disclosures struct {
@@ -29,16 +34,6 @@ type disclosures struct {
 	restored map[security.Principal]time.Time
 	// swept is when the principals that have it were last removed.
 	swept time.Time
-}
-
-// limit removes from an acknowledgment what the principal must not learn. conflicts is their number.
-func (d *disclosures) limit(r *wire.ProduceResult, principal security.Principal, conflicts int32, now time.Time) {
-	r.Outcomes = r.Outcomes.WithheldAfter(d.take(principal, int(conflicts), now))
-
-	// A batch has originals only if all its records were dropped.
-	for i := range r.Originals {
-		r.Originals[i].Conflict = r.Outcomes.Of(i) == wire.OutcomeConflict
-	}
 }
 
 // take returns how many conflicts a principal may learn of, and uses up to want of them.
@@ -60,4 +55,50 @@ func (d *disclosures) take(principal security.Principal, want int, now time.Time
 		d.restored[principal] = now.Add(used + time.Duration(taken)*disclosureInterval)
 	}
 	return available
+}
+
+// prober is a principal that may write to a topic, but not read it. It implements
+// partition.ProbeLimit.
+type prober struct {
+	server    *Server
+	principal security.Principal
+}
+
+// AllowProbe implements partition.ProbeLimit.
+func (p *prober) AllowProbe(conflict bool) bool {
+	if conflict {
+		return p.take(1) > 0
+	}
+	return p.take(0) > 0
+}
+
+func (p *prober) take(conflicts int) (available int) {
+	return p.server.disclosures.take(p.principal, conflicts, p.server.Now())
+}
+
+// withhold removes from the result of s what the principal must not learn.
+func (p *prober) withhold(r *wire.ProduceResult, s *partition.Submission) {
+	var reported int
+	switch conflicts := r.Outcomes.Conflicts(); {
+	case r.Code == int16(errcode.InvalidRecord): // AllowProbe has charged the first one
+		reported = 1 + p.take(conflicts-1)
+	case len(s.KnownConflicts) == 0: // or else the client has had its report with the rejection
+		reported = p.take(conflicts)
+	}
+	r.Outcomes = r.Outcomes.WithheldAfter(reported)
+
+	// A batch has originals only if all its records were dropped.
+	for i := range r.Originals {
+		r.Originals[i].Conflict = r.Outcomes.Of(i) == wire.OutcomeConflict
+	}
+}
+
+// limitProbes gives a submission a prober if its client may not read the topic, and could learn from
+// the response whether a record equals a stored one.
+func (k *produceCheck) limitProbes(p *producedPartition, topic *metadata.Topic) {
+	wantsOutcomes := k.req.KeySource != nil && k.req.KeySource.Outcomes
+	if (p.keys != nil || wantsOutcomes) && !k.topics.Allows(acl.Read, acl.Topic(topic.Name)) {
+		p.prober = prober{server: k.server, principal: k.topics.Client().Principal}
+		p.submission.Probes = &p.prober
+	}
 }

@@ -1,10 +1,15 @@
 package server
 
 import (
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/security"
+	"github.com/oncemq/oncemq/internal/server/errcode"
+	"github.com/oncemq/oncemq/internal/server/request"
 )
 
 func TestDisclosuresAreLimitedForEachPrincipal(t *testing.T) {
@@ -30,5 +35,33 @@ func TestDisclosuresAreLimitedForEachPrincipal(t *testing.T) {
 	}
 	if len(d.restored) > 0 {
 		t.Errorf("idle principals are kept: %v", d.restored)
+	}
+}
+
+// A batch with many guesses must reveal no more of them than as many batches with one.
+func TestRejectionNamesOnlyTheConflictsThatTheLimitAllows(t *testing.T) {
+	p := prober{server: &Server{Env: &request.Env{Now: func() time.Time { return time.Unix(1e9, 0) }}}, principal: "User:a"}
+	var guesses []int32
+	for i := range int32(100) {
+		guesses = append(guesses, i)
+	}
+	outcomes := wire.NewOutcomes(guesses, slices.Delete(slices.Clone(guesses), 50, 51))
+
+	if !p.AllowProbe(true) {
+		t.Fatal("the first guess is not allowed")
+	}
+	rejection := wire.ProduceResult{Code: int16(errcode.InvalidRecord), Outcomes: outcomes}
+	p.withhold(&rejection, &partition.Submission{})
+	if got := rejection.Outcomes; got.Conflicts() != disclosureBurst || got.Of(50) != wire.OutcomeDropped {
+		t.Errorf("the rejection names %d conflicts, and the right guess has the outcome %d", got.Conflicts(), got.Of(50))
+	}
+
+	success := wire.ProduceResult{Outcomes: outcomes}
+	p.withhold(&success, &partition.Submission{KnownConflicts: rejection.Outcomes})
+	if got := success.Outcomes; got.Conflicts() != 0 || got.Of(50) != wire.OutcomeDropped {
+		t.Errorf("the retry names %d conflicts, and the right guess has the outcome %d", got.Conflicts(), got.Of(50))
+	}
+	if p.AllowProbe(true) || p.AllowProbe(false) {
+		t.Error("a comparison is allowed beyond the limit")
 	}
 }

@@ -2,6 +2,7 @@ package server
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -88,6 +89,17 @@ func (p *producedPartition) finishKeys(env *request.Env) {
 		}
 	}
 	p.call.recordErrors += len(k.missing)
+}
+
+// knownConflicts returns Submission.KnownConflicts for the batch at a position of the request.
+func (k *produceCheck) knownConflicts(position int, h batch.Header) wire.Outcomes {
+	known := k.req.KnownConflicts.Take(position)
+	if known == nil || k.req.KeySource == nil || !k.req.KeySource.Isolates {
+		return nil
+	}
+
+	// The copy outlasts the frame, and no budget covers it, so it must be smaller than the batch.
+	return slices.Clone(known[:min(len(known), int(h.Count), h.Size)])
 }
 
 // mixed reports whether the HTTP API will send the batch again in parts, which is routine.

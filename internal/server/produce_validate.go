@@ -248,6 +248,7 @@ func (k *produceCheck) checkPartition(i int, topic *metadata.Topic, records []by
 		if p.rejection.code == errcode.None {
 			status := replica.Status()
 			k.checkRecords(p, topic, replica, &status, records, header)
+			p.submission.KnownConflicts = k.knownConflicts(i, header)
 		}
 		if p.rejection.code == errcode.None && lacksID {
 			k.logMissingProducerID(topic)
@@ -326,9 +327,7 @@ func (k *produceCheck) checkRecords(
 	if header.Transactional() {
 		p.submission.Transaction = k.transaction
 	}
-	if source := k.req.KeySource; source != nil && source.Outcomes && !k.topics.Allows(acl.Read, acl.Topic(topic.Name)) {
-		p.writeOnly = k.topics.Client().Principal
-	}
+	k.limitProbes(p, topic)
 
 	switch {
 	case err == nil:

@@ -253,8 +253,8 @@ func (w *produceWriter) respond(call *produceCall) {
 			if wire.KeyProduce.HasLeader(e.Version) && result.Code != int16(errcode.None) {
 				result.Leader = leaders.For(topic.topic, result.Index, errcode.Code(result.Code))
 			}
-			if p.writeOnly != "" && len(result.Outcomes) > 0 {
-				w.c.server.disclosures.limit(&result, p.writeOnly, p.ack.Conflicts, w.c.server.Now())
+			if len(result.Outcomes) > 0 && p.submission.Probes != nil {
+				p.prober.withhold(&result, &p.submission)
 			}
 			e.Partition(result)
 			acknowledged = acknowledged || stored
@@ -325,11 +325,16 @@ func (p *producedPartition) result() (wire.ProduceResult, error) {
 		r.AppendTime = p.ack.Decision.AppendTime
 		r.Originals = p.ack.Originals
 		r.Outcomes = p.outcomes()
+		r.RejectsConflicts = p.ack.RejectsConflicts
 		allDropped := p.ack.Decision.Dropped || p.ack.Duplicates == p.submission.Header.Count
 		r.Duplicate = p.submission.KeySource != nil && allDropped
 	case errcode.InvalidRecord:
 		r.LogStartOffset = int64(p.ack.LogStart)
 		r.RecordErrors = p.recordErrors()
+		if named, ok := errors.AsType[*partition.RecordsError](p.ack.Err); ok && named.Outcomes != nil {
+			r.Outcomes = named.Outcomes
+			r.RejectsConflicts = true
+		}
 	case errcode.DuplicateSequenceNumber, errcode.OutOfOrderSequenceNumber, errcode.InvalidProducerEpoch:
 		r.LogStartOffset = int64(p.ack.LogStart)
 	}

@@ -164,9 +164,9 @@ func TestProduceSaysWhyKeysAreRejected(t *testing.T) {
 	mustRun(t, b, "", "topic", "alter", topic, "--config", "dedup.missing=reject", "--config", "dedup.conflict=reject", "--config", "dedup.keys.max=1")
 	mustRun(t, b, "first\n", "produce", topic, "--idempotency-run", "a")
 	for want, args := range map[string][]string{
-		"dedup.missing=reject":  nil,
-		"dedup.conflict=reject": {"--idempotency-run", "a"},
-		"dedup.keys.max":        {"--idempotency-run", "b", "-X", "retries=0", "-X", "enable.idempotence=false"},
+		"dedup.missing=reject": nil,
+		"conflicting lines: 1": {"--idempotency-run", "a"},
+		"dedup.keys.max":       {"--idempotency-run", "b", "-X", "retries=0", "-X", "enable.idempotence=false"},
 	} {
 		if e := runCLI(t, b, strings.NewReader("second\n"), append([]string{"produce", topic}, args...)...); e.code != exitFailure || !strings.Contains(e.stderr, want) {
 			t.Errorf("%q: %+v, want %q", args, e, want)

@@ -86,7 +86,7 @@ func TestProducePrintsOutcomesInInputOrder(t *testing.T) {
 }
 
 // The broker names a record by its index in a batch, which has only the lines of one partition.
-func TestProduceNamesTheLineOfARejectedConflict(t *testing.T) {
+func TestProduceFailsOnlyTheLineOfARejectedConflict(t *testing.T) {
 	t.Parallel()
 	b, topic := sharedBroker(t), freshName()
 	mustRun(t, b, "", "topic", "create", topic, "-p", "2", "--idempotency-keys", "--config", "dedup.conflict=reject")
@@ -96,7 +96,13 @@ func TestProduceNamesTheLineOfARejectedConflict(t *testing.T) {
 		fmt.Fprintf(&input, `{"partition":%d,"payload":{"id":%d,"amount":%d}}`+"\n", i%2, id, i)
 	}
 	e := runCLI(t, b, strings.NewReader(input.String()), "produce", topic, "--json", "--keep-partitions", "--idempotency-field", "id", "-X", "linger.ms=60000")
-	if e.code != exitFailure || !strings.Contains(e.stderr, "corrected or removed: 5\n") {
-		t.Errorf("%+v, want a failure that names line 5", e)
+	if e.code != exitFailure || !strings.Contains(e.stderr, "conflicting lines: 5\n") ||
+		!strings.Contains(e.stderr, "6 records acknowledged") || !strings.Contains(e.stderr, "6 stored; 1 rejected") {
+		t.Errorf("%+v, want a failure of only line 5", e)
+	}
+
+	want := `{"id":1,"amount":0}` + "\n" + `{"id":3,"amount":2}` + "\n" + `{"id":6,"amount":6}` + "\n"
+	if got := runCLI(t, b, strings.NewReader(""), "consume", topic, "-e", "-p", "0"); got.stdout != want {
+		t.Errorf("partition 0: %+v, want %q", got, want)
 	}
 }

@@ -19,6 +19,9 @@ var keyBugs = []replicaBug{
 	{"keys: the leader ignores the keys of its unapplied batches", keyLeadFile, []edit{
 		{"k.head[fp]; ok", "k.head[fp]; ok && false"},
 	}, 50},
+	{"keys: a conflict is rejected before its copy is written", partitionDir + "keyconflicts.go", []edit{
+		{"sm.keys.asker.checkConflictsWritten(now, q, v)", "stepContinue"},
+	}, 200},
 	{"keys: the keys of a lost proposal suppress its retry", keyStateFile, []edit{
 		{"k.head = nil", ""},
 	}, 200},

@@ -54,6 +54,7 @@ var batchCauses = map[string]string{
 	"keys_behind":             "The disk does not keep up with new idempotency keys.",
 	"keys_unavailable":        "Another partition is unavailable, and the topic has `dedup.scope=topic`.",
 	"dead_letters":            "The batch has a conflict that cannot be stored in `__dedup_conflicts`.",
+	"probe_limit":             "The batch has a known idempotency key, and its user has sent [too many conflicts](idempotency-keys.md#users-without-read) without Read on the topic.",
 	"too_large":               "The batch exceeds `max.message.bytes`, or has too many idempotency keys.",
 	"missing_key":             "A record has no idempotency key, and the topic has `dedup.missing=reject`.",
 	"key_conflict":            "A known key has another payload, and the topic has `dedup.conflict=reject`.",

@@ -46,10 +46,11 @@ const produceHelp = `Send each line of stdin, or of a file, as a record to an ex
 
 Exit code 0 means that every record is acknowledged. With the default acks=all, the record is then
 stored and fsynced, unless the topic has dedup.by and already knows the record's idempotency key.
-Such a record is acknowledged and dropped. If its record key or value differs, that is a conflict:
-the command names the line, sends the other lines, and exits with code 1. It does the same for a
-dropped line that may be a conflict. If it cannot tell whether a line was dropped at all, which
-happens after a retry or with a broker of release 0.3.0 or older, it only warns.
+Such a record is acknowledged and dropped. If its record key or value differs, that is a conflict,
+which the topic rejects by default. Only that line fails: the command names it, sends the other lines
+in their order, and exits with code 1. It does the same for a dropped line that may be a conflict. If
+it cannot tell whether a line was dropped at all, which happens after a retry or with a broker of
+release 0.3.0 or older, it only warns.
 
 Ctrl-C stops the reading, waits for the records in flight and reports any that were not delivered.
 A second Ctrl-C aborts the wait.
@@ -93,17 +94,15 @@ Idempotency keys
   order. A key that is given with -H does not select the partition.
 
 Duplicates and conflicts
-  -v prints a line for each acknowledged record, in the order of the input. On a topic with dedup.by,
-  marks follow the offset:
+  -v prints a line for each acknowledged record and each conflict, in the order of the input. On a
+  topic with dedup.by, marks follow the offset:
 
   (none)              The record is stored.
   duplicate           The record is dropped, because its idempotency key is known. The offset is the
                       original's, or "?". "oncemq key get" finds the original, which
                       dedup.scope=topic allows to be in another partition.
-  duplicate conflict  The record is dropped, and differs from its original. With
-                      dedup.conflict=dead-letter, "oncemq key conflicts" shows it. With
-                      dedup.conflict=reject, its whole batch fails instead. The run then ends, and
-                      names the first conflict of that batch.
+  duplicate conflict  The record is not stored, and differs from its original. "oncemq key
+                      conflicts" shows it, unless the topic has dedup.conflict=drop.
   duplicate unknown   The record is dropped, and may be a conflict. With --idempotency-field or
                       --idempotency-run, the command first sends such a line once more to the same
                       partition, which normally settles that.

@@ -122,10 +122,11 @@ func (r *rechecker) send(kept *lineCopy) {
 		if errors.Is(err, producer.ErrKeyIgnored) {
 			r.run.keysIgnored.Store(true)
 		}
-		if err != nil || result.ConflictUnknown {
+		if err != nil && !result.Conflict || result.ConflictUnknown {
 			result = kept.first
+			err = nil
 		}
-		r.run.done(kept.line, result, nil)
+		r.run.done(kept.line, result, err)
 	})
 }
 

@@ -36,7 +36,7 @@ type produceRun struct {
 	keys        keySettings // for the lines that get idempotency keys
 	keysIgnored atomic.Bool // the topic stopped using them during the run
 	topicDedups bool        // the topic is known to have dedup.by
-	// keepsConflicts means that the topic is known to have dedup.conflict=dead-letter.
+	// keepsConflicts means that the topic is known to have dedup.conflict=reject or dead-letter.
 	keepsConflicts bool
 
 	// sentKeyed and sentUnkeyed mean that a line with an idempotency key, or without one, was sent.
@@ -159,8 +159,8 @@ func (p *produceRun) send(r *kgo.Record) error {
 // done takes the final result of a record.
 func (p *produceRun) done(line sentLine, stored producer.Receipt, err error) {
 	switch {
-	case err == nil:
-		if p.acknowledged(line, stored) == nil {
+	case err == nil, stored.Duplicate: // or the topic has rejected only this line, for its known key
+		if p.answered(line, stored, err != nil) == nil {
 			return
 		}
 	case errors.Is(err, producerconfig.ErrStopped): // SendAsync reports this before it returns
@@ -171,9 +171,6 @@ func (p *produceRun) done(line sentLine, stored producer.Receipt, err error) {
 			p.keysIgnored.Store(true)
 		}
 		p.tally.fail(line.number, err, errors.Is(err, producer.ErrInDoubt))
-		if stored.Conflict {
-			p.tally.rejectConflict(line.number)
-		}
 	}
 
 	// The printer does not get a failure, because it may be blocked. The run ends now, and its
@@ -182,14 +179,14 @@ func (p *produceRun) done(line sentLine, stored producer.Receipt, err error) {
 	p.cancel()
 }
 
-// acknowledged counts and reports an acknowledged record. Only printing it can fail. A conflict does
-// not end the run, because it says nothing about the other lines.
-func (p *produceRun) acknowledged(line sentLine, stored producer.Receipt) error {
+// answered counts and reports a record whose batch is acknowledged. Only printing it can fail. A
+// conflict does not end the run, even if it is rejected, because it says nothing about other lines.
+func (p *produceRun) answered(line sentLine, stored producer.Receipt, rejected bool) error {
 	if p.o.properties.Acks == producerconfig.AcksNone {
 		stored.ConflictUnknown = false // loadTopic has warned of all lines
 	}
 
-	last, conflicts := p.tally.ack(line.number, line.bytes, stored)
+	last, conflicts := p.tally.ack(line.number, line.bytes, stored, rejected)
 	if stored.Conflict {
 		p.reportConflict(line.number, conflicts)
 	}

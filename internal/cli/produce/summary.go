@@ -70,7 +70,8 @@ func (p *produceRun) reportTotals(took time.Duration) {
 	} else if p.topicDedups || !t.allStoredLocked() {
 		outcomes = "; " + t.outcomesLocked()
 	}
-	p.reporter.Printf("%s: %s %s, %s%s", p.o.topic, cmdutil.FormatRecords(t.acked.records), verb, t.acked.summary(took), outcomes)
+	acked := counts{records: t.acked.records - t.rejected.records, bytes: t.acked.bytes - t.rejected.bytes}
+	p.reporter.Printf("%s: %s %s, %s%s", p.o.topic, cmdutil.FormatRecords(acked.records), verb, acked.summary(took), outcomes)
 }
 
 // deliveryError describes the records that were not acknowledged. The tally must be locked.
@@ -79,10 +80,6 @@ func (p *produceRun) deliveryError(missing int64) error {
 	err := fmt.Errorf("%s of %s not acknowledged", humanize.Int(missing), cmdutil.FormatRecords(t.sent.records))
 	if t.firstErr != nil {
 		err = fmt.Errorf("%w; first failure at line %d: %w", err, t.first, p.explain(t.firstErr))
-	}
-	if t.rejected.count > 0 {
-		err = fmt.Errorf("%w\nconflicting lines, which fail their whole batches until they are corrected or removed: %s",
-			err, strings.Join(t.rejected.ranges(rangesPerLine), ", "))
 	}
 	err = p.rejections.addTo(err)
 	if (t.unknown > 0 || t.waitingLocked() > 0) && !p.mayRerun() {

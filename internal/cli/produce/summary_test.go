@@ -42,7 +42,7 @@ func TestSummarySaysWhichLinesAreStored(t *testing.T) {
 			p.tally.send(1)
 			switch outcome {
 			case 'a':
-				p.tally.ack(p.line, 1, producer.Receipt{})
+				p.tally.ack(p.line, 1, producer.Receipt{}, false)
 			case 'r':
 				p.tally.fail(p.line, kerr.InvalidRecord, false)
 			case 't':
@@ -64,7 +64,7 @@ func TestOnlyCompleteRerunFindsNothingNew(t *testing.T) {
 		p := &produceRun{reporter: cmdutil.Env{Err: &out}.Reporter(), rejections: new(rejectionReporter), now: time.Now, line: 1}
 		p.o.properties, p.o.keyRun = producerconfig.Default(), "monday"
 		p.tally.send(1)
-		p.tally.ack(1, 1, producer.Receipt{Metadata: producer.Metadata{Duplicate: true}})
+		p.tally.ack(1, 1, producer.Receipt{Metadata: producer.Metadata{Duplicate: true}}, false)
 		if err := p.summary(readErr); (err == nil) != (readErr == nil) || !strings.Contains(out.String(), want) ||
 			readErr != nil && strings.Contains(out.String(), "nothing new") {
 			t.Errorf("after %v: summary = %q, error = %v, want %q", readErr, out.String(), err, want)
@@ -112,7 +112,7 @@ func TestProducerShowsAndClearsProgress(t *testing.T) {
 		end := p.reporter.Watch(p.progress)
 		p.tally.send(5)
 		<-time.After(cmdutil.ProgressInterval + 1)
-		p.tally.ack(1, 5, producer.Receipt{})
+		p.tally.ack(1, 5, producer.Receipt{}, false)
 		p.read.Store(5)
 		<-time.After(cmdutil.ProgressInterval)
 		end()
@@ -150,7 +150,7 @@ func TestNumberAndTallyFormatting(t *testing.T) {
 	}
 	tally.fail(9, adminclient.ErrNoLeader, true)
 	tally.fail(7, errDelivery, false)
-	if last, _ := tally.ack(8, 10, producer.Receipt{}); !last || tally.first != 7 || tally.firstErr != errDelivery || tally.unknown != 1 || tally.waiting() != 0 {
+	if last, _ := tally.ack(8, 10, producer.Receipt{}, false); !last || tally.first != 7 || tally.firstErr != errDelivery || tally.unknown != 1 || tally.waiting() != 0 {
 		t.Errorf("after two failures and an acknowledgment: tally = %+v", &tally)
 	}
 	if got, want := tally.progress(2*time.Second), "1 record, 10 bytes, 5 bytes/s, 0 waiting"; got != want {

@@ -29,8 +29,9 @@ type tally struct {
 	uncompared lineList // dropped, and either a duplicate or a conflict
 	unclear    lineList // stored, a duplicate or a conflict
 
-	// rejected has the conflicts for which a topic with dedup.conflict=reject has failed a batch.
-	rejected lineList
+	// rejected is the part of acked that dedup.conflict=reject has failed without its batch. Those
+	// lines are in conflicts or uncompared.
+	rejected counts
 }
 
 type counts struct{ records, bytes int64 }
@@ -56,12 +57,15 @@ func (t *tally) withdraw(bytes int) {
 
 // ack counts an acknowledgment. It reports whether no records remain in flight, and the number of
 // conflicts so far.
-func (t *tally) ack(line int64, bytes int, result producer.Receipt) (last bool, conflicts int64) {
+func (t *tally) ack(line int64, bytes int, result producer.Receipt, rejected bool) (last bool, conflicts int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	t.acked.add(bytes)
 	t.lastAcked = max(t.lastAcked, line)
+	if rejected {
+		t.rejected.add(bytes)
+	}
 
 	switch {
 	case result.Conflict:
@@ -89,11 +93,14 @@ func (t *tally) outcomesLocked() string {
 	if t.unclear.count > 0 {
 		text += " for certain"
 	}
-	if dropped > 0 {
-		text += ", " + humanize.Int(dropped) + " dropped for a known idempotency key"
+	if dropped > t.rejected.records {
+		text += ", " + humanize.Int(dropped-t.rejected.records) + " dropped for a known idempotency key"
 	}
 	if t.unclear.count > 0 {
 		text += ", " + humanize.Int(t.unclear.count) + " either stored or dropped"
+	}
+	if t.rejected.records > 0 {
+		text += "; " + humanize.Int(t.rejected.records) + " rejected for a known idempotency key"
 	}
 	return text
 }
@@ -109,14 +116,6 @@ func (t *tally) fail(line int64, err error, unknown bool) {
 	if t.firstErr == nil || line < t.first {
 		t.first, t.firstErr = line, err
 	}
-}
-
-// rejectConflict notes that a failed line is a conflict.
-func (t *tally) rejectConflict(line int64) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	t.rejected.add(line)
 }
 
 func (t *tally) waitingLocked() int64 { return t.sent.records - t.acked.records - int64(len(t.failed)) }

@@ -70,7 +70,7 @@ func (p *produceRun) loadTopic(ctx context.Context, c *cmdutil.Connection) (batc
 		return -1
 	}
 	p.topicDedups = cmp.Or(value(producerconfig.DedupBy), "none") != "none"
-	p.keepsConflicts = value(settings.KeyConflictSetting) == "dead-letter"
+	p.keepsConflicts = value(settings.KeyConflictSetting) == "reject" || value(settings.KeyConflictSetting) == settings.DeadLetter
 	if p.topicDedups && p.o.properties.Acks == producerconfig.AcksNone {
 		p.reporter.Printf("warning: with acks=0, topic %s does not report the lines that it drops as duplicates or conflicts", p.o.topic)
 	}

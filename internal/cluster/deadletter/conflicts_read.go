@@ -141,6 +141,7 @@ func (p *page) decode(r *record.Record) adminapi.Conflict {
 		Key:            p.take(r.Key),
 		Value:          p.take(r.Value),
 		Headers:        []adminapi.RecordHeader{},
+		Rejected:       r.LastHeader(headerRejected) != nil,
 	}
 	if r.LastHeader(headerOriginalOffset) != nil {
 		c.Original = &adminapi.RecordLocation{

@@ -24,6 +24,8 @@ const (
 	headerKey               = headerPrefix + "idempotency.key"
 	headerOriginalPartition = headerPrefix + "original.partition"
 	headerOriginalOffset    = headerPrefix + "original.offset"
+	// headerRejected is present if the sender gets an error for the record. It needs cluster version 6.
+	headerRejected = headerPrefix + "rejected"
 	// escapePrefix precedes the name of a record's own header that starts with headerPrefix.
 	escapePrefix = headerPrefix + "sent."
 )
@@ -40,6 +42,7 @@ type conflict struct {
 	record   record.Record
 	key      []byte // the idempotency key
 	original wire.Original
+	rejected bool
 	id       [sha256.Size]byte
 }
 
@@ -54,6 +57,11 @@ func (c *conflict) identify() {
 		}
 		h.Write(binary.BigEndian.AppendUint32(nil, uint32(length)))
 		h.Write(field)
+	}
+
+	// A rejected copy must not stand in for one whose sender has seen a success, nor the reverse.
+	if c.rejected {
+		h.Write([]byte{1})
 	}
 	h.Sum(c.id[:0])
 }
@@ -72,6 +80,9 @@ func (c *conflict) headers() iter.Seq2[[]byte, []byte] {
 	if c.original.Offset >= 0 {
 		addNumber(headerOriginalPartition, int64(c.original.Partition))
 		addNumber(headerOriginalOffset, int64(c.original.Offset))
+	}
+	if c.rejected {
+		add(headerRejected, []byte("true"))
 	}
 	add(metadata.ConflictIDHeader, hex.AppendEncode(nil, c.id[:]))
 

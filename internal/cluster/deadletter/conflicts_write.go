@@ -38,7 +38,14 @@ type conflictsWrite struct {
 type span struct{ from, to, size int }
 
 func (w *conflictsWrite) run(ctx context.Context) error {
-	topic, exists := w.cfg.Node.Topics().ByID(w.source.Topic)
+	// The sender of a rejected conflict still has it, so its error need not wait for an upgrade, or
+	// for an ordinary topic to give up the name.
+	view := w.cfg.Node.Topics()
+	if w.conflicts.Rejected && !view.KeepsRejectedConflicts() {
+		return nil
+	}
+
+	topic, exists := view.ByID(w.source.Topic)
 	if !exists {
 		return metadata.ErrUnknownTopic
 	}
@@ -92,7 +99,9 @@ func (w *conflictsWrite) eachConflict(from, to int, visit func(*conflict)) error
 	result := make(chan error, 1)
 	w.cfg.Decompression.Add(func() {
 		result <- w.cfg.Codecs.Select(c.Batch, c.Header, c.Deltas[from:to], func(i int, r record.Record) {
-			visit(&conflict{source: w.source, record: r, key: c.Scheme.KeyOf(&r), original: c.Originals[from+i]})
+			visit(&conflict{
+				source: w.source, record: r, key: c.Scheme.KeyOf(&r), original: c.Originals[from+i], rejected: c.Rejected,
+			})
 		})
 	})
 	return <-result

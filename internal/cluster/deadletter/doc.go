@@ -1,8 +1,8 @@
 // Package deadletter sets two kinds of records aside in other topics: conflicts and dead letters.
 //
-// A conflict is a record that has a known idempotency key and another payload. With
-// dedup.conflict=dead-letter it is stored in metadata.ConflictsTopic. The files conflicts_*.go
-// write and read that topic.
+// A conflict is a record that has a known idempotency key and another payload. Unless its topic has
+// dedup.conflict=drop, it is stored in metadata.ConflictsTopic, with a mark if it is rejected. The
+// files conflicts_*.go write and read that topic.
 //
 // A dead letter is what is kept of a failure, a record that a share group has rejected or
 // exhausted. It goes to the group's own topic (failures.go), which must qualify for that

@@ -9,7 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
-// ConflictsTopic stores the conflicting records of all topics with dedup.conflict=dead-letter.
+// ConflictsTopic stores the conflicting records of all topics without dedup.conflict=drop.
 const ConflictsTopic = "__dedup_conflicts"
 
 // ConflictsPartitions is the partition count of the ConflictsTopic.
@@ -59,7 +59,8 @@ func keepConflictsSettings(c Change) (Change, error) {
 	return c, nil
 }
 
-// NeedConflictsTopic reports whether a topic with these settings needs the ConflictsTopic.
+// NeedConflictsTopic reports whether a topic with these settings needs the ConflictsTopic from
+// the start. With dedup.conflict=reject, the first conflict creates it.
 func (s Settings) NeedConflictsTopic() bool { return s["dedup.conflict"] == "dead-letter" }
 
 // HoldsConflicts reports whether t is the internal ConflictsTopic.
@@ -73,6 +74,12 @@ func (v *View) ConflictsTopic() *Topic {
 		return t
 	}
 	return nil
+}
+
+// KeepsRejectedConflicts reports whether dedup.conflict=reject writes to the ConflictsTopic. Release
+// 0.5.0 would ignore the mark of such a conflict, and resend it like one whose sender saw a success.
+func (v *View) KeepsRejectedConflicts() bool {
+	return v.Version() >= Version6 && v.CheckConflictsName() == nil
 }
 
 // BlocksConflictsTopic reports whether a topic with this name keeps the ConflictsTopic from being

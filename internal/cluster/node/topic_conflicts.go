@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -52,9 +53,18 @@ func (n *Node) prepareConflictsTopic(ctx context.Context, s metadata.Settings, v
 // checkConflictsName keeps an ordinary topic from taking the name of __dedup_conflicts while that
 // is needed. The name is not reserved otherwise, because earlier releases allowed it.
 func (n *Node) checkConflictsName(t NewTopic) error {
-	needs := func(other *metadata.Topic) bool { return other.Settings.NeedConflictsTopic() }
-	if metadata.BlocksConflictsTopic(t.Name) && (metadata.Settings(t.Settings).NeedConflictsTopic() || slices.ContainsFunc(n.Topics().All(), needs)) {
-		return fmt.Errorf("%w: %q is reserved for brokers while a topic has dedup.conflict=dead-letter", metadata.ErrInvalidName, t.Name)
+	if !metadata.BlocksConflictsTopic(t.Name) {
+		return nil
+	}
+
+	view := n.Topics()
+	keeps := func(s metadata.Settings) bool {
+		keys := settings.TopicKeys(s)
+		rejects := keys.By != settings.KeyByNone && keys.Conflict == settings.KeyConflictReject
+		return s.NeedConflictsTopic() || rejects && view.KeepsRejectedConflicts()
+	}
+	if keeps(t.Settings) || slices.ContainsFunc(view.All(), func(other *metadata.Topic) bool { return keeps(other.Settings) }) {
+		return fmt.Errorf("%w: %q is reserved for brokers while a topic has dedup.conflict=reject or dead-letter", metadata.ErrInvalidName, t.Name)
 	}
 	return nil
 }

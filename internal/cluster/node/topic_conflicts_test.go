@@ -112,6 +112,28 @@ func (c *conflictCluster) link(from, to int32) memnet.Link {
 	return memnet.Link{c.Address(from), c.Address(to)}
 }
 
+// A node of release 0.5.0 would show a rejected conflict without its mark.
+func TestRejectedConflictsAreKeptFromClusterVersion6(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &conflictCluster{Cluster: nodetest.StartClusterWith(t, 3, nodetest.AtVersion1), sender: 1}
+		defer c.StopAll()
+		nodetest.MustSucceed(t, c.Node(1).FinalizeTo(t.Context(), metadata.Version5, nil))
+		c.topic = c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1}},
+			Settings: map[string]string{"dedup.by": "key", "dedup.conflict": "reject"}})
+		c.retry("a=1")
+
+		c.want(partition.ErrKeyConflict, "a=2")
+		if c.Node(1).Topics().ConflictsTopic() != nil {
+			t.Fatal("a rejected conflict is kept at cluster version 5")
+		}
+
+		nodetest.MustSucceed(t, c.Node(1).FinalizeTo(t.Context(), metadata.Version6, nil))
+		c.want(partition.ErrKeyConflict, "a=2")
+		c.receiver = c.Leader(c.Node(1).Topics().ConflictsTopic(), deadletter.ConflictsPartition(c.topic.ID))
+		c.wantConflicts(1)
+	})
+}
+
 // A probe that succeeded during the fault would make each conflict delay its partition again.
 func TestUnavailableConflictsTopicHoldsUpOnlyConflicts(t *testing.T) {
 	for name, tc := range map[string]struct {

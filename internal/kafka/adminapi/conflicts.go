@@ -55,6 +55,8 @@ type Conflict struct {
 	Headers   []RecordHeader   `json:"headers"`
 	// Truncated means that the keys, the value or the headers are incomplete.
 	Truncated bool `json:"truncated"`
+	// Rejected means that the sender got an error, and may have sent the record under a new key.
+	Rejected bool `json:"rejected"`
 }
 
 // RecordLocation is the place of a record in its topic.

@@ -28,6 +28,9 @@ const (
 	OutcomeUnknown
 )
 
+// MayConflict reports whether a dropped record is a conflict, or is not known to be a duplicate.
+func (o Outcome) MayConflict() bool { return o == OutcomeConflict || o == OutcomeDropped }
+
 // Outcomes holds the Outcome of each record of a batch in two bits, starting with the lowest bits of
 // the first byte. The records beyond its end were stored, so the last byte is not zero, except in
 // UnknownOutcomes. Nil means that a response has none.
@@ -71,6 +74,16 @@ func (o Outcomes) Of(index int) Outcome {
 	return Outcome(o[index/outcomesPerByte]>>(index%outcomesPerByte*outcomeBits)) & outcomeMask
 }
 
+// Conflicts returns the number of records with OutcomeConflict.
+func (o Outcomes) Conflicts() (n int) {
+	for index := range len(o) * outcomesPerByte {
+		if o.Of(index) == OutcomeConflict {
+			n++
+		}
+	}
+	return n
+}
+
 // WithheldAfter returns o with OutcomeDropped for each dropped record after that many conflicts.
 func (o Outcomes) WithheldAfter(conflicts int) Outcomes {
 	withheld := slices.Clone(o)
@@ -93,25 +106,6 @@ func OutcomesOf(p *kmsg.ProduceResponseTopicPartition) Outcomes {
 		return nil
 	}
 	return append(Outcomes{}, value...)
-}
-
-// MsgKeyConflict is the record error with which dedup.conflict=reject names a conflict.
-const MsgKeyConflict = "this record's idempotency key was used with another record key or value"
-
-// RejectedConflict returns the index of the first conflict for which a batch was rejected, if any.
-func RejectedConflict(p *kmsg.ProduceResponseTopicPartition) (index int, found bool) {
-	for _, row := range p.ErrorRecords {
-		if row.ErrorMessage != nil && *row.ErrorMessage == MsgKeyConflict {
-			return int(row.RelativeOffset), true
-		}
-	}
-	return 0, false
-}
-
-// AppendOutcomesRequest appends the tagged fields of a Produce request that asks for Outcomes, and
-// accepts any KeySource. They replace the zero that ends a request without tagged fields.
-func AppendOutcomesRequest(dst []byte) []byte {
-	return appendTag(appendTag(append(dst, 2), keySourceTag, nil), outcomesTag, nil)
 }
 
 func appendTag(dst []byte, tag uint64, value []byte) []byte {

@@ -46,10 +46,26 @@ func TestOutcomesReachTheClient(t *testing.T) {
 	})
 }
 
-func TestRequestForOutcomesAcceptsAnyKeySource(t *testing.T) {
+func TestIsolationRequestCarriesTheKnownConflictsOfEachBatch(t *testing.T) {
+	first, second := NewOutcomes([]int32{0}, []int32{0}), NewOutcomes([]int32{2, 900}, []int32{900})
+	known := KnownConflicts(nil).Append(1, first).Append(2, first).Append(300, second)
+
 	body := (&kmsg.ProduceRequest{Version: 9}).AppendTo(nil)
-	request, err := ParseProduce(9, AppendOutcomesRequest(body[:len(body)-1]))
-	if err != nil || request.KeySource == nil || *request.KeySource != (KeySource{Outcomes: true}) {
-		t.Errorf("KeySource = %+v, error = %v", request.KeySource, err)
+	request, err := ParseProduce(9, AppendIsolationRequest(body[:len(body)-1], known))
+	if err != nil || request.KeySource == nil || *request.KeySource != (KeySource{Outcomes: true, Isolates: true}) {
+		t.Fatalf("KeySource = %+v, error = %v", request.KeySource, err)
+	}
+
+	for _, c := range []struct {
+		position int
+		want     Outcomes
+	}{{0, nil}, {1, first}, {3, nil}, {300, second}, {301, nil}} {
+		if got := request.KnownConflicts.Take(c.position); string(got) != string(c.want) {
+			t.Errorf("Take(%d) = %x, want %x", c.position, got, c.want)
+		}
+	}
+
+	if truncated := known[:len(known)-1]; truncated.Take(300) != nil {
+		t.Error("a truncated entry was taken")
 	}
 }

@@ -31,6 +31,8 @@ type ProduceRequest struct {
 	Topics, Partitions int
 	// KeySource is the argument of RequireKeySource, or nil. It does not alias the frame.
 	KeySource *KeySource
+	// KnownConflicts matters only with KeySource.Isolates.
+	KnownConflicts KnownConflicts
 
 	topics reader // positioned at the first topic
 }
@@ -79,7 +81,7 @@ func ParseProduce(version int16, body []byte) (ProduceRequest, error) {
 		}
 	}
 	if flexible {
-		req.KeySource = cursor.r.keySource()
+		req.KeySource, req.KnownConflicts = cursor.r.keySource()
 	}
 	if cursor.r.bad {
 		return ProduceRequest{}, fmt.Errorf("parse Produce v%d: body of %d bytes is truncated or has an invalid length", version, len(body))

@@ -27,6 +27,8 @@ type ProduceResult struct {
 	Originals []Original
 	// Outcomes is what OutcomesOf returns (v9+).
 	Outcomes Outcomes
+	// RejectsConflicts is what the function RejectsConflicts returns (v9+).
+	RejectsConflicts bool
 }
 
 // RecordErrors are the invalid records of a batch, counted from 0, which all get one message.
@@ -105,6 +107,10 @@ func appendKeyTags(dst []byte, r *ProduceResult) []byte {
 	if r.Outcomes != nil {
 		dst[count]++
 		dst = appendTag(dst, outcomesTag, r.Outcomes)
+	}
+	if r.RejectsConflicts {
+		dst[count]++
+		dst = appendTag(dst, isolationTag, nil)
 	}
 	return dst
 }

@@ -241,7 +241,7 @@ func TestProduceResponseEachVersion(t *testing.T) {
 				if duplicate {
 					p.UnknownTags.Set(keySourceTag, nil)
 				}
-				e.Partition(ProduceResult{p.Partition, p.ErrorCode, p.BaseOffset, max(p.LogAppendTime, 0), p.LogStartOffset, message, leader, RecordErrors{}, duplicate, nil, nil})
+				e.Partition(ProduceResult{p.Partition, p.ErrorCode, p.BaseOffset, max(p.LogAppendTime, 0), p.LogStartOffset, message, leader, RecordErrors{}, duplicate, nil, nil, false})
 				topic.Partitions = append(topic.Partitions, p)
 			}
 			e.EndTopic()

@@ -261,10 +261,14 @@ type KeySource struct {
 	IgnoreCase bool
 	// Unmixed, in a Produce request of an HTTP session, makes the response true for each record. The
 	// partition rejects a batch that has both new records and duplicates with INVALID_RECORD, and names
-	// the duplicates. A rejection for conflicts names all of them. Release 0.2.0 ignores it.
+	// the duplicates. A rejection for conflicts names all of them, if the caller may read the topic.
+	// Release 0.2.0 ignores it.
 	Unmixed bool
 	// Outcomes, in a Produce request, asks for the Outcomes of each batch. Release 0.3.0 ignores it.
 	Outcomes bool
+	// Isolates, in a Produce request with Outcomes, means that the client fails a rejected conflict
+	// without the rest of its batch; see isolationTag. Release 0.5.0 ignores it.
+	Isolates bool
 }
 
 // unmixedTag is an empty OnceMQ tagged field of a Produce request that sets KeySource.Unmixed.
@@ -366,13 +370,18 @@ func appendDuplicateTag(dst []byte, originals []Original) []byte {
 	return dst
 }
 
-// keySource reads the tagged fields of a Produce request. It returns nil if keySourceTag is absent.
-func (r *reader) keySource() (s *KeySource) {
-	var unmixed, outcomes bool
+// keySource reads the tagged fields of a Produce request. s is nil if keySourceTag is absent.
+func (r *reader) keySource() (s *KeySource, known KnownConflicts) {
+	var unmixed, outcomes, isolates bool
 	for n := r.uvarint(); n > 0 && !r.bad; n-- {
 		tag := r.uvarint()
-		if value := r.span(int(r.uvarint())); tag == keySourceTag && s == nil {
+		value := r.span(int(r.uvarint()))
+		if tag == keySourceTag && s == nil {
 			s = new(parseKeySource(value[:min(len(value), KeySourceBytes)]))
+		}
+		if tag == isolationTag {
+			isolates = true
+			known = value
 		}
 		unmixed = unmixed || tag == unmixedTag
 		outcomes = outcomes || tag == outcomesTag
@@ -380,8 +389,9 @@ func (r *reader) keySource() (s *KeySource) {
 	if s != nil {
 		s.Unmixed = unmixed
 		s.Outcomes = outcomes
+		s.Isolates = outcomes && isolates
 	}
-	return s
+	return s, known
 }
 
 // producerRangeTag is a OnceMQ tagged field of DescribeProducers. In a request it holds a

@@ -51,7 +51,8 @@ type Conflict uint8
 const (
 	// ConflictDrop drops the record like any duplicate.
 	ConflictDrop Conflict = iota
-	// ConflictReject rejects the record's batch.
+	// ConflictReject rejects the record once it is committed to __dedup_conflicts. For most clients,
+	// that fails its whole batch.
 	ConflictReject
 	// ConflictDeadLetter drops the record once it is committed to __dedup_conflicts. It is named
 	// after its value of dedup.conflict.

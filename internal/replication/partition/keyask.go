@@ -81,6 +81,8 @@ type attempts struct {
 	conflictsWritten []int32
 	// conflictsErr is the result of the latest write of conflicts, until it is handled.
 	conflictsErr error
+	// probeCharged means that Submission.Probes has been charged for a conflict.
+	probeCharged bool
 }
 
 func (t *attempts) begin(now time.Time) {
@@ -305,7 +307,7 @@ func (a *keyAsker) recordResult(partition int32, ok bool, sent time.Time) {
 // checkConflictsWritten returns stepContinue once the conflicts of q are committed, or if the topic
 // does not keep them.
 func (a *keyAsker) checkConflictsWritten(now time.Time, q *queued, v *keyrules.Verdict) keyStep {
-	if v.Conflicts == 0 || a.keys.pending.Settings().Conflict != keyrules.ConflictDeadLetter {
+	if v.Conflicts == 0 || a.keys.pending.Settings().Conflict == keyrules.ConflictDrop {
 		return stepContinue
 	}
 
@@ -334,10 +336,11 @@ func (a *keyAsker) checkConflictsWritten(now time.Time, q *queued, v *keyrules.V
 // writeConflicts starts the write of the conflicts in v. The queue waits for its result.
 func (a *keyAsker) writeConflicts(sent time.Time, q *queued, v *keyrules.Verdict) {
 	conflicts := Conflicts{
-		Batch:  bytes.Clone(q.s.Batch),
-		Header: q.s.Header,
-		Scheme: a.keys.pending.Scheme(),
-		Deltas: v.Conflicting,
+		Batch:    bytes.Clone(q.s.Batch),
+		Header:   q.s.Header,
+		Scheme:   a.keys.pending.Scheme(),
+		Deltas:   v.Conflicting,
+		Rejected: a.keys.pending.Settings().Conflict == keyrules.ConflictReject,
 	}
 
 	for _, original := range v.Originals {

@@ -280,6 +280,20 @@ func TestKeyThatStaysBusyFailsOnlyItsBatch(t *testing.T) {
 	wantAck(t, behind.ack, 1, 0)
 }
 
+func TestConflictIsRejectedOnlyAfterItsCopyIsCommitted(t *testing.T) {
+	c, l := topicCluster(t, rejectConflicts)
+	l.conflictsErr = ErrKeysBehind
+	failed := l.begin("a=2")
+	c.Until("the response", failed.ended)
+	wantAckError(t, failed, ErrConflictsUnwritten)
+
+	l.conflictsErr = nil
+	c.Advance(2 * probeInterval)
+	if err := l.send("a=2").Err; !errors.Is(err, ErrKeyConflict) || len(l.conflicts) != 1 || !l.conflicts[0].Rejected {
+		t.Errorf("error = %v and copies = %+v, want a rejection with one marked copy", err, l.conflicts)
+	}
+}
+
 func TestQueuedBatchesThatFailShareOneTimeout(t *testing.T) {
 	c, l := topicCluster(t, func(s *Settings) { s.Keys.Conflict = keyrules.ConflictDeadLetter })
 	l.conflictsErr, l.probesPass = ErrKeysBehind, true

@@ -182,11 +182,18 @@ func (sm *stateMachine) reachVerdict(
 			return v, step
 		}
 
+		// The parts of a mixed batch come again, and only then are their conflicts looked at.
+		if v.Outcome == keyrules.Mixed && q.s.unmixed() {
+			err = &RecordsError{Deltas: v.Dropped, err: ErrKeysMixed}
+		} else if step := sm.checkConflicts(now, q, d, &v, err); step != stepContinue {
+			return v, step
+		} else if errors.Is(err, ErrKeyConflict) { // the client fails only the conflicts
+			err = nil
+		}
+
 		// Keys are evicted only for a batch that passes the other checks here.
 		evicted := false
 		switch {
-		case v.Outcome == keyrules.Mixed && q.s.unmixed():
-			err = &RecordsError{Deltas: v.Dropped, err: ErrKeysMixed}
 		case err != nil: // handled below
 		case len(v.Added) > 0 && behind:
 			sm.rejectRetriable(q.s, errRunsBehind)
@@ -203,8 +210,10 @@ func (sm *stateMachine) reachVerdict(
 			sm.rejectRetriable(q.s, err)
 			return v, stepDone
 		case err != nil:
-			sm.countRejected(now, q, &v, err)
-			sm.rejectInvalid(now, q.s, d, fatalKeyError(q.s, &v, err))
+			if errors.Is(err, ErrKeyMissing) {
+				sm.countMissing(now, q)
+			}
+			sm.rejectInvalid(now, q.s, d, fatalKeyError(err))
 			return v, stepDone
 		case !evicted:
 			return v, stepContinue
@@ -215,17 +224,11 @@ func (sm *stateMachine) reachVerdict(
 }
 
 // fatalKeyError translates an error of package keyrules for Ack.Err.
-func fatalKeyError(s *Submission, v *keyrules.Verdict, err error) error {
-	switch {
-	case errors.Is(err, keyrules.ErrTooManyKeys):
+func fatalKeyError(err error) error {
+	if errors.Is(err, keyrules.ErrTooManyKeys) {
 		return fmt.Errorf("%w: %w", ErrTooLarge, err)
-	case errors.Is(err, ErrKeyConflict) && s.unmixed():
-		return &RecordsError{Deltas: v.Conflicting, err: err}
-	case errors.Is(err, ErrKeyConflict):
-		return &RecordsError{Deltas: []int32{v.FirstConflict}, err: err}
-	default:
-		return err
 	}
+	return err
 }
 
 // find returns the newest row of key i of a batch that is looked up.
@@ -295,12 +298,14 @@ func (sm *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, 
 	if s.KeySource != nil && s.KeySource.Outcomes {
 		outcomes = wire.NewOutcomes(v.Dropped, v.Conflicting)
 	}
+	rejects := len(outcomes) > 0 && s.isolates() && sm.rejectsConflicts()
 
 	// A batch with only duplicates takes no offsets, but still needs an entry. That advances the
 	// producer's sequence, and makes the response wait behind the originals.
 	if v.Outcome == keyrules.DuplicatesOnly {
 		sm.staged = append(sm.staged, s)
 		ack := Ack{Base: v.Response, Decision: d, Duplicates: int32(len(v.Dropped)), Conflicts: v.Conflicts, Outcomes: outcomes}
+		ack.RejectsConflicts = rejects
 		if s.unmixed() {
 			ack.Originals = v.Originals
 		}
@@ -326,6 +331,7 @@ func (sm *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, 
 	f.response.ack.Duplicates = int32(len(v.Dropped))
 	f.response.ack.Conflicts = v.Conflicts
 	f.response.ack.Outcomes = outcomes
+	f.response.ack.RejectsConflicts = rejects
 
 	// The replicas take the keys from a frame directly before the batch. The frame names the
 	// batch's offset and CRC, so it is built after the batch and staged before it.
@@ -418,25 +424,19 @@ func (sm *stateMachine) countDecided(now time.Time, q *queued, v *keyrules.Verdi
 		Conflicts:        int64(v.Conflicts),
 		WithoutRecordKey: int64(q.keys.Keyless),
 	}
+	if len(q.s.KnownConflicts) > 0 { // the batch's rejection has counted them
+		counts.Conflicts = 0
+	}
 	if counts != (KeyCounts{}) {
 		sm.host.CountKeys(counts)
 	}
 
 	sm.countMissing(now, q)
-	sm.logConflicts(now, q.s, v)
+	if counts.Conflicts > 0 {
+		sm.logConflicts(now, q.s, v)
+	}
 	if q.s.reused != nil {
 		sm.logReuse(now, q.s, *q.s.reused, ReuseDecidedByKeys)
-	}
-}
-
-// countRejected reports a batch that gets the fatal error err to the host and the log.
-func (sm *stateMachine) countRejected(now time.Time, q *queued, v *keyrules.Verdict, err error) {
-	switch {
-	case errors.Is(err, ErrKeyMissing):
-		sm.countMissing(now, q)
-	case errors.Is(err, ErrKeyConflict):
-		sm.host.CountKeys(KeyCounts{Conflicts: int64(v.Conflicts)})
-		sm.logConflicts(now, q.s, v)
 	}
 }
 
@@ -455,22 +455,5 @@ func (sm *stateMachine) countMissing(now time.Time, q *queued) {
 			"header", k.Spelling, "dedup_header", sm.keys.pending.Settings().Header, "records", k.OtherCase,
 			"producer_id", int64(q.s.Header.ProducerID),
 			"hint", "set dedup.header.match=ignore-case", "suppressed", suppressed)
-	}
-}
-
-func (sm *stateMachine) logConflicts(now time.Time, s *Submission, v *keyrules.Verdict) {
-	if v.Conflicts == 0 {
-		return
-	}
-
-	if suppressed, ok := sm.keys.conflictLog.Allow(now); ok {
-		logger := sm.logger
-		if v.ConflictWith.Partition != wire.SamePartition {
-			logger = logger.With("original_partition", v.ConflictWith.Partition)
-		}
-		logger.Warn("idempotency key reused with another payload", "records", v.Conflicts,
-			"producer_id", int64(s.Header.ProducerID), "record_index", v.FirstConflict,
-			"original_offset", int64(v.ConflictWith.Offset),
-			"action", sm.keys.pending.Settings().Conflict.String(), "suppressed", suppressed)
 	}
 }

@@ -42,7 +42,9 @@ var (
 type RecordsError struct {
 	// Deltas are ascending offset deltas. Without wire.KeySource.Unmixed, there is only the first.
 	Deltas []int32
-	err    error
+	// Outcomes is set for an ErrKeyConflict with wire.KeySource.Isolates.
+	Outcomes wire.Outcomes
+	err      error
 }
 
 func (e *RecordsError) Error() string { return e.err.Error() }
@@ -157,7 +159,7 @@ type TopicHost interface {
 	// WriteConflicts commits each conflict to __dedup_conflicts, as acks=all would, and fails after
 	// keyround.Timeout without progress. It may be repeated for the same records. Without
 	// conflicts, it tests whether a write could succeed. Only an error that wraps ErrTooLarge is
-	// final.
+	// final. It succeeds without a write if the cluster cannot keep rejected conflicts.
 	WriteConflicts(c Conflicts, done func(error))
 }
 
@@ -172,4 +174,6 @@ type Conflicts struct {
 	// their originals, each with a partition index, and with the offset -1 unless it is committed.
 	Deltas    []int32
 	Originals []wire.Original
+	// Rejected means that the sender gets an error for these records.
+	Rejected bool
 }

@@ -110,6 +110,11 @@ type Submission struct {
 	// KeySource, unless nil or zero, is where the partition must look for idempotency keys. A retry
 	// of a stored batch is acknowledged anyway; any other fails with raftgroup.ErrNotLeader.
 	KeySource *wire.KeySource
+	// KnownConflicts, with wire.KeySource.Isolates, is what an earlier rejection of this batch has
+	// told the client.
+	KnownConflicts wire.Outcomes
+	// Probes is set if the client may not read the topic.
+	Probes ProbeLimit
 	// Transaction must be set for a transactional batch. Such a batch waits as with an Acks of -1.
 	Transaction *txn.Writer
 	Done        Completion
@@ -171,6 +176,9 @@ type Ack struct {
 	// Outcomes says what became of each record, if the partition has idempotency keys and the
 	// submission has wire.KeySource.Outcomes. It is nil for a retry.
 	Outcomes wire.Outcomes
+	// RejectsConflicts means that the client must fail the conflicts in Outcomes. It needs
+	// wire.KeySource.Isolates.
+	RejectsConflicts bool
 	// Reuse says whether the batch has the sequences of one with other records. It is NotReused if
 	// Err is set.
 	Reuse Reuse

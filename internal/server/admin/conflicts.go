@@ -99,8 +99,10 @@ func (h *Handler) scanConflicts(ctx context.Context, c *request.Call, conflictTo
 func (h *Handler) whyIncomplete(topic *metadata.Topic, log deadletter.Log, a adminapi.ConflictsArguments) string {
 	switch keys := settings.TopicKeys(topic.Settings); {
 	case len(a.Key) == 0:
-	case keys.Conflict != settings.KeyConflictDeadLetter:
-		return "the topic keeps no record of its conflicts without dedup.conflict=dead-letter"
+	case keys.Conflict == settings.KeyConflictDrop:
+		return "the topic keeps no record of its conflicts with dedup.conflict=drop"
+	case keys.Conflict == settings.KeyConflictReject && !h.Node.Topics().KeepsRejectedConflicts():
+		return "rejected conflicts are not kept below cluster version 6, or while an ordinary topic is named " + metadata.ConflictsTopic
 	case log != nil && deadletter.MayHaveDeleted(log, h.Now().Add(-keys.Window).UnixMilli()):
 		return "conflicts from within the topic's dedup.window.ms may have been deleted"
 	}

@@ -165,6 +165,7 @@ var errorCodes = []struct {
 	{partition.ErrKeysBehind, NotEnoughReplicas},
 	{partition.ErrKeysUnchecked, NotEnoughReplicas},
 	{partition.ErrConflictsUnwritten, NotEnoughReplicas},
+	{partition.ErrProbeLimit, NotEnoughReplicas},
 	{partition.ErrNotJoined, NotEnoughReplicas},
 	{partition.ErrKeyedTopic, InvalidRecord},
 	{partition.ErrEndedTransaction, OutOfOrderSequenceNumber},

@@ -120,6 +120,7 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"partition.ErrTooManyKeys":         {partition.ErrTooManyKeys, 19},
 		"partition.ErrKeysBehind":          {partition.ErrKeysBehind, 19},
 		"partition.ErrKeysUnchecked":       {partition.ErrKeysUnchecked, 19},
+		"partition.ErrProbeLimit":          {partition.ErrProbeLimit, 19},
 		"partition.ErrConflictsUnwritten":  {partition.ErrConflictsUnwritten, 19},
 		"partition.ErrTimestamp":           {partition.ErrTimestamp, 32},
 		"partition.ErrInvalid":             {partition.ErrInvalid, 87},

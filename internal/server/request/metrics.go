@@ -270,6 +270,7 @@ var errorLabels = []struct {
 	{partition.ErrKeysBehind, batchLabels{"postponed", "keys_behind"}},
 	{partition.ErrKeysUnchecked, batchLabels{"postponed", "keys_unavailable"}},
 	{partition.ErrConflictsUnwritten, batchLabels{"postponed", "dead_letters"}},
+	{partition.ErrProbeLimit, batchLabels{"postponed", "probe_limit"}},
 	{partition.ErrOutOfRange, batchLabels{"postponed", "mirror_offset"}},
 	{raftgroup.ErrLeadershipLost, batchLabels{"uncertain", "leadership_lost"}},
 	{raftgroup.ErrStopped, batchLabels{"uncertain", "stopped"}},

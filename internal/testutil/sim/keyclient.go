@@ -246,6 +246,9 @@ func (c *producer) onKeyError(s *sentBatch, err error) bool {
 		if s.done && c.idempotent || !oversized && !c.spec.ledger.keys.everRejects(s.keyed) {
 			c.world.fail("group %d: send %d was wrongly rejected: %v", c.spec.group, s.keyed.number, err)
 		}
+		if named, ok := errors.AsType[*partition.RecordsError](err); ok && !s.keyed.conflictStored[named.Deltas[0]] {
+			c.world.fail("group %d: send %d is rejected before the copy of its record %d", c.spec.group, s.keyed.number, named.Deltas[0])
+		}
 		if !c.idempotent {
 			c.failed(s)
 		} else if slices.Contains(c.unacked, s) {

@@ -101,7 +101,7 @@ type Swarm struct {
 	HashFrom    time.Duration // the same for keyed checksums and digests, in addition to CountFrom
 
 	// Race is how many of 1,000 batches are also sent to another partition at once. With 0 the topic
-	// never has topic scope, stored conflicts or headers in another case.
+	// never has topic scope, dedup.conflict=dead-letter or headers in another case.
 	Race            int
 	LatePartitions  int           // how many of the Partitions are added under load
 	CallFaults      int           // how many of 1,000 queries and replies are lost, late, repeated or misdirected

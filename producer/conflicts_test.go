@@ -1,0 +1,120 @@
+package producer
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/oncemq/oncemq/oncemqtest"
+)
+
+// rejectingTopic starts a broker whose topic t has the given keys, each with the value "first".
+func rejectingTopic(t *testing.T, keys ...string) *oncemqtest.Cluster {
+	t.Helper()
+	cluster := oncemqtest.Start(t)
+	cluster.CreateTopicWithConfigs("t", 1, map[string]string{"dedup.by": "header", "dedup.conflict": "reject"})
+
+	p := open(t, cluster.BootstrapServers(), "")
+	for _, key := range keys {
+		p.SendAsync(t.Context(), Record{Topic: "t", IdempotencyKey: key, Value: []byte("first")}, nil)
+	}
+	if err := p.Flush(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	return cluster
+}
+
+// valuesUpTo returns the values of topic t after those of rejectingTopic, up to last.
+func valuesUpTo(t *testing.T, cluster *oncemqtest.Cluster, last string) (values []string) {
+	t.Helper()
+	consumer, err := kgo.NewClient(kgo.SeedBrokers(cluster.Addrs()...), kgo.ConsumeTopics("t"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer consumer.Close()
+
+	for !slices.Contains(values, last) {
+		fetches := consumer.PollFetches(t.Context())
+		if err := fetches.Err(); err != nil {
+			t.Fatal(err)
+		}
+		for _, r := range fetches.Records() {
+			if string(r.Value) != "first" {
+				values = append(values, string(r.Value))
+			}
+		}
+	}
+	return values
+}
+
+// The batches are small, so several are in flight and many are buffered behind each conflict.
+func TestConflictFailsAloneAndTheOthersKeepTheirOrder(t *testing.T) {
+	t.Parallel()
+	const records = 2000
+	conflicts := []string{"0", "1", "500", "503", "540", "1200", "1998"}
+
+	for name, properties := range map[string]string{
+		"idempotent":          "batch.size=1024",
+		"compressed":          "batch.size=1024;compression.type=zstd",
+		"without idempotence": "batch.size=1024;enable.idempotence=false;retries=0",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cluster := rejectingTopic(t, conflicts...)
+			p := open(t, cluster.BootstrapServers(), properties)
+
+			// The key is in a header of the caller's, so the producer does not know that the topic has keys.
+			var want, failed []string
+			for i := range records {
+				key := fmt.Sprint(i)
+				if !slices.Contains(conflicts, key) {
+					want = append(want, key)
+				}
+
+				record := Record{Topic: "t", Value: []byte(key), Headers: []Header{{Key: "idempotency-key", Value: []byte(key)}}}
+				p.SendAsync(t.Context(), record, func(_ Metadata, err error) {
+					if err == nil {
+						return
+					}
+					failed = append(failed, key)
+					if !errors.Is(err, ErrConflict) || !errors.Is(err, ErrNotStored) || !errors.Is(err, kerr.InvalidRecord) {
+						t.Errorf("record %s: error = %v, want a conflict that is not stored", key, err)
+					}
+				})
+			}
+
+			if err := p.Flush(t.Context()); err != nil || !slices.Equal(failed, conflicts) {
+				t.Fatalf("failed records = %v, error = %v; want %v", failed, err, conflicts)
+			}
+			if got := valuesUpTo(t, cluster, want[len(want)-1]); !slices.Equal(got, want) {
+				t.Errorf("the topic has %v, want all other records once and in order", got)
+			}
+		})
+	}
+}
+
+// The response to a retry has no outcomes, so the producer must remember those of the rejection.
+func TestConflictFailsAlthoughTheResponseOfItsBatchIsLost(t *testing.T) {
+	t.Parallel()
+	for _, properties := range []string{"linger.ms=60000", "linger.ms=60000;enable.idempotence=false"} {
+		cluster := rejectingTopic(t, "b")
+		p := open(t, cluster.BootstrapServers(), properties)
+		cluster.DropNextProduceResponse()
+
+		for _, key := range []string{"a", "b", "c"} {
+			p.SendAsync(t.Context(), Record{Topic: "t", IdempotencyKey: key, Value: []byte(key)}, nil)
+		}
+		report, _ := errors.AsType[*FlushError](p.Flush(t.Context()))
+		if report == nil || len(report.Failed) != 1 || report.Failed[0].Record.IdempotencyKey != "b" || !errors.Is(report, ErrConflict) {
+			t.Errorf("%s: failures = %v, want only the conflict", properties, report)
+		}
+
+		if got := valuesUpTo(t, cluster, "c"); !slices.Equal(got, []string{"a", "c"}) || cluster.DroppedProduceResponses() != 1 {
+			t.Errorf("%s: the topic has %v after %d lost responses, want a and c after 1", properties, got, cluster.DroppedProduceResponses())
+		}
+	}
+}
