@@ -131,6 +131,28 @@ func (c *console) checkResendByKey() {
 	c.shows("dialog, .record pre", "99")
 }
 
+// checkRejectedConflict sends a conflict whose sender got an error, which needs force.
+func (c *console) checkRejectedConflict() {
+	c.createTopic("rejecting", 1, 3, "dedup.by", "key", "dedup.conflict", "reject")
+	c.produce(&kgo.Record{Topic: "rejecting", Key: []byte("a"), Value: []byte("40")})
+	conflict := &kgo.Record{Topic: "rejecting", Key: []byte("a"), Value: []byte("99")}
+	if err := c.client.ProduceSync(c.ctx, conflict).FirstErr(); err == nil {
+		c.t.Fatal("the conflict was acknowledged")
+	}
+
+	c.openConflict("rejecting", "a")
+	c.shows("#conflict-list .badge", "Rejected")
+	c.Click(".resend button", "Send again")
+	c.Fill("dialog [name=key]", "b"+string(browser.Enter))
+	c.mentions("dialog [role=alert]", "CONFLICT_REJECTED")
+	c.Click("dialog label.check", "Force")
+	c.submit("Send")
+	c.shows("dialog .notice.good", "Stored in partition 0 at offset 1 under the key b.")
+	c.inspect("resend-rejected")
+	c.Click("dialog a", "offset 1")
+	c.shows("dialog, .record pre", "99")
+}
+
 // checkAvroConflict produces Avro from JSON, causes a conflict, finds it by its key and sends it
 // again. The topic bookings has one partition, and each call adds two records.
 func (c *console) checkAvroConflict() {

@@ -41,6 +41,7 @@ func TestConsole(t *testing.T) {
 		{"conflicts", c.checkConflictList},
 		{"differences", c.checkDifferences},
 		{"resend by key", c.checkResendByKey},
+		{"rejected conflict", c.checkRejectedConflict},
 		{"keys in partition scope", c.checkPartitionScope},
 		{"keys in unusual states", c.checkUnusualKeyStates},
 		{"record contents", c.checkRecordContents},

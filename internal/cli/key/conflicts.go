@@ -34,14 +34,16 @@ func conflictsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "conflicts TOPIC",
 		Short: "List the records that reused an idempotency key with another payload",
-		Long: `List the conflicts of a topic with dedup.conflict=dead-letter, oldest first. A conflict is a record
-that had a known idempotency key, but another record key or value. It is kept for 30 days.
+		Long: `List the conflicts of a topic, oldest first. A conflict is a record that had a known idempotency key,
+but another record key or value. It is kept for 30 days, unless the topic has dedup.conflict=drop.
 
   RECEIVED    When the conflict was written.
   POSITION    Identifies the conflict for "oncemq key resend".
   PARTITION   Partition to which the record was sent.
   ORIGINAL    PARTITION:OFFSET of the stored record with that idempotency key,
               or "-" if it was not committed yet.
+  OUTCOME     What the sender got: "rejected" for an error, or "acknowledged" for
+              the success of dedup.conflict=dead-letter.
   KEY, VALUE  Start of the record key and value. --json prints up to 2 MiB of
               each record, with its headers.
 
@@ -112,7 +114,7 @@ func (o conflictsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.C
 		a.From, more, found = page.Next, page.More, found || len(page.Conflicts) > 0
 	}
 	if !found && !o.json {
-		env.Reporter().Printf("no conflicts found; a topic keeps them only with dedup.conflict=dead-letter, until they expire or are trimmed")
+		env.Reporter().Printf("no conflicts found; a topic keeps them until they expire or are trimmed, unless it has dedup.conflict=drop")
 	}
 	return nil
 }
@@ -122,13 +124,18 @@ func (o conflictsOptions) print(w io.Writer, conflicts []adminapi.Conflict, with
 	if o.json || len(conflicts) == 0 {
 		return cmdutil.PrintJSON(w, conflicts...)
 	}
-	table := cmdutil.NewTable("RECEIVED", "POSITION", "IDEMPOTENCY KEY", "PARTITION", "ORIGINAL", "KEY", "VALUE")
+	table := cmdutil.NewTable("RECEIVED", "POSITION", "IDEMPOTENCY KEY", "PARTITION", "ORIGINAL", "OUTCOME", "KEY", "VALUE")
 	for _, c := range conflicts {
 		original := "-"
 		if c.Original != nil {
 			original = fmt.Sprintf("%d:%d", c.Original.Partition, c.Original.Offset)
 		}
-		table.Add(time.UnixMilli(c.Received).UTC().Format(time.RFC3339), c.Position, cell(c.IdempotencyKey), c.Partition, original, cell(c.Key), cell(c.Value))
+		outcome := "acknowledged"
+		if c.Rejected {
+			outcome = "rejected"
+		}
+		received := time.UnixMilli(c.Received).UTC().Format(time.RFC3339)
+		table.Add(received, c.Position, cell(c.IdempotencyKey), c.Partition, original, outcome, cell(c.Key), cell(c.Value))
 	}
 	var text bytes.Buffer
 	_ = table.Print(&text) // a buffer cannot fail

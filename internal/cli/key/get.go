@@ -39,9 +39,9 @@ dedup.by=key. With dedup.scope=partition, several partitions can hold the same k
   EXPIRES IN         Remaining time in which a copy is dropped; see dedup.window.ms.
                      It falls in steps, because keys expire in groups.
   CONFLICTS          Whether the key has conflicts; see "oncemq key conflicts". It is
-                     "unknown" without dedup.conflict=dead-letter, and if they cannot be
-                     read or may have been deleted. A conflict from before the topic had
-                     that setting does not count.
+                     "unknown" with dedup.conflict=drop, and if they cannot be read or may
+                     have been deleted. A conflict that the topic did not keep at the time
+                     does not count.
 
 The exit code is 0 if a partition holds the key, 6 if none does, and 1 if that is unknown, for
 example because a partition stays unavailable for ` + keylookup.Timeout.String() + `. A key that is not found may have expired

@@ -40,6 +40,9 @@ had the same key. POSITION is from "oncemq key conflicts". The original and the 
 Without --new-key, the key is made from the old key and the payload. Repeating the command with the
 same new key stores the record once. Another new key stores it again.
 
+A rejected conflict needs --force. Its sender got an error, and may have sent the record again under
+a new key, which the topic cannot recognize. Ask the sender, or search the topic for the value.
+
 The topic may have forgotten an earlier resend if the conflict is older than its dedup.window.ms, or
 if dedup.by or dedup.header has changed since. Unless it still has the new key, the command then
 fails. Run "oncemq consume TOPIC -e --header oncemq.resent.from=OLD_KEY", and add --force if no
@@ -66,7 +69,7 @@ under the old key, or if the conflict exceeds 2 MiB.
 	}
 	client := cmdutil.ClientFlags(cmd)
 	key := cmd.Flags().String("new-key", "", "the new idempotency `KEY`")
-	force := cmd.Flags().Bool("force", false, "send the record although the topic may have forgotten an earlier resend")
+	force := cmd.Flags().Bool("force", false, "send the record although it was rejected, or the topic may have forgotten an earlier resend")
 	cmdutil.JSONFlag(cmd, &o.json, cmdutil.JSONUsage)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		position, err := strconv.ParseUint(args[1], 10, 62)
@@ -86,7 +89,10 @@ under the old key, or if the conflict exceeds 2 MiB.
 func (o resendOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection) error {
 	sender := resend.Sender{Client: c.Client, Visit: fetcher{c.Kafka}.visit, Yield: neverYield, Now: env.Now}
 	result, err := sender.Send(ctx, o.request)
-	if errors.Is(err, resend.ErrMayBeResent) {
+	switch {
+	case errors.Is(err, resend.ErrRejected):
+		err = fmt.Errorf("%w; add --force if the topic has this record under no key", err)
+	case errors.Is(err, resend.ErrMayBeResent):
 		err = fmt.Errorf("%w, and add --force if no match has the conflict's value", err)
 	}
 	if err != nil {

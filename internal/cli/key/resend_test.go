@@ -1,6 +1,7 @@
 package key
 
 import (
+	"errors"
 	"regexp"
 	"strings"
 	"testing"
@@ -11,12 +12,13 @@ import (
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/oncemqtest"
+	"github.com/oncemq/oncemq/producer"
 )
 
 func TestResolveAConflict(t *testing.T) {
 	cluster := oncemqtest.Start(t)
 	cluster.CreateTopicWithConfigs("t", 1, map[string]string{"dedup.by": "header", "dedup.conflict": "dead-letter"})
-	cluster.CreateTopicWithConfigs("dropping", 1, map[string]string{"dedup.by": "header"})
+	cluster.CreateTopicWithConfigs("dropping", 1, map[string]string{"dedup.by": "header", "dedup.conflict": "drop"})
 
 	// The conflict is in the batch of its original, so the resend has to read and compare that.
 	var records []*kgo.Record
@@ -26,15 +28,12 @@ func TestResolveAConflict(t *testing.T) {
 	}
 	kafkatest.ProduceTogether(t, cluster.Addrs()[0], records...)
 
-	for _, step := range []struct {
-		args, want string
-		fails      bool
-	}{
+	runSteps(t, cluster, []step{
 		{"get t a", ` yes\n$`, false},
 		{"get t b", ` no\n$`, false},
 		{"get t a --json", `"has_conflicts":true`, false},
-		{"get dropping a", `without dedup.conflict=dead-letter(?s).* unknown\n$`, false},
-		{"conflicts t --key a", `Z +0 +a +0 +- +- +99\n`, false},
+		{"get dropping a", `with dedup.conflict=drop(?s).* unknown\n$`, false},
+		{"conflicts t --key a", `Z +0 +a +0 +- +acknowledged +- +99\n`, false},
 		{"conflicts t --key b", `no conflicts`, false},
 		{"resend t 1", `no conflict at this position`, true},
 		{"resend t 0 --new-key=", `must not be blank`, true},
@@ -42,7 +41,46 @@ func TestResolveAConflict(t *testing.T) {
 		{"resend t 0", `^stored at t/0 @ 3 with idempotency key resent-\w+\n$`, false},
 		{"resend t 0", `^already stored at t/0 @ 3 `, false},
 		{"resend t 1 --json", `"offset":4,"duplicate":false`, false}, // the conflict of the step with the key b
-	} {
+	})
+}
+
+func TestResendOfARejectedConflictNeedsForce(t *testing.T) {
+	cluster := oncemqtest.Start(t)
+	cluster.CreateTopicWithConfigs("t", 1, map[string]string{"dedup.by": "header", "dedup.conflict": "reject"})
+	p, err := producer.New(map[string]string{"bootstrap.servers": cluster.BootstrapServers()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+
+	for _, r := range []struct {
+		value string
+		want  error
+	}{{"40", nil}, {"99", producer.ErrConflict}} {
+		if _, err := p.Send(t.Context(), producer.Record{Topic: "t", IdempotencyKey: "a", Value: []byte(r.value)}); !errors.Is(err, r.want) {
+			t.Fatalf("send %s: error = %v, want %v", r.value, err, r.want)
+		}
+	}
+
+	runSteps(t, cluster, []step{
+		{"get t a", ` yes\n$`, false},
+		{"conflicts t", `^.*\n.*Z +0 +a +0 +0:0 +rejected +- +99\n$`, false},
+		{"conflicts t --json", `"rejected":true`, false},
+		{"resend t 0", `was rejected, so its sender may have sent it again .* add --force`, true},
+		{"resend t 0 --force", `^stored at t/0 @ 1 `, false},
+		{"resend t 0 --force", `^already stored at t/0 @ 1 `, false},
+	})
+}
+
+// step is a command line, and a pattern for its output.
+type step struct {
+	args, want string
+	fails      bool
+}
+
+func runSteps(t *testing.T, cluster *oncemqtest.Cluster, steps []step) {
+	t.Helper()
+	for _, step := range steps {
 		var out strings.Builder
 		cmd := Command()
 		cmd.SetOut(&out)

@@ -464,8 +464,8 @@ paths:
       operationId: listConflicts
       summary: The conflicts of a topic, oldest first
       description: |
-        Needs READ on the topic. With `dedup.conflict=dead-letter`, a record that has a known idempotency
-        key and another payload is kept for 30 days. A page has up to 128 KiB of keys, values and
+        Needs READ on the topic. A record that has a known idempotency key and another payload is kept
+        for 30 days, unless the topic has `dedup.conflict=drop`. A page has up to 128 KiB of keys, values and
         headers, and a larger record is truncated.
       parameters:
         - $ref: "#/components/parameters/topic"
@@ -498,12 +498,13 @@ paths:
         Needs READ and WRITE on the topic. A repeat with the same new key stores the record once,
         so retry after any 5xx. If the conflict is older than `dedup.window.ms` or than a change of
         `dedup.by` or `dedup.header`, the topic may have forgotten an earlier resend, and the request
-        needs `force`. The record keeps its partition unless the topic has `dedup.by=key`, and gets
+        needs `force`. So does a rejected conflict, which its sender may have sent again under a new key.
+        The record keeps its partition unless the topic has `dedup.by=key`, and gets
         the current time and the old key in the header `oncemq.resent.from`. The conflict stays.
 
         Nothing is stored after DEAD_LETTER_NOT_FOUND (404), DEAD_LETTER_TRUNCATED (422),
         IDEMPOTENCY_KEY_IGNORED (422), IDEMPOTENCY_KEY_CONFLICT (422: the new key belongs to another
-        payload), MAY_BE_RESENT (409: `force` is needed) and ALREADY_STORED (409: the topic has this very record under the old key).
+        payload), MAY_BE_RESENT or CONFLICT_REJECTED (409: `force` is needed) and ALREADY_STORED (409: the topic has this very record under the old key).
       parameters:
         - $ref: "#/components/parameters/topic"
         - $ref: "#/components/parameters/position"
@@ -1562,9 +1563,9 @@ components:
           type: boolean
           nullable: true
           description: |
-            Whether the key has conflicts. It is null instead of false without
-            `dedup.conflict=dead-letter`, and if they cannot be read or may have been deleted. A conflict
-            from before the topic had that setting does not count.
+            Whether the key has conflicts. It is null instead of false with `dedup.conflict=drop`,
+            and if they cannot be read or may have been deleted. A conflict that the topic did not keep at
+            the time does not count.
         conflicts_unknown_reason: {type: string, description: "Why `has_conflicts` is null, if it is."}
         holders:
           type: array
@@ -1587,7 +1588,7 @@ components:
         more: {type: boolean, description: "Whether the end has not been reached. A page can be empty even then."}
     Conflict:
       type: object
-      required: [position, received, partition, idempotency_key, original, ts, key, value, headers, truncated]
+      required: [position, received, partition, idempotency_key, original, ts, key, value, headers, truncated, rejected]
       properties:
         position: {type: integer, format: int64, description: "The conflict's offset in its partition of `__dedup_conflicts`."}
         received: {type: integer, format: int64, description: "When the conflict was written, in Unix milliseconds."}
@@ -1613,6 +1614,7 @@ components:
               name: {$ref: "#/components/schemas/Bytes"}
               value: {$ref: "#/components/schemas/Bytes"}
         truncated: {type: boolean, description: "Whether the keys, the value or the headers are cut."}
+        rejected: {type: boolean, description: "Whether the sender got an error for the record. With `dedup.conflict=dead-letter` it got a success."}
         resend_key: {type: string, nullable: true, description: "Present only for a single conflict: the default key of a resend, or null if it is truncated. Look it up to learn whether that resend was made."}
         decoded_key: {$ref: "#/components/schemas/Decoded"}
         decoded_value: {$ref: "#/components/schemas/Decoded"}
@@ -1621,7 +1623,7 @@ components:
       properties:
         idempotency_key: {type: string, nullable: true, description: "The new key. The default is the conflict's `resend_key`. With `dedup.by=key` it is required, and becomes the record key."}
         topic_id: {type: string, description: "If given, the request fails with 409 unless the topic has this ID."}
-        force: {type: boolean, description: "Send the record although the topic may have forgotten an earlier resend. Search for its header `oncemq.resent.from` first."}
+        force: {type: boolean, description: "Send the record although it was rejected, or the topic may have forgotten an earlier resend. Search the topic for its value first."}
     ResentRecord:
       type: object
       required: [topic, partition, offset, duplicate, idempotency_key]

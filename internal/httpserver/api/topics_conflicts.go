@@ -165,6 +165,8 @@ func conflictError(err error) error {
 		return badRequest("%v", err)
 	case errors.Is(err, resend.ErrTruncated):
 		return newError(http.StatusUnprocessableEntity, "DEAD_LETTER_TRUNCATED", "%v", err)
+	case errors.Is(err, resend.ErrRejected):
+		return newError(http.StatusConflict, "CONFLICT_REJECTED", "%v; set force if the topic has this record under no key", err)
 	case errors.Is(err, resend.ErrMayBeResent):
 		return newError(http.StatusConflict, "MAY_BE_RESENT", "%v, and set force if no match has this value", err)
 	case errors.Is(err, resend.ErrAlreadyStored):

@@ -95,6 +95,26 @@ func TestResendStoresAConflictOnce(t *testing.T) {
 	c.wantResent(t, c.conflictPath(t, "resend-topic", "b"), `{"idempotency_key":"b3"}`, "=0@0")
 }
 
+func TestRejectedConflictFailsAloneAndNeedsForce(t *testing.T) {
+	t.Parallel()
+	const topic = "resend-rejected"
+	c := shared(t)
+	c.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header", "dedup.conflict=reject")
+	c.wantBatch(t, topic, 200, "0@0", line(0, "a", "40"))
+	c.wantBatch(t, topic, 422, "0@1 IDEMPOTENCY_KEY_CONFLICT 0@2", line(0, "b", "50"), line(0, "a", "99"), line(0, "c", "60"))
+
+	var conflict adminapi.Conflict
+	path := c.conflictPath(t, topic, "a")
+	if c.do(t, "GET", path, "").want(t, 200, &conflict); !conflict.Rejected || string(conflict.Value) != "99" {
+		t.Errorf("conflict = %+v, want the rejected value 99", conflict)
+	}
+
+	c.do(t, "POST", path+"/resend", `{}`).wantError(t, 409, "CONFLICT_REJECTED")
+	c.wantValues(t, topic, "partition=0", "40 50 60")
+	c.wantResent(t, path, `{"force":true}`, "0@3")
+	c.wantResent(t, path, `{"force":true}`, "=0@3")
+}
+
 func TestResendOfAnOldConflictMustBeForced(t *testing.T) {
 	t.Parallel()
 	const topic = "resend-late"
@@ -280,7 +300,7 @@ func TestKeyLookupReportsConflicts(t *testing.T) {
 	}
 
 	c.sendBatches(t, topic, []*kgo.Record{kgo.KeyStringRecord("a", "1"), kgo.KeyStringRecord("ab", "1")})
-	check("a", "without dedup.conflict=dead-letter")
+	check("a", "with dedup.conflict=drop")
 
 	c.setConfig(t, topic, "dedup.conflict", "dead-letter")
 	c.sendBatches(t, topic, []*kgo.Record{kgo.KeyStringRecord("a", "1"), kgo.KeyStringRecord("ab", "2")})
@@ -289,7 +309,7 @@ func TestKeyLookupReportsConflicts(t *testing.T) {
 	check("absent", "false")
 
 	c.setConfig(t, topic, "dedup.conflict", "drop")
-	check("a", "without dedup.conflict=dead-letter")
+	check("a", "with dedup.conflict=drop")
 	check("ab", "true")
 
 	c.setConfig(t, topic, "dedup.conflict", "dead-letter")

@@ -11,7 +11,7 @@
 //  2. A success means that the topic has this payload under the new key.
 //  3. A conflict that is known to be stored under its own key is not sent.
 //  4. Unless the caller forces it, nothing is sent if the topic may have forgotten an earlier
-//     resend.
+//     resend, or if the conflict was rejected.
 package resend
 
 import (
@@ -39,6 +39,7 @@ var (
 	ErrTruncated     = errors.New("the conflict is too large to be read whole")
 	ErrAlreadyStored = errors.New("the topic already has this record under its own idempotency key")
 	ErrMayBeResent   = errors.New("the conflict may have been sent again already, under a key that has since expired, or ended with a change of dedup.by or dedup.header")
+	ErrRejected      = errors.New("the conflict was rejected, so its sender may have sent it again under a new key")
 )
 
 // Sender resends conflicts.
@@ -60,7 +61,7 @@ type Request struct {
 	Position int64
 	// Key is the new idempotency key, or nil for DefaultKey.
 	Key []byte
-	// Force overrides ErrMayBeResent.
+	// Force overrides ErrMayBeResent and ErrRejected.
 	Force bool
 }
 
@@ -97,7 +98,15 @@ func (s *Sender) Send(ctx context.Context, r Request) (Result, error) {
 		return Result{}, err
 	}
 
-	if err := s.prepareRepeat(ctx, t, &conflict, rec, r.Force); err != nil {
+	// Force overrides both errors, so the caller must hear of both before it sets that.
+	err = s.prepareRepeat(ctx, t, &conflict, rec, r.Force)
+	if conflict.Rejected && !r.Force {
+		if err != nil {
+			return Result{}, fmt.Errorf("%w; also, %w", ErrRejected, err)
+		}
+		return Result{}, ErrRejected
+	}
+	if err != nil {
 		return Result{}, err
 	}
 	if err := t.CheckPartition(rec.partition); err != nil {

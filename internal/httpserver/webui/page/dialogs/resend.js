@@ -18,6 +18,9 @@ import { content, name } from "../lib/text.js";
  * @property {string[]} [warnings]
  */
 
+/** The errors that force overrides. */
+const forceCodes = ["MAY_BE_RESENT", "CONFLICT_REJECTED"];
+
 /**
  * @param {import("../lib/schemas.js").Topic} topic
  * @param {import("../lib/schemas.js").WholeConflict} conflict
@@ -49,6 +52,11 @@ export function openResend({ topic, topic_id, configs }, conflict, resent) {
         ],
       ),
       resent && notice("warning", "This record was already sent again under the default key."),
+      conflict.rejected &&
+        notice(
+          "warning",
+          "This record was rejected. If its sender has sent it under a new key, this stores it twice.",
+        ),
       refusedKey === (values.key ?? "") &&
         h(
           "label.check",
@@ -66,7 +74,7 @@ export function openResend({ topic, topic_id, configs }, conflict, resent) {
       try {
         last = { values, result: await send("POST", url, body) };
       } catch (error) {
-        if (error instanceof APIError && error.code === "MAY_BE_RESENT") {
+        if (error instanceof APIError && forceCodes.includes(error.code)) {
           refusedKey = key;
           values.force = ""; // each key needs its own confirmation
         }

@@ -198,7 +198,7 @@
 /** @typedef {{ partition: number, offset: number }} Place */
 /** @typedef {Place & { ts: number | null, remaining_window_ms: number }} KeyHolder */
 /** @typedef {Pick<KafkaRecord, "ts" | "key" | "value" | "headers" | "idempotency_key" | "truncated">} Contents */
-/** @typedef {Contents & { position: number, received: number, partition: number, original: Place | null }} Conflict */
+/** @typedef {Contents & { position: number, received: number, partition: number, original: Place | null, rejected: boolean }} Conflict */
 /** @typedef {Conflict & import("./records.js").DecodedParts & { resend_key: string | null }} WholeConflict */
 
 /**

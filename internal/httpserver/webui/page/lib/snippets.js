@@ -5,8 +5,8 @@
 // key, so the record is stored once however many of them run. Passwords and file names come from
 // the environment, so that a snippet can be shared.
 //
-// A Kafka response looks the same for a stored record, a duplicate and a conflict. So the programs
-// print "acknowledged", and never "stored".
+// A Kafka response looks the same for a stored record and a duplicate. So the programs print
+// "acknowledged", and never "stored".
 
 import { apiURL } from "./api.js";
 import { recommendedKeys } from "./key_configs.js";
@@ -47,7 +47,7 @@ const payload = '{"customer":7,"amount":"40.00"}';
 const idempotencyKey = "invoice-1";
 const topicExists = "the topic exists, and keeps its own settings";
 const acknowledgedNote =
-  "A duplicate is acknowledged too, and so is a conflict: see oncemq key conflicts.";
+  "A duplicate is acknowledged too. A conflict fails: see oncemq key conflicts.";
 
 /**
  * Returns the topic's settings as source text.

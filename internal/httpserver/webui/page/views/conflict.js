@@ -99,6 +99,8 @@ function resendSection(topic, conflict) {
   return h(
     "section.resend",
     {},
+    conflict.rejected &&
+      notice("info", "The sender got an error, and may have sent this record under a new key."),
     resent && notice("good", "Already sent again: ", recordLink(topic.topic, resent), "."),
     found?.error &&
       notice("warning", "Cannot tell whether it was sent again: ", errorText(found.error)),

@@ -4,7 +4,7 @@
 import { button, select } from "../components/controls.js";
 import { empty } from "../components/empty.js";
 import { icon } from "../components/icon.js";
-import { card } from "../components/layout.js";
+import { badge, card } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
 import { opener, pageSize, table } from "../components/table.js";
 import { apiURL, get } from "../lib/api.js";
@@ -110,6 +110,10 @@ function rows(name, topic, conflicts) {
       },
       { title: "Idempotency key", class: "key", cell: (c) => preview(c.idempotency_key) },
       { title: "Value", class: "payload optional", cell: (c) => preview(c.value) },
+      {
+        title: "Outcome",
+        cell: (c) => (c.rejected ? badge("neutral", "Rejected") : badge("warning", "Acknowledged")),
+      },
     ],
     conflicts,
     (c) => c.position,
@@ -135,8 +139,8 @@ function nothing({ more }, configs) {
   return empty(
     "key",
     param("key") ? "No conflicts with this key" : "No conflicts",
-    configs && configs["dedup.conflict"] !== "dead-letter"
-      ? "This topic does not keep conflicts. That needs idempotency keys with dedup.conflict=dead-letter."
+    configs && (configs["dedup.by"] === "none" || configs["dedup.conflict"] === "drop")
+      ? "This topic does not keep conflicts. That needs idempotency keys, and another dedup.conflict than drop."
       : "A conflict stays here for 30 days by default.",
   );
 }

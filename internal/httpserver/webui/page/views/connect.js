@@ -109,7 +109,7 @@ function steps({ file, command, variables }, topic) {
       h(
         "p.muted",
         {},
-        "A second run stores nothing, and another amount under the same key is kept as a ",
+        "A second run stores nothing, and another amount under the same key is rejected as a ",
         "conflict, unless the topic was created earlier with other settings. ",
         "With ACLs, this needs CREATE and WRITE on the topic ",
         name(topic),
