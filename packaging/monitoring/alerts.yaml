@@ -324,7 +324,8 @@ groups:
           summary: >-
             Node {{ $labels.instance }} rejects batches that are out of order ({{ $labels.cause }})
           description: >-
-            A producer lost a batch, or two producers share an ID. Check the application's errors.
+            A producer lost a batch, two producers share an ID, or an earlier batch was rejected.
+            Check the application's errors.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#error-45
 
       - alert: OnceMQSequenceReused
@@ -378,7 +379,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Node {{ $labels.instance }} gets known idempotency keys with other payloads
-          description: A producer reuses its keys. The log names the partition. With dedup.conflict=dead-letter, oncemq key conflicts shows the records.
+          description: >-
+            A producer reuses its keys, and those records are not stored. The log names the partition,
+            and `oncemq key conflicts` shows them. Only with dedup.conflict=reject does the producer know.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#other-alerts
 
   - name: oncemq-transactions

@@ -112,14 +112,13 @@ func checkSafeConsumer(t *testing.T, b *brokerproc.Broker, program func(page str
 // checkOutcomesOverHTTP expects the outcomes that the program's comments name.
 func checkOutcomesOverHTTP(t *testing.T, b *brokerproc.Broker, program func(page string, replacements ...string) *exec.Cmd) {
 	const section = "docs/duplicates.md#learn-the-outcome-over-http"
-	mustRun(t, b, "", "topic", "alter", "payments", "--config", "dedup.conflict=dead-letter")
 	if out, err := program(section).CombinedOutput(); err != nil || string(out) != "new\nduplicate\nconflict\n" {
 		t.Errorf("error %v and outcomes:\n%s\nwant new, duplicate and conflict", err, out)
 	}
 
-	mustRun(t, b, "", "topic", "alter", "payments", "--config", "dedup.conflict=reject")
-	if out, err := program(section).CombinedOutput(); err == nil || !strings.Contains(string(out), "HTTP Error 422") {
-		t.Errorf("with dedup.conflict=reject: error %v, want status 422\n%s", err, out)
+	mustRun(t, b, "", "topic", "alter", "payments", "--config", "dedup.conflict=dead-letter")
+	if out, err := program(section).CombinedOutput(); err != nil || string(out) != "duplicate\nduplicate\nconflict\n" {
+		t.Errorf("with dedup.conflict=dead-letter: error %v and outcomes:\n%s\nwant two duplicates and a conflict", err, out)
 	}
 }
 
