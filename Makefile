@@ -115,6 +115,7 @@ conformance-clients: all-tools
 conformance-faults: all-tools
 	$(WITH_NODE) go run ./test/conformance --failover
 	go run ./test/conformance --retries
+	$(WITH_NODE) go run ./test/conformance --conflicts
 	go run ./test/conformance --consumers
 	go run ./test/conformance --shares --clients java,franz-go
 	go run ./test/conformance/apps --only streams-eos-short

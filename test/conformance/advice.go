@@ -33,6 +33,7 @@ type advice struct {
 	//	unstable-encoder   follow the ID with fields whose order changes at each encoding
 	//	slow-callback      take longer than pacedInterval to handle the failure of the first send
 	//	idempotent         turn on idempotence in kafkajs; the others have it if they can
+	//	keep-producer      keep the producer after a failed send, in kafkajs and kafka-python
 	//	NAME=VALUE         a setting of the client
 	options string
 	// keys gives the topic and the payments idempotency keys. A payment is then sent until it is

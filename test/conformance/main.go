@@ -7,6 +7,7 @@
 //	go run ./test/conformance --security             # each login mechanism, under enforced ACLs
 //	go run ./test/conformance --compacted            # all clients read a compacted topic
 //	go run ./test/conformance --keys                 # all clients on a topic with idempotency keys
+//	go run ./test/conformance --conflicts            # what each client does after a conflict
 //	go run ./test/conformance --mirror               # all clients read across the gaps of mirrors
 //	go run ./test/conformance --failover             # the advice of docs/clients.md, in crashes
 //	go run ./test/conformance --retries              # that advice, while responses are lost
@@ -117,6 +118,7 @@ type config struct {
 	security     bool
 	compacted    bool
 	keys         bool
+	conflicts    bool
 	mirror       bool
 	failover     bool
 	retries      bool
@@ -134,7 +136,7 @@ type config struct {
 func parseFlags(args []string) (cfg config, err error) {
 	flags := flag.NewFlagSet("conformance", flag.ContinueOnError)
 	names := flags.String("clients", "", "comma-separated clients to run: "+strings.Join(clientNames(true), ", "))
-	flags.BoolVar(&cfg.all, "all", false, "run all clients, the tools and kgo, or all cases of --failover, --retries or --shares; the default clients are "+
+	flags.BoolVar(&cfg.all, "all", false, "run all clients, the tools and kgo, or all cases of --conflicts, --failover, --retries or --shares; the default clients are "+
 		strings.Join(clientNames(false), ", "))
 	flags.BoolVar(&cfg.kgo, "kgo", false, "run franz-go's own tests")
 	flags.BoolVar(&cfg.tools, "tools", false, "run Apache Kafka's command-line tools")
@@ -142,6 +144,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	flags.BoolVar(&cfg.security, "security", false, "run only the tests of logins and ACLs, with the tools and "+strings.Join(secureClients, ", "))
 	flags.BoolVar(&cfg.compacted, "compacted", false, "run only the reads of a compacted topic, by default with all clients")
 	flags.BoolVar(&cfg.keys, "keys", false, "run only the tests of idempotency keys, by default with all clients")
+	flags.BoolVar(&cfg.conflicts, "conflicts", false, "run only the reactions to a rejected conflict, with "+strings.Join(reactingClients(), ", "))
 	flags.BoolVar(&cfg.mirror, "mirror", false, "run only the reads of mirrors, by default with all clients")
 	flags.BoolVar(&cfg.failover, "failover", false, "run only the advice of docs/clients.md while nodes crash, with "+strings.Join(advisedClients(failoverAdvice), ", "))
 	flags.BoolVar(&cfg.retries, "retries", false, "run only the advice of docs/clients.md while responses are lost, with "+strings.Join(advisedClients(retryAdvice), ", "))
@@ -174,6 +177,9 @@ func (cfg config) resolve(flags *flag.FlagSet, names string) (_ config, err erro
 		return cfg, err
 	case cfg.shares:
 		cfg.clients, err = selectClients(flags, "shares", names, shareClientNames(), "all")
+		return cfg, err
+	case cfg.conflicts:
+		cfg.clients, err = selectClients(flags, "conflicts", names, reactingClients(), "all")
 		return cfg, err
 	case cfg.mirror:
 		cfg.clients, err = selectClients(flags, "mirror", names, clientNames(true))

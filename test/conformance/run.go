@@ -73,6 +73,9 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if cfg.retries {
 		return followAll(ctx, cfg, retryAdvice, maxParallel, module, dir, out)
 	}
+	if cfg.conflicts {
+		return runConflicts(ctx, cfg, module, dir, out)
+	}
 	if cfg.keys {
 		return runKeys(ctx, cfg, module, dir, out)
 	}

@@ -89,7 +89,7 @@ async function deliver(topic, list, ...options) {
   const partition = () => (options.includes('set-partition') ? nextPartition++ % deliveryPartitions : undefined)
   const send = (/** @type {kafkajs.Message[]} */ messages) =>
     advised.send({ topic, messages: messages.map((message) => ({ ...message, partition: partition() })) })
-  return deliverWith(list, options, send, replaceProducer)
+  return deliverWith(list, options, send, options.includes('keep-producer') ? undefined : replaceProducer)
 }
 
 /**

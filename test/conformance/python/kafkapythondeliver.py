@@ -25,6 +25,7 @@ def deliver(topic: str, ids: str, *options: str) -> list[str]:
     errors = [future.exception for future in futures.values() if future.failed()]
     if errors:
         print(errors, file=sys.stderr)
+    if errors and "keep-producer" not in options:
         producer.close()
         producer_for.cache_clear()
     return [payment_id for payment_id, future in futures.items() if future.succeeded()]

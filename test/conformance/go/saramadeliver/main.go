@@ -5,8 +5,10 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"strings"
 
 	"github.com/IBM/sarama"
@@ -36,10 +38,38 @@ func deliver(args []string) (_ []string, err error) {
 		}
 	}
 
+	if d.Has("together") {
+		return deliverTogether(d)
+	}
 	return d.Run(func(id string) error {
 		_, _, err := producer.SendMessage(message(d, id))
 		return err
 	}), nil
+}
+
+// deliverTogether passes all payments to one call, which keeps their order.
+func deliverTogether(d dialogue.Delivery) (acknowledged []string, err error) {
+	var messages []*sarama.ProducerMessage
+	for _, id := range d.IDs {
+		messages = append(messages, message(d, id))
+	}
+
+	var failures sarama.ProducerErrors
+	if err := producer.SendMessages(messages); err != nil && !errors.As(err, &failures) {
+		return nil, err
+	}
+	failed := make(map[*sarama.ProducerMessage]bool)
+	for _, failure := range failures {
+		fmt.Fprintln(os.Stderr, failure)
+		failed[failure.Msg] = true
+	}
+
+	for i, m := range messages {
+		if !failed[m] {
+			acknowledged = append(acknowledged, d.IDs[i])
+		}
+	}
+	return acknowledged, nil
 }
 
 // config returns the library's defaults with the advice of docs/clients.md and the options.
@@ -54,6 +84,9 @@ func config(d dialogue.Delivery) *sarama.Config {
 
 	if retries, ok := d.Properties()["Producer.Retry.Max"]; ok {
 		cfg.Producer.Retry.Max = int(dialogue.Number(retries))
+	}
+	if messages, ok := d.Properties()["Producer.Flush.MaxMessages"]; ok {
+		cfg.Producer.Flush.MaxMessages = int(dialogue.Number(messages))
 	}
 	if d.Has("trace-interceptor") {
 		cfg.Producer.Interceptors = append(cfg.Producer.Interceptors, traceInterceptor{})
