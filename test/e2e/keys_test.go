@@ -303,7 +303,9 @@ func TestKeyConflictsAreReported(t *testing.T) {
 	for name, want := range map[string]float64{
 		"oncemq_dedup_duplicates_total": 3, "oncemq_dedup_conflicts_total": 2, "oncemq_dedup_missing_keys_total": 1,
 		"oncemq_dedup_keys_without_record_key_total": 1, "oncemq_dedup_early_evictions_total": 0,
-		"oncemq_dedup_keys": 3, "oncemq_dedup_effective_window_seconds": 3600, "oncemq_stored_records_total": 4,
+		"oncemq_stored_records_total": 4,
+		// These include the partition of __dedup_conflicts that has the rejected conflict.
+		"oncemq_dedup_keys": 3 + 1, "oncemq_dedup_effective_window_seconds": 3600 + 86400,
 	} {
 		if got := brokerMetric(t, b, name); got != want {
 			t.Errorf("%s = %v, want %v", name, got, want)
