@@ -110,7 +110,7 @@ func (c *console) checkSettings() {
 	c.Click(`[aria-label="Reset retention.ms"]`, "")
 	c.submit("Reset")
 	c.shows("#toast", "Reset retention.ms.")
-	c.awaitSetting("payments", "retention.ms", "604800000")
+	c.awaitSetting("payments", "retention.ms", "-1")
 	c.visit("topics/payments/settings?changed=true")
 	c.shows("#settings td.wide code", "dedup.by")
 }
