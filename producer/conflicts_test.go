@@ -16,7 +16,7 @@ import (
 func rejectingTopic(t *testing.T, keys ...string) *oncemqtest.Cluster {
 	t.Helper()
 	cluster := oncemqtest.Start(t)
-	cluster.CreateTopicWithConfigs("t", 1, map[string]string{"dedup.by": "header", "dedup.conflict": "reject"})
+	cluster.CreateTopicWithConfigs("t", 1, map[string]string{"dedup.by": "header"})
 
 	p := open(t, cluster.BootstrapServers(), "")
 	for _, key := range keys {

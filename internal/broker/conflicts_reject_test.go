@@ -18,7 +18,7 @@ import (
 // createRejecting creates the topic t, which rejects conflicts and has the key k with the value 1.
 func (c conflictClient) createRejecting() metadata.ID {
 	c.t.Helper()
-	configs := map[string]*string{"dedup.by": new("header"), "dedup.conflict": new("reject"), "cleanup.policy": new("delete")}
+	configs := map[string]*string{"dedup.by": new("header"), "cleanup.policy": new("delete")}
 	r, err := c.Admin.CreateTopic(c.t.Context(), 1, 3, configs, "t")
 	c.want("create", err, nil)
 

@@ -224,7 +224,7 @@ func (c countingCluster) NewSender(topic Topic) (Sender, error) {
 }
 
 func TestRejectedConflictsNeedNoNewConnections(t *testing.T) {
-	shop, site := newShop(t), newSite(t, "dedup.conflict=reject")
+	shop, site := newShop(t), newSite(t)
 	for _, key := range []string{"a1", "b1", "b2"} {
 		site.produce(key, "first")
 	}

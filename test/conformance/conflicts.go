@@ -151,7 +151,7 @@ func storeOriginal(ctx context.Context, cli commandLine, dir, id string) error {
 	if err := os.WriteFile(file, []byte(originalValue+"\n"), 0o644); err != nil {
 		return fmt.Errorf("write the record: %w", err)
 	}
-	if _, err := cli.oncemq(ctx, "topic create -p 1 --config dedup.by=key --config dedup.conflict=reject "+paymentsTopic); err != nil {
+	if _, err := cli.oncemq(ctx, "topic create -p 1 --config dedup.by=key "+paymentsTopic); err != nil {
 		return err
 	}
 	_, err := cli.oncemq(ctx, "produce "+paymentsTopic+" -k "+id+" -f "+file)

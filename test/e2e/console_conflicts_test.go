@@ -133,7 +133,7 @@ func (c *console) checkResendByKey() {
 
 // checkRejectedConflict sends a conflict whose sender got an error, which needs force.
 func (c *console) checkRejectedConflict() {
-	c.createTopic("rejecting", 1, 3, "dedup.by", "key", "dedup.conflict", "reject")
+	c.createTopic("rejecting", 1, 3, "dedup.by", "key")
 	c.produce(&kgo.Record{Topic: "rejecting", Key: []byte("a"), Value: []byte("40")})
 	conflict := &kgo.Record{Topic: "rejecting", Key: []byte("a"), Value: []byte("99")}
 	if err := c.client.ProduceSync(c.ctx, conflict).FirstErr(); err == nil {

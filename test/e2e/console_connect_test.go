@@ -47,15 +47,21 @@ func (c *console) chooseSnippet(client, topic string) {
 // runScript runs commands that must all succeed, and returns their output. They may download.
 func runScript(t *testing.T, dir, script string, env ...string) string {
 	t.Helper()
+	out, err := tryScript(t, dir, script, env...)
+	if err != nil {
+		t.Fatalf("%s\n%v\n%s", script, err, out)
+	}
+	return out
+}
+
+// tryScript is runScript for a script that may fail.
+func tryScript(t *testing.T, dir, script string, env ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "sh", "-e", "-c", script)
 	cmd.Dir, cmd.Env = dir, append(os.Environ(), env...)
 	out, err := cmd.CombinedOutput()
-	if err != nil {
-		t.Fatalf("%s\n%v\n%s", script, err, out)
-	}
-	return string(out)
+	return string(out), err
 }
 
 // A new user has no right on the cluster, and sees no topic.
@@ -207,8 +213,9 @@ func (c *console) checkSnippetConflict(dir, topic string, admin func(args ...str
 	}
 
 	const amount = "999.00"
-	if out := c.runSnippet(dir, amount, env); strings.Contains(out, "stored at") {
-		c.t.Errorf("topic %s: the snippet reports a conflicting payment as stored:\n%s", topic, out)
+	out, err := tryScript(c.t, dir, c.prepareSnippet(dir, amount), env...)
+	if err == nil && !strings.Contains(out, "IDEMPOTENCY_KEY_CONFLICT") { // curl only prints the error
+		c.t.Errorf("topic %s: the snippet does not report the conflict:\n%s", topic, out)
 	}
 	if conflicts := admin("key", "conflicts", topic, "--json"); !strings.Contains(conflicts, amount) {
 		c.t.Errorf("topic %s: conflicts = %q, want the payment of %s", topic, conflicts, amount)
@@ -218,6 +225,12 @@ func (c *console) checkSnippetConflict(dir, topic string, admin func(args ...str
 // runSnippet follows the page's steps in dir with the given amount in the payment, and returns
 // their output. If dir exists, it has the libraries, and only the last command runs.
 func (c *console) runSnippet(dir, amount string, env []string) string {
+	c.t.Helper()
+	return runScript(c.t, dir, c.prepareSnippet(dir, amount), env...)
+}
+
+// prepareSnippet writes the page's program into dir, and returns the commands that run it.
+func (c *console) prepareSnippet(dir, amount string) string {
 	c.t.Helper()
 	copied := func(button string) string { return strings.ReplaceAll(c.copied(button), snippetAmount, amount) }
 	script, file := copied("Copy commands"), c.Texts("#connect .program h3 code")
@@ -231,5 +244,5 @@ func (c *console) runSnippet(dir, amount string, env []string) string {
 			c.t.Errorf("gofmt changes the program:\n%s", program)
 		}
 	}
-	return runScript(c.t, dir, script, env...)
+	return script
 }

@@ -89,7 +89,7 @@ func TestProducePrintsOutcomesInInputOrder(t *testing.T) {
 func TestProduceFailsOnlyTheLineOfARejectedConflict(t *testing.T) {
 	t.Parallel()
 	b, topic := sharedBroker(t), freshName()
-	mustRun(t, b, "", "topic", "create", topic, "-p", "2", "--idempotency-keys", "--config", "dedup.conflict=reject")
+	mustRun(t, b, "", "topic", "create", topic, "-p", "2", "--idempotency-keys")
 
 	var input strings.Builder
 	for i, id := range []int{1, 2, 3, 4, 1, 5, 6} {

@@ -46,7 +46,7 @@ func TestResolveAConflict(t *testing.T) {
 
 func TestResendOfARejectedConflictNeedsForce(t *testing.T) {
 	cluster := oncemqtest.Start(t)
-	cluster.CreateTopicWithConfigs("t", 1, map[string]string{"dedup.by": "header", "dedup.conflict": "reject"})
+	cluster.CreateTopicWithConfigs("t", 1, map[string]string{"dedup.by": "header"})
 	p, err := producer.New(map[string]string{"bootstrap.servers": cluster.BootstrapServers()})
 	if err != nil {
 		t.Fatal(err)

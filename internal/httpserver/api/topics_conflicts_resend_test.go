@@ -99,7 +99,7 @@ func TestRejectedConflictFailsAloneAndNeedsForce(t *testing.T) {
 	t.Parallel()
 	const topic = "resend-rejected"
 	c := shared(t)
-	c.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header", "dedup.conflict=reject")
+	c.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header")
 	c.wantBatch(t, topic, 200, "0@0", line(0, "a", "40"))
 	c.wantBatch(t, topic, 422, "0@1 IDEMPOTENCY_KEY_CONFLICT 0@2", line(0, "b", "50"), line(0, "a", "99"), line(0, "c", "60"))
 
