@@ -27,14 +27,22 @@ func getSession(c *call) (any, error) {
 	if err := c.admin().CheckTransactions(c.ctx, c.local()); err == nil || errors.Is(err, adminclient.ErrNoTransactions) {
 		transactions = new(err == nil)
 	}
+
+	// In doubt, the console adds the settings that are safe with either kind of defaults.
+	ctx, cancel := c.partial()
+	defer cancel()
+	earlier, err := c.admin().HasEarlierDefaults(ctx)
+	earlier = earlier || err != nil
+
 	return struct {
-		Principal      security.Principal `json:"principal"`
-		Node           int32              `json:"node"`
-		Version        string             `json:"version"`
-		ClusterID      string             `json:"cluster_id"`
-		Transactions   *bool              `json:"transactions"`
-		SchemaRegistry bool               `json:"schema_registry"`
-	}{c.caller.Principal, cfg.NodeID, cfg.Version, cfg.ClusterID, transactions, cfg.Schemas != nil}, nil
+		Principal       security.Principal `json:"principal"`
+		Node            int32              `json:"node"`
+		Version         string             `json:"version"`
+		ClusterID       string             `json:"cluster_id"`
+		Transactions    *bool              `json:"transactions"`
+		SchemaRegistry  bool               `json:"schema_registry"`
+		EarlierDefaults bool               `json:"earlier_defaults"`
+	}{c.caller.Principal, cfg.NodeID, cfg.Version, cfg.ClusterID, transactions, cfg.Schemas != nil, earlier}, nil
 }
 
 // getCluster asks only this node, which reports on the others and responds within about a second.

@@ -798,6 +798,7 @@ components:
         cluster_id: {type: string}
         transactions: {type: boolean, nullable: true, description: "Whether transactions are turned on, or have been used before."}
         schema_registry: {type: boolean, description: "Whether this node has a schema registry, with which it decodes records."}
+        earlier_defaults: {type: boolean, description: "False if a new topic gets the defaults of cluster version 6, with which `dedup.by=header` alone is safe."}
     ListenerList:
       type: object
       required: [listeners]

@@ -24,6 +24,9 @@ export const rates = new History();
 /** @type {number | null} That of the last response. A user may lack the right to read it. */
 export let clusterVersion = null;
 
+/** Whether a new topic may get the defaults from before cluster version 6, by the last session. */
+export let earlierDefaults = true;
+
 /** How many responses in a row have reported a problem. */
 let unhealthyResponses = 0;
 
@@ -53,11 +56,14 @@ export function useShared(watched, range) {
  * @property {string} version
  * @property {boolean | null} transactions
  * @property {boolean} schema_registry
+ * @property {boolean} earlier_defaults
  */
 
 /** @returns {Session | null} Refreshed, because a load balancer or an upgrade can change it. */
 export function useSession() {
-  return use(apiURL(["session"]), 30_000).data;
+  const session = use(apiURL(["session"]), 30_000).data;
+  earlierDefaults = session?.earlier_defaults ?? true;
+  return session;
 }
 
 /** Whether a problem has outlasted one response, which a new topic's first election does not. */

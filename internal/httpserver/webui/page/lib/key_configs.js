@@ -1,7 +1,7 @@
 // @ts-check
 // The topic settings with which the console's forms and snippets turn on idempotency keys.
 
-import { clusterVersion } from "./cluster.js";
+import { earlierDefaults } from "./cluster.js";
 
 /** @typedef {Record<string, string | undefined>} Configs A setting that is absent has its default. */
 
@@ -47,13 +47,12 @@ const protections = {
  */
 
 /**
- * Returns the settings of a topic that is created now. If the user may not read the cluster version,
- * the weaker defaults are assumed.
+ * Returns the settings of a topic that is created now.
  *
  * @returns {Settings}
  */
 export function newTopic() {
-  return (clusterVersion ?? 0) < 6 ? { earlier_defaults: earlierKeyDefaults } : {};
+  return earlierDefaults ? { earlier_defaults: earlierKeyDefaults } : {};
 }
 
 /**
