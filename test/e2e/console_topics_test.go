@@ -80,7 +80,7 @@ func (c *console) checkProduce() {
 	consumer.Close()
 
 	c.Click(".tabs a", "Idempotency keys")
-	c.shows("#keys tbody tr", "0 0 1 d 0 0 0 0", "1 1 1 d 1 1 1 0", "2 0 1 d 0 0 0 0")
+	c.shows("#keys tbody tr", "0 0 30 d 0 0 0 0", "1 1 30 d 1 1 1 0", "2 0 30 d 0 0 0 0")
 	c.mentions("#keys header", "the header idempotency-key")
 	c.mentions("#keys", "Keys count per partition")
 	c.inspect("keys")
@@ -112,7 +112,7 @@ func (c *console) checkSettings() {
 	c.shows("#toast", "Reset retention.ms.")
 	c.awaitSetting("payments", "retention.ms", "-1")
 	c.visit("topics/payments/settings?changed=true")
-	c.shows("#settings td.wide code", "dedup.by")
+	c.shows("#settings td.wide code", "dedup.by", "dedup.conflict", "dedup.header.match", "dedup.missing", "dedup.scope")
 }
 
 // checkProducersAndDuplicates sends six batches of two records, and one of them again.
@@ -144,7 +144,7 @@ func (c *console) checkProducersAndDuplicates() {
 	c.shows("dialog .notice:has(b)") // the cluster has no transactions yet
 	c.Click("[name=recommended]", "")
 	c.Click("[name=by] option", "By record key")
-	c.mentions("dialog", "later records are dropped")
+	c.mentions("dialog", "later records are not stored")
 	c.submit("Turn on")
 	c.mentions("#keys header", "its record key")
 	c.shows("#keys button") // the recommended settings would replace these keys

@@ -42,7 +42,9 @@ func withConflictCluster(t *testing.T, replication int16, test func(*testing.T, 
 		c := &conflictCluster{Cluster: nodetest.StartClusterWith(t, 3, func(cfg *node.Config) { cfg.Settings.OffsetsReplication = replication })}
 		defer c.StopAll()
 		c.topic = c.Create(1, node.NewTopic{Name: "payments", Assignment: [][]int32{{1}, {2}, {3}},
-			Settings: map[string]string{"dedup.by": "key", "dedup.conflict": "dead-letter", "max.message.bytes": "8000000"}})
+			Settings: map[string]string{
+				"dedup.by": "key", "dedup.conflict": "dead-letter", "dedup.scope": "partition", "max.message.bytes": "8000000",
+			}})
 		c.receiver = c.Leader(c.Node(1).Topics().ConflictsTopic(), deadletter.ConflictsPartition(c.topic.ID))
 		c.sender, c.third = nodetest.OtherTwo(c.receiver)
 		c.want(nil, "a=1")

@@ -184,7 +184,7 @@ func TestKeysAreForgottenExactlyWhenTheirSourceChanged(t *testing.T) {
 				c := nodetest.StartCluster(t, 3)
 				defer c.StopAll()
 				topic := c.CreateOn("payments", on.Set, 1, 2, 3)
-				nodetest.PutKeys(t, c.Node(1), topic, 0, 2, []byte("wrong"))
+				nodetest.PutKeys(t, c.Node(1), topic, 0, 2, []byte("value"))
 				for _, change := range test.changes {
 					if err := c.Node(2).AlterTopic(t.Context(), topic, change); err != nil {
 						t.Fatal(err)
@@ -198,7 +198,7 @@ func TestKeysAreForgottenExactlyWhenTheirSourceChanged(t *testing.T) {
 					c.StopAll()
 					c.StartAll()
 					leader := c.Node(c.Leader(topic, 0))
-					nodetest.PutKeys(t, leader, topic, 0, 2, []byte("corrected"))
+					nodetest.PutKeys(t, leader, topic, 0, 2, []byte("value"))
 					nodetest.CheckStored(t, leader, topic, want...)
 				}
 			})

@@ -25,8 +25,11 @@ func CompactedSoon() map[string]string {
 	return map[string]string{"cleanup.policy": "compact", "max.compaction.lag.ms": "1000"}
 }
 
-// DedupByHeader are topic settings that take idempotency keys from a header.
-func DedupByHeader() map[string]string { return map[string]string{"dedup.by": "header"} }
+// DedupByHeader are topic settings that take idempotency keys from a header. The topic also
+// accepts records without one, such as those of SendNumbered.
+func DedupByHeader() map[string]string {
+	return map[string]string{"dedup.by": "header", "dedup.missing": "store"}
+}
 
 // Create creates a topic with the default replication factor.
 func Create(t testing.TB, n *Node, name string, partitions int32) *metadata.Topic {

@@ -116,7 +116,7 @@ function modeHint(by, configs) {
   if (by === "header")
     return ["Producers name each operation in the header ", name(keyHeader(configs)), "."];
   if (by === "key")
-    return "Only for record keys that occur once. With a customer ID as the key, that customer's later records are dropped.";
+    return "Only for record keys that occur once. With a customer ID as the key, that customer's later records are not stored.";
   if (by === "content") return "Two real payments that look alike are stored once.";
   return "Without keys, a record that an application sends twice is stored twice.";
 }
