@@ -19,7 +19,7 @@ const (
 	copiesDropped = "copies dropped because another partition has their key"
 )
 
-var topicScope = map[string]string{"dedup.by": "header"}
+var topicScope = map[string]string{"dedup.by": "header", "dedup.scope": "topic"}
 
 // raced is a racedTopic. Its clients must end with readAll.
 type raced struct{ *drillTopic }

@@ -57,7 +57,8 @@ func (s *keyScenario) newKey() int64 { return s.serial.Add(1) }
 // send makes one patient attempt.
 func (s *keyScenario) send(to nodeID, partition int32, key int64) *op {
 	producer, _ := s.newProducer(to)
-	return s.produce(to, s.raced.topic, partition, record{producer: producer, value: key, key: fmt.Sprint(key), timeout: adminTimeout})
+	r := record{producer: producer, value: key, key: fmt.Sprint(key), padding: usualPadding(key), timeout: adminTimeout}
+	return s.produce(to, s.raced.topic, partition, r)
 }
 
 func (s *keyScenario) wantAck(o *op, within time.Duration) {
