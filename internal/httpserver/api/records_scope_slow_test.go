@@ -16,7 +16,7 @@ func TestDuplicateNamesItsOriginalEvenAfterLostResponses(t *testing.T) {
 	const topic = "originals"
 	var losses atomic.Int32
 	c := shared(t).withLosses(t, func([]byte) bool { return losses.Add(-1) >= 0 })
-	c.recordTopic(t, topic, oneOnEachNode, "dedup.by=header", "dedup.scope=topic")
+	c.recordTopic(t, topic, oneOnEachNode, "dedup.by=header", "dedup.conflict=drop")
 	c.wantOriginal(t, topic, `{"value":0,"partition":2}`, "first", "new")
 	c.wantOriginal(t, topic, `{"value":1,"partition":2}`, "a", "new")
 	for _, x := range []struct{ partition, losses int32 }{{2, 0}, {2, 1}, {0, 0}, {1, 1}, {1, 3}} {
