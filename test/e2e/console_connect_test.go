@@ -78,6 +78,9 @@ func TestConsoleFirstRecord(t *testing.T) {
 			c.chooseSnippet("curl", c.input)
 			c.inspect("first-record-curl")
 			script := c.copied("Copy commands")
+			if !strings.Contains(script, `"configs":{"dedup.by":"header"}`) {
+				t.Errorf("the snippet needs more settings than dedup.by:\n%s", script)
+			}
 			if strings.Contains(script, consolePassword) {
 				t.Errorf("the snippet has the password:\n%s", script)
 			}

@@ -153,7 +153,7 @@ func checkSlowFollowerIsBehind(t *testing.T, events []Event) {
 func checkKeysAreTaught(t *testing.T, events []Event) {
 	for _, want := range []string{
 		"topic create payments --idempotency-keys", "accepts no new key", "to partition 1", "finds key in partition 0",
-		"finds a conflict", "rejects with INVALID_RECORD", "finds partition 0, offset 0",
+		"finds a conflict", "rejects with INVALID_RECORD", "conflict: 45.00 for invoice-1", "finds partition 0, offset 0",
 	} {
 		if !slices.ContainsFunc(events, func(e Event) bool { return strings.Contains(e.Text, want) }) {
 			t.Errorf("no event says %q", want)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/adminclient"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/keylookup"
 )
 
@@ -36,7 +37,7 @@ var withKeys = script{
 		if err := s.sendToAddedPartition(admin); err != nil {
 			return err
 		}
-		if err := s.sendConflict(); err != nil {
+		if err := s.sendConflict(admin); err != nil {
 			return err
 		}
 		return s.lookUpKey(client)
@@ -66,8 +67,8 @@ func (s *scene) sendToAddedPartition(admin *adminclient.Client) error {
 	return s.complete(p)
 }
 
-// sendConflict sends a known key with another amount, which the leader must reject.
-func (s *scene) sendConflict() error {
+// sendConflict sends a known key with another amount, and reads the rejected conflict back.
+func (s *scene) sendConflict(admin *adminclient.Client) error {
 	s.note("Producer B sends %s with another amount, %s. That is a conflict.", conflicting.Invoice, conflicting.Amount)
 	p, err := s.producer("B", keyed)
 	if err != nil {
@@ -81,6 +82,18 @@ func (s *scene) sendConflict() error {
 	case !errors.Is(err, kerr.InvalidRecord):
 		return err
 	}
+
+	page, err := admin.Conflicts(s.ctx, adminapi.ConflictsArguments{
+		Topic: topicName, Limit: adminapi.ConflictsMax, MaxBytes: adminapi.ConflictPageBytesMax,
+	})
+	if err != nil {
+		return fmt.Errorf("read the conflicts: %w", err)
+	}
+	if len(page.Conflicts) != 1 || paymentOf(page.Conflicts[0].Value) != conflicting {
+		s.violations = append(s.violations, "The conflict should be kept once.")
+		return nil
+	}
+	s.note(`"oncemq key conflicts %s" shows the conflict: %s for %s.`, topicName, conflicting.Amount, conflicting.Invoice)
 	return nil
 }
 
