@@ -255,7 +255,7 @@ func (c *Cluster) Leader(topic string, partition int32) (node int) {
 }
 
 // Records returns the records that a consumer would read from a topic now, ordered by partition and
-// offset. They include every record that was acknowledged with acks=all. Of transactions, they show
+// offset. They include every record that was acknowledged. Of transactions, they show
 // what read_committed does, so a commit appears a moment after it has returned. Records waits as
 // [Cluster.Leader] does, and holds the whole topic in memory. It fails if the topic does not exist,
 // so call [Cluster.CreateTopic] first in a test that polls or that expects no records.

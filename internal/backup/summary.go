@@ -11,7 +11,7 @@ import (
 type Summary struct {
 	ClusterID string `json:"cluster_id"` // the cluster that was backed up
 	// AsOf is the start of the last run, by the clock of its machine. The backup has all that was
-	// acknowledged with acks=all before then, except in stale partitions.
+	// acknowledged before then, except in stale partitions.
 	AsOf time.Time `json:"as_of"`
 	// Topics is the number of topics. Like the next two counts, it leaves out __consumer_offsets
 	// and __transaction_state.

@@ -41,7 +41,7 @@ func Command() *cobra.Command {
 		Use:   "backup DIR",
 		Short: "Copy a running cluster into a directory",
 		Long: `Copy the topics, configs, records and committed offsets of a running cluster into a directory on
-this machine. The backup has everything that was acknowledged with acks=all before the command
+this machine. The backup has everything that was acknowledged before the command
 started, and anything later may be missing. Static settings, from flags and config files, are not
 included.
 

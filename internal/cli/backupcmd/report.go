@@ -33,7 +33,7 @@ func describeCoverage(s backup.Summary) []string {
 		}
 	}
 	lines := appendList([]string{
-		"The backup has the topics, configs, committed offsets and retained records that were acknowledged with acks=all before " + s.AsOf.Format(time.RFC3339) + ".",
+		"The backup has the topics, configs, committed offsets and retained records that were acknowledged before " + s.AsOf.Format(time.RFC3339) + ".",
 		"Anything later may be missing; --json lists the end offset of each partition.",
 	}, "Exceptions, which were unavailable, just being created or deleted:", stale)
 	if s.TornTransactions {

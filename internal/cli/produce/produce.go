@@ -44,7 +44,7 @@ import (
 
 const produceHelp = `Send each line of stdin, or of a file, as a record to an existing topic.
 
-Exit code 0 means that every record is acknowledged. With the default acks=all, the record is then
+Exit code 0 means that every record is acknowledged. Except with acks=0, the record is then
 stored and fsynced, unless the topic has dedup.by and already knows the record's idempotency key.
 Such a record is acknowledged and dropped. If its record key or value differs, that is a conflict,
 which the topic rejects by default. Only that line fails: the command names it, sends the other lines

@@ -38,7 +38,7 @@ const createHelp = `Create a topic. On success, every partition has a leader and
 A name has 1 to 249 letters, digits, dots, underscores and hyphens. Partitions can be added later,
 but that changes which partition a key maps to. Each partition has --replication-factor replicas on
 different brokers. With three replicas and the default min.insync.replicas, one broker can fail
-without an outage or the loss of acks=all records.
+without an outage or the loss of acknowledged records.
 
 With --config min.insync.replicas=N, an acks=all request succeeds once N replicas have fsynced its
 records. A majority is always required.
