@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/cluster/producerlimit"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
@@ -111,6 +112,11 @@ func (h *metadataHost) RecoveringReplicas() int {
 
 // Rules implements partition.Host.
 func (h *metadataHost) Rules() uint16 { return newestRules(h.metadata.View()) }
+
+// RecordsAppendTimes implements partition.Host.
+func (h *metadataHost) RecordsAppendTimes() bool {
+	return h.metadata.View().Version() >= metadata.Version6
+}
 
 // clockHost tells a partition how far the node's clock is from the cluster's.
 type clockHost struct {

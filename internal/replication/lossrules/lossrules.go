@@ -88,6 +88,7 @@ func (Rules) Rewind(later snapshot.Snapshot, start batch.Offset, loss raftlog.Lo
 	s.Transactions = s.Transactions.Rewind(start)
 	s.Gaps = s.Gaps.Rewind(start)
 	s.Shares.Rewind(start)
+	s.AppendTimes = s.AppendTimes.UpTo(start)
 	return s, nil
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/lostrange"
+	"github.com/oncemq/oncemq/internal/replication/appendtimes"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/sections"
@@ -80,6 +81,12 @@ func (s *state) Apply(e seglog.Entry, h batch.Header) error {
 		var err error
 		s.Lost, err = lostrange.Parse(e.Data)
 		return err
+	case seglog.KindAppendTime:
+		point, err := appendtimes.ParsePoint(e.Data)
+		if err != nil {
+			return err
+		}
+		s.AppendTimes = s.AppendTimes.With(point)
 	case seglog.KindShare:
 		frame, err := sharestate.ParseFrame(e.Data)
 		if err != nil {
@@ -143,6 +150,7 @@ func (s *state) applyTransactionCommand(e seglog.Entry) error {
 		logStart := batch.Offset(binary.BigEndian.Uint64(e.Data))
 		s.Transactions.DropBefore(logStart)
 		s.Gaps.SetLogStart(logStart)
+		s.AppendTimes = s.AppendTimes.From(logStart)
 	}
 	return nil
 }

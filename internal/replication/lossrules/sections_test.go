@@ -42,6 +42,22 @@ func TestRewindForgetsWhatShareGroupsHaveFinishedLater(t *testing.T) {
 	}
 }
 
+// New records that reuse the offsets must not get the append times of the lost ones.
+func TestRewindForgetsLaterAppendTimes(t *testing.T) {
+	example := sectiontest.Example(t)
+	rules := Rules{Version: dedupe.RulesVersion}
+	later := snapshot.Snapshot{NextOffset: 9, Sections: example.Encode(), Body: rules.Empty()}
+
+	noEntries := func(func(seglog.Entry, batch.Header) error) error { return nil }
+	rewound, err := rules.Rewind(later, example.AppendTimes.End()-1, raftlog.Loss{}, noEntries)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := rewound.(*state).AppendTimes; len(got) != 0 {
+		t.Errorf("append times = %v, want none", got)
+	}
+}
+
 // Rewinding over an entry changes only the section that the entry sets, and its replay restores that.
 func TestRewindAndReplayKeepEverySection(t *testing.T) {
 	example := sectiontest.Example(t)
@@ -56,6 +72,7 @@ func TestRewindAndReplayKeepEverySection(t *testing.T) {
 	}{
 		{seglog.Entry{Kind: seglog.KindEmpty}, example},
 		{seglog.Entry{Kind: seglog.KindLostRange, Data: example.Lost.AppendTo(nil)}, example},
+		{seglog.Entry{Kind: seglog.KindAppendTime, Data: example.AppendTimes[0].AppendTo(nil)}, example},
 		{seglog.Entry{Kind: seglog.KindCompact, Data: example.Compaction.AppendTo(nil)}, uncompacted},
 	} {
 		walk := func(visit func(seglog.Entry, batch.Header) error) error { return visit(c.entry, batch.Header{}) }

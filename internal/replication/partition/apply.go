@@ -102,6 +102,7 @@ func (sm *stateMachine) applyBatch(now time.Time, e *pb.Entry, frame *keyrules.K
 	sm.highWatermark = h.NextOffset()
 	sm.next = max(sm.next, sm.highWatermark) // a leader's proposals may be further ahead
 	sm.segmentAge.add(h, now, sm.table.Clock())
+	sm.appendTimes.latest = now
 
 	if frame != nil {
 		sm.addKeys(*frame, h)

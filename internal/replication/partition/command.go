@@ -63,6 +63,7 @@ var decoders = map[seglog.Kind]func(payload []byte) (command, error){
 	seglog.KindAborted:         decodeAborted,
 	seglog.KindShare:           decodeShare,
 	seglog.KindLostRange:       decodeLostRange,
+	seglog.KindAppendTime:      decodeAppendTime,
 }
 
 // appliedObserver is a command with more to do on the replica that staged it, after apply. leads is
@@ -91,6 +92,15 @@ func decodeNumber(payload []byte) (int64, error) {
 func (sm *stateMachine) stageCommand(c command) {
 	data := raftlog.EncodeCommand(c.kind(), c.appendTo(nil))
 	sm.addToProposal(data, inFlight{base: sm.next, next: sm.next, command: c})
+}
+
+// commandInFlight reports whether this replica has proposed a command of a kind, and not yet
+// applied it.
+func (sm *stateMachine) commandInFlight(kind seglog.Kind) (found bool) {
+	sm.flight.eachUnapplied(func(f *inFlight) {
+		found = found || f.command != nil && f.command.kind() == kind
+	})
+	return found
 }
 
 func (sm *stateMachine) applyCommand(now time.Time, encoded raftlog.Command) error {

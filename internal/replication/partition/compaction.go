@@ -77,11 +77,11 @@ func (r *Replica) timestampAt(offset, high batch.Offset) int64 {
 // checkCompaction acts on decideCompaction. One compact entry is in flight at a time, so every
 // decision starts from the applied state.
 func (sm *stateMachine) checkCompaction(now time.Time, check compactionCheck) {
-	if !sm.raft.Ready() || sm.compactionInFlight() {
+	if !sm.raft.Ready() || sm.commandInFlight(seglog.KindCompact) {
 		return
 	}
 	runs, manifest := storedRuns(sm.raft.Log())
-	sm.appendTimes.fill(now, runs)
+	sm.appendTimes.date(now, sm.highWatermark, runs)
 
 	in := compactionInput{
 		settings:     sm.settings.Compaction,
@@ -126,7 +126,7 @@ func (sm *stateMachine) checkCompaction(now time.Time, check compactionCheck) {
 // proposeLowerCompactionMark lets a new leader serve the offsets that it withholds but whose
 // tombstones still exist.
 func (sm *stateMachine) proposeLowerCompactionMark(time.Time) {
-	if sm.raft.Ready() && !sm.compactionInFlight() {
+	if sm.raft.Ready() && !sm.commandInFlight(seglog.KindCompact) {
 		sm.proposeCompaction(lowerCompactionMark(sm.compaction, sm.cleaned()))
 	}
 }
@@ -137,13 +137,6 @@ func (sm *stateMachine) proposeCompaction(next sections.Compaction) {
 		sm.stageCommand(compactCommand{next})
 	}
 	sm.proposeStaged()
-}
-
-func (sm *stateMachine) compactionInFlight() (found bool) {
-	sm.flight.eachUnapplied(func(f *inFlight) {
-		found = found || f.command != nil && f.command.kind() == seglog.KindCompact
-	})
-	return found
 }
 
 // compactCommand sets the compaction target, the compaction mark and the tombstone floor.

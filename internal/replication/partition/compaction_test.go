@@ -288,6 +288,7 @@ func TestRetentionOfPrefix(t *testing.T) {
 	defer func() { s.close() }()
 	for _, records := range []string{"a=1 x=1", "b=1", "c=1 d=1 e=1", "x=2"} {
 		s.put(records)
+		s.maintain(raftgroup.TaskRetention)
 		s.clock.Advance(time.Hour)
 	}
 	s.compact()

@@ -5,16 +5,19 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/appendtimes"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // LogExtent describes the prefix files and segments of a partition at one moment.
 type LogExtent struct {
 	replica *Replica
-	// runs is the result of storedRuns, and starts with this many prefix files.
+	// runs is the result of storedRuns after appendTimes.date, and starts with this many prefix files.
 	runs                       []seglog.SegmentInfo
 	files                      int
 	start, clean, target, high batch.Offset
+	latest                     int64 // see LatestTimestamp
+	timeline                   appendtimes.Timeline
 }
 
 // Extent returns what the partition stores; ok is false unless this replica leads.
@@ -23,17 +26,24 @@ func (r *Replica) Extent() (e LogExtent, ok bool) {
 	if !status.Ready {
 		return LogExtent{}, false
 	}
-	r.mu.Lock()
-	times := r.appendTimes
-	r.mu.Unlock()
+
 	runs, manifest := storedRuns(r.sm.raft.Log())
-	times.fill(r.clock.Now(), runs)
+	latest := latestTimestamp(runs)
+	status.appendTimes.date(r.clock.Now(), status.HighWatermark, runs)
+	if latest < 0 {
+		latest = latestTimestamp(runs)
+	}
+
 	return LogExtent{
-		replica: r, runs: runs, files: len(manifest.Files),
-		start:  status.LogStart,
-		clean:  manifest.CleanPoint,
-		target: status.Compaction.Target,
-		high:   status.HighWatermark,
+		replica:  r,
+		runs:     runs,
+		files:    len(manifest.Files),
+		latest:   latest,
+		timeline: status.appendTimes.recorded,
+		start:    status.LogStart,
+		clean:    manifest.CleanPoint,
+		target:   status.Compaction.Target,
+		high:     status.HighWatermark,
 	}, true
 }
 
@@ -49,10 +59,12 @@ func (e LogExtent) ExpiredBefore(s *Settings, now time.Time) batch.Offset {
 }
 
 // LatestTimestamp returns the highest timestamp of the last segment or prefix file that has one, in
-// Unix milliseconds, or -1.
-func (e LogExtent) LatestTimestamp() int64 {
-	for _, run := range slices.Backward(e.runs) {
-		if run.NextOffset > run.FirstOffset && run.MaxTimestamp >= 0 {
+// Unix milliseconds. If none has, it returns the time of the last append, or -1 without records.
+func (e LogExtent) LatestTimestamp() int64 { return e.latest }
+
+func latestTimestamp(runs []seglog.SegmentInfo) int64 {
+	for _, run := range slices.Backward(runs) {
+		if hasRecords(run) && run.MaxTimestamp >= 0 {
 			return run.MaxTimestamp
 		}
 	}
@@ -98,13 +110,26 @@ func (e LogExtent) withRecordBytes() []seglog.SegmentInfo {
 // Unix milliseconds, from offset from on in the first prefix file that has such offsets. It returns
 // 0 if there are none or the file cannot be read. Passes merge new records into old files, so a
 // whole file may never expire.
+//
+// Only the timeline can tell when these batches were appended. Below cluster version 6 there is
+// none, and their timestamps decide alone.
 func (e LogExtent) expiredInFile(s *Settings, wall int64, from batch.Offset) batch.Offset {
 	at := slices.IndexFunc(e.runs[:e.files], func(f seglog.SegmentInfo) bool { return f.NextOffset > from })
 	if at < 0 || s.Retention < 0 || s.Compaction.NoDelete {
 		return 0
 	}
+
+	cutoff := wall - s.Retention.Milliseconds()
+	limit := e.runs[at].NextOffset
+	if e.replica.host.RecordsAppendTimes() {
+		limit = min(limit, e.timeline.AppendedBefore(cutoff))
+	}
+	if limit <= from {
+		return 0
+	}
+
 	store, newest := e.replica.prefix, int64(-1)
-	end, err := store.FindTime(from, e.runs[at].NextOffset, wall-s.Retention.Milliseconds())
+	end, err := store.FindTime(from, limit, cutoff)
 	if err == nil {
 		newest, err = store.NewestTime(from, end)
 	}

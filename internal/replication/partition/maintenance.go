@@ -101,9 +101,6 @@ func (r *Replica) runMaintenance(now time.Time) {
 		r.args.mu.Unlock()
 		r.sm.checkRetention(now, check)
 		r.sm.raft.RequestSweep()
-		r.mu.Lock()
-		r.appendTimes = r.sm.appendTimes
-		r.mu.Unlock()
 	}
 	if tasks&(raftgroup.TaskExpireProducers|raftgroup.TaskRetention) != 0 {
 		r.sm.maintainKeys(now)

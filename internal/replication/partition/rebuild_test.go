@@ -70,7 +70,7 @@ func (r *rebuilt) visit(index seglog.Index, e seglog.Entry, h batch.Header) erro
 		r.table.KeepDigests(list)
 	case seglog.KindLogStart:
 		r.logStart = max(r.logStart, batch.Offset(number))
-	case seglog.KindEmpty:
+	case seglog.KindEmpty, seglog.KindAppendTime:
 	default:
 		return fmt.Errorf("entry %d of kind %d", index, e.Kind)
 	}

@@ -48,7 +48,6 @@ type Replica struct {
 	oldestUse   time.Time        // zero if no producer can be evicted
 	fresh       seglog.Freshness // written only by the loop goroutine
 	watchers    map[Watcher]struct{}
-	appendTimes appendTimes
 	recordBytes map[segmentVersion]int64 // from the last withRecordBytes; never changed in place
 	unsubmitted []batch.Identity         // from ExpectRetry, until the next turn
 

@@ -35,7 +35,7 @@ func (sm *stateMachine) checkRetention(now time.Time, check retentionCheck) {
 	segments, _ := storedRuns(sm.raft.Log())
 	if sm.raft.Ready() {
 		sm.findAppendTimes(now, segments)
-		sm.appendTimes.fill(now, segments)
+		sm.appendTimes.date(now, sm.highWatermark, segments)
 	}
 	if sm.raft.Ready() && !sm.host.MetadataStale() {
 		to := min(sm.settings.expiredBefore(now.UnixMilli(), segments), sm.highWatermark, check.limit)
@@ -47,6 +47,7 @@ func (sm *stateMachine) checkRetention(now time.Time, check retentionCheck) {
 			sm.digestJob.retention = &check
 		}
 	}
+	sm.recordAppendTime(now)
 	if active := segments[len(segments)-1]; active.First <= sm.raft.Applied() && sm.rollDue(now, active) {
 		sm.raft.RequestRoll()
 	}
@@ -62,8 +63,8 @@ func (sm *stateMachine) rollDue(now time.Time, active seglog.SegmentInfo) bool {
 }
 
 // expiredBefore returns the offset after the oldest segments that exceed the retention time, at
-// wall in Unix milliseconds, or the retention size. A segment whose timestamp is unknown does not
-// expire by time.
+// wall in Unix milliseconds, or the retention size. The segments must have been through
+// appendTimes.date.
 func (s *Settings) expiredBefore(wall int64, segments []seglog.SegmentInfo) batch.Offset {
 	if s.Compaction.NoDelete {
 		return 0
@@ -192,6 +193,7 @@ func (c logStartCommand) apply(sm *stateMachine, _ time.Time) error {
 	sm.logStart = max(sm.logStart, c.offset)
 	sm.txns.applied.DropBefore(c.offset)
 	sm.offsetGaps.SetLogStart(c.offset)
+	sm.appendTimes.recorded = sm.appendTimes.recorded.From(c.offset)
 	sm.startMoved = true
 	return nil
 }

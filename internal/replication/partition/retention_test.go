@@ -99,6 +99,7 @@ func TestRetentionByTime(t *testing.T) {
 	s := openWith(t, memfs.New(), 1, func(c *Settings) { c.Retention = time.Hour })
 	defer s.close()
 	s.fill(7, 0, 10)
+	s.maintain(raftgroup.TaskRetention)
 	s.clock.Advance(30 * time.Minute)
 	end := s.fill(7, 10, 2)
 	s.clock.Advance(30*time.Minute + time.Millisecond)

@@ -23,6 +23,7 @@ func TestSegmentDeletionIsLoggedWithReason(t *testing.T) {
 			s := openWith(t, memfs.New(), 1, configure)
 			defer s.close()
 			s.fill(7, 0, 40)
+			s.do(s.partition.sm.recordAppendTime)
 			s.clock.Advance(2 * time.Minute)
 			s.fill(7, 40, 1)
 			s.settle()

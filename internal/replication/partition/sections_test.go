@@ -32,6 +32,8 @@ func useEverySection(l *clusterNode) snapshot.Sections {
 
 	l.setLostRange(lostrange.Of(0, 1))
 
+	l.p.loop.Post(l.p.sm.recordAppendTime)
+
 	// A target inside the active segment seals that segment.
 	compaction := sections.Compaction{Target: l.p.Status().HighWatermark}
 	l.p.loop.Post(func(time.Time) { l.p.sm.proposeCompaction(compaction) })

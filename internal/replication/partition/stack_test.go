@@ -54,6 +54,7 @@ type testHost struct {
 	full     atomic.Bool
 	version3 atomic.Bool   // the cluster is not finalized to version 4
 	version4 atomic.Bool   // the cluster is not finalized to version 5
+	version5 atomic.Bool   // the cluster is not finalized to version 6
 	rules    atomic.Uint32 // 0 keeps the version of the log
 
 	mu         sync.Mutex
@@ -82,6 +83,8 @@ func (h *testHost) MetadataStale() bool { return h.stale.Load() }
 func (h *testHost) RecoveringReplicas() int { return 0 }
 
 func (h *testHost) Rules() uint16 { return uint16(h.rules.Load()) }
+
+func (h *testHost) RecordsAppendTimes() bool { return !h.version5.Load() }
 
 func (h *testHost) ProducerExpirationMin() time.Duration { return 0 }
 

@@ -69,7 +69,7 @@ type stateMachine struct {
 	servingSince time.Time
 	// segmentAge decides when segment.ms has passed.
 	segmentAge segmentAge
-	// appendTimes is what the latest retention check found.
+	// appendTimes dates the batches for retention and compaction.
 	appendTimes appendTimes
 	// counted is how many of the node's producer count belong to this partition.
 	counted int
@@ -141,6 +141,7 @@ func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, setti
 		firstRetained:    cfg.Log.FirstOffset(),
 		clockApplied:     cfg.Clock.Now(),
 		segmentAge:       segmentAge{storedBelow: segments.NextOffset()},
+		appendTimes:      appendTimes{latest: cfg.Clock.Now()},
 		claimReserve:     cfg.ClaimSpace,
 	}
 
@@ -298,6 +299,7 @@ func (sm *stateMachine) appliedSections() sections.State {
 		Gaps:         sm.offsetGaps,
 		Shares:       sm.shares.applied,
 		Lost:         sm.lost,
+		AppendTimes:  sm.appendTimes.recorded,
 	}
 }
 
@@ -309,6 +311,7 @@ func (sm *stateMachine) restoreSections(s sections.State) {
 	sm.offsetGaps = s.Gaps
 	sm.shares.applied = s.Shares
 	sm.lost = s.Lost
+	sm.appendTimes.recorded = s.AppendTimes
 	sm.restoreKeys(s.Keys)
 }
 
@@ -347,6 +350,7 @@ func (sm *stateMachine) Restore(now time.Time, b snapshot.Snapshot, parsed any) 
 	sm.resetPending()
 
 	sm.clockApplied = now
+	sm.appendTimes.latest = now
 	sm.inheritedClock = sm.table.Clock()
 	sm.segmentAge.restart()
 
@@ -379,6 +383,7 @@ func (sm *stateMachine) status() Status {
 		OpenTransactions:   sm.txns.applied.Len(),
 		aborted:            sm.txns.applied.Aborted(),
 		sparseEnd:          sm.sparseEnd,
+		appendTimes:        sm.appendTimes,
 		ShareGroups:        len(sm.shares.applied.Groups()),
 		Producers:          sm.pending.Producers(),
 		Leader:             sm.raft.Leader(),

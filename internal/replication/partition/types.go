@@ -255,8 +255,9 @@ type Status struct {
 	// KeyTotals sums the counts of all applied entries.
 	KeyTotals keyrules.Counts
 
-	aborted   *txnstate.Index
-	sparseEnd batch.Offset // see stateMachine.sparseEnd
+	aborted     *txnstate.Index
+	sparseEnd   batch.Offset // see stateMachine.sparseEnd
+	appendTimes appendTimes
 }
 
 // Compression is a topic's compression.type with the level of that codec. The zero value is
@@ -296,8 +297,8 @@ type Settings struct {
 	RejectReuse bool
 	// ProducersMax is the partition's producer limit, at least 1 (producer.id.max.per.partition).
 	ProducersMax int
-	// Retention is how long records are kept, by their timestamps (log.retention.ms). Negative
-	// means forever.
+	// Retention is how long a record is kept after the later of its timestamp and its append
+	// (log.retention.ms). Negative means forever.
 	Retention time.Duration
 	// RetentionBytes is the retained size of a partition (log.retention.bytes). Negative means
 	// unlimited.
@@ -388,6 +389,8 @@ type Host interface {
 	// Rules returns the newest version of the deduplication rules that every node of the cluster
 	// supports. A partition with an older one switches at its next batch.
 	Rules() uint16
+	// RecordsAppendTimes reports whether every node of the cluster knows append time entries.
+	RecordsAppendTimes() bool
 	// ReserveProducer adds one to the node's producer count. At the limit
 	// (producer.id.max.per.node) it returns false and adds nothing.
 	ReserveProducer() bool

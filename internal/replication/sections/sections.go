@@ -15,6 +15,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/gaps"
 	"github.com/oncemq/oncemq/internal/kafka/lostrange"
+	"github.com/oncemq/oncemq/internal/replication/appendtimes"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/sharestate"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
@@ -29,6 +30,7 @@ type State struct {
 	Gaps         gaps.State
 	Shares       sharestate.State
 	Lost         lostrange.Range
+	AppendTimes  appendtimes.Timeline
 }
 
 // TransactionsTag is for the readers of a corrupt log, which must not depend on other sections.
@@ -94,6 +96,14 @@ var table = []section{
 		encode: func(s *State) []byte { return s.Lost.AppendTo(nil) },
 		decode: func(s *State, data []byte) (err error) {
 			s.Lost, err = lostrange.Parse(data)
+			return err
+		},
+	},
+	{
+		tag:    8, // from cluster version 6
+		encode: func(s *State) []byte { return s.AppendTimes.AppendTo(nil) },
+		decode: func(s *State, data []byte) (err error) {
+			s.AppendTimes, err = appendtimes.Parse(data)
 			return err
 		},
 	},

@@ -27,6 +27,7 @@ const (
 	KindShare           Kind = 30 // changes the delivery state of a share group
 	KindLostRange       Kind = 31 // sets the offsets that an operator has given up
 	KindCommand         Kind = 32 // metadata group only
+	KindAppendTime      Kind = 33 // says by when the batches below an offset had been appended
 	KindDigests         Kind = 34 // stands for batches in the producers' windows that are to be removed
 	kindHeader          Kind = 127
 )
@@ -60,6 +61,7 @@ var kinds = [1 << 8]struct {
 	KindShare:           {class: classPartitionCommand, produced: true, keepsDedupState: true},
 	KindLostRange:       {class: classPartitionCommand, keepsDedupState: true},
 	KindCommand:         {class: classMetadataCommand},
+	KindAppendTime:      {class: classPartitionCommand, keepsDedupState: true},
 }
 
 // class says what an entry is for, and so which package applies it.

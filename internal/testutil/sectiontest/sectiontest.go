@@ -12,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/lostrange"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/replication/appendtimes"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/replication/sharestate"
@@ -23,9 +24,10 @@ import (
 func Example(t testing.TB) sections.State {
 	t.Helper()
 	s := sections.State{
-		Compaction: sections.Compaction{Floor: 1, Mark: 2, Target: 3, MarkTime: 4},
-		Keys:       keyrules.NewState(),
-		Lost:       lostrange.Of(2, 3),
+		Compaction:  sections.Compaction{Floor: 1, Mark: 2, Target: 3, MarkTime: 4},
+		Keys:        keyrules.NewState(),
+		Lost:        lostrange.Of(2, 3),
+		AppendTimes: appendtimes.Timeline{{Next: 8, Time: 9}},
 	}
 	s.Keys.Apply(keyrules.Change{Settings: keyrules.Settings{By: keyrules.ByKey, Window: time.Hour, KeysMax: 10}})
 	s.Gaps.Add([]gaps.Range{{First: 1, Next: 2}})

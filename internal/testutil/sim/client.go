@@ -191,7 +191,7 @@ func (c *producer) encode(first history.Value, s *sentBatch) []byte {
 	now := c.world.nodes[0].clock.Now().UnixMilli()
 	base, newest := now, now
 	if c.world.swarm.Untimed { // the ledger reads the virtual time from the base timestamp
-		base, newest = c.world.now.Milliseconds(), -1
+		base, newest = c.world.now.Milliseconds(), c.world.swarm.uselessTimestamp()
 	}
 	id := batch.Identity{ID: c.id, Epoch: c.epoch, First: c.next}
 	if !c.idempotent {

@@ -55,6 +55,9 @@ func (h *host) Rules() uint16 {
 	return dedupe.RulesVersion
 }
 
+// RecordsAppendTimes implements partition.Host.
+func (h *host) RecordsAppendTimes() bool { return h.Rules() == dedupe.RulesVersion }
+
 // CountProducers implements partition.Host.
 func (h *host) CountProducers(int) {}
 

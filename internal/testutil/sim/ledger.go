@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	kafkarecord "github.com/oncemq/oncemq/internal/kafka/record"
+	"github.com/oncemq/oncemq/internal/replication/appendtimes"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/sections"
@@ -31,9 +32,10 @@ type ledger struct {
 	truncatedExpiries int
 	inherited         map[batch.Offset]bool
 
-	// created holds, by its next offset, the virtual time at which a batch without timestamps was
+	// created holds, by its next offset, the virtual time at which a batch of Swarm.Untimed was
 	// first sent.
-	created map[batch.Offset]time.Duration
+	created  map[batch.Offset]time.Duration
+	timeline appendtimes.Timeline
 
 	// configurations are the committed memberships, oldest first.
 	configurations []configuration
@@ -172,7 +174,8 @@ func (l *ledger) apply(i seglog.Index, e seglog.Entry) error {
 		state, r.keysHeld = l.keys.table.keys.AppendTo(state), l.keys.held()
 		r.agreement = l.keys.settings.Agreement()
 	}
-	r.state = crc64.Checksum(append(l.txns.appendTo(state), l.shares.section...), polynomial)
+	state = append(l.txns.appendTo(state), l.shares.section...)
+	r.state = crc64.Checksum(l.timeline.AppendTo(state), polynomial)
 	l.entries = append(l.entries, r)
 	return l.shares.runDue(i)
 }
@@ -192,6 +195,9 @@ func (l *ledger) applyKind(i seglog.Index, e seglog.Entry) (err error) {
 		l.logStart = max(l.logStart, batch.Offset(number(e.Data)))
 		l.txns.dropBefore(l.logStart)
 		err = l.checkDigests(batch.Offset(number(e.Data)))
+		l.timeline = l.timeline.From(l.logStart)
+	case seglog.KindAppendTime:
+		err = l.applyAppendTime(e)
 	case seglog.KindBegin:
 		err = l.applyBegin(i, e)
 	case seglog.KindAborted:
@@ -238,7 +244,7 @@ func (l *ledger) applyBatch(i seglog.Index, e seglog.Entry) error {
 		l.inherited[h.BaseOffset] = true
 	}
 	l.high = h.NextOffset()
-	if h.MaxTimestamp < 0 {
+	if h.MaxTimestamp <= backdated {
 		l.created[l.high] = time.Duration(h.BaseTimestamp) * time.Millisecond
 	}
 	if !l.decoded {
@@ -253,6 +259,18 @@ func (l *ledger) applyBatch(i seglog.Index, e seglog.Entry) error {
 		return err
 	}
 	return l.transactions.stored(l.transactions.sends[l.keyed.records[h.BaseOffset].id.Number], p, h.BaseOffset)
+}
+
+func (l *ledger) applyAppendTime(e seglog.Entry) error {
+	p, err := appendtimes.ParsePoint(e.Data)
+	if err != nil {
+		return err
+	}
+	if p.Next > l.high || p.Next <= l.timeline.End() {
+		return fmt.Errorf("append time for offset %d, want one above %d and up to %d", p.Next, l.timeline.End(), l.high)
+	}
+	l.timeline = l.timeline.With(p)
+	return nil
 }
 
 func (l *ledger) applyBegin(i seglog.Index, e seglog.Entry) error {
@@ -346,6 +364,7 @@ func (l *ledger) checkSnapshot(b snapshot.Snapshot) (known bool, err error) {
 	}
 
 	encoded := slices.Concat(b.Body, b.Sections[snapshot.KeyRunsTag], b.Sections[sections.TransactionsTag], b.Sections[sharesTag])
+	encoded = state.AppendTimes.AppendTo(encoded)
 	if sum := crc64.Checksum(encoded, polynomial); sum != r.state || b.Term != r.term || b.NextOffset != r.high ||
 		b.LogStart < r.logStart || b.LogStart > r.high {
 		return true, fmt.Errorf("snapshot %d has term %d, offsets %d to %d, %d bytes; replay has term %d, offsets %d to %d, same state: %t",

@@ -40,7 +40,7 @@ const (
 	newerLogOffline      = "replicas offline because of a newer log"
 	corruptAtOpen        = "replicas that failed to open because of corruption"
 	corruptAtRuntime     = "corruption found at run time"
-	untimedExpired       = "segments without timestamps deleted by retention"
+	untimedExpired       = "segments deleted by their append time"
 	exitAsleep           = "processes that ended with sleeping replicas"
 	nodeDownAsleep       = "nodes seen as down by sleeping replicas"
 	cutAsleep            = "network partitions of sleeping replicas"

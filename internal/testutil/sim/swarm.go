@@ -80,7 +80,7 @@ type Swarm struct {
 	Rules                           uint16
 	Upgrade                         time.Duration // node n may use the newest rules from n times this on; 0 for a new cluster
 	Wrap                            bool          // producers start just below the sequence wrap
-	Untimed                         bool          // batches have no timestamps, and only the retention time deletes them
+	Untimed                         bool          // batches have a uselessTimestamp, and only the retention time deletes them
 	Think                           time.Duration // mean time between two actions of a client
 	RequestTimeout, DeliveryTimeout time.Duration
 
@@ -318,6 +318,18 @@ func (d drawer) settings(s *Swarm) {
 		}
 	}
 	s.Settings.LogAppendTime = !s.Untimed && d.IntN(3) == 0
+}
+
+// backdated is a timestamp that is older than any retention.
+const backdated = 1
+
+// uselessTimestamp returns the timestamp of the batches of Untimed. Only batches without one are
+// safe from a wrong clock, because the simulated nodes do not compare their clocks.
+func (s *Swarm) uselessTimestamp() int64 {
+	if s.ClockJump > 0 {
+		return -1
+	}
+	return backdated
 }
 
 func (d drawer) compaction(s *Swarm) {

@@ -142,7 +142,7 @@ func (m *member) watchLog(now partition.Status, logStart batch.Offset) {
 	m.watched.last = last
 }
 
-// checkAppendTime checks that retention deleted no batch without timestamps before its time.
+// checkAppendTime checks that retention deleted no batch of Swarm.Untimed before its time.
 func (m *member) checkAppendTime(logStart batch.Offset) {
 	w := m.process.node.world
 	created, untimed := m.spec.ledger.created[logStart]
