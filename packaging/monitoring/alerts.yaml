@@ -144,6 +144,19 @@ groups:
           description: New batches are rejected. Delete records or topics, or enlarge the disk. If the node is out of inodes, deleting records does not help.
           runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/troubleshooting.md#a-full-disk
 
+      - alert: OnceMQDiskFilling
+        expr: oncemq_disk_full_in_seconds < 7 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}
+          description: >-
+            Enlarge the disk, or limit the retention of a topic.
+            {{- range printf "sort_desc(topk(3, oncemq_disk_topic_daily_growth_bytes{job=%q, instance=%q} > 0))" $labels.job $labels.instance | query }}
+            Topic {{ .Labels.topic }} grows by {{ .Value | humanize1024 }}B a day.
+            {{- end }}
+          runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operate.md#disk-space
+
       - alert: OnceMQDiskAlmostFull
         expr: oncemq_disk_free_bytes / oncemq_disk_size_bytes < 0.15
         for: 5m

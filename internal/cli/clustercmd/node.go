@@ -46,6 +46,8 @@ func nodeListCommand() *cobra.Command {
   REPLICAS      Partition replicas, including those being added or removed.
   LEADERS       Partitions that the node leads.
   FREE          Free space on the disk of its data directory.
+  FULL IN       Time until that disk is full at the rate of the last day, or "-" if it is not
+                filling. "?" in the node's first minute.
 
 ` + cmdutil.ClientHelp,
 		Example: `  oncemq node list
@@ -88,7 +90,7 @@ func listedNodes(s adminapi.Status, all bool) (nodes []listedNode) {
 }
 
 func nodeTable(s adminapi.Status, all bool) *cmdutil.Table {
-	t := cmdutil.NewTable("NODE", "ADDRESS", "PEER ADDRESS", "RACK", "STATUS", "STATE", "METADATA", "REPLICAS", "LEADERS", "FREE")
+	t := cmdutil.NewTable("NODE", "ADDRESS", "PEER ADDRESS", "RACK", "STATUS", "STATE", "METADATA", "REPLICAS", "LEADERS", "FREE", "FULL IN")
 	for _, n := range listedNodes(s, all) {
 		status, free := "down", "?"
 		if n.Up {
@@ -97,7 +99,8 @@ func nodeTable(s adminapi.Status, all bool) *cmdutil.Table {
 		if n.FreeBytes != nil {
 			free = cmdutil.FormatBytes(float64(*n.FreeBytes))
 		}
-		t.Add(n.ID, cmp.Or(n.Address, "-"), cmp.Or(n.PeerAddress, "-"), cmp.Or(n.Rack, "-"), status, n.State, n.MetadataRole, n.Replicas, n.Leaders, free)
+		t.Add(n.ID, cmp.Or(n.Address, "-"), cmp.Or(n.PeerAddress, "-"), cmp.Or(n.Rack, "-"), status, n.State, n.MetadataRole, n.Replicas, n.Leaders,
+			free, describeFullIn(n))
 	}
 	return t
 }

@@ -29,8 +29,9 @@ func statusCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the nodes, the metadata quorum and the partitions that need attention",
-		Long: `Show the cluster version, the metadata quorum and the nodes (see "oncemq node list --help"). Then
-list the partitions that are leaderless, under-replicated or moving, in that order.
+		Long: `Show the cluster version, the metadata quorum and the nodes (see "oncemq node list --help"), and
+the largest and fastest growing topics on the disk that fills first. Then list the partitions that
+are leaderless, under-replicated or moving, in that order.
 
   REPLICAS          Nodes that store the partition, including those being added or removed.
   IN SYNC           Replicas that are up and have caught up within replica.lag.time.max.ms. They
@@ -95,20 +96,27 @@ func printStatus(w io.Writer, s adminapi.Status) error {
 			err = errors.Join(err, escape.Linef(w, "Node %d is out of inodes: %s", n.ID, diskspace.InodeAdvice))
 		case n.DiskFull:
 			err = errors.Join(err, escape.Linef(w, "Node %d is out of disk space, and stores no new records", n.ID))
+		case n.DiskUsage != nil && n.DiskUsage.Filling:
+			err = errors.Join(err, escape.Linef(w,
+				"Node %d will be out of disk space in %s: enlarge its disk, or limit the retention of a topic", n.ID, describeFullIn(n)))
 		}
 		if n.WaitsFor != "" {
 			err = errors.Join(err, escape.Linef(w, "The decommission of node %d waits for %s", n.ID, n.WaitsFor))
 		}
 	}
-	if err != nil || len(s.Partitions) == 0 {
-		return err
+	return errors.Join(err, printDiskUsage(w, s), printPartitions(w, s))
+}
+
+func printPartitions(w io.Writer, s adminapi.Status) error {
+	if len(s.Partitions) == 0 {
+		return nil
 	}
 	t := cmdutil.NewTable("TOPIC", "PARTITION", "LEADER", "REPLICAS", "IN SYNC", "ADDING", "REMOVING", "WAITS FOR")
 	for _, p := range s.Partitions {
 		t.Add(p.Topic, p.Partition, cmdutil.NumberOr(p.Leader, "none"), cmdutil.FormatNodes(p.Replicas), cmp.Or(cmdutil.FormatNodes(p.InSync), "?"),
 			cmp.Or(cmdutil.FormatNodes(p.Adding), "-"), cmp.Or(cmdutil.FormatNodes(p.Removing), "-"), p.WaitsFor)
 	}
-	err = errors.Join(escape.Linef(w, ""), t.Print(w))
+	err := errors.Join(escape.Linef(w, ""), t.Print(w))
 	if more := s.Affected - len(s.Partitions); more > 0 && err == nil {
 		return escape.Linef(w, "and %s more; --limit N lists up to N", humanize.Int(int64(more)))
 	}

@@ -87,6 +87,7 @@ func (a *Admin) describeNodes(view *metadata.View, reports nodeReports) []admina
 			nodes[i].Up, nodes[i].VersionMax, nodes[i].FreeBytes = true, new(int16(r.VersionMax)), r.FreeBytes
 			nodes[i].DiskFull = r.DiskFull
 			nodes[i].OutOfInodes = r.OutOfInodes
+			nodes[i].DiskUsage = r.DiskUsage
 		}
 	}
 	return nodes

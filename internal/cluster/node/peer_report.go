@@ -27,6 +27,7 @@ func (n *Node) localReport(ctx context.Context) peercall.Report {
 		WaitingCopies: n.moves.copies.Waiting(),
 		DiskFull:      n.space.Full(),
 		OutOfInodes:   n.space.OutOfInodes(),
+		DiskUsage:     new(n.DiskUsage()),
 	}
 	report.BytesLeft, report.BytesTotal = n.copyProgress(ctx)
 	if free, _, err := n.Space(); err == nil {

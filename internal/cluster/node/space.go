@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/reclaim"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -132,4 +133,41 @@ func (n *Node) Space() (free, total int64, err error) {
 		return 0, 0, errors.New("disk reads are hung")
 	}
 	return n.env.FS.Space(n.cfg.Dir)
+}
+
+// DiskUsage says how long the free space will last, and which topics take it. It visits every local
+// replica, and does no I/O.
+func (n *Node) DiskUsage() adminapi.DiskUsage {
+	f := n.space.Forecast(n.replicaSizes)
+	usage := adminapi.DiskUsage{
+		ObservedMillis: f.Observed.Milliseconds(),
+		Filling:        f.Filling,
+		Topics:         make([]adminapi.TopicUsage, len(f.Topics)),
+	}
+	if f.HasRates() {
+		usage.BytesPerDay = &f.BytesPerDay
+	}
+	if f.Remaining >= 0 {
+		usage.FullInMillis = new(f.Remaining.Milliseconds())
+	}
+	for i, t := range f.Topics {
+		usage.Topics[i] = adminapi.TopicUsage(t)
+	}
+	return usage
+}
+
+func (n *Node) measureDisk() { n.space.Forecast(n.replicaSizes) }
+
+func (n *Node) replicaSizes() (sizes []diskspace.Replica) {
+	for slot := range n.localReplicas.Slots() {
+		if replica := slot.Replica(); replica != nil {
+			sizes = append(sizes, diskspace.Replica{
+				Group:  slot.Partition().Group,
+				Topic:  slot.Topic().Name,
+				Bytes:  replica.Size(),
+				Moving: !slot.Partition().Settled(),
+			})
+		}
+	}
+	return sizes
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/producerlimit"
+	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -256,6 +257,9 @@ func (n *Node) startUpkeep() {
 
 	n.repeat(n.cfg.Settings.RetentionInterval, n.retentionRequested, n.applyRetention)
 	n.repeat(n.cfg.Settings.ProducerExpiryInterval, nil, n.expireProducers)
+
+	n.measureDisk()
+	n.repeat(diskspace.ForecastInterval, nil, n.measureDisk)
 }
 
 // finishRecovery records that all logs were read back since the machine booted, so that later

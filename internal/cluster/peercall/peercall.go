@@ -125,6 +125,8 @@ type Report struct {
 	DiskFull      bool                     `json:"disk_full,omitempty"`
 	// OutOfInodes is diskspace.Monitor.OutOfInodes. Release 0.4.0 does not send it.
 	OutOfInodes bool `json:"out_of_inodes,omitempty"`
+	// DiskUsage is not sent by release 0.5.0.
+	DiskUsage *adminapi.DiskUsage `json:"disk_usage,omitempty"`
 	// Quorum is set by the metadata leader.
 	Quorum *adminapi.Quorum `json:"quorum,omitempty"`
 	// BytesLeft has, for up to adminapi.ListedMax moving partitions that the node leads, what their

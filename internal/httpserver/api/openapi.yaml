@@ -837,7 +837,7 @@ components:
     Node:
       type: object
       required: [node, address, peer_address, rack, state, up, max_cluster_version, replicas, leaders, sole_leaders, free_bytes, disk_full,
-        out_of_inodes, waits_for]
+        out_of_inodes, disk_usage, waits_for]
       properties:
         node: {type: integer, format: int32}
         address: {type: string}
@@ -852,7 +852,26 @@ components:
         free_bytes: {type: integer, format: int64, nullable: true}
         disk_full: {type: boolean, description: Whether it rejects new batches for lack of space.}
         out_of_inodes: {type: boolean, description: Whether it cannot create files for lack of inodes.}
+        disk_usage: {$ref: "#/components/schemas/DiskUsage"}
         waits_for: {type: string, description: "What holds up its decommission, or empty."}
+    DiskUsage:
+      type: object
+      nullable: true
+      description: The forecast for a node's disk. Null if the node is down or runs an earlier release.
+      required: [observed_ms, growth_bytes_per_day, full_in_ms, filling, topics]
+      properties:
+        observed_ms: {type: integer, format: int64, description: "The time over which the rates were measured: about a day, or since the node's start."}
+        growth_bytes_per_day: {type: integer, format: int64, nullable: true, description: The rate at which free space is taken. Null in the first minute.}
+        full_in_ms: {type: integer, format: int64, nullable: true, description: "The time until the node rejects new batches at that rate, if that is within 100 years."}
+        filling: {type: boolean, description: "Whether that is within 7 days, by at least an hour of observation."}
+        topics: {type: array, items: {$ref: "#/components/schemas/TopicUsage"}, description: "The five largest and the five fastest growing topics, the largest first."}
+    TopicUsage:
+      type: object
+      required: [topic, bytes, growth_bytes_per_day]
+      properties:
+        topic: {type: string}
+        bytes: {type: integer, format: int64, description: The size of its replicas on the node.}
+        growth_bytes_per_day: {type: integer, format: int64, description: "Negative if they shrink, and 0 while it is unknown."}
     Quorum:
       type: object
       required: [leader, term, applied_index, moving, members]

@@ -63,8 +63,34 @@ type Node struct {
 	DiskFull    bool   `json:"disk_full"`  // true if it rejects new batches for lack of space
 	// OutOfInodes is true if it cannot create files for lack of inodes.
 	OutOfInodes bool `json:"out_of_inodes"`
+	// DiskUsage says how its disk is filling, unless it is down or runs an earlier release.
+	DiskUsage *DiskUsage `json:"disk_usage"`
 	// WaitsFor is what holds up the node's decommission, or empty.
 	WaitsFor string `json:"waits_for"`
+}
+
+// DiskUsage is the forecast for a node's disk.
+type DiskUsage struct {
+	// ObservedMillis is the time over which the rates were measured: about a day, or since the
+	// node's start.
+	ObservedMillis int64 `json:"observed_ms"`
+	// BytesPerDay is the rate at which free space is taken. It is unknown for the first minute.
+	BytesPerDay *int64 `json:"growth_bytes_per_day"`
+	// FullInMillis is the time until the node rejects new batches at that rate, if that is within
+	// 100 years.
+	FullInMillis *int64 `json:"full_in_ms"`
+	// Filling is true if that is within 7 days, by at least an hour of observation.
+	Filling bool `json:"filling"`
+	// Topics has the five largest and the five fastest growing topics, the largest first.
+	Topics []TopicUsage `json:"topics"`
+}
+
+// TopicUsage is what a topic's replicas take of one disk.
+type TopicUsage struct {
+	Topic string `json:"topic"` // the topic's name
+	Bytes int64  `json:"bytes"` // the size of its replicas on the node
+	// BytesPerDay is their growth, which is negative if they shrink, and 0 while it is unknown.
+	BytesPerDay int64 `json:"growth_bytes_per_day"`
 }
 
 // Quorum is the state of the metadata group.

@@ -14,6 +14,8 @@
 //
 // Copies of replicas stop earlier than producers, at the copy margin above the low-water mark.
 //
+// Forecast says days ahead when the low-water mark will be reached, and which topics take the space.
+//
 // Invariants:
 //
 //  1. Each check finds the disk full if a writer is parked, if the free space is below the

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"math"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -71,6 +72,10 @@ type Monitor struct {
 
 	mu       iolock.Mutex // guards the reserve file: Run and startup both release it
 	reserved bool         // the reserve file is fully allocated
+
+	trendMu     sync.Mutex
+	trend       trend
+	nextWarning time.Duration // the trend's age from which Forecast may log again
 
 	// Owned by Run, and by New before that.
 	fullUntil          time.Time // the disk counts as full at least until then

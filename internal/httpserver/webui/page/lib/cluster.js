@@ -2,7 +2,7 @@
 // The resources about the whole cluster, which stay loaded in every view.
 
 import { apiURL, get } from "./api.js";
-import { plural } from "./format.js";
+import { duration, plural } from "./format.js";
 import { History } from "./rates.js";
 import { use, useLoader } from "./resources.js";
 
@@ -104,6 +104,7 @@ export function health(cluster) {
   const down = nodes.filter((n) => !n.up).map((n) => n.node);
   const full = nodes.filter((n) => n.disk_full && !n.out_of_inodes).map((n) => n.node);
   const noInodes = nodes.filter((n) => n.out_of_inodes).map((n) => n.node);
+  const filling = nodes.filter((n) => n.disk_usage?.filling && !n.disk_full);
   /** @type {(n: number, one: string, many: string) => string | false} */
   const partitions = (n, one, many) =>
     n > 0 && `${plural(n, "partition")} ${n === 1 ? one : many}.`;
@@ -113,6 +114,9 @@ export function health(cluster) {
     full.length > 0 && `${nodeList(full)} ${full.length === 1 ? "is" : "are"} out of disk space.`,
     noInodes.length > 0 &&
       `${nodeList(noInodes)} ${noInodes.length === 1 ? "is" : "are"} out of inodes.`,
+    ...filling.map(
+      (n) => `Node ${n.node} will be out of disk space in ${duration(n.disk_usage?.full_in_ms)}.`,
+    ),
     partitions(
       cluster.leaderless,
       "has no leader and serves no client",
@@ -139,6 +143,7 @@ export function health(cluster) {
       text: `${text} Every partition still has a leader.`,
     };
   }
+  if (filling.length > 0) return { tone: "warning", title: "Disk filling up", text };
   const up = nodes.length === 1 ? "The node is up" : `All ${nodes.length} nodes are up`;
   const rest = text
     ? `. ${text}`

@@ -13,7 +13,24 @@
  * @property {number | null} free_bytes
  * @property {boolean} disk_full
  * @property {boolean} out_of_inodes
+ * @property {DiskUsage | null} disk_usage
  * @property {string} waits_for
+ */
+
+/**
+ * @typedef {object} DiskUsage
+ * @property {number} observed_ms
+ * @property {number | null} growth_bytes_per_day
+ * @property {number | null} full_in_ms
+ * @property {boolean} filling
+ * @property {TopicUsage[]} topics
+ */
+
+/**
+ * @typedef {object} TopicUsage
+ * @property {string} topic
+ * @property {number} bytes
+ * @property {number} growth_bytes_per_day
  */
 
 /**

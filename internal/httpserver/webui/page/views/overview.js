@@ -1,5 +1,6 @@
 // @ts-check
-// The first page: health, traffic, duplicates, nodes and topics, and without topics the next step.
+// The first page: health, traffic, duplicates, nodes, topics and disk space, and without topics the
+// next step.
 
 import { icon } from "../components/icon.js";
 import { badge, card, figures, muted, notice } from "../components/layout.js";
@@ -13,6 +14,7 @@ import { use } from "../lib/resources.js";
 import { link, param } from "../lib/router.js";
 import { name } from "../lib/text.js";
 import { connectButton, connectCard } from "./connect.js";
+import { diskCard, fullIn } from "./disk.js";
 import { duplicatesCard } from "./duplicates.js";
 import { createTopicButton, topicTable } from "./topics.js";
 import { trafficCards } from "./traffic.js";
@@ -62,6 +64,7 @@ export function overviewView({ cluster, stats }) {
             card({ id: "nodes", title: "Nodes" }, loaded(cluster, clusterRight, nodeTable)),
             topicsCard,
           ),
+          cluster.data && diskCard(cluster.data),
         ],
   };
 }
@@ -112,7 +115,7 @@ function nodeTable(cluster) {
         hint: "Partitions that it leads, of those that it has a replica of",
         cell: (n) => [count(n.leaders), muted(` of ${count(n.replicas)}`)],
       },
-      { title: "Free disk", class: "number", cell: (n) => bytes(n.free_bytes) },
+      { title: "Free disk", class: "number", cell: (n) => [bytes(n.free_bytes), fullIn(n)] },
     ],
     nodes,
     (n) => n.node,
