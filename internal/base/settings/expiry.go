@@ -92,12 +92,16 @@ func keepsLonger(name, value, than string) bool {
 	return b >= 0 && (a < 0 || a > b)
 }
 
-// Inheriting returns v with the inherited value of each setting that has its default.
-func (v Values) Inheriting(inherited map[string]string) Values {
+// Inheriting returns v with the inherited value of each setting that has its default. defaultNotes
+// are those of the cluster version.
+func (v Values) Inheriting(defaultNotes, inherited map[string]string) Values {
 	if len(inherited) == 0 {
 		return v
 	}
-	own, defaults, set := v.Expiry(), Defaults().Expiry(), maps.Clone(inherited)
+
+	own := v.With(defaultNotes).Expiry()
+	defaults := Defaults().With(defaultNotes).Expiry()
+	set := maps.Clone(inherited)
 	maps.DeleteFunc(set, func(name, _ string) bool { return own[name] != defaults[name] })
 	return v.With(set)
 }

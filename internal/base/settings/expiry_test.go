@@ -36,8 +36,15 @@ func TestLongestValueIsInheritedAndReplacesOnlyTheDefault(t *testing.T) {
 			}
 		}
 		set := Defaults().With(map[string]string{name: test.long})
-		if Defaults().Inheriting(want) != Defaults().With(want) || set.Inheriting(want) != set {
+		notes := EarlierBrokerDefaults()
+		if Defaults().Inheriting(notes, want) != Defaults().With(want) || set.Inheriting(notes, want) != set {
 			t.Errorf("%v must replace the default and only that", want)
+		}
+
+		// A peer reports all of its values, also those that are defaults.
+		peer := Defaults().With(Defaults().With(notes).Expiry())
+		if got := peer.Inheriting(notes, want).Expiry()[name]; got != test.longest {
+			t.Errorf("%s of a peer with the defaults = %q, want %q", name, got, test.longest)
 		}
 	}
 }

@@ -137,7 +137,8 @@ func (p *poll) addSettings(node int32, static settings.Values) {
 	}
 
 	add(static, fmt.Sprintf("node %d", node))
-	add(static.Inheriting(settings.NotedExpiry(p.view.Settings(metadata.AllNodes))), "former nodes")
+	inherited := settings.NotedExpiry(p.view.Settings(metadata.AllNodes))
+	add(static.Inheriting(p.view.Version().BrokerDefaults(), inherited), "former nodes")
 }
 
 // eachNode returns a value for each of the distinct settings of the nodes, and so at least one.
