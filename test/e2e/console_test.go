@@ -55,6 +55,7 @@ func TestConsole(t *testing.T) {
 		{"queue", c.checkQueue},
 		{"transactions", c.checkTransactions},
 		{"mirror", c.checkMirror},
+		{"disk space", c.checkDiskSpace},
 		{"reassignment", c.checkReassignment},
 		{"paging", func() { c.checkPaging(120) }},
 		{"delete topic", c.checkDeleteTopic},
@@ -118,6 +119,14 @@ func (c *console) checkKeyboardAndTheme() {
 	c.EmulateMedia("prefers-color-scheme", "dark") // the page follows the system again
 	c.Await(dark)
 	c.EmulateMedia("prefers-color-scheme", "light")
+}
+
+func (c *console) checkDiskSpace() {
+	c.visit("")
+	c.mentions("#disk h2", "Disk space of node")
+	c.mentions("#disk", "Growth per day")
+	c.Await(`document.querySelectorAll("#disk tbody a").length > 0`)
+	c.inspect("disk")
 }
 
 // checkReassignment moves a partition so slowly that it stays in progress until the rate is raised.

@@ -103,3 +103,34 @@ tests:
 		t.Fatalf("%v\n%s", err, out)
 	}
 }
+
+func TestPrometheusNamesTheTopicsThatFillADisk(t *testing.T) {
+	alerts, err := filepath.Abs(alertsFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := testcert.WriteFile(t.TempDir(), "test.yaml", fmt.Appendf(nil, `
+rule_files: [%q]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'oncemq_disk_full_in_seconds{job="oncemq", instance="a"}', values: 432000x70}
+      - {series: 'oncemq_disk_full_in_seconds{job="oncemq", instance="b"}', values: 700000x70}
+      - {series: 'oncemq_disk_topic_daily_growth_bytes{job="oncemq", instance="a", topic="payments"}', values: 2147483648x70}
+      - {series: 'oncemq_disk_topic_daily_growth_bytes{job="oncemq", instance="a", topic="idle"}', values: 0x70}
+      - {series: 'oncemq_disk_topic_daily_growth_bytes{job="oncemq", instance="b", topic="orders"}', values: 1024x70}
+    alert_rule_test:
+      - {alertname: OnceMQDiskFilling, eval_time: 50m}
+      - alertname: OnceMQDiskFilling
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {job: oncemq, instance: a, severity: warning}
+            exp_annotations:
+              summary: The disk of a will be full in 5d 0h 0m 0s
+              description: Enlarge the disk, or limit the retention of a topic. Topic payments grows by 2GiB a day.
+              runbook_url: https://github.com/oncemq/oncemq/blob/main/docs/operate.md#disk-space
+`, alerts))
+	if out, err := exec.CommandContext(t.Context(), "promtool", "test", "rules", file).CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+}

@@ -100,7 +100,7 @@ func nodeTable(s adminapi.Status, all bool) *cmdutil.Table {
 			free = cmdutil.FormatBytes(float64(*n.FreeBytes))
 		}
 		t.Add(n.ID, cmp.Or(n.Address, "-"), cmp.Or(n.PeerAddress, "-"), cmp.Or(n.Rack, "-"), status, n.State, n.MetadataRole, n.Replicas, n.Leaders,
-			free, describeFullIn(n))
+			free, describeFullIn(n.Node))
 	}
 	return t
 }

@@ -14,12 +14,12 @@ func TestStatusShowsTheDiskThatFillsFirst(t *testing.T) {
 	fullIn := func(d time.Duration, topic string) *adminapi.DiskUsage {
 		return &adminapi.DiskUsage{
 			ObservedMillis: day.Milliseconds(),
-			BytesPerDay:    new(int64(3 << 30)),
+			BytesPerDay:    new(int64(3e9)),
 			FullInMillis:   new(d.Milliseconds()),
 			Filling:        d < 7*day,
 			Topics: []adminapi.TopicUsage{
-				{Topic: topic, Bytes: 80 << 30, BytesPerDay: 3 << 30},
-				{Topic: "logs", Bytes: 2 << 30, BytesPerDay: -1 << 20},
+				{Topic: topic, Bytes: 80e9, BytesPerDay: 3e9},
+				{Topic: "logs", Bytes: 2e9, BytesPerDay: -1e6},
 			},
 		}
 	}
@@ -37,8 +37,8 @@ func TestStatusShowsTheDiskThatFillsFirst(t *testing.T) {
 	for _, want := range []string{
 		`(?m)^1 .* 40 days\n2 .* 5 days\n3 .* -\n4 .* \?$`,
 		`Node 2 will be out of disk space in 5 days`,
-		`The disk of node 2 fills by 3(\.0)? GiB a day, at the rate of the last 24 hours`,
-		`(?m)^payments +80(\.0)? GiB +3(\.0)? GiB\nlogs +2(\.0)? GiB +-1(\.0)? MiB$`,
+		`The disk of node 2 fills by 3\.0 GB a day, at the rate of the last 24 hours`,
+		`(?m)^payments +80\.0 GB +3\.0 GB\nlogs +2\.0 GB +-1\.0 MB$`,
 	} {
 		if !regexp.MustCompile(want).MatchString(out.String()) {
 			t.Errorf("output does not match %q:\n%s", want, &out)

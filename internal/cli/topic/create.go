@@ -66,8 +66,8 @@ func createCommand() *cobra.Command {
   oncemq topic create invoices --idempotency-keys
   # in a script that may run again
   oncemq topic create payments --if-not-exists
-  # the same partition count and settings, but unlimited retention time
-  oncemq topic create archive --like payments --config retention.ms=-1
+  # the same partition count and settings, but records are deleted after 30 days
+  oncemq topic create recent --like payments --config retention.ms=30d
   # keep the newest record of each key
   oncemq topic create accounts --config cleanup.policy=compact
   # validate only

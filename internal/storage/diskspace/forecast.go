@@ -114,14 +114,15 @@ func (t *trend) add(now time.Time, room int64, replicas []Replica) Forecast {
 	first := t.replicas == nil
 	if first {
 		t.topics = map[string]*hourly{}
-	} else {
-		t.advance(max(now.Sub(t.at), 0))
+		t.at = now
 	}
+
+	// The changes belong to the hour of the previous measurement.
 	slot := int(t.elapsed/time.Hour) % len(t.other)
 
 	sizes := map[string]int64{}
 	current := make(map[uint64]Replica, len(replicas))
-	var grown int64
+	var grown int64 // all replicas together
 	for _, r := range replicas {
 		current[r.Group] = r
 		sizes[r.Topic] += r.Bytes
@@ -145,7 +146,10 @@ func (t *trend) add(now time.Time, room int64, replicas []Replica) Forecast {
 		}
 	}
 
-	t.at, t.room, t.replicas = now, room, current
+	t.advance(max(now.Sub(t.at), 0))
+	t.at = now
+	t.room = room
+	t.replicas = current
 	return t.forecast(sizes)
 }
 

@@ -70,7 +70,7 @@ function warnings({ data }, setting, value) {
 }
 
 /**
- * A reset needs a confirmation, because a default such as that of retention.ms can delete records.
+ * A reset needs a confirmation, because the broker's value, as for retention.ms, can delete records.
  *
  * @param {string} topic
  * @param {Config} config
