@@ -110,15 +110,6 @@ func (b *Broker) Batching(topic string) produce.Batching {
 	}
 }
 
-// TimestampRetention implements api.Node.
-func (b *Broker) TimestampRetention(topic string) time.Duration {
-	t, ok := b.core.Node.Topics().ByName(topic)
-	if !ok {
-		return -1
-	}
-	return b.core.Node.TimestampRetention(t)
-}
-
 // clientListeners is api.Config.Listeners.
 func (b *Broker) clientListeners() (all []api.Listener) {
 	for _, l := range b.kafka {

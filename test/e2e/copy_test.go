@@ -3,10 +3,8 @@
 package e2e
 
 import (
-	"fmt"
 	"strings"
 	"testing"
-	"time"
 )
 
 func TestCopyFlags(t *testing.T) {
@@ -36,22 +34,5 @@ func TestCopyFlags(t *testing.T) {
 		if e.code != c.code || !strings.Contains(e.stderr, c.text) {
 			t.Errorf("%s: %+v, want exit code %d and %q", c.args, e, c.code, c.text)
 		}
-	}
-}
-
-func TestProduceWarnsAboutExpiredRecords(t *testing.T) {
-	t.Parallel()
-	b := sharedBroker(t)
-	topic := createTopic(t, b, 1) // with the default retention of 7 days
-	aged := func(days int) string {
-		return fmt.Sprintf(`{"payload":"a","ts":%d}`+"\n", time.Now().AddDate(0, 0, -days).UnixMilli())
-	}
-	live := aged(6) + `{"payload":"now"}` + "\n" + `{"payload":"no timestamp","ts":-1}` + "\n"
-	if e := runCLI(t, b, strings.NewReader(live), "produce", topic, "--json"); e.code != 0 || strings.Contains(e.stderr, "warning") {
-		t.Errorf("live records: %+v", e)
-	}
-	e := runCLI(t, b, strings.NewReader(live+aged(8)+aged(30)), "produce", topic, "--json")
-	if e.code != 0 || !strings.Contains(e.stderr, "line 4 is older than retention.ms=604800000") || !strings.Contains(e.stderr, "2 records had already expired") {
-		t.Errorf("expired records: %+v", e)
 	}
 }

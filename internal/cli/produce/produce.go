@@ -134,9 +134,8 @@ JSON
 
   A null value is a tombstone, invalid UTF-8 is {"base64": "..."}, and any other object, array or
   number is sent as its JSON text. payload is another name for value, and headers may be an array.
-  ts is in Unix milliseconds and defaults to now. Retention counts from ts, so the command warns
-  about records that are already older than the topic's retention.ms. -v prints objects too: topic,
-  partition, offset, and where they are true, duplicate, conflict and conflict_unknown.
+  ts is in Unix milliseconds and defaults to now. -v prints objects too: topic, partition, offset,
+  and where they are true, duplicate, conflict and conflict_unknown.
 
 Avro and Protobuf
   With --schema-registry and --value-subject, each value is JSON, and is encoded with the subject's

@@ -30,8 +30,7 @@ type produceRun struct {
 	partitions int                      // the topic's partition count
 	sizeLimit  producerconfig.SizeLimit // the tightest limit of a record
 	times      timeLimits
-	compacted  bool  // the topic accepts only records with a key
-	expired    int64 // records that were older than the topic's retention when they were sent
+	compacted  bool // the topic accepts only records with a key
 
 	keys        keySettings // for the lines that get idempotency keys
 	keysIgnored atomic.Bool // the topic stopped using them during the run
@@ -137,7 +136,6 @@ func (p *produceRun) send(r *kgo.Record) error {
 	}
 
 	p.checkSeconds(sent.number, r)
-	p.checkExpiry(sent.number, r)
 	record := producer.Record{Topic: r.Topic, Key: r.Key, Value: r.Value, Timestamp: r.Timestamp, IdempotencyKey: p.key}
 	for _, h := range r.Headers {
 		record.Headers = append(record.Headers, producer.Header(h))

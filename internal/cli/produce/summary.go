@@ -42,9 +42,6 @@ func (p *produceRun) summary(readErr error) error {
 		p.reportNothingNew()
 	}
 	p.reportUnclear()
-	if p.expired > 0 {
-		p.reporter.Printf("warning: %s had already expired under retention.ms=%d", cmdutil.FormatRecords(p.expired), p.times.retention)
-	}
 	// A failed delivery or write is the cause of the end of the input, and outranks an interruption.
 	if (missing > 0 || outErr != nil) && (errors.Is(readErr, errDelivery) || errors.Is(readErr, cmdutil.ErrInterrupted)) {
 		readErr = nil

@@ -30,10 +30,10 @@ const clockSkewMax = 24 * time.Hour
 
 // timeLimits holds a topic's settings for timestamps, in milliseconds. A negative one is unlimited
 // or unknown.
-type timeLimits struct{ retention, before, after int64 }
+type timeLimits struct{ before, after int64 }
 
 // loadTopic checks that the topic and the chosen partition exist, and reads the settings that can
-// reject or delete records. It returns the size up to which the topic accepts any batch.
+// reject records. It returns the size up to which the topic accepts any batch.
 func (p *produceRun) loadTopic(ctx context.Context, c *cmdutil.Connection) (batchBytes int, err error) {
 	detail, err := c.LookupTopic(ctx, p.o.topic)
 	if missing, ok := errors.AsType[*cmdutil.MissingTopicError](err); ok && p.o.wantsKeys() {
@@ -61,7 +61,7 @@ func (p *produceRun) loadTopic(ctx context.Context, c *cmdutil.Connection) (batc
 		return 0, p.keys.err
 	}
 	if err != nil && p.o.input.JSON { // a broker may let a client write to a topic but not read its settings
-		p.reporter.Printf("warning: cannot check for expired records: %v", err)
+		p.reporter.Printf("warning: cannot check the timestamps against the limits of the topic: %v", err)
 	}
 	number := func(name string, applies bool) int64 {
 		if n, err := strconv.ParseInt(value(name), 10, 64); err == nil && applies {
@@ -82,9 +82,8 @@ func (p *produceRun) loadTopic(ctx context.Context, c *cmdutil.Connection) (batc
 	p.compacted = strings.Contains(value("cleanup.policy"), "compact")
 	createTime := value("message.timestamp.type") == "CreateTime"
 	p.times = timeLimits{
-		retention: number("retention.ms", strings.Contains(value("cleanup.policy"), "delete") && value("message.timestamp.type") != "LogAppendTime"),
-		before:    number("message.timestamp.before.max.ms", createTime),
-		after:     number("message.timestamp.after.max.ms", createTime),
+		before: number("message.timestamp.before.max.ms", createTime),
+		after:  number("message.timestamp.after.max.ms", createTime),
 	}
 	config := p.o.properties
 	p.sizeLimit = config.RecordLimit(p.o.topic)
@@ -114,21 +113,6 @@ func (p *produceRun) checkTimestamp(t time.Time) error {
 		return fmt.Errorf("ts %d is older than message.timestamp.before.max.ms=%d of topic %s allows", ms, p.times.before, p.o.topic)
 	}
 	return nil
-}
-
-// checkExpiry counts a record that is already older than the topic's retention, and warns at the
-// first one, while there is still time to change the setting.
-func (p *produceRun) checkExpiry(line int64, r *kgo.Record) {
-	// A record with a negative timestamp has none, so it ages from when it is stored.
-	ms := r.Timestamp.UnixMilli()
-	if p.times.retention < 0 || ms < 0 || p.now().UnixMilli()-ms <= p.times.retention {
-		return
-	}
-	p.expired++
-	if p.expired == 1 {
-		p.reporter.Printf("warning: line %d is older than retention.ms=%d of topic %s and can be deleted at the next retention check; "+
-			"to keep such records, run `oncemq topic alter %[3]s --config retention.ms=-1`", line, p.times.retention, p.o.topic)
-	}
 }
 
 // checkSeconds warns at the first timestamp that is probably in seconds.

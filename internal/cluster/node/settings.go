@@ -5,7 +5,6 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"time"
 
 	"github.com/oncemq/oncemq/internal/base/clienterr"
 	"github.com/oncemq/oncemq/internal/base/monotonic"
@@ -99,15 +98,6 @@ func topicSettings(broker settings.Values, t *metadata.Topic) settings.Values {
 // BatchBytesMax returns a topic's max.message.bytes on this node.
 func (n *Node) BatchBytesMax(t *metadata.Topic) int {
 	return topicSettings(*n.settings(), t).MessageBytes
-}
-
-// TimestampRetention returns the age at which this node would delete a record with a producer's
-// timestamp. It is negative if that timestamp cannot cause a deletion.
-func (n *Node) TimestampRetention(t *metadata.Topic) time.Duration {
-	if s := partitionSettings(topicSettings(*n.settings(), t)); !s.LogAppendTime {
-		return s.Retention
-	}
-	return -1
 }
 
 // warnAboutSettings logs the warnings that topicChanged omits while old metadata is replayed.

@@ -51,8 +51,6 @@ type Node interface {
 	// names the request in the audit log.
 	Authorize(ctx context.Context, caller *request.Session, action string, op acl.Operation, r acl.Resource) error
 	Batching(topic string) produce.Batching
-	// TimestampRetention returns the age of a timestamp at which its record is deleted, or less than 0.
-	TimestampRetention(topic string) time.Duration
 }
 
 // Config configures an API.

@@ -1783,7 +1783,7 @@ components:
         value: {nullable: true, description: 'A string is sent as its text, `{"base64":"..."}` as those bytes, and null as null. Other JSON is sent as written.'}
         headers: {description: "An object, an array in which names and values alternate, or an array as in Record."}
         partition: {type: integer, format: int32}
-        ts: {type: integer, format: int64, nullable: true, description: "Unix milliseconds, from which retention counts. The default is now."}
+        ts: {type: integer, format: int64, nullable: true, description: "Unix milliseconds. The default is now."}
         idempotency_key: {type: string, nullable: true, description: "Like the header `Idempotency-Key`, but any text of up to 1024 bytes. Null means none."}
     NewBatch:
       type: object

@@ -42,7 +42,7 @@ func produceBatch(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := c.finishRecords(d, topic); err != nil {
+	if err := d.encoding.apply(c.ctx, d.records); err != nil {
 		return nil, err
 	}
 

@@ -102,25 +102,6 @@ func TestRecordsKeepTheirTimestamps(t *testing.T) {
 	}
 }
 
-func TestRecordsThatRetentionWillDeleteAreReported(t *testing.T) {
-	t.Parallel()
-	c := shared(t)
-	old := fmt.Sprintf(`{"key":"k","value":"v","ts":%d}`, time.Now().Add(-2*time.Hour).UnixMilli())
-	for config, warns := range map[string]bool{
-		"retention.ms=3600000": true, "retention.ms=-1": false, "retention.ms=86400000": false,
-		"cleanup.policy=compact,retention.ms=3600000": false, "message.timestamp.type=LogAppendTime,retention.ms=3600000": false,
-	} {
-		topic := "expiring-" + strings.NewReplacer("=", "-", ",", "-").Replace(config)
-		c.recordTopic(t, topic, [][]int32{{1}}, strings.Split(config, ",")...)
-		for path, body := range map[string]string{"": old, "/batch": `{"records":[{"key":"k","value":"v"},` + old + "]}"} {
-			got := c.do(t, "POST", "/v1/topics/"+topic+"/records"+path, body)
-			if got.want(t, 200, nil); strings.Contains(string(got.body), "can delete 1 record whose ts") != warns {
-				t.Errorf("%s%s: response %s, want a warning: %t", config, path, got.body, warns)
-			}
-		}
-	}
-}
-
 func TestDownloadCanBePostedAsABatch(t *testing.T) {
 	t.Parallel()
 	c := shared(t)

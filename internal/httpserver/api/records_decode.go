@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/produce"
 	"github.com/oncemq/oncemq/internal/kafka/recordjson"
 )
@@ -18,7 +16,7 @@ import (
 type recordDecoder struct {
 	// keepPartitions means that a record that was read from a topic goes to the same partition.
 	keepPartitions bool
-	// encoding is applied by finishRecords.
+	// encoding is applied once all records are decoded.
 	encoding encoding
 
 	records  []produce.Record
@@ -63,7 +61,7 @@ func (d *recordDecoder) add(text []byte) error {
 	if ts := parsed.Timestamp; ts != nil && recordjson.LooksLikeSeconds(*ts) && !d.warnedOfSeconds {
 		d.warnedOfSeconds = true
 		d.warnings = append(d.warnings, fmt.Sprintf(
-			"ts %d is in 1970, so retention may delete its record at once: ts is in milliseconds, not seconds", *ts))
+			"ts %d is in 1970: ts is in milliseconds, not seconds", *ts))
 	}
 	d.records = append(d.records, produce.Record{
 		Partition:      partition,
@@ -74,27 +72,6 @@ func (d *recordDecoder) add(text []byte) error {
 		IdempotencyKey: parsed.IdempotencyKey,
 	})
 	return nil
-}
-
-// finishRecords encodes the records of d, and warns of those that retention is about to delete.
-func (c *call) finishRecords(d *recordDecoder, topic string) error {
-	var timed []int64
-	for _, r := range d.records {
-		if r.Timestamp != nil && *r.Timestamp >= 0 {
-			timed = append(timed, *r.Timestamp)
-		}
-	}
-
-	if len(timed) > 0 {
-		retention := c.api.cfg.Node.TimestampRetention(topic)
-		oldest := c.api.cfg.Now().Add(-retention).UnixMilli()
-		expired := slices.DeleteFunc(timed, func(ts int64) bool { return retention < 0 || ts >= oldest })
-		if len(expired) > 0 {
-			d.warnings = append(d.warnings, fmt.Sprintf(
-				"the next retention check can delete %s whose ts is older than the topic's retention.ms", humanize.Count(int64(len(expired)), "record")))
-		}
-	}
-	return d.encoding.apply(c.ctx, d.records)
 }
 
 // invalidRecords returns the response to an error of a recordDecoder, or nil for none.

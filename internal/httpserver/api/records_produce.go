@@ -37,7 +37,7 @@ func produceRecord(c *call) (any, error) {
 	if err := c.withBody(recordBodyBytesMax, func(body []byte) error { return invalidRecords(d.add(body)) }); err != nil {
 		return nil, err
 	}
-	if err := c.finishRecords(d, topic); err != nil {
+	if err := d.encoding.apply(c.ctx, d.records); err != nil {
 		return nil, err
 	}
 	switch r := &d.records[0]; {

@@ -90,8 +90,8 @@ type outgoing struct {
 	headers                    [][2][]byte // names and values
 }
 
-// encode returns a batch with the record. It has the current time, because retention counts from
-// the timestamp. It needs no producer ID, because the idempotency key makes a retry safe.
+// encode returns a batch with the record. It has the current time, like any new record. It needs no
+// producer ID, because the idempotency key makes a retry safe.
 func (r *outgoing) encode(now time.Time) []byte {
 	b := record.AppendWithHeaders(make([]byte, batch.HeaderSize), 0, r.key, r.value, func(yield func(name, value []byte) bool) {
 		for _, h := range r.headers {
