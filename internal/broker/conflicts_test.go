@@ -299,7 +299,7 @@ func TestChangesOfTheConflictTopic(t *testing.T) {
 			"86400000": func() (kadm.AlterConfigsResponses, error) {
 				return c.Admin.AlterTopicConfigsState(ctx, nil, conflictTopic)
 			},
-			"-1": func() (kadm.AlterConfigsResponses, error) {
+			"172800000": func() (kadm.AlterConfigsResponses, error) {
 				return c.Admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Op: kadm.DeleteConfig, Name: "retention.ms"}, {Op: kadm.DeleteConfig, Name: "dedup.by"}}, conflictTopic)
 			},
 		} {

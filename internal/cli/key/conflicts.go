@@ -35,7 +35,7 @@ func conflictsCommand() *cobra.Command {
 		Use:   "conflicts TOPIC",
 		Short: "List the records that reused an idempotency key with another payload",
 		Long: `List the conflicts of a topic, oldest first. A conflict is a record that had a known idempotency key,
-but another record key or value. It is kept for 30 days, unless the topic has dedup.conflict=drop.
+but another record key or value. It is kept, unless the topic has dedup.conflict=drop.
 
   RECEIVED    When the conflict was written.
   POSITION    Identifies the conflict for "oncemq key resend".

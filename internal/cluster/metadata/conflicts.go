@@ -33,11 +33,21 @@ func ConflictsSettings() Settings {
 	initial := Settings{
 		conflictsNote: "true", "cleanup.policy": "delete", "compression.type": "producer",
 		"max.message.bytes": fmt.Sprint(ConflictBytesMax), "message.timestamp.type": "LogAppendTime",
-		"dedup.window.min.ms": "0",
-		"retention.ms":        fmt.Sprint(30 * int64(day)), "retention.bytes": "-1", "segment.ms": fmt.Sprint(day),
+		"dedup.window.min.ms": "0", "retention.ms": "-1", "retention.bytes": "-1", "segment.ms": fmt.Sprint(day),
 	}
 	maps.Copy(initial, settings.QueueKeys(ConflictIDHeader))
 	return initial
+}
+
+// withoutEarlierConflictRetention returns a topic's settings for the step to Version6. Earlier
+// releases created the ConflictsTopic with a retention of 30 days, which nobody had asked for.
+func withoutEarlierConflictRetention(stored Settings) Settings {
+	if stored[conflictsNote] == "" || stored["retention.ms"] != "2592000000" {
+		return stored
+	}
+	unlimited := maps.Clone(stored)
+	unlimited["retention.ms"] = "-1"
+	return unlimited
 }
 
 // keepConflictsSettings returns a change of the ConflictsTopic that resets settings to

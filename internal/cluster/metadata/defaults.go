@@ -31,7 +31,12 @@ func (v *View) WithTopicDefaults(stored Settings) Settings {
 // updateTopicDefaults gives all topics the defaults of the edit's version.
 func (e *edit) updateTopicDefaults() {
 	for _, old := range e.All() {
-		if updated := e.WithTopicDefaults(old.Settings); !maps.Equal(updated, old.Settings) {
+		updated := e.WithTopicDefaults(old.Settings)
+		if e.Version() == Version6 {
+			updated = withoutEarlierConflictRetention(updated)
+		}
+
+		if !maps.Equal(updated, old.Settings) {
 			t := e.topic(old.ID)
 			t.Settings = updated
 			t.SettingsRevision++

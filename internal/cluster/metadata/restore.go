@@ -66,6 +66,9 @@ func (s *State) Restored(cluster, disk ID, skipBlocks uint32) (*State, error) {
 
 	for i, t := range s.view.All() {
 		b.Topics[i] = t.Saved().snapshotTopic // with the earlier defaults, which a snapshot may omit
+		if s.view.Version() < Version6 {
+			b.Topics[i].Settings = withoutEarlierConflictRetention(b.Topics[i].Settings)
+		}
 	}
 	restored, err := b.state()
 	if err == nil {

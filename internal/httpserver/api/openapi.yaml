@@ -464,8 +464,8 @@ paths:
       operationId: listConflicts
       summary: The conflicts of a topic, oldest first
       description: |
-        Needs READ on the topic. A record that has a known idempotency key and another payload is kept
-        for 30 days, unless the topic has `dedup.conflict=drop`. A page has up to 128 KiB of keys, values and
+        Needs READ on the topic. A record that has a known idempotency key and another payload is kept,
+        unless the topic has `dedup.conflict=drop`. A page has up to 128 KiB of keys, values and
         headers, and a larger record is truncated.
       parameters:
         - $ref: "#/components/parameters/topic"

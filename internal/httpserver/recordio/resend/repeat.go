@@ -42,7 +42,7 @@ func (s *Sender) prepareRepeat(ctx context.Context, t recordio.Topic, conflict *
 
 // checkNotForgotten returns ErrMayBeResent if the topic may have forgotten the key of a resend.
 //
-// Conflicts last for 30 days, but keys by default for one. Suppose that a conflict is sent again on
+// A conflict can outlast the key window, say of one day. Suppose that a conflict is sent again on
 // Monday, and that a colleague finds it in the list on Wednesday. The new key has expired by then,
 // and the payment would be stored twice. No resend precedes the first conflict of its key, so
 // nothing is forgotten as long as that conflict is younger than the effective window. That window

@@ -141,7 +141,7 @@ function nothing({ more }, configs) {
     param("key") ? "No conflicts with this key" : "No conflicts",
     configs && (configs["dedup.by"] === "none" || configs["dedup.conflict"] === "drop")
       ? "This topic does not keep conflicts. That needs idempotency keys, and another dedup.conflict than drop."
-      : "A conflict stays here for 30 days by default.",
+      : "By default, a conflict stays here until it is deleted.",
   );
 }
 
