@@ -108,9 +108,13 @@ var settingCases = map[string]settingCase{
 		s.send(1, 10, time.Now())
 		s.awaitRetention()
 	}},
-	"log.retention.hours":   {"1", nil, func(s *settingEnv) { s.send(1, 10, time.Now().Add(-2*time.Hour)); s.awaitRetention() }},
-	"log.retention.minutes": {"1", nil, func(s *settingEnv) { s.send(1, 10, time.Now().Add(-2*time.Minute)); s.awaitRetention() }},
-	"log.retention.ms":      {"60000", nil, func(s *settingEnv) { s.send(1, 10, time.Now().Add(-2*time.Minute)); s.awaitRetention() }},
+	"log.retention.hours": {"1", nil, func(s *settingEnv) { // the log.retention.ms case covers the effect
+		s.must(s.described("log.retention.ms") == "3600000", "log.retention.ms is %s", s.described("log.retention.ms"))
+	}},
+	"log.retention.minutes": {"1", nil, func(s *settingEnv) {
+		s.must(s.described("log.retention.ms") == "60000", "log.retention.ms is %s", s.described("log.retention.ms"))
+	}},
+	"log.retention.ms": {"1", nil, func(s *settingEnv) { s.send(1, 10, time.Now()); s.awaitRetention() }},
 	"log.roll.hours": {"1", nil, func(s *settingEnv) { // the log.roll.ms case covers the effect
 		s.must(s.described("log.roll.ms") == "3600000", "log.roll.ms is %s", s.described("log.roll.ms"))
 	}},

@@ -285,14 +285,14 @@ func TestRetentionNeedsAMajority(t *testing.T) {
 	t.Parallel()
 	for name, misconfigure := range map[string]func(*scenario, nodeID){
 		"static setting": func(s *scenario, id nodeID) {
-			s.restart(id, staticSettings{records: 7 * day, offsets: keepAll.offsets})
+			s.restart(id, staticSettings{records: 2 * time.Second, offsets: keepAll.offsets})
 		},
 		"clock ahead": func(s *scenario, id nodeID) { s.stepClock(id, 8*day) },
 	} {
 		runScenario(t, name, func(s *scenario) {
 			retention := inherited
 			if name == "clock ahead" {
-				retention = oldAge + 7*day
+				retention = 7 * day
 			}
 			created := s.create(retention, 3)
 			want := []int64{s.write(oldAge), s.write(oldAge)}

@@ -101,7 +101,7 @@ func (s *drill) resetQueues() {
 // rejectDeadLetters lets failed records wait for their dead letters while nodes restart, and while
 // retention passes them in one topic.
 func (s *drill) rejectDeadLetters() {
-	t := s.createWith(plain, "expiring", topicSpec{retention: time.Hour, replicas: s.anyPlacement(2)})
+	t := s.createWith(plain, "expiring", topicSpec{retention: time.Second, replicas: s.anyPlacement(2)})
 	s.alter(s.deadLetters.topic.name, deadLetterQueue, "false")
 	s.fill(t)
 	s.restartAny()

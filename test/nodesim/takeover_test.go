@@ -287,7 +287,7 @@ func (k *takeover) watch(original *drillTopic) {
 func (k *takeover) moveApplication(c cutover) {
 	s := k.standby
 	s.note("next cutover: %+v", c)
-	expiresAt := k.beginLastStretch(c)
+	retention := k.beginLastStretch(c)
 
 	if !c.force {
 		if report, promoted := k.switchOver(c); promoted {
@@ -298,19 +298,29 @@ func (k *takeover) moveApplication(c cutover) {
 	}
 
 	k.loseSource(c.split)
-	pause(max(expiresAt-s.now(), 0))
-	if report, ok := k.failOver(); ok {
-		k.finishWork(report, false)
+	pause(retention)
+	report, ok := k.failOver()
+	if !ok {
+		return
 	}
+
+	// Only the pause after a promotion keeps the payments now, and the remaining work may outlast it.
+	if retention > 0 {
+		pause(3 * time.Second)
+		for _, t := range k.originals {
+			s.alter(t.topic.name, "retention.ms", formatRetention(forever))
+		}
+	}
+	k.finishWork(report, false)
 }
 
-// beginLastStretch runs the application on the source for a few more checkpoints. It returns when the
-// payments expire, or 0.
-func (k *takeover) beginLastStretch(c cutover) (expiresAt time.Duration) {
+// beginLastStretch runs the application on the source for a few more checkpoints. It returns the
+// retention that it has given the payments, or 0. None of them expires before the source is lost.
+func (k *takeover) beginLastStretch(c cutover) (retention time.Duration) {
 	s := k.source
 	s.judgeAtTheEnd(k.originals...) // nothing reads them on the source again
 	if c.expire && c.force {
-		expiresAt = s.now() + 50*time.Second
+		retention = (s.now() + 50*time.Second).Truncate(time.Second)
 	}
 
 	for _, t := range k.originals {
@@ -320,8 +330,8 @@ func (k *takeover) beginLastStretch(c cutover) (expiresAt time.Duration) {
 
 		// With this default, a share group whose offsets are missing skips its backlog.
 		s.alterResource(kmsg.ConfigResourceTypeGroupConfig, t.queue.group, map[string]string{"share.auto.offset.reset": "latest"})
-		if expiresAt > 0 {
-			s.alter(t.topic.name, "retention.ms", formatRetention((oldAge + expiresAt - time.Second).Truncate(time.Millisecond)))
+		if retention > 0 {
+			s.alter(t.topic.name, "retention.ms", formatRetention(retention))
 		}
 	}
 
@@ -331,7 +341,7 @@ func (k *takeover) beginLastStretch(c cutover) (expiresAt time.Duration) {
 	if c.split {
 		pause(5 * checkpointInterval) // for the copiers to settle offsets
 	}
-	return expiresAt
+	return retention
 }
 
 // switchOver tries a planned promotion. Only an operator's plan on either cluster may prevent it.

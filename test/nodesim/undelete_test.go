@@ -44,10 +44,10 @@ func (s *drill) restoreDeletedTopic() {
 	s.startAll(victim)
 	b.finish(nil)
 
-	// The records of a drill are oldAge old when they are written.
 	const lifetime = 2 * time.Minute
-	brief := s.createWith(plain, "brief", topicSpec{retention: oldAge + lifetime, replicas: s.anyPlacement(1)})
+	brief := s.createWith(plain, "brief", topicSpec{retention: lifetime, replicas: s.anyPlacement(1)})
 	s.writeSome(brief)
+	pause(2 * time.Second) // a retention check records when they were appended
 	factors[brief.topic.name] = s.replicationFactors()[brief.topic.name]
 	b.finish(nil)
 

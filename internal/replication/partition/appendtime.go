@@ -168,8 +168,9 @@ func (sm *stateMachine) recordAppendTime(now time.Time) {
 	if sm.highWatermark <= dated || sm.raft.CheckReady() != nil || !sm.host.RecordsAppendTimes() {
 		return
 	}
-	// A full disk keeps its space for the entries that free some. A later check finds the same time.
-	if sm.host.DiskFull() || sm.commandInFlight(seglog.KindAppendTime) {
+	// A full disk keeps its space for the entries that free some, and a node that is cut off cannot
+	// correct its clock. A later check finds the same time.
+	if sm.host.DiskFull() || sm.host.MetadataStale() || sm.commandInFlight(seglog.KindAppendTime) {
 		return
 	}
 
