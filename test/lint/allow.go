@@ -92,6 +92,7 @@ var exceptions = []exception{
 	{"maporder", "internal/replication/reorder/gaps.go:BeginFailover", "resets each entry independently"},
 	{"maporder", "internal/server/fetch/session/cache.go:victim", "the minimum is the same in any order"},
 	{"maporder", "internal/replication/txnstate/state.go:End", "takes only the minimum"},
+	{"maporder", "internal/storage/diskspace/forecast.go", "sums and deletes in any order, and sorts what it reports"},
 	{"maporder", "internal/transaction/txnrules/eviction.go:victim", "the minimum is the same in any order"},
 	{"maporder", "internal/transaction/txnrules/expiry.go:Idle", "sorts only the few idle IDs"},
 	{"maporder", "internal/transaction/txnrules/read.go:List", "changes nothing, and its caller sorts"},

@@ -161,7 +161,16 @@ func TestOneNodeDrifts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.StartCluster(t, 3)
 		c.CollectLogs()
-		c.RestartWith(1, func(v *settings.Values) { v.OffsetsRetention = time.Minute })
+		c.StopAll()
+		c.Configure = func(cfg *node.Config) {
+			retention := "10080"
+			if cfg.PeerAddress == c.Address(1) {
+				retention = "1"
+			}
+			cfg.Settings = cfg.Settings.With(map[string]string{"offsets.retention.minutes": retention})
+		}
+		c.StartAll()
+
 		for _, ahead := range []time.Duration{8 * day, -8 * day, 0} {
 			c.Clock(1).Ahead.Store(int64(ahead))
 			nodetest.Advance(2 * peers.StatusInterval)
