@@ -1,7 +1,6 @@
 package httpserver
 
 import (
-	"math"
 	"net/http"
 	"runtime"
 	"slices"
@@ -96,9 +95,6 @@ var (
 	diskFree         = gauge("oncemq_disk_free_bytes", "Free space on the data directory's disk.")
 	diskSize         = gauge("oncemq_disk_size_bytes", "Size of the data directory's disk.")
 	diskFull         = gauge("oncemq_disk_full", "1 while new batches are rejected because the disk is out of space, else 0.")
-	diskRemaining    = gauge("oncemq_disk_full_in_seconds", "Time until new batches are rejected for lack of space, at the growth of the last day. +Inf in the node's first minute, and while the disk is not filling.")
-	diskTopicBytes   = gauge("oncemq_disk_topic_bytes", "Size of a topic's replicas on this node, for the five largest and the five fastest growing topics.", "topic")
-	diskTopicGrowth  = gauge("oncemq_disk_topic_daily_growth_bytes", "Growth of such a topic's replicas on this node per day, at the rate of the last day.", "topic")
 	diskWaiting      = gauge("oncemq_disk_waiting_partitions", "Partitions with accepted batches that are waiting for disk space.")
 	sleepingReplicas = gauge("oncemq_replicas_sleeping", "Local replicas of idle partitions, which exchange no heartbeats. 0 on a single node.")
 	awakeReplicas    = gauge("oncemq_replicas_awake", "Local replicas of partitions that exchange heartbeats. 0 on a single node.")
@@ -191,19 +187,6 @@ type sink chan<- prometheus.Metric
 
 func (s sink) put(f metric, value int64, labels ...string) {
 	s <- prometheus.MustNewConstMetric(f.desc, f.kind, float64(value), labels...)
-}
-
-func (s sink) putDiskUsage(usage adminapi.DiskUsage) {
-	remaining := math.Inf(1)
-	if usage.FullInMillis != nil {
-		remaining = float64(*usage.FullInMillis / 1000)
-	}
-	s <- prometheus.MustNewConstMetric(diskRemaining.desc, diskRemaining.kind, remaining)
-
-	for _, t := range usage.Topics {
-		s.put(diskTopicBytes, t.Bytes, t.Topic)
-		s.put(diskTopicGrowth, t.BytesPerDay, t.Topic)
-	}
 }
 
 func boolToInt(is bool) int64 {
