@@ -285,7 +285,7 @@ func TestKeyLookupReportsConflicts(t *testing.T) {
 	const topic = "has-conflicts"
 	c := startCluster(t)
 	t.Cleanup(c.close)
-	c.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=key")
+	c.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=key", "dedup.conflict=drop")
 	check := func(key, want string) {
 		t.Helper()
 		var got adminclient.KeyConflicts
