@@ -154,6 +154,8 @@ type Move struct {
 	before, after int
 	// growsTo is the replication factor of a partition that lacks replicas, as after a restore.
 	growsTo int
+	// withCluster is wire.Growth.WithCluster.
+	withCluster bool
 }
 
 // Moves are the partitions that are being reassigned or have yet to grow.
@@ -170,12 +172,13 @@ func (c *Client) MovesOf(ctx context.Context, topics ...kadm.TopicDetail) (moves
 		names[i] = topic.Topic
 	}
 
-	for name, growth := range partitionTags(ctx, c, names, wire.RequestGrowth, wire.GrowsTo) {
+	for name, growth := range partitionTags(ctx, c, names, wire.RequestGrowth, wire.GrowthOf) {
 		err = cmp.Or(err, growth.Err)
-		for partition, factor := range growth.Value {
-			if at := (TopicPartition{name, partition}); factor > 0 {
+		for partition, g := range growth.Value {
+			if at := (TopicPartition{name, partition}); g != (wire.Growth{}) {
 				move := moves[at]
-				move.growsTo = factor
+				move.growsTo = g.To
+				move.withCluster = g.WithCluster
 				moves[at] = move
 			}
 		}
@@ -222,16 +225,24 @@ func hasReplicaOutsideISR(topic kadm.TopicDetail) bool {
 
 // ReplicationFactor returns the number of replicas that a topic's first partition is to have.
 func (m Moves) ReplicationFactor(topic kadm.TopicDetail) int {
-	if moving, ok := m[TopicPartition{topic.Topic, 0}]; ok {
+	if moving := m[TopicPartition{topic.Topic, 0}]; moving.inProgress() {
 		return max(moving.after, moving.growsTo)
 	}
 	return len(topic.Partitions[0].Replicas)
 }
 
+// GrowsWithCluster reports whether a topic has the default replication factor of a small cluster. A
+// topic that is to be like it must ask for the default, because an explicit factor would stay.
+func (m Moves) GrowsWithCluster(topic kadm.TopicDetail) bool {
+	return m[TopicPartition{topic.Topic, 0}].withCluster
+}
+
+func (m Move) inProgress() bool { return m.before > 0 || m.after > 0 || m.growsTo > 0 }
+
 // UnderReplicated reports whether p has too few replicas in sync, or no leader. As in Kafka, a move
 // alone does not count.
 func (m Move) UnderReplicated(p kadm.PartitionDetail) bool {
-	if m == (Move{}) {
+	if !m.inProgress() {
 		return len(InSync(p)) < len(p.Replicas)
 	}
 	return len(InSync(p)) < max(min(m.before, m.after), m.growsTo)

@@ -77,6 +77,7 @@ type plan struct {
 	positions map[adminclient.TopicPartition]bool
 	sources   []kadm.TopicDetail
 	// The queue's topics get the highest replication factor and min.insync.replicas of the sources.
+	// replicas is -1, the brokers' default, if one of those grows with its small cluster.
 	replicas  int
 	minInSync map[string]string
 
@@ -235,6 +236,9 @@ func (q *Queue) planSources(ctx context.Context, p *plan, topics []string) error
 		n, _ := strconv.Atoi(own.Value[minInSyncSetting]) // 0 for the default
 		minInSync = max(minInSync, n)
 		p.replicas = max(p.replicas, moves.ReplicationFactor(topic))
+	}
+	if slices.ContainsFunc(p.sources, moves.GrowsWithCluster) {
+		p.replicas = -1
 	}
 	if minInSync > 0 {
 		p.minInSync = map[string]string{minInSyncSetting: strconv.Itoa(minInSync)}

@@ -56,7 +56,8 @@ Changing dedup.by, or the dedup.header in use, makes the topic forget all its ke
 --idempotency-keys does not replace dedup.by=key or content.
 
 --replication-factor adds or removes replicas in the background, while clients keep working. Lowering
-it deletes copies, so the command asks for confirmation; without a terminal, --yes is required.
+it deletes copies, so the command asks for confirmation; without a terminal, --yes is required. In a
+cluster of one or two nodes, it also keeps the topic from growing to three replicas when nodes join.
 ` + cmdutil.WaitHelp + "\n\n" + cmdutil.ClientHelp
 
 func alterCommand() *cobra.Command {

@@ -204,7 +204,9 @@ func inherit(ctx context.Context, c *cmdutil.Connection, o *createOptions) error
 		if err != nil {
 			return err
 		}
-		o.replication = int16(moves.ReplicationFactor(source))
+		if !moves.GrowsWithCluster(source) {
+			o.replication = int16(moves.ReplicationFactor(source))
+		}
 	}
 	merged := make(map[string]string)
 	for name, config := range configs {

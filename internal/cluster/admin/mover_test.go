@@ -320,3 +320,51 @@ func TestReelectedLeaderForgetsItsOldISR(t *testing.T) {
 		}
 	})
 }
+
+func TestTopicsGrowWithTheirCluster(t *testing.T) {
+	nodetest.InBubble(t, func(t *testing.T) {
+		c := nodetest.StartCluster(t, 1)
+		defer c.StopAll()
+		n := c.Node(1)
+
+		together := nodetest.NewTopic("payments", 4, -1)
+		together.Settings = map[string]string{settings.PlacementSetting: "together", "min.insync.replicas": "2"}
+		payments := c.Create(1, together)
+		c.Create(1, nodetest.NewTopic("chosen", 1, 1))
+		c.CreateOn("assigned", nil, 1)
+
+		moves, err := n.Admin.PlanReplicationFactor(t.Context(), c.Create(1, nodetest.NewTopic("altered", 1, -1)), 1)
+		nodetest.MustSucceed(t, err)
+		nodetest.MustSucceed(t, n.Admin.Reassign(t.Context(), moves))
+
+		producer := nodetest.ProducerID(t, n)
+		nodetest.MustSucceed(t, nodetest.ProduceAt(t, n, payments, 0, producer, 0).Err)
+
+		c.MustStartAt(2, "node2:9192", c.Founders()...)
+		c.MustStartAt(3, "node3:9192", c.Founders()...)
+		nodetest.Eventually(t, "three replicas of each partition", func() bool {
+			payments, _ = n.Topics().ByID(payments.ID)
+			return !slices.ContainsFunc(payments.Partitions, func(p metadata.Partition) bool { return len(p.Placement().Voters) != 3 })
+		})
+		nodetest.Advance(time.Minute)
+
+		payments, _ = n.Topics().ByID(payments.ID)
+		for i, p := range payments.Partitions {
+			if !slices.Equal(p.Replicas, payments.Partitions[0].Replicas) || p.GrowsTo() != 0 {
+				t.Errorf("partition %d has the placement %+v, want the settled nodes of partition 0", i, p.Placement())
+			}
+		}
+		for _, name := range []string{"chosen", "assigned", "altered"} {
+			if topic, _ := n.Topics().ByName(name); topic.Partitions[0].ReplicationFactor() != 1 {
+				t.Errorf("topic %s has the replicas %v, want one", name, topic.Partitions[0].Replicas)
+			}
+		}
+
+		// The record and its producer outlast the first disk.
+		c.Kill(1)
+		nodetest.Advance(10 * time.Second)
+		if ack := nodetest.ProduceAt(t, c.Node(c.Leader(payments, 0)), payments, 0, producer, 1); ack.Err != nil || ack.Base != 1 {
+			t.Errorf("the next batch without node 1 got %+v, want offset 1", ack)
+		}
+	})
+}

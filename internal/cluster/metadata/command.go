@@ -131,6 +131,9 @@ func MinVersion(c Command) Version {
 			return Version2
 		}
 	case *CreateTopic:
+		if c.Provisional {
+			return Version6
+		}
 		if c.Predecessor != nil {
 			return Version3
 		}

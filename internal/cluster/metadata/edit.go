@@ -39,6 +39,11 @@ func (s *State) commit(e *edit) Result {
 		}
 		e.nextIncarnation++
 	}
+	if e.membership {
+		e.assumeProvisional(s.view)
+		e.growProvisional()
+	}
+
 	next := new(e.View)
 	for _, t := range e.order {
 		old, _ := next.ByID(t.ID)

@@ -35,8 +35,8 @@ type Move struct {
 	Reason Reason `json:"reason,omitempty"`
 	// Pinned is the new Placement.Pinned.
 	Pinned bool `json:"pinned,omitempty"`
-	// LowersGoal means that an operator has chosen fewer replicas than Placement.Goal, so that the
-	// partition grows no further than Nodes. It needs Version4.
+	// LowersGoal means that an operator has chosen a factor that the partition would grow beyond, so
+	// that it grows no further than Nodes. It needs Version4.
 	LowersGoal bool `json:"lowers_goal,omitempty"`
 }
 

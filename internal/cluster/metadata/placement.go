@@ -80,6 +80,9 @@ type Placement struct {
 	// Goal is the replication factor to which a partition grows without an operator. It is 0 once
 	// the partition has settled with that many voters, and below Version4.
 	Goal int `json:"goal,omitempty"`
+	// Provisional means that the partition has fewer than DefaultReplication replicas only because
+	// its cluster was small. It gets that Goal once the cluster has the nodes. It needs Version6.
+	Provisional bool `json:"provisional,omitempty"`
 }
 
 // initialPlacement returns the placement of a new Raft group.
@@ -118,7 +121,8 @@ func (p Placement) nodes() []int32 { return NodesOf(slices.Concat(p.Wanted, p.Li
 
 func (p Placement) equal(q Placement) bool {
 	return p.Revision == q.Revision && p.Reported == q.Reported && p.Index == q.Index && p.Pinned == q.Pinned && p.Forced == q.Forced &&
-		p.Goal == q.Goal && p.Reason == q.Reason && slices.Equal(p.Wanted, q.Wanted) && slices.Equal(p.Observers, q.Observers) &&
+		p.Goal == q.Goal && p.Provisional == q.Provisional && p.Reason == q.Reason &&
+		slices.Equal(p.Wanted, q.Wanted) && slices.Equal(p.Observers, q.Observers) &&
 		slices.Equal(p.Voters, q.Voters) && slices.Equal(p.Learners, q.Learners) &&
 		slices.Equal(p.Live, q.Live) && slices.Equal(p.Lost, q.Lost) && slices.Equal(p.Previous, q.Previous)
 }

@@ -71,10 +71,14 @@ func (s *State) Restored(cluster, disk ID, skipBlocks uint32) (*State, error) {
 		}
 	}
 	restored, err := b.state()
-	if err == nil {
-		restored.skipSettingsRevisions() // the backup read the logs after the metadata
+	if err != nil {
+		return nil, err
 	}
-	return restored, err
+	restored.skipSettingsRevisions() // the backup read the logs after the metadata
+
+	e := restored.newEdit()
+	e.assumeProvisional(s.view)
+	return restored, restored.commit(e).Rejected
 }
 
 // restored returns the partition with one replica on the RestoredNode.
@@ -84,6 +88,11 @@ func (p snapshotPartition) restored() snapshotPartition {
 	factor := max(old.ReplicationFactor(), old.GrowsTo())
 
 	single := Partition{Replicas: []int32{RestoredNode}}.withGoal(factor)
+	if old.Provisional() {
+		placement := single.Placement()
+		placement.Provisional = true
+		single = single.WithPlacement(placement)
+	}
 	return snapshotPartition{Group: p.Group, Replicas: single.Replicas, Placement: single.placement}
 }
 

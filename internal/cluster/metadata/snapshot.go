@@ -366,6 +366,8 @@ func (v *View) checkPlacement(p Placement) error {
 		return errors.New("no voters")
 	case p.Goal < 0 || p.Goal > NodesMax || p.Goal > 0 && v.Version() < Version4:
 		return fmt.Errorf("invalid goal of %d replicas at cluster version %d", p.Goal, v.Version())
+	case p.Provisional && v.Version() < Version6:
+		return fmt.Errorf("provisional replication factor at cluster version %d", v.Version())
 	case len(NodesOf(wanted)) != len(wanted):
 		return errors.New("two wanted replicas on one node")
 	case p.Reported > p.Revision || !isSubset(slices.Concat(wanted, p.Voters, p.Learners, p.Lost), p.Live):

@@ -17,6 +17,8 @@ type CreateTopic struct {
 	ID   ID     `json:"id"`
 	// Partitions lists the nodes of each partition, preferred leader first.
 	Partitions [][]int32 `json:"partitions"`
+	// Provisional is Placement.Provisional of the partitions. It needs Version6.
+	Provisional bool `json:"provisional,omitempty"`
 	// Rules is the version of the deduplication rules with which the partitions start.
 	Rules uint16 `json:"rules"`
 	// ProducerIDFloor makes the partitions treat producers from lower ID blocks as possibly expired.
@@ -65,6 +67,11 @@ func (c *CreateTopic) apply(s *State) Result {
 	topic.Settings = s.view.WithTopicDefaults(c.Settings)
 	if err := s.addPartitions(topic, c.Partitions); err != nil {
 		return Result{Rejected: err}
+	}
+	if c.Provisional {
+		for i, p := range topic.Partitions {
+			topic.Partitions[i] = s.view.withProvisionalFactor(p)
+		}
 	}
 	deleted, ok := s.view.DeletedAt(c.Name)
 	if c.AfterDeletion || ok && c.DeletedSince != 0 && deleted >= c.DeletedSince {
@@ -148,6 +155,9 @@ func (c *AddPartitions) apply(s *State) Result {
 	}
 	for i := have; i < total; i++ {
 		grown.Partitions[i] = grown.Partitions[i].withGoal(topic.Partitions[0].Placement().Goal)
+		if topic.Partitions[0].Provisional() {
+			grown.Partitions[i] = s.view.withProvisionalFactor(grown.Partitions[i])
+		}
 	}
 	// The partitions' logs store their count with the key settings. At the same revision, a leader
 	// with stale metadata would write the old count back.

@@ -46,7 +46,7 @@ func (l *layout) changeFactor(topic *metadata.Topic, factor int) ([]metadata.Mov
 		if p.id.Topic != topic.ID {
 			continue
 		}
-		p.lowersGoal = factor < p.placement.Goal
+		p.lowersGoal = p.placement.GrowsBeyond(factor)
 		if len(p.nodes) == factor {
 			continue
 		}

@@ -14,10 +14,6 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 )
 
-// replicationDefault is the replication factor if default.replication.factor is not set and the
-// cluster has enough nodes.
-const replicationDefault = 3
-
 // NewTopic describes a topic to create.
 type NewTopic struct {
 	Name string
@@ -140,8 +136,14 @@ func (n *Node) planTopic(t NewTopic) (command *metadata.CreateTopic, err error) 
 	if _, err := io.ReadFull(n.env.Random, command.ID[:]); err != nil {
 		return nil, fmt.Errorf("generate topic ID: %w", err)
 	}
-	command.Partitions, err = n.assignPending(t, 0)
-	return command, err
+	if command.Partitions, err = n.assignPending(t, 0); err != nil {
+		return nil, err
+	}
+
+	chosen := t.Assignment != nil || t.Replication != -1 || n.cfg.Settings.Replication > 0
+	lacksNodes := len(command.Partitions[0]) < metadata.DefaultReplication
+	command.Provisional = !chosen && lacksNodes && n.Topics().Version() >= metadata.Version6
+	return command, nil
 }
 
 // checkDiskSpace fails if this node's disk is full, and a new partition would lack a majority of
@@ -198,7 +200,7 @@ func (n *Node) replication(t NewTopic) int16 {
 
 // defaultReplication returns the replication factor that applies if none is configured.
 func (n *Node) defaultReplication() int16 {
-	return int16(min(replicationDefault, max(len(n.expectedBrokers()), 1)))
+	return int16(min(metadata.DefaultReplication, max(len(n.expectedBrokers()), 1)))
 }
 
 // expectedBrokers returns the brokers that may be given replicas, and the founders that have not

@@ -140,10 +140,11 @@ func growthSize(rows []metadataRow) (size int) {
 	return size
 }
 
-// addGrowth marks the response rows of a topic's partitions that lack replicas.
+// addGrowth marks the response rows of a topic's partitions that will get more replicas.
 func addGrowth(topic *metadata.Topic, partitions []kmsg.MetadataResponseTopicPartition) {
 	for i := range partitions {
-		wire.SetGrowsTo(&partitions[i], topic.Partitions[partitions[i].Partition].GrowsTo())
+		p := topic.Partitions[partitions[i].Partition]
+		wire.SetGrowth(&partitions[i], wire.Growth{To: p.GrowsTo(), WithCluster: p.Provisional() && p.GrowsTo() == 0})
 	}
 }
 

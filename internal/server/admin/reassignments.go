@@ -92,7 +92,7 @@ func (r *reassignment) plan(h *Handler, find *request.TopicResolver, name string
 	}
 	// A move that keeps the number of replicas says nothing about the replication factor.
 	if count := len(requested.Replicas); count > 0 && count != len(p.Wanted) {
-		r.move.LowersGoal = count < p.Goal
+		r.move.LowersGoal = p.GrowsBeyond(count)
 	}
 	if r.check(h, find.View) && !factorMayChange && r.move.Nodes != nil && len(r.move.Nodes) != len(p.Wanted) {
 		r.code = errcode.InvalidReplicationFactor
