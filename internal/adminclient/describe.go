@@ -95,6 +95,9 @@ type KeyStats struct {
 	// Spelling is the name of a header that the leader has ignored in the last 24 hours, because it
 	// differs from dedup.header in case. Set dedup.header.match=ignore-case.
 	Spelling string `json:"header_case_mismatch,omitempty"`
+	// Unread is present while the partition is learning the keys of its earlier records, whose resends may
+	// be stored again until then. It is the most offsets that are left to read.
+	Unread int64 `json:"unread_offsets,omitempty"`
 }
 
 // KeyTotals divides the records of one partition by what happened to them.
@@ -248,7 +251,7 @@ func (l *Leaders) logEnds(ctx context.Context, partitions []TopicPartition) (Res
 	for at, r := range listOffsets(ctx, l, partitions, LogEnd, wire.RequestKeyStats, read) {
 		offsets[at] = Result[int64]{r.Value.offset, r.Err}
 		if s := r.Value.keys; s != nil {
-			keys[at] = &KeyStats{s.Held, s.Window.Milliseconds(), s.Duplicates, s.Conflicts, (*KeyTotals)(s.Totals), s.Spelling}
+			keys[at] = &KeyStats{s.Held, s.Window.Milliseconds(), s.Duplicates, s.Conflicts, (*KeyTotals)(s.Totals), s.Spelling, s.Unread}
 		}
 	}
 	return offsets, keys

@@ -217,18 +217,17 @@ func (r *restorer) salvageKeys(ctx context.Context, was storedLog, kept *storedL
 	return loss, nil
 }
 
-// learnedKeysAtRisk returns the offsets whose keys a topic that is or was a mirror may lose with
+// learnedKeysAtRisk returns the offsets whose keys a topic with learned keys may lose with
 // its corrupt runs. Only settle can tell whether they were learned, in which case the log has no
 // keys frames for them. A mirror then gives up its older keys too.
 func (r *restorer) learnedKeysAtRisk(l storedLog, corrupt []raftlog.OffsetRange) []raftlog.OffsetRange {
 	view := r.state.View()
 	topic, _ := view.ByID(l.TopicID)
-	_, promoted := topic.Promotion()
 
 	switch {
 	case len(corrupt) > 0 && view.LearnsKeys(topic):
 		return []raftlog.OffsetRange{{Next: corrupt[len(corrupt)-1].Next}}
-	case promoted && view.Version() >= metadata.Version5:
+	case topic.MayHaveLearnedKeys() && view.Version() >= metadata.Version5:
 		return corrupt
 	}
 	return nil

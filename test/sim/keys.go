@@ -50,6 +50,12 @@ var keyBugs = []replicaBug{
 	{"keys: a key expires by the time of the clock entry before it", keyrulesDir + "spans.go", []edit{
 		{"logTime-sp.clock-minute", "logTime-sp.clock"},
 	}, 200},
+	{"keys: learning ends an hour of log time too early", keyrulesDir + "learn.go", []edit{
+		{"return logTime - minute - ", "return logTime + 60*minute - "},
+	}, 200},
+	{"keys: learning leaves out the first record of each step", keyrulesDir + "learn.go", []edit{
+		{"r.Offset < first ||", "r.Offset <= first ||"},
+	}, 200},
 	{"keys: a batch of duplicates reports the offsets behind its first original", keyrulesDir + "decide.go", []edit{
 		{"v.Response = NoOffset", "_ = NoOffset"},
 	}, 50},

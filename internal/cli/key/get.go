@@ -92,7 +92,7 @@ func (o getOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Connect
 	case len(found.Holders) == 0 && hasConflicts:
 		return fmt.Errorf("%w in topic %s, but it has conflicts: see `oncemq key conflicts`", ErrNotFound, o.topic)
 	case len(found.Holders) == 0:
-		return fmt.Errorf("%w in topic %s: it was not stored, has expired, is still in flight, or was sent before the topic had dedup.by", ErrNotFound, o.topic)
+		return fmt.Errorf("%w in topic %s: it was not stored, has expired, is still in flight, or has not been learned since dedup.by was set", ErrNotFound, o.topic)
 	case found.Incomplete != nil:
 		env.Reporter().Printf("warning: %v", found.Incomplete)
 	}

@@ -45,6 +45,7 @@ func (n *Node) topicChanged(t *metadata.Topic) {
 	v := topicSettings(*n.settings(), t)
 	s := partitionSettings(v)
 	s.KeysRevision, s.Keys.SourceRevision = t.SettingsRevision, keySourceRevision(t)
+	s.Keys.LearnRevision = t.KeyLearningRevision()
 	s.Keys.Mirror = t.IsMirror()
 	s.HandedOverTo = t.HandedOverTo()
 	if p, _ := t.Promotion(); p.Forced != nil {
@@ -177,7 +178,7 @@ func (n *Node) AlterTopic(ctx context.Context, topic *metadata.Topic, change met
 	if current, exists := n.Topics().ByID(topic.ID); exists {
 		topic = current
 	}
-	noted, err := n.noteKeySecret(topic, noteKeySource(topic, change))
+	noted, err := n.noteKeySecret(topic, noteKeySource(topic, noteKeyLearning(n.Topics(), topic, change)))
 	if err != nil {
 		return err
 	}

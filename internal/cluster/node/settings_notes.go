@@ -18,8 +18,8 @@ import (
 // A note is a fact that the metadata stores among the settings of a node, the cluster or a topic,
 // under a name with a colon. Every release replicates such a name and ignores it, so a note needs
 // no cluster version. Clients can neither see nor change it. The node writes settings.ExpiryNote,
-// keySourceNote and keySecretNote. Other notes mark __dedup_conflicts, a mirror, a promoted topic,
-// a restored cluster, and a topic's own defaults.
+// metadata.KeyLearningNote, keySourceNote and keySecretNote. Other notes mark __dedup_conflicts, a
+// mirror, a promoted topic, a restored cluster, and a topic's own defaults.
 
 // keySourceNote holds a topic's keyrules.Settings.SourceRevision.
 const keySourceNote = "since:dedup.by"
@@ -122,6 +122,19 @@ func noteKeySource(topic *metadata.Topic, change metadata.Change) metadata.Chang
 		return keepingNote(change, topic.Settings, keySourceNote)
 	}
 	return withNote(change, keySourceNote, strconv.FormatUint(topic.SettingsRevision+1, 10))
+}
+
+// noteKeyLearning returns a change of a topic that also updates the metadata.KeyLearningNote if stored
+// records may get idempotency keys by it.
+func noteKeyLearning(view *metadata.View, topic *metadata.Topic, change metadata.Change) metadata.Change {
+	stored, err := change.Apply(topic.Settings)
+	before, after := keySettings(settings.TopicKeys(topic.Settings)), keySettings(settings.TopicKeys(stored))
+	matchesMore := after.By == keyrules.ByHeader && after.IgnoreCase && !before.IgnoreCase
+
+	if err != nil || view.Version() < metadata.Version6 || !after.Enabled() || after.SameSource(before) && !matchesMore {
+		return keepingNote(change, topic.Settings, metadata.KeyLearningNote)
+	}
+	return withNote(change, metadata.KeyLearningNote, strconv.FormatUint(topic.SettingsRevision+1, 10))
 }
 
 // keySourceRevision returns the value of a topic's keySourceNote, or 0.

@@ -69,17 +69,16 @@ func (s *storedLog) reasonToClose(ctx context.Context) error {
 func (r *Repairer) patchKeyRuns(ctx context.Context, s *storedLog, p *partition.Replica) error {
 	s.recomputed = true
 
-	var mirrored bool
+	var learned bool
 	err := r.hold(s, p, func(slot localreplicas.Slot) error {
-		_, promoted := slot.Topic().Promotion()
-		mirrored = promoted || slot.Topic().IsMirror()
+		learned = slot.Topic().MayHaveLearnedKeys()
 		return nil
 	})
 	if err != nil {
 		return err
 	}
 
-	runs, err := raftlog.PatchKeyRuns(ctx, s.cfg, keyrules.AppendFrameRows, datadir.KeyFloor, mirrored, r.guardFiles(s, p))
+	runs, err := raftlog.PatchKeyRuns(ctx, s.cfg, keyrules.AppendFrameRows, datadir.KeyFloor, learned, r.guardFiles(s, p))
 	if runs > 0 {
 		s.logger.Warn("wrote corrupt key runs again from the log; check this disk", "runs", runs)
 	}

@@ -1538,6 +1538,7 @@ components:
             effective_window_ms: {type: integer, format: int64}
             duplicates: {type: integer, format: int64, description: "Records acknowledged and not stored, including dropped conflicts."}
             conflicts: {type: integer, format: int64, description: "Records with a known key and another payload, dropped or rejected."}
+            unread_offsets: {type: integer, format: int64, description: "Present while the partition is learning the keys of its earlier records, whose resends may be stored again until then. It is the most offsets that are left to read."}
             header_case_mismatch: {type: string, description: "The name of a header that the leader has ignored in the last 24 hours, because it differs from `dedup.header` in case. Set `dedup.header.match=ignore-case`."}
             totals:
               type: object

@@ -168,13 +168,14 @@ func CorruptReplicas(p *kmsg.MetadataResponseTopicPartition) []int32 {
 // needs only the right to describe the topic. In a request it is empty and asks for KeyStats. In a
 // response partition it holds, each a big-endian i64: keys held, effective window in milliseconds,
 // duplicates, conflicts, and the four KeyTotals, which are -1 if there are none. The spelling follows,
-// after its length u8. Release 0.2.0 sends only the first four fields. Readers ignore further bytes.
+// after its length u8, and then the unread offsets i64 unless they are 0. Release 0.2.0 sends only the
+// first four fields. Readers ignore further bytes.
 const keyStatsTag = 20303
 
 const keyStatsValueBytesMin, keyStatsValueBytes = 4 * 8, 8 * 8
 
 // KeyStatsBytes is the most that SetKeyStats adds to a partition.
-const KeyStatsBytes = 8 + keyStatsValueBytes + 1 + math.MaxUint8
+const KeyStatsBytes = 8 + keyStatsValueBytes + 1 + math.MaxUint8 + 8
 
 // KeyStats describes the idempotency keys of a partition.
 type KeyStats struct {
@@ -189,6 +190,9 @@ type KeyStats struct {
 	// Spelling is the name of a header that recent records had instead of dedup.header, from which it
 	// differs only in case. It has at most 255 bytes.
 	Spelling string
+	// Unread is the most offsets whose keys the partition has yet to learn. A resend of their records may
+	// be stored again.
+	Unread int64
 }
 
 // KeyTotals are the counts that a partition keeps in its log; see keyrules.Counts.
@@ -211,7 +215,11 @@ func SetKeyStats(p *kmsg.ListOffsetsResponseTopicPartition, s KeyStats) {
 	for _, n := range []int64{s.Held, s.Window.Milliseconds(), s.Duplicates, s.Conflicts, t.Stored, t.Duplicate, t.Conflicting, t.Unchecked} {
 		b = binary.BigEndian.AppendUint64(b, uint64(n))
 	}
-	p.UnknownTags.Set(keyStatsTag, append(append(b, byte(len(s.Spelling))), s.Spelling...))
+	b = append(append(b, byte(len(s.Spelling))), s.Spelling...)
+	if s.Unread > 0 {
+		b = binary.BigEndian.AppendUint64(b, uint64(s.Unread))
+	}
+	p.UnknownTags.Set(keyStatsTag, b)
 }
 
 // KeyStatsOf returns the KeyStats of a response partition. It returns nil if they were not
@@ -232,6 +240,9 @@ func KeyStatsOf(p *kmsg.ListOffsetsResponseTopicPartition) *KeyStats {
 	}
 	if rest := b[min(len(b), keyStatsValueBytes):]; len(rest) > 0 && len(rest) > int(rest[0]) {
 		s.Spelling = string(rest[1:][:rest[0]])
+		if rest = rest[1+len(s.Spelling):]; len(rest) >= 8 {
+			s.Unread = max(int64(binary.BigEndian.Uint64(rest)), 0)
+		}
 	}
 	return s
 }

@@ -39,6 +39,9 @@ const flagHashed = 0x20
 // flagLearned is in the same byte, and needs cluster version 5. No snapshot has it.
 const flagLearned = keyindex.LearnedFlag
 
+// flagLearning is in the same byte, and needs cluster version 6.
+const flagLearning = 0x08
+
 // AppendTo appends the payload of a settings entry to dst and returns the result:
 //
 //	revision u64, floor i64, secret [32], by and flags u8, missing u8, conflict u8,
@@ -59,6 +62,9 @@ func (c Change) AppendTo(dst []byte) []byte {
 	}
 	if s.Hashed {
 		by |= flagHashed
+	}
+	if c.Learning {
+		by |= flagLearning
 	}
 	if c.Learned != nil {
 		by |= flagLearned
@@ -112,8 +118,9 @@ func cutChange(b []byte) (c Change, rest []byte, err error) {
 		Revision: order.Uint64(b),
 		Floor:    batch.Offset(order.Uint64(b[8:])),
 		Secret:   Secret(b[16:]),
+		Learning: b[48]&flagLearning != 0,
 		Settings: Settings{
-			By:         By(b[48] &^ (flagIgnoreCase | flagTopicScope | flagHashed | flagLearned)),
+			By:         By(b[48] &^ (flagIgnoreCase | flagTopicScope | flagHashed | flagLearned | flagLearning)),
 			Missing:    Missing(b[49]),
 			Conflict:   Conflict(b[50]),
 			Window:     milliseconds(b[51:]),
@@ -136,7 +143,7 @@ func cutChange(b []byte) (c Change, rest []byte, err error) {
 	if err := c.Settings.Check(); err != nil {
 		return Change{}, nil, fmt.Errorf("parse key settings: %w", err)
 	}
-	if c.Floor < 0 || c.Settings != c.Settings.canonical() {
+	if c.Floor < 0 || c.Settings != c.Settings.canonical() || c.Learning && !c.Settings.Enabled() {
 		return Change{}, nil, fmt.Errorf("parse key settings: floor %d is negative, or the settings are not canonical",
 			c.Floor)
 	}

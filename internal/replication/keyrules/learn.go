@@ -19,13 +19,14 @@ const (
 	learnedEndBytes = 8 + 8
 )
 
-// Learned is the part of a Change by which a mirror adds the keys of records that it stored earlier.
+// Learned is the part of a Change by which a partition adds the keys of records that it stored earlier.
 // It takes effect only if the key floor is at most Next, and lowers it to Change.Floor. Even without
 // any offsets, it says that the keys below the floor have not expired but are unknown.
 type Learned struct {
 	// Rows are the keys of the records from Change.Floor to before Next, by ascending offset.
 	Rows []keyindex.Row
-	// Clock is the log time of the latest clock entry.
+	// Clock is the log time from which the keys age. With Change.Learning it is that of the clock entry
+	// before the newest of the records, or later. A mirror takes the latest clock entry.
 	Clock int64
 	Next  batch.Offset
 }
@@ -73,6 +74,29 @@ func parseLearned(c Change, b []byte) (*Learned, error) {
 	return l, nil
 }
 
+// AsksToLearn reports whether the settings have a request to learn keys that is newer than a revision.
+func (s Settings) AsksToLearn(revision uint64) bool { return s.Enabled() && s.LearnRevision > revision }
+
+// Learning is Change.Learning of the settings in force.
+func (s *State) Learning() bool { return s.orEmpty().last.Learning }
+
+// EndLearning returns the entry that says that no keys are left to learn. complete means that every
+// record within the window has its key, so that the keys of an earlier source no longer shorten the
+// EffectiveWindow.
+func (s *State) EndLearning(complete bool) Change {
+	c := s.last
+	c.Learning = false
+	if complete {
+		c.Learned = &Learned{Next: c.Floor}
+	}
+	return c
+}
+
+// ExpiredUpTo returns the newest time of a clock entry whose batches are older than the window.
+func (s *State) ExpiredUpTo(logTime int64) int64 {
+	return logTime - minute - s.Settings().Window.Milliseconds()
+}
+
 // LearnLimit returns how many keys the next entry may add below the key floor. It is 0 at
 // dedup.keys.max.
 func (s *State) LearnLimit() int {
@@ -103,11 +127,15 @@ func (s *State) Forget(below batch.Offset) (Change, bool) {
 
 // lowerFloor applies the Learned of an entry to a state whose key floor is l.Next.
 //
-// The spans are ordered by time, so the keys get that of the oldest one. Their records were stored
-// before its records, so they still last at least the window.
+// The spans are ordered by time, so the keys get at most that of the oldest one. Their records were
+// stored before its records, so they still last at least the window. A mirror's keys get just that time.
 func (s *State) lowerFloor(first batch.Offset, l *Learned) {
 	s.last.Floor = first
-	s.removed = -1
+	if s.last.Learning {
+		s.removed = min(s.removed, l.Clock) // the keys that are still gone are no newer than these
+	} else {
+		s.removed = -1
+	}
 
 	learned := span{clock: l.Clock, end: l.Next, keys: int64(len(l.Rows))}
 	if learned.keys == 0 {
@@ -121,8 +149,11 @@ func (s *State) lowerFloor(first batch.Offset, l *Learned) {
 
 	// Clones share closed, so the spans are copied.
 	spans := slices.Concat([]span{learned}, s.closed, []span{s.open})
-	spans[0].clock = spans[1].clock
-	if spans[1].keys+learned.keys <= s.last.Settings.KeysMax/evictionDivisor || len(spans) > spansMax {
+	if !s.last.Learning || learned.clock > spans[1].clock {
+		spans[0].clock = spans[1].clock
+	}
+	sameMinute := spans[0].clock/minute == spans[1].clock/minute
+	if sameMinute && spans[1].keys+learned.keys <= s.last.Settings.KeysMax/evictionDivisor || len(spans) > spansMax {
 		spans[1].keys += learned.keys
 		spans = spans[1:]
 	}

@@ -103,6 +103,9 @@ type Settings struct {
 	// SourceRevision is the revision of the topic's settings at which By or Header last changed, or
 	// 0. Keys from before it do not count. The log does not store it.
 	SourceRevision uint64
+	// LearnRevision is the revision at which the topic last asked its partitions to learn the keys of
+	// their stored records, or 0. It needs cluster version 6. The log does not store it.
+	LearnRevision uint64
 	// Mirror means that the topic is a mirror that is not promoted. The log does not store it.
 	Mirror bool
 }
@@ -154,6 +157,7 @@ func (s Settings) canonical() Settings {
 		s.Header, s.IgnoreCase = "", false
 	}
 	s.SourceRevision = 0
+	s.LearnRevision = 0
 	s.Mirror = false
 	s.Window = s.Window.Truncate(time.Millisecond)
 	s.WindowMin = min(s.WindowMin.Truncate(time.Millisecond), s.Window)

@@ -108,6 +108,7 @@ func (s *State) removeWhile(goes func(oldest span) bool) (removed int64) {
 		}
 
 		s.last.Floor = oldest.end
+		s.last.Learning = false // the keys that it would add are older still
 		s.removed = oldest.clock
 		s.held -= oldest.keys
 		removed += oldest.keys
@@ -151,8 +152,9 @@ func (s *State) Admit(logTime int64, added int) (evict Change, must bool, err er
 			ErrTooManyKeys, added, settings.KeysMax)
 	}
 
-	// Whole spans go, oldest first.
+	// Whole spans go, oldest first. Learning would bring them back.
 	evict = s.last
+	evict.Learning = false
 	for i := 0; excess > 0; i++ { // the spans hold at least the excess
 		oldest := s.span(i)
 		if oldest.minAge(logTime) >= settings.WindowMin {
@@ -199,7 +201,7 @@ func (s *State) Remaining(offset batch.Offset, logTime int64) time.Duration {
 }
 
 // EffectiveWindow returns the age below which every key counts: the window, or less after an
-// eviction or a change of the settings. It is 0 without idempotency keys.
+// eviction or a change of the settings, and during learning. It is 0 without idempotency keys.
 //
 // want are the topic's settings. The log may get them only with the next batch, but they apply to
 // that batch, so the keys that they end are as good as gone.
@@ -209,6 +211,10 @@ func (s *State) EffectiveWindow(want Settings, logTime int64) time.Duration {
 		return 0
 	case s.Held() > 0 && s.endsKeys(want):
 		return min(want.Window, s.open.minAge(logTime))
+	case s.Learning() && s.held == 0:
+		return 0
+	case s.Learning():
+		return min(want.Window, s.span(0).minAge(logTime))
 	case s == nil || s.removed < 0:
 		return want.Window
 	}

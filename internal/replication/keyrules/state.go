@@ -16,7 +16,11 @@ type Change struct {
 	Secret   Secret
 	// Floor is the key floor: the offset below which keys no longer count.
 	Floor batch.Offset
-	// Learned is nil except on a mirror. It needs cluster version 5.
+	// Learning means that the records below the floor may be within the window, and that the leader has
+	// yet to learn their keys. It needs cluster version 6.
+	Learning bool
+	// Learned is nil unless the entry is a step of such learning, or of a mirror's. It needs cluster
+	// version 5.
 	Learned *Learned
 }
 
@@ -95,17 +99,24 @@ func (s *State) Reconfigure(want Settings, revision uint64, next batch.Offset, n
 	// query must confirm its leadership for it.
 	newRevision := want.Partitions > 0 && want.Hashed && revision > c.Revision
 
+	// The log records each request to learn, so that Status can tell when it has been served.
+	asked := want.AsksToLearn(c.Revision)
+	learns := want.LearnRevision > 0 && want.Enabled()
+
 	// At the same revision the leader's settings win, because a release can change a default.
 	want = want.canonical()
-	if want == c.Settings && !newSource && !newRevision || revision < c.Revision {
+	if want == c.Settings && !newSource && !newRevision && !asked || revision < c.Revision {
 		return Change{}, false
 	}
 	if err := want.Check(); err != nil {
 		invariant.Bug("reconfigure idempotency keys: %v", err)
 	}
 
-	if newSource {
+	// Learning starts at the end of the log, which ends all keys. Keys of the same source are worth more
+	// than those that learning would add.
+	if newSource || asked && s.Held() == 0 {
 		c.Floor = max(c.Floor, next)
+		c.Learning = learns && c.Floor > 0
 	}
 	if c.Secret == (Secret{}) {
 		c.Secret = newSecret()
@@ -126,7 +137,7 @@ func (s *State) endsKeys(want Settings) bool {
 // takes effect at the next clock entry.
 func (s *State) Apply(c Change) (removed int64) {
 	if l := c.Learned; l != nil {
-		removed = s.Apply(Change{Settings: c.Settings, Revision: c.Revision, Secret: c.Secret, Floor: l.Next})
+		removed = s.Apply(Change{Settings: c.Settings, Revision: c.Revision, Secret: c.Secret, Floor: l.Next, Learning: c.Learning})
 		if s.last.Floor == l.Next { // accept-loss may have put a higher floor in force
 			s.lowerFloor(c.Floor, l)
 		}

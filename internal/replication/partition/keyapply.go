@@ -17,7 +17,7 @@ import (
 // This file applies the entries for idempotency keys. It looks nothing up: the leader has decided.
 
 // keySettingsCommand changes the dedup.* settings, evicts keys by raising the key floor, or adds the
-// keys that a mirror has learned by lowering it.
+// keys that the partition has learned by lowering it.
 type keySettingsCommand struct {
 	change keyrules.Change
 	// evicted points to the number of keys that an eviction removes. Only its proposer knows that.

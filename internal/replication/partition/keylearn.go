@@ -10,26 +10,32 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/keyindex"
 )
 
-// This file lets a mirror learn the idempotency keys of records that it stored without them, for
-// example before dedup.by arrived from its source.
+// This file lets a partition learn the idempotency keys of records that it stored without them.
 //
-// The copier names the offset at which the keys must begin. The leader then works back from the key
-// floor in steps: a job reads the records just below it, and a settings entry adds their keys and
-// lowers the floor. So every record above the floor has its key at all times, and the newest keys,
-// which a resend needs, come first. Batches never wait for a step.
+// The leader works back from the key floor in steps: a job reads the records just below it
+// (keylearnstep.go), and a settings entry adds their keys and lowers the floor. So every record above
+// the floor has its key at all times, and the newest keys, which a resend needs, come first. Batches
+// never wait for a step.
 //
-// The goal is not replicated. After a failover or any error the copier sees that the floor is still
-// too high, and asks again.
+// The entry that turns keys on, or changes their source, sets keyrules.Change.Learning. Every leader
+// then learns until it reaches records that are older than the window, and clears that in the log.
+//
+// A mirror must have the keys of its source and no others, so its copier names the offset at which
+// they begin. That goal is not replicated. After a failover or any error the copier sees that the floor
+// is still too high, and asks again.
 
 const (
 	// firstStepOffsets is the width of the first step. Later ones double or halve it to fit the limits.
 	firstStepOffsets = 1 << 12
-	// maxStepBytes limits what a step reads after its first read of stepReadBytes.
-	maxStepBytes  = 32 << 20
-	stepReadBytes = 1 << 20
+	// wholeWindow is the goal of keyrules.Change.Learning.
+	wholeWindow batch.Offset = -1
+
+	// learnRetryDelay is the pause while the leader cannot propose, and learnFailureDelay that after a
+	// failed read.
+	learnRetryDelay   = time.Second
+	learnFailureDelay = 10 * time.Second
 )
 
 var errCannotLearn = fmt.Errorf("%w: the partition cannot learn idempotency keys now", raftgroup.ErrNotLeader)
@@ -117,19 +123,78 @@ func (sm *stateMachine) keyChange(
 	return c, true, relearns
 }
 
+// owesLearning reports whether this replica leads, and the log or the topic's settings ask it to learn.
+func (sm *stateMachine) owesLearning() bool {
+	if !sm.raft.Ready() {
+		return false
+	}
+	pending := sm.keys.pending
+	return pending.Learning() || sm.settings.Keys.AsksToLearn(pending.Revision()) && sm.next > sm.LogStart()
+}
+
+// resumeLearning starts the learner for the whole window, or records that nothing is left for it.
+func (sm *stateMachine) resumeLearning(now time.Time) {
+	k := sm.keys
+	k.learning = false
+	sm.raft.SetNow(now)
+
+	if sm.owesLearning() && sm.canProposeLearning(0) {
+		sm.stageKeySettings() // the partition may get no batch
+		switch {
+		case !k.pending.Learning():
+		case k.pending.Floor() <= sm.LogStart() || k.pending.LearnLimit() == 0:
+			sm.stageEndOfLearning(k.pending.Floor() == 0)
+		default:
+			k.learnFrom(wholeWindow)
+		}
+		sm.proposeStaged()
+	}
+
+	if k.learner == nil {
+		sm.pauseLearning(learnRetryDelay)
+	}
+}
+
+// stageEndOfLearning ends keyrules.Change.Learning. coversWindow means that no record below the key
+// floor, deleted or not, is within the window.
+func (sm *stateMachine) stageEndOfLearning(coversWindow bool) {
+	pending := sm.keys.pending
+	compacted := sm.compaction.Target > pending.Floor()
+	sm.stageCommand(keySettingsCommand{change: pending.EndLearning(coversWindow && !compacted)})
+}
+
+func (sm *stateMachine) canProposeLearning(keys int) bool {
+	return sm.raft.CheckReady() == nil && !sm.host.MetadataStale() && !sm.raft.MajorityFull() &&
+		sm.host.ClaimSpace(keys*keyBytes)
+}
+
+// pauseLearning drops the learner. If learning is owed, a timer resumes it, because an idle partition
+// has no further turns.
+func (sm *stateMachine) pauseLearning(delay time.Duration) {
+	k := sm.keys
+	k.learner = nil
+	if sm.owesLearning() {
+		k.learning = true
+		sm.host.After(delay, func() { sm.loop.Post(sm.resumeLearning) })
+	}
+}
+
 // continueLearning starts the next step once the last one is applied and durable. It runs at the end
 // of each turn.
 func (sm *stateMachine) continueLearning() {
 	k := sm.keys
-	l := k.learner
-	if l == nil || k.learning {
+	if k.learning {
 		return
 	}
 
-	lowest := max(l.goal, sm.LogStart())
-	limit := k.pending.LearnLimit()
-	if k.pending.Floor() != l.floor || l.floor <= lowest || limit == 0 {
+	l := k.learner
+	if l == nil || k.pending.Floor() != l.floor || l.floor <= max(l.goal, sm.LogStart()) ||
+		k.pending.LearnLimit() == 0 || k.pending.Learning() != (l.goal == wholeWindow) {
 		k.learner = nil
+		if sm.owesLearning() { // nothing can be proposed at the end of a turn
+			k.learning = true
+			sm.loop.Post(sm.resumeLearning)
+		}
 		return
 	}
 
@@ -138,10 +203,15 @@ func (sm *stateMachine) continueLearning() {
 		return
 	}
 
-	step := &learnStep{scheme: k.pending.Scheme(), first: max(l.floor-l.width, lowest), next: l.floor, limit: limit}
+	// A record gets its key only once it is known to be committed.
+	if sm.lastStable() < l.floor {
+		return
+	}
+
+	step := sm.planStep(l)
 	k.learning = true
 	sm.host.RunKeyJob(KeyLearn, func() {
-		err := step.read(sm.replica)
+		err := step.run()
 		sm.loop.Post(func(now time.Time) {
 			k.learning = false
 			if k.learner == l { // or else the replica has stepped down since
@@ -150,6 +220,27 @@ func (sm *stateMachine) continueLearning() {
 			}
 		})
 	})
+}
+
+// planStep takes the log's state from the loop, because the published status may be a turn behind.
+func (sm *stateMachine) planStep(l *keyLearner) *learnStep {
+	pending := sm.keys.pending
+	step := &learnStep{
+		log:    StableLog{replica: sm.replica, end: sm.highWatermark, aborted: sm.txns.applied.Aborted()},
+		scheme: pending.Scheme(),
+		first:  max(l.floor-l.width, l.goal, sm.LogStart()),
+		next:   l.floor,
+		limit:  pending.LearnLimit(),
+		clock:  max(sm.pending.Clock(), 0),
+	}
+	if l.goal == wholeWindow {
+		step.window = &stepWindow{
+			applied:     sm.raft.Applied(),
+			expiredUpTo: pending.ExpiredUpTo(sm.logTime(sm.raft.Now())),
+			length:      pending.Settings().Window,
+		}
+	}
+	return step
 }
 
 // endStep proposes the keys that a job has read.
@@ -163,70 +254,46 @@ func (sm *stateMachine) endStep(now time.Time, step *learnStep, err error) {
 		l.width = max(width/2, 1)
 		return
 	case errors.Is(err, ErrOutOfRange): // the log start offset has risen
-		k.learner = nil
+		sm.pauseLearning(learnRetryDelay)
 		return
 	case err != nil:
 		if suppressed, ok := k.failureLog.Allow(now); ok {
 			sm.logger.Warn("failed to learn idempotency keys from stored records", "error", err, "suppressed", suppressed)
 		}
-		k.learner = nil
+		sm.pauseLearning(learnFailureDelay)
 		return
-	case !sm.raft.Ready() || sm.host.MetadataStale() || sm.raft.MajorityFull() || !sm.host.ClaimSpace(len(step.rows)*keyBytes):
-		k.learner = nil
+	case !sm.canProposeLearning(len(step.rows)):
+		sm.pauseLearning(learnRetryDelay)
 		return
 	}
 
-	// A clock entry may raise the key floor, so it comes before the check. If batches have taken the
-	// room for the keys, the step is repeated with a lower limit.
+	// A clock entry may raise the key floor or bring new settings, so it comes before the check. If
+	// batches have taken the room for the keys, the step is repeated with a lower limit.
 	sm.stageClockForKeys(now)
-	if k.pending.Floor() == step.next && step.scheme.Equal(k.pending.Scheme()) && len(step.rows) <= k.pending.LearnLimit() {
-		sm.stageCommand(keySettingsCommand{change: k.pending.Learn(step.first, step.rows, sm.pending.Clock())})
+	switch {
+	case !step.fits(k.pending):
+	case step.first == step.next:
+		sm.stageEndOfLearning(true)
+	default:
+		if step.window == nil {
+			step.clock = sm.pending.Clock()
+		}
+		sm.stageCommand(keySettingsCommand{change: k.pending.Learn(step.first, step.rows, step.clock)})
 		l.floor = step.first
 	}
 	sm.proposeStaged()
 
 	if 2*len(step.rows) <= step.limit && 2*step.bytes <= maxStepBytes {
-		l.width = min(2*width, batch.MaxBaseOffset/2)
+		l.width = min(max(2*width, l.width), batch.MaxBaseOffset/2)
 	}
 }
 
-// learnStep is the work of one job: the keys of the offsets from first to before next.
-type learnStep struct {
-	scheme      *keyrules.Scheme
-	first, next batch.Offset
-	limit       int // of rows
-
-	rows  []keyindex.Row
-	bytes int
-}
-
-// read fails with keyrules.ErrTooManyRows if the step exceeds a limit, which one offset never does.
-func (s *learnStep) read(r *Replica) error {
-	var buf []byte
-	for from := s.first; from < s.next; {
-		if s.bytes > maxStepBytes {
-			return keyrules.ErrTooManyRows
-		}
-
-		// A read ends before the batch that contains its limit, and the key floor may be inside one.
-		var err error
-		buf, err = r.readStored(buf[:0], from, r.Status().HighWatermark, stepReadBytes, true)
-		if err != nil || len(buf) == 0 {
-			return err
-		}
-		s.bytes += len(buf)
-
-		for rest := buf; len(rest) > 0 && from < s.next; {
-			h, _ := batch.ParseHeader(rest) // a read returns whole, verified batches
-			s.rows, err = s.scheme.AppendStoredRows(s.rows, s.limit, r.host.KeyCodecs(), rest[:h.Size], h, s.first, s.next)
-			if err != nil {
-				return fmt.Errorf("batch at offset %d: %w", h.BaseOffset, err)
-			}
-			from = h.NextOffset()
-			rest = rest[h.Size:]
-		}
+// unreadOffsets returns Status.KeysUnread for the latest settings, which the loop may not have seen.
+func (s *Status) unreadOffsets(latest keyrules.Settings) int64 {
+	if latest.AsksToLearn(s.keysRevision) {
+		return int64(max(s.NextOffset-s.LogStart, 0))
 	}
-	return nil
+	return s.KeysUnread
 }
 
 // KeyCoverage says which applied records have their idempotency keys, and counts those from an offset

@@ -72,7 +72,8 @@ type keyState struct {
 	// overflow counts the keys applied since the index fell behind.
 	overflow int
 
-	// learner is nil unless this leader learns keys. learning is set while a job for that runs.
+	// learner is nil unless this leader learns keys. learning is set while a job, a posted task or
+	// a timer is to continue that work.
 	learner  *keyLearner
 	learning bool
 	// learnedAt is the index of the last applied entry that has lowered the key floor, or 0.
@@ -231,6 +232,10 @@ func (sm *stateMachine) keyStatus(s *Status, now time.Time) {
 	s.KeysHeld = k.applied.Held()
 	s.KeyScheme = k.applied.Scheme()
 	s.KeyTotals = k.applied.Counts()
+	s.keysRevision = k.applied.Revision()
+	if k.applied.Learning() {
+		s.KeysUnread = int64(max(k.applied.Floor()-sm.LogStart(), 0))
+	}
 	if s.Ready {
 		s.KeyScheme = k.pending.Scheme()
 	}

@@ -90,7 +90,7 @@ const (
 	KeyResend
 	// KeyDigest reads batches like KeyCompare, to keep their digests. A deletion waits for it.
 	KeyDigest
-	// KeyLearn reads a mirror's records to learn their keys. No client waits for it.
+	// KeyLearn reads stored records to learn their keys. No client waits for it.
 	KeyLearn
 	// KeyFlush writes a memtable.
 	KeyFlush

@@ -350,7 +350,7 @@ type Committed struct {
 	// Last is the last applied entry, and the offsets are those after it.
 	Last                    seglog.Index
 	LogStart, HighWatermark batch.Offset
-	// KeysLearnedAt is the last entry by which a mirror has learned idempotency keys, or 0. The key
+	// KeysLearnedAt is the last entry by which the partition has learned idempotency keys, or 0. The key
 	// runs have those keys.
 	KeysLearnedAt seglog.Index
 }

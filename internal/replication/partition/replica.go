@@ -157,6 +157,7 @@ func (r *Replica) Status() Status {
 	if r.settings != nil {
 		s.Compression = r.settings.Compression
 		s.NeedsKeys = r.settings.Compaction.Compact
+		s.KeysUnread = s.unreadOffsets(r.settings.Keys)
 	}
 	r.mu.Unlock()
 

@@ -252,12 +252,16 @@ type Status struct {
 	// with dedup.by=none.
 	KeysHeld  int64
 	KeyWindow time.Duration
+	// KeysUnread is the most offsets whose keys the partition has yet to learn, or 0.
+	KeysUnread int64
 	// KeyTotals sums the counts of all applied entries.
 	KeyTotals keyrules.Counts
 
 	aborted     *txnstate.Index
 	sparseEnd   batch.Offset // see stateMachine.sparseEnd
 	appendTimes appendTimes
+	// keysRevision is that of the applied key settings.
+	keysRevision uint64
 }
 
 // Compression is a topic's compression.type with the level of that codec. The zero value is

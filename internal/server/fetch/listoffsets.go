@@ -318,6 +318,7 @@ func (h *Handler) addKeyStats(row *kmsg.ListOffsetsResponseTopicPartition, l *lo
 		Window:     status.KeyWindow,
 		Duplicates: counts.Duplicates,
 		Conflicts:  counts.Conflicts,
+		Unread:     status.KeysUnread,
 	}
 	if h.Node.Topics().Version() >= metadata.Version3 {
 		stats.Totals = new(wire.KeyTotals(status.KeyTotals))

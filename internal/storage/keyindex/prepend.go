@@ -9,7 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
-// This file lowers the key floor, which a mirror does when it learns keys from its older records.
+// This file lowers the key floor, which a partition does when it learns keys from its older records.
 //
 // Runs and memtables may still have rows below the old floor, from an earlier dedup.by or because no
 // merge has dropped them. Those must not count again. So a prepend replaces all rows below an offset:

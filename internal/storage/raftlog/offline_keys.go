@@ -36,7 +36,7 @@ type keyPlan struct {
 	forgotten []OffsetRange
 	// floor, if not 0, is the offset to which an entry raises the key floor.
 	floor batch.Offset
-	// checksLearned means that a mirror may have learned some of the replayed keys. Learned keys come
+	// checksLearned means that the partition may have learned some of the replayed keys. Learned keys come
 	// later in the log than their records, so it is then read to its end.
 	checksLearned bool
 }
@@ -181,10 +181,10 @@ var ErrKeysNotInLog = errors.New("the log no longer has the keys of the corrupt 
 
 // PatchKeyRuns writes the corrupt and missing key runs of a Raft group that is not open again from
 // its log, atomically, and returns their number. It forgets no key, so any replica may use it.
-// floor returns the key floor in the section with snapshot.KeyRunsTag. mirrored means that the topic
-// is or was a mirror. guard is as for Patch. After ErrKeysNotInLog the runs are as before.
+// floor returns the key floor in the section with snapshot.KeyRunsTag. learned means that the topic
+// may have learned keys. guard is as for Patch. After ErrKeysNotInLog the runs are as before.
 func PatchKeyRuns(
-	ctx context.Context, cfg Config, rows KeyRows, floor func([]byte) batch.Offset, mirrored bool, guard func(func() error) error,
+	ctx context.Context, cfg Config, rows KeyRows, floor func([]byte) batch.Offset, learned bool, guard func(func() error) error,
 ) (int, error) {
 	var i Inspection
 	found, err := findSnapshots(cfg)
@@ -196,7 +196,7 @@ func PatchKeyRuns(
 	}
 
 	expired := []OffsetRange{{0, floor(found.newest.Sections[snapshot.KeyRunsTag])}}
-	plan := keyPlan{needed: true, end: i.Prefix.KeysEnd, replayed: Subtract(i.corruptRuns(), expired), checksLearned: mirrored}
+	plan := keyPlan{needed: true, end: i.Prefix.KeysEnd, replayed: Subtract(i.corruptRuns(), expired), checksLearned: learned}
 	if len(plan.replayed) > 0 && plan.replayed[0].First < max(i.neededFrom(), found.newest.LogStart) { // see planKeys
 		return 0, ErrKeysNotInLog
 	}
@@ -228,7 +228,7 @@ func (l *Log) MayPatchKeyRuns(ctx context.Context, floor func([]byte) batch.Offs
 	})
 }
 
-// learnedBelow returns the end of the keys that a mirror has learned, which have no keys frames.
+// learnedBelow returns the end of the keys that the partition has learned, which have no keys frames.
 func (l *Log) learnedBelow() (end batch.Offset, _ error) {
 	indexes, err := l.segments.FrameIndexes(seglog.KindKeySettings, 0, l.segments.LastIndex(), math.MaxInt)
 	if err != nil {

@@ -80,6 +80,9 @@ func (w *world) checkPartition(p *groupSpec) {
 		}
 		next = after
 	}
+	if s.KeysUnread > 0 {
+		w.fail("group %d has yet to learn the keys of %d offsets", p.group, s.KeysUnread)
+	}
 	if w.deduplicating() {
 		if err := p.ledger.keys.checkRefused(); err != nil {
 			w.fail("group %d: %v", p.group, err)

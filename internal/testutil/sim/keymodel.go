@@ -38,6 +38,11 @@ type keyModel struct {
 	live   int
 	floor  batch.Offset
 	byText map[string][]*storedKey
+	// records are all that are committed, by offset. The keys below learnedBelow may have been learned
+	// from them. learningTerm is the term in which the latest learning began.
+	records      []storedRecord
+	learnedBelow batch.Offset
+	learningTerm batch.Term
 	// frame is the payload of the last entry if that is a keys frame.
 	frame []byte
 	// anonymous holds the duplicates frames without a producer ID, which do not tell their batch.
@@ -60,6 +65,8 @@ type storedKey struct {
 	at        position
 	removed   int    // the event in which the floor passed it, or math.MaxInt
 	cause     string // the counter of its removal
+	// replaced is the entry that has learned the keys of its offset anew, or 0.
+	replaced seglog.Index
 }
 
 // position is a place in the log, with all that a decision there depends on.
@@ -131,10 +138,15 @@ func (k *keyModel) decide(s *keyedSend, at position, logged []int32) *verdict {
 		text := keyText(at.settings, m.idempotencyKey(at.settings))
 		originals := first[text]
 		v.repeat = v.repeat || originals != nil
+		var newest *storedKey // learned records may share a key
 		for _, key := range k.byText[text] {
-			if v.renewed = v.renewed || key.Offset < at.floor; key.Offset >= at.floor && key.Offset < at.next {
-				originals, bases = []*message{key.message}, append(bases, key.Offset-batch.Offset(i))
+			v.renewed = v.renewed || key.Offset < at.floor
+			if key.countsAt(at.index, at.floor, at.next) && (newest == nil || key.Offset > newest.Offset) {
+				newest = key
 			}
+		}
+		if newest != nil {
+			originals, bases = []*message{newest.message}, append(bases, newest.Offset-batch.Offset(i))
 		}
 		if originals == nil && at.settings.Partitions > 0 && !slices.Contains(logged, int32(i)) {
 			for _, key := range k.elsewhere(text, s.step, at.step) {
@@ -173,7 +185,7 @@ func (k *keyModel) apply(i seglog.Index, e seglog.Entry) error {
 	case seglog.KindDuplicates:
 		return k.applyDuplicates(at, e.Data)
 	case seglog.KindKeySettings:
-		return k.applySettings(e.Data)
+		return k.applySettings(at, e.Data)
 	case seglog.KindClock:
 		k.table.keys.Expire(max(k.table.Clock(), number(e.Data)))
 		return k.raiseFloor(k.table.keys.Floor(), k.settings.Window, keysExpired)
@@ -196,7 +208,7 @@ func (k *keyModel) raiseFloor(floor batch.Offset, age time.Duration, counter str
 	return nil
 }
 
-func (k *keyModel) applySettings(payload []byte) error {
+func (k *keyModel) applySettings(at position, payload []byte) error {
 	c, err := keyrules.ParseChange(payload)
 	if err != nil {
 		return err
@@ -214,11 +226,17 @@ func (k *keyModel) applySettings(payload []byte) error {
 	if k.table.keys == nil {
 		k.table.keys = keyrules.NewState()
 	}
+	wasLearning := k.table.keys.Learning()
 	k.table.keys.Apply(c)
 	before := k.settings
 	k.settings, k.revision = settings, c.Revision
 	switch {
-	case c.Settings.By != before.By || c.Settings.Header != before.Header:
+	case c.Floor < k.floor && c.Learned != nil:
+		return k.learn(at, c)
+	case wasLearning && !c.Learning && c.Floor == k.floor && c.Settings.SameSource(before):
+		return k.checkLearningEnd()
+	case !c.Settings.SameSource(before), c.Learning && c.Floor > k.floor && k.held() == 0:
+		k.learningTerm = at.term
 		if c.Floor != k.ledger.high {
 			return fmt.Errorf("key floor is %d after a change of dedup.by or dedup.header, want %d", c.Floor, k.ledger.high)
 		}
@@ -266,6 +284,10 @@ func (k *keyModel) applyBatch(at position, data, frame []byte) error {
 			return fmt.Errorf("record at offset %d differs from that of send %d", r.Offset, s.number)
 		}
 	}
+	for _, delta := range stored {
+		k.records = append(k.records, storedRecord{offset: h.BaseOffset + batch.Offset(delta), message: s.messages[delta], sent: s.sent})
+	}
+
 	v, err := k.commit(s, at, stored)
 	switch {
 	case err != nil:

@@ -64,7 +64,7 @@ func (m *member) checkRuns() {
 func (k *keyModel) checkRun(run *prefix.Run) error {
 	var rows []keyindex.Row
 	err := keyindex.ReadRun(run, func(row keyindex.Row) error {
-		if row.Offset >= k.floor {
+		if row.Offset >= max(k.floor, k.learnedBelow) {
 			rows = append(rows, row)
 		}
 		return nil
@@ -73,11 +73,12 @@ func (k *keyModel) checkRun(run *prefix.Run) error {
 	return cmp.Or(err, k.checkRows(rows, run.First, run.Next))
 }
 
-// checkRows compares rows with the keys that count in the offsets [from, to).
+// checkRows compares rows with the keys that count in the offsets [from, to). It leaves out learned
+// keys, which reach the runs of each replica at another time. The decisions show whether those are right.
 func (k *keyModel) checkRows(rows []keyindex.Row, from, to batch.Offset) error {
 	live := k.keys[k.live:]
 	at := func(offset batch.Offset) int {
-		return sort.Search(len(live), func(i int) bool { return live[i].Offset >= offset })
+		return sort.Search(len(live), func(i int) bool { return live[i].Offset >= max(offset, k.learnedBelow) })
 	}
 	if want := live[at(from):at(to)]; !slices.EqualFunc(rows, want, func(row keyindex.Row, key *storedKey) bool { return row == key.Row }) {
 		return fmt.Errorf("the %d rows of offsets %d to %d differ from the %d committed keys at or above the floor %d", len(rows), from, to, len(want), k.floor)

@@ -338,6 +338,9 @@ func (m *member) openWith(cfg raftgroup.Config) (err error) {
 func (n *node) settings() *partition.Settings {
 	s := n.world.swarm.Settings
 	s.MinInSync, s.Keys, s.KeysRevision = n.world.swarm.MinInSync, n.world.keySettings[n.keysIndex], n.keysIndex
+	if n.world.deduplicating() {
+		s.Keys.LearnRevision = n.world.learnRevision(n.keysIndex)
+	}
 	return &s
 }
 

@@ -105,6 +105,8 @@ const (
 	keysExpired          = "keys expired"
 	keysEvicted          = "keys evicted"
 	keysOfOldSource      = "keys removed by a change of dedup.by or dedup.header"
+	keysLearned          = "keys learned from stored records"
+	learningResumed      = "steps of learning by a later leader"
 	keysRenewed          = "batches with a key from below the floor"
 	staleKeySettings     = "batches decided by newer key settings than their leader's"
 	framesVoid           = "keys frames committed without their batch"
@@ -122,6 +124,7 @@ var keySituations = []string{
 	droppedWithOffset, droppedWithoutOffset, anonymousDropped, leadingGaps, trailingGaps, repeatsInBatch, conflictsDropped, droppedRetried,
 	mixedRetried, keysRejected, keysFull, keysExpired, keysEvicted, keysOfOldSource, keysRenewed, staleKeySettings, framesVoid,
 	runsRead, runsMerged, runsStruck, runsInstalled, runsAhead, uncheckedCounted, hashedLater, reusesStored, reusesOfDuplicates,
+	keysLearned, learningResumed,
 }
 
 // Counters of the situations of topic scope that some seeds must reach.

@@ -55,7 +55,7 @@ func (k *keyModel) keyAt(offset batch.Offset) *storedKey {
 // heldSince returns the record with a key that the partition has held since before an event, or nil.
 func (k *keyModel) heldSince(text string, step int) *storedKey {
 	for _, key := range k.byText[text] {
-		if key.at.step < step && key.Offset >= k.floor {
+		if key.at.step < step && key.Offset >= k.floor && key.replaced == 0 {
 			return key
 		}
 	}

@@ -1,0 +1,163 @@
+package partition
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"sort"
+	"time"
+
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/replication/keyrules"
+	"github.com/oncemq/oncemq/internal/storage/keyindex"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
+
+// This file holds the job that reads the keys for one step of keylearn.go.
+
+const (
+	// maxStepBytes limits what a step reads after its first read of stepReadBytes.
+	maxStepBytes  = 32 << 20
+	stepReadBytes = 1 << 20
+
+	// stepsPerWindow limits the log time that one step covers. Its keys expire together, so the oldest
+	// outlast the window by up to this fraction of it.
+	stepsPerWindow = 64
+)
+
+// learnStep is the work of one job: the keys of the offsets from first to before next.
+type learnStep struct {
+	// log has no open transaction below next.
+	log         StableLog
+	scheme      *keyrules.Scheme
+	first, next batch.Offset
+	limit       int // of rows
+	// window is nil if a mirror's copier has chosen the offsets.
+	window *stepWindow
+
+	rows []keyindex.Row
+	// clock is keyrules.Learned.Clock.
+	clock int64
+	bytes int
+}
+
+// stepWindow is what a step needs to leave out the records that are older than dedup.window.ms.
+type stepWindow struct {
+	applied     seglog.Index
+	expiredUpTo int64 // see keyrules.State.ExpiredUpTo
+	length      time.Duration
+}
+
+// run may raise first, and raises it to next if no record below that is within the window. It fails
+// with keyrules.ErrTooManyRows if the step exceeds a limit, which one offset never does.
+func (s *learnStep) run() error {
+	if s.window != nil {
+		if err := s.narrowToWindow(); err != nil {
+			return s.log.replica.readError(s.first, err)
+		}
+	}
+	return s.read()
+}
+
+// fits reports whether the result of run is still valid for a pending state.
+func (s *learnStep) fits(pending *keyrules.State) bool {
+	sameWindow := s.window == nil || pending.Learning() && pending.Settings().Window == s.window.length
+	return sameWindow && pending.Floor() == s.next && s.scheme.Equal(pending.Scheme()) &&
+		len(s.rows) <= pending.LearnLimit()
+}
+
+// narrowToWindow keeps the offsets that are within the window and about as old as the newest, and sets
+// clock. Their age comes from the clock entries, as that of any key does. A producer's timestamp says
+// nothing about when a resend may come.
+func (s *learnStep) narrowToWindow() error {
+	log := s.log.replica.log
+	frames, err := log.FramesOver(seglog.KindClock, s.first, s.next)
+	if err != nil {
+		return err
+	}
+	if len(frames) == 0 {
+		return s.dateByNextClock()
+	}
+
+	var failed error
+	timeOf := func(i int) int64 {
+		ms, err := clockOf(log.Entry(frames[i].Index))
+		failed = cmp.Or(failed, err)
+		return ms
+	}
+	s.clock = timeOf(len(frames) - 1)
+	tooOld := max(s.window.expiredUpTo, s.clock-s.window.length.Milliseconds()/stepsPerWindow-1)
+
+	if i := sort.Search(len(frames), func(i int) bool { return timeOf(i) > tooOld }); i < len(frames) {
+		s.first = max(s.first, frames[i].Offset)
+	} else {
+		s.first = s.next
+	}
+	return failed
+}
+
+// dateByNextClock is narrowToWindow for records whose clock entries compaction or retention has removed.
+// They are at least as old as the next one.
+func (s *learnStep) dateByNextClock() error {
+	ms, err := clockOf(s.log.replica.log.FindFrame(seglog.KindClock, s.next, s.window.applied))
+	switch {
+	case errors.Is(err, seglog.ErrNoFrame): // clock is already that of the latest one
+	case err != nil:
+		return err
+	default:
+		s.clock = ms
+	}
+
+	if s.clock <= s.window.expiredUpTo {
+		s.first = s.next
+	}
+	return nil
+}
+
+// clockOf returns the log time of a clock entry that was read with the result err.
+func clockOf(e seglog.Entry, err error) (int64, error) {
+	if err != nil {
+		return 0, err
+	}
+	return decodeNumber(e.Data)
+}
+
+// read collects the rows. It leaves out aborted records, whose keys would suppress their resends.
+func (s *learnStep) read() error {
+	r := s.log.replica
+	var buf []byte
+	for from := s.first; from < s.next; {
+		if s.bytes > maxStepBytes {
+			return keyrules.ErrTooManyRows
+		}
+
+		// The compacted prefix has no aborted batches, and the frames that describe it may be gone.
+		cleanPoint := r.prefix.Manifest().CleanPoint
+
+		// A read ends before the batch that contains its limit, and the key floor may be inside one.
+		var err error
+		buf, err = r.readStored(buf[:0], from, s.log.end, stepReadBytes, true)
+		if err != nil || len(buf) == 0 {
+			return err
+		}
+		s.bytes += len(buf)
+
+		aborted, err := s.log.abortedBetween(max(from, cleanPoint), min(nextOffset(buf), s.next))
+		if err != nil {
+			return r.readError(from, err)
+		}
+
+		for rest := buf; len(rest) > 0 && from < s.next; {
+			h, _ := batch.ParseHeader(rest) // a read returns whole, verified batches
+			if !aborted.Contain(h) {
+				s.rows, err = s.scheme.AppendStoredRows(s.rows, s.limit, r.host.KeyCodecs(), rest[:h.Size], h, s.first, s.next)
+			}
+			if err != nil {
+				return fmt.Errorf("batch at offset %d: %w", h.BaseOffset, err)
+			}
+			from = h.NextOffset()
+			rest = rest[h.Size:]
+		}
+	}
+	return nil
+}
