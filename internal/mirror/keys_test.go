@@ -210,12 +210,11 @@ func TestHealthyMirrorHasNoDifferenceInKeys(t *testing.T) {
 	}
 }
 
-func TestOnlyAMirrorLearnsKeys(t *testing.T) {
+func TestOnlyAMirrorLearnsKeysOnRequest(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		s := w.startSite(1)
-		s.createTopic("pay", 1)
+		s.createTopic("pay", 1, "dedup.by=key")
 		s.pay(0, 3)
-		s.alterTopic("pay", "dedup.by=key")
 
 		at := adminclient.TopicPartition{Topic: "pay"}
 		from := map[adminclient.TopicPartition]batch.Offset{at: 0}
@@ -223,8 +222,8 @@ func TestOnlyAMirrorLearnsKeys(t *testing.T) {
 		if got := leaders.KeyCoverage(t.Context(), from, true)[at]; !errors.Is(got.Err, kerr.PolicyViolation) {
 			t.Errorf("request to learn keys = %+v, want %v", got, kerr.PolicyViolation)
 		}
-		if got := leaders.KeyCoverage(t.Context(), from, false)[at]; got.Err != nil || got.Value.Floor != 3 || got.Value.Learns {
-			t.Errorf("coverage = %+v, %v; want keys from offset 3", got.Value, got.Err)
+		if got := leaders.KeyCoverage(t.Context(), from, false)[at]; got.Err != nil || got.Value.Held != 3 || got.Value.Learns {
+			t.Errorf("coverage = %+v, %v; want 3 keys, and no learning on request", got.Value, got.Err)
 		}
 	})
 }

@@ -37,7 +37,7 @@ func TestClusterKeysSurviveLeaderChanges(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t)
 	topic := replicatedTopic(t, c, nil)
-	leader := storeAtLeader(t, c, topic, keyed("a"), 0)
+	leader := storeAtLeader(t, c, topic, keyed("z"), 0)
 	follower := dialNode(t, c, (leader+1)%3)
 	mustAlter(t, follower, topic, "dedup.by", "header")
 	id := newProducerID(t, follower)
@@ -56,7 +56,7 @@ func TestClusterKeysSurviveLeaderChanges(t *testing.T) {
 		awaitFullISR(t, c, topic)
 	}
 	storeAtLeader(t, c, topic, keyed("c"), 5)
-	mustDeliver(t, c.Node(leader), topic, "0:a 1:a 2:b 5:c 7:d")
+	mustDeliver(t, c.Node(leader), topic, "0:z 1:a 2:b 5:c 7:d")
 }
 
 // A new replica gets the keys of deleted records with the snapshot.

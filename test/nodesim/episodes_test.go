@@ -9,9 +9,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
+	"github.com/oncemq/oncemq/internal/kafka/wire"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
 // drillEpisode is a storage fault or an operator's action. It begins on a healthy cluster with
@@ -42,7 +46,7 @@ var drillEpisodes = []drillEpisode{
 
 	{"nodes join with other defaults", oneNode, (*drill).joinWithDefaults},
 	{"compaction is set and reverted", anyCluster, (*drill).revertCompaction},
-	{"idempotency keys are turned off and on", threeNodes, (*drill).forgetKeys},
+	{"idempotency keys are turned off and on", threeNodes, (*drill).learnKeys},
 	{"duplicates under a size limit", threeNodes, (*drill).floodWithDuplicates},
 	{"settings change under load", anyCluster, withoutLoss((*drill).changeSettings)},
 	{"settings are omitted", threeNodes, withoutLoss((*drill).omitSettings)},
@@ -312,19 +316,42 @@ func (s *drill) revertCompaction() {
 	s.verify(t)
 }
 
-// forgetKeys turns idempotency keys off and on, after which a record with an old key is stored.
-func (s *drill) forgetKeys() {
+// learnKeys turns idempotency keys off and on, after which the topic knows the keys of all its records.
+func (s *drill) learnKeys() {
 	t := s.create("corrections", topicSpec{replicas: s.anyPlacement(1), configs: map[string]string{"dedup.by": "key"}})
-	w := &writer{drillTopic: t, key: "invoice"}
-	w.write(0)
+	w := &writer{drillTopic: t}
+	originals := []*op{w.write(0)}
 	s.alter(t.topic.name, "dedup.by", "none")
-	pause(pick(s.d, 0, 2*time.Second))
+	if s.d.chance(50) {
+		originals = append(originals, w.write(0))
+	}
 	s.alter(t.topic.name, "dedup.by", "key")
 	if s.d.chance(50) {
 		s.end(s.anyEnding(), t.leader(0))
 	}
-	w.write(0)
+
+	s.eventually(t.subject(0)+" has learned its keys", t.hasLearnedKeys)
+	for _, original := range originals {
+		if resent := w.write(original.value); resent.offset != original.offset {
+			s.fail("the resend of offset %d of %s has the offset %d", original.offset, t.subject(0), resent.offset)
+		}
+	}
 	s.verify(t)
+}
+
+// hasLearnedKeys asks the leader of partition 0.
+func (t *drillTopic) hasLearnedKeys() bool {
+	req := rawclient.ListOffsetsRequest(7, rawclient.Topic{Name: t.topic.name}, 0, -1)
+	wire.RequestKeyStats(req)
+	resp, _ := t.roundtrip(t.leader(0), req)
+
+	if r, ok := resp.(*kmsg.ListOffsetsResponse); ok {
+		if keys := wire.KeyStatsOf(&r.Topics[0].Partitions[0]); keys != nil {
+			return keys.Unread == 0
+		}
+	}
+	t.refresh()
+	return false
 }
 
 // floodWithDuplicates resends the few records of a topic whose size limit they do not reach.

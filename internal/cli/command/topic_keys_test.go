@@ -91,14 +91,15 @@ func TestIdempotencyKeysFlagReplacesEarlierDefaults(t *testing.T) {
 	want("topic describe later", "keys hold in the whole topic")
 }
 
-// interrupter is a terminal whose user presses Ctrl-C when that is offered.
+// interrupter is a terminal whose user presses Ctrl-C when it shows the text at.
 type interrupter struct {
+	at        string
 	shown     bytes.Buffer
 	interrupt func()
 }
 
 func (w *interrupter) Write(text []byte) (int, error) {
-	if bytes.Contains(text, []byte("press Ctrl-C to cancel")) {
+	if bytes.Contains(text, []byte(w.at)) {
 		w.interrupt()
 	}
 	return w.shown.Write(text)
@@ -122,7 +123,7 @@ func TestAddingPartitionsCanBeCanceledAfterWarning(t *testing.T) {
 			{"-p 4", false, 0},
 		} {
 			ctx, cancel := context.WithCancel(t.Context())
-			terminal := &interrupter{interrupt: cancel}
+			terminal := &interrupter{at: "press Ctrl-C to cancel", interrupt: cancel}
 			err := runIn(ctx, cmdutil.Env{Out: io.Discard, Err: terminal, ErrTerminal: true, Now: time.Now}, "topic alter a "+step.flags, "-b", addr)
 			cancel()
 			if shown := terminal.shown.String(); exitCode(err) != step.code || strings.Contains(shown, "make keys move") != step.warns {

@@ -52,7 +52,10 @@ changed before partitions are added.
 A topic with idempotency keys rejects transactional records. If the topic has transactional writers,
 the command names them and asks before it turns keys on; without a terminal, --yes is then required.
 
-Changing dedup.by, or the dedup.header in use, makes the topic forget all its keys. Therefore
+A topic that gets dedup.by, or another dedup.by or dedup.header, learns the keys of the records that
+it has stored within dedup.window.ms, while writes continue. The command shows the progress, and
+returns when a resend of those records is dropped. Ctrl-C ends only the wait. The keys of deleted
+records cannot be learned, and below cluster version 6 none are.
 --idempotency-keys does not replace dedup.by=key or content.
 
 --replication-factor adds or removes replicas in the background, while clients keep working. Lowering
@@ -154,7 +157,11 @@ func (o alterOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 		return err
 	}
 	cluster := cmdutil.NewClusterAdmin(c)
-	plan, err := o.apply(ctx, env, c, cluster, detail)
+	keys, err := o.planKeys(ctx, c, len(detail.Partitions))
+	if err != nil {
+		return fmt.Errorf("alter topic %s: %w", o.topic, err)
+	}
+	plan, err := o.apply(ctx, env, c, cluster, detail, keys)
 	if err != nil {
 		return fmt.Errorf("alter topic %s: %w", o.topic, err)
 	}
@@ -179,6 +186,12 @@ func (o alterOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 	} else {
 		err = escape.Linef(env.Out, "%v", a)
 	}
+
+	// A user who cannot read the topic's settings still waits for the keys that the command line sets.
+	after := cmp.Or(keys.after, settings.TopicKeys(o.set))
+	if err == nil && !o.dryRun && o.namesKeySource() && after.By != settings.KeyByNone {
+		err = awaitKeys(ctx, env, c, o.topic, after)
+	}
 	if err != nil || !o.wait {
 		return err
 	}
@@ -189,12 +202,10 @@ func (o alterOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 }
 
 // apply validates all changes and then, unless dryRun is set, makes them. It returns the moves.
-func (o alterOptions) apply(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection, cluster *cmdutil.ClusterAdmin, detail kadm.TopicDetail) (plan adminapi.Plan, err error) {
+func (o alterOptions) apply(
+	ctx context.Context, env cmdutil.Env, c *cmdutil.Connection, cluster *cmdutil.ClusterAdmin, detail kadm.TopicDetail, keys keyChange,
+) (plan adminapi.Plan, err error) {
 	partitions := len(detail.Partitions)
-	keys, err := o.planKeys(ctx, c, partitions)
-	if err != nil {
-		return plan, err
-	}
 	if o.replication > 0 {
 		if plan, err = o.checkReplication(ctx, env, cluster); err != nil {
 			return plan, err

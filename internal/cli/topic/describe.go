@@ -52,7 +52,8 @@ promoted topic remembers both, and when it was promoted and whether by force.
 
 For a topic with dedup.by, a line says where its keys hold (dedup.scope). With topic scope, another
 line appears while the leaders are on several nodes. A warning names a header that a leader has
-ignored in the last 24 hours only because of its case. There is a second table:
+ignored in the last 24 hours only because of its case. A line names the partitions that are still
+learning the keys of their earlier records. There is a second table:
 
   KEYS HELD         Idempotency keys that the partition knows.
   EFFECTIVE WINDOW  dedup.window.ms, or less if dedup.keys.max has evicted keys early, or
@@ -209,6 +210,7 @@ func printDescribedTopics(w io.Writer, list []adminclient.Topic, asJSON bool) er
 		_ = rows.Print(out)
 		printKeyScope(out, t)
 		printSplitLeaders(out, t)
+		printLearning(out, t.Partitions)
 		printKeys(out, t.Partitions)
 		printKeyTotals(out, t.Partitions)
 		for _, p := range t.Partitions {

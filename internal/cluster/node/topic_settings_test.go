@@ -158,8 +158,8 @@ func TestChangeOfKeysWaitsForAnIsolatedNode(t *testing.T) {
 	})
 }
 
-// A topic forgets its keys if their source has changed, even if it changed back before any
-// partition noticed. Other changes keep the keys.
+// A topic forgets the keys of deleted records if their source has changed, even if it changed back
+// before any partition noticed. Other changes keep the keys.
 func TestKeysAreForgottenExactlyWhenTheirSourceChanged(t *testing.T) {
 	t.Parallel()
 	set := func(name, value string) metadata.Change { return metadata.Change{Set: metadata.Settings{name: value}} }
@@ -185,14 +185,18 @@ func TestKeysAreForgottenExactlyWhenTheirSourceChanged(t *testing.T) {
 				defer c.StopAll()
 				topic := c.CreateOn("payments", on.Set, 1, 2, 3)
 				nodetest.PutKeys(t, c.Node(1), topic, 0, 2, []byte("value"))
+				p, _ := c.Node(1).Partition(topic.ID, 0)
+				_, err := p.DeleteRecords(t.Context(), 1)
+				nodetest.MustSucceed(t, err)
 				for _, change := range test.changes {
 					if err := c.Node(2).AlterTopic(t.Context(), topic, change); err != nil {
 						t.Fatal(err)
 					}
 				}
-				want := []batch.Offset{0, 1}
+				nodetest.Eventually(t, "the end of the learning", func() bool { return p.Status().KeysUnread == 0 })
+				want := []batch.Offset{0, 1} // the deleted record is in a batch with the other
 				if test.forgets {
-					want = append(want, 2, 3)
+					want = append(want, 2)
 				}
 				for range 2 { // the keys are forgotten only once
 					c.StopAll()

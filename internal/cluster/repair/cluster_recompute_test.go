@@ -186,13 +186,13 @@ func TestKeyRunIsRecomputedForSnapshotTransfer(t *testing.T) {
 		c := startWithKeys(t, nodetest.DedupByHeader(), false, []int32{1})
 		defer c.StopAll()
 
-		// Another source of keys raises the key floor to the end of the log.
-		nodetest.AlterTopic(t, c.Node(1), c.Topic, "dedup.by=content")
-		nodetest.Advance(time.Second)
-		nodetest.WantStored(t, c.Node(1), c.Topic, 60, nodetest.Numbers(0, 60))
+		// Without records to learn from, another source of keys raises the key floor to the end of the log.
 		p, _ := c.Node(1).Partition(c.Topic.ID, 0)
 		_, err := p.DeleteRecords(t.Context(), 30)
 		nodetest.MustSucceed(t, err)
+		nodetest.AlterTopic(t, c.Node(1), c.Topic, "dedup.by=content")
+		nodetest.Advance(time.Second)
+		nodetest.WantStored(t, c.Node(1), c.Topic, 60, nodetest.Numbers(0, 60))
 		nodetest.Advance(5 * time.Second)
 
 		nodetest.FlipRuns(t, c.Disk(1))
