@@ -77,7 +77,15 @@ func TestRestoredTopicKnowsItsKeys(t *testing.T) {
 	change := []kadm.AlterConfig{{Name: "dedup.by", Value: new("key")}}
 	_, err := restored.admin.AlterTopicConfigs(t.Context(), change, "orders")
 	noError(t, err)
-	restored.wantStored(0, 10, span(0, 5))
+
+	// The restored partition follows the new settings, and learns the keys of the records that it has.
+	for p, _ := restored.orders(); p.Status().KeysUnread > 0; {
+		<-time.After(time.Millisecond)
+	}
+	p, before := restored.orders()
+	if held := p.Status().KeysHeld; held != int64(before.HighWatermark-before.LogStart) {
+		t.Errorf("the topic holds %d keys after the change, want one for each record of %+v", held, before)
+	}
 }
 
 func TestRestoredCompactedTopicKnowsTheKeysOfRemovedRecords(t *testing.T) {

@@ -38,7 +38,12 @@ func (n *testNode) becomeIdleMirror() {
 	}
 
 	n.wantStored(0, unlearnedKeys, span(0, unlearnedKeys))
-	n.setOnOrders(metadata.Settings{"dedup.by": "header"})
+
+	// Node.AlterTopic would make the topic learn its keys by itself.
+	orders, _ := n.Node().Topics().ByName("orders")
+	turnOn := metadata.Change{Set: metadata.Settings{"dedup.by": "header"}}
+	noError(n.t, n.Node().Execute(n.t.Context(), &metadata.AlterTopic{Name: orders.Name, ID: orders.ID, Change: turnOn}))
+
 	n.wantStored(unlearnedKeys, mirroredKeys, span(unlearnedKeys, mirroredKeys))
 	n.setOnOrders(metadata.MirrorNotes(adminapi.NewMirror{}, 1))
 	n.snapshotWithoutRecords()

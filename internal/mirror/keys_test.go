@@ -72,10 +72,8 @@ func TestMirrorLearnsTheKeysOfRecordsThatOvertookTheirSettings(t *testing.T) {
 				w.force(standby)
 				standby.wantPaid(10, 20, 0)
 
-				// The source has no keys from before the change either.
-				if name != "any case" {
-					standby.wantPaid(9, 10, 1)
-				}
+				// The source has learned the keys from before the change, and the mirror has followed it.
+				standby.wantPaid(0, 10, 0)
 			})
 		})
 	}
