@@ -94,9 +94,9 @@ func ParseState(b []byte) (*State, error) {
 		return nil, fmt.Errorf("parse key state: %w", err)
 	}
 
-	// The last span becomes the open one.
+	// The last span becomes the open one. Learned keys may be older than removed ones.
 	s.closed = make([]span, 0, max(n-1, 0))
-	previous := span{clock: max(s.removed, 0), end: c.Floor}
+	previous := span{end: c.Floor}
 	for b = b[:n*spanBytes]; len(b) > 0; b = b[spanBytes:] {
 		sp := span{
 			clock: int64(order.Uint64(b)),

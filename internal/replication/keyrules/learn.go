@@ -80,15 +80,10 @@ func (s Settings) AsksToLearn(revision uint64) bool { return s.Enabled() && s.Le
 // Learning is Change.Learning of the settings in force.
 func (s *State) Learning() bool { return s.orEmpty().last.Learning }
 
-// EndLearning returns the entry that says that no keys are left to learn. complete means that every
-// record within the window has its key, so that the keys of an earlier source no longer shorten the
-// EffectiveWindow.
-func (s *State) EndLearning(complete bool) Change {
+// EndLearning returns the entry that says that no keys are left to learn.
+func (s *State) EndLearning() Change {
 	c := s.last
 	c.Learning = false
-	if complete {
-		c.Learned = &Learned{Next: c.Floor}
-	}
 	return c
 }
 
@@ -131,9 +126,10 @@ func (s *State) Forget(below batch.Offset) (Change, bool) {
 // stored before its records, so they still last at least the window. A mirror's keys get just that time.
 func (s *State) lowerFloor(first batch.Offset, l *Learned) {
 	s.last.Floor = first
-	if s.last.Learning {
-		s.removed = min(s.removed, l.Clock) // the keys that are still gone are no newer than these
-	} else {
+
+	// The keys of an earlier source go on shortening the EffectiveWindow, because their records may be
+	// deleted, or lack the new key. A mirror's copier compares the keys instead.
+	if !s.last.Learning {
 		s.removed = -1
 	}
 

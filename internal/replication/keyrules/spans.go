@@ -109,7 +109,7 @@ func (s *State) removeWhile(goes func(oldest span) bool) (removed int64) {
 
 		s.last.Floor = oldest.end
 		s.last.Learning = false // the keys that it would add are older still
-		s.removed = oldest.clock
+		s.removed = max(s.removed, oldest.clock)
 		s.held -= oldest.keys
 		removed += oldest.keys
 	}
@@ -214,7 +214,7 @@ func (s *State) EffectiveWindow(want Settings, logTime int64) time.Duration {
 	case s.Learning() && s.held == 0:
 		return 0
 	case s.Learning():
-		return min(want.Window, s.span(0).minAge(logTime))
+		return min(want.Window, span{clock: max(s.span(0).clock, s.removed)}.minAge(logTime))
 	case s == nil || s.removed < 0:
 		return want.Window
 	}

@@ -143,7 +143,7 @@ func (sm *stateMachine) resumeLearning(now time.Time) {
 		switch {
 		case !k.pending.Learning():
 		case k.pending.Floor() <= sm.LogStart() || k.pending.LearnLimit() == 0:
-			sm.stageEndOfLearning(k.pending.Floor() == 0)
+			sm.stageCommand(keySettingsCommand{change: k.pending.EndLearning()})
 		default:
 			k.learnFrom(wholeWindow)
 		}
@@ -153,14 +153,6 @@ func (sm *stateMachine) resumeLearning(now time.Time) {
 	if k.learner == nil {
 		sm.pauseLearning(learnRetryDelay)
 	}
-}
-
-// stageEndOfLearning ends keyrules.Change.Learning. coversWindow means that no record below the key
-// floor, deleted or not, is within the window.
-func (sm *stateMachine) stageEndOfLearning(coversWindow bool) {
-	pending := sm.keys.pending
-	compacted := sm.compaction.Target > pending.Floor()
-	sm.stageCommand(keySettingsCommand{change: pending.EndLearning(coversWindow && !compacted)})
 }
 
 func (sm *stateMachine) canProposeLearning(keys int) bool {
@@ -273,7 +265,7 @@ func (sm *stateMachine) endStep(now time.Time, step *learnStep, err error) {
 	switch {
 	case !step.fits(k.pending):
 	case step.first == step.next:
-		sm.stageEndOfLearning(true)
+		sm.stageCommand(keySettingsCommand{change: k.pending.EndLearning()})
 	default:
 		if step.window == nil {
 			step.clock = sm.pending.Clock()

@@ -160,18 +160,21 @@ func TestKeysOfAnotherSourceAreLearned(t *testing.T) {
 	c.turnOn(keyrules.ByHeader)
 	l.awaitLearning()
 	wantAck(t, l.send(withHeaders(0, 20)), 0, 20)
-	if got := l.p.Status().KeyWindow; got != time.Hour {
-		t.Errorf("effective window = %v, want an hour", got)
-	}
 
 	// The keys of deleted records are gone, which the effective window must show.
 	l.deleteBefore(10)
+	c.idle(10 * time.Minute)
+	l.storeRecords(20, 21)
 	c.turnOn(keyrules.ByKey)
 	l.awaitLearning()
-	l.wantKeysFrom(10, 10)
+	l.wantKeysFrom(10, 11)
 	if got := l.p.Status().KeyWindow; got != 0 {
-		t.Errorf("effective window without the deleted records = %v, want 0", got)
+		t.Errorf("effective window = %v, want 0", got)
 	}
+
+	// A snapshot can hold keys that are older than the forgotten ones.
+	_, err := keyrules.ParseState(l.p.sm.appliedKeys().AppendTo(nil))
+	must(t, err)
 }
 
 func TestHeadersInAnotherCaseAreLearnedUnlessThatEndsKeys(t *testing.T) {

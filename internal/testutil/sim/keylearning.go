@@ -88,6 +88,7 @@ func (k *keyModel) learnedKey(at position, r storedRecord, row keyindex.Row, clo
 	key := &storedKey{
 		Row: row, message: r.message, sent: r.sent, clock: clock,
 		raw: r.message.idempotencyKey(k.settings), partition: k.partition, at: at, removed: math.MaxInt,
+		learned: true,
 	}
 	text := keyText(k.settings, key.raw)
 	k.byText[text] = append(k.byText[text], key)
@@ -98,6 +99,10 @@ func (k *keyModel) learnedKey(at position, r storedRecord, row keyindex.Row, clo
 func (key *storedKey) countsAt(index seglog.Index, floor, next batch.Offset) bool {
 	return key.Offset >= floor && key.Offset < next && key.at.index <= index && (key.replaced == 0 || index < key.replaced)
 }
+
+// learnedAfter reports whether the key was learned while a send was under way. The leader finds a
+// learned key only once its step is applied, so the send may be stored behind that step.
+func (key *storedKey) learnedAfter(s *keyedSend) bool { return key.learned && key.at.step >= s.step }
 
 // checkLearningEnd checks that no record below the key floor is left to learn.
 func (k *keyModel) checkLearningEnd() error {

@@ -65,6 +65,7 @@ type storedKey struct {
 	at        position
 	removed   int    // the event in which the floor passed it, or math.MaxInt
 	cause     string // the counter of its removal
+	learned   bool
 	// replaced is the entry that has learned the keys of its offset anew, or 0.
 	replaced seglog.Index
 }
@@ -141,7 +142,8 @@ func (k *keyModel) decide(s *keyedSend, at position, logged []int32) *verdict {
 		var newest *storedKey // learned records may share a key
 		for _, key := range k.byText[text] {
 			v.renewed = v.renewed || key.Offset < at.floor
-			if key.countsAt(at.index, at.floor, at.next) && (newest == nil || key.Offset > newest.Offset) {
+			missed := key.learnedAfter(s) && (originals != nil || slices.Contains(logged, int32(i)))
+			if key.countsAt(at.index, at.floor, at.next) && !missed && (newest == nil || key.Offset > newest.Offset) {
 				newest = key
 			}
 		}
