@@ -43,8 +43,7 @@ func TestIdempotencyKeysFlag(t *testing.T) {
 				"more than 32 slow down writes considerably\ntopic b can be created, with 33 partitions, " + all}},
 			{"create b --config dedup.by=content --config dedup.scope=topic", result{err: "cannot be combined", code: exitFailure}},
 			{"alter plain --delete-config dedup.by", result{err: "also set by --idempotency-keys", code: exitUsage}},
-			{"alter plain -p 2", result{out: "oncemq: note: topic plain does not learn the idempotency keys of records that it already has: " +
-				"a resend of one is stored again\n" + rejects + cost + "altered topic plain: 2 partitions, " + all}},
+			{"alter plain -p 2", result{out: rejects + cost + "altered topic plain: 2 partitions, " + all}},
 			{"alter by-content", result{err: "forget its keys, because it has dedup.by=content", code: exitFailure}},
 			{"alter by-key", result{err: "add --config dedup.by=key to keep them", code: exitFailure}},
 			{"alter by-key --config dedup.by=key", result{out: "altered topic by-key: dedup.by=key\n"}},
@@ -77,6 +76,7 @@ func TestIdempotencyKeysFlagReplacesEarlierDefaults(t *testing.T) {
 		want("topic create "+topic, "created")
 	}
 	want("topic create weak --config dedup.by=header", "created")
+	want("topic alter plain --idempotency-keys --dry-run", "below cluster version 6, topic plain does not learn")
 	want("topic alter plain --idempotency-keys", protected)
 
 	if err := node.Finalize(t.Context(), nil); err != nil {

@@ -187,10 +187,8 @@ func (o alterOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.Conne
 		err = escape.Linef(env.Out, "%v", a)
 	}
 
-	// A user who cannot read the topic's settings still waits for the keys that the command line sets.
-	after := cmp.Or(keys.after, settings.TopicKeys(o.set))
-	if err == nil && !o.dryRun && o.namesKeySource() && after.By != settings.KeyByNone {
-		err = awaitKeys(ctx, env, c, o.topic, after)
+	if err == nil && !o.dryRun && keys.learns {
+		err = awaitKeys(ctx, env, c, o.topic, keys.after)
 	}
 	if err != nil || !o.wait {
 		return err
@@ -369,7 +367,7 @@ func (o alterOptions) applyTo(before map[string]string) map[string]string {
 }
 
 // planKeys returns the effect on the idempotency keys of a topic with that many partitions. If the
-// topic's settings cannot be read, the result is empty, and only --idempotency-keys fails. That
+// topic's settings cannot be read, the result has no settings, and only --idempotency-keys fails. That
 // flag's further settings are added to o.set.
 func (o alterOptions) planKeys(ctx context.Context, c *cmdutil.Connection, partitions int) (keyChange, error) {
 	grows := o.partitions != brokerDefault
@@ -385,11 +383,19 @@ func (o alterOptions) planKeys(ctx context.Context, c *cmdutil.Connection, parti
 		topic: o.topic, set: o.set, partitions: max(partitions, int(o.partitions)), exists: true, grows: grows,
 		before: settings.TopicKeys(before.Value), after: settings.TopicKeys(o.applyTo(before.Value)),
 	}
+	if k.after.By != settings.KeyByNone && o.namesKeySource() {
+		earlier, err := c.HasEarlierDefaults(ctx)
+		if err != nil {
+			return keyChange{}, fmt.Errorf("get the cluster version: %w", adminclient.Simplify(err))
+		}
+		k.learns = !earlier
+	}
+
 	switch {
 	case before.Err != nil && o.keys:
 		return keyChange{}, fmt.Errorf("--idempotency-keys: read the topic's dedup.by: %w", before.Err)
-	case before.Err != nil:
-		return keyChange{}, nil
+	case before.Err != nil: // the command still waits for the keys that its flags turn on
+		return keyChange{learns: k.learns}, nil
 	case o.keys:
 		return k, k.checkFlag()
 	}

@@ -89,6 +89,7 @@ type keyChange struct {
 	partitions    int  // after the change
 	exists        bool // the topic is altered, not created
 	grows         bool // partitions are added to an existing topic
+	learns        bool // the topic has keys afterward, and its cluster version lets it learn them
 }
 
 // forgets reports whether the keys that the topic holds stop counting.
@@ -121,10 +122,14 @@ func (k keyChange) warn(n *cmdutil.Reporter) {
 	}
 	was, now := k.before.AcrossPartitions(), k.after.AcrossPartitions()
 	switch {
+	case k.forgets() && k.learns:
+		n.Printf("warning: this change makes topic %s forget its idempotency keys and learn others: "+
+			"a resend of a record that is deleted or lacks the new key is stored again", k.topic)
 	case k.forgets():
 		n.Printf("warning: this change makes topic %s forget its idempotency keys: a resend of an earlier record is stored again", k.topic)
-	case k.exists && k.before.By == settings.KeyByNone && k.after.By != settings.KeyByNone:
-		n.Printf("note: topic %s does not learn the idempotency keys of records that it already has: a resend of one is stored again", k.topic)
+	case k.exists && k.before.By == settings.KeyByNone && k.after.By != settings.KeyByNone && !k.learns:
+		n.Printf("warning: below cluster version 6, topic %s does not learn the idempotency keys of records that it already has: "+
+			"a resend of one is stored again", k.topic)
 	case was && !now:
 		n.Printf("warning: with dedup.scope=partition, topic %s stores a resend again if it goes to another partition", k.topic)
 	}

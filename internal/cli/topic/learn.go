@@ -86,7 +86,7 @@ func awaitKeys(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection, topi
 			"run the command again to wait for that", cmdutil.ErrInterrupted, topic)
 	case err != nil:
 		return fmt.Errorf("the settings were changed, but topic %s may not have learned its idempotency keys: %w", topic, err)
-	case l.fullest >= keys.Max:
+	case keys.Max > 0 && l.fullest >= keys.Max:
 		env.Reporter().Printf("warning: topic %s has reached dedup.keys.max, so a resend of an older record is stored again", topic)
 	}
 	return nil

@@ -49,7 +49,7 @@ func TestAlterWarnsOfChangesThatLetDuplicatesIn(t *testing.T) {
 	} {
 		var out strings.Builder
 		after := settings.TopicKeys(alterOptions{set: c.set, reset: c.reset}.applyTo(c.before))
-		keyChange{"t", c.set, settings.TopicKeys(c.before), after, c.growTo, true, c.growTo > 0}.warn(cmdutil.Env{Err: &out}.Reporter())
+		keyChange{"t", c.set, settings.TopicKeys(c.before), after, c.growTo, true, c.growTo > 0, false}.warn(cmdutil.Env{Err: &out}.Reporter())
 		if got := out.String(); !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%+v: warnings = %q", c, got)
 		}
