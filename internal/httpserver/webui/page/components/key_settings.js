@@ -174,7 +174,7 @@ export function keyWarnings(before, after, partitions) {
     forgets &&
       notice(
         "warning",
-        "The topic will forget its idempotency keys, so a resend of an earlier record is stored again.",
+        "The topic will forget its idempotency keys, so a resend of an earlier record may be stored again.",
       ),
     before["dedup.conflict"] === "reject" &&
       after["dedup.conflict"] === "dead-letter" &&

@@ -33,7 +33,7 @@ export function openTurnOnKeys(described) {
             {},
             hasKeys
               ? "The topic keeps the keys that it holds."
-              : "Records that the topic already holds are not known as duplicates.",
+              : "From cluster version 6, the topic learns the keys of the records that it already holds.",
           ),
         ],
         async submit() {

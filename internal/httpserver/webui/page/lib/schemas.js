@@ -117,6 +117,7 @@
 /**
  * @typedef {object} Keys
  * @property {number} keys_held
+ * @property {number} [unread_offsets]
  * @property {number} effective_window_ms
  * @property {number} duplicates
  * @property {number} conflicts

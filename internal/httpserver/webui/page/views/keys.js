@@ -10,7 +10,7 @@ import {
   partitionScopeRisk,
   topicScopeCost,
 } from "../components/key_settings.js";
-import { card, figures } from "../components/layout.js";
+import { card, figures, notice } from "../components/layout.js";
 import { loaded } from "../components/loaded.js";
 import { pageSize, pager, table } from "../components/table.js";
 import { openTurnOnKeys } from "../dialogs/turn_on_keys.js";
@@ -122,6 +122,11 @@ function keys(topic) {
       lacksRecommended(topic) &&
         button("key", "Use recommended settings", () => openTurnOnKeys(topic)),
     ),
+    partitions.some((p) => p.dedup?.unread_offsets) &&
+      notice(
+        "warning",
+        "The topic is still learning the keys of its earlier records. Wait before you resend them.",
+      ),
     dedup_scope === "topic" && manyPartitionsWarning(topic.partition_count),
     figures([
       [
