@@ -58,7 +58,9 @@ func fullState(hashed bool) *State {
 
 // Replicas compare encodings, so they do not notice a field that the encoding omits.
 func TestEncodingCoversEveryField(t *testing.T) {
-	notStored := []string{"State.last.Settings.SourceRevision", "State.last.Settings.Mirror", "State.last.Learned"}
+	notStored := []string{
+		"State.last.Settings.SourceRevision", "State.last.Settings.LearnRevision", "State.last.Settings.Mirror", "State.last.Learned",
+	}
 	var wantSet func(name string, v reflect.Value)
 	wantSet = func(name string, v reflect.Value) {
 		if v.Kind() == reflect.Struct {
@@ -70,6 +72,7 @@ func TestEncodingCoversEveryField(t *testing.T) {
 		}
 	}
 	s := fullState(true)
+	s.last.Learning = true // of cluster version 6
 	wantSet("State", reflect.ValueOf(*s))
 	encoded := s.AppendTo(nil)
 	parsed, err := ParseState(encoded)
@@ -118,7 +121,7 @@ func TestLayouts(t *testing.T) {
 	digest := " d1" + strings.Repeat("00", 14) + "d2/" + zero + zero
 	layouts := []string{
 		change,
-		change + " " + minus1 + "/fffffffffffffffe/0000000000000001 00000002/00000001/ffffffff " +
+		change + " " + minus1 + "/fffffffffffffffe 00000002/00000001/ffffffff " +
 			zero + "/000000000000ea61 0000000000000002/" + zero + " 0000000000000001/" + zero +
 			" 000000000000ea60 0000000000000009/0000000000000002 0000000000000003/7fffffffffffffff",
 		"0000000000000007/" + minus1 + " 0001/ffff 00000002/00000004 00000003/80000003 ffffffff80000000/" + minus1,
