@@ -14,10 +14,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/broker"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -111,6 +113,32 @@ func TestRestoredShareGroupResumesFromItsReportedOffset(t *testing.T) {
 	}
 	if len(ids) != 3 {
 		t.Errorf("the original and two restores have %d state IDs, want 3", len(ids))
+	}
+}
+
+func brokerAtVersion1(cfg *broker.Config) {
+	cfg.Version1 = true
+	brokertest.Settings("transactions.enable=false")(1, cfg)
+}
+
+func TestRestoredShareGroupKeepsItsDefaults(t *testing.T) {
+	n, disk := startNode(t, memfs.New(), brokerAtVersion1), memfs.New()
+	noError(t, n.Node().FinalizeTo(t.Context(), metadata.Version5, nil))
+	n.create("orders", 1)
+	n.setShareOffset(0)
+	n.backUp(disk)
+
+	restored, _ := startRestored(t, disk)
+	restored.setOffsetOf("new", 0)
+	for group, want := range map[string]string{"workers": "latest", "new": "earliest"} {
+		req := kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{
+			{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group, ConfigNames: []string{"share.auto.offset.reset"}},
+		}}
+		resp, err := req.RequestWith(t.Context(), restored.client)
+		noError(t, err)
+		if got := resp.Resources[0]; got.ErrorCode != 0 || *got.Configs[0].Value != want {
+			t.Errorf("group %s is described as %+v, want %s", group, got, want)
+		}
 	}
 }
 

@@ -356,6 +356,10 @@ func (n serverNode) ShareProgress(ctx context.Context, group string, partitions 
 	return n.shares.ShareProgress(ctx, group, partitions)
 }
 
+func (n serverNode) ShareDefaults(ctx context.Context, groups []string) map[string]settings.ShareDefaults {
+	return n.shares.ShareDefaults(ctx, groups)
+}
+
 func (n serverNode) ExportShares(ctx context.Context, group string, partitions []metadata.PartitionID, reserve func(int) error) []share.LeaderProgress {
 	return n.shares.ExportShares(ctx, group, partitions, reserve)
 }

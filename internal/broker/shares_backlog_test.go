@@ -86,7 +86,7 @@ func (c *shareCluster) wantLag(group, want string) {
 
 func TestSubscribedWorkerGetsTheFirstRecordsOfANewTopic(t *testing.T) {
 	withShareCluster(t, func(t *testing.T, c *shareCluster) {
-		c.configureGroup("share.auto.offset.reset=")
+		c.configureGroup("share.auto.offset.reset=latest")
 		c.heartbeat("m", 0)
 
 		// The topic is created and then recreated, each time with a record before the worker's first fetch.
@@ -101,7 +101,7 @@ func TestSubscribedWorkerGetsTheFirstRecordsOfANewTopic(t *testing.T) {
 
 func TestGroupWithoutWorkersFollowsARecreatedTopic(t *testing.T) {
 	withShareCluster(t, func(t *testing.T, c *shareCluster) {
-		c.configureGroup("share.auto.offset.reset=")
+		c.configureGroup("share.auto.offset.reset=latest")
 		c.create(queueTopic, [][]int32{{1, 2, 3}})
 		c.produceTo(0, "old")
 		if got := c.work(10*time.Second, acceptAll); len(got) > 0 {
@@ -125,7 +125,7 @@ func TestGroupWithoutWorkersFollowsARecreatedTopic(t *testing.T) {
 
 func TestBacklogIsVisibleWithoutWorkers(t *testing.T) {
 	withShareCluster(t, func(t *testing.T, c *shareCluster) {
-		c.configureGroup("share.auto.offset.reset=", "share.retry.backoff.ms=60000")
+		c.configureGroup("share.auto.offset.reset=latest", "share.retry.backoff.ms=60000")
 		c.create(queueTopic, [][]int32{{1, 2, 3}, {2, 3, 1}})
 		c.setStart(shareGroup, 0, 0)
 		c.produceTo(0, "a", "b", "c")

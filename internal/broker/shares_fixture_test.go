@@ -41,14 +41,14 @@ type shareCluster struct {
 	admin *kadm.Client
 }
 
-// withShareCluster runs a test with a share group that starts at the earliest offset.
+// withShareCluster runs a test with a share group that has no delays.
 func withShareCluster(t *testing.T, test func(*testing.T, *shareCluster), settings ...string) {
 	synctest.Test(t, func(t *testing.T) {
 		serveHTTP := func(node int, cfg *broker.Config) { cfg.HTTP = fmt.Sprint("127.0.0.1:", 8080+node) }
 		c := &shareCluster{pipeCluster: startOnPipes(t, 3, brokertest.Settings(settings...), serveHTTP)}
 		c.kafka = c.client()
 		c.admin = kadm.NewClient(c.kafka)
-		c.configureGroup("share.auto.offset.reset=earliest")
+		c.configureGroup("share.retry.backoff.ms=0")
 		test(t, c)
 	})
 }

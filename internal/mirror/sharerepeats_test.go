@@ -290,6 +290,7 @@ func TestStandbyFollowsAQueueThatChangesAfterAnInterruptedPromotion(t *testing.T
 				inWorld(t, func(t *testing.T, w *world) {
 					source, standby := w.startSite(1), w.startSite(1)
 					source.startJobs()
+					source.configureGroup("jobs", "share.retry.backoff.ms=0")
 					c := w.startCopier(source, standby)
 					c.checkpoint()
 					standby.setState("pay", adminapi.MirrorSealed)
@@ -369,15 +370,17 @@ func TestPlannedPromotionWaitsForAJobThatIsLockedWithoutAMember(t *testing.T) {
 // startSiteAt starts a single node at a cluster version.
 func (w *world) startSiteAt(version int16) *site {
 	s := w.startSite(1, brokertest.Settings("transactions.enable=false"), func(_ int, cfg *broker.Config) { cfg.Version1 = true })
-
-	req := kmsg.NewPtrUpdateFeaturesRequest()
-	req.FeatureUpdates = []kmsg.UpdateFeaturesRequestFeatureUpdate{{Feature: "oncemq.version", MaxVersionLevel: version, UpgradeType: 1}}
-	resp, err := req.RequestWith(w.t.Context(), s.Kafka)
-	w.must(err)
-	w.must(kerr.ErrorForCode(resp.ErrorCode))
-
+	s.finalize(version)
 	s.connect() // the first client remembers that the share group APIs were missing
 	return s
+}
+
+func (s *site) finalize(version int16) {
+	req := kmsg.NewPtrUpdateFeaturesRequest()
+	req.FeatureUpdates = []kmsg.UpdateFeaturesRequestFeatureUpdate{{Feature: "oncemq.version", MaxVersionLevel: version, UpgradeType: 1}}
+	resp, err := req.RequestWith(s.t.Context(), s.Kafka)
+	s.must(err)
+	s.must(kerr.ErrorForCode(resp.ErrorCode))
 }
 
 func TestSwitchOverBelowClusterVersion6SaysThatJobsMayRepeat(t *testing.T) {
@@ -387,6 +390,9 @@ func TestSwitchOverBelowClusterVersion6SaysThatJobsMayRepeat(t *testing.T) {
 				source, standby := w.startSiteAt(versions[0]), w.startSiteAt(versions[1])
 				source.startJobs()
 				source.moveShareGroup("drained", "pay", jobs)
+				for _, group := range []string{"jobs", "drained"} {
+					source.configureGroup(group, "share.delivery.count.limit=5")
+				}
 
 				w.startCopier(source, standby).checkpoint()
 				w.switchOver(w.config(source, standby), `"jobs" continues at its oldest unfinished record of pay, `+

@@ -83,10 +83,15 @@ func (c *shareCluster) createReplicatedTopic(name string, partitions int32, repl
 	return eventually(func() error { return kafkatest.CheckLeadersKnown(c.ctx, c.client, name) })
 }
 
-// configureGroup makes a group start at the earliest offset, with further configs as NAME=VALUE.
+// configureGroup gives a group configs as NAME=VALUE. Unless those have a delay, it gets none, as in Kafka.
 func (c *shareCluster) configureGroup(group string, configs ...string) error {
+	const delay = "share.retry.backoff.ms="
+	if !slices.ContainsFunc(configs, func(config string) bool { return strings.HasPrefix(config, delay) }) {
+		configs = append(configs, delay+"0")
+	}
+
 	resource := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group}
-	for _, config := range append(configs, "share.auto.offset.reset=earliest") {
+	for _, config := range configs {
 		name, value, _ := strings.Cut(config, "=")
 		resource.Configs = append(resource.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: name, Value: &value})
 	}

@@ -61,8 +61,6 @@ func (s *drill) addQueue(t *drillTopic) {
 	s.queued = append(s.queued, t)
 
 	s.alterResource(kmsg.ConfigResourceTypeGroupConfig, t.queue.group, map[string]string{
-		"share.auto.offset.reset":                   "earliest",
-		"share.isolation.level":                     "read_committed",
 		"errors.deadletterqueue.topic.name":         s.deadLetters.topic.name,
 		"errors.deadletterqueue.copy.record.enable": "true",
 	})

@@ -20,11 +20,12 @@ import (
 	"github.com/oncemq/oncemq/internal/base/settings"
 )
 
-// groupConfigs make ten attempts within about 20 minutes. The dead-letter topic is added to them.
+// groupConfigs make ten attempts within about 20 minutes. The dead-letter topic is added to them. A group
+// gets only those that differ from its defaults, which are others if it predates cluster version 6.
 var groupConfigs = map[string]string{
 	resetSetting:                    "earliest",
 	"share.isolation.level":         "read_committed",
-	"share.delivery.count.limit":    "10",
+	settings.ShareDeliveriesSetting: "10",
 	settings.ShareBackoffSetting:    "5000",
 	settings.ShareBackoffMaxSetting: "300000",
 	settings.DeadLetterCopySetting:  "true",
@@ -127,7 +128,7 @@ func (q *Queue) Create(ctx context.Context, spec Spec) (Created, error) {
 	}
 
 	defaults := settings.Defaults()
-	reset := defaults.ForShareGroup(merge(p.group.own, p.set)).Share.Reset
+	reset := defaults.ForShareGroup(merge(p.group.effective, p.set)).Share.Reset
 	done.NewPositions, err = q.storePositions(ctx, p.sources, reset)
 	done.Created = !p.group.exists && done.NewPositions > 0
 
@@ -185,7 +186,7 @@ func (q *Queue) plan(ctx context.Context, spec Spec) (p *plan, err error) {
 	}
 
 	prefix, prefixKnown := DeadLetterPrefix(ctx, q.Client)
-	p.planSettings(merge(groupConfigs, map[string]string{settings.DeadLetterTopicSetting: deadLetterName(prefix, q.Group)}, spec.Configs))
+	p.planSettings(deadLetterName(prefix, q.Group), spec.Configs)
 	if err := q.planDeadLetters(ctx, p, topics, prefix, prefixKnown); err != nil {
 		return nil, err
 	}
@@ -271,27 +272,33 @@ func (q *Queue) planRetries(ctx context.Context, p *plan) error {
 }
 
 // planSettings divides the wanted settings into those that the group lacks, and those that it has with
-// another value.
-func (p *plan) planSettings(wanted map[string]string) {
+// another value. A default that is right stays a default, unless the caller has requested that value.
+func (p *plan) planSettings(deadLetters string, requested map[string]string) {
+	wanted := merge(groupConfigs, map[string]string{settings.DeadLetterTopicSetting: deadLetters}, requested)
+	p.deadLetters = merge(wanted, p.group.own)[settings.DeadLetterTopicSetting]
+	if _, limited := requested[settings.ShareDeliveriesSetting]; p.deadLetters == "" && !limited {
+		delete(wanted, settings.ShareDeliveriesSetting) // a limit would drop records
+	}
+
 	p.set = make(map[string]string)
 	p.kept = make(map[string]string)
 	for name, value := range wanted {
+		_, isRequested := requested[name]
 		switch current, own := p.group.own[name]; {
+		case !own && !isRequested && p.group.effective[name] == value:
 		case !own:
 			p.set[name] = value
 		case !strings.EqualFold(current, value):
 			p.kept[name] = current
 		}
 	}
-
-	p.deadLetters = merge(p.group.effective, p.set)[settings.DeadLetterTopicSetting]
 }
 
 func (q *Queue) planDeadLetters(ctx context.Context, p *plan, sources []string, prefix string, prefixKnown bool) error {
 	name := p.deadLetters
 	switch {
 	case name == "":
-		q.warnf("the group has no dead-letter topic, so it drops the records that fail")
+		q.warnf("the group has no dead-letter topic, so it drops the records that are rejected or exceed %s", settings.ShareDeliveriesSetting)
 		return nil
 	case !topicName.MatchString(name):
 		return errorOf(ErrInvalid, "%.300q is not a valid name for the dead-letter topic", name)

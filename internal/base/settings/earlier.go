@@ -21,6 +21,8 @@ const (
 	KeptByTopics
 	// KeptByTopicsWithKeys means the topics that have idempotency keys, for as long as they do.
 	KeptByTopicsWithKeys
+	// KeptByShareGroups means all share groups that exist, until they are deleted; see ShareDefaults.
+	KeptByShareGroups
 )
 
 // EarlierDefault is a default that applies below cluster version 6.
@@ -45,6 +47,11 @@ var earlierDefaults = []EarlierDefault{
 	{"dedup.missing", "store", KeptByTopicsWithKeys, "a record without an idempotency key is rejected"},
 	{KeyScopeSetting, "partition", KeptByTopicsWithKeys, "an idempotency key holds in all partitions"},
 	{KeyWindowSetting, "86400000", KeptByTopicsWithKeys, "an idempotency key in a header is remembered for 30 days"},
+
+	{"group." + ShareDeliveriesSetting, "5", KeptByShareGroups, "the attempts of a share group without a dead-letter topic never end"},
+	{ShareBackoffSetting, "0", KeptByShareGroups, "a share group delays each further attempt, by 5 s to 5 minutes"},
+	{shareResetSetting, "latest", KeptByShareGroups, "a share group starts at the oldest record"},
+	{shareIsolationSetting, "read_uncommitted", KeptByShareGroups, "a share group reads only committed records"},
 }
 
 // EarlierDefaults returns the defaults that change when a cluster is finalized to version 6.

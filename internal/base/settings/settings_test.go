@@ -46,7 +46,7 @@ func TestDefaults(t *testing.T) {
 		ConsumerSession: 45 * time.Second, ConsumerSessionMin: 45 * time.Second, ConsumerSessionMax: time.Minute,
 		TransactionTimeoutMax: time.Hour, TransactionalIDExpiration: 7 * day, TransactionsMinInSync: 2, TransactionsPartitions: 50,
 		TransactionsReplication: -1, TransactionsSegmentBytes: 100 << 20,
-		ShareDeliveries: 5, ShareDeliveriesMin: 2, ShareDeliveriesMax: 10, ShareLocks: 2000, ShareLocksMin: 100, ShareLocksMax: 4000,
+		ShareDeliveries: -1, ShareDeliveriesMin: 2, ShareDeliveriesMax: 10, ShareLocks: 2000, ShareLocksMin: 100, ShareLocksMax: 4000,
 		ShareHeartbeat: 5 * time.Second, ShareHeartbeatMin: 5 * time.Second, ShareHeartbeatMax: 15 * time.Second,
 		ShareSession: 45 * time.Second, ShareSessionMin: 45 * time.Second, ShareSessionMax: time.Minute,
 		ShareLockDuration: 30 * time.Second, ShareLockDurationMin: 15 * time.Second, ShareLockDurationMax: time.Minute,

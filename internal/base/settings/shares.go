@@ -31,8 +31,12 @@ const (
 	ShareFetchRecordsSetting = "share.fetch.max.records"
 )
 
-// ShareBackoffMaxDefault is the default of ShareBackoffMaxSetting.
-const ShareBackoffMaxDefault = 5 * time.Minute
+// ShareDeliveriesSetting limits the attempts at a record. UnlimitedDeliveries is its value for no limit,
+// which needs cluster version 6.
+const (
+	ShareDeliveriesSetting = "share.delivery.count.limit"
+	UnlimitedDeliveries    = -1
+)
 
 const (
 	shareIsolationSetting = "share.isolation.level"
@@ -40,10 +44,9 @@ const (
 )
 
 // ShareOptions holds the settings of a share group for which no broker setting supplies a default.
-// The zero value has their defaults.
 type ShareOptions struct {
 	Backoff         time.Duration // share.retry.backoff.ms
-	BackoffMax      time.Duration // share.retry.backoff.max.ms, or 0 for ShareBackoffMaxDefault
+	BackoffMax      time.Duration // share.retry.backoff.max.ms
 	FetchRecords    int           // share.fetch.max.records
 	Reset           OffsetReset   // share.auto.offset.reset
 	ReadCommitted   bool          // share.isolation.level
@@ -64,17 +67,17 @@ type OffsetReset struct {
 var shareOptionSettings = []Setting{
 	{DeadLetterCopySetting, boolean, "false", 0, 0, dynamic, "", "Whether a share group's dead letter has the key and value of its record. Otherwise it has only headers that name the record. A user that turns it on needs the same ACLs as for errors.deadletterqueue.topic.name.",
 		func(v *Values, n int64) { v.Share.CopyRecord = n == 1 }},
-	{DeadLetterTopicSetting, text, "", 0, 0, dynamic, "", "Topic for the records that a share group has rejected or has failed to process. It must exist, start with errors.deadletterqueue.topic.name.prefix and have errors.deadletterqueue.group.enable=true. The user that sets it needs WRITE on it and READ on the topics that the group reads, and failed records wait while that user lacks them. Empty: such records are only skipped.",
+	{DeadLetterTopicSetting, text, "", 0, 0, dynamic, "", "Topic for the records that a share group has rejected or has failed to process. It must exist, start with errors.deadletterqueue.topic.name.prefix and have errors.deadletterqueue.group.enable=true. The user that sets it needs WRITE on it and READ on the topics that the group reads, and failed records wait while that user lacks them. Empty: a rejected record is only skipped, and the attempts at the others do not end unless share.delivery.count.limit is set.",
 		putText},
-	{shareResetSetting, text, "latest", 0, 0, dynamic, "", "Where a share group starts in the partitions that exist when it first subscribes to a topic. by_duration:PT1H starts with the records of the last hour. Partitions that are added later start at offset 0, and from cluster version 5 so do topics that are created or recreated later.",
+	{shareResetSetting, text, "earliest", 0, 0, dynamic, "", "Where a share group starts in the partitions that exist when it first subscribes to a topic. by_duration:PT1H starts with the records of the last hour. Partitions that are added later start at offset 0, and from cluster version 5 so do topics that are created or recreated later.",
 		putOffsetReset},
-	{shareIsolationSetting, text, "read_uncommitted", 0, 0, dynamic, "", "read_committed: a share group skips aborted records, and waits for open transactions.",
+	{shareIsolationSetting, text, "read_committed", 0, 0, dynamic, "", "read_committed: a share group skips aborted records, and waits for open transactions.",
 		func(v *Values, n int64) { v.Share.ReadCommitted = n == 1 }},
 	{"share.renew.acknowledge.enable", boolean, "true", 0, 0, dynamic, "", "Whether the members of a share group may renew their locks.",
 		func(v *Values, n int64) { v.Share.NoRenewal = n == 0 }},
-	{ShareBackoffSetting, integer, "0", 0, math.MaxInt32, dynamic, "", "Delay before a released or expired record is delivered again. It doubles after each further attempt. Other records are delivered meanwhile. Needs cluster version 5.",
+	{ShareBackoffSetting, integer, "5000", 0, math.MaxInt32, dynamic, "", "Delay before a released or expired record is delivered again. It doubles after each further attempt. Other records are delivered meanwhile. Needs cluster version 5.",
 		putDuration(func(v *Values) *time.Duration { return &v.Share.Backoff }, time.Millisecond)},
-	{ShareBackoffMaxSetting, integer, strconv.FormatInt(ShareBackoffMaxDefault.Milliseconds(), 10), 1, math.MaxInt32, dynamic, "", "Limit up to which the delay of share.retry.backoff.ms doubles. At or below that setting, every delay is the same as the first. Needs cluster version 5.",
+	{ShareBackoffMaxSetting, integer, "300000", 1, math.MaxInt32, dynamic, "", "Limit up to which the delay of share.retry.backoff.ms doubles. At or below that setting, every delay is the same as the first. Needs cluster version 5.",
 		putDuration(func(v *Values) *time.Duration { return &v.Share.BackoffMax }, time.Millisecond)},
 	{ShareFetchRecordsSetting, integer, "0", 0, math.MaxInt32, dynamic, "", "Maximum number of records that a member of a share group gets in one response, even if that splits a batch. A member has one response from each node at a time. 0: as many as the client asks for. Needs cluster version 5.",
 		putNumber(func(v *Values) *int { return &v.Share.FetchRecords })},
@@ -92,15 +95,27 @@ func isShareGroupSetting(name string) bool {
 	return ofGroup && !strings.HasPrefix(name, "consumer.")
 }
 
-// ForShareGroup returns v with a share group's overrides applied, which may be nil. They are
-// clamped as by GroupTiming.
+var defaultShareOptions = func() ShareOptions {
+	var v Values
+	for _, s := range shareOptionSettings {
+		_ = s.set(&v, s.Default) // a test validates the defaults
+	}
+	return v.Share
+}()
+
+// ForShareGroup returns v with a share group's overrides applied, which may be nil, and with the notes
+// of ShareDefaults.Note among them. They are clamped as by GroupTiming.
 func (v *Values) ForShareGroup(own map[string]string) Values {
+	g := *v
+	g.Share = defaultShareOptions
 	if len(own) == 0 {
-		return *v
+		return g
 	}
 
-	g := v.apply(groups, own)
-	g.ShareDeliveries = min(max(g.ShareDeliveries, v.ShareDeliveriesMin), v.ShareDeliveriesMax)
+	g = g.apply(groups, own)
+	if g.ShareDeliveries != UnlimitedDeliveries {
+		g.ShareDeliveries = min(max(g.ShareDeliveries, v.ShareDeliveriesMin), v.ShareDeliveriesMax)
+	}
 	g.ShareLocks = min(max(g.ShareLocks, v.ShareLocksMin), v.ShareLocksMax)
 	g.ShareLockDuration = min(max(g.ShareLockDuration, v.ShareLockDurationMin), v.ShareLockDurationMax)
 	g.ShareSession = min(max(g.ShareSession, v.ShareSessionMin), v.ShareSessionMax)
@@ -123,7 +138,7 @@ func (v Values) checkShareLimits(prefix string) error {
 		{"delivery.count.limit", v.ShareDeliveries, v.ShareDeliveriesMin, v.ShareDeliveriesMax},
 		{"partition.max.record.locks", v.ShareLocks, v.ShareLocksMin, v.ShareLocksMax},
 	} {
-		if l.value < l.low || l.value > l.high {
+		if l.value != UnlimitedDeliveries && (l.value < l.low || l.value > l.high) { // no other value can be negative
 			return fmt.Errorf("%sshare.%s (%d) must be from group.share.min.%[2]s (%[4]d) to group.share.max.%[2]s (%[5]d)",
 				prefix, l.name, l.value, l.low, l.high)
 		}

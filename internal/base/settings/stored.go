@@ -102,7 +102,7 @@ func Load(stored map[string]string) map[string]string {
 // releases would ignore it.
 func (s Setting) MinVersion(value string) int {
 	switch {
-	case s.Name == KeysMaxSetting && value == s.Default:
+	case s.Name == KeysMaxSetting && value == s.Default, s.Name == ShareDeliveriesSetting && value == "-1":
 		return 6
 	case s.KnownSince() == 5:
 		return 5

@@ -177,7 +177,7 @@ var table = []Setting{
 		putNumber(func(v *Values) *int { return &v.GroupSize })},
 	{"group.min.session.timeout.ms", integer, "6000", math.MinInt32, math.MaxInt32, static, "", "Minimum session.timeout.ms that a consumer may request.",
 		clamped(0, math.MaxInt32, putDuration(func(v *Values) *time.Duration { return &v.GroupSessionMin }, time.Millisecond))},
-	{"group.share.delivery.count.limit", integer, "5", 2, 10, static, "", "Number of times that a share group delivers a record before it gives up.",
+	{"group.share.delivery.count.limit", integer, "-1", -1, 10, static, "", "Number of times that a share group delivers a record before it gives up: at least group.share.min.delivery.count.limit, or -1 for no limit. The default is 5 for a group with a dead-letter topic. As a group config, -1 needs cluster version 6.",
 		putNumber(func(v *Values) *int64 { return &v.ShareDeliveries })},
 	{"group.share.heartbeat.interval.ms", integer, "5000", 1, math.MaxInt32, static, "", "Heartbeat interval of the members of a share group.",
 		putDuration(func(v *Values) *time.Duration { return &v.ShareHeartbeat }, time.Millisecond)},

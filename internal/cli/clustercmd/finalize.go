@@ -126,6 +126,7 @@ var reach = map[settings.Keeper]string{
 	settings.KeptByNothing:        "everywhere",
 	settings.KeptByTopics:         "in new topics",
 	settings.KeptByTopicsWithKeys: "in topics that get idempotency keys later",
+	settings.KeptByShareGroups:    "in new share groups",
 }
 
 // listNewDefaults says what each new default does, and to what it applies.

@@ -101,8 +101,8 @@ func TestGroupCreateMakesAQueueAndCanBeRepeated(t *testing.T) {
 		q.produce(0, 5)
 		q.want(createQueue+" --config share.retry.backoff.ms=20ms", 0, "!warning",
 			"created topic dlq.w\ncreated topic retry.w\n", "start offsets in 4 partitions", "is ready; its workers must subscribe to t, retry.w")
-		q.want("group config w", 0, `reset +earliest +group`, `level +read_committed +group`, `count.limit +10 +group`, `backoff.ms +20 +group`,
-			`backoff.max.ms +300000 +group`, `topic.name +dlq.w +group`, `copy.record.enable +true +group`)
+		q.want("group config w", 0, `reset +earliest +default`, `level +read_committed +default`, `count.limit +10 +group`, `backoff.ms +20 +group`,
+			`backoff.max.ms +300000 +default`, `topic.name +dlq.w +group`, `copy.record.enable +true +group`)
 		for _, topic := range []string{"dlq.w", "retry.w"} {
 			q.want("topic describe --json "+topic, 0, `"replication_factor":3`, `"min.insync.replicas":"3"`, `"retention.ms":"-1"`, `"dedup.by":"header"`,
 				`"dedup.conflict":"drop"`, `"dedup.missing":"store"`, `"dedup_scope":"partition"`)
@@ -148,7 +148,7 @@ func TestGroupCreateChangesNothingIfItCannotSucceed(t *testing.T) {
 		q.want("topic list", 0, "!dlq", "!retry")
 
 		// Each error has the command that repairs the topic.
-		q.want("topic create retry.w", 0)
+		q.want("topic create retry.w --config retention.ms=604800000", 0)
 		q.want("topic create dlq.w --config cleanup.policy=compact", 0)
 		for _, topic := range []string{"retry.w", "dlq.w"} {
 			failed := q.start(cmdutil.Env{}, createQueue)
@@ -166,15 +166,22 @@ func TestGroupCreateCompletesAGroupThatHasARetryTopic(t *testing.T) {
 		q.want("topic create retry.w --config dedup.by=header --config dedup.header=oncemq.retry.id --config retention.ms=-1", 0)
 		q.want("group alter w --config share.auto.offset.reset=earliest", 0)
 		q.want(createQueue, 0, "!keeps", "is ready")
-		q.want("group config w", 0, `level +read_committed +group`, `backoff.ms +5000 +group`, `topic.name +dlq.w +group`)
+		q.want("group config w", 0, `level +read_committed +default`, `count.limit +10 +group`, `topic.name +dlq.w +group`)
 	})
 }
 
-func TestGroupCreateWarnsOfRecordsThatAnEarlyWorkerHasSkipped(t *testing.T) {
+func TestGroupCreateCompletesTheGroupOfAnEarlyWorker(t *testing.T) {
 	inQueueTest(t, 1, func(q queueTest) {
 		q.produce(0, 3)
-		q.want("consume t --share-group w -e", 0, "gets only the records from now on")
-		q.want(createQueue, 0, "may have skipped the records", "group reset w --topic t --to beginning")
+		q.want("consume t --share-group w -e", 0, "^0\n1\n2\n$")
+		q.want(createQueue, 0, "!warning", "!share.auto.offset.reset")
+	})
+}
+
+func TestGroupCreateSetsNoLimitWithoutADeadLetterTopic(t *testing.T) {
+	inQueueTest(t, 1, func(q queueTest) {
+		q.want(createQueue+" --config errors.deadletterqueue.topic.name=", 0, "no dead-letter topic")
+		q.want("group config w", 0, `count.limit +-1 +default`)
 	})
 }
 
@@ -267,7 +274,7 @@ func TestQueueCommandsNameEachMissingRight(t *testing.T) {
 		if out := grantUntilDone(createQueue); !strings.Contains(out, "cannot read the brokers' errors.deadletterqueue.topic.name.prefix") {
 			q.Errorf("output lacks the warning about the prefix:\n%s", out)
 		}
-		q.want("group config w", 0, `topic.name +dlq.w +group`, `backoff.ms +5000 +group`)
+		q.want("group config w", 0, `topic.name +dlq.w +group`, `count.limit +10 +group`)
 		q.work("w", "t", 1, kgo.AckReject)
 		grantUntilDone("group retry w --all")
 		q.work("w", "retry.w", 1, kgo.AckAccept)

@@ -114,10 +114,11 @@ func (q queueTest) produce(first, next int) {
 	q.send(0, values...)
 }
 
-// newQueue creates the share group w at the beginning of t, which gets that many records.
+// newQueue creates the share group w without delays at the beginning of t, which gets that many records.
 func (q queueTest) newQueue(records int) {
 	q.Helper()
 	q.want("group reset w --share --topic t --to beginning --execute", 0, "share group w does not exist yet")
+	q.want("group alter w --config share.retry.backoff.ms=0", 0)
 	q.produce(0, records)
 }
 
@@ -200,7 +201,7 @@ func TestShareGroupIsDescribedResetAndDeleted(t *testing.T) {
 		q.want("group delete w --topic t:0", exitFailure, "whole topics")
 		q.want("group delete w --topic other", exitFailure, "no committed offset in topic other")
 		q.want("group delete w --topic t", 0, "^deleted offset of group w in t/0\n$")
-		q.want("consume t --share-group w -e", 0, "is new to topic t")
+		q.want("consume t --share-group w -e -f %o,", 0, "^0,1,2,3,4,5,6,7,8,9,$")
 		q.want("group delete w", 0, "deleted group w")
 		q.want("group describe w", exitFailure, "does not exist")
 	})
@@ -220,7 +221,7 @@ func TestGroupsOfTheOtherTypeAreRejected(t *testing.T) {
 
 func TestGroupSettingsAreShownAndChanged(t *testing.T) {
 	inQueueTest(t, 1, func(q queueTest) {
-		q.want("group config w", 0, `share.auto.offset.reset +latest +default\n`)
+		q.want("group config w", 0, `share.auto.offset.reset +earliest +default\n`, `count.limit +-1 +default\n`)
 		q.want("group alter w --config share.auto.offset.reset=earliest --dry-run", 0, "can be altered")
 		q.want("group alter w --config share.auto.offset.reset=earliest --config share.delivery.count.limit=1", exitFailure, "was not altered")
 		q.want("group alter w --config share.auto.ofset.reset=earliest", exitFailure, "share.auto.offset.reset")
@@ -236,6 +237,7 @@ func TestGroupSettingsAreShownAndChanged(t *testing.T) {
 
 		q.want("topic create dlq.t", 0)
 		q.want("group alter w --config errors.deadletterqueue.topic.name=dlq.t", 0, "does not take dead letters yet")
+		q.want("group config w", 0, `count.limit +5 +default\n`)
 		q.want("topic alter dlq.t --config errors.deadletterqueue.group.enable=true", 0)
 		q.want("group alter w --config errors.deadletterqueue.topic.name=dlq.t", 0, "!warning")
 		q.want("topic delete dlq.t", 0, "warning: dlq.t takes dead letters")
@@ -291,7 +293,7 @@ func TestShareCommandsNameTheMissingACL(t *testing.T) {
 		q.want("group alter w --delete-config share.isolation.level", exitFailure, "--operation alter_configs --group w")
 
 		// The preset is enough for a worker, and for a reset.
-		q.want("consume t --share-group w -e", 0, "unless its share.auto.offset.reset says otherwise")
+		q.want("consume t --share-group w -e", 0, "^0\n$")
 		q.want("group reset w --topic t --to beginning --execute", 0)
 		q.want("consume t --share-group w -e", 0, "^0\n$")
 	})
@@ -300,7 +302,7 @@ func TestShareCommandsNameTheMissingACL(t *testing.T) {
 func TestWorkerRejectsFlagsThatDoNotApply(t *testing.T) {
 	inQueueTest(t, 1, func(q queueTest) {
 		for flags, reason := range map[string]string{
-			"-G g": "either", "-p 0": "assigns", "-o end": "group reset", "--from-beginning": "group create GROUP --share",
+			"-G g": "either", "-p 0": "assigns", "-o end": "group reset", "--from-beginning": "group reset",
 			"--isolation-level read_committed": "share.isolation.level", "--key k": "filter", "--header h": "filter",
 			"--text x": "filter", "--field a=1": "filter", "--share-group=": "a group name is required",
 		} {
@@ -326,11 +328,11 @@ func (q queueTest) file(name, content string) string {
 
 func TestNewWorkerExplainsThatItSkipsOldRecords(t *testing.T) {
 	inQueueTest(t, 1, func(q queueTest) {
-		q.want("consume t --share-group early -e", 0, "^$")
 		q.produce(0, 2)
-		q.want("consume t --share-group early -e", 0, "^0\n1\n$")
+		q.want("consume t --share-group default -e", 0, "^0\n1\n$")
 
-		q.want("consume t --share-group w -e", 0, "^oncemq: share group w is new to topic t.*=latest.*`oncemq group reset w --topic t --to beginning --execute`.*`oncemq group create`.*\n$")
+		q.want("group alter w --config share.auto.offset.reset=latest", 0)
+		q.want("consume t --share-group w -e", 0, "^oncemq: share group w is new to topic t.*=latest.*`oncemq group reset w --topic t --to beginning --execute`\n$")
 		q.produce(2, 3)
 		q.want("consume t --share-group w -e --json", 0, `^{[^\n]*"payload":"2","delivery_count":1}\n$`)
 	})
@@ -376,7 +378,7 @@ func (fullDisk) Write([]byte) (int, error) { return 0, errors.New("disk is full"
 
 func TestWorkerStopsAtARecordThatItCannotDecode(t *testing.T) {
 	inQueueTest(t, 1, func(q queueTest) {
-		q.want("group reset w --share --topic t --to beginning --execute", 0)
+		q.newQueue(0)
 		q.send(0, "\x02a", "\x7f", "\x02b", "\x02c")
 
 		q.want("consume t --share-group w --value-schema-file "+q.file("value.avsc", `"string"`), exitFailure,

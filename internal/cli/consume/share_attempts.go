@@ -16,7 +16,6 @@ const (
 	// attemptCounts says what becomes of a record that is not accepted.
 	attemptCounts = "this uses a delivery attempt, and a record is delivered again only if it has attempts left"
 
-	deliveryLimitSetting = "share.delivery.count.limit"
 	// deliveryLimitMin is the lowest limit that a broker allows.
 	deliveryLimitMin = 2
 )
@@ -31,11 +30,11 @@ func (w *worker) warnAboutLastAttempts(ctx context.Context, left []delivery) {
 	ctx, cancel := context.WithTimeout(ctx, cmdutil.OptionalTimeout)
 	defer cancel()
 	configs, _ := w.source.cluster.GroupConfigs(ctx, w.o.shareGroup) // a worker need not have the right
-	limit, err := strconv.Atoi(adminclient.GroupConfigValue(configs, deliveryLimitSetting))
+	limit, err := strconv.Atoi(adminclient.GroupConfigValue(configs, settings.ShareDeliveriesSetting))
 	if err != nil {
 		d := slices.MaxFunc(left, func(a, b delivery) int { return cmp.Compare(a.count, b.count) })
 		w.reporter.Printf("warning: delivery %d may have been the last attempt of %s, which is then dropped unless the group has "+
-			"a dead-letter topic; the group's %s could not be read", d.count, placeOf(d.Record), deliveryLimitSetting)
+			"a dead-letter topic; the group's %s could not be read", d.count, placeOf(d.Record), settings.ShareDeliveriesSetting)
 		return
 	}
 
@@ -44,7 +43,7 @@ func (w *worker) warnAboutLastAttempts(ctx context.Context, left []delivery) {
 		fate = "writes its dead letter to " + topic
 	}
 	for _, d := range left {
-		if int(d.count) >= limit {
+		if limit != settings.UnlimitedDeliveries && int(d.count) >= limit {
 			read := fmt.Sprintf("oncemq consume %s -p %d -o %d -c 1", d.Topic, d.Partition, d.Offset)
 			w.reporter.Printf("warning: delivery %d was the last attempt of %s, so share group %s %s; `%s` still prints the record",
 				d.count, placeOf(d.Record), w.o.shareGroup, fate, read)

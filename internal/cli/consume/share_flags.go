@@ -32,12 +32,12 @@ const shareHelp = `Share groups
   Without --exec, a record is accepted once it is fsynced in the output file, or the reader of a pipe has
   read it. That reader may not have processed it yet.
 
-  A group that is new to a topic gets only new records. "oncemq group create" makes a queue that starts
-  at the oldest and reads committed ones, and "oncemq group reset" moves the group, so -o, -p and
+  By default a group starts at the oldest record, reads committed ones, and delays each further attempt.
+  "oncemq group alter" changes that, and "oncemq group reset" moves the group, so -o, -p and
   --isolation-level do not apply. Nor do filters, since no other member would get the records that they
-  leave out. -e exits once all records are finished or locked by other members, and waits for delayed
-  ones. A record that cannot be decoded is neither printed nor accepted, and ends the command with exit
-  code 1.
+  leave out. -e exits once all records are finished or locked by other members. It waits for delayed
+  ones, and without a dead-letter topic their attempts never end by default. A record that cannot be
+  decoded is neither printed nor accepted, and ends the command with exit code 1.
 
 `
 
@@ -48,10 +48,8 @@ var notForShareGroups = []struct {
 }{
 	{[]string{"group"}, "a group is either a consumer group or a share group"},
 	{[]string{"partition"}, "the group assigns the partitions"},
-	{[]string{"offset", "from-beginning"}, "all members have one position; move it with `oncemq group reset GROUP --share`, " +
-		"or start a new queue at the beginning with `oncemq group create GROUP --share --topic TOPIC`"},
-	{[]string{"isolation-level"}, "it is a setting of the group; `oncemq group create GROUP --share --topic TOPIC` makes a queue " +
-		"that reads committed records, and `oncemq group alter` changes share.isolation.level"},
+	{[]string{"offset", "from-beginning"}, "all members have one position; move it with `oncemq group reset GROUP --share`"},
+	{[]string{"isolation-level"}, "it is a setting of the group; `oncemq group alter` changes share.isolation.level"},
 	{[]string{"key", "header", "text", "field"}, "no other member would get the records that a filter leaves out; search the topic without a group"},
 }
 

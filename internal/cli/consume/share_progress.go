@@ -39,8 +39,9 @@ type shareProgress struct {
 	delayNoted bool
 }
 
-// explainStart says which existing records the group will skip, because it is new to their topic.
-// It must be called before the member joins, and says nothing if the cluster does not respond.
+// explainStart says which existing records the group will skip, because it is new to their topic
+// and has share.auto.offset.reset=latest. It must be called before the member joins, and says nothing
+// if the cluster does not respond.
 func (p *shareProgress) explainStart(ctx context.Context, l *adminclient.Leaders) {
 	ctx, cancel := context.WithTimeout(ctx, cmdutil.OptionalTimeout)
 	defer cancel()
@@ -56,19 +57,14 @@ func (p *shareProgress) explainStart(ctx context.Context, l *adminclient.Leaders
 	}
 
 	configs, _ := p.cluster.GroupConfigs(ctx, p.group) // a worker need not have the right
-	condition := " unless its share.auto.offset.reset says otherwise"
-	if i := slices.IndexFunc(configs, func(c adminclient.GroupConfig) bool { return c.Name == "share.auto.offset.reset" }); i >= 0 {
-		if configs[i].Value != "latest" {
-			return
-		}
-		condition = " (share.auto.offset.reset=latest)"
+	if adminclient.GroupConfigValue(configs, "share.auto.offset.reset") != "latest" {
+		return
 	}
 
 	for _, t := range adminclient.ByTopic(skipped) {
-		p.reporter.Printf("share group %s is new to topic %s, and gets only the records from now on%s; for the older ones, "+
-			"stop its members and run `oncemq group reset %s --topic %[2]s --to beginning --execute`; "+
-			"a queue from `oncemq group create` starts with them",
-			p.group, t.Topic, condition, textfile.ShellWord(p.group))
+		p.reporter.Printf("share group %s is new to topic %s, and gets only the records from now on (share.auto.offset.reset=latest); "+
+			"for the older ones, stop its members and run `oncemq group reset %s --topic %[2]s --to beginning --execute`",
+			p.group, t.Topic, textfile.ShellWord(p.group))
 	}
 }
 

@@ -39,10 +39,11 @@ func alterCommand() *cobra.Command {
 members. If one change is invalid, nothing is changed. "oncemq group config" shows all settings.
 
   share.auto.offset.reset             Where a share group starts in the partitions that exist when
-                                      it first subscribes: latest (the default), earliest, or
+                                      it first subscribes: earliest (the default), latest, or
                                       by_duration:PT1H for an hour ago. Later ones start at 0.
   share.record.lock.duration.ms       How long a member has to acknowledge a record.
-  share.delivery.count.limit          How often a record is delivered before it has failed.
+  share.delivery.count.limit          How often a record is delivered before it has failed. The default
+                                      is 5 with a dead-letter topic, and otherwise -1 for no limit.
   share.retry.backoff.ms              The delay before the second attempt. It doubles for each later
                                       one, up to share.retry.backoff.max.ms.
   share.fetch.max.records             How many records a member gets in one response.

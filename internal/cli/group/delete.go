@@ -30,8 +30,8 @@ const deleteHelp = `Delete consumer groups or share groups with all their offset
 terminal, the command asks for confirmation unless --yes is given. Consumers that join later start
 as a new group. A share group's waiting dead letters are not written.
 
-A group's settings are kept; "oncemq group alter --delete-config" removes them. So a share group with
-share.auto.offset.reset=earliest gets every record again once a member joins.
+A group's settings are kept; "oncemq group alter --delete-config" removes them. Unless those say
+otherwise, a share group gets every record again once a member joins.
 
 A group with members cannot be deleted; stop them first. A failure does not affect the other groups.
 

@@ -63,7 +63,7 @@ type Config struct {
 	// Timing returns a group's settings, given its group config in view; nil means Kafka's defaults.
 	// It must be cheap and safe for concurrent use.
 	Timing func(view *metadata.View, group string) consumer.Timing
-	// Shares has the broker settings for share groups; nil means Kafka's defaults.
+	// Shares has the broker settings for share groups; nil means the defaults.
 	Shares *settings.Values
 	// SweepInterval is the time between scans for offsets of deleted topics
 	// (offsets.retention.check.interval.ms).

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/sharegroup"
@@ -15,8 +16,8 @@ import (
 
 // newShares returns the empty share groups of a shard's store.
 func (c *Coordinator) newShares(s *store.Store) *sharegroup.Groups {
-	settingsOf := func(group string) sharegroup.Settings {
-		config := share.ConfigOf(c.config.Shares, c.node.Topics().GroupSettings(group))
+	settingsOf := func(group string, defaults settings.ShareDefaults) sharegroup.Settings {
+		config := share.ConfigOf(c.config.Shares, c.node.Topics().ShareSettings(group, defaults))
 		return sharegroup.Settings{
 			MaxSize:           c.config.Shares.ShareGroupSize,
 			SessionTimeout:    store.Millis(config.SessionTimeout.Milliseconds()),
@@ -24,8 +25,12 @@ func (c *Coordinator) newShares(s *store.Store) *sharegroup.Groups {
 			ReadsBacklog:      config.Reset.Earliest || config.Reset.ByDuration,
 		}
 	}
-	storesOrigins := func() bool { return c.node.Topics().Version() >= metadata.Version5 }
-	return sharegroup.New(s, settingsOf, func() share.StateID { return c.randomID() }, storesOrigins)
+	return sharegroup.New(s, sharegroup.Config{
+		Settings:      settingsOf,
+		NewDefaults:   func() settings.ShareDefaults { return c.node.Topics().NewShareDefaults() },
+		NewID:         func() share.StateID { return c.randomID() },
+		StoresOrigins: func() bool { return c.node.Topics().Version() >= metadata.Version5 },
+	})
 }
 
 // CheckShareGroups returns nil if the cluster has share groups. Otherwise the error wraps
@@ -147,6 +152,19 @@ func (c *Coordinator) ReportShare(ctx context.Context, r share.Report) (share.Re
 	at := metadata.PartitionID{Topic: r.Topic, Partition: r.Partition}
 	return servePartition(ctx, c, r.Group, at, func(s *shard, topic string) (share.Reported, error) {
 		return s.shares.Report(s.now(), topic, r)
+	})
+}
+
+// ShareDefaults returns the defaults that a share group has, or would get if it were created now. All
+// errors are retriable.
+func (c *Coordinator) ShareDefaults(ctx context.Context, groupID string) (defaults settings.ShareDefaults, _ error) {
+	s, err := c.shards.Find(groupID)
+	if err != nil {
+		return defaults, err
+	}
+
+	return coordination.Execute(ctx, s.Shard, always, func(_ coordination.Time, respond func(settings.ShareDefaults)) {
+		respond(s.shares.Defaults(groupID))
 	})
 }
 

@@ -313,6 +313,10 @@ func (n fakeNode) ReportShare(ctx context.Context, r share.Report) (share.Report
 	return share.Reported{Position: n.positions[key], Parked: n.parked}, nil
 }
 
+func (n fakeNode) ShareDefaults(ctx context.Context, _ string) (settings.ShareDefaults, error) {
+	return settings.EarlierShareDefaults, n.reachCoordinator(ctx)
+}
+
 func (n fakeNode) ListShares(ctx context.Context, _ int32, wanted func([16]byte, int32) bool) (l share.Listing, _ error) {
 	if err := n.reachCoordinator(ctx); err != nil {
 		return l, err

@@ -23,12 +23,22 @@ type host struct {
 	// cached has the settings of groups as of view and broker. The partition's goroutine owns all three.
 	view   *metadata.View
 	broker *settings.Values
-	cached map[string]share.Settings
+	cached map[cacheKey]share.Settings
+
+	// earlier has the groups with settings.EarlierShareDefaults among those that have joined. A group
+	// gets no records before that, so a wrong guess until then has no effect.
+	mu      sync.Mutex
+	earlier map[string]bool
+}
+
+type cacheKey struct {
+	group    string
+	defaults settings.ShareDefaults
 }
 
 // Host implements node.ShareGroups.
 func (s *Service) Host(p metadata.PartitionID) sharequeue.Host {
-	return &host{Service: s, served: p, cached: map[string]share.Settings{}}
+	return &host{Service: s, served: p, cached: map[cacheKey]share.Settings{}, earlier: map[string]bool{}}
 }
 
 // Settings implements sharequeue.Host. It parses a group's settings again only after a change.
@@ -41,12 +51,34 @@ func (h *host) Settings(group string) share.Settings {
 		clear(h.cached)
 	}
 
-	found, ok := h.cached[group]
+	key := cacheKey{group, h.defaultsOf(group)}
+	found, ok := h.cached[key]
 	if !ok {
-		found = share.ConfigOf(broker, view.GroupSettings(group)).Settings
-		h.cached[group] = found
+		found = share.ConfigOf(broker, view.ShareSettings(group, key.defaults)).Settings
+		h.cached[key] = found
 	}
 	return found
+}
+
+func (h *host) defaultsOf(group string) settings.ShareDefaults {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.earlier[group] {
+		return settings.EarlierShareDefaults
+	}
+	return settings.CurrentShareDefaults
+}
+
+// noteDefaults keeps what a coordinator's reply says about a group's defaults.
+func (h *host) noteDefaults(group string, op leadercall.Op, r reply) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch {
+	case !r.position.Exists(), r.defaults == settings.CurrentShareDefaults:
+		delete(h.earlier, group)
+	case op == opJoin:
+		h.earlier[group] = true
+	}
 }
 
 // Count implements sharequeue.Host.

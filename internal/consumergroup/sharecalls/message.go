@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kbin"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -24,6 +25,8 @@ const (
 	opList
 	// opExport is opProgress with the group's deliveries. It needs cluster version 6.
 	opExport
+	// opDefaults asks a coordinator for a group's defaults. It needs cluster version 6.
+	opDefaults
 )
 
 // A reply may end with one extension, which needs cluster version 5 and is left out if it is zero.
@@ -33,9 +36,12 @@ const (
 	hasListing
 )
 
-// hasDeliveries precedes the deliveries of a reply's position, which come last unless they are empty.
-// They need cluster version 6.
-const hasDeliveries = hasListing + 1
+// These may follow the extension, in this order, and need cluster version 6.
+const (
+	// hasDeliveries precedes the deliveries of a reply's position, unless they are empty.
+	hasDeliveries = hasListing + 1 + iota
+	hasCurrentDefaults
+)
 
 // callTimeout is above the 2 s that a node may take to confirm its metadata.
 const callTimeout = 3 * time.Second
@@ -43,7 +49,7 @@ const callTimeout = 3 * time.Second
 // protocol describes the calls. docs/design/formats.md has the layout of their messages.
 var protocol = &leadercall.Protocol[request, reply]{
 	Kind:   leadercall.Shares,
-	LastOp: opExport,
+	LastOp: opDefaults,
 
 	Timeout:    callTimeout,
 	LeaderWait: time.Second,
@@ -68,6 +74,8 @@ type request struct {
 	// from is the partition that joins or reports. A join has only the start offset of position.
 	from     metadata.PartitionID
 	position share.Position
+	// earlierStart is share.Join.ProposedEarlier. It needs cluster version 6, unless it is 0.
+	earlierStart batch.Offset
 	// leader replaces group in opList. It is the node whose partitions are wanted.
 	leader int32
 }
@@ -83,11 +91,15 @@ type reply struct {
 	parked  bool
 	delayed int64
 	listing share.Listing
+
+	defaults settings.ShareDefaults // for opJoin and opDefaults
 }
 
 func (q request) target() leadercall.Target { return leadercall.Target{Op: q.op, Partition: q.to} }
 
 func (q request) asksForProgress() bool { return q.op == opProgress || q.op == opExport }
+
+func (q request) asksForPosition() bool { return q.op == opJoin || q.op == opReport || q.op == opPark }
 
 func (q request) appendTo(b []byte) []byte {
 	if q.op == opList {
@@ -95,12 +107,16 @@ func (q request) appendTo(b []byte) []byte {
 	}
 
 	b = kbin.AppendBytes(b, []byte(q.group))
-	if q.asksForProgress() {
+	if !q.asksForPosition() {
 		return b
 	}
 
 	b = leadercall.AppendPartition(b, q.from)
-	return appendPosition(b, q.position)
+	b = appendPosition(b, q.position)
+	if q.earlierStart > 0 {
+		b = kbin.AppendInt64(b, int64(q.earlierStart))
+	}
+	return b
 }
 
 func decodeRequest(d *leadercall.Decoder, t leadercall.Target) request {
@@ -109,9 +125,13 @@ func decodeRequest(d *leadercall.Decoder, t leadercall.Target) request {
 	}
 
 	q := request{op: t.Op, to: t.Partition, group: d.Text(math.MaxInt32)}
-	if !q.asksForProgress() {
+	if q.asksForPosition() {
 		q.from = d.Partition()
 		q.position = decodePosition(d)
+	}
+	if q.op == opJoin && len(d.Src) > 0 {
+		q.earlierStart = batch.Offset(d.Natural())
+		d.Require(q.earlierStart > 0)
 	}
 	return q
 }
@@ -145,6 +165,9 @@ func (r reply) appendTo(b []byte) []byte {
 
 	if r.position.Deliveries != "" {
 		b = kbin.AppendBytes(append(b, hasDeliveries), []byte(r.position.Deliveries))
+	}
+	if r.defaults == settings.CurrentShareDefaults {
+		b = append(b, hasCurrentDefaults)
 	}
 	return b
 }
@@ -189,13 +212,17 @@ func decodeReply(d *leadercall.Decoder) (r reply) {
 		r.gaps = append(r.gaps, gaps.Range{First: batch.Offset(d.Natural()), Next: batch.Offset(d.Natural())})
 	}
 
-	if len(d.Src) > 0 && d.Src[0] != hasDeliveries {
+	if len(d.Src) > 0 && d.Src[0] < hasDeliveries {
 		r.decodeExtension(d)
 	}
-	if len(d.Src) > 0 {
+	if len(d.Src) > 0 && d.Src[0] == hasDeliveries {
 		d.Enum(hasDeliveries, hasDeliveries)
 		r.position.Deliveries = share.Deliveries(d.Text(share.DeliveriesBytesMax))
 		d.Require(r.position.Deliveries != "")
+	}
+	if len(d.Src) > 0 {
+		d.Enum(hasCurrentDefaults, hasCurrentDefaults)
+		r.defaults = settings.CurrentShareDefaults
 	}
 	return r
 }
@@ -215,8 +242,9 @@ func (r *reply) decodeExtension(d *leadercall.Decoder) {
 
 // answers reports whether a reply has no results that its request does not ask for.
 func (r reply) answers(q request) bool {
-	asksForPosition := q.op == opJoin || q.op == opReport || q.op == opPark
+	asksForPosition := q.asksForPosition()
 	hasProgress := r.lag|r.locked|r.deadLetters|r.delayed != 0 || r.logStart|r.highWatermark != 0 || r.gaps != nil
 	return (q.asksForProgress() || !hasProgress) && (asksForPosition || !r.parked) && (q.op == opList || !r.lists()) &&
-		(asksForPosition || q.op == opExport || r.position.Deliveries == "")
+		(asksForPosition || q.op == opExport || r.position.Deliveries == "") &&
+		(q.op == opJoin || q.op == opDefaults || r.defaults == settings.EarlierShareDefaults)
 }

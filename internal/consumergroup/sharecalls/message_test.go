@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/kafka/gaps"
 	"github.com/oncemq/oncemq/internal/kafka/share"
@@ -43,6 +44,7 @@ func examples() map[string][]byte {
 
 		"04" + id + to + from + position: ask(request{op: opPark, to: offsets, group: "g", from: payments(3), position: p}),
 		"06" + id + to:                   ask(request{op: opExport, to: offsets, group: "g"}),
+		"07" + id + to:                   ask(request{op: opDefaults, to: offsets, group: "g"}),
 		"05" + id + "02000000000000000000000000000000 00000000 00000002": ask(request{op: opList, to: offsets, leader: 2}),
 	}
 }
@@ -52,6 +54,7 @@ func extensions() map[string]reply {
 	reader := share.Reader{Group: "g", Topic: paymentsID, Partitions: []share.ReadPartition{{Index: 3, Position: share.Position{ID: aState, Start: 5}}}}
 	return map[string]reply{
 		"01":                  {parked: true},
+		"05":                  {defaults: settings.CurrentShareDefaults},
 		"02 0000000000000004": {delayed: 4},
 		"03 0000000000000006 00000001 00000001 67 01000000000000000000000000000000 00000001" +
 			"00000003 07000000000000000000000000000000 0000000000000005": {listing: share.Listing{Readers: []share.Reader{reader}, Unlisted: 6}},

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/deadletter"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -19,7 +20,7 @@ var errOtherOffsetsTopic = errors.New("the nodes disagree about which topic is "
 // Join implements sharequeue.Host.
 func (h *host) Join(group string, done func(share.Position, bool, error)) {
 	work := func(ctx context.Context) (reply, error) { return h.join(ctx, group) }
-	h.startCall(group, "share group cannot join a partition; its fetches wait", work, func(r reply, err error) {
+	h.startCall(opJoin, group, "share group cannot join a partition; its fetches wait", work, func(r reply, err error) {
 		done(r.position, r.parked, err)
 	})
 }
@@ -42,16 +43,21 @@ func (h *host) Park(group string, p share.Position, done func(share.Position, bo
 func (h *host) report(op leadercall.Op, group string, p share.Position, done func(reply, error)) {
 	h.counters.keep(group)
 
-	work := func(ctx context.Context) (reply, error) { return h.call(ctx, op, group, p) }
-	h.startCall(group, "failed to report a share group's start offset; retrying later", work, done)
+	work := func(ctx context.Context) (reply, error) {
+		return h.call(ctx, request{op: op, group: group, position: p})
+	}
+	h.startCall(op, group, "failed to report a share group's start offset; retrying later", work, done)
 }
 
-func (h *host) startCall(group, failure string, work func(context.Context) (reply, error), done func(reply, error)) {
+func (h *host) startCall(op leadercall.Op, group, failure string, work func(context.Context) (reply, error), done func(reply, error)) {
 	start(h.Service, callTimeout, work, func(r reply, err error) {
-		switch {
-		case err != nil:
+		if err != nil {
 			h.warn(failure, group, "error", err)
-		case r.position.Exists():
+		} else {
+			h.noteDefaults(group, op, r)
+		}
+
+		if r.position.Exists() {
 			h.counters.keep(group)
 		}
 		done(r, err)
@@ -63,7 +69,8 @@ func (h *host) join(ctx context.Context, group string) (reply, error) {
 	if err := h.parts.Node.Refresh(ctx); err != nil {
 		return reply{}, err
 	}
-	reset := h.config(group).Reset
+	view, broker := h.parts.Node.Topics(), h.parts.Node.EffectiveSettings()
+	reset := share.ConfigOf(broker, view.ShareSettings(group, settings.CurrentShareDefaults)).Reset
 
 	replica, status, err := h.leader(h.served)
 	if err != nil {
@@ -71,25 +78,33 @@ func (h *host) join(ctx context.Context, group string) (reply, error) {
 	}
 
 	// As in Kafka, read_committed makes no difference: open transactions do not lower the offset.
-	proposed := status.HighWatermark
+	join := request{op: opJoin, group: group, position: share.Position{Start: status.HighWatermark}}
 	switch {
 	case reset.Earliest:
-		proposed = status.LogStart
+		join.position.Start = status.LogStart
+		if !share.ConfigOf(broker, view.ShareSettings(group, settings.EarlierShareDefaults)).Reset.Earliest {
+			join.earlierStart = status.HighWatermark
+		}
 
 	case reset.ByDuration:
 		// A search reads the disk and may fail, which must not stop a group that has its position.
-		if r, err := h.call(ctx, opReport, group, share.Position{}); err != nil || r.position.Exists() {
+		r, err := h.call(ctx, request{op: opReport, group: group})
+		if err != nil {
 			return r, err
+		}
+		if r.position.Exists() { // only a join returns the group's defaults
+			join.position.Start = r.position.Start
+			break
 		}
 
 		log := share.Range{First: status.LogStart, Next: status.HighWatermark}
-		proposed, err = h.findTime(ctx, replica, log, h.parts.Node.ClusterTime().Add(-reset.Age))
+		join.position.Start, err = h.findTime(ctx, replica, log, h.parts.Node.ClusterTime().Add(-reset.Age))
 		if err != nil {
 			return reply{}, err
 		}
 	}
 
-	return h.call(ctx, opJoin, group, share.Position{Start: proposed})
+	return h.call(ctx, join)
 }
 
 // findTime returns the first offset in a range whose record is not older than a time, or its end.
@@ -121,14 +136,14 @@ func (s *Service) findTime(ctx context.Context, replica Replica, in share.Range,
 }
 
 // call passes a join or a report to the group's coordinator.
-func (h *host) call(ctx context.Context, op leadercall.Op, group string, p share.Position) (reply, error) {
-	to, exists := h.coordinatorOf(group)
+func (h *host) call(ctx context.Context, q request) (reply, error) {
+	to, exists := h.coordinatorOf(q.group)
 	if !exists {
 		// This node's metadata may only be behind.
 		if err := h.parts.Node.Refresh(ctx); err != nil {
 			return reply{}, err
 		}
-		if to, exists = h.coordinatorOf(group); !exists {
+		if to, exists = h.coordinatorOf(q.group); !exists {
 			return reply{}, nil
 		}
 	}
@@ -138,7 +153,9 @@ func (h *host) call(ctx context.Context, op leadercall.Op, group string, p share
 		return reply{}, context.Cause(ctx)
 	}
 
-	return h.calls.Call(ctx, request{op: op, to: to, group: group, from: h.served, position: p})
+	q.to = to
+	q.from = h.served
+	return h.calls.Call(ctx, q)
 }
 
 // coordinatorOf returns a group's partition of __consumer_offsets, if the metadata has that topic.
@@ -173,9 +190,9 @@ func (s *Service) servePosition(ctx context.Context, q request) (reply, error) {
 
 func (s *Service) askCoordinator(ctx context.Context, q request) (reply, error) {
 	if q.op == opJoin {
-		join := share.Join{Group: q.group, Topic: q.from.Topic, Partition: q.from.Partition, Proposed: q.position.Start}
+		join := share.Join{Group: q.group, Topic: q.from.Topic, Partition: q.from.Partition, Proposed: q.position.Start, ProposedEarlier: q.earlierStart}
 		r, err := s.parts.Coordinator.JoinShare(ctx, join)
-		return reply{position: r.Position, parked: r.Parked}, err
+		return reply{position: r.Position, parked: r.Parked, defaults: r.Defaults}, err
 	}
 
 	report := share.Report{Group: q.group, Topic: q.from.Topic, Partition: q.from.Partition, Position: q.position, Park: q.op == opPark}

@@ -48,6 +48,7 @@ type Replica interface {
 type Coordinator interface {
 	JoinShare(ctx context.Context, j share.Join) (share.Reported, error)
 	ReportShare(ctx context.Context, r share.Report) (share.Reported, error)
+	ShareDefaults(ctx context.Context, group string) (settings.ShareDefaults, error)
 	ListShares(ctx context.Context, partition int32, wanted func(topic [16]byte, index int32) bool) (share.Listing, error)
 }
 
@@ -135,6 +136,8 @@ func (s *Service) execute(ctx context.Context, q request) (reply, error) {
 		return s.serveProgress(ctx, q)
 	case opList:
 		return s.serveListing(ctx, q)
+	case opDefaults:
+		return s.serveDefaults(ctx, q)
 	default:
 		return s.servePosition(ctx, q)
 	}
@@ -148,8 +151,4 @@ func (s *Service) leader(p metadata.PartitionID) (Replica, partition.Status, err
 		}
 	}
 	return nil, partition.Status{}, share.ErrNotLeader
-}
-
-func (s *Service) config(group string) share.Config {
-	return share.ConfigOf(s.parts.Node.EffectiveSettings(), s.parts.Node.Topics().GroupSettings(group))
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/consumer"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
@@ -34,14 +35,15 @@ func (s *topicSet) Names() []string { return slices.Sorted(maps.Keys(s.byName)) 
 // shard has the state machines of one partition of __consumer_offsets, and its log.
 type shard struct {
 	*Groups
-	t         testing.TB
-	consumers *consumer.Groups
-	topics    *topicSet
-	log       []store.Record
-	now       store.Time
-	ids       byte // the number of topic IDs so far
-	stateIDs  *int // the number of state IDs so far, also of the shard's predecessors
-	maxSize   int
+	t           testing.TB
+	consumers   *consumer.Groups
+	topics      *topicSet
+	log         []store.Record
+	now         store.Time
+	ids         byte // the number of topic IDs so far
+	stateIDs    *int // the number of state IDs so far, also of the shard's predecessors
+	maxSize     int
+	newDefaults settings.ShareDefaults
 	// version5 enables origins, and earliest is share.auto.offset.reset.
 	version5, earliest bool
 }
@@ -68,13 +70,17 @@ func (s *shard) load(log []store.Record) (skipped int) {
 	classics := classic.New(offsets, classic.Settings{SessionTimeoutMax: sessionTimeout, MaxSize: 10}, memberID)
 	s.consumers = consumer.New(classics, consumer.DefaultSettings(), func(string) consumer.Timing { return consumer.DefaultTiming() }, memberID)
 
-	settings := func(string) Settings {
-		return Settings{MaxSize: s.maxSize, SessionTimeout: sessionTimeout, HeartbeatInterval: 5000, ReadsBacklog: s.earliest}
-	}
-	s.Groups = New(offsets, settings, func() share.StateID {
-		*s.stateIDs++
-		return share.StateID{byte(*s.stateIDs), byte(*s.stateIDs >> 8)}
-	}, func() bool { return s.version5 })
+	s.Groups = New(offsets, Config{
+		Settings: func(string, settings.ShareDefaults) Settings {
+			return Settings{MaxSize: s.maxSize, SessionTimeout: sessionTimeout, HeartbeatInterval: 5000, ReadsBacklog: s.earliest}
+		},
+		NewDefaults: func() settings.ShareDefaults { return s.newDefaults },
+		NewID: func() share.StateID {
+			*s.stateIDs++
+			return share.StateID{byte(*s.stateIDs), byte(*s.stateIDs >> 8)}
+		},
+		StoresOrigins: func() bool { return s.version5 },
+	})
 
 	for _, r := range log {
 		replay := s.consumers.Replay

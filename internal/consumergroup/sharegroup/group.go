@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
@@ -23,8 +24,9 @@ const (
 
 // group is one share group. It implements store.Members.
 type group struct {
-	owner *Groups
-	name  string
+	owner    *Groups
+	name     string
+	defaults settings.ShareDefaults
 	// epoch rises whenever a member joins, leaves or gets another assignment.
 	epoch Epoch
 
@@ -57,10 +59,12 @@ type profile struct {
 
 func (g *Groups) newGroup(name string) *group {
 	return &group{
-		owner: g, name: name, epoch: 1,
+		owner: g, name: name, defaults: g.config.NewDefaults(), epoch: 1,
 		members: map[string]*member{}, subscribers: map[string]int{}, origins: map[string]origin{},
 	}
 }
+
+func (gr *group) settings() Settings { return gr.owner.config.Settings(gr.name, gr.defaults) }
 
 func (gr *group) exists() bool { return gr.owner.groups[gr.name] == gr }
 
@@ -87,7 +91,7 @@ func (gr *group) bumpEpoch() {
 // checkGrowth returns an error unless the member m, which is nil if it is new, may have profile p.
 func (gr *group) checkGrowth(m *member, p *profile) error {
 	s := gr.owner.store
-	if limit := gr.owner.settings(gr.name).MaxSize; m == nil && len(gr.members) >= limit {
+	if limit := gr.settings().MaxSize; m == nil && len(gr.members) >= limit {
 		return fmt.Errorf("%w: group.share.max.size is %d", store.ErrGroupFull, limit)
 	}
 
@@ -146,7 +150,7 @@ func (gr *group) count(p *profile, sign int) {
 
 func (m *member) renewSession(now store.Time) {
 	g := m.group.owner
-	g.store.SetTimer(&m.session, now+store.Time(g.settings(m.group.name).SessionTimeout))
+	g.store.SetTimer(&m.session, now+store.Time(m.group.settings().SessionTimeout))
 }
 
 // remove deletes a member and reports why.

@@ -28,6 +28,7 @@
 //  6. Memory is limited (checkGrowth, missingOrigins), and every record fits in one batch of the log.
 //  7. A subscription gets its origin from topics at least as new as its request. So a topic that
 //     existed before is never taken for a new one.
+//  8. A group has the same settings.ShareDefaults from its creation to its deletion.
 package sharegroup
 
 import (
@@ -36,6 +37,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
@@ -77,13 +79,24 @@ func lookUp(topics Topics, name string) Topic {
 	return Topic{Name: name, ID: id, Partitions: partitions, mirror: topics.IsMirror(name)}
 }
 
+// Config connects the groups to their node.
+type Config struct {
+	// Settings returns the current settings of a group that has some defaults.
+	Settings func(group string, defaults settings.ShareDefaults) Settings
+	// NewDefaults returns the defaults for a group that is created now.
+	NewDefaults func() settings.ShareDefaults
+	// NewID returns a random state ID that is not zero.
+	NewID func() share.StateID
+	// StoresOrigins reports whether origins may have records and outlive their topics, which needs
+	// cluster version 5.
+	StoresOrigins func() bool
+}
+
 // Groups holds the share groups of one partition of __consumer_offsets. The rules of store.Store for
 // concurrency and responses apply.
 type Groups struct {
-	store         *store.Store
-	settings      func(group string) Settings
-	newID         func() share.StateID
-	storesOrigins func() bool
+	store  *store.Store
+	config Config
 
 	groups  map[string]*group
 	loading map[string]*loadedGroup // until FinishReplay
@@ -93,14 +106,17 @@ type Groups struct {
 	writeErr      error // see SetWriteError
 }
 
-// New returns the share groups of an empty store. settings returns the current settings of a group.
-// newID returns a random state ID that is not zero. storesOrigins reports whether origins may have
-// records and outlive their topics, which needs cluster version 5.
-func New(s *store.Store, settings func(group string) Settings, newID func() share.StateID, storesOrigins func() bool) *Groups {
-	return &Groups{
-		store: s, settings: settings, newID: newID, storesOrigins: storesOrigins,
-		groups: map[string]*group{}, loading: map[string]*loadedGroup{},
+// New returns the share groups of an empty store.
+func New(s *store.Store, config Config) *Groups {
+	return &Groups{store: s, config: config, groups: map[string]*group{}, loading: map[string]*loadedGroup{}}
+}
+
+// Defaults returns the defaults that a share group has, or would get if it were created now.
+func (g *Groups) Defaults(name string) settings.ShareDefaults {
+	if gr := g.groups[name]; gr != nil {
+		return gr.defaults
 	}
+	return g.config.NewDefaults()
 }
 
 // SetTopics sets the topics for later requests. They must be at least as new as any that this or an

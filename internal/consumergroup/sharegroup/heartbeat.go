@@ -143,7 +143,7 @@ func (gr *group) serve(now store.Time, m *member, r *Request) (Heartbeated, erro
 	changed := m == nil || !p.sameDetails(&m.profile)
 	// After any error a client sends its topics again, and may have missed a response.
 	resend := changed || h.Topics != nil || h.Epoch != m.epoch
-	a := Heartbeated{Epoch: p.epoch, HeartbeatInterval: g.settings(gr.name).HeartbeatInterval}
+	a := Heartbeated{Epoch: p.epoch, HeartbeatInterval: gr.settings().HeartbeatInterval}
 
 	switch {
 	case !resend && (g.topics == nil || m.checked == g.topicsVersion):

@@ -58,7 +58,7 @@ func (gr *group) firstNew(t Topic) int32 {
 		return t.Partitions
 	case known && o.topic == t.ID:
 		return o.partitions
-	case known && gr.owner.storesOrigins():
+	case known && gr.owner.config.StoresOrigins():
 		return 0
 	default:
 		return t.Partitions
@@ -80,7 +80,7 @@ func (gr *group) topicNames() []string {
 // missingOrigins returns those of the subscribed topics that need an origin and have room for it, and
 // whether others have none.
 func (gr *group) missingOrigins(subscribed []string) (topics []string, full bool) {
-	if !gr.owner.storesOrigins() {
+	if !gr.owner.config.StoresOrigins() {
 		return nil, false
 	}
 
@@ -101,7 +101,7 @@ func (gr *group) missingOrigins(subscribed []string) (topics []string, full bool
 
 // putOrigin writes an origin, if origins have records.
 func (gr *group) putOrigin(now store.Time, t Topic) {
-	if s := gr.owner.store; gr.owner.storesOrigins() {
+	if s := gr.owner.store; gr.owner.config.StoresOrigins() {
 		o := origin{topic: t.ID, partitions: t.Partitions, written: s.Instant(now)}
 		gr.create()
 		gr.setOrigin(t.Name, o)

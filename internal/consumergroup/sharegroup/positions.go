@@ -1,6 +1,7 @@
 package sharegroup
 
 import (
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
@@ -13,8 +14,10 @@ func (g *Groups) Join(now store.Time, topic string, j share.Join) (share.Reporte
 	stored, err := g.position(j.Group, at, j.Topic)
 	gr := g.groups[j.Group]
 	switch {
-	case err != nil || stored.Share.Exists():
-		return share.Reported{Position: PositionOf(stored), Parked: stored.Share.Parked}, err
+	case err != nil:
+		return share.Reported{}, err
+	case stored.Share.Exists():
+		return share.Reported{Position: PositionOf(stored), Parked: stored.Share.Parked, Defaults: gr.defaults}, nil
 	case gr == nil || gr.subscribers[topic] == 0:
 		return share.Reported{}, nil
 	case g.writeErr != nil:
@@ -23,14 +26,19 @@ func (g *Groups) Join(now store.Time, topic string, j share.Join) (share.Reporte
 		return share.Reported{}, store.ErrStateLimit
 	}
 
+	start := max(j.Proposed, 0)
+	if gr.defaults == settings.EarlierShareDefaults {
+		start = max(start, j.ProposedEarlier)
+	}
+
 	// With share.auto.offset.reset=latest, the group would miss the records that a new partition has got
 	// before this call.
-	o := gr.newPosition(now, lookUp(g.topics, topic), max(int64(j.Proposed), 0))
+	o := gr.newPosition(now, lookUp(g.topics, topic), int64(start))
 	if at.Index >= o.Share.Partitions {
 		o.Offset = 0
 	}
 	g.store.PutPosition(now, j.Group, at, o)
-	return share.Reported{Position: PositionOf(o)}, nil
+	return share.Reported{Position: PositionOf(o), Defaults: gr.defaults}, nil
 }
 
 // Report stores a partition's start offset if the group's position has the same state ID. It returns
@@ -106,7 +114,7 @@ func (g *Groups) checkPartition(at store.Partition, id [16]byte) error {
 
 // newPosition returns a position with a new state ID in a topic that exists.
 func (gr *group) newPosition(now store.Time, t Topic, start int64) store.Offset {
-	state := store.ShareState{ID: gr.owner.newID(), Partitions: gr.firstNew(t)}
+	state := store.ShareState{ID: gr.owner.config.NewID(), Partitions: gr.firstNew(t)}
 
 	gr.follow(now, t)
 	return store.Offset{TopicID: t.ID, Offset: start, Share: state}
@@ -176,7 +184,7 @@ func (gr *group) deletePosition(now store.Time, at store.Partition) error {
 	g := gr.owner
 	t := lookUp(g.topics, at.Topic)
 
-	if first := gr.firstNew(t); at.Index >= first && g.storesOrigins() && !t.mirror {
+	if first := gr.firstNew(t); at.Index >= first && g.config.StoresOrigins() && !t.mirror {
 		for other := (store.Partition{Topic: at.Topic, Index: first}); other.Index < t.Partitions; other.Index++ {
 			if other == at || g.store.Position(gr.name, other).TopicID == t.ID {
 				continue

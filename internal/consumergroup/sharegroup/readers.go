@@ -27,7 +27,7 @@ func (gr *group) read(topics Topics, name string) (readTopic, bool) {
 	t.firstNew = gr.firstNew(t.Topic)
 
 	_, hasOrigin := gr.origins[name]
-	return t, t.Partitions > 0 && (gr.hasPosition(t.Topic) || t.firstNew < t.Partitions || hasOrigin && gr.owner.settings(gr.name).ReadsBacklog)
+	return t, t.Partitions > 0 && (gr.hasPosition(t.Topic) || t.firstNew < t.Partitions || hasOrigin && gr.settings().ReadsBacklog)
 }
 
 // readTopics returns all of a group's readTopics, ordered by name.
@@ -51,7 +51,7 @@ func (t readTopic) start(index int32) *store.Offset {
 		return &stored
 	case index >= t.firstNew:
 		return &store.Offset{TopicID: t.ID}
-	case g.settings(t.group.name).ReadsBacklog:
+	case t.group.settings().ReadsBacklog:
 		return &store.Offset{TopicID: t.ID, Offset: NoOffset}
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kbin"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
@@ -19,8 +20,12 @@ const (
 	originKind = 1008
 )
 
-// valueVersion starts every value.
-const valueVersion = 0
+// valueVersion starts every value but the header of a group with settings.CurrentShareDefaults. That has
+// currentHeaderVersion, which needs cluster version 6.
+const (
+	valueVersion         = 0
+	currentHeaderVersion = 1
+)
 
 func headerKey(group string) []byte {
 	return kbin.AppendString(kbin.AppendInt16(nil, headerKind), group)
@@ -42,7 +47,12 @@ func (o origin) record(group, topic string) store.Record {
 }
 
 func (gr *group) header() store.Record {
-	value := kbin.AppendInt32(kbin.AppendInt16(nil, valueVersion), int32(gr.epoch))
+	version := int16(valueVersion)
+	if gr.defaults == settings.CurrentShareDefaults {
+		version = currentHeaderVersion
+	}
+
+	value := kbin.AppendInt32(kbin.AppendInt16(nil, version), int32(gr.epoch))
 	return store.Record{Key: headerKey(gr.name), Value: value}
 }
 
@@ -73,9 +83,10 @@ func IsRecord(r store.Record) bool {
 // loadedGroup is the last value of each key of a group during the replay. The group is built only at
 // the end, because a rewritten log starts in the middle of its history.
 type loadedGroup struct {
-	epoch   Epoch // 0 without a header
-	members map[string]profile
-	origins map[string]origin
+	epoch    Epoch // 0 without a header
+	defaults settings.ShareDefaults
+	members  map[string]profile
+	origins  map[string]origin
 }
 
 // Replay applies a log record for which IsRecord holds. It returns an error and changes nothing if
@@ -120,7 +131,10 @@ func (l *loadedGroup) apply(kind int16, id string, value []byte) error {
 	}
 
 	r := kbin.Reader{Src: value}
-	if version := r.Int16(); version != valueVersion {
+	defaults := settings.EarlierShareDefaults
+	if version := r.Int16(); kind == headerKind && version == currentHeaderVersion {
+		defaults = settings.CurrentShareDefaults
+	} else if version != valueVersion {
 		return fmt.Errorf("unsupported record value version %d", version)
 	}
 	if kind == originKind {
@@ -138,6 +152,7 @@ func (l *loadedGroup) apply(kind int16, id string, value []byte) error {
 
 	if kind == headerKind {
 		l.epoch = p.epoch
+		l.defaults = defaults
 	} else {
 		l.members[id] = p
 	}
@@ -196,6 +211,7 @@ func (l *loadedGroup) build(now store.Time, gr *group) {
 		gr.create()
 	} else {
 		gr.epoch = l.epoch
+		gr.defaults = l.defaults
 		gr.attach()
 	}
 

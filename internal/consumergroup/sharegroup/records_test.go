@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
 
@@ -35,6 +36,29 @@ func TestStoredBytesNeverChange(t *testing.T) {
 	}
 }
 
+func TestGroupKeepsItsDefaultsThroughAReplay(t *testing.T) {
+	both := []settings.ShareDefaults{settings.EarlierShareDefaults, settings.CurrentShareDefaults}
+	for i, created := range both {
+		s := newShard(t)
+		s.newDefaults = created
+		s.beat("a", JoinEpoch, "t")
+		s.flush()
+
+		// A later header must not take the defaults of new groups.
+		s.newDefaults = both[1-i]
+		s.beat("b", JoinEpoch, "t")
+		s.flush()
+
+		for _, log := range [][]store.Record{s.log, s.liveRecords()} {
+			next := *s
+			next.load(log)
+			if got, unused := next.Defaults("g"), next.Defaults("unused"); got != created || unused != s.newDefaults {
+				t.Errorf("defaults = %d, and %d for an unused name; want %d and %d", got, unused, created, s.newDefaults)
+			}
+		}
+	}
+}
+
 func TestReplaySkipsMalformedRecords(t *testing.T) {
 	s := sampleShard(t)
 	want := s.state()
@@ -43,7 +67,7 @@ func TestReplaySkipsMalformedRecords(t *testing.T) {
 			{Key: append(slices.Clone(r.Key), 0), Value: r.Value},
 			{Key: r.Key[:len(r.Key)-1]},
 			{Key: r.Key, Value: append(slices.Clone(r.Value), 0)},
-			{Key: r.Key, Value: append([]byte{0, 1}, r.Value[2:]...)},
+			{Key: r.Key, Value: append([]byte{0, currentHeaderVersion + 1}, r.Value[2:]...)},
 		}
 
 		// The first number must not be negative. In an origin it follows the topic's ID.

@@ -1,6 +1,9 @@
 package share
 
-import "github.com/oncemq/oncemq/internal/kafka/batch"
+import (
+	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/kafka/batch"
+)
 
 // Join is the call by which a partition's leader gets a group's Position from the coordinator.
 type Join struct {
@@ -9,6 +12,9 @@ type Join struct {
 	Partition int32
 	// Proposed is the start offset by share.auto.offset.reset, in case the coordinator has none.
 	Proposed batch.Offset
+	// ProposedEarlier replaces a lower Proposed for a group with settings.EarlierShareDefaults. The leader
+	// learns which defaults the group has only from the reply.
+	ProposedEarlier batch.Offset
 }
 
 // Report is the call by which a partition's leader passes a group's committed Position to the
@@ -28,6 +34,8 @@ type Reported struct {
 	// Parked means that the coordinator will never lower the position's offset. After Report.Park, it
 	// also means that the reported position is committed, and that no member subscribes to the topic.
 	Parked bool
+	// Defaults are the group's. They are set only in the reply to a Join that has a position.
+	Defaults settings.ShareDefaults
 }
 
 // The limit on the encoded Readers of a Listing, and the sizes of a Reader without its group's name and

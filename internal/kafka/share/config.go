@@ -1,7 +1,6 @@
 package share
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
@@ -24,13 +23,16 @@ type Config struct {
 
 // ConfigOf returns the settings of a group with the given overrides, which may be nil, on a node
 // that was started with the settings in broker. It is cheap enough for every request.
+//
+// Reset and the delivery limit, delays and isolation level of Settings are right only if own has the
+// notes of settings.ShareDefaults.
 func ConfigOf(broker *settings.Values, own map[string]string) Config {
 	v := broker.ForShareGroup(own)
 	return Config{
 		Settings: Settings{
 			LockDuration:    v.ShareLockDuration,
 			DeliveryLimit:   DeliveryCount(v.ShareDeliveries),
-			Backoff:         Backoff{First: v.Share.Backoff, Max: cmp.Or(v.Share.BackoffMax, settings.ShareBackoffMaxDefault)},
+			Backoff:         Backoff{First: v.Share.Backoff, Max: v.Share.BackoffMax},
 			MaxLocks:        v.ShareLocks,
 			ReadCommitted:   v.Share.ReadCommitted,
 			DeadLetterTopic: v.Share.DeadLetterTopic,

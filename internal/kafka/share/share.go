@@ -11,8 +11,10 @@ package share
 
 import (
 	"errors"
+	"math"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
@@ -62,8 +64,12 @@ func (r Range) Within(bounds Range) Range {
 	return Range{First: max(r.First, bounds.First), Next: min(r.Next, bounds.Next)}
 }
 
-// DeliveryCount is how often a record has been delivered, including the present delivery.
+// DeliveryCount is how often a record has been delivered, including the present delivery. It stops at
+// the highest value that Kafka's protocol can carry.
 type DeliveryCount int16
+
+// Next returns the count of the following delivery.
+func (c DeliveryCount) Next() DeliveryCount { return min(c, math.MaxInt16-1) + 1 }
 
 // Acquired is a range of records that a session has locked.
 type Acquired struct {
@@ -96,7 +102,7 @@ type Ack struct {
 type Settings struct {
 	// LockDuration is share.record.lock.duration.ms.
 	LockDuration time.Duration
-	// DeliveryLimit is share.delivery.count.limit.
+	// DeliveryLimit is share.delivery.count.limit, or settings.UnlimitedDeliveries.
 	DeliveryLimit DeliveryCount
 	Backoff       Backoff
 	// MaxLocks is share.partition.max.record.locks.
@@ -105,6 +111,11 @@ type Settings struct {
 	ReadCommitted bool
 	// DeadLetterTopic is errors.deadletterqueue.topic.name, or empty.
 	DeadLetterTopic string
+}
+
+// Exhausts reports whether a record has no attempt left after a number of deliveries.
+func (s Settings) Exhausts(deliveries DeliveryCount) bool {
+	return s.DeliveryLimit != settings.UnlimitedDeliveries && deliveries >= s.DeliveryLimit
 }
 
 // Backoff delays the next attempt of a record that has returned. The zero value has no delays.

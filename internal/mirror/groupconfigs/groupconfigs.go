@@ -1,8 +1,9 @@
 // Package groupconfigs compares the configs of consumer groups and share groups on a mirror's source
 // and destination, and checks that the destination could write their dead letters.
 //
-//  1. Only what is set on a group is copied, with the owners of its dead-letter configs. The values
-//     that it inherits are the brokers' settings.
+//  1. What is set on a group is copied, with the owners of its dead-letter configs. So is a share group's
+//     start, isolation level, delivery limit or delay, if it would inherit another one on the
+//     destination. Its other inherited values are the brokers' settings.
 //  2. A config is deleted only if the source knows it. So one that only OnceMQ has can be set before a
 //     migration from Kafka.
 //  3. A config that OnceMQ lacks is ignored. One that it rejects is a difference, and holds back
@@ -197,17 +198,22 @@ func (c *Comparer) read(ctx context.Context, s Subject) (r readings, err error) 
 	mayHaveOnDestination := func(group string) bool {
 		return r.onDestination[group] || r.onDestination == nil && (s.Groups[group].Share || c.seen[group])
 	}
-	names = slices.DeleteFunc(names, func(name string) bool { return !r.onSource.mayHave(name) && !mayHaveOnDestination(name) })
+	names = slices.DeleteFunc(names, func(name string) bool {
+		return !s.Groups[name].Share && !r.onSource.mayHave(name) && !mayHaveOnDestination(name)
+	})
 
 	// A group that has configs to copy is always described, because that also shows a missing right.
 	r.wanted = describe(ctx, c.source, names)
 	r.current = describe(ctx, c.destination, slices.DeleteFunc(names, func(name string) bool {
-		return r.wanted[name].Err != nil || len(r.wanted[name].Value.own) == 0 && !mayHaveOnDestination(name)
+		return r.wanted[name].Err != nil || !s.Groups[name].Share && len(r.wanted[name].Value.own) == 0 && !mayHaveOnDestination(name)
 	}))
 
 	for name, wanted := range r.wanted {
 		if clientsecurity.Denied(wanted.Err) || clientsecurity.Denied(r.current[name].Err) {
 			c.denied.groups[name] = true
+		}
+		if s.Groups[name].Share {
+			wanted.Value.adoptInherited(r.current[name].Value)
 		}
 	}
 	return r, nil

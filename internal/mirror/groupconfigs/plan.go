@@ -16,6 +16,28 @@ var letterSettings = []string{settings.DeadLetterTopicSetting, settings.DeadLett
 type configs struct {
 	own   map[string]string // what is set on the group, with the notes of the owners
 	known map[string]bool   // the settings that the cluster has
+	// inherited has the values that the group would have without its own.
+	inherited map[string]string
+}
+
+// adoptInherited makes some of the values that a share group inherits on the source its own: those whose
+// defaults depend on the cluster and the group's age, and differ on the destination.
+func (c configs) adoptInherited(destination configs) {
+	// The default delivery limit follows the dead-letter topic, which has to be copied first.
+	lettersDiffer := (c.own[settings.DeadLetterTopicSetting] == "") != (destination.own[settings.DeadLetterTopicSetting] == "")
+
+	for _, s := range settings.Groups() {
+		if !s.DependsOnShareDefaults() || s.Name == settings.ShareDeliveriesSetting && lettersDiffer {
+			continue
+		}
+
+		_, set := c.own[s.Name]
+		value, known := c.inherited[s.Name]
+		other, described := destination.inherited[s.Name]
+		if !set && known && described && value != other {
+			c.own[s.Name] = value
+		}
+	}
 }
 
 // change is applied as a whole, or not at all.

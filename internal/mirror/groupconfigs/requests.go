@@ -100,6 +100,7 @@ func describe(ctx context.Context, c *adminclient.Client, groups []string) confi
 	return adminclient.AskInPages(ctx, pages, groups, size, func(ctx context.Context, page []string) (configsByGroup, error) {
 		resp, err := ask(ctx, c, func(ctx context.Context) (*kmsg.DescribeConfigsResponse, error) {
 			req := kmsg.NewPtrDescribeConfigsRequest()
+			req.IncludeSynonyms = true
 			for _, group := range page {
 				req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
 					ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group, ConfigNames: names,
@@ -126,14 +127,30 @@ func parseConfigs(r kmsg.DescribeConfigsResponseResource) adminclient.Result[con
 		return adminclient.Result[configs]{}
 	}
 
-	c := configs{own: make(map[string]string), known: make(map[string]bool)}
+	c := configs{own: make(map[string]string), known: make(map[string]bool), inherited: make(map[string]string)}
 	for _, row := range r.Configs {
 		c.known[row.Name] = true
 		if row.Source == kmsg.ConfigSourceGroupConfig && row.Value != nil {
 			c.own[row.Name] = *row.Value
 		}
+		if value := inheritedValue(row); value != nil {
+			c.inherited[row.Name] = *value
+		}
 	}
 	return adminclient.Result[configs]{Value: c, Err: err}
+}
+
+// inheritedValue returns the value that a group has or would have without its own, or nil.
+func inheritedValue(row kmsg.DescribeConfigsResponseResourceConfig) *string {
+	if row.Source != kmsg.ConfigSourceGroupConfig {
+		return row.Value
+	}
+	for _, synonym := range row.ConfigSynonyms {
+		if synonym.Source != kmsg.ConfigSourceGroupConfig {
+			return synonym.Value
+		}
+	}
+	return nil
 }
 
 // ask sends a request that changes nothing, within the client's timeout.

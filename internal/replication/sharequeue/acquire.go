@@ -1,7 +1,6 @@
 package sharequeue
 
 import (
-	"math"
 	"slices"
 	"time"
 
@@ -123,7 +122,7 @@ func (q *queue) lock(d *delivery, r share.Acquired) {
 	d.session.locks += r.Len()
 	d.records += r.Len()
 
-	r.Count = min(r.Count, math.MaxInt16-1) + 1
+	r.Count = r.Count.Next()
 	q.change(r.Range, sharestate.Record{Count: r.Count})
 	q.locks.Set(r.Range, lock{session: d.session})
 

@@ -35,7 +35,7 @@ type invitations struct {
 }
 
 // isLastAttempt reports whether the next delivery of available records would be their last.
-func (q *queue) isLastAttempt(r share.Acquired) bool { return r.Count >= q.settings.DeliveryLimit-1 }
+func (q *queue) isLastAttempt(r share.Acquired) bool { return q.settings.Exhausts(r.Count.Next()) }
 
 // note is told whether a last attempt waits.
 func (i *invitations) note(now time.Time, waiting bool) {

@@ -137,7 +137,7 @@ func (q *queue) applyAck(now time.Time, s *session, ack share.Ack) (wrote bool) 
 func (q *queue) giveBack(now time.Time, r share.Range, outcome share.Outcome, mayExhaust bool) (wrote bool) {
 	returned := r.Len()
 	for _, span := range slices.Collect(q.group.Unfinished(r)) {
-		if mayExhaust && span.Value.Count >= q.settings.DeliveryLimit {
+		if mayExhaust && q.settings.Exhausts(span.Value.Count) {
 			q.fail(span.Range, sharestate.Exhausted)
 			q.frames.count(share.Exhausted, span.Len())
 			returned -= span.Len()

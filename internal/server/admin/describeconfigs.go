@@ -39,6 +39,8 @@ func (h *Handler) DescribeConfigs(c *request.Call, req *kmsg.DescribeConfigsRequ
 			all = append(all, d)
 		}
 	}
+	h.findShareDefaults(ctx, find.View, all)
+
 	d := newDescriber(h.layers(find.View), req.IncludeSynonyms, req.IncludeDocumentation)
 	d.view, d.version = find.View, find.View.Version()
 	resp := kmsg.NewPtrDescribeConfigsResponse()
@@ -65,6 +67,8 @@ type configTarget struct {
 	topic *metadata.Topic // nil for others
 	group string          // empty for others
 	node  int32           // metadata.AllNodes or this node's ID
+	// defaults are those of the group, as far as they matter to a query.
+	defaults settings.ShareDefaults
 }
 
 // isBroker reports whether the resource is this node or all nodes.
@@ -175,12 +179,13 @@ func (d *describer) rows(on configTarget, names []string) []configRow {
 	}
 	var rows []configRow
 	if on.group != "" {
+		stored := d.view.ShareSettings(on.group, on.defaults)
 		for _, s := range settings.Groups() {
 			if selects(names, s.Name) && (len(names) > 0 || int(d.version) >= s.KnownSince()) {
-				rows = append(rows, d.row(s, d.layers.ResolveGroup(s, d.view.GroupSettings(on.group)), false))
+				rows = append(rows, d.row(s, d.layers.ResolveGroup(s, stored), false))
 			}
 		}
-		return append(rows, ownerRows(d.view.GroupSettings(on.group), names)...)
+		return append(rows, ownerRows(stored, names)...)
 	}
 	for _, s := range settings.Brokers() {
 		switch _, set := d.layers[settings.FromCluster][s.Name]; {

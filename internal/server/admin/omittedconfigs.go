@@ -73,6 +73,10 @@ func (e *configEdit) mustKeep(name string, inherited []settings.Values) bool {
 // inheritedValues returns the settings that would apply without the resource's overrides, once for
 // each node that they affect. Nodes can have different config files.
 func (e *configEdit) inheritedValues() []settings.Values {
+	if e.target.group != "" {
+		return e.inheritedGroupValues()
+	}
+
 	nodes := []settings.Layers{e.layers()}
 	if e.target.topic != nil || e.target.node == metadata.AllNodes {
 		nodes = append(nodes, e.notedLayers()...)
@@ -91,6 +95,15 @@ func (e *configEdit) inheritedValues() []settings.Values {
 				values[i] = values[i].ForTopic(topic.Traits().Defaults()) // see protectInternalTopics
 			}
 		}
+	}
+	return values
+}
+
+// inheritedGroupValues is inheritedValues for a group, with each of the defaults that it may have.
+func (e *configEdit) inheritedGroupValues() (values []settings.Values) {
+	broker := e.layers().Values()
+	for _, defaults := range []settings.ShareDefaults{settings.EarlierShareDefaults, settings.CurrentShareDefaults} {
+		values = append(values, broker.ForShareGroup(settings.DefaultNotes(e.view.ShareSettings(e.target.group, defaults))))
 	}
 	return values
 }

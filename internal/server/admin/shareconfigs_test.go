@@ -47,14 +47,22 @@ func TestShareGroupConfigs(t *testing.T) {
 			runConfigSteps(t, c, []configStep{{g, opSet, name + "=5", "40 " + name + "=5: this needs cluster version 5", "missing"}})
 		}
 
+		// A node of release 0.5.0 would drop a record after two attempts.
+		if err := node.FinalizeTo(t.Context(), metadata.Version5, nil); err != nil {
+			t.Fatal(err)
+		}
+		runConfigSteps(t, c, []configStep{{g, opSet, limit + "=-1", "40 " + limit + "=-1: this needs cluster version 6", "5 5:group." + limit}})
+
 		finalize(t, h)
 		runConfigSteps(t, c, []configStep{
 			{g, opSet, backoff + "=5000", "0", "5000 8:"},
 			{g, opSet, backoffMax + "=0", "40 " + backoffMax + "=0", "300000 5:"},
 			{g, opSet, records + "=10", "0", "10 8:"},
-			{g, opSet, limit + "=11", "40 " + limit + " (11) must be from group.share.min.delivery.count.limit (2) to", "5 5:group." + limit},
+			{g, opSet, limit + "=11", "40 " + limit + " (11) must be from group.share.min.delivery.count.limit (2) to", "-1 5:group." + limit},
+			{g, opSet, limit + "=0", "40 " + limit + " (0) must be from", "-1 5:group." + limit},
+			{g, opSet, limit + "=-1", "0", "-1 8:"},
 			{g, opSet, limit + "=3", "0", "3 8:"},
-			{g, opSet, reset + "=none", "40 " + reset + "=none: must be one of latest, earliest, by_duration", "latest 5:"},
+			{g, opSet, reset + "=none", "40 " + reset + "=none: must be one of latest, earliest, by_duration", "earliest 5:"},
 			{g, opSet, reset + "=by_duration:PT1H", "0", "by_duration:PT1H 8:"},
 			{g, opSet, "share.isolation.level=read_committed", "0", "read_committed 8:"},
 			{g, opSet, "share.assignment.interval.ms=0", "0", "0 8:"},

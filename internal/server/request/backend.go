@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -31,6 +32,9 @@ type Node interface {
 	// ShareProgress asks the confirmed leaders of partitions, on any node, about a share group. It
 	// returns one result for each, in order, within 10 s.
 	ShareProgress(ctx context.Context, group string, partitions []metadata.PartitionID) []share.LeaderProgress
+	// ShareDefaults returns the defaults that share groups have, or would get if they were created now. It
+	// leaves out a group whose coordinator had to be asked, and has not replied within 4 s.
+	ShareDefaults(ctx context.Context, groups []string) map[string]settings.ShareDefaults
 	// ExportShares is ShareProgress with the group's deliveries, and needs cluster version 6. It passes
 	// the size of each result's deliveries to reserve, concurrently. An error of that replaces the result.
 	ExportShares(ctx context.Context, group string, partitions []metadata.PartitionID, reserve func(bytes int) error) []share.LeaderProgress

@@ -58,7 +58,7 @@ func runCluster(t *testing.T, nodes int, f func(*testing.T, *cluster)) {
 		c.admin = kadm.NewClient(c.client)
 		_, err := c.admin.CreateTopic(t.Context(), 1, int16(nodes), nil, "t")
 		c.must(err)
-		c.configure("share.auto.offset.reset", "earliest")
+		c.configure("share.retry.backoff.ms", "0")
 		f(t, c)
 	})
 }

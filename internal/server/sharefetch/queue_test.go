@@ -191,7 +191,7 @@ func (q *queue) runStep() {
 // The methods of sharequeue.Host.
 
 func (q *queue) Settings(group string) share.Settings {
-	return share.ConfigOf(new(settings.Defaults()), q.node.Topics().GroupSettings(group)).Settings
+	return share.ConfigOf(new(settings.Defaults()), q.node.Topics().ShareSettings(group, settings.EarlierShareDefaults)).Settings
 }
 
 func (q *queue) Join(group string, done func(share.Position, bool, error)) {

@@ -3,6 +3,7 @@ package fakenode
 import (
 	"context"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
@@ -20,6 +21,15 @@ func (n *Node) ShareProgress(_ context.Context, _ string, partitions []metadata.
 		}
 	}
 	return results
+}
+
+// ShareDefaults implements request.Node as if all groups were new.
+func (n *Node) ShareDefaults(_ context.Context, groups []string) map[string]settings.ShareDefaults {
+	found := make(map[string]settings.ShareDefaults)
+	for _, group := range groups {
+		found[group] = n.Topics().NewShareDefaults()
+	}
+	return found
 }
 
 // ExportShares implements request.Node like ShareProgress.

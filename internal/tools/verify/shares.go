@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
@@ -36,6 +37,8 @@ type shareRun struct {
 	letters Topic // for the dead letters
 	// ours and created are the results of creating that topic, as in Run.
 	ours, created bool
+
+	withoutDelays bool // the group has share.retry.backoff.ms=0
 }
 
 // startShareGroups checks that the cluster offers share groups with dead letters.
@@ -175,6 +178,9 @@ func (s *shareRun) configureGroup(ctx context.Context) error {
 			break
 		}
 	}
+	// OnceMQ's delays would leave a short run without last attempts. Kafka has none, and rejects the config.
+	s.withoutDelays = s.cluster.alterGroup(ctx, s.Topic.Name, map[string]*string{settings.ShareBackoffSetting: new("0")}) == nil
+
 	if err := s.cluster.alterGroup(ctx, s.Topic.Name, s.groupConfigs()); err != nil {
 		return err
 	}
@@ -207,6 +213,9 @@ func (s *shareRun) deleteGroup(ctx context.Context) {
 	})
 
 	defaults := map[string]*string{lockDurationConfig: nil}
+	if s.withoutDelays {
+		defaults[settings.ShareBackoffSetting] = nil
+	}
 	for name := range s.groupConfigs() {
 		defaults[name] = nil
 	}

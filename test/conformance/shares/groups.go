@@ -11,9 +11,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// begin starts a share group at the earliest offset, with the arguments as further configs.
+// begin starts a share group at the earliest offset, with the arguments as further configs. It sets
+// Kafka's defaults where OnceMQ has others.
 func (p *player) begin(a arguments) string {
-	configs := arguments{"share.auto.offset.reset": "earliest"}
+	configs := arguments{"share.auto.offset.reset": "earliest", "share.isolation.level": "read_uncommitted", "share.delivery.count.limit": "5"}
 	maps.Copy(configs, a)
 	if outcome := p.setConfigs(configs); outcome != "ok" {
 		return outcome

@@ -146,6 +146,8 @@ func (p *player) prepare() error {
 	p.await(func() bool {
 		return ask[*kmsg.FindCoordinatorResponse](p, 3, &kmsg.FindCoordinatorRequest{CoordinatorKey: p.name}).ErrorCode == 0
 	})
+
+	p.setConfigs(arguments{"share.retry.backoff.ms": "0"}) // Kafka has no delays, and rejects this
 	return p.err
 }
 
