@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"strings"
 	"sync"
 	"time"
@@ -27,6 +28,19 @@ type worker struct {
 
 	mu       sync.Mutex
 	failures []error // of acknowledgments, since the last confirm
+}
+
+// sessionLogger logs franz-go's warnings, and its lines about share sessions at any level. After it has
+// reset a session, as when a fetch takes 5 s longer than its wait, the client itself fails the
+// acknowledgments of older records with INVALID_SHARE_SESSION_EPOCH.
+type sessionLogger struct{}
+
+func (sessionLogger) Level() kgo.LogLevel { return kgo.LogLevelDebug }
+
+func (sessionLogger) Log(level kgo.LogLevel, message string, attributes ...any) {
+	if level <= kgo.LogLevelWarn || strings.Contains(message, "share session") || strings.Contains(message, "failed") {
+		log.Println(level, message, attributes)
+	}
 }
 
 func main() {
@@ -54,7 +68,7 @@ func start(group, topics string, limit, waitMillis int64) (w *worker, err error)
 	w = new(worker)
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(dialogue.Brokers()...), kgo.ShareGroup(group), kgo.ConsumeTopics(strings.Split(topics, ",")...),
-		kgo.ClientID(group), kgo.ShareAckCallback(w.acknowledged),
+		kgo.ClientID(group), kgo.ShareAckCallback(w.acknowledged), kgo.WithLogger(sessionLogger{}),
 	}
 	if limit > 0 {
 		opts = append(opts, kgo.ShareMaxRecords(int32(limit)), kgo.ShareMaxRecordsStrict())
