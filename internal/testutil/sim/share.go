@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
@@ -48,6 +49,8 @@ func (d drawer) shares(s *Swarm) {
 		}
 		if d.IntN(3) > 0 {
 			group.DeadLetterTopic = "dlq.payments"
+		} else if group.DeliveryLimit > 2 {
+			group.DeliveryLimit = settings.UnlimitedDeliveries // the default without that topic
 		}
 		if d.IntN(2) == 0 {
 			first := d.span(time.Millisecond, 200*time.Millisecond)

@@ -9,7 +9,8 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
 )
 
-// poisonEvery is the distance between the records that no member ever accepts or rejects.
+// poisonEvery is the distance between the records that no member accepts or rejects. If their attempts
+// never end, they succeed after healing.
 const poisonEvery = 23
 
 // shareMember reads one partition for a share group, with one request in flight. It accepts,
@@ -116,10 +117,12 @@ func (c *shareMember) acknowledge() (acks []share.Ack) {
 }
 
 func (c *shareMember) decide(at batch.Offset) share.AckType {
+	cured := c.drains && c.queue.settings.DeliveryLimit < 0
+
 	switch w := c.world; {
 	case w.fault(80):
 		return share.Renew
-	case at%poisonEvery == 0, w.fault(100):
+	case at%poisonEvery == 0 && !cured, w.fault(100):
 		return share.Release
 	case w.fault(10):
 		return share.Gap

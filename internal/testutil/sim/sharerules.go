@@ -104,6 +104,10 @@ func (l *shareLog) checkDelivery(o *shareOffset, at batch.Offset, count uint64, 
 	return nil
 }
 
+func (q *shareQueue) isLastAttempt(a *shareAttempt) bool {
+	return q.settings.DeliveryLimit > 0 && a.count >= int(q.settings.DeliveryLimit)
+}
+
 // checkFailed checks that an open record may be rejected or exhausted.
 func (l *shareLog) checkFailed(o *shareOffset, r *shareRecord, status uint64) error {
 	switch a := r.sent; {
@@ -111,7 +115,7 @@ func (l *shareLog) checkFailed(o *shareOffset, r *shareRecord, status uint64) er
 		return errors.New("its last delivery was never sent")
 	case status == statusRejected && !a.asked(share.Reject):
 		return errors.New("the lock's holder has not rejected it")
-	case status == statusExhausted && (a.count < int(o.queue.settings.DeliveryLimit) || !a.mayHaveFailed(l.world.now)):
+	case status == statusExhausted && (!o.queue.isLastAttempt(a) || !a.mayHaveFailed(l.world.now)):
 		return fmt.Errorf("delivery %d is not a last attempt that has failed", a.count)
 	}
 	return nil
@@ -174,7 +178,7 @@ func (l *shareLog) checkSent(a *shareAttempt, arrived int, others []*shareAttemp
 	}
 
 	a.under = o
-	isLast := func(a *shareAttempt) bool { return a.count >= int(q.settings.DeliveryLimit) }
+	isLast := q.isLastAttempt
 	l.world.countIf(shareLastAttempts, isLast(a))
 	for _, other := range others {
 		if other.under == o && (isLast(a) || isLast(other)) {
