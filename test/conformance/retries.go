@@ -24,7 +24,7 @@ var plainRetries = during(lostResponses,
 	advice{name: "idempotency keys, no record key", options: "no-record-key", keys: true, shows: knownKey, quiet: true}.each("kafka-python-2.0"),
 
 	// Before 1.48, sarama builds new batches from the messages that it retries and from newer ones.
-	advice{name: "idempotent", mayFail: true, harm: loses}.slowly("sarama-1.29"),
+	advice{name: "idempotent", mayFail: true, harm: duplicates}.slowly("sarama-1.29"),
 	advice{name: "idempotent, idempotency keys", keys: true, shows: knownKey}.each("sarama-1.29"),
 	advice{name: "idempotent, idempotency keys", keys: true, shows: knownKey}.slowly("sarama-1.38", "sarama-1.47"),
 	advice{name: "idempotent, idempotency keys, no record key", options: "no-record-key", keys: true, shows: knownKey}.each("sarama-1.29"),
