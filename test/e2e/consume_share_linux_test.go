@@ -20,6 +20,7 @@ func TestWorkerAcceptsOnlyWhatThePipeReaderTook(t *testing.T) {
 
 	start := func(group string) {
 		mustRun(t, b, "", "group", "reset", group, "--share", "--topic", topic, "--to", "beginning", "--execute")
+		mustRun(t, b, "", "group", "alter", group, "--config", "share.retry.backoff.ms=0") // keeps returned records in order
 	}
 	// checkRest returns how many records the group delivers for the second time.
 	checkRest := func(group string, taken int) (again int) {

@@ -172,8 +172,8 @@ const consumeExamples = `  # all existing records
   oncemq consume payments -e --schema-registry http://localhost:8081 --key pay-17
   # records since the previous run
   oncemq consume payments --group billing -e
-  # a worker that runs a command for each record of a queue, until that is empty
-  oncemq consume payments --share-group workers -e --exec 'echo "$ONCEMQ_IDEMPOTENCY_KEY: $(cat)"'
+  # a worker that runs a command for two records of a queue; without -c, for all until Ctrl-C
+  oncemq consume payments --share-group workers -c 2 --exec 'echo "$ONCEMQ_IDEMPOTENCY_KEY: $(cat)"'
   # copy a topic with its settings, partitions and timestamps; if it has dedup.by, the copy drops
   # records that repeat an idempotency key
   oncemq topic create copy --like payments

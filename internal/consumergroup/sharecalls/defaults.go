@@ -60,7 +60,7 @@ func (s *Service) callPatiently(ctx context.Context, q request) *reply {
 
 		select {
 		case <-ctx.Done():
-		case <-time.After(defaultsPause):
+		case <-time.After(defaultsPause): //nolint:forbidigo // this package is a shell
 		}
 	}
 	return nil
