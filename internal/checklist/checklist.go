@@ -7,8 +7,7 @@
 //  2. Every finding ends after its fix. None rests on a counter that never falls.
 //  3. The names of the checks are stable, because scripts pass them to --skip.
 //
-// To add a check, give it a row in checks, and describe it in the command's help and in
-// docs/production.md.
+// To add a check, give it a row in checks, and describe it in the command's help.
 package checklist
 
 import (
@@ -41,6 +40,7 @@ var checks = []struct {
 	{"mirrors", checkMirrors},
 	{"security", checkSecurity},
 	{"cluster-version", checkClusterVersion},
+	{"earlier-defaults", checkEarlierDefaults},
 }
 
 // The values of Result.Status.

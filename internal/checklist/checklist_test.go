@@ -17,9 +17,9 @@ import (
 
 var errDenied = errors.New("denied")
 
-// configs parses assignments. One that ends with ! is the subject's own.
+// configs parses assignments. One that ends with ! is the subject's own, and one with ? a default.
 func configs(assignments string) Configs {
-	c := Configs{Values: map[string]string{}, Own: map[string]bool{}}
+	c := Configs{Values: map[string]string{}, Own: map[string]bool{}, Default: map[string]bool{}}
 	c.set(assignments)
 	return c
 }
@@ -27,8 +27,9 @@ func configs(assignments string) Configs {
 func (c Configs) set(assignments string) {
 	for assignment := range strings.FieldsSeq(assignments) {
 		assignment, own := strings.CutSuffix(assignment, "!")
+		assignment, isDefault := strings.CutSuffix(assignment, "?")
 		name, value, _ := strings.Cut(assignment, "=")
-		c.Values[name], c.Own[name] = value, own
+		c.Values[name], c.Own[name], c.Default[name] = value, own, isDefault
 	}
 }
 
@@ -42,9 +43,9 @@ type cluster struct {
 // safeCluster follows the manual. Its topic of payments has once stored records without a key.
 func safeCluster() cluster {
 	const inherited = "min.insync.replicas=1 producer.sequence.reuse=reject dedup.window.ms=86400000 "
-	s := &Snapshot{Version: 5, ACLs: adminapi.ACLMode{Mode: "enforce", SuperUsers: []string{"User:admin"}}, PaymentsNamed: true}
+	s := &Snapshot{Version: 6, ACLs: adminapi.ACLMode{Mode: "enforce", SuperUsers: []string{"User:admin"}}, PaymentsNamed: true}
 	for id := range int32(3) {
-		s.Nodes = append(s.Nodes, Node{ID: id + 1, VersionMax: 5, Configs: configs(inherited + "auto.create.topics.enable=false")})
+		s.Nodes = append(s.Nodes, Node{ID: id + 1, VersionMax: 6, Configs: configs(inherited + "auto.create.topics.enable=false")})
 	}
 
 	stats := wire.KeyStats{Held: 900, Window: 24 * time.Hour, Totals: &wire.KeyTotals{Unchecked: 2}}
@@ -117,7 +118,7 @@ var judgeCases = map[string]struct {
 
 	"no payment topic is named": {func(c cluster) { c.PaymentsNamed = false }, []string{"payment-keys skipped"}},
 	"a payment topic without keys": {func(c cluster) { c.receipts.Payments = true },
-		[]string{"payment-keys: topic receipts: dedup.by is none; oncemq topic alter receipts --idempotency-keys --config dedup.missing=reject"}},
+		[]string{"payment-keys: topic receipts: dedup.by is none; oncemq topic alter receipts --idempotency-keys"}},
 	"a payment topic that takes the customer for the payment": {func(c cluster) { c.payments.Configs.set("dedup.by=key") },
 		[]string{"payment-keys: topic payments: dedup.by is key"}},
 	"a misspelled payment topic": {func(c cluster) { c.PaymentsErrs = []error{errors.New("no match")} }, []string{"payment-keys? no match"}},
@@ -134,7 +135,7 @@ var judgeCases = map[string]struct {
 		},
 		[]string{"payment-keys: topic payments: dedup.by is content", "key-settings: topic payments: dedup.scope is partition, and it has 2 partitions"}},
 	"dropped conflicts": {func(c cluster) { c.payments.Configs.set("dedup.conflict=drop") },
-		[]string{"key-settings: topic payments: dedup.conflict is drop" + alter + "dedup.conflict=dead-letter"}},
+		[]string{"key-settings: topic payments: dedup.conflict is drop" + alter + "dedup.conflict=reject"}},
 	"rejected conflicts": {func(c cluster) { c.payments.Configs.set("dedup.conflict=reject") }, nil},
 	"records without a key": {func(c cluster) { c.payments.Configs.set("dedup.missing=store") },
 		[]string{"missing-keys: topic payments: dedup.missing is store, and it has stored 4 records without a key" + alter + "dedup.missing=reject"}},
@@ -144,15 +145,9 @@ var judgeCases = map[string]struct {
 	}, []string{"key-settings: topic payments: dedup.conflict is drop"}},
 
 	"keys are evicted in one partition": {func(c cluster) { c.payments.KeyStats[1].Window = 6 * time.Hour },
-		[]string{"key-window: topic payments: the effective window is 6h, and dedup.window.ms is 24h" + alter + "dedup.keys.max=8000"}},
-	"keys are evicted at once": {func(c cluster) { c.payments.KeyStats[0].Window = 0 },
-		[]string{"key-window: topic payments: the effective window is 0s, and dedup.window.ms is 24h" + alter + "dedup.keys.max=100000"}},
+		[]string{"key-window: topic payments: the effective window is 6h, and dedup.window.ms is 24h" + alter + "dedup.keys.max=-1"}},
 	"the window is growing": {func(c cluster) { c.payments.Configs.set("dedup.window.ms=172800000 dedup.keys.max=8000") },
 		[]string{"key-window: topic payments: the effective window is 24h, and dedup.window.ms is 48h"}},
-	"dedup.keys.max is at its limit": {func(c cluster) {
-		c.payments.Configs.set("dedup.keys.max=10000000000")
-		c.payments.KeyStats[0] = wire.KeyStats{Held: keysMaxLimit, Window: time.Hour}
-	}, []string{"key-window: topic payments: the effective window is 1h, and dedup.window.ms is 24h"}},
 	"a partition does not report its keys": {func(c cluster) { c.payments.KeyStatsErr = errDenied }, []string{"key-window? topic payments: denied"}},
 
 	"a recent batch without a producer": {func(c cluster) { c.receipts.Batches = append(c.receipts.Batches, Batch{Partition: 1, Offset: 7}) },
@@ -234,7 +229,8 @@ var judgeCases = map[string]struct {
 	"groups that are unknown": {func(c cluster) {
 		c.GroupsErrs = []error{nil, errors.New("no coordinator")}
 		c.workers.Configs = Configs{Err: errDenied}
-	}, []string{"dead-letters? no coordinator", "dead-letters? group workers: denied"}},
+	}, []string{"dead-letters? no coordinator", "dead-letters? group workers: denied",
+		"earlier-defaults? no coordinator", "earlier-defaults? group workers: denied"}},
 
 	"mirrors": {func(c cluster) {
 		c.payments.Mirror = &Mirror{Problem: "the checkpoint is unknown", Err: errDenied}
@@ -267,20 +263,42 @@ var judgeCases = map[string]struct {
 		c.allowEveryone(kmsg.ACLOperationWrite, "*").Permission = kmsg.ACLPermissionTypeDeny
 	}, nil},
 	"ACLs that are unknown": {func(c cluster) { c.PublicACLsErr = errDenied }, []string{"security? denied"}},
-	"an upgrade has begun": {func(c cluster) { c.Nodes[0].VersionMax = 6 },
-		[]string{"cluster-version: cluster: its version is 5, and a node supports 6; oncemq cluster finalize"}},
+	"an upgrade has begun": {func(c cluster) { c.Version = 5 },
+		[]string{"cluster-version: cluster: its version is 5, and a node supports 6; oncemq cluster finalize", "earlier-defaults skipped"}},
+
+	"topics keep earlier defaults": {func(c cluster) {
+		c.payments.Configs.set("dedup.header.match=exact? dedup.window.ms=86400000?")
+		c.receipts.Configs.set("producer.sequence.reuse=acknowledge? dedup.missing=store?")
+		c.offsets.Configs.set("producer.sequence.reuse=acknowledge?")
+	}, []string{
+		"earlier-defaults: topic payments: it keeps dedup.header.match=exact, dedup.window.ms=86400000" +
+			alter + "dedup.header.match=ignore-case --config dedup.window.ms=2592000000",
+		"earlier-defaults: topic receipts: it keeps producer.sequence.reuse=acknowledge; " +
+			"oncemq topic alter receipts --config producer.sequence.reuse=reject",
+	}},
+	"earlier values that are chosen, or still the default": {func(c cluster) {
+		c.payments.Configs.set("dedup.header.match=exact!")
+		c.receipts.Configs.set("dedup.by=key! dedup.window.ms=86400000?")
+		c.workers.Configs.set("share.delivery.count.limit=5?")
+	}, nil},
+	"a share group keeps earlier defaults": {func(c cluster) { c.workers.Configs.set("share.auto.offset.reset=latest?") },
+		[]string{"earlier-defaults: group workers: it keeps share.auto.offset.reset=latest; " +
+			"oncemq group alter workers --config share.auto.offset.reset=earliest"}},
+	"a share group that never gives up needs no dead letters": {func(c cluster) {
+		c.workers.Configs = configs("share.delivery.count.limit=-1?")
+	}, nil},
 
 	"a node is down": {func(c cluster) { c.Nodes[1] = Node{ID: 2, Configs: Configs{Err: ErrNodeDown}} },
 		notChecked("node 2: it is down", "sequence-reuse auto-create min-insync cluster-version")},
 	"the cluster may not be described": {func(c cluster) { c.Nodes, c.ClusterErr, c.ACLsErr = nil, errDenied, errDenied },
-		notChecked("denied", "sequence-reuse auto-create replicas min-insync security cluster-version")},
+		notChecked("denied", "sequence-reuse auto-create replicas min-insync security cluster-version earlier-defaults")},
 	"topics are hidden": {func(c cluster) { c.TopicsErrs = []error{errDenied} },
-		notChecked("denied", "payment-keys key-settings missing-keys key-window idempotence sequence-reuse replicas min-insync mirrors")},
+		notChecked("denied", "payment-keys key-settings missing-keys key-window idempotence sequence-reuse replicas min-insync mirrors earlier-defaults")},
 	"the settings of topics are unknown": {func(c cluster) {
 		c.payments.Configs = Configs{Err: errDenied}
 		c.receipts.Configs = Configs{Err: errDenied}
 	}, slices.Concat(notChecked("topic payments: denied", "payment-keys"),
-		notChecked("topic payments and 1 more: denied", "key-settings missing-keys key-window idempotence sequence-reuse min-insync"))},
+		notChecked("topic payments and 1 more: denied", "key-settings missing-keys key-window idempotence sequence-reuse min-insync earlier-defaults"))},
 	"the metadata is outdated": {func(c cluster) { c.Outdated = errors.New("old") }, notChecked("old", strings.Join(Names(), " "))},
 	"nothing is known":         {func(c cluster) { *c.Snapshot = Snapshot{Err: errors.New("Kafka")} }, notChecked("Kafka", strings.Join(Names(), " "))},
 }
@@ -321,10 +339,5 @@ func TestRequestedSettingsExist(t *testing.T) {
 				t.Errorf("there is no setting %s", name)
 			}
 		}
-	}
-
-	limit, _ := settings.Topic(keysMaxSetting)
-	if limit.Validate(fmt.Sprint(int64(keysMaxLimit))) != nil || limit.Validate(fmt.Sprint(int64(keysMaxLimit+1))) == nil {
-		t.Errorf("the highest value of %s is not keysMaxLimit", keysMaxSetting)
 	}
 }

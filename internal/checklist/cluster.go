@@ -47,7 +47,7 @@ func checkAutoCreate(v *verdict, s *Snapshot) {
 	for _, n := range v.nodesWith(s, autoCreateSetting) {
 		if n.Configs.Values[autoCreateSetting] != "false" {
 			v.add(n.subject(), advice{
-				"A misspelled or deleted topic is created automatically, without idempotency keys.",
+				"A producer with a misspelled topic name creates that topic, where no consumer gets its records.",
 				restartWith(autoCreateSetting + " = false"),
 			}, "", autoCreateSetting+" is true")
 		}
@@ -56,26 +56,26 @@ func checkAutoCreate(v *verdict, s *Snapshot) {
 
 func checkSequenceReuse(v *verdict, s *Snapshot) {
 	const risk = "New records that a faulty client sends with used sequence numbers are acknowledged and lost."
-	const problem = sequenceReuseSetting + " is acknowledge"
+	const problem = settings.SequenceReuseSetting + " is acknowledge"
 
 	topics := v.topics(s, "topic", func(t *Topic) bool { return t.IsOrdinary() && v.knows(t.subject(), t.Configs.Err) })
 	for _, t := range topics {
-		if t.Configs.Own[sequenceReuseSetting] && t.Configs.Values[sequenceReuseSetting] != "reject" {
-			v.addSetting(t, advice{risk, "Make the topic reject such records."}, sequenceReuseSetting+"=reject", problem)
+		if t.Configs.Own[settings.SequenceReuseSetting] && t.Configs.Values[settings.SequenceReuseSetting] != "reject" {
+			v.addSetting(t, advice{risk, "Make the topic reject such records."}, settings.SequenceReuseSetting+"=reject", problem)
 		}
 	}
 
 	// The nodes' value does not matter if every topic has its own.
-	if len(topics) > 0 && !slices.ContainsFunc(topics, func(t *Topic) bool { return !t.Configs.Own[sequenceReuseSetting] }) {
+	if len(topics) > 0 && !slices.ContainsFunc(topics, func(t *Topic) bool { return !t.Configs.Own[settings.SequenceReuseSetting] }) {
 		return
 	}
 
-	for _, n := range v.nodesWith(s, sequenceReuseSetting) {
-		fix := restartWith(sequenceReuseSetting+` = "reject"`) + " Or set it on every topic."
-		if n.Configs.Own[sequenceReuseSetting] {
+	for _, n := range v.nodesWith(s, settings.SequenceReuseSetting) {
+		fix := restartWith(settings.SequenceReuseSetting+` = "reject"`) + " Or set it on every topic."
+		if n.Configs.Own[settings.SequenceReuseSetting] {
 			fix = "Set producer.sequence.reuse=reject with kafka-configs.sh, whose earlier value overrides the nodes' own, or set it on every topic."
 		}
-		if n.Configs.Values[sequenceReuseSetting] != "reject" {
+		if n.Configs.Values[settings.SequenceReuseSetting] != "reject" {
 			v.add(n.subject(), advice{risk, fix}, "", problem)
 		}
 	}
@@ -99,7 +99,7 @@ func checkDeadLetters(v *verdict, s *Snapshot) {
 
 		create := v.command("group create", g.Name, queueFlags(g)...)
 		switch {
-		case g.KeepsFailedRecords():
+		case g.KeepsFailedRecords(), g.RetriesForever():
 		case isCopied(g, s.Topics):
 			v.add(g.subject(), advice{
 				"After a promotion, a record that fails could not be retried.",
@@ -110,9 +110,8 @@ func checkDeadLetters(v *verdict, s *Snapshot) {
 				create = v.command("group alter", g.Name, "--delete-config", settings.DeadLetterTopicSetting) + " && " + create
 			}
 			v.add(g.subject(), advice{
-				"A record that is rejected, or fails its last attempt, is dropped.",
-				"Make the group a queue with dead letters, and subscribe its workers to retry.GROUP too. " +
-					"The group also gets a queue's other configs, such as read_committed; see docs/queues.md.",
+				"A record that fails its last attempt is dropped.",
+				"Make the group a queue with dead letters, and subscribe its workers to retry.GROUP too; see docs/queues.md.",
 			}, create, "it has no dead-letter topic")
 		case g.DeadLettersMissing:
 			v.add(g.subject(), advice{waits, "Create the queue again, which adds the topic."},

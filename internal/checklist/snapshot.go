@@ -1,6 +1,7 @@
 package checklist
 
 import (
+	"strconv"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
@@ -10,21 +11,21 @@ import (
 
 // The settings that the checks name, apart from those that package settings has a constant for.
 const (
-	autoCreateSetting    = "auto.create.topics.enable"
-	keysMaxSetting       = "dedup.keys.max"
-	minInSyncSetting     = "min.insync.replicas"
-	missingKeySetting    = "dedup.missing"
-	sequenceReuseSetting = "producer.sequence.reuse"
+	autoCreateSetting = "auto.create.topics.enable"
+	minInSyncSetting  = "min.insync.replicas"
 )
 
 // The settings that a Snapshot needs of each node, topic and share group.
 var (
-	NodeSettings  = []string{autoCreateSetting, minInSyncSetting, sequenceReuseSetting}
-	GroupSettings = []string{settings.DeadLetterTopicSetting, settings.DeadLetterCopySetting}
+	NodeSettings  = []string{autoCreateSetting, minInSyncSetting, settings.SequenceReuseSetting}
+	GroupSettings = []string{
+		settings.DeadLetterTopicSetting, settings.DeadLetterCopySetting, settings.ShareDeliveriesSetting,
+		settings.ShareBackoffSetting, "share.auto.offset.reset", "share.isolation.level",
+	}
 	TopicSettings = []string{
 		settings.KeyBySetting, "dedup.header", settings.KeyScopeSetting, settings.KeyConflictSetting,
-		settings.KeyWindowSetting, missingKeySetting, keysMaxSetting,
-		minInSyncSetting, sequenceReuseSetting, settings.DeadLetterQueueSetting,
+		settings.KeyHeaderMatchSetting, settings.KeyWindowSetting, settings.KeyMissingSetting, settings.KeysMaxSetting,
+		minInSyncSetting, settings.SequenceReuseSetting, settings.DeadLetterQueueSetting,
 	}
 )
 
@@ -62,7 +63,9 @@ type Configs struct {
 	Values map[string]string
 	// Own has the settings that are set on this very topic or group, or on a node while it runs.
 	Own map[string]bool
-	Err error
+	// Default has the settings that nobody has set, here or for the brokers.
+	Default map[string]bool
+	Err     error
 }
 
 // Node is a member of the cluster.
@@ -139,6 +142,11 @@ type Group struct {
 func (g *Group) KeepsFailedRecords() bool {
 	hasTopic := g.DeadLetterTopic() != "" && !g.DeadLettersMissing && !g.DeadLettersDisabled
 	return hasTopic && g.Configs.Values[settings.DeadLetterCopySetting] == "true"
+}
+
+// RetriesForever reports whether the group has no dead letters because it never gives up on a record.
+func (g *Group) RetriesForever() bool {
+	return g.DeadLetterTopic() == "" && g.Configs.Values[settings.ShareDeliveriesSetting] == strconv.Itoa(settings.UnlimitedDeliveries)
 }
 
 // DeadLetterTopic returns the name of the group's dead-letter topic, or "" if it has none.

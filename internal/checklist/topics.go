@@ -21,8 +21,6 @@ const (
 	replicasMin = 3
 	// batchAgeMax is the age at which a batch no longer says anything about today's producers.
 	batchAgeMax = 24 * time.Hour
-	// keysMaxLimit is the highest value of dedup.keys.max.
-	keysMaxLimit = 10_000_000_000
 )
 
 // topics returns the selected topics that match, and makes them the scope of the check.
@@ -77,7 +75,7 @@ func checkPaymentKeys(v *verdict, s *Snapshot) {
 		if t.HasKeys() {
 			v.add(t.subject(), advice{
 				"The topic recognizes a payment by its record key or content, so it can take another payment for a duplicate.",
-				"Make the producers send the header idempotency-key, and then set dedup.by=header, which forgets all keys. " +
+				"Make the producers send the header idempotency-key, and then set dedup.by=header. " +
 					"If each record key is a payment's ID, do not name the topic as a payment topic; the other checks still cover it.",
 			}, "", "dedup.by is "+t.Configs.Values[settings.KeyBySetting])
 			continue
@@ -87,7 +85,7 @@ func checkPaymentKeys(v *verdict, s *Snapshot) {
 			"The topic ignores idempotency keys, so a payment that is sent again is stored again.",
 			"Once every producer sends the header idempotency-key and uses no transactions, turn the keys on.",
 		}
-		command := v.command("topic alter", t.Name, "--idempotency-keys", "--config", missingKeySetting+"=reject")
+		command := v.command("topic alter", t.Name, "--idempotency-keys")
 		if t.Mirror != nil {
 			a.fix = "Turn the keys on in the source's topic, or for the mirror with --idempotency-keys-for of `oncemq mirror run`."
 			command = ""
@@ -116,8 +114,8 @@ func checkKeySettings(v *verdict, s *Snapshot) {
 		if keys.Conflict == settings.KeyConflictDrop && keys.By != settings.KeyByContent {
 			v.addSetting(t, advice{
 				"Another payment with a known idempotency key is acknowledged and discarded.",
-				"Keep such conflicts for `oncemq key conflicts`.",
-			}, settings.KeyConflictSetting+"="+settings.DeadLetter, "dedup.conflict is drop")
+				"Reject such conflicts, or use dead-letter for senders that cannot act on an error.",
+			}, settings.KeyConflictSetting+"=reject", "dedup.conflict is drop")
 		}
 	}
 }
@@ -144,7 +142,7 @@ func checkMissingKeys(v *verdict, s *Snapshot) {
 		v.addSetting(t, advice{
 			"A record without an idempotency key is stored again each time that it is sent.",
 			"Once every producer sends the key, make the topic reject records without one.",
-		}, missingKeySetting+"=reject", problem)
+		}, settings.KeyMissingSetting+"=reject", problem)
 	}
 }
 
@@ -166,23 +164,12 @@ func checkKeyWindow(v *verdict, s *Snapshot) {
 		// Keys are evicted in bulk, so a partition at its limit can hold well below it. One that
 		// holds less than half has lost keys under earlier settings, and only needs time.
 		problem := fmt.Sprintf("the effective window is %s, and dedup.window.ms is %s", humanize.Duration(worst.Window), humanize.Duration(keys.Window))
-		switch {
-		case worst.Held < keys.Max/2:
+		if worst.Held < keys.Max/2 {
 			v.add(t.subject(), advice{risk, "The keys were lost under earlier settings. Send no older payment again until the window has grown back."}, "", problem)
-		case keys.Max == keysMaxLimit:
-			v.add(t.subject(), advice{risk, "Add partitions, because dedup.keys.max is at its limit. The window then grows back."}, "", problem)
-		default:
-			v.addSetting(t, advice{risk, "Let each partition hold more keys, at about 30 bytes of disk each. The window then grows back."},
-				fmt.Sprint(keysMaxSetting, "=", enoughKeys(keys, worst.Window)), problem)
+		} else {
+			v.addSetting(t, advice{risk, "Lift the limit. A key takes about 30 bytes of disk, and the window grows back."}, settings.KeysMaxSetting+"=-1", problem)
 		}
 	}
-}
-
-// enoughKeys returns twice the keys that the whole window would have at the present rate. A burst can
-// make that rate far too high, so the result is at most 100 times the present limit.
-func enoughKeys(keys settings.Keys, effective time.Duration) int64 {
-	factor := min(2*keys.Window.Seconds()/max(effective.Seconds(), 1), 100)
-	return min(int64(factor*float64(keys.Max)), keysMaxLimit)
 }
 
 func checkIdempotence(v *verdict, s *Snapshot) {
@@ -217,13 +204,13 @@ func checkReplicas(v *verdict, s *Snapshot) {
 		}, "", "it has "+count(staying, "node"))
 	}
 
-	// The brokers add replicas to their own topics when the nodes are there.
-	grows := func(t *Topic) bool { return t.Internal && s.ClusterErr == nil && staying < replicasMin }
+	// Most topics grow by themselves when the nodes are there, and none can before.
+	small := s.ClusterErr == nil && staying < replicasMin
 	for _, t := range v.topics(s, "topic", func(*Topic) bool { return true }) {
-		if t.Replicas < replicasMin && !grows(t) {
+		if t.Replicas < replicasMin && !small {
 			v.add(t.subject(), advice{
 				"With fewer than three replicas, one failed node stops writes, and one lost disk can lose records.",
-				"Raise the replication factor, which needs three nodes.",
+				"Raise the replication factor.",
 			}, v.command("topic alter", t.Name, "--replication-factor", strconv.Itoa(replicasMin), "--wait"), "a partition has "+count(t.Replicas, "replica"))
 		}
 	}

@@ -80,12 +80,12 @@ func TestClusterCheckEndsAfterItsFixes(t *testing.T) {
 		oncemq topic create refunds -p 2 --replication-factor 2 --config dedup.by=header --config dedup.scope=partition --config dedup.conflict=drop --config dedup.missing=store --config producer.sequence.reuse=acknowledge
 		echo 40.00 | oncemq produce refunds
 		oncemq group reset workers --share --topic payments --to beginning --execute
+		oncemq group alter workers --config share.delivery.count.limit=5 --yes
 		oncemq topic create invoices --idempotency-keys --config dedup.conflict=dead-letter
 		oncemq acl mode audit --yes`)
 	c.fix(
 		"payment-keys topic payments", "key-settings topic refunds", "key-settings topic refunds", "missing-keys topic refunds",
-		"sequence-reuse topic refunds", "sequence-reuse node 1", "sequence-reuse node 2", "sequence-reuse node 3",
-		"auto-create node 1", "auto-create node 2", "auto-create node 3",
+		"sequence-reuse topic refunds", "auto-create node 1", "auto-create node 2", "auto-create node 3",
 		"replicas topic __consumer_offsets", "replicas topic __dedup_conflicts", "replicas topic refunds", "min-insync topic payments",
 		"dead-letters group workers", "security cluster",
 	)
@@ -106,10 +106,8 @@ func TestClusterCheckEndsAfterItsFixes(t *testing.T) {
 func (c checkedCluster) restartWithPrintedSettings() {
 	for node := range c.nodes.Nodes() {
 		var want, set []string
-		for _, check := range []string{"sequence-reuse", "auto-create"} {
-			for id := node + 1; id <= c.nodes.Nodes(); id++ {
-				want = append(want, fmt.Sprint(check, " node ", id))
-			}
+		for id := node + 1; id <= c.nodes.Nodes(); id++ {
+			want = append(want, fmt.Sprint("auto-create node ", id))
 		}
 		for _, f := range c.await(want...) {
 			if f.Name == fmt.Sprint(node+1) {

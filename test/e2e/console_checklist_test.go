@@ -19,6 +19,7 @@ func TestConsoleShowsTheChecklist(t *testing.T) {
 			c.oncemq("topic", "create", "payments", "--idempotency-keys")
 			c.oncemq("topic", "create", "refunds")
 			c.oncemq("group", "reset", injected, "--share", "--topic", "payments", "--to", "beginning", "--execute")
+			c.oncemq("group", "alter", injected, "--config", "share.delivery.count.limit=5", "--yes")
 		},
 		steps: func(c *console) {
 			c.oncemq("topic", "alter", "payments", "--config", "dedup.missing=store")

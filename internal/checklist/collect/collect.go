@@ -170,13 +170,15 @@ func (c *collector) readConfigs(ctx context.Context, kind kmsg.ConfigResourceTyp
 }
 
 func configsOf(r kmsg.DescribeConfigsResponseResource) checklist.Configs {
-	configs := checklist.Configs{Values: make(map[string]string, len(r.Configs)), Own: make(map[string]bool)}
+	configs := checklist.Configs{Values: map[string]string{}, Own: map[string]bool{}, Default: map[string]bool{}}
 	for _, config := range r.Configs {
 		if config.Value != nil {
 			configs.Values[config.Name] = *config.Value
 		}
 
 		switch config.Source {
+		case kmsg.ConfigSourceDefaultConfig:
+			configs.Default[config.Name] = true
 		case kmsg.ConfigSourceDynamicTopicConfig, kmsg.ConfigSourceGroupConfig:
 			configs.Own[config.Name] = true
 		case kmsg.ConfigSourceDynamicBrokerConfig, kmsg.ConfigSourceDynamicDefaultBrokerConfig:

@@ -30,20 +30,21 @@ type checkOptions struct {
 const checkHelp = `Test a running cluster against the checklist in docs/production.md. Each finding comes with its risk
 and its fix. The command changes nothing.
 
-  payment-keys     A topic in --payment-topics does not take idempotency keys from a header.
-  key-settings     A topic's keys hold in only one of its partitions, or it discards conflicts.
-  missing-keys     A topic with keys accepts records without one.
-  key-window       A topic remembers its keys for less than dedup.window.ms.
-  idempotence      A producer without idempotence writes to a topic without keys. This is a sample:
-                   the newest batch of up to four partitions, if its timestamp is under 24 hours old.
-  sequence-reuse   producer.sequence.reuse is not reject.
-  auto-create      A node creates topics automatically.
-  replicas         The cluster has fewer than three nodes, or a topic fewer than three replicas.
-  min-insync       min.insync.replicas needs every replica.
-  dead-letters     A share group does not keep its failed records.
-  mirrors          A mirror in this cluster is behind or differs, as in "oncemq mirror status".
-  security         ACLs are not enforced, or clients without a login may use the payment topics.
-  cluster-version  An upgrade is not finalized.
+  payment-keys      A topic in --payment-topics does not take idempotency keys from a header.
+  key-settings      A topic's keys hold in only one of its partitions, or it discards conflicts.
+  missing-keys      A topic with keys accepts records without one.
+  key-window        A topic remembers its keys for less than dedup.window.ms.
+  idempotence       A producer without idempotence writes to a topic without keys. This is a sample:
+                    the newest batch of up to four partitions, if its timestamp is under 24 hours old.
+  sequence-reuse    producer.sequence.reuse is not reject.
+  auto-create       A node creates topics automatically.
+  replicas          The cluster has fewer than three nodes, or a topic fewer than three replicas.
+  min-insync        min.insync.replicas needs every replica.
+  dead-letters      A share group gives up on records, and does not keep them.
+  mirrors           A mirror in this cluster is behind or differs, as in "oncemq mirror status".
+  security          ACLs are not enforced, or clients without a login may use the payment topics.
+  cluster-version   An upgrade is not finalized.
+  earlier-defaults  A topic or share group keeps defaults from before cluster version 6.
 
 The brokers cannot tell which topics keep payments, so name those in --payment-topics. To accept a
 risk, use --skip or --exclude-topics. A share group is left out if it reads no selected topic. NAMES is

@@ -38,6 +38,7 @@ func TestClusterCheckSelectsTopics(test *testing.T) {
 		t.want("produce -X enable.idempotence=false "+topic+at+" < a\n", 0)
 	}
 	t.want("group reset \x1b[2Jreaders --share --topic logs-1 --to beginning --execute"+at, 0)
+	t.want("group alter \x1b[2Jreaders --config share.delivery.count.limit=5 --yes"+at, 0)
 
 	t.want(check+" --limit 2", exitFailure, `topic logs-2: .*\n  and 1 more; `, `\nidempotence +3 findings +3 topics without keys\n`,
 		`\npayment-keys +skipped `, `\nsecurity +skipped +on request\n`, `\n    oncemq group create '\\x1b\[2Jreaders' `, "!\x1b", "oncemq: 4 findings; ")
@@ -84,13 +85,19 @@ func TestClusterCheckFindsUnfinalizedUpgrade(test *testing.T) {
 	at := " -b " + brokertest.Start(t, 1, smallInternalTopics, func(_ int, cfg *broker.Config) { cfg.Version1 = true }).Addr(1)
 
 	t.want("cluster check"+at, exitFailure, `its version is 1, .*\n    oncemq cluster finalize`+regexp.QuoteMeta(at), "!Not checked")
+	t.want("topic create old"+at, 0)
+
 	t.want("cluster finalize --yes"+at, 0)
-	t.want("cluster check"+at, exitFailure, `\ncluster-version +ok `)
+	t.want("topic create new"+at, 0)
+	t.want("cluster check"+at, exitFailure, `\ncluster-version +ok `, `\nearlier-defaults +1 finding `,
+		"topic old: it keeps producer.sequence.reuse=acknowledge\n    oncemq topic alter old --config producer.sequence.reuse=reject")
+	t.want("topic alter old --config producer.sequence.reuse=reject"+at, 0)
+	t.want("cluster check"+at, exitFailure, `\nearlier-defaults +ok `)
 }
 
 func TestClusterCheckPassesNothingOnKafka(t *testing.T) {
 	stdout, _, failure := newFakeCluster().run(t, words("cluster check"))
-	if err := matchAll("output", stdout+failure, "Not checked: the broker is not OnceMQ", "! ok ", "13 checks could not be completed"); err != nil {
+	if err := matchAll("output", stdout+failure, "Not checked: the broker is not OnceMQ", "! ok ", "14 checks could not be completed"); err != nil {
 		t.Error(err)
 	}
 }
