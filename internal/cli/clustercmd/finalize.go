@@ -129,11 +129,23 @@ var reach = map[settings.Keeper]string{
 	settings.KeptByShareGroups:    "in new share groups",
 }
 
+// otherChanges begin at newDefaultsVersion too, but are not the default of a setting.
+var otherChanges = []string{
+	"conflicts are kept beyond 30 days",
+	"a topic grows to three replicas with the cluster unless its factor is chosen; on one or two nodes, all existing topics will",
+	"a topic learns the keys of its stored records when idempotency keys are turned on",
+	"a consumer group starts at offset 0 in a partition that is added later",
+	"a deleted topic that had idempotency keys is not created automatically",
+}
+
 // listNewDefaults says what each new default does, and to what it applies.
 func listNewDefaults(r *cmdutil.Reporter) {
 	r.Printf("cluster version %d has new defaults, which apply unless a setting overrides them:", newDefaultsVersion)
 	for _, d := range settings.EarlierDefaults() {
 		r.Printf("  %s (%s): %s", d.Name, reach[d.KeptBy], d.Change)
+	}
+	for _, change := range otherChanges {
+		r.Printf("  %s", change)
 	}
 	r.Printf("`oncemq cluster check` names what keeps an earlier default, and the changelog says how to restore each one")
 }
