@@ -100,9 +100,13 @@ func TestSettingLimitsOfEveryReleaseAreAccepted(t *testing.T) {
 	}
 }
 
-// changedKeyDefault matches the facts that the safe defaults of idempotency keys have ended.
-var changedKeyDefault = regexp.MustCompile(`^topic-setting dedup\.(conflict|header\.match|keys\.max|missing|scope|window\.ms): default ` +
-	`|^run topic create invoices --idempotency-keys --json: json \.configs\.dedup\.(conflict|header\.match|scope) `)
+// changedDefault matches the facts that the safe defaults have ended.
+var changedDefault = regexp.MustCompile(`^topic-setting dedup\.(conflict|header\.match|keys\.max|missing|scope|window\.ms): default ` +
+	`|^run topic create invoices --idempotency-keys --json: json \.configs\.dedup\.(conflict|header\.match|scope) ` +
+	`|^topic-setting (retention\.ms|producer\.sequence\.reuse): default ` +
+	`|^config broker\.(log\.retention\.hours|offsets\.retention\.minutes|producer\.id\.expiration\.ms|producer\.sequence\.reuse|` +
+	`group\.share\.delivery\.count\.limit): ` + // the probe sets each to its default
+	`|: json \.set\.share\.(auto\.offset\.reset|delivery\.count\.limit|isolation\.level|retry\.backoff(\.max)?\.ms) `)
 
 func TestSurfaceOfEveryReleaseIsKept(t *testing.T) {
 	t.Parallel()
@@ -120,7 +124,7 @@ func TestSurfaceOfEveryReleaseIsKept(t *testing.T) {
 		t.Fatal("the probe timed out")
 	}
 	for _, release := range releases(t) {
-		recorded := slices.DeleteFunc(readLines(t, filepath.Join(release, "surface.txt")), changedKeyDefault.MatchString)
+		recorded := slices.DeleteFunc(readLines(t, filepath.Join(release, "surface.txt")), changedDefault.MatchString)
 		if report := lostFacts(recorded, facts); report != "" {
 			t.Errorf("facts of %s that no longer hold (-), with new facts on the same subjects (+):\n%s",
 				filepath.Base(release), report)

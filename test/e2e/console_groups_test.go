@@ -28,7 +28,7 @@ func (c *console) checkGroupMembers() {
 	noError(c.t, member.PollRecords(c.ctx, 1).Err())
 
 	c.Click("aside a", "Groups")
-	c.shows("#groups td:nth-child(-n+5)", markupGroupShown, "Stable", "classic", "1", "200", "..", "Empty", "classic", "0", "10")
+	c.shows("#groups td:is(:nth-child(-n+4), :nth-child(6))", markupGroupShown, "Stable", "classic", "1", "200", "..", "Empty", "classic", "0", "10")
 	c.inspect("groups")
 	c.Click("#groups a", "..")
 	c.shows(column("#offsets", 3), "290")

@@ -78,6 +78,7 @@ var exceptions = []exception{
 	{"concurrency", "internal/storage/vfs/readwatch.go", "any goroutine reads"},
 
 	{"maporder", "internal/base/memlimit/allowances.go:Sweep", "builds a set"},
+	{"maporder", "internal/base/settings/earlier.go:DefaultNotes", "fills a map"},
 	{"maporder", "internal/base/settings/keys.go:AllDefaultNotes", "fills a map"},
 	{"maporder", "internal/base/settings/keys.go:NoteDefaults", "fills a map"},
 	{"maporder", "internal/base/sharedlimit/ledger.go:Largest", "the maximum is the same in any order"},
