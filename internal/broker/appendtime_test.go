@@ -61,7 +61,7 @@ func TestLogAppendTimeNeedsVersion2(t *testing.T) {
 			t.Errorf("%s at version 2 = %q, %v", name, text, err)
 		}
 	}
-	for name, want := range map[string]uint16{"old": 1, "new": 3} {
+	for name, want := range map[string]uint16{"old": 1, "new": 4} {
 		if topic, _ := b.Node().Topics().ByName(name); topic.Rules != want {
 			t.Errorf("topic %s starts with rules version %d, want %d", name, topic.Rules, want)
 		}

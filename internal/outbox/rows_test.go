@@ -359,6 +359,7 @@ func TestRowsStayUntouchedUntilTheTopicIsSafe(t *testing.T) {
 	relay.wantFault("dedup.by=none")
 	site.alter("dedup.by", "key")
 	relay.wantFault("dedup.by=key")
+	site.alter("dedup.scope", "partition")
 	site.alter("dedup.by", "header")
 	relay.wantFault("hold only in one partition")
 	site.alter("dedup.scope", "topic")

@@ -66,7 +66,7 @@ func TestClusterCheckNamesMissingRights(test *testing.T) {
 	allow("--operation describe,describe_configs --cluster --topic payments")
 	t.want(check, exitFailure, `the topics of 6 partitions: not authorized`, `\nmissing-keys +not checked `, `\nsecurity +ok `, "!receipts",
 		"group workers: not authorized: this needs DESCRIBE_CONFIGS on the group")
-	t.want(check+" --skip dead-letters --topics payments --payment-topics payments", 0)
+	t.want(check+" --skip dead-letters,earlier-defaults --topics payments --payment-topics payments", 0)
 	t.want(check+" --skip dead-letters --topics pay.*", exitFailure, "the topics of 6 partitions")
 
 	allow("--operation describe --topic *")

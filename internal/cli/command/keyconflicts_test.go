@@ -28,7 +28,7 @@ func TestKeyConflicts(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		want("key conflicts t", 0, `^RECEIVED .* VALUE\n\S+Z +0 +a +0 +0:0 +a +"\\x1b\[2J\\n\\u202e"\n.* "\\xff"\n$`)
+		want("key conflicts t", 0, `^RECEIVED .* VALUE\n\S+Z +0 +a +0 +0:0 +acknowledged +a +"\\x1b\[2J\\n\\u202e"\n.* "\\xff"\n$`)
 		want("key conflicts t --since 24h --json", 0, `^{"position":0,.*"value":"\\u001b\[2J\\n\\u202e",.*}\n{.*"value":{"base64":"/w=="},.*}\n$`)
 		want("key conflicts t --since=-1h", exitUsage, "--since")
 		want("key conflicts t --since 7", exitUsage, "such as 90m")

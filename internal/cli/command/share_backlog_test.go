@@ -17,7 +17,7 @@ func TestDescribeShowsDelayedRecords(t *testing.T) {
 		member.MarkAcks(kgo.AckRelease, member.PollFetches(q.Context()).Records()...)
 		member.Close()
 		q.want("group describe w", 0, `LOCKED +WAITING DEAD LETTERS +DELAYED\nt +0 +0 +3 +3 +0 +0 +[23]\n`)
-		q.want("group describe w --json", 0, `"waiting_dead_letters":0,"delayed":[23],`, `\],"delayed":[23]}`)
+		q.want("group describe w --json", 0, `"waiting_dead_letters":0,"delayed":[23],`, `\],"delayed":[23],`)
 	})
 }
 

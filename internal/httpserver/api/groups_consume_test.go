@@ -247,7 +247,7 @@ func TestLatestReturnsNoRecordBeforeItsStartIsCommitted(t *testing.T) {
 		eventually(t, func() bool { return b.Node().Refresh(t.Context()) == nil })
 	}
 	s.produce(1, "added")
-	s.want(latest, "added", "0:2>2 1:null>1")
+	s.want(latest, "added", "0:2>2 1:0>1")
 }
 
 func TestConsumeWaitsForARecord(t *testing.T) {

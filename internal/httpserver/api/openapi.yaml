@@ -1160,11 +1160,7 @@ components:
               committed_offsets: {$ref: "#/components/schemas/OffsetSum"}
         total: {$ref: "#/components/schemas/Total"}
         warnings: {$ref: "#/components/schemas/Warnings"}
-    Idle:
-      type: integer
-      format: int64
-      nullable: true
-      description: How long a consumer group has had no member and no commit, in milliseconds. Null for a share group, and below cluster version 6.
+    Idle: {type: integer, format: int64, nullable: true, description: "How long a consumer group has had no member and no commit, in milliseconds. Null for a share group, and below cluster version 6."}
     Locked: {type: integer, format: int64, description: "Only for a share group, if it is known. The part of the lag that is locked to members."}
     WaitingDeadLetters: {type: integer, format: int64, description: "Only for a share group, if it is known. The part of the lag that has failed, and waits for its dead letters."}
     Delayed: {type: integer, format: int64, description: "Only for a share group, if it is not 0. The part of the lag that waits for its next attempt."}

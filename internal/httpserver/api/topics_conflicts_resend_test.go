@@ -140,17 +140,17 @@ func TestRepeatedResendAfterAChangeOfTheTopic(t *testing.T) {
 	c := shared(t)
 	for name, test := range map[string]struct {
 		configs, changes []string
-		forgets          bool
+		code             string // of the repeated resend, unless it is recognized as a duplicate
 	}{
-		"keys-off-and-on":    {configs: []string{"dedup.by=header"}, changes: []string{"dedup.by=none", "dedup.by=header"}, forgets: true},
-		"other-header":       {configs: []string{"dedup.by=header"}, changes: []string{"dedup.header=id"}, forgets: true},
-		"by-key":             {configs: []string{"dedup.by=header"}, changes: []string{"dedup.by=key"}, forgets: true},
-		"by-header":          {configs: []string{"dedup.by=key", "dedup.scope=topic"}, changes: []string{"dedup.by=header"}, forgets: true},
+		"keys-off-and-on":    {configs: []string{"dedup.by=header"}, changes: []string{"dedup.by=none", "dedup.by=header"}},
+		"other-header":       {configs: []string{"dedup.by=header"}, changes: []string{"dedup.header=id"}, code: "MAY_BE_RESENT"},
+		"by-key":             {configs: []string{"dedup.by=header"}, changes: []string{"dedup.by=key"}, code: "ALREADY_STORED"},
+		"by-header":          {configs: []string{"dedup.by=key", "dedup.scope=topic"}, changes: []string{"dedup.by=header"}, code: "MAY_BE_RESENT"},
 		"other-window":       {configs: []string{"dedup.by=header"}, changes: []string{"dedup.window.ms=7200000"}},
 		"partitions":         {configs: []string{"dedup.by=key"}, changes: []string{addPartitions}},
 		"partitions-header":  {configs: []string{"dedup.by=header"}, changes: []string{addPartitions}},
 		"partitions-scope":   {configs: []string{"dedup.by=key", "dedup.scope=topic"}, changes: []string{addPartitions, "dedup.scope=partition"}},
-		"partitions-and-off": {configs: []string{"dedup.by=key"}, changes: []string{addPartitions, "dedup.by=none", "dedup.by=key"}, forgets: true},
+		"partitions-and-off": {configs: []string{"dedup.by=key"}, changes: []string{addPartitions, "dedup.by=none", "dedup.by=key"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -173,8 +173,9 @@ func TestRepeatedResendAfterAChangeOfTheTopic(t *testing.T) {
 				must(t, cmp.Or(err, added.Error()))
 			}
 
-			if test.forgets {
-				c.do(t, "POST", conflict+"/resend", body).wantError(t, 409, "MAY_BE_RESENT")
+			c.awaitLearnedKeys(t, topic)
+			if test.code != "" {
+				c.do(t, "POST", conflict+"/resend", body).wantError(t, 409, test.code)
 			} else {
 				c.wantResent(t, conflict, body, "=0@1")
 				c.wantResent(t, conflict, `{"idempotency_key":"b","force":true}`, "=0@1")
@@ -182,6 +183,15 @@ func TestRepeatedResendAfterAChangeOfTheTopic(t *testing.T) {
 			c.wantValues(t, topic, "partition=0", "40 99")
 		})
 	}
+}
+
+// awaitLearnedKeys waits until a topic has learned the keys of its stored records.
+func (c *cluster) awaitLearnedKeys(t *testing.T, topic string) {
+	t.Helper()
+	eventually(t, func() bool {
+		r := c.do(t, "GET", "/v1/topics/"+topic, "")
+		return r.status == 200 && !strings.Contains(string(r.body), "unread_offsets")
+	})
 }
 
 // In partition scope, a record with the new key in another partition is no earlier resend.
@@ -258,14 +268,15 @@ func TestResendFollowsTheTopic(t *testing.T) {
 	c.setConfig(t, topic, "dedup.by", "none")
 	c.do(t, "POST", conflict+"/resend", `{"idempotency_key":"c"}`).wantError(t, 422, "IDEMPOTENCY_KEY_IGNORED")
 
-	// The topic has forgotten its keys, so the producer's next attempt has stored the conflict.
+	// The producer's next attempt stores the conflict while the keys are off.
+	c.do(t, "POST", "/v1/topics/"+topic+"/records", conflicting).want(t, 200, nil)
 	c.setConfig(t, topic, "dedup.by", "key")
-	c.wantStored(t, topic, conflicting, 2, false)
+	c.awaitLearnedKeys(t, topic)
 	c.do(t, "POST", conflict+"/resend", `{"idempotency_key":"c"}`).wantError(t, 409, "ALREADY_STORED")
 
 	_, err := c.admin.DeleteRecords(testContext(t), kadm.OffsetsList{{Topic: topic, At: 3}}.Offsets())
 	must(t, err)
-	c.do(t, "POST", conflict+"/resend", `{"idempotency_key":"b"}`).wantError(t, 409, "MAY_BE_RESENT") // b is forgotten too
+	c.do(t, "POST", conflict+"/resend", `{"idempotency_key":"d"}`).wantError(t, 409, "MAY_BE_RESENT")
 	if r := c.wantResent(t, conflict, `{"idempotency_key":"c","force":true}`, "0@3"); len(r.Warnings) != 1 {
 		t.Errorf("warnings = %q, want one about the deleted record", r.Warnings)
 	}

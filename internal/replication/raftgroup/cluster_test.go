@@ -143,6 +143,7 @@ func (host) MetadataStale() bool                  { return false }
 func (host) RecoveringReplicas() int              { return 0 }
 func (host) ClockCorrection() time.Duration       { return 0 }
 func (host) Rules() uint16                        { return 0 }
+func (host) RecordsAppendTimes() bool             { return true }
 func (host) ProducerExpirationMin() time.Duration { return 0 }
 func (host) ReserveProducer() bool                { return true }
 func (host) CountProducers(int)                   {}
