@@ -114,7 +114,7 @@ func (o conflictsOptions) run(ctx context.Context, env cmdutil.Env, c *cmdutil.C
 		a.From, more, found = page.Next, page.More, found || len(page.Conflicts) > 0
 	}
 	if !found && !o.json {
-		env.Reporter().Printf("no conflicts found; a topic keeps them until they expire or are trimmed, unless it has dedup.conflict=drop")
+		env.Reporter().Printf("no conflicts found; a topic keeps them until they are trimmed, unless it has dedup.conflict=drop")
 	}
 	return nil
 }

@@ -43,7 +43,7 @@ Each restart abandons the records in flight, so fewer are acknowledged than sent
 A second topic, with dedup.scope=topic and dedup.conflict=dead-letter, checks keys across
 partitions: racing copies, a new partition, no record key, the header Idempotency-Key, a conflict,
 lookup and the counters. This creates the internal topic __dedup_conflicts if the cluster lacks it.
-That topic remains after the run, and keeps the conflict until it expires.
+That topic remains after the run, and keeps the conflict until it is trimmed.
 These checks need cluster version 3, and the new partition needs the right to alter the topic.
 Without that, the report lists them as NOT CHECKED, and the exit code covers only the others.
 
