@@ -93,8 +93,11 @@ func startOnceMQ(ctx context.Context, binary, dir string) (*target, error) {
 		return nil, err
 	}
 	proxy.PauseFaults(true)
+
+	// The same steps run against Apache Kafka, and read its default retention.
+	set := []string{noDelay, "log.retention.hours=168"}
 	broker, err := brokerproc.Start(brokerproc.Config{
-		Binary: binary, Data: filepath.Join(dir, "data"), Kafka: kafka, Advertise: proxy.Addr(), Set: []string{noDelay}})
+		Binary: binary, Data: filepath.Join(dir, "data"), Kafka: kafka, Advertise: proxy.Addr(), Set: set})
 	if err != nil {
 		return nil, errors.Join(err, proxy.Close())
 	}
