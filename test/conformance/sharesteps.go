@@ -60,19 +60,20 @@ func (r *shareRun) fill(name string, values []string, configs ...string) ([]deli
 	return r.produce(name, 0, values...)
 }
 
-// useDefaults sets no config. The group then gets the records after its first fetch, from all nodes.
+// useDefaults sets no config. The group then gets its backlog, and later records from all nodes.
 func (r *shareRun) useDefaults(name string) error {
 	const partitions = 3
 	if err := r.createTopic(name, partitions); err != nil {
 		return err
 	}
-	if _, err := r.produce(name, 0, "early"); err != nil {
+	backlog, err := r.produce(name, 0, "early")
+	if err != nil {
 		return err
 	}
 
 	topics := []string{name}
 	return r.withWorker(name, r.modes[0], topics, func(w *shareWorker) error {
-		if err := r.drain(w, name, topics, nil, nil); err != nil {
+		if err := r.drain(w, name, topics, nil, backlog); err != nil {
 			return fmt.Errorf("before new records: %w", err)
 		}
 

@@ -99,7 +99,7 @@ func TestClusterCheckEndsAfterItsFixes(t *testing.T) {
 	c.checkIdempotence()
 	c.checkKeyWindow()
 	c.checkMirror()
-	c.expect(0, checkPayments, "payment-keys     ok      2 payment topics", "dead-letters     ok      1 share group")
+	c.expect(0, checkPayments, "payment-keys      ok      2 payment topics", "dead-letters      ok      1 share group")
 }
 
 // restartWithPrintedSettings restarts one node at a time with each line of TOML that a fix names.

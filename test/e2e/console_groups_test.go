@@ -93,7 +93,7 @@ func (c *console) checkMissedOffsets() {
 	_, err := c.admin.DeleteRecords(c.ctx, starts)
 	noError(c.t, err)
 	c.Click("aside a", "Groups")
-	c.shows(column("#groups", 5), "5", "11 4 missed")
+	c.shows(column("#groups", 6), "5", "11 4 missed")
 	c.Click("#groups a", "..")
 	c.shows("#summary .badge", "Empty", "4 missed")
 	c.shows(column("#offsets", 5), "11 4 missed")

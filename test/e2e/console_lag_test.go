@@ -101,21 +101,21 @@ func (c *console) inspectTable(name string) {
 func (c *console) checkGroupsOfTopic() {
 	c.shows(".tabs [aria-current]", "Groups")
 	c.shows(column("#groups", 1), lateGroup, "team-billing", "team-new")
-	c.shows(column("#groups", 5), "90", "30", "No commit")
+	c.shows(column("#groups", 6), "90", "30", "No commit")
 	c.Click("th button", "Lag")
-	c.shows(column("#groups", 5), "30", "90", "No commit")
+	c.shows(column("#groups", 6), "30", "90", "No commit")
 
 	c.Press(browser.Tab, browser.Tab)
 	c.shows(":focus", "team-billing")
 	c.commit(lateGroup, "payments", 80)
 	c.refresh()
-	c.shows(column("#groups", 5), "30", "20", "No commit")
+	c.shows(column("#groups", 6), "30", "20", "No commit")
 	c.shows(":focus", "team-billing")
 	c.mentions(".table-note", "The rows keep their places")
 	c.inspectTable("lag-topic-groups")
 	c.Eval(`document.activeElement.blur()`, nil)
 	c.refresh()
-	c.shows(column("#groups", 5), "20", "30", "No commit")
+	c.shows(column("#groups", 6), "20", "30", "No commit")
 	if c.input == "mouse" {
 		c.refreshRates()
 		c.shows("#groups tr:nth-child(2) > td:last-child", "0/s")
@@ -126,7 +126,7 @@ func (c *console) checkGroupsOfTopic() {
 // checkAllGroups finds groups that are on the second page by name.
 func (c *console) checkAllGroups() {
 	c.visit("groups?min_lag=1")
-	c.shows(column("#groups", 5), "35", "No commit", "90")
+	c.shows(column("#groups", 6), "35", "No commit", "90")
 	c.visit("groups")
 	c.shows(".pager .range", "1–50 of 53")
 	c.Click("th button", "Members")

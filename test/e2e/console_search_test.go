@@ -67,6 +67,7 @@ func TestConsoleSearch(t *testing.T) {
 		others: func(c *console) {
 			c.produce(&kgo.Record{Topic: "bookings", Value: []byte("\x02a"), Headers: []kgo.RecordHeader{
 				{Key: "__value_schema_id", Value: fakeregistry.GUIDHeader(textSchema)},
+				{Key: "idempotency-key", Value: []byte("booking-guid")},
 			}})
 			c.logIn("reader", "topics/bookings/records?open=0-4")
 			guid := fakeregistry.GUID(textSchema)

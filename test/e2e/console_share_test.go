@@ -48,7 +48,7 @@ func (c *console) checkShareGroup() {
 	noError(c.t, member.FlushAcks(c.ctx))
 
 	c.visit("topics/jobs/groups")
-	c.shows("#groups td:nth-child(-n+5)", "workers", "Stable", "share", "1", "3 1 failed")
+	c.shows("#groups td:is(:nth-child(-n+4), :nth-child(6))", "workers", "Stable", "share", "1", "3 1 failed")
 	c.Click("#groups a", "workers")
 	c.shows(column("#members", 1), injected)
 	c.shows(column("#members", 4), "jobs")

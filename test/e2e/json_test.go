@@ -49,7 +49,7 @@ var unprintedFields = map[string]string{
 	"produce -v":             "duplicate conflict",
 	"profile list":           "mechanism user error",
 	"restore":                "lowered_offsets[] raised_offsets skipped_records[] forgotten_keys undecided_transactions older_values inherited_configs undeleted_topics[].groups_without_offsets handed_over_topics backup.transactions_may_be_torn",
-	"topic describe":         "partitions[].grows_to partitions[].dedup mirror.checkpoint_error mirror.fault mirror.warning mirror.differences mirror.omitted_differences handover",
+	"topic describe":         "partitions[].grows_to partitions[].dedup mirror.checkpoint_error mirror.fault mirror.warning mirror.differences mirror.omitted_differences handover earlier_defaults",
 	"user create":            "profile_path",
 	"verify":                 "evidence[] transactions. share_groups.",
 }
@@ -226,14 +226,17 @@ func loseLastRecord(t *testing.T, data string) string {
 	if err != nil || len(logs) == 0 {
 		t.Fatalf("logs: %v, %v", logs, err)
 	}
-	newest := logs[len(logs)-1]
-	content, err := os.ReadFile(newest)
-	if err == nil {
-		err = os.WriteFile(newest, bytes.ReplaceAll(content, []byte("a record"), []byte("corrupt!")), 0o600)
+
+	// Topic b is the newest one that has this record.
+	for _, log := range slices.Backward(logs) {
+		content, err := os.ReadFile(log)
+		noError(t, err)
+		if bytes.Contains(content, []byte("a record")) {
+			noError(t, os.WriteFile(log, bytes.ReplaceAll(content, []byte("a record"), []byte("corrupt!")), 0o600))
+			break
+		}
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+
 	out, err := exec.CommandContext(t.Context(), oncemq(t), "accept-loss", data, "b/0", "--confirm", "lose b/0 from 0", "--json").Output()
 	if err != nil {
 		t.Fatalf("accept-loss: %v", err)

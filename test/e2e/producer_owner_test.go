@@ -23,8 +23,8 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
-// A batch with a producer's ID and next sequence makes that producer's own batch a duplicate, which is
-// acknowledged and not stored. Only a producer that has logged in is protected.
+// A batch with a producer's ID and next sequence takes the place of that producer's own batch, which is
+// rejected and sent again under a new epoch. A producer that has logged in keeps its sequences.
 func TestForeignBatchCannotReplaceAUsersRecord(t *testing.T) {
 	t.Parallel()
 	address, err := brokerproc.FreeAddr()
@@ -36,12 +36,12 @@ func TestForeignBatchCannotReplaceAUsersRecord(t *testing.T) {
 	_, err = rawclient.Roundtrip[kmsg.Response](other, kafkatest.SetPassword("app", "correct horse", scram.SHA256))
 	noError(t, err)
 	for _, x := range []struct {
-		opts   []kgo.Opt
-		code   int16
-		second string
+		opts []kgo.Opt
+		code int16
+		log  []string
 	}{
-		{[]kgo.Opt{kgo.SeedBrokers(b.Addr())}, 0, "foreign"},
-		{[]kgo.Opt{kgo.SeedBrokers(address), kgo.SASL(franzscram.Auth{User: "app", Pass: "correct horse"}.AsSha256Mechanism())}, kerr.ClusterAuthorizationFailed.Code, "second"},
+		{[]kgo.Opt{kgo.SeedBrokers(b.Addr())}, 0, []string{"first", "foreign", "second"}},
+		{[]kgo.Opt{kgo.SeedBrokers(address), kgo.SASL(franzscram.Auth{User: "app", Pass: "correct horse"}.AsSha256Mechanism())}, kerr.ClusterAuthorizationFailed.Code, []string{"first", "second"}},
 	} {
 		topic := newTopic(t, other, 1)
 		producer, err := kgo.NewClient(append(x.opts, kgo.DefaultProduceTopic(topic.Name), kgo.ProducerBatchCompression(kgo.NoCompression()))...)
@@ -54,7 +54,12 @@ func TestForeignBatchCannotReplaceAUsersRecord(t *testing.T) {
 			t.Errorf("foreign batch: code %d, want %d", got.Code, x.code)
 		}
 		noError(t, producer.ProduceSync(t.Context(), kgo.StringRecord("second")).FirstErr())
-		mustHold(t, other, topic, [][]byte{[]byte("first"), []byte(x.second)})
+
+		var log [][]byte
+		for _, value := range x.log {
+			log = append(log, []byte(value))
+		}
+		mustHold(t, other, topic, log)
 	}
 }
 

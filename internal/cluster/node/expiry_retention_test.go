@@ -20,15 +20,16 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
-// putOldRecord stores a record that the default retention deletes.
+// putOldRecord stores a record, and waits until a retention of one second deletes it.
 func putOldRecord(t *testing.T, n *nodetest.Node, topic *metadata.Topic) {
 	t.Helper()
 	b, acked := record.Append(make([]byte, batch.HeaderSize), 0, nil, []byte("v")), make(nodetest.Acks, 1)
-	header := batch.PutHeader(b, 1, time.Now().Add(-8*day).UnixMilli())
+	header := batch.PutHeader(b, 1, time.Now().UnixMilli())
 	nodetest.Submit(t, n, topic, &partition.Submission{Batch: b, Header: header, Done: acked, Acks: -1})
 	if a := <-acked; a.Err != nil {
 		t.Fatal(a.Err)
 	}
+	nodetest.Advance(30 * time.Second)
 }
 
 func checkAfterRetention(t *testing.T, n *nodetest.Node, topic *metadata.Topic, want ...batch.Offset) {
@@ -41,7 +42,7 @@ func checkAfterRetention(t *testing.T, n *nodetest.Node, topic *metadata.Topic, 
 	nodetest.CheckStored(t, n, topic, want...)
 }
 
-// Nodes that join with the default retention do not outvote the first one. A cluster-wide setting
+// Nodes that join with a shorter retention do not outvote the first one. A cluster-wide setting
 // overrides the static ones of all nodes.
 func TestJoinedNodesDoNotOutvoteAStaticRetention(t *testing.T) {
 	t.Parallel()
@@ -49,8 +50,9 @@ func TestJoinedNodesDoNotOutvoteAStaticRetention(t *testing.T) {
 		c := nodetest.StartClusterWith(t, 1, func(cfg *node.Config) { cfg.Settings.Retention = -1 })
 		defer c.StopAll()
 		var n *nodetest.Node
+		short := settings.Defaults().With(map[string]string{"log.retention.ms": "1000"})
 		for id := range int32(2) {
-			joined := c.Launch(memfs.New(), node.Config{PeerAddress: fmt.Sprintf("joined%d:9192", id), Join: c.Founders(), Settings: settings.Defaults()})
+			joined := c.Launch(memfs.New(), node.Config{PeerAddress: fmt.Sprintf("joined%d:9192", id), Join: c.Founders(), Settings: short})
 			defer joined.Stop()
 			n = joined.WantNode(id + 2)
 		}
@@ -60,13 +62,13 @@ func TestJoinedNodesDoNotOutvoteAStaticRetention(t *testing.T) {
 		}
 		putOldRecord(t, n, topic)
 		checkAfterRetention(t, n, topic, 0)
-		alterBrokers(t, n, "log.retention.ms", "604800000")
+		alterBrokers(t, n, "log.retention.ms", "1000")
 		checkAfterRetention(t, n, topic)
 	})
 }
 
-// The only node with a longer retention leaves, and the default of the others still deletes
-// nothing. The leader logs why, and a retention that is set applies.
+// The only node whose cleanup policy keeps all records leaves, and the default of the others still
+// deletes nothing. The leader logs why, and a policy that is set applies.
 func TestDefaultDoesNotReplaceTheRetentionOfANodeThatIsGone(t *testing.T) {
 	t.Parallel()
 	decommission := func(t *testing.T, c *nodetest.Cluster) {
@@ -91,10 +93,10 @@ func TestDefaultDoesNotReplaceTheRetentionOfANodeThatIsGone(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				byDefault := func(cfg *node.Config) { cfg.Settings.Retention, cfg.Settings.OffsetsReplication = 7*day, 2 }
+				byDefault := func(cfg *node.Config) { cfg.Settings.Retention, cfg.Settings.OffsetsReplication = time.Second, 2 }
 				c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) {
 					if byDefault(cfg); cfg.PeerAddress == "node3:9192" {
-						cfg.Settings.Retention = -1
+						cfg.Settings.CleanupPolicy = ""
 					}
 				})
 				defer c.StopAll()
@@ -113,11 +115,11 @@ func TestDefaultDoesNotReplaceTheRetentionOfANodeThatIsGone(t *testing.T) {
 				nodetest.Advance(10 * time.Second)
 				leader := c.Leader(topic, 0)
 				checkAfterRetention(t, c.Node(leader), topic, 0)
-				if want := test.log + " retention_ms=-1"; !strings.Contains(c.Log(leader).String(), want) {
-					t.Errorf("the leader has not logged %s:\n%s", want, c.Log(leader).String())
+				if !strings.Contains(c.Log(leader).String(), test.log) {
+					t.Errorf("the leader has not logged %s:\n%s", test.log, c.Log(leader).String())
 				}
 
-				alterBrokers(t, c.Node(leader), "log.retention.ms", "604800000")
+				alterBrokers(t, c.Node(leader), "log.cleanup.policy", "delete")
 				checkAfterRetention(t, c.Node(leader), topic)
 			})
 		})

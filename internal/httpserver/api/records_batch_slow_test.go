@@ -20,7 +20,7 @@ import (
 // batch is lost.
 func checkMixedRequests(t *testing.T, topic string, batching *produce.Batching, lossy bool) {
 	base := shared(t)
-	base.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header", "dedup.conflict=reject", "max.message.bytes=4000")
+	base.recordTopic(t, topic, [][]int32{{2}}, "dedup.by=header", "dedup.conflict=reject", "dedup.missing=store", "max.message.bytes=4000")
 	for i := range 5 {
 		base.wantStored(t, topic, fmt.Sprintf(`{"value":"old%d"}`, i), int64(i), false, keyHeader, fmt.Sprint("old", i))
 	}

@@ -110,7 +110,7 @@ func newRightsTest(t *testing.T) *rightsTest {
 		ReplicaAssignment: []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: []int32{2, 3}}},
 		Configs: []kmsg.CreateTopicsRequestTopicConfig{
 			{Name: "retention.ms", Value: new(hiddenConfig)},
-			{Name: "dedup.by", Value: new("key")}, {Name: "dedup.conflict", Value: new("dead-letter")},
+			{Name: "dedup.by", Value: new("key")}, {Name: "dedup.conflict", Value: new("dead-letter")}, {Name: "dedup.missing", Value: new("store")},
 		},
 	}}
 	created, err := create.RequestWith(ctx, r.kafka)

@@ -28,7 +28,7 @@ func TestConfigsOfTenThousandTopicsInOneRequest(t *testing.T) {
 		if len(described) != topics {
 			t.Fatalf("%d topics were altered and described, want %d", len(described), topics)
 		}
-		const want = forever + " 1:retention.ms=" + forever + " 5:log.retention.hours=168"
+		const want = forever + " 1:retention.ms=" + forever + " 5:log.retention.hours=-1"
 		all := len(settings.Topics())
 		for i := range described {
 			if row := &described[i]; len(row.Configs) != all || formatConfig(row, "retention.ms") != want {
