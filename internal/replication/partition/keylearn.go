@@ -275,6 +275,12 @@ func (sm *stateMachine) endStep(now time.Time, step *learnStep, err error) {
 	}
 	sm.proposeStaged()
 
+	// Raft drops proposals during a leadership transfer. The step would be repeated without a pause.
+	if step.fits(k.pending) {
+		sm.pauseLearning(learnRetryDelay)
+		return
+	}
+
 	if 2*len(step.rows) <= step.limit && 2*step.bytes <= maxStepBytes {
 		l.width = min(max(2*width, l.width), batch.MaxBaseOffset/2)
 	}
