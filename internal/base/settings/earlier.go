@@ -11,6 +11,14 @@ import (
 // and a broker setting takes precedence over it.
 const defaultPrefix = "default:"
 
+// notedDefault returns the value of a setting's note. It allocates nothing, because describing a topic
+// looks for the note of every setting.
+func notedDefault(stored map[string]string, name string) (value string, ok bool) {
+	note := append(make([]byte, 0, 128), defaultPrefix...)
+	value, ok = stored[string(append(note, name...))]
+	return value, ok
+}
+
 // Keeper says what keeps an earlier default when the cluster is finalized to version 6.
 type Keeper int
 

@@ -73,7 +73,7 @@ func (l Layers) ResolveTopic(s Setting, own map[string]string) []Value {
 	}
 
 	values = append(values, l.Resolve(followed)...)
-	if noted, ok := own[defaultPrefix+s.Name]; ok {
+	if noted, ok := notedDefault(own, s.Name); ok {
 		values[len(values)-1].Text = noted
 	}
 	return values
@@ -81,7 +81,7 @@ func (l Layers) ResolveTopic(s Setting, own map[string]string) []Value {
 
 // TopicDefault returns the default of a setting for a topic with the given stored settings.
 func (s Setting) TopicDefault(stored map[string]string) string {
-	if noted, ok := stored[defaultPrefix+s.Name]; ok {
+	if noted, ok := notedDefault(stored, s.Name); ok {
 		return noted
 	}
 	if ofSource, ok := sourceDefaults[stored[KeyBySetting]][s.Name]; ok {

@@ -235,7 +235,7 @@ func (v Values) apply(table []Setting, set map[string]string) Values {
 	for _, s := range table {
 		if value, ok := loadValue(set, s.Name); ok && s.set(&v, value) == nil {
 			v.configured |= settingSets[s.Name]
-		} else if value, ok := set[defaultPrefix+s.Name]; ok && v.configured&settingSets[s.Name] == 0 {
+		} else if value, ok := notedDefault(set, s.Name); ok && v.configured&settingSets[s.Name] == 0 {
 			_ = s.set(&v, value) // an invalid value leaves v unchanged
 		} else if value, ok := ofSource[s.Name]; ok {
 			_ = s.set(&v, value) // the table's values are valid

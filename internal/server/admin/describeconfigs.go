@@ -161,10 +161,15 @@ type describer struct {
 	topics []settings.Setting
 	common []configRow // for topics without overrides, the usual case
 	buffer []configRow // reused by ofTopic
+	// ownDefaults has the rows for defaults that differ between topics, which have few values.
+	ownDefaults map[ownDefault]configRow
 }
+
+type ownDefault struct{ name, value string }
 
 func newDescriber(layers settings.Layers, synonyms, documentation bool) *describer {
 	d := &describer{layers: layers, synonyms: synonyms, documentation: documentation, version: metadata.Version4, topics: settings.Topics()}
+	d.ownDefaults = map[ownDefault]configRow{}
 	for _, s := range d.topics {
 		d.common = append(d.common, d.row(s, layers.ResolveTopic(s, nil), false))
 	}
@@ -214,14 +219,28 @@ func (d *describer) ofTopic(own map[string]string, names []string) []configRow {
 		switch _, set := own[s.Name]; {
 		case !selects(names, s.Name):
 		case !set && len(names) == 0 && int(d.version) < s.KnownSince():
-		case set || s.TopicDefault(own) != s.Default:
+		case set:
 			rows = append(rows, d.row(s, d.layers.ResolveTopic(s, own), false))
+		case s.TopicDefault(own) != s.Default:
+			rows = append(rows, d.ownDefaultRow(s, own))
 		default:
 			rows = append(rows, d.common[i])
 		}
 	}
 	d.buffer = rows
 	return rows
+}
+
+// ownDefaultRow describes a config that a topic does not set, and for which it has a default of its
+// own. After an upgrade, every topic has such configs.
+func (d *describer) ownDefaultRow(s settings.Setting, own map[string]string) configRow {
+	key := ownDefault{s.Name, s.TopicDefault(own)}
+	row, known := d.ownDefaults[key]
+	if !known {
+		row = d.row(s, d.layers.ResolveTopic(s, own), false)
+		d.ownDefaults[key] = row
+	}
+	return row
 }
 
 // row describes one config. values are in order of precedence.
