@@ -98,8 +98,6 @@ type producedPartition struct {
 	// keyless has the indexes of the first records without a key, if the topic is compacted.
 	keyless []int32
 	keys    *batchKeys // nil unless the partition has idempotency keys
-	// prober is submission.Probes, if that is set.
-	prober prober
 
 	// compression is the topic's, and plainBytes the uncompressed size of the records. frame holds
 	// the submitted batch. If that is a recompressed one, mem covers it.

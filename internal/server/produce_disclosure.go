@@ -98,7 +98,6 @@ func (p *prober) withhold(r *wire.ProduceResult, s *partition.Submission) {
 func (k *produceCheck) limitProbes(p *producedPartition, topic *metadata.Topic) {
 	wantsOutcomes := k.req.KeySource != nil && k.req.KeySource.Outcomes
 	if (p.keys != nil || wantsOutcomes) && !k.topics.Allows(acl.Read, acl.Topic(topic.Name)) {
-		p.prober = prober{server: k.server, principal: k.topics.Client().Principal}
-		p.submission.Probes = &p.prober
+		p.submission.Probes = &prober{server: k.server, principal: k.topics.Client().Principal}
 	}
 }

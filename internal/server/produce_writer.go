@@ -253,8 +253,8 @@ func (w *produceWriter) respond(call *produceCall) {
 			if wire.KeyProduce.HasLeader(e.Version) && result.Code != int16(errcode.None) {
 				result.Leader = leaders.For(topic.topic, result.Index, errcode.Code(result.Code))
 			}
-			if len(result.Outcomes) > 0 && p.submission.Probes != nil {
-				p.prober.withhold(&result, &p.submission)
+			if limited, ok := p.submission.Probes.(*prober); ok && len(result.Outcomes) > 0 {
+				limited.withhold(&result, &p.submission)
 			}
 			e.Partition(result)
 			acknowledged = acknowledged || stored
