@@ -132,13 +132,15 @@ func (p *seedPool) checkCoverage(seeds uint64, out io.Writer) error {
 	if seeds < coverageSeeds {
 		return nil
 	}
+
+	var err error
 	for _, name := range sim.Sometimes {
 		if p.counts[name] == 0 {
 			fmt.Fprintf(out, "situation never reached: %s\n", name)
-			return errFailed
+			err = errFailed
 		}
 	}
-	return nil
+	return err
 }
 
 // build compiles a simulation or another package's tests, including the long ones.

@@ -168,7 +168,7 @@ func (w *world) strikeFrame(from *process, m *pb.Message) {
 		c, ok := raftlog.DecodeCommand(e.GetData())
 		return ok && c.Kind == seglog.KindKeys
 	})
-	if at >= 0 && m.GetType() == pb.MsgApp && w.fault(w.swarm.KeyFaults/4) {
+	if at >= 0 && m.GetType() == pb.MsgApp && w.fault(w.swarm.KeyFaults*2) {
 		m.Entries, from.mute = m.Entries[:at+1], true
 		w.after(0, from.node.powerOff)
 	}

@@ -73,7 +73,7 @@ func (t *txnWriter) resend() {
 		t.client.after(t.client.backoff(), func() {
 			switch {
 			case t.conn != conn:
-			case len(t.unacked) > 0 && w.fault(100): // the client's retries are used up
+			case len(t.unacked) > 0 && w.fault(400): // the client's retries are used up
 				t.giveUp()
 			default:
 				t.resend()

@@ -56,10 +56,14 @@ func (n *node) wipe() {
 // returnDisk starts a node on one of its retired disks.
 func (n *node) returnDisk() {
 	w := n.world
-	if v := n.volumes[w.rng.IntN(len(n.volumes))]; n.process != nil && v != n.volume && v.admitted > 0 {
-		n.mount(v)
-		w.counts[disksReturned]++
-		n.restart()
+	first := w.rng.IntN(len(n.volumes))
+	for i := range n.volumes {
+		if v := n.volumes[(first+i)%len(n.volumes)]; n.process != nil && v != n.volume && v.admitted > 0 {
+			n.mount(v)
+			w.counts[disksReturned]++
+			n.restart()
+			return
+		}
 	}
 }
 
