@@ -23,6 +23,9 @@ type txnWriter struct {
 	reused  bool       // sequences were reused in this epoch
 	unacked []*txnSend // oldest first
 	conn    *txnConn   // closed while a retry is scheduled
+	// stray is the oldest batch that was given up last, and strayConn the connection that carried it.
+	stray     *txnSend
+	strayConn *txnConn
 }
 
 // txnSend is one transactional batch.
@@ -43,6 +46,8 @@ type txnSend struct {
 
 func (t *txnWriter) produce() {
 	w, a := t.client.world, t.client.attempt
+	t.deliverStray()
+
 	s := &txnSend{attempt: a, spec: t.spec, index: len(w.txns.model.sends), first: t.next}
 	count, now := 1+w.rng.Int32N(maxRecords), w.nodes[0].clock.Now().UnixMilli()
 	s.bytes = w.appendKeyed(make([]byte, batch.HeaderSize), history.Value{Number: int64(s.index)}, count)
@@ -54,7 +59,17 @@ func (t *txnWriter) produce() {
 	case t.conn == nil:
 		t.resend()
 	case !t.conn.closed:
-		t.transmit(s)
+		t.transmit(t.conn, s)
+	}
+}
+
+// deliverStray sometimes lets a batch that was given up arrive just before the next batch of its epoch.
+// A random delay would rarely end in so short a time.
+func (t *txnWriter) deliverStray() {
+	s := t.stray
+	t.stray = nil
+	if s != nil && s.attempt.pair == t.client.attempt.pair && t.client.world.fault(500) {
+		t.transmit(t.strayConn, s)
 	}
 }
 
@@ -73,7 +88,7 @@ func (t *txnWriter) resend() {
 		t.client.after(t.client.backoff(), func() {
 			switch {
 			case t.conn != conn:
-			case len(t.unacked) > 0 && w.fault(400): // the client's retries are used up
+			case len(t.unacked) > 0 && w.fault(100): // the client's retries are used up
 				t.giveUp()
 			default:
 				t.resend()
@@ -81,13 +96,14 @@ func (t *txnWriter) resend() {
 		})
 	}
 	for _, s := range t.unacked {
-		t.transmit(s)
+		t.transmit(conn, s)
 	}
 }
 
-func (t *txnWriter) transmit(s *txnSend) {
-	c, p, oldest := t.client, t.conn.process, t.unacked[0] == s
-	t.conn.send(func(respond func(func())) {
+func (t *txnWriter) transmit(conn *txnConn, s *txnSend) {
+	c, p := t.client, conn.process
+	oldest := len(t.unacked) > 0 && t.unacked[0] == s
+	conn.send(func(respond func(func())) {
 		sub := &partition.Submission{Batch: bytes.Clone(s.bytes), Acks: 1, Transaction: &txn.Writer{TransactionalID: c.id, Add: c.kind == newClient}}
 		sub.Header, _ = batch.ParseHeader(sub.Batch)
 		p.submitTransactional(t.spec, sub, func(_ *member, ack partition.Ack) {
@@ -137,6 +153,7 @@ func (t *txnWriter) abandon() bool {
 		s.abandoned = true
 	}
 	t.conn.closed = true
+	t.stray, t.strayConn = t.unacked[0], t.conn
 	t.next, t.reused, t.unacked, t.conn = t.unacked[0].first, true, nil, nil
 	return true
 }
