@@ -28,7 +28,7 @@ func TestKeyGet(t *testing.T) {
 		if err := client.ProduceSync(t.Context(), &kgo.Record{Key: []byte("a"), Timestamp: at}, &kgo.Record{Key: []byte{0, 0xff}, Timestamp: at}).FirstErr(); err != nil {
 			t.Fatal(err)
 		}
-		want("key get t a", 0, `\nPARTITION +OFFSET +TIMESTAMP +EXPIRES IN +CONFLICTS\n0 +0 +2023-11-14T22:13:20.123Z +2[34]h\w+ +no\n$`)
+		want("key get t a", 0, `^PARTITION +OFFSET +TIMESTAMP +EXPIRES IN +CONFLICTS\n0 +0 +2023-11-14T22:13:20.123Z +2[34]h\w+ +no\n$`)
 		want("key get t --base64 AP8= --json", 0, `^{"partition":0,"offset":1,"ts":1700000000123,"remaining_window_ms":\d+,"has_conflicts":false}\n$`)
 		want("key get t AP8= --json", exitNotFound, "^idempotency key not found in topic t")
 		want("key get t --base64 *", exitUsage, "--base64")
