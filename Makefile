@@ -197,10 +197,13 @@ soak-machines:
 		.goreleaser.yaml | $(RELEASE) --skip archive --config -
 	$(SOAK_TEST) -timeout 3h -v ./test/machines
 
+# The end-to-end tests that build earlier releases.
+RELEASE_TESTS := TestRollbackAndUpgrade|TestDefaultsOfFifthRelease
+
 # Takes a stopped cluster back to release 0.1.0 and forward again, and upgrades one of release 0.5.0
 # under load. Needs the git history.
 soak-upgrade: tools
-	$(SOAK_TEST) -timeout 30m -run TestRollbackAndUpgrade ./test/e2e
+	$(SOAK_TEST) -timeout 30m -run '$(RELEASE_TESTS)' ./test/e2e
 	go run ./test/chaos/lifecycle --from 0.5.0 --steps upgrade,backup
 
 soak-backup:
@@ -211,7 +214,7 @@ soak-race: all-tools
 
 # The tag soak turns on the latency limits of the end-to-end tests. Needs an idle machine.
 soak-timing: all-tools
-	$(SOAK_TEST) -timeout 20m -skip TestRollbackAndUpgrade ./test/e2e
+	$(SOAK_TEST) -timeout 20m -skip '$(RELEASE_TESTS)' ./test/e2e
 	go run ./test/conformance --check-timing
 
 FUZZ_DURATION ?= 1h

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -119,12 +120,15 @@ func sharedBroker(t *testing.T) *brokerproc.Broker {
 	return b
 }
 
-// launch starts a broker, on free ports unless cfg sets them, and waits until it is ready.
+// launch starts a broker and waits until it is ready. Unless cfg says otherwise, it runs this build
+// on free ports.
 func launch(cfg brokerproc.Config) (*brokerproc.Broker, error) {
-	var err error
-	if cfg.Binary, err = buildOnce(); err != nil {
+	current, err := buildOnce()
+	if err != nil {
 		return nil, err
 	}
+	cfg.Binary = cmp.Or(cfg.Binary, current)
+
 	b, err := brokerproc.Start(cfg)
 	if err != nil {
 		return nil, err

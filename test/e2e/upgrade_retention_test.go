@@ -10,7 +10,7 @@ import (
 
 // Release 0.5.0 stores a backdated payment, and is replaced before its next retention check. The
 // payment stays before and after the cluster is finalized, and a rollback can read the log.
-func TestUpgradeKeepsBackdatedPayment(t *testing.T) {
+func TestRollbackAndUpgradeKeepBackdatedPayment(t *testing.T) {
 	t.Parallel()
 	released := brokerproc.Config{Binary: buildRelease(t, brokerproc.FifthRelease), Data: t.TempDir()}
 	current := brokerproc.Config{Data: released.Data, Set: []string{"log.retention.check.interval.ms=50"}}
