@@ -55,6 +55,27 @@ func TestRejectedConflictIsKeptWithAMark(t *testing.T) {
 	})
 }
 
+// A sender without a response cannot send the valid records again, and does not know of its conflict.
+func TestConflictWithAcksZeroIsKeptWithoutAMark(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startConflictCluster(t)
+		c.createRejecting()
+		oneWay := c.as("User:admin", kgo.RequiredAcks(kgo.NoAck()), kgo.DisableIdempotentWrite())
+
+		c.want("batch with a conflict", oneWay.produce("t", payment(0, "a", "10"), payment(0, "k", "2"), payment(0, "b", "20")), nil)
+		pass(time.Second)
+		c.wantValues("t", "1 10 20")
+		if got := c.wantConflicts("t", "2")[0]; got.Rejected {
+			t.Errorf("conflict = %+v, want it without a mark", got)
+		}
+
+		// A record without a key has no copy, so its batch is invalid as a whole.
+		c.want("batch with a missing key", oneWay.produce("t", payment(0, "c", "30"), payment(0, "", "40")), nil)
+		pass(time.Second)
+		c.wantValues("t", "1 10 20")
+	})
+}
+
 // Earlier releases let clients use the name, and such a topic must not make conflicts wait forever.
 func TestConflictIsRejectedWithoutACopyIfAnOrdinaryTopicHasTheName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -38,10 +38,10 @@ type conflictsWrite struct {
 type span struct{ from, to, size int }
 
 func (w *conflictsWrite) run(ctx context.Context) error {
-	// The sender of a rejected conflict still has it, so its error need not wait for an upgrade, or
-	// for an ordinary topic to give up the name.
+	// An optional copy must not make its producer wait for an upgrade, or for an ordinary topic to
+	// give up the name.
 	view := w.cfg.Node.Topics()
-	if w.conflicts.Rejected && !view.KeepsRejectedConflicts() {
+	if w.conflicts.Optional && !view.KeepsRejectedConflicts() {
 		return nil
 	}
 

@@ -340,7 +340,8 @@ func (a *keyAsker) writeConflicts(sent time.Time, q *queued, v *keyrules.Verdict
 		Header:   q.s.Header,
 		Scheme:   a.keys.pending.Scheme(),
 		Deltas:   v.Conflicting,
-		Rejected: a.keys.pending.Settings().Conflict == keyrules.ConflictReject,
+		Rejected: a.keys.rejectsConflicts(q.s),
+		Optional: a.keys.pending.Settings().Conflict != keyrules.ConflictDeadLetter,
 	}
 
 	for _, original := range v.Originals {

@@ -12,7 +12,7 @@ import (
 
 // This file applies dedup.conflict=reject. A conflict fails its whole batch, unless the client is
 // certain to learn that the record is rejected. The batch is then stored without it, as with the
-// other values of dedup.conflict.
+// other values of dedup.conflict. So is a batch with acks=0, whose client learns nothing.
 
 // ErrProbeLimit means that the batch has a known idempotency key, and that Submission.Probes allows
 // no comparison. The batch was not accepted (Kafka error code 19).
@@ -31,10 +31,10 @@ type ProbeLimit interface {
 func (sm *stateMachine) checkConflicts(
 	now time.Time, q *queued, d dedupe.Decision, v *keyrules.Verdict, verdictErr error,
 ) keyStep {
-	if len(v.Dropped) == 0 || !sm.rejectsConflicts() {
+	s := q.s
+	if len(v.Dropped) == 0 || !sm.keys.rejectsConflicts(s) {
 		return stepContinue
 	}
-	s := q.s
 	first := slices.IndexFunc(v.Conflicting, s.needsRejection)
 
 	// Both a rejection and a success tell whether a payload equals the stored one, so at the limit
@@ -71,9 +71,18 @@ func (sm *stateMachine) checkConflicts(
 	return stepDone
 }
 
-// rejectsConflicts reports whether the pending settings have dedup.conflict=reject.
-func (sm *stateMachine) rejectsConflicts() bool {
-	return sm.keys.pending.Settings().Conflict == keyrules.ConflictReject
+// conflictAction returns the dedup.conflict that applies to a batch. A client with acks=0 gets no
+// response, so a rejection would discard its valid records without telling it.
+func (k *logKeys) conflictAction(s *Submission) keyrules.Conflict {
+	action := k.pending.Settings().Conflict
+	if action == keyrules.ConflictReject && s.Acks == 0 {
+		return keyrules.ConflictDeadLetter
+	}
+	return action
+}
+
+func (k *logKeys) rejectsConflicts(s *Submission) bool {
+	return k.conflictAction(s) == keyrules.ConflictReject
 }
 
 func (s *Submission) isolates() bool { return s.KeySource != nil && s.KeySource.Isolates }
@@ -96,6 +105,6 @@ func (sm *stateMachine) logConflicts(now time.Time, s *Submission, v *keyrules.V
 		logger.Warn("idempotency key reused with another payload", "records", v.Conflicts,
 			"producer_id", int64(s.Header.ProducerID), "record_index", v.FirstConflict,
 			"original_offset", int64(v.ConflictWith.Offset),
-			"action", sm.keys.pending.Settings().Conflict.String(), "suppressed", suppressed)
+			"action", sm.keys.conflictAction(s).String(), "suppressed", suppressed)
 	}
 }

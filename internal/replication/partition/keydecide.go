@@ -187,7 +187,7 @@ func (sm *stateMachine) reachVerdict(
 			err = &RecordsError{Deltas: v.Dropped, err: ErrKeysMixed}
 		} else if step := sm.checkConflicts(now, q, d, &v, err); step != stepContinue {
 			return v, step
-		} else if errors.Is(err, ErrKeyConflict) { // the client fails only the conflicts
+		} else if errors.Is(err, ErrKeyConflict) { // the batch is stored without them
 			err = nil
 		}
 
@@ -298,7 +298,7 @@ func (sm *stateMachine) stageKeyed(now time.Time, q *queued, d dedupe.Decision, 
 	if s.KeySource != nil && s.KeySource.Outcomes {
 		outcomes = wire.NewOutcomes(v.Dropped, v.Conflicting)
 	}
-	rejects := len(outcomes) > 0 && s.isolates() && sm.rejectsConflicts()
+	rejects := len(outcomes) > 0 && s.isolates() && sm.keys.rejectsConflicts(s)
 
 	// A batch with only duplicates takes no offsets, but still needs an entry. That advances the
 	// producer's sequence, and makes the response wait behind the originals.

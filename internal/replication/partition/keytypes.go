@@ -159,7 +159,7 @@ type TopicHost interface {
 	// WriteConflicts commits each conflict to __dedup_conflicts, as acks=all would, and fails after
 	// keyround.Timeout without progress. It may be repeated for the same records. Without
 	// conflicts, it tests whether a write could succeed. Only an error that wraps ErrTooLarge is
-	// final. It succeeds without a write if the cluster cannot keep rejected conflicts.
+	// final.
 	WriteConflicts(c Conflicts, done func(error))
 }
 
@@ -176,4 +176,7 @@ type Conflicts struct {
 	Originals []wire.Original
 	// Rejected means that the sender gets an error for these records.
 	Rejected bool
+	// Optional means that the write succeeds without a copy if the cluster cannot have
+	// __dedup_conflicts. Only dedup.conflict=dead-letter has made sure that it can.
+	Optional bool
 }

@@ -80,7 +80,8 @@ type Submission struct {
 	// MinTimestamp is the smallest record timestamp in Unix milliseconds, or math.MaxInt64 if no
 	// record has one. The largest is in Header.
 	MinTimestamp int64
-	// Acks is 1 or 0 to wait for the commit, and -1 to wait for min.insync.replicas too.
+	// Acks is 1 or 0 to wait for the commit, and -1 to wait for min.insync.replicas too. With 0,
+	// dedup.conflict=reject acts like dead-letter.
 	Acks int16
 	// Term, if not 0, is the only term in which the batch may be stored; in any other it fails with
 	// raftgroup.ErrNotLeader. It fences a writer whose view of the log predates another leader's

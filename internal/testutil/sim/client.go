@@ -161,6 +161,7 @@ func (c *producer) produce(messages ...*message) {
 	first := history.Value{Producer: c.number, Number: c.counter}
 	if keys := c.spec.ledger.keys; keys != nil {
 		s.keyed = keys.newSend(batch.Identity{ID: c.id, Epoch: c.epoch, First: c.next, Last: batch.AddSequence(c.next, s.count-1)}, first, s.count, messages)
+		s.keyed.oneWay = c.acks == 0
 		if c.world.fault(c.world.swarm.Race) {
 			c.world.race(c.spec, s.keyed.messages)
 		}

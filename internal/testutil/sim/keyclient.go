@@ -92,6 +92,7 @@ type keyedSend struct {
 	sent     time.Duration
 	step     int          // the event that sent it
 	after    seglog.Index // the last committed entry when it was sent
+	oneWay   bool         // it has acks=0
 	refused  bool         // no attempt can have been accepted
 	verdict  *verdict     // nil until it is committed
 

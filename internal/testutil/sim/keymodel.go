@@ -105,8 +105,10 @@ type verdict struct {
 
 func (v *verdict) dropped() bool { return len(v.stored) == 0 }
 
-func (v *verdict) rejected() bool {
-	return v.missing && v.settings.Missing == keyrules.MissingReject || len(v.conflicts) > 0 && v.settings.Conflict == keyrules.ConflictReject
+// rejects reports whether v, which is the verdict on s, demands an error.
+func (v *verdict) rejects(s *keyedSend) bool {
+	return v.missing && v.settings.Missing == keyrules.MissingReject ||
+		len(v.conflicts) > 0 && v.settings.Conflict == keyrules.ConflictReject && !s.oneWay
 }
 
 func newKeyModel(w *world, spec *groupSpec) *keyModel {
@@ -255,7 +257,7 @@ func (k *keyModel) commit(s *keyedSend, at position, logged []int32) (*verdict, 
 	switch {
 	case s.verdict != nil:
 		return nil, fmt.Errorf("send %d is already in entry %d", s.number, s.verdict.index)
-	case v.rejected():
+	case v.rejects(s):
 		return nil, fmt.Errorf("send %d is accepted, want a rejection: %+v", s.number, *v)
 	case s.lacksConflict(v):
 		return nil, fmt.Errorf("send %d is committed before the dead letters of its records %v", s.number, v.conflicts)
@@ -384,7 +386,7 @@ func (k *keyModel) claimAnonymous(s *keyedSend, response batch.Offset) {
 			continue
 		}
 		v := k.decide(s, frame.position, nil)
-		if v.dropped() && !v.rejected() && !s.lacksConflict(v) && v.response == response && k.checkCounts(s, v, frame.counts) == nil {
+		if v.dropped() && !v.rejects(s) && !s.lacksConflict(v) && v.response == response && k.checkCounts(s, v, frame.counts) == nil {
 			frame.claimed, s.verdict = true, v
 			k.world.counts[anonymousDropped]++
 			return
@@ -407,6 +409,6 @@ func (k *keyModel) everRejects(s *keyedSend) bool {
 				v.compare(int32(i), m, []*message{key.message})
 			}
 		}
-		return v.rejected()
+		return v.rejects(s)
 	})
 }

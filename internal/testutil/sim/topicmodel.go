@@ -202,6 +202,9 @@ func (k *keyModel) sendOf(data []byte, h batch.Header) *keyedSend {
 // commitConflicts checks and stores the conflicts that a replica has written for a send.
 func (m *member) commitConflicts(s *keyedSend, c partition.Conflicts) {
 	w := m.process.node.world
+	if c.Rejected && s.oneWay {
+		w.fail("group %d: the conflicts of send %d are marked as rejected, but it has acks=0", m.spec.group, s.number)
+	}
 	for i, delta := range c.Deltas {
 		original := c.Originals[i]
 		holder := w.partitions[original.Partition]
@@ -216,5 +219,5 @@ func (m *member) commitConflicts(s *keyedSend, c partition.Conflicts) {
 
 // lacksConflict reports whether a send has a conflict that must be stored, and is not.
 func (s *keyedSend) lacksConflict(v *verdict) bool {
-	return v.settings.Conflict == keyrules.ConflictDeadLetter && slices.ContainsFunc(v.conflicts, func(delta int32) bool { return !s.conflictStored[delta] })
+	return v.settings.Conflict != keyrules.ConflictDrop && slices.ContainsFunc(v.conflicts, func(delta int32) bool { return !s.conflictStored[delta] })
 }
