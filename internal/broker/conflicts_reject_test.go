@@ -96,6 +96,27 @@ func TestConflictIsRejectedWithoutACopyIfAnOrdinaryTopicHasTheName(t *testing.T)
 	})
 }
 
+func TestConflictIsRejectedWithoutACopyIfItsTopicCannotBeCreated(t *testing.T) {
+	for _, setting := range []string{"partition.max.per.node=4", "offsets.topic.replication.factor=4"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := startConflictCluster(t, setting)
+			c.createRejecting()
+
+			sender := c.as("User:admin", kgo.RecordDeliveryTimeout(time.Minute))
+			c.want("conflict with "+setting, sender.produce("t", payment(0, "k", "2")), kerr.InvalidRecord)
+			c.want("next record", sender.produce("t", payment(0, "a", "10")), nil)
+			if c.brokers[0].Node().Topics().ConflictsTopic() != nil {
+				t.Errorf("%s exists despite %s", conflictTopic, setting)
+			}
+
+			// A topic that acknowledges conflicts cannot do without the copies.
+			if c.alter("t", "dedup.conflict", "dead-letter") == nil {
+				t.Errorf("dedup.conflict=dead-letter is accepted with %s", setting)
+			}
+		})
+	}
+}
+
 func TestUserWithoutReadCannotProbeAStoredValueQuickly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startConflictCluster(t)

@@ -43,11 +43,11 @@ type conflictClient struct {
 }
 
 // startConflictCluster returns a client of a super user. The broker defaults would lose conflicts.
-func startConflictCluster(t *testing.T) conflictClient {
+func startConflictCluster(t *testing.T, settings ...string) conflictClient {
 	c := startOnPipes(t, 3, brokertest.Settings(
 		"super.users=User:admin", "log.cleanup.policy=compact", "message.max.bytes=1024", "log.retention.ms=1",
 		"log.retention.bytes=1", "log.message.timestamp.before.max.ms=60000",
-	))
+	), brokertest.Settings(settings...))
 	return conflictClient{t: t, brokers: c.Brokers(), stop: c.Stop}.as("User:admin")
 }
 

@@ -52,6 +52,9 @@ func (w *conflictsWrite) run(ctx context.Context) error {
 	w.source.name = topic.Name
 
 	target, err := w.findPartition(ctx)
+	if w.conflicts.Optional && needsOperator(err) {
+		return nil
+	}
 	if err != nil {
 		return err
 	}
@@ -70,6 +73,12 @@ func (w *conflictsWrite) findPartition(ctx context.Context) (metadata.PartitionI
 		return metadata.PartitionID{}, err
 	}
 	return metadata.PartitionID{Topic: topic.ID, Partition: w.to.index}, nil
+}
+
+// needsOperator reports whether no retry can create the topic: a partition limit is reached, or the
+// cluster has fewer nodes than offsets.topic.replication.factor.
+func needsOperator(err error) bool {
+	return errors.Is(err, metadata.ErrInvalidPartitions) || errors.Is(err, metadata.ErrInvalidReplication)
 }
 
 func (w *conflictsWrite) sendAll(ctx context.Context, leader int32) error {
