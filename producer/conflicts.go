@@ -21,8 +21,9 @@ import (
 //  2. franz-go sends the same batch again, before all later ones. conn adds that B is known.
 //  3. The broker stores A and C. franz-go reports a success for all three, and settle fails B.
 //
-// Without idempotence, the broker goes to the third step at once. wire.KeySource.Isolates is the
-// broker's side of this.
+// Without idempotence, the broker goes to the third step at once. If the user may learn of no more
+// conflicts, the first step names every record with a known key, and all of those fail.
+// wire.KeySource.Isolates is the broker's side of this.
 
 // resendCode makes franz-go send a batch again. It does not reach a caller, because franz-go fails a
 // batch with this error only for its timeout or its number of retries, and then names those.
@@ -52,7 +53,7 @@ func (l *ledger) noteOutcomes(id partitionID, b *requestBatch, response *kmsg.Pr
 	}
 
 	index, found := wire.RejectedConflict(response)
-	if !found {
+	if !found && !rejects {
 		return false
 	}
 

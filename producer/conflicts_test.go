@@ -6,9 +6,13 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/security/acl"
+	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/oncemqtest"
 )
 
@@ -116,5 +120,68 @@ func TestConflictFailsAlthoughTheResponseOfItsBatchIsLost(t *testing.T) {
 		if got := valuesUpTo(t, cluster, "c"); !slices.Equal(got, []string{"a", "c"}) || cluster.DroppedProduceResponses() != 1 {
 			t.Errorf("%s: the topic has %v after %d lost responses, want a and c after 1", properties, got, cluster.DroppedProduceResponses())
 		}
+	}
+}
+
+// A user without Read learns of ten conflicts. Later ones must neither hold up the valid records, nor
+// differ from a duplicate.
+func TestValidRecordsAreStoredBeyondTheLimitForAUserWithoutRead(t *testing.T) {
+	t.Parallel()
+	b := brokertest.Start(t, 1).Broker(1)
+	admin, err := kadm.NewOptClient(kgo.SeedBrokers(b.Addr()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer admin.Close()
+
+	_, err = admin.CreateTopic(t.Context(), 1, 1, map[string]*string{"dedup.by": new("header")}, "t")
+	write := acl.ACL{Resource: acl.Topic("t"), Pattern: acl.Literal, Principal: "User:*", Host: "*", Operation: acl.Write, Permission: acl.Allow}
+	describe := write
+	describe.Operation = acl.DescribeConfigs
+	if err := errors.Join(err,
+		b.Node().Execute(t.Context(), &metadata.CreateACLs{ACLs: []acl.ACL{write, describe}}),
+		b.Node().Execute(t.Context(), &metadata.SetACLMode{Mode: acl.Enforce}),
+	); err != nil {
+		t.Fatal(err)
+	}
+
+	// send puts a record with the key k between two valid ones, and returns its result.
+	p := open(t, b.Addr(), "linger.ms=60000;delivery.timeout.ms=100000;request.timeout.ms=10000;retries=10")
+	sends := 0
+	send := func(value string) (receipt Receipt, failure error) {
+		t.Helper()
+		valid := func() {
+			sends++
+			p.SendAsyncWithReceipt(t.Context(), Record{Topic: "t", IdempotencyKey: fmt.Sprint(sends)}, func(r Receipt, err error) {
+				if err != nil || r.Duplicate || r.ConflictUnknown {
+					t.Errorf("valid record beside the value %s: %+v, %v; want it stored", value, r, err)
+				}
+			})
+		}
+
+		valid()
+		p.SendAsyncWithReceipt(t.Context(), Record{Topic: "t", IdempotencyKey: "k", Value: []byte(value)}, func(r Receipt, err error) {
+			receipt, failure = r, err
+		})
+		valid()
+		if err := p.Flush(t.Context()); err != nil || t.Failed() {
+			t.Fatalf("flush with the value %s: %v", value, err)
+		}
+		return receipt, failure
+	}
+
+	if _, err := send("stored"); err != nil {
+		t.Fatal(err)
+	}
+	for guess := range 10 {
+		if _, err := send(fmt.Sprint(guess)); !errors.Is(err, ErrConflict) {
+			t.Fatalf("guess %d: error = %v, want ErrConflict", guess, err)
+		}
+	}
+
+	wrong, wrongErr := send("other")
+	right, rightErr := send("stored")
+	if !wrong.ConflictUnknown || !errors.Is(wrongErr, ErrInDoubt) || right != wrong || fmt.Sprint(rightErr) != fmt.Sprint(wrongErr) {
+		t.Errorf("beyond the limit, a conflict gets %+v, %v and a duplicate %+v, %v; want the same unknown result", wrong, wrongErr, right, rightErr)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/oncemq/oncemq/internal/server/errcode"
 )
 
-// A node reports disclosureBurst conflicts at once to a principal that may not read their topics, and
+// A node reports disclosureBurst conflicts of a topic at once to a principal that may not read it, and
 // then one more in each disclosureInterval.
 const (
 	disclosureBurst    = 10
@@ -30,29 +30,36 @@ const (
 // The zero value is ready, and safe for concurrent use.
 type disclosures struct {
 	mu sync.Mutex
-	// restored has the time at which a principal has its whole burst again.
-	restored map[security.Principal]time.Time
-	// swept is when the principals that have it were last removed.
+	// restored has the time at which a writer has its whole burst again.
+	restored map[topicWriter]time.Time
+	// swept is when the writers that have it were last removed.
 	swept time.Time
 }
 
-// take returns how many conflicts a principal may learn of, and uses up to want of them.
-func (d *disclosures) take(principal security.Principal, want int, now time.Time) (available int) {
+// topicWriter has a limit of its own. A record is in one topic, so the limits of other topics add no
+// guesses at it.
+type topicWriter struct {
+	principal security.Principal
+	topic     metadata.ID
+}
+
+// take returns how many conflicts a writer may learn of, and uses up to want of them.
+func (d *disclosures) take(writer topicWriter, want int, now time.Time) (available int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
 	if now.Sub(d.swept) > disclosureInterval {
-		maps.DeleteFunc(d.restored, func(_ security.Principal, at time.Time) bool { return at.Before(now) })
+		maps.DeleteFunc(d.restored, func(_ topicWriter, at time.Time) bool { return at.Before(now) })
 		d.swept = now
 	}
 
-	used := max(d.restored[principal].Sub(now), 0)
+	used := max(d.restored[writer].Sub(now), 0)
 	available = max(int((disclosureBurst*disclosureInterval-used)/disclosureInterval), 0)
 	if taken := min(want, available); taken > 0 {
 		if d.restored == nil {
-			d.restored = make(map[security.Principal]time.Time)
+			d.restored = make(map[topicWriter]time.Time)
 		}
-		d.restored[principal] = now.Add(used + time.Duration(taken)*disclosureInterval)
+		d.restored[writer] = now.Add(used + time.Duration(taken)*disclosureInterval)
 	}
 	return available
 }
@@ -60,8 +67,8 @@ func (d *disclosures) take(principal security.Principal, want int, now time.Time
 // prober is a principal that may write to a topic, but not read it. It implements
 // partition.ProbeLimit.
 type prober struct {
-	server    *Server
-	principal security.Principal
+	server *Server
+	writer topicWriter
 }
 
 // AllowProbe implements partition.ProbeLimit.
@@ -73,7 +80,7 @@ func (p *prober) AllowProbe(conflict bool) bool {
 }
 
 func (p *prober) take(conflicts int) (available int) {
-	return p.server.disclosures.take(p.principal, conflicts, p.server.Now())
+	return p.server.disclosures.take(p.writer, conflicts, p.server.Now())
 }
 
 // withhold removes from the result of s what the principal must not learn.
@@ -98,6 +105,7 @@ func (p *prober) withhold(r *wire.ProduceResult, s *partition.Submission) {
 func (k *produceCheck) limitProbes(p *producedPartition, topic *metadata.Topic) {
 	wantsOutcomes := k.req.KeySource != nil && k.req.KeySource.Outcomes
 	if (p.keys != nil || wantsOutcomes) && !k.topics.Allows(acl.Read, acl.Topic(topic.Name)) {
-		p.submission.Probes = &prober{server: k.server, principal: k.topics.Client().Principal}
+		writer := topicWriter{principal: k.topics.Client().Principal, topic: topic.ID}
+		p.submission.Probes = &prober{server: k.server, writer: writer}
 	}
 }

@@ -5,31 +5,33 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/server/errcode"
 	"github.com/oncemq/oncemq/internal/server/request"
 )
 
-func TestDisclosuresAreLimitedForEachPrincipal(t *testing.T) {
+func TestDisclosuresAreLimitedForEachPrincipalAndTopic(t *testing.T) {
 	var d disclosures
 	start := time.Unix(1e9, 0)
+	a, b, aElsewhere := topicWriter{principal: "User:a"}, topicWriter{principal: "User:b"}, topicWriter{"User:a", metadata.ID{1}}
 	for i, step := range []struct {
 		at              time.Duration
-		principal       security.Principal
+		writer          topicWriter
 		want, available int
 	}{
-		{0, "User:a", 0, 10},
-		{0, "User:a", 3, 10},
-		{0, "User:a", 20_000, 7},
-		{time.Second, "User:a", 1, 0},
-		{time.Second, "User:b", 1, 10},
-		{59 * time.Second, "User:a", 1, 0},
-		{2 * time.Minute, "User:a", 1, 2},
-		{time.Hour, "User:a", 0, 10},
+		{0, a, 0, 10},
+		{0, a, 3, 10},
+		{0, a, 20_000, 7},
+		{time.Second, a, 1, 0},
+		{time.Second, b, 1, 10},
+		{time.Second, aElsewhere, 1, 10},
+		{59 * time.Second, a, 1, 0},
+		{2 * time.Minute, a, 1, 2},
+		{time.Hour, a, 0, 10},
 	} {
-		if got := d.take(step.principal, step.want, start.Add(step.at)); got != step.available {
+		if got := d.take(step.writer, step.want, start.Add(step.at)); got != step.available {
 			t.Errorf("step %d: %d available, want %d", i, got, step.available)
 		}
 	}
@@ -40,7 +42,7 @@ func TestDisclosuresAreLimitedForEachPrincipal(t *testing.T) {
 
 // A batch with many guesses must reveal no more of them than as many batches with one.
 func TestRejectionNamesOnlyTheConflictsThatTheLimitAllows(t *testing.T) {
-	p := prober{server: &Server{Env: &request.Env{Now: func() time.Time { return time.Unix(1e9, 0) }}}, principal: "User:a"}
+	p := prober{server: &Server{Env: &request.Env{Now: func() time.Time { return time.Unix(1e9, 0) }}}}
 	var guesses []int32
 	for i := range int32(100) {
 		guesses = append(guesses, i)

@@ -331,12 +331,13 @@ func (p *producedPartition) result() (wire.ProduceResult, error) {
 	case errcode.InvalidRecord:
 		r.LogStartOffset = int64(p.ack.LogStart)
 		r.RecordErrors = p.recordErrors()
-		if named, ok := errors.AsType[*partition.RecordsError](p.ack.Err); ok && named.Outcomes != nil {
-			r.Outcomes = named.Outcomes
-			r.RejectsConflicts = true
-		}
 	case errcode.DuplicateSequenceNumber, errcode.OutOfOrderSequenceNumber, errcode.InvalidProducerEpoch:
 		r.LogStartOffset = int64(p.ack.LogStart)
+	}
+
+	if named, ok := errors.AsType[*partition.RecordsError](p.ack.Err); ok && named.Outcomes != nil {
+		r.Outcomes = named.Outcomes
+		r.RejectsConflicts = true
 	}
 	return r, nil
 }

@@ -15,7 +15,8 @@ import (
 // The partition accepts such a batch without its conflicts only if the client is certain to learn
 // of them. That is always so without a producer ID, because every response then has Outcomes. The
 // response to the retry of an idempotent producer has none. So its batch is first rejected with
-// Outcomes, and accepted when it comes again with those in KnownConflicts.
+// Outcomes, and accepted when it comes again with those in KnownConflicts. The code of that rejection
+// is INVALID_RECORD, or NOT_ENOUGH_REPLICAS if the client must not learn whether it has a conflict.
 const isolationTag = 20371
 
 // KnownConflicts has the Outcomes with which batches of a Produce request were rejected before. For

@@ -15,7 +15,8 @@ import (
 // other values of dedup.conflict. So is a batch with acks=0, whose client learns nothing.
 
 // ErrProbeLimit means that the batch has a known idempotency key, and that Submission.Probes allows
-// no comparison. The batch was not accepted (Kafka error code 19).
+// no comparison. The batch was not accepted (Kafka error code 19). With wire.KeySource.Isolates it
+// comes in a RecordsError, whose Outcomes let the client send the batch again at once.
 var ErrProbeLimit = errors.New(
 	"too many conflicts from a user without READ on the topic: known idempotency keys are compared again within a minute")
 
@@ -38,10 +39,10 @@ func (sm *stateMachine) checkConflicts(
 	first := slices.IndexFunc(v.Conflicting, s.needsRejection)
 
 	// Both a rejection and a success tell whether a payload equals the stored one, so at the limit
-	// a duplicate must wait like a conflict. The decision can start over, but is charged only once.
+	// a duplicate fails like a conflict. The decision can start over, but is charged only once.
 	if s.Probes != nil && !q.probeCharged && slices.ContainsFunc(v.Dropped, s.needsRejection) {
 		if !s.Probes.AllowProbe(first >= 0) {
-			sm.rejectRetriable(s, ErrProbeLimit)
+			sm.rejectRetriable(s, probeLimitError(s, v))
 			return stepDone
 		}
 		q.probeCharged = first >= 0
@@ -71,6 +72,15 @@ func (sm *stateMachine) checkConflicts(
 	return stepDone
 }
 
+// probeLimitError returns the error for a batch with known keys that must not be compared. It must
+// not depend on which of them are conflicts.
+func probeLimitError(s *Submission, v *keyrules.Verdict) error {
+	if !s.isolates() {
+		return ErrProbeLimit
+	}
+	return &RecordsError{Outcomes: wire.NewOutcomes(v.Dropped, nil).WithheldAfter(0), err: ErrProbeLimit}
+}
+
 // conflictAction returns the dedup.conflict that applies to a batch. A client with acks=0 gets no
 // response, so a rejection would discard its valid records without telling it.
 func (k *logKeys) conflictAction(s *Submission) keyrules.Conflict {
@@ -88,12 +98,13 @@ func (k *logKeys) rejectsConflicts(s *Submission) bool {
 func (s *Submission) isolates() bool { return s.KeySource != nil && s.KeySource.Isolates }
 
 // needsRejection reports whether only the rejection of the batch is certain to tell the client that
-// the record with this offset delta is a conflict.
+// the record with this offset delta is dropped, and whether it is a conflict.
 func (s *Submission) needsRejection(delta int32) bool {
 	if !s.isolates() {
 		return true
 	}
-	return s.Header.ProducerID >= 0 && !s.KnownConflicts.Of(int(delta)).MayConflict()
+	known := s.KnownConflicts.Of(int(delta))
+	return s.Header.ProducerID >= 0 && known != wire.OutcomeDuplicate && !known.MayConflict()
 }
 
 func (sm *stateMachine) logConflicts(now time.Time, s *Submission, v *keyrules.Verdict) {

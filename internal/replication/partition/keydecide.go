@@ -424,7 +424,7 @@ func (sm *stateMachine) countDecided(now time.Time, q *queued, v *keyrules.Verdi
 		Conflicts:        int64(v.Conflicts),
 		WithoutRecordKey: int64(q.keys.Keyless),
 	}
-	if len(q.s.KnownConflicts) > 0 { // the batch's rejection has counted them
+	if q.s.KnownConflicts.Conflicts() > 0 { // the rejection that has named one has counted them
 		counts.Conflicts = 0
 	}
 	if counts != (KeyCounts{}) {

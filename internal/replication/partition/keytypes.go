@@ -38,11 +38,12 @@ var (
 	ErrConflictsUnwritten = errors.New("cannot store the conflicts in __dedup_conflicts")
 )
 
-// RecordsError is an ErrKeyConflict or ErrKeysMixed that names the records.
+// RecordsError is an ErrKeyConflict, ErrKeysMixed or ErrProbeLimit that names the records.
 type RecordsError struct {
 	// Deltas are ascending offset deltas. Without wire.KeySource.Unmixed, there is only the first.
+	// An ErrProbeLimit has none.
 	Deltas []int32
-	// Outcomes is set for an ErrKeyConflict with wire.KeySource.Isolates.
+	// Outcomes is set for an ErrKeyConflict or ErrProbeLimit with wire.KeySource.Isolates.
 	Outcomes wire.Outcomes
 	err      error
 }
