@@ -70,6 +70,7 @@ var batchCauses = map[string]string{
 	"mirror_offset":           "A mirrored batch does not begin at the mirror's end, as after a retry or with a second copier.",
 	"verify":                  "`oncemq verify --chaos` sent a sequence gap or a stale epoch to its own topic.",
 	"leadership_lost":         "The node lost its leadership before the batch was committed.",
+	"original_unreadable":     "The batch has the sequences of a stored one, which cannot be read to compare them.",
 	"stopped":                 "The replica stopped before the batch was committed.",
 	"timed_out":               "The request timed out, or its client disconnected.",
 	"other":                   "The partition failed in an unexpected way. The broker's log has the error.",

@@ -47,8 +47,8 @@
 //  5. The high watermark is the offset after the last applied batch. It is published before the
 //     responses, so a read that starts after an acknowledgment finds the record.
 //  6. Once Raft has accepted a batch, the batch and its recognized retries end in success,
-//     raftgroup.ErrLeadershipLost, raftgroup.ErrStopped or ErrCanceled, never in an error that
-//     means "not stored".
+//     raftgroup.ErrLeadershipLost, raftgroup.ErrStopped, ErrOriginalUnreadable or ErrCanceled,
+//     never in an error that means "not stored".
 //  7. A producer is never removed before its idle time has passed, nor with a batch in flight or an
 //     open transaction.
 //  8. The node's producer count matches the pending state after every turn, until Close.

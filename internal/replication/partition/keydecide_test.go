@@ -97,9 +97,8 @@ func TestDuplicatesWaitForTheirOwnEntry(t *testing.T) {
 	}
 }
 
-// An offline replica vouches for a retry of duplicates only if their entry is applied, although the
-// offset in the response is old.
-func TestOfflineLeaderAcknowledgesOnlyAppliedDuplicates(t *testing.T) {
+// An offline replica cannot tell whether a batch with known sequences has new keys.
+func TestOfflineLeaderAcknowledgesNoRetryOfDuplicates(t *testing.T) {
 	c, l := keysCluster(t, nil)
 	applied, proposed := recordsOf(7, 0, "a=1"), recordsOf(7, 1, "a=1")
 	wantAck(t, l.send("a=1"), 0, 0)
@@ -108,10 +107,8 @@ func TestOfflineLeaderAcknowledgesOnlyAppliedDuplicates(t *testing.T) {
 	l.submit(proposed, -1)
 	c.Run()
 	l.takeOffline()
-	wantAck(t, l.produce(applied), 0, 0)
-	if a := l.produce(proposed); !errors.Is(a.Err, raftgroup.ErrStopped) {
-		t.Errorf("ack = %+v, want ErrStopped", a)
-	}
+	wantRetriable(t, l.produce(applied), raftgroup.ErrStopped)
+	wantRetriable(t, l.produce(proposed), raftgroup.ErrStopped)
 	l.Kill(true)
 }
 

@@ -178,9 +178,11 @@ func TestQueuedRetryOfAStoredBatchSurvivesAFailure(t *testing.T) {
 		l.keyJobsHeld[KeyLookup] = false
 		c.Until("the response", retry.ended)
 		wantAckError(t, other, want)
-		wantAck(t, retry.ack, 0, 0)
 		if *fault = (failRuns{}); offline {
+			wantAckError(t, retry, raftgroup.ErrStopped) // which leaves the outcome open
 			l.Kill(true)
+		} else {
+			wantAck(t, retry.ack, 0, 0)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package partition
 
 import (
 	"errors"
+	"fmt"
 	"math"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -13,7 +14,8 @@ import (
 
 // This file is the job that compares a batch with the original whose sequences it has. It finds a
 // difference only where it can prove one: a true retry must never fail, nor be stored twice. So an
-// original that cannot be read for any reason, and has left no digest, counts as unknown.
+// original that is gone without a digest counts as unknown. One that cannot be read may be repaired,
+// so its retry has to come again (unreadable.go).
 
 // maxSearchedFrames limits the search for an original's frame. Batches that have only duplicates
 // take no offsets, so any number of frames can lie at one offset.
@@ -36,7 +38,8 @@ type retryRules struct {
 }
 
 // compareWithOriginal reads the disk, and must not run on the loop goroutine. An error comes with
-// UnknownRecords; that the original is gone is none.
+// UnknownRecords, and wraps ErrOriginalUnreadable if a read has failed. That the original is gone is
+// no error.
 func (r *Replica) compareWithOriginal(sent retry, rules retryRules) (keyrules.Likeness, error) {
 	id := sent.header.Identity()
 	d := sent.decision
@@ -63,13 +66,16 @@ func (r *Replica) compareWithOriginal(sent retry, rules retryRules) (keyrules.Li
 	if digest == (keyrules.Digest{}) && err == nil && rules.scheme.Hashed() {
 		digest, err = r.readKeysDigest(id, d, stored)
 	}
-	if digest == (keyrules.Digest{}) {
-		return keyrules.UnknownRecords, err
-	}
-	if rules.scheme.HasDigest(digest) {
+	switch {
+	case digest == keyrules.Digest{} && err != nil:
+		return keyrules.UnknownRecords, fmt.Errorf("%w: %w", ErrOriginalUnreadable, err)
+	case digest == keyrules.Digest{}:
+		return keyrules.UnknownRecords, nil
+	case rules.scheme.HasDigest(digest):
 		return rules.scheme.CompareDigest(r.host.KeyCodecs(), sent.data, sent.header, digest, ofStored)
+	default:
+		return r.host.KeyCodecs().CompareRecordsDigest(rules.keys, sent.data, digest)
 	}
-	return r.host.KeyCodecs().CompareRecordsDigest(rules.keys, sent.data, digest)
 }
 
 // digestOriginal returns the digest by which compareWithOriginal can do without the batch that id

@@ -135,6 +135,12 @@ func (sm *stateMachine) respondUnlessNew(
 		return d, false
 	}
 
+	// A retry that has to come again must still find its original in the producer's window.
+	if c := sm.retryComparisons; c != nil && c.postponed.holdUp(id, now) {
+		sm.rejectRetriable(s, errAfterUncomparedRetry)
+		return d, false
+	}
+
 	// These errors are fatal, because they are the client's: the batch breaks a limit of the topic,
 	// or bypasses its producer's open transaction.
 	if err := sm.validate(now, s); err != nil {
@@ -202,11 +208,14 @@ func (sm *stateMachine) decideDuplicate(s *Submission, id batch.Identity, d dedu
 		return
 	}
 
-	// A batch is a retry unless a difference is proven. Without its offset, or on an offline
-	// replica, the original cannot be read. The server turns a success without an offset into
-	// DUPLICATE_SEQUENCE_NUMBER.
-	if d.Reason != dedupe.InWindow || sm.raft.Offline() != nil {
+	// Without its offset, the original can never be found, and a batch is a retry unless a difference
+	// is proven. The server turns a success without an offset into DUPLICATE_SEQUENCE_NUMBER.
+	if d.Reason != dedupe.InWindow {
 		sm.acknowledgeRetry(s, d, ReuseUnknown)
+		return
+	}
+	if sm.raft.Offline() != nil {
+		sm.respondUnreadable(s, d)
 		return
 	}
 

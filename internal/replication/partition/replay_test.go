@@ -294,9 +294,9 @@ func (r *replay) produce() {
 	before := len(r.accepted)
 	r.Admit(r.now, subs)
 	if c := r.core.retryComparisons; c != nil { // there is no log to read, and every duplicate is a true retry
-		results := map[*retryComparison]keyrules.Likeness{}
+		results := map[*retryComparison]comparisonResult{}
 		for _, w := range c.waiting {
-			results[w] = keyrules.SameRecords
+			results[w] = comparisonResult{likeness: keyrules.SameRecords}
 		}
 		r.core.finishRetryComparisons(r.now, results)
 	}

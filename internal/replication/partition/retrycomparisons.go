@@ -36,6 +36,7 @@ type retryComparisons struct {
 	waiting []*retryComparison // in call order
 	// producers counts the waiting batches of each producer.
 	producers map[batch.ProducerID]int
+	postponed postponedRetries
 	running   bool                               // a KeyCompare job
 	logs      [RetryChanged + 1]loglimit.Limiter // by Reuse
 }
@@ -49,6 +50,12 @@ type retryComparison struct {
 	awaited seglog.Index
 	// kept is the digest of the original with which the batch's job has started, or zero.
 	kept keyrules.Digest
+}
+
+// comparisonResult is what compareWithOriginal has returned.
+type comparisonResult struct {
+	likeness keyrules.Likeness
+	err      error
 }
 
 // useRetryComparisons returns sm.retryComparisons, which a partition gets with its first retry.
@@ -159,11 +166,11 @@ func (r *Replica) startRetryComparisons() {
 	c.running = true
 	rules := retryRules{keys: sm.settings.Keys, scheme: sm.pendingKeys().Scheme()}
 	r.host.RunKeyJob(KeyCompare, func() {
-		results := make(map[*retryComparison]keyrules.Likeness, len(started))
+		results := make(map[*retryComparison]comparisonResult, len(started))
 		var failure error
 		for i, w := range started {
-			result, err := r.compareWithOriginal(retries[i], rules)
-			results[w] = result
+			likeness, err := r.compareWithOriginal(retries[i], rules)
+			results[w] = comparisonResult{likeness: likeness, err: err}
 			failure = cmp.Or(failure, err)
 		}
 
@@ -186,25 +193,24 @@ func (sm *stateMachine) logFailedRetryComparison(now time.Time, err error) {
 		return
 	}
 	if suppressed, ok := sm.retryComparisons.logs[ReuseUnknown].Allow(now); ok {
-		sm.logger.Warn("failed to compare a batch with its original; taking it for a retry",
-			"error", err, "suppressed", suppressed)
+		sm.logger.Warn("failed to compare a batch with its original", "error", err, "suppressed", suppressed)
 	}
 }
 
 // finishRetryComparisons decides on the batches of a job that still wait.
-func (sm *stateMachine) finishRetryComparisons(now time.Time, results map[*retryComparison]keyrules.Likeness) {
+func (sm *stateMachine) finishRetryComparisons(now time.Time, results map[*retryComparison]comparisonResult) {
 	sm.raft.SetNow(now)
 	sm.retryComparisons.running = false
 
 	// An original may have been removed before the job could read it. The next job has its digest,
 	// and repeats all comparisons to keep their order.
 	if slices.ContainsFunc(sm.retryComparisons.waiting, func(w *retryComparison) bool {
-		return results[w] == keyrules.UnknownRecords && w.kept == (keyrules.Digest{}) && sm.keptDigest(w) != w.kept
+		return results[w].likeness == keyrules.UnknownRecords && w.kept == (keyrules.Digest{}) && sm.keptDigest(w) != w.kept
 	}) {
 		return
 	}
 
-	var found []keyrules.Likeness
+	var found []comparisonResult
 	compared := sm.retryComparisons.take(func(w *retryComparison) bool {
 		result, ok := results[w]
 		if ok {
@@ -214,7 +220,13 @@ func (sm *stateMachine) finishRetryComparisons(now time.Time, results map[*retry
 	})
 
 	for i, w := range compared {
-		switch found[i] {
+		if errors.Is(found[i].err, ErrOriginalUnreadable) {
+			sm.respondUnreadable(w.s, w.decision)
+			continue
+		}
+
+		sm.retryComparisons.postponed.remove(w.s.Header.Identity())
+		switch found[i].likeness {
 		case keyrules.SameRecords:
 			sm.acknowledgeRetry(w.s, w.decision, NotReused)
 		case keyrules.ChangedHeaders:
@@ -259,7 +271,7 @@ func (sm *stateMachine) failRetryComparisons() {
 		if errors.Is(sm.raft.Offline(), raftgroup.ErrStopped) {
 			sm.reject(w.s, Ack{Err: raftgroup.ErrStopped})
 		} else {
-			sm.acknowledgeRetry(w.s, w.decision, ReuseUnknown)
+			sm.respondUnreadable(w.s, w.decision)
 		}
 	}
 }

@@ -383,19 +383,6 @@ func TestCanceledComparisonReleasesTheQueue(t *testing.T) {
 	c.expect(other, 3, nil)
 }
 
-// A true retry must succeed, so a failed read leaves the batch unverified.
-func TestRetryOfAnUnreadableOriginalIsAcknowledged(t *testing.T) {
-	var failing atomic.Bool
-	s := openWith(t, errfs.Wrap(memfs.New(), failReads{&failing}), 1, rejectReuse)
-	defer s.close()
-	b := recordsOf(7, 0, "a=1")
-	wantReuse(t, s.produce(b), 0, NotReused)
-
-	failing.Store(true)
-	wantReuse(t, s.produce(b), 0, ReuseUnknown)
-	failing.Store(false)
-}
-
 // failReads fails all reads while it is on.
 type failReads struct{ on *atomic.Bool }
 

@@ -177,6 +177,7 @@ var errorCodes = []struct {
 	{partition.ErrTooManyProducers, NotEnoughReplicas},
 	{partition.ErrNotEnoughReplicas, NotEnoughReplicas},
 	{raftgroup.ErrLeadershipLost, NotEnoughAfterAppend},
+	{partition.ErrOriginalUnreadable, NotEnoughAfterAppend},
 	{partition.ErrCanceled, RequestTimedOut},
 	{partition.ErrOutOfRange, OffsetOutOfRange},
 	{metadata.ErrInvalidName, InvalidTopic},
@@ -354,7 +355,7 @@ func OfAck(ack partition.Ack, h batch.Header) (Code, string, bool) {
 		c = StorageError
 		text += ": writes are rejected until space is freed; delete records or topics, lower log.retention.*, " +
 			"or grow the disk, then retry; if the disk is out of inodes, see `oncemq cluster status`"
-	case errors.Is(ack.Err, raftgroup.ErrLeadershipLost):
+	case errors.Is(ack.Err, raftgroup.ErrLeadershipLost), errors.Is(ack.Err, partition.ErrOriginalUnreadable):
 		c, text = NotEnoughAfterAppend, text+": the batch may or may not be stored; retry to find out"
 	}
 	return c, text, ok

@@ -130,6 +130,7 @@ func TestEveryErrorHasACode(t *testing.T) {
 		"partition.ErrDiskFull":            {partition.ErrDiskFull, 56},
 		"partition.ErrTooManyProducers":    {partition.ErrTooManyProducers, 19},
 		"partition.ErrNotEnoughReplicas":   {partition.ErrNotEnoughReplicas, 19},
+		"partition.ErrOriginalUnreadable":  {partition.ErrOriginalUnreadable, 20},
 		"raftgroup.ErrLeadershipLost":      {raftgroup.ErrLeadershipLost, 20},
 		"controller.ErrOutcomeUnknown":     {controller.ErrOutcomeUnknown, 7},
 		"partition.ErrCanceled":            {partition.ErrCanceled, 7},

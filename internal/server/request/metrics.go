@@ -273,6 +273,7 @@ var errorLabels = []struct {
 	{partition.ErrProbeLimit, batchLabels{"postponed", "probe_limit"}},
 	{partition.ErrOutOfRange, batchLabels{"postponed", "mirror_offset"}},
 	{raftgroup.ErrLeadershipLost, batchLabels{"uncertain", "leadership_lost"}},
+	{partition.ErrOriginalUnreadable, batchLabels{"uncertain", "original_unreadable"}},
 	{raftgroup.ErrStopped, batchLabels{"uncertain", "stopped"}},
 	{partition.ErrCanceled, batchLabels{"uncertain", "timed_out"}},
 	{ErrAllowanceUsedUp, batchLabels{"postponed", "share_full"}},

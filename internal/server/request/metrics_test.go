@@ -44,6 +44,7 @@ func TestErrorsOfTopicScopeHaveLabels(t *testing.T) {
 	for err, want := range map[error]batchLabels{
 		partition.ErrKeysUnchecked:      {"postponed", "keys_unavailable"},
 		partition.ErrConflictsUnwritten: {"postponed", "dead_letters"},
+		partition.ErrOriginalUnreadable: {"uncertain", "original_unreadable"},
 		partition.ErrProbeLimit:         {"postponed", "probe_limit"},
 		keyrules.ErrKeyTooLong:          {"refused", "invalid_record"},
 	} {

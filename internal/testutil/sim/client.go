@@ -316,7 +316,8 @@ func (c *producer) onResponse(a *attempt, ack partition.Ack) {
 		c.stored(s, ack.Base)
 	case errors.Is(ack.Err, partition.ErrRejected):
 		c.onRejected(a, ack.Decision)
-	case errors.Is(ack.Err, raftgroup.ErrLeadershipLost), errors.Is(ack.Err, raftgroup.ErrStopped):
+	case errors.Is(ack.Err, raftgroup.ErrLeadershipLost), errors.Is(ack.Err, raftgroup.ErrStopped),
+		errors.Is(ack.Err, partition.ErrOriginalUnreadable):
 		c.unknown(s)
 	case errors.Is(ack.Err, raftgroup.ErrNotLeader), errors.Is(ack.Err, partition.ErrDiskFull), errors.Is(ack.Err, raftgroup.ErrOffline),
 		errors.Is(ack.Err, partition.ErrTooManyProducers), errors.Is(ack.Err, partition.ErrNotEnoughReplicas):
