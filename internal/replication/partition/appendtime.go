@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -65,6 +67,22 @@ func (t appendTimes) agesFrom(now time.Time, high batch.Offset, s seglog.Segment
 		appended = min(appended, recorded)
 	}
 	return max(s.MaxTimestamp, appended)
+}
+
+// appendedBy returns the offset below which the records are known to have been appended by a time, in
+// Unix milliseconds. high is the high watermark.
+func (t appendTimes) appendedBy(now time.Time, high batch.Offset, wall int64) batch.Offset {
+	if wallMillis(now, t.latest) <= wall {
+		return high
+	}
+
+	end := t.recorded.AppendedBefore(wall + 1)
+	for _, next := range slices.Sorted(maps.Keys(t.found)) {
+		if wallMillis(now, t.found[next]) <= wall {
+			end = max(end, next)
+		}
+	}
+	return end
 }
 
 // wallMillis converts at to Unix milliseconds by the wall clock of now, which may have jumped since.

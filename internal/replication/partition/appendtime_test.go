@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -234,4 +235,28 @@ func TestMinCompactionLagCountsFromTheAppend(t *testing.T) {
 	s.clock.Advance(time.Millisecond)
 	s.compact()
 	wantRecords(t, s.partition, "1:a=2")
+}
+
+// The target is set while the lag is 0, and the pass comes after the lag is raised.
+func TestRaisedCompactionLagKeepsRecordsWithOldTimestamps(t *testing.T) {
+	s := openWith(t, memfs.New(), 1, compacted)
+	defer s.close()
+	s.putBackdated("a=1")
+	s.putBackdated("a=2")
+	s.roll()
+	if target := s.decide().Target; target != 2 {
+		t.Fatalf("target = %d, want 2", target)
+	}
+	s.maintain(raftgroup.TaskRetention) // records the append time
+
+	s.reconfigure(func(s *Settings) { s.Compaction.MinLag = time.Hour })
+	s.clock.Advance(time.Hour - time.Millisecond)
+	s.putBackdated("b=1") // a later batch must not keep the earlier ones
+	if _, err := s.partition.Clean(t.Context(), passOptions(nil)); !errors.Is(err, ErrPostponed) {
+		t.Fatalf("pass within the lag: error = %v, want ErrPostponed", err)
+	}
+
+	s.clock.Advance(time.Millisecond)
+	cleanFully(t, s.partition)
+	wantRecords(t, s.partition, "1:a=2 2:b=1")
 }

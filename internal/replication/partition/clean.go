@@ -154,6 +154,13 @@ func (r *Replica) allowedGoal(status *Status, manifest prefix.Manifest, rules pa
 	if rules.minLag > 0 {
 		from := max(manifest.CleanPoint, status.LogStart, status.Compaction.Mark)
 		goal.Target = firstYounger(rules.minLag, from, goal.Target)
+
+		// A record with an old timestamp may have been appended just now. Without a timeline, a
+		// follower could never tell while batches arrive.
+		if r.host.RecordsAppendTimes() {
+			old := status.appendTimes.appendedBy(r.clock.Now(), status.HighWatermark, now-rules.minLag.Milliseconds())
+			goal.Target = min(goal.Target, max(old, from))
+		}
 	}
 	// The leader has timed the tombstone floor by log time, so a timestamp in the future must not
 	// hold it up.
