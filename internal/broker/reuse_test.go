@@ -107,13 +107,21 @@ func TestPaymentsWithReusedSequencesAreStoredOnce(t *testing.T) {
 	})
 }
 
+// startWithOriginal returns a cluster and a producer that has stored the value a at sequence 0 of the
+// topic plain, which has no idempotency keys.
+func startWithOriginal(t *testing.T) (conflictClient, *sequencedProducer) {
+	t.Helper()
+	c := startConflictCluster(t)
+	_, err := c.Admin.CreateTopic(t.Context(), 1, 3, map[string]*string{"cleanup.policy": new("delete")}, "plain")
+	c.want("create", err, nil)
+	p := c.sequencedProducer("plain")
+	c.want("original", p.send(0, "a"), nil)
+	return c, p
+}
+
 func TestReusedSequencesAreRejectedByDefault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startConflictCluster(t)
-		_, err := c.Admin.CreateTopic(t.Context(), 1, 3, map[string]*string{"cleanup.policy": new("delete")}, "plain")
-		c.want("create", err, nil)
-		p := c.sequencedProducer("plain")
-		c.want("original", p.send(0, "a"), nil)
+		c, p := startWithOriginal(t)
 		c.want("other records by default", p.send(0, "b"), kerr.OutOfOrderSequenceNumber)
 		c.want("retry", p.send(0, "a"), nil)
 
@@ -126,11 +134,7 @@ func TestReusedSequencesAreRejectedByDefault(t *testing.T) {
 
 func TestReusedSequencesAreRejectedAfterTheOriginalIsDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startConflictCluster(t)
-		_, err := c.Admin.CreateTopic(t.Context(), 1, 3, map[string]*string{"cleanup.policy": new("delete")}, "plain")
-		c.want("create", err, nil)
-		p := c.sequencedProducer("plain")
-		c.want("original", p.send(0, "a"), nil)
+		c, p := startWithOriginal(t)
 		time.Sleep(time.Second) // all nodes learn of the leader
 
 		var all kadm.Offsets

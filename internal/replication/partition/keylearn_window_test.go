@@ -216,6 +216,33 @@ func TestLearningResumesWhenTheDiskHasSpace(t *testing.T) {
 	wantAck(t, c.leader().send(numbered(0, 20)), 0, 20)
 }
 
+// Raft drops the proposals of a leader that is transferring its leadership.
+func TestLearningPausesAfterADroppedProposal(t *testing.T) {
+	c, l := keylessCluster(t)
+	l.storeRecords(0, 20)
+	l.keyJobsHeld[KeyLearn] = true
+	c.turnOn(keyrules.ByKey)
+	for l.p.Status().KeysHeld == 0 {
+		l.runLearnStep()
+	}
+	c.Until("the next step", func() bool { return l.keyJobs[KeyLearn] != nil })
+
+	target, _ := c.others(l)
+	c.Cut[[2]int{l.ID, target.ID}] = true
+	transfer := l.p.TransferLeadership(target.ReplicaID())
+	l.runLearnStep()
+	l.wantUnread(15)
+	if l.keyJobs[KeyLearn] != nil {
+		t.Fatal("the dropped step is repeated without a pause")
+	}
+
+	l.keyJobsHeld[KeyLearn] = false
+	c.Until("the transfer to end", func() bool { return isClosed(transfer) })
+	clear(c.Cut)
+	l.awaitLearning()
+	wantAck(t, l.send(numbered(0, 20)), 0, 20)
+}
+
 // Nobody repeats the request, so only the log tells each new leader what is left.
 func TestLearningOfTheWindowSurvivesCrashesAndLeaderChanges(t *testing.T) {
 	for seed := range testsize.Pick(6, 40) {
