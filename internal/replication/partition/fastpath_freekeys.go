@@ -37,9 +37,8 @@ func (rp *keyReplier) repliesUnconfirmed(q *keyround.Query) bool {
 		return false
 	}
 
-	applied := k.applied.Settings()
-	agrees := q.Agreement == applied.Agreement() && q.Agreement == k.pending.Settings().Agreement()
-	return agrees && !q.NeedsConfirmation(k.applied.Revision(), applied.Hashed) && rp.meetings.HasNoted(q)
+	agrees := q.Agreement == k.applied.Settings().Agreement() && q.Agreement == k.pending.Settings().Agreement()
+	return agrees && !rp.needsConfirmation(q) && rp.meetings.HasNoted(q)
 }
 
 // lacksAll reports whether memory alone shows that no key of q is stored, proposed or intended.

@@ -223,11 +223,18 @@ func (rp *keyReplier) admit(now time.Time, in *inquiry) error {
 		in.searched = in.lookup.TryInMemory(in.fingerprints)
 	}
 
-	// A deposed leader would call a key free that its successor has stored.
-	if q.NeedsConfirmation(k.applied.Revision(), k.applied.Settings().Hashed) {
+	if rp.needsConfirmation(q) {
 		rp.confirm(in)
 	}
 	return nil
+}
+
+// needsConfirmation reports whether this leader, if it were deposed, could call a key free that its
+// successor holds. A successor learns keys without asking the other partitions, so their meetings
+// do not cover those.
+func (rp *keyReplier) needsConfirmation(q *keyround.Query) bool {
+	applied := rp.keys.applied
+	return applied.Learning() || q.NeedsConfirmation(applied.Revision(), applied.Settings().Hashed)
 }
 
 // confirm holds back the response until a majority has confirmed this leader.

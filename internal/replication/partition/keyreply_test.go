@@ -133,6 +133,39 @@ func TestLeaderThatWasMetConfirmsOnlyStoredKeysAndNewerSettings(t *testing.T) {
 	wantReply(t, stored, "failed")
 }
 
+// A successor learns keys without asking the other partitions, so they would go on trusting its
+// deposed predecessor.
+func TestDeposedLeaderCallsNoKeyFreeThatItsSuccessorHasLearned(t *testing.T) {
+	c, l := keylessCluster(t)
+	l.storeRecords(0, 3)
+	l.keyJobsHeld[KeyLearn] = true
+	c.alterKeys(func(s *keyrules.Settings) {
+		s.By = keyrules.ByKey
+		s.Partitions = 3
+	})
+	c.Until("the start of the learning", func() bool { return l.p.sm.appliedKeys().Learning() })
+
+	scheme := l.p.Status().KeyScheme
+	met := keyround.Query{
+		Term: 1, Met: true, Revision: l.p.latestSettings().KeysRevision,
+		Secret: scheme.SecretID(), Fingerprints: scheme.Fingerprints([][]byte{[]byte("k0")}),
+	}
+	wantReply(t, l.checkQuery(met, "k0"), "ok")
+
+	l.Isolate(true)
+	reply := l.checkQuery(met, "k0")
+	c.Until("the reply", func() bool { return *reply != "waiting" })
+	wantReply(t, reply, "failed")
+
+	l.keyJobsHeld[KeyLearn] = false
+	l.runLearnStep()
+	successor := c.leader()
+	successor.awaitLearning()
+	wantReply(t, successor.checkQuery(met, "k0"), "ok k0:0")
+	met.Fingerprints = scheme.Fingerprints([][]byte{[]byte("new")})
+	wantReply(t, successor.checkQuery(met, "new"), "unconfirmed")
+}
+
 func TestOnlyAQueryThatChangesNothingGetsItsReplyWithoutATurn(t *testing.T) {
 	for name, test := range map[string]struct {
 		keys    string

@@ -23,11 +23,10 @@ type storedRecord struct {
 	sent    time.Duration // virtual time
 }
 
-// learnRevision returns keyrules.Settings.LearnRevision of a revision. Half of the seeds with keys
-// learn. The others stand for a cluster below version 6, and so do those with topic scope, whose model
-// orders the keys of different partitions by their batches.
+// learnRevision returns keyrules.Settings.LearnRevision of a revision. A third of the seeds with topic
+// scope do not learn, and stand for a cluster below version 6.
 func (w *world) learnRevision(revision uint64) uint64 {
-	if w.seed%7 != 3 || w.sharingKeys() {
+	if w.sharingKeys() && w.seed%3 == 0 {
 		return 0
 	}
 	for revision > 0 && w.keySettings[revision].SameSource(w.keySettings[revision-1]) {

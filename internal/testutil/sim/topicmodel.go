@@ -69,11 +69,12 @@ func (k *keyModel) checkAdded(s *keyedSend, key *storedKey) error {
 		return nil
 	}
 	for _, other := range k.elsewhere(keyText(at.settings, key.raw), 0, at.step) {
-		// With partition scope, the other partition may have added the key after its reply. If that
-		// scope is newer than this leader knows, the reply may also have come from a deposed leader.
+		// With partition scope or by learning, the other partition may have added the key after its reply.
+		// If its settings are newer than this leader knows, the reply may also have come from a deposed
+		// leader.
 		asked := other.at.step < s.step && other.partition < at.settings.Partitions
 		outdated := k.outdated[freeReply{other.partition, string(key.raw), at.term, at.settings.Agreement()}]
-		binding := other.at.settings.Partitions > 0 || asked && (!outdated || other.at.revision <= at.revision)
+		binding := other.at.settings.Partitions > 0 && !other.learned || asked && (!outdated || other.at.revision <= at.revision)
 		if binding && other.removed > at.step {
 			return fmt.Errorf("send %d adds the key %q, which partition %d holds at offset %d", s.number, key.raw, other.partition, other.Offset)
 		}
