@@ -176,7 +176,8 @@ func (o deleteIdleOptions) confirm(ctx context.Context, env cmdutil.Env, groups 
 		humanize.Count(int64(len(groups)), "group"), cmdutil.FormatRecords(unread))
 	switch {
 	case o.dryRun:
-		env.Reporter().Printf("%s\ndry run: nothing was deleted", loss)
+		env.Reporter().Printf("%s", loss)
+		env.Reporter().Printf("dry run: nothing was deleted")
 	case o.yes:
 		env.Reporter().Printf("%s", loss)
 	default:
