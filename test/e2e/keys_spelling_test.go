@@ -3,8 +3,12 @@
 package e2e
 
 import (
+	"errors"
 	"strings"
 	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 )
@@ -17,18 +21,19 @@ func TestHeaderInAnotherCaseIsReported(t *testing.T) {
 	const perPartition, warning = "keys hold per partition; with dedup.scope=topic", `does not use the header "Op"`
 	for _, step := range []struct {
 		change     string
-		code       int
+		err        error
 		mismatches float64
 		scope      string
 		warns      bool
 	}{
-		{"--config=dedup.missing=store", 0, 1, perPartition, true},
-		{"--config=dedup.missing=reject", exitFailure, 2, perPartition, true},
-		{"--delete-config=dedup.header.match --delete-config=dedup.scope", 0, 2, "keys hold in the whole topic", false},
+		{"--config=dedup.missing=store", nil, 1, perPartition, true},
+		{"--config=dedup.missing=reject", kerr.InvalidRecord, 2, perPartition, true},
+		{"--delete-config=dedup.header.match --delete-config=dedup.scope", nil, 2, "keys hold in the whole topic", false},
 	} {
 		mustRun(t, b, "", append([]string{"topic", "alter", topic}, strings.Fields(step.change)...)...)
-		if e := runCLI(t, b, strings.NewReader("40.00\n"), "produce", topic, "-H", "Op=private"); e.code != step.code {
-			t.Errorf("%+v: produce: %+v", step, e)
+		record := &kgo.Record{Topic: topic, Value: []byte("40.00"), Headers: []kgo.RecordHeader{{Key: "Op", Value: []byte("private")}}}
+		if err := newFranz(t, b).ProduceSync(t.Context(), record).FirstErr(); !errors.Is(err, step.err) {
+			t.Errorf("%+v: produce: %v", step, err)
 		}
 		if got := brokerMetric(t, b, "oncemq_dedup_header_case_mismatches_total"); got != step.mismatches {
 			t.Errorf("%+v: %v mismatches", step, got)

@@ -156,6 +156,32 @@ func TestProduceRejectsKeysThatWouldNotCount(t *testing.T) {
 	}
 }
 
+// The topic would reject the line's whole batch, and store the batches of other partitions.
+func TestProduceNamesTheLineWithoutAKey(t *testing.T) {
+	t.Parallel()
+	b := sharedBroker(t)
+	for _, c := range []struct{ by, valid, invalid string }{
+		{"header", `{"value":"a","idempotency_key":"1"}`, `{"value":"b"}`},
+		{"header", `{"value":"a","headers":{"Idempotency-Key":"1"}}`, `{"value":"b","headers":{"idempotency_key":"2"}}`},
+		{"header", `{"value":"a","headers":{"idempotency-key":"1"}}`, `{"value":"b","headers":{"idempotency-key":""}}`},
+		{"key", `{"value":"a","key":"1"}`, `{"value":"b","key":""}`},
+	} {
+		topic, input := freshName(), c.valid+"\n"+c.invalid+"\n"
+		mustRun(t, b, "", "topic", "create", topic, "--config", "dedup.by="+c.by)
+
+		// A file stores nothing, and a pipe stores the line before.
+		for _, run := range []struct{ file, stored string }{{saveFile(t, input), ""}, {"-", "a\n"}} {
+			e := runCLI(t, b, strings.NewReader(input), "produce", topic, "--json", "-f", run.file)
+			if e.code != exitFailure || !strings.Contains(e.stderr, "line 2: no idempotency key") {
+				t.Errorf("%s from %s: %+v, want a failure that names line 2", c.invalid, run.file, e)
+			}
+			if got := mustRun(t, b, "", "consume", topic, "-e"); got != run.stored {
+				t.Errorf("%s from %s: stored %q, want %q", c.invalid, run.file, got, run.stored)
+			}
+		}
+	}
+}
+
 // The error codes for keys have other causes too, so only the broker's message says what to change.
 func TestProduceSaysWhyKeysAreRejected(t *testing.T) {
 	t.Parallel()

@@ -80,7 +80,9 @@ func (p *produceRun) conflictError() error {
 	}
 
 	if p.o.keyRun != "" {
-		parts = append(parts, fmt.Errorf("run %q has stored other lines with these numbers; other input needs another run name", p.o.keyRun))
+		parts = append(parts, fmt.Errorf("run %q has stored other lines with these numbers", p.o.keyRun),
+			errors.New("if lines were inserted, those that moved past the earlier end are now stored twice; "+
+				"use another run name only for input that shares no line with the earlier one"))
 	}
 	if p.keepsConflicts {
 		parts = append(parts, fmt.Errorf("`oncemq key conflicts %s` shows the conflicting records", p.o.topic))

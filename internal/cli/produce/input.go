@@ -209,7 +209,7 @@ func (p *produceRun) choosePartition(record *kgo.Record, extras recordfmt.Extras
 	// A line with a record key and only a header stays with its record key, as in release 0.3.0.
 	var inHeader []byte
 	if record.Key == nil {
-		inHeader = p.keys.inHeaders(record.Headers)
+		inHeader = p.keys.choosingPartition(record.Headers)
 	}
 
 	switch keyed := extras.IdempotencyKey != "" || len(inHeader) > 0; {
@@ -238,6 +238,9 @@ func (p *produceRun) check(record *kgo.Record, lineBytes int) error {
 	sent := *record
 	if p.key != "" {
 		sent.Headers = append(slices.Clip(sent.Headers), kgo.RecordHeader{Key: p.keys.header, Value: []byte(p.key)})
+	}
+	if err := p.keys.checkPresent(&sent); err != nil {
+		return err
 	}
 	if size, limit := producerconfig.BatchBytes(&sent), p.sizeLimit; size > limit.BatchBytesMax() {
 		return fmt.Errorf("record too large: %d bytes take %d with their framing, and the limit is %d (%s)",

@@ -62,9 +62,9 @@ Input
   ends at that delimiter and every other byte is kept, so use -D '\n' for binary lines. With -D ''
   the whole input is one record. A --from-line beyond the end of the input is an error.
 
-  A file is checked first, and nothing is sent if a line is invalid or too large. From a pipe, the
-  lines before an invalid one are delivered. After any failure the error says which lines are
-  stored, and --from-line continues after them.
+  A file is checked first, and nothing is sent if a line is invalid, is too large or lacks a
+  required idempotency key. From a pipe, the lines before such a line are delivered. After any
+  failure the error says which lines are stored, and --from-line continues after them.
 
 Idempotence
   This command is an idempotent producer by default. If a response is lost, because a connection

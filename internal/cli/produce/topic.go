@@ -127,6 +127,7 @@ type keySettings struct {
 	header, window, scope string
 	byRecordKey           bool  // dedup.by=key
 	ignoreCase            bool  // in the name of the header
+	required              bool  // dedup.missing=reject
 	err                   error // why no line can have a key in a header
 }
 
@@ -138,13 +139,32 @@ func (k keySettings) check(key string) error {
 	return nil
 }
 
-// inHeaders returns the idempotency key that the topic reads from headers. It is nil in topic scope,
-// where the partition does not matter.
-func (k keySettings) inHeaders(headers []kgo.RecordHeader) []byte {
+// checkPresent rejects a record that lacks a required idempotency key. The topic would reject the
+// other lines of its batch too.
+func (k keySettings) checkPresent(r *kgo.Record) error {
+	const reason = "no idempotency key, which the topic requires (dedup.missing=reject)"
+
+	switch {
+	case !k.required:
+	case k.byRecordKey && len(r.Key) == 0:
+		return errors.New(reason + ": it has dedup.by=key, so give the line a record key with -K or --json")
+	case k.header != "" && len(k.inHeaders(r.Headers)) == 0:
+		return fmt.Errorf("%s: use --idempotency-field, --idempotency-run, idempotency_key with --json, or the header %s", reason, k.header)
+	}
+	return nil
+}
+
+// choosingPartition returns the idempotency key in the headers, unless the partition does not matter,
+// as in topic scope.
+func (k keySettings) choosingPartition(headers []kgo.RecordHeader) []byte {
 	if k.err != nil || k.scope == settings.TopicScope {
 		return nil
 	}
+	return k.inHeaders(headers)
+}
 
+// inHeaders returns the idempotency key that the topic reads from headers.
+func (k keySettings) inHeaders(headers []kgo.RecordHeader) []byte {
 	all := func(yield func(string, []byte) bool) {
 		for _, h := range headers {
 			if !yield(h.Key, h.Value) {
@@ -168,6 +188,7 @@ func (p *produceRun) loadKeys(setting func(name string) string, readErr error) (
 		return readErr
 	}
 	p.keys.byRecordKey = setting(producerconfig.DedupBy) == "key"
+	p.keys.required = setting(settings.KeyMissingSetting) == "reject"
 	if p.keys.header, err = producerconfig.KeyHeader(p.o.topic, setting(producerconfig.DedupBy), setting(producerconfig.DedupHeader)); err != nil {
 		return fmt.Errorf("topic %s: %w", p.o.topic, err)
 	}
