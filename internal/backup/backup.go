@@ -49,6 +49,8 @@ type run struct {
 	view     *metadata.View // the metadata that next lists
 	timeout  atomic.Int64   // a time.Duration
 	skipped  atomic.Bool    // a partition was unavailable
+	// shares is the result of the last exportShares.
+	shares map[seglog.GroupID]exportedShares
 	// prefixFiles has the names of the complete prefix files and key runs in the directory.
 	prefixFiles sync.Map
 	// corrupt has the names of the files that verify has found corrupt, and whether each is repaired.
@@ -214,7 +216,7 @@ func (r *run) downloadLogs(ctx context.Context) ([]byte, error) {
 		}
 
 		r.Progress.TotalPartitions.Add(int64(due))
-		for _, logs := range phases {
+		for phase, logs := range phases {
 			update := func(ctx context.Context, i int) error { return r.update(ctx, &logs[i]) }
 			if err := forEach(ctx, len(logs), update); err != nil {
 				return nil, err
@@ -222,6 +224,13 @@ func (r *run) downloadLogs(ctx context.Context) ([]byte, error) {
 			for _, l := range logs {
 				r.logs[l.Group] = l
 				visited[l.Group] = true
+			}
+
+			// All later phases are due, so none of their logs is older than these positions.
+			if phaseOrder[phase] == metadata.BackupFirst && len(logs) > 0 {
+				if err := r.exportShares(ctx, slices.Concat(phases[phase+1:]...)); err != nil {
+					return nil, err
+				}
 			}
 		}
 	}
@@ -308,14 +317,18 @@ func (r *run) update(ctx context.Context, l *storedLog) error {
 	defer r.Progress.Partitions.Add(1)
 
 	d := r.newDownloader(l)
-	err := r.retry(ctx, func() (bool, error) {
-		end := d.log.End
-		files := d.downloadedFiles
-		err := d.catchUp(ctx)
+	shares := r.shares[l.Group]
+	err := shares.err
+	if err == nil {
+		err = r.retry(ctx, func() (bool, error) {
+			end := d.log.End
+			files := d.downloadedFiles
+			err := d.catchUp(ctx)
 
-		advanced := d.log.End != end || d.downloadedFiles > files
-		return advanced && d.restarts <= restartsMax, err
-	})
+			advanced := d.log.End != end || d.downloadedFiles > files
+			return advanced && d.restarts <= restartsMax, err
+		})
+	}
 	if closeErr := d.closeSegment(); closeErr != nil {
 		err = closeErr
 	}
@@ -328,17 +341,26 @@ func (r *run) update(ctx context.Context, l *storedLog) error {
 	}
 
 	switch {
-	case errors.Is(err, errDeleted):
-	case errors.Is(err, ErrUnavailable) && r.SkipUnavailable && !errors.Is(err, ErrCorrupt):
-		r.skipped.Store(true)
-		r.timeout.Store(0) // the other partitions have had as long to recover
+	case errors.Is(err, errDeleted), r.skip(err):
 	case err != nil:
 		return fmt.Errorf("copy %s: %w", l, err)
 	default:
 		*l = d.log
 		l.AsOf = r.next.Started
+		l.Shares = shares.positions
 	}
 	return nil
+}
+
+// skip reports whether the run goes on without a partition that has failed with err, and notes that.
+func (r *run) skip(err error) bool {
+	if !errors.Is(err, ErrUnavailable) || !r.SkipUnavailable || errors.Is(err, ErrCorrupt) {
+		return false
+	}
+
+	r.skipped.Store(true)
+	r.timeout.Store(0) // the other partitions have had as long to recover
+	return true
 }
 
 // Progress counts the work of a run. Any goroutine may read it. The totals may grow, and

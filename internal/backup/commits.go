@@ -52,9 +52,15 @@ func (c *commitReader) append(r store.Record, timestamp int64) error {
 	return c.logVisitor.entry(seglog.Entry{Kind: seglog.KindBatch, Term: c.log.End.Term, Data: b})
 }
 
-// replaceStateIDs makes every share group start anew at the offsets that its coordinator had. The
-// partitions were downloaded later, so they may call a record finished although the backup lacks
-// what the member wrote for it to another topic.
+// advanceShares replaces the positions of share groups with those that the run got from their partitions.
+func (c *commitReader) advanceShares() {
+	for _, p := range c.commits.Partitions() {
+		c.commits.Of(p).AdvancePositions(c.logs[p].sharePosition)
+	}
+}
+
+// replaceStateIDs appends the positions of all share groups under new state IDs. The groups then start
+// anew from those, and not from the later state in the downloaded partitions; see shares.go.
 func (c *commitReader) replaceStateIDs(random io.Reader) error {
 	for _, p := range c.commits.Partitions() {
 		if err := c.commits.Of(p).ReplaceStateIDs(random, c.append); err != nil {

@@ -211,6 +211,9 @@ func (d directory) stageManifest(m *manifest) error {
 	if err != nil {
 		return err
 	}
+	if len(text) > wholeBytesMax { // no restore would read it
+		return fmt.Errorf("the manifest is too large: %d bytes", len(text))
+	}
 	return d.write(d.join(manifestTemporary), text)
 }
 

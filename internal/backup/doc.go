@@ -36,7 +36,8 @@
 //     leaves out, so that their resends are stored.
 //  7. Every transaction is committed in all of its downloaded partitions or in none, unless the
 //     manifest says otherwise (cut.go).
-//  8. A restore replaces the state IDs of all share groups, so that they resume from their start
-//     offsets in __consumer_offsets and not from the later state of their partitions.
+//  8. A restore replaces the state IDs of all share groups, so that they resume from positions that
+//     are older than all downloaded records, and not from the later state of their partitions
+//     (shares.go).
 //  9. A restore brings a deleted topic back only on request, and lists those that it leaves out.
 package backup

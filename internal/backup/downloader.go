@@ -43,10 +43,13 @@ type downloader struct {
 }
 
 func (r *run) newDownloader(l *storedLog) *downloader {
-	id := adminapi.LogID{Cluster: r.next.Cluster, Topic: l.TopicID, Partition: l.Partition}
-	d := &downloader{run: r, previous: *l, id: id}
+	d := &downloader{run: r, previous: *l, id: r.logID(l)}
 	d.startOver()
 	return d
+}
+
+func (r *run) logID(l *storedLog) adminapi.LogID {
+	return adminapi.LogID{Cluster: r.next.Cluster, Topic: l.TopicID, Partition: l.Partition}
 }
 
 // startOver discards what was downloaded, except the prefix files and key runs. No segment may be
@@ -162,25 +165,37 @@ func (d *downloader) describe(ctx context.Context) (adminapi.LogRange, error) {
 		arguments.Last = uint64(l.End.Index)
 	}
 
-	r, err := d.Source.DescribeLog(ctx, AnyNode, arguments)
-	d.node = r.Redirect
-	if err == nil && d.node != AnyNode {
-		r, err = d.Source.DescribeLog(ctx, d.node, arguments)
+	r, node, err := d.describeAtLeader(ctx, arguments)
+	if err != nil {
+		return r, err
 	}
+	d.node = node
 
 	shorter := seglog.Index(r.End) < l.End.Index || batch.Offset(r.HighWatermark) < l.End.Offset
 	lastDiffers := r.LastChecksum != nil && *r.LastChecksum != l.LastChecksum
-	switch {
-	case err != nil:
-		return r, unavailable(err)
-	case r.Deleted:
-		return r, errDeleted
-	case r.Redirect != AnyNode:
-		return r, unavailable(errors.New("the nodes disagree about the leader"))
-	case shorter || lastDiffers:
+	if shorter || lastDiffers {
 		return r, fmt.Errorf("%w: the log no longer has entry %d, which ends at offset %d", ErrDiverged, l.End.Index, l.End.Offset)
 	}
 	return r, nil
+}
+
+// describeAtLeader calls DescribeLog, follows its redirection, and returns the node that has served it.
+func (r *run) describeAtLeader(ctx context.Context, a adminapi.DescribeLogArguments) (_ adminapi.LogRange, node int32, _ error) {
+	described, err := r.Source.DescribeLog(ctx, AnyNode, a)
+	node = described.Redirect
+	if err == nil && node != AnyNode {
+		described, err = r.Source.DescribeLog(ctx, node, a)
+	}
+
+	switch {
+	case err != nil:
+		err = unavailable(err)
+	case described.Deleted:
+		err = errDeleted
+	case described.Redirect != AnyNode:
+		err = unavailable(errors.New("the nodes disagree about the leader"))
+	}
+	return described, node, err
 }
 
 // startsSegment reports whether the last segment starts with an entry.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -100,6 +101,9 @@ type storedLog struct {
 	Prefix storedPrefix `json:"prefix,omitzero"`
 	// Keys reach as far as the segments' snapshots need, and may reach beyond End.
 	Keys storedKeys `json:"keys,omitzero"`
+	// Shares has the positions of the partition's share groups, from before the run of AsOf downloaded
+	// any records.
+	Shares []adminapi.SharePosition `json:"shares,omitempty"`
 }
 
 // logNeededFrom returns the offset from which only the segments have the records.

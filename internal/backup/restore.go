@@ -87,6 +87,8 @@ type Restored struct {
 	// InheritedSettings are the old nodes' settings that keep data for longer than the defaults, which
 	// they replace in the new cluster.
 	InheritedSettings map[string]string `json:"inherited_configs,omitempty"`
+	// HasDeliveries is false below cluster version 6, where share groups resume from their start offsets.
+	HasDeliveries bool `json:"-"`
 }
 
 // HandedOverTopic is a topic that was read-only when it was backed up.
@@ -158,6 +160,7 @@ func Restore(ctx context.Context, o RestoreOptions) (result Restored, err error)
 	}
 
 	result = Restored{Lowered: []LoweredOffset{}, Skipped: []SkippedRecords{}, DroppedSettings: []int32{}}
+	result.HasDeliveries = r.state.View().Version() >= metadata.Version6
 	o.Progress.TotalPartitions.Store(int64(len(r.manifest.Logs)))
 	o.Progress.TotalBytes.Store(r.bytesToRead())
 	if o.SkipCorrupt {
@@ -382,6 +385,7 @@ func (r *restorer) replay(ctx context.Context, l *storedLog, v logVisitor) error
 	if err := r.recommit(commits); err != nil {
 		return err
 	}
+	commits.advanceShares()
 
 	// The lock also covers Random.
 	r.mu.Lock()

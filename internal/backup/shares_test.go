@@ -91,7 +91,7 @@ func startShareNode(t *testing.T) *testNode {
 	return n
 }
 
-func TestRestoredShareGroupResumesFromItsReportedOffset(t *testing.T) {
+func TestRestoredShareGroupResumesUnderANewStateID(t *testing.T) {
 	n, disk := startShareNode(t), memfs.New()
 	before := n.sharePosition()
 	n.backUp(disk)
@@ -105,9 +105,8 @@ func TestRestoredShareGroupResumesFromItsReportedOffset(t *testing.T) {
 			t.Errorf("moved offsets = %v and %v, want none", r.Lowered, r.Raised)
 		}
 
-		// The partition reports every 30 s, so on a slow machine the coordinator may have had 20.
-		if first := restored.work(39); first != 5 && first != 20 {
-			t.Errorf("the first record has offset %d, want 5", first)
+		if first := restored.work(39); first != 20 {
+			t.Errorf("the first record has offset %d, want 20", first)
 		}
 		ids[restored.sharePosition().ID] = true
 	}

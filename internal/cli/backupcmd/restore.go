@@ -43,8 +43,9 @@ What may be lost
   Records, commits and topic changes from after the start of the last backup run. New records reuse
   the offsets of lost ones, and consumer groups read again what they processed after that time. A
   committed offset beyond the end of its log is lowered to that end and listed. The same applies to
-  the start offsets of share groups, which are up to 30 s older than the backup. Share groups get all
-  later records again, even accepted ones, with a delivery count of 1.
+  share groups, which get the records again that they finished after that time. A backup of a cluster
+  below version 6 has only their start offsets, which are up to 30 s older. They then get all later
+  records again, even accepted ones, with a delivery count of 1.
 
   With --skip-corrupt, the listed records: a partition keeps only its newest run of intact segment
   files, and restarts at offset 0 if it has none. A committed offset among the records that are lost
@@ -184,9 +185,13 @@ func restore(ctx context.Context, env cmdutil.Env, o backup.RestoreOptions, asJS
 	}
 	lines = appendList(lines, "These settings of the old nodes keep data for longer, and replace the defaults after a restore:", inherited)
 	if r.ClusterID != nil {
+		shares := "Share groups get the records again that they finished after the start of the last backup run."
+		if !r.HasDeliveries {
+			shares = "Share groups resume from a start offset up to 30 s older than the backup, and get all later records again, even accepted ones."
+		}
 		lines = append(lines,
 			"New records reuse the offsets after the end of the backup, and consumer groups read again what they processed since.",
-			"Share groups resume from a start offset up to 30 s older than the backup, and get all later records again, even accepted ones.",
+			shares,
 			"Next:",
 			"  1. Stop the old cluster's nodes, and all producers and consumers.",
 			"  2. Run `oncemq serve --data "+o.Data+"` with the old static settings. A backup of release 0.2.0 or earlier lacks",

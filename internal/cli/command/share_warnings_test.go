@@ -146,7 +146,7 @@ func TestRestoreSaysWhereShareGroupsResume(t *testing.T) {
 		if err := runIn(q.Context(), cmdutil.Env{Out: &out, Err: &out, Now: time.Now}, "restore", dir, "--data", q.TempDir()); err != nil {
 			q.Fatal(err)
 		}
-		if err := matchAll("restore", out.String(), "Share groups resume .* 30 s older .* even accepted ones"); err != nil {
+		if err := matchAll("restore", out.String(), "Share groups get the records again that they finished after"); err != nil {
 			q.Error(err)
 		}
 	})

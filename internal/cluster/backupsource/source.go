@@ -82,6 +82,9 @@ func (s *Source) DescribeLog(ctx context.Context, a adminapi.DescribeLogArgument
 	if leader := s.cfg.Leaders.Leadership(placed).Leader; leader > 0 && leader != s.cfg.Dir.NodeID() {
 		return adminapi.LogRange{Redirect: leader}, nil
 	}
+	if a.SharesAfter != nil {
+		return s.describeShares(ctx, a.LogID, a.SharesAfter)
+	}
 	return s.describeLocal(ctx, a)
 }
 

@@ -9,6 +9,8 @@ import (
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
 // CommitSet reads the committed offsets from the records of __consumer_offsets without a
@@ -121,6 +123,26 @@ func (c *Commits) apply(group string, r Record) {
 		c.byGroup[group] = value
 	default: // committed for another topic of the same name
 		delete(c.byGroup, group)
+	}
+}
+
+// AdvancePositions gives each position the start offset and the deliveries that its partition has under
+// its state ID. If find has none, as for a group that was reset or has given way, the position is the whole
+// state. Only ReplaceStateIDs and Clamp write the result.
+func (c *Commits) AdvancePositions(find func(share.StateID) (_ share.Position, found bool)) {
+	for _, name := range slices.Sorted(maps.Keys(c.byGroup)) {
+		value := c.byGroup[name]
+		state := shareStateOf(&value)
+		p, found := find(state.ID)
+		if !found {
+			continue
+		}
+
+		dropDeliveries(&value)
+		value.Offset = int64(p.Start)
+		state.Deliveries = p.Deliveries
+		state.store(&value)
+		c.byGroup[name] = value
 	}
 }
 

@@ -65,6 +65,9 @@ type DescribeLogArguments struct {
 	// CleanPoint and TombstoneFloor are those of the compacted prefix that the caller has, or 0.
 	CleanPoint     int64 `json:"clean_point,omitempty"`
 	TombstoneFloor int64 `json:"floor,omitempty"`
+	// SharesAfter asks for LogRange.Shares instead of the range. It is the last state ID that the caller
+	// has, or 16 zero bytes. It needs cluster version 6.
+	SharesAfter []byte `json:"shares_after,omitempty"`
 }
 
 // LogRange describes a partition's log as of a time after the call.
@@ -91,6 +94,17 @@ type LogRange struct {
 	// Keys is the encoded manifest of the leader's key runs, if it has written any. The node keeps them
 	// like the files of Prefix. A snapshot that is written after the call may need later ones.
 	Keys []byte `json:"keys,omitempty"`
+	// Shares has the next share groups after SharesAfter, ascending by state ID. It is empty only if there
+	// are no more.
+	Shares []SharePosition `json:"shares,omitempty"`
+}
+
+// SharePosition is the share.Position of a group in a partition's committed state. The manifest of a
+// backup stores it in this form.
+type SharePosition struct {
+	ID         []byte `json:"state_id"`
+	Start      int64  `json:"start"`
+	Deliveries []byte `json:"deliveries,omitempty"`
 }
 
 // ReadLogArguments are the arguments of ReadLog.

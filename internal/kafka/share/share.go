@@ -45,8 +45,8 @@ type Position struct {
 	ID StateID
 	// Start is the start offset: all records below it are finished.
 	Start batch.Offset
-	// Deliveries is what the group has done from Start on in the source of a mirror. The coordinator
-	// keeps it until the partition has taken it into its log. It needs cluster version 6.
+	// Deliveries is what the group has done from Start on in the source of a mirror or a backup. The
+	// coordinator keeps it until the partition has taken it into its log. It needs cluster version 6.
 	Deliveries Deliveries
 }
 
