@@ -208,7 +208,7 @@ func await[T any](request func(done func(T, error))) result[T] {
 // join has the group billing join partition 0.
 func (w *world) join() result[share.Position] {
 	return await(func(done func(share.Position, error)) {
-		w.host(0).Join("billing", func(p share.Position, _ bool, err error) { done(p, err) })
+		w.host(0).Join("billing", func(r share.Reported, err error) { done(r.Position, err) })
 	})
 }
 

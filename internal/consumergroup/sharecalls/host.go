@@ -24,11 +24,6 @@ type host struct {
 	view   *metadata.View
 	broker *settings.Values
 	cached map[cacheKey]share.Settings
-
-	// earlier has the groups with settings.EarlierShareDefaults among those that have joined. A group
-	// gets no records before that, so a wrong guess until then has no effect.
-	mu      sync.Mutex
-	earlier map[string]bool
 }
 
 type cacheKey struct {
@@ -38,11 +33,11 @@ type cacheKey struct {
 
 // Host implements node.ShareGroups.
 func (s *Service) Host(p metadata.PartitionID) sharequeue.Host {
-	return &host{Service: s, served: p, cached: map[cacheKey]share.Settings{}, earlier: map[string]bool{}}
+	return &host{Service: s, served: p, cached: map[cacheKey]share.Settings{}}
 }
 
 // Settings implements sharequeue.Host. It parses a group's settings again only after a change.
-func (h *host) Settings(group string) share.Settings {
+func (h *host) Settings(group string, defaults settings.ShareDefaults) share.Settings {
 	view := h.parts.Node.Topics()
 	broker := h.parts.Node.EffectiveSettings()
 	if view != h.view || broker != h.broker || len(h.cached) > 2*share.GroupsPerPartition {
@@ -51,34 +46,13 @@ func (h *host) Settings(group string) share.Settings {
 		clear(h.cached)
 	}
 
-	key := cacheKey{group, h.defaultsOf(group)}
+	key := cacheKey{group, defaults}
 	found, ok := h.cached[key]
 	if !ok {
-		found = share.ConfigOf(broker, view.ShareSettings(group, key.defaults)).Settings
+		found = share.ConfigOf(broker, view.ShareSettings(group, defaults)).Settings
 		h.cached[key] = found
 	}
 	return found
-}
-
-func (h *host) defaultsOf(group string) settings.ShareDefaults {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.earlier[group] {
-		return settings.EarlierShareDefaults
-	}
-	return settings.CurrentShareDefaults
-}
-
-// noteDefaults keeps what a coordinator's reply says about a group's defaults.
-func (h *host) noteDefaults(group string, op leadercall.Op, r reply) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	switch {
-	case !r.position.Exists(), r.defaults == settings.CurrentShareDefaults:
-		delete(h.earlier, group)
-	case op == opJoin:
-		h.earlier[group] = true
-	}
 }
 
 // Count implements sharequeue.Host.

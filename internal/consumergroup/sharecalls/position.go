@@ -18,10 +18,10 @@ import (
 var errOtherOffsetsTopic = errors.New("the nodes disagree about which topic is " + metadata.OffsetsTopic)
 
 // Join implements sharequeue.Host.
-func (h *host) Join(group string, done func(share.Position, bool, error)) {
+func (h *host) Join(group string, done func(share.Reported, error)) {
 	work := func(ctx context.Context) (reply, error) { return h.join(ctx, group) }
-	h.startCall(opJoin, group, "share group cannot join a partition; its fetches wait", work, func(r reply, err error) {
-		done(r.position, r.parked, err)
+	h.startCall(group, "share group cannot join a partition; its fetches wait", work, func(r reply, err error) {
+		done(share.Reported{Position: r.position, Parked: r.parked, Defaults: r.defaults}, err)
 	})
 }
 
@@ -46,15 +46,13 @@ func (h *host) report(op leadercall.Op, group string, p share.Position, done fun
 	work := func(ctx context.Context) (reply, error) {
 		return h.call(ctx, request{op: op, group: group, position: p})
 	}
-	h.startCall(op, group, "failed to report a share group's start offset; retrying later", work, done)
+	h.startCall(group, "failed to report a share group's start offset; retrying later", work, done)
 }
 
-func (h *host) startCall(op leadercall.Op, group, failure string, work func(context.Context) (reply, error), done func(reply, error)) {
+func (h *host) startCall(group, failure string, work func(context.Context) (reply, error), done func(reply, error)) {
 	start(h.Service, callTimeout, work, func(r reply, err error) {
 		if err != nil {
 			h.warn(failure, group, "error", err)
-		} else {
-			h.noteDefaults(group, op, r)
 		}
 
 		if r.position.Exists() {

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -179,8 +180,8 @@ func TestRepeatedFailuresAreLoggedWithARateLimit(t *testing.T) {
 
 func TestSettingsFollowTheMetadataWithoutAllocating(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		host := w.host(0)
-		if got := host.Settings("billing").DeliveryLimit; got != 5 {
+		host, defaults := w.host(0), settings.EarlierShareDefaults
+		if got := host.Settings("billing", defaults).DeliveryLimit; got != 5 {
 			t.Errorf("default delivery limit = %d, want 5", got)
 		}
 
@@ -189,10 +190,10 @@ func TestSettingsFollowTheMetadataWithoutAllocating(t *testing.T) {
 			w.configure(resetSetting, "by_duration:PT1H")
 			w.views[1] = w.state.View()
 		})
-		if own, other := host.Settings("billing").DeliveryLimit, host.Settings("other").DeliveryLimit; own != 3 || other != 5 {
+		if own, other := host.Settings("billing", defaults).DeliveryLimit, host.Settings("other", defaults).DeliveryLimit; own != 3 || other != 5 {
 			t.Errorf("delivery limits = %d and %d, want 3 and 5", own, other)
 		}
-		if n := testing.AllocsPerRun(100, func() { host.Settings("billing") }); n > 0 {
+		if n := testing.AllocsPerRun(100, func() { host.Settings("billing", defaults) }); n > 0 {
 			t.Errorf("Settings allocates %v times", n)
 		}
 	})
@@ -223,7 +224,7 @@ func TestGroupParksOnlyFromClusterVersion5(t *testing.T) {
 		for _, reset := range []string{"latest", "by_duration:PT1H"} {
 			w.set(func() { w.configure("share.auto.offset.reset", reset) })
 			got := await(func(done func(bool, error)) {
-				w.host(0).Join("billing", func(_ share.Position, parked bool, err error) { done(parked, err) })
+				w.host(0).Join("billing", func(r share.Reported, err error) { done(r.Parked, err) })
 			})
 			if got.err != nil || !got.value {
 				t.Errorf("join with %s: %+v, want a parked position", reset, got)

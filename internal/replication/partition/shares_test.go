@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
@@ -21,12 +22,12 @@ func (h *testHost) Shares() sharequeue.Host { return &h.shares }
 
 var testPosition = share.Position{ID: share.StateID{1}}
 
-func (*testShareHost) Settings(string) share.Settings {
+func (*testShareHost) Settings(string, settings.ShareDefaults) share.Settings {
 	return share.Settings{LockDuration: 30 * time.Second, DeliveryLimit: 5, MaxLocks: 2000}
 }
 
-func (*testShareHost) Join(_ string, done func(share.Position, bool, error)) {
-	done(testPosition, false, nil)
+func (*testShareHost) Join(_ string, done func(share.Reported, error)) {
+	done(share.Reported{Position: testPosition}, nil)
 }
 
 func (h *testShareHost) Report(_ string, p share.Position, done func(share.Position, error)) {

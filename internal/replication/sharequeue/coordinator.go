@@ -12,6 +12,9 @@ import (
 // only at the coordinator, which it may because the group is empty. Every session that comes later
 // makes the leader call the coordinator, and the leader then finds another ID and starts anew.
 //
+// Only a join confirms a session, because only its reply has the group's defaults. A new state ID may
+// belong to a new group of the same name, so all sessions need a join after it.
+//
 // IDs have no order, so a late reply could undo a newer one. A queue therefore has one call in
 // flight, and the replies to a closed Leader are dropped.
 
@@ -20,7 +23,8 @@ const joinPause = 200 * time.Millisecond
 
 // calls tracks a queue's calls to the group coordinator.
 type calls struct {
-	// started counts the calls, and confirmed is the number of the last one that returned a position.
+	// started counts the calls, and confirmed is the number of the last join that returned the current
+	// state ID, or 0.
 	started, confirmed uint64
 	inFlight           bool
 	reportDue          bool
@@ -77,10 +81,16 @@ func (q *queue) startCall() {
 }
 
 // takeJoin, takeReport and takePark take the coordinator's replies, on any goroutine.
-func (q *queue) takeJoin(p share.Position, parked bool, err error) {
+func (q *queue) takeJoin(r share.Reported, err error) {
 	q.post(func(now time.Time) {
-		q.calls.place.returning = parked
-		q.endCall(now, p, err)
+		q.calls.place.returning = r.Parked
+		if !q.endCall(now, r.Position, err) {
+			return
+		}
+
+		q.defaults = r.Defaults
+		q.loadSettings(now)
+		q.calls.confirmed = q.calls.started
 	})
 }
 
@@ -102,8 +112,6 @@ func (q *queue) endCall(now time.Time, p share.Position, err error) bool {
 		q.calls.notBefore = now.Add(joinPause)
 		return false
 	}
-
-	q.calls.confirmed = q.calls.started
 	return true
 }
 
@@ -149,6 +157,7 @@ func (q *queue) replaceState(p share.Position) bool {
 
 	q.dropLocks()
 	q.group = nil
+	q.calls.confirmed = 0
 
 	if p.Exists() {
 		// If the log has lost records of the deliveries, new records will reuse their offsets.

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
@@ -28,6 +29,44 @@ func TestNewSessionWaitsForACallThatBeganAfterIt(t *testing.T) {
 	f.reply()
 	f.want(newcomer, "offsets 40-44 (attempt 1)")
 	f.wantAck(share.ErrNotLocked, sessionID(1), ack(share.Accept, offsets(0, 4)))
+}
+
+// Only a group with the current defaults stops at the last stable offset.
+func TestReportConfirmsNoSession(t *testing.T) {
+	f := newFixture(t)
+	f.defaults = settings.CurrentShareDefaults
+	f.observe(func(l *Log) { l.LastStable = 7 })
+	f.want(f.fetch(sessionID(1), upTo(5)), "offsets 0-4 (attempt 1)")
+	f.failOver()
+
+	// The new leader's join fails, and the fetch has ended before its first report.
+	f.callErr = errTest
+	impatient := newFetch(sessionID(2), upTo(10))
+	impatient.MaxWait = 0
+	f.want(f.start(impatient), nothing)
+	f.callErr = nil
+	f.advance(time.Second)
+	f.step(f.leader.Maintain)
+
+	f.want(f.fetch(sessionID(2), upTo(10)), "offsets 0-4 (attempt 2), offsets 5-6 (attempt 1)")
+}
+
+func TestSessionGetsTheDefaultsOfARecreatedGroup(t *testing.T) {
+	for after, want := range map[settings.ShareDefaults]string{
+		settings.EarlierShareDefaults: "offsets 0-9 (attempt 1)",
+		settings.CurrentShareDefaults: "offsets 0-6 (attempt 1)",
+	} {
+		f := newFixture(t)
+		if after == settings.EarlierShareDefaults {
+			f.defaults = settings.CurrentShareDefaults
+		}
+		f.observe(func(l *Log) { l.LastStable = 7 })
+		f.fetch(sessionID(1), upTo(5))
+
+		f.position, f.defaults = share.Position{ID: share.StateID{2}}, after
+		f.step(f.leader.Maintain)
+		f.want(f.fetch(sessionID(1), upTo(10)), want)
+	}
 }
 
 func TestSessionJoinsAgainWhenItAddsThePartitionAgain(t *testing.T) {

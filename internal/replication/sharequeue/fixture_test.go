@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/sharestate"
@@ -40,6 +41,7 @@ type fixture struct {
 
 	// position is what the coordinator stores. While holdCalls is set, the replies wait in calls.
 	position  share.Position
+	defaults  settings.ShareDefaults
 	callErr   error
 	holdCalls bool
 	calls     []func()
@@ -113,11 +115,16 @@ func (f *fixture) failOver() {
 	f.leader = NewLeader(Config{Partition: f, Host: f, Logger: logger, State: &f.committed, Log: f.log})
 }
 
-func (f *fixture) Committed() *sharestate.State   { return &f.committed }
-func (f *fixture) MetadataStale() bool            { return f.stale }
-func (f *fixture) ClaimSpace(int) bool            { return !f.full }
-func (f *fixture) Post(task func(time.Time))      { f.tasks = append(f.tasks, task) }
-func (f *fixture) Settings(string) share.Settings { return f.settings }
+func (f *fixture) Committed() *sharestate.State { return &f.committed }
+func (f *fixture) MetadataStale() bool          { return f.stale }
+func (f *fixture) ClaimSpace(int) bool          { return !f.full }
+func (f *fixture) Post(task func(time.Time))    { f.tasks = append(f.tasks, task) }
+
+func (f *fixture) Settings(_ string, defaults settings.ShareDefaults) share.Settings {
+	s := f.settings
+	s.ReadCommitted = s.ReadCommitted || defaults == settings.CurrentShareDefaults
+	return s
+}
 
 func (f *fixture) Count(_ string, o share.Outcome, records int64) { f.counts[o] += records }
 
@@ -134,9 +141,11 @@ func (f *fixture) Propose(frame sharestate.Frame, committed func(time.Time)) {
 	f.frames++
 }
 
-func (f *fixture) Join(group string, done func(share.Position, bool, error)) {
-	parked := f.parked[group].Exists()
-	f.callFor(group, func(p share.Position, err error) { done(p, parked, err) })
+func (f *fixture) Join(group string, done func(share.Reported, error)) {
+	parked, defaults := f.parked[group].Exists(), f.defaults
+	f.callFor(group, func(p share.Position, err error) {
+		done(share.Reported{Position: p, Parked: parked, Defaults: defaults}, err)
+	})
 }
 
 // callFor replies with the coordinator's position for a group.

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/sharestate"
 )
@@ -13,6 +14,8 @@ type queue struct {
 	leader   *Leader
 	name     string
 	settings share.Settings // as of the latest step
+	// defaults are those of the latest join. No session gets records without one.
+	defaults settings.ShareDefaults
 	// group includes the changes that are not proposed yet, and counts no unsent delivery. It is nil
 	// while the coordinator has not given the group a position.
 	group *sharestate.Group
@@ -73,14 +76,17 @@ func (q *queue) touch(now time.Time) {
 	q.touched = true
 	q.leader.touched = append(q.leader.touched, q)
 
+	q.loadSettings(now)
+	q.expireLocks(now)
+	q.finishDeleted()
+}
+
+func (q *queue) loadSettings(now time.Time) {
 	backoff := q.settings.Backoff
-	q.settings = q.leader.host.Settings(q.name)
+	q.settings = q.leader.host.Settings(q.name, q.defaults)
 	if q.settings.Backoff != backoff {
 		q.restartDelays(now)
 	}
-
-	q.expireLocks(now)
-	q.finishDeleted()
 }
 
 // post runs a task in a later step. It may be called on any goroutine.

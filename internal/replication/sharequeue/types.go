@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/gaps"
@@ -132,12 +133,12 @@ type Acknowledgment struct {
 // Host is the node, as the share groups of one partition see it. No method may block. Each calls its
 // function exactly once, within some seconds and on any goroutine, and that function does not block.
 type Host interface {
-	// Settings returns a group's current settings. It is called for every request.
-	Settings(group string) share.Settings
-	// Join returns the coordinator's committed position for the group. If there is none and a member
-	// subscribes to the topic, it stores one by share.auto.offset.reset. parked means that the position
-	// has been parked before, so the group may have given way.
-	Join(group string, done func(_ share.Position, parked bool, _ error))
+	// Settings returns the current settings of a group with these defaults. It is called for every request.
+	Settings(group string, defaults settings.ShareDefaults) share.Settings
+	// Join returns the coordinator's committed position for the group, and the group's defaults. If there
+	// is no position and a member subscribes to the topic, it stores one by share.auto.offset.reset. Parked
+	// means that the position has been parked before, so the group may have given way.
+	Join(group string, done func(share.Reported, error))
 	// Report passes the group's committed position to the coordinator, and returns the one that the
 	// coordinator has afterward. It never stores a new state ID.
 	Report(group string, p share.Position, done func(share.Position, error))

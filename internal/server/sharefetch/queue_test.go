@@ -190,14 +190,14 @@ func (q *queue) runStep() {
 
 // The methods of sharequeue.Host.
 
-func (q *queue) Settings(group string) share.Settings {
-	return share.ConfigOf(new(settings.Defaults()), q.node.Topics().ShareSettings(group, settings.EarlierShareDefaults)).Settings
+func (q *queue) Settings(group string, defaults settings.ShareDefaults) share.Settings {
+	return share.ConfigOf(new(settings.Defaults()), q.node.Topics().ShareSettings(group, defaults)).Settings
 }
 
-func (q *queue) Join(group string, done func(share.Position, bool, error)) {
+func (q *queue) Join(group string, done func(share.Reported, error)) {
 	q.joins.Add(1)
 	id := sha256.Sum256([]byte(group))
-	done(share.Position{ID: share.StateID(id[:])}, false, q.joinErr)
+	done(share.Reported{Position: share.Position{ID: share.StateID(id[:])}}, q.joinErr)
 }
 
 func (q *queue) Report(_ string, p share.Position, done func(share.Position, error)) { done(p, nil) }

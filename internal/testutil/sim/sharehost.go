@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
@@ -34,7 +35,9 @@ func (h *host) Shares() sharequeue.Host {
 func (h *shareHost) queue(group string) *shareQueue { return h.member.spec.ledger.shares.queues[group] }
 
 // Settings implements sharequeue.Host.
-func (h *shareHost) Settings(group string) share.Settings { return *h.queue(group).settings }
+func (h *shareHost) Settings(group string, _ settings.ShareDefaults) share.Settings {
+	return *h.queue(group).settings
+}
 
 // Count implements sharequeue.Host.
 func (h *shareHost) Count(_ string, outcome share.Outcome, records int64) {
@@ -42,7 +45,7 @@ func (h *shareHost) Count(_ string, outcome share.Outcome, records int64) {
 }
 
 // Join implements sharequeue.Host.
-func (h *shareHost) Join(group string, done func(share.Position, bool, error)) {
+func (h *shareHost) Join(group string, done func(share.Reported, error)) {
 	w, q := h.world, h.queue(group)
 	high := h.member.partition.Status().HighWatermark
 	proposed := high
@@ -51,7 +54,10 @@ func (h *shareHost) Join(group string, done func(share.Position, bool, error)) {
 	}
 
 	parked := false
-	h.callCoordinator(q, func(p share.Position, err error) { done(p, parked && err == nil, err) }, func() {
+	reply := func(p share.Position, err error) {
+		done(share.Reported{Position: p, Parked: parked && err == nil}, err)
+	}
+	h.callCoordinator(q, reply, func() {
 		parked = q.current != nil && q.current.parked
 		if q.current == nil && (w.healed || w.now >= q.emptyUntil) {
 			w.storeShareOffset(q, proposed, high)
