@@ -36,6 +36,10 @@ var keepAll = map[string]string{"cleanup.policy": "delete", "retention.ms": "-1"
 // deadLetterConfigs make a topic take dead letters, and store each once despite a failover.
 var deadLetterConfigs = merge(settings.QueueKeys("dead-letter-id"), map[string]string{settings.DeadLetterQueueSetting: "true"})
 
+// DeadLetterFlags returns the flags with which `oncemq topic create` or `topic alter` makes a topic take
+// dead letters like one that Create has made.
+func DeadLetterFlags() string { return configFlags(deadLetterConfigs) }
+
 // retryKeyConfigs make a topic drop the second of two concurrent retries.
 var retryKeyConfigs = settings.QueueKeys(headerID)
 

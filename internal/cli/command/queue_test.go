@@ -94,6 +94,24 @@ func describeRecord(r *kgo.Record) string {
 	return strings.Join(words, " ")
 }
 
+// Only a topic that is created with the replication factor -1 grows when nodes join.
+func TestTopicsThatFollowAnotherGrowIfThatOneDoes(t *testing.T) {
+	inQueueTest(t, 1, func(q queueTest) {
+		q.want("topic create fixed --replication-factor 1", 0)
+		for _, source := range []string{"t", "fixed"} {
+			q.want(fmt.Sprintf("topic create like.%s --like %[1]s", source), 0)
+			q.want(fmt.Sprintf("group create %s --share --topic %[1]s", source), 0)
+
+			for _, name := range []string{source, "like." + source, "dlq." + source, "retry." + source} {
+				topic, _ := q.cluster.Broker(1).Node().Topics().ByName(name)
+				if grows, want := topic.Partitions[0].Provisional(), source == "t"; grows != want {
+					q.Errorf("topic %s grows with the cluster: %v, want %v", name, grows, want)
+				}
+			}
+		}
+	})
+}
+
 func TestGroupCreateMakesAQueueAndCanBeRepeated(t *testing.T) {
 	inQueueTest(t, 3, func(q queueTest) {
 		q.want("topic alter t --config min.insync.replicas=3", 0)

@@ -46,7 +46,9 @@ func TestWorkerWarnsOfALastAttempt(t *testing.T) {
 
 func TestUnusableDeadLetterTopicsCauseWarnings(t *testing.T) {
 	inQueueTest(t, 1, func(q queueTest) {
-		const flags = " --config errors.deadletterqueue.group.enable=true --idempotency-keys --config dedup.header=dead-letter-id"
+		const flags = " --config dedup.by=header --config dedup.conflict=drop --config dedup.header=dead-letter-id" +
+			" --config dedup.missing=store --config dedup.scope=partition --config dedup.window.ms=86400000" +
+			" --config errors.deadletterqueue.group.enable=true"
 
 		q.want(setDeadLetterTopic+"dead", 0, `does not begin with "dlq.".* such as dlq.dead\n`, "!topic create")
 		q.want("topic create dead"+flags, 0)
@@ -61,6 +63,14 @@ func TestUnusableDeadLetterTopicsCauseWarnings(t *testing.T) {
 		q.want("topic alter dlq.old"+flags, 0)
 		q.want(setDeadLetterTopic+"dlq.old --config errors.deadletterqueue.copy.record.enable=true", 0, "^altered")
 		q.want(setDeadLetterTopic+"dlq.old", 0, "^altered")
+
+		q.newQueue(2)
+		for _, topic := range []string{"dlq.new", "dlq.old"} {
+			q.want(setDeadLetterTopic+topic, 0, "^altered")
+			q.want("group reset w --topic t --to beginning --execute", 0)
+			q.work("w", "t", 2, kgo.AckReject)
+			q.want("consume "+topic+" -e", 0, "^0\n1\n$")
+		}
 
 		for topic, config := range map[string]string{"dlq.a": "dedup.by=key", "dlq.b": "dedup.by=content", "dlq.c": "cleanup.policy=compact"} {
 			q.want("topic create "+topic+" --config errors.deadletterqueue.group.enable=true --config "+config, 0)

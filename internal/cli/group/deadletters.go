@@ -18,9 +18,6 @@ import (
 
 // This file holds the warnings about a share group's dead letters.
 
-// deadLetterTopicFlags make a topic take dead letters, and store each of them once.
-const deadLetterTopicFlags = "--config " + settings.DeadLetterQueueSetting + "=true --idempotency-keys --config dedup.header=dead-letter-id"
-
 // deadLetterProblems returns why a topic would not take a group's dead letters, by the rules of
 // package deadletter. Nothing else shows that before records fail. It skips the checks whose requests
 // fail.
@@ -37,7 +34,7 @@ func deadLetterProblems(ctx context.Context, c *cmdutil.Connection, group, topic
 
 	names := []string{topic}
 	if errors.Is(c.LookupTopics(ctx, names)[topic].Err, kerr.UnknownTopicOrPartition) {
-		return append(problems, fmt.Sprintf("the dead-letter topic does not exist; run `oncemq topic create %s %s`", topic, deadLetterTopicFlags))
+		return append(problems, fmt.Sprintf("the dead-letter topic does not exist; run `oncemq topic create %s %s`", topic, queue.DeadLetterFlags()))
 	}
 
 	if readsTopic(ctx, c, group, topic) {
@@ -61,7 +58,7 @@ func deadLetterSettingProblems(topic string, configs map[string]string) (problem
 	}
 
 	if !strings.EqualFold(configs[settings.DeadLetterQueueSetting], "true") {
-		flags := deadLetterTopicFlags
+		flags := queue.DeadLetterFlags()
 		if keys.By != settings.KeyByNone { // another header would make the topic forget its keys
 			flags = "--config " + settings.DeadLetterQueueSetting + "=true"
 		}
