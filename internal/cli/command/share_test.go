@@ -308,7 +308,7 @@ func TestWorkerRejectsFlagsThatDoNotApply(t *testing.T) {
 		} {
 			q.want("consume t --share-group w "+flags, exitUsage, reason)
 		}
-		q.want("consume t --exec true", exitUsage, "--exec needs --share-group")
+		q.want("consume t --exec true", exitUsage, "--exec needs --group or --share-group")
 		q.want("consume t --share-group w --exec=", exitUsage, "a command is required")
 		q.want("consume t -f %D", exitUsage, "needs --share-group")
 		q.want("consume missing --share-group w", exitFailure, "topic missing does not exist")

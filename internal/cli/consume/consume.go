@@ -9,8 +9,10 @@
 // commitTracker explains how. initialCounts explains where added partitions start.
 //
 // In a share group, a worker takes the place of the consumer. It gets its records from a
-// shareSource, and heldRecords accepts them under the same conditions. With --exec, worker.execute
-// accepts a record once a program has processed it.
+// shareSource, and heldRecords accepts them under the same conditions.
+//
+// With --exec, an executor passes each record to a program instead, in a group of either kind. The
+// record is committed or accepted once that program has processed it.
 package consume
 
 import (
@@ -137,8 +139,9 @@ Properties
   enable.auto.commit=false with a group is an error.
 
 Consumer groups with a pipe or a socket on stdout
-  - A record is committed only once the reader has read it, and the command waits for that before
-    it exits. A reader that exits early causes exit code 1.
+  - A record is committed once the reader has read it, and the command waits for that before it
+    exits. The reader may not have processed it yet; see --exec. A reader that exits early causes exit
+    code 1.
   - The first 100 records are written one at a time (for up to 3 s), so "| head" takes only what it
     prints. After that, records that the reader has buffered count as read. Use -c to take an exact
     number.
@@ -172,6 +175,8 @@ const consumeExamples = `  # all existing records
   oncemq consume payments -e --schema-registry http://localhost:8081 --key pay-17
   # records since the previous run
   oncemq consume payments --group billing -e
+  # run a command for the group's next two records, in order, and stop if it fails
+  oncemq consume payments --group mailer -c 2 --exec 'echo "receipt for $(cat)"'
   # a worker that runs a command for two records of a queue; without -c, for all until Ctrl-C
   oncemq consume payments --share-group workers -c 2 --exec 'echo "$ONCEMQ_IDEMPOTENCY_KEY: $(cat)"'
   # copy a topic with its settings, partitions and timestamps; if it has dedup.by, the copy drops
@@ -203,6 +208,14 @@ func (o options) interrupted(printed int64) error {
 	return fmt.Errorf("%w after %s", cmdutil.ErrInterrupted, cmdutil.FormatRecords(printed))
 }
 
+// handled says what the command does with a record, for messages.
+func (o options) handled() string {
+	if o.exec != "" {
+		return "processed"
+	}
+	return "printed"
+}
+
 func (o options) committedOnly() bool { return o.Isolation != clientconfig.ReadUncommitted }
 
 // checksTimes reports whether the range applies to the timestamp of each record, as in a search over
@@ -231,7 +244,7 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "consume TOPIC...",
 		Short:             "Print the records of topics",
-		Long:              consumeHelp + shareHelp + cmdutil.ClientHelp,
+		Long:              consumeHelp + shareHelp + execHelp + cmdutil.ClientHelp,
 		Example:           consumeExamples,
 		Args:              cobra.ArbitraryArgs,
 		ValidArgsFunction: cmdutil.CompleteTopics,
@@ -241,7 +254,8 @@ func Command() *cobra.Command {
 	topicsOf := cmdutil.TopicsFlag(cmd, "`TOPIC[,...]` to read, in addition to the arguments; may be repeated")
 	flags.Int32SliceVarP(&o.Partitions, "partition", "p", nil, "read partition `N[,...]` (default: all)")
 	cmd.Flag("partition").DefValue = "" // pflag would print it as []
-	checkGroup, checkShareGroup := groupFlag(cmd, &o.Group), shareGroupFlags(cmd, &o)
+	checkGroup, checkShareGroup := groupFlag(cmd, &o.Group), shareGroupFlag(cmd, &o)
+	checkExec := execFlag(cmd, &o)
 	readRange, readIsolation := rangeFlags(cmd, &o), isolationFlag(cmd, &o.Isolation)
 	readSelection := selectionFlags(cmd, &o.selection)
 	flags.StringVarP(&format, "format", "f", "", "output `FORMAT` of each record")
@@ -269,6 +283,9 @@ func Command() *cobra.Command {
 			run = consumeShared
 			cmdutil.PrintWarnings(cmd, client.Config.ConfigureShareConsumer(&o.Consumer))
 		} else if err := client.Config.ConfigureConsumer(&o.Consumer, startGiven); err != nil {
+			return err
+		}
+		if err := checkExec(); err != nil {
 			return err
 		}
 		if o.exec != "" && !flags.Changed("delimiter") {
@@ -399,6 +416,9 @@ func consume(stop context.Context, env cmdutil.Env, o options) error {
 		return err
 	}
 	if err := run.selector.readKeySources(stop, c.Kafka, o.topics); err != nil {
+		return err
+	}
+	if run.executor, err = newExecutor(stop, env, o, run.selector, c.Kafka); err != nil {
 		return err
 	}
 	run.cluster, run.client = c, c.Kafka

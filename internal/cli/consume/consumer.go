@@ -36,6 +36,7 @@ type consumer struct {
 	client   *kgo.Client
 	prober   *cmdutil.Connection // see finishGaps; nil until needed
 	selector *selector
+	executor *executor // nil without --exec
 	out      *output
 	text     []byte // reused buffer for one formatted record
 	reporter *cmdutil.Reporter
@@ -67,15 +68,20 @@ type consumer struct {
 }
 
 func newConsumer(env cmdutil.Env, o options, n *cmdutil.Reporter) *consumer {
-	c := &consumer{o: o, reporter: n, now: env.Now, started: env.Now(), showProgress: env.OutFile, reading: make(map[topicPartition]*partitionState)}
+	c := &consumer{o: o, reporter: n, now: env.Now, started: env.Now(), reading: make(map[topicPartition]*partitionState)}
 	c.selector = newSelector(o.selection, n, env.Now)
-	if o.Group == "" {
-		c.out = newOutput(env.Out, nil, env.Now)
-		return c
+	c.showProgress = env.OutFile && o.exec == ""
+
+	// The output of a program does not decide what is committed.
+	var pipe cmdutil.PipeState
+	if o.Group != "" && o.exec == "" {
+		pipe = env.OutPipe
+		c.syncOutput = env.OutSync
 	}
-	c.out = newOutput(env.Out, env.OutPipe, env.Now)
-	c.commits = newCommitTracker(c.out)
-	c.syncOutput = env.OutSync
+	c.out = newOutput(env.Out, pipe, env.Now)
+	if o.Group != "" {
+		c.commits = newCommitTracker(c.out)
+	}
 	return c
 }
 
@@ -119,8 +125,12 @@ func (c *consumer) run(stop context.Context) error {
 		if err != nil {
 			return errors.Join(err, c.out.flush())
 		}
+		before := c.printed.records
 		if err := c.handleFetches(stop, fetches); err != nil {
 			return err
+		}
+		if c.executor != nil && c.printed.records > before {
+			_ = c.commit(stop) // so that a crash repeats one record at most; the next commit retries a failure
 		}
 		c.reportProgress()
 		// Flush when no more records are buffered, so that a user who follows the topic sees them
@@ -184,7 +194,11 @@ func (c *consumer) poll(stop context.Context) (kgo.Fetches, error) {
 		ctx, cancel = context.WithTimeout(stop, adminclient.RetryInterval)
 		defer cancel()
 	}
-	fetches := c.client.PollFetches(ctx)
+	limit := 0 // none
+	if c.executor != nil {
+		limit = 1 // a rebalance waits for all records of a poll
+	}
+	fetches := c.client.PollRecords(ctx, limit)
 	for _, e := range fetches.Errors() {
 		session, outside := errors.AsType[*kgo.ErrGroupSession](e.Err)
 		loss, truncated := errors.AsType[*kgo.ErrDataLoss](e.Err)
@@ -260,7 +274,8 @@ func (c *consumer) handleFetches(stop context.Context, fetches kgo.Fetches) erro
 	return nil
 }
 
-// handleRecord advances the read position and prints r if it is in the requested range and matches.
+// handleRecord advances the read position and prints r, or runs the program for it, if it is in the
+// requested range and matches.
 func (c *consumer) handleRecord(stop context.Context, r *kgo.Record) error {
 	partition := topicPartition{Topic: r.Topic, Partition: r.Partition}
 	at, ok := c.reading[partition]
@@ -273,7 +288,12 @@ func (c *consumer) handleRecord(stop context.Context, r *kgo.Record) error {
 	if inRange && !r.Attrs.IsControl() && !c.o.excludes(r) {
 		// This comes first, so that a record at which the run stops does not finish its partition.
 		var err error
-		if found, err = c.selector.examine(stop, r); err != nil {
+		if c.executor != nil {
+			found.matches, err = c.execute(stop, r)
+		} else {
+			found, err = c.selector.examine(stop, r)
+		}
+		if err != nil {
 			if stop.Err() != nil {
 				return nil // run reports the signal
 			}
@@ -291,6 +311,8 @@ func (c *consumer) handleRecord(stop context.Context, r *kgo.Record) error {
 	if found.matches {
 		c.printed.records++
 		c.printed.bytes += int64(len(r.Key) + len(r.Value))
+	}
+	if found.matches && c.executor == nil {
 		c.text = c.o.format.AppendDecoded(c.text[:0], r, found.key, found.value)
 		if err := c.out.print(stop, c.text); err != nil {
 			return err

@@ -47,7 +47,7 @@ func (c *consumer) groupOptions() []kgo.Opt {
 	if c.o.Group == "" {
 		return nil
 	}
-	return []kgo.Opt{
+	opts := []kgo.Opt{
 		kgo.ConsumerGroup(c.o.Group),
 		// Kafka's defaults; members must share one
 		kgo.Balancers(kgo.RangeBalancer(), kgo.CooperativeStickyBalancer()),
@@ -62,11 +62,15 @@ func (c *consumer) groupOptions() []kgo.Opt {
 		kgo.OnPartitionsRevoked(c.revoked),
 		kgo.OnPartitionsLost(c.lost),
 	}
+	if c.o.exec != "" {
+		opts = append(opts, kgo.RebalanceTimeout(execRebalanceTimeout))
+	}
+	return opts
 }
 
 // runInGroup joins the group, reads the assigned partitions, commits and leaves.
 func (c *consumer) runInGroup(stop context.Context, env cmdutil.Env) error {
-	if env.OutReceiptOnly {
+	if env.OutReceiptOnly && c.executor == nil {
 		c.reporter.Printf("warning: stdout is a socket whose reader this command cannot see, so a record is committed " +
 			"once the other end has received it; a reader that exits early skips what it has not read")
 	}
@@ -78,9 +82,8 @@ func (c *consumer) runInGroup(stop context.Context, env cmdutil.Env) error {
 	// A commit that fails is retried by the next one.
 	stopCommits := cmdutil.Every(commitInterval, func() { _ = c.commit(running) }, func() {})
 	// An active reader has no time limit until a signal arrives, and drainMax from then on.
-	reader, cancelReader := context.WithCancel(ctx)
+	reader, cancelReader := c.o.workContext(stop)
 	defer cancelReader()
-	defer context.AfterFunc(stop, func() { time.AfterFunc(drainMax, cancelReader) })()
 	c.out.abandonWrites(reader, env)
 	err := c.run(stop)
 	c.client.AllowRebalance()
@@ -94,7 +97,8 @@ func (c *consumer) runInGroup(stop context.Context, env cmdutil.Env) error {
 	c.release(nil)
 	err = c.outcome(stop, err)
 	if failure != nil {
-		err = errors.Join(err, fmt.Errorf("commit offsets of group %s: %w\nthe last records will be printed again", c.o.Group, adminclient.Simplify(failure)))
+		err = errors.Join(err, fmt.Errorf("commit offsets of group %s: %w\nthe last records will be %s again",
+			c.o.Group, adminclient.Simplify(failure), c.o.handled()))
 	}
 	leaving, cancel := context.WithTimeout(ctx, cmdutil.OptionalTimeout)
 	defer cancel()
@@ -219,7 +223,7 @@ func (c *consumer) revoked(ctx context.Context, client *kgo.Client, partitions m
 		defer cancel()
 		c.out.drain(draining)
 		if err := c.commit(ctx); err != nil {
-			c.reporter.Printf("group %s: the last records may be printed again: %v", c.o.Group, adminclient.Simplify(err))
+			c.reporter.Printf("group %s: the last records may be %s again: %v", c.o.Group, c.o.handled(), adminclient.Simplify(err))
 		}
 	}
 	c.lost(ctx, client, partitions)
@@ -228,7 +232,7 @@ func (c *consumer) revoked(ctx context.Context, client *kgo.Client, partitions m
 // release drops the revoked partitions that were not assigned again.
 func (c *consumer) release(assigned []topicPartition) {
 	if c.commits.release(assigned) {
-		c.reporter.Printf("group %s rebalanced before the last records were read and committed; they will be printed again", c.o.Group)
+		c.reporter.Printf("group %s rebalanced before the last records were read and committed; they will be %s again", c.o.Group, c.o.handled())
 	}
 }
 
@@ -255,7 +259,7 @@ func (c *consumer) handleSessionError(why error) error {
 	case !ok || kafkaErr.Retriable: // reachability reports unreachable brokers
 		return nil
 	case kafkaErr == kerr.UnknownMemberID || kafkaErr == kerr.IllegalGeneration:
-		c.reporter.Printf("this member was removed from group %s; rejoining, and the last records may be printed again", c.o.Group)
+		c.reporter.Printf("this member was removed from group %s; rejoining, and the last records may be %s again", c.o.Group, c.o.handled())
 		return nil
 	case kafkaErr == kerr.InconsistentGroupProtocol:
 		return fmt.Errorf("join group %s: its members are not consumers, or support neither the range nor the cooperative-sticky assignor; use another group", c.o.Group)

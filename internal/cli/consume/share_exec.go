@@ -4,37 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
-	"time"
-
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
 
-const (
-	// execDrainMax replaces drainMax with --exec, since a program may be in the middle of a payment.
-	execDrainMax = 10 * time.Second
-	// failedPlacesMax limits the records that failedRecords can tell apart.
-	failedPlacesMax = 100_000
-)
-
-// prepareProgram does nothing without --exec. It comes before the worker joins, so that a mistake uses
-// up no attempt.
-func (w *worker) prepareProgram(ctx context.Context, client kmsg.Requestor) (err error) {
-	if w.o.exec == "" {
-		return nil
-	}
-
-	w.program = program{command: w.o.exec, stdout: w.env.Out, stderr: w.env.Err}
-	if err := w.program.check(ctx); err != nil {
-		return err
-	}
-	w.keys.client = client
-	w.keys.sources, err = readKeySources(ctx, client, w.o.topics)
-	return err
-}
+// failedPlacesMax limits the records that failedRecords can tell apart.
+const failedPlacesMax = 100_000
 
 // execute is deliver for --exec. It runs the program for each record of a fetch, and renews the locks
 // meanwhile. It accepts a record if the program succeeds, and releases it otherwise.
@@ -45,7 +21,7 @@ func (w *worker) execute(ctx context.Context, f fetched) error {
 	var released []delivery
 	for d, ok := held.peek(); ok && w.failure == nil && ctx.Err() == nil && w.wantsMore(); d, ok = held.peek() {
 		stopRenewing := cmdutil.Every(settleInterval, func() { held.renew(always) }, func() {})
-		err := w.runProgram(ctx, d)
+		_, err := w.executor.run(ctx, d.Record, d.count) // a share group has no filter
 		stopRenewing()
 
 		failed, ran := errors.AsType[programFailure](err)
@@ -71,28 +47,6 @@ func (w *worker) execute(ctx context.Context, f fetched) error {
 	w.account(always, held)
 	w.warnAboutLastAttempts(always, released)
 	return nil
-}
-
-// runProgram runs the program for one record. Any error but a programFailure means that the program
-// has not seen the record.
-func (w *worker) runProgram(ctx context.Context, d delivery) error {
-	found, err := w.selector.tryPatiently(ctx, d.Record)
-	if err != nil {
-		return cmdutil.WithSchemaAdvice(err)
-	}
-	key, err := w.keys.of(ctx, d.Record)
-	if err != nil {
-		return err
-	}
-
-	w.text = w.o.format.AppendDelivered(w.text[:0], d.Record, d.count, found.key, found.value)
-	return w.program.run(ctx, w.text, map[string]string{
-		"ONCEMQ_IDEMPOTENCY_KEY": keyForEnvironment(key),
-		"ONCEMQ_TOPIC":           d.Topic,
-		"ONCEMQ_PARTITION":       strconv.Itoa(int(d.Partition)),
-		"ONCEMQ_OFFSET":          strconv.FormatInt(d.Offset, 10),
-		"ONCEMQ_DELIVERY_COUNT":  strconv.Itoa(int(d.count)),
-	})
 }
 
 // failedRecords are the records whose latest run of the program has failed. A record beyond

@@ -3,7 +3,6 @@ package consume
 import (
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -16,18 +15,6 @@ const shareHelp = `Share groups
   it expects to handle. If the group limits the attempts, a record gets a dead letter or is dropped
   after its last one, and the command warns of that. A failed acknowledgment is reported, and causes
   exit code 1. %D and --json show the delivery count.
-
-  --exec COMMAND runs /bin/sh -c COMMAND for one record at a time, and renews its lock meanwhile. It
-  accepts the record if COMMAND exits with 0, and releases it for another attempt otherwise.
-  - COMMAND gets the value on stdin, without a newline, or else the output of -f, -K, -D or --json. Its
-    environment has ONCEMQ_IDEMPOTENCY_KEY, ONCEMQ_TOPIC, ONCEMQ_PARTITION, ONCEMQ_OFFSET and
-    ONCEMQ_DELIVERY_COUNT. A record can be delivered again, so pass the key on to your provider.
-  - The key is unset if the record has none. One with a NUL byte or more than 32 KiB is replaced by
-    "sha256:" and its hash in hex. A retried record has the key that it had in its first topic.
-  - The exit codes 126 and 127, with which a shell says that it cannot start a program, also end the
-    worker with exit code 1.
-  - -c counts the runs of COMMAND. With -c or -e, the exit code is 1 if a record's last run has failed.
-  - After a signal, COMMAND has 10 s to finish. Then, or at a second signal, it is terminated.
 
   Without --exec, a record is accepted once it is fsynced in the output file, or the reader of a pipe has
   read it. That reader may not have processed it yet.
@@ -53,22 +40,15 @@ var notForShareGroups = []struct {
 	{[]string{"key", "header", "text", "field"}, "no other member would get the records that a filter leaves out; search the topic without a group"},
 }
 
-// shareGroupFlags adds --share-group and --exec. The returned function validates them after the flags
-// are parsed.
-func shareGroupFlags(cmd *cobra.Command, o *options) (check func() error) {
+// shareGroupFlag adds --share-group. The returned function validates it after the flags are parsed.
+func shareGroupFlag(cmd *cobra.Command, o *options) (check func() error) {
 	cmd.Flags().StringVar(&o.shareGroup, "share-group", "", "join share `GROUP` as a worker, and accept each record once it is processed or written")
-	cmd.Flags().StringVar(&o.exec, "exec", "", "with --share-group, run the shell `COMMAND` for each record, and accept the record if that exits with 0")
 	_ = cmd.RegisterFlagCompletionFunc("share-group", func(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
 		return cmdutil.CompleteGroups(cmd, nil, typed)
 	})
 	return func() error {
-		switch {
-		case cmd.Flags().Changed("share-group") && o.shareGroup == "":
+		if cmd.Flags().Changed("share-group") && o.shareGroup == "" {
 			return errors.New("--share-group: a group name is required")
-		case cmd.Flags().Changed("exec") && strings.TrimSpace(o.exec) == "":
-			return errors.New("--exec: a command is required")
-		case o.exec != "" && o.shareGroup == "":
-			return errors.New("--exec needs --share-group")
 		}
 		for _, rule := range notForShareGroups {
 			if err := cmdutil.ExclusiveFlags(cmd, "share-group", rule.flags...); err != nil {

@@ -51,9 +51,8 @@ type worker struct {
 	text     []byte // reused buffer for one formatted record
 
 	// These are used only with --exec.
-	program program
-	keys    keyFinder
-	failed  failedRecords
+	executor *executor
+	failed   failedRecords
 
 	pace       int   // the number of records that the reader is expected to take soon
 	printed    int64 // records, or runs of the program
@@ -86,7 +85,7 @@ func consumeShared(stop context.Context, env cmdutil.Env, o options) error {
 		out:      newOutput(env.Out, env.OutPipe, env.Now),
 		pace:     1,
 	}
-	if err := w.prepareProgram(stop, c.Kafka); err != nil {
+	if w.executor, err = newExecutor(stop, env, o, w.selector, c.Kafka); err != nil {
 		return err
 	}
 
@@ -111,15 +110,13 @@ func consumeShared(stop context.Context, env cmdutil.Env, o options) error {
 
 // run prints records until the requested end, or until stop ends.
 func (w *worker) run(stop context.Context) error {
-	// After a signal, the fetch in flight and the reader have drainMax to finish their records.
-	working, cancel := context.WithCancel(context.WithoutCancel(stop))
+	// After a signal, the fetch in flight and the reader or the program may finish their records.
+	working, cancel := w.o.workContext(stop)
 	defer cancel()
-	deliver, grace := w.deliver, drainMax
-	if w.o.exec != "" {
-		deliver, grace = w.execute, execDrainMax
-		defer context.AfterFunc(w.o.secondSignal, cancel)()
+	deliver := w.deliver
+	if w.executor != nil {
+		deliver = w.execute
 	}
-	defer context.AfterFunc(stop, func() { time.AfterFunc(grace, cancel) })()
 	w.out.abandonWrites(working, w.env)
 
 	w.progress.advance()
@@ -288,11 +285,7 @@ func (w *worker) outcome(stop context.Context, err error) error {
 	}
 
 	if w.unaccepted > 0 {
-		done := "printed"
-		if w.o.exec != "" {
-			done = "processed"
-		}
-		failure := fmt.Errorf("%s %s that may not be accepted, and may be delivered again", done, cmdutil.FormatRecords(w.unaccepted))
+		failure := fmt.Errorf("%s %s that may not be accepted, and may be delivered again", w.o.handled(), cmdutil.FormatRecords(w.unaccepted))
 		if errors.Is(err, adminclient.ErrInterrupted) {
 			return failure
 		}

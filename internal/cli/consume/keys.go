@@ -23,10 +23,10 @@ const environmentKeyMax = 32 << 10
 // usualKeySource applies to a topic that does not name its records by a header or by their keys.
 var usualKeySource = wire.KeySource{By: recordio.ByHeader, Header: "idempotency-key", IgnoreCase: true}
 
-// keyFinder finds the idempotency keys of a worker's records.
+// keyFinder finds the idempotency keys of the records for --exec.
 type keyFinder struct {
 	client kmsg.Requestor
-	// sources has the topics to which the worker subscribes.
+	// sources has the topics that the command reads.
 	sources map[string]wire.KeySource
 }
 
