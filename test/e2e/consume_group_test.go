@@ -41,7 +41,7 @@ func TestGroupCommitsItsStartingOffsets(t *testing.T) {
 		{"-o -1 -e", "-o -1", "a3 a4 b0 b1"},
 		{"-o s@2999-01-01 -e", "-o s@2999-01-01", "a3 a4 b0 b1"},
 		{"-o beginning -c 1", "-o end", "a1 a2 a3 a4 b0 b1"},
-		{"-o 4 -e", "-o 4", "a4"}, // an offset that does not exist yet stays uncommitted
+		{"-o 4 -e", "-o 4", "a4 b0 b1"}, // an offset that does not exist yet stays uncommitted, unless the partition is empty
 	} {
 		topic := createTopic(t, b, 2)
 		consume := func(flags string) []string {

@@ -92,6 +92,118 @@ func TestGroupReadsAnAddedPartitionFromItsStart(t *testing.T) {
 	}
 }
 
+// inBothProtocols runs a test with a function that adds a member to the group g, which reads t.
+func inBothProtocols(t *testing.T, nodes int, test func(q queueTest, join func(...kgo.Opt) *kgo.Client)) {
+	for protocol, options := range map[string][]kgo.Opt{"classic": nil, "consumer": {kgo.ServerSideBalancer()}} {
+		t.Run(protocol, func(t *testing.T) {
+			inQueueTest(t, nodes, func(q queueTest) {
+				test(q, func(more ...kgo.Opt) *kgo.Client {
+					common := []kgo.Opt{kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.MetadataMaxAge(20 * time.Second)}
+					return q.consumer(slices.Concat(common, options, more)...)
+				})
+			})
+		})
+	}
+}
+
+// wantRun checks what a member gets, and closes it after a commit.
+func (q queueTest) wantRun(member *kgo.Client, want ...string) {
+	q.Helper()
+	defer member.Close()
+	if got := q.poll(member); !slices.Equal(got, want) {
+		q.Errorf("the member got %q, want %q", got, want)
+	}
+	if err := member.CommitUncommittedOffsets(q.Context()); err != nil {
+		q.Fatal(err)
+	}
+}
+
+// The partitions have their leaders on different nodes. Partition 2 is empty because it was trimmed.
+func TestGroupSkipsNothingInAPartitionThatWasEmptyAtItsStart(t *testing.T) {
+	inBothProtocols(t, 3, func(q queueTest, join func(...kgo.Opt) *kgo.Client) {
+		q.send(0, "history")
+		q.send(2, "trimmed")
+		q.want("topic trim t --partition 2 --before end --yes", 0)
+		q.wantRun(join())
+
+		q.send(1, "first of 1")
+		q.send(2, "first of 2")
+		q.want("group describe g", 0, `lag 2\n`)
+		q.wantRun(join(), "first of 1", "first of 2")
+
+		q.want("group delete g --topic t", 0, "deleted")
+		q.send(1, "after the deletion of the offsets")
+		q.wantRun(join())
+
+		q.want("group delete g", 0, "deleted")
+		q.send(1, "after the deletion of the group")
+		q.wantRun(join())
+	})
+}
+
+// The broker's commits in the empty partitions must not look like those of an earlier run.
+func TestConsumeAppliesItsOffsetBesideEmptyPartitions(t *testing.T) {
+	inQueueTest(t, 1, func(q queueTest) {
+		q.want("topic alter t --partitions 3", 0)
+		q.send(1, "trimmed")
+		q.want("topic trim t --partition 1 --before end --yes", 0)
+		q.send(2, "history")
+		q.want("consume t -G g -o end -e", 0, "!history")
+	})
+}
+
+// namesMissingTopic makes a member of the classic protocol subscribe to t even before that exists, as
+// the Java client does.
+type namesMissingTopic struct{ kgo.GroupBalancer }
+
+func (b namesMissingTopic) JoinGroupMetadata(_ []string, current map[string][]int32, generation int32) []byte {
+	return b.GroupBalancer.JoinGroupMetadata([]string{"other", "t"}, current, generation)
+}
+
+func TestGroupSkipsNothingInATopicThatIsCreatedLater(t *testing.T) {
+	inBothProtocols(t, 1, func(q queueTest, join func(...kgo.Opt) *kgo.Client) {
+		q.want("topic delete t --yes", 0)
+		q.want("topic create other", 0)
+		member := join(kgo.ConsumeTopics("t", "other"), kgo.Balancers(namesMissingTopic{kgo.RangeBalancer()}))
+		q.poll(member)
+
+		q.want("topic create t -p 1", 0)
+		q.send(0, "first")
+		q.wantRun(member, "first")
+	})
+}
+
+func TestGroupSkipsNothingInARecreatedTopic(t *testing.T) {
+	inBothProtocols(t, 1, func(q queueTest, join func(...kgo.Opt) *kgo.Client) {
+		q.send(0, "history")
+		q.commit("g", 0)
+		q.wantRun(join(), "history")
+
+		// A restart sweeps the offsets of deleted topics.
+		recreate := func(restart bool, values ...string) {
+			q.want("topic delete t --yes", 0)
+			if restart {
+				q.cluster.Restart(1)
+				q.pause(time.Minute)
+			}
+			q.want("topic create t -p 2", 0)
+			q.send(0, values[0])
+			q.send(1, values[1])
+		}
+		for _, restart := range []bool{false, true} {
+			recreate(restart, "a", "b")
+			q.want("group describe g", 0, `lag 2\n`)
+			q.wantRun(join(), "a", "b")
+		}
+
+		for _, deletion := range []string{"group delete g --topic t", "group delete g"} {
+			recreate(true, "c", "d")
+			q.want(deletion, 0, "deleted")
+			q.wantRun(join())
+		}
+	})
+}
+
 func TestAddedPartitionOfAGroupWithoutMembersIsLagAndCanBeReset(t *testing.T) {
 	inQueueTest(t, 1, func(q queueTest) {
 		q.want("topic alter t --partitions 2", 0)

@@ -108,7 +108,7 @@ func (c *initialCounts) annotate(request *kmsg.OffsetCommitRequest) error {
 
 // loadInitialCounts reads the counts from all commits of the group. The client fetches only those of
 // this member's partitions, which may all be added ones.
-func (c *consumer) loadInitialCounts(ctx context.Context) error {
+func (c *consumer) loadInitialCounts(ctx context.Context, l *adminclient.Leaders) error {
 	commits, err := cmdutil.WithRetry(ctx, func(ctx context.Context) (kadm.OffsetResponses, error) {
 		return c.cluster.Admin.FetchOffsets(ctx, c.o.Group)
 	})
@@ -116,8 +116,30 @@ func (c *consumer) loadInitialCounts(ctx context.Context) error {
 		return fmt.Errorf("fetch offsets of group %s: %w", c.o.Group, err)
 	}
 
+	dropLogStarts(ctx, l, commits)
 	c.initial.adopt(commits)
 	return nil
+}
+
+// dropLogStarts removes the commits that may be the broker's own. It commits the start of each empty
+// partition when a group begins, which does not show that the other partitions are added ones.
+func dropLogStarts(ctx context.Context, l *adminclient.Leaders, commits kadm.OffsetResponses) {
+	var bare []topicPartition
+	commits.DeleteFunc(func(commit kadm.OffsetResponse) bool {
+		if commit.LeaderEpoch != noEpoch || commit.Metadata != "" {
+			return false
+		}
+		if commit.At > 0 && l.Topics.Has(commit.Topic) {
+			bare = append(bare, topicPartition{Topic: commit.Topic, Partition: commit.Partition})
+		}
+		return commit.At == 0
+	})
+
+	for at, start := range l.Starts(ctx, bare) {
+		if start.Err == nil && start.Value.Offset == commits[at.Topic][at.Partition].At {
+			delete(commits[at.Topic], at.Partition)
+		}
+	}
 }
 
 // followAdded makes a command without a group read the partitions that are added to its topics,

@@ -200,7 +200,7 @@ func (c *consumer) resume(ctx context.Context, offsets map[string]map[int32]kgo.
 	var starts map[topicPartition]kgo.Offset
 	l, err := topicLeaders(ctx, c.cluster, cmdutil.Env{Now: c.now}, c.o.topics)
 	if err == nil {
-		err = c.loadInitialCounts(ctx)
+		err = c.loadInitialCounts(ctx, l)
 	}
 	if err == nil {
 		starts, err = c.startOffsets(ctx, l, flatten(partitions), committed)

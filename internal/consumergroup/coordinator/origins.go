@@ -1,9 +1,36 @@
 package coordinator
 
 import (
+	"slices"
+
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
+	"github.com/oncemq/oncemq/internal/consumergroup/store"
 	"github.com/oncemq/oncemq/internal/coordination"
 )
+
+// committed returns the offsets of a consumer group. Until the metadata is refreshed, this node may
+// have a topic's predecessor, and would take the group's commits for those of a deleted topic.
+func (s *shard) committed(q OffsetQuery) ([]store.Committed, error) {
+	read := s.groups.Committed
+	if q.Stable {
+		read = s.groups.Stable
+	}
+
+	rows := read(q.Group, q.Partitions)
+	if !s.sweeping.refreshed && slices.ContainsFunc(rows, func(c store.Committed) bool { return c.Added }) {
+		return nil, ErrLoading
+	}
+	return rows, nil
+}
+
+// CommitStarts is store.Store.CommitStarts. The topic IDs must come from this node's Topics.
+func (c *Coordinator) CommitStarts(caller Caller, groupID string, starts []store.Commit) error {
+	_, err := c.commitInSteps(caller, groupID, starts, func(s *shard, step []store.Commit, respond func(rowResults)) {
+		s.groups.CommitStarts(s.now(), groupID, step)
+		respond(rowResults{rows: make([]error, len(step))})
+	})
+	return err
+}
 
 // adoption is the state of store.Store.AdoptGroups on a shard.
 type adoption int

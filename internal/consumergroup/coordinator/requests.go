@@ -108,10 +108,7 @@ func (c *Coordinator) Committed(caller Caller, queries []OffsetQuery) []Result[[
 			if q.Share {
 				return s.shares.Starts(q.Group, q.Partitions, viewTopics{s.view}), nil
 			}
-			if q.Stable {
-				return s.groups.Stable(q.Group, q.Partitions), nil
-			}
-			return s.groups.Committed(q.Group, q.Partitions), nil
+			return s.committed(q)
 		},
 	}).execute(c, caller)
 	results := parts[:0]

@@ -55,6 +55,14 @@ func (t viewTopics) IsMirror(name string) bool {
 	return ok && topic.IsMirror()
 }
 
+func (t viewTopics) IsPromoted(name string) bool {
+	topic, ok := t.view.ByName(name)
+	if ok {
+		_, ok = topic.Promotion()
+	}
+	return ok
+}
+
 // wasMirrorAfter reports whether a topic is a mirror, or was promoted after a time. No consumer can
 // commit in a mirror, so the retention of its offsets must begin at the promotion.
 func (t viewTopics) wasMirrorAfter(name string, at time.Time) bool {

@@ -124,7 +124,7 @@ func (s *Store) expireOffsetsOf(gr *group, expired func(topic string, o timedOff
 
 		// The group must not go back to 0 in a partition that it has read. The added partitions below
 		// this one are older than the expired commit, so their start expires too.
-		if o, ok := gr.origins[p.Topic]; ok && p.Index >= o.partitions {
+		if o, ok := s.originIn(gr, p.Topic); ok && p.Index >= o.partitions && gr.offsets[p.Topic][p.Index].TopicID == o.topic {
 			s.writeOrigin(gr, p.Topic, o.topic, p.Index+1)
 		}
 		s.deleteOffset(gr, p)

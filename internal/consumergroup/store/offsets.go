@@ -5,6 +5,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"sync"
 )
 
 // Partition is a partition of a topic.
@@ -52,6 +53,8 @@ type Committed struct {
 	Unstable bool
 	// Added means that Offset is no commit, but the start of an added partition.
 	Added bool
+	// Unstarted means that members subscribe to the partition, and it has no offset; see CommitStarts.
+	Unstarted bool
 }
 
 // Commit handles OffsetCommit. The result has one error, or nil, per offset. The caller must have
@@ -190,7 +193,8 @@ func (s *Store) MayFetch(m Membership) error {
 // offsets in order if partitions is nil. A share group has none.
 //
 // An added partition has offset 0 until the group commits there. If partitions names it, the caller
-// must check that it exists, since the catalog may be older than the client's metadata.
+// must check that it exists, since the catalog may be older than the client's metadata. Such an entry is
+// valid only if the catalog is at least as new as any that an earlier coordinator has used.
 func (s *Store) Committed(group string, partitions []Partition) []Committed {
 	gr := s.groups[group]
 	if gr.isShare() {
@@ -200,22 +204,31 @@ func (s *Store) Committed(group string, partitions []Partition) []Committed {
 		partitions = append(gr.partitions(), s.added(gr)...)
 		slices.SortFunc(partitions, Partition.compare)
 	}
-	return gr.committed(partitions)
+	return s.committed(gr, partitions)
 }
 
 // committed is Committed for a group that may be nil.
-func (gr *group) committed(partitions []Partition) []Committed {
+func (s *Store) committed(gr *group, partitions []Partition) []Committed {
+	subscribed := sync.OnceValue(func() Subscription { return gr.members.Subscription() })
+
 	all := make([]Committed, len(partitions))
 	for i, p := range partitions {
 		all[i].Partition = p
 		if gr == nil {
 			continue
 		}
-		if o, ok := gr.offsets[p.Topic][p.Index]; ok {
-			all[i].Offset = new(o.Offset)
-		} else if from, reads := gr.origins[p.Topic]; reads && p.Index >= from.partitions {
+
+		// A commit in an earlier topic of the same name stays until the next sweep.
+		o, committed := gr.offsets[p.Topic][p.Index]
+		from, reads := s.originIn(gr, p.Topic)
+		switch {
+		case reads && p.Index >= from.partitions && (!committed || o.TopicID != from.topic):
 			all[i].Offset = new(from.start())
 			all[i].Added = true
+		case committed:
+			all[i].Offset = new(o.Offset)
+		case reads && s.origins.writable:
+			all[i].Unstarted = subscribed().has(p.Topic) && !s.origins.catalog.IsMirror(p.Topic)
 		}
 	}
 	return all
@@ -316,8 +329,8 @@ func (s *Store) Topics() map[Topic]bool {
 	return topics
 }
 
-// DeleteTopicOffsets deletes, in all groups, the committed offsets, pending offsets and origins of
-// deleted topics with exactly these topic IDs.
+// DeleteTopicOffsets deletes, in all groups, the committed and pending offsets of deleted topics with
+// exactly these topic IDs.
 func (s *Store) DeleteTopicOffsets(deleted map[Topic]bool) {
 	for _, gr := range s.sorted() {
 		for _, p := range gr.partitionsWhere(func(topic string, o timedOffset) bool { return deleted[Topic{topic, o.TopicID}] }) {
@@ -326,11 +339,7 @@ func (s *Store) DeleteTopicOffsets(deleted map[Topic]bool) {
 		for _, p := range gr.pendingPartitions() {
 			s.deletePendingWhere(gr, p, func(pending *pendingOffset) bool { return deleted[Topic{p.Topic, pending.TopicID}] })
 		}
-		for _, topic := range gr.originTopics() {
-			if deleted[Topic{topic, gr.origins[topic].topic}] {
-				s.deleteOrigin(gr, topic)
-			}
-		}
+		s.outliveTopics(gr, deleted)
 		s.dropUnused(gr)
 	}
 }

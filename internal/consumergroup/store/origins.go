@@ -18,6 +18,16 @@ import (
 // Suppose that a group begins to read "payments" while that has two partitions. Its origin in the
 // topic is then 2, and partitions 2 and above are added ones. A missing commit alone would not tell:
 // partition 1 may have years of records, and no commit because none has arrived since the group began.
+//
+// If "payments" is created or recreated after the group has subscribed, all its partitions are added
+// ones. So a missing topic has an origin too, with a zero ID, and the origin outlives its topic.
+
+const (
+	// missingOriginsMax limits a group's origins in topics that do not exist.
+	missingOriginsMax = 1000
+	// topicNameMax is the length of the longest name that a topic can have.
+	topicNameMax = 249
+)
 
 // origin says which partitions a topic had when a consumer group began to read it.
 type origin struct {
@@ -25,6 +35,8 @@ type origin struct {
 	partitions int32
 	written    Timestamp
 }
+
+func (o origin) isMissing() bool { return o.topic == [16]byte{} }
 
 // start returns the offset of an added partition without a commit.
 func (o origin) start() Offset { return Offset{TopicID: o.topic, LeaderEpoch: -1} }
@@ -34,6 +46,8 @@ type Catalog interface {
 	// ByName returns a topic's ID and number of partitions, which is 0 if it does not exist.
 	ByName(name string) (id [16]byte, partitions int32)
 	IsMirror(name string) bool
+	// IsPromoted reports whether the topic was a mirror.
+	IsPromoted(name string) bool
 }
 
 // noTopics is the Catalog until SetCatalog.
@@ -41,12 +55,13 @@ type noTopics struct{}
 
 func (noTopics) ByName(string) (id [16]byte, partitions int32) { return id, 0 }
 func (noTopics) IsMirror(string) bool                          { return false }
+func (noTopics) IsPromoted(string) bool                        { return false }
 
 // origins is the state that the origins of all groups share.
 type origins struct {
 	catalog  Catalog
 	writable bool // see SetCatalog
-	// waiting has the groups that subscribe to a mirror, or to a topic that the catalog lacks.
+	// waiting has the groups that subscribe to a mirror, and get their origins at its promotion.
 	waiting map[string]struct{}
 }
 
@@ -58,12 +73,40 @@ func (s *Store) SetCatalog(catalog Catalog, writable bool) {
 	s.origins.catalog = catalog
 	s.origins.writable = writable
 
-	// A client can learn of a new topic before its coordinator does.
 	if changed && writable && len(s.origins.waiting) > 0 {
 		for _, name := range slices.Sorted(maps.Keys(s.origins.waiting)) {
 			s.NoteSubscription(name)
 		}
 	}
+}
+
+// originIn returns a group's origin in the topic that has a name in the catalog. If the stored origin
+// is that of an earlier topic, or of none, the result has no partitions. There are two exceptions: a
+// group that has only committed has not subscribed to the name, and the records of a mirror are the
+// history of another cluster.
+func (s *Store) originIn(gr *group, topic string) (origin, bool) {
+	o, stored := gr.origins[topic]
+	if !stored {
+		return o, false
+	}
+
+	catalog := s.origins.catalog
+	switch id, _ := catalog.ByName(topic); {
+	case id == o.topic:
+		return o, true
+	case gr.members == noMembers{}, catalog.IsMirror(topic), catalog.IsPromoted(topic):
+		return origin{}, false
+	default:
+		return origin{topic: id, written: o.written}, true
+	}
+}
+
+// beginTopic stores a group's origin in a topic of the catalog for the first time.
+func (s *Store) beginTopic(gr *group, topic string, id [16]byte, partitions int32) {
+	if o, awaited := s.originIn(gr, topic); awaited {
+		partitions = o.partitions
+	}
+	s.writeOrigin(gr, topic, id, partitions)
 }
 
 // NoteSubscription gives a group an origin in each topic that its members subscribe to. A protocol
@@ -76,13 +119,46 @@ func (s *Store) NoteSubscription(group string) {
 		return
 	}
 
+	room := gr.roomForMissing()
 	for _, topic := range slices.Sorted(maps.Keys(gr.members.Subscription())) {
 		id, partitions := s.origins.catalog.ByName(topic)
+		o, stored := gr.origins[topic]
 		switch {
-		case partitions == 0 || s.origins.catalog.IsMirror(topic):
+		case s.origins.catalog.IsMirror(topic):
 			s.origins.waiting[group] = struct{}{}
-		case gr.origins[topic].topic != id && s.MayGrow(group, originBytes(group, topic)):
-			s.writeOrigin(gr, topic, id, partitions)
+		case stored && (o.topic == id || partitions == 0), len(topic) > topicNameMax:
+		case !s.MayGrow(group, originBytes(group, topic)):
+		case partitions > 0:
+			s.beginTopic(gr, topic, id, partitions)
+		case room > 0:
+			room--
+			s.writeOrigin(gr, topic, id, 0)
+		}
+	}
+}
+
+// roomForMissing returns how many more origins the group may have in topics that do not exist.
+func (gr *group) roomForMissing() int {
+	room := missingOriginsMax
+	for _, o := range gr.origins {
+		if o.isMissing() {
+			room--
+		}
+	}
+	return room
+}
+
+// outliveTopics turns a group's origins in deleted topics into those of missing ones, or deletes them.
+func (s *Store) outliveTopics(gr *group, deleted map[Topic]bool) {
+	room := gr.roomForMissing()
+	for _, topic := range gr.originTopics() {
+		switch o := gr.origins[topic]; {
+		case o.isMissing() || !deleted[Topic{topic, o.topic}]:
+		case room > 0 && gr.members != noMembers{}:
+			room--
+			s.writeOrigin(gr, topic, [16]byte{}, 0)
+		default:
+			s.deleteOrigin(gr, topic)
 		}
 	}
 }
@@ -94,7 +170,7 @@ func (s *Store) noteCommit(gr *group, topic string, o Offset) {
 		return
 	}
 	if id, partitions := s.origins.catalog.ByName(topic); partitions > 0 && id == o.TopicID {
-		s.writeOrigin(gr, topic, id, partitions)
+		s.beginTopic(gr, topic, id, partitions)
 	}
 }
 
@@ -127,9 +203,10 @@ func (s *Store) AdoptGroups(from string, limit int) (next string) {
 
 // added returns, in any order, the added partitions in which a group has no committed offset.
 func (s *Store) added(gr *group) (found []Partition) {
-	for topic, o := range gr.origins {
-		id, partitions := s.origins.catalog.ByName(topic)
-		for index := o.partitions; id == o.topic && index < partitions; index++ {
+	for topic := range gr.origins {
+		o, reads := s.originIn(gr, topic)
+		_, partitions := s.origins.catalog.ByName(topic)
+		for index := o.partitions; reads && index < partitions; index++ {
 			if _, committed := gr.offsets[topic][index]; !committed {
 				found = append(found, Partition{topic, index})
 			}
@@ -146,17 +223,34 @@ func (s *Store) CountAdded(group string) int {
 	return 0
 }
 
+// CommitStarts commits offsets in those of the partitions that are still Unstarted. The caller has
+// found them empty, so a client starts at their end whatever its auto.offset.reset is. Most clients do
+// not commit that position, and would skip to a later end after a restart.
+func (s *Store) CommitStarts(now Time, group string, starts []Commit) {
+	partitions := make([]Partition, len(starts))
+	for i, c := range starts {
+		partitions[i] = c.Partition
+	}
+
+	for i, row := range s.Committed(group, partitions) {
+		if c := starts[i]; row.Unstarted && s.canStore(group, c) {
+			// This must not replace a pending offset, so its counter is the lowest.
+			s.commitOffset(s.groups[group], c.Partition, timedOffset{c.Offset, s.clock.read(now)}, math.MinInt64)
+		}
+	}
+}
+
 // leaveToReset raises the origin above a partition whose offset is about to be deleted. The group
 // would otherwise go back to 0 there. The added partitions below it get a real commit in return.
 func (s *Store) leaveToReset(gr *group, p Partition) error {
-	o, ok := gr.origins[p.Topic]
+	o, ok := s.originIn(gr, p.Topic)
 	if !ok || p.Index < o.partitions {
 		return nil
 	}
 
 	committed := later(gr.lastCommit, Stamped(o.written))
 	for index := o.partitions; index < p.Index; index++ {
-		if _, exists := gr.offsets[p.Topic][index]; exists {
+		if gr.offsets[p.Topic][index].TopicID == o.topic {
 			continue
 		}
 		if !s.fits(gr.name, StateBytesMax) {
@@ -196,7 +290,7 @@ func (s *Store) putOrigin(gr *group, topic string, o origin) {
 		gr.origins = map[string]origin{}
 	}
 	gr.origins[topic] = o
-	s.countTopic(Topic{topic, o.topic}, 1)
+	s.countOrigin(topic, o, 1)
 	s.Account(gr.name, originBytes(gr.name, topic), 0)
 }
 
@@ -205,10 +299,17 @@ func (s *Store) removeOrigin(gr *group, topic string) bool {
 	o, ok := gr.origins[topic]
 	if ok {
 		delete(gr.origins, topic)
-		s.countTopic(Topic{topic, o.topic}, -1)
+		s.countOrigin(topic, o, -1)
 		s.Account(gr.name, -originBytes(gr.name, topic), 0)
 	}
 	return ok
+}
+
+// countOrigin leaves out a missing topic, which every sweep would otherwise take for a deleted one.
+func (s *Store) countOrigin(topic string, o origin, by int) {
+	if !o.isMissing() {
+		s.countTopic(Topic{topic, o.topic}, by)
+	}
 }
 
 // deleteOrigin removes an origin and writes its tombstone.
@@ -261,7 +362,7 @@ func decodeOrigin(r Record) (group, topic string, o origin, err error) {
 	value := kbin.Reader{Src: r.Value}
 	version := value.Int16()
 	o = origin{topic: value.Uuid(), partitions: value.Int32(), written: Timestamp(value.Int64())}
-	if version != originValueVersion || !value.Ok() || len(value.Src) > 0 || o.partitions < 1 {
+	if version != originValueVersion || !value.Ok() || len(value.Src) > 0 || o.partitions < 0 {
 		return "", "", origin{}, fmt.Errorf("decode origin of group %.100q: invalid value or unsupported version %d", group, version)
 	}
 	return group, topic, o, nil

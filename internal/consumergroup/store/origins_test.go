@@ -12,6 +12,7 @@ type oneTopic struct {
 	id         [16]byte
 	partitions int32
 	mirror     bool
+	promoted   bool
 }
 
 func (c oneTopic) ByName(name string) (id [16]byte, partitions int32) {
@@ -21,7 +22,8 @@ func (c oneTopic) ByName(name string) (id [16]byte, partitions int32) {
 	return c.id, c.partitions
 }
 
-func (c oneTopic) IsMirror(string) bool { return c.mirror }
+func (c oneTopic) IsMirror(string) bool   { return c.mirror }
+func (c oneTopic) IsPromoted(string) bool { return c.promoted }
 
 // subscriber stands for members that subscribe to "t".
 type subscriber struct{ noMembers }
@@ -35,6 +37,8 @@ type originTest struct {
 	now   Time
 	topic oneTopic
 	log   []Record
+	// members, if not nil, are those of the group after each load.
+	members Members
 }
 
 const originRetention = 1000
@@ -52,6 +56,9 @@ func (o *originTest) load(log []Record) *Store {
 			o.Fatal(err)
 		}
 	}
+	if o.members != nil {
+		s.Attach("g", o.members)
+	}
 	s.FinishReplay(o.now)
 	s.SetCatalog(o.topic, true)
 	return s
@@ -60,6 +67,18 @@ func (o *originTest) load(log []Record) *Store {
 func (o *originTest) resize(partitions int32) {
 	o.topic.partitions = partitions
 	o.SetCatalog(o.topic, true)
+}
+
+func (o *originTest) subscribe(members Members) {
+	o.members = members
+	o.Attach("g", members)
+	o.NoteSubscription("g")
+}
+
+// replace gives the name to another topic, or to none.
+func (o *originTest) replace(topic oneTopic) {
+	o.topic = topic
+	o.SetCatalog(topic, true)
 }
 
 func (o *originTest) commit(index int32, offset int64) {
@@ -140,19 +159,114 @@ func TestOnlyAddedPartitionsStartAtZero(t *testing.T) {
 	o.wantNothingLeft()
 }
 
-func TestSubscriptionWaitsForAnOrdinaryTopic(t *testing.T) {
-	for name, before := range map[string]oneTopic{"missing": {}, "mirror": {id: [16]byte{8}, partitions: 1, mirror: true}} {
-		t.Run(name, func(t *testing.T) {
-			o := newOriginTest(t, 2)
-			o.SetCatalog(before, true)
-			o.Attach("g", subscriber{})
-			o.NoteSubscription("g")
+func TestSubscriptionWaitsForThePromotionOfAMirror(t *testing.T) {
+	o := newOriginTest(t, 2)
+	o.replace(oneTopic{})
+	o.subscribe(subscriber{})
 
-			o.resize(2)
-			o.resize(3)
-			o.want("2@0")
+	o.replace(oneTopic{id: [16]byte{8}, partitions: 1, mirror: true})
+	o.want("")
+	o.NoteSubscription("g")
+
+	o.replace(oneTopic{id: [16]byte{8}, partitions: 2, promoted: true})
+	o.resize(3)
+	o.want("2@0")
+}
+
+func TestTopicThatIsCreatedAfterTheSubscriptionStartsAtZero(t *testing.T) {
+	o := newOriginTest(t, 2)
+	created := o.topic
+	o.replace(oneTopic{})
+	o.subscribe(subscriber{})
+	if o.want(""); len(o.Topics()) != 0 {
+		t.Errorf("the sweep would look for the topics %v", o.Topics())
+	}
+
+	o.replace(created)
+	o.want("0@0 1@0")
+	o.NoteSubscription("g")
+	o.want("0@0 1@0")
+	o.commit(1, 4)
+	o.want("0@0 1@4")
+}
+
+func TestRecreatedTopicStartsAtZero(t *testing.T) {
+	for _, sweep := range []string{"never", "while it is missing", "after its creation", "after a commit"} {
+		t.Run(sweep, func(t *testing.T) {
+			o := newOriginTest(t, 2)
+			o.subscribe(subscriber{})
+			o.commit(0, 7)
+			deleted := o.Topics()
+			sweepIf := func(when string) {
+				if when == sweep {
+					o.DeleteTopicOffsets(deleted)
+				}
+			}
+
+			o.replace(oneTopic{})
+			sweepIf("while it is missing")
+			o.replace(oneTopic{id: [16]byte{9}, partitions: 2})
+			sweepIf("after its creation")
+			o.want("0@0 1@0")
+
+			o.commit(1, 3)
+			sweepIf("after a commit")
+			o.want("0@0 1@3")
 		})
 	}
+}
+
+// manyNames stands for members that subscribe to more missing topics than a group may remember.
+type manyNames struct{ noMembers }
+
+func (manyNames) Subscription() Subscription {
+	all := Subscription{strings.Repeat("a", topicNameMax+1): {}, "t": {}}
+	for i := range 2 * missingOriginsMax {
+		all[fmt.Sprint("missing", i)] = struct{}{}
+	}
+	return all
+}
+
+func TestOriginsInMissingTopicsAreLimited(t *testing.T) {
+	o := newOriginTest(t, 1)
+	o.subscribe(manyNames{})
+	o.NoteSubscription("g")
+	if got := len(o.TakeRecords()); got != missingOriginsMax+1 {
+		t.Errorf("%d origins were written, want the limit and that of t", got)
+	}
+
+	o.DeleteTopicOffsets(o.Topics())
+	if got := len(o.groups["g"].origins); got != missingOriginsMax {
+		t.Errorf("%d origins after the deletion of t, want %d", got, missingOriginsMax)
+	}
+}
+
+func TestStartIsCommittedOnlyWhereMembersLackAnOffset(t *testing.T) {
+	o := newOriginTest(t, 2)
+	commitStarts := func() {
+		var starts []Commit
+		for index := range int32(2) {
+			starts = append(starts, Commit{Partition: Partition{"t", index}, Offset: Offset{TopicID: o.topic.id, Offset: 3}})
+		}
+		o.CommitStarts(o.now, "g", starts)
+	}
+
+	commitStarts()
+	o.wantNothingLeft()
+	o.commit(0, 7)
+	commitStarts()
+	o.want("0@7")
+
+	o.subscribe(subscriber{})
+	o.SetCatalog(o.topic, false)
+	commitStarts()
+	o.replace(oneTopic{id: o.topic.id, partitions: 2, mirror: true})
+	commitStarts()
+	o.want("0@7")
+
+	o.replace(oneTopic{id: o.topic.id, partitions: 2, promoted: true})
+	commitStarts()
+	o.want("0@7 1@3")
 }
 
 func TestDeletedOffsetOfAnAddedPartitionDoesNotBecomeZero(t *testing.T) {
@@ -197,7 +311,7 @@ func TestOriginExpiresWithTheLastOffset(t *testing.T) {
 	o.wantNothingLeft()
 }
 
-func TestOriginGoesWithItsTopic(t *testing.T) {
+func TestOriginOfAGroupThatOnlyCommitsGoesWithItsTopic(t *testing.T) {
 	o := newOriginTest(t, 1)
 	o.commit(0, 7)
 	deleted := o.Topics()

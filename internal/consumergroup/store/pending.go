@@ -174,8 +174,8 @@ func (s *Store) Stable(group string, partitions []Partition) []Committed {
 	all := s.Committed(group, partitions)
 	for i, p := range partitions {
 		if pending := gr.pending[p]; len(pending) > 0 {
-			all[i].Offset = &Offset{TopicID: pending[len(pending)-1].TopicID, Offset: -1, LeaderEpoch: -1}
-			all[i].Unstable = true
+			unknown := Offset{TopicID: pending[len(pending)-1].TopicID, Offset: -1, LeaderEpoch: -1}
+			all[i] = Committed{Partition: p, Offset: &unknown, Unstable: true}
 		}
 	}
 	return all

@@ -13,8 +13,9 @@ import (
 
 // OffsetFetch handles OffsetFetch v1-10; from v8 a request can name several consumer groups. A
 // partition without a commit has offset -1 and no error, even in an unknown group, or offset 0 if it
-// was added after the group began to read its topic. With require_stable, a partition with a pending
-// offset gets UNSTABLE_OFFSET_COMMIT. From v9 a member of the consumer protocol sends its epoch.
+// was added after the group subscribed to its topic; see also startIfEmpty. With require_stable, a
+// partition with a pending offset gets UNSTABLE_OFFSET_COMMIT. From v9 a member of the consumer protocol
+// sends its epoch.
 func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) error {
 	single := c.Version() < 8
 	if single {
@@ -46,6 +47,7 @@ func (h *Handler) OffsetFetch(c *request.Call, req *kmsg.OffsetFetchRequest) err
 	caller, done := h.readingCallerOf(c)
 	defer done()
 	results := h.currentOffsets(c, caller, &find, listed, queries)
+	h.startIfEmpty(c, find.View, listed, queries, results)
 	for i := range fetches {
 		if f := &fetches[i]; !f.repeated {
 			f.Result, results = results[0], results[1:]
@@ -245,10 +247,14 @@ func (h *Handler) currentOffsets(c *request.Call, caller coordinator.Caller, fin
 		return unconfirmed()
 	}
 	for _, r := range results {
-		for i := range r.Value {
-			if outdated(r.Value[i]) {
-				r.Value[i].Offset = nil
+		for i, o := range r.Value {
+			if !outdated(o) {
+				continue
 			}
+			if topic, ok := find.View.ByName(o.Topic); ok && o.Added && topic.ID != o.Offset.TopicID {
+				return unconfirmed() // the coordinator did not know the topic yet, so the client must ask again
+			}
+			r.Value[i].Offset = nil
 		}
 	}
 	return results
