@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/reclaim"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -162,12 +164,23 @@ func (n *Node) replicaSizes() (sizes []diskspace.Replica) {
 	for slot := range n.localReplicas.Slots() {
 		if replica := slot.Replica(); replica != nil {
 			sizes = append(sizes, diskspace.Replica{
-				Group:  slot.Partition().Group,
-				Topic:  slot.Topic().Name,
-				Bytes:  replica.Size(),
-				Moving: !slot.Partition().Settled(),
+				Group:   slot.Partition().Group,
+				Topic:   slot.Topic().Name,
+				Bytes:   replica.Size(),
+				Copying: n.isCopying(slot.Partition()),
 			})
 		}
 	}
 	return sizes
+}
+
+// isCopying reports whether this node's replica of a partition has yet to become a voter.
+func (n *Node) isCopying(p *metadata.Partition) bool {
+	if p.Settled() {
+		return false
+	}
+
+	placement := p.Placement()
+	own, _ := placement.On(n.NodeID())
+	return !slices.Contains(placement.Voters, own)
 }

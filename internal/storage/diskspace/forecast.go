@@ -33,8 +33,8 @@ type Replica struct {
 	Group uint64 // its Raft group
 	Topic string
 	Bytes int64
-	// Moving means that its partition is being moved or rebuilt, so that a change of size may be a copy.
-	Moving bool
+	// Copying means that it is still being copied from its leader, so that it grows by old records.
+	Copying bool
 }
 
 // Forecast says how a disk is filling.
@@ -129,7 +129,7 @@ func (t *trend) add(now time.Time, room int64, replicas []Replica) Forecast {
 		grown += r.Bytes
 
 		before, known := t.replicas[r.Group]
-		if known && !before.Moving && !r.Moving && r.Bytes != before.Bytes {
+		if known && !before.Copying && !r.Copying && r.Bytes != before.Bytes {
 			t.topic(r.Topic)[slot] += r.Bytes - before.Bytes
 		}
 	}

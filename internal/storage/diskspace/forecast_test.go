@@ -90,10 +90,10 @@ func TestOneTimeChangesDoNotDistortTheRate(t *testing.T) {
 			d.replicas = d.replicas[:1]
 		},
 		"a copied replica": func(d *fillingDisk) {
-			d.replicas[1].Moving = true
+			d.replicas[1].Copying = true
 			d.measure()
 			d.write(1, 200*gib)
-			d.replicas[1].Moving = false
+			d.replicas[1].Copying = false
 		},
 		"an unmeasurable disk": func(d *fillingDisk) {
 			room := d.room
