@@ -108,9 +108,10 @@ func TestPlannedPromotionWaitsUntilNothingIsLeft(t *testing.T) {
 		w.must(err)
 
 		ends := []mirror.PartitionEnd{{Topic: "new"}, {Topic: "pay", Start: 1, End: 4}}
-		if len(steps) > 0 || !slices.Equal(report.Partitions, ends) || !slices.Equal(report.Groups, []string{"billing"}) || len(report.Warnings) > 0 {
+		if len(steps) > 0 || !slices.Equal(report.Partitions, ends) || !slices.Equal(report.Groups, []string{"billing"}) || len(report.Warnings) != 1 {
 			t.Fatalf("with %d steps left, the report is %+v", len(steps), report)
 		}
+		wantText(t, "warnings", fmt.Sprint(report.Warnings), "delete old records even if nobody has processed them: pay; ")
 		standby.wantStates("")
 		standby.wantCopyOf(source, "pay")
 		standby.wantOffsets("billing", "pay/0@4")

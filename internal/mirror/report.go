@@ -69,6 +69,7 @@ func (p *promoter) report(state inspection) Report {
 	}
 	r.addGroups(state)
 	r.addKeyWindows(state, p.cfg.Now())
+	r.addRetention(state)
 	return r
 }
 
@@ -213,6 +214,24 @@ func (r *Report) addGroups(state inspection) {
 
 	if state.groupsErr != nil {
 		r.warn("some groups are unknown: %v", state.groupsErr)
+	}
+}
+
+// addRetention names the mirrors that begin to delete records after their promotion. They have the
+// effective values of their source, and few users have chosen Kafka's default of 7 days.
+func (r *Report) addRetention(state inspection) {
+	var limited []string
+	for _, t := range state.topics {
+		values := state.configs[t.name].Value
+		unlimited := values["retention.ms"] == "-1" && values["retention.bytes"] == "-1"
+		if !unlimited && strings.Contains(values["cleanup.policy"], "delete") {
+			limited = append(limited, t.name)
+		}
+	}
+
+	if len(limited) > 0 {
+		r.warn("once promoted, these topics delete old records even if nobody has processed them: %s; to keep the records, run "+
+			"`oncemq topic alter TOPIC --config retention.ms=-1 --config retention.bytes=-1` after the promotion", strings.Join(limited, ", "))
 	}
 }
 
