@@ -33,7 +33,7 @@ var checks = []struct {
 	{"key-window", checkKeyWindow},
 	{IdempotenceCheck, checkIdempotence},
 	{"sequence-reuse", checkSequenceReuse},
-	{"auto-create", checkAutoCreate},
+	{"retention", checkRetention},
 	{"replicas", checkReplicas},
 	{"min-insync", checkMinInSync},
 	{"dead-letters", checkDeadLetters},
@@ -42,6 +42,9 @@ var checks = []struct {
 	{"cluster-version", checkClusterVersion},
 	{"earlier-defaults", checkEarlierDefaults},
 }
+
+// retiredCheck is the name of a check that release 0.5.0 had, which scripts may still skip.
+const retiredCheck = "auto-create"
 
 // The values of Result.Status.
 const (
@@ -53,7 +56,7 @@ const (
 
 // Result is the outcome of one check.
 type Result struct {
-	Check string `json:"check"` // the name of the check, such as "auto-create"
+	Check string `json:"check"` // the name of the check, such as "replicas"
 	// Status is "ok", "failed" if there is a finding, "not_checked" if there is none but something
 	// could not be examined, or "skipped".
 	Status string `json:"status"`
@@ -100,7 +103,7 @@ func Names() []string {
 // CheckNames returns an error unless each of names is that of a check.
 func CheckNames(names []string) error {
 	for _, name := range names {
-		if !slices.Contains(Names(), name) {
+		if !slices.Contains(Names(), name) && name != retiredCheck {
 			return fmt.Errorf("unknown check %.100q: must be one of %s", name, strings.Join(Names(), ", "))
 		}
 	}

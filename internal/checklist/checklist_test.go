@@ -42,10 +42,11 @@ type cluster struct {
 
 // safeCluster follows the manual. Its topic of payments has once stored records without a key.
 func safeCluster() cluster {
-	const inherited = "min.insync.replicas=1 producer.sequence.reuse=reject dedup.window.ms=86400000 "
+	const inherited = "min.insync.replicas=1 producer.sequence.reuse=reject dedup.window.ms=86400000 " +
+		"cleanup.policy=delete retention.ms=-1 retention.bytes=-1 "
 	s := &Snapshot{Version: 6, ACLs: adminapi.ACLMode{Mode: "enforce", SuperUsers: []string{"User:admin"}}, PaymentsNamed: true}
 	for id := range int32(3) {
-		s.Nodes = append(s.Nodes, Node{ID: id + 1, VersionMax: 6, Configs: configs(inherited + "auto.create.topics.enable=false")})
+		s.Nodes = append(s.Nodes, Node{ID: id + 1, VersionMax: 6, Configs: configs(inherited)})
 	}
 
 	stats := wire.KeyStats{Held: 900, Window: 24 * time.Hour, Totals: &wire.KeyTotals{Unchecked: 2}}
@@ -178,8 +179,26 @@ var judgeCases = map[string]struct {
 	"an older release lacks the setting": {func(c cluster) { delete(c.Nodes[2].Configs.Values, "producer.sequence.reuse") },
 		[]string{"sequence-reuse? node 3: its release does not have producer.sequence.reuse"}},
 
-	"one node creates topics": {func(c cluster) { c.Nodes[2].Configs.set("auto.create.topics.enable=true") },
-		[]string{"auto-create: node 3: auto.create.topics.enable is true"}},
+	"retention deletes payments and the records of a queue": {func(c cluster) {
+		c.payments.Payments = false
+		c.workers.Topics = []string{"receipts"}
+		for i := range c.Topics {
+			c.Topics[i].Configs.set("retention.ms=604800000!")
+		}
+		c.deadLetters.Configs.set("retention.ms=-1 retention.bytes=1000")
+	}, []string{
+		"retention: topic payments: retention.ms is 604800000" + alter + "retention.ms=-1",
+		"retention: topic receipts: retention.ms is 604800000; oncemq topic alter receipts --config retention.ms=-1",
+		"retention: topic dlq.workers: retention.bytes is 1000; oncemq topic alter dlq.workers --config retention.bytes=-1",
+	}},
+	"retention that deletes no payments": {func(c cluster) {
+		c.payments.Configs.set("retention.ms=1000 cleanup.policy=compact")
+		c.receipts.Configs.set("retention.ms=1000")
+	}, nil},
+	"retention on a topic that a queue may read": {func(c cluster) {
+		c.receipts.Configs.set("retention.ms=1000")
+		c.workers.TopicsErr = errDenied
+	}, []string{"retention? group workers: denied"}},
 
 	"too few replicas": {func(c cluster) {
 		c.payments.Replicas = 2
@@ -289,16 +308,16 @@ var judgeCases = map[string]struct {
 	}, nil},
 
 	"a node is down": {func(c cluster) { c.Nodes[1] = Node{ID: 2, Configs: Configs{Err: ErrNodeDown}} },
-		notChecked("node 2: it is down", "sequence-reuse auto-create min-insync cluster-version")},
+		notChecked("node 2: it is down", "sequence-reuse min-insync cluster-version")},
 	"the cluster may not be described": {func(c cluster) { c.Nodes, c.ClusterErr, c.ACLsErr = nil, errDenied, errDenied },
-		notChecked("denied", "sequence-reuse auto-create replicas min-insync security cluster-version earlier-defaults")},
+		notChecked("denied", "sequence-reuse replicas min-insync security cluster-version earlier-defaults")},
 	"topics are hidden": {func(c cluster) { c.TopicsErrs = []error{errDenied} },
-		notChecked("denied", "payment-keys key-settings missing-keys key-window idempotence sequence-reuse replicas min-insync mirrors earlier-defaults")},
+		notChecked("denied", "payment-keys key-settings missing-keys key-window idempotence sequence-reuse retention replicas min-insync mirrors earlier-defaults")},
 	"the settings of topics are unknown": {func(c cluster) {
 		c.payments.Configs = Configs{Err: errDenied}
 		c.receipts.Configs = Configs{Err: errDenied}
 	}, slices.Concat(notChecked("topic payments: denied", "payment-keys"),
-		notChecked("topic payments and 1 more: denied", "key-settings missing-keys key-window idempotence sequence-reuse min-insync earlier-defaults"))},
+		notChecked("topic payments and 1 more: denied", "key-settings missing-keys key-window idempotence sequence-reuse retention min-insync earlier-defaults"))},
 	"the metadata is outdated": {func(c cluster) { c.Outdated = errors.New("old") }, notChecked("old", strings.Join(Names(), " "))},
 	"nothing is known":         {func(c cluster) { *c.Snapshot = Snapshot{Err: errors.New("Kafka")} }, notChecked("Kafka", strings.Join(Names(), " "))},
 }
@@ -318,11 +337,11 @@ func TestJudge(t *testing.T) {
 func TestOptionsSkipChecksAndCompleteCommands(t *testing.T) {
 	c := safeCluster()
 	c.ACLs.Mode = "off"
-	c.Nodes[0].Configs.set("auto.create.topics.enable=true")
+	c.payments.Configs.set("retention.ms=1000")
 	c.MirrorsErr = errDenied
 
-	got := summarize(t, Judge(c.Snapshot, Options{Skip: []string{"auto-create", "mirrors"}, Flags: "--profile standby"}))
-	want := []string{"auto-create skipped", "mirrors skipped", "security: cluster: the ACL mode is off; oncemq acl mode enforce --profile standby"}
+	got := summarize(t, Judge(c.Snapshot, Options{Skip: []string{"retention", "mirrors"}, Flags: "--profile standby"}))
+	want := []string{"retention skipped", "mirrors skipped", "security: cluster: the ACL mode is off; oncemq acl mode enforce --profile standby"}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}

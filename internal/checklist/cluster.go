@@ -43,17 +43,6 @@ func restartWith(line string) string {
 	return "Add `" + line + "` under [broker] in the configuration file of each of these nodes, and restart them one at a time."
 }
 
-func checkAutoCreate(v *verdict, s *Snapshot) {
-	for _, n := range v.nodesWith(s, autoCreateSetting) {
-		if n.Configs.Values[autoCreateSetting] != "false" {
-			v.add(n.subject(), advice{
-				"A producer with a misspelled topic name creates that topic, where no consumer gets its records.",
-				restartWith(autoCreateSetting + " = false"),
-			}, "", autoCreateSetting+" is true")
-		}
-	}
-}
-
 func checkSequenceReuse(v *verdict, s *Snapshot) {
 	const risk = "New records that a faulty client sends with used sequence numbers are acknowledged and lost."
 	const problem = settings.SequenceReuseSetting + " is acknowledge"

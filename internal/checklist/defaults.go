@@ -5,10 +5,11 @@ import (
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
-// safeDefaultsVersion is the cluster version at which settings.EarlierDefaults end.
-const safeDefaultsVersion = 6
+// SafeDefaultsVersion is the cluster version at which settings.EarlierDefaults end.
+const SafeDefaultsVersion = int16(metadata.Version6)
 
 // change is a setting of a topic or group whose default was kept when the cluster was finalized.
 type change struct{ name, kept, current string }
@@ -24,8 +25,8 @@ func checkEarlierDefaults(v *verdict, s *Snapshot) {
 		v.Scope = "nothing"
 		return
 	}
-	if s.Version < safeDefaultsVersion {
-		v.skip(fmt.Sprint("the cluster version is below ", safeDefaultsVersion))
+	if s.Version < SafeDefaultsVersion {
+		v.skip(fmt.Sprint("the cluster version is below ", SafeDefaultsVersion))
 		return
 	}
 

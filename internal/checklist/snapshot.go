@@ -2,6 +2,7 @@ package checklist
 
 import (
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/settings"
@@ -9,15 +10,12 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
-// The settings that the checks name, apart from those that package settings has a constant for.
-const (
-	autoCreateSetting = "auto.create.topics.enable"
-	minInSyncSetting  = "min.insync.replicas"
-)
+// minInSyncSetting has no constant in package settings.
+const minInSyncSetting = "min.insync.replicas"
 
 // The settings that a Snapshot needs of each node, topic and share group.
 var (
-	NodeSettings  = []string{autoCreateSetting, minInSyncSetting, settings.SequenceReuseSetting}
+	NodeSettings  = []string{minInSyncSetting, settings.SequenceReuseSetting}
 	GroupSettings = []string{
 		settings.DeadLetterTopicSetting, settings.DeadLetterCopySetting, settings.ShareDeliveriesSetting,
 		settings.ShareBackoffSetting, "share.auto.offset.reset", "share.isolation.level",
@@ -26,6 +24,7 @@ var (
 		settings.KeyBySetting, "dedup.header", settings.KeyScopeSetting, settings.KeyConflictSetting,
 		settings.KeyHeaderMatchSetting, settings.KeyWindowSetting, settings.KeyMissingSetting, settings.KeysMaxSetting,
 		minInSyncSetting, settings.SequenceReuseSetting, settings.DeadLetterQueueSetting,
+		"cleanup.policy", "retention.ms", "retention.bytes",
 	}
 )
 
@@ -112,6 +111,16 @@ func (t *Topic) NeedsIdempotence() bool {
 // IsOrdinary reports whether applications write to the topic.
 func (t *Topic) IsOrdinary() bool { return !t.Internal && !t.Queue }
 
+// retentionLimits returns the names of the settings by which the topic deletes old records.
+func (t *Topic) retentionLimits() (names []string) {
+	for _, name := range []string{"retention.ms", "retention.bytes"} {
+		if t.Configs.Values[name] != "-1" && strings.Contains(t.Configs.Values["cleanup.policy"], "delete") {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 // Mirror is the state of a topic that is a mirror.
 type Mirror struct {
 	Problem string // as in `oncemq mirror status`, or empty
@@ -134,8 +143,9 @@ type Group struct {
 	// DeadLettersDisabled that the topic does not accept dead letters.
 	DeadLettersMissing, DeadLettersDisabled bool
 	DeadLettersErr                          error
-	// Topics are those that the group is known to read, if it does not keep its failed records.
-	Topics []string
+	// Topics are those that the group is known to read.
+	Topics    []string
+	TopicsErr error
 }
 
 // KeepsFailedRecords reports whether the group has dead letters from which a record can be retried.

@@ -190,6 +190,38 @@ func checkIdempotence(v *verdict, s *Snapshot) {
 	}
 }
 
+// checkRetention names the limits that delete payments or the records of a queue. Nobody may have
+// chosen such a limit for the topic: a mirror gets the 7 days that are its source's default.
+func checkRetention(v *verdict, s *Snapshot) {
+	queued := map[string]bool{}
+	for i := range s.Groups {
+		for _, topic := range s.Groups[i].Topics {
+			queued[topic] = true
+		}
+	}
+
+	mayBeQueued := false
+	for _, t := range v.topics(s, "topic", func(t *Topic) bool { return !t.Internal && v.knows(t.subject(), t.Configs.Err) }) {
+		for _, name := range t.retentionLimits() {
+			if !t.Payments && !t.HasKeys() && !t.Queue && !queued[t.Name] {
+				mayBeQueued = true
+				continue
+			}
+			v.addSetting(t, advice{
+				"The topic deletes old records even if no consumer or worker has processed them.",
+				"Lift the limit if the disks have room, or skip this check to keep it.",
+			}, name+"=-1", name+" is "+t.Configs.Values[name])
+		}
+	}
+
+	if mayBeQueued {
+		v.incomplete(s.GroupsErrs...)
+		for i := range s.Groups {
+			v.knows(s.Groups[i].subject(), s.Groups[i].TopicsErr)
+		}
+	}
+}
+
 func checkReplicas(v *verdict, s *Snapshot) {
 	staying := 0
 	for _, n := range s.Nodes {

@@ -21,6 +21,9 @@ type checkedCluster struct {
 
 const checkPayments = "oncemq cluster check --payment-topics payments,refunds"
 
+// checkedSettings are those that the nodes have before and after the fixes.
+var checkedSettings = []string{"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1", "offsets.topic.replication.factor=1"}
+
 // await waits until exactly these "CHECK SUBJECT" are found and all else is checked, and returns the
 // findings.
 func (c checkedCluster) await(want ...string) (findings []checklist.Finding) {
@@ -66,7 +69,7 @@ func TestClusterCheckEndsAfterItsFixes(t *testing.T) {
 	c := checkedCluster{workstation: &workstation{t: t, dir: t.TempDir()}}
 	c.nodes = launchCluster(t, brokerproc.ClusterConfig{
 		Nodes: 3,
-		Set:   []string{"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1", "offsets.topic.replication.factor=1"},
+		Set:   slices.Concat(checkedSettings, []string{"producer.sequence.reuse=acknowledge"}),
 		Args:  []string{"--peer-tls=off", "--sasl=SCRAM-SHA-512", "--bootstrap-user=admin", "--bootstrap-password-file", c.save("admin.pw", plantedPassword)},
 	})
 	_, err := c.nodes.AwaitReady(t.Context())
@@ -81,11 +84,11 @@ func TestClusterCheckEndsAfterItsFixes(t *testing.T) {
 		echo 40.00 | oncemq produce refunds
 		oncemq group reset workers --share --topic payments --to beginning --execute
 		oncemq group alter workers --config share.delivery.count.limit=5 --yes
-		oncemq topic create invoices --idempotency-keys --config dedup.conflict=dead-letter
+		oncemq topic create invoices --idempotency-keys --config dedup.conflict=dead-letter --config retention.ms=7d
 		oncemq acl mode audit --yes`)
 	c.fix(
 		"payment-keys topic payments", "key-settings topic refunds", "key-settings topic refunds", "missing-keys topic refunds",
-		"sequence-reuse topic refunds", "auto-create node 1", "auto-create node 2", "auto-create node 3",
+		"sequence-reuse topic refunds", "sequence-reuse node 1", "sequence-reuse node 2", "sequence-reuse node 3", "retention topic invoices",
 		"replicas topic __consumer_offsets", "replicas topic __dedup_conflicts", "replicas topic refunds", "min-insync topic payments",
 		"dead-letters group workers", "security cluster",
 	)
@@ -107,7 +110,7 @@ func (c checkedCluster) restartWithPrintedSettings() {
 	for node := range c.nodes.Nodes() {
 		var want, set []string
 		for id := node + 1; id <= c.nodes.Nodes(); id++ {
-			want = append(want, fmt.Sprint("auto-create node ", id))
+			want = append(want, fmt.Sprint("sequence-reuse node ", id))
 		}
 		for _, f := range c.await(want...) {
 			if f.Name == fmt.Sprint(node+1) {
@@ -120,7 +123,7 @@ func (c checkedCluster) restartWithPrintedSettings() {
 		if node == 2 { // the others are fixed, so only its absence keeps the exit code from 0
 			c.expect(exitFailure, checkPayments, "Not checked: node 3: ", "could not be completed")
 		}
-		noError(c.t, c.nodes.StartWith(node, func(cfg *brokerproc.Config) { cfg.Set = slices.Concat(cfg.Set, set) }))
+		noError(c.t, c.nodes.StartWith(node, func(cfg *brokerproc.Config) { cfg.Set = slices.Concat(checkedSettings, set) }))
 		c.expect(0, "oncemq cluster status --wait")
 	}
 }

@@ -11,7 +11,6 @@ import (
 func TestConsoleShowsTheChecklist(t *testing.T) {
 	const verdict, findings = "#checklist .notice p", "#checklist .findings li > p"
 	ask(t, question{
-		set: []string{"auto.create.topics.enable=false", "producer.sequence.reuse=reject"},
 		prepare: func(c *console) {
 			c.addUser("operator", "--operation describe,describe-configs --cluster --topic * --group *")
 			c.addUser("auditor", "--operation describe --cluster")

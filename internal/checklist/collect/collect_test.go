@@ -32,9 +32,9 @@ type site struct {
 }
 
 // startSite must run in a synctest bubble.
-func startSite(t *testing.T, nodes int) site {
+func startSite(t *testing.T, nodes int, settings ...string) site {
 	s := site{T: t, network: memnet.New()}
-	s.cluster = brokertest.Start(t, nodes, brokertest.OnNetwork(s.network))
+	s.cluster = brokertest.Start(t, nodes, brokertest.OnNetwork(s.network), brokertest.Settings(settings...))
 	s.admin = kadm.NewClient(s.client())
 	return s
 }
@@ -164,13 +164,13 @@ func TestKeyWindowGrowsBack(t *testing.T) {
 
 func TestFrozenNodeIsNotCheckedInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := startSite(t, 3)
+		s := startSite(t, 3, "producer.sequence.reuse=acknowledge")
 		s.create(6, nil, "orders")
 		s.produce(s.client(), &kgo.Record{Topic: "orders"})
 		defer s.network.Freeze(s.cluster.Addr(3), s.cluster.Config(3).PeerListen)()
 
 		began := time.Now()
-		r := s.check("auto-create", 0)
+		r := s.check("sequence-reuse", 0)
 		if took := time.Since(began); took > collect.Timeout || len(r.Findings) != 2 || !strings.HasPrefix(fmt.Sprint(r.NotChecked), "[node 3: ") {
 			s.Errorf("after %v: %+v, want findings for two nodes, and node 3 as not checked", took, r)
 		}

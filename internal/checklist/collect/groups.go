@@ -14,8 +14,7 @@ import (
 	"github.com/oncemq/oncemq/internal/checklist"
 )
 
-// readGroups reads the share groups. It leaves out a group without dead letters that is known to read
-// no selected topic.
+// readGroups reads the share groups. It leaves out a group that is known to read no selected topic.
 func (c *collector) readGroups(ctx context.Context) {
 	// DESCRIBE on the cluster lists every group.
 	if c.ClusterErr != nil {
@@ -41,16 +40,9 @@ func (c *collector) readGroups(ctx context.Context) {
 	}
 	c.findDeadLetterTopics(ctx, groups)
 
-	var unsafe []adminclient.ListedGroup
-	for i := range groups {
-		if !groups[i].KeepsFailedRecords() {
-			unsafe = append(unsafe, listed[i])
-		}
-	}
-
-	// The finding does not depend on the topics, so a failure only makes its command less exact.
-	positions := c.client.SharePartitions(ctx, adminclient.ByCoordinator(unsafe))
+	positions := c.client.SharePartitions(ctx, adminclient.ByCoordinator(listed))
 	for _, g := range groups {
+		g.TopicsErr = explain(positions[g.Name].Err, "DESCRIBE on the group")
 		for _, p := range positions[g.Name].Value {
 			g.Topics = append(g.Topics, p.Topic)
 		}

@@ -37,7 +37,7 @@ and its fix. The command changes nothing.
   idempotence       A producer without idempotence writes to a topic without keys. This is a sample:
                     the newest batch of up to four partitions, if its timestamp is under 24 hours old.
   sequence-reuse    producer.sequence.reuse is not reject.
-  auto-create       A node creates topics automatically.
+  retention         A payment topic, a topic with keys or a topic of a queue deletes old records.
   replicas          The cluster has fewer than three nodes, or a topic fewer than three replicas.
   min-insync        min.insync.replicas needs every replica.
   dead-letters      A share group gives up on records, and does not keep them.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/settings"
+	"github.com/oncemq/oncemq/internal/checklist"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
-	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
 
@@ -99,7 +99,7 @@ func (o finalizeOptions) finalize(ctx context.Context, env cmdutil.Env, a *cmdut
 	if err := o.checkNodes(s); err != nil && !o.yes {
 		return f, err
 	}
-	if s.Version < newDefaultsVersion && f.Version >= newDefaultsVersion {
+	if s.Version < checklist.SafeDefaultsVersion && f.Version >= checklist.SafeDefaultsVersion {
 		listNewDefaults(env.Reporter())
 	}
 
@@ -118,9 +118,6 @@ func (o finalizeOptions) finalize(ctx context.Context, env cmdutil.Env, a *cmdut
 	return f, err
 }
 
-// newDefaultsVersion is the cluster version at which settings.EarlierDefaults end.
-const newDefaultsVersion = int16(metadata.Version6)
-
 // reach says where a new default applies, by what keeps the earlier one.
 var reach = map[settings.Keeper]string{
 	settings.KeptByNothing:        "everywhere",
@@ -129,18 +126,18 @@ var reach = map[settings.Keeper]string{
 	settings.KeptByShareGroups:    "in new share groups",
 }
 
-// otherChanges begin at newDefaultsVersion too, but are not the default of a setting.
+// otherChanges begin at checklist.SafeDefaultsVersion too, but are not the default of a setting.
 var otherChanges = []string{
 	"conflicts are kept beyond 30 days",
 	"a topic grows to three replicas with the cluster unless its factor is chosen; on one or two nodes, all existing topics will",
 	"a topic learns the keys of its stored records when idempotency keys are turned on",
-	"a consumer group starts at offset 0 in a partition that is added later",
+	"a consumer group starts at offset 0 in a partition that is empty, or is created after the group has subscribed",
 	"a deleted topic that had idempotency keys is not created automatically",
 }
 
 // listNewDefaults says what each new default does, and to what it applies.
 func listNewDefaults(r *cmdutil.Reporter) {
-	r.Printf("cluster version %d has new defaults, which apply unless a setting overrides them:", newDefaultsVersion)
+	r.Printf("cluster version %d has new defaults, which apply unless a setting overrides them:", checklist.SafeDefaultsVersion)
 	for _, d := range settings.EarlierDefaults() {
 		r.Printf("  %s (%s): %s", d.Name, reach[d.KeptBy], d.Change)
 	}

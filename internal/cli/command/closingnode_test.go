@@ -65,7 +65,7 @@ var clientCommandLines = []string{
 	"outbox resend --since -1h --yes",
 
 	"cluster status",
-	"cluster check --skip sequence-reuse,auto-create,replicas,security,key-settings,missing-keys,dead-letters",
+	"cluster check --skip sequence-reuse,replicas,security,key-settings,missing-keys,dead-letters",
 	"cluster rebalance",
 	"cluster cancel-moves",
 	"cluster finalize",

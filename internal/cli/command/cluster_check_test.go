@@ -12,7 +12,7 @@ import (
 
 func TestClusterCheckUsage(test *testing.T) {
 	t := mirrorTest{test}
-	t.want("cluster check --skip replicas,autocreate", exitUsage, `--skip: unknown check "autocreate": must be one of .*auto-create`)
+	t.want("cluster check --skip replicas,minisr", exitUsage, `--skip: unknown check "minisr": must be one of .*min-insync`)
 	t.want("cluster check --payment-topics (", exitUsage, "invalid pattern for payment topics")
 	t.want("cluster check --payment-topics=", exitUsage, "a regular expression is required")
 	t.want("cluster check --limit 0", exitUsage, "must be at least 1")
@@ -28,10 +28,26 @@ func TestClusterCheckUsage(test *testing.T) {
 	}
 }
 
+func TestClusterCheckPassesTheDefaultsAndNamesRetention(test *testing.T) {
+	t := mirrorTest{test}
+	at := " -b " + brokertest.Start(t, 1, smallInternalTopics).Addr(1)
+	check := "cluster check --payment-topics payments --skip replicas,security"
+	t.want("topic create payments --idempotency-keys"+at, 0)
+	t.want("topic create jobs"+at, 0)
+	t.want("group create workers --share --topic jobs"+at, 0)
+	t.want(check+at, 0)
+	t.want(check+",auto-create"+at, 0) // as in scripts for release 0.5.0
+
+	t.want("topic create logs --config retention.ms=7d"+at, 0)
+	t.want("topic alter payments --config retention.ms=7d --yes"+at, 0)
+	t.want("topic alter jobs --config retention.ms=7d --yes"+at, 0)
+	t.want(check+at, exitFailure, "topic payments: retention.ms is 604800000", "topic alter jobs --config retention.ms=-1", "!logs")
+}
+
 func TestClusterCheckSelectsTopics(test *testing.T) {
 	t := mirrorTest{test}
 	at := " -b " + brokertest.Start(t, 1, smallInternalTopics).Addr(1)
-	check := "cluster check --skip replicas,security,auto-create,sequence-reuse" + at
+	check := "cluster check --skip replicas,security" + at
 	t.want("topic create payments --idempotency-keys --config dedup.conflict=dead-letter"+at, 0)
 	for _, topic := range []string{"logs-1", "logs-2", "logs-3"} {
 		t.want("topic create "+topic+at, 0)
@@ -53,7 +69,7 @@ func TestClusterCheckSelectsTopics(test *testing.T) {
 func TestClusterCheckNamesMissingRights(test *testing.T) {
 	t := mirrorTest{test}
 	site := t.startSecuredSite("site")
-	check := "cluster check --skip replicas,auto-create -F " + site.copier
+	check := "cluster check --skip replicas -F " + site.copier
 	allow := func(flags string) { t.want("acl allow site-copier "+flags+site.admin, 0) }
 	t.want("topic create payments -p 2 --idempotency-keys --config dedup.missing=reject --config producer.sequence.reuse=reject"+site.admin, 0)
 	t.want("topic create receipts -p 3 --config producer.sequence.reuse=reject"+site.admin, 0)

@@ -17,13 +17,17 @@ func TestCheckLimitsItsFindings(t *testing.T) {
 		}
 	}
 	c := shared(t)
+	for _, topic := range []string{"keyless-1", "keyless-2", "keyless-3"} {
+		c.createOn(t, topic, []int32{1, 2, 3})
+	}
+
 	eventually(t, func() bool { // a busy node may time out
-		c.do(t, http.MethodGet, "/v1/cluster/check?limit=2&skip=idempotence,mirrors", "").want(t, http.StatusOK, &got)
+		c.do(t, http.MethodGet, "/v1/cluster/check?limit=2&payment_topics=keyless-.&skip=idempotence,mirrors", "").want(t, http.StatusOK, &got)
 		for _, r := range got.Checks {
-			if skipped := strings.Contains("payment-keys idempotence mirrors", r.Check); skipped != (r.Status == checklist.Skipped) {
+			if skipped := strings.Contains("idempotence mirrors", r.Check); skipped != (r.Status == checklist.Skipped) {
 				t.Fatalf("%s has the status %s", r.Check, r.Status)
 			}
-			if r.Check == "auto-create" && (r.Total != 3 || len(r.Findings) != 2) {
+			if r.Check == "payment-keys" && (r.Total != 3 || len(r.Findings) != 2) {
 				t.Logf("%+v, want 2 of 3 findings", r)
 				return false
 			}

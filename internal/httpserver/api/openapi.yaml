@@ -980,7 +980,7 @@ components:
       type: object
       required: [check, status, scope, skipped_topics, findings, total, not_checked]
       properties:
-        check: {type: string, description: "The name of the check, such as `auto-create`."}
+        check: {type: string, description: "The name of the check, such as `replicas`."}
         status:
           type: string
           description: "`not_checked` means that there is no finding, but something could not be examined."
