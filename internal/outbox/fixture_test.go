@@ -204,7 +204,7 @@ func (s *shop) relayTo(to *site) *stepper {
 
 	r.Relay = NewRelay(Config{
 		Store: s.open(), Cluster: hookedCluster{brokers, r}, Name: fmt.Sprint("relay-", relays.Add(1)),
-		PollInterval: DefaultPollInterval, Keep: DefaultKeep, Logger: r.log.Logger(), Now: brokers.Now,
+		PollInterval: DefaultPollInterval, Logger: r.log.Logger(), Now: brokers.Now,
 	})
 	r.worker = newWorker(r.Relay, payments)
 	r.keeper = newKeeper(r.Relay, r.worker)

@@ -153,6 +153,10 @@ func (k *keeper) giveUpLease(ctx context.Context, d store.Destination, fault sto
 // deleteOldRows runs only while the topic is known to have the rows. So an outage or a wrong
 // address keeps all that a resend may need.
 func (k *keeper) deleteOldRows(ctx context.Context, d store.Destination) error {
+	if k.cfg.Keep == 0 {
+		return nil
+	}
+
 	for began := k.cfg.Now(); k.cfg.Now().Sub(began) < deleteTimeMax; {
 		deleted, err := k.cfg.Store.DeleteSent(ctx, d, k.cfg.Keep, deleteRowsMax)
 		if ctx.Err() != nil {

@@ -2,11 +2,8 @@ package outbox
 
 import "time"
 
-// The defaults of Config.
-const (
-	DefaultPollInterval = 20 * time.Millisecond
-	DefaultKeep         = 7 * 24 * time.Hour
-)
+// DefaultPollInterval is the default of Config.PollInterval.
+const DefaultPollInterval = 20 * time.Millisecond
 
 // TopicsMax limits the topics that a relay serves.
 const TopicsMax = 1000

@@ -21,7 +21,7 @@ type Config struct {
 	Name string
 	// PollInterval is the time between two polls while rows arrive.
 	PollInterval time.Duration
-	// Keep is the time after which a sent row is deleted.
+	// Keep is the time after which a sent row is deleted, or 0 for never.
 	Keep   time.Duration
 	Logger *slog.Logger
 	Now    func() time.Time

@@ -383,12 +383,21 @@ func TestCleanupDeletesOnlyOldSentRows(t *testing.T) {
 	relay := shop.relayTo(site)
 	relay.drain()
 	shop.pay("d1")
-	shop.age(DefaultKeep+time.Hour, "a1", "b1")
-	shop.age(DefaultKeep-time.Hour, "c1")
+
+	const keep = 7 * 24 * time.Hour
+	shop.age(keep+time.Hour, "a1", "b1")
+	shop.age(keep-time.Hour, "c1")
+
+	// A restore may need any row, so none is deleted by default.
+	relay.permit()
+	shop.want("a1=sent b1=conflict c1=sent d1=new")
+	relay.cfg.Keep = keep
 
 	// The rows may be needed while it is unknown whether the topic has them.
 	shop.expireLeases()
-	shop.relayTo(newSite(t)).wantFault("the rows went to cluster")
+	misdirected := shop.relayTo(newSite(t))
+	misdirected.cfg.Keep = keep
+	misdirected.wantFault("the rows went to cluster")
 	shop.want("a1=sent b1=conflict c1=sent d1=new")
 
 	relay.permit()

@@ -54,15 +54,17 @@ login or a missing table at the start; 2 usage error.`,
 	database.add(cmd)
 	cmd.Flags().DurationVar(&o.pollInterval, "poll-interval", outbox.DefaultPollInterval,
 		"look for new rows every `DURATION`; an idle relay slows down to 250ms")
-	cmd.Flags().StringVar(&keep, "keep", fmt.Sprint(outbox.DefaultKeep.Hours()/24, "d"), "delete sent rows after `DURATION`; they cannot be sent again")
+	cmd.Flags().StringVar(&keep, "keep", "", "delete sent rows after `DURATION`; they cannot be sent again (default: never)")
 	o.metrics.Add(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		if err := cmp.Or(cmdutil.CheckPositive("--poll-interval", o.pollInterval), o.metrics.Check()); err != nil {
 			return err
 		}
-		if o.keep, err = cmdutil.ParseFlag("--keep", keep, parseKeep); err != nil {
-			return err
+		if cmd.Flags().Changed("keep") {
+			if o.keep, err = cmdutil.ParseFlag("--keep", keep, parseKeep); err != nil {
+				return err
+			}
 		}
 		if o.brokers, err = client.Load(); err != nil {
 			return err

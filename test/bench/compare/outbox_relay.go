@@ -107,7 +107,6 @@ func (db *database) withRelay(ctx context.Context, cluster outbox.Cluster, f fun
 		Cluster:      cluster,
 		Name:         "bench",
 		PollInterval: outbox.DefaultPollInterval,
-		Keep:         outbox.DefaultKeep,
 		Logger:       slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 		Now:          time.Now,
 	})
