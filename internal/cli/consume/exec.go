@@ -33,6 +33,8 @@ const execHelp = `Running a command for each record
   COMMAND gets the value on stdin, without a newline, or else the output of -f, -K, -D or --json. Its
   environment has ONCEMQ_IDEMPOTENCY_KEY, ONCEMQ_TOPIC, ONCEMQ_PARTITION, ONCEMQ_OFFSET and, in a share
   group, ONCEMQ_DELIVERY_COUNT. A record can run again, so pass the key on to your provider.
+  - A pipeline such as "curl ... | jq" has only the exit code of its last program. Put it in a script
+    with "set -o pipefail", or a failure before that counts as a success.
   - The key is unset if the record has none. One with a NUL byte or more than 32 KiB is replaced by
     "sha256:" and its hash in hex. A retried record has the key that it had in its first topic.
   - -c counts the runs of COMMAND.
