@@ -5,7 +5,6 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"sync"
 )
 
 // Partition is a partition of a topic.
@@ -209,8 +208,7 @@ func (s *Store) Committed(group string, partitions []Partition) []Committed {
 
 // committed is Committed for a group that may be nil.
 func (s *Store) committed(gr *group, partitions []Partition) []Committed {
-	subscribed := sync.OnceValue(func() Subscription { return gr.members.Subscription() })
-
+	var subscribed Subscription // read on demand, because that takes long in a large group
 	all := make([]Committed, len(partitions))
 	for i, p := range partitions {
 		all[i].Partition = p
@@ -228,7 +226,10 @@ func (s *Store) committed(gr *group, partitions []Partition) []Committed {
 		case committed:
 			all[i].Offset = new(o.Offset)
 		case reads && s.origins.writable:
-			all[i].Unstarted = subscribed().has(p.Topic) && !s.origins.catalog.IsMirror(p.Topic)
+			if subscribed == nil {
+				subscribed = gr.members.Subscription()
+			}
+			all[i].Unstarted = subscribed.has(p.Topic) && !s.origins.catalog.IsMirror(p.Topic)
 		}
 	}
 	return all

@@ -140,8 +140,8 @@ func (s *Store) NoteSubscription(group string) {
 // roomForMissing returns how many more origins the group may have in topics that do not exist.
 func (gr *group) roomForMissing() int {
 	room := missingOriginsMax
-	for _, o := range gr.origins {
-		if o.isMissing() {
+	for _, topic := range gr.originTopics() {
+		if gr.origins[topic].isMissing() {
 			room--
 		}
 	}

@@ -21,7 +21,9 @@ const logEndWait = time.Second
 func (h *Handler) startIfEmpty(c *request.Call, view *metadata.View, listed func(topic string) bool,
 	queries []coordinator.OffsetQuery, results []coordinator.Result[[]store.Committed],
 ) {
-	var deadline time.Time // for all groups together
+	ctx, cancel := context.WithTimeout(c.Ctx, logEndWait)
+	defer cancel()
+
 	for i := range results {
 		var rows []*store.Committed
 		var partitions []metadata.PartitionID
@@ -39,12 +41,7 @@ func (h *Handler) startIfEmpty(c *request.Call, view *metadata.View, listed func
 			continue
 		}
 
-		if deadline.IsZero() {
-			deadline = time.Now().Add(logEndWait)
-		}
-		ctx, cancel := context.WithDeadline(c.Ctx, deadline)
 		logs := h.Node.ShareProgress(ctx, queries[i].Group, partitions) // has the offsets of the logs too
-		cancel()
 
 		var starts []store.Commit
 		for j, log := range logs {
