@@ -123,13 +123,8 @@ func mirrorExactlyOnceSteps(f *fixture) []step {
 		if err != nil {
 			return nil, err
 		}
-		return f.mirrorMaker(ctx, append(quickMirror("old", "new", f.nodes.Nodes()),
-			"clusters=old,new", "old.bootstrap.servers="+f.oncemq.bootstrap(), "new.bootstrap.servers="+f.oncemq.bootstrap(),
-			"old->new.enabled=true", "old->new.topics="+textTopic,
-			"heartbeats.replication.enabled=false", // each copy of that topic would be copied again
-			"new.producer.transaction.timeout.ms=20000",
-			"emit.heartbeats.enabled=false", "emit.checkpoints.enabled=false", "sync.topic.acls.enabled=false",
-			"new.exactly.once.source.support=enabled", "dedicated.mode.enable.internal.rest=true", "listeners=http://"+addr))
+		return f.mirrorWithin(ctx, "new.producer.transaction.timeout.ms=20000",
+			"new.exactly.once.source.support=enabled", "dedicated.mode.enable.internal.rest=true", "listeners=http://"+addr)
 	})
 	return e.steps()
 }

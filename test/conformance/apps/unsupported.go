@@ -23,10 +23,6 @@ func unsupportedSteps(f *fixture) []step {
 			return f.awaitDocumentedError(ctx, setting, command)
 		}}
 	}
-	mirror := func(ctx context.Context, extra ...string) ([]string, error) {
-		// The worker fails before it reads from the old cluster, so OnceMQ can stand in for it.
-		return (&wayBack{f: f, old: f.oncemq, new: f.oncemq}).command(ctx, extra...)
-	}
 	spring := &wordCount{
 		f: f, counts: make(map[string]int),
 		command: func(ctx context.Context) ([]string, error) { return f.spring(ctx, "WordCount") },
@@ -38,8 +34,19 @@ func unsupportedSteps(f *fixture) []step {
 		fails("processing.guarantee=exactly_once_v2", f.streams),
 		fails("group.protocol=streams", f.streams),
 		fails("exactly.once.source.support=enabled", (&worker{f: f, project: "connect"}).command),
-		fails("new.exactly.once.source.support=enabled", mirror),
+		fails("new.exactly.once.source.support=enabled", f.mirrorWithin),
 	}
+}
+
+// mirrorWithin returns the command of a MirrorMaker that copies the text topic from the alias old to
+// the alias new, which both stand for OnceMQ.
+func (f *fixture) mirrorWithin(ctx context.Context, extra ...string) ([]string, error) {
+	return f.mirrorMaker(ctx, slices.Concat(quickMirror("old", "new", f.nodes.Nodes()), []string{
+		"clusters=old,new", "old.bootstrap.servers=" + f.oncemq.bootstrap(), "new.bootstrap.servers=" + f.oncemq.bootstrap(),
+		"old->new.enabled=true", "old->new.topics=" + textTopic,
+		"heartbeats.replication.enabled=false", // each copy of that topic would be copied again
+		"emit.heartbeats.enabled=false", "emit.checkpoints.enabled=false", "sync.topic.acls.enabled=false",
+	}, extra))
 }
 
 const springTransactions = "spring.kafka.producer.transaction-id-prefix"
