@@ -58,7 +58,8 @@ func (s *CommitSet) replayOrigin(r Record) {
 }
 
 // IncludeAdded adds a commit of offset 0 for each group to which one of the partitions is an added
-// one without a commit. It must follow the replay.
+// one without a commit, as in a topic that was missing when the group last ran. It must follow
+// the replay.
 func (s *CommitSet) IncludeAdded(partitions iter.Seq[Partition]) {
 	for p := range partitions {
 		for group, o := range s.origins[p.Topic] {
@@ -67,9 +68,9 @@ func (s *CommitSet) IncludeAdded(partitions iter.Seq[Partition]) {
 			}
 
 			c := s.byPartition[p]
-			if _, committed := c.byGroup[group]; !committed && c.topicID == o.topic {
+			if _, committed := c.byGroup[group]; !committed && (c.topicID == o.topic || o.isMissing()) {
 				c.byGroup[group] = kmsg.OffsetCommitValue{
-					Version: offsetValueVersion, LeaderEpoch: -1, CommitTimestamp: int64(o.written), TopicID: o.topic,
+					Version: offsetValueVersion, LeaderEpoch: -1, CommitTimestamp: int64(o.written), TopicID: c.topicID,
 				}
 			}
 		}

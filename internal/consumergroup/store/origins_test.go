@@ -339,20 +339,37 @@ func TestClampMovesTheStartOfAnAddedPartition(t *testing.T) {
 	o.resize(3)
 	o.want("0@7 2@0")
 
+	if got := o.offsetsAfterLossBelow(5); got != "0@7 2@5" {
+		t.Errorf("offsets = %q, want 0@7 2@5", got)
+	}
+}
+
+func TestClampMovesTheStartOfATopicThatWasCreatedLater(t *testing.T) {
+	o := newOriginTest(t, 3)
+	created := o.topic
+	o.replace(oneTopic{})
+	o.subscribe(subscriber{})
+	o.replace(created)
+	o.want("0@0 1@0 2@0")
+
+	if got := o.offsetsAfterLossBelow(5); got != "0@5 1@5 2@5" {
+		t.Errorf("offsets = %q, want 5 in each partition", got)
+	}
+}
+
+// offsetsAfterLossBelow gives up the first records of three partitions, as accept-loss does.
+func (o *originTest) offsetsAfterLossBelow(offset int64) string {
 	commits := NewCommitSet(func(Partition) ([16]byte, bool) { return o.topic.id, true })
 	for _, r := range o.log {
 		commits.Replay(r)
 	}
 	commits.IncludeAdded(slices.Values([]Partition{{"t", 0}, {"t", 1}, {"t", 2}}))
 	for _, p := range commits.Partitions() {
-		for _, clamp := range commits.Of(p).Clamp(0, 5, 10) {
+		for _, clamp := range commits.Of(p).Clamp(0, offset, 10) {
 			o.log = append(o.log, clamp.Record)
 		}
 	}
-
-	if got := offsetsIn(o.load(o.log)); got != "0@7 2@5" {
-		t.Errorf("offsets = %q, want 0@7 2@5", got)
-	}
+	return offsetsIn(o.load(o.log))
 }
 
 func TestCorruptOriginIsRejected(t *testing.T) {
