@@ -131,8 +131,11 @@ func (s *Service) serveProgress(ctx context.Context, q request) (reply, error) {
 
 // progressOf returns what a request asks about its group, which is zero if the group has no state.
 func progressOf(ctx context.Context, replica Replica, q request) (share.Progress, error) {
-	if q.op == opExport {
+	switch {
+	case q.op == opExport:
 		return replica.Export(ctx, q.group)
+	case replica.Status().ShareGroups == 0: // a question would start the partition's sharequeue.Leader
+		return share.Progress{}, nil
 	}
 
 	groups, err := replica.Progress(ctx)
