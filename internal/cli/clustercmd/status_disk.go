@@ -36,7 +36,25 @@ func printDiskUsage(w io.Writer, s adminapi.Status) error {
 		err = errors.Join(err, escape.Linef(w, "The disk of node %d fills by %s a day, at the rate of the last %s:",
 			n.ID, formatGrowth(*usage.BytesPerDay), roughly(observed)))
 	}
-	return errors.Join(err, t.Print(w))
+	err = errors.Join(err, t.Print(w))
+
+	if rest := unlistedGrowth(usage); rest > 0 && rest >= *usage.BytesPerDay/10 {
+		err = errors.Join(err, escape.Linef(w, "Other topics and other files on that disk take %s a day.", formatGrowth(rest)))
+	}
+	return err
+}
+
+// unlistedGrowth returns the bytes per day that the listed topics do not explain.
+func unlistedGrowth(usage *adminapi.DiskUsage) int64 {
+	if usage.BytesPerDay == nil {
+		return 0
+	}
+
+	rest := *usage.BytesPerDay
+	for _, topic := range usage.Topics {
+		rest -= max(topic.BytesPerDay, 0)
+	}
+	return rest
 }
 
 // firstToFill returns the node whose disk is full soonest, or else has the least free space. It

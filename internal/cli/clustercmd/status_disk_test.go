@@ -14,7 +14,7 @@ func TestStatusShowsTheDiskThatFillsFirst(t *testing.T) {
 	fullIn := func(d time.Duration, topic string) *adminapi.DiskUsage {
 		return &adminapi.DiskUsage{
 			ObservedMillis: day.Milliseconds(),
-			BytesPerDay:    new(int64(3e9)),
+			BytesPerDay:    new(int64(4e9)),
 			FullInMillis:   new(d.Milliseconds()),
 			Filling:        d < 7*day,
 			Topics: []adminapi.TopicUsage{
@@ -37,8 +37,9 @@ func TestStatusShowsTheDiskThatFillsFirst(t *testing.T) {
 	for _, want := range []string{
 		`(?m)^1 .* 40 days\n2 .* 5 days\n3 .* -\n4 .* \?$`,
 		`Node 2 will be out of disk space in 5 days`,
-		`The disk of node 2 fills by 3\.0 GB a day, at the rate of the last 24 hours`,
+		`The disk of node 2 fills by 4\.0 GB a day, at the rate of the last 24 hours`,
 		`(?m)^payments +80\.0 GB +3\.0 GB\nlogs +2\.0 GB +-1\.0 MB$`,
+		`Other topics and other files on that disk take 1\.0 GB a day`,
 	} {
 		if !regexp.MustCompile(want).MatchString(out.String()) {
 			t.Errorf("output does not match %q:\n%s", want, &out)
