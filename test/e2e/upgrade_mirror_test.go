@@ -23,7 +23,8 @@ func TestRollbackAndUpgradeWithShareGroupAndMirror(t *testing.T) {
 	queue := replicatedTopic(t, c, nil)
 	mustRun(t, c.Node(0), "", "group", "alter", "workers", "--config", "share.auto.offset.reset=earliest")
 
-	source := ownBroker(t, brokerproc.Config{Data: t.TempDir()})
+	// A copier must be upgraded before its source is finalized to version 6.
+	source := ownBroker(t, brokerproc.Config{Binary: released, Data: t.TempDir()})
 	mustRun(t, source, "", "topic", "create", "orders")
 	copier := exec.CommandContext(t.Context(), released, "mirror", "run", "--from", source.Addr(), "-b", strings.Join(c.Addrs(), ","))
 	copier.Stderr = t.Output()
