@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 )
 
@@ -89,6 +91,9 @@ func (w *wordCount) skipInTransactions(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	// The broker itself commits offset 0 in a partition that was still empty.
+	committed.KeepFunc(func(o kadm.OffsetResponse) bool { return o.At > 0 })
 	if ends[0].Offset != 0 || len(committed) != 0 {
 		return fmt.Errorf("got %d results and the committed offsets %v, want neither", ends[0].Offset, committed)
 	}
