@@ -17,6 +17,9 @@ const markupGroup, markupGroupShown = injected + "/?#%\u202e", injected + `/?#%\
 
 // checkGroupMembers needs the 300 records of the topic orders.
 func (c *console) checkGroupMembers() {
+	// The broker would give the group an offset in an empty partition.
+	c.produce(numberedRecords("orders", 1, 0, 1)...)
+
 	for group, at := range map[string]int64{markupGroup: 100, "..": 290} {
 		var offsets kadm.Offsets
 		offsets.AddOffset("orders", 0, at, -1)
@@ -36,7 +39,7 @@ func (c *console) checkGroupMembers() {
 	c.Click("#groups a", "img")
 	c.shows("h1", markupGroupShown)
 	c.shows(column("#members", 1), injected)
-	c.shows("#offsets tbody tr", "orders 0 100 300 200 "+injected, "orders 1 None 0 – "+injected)
+	c.shows("#offsets tbody tr", "orders 0 100 300 200 "+injected, "orders 1 None 1 – "+injected)
 	c.inspect("group")
 
 	c.Click("button", "Reset offsets")
@@ -77,13 +80,13 @@ func (c *console) checkResetOffsets() {
 
 	c.Click("[name=to] option", "The end")
 	c.Fill("dialog [name=partitions]", "0, 1"+string(browser.Enter))
-	c.shows(rows, "0 100 300 Skips 200", "1 – 0 First commit")
+	c.shows(rows, "0 100 300 Skips 200", "1 – 1 First commit")
 	c.inspect("reset-offsets")
 	committed("[100]")
 	c.produce(numberedRecords("orders", 0, 300, 5)...)
 	c.submit("Commit 2 offsets")
 	c.shows(column("#offsets", 5), "5", "0")
-	committed("[300 0]")
+	committed("[300 1]")
 }
 
 // checkMissedOffsets needs the 305 records of the topic orders, and the group ".." at offset 290.

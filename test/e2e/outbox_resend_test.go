@@ -97,7 +97,7 @@ func TestOutboxResendToRecreatedTopic(t *testing.T) {
 	topic, other := freshName(), freshName()
 	s.expect(0, "oncemq topic create -p 1 --idempotency-keys "+topic)
 	s.expect(0, "oncemq topic create -p 1 --idempotency-keys "+other)
-	s.startRelay("")
+	s.startRelay("--keep 7d")
 	s.pay(topic, "deleted", "early", "old", "recent")
 	s.pay(other, "other")
 	s.awaitRows("deleted=sent early=sent old=sent recent=sent other=sent")

@@ -245,7 +245,7 @@ func (s *shop) checkACLs() {
 		s.expect(0, fmt.Sprintf(`psql -U app -c "INSERT INTO oncemq_outbox (topic, idempotency_key, value) VALUES ('%s', '%[1]s', 'paid')"`, topics[i]))
 	}
 
-	s.startRelay("--profile relay")
+	s.startRelay("--profile relay --keep 7d")
 	var grants []string
 	for _, topic := range topics {
 		grants = append(grants, s.awaitOutput(status, "(?m)^"+topic+" .*not authorized.*`(oncemq acl allow .*)`"))
