@@ -14,7 +14,8 @@ import (
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
-// offset tracks the committed offset of one partition. Committed offsets count up from 0.
+// offset tracks the committed offset of one partition. The members' commits count up from 1. Before
+// those, the broker may commit 0 because the partition is empty, and must then keep that too.
 type offset struct {
 	// committer is held from the read before a commit until the commit's response. This orders the
 	// commits, and ensures that each acknowledged offset is read before it is overwritten.
@@ -22,7 +23,7 @@ type offset struct {
 
 	mu        sync.Mutex
 	confirmed int64 // highest offset acknowledged or read, or -1
-	sent      int64 // highest offset sent
+	sent      int64 // highest offset sent, or 0
 }
 
 func (o *offset) floor() int64 {
@@ -53,7 +54,7 @@ func (o *offset) observe(floor, reported int64) error {
 // commitMetadata returns the metadata of a commit. It is long, so that kills often hit a rewrite of
 // the offsets log.
 func commitMetadata(offset int64) string {
-	if offset < 0 {
+	if offset <= 0 {
 		return ""
 	}
 	return fmt.Sprintf("%4000d", offset)

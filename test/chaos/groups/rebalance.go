@@ -36,7 +36,7 @@ type member struct {
 func newGroup(name string) *group {
 	g := &group{name: name}
 	for i := range g.offsets {
-		g.offsets[i].confirmed, g.offsets[i].sent = -1, -1
+		g.offsets[i].confirmed = -1
 	}
 	return g
 }
