@@ -25,14 +25,15 @@ func TestConsumeNamesAStorageError(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if _, err := rawtest.CreateTopic(c, "unreadable", 1); err != nil {
+	topic := freshName()
+	if _, err := rawtest.CreateTopic(c, topic, 1); err != nil {
 		t.Fatal(err)
 	}
-	produce := exec.CommandContext(t.Context(), oncemq(t), "produce", "unreadable", "-b", addr)
+	produce := exec.CommandContext(t.Context(), oncemq(t), "produce", topic, "-b", addr)
 	produce.Stdin = strings.NewReader("a\n")
 	if out, err := produce.CombinedOutput(); err != nil {
 		t.Fatalf("produce: %v: %s", err, out)
 	}
-	startTool(t, "consume", addr, "unreadable -e").finish(exitFailure, "unreadable/0 is corrupt or offline at offset 0",
-		`for 3s; still waiting for unreadable/0 \(offsets 0 to 0\): KAFKA_STORAGE_ERROR \(56\)`)
+	startTool(t, "consume", addr, topic+" -e").finish(exitFailure, topic+"/0 is corrupt or offline at offset 0",
+		`for 3s; still waiting for `+topic+`/0 \(offsets 0 to 0\): KAFKA_STORAGE_ERROR \(56\)`)
 }

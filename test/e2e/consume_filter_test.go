@@ -181,7 +181,7 @@ func TestConsumeDecodesWithLocalFiles(t *testing.T) {
 func TestConsumeFindsTheIdempotencyKeyInAnyCase(t *testing.T) {
 	t.Parallel()
 	b := sharedBroker(t)
-	const topic = "header-in-any-case"
+	topic := freshName()
 	mustRun(t, b, "", "topic", "create", topic, "--idempotency-keys")
 	line := recordjson.Line{Timestamp: time.Now().UnixMilli(), Payload: []byte("paid"), Headers: []recordjson.Bytes{[]byte("Idempotency-Key"), []byte("pay-1")}}
 	mustRun(t, b, string(line.Append(nil)), "produce", topic, "--json")
