@@ -10,11 +10,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/storage/pacing"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -45,12 +45,12 @@ type run struct {
 	dir      directory
 	previous *manifest // nil in the first run
 	next     manifest
-	logs     map[seglog.GroupID]storedLog
+	logs     map[raftid.Group]storedLog
 	view     *metadata.View // the metadata that next lists
 	timeout  atomic.Int64   // a time.Duration
 	skipped  atomic.Bool    // a partition was unavailable
 	// shares is the result of the last exportShares.
-	shares map[seglog.GroupID]exportedShares
+	shares map[raftid.Group]exportedShares
 	// prefixFiles has the names of the complete prefix files and key runs in the directory.
 	prefixFiles sync.Map
 	// corrupt has the names of the files that verify has found corrupt, and whether each is repaired.
@@ -119,7 +119,7 @@ func Run(ctx context.Context, o Options) (_ Summary, err error) {
 }
 
 func newRun(o Options, previous *manifest) *run {
-	r := &run{Options: o, dir: directory{o.FS, o.Dir}, previous: previous, logs: map[seglog.GroupID]storedLog{}}
+	r := &run{Options: o, dir: directory{o.FS, o.Dir}, previous: previous, logs: map[raftid.Group]storedLog{}}
 	r.next = manifest{Run: 1, Started: o.Now().UTC()}
 	r.timeout.Store(int64(o.Timeout))
 	if previous == nil {
@@ -193,7 +193,7 @@ func (r *run) downloadCluster(ctx context.Context) ([]byte, error) {
 // downloadLogs brings all stored logs up to date in the phases of phaseOrder, and returns the
 // metadata.
 func (r *run) downloadLogs(ctx context.Context) ([]byte, error) {
-	visited := map[seglog.GroupID]bool{}
+	visited := map[raftid.Group]bool{}
 	for round := 0; ; round++ {
 		body, err := r.readMetadata(ctx)
 		if err != nil {
@@ -298,8 +298,8 @@ func (r *run) listLogs(view *metadata.View) error {
 // logsOf returns a stored log for each partition of a topic. It is empty if no run has copied it.
 func (r *run) logsOf(t *metadata.Topic) (logs []storedLog) {
 	for i, p := range t.Partitions {
-		l := r.logs[seglog.GroupID(p.Group)]
-		l.Group = seglog.GroupID(p.Group)
+		l := r.logs[raftid.Group(p.Group)]
+		l.Group = raftid.Group(p.Group)
 		l.Topic = t.Name
 		l.TopicID = t.ID
 		l.Partition = int32(i)

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // This file keeps transactions whole. The partitions are downloaded at different moments, so one
@@ -28,7 +28,7 @@ const cutAttempts = 5
 const endsMax = 4096
 
 // ends has the index of each log's last entry at a cut.
-type ends map[seglog.GroupID]seglog.Index
+type ends map[raftid.Group]raftid.Index
 
 // cut extends all stored logs to a cut, and returns the metadata from after it. After
 // ErrUnavailable the stored logs are as before, and need to catch up again.
@@ -105,7 +105,7 @@ func (r *run) askForEnds(ctx context.Context, groups []uint64) ends {
 			mu.Lock()
 			defer mu.Unlock()
 			for group, end := range found {
-				noted[seglog.GroupID(group)] = seglog.Index(end)
+				noted[raftid.Group(group)] = raftid.Index(end)
 			}
 			if len(noted) == len(groups) {
 				cancel()
@@ -119,7 +119,7 @@ func (r *run) askForEnds(ctx context.Context, groups []uint64) ends {
 // extend downloads the entries of a log up to end. It keeps the prefix, the key runs and the log
 // start offset, because the leader's may depend on later entries. Without leaderKeys, the downloader
 // takes no snapshot that needs key runs: the stored ones were pinned before it.
-func (r *run) extend(ctx context.Context, l *storedLog, end seglog.Index) error {
+func (r *run) extend(ctx context.Context, l *storedLog, end raftid.Index) error {
 	if l.AsOf != r.next.Started {
 		return unavailable(errors.New("it was just created"))
 	}

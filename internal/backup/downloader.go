@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -70,7 +70,7 @@ func (d *downloader) catchUp(ctx context.Context) error {
 	}
 
 	l := &d.log
-	start := seglog.Index(r.Start)
+	start := raftid.Index(r.Start)
 	if len(l.Segments) == 0 && start == 0 {
 		return errNoSnapshot
 	}
@@ -81,7 +81,7 @@ func (d *downloader) catchUp(ctx context.Context) error {
 		d.restarts++
 	}
 
-	if err := d.downloadUpTo(ctx, seglog.Index(r.End)); err != nil {
+	if err := d.downloadUpTo(ctx, raftid.Index(r.End)); err != nil {
 		return err
 	}
 	if l.End.Offset != batch.Offset(r.HighWatermark) {
@@ -171,7 +171,7 @@ func (d *downloader) describe(ctx context.Context) (adminapi.LogRange, error) {
 	}
 	d.node = node
 
-	shorter := seglog.Index(r.End) < l.End.Index || batch.Offset(r.HighWatermark) < l.End.Offset
+	shorter := raftid.Index(r.End) < l.End.Index || batch.Offset(r.HighWatermark) < l.End.Offset
 	lastDiffers := r.LastChecksum != nil && *r.LastChecksum != l.LastChecksum
 	if shorter || lastDiffers {
 		return r, fmt.Errorf("%w: the log no longer has entry %d, which ends at offset %d", ErrDiverged, l.End.Index, l.End.Offset)
@@ -199,7 +199,7 @@ func (r *run) describeAtLeader(ctx context.Context, a adminapi.DescribeLogArgume
 }
 
 // startsSegment reports whether the last segment starts with an entry.
-func (d *downloader) startsSegment(first seglog.Index) bool {
+func (d *downloader) startsSegment(first raftid.Index) bool {
 	n := len(d.log.Segments)
 	return n > 0 && d.log.Segments[n-1].Start.Index == first-1
 }
@@ -213,7 +213,7 @@ func (d *downloader) read(ctx context.Context, a adminapi.ReadLogArguments) (adm
 }
 
 // downloadUpTo downloads the entries up to last, and reports the progress.
-func (d *downloader) downloadUpTo(ctx context.Context, last seglog.Index) error {
+func (d *downloader) downloadUpTo(ctx context.Context, last raftid.Index) error {
 	from := d.log.End.Index
 	var reported int64
 	defer func() { d.Progress.underway.Add(-reported) }()
@@ -280,7 +280,7 @@ func (p *position) advanceOver(entries []byte) (last []byte, _ error) {
 
 // beginSegment starts a segment with the leader's snapshot before entry first. If that skips
 // entries, the earlier segments are dropped.
-func (d *downloader) beginSegment(ctx context.Context, first seglog.Index) error {
+func (d *downloader) beginSegment(ctx context.Context, first raftid.Index) error {
 	encoded, err := d.read(ctx, adminapi.ReadLogArguments{From: uint64(first), Snapshot: true})
 	if err != nil {
 		return err

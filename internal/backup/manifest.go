@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -85,10 +86,10 @@ func (c *content) add(b []byte) {
 
 // storedLog is what a backup holds of one partition's Raft log.
 type storedLog struct {
-	Group     seglog.GroupID `json:"group"`
-	Topic     string         `json:"topic"`
-	TopicID   metadata.ID    `json:"topic_id"`
-	Partition int32          `json:"partition"`
+	Group     raftid.Group `json:"group"`
+	Topic     string       `json:"topic"`
+	TopicID   metadata.ID  `json:"topic_id"`
+	Partition int32        `json:"partition"`
 	// AsOf is the start of the last run that copied the partition. If none has, it is zero, and
 	// there are no segments.
 	AsOf     time.Time    `json:"as_of,omitzero"`
@@ -160,7 +161,7 @@ type segment struct {
 
 // position is the place between two entries.
 type position struct {
-	Index  seglog.Index `json:"index"` // of the entry before
+	Index  raftid.Index `json:"index"` // of the entry before
 	Term   batch.Term   `json:"term"`  // of the entry before
 	Offset batch.Offset `json:"offset"`
 }
@@ -196,7 +197,7 @@ func (p *position) advance(e *seglog.Entry) error {
 
 func metadataName(run uint64) string { return fmt.Sprintf("%020d.metadata", run) }
 
-func segmentName(group seglog.GroupID, s segment) string {
+func segmentName(group raftid.Group, s segment) string {
 	return fmt.Sprintf("%016x-%020d.segment", uint64(group), uint64(s.Start.Index)+1)
 }
 

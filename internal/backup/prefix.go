@@ -9,10 +9,10 @@ import (
 	"io"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -54,7 +54,7 @@ func (p storedPrefix) from(start batch.Offset) storedPrefix {
 // immutableFiles returns the prefix files and key runs of a log.
 func (l *storedLog) immutableFiles() []prefix.File { return slices.Concat(l.Prefix.Files, l.Keys.Runs) }
 
-func prefixFileName(group seglog.GroupID, f prefix.File) string {
+func prefixFileName(group raftid.Group, f prefix.File) string {
 	if f.IsKeyRun() {
 		return fmt.Sprintf("%016x-%x.keys", uint64(group), f.SHA256)
 	}
@@ -126,7 +126,7 @@ func (d *downloader) downloadFile(ctx context.Context, f prefix.File, file vfs.F
 }
 
 // readFile writes a downloaded file to w, and then returns ErrCorrupt unless it was intact.
-func (d directory) readFile(ctx context.Context, group seglog.GroupID, f prefix.File, progress *Progress, w io.Writer) error {
+func (d directory) readFile(ctx context.Context, group raftid.Group, f prefix.File, progress *Progress, w io.Writer) error {
 	path := d.file(prefixFileName(group, f))
 	file, err := d.fs.Open(path)
 	if err != nil {

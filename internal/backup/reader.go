@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/sections"
@@ -56,7 +57,7 @@ func (d directory) readMetadata(m *manifest) (*metadata.State, error) {
 			return nil, fmt.Errorf("%w: topic %q has rules version %d", ErrNewerFormat, t.Name, t.Rules)
 		}
 		for i, p := range t.Partitions {
-			if len(logs) == 0 || !logs[0].is(seglog.GroupID(p.Group), t, i) {
+			if len(logs) == 0 || !logs[0].is(raftid.Group(p.Group), t, i) {
 				return nil, fmt.Errorf("%w: the manifest does not list %s/%d", ErrCorrupt, t.Name, i)
 			}
 			logs = logs[1:]
@@ -69,7 +70,7 @@ func (d directory) readMetadata(m *manifest) (*metadata.State, error) {
 }
 
 // is reports whether l is the log of a Raft group that has the given partition of t.
-func (l *storedLog) is(group seglog.GroupID, t *metadata.Topic, partition int) bool {
+func (l *storedLog) is(group raftid.Group, t *metadata.Topic, partition int) bool {
 	return l.Group == group && l.TopicID == t.ID && l.Topic == t.Name && int(l.Partition) == partition
 }
 

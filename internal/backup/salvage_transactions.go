@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"io"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -59,7 +60,7 @@ func (k keptEntries) entry(e seglog.Entry) error            { return k.tracker.K
 //
 // Only batches have checksums in the file. A marker takes an offset, so none is missed as long as
 // each batch starts where the previous one has ended.
-func (d directory) readMarkers(ctx context.Context, group seglog.GroupID, s segment, visit func(seglog.Entry)) (next batch.Offset) {
+func (d directory) readMarkers(ctx context.Context, group raftid.Group, s segment, visit func(seglog.Entry)) (next batch.Offset) {
 	next = s.Start.Offset
 	file, err := d.fs.Open(d.file(segmentName(group, s)))
 	if err != nil {

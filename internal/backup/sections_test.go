@@ -5,6 +5,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -18,7 +19,7 @@ func TestRestoreKeepsEverySection(t *testing.T) {
 	n.create("orders", 1)
 	n.produce("orders", 20)
 	topic, _ := n.Node().Topics().ByName("orders")
-	dir := (&target{dir: dataDir}).groupDir(seglog.GroupID(topic.Partitions[0].Group))
+	dir := (&target{dir: dataDir}).groupDir(raftid.Group(topic.Partitions[0].Group))
 
 	// The leader reads a backup's snapshots from its files, so the sections are put there.
 	want := sectiontest.Example(t).Encode()

@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // This file keeps what share groups have finished.
@@ -48,7 +48,7 @@ func (r *run) exportShares(ctx context.Context, logs []storedLog) error {
 		return nil
 	})
 
-	r.shares = map[seglog.GroupID]exportedShares{}
+	r.shares = map[raftid.Group]exportedShares{}
 	for i, l := range logs {
 		r.shares[l.Group] = results[i]
 	}

@@ -13,11 +13,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/offline"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/brokertest"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
@@ -209,7 +209,7 @@ func TestShareGroupSkipsNoNewRecordAfterAnAcceptedLoss(t *testing.T) {
 		}
 	}
 
-	n.corruptValue(seglog.GroupID(topic.Partitions[0].Group), "corrupt this")
+	n.corruptValue(raftid.Group(topic.Partitions[0].Group), "corrupt this")
 	plan, err := offline.DiscardCorrupt(env, dataDir, "orders", 0, nodetest.Confirmed, nodetest.Confirmed)
 	noError(t, err)
 	if g := plan.Groups; len(g) != 1 || g[0].Name != "workers" || g[0].Resume != 40 || !g[0].Clamped {
@@ -229,7 +229,7 @@ func (n *testNode) produceValue(value string) {
 }
 
 // corruptValue flips a bit of a record's value in the segments of a stopped node.
-func (n *testNode) corruptValue(group seglog.GroupID, value string) {
+func (n *testNode) corruptValue(group raftid.Group, value string) {
 	dir := (&target{dir: dataDir}).groupDir(group)
 	for _, name := range names(n.t, n.fs, dir) {
 		nodetest.RewriteFile(n.t, n.fs, path.Join(dir, name), func(b []byte) []byte {

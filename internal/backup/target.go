@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -90,7 +91,7 @@ func isState(name string) bool { return strings.HasPrefix(name, statePrefix) }
 
 func (t *target) staging() string { return filepath.Join(t.dir, stagingName) }
 
-func (t *target) groupDir(g seglog.GroupID) string {
+func (t *target) groupDir(g raftid.Group) string {
 	return filepath.Join(t.dir, groupsName, fmt.Sprintf("%016x", uint64(g)))
 }
 

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -32,7 +32,7 @@ var errNotInCluster = errors.New("the leader no longer has the same content")
 // logFile is a segment, a prefix file or a key run of the backup.
 type logFile struct {
 	name      string
-	group     seglog.GroupID
+	group     raftid.Group
 	content               // has no checksum if immutable is set
 	immutable prefix.File // zero for a segment
 }
@@ -164,7 +164,7 @@ func (r *run) replace(name string, fill func(vfs.File) error) error {
 // replaceCorruptStart replaces a corrupt first segment if the leader's log starts inside it, at the
 // index start. The leader may have erased the earlier entries, so repairSegments could not download
 // the whole segment again.
-func (d *downloader) replaceCorruptStart(ctx context.Context, start seglog.Index) error {
+func (d *downloader) replaceCorruptStart(ctx context.Context, start raftid.Index) error {
 	l := &d.log
 	first := l.Segments[0]
 	end := l.segmentEnd(0)
@@ -215,7 +215,7 @@ func (d *downloader) repairSegments(ctx context.Context) error {
 
 // downloadSegmentAgain writes a segment that ends with entry last to file. It fails unless the
 // result has the checksum that the manifest lists.
-func (d *downloader) downloadSegmentAgain(ctx context.Context, s segment, last seglog.Index, file vfs.File) error {
+func (d *downloader) downloadSegmentAgain(ctx context.Context, s segment, last raftid.Index, file vfs.File) error {
 	var written content
 	write := func(b []byte) error {
 		_, err := file.WriteAt(b, written.Bytes)

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -135,7 +135,7 @@ func TestRunsVerifyTheWholeBackupInTurn(t *testing.T) {
 	} {
 		m := &manifest{}
 		for i := range files {
-			m.Logs = append(m.Logs, storedLog{Group: seglog.GroupID(files - i), Segments: []segment{{content: content{Bytes: verifyBytesMin / 2}}}})
+			m.Logs = append(m.Logs, storedLog{Group: raftid.Group(files - i), Segments: []segment{{content: content{Bytes: verifyBytesMin / 2}}}})
 		}
 		verified := map[string]int{}
 		for range 2 * wantRuns {

@@ -4,10 +4,10 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // WALDiscardPlan describes what DiscardWAL does.
@@ -71,11 +71,11 @@ func (d *directory) discardWAL(confirm func(WALDiscardPlan) error) (plan WALDisc
 		return plan, err
 	}
 
-	opened := map[seglog.GroupID]bool{}
+	opened := map[raftid.Group]bool{}
 	for _, p := range plan.Partitions {
 		opened[p.Partition.Group] = true
 	}
-	opens := func(g seglog.GroupID) bool { return opened[g] }
+	opens := func(g raftid.Group) bool { return opened[g] }
 	return plan, raftlog.DiscardWAL(d.State, d.GroupDir, opens, func() error { return d.markPossibleLoss(view, plan) })
 }
 

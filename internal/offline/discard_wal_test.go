@@ -13,13 +13,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -62,7 +62,7 @@ func TestInspectReplaysWALInMemory(t *testing.T) {
 
 		// The segment has lost its last synced entry. The plan counts the records and the commit
 		// that only the WAL has.
-		nodetest.RewriteFile(t, c.FS, nodetest.FilesOf(t, c.FS, seglog.GroupID(c.Topics["gap"].Partitions[0].Group), ".log")[0], func(b []byte) []byte {
+		nodetest.RewriteFile(t, c.FS, nodetest.FilesOf(t, c.FS, raftid.Group(c.Topics["gap"].Partitions[0].Group), ".log")[0], func(b []byte) []byte {
 			return bytes.Replace(b, []byte("gap 1"), []byte("GAP 1"), 1)
 		})
 		plan, err := offline.DiscardCorrupt(nodetest.OfflineEnv(c.FS, 2), nodetest.Config.Dir, "gap", 0, nodetest.Confirmed, nodetest.Confirmed)
@@ -82,7 +82,7 @@ func TestInspectRaisesRecoveryPointsOverWAL(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.CrashWithWAL(t)
-		nodetest.RewriteFile(t, c.FS, nodetest.FilesOf(t, c.FS, seglog.GroupID(c.Topics["gap"].Partitions[0].Group), ".log")[0], func(b []byte) []byte {
+		nodetest.RewriteFile(t, c.FS, nodetest.FilesOf(t, c.FS, raftid.Group(c.Topics["gap"].Partitions[0].Group), ".log")[0], func(b []byte) []byte {
 			return b[:len(b)-1]
 		})
 		found, err := offline.Inspect(nodetest.OfflineEnv(c.FS, 2), nodetest.Config.Dir)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
@@ -45,7 +46,7 @@ type GroupInspection struct {
 	TopicID   [16]byte
 	Partition int32
 	Replicas  int // the partition's replication factor
-	Group     seglog.GroupID
+	Group     raftid.Group
 	Dir       string // relative to the data directory
 	// Deleted reports that the topic was deleted. The next start removes the files.
 	Deleted bool
@@ -151,7 +152,7 @@ func (d *directory) inspectTopics(view *metadata.View, result *Inspection) {
 	live := datadir.LiveGroups(view)
 	for _, t := range view.All() {
 		for i, p := range t.Partitions {
-			recorded, _ := d.State.Group(seglog.GroupID(p.Group))
+			recorded, _ := d.State.Group(raftid.Group(p.Group))
 			wanted, _ := p.Placement().On(d.NodeID())
 			warn := func(text string) { result.Warnings = append(result.Warnings, fmt.Sprintf("%s/%d %s", t.Name, i, text)) }
 			switch {

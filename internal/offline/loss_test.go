@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/backup"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
@@ -751,7 +752,7 @@ func TestDiscardWALMakesTermsJump(t *testing.T) {
 		dir := nodetest.ReplayedDir(t, c.FS, 2)
 		defer dir.Close()
 		for name, topic := range c.Topics {
-			if recorded, _ := dir.State.Group(seglog.GroupID(topic.Partitions[0].Group)); recorded.Term <= raftlog.ForcedTermJump {
+			if recorded, _ := dir.State.Group(raftid.Group(topic.Partitions[0].Group)); recorded.Term <= raftlog.ForcedTermJump {
 				t.Errorf("%s is in term %d, want a jump", name, recorded.Term)
 			}
 		}
@@ -783,7 +784,7 @@ func TestOfflineReplayMatchesTheReplicas(t *testing.T) {
 		nodetest.MustSucceed(t, err)
 		cfg := seglog.Config{FS: l.Disk(1), Dir: filepath.Dir(segment), Identity: header.Identity}
 
-		snapshots := map[seglog.Index]snapshot.Snapshot{}
+		snapshots := map[raftid.Index]snapshot.Snapshot{}
 		for _, name := range nodetest.FilesOf(t, cfg.FS, 1, ".base") {
 			snap, err := snapshot.Read(cfg.FS, name, sections.Schema)
 			nodetest.MustSucceed(t, err)
@@ -793,7 +794,7 @@ func TestOfflineReplayMatchesTheReplicas(t *testing.T) {
 		nodetest.MustSucceed(t, err)
 		seen, compared := map[seglog.Kind]bool{}, map[seglog.Kind]bool{}
 		_, err = seglog.Inspect(cfg, seglog.OpenOptions{
-			Visit: func(index seglog.Index, e seglog.Entry, h batch.Header) error {
+			Visit: func(index raftid.Index, e seglog.Entry, h batch.Header) error {
 				seen[e.Kind] = true
 				nodetest.MustSucceed(t, state.Apply(e, h))
 				if snap, ok := snapshots[index]; ok {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -15,7 +16,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
@@ -25,7 +25,7 @@ type MetadataRecovery struct {
 	Node    int32
 	// Term and Index are the position of the last metadata entry. Later changes are lost.
 	Term  batch.Term
-	Index seglog.Index
+	Index raftid.Index
 	// Voters are the nodes that voted on the metadata, and Others the nodes besides this one that
 	// are not lost. Both are ascending.
 	Voters, Others []int32

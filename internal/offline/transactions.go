@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/lossrules"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // ParticipantLoss is what read_committed consumers may lose of an intact partition, because a
@@ -24,7 +24,7 @@ func (d *directory) planParticipants(view *metadata.View, coordinator int32) (lo
 	complete = !d.Identity.MultiNode()
 	for _, t := range view.All() {
 		for index := range int32(len(t.Partitions)) {
-			if recorded, _ := d.State.Group(seglog.GroupID(t.Partitions[index].Group)); !recorded.Live {
+			if recorded, _ := d.State.Group(raftid.Group(t.Partitions[index].Group)); !recorded.Live {
 				continue
 			}
 

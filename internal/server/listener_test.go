@@ -8,13 +8,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/server"
 	"github.com/oncemq/oncemq/internal/server/request"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/memnet"
@@ -78,7 +78,7 @@ func TestResponsesUseTheClientsListener(t *testing.T) {
 				note("read replica %d", resp.Topics[0].Partitions[0].PreferredReadReplica)
 			}
 			h.Node.At("t", 0).SetStatus(func(s *partition.Status) {
-				s.InSync, s.Current = []seglog.ReplicaID{metadata.ReplicaID(fakenode.ID, 1), metadata.ReplicaID(otherNode, 1)}, 0b11
+				s.InSync, s.Current = []raftid.Replica{metadata.ReplicaID(fakenode.ID, 1), metadata.ReplicaID(otherNode, 1)}, 0b11
 			})
 			fetch(otherNode)
 

@@ -11,7 +11,7 @@ const (
 )
 
 // unheldCopies lets a new replica copy down to the low-water mark.
-var unheldCopies = []edit{{"HoldsNewReplica(group seglog.GroupID) bool {", "HoldsNewReplica(group seglog.GroupID) bool {\nreturn false"}}
+var unheldCopies = []edit{{"HoldsNewReplica(group raftid.Group) bool {", "HoldsNewReplica(group raftid.Group) bool {\nreturn false"}}
 
 // outageBugs each let a repair or one bad node stop what a healthy majority could serve.
 var outageBugs = []drillBug{

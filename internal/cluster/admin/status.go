@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/panics"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // clusterStatusTimeout limits Status, which waits that long only for a frozen node or a missing
@@ -195,7 +195,7 @@ func describePartition(p metadata.Partition, known leadertable.Leadership, repor
 		Replicas: p.Replicas, Adding: []int32{}, Removing: p.Replicas[p.ReplicationFactor():], BytesLeft: reports.bytesLeft(p, known.Leader),
 		PartitionDetails: &adminapi.PartitionDetails{Rebuilding: []int32{}, Corrupt: append([]int32{}, known.Corrupt...)},
 	}
-	if total, ok := reports[known.Leader].BytesTotal[seglog.GroupID(p.Group)]; ok && row.BytesLeft != nil {
+	if total, ok := reports[known.Leader].BytesTotal[raftid.Group(p.Group)]; ok && row.BytesLeft != nil {
 		row.BytesTotal = new(max(total, *row.BytesLeft))
 	}
 	if known.Ready {
@@ -254,7 +254,7 @@ type nodeReports map[int32]peercall.Report
 
 // bytesLeft returns nil unless the partition's leader has reported it.
 func (r nodeReports) bytesLeft(p metadata.Partition, leader int32) *int64 {
-	if left, ok := r[leader].BytesLeft[seglog.GroupID(p.Group)]; ok && !p.Settled() {
+	if left, ok := r[leader].BytesLeft[raftid.Group(p.Group)]; ok && !p.Settled() {
 		return &left
 	}
 	return nil

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/moveplan"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // reportsAndBacklog returns the nodes' reports, and the automatic moves that cannot start.
@@ -51,7 +51,7 @@ func (w spaceWaits) heldCopies(p metadata.Partition) (needs []string) {
 	const mebibyte = 1 << 20
 	for _, node := range p.Replicas {
 		report := w.reports[node]
-		switch bytes := report.WaitingCopies[seglog.GroupID(p.Group)]; {
+		switch bytes := report.WaitingCopies[raftid.Group(p.Group)]; {
 		case bytes > 0 && report.OutOfInodes:
 			needs = append(needs, fmt.Sprintf("free inodes on node %d", node))
 		case bytes > 0:

@@ -5,10 +5,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // A drain waits for the leaders that are not sole leaders, so exactly those must be able to move.
@@ -37,7 +37,7 @@ func TestSoleLeaders(t *testing.T) {
 }
 
 func TestStatusOfMovingPartitions(t *testing.T) {
-	ids := func(nodes ...int32) (replicas []seglog.ReplicaID) {
+	ids := func(nodes ...int32) (replicas []raftid.Replica) {
 		for _, node := range nodes {
 			replicas = append(replicas, metadata.ReplicaID(node, 1))
 		}
@@ -59,7 +59,7 @@ func TestStatusOfMovingPartitions(t *testing.T) {
 		}
 		return l
 	}
-	reports := nodeReports{1: {BytesLeft: map[seglog.GroupID]int64{1: 10, 2: 5}}, 2: {}, 3: {}}
+	reports := nodeReports{1: {BytesLeft: map[raftid.Group]int64{1: 10, 2: 5}}, 2: {}, 3: {}}
 	want := []string{
 		"6 partitions, 1 leaderless, 1 under-replicated, 3 moving",
 		"t/4 +[] -[] waits for an election",
@@ -83,12 +83,12 @@ func TestStatusOfMovingPartitions(t *testing.T) {
 func TestPartitionDetailsTellARebuildFromAMove(t *testing.T) {
 	id := metadata.ReplicaID
 	p := metadata.Partition{Group: 1}.WithPlacement(metadata.Placement{
-		Voters: []seglog.ReplicaID{id(1, 0), id(2, 0)}, Wanted: []seglog.ReplicaID{id(1, 0), id(2, 1), id(3, 1)}, Revision: 1,
-		Live: []seglog.ReplicaID{id(1, 0), id(2, 0), id(2, 1), id(3, 1)}, Lost: []seglog.ReplicaID{id(2, 0)},
+		Voters: []raftid.Replica{id(1, 0), id(2, 0)}, Wanted: []raftid.Replica{id(1, 0), id(2, 1), id(3, 1)}, Revision: 1,
+		Live: []raftid.Replica{id(1, 0), id(2, 0), id(2, 1), id(3, 1)}, Lost: []raftid.Replica{id(2, 0)},
 	})
 	known := leadertable.Leadership{Leader: 1, Ready: true, InSync: []int32{1}, Corrupt: []int32{2}}
 	for reported, want := range map[int64]int64{40: 40, 5: 10} { // retention may have shrunk the log
-		reports := nodeReports{1: {BytesLeft: map[seglog.GroupID]int64{1: 10}, BytesTotal: map[seglog.GroupID]int64{1: reported}}}
+		reports := nodeReports{1: {BytesLeft: map[raftid.Group]int64{1: 10}, BytesTotal: map[raftid.Group]int64{1: reported}}}
 		row := describePartition(p, known, reports)
 		if got := fmt.Sprint(row.Adding, row.Rebuilding, row.Corrupt, *row.BytesTotal); got != fmt.Sprint("[2 3] [2] [2] ", want) {
 			t.Errorf("adding, rebuilding, corrupt and total = %s, want [2 3] [2] [2] %d", got, want)

@@ -18,6 +18,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
@@ -27,7 +28,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // peersMax keeps an admission within the size of a bootstrap response. The admitted node
@@ -37,7 +37,7 @@ const peersMax = 100
 // Metadata is the way to the metadata group. *metaclient.Client implements it.
 type Metadata interface {
 	View() *metadata.View
-	Applied() seglog.Index
+	Applied() raftid.Index
 	ReadIndex(context.Context) error
 	Execute(context.Context, metadata.Command) error
 	Propose(context.Context, metadata.Command) (metadata.Result, error)

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/bootstrap"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // fakeCluster applies commands at once. Its nodes have no faulty replicas.
@@ -22,7 +22,7 @@ type fakeCluster struct {
 }
 
 func (c *fakeCluster) View() *metadata.View            { return c.state.View() }
-func (c *fakeCluster) Applied() seglog.Index           { return 1 }
+func (c *fakeCluster) Applied() raftid.Index           { return 1 }
 func (c *fakeCluster) ReadIndex(context.Context) error { return nil }
 
 func (c *fakeCluster) Propose(_ context.Context, command metadata.Command) (metadata.Result, error) {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/clienterr"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -129,7 +130,7 @@ func (s *Source) describeLocal(ctx context.Context, a adminapi.DescribeLogArgume
 	r.HighWatermark = int64(c.HighWatermark)
 
 	// With the checksum of its last entry, the backup can tell whether this log continues its copy.
-	if last := seglog.Index(a.Last); last > 0 && last <= c.Last {
+	if last := raftid.Index(a.Last); last > 0 && last <= c.Last {
 		switch entry, err := c.Log.Export(last, last); {
 		case err == nil:
 			r.LastChecksum = new(adminapi.Checksum(entry))
@@ -187,8 +188,8 @@ func (s *Source) readLog(ctx context.Context, a adminapi.ReadLogArguments) (admi
 
 // readCommitted serves ReadLog for entries or a snapshot.
 func readCommitted(c partition.Committed, a adminapi.ReadLogArguments) (adminapi.Chunk, error) {
-	from := seglog.Index(a.From)
-	last := min(seglog.Index(a.To), c.Last)
+	from := raftid.Index(a.From)
+	last := min(raftid.Index(a.To), c.Last)
 
 	var whole []byte
 	var err error

@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -78,7 +79,7 @@ func newMetadataCluster(t *testing.T) *metadataCluster {
 }
 
 // Send implements raftgroup.Peers.
-func (n *metadataNode) Send(_ seglog.GroupID, messages []*pb.Message) {
+func (n *metadataNode) Send(_ raftid.Group, messages []*pb.Message) {
 	for _, m := range messages {
 		to := int(m.GetTo() >> 32)
 		arrives := n.c.off != to && n.c.off != n.n
@@ -86,7 +87,7 @@ func (n *metadataNode) Send(_ seglog.GroupID, messages []*pb.Message) {
 			n.c.nodes[to-1].m.Receive(proto.Clone(m).(*pb.Message))
 		}
 		if m.GetType() == pb.MsgSnap {
-			n.m.ReportSnapshot(seglog.ReplicaID(m.GetTo()), arrives)
+			n.m.ReportSnapshot(raftid.Replica(m.GetTo()), arrives)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -24,7 +25,7 @@ type Controller struct {
 	offline atomic.Pointer[error]
 
 	mu             sync.Mutex
-	applied        seglog.Index  // last entry that view includes
+	applied        raftid.Index  // last entry that view includes
 	appliedChanged chan struct{} // closed when applied advances; nil without waiters
 
 	listener Listener
@@ -36,7 +37,7 @@ type Proposal struct {
 	command []byte
 	digest  commandDigest
 	version metadata.Version // see metadata.MinVersion
-	after   seglog.Index     // see ProposeOnce; 0: the command is always proposed
+	after   raftid.Index     // see ProposeOnce; 0: the command is always proposed
 	done    chan outcome     // capacity 1
 }
 
@@ -67,7 +68,7 @@ type Listener struct {
 }
 
 // Open starts the replica on cfg.Log. On success the Controller owns the log.
-func Open(id seglog.ReplicaID, cfg raftgroup.Config, listener Listener) (*Controller, error) {
+func Open(id raftid.Replica, cfg raftgroup.Config, listener Listener) (*Controller, error) {
 	sm, err := newStateMachine(id, cfg)
 	if err != nil {
 		return nil, err
@@ -116,7 +117,7 @@ func (m *Controller) publishView() {
 }
 
 // Applied returns the index of the last entry that View shows. It covers every View read before.
-func (m *Controller) Applied() seglog.Index {
+func (m *Controller) Applied() raftid.Index {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.applied
@@ -124,7 +125,7 @@ func (m *Controller) Applied() seglog.Index {
 
 // WaitApplied waits until View includes the entry at index. It returns raftgroup.ErrStopped if the
 // replica stops first, or the context's error.
-func (m *Controller) WaitApplied(ctx context.Context, index seglog.Index) error {
+func (m *Controller) WaitApplied(ctx context.Context, index raftid.Index) error {
 	for {
 		m.mu.Lock()
 		if m.appliedChanged == nil {
@@ -158,7 +159,7 @@ func (m *Controller) Propose(ctx context.Context, c metadata.Command) (metadata.
 //
 // The error is ErrOutcomeUnknown if the replica does not remember all commands since after. If
 // after is 0, the command is always proposed.
-func (m *Controller) ProposeOnce(ctx context.Context, c metadata.Command, after seglog.Index) (metadata.Result, error) {
+func (m *Controller) ProposeOnce(ctx context.Context, c metadata.Command, after raftid.Index) (metadata.Result, error) {
 	p, err := m.submit(c, after)
 	if err != nil {
 		return metadata.Result{}, err
@@ -168,7 +169,7 @@ func (m *Controller) ProposeOnce(ctx context.Context, c metadata.Command, after 
 
 // submit queues a command. Commands are applied in submission order. If the replica is closed it
 // returns raftgroup.ErrStopped, and the command was not accepted.
-func (m *Controller) submit(c metadata.Command, after seglog.Index) (*Proposal, error) {
+func (m *Controller) submit(c metadata.Command, after raftid.Index) (*Proposal, error) {
 	command := raftlog.EncodeCommand(seglog.KindCommand, metadata.Encode(c))
 	p := &Proposal{command: command, digest: sha256.Sum256(command), version: metadata.MinVersion(c), after: after, done: make(chan outcome, 1)}
 	if !m.loop.Submit(p, len(p.command)) {
@@ -235,15 +236,15 @@ func (m *Controller) ReportNodeDown(node uint32) { m.loop.ReportNodeDown(node) }
 func (m *Controller) ReportUnreachable(node uint32) { m.loop.ReportUnreachable(node) }
 
 // ReportSnapshot implements raftgroup.Member.
-func (m *Controller) ReportSnapshot(to seglog.ReplicaID, ok bool) { m.loop.ReportSnapshot(to, ok) }
+func (m *Controller) ReportSnapshot(to raftid.Replica, ok bool) { m.loop.ReportSnapshot(to, ok) }
 
 // TransferLeadership implements raftgroup.Member.
-func (m *Controller) TransferLeadership(to seglog.ReplicaID) <-chan struct{} {
+func (m *Controller) TransferLeadership(to raftid.Replica) <-chan struct{} {
 	return m.loop.TransferLeadership(to)
 }
 
 // ElectLeader implements raftgroup.Member.
-func (m *Controller) ElectLeader(to seglog.ReplicaID) { m.loop.ElectLeader(to) }
+func (m *Controller) ElectLeader(to raftid.Replica) { m.loop.ElectLeader(to) }
 
 // ReadIndex implements raftgroup.Member.
 func (m *Controller) ReadIndex(ctx context.Context) error { return m.loop.ReadIndex(ctx) }

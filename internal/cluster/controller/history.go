@@ -4,8 +4,8 @@ import (
 	"crypto/sha256"
 	"errors"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // maxHistory is how many applied metadata commands a replica remembers to deduplicate retries.
@@ -22,23 +22,23 @@ type commandDigest [sha256.Size]byte
 // the log, so a new leader recognizes a command that the previous leader committed.
 type commandHistory struct {
 	// since is the index after which every applied command is known.
-	since  seglog.Index
+	since  raftid.Index
 	order  []appliedCommand // oldest first, at most maxHistory
 	latest map[commandDigest]appliedCommand
 }
 
 type appliedCommand struct {
 	digest          commandDigest
-	index           seglog.Index
+	index           raftid.Index
 	rejected        error
 	producerIDBlock uint32
 }
 
-func newCommandHistory(since seglog.Index) commandHistory {
+func newCommandHistory(since raftid.Index) commandHistory {
 	return commandHistory{since: since, latest: make(map[commandDigest]appliedCommand)}
 }
 
-func (h *commandHistory) record(digest commandDigest, index seglog.Index, result metadata.Result) {
+func (h *commandHistory) record(digest commandDigest, index raftid.Index, result metadata.Result) {
 	applied := appliedCommand{digest: digest, index: index, rejected: result.Rejected, producerIDBlock: result.ProducerIDBlock}
 	h.order, h.latest[digest] = append(h.order, applied), applied
 	if len(h.order) <= maxHistory {
@@ -53,7 +53,7 @@ func (h *commandHistory) record(digest commandDigest, index seglog.Index, result
 
 // lookup returns the outcome of a command that was, or may have been, applied after an index. found
 // is false only if it certainly was not.
-func (h *commandHistory) lookup(digest commandDigest, after seglog.Index) (o outcome, found bool) {
+func (h *commandHistory) lookup(digest commandDigest, after raftid.Index) (o outcome, found bool) {
 	if applied, ok := h.latest[digest]; ok && applied.index > after {
 		return outcome{result: metadata.Result{Rejected: applied.rejected, ProducerIDBlock: applied.producerIDBlock}}, true
 	}

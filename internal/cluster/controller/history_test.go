@@ -4,8 +4,8 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // The history finds a command, rules it out, or reports that it does not reach back far enough.
@@ -13,7 +13,7 @@ func TestHistoryFindsCommandOrReportsUnknownOutcome(t *testing.T) {
 	h := newCommandHistory(1)
 	digest := func(i int) commandDigest { return commandDigest{byte(i), byte(i >> 8)} }
 	for i := 2; i < maxHistory+12; i++ {
-		h.record(digest(i), seglog.Index(i), metadata.Result{ProducerIDBlock: uint32(i)})
+		h.record(digest(i), raftid.Index(i), metadata.Result{ProducerIDBlock: uint32(i)})
 	}
 	if len(h.order) != maxHistory || len(h.latest) != maxHistory {
 		t.Errorf("%d commands in order, %d by digest; want %d", len(h.order), len(h.latest), maxHistory)
@@ -40,7 +40,7 @@ func TestRetriedCommandIsProposedOnce(t *testing.T) {
 	set := func(value string) metadata.Command {
 		return &metadata.AlterNodes{Change: metadata.Change{Set: metadata.Settings{"log.retention.ms": value}}}
 	}
-	retry := func(copies int, after seglog.Index) (entries seglog.Index) {
+	retry := func(copies int, after raftid.Index) (entries raftid.Index) {
 		m := c.leader().m
 		before := m.Applied()
 		var proposals []*Proposal

@@ -6,17 +6,17 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-const testReplica = seglog.ReplicaID(1<<32 | 1)
+const testReplica = raftid.Replica(1<<32 | 1)
 
 var testCluster = [16]byte{1}
 
-func replicaOf(node int) seglog.ReplicaID { return seglog.ReplicaID(node)<<32 | 1 }
+func replicaOf(node int) raftid.Replica { return raftid.Replica(node)<<32 | 1 }
 
 // segmentBytes is the segment size of the tests' logs.
 var segmentBytes = int64(64 << 10)

@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -34,7 +35,7 @@ type stateMachine struct {
 }
 
 type inFlight struct {
-	index seglog.Index
+	index raftid.Index
 	term  batch.Term
 	// proposals holds the original proposal and its retries.
 	proposals []*Proposal
@@ -45,7 +46,7 @@ type completed struct {
 	outcome  outcome
 }
 
-func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config) (*stateMachine, error) {
+func newStateMachine(id raftid.Replica, cfg raftgroup.Config) (*stateMachine, error) {
 	snapshot := cfg.Log.LoadedSnapshot()
 	state, err := metadata.Parse(snapshot.Body)
 	if err != nil {
@@ -70,7 +71,7 @@ func (m *stateMachine) proposeAll(proposals []*Proposal) {
 			m.complete(p, outcome{result: metadata.Result{Rejected: err}})
 		} else if !m.deduplicate(p) {
 			entries = append(entries, &pb.Entry{Data: p.command})
-			m.flight = append(m.flight, inFlight{index: m.raft.LastIndex() + seglog.Index(len(entries)), term: m.raft.Term(), proposals: []*Proposal{p}})
+			m.flight = append(m.flight, inFlight{index: m.raft.LastIndex() + raftid.Index(len(entries)), term: m.raft.Term(), proposals: []*Proposal{p}})
 		}
 	}
 	if len(entries) == 0 {
@@ -124,8 +125,8 @@ func (m *stateMachine) Apply(_ time.Time, e *pb.Entry) error {
 	}
 	m.usersAltered = m.usersAltered || metadata.AltersUser(c.Payload)
 	m.changes = append(m.changes, result)
-	m.history.record(sha256.Sum256(e.GetData()), seglog.Index(e.GetIndex()), result)
-	if len(m.flight) > 0 && m.flight[0].index == seglog.Index(e.GetIndex()) {
+	m.history.record(sha256.Sum256(e.GetData()), raftid.Index(e.GetIndex()), result)
+	if len(m.flight) > 0 && m.flight[0].index == raftid.Index(e.GetIndex()) {
 		own := m.flight[0]
 		invariant.Check(uint64(own.term) == e.GetTerm(), "applied command %d has term %d, but the proposal in flight has term %d", own.index, e.GetTerm(), own.term)
 		m.completeAll(own.proposals, outcome{result: result})
@@ -146,7 +147,7 @@ func (m *stateMachine) StepDown() {}
 func (m *stateMachine) Replicated() {}
 
 // Truncate implements raftgroup.StateMachine.
-func (m *stateMachine) Truncate(from seglog.Index) {
+func (m *stateMachine) Truncate(from raftid.Index) {
 	at := len(m.flight)
 	for at > 0 && m.flight[at-1].index >= from {
 		at--

@@ -19,7 +19,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // smallDivisor limits the repairs within the copy margin. Together they may lack at most the free
@@ -35,7 +35,7 @@ type Disk interface {
 
 // Copy is a local replica that gets a copy from its leader.
 type Copy struct {
-	Group seglog.GroupID
+	Group raftid.Group
 	// BytesLeft is what the replica has yet to store.
 	BytesLeft int64
 	// Measured means that BytesLeft is known. Otherwise it may be too low.
@@ -48,7 +48,7 @@ type Copy struct {
 
 // Waiting has the copies that do not fit, each with the bytes that must be freed for it and
 // for those that come before it.
-type Waiting map[seglog.GroupID]int64
+type Waiting map[raftid.Group]int64
 
 // Gate decides which copies on a node may continue. Its methods do not block, and are safe for
 // concurrent use.
@@ -66,7 +66,7 @@ type division struct {
 	waiting Waiting
 	// small has the repairs that may go on within the copy margin, each with the bytes that it must
 	// leave above the low-water mark. That stops one that grows before the next Review.
-	small map[seglog.GroupID]int64
+	small map[raftid.Group]int64
 }
 
 // NewGate returns a Gate that holds copies only at the copy margin until its first Review.
@@ -77,12 +77,12 @@ func NewGate(disk Disk) *Gate {
 }
 
 // HoldsNewReplica reports whether a replica that does not vote yet must take no more records.
-func (g *Gate) HoldsNewReplica(group seglog.GroupID) bool {
+func (g *Gate) HoldsNewReplica(group raftid.Group) bool {
 	return g.Waiting()[group] > 0 || g.disk.Within(g.Kept(group, false))
 }
 
 // HoldsDownload reports whether a voter must take no more of a snapshot of which it lacks bytesLeft.
-func (g *Gate) HoldsDownload(group seglog.GroupID, bytesLeft int64) bool {
+func (g *Gate) HoldsDownload(group raftid.Group, bytesLeft int64) bool {
 	if bytesLeft == 0 {
 		return false
 	}
@@ -96,7 +96,7 @@ func (g *Gate) HoldsDownload(group seglog.GroupID, bytesLeft int64) bool {
 }
 
 // Kept returns the bytes that a copy must leave free above the low-water mark.
-func (g *Gate) Kept(group seglog.GroupID, votes bool) int64 {
+func (g *Gate) Kept(group raftid.Group, votes bool) int64 {
 	kept := g.disk.Margin()
 	if votes {
 		kept = g.halfMargin()
@@ -131,7 +131,7 @@ func (g *Gate) Review(copies []Copy) {
 
 // divide gives the room to the copies that fit, in their order.
 func (g *Gate) divide(copies []Copy, room int64) *division {
-	d := &division{copies: copies, room: room, waiting: Waiting{}, small: map[seglog.GroupID]int64{}}
+	d := &division{copies: copies, room: room, waiting: Waiting{}, small: map[raftid.Group]int64{}}
 
 	// free is the space above the low-water mark that no copy has been given.
 	free := func() int64 { return room + g.disk.Margin() }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // roomOf is a disk with that many bytes above the low-water mark, of which 10 are the copy margin.
@@ -67,24 +67,24 @@ func (d *largeDisk) CopyRoom() int64         { return d.free - d.Margin() }
 
 func TestSmallRepairsGoOnWithinTheMargin(t *testing.T) {
 	const free = 64_000
-	repair := func(group seglog.GroupID, bytes int64) Copy {
+	repair := func(group raftid.Group, bytes int64) Copy {
 		return Copy{Group: group, BytesLeft: bytes, Measured: true, Repair: true}
 	}
 
 	for name, test := range map[string]struct {
 		full   bool
 		copies []Copy
-		held   []seglog.GroupID
+		held   []raftid.Group
 	}{
 		"small repair":                {copies: []Copy{repair(1, 1000)}},
 		"repair that has caught up":   {copies: []Copy{repair(1, 0)}},
 		"small download":              {copies: []Copy{{Group: 1, BytesLeft: 1000, Measured: true, Download: true}}},
-		"larger repair":               {copies: []Copy{repair(1, 1001)}, held: []seglog.GroupID{1}},
-		"small repairs add up":        {copies: []Copy{repair(1, 400), repair(2, 400), repair(3, 400)}, held: []seglog.GroupID{3}},
-		"small beside a large repair": {copies: []Copy{repair(1, 1<<30), repair(2, 346)}, held: []seglog.GroupID{1}},
-		"unknown size":                {copies: []Copy{{Group: 1, Repair: true}}, held: []seglog.GroupID{1}},
-		"move":                        {copies: []Copy{{Group: 1, BytesLeft: 346, Measured: true}}, held: []seglog.GroupID{1}},
-		"full disk":                   {full: true, copies: []Copy{repair(1, 346)}, held: []seglog.GroupID{1}},
+		"larger repair":               {copies: []Copy{repair(1, 1001)}, held: []raftid.Group{1}},
+		"small repairs add up":        {copies: []Copy{repair(1, 400), repair(2, 400), repair(3, 400)}, held: []raftid.Group{3}},
+		"small beside a large repair": {copies: []Copy{repair(1, 1<<30), repair(2, 346)}, held: []raftid.Group{1}},
+		"unknown size":                {copies: []Copy{{Group: 1, Repair: true}}, held: []raftid.Group{1}},
+		"move":                        {copies: []Copy{{Group: 1, BytesLeft: 346, Measured: true}}, held: []raftid.Group{1}},
+		"full disk":                   {full: true, copies: []Copy{repair(1, 346)}, held: []raftid.Group{1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			disk := &largeDisk{free: free, full: test.full}

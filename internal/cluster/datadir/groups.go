@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
@@ -19,23 +20,23 @@ import (
 const MetadataGroup = 0
 
 // GroupName returns the name of a Raft group's directory.
-func GroupName(g seglog.GroupID) string { return fmt.Sprintf("%016x", uint64(g)) }
+func GroupName(g raftid.Group) string { return fmt.Sprintf("%016x", uint64(g)) }
 
 // RelativeGroupDir returns a Raft group's directory, relative to the data directory.
-func RelativeGroupDir(g seglog.GroupID) string { return filepath.Join(groupsName, GroupName(g)) }
+func RelativeGroupDir(g raftid.Group) string { return filepath.Join(groupsName, GroupName(g)) }
 
 // GroupsDir returns the path that holds the directories of all Raft groups.
 func (d *Dir) GroupsDir() string { return filepath.Join(d.Path, groupsName) }
 
 // GroupDir returns the path of a Raft group's directory.
-func (d *Dir) GroupDir(g seglog.GroupID) string { return filepath.Join(d.GroupsDir(), GroupName(g)) }
+func (d *Dir) GroupDir(g raftid.Group) string { return filepath.Join(d.GroupsDir(), GroupName(g)) }
 
 // LiveGroups returns the metadata group and the Raft groups of all topics.
-func LiveGroups(view *metadata.View) map[seglog.GroupID]bool {
-	owned := map[seglog.GroupID]bool{MetadataGroup: true}
+func LiveGroups(view *metadata.View) map[raftid.Group]bool {
+	owned := map[raftid.Group]bool{MetadataGroup: true}
 	for _, t := range view.All() {
 		for _, p := range t.Partitions {
-			owned[seglog.GroupID(p.Group)] = true
+			owned[raftid.Group(p.Group)] = true
 		}
 	}
 	return owned
@@ -43,7 +44,7 @@ func LiveGroups(view *metadata.View) map[seglog.GroupID]bool {
 
 // GroupConfig returns the directory, identity and segment settings of a Raft group. The replica ID
 // is the one in the state file, or 0.
-func (d *Dir) GroupConfig(group seglog.GroupID, topic [16]byte, partition int32) raftlog.Config {
+func (d *Dir) GroupConfig(group raftid.Group, topic [16]byte, partition int32) raftlog.Config {
 	recorded, _ := d.State.Group(group)
 	return raftlog.Config{
 		FS:  d.FS,
@@ -66,7 +67,7 @@ func (d *Dir) GroupConfig(group seglog.GroupID, topic [16]byte, partition int32)
 
 // PartitionConfig returns the log configuration of a partition, with the replica ID of GroupConfig.
 func (d *Dir) PartitionConfig(t *metadata.Topic, partition int32) raftlog.Config {
-	cfg := d.GroupConfig(seglog.GroupID(t.Partitions[partition].Group), t.ID, partition)
+	cfg := d.GroupConfig(raftid.Group(t.Partitions[partition].Group), t.ID, partition)
 	cfg.InitialSnapshot = initialSnapshot(cfg.Identity, initialVoters(t.Partitions[partition].Placement()),
 		dedupe.New(t.Rules, t.ProducerIDFloor).AppendTo(nil))
 	return cfg
@@ -98,7 +99,7 @@ func (d *Dir) MetadataConfig() raftlog.Config {
 }
 
 // MetadataReplica returns the ID of this disk's replica of the metadata group.
-func (d *Dir) MetadataReplica() seglog.ReplicaID {
+func (d *Dir) MetadataReplica() raftid.Replica {
 	return metadata.ReplicaID(d.NodeID(), d.Identity.Admitted())
 }
 
@@ -140,9 +141,9 @@ func initialVoters(p metadata.Placement) []uint64 {
 }
 
 // AsReplicaIDs converts the members of a stored Raft configuration.
-func AsReplicaIDs(ids []uint64) (replicas []seglog.ReplicaID) {
+func AsReplicaIDs(ids []uint64) (replicas []raftid.Replica) {
 	for _, id := range ids {
-		replicas = append(replicas, seglog.ReplicaID(id))
+		replicas = append(replicas, raftid.Replica(id))
 	}
 	return replicas
 }

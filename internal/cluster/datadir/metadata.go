@@ -3,6 +3,7 @@ package datadir
 import (
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -44,9 +45,9 @@ func (d *Dir) replayMetadata(read func(raftlog.Config, func(seglog.Entry) error)
 func (d *Dir) IsOnlyMember(t *metadata.Topic, partition int32) bool {
 	p := t.Partitions[partition].Placement()
 	local, _ := p.On(d.NodeID())
-	own, _ := d.State.Group(seglog.GroupID(t.Partitions[partition].Group))
+	own, _ := d.State.Group(raftid.Group(t.Partitions[partition].Group))
 	switch {
-	case !slices.Equal(p.Voters, []seglog.ReplicaID{local}) || len(p.Learners) > 0:
+	case !slices.Equal(p.Voters, []raftid.Replica{local}) || len(p.Learners) > 0:
 		return false
 	case p.Settled():
 		return true
@@ -65,7 +66,7 @@ func (d *Dir) IsOnlyMember(t *metadata.Topic, partition int32) bool {
 // survivor of a recovery that has not been forced yet.
 func (d *Dir) HoldsOnlyReplica(t *metadata.Topic, partition int32) bool {
 	forced := t.Partitions[partition].Placement().Forced
-	own, _ := d.State.Group(seglog.GroupID(t.Partitions[partition].Group))
+	own, _ := d.State.Group(raftid.Group(t.Partitions[partition].Group))
 	if !own.Live || forced.Replica != own.Replica || IsForced(forced, batch.Term(own.Term)) {
 		return d.IsOnlyMember(t, partition)
 	}

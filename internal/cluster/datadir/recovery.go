@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -16,7 +17,7 @@ import (
 // LogEnd is the position of the last entry of a log.
 type LogEnd struct {
 	Term  batch.Term   `json:"term"`
-	Index seglog.Index `json:"index"`
+	Index raftid.Index `json:"index"`
 }
 
 // Compare orders logs as Raft's elections do.

@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
 )
 
@@ -102,7 +102,7 @@ func withReplicaLogs(t *testing.T, partitions int, test func(t *testing.T, event
 		replicas := make([]*Replica, partitions)
 		for i := range replicas {
 			log := events.With("topic", "payments", "partition", i)
-			replicas[i] = events.Leaders.Track(seglog.GroupID(i+1), metadata.Partition{Replicas: []int32{3, 1, 2}}.Placement, log, func() bool { return true })
+			replicas[i] = events.Leaders.Track(raftid.Group(i+1), metadata.Partition{Replicas: []int32{3, 1, 2}}.Placement, log, func() bool { return true })
 			replicas[i].Observe(ledBy(3, 2))
 		}
 		test(t, events, replicas, &logs)

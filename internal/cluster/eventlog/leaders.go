@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -42,7 +42,7 @@ type Leaders struct {
 type Replica struct {
 	owner     *Leaders
 	log       *slog.Logger // must not block
-	group     seglog.GroupID
+	group     raftid.Group
 	placement func() metadata.Placement // must not block
 	online    func() bool               // false once the replica is closed or offline
 
@@ -65,7 +65,7 @@ func (l *Leaders) Init(self int32, up func(node int32) bool, starting func() boo
 
 // Track starts tracking a replica that is about to open. Nothing is logged while its Raft group has
 // a single voter.
-func (l *Leaders) Track(group seglog.GroupID, placement func() metadata.Placement, log *slog.Logger, online func() bool) *Replica {
+func (l *Leaders) Track(group raftid.Group, placement func() metadata.Placement, log *slog.Logger, online func() bool) *Replica {
 	r := &Replica{
 		owner: l, log: log, group: group, placement: placement, online: online,
 		leaderLostAt: monotonic.Now(),
@@ -83,7 +83,7 @@ func (r *Replica) alone() bool { return len(r.placement().Live) == 1 }
 // staying returns the nodes of the voters that are not being removed, ascending.
 func (r *Replica) staying() []int32 {
 	p := r.placement()
-	return metadata.NodesOf(slices.DeleteFunc(slices.Clone(p.Voters), func(id seglog.ReplicaID) bool { return !slices.Contains(p.Wanted, id) }))
+	return metadata.NodesOf(slices.DeleteFunc(slices.Clone(p.Voters), func(id raftid.Replica) bool { return !slices.Contains(p.Wanted, id) }))
 }
 
 // Observe logs how a replica's view differs from its previous one.

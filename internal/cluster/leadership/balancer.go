@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -38,7 +38,7 @@ type BalancerConfig struct {
 	FlushDelay func() raftlog.Ticks
 	// NameMayBeStale is transport.Transport.NameMayBeStale, and Fetch is peers.Statuses.Fetch.
 	NameMayBeStale func(transport.NodeID) bool
-	Fetch          func(context.Context, transport.NodeID, seglog.Index) (peers.Status, error)
+	Fetch          func(context.Context, transport.NodeID, raftid.Index) (peers.Status, error)
 }
 
 // Balancer returns the leadership of partitions to their preferred replicas, and gathers the leaders

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // The partitions of a topic that is kept together hold their elections one by one, so any failure
@@ -90,7 +90,7 @@ func (t *Transfers) planGathering() gathering {
 			to = preferred
 		}
 		for _, p := range partitions {
-			if due, ok := t.plan(seglog.GroupID(p.Group), to); ok {
+			if due, ok := t.plan(raftid.Group(p.Group), to); ok {
 				plan.transfers = append(plan.transfers, due)
 				if to == preferred {
 					plan.preferred[to] = true

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -14,7 +15,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // fakeReplica is node 1's replica of a partition on the nodes 2, 3 and 1, which are all in sync.
@@ -24,18 +24,18 @@ type fakeReplica struct {
 	stalled int32 // a node that never takes over
 }
 
-func replicaOn(node int32) seglog.ReplicaID {
+func replicaOn(node int32) raftid.Replica {
 	return metadata.ReplicaID(node, metadata.FirstIncarnation)
 }
 
 func (r *fakeReplica) Leadership() raftgroup.Leadership {
 	return raftgroup.Leadership{
 		Leader: replicaOn(r.leader.Load()),
-		InSync: []seglog.ReplicaID{replicaOn(1), replicaOn(2), replicaOn(3)},
+		InSync: []raftid.Replica{replicaOn(1), replicaOn(2), replicaOn(3)},
 	}
 }
 
-func (r *fakeReplica) TransferLeadership(to seglog.ReplicaID) <-chan struct{} {
+func (r *fakeReplica) TransferLeadership(to raftid.Replica) <-chan struct{} {
 	done := make(chan struct{})
 	if to.Node() != r.stalled {
 		r.leader.Store(to.Node())
@@ -107,7 +107,7 @@ func TestBalancerWaitsForStableLinksAndFastFlushes(t *testing.T) {
 				Draining:       func() bool { return false },
 				FlushDelay:     func() raftlog.Ticks { return c.flush },
 				NameMayBeStale: func(transport.NodeID) bool { return false },
-				Fetch: func(context.Context, transport.NodeID, seglog.Index) (peers.Status, error) {
+				Fetch: func(context.Context, transport.NodeID, raftid.Index) (peers.Status, error) {
 					return peers.Status{}, nil
 				},
 			})

@@ -7,12 +7,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -96,7 +96,7 @@ func (t *Transfers) DrainRound(ctx context.Context, round int) {
 // connected but stalled.
 func (t *Transfers) planDrain(round int) []transfer {
 	var list []transfer
-	add := func(g seglog.GroupID, order []int32) {
+	add := func(g raftid.Group, order []int32) {
 		r, open := t.Members.Get(g)
 		if !open {
 			return
@@ -134,7 +134,7 @@ func (t *Transfers) planBalance() []transfer {
 
 // plan returns the transfer of a Raft group to a node, if the group is led here and that node has
 // an intact replica that could take over.
-func (t *Transfers) plan(g seglog.GroupID, to int32) (_ transfer, ok bool) {
+func (t *Transfers) plan(g raftid.Group, to int32) (_ transfer, ok bool) {
 	if to == t.Self {
 		return transfer{}, false
 	}
@@ -192,7 +192,7 @@ func (t *Transfers) transferAll(ctx context.Context, groups []transfer, concurre
 }
 
 // newestOn returns the highest of the replica IDs that belong to a node, or 0.
-func newestOn(replicas []seglog.ReplicaID, node int32) (newest seglog.ReplicaID) {
+func newestOn(replicas []raftid.Replica, node int32) (newest raftid.Replica) {
 	for _, r := range replicas {
 		if r.Node() == node {
 			newest = max(newest, r)

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -20,7 +20,7 @@ const (
 
 // GroupRow is a Row with its Raft group ID.
 type GroupRow struct {
-	Group seglog.GroupID
+	Group raftid.Group
 	Row
 }
 
@@ -58,8 +58,8 @@ func ParseRows(from uint32, body []byte) ([]GroupRow, error) {
 		if len(body) < rowBytes {
 			return nil, errMalformedRow
 		}
-		r := GroupRow{Group: seglog.GroupID(binary.BigEndian.Uint64(body)), Row: Row{
-			Leader: seglog.ReplicaID(binary.BigEndian.Uint64(body[8:])),
+		r := GroupRow{Group: raftid.Group(binary.BigEndian.Uint64(body)), Row: Row{
+			Leader: raftid.Replica(binary.BigEndian.Uint64(body[8:])),
 			Term:   batch.Term(binary.BigEndian.Uint32(body[16:])),
 		}}
 		flags, count := body[20], int(body[21])
@@ -72,10 +72,10 @@ func ParseRows(from uint32, body []byte) ([]GroupRow, error) {
 			return nil, errMalformedRow
 		}
 		for range count {
-			r.InSync = append(r.InSync, seglog.ReplicaID(binary.BigEndian.Uint64(body)))
+			r.InSync = append(r.InSync, raftid.Replica(binary.BigEndian.Uint64(body)))
 			body = body[8:]
 		}
-		if !slices.IsSortedFunc(r.InSync, cmp.Compare[seglog.ReplicaID]) {
+		if !slices.IsSortedFunc(r.InSync, cmp.Compare[raftid.Replica]) {
 			return nil, errMalformedRow
 		}
 		rows = append(rows, r)

@@ -6,8 +6,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Fault is the set of what is wrong with a replica whose node runs.
@@ -31,7 +31,7 @@ func (f Fault) Intact() bool { return f == 0 }
 func (f Fault) Votes() bool { return f&(Offline|Incomplete) == 0 }
 
 // Faults holds one node's faulty replicas, by Raft group.
-type Faults map[seglog.GroupID]Fault
+type Faults map[raftid.Group]Fault
 
 const (
 	faultBytes = 9
@@ -57,7 +57,7 @@ func ParseFaults(body []byte) (Faults, error) {
 	}
 	f := make(Faults, len(body)/faultBytes)
 	for row := range slices.Chunk(body, faultBytes) {
-		f[seglog.GroupID(binary.BigEndian.Uint64(row))] = Fault(row[8])
+		f[raftid.Group(binary.BigEndian.Uint64(row))] = Fault(row[8])
 	}
 	return f, nil
 }
@@ -74,7 +74,7 @@ func (t *Table) SetFaults(node uint32, f Faults) {
 }
 
 // Fault returns what a node has reported about its replica of a Raft group, or 0.
-func (t *Table) Fault(node uint32, g seglog.GroupID) Fault {
+func (t *Table) Fault(node uint32, g raftid.Group) Fault {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.faults[node][g]
@@ -99,7 +99,7 @@ func (t *Table) faultyLocked(p *metadata.Partition, fault Fault) (nodes []int32)
 		return nil
 	}
 	for _, node := range p.Replicas {
-		if t.faults[uint32(node)][seglog.GroupID(p.Group)]&fault != 0 {
+		if t.faults[uint32(node)][raftid.Group(p.Group)]&fault != 0 {
 			nodes = append(nodes, node)
 		}
 	}

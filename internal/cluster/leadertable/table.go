@@ -4,9 +4,9 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Leadership is a node's view of a partition's leader and ISR.
@@ -36,14 +36,14 @@ type Table struct {
 	self uint32 // this node
 
 	mu      sync.Mutex
-	rows    map[seglog.GroupID]Row
+	rows    map[raftid.Group]Row
 	changed chan struct{} // closed at the next change; nil if nobody waits
 	// local has the latest row of each Raft group that this node has led since it started.
-	local        map[seglog.GroupID]Row
-	electionsWon int64                       // times a local replica became a ready leader
-	unsent       map[seglog.GroupID]struct{} // keys of local to send to all peers
-	needFullSync map[uint32]bool             // peers that need all of local
-	pending      chan struct{}               // capacity 1: there are rows to send
+	local        map[raftid.Group]Row
+	electionsWon int64                     // times a local replica became a ready leader
+	unsent       map[raftid.Group]struct{} // keys of local to send to all peers
+	needFullSync map[uint32]bool           // peers that need all of local
+	pending      chan struct{}             // capacity 1: there are rows to send
 	// draining are the nodes that have announced their shutdown.
 	draining map[uint32]bool
 	faults   map[uint32]Faults // by node, including this one; no empty values
@@ -51,19 +51,19 @@ type Table struct {
 
 // Row is the known leadership of one Raft group.
 type Row struct {
-	Leader seglog.ReplicaID // 0 if unknown
+	Leader raftid.Replica // 0 if unknown
 	Term   batch.Term
 	Ready  bool
-	InSync []seglog.ReplicaID // ascending
+	InSync []raftid.Replica // ascending
 }
 
 // New returns an empty table for the node with ID self.
 func New(self uint32) *Table {
 	return &Table{
 		self:         self,
-		rows:         make(map[seglog.GroupID]Row),
-		local:        make(map[seglog.GroupID]Row),
-		unsent:       make(map[seglog.GroupID]struct{}),
+		rows:         make(map[raftid.Group]Row),
+		local:        make(map[raftid.Group]Row),
+		unsent:       make(map[raftid.Group]struct{}),
 		needFullSync: make(map[uint32]bool),
 		pending:      make(chan struct{}, 1),
 		draining:     make(map[uint32]bool),
@@ -73,7 +73,7 @@ func New(self uint32) *Table {
 
 // ApplyLocal records the leadership that a local replica reports. It does not block, so the
 // replica's loop can call it.
-func (t *Table) ApplyLocal(g seglog.GroupID, r Row) {
+func (t *Table) ApplyLocal(g raftid.Group, r Row) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if g == metadataGroup { // every node has a replica of it, so only watchers need to know
@@ -104,7 +104,7 @@ func (t *Table) ApplyRemote(from uint32, rows []GroupRow) {
 }
 
 // merge stores a row unless it is outdated or the table is full.
-func (t *Table) merge(from uint32, g seglog.GroupID, r Row) {
+func (t *Table) merge(from uint32, g raftid.Group, r Row) {
 	known, ok := t.rows[g]
 	if !ok && len(t.rows) >= rowsMax || ok && !r.supersedes(known, from) {
 		return
@@ -161,7 +161,7 @@ func (t *Table) Draining(node uint32) bool {
 func (t *Table) DropDeleted(deleted func(group uint64) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, rows := range []map[seglog.GroupID]Row{t.rows, t.local} {
+	for _, rows := range []map[raftid.Group]Row{t.rows, t.local} {
 		for g := range rows {
 			if deleted(uint64(g)) {
 				delete(rows, g)
@@ -254,7 +254,7 @@ func (t *Table) Leadership(p *metadata.Partition) Leadership {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	r := t.rows[seglog.GroupID(p.Group)]
+	r := t.rows[raftid.Group(p.Group)]
 	known := Leadership{Leader: -1, Epoch: int32(min(max(r.Term, 1), maxTerm)), InSync: p.Replicas}
 	known.Offline, known.Corrupt = t.faultyLocked(p, Offline), t.faultyLocked(p, Corrupt)
 
@@ -269,7 +269,7 @@ func (t *Table) Leadership(p *metadata.Partition) Leadership {
 
 // Leader returns the node that leads a Raft group in its highest known term, or 0. Unlike Leadership,
 // it includes a leader that is not known to be ready, such as one behind a broken link.
-func (t *Table) Leader(g seglog.GroupID) (node int32, term batch.Term) {
+func (t *Table) Leader(g raftid.Group) (node int32, term batch.Term) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := t.rows[g]
@@ -281,11 +281,11 @@ const maxTerm = 1<<31 - 1
 
 // runningISR returns the ISR without the followers that the metadata has given up. Their node is
 // still up, so the leader counts them until they have lagged for replica.lag.time.max.ms.
-func (r Row) runningISR(p *metadata.Partition) []seglog.ReplicaID {
+func (r Row) runningISR(p *metadata.Partition) []raftid.Replica {
 	if p.Settled() {
 		return r.InSync
 	}
 
 	lost := p.Placement().Lost
-	return slices.DeleteFunc(slices.Clone(r.InSync), func(id seglog.ReplicaID) bool { return id != r.Leader && slices.Contains(lost, id) })
+	return slices.DeleteFunc(slices.Clone(r.InSync), func(id raftid.Replica) bool { return id != r.Leader && slices.Contains(lost, id) })
 }

@@ -7,12 +7,12 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-func replicaOn(node int32) seglog.ReplicaID { return seglog.ReplicaID(node)<<32 | 1 }
+func replicaOn(node int32) raftid.Replica { return raftid.Replica(node)<<32 | 1 }
 
 var partition = &metadata.Partition{Group: 7, Replicas: []int32{2, 1, 3}}
 
@@ -56,7 +56,7 @@ func TestLeadershipFollowsTheHighestTerm(t *testing.T) {
 	check("old leader steps down in the new term", 3, 4, 1, 3)
 	table.ApplyRemote(3, []GroupRow{{Group: 7, Row: Row{Term: 4}}})
 	check("leader steps down", -1, 4, 2, 1, 3)
-	table.ApplyLocal(7, Row{Leader: replicaOn(1), Term: 5, Ready: true, InSync: []seglog.ReplicaID{replicaOn(1)}})
+	table.ApplyLocal(7, Row{Leader: replicaOn(1), Term: 5, Ready: true, InSync: []raftid.Replica{replicaOn(1)}})
 	check("local replica leads", 1, 5, 1)
 	table.ApplyLocal(7, Row{Term: 6})
 	check("local replica steps down", -1, 6, 2, 1, 3)
@@ -107,7 +107,7 @@ func TestTableSizeIsLimited(t *testing.T) {
 	for first := 0; first <= rowsMax; first += len(rows) {
 		for i := range rows {
 			rows[i] = leads(2, 1)
-			rows[i].Group = seglog.GroupID(1 + first + i)
+			rows[i].Group = raftid.Group(1 + first + i)
 		}
 		table.ApplyRemote(2, rows)
 	}

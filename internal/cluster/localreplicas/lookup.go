@@ -6,9 +6,9 @@ import (
 	"slices"
 	"sort"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Find returns the slot of a partition, which need not have a replica on this node.
@@ -35,9 +35,9 @@ func (m *Manager) Replica(topic [16]byte, index int32) (r *partition.Replica, ok
 
 // ReplicaID returns the ID of a partition's local replica, which may be offline or still opening,
 // or 0 if there is none.
-func (m *Manager) ReplicaID(id metadata.PartitionID) seglog.ReplicaID {
+func (m *Manager) ReplicaID(id metadata.PartitionID) raftid.Replica {
 	if slot, ok := m.Find(id.Topic, id.Partition); ok {
-		return seglog.ReplicaID(slot.state().id.Load())
+		return raftid.Replica(slot.state().id.Load())
 	}
 	return 0
 }

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/moverules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Manager tracks the local replicas and queues the jobs that open and close them. It is safe for
@@ -27,7 +27,7 @@ type Manager struct {
 	// deleted are the sets of deleted topics that still have replicas to close, by topic ID.
 	deleted map[[16]byte][]*Set
 	// stored are the Raft groups of SetStored that the metadata has not shown yet.
-	stored map[seglog.GroupID]bool
+	stored map[raftid.Group]bool
 
 	// queues hold at most one job of each kind per partition, and none is empty. They take turns,
 	// so that a large topic does not delay the topics after it.
@@ -62,7 +62,7 @@ func New(node int32, admitted uint32, limit *Limit, members *Members) *Manager {
 
 // SetStored names the Raft groups that had files or a live record at the start, and takes over the
 // map. They get a job even if the metadata places them elsewhere. Call it before the first Add.
-func (m *Manager) SetStored(groups map[seglog.GroupID]bool) { m.stored = groups }
+func (m *Manager) SetStored(groups map[raftid.Group]bool) { m.stored = groups }
 
 // Add queues a topic's new and moved partitions and applies settings to all of its partitions. The
 // metadata group's loop calls it before publishing the change. It does not block.
@@ -82,7 +82,7 @@ func (m *Manager) Add(t *metadata.Topic, settings *partition.Settings) {
 
 	var local []int32
 	for i := first; i < len(t.Partitions); i++ {
-		group := seglog.GroupID(t.Partitions[i].Group)
+		group := raftid.Group(t.Partitions[i].Group)
 		if m.stored[group] || m.replicaFor(&t.Partitions[i]) != 0 {
 			local = append(local, int32(i))
 		}
@@ -96,7 +96,7 @@ func (m *Manager) Add(t *metadata.Topic, settings *partition.Settings) {
 }
 
 // replicaFor returns the replica of a partition that this disk is to run, or 0.
-func (m *Manager) replicaFor(partition *metadata.Partition) seglog.ReplicaID {
+func (m *Manager) replicaFor(partition *metadata.Partition) raftid.Replica {
 	if !slices.Contains(partition.Replicas, m.node) {
 		return 0
 	}
@@ -141,7 +141,7 @@ func (m *Manager) isNewlyForced(before, now *metadata.Partition) bool {
 }
 
 // wanted returns the replica that a slot is to hold, or 0. The slot stays local until release.
-func (m *Manager) wanted(s Slot) seglog.ReplicaID {
+func (m *Manager) wanted(s Slot) raftid.Replica {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.replicaFor(s.Partition())

@@ -10,11 +10,11 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -42,21 +42,21 @@ type fakeDisk struct {
 	*Manager
 
 	mu      sync.Mutex
-	stored  map[seglog.GroupID]seglog.ReplicaID
+	stored  map[raftid.Group]raftid.Replica
 	openErr error
 }
 
 // errFake marks the replicas that a fakeDisk has opened, as opposed to placeholders.
 var errFake = errors.New("fake replica")
 
-func (d *fakeDisk) Group(g seglog.GroupID) (statefile.GroupState, bool) {
+func (d *fakeDisk) Group(g raftid.Group) (statefile.GroupState, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	id, ok := d.stored[g]
 	return statefile.GroupState{Replica: id, Live: ok}, ok
 }
 
-func (d *fakeDisk) HasReplica(g seglog.GroupID) bool {
+func (d *fakeDisk) HasReplica(g raftid.Group) bool {
 	_, ok := d.Group(g)
 	return ok
 }
@@ -71,7 +71,7 @@ func (d *fakeDisk) open(o Opening) (*partition.Replica, error) {
 	return partition.OpenOffline(1, errFake), nil
 }
 
-func (d *fakeDisk) remove(groups ...seglog.GroupID) {
+func (d *fakeDisk) remove(groups ...raftid.Group) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, g := range groups {
@@ -89,7 +89,7 @@ func (d *fakeDisk) isOpen(index int32) bool {
 func startManager(t *testing.T) *fakeDisk {
 	d := &fakeDisk{
 		Manager: New(1, metadata.FirstIncarnation, NewLimit(10), NewMembers(0)),
-		stored:  map[seglog.GroupID]seglog.ReplicaID{},
+		stored:  map[raftid.Group]raftid.Replica{},
 	}
 	d.Start()
 	go d.Run(t.Context(), WorkerConfig{
@@ -97,7 +97,7 @@ func startManager(t *testing.T) *fakeDisk {
 		Logger:     slog.New(slog.DiscardHandler),
 		Open:       d.open,
 		HandOver:   func(context.Context, raftgroup.Member) {},
-		Retire:     func(Slot, seglog.ReplicaID) error { return nil },
+		Retire:     func(Slot, raftid.Replica) error { return nil },
 		Remove:     d.remove,
 		OnOffline:  func(Opening, error) {},
 		OnLeft:     func() {},

@@ -3,8 +3,8 @@ package localreplicas
 import (
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Members holds the local replicas of replicated Raft groups, which exchange messages and are
@@ -16,11 +16,11 @@ type Members struct {
 	Backlog raftgroup.BacklogBudget
 
 	mu      sync.RWMutex
-	byGroup map[seglog.GroupID]member
+	byGroup map[raftid.Group]member
 }
 
 type member struct {
-	id      seglog.ReplicaID
+	id      raftid.Replica
 	replica raftgroup.Member
 }
 
@@ -28,25 +28,25 @@ type member struct {
 func NewMembers(backlogBytes int64) *Members {
 	return &Members{
 		Backlog: raftgroup.BacklogBudget{Limit: backlogBytes},
-		byGroup: make(map[seglog.GroupID]member),
+		byGroup: make(map[raftid.Group]member),
 	}
 }
 
 // Add makes r the local replica of a Raft group. The Manager removes it when it closes it.
-func (m *Members) Add(g seglog.GroupID, id seglog.ReplicaID, r raftgroup.Member) {
+func (m *Members) Add(g raftid.Group, id raftid.Replica, r raftgroup.Member) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.byGroup[g] = member{id: id, replica: r}
 }
 
-func (m *Members) remove(g seglog.GroupID) {
+func (m *Members) remove(g raftid.Group) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.byGroup, g)
 }
 
 // Get returns the local replica of a Raft group.
-func (m *Members) Get(g seglog.GroupID) (raftgroup.Member, bool) {
+func (m *Members) Get(g raftid.Group) (raftgroup.Member, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	found, ok := m.byGroup[g]
@@ -55,7 +55,7 @@ func (m *Members) Get(g seglog.GroupID) (raftgroup.Member, bool) {
 
 // Addressee is like Get, but fails unless the replica has the given ID. A Raft group keeps sending
 // to a replaced replica until it has removed that member.
-func (m *Members) Addressee(g seglog.GroupID, id seglog.ReplicaID) (raftgroup.Member, bool) {
+func (m *Members) Addressee(g raftid.Group, id raftid.Replica) (raftgroup.Member, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	found, ok := m.byGroup[g]

@@ -5,9 +5,9 @@ import (
 	"sync/atomic"
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // ErrReplaced means that a slot no longer holds the replica that the caller has read from it.
@@ -25,7 +25,7 @@ type slotState struct {
 	// busy is held while a worker opens or closes the replica. A topic can be deleted while it is
 	// being created, and the close must then wait for the open.
 	busy iolock.Mutex
-	// id is the seglog.ReplicaID that the slot holds or is about to, or 0. It is set with busy
+	// id is the raftid.Replica that the slot holds or is about to, or 0. It is set with busy
 	// held.
 	id atomic.Uint64
 	// waiting is set while replica is a placeholder for a postponed job to replace.
@@ -58,7 +58,7 @@ func (s Slot) Partition() *metadata.Partition { return &s.Topic().Partitions[s.i
 func (s Slot) Placement() metadata.Placement { return s.Partition().Placement() }
 
 // Group returns the partition's Raft group.
-func (s Slot) Group() seglog.GroupID { return seglog.GroupID(s.Partition().Group) }
+func (s Slot) Group() raftid.Group { return raftid.Group(s.Partition().Group) }
 
 // Settings returns the replica's current or pending settings.
 func (s Slot) Settings() *partition.Settings { return s.set.Settings() }

@@ -7,12 +7,12 @@ import (
 	"log/slog"
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -32,14 +32,14 @@ var errHeld = errors.New("job is held")
 
 // State tells which replicas exist on the disk. *statefile.File implements it.
 type State interface {
-	Group(seglog.GroupID) (statefile.GroupState, bool)
-	HasReplica(seglog.GroupID) bool
+	Group(raftid.Group) (statefile.GroupState, bool)
+	HasReplica(raftid.Group) bool
 }
 
 // Opening describes a replica to open.
 type Opening struct {
 	Slot     Slot
-	Replica  seglog.ReplicaID
+	Replica  raftid.Replica
 	Settings *partition.Settings
 	// Topic is the version in which this node first saw the partition. Slot has the newest.
 	Topic *metadata.Topic
@@ -59,9 +59,9 @@ type WorkerConfig struct {
 	HandOver func(context.Context, raftgroup.Member)
 	// Retire disposes of a slot's files, unless they belong to the replica next. It may return
 	// ErrTopicDeleted.
-	Retire func(s Slot, next seglog.ReplicaID) error
+	Retire func(s Slot, next raftid.Replica) error
 	// Remove queues the files of a deleted topic's closed replicas for removal.
-	Remove func(...seglog.GroupID)
+	Remove func(...raftid.Group)
 
 	// OnOffline is told why a replica has got an offline placeholder.
 	OnOffline func(Opening, error)
@@ -219,7 +219,7 @@ func (w *worker) fillSlot(ctx context.Context, j job, logger *slog.Logger) (*par
 // ForcingDue returns the request to make a slot's replica id the only voter, if that has not
 // happened yet. The term in the state file shows whether it has, so neither a crash nor a replay of
 // old metadata forces a replica twice.
-func ForcingDue(state State, s Slot, id seglog.ReplicaID) (_ metadata.Forced, due bool) {
+func ForcingDue(state State, s Slot, id raftid.Replica) (_ metadata.Forced, due bool) {
 	p := s.Partition()
 	if p.Settled() {
 		return metadata.Forced{}, false
@@ -263,8 +263,8 @@ func (w *worker) keepOffline(o Opening, err error) error {
 
 // vacate closes a slot's replica and retires its files, unless its ID is next. next is 0 if the
 // node is to have none. The caller must hold the slot's lock.
-func (w *worker) vacate(ctx context.Context, s Slot, next seglog.ReplicaID, logger *slog.Logger) error {
-	previous := seglog.ReplicaID(s.state().id.Swap(uint64(next)))
+func (w *worker) vacate(ctx context.Context, s Slot, next raftid.Replica, logger *slog.Logger) error {
+	previous := raftid.Replica(s.state().id.Swap(uint64(next)))
 	if previous != next {
 		if r := s.state().replica.Swap(nil); r != nil {
 			// The transfer spares the others an election. It needs the replica to get messages.

@@ -31,12 +31,12 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/clienterr"
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Transport is the part of transport.Transport that a Client uses.
@@ -49,11 +49,11 @@ type Transport interface {
 type Replica interface {
 	View() *metadata.View
 	Leadership() raftgroup.Leadership
-	Applied() seglog.Index
-	WaitApplied(ctx context.Context, index seglog.Index) error
+	Applied() raftid.Index
+	WaitApplied(ctx context.Context, index raftid.Index) error
 	ReadIndex(ctx context.Context) error
 	Propose(ctx context.Context, c metadata.Command) (metadata.Result, error)
-	ProposeOnce(ctx context.Context, c metadata.Command, after seglog.Index) (metadata.Result, error)
+	ProposeOnce(ctx context.Context, c metadata.Command, after raftid.Index) (metadata.Result, error)
 }
 
 // Config connects a Client to its node.
@@ -91,7 +91,7 @@ func (c *Client) SetReplica(r Replica) { c.replica = r }
 func (c *Client) View() *metadata.View { return c.replica.View() }
 
 // Applied returns the index of the last metadata entry that this node has applied.
-func (c *Client) Applied() seglog.Index { return c.replica.Applied() }
+func (c *Client) Applied() raftid.Index { return c.replica.Applied() }
 
 const (
 	// forwardingMax limits the commands that a node forwards at a time, so that they cannot use up
@@ -170,7 +170,7 @@ func (c *Client) callMetadata(ctx context.Context, method uint8, body []byte) (l
 	if err := json.Unmarshal(reply, &response); err != nil {
 		return response, fmt.Errorf("response of the metadata leader: %w", err)
 	}
-	return response, c.replica.WaitApplied(ctx, seglog.Index(response.Index))
+	return response, c.replica.WaitApplied(ctx, raftid.Index(response.Index))
 }
 
 // callLeader sends a call to the metadata leader by each route in turn, and returns the first

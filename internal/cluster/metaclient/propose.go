@@ -6,10 +6,10 @@ import (
 	"encoding/binary"
 	"errors"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Execute proposes a command and returns its rejection as the error.
@@ -56,7 +56,7 @@ type forwardedCommand struct {
 	command metadata.Command
 	encoded []byte
 	// after is a commit index that was confirmed before the first attempt; 0: none yet.
-	after seglog.Index
+	after raftid.Index
 	// attempts counts those that may have reached a leader's log.
 	attempts int
 	// check is that of ProposeIf, and rejected is its result.
@@ -103,7 +103,7 @@ func (c *Client) serveProposal(ctx context.Context, body []byte) (metadata.Resul
 	if len(body) < 8 {
 		return metadata.Result{}, peercall.ErrMalformed
 	}
-	after := seglog.Index(binary.BigEndian.Uint64(body))
+	after := raftid.Index(binary.BigEndian.Uint64(body))
 	command, err := metadata.Decode(body[8:])
 	if err != nil {
 		return metadata.Result{}, err

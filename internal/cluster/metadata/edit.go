@@ -6,7 +6,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // edit is the next View while a command is applied. Changes of partitions are collected in topics,
@@ -181,7 +181,7 @@ func (e *edit) keepVote(node int32) {
 
 // placeQuorum wants the metadata group's voters on these nodes, and an observer on each other one.
 func (e *edit) placeQuorum(nodes []int32) {
-	var voters, observers []seglog.ReplicaID
+	var voters, observers []raftid.Replica
 	for _, n := range e.nodes {
 		switch {
 		case slices.Contains(nodes, n.ID):

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // testCluster applies commands to a State, and checks after each one that a rejection changed
@@ -106,7 +106,7 @@ func (c *testCluster) replaceDisk(node int32, down ...int32) *ReplaceDisk {
 	return &ReplaceDisk{Node: node, Old: n.Disk, New: c.newID(), Address: n.Address, Down: down}
 }
 
-func (c *testCluster) wantNodes(replicas []seglog.ReplicaID, want ...int32) {
+func (c *testCluster) wantNodes(replicas []raftid.Replica, want ...int32) {
 	c.t.Helper()
 	if got := NodesOf(replicas); !slices.Equal(got, want) {
 		c.t.Fatalf("nodes %v, want %v", got, want)
@@ -285,7 +285,7 @@ func TestReplicaIDsAreNeverReused(t *testing.T) {
 	for seed := range uint64(*seeds) {
 		rng, c := rand.New(rand.NewPCG(seed, 0)), newTestCluster(t, 5)
 		id := c.create("t", 1, 2, 3)
-		newest, tombstones, lost := map[int32]seglog.ReplicaID{}, map[seglog.ReplicaID]bool{}, map[seglog.ReplicaID]bool{}
+		newest, tombstones, lost := map[int32]raftid.Replica{}, map[raftid.Replica]bool{}, map[raftid.Replica]bool{}
 		for range 200 {
 			_ = c.try(c.randomCommand(rng, id)) // a rejection is one of the outcomes
 			p := c.placement(id)

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/clienterr"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // Reason is why a move was started. The cluster withdraws its own moves when their reason has ended,
@@ -47,9 +47,9 @@ type Report struct {
 	PartitionID
 	Revision uint64 `json:"revision,omitempty"`
 	// Index is the entry that made Voters and Learners the members.
-	Index    seglog.Index       `json:"index"`
-	Voters   []seglog.ReplicaID `json:"voters"`
-	Learners []seglog.ReplicaID `json:"learners,omitempty"`
+	Index    raftid.Index     `json:"index"`
+	Voters   []raftid.Replica `json:"voters"`
+	Learners []raftid.Replica `json:"learners,omitempty"`
 }
 
 // CheckMove returns the reason why a Reassign with only this move would be rejected, or nil.
@@ -163,8 +163,8 @@ func (c *Reassign) edit(e *edit) error {
 }
 
 // replicasOn returns a partition's replica on each node: its live one, or a new one.
-func (e *edit) replicasOn(p Placement, nodes []int32) []seglog.ReplicaID {
-	replicas := make([]seglog.ReplicaID, len(nodes))
+func (e *edit) replicasOn(p Placement, nodes []int32) []raftid.Replica {
+	replicas := make([]raftid.Replica, len(nodes))
 	for i, node := range nodes {
 		var ok bool
 		if replicas[i], ok = p.On(node); !ok {
@@ -179,7 +179,7 @@ func (e *edit) replicasOn(p Placement, nodes []int32) []seglog.ReplicaID {
 // another replica of the partition is rebuilt, or if the others are no majority.
 type Rebuild struct {
 	PartitionID
-	Replica seglog.ReplicaID `json:"replica"`
+	Replica raftid.Replica `json:"replica"`
 }
 
 // CheckRebuild returns the reason why the command would be rejected, or nil.
@@ -198,7 +198,7 @@ func (c *Rebuild) edit(e *edit) error {
 	switch current, _ := p.On(node); {
 	case current != c.Replica:
 		return nil
-	case slices.ContainsFunc(p.Lost, func(r seglog.ReplicaID) bool { return r.Node() != node }):
+	case slices.ContainsFunc(p.Lost, func(r raftid.Replica) bool { return r.Node() != node }):
 		return fmt.Errorf("%w: another replica of %s is being rebuilt", ErrMajorityAtRisk, e.describe(c.PartitionID))
 	case !p.keepsMajority([]int32{node}):
 		return fmt.Errorf("%w: %s needs its replica on node %d", ErrMajorityAtRisk, e.describe(c.PartitionID), node)
@@ -229,7 +229,7 @@ func (c *ReportMembers) edit(e *edit) error {
 			p.Previous, p.Forced = nil, Forced{}
 		}
 		p.clearReachedGoal()
-		p.Lost = sorted(slices.DeleteFunc(slices.Clone(p.Lost), func(r seglog.ReplicaID) bool {
+		p.Lost = sorted(slices.DeleteFunc(slices.Clone(p.Lost), func(r raftid.Replica) bool {
 			return !slices.Contains(members, r) && !e.isSpare(p, r)
 		}))
 		p.Interim, p.Fewest = nil, 0
@@ -239,6 +239,6 @@ func (c *ReportMembers) edit(e *edit) error {
 	return nil
 }
 
-func isSubset(some, all []seglog.ReplicaID) bool {
-	return !slices.ContainsFunc(some, func(r seglog.ReplicaID) bool { return !slices.Contains(all, r) })
+func isSubset(some, all []raftid.Replica) bool {
+	return !slices.ContainsFunc(some, func(r raftid.Replica) bool { return !slices.Contains(all, r) })
 }

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // FirstIncarnation is the incarnation of every replica at Version1, and of the founders' disks.
@@ -12,15 +12,15 @@ const FirstIncarnation = 1
 
 // ReplicaID returns the ID of a replica on a node. An incarnation is used at most once for a Raft
 // group and node, so a replica that has lost its state never votes again.
-func ReplicaID(node int32, incarnation uint32) seglog.ReplicaID {
-	return seglog.ReplicaID(node)<<32 | seglog.ReplicaID(incarnation)
+func ReplicaID(node int32, incarnation uint32) raftid.Replica {
+	return raftid.Replica(node)<<32 | raftid.Replica(incarnation)
 }
 
 // IncarnationOf returns the incarnation of a replica.
-func IncarnationOf(replica seglog.ReplicaID) uint32 { return uint32(replica) }
+func IncarnationOf(replica raftid.Replica) uint32 { return uint32(replica) }
 
 // NodesOf returns the nodes of replicas in their order, each once.
-func NodesOf(replicas []seglog.ReplicaID) []int32 {
+func NodesOf(replicas []raftid.Replica) []int32 {
 	nodes := make([]int32, 0, len(replicas))
 	for _, r := range replicas {
 		if !slices.Contains(nodes, r.Node()) {
@@ -44,30 +44,30 @@ var MetadataGroup PartitionID
 // Its slices must not be modified. All but Wanted and Previous are ascending.
 type Placement struct {
 	// Initial are the voters of the group's initial snapshot, from which every replica starts.
-	Initial []seglog.ReplicaID `json:"initial"`
+	Initial []raftid.Replica `json:"initial"`
 	// Wanted are the voters that the group should have, preferred leader first. Observers are the
 	// learners that it should keep: in the metadata group, one on every other node.
-	Wanted    []seglog.ReplicaID `json:"wanted"`
-	Observers []seglog.ReplicaID `json:"observers,omitempty"`
+	Wanted    []raftid.Replica `json:"wanted"`
+	Observers []raftid.Replica `json:"observers,omitempty"`
 	// Revision counts the changes of Wanted and Observers.
 	Revision uint64 `json:"revision,omitempty"`
 
 	// Voters and Learners are the members as of the log entry Index, which the leader reported
 	// while it knew the revision Reported.
-	Voters   []seglog.ReplicaID `json:"voters"`
-	Learners []seglog.ReplicaID `json:"learners,omitempty"`
-	Index    seglog.Index       `json:"index,omitempty"`
-	Reported uint64             `json:"reported,omitempty"`
+	Voters   []raftid.Replica `json:"voters"`
+	Learners []raftid.Replica `json:"learners,omitempty"`
+	Index    raftid.Index     `json:"index,omitempty"`
+	Reported uint64           `json:"reported,omitempty"`
 	// The group may have followed the revisions between Reported and Revision in part. Interim are
 	// the voters that those wanted besides Voters, and Fewest is the least number of voters that one
 	// of them wanted, or 0 if none wanted fewer than Voters.
-	Interim []seglog.ReplicaID `json:"interim,omitempty"`
-	Fewest  int                `json:"fewest,omitempty"`
+	Interim []raftid.Replica `json:"interim,omitempty"`
+	Fewest  int              `json:"fewest,omitempty"`
 
 	// Live are the replicas without a tombstone: all that are wanted or may be members. Lost are
 	// those among them that never run again, because their disk was replaced or they are rebuilt.
-	Live []seglog.ReplicaID `json:"live"`
-	Lost []seglog.ReplicaID `json:"lost,omitempty"`
+	Live []raftid.Replica `json:"live"`
+	Lost []raftid.Replica `json:"lost,omitempty"`
 
 	// Previous are the wanted nodes before the reassignment in progress, or nil if there is none.
 	Previous []int32 `json:"previous,omitempty"`
@@ -86,7 +86,7 @@ type Placement struct {
 }
 
 // initialPlacement returns the placement of a new Raft group.
-func initialPlacement(voters []seglog.ReplicaID) Placement {
+func initialPlacement(voters []raftid.Replica) Placement {
 	initial := sorted(voters)
 	return Placement{Initial: initial, Wanted: voters, Voters: initial, Live: initial}
 }
@@ -94,7 +94,7 @@ func initialPlacement(voters []seglog.ReplicaID) Placement {
 // Settled reports whether the group is known to have exactly the wanted members.
 func (p Placement) Settled() bool {
 	return p.Reported == p.Revision && slices.Equal(p.Learners, p.Observers) && len(p.Voters) == len(p.Wanted) &&
-		!slices.ContainsFunc(p.Wanted, func(r seglog.ReplicaID) bool { return !slices.Contains(p.Voters, r) })
+		!slices.ContainsFunc(p.Wanted, func(r raftid.Replica) bool { return !slices.Contains(p.Voters, r) })
 }
 
 // FirstUnpinned returns the index of the first partition that no operator has placed, or else 0.
@@ -107,7 +107,7 @@ func (t *Topic) FirstUnpinned() int {
 func (p Placement) Repairing() bool { return len(p.Lost) > 0 }
 
 // On returns the replica that a node should run: the one that is live and not lost.
-func (p Placement) On(node int32) (seglog.ReplicaID, bool) {
+func (p Placement) On(node int32) (raftid.Replica, bool) {
 	for _, r := range p.Live {
 		if r.Node() == node && !slices.Contains(p.Lost, r) {
 			return r, true
@@ -128,9 +128,9 @@ func (p Placement) equal(q Placement) bool {
 }
 
 // want starts a new revision with these voters and observers.
-func (p *Placement) want(voters, observers []seglog.ReplicaID) {
+func (p *Placement) want(voters, observers []raftid.Replica) {
 	settled := p.Settled()
-	p.Interim = sorted(p.Interim, slices.DeleteFunc(slices.Clone(p.Wanted), func(r seglog.ReplicaID) bool { return slices.Contains(p.Voters, r) }))
+	p.Interim = sorted(p.Interim, slices.DeleteFunc(slices.Clone(p.Wanted), func(r raftid.Replica) bool { return slices.Contains(p.Voters, r) }))
 	if len(p.Wanted) < p.fewestVoters() {
 		p.Fewest = len(p.Wanted)
 	}
@@ -151,14 +151,14 @@ func (p *Placement) replace(node int32, incarnation uint32) {
 	if !ok {
 		return
 	}
-	swap := func(replicas []seglog.ReplicaID) []seglog.ReplicaID {
+	swap := func(replicas []raftid.Replica) []raftid.Replica {
 		replicas = slices.Clone(replicas)
 		if at := slices.Index(replicas, old); at >= 0 {
 			replicas[at] = ReplicaID(node, incarnation)
 		}
 		return replicas
 	}
-	p.Lost = sorted(p.Lost, []seglog.ReplicaID{old})
+	p.Lost = sorted(p.Lost, []raftid.Replica{old})
 	p.want(swap(p.Wanted), swap(p.Observers))
 }
 
@@ -167,7 +167,7 @@ func (p *Placement) replace(node int32, incarnation uint32) {
 // has at most one voter on a node and is no smaller than the smallest reported or wanted since.
 func (p Placement) keepsMajority(gone []int32) bool {
 	candidates := slices.Concat(p.Voters, p.Interim, p.Wanted)
-	missing := len(NodesOf(slices.DeleteFunc(candidates, func(r seglog.ReplicaID) bool {
+	missing := len(NodesOf(slices.DeleteFunc(candidates, func(r raftid.Replica) bool {
 		return !slices.Contains(p.Lost, r) && !slices.Contains(gone, r.Node())
 	})))
 	voters := min(p.fewestVoters(), len(p.Wanted))
@@ -179,7 +179,7 @@ func (p Placement) keepsMajority(gone []int32) bool {
 func (p Placement) fewestVoters() int { return cmp.Or(p.Fewest, len(p.Voters)) }
 
 // sorted returns the ascending union of lists, or nil if it is empty.
-func sorted(lists ...[]seglog.ReplicaID) []seglog.ReplicaID {
+func sorted(lists ...[]raftid.Replica) []raftid.Replica {
 	all := slices.Concat(lists...)
 	if len(all) == 0 {
 		return nil
@@ -193,7 +193,7 @@ func (p Partition) Placement() Placement {
 	if p.placement != nil {
 		return *p.placement
 	}
-	voters := make([]seglog.ReplicaID, len(p.Replicas))
+	voters := make([]raftid.Replica, len(p.Replicas))
 	for i, node := range p.Replicas {
 		voters[i] = ReplicaID(node, FirstIncarnation)
 	}
@@ -240,7 +240,7 @@ func (v *View) Placement(id PartitionID) (_ Placement, ok bool) {
 // Tombstoned reports whether a replica has left its Raft group for good, so that its files may be
 // deleted. It is false if the View is too old to know the group or the replica. For the replicas of
 // deleted topics see GroupDeleted.
-func (v *View) Tombstoned(id PartitionID, replica seglog.ReplicaID) bool {
+func (v *View) Tombstoned(id PartitionID, replica raftid.Replica) bool {
 	p, ok := v.Placement(id)
 	return ok && v.issued(IncarnationOf(replica)) && !slices.Contains(p.Live, replica)
 }

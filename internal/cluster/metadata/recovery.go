@@ -7,8 +7,8 @@ import (
 	"math"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // This file holds the commands of `oncemq cluster recover`, the only ones that give up acknowledged
@@ -42,11 +42,11 @@ func (n Node) PeerAdmitted() uint32 {
 
 // Forced names the replica that goes on as the only voter of a Raft group that lost its majority.
 type Forced struct {
-	Replica seglog.ReplicaID `json:"replica"`
+	Replica raftid.Replica `json:"replica"`
 	// Term is the highest one known before. For the metadata group, Term and Index are those of the
 	// replica's last entry before it was forced.
 	Term  batch.Term   `json:"term"`
-	Index seglog.Index `json:"index,omitempty"`
+	Index raftid.Index `json:"index,omitempty"`
 }
 
 // Survivor chooses the node whose replica of a partition goes on alone. If the node has none, it
@@ -192,14 +192,14 @@ func (c *Force) edit(e *edit) error {
 // force starts a revision in which a replica is the only member. The wanted replicas stay, so the
 // group grows back as their nodes return.
 func (p *Placement) force(f Forced) {
-	p.Forced, p.Voters, p.Learners, p.Index = f, []seglog.ReplicaID{f.Replica}, nil, 0
+	p.Forced, p.Voters, p.Learners, p.Index = f, []raftid.Replica{f.Replica}, nil, 0
 	p.Live = sorted(p.Live, p.Voters)
 	p.Revision++
 }
 
 // isSpare reports whether the files of a lost replica are kept because a forced group has not grown
 // back yet.
-func (v *View) isSpare(p Placement, lost seglog.ReplicaID) bool {
+func (v *View) isSpare(p Placement, lost raftid.Replica) bool {
 	n, _ := v.Node(lost.Node())
 	return p.Forced.Replica != 0 && IncarnationOf(lost) >= n.Admitted
 }

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"strconv"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // RestoredNode is the only node of a restored cluster.
@@ -53,7 +53,7 @@ func (s *State) Restored(cluster, disk ID, skipBlocks uint32) (*State, error) {
 	b.snapshotMembership = snapshotMembership{
 		Version: VersionMax, NextIncarnation: FirstIncarnation + 1,
 		Members: []Node{{ID: RestoredNode, Disk: disk, Admitted: FirstIncarnation, State: NodeActive}},
-		Quorum:  new(initialPlacement([]seglog.ReplicaID{ReplicaID(RestoredNode, FirstIncarnation)})),
+		Quorum:  new(initialPlacement([]raftid.Replica{ReplicaID(RestoredNode, FirstIncarnation)})),
 	}
 	if len(s.view.skips) > 0 { // the Raft groups that a forced recovery skipped are not deleted ones
 		b.Skips, b.NextIncarnation = s.view.skips, s.view.nextIncarnation

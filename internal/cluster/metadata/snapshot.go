@@ -10,9 +10,9 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/security/quota"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // snapshot is the JSON form of a State in the metadata group's snapshots. Lists keep the State's
@@ -355,7 +355,7 @@ func (s *State) addMembership(b *snapshotMembership) error {
 
 // checkPlacement rejects a placement that no sequence of commands could produce.
 func (v *View) checkPlacement(p Placement) error {
-	for _, list := range [][]seglog.ReplicaID{p.Initial, p.Observers, p.Voters, p.Learners, p.Live, p.Lost} {
+	for _, list := range [][]raftid.Replica{p.Initial, p.Observers, p.Voters, p.Learners, p.Live, p.Lost} {
 		if !slices.Equal(list, sorted(list)) {
 			return errors.New("replicas are out of order")
 		}

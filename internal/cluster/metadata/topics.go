@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/clienterr"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/settings"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // CreateTopic creates a topic. It is safe to retry: an existing topic with the same name and ID
@@ -104,7 +104,7 @@ func (s *State) addPartitions(topic *Topic, assignment [][]int32) error {
 // newPartition returns a partition whose replicas have the first incarnation of each node's disk.
 func (v *View) newPartition(group uint64, nodes []int32) Partition {
 	p := Partition{Group: group, Replicas: nodes}
-	voters, founders := make([]seglog.ReplicaID, len(nodes)), true
+	voters, founders := make([]raftid.Replica, len(nodes)), true
 	for i, id := range nodes {
 		n, _ := v.Node(id)
 		voters[i] = ReplicaID(id, max(n.Admitted, FirstIncarnation))

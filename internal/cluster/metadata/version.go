@@ -3,7 +3,7 @@ package metadata
 import (
 	"fmt"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // Version is the cluster version. It limits what nodes may write, so that all of them can read it.
@@ -79,7 +79,7 @@ func (c *Finalize) edit(e *edit) error {
 	case len(c.Founders) == 0:
 		return fmt.Errorf("%w: no founders", ErrInvalidCluster)
 	}
-	var voters []seglog.ReplicaID
+	var voters []raftid.Replica
 	for _, f := range c.Founders {
 		if _, listed := e.Node(f.Node); listed {
 			return fmt.Errorf("%w: founder %d is listed twice", ErrInvalidCluster, f.Node)

@@ -1,8 +1,8 @@
 package moveplan
 
 import (
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/copyspace"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Disk is the space on a node.
@@ -58,7 +58,7 @@ func (p *partition) bytesToCopy(n *plannedNode) int64 {
 }
 
 // isHeldOn reports whether a node holds back its copy of the partition.
-func (p *partition) isHeldOn(n *plannedNode) bool { return n.disk.Waiting[seglog.GroupID(p.group)] > 0 }
+func (p *partition) isHeldOn(n *plannedNode) bool { return n.disk.Waiting[raftid.Group(p.group)] > 0 }
 
 // bytesReserved returns the room that a wanted replica keeps from other plans. A move that does not
 // fit keeps none, or it would block all smaller ones. A repair has no other place to go.

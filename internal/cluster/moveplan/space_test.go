@@ -6,9 +6,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/copyspace"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Plans follow each other while the earlier moves have copied nothing, so they share the same room.
@@ -128,7 +128,7 @@ func TestHeldCopyGetsAnotherNodeAndBlocksNoOther(t *testing.T) {
 	c.apply(&metadata.Reassign{Moves: Evacuate(c.cluster())})
 
 	cluster := c.cluster()
-	cluster.Disks = map[int32]Disk{2: {Room: 100, Waiting: copyspace.Waiting{seglog.GroupID(group): 400}}, 3: {Room: -1}, 4: {}}
+	cluster.Disks = map[int32]Disk{2: {Room: 100, Waiting: copyspace.Waiting{raftid.Group(group): 400}}, 3: {Room: -1}, 4: {}}
 	if moves := append(Withdraw(cluster), Redirect(cluster)...); len(moves) > 0 {
 		t.Errorf("moves = %+v, want the decommission to wait", moves)
 	}

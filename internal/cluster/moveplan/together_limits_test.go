@@ -5,10 +5,10 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/copyspace"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // wantLists takes each list of replicas with the number of partitions that have it.
@@ -156,7 +156,7 @@ func TestRedirectLeavesAnOperatorsPartitionsAlone(t *testing.T) {
 		c.arrive(func(partition int) bool { return partition >= arrived })
 
 		cluster := c.cluster()
-		cluster.Disks = map[int32]Disk{4: {Waiting: copyspace.Waiting{seglog.GroupID(topic.Partitions[0].Group): 1}}}
+		cluster.Disks = map[int32]Disk{4: {Waiting: copyspace.Waiting{raftid.Group(topic.Partitions[0].Group): 1}}}
 		redirected := Redirect(cluster)
 		for i, m := range moves {
 			want := !m.Pinned && (m.Reason != metadata.ByOperator || i >= arrived)

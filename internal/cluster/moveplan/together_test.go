@@ -7,10 +7,10 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/copyspace"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // wantLists takes each list of replicas with the number of partitions that have it.
@@ -163,7 +163,7 @@ func (c *testCluster) anyPlan(rng *rand.Rand) (kind string, moves []metadata.Mov
 		return "Withdraw", Withdraw(cluster)
 	case 4:
 		// One node holds back one copy, and the others have room.
-		group := seglog.GroupID(c.topic("a").Partitions[0].Group)
+		group := raftid.Group(c.topic("a").Partitions[0].Group)
 		cluster.Disks = map[int32]Disk{1 + rng.Int32N(6): {Room: -1, Waiting: copyspace.Waiting{group: 1}}}
 		return "Redirect", Redirect(cluster)
 	}
@@ -301,7 +301,7 @@ func TestStuckCopyPartsATopicOnlyIfNoNodeHasRoomForIt(t *testing.T) {
 		c.arrive(func(partition int) bool { return partition == 1 })
 
 		cluster := c.cluster()
-		cluster.Disks = map[int32]Disk{4: {Waiting: copyspace.Waiting{seglog.GroupID(topic.Partitions[0].Group): 100}}, 5: {Room: room}}
+		cluster.Disks = map[int32]Disk{4: {Waiting: copyspace.Waiting{raftid.Group(topic.Partitions[0].Group): 100}}, 5: {Room: room}}
 		moves := Withdraw(cluster)
 		if len(moves) == 0 { // as in a round of the mover
 			moves = Redirect(cluster)

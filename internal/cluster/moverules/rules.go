@@ -29,10 +29,10 @@ package moverules
 import (
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Round is a round whose metadata is not confirmed yet.
@@ -56,7 +56,7 @@ type Step struct {
 
 	group    metadata.PartitionID
 	revision uint64
-	reported seglog.Index // metadata.Placement.Index
+	reported raftid.Index // metadata.Placement.Index
 }
 
 // Plan returns the round's step. p must come from metadata that was confirmed after Begin, and
@@ -77,7 +77,7 @@ func (r Round) Plan(p metadata.Placement, members raftgroup.Membership) (_ Step,
 // NeedsVerification returns raftgroup.Target.Verify for a partition. A repair after the loss of a
 // disk deletes nothing, and does not wait for it unless only one voter is left.
 func NeedsVerification(v *metadata.View, p metadata.Placement, members raftgroup.Membership) bool {
-	return len(members.Voters) == 1 || slices.ContainsFunc(members.Voters, func(r seglog.ReplicaID) bool {
+	return len(members.Voters) == 1 || slices.ContainsFunc(members.Voters, func(r raftid.Replica) bool {
 		node, _ := v.Node(r.Node())
 		return !slices.Contains(p.Wanted, r) && metadata.IncarnationOf(r) >= node.Admitted
 	})
@@ -106,7 +106,7 @@ func (s Step) Report(result raftgroup.Reconciled) (_ metadata.Report, ok bool) {
 // LocalReplica returns the replica that a node's disk is to run, or 0. admitted is that disk's
 // metadata.Node.Admitted. A replica from before the admission may have voted and acknowledged with
 // state that the disk does not have.
-func LocalReplica(p metadata.Placement, node int32, admitted uint32) seglog.ReplicaID {
+func LocalReplica(p metadata.Placement, node int32, admitted uint32) raftid.Replica {
 	if id, ok := p.On(node); ok && metadata.IncarnationOf(id) >= admitted {
 		return id
 	}
@@ -116,7 +116,7 @@ func LocalReplica(p metadata.Placement, node int32, admitted uint32) seglog.Repl
 // MayCreate reports whether a disk may create a replica. recorded is the last replica of the Raft
 // group in its state file, or 0, and live is false once that replica was deleted or set aside. No
 // replica is created twice, however old the metadata is that wants it.
-func MayCreate(id, recorded seglog.ReplicaID, live bool) bool { return !live && id > recorded }
+func MayCreate(id, recorded raftid.Replica, live bool) bool { return !live && id > recorded }
 
 // Fate is what happens to the files of a replica that its node is no longer to run.
 type Fate uint8
@@ -131,7 +131,7 @@ const (
 )
 
 // FateOf decides on the files of a replica, by a View of any age.
-func FateOf(v *metadata.View, group metadata.PartitionID, replica seglog.ReplicaID) Fate {
+func FateOf(v *metadata.View, group metadata.PartitionID, replica raftid.Replica) Fate {
 	switch p, _ := v.Placement(group); {
 	case v.Tombstoned(group, replica):
 		return Delete

@@ -4,12 +4,12 @@ import (
 	"reflect"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
-type ids = []seglog.ReplicaID
+type ids = []raftid.Replica
 
 func TestOnlyReadyLeaderBegins(t *testing.T) {
 	if _, ok := Begin(metadata.MetadataGroup, raftgroup.Leadership{Leader: 1, Term: 2}); ok {

@@ -3,12 +3,12 @@ package moves
 import (
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/copyspace"
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // CopyGuard makes one replica act as if its disk were full while the node's copyspace.Gate holds
@@ -17,7 +17,7 @@ type CopyGuard struct {
 	Space *diskspace.Monitor
 	Gate  *copyspace.Gate
 	Slot  localreplicas.Slot
-	ID    seglog.ReplicaID
+	ID    raftid.Replica
 	// Replica returns nil until the replica is open.
 	Replica func() *partition.Replica
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/copyspace"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
@@ -15,7 +16,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -41,7 +41,7 @@ type CopyReviewerConfig struct {
 	// CopyRoom is diskspace.Monitor.CopyRoom.
 	CopyRoom func() int64
 	// Download returns how far a local replica is with the download of a snapshot.
-	Download func(seglog.GroupID) raftlog.DownloadProgress
+	Download func(raftid.Group) raftlog.DownloadProgress
 	// RebuildOnly is repair.Rebuilder.RequestOnly.
 	RebuildOnly func(ids []metadata.PartitionID, why error)
 	Logger      *slog.Logger
@@ -56,9 +56,9 @@ type CopyReviewer struct {
 	// idle is the latest View in which the node had no copy.
 	idle *metadata.View
 	// waited counts the consecutive reviews that each copy has waited for.
-	waited map[seglog.GroupID]int
+	waited map[raftid.Group]int
 	// totals has localCopy.total of the last review.
-	totals map[seglog.GroupID]int64
+	totals map[raftid.Group]int64
 }
 
 // localCopy is a copy with what the node knows about its replica.
@@ -120,7 +120,7 @@ func (r *CopyReviewer) findCopies(view *metadata.View) (local []localCopy) {
 				continue
 			}
 
-			group := seglog.GroupID(p.Group)
+			group := raftid.Group(p.Group)
 			votes := p.Settled() || slices.Contains(p.Placement().Voters, p.Placement().Wanted[at])
 			if votes && r.cfg.Download(group).Missing == 0 {
 				continue
@@ -149,7 +149,7 @@ func (r *CopyReviewer) measure(ctx context.Context, local []localCopy) {
 	sizes := survey.AskSizes(ctx, r.cfg.Peers, sources)
 
 	before := r.totals
-	r.totals = map[seglog.GroupID]int64{}
+	r.totals = map[raftid.Group]int64{}
 	for i := range local {
 		c := &local[i]
 		c.total = cmp.Or(sizes[c.source][uint64(c.Group)], before[c.Group])
@@ -175,7 +175,7 @@ func (r *CopyReviewer) measure(ctx context.Context, local []localCopy) {
 // makeRoom logs the copies that have begun to wait, and has the replicas that they replace deleted.
 func (r *CopyReviewer) makeRoom(local []localCopy) {
 	waiting := r.cfg.Gate.Waiting()
-	waited := map[seglog.GroupID]int{}
+	waited := map[raftid.Group]int{}
 	var replaced []metadata.PartitionID
 
 	for _, c := range local {

@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/moverules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -32,7 +32,7 @@ type DriverConfig struct {
 	Self     int32
 	Metadata Metadata
 	// Member returns the local replica of a Raft group, if it is open.
-	Member        func(seglog.GroupID) (raftgroup.Member, bool)
+	Member        func(raftid.Group) (raftgroup.Member, bool)
 	Verifications *Verifications
 	Rejoins       *RejoinFilter
 	// OnSettled is called when a move has ended. The preferred leader may then be a new one.
@@ -50,7 +50,7 @@ type Driver struct {
 	// These belong to Run. groups are the unsettled groups of view with a local replica, and those
 	// with a round in flight.
 	view   *metadata.View
-	groups map[seglog.GroupID]*unsettledGroup
+	groups map[raftid.Group]*unsettledGroup
 	tasks  sync.WaitGroup
 
 	mu       sync.Mutex
@@ -71,7 +71,7 @@ type unsettledGroup struct {
 	pause   time.Duration
 	next    time.Time
 	// unverified are the replicas that the last round waited for.
-	unverified []seglog.ReplicaID
+	unverified []raftid.Replica
 }
 
 type pendingReport struct {
@@ -94,7 +94,7 @@ func NewDriver(cfg DriverConfig) *Driver {
 	return &Driver{
 		cfg:      cfg,
 		changed:  make(chan struct{}, 1),
-		groups:   map[seglog.GroupID]*unsettledGroup{},
+		groups:   map[raftid.Group]*unsettledGroup{},
 		reported: make(chan struct{}, 1),
 	}
 }
@@ -157,14 +157,14 @@ func (d *Driver) trackUnsettled() {
 	for _, t := range d.view.All() {
 		for i, p := range t.Partitions {
 			if !p.Settled() {
-				d.track(seglog.GroupID(p.Group), metadata.PartitionID{Topic: t.ID, Partition: int32(i)}, p.Placement())
+				d.track(raftid.Group(p.Group), metadata.PartitionID{Topic: t.ID, Partition: int32(i)}, p.Placement())
 			}
 		}
 	}
 }
 
 // track records that a group is unsettled in d.view, if it has a local replica.
-func (d *Driver) track(group seglog.GroupID, id metadata.PartitionID, p metadata.Placement) {
+func (d *Driver) track(group raftid.Group, id metadata.PartitionID, p metadata.Placement) {
 	if _, local := p.On(d.cfg.Self); !local {
 		return
 	}

@@ -6,11 +6,11 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // RejoinFilter keeps a node out of a forced metadata group unless it is known to have nothing newer
@@ -32,13 +32,13 @@ func (f *RejoinFilter) narrow(ctx context.Context, target raftgroup.Target, now 
 		return target
 	}
 
-	unsafe := func(r seglog.ReplicaID) bool { return !now.Contains(r) && f.mayBeNewer(ctx, r, forced) }
+	unsafe := func(r raftid.Replica) bool { return !now.Contains(r) && f.mayBeNewer(ctx, r, forced) }
 	target.Voters = slices.DeleteFunc(slices.Clone(target.Voters), unsafe)
 	target.Learners = slices.DeleteFunc(slices.Clone(target.Learners), unsafe)
 	return target
 }
 
-func (f *RejoinFilter) mayBeNewer(ctx context.Context, r seglog.ReplicaID, forced metadata.Forced) bool {
+func (f *RejoinFilter) mayBeNewer(ctx context.Context, r raftid.Replica, forced metadata.Forced) bool {
 	if !f.Peers.Up(r.Node()) {
 		return true
 	}

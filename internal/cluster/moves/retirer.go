@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/copyspace"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
@@ -18,7 +19,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/moverules"
 	"github.com/oncemq/oncemq/internal/cluster/reclaim"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -75,7 +75,7 @@ func (r *Retirer) Removed() int64 { return r.removed.Load() }
 
 // Retire disposes of the files of a slot's closed replica, unless its ID is next. next is 0 if the
 // node is to have none.
-func (r *Retirer) Retire(ctx context.Context, slot localreplicas.Slot, next seglog.ReplicaID) error {
+func (r *Retirer) Retire(ctx context.Context, slot localreplicas.Slot, next raftid.Replica) error {
 	recorded, _ := r.cfg.Dir.State.Group(slot.Group())
 	cfg := r.cfg.Dir.GroupConfig(slot.Group(), slot.Topic().ID, slot.Index())
 
@@ -153,7 +153,7 @@ func (r *Retirer) moveAside(cfg raftlog.Config) (string, error) {
 }
 
 // parseAside returns the Raft group and incarnation in the name of a directory that was set aside.
-func parseAside(name string) (group seglog.GroupID, incarnation uint32, ok bool) {
+func parseAside(name string) (group raftid.Group, incarnation uint32, ok bool) {
 	_, err := fmt.Sscanf(name, asideFormat, &group, &incarnation)
 	return group, incarnation, err == nil && name == fmt.Sprintf(asideFormat, uint64(group), incarnation)
 }
@@ -166,8 +166,8 @@ func isAside(name string) bool {
 // asideReplica is a replica that was set aside.
 type asideReplica struct {
 	dir   string
-	group seglog.GroupID
-	id    seglog.ReplicaID
+	group raftid.Group
+	id    raftid.Replica
 }
 
 func (r *Retirer) listAside() (list []asideReplica, _ error) {
@@ -186,7 +186,7 @@ func (r *Retirer) listAside() (list []asideReplica, _ error) {
 }
 
 // FindAside returns a replica of a Raft group that was set aside.
-func (r *Retirer) FindAside(group seglog.GroupID) (dir string, replica seglog.ReplicaID, ok bool) {
+func (r *Retirer) FindAside(group raftid.Group) (dir string, replica raftid.Replica, ok bool) {
 	if !r.hasAside.Load() {
 		return "", 0, false
 	}
@@ -262,9 +262,9 @@ func (r *Retirer) sweep(ctx context.Context) error {
 // votes, and starts the verification that this needs. Those files never serve again, but could be
 // an operator's last resort. So a majority of the voters must have read back all their own files
 // without a fault.
-func (r *Retirer) mayDropEarly(ctx context.Context, id metadata.PartitionID, lost seglog.ReplicaID) bool {
+func (r *Retirer) mayDropEarly(ctx context.Context, id metadata.PartitionID, lost raftid.Replica) bool {
 	p, _ := r.cfg.Metadata.View().Placement(id)
-	others := slices.DeleteFunc(slices.Clone(p.Voters), func(voter seglog.ReplicaID) bool {
+	others := slices.DeleteFunc(slices.Clone(p.Voters), func(voter raftid.Replica) bool {
 		return slices.Contains(p.Lost, voter) || !r.cfg.Up(voter.Node())
 	})
 	majority := len(p.Voters)/2 + 1
@@ -291,11 +291,11 @@ func (r *Retirer) mayDropEarly(ctx context.Context, id metadata.PartitionID, los
 }
 
 // partitionsByGroup returns the partition that each Raft group stores.
-func partitionsByGroup(view *metadata.View) map[seglog.GroupID]metadata.PartitionID {
-	partitions := map[seglog.GroupID]metadata.PartitionID{}
+func partitionsByGroup(view *metadata.View) map[raftid.Group]metadata.PartitionID {
+	partitions := map[raftid.Group]metadata.PartitionID{}
 	for _, t := range view.All() {
 		for i, p := range t.Partitions {
-			partitions[seglog.GroupID(p.Group)] = metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
+			partitions[raftid.Group(p.Group)] = metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
 		}
 	}
 	return partitions

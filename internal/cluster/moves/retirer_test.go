@@ -5,9 +5,9 @@ import (
 	"log/slog"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/copyspace"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/metatest"
 )
@@ -23,7 +23,7 @@ func TestFilesOfARebuiltReplicaStayUntilItsTombstone(t *testing.T) {
 		Dir: dir, Gate: copyspace.NewGate(nil), Logger: slog.New(slog.DiscardHandler),
 		Metadata: Metadata{LatestView: func() (*metadata.View, error) { return c.View(), nil }},
 	})
-	wantAside := func(when string, want seglog.ReplicaID) {
+	wantAside := func(when string, want raftid.Replica) {
 		t.Helper()
 		err := r.sweep(t.Context())
 		if _, got, _ := r.FindAside(old.Identity.Group); err != nil || got != want {

@@ -5,11 +5,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/testutil/metatest"
 )
 
@@ -29,7 +29,7 @@ func TestLeadersShareTheRateOfAThrottledFollower(t *testing.T) {
 		c.Must(&metadata.Reassign{Moves: []metadata.Move{{PartitionID: id, Nodes: []int32{3}}}})
 
 		row := leadertable.Row{Leader: metatest.ReplicaOn(topic, leader), Term: 1, Ready: true}
-		table.ApplyLocal(seglog.GroupID(topic.Partitions[0].Group), row)
+		table.ApplyLocal(raftid.Group(topic.Partitions[0].Group), row)
 	}
 
 	static := settings.Defaults()

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // verifyCallsMax limits a node's requests for verification in flight, to leave room for other
@@ -31,8 +31,8 @@ func NewVerifications(ask SurveyFunc) *Verifications {
 // verifiedAmong returns those of a partition's replicas that are verified for a revision, and has
 // the others verified.
 func (v *Verifications) verifiedAmong(
-	ctx context.Context, replicas []seglog.ReplicaID, id metadata.PartitionID, revision uint64,
-) (verified []seglog.ReplicaID) {
+	ctx context.Context, replicas []raftid.Replica, id metadata.PartitionID, revision uint64,
+) (verified []raftid.Replica) {
 	if len(replicas) == 0 {
 		return nil
 	}

@@ -5,14 +5,14 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 func TestOnlyAnIntactReplicaThatWasReadCountsAsVerified(t *testing.T) {
-	on := func(node int32) seglog.ReplicaID { return metadata.ReplicaID(node, metadata.FirstIncarnation) }
+	on := func(node int32) raftid.Replica { return metadata.ReplicaID(node, metadata.FirstIncarnation) }
 	rows := map[int32]survey.Replica{
 		1: {ID: on(1)},
 		2: {ID: on(2), Unverified: true},
@@ -26,7 +26,7 @@ func TestOnlyAnIntactReplicaThatWasReadCountsAsVerified(t *testing.T) {
 		return nil, context.DeadlineExceeded
 	})
 
-	asked := []seglog.ReplicaID{on(1), on(2), on(3), on(4), on(5)}
+	asked := []raftid.Replica{on(1), on(2), on(3), on(4), on(5)}
 	if got := v.verifiedAmong(t.Context(), asked, metadata.PartitionID{}, 7); !slices.Equal(got, asked[:1]) {
 		t.Errorf("verified = %x, want %x", got, asked[:1])
 	}

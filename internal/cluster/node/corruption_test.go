@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -16,7 +17,6 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -287,7 +287,7 @@ func TestCorruptDerivedFilesAreRebuilt(t *testing.T) {
 		nodetest.Close(t, n)
 	})
 	files := 0
-	for _, g := range []seglog.GroupID{datadir.MetadataGroup, 1} {
+	for _, g := range []raftid.Group{datadir.MetadataGroup, 1} {
 		for _, suffix := range []string{".idx", ".base"} {
 			names := nodetest.FilesOf(t, killed, g, suffix)
 			for i, name := range names {

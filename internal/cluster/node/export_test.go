@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"sync/atomic"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/admission"
 	"github.com/oncemq/oncemq/internal/cluster/cleaning"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
@@ -19,7 +20,6 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Package nodetest imports this package, so the tests that use it are in package node_test. This
@@ -96,7 +96,7 @@ func (n *Node) NewClient(t metaclient.Transport) *metaclient.Client { return n.n
 
 func (n *Node) FinalizeIdentity(version metadata.Version) error { return n.finalizeIdentity(version) }
 
-func (n *Node) Transfer(group seglog.GroupID, to int32) error { return n.transfer(group, to) }
+func (n *Node) Transfer(group raftid.Group, to int32) error { return n.transfer(group, to) }
 
 func (n *Node) NewAdmitter() *admission.Admitter { return n.newAdmitter() }
 
@@ -124,7 +124,7 @@ func (n *Node) RemovePending(topic string, first int) { n.pending.remove(topic, 
 
 // The local replicas, and the background work on them.
 
-func (n *Node) MetadataStale(group seglog.GroupID) bool {
+func (n *Node) MetadataStale(group raftid.Group) bool {
 	h := metadataHost{group: group, metadata: n.metadata, client: n.client, multiNode: n.cluster.multiNode()}
 	return h.MetadataStale()
 }
@@ -141,7 +141,7 @@ func (n *Node) ReopenReplica(slot localreplicas.Slot, p *partition.Replica) {
 	n.rescuer.Reopen(slot, p)
 }
 
-func (n *Node) StoredLog(group seglog.GroupID) *raftlog.Log { return n.repair.logs.Log(group) }
+func (n *Node) StoredLog(group raftid.Group) *raftlog.Log { return n.repair.logs.Log(group) }
 
 func (n *Node) RequestRebuild(id metadata.PartitionID, why error) { n.repair.rebuilds.Request(id, why) }
 

@@ -7,13 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // replicaOn returns the first replica ID of a node.
-func replicaOn(node int32) seglog.ReplicaID {
+func replicaOn(node int32) raftid.Replica {
 	return metadata.ReplicaID(node, metadata.FirstIncarnation)
 }
 

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -139,7 +139,7 @@ func (n *Node) MissingRedundancy() string {
 	if n.dir.Identity.Admitted() == metadata.FirstIncarnation {
 		return ""
 	}
-	retired := func(r seglog.ReplicaID) bool {
+	retired := func(r raftid.Replica) bool {
 		return n.isLocal(r) && metadata.IncarnationOf(r) < n.dir.Identity.Admitted()
 	}
 	missing := func(p metadata.Placement) bool { // a forced group has dropped the retired voter already

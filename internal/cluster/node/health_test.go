@@ -10,12 +10,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/repair"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
@@ -30,7 +30,7 @@ func restartWithFaults(c *nodetest.Cluster, id int32) *errfs.Faults {
 
 // hungReads makes the reads of a topic's first partition hang.
 func hungReads(topic *metadata.Topic) errfs.Fault {
-	return errfs.Fault{Kinds: []errfs.Kind{errfs.OpRead}, Path: datadir.GroupName(seglog.GroupID(topic.Partitions[0].Group)) + "/", Hang: true}
+	return errfs.Fault{Kinds: []errfs.Kind{errfs.OpRead}, Path: datadir.GroupName(raftid.Group(topic.Partitions[0].Group)) + "/", Hang: true}
 }
 
 // A node that is still reading one log gets no leadership, from the balancer, ElectLeader, Drain or

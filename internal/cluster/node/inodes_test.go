@@ -15,10 +15,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
@@ -91,7 +91,7 @@ func TestTopicsAreDeletedWithoutInodes(t *testing.T) {
 			disk.exhausted.Store(true)
 		}
 		for _, topic := range topics {
-			dir := filepath.Dir(nodetest.FilesOf(c.T, disks[0], seglog.GroupID(topic.Partitions[0].Group), ".log")[0])
+			dir := filepath.Dir(nodetest.FilesOf(c.T, disks[0], raftid.Group(topic.Partitions[0].Group), ".log")[0])
 
 			ctx, cancel := context.WithTimeout(c.T.Context(), time.Minute)
 			err := c.Node(1).DeleteTopic(ctx, topic)

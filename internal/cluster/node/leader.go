@@ -1,12 +1,12 @@
 package node
 
 import (
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // leaderParts has the parts that announce and transfer this node's leaderships.
@@ -63,7 +63,7 @@ func (n *Node) Leader(topic [16]byte, partition int32) (node int32, term batch.T
 	if !ok || int(partition) >= len(t.Partitions) { // a partition's log can be ahead of the metadata
 		return 0, 0
 	}
-	return n.leaders.Leader(seglog.GroupID(t.Partitions[partition].Group))
+	return n.leaders.Leader(raftid.Group(t.Partitions[partition].Group))
 }
 
 // balanceIfReordered wakes leader balancing if a topic has new preferred leaders. A rebalance that

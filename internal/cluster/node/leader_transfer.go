@@ -8,11 +8,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Errors of a preferred leader election.
@@ -77,7 +77,7 @@ func (n *Node) requestTransfer(ctx context.Context, t *metadata.Topic, partition
 	case !slices.Contains(known.InSync, to) || n.avoidsLeadership(to) || n.leaders.Draining(uint32(to)):
 		return fmt.Errorf("%w: %s/%d, node %d", ErrPreferredNotAvailable, t.Name, partition, to)
 	}
-	group := seglog.GroupID(t.Partitions[partition].Group)
+	group := raftid.Group(t.Partitions[partition].Group)
 	if known.Leader == n.NodeID() {
 		return n.transfer(group, to)
 	}
@@ -102,11 +102,11 @@ func (n *Node) serveTransfer(body []byte) error {
 	if len(body) != 12 {
 		return fmt.Errorf("invalid transfer request of %d bytes", len(body))
 	}
-	return n.transfer(seglog.GroupID(binary.BigEndian.Uint64(body)), int32(binary.BigEndian.Uint32(body[8:])))
+	return n.transfer(raftid.Group(binary.BigEndian.Uint64(body)), int32(binary.BigEndian.Uint32(body[8:])))
 }
 
 // transfer starts a leadership transfer of a Raft group that this node leads.
-func (n *Node) transfer(group seglog.GroupID, to int32) error {
+func (n *Node) transfer(group raftid.Group, to int32) error {
 	r, ok := n.members.Get(group)
 	if !ok {
 		return ErrNoLeader

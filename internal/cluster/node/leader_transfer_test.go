@@ -11,11 +11,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -186,7 +186,7 @@ func TestLeaderBalanceFollowsSettings(t *testing.T) {
 			preferred := topic.Partitions[0].Replicas[0]
 			time.Sleep(2 * leadership.RebalanceDelay)
 			leader := c.Node(c.Leader(topic, 0))
-			if err := leader.Transfer(seglog.GroupID(topic.Partitions[0].Group), preferred%3+1); err != nil && leader.NodeID() == preferred {
+			if err := leader.Transfer(raftid.Group(topic.Partitions[0].Group), preferred%3+1); err != nil && leader.NodeID() == preferred {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Minute)
@@ -217,7 +217,7 @@ func TestLeaderBalanceWaitsForStableConnection(t *testing.T) {
 		}
 		flap(leadership.RebalanceDelay - time.Second)
 		nodetest.Advance(100 * time.Millisecond) // between two rounds of the balancer
-		if err := c.Node(c.Leader(topic, 1)).Transfer(seglog.GroupID(topic.Partitions[1].Group), 1); err != nil {
+		if err := c.Node(c.Leader(topic, 1)).Transfer(raftid.Group(topic.Partitions[1].Group), 1); err != nil {
 			t.Fatal(err)
 		}
 		nodetest.Eventually(t, "node 1 to lead partition 1", func() bool { return c.Leader(topic, 1) == 1 })

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
@@ -19,7 +20,6 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/security"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const metadataGroup = datadir.MetadataGroup
@@ -73,7 +73,7 @@ func (n *Node) openMetadata(ctx context.Context) error {
 	return n.metadata.WaitOpen(ctx)
 }
 
-func (n *Node) metadataReplicaConfig(log *raftlog.Log, id seglog.ReplicaID, logger *slog.Logger) raftgroup.Config {
+func (n *Node) metadataReplicaConfig(log *raftlog.Log, id raftid.Replica, logger *slog.Logger) raftgroup.Config {
 	cfg := n.replicaConfig(log, id, n.dir.FoundingPlacement(), n.events.With("raft_group", "raft0"))
 
 	placement := func() metadata.Placement { return *n.moves.quorum.Load() }

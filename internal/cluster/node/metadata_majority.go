@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -123,7 +123,7 @@ func (n *Node) reachVoters() voterReach {
 
 // reachesMajority reports whether most of these replicas are here or on a connected node. A replica
 // on a replaced disk does not count.
-func (n *Node) reachesMajority(voters []seglog.ReplicaID) bool {
+func (n *Node) reachesMajority(voters []raftid.Replica) bool {
 	reached := 0
 	for _, r := range voters {
 		admitted := n.dir.Identity.Admitted()

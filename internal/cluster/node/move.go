@@ -4,12 +4,12 @@ import (
 	"context"
 	"sync/atomic"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/copyspace"
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/moves"
 	"github.com/oncemq/oncemq/internal/cluster/survey"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // moveParts connects the metadata group's loop to the parts of package moves.
@@ -93,7 +93,7 @@ func (n *Node) startMoveTasks() {
 }
 
 // announce reports that the metadata up to index may have changed a placement. It does not block.
-func (m *moveParts) announce(index seglog.Index) {
+func (m *moveParts) announce(index raftid.Index) {
 	m.announced.Store(uint64(index))
 	m.driver.Wake()
 	m.reviewer.Wake()
@@ -102,7 +102,7 @@ func (m *moveParts) announce(index seglog.Index) {
 
 // announcedView returns a View with every announced change. It fails only if the node is closed.
 func (n *Node) announcedView() (*metadata.View, error) {
-	err := n.metadata.WaitApplied(n.running, seglog.Index(n.moves.announced.Load()))
+	err := n.metadata.WaitApplied(n.running, raftid.Index(n.moves.announced.Load()))
 	return n.Topics(), err
 }
 
@@ -119,7 +119,7 @@ func (n *Node) quorumChanged(view *metadata.View) {
 func (m *moveParts) metadataVoters() []int32 { return metadata.NodesOf(m.quorum.Load().Voters) }
 
 // retireFiles is localreplicas.WorkerConfig.Retire.
-func (n *Node) retireFiles(slot localreplicas.Slot, next seglog.ReplicaID) error {
+func (n *Node) retireFiles(slot localreplicas.Slot, next raftid.Replica) error {
 	return n.moves.retirer.Retire(n.running, slot, next)
 }
 

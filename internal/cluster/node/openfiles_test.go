@@ -5,9 +5,9 @@ package node_test
 import (
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
@@ -38,7 +38,7 @@ func TestMoreFilesThanOpenFileLimit(t *testing.T) {
 		}
 		for range 2 {
 			files := 0
-			for g := range seglog.GroupID(17) {
+			for g := range raftid.Group(17) {
 				files += len(nodetest.FilesOf(t, mem, g, ""))
 			}
 			if files < 100 {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -19,7 +20,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/relay"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // cluster is a node's membership and connections.
@@ -222,7 +222,7 @@ func (n *Node) serve(ctx context.Context, from transport.NodeID, method uint8, b
 
 // groupAttrs returns the topic and partition of a Raft group as log attributes, or nil. It scans
 // all partitions.
-func (n *Node) groupAttrs(group seglog.GroupID) []any {
+func (n *Node) groupAttrs(group raftid.Group) []any {
 	if !n.metadataOpen.Load() {
 		return nil
 	}

@@ -3,9 +3,9 @@ package node
 import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // raftInbox delivers Raft messages, and the fate of those that were sent, to the local replicas.
@@ -23,11 +23,11 @@ func (n *Node) newRaftInbox() *raftInbox {
 // Message implements transport.Handler. It drops a message if the replica is not open here, the
 // sender is not on the node that sent it, or this node must be finalized first. Raft resends
 // whatever still matters.
-func (in *raftInbox) Message(from transport.NodeID, group seglog.GroupID, m *pb.Message) {
-	if seglog.ReplicaID(m.GetFrom()).Node() != int32(from) || in.mustFinalizeFor(from) {
+func (in *raftInbox) Message(from transport.NodeID, group raftid.Group, m *pb.Message) {
+	if raftid.Replica(m.GetFrom()).Node() != int32(from) || in.mustFinalizeFor(from) {
 		return
 	}
-	if r, ok := in.members.Addressee(group, seglog.ReplicaID(m.GetTo())); ok {
+	if r, ok := in.members.Addressee(group, raftid.Replica(m.GetTo())); ok {
 		r.Receive(m)
 	}
 }
@@ -42,7 +42,7 @@ func (in *raftInbox) Unreachable(node transport.NodeID) {
 }
 
 // SnapshotSent implements transport.Handler.
-func (in *raftInbox) SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok bool) {
+func (in *raftInbox) SnapshotSent(group raftid.Group, to raftid.Replica, ok bool) {
 	if r, known := in.members.Get(group); known {
 		r.ReportSnapshot(to, ok)
 	}

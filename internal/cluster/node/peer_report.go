@@ -6,11 +6,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // nodeReportTimeout limits how long a node asks its replicas for a peercall.Report. It leaves time
@@ -37,15 +37,15 @@ func (n *Node) localReport(ctx context.Context) peercall.Report {
 }
 
 // copyProgress returns peercall.Report.BytesLeft and BytesTotal, as far as it gets before ctx ends.
-func (n *Node) copyProgress(ctx context.Context) (lefts, totals map[seglog.GroupID]int64) {
-	lefts, totals = make(map[seglog.GroupID]int64), make(map[seglog.GroupID]int64)
+func (n *Node) copyProgress(ctx context.Context) (lefts, totals map[raftid.Group]int64) {
+	lefts, totals = make(map[raftid.Group]int64), make(map[raftid.Group]int64)
 	for _, t := range n.Topics().All() {
 		for i, p := range t.Partitions {
 			if p.Settled() || len(lefts) == adminapi.ListedMax || ctx.Err() != nil {
 				continue
 			}
 			if left, total, ok := n.bytesToCopy(ctx, t, int32(i)); ok {
-				lefts[seglog.GroupID(p.Group)], totals[seglog.GroupID(p.Group)] = left, total
+				lefts[raftid.Group(p.Group)], totals[raftid.Group(p.Group)] = left, total
 			}
 		}
 	}

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 func (n *Node) serveStatus(ctx context.Context, body []byte) ([]byte, error) {
@@ -22,7 +22,7 @@ func (n *Node) serveStatus(ctx context.Context, body []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, peers.StatusInterval)
 	defer cancel()
 	// the report shows how far it got
-	_ = n.metadata.WaitApplied(ctx, seglog.Index(binary.BigEndian.Uint64(body)))
+	_ = n.metadata.WaitApplied(ctx, raftid.Index(binary.BigEndian.Uint64(body)))
 
 	report := peers.Report{
 		Applied:       n.metadata.Applied(),

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
@@ -26,7 +27,7 @@ func (n *Node) serveSurvey(ctx context.Context, method uint8, body []byte) ([]by
 	var commits survey.CommitsRequest
 	var unappliedKeys survey.UnappliedKeysRequest
 	var appliedKeys survey.AppliedKeysRequest
-	var applied seglog.Index
+	var applied raftid.Index
 	var response any
 	var err error
 	switch {
@@ -64,7 +65,7 @@ func (n *Node) surveyReplicas(ctx context.Context, request survey.Request) ([]su
 		if !open || !exists || int(id.Partition) >= len(t.Partitions) {
 			continue
 		}
-		group, log := seglog.GroupID(t.Partitions[id.Partition].Group), r.Segments()
+		group, log := raftid.Group(t.Partitions[id.Partition].Group), r.Segments()
 		unverified := request.Verify > 0 && !n.repair.verifier.Verify(group, request.Verify) // before the verdict, which it may change
 		rows[i].Fault, rows[i].Term = n.faults.Of(group, id), r.Status().Term
 		rows[i].Offline = log == nil
@@ -115,7 +116,7 @@ func (n *Node) appliedKeys(ctx context.Context, request survey.AppliedKeysReques
 
 // faultyReplicas returns the Raft groups whose local replica is not intact.
 // Unlike the leader table, it covers a node that is starting and has not found its faults.
-func (n *Node) faultyReplicas(ctx context.Context, applied seglog.Index) (groups []uint64, _ error) {
+func (n *Node) faultyReplicas(ctx context.Context, applied raftid.Index) (groups []uint64, _ error) {
 	if err := n.metadata.WaitApplied(ctx, applied); err != nil {
 		return nil, err
 	}
@@ -125,7 +126,7 @@ func (n *Node) faultyReplicas(ctx context.Context, applied seglog.Index) (groups
 	for _, t := range n.Topics().All() {
 		for i, p := range t.Partitions {
 			id := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
-			if slices.Contains(p.Replicas, n.NodeID()) && !n.faults.Of(seglog.GroupID(p.Group), id).Intact() {
+			if slices.Contains(p.Replicas, n.NodeID()) && !n.faults.Of(raftid.Group(p.Group), id).Intact() {
 				groups = append(groups, p.Group)
 			}
 		}
@@ -164,7 +165,7 @@ func (n *Node) readStoredBatches(ctx context.Context, offsets *metadata.Topic, i
 		if err = cmp.Or(err, context.Cause(ctx)); err != nil {
 			return err
 		}
-		from += seglog.Index(len(entries))
+		from += raftid.Index(len(entries))
 		for _, e := range entries {
 			h, ok := batch.ParseHeader(e.Data)
 			if e.Kind != seglog.KindBatch || !ok {

@@ -7,12 +7,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
@@ -21,7 +21,7 @@ const largeBatch = 2000 // above blackHole.mtu
 
 // dir returns a text that the paths of a partition's files contain.
 func (w *workload) dir(partition int) string {
-	return nodetest.GroupsName + "/" + datadir.GroupName(seglog.GroupID(w.topic.Partitions[partition].Group))
+	return nodetest.GroupsName + "/" + datadir.GroupName(raftid.Group(w.topic.Partitions[partition].Group))
 }
 
 func (w *workload) slowAllDisks(delays ...time.Duration) {
@@ -78,7 +78,7 @@ func TestSlowDisksPostponeLeaderBalancing(t *testing.T) {
 			w.slowAllDisks(400 * time.Millisecond)
 			w.produce(10, 100*time.Millisecond)
 			nodetest.Advance(2 * time.Second)
-			if err := w.Node(1).Transfer(seglog.GroupID(w.topic.Partitions[0].Group), 2); err != nil {
+			if err := w.Node(1).Transfer(raftid.Group(w.topic.Partitions[0].Group), 2); err != nil {
 				nodetest.Advance(2 * time.Second) // the votes can outlast the transfer's timeout
 			}
 			if nodetest.Advance(3 * leadership.RebalanceDelay); w.leaderOf(0) != 2 {

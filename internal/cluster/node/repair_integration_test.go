@@ -9,18 +9,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/repair"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
 // replicaID returns the ID of a node's replica of the partition.
-func replicaID(c *nodetest.Corruptible, id int32) seglog.ReplicaID {
+func replicaID(c *nodetest.Corruptible, id int32) raftid.Replica {
 	recorded, _ := c.Node(id).Parts().Dir.State.Group(1)
 	return recorded.Replica
 }

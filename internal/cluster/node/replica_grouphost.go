@@ -5,17 +5,17 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/eventlog"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/repair"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // groupHost implements raftgroup.Host, for a partition or the metadata group.
 type groupHost struct {
-	group        seglog.GroupID
+	group        raftid.Group
 	jobs         *workqueue.Queue
 	leaders      *leadertable.Table
 	leaderLog    *eventlog.Replica // nil in an unreplicated group
@@ -29,7 +29,7 @@ type groupHost struct {
 // A replica looks for this interface at run time.
 var _ raftgroup.StallObserver = (*groupHost)(nil)
 
-func (n *Node) newGroupHost(group seglog.GroupID, logger *slog.Logger, leaderLog *eventlog.Replica) *groupHost {
+func (n *Node) newGroupHost(group raftid.Group, logger *slog.Logger, leaderLog *eventlog.Replica) *groupHost {
 	return &groupHost{
 		group:        group,
 		jobs:         &n.jobs,

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/cleaning"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
@@ -16,7 +17,6 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // partitionHost implements partition.Host. Each of its parts covers one subject, and holds only
@@ -92,7 +92,7 @@ func (h *spaceHost) ClaimSpace(int) bool { return !h.space.Full() }
 // metadataHost tells a partition what the metadata says about it.
 type metadataHost struct {
 	slot      localreplicas.Slot
-	group     seglog.GroupID
+	group     raftid.Group
 	metadata  *controller.Controller
 	client    *metaclient.Client
 	multiNode bool

@@ -3,9 +3,9 @@ package node
 import (
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // tickInterval is the duration of a Raft tick. The election timeout is 10 to 20 ticks.
@@ -41,4 +41,4 @@ func (n *Node) tick(stop <-chan struct{}) {
 }
 
 // isLocal reports whether a replica ID belongs to this node, on this disk or an earlier one.
-func (n *Node) isLocal(r seglog.ReplicaID) bool { return r.Node() == n.NodeID() }
+func (n *Node) isLocal(r raftid.Replica) bool { return r.Node() == n.NodeID() }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -183,7 +184,7 @@ func logRecovery(cfg raftlog.Config, log *raftlog.Log, r raftlog.Report, logger 
 		logger.Warn("disk fails on an index file; holding the index in memory; check this disk", "file", name)
 	}
 
-	file := func(first seglog.Index) string { return filepath.Join(cfg.Dir, fmt.Sprintf("%020d.base", first)) }
+	file := func(first raftid.Index) string { return filepath.Join(cfg.Dir, fmt.Sprintf("%020d.base", first)) }
 	bad := map[string]bool{}
 	for _, corruption := range r.CorruptSnapshots {
 		name := corruption.Path
@@ -202,7 +203,7 @@ func logRecovery(cfg raftlog.Config, log *raftlog.Log, r raftlog.Report, logger 
 
 // replicaConfig returns the configuration of the local replica of a Raft group.
 func (n *Node) replicaConfig(
-	log *raftlog.Log, id seglog.ReplicaID, p metadata.Placement, logger *slog.Logger,
+	log *raftlog.Log, id raftid.Replica, p metadata.Placement, logger *slog.Logger,
 ) raftgroup.Config {
 	cfg := raftgroup.Config{
 		Log:        log,

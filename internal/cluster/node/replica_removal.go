@@ -5,15 +5,15 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/reclaim"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 func (n *Node) newRemover() *reclaim.Remover {
 	return reclaim.NewRemover(reclaim.RemoverConfig{
 		Dir:        n.dir,
-		Applied:    func() seglog.Index { return n.metadata.Applied() },
+		Applied:    func() raftid.Index { return n.metadata.Applied() },
 		Background: n.jobs.Add,
 		Running:    n.running,
 		Logger:     n.env.Logger,
@@ -24,7 +24,7 @@ func (n *Node) newRemover() *reclaim.Remover {
 
 // storedGroups returns the Raft groups with a directory or a record in the state file, ascending,
 // and the names of all directories.
-func (n *Node) storedGroups() (groups []seglog.GroupID, names []string, err error) {
+func (n *Node) storedGroups() (groups []raftid.Group, names []string, err error) {
 	if names, err = n.env.FS.List(n.dir.GroupsDir()); err != nil {
 		return nil, nil, fmt.Errorf("list Raft group directories: %w", err)
 	}
@@ -32,7 +32,7 @@ func (n *Node) storedGroups() (groups []seglog.GroupID, names []string, err erro
 	groups = n.dir.State.Groups()
 	for _, name := range names {
 		if g, err := strconv.ParseUint(name, 16, 64); err == nil {
-			groups = append(groups, seglog.GroupID(g))
+			groups = append(groups, raftid.Group(g))
 		}
 	}
 	slices.Sort(groups)
@@ -44,7 +44,7 @@ func (n *Node) storedGroups() (groups []seglog.GroupID, names []string, err erro
 // a change.
 func (n *Node) findStoredGroups() error {
 	groups, names, err := n.storedGroups()
-	stored := make(map[seglog.GroupID]bool, len(groups))
+	stored := make(map[raftid.Group]bool, len(groups))
 	for _, g := range groups {
 		_, hasDirectory := slices.BinarySearch(names, datadir.GroupName(g))
 		recorded, _ := n.dir.State.Group(g)

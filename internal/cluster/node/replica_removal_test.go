@@ -11,11 +11,11 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/reclaim"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -30,7 +30,7 @@ func restartWatched(t *testing.T, c *nodetest.Cluster, disk *memfs.FS, deleted *
 	c.CollectLogs()
 	c.SetDisk(1, errfs.Wrap(disk, nodetest.OnOp(func(op errfs.Op) {
 		for _, p := range deleted.Partitions {
-			if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, datadir.GroupName(seglog.GroupID(p.Group))) {
+			if op.Kind == errfs.OpMkdirAll && strings.Contains(op.Path, datadir.GroupName(raftid.Group(p.Group))) {
 				t.Errorf("deleted replica %s is created", op.Path)
 			}
 		}
@@ -145,7 +145,7 @@ func crashDuringRemoval(t *testing.T, count int) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if state.HasReplica(seglog.GroupID(gone.Partitions[0].Group)) && state.HasReplica(seglog.GroupID(gone.Partitions[1].Group)) {
+		if state.HasReplica(raftid.Group(gone.Partitions[0].Group)) && state.HasReplica(raftid.Group(gone.Partitions[1].Group)) {
 			continue
 		}
 		begun++
@@ -171,7 +171,7 @@ func TestTombstonesAreDropped(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		fs := memfs.New()
 		n := nodetest.Open(t, fs, 1)
-		stays := seglog.GroupID(nodetest.Create(t, n, "stays", 1).Partitions[0].Group)
+		stays := raftid.Group(nodetest.Create(t, n, "stays", 1).Partitions[0].Group)
 		nodetest.Create(t, n, "gone", reclaim.RemovalBatch+1)
 		nodetest.DeleteTopic(t, n, "gone")
 		n.AwaitRemoval()

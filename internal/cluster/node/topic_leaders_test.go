@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
@@ -155,7 +155,7 @@ func (k keptTogether) isGathered() bool {
 func (k keptTogether) elect(winners ...int32) {
 	for partition, winner := range winners {
 		if leader := k.leaders()[partition]; leader != winner {
-			nodetest.MustSucceed(k.t, k.Node(leader).Transfer(seglog.GroupID(k.topic.Partitions[partition].Group), winner))
+			nodetest.MustSucceed(k.t, k.Node(leader).Transfer(raftid.Group(k.topic.Partitions[partition].Group), winner))
 			nodetest.Eventually(k.t, "the new leader", func() bool { return k.leaders()[partition] == winner })
 		}
 	}

@@ -6,11 +6,11 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/leadership"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/testutil/nodetest"
 )
 
@@ -256,7 +256,7 @@ func TestLeadersReuniteWhileThePreferredOneIsDown(t *testing.T) {
 				split := func() {
 					if before := leaders(); slices.Min(before) == slices.Max(before) {
 						other := 5 - before[5]
-						nodetest.MustSucceed(t, c.Node(before[5]).Transfer(seglog.GroupID(topic.Partitions[5].Group), other))
+						nodetest.MustSucceed(t, c.Node(before[5]).Transfer(raftid.Group(topic.Partitions[5].Group), other))
 						nodetest.Eventually(t, "split leaders", func() bool { return leaders()[5] == other })
 					}
 				}

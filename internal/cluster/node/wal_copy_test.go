@@ -12,10 +12,10 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/offline"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -57,7 +57,7 @@ func crashAndTakeFiles(t *testing.T) copiedPartition {
 	}
 
 	c := copiedPartition{t: t, fs: mem.CrashClone(0, nil), topic: copied, files: map[string][]byte{}}
-	group := seglog.GroupID(copied.Partitions[0].Group)
+	group := raftid.Group(copied.Partitions[0].Group)
 	c.segment = nodetest.FilesOf(t, c.fs, group, ".log")[0]
 	for _, name := range nodetest.FilesOf(t, c.fs, group, "") {
 		c.files[name] = bytes.Clone(nodetest.Content(t, c.fs, name))

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/offline"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -28,7 +29,7 @@ type movedSegment struct {
 
 func crashAndMoveSegment(t *testing.T) movedSegment {
 	c := nodetest.CrashWithWAL(t)
-	group := seglog.GroupID(c.Topics["whole"].Partitions[0].Group)
+	group := raftid.Group(c.Topics["whole"].Partitions[0].Group)
 	m := movedSegment{c, t, nodetest.FilesOf(t, c.FS, group, ".log")[0], filepath.Join(nodetest.Config.Dir, "unreplayed-"+datadir.GroupName(group))}
 	m.rename(c.FS, m.segment, m.segment+".bak")
 	return m
@@ -96,7 +97,7 @@ func TestMovedSegmentGetsItsWALRecordsAfterEveryCrash(t *testing.T) {
 
 // putOther puts an empty segment with a changed identity into the log's directory, under the name
 // of the index namedAs, and checks that a start leaves it alone. It returns the segment's path.
-func (m movedSegment) putOther(first, namedAs seglog.Index, change func(*seglog.Identity)) string {
+func (m movedSegment) putOther(first, namedAs raftid.Index, change func(*seglog.Identity)) string {
 	t := m.t
 	header, _, err := seglog.ReadHeader(m.FS, m.segment+".bak")
 	nodetest.MustSucceed(t, err)
@@ -213,7 +214,7 @@ func TestOpenLogHasNoKeptRecords(t *testing.T) {
 		defer dir.Close()
 		nodetest.MustSucceed(t, vfs.ReplaceFile(m.FS, m.segment, nodetest.Content(t, replayed, m.segment)))
 		topic := m.Topics["whole"]
-		log, _, err := raftlog.OpenGroup(dir.GroupConfig(seglog.GroupID(topic.Partitions[0].Group), topic.ID, 0))
+		log, _, err := raftlog.OpenGroup(dir.GroupConfig(raftid.Group(topic.Partitions[0].Group), topic.ID, 0))
 		nodetest.MustSucceed(t, err)
 		nodetest.MustSucceed(t, log.Close())
 		if _, err := m.FS.CrashClone(0, nil).Open(m.kept); err == nil {

@@ -12,10 +12,10 @@ import (
 	"errors"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // The methods that nodes call on each other. Integers are big-endian. A number is never
@@ -120,9 +120,9 @@ type Report struct {
 	FreeBytes  *int64           `json:"free_bytes,omitempty"`
 	// CopyRoom is diskspace.Monitor.CopyRoom, and WaitingCopies is copyspace.Gate.Waiting. DiskFull
 	// means that the node rejects new batches. Release 0.3.0 sends none of them.
-	CopyRoom      *int64                   `json:"copy_room,omitempty"`
-	WaitingCopies map[seglog.GroupID]int64 `json:"waiting_copies,omitempty"`
-	DiskFull      bool                     `json:"disk_full,omitempty"`
+	CopyRoom      *int64                 `json:"copy_room,omitempty"`
+	WaitingCopies map[raftid.Group]int64 `json:"waiting_copies,omitempty"`
+	DiskFull      bool                   `json:"disk_full,omitempty"`
 	// OutOfInodes is diskspace.Monitor.OutOfInodes. Release 0.4.0 does not send it.
 	OutOfInodes bool `json:"out_of_inodes,omitempty"`
 	// DiskUsage is not sent by release 0.5.0.
@@ -131,8 +131,8 @@ type Report struct {
 	Quorum *adminapi.Quorum `json:"quorum,omitempty"`
 	// BytesLeft has, for up to adminapi.ListedMax moving partitions that the node leads, what their
 	// new replicas have yet to copy, and BytesTotal what they copy in all.
-	BytesLeft  map[seglog.GroupID]int64 `json:"bytes_left,omitempty"`
-	BytesTotal map[seglog.GroupID]int64 `json:"bytes_total,omitempty"`
+	BytesLeft  map[raftid.Group]int64 `json:"bytes_left,omitempty"`
+	BytesTotal map[raftid.Group]int64 `json:"bytes_total,omitempty"`
 }
 
 // Caller is a node that makes calls.

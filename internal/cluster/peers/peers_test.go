@@ -11,9 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 type fakeDirectory map[transport.NodeID]transport.Peer
@@ -51,7 +51,7 @@ func TestOnlyConfirmedMetadataDropsAnUnlistedPeer(t *testing.T) {
 }
 
 // startPolling polls nodes 2 and 3, which respond with report, until ctx ends.
-func startPolling(ctx context.Context, report func(transport.NodeID, seglog.Index) Report) *Statuses {
+func startPolling(ctx context.Context, report func(transport.NodeID, raftid.Index) Report) *Statuses {
 	others := []transport.Peer{{ID: 2}, {ID: 3}}
 	s := new(Statuses)
 	s.Init(StatusConfig{
@@ -62,7 +62,7 @@ func startPolling(ctx context.Context, report func(transport.NodeID, seglog.Inde
 		Peers:      func() []transport.Peer { return others },
 		BeforePoll: func(transport.NodeID) {},
 		Call: func(_ context.Context, node transport.NodeID, _ uint8, body []byte) ([]byte, error) {
-			return json.Marshal(report(node, seglog.Index(binary.BigEndian.Uint64(body))))
+			return json.Marshal(report(node, raftid.Index(binary.BigEndian.Uint64(body))))
 		},
 	})
 	s.SetPeers(others)
@@ -73,7 +73,7 @@ func startPolling(ctx context.Context, report func(transport.NodeID, seglog.Inde
 
 func TestBehindPollsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := startPolling(t.Context(), func(node transport.NodeID, awaited seglog.Index) Report {
+		s := startPolling(t.Context(), func(node transport.NodeID, awaited raftid.Index) Report {
 			if node == 3 {
 				return Report{}
 			}
@@ -97,7 +97,7 @@ func TestClusterTimeFollowsARecentMajority(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, stop := context.WithCancel(t.Context())
 			ahead := map[transport.NodeID]time.Duration{2: c.ahead2, 3: c.ahead3}
-			s := startPolling(ctx, func(node transport.NodeID, _ seglog.Index) Report {
+			s := startPolling(ctx, func(node transport.NodeID, _ raftid.Index) Report {
 				return Report{Clock: time.Now().Add(ahead[node]).UnixMilli()}
 			})
 			if got := time.Until(s.ClusterTime()); got != c.want {

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -31,7 +31,7 @@ const (
 // mix.
 type Report struct {
 	// Applied is the last metadata entry that the node has applied.
-	Applied seglog.Index `json:"applied"`
+	Applied raftid.Index `json:"applied"`
 	// Clock is the node's wall clock in milliseconds since 1970.
 	Clock int64 `json:"clock"`
 	// Settings are the node's static settings.Values.Expiry.
@@ -83,7 +83,7 @@ type Statuses struct {
 	// wakers has the trigger of each peer's watchPeer, which is closed when the peer leaves.
 	wakers  map[transport.NodeID]chan struct{}
 	latest  map[transport.NodeID]Status
-	awaited seglog.Index  // the highest index that Behind was asked for
+	awaited raftid.Index  // the highest index that Behind was asked for
 	changed chan struct{} // closed at the next response or change of peers; nil if nobody waits
 }
 
@@ -152,7 +152,7 @@ func (p *Statuses) Recent(node transport.NodeID) (status Status, ok bool) {
 
 // Behind returns the peers that are not known to have applied a metadata index. It triggers status
 // requests to them, and returns a channel that is closed at the next response.
-func (p *Statuses) Behind(index seglog.Index) (nodes []transport.NodeID, changed <-chan struct{}) {
+func (p *Statuses) Behind(index raftid.Index) (nodes []transport.NodeID, changed <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -173,7 +173,7 @@ func (p *Statuses) Behind(index seglog.Index) (nodes []transport.NodeID, changed
 	return nodes, p.changed
 }
 
-func (p *Statuses) awaitedIndex() seglog.Index {
+func (p *Statuses) awaitedIndex() raftid.Index {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.awaited
@@ -232,7 +232,7 @@ func (p *Statuses) watchPeer(ctx context.Context, node transport.NodeID, waker <
 }
 
 // Fetch calls a peer, which first waits up to StatusInterval to apply a metadata index.
-func (p *Statuses) Fetch(ctx context.Context, node transport.NodeID, index seglog.Index) (Status, error) {
+func (p *Statuses) Fetch(ctx context.Context, node transport.NodeID, index raftid.Index) (Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -22,7 +22,7 @@ const RemovalBatch = 256
 type RemoverConfig struct {
 	Dir *datadir.Dir
 	// Applied returns the applied index of the metadata group.
-	Applied func() seglog.Index
+	Applied func() raftid.Index
 	// Background runs a job on another goroutine, and does not block. The end of Running interrupts
 	// the jobs.
 	Background func(job func())
@@ -40,10 +40,10 @@ type Remover struct {
 	cfg RemoverConfig
 
 	mu        sync.Mutex
-	groups    []seglog.GroupID
-	running   bool             // a job is queued or running
-	postponed []seglog.GroupID // waiting for disk space: a removal starts with a write
-	committed seglog.Index     // a metadata index at or after every topic deletion of this run
+	groups    []raftid.Group
+	running   bool           // a job is queued or running
+	postponed []raftid.Group // waiting for disk space: a removal starts with a write
+	committed raftid.Index   // a metadata index at or after every topic deletion of this run
 }
 
 // NewRemover returns a Remover with an empty queue.
@@ -52,14 +52,14 @@ func NewRemover(cfg RemoverConfig) *Remover { return &Remover{cfg: cfg} }
 // RecordDeletion records a metadata index that covers a topic deletion. The metadata group's loop
 // calls it before the localreplicas.Manager learns of the deletion, which is before
 // Controller.Applied advances.
-func (r *Remover) RecordDeletion(applied seglog.Index) {
+func (r *Remover) RecordDeletion(applied raftid.Index) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.committed = applied
 }
 
 // Add queues closed Raft groups for removal.
-func (r *Remover) Add(groups ...seglog.GroupID) {
+func (r *Remover) Add(groups ...raftid.Group) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.groups = append(r.groups, groups...)
@@ -93,7 +93,7 @@ func (r *Remover) removeNext() {
 	committed := max(r.committed, r.cfg.Applied())
 	r.mu.Unlock()
 
-	var postponed []seglog.GroupID
+	var postponed []raftid.Group
 	for i, err := range r.removeGroups(groups, committed) {
 		switch {
 		case err == nil, errors.Is(err, context.Canceled):
@@ -120,7 +120,7 @@ func (r *Remover) removeNext() {
 
 // removeGroups deletes Raft groups and returns one result for each. committed is a metadata index
 // that covers the deletion of their topics.
-func (r *Remover) removeGroups(groups []seglog.GroupID, committed seglog.Index) []error {
+func (r *Remover) removeGroups(groups []raftid.Group, committed raftid.Index) []error {
 	// Every start applies the metadata up to the recorded commit index before it opens a partition,
 	// so it never sees these groups as live again. That makes their tombstones unnecessary.
 	if _, err := r.cfg.Dir.State.SetCommit(datadir.MetadataGroup, committed); err != nil {
@@ -144,11 +144,11 @@ func (r *Remover) removeGroups(groups []seglog.GroupID, committed seglog.Index) 
 // FinishEarlier queues those of the stored Raft groups whose removal an earlier run has not
 // finished. view must include everything that was committed before this run started. closing are
 // the deleted topics whose groups are added as their replicas are closed.
-func (r *Remover) FinishEarlier(stored []seglog.GroupID, view *metadata.View, closing []*metadata.Topic) {
+func (r *Remover) FinishEarlier(stored []raftid.Group, view *metadata.View, closing []*metadata.Topic) {
 	inUse := datadir.LiveGroups(view)
 	for _, t := range closing {
 		for _, p := range t.Partitions {
-			inUse[seglog.GroupID(p.Group)] = true
+			inUse[raftid.Group(p.Group)] = true
 		}
 	}
 
@@ -161,7 +161,7 @@ func (r *Remover) FinishEarlier(stored []seglog.GroupID, view *metadata.View, cl
 
 // mayRemove reports whether a Raft group that belongs to no topic is to be removed: only if the
 // metadata has a tombstone for it, or its removal had started.
-func (r *Remover) mayRemove(g seglog.GroupID, view *metadata.View) bool {
+func (r *Remover) mayRemove(g raftid.Group, view *metadata.View) bool {
 	group, exists := r.cfg.Dir.State.Group(g)
 	switch {
 	case view.GroupDeleted(uint64(g)):
@@ -178,6 +178,6 @@ func (r *Remover) mayRemove(g seglog.GroupID, view *metadata.View) bool {
 }
 
 // ShedIndexes calls raftlog.ShedIndexes for a Raft group whose files are to be removed.
-func ShedIndexes(dir *datadir.Dir, g seglog.GroupID) error {
+func ShedIndexes(dir *datadir.Dir, g raftid.Group) error {
 	return raftlog.ShedIndexes(dir.GroupConfig(g, [16]byte{}, -1), raftgroup.MaxIndex)
 }

@@ -6,9 +6,9 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
@@ -36,7 +36,7 @@ func newTestRemover(t *testing.T) *testRemover {
 
 	r.Remover = NewRemover(RemoverConfig{
 		Dir: dir, Background: r.jobs.Go, Running: t.Context(), Logger: r.lines.Logger(),
-		Applied:    func() seglog.Index { return 5 },
+		Applied:    func() raftid.Index { return 5 },
 		OnDiskFull: func(error) {},
 		Fatal:      func(err error) { t.Error("fatal:", err) },
 	})
@@ -56,7 +56,7 @@ func (r *testRemover) storeDeleted(name string) *metadata.Topic {
 	return topic
 }
 
-func (r *testRemover) wantStored(t *testing.T, groups ...seglog.GroupID) {
+func (r *testRemover) wantStored(t *testing.T, groups ...raftid.Group) {
 	t.Helper()
 	want := []string{datadir.GroupName(datadir.MetadataGroup)}
 	for _, g := range groups {
@@ -77,7 +77,7 @@ func TestStartRemovesOnlyTheClosedGroupsOfDeletedTopics(t *testing.T) {
 	view := r.cluster.View()
 	r.store("unknown")
 
-	r.FinishEarlier([]seglog.GroupID{1, 2, 3, 4}, view, []*metadata.Topic{closing})
+	r.FinishEarlier([]raftid.Group{1, 2, 3, 4}, view, []*metadata.Topic{closing})
 	r.wantStored(t, 1, 3, 4)
 	logtest.WantOnly(t, r.lines.String(), "orphaned partition directory")
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
@@ -17,7 +18,6 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -64,7 +64,7 @@ type Rescuer struct {
 	// retriedAt is the lowest free space since postponed work was last retried, or -1.
 	retriedAt int64
 	// reopenAt is when a replica is reopened if its batches are still parked.
-	reopenAt map[seglog.GroupID]time.Time
+	reopenAt map[raftid.Group]time.Time
 	shedLog  loglimit.Limiter
 }
 
@@ -73,7 +73,7 @@ func NewRescuer(cfg RescuerConfig) *Rescuer {
 	return &Rescuer{
 		cfg:       cfg,
 		retriedAt: -1,
-		reopenAt:  map[seglog.GroupID]time.Time{},
+		reopenAt:  map[raftid.Group]time.Time{},
 		shedLog:   loglimit.Limiter{Interval: time.Minute},
 	}
 }
@@ -170,14 +170,14 @@ func (r *Rescuer) shedDeleted(ctx context.Context) {
 		}
 
 		for ; len(reply) >= 8; reply = reply[8:] {
-			if g := seglog.GroupID(binary.BigEndian.Uint64(reply)); g != datadir.MetadataGroup {
+			if g := raftid.Group(binary.BigEndian.Uint64(reply)); g != datadir.MetadataGroup {
 				r.shed(g)
 			}
 		}
 	}
 }
 
-func (r *Rescuer) shed(g seglog.GroupID) {
+func (r *Rescuer) shed(g raftid.Group) {
 	err := ShedIndexes(r.cfg.Dir, g)
 	if err == nil {
 		return

@@ -8,11 +8,11 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -25,7 +25,7 @@ const (
 
 // Send sends each message of the metadata group directly, or through a third node if the link to
 // its target is down. It does not block.
-func (r *Relay) Send(group seglog.GroupID, messages []*pb.Message) {
+func (r *Relay) Send(group raftid.Group, messages []*pb.Message) {
 	for i, m := range messages {
 		via, relayed := r.Via(targetOf(m))
 		if !relayed || !r.send(via, m) {
@@ -40,7 +40,7 @@ var _ raftgroup.LinkMonitor = (*Relay)(nil)
 func (r *Relay) Receiving(node uint32) bool { return r.cfg.Transport.Receiving(node) }
 
 func targetOf(m *pb.Message) transport.NodeID {
-	return transport.NodeID(seglog.ReplicaID(m.GetTo()).Node())
+	return transport.NodeID(raftid.Replica(m.GetTo()).Node())
 }
 
 // send sends a Raft message through another node without blocking, and reports whether it
@@ -64,7 +64,7 @@ func (r *Relay) send(via transport.NodeID, m *pb.Message) bool {
 		}
 		r.endSending(target)
 		if snapshot {
-			r.cfg.Inbox.SnapshotSent(datadir.MetadataGroup, seglog.ReplicaID(m.GetTo()), err == nil)
+			r.cfg.Inbox.SnapshotSent(datadir.MetadataGroup, raftid.Replica(m.GetTo()), err == nil)
 		}
 	})
 	return true
@@ -121,7 +121,7 @@ func (r *Relay) Receive(encoded []byte) {
 		r.cfg.Transport.Notify(target, peercall.NotifyRaftMessage, encoded)
 		return
 	}
-	r.cfg.Inbox.Message(transport.NodeID(seglog.ReplicaID(m.GetFrom()).Node()), datadir.MetadataGroup, m)
+	r.cfg.Inbox.Message(transport.NodeID(raftid.Replica(m.GetFrom()).Node()), datadir.MetadataGroup, m)
 }
 
 // ServeChunk serves a peercall.RaftChunk.

@@ -15,18 +15,18 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Transport has the direct links. *transport.Transport implements it.
 type Transport interface {
 	Connected(transport.NodeID) bool
 	Receiving(node uint32) bool
-	Send(seglog.GroupID, []*pb.Message)
+	Send(raftid.Group, []*pb.Message)
 	Notify(node transport.NodeID, kind uint8, body []byte) bool
 	Call(ctx context.Context, node transport.NodeID, method uint8, body []byte) ([]byte, error)
 }
@@ -45,8 +45,8 @@ type Metadata interface {
 
 // Inbox is the part of a transport.Handler that gets the relayed Raft messages.
 type Inbox interface {
-	Message(from transport.NodeID, group seglog.GroupID, m *pb.Message)
-	SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok bool)
+	Message(from transport.NodeID, group raftid.Group, m *pb.Message)
+	SnapshotSent(group raftid.Group, to raftid.Replica, ok bool)
 }
 
 // Config has what a Relay needs from its node. All fields are required.

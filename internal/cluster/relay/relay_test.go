@@ -11,12 +11,12 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/peers"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 func TestChunksOutOfOrderAreRejected(t *testing.T) {
@@ -100,11 +100,11 @@ func (n *chainNode) Call(ctx context.Context, node transport.NodeID, method uint
 	return nil, nil
 }
 
-func (n *chainNode) Message(_ transport.NodeID, _ seglog.GroupID, m *pb.Message) {
+func (n *chainNode) Message(_ transport.NodeID, _ raftid.Group, m *pb.Message) {
 	n.received = append(n.received, m)
 }
 
-func (n *chainNode) SnapshotSent(_ seglog.GroupID, _ seglog.ReplicaID, ok bool) {
+func (n *chainNode) SnapshotSent(_ raftid.Group, _ raftid.Replica, ok bool) {
 	n.snapshots = append(n.snapshots, ok)
 }
 

@@ -7,12 +7,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -131,7 +131,7 @@ func (c *Comparer) Serve(body []byte) ([]byte, error) {
 	if len(body) != 8+checksumComparisonBytes {
 		return nil, peercall.ErrMalformed
 	}
-	group := seglog.GroupID(binary.BigEndian.Uint64(body))
+	group := raftid.Group(binary.BigEndian.Uint64(body))
 	theirs := parseChecksumComparison(body[8:])
 
 	s := c.cfg.Logs.get(group)

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
@@ -38,14 +39,14 @@ type fakeCluster struct {
 	nodes map[int32]*fakeNode
 }
 
-const group = seglog.GroupID(1)
+const group = raftid.Group(1)
 
 // fakeNode implements Peers and Replicas, and has the parts that several others need.
 type fakeNode struct {
 	cluster *fakeCluster
 	self    int32
 	down    atomic.Bool
-	replica seglog.ReplicaID
+	replica raftid.Replica
 	status  partition.Status
 
 	disk    errfs.Faults
@@ -77,7 +78,7 @@ func (c *fakeCluster) newNode(self int32) *fakeNode {
 
 	n.faults = NewFaults(FaultsConfig{
 		Self: self, Logs: &n.logs, Replicas: n, Leaders: n.leaders, Peers: n.Peers, Notify: n.notify,
-		Wake: func(seglog.GroupID) {}, Logger: n.lines.Logger(), Fatal: n.fatal,
+		Wake: func(raftid.Group) {}, Logger: n.lines.Logger(), Fatal: n.fatal,
 	})
 	n.reader = NewReader(&n.logs, n.faults, pacing.New(pacing.Config{Now: time.Now, After: time.After}), n.fatal)
 	n.rebuilds = NewRebuilder(RebuilderConfig{
@@ -136,7 +137,7 @@ func (n *fakeNode) learnLeader(inSync ...int32) {
 	n.leaders.ApplyRemote(uint32(inSync[0]), []leadertable.GroupRow{{Group: group, Row: row}})
 }
 
-func (n *fakeNode) ReplicaID(metadata.PartitionID) seglog.ReplicaID { return n.replica }
+func (n *fakeNode) ReplicaID(metadata.PartitionID) raftid.Replica { return n.replica }
 
 func (n *fakeNode) Status(metadata.PartitionID) (partition.Status, bool) {
 	return n.status, n.replica != 0
@@ -170,7 +171,7 @@ func (n *fakeNode) Call(_ context.Context, node int32, method uint8, request []b
 		return other.comparer.Serve(request)
 	}
 
-	noAside := func(seglog.GroupID) (string, seglog.ReplicaID, bool) { return "", 0, false }
+	noAside := func(raftid.Group) (string, raftid.Replica, bool) { return "", 0, false }
 	loan, err := Lender{Logs: &other.logs, FindAside: noAside}.Serve(method, request)
 	if err != nil {
 		return nil, &transport.RemoteError{}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
@@ -42,7 +43,7 @@ type FaultsConfig struct {
 	// block.
 	Notify func(peer transport.NodeID, body []byte) bool
 	// Wake wakes a sleeping Raft group.
-	Wake   func(seglog.GroupID)
+	Wake   func(raftid.Group)
 	Logger *slog.Logger
 	// Fatal is called after a failed fsync.
 	Fatal func(error)
@@ -57,7 +58,7 @@ type Faults struct {
 	mu sync.Mutex
 	// suspects are the replicas that have had a fault since the node started. Healthy replicas cost
 	// nothing.
-	suspects map[seglog.GroupID]Suspect
+	suspects map[raftid.Group]Suspect
 	// informed are the peers that have the current faults.
 	informed map[transport.NodeID]bool
 
@@ -67,7 +68,7 @@ type Faults struct {
 	current leadertable.Faults
 	resent  time.Time // when all peers were last due to be informed
 	// Owned by RunSaves: the logs whose failed save was logged.
-	unsaved map[seglog.GroupID]bool
+	unsaved map[raftid.Group]bool
 }
 
 // Suspect is a replica that may have a fault.
@@ -90,9 +91,9 @@ func NewSuspect(id seglog.Identity, log *raftlog.Log, logger *slog.Logger) Suspe
 func NewFaults(cfg FaultsConfig) *Faults {
 	return &Faults{
 		cfg:      cfg,
-		suspects: map[seglog.GroupID]Suspect{},
+		suspects: map[raftid.Group]Suspect{},
 		informed: map[transport.NodeID]bool{},
-		unsaved:  map[seglog.GroupID]bool{},
+		unsaved:  map[raftid.Group]bool{},
 		report:   make(chan struct{}, 1),
 		save:     make(chan struct{}, 1),
 		repair:   make(chan struct{}, 1),
@@ -120,7 +121,7 @@ func (f *Faults) AddCorrupt(s Suspect) {
 }
 
 // wake lets a corrupt leader that sleeps transfer its leadership.
-func (f *Faults) wake(g seglog.GroupID) { f.cfg.Wake(g) }
+func (f *Faults) wake(g raftid.Group) { f.cfg.Wake(g) }
 
 // Watch tracks a newly opened log from its first corruption on.
 func (f *Faults) Watch(s Suspect) {
@@ -132,7 +133,7 @@ func (f *Faults) Watch(s Suspect) {
 }
 
 // Has reports whether a Raft group's replica is a suspect.
-func (f *Faults) Has(g seglog.GroupID) bool {
+func (f *Faults) Has(g raftid.Group) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	_, known := f.suspects[g]
@@ -169,7 +170,7 @@ func (f *Faults) Corrupt() (count int) {
 // Of returns the verdict on the health of this node's replica of a Raft group. No other code
 // judges a replica. Package moveplan and rebuilds read the verdicts from the leader table.
 // Admission, verification and recovery must not act on old ones, and ask for them.
-func (f *Faults) Of(group seglog.GroupID, id metadata.PartitionID) (fault leadertable.Fault) {
+func (f *Faults) Of(group raftid.Group, id metadata.PartitionID) (fault leadertable.Fault) {
 	if log := f.cfg.Logs.Log(group); log != nil && log.Corrupt() {
 		fault = leadertable.Corrupt
 	}

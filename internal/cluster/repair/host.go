@@ -1,11 +1,11 @@
 package repair
 
 import (
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Peers reaches the other nodes.
@@ -20,7 +20,7 @@ type Peers interface {
 // Replicas describes the local replicas of partitions. Its methods do not block.
 type Replicas interface {
 	// ReplicaID returns the ID of a replica, which may be offline or still opening, or 0.
-	ReplicaID(metadata.PartitionID) seglog.ReplicaID
+	ReplicaID(metadata.PartitionID) raftid.Replica
 	// Status returns false if there is no replica, or it is not open yet.
 	Status(metadata.PartitionID) (partition.Status, bool)
 }

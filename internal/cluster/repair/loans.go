@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -30,7 +31,7 @@ var errLenderSilent = errors.New("node does not respond")
 type Lender struct {
 	Logs *Logs
 	// FindAside returns a replica of a Raft group whose files were set aside for a rebuild.
-	FindAside func(seglog.GroupID) (dir string, replica seglog.ReplicaID, ok bool)
+	FindAside func(raftid.Group) (dir string, replica raftid.Replica, ok bool)
 }
 
 // Serve serves peercall.LendEntries and peercall.LendSnapshot.
@@ -38,8 +39,8 @@ func (l Lender) Serve(method uint8, body []byte) ([]byte, error) {
 	if len(body) != loanRequestBytes {
 		return nil, peercall.ErrMalformed
 	}
-	group := seglog.GroupID(binary.BigEndian.Uint64(body))
-	index := seglog.Index(binary.BigEndian.Uint64(body[8:]))
+	group := raftid.Group(binary.BigEndian.Uint64(body))
+	index := raftid.Index(binary.BigEndian.Uint64(body[8:]))
 	skip := int(binary.BigEndian.Uint32(body[16:]))
 
 	s := l.Logs.get(group)
@@ -98,10 +99,10 @@ func (s silence) allResponded() bool { return !slices.Contains(slices.Collect(ma
 
 // lenders returns the lenders of a Raft group on the given nodes, other than this one. They update
 // the returned silence as they are used.
-func (b *borrower) lenders(ctx context.Context, group seglog.GroupID, nodes []int32) ([]raftlog.Lender, silence) {
+func (b *borrower) lenders(ctx context.Context, group raftid.Group, nodes []int32) ([]raftlog.Lender, silence) {
 	silent := silence{}
-	loans := func(node int32, method uint8) func(seglog.Index, int) ([]byte, error) {
-		return func(index seglog.Index, skip int) ([]byte, error) {
+	loans := func(node int32, method uint8) func(raftid.Index, int) ([]byte, error) {
+		return func(index raftid.Index, skip int) ([]byte, error) {
 			request := binary.BigEndian.AppendUint64(nil, uint64(group))
 			request = binary.BigEndian.AppendUint64(request, uint64(index))
 			request = binary.BigEndian.AppendUint32(request, uint32(skip))

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -33,7 +34,7 @@ type storedLog struct {
 
 	// badSnapshots has the first indexes of the segments whose snapshots are known to be corrupt.
 	// It is guarded by Logs.mu.
-	badSnapshots []seglog.Index
+	badSnapshots []raftid.Index
 	verification verification
 
 	// failedWrite is set if the disk has failed a write to the log, or to an earlier storedLog of its
@@ -63,7 +64,7 @@ func (s *storedLog) keepClosed(err error) {
 	s.failedWrite.Store(&failedWriteError{error: err, at: monotonic.Now()})
 }
 
-func (s *storedLog) group() seglog.GroupID { return s.cfg.Identity.Group }
+func (s *storedLog) group() raftid.Group { return s.cfg.Identity.Group }
 
 func (s *storedLog) partition() metadata.PartitionID { return partitionOf(s.cfg.Identity) }
 
@@ -100,7 +101,7 @@ func needsRepair(err error) bool { return datadir.IsCorruption(err) || datadir.I
 // and its methods are safe for concurrent use.
 type Logs struct {
 	mu      sync.Mutex
-	byGroup map[seglog.GroupID]*storedLog
+	byGroup map[raftid.Group]*storedLog
 }
 
 // OpenVerified is raftlog.OpenGroup, but fails while a key run is still corrupt that an earlier
@@ -147,13 +148,13 @@ func (l *Logs) Opened(cfg raftlog.Config, logger *slog.Logger, log *raftlog.Log,
 	}
 
 	if l.byGroup == nil {
-		l.byGroup = map[seglog.GroupID]*storedLog{}
+		l.byGroup = map[raftid.Group]*storedLog{}
 	}
 	l.byGroup[s.group()] = s
 }
 
 // Log returns the log of a Raft group's current replica, or nil if it has not been opened.
-func (l *Logs) Log(g seglog.GroupID) *raftlog.Log {
+func (l *Logs) Log(g raftid.Group) *raftlog.Log {
 	if s := l.get(g); s != nil {
 		return s.log
 	}
@@ -161,7 +162,7 @@ func (l *Logs) Log(g seglog.GroupID) *raftlog.Log {
 }
 
 // DownloadProgress returns how far a Raft group's replica is with the download of a snapshot.
-func (l *Logs) DownloadProgress(g seglog.GroupID) raftlog.DownloadProgress {
+func (l *Logs) DownloadProgress(g raftid.Group) raftlog.DownloadProgress {
 	if log := l.Log(g); log != nil {
 		return log.DownloadProgress()
 	}
@@ -170,12 +171,12 @@ func (l *Logs) DownloadProgress(g seglog.GroupID) raftlog.DownloadProgress {
 
 // MarkBadSnapshot records that the segment which starts at first needs a new snapshot. The log must
 // be open.
-func (l *Logs) MarkBadSnapshot(g seglog.GroupID, first seglog.Index) {
+func (l *Logs) MarkBadSnapshot(g raftid.Group, first raftid.Index) {
 	l.setBadSnapshot(l.get(g), first, true)
 }
 
 // get returns the log of a Raft group's current replica, or nil. It forgets a deleted replica.
-func (l *Logs) get(g seglog.GroupID) *storedLog {
+func (l *Logs) get(g raftid.Group) *storedLog {
 	l.mu.Lock()
 	s := l.byGroup[g]
 	l.mu.Unlock()
@@ -192,23 +193,23 @@ func (l *Logs) get(g seglog.GroupID) *storedLog {
 }
 
 // groups returns the Raft groups for which get may return a log, ascending.
-func (l *Logs) groups() []seglog.GroupID {
+func (l *Logs) groups() []raftid.Group {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Sorted(maps.Keys(l.byGroup))
 }
 
 // badSnapshots returns the first indexes of the segments whose snapshots are known to be corrupt.
-func (l *Logs) badSnapshots(s *storedLog) []seglog.Index {
+func (l *Logs) badSnapshots(s *storedLog) []raftid.Index {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(s.badSnapshots)
 }
 
-func (l *Logs) setBadSnapshot(s *storedLog, first seglog.Index, bad bool) {
+func (l *Logs) setBadSnapshot(s *storedLog, first raftid.Index, bad bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s.badSnapshots = slices.DeleteFunc(s.badSnapshots, func(other seglog.Index) bool { return other == first })
+	s.badSnapshots = slices.DeleteFunc(s.badSnapshots, func(other raftid.Index) bool { return other == first })
 	if bad {
 		s.badSnapshots = append(s.badSnapshots, first)
 	}

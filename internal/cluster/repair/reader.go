@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -27,8 +28,8 @@ const (
 // segments it is prefixBase plus an offset, and the prefix files that end above that offset are
 // next. runsBase is the same for the key runs, which come last.
 const (
-	prefixBase = seglog.Index(1 << 63)
-	runsBase   = seglog.Index(3 << 62)
+	prefixBase = raftid.Index(1 << 63)
+	runsBase   = raftid.Index(3 << 62)
 )
 
 // Reader reads the files of logs back from the disk for the Scrubber and the Verifier, and reports
@@ -56,7 +57,7 @@ type reading struct {
 	// obsolete, if set, is asked before each segment whether to give up.
 	obsolete func() bool
 	// advanced, if set, gets the position within the log after each file.
-	advanced func(position seglog.Index)
+	advanced func(position raftid.Index)
 
 	task  *pacing.Task // nil before the first read
 	limit pacing.Limit
@@ -67,7 +68,7 @@ type reading struct {
 }
 
 // readLog verifies the files of an open log from a position on.
-func (r *reading) readLog(s *storedLog, position seglog.Index) {
+func (r *reading) readLog(s *storedLog, position raftid.Index) {
 	for _, segment := range s.log.Segments().Segments() {
 		if segment.First < position {
 			continue
@@ -89,14 +90,14 @@ func (r *reading) readLog(s *storedLog, position seglog.Index) {
 	r.readPrefix(s, position)
 }
 
-func (r *reading) advanceTo(position seglog.Index) {
+func (r *reading) advanceTo(position raftid.Index) {
 	if r.advanced != nil {
 		r.advanced(position)
 	}
 }
 
 // readSegment verifies a segment and its snapshot.
-func (r *reading) readSegment(s *storedLog, first seglog.Index) {
+func (r *reading) readSegment(s *storedLog, first raftid.Index) {
 	r.chargeFile()
 
 	// The Repairer rereads the segments that are known to be corrupt.
@@ -132,12 +133,12 @@ func (r *reading) readManifest(s *storedLog) {
 }
 
 // readPrefix verifies a log's prefix files and key runs from a position on.
-func (r *reading) readPrefix(s *storedLog, position seglog.Index) {
+func (r *reading) readPrefix(s *storedLog, position raftid.Index) {
 	store := s.log.Prefix()
 	for _, f := range store.Manifest().AllFiles() {
-		end := prefixBase + seglog.Index(f.Next)
+		end := prefixBase + raftid.Index(f.Next)
 		if f.IsKeyRun() {
-			end = runsBase + seglog.Index(f.Next)
+			end = runsBase + raftid.Index(f.Next)
 		}
 		if end <= position {
 			continue

@@ -10,11 +10,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -51,7 +51,7 @@ type Rebuilder struct {
 }
 
 type rebuildRequest struct {
-	replica seglog.ReplicaID
+	replica raftid.Replica
 	why     error
 	// obstacle is the reason for waiting that was last logged. It belongs to Rebuilder.Run.
 	obstacle string
@@ -203,7 +203,7 @@ func (r *Rebuilder) ledWithoutThisNode(p *metadata.Partition) bool {
 	others := 0
 	intact := false
 	for _, node := range l.InSync {
-		fault := r.cfg.Leaders.Fault(uint32(node), seglog.GroupID(p.Group))
+		fault := r.cfg.Leaders.Fault(uint32(node), raftid.Group(p.Group))
 		if node != r.cfg.Self && r.cfg.Up(node) && fault.Votes() {
 			others++
 			intact = intact || fault.Intact()

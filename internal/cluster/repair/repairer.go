@@ -11,13 +11,13 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/repairadvice"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -65,8 +65,8 @@ type Repairer struct {
 
 	// Owned by Run.
 	steps    sync.WaitGroup
-	cases    map[seglog.GroupID]*repairCase
-	rebuilds map[seglog.GroupID]int // requested by escalate, and granted
+	cases    map[raftid.Group]*repairCase
+	rebuilds map[raftid.Group]int // requested by escalate, and granted
 }
 
 // repairCase is the history of one corrupt replica. It outlasts a reopening of the log.
@@ -75,7 +75,7 @@ type repairCase struct {
 	busy     atomic.Bool
 	repaired bool
 
-	replica  seglog.ReplicaID
+	replica  raftid.Replica
 	rebuilds int       // of the partition's earlier replicas on this node
 	unopened bool      // the log had failed to open as of the last step
 	reread   time.Time // when the corrupt segments were last read again
@@ -103,8 +103,8 @@ func NewRepairer(cfg RepairerConfig) *Repairer {
 	return &Repairer{
 		cfg:      cfg,
 		turns:    make(chan struct{}, maxRepairSteps),
-		cases:    map[seglog.GroupID]*repairCase{},
-		rebuilds: map[seglog.GroupID]int{},
+		cases:    map[raftid.Group]*repairCase{},
+		rebuilds: map[raftid.Group]int{},
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
@@ -12,7 +13,6 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // This file handles the replicas that corruption keeps offline.
@@ -178,7 +178,7 @@ func (r *Repairer) openReadOnly(s *storedLog, p *partition.Replica, topic string
 		slot.Replace(readOnly)
 
 		// The replica has no Raft loop that would announce it as the leader.
-		row := leadertable.Row{Leader: id.Replica, Term: term, Ready: true, InSync: []seglog.ReplicaID{id.Replica}}
+		row := leadertable.Row{Leader: id.Replica, Term: term, Ready: true, InSync: []raftid.Replica{id.Replica}}
 		r.cfg.Leaders.ApplyLocal(id.Group, row)
 
 		s.logger.Warn("serving the intact records of the corrupt replica; writes are rejected",

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/monotonic"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -121,7 +121,7 @@ func (s *Scrubber) continuePass(r *reading) {
 }
 
 // advanceTo moves the position within its Raft group.
-func (s *Scrubber) advanceTo(first seglog.Index) {
+func (s *Scrubber) advanceTo(first raftid.Index) {
 	s.at.first = first
 	if monotonic.Since(s.saved) >= scrubSaveInterval {
 		s.save()
@@ -170,8 +170,8 @@ type scrubPosition struct {
 	started, completed int64
 	// The pass continues with the segments of this Raft group that start at first or later. first
 	// is 0 between passes; see also prefixBase.
-	group seglog.GroupID
-	first seglog.Index
+	group raftid.Group
+	first raftid.Index
 }
 
 const (
@@ -195,8 +195,8 @@ func parseScrubPosition(b [scrubPositionBytes]byte) scrubPosition {
 	p := scrubPosition{
 		started:   int64(field(0)),
 		completed: int64(field(1)),
-		group:     seglog.GroupID(field(2)),
-		first:     seglog.Index(field(3)),
+		group:     raftid.Group(field(2)),
+		first:     raftid.Index(field(3)),
 	}
 
 	if !slices.Equal(p.encode(), b[:]) {

@@ -6,11 +6,11 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // verifyRate is the speed of a verification in bytes per second, unless replica.catchup.rate is
@@ -51,7 +51,7 @@ func NewVerifier(reader *Reader, view func() *metadata.View, current func() *set
 // Verify reports whether a local log has been read back for a revision of its placement, with all
 // its snapshots intact. Other corruption shows in Faults.Of. A log that has not been read yet is
 // queued.
-func (v *Verifier) Verify(group seglog.GroupID, revision uint64) bool {
+func (v *Verifier) Verify(group raftid.Group, revision uint64) bool {
 	s := v.reader.logs.get(group)
 	if s == nil || s.log == nil {
 		return false

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // ReplaceDisk says how to repair corruption that concerns a whole node.
@@ -51,7 +51,7 @@ func ForPartition(t *metadata.Topic, partition int32, table *leadertable.Table, 
 	var intact, corrupt []int32
 	for _, voter := range p.Voters {
 		node := voter.Node()
-		switch fault := table.Fault(uint32(node), seglog.GroupID(t.Partitions[partition].Group)); {
+		switch fault := table.Fault(uint32(node), raftid.Group(t.Partitions[partition].Group)); {
 		case slices.Contains(p.Lost, voter):
 		case fault.Intact():
 			intact = append(intact, node)

@@ -3,13 +3,13 @@ package survey
 import (
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Members are the voters of a Raft group, and those that leave it in a joint configuration.
-type Members struct{ Voters, Outgoing []seglog.ReplicaID }
+type Members struct{ Voters, Outgoing []raftid.Replica }
 
 // NewestMembers returns the newest membership that the replicas know. The metadata's record of it
 // may be outdated.
@@ -24,7 +24,7 @@ func NewestMembers(p metadata.Placement, replicas []Replica) Members {
 }
 
 // Votes reports whether a replica is in either set.
-func (m Members) Votes(id seglog.ReplicaID) bool {
+func (m Members) Votes(id raftid.Replica) bool {
 	return slices.Contains(m.Voters, id) || slices.Contains(m.Outgoing, id)
 }
 
@@ -47,7 +47,7 @@ func (m Members) hasAllCommitted(replicas []Replica) bool {
 }
 
 func (m Members) inEachSet(replicas []Replica, counts func(leadertable.Fault) bool, enough func(count, voters int) bool) bool {
-	holds := func(voters []seglog.ReplicaID) bool {
+	holds := func(voters []raftid.Replica) bool {
 		count := 0
 		for _, s := range replicas {
 			if counts(s.Fault) && slices.Contains(voters, s.ID) {

@@ -12,13 +12,13 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // PartitionsMax limits the partitions in one call, to about 1 MiB of response.
@@ -27,7 +27,7 @@ const PartitionsMax = 4000
 // Request is the request of peercall.Survey.
 type Request struct {
 	// Applied is the metadata index that the node must apply first.
-	Applied    seglog.Index           `json:"applied"`
+	Applied    raftid.Index           `json:"applied"`
 	Partitions []metadata.PartitionID `json:"partitions"`
 	// Verify, unless 0, has the replicas verified for this metadata.Placement.Revision.
 	// A verification for an earlier revision may be of any age, and does not count.
@@ -37,7 +37,7 @@ type Request struct {
 // Replica is a row of the response to peercall.Survey. Only ID is set if the replica is not open
 // yet, and nothing about its log or membership if it is offline.
 type Replica struct {
-	ID seglog.ReplicaID `json:"id"`
+	ID raftid.Replica `json:"id"`
 	// Fault is the node's verdict. Release 0.2.0 sends only Offline, and verifies nothing.
 	Fault   leadertable.Fault `json:"fault,omitempty"`
 	Offline bool              `json:"offline,omitempty"`
@@ -55,9 +55,9 @@ type Replica struct {
 	// Resumed means that the partition may have stored records since its metadata.Placement.Forced.
 	Resumed bool `json:"resumed,omitempty"`
 	// Voters and Outgoing are the replica's membership, as of MembersIndex.
-	Voters       []seglog.ReplicaID `json:"voters"`
-	Outgoing     []seglog.ReplicaID `json:"outgoing,omitempty"`
-	MembersIndex seglog.Index       `json:"members_index"`
+	Voters       []raftid.Replica `json:"voters"`
+	Outgoing     []raftid.Replica `json:"outgoing,omitempty"`
+	MembersIndex raftid.Index     `json:"members_index"`
 }
 
 // CommitsRequest is the request of peercall.CommitsBeyond.
@@ -106,7 +106,7 @@ func NewResult(view *metadata.View) Result {
 // Add adds the replicas of a node, once that has applied a metadata index. It calls the node even
 // if there are none, since every node must have fenced the lost disks. Errors wrap
 // metadata.ErrCannotRecover.
-func (r *Result) Add(ctx context.Context, n Asker, node int32, applied seglog.Index) error {
+func (r *Result) Add(ctx context.Context, n Asker, node int32, applied raftid.Index) error {
 	var ids []metadata.PartitionID
 	for _, t := range r.View.All() {
 		for i, p := range t.Partitions {
@@ -144,7 +144,7 @@ func Ask(ctx context.Context, n Asker, node int32, request Request) ([]Replica, 
 	}
 	for i, id := range request.Partitions {
 		if t, ok := n.Topics().ByID(id.Topic); ok && rows[i].Fault.Intact() {
-			rows[i].Fault = n.Leaders().Fault(uint32(node), seglog.GroupID(t.Partitions[id.Partition].Group)) & leadertable.Corrupt
+			rows[i].Fault = n.Leaders().Fault(uint32(node), raftid.Group(t.Partitions[id.Partition].Group)) & leadertable.Corrupt
 		}
 		if rows[i].Offline {
 			rows[i].Fault |= leadertable.Offline

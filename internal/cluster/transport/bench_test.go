@@ -7,7 +7,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // counter is a Handler that signals each message.
@@ -16,7 +16,7 @@ type counter struct {
 	came chan struct{}
 }
 
-func (c *counter) Message(NodeID, seglog.GroupID, *pb.Message) { c.came <- struct{}{} }
+func (c *counter) Message(NodeID, raftid.Group, *pb.Message) { c.came <- struct{}{} }
 func (c *counter) Call(context.Context, NodeID, uint8, []byte) ([]byte, error) {
 	return nil, nil
 }

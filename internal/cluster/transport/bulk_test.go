@@ -8,7 +8,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // Ordinary messages overtake a full bulk queue and still have all of their own space. A bulk message
@@ -16,7 +16,7 @@ import (
 func TestBulkMessagesYieldToOrdinaryOnes(t *testing.T) {
 	const early, late, bulk = 1, 2, 3
 	q := newQueue(4 * mib)
-	push := func(group seglog.GroupID) {
+	push := func(group raftid.Group) {
 		t.Helper()
 		for range 2 {
 			if q.push(item{group: group, size: mib}) != queued {
@@ -33,13 +33,13 @@ func TestBulkMessagesYieldToOrdinaryOnes(t *testing.T) {
 		t.Errorf("%d bulk messages accepted, want %d", accepted, bulkMax/mib)
 	}
 	push(late)
-	var order []seglog.GroupID
+	var order []raftid.Group
 	for batch, _, _ := q.take(nil, 0); len(batch) > 0; batch, _, _ = q.take(nil, 0) {
 		for _, i := range batch {
 			order = append(order, i.group)
 		}
 	}
-	want := append([]seglog.GroupID{early, early, bulk, late, bulk, late}, slices.Repeat([]seglog.GroupID{bulk}, accepted-2)...)
+	want := append([]raftid.Group{early, early, bulk, late, bulk, late}, slices.Repeat([]raftid.Group{bulk}, accepted-2)...)
 	if !slices.Equal(order, want) || q.bulkBytes != 0 {
 		t.Errorf("order = %v with %d bytes left, want %v", order, q.bulkBytes, want)
 	}
@@ -49,7 +49,7 @@ func TestBulkMessagesYieldToOrdinaryOnes(t *testing.T) {
 // earlier appends.
 func TestMetadataAppendsOvertakeFullQueue(t *testing.T) {
 	q := newQueue(2 * mib)
-	appendOf := func(group seglog.GroupID, index uint64) item {
+	appendOf := func(group raftid.Group, index uint64) item {
 		return item{group: group, message: &pb.Message{Type: pb.MsgApp.Enum(), Index: &index}, size: mib}
 	}
 	results := []pushResult{
@@ -95,7 +95,7 @@ func TestBulkNotificationsLeaveRoomForOthers(t *testing.T) {
 	})
 }
 
-func testAppend(group seglog.GroupID, index uint64, size int) item {
+func testAppend(group raftid.Group, index uint64, size int) item {
 	return item{group: group, message: &pb.Message{Type: pb.MsgApp.Enum(), Index: &index}, size: size}
 }
 
@@ -128,7 +128,7 @@ func TestAppendsOfOneGroupStayInOrder(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		q := newQueue(1 << 30)
-		live := map[seglog.GroupID][]uint64{} // queued appends, except for bulk ones
+		live := map[raftid.Group][]uint64{} // queued appends, except for bulk ones
 		isBulk := map[uint64]bool{}
 
 		take := func() {
@@ -150,7 +150,7 @@ func TestAppendsOfOneGroupStayInOrder(t *testing.T) {
 		}
 
 		for index := range uint64(2000) {
-			group := 1 + seglog.GroupID(rng.IntN(20))
+			group := 1 + raftid.Group(rng.IntN(20))
 			size := smallAppendBytes
 			if rng.IntN(1+int(seed*seed)) == 0 {
 				size += rng.IntN(mib)

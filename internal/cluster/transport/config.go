@@ -9,7 +9,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // NodeID identifies a node. It is the upper half of the node's replica IDs. 0 means none.
@@ -58,7 +58,7 @@ type Config struct {
 	// bound (loglimit.Summarizer). All other lines are rate-limited.
 	Logger *slog.Logger
 	// GroupAttrs, if not nil, returns log attributes that name a Raft group's partition.
-	GroupAttrs func(seglog.GroupID) []any
+	GroupAttrs func(raftid.Group) []any
 	Handler    Handler
 	// Streams, if not nil, gets the streams that peers open. It is called concurrently.
 	Streams StreamHandler
@@ -70,13 +70,13 @@ type Config struct {
 type Handler interface {
 	// Message delivers a Raft message. Its entries' data alias a buffer that the transport does not
 	// reuse.
-	Message(from NodeID, group seglog.GroupID, m *pb.Message)
+	Message(from NodeID, group raftid.Group, m *pb.Message)
 	// Unreachable reports that messages to the node were dropped. It is called within 100 ms of a
 	// drop, and at most once per 100 ms for each node.
 	Unreachable(node NodeID)
 	// SnapshotSent is called once for each MsgSnap passed to Send. ok reports whether its last byte
 	// was written to the socket.
-	SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok bool)
+	SnapshotSent(group raftid.Group, to raftid.Replica, ok bool)
 	// Up reports that both dialed connections to the node are established. Messages from the node
 	// may arrive earlier. Up is called again after either connection is reestablished.
 	// process changes when the node restarts.

@@ -9,7 +9,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // Connections break at random. Messages may be lost but are never duplicated or reordered, and each
@@ -30,7 +30,7 @@ func breakConnections(t *testing.T, random *rand.Rand) {
 		a.transport.Notify(2, byte(i), nil)
 		if random.IntN(4) == 0 {
 			snapshots++
-			a.transport.Send(seglog.GroupID(100+i), []*pb.Message{snapOf(1, 2, make([]byte, random.IntN(mib)))})
+			a.transport.Send(raftid.Group(100+i), []*pb.Message{snapOf(1, 2, make([]byte, random.IntN(mib)))})
 		}
 		switch random.IntN(6) {
 		case 0:
@@ -65,7 +65,7 @@ func breakConnections(t *testing.T, random *rand.Rand) {
 		}
 		last[what] = number + 1
 	}
-	ends, arrived := map[seglog.GroupID]int{}, 0
+	ends, arrived := map[raftid.Group]int{}, 0
 	for len(a.events) > 0 {
 		if e := <-a.events; e.what == "sent" {
 			if ends[e.group]++; e.ok {
@@ -141,7 +141,7 @@ func TestHeartbeatsShareAFrame(t *testing.T) {
 	here, there := net.Pipe()
 	defer there.Close()
 	c := newConnection(newPeer(&Transport{ticks: new(testTicks), ctx: t.Context()}, Peer{ID: 2}), here, newFrameReader(here, kib), control, true, remote{process: 1}, moment{})
-	for g := range seglog.GroupID(1000) {
+	for g := range raftid.Group(1000) {
 		m := testMessage(pb.MsgHeartbeat, 1, 2, 0)
 		c.queue.push(item{group: g, message: m, size: itemBytes})
 	}

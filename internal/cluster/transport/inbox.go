@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
-type replicaID = seglog.ReplicaID
+type replicaID = raftid.Replica
 
 // inbox holds the partially received snapshots of an accepted data connection.
 type inbox struct {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // repeatInterval is the time after which an identical log line may repeat.
@@ -49,7 +49,7 @@ func (l *limitedLog) log(level slog.Level, msg string, attrs []any, extra func()
 }
 
 // warnGroup logs a rate-limited warning about a Raft group, with its partition if that is known.
-func (t *Transport) warnGroup(group seglog.GroupID, msg string, attrs ...any) {
+func (t *Transport) warnGroup(group raftid.Group, msg string, attrs ...any) {
 	t.log.log(slog.LevelWarn, msg, append([]any{"raft_group", group}, attrs...), func() []any {
 		if t.config.GroupAttrs == nil {
 			return nil

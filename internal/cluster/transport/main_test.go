@@ -16,7 +16,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/goleak"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 func TestMain(m *testing.M) {
@@ -30,11 +30,11 @@ func TestMain(m *testing.M) {
 type event struct {
 	what  string // message, unreachable, sent, up, down, expelled, notified
 	node  NodeID
-	group seglog.GroupID
+	group raftid.Group
 	m     *pb.Message
 	kind  uint8
 	body  []byte
-	to    seglog.ReplicaID
+	to    raftid.Replica
 	ok    bool
 	err   error
 }
@@ -47,11 +47,11 @@ type recorder struct {
 
 func newRecorder() *recorder { return &recorder{events: make(chan event, 1<<16)} }
 
-func (r *recorder) Message(from NodeID, group seglog.GroupID, m *pb.Message) {
+func (r *recorder) Message(from NodeID, group raftid.Group, m *pb.Message) {
 	r.events <- event{what: "message", node: from, group: group, m: m}
 }
 func (r *recorder) Unreachable(node NodeID) { r.events <- event{what: "unreachable", node: node} }
-func (r *recorder) SnapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok bool) {
+func (r *recorder) SnapshotSent(group raftid.Group, to raftid.Replica, ok bool) {
 	r.events <- event{what: "sent", group: group, to: to, ok: ok}
 }
 func (r *recorder) Up(node NodeID, _ uint64) { r.events <- event{what: "up", node: node} }

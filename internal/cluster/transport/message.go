@@ -8,7 +8,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // Encoded sizes, in bytes, of the parts of a message's head.
@@ -64,7 +64,7 @@ func measure(m *pb.Message) (head, payload int) {
 //	    voters, learners, outgoing voters, next learners {u32 count, u64 each}
 //
 // The frame's payload is the concatenated entry data.
-func appendMessage(dst []byte, group seglog.GroupID, m *pb.Message) []byte {
+func appendMessage(dst []byte, group raftid.Group, m *pb.Message) []byte {
 	order := binary.BigEndian
 	flags := byte(0)
 	snapshot := m.GetType() == pb.MsgSnap
@@ -127,7 +127,7 @@ type received struct {
 	kind       pb.MessageType
 	values     [8]uint64
 	reject     bool
-	group      seglog.GroupID
+	group      raftid.Group
 	snapshotIn int // bytes of snapshot data that follow in chunks
 }
 
@@ -135,7 +135,7 @@ type received struct {
 // retained.
 func parseMessage(head, payload []byte) (*received, error) {
 	f := fields{src: head}
-	r := &received{group: seglog.GroupID(f.u64())}
+	r := &received{group: raftid.Group(f.u64())}
 	r.kind = pb.MessageType(f.u8())
 	flags := f.u8()
 	r.reject = flags&flagReject != 0
@@ -246,7 +246,7 @@ func isHeartbeat(m *pb.Message) bool {
 // appendHeartbeat appends one heartbeat; a frame holds many:
 //
 //	group u64, flags u8 (1 response), to u64, from u64, term u64, commit u64, u8 length, context
-func appendHeartbeat(dst []byte, group seglog.GroupID, m *pb.Message) []byte {
+func appendHeartbeat(dst []byte, group raftid.Group, m *pb.Message) []byte {
 	order := binary.BigEndian
 	dst = order.AppendUint64(dst, uint64(group))
 	flags := byte(0)
@@ -265,7 +265,7 @@ func appendHeartbeat(dst []byte, group seglog.GroupID, m *pb.Message) []byte {
 
 // parseHeartbeat decodes the next heartbeat of a frame's head.
 func parseHeartbeat(f *fields) (*received, error) {
-	r := &received{group: seglog.GroupID(f.u64()), kind: pb.MsgHeartbeat}
+	r := &received{group: raftid.Group(f.u64()), kind: pb.MsgHeartbeat}
 	flags := f.u8()
 	if flags == heartbeatResponse {
 		r.kind = pb.MsgHeartbeatResp

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // plain returns a copy of m with unset fields set to zero, so that proto.Equal compares getter
@@ -90,14 +90,14 @@ func TestRoundTrip(t *testing.T) {
 				continue
 			}
 			sent = append(sent, m)
-			o.item(&item{group: seglog.GroupID(len(sent)), message: m})
+			o.item(&item{group: raftid.Group(len(sent)), message: m})
 		}
 		if len(o.heartbeats) > prefixBytes {
 			seal(o.heartbeats, kindHeartbeats, 0, 0)
 			o.payload(o.heartbeats)
 		}
 		o.cutPiece()
-		got := map[seglog.GroupID]*received{}
+		got := map[raftid.Group]*received{}
 		in := newFrameReader(bytes.NewReader(bytes.Join(o.pieces, nil)), readAhead)
 		in.expect = controlIn
 		for {
@@ -123,7 +123,7 @@ func TestRoundTrip(t *testing.T) {
 			}
 		}
 		for i, m := range sent {
-			if r := got[seglog.GroupID(i+1)]; r == nil || !alike(m, &r.message) {
+			if r := got[raftid.Group(i+1)]; r == nil || !alike(m, &r.message) {
 				t.Fatalf("%v\ndecoded as %v", m, r)
 			}
 		}
@@ -174,8 +174,8 @@ func TestFalseLengthLimitsAllocation(t *testing.T) {
 // nopHandler is a Handler that does nothing.
 type nopHandler struct{ Handler }
 
-func (nopHandler) Message(NodeID, seglog.GroupID, *pb.Message) {}
-func (nopHandler) Notified(NodeID, uint8, []byte)              {}
+func (nopHandler) Message(NodeID, raftid.Group, *pb.Message) {}
+func (nopHandler) Notified(NodeID, uint8, []byte)            {}
 
 // FuzzFrames checks that no input panics and that accepted messages re-encode to the same bytes.
 func FuzzFrames(f *testing.F) {

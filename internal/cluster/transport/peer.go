@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/identityrules"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -76,11 +76,11 @@ type failures struct {
 }
 
 type failure struct {
-	group seglog.GroupID
-	to    seglog.ReplicaID
+	group raftid.Group
+	to    raftid.Replica
 }
 
-func (f *failures) add(group seglog.GroupID, to seglog.ReplicaID) {
+func (f *failures) add(group raftid.Group, to raftid.Replica) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.list = append(f.list, failure{group, to})

@@ -6,7 +6,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 const (
@@ -26,7 +26,7 @@ const (
 
 	// metadataGroup is the Raft group of the cluster metadata. A node loses its lease if that
 	// group's appends wait for 5 s, so they overtake those of the partitions.
-	metadataGroup seglog.GroupID = 0
+	metadataGroup raftid.Group = 0
 
 	// snapshotsOpen limits the snapshots in flight to one peer.
 	snapshotsOpen = 4
@@ -36,7 +36,7 @@ const (
 
 // item is a queued message or frame.
 type item struct {
-	group   seglog.GroupID
+	group   raftid.Group
 	message *pb.Message // if nil, the item is the frame described by the next fields
 	kind    kind
 	head    []byte
@@ -47,7 +47,7 @@ type item struct {
 
 // outgoingSnapshot is a snapshot that is queued or being sent.
 type outgoingSnapshot struct {
-	group   seglog.GroupID
+	group   raftid.Group
 	message *pb.Message
 	number  uint64
 	begun   bool
@@ -91,7 +91,7 @@ type queue struct {
 	lane            // the ordinary items
 	taken    uint64 // ordinary items taken so far
 	// lastAppends has, for each Raft group, the value of taken at which its ordinary appends are gone.
-	lastAppends   map[seglog.GroupID]uint64
+	lastAppends   map[raftid.Group]uint64
 	bulk          []bulkItem
 	bulkBytes     int
 	ping          kind // kindPing or kindPong when one is due
@@ -102,7 +102,7 @@ type queue struct {
 }
 
 func newQueue(max int) *queue {
-	return &queue{max: max, wake: make(chan struct{}, 1), lastAppends: map[seglog.GroupID]uint64{}}
+	return &queue{max: max, wake: make(chan struct{}, 1), lastAppends: map[raftid.Group]uint64{}}
 }
 
 func (q *queue) signal() {
@@ -164,7 +164,7 @@ func (q *queue) laneOf(i *item) *lane {
 
 // pushSnapshot appends a MsgSnap. The queue holds snapshotsOpen of them, or more within
 // snapshotsWaiting.
-func (q *queue) pushSnapshot(group seglog.GroupID, m *pb.Message) pushResult {
+func (q *queue) pushSnapshot(group raftid.Group, m *pb.Message) pushResult {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
@@ -264,7 +264,7 @@ type bulkItem struct {
 // SendBulk is Send for catch-up traffic. Its MsgApps take no space from those passed to Send, and
 // delay them by at most one message per write. They are delivered in order, and after all MsgApps
 // that were passed to Send before.
-func (t *Transport) SendBulk(group seglog.GroupID, messages []*pb.Message) {
+func (t *Transport) SendBulk(group raftid.Group, messages []*pb.Message) {
 	for _, m := range messages {
 		p := t.peer(NodeID(replicaOf(m).Node()))
 		if p == nil || m.GetType() != pb.MsgApp {
@@ -293,7 +293,7 @@ func (t *Transport) BulkBytes(node uint32) int {
 	return c.queue.bulkBytes + c.queue.snapshotBytes
 }
 
-func messageItem(group seglog.GroupID, m *pb.Message) item {
+func messageItem(group raftid.Group, m *pb.Message) item {
 	head, payload := measure(m)
 	return item{group: group, message: m, size: payload + head + itemBytes + entryCost*len(m.GetEntries())}
 }

@@ -9,7 +9,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 func randomBytes(n int) []byte {
@@ -61,14 +61,14 @@ func TestManySnapshots(t *testing.T) {
 	a, b := newTestNetwork(false).pair(t)
 	states := [][]byte{nil, {1}, randomBytes(chunkBytes), randomBytes(chunkBytes + 1), randomBytes(3 * mib), randomBytes(2*mib + 7), {2}, {3}, {4}}
 	for g, s := range states {
-		a.transport.Send(seglog.GroupID(g), []*pb.Message{snapOf(1, 2, s)})
+		a.transport.Send(raftid.Group(g), []*pb.Message{snapOf(1, 2, s)})
 	}
 	for range states {
 		if e := b.await(t, "message"); !bytes.Equal(e.m.GetSnapshot().GetData(), states[e.group]) {
 			t.Errorf("snapshot %d arrived modified, with %d bytes", e.group, len(e.m.GetSnapshot().GetData()))
 		}
 	}
-	reported := map[seglog.GroupID]bool{}
+	reported := map[raftid.Group]bool{}
 	for range states {
 		e := a.await(t, "sent")
 		if !e.ok || reported[e.group] {

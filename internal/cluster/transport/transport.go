@@ -12,7 +12,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // Transport sends to peers and delivers what they send to the Handler. It is safe for concurrent
@@ -88,13 +88,13 @@ func dialTCP(ctx context.Context, address string) (net.Conn, error) {
 // of the messages, except for entry and snapshot data, which the caller must not modify. A message
 // is dropped if it is too large, the queue is full or the node is not connected.
 // Handler.Unreachable reports that, and Handler.SnapshotSent too for a snapshot.
-func (t *Transport) Send(group seglog.GroupID, messages []*pb.Message) {
+func (t *Transport) Send(group raftid.Group, messages []*pb.Message) {
 	for _, m := range messages {
 		t.send(group, m)
 	}
 }
 
-func (t *Transport) send(group seglog.GroupID, m *pb.Message) {
+func (t *Transport) send(group raftid.Group, m *pb.Message) {
 	p := t.peer(NodeID(replicaOf(m).Node()))
 	snapshot := m.GetType() == pb.MsgSnap
 	if p == nil {
@@ -130,7 +130,7 @@ func (t *Transport) send(group seglog.GroupID, m *pb.Message) {
 }
 
 // fits reports whether a message is within the receiver's size limits.
-func (t *Transport) fits(group seglog.GroupID, m *pb.Message) bool {
+func (t *Transport) fits(group raftid.Group, m *pb.Message) bool {
 	head, payload := measure(m)
 	snapshot := len(m.GetSnapshot().GetData())
 	if head+8 > messageHeadMax || payload > messagePayloadMax || snapshot > snapshotMax ||

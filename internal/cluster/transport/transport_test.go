@@ -9,7 +9,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 func TestMessagesOfAllTypesArrive(t *testing.T) {
@@ -31,7 +31,7 @@ func TestMessagesOfAllTypesArrive(t *testing.T) {
 			t.Errorf("%s arrived as %v for group %d from node %d", typ, got.m, got.group, got.node)
 		}
 	}
-	if e := a.await(t, "sent"); !e.ok || e.group != 5 || e.to != seglog.ReplicaID(replica(2)) {
+	if e := a.await(t, "sent"); !e.ok || e.group != 5 || e.to != raftid.Replica(replica(2)) {
 		t.Errorf("unexpected SnapshotSent %+v", e)
 	}
 }
@@ -244,7 +244,7 @@ type blocked struct {
 	until chan struct{}
 }
 
-func (b *blocked) Message(from NodeID, group seglog.GroupID, m *pb.Message) {
+func (b *blocked) Message(from NodeID, group raftid.Group, m *pb.Message) {
 	if group == 1 {
 		<-b.until
 	}

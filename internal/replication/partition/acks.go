@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // That a batch is a retry does not mean that its original is safe: the original may be only in this
@@ -55,7 +55,7 @@ func (sm *stateMachine) responseWithoutEntry(s *Submission, ack Ack) response {
 // original, is on min.insync.replicas replicas.
 type waitingRetry struct {
 	response response
-	index    seglog.Index
+	index    raftid.Index
 }
 
 // awaitOriginal holds w, a retry with the decision d, until its original satisfies w's acks. d.Base
@@ -220,7 +220,7 @@ func (sm *stateMachine) requiredISR() int {
 
 // retryIndex returns the last entry whose retries succeed with acks=all. There is none while a
 // restored or recovered partition has too few voters.
-func (sm *stateMachine) retryIndex() seglog.Index {
+func (sm *stateMachine) retryIndex() raftid.Index {
 	if sm.raft.MinISR() < sm.requiredISR() {
 		return 0
 	}

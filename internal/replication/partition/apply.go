@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
@@ -23,7 +24,7 @@ func (sm *stateMachine) Apply(now time.Time, e *pb.Entry) error {
 	}
 
 	// Only the replica that proposed the entry has it in flight, with the responses that wait.
-	f := sm.flight.markApplied(seglog.Index(e.GetIndex()), batch.Term(e.GetTerm()))
+	f := sm.flight.markApplied(raftid.Index(e.GetIndex()), batch.Term(e.GetTerm()))
 	if f == nil {
 		return nil
 	}

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/sections"
@@ -352,7 +353,7 @@ func checkRecording(t *testing.T, fs *hookFS, s *stack) {
 		must(t, err)
 		must(t, file.Close())
 	}
-	snapshots := map[seglog.Index]snapshot.Snapshot{}
+	snapshots := map[raftid.Index]snapshot.Snapshot{}
 	for name, content := range fs.snapshots {
 		b, err := snapshot.Decode(name, content, sections.Schema)
 		must(t, err)
@@ -369,7 +370,7 @@ func checkRecording(t *testing.T, fs *hookFS, s *stack) {
 	}
 	log, _, err := seglog.Open(seglog.Config{FS: whole, Dir: dir, Identity: testIdentity}, seglog.OpenOptions{
 		SameBoot: true,
-		Visit: func(index seglog.Index, e seglog.Entry, h batch.Header) error {
+		Visit: func(index raftid.Index, e seglog.Entry, h batch.Header) error {
 			compare()
 			return r.visit(index, e, h)
 		},

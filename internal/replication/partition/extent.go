@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/appendtimes"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -73,7 +74,7 @@ func latestTimestamp(runs []seglog.SegmentInfo) int64 {
 
 // segmentVersion identifies the entries that a segment had above the clean point at one moment.
 type segmentVersion struct {
-	first      seglog.Index
+	first      raftid.Index
 	from, next batch.Offset
 	bytes      int64
 }

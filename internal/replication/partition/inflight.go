@@ -5,9 +5,9 @@ import (
 	"sort"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // inFlightQueue holds this leader's staged and proposed entries, in log order, until their
@@ -33,7 +33,7 @@ type inFlightQueue struct {
 
 // inFlight is a batch, a keys frame or a command in the inFlightQueue.
 type inFlight struct {
-	index      seglog.Index // 0 while staged
+	index      raftid.Index // 0 while staged
 	term       batch.Term
 	base       batch.Offset // for a command, the offset of the next batch
 	next       batch.Offset // offset after the last record; base for a command
@@ -71,7 +71,7 @@ func (fq *inFlightQueue) addStaged(b inFlight) {
 }
 
 // proposed records that Raft accepted all staged entries in term, starting at index first.
-func (fq *inFlightQueue) proposed(first seglog.Index, term batch.Term) {
+func (fq *inFlightQueue) proposed(first raftid.Index, term batch.Term) {
 	for ; fq.staged < len(fq.queue); fq.staged++ {
 		fq.queue[fq.staged].index = first
 		fq.queue[fq.staged].term = term
@@ -83,7 +83,7 @@ func (fq *inFlightQueue) proposed(first seglog.Index, term batch.Term) {
 func (fq *inFlightQueue) withdraw() []inFlight { return fq.removeFrom(fq.staged) }
 
 // truncate removes and returns the unapplied proposed entries from index from on.
-func (fq *inFlightQueue) truncate(from seglog.Index) []inFlight {
+func (fq *inFlightQueue) truncate(from raftid.Index) []inFlight {
 	waiting := fq.queue[fq.applied:fq.staged]
 	at := fq.applied + sort.Search(len(waiting), func(i int) bool { return waiting[i].index >= from })
 	if at == fq.staged {
@@ -128,7 +128,7 @@ func (f *inFlight) isBatch() bool { return f.command == nil && !f.keysFrame }
 func (f *inFlight) dropped() bool { return f.keyed != nil && f.next == f.base }
 
 // markApplied marks an entry as applied and returns it. It returns nil for another leader's entry.
-func (fq *inFlightQueue) markApplied(index seglog.Index, term batch.Term) *inFlight {
+func (fq *inFlightQueue) markApplied(index raftid.Index, term batch.Term) *inFlight {
 	if fq.applied == fq.staged || fq.queue[fq.applied].index != index {
 		return nil
 	}
@@ -141,7 +141,7 @@ func (fq *inFlightQueue) markApplied(index seglog.Index, term batch.Term) *inFli
 }
 
 // pop removes the oldest entry if it is applied and either is at most enough or has no waiters.
-func (fq *inFlightQueue) pop(enough seglog.Index) (inFlight, bool) {
+func (fq *inFlightQueue) pop(enough raftid.Index) (inFlight, bool) {
 	if fq.first == fq.applied || fq.queue[fq.first].index > enough && fq.queue[fq.first].awaited() {
 		return inFlight{}, false
 	}

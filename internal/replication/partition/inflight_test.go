@@ -3,21 +3,21 @@ package partition
 import (
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // A queue that is never empty keeps its order and does not grow.
 func TestBusyInFlightQueueDoesNotGrow(t *testing.T) {
 	var f inFlightQueue
 	const pending = 10
-	landed := seglog.Index(0)
+	landed := raftid.Index(0)
 	for i := range batch.Offset(10_000) {
 		f.addStaged(inFlight{base: i, next: i + 1, response: response{held: charge{size: int(i)}}})
 		if i%3 == 0 { // proposed together with the next entry
 			continue
 		}
-		f.proposed(seglog.Index(f.queue[f.staged].base)+1, 1)
+		f.proposed(raftid.Index(f.queue[f.staged].base)+1, 1)
 		join(t, &f, i, response{held: charge{size: -1}})
 		for len(f.queue)-f.first > pending {
 			b, ok := pop(&f, landed+1)
@@ -67,7 +67,7 @@ func join(t *testing.T, f *inFlightQueue, base batch.Offset, w response) {
 }
 
 // pop marks an entry as applied and removes it.
-func pop(f *inFlightQueue, index seglog.Index) (inFlight, bool) {
+func pop(f *inFlightQueue, index raftid.Index) (inFlight, bool) {
 	if f.markApplied(index, 1) == nil {
 		return inFlight{}, false
 	}

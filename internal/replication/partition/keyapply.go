@@ -6,6 +6,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
@@ -78,7 +79,7 @@ func (sm *stateMachine) applyKeysFrame(e *pb.Entry, c raftlog.Command) error {
 
 	if sm.appliedKeys() != nil { // accept-loss may have discarded the settings
 		sm.keys.frame = frame
-		sm.keys.frameIndex = seglog.Index(e.GetIndex())
+		sm.keys.frameIndex = raftid.Index(e.GetIndex())
 	}
 	return nil
 }
@@ -118,7 +119,7 @@ func (sm *stateMachine) takeKeysFrame(e *pb.Entry) (_ keyrules.KeysFrame, ok boo
 	// leader's empty entry, and is void. Its keys would otherwise suppress the resend of records
 	// that were never stored.
 	frame := k.frame
-	adjacent := k.frameIndex+1 == seglog.Index(e.GetIndex())
+	adjacent := k.frameIndex+1 == raftid.Index(e.GetIndex())
 
 	k.frame = keyrules.KeysFrame{}
 	k.frameIndex = 0

@@ -7,6 +7,7 @@ import (
 	"sort"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
@@ -43,7 +44,7 @@ type learnStep struct {
 
 // stepWindow is what a step needs to leave out the records that are older than dedup.window.ms.
 type stepWindow struct {
-	applied     seglog.Index
+	applied     raftid.Index
 	expiredUpTo int64 // see keyrules.State.ExpiredUpTo
 	length      time.Duration
 }

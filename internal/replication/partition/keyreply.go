@@ -5,12 +5,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // This file tells other partitions and clients which keys a leader holds. The leader searches its
@@ -251,7 +251,7 @@ func (rp *keyReplier) confirm(in *inquiry) {
 
 // serve responds to the inquiries that are ready, and starts the search for the others. The entries
 // up to enough are on min.insync.replicas replicas.
-func (rp *keyReplier) serve(enough seglog.Index, highWatermark batch.Offset) {
+func (rp *keyReplier) serve(enough raftid.Index, highWatermark batch.Offset) {
 	applied := rp.raft.Applied()
 	rp.progress.noteReplicated(enough, applied, highWatermark)
 	rp.progress.noteStall(rp.raft.Now(), min(enough, applied), rp.raft.LastIndex())
@@ -421,16 +421,16 @@ type replicationProgress struct {
 	// The records below replicated are on min.insync.replicas replicas. Those below nextOffset are
 	// once the entry nextIndex is.
 	replicated, nextOffset batch.Offset
-	nextIndex              seglog.Index
+	nextIndex              raftid.Index
 	// The entries up to done are applied and on min.insync.replicas replicas. stall is the time for
 	// which later entries have waited without any of them getting there.
-	done  seglog.Index
+	done  raftid.Index
 	stall failure
 }
 
 // noteReplicated advances p.replicated. The entries up to enough are on min.insync.replicas
 // replicas.
-func (p *replicationProgress) noteReplicated(enough, applied seglog.Index, highWatermark batch.Offset) {
+func (p *replicationProgress) noteReplicated(enough, applied raftid.Index, highWatermark batch.Offset) {
 	// Under load, enough may never catch up with applied. So p.replicated follows in steps, each
 	// to an earlier high watermark whose entry is known.
 	if enough >= p.nextIndex {
@@ -445,7 +445,7 @@ func (p *replicationProgress) noteReplicated(enough, applied seglog.Index, highW
 }
 
 // noteStall updates p.stall for a log that ends at last.
-func (p *replicationProgress) noteStall(now time.Time, done, last seglog.Index) {
+func (p *replicationProgress) noteStall(now time.Time, done, last raftid.Index) {
 	if done > p.done || done >= last {
 		p.done = done
 		p.stall = failure{}

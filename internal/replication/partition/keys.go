@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
@@ -62,7 +63,7 @@ type keyState struct {
 
 	// frame is the last applied entry if that is a keys frame, and frameIndex its index, or 0.
 	frame      keyrules.KeysFrame
-	frameIndex seglog.Index
+	frameIndex raftid.Index
 
 	// queue holds the undecided submissions in call order. Their charges bound it.
 	queue []*queued
@@ -77,7 +78,7 @@ type keyState struct {
 	learner  *keyLearner
 	learning bool
 	// learnedAt is the index of the last applied entry that has lowered the key floor, or 0.
-	learnedAt seglog.Index
+	learnedAt raftid.Index
 	// mirror follows keyrules.Settings.Mirror at the end of each turn, and mirroredAt is when this
 	// replica last accepted a mirrored batch; see sinceClock.
 	mirror     bool

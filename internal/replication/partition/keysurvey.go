@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -24,7 +25,7 @@ const surveyReadBytes = 1 << 20
 // during the call.
 func (r *Replica) EachUnappliedKey(ctx context.Context, from batch.Offset, visit func(batch.Offset, []byte) bool) error {
 	var scheme *keyrules.Scheme
-	var next seglog.Index
+	var next raftid.Index
 	err := r.inspect(ctx, func(sm *stateMachine) {
 		// The settings entry may be unapplied too, and reading a key needs no secret.
 		scheme = keyrules.NewScheme(sm.settings.Keys, keyrules.Secret{})
@@ -43,7 +44,7 @@ func (r *Replica) EachUnappliedKey(ctx context.Context, from batch.Offset, visit
 		if err = cmp.Or(err, context.Cause(ctx)); err != nil {
 			return err
 		}
-		next += seglog.Index(len(entries))
+		next += raftid.Index(len(entries))
 
 		for _, e := range entries {
 			h, ok := batch.ParseHeader(e.Data)

@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/goleak"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -343,7 +344,7 @@ func TestMismatchTakesThePartitionOffline(t *testing.T) {
 }
 
 // dropProposal is what Raft does with a proposal during a leadership transfer.
-func dropProposal([]*pb.Entry) (seglog.Index, error) { return 0, raft.ErrProposalDropped }
+func dropProposal([]*pb.Entry) (raftid.Index, error) { return 0, raft.ErrProposalDropped }
 
 // A proposal that Raft drops consumes no offset and no sequence number.
 func TestDroppedProposalLeavesNoTrace(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -348,11 +349,11 @@ type Committed struct {
 	// Log may be used only through the methods that are safe for concurrent use.
 	Log *raftlog.Log
 	// Last is the last applied entry, and the offsets are those after it.
-	Last                    seglog.Index
+	Last                    raftid.Index
 	LogStart, HighWatermark batch.Offset
 	// KeysLearnedAt is the last entry by which the partition has learned idempotency keys, or 0. The key
 	// runs have those keys.
-	KeysLearnedAt seglog.Index
+	KeysLearnedAt raftid.Index
 }
 
 // Committed returns a part of the log that includes every batch acknowledged before the call. It

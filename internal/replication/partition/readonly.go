@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
@@ -35,7 +36,7 @@ type readOnlyLog struct {
 // OpenReadOnly reads the log from its newest snapshot on. Open transactions can never end here, so
 // they do not hold back the last stable offset. A read_committed read fails at their batches.
 func OpenReadOnly(
-	id seglog.ReplicaID, term batch.Term, err error, log *raftlog.ReadOnlyLog, report func(error),
+	id raftid.Replica, term batch.Term, err error, log *raftlog.ReadOnlyLog, report func(error),
 ) *Replica {
 	r := OpenOffline(term, err)
 	r.readOnly = &readOnlyLog{ReadOnlyLog: log, outcomes: readOutcomes(log, report), report: report}
@@ -43,7 +44,7 @@ func OpenReadOnly(
 	s := &r.status
 	s.ReadOnly = true
 	s.Leader = id
-	s.InSync = []seglog.ReplicaID{id}
+	s.InSync = []raftid.Replica{id}
 
 	s.LogStart = log.LogStart
 	s.Lost = log.Lost
@@ -67,7 +68,7 @@ func readOutcomes(log *raftlog.ReadOnlyLog, report func(error)) *txnstate.Salvag
 
 	outcomes := txnstate.NewSalvage(state, log.Snapshot.NextOffset)
 	next := log.Snapshot.Index + 1
-	err = log.Segments.Walk(next, func(index seglog.Index, e seglog.Entry, h batch.Header) error {
+	err = log.Segments.Walk(next, func(index raftid.Index, e seglog.Entry, h batch.Header) error {
 		outcomes.Skip(uint64(index - next))
 		next = index + 1
 

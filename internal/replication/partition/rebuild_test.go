@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/sections"
@@ -19,7 +20,7 @@ import (
 type rebuilt struct {
 	table          *dedupe.Table
 	logStart, next batch.Offset
-	index          seglog.Index
+	index          raftid.Index
 	term           batch.Term
 }
 
@@ -31,7 +32,7 @@ func rebuildFrom(t testing.TB, b snapshot.Snapshot) *rebuilt {
 	return &rebuilt{table: table, logStart: b.LogStart, next: b.NextOffset, index: b.Index, term: b.Term}
 }
 
-func (r *rebuilt) visit(index seglog.Index, e seglog.Entry, h batch.Header) error {
+func (r *rebuilt) visit(index raftid.Index, e seglog.Entry, h batch.Header) error {
 	if index != r.index+1 {
 		return fmt.Errorf("entry %d after %d", index, r.index)
 	}
@@ -94,7 +95,7 @@ func (r *rebuilt) differs(b snapshot.Snapshot) string {
 func rebuild(t testing.TB, fsys vfs.FS) *rebuilt {
 	t.Helper()
 	cfg := stackConfig(fsys, nil, true)
-	snapshots := map[seglog.Index]snapshot.Snapshot{}
+	snapshots := map[raftid.Index]snapshot.Snapshot{}
 	indexes, err := snapshot.List(fsys, cfg.Dir)
 	must(t, err)
 	for _, index := range indexes {
@@ -106,7 +107,7 @@ func rebuild(t testing.TB, fsys vfs.FS) *rebuilt {
 	compared := 1
 	log, _, err := seglog.Open(seglog.Config{FS: fsys, Dir: cfg.Dir, Identity: cfg.Identity}, seglog.OpenOptions{
 		SameBoot: true,
-		Visit: func(index seglog.Index, e seglog.Entry, h batch.Header) error {
+		Visit: func(index raftid.Index, e seglog.Entry, h batch.Header) error {
 			if b, is := snapshots[index-1]; is && index-1 != indexes[0] {
 				compared++
 				if d := r.differs(b); d != "" {

@@ -3,9 +3,9 @@ package partition
 import (
 	"fmt"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // pendingRejection is a fatal error for a batch. A client does not retry after one, so it is held
@@ -26,7 +26,7 @@ import (
 type pendingRejection struct {
 	response  response
 	id        batch.Identity
-	index     seglog.Index // last entry in flight at the decision
+	index     raftid.Index // last entry in flight at the decision
 	confirmed bool
 	// retry marks a transactional retry, which afterward still waits for its original.
 	retry bool
@@ -52,7 +52,7 @@ func (sm *stateMachine) confirmRetry(id batch.Identity, w response) {
 // holdUntilCertain keeps a response until the entries so far, staged ones included, are applied,
 // and a majority has confirmed this leader. releaseRejections then sends it.
 func (sm *stateMachine) holdUntilCertain(v *pendingRejection) {
-	v.index = sm.raft.LastIndex() + seglog.Index(len(sm.entries))
+	v.index = sm.raft.LastIndex() + raftid.Index(len(sm.entries))
 	sm.rejections = append(sm.rejections, v)
 
 	stillWaits := func() bool { return v.response.done != nil }
@@ -87,7 +87,7 @@ func (sm *stateMachine) releaseRejections() {
 }
 
 // cancelRejectionsAfter cancels the rejections that depend on entries after index.
-func (sm *stateMachine) cancelRejectionsAfter(index seglog.Index, reason error) {
+func (sm *stateMachine) cancelRejectionsAfter(index raftid.Index, reason error) {
 	for _, v := range sm.rejections {
 		if v.index > index {
 			sm.cancelRejection(v, reason)

@@ -14,6 +14,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
@@ -74,7 +75,7 @@ type replay struct {
 	replayed  int             // how many of accepted are in table
 	durable   batch.Offset    // offset after the entries on disk
 	snapshots int             // snapshots that were compared
-	compared  seglog.Index    // of the newest of them
+	compared  raftid.Index    // of the newest of them
 	deleted   []deleteCall
 
 	open   map[*scripted]bool
@@ -83,7 +84,7 @@ type replay struct {
 }
 
 type acceptedEntry struct {
-	index    seglog.Index
+	index    raftid.Index
 	batch    bool
 	rest     []byte // the bytes after the offset and term, which the partition overwrites
 	identity batch.Identity
@@ -361,7 +362,7 @@ func (r *replay) draw(second *dedupe.Table) (batch.Identity, int32) {
 }
 
 // propose passes entries on to Raft unless it is to drop them, and adds them to the model.
-func (r *replay) propose(entries []*pb.Entry) (seglog.Index, error) {
+func (r *replay) propose(entries []*pb.Entry) (raftid.Index, error) {
 	if r.drops {
 		return dropProposal(entries)
 	}
@@ -370,7 +371,7 @@ func (r *replay) propose(entries []*pb.Entry) (seglog.Index, error) {
 
 	interval := r.settings.clockInterval().Milliseconds()
 	for i, e := range entries {
-		a := r.read(first+seglog.Index(i), bytes.Clone(e.GetData()))
+		a := r.read(first+raftid.Index(i), bytes.Clone(e.GetData()))
 		if newest := r.whole.Clock(); a.clock >= 0 && newest >= 0 && a.clock-newest < interval {
 			r.t.Fatalf("clock entry %d too soon after %d", a.clock, newest)
 		}
@@ -421,7 +422,7 @@ func (r *replay) Publish() {
 }
 
 // read decodes an accepted entry and checks its offset and term.
-func (r *replay) read(index seglog.Index, data []byte) acceptedEntry {
+func (r *replay) read(index raftid.Index, data []byte) acceptedEntry {
 	a := acceptedEntry{index: index, clock: -1}
 	if c, ok := raftlog.DecodeCommand(data); ok {
 		switch c.Kind {

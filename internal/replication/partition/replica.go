@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -56,7 +57,7 @@ type Replica struct {
 
 // Open starts the replica on cfg.Log with the given initial settings. host replaces cfg.Host. On
 // success the Replica owns the log; it becomes ready later, see WaitOpen.
-func Open(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settings) (*Replica, error) {
+func Open(id raftid.Replica, cfg raftgroup.Config, host Host, settings *Settings) (*Replica, error) {
 	cfg.Host = host
 	if cfg.DiskLow == nil {
 		cfg.DiskLow = host.DiskLow
@@ -375,15 +376,15 @@ func (r *Replica) ReportNodeDown(node uint32) { r.loop.ReportNodeDown(node) }
 func (r *Replica) ReportUnreachable(node uint32) { r.loop.ReportUnreachable(node) }
 
 // ReportSnapshot implements raftgroup.Member.
-func (r *Replica) ReportSnapshot(to seglog.ReplicaID, ok bool) { r.loop.ReportSnapshot(to, ok) }
+func (r *Replica) ReportSnapshot(to raftid.Replica, ok bool) { r.loop.ReportSnapshot(to, ok) }
 
 // TransferLeadership implements raftgroup.Member.
-func (r *Replica) TransferLeadership(to seglog.ReplicaID) <-chan struct{} {
+func (r *Replica) TransferLeadership(to raftid.Replica) <-chan struct{} {
 	return r.loop.TransferLeadership(to)
 }
 
 // ElectLeader implements raftgroup.Member.
-func (r *Replica) ElectLeader(to seglog.ReplicaID) { r.loop.ElectLeader(to) }
+func (r *Replica) ElectLeader(to raftid.Replica) { r.loop.ElectLeader(to) }
 
 // ReadIndex implements raftgroup.Member.
 func (r *Replica) ReadIndex(ctx context.Context) error {

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // This file holds the batches with remembered sequences while a job compares them with their
@@ -47,7 +47,7 @@ type retryComparison struct {
 	decision dedupe.Decision
 	// awaited is the entry that must be written before the original can be read, or 0. A retry
 	// could not be acknowledged any sooner.
-	awaited seglog.Index
+	awaited raftid.Index
 	// kept is the digest of the original with which the batch's job has started, or zero.
 	kept keyrules.Digest
 }
@@ -117,12 +117,12 @@ func (sm *stateMachine) queueRetryComparison(s *Submission, d dedupe.Decision) {
 
 // unwrittenOriginal returns 0 if this replica's log has the original of a retry. Otherwise it
 // returns the original's index or, if that is staged, the index of the last staged entry.
-func (sm *stateMachine) unwrittenOriginal(id batch.Identity, d dedupe.Decision) seglog.Index {
+func (sm *stateMachine) unwrittenOriginal(id batch.Identity, d dedupe.Decision) raftid.Index {
 	switch f, _ := sm.findOriginal(id, d); {
 	case f == nil:
 		return 0
 	case f.index == 0:
-		return sm.raft.LastIndex() + seglog.Index(len(sm.entries))
+		return sm.raft.LastIndex() + raftid.Index(len(sm.entries))
 	case f.index <= sm.writtenIndex():
 		return 0
 	default:
@@ -131,7 +131,7 @@ func (sm *stateMachine) unwrittenOriginal(id batch.Identity, d dedupe.Decision) 
 }
 
 // writtenIndex returns the last entry that a job can read from this leader's log.
-func (sm *stateMachine) writtenIndex() seglog.Index {
+func (sm *stateMachine) writtenIndex() raftid.Index {
 	return max(sm.raft.Applied(), sm.raft.FlushedIndex())
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -155,7 +156,7 @@ func TestReadOnlyReplicaServesExactlyTheCommittedRecords(t *testing.T) {
 }
 
 func countAbortedLists(t *testing.T, cfg raftlog.Config) (count int) {
-	must(t, raftlog.NewSalvage(cfg).Walk(0, func(_ seglog.Index, e seglog.Entry, _ batch.Header) error {
+	must(t, raftlog.NewSalvage(cfg).Walk(0, func(_ raftid.Index, e seglog.Entry, _ batch.Header) error {
 		if e.Kind == seglog.KindAborted {
 			count++
 		}

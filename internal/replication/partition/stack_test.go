@@ -13,6 +13,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -27,8 +28,8 @@ import (
 )
 
 const (
-	testReplica = seglog.ReplicaID(1<<32 | 1)
-	testGroup   = seglog.GroupID(7)
+	testReplica = raftid.Replica(1<<32 | 1)
+	testGroup   = raftid.Group(7)
 )
 
 var testIdentity = seglog.Identity{Cluster: [16]byte{1}, Group: testGroup, Replica: testReplica, Topic: [16]byte{2}, Partition: 0}
@@ -256,7 +257,7 @@ func openLog(fs vfs.FS, boot byte, base snapshot.Snapshot) (_ *statefile.File, _
 		return nil, nil, err
 	}
 	cfg := stackConfig(fs, state, report.SameBoot)
-	if _, err := raftlog.ReplayWAL(state, func(seglog.GroupID) string { return cfg.Dir }, cfg.Sections); err != nil {
+	if _, err := raftlog.ReplayWAL(state, func(raftid.Group) string { return cfg.Dir }, cfg.Sections); err != nil {
 		return nil, nil, errors.Join(err, state.Close())
 	}
 	if _, exists := state.Group(testGroup); !exists {
@@ -362,7 +363,7 @@ func (s *stack) staysIdle() bool {
 	s.t.Helper()
 	core := s.partition.sm.raft
 	jobs := s.host.jobsEnded.Load()
-	var applied seglog.Index
+	var applied raftid.Index
 	s.do(func(time.Time) { applied = core.Applied() })
 
 	idle := true

@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/gaps"
 	"github.com/oncemq/oncemq/internal/kafka/lostrange"
@@ -16,7 +17,6 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/reorder"
 	"github.com/oncemq/oncemq/internal/replication/sections"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
@@ -33,7 +33,7 @@ type stateMachine struct {
 	// replica is for the jobs that read the log.
 	replica *Replica
 	// propose is raft.Propose, unless a test watches or drops the proposals.
-	propose func([]*pb.Entry) (seglog.Index, error)
+	propose func([]*pb.Entry) (raftid.Index, error)
 
 	// table is the producer state of the committed entries alone. pending adds this leader's
 	// proposals.
@@ -120,7 +120,7 @@ type stateMachine struct {
 
 // newStateMachine returns the state of the snapshot that the log was opened with. The entries after
 // that snapshot reach Apply once they are known to be committed.
-func newStateMachine(id seglog.ReplicaID, cfg raftgroup.Config, host Host, settings *Settings) (*stateMachine, error) {
+func newStateMachine(id raftid.Replica, cfg raftgroup.Config, host Host, settings *Settings) (*stateMachine, error) {
 	snapshot := cfg.Log.LoadedSnapshot()
 	table, err := dedupe.Parse(snapshot.Body)
 	if err != nil {
@@ -185,7 +185,7 @@ func (sm *stateMachine) applyConfig(s *Settings) {
 
 // firstLeaderIndex is the first entry of a Raft group's first leader; the initial snapshot is at
 // index 1.
-const firstLeaderIndex seglog.Index = 2
+const firstLeaderIndex raftid.Index = 2
 
 // StartServing implements raftgroup.StateMachine. Every stored entry is applied and none is in
 // flight.
@@ -243,7 +243,7 @@ func (sm *stateMachine) StepDown() {
 }
 
 // Truncate implements raftgroup.StateMachine.
-func (sm *stateMachine) Truncate(from seglog.Index) {
+func (sm *stateMachine) Truncate(from raftid.Index) {
 	truncated := sm.flight.truncate(from)
 	for i := range truncated {
 		if f := &truncated[i]; f.awaited() || f.late != nil { // the producer will retry it

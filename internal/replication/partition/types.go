@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/gaps"
 	"github.com/oncemq/oncemq/internal/kafka/lostrange"
@@ -18,7 +19,6 @@ import (
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
 	"github.com/oncemq/oncemq/internal/replication/txnstate"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Errors of submissions and reads, in addition to those of package raftgroup. They may be wrapped.
@@ -230,10 +230,10 @@ type Status struct {
 	// LostEntries means that the log lacks entries that this follower has acknowledged.
 	LostEntries bool
 	// Leader is the known leader, or 0. LastLeader keeps its value while there is none.
-	Leader, LastLeader seglog.ReplicaID
+	Leader, LastLeader raftid.Replica
 	// InSync is the ISR in ascending order, including this replica. It is set only on a leader and
 	// must not be modified.
-	InSync []seglog.ReplicaID
+	InSync []raftid.Replica
 	// Current has bit i set if InSync[i] lags by at most a second.
 	Current uint64
 	// Compaction is the content of the last applied compact entry.

@@ -9,9 +9,9 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -68,7 +68,7 @@ type round struct {
 	bytes    int
 	final    bool
 	err      error
-	failedAt seglog.Index // the entry that err is about
+	failedAt raftid.Index // the entry that err is about
 
 	// Of a snapshot: the offset from which it has all records, and the files of its prefix, if any.
 	logStart batch.Offset
@@ -144,7 +144,7 @@ func (c *Core) advanceCatchUp(now time.Time) (err error) {
 }
 
 func (c *Core) advanceStream(now time.Time, v *peerProgress, p *tracker.Progress) error {
-	next, stored := seglog.Index(p.Next), c.stableIndex()
+	next, stored := raftid.Index(p.Next), c.stableIndex()
 	compacted := next < c.log.RetainedFrom()
 	if (p.State == tracker.StateProbe || !v.behind) && !compacted && v.responsive(now) {
 		if err := c.loadTerm(next - 1); err != nil {
@@ -152,8 +152,8 @@ func (c *Core) advanceStream(now time.Time, v *peerProgress, p *tracker.Progress
 		}
 	}
 	v.behind = v.behind || compacted
-	c.checkFileTransfer(now, v, seglog.Index(p.Match))
-	if v.last <= seglog.Index(p.Match) { // the follower had all of it already
+	c.checkFileTransfer(now, v, raftid.Index(p.Match))
+	if v.last <= raftid.Index(p.Match) { // the follower had all of it already
 		c.releaseRounds(now, v, len(v.sentRounds))
 	}
 	switch {
@@ -168,7 +168,7 @@ func (c *Core) advanceStream(now time.Time, v *peerProgress, p *tracker.Progress
 	case v.mayReadAhead(now, c.catchUp.budget.window-v.windowCut) && v.last < stored && !c.refuses(v.id, v.last+1):
 		c.confirm(now, v)
 		c.beginEntries(now, v, v.last+1)
-	case v.last > seglog.Index(p.Match) && (v.inRound() || next <= stored):
+	case v.last > raftid.Index(p.Match) && (v.inRound() || next <= stored):
 		c.confirm(now, v)
 		c.releaseClaim(now, v)
 	case p.State == tracker.StateReplicate && next > stored && c.followers.flushed > 0:
@@ -199,7 +199,7 @@ func (c *Core) confirm(now time.Time, v *peerProgress) {
 }
 
 // beginEntries begins a round of the stored entries from next on.
-func (c *Core) beginEntries(now time.Time, v *peerProgress, next seglog.Index) {
+func (c *Core) beginEntries(now time.Time, v *peerProgress, next raftid.Index) {
 	log, stored := c.log, c.stableIndex()
 	c.beginRound(now, v, 1, func(limit int) *round { return readRound(log, next, stored, limit) })
 }
@@ -274,7 +274,7 @@ func (c *Core) writesDependOn(now time.Time, v *peerProgress) bool {
 //
 // A read returns at least one entry, and a round above roundBytes takes the room of two in the
 // window. So the round ends as soon as another entry like its largest would not fit.
-func readRound(log *raftlog.Log, next, last seglog.Index, limit int) *round {
+func readRound(log *raftlog.Log, next, last raftid.Index, limit int) *round {
 	r := &round{}
 	if next < log.RetainedFrom() {
 		out, err := log.PinSnapshot()
@@ -298,7 +298,7 @@ func readRound(log *raftlog.Log, next, last seglog.Index, limit int) *round {
 		for _, e := range entries {
 			r.bytes, largest = r.bytes+len(e.GetData()), max(largest, len(e.GetData()))
 		}
-		next, term = next+seglog.Index(len(entries)), entries[len(entries)-1].GetTerm()
+		next, term = next+raftid.Index(len(entries)), entries[len(entries)-1].GetTerm()
 	}
 	r.final = next > last
 	if !errors.Is(err, raft.ErrCompacted) { // the next round is a snapshot

@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/memlimit"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 const (
@@ -43,7 +43,7 @@ const (
 type BulkPeers interface {
 	// SendBulk is like Peers.Send. Its messages are delivered in order and after the appends that
 	// were passed to Send earlier, but later appends may overtake them.
-	SendBulk(group seglog.GroupID, messages []*pb.Message)
+	SendBulk(group raftid.Group, messages []*pb.Message)
 	// BulkBytes returns the bytes passed to SendBulk that are still queued for a node.
 	BulkBytes(node uint32) int
 }

@@ -7,9 +7,9 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // downloadRetry is how long a follower asks for nothing after a failed write.
@@ -21,7 +21,7 @@ const downloadRetry = time.Second
 type download struct {
 	// held is the MsgSnap that waits for the files. It is nil once its term is over or Raft has it.
 	held  *pb.Message
-	index seglog.Index // of the latest snapshot
+	index raftid.Index // of the latest snapshot
 	// begin is the manifest of held until a job has taken it.
 	begin []byte
 
@@ -100,7 +100,7 @@ func (c *Core) receivePart(now time.Time, m *pb.Message, note fileNote) bool {
 
 // hasSpaceFor reports whether this follower may write bytes for the snapshot at index. The leader
 // sends a rejected part again.
-func (c *Core) hasSpaceFor(now time.Time, index seglog.Index, bytes int) bool {
+func (c *Core) hasSpaceFor(now time.Time, index raftid.Index, bytes int) bool {
 	if c.diskFull() {
 		return c.mayTake(now, index, bytes)
 	}

@@ -8,8 +8,8 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -29,7 +29,7 @@ const (
 // replaced.
 type fileTransfer struct {
 	files *raftlog.PinnedFiles // nil once the follower has installed the snapshot
-	index seglog.Index         // of the snapshot
+	index raftid.Index         // of the snapshot
 	term  uint64
 
 	round uint64          // the latest one sent
@@ -56,7 +56,7 @@ func (c *Core) beginFileTransfer(now time.Time, v *peerProgress, r *round) {
 	c.endFileTransfer(v)
 	meta := r.messages[0].GetSnapshot().GetMetadata()
 	v.fileTransfer = &fileTransfer{
-		files: r.pinned, index: seglog.Index(meta.GetIndex()), term: meta.GetTerm(),
+		files: r.pinned, index: raftid.Index(meta.GetIndex()), term: meta.GetTerm(),
 		want: fileNote{remaining: r.pinned.Bytes()}, least: math.MaxInt64, progressAt: now,
 	}
 	r.messages[0].Context = c.nextRound(v.fileTransfer)
@@ -83,7 +83,7 @@ func (c *Core) unpin(files *raftlog.PinnedFiles) {
 }
 
 // checkFileTransfer follows a transfer's progress, and ends one that is complete or cannot go on.
-func (c *Core) checkFileTransfer(now time.Time, v *peerProgress, match seglog.Index) {
+func (c *Core) checkFileTransfer(now time.Time, v *peerProgress, match raftid.Index) {
 	t := v.fileTransfer
 	if t == nil {
 		return

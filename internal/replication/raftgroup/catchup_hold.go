@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -31,7 +31,7 @@ type holds struct {
 
 // hold records since when the segments before index before have been obsolete.
 type hold struct {
-	before seglog.Index
+	before raftid.Index
 	since  time.Time
 }
 
@@ -50,7 +50,7 @@ func (c *Core) holdCheckDue(now time.Time) bool {
 }
 
 // firstNeededIndex returns the first entry that must be kept for a follower, or MaxIndex.
-func (c *Core) firstNeededIndex(now time.Time) seglog.Index {
+func (c *Core) firstNeededIndex(now time.Time) raftid.Index {
 	h := &c.holds
 	h.checkedAt = now
 	obsolete, some := dropBoundary(c.log, c.obsoleteBefore(), MaxIndex)
@@ -74,7 +74,7 @@ func (c *Core) firstNeededIndex(now time.Time) seglog.Index {
 		overdue, reason = obsolete, "disk low"
 	}
 	needed := MaxIndex
-	c.eachFollowerNeed(retained, func(v *peerProgress, next seglog.Index) {
+	c.eachFollowerNeed(retained, func(v *peerProgress, next raftid.Index) {
 		if next >= overdue || v.fileTransfer != nil && !low {
 			needed = min(needed, next)
 		} else if v.cutOffAt != retained {

@@ -6,7 +6,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // stream is a leader's record of what it has sent to one follower in this term.
@@ -22,7 +22,7 @@ type stream struct {
 
 	// last is the last entry sent, or 0 if it is known to be lost. lastTerm is its term, and
 	// lastPrev the index that precedes its message.
-	last, lastPrev seglog.Index
+	last, lastPrev raftid.Index
 	lastTerm       uint64
 	confirmAt      time.Time // when to ask whether last has arrived
 	probe          sentAppend
@@ -42,7 +42,7 @@ type stream struct {
 	// losses counts how often rounds were lost since the follower's last progress.
 	losses uint
 	lostAt time.Time
-	acked  seglog.Index // the last entry that the follower has acknowledged
+	acked  raftid.Index // the last entry that the follower has acknowledged
 	// windowCut is the part of the budget's window that rounds of entries leave unused, because the
 	// follower may have less room than that. A loss halves what is read ahead, and acknowledged
 	// rounds restore it.
@@ -57,7 +57,7 @@ type sentRound struct {
 	claim  *claim
 	sentAt time.Time
 	bytes  int          // as charged
-	last   seglog.Index // its last entry, or the index of its snapshot
+	last   raftid.Index // its last entry, or the index of its snapshot
 	// In a file transfer: the round's number, and the bytes that the follower should lack after it.
 	number    uint64
 	remaining int64
@@ -69,11 +69,11 @@ func (s *stream) inRound() bool { return len(s.sentRounds) > 0 }
 func (s *stream) recordSent(m *pb.Message) {
 	if entries := m.GetEntries(); len(entries) > 0 {
 		e := entries[len(entries)-1]
-		s.last, s.lastTerm, s.lastPrev = seglog.Index(e.GetIndex()), e.GetTerm(), seglog.Index(m.GetIndex())
+		s.last, s.lastTerm, s.lastPrev = raftid.Index(e.GetIndex()), e.GetTerm(), raftid.Index(m.GetIndex())
 		return
 	}
 	meta := m.GetSnapshot().GetMetadata()
-	s.last, s.lastTerm, s.lastPrev = seglog.Index(meta.GetIndex()), meta.GetTerm(), seglog.Index(meta.GetIndex())
+	s.last, s.lastTerm, s.lastPrev = raftid.Index(meta.GetIndex()), meta.GetTerm(), raftid.Index(meta.GetIndex())
 	s.snapshot = true
 }
 
@@ -106,7 +106,7 @@ func (v *peerProgress) mayReadAhead(now time.Time, window int) bool {
 // recordAppendResponse ends rounds, before Raft steps the response m and reads what follows.
 // Appends arrive in order, so a rejection of the last one shows that nothing is in flight.
 func (c *Core) recordAppendResponse(now time.Time, v *peerProgress, m *pb.Message) {
-	index := seglog.Index(m.GetIndex())
+	index := raftid.Index(m.GetIndex())
 	if m.GetReject() {
 		c.fallBehind(v)
 		if index >= v.lastPrev && !v.snapshot {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/loglimit"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -21,7 +22,7 @@ import (
 // Core drives one raft.RawNode and applies committed entries to a StateMachine. It has no clock,
 // lock or goroutine of its own, and belongs to the loop goroutine.
 type Core struct {
-	id         seglog.ReplicaID
+	id         raftid.Replica
 	members    Membership
 	voters     []uint64    // of both sets, ascending
 	replicated atomic.Bool // see IsReplicated
@@ -33,18 +34,18 @@ type Core struct {
 
 	now       time.Time // time of the current turn
 	term      batch.Term
-	leader    seglog.ReplicaID // 0 if unknown
-	termStart seglog.Index     // first entry of this leader's term; 0 if not the leader
-	commit    seglog.Index     // 0 until Raft first reports it
-	applied   seglog.Index
+	leader    raftid.Replica // 0 if unknown
+	termStart raftid.Index   // first entry of this leader's term; 0 if not the leader
+	commit    raftid.Index   // 0 until Raft first reports it
+	applied   raftid.Index
 	// lastIndex is the end of Raft's log, written or not. stagedLast excludes this turn's
 	// proposals.
-	lastIndex, stagedLast seglog.Index
+	lastIndex, stagedLast raftid.Index
 	appliedTerm           batch.Term // term of the last applied entry
 	doubt                 doubt
 	// boundaries are the first indexes of the known segments above applied, in ascending order.
 	// There are never more than the log has segments.
-	boundaries       []seglog.Index
+	boundaries       []raftid.Index
 	pendingSnapshots *pendingSnapshots
 
 	followers followers
@@ -78,7 +79,7 @@ type Core struct {
 	deferred       []task
 	rollRequested  bool
 	sweepRequested bool
-	rolling        seglog.Index // first index of the segment whose roll was requested last
+	rolling        raftid.Index // first index of the segment whose roll was requested last
 	// droppedLog rate-limits the log line about dropped peer messages.
 	droppedLog loglimit.Limiter
 	// offline is why the replica has stopped, or nil.
@@ -98,7 +99,7 @@ const (
 
 // NewCore starts Raft on cfg.Log, with m at the state of the log's newest snapshot. The caller
 // must have decoded that snapshot already: NewCore releases its body.
-func NewCore(id seglog.ReplicaID, cfg Config, m StateMachine) (*Core, error) {
+func NewCore(id raftid.Replica, cfg Config, m StateMachine) (*Core, error) {
 	log := cfg.Log
 	logger := cfg.Logger
 	window := defaultWindow
@@ -126,7 +127,7 @@ func NewCore(id seglog.ReplicaID, cfg Config, m StateMachine) (*Core, error) {
 		storage:          storage,
 		log:              log,
 		sm:               m,
-		followers:        followers{window: window, maxLag: defaultMaxLag, isr: []seglog.ReplicaID{id}},
+		followers:        followers{window: window, maxLag: defaultMaxLag, isr: []raftid.Replica{id}},
 		term:             batch.Term(node.BasicStatus().GetTerm()),
 		applied:          snapshot.Index,
 		appliedTerm:      snapshot.Term,
@@ -151,7 +152,7 @@ func NewCore(id seglog.ReplicaID, cfg Config, m StateMachine) (*Core, error) {
 
 // raftConfig leaves MaxUncommittedEntriesSize unset. Raft would add each batch's full size when it
 // is proposed but subtract only the applied header, and eventually drop every proposal.
-func raftConfig(id seglog.ReplicaID, log *storage, logger *slog.Logger, window int) *raft.Config {
+func raftConfig(id raftid.Replica, log *storage, logger *slog.Logger, window int) *raft.Config {
 	return &raft.Config{
 		ID:                        uint64(id),
 		ElectionTick:              electionTicks,
@@ -170,7 +171,7 @@ func raftConfig(id seglog.ReplicaID, log *storage, logger *slog.Logger, window i
 	}
 }
 
-func (c *Core) group() seglog.GroupID { return c.pendingSnapshots.template.Group }
+func (c *Core) group() raftid.Group { return c.pendingSnapshots.template.Group }
 
 // campaign starts an election. An unreplicated group does not tick, so this is its only way to get
 // a leader.
@@ -214,7 +215,7 @@ func (c *Core) step(now time.Time, responses []*pb.Message) error {
 
 // Propose proposes all of entries or none, and returns the index of the first. The caller
 // may reuse its buffers. After an error no entry was accepted.
-func (c *Core) Propose(entries []*pb.Entry) (seglog.Index, error) {
+func (c *Core) Propose(entries []*pb.Entry) (raftid.Index, error) {
 	if c.solo.active {
 		c.proposeSolo(entries)
 	} else if err := c.proposeToRaft(entries); err != nil {
@@ -227,7 +228,7 @@ func (c *Core) Propose(entries []*pb.Entry) (seglog.Index, error) {
 
 	// Raft does not return the indexes, but a leader appends each proposal to the end of its log.
 	first := c.lastIndex + 1
-	c.lastIndex += seglog.Index(len(entries))
+	c.lastIndex += raftid.Index(len(entries))
 	return first, nil
 }
 
@@ -353,13 +354,13 @@ func (c *Core) stageWrites(ready raft.Ready) {
 	}
 
 	// Entries that overlap the log come from a new leader, and replace the end of the log.
-	if first := seglog.Index(ready.Entries[0].GetIndex()); first <= c.stagedLast {
+	if first := raftid.Index(ready.Entries[0].GetIndex()); first <= c.stagedLast {
 		invariant.Check(first > c.applied, "entries from %d overwrite applied index %d", first, c.applied)
 		c.sm.Truncate(first)
 		c.rolling = 0 // the truncation may remove the segment after it
 	}
 
-	c.stagedLast = seglog.Index(ready.Entries[len(ready.Entries)-1].GetIndex())
+	c.stagedLast = raftid.Index(ready.Entries[len(ready.Entries)-1].GetIndex())
 	c.lastIndex = c.stagedLast
 	c.late.stage(ready.Entries)
 
@@ -389,7 +390,7 @@ func (c *Core) takeReady() (ready raft.Ready, some bool, err error) {
 
 func (c *Core) apply(now time.Time, entries []*pb.Entry) error {
 	for _, e := range entries {
-		index := seglog.Index(e.GetIndex())
+		index := raftid.Index(e.GetIndex())
 		invariant.Check(index == c.applied+1, "entries applied out of order")
 		if err := c.applyEntry(now, e); err != nil {
 			return fmt.Errorf("apply entry %d of term %d: %w", index, e.GetTerm(), err)
@@ -433,10 +434,10 @@ func (c *Core) applyEntry(now time.Time, e *pb.Entry) error {
 
 // segmentsRolled records new segments, none of whose entries is applied yet. A segment that starts
 // at or below a known one replaces it, because those entries were truncated.
-func (c *Core) segmentsRolled(firsts []seglog.Index) {
+func (c *Core) segmentsRolled(firsts []raftid.Index) {
 	for _, first := range firsts {
 		invariant.Check(first > c.applied, "segment %d reported after index %d was applied", first, c.applied)
-		c.boundaries = slices.DeleteFunc(c.boundaries, func(known seglog.Index) bool { return known >= first })
+		c.boundaries = slices.DeleteFunc(c.boundaries, func(known raftid.Index) bool { return known >= first })
 		c.boundaries = append(c.boundaries, first)
 	}
 
@@ -502,9 +503,9 @@ func (c *Core) settled() bool {
 // follow every commit: the commit index is stored only when it passes a membership entry.
 type storedState struct {
 	term, vote uint64
-	commit     seglog.Index
+	commit     raftid.Index
 	// membership is at or above the index of every membership entry after the loaded snapshot.
-	membership seglog.Index
+	membership raftid.Index
 }
 
 // needs reports whether the log writer needs a MsgStorageAppend. It must be called with each, in
@@ -512,7 +513,7 @@ type storedState struct {
 func (s *storedState) needs(m *pb.Message) bool {
 	for _, e := range m.GetEntries() {
 		if e.GetType() != pb.EntryNormal {
-			s.membership = max(s.membership, seglog.Index(e.GetIndex()))
+			s.membership = max(s.membership, raftid.Index(e.GetIndex()))
 		}
 	}
 	if m.GetTerm() == 0 { // no hard state
@@ -531,6 +532,6 @@ func (s *storedState) needs(m *pb.Message) bool {
 
 	s.term = m.GetTerm()
 	s.vote = m.GetVote()
-	s.commit = seglog.Index(m.GetCommit())
+	s.commit = raftid.Index(m.GetCommit())
 	return true
 }

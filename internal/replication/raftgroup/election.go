@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -301,14 +301,14 @@ func (c *Core) campaignInterval() time.Duration {
 
 // maybeTransfer transfers leadership if this replica is ready and the transferee has nearly caught
 // up and keeps up.
-func (c *Core) maybeTransfer(now time.Time, to seglog.ReplicaID) error {
+func (c *Core) maybeTransfer(now time.Time, to raftid.Replica) error {
 	if !c.IsReplicated() || !c.Ready() || to == c.id || !slices.Contains(c.members.Voters, to) || c.lagsBehind(uint64(to)) {
 		return nil
 	}
 	near := false
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		near = near || id == uint64(to) && !p.IsLearner && p.State == tracker.StateReplicate &&
-			seglog.Index(p.Match)+maxTransferLag >= c.lastIndex
+			raftid.Index(p.Match)+maxTransferLag >= c.lastIndex
 	})
 	if !near {
 		return nil
@@ -318,7 +318,7 @@ func (c *Core) maybeTransfer(now time.Time, to seglog.ReplicaID) error {
 
 // transferTo starts a leadership transfer. It completes when the transferee has the whole log, or
 // not at all.
-func (c *Core) transferTo(now time.Time, to seglog.ReplicaID) error {
+func (c *Core) transferTo(now time.Time, to raftid.Replica) error {
 	c.election.transferUntil, c.election.requested = now.Add(transferHold), false
 	return c.storage.guard(func() error {
 		c.node.TransferLeader(uint64(to))
@@ -360,7 +360,7 @@ func (c *Core) tick(now time.Time) error {
 func (c *Core) observe(ready raft.Ready) {
 	before := c.term
 	if !raft.IsEmptyHardState(ready.HardState) {
-		c.commit = seglog.Index(ready.HardState.GetCommit())
+		c.commit = raftid.Index(ready.HardState.GetCommit())
 		term := batch.Term(ready.HardState.GetTerm())
 		invariant.Check(term >= c.term, "term %d after term %d", term, c.term)
 		c.term = term
@@ -374,7 +374,7 @@ func (c *Core) observe(ready raft.Ready) {
 	if soft == nil {
 		return
 	}
-	c.leader = seglog.ReplicaID(soft.Lead)
+	c.leader = raftid.Replica(soft.Lead)
 	c.health.leaderFor = 0
 	if c.leader != 0 {
 		c.election.reset()
@@ -399,7 +399,7 @@ func (c *Core) observe(ready raft.Ready) {
 func (c *Core) becomeLeader(ready raft.Ready) {
 	for _, e := range ready.Entries {
 		if e.GetTerm() == uint64(c.term) {
-			c.termStart = seglog.Index(e.GetIndex())
+			c.termStart = raftid.Index(e.GetIndex())
 			c.reads = readRounds{counter: c.reads.counter}
 			c.followers.reset()
 			c.followers.electedAt = c.now

@@ -8,8 +8,8 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 )
 
@@ -36,7 +36,7 @@ const (
 	grantLifetime = 10 * time.Second
 )
 
-const metadataGroup seglog.GroupID = 0
+const metadataGroup raftid.Group = 0
 
 // unprovenVote is the context of a vote or pre-vote from a replica that is
 // statefile.Doubt.Unproven. Raft ignores it.
@@ -74,7 +74,7 @@ func (c *Core) inDoubt() bool { return c.doubt.Unproven || c.LostEntries() }
 // leader step down.
 func (c *Core) recordMissing(heartbeat *pb.Message) {
 	d := &c.doubt
-	d.Missing, d.Term, d.completeIn = max(d.Missing, seglog.Index(heartbeat.GetCommit())), batch.Term(heartbeat.GetTerm()), 0
+	d.Missing, d.Term, d.completeIn = max(d.Missing, raftid.Index(heartbeat.GetCommit())), batch.Term(heartbeat.GetTerm()), 0
 	if c.group() == metadataGroup {
 		c.out = append(c.out, &pb.Message{
 			Type: pb.MsgAppResp.Enum(), From: new(uint64(c.id)), To: new(heartbeat.GetFrom()), Term: new(heartbeat.GetTerm() + 1),

@@ -6,9 +6,9 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/testutil/steptest"
 )
 
@@ -248,7 +248,7 @@ func TestNewLeaderIgnoresTermsOfUnwrittenEntries(t *testing.T) {
 			slow.Frozen = false
 			c.Until("the follower catches up", func() bool { return lagging.p.Status().HighWatermark == 7 })
 			for _, m := range probes {
-				want, err := second.Log.Segments().Term(seglog.Index(m.GetIndex()))
+				want, err := second.Log.Segments().Term(raftid.Index(m.GetIndex()))
 				if must(t, err); m.GetLogTerm() != uint64(want) {
 					t.Errorf("append after entry %d has log term %d, want %d", m.GetIndex(), m.GetLogTerm(), want)
 				}

@@ -7,8 +7,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Raft follows each commit with an empty append to every follower, which doubles the messages of a
@@ -26,12 +26,12 @@ type lateCommits struct {
 	allowed bool // Config.LateCommits
 	readFor int  // ticks for which the replica still counts as read
 	// urgent is the last entry staged that no produce request has caused.
-	urgent seglog.Index
+	urgent raftid.Index
 }
 
 // sentCommits is what a leader has told one follower about the commit index.
 type sentCommits struct {
-	sent seglog.Index // in the last append that was not dropped
+	sent raftid.Index // in the last append that was not dropped
 	// dropped is the last append, if it was dropped. probing is set from a heartbeat response until
 	// the end of its turn: Raft then uses an empty append to find out whether entries were lost.
 	dropped *pb.Message
@@ -66,7 +66,7 @@ func (l *lateCommits) tick() { l.readFor = max(l.readFor-1, 0) }
 func (l *lateCommits) stage(entries []*pb.Entry) {
 	for _, e := range entries {
 		if !raftlog.KindOf(e).IsProduced() {
-			l.urgent = seglog.Index(e.GetIndex())
+			l.urgent = raftid.Index(e.GetIndex())
 		}
 	}
 }
@@ -120,7 +120,7 @@ func (c *Core) isLateCommit(m *pb.Message) (late bool) {
 	if late {
 		v.commits.dropped = m
 	} else {
-		v.commits.sent = seglog.Index(m.GetCommit())
+		v.commits.sent = raftid.Index(m.GetCommit())
 		v.commits.dropped = nil
 	}
 	return late
@@ -132,6 +132,6 @@ func (c *Core) takesLateCommits(v *peerProgress, p tracker.Progress) bool {
 	f := c.resignation.follower(v.id)
 	unread := f != nil && f.report&reportUnread != 0
 	live := !v.behind && !v.down && !v.inRound()
-	sentAll := p.State == tracker.StateReplicate && seglog.Index(p.Next) == c.lastIndex+1
+	sentAll := p.State == tracker.StateReplicate && raftid.Index(p.Next) == c.lastIndex+1
 	return unread && live && sentAll && v.commits.sent >= max(c.termStart, c.late.urgent)
 }

@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -89,7 +90,7 @@ func (c *Core) proposeSolo(entries []*pb.Entry) {
 	a.store.Responses = a.responses[:]
 
 	c.log.Staged(a.store.Entries)
-	c.stagedLast = seglog.Index(a.last)
+	c.stagedLast = raftid.Index(a.last)
 	c.solo.entries = append(c.solo.entries, a.store.Entries...)
 	c.solo.store = append(c.solo.store, &a.store)
 }
@@ -98,7 +99,7 @@ func (c *Core) proposeSolo(entries []*pb.Entry) {
 func (c *Core) commitSolo(now time.Time, responses []*pb.Message) error {
 	for _, m := range responses {
 		if isAck(m) {
-			c.commit = max(c.commit, seglog.Index(m.GetIndex()))
+			c.commit = max(c.commit, raftid.Index(m.GetIndex()))
 		}
 	}
 	durable := int(c.commit - c.applied)

@@ -11,12 +11,13 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
 )
 
-const soloSelf, soloLearner seglog.ReplicaID = 1<<32 | 1, 2<<32 | 1
+const soloSelf, soloLearner raftid.Replica = 1<<32 | 1, 2<<32 | 1
 
 // soloRig drives the Core of an only member by hand, as its state machine and its writer's sink.
 type soloRig struct {
@@ -27,7 +28,7 @@ type soloRig struct {
 	writer   *raftlog.Writer
 
 	responses []*pb.Message // flushed, and not yet given to the Core
-	durable   seglog.Index  // the last entry that the Core has been told is durable
+	durable   raftid.Index  // the last entry that the Core has been told is durable
 	applied   []string
 	elections int
 }
@@ -59,14 +60,14 @@ func (r *soloRig) Replicated()      {}
 func (r *soloRig) Failed(err error) { r.check(err) }
 
 func (r *soloRig) Apply(_ time.Time, e *pb.Entry) error {
-	if seglog.Index(e.GetIndex()) > r.durable {
+	if raftid.Index(e.GetIndex()) > r.durable {
 		r.t.Errorf("entry %d is applied, but only %d is durable", e.GetIndex(), r.durable)
 	}
 	r.applied = append(r.applied, fmt.Sprintf("%d/%d %s", e.GetIndex(), e.GetTerm(), e.GetData()))
 	return nil
 }
 
-func (r *soloRig) Flushed(responses []*pb.Message, _ []seglog.Index) {
+func (r *soloRig) Flushed(responses []*pb.Message, _ []raftid.Index) {
 	r.responses = append(r.responses, responses...)
 }
 
@@ -151,7 +152,7 @@ func TestSoloEndsLikeRaft(t *testing.T) {
 		}
 		solo.run(seed)
 		reference.run(seed)
-		if !slices.Equal(solo.core.members.Learners, []seglog.ReplicaID{soloLearner}) || solo.core.applied != solo.core.lastIndex {
+		if !slices.Equal(solo.core.members.Learners, []raftid.Replica{soloLearner}) || solo.core.applied != solo.core.lastIndex {
 			t.Fatalf("seed %d: members %+v, applied %d of %d", seed, solo.core.members, solo.core.applied, solo.core.lastIndex)
 		}
 		if got, want := solo.outcome(), reference.outcome(); !bytes.Equal(got, want) {

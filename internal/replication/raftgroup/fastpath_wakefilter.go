@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // wakeFilter selects the mail that need not wake the loop: acknowledgments of applied entries,
@@ -23,7 +23,7 @@ import (
 type wakeFilter struct {
 	// term is set on a leader. Its followers' acknowledgments up to applied change nothing.
 	term    uint64
-	applied seglog.Index
+	applied raftid.Index
 	// flushes means that the end of a flush changes nothing: on a leader because no follower has
 	// those entries yet, and on a follower because they are not committed. The flusher sends a
 	// follower's acknowledgments itself.
@@ -48,7 +48,7 @@ func (f wakeFilter) coversMessage(m *pb.Message) bool {
 		// A response with a context may confirm a read, for which a caller waits.
 		return f.heartbeats && len(m.GetContext()) == 0 && report(m.GetCommit())&reportUnread != 0
 	default:
-		return isAck(m) && seglog.Index(m.GetIndex()) <= f.applied
+		return isAck(m) && raftid.Index(m.GetIndex()) <= f.applied
 	}
 }
 
@@ -101,7 +101,7 @@ func (c *Core) leaderWakeFilter() wakeFilter {
 			steady = steady && v != nil && c.takesLateCommits(v, progress)
 
 			// If a follower has an unapplied entry, the leader's flush may complete its majority.
-			f.flushes = f.flushes && seglog.Index(progress.Match) <= c.applied
+			f.flushes = f.flushes && raftid.Index(progress.Match) <= c.applied
 		}
 	})
 	if !steady {

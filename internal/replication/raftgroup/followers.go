@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -21,7 +22,7 @@ const (
 	minLinkRate = 1 << 20
 	resendDelay = 100 * time.Millisecond
 	// MaxIndex is an index that no log reaches.
-	MaxIndex = seglog.Index(math.MaxUint64)
+	MaxIndex = raftid.Index(math.MaxUint64)
 )
 
 // noTime marks a time as unset.
@@ -35,16 +36,16 @@ type followers struct {
 
 	// flushed is the last entry that this leader has fsynced. minISRIndex is the last entry on
 	// min.insync.replicas replicas, or MaxIndex if a majority suffices.
-	flushed, minISRIndex seglog.Index
+	flushed, minISRIndex raftid.Index
 	// isr holds the in-sync replicas in ascending order. It is never modified in place.
-	isr []seglog.ReplicaID
+	isr []raftid.Replica
 
 	// voters and outgoing are the sizes of the two voter sets.
 	voters, outgoing int
 
 	peers           []peerProgress // all members including this one, ascending
-	lastIndexAtTick seglog.Index   // end of this log at the last tick
-	match           []seglog.Index
+	lastIndexAtTick raftid.Index   // end of this log at the last tick
+	match           []raftid.Index
 	terms           storedTerms
 	electedAt       time.Time
 }
@@ -58,13 +59,13 @@ type peerProgress struct {
 	caughtUpAt time.Time
 	// seenAt is when Raft last considered the voter recently active.
 	seenAt time.Time
-	match  seglog.Index
+	match  raftid.Index
 	// down is set from the exit of the voter's process until its next message.
 	down bool
 	// sent is the last append with entries, unless it was reported as dropped.
 	sent sentAppend
 	// cutOffAt is where the log started when it was last cut although the voter needed it.
-	cutOffAt seglog.Index
+	cutOffAt raftid.Index
 	commits  sentCommits
 }
 
@@ -118,12 +119,12 @@ func (c *Core) updatePeers() {
 		}
 
 		v.role = role{learner: !m.Votes(id), staying: slices.Contains(m.Voters, id)}
-		sharesNode := func(other seglog.ReplicaID) bool { return sameNode(id, other) }
+		sharesNode := func(other raftid.Replica) bool { return sameNode(id, other) }
 		v.replaced = !v.staying && slices.ContainsFunc(m.Voters, sharesNode)
 	}
 
 	for i := range f.peers {
-		if v := &f.peers[i]; !m.Contains(seglog.ReplicaID(v.id)) {
+		if v := &f.peers[i]; !m.Contains(raftid.Replica(v.id)) {
 			c.endStream(v)
 		}
 	}
@@ -214,12 +215,12 @@ func (c *Core) unreachable(voter uint64) {
 // mayReadOnLoop reports whether Raft may read the entries from index from on the loop goroutine:
 // for a follower that has lost no message, has not been silent, and keeps up within
 // replica.lag.time.max.ms. Those entries were written recently.
-func (c *Core) mayReadOnLoop(from seglog.Index) (allowed bool) {
+func (c *Core) mayReadOnLoop(from raftid.Index) (allowed bool) {
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		// Raft does not say for whom it reads, so this looks at each follower whose next entry is
 		// from.
 		v := c.followers.peer(id)
-		if v == nil || id == uint64(c.id) || seglog.Index(p.Next) != from || v.behind || v.down {
+		if v == nil || id == uint64(c.id) || raftid.Index(p.Next) != from || v.behind || v.down {
 			return
 		}
 
@@ -279,7 +280,7 @@ func (c *Core) updateMatch() {
 	f := &c.followers
 	f.match = f.match[:0]
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
-		match := seglog.Index(p.Match)
+		match := raftid.Index(p.Match)
 		if id == uint64(c.id) {
 			if match < c.termStart {
 				match = 0 // Raft assumes it on election, but it may not be fsynced yet
@@ -319,22 +320,22 @@ func (c *Core) UpdateISR(now time.Time) {
 		}
 
 		// Under load a follower rarely has the newest entry, so the end at the last tick counts.
-		hasLog := seglog.Index(p.Match) >= max(f.lastIndexAtTick, c.termStart)
+		hasLog := raftid.Index(p.Match) >= max(f.lastIndexAtTick, c.termStart)
 		if id == uint64(c.id) || active && p.State == tracker.StateReplicate && hasLog {
 			v.caughtUpAt = now
 		}
 
-		v.match = seglog.Index(p.Match)
+		v.match = raftid.Index(p.Match)
 		if c.solo.active { // Raft's progress is out of date
 			v.match = c.applied
 		}
 	})
 
-	var inSync []seglog.ReplicaID
+	var inSync []raftid.Replica
 	for _, v := range f.peers {
 		keepsUp := !v.caughtUpAt.IsZero() && now.Sub(v.caughtUpAt) <= f.maxLag
 		if !v.learner && !v.replaced && keepsUp && c.fullPeer(v.id) == nil {
-			inSync = append(inSync, seglog.ReplicaID(v.id))
+			inSync = append(inSync, raftid.Replica(v.id))
 		}
 	}
 	if !slices.Equal(inSync, f.isr) {
@@ -345,7 +346,7 @@ func (c *Core) UpdateISR(now time.Time) {
 // eachFollowerNeed calls visit with each follower that can use a log that starts at retained, and
 // with the first entry that it may need. It skips followers that wait for a snapshot, and
 // those with a full disk, which need space more than obsolete entries.
-func (c *Core) eachFollowerNeed(retained seglog.Index, visit func(v *peerProgress, next seglog.Index)) {
+func (c *Core) eachFollowerNeed(retained raftid.Index, visit func(v *peerProgress, next raftid.Index)) {
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		v := c.followers.peer(id)
 		if v == nil || id == uint64(c.id) || c.fullPeer(id) != nil {
@@ -354,8 +355,8 @@ func (c *Core) eachFollowerNeed(retained seglog.Index, visit func(v *peerProgres
 
 		// Catch-up may have sent more than Raft knows.
 		catchingUp := v.inRound() || v.fileTransfer != nil
-		if seglog.Index(p.Next) >= retained || catchingUp && v.last+1 >= retained {
-			visit(v, max(seglog.Index(p.Match)+1, retained))
+		if raftid.Index(p.Next) >= retained || catchingUp && v.last+1 >= retained {
+			visit(v, max(raftid.Index(p.Match)+1, retained))
 		}
 	})
 }
@@ -380,7 +381,7 @@ func (c *Core) voter(node uint32) uint64 {
 	return 0
 }
 
-func nodeOf(replica uint64) uint32 { return uint32(seglog.ReplicaID(replica).Node()) }
+func nodeOf(replica uint64) uint32 { return uint32(raftid.Replica(replica).Node()) }
 
 // currentLagMax is the lag up to which a follower is current. The ISR allows far more, so that a
 // brief stall does not reject writes.
@@ -403,11 +404,11 @@ func (c *Core) CurrentISR() (set uint64) {
 
 // ReplicaProgress is a leader's view of one member of its Raft group.
 type ReplicaProgress struct {
-	ID seglog.ReplicaID
+	ID raftid.Replica
 	// Learner is false for the voters of both sets of a joint configuration.
 	Leader, Learner bool
 	// Match is the last entry that the replica is known to have fsynced, or 0.
-	Match seglog.Index
+	Match raftid.Index
 	// BytesBehind estimates the size of the leader's stored entries after Match, and of the prefix
 	// files that the replica is yet to get.
 	BytesBehind int64
@@ -433,7 +434,7 @@ func (c *Core) progress(now time.Time) (all []ReplicaProgress, _ error) {
 	segments := c.log.Segments().Segments()
 	for _, v := range c.followers.peers {
 		p := ReplicaProgress{
-			ID:           seglog.ReplicaID(v.id),
+			ID:           raftid.Replica(v.id),
 			Leader:       v.id == uint64(c.id),
 			Learner:      v.learner,
 			Match:        v.match,
@@ -452,9 +453,9 @@ func (c *Core) progress(now time.Time) (all []ReplicaProgress, _ error) {
 
 // bytesAfter estimates the size of the entries after an index without a disk read, as if all
 // entries of a segment had the same size.
-func bytesAfter(segments []seglog.SegmentInfo, index seglog.Index) (bytes int64) {
+func bytesAfter(segments []seglog.SegmentInfo, index raftid.Index) (bytes int64) {
 	for _, s := range segments {
-		if end := s.First + seglog.Index(s.Entries); s.Entries > 0 && end > index+1 {
+		if end := s.First + raftid.Index(s.Entries); s.Entries > 0 && end > index+1 {
 			bytes += s.Bytes * int64(end-max(s.First, index+1)) / int64(s.Entries)
 		}
 	}

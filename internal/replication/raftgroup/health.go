@@ -7,8 +7,8 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -58,7 +58,7 @@ type health struct {
 	stall         Stall
 	unresolved    bool
 	leaderFor     int
-	appliedAtTick seglog.Index
+	appliedAtTick raftid.Index
 
 	// The backoff and attempt count of a leader's transfers because of Conditions.
 	nextTransfer time.Time
@@ -197,7 +197,7 @@ func (c *Core) transferAway(now time.Time, conditions Conditions) error {
 	} else {
 		c.logger.Warn("unhealthy leader is transferring leadership", "reason", conditions.String(), "to", nodeOf(to))
 	}
-	return c.transferTo(now, seglog.ReplicaID(to))
+	return c.transferTo(now, raftid.Replica(to))
 }
 
 // sendTimeoutNow makes another replica campaign immediately: the one, other than skip, that had the

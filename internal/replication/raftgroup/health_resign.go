@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // A leader whose disk hangs, or whose link drops large packets, still sends heartbeats, so Raft
@@ -76,7 +76,7 @@ type followerHealth struct {
 	id             uint64
 	report         report
 	reportValidFor int          // ticks; 0 if the follower does not respond to heartbeats
-	match          seglog.Index // at the last tick
+	match          raftid.Index // at the last tick
 	// starvedFor rises in each tick in which the follower lacks entries and is idle, and falls
 	// while it is busy. It is not reset then, because each new connection carries a few bytes
 	// before it stalls too.
@@ -84,7 +84,7 @@ type followerHealth struct {
 }
 
 // setVoters sets the followers. Those that remain keep their evidence.
-func (r *resignation) setVoters(leader seglog.ReplicaID, voters []uint64) {
+func (r *resignation) setVoters(leader raftid.Replica, voters []uint64) {
 	var followers []followerHealth
 	for _, id := range voters {
 		if id != uint64(leader) {
@@ -105,7 +105,7 @@ func (r *resignation) follower(id uint64) *followerHealth {
 }
 
 // tick updates the evidence from the follower's progress.
-func (f *followerHealth) tick(progress *peerProgress, lastIndex seglog.Index, awaitsReads bool) {
+func (f *followerHealth) tick(progress *peerProgress, lastIndex raftid.Index, awaitsReads bool) {
 	f.reportValidFor--
 	if f.reportValidFor < 0 || progress.down {
 		f.reportValidFor = 0
@@ -194,7 +194,7 @@ func (c *Core) resign(now time.Time, stall Stall) error {
 		return nil
 	}
 	r.transferee = candidates[0]
-	return c.transferTo(now, seglog.ReplicaID(r.transferee))
+	return c.transferTo(now, raftid.Replica(r.transferee))
 }
 
 // forceElection asks a follower to campaign without the end of this leader's log. The leader also

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Handler connects a Loop to the owner of its StateMachine. S is the type of a submission. Both
@@ -48,7 +48,7 @@ type Loop[S any] struct {
 	owned sync.RWMutex
 
 	sleep          sleep
-	recordedCommit seglog.Index // see recordCommit
+	recordedCommit raftid.Index // see recordCommit
 
 	transfers []chan struct{} // returned by TransferLeadership and not closed yet
 

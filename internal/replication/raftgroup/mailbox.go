@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // MaxHeldBytes limits the bytes that a replica has accepted and not yet released. At the limit
@@ -36,7 +36,7 @@ type mailbox[S any] struct {
 	wakeFilter wakeFilter
 	// peers and group are for the acknowledgments that bypass the loop.
 	peers Peers
-	group seglog.GroupID
+	group raftid.Group
 	// expect is called for mail that will probably be appended in the next turn.
 	expect func()
 }
@@ -55,7 +55,7 @@ type mail[S any] struct {
 	// backlogBytes is what the backlog has charged for received.
 	backlogBytes int64
 	// rolled holds the first indexes of the segments created by the same flushes.
-	rolled []seglog.Index
+	rolled []raftid.Index
 	// tasks run in order. Their senders limit their number.
 	tasks []task
 	// failure is set when the flushers have failed and will deliver nothing more.
@@ -147,7 +147,7 @@ func (m *mailbox[S]) release(size int) {
 }
 
 // Flushed implements raftlog.Sink. It does not retain the slices.
-func (m *mailbox[S]) Flushed(responses []*pb.Message, rolled []seglog.Index) {
+func (m *mailbox[S]) Flushed(responses []*pb.Message, rolled []raftid.Index) {
 	if len(responses)+len(rolled) == 0 {
 		return
 	}
@@ -158,7 +158,7 @@ func (m *mailbox[S]) Flushed(responses []*pb.Message, rolled []seglog.Index) {
 
 // addFlushed adds the results of a flush. It returns the acknowledgments that the caller must send
 // instead of the loop.
-func (m *mailbox[S]) addFlushed(responses []*pb.Message, rolled []seglog.Index) (acks []*pb.Message) {
+func (m *mailbox[S]) addFlushed(responses []*pb.Message, rolled []raftid.Index) (acks []*pb.Message) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 

@@ -6,8 +6,8 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // Peers carries Raft messages to the other replicas of a Raft group. The loop and the flushers call
@@ -16,7 +16,7 @@ type Peers interface {
 	// Send sends each message to the node of its To. It never blocks and takes ownership of the
 	// messages, but must not modify entry data. Messages that do not fit are dropped and reported
 	// through Member.ReportUnreachable.
-	Send(group seglog.GroupID, messages []*pb.Message)
+	Send(group raftid.Group, messages []*pb.Message)
 }
 
 // LinkMonitor is a Peers that can tell a slow link from a stalled one. Without it, a link that
@@ -29,11 +29,11 @@ type LinkMonitor interface {
 
 // Leadership is a replica's view of its Raft group's leadership.
 type Leadership struct {
-	Leader seglog.ReplicaID // 0 if unknown
+	Leader raftid.Replica // 0 if unknown
 	Term   batch.Term
 	Ready  bool // this replica is the leader and serves requests
 	// InSync is the ISR in ascending order, including this replica. It is set only on a leader.
-	InSync []seglog.ReplicaID
+	InSync []raftid.Replica
 }
 
 // Member is the node's interface to a replica of any Raft group. Its methods are safe for
@@ -51,14 +51,14 @@ type Member interface {
 	// ReportUnreachable reports that messages to a node were dropped.
 	ReportUnreachable(node uint32)
 	// ReportSnapshot reports the result of sending a MsgSnap. It must be called once for each.
-	ReportSnapshot(to seglog.ReplicaID, ok bool)
+	ReportSnapshot(to raftid.Replica, ok bool)
 	// TransferLeadership starts a leadership transfer if this replica is the leader and the
 	// transferee has nearly caught up. Submissions wait for the transfer for at most 500 ms. The
 	// channel is closed when the attempt is over, whether or not leadership has moved.
-	TransferLeadership(to seglog.ReplicaID) <-chan struct{}
+	TransferLeadership(to raftid.Replica) <-chan struct{}
 	// ElectLeader is TransferLeadership on an operator's request. The transferee does not decline
 	// it because of earlier faults, only because of those that it still has.
-	ElectLeader(to seglog.ReplicaID)
+	ElectLeader(to raftid.Replica)
 	// ReadIndex returns nil if this replica was a ready leader at some time after the call.
 	// Everything committed by then is applied and published. It returns ErrNotLeader if the replica
 	// is not the leader or steps down first, ErrOffline, ErrStopped, or the context's error.
@@ -114,7 +114,7 @@ func (l *Loop[S]) ReportUnreachable(node uint32) {
 }
 
 // ReportSnapshot implements Member. It does nothing on a nil Loop.
-func (l *Loop[S]) ReportSnapshot(to seglog.ReplicaID, ok bool) {
+func (l *Loop[S]) ReportSnapshot(to raftid.Replica, ok bool) {
 	l.postIfOnline(func(now time.Time) error {
 		l.core.snapshotSent(now, uint64(to), ok)
 		return nil
@@ -122,7 +122,7 @@ func (l *Loop[S]) ReportSnapshot(to seglog.ReplicaID, ok bool) {
 }
 
 // TransferLeadership implements Member. It does nothing on a nil Loop.
-func (l *Loop[S]) TransferLeadership(to seglog.ReplicaID) <-chan struct{} {
+func (l *Loop[S]) TransferLeadership(to raftid.Replica) <-chan struct{} {
 	done := make(chan struct{})
 	posted := l != nil && l.box.post(func(now time.Time) {
 		l.transfers = append(l.transfers, done)
@@ -137,7 +137,7 @@ func (l *Loop[S]) TransferLeadership(to seglog.ReplicaID) <-chan struct{} {
 }
 
 // ElectLeader implements Member. It does nothing on a nil Loop.
-func (l *Loop[S]) ElectLeader(to seglog.ReplicaID) {
+func (l *Loop[S]) ElectLeader(to raftid.Replica) {
 	l.postIfOnline(func(now time.Time) error {
 		err := l.core.maybeTransfer(now, to)
 		l.core.election.requested = l.core.node.BasicStatus().LeadTransferee == uint64(to)

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
@@ -18,22 +18,22 @@ type Membership struct {
 	// Voters are the voters, or the incoming ones of a joint configuration. Outgoing is empty
 	// unless the configuration is joint. A voter that is only in Outgoing becomes a learner
 	// afterward.
-	Voters, Outgoing, Learners []seglog.ReplicaID
+	Voters, Outgoing, Learners []raftid.Replica
 	// Index is an applied index at which the configuration holds: that of its entry, or of a later
 	// snapshot. A later configuration has a higher Index on every replica.
-	Index seglog.Index
+	Index raftid.Index
 }
 
 // Joint reports whether decisions need a majority of both Voters and Outgoing.
 func (m Membership) Joint() bool { return len(m.Outgoing) > 0 }
 
 // Votes reports whether a replica is in Voters or Outgoing.
-func (m Membership) Votes(id seglog.ReplicaID) bool {
+func (m Membership) Votes(id raftid.Replica) bool {
 	return slices.Contains(m.Voters, id) || slices.Contains(m.Outgoing, id)
 }
 
 // Contains reports whether a replica is a voter or a learner.
-func (m Membership) Contains(id seglog.ReplicaID) bool {
+func (m Membership) Contains(id raftid.Replica) bool {
 	return m.Votes(id) || slices.Contains(m.Learners, id)
 }
 
@@ -42,11 +42,11 @@ func (m Membership) quorum(holds func(id uint64) bool) bool {
 	return majority(m.Voters, holds) && (!m.Joint() || majority(m.Outgoing, holds))
 }
 
-func majority(voters []seglog.ReplicaID, holds func(id uint64) bool) bool {
+func majority(voters []raftid.Replica, holds func(id uint64) bool) bool {
 	return countVoters(voters, holds) > len(voters)/2
 }
 
-func countVoters(voters []seglog.ReplicaID, holds func(id uint64) bool) (count int) {
+func countVoters(voters []raftid.Replica, holds func(id uint64) bool) (count int) {
 	for _, id := range voters {
 		if holds(uint64(id)) {
 			count++
@@ -55,18 +55,18 @@ func countVoters(voters []seglog.ReplicaID, holds func(id uint64) bool) (count i
 	return count
 }
 
-func replicaIDs(ids []uint64) (converted []seglog.ReplicaID) {
+func replicaIDs(ids []uint64) (converted []raftid.Replica) {
 	for _, id := range ids {
-		converted = append(converted, seglog.ReplicaID(id))
+		converted = append(converted, raftid.Replica(id))
 	}
 	return converted
 }
 
 // alone reports whether id is the only member.
-func (m Membership) alone(id seglog.ReplicaID) bool { return m.soleVoter(id) && len(m.Learners) == 0 }
+func (m Membership) alone(id raftid.Replica) bool { return m.soleVoter(id) && len(m.Learners) == 0 }
 
 // soleVoter reports whether id is the only voter, and so commits by itself.
-func (m Membership) soleVoter(id seglog.ReplicaID) bool {
+func (m Membership) soleVoter(id raftid.Replica) bool {
 	return len(m.Voters) == 1 && m.Voters[0] == id && !m.Joint()
 }
 
@@ -94,7 +94,7 @@ func (c *Core) applyMembership(now time.Time, e *pb.Entry) error {
 	if err != nil {
 		return err
 	}
-	c.setMembers(members, seglog.Index(e.GetIndex()))
+	c.setMembers(members, raftid.Index(e.GetIndex()))
 	err = c.storage.guard(func() error {
 		c.node.ApplyConfChange(change)
 		return nil
@@ -110,7 +110,7 @@ func (c *Core) applyMembership(now time.Time, e *pb.Entry) error {
 }
 
 // setMembers makes m the membership from index on, for everything but Raft.
-func (c *Core) setMembers(m snapshot.Members, index seglog.Index) {
+func (c *Core) setMembers(m snapshot.Members, index raftid.Index) {
 	c.pendingSnapshots.template.Members = m
 	c.members = Membership{Voters: replicaIDs(m.Voters), Outgoing: replicaIDs(m.Outgoing), Learners: replicaIDs(m.Learners), Index: index}
 	c.voters = slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.Voters, m.Outgoing))))
@@ -133,7 +133,7 @@ func (c *Core) includeSelf(m *pb.Message) {
 	}
 }
 
-func nodesOf(ids []seglog.ReplicaID) (nodes []uint32) {
+func nodesOf(ids []raftid.Replica) (nodes []uint32) {
 	for _, id := range ids {
 		nodes = append(nodes, nodeOf(uint64(id)))
 	}

@@ -6,7 +6,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // fitness is a leader's judgment of one member. A higher value is better.
@@ -59,10 +59,10 @@ func (p planner) next() *pb.ConfChangeV2 {
 
 // unverified returns the replicas to verify before a step may be taken, or nil if it may be taken
 // now; see Target.Verify.
-func (p planner) unverified(step *pb.ConfChangeV2) []seglog.ReplicaID {
+func (p planner) unverified(step *pb.ConfChangeV2) []raftid.Replica {
 	voters, guarded := p.members.Voters, false
 	for _, change := range step.GetChanges() {
-		switch id := []seglog.ReplicaID{seglog.ReplicaID(change.GetNodeId())}; change.GetType() {
+		switch id := []raftid.Replica{raftid.Replica(change.GetNodeId())}; change.GetType() {
 		case pb.ConfChangeAddNode:
 			voters = slices.Concat(voters, id)
 		case pb.ConfChangeAddLearnerNode:
@@ -72,17 +72,17 @@ func (p planner) unverified(step *pb.ConfChangeV2) []seglog.ReplicaID {
 		}
 	}
 	verified := func(id uint64) bool {
-		return p.isCurrent(id) && slices.Contains(p.target.Verified, seglog.ReplicaID(id))
+		return p.isCurrent(id) && slices.Contains(p.target.Verified, raftid.Replica(id))
 	}
 	if !p.target.Verify || !guarded || majority(voters, verified) {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(voters), func(id seglog.ReplicaID) bool { return !p.isCurrent(uint64(id)) })
+	return slices.DeleteFunc(slices.Clone(voters), func(id raftid.Replica) bool { return !p.isCurrent(uint64(id)) })
 }
 
 // exchange returns the learners to promote and the voters to demote. While other wanted voters
 // still catch up, the Raft group does not shrink: the move may be canceled.
-func (p planner) exchange() (promoted, demoted []seglog.ReplicaID) {
+func (p planner) exchange() (promoted, demoted []raftid.Replica) {
 	missing := without(p.target.Voters, p.members.Voters)
 	for _, id := range missing {
 		if p.isCurrent(uint64(id)) {
@@ -91,7 +91,7 @@ func (p planner) exchange() (promoted, demoted []seglog.ReplicaID) {
 	}
 	unwanted := without(p.members.Voters, p.target.Voters)
 	for _, id := range unwanted { // a node must not hold two votes
-		if slices.ContainsFunc(promoted, func(other seglog.ReplicaID) bool { return sameNode(id, other) }) {
+		if slices.ContainsFunc(promoted, func(other raftid.Replica) bool { return sameNode(id, other) }) {
 			demoted = append(demoted, id)
 		}
 	}
@@ -100,13 +100,13 @@ func (p planner) exchange() (promoted, demoted []seglog.ReplicaID) {
 		surplus = min(surplus, len(promoted))
 	}
 	rest := without(unwanted, demoted)
-	slices.SortStableFunc(rest, func(a, b seglog.ReplicaID) int { return cmp.Compare(p.fitness(uint64(a)), p.fitness(uint64(b))) })
+	slices.SortStableFunc(rest, func(a, b raftid.Replica) int { return cmp.Compare(p.fitness(uint64(a)), p.fitness(uint64(b))) })
 	return promoted, append(demoted, rest[:max(surplus-len(demoted), 0)]...)
 }
 
 // staysAvailable reports whether writes go on with the given voters. A joint configuration can be
 // left only with both majorities.
-func (p planner) staysAvailable(voters []seglog.ReplicaID) bool {
+func (p planner) staysAvailable(voters []raftid.Replica) bool {
 	inSync := min(p.minInSync, len(voters), countVoters(p.members.Voters, p.isCurrent))
 	return majority(p.members.Voters, func(id uint64) bool { return p.fitness(id) > silent }) &&
 		majority(voters, p.isCurrent) && countVoters(voters, p.isCurrent) >= inSync
@@ -114,7 +114,7 @@ func (p planner) staysAvailable(voters []seglog.ReplicaID) bool {
 
 func (p planner) isCurrent(id uint64) bool { return p.fitness(id) >= current }
 
-func changesOf(kind pb.ConfChangeType, ids ...seglog.ReplicaID) (changes []*pb.ConfChangeSingle) {
+func changesOf(kind pb.ConfChangeType, ids ...raftid.Replica) (changes []*pb.ConfChangeSingle) {
 	for _, id := range ids {
 		changes = append(changes, &pb.ConfChangeSingle{Type: kind.Enum(), NodeId: new(uint64(id))})
 	}
@@ -122,8 +122,8 @@ func changesOf(kind pb.ConfChangeType, ids ...seglog.ReplicaID) (changes []*pb.C
 }
 
 // without returns a new list of the ids that are not in excluded.
-func without(ids, excluded []seglog.ReplicaID) []seglog.ReplicaID {
-	return slices.DeleteFunc(slices.Clone(ids), func(id seglog.ReplicaID) bool { return slices.Contains(excluded, id) })
+func without(ids, excluded []raftid.Replica) []raftid.Replica {
+	return slices.DeleteFunc(slices.Clone(ids), func(id raftid.Replica) bool { return slices.Contains(excluded, id) })
 }
 
-func sameNode(a, b seglog.ReplicaID) bool { return nodeOf(uint64(a)) == nodeOf(uint64(b)) }
+func sameNode(a, b raftid.Replica) bool { return nodeOf(uint64(a)) == nodeOf(uint64(b)) }

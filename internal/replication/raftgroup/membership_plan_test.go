@@ -8,14 +8,14 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // replicasOf parses the lists of replicas in this file. Each is named after its node, and a prime
 // marks a later incarnation: "1 3 3'" has one replica on node 1, and two on node 3.
-func replicasOf(list string) (ids []seglog.ReplicaID) {
+func replicasOf(list string) (ids []raftid.Replica) {
 	for name := range strings.FieldsSeq(list) {
-		ids = append(ids, seglog.ReplicaID(name[0]-'0')<<32|seglog.ReplicaID(len(name)))
+		ids = append(ids, raftid.Replica(name[0]-'0')<<32|raftid.Replica(len(name)))
 	}
 	return ids
 }
@@ -50,7 +50,7 @@ func TestPlannerChoosesNextStep(t *testing.T) {
 		{name: "keeps min.insync.replicas", voters: "1 2 3 4", wanted: "1 2 3", silent: "3", minInSync: 3},
 		{name: "restores min.insync.replicas", voters: "1 2 3", learners: "4", wanted: "1 2 4", silent: "3", minInSync: 3, step: "4 becomes voter, 3 becomes learner"},
 	} {
-		judged := map[seglog.ReplicaID]fitness{}
+		judged := map[raftid.Replica]fitness{}
 		for f, list := range []string{silent: c.silent, lagging: c.lagging, leading: "1"} {
 			for _, id := range replicasOf(list) {
 				judged[id] = fitness(f)
@@ -60,7 +60,7 @@ func TestPlannerChoosesNextStep(t *testing.T) {
 			members: Membership{Voters: replicasOf(c.voters), Learners: replicasOf(c.learners)},
 			target:  Target{Voters: replicasOf(c.wanted), Learners: replicasOf(c.observers)}, minInSync: c.minInSync,
 			fitness: func(id uint64) fitness {
-				if f, ok := judged[seglog.ReplicaID(id)]; ok {
+				if f, ok := judged[raftid.Replica(id)]; ok {
 					return f
 				}
 				return current
@@ -94,7 +94,7 @@ func TestStepsThatWaitForVerification(t *testing.T) {
 			members: Membership{Voters: replicasOf(c.voters), Learners: replicasOf(c.learners)},
 			target:  Target{Voters: replicasOf(c.wanted), Verify: true, Verified: replicasOf(c.verified)},
 			fitness: func(id uint64) fitness {
-				if slices.Contains(replicasOf(c.silent), seglog.ReplicaID(id)) {
+				if slices.Contains(replicasOf(c.silent), raftid.Replica(id)) {
 					return silent
 				}
 				return current

@@ -9,8 +9,8 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
@@ -30,7 +30,7 @@ const (
 // Target is the membership that a Raft group is to reach. The order of the lists does not matter.
 type Target struct {
 	// Voters must not be empty. No two of Voters and Learners may be on the same node.
-	Voters, Learners []seglog.ReplicaID
+	Voters, Learners []raftid.Replica
 	// Repair means that the Raft group lacks redundancy, so its learners catch up first.
 	Repair bool
 	// Verify holds two kinds of steps back until a majority of the voters that they leave is in
@@ -39,7 +39,7 @@ type Target struct {
 	// entries.
 	Verify bool
 	// Verified are the replicas that have read back all their files and found them intact.
-	Verified []seglog.ReplicaID
+	Verified []raftid.Replica
 }
 
 func (t Target) check() error {
@@ -57,7 +57,7 @@ func (t Target) check() error {
 }
 
 func (t Target) reached(m Membership) bool {
-	same := func(a, b []seglog.ReplicaID) bool { return len(a) == len(b) && len(without(a, b)) == 0 }
+	same := func(a, b []raftid.Replica) bool { return len(a) == len(b) && len(without(a, b)) == 0 }
 	return !m.Joint() && same(t.Voters, m.Voters) && same(t.Learners, m.Learners)
 }
 
@@ -70,12 +70,12 @@ type Reconciled struct {
 	Proven     bool
 	Membership Membership
 	// Unverified are the replicas for whose verification the next step waits; see Target.Verify.
-	Unverified []seglog.ReplicaID
+	Unverified []raftid.Replica
 }
 
 // reconciler is a leader's state of membership changes. It is empty on other replicas.
 type reconciler struct {
-	proposed seglog.Index // the latest membership entry of this term
+	proposed raftid.Index // the latest membership entry of this term
 	calls    []reconcileCall
 	// From the latest call: Target.Repair, and until when its target counts as pursued.
 	repair       bool
@@ -88,12 +88,12 @@ type reconciler struct {
 
 // reconcileCall is a call of Reconcile that waits for the entry at index.
 type reconcileCall struct {
-	index    seglog.Index
+	index    raftid.Index
 	proof    bool
 	canceled func() bool
 	done     func(Reconciled, error)
 	// unverified is Reconciled.Unverified.
-	unverified []seglog.ReplicaID
+	unverified []raftid.Replica
 }
 
 // Reconcile implements Member.
@@ -206,7 +206,7 @@ func (c *Core) finishJoint(now time.Time) (acted bool, err error) {
 	if len(candidates) == 0 || now.Sub(r.outgoingSince) < tickInterval || now.Sub(r.offeredAt) < offerInterval {
 		return false, nil
 	}
-	err = c.transferTo(now, seglog.ReplicaID(candidates[r.offers%len(candidates)]))
+	err = c.transferTo(now, raftid.Replica(candidates[r.offers%len(candidates)]))
 	r.offeredAt, r.offers, c.election.requested = now, r.offers+1, true
 	return true, err
 }

@@ -10,9 +10,9 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/testutil/steptest"
 	"github.com/oncemq/oncemq/internal/testutil/testsize"
@@ -287,7 +287,7 @@ func TestReconcileIsFencedByTerm(t *testing.T) {
 	for n, term := range map[*clusterNode]batch.Term{l: l.p.Status().Term - 1, m.node(2): l.p.Status().Term} {
 		var got error
 		n.loop.Post(func(now time.Time) {
-			target := raftgroup.Target{Voters: []seglog.ReplicaID{steptest.ReplicaOf(4)}}
+			target := raftgroup.Target{Voters: []raftid.Replica{steptest.ReplicaOf(4)}}
 			n.core.Reconcile(now, term, target, true, func(_ raftgroup.Reconciled, err error) { got = err })
 		})
 		if m.Run(); !errors.Is(got, raftgroup.ErrNotLeader) || len(l.p.Membership().Learners) > 0 {

@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // mover is a cluster of six nodes whose membership a test changes, as the nodes would. One producer
@@ -39,7 +39,7 @@ func newMover(t *testing.T, founders int, options ...func(*cluster)) *mover {
 
 func (m *mover) node(n int) *clusterNode { return m.nodes[n-1] }
 
-func (m *mover) ids(nodes ...int) (ids []seglog.ReplicaID) {
+func (m *mover) ids(nodes ...int) (ids []raftid.Replica) {
 	for _, n := range nodes {
 		ids = append(ids, m.node(n).ReplicaID())
 	}
@@ -126,8 +126,8 @@ func (m *mover) turn() {
 			m.T.Fatalf("node %d is offline: %v", n.ID, err)
 		}
 		members := n.p.Membership()
-		for _, ids := range [][]seglog.ReplicaID{members.Voters, members.Outgoing, n.p.Status().InSync} {
-			if len(slices.CompactFunc(slices.Clone(ids), func(a, b seglog.ReplicaID) bool { return a>>32 == b>>32 })) < len(ids) {
+		for _, ids := range [][]raftid.Replica{members.Voters, members.Outgoing, n.p.Status().InSync} {
+			if len(slices.CompactFunc(slices.Clone(ids), func(a, b raftid.Replica) bool { return a>>32 == b>>32 })) < len(ids) {
 				m.T.Fatalf("node %d has two replicas of one node in %x", n.ID, ids)
 			}
 		}

@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // readRounds confirms leadership with Raft's ReadIndex: a majority must respond to a heartbeat sent
@@ -20,7 +20,7 @@ type readRounds struct {
 	waiting   []read
 	current   []read // requests of the running round, or nil
 	confirmed bool   // the round finishes when index is applied
-	index     seglog.Index
+	index     raftid.Index
 }
 
 // read is a request that waits for a round.
@@ -92,7 +92,7 @@ func (c *Core) recordReadStates(states []raft.ReadState) {
 		isLatest := len(s.RequestCtx) == 8 && binary.BigEndian.Uint64(s.RequestCtx) == r.counter
 		if isLatest && len(r.current) > 0 {
 			r.confirmed = true
-			r.index = seglog.Index(s.Index)
+			r.index = raftid.Index(s.Index)
 		}
 	}
 }
@@ -120,7 +120,7 @@ func (c *Core) confirmReadsAlone() {
 		r.current = append(r.current, r.waiting...)
 		r.waiting = nil
 		r.confirmed = true
-		r.index = seglog.Index(c.node.BasicStatus().GetCommit())
+		r.index = raftid.Index(c.node.BasicStatus().GetCommit())
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // A node that leads 10,000 idle partitions with three replicas would send 100,000 heartbeats a
@@ -56,7 +56,7 @@ type sleep struct {
 
 	// A leader's ticks since its last entry, that entry, and when it last had an entry or a read.
 	idleFor   int
-	lastIndex seglog.Index
+	lastIndex raftid.Index
 	workedAt  time.Time
 	accepted  []uint64 // the followers that sleep
 	offeredIn uint64   // the Scheduler's epoch at the last offer
@@ -66,7 +66,7 @@ type sleep struct {
 // sleepNote is the context of a heartbeat that offers sleep, and of a response that accepts it.
 type sleepNote struct {
 	kind  byte
-	index seglog.Index // the end of the leader's log
+	index raftid.Index // the end of the leader's log
 }
 
 // An encoded note is sleepMagic, the kind and the index.
@@ -91,7 +91,7 @@ func parseSleepNote(m *pb.Message) (_ sleepNote, ok bool) {
 		return sleepNote{}, false
 	}
 	b = b[len(sleepMagic):]
-	return sleepNote{b[0], seglog.Index(binary.BigEndian.Uint64(b[1:]))}, true
+	return sleepNote{b[0], raftid.Index(binary.BigEndian.Uint64(b[1:]))}, true
 }
 
 // confirmsRead reports whether m is a heartbeat or heartbeat response of a ReadIndex round.
@@ -255,7 +255,7 @@ func (c *Core) sendHeartbeats() {
 func (c *Core) onlyCommits(m *pb.Message) (only bool) {
 	if m.GetType() == pb.MsgApp && len(m.GetEntries()) == 0 {
 		c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
-			only = only || id == m.GetTo() && p.State == tracker.StateReplicate && seglog.Index(p.Match) == c.lastIndex
+			only = only || id == m.GetTo() && p.State == tracker.StateReplicate && raftid.Index(p.Match) == c.lastIndex
 		})
 	}
 	return only
@@ -372,10 +372,10 @@ func (c *Core) followersIdle(now time.Time, nodes *Scheduler) bool {
 	c.node.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		v := f.peer(id)
 		if v == nil || id == uint64(c.id) {
-			idle = idle && seglog.Index(p.Match) == c.lastIndex
+			idle = idle && raftid.Index(p.Match) == c.lastIndex
 			return
 		}
-		node, inSync := nodes.peerState(nodeOf(id)), slices.Contains(f.isr, seglog.ReplicaID(id))
+		node, inSync := nodes.peerState(nodeOf(id)), slices.Contains(f.isr, raftid.Replica(id))
 		absentAfter := absentVoterTime
 		if p.IsLearner {
 			absentAfter = absentLearnerTime
@@ -384,7 +384,7 @@ func (c *Core) followersIdle(now time.Time, nodes *Scheduler) bool {
 			c.removeFromISR(id)
 		}
 		if !v.down {
-			complete := p.State == tracker.StateReplicate && seglog.Index(p.Match) == c.lastIndex && !v.behind
+			complete := p.State == tracker.StateReplicate && raftid.Index(p.Match) == c.lastIndex && !v.behind
 			idle = idle && node.live && complete && (inSync || p.IsLearner)
 		}
 	})

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 const (
@@ -69,7 +69,7 @@ type peerWatch struct {
 
 // scheduled is a replica in a Scheduler, whose mutex guards the fields after wake.
 type scheduled struct {
-	group  seglog.GroupID
+	group  raftid.Group
 	member Member
 	wake   func() // posts a wake-up to the loop
 
@@ -165,7 +165,7 @@ func (s *Scheduler) Unreachable(node uint32) {
 
 // Wake wakes a Raft group's replica, if it sleeps, to look at its own conditions. It takes time
 // in proportion to the number of replicas.
-func (s *Scheduler) Wake(group seglog.GroupID) {
+func (s *Scheduler) Wake(group raftid.Group) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range s.all {
@@ -242,7 +242,7 @@ func (s *Scheduler) observePeers(live []LivePeer) {
 
 // wakeLeadersCountingOn wakes the sleeping leaders that have a replica on node in their ISR.
 func (s *Scheduler) wakeLeadersCountingOn(node uint32) {
-	onNode := func(id seglog.ReplicaID) bool { return nodeOf(uint64(id)) == node }
+	onNode := func(id raftid.Replica) bool { return nodeOf(uint64(id)) == node }
 	for _, r := range s.all {
 		if r.basis.voters != nil && slices.ContainsFunc(r.member.Leadership().InSync, onNode) {
 			s.queue(r)

@@ -4,14 +4,14 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // sleepers is a Scheduler with sleeping followers of node 2, and the groups that it has woken.
 type sleepers struct {
 	Scheduler
 	entries []*scheduled
-	woken   []seglog.GroupID
+	woken   []raftid.Group
 }
 
 var leaderNode = LivePeer{Node: 2, Process: 7}
@@ -21,7 +21,7 @@ func newSleepers(t *testing.T, count int) *sleepers {
 	t.Helper()
 	s := &sleepers{}
 	s.Tick([]LivePeer{leaderNode}, 0)
-	for g := range seglog.GroupID(count) {
+	for g := range raftid.Group(count) {
 		r := &scheduled{group: g, member: (*Loop[any])(nil), wake: func() { s.woken = append(s.woken, g) }}
 		s.add(r, false)
 		if !s.sleep(r, sleepBasis{leader: leaderNode.Node, clients: int(g) == count-1}, s.currentEpoch()) {
@@ -57,7 +57,7 @@ func TestFailoverOfSleepersIsLimitedAndPrefersClients(t *testing.T) {
 
 func TestNewReplicasStartInTurn(t *testing.T) {
 	s := newSleepers(t, 0)
-	for g := range seglog.GroupID(maxStarts + 3) {
+	for g := range raftid.Group(maxStarts + 3) {
 		r := &scheduled{group: g, member: (*Loop[any])(nil), wake: func() { s.woken = append(s.woken, g) }}
 		if awake := s.add(r, true); awake != (g < maxStarts) {
 			t.Fatalf("group %d: add() = %t, want only the first %d awake", g, awake, maxStarts)
@@ -65,7 +65,7 @@ func TestNewReplicasStartInTurn(t *testing.T) {
 		s.entries = append(s.entries, r)
 	}
 	s.resume(s.entries[maxStarts]) // by a message
-	if s.elected(s.entries[0]); !slices.Equal(s.woken, []seglog.GroupID{maxStarts + 1}) {
+	if s.elected(s.entries[0]); !slices.Equal(s.woken, []raftid.Group{maxStarts + 1}) {
 		t.Errorf("woken = %v after one election, want the first that still waits", s.woken)
 	}
 }

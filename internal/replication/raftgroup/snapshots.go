@@ -9,10 +9,10 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -41,7 +41,7 @@ type pendingSnapshots struct {
 }
 
 type pendingSnapshot struct {
-	index   seglog.Index
+	index   raftid.Index
 	term    batch.Term
 	members snapshot.Members
 	state   Snapshot
@@ -56,7 +56,7 @@ func (s *pendingSnapshots) reset(template snapshot.Snapshot) {
 	*s = *newPendingSnapshots(template)
 }
 
-func (s *pendingSnapshots) add(index seglog.Index, term batch.Term, st Snapshot) {
+func (s *pendingSnapshots) add(index raftid.Index, term batch.Term, st Snapshot) {
 	s.queue = append(s.queue, pendingSnapshot{index: index, term: term, members: s.template.Members, state: st})
 	s.bytes += st.Size
 	for len(s.queue) > 1 && (len(s.queue) > maxPendingSnapshots || s.bytes > maxPendingSnapshotBytes) {
@@ -65,7 +65,7 @@ func (s *pendingSnapshots) add(index seglog.Index, term batch.Term, st Snapshot)
 }
 
 // newest returns the index of the newest snapshot, or 0.
-func (s *pendingSnapshots) newest() seglog.Index {
+func (s *pendingSnapshots) newest() raftid.Index {
 	if len(s.queue) == 0 {
 		return 0
 	}
@@ -127,16 +127,16 @@ type snapshotWriter struct {
 	busy bool
 	// failed is the newest pending index at the last failed write. No write is attempted until
 	// there is a newer snapshot or retry is called.
-	failed seglog.Index
+	failed raftid.Index
 	// sweep is set when segments may be deletable. undeletedBefore, if not 0, is the segment before
 	// which files could not be deleted; the log no longer tracks those files.
 	sweep           bool
-	undeletedBefore seglog.Index
+	undeletedBefore raftid.Index
 	// untrimmed is the start to which the prefix could not be trimmed, until retry.
 	untrimmed batch.Offset
 	// The arguments of reclaim. shedBefore is 0 once its job has started.
 	leaderStart batch.Offset
-	shedBefore  seglog.Index
+	shedBefore  raftid.Index
 }
 
 func newSnapshotWriter(cfg Config, s *pendingSnapshots, post func(task) bool, flush func()) *snapshotWriter {
@@ -155,7 +155,7 @@ func newSnapshotWriter(cfg Config, s *pendingSnapshots, post func(task) bool, fl
 
 // startNext starts the next job unless one is running. A segment is obsolete if it is below the
 // index needed, and below the log start offset start or the clean point.
-func (k *snapshotWriter) startNext(start batch.Offset, needed seglog.Index) {
+func (k *snapshotWriter) startNext(start batch.Offset, needed raftid.Index) {
 	if k.busy {
 		return
 	}
@@ -199,7 +199,7 @@ func (k *snapshotWriter) startNext(start batch.Offset, needed seglog.Index) {
 }
 
 // limitDrop returns the segment before which the next job deletes, on the way to the one at first.
-func (k *snapshotWriter) limitDrop(first seglog.Index) seglog.Index {
+func (k *snapshotWriter) limitDrop(first raftid.Index) raftid.Index {
 	var bytes int64
 	for _, s := range k.log.Segments().Segments() {
 		if bytes >= k.dropBytes && s.First < first && k.log.HasSnapshot(s.First) {
@@ -212,7 +212,7 @@ func (k *snapshotWriter) limitDrop(first seglog.Index) seglog.Index {
 
 // reclaim has the segments below start deleted, a committed log start offset that this replica may
 // not have applied. The segments before entry shedBefore lose their indexes first.
-func (k *snapshotWriter) reclaim(start batch.Offset, shedBefore seglog.Index) {
+func (k *snapshotWriter) reclaim(start batch.Offset, shedBefore raftid.Index) {
 	k.leaderStart, k.shedBefore = max(k.leaderStart, start), shedBefore
 	k.retry()
 }
@@ -290,7 +290,7 @@ func (k *snapshotWriter) reportFailure(err error) {
 }
 
 // drop deletes the segments before first in a job. With more, the sweep goes on after a success.
-func (k *snapshotWriter) drop(first seglog.Index, drop func(seglog.Index) error, more bool) {
+func (k *snapshotWriter) drop(first raftid.Index, drop func(raftid.Index) error, more bool) {
 	k.run(func() error { return drop(first) }, func(err error) {
 		k.undeletedBefore = 0
 		k.sweep = k.sweep || more && err == nil
@@ -328,7 +328,7 @@ func (k *snapshotWriter) run(job func() error, ended func(error)) {
 
 // dropBoundary returns the first index of the newest segment whose predecessors can all be deleted:
 // they are below start and needed, and the segment's snapshot is durable.
-func dropBoundary(log *raftlog.Log, start batch.Offset, needed seglog.Index) (seglog.Index, bool) {
+func dropBoundary(log *raftlog.Log, start batch.Offset, needed raftid.Index) (raftid.Index, bool) {
 	segments := log.Segments().Segments()
 	for i := len(segments) - 1; i > 0; i-- {
 		if s := segments[i]; s.FirstOffset <= start && s.First <= needed && log.HasSnapshot(s.First) {
@@ -365,7 +365,7 @@ func (c *Core) beginInstall(s *pb.Snapshot) {
 // a snapshot that a newer one has superseded.
 func (c *Core) finishInstall(now time.Time, s *pb.Snapshot) {
 	incoming := c.incoming
-	if incoming == nil || incoming.snapshot.Index != seglog.Index(s.GetMetadata().GetIndex()) {
+	if incoming == nil || incoming.snapshot.Index != raftid.Index(s.GetMetadata().GetIndex()) {
 		return
 	}
 	c.incoming = nil

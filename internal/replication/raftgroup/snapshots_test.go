@@ -4,16 +4,16 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // The queue is limited in length and bytes, and always holds the newest snapshot.
 func TestPendingSnapshotsAreLimitedAndKeepNewest(t *testing.T) {
 	s := &pendingSnapshots{}
-	add := func(index seglog.Index, size int) { s.add(index, 1, Snapshot{Size: size}) }
-	check := func(want ...seglog.Index) {
+	add := func(index raftid.Index, size int) { s.add(index, 1, Snapshot{Size: size}) }
+	check := func(want ...raftid.Index) {
 		t.Helper()
-		var have []seglog.Index
+		var have []raftid.Index
 		sum := 0
 		for _, b := range s.queue {
 			have, sum = append(have, b.index), sum+b.state.Size
@@ -22,7 +22,7 @@ func TestPendingSnapshotsAreLimitedAndKeepNewest(t *testing.T) {
 			t.Fatalf("queue = %v with %d bytes (counted %d), want %v", have, sum, s.bytes, want)
 		}
 	}
-	for i := range seglog.Index(2 * maxPendingSnapshots) {
+	for i := range raftid.Index(2 * maxPendingSnapshots) {
 		add(i+1, 10)
 	}
 	if len(s.queue) != maxPendingSnapshots || s.newest() != 2*maxPendingSnapshots {

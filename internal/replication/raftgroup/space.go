@@ -6,8 +6,8 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // space is the state of a replica's exchange about full disks.
@@ -50,7 +50,7 @@ type spaceNote struct {
 	// logStart is from the leader, and is committed.
 	logStart batch.Offset
 	// needed is from the leader: accepted entries up to it wait for this follower.
-	needed seglog.Index
+	needed raftid.Index
 }
 
 // An encoded note is noteMagic, full as a byte, logStart and needed. Further bytes are ignored.
@@ -81,7 +81,7 @@ func parseSpaceNote(m *pb.Message) (_ spaceNote, ok bool) {
 	b = b[len(noteMagic):]
 	return spaceNote{
 		full:     b[0] == 1,
-		logStart: batch.Offset(binary.BigEndian.Uint64(b[1:])), needed: seglog.Index(binary.BigEndian.Uint64(b[9:])),
+		logStart: batch.Offset(binary.BigEndian.Uint64(b[1:])), needed: raftid.Index(binary.BigEndian.Uint64(b[9:])),
 	}, true
 }
 

@@ -5,6 +5,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -23,7 +24,7 @@ type fullFollower struct {
 	note     spaceNote // the leader's latest
 	answered bool      // note is set
 
-	refused    seglog.Index // the entry that was refused last, or 0
+	refused    raftid.Index // the entry that was refused last, or 0
 	claimAfter time.Time    // see claimPause
 
 	reclaimDue bool // a note has arrived since the last turn
@@ -65,12 +66,12 @@ func (c *Core) receiveLeaderNote(note spaceNote) {
 }
 
 // needs reports whether the leader needs this follower to take an entry despite its full disk.
-func (f *fullFollower) needs(now time.Time, index seglog.Index) bool {
+func (f *fullFollower) needs(now time.Time, index raftid.Index) bool {
 	return index <= f.note.needed && !now.Before(f.claimAfter)
 }
 
 // mayTake reports whether a full follower takes bytes for the entry or snapshot at index.
-func (c *Core) mayTake(now time.Time, index seglog.Index, bytes int) bool {
+func (c *Core) mayTake(now time.Time, index raftid.Index, bytes int) bool {
 	f := &c.space.follower
 	switch {
 	case !f.needs(now, index):
@@ -92,13 +93,13 @@ func (c *Core) mayTake(now time.Time, index seglog.Index, bytes int) bool {
 // one, it stops when its window of messages in flight is full.
 func (c *Core) admitAppend(now time.Time, m *pb.Message) bool {
 	f, full := &c.space.follower, c.diskFull()
-	afterRefused := full && f.refused > c.lastIndex && seglog.Index(m.GetIndex()) >= f.refused
+	afterRefused := full && f.refused > c.lastIndex && raftid.Index(m.GetIndex()) >= f.refused
 	if afterRefused && m.GetTerm() == uint64(c.term) {
 		m.Entries = nil
 		return f.answered
 	}
 	for i, e := range m.GetEntries() {
-		index, data := seglog.Index(e.GetIndex()), e.GetData()
+		index, data := raftid.Index(e.GetIndex()), e.GetData()
 		frame, _ := raftlog.DecodeCommand(data)
 		if !raftlog.TakesSpace(raftlog.KindOf(e), frame.Payload) || index <= c.lastIndex {
 			continue
@@ -124,7 +125,7 @@ func (c *Core) admitSnapshot(now time.Time, m *pb.Message) bool {
 	for _, s := range c.log.Segments().Segments() {
 		replaced += s.Bytes
 	}
-	return int64(size) <= replaced || c.mayTake(now, seglog.Index(m.GetSnapshot().GetMetadata().GetIndex()), size)
+	return int64(size) <= replaced || c.mayTake(now, raftid.Index(m.GetSnapshot().GetMetadata().GetIndex()), size)
 }
 
 const (
@@ -147,7 +148,7 @@ func (l *Loop[S]) startReclaim() {
 	segments := c.log.Segments().Segments()
 	// shedBefore ends the obsolete segments whose index files Raft does not read: those that are
 	// applied, and the active one.
-	var shedBefore seglog.Index
+	var shedBefore raftid.Index
 	m := c.log.Prefix().Manifest()
 	obsolete, applied := len(m.Files) > 0 && m.Files[0].Next <= f.note.logStart, true
 	for i, s := range segments {

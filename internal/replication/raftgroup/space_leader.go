@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // maxStandstill is how long a follower may lack entries without making progress before the leader
@@ -18,12 +18,12 @@ type fullPeer struct {
 	asked   bool      // that note has no response yet
 	sent    spaceNote
 	// owed ends the entries that were accepted while min.insync.replicas counted on this follower.
-	owed seglog.Index
+	owed raftid.Index
 }
 
 // voterProgress records when a voter last had the whole log or acknowledged more of it.
 type voterProgress struct {
-	match seglog.Index
+	match raftid.Index
 	at    time.Time
 }
 
@@ -53,14 +53,14 @@ func (c *Core) receiveFollowerNote(now time.Time, from uint64, note spaceNote) {
 		p.heardAt = noTime // the next tick removes it
 	case note.full:
 		added := fullPeer{id: from, heardAt: now, asked: true}
-		if !c.MajoritySuffices() && slices.Contains(c.ISR(), seglog.ReplicaID(from)) {
+		if !c.MajoritySuffices() && slices.Contains(c.ISR(), raftid.Replica(from)) {
 			added.owed = c.lastIndex
 		}
 		if len(c.space.peers) == 0 {
 			c.space.progress = make(map[uint64]voterProgress)
 		}
 		c.space.peers = append(c.space.peers, added)
-		if c.members.Votes(seglog.ReplicaID(from)) { // a learner's node reports a copy that has to wait
+		if c.members.Votes(raftid.Replica(from)) { // a learner's node reports a copy that has to wait
 			c.logger.Warn("follower's disk is full; replicating to it only what cannot commit otherwise", "follower", nodeOf(from))
 		}
 		c.UpdateISR(now)
@@ -76,7 +76,7 @@ func (c *Core) tickFullPeers(now time.Time) {
 		return
 	}
 	s.peers = slices.DeleteFunc(s.peers, func(p fullPeer) bool { return now.Sub(p.heardAt) > noteTimeout })
-	votes := func(p fullPeer) bool { return c.members.Votes(seglog.ReplicaID(p.id)) }
+	votes := func(p fullPeer) bool { return c.members.Votes(raftid.Replica(p.id)) }
 	s.majorityFull = !c.members.quorum(func(id uint64) bool { return c.hasSpace(now, id) }) && slices.ContainsFunc(s.peers, votes)
 	for i := range s.peers {
 		p := &s.peers[i]
@@ -104,7 +104,7 @@ func (c *Core) hasSpace(now time.Time, id uint64) bool {
 }
 
 // refuses reports whether a follower would refuse the entry next because its disk is full.
-func (c *Core) refuses(id uint64, next seglog.Index) bool {
+func (c *Core) refuses(id uint64, next raftid.Index) bool {
 	p := c.fullPeer(id)
 	return p != nil && next > p.sent.needed
 }

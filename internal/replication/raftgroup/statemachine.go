@@ -7,9 +7,9 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
@@ -38,7 +38,7 @@ type StateMachine interface {
 	// Replicated is called when Core.MinISRIndex may have advanced.
 	Replicated()
 	// Truncate reports that the unapplied entries from index from on were removed from the log.
-	Truncate(from seglog.Index)
+	Truncate(from raftid.Index)
 	// Fail fails all waiting requests: this replica will never learn their outcome.
 	Fail(err error)
 }
@@ -95,17 +95,17 @@ func (c *Core) IsReplicated() bool { return c.replicated.Load() }
 func (c *Core) Term() batch.Term { return c.term }
 
 // Leader returns the known leader, or 0.
-func (c *Core) Leader() seglog.ReplicaID { return c.leader }
+func (c *Core) Leader() raftid.Replica { return c.leader }
 
 // TermStart returns the index of the first entry of this leader's term, or 0 if this replica is not
 // the leader.
-func (c *Core) TermStart() seglog.Index { return c.termStart }
+func (c *Core) TermStart() raftid.Index { return c.termStart }
 
 // Applied returns the index of the last applied entry.
-func (c *Core) Applied() seglog.Index { return c.applied }
+func (c *Core) Applied() raftid.Index { return c.applied }
 
 // LastIndex returns the index of the last entry that Raft has accepted, written or not.
-func (c *Core) LastIndex() seglog.Index { return c.lastIndex }
+func (c *Core) LastIndex() raftid.Index { return c.lastIndex }
 
 // Now returns the time of the current turn.
 func (c *Core) Now() time.Time { return c.now }
@@ -155,7 +155,7 @@ func (c *Core) ConfigureISR(minInSync int, maxLag time.Duration) {
 
 // ISR returns the in-sync replicas in ascending order. It is meaningful only on a leader. The
 // caller must not modify the slice.
-func (c *Core) ISR() []seglog.ReplicaID { return c.followers.isr }
+func (c *Core) ISR() []raftid.Replica { return c.followers.isr }
 
 // MinISR returns min.insync.replicas, capped at the number of voters as in Kafka. Learners and
 // outgoing voters do not count.
@@ -166,11 +166,11 @@ func (c *Core) MajoritySuffices() bool { return c.followers.majoritySuffices() }
 
 // FlushedIndex returns the last entry that this leader has fsynced. It stays 0 in an unreplicated
 // group, where an entry commits as soon as it is fsynced.
-func (c *Core) FlushedIndex() seglog.Index { return c.followers.flushed }
+func (c *Core) FlushedIndex() raftid.Index { return c.followers.flushed }
 
 // MinISRIndex returns the last entry that min.insync.replicas replicas have fsynced, or MaxIndex if
 // MajoritySuffices.
-func (c *Core) MinISRIndex() seglog.Index { return c.followers.minISRIndex }
+func (c *Core) MinISRIndex() raftid.Index { return c.followers.minISRIndex }
 
 // Diverged returns the value last passed to SetDiverged.
 func (c *Core) Diverged() bool { return c.health.diverged }

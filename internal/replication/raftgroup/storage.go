@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -52,13 +53,13 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	}
 
 	// Old entries may have to come from the disk, which would delay the producers.
-	if !s.core.mayReadOnLoop(seglog.Index(lo)) {
+	if !s.core.mayReadOnLoop(raftid.Index(lo)) {
 		return nil, nil
 	}
 
-	entries, err := s.ReadEntries(seglog.Index(lo), seglog.Index(hi), int(min(maxSize, maxMessageBytes)))
-	if s.core.othersHave(seglog.Index(lo), err) {
-		s.core.leaveToCatchUp(seglog.Index(lo))
+	entries, err := s.ReadEntries(raftid.Index(lo), raftid.Index(hi), int(min(maxSize, maxMessageBytes)))
+	if s.core.othersHave(raftid.Index(lo), err) {
+		s.core.leaveToCatchUp(raftid.Index(lo))
 		return nil, nil
 	}
 	return entries, s.record(err)
@@ -73,7 +74,7 @@ func (s *storage) Term(i uint64) (uint64, error) {
 	}
 
 	// A leader's loop reads no term from the disk. loadTerm does that in the background.
-	if term, ok := s.core.knownTerm(seglog.Index(i)); ok {
+	if term, ok := s.core.knownTerm(raftid.Index(i)); ok {
 		return term, nil
 	}
 	return 0, raft.ErrUnavailable
@@ -116,14 +117,14 @@ func (s *storage) guard(call func() error) (err error) {
 //
 // An uncommitted entry may have no other copy, and no follower could catch up to take over. Its
 // loss takes the leader offline, which lets the others elect one of them.
-func (c *Core) othersHave(i seglog.Index, err error) bool {
+func (c *Core) othersHave(i raftid.Index, err error) bool {
 	_, corrupt := errors.AsType[*seglog.CorruptionError](err)
 	return corrupt && i <= c.applied
 }
 
 // leaveToCatchUp stops Raft's reads for the followers that lack entry i, which is unreadable.
 // Unlike Raft, catchUp backs off.
-func (c *Core) leaveToCatchUp(i seglog.Index) {
+func (c *Core) leaveToCatchUp(i raftid.Index) {
 	for k := range c.followers.peers {
 		if v := &c.followers.peers[k]; v.id != uint64(c.id) && v.acked < i {
 			c.fallBehind(v)
@@ -145,7 +146,7 @@ type storedTerms struct {
 }
 
 // add remembers the part of run up to stable, the result of stableIndex before run was read.
-func (t *storedTerms) add(run raftlog.TermRun, stable seglog.Index) {
+func (t *storedTerms) add(run raftlog.TermRun, stable raftid.Index) {
 	run.Last = min(run.Last, stable)
 	if len(t.runs) == maxTermRuns {
 		t.runs = slices.Delete(t.runs, 0, 1)
@@ -156,10 +157,10 @@ func (t *storedTerms) add(run raftlog.TermRun, stable seglog.Index) {
 // stableIndex returns an index up to which the disk is known to hold this leader's entries. A
 // replica can be elected before its last writes are done, and the disk may then lack later entries
 // or hold those that they replace.
-func (c *Core) stableIndex() seglog.Index { return max(c.applied, c.followers.flushed) }
+func (c *Core) stableIndex() raftid.Index { return max(c.applied, c.followers.flushed) }
 
 // knownTerm returns the term of a leader's stored entry if that takes no disk read.
-func (c *Core) knownTerm(i seglog.Index) (term uint64, ok bool) {
+func (c *Core) knownTerm(i raftid.Index) (term uint64, ok bool) {
 	if i >= c.termStart {
 		return uint64(c.term), true
 	}
@@ -181,7 +182,7 @@ func (c *Core) knownTerm(i seglog.Index) (term uint64, ok bool) {
 // loadTerm reads the term of entry i in the background unless it is known, so that Raft can probe
 // there after the next heartbeat. It leaves an entry above stableIndex to a later call. It returns
 // the error of an earlier load.
-func (c *Core) loadTerm(i seglog.Index) error {
+func (c *Core) loadTerm(i raftid.Index) error {
 	t := &c.followers.terms
 	stable := c.stableIndex()
 	if _, known := c.knownTerm(i); known || i > stable || t.loading || t.err != nil || c.now.Before(t.retryAt) {

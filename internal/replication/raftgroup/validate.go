@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -213,7 +214,7 @@ func (c *Core) decodeSnapshot(s *pb.Snapshot) (snapshot.Snapshot, error) {
 	if b.Cluster != template.Cluster || b.Group != template.Group {
 		return b, fmt.Errorf("snapshot belongs to group %d of cluster %x", b.Group, b.Cluster)
 	}
-	if b.Index != seglog.Index(meta.GetIndex()) || uint64(b.Term) != meta.GetTerm() {
+	if b.Index != raftid.Index(meta.GetIndex()) || uint64(b.Term) != meta.GetTerm() {
 		return b, fmt.Errorf("snapshot metadata (index %d, term %d) does not match its content (index %d, term %d)",
 			meta.GetIndex(), meta.GetTerm(), b.Index, b.Term)
 	}

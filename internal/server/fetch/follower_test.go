@@ -9,10 +9,10 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/server/request"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/testutil/fakenode"
 	"github.com/oncemq/oncemq/internal/testutil/kafkatest"
 	"github.com/oncemq/oncemq/internal/testutil/servertest"
@@ -36,7 +36,7 @@ func withRacks() *fakenode.Node {
 	node.AddBroker(nodeB, "b")
 	node.AddBroker(nodeC, "c")
 	node.At("t", 0).SetStatus(func(s *partition.Status) {
-		s.InSync = []seglog.ReplicaID{metadata.ReplicaID(fakenode.ID, 1), metadata.ReplicaID(nodeB, 1), metadata.ReplicaID(nodeC, 1)}
+		s.InSync = []raftid.Replica{metadata.ReplicaID(fakenode.ID, 1), metadata.ReplicaID(nodeB, 1), metadata.ReplicaID(nodeC, 1)}
 		s.Current = 0b111
 	})
 	return node

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"sort"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -260,7 +261,7 @@ func decodeManifestFile(path string, id seglog.Identity, b []byte) (Manifest, er
 		return Manifest{}, corruptf(path, 0, "checksum mismatch")
 	case be.Uint16(b[8:]) != manifestVersion:
 		return Manifest{}, &seglog.FormatError{File: path, Position: 8, Detail: fmt.Sprintf("manifest version %d", be.Uint16(b[8:]))}
-	case [16]byte(b[10:]) != id.Cluster || seglog.GroupID(be.Uint64(b[26:])) != id.Group:
+	case [16]byte(b[10:]) != id.Cluster || raftid.Group(be.Uint64(b[26:])) != id.Group:
 		return Manifest{}, corruptf(path, 10, "belongs to cluster %x group %d", b[10:26], be.Uint64(b[26:]))
 	}
 	m, err := DecodeManifest(path, b[manifestHeaderSize:end])

@@ -5,7 +5,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // The commit of a membership entry is recorded before any response, and at a start all membership
@@ -16,7 +16,7 @@ import (
 
 // LastMembershipEntry returns the index of the last membership entry that followed LoadedSnapshot
 // when the log was opened, or 0.
-func (l *Log) LastMembershipEntry() seglog.Index {
+func (l *Log) LastMembershipEntry() raftid.Index {
 	if len(l.membershipEntries) == 0 {
 		return 0
 	}
@@ -26,7 +26,7 @@ func (l *Log) LastMembershipEntry() seglog.Index {
 // initialCommit returns the commit index that Raft starts with. A leader proposes a membership
 // entry only after it has applied the previous one, so all but the last are committed, even if a
 // crash came before their record.
-func (l *Log) initialCommit(recorded seglog.Index) seglog.Index {
+func (l *Log) initialCommit(recorded raftid.Index) raftid.Index {
 	commit := max(l.snap.Index, recorded)
 	if n := len(l.membershipEntries); n > 1 {
 		commit = max(commit, l.membershipEntries[n-2])
@@ -35,19 +35,19 @@ func (l *Log) initialCommit(recorded seglog.Index) seglog.Index {
 }
 
 // CommitAtOpen returns the commit index that Raft starts with.
-func (l *Log) CommitAtOpen() seglog.Index { return seglog.Index(l.hard.GetCommit()) }
+func (l *Log) CommitAtOpen() raftid.Index { return raftid.Index(l.hard.GetCommit()) }
 
 // commitTracker tracks the membership entries whose commit a Writer has yet to record.
 type commitTracker struct {
-	unrecorded []seglog.Index // ascending
-	commit     seglog.Index   // the newest in any storage message
+	unrecorded []raftid.Index // ascending
+	commit     raftid.Index   // the newest in any storage message
 }
 
 func newCommitTracker(l *Log) commitTracker {
 	r := commitTracker{commit: l.CommitAtOpen()}
 	if len(l.membershipEntries) > 0 {
 		recorded, _ := l.cfg.State.Group(l.group)
-		isRecorded := func(i seglog.Index) bool { return i <= recorded.Commit }
+		isRecorded := func(i raftid.Index) bool { return i <= recorded.Commit }
 		r.unrecorded = slices.DeleteFunc(slices.Clone(l.membershipEntries), isRecorded)
 	}
 	return r
@@ -55,15 +55,15 @@ func newCommitTracker(l *Log) commitTracker {
 
 // observe must be called with each storage message, in order.
 func (r *commitTracker) observe(m *pb.Message) {
-	r.commit = max(r.commit, seglog.Index(m.GetCommit()))
+	r.commit = max(r.commit, raftid.Index(m.GetCommit()))
 	if m.GetSnapshot() != nil {
 		r.unrecorded = nil
 	}
 
 	for i, e := range m.GetEntries() {
-		index := seglog.Index(e.GetIndex())
+		index := raftid.Index(e.GetIndex())
 		if i == 0 { // it may truncate the log
-			r.unrecorded = slices.DeleteFunc(r.unrecorded, func(old seglog.Index) bool { return old >= index })
+			r.unrecorded = slices.DeleteFunc(r.unrecorded, func(old raftid.Index) bool { return old >= index })
 		}
 		if e.GetType() != pb.EntryNormal {
 			r.unrecorded = append(r.unrecorded, index)

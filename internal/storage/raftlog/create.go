@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -277,6 +278,6 @@ func createUnsynced(cfg Config) (*Log, error) {
 		applied: snap.Index, ringBase: snap.Index, logStart: snap.LogStart,
 		hard: &pb.HardState{Term: new(uint64(snap.Term)), Vote: new(uint64(0)), Commit: new(uint64(snap.Index))},
 	}
-	l.snapshots.indexes = []seglog.Index{snap.Index}
+	l.snapshots.indexes = []raftid.Index{snap.Index}
 	return l, nil
 }

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
@@ -44,7 +45,7 @@ func (d *bulkDisk) BulkSync(dir string) func() error {
 
 const bulkGroups = maxSingleCreations + minBulkCreations
 
-func bulkConfig(fsys vfs.FS, state *statefile.File, g seglog.GroupID) Config {
+func bulkConfig(fsys vfs.FS, state *statefile.File, g raftid.Group) Config {
 	return Config{
 		FS: fsys, Dir: fmt.Sprint("data/groups/", g), State: state,
 		Identity:        seglog.Identity{Group: g, Replica: 1<<32 | 1},
@@ -67,7 +68,7 @@ func createMany(t *testing.T, d *bulkDisk) (logs [bulkGroups]*Log) {
 	for g := range logs {
 		all.Go(func() {
 			var err error
-			if logs[g], err = d.creator.Create(bulkConfig(d, state, seglog.GroupID(g+1))); err != nil {
+			if logs[g], err = d.creator.Create(bulkConfig(d, state, raftid.Group(g+1))); err != nil {
 				t.Error(err)
 			}
 		})
@@ -84,7 +85,7 @@ func reopenAll(t *testing.T, fsys *memfs.FS) (recorded int) {
 	t.Helper()
 	state, _, err := statefile.Open(fsys, "data", [16]byte{2})
 	must(t, err)
-	for g := range seglog.GroupID(bulkGroups) {
+	for g := range raftid.Group(bulkGroups) {
 		cfg := bulkConfig(fsys, state, g+1)
 		if state.HasReplica(g + 1) {
 			recorded++

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"sync"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -44,7 +44,7 @@ func deleteGroups(ctx context.Context, groups []Config, errs []error) error {
 		return nil
 	}
 	state := groups[0].State
-	var undeleted []seglog.GroupID
+	var undeleted []raftid.Group
 	for _, cfg := range groups {
 		if g := cfg.Identity.Group; state.Undeleted(g) {
 			undeleted = append(undeleted, g)
@@ -135,7 +135,7 @@ func SetAside(cfg Config, dir string) error {
 func setAside(cfg Config, dir string) error {
 	g, state := cfg.Identity.Group, cfg.State
 	keep := state.Undeleted(g)
-	var groups []seglog.GroupID
+	var groups []raftid.Group
 	if keep {
 		groups = append(groups, g)
 	}

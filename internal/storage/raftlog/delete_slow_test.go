@@ -5,7 +5,7 @@ package raftlog
 import (
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // The state file and its table do not grow with the number of groups that were ever deleted.
@@ -14,7 +14,7 @@ func TestReleasedTombstonesDoNotAccumulate(t *testing.T) {
 	must(t, mem.MkdirAll("groups"))
 	state := createState(t, mem)
 	const groups = 20_000
-	for g := seglog.GroupID(1); g <= groups; g++ {
+	for g := raftid.Group(1); g <= groups; g++ {
 		must(t, state.CreateReplica(g, logReplica, 1))
 		cfg := logConfig(mem, state, g)
 		cfg.Dir = "groups/none"

@@ -14,6 +14,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
@@ -23,7 +24,7 @@ import (
 )
 
 // diskWithGroups returns a disk with the closed groups 0 to last.
-func diskWithGroups(t *testing.T, last seglog.GroupID) *memfs.FS {
+func diskWithGroups(t *testing.T, last raftid.Group) *memfs.FS {
 	t.Helper()
 	mem := newStateFS(t)
 	state := createState(t, mem)
@@ -35,7 +36,7 @@ func diskWithGroups(t *testing.T, last seglog.GroupID) *memfs.FS {
 }
 
 // configsUpTo returns the configurations of groups 1 to last.
-func configsUpTo(disk vfs.FS, state *statefile.File, last seglog.GroupID) (configs []Config) {
+func configsUpTo(disk vfs.FS, state *statefile.File, last raftid.Group) (configs []Config) {
 	for g := range last {
 		configs = append(configs, logConfig(disk, state, g+1))
 	}
@@ -74,10 +75,10 @@ func TestDeleteGroupsReportsEachGroup(t *testing.T) {
 		if !errors.Is(errs[i], want) {
 			t.Errorf("group %d: error %v, want %v", i+1, errs[i], want)
 		}
-		state.ReleaseTombstone(seglog.GroupID(i + 1))
+		state.ReleaseTombstone(raftid.Group(i + 1))
 	}
 	forceRewrite(t, disk, state)
-	if got := deleting(state); !slices.Equal(got, []seglog.GroupID{2, 4}) || len(state.Groups()) != 3 {
+	if got := deleting(state); !slices.Equal(got, []raftid.Group{2, 4}) || len(state.Groups()) != 3 {
 		t.Errorf("deleting %v of groups %v, want 2 and 4 of 0, 2 and 4", got, state.Groups())
 	}
 }
@@ -132,7 +133,7 @@ func TestDeleteGroupsAndDropTombstonesEveryCrash(t *testing.T) {
 	_, err := state.SetCommit(0, commit)
 	must(t, err)
 	must(t, errors.Join(DeleteGroups(t.Context(), configsUpTo(disk, state, last))...))
-	for g := range seglog.GroupID(last + 1) {
+	for g := range raftid.Group(last + 1) {
 		state.ReleaseTombstone(g) // group 0 is live and stays
 	}
 	forceRewrite(t, mem, state)
@@ -143,7 +144,7 @@ func TestDeleteGroupsAndDropTombstonesEveryCrash(t *testing.T) {
 	for _, check := range checks {
 		check()
 	}
-	if got := state.Groups(); !dropped || !slices.Equal(got, []seglog.GroupID{0}) {
+	if got := state.Groups(); !dropped || !slices.Equal(got, []raftid.Group{0}) {
 		t.Errorf("groups = %v, dropped on disk = %t; want only group 0", got, dropped)
 	}
 }

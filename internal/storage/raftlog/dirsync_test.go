@@ -8,8 +8,8 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -41,7 +41,7 @@ func killBefore(mem *memfs.FS, kind errfs.Kind, n int, run func(i errfs.Injector
 }
 
 // crashEach calls DropBefore and checks a machine crash before each operation.
-func crashEach(t *testing.T, c groupScript, disk *memfs.FS, first seglog.Index) {
+func crashEach(t *testing.T, c groupScript, disk *memfs.FS, first raftid.Index) {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(1, 1))
 	failed := 0

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -111,7 +112,7 @@ func CheckEntry(e *pb.Entry, previous uint64) error {
 }
 
 // fromLog converts a stored entry to a Raft entry. A batch aliases entry.Data; a command is copied.
-func fromLog(index seglog.Index, entry seglog.Entry) *pb.Entry {
+func fromLog(index raftid.Index, entry seglog.Entry) *pb.Entry {
 	e := &pb.Entry{
 		Type:  pb.EntryNormal.Enum(),
 		Index: new(uint64(index)),

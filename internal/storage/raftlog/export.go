@@ -8,6 +8,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -53,7 +54,7 @@ func ReadExported(r io.Reader) (seglog.Entry, error) {
 
 // Export returns the encoded entry from, and about 1 MiB of those after it up to last, all from one
 // segment. The errors are those of seglog.Log.Entries.
-func (l *Log) Export(from, last seglog.Index) ([]byte, error) {
+func (l *Log) Export(from, last raftid.Index) ([]byte, error) {
 	entries, err := l.segments.Entries(from, last+1, math.MaxInt64)
 	size := 0
 	for _, e := range entries {
@@ -68,7 +69,7 @@ func (l *Log) Export(from, last seglog.Index) ([]byte, error) {
 
 // ExportSnapshot returns the encoded snapshot of the segment that starts at first. It fails like
 // snapshot.Read.
-func (l *Log) ExportSnapshot(first seglog.Index) ([]byte, error) {
+func (l *Log) ExportSnapshot(first raftid.Index) ([]byte, error) {
 	snap, err := readGroupSnapshot(l.cfg, first-1)
 	if err != nil {
 		return nil, err
@@ -78,7 +79,7 @@ func (l *Log) ExportSnapshot(first seglog.Index) ([]byte, error) {
 
 // ExportStart returns the first index of the newest segment from which a copy of the log up to
 // entry last has a snapshot and all records from offset from on, or 0 if there is none.
-func (l *Log) ExportStart(from batch.Offset, last seglog.Index) seglog.Index {
+func (l *Log) ExportStart(from batch.Offset, last raftid.Index) raftid.Index {
 	for _, s := range slices.Backward(l.segments.Segments()) {
 		if s.FirstOffset <= from && s.First <= last+1 && l.HasSnapshot(s.First) {
 			return s.First

@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
@@ -144,13 +145,13 @@ func (w *Writer) respond() {
 }
 
 // rolled returns the first indexes of the existing segments that were started since the last call.
-func (w *Writer) rolled() []seglog.Index {
+func (w *Writer) rolled() []raftid.Index {
 	newest := w.log.segments.End().Segment
 	if newest == w.segment {
 		return nil
 	}
 
-	var started []seglog.Index
+	var started []raftid.Index
 	for _, s := range w.log.segments.Segments() {
 		if s.First > w.segment {
 			started = append(started, s.First)

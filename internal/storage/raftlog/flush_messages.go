@@ -6,7 +6,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
@@ -30,7 +30,7 @@ func (w *Writer) takePending(n int) {
 // install or, if neither is set, a roll.
 type change struct {
 	after        int                // number of the flush's entries to append first
-	truncateFrom seglog.Index       // first entry to remove, or 0
+	truncateFrom raftid.Index       // first entry to remove, or 0
 	snap         *snapshot.Snapshot // snapshot that replaces the whole log, or nil
 }
 
@@ -64,9 +64,9 @@ func (w *Writer) unpackMessages() {
 
 // unpackEntries collects the entries of one message. next is the log's next index before them, and
 // the result is the next index after them.
-func (w *Writer) unpackEntries(entries []*pb.Entry, next seglog.Index) seglog.Index {
+func (w *Writer) unpackEntries(entries []*pb.Entry, next raftid.Index) raftid.Index {
 	for i, e := range entries {
-		index := seglog.Index(e.GetIndex())
+		index := raftid.Index(e.GetIndex())
 
 		// Raft has no message for a truncation. It sends entries that overlap the log.
 		if i == 0 && index < next {
@@ -100,16 +100,16 @@ func (w *Writer) decodeSnapshot(s *pb.Snapshot) snapshot.Snapshot {
 //
 // The check reads the messages themselves, so that it does not depend on unpackMessages. A dropped
 // message would not only lack its own response: Raft acknowledges its entries with any later one.
-func (w *Writer) checkWritten(last seglog.Index) {
+func (w *Writer) checkWritten(last raftid.Index) {
 	var entries, responses int
 	want := last
 	for _, m := range w.flushing {
 		entries += len(m.GetEntries())
 		responses += len(m.GetResponses())
 		if n := len(m.GetEntries()); n > 0 {
-			want = seglog.Index(m.GetEntries()[n-1].GetIndex())
+			want = raftid.Index(m.GetEntries()[n-1].GetIndex())
 		} else if s := m.GetSnapshot(); s != nil {
-			want = seglog.Index(s.GetMetadata().GetIndex())
+			want = raftid.Index(s.GetMetadata().GetIndex())
 		}
 	}
 

@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -22,7 +23,7 @@ import (
 func TestRecoveryPointNeverExceedsDurableLog(t *testing.T) {
 	mem := newStateFS(t)
 	var f *Flushers
-	acked := seglog.Index(1)
+	acked := raftid.Index(1)
 	checks := 0
 	crashCheck := func(op errfs.Op) {
 		if f == nil || !strings.Contains(op.Path, "groups") {
@@ -57,10 +58,10 @@ func TestRecoveryPointNeverExceedsDurableLog(t *testing.T) {
 	must(t, err)
 	defer l.Close()
 
-	f = &Flushers{state: state, recorder: recorder{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
+	f = &Flushers{state: state, recorder: recorder{state: state, pending: map[raftid.Group]seglog.RecoveryPoint{}}}
 	w := f.NewWriter(l, sink{func(responses []*pb.Message) {
 		if n := len(responses); n > 0 {
-			acked = seglog.Index(responses[n-1].GetIndex())
+			acked = raftid.Index(responses[n-1].GetIndex())
 		}
 	}, func(err error) { t.Error(err) }})
 	must(t, w.flushNow([]*pb.Message{storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil))}))

@@ -16,6 +16,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -30,7 +31,7 @@ type sink struct {
 	failed  func(error)
 }
 
-func (s sink) Flushed(responses []*pb.Message, _ []seglog.Index) { s.flushed(responses) }
+func (s sink) Flushed(responses []*pb.Message, _ []raftid.Index) { s.flushed(responses) }
 
 func (s sink) Failed(err error) { s.failed(err) }
 
@@ -64,7 +65,7 @@ func TestRecoveryPointIsWrittenLazily(t *testing.T) {
 		f := NewFlushers(1, state, fatalIn(t))
 		defer f.Close()
 		w := f.NewWriter(l, sink{func([]*pb.Message) {}, func(err error) { t.Error(err) }})
-		point := func(want seglog.Index) {
+		point := func(want raftid.Index) {
 			t.Helper()
 			synctest.Wait()
 			if s, _ := state.Group(1); s.RecoveryPoint.Index != want {
@@ -459,7 +460,7 @@ func TestRestartReplaysFromNewestSnapshot(t *testing.T) {
 		Members: snapshot.Members{Voters: []uint64{uint64(logReplica)}}, Body: []byte("later"),
 	}))
 	must(t, l.Close())
-	for _, commit := range []seglog.Index{3, 4} {
+	for _, commit := range []raftid.Index{3, 4} {
 		_, err := state.SetCommit(1, commit-1) // the first value is before the snapshot
 		must(t, err)
 		_, err = state.SetCommit(1, commit)

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
@@ -96,7 +96,7 @@ func TestInstallRacesWithBackgroundSnapshots(t *testing.T) {
 		c.log.Restored(installed)
 		background.Wait()
 		first, err := c.log.FirstIndex()
-		if must(t, err); seglog.Index(first) != installed.Index+1 || c.log.Segments().FirstIndex() != installed.Index+1 {
+		if must(t, err); raftid.Index(first) != installed.Index+1 || c.log.Segments().FirstIndex() != installed.Index+1 {
 			t.Fatalf("FirstIndex = %d, of the segments %d; want the index after the snapshot", first, c.log.Segments().FirstIndex())
 		}
 		c.possible = []possible{{c.now, c.now.last()}}

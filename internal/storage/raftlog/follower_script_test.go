@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -21,13 +22,13 @@ import (
 // branch is a Raft log at one moment. states[i] is the state after entry first+i, and the first one
 // is a snapshot.
 type branch struct {
-	first  seglog.Index
+	first  raftid.Index
 	states []modelState
 }
 
-func (b branch) last() seglog.Index               { return b.first + seglog.Index(len(b.states)) - 1 }
-func (b branch) at(index seglog.Index) modelState { return b.states[index-b.first] }
-func (b branch) before(from seglog.Index) branch  { return branch{b.first, b.states[:from-b.first]} }
+func (b branch) last() raftid.Index               { return b.first + raftid.Index(len(b.states)) - 1 }
+func (b branch) at(index raftid.Index) modelState { return b.states[index-b.first] }
+func (b branch) before(from raftid.Index) branch  { return branch{b.first, b.states[:from-b.first]} }
 
 // with returns a copy of the branch with one more entry.
 func (b branch) with(e *pb.Entry) branch {
@@ -38,7 +39,7 @@ func (b branch) with(e *pb.Entry) branch {
 // possible is a log that a crash may leave: a prefix of a branch that reaches at least low.
 type possible struct {
 	branch
-	low seglog.Index
+	low raftid.Index
 }
 
 // followerScript randomly drives one of three replicas as it follows changing leaders, and tracks
@@ -55,10 +56,10 @@ type followerScript struct {
 	now         branch     // including everything submitted
 	possible    []possible // what a crash may leave now
 	term        uint64
-	applied     seglog.Index
+	applied     raftid.Index
 	overwritten branch // the branch before the last truncation
-	dropped     seglog.Index
-	rolled      []seglog.Index // reported by Flushed; they need a snapshot
+	dropped     raftid.Index
+	rolled      []raftid.Index // reported by Flushed; they need a snapshot
 	responses   []*pb.Message
 	expected    []uint64 // indexes of the expected responses, in order
 	// lastIsResponseOnly reports that the newest queued message does not change the log.
@@ -88,7 +89,7 @@ func newFollowerScript(t testing.TB, seed uint64, mem *memfs.FS, fsys vfs.FS) *f
 	return c
 }
 
-func (c *followerScript) snap(b branch, index seglog.Index) snapshot.Snapshot {
+func (c *followerScript) snap(b branch, index raftid.Index) snapshot.Snapshot {
 	s := b.at(index)
 	return snapshot.Snapshot{
 		Cluster: c.cfg.Identity.Cluster, Group: 1, Index: index, Term: batch.Term(s.term),
@@ -134,7 +135,7 @@ func (c *followerScript) close() error {
 	return errors.Join(c.failed, c.log.Close(), c.cfg.State.Close())
 }
 
-func (c *followerScript) Flushed(responses []*pb.Message, rolled []seglog.Index) {
+func (c *followerScript) Flushed(responses []*pb.Message, rolled []raftid.Index) {
 	c.rolled = append(c.rolled, rolled...)
 	c.responses = append(c.responses, responses...)
 }
@@ -185,7 +186,7 @@ func (c *followerScript) write() error {
 			applied, low, from = snap.Index, snap.Index, snap.Index+1
 			c.possible = append(c.possible, possible{c.now, low})
 		case kind < 5 && c.now.last() > applied:
-			from = applied + 1 + seglog.Index(c.rng.IntN(int(c.now.last()-applied)))
+			from = applied + 1 + raftid.Index(c.rng.IntN(int(c.now.last()-applied)))
 		}
 		entries := c.entries(from)
 		if low = min(low, from-1); len(entries) > 0 {
@@ -205,7 +206,7 @@ func (c *followerScript) write() error {
 		c.log.Restored(b)
 		c.applied = b.Index
 		first, err := c.log.FirstIndex()
-		if got := c.log.LoadedSnapshot(); err != nil || seglog.Index(first) <= b.Index || got.Index != b.Index || c.log.Segments().FirstIndex() <= b.Index {
+		if got := c.log.LoadedSnapshot(); err != nil || raftid.Index(first) <= b.Index || got.Index != b.Index || c.log.Segments().FirstIndex() <= b.Index {
 			return fmt.Errorf("restored at %d: FirstIndex = %d, %w", b.Index, first, err)
 		}
 	}
@@ -243,7 +244,7 @@ func (c *followerScript) checkResponses() error {
 
 // snapshot returns a snapshot beyond the applied index, from a log that this replica does not know,
 // and makes it the expected log.
-func (c *followerScript) snapshot(applied seglog.Index) snapshot.Snapshot {
+func (c *followerScript) snapshot(applied raftid.Index) snapshot.Snapshot {
 	c.installs++
 	leader := c.now.before(applied + 1)
 	for range c.rng.IntN(8) + 1 {
@@ -259,7 +260,7 @@ func (c *followerScript) snapshot(applied seglog.Index) snapshot.Snapshot {
 
 // entries returns the entries of one message that starts at from, and makes them the end of the
 // expected log.
-func (c *followerScript) entries(from seglog.Index) []*pb.Entry {
+func (c *followerScript) entries(from raftid.Index) []*pb.Entry {
 	kept := c.now.before(from)
 	var entries []*pb.Entry
 	if from <= c.now.last() {
@@ -306,7 +307,7 @@ func (c *followerScript) entry(b branch) *pb.Entry {
 
 // apply applies more entries and writes the snapshots of the segments that it passes.
 func (c *followerScript) apply() error {
-	to := c.applied + seglog.Index(c.rng.IntN(int(c.now.last()-c.applied)+1))
+	to := c.applied + raftid.Index(c.rng.IntN(int(c.now.last()-c.applied)+1))
 	c.applied = to
 	c.log.Applied(to)
 	for _, first := range slices.Clone(c.rolled) {
@@ -324,7 +325,7 @@ func (c *followerScript) apply() error {
 			c.onFull()
 		}
 	}
-	c.rolled = slices.DeleteFunc(c.rolled, func(first seglog.Index) bool { return first-1 <= to })
+	c.rolled = slices.DeleteFunc(c.rolled, func(first raftid.Index) bool { return first-1 <= to })
 	return nil
 }
 

@@ -13,6 +13,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -116,11 +117,11 @@ func (e *events) count() int {
 type collector struct {
 	mu     sync.Mutex
 	acked  []uint64
-	rolled []seglog.Index
+	rolled []raftid.Index
 	failed error
 }
 
-func (c *collector) Flushed(responses []*pb.Message, rolled []seglog.Index) {
+func (c *collector) Flushed(responses []*pb.Message, rolled []raftid.Index) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.rolled = append(c.rolled, rolled...)
@@ -150,7 +151,7 @@ func TestParkedGroupsResumeWhenSpaceIsFreed(t *testing.T) {
 		state := createState(t, mem)
 		const groups = 5
 		var logs []*Log
-		for g := range seglog.GroupID(groups) {
+		for g := range raftid.Group(groups) {
 			logs = append(logs, newLog(t, mem, state, g))
 		}
 		e := &events{t: t}
@@ -314,16 +315,16 @@ func TestRollsKeepOrderWithEntries(t *testing.T) {
 		}
 		w.Roll() // on its own
 		synctest.Wait()
-		if !slices.Equal(s.rolled, []seglog.Index{3, 5, 6}) {
+		if !slices.Equal(s.rolled, []raftid.Index{3, 5, 6}) {
 			t.Fatalf("%v", s)
 		}
 		w.Roll()
 		w.Close()
-		var firsts []seglog.Index
+		var firsts []raftid.Index
 		for _, info := range l.Segments().Segments() {
 			firsts = append(firsts, info.First)
 		}
-		if !slices.Equal(firsts, []seglog.Index{2, 3, 5, 6}) || len(s.rolled) != 3 {
+		if !slices.Equal(firsts, []raftid.Index{2, 3, 5, 6}) || len(s.rolled) != 3 {
 			t.Fatalf("segments = %v, sink = %v; want [2 3 5 6] and three rolls", firsts, s)
 		}
 		f.Close()
@@ -349,7 +350,7 @@ func TestRollIsReportedAfterFullDisk(t *testing.T) {
 		l, _, err := OpenGroup(cfg)
 		must(t, err)
 		armed = true
-		f := &Flushers{state: state, recorder: recorder{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
+		f := &Flushers{state: state, recorder: recorder{state: state, pending: map[raftid.Group]seglog.RecoveryPoint{}}}
 		s := &collector{}
 		w := f.NewWriter(l, s)
 		w.flushing = []*pb.Message{

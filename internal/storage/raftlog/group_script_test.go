@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -43,12 +44,12 @@ type groupScript struct {
 
 	states      []modelState // [i] is the state after entry 1+i, acknowledged or not
 	term        uint64       // the newest term
-	acked       seglog.Index // the last acknowledged entry
-	first       seglog.Index // upper bound on FirstIndex: DropBefore was called with it
-	dropped     seglog.Index // lower bound on FirstIndex: DropBefore has returned
-	applied     seglog.Index // applied index when the last drop was decided
-	snapshotted []seglog.Index
-	rolled      []seglog.Index // reported by Flushed since the log was opened
+	acked       raftid.Index // the last acknowledged entry
+	first       raftid.Index // upper bound on FirstIndex: DropBefore was called with it
+	dropped     raftid.Index // lower bound on FirstIndex: DropBefore has returned
+	applied     raftid.Index // applied index when the last drop was decided
+	snapshotted []raftid.Index
+	rolled      []raftid.Index // reported by Flushed since the log was opened
 	full        int            // number of calls that hit a full disk
 	onFull      func()
 	failed      error // the fatal error
@@ -72,7 +73,7 @@ func newGroupScript(t testing.TB, seed uint64, mem *memfs.FS, fs vfs.FS) *groupS
 }
 
 // snap returns the snapshot at index.
-func (c *groupScript) snap(index seglog.Index) snapshot.Snapshot {
+func (c *groupScript) snap(index raftid.Index) snapshot.Snapshot {
 	s := c.states[index-1]
 	return snapshot.Snapshot{
 		Cluster: c.cfg.Identity.Cluster, Group: 1, Index: index, Term: batch.Term(s.term),
@@ -80,7 +81,7 @@ func (c *groupScript) snap(index seglog.Index) snapshot.Snapshot {
 	}
 }
 
-func (c *groupScript) last() seglog.Index { return seglog.Index(len(c.states)) }
+func (c *groupScript) last() raftid.Index { return raftid.Index(len(c.states)) }
 
 // after returns the state after e.
 func (s modelState) after(e *pb.Entry) modelState {
@@ -115,7 +116,7 @@ func (c *groupScript) open(boot [16]byte) error {
 		return errors.Join(err, log.Close(), state.Close())
 	}
 	c.cfg, c.log, c.rolled = cfg, log, nil
-	c.flush = &Flushers{state: state, recorder: recorder{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
+	c.flush = &Flushers{state: state, recorder: recorder{state: state, pending: map[raftid.Group]seglog.RecoveryPoint{}}}
 	if c.wal {
 		c.flush = NewFlushers(0, state, Events{Fatal: c.Failed, Full: func(error) {
 			c.full++
@@ -128,10 +129,10 @@ func (c *groupScript) open(boot [16]byte) error {
 	return nil
 }
 
-func (c *groupScript) Flushed(responses []*pb.Message, rolled []seglog.Index) {
+func (c *groupScript) Flushed(responses []*pb.Message, rolled []raftid.Index) {
 	c.rolled = append(c.rolled, rolled...)
 	for _, m := range responses {
-		c.acked = max(c.acked, seglog.Index(m.GetIndex()))
+		c.acked = max(c.acked, raftid.Index(m.GetIndex()))
 	}
 }
 
@@ -294,7 +295,7 @@ func (c *groupScript) truncate(boot [16]byte) error {
 	if newest >= c.last() {
 		return nil
 	}
-	from := newest + 1 + seglog.Index(c.rng.IntN(int(c.last()-newest)))
+	from := newest + 1 + raftid.Index(c.rng.IntN(int(c.last()-newest)))
 	c.acked = min(c.acked, from-1)
 	if err := c.repeat(func() error { return c.log.truncateNow(from) }); err != nil {
 		return err
@@ -322,7 +323,7 @@ func (c *groupScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) {
 	last := c.checkLog(t, l)
 	first, _ := l.FirstIndex()
 	// During a drop, the first remaining segment may have no snapshot.
-	if oldest := l.Segments().FirstIndex(); first > uint64(c.first) || oldest < c.dropped || seglog.Index(first) < oldest {
+	if oldest := l.Segments().FirstIndex(); first > uint64(c.first) || oldest < c.dropped || raftid.Index(first) < oldest {
 		t.Fatalf("first index %d, segments from %d, dropped %d to %d", first, l.Segments().FirstIndex(), c.dropped, c.first)
 	}
 	for _, s := range l.Segments().Segments() {
@@ -333,7 +334,7 @@ func (c *groupScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) {
 	for _, first := range l.MissingSnapshots() {
 		must(t, l.AddSnapshot(c.snap(first-1)))
 	}
-	f := &Flushers{state: state, recorder: recorder{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
+	f := &Flushers{state: state, recorder: recorder{state: state, pending: map[raftid.Group]seglog.RecoveryPoint{}}}
 	hard, _, err := l.InitialState()
 	must(t, err)
 	term := hard.GetTerm() + 1
@@ -344,7 +345,7 @@ func (c *groupScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) {
 	l, _, err = OpenGroup(cfg)
 	must(t, err)
 	// the segment of next
-	want := slices.DeleteFunc(l.MissingSnapshots(), func(first seglog.Index) bool { return first == last+1 })
+	want := slices.DeleteFunc(l.MissingSnapshots(), func(first raftid.Index) bool { return first == last+1 })
 	if len(want) > 0 || l.Segments().LastIndex() != last+1 {
 		t.Fatalf("after reopening: missing snapshots %v, last index %d", want, l.Segments().LastIndex())
 	}
@@ -353,7 +354,7 @@ func (c *groupScript) checkDisk(t testing.TB, disk *memfs.FS, boot [16]byte) {
 }
 
 // checkLog compares an open log with the model and returns its last index.
-func (c *groupScript) checkLog(t testing.TB, l *Log) seglog.Index {
+func (c *groupScript) checkLog(t testing.TB, l *Log) raftid.Index {
 	t.Helper()
 	last := l.Segments().LastIndex()
 	if last < c.acked || last > c.last() {
@@ -400,7 +401,7 @@ func (c *groupScript) String() string {
 // covered by a snapshot. A crash or error leaves an intent for the next OpenGroup, and the log must
 // not be used until then, except that the call may be retried after vfs.ErrDiskFull. The log must have
 // no Writer.
-func (l *Log) truncateNow(from seglog.Index) error {
+func (l *Log) truncateNow(from raftid.Index) error {
 	invariant.Check(from > l.applied, "truncation of group %d at applied index %d", l.group, from)
 	if l.truncateFrom == 0 && from > l.segments.LastIndex() {
 		return nil

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -88,7 +88,7 @@ func wantPanic(t *testing.T, name string, f func()) {
 	f()
 }
 
-func wantGroup(t testing.TB, s *statefile.File, g seglog.GroupID, want statefile.GroupState) {
+func wantGroup(t testing.TB, s *statefile.File, g raftid.Group, want statefile.GroupState) {
 	t.Helper()
 	if got, ok := s.Group(g); !ok || got != want {
 		t.Fatalf("group %d = %+v (known: %t), want %+v", g, got, ok, want)
@@ -196,14 +196,14 @@ func forceRewrite(t *testing.T, disk vfs.FS, s *statefile.File) {
 }
 
 // deleting returns the groups that have a delete intent, ascending.
-func deleting(s *statefile.File) []seglog.GroupID {
-	return slices.DeleteFunc(s.Groups(), func(g seglog.GroupID) bool {
+func deleting(s *statefile.File) []raftid.Group {
+	return slices.DeleteFunc(s.Groups(), func(g raftid.Group) bool {
 		intent, _ := s.Pending(g)
 		return intent.Kind != statefile.IntentDelete
 	})
 }
 
 // hasVoidRecord reports whether the state file voids any of a group's records in the current WAL.
-func hasVoidRecord(s *statefile.File, g seglog.GroupID) bool {
+func hasVoidRecord(s *statefile.File, g raftid.Group) bool {
 	return s.WALLayout().Valid() && s.Voids(g, s.WALLayout().Start)
 }

@@ -8,7 +8,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -153,7 +153,7 @@ func TestPromoteMissingSnapshotRemovesNothing(t *testing.T) {
 	p := newParkedInstall(t, 7, injectEachIf(func(errfs.Op) error { return nil }))
 	before, err := snapshot.List(p.mem, p.cfg.Dir)
 	must(t, err)
-	if err := promoteReceived(p.cfg, p.applied+seglog.Index(3)); err == nil {
+	if err := promoteReceived(p.cfg, p.applied+raftid.Index(3)); err == nil {
 		t.Fatal("promoteReceived succeeded without a snapshot")
 	}
 	after, err := snapshot.List(p.mem, p.cfg.Dir)

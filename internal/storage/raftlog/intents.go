@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -39,7 +40,7 @@ func (l *Log) resumeIntent() error {
 // truncateWithIntent durably removes the entries from index from on and moves the recovery point to
 // the new end. The caller owns the log's writes and has canceled any scheduled recovery point. A
 // crash leaves a pending intent. After vfs.ErrDiskFull, repeat the call before any other write.
-func (l *Log) truncateWithIntent(from seglog.Index) error {
+func (l *Log) truncateWithIntent(from raftid.Index) error {
 	state, _ := l.cfg.State.Group(l.group)
 	newest := l.snapshots.newest()
 	invariant.Check(from > newest && from > state.Commit,
@@ -54,7 +55,7 @@ func (l *Log) truncateWithIntent(from seglog.Index) error {
 }
 
 // executeTruncate executes the intent to remove the entries from index from on.
-func (l *Log) executeTruncate(from seglog.Index) error {
+func (l *Log) executeTruncate(from raftid.Index) error {
 	var err error
 	if l.segments.LastIndex() >= from {
 		err = l.segments.TruncateSuffix(from)
@@ -85,7 +86,7 @@ func (l *Log) finishTruncate() error {
 // not take it for a snapshot of the old log.
 const receivedSuffix = ".arrived"
 
-func receivedPath(dir string, index seglog.Index) string {
+func receivedPath(dir string, index raftid.Index) string {
 	return snapshot.Path(dir, index) + receivedSuffix
 }
 
@@ -147,7 +148,7 @@ func (l *Log) install(b snapshot.Snapshot) error {
 
 // executeInstall executes the install intent for the snapshot at index. It is idempotent, and
 // removes nothing unless the snapshot is valid.
-func executeInstall(cfg Config, index seglog.Index) error {
+func executeInstall(cfg Config, index raftid.Index) error {
 	snap, err := readReceived(cfg, index)
 	if err != nil {
 		return err
@@ -175,7 +176,7 @@ func executeInstall(cfg Config, index seglog.Index) error {
 }
 
 // readReceived reads the snapshot of a started install, under its temporary or its final name.
-func readReceived(cfg Config, index seglog.Index) (snapshot.Snapshot, error) {
+func readReceived(cfg Config, index raftid.Index) (snapshot.Snapshot, error) {
 	snap, err := decodeReceived(cfg, index)
 	if errors.Is(err, fs.ErrNotExist) {
 		snap, err = readGroupSnapshot(cfg, index)
@@ -187,7 +188,7 @@ func readReceived(cfg Config, index seglog.Index) (snapshot.Snapshot, error) {
 	return snap, err
 }
 
-func decodeReceived(cfg Config, index seglog.Index) (snapshot.Snapshot, error) {
+func decodeReceived(cfg Config, index raftid.Index) (snapshot.Snapshot, error) {
 	path := receivedPath(cfg.Dir, index)
 	file, err := cfg.FS.Open(path)
 	if err != nil {
@@ -203,7 +204,7 @@ func decodeReceived(cfg Config, index seglog.Index) (snapshot.Snapshot, error) {
 
 // promoteReceived durably gives the received snapshot its final name and removes all other
 // snapshots, newest first. It removes nothing if the snapshot is missing under both names.
-func promoteReceived(cfg Config, index seglog.Index) error {
+func promoteReceived(cfg Config, index raftid.Index) error {
 	err := cfg.FS.Rename(receivedPath(cfg.Dir, index), snapshot.Path(cfg.Dir, index))
 	if errors.Is(err, fs.ErrNotExist) { // it should already have its final name
 		_, err = readGroupSnapshot(cfg, index)

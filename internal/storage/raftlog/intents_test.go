@@ -12,6 +12,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
@@ -72,7 +73,7 @@ func TestDeleteSurvivesEveryCrash(t *testing.T) {
 			must(t, err)
 			c.checkLog(t, l)
 			must(t, l.Close())
-		case !slices.Equal(pending, []seglog.GroupID{1}):
+		case !slices.Equal(pending, []raftid.Group{1}):
 			t.Fatalf("before %v: pending deletions = %v, want [1]", op, pending)
 		default:
 			seen["unfinished"] = true
@@ -196,7 +197,7 @@ func TestTruncationIsFinishedAtOpen(t *testing.T) {
 		mem := newStateFS(t)
 		c := builtGroup(t, mem, mem, 2)
 		must(t, c.flush.recorder.write())
-		from := c.log.snap.Index + seglog.Index(kept) + 8
+		from := c.log.snap.Index + raftid.Index(kept) + 8
 		for c.last() < from+3 {
 			must(t, c.write())
 		}
@@ -254,7 +255,7 @@ func TestCreateGroupCanBeRetriedAfterFullDisk(t *testing.T) {
 			}
 			l, _, err := OpenGroup(cfg)
 			must(t, err)
-			f := &Flushers{state: state, recorder: recorder{state: state, pending: map[seglog.GroupID]seglog.RecoveryPoint{}}}
+			f := &Flushers{state: state, recorder: recorder{state: state, pending: map[raftid.Group]seglog.RecoveryPoint{}}}
 			s := &collector{}
 			must(t, f.NewWriter(l, s).flushNow([]*pb.Message{storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil))}))
 			must(t, l.Close())

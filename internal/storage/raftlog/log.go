@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -57,7 +58,7 @@ type Config struct {
 	// Pacer, if set, sizes the steps in which background work syncs its files.
 	Pacer *pacing.Pacer
 	// AlignedFrom is seglog.Config.AlignedFrom.
-	AlignedFrom seglog.Index
+	AlignedFrom raftid.Index
 	// SoftLimits is seglog.Config.SoftLimits.
 	SoftLimits bool
 	// Gate, if set, admits the writes of batches, their keys, received files and merged key runs.
@@ -88,22 +89,22 @@ func (c Config) replica() statefile.Replica {
 type Log struct {
 	cfg       Config
 	segments  *seglog.Log
-	group     seglog.GroupID
+	group     raftid.Group
 	snap      snapshot.Snapshot // see LoadedSnapshot
 	snapshots snapshotSet
 	prefix    *prefix.Store
 	downloads downloads
 	hard      *pb.HardState // as recorded when the log was opened
 	// membershipEntries are the indexes of those that followed snap when the log was opened.
-	membershipEntries []seglog.Index
+	membershipEntries []raftid.Index
 
 	// ring[i] is the stub of entry ringBase+1+i.
 	ring     []*pb.Entry
-	ringBase seglog.Index // the applied index, or that of a snapshot being installed
-	applied  seglog.Index
+	ringBase raftid.Index // the applied index, or that of a snapshot being installed
+	applied  raftid.Index
 	inReady  bool
 
-	truncateFrom seglog.Index // first entry of a pending truncation, or 0
+	truncateFrom raftid.Index // first entry of a pending truncation, or 0
 	// during open: the highest log start offset in the snapshot and entries
 	logStart batch.Offset
 
@@ -163,13 +164,13 @@ func (l *Log) entriesUpToSize(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	var entries []*pb.Entry
 	for size := uint64(0); lo < hi && (len(entries) == 0 || size < maxSize); {
 		budget := int64(min(maxSize-size, math.MaxInt64))
-		run, err := l.segments.Entries(seglog.Index(lo), seglog.Index(hi), budget)
+		run, err := l.segments.Entries(raftid.Index(lo), raftid.Index(hi), budget)
 		if err != nil {
 			return nil, l.readError("read entry", lo, err)
 		}
 
 		for _, entry := range run {
-			e := fromLog(seglog.Index(lo), entry)
+			e := fromLog(raftid.Index(lo), entry)
 			size += uint64(proto.Size(e))
 			if len(entries) > 0 && size > maxSize {
 				return entries, nil
@@ -201,7 +202,7 @@ func (l *Log) stubs(lo, hi, maxSize uint64) []*pb.Entry {
 
 // Term implements raft.Storage.
 func (l *Log) Term(i uint64) (uint64, error) {
-	switch index := seglog.Index(i); {
+	switch index := raftid.Index(i); {
 	case index < l.snapshots.oldest():
 		return 0, raft.ErrCompacted
 	case index > l.segments.LastIndex():
@@ -229,7 +230,7 @@ func (l *Log) Staged(entries []*pb.Entry) {
 		return
 	}
 
-	first := seglog.Index(entries[0].GetIndex())
+	first := raftid.Index(entries[0].GetIndex())
 	switch next := l.ringNext(); {
 	case first < next:
 		// A new leader's entries replace the end of the log.
@@ -244,18 +245,18 @@ func (l *Log) Staged(entries []*pb.Entry) {
 
 	for _, e := range entries {
 		next := l.ringNext()
-		invariant.Check(seglog.Index(e.GetIndex()) == next,
+		invariant.Check(raftid.Index(e.GetIndex()) == next,
 			"group %d stages entry %d, expected %d", l.group, e.GetIndex(), next)
 		l.ring = append(l.ring, stub(e))
 	}
 }
 
 // ringNext returns the index after the last entry in the ring.
-func (l *Log) ringNext() seglog.Index { return l.ringBase + seglog.Index(len(l.ring)) + 1 }
+func (l *Log) ringNext() raftid.Index { return l.ringBase + raftid.Index(len(l.ring)) + 1 }
 
 // truncateRing removes the entries from index from on, which must be above ringBase.
-func (l *Log) truncateRing(from seglog.Index) {
-	if left := from - 1 - l.ringBase; left < seglog.Index(len(l.ring)) {
+func (l *Log) truncateRing(from raftid.Index) {
+	if left := from - 1 - l.ringBase; left < raftid.Index(len(l.ring)) {
 		clear(l.ring[left:])
 		l.ring = l.ring[:left]
 	}
@@ -263,7 +264,7 @@ func (l *Log) truncateRing(from seglog.Index) {
 
 // beginRestore empties the ring for a snapshot at index, and stages the entries that follow it in
 // the same message.
-func (l *Log) beginRestore(index seglog.Index, entries []*pb.Entry) {
+func (l *Log) beginRestore(index raftid.Index, entries []*pb.Entry) {
 	invariant.Check(index > l.applied,
 		"group %d received a snapshot at entry %d, but %d is applied", l.group, index, l.applied)
 	l.ring = nil
@@ -282,7 +283,7 @@ func (l *Log) Restored(b snapshot.Snapshot) {
 }
 
 // Applied removes the entries up to and including index from the ring.
-func (l *Log) Applied(index seglog.Index) {
+func (l *Log) Applied(index raftid.Index) {
 	invariant.Check(index >= l.applied && index < l.ringNext(), "applied index is outside the ring")
 	l.applied = index
 	if index <= l.ringBase { // a later snapshot is being installed
@@ -315,18 +316,18 @@ func (l *Log) Doubt() statefile.Doubt {
 
 // AppliedIndex returns the index of the last applied entry. The log is durable and committed up to
 // it, so it is a valid argument of statefile.File.SetCommit.
-func (l *Log) AppliedIndex() seglog.Index { return l.applied }
+func (l *Log) AppliedIndex() raftid.Index { return l.applied }
 
 // The following reads are for other replicas. All of them are safe for concurrent use.
 
 // RetainedFrom returns the first entry that can be sent to another replica. A replica that needs an
 // earlier one must get Snapshot.
-func (l *Log) RetainedFrom() seglog.Index { return l.snapshots.oldest() + 1 }
+func (l *Log) RetainedFrom() raftid.Index { return l.snapshots.oldest() + 1 }
 
 // ReadEntries returns at least one of the stored entries in [lo, hi), and more as far as they are
 // in the same segment and fit into maxBytes. Unlike Entries it returns all that it reads. The error
 // is raft.ErrCompacted if the entries were removed.
-func (l *Log) ReadEntries(lo, hi seglog.Index, maxBytes int) ([]*pb.Entry, error) {
+func (l *Log) ReadEntries(lo, hi raftid.Index, maxBytes int) ([]*pb.Entry, error) {
 	run, err := l.segments.Entries(lo, hi, int64(maxBytes))
 	if err != nil {
 		return nil, l.readError("read entry", uint64(lo), err)
@@ -334,20 +335,20 @@ func (l *Log) ReadEntries(lo, hi seglog.Index, maxBytes int) ([]*pb.Entry, error
 
 	entries := make([]*pb.Entry, len(run))
 	for i, entry := range run {
-		entries[i] = fromLog(lo+seglog.Index(i), entry)
+		entries[i] = fromLog(lo+raftid.Index(i), entry)
 	}
 	return entries, nil
 }
 
 // TermRun says that the entries from First to Last have Term.
 type TermRun struct {
-	First, Last seglog.Index
+	First, Last raftid.Index
 	Term        batch.Term
 }
 
 // KnownTermRun returns a run that includes entry i, if that takes no disk read: in the active
 // segment, at the end of a segment, and in a segment within which the term does not change.
-func (l *Log) KnownTermRun(i seglog.Index) (_ TermRun, ok bool) {
+func (l *Log) KnownTermRun(i raftid.Index) (_ TermRun, ok bool) {
 	segments := l.segments.Segments()
 	k := sort.Search(len(segments), func(k int) bool { return segments[k].First > i })
 	if k == len(segments) {
@@ -367,24 +368,24 @@ func (l *Log) KnownTermRun(i seglog.Index) (_ TermRun, ok bool) {
 
 // ReadTermRun returns the run of entry i within its segment, by binary search on disk. It fails
 // like Term for entry i; another unreadable entry only shortens the run.
-func (l *Log) ReadTermRun(i seglog.Index) (TermRun, error) {
+func (l *Log) ReadTermRun(i raftid.Index) (TermRun, error) {
 	term, err := l.Term(uint64(i))
 	if err != nil {
 		return TermRun{}, err
 	}
 
-	differs := func(other seglog.Index) bool {
+	differs := func(other raftid.Index) bool {
 		t, err := l.Term(uint64(other))
 		return err != nil || t != term
 	}
 
 	run := TermRun{i, i, batch.Term(term)}
 	for _, s := range l.segments.Segments() {
-		if end := s.First + seglog.Index(s.Entries); s.First <= i && i < end {
-			before := sort.Search(int(i-s.First), func(n int) bool { return differs(i - 1 - seglog.Index(n)) })
-			after := sort.Search(int(end-1-i), func(n int) bool { return differs(i + 1 + seglog.Index(n)) })
-			run.First -= seglog.Index(before)
-			run.Last += seglog.Index(after)
+		if end := s.First + raftid.Index(s.Entries); s.First <= i && i < end {
+			before := sort.Search(int(i-s.First), func(n int) bool { return differs(i - 1 - raftid.Index(n)) })
+			after := sort.Search(int(end-1-i), func(n int) bool { return differs(i + 1 + raftid.Index(n)) })
+			run.First -= raftid.Index(before)
+			run.Last += raftid.Index(after)
 		}
 	}
 	return run, nil

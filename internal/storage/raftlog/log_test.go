@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -23,9 +24,9 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
-const logReplica = seglog.ReplicaID(1<<32 | 1)
+const logReplica = raftid.Replica(1<<32 | 1)
 
-func logConfig(fs vfs.FS, state *statefile.File, group seglog.GroupID) Config {
+func logConfig(fs vfs.FS, state *statefile.File, group raftid.Group) Config {
 	return Config{
 		Sections: testSchema,
 		FS:       fs, Dir: "groups/" + string(rune('a'+group)), State: state, SameBoot: true,
@@ -34,7 +35,7 @@ func logConfig(fs vfs.FS, state *statefile.File, group seglog.GroupID) Config {
 }
 
 // newLog creates and opens a group.
-func newLog(t testing.TB, fs vfs.FS, state *statefile.File, group seglog.GroupID) *Log {
+func newLog(t testing.TB, fs vfs.FS, state *statefile.File, group raftid.Group) *Log {
 	t.Helper()
 	cfg := logConfig(fs, state, group)
 	must(t, fs.MkdirAll("groups"))
@@ -341,7 +342,7 @@ func TestResponsesKeepOrderWithinGroup(t *testing.T) {
 	f := NewFlushers(3, state, fatalIn(t))
 	const groups, messages = 8, 60
 	var all sync.WaitGroup
-	for g := range seglog.GroupID(groups) {
+	for g := range raftid.Group(groups) {
 		l := newLog(t, fs, state, g+1)
 		var got []uint64
 		done := make(chan struct{})
@@ -368,7 +369,7 @@ func TestResponsesKeepOrderWithinGroup(t *testing.T) {
 	}
 	all.Wait()
 	f.Close()
-	for g := range seglog.GroupID(groups) {
+	for g := range raftid.Group(groups) {
 		if s, _ := state.Group(g + 1); s.RecoveryPoint.Index != messages+1 {
 			t.Errorf("group %d: recovery point after Close = %+v, want the end of the log", g, s.RecoveryPoint)
 		}

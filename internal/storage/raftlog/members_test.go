@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -62,7 +63,7 @@ func (g *movedGroup) open() {
 	g.writer = g.flushers.NewWriter(g.log, g)
 }
 
-func (g *movedGroup) Flushed([]*pb.Message, []seglog.Index) { g.flushed = g.disk.CrashClone(0, nil) }
+func (g *movedGroup) Flushed([]*pb.Message, []raftid.Index) { g.flushed = g.disk.CrashClone(0, nil) }
 
 func (g *movedGroup) Failed(err error) { g.t.Error(err) }
 
@@ -120,12 +121,12 @@ func TestDiscardLeavesMovedReplicaAlone(t *testing.T) {
 	g.flushers.Close()
 	must(t, errors.Join(g.log.Close(), g.cfg.State.Close()))
 	intact := g.disk
-	for lost := range seglog.Index(6) {
-		for what, corrupt := range map[string]func(path func(seglog.Index, string) string){
-			"end": func(path func(seglog.Index, string) string) {
+	for lost := range raftid.Index(6) {
+		for what, corrupt := range map[string]func(path func(raftid.Index, string) string){
+			"end": func(path func(raftid.Index, string) string) {
 				corruptByte(t, g.disk, path(2+lost, ".log"), seglog.HeaderBytes+30)
 			},
-			"start": func(path func(seglog.Index, string) string) {
+			"start": func(path func(raftid.Index, string) string) {
 				must(t, g.disk.Remove(path(2, snapshot.Suffix)))
 				for i := range lost {
 					must(t, errors.Join(g.disk.Remove(path(2+i, ".log")), g.disk.Remove(path(2+i, ".idx"))))
@@ -133,7 +134,7 @@ func TestDiscardLeavesMovedReplicaAlone(t *testing.T) {
 			},
 		} {
 			g.disk = intact.CrashClone(0, nil)
-			corrupt(func(first seglog.Index, suffix string) string {
+			corrupt(func(first raftid.Index, suffix string) string {
 				return fmt.Sprintf("%s/%020d%s", g.cfg.Dir, first, suffix)
 			})
 			g.cfg.FS, g.cfg.Alone = g.disk, false

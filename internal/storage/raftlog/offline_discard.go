@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -100,7 +101,7 @@ func (i *Inspection) discardHead(cfg Config, empty []byte) error {
 // unusableSnapshot reports whether a snapshot inside the kept run would keep the group from
 // opening, or would not follow from a fresh one. Snapshots after the run are quarantined with their
 // entries, under the intent.
-func (i *Inspection) unusableSnapshot(index seglog.Index) bool {
+func (i *Inspection) unusableSnapshot(index raftid.Index) bool {
 	s := i.plan
 	if index < s.snap.Index || index == s.snap.Index && !s.fresh || index >= s.run.Next {
 		return false
@@ -110,7 +111,7 @@ func (i *Inspection) unusableSnapshot(index seglog.Index) bool {
 }
 
 // quarantineSnapshots durably renames the snapshots that which selects.
-func quarantineSnapshots(cfg Config, which func(seglog.Index) bool) error {
+func quarantineSnapshots(cfg Config, which func(raftid.Index) bool) error {
 	indexes, err := snapshot.List(cfg.FS, cfg.Dir)
 	if err != nil {
 		return err
@@ -150,7 +151,7 @@ func (i *Inspection) raiseLogStart(cfg Config) error {
 
 // beginDiscard records the intent to remove the entries from index from on. The record carries the
 // log start in its otherwise unused term field, because the entry that set it may be among them.
-func beginDiscard(cfg Config, from seglog.Index, logStart batch.Offset) error {
+func beginDiscard(cfg Config, from raftid.Index, logStart batch.Offset) error {
 	group := cfg.Identity.Group
 	intent := statefile.Intent{Kind: statefile.IntentDiscard, Index: from, Term: uint64(logStart)}
 	if active, pending := cfg.State.Pending(group); pending && active != intent {
@@ -166,12 +167,12 @@ func beginDiscard(cfg Config, from seglog.Index, logStart batch.Offset) error {
 func logStartOfIntent(intent statefile.Intent) batch.Offset { return batch.Offset(intent.Term) }
 
 // executeDiscard executes the intent to remove the entries from index from on. It is idempotent.
-func executeDiscard(cfg Config, from seglog.Index) error {
+func executeDiscard(cfg Config, from raftid.Index) error {
 	active, _ := cfg.State.Pending(cfg.Identity.Group)
 	if err := seglog.DiscardCorrupt(cfg.segments(), from); err != nil {
 		return err
 	}
-	if err := quarantineSnapshots(cfg, func(index seglog.Index) bool { return index >= from }); err != nil {
+	if err := quarantineSnapshots(cfg, func(index raftid.Index) bool { return index >= from }); err != nil {
 		return err
 	}
 	segments, err := openRest(cfg)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -24,7 +25,7 @@ import (
 type closedGroup struct {
 	*groupScript
 	disk   *memfs.FS
-	firsts []seglog.Index
+	firsts []raftid.Index
 	names  []string // file names
 }
 
@@ -185,7 +186,7 @@ func (p *closedGroup) checkDiscarded(t *testing.T, cfg Config, loss Loss, what s
 }
 
 // lastOriginal returns the index of the last entry that DiscardCorrupt did not append.
-func (p *closedGroup) lastOriginal(l *Log) seglog.Index {
+func (p *closedGroup) lastOriginal(l *Log) raftid.Index {
 	last := l.segments.LastIndex()
 	if e, err := l.segments.Entry(last); err != nil || e.Kind != seglog.KindRaiseWatermarks {
 		return last
@@ -390,7 +391,7 @@ func TestReadGroupReturnsReplayableState(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		disk *memfs.FS
-		last seglog.Index
+		last raftid.Index
 	}{
 		{"whole", p.disk, p.last()},
 		{"corrupt end", p.change(t, filepath.Base(p.path(p.firsts[2], ".log")), func(b []byte) []byte { b[len(b)-1] ^= 1; return b }), p.last() - 1},
@@ -402,7 +403,7 @@ func TestReadGroupReturnsReplayableState(t *testing.T) {
 		cfg := p.cfg
 		cfg.FS, cfg.State, cfg.SameBoot = fsys, state, report.SameBoot
 		var s modelState
-		index := seglog.Index(0)
+		index := raftid.Index(0)
 		var entries []seglog.Entry
 		snap, err := ReadGroup(cfg, func(e seglog.Entry) error {
 			e.Data = bytes.Clone(e.Data)

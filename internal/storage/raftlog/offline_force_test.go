@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -32,7 +33,7 @@ func TestForceSurvivesEveryCrash(t *testing.T) {
 			}
 			defer func() { must(t, l.Close()) }()
 			last := l.segments.LastIndex()
-			if l.hard.GetTerm() == 2 && last == seglog.Index(2+steps) {
+			if l.hard.GetTerm() == 2 && last == raftid.Index(2+steps) {
 				return false
 			}
 			members, _, err := replayMembers(cfg)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -57,7 +58,7 @@ type Inspection struct {
 
 // SnapshotInspection describes one snapshot file.
 type SnapshotInspection struct {
-	Index seglog.Index
+	Index raftid.Index
 	Err   error // nil if the snapshot is valid
 
 	snap snapshot.Snapshot
@@ -130,7 +131,7 @@ func (i *Inspection) readAll(cfg Config) error {
 		return err
 	}
 
-	var keyStateAt seglog.Index
+	var keyStateAt raftid.Index
 	for _, index := range indexes {
 		snap, err := readGroupSnapshot(cfg, index)
 		if err == nil {
@@ -155,7 +156,7 @@ func (i *Inspection) readAll(cfg Config) error {
 	first := true
 	i.Log, err = seglog.Inspect(cfg.segments(), seglog.OpenOptions{
 		RecoveryPoint: i.State.RecoveryPoint, SameBoot: cfg.SameBoot,
-		Visit: func(index seglog.Index, e seglog.Entry, h batch.Header) error {
+		Visit: func(index raftid.Index, e seglog.Entry, h batch.Header) error {
 			i.hasKeys = i.hasKeys || e.Kind == seglog.KindKeys || e.Kind == seglog.KindKeySettings
 			if first && e.Kind == seglog.KindBatch {
 				i.framedFrom = h.NextOffset()
@@ -205,10 +206,10 @@ func firstFinding(log seglog.Inspection) error {
 }
 
 // endOf returns the index of the last entry in segments.
-func endOf(segments []seglog.SegmentInfo) seglog.Index {
+func endOf(segments []seglog.SegmentInfo) raftid.Index {
 	if len(segments) == 0 {
 		return 0
 	}
 	last := segments[len(segments)-1]
-	return last.First + seglog.Index(last.Entries) - 1
+	return last.First + raftid.Index(last.Entries) - 1
 }

@@ -8,6 +8,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -280,7 +281,7 @@ func (p keyPlan) replayKeys(ctx context.Context, cfg Config, keys *prefix.Keys, 
 		known, _ := cfg.State.Group(cfg.Identity.Group)
 		log, err = seglog.Inspect(cfg.segments(), seglog.OpenOptions{
 			RecoveryPoint: known.RecoveryPoint, SameBoot: cfg.SameBoot, From: r.next,
-			Visit: func(index seglog.Index, e seglog.Entry, h batch.Header) error {
+			Visit: func(index raftid.Index, e seglog.Entry, h batch.Header) error {
 				if ctx.Err() != nil {
 					return context.Cause(ctx)
 				}
@@ -313,14 +314,14 @@ type keyReplay struct {
 	keys      *prefix.Keys
 	frameRows KeyRows
 	wanted    []OffsetRange // those that are not complete
-	next      seglog.Index
+	next      raftid.Index
 	frame     []byte // the previous entry, if that is a keys frame
 	batchRows []keyindex.Row
 	rows      []keyindex.Row // of the next run
 	written   []prefix.File
 }
 
-func (r *keyReplay) visit(index seglog.Index, e seglog.Entry, h batch.Header) error {
+func (r *keyReplay) visit(index raftid.Index, e seglog.Entry, h batch.Header) error {
 	if index != r.next { // the entry follows corruption
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -279,7 +280,7 @@ func (i *Inspection) settleState(cfg Config, rules LossRules) error {
 	var entries []seglog.Entry
 	if err == nil && forgets {
 		entries, err = rules.ForgetLost(l.snap, i.Loss, i.plan.keys.floor, func(visit func(seglog.Entry, batch.Header) error) error {
-			return walkEntries(cfg, l.snap.Index+1, l.segments.LastIndex(), func(_ seglog.Index, e seglog.Entry, h batch.Header) error {
+			return walkEntries(cfg, l.snap.Index+1, l.segments.LastIndex(), func(_ raftid.Index, e seglog.Entry, h batch.Header) error {
 				return visit(e, h)
 			})
 		})

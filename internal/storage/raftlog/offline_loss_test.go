@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -76,7 +76,7 @@ func TestInterruptedRewindSurvivesLossOfAllSnapshots(t *testing.T) {
 	if err := DiscardCorrupt(cfg, testRules{}, Inspect(cfg).Loss, func() error { return errBroken }); !errors.Is(err, errBroken) {
 		t.Fatalf("DiscardCorrupt = %v, want the error of the report", err)
 	}
-	must(t, quarantineSnapshots(cfg, func(seglog.Index) bool { return true }))
+	must(t, quarantineSnapshots(cfg, func(raftid.Index) bool { return true }))
 	must(t, discardAsPlanned(cfg))
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/lostrange"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -22,7 +23,7 @@ type discardPlan struct {
 	// trimsHead reports that something before the run must be removed or repaired.
 	trimsHead bool
 	// from is the first entry to remove, or 0 if the end of the log stays as it is.
-	from seglog.Index
+	from raftid.Index
 	// keepsEntries reports that no entry is removed, so that fresh, trimsHead and from are not set.
 	keepsEntries bool
 	// rewinds reports that the run needs a snapshot at its start, from which the later ones are
@@ -200,7 +201,7 @@ func (i *Inspection) snapshotAtStart(cfg Config, run seglog.Run) (snapshot.Snaps
 }
 
 // validSnapshot returns the snapshot at an index, without its body, if it is valid.
-func (i *Inspection) validSnapshot(index seglog.Index) (snapshot.Snapshot, bool) {
+func (i *Inspection) validSnapshot(index raftid.Index) (snapshot.Snapshot, bool) {
 	for _, b := range i.Snapshots {
 		if b.Index == index && b.Err == nil {
 			return b.snap, true
@@ -210,7 +211,7 @@ func (i *Inspection) validSnapshot(index seglog.Index) (snapshot.Snapshot, bool)
 }
 
 // newestValid returns the index of the newest valid snapshot, or 0 if there is none.
-func (i *Inspection) newestValid() seglog.Index {
+func (i *Inspection) newestValid() raftid.Index {
 	for _, b := range slices.Backward(i.Snapshots) {
 		if b.Err == nil {
 			return b.Index
@@ -220,7 +221,7 @@ func (i *Inspection) newestValid() seglog.Index {
 }
 
 // knownNext returns the index after the last entry that is known to have been in the log.
-func (i *Inspection) knownNext() seglog.Index {
+func (i *Inspection) knownNext() raftid.Index {
 	return max(i.Log.Next, i.State.Commit+1, i.newestValid()+1)
 }
 

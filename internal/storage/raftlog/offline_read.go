@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/lostrange"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -44,7 +45,7 @@ func inspectWithPoint(cfg Config, snap snapshot.Snapshot, point seglog.RecoveryP
 	next := snap.Index + 1
 	return seglog.Inspect(cfg.segments(), seglog.OpenOptions{
 		RecoveryPoint: point, SameBoot: cfg.SameBoot, From: next,
-		Visit: func(index seglog.Index, e seglog.Entry, _ batch.Header) error {
+		Visit: func(index raftid.Index, e seglog.Entry, _ batch.Header) error {
 			if index != next { // the entry follows corruption
 				return nil
 			}
@@ -61,7 +62,7 @@ func ReadBatches(cfg Config, visit func(b []byte, h batch.Header) error) error {
 	known, _ := cfg.State.Group(cfg.Identity.Group)
 	log, err := seglog.Inspect(cfg.segments(), seglog.OpenOptions{
 		RecoveryPoint: known.RecoveryPoint, SameBoot: cfg.SameBoot, WholeBatches: true,
-		Visit: func(_ seglog.Index, e seglog.Entry, h batch.Header) error {
+		Visit: func(_ raftid.Index, e seglog.Entry, h batch.Header) error {
 			if e.Kind != seglog.KindBatch {
 				return nil
 			}
@@ -79,7 +80,7 @@ func ReadBatches(cfg Config, visit func(b []byte, h batch.Header) error) error {
 
 // End describes the last entry of a log, and the membership after it.
 type End struct {
-	Index   seglog.Index
+	Index   raftid.Index
 	Term    batch.Term
 	Members snapshot.Members
 }
@@ -200,7 +201,7 @@ func OpenReadOnly(cfg Config) (*ReadOnlyLog, error) {
 	recorded, _ := cfg.State.Group(group)
 	l := &ReadOnlyLog{Segments: NewSalvage(cfg)}
 	opt := seglog.OpenOptions{RecoveryPoint: recorded.RecoveryPoint, SameBoot: cfg.SameBoot}
-	opt.Visit = func(index seglog.Index, e seglog.Entry, _ batch.Header) error {
+	opt.Visit = func(index raftid.Index, e seglog.Entry, _ batch.Header) error {
 		l.hasUnprovenBatch = l.hasUnprovenBatch || e.Kind == seglog.KindBatch && index > recorded.RecoveryPoint.Index
 		return nil
 	}

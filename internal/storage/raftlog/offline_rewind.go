@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -49,7 +50,7 @@ func (i *Inspection) rewind(cfg Config, rules LossRules) error {
 			start = s
 		}
 	}
-	var later []seglog.Index
+	var later []raftid.Index
 	for _, b := range i.Snapshots {
 		if i.isInside(b, run) && b.Index >= start.First {
 			later = append(later, b.Index)
@@ -68,7 +69,7 @@ func (i *Inspection) rewind(cfg Config, rules LossRules) error {
 }
 
 // writeRewound derives the snapshot of a segment from the later one at index last.
-func (i *Inspection) writeRewound(cfg Config, rules LossRules, start seglog.SegmentInfo, last seglog.Index) error {
+func (i *Inspection) writeRewound(cfg Config, rules LossRules, start seglog.SegmentInfo, last raftid.Index) error {
 	later, err := readGroupSnapshot(cfg, last)
 	if err != nil {
 		return err
@@ -77,7 +78,7 @@ func (i *Inspection) writeRewound(cfg Config, rules LossRules, start seglog.Segm
 	snap.Index, snap.Term, snap.NextOffset = start.First-1, start.PreviousTerm, start.FirstOffset
 	snap.LogStart, snap.KeysNeeded = min(max(i.LogStart, i.Loss.Kept().First), snap.NextOffset), min(later.KeysNeeded, snap.NextOffset)
 	state, err := rules.Rewind(later, snap.NextOffset, i.Loss, func(visit func(seglog.Entry, batch.Header) error) error {
-		return walkEntries(cfg, start.First, last, func(_ seglog.Index, e seglog.Entry, h batch.Header) error {
+		return walkEntries(cfg, start.First, last, func(_ raftid.Index, e seglog.Entry, h batch.Header) error {
 			if e.Kind == seglog.KindConfChangeV2 && !membersChange {
 				change, err := snapshot.DecodeChange(e.Data)
 				if err != nil {
@@ -97,7 +98,7 @@ func (i *Inspection) writeRewound(cfg Config, rules LossRules, start seglog.Segm
 
 // replaySnapshots replays the log from the snapshot at index from, and puts the resulting state and
 // membership into the snapshots at the ascending indexes later.
-func replaySnapshots(cfg Config, rules LossRules, from seglog.Index, later []seglog.Index) error {
+func replaySnapshots(cfg Config, rules LossRules, from raftid.Index, later []raftid.Index) error {
 	replayed, err := readGroupSnapshot(cfg, from)
 	if err != nil {
 		return err
@@ -106,7 +107,7 @@ func replaySnapshots(cfg Config, rules LossRules, from seglog.Index, later []seg
 	if err != nil {
 		return err
 	}
-	return walkEntries(cfg, from+1, later[len(later)-1], func(index seglog.Index, e seglog.Entry, h batch.Header) error {
+	return walkEntries(cfg, from+1, later[len(later)-1], func(index raftid.Index, e seglog.Entry, h batch.Header) error {
 		if err := advanceSnapshot(&replayed, e, h); err != nil {
 			return err
 		}
@@ -127,12 +128,12 @@ var errWalked = errors.New("all entries were visited")
 
 // walkEntries visits the entries from first, which starts a segment, through last. It fails unless
 // all of them are intact.
-func walkEntries(cfg Config, first, last seglog.Index, visit func(seglog.Index, seglog.Entry, batch.Header) error) error {
+func walkEntries(cfg Config, first, last raftid.Index, visit func(raftid.Index, seglog.Entry, batch.Header) error) error {
 	if last < first {
 		return nil
 	}
 	next := first
-	_, err := seglog.Inspect(cfg.segments(), seglog.OpenOptions{From: first, WholeBatches: true, Visit: func(index seglog.Index, e seglog.Entry, h batch.Header) error {
+	_, err := seglog.Inspect(cfg.segments(), seglog.OpenOptions{From: first, WholeBatches: true, Visit: func(index raftid.Index, e seglog.Entry, h batch.Header) error {
 		if index != next { // the entry follows corruption
 			return nil
 		}

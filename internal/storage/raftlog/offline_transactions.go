@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -83,8 +84,8 @@ func (i *Inspection) trackTransactions(cfg Config, tracker TransactionTracker) e
 		return err
 	}
 
-	next, unreadable := snap.Index+1, seglog.Index(0)
-	err := NewSalvage(cfg).Walk(next, func(index seglog.Index, e seglog.Entry, _ batch.Header) error {
+	next, unreadable := snap.Index+1, raftid.Index(0)
+	err := NewSalvage(cfg).Walk(next, func(index raftid.Index, e seglog.Entry, _ batch.Header) error {
 		if next < end && index != next {
 			return errWalked
 		}
@@ -141,7 +142,7 @@ func (i *Inspection) restoreMarkers(cfg Config) error {
 		return err
 	}
 	if err == nil {
-		err = walkEntries(cfg, l.snap.Index+1, l.segments.LastIndex(), func(_ seglog.Index, e seglog.Entry, h batch.Header) error {
+		err = walkEntries(cfg, l.snap.Index+1, l.segments.LastIndex(), func(_ raftid.Index, e seglog.Entry, h batch.Header) error {
 			if e.Kind == seglog.KindBatch && h.Control() {
 				due = slices.DeleteFunc(due, func(t Transaction) bool { return t.Producer == h.ProducerID && t.Offsets.First <= h.BaseOffset })
 			}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -28,7 +29,7 @@ func PreviewWAL(s *statefile.File) (ReplayReport, error) {
 	previewed := statefile.Replayed{}
 	for _, id := range r.segments() {
 		if previewed[id.group] == nil {
-			previewed[id.group] = map[seglog.Index][]seglog.StoredRun{}
+			previewed[id.group] = map[raftid.Index][]seglog.StoredRun{}
 		}
 		previewed[id.group][id.first] = r.runs[id]
 	}
@@ -72,13 +73,13 @@ func (r *replay) addValidRecords() (*wal.CorruptionError, error) {
 
 // EndsInWAL returns the Raft groups whose newest record is known although the WAL is corrupt, because
 // it follows all lost frames. It changes nothing.
-func EndsInWAL(s *statefile.File) (map[seglog.GroupID]bool, error) {
+func EndsInWAL(s *statefile.File) (map[raftid.Group]bool, error) {
 	contents, err := wal.Scan(s.FS(), s.Dir(), s.WALLayout())
 	if err != nil {
 		return nil, err
 	}
 
-	known := map[seglog.GroupID]bool{}
+	known := map[raftid.Group]bool{}
 	err = contents.Visit(func(frame wal.Sequence, record *wal.Record) error {
 		if frame > contents.LastLost && record.Replica == s.Recorded(record.Group).Replica {
 			known[record.Group] = true
@@ -86,7 +87,7 @@ func EndsInWAL(s *statefile.File) (map[seglog.GroupID]bool, error) {
 		return nil
 	})
 	if _, corrupt := errors.AsType[*wal.CorruptionError](err); corrupt {
-		return map[seglog.GroupID]bool{}, nil
+		return map[raftid.Group]bool{}, nil
 	}
 	return known, err
 }
@@ -113,7 +114,7 @@ func checkEndKnown(cfg Config) error {
 //
 // After an error or a crash the call must be repeated, unless the WAL has ended. Once repair has
 // been called, ReplayWAL fails until then, even if the lost files come back.
-func DiscardWAL(s *statefile.File, groupDir func(seglog.GroupID) string, opens func(seglog.GroupID) bool, repair func() error) error {
+func DiscardWAL(s *statefile.File, groupDir func(raftid.Group) string, opens func(raftid.Group) bool, repair func() error) error {
 	invariant.Check(s.WALLayout().Valid(), "data directory %s has no WAL to discard", s.Dir())
 	r := newReplay(s, groupDir)
 	_, err := r.addValidRecords()

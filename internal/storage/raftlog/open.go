@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -130,7 +131,7 @@ func (l *Log) load() (Report, error) {
 
 	// The log is valid, so what a crash has left behind is no longer needed.
 	first := l.segments.FirstIndex()
-	l.snapshots.remove(func(index seglog.Index) bool { return index < first-1 })
+	l.snapshots.remove(func(index raftid.Index) bool { return index < first-1 })
 	err = errors.Join(
 		removeOldSnapshots(l.cfg, first),
 		removeReceived(l.cfg),
@@ -172,7 +173,7 @@ func (l *Log) restoreInitialSnapshot(found foundSnapshots) error {
 
 // visitRecovered adds a recovered entry to the ring. The entry's data is valid only during the
 // call.
-func (l *Log) visitRecovered(index seglog.Index, entry seglog.Entry, _ batch.Header) error {
+func (l *Log) visitRecovered(index raftid.Index, entry seglog.Entry, _ batch.Header) error {
 	if index <= l.applied {
 		return nil
 	}
@@ -219,7 +220,7 @@ func (l *Log) checkOpened(recorded statefile.GroupState) error {
 // logSummary is the result of reading a group's log.
 type logSummary struct {
 	segments []seglog.SegmentInfo
-	last     seglog.Index // last index of the log
+	last     raftid.Index // last index of the log
 	term     batch.Term   // term of the last entry
 	logStart batch.Offset
 	// cleanPoint is where the compacted prefix ends, or 0.
@@ -262,7 +263,7 @@ func validateGroup(dir string, snap snapshot.Snapshot, recorded statefile.GroupS
 // foundSnapshots describes the snapshots in a Raft group's directory.
 type foundSnapshots struct {
 	newest      snapshot.Snapshot           // the newest valid one
-	indexes     []seglog.Index              // ascending, up to newest
+	indexes     []raftid.Index              // ascending, up to newest
 	bad         []*snapshot.CorruptionError // errors of the newer ones, newest first
 	fromInitial bool                        // newest is Config.InitialSnapshot and is not on disk
 	names       []string                    // of all files in the directory
@@ -303,7 +304,7 @@ func findSnapshots(cfg Config) (foundSnapshots, error) {
 		}
 		if len(segments) == 0 || segments[0] == cfg.InitialSnapshot.Index+1 {
 			found.newest = *cfg.InitialSnapshot
-			found.indexes = []seglog.Index{cfg.InitialSnapshot.Index}
+			found.indexes = []raftid.Index{cfg.InitialSnapshot.Index}
 			found.fromInitial = true
 			return found, nil
 		}

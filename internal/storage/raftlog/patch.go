@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -22,7 +23,7 @@ type Lender struct {
 	// Entries calls Lend on that replica's segment log or Salvage.
 	Entries seglog.Lender
 	// Snapshot calls LendSnapshot on that replica.
-	Snapshot func(index seglog.Index, skip int) ([]byte, error)
+	Snapshot func(index raftid.Index, skip int) ([]byte, error)
 }
 
 func entryLenders(lenders []Lender) []seglog.Lender {
@@ -125,7 +126,7 @@ func borrowSnapshot(cfg Config, s seglog.SegmentInfo, lenders []Lender) (snapsho
 
 // LendSnapshot returns at most seglog.MaxLoanBytes of the snapshot file at index, without its first
 // skip bytes and unverified. The group may be open or not.
-func LendSnapshot(cfg Config, index seglog.Index, skip int) ([]byte, error) {
+func LendSnapshot(cfg Config, index raftid.Index, skip int) ([]byte, error) {
 	file, err := cfg.FS.Open(snapshot.Path(cfg.Dir, index))
 	if err != nil {
 		return nil, fmt.Errorf("lend snapshot: %w", err)
@@ -161,7 +162,7 @@ func (l *Log) Patch(ctx context.Context, lenders []Lender) (Patched, error) {
 // ScrubSnapshot reads the snapshot of the segment that starts at first from the disk, after passing
 // its size to pace. It returns a *snapshot.CorruptionError if the snapshot is invalid or was lost,
 // and nil if the segment has none. It is safe for concurrent use.
-func (l *Log) ScrubSnapshot(first seglog.Index, pace func(bytes int) error) error {
+func (l *Log) ScrubSnapshot(first raftid.Index, pace func(bytes int) error) error {
 	path := snapshot.Path(l.cfg.Dir, first-1)
 	file, err := l.cfg.FS.Open(path)
 	if err == nil {
@@ -187,7 +188,7 @@ func (l *Log) ScrubSnapshot(first seglog.Index, pace func(bytes int) error) erro
 // PatchSnapshot replaces the corrupt snapshot of the segment that starts at first. If no lender has
 // it, it is removed instead, unless it is the oldest: an older snapshot and the entries after it
 // give the same state. It is safe for concurrent use.
-func (l *Log) PatchSnapshot(first seglog.Index, lenders []Lender) error {
+func (l *Log) PatchSnapshot(first raftid.Index, lenders []Lender) error {
 	segments := l.segments.Segments()
 	k := slices.IndexFunc(segments, func(s seglog.SegmentInfo) bool { return s.First == first })
 	if k < 0 {
@@ -214,13 +215,13 @@ func (l *Log) PatchSnapshot(first seglog.Index, lenders []Lender) error {
 // Corrupt reports whether a segment or prefix file is marked as corrupt, or a segment has a
 // snapshot that PatchSnapshot could neither replace nor do without. It is safe for concurrent use.
 func (l *Log) Corrupt() bool {
-	lost := seglog.Index(l.snapshots.lost.Load())
+	lost := raftid.Index(l.snapshots.lost.Load())
 	return l.segments.Corrupt() || l.prefix.Corruption() != nil || lost > 0 && lost >= l.segments.FirstIndex()
 }
 
 // removeSnapshot durably removes the snapshot at index, unless it has become the oldest. If it came
 // back after a crash, DropBefore could take it for intact and remove the older ones.
-func (l *Log) removeSnapshot(index seglog.Index) error {
+func (l *Log) removeSnapshot(index raftid.Index) error {
 	if err := l.snapshots.lockFiles(); err != nil {
 		return err
 	}
@@ -228,7 +229,7 @@ func (l *Log) removeSnapshot(index seglog.Index) error {
 	if index <= l.snapshots.oldest() {
 		return fmt.Errorf("no replica supplies the snapshot at entry %d", index)
 	}
-	l.snapshots.remove(func(other seglog.Index) bool { return other == index })
+	l.snapshots.remove(func(other raftid.Index) bool { return other == index })
 	if err := l.cfg.FS.Remove(snapshot.Path(l.cfg.Dir, index)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove corrupt snapshot: %w", err)
 	}

@@ -6,7 +6,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 )
 
@@ -21,7 +21,7 @@ func TestUnpatchedOldestSnapshotMakesLogCorrupt(t *testing.T) {
 	if err := l.PatchSnapshot(2, nil); err == nil || !l.Corrupt() {
 		t.Fatalf("without a lender: PatchSnapshot = %v, Corrupt = %t, want an error and true", err, l.Corrupt())
 	}
-	lender := Lender{Snapshot: func(_ seglog.Index, skip int) ([]byte, error) { return file[skip:], nil }}
+	lender := Lender{Snapshot: func(_ raftid.Index, skip int) ([]byte, error) { return file[skip:], nil }}
 	if err := l.PatchSnapshot(2, []Lender{lender}); err != nil || l.Corrupt() {
 		t.Fatalf("with a lender: PatchSnapshot = %v, Corrupt = %t, want nil and false", err, l.Corrupt())
 	}

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -277,7 +278,7 @@ func TestBorrowedSnapshotKeepsPrefix(t *testing.T) {
 	peer := compactedLog(t, newStateFS(t), 4, 3)
 	lenders := []Lender{{
 		Entries:  peer.segments.Lend,
-		Snapshot: func(index seglog.Index, skip int) ([]byte, error) { return LendSnapshot(peer.cfg, index, skip) },
+		Snapshot: func(index raftid.Index, skip int) ([]byte, error) { return LendSnapshot(peer.cfg, index, skip) },
 	}}
 	for _, open := range []bool{true, false} {
 		mem := newStateFS(t)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -18,7 +19,7 @@ import (
 // for. A log whose first segment starts above its recorded log start offset is corrupt, so Reclaim
 // first records the new one in the remaining snapshots. It needs space for one more snapshot, and
 // fails with vfs.ErrDiskFull otherwise. It is safe for concurrent use.
-func (l *Log) Reclaim(first seglog.Index) error {
+func (l *Log) Reclaim(first raftid.Index) error {
 	if err := l.recordLogStart(first); err != nil {
 		return fmt.Errorf("record log start at entry %d of group %d: %w", first, l.group, err)
 	}
@@ -27,7 +28,7 @@ func (l *Log) Reclaim(first seglog.Index) error {
 
 // recordLogStart raises the log start offset in the snapshots from the segment at first on, and in
 // future ones, to that segment's first offset. Any of them can be the newest valid one at a start.
-func (l *Log) recordLogStart(first seglog.Index) error {
+func (l *Log) recordLogStart(first raftid.Index) error {
 	if err := l.snapshots.lockFiles(); err != nil {
 		return err
 	}
@@ -88,7 +89,7 @@ const shedBelowBytes = 1 << 20
 // before, which needs no write. An index is derived from its segment, so nothing is lost, but a
 // read of a sealed segment then rebuilds its index in memory. Use it only for segments that are
 // about to be deleted. The log may be open.
-func ShedIndexes(cfg Config, before seglog.Index) error {
+func ShedIndexes(cfg Config, before raftid.Index) error {
 	free, _, err := cfg.FS.Space(cfg.Dir)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && free >= shedBelowBytes {
 		return nil
@@ -113,7 +114,7 @@ func ShedIndexes(cfg Config, before seglog.Index) error {
 }
 
 // ShedIndexes calls the function ShedIndexes for this log. It is safe for concurrent use.
-func (l *Log) ShedIndexes(before seglog.Index) error {
+func (l *Log) ShedIndexes(before raftid.Index) error {
 	if err := l.snapshots.lockFiles(); err != nil {
 		return err
 	}

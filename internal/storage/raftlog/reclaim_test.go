@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -49,7 +50,7 @@ func (r *reclaimable) appendBatch() {
 }
 
 // checkOpens checks that the log on a disk opens and has all entries from the segment at from on.
-func (r *reclaimable) checkOpens(t *testing.T, disk *memfs.FS, boot [16]byte, from seglog.Index) {
+func (r *reclaimable) checkOpens(t *testing.T, disk *memfs.FS, boot [16]byte, from raftid.Index) {
 	t.Helper()
 	state, report := openState(t, disk, boot)
 	cfg := r.cfg

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -26,9 +27,9 @@ type recorder struct {
 	writing iolock.Mutex
 
 	mu      sync.Mutex
-	pending map[seglog.GroupID]seglog.RecoveryPoint
+	pending map[raftid.Group]seglog.RecoveryPoint
 	doubts  []statefile.DoubtChange // in order
-	commits map[seglog.GroupID]seglog.Index
+	commits map[raftid.Group]raftid.Index
 
 	withCommits atomic.Bool // see Flushers.RecordCommits
 
@@ -40,8 +41,8 @@ type recorder struct {
 func (r *recorder) init(state *statefile.File, fatal func(error)) {
 	r.state = state
 	r.fatal = fatal
-	r.pending = make(map[seglog.GroupID]seglog.RecoveryPoint)
-	r.commits = make(map[seglog.GroupID]seglog.Index)
+	r.pending = make(map[raftid.Group]seglog.RecoveryPoint)
+	r.commits = make(map[raftid.Group]raftid.Index)
 	r.nonEmpty = make(chan struct{}, 1)
 	r.quit = make(chan struct{})
 }
@@ -53,7 +54,7 @@ func (r *recorder) stop() {
 }
 
 // schedule raises the group's recovery point to end within recorderInterval.
-func (r *recorder) schedule(group seglog.GroupID, end seglog.RecoveryPoint) {
+func (r *recorder) schedule(group raftid.Group, end seglog.RecoveryPoint) {
 	r.mu.Lock()
 	r.pending[group] = end
 	r.mu.Unlock()
@@ -130,7 +131,7 @@ func (r *recorder) writeRecords() error {
 	doubts := r.doubts
 	commits := r.commits
 	r.doubts = nil
-	r.commits = make(map[seglog.GroupID]seglog.Index)
+	r.commits = make(map[raftid.Group]raftid.Index)
 	r.mu.Unlock()
 
 	if len(doubts)+len(commits) == 0 {
@@ -139,7 +140,7 @@ func (r *recorder) writeRecords() error {
 	return r.state.SetDoubtsAndCommits(doubts, commits)
 }
 
-func (r *recorder) writeOne(group seglog.GroupID) error {
+func (r *recorder) writeOne(group raftid.Group) error {
 	r.writing.Lock()
 	defer r.writing.Unlock()
 
@@ -166,7 +167,7 @@ func (r *recorder) writeOne(group seglog.GroupID) error {
 // cancel drops the group's scheduled recovery point and waits for a write in flight, because the
 // entries that it names are about to be removed. The caller must be the only one that calls
 // schedule for the group.
-func (r *recorder) cancel(group seglog.GroupID) {
+func (r *recorder) cancel(group raftid.Group) {
 	r.writing.Lock()
 	defer r.writing.Unlock()
 	r.mu.Lock()
@@ -177,7 +178,7 @@ func (r *recorder) cancel(group seglog.GroupID) {
 // finish writes the group's scheduled recovery point now or never. Later it could be taken for that
 // of the group's next replica on this node, whose log would then seem to have lost entries. It also
 // writes the doubts and commit indexes, for a log that is opened again.
-func (r *recorder) finish(group seglog.GroupID) {
+func (r *recorder) finish(group raftid.Group) {
 	if err := r.writeRecords(); err != nil {
 		r.fatal(err)
 	}
@@ -209,7 +210,7 @@ func (f *Flushers) RecordCommits() { f.recorder.withCommits.Store(true) }
 
 // SetCommit records within about a second, or when the Writer closes, that the log is committed up
 // to an applied index. It does not block. Before Flushers.RecordCommits it only returns false.
-func (w *Writer) SetCommit(applied seglog.Index) bool {
+func (w *Writer) SetCommit(applied raftid.Index) bool {
 	r := &w.flushers.recorder
 	if !r.withCommits.Load() {
 		return false

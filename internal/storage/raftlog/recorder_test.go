@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -21,7 +22,7 @@ import (
 func TestRetriedRecoveryPointDoesNotReplaceNewer(t *testing.T) {
 	mem := newStateFS(t)
 	full := true
-	m := recorder{pending: map[seglog.GroupID]seglog.RecoveryPoint{}, nonEmpty: make(chan struct{}, 1)}
+	m := recorder{pending: map[raftid.Group]seglog.RecoveryPoint{}, nonEmpty: make(chan struct{}, 1)}
 	m.state = createState(t, errfs.Wrap(mem, injectEachIf(func(op errfs.Op) error {
 		if op.Kind != errfs.OpWrite || op.Off < 500 || !full {
 			return nil
@@ -29,17 +30,17 @@ func TestRetriedRecoveryPointDoesNotReplaceNewer(t *testing.T) {
 		m.schedule(2, seglog.RecoveryPoint{Index: 9, Segment: 2, Position: 900})
 		return syscall.ENOSPC
 	})))
-	for g := range seglog.GroupID(3) {
+	for g := range raftid.Group(3) {
 		must(t, m.state.CreateReplica(g, 70, 1))
 	}
-	for g := range seglog.GroupID(3) {
+	for g := range raftid.Group(3) {
 		m.schedule(g, seglog.RecoveryPoint{Index: 5, Segment: 2, Position: 500})
 	}
 	must(t, m.write())
 	full = false
 	must(t, m.write())
-	for g, want := range []seglog.Index{5, 5, 9} {
-		if s, _ := m.state.Group(seglog.GroupID(g)); s.RecoveryPoint.Index != want {
+	for g, want := range []raftid.Index{5, 5, 9} {
+		if s, _ := m.state.Group(raftid.Group(g)); s.RecoveryPoint.Index != want {
 			t.Errorf("group %d: unexpected recovery point %+v", g, s.RecoveryPoint)
 		}
 	}
@@ -60,7 +61,7 @@ func TestRecoveryPointsWaitForDiskSpace(t *testing.T) {
 		f := NewFlushers(1, state, fatalIn(t))
 		defer f.Close()
 		var writers []*Writer
-		for g := range seglog.GroupID(3) {
+		for g := range raftid.Group(3) {
 			w := f.NewWriter(newLog(t, fs, state, g), sink{func([]*pb.Message) {}, func(err error) { t.Error(err) }})
 			w.Submit(storageAppend(2, uint64(logReplica), 2, entry(2, 2, nil)))
 			writers = append(writers, w)
@@ -76,8 +77,8 @@ func TestRecoveryPointsWaitForDiskSpace(t *testing.T) {
 		full.Store(false)
 		time.Sleep(2 * recorderInterval)
 		synctest.Wait()
-		for g, want := range []seglog.Index{3, 3, 2} {
-			if s, _ := state.Group(seglog.GroupID(g)); s.RecoveryPoint.Index != want {
+		for g, want := range []raftid.Index{3, 3, 2} {
+			if s, _ := state.Group(raftid.Group(g)); s.RecoveryPoint.Index != want {
 				t.Errorf("group %d: unexpected recovery point %+v", g, s.RecoveryPoint)
 			}
 		}

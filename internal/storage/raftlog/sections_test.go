@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -36,7 +37,7 @@ func logWithSections(t *testing.T) *Log {
 }
 
 // wantSections checks that a closed log opens, and has opaqueSections in exactly the given snapshots.
-func wantSections(t *testing.T, cfg Config, want ...seglog.Index) {
+func wantSections(t *testing.T, cfg Config, want ...raftid.Index) {
 	t.Helper()
 	l, _, err := OpenGroup(cfg)
 	must(t, err)
@@ -62,7 +63,7 @@ func wantSections(t *testing.T, cfg Config, want ...seglog.Index) {
 // snapshotLenders returns a lender of the snapshots of another logWithSections.
 func snapshotLenders(t *testing.T) []Lender {
 	cfg := logWithSections(t).cfg
-	lend := func(index seglog.Index, skip int) ([]byte, error) { return LendSnapshot(cfg, index, skip) }
+	lend := func(index raftid.Index, skip int) ([]byte, error) { return LendSnapshot(cfg, index, skip) }
 	return []Lender{{Snapshot: lend}}
 }
 
@@ -105,7 +106,7 @@ func TestPatchSnapshotKeepsSections(t *testing.T) {
 func TestPatchOfClosedLogKeepsSections(t *testing.T) {
 	l := logWithSections(t)
 	must(t, l.Close())
-	must(t, quarantineSnapshots(l.cfg, func(seglog.Index) bool { return true }))
+	must(t, quarantineSnapshots(l.cfg, func(raftid.Index) bool { return true }))
 	_, _, openErr := OpenGroup(l.cfg)
 
 	_, err := Patch(t.Context(), l.cfg, openErr, snapshotLenders(t), nil)

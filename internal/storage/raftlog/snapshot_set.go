@@ -15,6 +15,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/iolock"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -36,38 +37,38 @@ type snapshotSet struct {
 	minLogStart batch.Offset
 
 	mu      sync.Mutex // guards indexes; never held during I/O
-	indexes []seglog.Index
+	indexes []raftid.Index
 
 	// lost is the first index of the segment whose snapshot could not be patched, or 0.
 	lost atomic.Uint64
 }
 
-func (s *snapshotSet) oldest() seglog.Index {
+func (s *snapshotSet) oldest() raftid.Index {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.indexes[0]
 }
 
-func (s *snapshotSet) newest() seglog.Index {
+func (s *snapshotSet) newest() raftid.Index {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.indexes[len(s.indexes)-1]
 }
 
 // reset replaces all snapshots with the one at index.
-func (s *snapshotSet) reset(index seglog.Index) {
+func (s *snapshotSet) reset(index raftid.Index) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.indexes = []seglog.Index{index}
+	s.indexes = []raftid.Index{index}
 }
 
-func (s *snapshotSet) has(index seglog.Index) bool {
+func (s *snapshotSet) has(index raftid.Index) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Contains(s.indexes, index)
 }
 
-func (s *snapshotSet) add(index seglog.Index) {
+func (s *snapshotSet) add(index raftid.Index) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if at, known := slices.BinarySearch(s.indexes, index); !known {
@@ -76,7 +77,7 @@ func (s *snapshotSet) add(index seglog.Index) {
 }
 
 // remove drops the snapshots that which selects and returns true, unless none would remain.
-func (s *snapshotSet) remove(which func(seglog.Index) bool) bool {
+func (s *snapshotSet) remove(which func(raftid.Index) bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	left := slices.DeleteFunc(slices.Clone(s.indexes), which)
@@ -105,8 +106,8 @@ func (s *snapshotSet) close() {
 
 // MissingSnapshots returns, in ascending order, the first indexes of the segments after
 // LoadedSnapshot that have no snapshot. Replay passes each of them.
-func (l *Log) MissingSnapshots() []seglog.Index {
-	var want []seglog.Index
+func (l *Log) MissingSnapshots() []raftid.Index {
+	var want []raftid.Index
 	for _, s := range l.segments.Segments() {
 		if s.First > l.snap.Index && !l.snapshots.has(s.First-1) {
 			want = append(want, s.First)
@@ -132,7 +133,7 @@ func (l *Log) LacksStart(verify bool) bool {
 
 // HasSnapshot reports whether the segment that starts at first has a snapshot. It is safe for
 // concurrent use.
-func (l *Log) HasSnapshot(first seglog.Index) bool { return l.snapshots.has(first - 1) }
+func (l *Log) HasSnapshot(first raftid.Index) bool { return l.snapshots.has(first - 1) }
 
 // AddSnapshot durably stores b as the snapshot of the segment that starts after b.Index, and panics
 // if b does not match that segment. It does nothing if the segment was dropped, truncated or
@@ -172,7 +173,7 @@ func (l *Log) AddSnapshot(b snapshot.Snapshot) error {
 // segment must have a snapshot (see HasSnapshot). It does nothing if an installed snapshot has
 // already moved the log past first. After an error, retry; leftovers are removed at the next
 // startup at the latest. It is safe for concurrent use.
-func (l *Log) DropBefore(first seglog.Index) error {
+func (l *Log) DropBefore(first raftid.Index) error {
 	if err := l.dropBefore(first); err != nil {
 		return fmt.Errorf("drop entries before %d of group %d: %w", first, l.group, err)
 	}
@@ -181,7 +182,7 @@ func (l *Log) DropBefore(first seglog.Index) error {
 
 // dropBefore first hides the entries from Raft, then removes the segments, and last the snapshots,
 // which are recognizable as leftovers without their segments.
-func (l *Log) dropBefore(first seglog.Index) error {
+func (l *Log) dropBefore(first raftid.Index) error {
 	if err := l.snapshots.lockFiles(); err != nil {
 		return err
 	}
@@ -192,7 +193,7 @@ func (l *Log) dropBefore(first seglog.Index) error {
 	if !l.HasSnapshot(first) {
 		return errors.New("segment has no snapshot")
 	}
-	l.snapshots.remove(func(index seglog.Index) bool { return index < first-1 })
+	l.snapshots.remove(func(index raftid.Index) bool { return index < first-1 })
 	if err := l.segments.DropBefore(first); err != nil {
 		return err
 	}
@@ -201,7 +202,7 @@ func (l *Log) dropBefore(first seglog.Index) error {
 
 // removeOldSnapshots removes the snapshots of segments before index first, and temporary snapshot
 // files. It needs no sync: files that reappear are removed again.
-func removeOldSnapshots(cfg Config, first seglog.Index) error {
+func removeOldSnapshots(cfg Config, first raftid.Index) error {
 	return removeMatching(cfg, func(name string) bool {
 		index, ok := snapshot.ParseName(name)
 		return ok && index < first-1 || strings.HasSuffix(name, snapshot.Suffix+vfs.TemporarySuffix)
@@ -246,14 +247,14 @@ func (l *Log) oldestSnapshot() (snapshot.Snapshot, error) {
 			continue // DropBefore removed it meanwhile
 		}
 		if _, corrupt := errors.AsType[*snapshot.CorruptionError](err); !corrupt ||
-			!l.snapshots.remove(func(index seglog.Index) bool { return index == oldest }) {
+			!l.snapshots.remove(func(index raftid.Index) bool { return index == oldest }) {
 			return snapshot.Snapshot{}, fmt.Errorf("read oldest snapshot of group %d: %w", l.group, err)
 		}
 	}
 }
 
 // readGroupSnapshot reads the snapshot at index and checks that it belongs to the Raft group.
-func readGroupSnapshot(cfg Config, index seglog.Index) (snapshot.Snapshot, error) {
+func readGroupSnapshot(cfg Config, index raftid.Index) (snapshot.Snapshot, error) {
 	path := snapshot.Path(cfg.Dir, index)
 	snap, err := snapshot.Read(cfg.FS, path, cfg.Sections)
 	if err == nil && (snap.Cluster != cfg.Identity.Cluster || snap.Group != cfg.Identity.Group) {
@@ -265,12 +266,12 @@ func readGroupSnapshot(cfg Config, index seglog.Index) (snapshot.Snapshot, error
 
 // segmentNames returns the first indexes of the segment files in a Raft group's directory in
 // ascending order.
-func segmentNames(cfg Config) ([]seglog.Index, error) {
+func segmentNames(cfg Config) ([]raftid.Index, error) {
 	names, err := cfg.FS.List(cfg.Dir)
 	if err != nil {
 		return nil, fmt.Errorf("list segments: %w", err)
 	}
-	var firsts []seglog.Index
+	var firsts []raftid.Index
 	for _, name := range names {
 		if first, ok := parseSegmentName(name); ok {
 			firsts = append(firsts, first)
@@ -279,8 +280,8 @@ func segmentNames(cfg Config) ([]seglog.Index, error) {
 	return firsts, nil
 }
 
-func parseSegmentName(name string) (seglog.Index, bool) {
+func parseSegmentName(name string) (raftid.Index, bool) {
 	digits, ok := strings.CutSuffix(name, segmentSuffix)
 	first, err := strconv.ParseUint(digits, 10, 64)
-	return seglog.Index(first), ok && err == nil && len(digits) == 20
+	return raftid.Index(first), ok && err == nil && len(digits) == 20
 }

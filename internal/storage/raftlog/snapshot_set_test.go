@@ -16,6 +16,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -41,15 +42,15 @@ func builtGroup(t testing.TB, mem *memfs.FS, fsys vfs.FS, segments int) *groupSc
 	return c
 }
 
-func (c *groupScript) firsts() []seglog.Index {
-	var firsts []seglog.Index
+func (c *groupScript) firsts() []raftid.Index {
+	var firsts []raftid.Index
 	for _, s := range c.log.Segments().Segments() {
 		firsts = append(firsts, s.First)
 	}
 	return firsts
 }
 
-func (c *groupScript) path(first seglog.Index, suffix string) string {
+func (c *groupScript) path(first raftid.Index, suffix string) string {
 	return filepath.Join(c.cfg.Dir, fmt.Sprintf("%020d%s", first, suffix))
 }
 
@@ -68,7 +69,7 @@ func TestCorruptSnapshotFallsBackToOlder(t *testing.T) {
 		must(t, disk.Remove(c.path(newest, snapshot.Suffix)))
 		writeFile(t, disk, c.path(newest, snapshot.Suffix), b)
 		l := c.reopen(t, disk, func(r Report) bool { return len(r.CorruptSnapshots) == 1 })
-		if l.LoadedSnapshot().Index != firsts[1]-1 || !slices.Equal(l.MissingSnapshots(), []seglog.Index{newest}) || l.HasSnapshot(newest) {
+		if l.LoadedSnapshot().Index != firsts[1]-1 || !slices.Equal(l.MissingSnapshots(), []raftid.Index{newest}) || l.HasSnapshot(newest) {
 			t.Fatalf("loaded snapshot at %d, missing %v; want the previous one and the newest segment", l.LoadedSnapshot().Index, l.MissingSnapshots())
 		}
 		c.checkLog(t, l)
@@ -203,9 +204,9 @@ func TestStorageStartsAtOldestSnapshot(t *testing.T) {
 	must(t, c.close())
 	must(t, c.open(boot1))
 	l, firsts := c.log, c.firsts()
-	check := func(oldest seglog.Index) {
+	check := func(oldest raftid.Index) {
 		t.Helper()
-		if first, err := l.FirstIndex(); err != nil || seglog.Index(first) != oldest+1 {
+		if first, err := l.FirstIndex(); err != nil || raftid.Index(first) != oldest+1 {
 			t.Fatalf("FirstIndex = %d, want %d (err = %v)", first, oldest+1, err)
 		}
 		sent, err := l.Snapshot()
@@ -216,7 +217,7 @@ func TestStorageStartsAtOldestSnapshot(t *testing.T) {
 		if snap.LogStart != snap.NextOffset {
 			t.Fatalf("log start offset in the snapshot = %d, want %d", snap.LogStart, snap.NextOffset)
 		}
-		if seglog.Index(m.GetIndex()) != oldest || m.GetTerm() != c.states[oldest-1].term || !bytes.Equal(snap.Body, c.states[oldest-1].body) ||
+		if raftid.Index(m.GetIndex()) != oldest || m.GetTerm() != c.states[oldest-1].term || !bytes.Equal(snap.Body, c.states[oldest-1].body) ||
 			!slices.Equal(m.GetConfState().GetVoters(), []uint64{uint64(logReplica)}) {
 			t.Fatalf("Snapshot = %v, want index %d", sent, oldest)
 		}
@@ -248,7 +249,7 @@ func TestStorageStartsAtOldestSnapshot(t *testing.T) {
 	// When the oldest snapshot is corrupt, the next one takes its place.
 	must(t, mem.Remove(c.path(firsts[1], snapshot.Suffix)))
 	writeFile(t, mem, c.path(firsts[1], snapshot.Suffix), []byte("nothing"))
-	if sent, err := l.Snapshot(); err != nil || seglog.Index(sent.GetMetadata().GetIndex()) != firsts[2]-1 {
+	if sent, err := l.Snapshot(); err != nil || raftid.Index(sent.GetMetadata().GetIndex()) != firsts[2]-1 {
 		t.Fatalf("unexpected Snapshot = %v, %v", sent, err)
 	}
 	check(firsts[2] - 1)
@@ -415,7 +416,7 @@ func TestFailedAddSnapshotCanBeRetried(t *testing.T) {
 			}))), 2)
 			first := c.firsts()[1]
 			must(t, mem.Remove(c.path(first, snapshot.Suffix)))
-			c.log.snapshots.remove(func(index seglog.Index) bool { return index == first-1 })
+			c.log.snapshots.remove(func(index raftid.Index) bool { return index == first-1 })
 			armed = true
 			err := c.log.AddSnapshot(c.snap(first - 1))
 			if err == nil || errors.Is(err, vfs.ErrDiskFull) != vfs.IsDiskFull(err) || c.log.HasSnapshot(first) {

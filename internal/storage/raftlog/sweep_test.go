@@ -11,10 +11,10 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -270,7 +270,7 @@ func (g *walGroup) commitMembership() {
 	e.Type = pb.EntryConfChangeV2.Enum()
 
 	g.log.Staged([]*pb.Entry{e})
-	g.w.Submit(g.expect(logVersion{entries: append(slices.Clip(old), e), kept: len(old), commit: seglog.Index(e.GetIndex())}))
+	g.w.Submit(g.expect(logVersion{entries: append(slices.Clip(old), e), kept: len(old), commit: raftid.Index(e.GetIndex())}))
 }
 
 // installSnapshot submits a message that replaces the log with a snapshot beyond its end.
@@ -288,7 +288,7 @@ func (g *walGroup) installSnapshot() {
 func (g *walGroup) snapshotAfter(entries []*pb.Entry) snapshot.Snapshot {
 	last := entries[len(entries)-1]
 	return snapshot.Snapshot{
-		Cluster: testNode.Cluster, Group: g.id, Index: seglog.Index(last.GetIndex()), Term: batch.Term(last.GetTerm()),
+		Cluster: testNode.Cluster, Group: g.id, Index: raftid.Index(last.GetIndex()), Term: batch.Term(last.GetTerm()),
 		Members: snapshot.Members{Voters: []uint64{uint64(g.replica)}}, LogStart: nextOffset(entries), NextOffset: nextOffset(entries),
 	}
 }

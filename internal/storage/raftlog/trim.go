@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -59,7 +60,7 @@ func (l *Log) trim(offset batch.Offset, rules LossRules, pace func(written int) 
 
 // replayTo returns the snapshot after the batch that ends at an offset. That batch is among the
 // entries from first through last, which both border on a snapshot.
-func (l *Log) replayTo(first, last seglog.Index, offset batch.Offset, rules LossRules, pace func(written int) error) (snapshot.Snapshot, error) {
+func (l *Log) replayTo(first, last raftid.Index, offset batch.Offset, rules LossRules, pace func(written int) error) (snapshot.Snapshot, error) {
 	snap, err := readGroupSnapshot(l.cfg, first-1)
 	if err != nil {
 		return snap, err
@@ -140,7 +141,7 @@ func (l *Log) commitTrim(trim *seglog.Trim, snap snapshot.Snapshot) error {
 	}
 	return trim.Commit(func() {
 		l.snapshots.add(snap.Index)
-		l.snapshots.remove(func(index seglog.Index) bool { return index < snap.Index })
+		l.snapshots.remove(func(index raftid.Index) bool { return index < snap.Index })
 	})
 }
 

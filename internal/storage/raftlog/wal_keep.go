@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -35,7 +36,7 @@ func restoreKept(cfg Config) error {
 		return err
 	}
 
-	r := newReplay(cfg.State, func(seglog.GroupID) string { return cfg.Dir })
+	r := newReplay(cfg.State, func(raftid.Group) string { return cfg.Dir })
 	for _, record := range records {
 		r.addKept(g, record)
 	}
@@ -73,7 +74,7 @@ func (r *replay) keepIncomplete(opens func(last segmentID) bool) error {
 
 // lastRecords returns the gathered runs of a group's last segment. Earlier segments were synced
 // when they were sealed.
-func (r *replay) lastRecords(g seglog.GroupID) (records []*wal.Record) {
+func (r *replay) lastRecords(g raftid.Group) (records []*wal.Record) {
 	end := r.ends[g]
 	for _, run := range r.runs[segmentID{g, end.Segment}] {
 		end.Position = uint32(run.Position) + uint32(len(run.Bytes))

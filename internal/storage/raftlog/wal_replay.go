@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
@@ -32,7 +33,7 @@ type ReplayReport struct {
 	Missing int
 	// Faults has the errors of the groups on whose segments the disk has failed. Their records are kept
 	// too, and they do not count as Missing.
-	Faults map[seglog.GroupID]error
+	Faults map[raftid.Group]error
 }
 
 // ReplayWAL makes the appends that only the WAL has kept durable in their segments, raises the
@@ -43,14 +44,14 @@ type ReplayReport struct {
 // If the disk fails on a group's segment, only that group is affected; see ReplayReport.Faults.
 // A *wal.CorruptionError changes nothing, and means that the node must not start. After any other
 // error or a crash the WAL stays, and the call may be repeated, except after vfs.ErrSync.
-func ReplayWAL(s *statefile.File, groupDir func(seglog.GroupID) string, schema snapshot.Schema) (ReplayReport, error) {
+func ReplayWAL(s *statefile.File, groupDir func(raftid.Group) string, schema snapshot.Schema) (ReplayReport, error) {
 	r := newReplay(s, groupDir)
 	return r.replayAll(func(last segmentID) bool { return r.wouldOpen(last, schema) })
 }
 
 // ReplayWALAndKeep is ReplayWAL for a command that does not open the groups. It keeps the records of
 // each one until that group opens, so its files may still be replaced with a copy that lacks them.
-func ReplayWALAndKeep(s *statefile.File, groupDir func(seglog.GroupID) string) error {
+func ReplayWALAndKeep(s *statefile.File, groupDir func(raftid.Group) string) error {
 	_, err := newReplay(s, groupDir).replayAll(func(segmentID) bool { return false })
 	return err
 }
@@ -83,17 +84,17 @@ func (r *replay) replayAll(opens func(last segmentID) bool) (ReplayReport, error
 // replay is the state of one read of the WAL. Nothing else uses the state file meanwhile.
 type replay struct {
 	state    *statefile.File
-	groupDir func(seglog.GroupID) string
-	runs     map[segmentID][]seglog.StoredRun        // yet to be written
-	ends     map[seglog.GroupID]seglog.RecoveryPoint // of each group's last record
+	groupDir func(raftid.Group) string
+	runs     map[segmentID][]seglog.StoredRun      // yet to be written
+	ends     map[raftid.Group]seglog.RecoveryPoint // of each group's last record
 	// proven is ends without the records after a lost frame, so that a log has no gap before it.
-	proven map[seglog.GroupID]seglog.RecoveryPoint
+	proven map[raftid.Group]seglog.RecoveryPoint
 	// kept has the recovery points of the groups whose records an earlier replay has kept.
-	kept map[seglog.GroupID]seglog.RecoveryPoint
+	kept map[raftid.Group]seglog.RecoveryPoint
 	// faults has an error for each group on whose segments the disk has failed.
-	faults map[seglog.GroupID]error
+	faults map[raftid.Group]error
 	// incomplete are the groups whose records are kept, ascending.
-	incomplete []seglog.GroupID
+	incomplete []raftid.Group
 	contents   *wal.Contents
 	// bytes counts the data of all records, and buffered that since the last restore.
 	bytes, buffered int64
@@ -101,25 +102,25 @@ type replay struct {
 
 // segmentID names a segment on a node.
 type segmentID struct {
-	group seglog.GroupID
-	first seglog.Index
+	group raftid.Group
+	first raftid.Index
 }
 
-func newReplay(s *statefile.File, groupDir func(seglog.GroupID) string) *replay {
+func newReplay(s *statefile.File, groupDir func(raftid.Group) string) *replay {
 	return &replay{
 		state:    s,
 		groupDir: groupDir,
-		proven:   map[seglog.GroupID]seglog.RecoveryPoint{},
-		kept:     map[seglog.GroupID]seglog.RecoveryPoint{},
-		faults:   map[seglog.GroupID]error{},
+		proven:   map[raftid.Group]seglog.RecoveryPoint{},
+		kept:     map[raftid.Group]seglog.RecoveryPoint{},
+		faults:   map[raftid.Group]error{},
 		runs:     map[segmentID][]seglog.StoredRun{},
-		ends:     map[seglog.GroupID]seglog.RecoveryPoint{},
+		ends:     map[raftid.Group]seglog.RecoveryPoint{},
 	}
 }
 
 // scan gathers the records that earlier replays have kept, and sets and returns r.contents.
 func (r *replay) scan() (*wal.Contents, error) {
-	err := r.state.VisitKept(func(g seglog.GroupID, record *wal.Record) {
+	err := r.state.VisitKept(func(g raftid.Group, record *wal.Record) {
 		r.addKept(g, record)
 		r.kept[g] = r.state.Recorded(g).RecoveryPoint
 	})
@@ -130,7 +131,7 @@ func (r *replay) scan() (*wal.Contents, error) {
 }
 
 // addKept adds a record that an earlier replay has kept to runs.
-func (r *replay) addKept(g seglog.GroupID, record *wal.Record) {
+func (r *replay) addKept(g raftid.Group, record *wal.Record) {
 	id := segmentID{g, record.End.Segment}
 	r.runs[id] = append(r.runs[id], seglog.StoredRun{Position: record.Position(), Bytes: record.Data[0]})
 }

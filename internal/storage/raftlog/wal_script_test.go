@@ -13,8 +13,8 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -25,7 +25,7 @@ import (
 
 const walDir = stateDir + "/" + wal.DirName
 
-func groupDir(g seglog.GroupID) string { return logConfig(nil, nil, g).Dir }
+func groupDir(g raftid.Group) string { return logConfig(nil, nil, g).Dir }
 
 // inWAL reports whether op is on a file with frames.
 func inWAL(op errfs.Op) bool { return strings.HasPrefix(op.Path, walDir+"/0") }
@@ -56,12 +56,12 @@ type logVersion struct {
 	serial  uint64      // the index of the message's response
 	// term and commit must be in the state file once the message has its response.
 	term   uint64
-	commit seglog.Index
+	commit raftid.Index
 }
 
 // groupModel is what a crash may leave of a Raft group.
 type groupModel struct {
-	replica  seglog.ReplicaID
+	replica  raftid.Replica
 	changing bool         // the replica is being deleted or created, and may be missing
 	versions []logVersion // the last acknowledged one, then those in flight; never changed in place
 }
@@ -89,13 +89,13 @@ func (m groupModel) allows(log []*pb.Entry) bool {
 type walGroup struct {
 	groupModel
 	node *walNode
-	id   seglog.GroupID
+	id   raftid.Group
 	term uint64
 	log  *Log
 	w    *Writer
 }
 
-func (g *walGroup) Flushed(responses []*pb.Message, _ []seglog.Index) {
+func (g *walGroup) Flushed(responses []*pb.Message, _ []raftid.Index) {
 	for _, m := range responses {
 		i := slices.IndexFunc(g.versions, func(v logVersion) bool { return v.serial == m.GetIndex() })
 		if i < 1 {
@@ -264,7 +264,7 @@ func newWALNode(t testing.TB, groups int) *walNode {
 	must(t, n.mem.MkdirAll("groups"))
 	must(t, n.mem.SyncDir("/"))
 	must(t, createState(t, n.mem).Close())
-	for g := range seglog.GroupID(groups) {
+	for g := range raftid.Group(groups) {
 		n.groups = append(n.groups, &walGroup{node: n, id: g + 1, groupModel: groupModel{replica: logReplica, changing: true}})
 	}
 	return n
@@ -410,10 +410,10 @@ type walScript struct {
 
 	crashAt    func(errfs.Op) bool // selects the operation before which the process ends, or nil
 	crashed    *walCrash
-	torn       bool                    // an earlier crash tore a frame
-	begun      map[string]bool         // the files whose first frame this process has written
-	largeSince map[seglog.GroupID]bool // a large flush has followed the last truncation
-	frameFull  string                  // the situation that the next frame completes, or ""
+	torn       bool                  // an earlier crash tore a frame
+	begun      map[string]bool       // the files whose first frame this process has written
+	largeSince map[raftid.Group]bool // a large flush has followed the last truncation
+	frameFull  string                // the situation that the next frame completes, or ""
 }
 
 // walCrash is the state at a crash. What the process does afterward is dropped.
@@ -426,7 +426,7 @@ type walCrash struct {
 func newWALScript(t testing.TB, seed uint64, seen map[string]int) *walScript {
 	c := &walScript{
 		walNode: newWALNode(t, 3), rng: rand.New(rand.NewPCG(seed, 25)), crashRNG: rand.New(rand.NewPCG(seed, 26)),
-		seen: seen, largeSince: map[seglog.GroupID]bool{},
+		seen: seen, largeSince: map[raftid.Group]bool{},
 	}
 	c.segmentBytes, c.inject = 8000, c.observe
 	return c

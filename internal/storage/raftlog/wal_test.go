@@ -13,6 +13,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -365,7 +366,7 @@ func TestHungSegmentSyncDoesNotStopOtherGroups(t *testing.T) {
 // lockstep passes the responses of a flusher to the goroutine that drives a group.
 type lockstep chan []*pb.Message
 
-func (l lockstep) Flushed(responses []*pb.Message, _ []seglog.Index) {
+func (l lockstep) Flushed(responses []*pb.Message, _ []raftid.Index) {
 	l <- append([]*pb.Message(nil), responses...)
 }
 

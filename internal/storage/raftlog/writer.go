@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
@@ -19,7 +20,7 @@ type Sink interface {
 	// writes started, each of which needs a snapshot. A segment is in rolled no later than the
 	// first response for its entries. A truncation may remove it, and a later segment with the same
 	// index is reported again. responses is valid only during the call.
-	Flushed(responses []*pb.Message, rolled []seglog.Index)
+	Flushed(responses []*pb.Message, rolled []raftid.Index)
 	// Failed reports that no more responses will be delivered. The cause is a failed write or sync,
 	// which is also Events.Fatal; vfs.ErrDiskFull if the disk was still full when the writer was
 	// closed; or corruption of the group's own files (IsCorruption), which is reported only here.
@@ -72,7 +73,7 @@ type Writer struct {
 	size           int64    // of entries, in bytes
 	responses      []*pb.Message
 	term, vote     uint64       // as recorded in the state file
-	segment        seglog.Index // newest segment reported to sink
+	segment        raftid.Index // newest segment reported to sink
 	uncoveredBytes int64        // bytes that the recovery point does not cover
 	commits        commitTracker
 
@@ -169,7 +170,7 @@ func (w *Writer) drain() {
 func (w *Writer) Submit(m *pb.Message) {
 	invariant.Check(m.GetType() == pb.MsgStorageAppend, "not a storage message")
 	if s := m.GetSnapshot(); s != nil {
-		w.log.beginRestore(seglog.Index(s.GetMetadata().GetIndex()), m.GetEntries())
+		w.log.beginRestore(raftid.Index(s.GetMetadata().GetIndex()), m.GetEntries())
 	}
 	w.queue(m)
 }

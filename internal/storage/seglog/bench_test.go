@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -171,7 +172,7 @@ func BenchmarkOpenFrom(b *testing.B) {
 	must(b, l.Sync())
 	point := l.End()
 	must(b, l.Close())
-	for _, from := range []Index{point.Segment, 0} {
+	for _, from := range []raftid.Index{point.Segment, 0} {
 		b.Run(fmt.Sprintf("%t", from > 0), func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {

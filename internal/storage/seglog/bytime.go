@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sort"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -113,7 +114,7 @@ func (v view) recordHolding(k int, from batch.Offset) (int, error) {
 	})
 	if err == nil && !right {
 		s := v.segments[k]
-		err = s.corruptionAt(headerSize, fmt.Sprintf("index maps offset %d to entry %d, which does not hold it", from, s.first+Index(n)))
+		err = s.corruptionAt(headerSize, fmt.Sprintf("index maps offset %d to entry %d, which does not hold it", from, s.first+raftid.Index(n)))
 	}
 	return n, err
 }
@@ -166,7 +167,7 @@ func (v view) eachHeader(k, n, end int, yield func(batch.Header) bool) error {
 			return false
 		}
 		var h batch.Header
-		h, bad = v.segments[k].headerAt(r, v.segments[k].first+Index(n))
+		h, bad = v.segments[k].headerAt(r, v.segments[k].first+raftid.Index(n))
 		n++
 		if bad != nil || r.kind != KindBatch {
 			return bad == nil

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -31,9 +32,9 @@ func readSome(t *testing.T, l *Log, entries []Entry, offsets []batch.Offset, rng
 		late = late || isRemoved
 		return isRemoved
 	}
-	i := first + Index(rng.IntN(int(last-first)+1))
+	i := first + raftid.Index(rng.IntN(int(last-first)+1))
 	if rng.IntN(2) == 0 {
-		i = last - min(Index(rng.IntN(5)), last-first)
+		i = last - min(raftid.Index(rng.IntN(5)), last-first)
 	}
 	got, err := l.Entry(i)
 	if !removed(err) && (err != nil || !equal(got, entries[i-2])) {

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -17,19 +18,19 @@ import (
 func (l *Log) Stored(dst [][]byte, entries []Entry) [][]byte {
 	s := l.active()
 	first := len(s.records) - len(entries)
-	bufs := l.buffersOf(entries, s.records[first:], s.first+Index(first))
+	bufs := l.buffersOf(entries, s.records[first:], s.first+raftid.Index(first))
 	defer clear(bufs)        // the batches belong to the caller
 	l.appender.headers = nil // the next Append must not overwrite these frame headers
 	return append(dst, bufs...)
 }
 
 // SegmentPath returns the name of the segment that starts at first in a log's directory.
-func SegmentPath(dir string, first Index) string { return segmentName(dir, first, logSuffix) }
+func SegmentPath(dir string, first raftid.Index) string { return segmentName(dir, first, logSuffix) }
 
 // Header says which segment of which log a file holds, whatever the file's name.
 type Header struct {
 	Identity
-	First Index
+	First raftid.Index
 }
 
 // ReadHeader returns the header of the segment file name, and the file's size in bytes. The header
@@ -125,11 +126,11 @@ func (r StoredRun) writeAligned(file vfs.File) error {
 
 // Overlay returns a view of fsys in which the segments of one log read as they would after Restore.
 // runs holds the runs of each segment by its first index. The view is only for reading.
-func Overlay(fsys vfs.FS, runs map[Index][]StoredRun) vfs.FS { return overlayFS{fsys, runs} }
+func Overlay(fsys vfs.FS, runs map[raftid.Index][]StoredRun) vfs.FS { return overlayFS{fsys, runs} }
 
 type overlayFS struct {
 	vfs.FS
-	runs map[Index][]StoredRun
+	runs map[raftid.Index][]StoredRun
 }
 
 func (o overlayFS) Open(name string) (vfs.File, error) {

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // Each byte of each file of a closed log is corrupted, and the log is opened fully and partly.
@@ -86,7 +88,7 @@ func TestInspectAgreesWithOpenOnRandomCorruption(t *testing.T) {
 		for range 1 + rng.IntN(3) {
 			s = s.mangle(t, rng)
 		}
-		opt := OpenOptions{SameBoot: rng.IntN(2) == 0, From: []Index{0, 0, 2, 10, 18, 5}[rng.IntN(6)]}
+		opt := OpenOptions{SameBoot: rng.IntN(2) == 0, From: []raftid.Index{0, 0, 2, 10, 18, 5}[rng.IntN(6)]}
 		if rng.IntN(2) == 0 {
 			opt.RecoveryPoint = s.points[rng.IntN(len(s.points))]
 		}

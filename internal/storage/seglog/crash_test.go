@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -152,7 +153,7 @@ type crash struct {
 	op       errfs.Op
 	during   string
 	sameBoot bool
-	from     Index
+	from     raftid.Index
 }
 
 // crashRecorder is an injector that clones the disk before each operation and injects nothing.

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -23,7 +24,7 @@ import (
 // *CorruptionError means that the segment's entries before from are not intact, and nothing was
 // changed; *FormatError and *IdentityError are as for Open. After an error or crash the call may be
 // repeated, which copies the end of a segment at most once more.
-func DiscardCorrupt(cfg Config, from Index) error {
+func DiscardCorrupt(cfg Config, from raftid.Index) error {
 	cfg, err := cfg.withDefaults()
 	if err == nil {
 		err = discardCorrupt(cfg, from)
@@ -34,13 +35,13 @@ func DiscardCorrupt(cfg Config, from Index) error {
 	return nil
 }
 
-func discardCorrupt(cfg Config, from Index) error {
+func discardCorrupt(cfg Config, from raftid.Index) error {
 	names, err := cfg.FS.List(cfg.Dir)
 	if err != nil {
 		return fmt.Errorf("list directory: %w", err)
 	}
-	var kept Index // the last segment that keeps entries
-	var removed []Index
+	var kept raftid.Index // the last segment that keeps entries
+	var removed []raftid.Index
 	for _, name := range names {
 		switch first, ok := parseName(name, logSuffix); {
 		case ok && first < from:
@@ -84,7 +85,7 @@ func removeStrayIndexes(cfg Config, names []string) error {
 
 // openTo opens the segment that starts at first and scans it so that its tail is just before entry
 // from.
-func openTo(cfg Config, first, from Index) (*segment, error) {
+func openTo(cfg Config, first, from raftid.Index) (*segment, error) {
 	cfg.FS = tolerantFS{FS: cfg.FS} // the scan reads ahead
 	r := &recovery{cfg: cfg, segments: []*segment{newSegment(cfg.Dir, logPosition{index: first})}}
 	s := r.segments[0]
@@ -106,7 +107,7 @@ func openTo(cfg Config, first, from Index) (*segment, error) {
 
 // DiscardCorruptBefore moves all segments that start before entry first to quarantine files. The
 // log must not be open. After an error or crash the call may be repeated.
-func DiscardCorruptBefore(cfg Config, first Index) error {
+func DiscardCorruptBefore(cfg Config, first raftid.Index) error {
 	names, err := cfg.FS.List(cfg.Dir)
 	for _, name := range names {
 		if i, ok := parseName(name, logSuffix); ok && i < first && err == nil {
@@ -120,7 +121,7 @@ func DiscardCorruptBefore(cfg Config, first Index) error {
 }
 
 // quarantineSegment durably renames a segment to a quarantine file and removes its index.
-func quarantineSegment(cfg Config, first Index) error {
+func quarantineSegment(cfg Config, first raftid.Index) error {
 	name, err := quarantineName(cfg, first, 0)
 	if err != nil {
 		return err
@@ -214,7 +215,7 @@ const quarantineSuffix = ".cut"
 
 // quarantineName returns the first unused quarantine file name for a position, so earlier files are
 // kept.
-func quarantineName(cfg Config, first Index, position int64) (string, error) {
+func quarantineName(cfg Config, first raftid.Index, position int64) (string, error) {
 	names, err := cfg.FS.List(cfg.Dir)
 	if err != nil {
 		return "", fmt.Errorf("list directory: %w", err)

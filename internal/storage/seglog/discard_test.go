@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
@@ -28,7 +29,7 @@ func (s *storedLog) quarantineFiles(t testing.TB) (names []string) {
 // The log is corrupted from each entry on in turn, and that part is discarded.
 func TestDiscardCorruptAtEveryEntry(t *testing.T) {
 	s := newStoredLog(t)
-	for from := Index(3); from <= 25; from++ {
+	for from := raftid.Index(3); from <= 25; from++ {
 		left := s.clone()
 		k := int(from-2) / 8
 		start := len(s.file(t, storedNames[min(k, 2)]+logSuffix))
@@ -43,7 +44,7 @@ func TestDiscardCorruptAtEveryEntry(t *testing.T) {
 		want := map[string]string{}
 		for n, name := range storedNames {
 			content := left.file(t, name+logSuffix)
-			switch first := Index(2 + 8*n); {
+			switch first := raftid.Index(2 + 8*n); {
 			case first >= from:
 				want[name+"-0-0.cut"] = string(content)
 			case n == k && from < 25:
@@ -93,7 +94,7 @@ func (s *storedLog) checkingEachCrash(t testing.TB, right func(names []string) b
 	return cfg
 }
 
-func quarantineNameOf(t testing.TB, s *storedLog, first Index, position int64) string {
+func quarantineNameOf(t testing.TB, s *storedLog, first raftid.Index, position int64) string {
 	name, err := quarantineName(s.cfg, first, position)
 	must(t, err)
 	return filepath.Base(name)
@@ -101,7 +102,7 @@ func quarantineNameOf(t testing.TB, s *storedLog, first Index, position int64) s
 
 // After everything is discarded, a new log can be created next to the quarantine files.
 func TestDiscardWholeLogAllowsCreate(t *testing.T) {
-	for from := range Index(3) {
+	for from := range raftid.Index(3) {
 		s := newStoredLog(t).with(t, storedNames[1]+indexSuffix, nil)
 		must(t, DiscardCorrupt(s.cfg, from))
 		must(t, DiscardCorrupt(s.cfg, from))
@@ -126,7 +127,7 @@ func TestDiscardCorruptBeforeQuarantinesOldSegments(t *testing.T) {
 		bad[20] ^= 1
 		badHeader := s.with(t, storedNames[0]+logSuffix, bad)
 		openFails[*CorruptionError](t, badHeader, OpenOptions{RecoveryPoint: s.point})
-		first := Index(2 + 8*k)
+		first := raftid.Index(2 + 8*k)
 		want := map[string]string{}
 		for _, name := range storedNames[:k] {
 			want[name+"-0-0.cut"] = string(badHeader.file(t, name+logSuffix))
@@ -163,7 +164,7 @@ func TestDiscardRejectsCorruptPrefix(t *testing.T) {
 	other.cfg.Identity.Partition++
 	for what, tt := range map[string]struct {
 		s    *storedLog
-		from Index
+		from raftid.Index
 	}{
 		"corruption before the entry": {s.with(t, storedNames[1]+logSuffix, flipped), 12},
 		"no header":                   {s.with(t, storedNames[1]+logSuffix, badHeader), 11},
@@ -242,7 +243,7 @@ func FuzzDiscardCorrupt(f *testing.F) {
 		}
 		fuzzed := s.with(t, name+logSuffix, append([]byte{}, content...))
 		before := files(t, fuzzed.disk, testDir)
-		if err := DiscardCorrupt(fuzzed.cfg, Index(from)); err != nil {
+		if err := DiscardCorrupt(fuzzed.cfg, raftid.Index(from)); err != nil {
 			if !mapsEqual(before, files(t, fuzzed.disk, testDir)) {
 				t.Fatalf("files changed despite error %v", err)
 			}
@@ -251,11 +252,11 @@ func FuzzDiscardCorrupt(f *testing.F) {
 		after := files(t, fuzzed.disk, testDir)
 		checkNothingLost(t, before, after)
 		for k, name := range storedNames {
-			if _, isLeft := after[name+logSuffix]; isLeft != (Index(2+8*k) < Index(from)) {
+			if _, isLeft := after[name+logSuffix]; isLeft != (raftid.Index(2+8*k) < raftid.Index(from)) {
 				t.Fatalf("discard from %d: segment %s exists = %v, want the opposite", from, name, isLeft)
 			}
 		}
-		must(t, DiscardCorrupt(fuzzed.cfg, Index(from)))
+		must(t, DiscardCorrupt(fuzzed.cfg, raftid.Index(from)))
 		if !mapsEqual(after, files(t, fuzzed.disk, testDir)) {
 			t.Fatal("second DiscardCorrupt changed files")
 		}

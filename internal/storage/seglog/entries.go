@@ -6,6 +6,7 @@ import (
 	"sort"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -14,7 +15,7 @@ const maxEntriesReadBytes = 1 << 20
 
 // Entry returns entry i in newly allocated memory, verified as in Open. It returns ErrOutOfRange if
 // the log has no such entry.
-func (l *Log) Entry(i Index) (Entry, error) {
+func (l *Log) Entry(i raftid.Index) (Entry, error) {
 	entries, err := l.Entries(i, i+1, 1)
 	if err != nil {
 		return Entry{}, err
@@ -27,7 +28,7 @@ var ErrNoFrame = errors.New("no such frame")
 
 // FindFrame returns the first frame of a kind that follows all batches below offset from and whose
 // index is at most last, or ErrNoFrame. It reads the index from that offset on.
-func (l *Log) FindFrame(kind Kind, from batch.Offset, last Index) (Entry, error) {
+func (l *Log) FindFrame(kind Kind, from batch.Offset, last raftid.Index) (Entry, error) {
 	found, err := l.FrameIndexes(kind, from, last, 1)
 	if err != nil {
 		return Entry{}, err
@@ -39,7 +40,7 @@ func (l *Log) FindFrame(kind Kind, from batch.Offset, last Index) (Entry, error)
 }
 
 // FrameIndexes is like FindFrame, but returns the indexes of up to limit frames, ascending.
-func (l *Log) FrameIndexes(kind Kind, from batch.Offset, last Index, limit int) (found []Index, _ error) {
+func (l *Log) FrameIndexes(kind Kind, from batch.Offset, last raftid.Index, limit int) (found []raftid.Index, _ error) {
 	err := l.retryRead(func() (err error) {
 		found, err = l.frameIndexes(kind, from, last, limit)
 		return err
@@ -50,7 +51,7 @@ func (l *Log) FrameIndexes(kind Kind, from batch.Offset, last Index, limit int) 
 	return found, nil
 }
 
-func (l *Log) frameIndexes(kind Kind, from batch.Offset, last Index, limit int) (found []Index, err error) {
+func (l *Log) frameIndexes(kind Kind, from batch.Offset, last raftid.Index, limit int) (found []raftid.Index, err error) {
 	v := l.view()
 	k := sort.Search(len(v.segments), func(k int) bool { return v.tailOf(k).offset >= from })
 	if k == len(v.segments) {
@@ -59,7 +60,7 @@ func (l *Log) frameIndexes(kind Kind, from batch.Offset, last Index, limit int) 
 
 	n, err := v.firstRecord(k, func(r record) bool { return r.offset >= from })
 	for ; err == nil && len(found) < limit && k < len(v.segments); k, n = k+1, 0 {
-		i := v.segments[k].first + Index(n)
+		i := v.segments[k].first + raftid.Index(n)
 		err = v.each(k, n, func(r record) bool {
 			if i <= last && r.kind == kind {
 				found = append(found, i)
@@ -75,7 +76,7 @@ func (l *Log) frameIndexes(kind Kind, from batch.Offset, last Index, limit int) 
 // new allocation. It does a single read: the entries come from one segment and total at most
 // min(maxBytes, 1 MiB) on disk, but there is always at least one. to must be greater than from. It
 // returns ErrOutOfRange unless the log has the whole range.
-func (l *Log) Entries(from, to Index, maxBytes int64) ([]Entry, error) {
+func (l *Log) Entries(from, to raftid.Index, maxBytes int64) ([]Entry, error) {
 	invariant.Check(from < to, "read of empty entry range [%d, %d) in log %s", from, to, l.cfg.Dir)
 
 	var entries []Entry
@@ -89,7 +90,7 @@ func (l *Log) Entries(from, to Index, maxBytes int64) ([]Entry, error) {
 	return entries, nil
 }
 
-func (l *Log) entries(from, to Index, maxBytes int64) ([]Entry, error) {
+func (l *Log) entries(from, to raftid.Index, maxBytes int64) ([]Entry, error) {
 	v := l.view()
 	if from < v.firstIndex() || to-1 > v.lastIndex() {
 		return nil, ErrOutOfRange
@@ -100,7 +101,7 @@ func (l *Log) entries(from, to Index, maxBytes int64) ([]Entry, error) {
 	s := v.segments[k]
 	n := int(from - s.first)
 	end := v.tailOf(k).entries
-	if want := s.first + Index(end); to < want {
+	if want := s.first + raftid.Index(end); to < want {
 		end = int(to - s.first)
 	}
 
@@ -144,7 +145,7 @@ func (v view) run(k, n, end int, maxBytes int64) ([]record, error) {
 	for i := 1; i < len(records); i++ {
 		if r := records[i]; int64(r.position) != records[i-1].end() {
 			return nil, s.corruptionAt(records[i-1].end(), fmt.Sprintf(
-				"index has entry %d at byte %d, but the previous entry ends here", s.first+Index(n+i), r.position))
+				"index has entry %d at byte %d, but the previous entry ends here", s.first+raftid.Index(n+i), r.position))
 		}
 	}
 
@@ -170,7 +171,7 @@ func limitBytes(records []record, maxBytes int64) []record {
 
 // entriesAt reads and verifies the entries of adjacent records with one read. The first has index
 // from. It returns the valid entries before corruption without an error.
-func (s *segment) entriesAt(records []record, from Index) ([]Entry, error) {
+func (s *segment) entriesAt(records []record, from raftid.Index) ([]Entry, error) {
 	start := int64(records[0].position)
 	b := make([]byte, records[len(records)-1].end()-start)
 	n, unreadable := s.readPrefix(b, start)
@@ -181,7 +182,7 @@ func (s *segment) entriesAt(records []record, from Index) ([]Entry, error) {
 		var e Entry
 		err := unreadable
 		if end := at + int64(r.length); end <= int64(n) {
-			e, err = s.parseAt(b[at:end:end], r, from+Index(i))
+			e, err = s.parseAt(b[at:end:end], r, from+raftid.Index(i))
 		}
 
 		if err != nil && i > 0 {
@@ -196,7 +197,7 @@ func (s *segment) entriesAt(records []record, from Index) ([]Entry, error) {
 }
 
 // parseAt parses entry i and verifies it against its index record.
-func (s *segment) parseAt(b []byte, r record, i Index) (Entry, error) {
+func (s *segment) parseAt(b []byte, r record, i raftid.Index) (Entry, error) {
 	err := r.checkHeader(b, i)
 	var e Entry
 	if err == nil {

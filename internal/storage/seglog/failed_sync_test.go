@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -16,7 +17,7 @@ import (
 // unsyncedTail is a log of entries 2 to 7, of which 2 to 4 were synced. It has no recovery point.
 type unsyncedTail struct {
 	disk *memfs.FS
-	ends map[Index]int64 // position after each entry
+	ends map[raftid.Index]int64 // position after each entry
 }
 
 var unsyncedSegment = segmentName(testDir, 2, logSuffix)
@@ -24,10 +25,10 @@ var unsyncedSegment = segmentName(testDir, 2, logSuffix)
 // newUnsyncedTail returns the log as a process leaves it that ends before or after a failed fsync.
 func newUnsyncedTail(t *testing.T, syncFails bool) unsyncedTail {
 	t.Helper()
-	u := unsyncedTail{disk: newDisk(t), ends: map[Index]int64{}}
+	u := unsyncedTail{disk: newDisk(t), ends: map[raftid.Index]int64{}}
 	l, err := Create(testConfig(u.disk), 2, 1, 0)
 	must(t, err)
-	for i := Index(2); i <= 7; i++ {
+	for i := raftid.Index(2); i <= 7; i++ {
 		must(t, l.Append([]Entry{{Kind: KindCommand, Version: 1, Term: 1, Data: []byte(strings.Repeat("x", 100))}}))
 		if u.ends[i] = int64(l.End().Position); i == 4 {
 			must(t, l.Sync())
@@ -45,7 +46,7 @@ func newUnsyncedTail(t *testing.T, syncFails bool) unsyncedTail {
 
 // lose replaces the end of entry i with zeros, as the eviction of a page that was never written
 // does.
-func (u unsyncedTail) lose(t *testing.T, i Index) {
+func (u unsyncedTail) lose(t *testing.T, i raftid.Index) {
 	t.Helper()
 	file, err := u.disk.Open(unsyncedSegment)
 	must(t, err)
@@ -57,7 +58,7 @@ func (u unsyncedTail) lose(t *testing.T, i Index) {
 // depend on the process having seen the failure. Inspect agrees with Open.
 func TestOnlySyncedEntriesCanBeCorrupt(t *testing.T) {
 	for _, syncFails := range []bool{true, false} {
-		for lost := Index(2); lost <= 7; lost++ {
+		for lost := raftid.Index(2); lost <= 7; lost++ {
 			t.Run(fmt.Sprintf("sync fails %v, entry %d", syncFails, lost), func(t *testing.T) {
 				u := newUnsyncedTail(t, syncFails)
 				u.lose(t, lost)

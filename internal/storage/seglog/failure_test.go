@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -70,7 +71,7 @@ type failingDriver struct {
 	failed bool
 	// firstAtSyncFailure is the log's first index when a sync failed, or 0. A segment whose removal
 	// that sync covered may reappear after a machine crash, until it is dropped again.
-	firstAtSyncFailure Index
+	firstAtSyncFailure raftid.Index
 }
 
 // try runs an operation and retries it once if it fails.

@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 	"math"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -61,7 +62,7 @@ type frame struct {
 	kind    Kind
 	version uint16
 	term    batch.Term
-	index   Index
+	index   raftid.Index
 	offset  batch.Offset
 	payload []byte
 }
@@ -119,7 +120,7 @@ func parseFrame(b []byte) (frame, error) {
 		kind:    Kind(b[atKind]),
 		version: binary.BigEndian.Uint16(b[atVersion:]),
 		term:    batch.Term(binary.BigEndian.Uint32(b[atTerm:])),
-		index:   Index(binary.BigEndian.Uint64(b[atIndex:])),
+		index:   raftid.Index(binary.BigEndian.Uint64(b[atIndex:])),
 		offset:  batch.Offset(binary.BigEndian.Uint64(b[atOffset:])),
 		payload: b[frameHeaderSize:],
 	}
@@ -131,7 +132,7 @@ func parseFrame(b []byte) (frame, error) {
 
 // logPosition is the place in the log at which an entry is expected.
 type logPosition struct {
-	index  Index
+	index  raftid.Index
 	offset batch.Offset
 	term   batch.Term // of the previous entry
 }
@@ -241,8 +242,8 @@ func parseHeader(b []byte) (Identity, logPosition, error) {
 	p := f.payload[4:]
 	var id Identity
 	copy(id.Cluster[:], p)
-	id.Group = GroupID(binary.BigEndian.Uint64(p[16:]))
-	id.Replica = ReplicaID(binary.BigEndian.Uint64(p[24:]))
+	id.Group = raftid.Group(binary.BigEndian.Uint64(p[16:]))
+	id.Replica = raftid.Replica(binary.BigEndian.Uint64(p[24:]))
 	copy(id.Topic[:], p[32:])
 	id.Partition = int32(binary.BigEndian.Uint32(p[48:]))
 	return id, logPosition{index: f.index, offset: f.offset, term: f.term}, nil

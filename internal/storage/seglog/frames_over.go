@@ -4,12 +4,13 @@ import (
 	"fmt"
 	"sort"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 // FramePosition is the place of a frame in the log.
 type FramePosition struct {
-	Index Index
+	Index raftid.Index
 	// Offset is that of the next batch.
 	Offset batch.Offset
 }

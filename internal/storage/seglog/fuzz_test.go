@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -43,7 +44,7 @@ func (s *storedLog) checkReadsWithIndex(t *testing.T, changed []byte, exact bool
 	_, err = file.WriteAt(changed, 0)
 	must(t, err)
 	must(t, file.Close())
-	for i := Index(9); i <= 18; i++ {
+	for i := raftid.Index(9); i <= 18; i++ {
 		want, isStored := s.entries[i-l.FirstIndex()], false
 		got, err := l.Entry(i)
 		for _, e := range s.entries[8:16] {
@@ -125,7 +126,7 @@ func FuzzSegment(f *testing.F) {
 		writeFile(t, disk, filepath.Join(testDir, first+logSuffix), withValidChecksums(content))
 		before := files(t, disk, testDir)
 		var visited []Entry
-		l, _, err := Open(cfg, OpenOptions{SameBoot: sameBoot, Visit: func(i Index, e Entry, h batch.Header) error {
+		l, _, err := Open(cfg, OpenOptions{SameBoot: sameBoot, Visit: func(i raftid.Index, e Entry, h batch.Header) error {
 			if parsed, ok := batch.ParseHeader(e.Data); e.Kind == KindBatch && (!ok || parsed != h) {
 				t.Fatalf("entry %d visited with header %+v, which differs from its bytes %x", i, h, e.Data)
 			}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -62,7 +63,7 @@ func (r record) end() int64 { return int64(r.position) + int64(r.length) }
 
 // checkHeader verifies that r describes the entry that starts with b. b is the whole entry or its
 // first batch.HeaderSize bytes.
-func (r record) checkHeader(b []byte, index Index) error {
+func (r record) checkHeader(b []byte, index raftid.Index) error {
 	length, err := entryLength(b)
 	switch {
 	case err != nil:
@@ -76,7 +77,7 @@ func (r record) checkHeader(b []byte, index Index) error {
 	case !isFrame(b) && (b[atMarker] != 2 || batch.Offset(binary.BigEndian.Uint64(b)) != r.offset):
 		return invalidEntryError(fmt.Sprintf("entry is not the indexed batch at offset %d", r.offset))
 	case isFrame(b) && (b[atMarker] != frameMarker || Kind(b[atKind]) != r.kind ||
-		Index(binary.BigEndian.Uint64(b[atIndex:])) != index):
+		raftid.Index(binary.BigEndian.Uint64(b[atIndex:])) != index):
 		return invalidEntryError(fmt.Sprintf("entry is not the indexed frame %d", index))
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -32,7 +33,7 @@ type Inspection struct {
 	EndsClean bool
 	// Next and NextOffset follow the last entry that is known to have been in the log. If the end
 	// of the log is corrupt they are lower bounds.
-	Next       Index
+	Next       raftid.Index
 	NextOffset batch.Offset
 	// LogStart is the highest log start in the entries that were read, including those after
 	// corruption. If LogStartLimit is higher, an unreadable entry moved the log start up to that
@@ -41,7 +42,7 @@ type Inspection struct {
 	// LostRange is the payload of the last entry of KindLostRange that was read, also after
 	// corruption. LostRangeAt is its index, or 0 if there is no such entry.
 	LostRange   []byte
-	LostRangeAt Index
+	LostRangeAt raftid.Index
 }
 
 // Finding is one corrupt location.
@@ -51,7 +52,7 @@ type Finding struct {
 	Detail   string
 	// Index is the first entry lost if the log is truncated before the corruption, or 0 if no such
 	// truncation exists.
-	Index  Index
+	Index  raftid.Index
 	Offset batch.Offset // offset of that entry, or -1 if unknown
 	// LostEntries and LostOffsets count from there to the last known end of the log, derived from
 	// the recovery point and from valid entries, headers and index records after the corruption.
@@ -65,16 +66,16 @@ type inspector struct {
 	end      logPosition // furthest position known to have been in the log
 
 	runs      []Run
-	endsClean bool           // the last run ends where its segment ends
-	badEnd    map[Index]bool // segments with data after their tail
+	endsClean bool                  // the last run ends where its segment ends
+	badEnd    map[raftid.Index]bool // segments with data after their tail
 
 	logStart, logStartLimit batch.Offset
 	lostRange               []byte
-	lostRangeAt             Index
+	lostRangeAt             raftid.Index
 }
 
 // extendEnd records that the log once reached index and offset.
-func (v *inspector) extendEnd(index Index, offset batch.Offset) {
+func (v *inspector) extendEnd(index raftid.Index, offset batch.Offset) {
 	v.end.index, v.end.offset = max(v.end.index, index), max(v.end.offset, offset)
 }
 
@@ -90,7 +91,7 @@ func Inspect(cfg Config, opt OpenOptions) (Inspection, error) {
 // inspect is Inspect on a tolerantFS.
 func inspect(cfg Config, opt OpenOptions) (Inspection, error) {
 	cfg, err := cfg.withDefaults()
-	r := &recovery{cfg: cfg, opt: opt, inspector: &inspector{badEnd: map[Index]bool{}}}
+	r := &recovery{cfg: cfg, opt: opt, inspector: &inspector{badEnd: map[raftid.Index]bool{}}}
 	var result Inspection
 	for _, step := range []func() error{
 		r.list, r.readHeaders, r.scan, r.validateEnd, r.checkTailReadable, r.inspectRest,
@@ -202,7 +203,7 @@ func (r *recovery) findRunsAfter(s *segment, t tail, last bool) error {
 			if !more {
 				break
 			}
-			r.inspector.noteEntry(s.first+Index(c.tail.entries)-1, c.entry)
+			r.inspector.noteEntry(s.first+raftid.Index(c.tail.entries)-1, c.entry)
 		}
 		t, bad = c.tail, c.bad
 		r.inspector.addRun(s, from, t, false, bad == nil)
@@ -228,7 +229,7 @@ func (r *recovery) extendEndFromIndex(s *segment, t tail) {
 		if rec.kind == KindBatch {
 			t.offset++ // a batch has at least one record
 		}
-		r.inspector.extendEnd(s.first+Index(t.entries), t.offset)
+		r.inspector.extendEnd(s.first+raftid.Index(t.entries), t.offset)
 	}
 }
 

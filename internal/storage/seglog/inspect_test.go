@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -60,9 +61,9 @@ func (s *storedLog) inspected(t testing.TB, opt OpenOptions) Inspection {
 }
 
 // visits records the indexes that opt.Visit is called with.
-func visits(opt *OpenOptions) *[]Index {
-	var seen []Index
-	opt.Visit = func(i Index, _ Entry, _ batch.Header) error {
+func visits(opt *OpenOptions) *[]raftid.Index {
+	var seen []raftid.Index
+	opt.Visit = func(i raftid.Index, _ Entry, _ batch.Header) error {
 		seen = append(seen, i)
 		return nil
 	}
@@ -71,7 +72,7 @@ func visits(opt *OpenOptions) *[]Index {
 
 // checkDiscard discards the log from the first finding on, and checks what remains and what is
 // quarantined. There may be undetected corruption before from.
-func (s *storedLog) checkDiscard(t testing.TB, found Inspection, from Index) {
+func (s *storedLog) checkDiscard(t testing.TB, found Inspection, from raftid.Index) {
 	t.Helper()
 	first := found.Findings[0].Index // findings are sorted
 	for _, f := range found.Findings {
@@ -130,7 +131,7 @@ func checkNothingLost(t testing.TB, before, after map[string]string) {
 
 func TestInspectIntactLogFindsNothing(t *testing.T) {
 	s := newStoredLog(t)
-	for _, from := range []Index{0, 2, 10, 18} {
+	for _, from := range []raftid.Index{0, 2, 10, 18} {
 		got := s.inspected(t, OpenOptions{RecoveryPoint: s.point, From: from})
 		if len(got.Findings) != 0 || len(got.Segments) != 3 || len(got.InvalidIndexes) != 0 {
 			t.Errorf("from %d: %+v", from, got)
@@ -155,7 +156,7 @@ func TestInspectReportsLossOfOneCorruptEntry(t *testing.T) {
 	s := newStoredLog(t)
 	end := positionOf(25, s.entries)
 	for k := range s.entries {
-		i := Index(k + 2)
+		i := raftid.Index(k + 2)
 		at, name := positionOf(i, s.entries), storedNames[(i-2)/8]
 		r := parseRecord(s.file(t, name+indexSuffix)[int(i-2)%8*recordSize:])
 		changed := s.file(t, name+logSuffix)
@@ -201,8 +202,8 @@ func TestInspectContinuesAfterCorruption(t *testing.T) {
 	corrupt(storedNames[0], 1, 4, 5)
 	corrupt(storedNames[1], 0, 7)
 	corrupt(storedNames[2], 2)
-	want := []Index{3, 6, 10, 17, 20} // 7 directly follows 6 and is part of its finding
-	var got []Index
+	want := []raftid.Index{3, 6, 10, 17, 20} // 7 directly follows 6 and is part of its finding
+	var got []raftid.Index
 	found := s.inspected(t, OpenOptions{RecoveryPoint: s.point, SameBoot: true})
 	for _, f := range found.Findings {
 		got = append(got, f.Index)
@@ -235,7 +236,7 @@ func TestInspectReportsCorruptHeaders(t *testing.T) {
 		content := s.file(t, name+logSuffix)
 		content[30] ^= 1
 		got := s.with(t, name+logSuffix, content).inspected(t, OpenOptions{RecoveryPoint: s.point})
-		first := Index(2 + 8*k)
+		first := raftid.Index(2 + 8*k)
 		at := positionOf(first, s.entries)
 		f := got.Findings[0]
 		if len(got.Findings) != 1 || f.Index != first || f.Offset != at.offset || f.LostEntries != int64(25-first) {
@@ -280,7 +281,7 @@ func TestInspectReportsMissingFiles(t *testing.T) {
 		t.Errorf("empty directory: %+v, %v", got, err)
 	}
 	stop := errors.New("stop")
-	if _, err := Inspect(s.cfg, OpenOptions{Visit: func(Index, Entry, batch.Header) error { return stop }}); !errors.Is(err, stop) {
+	if _, err := Inspect(s.cfg, OpenOptions{Visit: func(raftid.Index, Entry, batch.Header) error { return stop }}); !errors.Is(err, stop) {
 		t.Errorf("Inspect = %v, want the error of Visit", err)
 	}
 	cfg := testConfig(empty)
@@ -351,7 +352,7 @@ func FuzzInspect(f *testing.F) {
 		if which >= 128 {
 			content = withValidChecksums(content)
 		}
-		opt := OpenOptions{SameBoot: sameBoot, From: Index(from)}
+		opt := OpenOptions{SameBoot: sameBoot, From: raftid.Index(from)}
 		if point < 128 {
 			opt.RecoveryPoint = s.points[int(point)%len(s.points)]
 		}

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -59,7 +60,7 @@ func TestRollBehindKeysFrameWaitsForTheNextEntry(t *testing.T) {
 					l, _ = open(t, testConfig(disk.CrashClone(0, nil)), OpenOptions{})
 				case "truncation":
 					must(t, l.Append(entries[at:]))
-					must(t, l.TruncateSuffix(Index(at+2)))
+					must(t, l.TruncateSuffix(raftid.Index(at+2)))
 				}
 				must(t, l.Roll())
 				for some := range slices.Chunk(entries[at:], step) {

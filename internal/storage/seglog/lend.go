@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -20,7 +21,7 @@ const (
 )
 
 // Lender calls Lend on another replica of the same Raft group. Its result is not trusted.
-type Lender func(from Index, skip int) ([]byte, error)
+type Lender func(from raftid.Index, skip int) ([]byte, error)
 
 // loan is a sequence of entries that were in one log at one time.
 type loan struct {
@@ -29,7 +30,7 @@ type loan struct {
 }
 
 // add appends an entry, unless the loan has one and would become too large.
-func (l *loan) add(e Entry, index Index, offset batch.Offset) bool {
+func (l *loan) add(e Entry, index raftid.Index, offset batch.Offset) bool {
 	if len(l.stored) > 0 && loanHeaderBytes+len(l.stored)+frameHeaderSize+len(e.Data) > MaxLoanBytes {
 		return false
 	}
@@ -52,7 +53,7 @@ func (l *loan) encode(skip int) []byte {
 // first corrupt one. An entry that exceeds MaxLoanBytes is returned in parts, and skip is the
 // number of its bytes that the caller has. The result describes the log at one time, whatever is
 // truncated meanwhile. The errors are those of Entries.
-func (l *Log) Lend(from Index, skip int) ([]byte, error) {
+func (l *Log) Lend(from raftid.Index, skip int) ([]byte, error) {
 	var result loan
 	err := l.retryRead(func() (err error) {
 		result, err = l.lend(from)
@@ -64,7 +65,7 @@ func (l *Log) Lend(from Index, skip int) ([]byte, error) {
 	return result.encode(skip), nil
 }
 
-func (l *Log) lend(from Index) (result loan, err error) {
+func (l *Log) lend(from raftid.Index) (result loan, err error) {
 	v := l.view()
 	if from < v.firstIndex() || from > v.lastIndex() {
 		return loan{}, ErrOutOfRange
@@ -77,7 +78,7 @@ func (l *Log) lend(from Index) (result loan, err error) {
 		entries, err = s.entriesAt(records, from)
 	}
 	for i, e := range entries {
-		if !result.add(e, from+Index(i), records[i].offset) {
+		if !result.add(e, from+raftid.Index(i), records[i].offset) {
 			break
 		}
 	}

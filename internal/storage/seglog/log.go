@@ -11,6 +11,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/iolock"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -26,10 +27,10 @@ type Log struct {
 	failed   error // an vfs.ErrSync that blocks all further writes
 	closed   bool
 
-	marks        map[Index]corruptionMark // the corrupt segments, by first index
-	marksUnsaved bool                     // the corruption marker differs from marks
-	marksChanged func()                   // see OnCorruptionChange
-	corrupt      atomic.Bool              // marks is not empty; read without mu
+	marks        map[raftid.Index]corruptionMark // the corrupt segments, by first index
+	marksUnsaved bool                            // the corruption marker differs from marks
+	marksChanged func()                          // see OnCorruptionChange
+	corrupt      atomic.Bool                     // marks is not empty; read without mu
 
 	removal iolock.Mutex // taken before mu; serializes segment removal, index rebuilds and Close
 	dropped []*segment   // detached and closed segments whose files still exist, oldest first
@@ -47,8 +48,8 @@ type appender struct {
 	keys       keyCounter
 
 	// State of an unfinished Reset.
-	fresh   *segment // the log's only segment; its files may not exist yet
-	removed []Index  // first indexes of segments whose files still exist, ascending
+	fresh   *segment       // the log's only segment; its files may not exist yet
+	removed []raftid.Index // first indexes of segments whose files still exist, ascending
 
 	// Scratch buffers of Append.
 	staged  []record
@@ -59,16 +60,16 @@ type appender struct {
 
 // RecoveryPoint is a position up to which the log is known to be durable.
 type RecoveryPoint struct {
-	Index    Index  // last durable entry, or 0 if none
-	Segment  Index  // first index of the segment that Position refers to
-	Position uint32 // in bytes; all earlier data in this and older segments is durable
+	Index    raftid.Index // last durable entry, or 0 if none
+	Segment  raftid.Index // first index of the segment that Position refers to
+	Position uint32       // in bytes; all earlier data in this and older segments is durable
 }
 
 // Create creates a new log whose first entry will have index first and offset firstOffset. previous
 // is the term of the preceding entry, which a snapshot covers. The first segment and its name are
 // durable on return; the caller must sync the parent directory. Create returns fs.ErrExist if the
 // directory holds segments. Other errors may leave files that must be removed before a retry.
-func Create(cfg Config, first Index, previous batch.Term, firstOffset batch.Offset) (*Log, error) {
+func Create(cfg Config, first raftid.Index, previous batch.Term, firstOffset batch.Offset) (*Log, error) {
 	invariant.Check(first > 0 && firstOffset >= 0 && previous <= math.MaxInt32,
 		"create log at invalid index %d, term %d, offset %d", first, previous, firstOffset)
 	cfg, err := cfg.withDefaults()
@@ -83,12 +84,12 @@ func Create(cfg Config, first Index, previous batch.Term, firstOffset batch.Offs
 	if err := s.create(cfg); err != nil {
 		return nil, fmt.Errorf("create log %s: %w", cfg.Dir, errors.Join(err, s.close()))
 	}
-	return &Log{cfg: cfg, segments: []*segment{s}, marks: map[Index]corruptionMark{}}, nil
+	return &Log{cfg: cfg, segments: []*segment{s}, marks: map[raftid.Index]corruptionMark{}}, nil
 }
 
 // CreateUnsynced is like Create, but syncs nothing, and cfg.Dir must hold no segment. The caller
 // must make the files and their names durable before it appends to the log.
-func CreateUnsynced(cfg Config, first Index, previous batch.Term, firstOffset batch.Offset) (*Log, error) {
+func CreateUnsynced(cfg Config, first raftid.Index, previous batch.Term, firstOffset batch.Offset) (*Log, error) {
 	cfg, err := cfg.withDefaults()
 	s := newSegment(cfg.Dir, logPosition{index: first, offset: firstOffset, term: previous})
 	if err == nil {
@@ -100,7 +101,7 @@ func CreateUnsynced(cfg Config, first Index, previous batch.Term, firstOffset ba
 	if err != nil {
 		return nil, fmt.Errorf("create log %s: %w", cfg.Dir, errors.Join(err, s.close()))
 	}
-	return &Log{cfg: cfg, segments: []*segment{s}, marks: map[Index]corruptionMark{}}, nil
+	return &Log{cfg: cfg, segments: []*segment{s}, marks: map[raftid.Index]corruptionMark{}}, nil
 }
 
 // Append writes entries at the end of the log and publishes them to readers; Sync makes them
@@ -266,7 +267,7 @@ func (l *Log) truncateDirtyTail(s *segment) error {
 
 // buffersOf returns the buffers to write for entries, which start at index first. It encodes only
 // frame headers and copies no data.
-func (l *Log) buffersOf(entries []Entry, staged []record, first Index) [][]byte {
+func (l *Log) buffersOf(entries []Entry, staged []record, first raftid.Index) [][]byte {
 	a := &l.appender
 
 	// All frame headers share one array, which must not move while the buffers point into it.
@@ -291,7 +292,7 @@ func (l *Log) buffersOf(entries []Entry, staged []record, first Index) [][]byte 
 				kind:    e.Kind,
 				version: e.Version,
 				term:    e.Term,
-				index:   first + Index(i),
+				index:   first + raftid.Index(i),
 				offset:  staged[i].offset,
 				payload: e.Data,
 			}

@@ -12,12 +12,13 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // CorruptSegment is a segment in which a read has found corruption, or which it could not read.
 type CorruptSegment struct {
-	First Index  // the segment's first index
-	File  string // its path
+	First raftid.Index // the segment's first index
+	File  string       // its path
 	// Position is the byte at which a read failed, or 0 if it is unknown. The segment may be corrupt
 	// in other places too.
 	Position int64
@@ -87,7 +88,7 @@ func (l *Log) markCorrupt(corruption *CorruptionError) {
 // dropRemovedMarks forgets the segments that have left the log. The caller must hold mu.
 func (l *Log) dropRemovedMarks() {
 	before := len(l.marks)
-	maps.DeleteFunc(l.marks, func(first Index, _ corruptionMark) bool {
+	maps.DeleteFunc(l.marks, func(first raftid.Index, _ corruptionMark) bool {
 		return !slices.ContainsFunc(l.segments, func(s *segment) bool { return s.first == first })
 	})
 	if len(l.marks) < before {
@@ -199,7 +200,7 @@ const (
 	maxMarkerBytes = 16 << 20 // more than a million segments
 )
 
-func encodeMarker(marks map[Index]corruptionMark) []byte {
+func encodeMarker(marks map[raftid.Index]corruptionMark) []byte {
 	b := []byte(markerMagic)
 	for _, first := range slices.Sorted(maps.Keys(marks)) {
 		b = binary.BigEndian.AppendUint64(b, uint64(first))
@@ -209,15 +210,15 @@ func encodeMarker(marks map[Index]corruptionMark) []byte {
 }
 
 // parseMarker returns the marks in b, or nil if b is invalid.
-func parseMarker(b []byte) map[Index]corruptionMark {
+func parseMarker(b []byte) map[raftid.Index]corruptionMark {
 	end := len(b) - crc32.Size
 	if end < len(markerMagic) || string(b[:len(markerMagic)]) != markerMagic || (end-len(markerMagic))%markerRowSize != 0 ||
 		binary.BigEndian.Uint32(b[end:]) != crc32.Checksum(b[:end], castagnoli) {
 		return nil
 	}
-	marks, previous := map[Index]corruptionMark{}, Index(0)
+	marks, previous := map[raftid.Index]corruptionMark{}, raftid.Index(0)
 	for row := range slices.Chunk(b[len(markerMagic):end], markerRowSize) {
-		first := Index(binary.BigEndian.Uint64(row))
+		first := raftid.Index(binary.BigEndian.Uint64(row))
 		if first <= previous {
 			return nil
 		}
@@ -227,7 +228,7 @@ func parseMarker(b []byte) map[Index]corruptionMark {
 }
 
 // readMarker returns the marks in the file, or nil if it is invalid or unreadable.
-func readMarker(cfg Config) map[Index]corruptionMark {
+func readMarker(cfg Config) map[raftid.Index]corruptionMark {
 	file, err := cfg.FS.Open(filepath.Join(cfg.Dir, markerName))
 	if err != nil {
 		return nil
@@ -282,7 +283,7 @@ func (l *Log) SaveCorrupt() error {
 }
 
 // writeMarker atomically and durably replaces the marker, or removes it if there are no marks.
-func writeMarker(cfg Config, marks map[Index]corruptionMark) error {
+func writeMarker(cfg Config, marks map[raftid.Index]corruptionMark) error {
 	name := filepath.Join(cfg.Dir, markerName)
 	if len(marks) > 0 {
 		return copyToFile(cfg, name, encodeMarker(marks), nil, 0, 0)

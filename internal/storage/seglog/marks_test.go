@@ -10,13 +10,14 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
 // flipEntry changes a byte of entry i that both its checksum and its index record cover. A second
 // call restores it.
-func flipEntry(t *testing.T, disk vfs.FS, l *Log, i Index) {
+func flipEntry(t *testing.T, disk vfs.FS, l *Log, i raftid.Index) {
 	t.Helper()
 	s, r, err := l.view().find(i)
 	must(t, err)
@@ -27,9 +28,9 @@ func flipEntry(t *testing.T, disk vfs.FS, l *Log, i Index) {
 	must(t, errors.Join(err, file.Close()))
 }
 
-func wantCorrupt(t *testing.T, l *Log, want ...Index) {
+func wantCorrupt(t *testing.T, l *Log, want ...raftid.Index) {
 	t.Helper()
-	var got []Index
+	var got []raftid.Index
 	for _, s := range l.CorruptSegments() {
 		got = append(got, s.First)
 	}
@@ -44,7 +45,7 @@ func markedLog(t *testing.T) (*Log, *storedLog) {
 	t.Helper()
 	s := newStoredLog(t)
 	l := s.reopen(t, s.disk)
-	for _, i := range []Index{3, 12} {
+	for _, i := range []raftid.Index{3, 12} {
 		flipEntry(t, s.disk, l, i)
 		if _, err := l.Entry(i); err == nil {
 			t.Fatalf("entry %d is readable", i)
@@ -124,21 +125,21 @@ func TestEveryReadMarksItsSegment(t *testing.T) {
 func TestMarkEndsOnlyWithItsCorruption(t *testing.T) {
 	for name, c := range map[string]struct {
 		do   func(t *testing.T, l *Log, s *storedLog)
-		want []Index
+		want []raftid.Index
 	}{
-		"nothing":   {func(*testing.T, *Log, *storedLog) {}, []Index{2, 10}},
-		"dropped":   {func(t *testing.T, l *Log, _ *storedLog) { must(t, l.DropBefore(10)) }, []Index{10}},
+		"nothing":   {func(*testing.T, *Log, *storedLog) {}, []raftid.Index{2, 10}},
+		"dropped":   {func(t *testing.T, l *Log, _ *storedLog) { must(t, l.DropBefore(10)) }, []raftid.Index{10}},
 		"reset":     {func(t *testing.T, l *Log, _ *storedLog) { must(t, l.Reset(10, 9, 50)) }, nil},
-		"truncated": {func(t *testing.T, l *Log, _ *storedLog) { must(t, l.TruncateSuffix(11)) }, []Index{2}},
-		"restored":  {func(t *testing.T, l *Log, s *storedLog) { flipEntry(t, s.disk, l, 3) }, []Index{10}},
+		"truncated": {func(t *testing.T, l *Log, _ *storedLog) { must(t, l.TruncateSuffix(11)) }, []raftid.Index{2}},
+		"restored":  {func(t *testing.T, l *Log, s *storedLog) { flipEntry(t, s.disk, l, 3) }, []raftid.Index{10}},
 		"restored, but corrupt earlier": {func(t *testing.T, l *Log, s *storedLog) {
 			flipEntry(t, s.disk, l, 3)
 			flipEntry(t, s.disk, l, 2)
-		}, []Index{2, 10}},
+		}, []raftid.Index{2, 10}},
 		"restored, but corrupt later": {func(t *testing.T, l *Log, s *storedLog) {
 			flipEntry(t, s.disk, l, 3)
 			flipEntry(t, s.disk, l, 6)
-		}, []Index{2, 10}},
+		}, []raftid.Index{2, 10}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l, s := markedLog(t)
@@ -238,7 +239,7 @@ func TestEntriesAroundUnreadablePageAreServed(t *testing.T) {
 	if err != nil || len(b) != int(s.records[before].position)-headerSize || entriesErr != nil || len(entries) != before {
 		t.Fatalf("read %d bytes (%v) and %d entries (%v), want %d entries", len(b), err, len(entries), entriesErr, before)
 	}
-	if _, err := l.Entry(2 + Index(before)); !errors.Is(err, syscall.EIO) || !l.Corrupt() {
+	if _, err := l.Entry(2 + raftid.Index(before)); !errors.Is(err, syscall.EIO) || !l.Corrupt() {
 		t.Errorf("entry in the bad page: %v, want EIO and a mark", err)
 	}
 	_, err = l.Entry(11)
@@ -261,7 +262,7 @@ func (f badPage) ReadAt(b []byte, off int64) (int, error) {
 // FuzzMarker checks that only the encoding of a set of marks is accepted.
 func FuzzMarker(f *testing.F) {
 	f.Add(encodeMarker(nil))
-	f.Add(encodeMarker(map[Index]corruptionMark{2: {position: 96}, 100: {}}))
+	f.Add(encodeMarker(map[raftid.Index]corruptionMark{2: {position: 96}, 100: {}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if marks := parseMarker(b); marks != nil && !bytes.Equal(encodeMarker(marks), b) {
 			t.Fatalf("%x was read as %v", b, marks)

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // modelDriver uses a log at random in every way that its contract allows, and tracks the expected
@@ -21,19 +23,19 @@ type modelDriver struct {
 
 // expected is what must be true of the disk at one moment, even during an operation.
 type expected struct {
-	entries  []Entry // all that may exist, from entry 2, including removed ones
-	synced   Index   // all entries up to this one must exist
-	first    Index   // the first index is between first and maxFirst
-	maxFirst Index
-	firsts   []Index       // first indexes of the existing segments
-	point    RecoveryPoint // the stored recovery point
+	entries  []Entry      // all that may exist, from entry 2, including removed ones
+	synced   raftid.Index // all entries up to this one must exist
+	first    raftid.Index // the first index is between first and maxFirst
+	maxFirst raftid.Index
+	firsts   []raftid.Index // first indexes of the existing segments
+	point    RecoveryPoint  // the stored recovery point
 	// cut is the start index of an unfinished TruncateSuffix or DiscardCorrupt that must be
 	// repeated, or 0.
-	cut     Index
+	cut     raftid.Index
 	discard bool
 }
 
-func (k *expected) last() Index { return Index(len(k.entries)) + 1 }
+func (k *expected) last() raftid.Index { return raftid.Index(len(k.entries)) + 1 }
 
 // operation is one use of the log. It can be retried after a retriable error.
 type operation struct {
@@ -47,7 +49,7 @@ func newModelDriver(t testing.TB, seed uint64, cfg Config) *modelDriver {
 		u.most, u.size = 250, 20
 	}
 	u.log = create(t, cfg)
-	u.point, u.synced, u.first, u.maxFirst, u.firsts = u.log.End(), 1, 2, 2, []Index{2}
+	u.point, u.synced, u.first, u.maxFirst, u.firsts = u.log.End(), 1, 2, 2, []raftid.Index{2}
 	return u
 }
 
@@ -114,23 +116,23 @@ func (u *modelDriver) sync() operation {
 	}}
 }
 
-func (u *modelDriver) drop(first Index) operation {
+func (u *modelDriver) drop(first raftid.Index) operation {
 	return operation{fmt.Sprintf("drop before %d", first), func() error {
 		u.maxFirst = max(u.maxFirst, first)
-		u.firsts = slices.DeleteFunc(slices.Clone(u.firsts), func(i Index) bool { return i < first })
+		u.firsts = slices.DeleteFunc(slices.Clone(u.firsts), func(i raftid.Index) bool { return i < first })
 		return u.log.DropBefore(first)
 	}}
 }
 
 // cutFrom records that the entries from i on are about to be removed. Segments that start before
 // limit remain.
-func (u *modelDriver) cutFrom(i, limit Index) {
+func (u *modelDriver) cutFrom(i, limit raftid.Index) {
 	u.cut = i
 	u.synced = min(u.synced, i-1)
 	if u.point.Index >= i || u.point.Segment >= limit {
 		u.point = RecoveryPoint{}
 	}
-	u.firsts = slices.DeleteFunc(slices.Clone(u.firsts), func(first Index) bool { return first >= limit })
+	u.firsts = slices.DeleteFunc(slices.Clone(u.firsts), func(first raftid.Index) bool { return first >= limit })
 }
 
 // wasCut records that the removal is complete.
@@ -144,15 +146,15 @@ func (u *modelDriver) wasCut() {
 
 // randomIndex returns an index from least entries after the first one to just beyond the end, often
 // at a segment start.
-func (u *modelDriver) randomIndex(least Index) Index {
-	i := u.first + least + Index(u.m.rng.IntN(int(u.last()-u.first)+3))
+func (u *modelDriver) randomIndex(least raftid.Index) raftid.Index {
+	i := u.first + least + raftid.Index(u.m.rng.IntN(int(u.last()-u.first)+3))
 	if k := u.m.rng.IntN(3 * len(u.firsts)); k < len(u.firsts) {
 		i = max(u.firsts[k], u.first+least)
 	}
 	return i
 }
 
-func (u *modelDriver) truncate(i Index) operation {
+func (u *modelDriver) truncate(i raftid.Index) operation {
 	return operation{fmt.Sprintf("truncate from %d", i), func() error {
 		u.cutFrom(i, i+1)
 		err := u.log.TruncateSuffix(i)
@@ -167,7 +169,7 @@ func (u *modelDriver) truncate(i Index) operation {
 }
 
 // discardEnd syncs and closes the log, discards a suffix, and reopens it.
-func (u *modelDriver) discardEnd(i Index) operation {
+func (u *modelDriver) discardEnd(i raftid.Index) operation {
 	i = min(i, u.last()+1)
 	boot := u.m.rng.IntN(2) == 0
 	return operation{fmt.Sprintf("discard from %d", i), func() error {
@@ -209,7 +211,7 @@ func (u *modelDriver) reopen() operation {
 }
 
 // randomFrom returns the first index of a random segment, or 0.
-func (u *modelDriver) randomFrom() Index {
+func (u *modelDriver) randomFrom() raftid.Index {
 	if k := u.m.rng.IntN(len(u.firsts) + 1); k < len(u.firsts) {
 		return u.firsts[k]
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -19,14 +20,14 @@ type OpenOptions struct {
 	RecoveryPoint RecoveryPoint
 	// From is the first index of the first segment to scan, verify and visit, or 0 for all
 	// segments. Older segments were durable when that one was started and are only opened.
-	From Index
+	From raftid.Index
 	// SameBoot reports that the machine has not restarted since the last write. The last segment's
 	// index file is then current, and shows which entries after the recovery point were synced.
 	SameBoot bool
 	// Visit is called for each scanned entry in order. Data is the first batch.HeaderSize bytes of
 	// a batch, or a whole transaction marker or payload of a frame, and is valid only during the
 	// call. An error aborts Open. If Open fails later, the caller must discard what it has visited.
-	Visit func(Index, Entry, batch.Header) error
+	Visit func(raftid.Index, Entry, batch.Header) error
 	// WholeBatches makes Visit receive each batch with its records.
 	WholeBatches bool
 }
@@ -97,7 +98,7 @@ func Open(cfg Config, opt OpenOptions) (*Log, Report, error) {
 		return nil, r.report, fmt.Errorf("open log %s: %w", cfg.Dir, errors.Join(err, r.close()))
 	}
 
-	l := &Log{cfg: cfg, segments: r.segments, marks: map[Index]corruptionMark{}}
+	l := &Log{cfg: cfg, segments: r.segments, marks: map[raftid.Index]corruptionMark{}}
 	if r.hasMarker {
 		// The scanned segments have just been verified, so only older ones keep a corruption mark.
 		l.loadMarks(r.segments[:r.firstScanned])
@@ -120,10 +121,10 @@ type recovery struct {
 	leftover     []string // names of orphaned files
 	hasMarker    bool     // there is a corruption marker
 
-	badHeaders   map[Index]*CorruptionError // segments with a bad header, which Inspect skips
-	invalidIndex map[Index]bool             // segments whose index file disagrees with them
+	badHeaders   map[raftid.Index]*CorruptionError // segments with a bad header, which Inspect skips
+	invalidIndex map[raftid.Index]bool             // segments whose index file disagrees with them
 	// segments whose index file was given up because the disk failed on it
-	discardedIndexes []Index
+	discardedIndexes []raftid.Index
 	// the recovery point is at the end of an entry or header
 	recoveryPointFound bool
 	// the last segment's tail at the recovery point, or its start if the point is not in it
@@ -161,11 +162,11 @@ func (r *recovery) list() error {
 	if err != nil {
 		return fmt.Errorf("list directory: %w", err)
 	}
-	r.invalidIndex = map[Index]bool{}
-	r.badHeaders = map[Index]*CorruptionError{}
+	r.invalidIndex = map[raftid.Index]bool{}
+	r.badHeaders = map[raftid.Index]*CorruptionError{}
 	r.hasMarker = slices.Contains(names, markerName)
 
-	exists := map[Index]bool{}
+	exists := map[raftid.Index]bool{}
 	for _, name := range names {
 		isLog := strings.HasSuffix(name, logSuffix)
 		if !isLog && !strings.HasSuffix(name, indexSuffix) {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
@@ -29,7 +30,7 @@ func (s *storedLog) opensFrom(t testing.TB, opt OpenOptions) Report {
 func TestOpenFromSkipsOlderSegments(t *testing.T) {
 	s := newStoredLog(t)
 	before := files(t, s.disk, testDir)
-	for k, from := range []Index{2, 10, 18} {
+	for k, from := range []raftid.Index{2, 10, 18} {
 		reads := map[string]int{}
 		watched := *s
 		watched.cfg.FS = errfs.Wrap(s.disk, injectorFunc(func(op errfs.Op) error {
@@ -59,7 +60,7 @@ func TestOpenFromSkipsOlderSegments(t *testing.T) {
 			}
 		}
 	}
-	for _, from := range []Index{1, 3, 17, 19, 26} {
+	for _, from := range []raftid.Index{1, 3, 17, 19, 26} {
 		err := openFails[*CorruptionError](t, s, OpenOptions{RecoveryPoint: s.point, From: from})
 		if err.File != segmentName(testDir, from, logSuffix) {
 			t.Errorf("from %d: %v", from, err)
@@ -82,7 +83,7 @@ func (s *storedLog) clone() *storedLog {
 func TestOpenFromRewritesOnlyScannedSegments(t *testing.T) {
 	s := newStoredLog(t)
 	size := func(k int) int64 { return int64(len(s.file(t, storedNames[k]+logSuffix))) }
-	for from, want := range map[Index]int64{0: size(0) + size(1) + size(2), 10: size(1) + size(2), 18: size(2)} {
+	for from, want := range map[raftid.Index]int64{0: size(0) + size(1) + size(2), 10: size(1) + size(2), 18: size(2)} {
 		if report := s.opensFrom(t, OpenOptions{From: from}); report.RewrittenBytes != want {
 			t.Errorf("from %d: report = %+v, want %d bytes rewritten", from, report, want)
 		}
@@ -158,7 +159,7 @@ func TestOpenFromChecksEndsOfOlderSegments(t *testing.T) {
 		}
 		s.with(t, name, append(bytes.Clone(content), 0, 0, 0)).opensFrom(t, OpenOptions{RecoveryPoint: s.point, From: 18})
 	}
-	for _, from := range []Index{0, 18} {
+	for _, from := range []raftid.Index{0, 18} {
 		err := openFails[*CorruptionError](t, s.with(t, storedNames[1]+logSuffix, nil), OpenOptions{RecoveryPoint: s.point, From: from})
 		if from == 0 && err.File != segmentName(testDir, 18, logSuffix) {
 			t.Errorf("from %d: %v", from, err)
@@ -213,8 +214,8 @@ func TestOpenFromIncompleteSegmentIsCorruption(t *testing.T) {
 func TestVisitErrorAbortsOpenFrom(t *testing.T) {
 	s := newStoredLog(t)
 	stop := errors.New("stop")
-	var visited []Index
-	_, _, err := Open(s.cfg, OpenOptions{From: 10, Visit: func(i Index, _ Entry, _ batch.Header) error {
+	var visited []raftid.Index
+	_, _, err := Open(s.cfg, OpenOptions{From: 10, Visit: func(i raftid.Index, _ Entry, _ batch.Header) error {
 		if visited = append(visited, i); i == 12 {
 			return stop
 		}

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -597,7 +598,7 @@ func TestGapBetweenSegmentsIsCorruption(t *testing.T) {
 		must(t, err)
 		change(&f)
 		f.putHeader(content)
-		for _, from := range []Index{0, 18} {
+		for _, from := range []raftid.Index{0, 18} {
 			err := openFails[*CorruptionError](t, s.with(t, name, content), OpenOptions{From: from})
 			if err.Position != 0 || filepath.Base(err.File) != name {
 				t.Errorf("%s, from %d: %v", what, from, err)
@@ -630,8 +631,8 @@ func TestVisitErrorAbortsOpen(t *testing.T) {
 	s := newStoredLog(t)
 	s = s.with(t, s.last+logSuffix, s.file(t, s.last+logSuffix)[:200]).with(t, s.last+indexSuffix, nil)
 	before := files(t, s.disk, testDir)
-	for _, stop := range []Index{2, 10, 18} {
-		_, _, err := Open(s.cfg, OpenOptions{Visit: func(i Index, _ Entry, _ batch.Header) error {
+	for _, stop := range []raftid.Index{2, 10, 18} {
+		_, _, err := Open(s.cfg, OpenOptions{Visit: func(i raftid.Index, _ Entry, _ batch.Header) error {
 			if i == stop {
 				return io.ErrNoProgress
 			}

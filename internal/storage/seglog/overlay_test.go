@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
@@ -34,7 +35,7 @@ func TestOverlayReadsLikeRestoredSegment(t *testing.T) {
 			size, _ = file.Size()
 			return string(b[:n]), err != nil, size
 		}
-		got, gotShort, gotSize := read(Overlay(stored, map[Index][]StoredRun{2: runs}))
+		got, gotShort, gotSize := read(Overlay(stored, map[raftid.Index][]StoredRun{2: runs}))
 		if want, short, size := read(restored); got != want || gotShort != short || gotSize != size {
 			t.Fatalf("runs %v, %d bytes at %d: read %q, %t of %d, want %q, %t of %d", runs, length, off, got, gotShort, gotSize, want, short, size)
 		}

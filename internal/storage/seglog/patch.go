@@ -11,6 +11,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -44,7 +45,7 @@ type Patched struct {
 type PatchOptions struct {
 	Lenders []Lender
 	// From selects the segments that start at this index or later.
-	From Index
+	From raftid.Index
 	// Around, if set, is the path of a segment that is selected too, with the two before it: Open
 	// names the segment that follows a short or missing one.
 	Around string
@@ -66,7 +67,7 @@ func Patch(ctx context.Context, cfg Config, opt PatchOptions) (Patched, error) {
 		return Patched{}, fmt.Errorf("patch log %s: %w", cfg.Dir, err)
 	}
 	p := patcher{
-		cfg: cfg, lenders: opt.Lenders, firsts: firsts, starts: map[Index]logPosition{}, end: math.MaxInt64,
+		cfg: cfg, lenders: opt.Lenders, firsts: firsts, starts: map[raftid.Index]logPosition{}, end: math.MaxInt64,
 		guard: func(_ int, change func() error) error {
 			if opt.Guard == nil {
 				return change()
@@ -77,7 +78,7 @@ func Patch(ctx context.Context, cfg Config, opt PatchOptions) (Patched, error) {
 	for _, s := range opt.Starts {
 		p.starts[s.First] = logPosition{index: s.First, offset: s.FirstOffset, term: s.PreviousTerm}
 	}
-	around := slices.IndexFunc(firsts, func(first Index) bool { return segmentName(cfg.Dir, first, logSuffix) == opt.Around })
+	around := slices.IndexFunc(firsts, func(first raftid.Index) bool { return segmentName(cfg.Dir, first, logSuffix) == opt.Around })
 	return p.run(ctx, func(k int) bool { return firsts[k] >= opt.From || around-2 <= k && k <= around })
 }
 
@@ -90,7 +91,7 @@ func (l *Log) Patch(ctx context.Context, lenders []Lender) (Patched, error) {
 		return Patched{}, fmt.Errorf("patch log %s: %w", l.cfg.Dir, err)
 	}
 	p := patcher{
-		cfg: l.cfg, lenders: lenders, starts: map[Index]logPosition{}, end: v.tail.position,
+		cfg: l.cfg, lenders: lenders, starts: map[raftid.Index]logPosition{}, end: v.tail.position,
 		guard: func(k int, change func() error) error { return l.changeSegment(v.segments[k], change) },
 	}
 	for _, s := range v.segments {
@@ -130,9 +131,9 @@ func (l *Log) changeSegment(s *segment, change func() error) error {
 type patcher struct {
 	cfg     Config
 	lenders []Lender
-	firsts  []Index               // of all segments
-	starts  map[Index]logPosition // the segment starts that are known without their headers
-	end     int64                 // of the entries in the last segment, or math.MaxInt64 if unknown
+	firsts  []raftid.Index               // of all segments
+	starts  map[raftid.Index]logPosition // the segment starts that are known without their headers
+	end     int64                        // of the entries in the last segment, or math.MaxInt64 if unknown
 	guard   func(k int, change func() error) error
 	patched Patched
 }
@@ -224,7 +225,7 @@ func (p *patcher) findCorruptRanges(ctx context.Context, k int) (starts []cursor
 		return nil, err
 	}
 	for _, t := range v.stops {
-		c := cursor{logPosition{index: s.first + Index(t.entries), offset: t.offset, term: t.term}, k, t.position}
+		c := cursor{logPosition{index: s.first + raftid.Index(t.entries), offset: t.offset, term: t.term}, k, t.position}
 		clean, err := s.r.window.zerosFrom(t.position)
 		if err != nil {
 			return nil, err

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -63,7 +64,7 @@ func (c *logCopy) overwrite(k int, from, to int64) {
 }
 
 // corruptEntries overwrites whole entries.
-func (c *logCopy) corruptEntries(indexes ...Index) {
+func (c *logCopy) corruptEntries(indexes ...raftid.Index) {
 	c.t.Helper()
 	for _, i := range indexes {
 		_, r, err := c.view().find(i)
@@ -191,7 +192,7 @@ func TestPatchNeedsAnAnchor(t *testing.T) {
 	ours[2] = Entry{Kind: KindClock, Version: 1, Term: 1, Data: make([]byte, 31)}
 	framed := newCopy(t, slices.Concat(ours[:3], ours[3:4]), 50)
 	ours, _ = divergent()
-	switching := func(from Index, skip int) ([]byte, error) {
+	switching := func(from raftid.Index, skip int) ([]byte, error) {
 		if from == 4 {
 			return other.Lend(from, skip)
 		}
@@ -201,15 +202,15 @@ func TestPatchNeedsAnAnchor(t *testing.T) {
 		name       string
 		log        []Entry
 		perSegment int
-		corrupt    []Index
+		corrupt    []raftid.Index
 		lender     Lender
 	}{
-		{"tail", ours, 50, []Index{10, 11}, same.Lend},
-		{"other history", ours, 50, []Index{5, 6}, stale.Lend},
-		{"other history up to a segment's end", ours, 5, []Index{5, 6}, stale.Lend},
-		{"lender that truncates between loans", all(t, framed.Log), 50, []Index{4}, switching},
-		{"lender that lags", ours, 50, []Index{7}, newCopy(t, ours[:6], 50).Lend},
-		{"garbage", ours, 50, []Index{7}, func(Index, int) ([]byte, error) { return bytes.Repeat([]byte{0x7F}, 64), nil }},
+		{"tail", ours, 50, []raftid.Index{10, 11}, same.Lend},
+		{"other history", ours, 50, []raftid.Index{5, 6}, stale.Lend},
+		{"other history up to a segment's end", ours, 5, []raftid.Index{5, 6}, stale.Lend},
+		{"lender that truncates between loans", all(t, framed.Log), 50, []raftid.Index{4}, switching},
+		{"lender that lags", ours, 50, []raftid.Index{7}, newCopy(t, ours[:6], 50).Lend},
+		{"garbage", ours, 50, []raftid.Index{7}, func(raftid.Index, int) ([]byte, error) { return bytes.Repeat([]byte{0x7F}, 64), nil }},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newCopy(t, test.log, test.perSegment)
@@ -235,7 +236,7 @@ func TestPatchNoticesTruncations(t *testing.T) {
 	c := newCopy(t, ours, 50)
 	c.corruptEntries(5, 6)
 	before, calls := files(t, c.disk, testDir), 0
-	_, err := c.patchFiles(c.disk, func(from Index, skip int) ([]byte, error) {
+	_, err := c.patchFiles(c.disk, func(from raftid.Index, skip int) ([]byte, error) {
 		if calls++; calls == 1 {
 			return same.Lend(from, skip)
 		}
@@ -247,7 +248,7 @@ func TestPatchNoticesTruncations(t *testing.T) {
 
 	c.scrubAll()
 	calls = 0
-	_, err = c.Patch(t.Context(), []Lender{func(from Index, skip int) ([]byte, error) {
+	_, err = c.Patch(t.Context(), []Lender{func(from raftid.Index, skip int) ([]byte, error) {
 		if calls++; calls == 2 {
 			must(t, errors.Join(c.TruncateSuffix(5), c.Append(theirs[3:])))
 		}
@@ -358,13 +359,13 @@ func TestSalvageReadsAroundCorruption(t *testing.T) {
 	for range 30 {
 		entries = append(entries, m.batch(2, 50))
 	}
-	c, lost := newCopy(t, entries, 10), []Index{2, 7, 8, 11, 12, 31}
+	c, lost := newCopy(t, entries, 10), []raftid.Index{2, 7, 8, 11, 12, 31}
 	c.corruptEntries(lost...)
 	c.overwrite(1, 0, headerSize)
 	s := NewSalvage(c.cfg)
 	for offset := range batch.Offset(60) {
 		got, err := s.Read(nil, offset, 1, true)
-		if _, corrupt := errors.AsType[*CorruptionError](err); corrupt != slices.Contains(lost, Index(offset/2+2)) ||
+		if _, corrupt := errors.AsType[*CorruptionError](err); corrupt != slices.Contains(lost, raftid.Index(offset/2+2)) ||
 			!corrupt && !bytes.Equal(got, entries[offset/2].Data) {
 			t.Errorf("Read(%d) = %d bytes, %v", offset, len(got), err)
 		}

@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
@@ -14,7 +15,7 @@ import (
 // An index file holds nothing that its segment lacks, so an unreadable one is rebuilt.
 func TestOpenSurvivesUnreadableIndex(t *testing.T) {
 	for _, name := range []string{"00000000000000000002.idx", "00000000000000000010.idx", "00000000000000000018.idx"} {
-		for _, from := range []Index{0, 18} {
+		for _, from := range []raftid.Index{0, 18} {
 			s := newStoredLog(t)
 			cfg := s.cfg
 			cfg.FS = errfs.Wrap(s.disk, errfs.PathSuffix(name, errfs.On(errfs.OpRead, errfs.Fail(syscall.EIO))))
@@ -37,7 +38,7 @@ func TestReadsRebuildCorruptIndex(t *testing.T) {
 		"fetch": func(l *Log) error { return fetchAll(l, right) },
 		"entry": func(l *Log) error {
 			for i := range s.entries {
-				e, err := l.Entry(Index(i) + 2)
+				e, err := l.Entry(raftid.Index(i) + 2)
 				if err != nil || !equal(e, s.entries[i]) {
 					return fmt.Errorf("entry %d: %+v, %w", i+2, e, err)
 				}
@@ -46,7 +47,7 @@ func TestReadsRebuildCorruptIndex(t *testing.T) {
 		},
 		"term": func(l *Log) error {
 			for i, e := range s.entries {
-				if term, err := l.Term(Index(i) + 2); err != nil || term != e.Term {
+				if term, err := l.Term(raftid.Index(i) + 2); err != nil || term != e.Term {
 					return fmt.Errorf("entry %d: term %d, %w", i+2, term, err)
 				}
 			}
@@ -166,7 +167,7 @@ func TestCorruptSegmentIsRescannedOnce(t *testing.T) {
 	for range 20 {
 		failed := 0
 		reads = 0
-		for i := Index(2); i < 10; i++ {
+		for i := raftid.Index(2); i < 10; i++ {
 			if _, err := l.Entry(i); err != nil {
 				checkCorruption(t, err, testDir)
 				failed++

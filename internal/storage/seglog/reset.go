@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -19,7 +20,7 @@ import (
 // leaves no valid log, so the caller must record that a reset has started and recover with Erase
 // and Create. After an error other than vfs.ErrSync, repeat the call with the same arguments before
 // any other write. Once Reset is called, earlier recovery points must not be passed to Open.
-func (l *Log) Reset(first Index, previous batch.Term, firstOffset batch.Offset) error {
+func (l *Log) Reset(first raftid.Index, previous batch.Term, firstOffset batch.Offset) error {
 	invariant.Check(first > 0 && firstOffset >= 0 && previous <= math.MaxInt32,
 		"reset log %s to invalid index %d, term %d, offset %d", l.cfg.Dir, first, previous, firstOffset)
 	l.removal.Lock()

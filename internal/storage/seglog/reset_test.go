@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -17,7 +18,7 @@ import (
 
 // The log is reset to an index before, inside and after its entries, and then appended to.
 func TestResetRestartsLogAtAnyIndex(t *testing.T) {
-	for _, first := range []Index{3, 10, 18, 25, 400} {
+	for _, first := range []raftid.Index{3, 10, 18, 25, 400} {
 		for _, rolling := range []bool{false, true} {
 			l, s := opened(t)
 			if rolling {
@@ -110,12 +111,12 @@ func TestEntriesReturnsRunsWithinLimit(t *testing.T) {
 	rng := rand.New(rand.NewPCG(21, 1))
 	longest := 0
 	for range 2000 {
-		from := 2 + Index(rng.IntN(len(entries)))
-		to := from + 1 + Index(rng.IntN(int(l.LastIndex()-from)+1))
+		from := 2 + raftid.Index(rng.IntN(len(entries)))
+		to := from + 1 + raftid.Index(rng.IntN(int(l.LastIndex()-from)+1))
 		most := rng.Int64N(1 << rng.IntN(20))
 		got, err := l.Entries(from, to, most)
 		must(t, err)
-		if longest = max(longest, len(got)); len(got) == 0 || from+Index(len(got)) > to {
+		if longest = max(longest, len(got)); len(got) == 0 || from+raftid.Index(len(got)) > to {
 			t.Fatalf("got %d entries for [%d, %d)", len(got), from, to)
 		}
 		size := int64(0)
@@ -132,7 +133,7 @@ func TestEntriesReturnsRunsWithinLimit(t *testing.T) {
 	if longest < 50 {
 		t.Errorf("longest run = %d entries, want at least 50", longest)
 	}
-	for _, wrong := range [][2]Index{{1, 3}, {700, 703}, {702, 703}} {
+	for _, wrong := range [][2]raftid.Index{{1, 3}, {700, 703}, {702, 703}} {
 		if _, err := l.Entries(wrong[0], wrong[1], 100); !errors.Is(err, ErrOutOfRange) {
 			t.Errorf("Entries(%d, %d) = %v, want ErrOutOfRange", wrong[0], wrong[1], err)
 		}
@@ -179,7 +180,7 @@ func TestTruncationDoesNotDisturbReadsOfKeptEntries(t *testing.T) {
 	must(t, l.Close())
 }
 
-func readKept(l *Log, stays []Entry, complete []byte, last Index, limit batch.Offset, rng *rand.Rand) error {
+func readKept(l *Log, stays []Entry, complete []byte, last raftid.Index, limit batch.Offset, rng *rand.Rand) error {
 	ranges, err := l.Locate(0, limit, 1<<20, true, nil)
 	if err != nil {
 		return fmt.Errorf("locate: %w", err)
@@ -187,7 +188,7 @@ func readKept(l *Log, stays []Entry, complete []byte, last Index, limit batch.Of
 	if b, err := l.Read(nil, ranges); err != nil || !bytes.Equal(b, complete) {
 		return fmt.Errorf("read %d of %d bytes: %w", len(b), len(complete), err)
 	}
-	i := last - Index(rng.IntN(4)) // near the truncation point
+	i := last - raftid.Index(rng.IntN(4)) // near the truncation point
 	e, err := l.Entry(i)
 	if err != nil || !equal(e, stays[i-2]) {
 		return fmt.Errorf("entry %d: %w", i, err)

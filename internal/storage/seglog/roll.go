@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -27,8 +28,8 @@ func (l *Log) entriesLeft() int {
 	}
 
 	// The segment ends before the first boundary after its last entry.
-	span := Index(l.cfg.SegmentEntries)
-	last := s.first + Index(max(s.tail.entries, 1)) - 1
+	span := raftid.Index(l.cfg.SegmentEntries)
+	last := s.first + raftid.Index(max(s.tail.entries, 1)) - 1
 	boundary := last + span - (last-l.cfg.AlignedFrom)%span
 	return int(boundary-s.first) - s.tail.entries
 }

@@ -6,13 +6,14 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 // Run is a maximal sequence of valid, consecutive entries in a log that may be corrupt. It can span
 // segments, and can be empty. A log without corruption is one run.
 type Run struct {
-	First, Next             Index        // Next follows the last entry
+	First, Next             raftid.Index // Next follows the last entry
 	FirstOffset, NextOffset batch.Offset // of the entries First and Next
 	// PreviousTerm is the term of the entry before First. Unless AtHeader is set that entry cannot
 	// be read, and PreviousTerm is the term of entry First, which a segment header may also name.
@@ -21,16 +22,16 @@ type Run struct {
 	// AtHeader reports that the run starts at a valid segment header.
 	AtHeader bool
 
-	segment    Index // first index of the segment that holds entry First
-	start, end int64 // byte range of the run in that segment
+	segment    raftid.Index // first index of the segment that holds entry First
+	start, end int64        // byte range of the run in that segment
 }
 
 // addRun records the valid entries of a segment between two tails. clean reports that nothing but
 // zeros follows them.
 func (v *inspector) addRun(s *segment, from, to tail, atHeader, clean bool) {
 	run := Run{
-		First: s.first + Index(from.entries), FirstOffset: from.offset, PreviousTerm: from.term,
-		Next: s.first + Index(to.entries), NextOffset: to.offset, LastTerm: to.term,
+		First: s.first + raftid.Index(from.entries), FirstOffset: from.offset, PreviousTerm: from.term,
+		Next: s.first + raftid.Index(to.entries), NextOffset: to.offset, LastTerm: to.term,
 		AtHeader: atHeader, segment: s.first, start: from.position, end: to.position,
 	}
 	v.extendEnd(run.Next, run.NextOffset)
@@ -86,7 +87,7 @@ func (r *recovery) skipEntry(s *segment, t tail) (tail, bool, error) {
 const logStartSize = frameHeaderSize + 8
 
 // noteEntry takes the log start or the lost range from a valid entry.
-func (v *inspector) noteEntry(index Index, e Entry) {
+func (v *inspector) noteEntry(index raftid.Index, e Entry) {
 	switch {
 	case e.Kind == KindLogStart && len(e.Data) == logStartSize-frameHeaderSize:
 		v.logStart = max(v.logStart, batch.Offset(binary.BigEndian.Uint64(e.Data)))
@@ -128,7 +129,7 @@ func (r *recovery) recoverLogStarts(s *segment) error {
 // correctLogStart returns the offset in a stored log start frame that may be corrupt. The index
 // record supplies every field but the offset and the checksum, and the checksum then corrects one
 // wrong byte in those two.
-func correctLogStart(stored []byte, rec record, index Index) (batch.Offset, bool) {
+func correctLogStart(stored []byte, rec record, index raftid.Index) (batch.Offset, bool) {
 	var payload [logStartSize - frameHeaderSize]byte
 	var header [frameHeaderSize]byte
 	copy(payload[:], stored[frameHeaderSize:])
@@ -191,7 +192,7 @@ func beginSegment(cfg Config, run Run) (err error) {
 	if err := copyToFile(cfg, s.name, header, source, run.start, run.end); err != nil {
 		return fmt.Errorf("copy entries from %d to %s: %w", run.First, s.name, err)
 	}
-	r := &recovery{cfg: cfg, segments: []*segment{s}, invalidIndex: map[Index]bool{}}
+	r := &recovery{cfg: cfg, segments: []*segment{s}, invalidIndex: map[raftid.Index]bool{}}
 	for _, step := range []func() error{r.readHeaders, r.scan, r.repairIndexes} {
 		if err == nil {
 			err = step()

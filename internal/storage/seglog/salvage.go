@@ -8,6 +8,7 @@ import (
 	"sort"
 
 	"github.com/oncemq/oncemq/internal/base/iolock"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -23,7 +24,7 @@ type Salvage struct {
 
 // salvagedSegment is what a Salvage knows about one segment.
 type salvagedSegment struct {
-	first        Index
+	first        raftid.Index
 	firstOffset  batch.Offset // -1 if the header is corrupt
 	previousTerm batch.Term
 	surveyed     bool
@@ -81,7 +82,7 @@ func (s *Salvage) Read(dst []byte, from batch.Offset, maxBytes int, minOne bool)
 }
 
 // findOffset returns the segment and the stretch that hold an offset.
-func (s *Salvage) findOffset(offset batch.Offset) (Index, stretch, error) {
+func (s *Salvage) findOffset(offset batch.Offset) (raftid.Index, stretch, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.list(); err != nil {
@@ -154,14 +155,14 @@ func (s *Salvage) segmentOf(offset batch.Offset) (position int) {
 }
 
 // Lend is Log.Lend for the intact entries.
-func (s *Salvage) Lend(from Index, skip int) ([]byte, error) {
+func (s *Salvage) Lend(from raftid.Index, skip int) ([]byte, error) {
 	first, found, err := s.findIndex(from)
 	if err != nil {
 		return nil, fmt.Errorf("lend entry %d: %w", from, err)
 	}
 	var l loan
 	err = s.scan(first, found, func(before tail, c *scanner) bool {
-		index := first + Index(before.entries)
+		index := first + raftid.Index(before.entries)
 		if index == from {
 			l.previous = before.term
 		}
@@ -174,7 +175,7 @@ func (s *Salvage) Lend(from Index, skip int) ([]byte, error) {
 }
 
 // findIndex returns the segment and the stretch that hold entry i.
-func (s *Salvage) findIndex(i Index) (Index, stretch, error) {
+func (s *Salvage) findIndex(i raftid.Index) (raftid.Index, stretch, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.list(); err != nil {
@@ -190,7 +191,7 @@ func (s *Salvage) findIndex(i Index) (Index, stretch, error) {
 	}
 	first := s.segments[k].first
 	n := slices.IndexFunc(stretches, func(r stretch) bool {
-		return first+Index(r.from.entries) <= i && i < first+Index(r.to.entries)
+		return first+raftid.Index(r.from.entries) <= i && i < first+raftid.Index(r.to.entries)
 	})
 	if n < 0 {
 		return 0, stretch{}, ErrOutOfRange
@@ -242,7 +243,7 @@ func (s *Salvage) stretches(k int) ([]stretch, error) {
 
 // scan verifies the entries of a stretch again, and calls yield with each one and the tail before
 // it until yield returns false.
-func (s *Salvage) scan(first Index, r stretch, yield func(before tail, c *scanner) bool) (err error) {
+func (s *Salvage) scan(first raftid.Index, r stretch, yield func(before tail, c *scanner) bool) (err error) {
 	file, err := openSuspect(s.cfg, first)
 	if err != nil {
 		return err

@@ -3,20 +3,21 @@ package seglog
 import (
 	"errors"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 // Walk calls visit with the intact entries from index from on, in order and across corruption,
 // which shows as a gap in the indexes. A corrupt transaction marker that batch.CorrectMarker can
 // correct counts as intact. The data is valid during the call. An error from visit ends the walk.
-func (s *Salvage) Walk(from Index, visit func(Index, Entry, batch.Header) error) error {
+func (s *Salvage) Walk(from raftid.Index, visit func(raftid.Index, Entry, batch.Header) error) error {
 	firsts, err := listSegments(s.cfg)
 	if err != nil {
 		return err
 	}
 
 	// Two segments overlap after an interrupted BeginSegment.
-	visitOnce := func(index Index, e Entry, h batch.Header) error {
+	visitOnce := func(index raftid.Index, e Entry, h batch.Header) error {
 		if index < from {
 			return nil
 		}
@@ -40,7 +41,7 @@ func (s *Salvage) Walk(from Index, visit func(Index, Entry, batch.Header) error)
 }
 
 // walk is Salvage.Walk for one whole segment.
-func (s *suspectSegment) walk(visit func(Index, Entry, batch.Header) error) (err error) {
+func (s *suspectSegment) walk(visit func(raftid.Index, Entry, batch.Header) error) (err error) {
 	t, more := s.start(), true
 	if !s.placed {
 		t, more, err = s.r.resumeAfter(s.segment, tail{entries: -1})
@@ -59,10 +60,10 @@ func (s *suspectSegment) walk(visit func(Index, Entry, batch.Header) error) (err
 }
 
 // walkIntact visits the consecutive intact entries after t, and returns the tail after them.
-func (s *suspectSegment) walkIntact(t tail, visit func(Index, Entry, batch.Header) error) (tail, error) {
+func (s *suspectSegment) walkIntact(t tail, visit func(raftid.Index, Entry, batch.Header) error) (tail, error) {
 	c := scanner{s: s.segment, w: &s.r.window, tail: t}
 	for {
-		index := s.first + Index(c.tail.entries)
+		index := s.first + raftid.Index(c.tail.entries)
 		more, err := c.next()
 		if more {
 			err = visit(index, c.entry, c.header)
@@ -74,7 +75,7 @@ func (s *suspectSegment) walkIntact(t tail, visit func(Index, Entry, batch.Heade
 }
 
 // visitCorruptMarker visits the invalid entry after t if it is a marker that can be corrected.
-func (s *suspectSegment) visitCorruptMarker(t tail, visit func(Index, Entry, batch.Header) error) error {
+func (s *suspectSegment) visitCorruptMarker(t tail, visit func(raftid.Index, Entry, batch.Header) error) error {
 	if t.position+int64(batch.MarkerSize) > s.r.window.size {
 		return nil
 	}
@@ -89,5 +90,5 @@ func (s *suspectSegment) visitCorruptMarker(t tail, visit func(Index, Entry, bat
 	}
 	batch.SetOffsetAndTerm(marker, t.offset, t.term)
 	h.BaseOffset, h.Term = t.offset, t.term
-	return visit(s.first+Index(t.entries), Entry{Kind: KindBatch, Term: t.term, Data: marker}, h)
+	return visit(s.first+raftid.Index(t.entries), Entry{Kind: KindBatch, Term: t.term, Data: marker}, h)
 }

@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 	"math"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -155,7 +156,7 @@ func (c *scanner) next() (bool, error) {
 	at := c.tail.position
 	b, err := readCandidate(c.w, at)
 	if err == nil && b != nil {
-		place := logPosition{index: c.s.first + Index(c.tail.entries), offset: c.tail.offset, term: c.tail.term}
+		place := logPosition{index: c.s.first + raftid.Index(c.tail.entries), offset: c.tail.offset, term: c.tail.term}
 		c.entry, c.header, err = parseEntry(b, place)
 	}
 
@@ -201,7 +202,7 @@ func (c *scanner) scanTo(n int, yield func(record) error) error {
 			err = s.withPosition(c.tail.position, c.bad)
 		case err == nil:
 			err = s.corruptionAt(c.tail.position, fmt.Sprintf("segment ends before entry %d",
-				s.first+Index(c.tail.entries)))
+				s.first+raftid.Index(c.tail.entries)))
 		default:
 			err = fmt.Errorf("read segment %s: %w", s.name, err)
 		}

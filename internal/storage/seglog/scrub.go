@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -27,7 +28,7 @@ func (f pacedFile) ReadAt(b []byte, off int64) (int, error) {
 // own. It marks a corrupt segment and returns the *CorruptionError, and it rebuilds a sealed
 // segment's index that is wrong. pace is called before each read, and its error ends the call. A
 // segment that is not in the log, or is truncated, removed or closed meanwhile, is ErrOutOfRange.
-func (l *Log) Scrub(first Index, pace func(bytes int) error) error {
+func (l *Log) Scrub(first raftid.Index, pace func(bytes int) error) error {
 	v := l.view()
 	k := slices.IndexFunc(v.segments, func(s *segment) bool { return s.first == first })
 	if k < 0 {

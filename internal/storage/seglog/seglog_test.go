@@ -14,6 +14,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -143,12 +144,12 @@ func create(t testing.TB, cfg Config) *Log {
 func open(t testing.TB, cfg Config, opt OpenOptions) (*Log, Report) {
 	t.Helper()
 	var visited []Entry
-	var first Index
-	opt.Visit = func(i Index, e Entry, h batch.Header) error {
+	var first raftid.Index
+	opt.Visit = func(i raftid.Index, e Entry, h batch.Header) error {
 		if len(visited) == 0 {
 			first = i
 		}
-		if i != first+Index(len(visited)) {
+		if i != first+raftid.Index(len(visited)) {
 			return fmt.Errorf("entry %d visited out of order", i)
 		}
 		if e.Kind == KindBatch {
@@ -167,7 +168,7 @@ func open(t testing.TB, cfg Config, opt OpenOptions) (*Log, Report) {
 		t.Fatalf("visited %d entries from %d, report %+v, last index %d", len(visited), first, report, l.LastIndex())
 	}
 	for k, want := range visited {
-		got, err := l.Entry(from + Index(k))
+		got, err := l.Entry(from + raftid.Index(k))
 		must(t, err)
 		if got.Kind == KindBatch {
 			got.Data = got.Data[:batch.HeaderSize]
@@ -231,7 +232,7 @@ func check(t testing.TB, l *Log, entries []Entry, rng *rand.Rand) {
 }
 
 // checkFrom is check for a log that starts at first. entries still starts at index 2.
-func checkFrom(t testing.TB, l *Log, first Index, entries []Entry, rng *rand.Rand) {
+func checkFrom(t testing.TB, l *Log, first raftid.Index, entries []Entry, rng *rand.Rand) {
 	t.Helper()
 	at := positionOf(first, entries)
 	start := at
@@ -253,7 +254,7 @@ func checkFrom(t testing.TB, l *Log, first Index, entries []Entry, rng *rand.Ran
 	if l.LastIndex() != at.index-1 || l.NextOffset() != at.offset {
 		t.Fatalf("log ends at index %d, offset %d, want %d, %d", l.LastIndex(), l.NextOffset(), at.index-1, at.offset)
 	}
-	for _, i := range []Index{0, first - 1, at.index, at.index + 100} {
+	for _, i := range []raftid.Index{0, first - 1, at.index, at.index + 100} {
 		if _, err := l.Term(i); i != first-1 && !errors.Is(err, ErrOutOfRange) {
 			t.Fatalf("Term(%d) = %v, want ErrOutOfRange", i, err)
 		}
@@ -279,7 +280,7 @@ func checkFrom(t testing.TB, l *Log, first Index, entries []Entry, rng *rand.Ran
 }
 
 // positionOf returns the position of entry i, given entries that start at index 2.
-func positionOf(i Index, entries []Entry) logPosition {
+func positionOf(i raftid.Index, entries []Entry) logPosition {
 	at := logPosition{index: 2, term: 1}
 	for at.index < i {
 		at = follow(at, entries[at.index-2])
@@ -288,7 +289,7 @@ func positionOf(i Index, entries []Entry) logPosition {
 }
 
 // checkSegments compares Log.Segments with the entries.
-func checkSegments(t testing.TB, l *Log, first Index, entries []Entry) {
+func checkSegments(t testing.TB, l *Log, first raftid.Index, entries []Entry) {
 	t.Helper()
 	at := positionOf(first, entries)
 	for _, s := range l.Segments() {
@@ -500,11 +501,11 @@ func TestAlignedSegmentsBeginAtFixedIndexes(t *testing.T) {
 		must(t, l.Roll())
 		must(t, l.Append(entries[before:]))
 
-		var got []Index
+		var got []raftid.Index
 		for _, s := range l.Segments() {
 			got = append(got, s.First)
 		}
-		want := slices.Compact(slices.Sorted(slices.Values([]Index{2, 7, 12, 2 + Index(before)})))
+		want := slices.Compact(slices.Sorted(slices.Values([]raftid.Index{2, 7, 12, 2 + raftid.Index(before)})))
 		if !slices.Equal(got, want) {
 			t.Errorf("roll after %d entries: the segments begin at %v, want %v", before, got, want)
 		}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/pacing"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
@@ -27,7 +28,7 @@ const HeaderBytes = headerSize
 // segment is a segment file with its index file. Unless noted, fields are immutable once readers
 // can see the segment.
 type segment struct {
-	first        Index
+	first        raftid.Index
 	firstOffset  batch.Offset
 	previousTerm batch.Term    // term of entry first-1
 	name         string        // path of the segment file
@@ -85,24 +86,24 @@ func (s *segment) start() tail {
 	return tail{position: headerSize, offset: s.firstOffset, term: s.previousTerm, maxTimestamp: -1}
 }
 
-func segmentName(dir string, first Index, suffix string) string {
+func segmentName(dir string, first raftid.Index, suffix string) string {
 	return filepath.Join(dir, fmt.Sprintf("%0*d%s", nameDigits, first, suffix))
 }
 
 // parseName returns the first index encoded in a file name. ok is false if the name is not valid
 // for suffix.
-func parseName(name, suffix string) (first Index, ok bool) {
+func parseName(name, suffix string) (first raftid.Index, ok bool) {
 	digits, found := strings.CutSuffix(name, suffix)
 	if !found || len(digits) != nameDigits {
 		return 0, false
 	}
 	n, err := strconv.ParseUint(digits, 10, 64)
-	return Index(n), err == nil && n > 0
+	return raftid.Index(n), err == nil && n > 0
 }
 
 // next returns the position of the entry after the tail.
 func (s *segment) next() logPosition {
-	return logPosition{index: s.first + Index(s.tail.entries), offset: s.tail.offset, term: s.tail.term}
+	return logPosition{index: s.first + raftid.Index(s.tail.entries), offset: s.tail.offset, term: s.tail.term}
 }
 
 // create creates the files of a new segment and makes its header and name durable. After an error,
@@ -277,7 +278,7 @@ type Config struct {
 	SegmentEntries int
 	// AlignedFrom, unless it is 0, is the lowest index that the log can have. A segment then begins at
 	// every multiple of SegmentEntries after it, wherever the previous one began.
-	AlignedFrom Index
+	AlignedFrom raftid.Index
 	// SoftLimits lets Append exceed the limits of a segment if there are no inodes for the next one.
 	SoftLimits bool
 	// SegmentKeyBytes is the maximum size of a segment's keys frames, exceeded only by a single larger

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -40,7 +41,7 @@ func sendable(ranges []Range) bool {
 }
 
 // flip inverts some bits of one byte of entry i. A second call restores it.
-func (c *logCopy) flip(i Index, at int, bits byte) {
+func (c *logCopy) flip(i raftid.Index, at int, bits byte) {
 	c.t.Helper()
 	s, r, err := c.view().find(i)
 	must(c.t, err)
@@ -82,7 +83,7 @@ func TestCorruptHeaderOfAnyBatchIsNotSent(t *testing.T) {
 					}
 					where := fmt.Sprintf("%s, %d entries per segment: entry %d, header bit %d", name, perSegment, n, bit)
 
-					c.flip(2+Index(n), at, 1<<(bit%8))
+					c.flip(2+raftid.Index(n), at, 1<<(bit%8))
 					if sendable(ranges) {
 						t.Fatalf("%s: the corrupt batch is sent", where)
 					}
@@ -90,7 +91,7 @@ func TestCorruptHeaderOfAnyBatchIsNotSent(t *testing.T) {
 						t.Fatalf("%s: Read has not marked the segment", where)
 					}
 
-					c.flip(2+Index(n), at, 1<<(bit%8))
+					c.flip(2+raftid.Index(n), at, 1<<(bit%8))
 					if c.VerifyCorrupt(t.Context()); !sendable(ranges) {
 						t.Fatalf("%s: the restored segment is not sent", where)
 					}
@@ -116,10 +117,10 @@ func TestHeadersAreCheckedAcrossReadWindows(t *testing.T) {
 			t.Fatalf("shift %d: intact batches may not be sent", shift)
 		}
 		for n := range entries {
-			if c.flip(2+Index(n), 7, 1); maySend(ranges) {
+			if c.flip(2+raftid.Index(n), 7, 1); maySend(ranges) {
 				t.Fatalf("shift %d: entry %d may be sent with a wrong base offset", shift, n)
 			}
-			c.flip(2+Index(n), 7, 1)
+			c.flip(2+raftid.Index(n), 7, 1)
 		}
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // stretchBytes is the size at which a survey ends a stretch, and so about the most that a read scans
@@ -23,7 +25,7 @@ type suspectSegment struct {
 
 // openSuspect opens the segment that starts at first. A missing file counts as empty. It fails for
 // the file of another log or of a newer format.
-func openSuspect(cfg Config, first Index) (*suspectSegment, error) {
+func openSuspect(cfg Config, first raftid.Index) (*suspectSegment, error) {
 	cfg.FS = tolerantFS{FS: cfg.FS, skipsBadInodes: true}
 	s := &suspectSegment{segment: newSegment(cfg.Dir, logPosition{index: first}), r: recovery{cfg: cfg}}
 	err := s.r.openFiles(s.segment)
@@ -96,12 +98,12 @@ func (s *suspectSegment) surveyFrom(ctx context.Context, t tail, v *survey) (tai
 
 // listSegments returns the first indexes of a log's segments, ascending. An index file between two
 // segments shows that its segment is missing, which is then listed too.
-func listSegments(cfg Config) ([]Index, error) {
+func listSegments(cfg Config) ([]raftid.Index, error) {
 	names, err := listUntrimmed(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("list directory: %w", err)
 	}
-	var firsts []Index
+	var firsts []raftid.Index
 	segments := 0 // the length of firsts up to the last segment file
 	for _, name := range names {
 		if first, ok := parseName(name, logSuffix); ok {

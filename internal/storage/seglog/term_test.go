@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -17,7 +18,7 @@ func TestEndOfTermMatchesLinearSearch(t *testing.T) {
 			switch rng.IntN(5) {
 			case 0: // a new leader has a different suffix
 				keep := rng.IntN(len(entries) + 1)
-				if from := Index(2 + keep); from > l.FirstIndex() {
+				if from := raftid.Index(2 + keep); from > l.FirstIndex() {
 					must(t, l.TruncateSuffix(from))
 					entries = entries[:keep]
 					m.resumeAfter(entries)

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -36,7 +37,7 @@ type Trim struct {
 // and verifies them. pace is called with the size of each entry, and its error ends the call. The
 // error is ErrOutOfRange if no sealed segment has the entry. Whatever the result, SettleTrims must
 // follow before the next trim.
-func (l *Log) BeginTrim(first Index, pace func(bytes int) error) (*Trim, error) {
+func (l *Log) BeginTrim(first raftid.Index, pace func(bytes int) error) (*Trim, error) {
 	v := l.view()
 	k := v.segmentOf(first)
 	if k < 0 || k == len(v.segments)-1 || v.segments[k].first == first {
@@ -52,7 +53,7 @@ func (l *Log) BeginTrim(first Index, pace func(bytes int) error) (*Trim, error) 
 	return t, nil
 }
 
-func (t *Trim) prepare(v view, first Index, pace func(int) error) error {
+func (t *Trim) prepare(v view, first raftid.Index, pace func(int) error) error {
 	cfg := t.log.cfg
 	_, before, err := v.findVerified(first - 1)
 	if err != nil {
@@ -195,7 +196,7 @@ func (l *Log) SettleTrims(ownSuffix string) error {
 	return l.failSync(SettleTrims(l.cfg, ownSuffix))
 }
 
-func settleTrim(cfg Config, names []string, first Index, ownSuffix string) error {
+func settleTrim(cfg Config, names []string, first raftid.Index, ownSuffix string) error {
 	name := func(suffix string) string { return segmentName("", first, suffix) }
 	unused := []string{name(logSuffix + vfs.TemporarySuffix), name(indexSuffix + vfs.TemporarySuffix)}
 	if slices.Contains(names, name(logSuffix)) {
@@ -222,7 +223,7 @@ func settleTrim(cfg Config, names []string, first Index, ownSuffix string) error
 // trimmedNames returns the segment and index files among the sorted names of a directory that a
 // committed trim has replaced.
 func trimmedNames(names []string) (trimmed []string) {
-	var start Index
+	var start raftid.Index
 	for _, name := range names {
 		if first, ok := parseName(name, trimSuffix); ok && slices.Contains(names, segmentName("", first, logSuffix)) {
 			start = first

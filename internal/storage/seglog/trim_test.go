@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -34,7 +35,7 @@ func TestTrimmedLogOpensWithEarlierRecoveryPoint(t *testing.T) {
 	}
 }
 
-func (c *logCopy) trim(first Index) {
+func (c *logCopy) trim(first raftid.Index) {
 	c.t.Helper()
 	trim, err := c.BeginTrim(first, func(int) error { return nil })
 	must(c.t, err)
@@ -61,7 +62,7 @@ func TestTrimDuringPatchLeavesOnlyTheCopy(t *testing.T) {
 	c, lender := newCopy(t, entries, 10), newCopy(t, entries, 7)
 	c.corruptEntries(3)
 	c.scrubAll()
-	_, err := c.Patch(t.Context(), []Lender{func(from Index, skip int) ([]byte, error) {
+	_, err := c.Patch(t.Context(), []Lender{func(from raftid.Index, skip int) ([]byte, error) {
 		if c.FirstIndex() < 6 {
 			c.trim(6)
 		}

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -16,7 +17,7 @@ import (
 //
 // After an error other than vfs.ErrSync, files may remain. The next call removes them; otherwise
 // they rejoin the log when it is reopened.
-func (l *Log) DropBefore(first Index) error {
+func (l *Log) DropBefore(first raftid.Index) error {
 	l.removal.Lock()
 	defer l.removal.Unlock()
 	err := l.detachBefore(first)
@@ -32,7 +33,7 @@ func (l *Log) DropBefore(first Index) error {
 }
 
 // detachBefore removes the segments before index first from the list and closes them.
-func (l *Log) detachBefore(first Index) error {
+func (l *Log) detachBefore(first raftid.Index) error {
 	l.mu.Lock()
 	n := slices.IndexFunc(l.segments, func(s *segment) bool { return s.first >= first })
 	var err error
@@ -66,7 +67,7 @@ func (l *Log) detachAndUnlock(n int, replacement ...*segment) (err error) {
 
 // removeSegment durably removes those files of a segment that exist. The index goes last: Open
 // simply removes an orphaned index, but must scan a segment without one.
-func removeSegment(cfg Config, first Index) error {
+func removeSegment(cfg Config, first raftid.Index) error {
 	for _, suffix := range []string{logSuffix, indexSuffix} {
 		if err := cfg.FS.Remove(segmentName(cfg.Dir, first, suffix)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("remove segment: %w", err)
@@ -87,7 +88,7 @@ func removeSegment(cfg Config, first Index) error {
 // These errors change nothing: ErrOutOfRange if from is below FirstIndex, *CorruptionError if the
 // segment's entries before from are invalid or unreadable, and *FormatError if they have a newer
 // format. Any other error is vfs.ErrSync, whatever its cause: reopen the log and repeat the call.
-func (l *Log) TruncateSuffix(from Index) error {
+func (l *Log) TruncateSuffix(from raftid.Index) error {
 	l.removal.Lock()
 	defer l.removal.Unlock()
 	if err := l.truncateSuffix(from); err != nil {
@@ -96,7 +97,7 @@ func (l *Log) TruncateSuffix(from Index) error {
 	return nil
 }
 
-func (l *Log) truncateSuffix(from Index) error {
+func (l *Log) truncateSuffix(from raftid.Index) error {
 	v, a := l.view(), &l.appender
 	if err := l.failure(); err != nil {
 		return err
@@ -147,7 +148,7 @@ func (l *Log) removeEnd(removed []*segment, kept *segment) error {
 
 // segmentPrefix returns the number of the segment that holds entry from, or the last segment, and a
 // copy of it without the entries from that index on. It changes nothing.
-func (v view) segmentPrefix(from Index) (int, *segment, error) {
+func (v view) segmentPrefix(from raftid.Index) (int, *segment, error) {
 	last := len(v.segments) - 1
 	k := v.segmentOf(from)
 	old := v.segments[k]

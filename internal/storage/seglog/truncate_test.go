@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -94,16 +95,16 @@ func TestDropBeforeRemovesOldSegments(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	ranges, err := l.Locate(0, l.NextOffset(), 1<<20, true, nil)
 	must(t, err)
-	for _, first := range []Index{0, 1, 2} {
+	for _, first := range []raftid.Index{0, 1, 2} {
 		must(t, l.DropBefore(first))
 		check(t, l, s.entries, rng)
 	}
-	for _, first := range []Index{3, 9, 17, 19, 25, 1000} {
+	for _, first := range []raftid.Index{3, 9, 17, 19, 25, 1000} {
 		if err := l.DropBefore(first); !errors.Is(err, ErrOutOfRange) {
 			t.Fatalf("DropBefore(%d) = %v, want ErrOutOfRange", first, err)
 		}
 	}
-	for k, first := range []Index{10, 18} {
+	for k, first := range []raftid.Index{10, 18} {
 		must(t, l.DropBefore(first))
 		checkFrom(t, l, first, s.entries, rng)
 		for _, disk := range []vfs.FS{s.disk, s.disk.CrashClone(0, nil)} {
@@ -113,7 +114,7 @@ func TestDropBeforeRemovesOldSegments(t *testing.T) {
 				t.Fatalf("unexpected files after DropBefore(%d): %v", first, names)
 			}
 		}
-		for _, before := range []Index{2, first} {
+		for _, before := range []raftid.Index{2, first} {
 			must(t, l.DropBefore(before))
 		}
 		if _, err := l.Read(nil, ranges); !errors.Is(err, ErrOutOfRange) || errors.Is(err, fs.ErrClosed) {
@@ -219,15 +220,15 @@ func TestReadsDuringDropSucceedOrAreOutOfRange(t *testing.T) {
 // The log is truncated before each entry, recovered from a crash, and appended to.
 func TestTruncateSuffixAtEveryEntry(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
-	for from := Index(2); from <= 26; from++ {
+	for from := raftid.Index(2); from <= 26; from++ {
 		l, s := opened(t)
 		stale, err := l.Locate(0, l.NextOffset(), 1<<20, true, nil)
 		must(t, err)
 		must(t, l.TruncateSuffix(from))
 		entries := s.entries[:min(from-2, 23)]
 		check(t, l, entries, rng)
-		want := Index(2)
-		for _, first := range []Index{10, 18} {
+		want := raftid.Index(2)
+		for _, first := range []raftid.Index{10, 18} {
 			if first <= from {
 				want = first
 			}
@@ -261,7 +262,7 @@ func TestTruncateSuffixAtEveryEntry(t *testing.T) {
 	}
 	l, _ := opened(t)
 	must(t, l.DropBefore(10))
-	for _, from := range []Index{0, 2, 9} {
+	for _, from := range []raftid.Index{0, 2, 9} {
 		if err := l.TruncateSuffix(from); !errors.Is(err, ErrOutOfRange) {
 			t.Errorf("TruncateSuffix(%d) = %v, want ErrOutOfRange", from, err)
 		}
@@ -274,7 +275,7 @@ func TestTruncateSuffixAtEveryEntry(t *testing.T) {
 
 // Leftovers of a failed write or roll do not reappear after a truncation.
 func TestTruncateRemovesFailedWrite(t *testing.T) {
-	for _, from := range []Index{24, 25, 26} {
+	for _, from := range []raftid.Index{24, 25, 26} {
 		for _, suffix := range []string{logSuffix, indexSuffix} {
 			l, s := opened(t)
 			must(t, l.Close())

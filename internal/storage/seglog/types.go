@@ -4,23 +4,9 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
-
-// Index is a position in a Raft log. A new Raft group's initial snapshot takes index 1, so its
-// first entry is 2. 0 means none.
-type Index uint64
-
-// GroupID identifies a Raft group. The metadata group, which has ID 0, assigns IDs and never reuses
-// them.
-type GroupID uint64
-
-// ReplicaID identifies a replica of a Raft group: the node ID in the upper 32 bits and the node's
-// disk generation in the lower 32. It is never reused.
-type ReplicaID uint64
-
-// Node returns the ID of the node that hosts the replica.
-func (r ReplicaID) Node() int32 { return int32(r >> 32) }
 
 // Entry is a Raft entry in the form in which the log stores it.
 type Entry struct {
@@ -63,15 +49,15 @@ func (e *Entry) check(previous batch.Term) (h batch.Header, err error) {
 // Identity names the owner of a log. It is stored in each segment's header frame.
 type Identity struct {
 	Cluster   [16]byte
-	Group     GroupID
-	Replica   ReplicaID
+	Group     raftid.Group
+	Replica   raftid.Replica
 	Topic     [16]byte // zero for the metadata group
 	Partition int32    // -1 for the metadata group
 }
 
 // SegmentInfo describes one segment.
 type SegmentInfo struct {
-	First        Index        // index of the first entry, even if the segment is empty
+	First        raftid.Index // index of the first entry, even if the segment is empty
 	FirstOffset  batch.Offset // offset of the first batch, even if there is none
 	PreviousTerm batch.Term   // term of the entry before First
 	NextOffset   batch.Offset // offset after the last batch

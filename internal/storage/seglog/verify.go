@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -120,7 +121,7 @@ func (r *recovery) tailMatches(s *segment, t *tail) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("read segment %s: %w", s.name, err)
 	}
-	if last.checkHeader(b, s.first+Index(t.entries-1)) != nil {
+	if last.checkHeader(b, s.first+raftid.Index(t.entries-1)) != nil {
 		return false, nil
 	}
 
@@ -169,7 +170,7 @@ func (r *recovery) scanSegment(k int) (complete bool, err error) {
 		if k < r.firstScanned {
 			continue
 		}
-		if err := r.visit(s.first+Index(c.tail.entries)-1, c.entry, c.header); err != nil {
+		if err := r.visit(s.first+raftid.Index(c.tail.entries)-1, c.entry, c.header); err != nil {
 			return false, err
 		}
 	}
@@ -202,12 +203,12 @@ func (s *segment) findingAt(t tail, detail string) Finding {
 		File:     s.name,
 		Position: t.position,
 		Detail:   detail,
-		Index:    s.first + Index(t.entries),
+		Index:    s.first + raftid.Index(t.entries),
 		Offset:   t.offset,
 	}
 }
 
-func (r *recovery) visit(i Index, e Entry, h batch.Header) error {
+func (r *recovery) visit(i raftid.Index, e Entry, h batch.Header) error {
 	r.report.Entries++
 	if r.inspector != nil {
 		r.inspector.noteEntry(i, e)
@@ -227,7 +228,7 @@ func (r *recovery) visit(i Index, e Entry, h batch.Header) error {
 
 // matchRecoveryPoint records whether the recovery point is at t, the end of an entry or header.
 func (r *recovery) matchRecoveryPoint(s *segment, t tail) {
-	here := RecoveryPoint{Index: s.first + Index(t.entries) - 1, Segment: s.first, Position: uint32(t.position)}
+	here := RecoveryPoint{Index: s.first + raftid.Index(t.entries) - 1, Segment: s.first, Position: uint32(t.position)}
 	if here == r.opt.RecoveryPoint {
 		r.recoveryPointFound = true
 		r.durable = t
@@ -337,7 +338,7 @@ func (r *recovery) findValid(s *segment, t tail) (int, *record, error) {
 
 		// The record may be garbage, so the cheap checks come before the whole entry is read.
 		rec := parseRecord(b)
-		index := s.first + Index(n)
+		index := s.first + raftid.Index(n)
 		if int64(rec.position) <= t.position || rec.length < frameHeaderSize || rec.end() > r.window.size {
 			continue
 		}

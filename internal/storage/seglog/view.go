@@ -7,6 +7,7 @@ import (
 	"sort"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -34,10 +35,10 @@ func (v view) tailOf(k int) tail {
 	return v.segments[k].tail // sealed
 }
 
-func (v view) firstIndex() Index { return v.segments[0].first }
+func (v view) firstIndex() raftid.Index { return v.segments[0].first }
 
-func (v view) lastIndex() Index {
-	return v.segments[len(v.segments)-1].first + Index(v.tail.entries) - 1
+func (v view) lastIndex() raftid.Index {
+	return v.segments[len(v.segments)-1].first + raftid.Index(v.tail.entries) - 1
 }
 
 // each calls yield with the records of segment k, starting at record n, until it returns false.
@@ -84,14 +85,14 @@ func (s *segment) readRecords(n int, dst []record) error {
 	for i, r := range dst {
 		if r.position < headerSize || r.length < frameHeaderSize || r.end() > s.tail.position {
 			return s.corruptionAt(int64(r.position), fmt.Sprintf(
-				"index has entry %d here with %d bytes, outside the segment's entries", s.first+Index(n+i), r.length))
+				"index has entry %d here with %d bytes, outside the segment's entries", s.first+raftid.Index(n+i), r.length))
 		}
 	}
 	return nil
 }
 
 // segmentOf returns the number of the segment for index i, which must not be below the first index.
-func (v view) segmentOf(i Index) int {
+func (v view) segmentOf(i raftid.Index) int {
 	return sort.Search(len(v.segments), func(k int) bool { return v.segments[k].first > i }) - 1
 }
 
@@ -118,13 +119,13 @@ func (s *segment) readRecord(n int) (record, error) {
 	if int64(r.position) != start || r.end() != end {
 		return record{}, s.corruptionAt(int64(r.position), fmt.Sprintf(
 			"index has entry %d here with %d bytes, but its neighbors leave bytes %d to %d",
-			s.first+Index(n), r.length, start, end))
+			s.first+raftid.Index(n), r.length, start, end))
 	}
 	return r, nil
 }
 
 // find returns the segment and record of entry i, which must be in the log.
-func (v view) find(i Index) (*segment, record, error) {
+func (v view) find(i raftid.Index) (*segment, record, error) {
 	k := v.segmentOf(i)
 	s := v.segments[k]
 	if k == len(v.segments)-1 {
@@ -177,10 +178,10 @@ func (s *segment) info(t tail) SegmentInfo {
 }
 
 // FirstIndex returns the index of the first entry, or of the next one if the log is empty.
-func (l *Log) FirstIndex() Index { return l.view().firstIndex() }
+func (l *Log) FirstIndex() raftid.Index { return l.view().firstIndex() }
 
 // LastIndex returns the index of the last entry, or FirstIndex-1 if the log is empty.
-func (l *Log) LastIndex() Index { return l.view().lastIndex() }
+func (l *Log) LastIndex() raftid.Index { return l.view().lastIndex() }
 
 // FirstOffset returns the offset of the first batch, or of the next one if there is none.
 func (l *Log) FirstOffset() batch.Offset { return l.view().segments[0].firstOffset }
@@ -196,7 +197,7 @@ func (l *Log) NextOffset() batch.Offset { return l.view().tail.offset }
 
 // Term returns the term of entry i, which may be FirstIndex-1. It returns ErrOutOfRange for any
 // other index outside the log.
-func (l *Log) Term(i Index) (batch.Term, error) {
+func (l *Log) Term(i raftid.Index) (batch.Term, error) {
 	var term batch.Term
 	err := l.retryRead(func() (err error) {
 		term, err = l.term(i)
@@ -208,7 +209,7 @@ func (l *Log) Term(i Index) (batch.Term, error) {
 	return term, nil
 }
 
-func (l *Log) term(i Index) (batch.Term, error) {
+func (l *Log) term(i raftid.Index) (batch.Term, error) {
 	v := l.view()
 	switch {
 	case i == v.firstIndex()-1:
@@ -224,7 +225,7 @@ func (l *Log) term(i Index) (batch.Term, error) {
 }
 
 // findVerified is find, with the record verified against its entry.
-func (v view) findVerified(i Index) (*segment, record, error) {
+func (v view) findVerified(i raftid.Index) (*segment, record, error) {
 	s, r, err := v.find(i)
 	if err == nil && s != v.segments[len(v.segments)-1] {
 		_, err = s.headerAt(r, i) // a sealed segment's record comes from a file without a checksum
@@ -234,7 +235,7 @@ func (v view) findVerified(i Index) (*segment, record, error) {
 
 // headerAt reads the header of entry i and verifies it against r. The result is meaningful only for
 // a batch.
-func (s *segment) headerAt(r record, i Index) (batch.Header, error) {
+func (s *segment) headerAt(r record, i raftid.Index) (batch.Header, error) {
 	var buf [batch.HeaderSize]byte
 	b := buf[:min(len(buf), int(r.length))]
 	if err := readFull(s.file, b, int64(r.position)); err != nil {
@@ -276,7 +277,7 @@ func (v view) endOfTerm(t batch.Term) (end batch.Offset, err error) {
 			return true
 		}
 		var r record
-		_, r, err = v.findVerified(v.segments[k].first + Index(n))
+		_, r, err = v.findVerified(v.segments[k].first + raftid.Index(n))
 		if r.term > t {
 			end = r.offset
 		}
@@ -293,7 +294,7 @@ func (v view) termAt(offset batch.Offset) (batch.Term, error) {
 		return 0, err
 	}
 
-	_, r, err := v.findVerified(v.segments[k].first + Index(n))
+	_, r, err := v.findVerified(v.segments[k].first + raftid.Index(n))
 	return r.term, err
 }
 

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -16,7 +16,7 @@ import (
 const Suffix = ".base"
 
 // Path returns the path of the snapshot at index. The file is named after the next entry.
-func Path(dir string, index seglog.Index) string {
+func Path(dir string, index raftid.Index) string {
 	return filepath.Join(dir, fmt.Sprintf("%020d%s", uint64(index)+1, Suffix))
 }
 
@@ -83,7 +83,7 @@ func ReadFailure(path string, err error) error {
 
 // List returns the indexes of the snapshots in a Raft group's directory in ascending
 // order.
-func List(fsys vfs.FS, dir string) ([]seglog.Index, error) {
+func List(fsys vfs.FS, dir string) ([]raftid.Index, error) {
 	names, err := fsys.List(dir)
 	if err != nil {
 		return nil, fmt.Errorf("list snapshots: %w", err)
@@ -92,7 +92,7 @@ func List(fsys vfs.FS, dir string) ([]seglog.Index, error) {
 }
 
 // Indexes returns the indexes of the snapshots among the sorted names of a directory, ascending.
-func Indexes(names []string) (indexes []seglog.Index) {
+func Indexes(names []string) (indexes []raftid.Index) {
 	for _, name := range names { // names have equal length, so they are sorted by index
 		if index, ok := ParseName(name); ok {
 			indexes = append(indexes, index)
@@ -102,11 +102,11 @@ func Indexes(names []string) (indexes []seglog.Index) {
 }
 
 // ParseName returns the index of the snapshot with a file name, or false for any other name.
-func ParseName(name string) (seglog.Index, bool) {
+func ParseName(name string) (raftid.Index, bool) {
 	digits, ok := strings.CutSuffix(name, Suffix)
 	first, err := strconv.ParseUint(digits, 10, 64)
 	if !ok || err != nil || len(digits) != 20 || first < 2 {
 		return 0, false
 	}
-	return seglog.Index(first - 1), true
+	return raftid.Index(first - 1), true
 }

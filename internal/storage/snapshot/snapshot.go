@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -46,8 +47,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // log.
 type Snapshot struct {
 	Cluster [16]byte
-	Group   seglog.GroupID
-	Index   seglog.Index // at least 1
+	Group   raftid.Group
+	Index   raftid.Index // at least 1
 	Term    batch.Term   // term of entry Index
 	Members Members
 	// LogStart is the log start offset, and NextOffset the offset of the first record after Index.
@@ -188,8 +189,8 @@ func Decode(path string, b []byte, schema Schema) (Snapshot, error) {
 		return Snapshot{}, &seglog.NewerFormatError{File: path, Position: 16, Detail: detail}
 	}
 	snap := Snapshot{
-		Group: seglog.GroupID(be.Uint64(b[36:])),
-		Index: seglog.Index(be.Uint64(b[44:])),
+		Group: raftid.Group(be.Uint64(b[36:])),
+		Index: raftid.Index(be.Uint64(b[44:])),
 		Term:  batch.Term(be.Uint32(b[52:])),
 	}
 	copy(snap.Cluster[:], b[20:])

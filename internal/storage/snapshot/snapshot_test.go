@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -50,7 +51,7 @@ func TestSnapshotGoldenBytes(t *testing.T) {
 
 func TestSnapshotRoundTrip(t *testing.T) {
 	mem := newFS(t)
-	var want []seglog.Index
+	var want []raftid.Index
 	for _, snap := range testSnapshots() {
 		prefix := []byte("before")
 		b := snap.AppendTo(slices.Clone(prefix))

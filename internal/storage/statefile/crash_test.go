@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -35,7 +36,7 @@ type stateScript struct {
 	crashRNG *rand.Rand // for the crashes
 	state    *File
 	// history holds the expected groups after each call, including the running one.
-	history []map[seglog.GroupID]groupRecord
+	history []map[raftid.Group]groupRecord
 	// synced is the last element of history that was synced.
 	synced int
 	// written holds the file's last sequence for each element of history.
@@ -48,7 +49,7 @@ func newStateScript(seed uint64) *stateScript {
 	return &stateScript{
 		rng:      rand.New(rand.NewPCG(seed, 1)),
 		crashRNG: rand.New(rand.NewPCG(seed, 2)),
-		history:  []map[seglog.GroupID]groupRecord{{}},
+		history:  []map[raftid.Group]groupRecord{{}},
 		full:     func(error) {},
 	}
 }
@@ -63,7 +64,7 @@ func (c *stateScript) step() error {
 // call records the expected state first, so that a crash inside the call can be checked.
 func (c *stateScript) call() error {
 	now := maps.Clone(c.history[len(c.history)-1])
-	g := seglog.GroupID(c.rng.IntN(6))
+	g := raftid.Group(c.rng.IntN(6))
 	state := now[g]
 	if !state.Live {
 		now[g] = groupRecord{GroupState: GroupState{Replica: state.Replica + 70, Live: true, Term: 1}}
@@ -95,7 +96,7 @@ func (c *stateScript) call() error {
 }
 
 // choose changes state and returns the call that makes the same change.
-func (c *stateScript) choose(g seglog.GroupID, state *groupRecord) func() (Position, error) {
+func (c *stateScript) choose(g raftid.Group, state *groupRecord) func() (Position, error) {
 	switch c.rng.IntN(5) {
 	default:
 		if state.Vote != 0 || c.rng.IntN(2) == 0 {
@@ -105,11 +106,11 @@ func (c *stateScript) choose(g seglog.GroupID, state *groupRecord) func() (Posit
 		term, vote := state.Term, state.Vote
 		return func() (Position, error) { return c.state.SetVote(g, term, vote) }
 	case 2:
-		state.Commit += seglog.Index(c.rng.IntN(3))
+		state.Commit += raftid.Index(c.rng.IntN(3))
 		commit := state.Commit
 		return func() (Position, error) { return c.state.SetCommit(g, commit) }
 	case 3:
-		if d := seglog.Index(c.rng.IntN(3)); d > 0 {
+		if d := raftid.Index(c.rng.IntN(3)); d > 0 {
 			state.RecoveryPoint = seglog.RecoveryPoint{Index: state.RecoveryPoint.Index + d, Segment: 2, Position: c.rng.Uint32()}
 		}
 		point := state.RecoveryPoint
@@ -121,7 +122,7 @@ func (c *stateScript) choose(g seglog.GroupID, state *groupRecord) func() (Posit
 }
 
 // chooseIntent starts an intent or ends the pending one. Group 0 is never deleted.
-func (c *stateScript) chooseIntent(g seglog.GroupID, state *groupRecord) stateRecord {
+func (c *stateScript) chooseIntent(g raftid.Group, state *groupRecord) stateRecord {
 	active := state.intent
 	if active.intent == IntentDelete {
 		*state = groupRecord{GroupState: GroupState{Replica: state.Replica}}
@@ -136,7 +137,7 @@ func (c *stateScript) chooseIntent(g seglog.GroupID, state *groupRecord) stateRe
 		return stateRecord{recordType: recordDone, group: g}
 	}
 	state.intent.intent = []IntentKind{IntentTruncate, IntentDiscard}[c.rng.IntN(2)]
-	state.intent.index = 2 + seglog.Index(c.rng.IntN(int(state.RecoveryPoint.Index)+3))
+	state.intent.index = 2 + raftid.Index(c.rng.IntN(int(state.RecoveryPoint.Index)+3))
 	state.Commit = min(state.Commit, state.intent.index-1)
 	if state.RecoveryPoint.Index >= state.intent.index || state.RecoveryPoint.Segment >= state.intent.index {
 		state.RecoveryPoint = seglog.RecoveryPoint{}
@@ -144,10 +145,10 @@ func (c *stateScript) chooseIntent(g seglog.GroupID, state *groupRecord) stateRe
 	return state.intent
 }
 
-func (c *stateScript) groups() map[seglog.GroupID]groupRecord { return stateGroups(c.state) }
+func (c *stateScript) groups() map[raftid.Group]groupRecord { return stateGroups(c.state) }
 
-func stateGroups(s *File) map[seglog.GroupID]groupRecord {
-	groups := map[seglog.GroupID]groupRecord{}
+func stateGroups(s *File) map[raftid.Group]groupRecord {
+	groups := map[raftid.Group]groupRecord{}
 	for _, g := range s.Groups() {
 		state, _ := s.Group(g)
 		groups[g] = groupRecord{state, s.table.intents[g].record}
@@ -298,7 +299,7 @@ func TestStateRewriteSurvivesEveryCrash(t *testing.T) {
 	for len(c.history) < 200 {
 		must(t, c.step())
 	}
-	for i := seglog.Index(1000); c.state.end < minStateRewriteBytes-2*recordSize(recordRecoveryPoint); i++ {
+	for i := raftid.Index(1000); c.state.end < minStateRewriteBytes-2*recordSize(recordRecoveryPoint); i++ {
 		_, err := c.state.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: i, Segment: 2})
 		must(t, err)
 	}
@@ -446,7 +447,7 @@ func TestFlippedByteNeverYieldsUnwrittenState(t *testing.T) {
 func TestFlippedByteInRewrittenFileIsNeverTornTail(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
-	for g := range seglog.GroupID(5) {
+	for g := range raftid.Group(5) {
 		must(t, s.CreateReplica(g, 70, 1))
 	}
 	s.rewrite()
@@ -587,14 +588,14 @@ func TestConcurrentSyncsShareOneFsync(t *testing.T) {
 	s := createState(t, fsys)
 	<-fsys.started
 	const groups = 30
-	for g := range seglog.GroupID(groups + 1) {
+	for g := range raftid.Group(groups + 1) {
 		fsys.release <- struct{}{}
 		must(t, s.CreateReplica(g, 70, 1))
 		<-fsys.started
 	}
 
 	var flushers, written sync.WaitGroup
-	vote := func(g seglog.GroupID) {
+	vote := func(g raftid.Group) {
 		pos, err := s.SetVote(g, 2, 70)
 		written.Done()
 		if err == nil {
@@ -607,7 +608,7 @@ func TestConcurrentSyncsShareOneFsync(t *testing.T) {
 	written.Add(1)
 	flushers.Go(func() { vote(groups) })
 	<-fsys.started // the first fdatasync is running
-	for g := range seglog.GroupID(groups) {
+	for g := range raftid.Group(groups) {
 		written.Add(1)
 		flushers.Go(func() { vote(g) })
 	}
@@ -642,7 +643,7 @@ func TestRewriteWaitsForRunningSync(t *testing.T) {
 		}
 	})
 	<-fsys.started
-	for i := seglog.Index(2); s.end < minStateRewriteBytes+1000; i++ {
+	for i := raftid.Index(2); s.end < minStateRewriteBytes+1000; i++ {
 		if pos, err = s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: i, Segment: 2}); err != nil {
 			t.Fatal(err)
 		}
@@ -666,7 +667,7 @@ func TestSyncedVotesSurviveConcurrentRewrites(t *testing.T) {
 	s := createState(t, mem)
 	const workers, rounds = 8, 500
 	var done sync.WaitGroup
-	for w := range seglog.GroupID(workers) {
+	for w := range raftid.Group(workers) {
 		must(t, s.CreateReplica(w, 70, 1))
 		done.Go(func() {
 			for round := range uint64(rounds) {
@@ -694,7 +695,7 @@ func TestSyncedVotesSurviveConcurrentRewrites(t *testing.T) {
 	}
 	// The last round of each worker was synced.
 	s, _ = openState(t, mem.CrashClone(0, nil), boot2)
-	for w := range seglog.GroupID(workers) {
+	for w := range raftid.Group(workers) {
 		if state, _ := s.Group(w); state.Term != 1+rounds || state.Vote != 70 {
 			t.Fatalf("group %d: state = %+v, want the last vote", w, state)
 		}
@@ -715,9 +716,9 @@ func BenchmarkSetVote(b *testing.B) {
 func BenchmarkOpenState(b *testing.B) {
 	mem := newStateFS(b)
 	s := createState(b, mem)
-	for g := range seglog.GroupID(10_000) {
+	for g := range raftid.Group(10_000) {
 		must(b, s.CreateReplica(g, 70, 1))
-		for i := seglog.Index(2); i < 8; i++ {
+		for i := raftid.Index(2); i < 8; i++ {
 			_, err := s.SetRecoveryPoint(g, seglog.RecoveryPoint{Index: i, Segment: 2})
 			must(b, err)
 		}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/iolock"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -64,9 +64,9 @@ type File struct {
 	unreplayed atomic.Bool
 	previewed  Replayed // set by Preview
 	// kept has the groups that may have a file of kept.go. Only a replay changes it.
-	kept map[seglog.GroupID]bool
+	kept map[raftid.Group]bool
 	// unchecked are the groups for which EndUnchecked is true. It is guarded by mu after the replay.
-	unchecked []seglog.GroupID
+	unchecked []raftid.Group
 	// lostPower is set if the machine has restarted without a clean stop. running is set by BeginRun.
 	lostPower bool
 	running   atomic.Bool
@@ -88,7 +88,7 @@ type File struct {
 	syncing         bool
 	claimUnwritten  bool // see Claim
 	// interrupted holds the groups with a record that hit a full disk; see SyncInterrupted.
-	interrupted map[seglog.GroupID]bool
+	interrupted map[raftid.Group]bool
 	err         error
 }
 
@@ -231,7 +231,7 @@ func (f *File) noteInterrupted(records []stateRecord) {
 			continue
 		}
 		if f.interrupted == nil {
-			f.interrupted = make(map[seglog.GroupID]bool)
+			f.interrupted = make(map[raftid.Group]bool)
 		}
 		f.interrupted[r.group] = true
 	}
@@ -240,7 +240,7 @@ func (f *File) noteInterrupted(records []stateRecord) {
 // SyncInterrupted makes a group's records durable if a full disk or VoidWALRecords has left one of
 // them only in memory. Call it before a log is opened or created, which must not act on a vote or
 // an intent that a crash would undo.
-func (f *File) SyncInterrupted(g seglog.GroupID) error {
+func (f *File) SyncInterrupted(g raftid.Group) error {
 	f.mu.Lock()
 	interrupted := f.interrupted[g]
 	f.mu.Unlock()

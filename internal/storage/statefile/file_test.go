@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -74,7 +75,7 @@ func wantPanic(t *testing.T, name string, f func()) {
 	f()
 }
 
-func wantGroup(t testing.TB, s *File, g seglog.GroupID, want GroupState) {
+func wantGroup(t testing.TB, s *File, g raftid.Group, want GroupState) {
 	t.Helper()
 	if got, ok := s.Group(g); !ok || got != want {
 		t.Fatalf("group %d = %+v (known: %t), want %+v", g, got, ok, want)
@@ -221,7 +222,7 @@ func TestLostPageIsCorruptionUnlessUnsyncedAtCrash(t *testing.T) {
 		s := createState(t, mem)
 		must(t, s.CreateReplica(1, 70, 1))
 		end := s.end
-		for i := seglog.Index(2); s.end < pages*4096; i++ {
+		for i := raftid.Index(2); s.end < pages*4096; i++ {
 			pos, err := s.SetRecoveryPoint(1, seglog.RecoveryPoint{Index: i, Segment: 2})
 			must(t, err)
 			if syncEach {
@@ -389,13 +390,13 @@ func TestInvalidRecordWithValidCRCIsCorruption(t *testing.T) {
 	}
 	tombstone := stateRecord{recordType: recordReplica, group: 1, replica: 70, life: replicaDeleted}
 	next := stateRecord{recordType: recordReplica, group: 1, replica: 71, life: replicaLive}
-	point := func(index seglog.Index) stateRecord {
+	point := func(index raftid.Index) stateRecord {
 		return stateRecord{recordType: recordRecoveryPoint, group: 1, index: index}
 	}
 	void := func(frame wal.Sequence) stateRecord {
 		return stateRecord{recordType: recordVoid, group: 1, voidUpTo: frame}
 	}
-	commit := func(index seglog.Index) stateRecord {
+	commit := func(index raftid.Index) stateRecord {
 		return stateRecord{recordType: recordCommit, group: 1, index: index}
 	}
 	for _, test := range []struct {
@@ -542,7 +543,7 @@ func TestManifestGenerationLastsAsLongAsItsReplica(t *testing.T) {
 func TestIntentsSurviveStateRewrite(t *testing.T) {
 	mem := newStateFS(t)
 	s := createState(t, mem)
-	for g := range seglog.GroupID(4) {
+	for g := range raftid.Group(4) {
 		must(t, s.CreateReplica(g, 70, 1))
 	}
 	must(t, s.appendAndSync(stateRecord{recordType: recordIntent, group: 1, intent: IntentTruncate, index: 9}))
@@ -571,7 +572,7 @@ func TestIntentsSurviveStateRewrite(t *testing.T) {
 	must(t, s.Finish(1, seglog.RecoveryPoint{})) // again
 	// replaces the pending intent
 	must(t, s.appendAndSync(stateRecord{recordType: recordIntent, group: 3, intent: IntentDelete}))
-	if got := s.deleting(); !slices.Equal(got, []seglog.GroupID{2, 3}) {
+	if got := s.deleting(); !slices.Equal(got, []raftid.Group{2, 3}) {
 		t.Fatalf("pending deletions = %v, want [2 3]", got)
 	}
 	tombstone := stateRecord{recordType: recordReplica, group: 2, replica: 70, life: replicaDeleted}
@@ -580,7 +581,7 @@ func TestIntentsSurviveStateRewrite(t *testing.T) {
 	s.rewrite()
 	must(t, s.Close())
 	s, _ = openState(t, mem, boot1)
-	if _, pending := s.Pending(1); pending || !slices.Equal(s.deleting(), []seglog.GroupID{3}) {
+	if _, pending := s.Pending(1); pending || !slices.Equal(s.deleting(), []raftid.Group{3}) {
 		t.Fatalf("%v", stateGroups(s))
 	}
 	wantGroup(t, s, 2, GroupState{Replica: 70})
@@ -588,10 +589,10 @@ func TestIntentsSurviveStateRewrite(t *testing.T) {
 }
 
 // deleting returns the groups that have a delete intent, ascending.
-func (s *File) deleting() []seglog.GroupID {
+func (s *File) deleting() []raftid.Group {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var groups []seglog.GroupID
+	var groups []raftid.Group
 	for _, g := range s.table.groupIDs() {
 		if s.table.intents[g].record.intent == IntentDelete {
 			groups = append(groups, g)

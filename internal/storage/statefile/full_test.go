@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -80,7 +81,7 @@ func TestRewriteIsPostponedOnFullDisk(t *testing.T) {
 			attempts++
 		}
 	}))
-	next := seglog.Index(2)
+	next := raftid.Index(2)
 	grow := func(until func() bool) {
 		for ; !until(); next++ {
 			// enough for this record and the sync mark
@@ -221,7 +222,7 @@ func TestReadStateChangesNothing(t *testing.T) {
 	before := fmt.Sprint(filesOf(t, mem, stateDir))
 	r, report, err := Read(errfs.Wrap(mem, readOnly{t}), stateDir, boot1)
 	must(t, err)
-	if !report.SameBoot || report.TruncatedBytes == 0 || r.Node() != testNode || !slices.Equal(r.deleting(), []seglog.GroupID{1}) {
+	if !report.SameBoot || report.TruncatedBytes == 0 || r.Node() != testNode || !slices.Equal(r.deleting(), []raftid.Group{1}) {
 		t.Fatalf("report %+v, node %+v, deleting %v", report, r.Node(), r.deleting())
 	}
 	wantGroup(t, r, 1, GroupState{Replica: 70, Live: true, Term: 1})

@@ -5,13 +5,14 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // GroupState is the state file's entry for one Raft group.
 type GroupState struct {
-	Replica seglog.ReplicaID
+	Replica raftid.Replica
 	// Live is false once the replica is deleted. The fields below are then zero, and the ID is
 	// never reused.
 	Live bool
@@ -19,7 +20,7 @@ type GroupState struct {
 	Term, Vote uint64
 	// Commit is a lower bound on the Raft commit index, or 0. It is recorded only where startup
 	// needs it.
-	Commit seglog.Index
+	Commit raftid.Index
 	// RecoveryPoint is a lower bound on what is durable. The zero value means unknown.
 	RecoveryPoint seglog.RecoveryPoint
 	// Manifest is a lower bound on the generation of the compacted prefix's manifest, or 0. It
@@ -38,19 +39,19 @@ type Doubt struct {
 	Unproven bool
 	// Missing, unless 0, is a committed entry that the replica has acknowledged and lost, as the
 	// leader of Term has shown.
-	Missing seglog.Index
+	Missing raftid.Index
 	Term    batch.Term
 }
 
 // Replica names one replica of a Raft group on this node.
 type Replica struct {
-	Group seglog.GroupID
-	ID    seglog.ReplicaID
+	Group raftid.Group
+	ID    raftid.Replica
 }
 
 // Group returns the written state of a Raft group, durable or not. ok is false if there is no
 // record: no replica was ever created here, or its tombstone was dropped (see ReleaseTombstone).
-func (f *File) Group(g seglog.GroupID) (state GroupState, ok bool) {
+func (f *File) Group(g raftid.Group) (state GroupState, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	state, ok = f.table.groups[g]
@@ -62,14 +63,14 @@ func (f *File) Group(g seglog.GroupID) (state GroupState, ok bool) {
 
 // Recorded is like Group, but also returns a replica whose creation a crash has interrupted, which
 // is live and has term 0. It returns the zero value for an unknown Raft group.
-func (f *File) Recorded(g seglog.GroupID) GroupState {
+func (f *File) Recorded(g raftid.Group) GroupState {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.table.groups[g]
 }
 
 // Groups returns the IDs for which Group succeeds, in ascending order.
-func (f *File) Groups() []seglog.GroupID {
+func (f *File) Groups() []raftid.Group {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	ids := f.table.groupIDs()
@@ -84,7 +85,7 @@ func (f *File) Groups() []seglog.GroupID {
 
 // HasReplica reports whether a group has a replica here that was fully created and is neither being
 // deleted nor being set aside.
-func (f *File) HasReplica(g seglog.GroupID) bool {
+func (f *File) HasReplica(g raftid.Group) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	state := f.table.groups[g]
@@ -93,7 +94,7 @@ func (f *File) HasReplica(g seglog.GroupID) bool {
 
 // Undeleted reports whether a group has a live replica here that was fully created and whose
 // deletion has not begun. That includes a replica that is being set aside.
-func (f *File) Undeleted(g seglog.GroupID) bool {
+func (f *File) Undeleted(g raftid.Group) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	state := f.table.groups[g]
@@ -102,7 +103,7 @@ func (f *File) Undeleted(g seglog.GroupID) bool {
 
 // CreateReplica durably records a new replica with the term of its snapshot and no vote. The Raft
 // group's files must already be durable. Concurrent calls share their syncs.
-func (f *File) CreateReplica(g seglog.GroupID, replica seglog.ReplicaID, term uint64) error {
+func (f *File) CreateReplica(g raftid.Group, replica raftid.Replica, term uint64) error {
 	return f.CreateReplicas([]NewReplica{{Replica{g, replica}, term}})
 }
 
@@ -140,7 +141,7 @@ func (f *File) DeleteReplicas(replicas ...Replica) error {
 //
 // The tombstone is what stops a replica from being created again without its log and its vote. The
 // caller must have made sure by other durable means that this group is never created again.
-func (f *File) ReleaseTombstone(g seglog.GroupID) {
+func (f *File) ReleaseTombstone(g raftid.Group) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.table.release(g)
@@ -152,24 +153,24 @@ func (f *File) ReleaseTombstone(g seglog.GroupID) {
 // SetVote writes a Raft group's term and vote, which is a replica ID or 0 for none. It panics if
 // the term decreases or a vote changes within a term. Sync the returned position before any message
 // that reveals the term or vote leaves the node.
-func (f *File) SetVote(g seglog.GroupID, term, vote uint64) (Position, error) {
+func (f *File) SetVote(g raftid.Group, term, vote uint64) (Position, error) {
 	return f.append(stateRecord{recordType: recordVote, group: g, term: term, vote: vote})
 }
 
 // SetCommit writes a lower bound on a Raft group's commit index. It ignores an index that is not
 // above the recorded one.
-func (f *File) SetCommit(g seglog.GroupID, index seglog.Index) (Position, error) {
+func (f *File) SetCommit(g raftid.Group, index raftid.Index) (Position, error) {
 	return f.append(stateRecord{recordType: recordCommit, group: g, index: index})
 }
 
 // SetRecoveryPoint writes a Raft group's recovery point, up to which the caller has synced the log.
 // It ignores a point that is not above the recorded one. It needs no sync, since an older point is
 // still valid.
-func (f *File) SetRecoveryPoint(g seglog.GroupID, point seglog.RecoveryPoint) (Position, error) {
+func (f *File) SetRecoveryPoint(g raftid.Group, point seglog.RecoveryPoint) (Position, error) {
 	return f.append(recoveryPointRecord(g, point))
 }
 
-func recoveryPointRecord(g seglog.GroupID, point seglog.RecoveryPoint) stateRecord {
+func recoveryPointRecord(g raftid.Group, point seglog.RecoveryPoint) stateRecord {
 	return stateRecord{
 		recordType: recordRecoveryPoint, group: g, index: point.Index, segment: point.Segment, position: point.Position,
 	}
@@ -178,7 +179,7 @@ func recoveryPointRecord(g seglog.GroupID, point seglog.RecoveryPoint) stateReco
 // RecordManifest durably records the generation of a replica's manifest, which must be durable. It
 // ignores a generation that is not above the recorded one, and a replica that is not live. Release
 // 0.1.0 cannot read the record.
-func (f *File) RecordManifest(g seglog.GroupID, replica seglog.ReplicaID, generation uint64) error {
+func (f *File) RecordManifest(g raftid.Group, replica raftid.Replica, generation uint64) error {
 	return f.appendAndSync(stateRecord{recordType: recordManifest, group: g, replica: replica, generation: generation})
 }
 
@@ -190,7 +191,7 @@ type DoubtChange struct {
 
 // SetDoubtsAndCommits writes doubts in order, and then commit indexes as SetCommit does, in one
 // write. A full disk is not an error: the records then precede the next one that is written.
-func (f *File) SetDoubtsAndCommits(doubts []DoubtChange, commits map[seglog.GroupID]seglog.Index) error {
+func (f *File) SetDoubtsAndCommits(doubts []DoubtChange, commits map[raftid.Group]raftid.Index) error {
 	var records []stateRecord
 	for _, d := range doubts {
 		records = append(records, doubtRecord(d.Group, d.ID, d.Doubt))
@@ -201,6 +202,6 @@ func (f *File) SetDoubtsAndCommits(doubts []DoubtChange, commits map[seglog.Grou
 	return f.acceptAll(records)
 }
 
-func doubtRecord(g seglog.GroupID, replica seglog.ReplicaID, d Doubt) stateRecord {
+func doubtRecord(g raftid.Group, replica raftid.Replica, d Doubt) stateRecord {
 	return stateRecord{recordType: recordDoubt, group: g, replica: replica, doubt: d}
 }

@@ -1,6 +1,9 @@
 package statefile
 
-import "github.com/oncemq/oncemq/internal/storage/seglog"
+import (
+	"github.com/oncemq/oncemq/internal/base/raftid"
+	"github.com/oncemq/oncemq/internal/storage/seglog"
+)
 
 // Intent announces a change of a Raft group's files that takes several steps. A crash between two
 // steps leaves files that look corrupt, so the intent is durable before the first step, and the
@@ -13,7 +16,7 @@ import "github.com/oncemq/oncemq/internal/storage/seglog"
 // repetition would remove the new entry 90.
 type Intent struct {
 	Kind  IntentKind
-	Index seglog.Index
+	Index raftid.Index
 	// Term is a Raft term, except that IntentDiscard stores the log start offset here.
 	Term uint64
 }
@@ -37,7 +40,7 @@ func (i IntentKind) EndsReplica() bool { return i == IntentDelete || i == Intent
 // Begin durably records an intent for live replicas, with one write and one sync. All earlier
 // records become durable too, even if there are no groups. Repeating a pending intent adds no
 // record. Begin panics if a different one is pending, unless the new one ends the replica.
-func (f *File) Begin(intent Intent, groups ...seglog.GroupID) error {
+func (f *File) Begin(intent Intent, groups ...raftid.Group) error {
 	var records []stateRecord
 	for _, g := range groups {
 		records = append(records, stateRecord{recordType: recordIntent, group: g, intent: intent.Kind, index: intent.Index, term: intent.Term})
@@ -46,7 +49,7 @@ func (f *File) Begin(intent Intent, groups ...seglog.GroupID) error {
 }
 
 // Pending returns the Raft group's intent that has begun and is not finished, if there is one.
-func (f *File) Pending(g seglog.GroupID) (Intent, bool) {
+func (f *File) Pending(g raftid.Group) (Intent, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	active, ok := f.table.intents[g]
@@ -55,7 +58,7 @@ func (f *File) Pending(g seglog.GroupID) (Intent, bool) {
 
 // Finish durably records that the group's pending intent is done; executing it again would
 // remove later writes. point is the new recovery point, or zero to keep the recorded one.
-func (f *File) Finish(g seglog.GroupID, point seglog.RecoveryPoint) error {
+func (f *File) Finish(g raftid.Group, point seglog.RecoveryPoint) error {
 	records := []stateRecord{{recordType: recordDone, group: g}}
 	if point != (seglog.RecoveryPoint{}) {
 		records = append(records, recoveryPointRecord(g, point))
@@ -65,13 +68,13 @@ func (f *File) Finish(g seglog.GroupID, point seglog.RecoveryPoint) error {
 
 // FinishDiscard is Finish for IntentDiscard. It writes the new recovery point first, so that a torn
 // write never ends the intent without it.
-func (f *File) FinishDiscard(g seglog.GroupID, end seglog.RecoveryPoint) error {
+func (f *File) FinishDiscard(g raftid.Group, end seglog.RecoveryPoint) error {
 	return f.appendAndSync(recoveryPointRecord(g, end), stateRecord{recordType: recordDone, group: g})
 }
 
 // FinishForce is Finish for IntentForce. The same write first records that the log is durable and
 // committed up to its end.
-func (f *File) FinishForce(g seglog.GroupID, end seglog.RecoveryPoint) error {
+func (f *File) FinishForce(g raftid.Group, end seglog.RecoveryPoint) error {
 	commit := stateRecord{recordType: recordCommit, group: g, index: end.Index}
 	return f.appendAndSync(recoveryPointRecord(g, end), commit, stateRecord{recordType: recordDone, group: g})
 }

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
@@ -28,15 +28,15 @@ import (
 const keptPrefix = "unreplayed-"
 
 // KeptPath returns the name of the file with a Raft group's kept records.
-func (f *File) KeptPath(g seglog.GroupID) string {
+func (f *File) KeptPath(g raftid.Group) string {
 	return filepath.Join(f.dir, fmt.Sprintf("%s%016x", keptPrefix, uint64(g)))
 }
 
 // VisitKept calls visit with the WAL records that earlier replays have kept and that still count.
 // It is the first step of a replay, and nothing else may use the File during the call.
-func (f *File) VisitKept(visit func(seglog.GroupID, *wal.Record)) error {
+func (f *File) VisitKept(visit func(raftid.Group, *wal.Record)) error {
 	names, err := f.fs.List(f.dir)
-	f.kept = map[seglog.GroupID]bool{}
+	f.kept = map[raftid.Group]bool{}
 	f.unchecked = groupsNamed(names, uncheckedPrefix)
 
 	for _, g := range groupsNamed(names, keptPrefix) {
@@ -53,7 +53,7 @@ func (f *File) VisitKept(visit func(seglog.GroupID, *wal.Record)) error {
 }
 
 // groupsNamed returns the Raft groups whose IDs follow a prefix in names.
-func groupsNamed(names []string, prefix string) (groups []seglog.GroupID) {
+func groupsNamed(names []string, prefix string) (groups []raftid.Group) {
 	for _, name := range names {
 		if g, ok := groupNamed(name, prefix); ok {
 			groups = append(groups, g)
@@ -63,16 +63,16 @@ func groupsNamed(names []string, prefix string) (groups []seglog.GroupID) {
 }
 
 // groupNamed returns the Raft group whose ID follows a prefix in name.
-func groupNamed(name, prefix string) (seglog.GroupID, bool) {
+func groupNamed(name, prefix string) (raftid.Group, bool) {
 	hex, ok := strings.CutPrefix(name, prefix)
 	number, err := strconv.ParseUint(hex, 16, 64)
-	return seglog.GroupID(number), ok && err == nil
+	return raftid.Group(number), ok && err == nil
 }
 
 // Kept returns the records that are kept for a Raft group, which are all of one segment. There are
 // none if their file is corrupt or no longer counts. The recovery point then makes raftlog.OpenGroup
 // report any entries that the segment lacks. It must follow VisitKept.
-func (f *File) Kept(g seglog.GroupID) ([]*wal.Record, error) {
+func (f *File) Kept(g raftid.Group) ([]*wal.Record, error) {
 	if !f.kept[g] {
 		return nil, nil
 	}
@@ -84,7 +84,7 @@ func (f *File) Kept(g seglog.GroupID) ([]*wal.Record, error) {
 	return records, err
 }
 
-func (f *File) readKept(g seglog.GroupID) (_ []*wal.Record, err error) {
+func (f *File) readKept(g raftid.Group) (_ []*wal.Record, err error) {
 	file, err := f.fs.Open(f.KeptPath(g))
 	if err != nil {
 		return nil, err
@@ -115,7 +115,7 @@ func (f *File) readKept(g seglog.GroupID) (_ []*wal.Record, err error) {
 
 // Keep durably stores the WAL records of a Raft group's last segment, in place of any earlier
 // ones. It must follow VisitKept, and nothing else may use the File during the call.
-func (f *File) Keep(g seglog.GroupID, records []*wal.Record) error {
+func (f *File) Keep(g raftid.Group, records []*wal.Record) error {
 	if err := vfs.WriteDurable(f.fs, f.dir, f.KeptPath(g), wal.EncodeRecords(records, f.owner.Cluster)); err != nil {
 		return err
 	}
@@ -125,7 +125,7 @@ func (f *File) Keep(g seglog.GroupID, records []*wal.Record) error {
 
 // RemoveKept durably removes a group's file, if the replay has found or written one. An unreadable file
 // is quarantined instead, because its records were not written back.
-func (f *File) RemoveKept(g seglog.GroupID) error {
+func (f *File) RemoveKept(g raftid.Group) error {
 	if !f.kept[g] {
 		return nil
 	}
@@ -137,7 +137,7 @@ func (f *File) RemoveKept(g seglog.GroupID) error {
 
 // QuarantineKept durably renames a group's file to a quarantine file, if the replay has found or
 // written one.
-func (f *File) QuarantineKept(g seglog.GroupID) error {
+func (f *File) QuarantineKept(g raftid.Group) error {
 	if !f.kept[g] {
 		return nil
 	}
@@ -157,7 +157,7 @@ func (f *File) syncChange(err error) error {
 }
 
 // RemoveObsoleteKept durably removes the file of a replica that never opens again.
-func (f *File) RemoveObsoleteKept(g seglog.GroupID) error {
+func (f *File) RemoveObsoleteKept(g raftid.Group) error {
 	if !f.kept[g] {
 		return nil
 	}

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"hash/crc32"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
@@ -58,23 +58,23 @@ const (
 // stateRecord is a decoded record. The comments name the record types that use each field.
 type stateRecord struct {
 	recordType recordType
-	group      seglog.GroupID
+	group      raftid.Group
 
-	format, oldestReader uint16           // node
-	identity             NodeIdentity     // node
-	boot                 [16]byte         // boot
-	replica              seglog.ReplicaID // replica, manifest, doubt
-	generation           uint64           // manifest
-	life                 uint8            // replica: replicaLive or replicaDeleted
-	term, vote           uint64           // vote; intent uses term
-	index                seglog.Index     // commit, recovery point, intent
-	segment              seglog.Index     // recovery point
-	position             uint32           // recovery point
-	intent               IntentKind       // intent
-	intentSequence       uint64           // done
-	wal                  wal.Layout       // WAL
-	voidUpTo             wal.Sequence     // void
-	doubt                Doubt            // doubt
+	format, oldestReader uint16         // node
+	identity             NodeIdentity   // node
+	boot                 [16]byte       // boot
+	replica              raftid.Replica // replica, manifest, doubt
+	generation           uint64         // manifest
+	life                 uint8          // replica: replicaLive or replicaDeleted
+	term, vote           uint64         // vote; intent uses term
+	index                raftid.Index   // commit, recovery point, intent
+	segment              raftid.Index   // recovery point
+	position             uint32         // recovery point
+	intent               IntentKind     // intent
+	intentSequence       uint64         // done
+	wal                  wal.Layout     // WAL
+	voidUpTo             wal.Sequence   // void
+	doubt                Doubt          // doubt
 }
 
 // link ties a record to its predecessors in the file.
@@ -207,7 +207,7 @@ func (e *newerError) Error() string { return e.detail }
 // the record; any other error means that it is invalid despite its CRC.
 func parsePayload(p []byte) (stateRecord, error) {
 	be := binary.BigEndian
-	r := stateRecord{recordType: recordType(p[0]), group: seglog.GroupID(be.Uint64(p[2:]))}
+	r := stateRecord{recordType: recordType(p[0]), group: raftid.Group(be.Uint64(p[2:]))}
 	size, known := bodySizes[r.recordType]
 	if !known {
 		return r, &newerError{fmt.Sprintf("unknown record type %d", r.recordType)}
@@ -230,25 +230,25 @@ func parsePayload(p []byte) (stateRecord, error) {
 	case recordBoot:
 		copy(r.boot[:], b)
 	case recordReplica:
-		r.replica = seglog.ReplicaID(be.Uint64(b))
+		r.replica = raftid.Replica(be.Uint64(b))
 		r.life = b[8]
 	case recordVote:
 		r.term = be.Uint64(b)
 		r.vote = be.Uint64(b[8:])
 	case recordCommit:
-		r.index = seglog.Index(be.Uint64(b))
+		r.index = raftid.Index(be.Uint64(b))
 	case recordRecoveryPoint:
-		r.index = seglog.Index(be.Uint64(b))
-		r.segment = seglog.Index(be.Uint64(b[8:]))
+		r.index = raftid.Index(be.Uint64(b))
+		r.segment = raftid.Index(be.Uint64(b[8:]))
 		r.position = be.Uint32(b[16:])
 	case recordIntent:
 		r.intent = IntentKind(b[0])
-		r.index = seglog.Index(be.Uint64(b[1:]))
+		r.index = raftid.Index(be.Uint64(b[1:]))
 		r.term = be.Uint64(b[9:])
 	case recordDone:
 		r.intentSequence = be.Uint64(b)
 	case recordManifest:
-		r.replica = seglog.ReplicaID(be.Uint64(b))
+		r.replica = raftid.Replica(be.Uint64(b))
 		r.generation = be.Uint64(b[8:])
 	case recordWAL:
 		r.wal = wal.Layout{
@@ -260,9 +260,9 @@ func parsePayload(p []byte) (stateRecord, error) {
 	case recordVoid:
 		r.voidUpTo = wal.Sequence(be.Uint64(b))
 	case recordDoubt:
-		r.replica = seglog.ReplicaID(be.Uint64(b))
+		r.replica = raftid.Replica(be.Uint64(b))
 		r.doubt = Doubt{
-			Missing:  seglog.Index(be.Uint64(b[8:])),
+			Missing:  raftid.Index(be.Uint64(b[8:])),
 			Term:     batch.Term(be.Uint32(b[16:])),
 			Unproven: b[20] != 0,
 		}

@@ -3,7 +3,7 @@ package statefile
 import (
 	"cmp"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // Advance writes a record that changes nothing but the file's position, which otherwise stays the
@@ -55,13 +55,13 @@ func (f *File) Confirm() (Position, error) {
 
 // withClaim stores the claim in a boot record, in the bits of its group above stoppedCleanly.
 func (t *stateTable) withClaim(r stateRecord) stateRecord {
-	r.group |= seglog.GroupID(t.claim << 1)
+	r.group |= raftid.Group(t.claim << 1)
 	return r
 }
 
 // stoppedCleanly is set in the group of a boot record that a clean stop has written. Earlier
 // releases ignore the group. The record counts only while it is the last one.
-const stoppedCleanly seglog.GroupID = 1
+const stoppedCleanly raftid.Group = 1
 
 // BeginRun puts the replicas in doubt if a power loss has ended the previous run, and withdraws the
 // record of a clean stop. Call it once, before any replica runs and before FinishRecovery. Until

@@ -5,7 +5,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
@@ -55,7 +55,7 @@ func TestClaimLastsUntilConfirm(t *testing.T) {
 		for range rng.IntN(5) {
 			switch rng.IntN(5) {
 			case 0:
-				must(t, ignoreFull(s.CreateReplica(seglog.GroupID(rng.Uint32()), 1, 1)))
+				must(t, ignoreFull(s.CreateReplica(raftid.Group(rng.Uint32()), 1, 1)))
 			case 1:
 				must(t, ignoreFull(s.FinishRecovery()))
 			case 2:

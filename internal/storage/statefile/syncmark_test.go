@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
@@ -65,7 +65,7 @@ func TestLostVoteIsCorruptionOnlyIfSynced(t *testing.T) {
 			s := createState(t, mem)
 			must(t, errors.Join(s.CreateReplica(1, 70, 1), s.CreateReplica(2, 70, 1)))
 			first := s.end
-			for g := seglog.GroupID(1); g <= 2; g++ {
+			for g := raftid.Group(1); g <= 2; g++ {
 				_, err := s.SetVote(g, 2, 70)
 				must(t, err)
 			}

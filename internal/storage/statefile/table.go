@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
@@ -26,10 +27,10 @@ import (
 type stateTable struct {
 	identity NodeIdentity
 	boot     [16]byte
-	groups   map[seglog.GroupID]GroupState
-	intents  map[seglog.GroupID]activeIntent
+	groups   map[raftid.Group]GroupState
+	intents  map[raftid.Group]activeIntent
 	// released are the groups whose tombstones a rewrite drops; see File.ReleaseTombstone.
-	released map[seglog.GroupID]bool
+	released map[raftid.Group]bool
 	live     int64
 	wal      walState
 	// stopped is set if the last record is that of a clean stop.
@@ -47,10 +48,10 @@ type activeIntent struct {
 
 func newStateTable() *stateTable {
 	return &stateTable{
-		groups:   map[seglog.GroupID]GroupState{},
-		intents:  map[seglog.GroupID]activeIntent{},
-		released: map[seglog.GroupID]bool{},
-		wal:      walState{voided: map[seglog.GroupID]wal.Sequence{}},
+		groups:   map[raftid.Group]GroupState{},
+		intents:  map[raftid.Group]activeIntent{},
+		released: map[raftid.Group]bool{},
+		wal:      walState{voided: map[raftid.Group]wal.Sequence{}},
 	}
 }
 
@@ -130,7 +131,7 @@ func (t *stateTable) apply(r stateRecord, sequence uint64) error {
 }
 
 // set replaces the state of a group.
-func (t *stateTable) set(g seglog.GroupID, state GroupState) {
+func (t *stateTable) set(g raftid.Group, state GroupState) {
 	if old, known := t.groups[g]; known && !t.released[g] {
 		t.live -= old.size()
 	}
@@ -140,7 +141,7 @@ func (t *stateTable) set(g seglog.GroupID, state GroupState) {
 }
 
 // release excludes a group's tombstone from the live records.
-func (t *stateTable) release(g seglog.GroupID) {
+func (t *stateTable) release(g raftid.Group) {
 	if state, known := t.groups[g]; known && !state.Live && !t.released[g] {
 		t.released[g] = true
 		t.live -= state.size()
@@ -148,7 +149,7 @@ func (t *stateTable) release(g seglog.GroupID) {
 }
 
 // endIntent removes the group's pending intent, if any.
-func (t *stateTable) endIntent(g seglog.GroupID) {
+func (t *stateTable) endIntent(g raftid.Group) {
 	if _, active := t.intents[g]; active {
 		t.live -= recordSize(recordIntent)
 		delete(t.intents, g)
@@ -309,7 +310,7 @@ func (s GroupState) size() int64 {
 func (s GroupState) created() bool { return !s.Live || s.Term != 0 }
 
 // groupIDs returns all groups in ascending order, including incompletely created ones.
-func (t *stateTable) groupIDs() []seglog.GroupID {
+func (t *stateTable) groupIDs() []raftid.Group {
 	return slices.Sorted(maps.Keys(t.groups))
 }
 

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -15,20 +15,20 @@ import (
 
 const uncheckedPrefix = "unchecked-"
 
-func (f *File) uncheckedPath(g seglog.GroupID) string {
+func (f *File) uncheckedPath(g raftid.Group) string {
 	return filepath.Join(f.dir, fmt.Sprintf("%s%016x", uncheckedPrefix, uint64(g)))
 }
 
 // EndUnchecked reports whether a Raft group may have lost records with a discarded WAL, without the
 // operator having seen where its log ends. It must follow VisitKept.
-func (f *File) EndUnchecked(g seglog.GroupID) bool {
+func (f *File) EndUnchecked(g raftid.Group) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Contains(f.unchecked, g)
 }
 
 // MarkEndUnchecked durably makes EndUnchecked true.
-func (f *File) MarkEndUnchecked(g seglog.GroupID) error {
+func (f *File) MarkEndUnchecked(g raftid.Group) error {
 	if err := vfs.WriteDurable(f.fs, f.dir, f.uncheckedPath(g), nil); err != nil {
 		return err
 	}
@@ -40,7 +40,7 @@ func (f *File) MarkEndUnchecked(g seglog.GroupID) error {
 }
 
 // ClearEndUnchecked durably makes EndUnchecked false. It does no I/O if that is so already.
-func (f *File) ClearEndUnchecked(g seglog.GroupID) error {
+func (f *File) ClearEndUnchecked(g raftid.Group) error {
 	if !f.EndUnchecked(g) {
 		return nil
 	}
@@ -50,6 +50,6 @@ func (f *File) ClearEndUnchecked(g seglog.GroupID) error {
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.unchecked = slices.DeleteFunc(f.unchecked, func(other seglog.GroupID) bool { return other == g })
+	f.unchecked = slices.DeleteFunc(f.unchecked, func(other raftid.Group) bool { return other == g })
 	return nil
 }

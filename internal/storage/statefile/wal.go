@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
@@ -16,13 +17,13 @@ type walState struct {
 	layout wal.Layout
 	// voided holds for a live replica the sequence up to which its WAL records are void. Each is at
 	// least layout.Start.
-	voided map[seglog.GroupID]wal.Sequence
+	voided map[raftid.Group]wal.Sequence
 }
 
 func (w *walState) inUse() bool { return w.layout.Files > 0 }
 
 // voids reports whether a group's records in a frame must not be replayed.
-func (w *walState) voids(g seglog.GroupID, frame wal.Sequence) bool {
+func (w *walState) voids(g raftid.Group, frame wal.Sequence) bool {
 	return !w.inUse() || frame < w.layout.Start || frame <= w.voided[g]
 }
 
@@ -40,11 +41,11 @@ func (w *walState) applyLayout(next wal.Layout) error {
 	w.layout = next
 
 	// Frames before the start are never replayed, so they need no void record.
-	maps.DeleteFunc(w.voided, func(_ seglog.GroupID, upTo wal.Sequence) bool { return !w.inUse() || upTo < next.Start })
+	maps.DeleteFunc(w.voided, func(_ raftid.Group, upTo wal.Sequence) bool { return !w.inUse() || upTo < next.Start })
 	return nil
 }
 
-func (w *walState) applyVoid(g seglog.GroupID, upTo wal.Sequence) error {
+func (w *walState) applyVoid(g raftid.Group, upTo wal.Sequence) error {
 	if w.voids(g, upTo) {
 		return fmt.Errorf("group %d: fence at frame %d voids nothing", g, upTo)
 	}
@@ -83,7 +84,7 @@ func (w *walState) records() (list []stateRecord) {
 // The call does no I/O, and so works on a full disk. Its record precedes the next one in the file,
 // such as the intent of the truncation, and SyncInterrupted syncs it before the log is opened
 // again.
-func (f *File) VoidWALRecords(g seglog.GroupID, frame wal.Sequence) (recorded bool) {
+func (f *File) VoidWALRecords(g raftid.Group, frame wal.Sequence) (recorded bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.err != nil || !f.table.groups[g].Live || f.table.wal.voids(g, frame) {
@@ -98,7 +99,7 @@ func (f *File) VoidWALRecords(g seglog.GroupID, frame wal.Sequence) (recorded bo
 
 // FailAndKeepWAL fails the state file, because a group's segment could not be synced and the WAL
 // has its only durable copy. Neither an intent nor a new start can then void that copy.
-func (f *File) FailAndKeepWAL(g seglog.GroupID, cause error) {
+func (f *File) FailAndKeepWAL(g raftid.Group, cause error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.err == nil {
@@ -120,7 +121,7 @@ func (f *File) RecordWALLayout(l wal.Layout) error {
 }
 
 // Voids reports whether a Raft group's records in a WAL frame must not be replayed.
-func (f *File) Voids(g seglog.GroupID, frame wal.Sequence) bool {
+func (f *File) Voids(g raftid.Group, frame wal.Sequence) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.table.wal.voids(g, frame)
@@ -128,7 +129,7 @@ func (f *File) Voids(g seglog.GroupID, frame wal.Sequence) bool {
 
 // EndWAL durably raises recovery points and records that there is no WAL, in one write, and then
 // removes the WAL's files. All segments must be synced.
-func (f *File) EndWAL(points map[seglog.GroupID]seglog.RecoveryPoint) error {
+func (f *File) EndWAL(points map[raftid.Group]seglog.RecoveryPoint) error {
 	if err := f.endReplay(points, wal.Layout{}); err != nil {
 		return err
 	}
@@ -137,14 +138,14 @@ func (f *File) EndWAL(points map[seglog.GroupID]seglog.RecoveryPoint) error {
 
 // BeginWALDiscard durably raises recovery points and voids all records of a corrupt WAL, in one
 // write. The logs may then change. The WAL counts as corrupt until EndWAL.
-func (f *File) BeginWALDiscard(points map[seglog.GroupID]seglog.RecoveryPoint) error {
+func (f *File) BeginWALDiscard(points map[raftid.Group]seglog.RecoveryPoint) error {
 	layout := f.WALLayout()
 	layout.Start = wal.Discarding
 	return f.endReplay(points, layout)
 }
 
 // endReplay durably records recovery points, followed by a layout that leaves nothing to replay.
-func (f *File) endReplay(points map[seglog.GroupID]seglog.RecoveryPoint, l wal.Layout) error {
+func (f *File) endReplay(points map[raftid.Group]seglog.RecoveryPoint, l wal.Layout) error {
 	var records []stateRecord
 	for _, g := range slices.Sorted(maps.Keys(points)) {
 		records = append(records, recoveryPointRecord(g, points[g]))
@@ -159,12 +160,12 @@ func (f *File) endReplay(points map[seglog.GroupID]seglog.RecoveryPoint, l wal.L
 }
 
 // Replayed holds the bytes that a replay of the WAL writes, by Raft group and segment.
-type Replayed map[seglog.GroupID]map[seglog.Index][]seglog.StoredRun
+type Replayed map[raftid.Group]map[raftid.Index][]seglog.StoredRun
 
 // Preview raises recovery points in memory, as a replay of the WAL would. They are true only for
 // segments that are read with the replayed bytes, so the File keeps those too. The File must come
 // from Read, and nothing else may use it during the call.
-func (f *File) Preview(bytes Replayed, points map[seglog.GroupID]seglog.RecoveryPoint) error {
+func (f *File) Preview(bytes Replayed, points map[raftid.Group]seglog.RecoveryPoint) error {
 	invariant.Check(errors.Is(f.err, errStateReadOnly), "preview of the WAL with a writable state file")
 	f.previewed = bytes
 	for _, g := range slices.Sorted(maps.Keys(points)) {
@@ -176,7 +177,7 @@ func (f *File) Preview(bytes Replayed, points map[seglog.GroupID]seglog.Recovery
 }
 
 // Previewed returns a Raft group's bytes from Preview, or nil. The caller must not change them.
-func (f *File) Previewed(g seglog.GroupID) map[seglog.Index][]seglog.StoredRun { return f.previewed[g] }
+func (f *File) Previewed(g raftid.Group) map[raftid.Index][]seglog.StoredRun { return f.previewed[g] }
 
 // CheckReplayed panics if the file is from a process whose WAL has not been replayed.
 func (f *File) CheckReplayed() {

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"testing"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/wal"
 )
 
@@ -18,14 +18,14 @@ func TestWALRecordsSurviveRewrite(t *testing.T) {
 	s := createState(t, mem)
 	must(t, s.appendAndSync(layoutRecord(1, 2)))
 	for g, frame := range []wal.Sequence{4, 5, 1 << 40, 9} {
-		must(t, s.CreateReplica(seglog.GroupID(g), 70, 1))
-		s.VoidWALRecords(seglog.GroupID(g), frame)
+		must(t, s.CreateReplica(raftid.Group(g), 70, 1))
+		s.VoidWALRecords(raftid.Group(g), frame)
 	}
 	must(t, s.appendAndSync(layoutRecord(5, 3), stateRecord{recordType: recordReplica, group: 3, replica: 70, life: replicaDeleted}))
 	check := func() {
 		t.Helper()
 		read, _ := openState(t, mem.CrashClone(0, nil), boot2)
-		got, want := read.table.wal, map[seglog.GroupID]wal.Sequence{1: 5, 2: 1 << 40}
+		got, want := read.table.wal, map[raftid.Group]wal.Sequence{1: 5, 2: 1 << 40}
 		if got.layout != layoutRecord(5, 3).wal || !maps.Equal(got.voided, want) {
 			t.Fatalf("WAL state = %+v, want the last layout and void frames %v", got, want)
 		}

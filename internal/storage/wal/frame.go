@@ -5,6 +5,7 @@ import (
 	"hash/crc32"
 	"math"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -53,8 +54,8 @@ type Salt [16]byte
 
 // Record is a copy of one append to a segment.
 type Record struct {
-	Group   seglog.GroupID
-	Replica seglog.ReplicaID
+	Group   raftid.Group
+	Replica raftid.Replica
 	End     seglog.RecoveryPoint // of the log after the append
 	Data    [][]byte             // concatenated, the bytes before End
 }
@@ -90,7 +91,7 @@ func appendFrame(b []byte, salt Salt, slot Slot, records []*Record) []byte {
 
 	if slot.Overlap > 0 {
 		// parseRecord accepts no position within a segment's header.
-		end := seglog.RecoveryPoint{Index: seglog.Index(slot.Overlap), Position: seglog.HeaderBytes}
+		end := seglog.RecoveryPoint{Index: raftid.Index(slot.Overlap), Position: seglog.HeaderBytes}
 		b = appendRecord(b, &Record{Group: overlapGroup, End: end})
 	}
 	for _, r := range records {
@@ -152,11 +153,11 @@ func parseRecord(b []byte, r *Record) (rest []byte, ok bool) {
 		return nil, false
 	}
 
-	r.Group = seglog.GroupID(be.Uint64(b))
-	r.Replica = seglog.ReplicaID(be.Uint64(b[8:]))
+	r.Group = raftid.Group(be.Uint64(b))
+	r.Replica = raftid.Replica(be.Uint64(b[8:]))
 	r.End = seglog.RecoveryPoint{
-		Segment:  seglog.Index(be.Uint64(b[16:])),
-		Index:    seglog.Index(be.Uint64(b[24:])),
+		Segment:  raftid.Index(be.Uint64(b[16:])),
+		Index:    raftid.Index(be.Uint64(b[24:])),
 		Position: be.Uint32(b[32:]),
 	}
 

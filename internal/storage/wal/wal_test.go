@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -29,7 +30,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func record(group seglog.GroupID, data ...[]byte) *Record {
+func record(group raftid.Group, data ...[]byte) *Record {
 	return &Record{Group: group, Replica: 7, End: seglog.RecoveryPoint{Segment: 2, Index: 9, Position: 1 << 20}, Data: data}
 }
 

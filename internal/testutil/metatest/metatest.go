@@ -9,11 +9,11 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
@@ -99,7 +99,7 @@ func (c *Cluster) CreateReplica(dir *datadir.Dir, topic *metadata.Topic) raftlog
 }
 
 // ReplicaOn returns the replica that a topic's first partition has on a node, or 0.
-func ReplicaOn(topic *metadata.Topic, node int32) seglog.ReplicaID {
+func ReplicaOn(topic *metadata.Topic, node int32) raftid.Replica {
 	replica, _ := topic.Partitions[0].Placement().On(node)
 	return replica
 }

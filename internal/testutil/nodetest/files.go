@@ -10,13 +10,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/diskspace"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -58,7 +58,7 @@ func GroupDirs(t testing.TB, fs vfs.FS) []string {
 }
 
 // FilesOf returns the paths of a Raft group's files that end in suffix.
-func FilesOf(t testing.TB, fs vfs.FS, group seglog.GroupID, suffix string) []string {
+func FilesOf(t testing.TB, fs vfs.FS, group raftid.Group, suffix string) []string {
 	t.Helper()
 	dir := filepath.Join(Config.Dir, GroupsName, fmt.Sprintf("%016x", uint64(group)))
 	names, err := fs.List(dir)
@@ -132,7 +132,7 @@ func RemoveFirst(t *testing.T, fs vfs.FS, suffix string) {
 // from 0, like offsets.
 func CorruptBatch(t *testing.T, fs vfs.FS, topic *metadata.Topic, nth int) {
 	t.Helper()
-	RewriteFile(t, fs, FilesOf(t, fs, seglog.GroupID(topic.Partitions[0].Group), ".log")[0], func(b []byte) []byte {
+	RewriteFile(t, fs, FilesOf(t, fs, raftid.Group(topic.Partitions[0].Group), ".log")[0], func(b []byte) []byte {
 		at := 0
 		for range nth + 1 {
 			at += bytes.Index(b[at:], []byte("record")) + 1
@@ -197,7 +197,7 @@ func StateFileOf(t *testing.T, fs vfs.FS) string {
 }
 
 // Contents returns the content of each of a Raft group's files with a suffix.
-func Contents(t *testing.T, fs vfs.FS, group seglog.GroupID, suffix string) (all [][]byte) {
+func Contents(t *testing.T, fs vfs.FS, group raftid.Group, suffix string) (all [][]byte) {
 	t.Helper()
 	for _, name := range FilesOf(t, fs, group, suffix) {
 		all = append(all, bytes.Clone(Content(t, fs, name)))

@@ -8,12 +8,12 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/node"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/memfs"
 )
 
@@ -21,7 +21,7 @@ import (
 type MovingPartition struct {
 	*Cluster
 	ID       metadata.PartitionID
-	Group    seglog.GroupID
+	Group    raftid.Group
 	Producer batch.ProducerID
 	Written  batch.Sequence
 }
@@ -61,7 +61,7 @@ func (c *Cluster) newPartitionOn(nodes []int32) *MovingPartition {
 	m := &MovingPartition{
 		Cluster:  c,
 		ID:       metadata.PartitionID{Topic: topic.ID},
-		Group:    seglog.GroupID(topic.Partitions[0].Group),
+		Group:    raftid.Group(topic.Partitions[0].Group),
 		Producer: ProducerID(c.T, c.Node(1)),
 	}
 	m.Write()

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // A seed with Swarm.Founders runs a cluster at version 2, whose replicas are where the simulated
@@ -124,7 +124,7 @@ func (w *world) settled() error {
 			return fmt.Errorf("node %d keeps files aside", n.id)
 		}
 		for _, spec := range w.groups {
-			want, have := w.replicaOn(spec, n.id), seglog.ReplicaID(0)
+			want, have := w.replicaOn(spec, n.id), raftid.Replica(0)
 			if m := n.process.replicas[spec.group]; m != nil {
 				have = m.id
 			}
@@ -137,7 +137,7 @@ func (w *world) settled() error {
 }
 
 // replicaOn returns the replica of a Raft group that a node is to run, or 0.
-func (w *world) replicaOn(spec *groupSpec, node uint32) seglog.ReplicaID {
+func (w *world) replicaOn(spec *groupSpec, node uint32) raftid.Replica {
 	if !w.moving() {
 		return firstReplica(node)
 	}

@@ -9,11 +9,11 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	kafkarecord "github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/sections"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 )
 
@@ -263,7 +263,7 @@ func (w *world) settleCompaction() {
 		w.runUntil(w.now+tickTime, func() bool { return false })
 		return w.eachCompacted((*member).checkCleaned)
 	})
-	digests := map[seglog.GroupID][sha256.Size]byte{}
+	digests := map[raftid.Group][sha256.Size]byte{}
 	err := w.eachCompacted(func(m *member) error {
 		m.checkPrefix()
 		from, limit := m.spec.ledger.logStart, m.spec.ledger.keyed.state().Target

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/statefile"
@@ -125,7 +126,7 @@ func (w *world) rotTail(n *node, spec *groupSpec) {
 
 // durable picks a file of a replica and returns how many of its bytes are certainly durable.
 // Corruption past that point may be mistaken for a torn write and truncated.
-func (n *node) durable(spec *groupSpec, target rotTarget) (id seglog.ReplicaID, name string, size int64) {
+func (n *node) durable(spec *groupSpec, target rotTarget) (id raftid.Replica, name string, size int64) {
 	state, _, err := statefile.Open(n.disk.KillClone(), dataDir, [16]byte{n.boot})
 	if err != nil || !state.HasReplica(spec.group) {
 		return 0, "", 0
@@ -158,7 +159,7 @@ func (n *node) durableFile(spec *groupSpec, point seglog.RecoveryPoint, target r
 	case anyFile:
 	}
 	if first, isLog := strings.CutSuffix(name, ".log"); isLog {
-		var i seglog.Index
+		var i raftid.Index
 		if _, err := fmt.Sscanf(first, "%d", &i); err != nil || i > point.Segment {
 			return "", 0
 		}
@@ -224,7 +225,7 @@ func (m *member) expectedCorruption(err error) bool {
 }
 
 // corrupt reports whether rot has corrupted a replica.
-func (p *groupSpec) corrupt(id seglog.ReplicaID) bool {
+func (p *groupSpec) corrupt(id raftid.Replica) bool {
 	return p.corruptNode == nodeOf(uint64(id)) || p.rot[id] != nil
 }
 

@@ -5,9 +5,9 @@ import (
 	"math"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -342,4 +342,4 @@ func (w *world) heal() {
 // dir returns the Raft group's directory.
 func (p *groupSpec) dir() string { return groupDir(p.group) }
 
-func groupDir(g seglog.GroupID) string { return dataDir + "/groups/" + string(rune('0'+g)) }
+func groupDir(g raftid.Group) string { return dataDir + "/groups/" + string(rune('0'+g)) }

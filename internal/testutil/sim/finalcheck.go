@@ -3,9 +3,9 @@ package sim
 import (
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // checkFinalState runs the final checks, when nothing is in flight any more.
@@ -101,7 +101,7 @@ func (w *world) checkPartition(p *groupSpec) {
 // checkProducerStates makes each replica roll its segment and write a snapshot, by deleting all
 // records, and compares the snapshots.
 func (w *world) checkProducerStates() {
-	ends := map[seglog.GroupID]batch.Offset{}
+	ends := map[raftid.Group]batch.Offset{}
 	for _, p := range w.partitions {
 		if p.newer() {
 			continue

@@ -10,11 +10,11 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/replication/partition"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 )
 
@@ -91,7 +91,7 @@ type keyedSend struct {
 	first    history.Value
 	sent     time.Duration
 	step     int          // the event that sent it
-	after    seglog.Index // the last committed entry when it was sent
+	after    raftid.Index // the last committed entry when it was sent
 	oneWay   bool         // it has acks=0
 	refused  bool         // no attempt can have been accepted
 	verdict  *verdict     // nil until it is committed

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // This file checks the keys that a partition learns from its stored records: each step must have
@@ -95,7 +95,7 @@ func (k *keyModel) learnedKey(at position, r storedRecord, row keyindex.Row, clo
 }
 
 // countsAt reports whether a decision at a position must find the key.
-func (key *storedKey) countsAt(index seglog.Index, floor, next batch.Offset) bool {
+func (key *storedKey) countsAt(index raftid.Index, floor, next batch.Offset) bool {
 	return key.Offset >= floor && key.Offset < next && key.at.index <= index && (key.replaced == 0 || index < key.replaced)
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	kafkarecord "github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/dedupe"
@@ -67,12 +68,12 @@ type storedKey struct {
 	cause     string // the counter of its removal
 	learned   bool
 	// replaced is the entry that has learned the keys of its offset anew, or 0.
-	replaced seglog.Index
+	replaced raftid.Index
 }
 
 // position is a place in the log, with all that a decision there depends on.
 type position struct {
-	index       seglog.Index
+	index       raftid.Index
 	floor, next batch.Offset
 	settings    keyrules.Settings
 	revision    uint64
@@ -175,7 +176,7 @@ func (k *keyModel) decide(s *keyedSend, at position, logged []int32) *verdict {
 }
 
 // apply checks and applies an entry, before the ledger does.
-func (k *keyModel) apply(i seglog.Index, e seglog.Entry) error {
+func (k *keyModel) apply(i raftid.Index, e seglog.Entry) error {
 	frame := k.frame
 	if k.frame = nil; frame != nil && e.Kind != seglog.KindBatch {
 		k.world.counts[framesVoid]++

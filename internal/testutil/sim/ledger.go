@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	kafkarecord "github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/appendtimes"
@@ -22,13 +23,13 @@ import (
 // state from an independent replay.
 type ledger struct {
 	entries []record // consecutive from index 2
-	early   map[seglog.Index]arrival
-	leaders map[batch.Term]seglog.ReplicaID
+	early   map[raftid.Index]arrival
+	leaders map[batch.Term]raftid.Replica
 	term    batch.Term // highest term in leaders
 	// expiries holds the terms of deposed leaders' expire and evict entries; truncatedExpiries
 	// counts those that were overwritten. inherited holds the offsets of batches not known to be
 	// committed when the next leader was elected.
-	expiries          map[seglog.Index]batch.Term
+	expiries          map[raftid.Index]batch.Term
 	truncatedExpiries int
 	inherited         map[batch.Offset]bool
 
@@ -92,8 +93,8 @@ type table struct {
 
 func newLedger(m machine) *ledger {
 	l := &ledger{
-		early: map[seglog.Index]arrival{}, leaders: map[batch.Term]seglog.ReplicaID{}, machine: m, initial: m.AppendTo(nil),
-		expiries: map[seglog.Index]batch.Term{}, inherited: map[batch.Offset]bool{}, created: map[batch.Offset]time.Duration{},
+		early: map[raftid.Index]arrival{}, leaders: map[batch.Term]raftid.Replica{}, machine: m, initial: m.AppendTo(nil),
+		expiries: map[raftid.Index]batch.Term{}, inherited: map[batch.Offset]bool{}, created: map[batch.Offset]time.Duration{},
 		keyed: newKeyedLog(), txns: newTxnLog(), shares: newShareLog(),
 	}
 	if t, partition := m.(*table); partition {
@@ -110,7 +111,7 @@ func sumOf(e seglog.Entry) uint64 {
 }
 
 // at returns the record at an index, or nil if it is unknown.
-func (l *ledger) at(i seglog.Index) *record {
+func (l *ledger) at(i raftid.Index) *record {
 	if i < 2 || int(i-2) >= len(l.entries) {
 		return nil
 	}
@@ -119,7 +120,7 @@ func (l *ledger) at(i seglog.Index) *record {
 
 // committed records that a replica has committed an entry, and compares it with earlier
 // observations.
-func (l *ledger) committed(i seglog.Index, e seglog.Entry) error {
+func (l *ledger) committed(i raftid.Index, e seglog.Entry) error {
 	if known := l.at(i); known != nil {
 		if known.sum != sumOf(e) {
 			return fmt.Errorf("entry %d committed with term %d (%v) differs from the one committed earlier with term %d", i, e.Term, e.Kind, known.term)
@@ -145,7 +146,7 @@ func (l *ledger) committed(i seglog.Index, e seglog.Entry) error {
 }
 
 // deposed records an expire or evict entry of a deposed leader.
-func (l *ledger) deposed(i seglog.Index, term batch.Term) {
+func (l *ledger) deposed(i raftid.Index, term batch.Term) {
 	if known := l.at(i); known == nil {
 		l.expiries[i] = term
 	} else if known.term != term {
@@ -154,7 +155,7 @@ func (l *ledger) deposed(i seglog.Index, term batch.Term) {
 }
 
 // apply applies an entry to the reference state.
-func (l *ledger) apply(i seglog.Index, e seglog.Entry) error {
+func (l *ledger) apply(i raftid.Index, e seglog.Entry) error {
 	var err error
 	if l.keys != nil {
 		err = l.keys.apply(i, e)
@@ -180,7 +181,7 @@ func (l *ledger) apply(i seglog.Index, e seglog.Entry) error {
 	return l.shares.runDue(i)
 }
 
-func (l *ledger) applyKind(i seglog.Index, e seglog.Entry) (err error) {
+func (l *ledger) applyKind(i raftid.Index, e seglog.Entry) (err error) {
 	switch e.Kind {
 	case seglog.KindBatch:
 		err = l.applyBatch(i, e)
@@ -220,7 +221,7 @@ func (l *ledger) applyKind(i seglog.Index, e seglog.Entry) (err error) {
 	return err
 }
 
-func (l *ledger) applyBatch(i seglog.Index, e seglog.Entry) error {
+func (l *ledger) applyBatch(i raftid.Index, e seglog.Entry) error {
 	check := batch.CheckStored
 	if l.keys != nil {
 		check = batch.CheckCompacted
@@ -273,7 +274,7 @@ func (l *ledger) applyAppendTime(e seglog.Entry) error {
 	return nil
 }
 
-func (l *ledger) applyBegin(i seglog.Index, e seglog.Entry) error {
+func (l *ledger) applyBegin(i raftid.Index, e seglog.Entry) error {
 	if l.transactions == nil {
 		return errors.New("begin frame in a partition without transactions")
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/snapshot"
@@ -12,25 +13,25 @@ import (
 // configuration is a committed membership of a Raft group.
 type configuration struct {
 	snapshot.Members
-	index seglog.Index
+	index raftid.Index
 	high  batch.Offset // offset of the next batch
 }
 
 // lists returns the voters, the outgoing voters and the learners.
 func (c configuration) lists() [][]uint64 { return [][]uint64{c.Voters, c.Outgoing, c.Learners} }
 
-func (c configuration) contains(id seglog.ReplicaID) bool {
+func (c configuration) contains(id raftid.Replica) bool {
 	return slices.Contains(slices.Concat(c.lists()...), uint64(id))
 }
 
 // hasQuorum reports whether the replicas for which holds is true are a majority of each voter set.
-func (c configuration) hasQuorum(holds func(seglog.ReplicaID) bool) bool {
+func (c configuration) hasQuorum(holds func(raftid.Replica) bool) bool {
 	return count(c.Voters, holds) > len(c.Voters)/2 && (len(c.Outgoing) == 0 || count(c.Outgoing, holds) > len(c.Outgoing)/2)
 }
 
-func count(ids []uint64, holds func(seglog.ReplicaID) bool) (n int) {
+func count(ids []uint64, holds func(raftid.Replica) bool) (n int) {
 	for _, id := range ids {
-		if holds(seglog.ReplicaID(id)) {
+		if holds(raftid.Replica(id)) {
 			n++
 		}
 	}
@@ -41,10 +42,10 @@ func count(ids []uint64, holds func(seglog.ReplicaID) bool) (n int) {
 func (l *ledger) members() configuration { return l.configurations[len(l.configurations)-1] }
 
 // last returns the index of the last committed entry.
-func (l *ledger) last() seglog.Index { return seglog.Index(len(l.entries) + 1) }
+func (l *ledger) last() raftid.Index { return raftid.Index(len(l.entries) + 1) }
 
 // membersAt returns the membership after an entry.
-func (l *ledger) membersAt(i seglog.Index) configuration {
+func (l *ledger) membersAt(i raftid.Index) configuration {
 	at := len(l.configurations) - 1
 	for l.configurations[at].index > i {
 		at--
@@ -52,7 +53,7 @@ func (l *ledger) membersAt(i seglog.Index) configuration {
 	return l.configurations[at]
 }
 
-func (l *ledger) applyChange(i seglog.Index, e seglog.Entry) error {
+func (l *ledger) applyChange(i raftid.Index, e seglog.Entry) error {
 	change, err := snapshot.DecodeChange(e.Data)
 	if err != nil {
 		return err
@@ -68,7 +69,7 @@ func (l *ledger) wasAlone() bool {
 }
 
 // termStart returns the first committed entry with the term of entry i.
-func (l *ledger) termStart(i seglog.Index) seglog.Index {
+func (l *ledger) termStart(i raftid.Index) raftid.Index {
 	for term := l.at(i).term; l.at(i-1) != nil && l.at(i-1).term == term; {
 		i--
 	}
@@ -100,11 +101,11 @@ func (w *world) checkPlacement(spec *groupSpec) {
 	}
 	spec.placed = p
 	for _, id := range slices.Concat(members.lists()...) {
-		if !slices.Contains(p.Live, seglog.ReplicaID(id)) {
+		if !slices.Contains(p.Live, raftid.Replica(id)) {
 			w.fail("group %d: replica %x has a tombstone, but is among the members %x", spec.group, id, members.lists())
 		}
 	}
-	if !members.hasQuorum(func(id seglog.ReplicaID) bool { return !slices.Contains(p.Lost, id) }) {
+	if !members.hasQuorum(func(id raftid.Replica) bool { return !slices.Contains(p.Lost, id) }) {
 		w.fail("group %d: the metadata has given up %x, without which the members %x have no majority", spec.group, p.Lost, members.lists())
 	}
 }
@@ -117,7 +118,7 @@ func (w *world) checkChange(spec *groupSpec, before, after configuration) {
 			w.fail("group %d: node %d has two of the voters %x", spec.group, nodeOf(id), after.Voters)
 		}
 		if !slices.Contains(before.Voters, id) {
-			w.checkPromoted(spec, seglog.ReplicaID(id), after.index)
+			w.checkPromoted(spec, raftid.Replica(id), after.index)
 		}
 	}
 	if len(after.Voters) < len(before.Voters) {
@@ -140,7 +141,7 @@ func (w *world) checkChange(spec *groupSpec, before, after configuration) {
 
 // checkPromoted checks that a new voter has every retained record, and has caught up with the leader
 // that promotes it.
-func (w *world) checkPromoted(spec *groupSpec, id seglog.ReplicaID, index seglog.Index) {
+func (w *world) checkPromoted(spec *groupSpec, id raftid.Replica, index raftid.Index) {
 	w.counts[promotions]++
 	l, stored := spec.ledger, spec.stored[id]
 	if stored.last < l.termStart(index) || stored.start > l.logStart {
@@ -159,7 +160,7 @@ func (m *member) checkInitialCommit() {
 			want = max(want, l.configurations[k].index)
 		}
 	}
-	if state, _, err := m.log.InitialState(); err != nil || seglog.Index(state.GetCommit()) < want {
+	if state, _, err := m.log.InitialState(); err != nil || raftid.Index(state.GetCommit()) < want {
 		w.fail("group %d: replica %x starts with commit index %d, before the membership at %d: %v", m.spec.group, m.id, state.GetCommit(), want, err)
 	}
 }
@@ -167,7 +168,7 @@ func (m *member) checkInitialCommit() {
 // extent is what a replica's log held when it was last observed.
 type extent struct {
 	start batch.Offset
-	last  seglog.Index
+	last  raftid.Index
 }
 
 // watchMembership records a replica's log, and aims faults at the changes of its membership.
@@ -185,7 +186,7 @@ func (m *member) watchMembership() {
 		return
 	}
 	want := m.spec.ledger.membersAt(now.Index)
-	have := fmt.Sprintf("%x", [][]seglog.ReplicaID{now.Voters, now.Outgoing, now.Learners})
+	have := fmt.Sprintf("%x", [][]raftid.Replica{now.Voters, now.Outgoing, now.Learners})
 	if m.spec.ledger.at(now.Index) != nil && have != fmt.Sprintf("%x", want.lists()) {
 		w.fail("group %d: replica %x has the members %s at index %d, want %x", m.spec.group, m.id, have, now.Index, want.lists())
 	}
@@ -198,13 +199,13 @@ func (m *member) watchMembership() {
 // checkQuorum checks that an acknowledged batch is on a majority of the voters and, with acks=all, on
 // min.insync.replicas of them, in a membership that can have committed or acknowledged it.
 // A batch that took no offset has the one before it as base, and its entry as index.
-func (w *world) checkQuorum(leader *member, acks int16, base batch.Offset, index seglog.Index) {
+func (w *world) checkQuorum(leader *member, acks int16, base batch.Offset, index raftid.Index) {
 	spec, minInSync := leader.spec, 0
 	if acks == -1 {
 		minInSync = w.swarm.MinInSync
 	}
 	leader.compare(leader.log.AppliedIndex())
-	has := func(id seglog.ReplicaID) bool {
+	has := func(id raftid.Replica) bool {
 		if m := w.replica(spec, nodeOf(uint64(id))); m != nil && m.id == id {
 			return m.log.Segments().NextOffset() > base && m.log.Segments().LastIndex() >= index
 		}

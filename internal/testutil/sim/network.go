@@ -6,8 +6,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // network carries Raft messages. Like the real transport, each direction has two connections: one
@@ -38,19 +38,19 @@ func newNetwork(w *world) *network {
 
 func (n *network) link(from, to uint32) *link { return n.links[[2]uint32{from, to}] }
 
-func nodeOf(id uint64) uint32 { return uint32(seglog.ReplicaID(id).Node()) }
+func nodeOf(id uint64) uint32 { return uint32(raftid.Replica(id).Node()) }
 
 // peers implements raftgroup.Peers for one process.
 type peers struct{ process *process }
 
 // Send implements raftgroup.Peers. It copies the messages immediately, as the real transport does.
-func (p *peers) Send(group seglog.GroupID, messages []*pb.Message) {
+func (p *peers) Send(group raftid.Group, messages []*pb.Message) {
 	for _, m := range messages {
 		p.process.node.world.net.send(p.process, group, proto.Clone(m).(*pb.Message))
 	}
 }
 
-func (n *network) send(from *process, group seglog.GroupID, m *pb.Message) {
+func (n *network) send(from *process, group raftid.Group, m *pb.Message) {
 	w := n.world
 	to := w.node(nodeOf(m.GetTo()))
 	if to == nil || from.ended || nodeOf(m.GetFrom()) != from.node.id {
@@ -63,7 +63,7 @@ func (n *network) send(from *process, group seglog.GroupID, m *pb.Message) {
 		w.countIf(entriesOverlapped, overlaps && !raftgroup.IsFilePart(m))
 		w.countIf(partsOverlapped, overlaps && raftgroup.IsFilePart(m))
 	}
-	w.groups[group].active[seglog.ReplicaID(m.GetFrom())] = true
+	w.groups[group].active[raftid.Replica(m.GetFrom())] = true
 	l := n.link(from.node.id, to.id)
 	if deaf := w.groups[group].deaf; deaf == from.node.id || deaf == to.id || l.cut || from.mute || to.process == nil || w.fault(w.swarm.Loss) {
 		n.lost(from, group, m)
@@ -79,7 +79,7 @@ func (n *network) send(from *process, group seglog.GroupID, m *pb.Message) {
 }
 
 // carry delivers a message unless the connection breaks first.
-func (n *network) carry(l *link, from, to *process, group seglog.GroupID, m *pb.Message) {
+func (n *network) carry(l *link, from, to *process, group raftid.Group, m *pb.Message) {
 	w := n.world
 	connection := 0
 	if len(m.GetEntries()) > 0 || m.GetType() == pb.MsgSnap {
@@ -116,15 +116,15 @@ func (n *network) carry(l *link, from, to *process, group seglog.GroupID, m *pb.
 			}
 		})
 		if m.GetType() == pb.MsgSnap { // even if the receiver exits before it reads the message
-			from.snapshotSent(group, seglog.ReplicaID(m.GetTo()), true)
+			from.snapshotSent(group, raftid.Replica(m.GetTo()), true)
 		}
 	})
 }
 
 // lost reports a dropped message to its sender: always for a snapshot, otherwise sometimes.
-func (n *network) lost(from *process, group seglog.GroupID, m *pb.Message) {
+func (n *network) lost(from *process, group raftid.Group, m *pb.Message) {
 	if m.GetType() == pb.MsgSnap {
-		from.snapshotSent(group, seglog.ReplicaID(m.GetTo()), false)
+		from.snapshotSent(group, raftid.Replica(m.GetTo()), false)
 	}
 	if n.world.chance(500) {
 		from.later(n.world.between(0, 100*time.Millisecond), func() {
@@ -137,7 +137,7 @@ func (n *network) lost(from *process, group seglog.GroupID, m *pb.Message) {
 	}
 }
 
-func (p *process) snapshotSent(group seglog.GroupID, to seglog.ReplicaID, ok bool) {
+func (p *process) snapshotSent(group raftid.Group, to raftid.Replica, ok bool) {
 	p.later(p.node.world.between(0, p.node.world.swarm.Latency), func() {
 		if r := p.replicas[group]; r != nil {
 			r.raft.ReportSnapshot(to, ok)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/controller"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -72,13 +73,13 @@ type process struct {
 	files     vfs.FS // fs with callFaults
 	state     *statefile.File
 	flushers  *raftlog.Flushers
-	replicas  map[seglog.GroupID]*member
+	replicas  map[raftid.Group]*member
 	// unopened has the errors of the replicas that corruption keeps from opening.
-	unopened    map[seglog.GroupID]error
+	unopened    map[raftid.Group]error
 	stateFaults stateFaults
 	wal         walWatch
 	sameBoot    bool
-	replayTo    seglog.Index // last committed entry of the metadata group at the start
+	replayTo    raftid.Index // last committed entry of the metadata group at the start
 	broken      bool         // it is about to exit
 	ended       bool
 	frozen      bool // paused
@@ -111,7 +112,7 @@ type raftMember interface {
 type member struct {
 	process     *process
 	spec        *groupSpec
-	id          seglog.ReplicaID
+	id          raftid.Replica
 	log         *raftlog.Log
 	raft        raftMember
 	partition   *partition.Replica       // nil in the metadata group
@@ -142,9 +143,9 @@ func (p *process) ordered() []*member {
 func (n *node) start() {
 	w := n.world
 	w.processes++
-	p := &process{node: n, id: w.processes, replicas: map[seglog.GroupID]*member{}, pings: map[uint32]ping{}}
+	p := &process{node: n, id: w.processes, replicas: map[raftid.Group]*member{}, pings: map[uint32]ping{}}
 	p.appends.Limit = w.swarm.BacklogBytes
-	p.unopened, p.replayTo = map[seglog.GroupID]error{}, w.metadataGroup.ledger.last()
+	p.unopened, p.replayTo = map[raftid.Group]error{}, w.metadataGroup.ledger.last()
 	err := p.open()
 	w.trace.add(w.now, "node %d starts: %v", n.id, err)
 	switch {
@@ -231,7 +232,7 @@ func (p *process) open() error {
 }
 
 // replicaAtStart returns the replica that a process opens before it has any metadata, or 0.
-func (p *process) replicaAtStart(spec *groupSpec) seglog.ReplicaID {
+func (p *process) replicaAtStart(spec *groupSpec) raftid.Replica {
 	n := p.node
 	switch recorded, _ := p.state.Group(spec.group); {
 	case spec.group == 0 || !n.world.moving() && spec.on(n.id):
@@ -243,7 +244,7 @@ func (p *process) replicaAtStart(spec *groupSpec) seglog.ReplicaID {
 }
 
 // load opens the log of a replica, which is not started yet. It returns nil for injected corruption.
-func (p *process) load(spec *groupSpec, id seglog.ReplicaID) (*member, error) {
+func (p *process) load(spec *groupSpec, id raftid.Replica) (*member, error) {
 	n := p.node
 	log, err := p.openLog(spec, id)
 	if raftlog.IsCorruption(err) && spec.corrupt(id) {
@@ -260,7 +261,7 @@ func (p *process) load(spec *groupSpec, id seglog.ReplicaID) (*member, error) {
 	return p.replicas[spec.group], nil
 }
 
-func (p *process) logConfig(spec *groupSpec, id seglog.ReplicaID) raftlog.Config {
+func (p *process) logConfig(spec *groupSpec, id raftid.Replica) raftlog.Config {
 	n := p.node
 	cfg := raftlog.Config{
 		FS: p.files, Dir: spec.dir(), State: p.state, SameBoot: p.sameBoot, Identity: spec.identity(id),
@@ -282,7 +283,7 @@ func (p *groupSpec) initialSnapshot() snapshot.Snapshot {
 
 // openLog opens a replica's files, creating them if needed, and checks that a replica that has sent
 // a message or led is never created again.
-func (p *process) openLog(spec *groupSpec, id seglog.ReplicaID) (*raftlog.Log, error) {
+func (p *process) openLog(spec *groupSpec, id raftid.Replica) (*raftlog.Log, error) {
 	cfg := p.logConfig(spec, id)
 	if recorded, _ := p.state.Group(spec.group); !recorded.Live {
 		if spec.active[id] {
@@ -304,7 +305,7 @@ func (p *process) openLog(spec *groupSpec, id seglog.ReplicaID) (*raftlog.Log, e
 
 func (m *member) open() error {
 	n := m.process.node
-	m.watched = watched{snapshots: map[seglog.Index]bool{}, opened: m.log.Segments().LastIndex()}
+	m.watched = watched{snapshots: map[raftid.Index]bool{}, opened: m.log.Segments().LastIndex()}
 	cfg := raftgroup.Config{
 		Log: m.log, Flushers: m.process.flushers, Clock: &n.clock, Logger: n.world.logger.With("node", n.id, "group", m.spec.group),
 		Host: &host{m}, Peers: &peers{m.process},
@@ -345,7 +346,7 @@ func (n *node) settings() *partition.Settings {
 }
 
 // identity returns the identity of one of the Raft group's replicas.
-func (p *groupSpec) identity(replica seglog.ReplicaID) seglog.Identity {
+func (p *groupSpec) identity(replica raftid.Replica) seglog.Identity {
 	id := seglog.Identity{Cluster: clusterID, Group: p.group, Replica: replica, Partition: -1}
 	if p.group > 0 {
 		id.Topic, id.Partition = [16]byte{2}, int32(p.group)
@@ -353,7 +354,7 @@ func (p *groupSpec) identity(replica seglog.ReplicaID) seglog.Identity {
 	return id
 }
 
-func firstReplica(node uint32) seglog.ReplicaID { return seglog.ReplicaID(node)<<32 | 1 }
+func firstReplica(node uint32) raftid.Replica { return raftid.Replica(node)<<32 | 1 }
 
 // tick ticks the partitions that are awake, and the metadata group, which never sleeps. After a
 // pause, the missed ticks count as one.

@@ -9,10 +9,10 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/moverules"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 )
 
@@ -91,7 +91,7 @@ func (p *process) place(view *metadata.View, spec *groupSpec) error {
 }
 
 // openReplica opens or creates a replica in a running process.
-func (p *process) openReplica(spec *groupSpec, id seglog.ReplicaID) error {
+func (p *process) openReplica(spec *groupSpec, id raftid.Replica) error {
 	m, err := p.load(spec, id)
 	if m == nil {
 		return err
@@ -120,7 +120,7 @@ func (p *process) closeReplica(spec *groupSpec) error {
 
 // retire carries out the fate of a replica, and checks that no member of a Raft group loses its
 // files.
-func (p *process) retire(spec *groupSpec, id seglog.ReplicaID, fate moverules.Fate) error {
+func (p *process) retire(spec *groupSpec, id raftid.Replica, fate moverules.Fate) error {
 	w := p.node.world
 	if fate == moverules.Keep {
 		w.counts[staleMetadata]++
@@ -139,7 +139,7 @@ func (p *process) retire(spec *groupSpec, id seglog.ReplicaID, fate moverules.Fa
 	return raftlog.DeleteGroups(context.Background(), []raftlog.Config{p.logConfig(spec, id)})[0]
 }
 
-func (w *world) checkDeletion(spec *groupSpec, id seglog.ReplicaID) {
+func (w *world) checkDeletion(spec *groupSpec, id raftid.Replica) {
 	w.counts[replicasDeleted]++
 	if members := spec.ledger.members(); members.contains(id) || slices.Contains(w.placement(spec).Live, id) {
 		w.fail("group %d: the files of replica %x are deleted without a tombstone; the members are %x", spec.group, id, members.lists())
@@ -159,8 +159,8 @@ func (p *process) setAside() []string {
 func (p *process) sweepAside(view *metadata.View) error {
 	w := p.node.world
 	for _, name := range p.setAside() {
-		var group seglog.GroupID
-		var id seglog.ReplicaID
+		var group raftid.Group
+		var id raftid.Replica
 		if _, err := fmt.Sscanf(name, asideFormat, &group, &id); err != nil {
 			return err
 		}

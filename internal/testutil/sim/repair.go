@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // patchAttempts is how often patching fails before a replica is rebuilt.
@@ -26,13 +26,13 @@ type flaw struct {
 
 // mayRot reports whether a partition can repair the corruption of a node's replica, whatever is
 // hit: the others are intact, and a majority.
-func (w *world) mayRot(spec *groupSpec, id seglog.ReplicaID) bool {
+func (w *world) mayRot(spec *groupSpec, id raftid.Replica) bool {
 	return id != 0 && id == w.replicaOn(spec, nodeOf(uint64(id))) && !w.rotten(spec) && !w.placement(spec).Repairing()
 }
 
 // rotten reports whether a replica without a tombstone is corrupt.
 func (w *world) rotten(spec *groupSpec) bool {
-	return slices.ContainsFunc(w.placement(spec).Live, func(id seglog.ReplicaID) bool { return spec.rot[id] != nil })
+	return slices.ContainsFunc(w.placement(spec).Live, func(id raftid.Replica) bool { return spec.rot[id] != nil })
 }
 
 // repair periodically patches the corrupt replicas, and has those rebuilt that it cannot patch.
@@ -52,7 +52,7 @@ func (p *process) repair() {
 	})
 }
 
-func (p *process) repairReplica(spec *groupSpec, id seglog.ReplicaID, f *flaw) error {
+func (p *process) repairReplica(spec *groupSpec, id raftid.Replica, f *flaw) error {
 	w, m := p.node.world, p.replicas[spec.group]
 	if m == nil && p.unopened[spec.group] == nil {
 		return nil
@@ -90,7 +90,7 @@ func (p *process) repairReplica(spec *groupSpec, id seglog.ReplicaID, f *flaw) e
 }
 
 // patch patches a replica, open or not, from the other nodes.
-func (p *process) patch(spec *groupSpec, id seglog.ReplicaID) (raftlog.Patched, error) {
+func (p *process) patch(spec *groupSpec, id raftid.Replica) (raftlog.Patched, error) {
 	lenders, m := p.lenders(spec), p.replicas[spec.group]
 	if m == nil {
 		return raftlog.Patch(context.Background(), p.logConfig(spec, id), p.unopened[spec.group], lenders, nil)
@@ -151,7 +151,7 @@ func (p *process) lenders(spec *groupSpec) (lenders []raftlog.Lender) {
 			lend = m.log.Segments().Lend
 		}
 		lenders = append(lenders, raftlog.Lender{
-			Entries: func(from seglog.Index, skip int) ([]byte, error) {
+			Entries: func(from raftid.Index, skip int) ([]byte, error) {
 				if w.fault(w.swarm.Loss) {
 					return nil, errUnreachable
 				}
@@ -161,7 +161,7 @@ func (p *process) lenders(spec *groupSpec) (lenders []raftlog.Lender) {
 				}
 				return loan, nil
 			},
-			Snapshot: func(index seglog.Index, skip int) ([]byte, error) { return raftlog.LendSnapshot(cfg, index, skip) },
+			Snapshot: func(index raftid.Index, skip int) ([]byte, error) { return raftlog.LendSnapshot(cfg, index, skip) },
 		})
 	}
 	return lenders
@@ -169,12 +169,12 @@ func (p *process) lenders(spec *groupSpec) (lenders []raftlog.Lender) {
 
 // ledWithoutCorruption reports whether an intact replica leads, with a majority in sync that does
 // not include the given one.
-func (w *world) ledWithoutCorruption(spec *groupSpec, id seglog.ReplicaID) bool {
+func (w *world) ledWithoutCorruption(spec *groupSpec, id raftid.Replica) bool {
 	m := w.leader(spec)
 	if m == nil || spec.rot[m.id] != nil {
 		return false
 	}
-	others := slices.DeleteFunc(slices.Clone(m.raft.Leadership().InSync), func(other seglog.ReplicaID) bool { return other == id })
+	others := slices.DeleteFunc(slices.Clone(m.raft.Leadership().InSync), func(other raftid.Replica) bool { return other == id })
 	return len(others) > len(w.placement(spec).Voters)/2
 }
 

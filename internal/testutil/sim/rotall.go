@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"path/filepath"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
@@ -32,7 +33,7 @@ func (w *world) rotAllCopies(spec *groupSpec) {
 
 // retainedBatches returns the batches that all replicas have and keep, except the log's last entry.
 func (w *world) retainedBatches(spec *groupSpec) (batches [][]byte) {
-	first, last := seglog.Index(0), raftgroup.MaxIndex
+	first, last := raftid.Index(0), raftgroup.MaxIndex
 	var log *seglog.Log
 	for _, id := range spec.nodes {
 		log = w.replica(spec, id).log.Segments()

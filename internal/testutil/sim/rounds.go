@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/moverules"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -123,7 +123,7 @@ func (r *round) confirm() {
 }
 
 // plan waits for the local metadata to include the confirmed index, and takes the target from it.
-func (r *round) plan(confirmed seglog.Index, deadline time.Duration) {
+func (r *round) plan(confirmed raftid.Index, deadline time.Duration) {
 	m, local := r.member, r.member.process.replicas[0].metadata
 	placement, _ := local.View().Placement(m.spec.id())
 	step, due := r.Plan(placement, m.raft.Membership())
@@ -169,7 +169,7 @@ func (r *round) reconcile(step moverules.Step) {
 
 // check checks that a round commits only in its own term, and that its proof is a new entry.
 // committed is the last entry that was committed before the call.
-func (r *round) check(step moverules.Step, result raftgroup.Reconciled, committed seglog.Index) {
+func (r *round) check(step moverules.Step, result raftgroup.Reconciled, committed raftid.Index) {
 	w, spec, index := r.world, r.member.spec, result.Membership.Index
 	switch e := spec.ledger.at(index); {
 	case result.Proven && index <= committed:
@@ -191,9 +191,9 @@ func (w *world) longDown() (down []*node) {
 
 // checkJoint checks that the joint configuration of a round has both majorities without the nodes
 // in down. down is longDown at its start.
-func (r *round) checkJoint(index seglog.Index, down []*node) {
+func (r *round) checkJoint(index raftid.Index, down []*node) {
 	w, spec := r.world, r.member.spec
-	up := func(id seglog.ReplicaID) bool {
+	up := func(id raftid.Replica) bool {
 		still := w.longDown()
 		return !slices.ContainsFunc(down, func(n *node) bool { return n.id == nodeOf(uint64(id)) && slices.Contains(still, n) })
 	}

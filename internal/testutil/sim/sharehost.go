@@ -4,12 +4,12 @@ import (
 	"encoding/binary"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // This file models the group coordinator and the dead-letter topic of share groups.
@@ -77,7 +77,7 @@ func (h *shareHost) Park(group string, p share.Position, done func(share.Positio
 
 func (h *shareHost) report(group string, p share.Position, park bool, done func(share.Position, bool, error)) {
 	q := h.queue(group)
-	h.member.checkAfterTurn(func(applied seglog.Index) error { return q.spec.ledger.shares.checkReport(p, applied) })
+	h.member.checkAfterTurn(func(applied raftid.Index) error { return q.spec.ledger.shares.checkReport(p, applied) })
 
 	parked := false
 	h.callCoordinator(q, func(p share.Position, err error) { done(p, parked && err == nil, err) }, func() {
@@ -186,7 +186,7 @@ func (q *shareQueue) retire(step int) {
 func (h *shareHost) WriteDeadLetters(letters share.DeadLetters, done func(batch.Offset, error)) {
 	w, spec := h.world, h.member.spec
 	log := spec.ledger.shares
-	h.member.checkAfterTurn(func(applied seglog.Index) error { return log.checkLetters(letters, applied) })
+	h.member.checkAfterTurn(func(applied raftid.Index) error { return log.checkLetters(letters, applied) })
 
 	first, next := letters.Records[0].First, letters.Records[len(letters.Records)-1].Next
 	delay, committed, written, err := h.delay(), next, next, error(nil)

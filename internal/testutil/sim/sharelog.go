@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -60,7 +61,7 @@ type shareOffset struct {
 	parked bool
 
 	// In the partition's log: the entries that began and ended the state, or 0.
-	began, ended seglog.Index
+	began, ended raftid.Index
 	// dropped means that the state has ended by giving way, and may resume.
 	dropped bool
 	// records begins at first, and all below start are finished.
@@ -75,8 +76,8 @@ type shareOffset struct {
 type shareRecord struct {
 	status uint64
 	// delivered has the latest entry for each delivery count. failed and finished are entries too, or 0.
-	delivered        []seglog.Index
-	failed, finished seglog.Index
+	delivered        []raftid.Index
+	failed, finished raftid.Index
 	cause            uint64 // the status after failed
 	// sent is the latest delivery that was passed to a member, or nil.
 	sent *shareAttempt
@@ -95,7 +96,7 @@ func (o *shareOffset) record(at batch.Offset) *shareRecord {
 }
 
 // apply applies a share frame.
-func (l *shareLog) apply(i seglog.Index, e seglog.Entry) error {
+func (l *shareLog) apply(i raftid.Index, e seglog.Entry) error {
 	var id share.StateID
 	if l.world == nil || len(e.Data) <= 1+len(id) {
 		return errors.New("a share frame that is empty, or in a partition without share groups")
@@ -117,7 +118,7 @@ func (l *shareLog) apply(i seglog.Index, e seglog.Entry) error {
 }
 
 // applyReset applies a frame that begins or removes a group's state.
-func (l *shareLog) applyReset(i seglog.Index, id share.StateID, rest []byte) error {
+func (l *shareLog) applyReset(i raftid.Index, id share.StateID, rest []byte) error {
 	offset, n := binary.Uvarint(rest)
 	start, name := batch.Offset(offset), string(rest[n+1:])
 	old, o := l.groups[name], l.byID[id]
@@ -165,7 +166,7 @@ func (l *shareLog) resume(o *shareOffset, name string, start batch.Offset) error
 
 func (l *shareLog) logStart() batch.Offset { return max(l.ledger.logStart, l.ledger.published) }
 
-func (l *shareLog) applyChanges(i seglog.Index, o *shareOffset, changes *bytes.Reader) (err error) {
+func (l *shareLog) applyChanges(i raftid.Index, o *shareOffset, changes *bytes.Reader) (err error) {
 	for changes.Len() > 0 {
 		var first, length, status, count uint64
 		for _, field := range []*uint64{&first, &length, &status, &count} {
@@ -188,7 +189,7 @@ func (l *shareLog) applyChanges(i seglog.Index, o *shareOffset, changes *bytes.R
 }
 
 // change applies a frame's change to one offset.
-func (l *shareLog) change(i seglog.Index, o *shareOffset, at batch.Offset, status, count uint64) error {
+func (l *shareLog) change(i raftid.Index, o *shareOffset, at batch.Offset, status, count uint64) error {
 	switch {
 	case at < o.first || at >= l.ledger.high:
 		return fmt.Errorf("the group has only the offsets from %d to %d", o.first, l.ledger.high)

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // This file compares the share frames of a partition with what its leaders told the members, the
@@ -19,12 +19,12 @@ import (
 
 // dueCheck is a check of an event that happened once a replica had applied an index.
 type dueCheck struct {
-	applied seglog.Index
-	check   func(applied seglog.Index) error
+	applied raftid.Index
+	check   func(applied raftid.Index) error
 }
 
 // checkAfterTurn is called during a turn, whose applied index is known only at its end.
-func (m *member) checkAfterTurn(check func(applied seglog.Index) error) {
+func (m *member) checkAfterTurn(check func(applied raftid.Index) error) {
 	m.watched.shareChecks = append(m.watched.shareChecks, check)
 }
 
@@ -42,7 +42,7 @@ func (m *member) watchShares() {
 	}
 }
 
-func (l *shareLog) runDue(last seglog.Index) (err error) {
+func (l *shareLog) runDue(last raftid.Index) (err error) {
 	l.due = slices.DeleteFunc(l.due, func(d dueCheck) bool {
 		if d.applied <= last && err == nil {
 			err = d.check(d.applied)
@@ -152,7 +152,7 @@ func (l *shareLog) checkFinished(o *shareOffset, at batch.Offset) error {
 }
 
 // stateAt returns the state that a queue had after an entry, or nil.
-func (l *shareLog) stateAt(q *shareQueue, i seglog.Index) *shareOffset {
+func (l *shareLog) stateAt(q *shareQueue, i raftid.Index) *shareOffset {
 	for _, o := range l.byID { // at most one matches
 		if o.queue == q && o.began != 0 && o.began <= i && (o.ended == 0 || i < o.ended) {
 			return o
@@ -163,7 +163,7 @@ func (l *shareLog) stateAt(q *shareQueue, i seglog.Index) *shareOffset {
 
 // checkSent checks an attempt. arrived is the event in which its session last added the partition,
 // and others are that session's other locks.
-func (l *shareLog) checkSent(a *shareAttempt, arrived int, others []*shareAttempt, applied seglog.Index) error {
+func (l *shareLog) checkSent(a *shareAttempt, arrived int, others []*shareAttempt, applied raftid.Index) error {
 	q := a.session.member.queue
 	o := l.stateAt(q, applied)
 	if o == nil {
@@ -206,7 +206,7 @@ func (l *shareLog) checkSent(a *shareAttempt, arrived int, others []*shareAttemp
 }
 
 // checkConfirmed checks an accept or a reject that has succeeded.
-func (l *shareLog) checkConfirmed(a *shareAttempt, applied seglog.Index) error {
+func (l *shareLog) checkConfirmed(a *shareAttempt, applied raftid.Index) error {
 	r := a.under.record(a.offset)
 	ended := r.failed
 	if ended == 0 {
@@ -226,7 +226,7 @@ func (l *shareLog) checkConfirmed(a *shareAttempt, applied seglog.Index) error {
 }
 
 // checkReport checks that a reported start offset is committed.
-func (l *shareLog) checkReport(p share.Position, applied seglog.Index) error {
+func (l *shareLog) checkReport(p share.Position, applied raftid.Index) error {
 	o := l.byID[p.ID]
 	if o == nil || o.began == 0 || o.began > applied || p.Start < o.first || p.Start > o.next() {
 		return fmt.Errorf("the reported position %x, %d is not committed", p.ID, p.Start)
@@ -241,7 +241,7 @@ func (l *shareLog) checkReport(p share.Position, applied seglog.Index) error {
 }
 
 // checkLetters checks that dead letters describe committed failures.
-func (l *shareLog) checkLetters(letters share.DeadLetters, applied seglog.Index) error {
+func (l *shareLog) checkLetters(letters share.DeadLetters, applied raftid.Index) error {
 	o := l.byID[letters.ID]
 	causes := map[uint64]share.Outcome{statusRejected: share.Rejected, statusExhausted: share.Exhausted}
 	for _, f := range letters.Records {

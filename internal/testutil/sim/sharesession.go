@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 // This file serves the requests of share sessions as the broker's handlers do, and records what the
@@ -203,7 +203,7 @@ func (s *shareSession) confirm(ask shareAsk, made time.Duration) {
 		w.counts[shareRenewals]++
 		a.lockedUntil = max(a.lockedUntil, made+s.member.queue.settings.LockDuration)
 	case ask.kind == share.Accept, ask.kind == share.Reject:
-		m.checkAfterTurn(func(applied seglog.Index) error {
+		m.checkAfterTurn(func(applied raftid.Index) error {
 			if err := m.spec.ledger.shares.checkConfirmed(a, applied); err != nil {
 				return fmt.Errorf("the acknowledgment of offset %d by session %d succeeds, but %w", a.offset, s.ID, err)
 			}
@@ -354,7 +354,7 @@ func (s *shareSession) addAttempt(at batch.Offset, count int) {
 	s.latest[at] = a
 	s.locks = append(s.locks, a)
 
-	m.checkAfterTurn(func(applied seglog.Index) error {
+	m.checkAfterTurn(func(applied raftid.Index) error {
 		if err := m.spec.ledger.shares.checkSent(a, arrived, others, applied); err != nil {
 			return fmt.Errorf("session %d of %s gets offset %d with count %d, but %w", s.ID, s.Group, at, count, err)
 		}

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 )
 
 const (
@@ -212,7 +212,7 @@ func (w *world) ledWithout(faulty *node, groups []*groupSpec) error {
 		if m == nil {
 			return fmt.Errorf("group %d has no leader", spec.group)
 		}
-		var want []seglog.ReplicaID
+		var want []raftid.Replica
 		for _, id := range spec.nodes {
 			if w.node(id) != faulty {
 				want = append(want, w.replicaOn(spec, id))

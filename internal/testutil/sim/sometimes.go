@@ -5,6 +5,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/sections"
@@ -300,7 +301,7 @@ func (m *member) recordExpiries() {
 }
 
 // overtaken counts a snapshot that arrives after the leader's log start offset has passed it.
-func (n *network) overtaken(from *process, group seglog.GroupID, m *pb.Message) {
+func (n *network) overtaken(from *process, group raftid.Group, m *pb.Message) {
 	if m.GetType() != pb.MsgSnap || from.ended {
 		return
 	}

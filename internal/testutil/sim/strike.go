@@ -6,8 +6,8 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
 )
 
@@ -132,6 +132,6 @@ func (w *world) strikeShrink(spec *groupSpec, voters []uint64) {
 	}
 	w.after(0, func() {
 		w.move(spec)
-		w.command(&metadata.Rebuild{PartitionID: spec.id(), Replica: seglog.ReplicaID(voters[w.rng.IntN(len(voters))])}, nil)
+		w.command(&metadata.Rebuild{PartitionID: spec.id(), Replica: raftid.Replica(voters[w.rng.IntN(len(voters))])}, nil)
 	})
 }

@@ -7,9 +7,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kbin"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/transaction/txnrules"
 )
 
@@ -44,7 +44,7 @@ type transaction struct {
 	verdict      txnrules.Verdict // 0 while it is ongoing
 	// ended has, by participant, the applied index of the leader that first acknowledged its
 	// marker.
-	ended map[int32]seglog.Index
+	ended map[int32]raftid.Index
 	// lost means that the coordinator's log was lost before all markers were written. polluted
 	// means that it has a delayed batch of an earlier transaction.
 	lost, polluted bool
@@ -143,7 +143,7 @@ func (m *txnModel) apply(record txnrules.Record) error {
 
 // begin adds a transaction that a record lists for the first time.
 func (m *txnModel) begin(l listing, pair txn.Pair, previous *transaction) *transaction {
-	t := &transaction{number: l.number, pair: pair, previous: previous, participants: l.participants, ended: map[int32]seglog.Index{}}
+	t := &transaction{number: l.number, pair: pair, previous: previous, participants: l.participants, ended: map[int32]raftid.Index{}}
 	m.byNumber[l.number] = t
 	m.all = append(m.all, t)
 	return t
@@ -209,7 +209,7 @@ func (m *txnModel) markerAcknowledged(number txn.Number, leader *member) {
 }
 
 // checkEntry checks that the committed entry at an index may belong to a part.
-func (m *txnModel) checkEntry(spec *groupSpec, i seglog.Index, p *part) error {
+func (m *txnModel) checkEntry(spec *groupSpec, i raftid.Index, p *part) error {
 	t, partition := m.byNumber[p.number], spec.id().Partition
 	switch {
 	case t == nil || t.pair != p.Pair || !slices.Contains(t.participants, partition):

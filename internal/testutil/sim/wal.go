@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 	"github.com/oncemq/oncemq/internal/storage/seglog"
@@ -147,7 +148,7 @@ func (p *process) checkpointWAL() {
 
 // stepFlushers runs any one job of the flushers, during which the machine may lose power.
 func (p *process) stepFlushers() bool {
-	buffering := map[*seglog.Log]seglog.Index{} // to the active segment
+	buffering := map[*seglog.Log]raftid.Index{} // to the active segment
 	for _, m := range p.replicas {
 		if log := m.log.Segments(); log.Buffered() > 0 {
 			buffering[log] = log.End().Segment

@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
@@ -23,15 +24,15 @@ import (
 // watched is what has been observed of one replica in one process.
 type watched struct {
 	status    partition.Status
-	last      seglog.Index // last index of the log
-	seen      seglog.Index // committed entries up to here have been compared
-	snapshots map[seglog.Index]bool
+	last      raftid.Index // last index of the log
+	seen      raftid.Index // committed entries up to here have been compared
+	snapshots map[raftid.Index]bool
 	// members is the index of the membership, and opened the last index of the log at its start.
-	members, opened seglog.Index
+	members, opened raftid.Index
 	// installed is set after a snapshot install. tail and tailTerm identify the last entry if the
 	// replica was deposed with uncommitted entries; otherwise tail is 0.
 	installed bool
-	tail      seglog.Index
+	tail      raftid.Index
 	tailTerm  batch.Term
 	// missed is the situation to count if the replica leads, once the floor has passed its log end.
 	missed string
@@ -40,7 +41,7 @@ type watched struct {
 	runs     []prefix.File
 	call     *keyCall // the latest one with keys
 	// shareChecks are the checks of the current turn.
-	shareChecks []func(applied seglog.Index) error
+	shareChecks []func(applied raftid.Index) error
 }
 
 // onLeadershipChange records a replica's view of the leader and checks that a term has at most one
@@ -157,7 +158,7 @@ func (m *member) checkAppendTime(logStart batch.Offset) {
 
 // committed returns the last index that is certainly committed: the last batch below the high
 // watermark.
-func (m *member) committed(high batch.Offset) seglog.Index {
+func (m *member) committed(high batch.Offset) raftid.Index {
 	log := m.log.Segments()
 	last := m.watched.seen
 	for i := max(last+1, log.FirstIndex()); i <= log.LastIndex(); i++ {
@@ -178,7 +179,7 @@ func (m *member) committed(high batch.Offset) seglog.Index {
 }
 
 // compare compares the committed entries up to an index with those of the other replicas.
-func (m *member) compare(last seglog.Index) {
+func (m *member) compare(last raftid.Index) {
 	w, log := m.process.node.world, m.log.Segments()
 	defer w.checkMembership(m.spec)
 	for i := max(m.watched.seen+1, log.FirstIndex()); i <= last && i <= log.LastIndex(); i++ {
@@ -199,7 +200,7 @@ func (m *member) compare(last seglog.Index) {
 
 // unreadable fails the run for a read error, unless it is injected corruption or a deleted entry, or
 // a full follower has shed the index of an obsolete segment and has no space to rebuild it.
-func (m *member) unreadable(i seglog.Index, err error) {
+func (m *member) unreadable(i raftid.Index, err error) {
 	switch {
 	case m.expectedCorruption(err):
 		m.process.node.world.counts[corruptAtRuntime]++
@@ -211,7 +212,7 @@ func (m *member) unreadable(i seglog.Index, err error) {
 
 // obsolete reports whether an entry is in a sealed segment that ends at or below a committed log
 // start offset.
-func (m *member) obsolete(i seglog.Index) bool {
+func (m *member) obsolete(i raftid.Index) bool {
 	for _, next := range m.log.Segments().Segments() {
 		if next.First > i {
 			return next.FirstOffset <= m.spec.ledger.published
@@ -256,7 +257,7 @@ func (m *member) checkSnapshots() {
 }
 
 // snapshotFile returns the path of the snapshot at index i. It is named after the next entry.
-func snapshotFile(dir string, i seglog.Index) string {
+func snapshotFile(dir string, i raftid.Index) string {
 	return filepath.Join(dir, fmt.Sprintf("%020d.base", uint64(i)+1))
 }
 

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 )
 
@@ -92,9 +92,9 @@ type world struct {
 
 // groupSpec describes one Raft group.
 type groupSpec struct {
-	group       seglog.GroupID
-	nodes       []uint32           // nodes that may have a replica, ascending
-	initial     []seglog.ReplicaID // voters of the initial snapshot
+	group       raftid.Group
+	nodes       []uint32         // nodes that may have a replica, ascending
+	initial     []raftid.Replica // voters of the initial snapshot
 	history     *history.History
 	ledger      *ledger
 	corruptNode uint32 // node whose replica has a corrupt byte that is never repaired, or 0
@@ -103,12 +103,12 @@ type groupSpec struct {
 
 	deaf uint32 // node whose messages of this Raft group are lost in both directions, or 0
 	// stopped is the membership index of each replica at its last clean stop.
-	stopped map[seglog.ReplicaID]seglog.Index
-	rot     map[seglog.ReplicaID]*flaw // corruption that is to be repaired
-	rotted  map[seglog.ReplicaID]bool  // the replicas that were ever corrupt
-	stored  map[seglog.ReplicaID]extent
+	stopped map[raftid.Replica]raftid.Index
+	rot     map[raftid.Replica]*flaw // corruption that is to be repaired
+	rotted  map[raftid.Replica]bool  // the replicas that were ever corrupt
+	stored  map[raftid.Replica]extent
 	// active are the replicas that have sent a message or led, and so must not be created again.
-	active  map[seglog.ReplicaID]bool
+	active  map[raftid.Replica]bool
 	placed  metadata.Placement // as checkPlacement last saw it
 	checked int                // last of ledger.configurations that checkMembership has seen
 }
@@ -161,7 +161,7 @@ func newWorld(seed uint64, o Options) *world {
 	w.metadataGroup = newMetadata(w)
 	w.groups = []*groupSpec{w.metadataGroup.groupSpec}
 	for g := range w.swarm.Partitions {
-		p := &groupSpec{group: seglog.GroupID(g + 1), history: history.New(), ledger: newLedger(newTable(w.swarm))}
+		p := &groupSpec{group: raftid.Group(g + 1), history: history.New(), ledger: newLedger(newTable(w.swarm))}
 		if p.ledger.decoded = w.compacting() || w.deduplicating() || w.transacting(); w.deduplicating() {
 			p.ledger.keys = newKeyModel(w, p)
 		}
@@ -192,9 +192,9 @@ func newWorld(seed uint64, o Options) *world {
 
 // begin sets up the model of a Raft group. Unless it has initial voters, they are on all its nodes.
 func (p *groupSpec) begin() {
-	p.rotted = map[seglog.ReplicaID]bool{}
-	p.rot, p.stored, p.active = map[seglog.ReplicaID]*flaw{}, map[seglog.ReplicaID]extent{}, map[seglog.ReplicaID]bool{}
-	p.stopped = map[seglog.ReplicaID]seglog.Index{}
+	p.rotted = map[raftid.Replica]bool{}
+	p.rot, p.stored, p.active = map[raftid.Replica]*flaw{}, map[raftid.Replica]extent{}, map[raftid.Replica]bool{}
+	p.stopped = map[raftid.Replica]raftid.Index{}
 	if p.initial == nil {
 		for _, node := range p.nodes {
 			p.initial = append(p.initial, firstReplica(node))

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
-	"github.com/oncemq/oncemq/internal/storage/seglog"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/testutil/replicatest"
 )
@@ -194,7 +194,7 @@ func (c *Cluster) Converge(store func(leader int) error) {
 
 // compareLogs compares the entries that all replicas hold.
 func (c *Cluster) compareLogs() {
-	first, last := seglog.Index(0), raftgroup.MaxIndex
+	first, last := raftid.Index(0), raftgroup.MaxIndex
 	for _, n := range c.nodes {
 		first = max(first, n.Log.Segments().FirstIndex())
 		last = min(last, n.Log.Segments().LastIndex())

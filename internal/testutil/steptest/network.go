@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/oncemq/oncemq/internal/storage/seglog"
+	"github.com/oncemq/oncemq/internal/base/raftid"
 )
 
 // Packet is a Raft message in flight between two nodes.
@@ -23,7 +23,7 @@ func (p Packet) CarriesEntriesTo(node int) bool {
 }
 
 // Send implements raftgroup.Peers.
-func (n *Node) Send(_ seglog.GroupID, messages []*pb.Message) {
+func (n *Node) Send(_ raftid.Group, messages []*pb.Message) {
 	c := n.cluster
 	for _, m := range messages {
 		to := int(m.GetTo() >> 32)
@@ -36,7 +36,7 @@ func (n *Node) Send(_ seglog.GroupID, messages []*pb.Message) {
 		}
 
 		if copies == 0 && m.GetType() == pb.MsgSnap {
-			n.replica.ReportSnapshot(seglog.ReplicaID(m.GetTo()), false)
+			n.replica.ReportSnapshot(raftid.Replica(m.GetTo()), false)
 		}
 		for range copies {
 			at := c.Clock.Now().Add(c.Delay)
@@ -69,7 +69,7 @@ func (c *Cluster) Deliver() bool {
 			to.replica.Receive(p.Message)
 		}
 		if p.Message.GetType() == pb.MsgSnap && !from.Stopped {
-			from.replica.ReportSnapshot(seglog.ReplicaID(p.Message.GetTo()), !lost)
+			from.replica.ReportSnapshot(raftid.Replica(p.Message.GetTo()), !lost)
 		}
 	}
 	return len(due) > 0

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/replication/raftgroup"
 	"github.com/oncemq/oncemq/internal/replication/sections"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
@@ -60,10 +61,10 @@ func (c *Cluster) AddNode(open func(raftgroup.Config) Replica) *Node {
 }
 
 // ReplicaOf returns the ID of the replica on a node's first disk.
-func ReplicaOf(node int) seglog.ReplicaID { return seglog.ReplicaID(node)<<32 | 1 }
+func ReplicaOf(node int) raftid.Replica { return raftid.Replica(node)<<32 | 1 }
 
 // ReplicaID returns the ID of the replica on the node's current disk.
-func (n *Node) ReplicaID() seglog.ReplicaID { return ReplicaOf(n.ID) + seglog.ReplicaID(n.disks) }
+func (n *Node) ReplicaID() raftid.Replica { return ReplicaOf(n.ID) + raftid.Replica(n.disks) }
 
 // Identity returns the identity of the node's log.
 func (n *Node) Identity() seglog.Identity {
