@@ -99,7 +99,7 @@ linters:
       forbid:
         - { pattern: '^time\.(Now|Since|Until|Sleep)$', msg: the clock comes in through the constructor }
         - { pattern: '^slog\.(Default|Debug|Info|Warn|Error|Log)$', msg: the logger comes in through the constructor }
-        - pattern: '^(time\.(After|AfterFunc|NewTimer|NewTicker|Tick)|context\.With(Timeout|Deadline))$'
+        - pattern: '^(time\.(After|AfterFunc|NewTimer|NewTicker|Tick)|context\.With(Timeout|Deadline)|delay\.Sleep(Unless)?)$'
           msg: the core has no timers
         - { pattern: '^testing\.\w+\.Skip(f|Now)?$', msg: a test that cannot run fails; use a build tag }
 

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/oncemq/oncemq/internal/base/delay"
 )
 
 // GroupSet names groups or transactional IDs by the node ID of their coordinator, or under
@@ -50,7 +52,7 @@ func AskCoordinators[V any](ctx context.Context, c *Client, set GroupSet, ask fu
 
 		for {
 			names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !unreached(got[name].Err) })
-			if len(names) == 0 || !waitToRetry(waits) {
+			if len(names) == 0 || !delay.Sleep(waits, RetryInterval) {
 				return nameDenials(got, kerr.GroupAuthorizationFailed, kerr.TransactionalIDAuthorizationFailed)
 			}
 

@@ -13,6 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/base/delay"
 )
 
 // TopicPartition identifies a partition.
@@ -139,10 +141,7 @@ func askLeadersOnce[V any](ctx context.Context, l *Leaders, p Paging, partitions
 // refresh waits for RetryInterval and updates the metadata of the partitions' topics. A topic whose
 // lookup fails keeps its metadata, so that the next attempt reports the leader's own error.
 func (l *Leaders) refresh(ctx context.Context, partitions []TopicPartition) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(RetryInterval):
-	}
+	delay.Sleep(ctx, RetryInterval)
 	for name, topic := range l.c.LookupTopics(ctx, ByTopic(partitions).Topics()) {
 		if topic.Err == nil {
 			l.Topics[name] = topic.Value

@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/panics"
 )
 
@@ -151,22 +152,9 @@ func Retry[R any](ctx context.Context, timeout time.Duration, request func(conte
 			err = ErrNoLeader
 		}
 		last, lastErr = response, RetriesExhaustedError{err}
-		if !waitToRetry(ctx) {
+		if !delay.Sleep(ctx, RetryInterval) {
 			return last, lastErr
 		}
-	}
-}
-
-// waitToRetry reports whether RetryInterval has passed before ctx ended.
-func waitToRetry(ctx context.Context) bool {
-	timer := time.NewTimer(RetryInterval)
-	defer timer.Stop()
-
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return true
 	}
 }
 

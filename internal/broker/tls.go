@@ -17,6 +17,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
 	"github.com/oncemq/oncemq/internal/security/certfile"
 	"github.com/oncemq/oncemq/internal/security/clustersecret"
@@ -186,10 +187,8 @@ func (f *secretFollower) run(ctx context.Context) {
 		if changed != nil {
 			pause = secretSettleTime
 		}
-		select {
-		case <-ctx.Done():
+		if !delay.Sleep(ctx, pause) {
 			return
-		case <-time.After(pause):
 		}
 		switch keys := f.read(); {
 		case keys == nil || slices.Equal(keys.IDs(), f.tls.Keys().IDs()):

@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode/utf16"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -275,7 +276,7 @@ const (
 
 // lead serves a partition for as long as this node leads it in s's term.
 func (r *Runtime[M]) lead(s *Shard) {
-	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
+	for backoff := backoffMin; ; backoff = delay.NextBackoff(backoff, backoffMin, backoffMax) {
 		loaded := MonotonicNow()
 		err := s.run(func() Machine { return r.newMachine(s) })
 

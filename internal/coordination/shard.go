@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -130,12 +131,7 @@ func (s *Shard) Go(f func()) { s.c.tasks.Go(f) }
 // Sleep waits for d, and returns false if the shard is discarded first. The shard's goroutine must
 // not call it.
 func (s *Shard) Sleep(d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-s.ctx.Done():
-		return false
-	}
+	return delay.Sleep(s.ctx, d)
 }
 
 // AfterCommit runs f on the shard's goroutine once the records produced so far are committed, and

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/mirror/difference"
 )
@@ -143,7 +144,7 @@ func (c *checkpointer) await(tick context.Context, latest *cut) *cut {
 		if c.flow.all(latest.partitions, latest.reachedBy) {
 			return latest
 		}
-		if !sleep(tick, max(c.cfg.Interval/250, time.Millisecond)) {
+		if !delay.Sleep(tick, max(c.cfg.Interval/250, time.Millisecond)) {
 			break
 		}
 	}

@@ -1,10 +1,8 @@
 package mirror
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -61,19 +59,6 @@ func withMessage(err error, message *string) error {
 		return err
 	}
 	return adminclient.BrokerError(err, *message)
-}
-
-// sleep reports whether d has passed before ctx ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return true
-	}
 }
 
 func ignore(err, expected error) error {

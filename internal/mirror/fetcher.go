@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/mirror/mirrorrules"
 )
@@ -160,7 +161,7 @@ func (r *fetcher) fetch(ctx context.Context, streams []*stream, wait time.Durati
 
 	// A broker that neither waits nor returns anything new must not cause a busy loop.
 	if !progressed && r.flow.cfg.Now().Sub(began) < wait/2 {
-		sleep(ctx, retryPauseMin)
+		delay.Sleep(ctx, retryPauseMin)
 	}
 }
 

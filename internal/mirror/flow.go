@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/mirror/mirrorrules"
@@ -162,7 +163,7 @@ func (f *flow) run(ctx context.Context) {
 		idle := f.startChecks(ctx)
 
 		// The pause lets the partitions of a broker that has failed share their next requests.
-		sleep(ctx, retryPauseMin)
+		delay.Sleep(ctx, retryPauseMin)
 		f.wake.wait(ctx, idle-retryPauseMin)
 	}
 }
@@ -295,9 +296,9 @@ func (f *flow) fail(p *partition, err error) {
 		f.logRetry(p)
 	}
 
-	pause := min(retryPauseMin<<min(p.failures, 16), pauseMax)
-	p.due = f.cfg.Now().Add(pause)
 	p.failures++
+	pause := delay.Backoff(p.failures, retryPauseMin, pauseMax)
+	p.due = f.cfg.Now().Add(pause)
 }
 
 func (f *flow) stop(p *partition, err error) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
@@ -71,7 +72,7 @@ func (f *forcedPromoter) inspect(ctx context.Context, topics []*topic) inspectio
 		if state.storedErr == nil {
 			f.stored = state.stored
 		}
-		if !mayPass(state.storedErr) && !mayPass(state.groupsErr) || !sleep(patience, adminclient.RetryInterval) {
+		if !mayPass(state.storedErr) && !mayPass(state.groupsErr) || !delay.Sleep(patience, adminclient.RetryInterval) {
 			break
 		}
 

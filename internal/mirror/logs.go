@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/mirror/mirrorrules"
 )
@@ -125,7 +126,7 @@ func (c *cluster) offsets(ctx context.Context, m metadata, partitions []topicPar
 			err := results[at].Err
 			return err == nil || errors.Is(err, kerr.TopicAuthorizationFailed)
 		})
-		if len(partitions) == 0 || c.now().After(deadline) || !sleep(ctx, adminclient.RetryInterval) {
+		if len(partitions) == 0 || c.now().After(deadline) || !delay.Sleep(ctx, adminclient.RetryInterval) {
 			return results
 		}
 
@@ -243,7 +244,7 @@ func (c *cluster) fetchWithinQuota(ctx context.Context, node *kgo.Broker, pace *
 		}
 
 		pause := min(time.Duration(resp.ThrottleMillis)*time.Millisecond, c.Timeouts.Request)
-		if c.now().After(deadline) || !sleep(ctx, pause) {
+		if c.now().After(deadline) || !delay.Sleep(ctx, pause) {
 			return nil, errThrottled
 		}
 	}

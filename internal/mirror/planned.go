@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
@@ -43,7 +44,7 @@ func (p *promoter) sealPlanned(ctx context.Context) ([]*topic, Report, error) {
 			p.Waiting(err.Error())
 		}
 		reason = err
-		if !sleep(ctx, min(p.cfg.Interval, time.Second)) {
+		if !delay.Sleep(ctx, min(p.cfg.Interval, time.Second)) {
 			return nil, Report{}, fmt.Errorf("%w: %w", ErrNotReady, reason)
 		}
 	}
@@ -113,7 +114,7 @@ func (p *promoter) seal(ctx context.Context, before *survey, mirrors []*topic) (
 	if err := p.handOver(ctx, before, mirrors); err != nil {
 		return nil, err
 	}
-	if !sleep(ctx, quietTime) {
+	if !delay.Sleep(ctx, quietTime) {
 		return nil, ctx.Err()
 	}
 

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/outbox/store"
 	"github.com/oncemq/oncemq/internal/testutil/logtest"
 	"github.com/oncemq/oncemq/internal/testutil/pgtest"
@@ -340,7 +341,7 @@ func await(t *testing.T, what string, condition func() bool) {
 	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	defer cancel()
 	for !condition() {
-		if !sleep(ctx, 20*time.Millisecond, nil) {
+		if !delay.Sleep(ctx, 20*time.Millisecond) {
 			t.Fatalf("timed out waiting for %s", what)
 		}
 	}

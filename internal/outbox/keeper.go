@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/outbox/store"
 )
 
@@ -50,7 +51,7 @@ func (k *keeper) run(ctx context.Context) {
 			k.problems.note(err)
 		}
 
-		if !sleep(ctx, interval, k.worker.failed) {
+		if !delay.SleepUnless(ctx, interval, k.worker.failed) {
 			return
 		}
 		if k.leased && k.worker.permit.Load() == nil && !k.stepBack(ctx, destination) {
@@ -138,7 +139,7 @@ func (k *keeper) follow(ctx context.Context, d store.Destination, topic Topic) (
 // stepBack lets another relay try after the worker has failed. It returns false if ctx has ended.
 func (k *keeper) stepBack(ctx context.Context, d store.Destination) bool {
 	k.giveUpLease(ctx, d, k.worker.fault())
-	return sleep(ctx, retryInterval, nil)
+	return delay.Sleep(ctx, retryInterval)
 }
 
 // giveUpLease also stores the reason, unless another relay has the lease.

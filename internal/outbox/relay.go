@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/outbox/store"
 )
 
@@ -69,7 +70,7 @@ func (r *Relay) Run(ctx context.Context) error {
 	topics := &problemLog{log: r.cfg.Logger, now: r.cfg.Now, failing: "some topics may not be served", recovered: "all topics are served"}
 	topics.note(r.serveKnownTopics(ctx, roundCtx))
 	r.running.Go(func() {
-		for sleep(ctx, checkInterval, nil) {
+		for delay.Sleep(ctx, checkInterval) {
 			if err := r.serveKnownTopics(ctx, roundCtx); ctx.Err() == nil {
 				topics.note(err)
 			}
@@ -106,7 +107,7 @@ func (r *Relay) awaitDatabase(ctx context.Context, database *problemLog) error {
 		}
 
 		database.note(err)
-		if err == nil || !sleep(ctx, retryInterval, nil) {
+		if err == nil || !delay.Sleep(ctx, retryInterval) {
 			return nil
 		}
 	}
@@ -136,7 +137,7 @@ func (r *Relay) poll(ctx, roundCtx context.Context, database *problemLog) {
 
 		// Polls that have become slow take at most half of the time.
 		elapsed := r.cfg.Now().Sub(began)
-		if !sleep(ctx, max(interval-elapsed, min(elapsed, retryInterval)), nil) {
+		if !delay.Sleep(ctx, max(interval-elapsed, min(elapsed, retryInterval))) {
 			return
 		}
 	}
@@ -183,20 +184,6 @@ func (r *Relay) workerOf(ctx, roundCtx context.Context, topic string) *worker {
 		delete(r.workers, topic)
 	})
 	return w
-}
-
-// sleep waits for a duration or for a signal, whose channel may be nil. It returns false if ctx has
-// ended.
-func sleep(ctx context.Context, d time.Duration, signal <-chan struct{}) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
-	case <-signal:
-	}
-	return ctx.Err() == nil
 }
 
 // notify puts a signal into a channel with room for one, unless it has one already.

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/consumergroup/coordinator"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -201,14 +202,11 @@ func (s *Server) accept(ctx context.Context, l net.Listener, serve func(net.Conn
 		case errors.Is(err, net.ErrClosed):
 			return fmt.Errorf("accept connection: %w", err)
 		default:
-			pause = min(max(2*pause, acceptPauseMin), acceptPauseMax)
+			pause = delay.NextBackoff(pause, acceptPauseMin, acceptPauseMax)
 			if suppressed, ok := s.acceptErrorLog.Allow(s.Now()); ok {
 				s.Log.Error("failed to accept connection", "error", err, "pause", pause, "suppressed", suppressed)
 			}
-			select {
-			case <-ctx.Done():
-			case <-time.After(pause):
-			}
+			delay.Sleep(ctx, pause)
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/broker/config"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
@@ -210,10 +211,8 @@ func checkAdvertised(ctx context.Context, probe probeFunc, seed string, node nod
 			return nil
 		}
 		if attempt < advertisedAttempts {
-			select {
-			case <-time.After(advertisedPause):
+			if delay.Sleep(attempts, advertisedPause) {
 				continue
-			case <-attempts.Done():
 			}
 		}
 		advice := "restart the node with --advertise HOST:PORT set to an address at which clients reach it"

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -59,10 +60,8 @@ func (a *ClusterAdmin) Wait(ctx context.Context, arguments adminapi.StatusArgume
 		} else if ctx.Err() == nil {
 			view.show("no status, retrying: " + err.Error())
 		}
-		select {
-		case <-ctx.Done():
+		if !delay.Sleep(ctx, waitInterval) {
 			return latest, fmt.Errorf("%w: only the wait has ended, and the cluster continues; see `oncemq cluster status`", ErrInterrupted)
-		case <-time.After(waitInterval):
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/broker/config"
 	"github.com/oncemq/oncemq/internal/cli/clientconfig"
@@ -187,10 +188,8 @@ func awaitLogin(ctx context.Context, env cmdutil.Env, brokers cmdutil.Brokers) e
 		if _, refused := errors.AsType[*clientsecurity.Error](err); refused || env.Now().Sub(start) > startupWait {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !delay.Sleep(ctx, adminclient.RetryInterval) {
 			return cmdutil.ErrInterrupted
-		case <-time.After(adminclient.RetryInterval):
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
@@ -113,14 +114,12 @@ func (o *output) taken() (bytes int64, closed bool) {
 // drain waits until the reader has taken all written bytes or closed the pipe, or until ctx ends.
 func (o *output) drain(ctx context.Context) {
 	written := o.written.bytes.Load()
-	for wait := pipePollMin; ; wait = min(2*wait, pipePollMax) {
+	for wait := pipePollMin; ; wait = delay.NextBackoff(wait, pipePollMin, pipePollMax) {
 		if taken, closed := o.taken(); taken >= written || closed {
 			return
 		}
-		select {
-		case <-ctx.Done():
+		if !delay.Sleep(ctx, wait) {
 			return
-		case <-time.After(wait):
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 	"github.com/oncemq/oncemq/internal/kafka/recordfilter"
@@ -135,9 +136,7 @@ func (s *selector) tryPatiently(ctx context.Context, r *kgo.Record) (examined, e
 		s.report(r, "is waiting", err)
 		deadline := s.now().Add(registryWaitMax)
 		for errors.Is(err, schemaregistry.ErrUnavailable) && ctx.Err() == nil && s.now().Before(deadline) {
-			select {
-			case <-ctx.Done():
-			case <-time.After(registryRetry):
+			if delay.Sleep(ctx, registryRetry) {
 				e, err = s.try(ctx, r)
 			}
 		}

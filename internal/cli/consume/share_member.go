@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
@@ -57,7 +58,7 @@ func (m *shareMember) start(ctx context.Context) (leave func()) {
 	running, cancel := context.WithCancel(ctx)
 	var heartbeats sync.WaitGroup
 	heartbeats.Go(func() {
-		for pause(running, m.heartbeat(running)) {
+		for delay.Sleep(running, m.heartbeat(running)) {
 		}
 	})
 
@@ -134,14 +135,4 @@ func (m *shareMember) send(ctx context.Context) (*kmsg.ShareGroupHeartbeatRespon
 		return nil, err
 	}
 	return resp, adminclient.ResponseError(resp.ErrorCode, resp.ErrorMessage)
-}
-
-// pause waits for d, and reports whether ctx has lasted that long.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return ctx.Err() == nil
-	}
 }

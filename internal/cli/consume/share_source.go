@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
 )
 
@@ -61,7 +62,7 @@ func (s *shareSource) next(ctx context.Context, limit int) (f fetched, err error
 	f.idle = len(s.round) == 0 && !s.delivered
 	f.trouble = s.trouble
 	if f.idle && (f.trouble != nil || len(s.sessions) == 0) && err == nil {
-		pause(ctx, adminclient.RetryInterval)
+		delay.Sleep(ctx, adminclient.RetryInterval)
 	}
 	return f, err
 }

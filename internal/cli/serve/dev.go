@@ -16,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/broker/config"
@@ -218,10 +219,8 @@ func readConsoleLine(ctx context.Context, lines *bufio.Reader) (string, error) {
 		case errors.Is(err, bufio.ErrBufferFull):
 			tooLong = true
 		case errors.Is(err, syscall.EIO):
-			select {
-			case <-ctx.Done():
+			if !delay.Sleep(ctx, foregroundInterval) {
 				return "", ctx.Err()
-			case <-time.After(foregroundInterval):
 			}
 		case tooLong:
 			return "", errLineTooLong

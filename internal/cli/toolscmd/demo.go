@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/broker"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
@@ -141,10 +142,8 @@ func (o demoOptions) print(ctx context.Context, env cmdutil.Env, events <-chan d
 			return err
 		}
 		if env.OutTerminal && !o.json {
-			select {
-			case <-ctx.Done():
+			if !delay.Sleep(ctx, demoPauses[e.Type]) {
 				return nil
-			case <-time.After(demoPauses[e.Type]):
 			}
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cli/cmdutil"
@@ -164,12 +165,10 @@ func pauseBefore(ctx context.Context, n *cmdutil.Reporter, action string) error 
 		return nil
 	}
 	n.Printf("%s in %v; press Ctrl-C to cancel, or pass --yes to skip this wait", action, interruptWait)
-	select {
-	case <-time.After(interruptWait):
-		return nil
-	case <-ctx.Done():
+	if !delay.Sleep(ctx, interruptWait) {
 		return cmdutil.ErrInterrupted
 	}
+	return nil
 }
 
 // warnIfKeysDiffer warns if a topic that exists already lacks requested settings of idempotency

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/escape"
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/base/settings"
@@ -94,7 +95,7 @@ func awaitKeys(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection, topi
 
 // pollLearning passes the progress to show until nothing is left to learn, and returns the last.
 func pollLearning(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection, topic string, show func(learning)) (learning, error) {
-	for pause := firstLearnPause; ; pause = min(2*pause, learnPauseMax) {
+	for pause := firstLearnPause; ; pause = delay.NextBackoff(pause, firstLearnPause, learnPauseMax) {
 		l := readLearning(ctx, env, c, topic)
 		switch {
 		case l.unknown == nil && l.unread == 0:
@@ -104,10 +105,8 @@ func pollLearning(ctx context.Context, env cmdutil.Env, c *cmdutil.Connection, t
 		}
 		show(l)
 
-		select {
-		case <-ctx.Done():
+		if !delay.Sleep(ctx, pause) {
 			return l, ctx.Err()
-		case <-time.After(pause):
 		}
 	}
 }

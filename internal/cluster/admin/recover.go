@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
@@ -164,10 +165,8 @@ func (a *Admin) planRecovery(ctx context.Context, lost []int32, keep []adminapi.
 		if !errors.Is(err, survey.ErrStillOpening) || attempt == surveyAttempts {
 			return r, err
 		}
-		select {
-		case <-ctx.Done():
+		if !delay.Sleep(ctx, surveyPause) {
 			return nil, err
-		case <-time.After(surveyPause):
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -182,11 +183,11 @@ func (i *Identity) Bootstrap(ctx context.Context, send RequestFunc) error {
 			sinceLogged = 0
 		}
 
-		if err := sleep(ctx, backoff); err != nil {
-			return fmt.Errorf("bootstrap cluster: %w", err)
+		if !delay.Sleep(ctx, backoff) {
+			return fmt.Errorf("bootstrap cluster: %w", context.Cause(ctx))
 		}
 		sinceLogged += backoff
-		backoff = min(2*backoff, maxBackoff)
+		backoff = delay.NextBackoff(backoff, minBackoff, maxBackoff)
 		if !apply {
 			backoff = min(backoff, maxFoundingBackoff)
 		}
@@ -212,17 +213,6 @@ func (i *Identity) createAlone() (err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.write(next)
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }
 
 // peerResult is the outcome of a request to one address.

@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/storage/vfs/errfs"
@@ -140,14 +141,16 @@ func (f *testNetwork) send(ctx context.Context, address string, request []byte) 
 	if i == nil || f.rng.below(100, "question to "+what) < f.loss {
 		return nil, errLost
 	}
-	if err := sleep(ctx, f.rng.pause(20*time.Millisecond, "way to "+what)); err != nil {
+	delay.Sleep(ctx, f.rng.pause(20*time.Millisecond, "way to "+what))
+	if err := context.Cause(ctx); err != nil {
 		return nil, err
 	}
 	resp := i.HandleRequest(request)
 	if f.rng.below(100, "response to "+what) < f.loss {
 		return nil, errLost
 	}
-	return resp, sleep(ctx, f.rng.pause(100*time.Millisecond, "way from "+what))
+	delay.Sleep(ctx, f.rng.pause(100*time.Millisecond, "way from "+what))
+	return resp, context.Cause(ctx)
 }
 
 func TestBootstrapAgreesOnCluster(t *testing.T) {
@@ -223,7 +226,8 @@ func (k *clusterLog) sawSecondCluster(mayEmpty bool) bool {
 }
 
 func (l *crashingFounder) run(ctx context.Context, crashes int, mayEmpty bool) (*Identity, error) {
-	if err := sleep(ctx, l.net.rng.pause(10*time.Millisecond, "start of "+l.self)); err != nil {
+	delay.Sleep(ctx, l.net.rng.pause(10*time.Millisecond, "start of "+l.self))
+	if err := context.Cause(ctx); err != nil {
 		return nil, err
 	}
 	for n := 0; ; n++ {
@@ -246,7 +250,8 @@ func (l *crashingFounder) run(ctx context.Context, crashes int, mayEmpty bool) (
 			return i, err
 		}
 		l.net.set(l.self, nil)
-		if err := sleep(ctx, l.net.rng.pause(300*time.Millisecond, "death of "+l.self)); err != nil {
+		delay.Sleep(ctx, l.net.rng.pause(300*time.Millisecond, "death of "+l.self))
+		if err := context.Cause(ctx); err != nil {
 			return i, err
 		}
 		l.crash(mayEmpty)

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
@@ -94,11 +95,8 @@ func (c *Cleaner) StartChecks() {
 
 func (c *Cleaner) runChecks() {
 	for checking := true; checking; {
-		select {
-		case <-c.cfg.Running.Done():
+		if !delay.SleepUnless(c.cfg.Running, max(c.cfg.Settings().CleanerBackoff, checkIntervalMin), c.backoffChanged) {
 			return
-		case <-c.backoffChanged:
-		case <-time.After(max(c.cfg.Settings().CleanerBackoff, checkIntervalMin)):
 		}
 
 		compacted := c.compacted()

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/localreplicas"
 	"github.com/oncemq/oncemq/internal/replication/partition"
@@ -35,19 +36,16 @@ type Eraser struct {
 
 // Run erases at each interval until ctx ends.
 func (e Eraser) Run(ctx context.Context) {
-	delay := min(EraseDelay, e.Interval/2)
+	pause := min(EraseDelay, e.Interval/2)
 	first := make(chan struct{}, 1)
-	defer time.AfterFunc(delay, func() { workqueue.Signal(first) }).Stop()
+	defer time.AfterFunc(pause, func() { workqueue.Signal(first) }).Stop()
 
 	// The copying has its own goroutine, so that it delays neither the WAL nor the metadata log.
 	sealed := make(chan struct{}, 1)
 	var copier sync.WaitGroup
 	copier.Go(func() {
 		for range sealed {
-			select {
-			case <-ctx.Done():
-			case <-time.After(delay):
-			}
+			delay.Sleep(ctx, pause)
 			e.ErasePartitions(ctx)
 		}
 	})

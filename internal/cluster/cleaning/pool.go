@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
@@ -253,7 +254,7 @@ func (p *pool) finish(j *job, err error) time.Duration {
 	case datadir.IsDiskFull(err): // compaction may be the only way to free space
 		j.delay = max(p.settings().CleanerBackoff, passRetryMin)
 	default:
-		j.delay = min(max(2*j.delay, p.settings().CleanerBackoff, passRetryMin), passRetryMax)
+		j.delay = delay.NextBackoff(j.delay, max(p.settings().CleanerBackoff, passRetryMin), passRetryMax)
 	}
 	j.started, j.notBefore, j.stale, j.round = time.Time{}, monotonic.Now().Add(j.delay), true, p.round+1
 	workqueue.Signal(p.wake)

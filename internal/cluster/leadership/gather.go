@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -27,10 +27,8 @@ import (
 func (b *Balancer) RunGathering(ctx context.Context) {
 	postponements := 0
 	for {
-		select {
-		case <-ctx.Done():
+		if !delay.Sleep(ctx, RebalanceDelay) {
 			return
-		case <-time.After(RebalanceDelay):
 		}
 
 		changed := b.cfg.Transfers.Leaders.Changed()

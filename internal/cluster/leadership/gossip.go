@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/leadertable"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
@@ -58,10 +59,8 @@ func (g *Gossip) Run(ctx context.Context) {
 		case <-g.Leaders.Pending():
 		}
 		g.sendLeaderUpdates()
-		select {
-		case <-ctx.Done():
+		if !delay.Sleep(ctx, gossipInterval) {
 			return
-		case <-time.After(gossipInterval):
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
@@ -81,7 +82,7 @@ type pendingReport struct {
 
 // endRound schedules the group's next round.
 func (g *unsettledGroup) endRound(progress bool) {
-	g.pause = min(max(2*g.pause, reconcileInterval), reconcilePauseMax)
+	g.pause = delay.NextBackoff(g.pause, reconcileInterval, reconcilePauseMax)
 	if progress {
 		g.pause = 0
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -38,10 +39,8 @@ func (n *Node) logWhileWaiting() (stop func()) {
 	n.tasks.Go(func() {
 		defer n.reportWaiting("")
 		for waited := time.Duration(0); ; waited += waitCheckInterval {
-			select {
-			case <-ctx.Done():
+			if !delay.Sleep(ctx, waitCheckInterval) {
 				return
-			case <-time.After(waitCheckInterval):
 			}
 			q := n.reachVoters()
 			n.reportWaiting(q.String())

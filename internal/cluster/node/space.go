@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -52,10 +53,8 @@ func (n *Node) retryWithSpace(ctx context.Context, step func() error) error {
 		}
 		n.reportWaiting(reason)
 
-		select {
-		case <-ctx.Done():
+		if !delay.Sleep(ctx, spaceRetryInterval) {
 			return context.Cause(ctx)
-		case <-time.After(spaceRetryInterval):
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
 	"github.com/oncemq/oncemq/internal/storage/prefix"
@@ -142,10 +143,8 @@ func (p *Patcher) OpenMetadata(
 	failures := 0
 	progressed := monotonic.Now()
 	for failures < startupPatchAttempts && monotonic.Since(progressed) < startupPatchTimeout {
-		select {
-		case <-ctx.Done():
+		if !delay.Sleep(ctx, faultInterval) {
 			return nil, context.Cause(ctx)
-		case <-time.After(faultInterval):
 		}
 
 		lenders, silent := p.lenders(ctx, datadir.MetadataGroup, p.peerNodes())

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/cluster/datadir"
@@ -276,7 +277,7 @@ func (r *Repairer) attemptPatch(ctx context.Context, s *storedLog, c *repairCase
 	mayOpen := s.log != nil || patched != (raftlog.Patched{}) || unreadable && c.failures > 0
 
 	// Every attempt is recorded as a failure, since the case ends if no finding is left.
-	c.backoff = min(max(2*c.backoff, faultInterval), patchBackoffMax)
+	c.backoff = delay.NextBackoff(c.backoff, faultInterval, patchBackoffMax)
 	c.due = monotonic.Now().Add(c.backoff)
 	c.silent = silent
 	c.reason = cmp.Or(err, s.openErr, errNoIntactEntryFollows)

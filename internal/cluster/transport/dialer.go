@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/cluster/identityrules"
 	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
@@ -14,7 +15,7 @@ import (
 // keepDialing keeps one of the two dialed connections open until the peer is forgotten or the
 // transport stops.
 func (p *peer) keepDialing(ch channel) {
-	for wait, attempt := backoffMin, 0; ; wait = min(2*wait, backoffMax) {
+	for wait, attempt := backoffMin, 0; ; wait = delay.NextBackoff(wait, backoffMin, backoffMax) {
 		attempt++
 		if !p.known.Load().Removed && p.connect(ch, p.addressFor(attempt-1)) {
 			wait = backoffMin

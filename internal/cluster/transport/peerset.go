@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/base/delay"
 )
 
 const (
@@ -210,9 +212,7 @@ func (t *Transport) probeSeed(address string) {
 			}
 		}
 
-		select {
-		case <-time.After(seedInterval):
-		case <-t.ctx.Done():
+		if !delay.Sleep(t.ctx, seedInterval) {
 			return
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/security/clustersecret"
 	"github.com/oncemq/oncemq/internal/sys/rawsock"
 )
@@ -96,10 +97,7 @@ func (s *TLS) SetKeys(ctx context.Context, keys *clustersecret.Keys) {
 	for _, c := range revoked {
 		c.revoked.Store(true)
 		c.Close()
-		select {
-		case <-time.After(min(revokePause, revokeTime/time.Duration(len(revoked)))):
-		case <-ctx.Done():
-		}
+		delay.Sleep(ctx, min(revokePause, revokeTime/time.Duration(len(revoked))))
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -58,10 +59,7 @@ func (s *Service) callPatiently(ctx context.Context, q request) *reply {
 			return &r
 		}
 
-		select {
-		case <-ctx.Done():
-		case <-time.After(defaultsPause): //nolint:forbidigo // this package is a shell
-		}
+		delay.Sleep(ctx, defaultsPause) //nolint:forbidigo // this package is a shell
 	}
 	return nil
 }

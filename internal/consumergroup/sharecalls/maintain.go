@@ -3,6 +3,7 @@ package sharecalls
 import (
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
@@ -64,9 +65,7 @@ func (s *Service) maintain() {
 	for _, p := range partitions {
 		if started >= burstReports {
 			started = 0
-			select {
-			case <-time.After(pause): //nolint:forbidigo // this package is a shell
-			case <-s.calls.Running().Done():
+			if !delay.Sleep(s.calls.Running(), pause) { //nolint:forbidigo // this package is a shell
 				return
 			}
 		}

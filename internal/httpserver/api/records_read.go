@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/adminclient/offsetspec"
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/read"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
@@ -62,9 +63,7 @@ func (c *call) poll(q *read.Query, attempt func(*scan.Caller) (done bool, err er
 			return err
 		}
 		c.release()
-		select {
-		case <-time.After(min(left, pollPause)):
-		case <-c.ctx.Done():
+		if !delay.Sleep(c.ctx, min(left, pollPause)) {
 			return nil
 		}
 	}

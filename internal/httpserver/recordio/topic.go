@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
 
@@ -93,10 +94,5 @@ func (t *Topic) CheckPartition(partition int32) error {
 
 // Pause waits for RetryPause, and returns false if ctx ends first.
 func Pause(ctx context.Context) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(RetryPause):
-		return true
-	}
+	return delay.Sleep(ctx, RetryPause)
 }

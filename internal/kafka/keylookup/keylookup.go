@@ -24,6 +24,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/panics"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 )
@@ -159,10 +160,8 @@ func (s *search) repeat(ctx context.Context, err error, enough func() bool) erro
 			if s.yield() {
 				return err
 			}
-			select {
-			case <-ctx.Done():
+			if !delay.Sleep(ctx, retryPause) {
 				return err
-			case <-time.After(retryPause):
 			}
 		}
 		latest := s.attempt(ctx)

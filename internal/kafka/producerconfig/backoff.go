@@ -1,6 +1,10 @@
 package producerconfig
 
-import "time"
+import (
+	"time"
+
+	"github.com/oncemq/oncemq/internal/base/delay"
+)
 
 // backoffJitter is the fraction by which a backoff varies either way, so that clients that lost a
 // broker together do not reconnect together. The value is Kafka's.
@@ -10,10 +14,7 @@ const backoffJitter = 0.2
 // limit. random must return numbers in [0, 1).
 func Backoff(first, limit time.Duration, random func() float64) func(int) time.Duration {
 	return func(failures int) time.Duration {
-		wait := first
-		for i := 1; i < failures && wait < limit; i++ {
-			wait *= 2
-		}
-		return time.Duration(float64(min(wait, limit)) * (1 - backoffJitter + 2*backoffJitter*random()))
+		wait := delay.Backoff(failures, first, limit)
+		return time.Duration(float64(wait) * (1 - backoffJitter + 2*backoffJitter*random()))
 	}
 }

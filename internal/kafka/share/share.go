@@ -14,6 +14,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -126,11 +127,7 @@ type Backoff struct {
 
 // After returns the delay after a number of attempts, which is at least 1.
 func (b Backoff) After(attempts DeliveryCount) time.Duration {
-	delay := b.First
-	for ; attempts > 1 && delay > 0 && delay < b.Max; attempts-- {
-		delay = min(2*delay, b.Max)
-	}
-	return delay
+	return delay.Backoff(int(attempts), b.First, max(b.First, b.Max))
 }
 
 // Outcome is what has become of a delivery or a record.

@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -105,10 +106,8 @@ func (c Comparer) learn(ctx context.Context, t Topic) error {
 			return difference.ErrInProgress
 		}
 
-		select {
-		case <-ctx.Done():
+		if !delay.Sleep(ctx, c.Wait/pollsPerWait) {
 			return difference.ErrInProgress
-		case <-time.After(c.Wait / pollsPerWait):
 		}
 	}
 }

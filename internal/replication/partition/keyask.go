@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/wire"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
@@ -187,7 +188,7 @@ func (a *keyAsker) startPause(q *queued) {
 	a.endRound()
 	a.waiting = true
 
-	q.backoff = min(max(2*q.backoff, firstBackoff), probeInterval)
+	q.backoff = delay.NextBackoff(q.backoff, firstBackoff, probeInterval)
 	a.resumeQueueAfter(q.backoff, func() { a.waiting = false })
 }
 

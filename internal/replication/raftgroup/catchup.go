@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -214,7 +215,7 @@ func (c *Core) beginRound(now time.Time, v *peerProgress, least int, read func(l
 	}
 	if v.losses > 0 {
 		limit = 1
-		if v.losses > 1 && now.Sub(v.lostAt) < min(resendDelay<<min(v.losses-2, 10), backoff) {
+		if v.losses > 1 && now.Sub(v.lostAt) < delay.Backoff(int(v.losses)-1, resendDelay, backoff) {
 			return
 		}
 	}

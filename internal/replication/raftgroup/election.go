@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -263,7 +264,7 @@ func (c *Core) deferCampaignAfterVote(candidate uint64) {
 	case candidate == uint64(c.id):
 		e.candidacies++
 		if e.candidacies >= 3 {
-			e.pauseTicks = min(electionTicks<<min(e.candidacies-3, 10), maxCandidatePause)
+			e.pauseTicks = delay.Backoff(int(e.candidacies)-2, electionTicks, maxCandidatePause)
 		}
 	case candidate != 0 && !e.campaignAt.IsZero():
 		e.campaignAt = c.now.Add(c.campaignInterval())
@@ -296,7 +297,7 @@ func (c *Core) maybeCampaign(now time.Time) error {
 // votes in flight. It differs per voter and Raft group, so that campaigns do not keep colliding.
 func (c *Core) campaignInterval() time.Duration {
 	first := time.Duration(len(c.voters))*campaignStagger + c.campaignDelay(0) + time.Duration(c.group()%16)*campaignSpread
-	return min(first<<min(c.election.attempts, 10), maxCampaignInterval)
+	return delay.Backoff(int(c.election.attempts)+1, first, maxCampaignInterval)
 }
 
 // maybeTransfer transfers leadership if this replica is ready and the transferee has nearly caught

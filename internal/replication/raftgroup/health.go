@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/storage/raftlog"
 )
@@ -190,7 +191,7 @@ func (c *Core) transferAway(now time.Time, conditions Conditions) error {
 		return nil
 	}
 	to := candidates[h.transfers%uint(len(candidates))]
-	h.nextTransfer = now.Add(min(minTransferBackoff<<min(h.transfers, 10), maxTransferBackoff))
+	h.nextTransfer = now.Add(delay.Backoff(int(h.transfers)+1, minTransferBackoff, maxTransferBackoff))
 	h.transfers++
 	if conditions == NotReady { // no fault
 		c.logger.Info("transferring leadership from a node that is starting, stopping or drained", "to", nodeOf(to))

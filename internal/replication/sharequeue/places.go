@@ -3,6 +3,7 @@ package sharequeue
 import (
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/sharedlimit"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
@@ -123,7 +124,7 @@ func (p *place) ask(now time.Time, busy bool) {
 	p.asked = true
 	p.busy = busy
 	p.askedAt = now
-	p.pause = min(max(2*p.pause, askPause), askPauseMax)
+	p.pause = delay.NextBackoff(p.pause, askPause, askPauseMax)
 }
 
 // giveWay drops the state of a group that is parked at a position, if another group needs its place.

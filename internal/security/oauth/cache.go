@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/base/delay"
 )
 
 const (
@@ -98,7 +100,7 @@ func (c *keyCache) current() (keySet, chan struct{}) {
 func (c *keyCache) run(ctx context.Context, fresh bool) {
 	defer close(c.done)
 	for failures := 0; ; {
-		if fresh && !sleep(ctx, refreshInterval-fetchPause, c.wanted) {
+		if fresh && !delay.SleepUnless(ctx, refreshInterval-fetchPause, c.wanted) {
 			return
 		}
 		err := c.load(ctx)
@@ -123,7 +125,7 @@ func (c *keyCache) pause(ctx context.Context) bool {
 	close(c.fetched)
 	c.fetched = nil
 	c.mu.Unlock()
-	if !sleep(ctx, fetchPause, nil) {
+	if !delay.Sleep(ctx, fetchPause) {
 		return false
 	}
 	select {
@@ -134,16 +136,6 @@ func (c *keyCache) pause(ctx context.Context) bool {
 	defer c.mu.Unlock()
 	c.fetched = make(chan struct{})
 	return true
-}
-
-// sleep waits for d or for wake, and returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
-	select {
-	case <-time.After(d):
-	case <-wake:
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }
 
 // load fetches the key set. A well-formed set without a usable key is an error, but still replaces

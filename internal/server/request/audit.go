@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -167,10 +168,7 @@ func (d *denials) pace(ctx context.Context, now time.Time) {
 	wait := d.slot.Sub(now)
 	d.mu.Unlock()
 	if wait > 0 {
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
-		}
+		delay.Sleep(ctx, wait)
 	}
 }
 

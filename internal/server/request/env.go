@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/base/panics"
@@ -131,10 +132,8 @@ func (e *Env) ChangeContext(c *Call, timeoutMillis int32) (context.Context, cont
 		case <-ctx.Done():
 			return
 		}
-		select {
-		case <-time.After(e.Config.AutoCreateTimeout):
+		if delay.Sleep(ctx, e.Config.AutoCreateTimeout) {
 			cancel()
-		case <-ctx.Done():
 		}
 	}()
 	return untilStopped(ctx, cancel, c.Env.changeCtx)

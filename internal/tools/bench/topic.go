@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 )
 
@@ -135,9 +136,7 @@ func (s *Session) retry(ctx context.Context, request func(context.Context) error
 		if !kerr.IsRetriable(err) {
 			return err
 		}
-		select {
-		case <-time.After(retryBackoff):
-		case <-ctx.Done():
+		if !delay.Sleep(ctx, retryBackoff) {
 			return err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/humanize"
 	"github.com/oncemq/oncemq/internal/tools/localcluster"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
@@ -140,10 +141,8 @@ func (s *scene) await(try func() error) error {
 		if err == nil {
 			return nil
 		}
-		select {
-		case <-s.ctx.Done():
+		if !delay.Sleep(s.ctx, pollInterval) {
 			return fmt.Errorf("%w: %w", s.ctx.Err(), err)
-		case <-time.After(pollInterval):
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/base/workqueue"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
@@ -66,12 +67,10 @@ func (s *Service) runChecks(p txn.Participant) {
 	for s.takeCheck(p) {
 		pause := backoffMin
 		for s.check(p) != nil {
-			select {
-			case <-s.calls.Running().Done():
+			if !delay.Sleep(s.calls.Running(), pause) {
 				return
-			case <-time.After(pause):
 			}
-			pause = min(2*pause, backoffMax)
+			pause = delay.NextBackoff(pause, backoffMin, backoffMax)
 
 			if s.hub.Leader(partitionID(p)).Node != s.hub.Self() {
 				break // the next leader checks

@@ -3,6 +3,7 @@ package txnrules
 import (
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 )
 
@@ -88,7 +89,7 @@ func (m *Machine) noteFailure(now Time, d *delivery, p txn.Participant) {
 	// All markers that fail before the next retry share it, and raise the backoff only once.
 	d.failed = append(d.failed, p)
 	if d.retryDue == 0 {
-		d.backoff = min(max(2*d.backoff, backoffMin), backoffMax)
+		d.backoff = delay.NextBackoff(d.backoff, backoffMin, backoffMax)
 		d.retryDue = now + d.backoff
 	}
 

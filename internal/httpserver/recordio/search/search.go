@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/oncemq/oncemq/internal/adminclient"
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/render"
 	"github.com/oncemq/oncemq/internal/httpserver/recordio/scan"
@@ -183,10 +184,7 @@ func (se *searcher) advance(ctx context.Context, patience time.Duration, collect
 // turn.
 func (se *searcher) awaitQuota(ctx context.Context, limit time.Duration) {
 	if wait := min(se.throttledUntil.Sub(se.now()), limit); wait > 0 {
-		select {
-		case <-ctx.Done():
-		case <-time.After(wait):
-		}
+		delay.Sleep(ctx, wait)
 	}
 }
 

@@ -5,6 +5,8 @@ package finetimer
 import (
 	"context"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/base/delay"
 )
 
 // Timer uses the runtime's timers, which kqueue does not round to milliseconds.
@@ -15,12 +17,10 @@ func New(ctx context.Context) (*Timer, error) { return &Timer{ctx}, nil }
 
 // SleepUntil returns at the given time, or at once if that has passed.
 func (t *Timer) SleepUntil(at time.Time) error {
-	select {
-	case <-time.After(time.Until(at)):
-		return nil
-	case <-t.ctx.Done():
+	if !delay.Sleep(t.ctx, time.Until(at)) {
 		return t.ctx.Err()
 	}
+	return nil
 }
 
 // Close releases the timer.
