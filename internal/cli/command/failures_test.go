@@ -39,8 +39,8 @@ func edit[R kmsg.Response](change func(R)) fault {
 	return onResponse(func(_ *fakeCluster, _ int32, resp R) time.Duration { change(resp); return 0 })
 }
 
-// delay returns a fault that delays node 2's responses of type R.
-func delay[R kmsg.Response](d time.Duration) fault {
+// delayed returns a fault that delays node 2's responses of type R.
+func delayed[R kmsg.Response](d time.Duration) fault {
 	return onResponse(func(_ *fakeCluster, node int32, _ R) time.Duration { return d * time.Duration(node-1) })
 }
 
@@ -75,7 +75,7 @@ func TestTopicCommandsReportWhatIsMissing(t *testing.T) {
 	trim, producers := words("topic trim t --before 3"), words("producers t")
 	checkFaults(t, map[string]faultCase{
 		"leader down": {describe, nodeDown, "0 1 1,2 1,2 2 10 7 bytes 1 2 1,2 1,2 ? ? ?", "get the offsets of t/1: broker unreachable"},
-		"no size":     {describe, delay[*kmsg.DescribeLogDirsResponse](time.Hour), "7 bytes 1 2 1,2 1,2 2 10 ?", "get the size of t/1: request timed out"},
+		"no size":     {describe, delayed[*kmsg.DescribeLogDirsResponse](time.Hour), "7 bytes 1 2 1,2 1,2 2 10 ?", "get the size of t/1: request timed out"},
 		"no settings": {describe, edit(func(r *kmsg.DescribeConfigsResponse) { r.Resources[0].ErrorCode = denied }), "7 bytes", "read the settings of topic t: POLICY"},
 		"one of two":  {words("topic describe x t"), func(*fakeCluster) {}, "t: 2 partitions", "topic x does not exist"},
 		"list": {words("topic list --json"), edit(func(r *kmsg.MetadataResponse) {
@@ -124,8 +124,8 @@ func TestGroupCommandsReportWhatIsMissing(t *testing.T) {
 	checkFaults(t, map[string]faultCase{
 		"coordinator down": {list, nodeDown, "a Empty - 0 classic -", "list the groups stored in __consumer_offsets/1: broker unreachable"},
 		"no coordinator":   {list, noLeader(adminclient.OffsetsTopic), "a Empty - 0 classic -", "list the groups stored in __consumer_offsets/1: no leader"},
-		"no members":       {list, delay[*kmsg.DescribeGroupsResponse](time.Hour), "a Empty - 0 classic - b Empty - ? classic -", "count the members of group b: request timed out"},
-		"no offsets":       {describe, delay[*kmsg.OffsetFetchResponse](time.Hour), "a: Empty", "describe group b: request timed out"},
+		"no members":       {list, delayed[*kmsg.DescribeGroupsResponse](time.Hour), "a Empty - 0 classic - b Empty - ? classic -", "count the members of group b: request timed out"},
+		"no offsets":       {describe, delayed[*kmsg.OffsetFetchResponse](time.Hour), "a: Empty", "describe group b: request timed out"},
 		"no end offset":    {describe, noLeader("t"), "t 0 4 10 6 - - - t 1 4 ? ?", "get the end offset of t/1: no leader"},
 		"unreadable commit": {describe, edit(func(r *kmsg.OffsetFetchResponse) {
 			if r.Groups[0].Group == "b" {
@@ -158,7 +158,7 @@ func TestFaultsThatLeaveTheResultComplete(t *testing.T) {
 		"--unavailable": {words("topic describe --unavailable"), noLeader("t"), "SIZE 1 none 1,2 ? ? ? ?", ""},
 		"leader lost":   {describe, freezeAnd(-1), "1 none 1,2 ? ? ? ?", ""},
 		"failover":      {describe, freezeAnd(1), "1 1 1,2 1,2 2 10 7 bytes", ""},
-		"slow leader":   {describe, delay[*kmsg.ListOffsetsResponse](8 * time.Second), "1 2 1,2 1,2 2 10 7 bytes", ""},
+		"slow leader":   {describe, delayed[*kmsg.ListOffsetsResponse](8 * time.Second), "1 2 1,2 1,2 2 10 7 bytes", ""},
 		"other leader":  {words("group reset a --topic t:0 --to", afterLastRecord), noLeader("t"), "t 0 4 10", ""},
 		"coordinator moved": {words("group list"), onResponse(func(f *fakeCluster, node int32, r *kmsg.ListGroupsResponse) time.Duration {
 			if node == 2 {
@@ -187,7 +187,7 @@ func TestFrozenLeaderCostsOneWaitForAllPages(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeCluster()
 			f.addTopic("t", slices.Repeat([]int32{1, 2}, 1100)...)
-			delay[kmsg.Response](time.Hour)(f)
+			delayed[kmsg.Response](time.Hour)(f)
 			start := time.Now()
 			out, _, failure := f.run(t, command)
 			if known := strings.Count(out, " 77 ") + strings.Count(out, "7 bytes"); known != 1100 || failure == "" || time.Since(start) > 3*cmdutil.RequestTimeout {
