@@ -53,7 +53,7 @@ packages:
 # Tests have small heaps, and would spend a fifth of their CPU time on garbage collection.
 test race integration sim lint: export GOGC := 400
 
-# What to run before a commit. Needs only Go.
+# What to run before a commit.
 check: lint test
 	go run ./test/chaos/cluster --duration 20s --clients none --faults kill,kill-all,isolate,transfer
 
@@ -71,6 +71,7 @@ lint:
 	@! gofmt -l . | sed 's/$$/: not formatted/' | grep .
 	set -e; for module in $(MODULES); do (cd $$module && \
 		go mod tidy -diff && go vet -tags integration,soak,containers ./... && $(GOLANGCI_LINT) run ./...); done
+	test/lint/scripts/check
 	$(FULL_TEST) -count 1 ./test/lint
 
 # By default the race detector sleeps for a second at the exit of each test binary.
@@ -91,7 +92,7 @@ tools:
 	@test/install-tools
 
 all-tools: tools
-	@test/install-tools helm node postgres prometheus python
+	@test/install-tools helm node postgres prometheus python shellcheck
 
 # Runs the tests that the tag adds or enlarges, except those of `make sim` and `make lint`.
 integration: all-tools

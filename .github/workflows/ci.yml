@@ -37,3 +37,14 @@ jobs:
       - name: Allow user namespaces, which the full-disk tests use to mount a small tmpfs
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run ${{ matrix.targets }}
+
+  # This check reads the Go vulnerability database, so its result can change without a commit.
+  vulnerabilities:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable # a release with the latest fixes of the standard library
+      - run: go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./...

@@ -3,7 +3,9 @@ package lint
 const inBubble = "runs only inside synctest.Test, in virtual time"
 
 var exceptions = []exception{
+	{"invariants", "internal/base/delay", "it has no state"},
 	{"invariants", "internal/base/invariant", "it has no state"},
+	{"invariants", "internal/base/raftid", "it has no state"},
 
 	{"links", "test/lint/rules_test.go", "names the pages of made-up trees"},
 

@@ -11,5 +11,6 @@
 //     of the released alerts.
 //   - packagetable: the table in ARCHITECTURE.md has exactly the packages of cluster.
 //
-// Each exception in allow.go needs a reason, and is reported once it is unused.
+// Each exception in allow.go needs a reason, and is reported once it is unused. The program
+// scripts/check runs the linters of JavaScript, Python and shell, and this package tests it.
 package lint
