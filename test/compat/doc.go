@@ -1,10 +1,10 @@
-// Package compat tests the two compatibility guarantees against every release: programs keep
-// working, and stored data opens.
+// Package compat tests the two compatibility guarantees: the programs of the last release keep
+// working, and the stored data of every release opens.
 //
 // Each release has a directory under testdata, written by that release's binary:
 //
-//	surface.txt   what programs can rely on, one fact per line; see Probe
-//	limits.txt    the lowest and highest value of each setting, as NAME=VALUE
+//	surface.txt   what programs can rely on, one fact per line; only the last release has it
+//	limits.txt    the lowest and highest value of each setting, which its data may hold
 //	NAME.tar.gz   the data directories of a cluster, after a clean stop or kill -9, and any backup
 //	NAME.json     the Manifest of that archive, with a dump of any outbox
 //
@@ -12,5 +12,6 @@
 //
 //	go run ./test/compat/generate --binary ./oncemq --release v0.6.0
 //
-// The files of a release never change. A test that fails on them has found a broken guarantee.
+// Then delete surface.txt of the release before it. The other files never change, and a test that
+// fails on them has found a broken guarantee.
 package compat

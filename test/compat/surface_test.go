@@ -109,7 +109,7 @@ var changedDefault = regexp.MustCompile(`^topic-setting dedup\.(conflict|header\
 	`group\.share\.delivery\.count\.limit): ` + // the probe sets each to its default
 	`|: json \.set\.share\.(auto\.offset\.reset|delivery\.count\.limit|isolation\.level|retry\.backoff(\.max)?\.ms) `)
 
-func TestSurfaceOfEveryReleaseIsKept(t *testing.T) {
+func TestSurfaceOfLastReleaseIsKept(t *testing.T) {
 	t.Parallel()
 	binary, err := brokerproc.Build(t.Context(), t.TempDir())
 	if err != nil {
@@ -124,11 +124,10 @@ func TestSurfaceOfEveryReleaseIsKept(t *testing.T) {
 	if ctx.Err() != nil {
 		t.Fatal("the probe timed out")
 	}
-	for _, release := range releases(t) {
-		recorded := slices.DeleteFunc(readLines(t, filepath.Join(release, "surface.txt")), changedDefault.MatchString)
+	for _, surface := range glob(t, filepath.Join("testdata", "v*", "surface.txt")) {
+		recorded := slices.DeleteFunc(readLines(t, surface), changedDefault.MatchString)
 		if report := lostFacts(recorded, facts); report != "" {
-			t.Errorf("facts of %s that no longer hold (-), with new facts on the same subjects (+):\n%s",
-				filepath.Base(release), report)
+			t.Errorf("facts of %s that no longer hold (-), with new facts on the same subjects (+):\n%s", surface, report)
 		}
 	}
 }

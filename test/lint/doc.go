@@ -7,8 +7,7 @@
 //   - layers: a subsystem imports only the subsystems below it.
 //   - sleep: tests call time.Sleep only in virtual time.
 //   - links: the files, headings and Go files that a Markdown document refers to exist, and so do
-//     the pages that messages, comments and packaging files refer to. released-links.txt adds those
-//     of the released alerts.
+//     the pages that messages, comments and packaging files refer to.
 //   - packagetable: the table in ARCHITECTURE.md has exactly the packages of cluster.
 //
 // Each exception in allow.go needs a reason, and is reported once it is unused. The program

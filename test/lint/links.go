@@ -73,12 +73,8 @@ func (t *tree) hasGoFile(suffix string) bool {
 	return false
 }
 
-// hasAnchor reports whether a document has the anchor, as an HTML ID or as GitHub derives it from a
-// heading.
+// hasAnchor reports whether a document has a heading from which GitHub derives the anchor.
 func hasAnchor(document, anchor string) bool {
-	if strings.Contains(document, `<a id="`+anchor+`">`) {
-		return true
-	}
 	for _, m := range heading.FindAllStringSubmatch(codeBlock.ReplaceAllString(document, ""), -1) {
 		if strings.ReplaceAll(notInAnchor.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-") == anchor {
 			return true

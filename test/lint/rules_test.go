@@ -93,8 +93,8 @@ func TestValidCodeHasNoFindings(t *testing.T) {
 		coreTest: `package dedupe
 			func TestF(t *testing.T) { synctest.Test(t, func(*testing.T) { go f(); time.Sleep(1) }) }`,
 		"internal/server/a.go": "package server\nfunc f(m map[int]int) { for range m { go f(m) } }",
-		"README.md":            "[a](docs/a.md#the---json-flag-kill--9), [old](docs/a.md#old), [docs](docs), [web](https://example.com/a#b)",
-		"docs/a.md":            "## The `--json` flag, kill -9\n<a id=\"old\"></a>\n",
+		"README.md":            "[a](docs/a.md#the---json-flag-kill--9), [docs](docs), [web](https://example.com/a#b)",
+		"docs/a.md":            "## The `--json` flag, kill -9\n",
 	}) {
 		t.Error(f)
 	}
