@@ -38,20 +38,7 @@ func downloadKafka(t *testing.T) string {
 func TestBehaviorOnApacheKafka(t *testing.T) {
 	lib := downloadKafka(t)
 	runSuite(t, func(t *testing.T, settings ...string) string {
-		ctx := javaContext(t)
-		kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: t.TempDir(), Nodes: 1, Brief: true, Set: settings})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			if err := kafka.Close(); err != nil {
-				t.Error(err)
-			}
-		})
-		if _, err := kafka.AwaitReady(ctx); err != nil {
-			t.Fatal(err)
-		}
-		return kafka.Addr(0)
+		return apachekafka.StartForTest(t, lib, settings...)
 	})
 }
 

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
@@ -160,18 +159,9 @@ func followAll(ctx context.Context, cfg config, all []advice, parallel int, root
 		}
 	}
 
-	failures := make([]error, len(selected))
-	slots := make(chan struct{}, parallel)
-	var running sync.WaitGroup
-	for i, a := range selected {
-		slots <- struct{}{}
-		running.Go(func() {
-			defer func() { <-slots }()
-			failures[i] = follow(ctx, a, cfg.binary, filepath.Join(dir, fmt.Sprint("advice-", i)), commands[a.client], out)
-		})
-	}
-	running.Wait()
-	return errors.Join(failures...)
+	return inParallel(selected, parallel, func(i int, a advice) error {
+		return follow(ctx, a, cfg.binary, filepath.Join(dir, fmt.Sprint("advice-", i)), commands[a.client], out)
+	})
 }
 
 // follow runs one advice, and prints the result.

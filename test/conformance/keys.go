@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
@@ -51,22 +50,15 @@ func runKeys(ctx context.Context, cfg config, root, dir string, out io.Writer) e
 		commands[name] = command
 		runs = append(runs, &keyedRun{client: name, command: command}, &keyedRun{client: name, command: command, small: true})
 	}
-	errs := make([]error, len(runs))
-	slots := make(chan struct{}, maxParallel)
-	var running sync.WaitGroup
-	for i, r := range runs {
-		slots <- struct{}{}
-		running.Go(func() {
-			defer func() { <-slots }()
-			if err := r.run(ctx, cfg.binary, filepath.Join(dir, fmt.Sprint("keys-", i))); err != nil {
-				errs[i] = fmt.Errorf("%v: %w", r, err)
-				return
-			}
-			fmt.Fprintf(out, "%v: produced duplicates, passed the last gap, resumed in it and read from each gap in %d codecs: ok\n", r, len(codecs))
-		})
-	}
-	running.Wait()
-	return errors.Join(errors.Join(errs...), runKeyAccess(ctx, cfg.binary, dir, out),
+
+	err := inParallel(runs, maxParallel, func(i int, r *keyedRun) error {
+		if err := r.run(ctx, cfg.binary, filepath.Join(dir, fmt.Sprint("keys-", i))); err != nil {
+			return fmt.Errorf("%v: %w", r, err)
+		}
+		fmt.Fprintf(out, "%v: produced duplicates, passed the last gap, resumed in it and read from each gap in %d codecs: ok\n", r, len(codecs))
+		return nil
+	})
+	return errors.Join(err, runKeyAccess(ctx, cfg.binary, dir, out),
 		runTopicKeys(ctx, cfg.binary, dir, commands, append(paymentSteps, outageStep), out))
 }
 

@@ -71,22 +71,13 @@ func runMirror(ctx context.Context, cfg config, root, dir string, out io.Writer)
 		}
 	}
 
-	errs := make([]error, len(runs))
-	slots := make(chan struct{}, mirrorRunsMax)
-	var running sync.WaitGroup
-	for i, r := range runs {
-		slots <- struct{}{}
-		running.Go(func() {
-			defer func() { <-slots }()
-			if err := r.run(ctx, cfg.binary, filepath.Join(dir, fmt.Sprint("mirror-", i))); err != nil {
-				errs[i] = fmt.Errorf("%v: %w", r, err)
-				return
-			}
-			fmt.Fprintf(out, "%v: read from %d offsets, and reached the log end from %d: ok\n", r, r.reads, r.drains)
-		})
-	}
-	running.Wait()
-	return errors.Join(errs...)
+	return inParallel(runs, mirrorRunsMax, func(i int, r *mirrorRun) error {
+		if err := r.run(ctx, cfg.binary, filepath.Join(dir, fmt.Sprint("mirror-", i))); err != nil {
+			return fmt.Errorf("%v: %w", r, err)
+		}
+		fmt.Fprintf(out, "%v: read from %d offsets, and reached the log end from %d: ok\n", r, r.reads, r.drains)
+		return nil
+	})
 }
 
 // mirrorRun is one client's run, on a broker of its own so that its fetches can be counted.

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
@@ -281,4 +283,19 @@ func runClient(ctx context.Context, cfg config, t *target, name string, command 
 	}
 	r.txnError, r.txnLatency = s.txnError, s.txnLatency
 	return r, nil
+}
+
+// inParallel calls do for every item, with at most limit calls at once, and joins their errors.
+func inParallel[T any](items []T, limit int, do func(i int, item T) error) error {
+	errs := make([]error, len(items))
+	var running errgroup.Group
+	running.SetLimit(limit)
+	for i, item := range items {
+		running.Go(func() error {
+			errs[i] = do(i, item)
+			return nil
+		})
+	}
+	_ = running.Wait() // it would return only the first error
+	return errors.Join(errs...)
 }

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 )
 
@@ -115,24 +114,19 @@ func runShares(ctx context.Context, cfg config, root, dir string, out io.Writer)
 		runs = append(runs, &shareRun{shareClient: c, shareCluster: cluster, program: p, gaps: gaps, out: out})
 	}
 
-	return errors.Join(inParallel(runs, (*shareRun).runSteps), crashLeader(cluster, runs))
+	return errors.Join(withEachClient(runs, (*shareRun).runSteps), crashLeader(cluster, runs))
 }
 
 // shareLogBytes is how much of a program's stderr a failure shows.
 const shareLogBytes = 4 << 10
 
-func inParallel(runs []*shareRun, do func(*shareRun) error) error {
-	errs := make([]error, len(runs))
-	var running sync.WaitGroup
-	for i, r := range runs {
-		running.Go(func() {
-			if err := do(r); err != nil {
-				errs[i] = fmt.Errorf("%s: %w", r.name, err)
-			}
-		})
-	}
-	running.Wait()
-	return errors.Join(errs...)
+func withEachClient(runs []*shareRun, do func(*shareRun) error) error {
+	return inParallel(runs, len(runs), func(_ int, r *shareRun) error {
+		if err := do(r); err != nil {
+			return fmt.Errorf("%s: %w", r.name, err)
+		}
+		return nil
+	})
 }
 
 func (r *shareRun) runSteps() (failures error) {

@@ -231,7 +231,7 @@ func crashLeader(c *shareCluster, runs []*shareRun) error {
 	if err != nil {
 		return err
 	}
-	err = inParallel(runs, func(r *shareRun) (err error) {
+	err = withEachClient(runs, func(r *shareRun) (err error) {
 		group := r.name + "-" + topic
 		if err := r.configureGroup(group); err != nil {
 			return err
@@ -249,7 +249,7 @@ func crashLeader(c *shareCluster, runs []*shareRun) error {
 	if err != nil {
 		return err
 	}
-	err = inParallel(runs, func(r *shareRun) error {
+	err = withEachClient(runs, func(r *shareRun) error {
 		got, err := r.survivor.takeSome()
 		return errors.Join(err, compareDeliveries(got, held))
 	})
@@ -264,7 +264,7 @@ func crashLeader(c *shareCluster, runs []*shareRun) error {
 	if err := c.nodes.Node(leader).Kill(); err != nil {
 		return err
 	}
-	return inParallel(runs, func(r *shareRun) error {
+	return withEachClient(runs, func(r *shareRun) error {
 		return r.report("leader-crash", func() error { return r.resumeAfterCrash(held[0]) })
 	})
 }

@@ -3,7 +3,6 @@
 package javaclient
 
 import (
-	"context"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -80,17 +79,7 @@ func TestProduceEdgeCasesMatchKafka(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
-	defer cancel()
-	kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: t.TempDir(), Nodes: 1, Brief: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer kafka.Close()
-	if _, err := kafka.AwaitReady(ctx); err != nil {
-		t.Fatal(err)
-	}
-	c, err := rawclient.Dial(kafka.Addr(0), rawclient.Options{Timeout: waitTimeout})
+	c, err := rawclient.Dial(apachekafka.StartForTest(t, lib), rawclient.Options{Timeout: waitTimeout})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,34 +3,19 @@
 package command
 
 import (
-	"context"
 	"testing"
-	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 )
 
 // Kafka hides the value of allow.everyone.if.no.acl.found, and has other group configs than OnceMQ.
 func TestRightsAndGroupConfigsMoveFromAnOpenApacheKafka(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
-	defer cancel()
-	lib, err := apachekafka.Download(ctx, t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: t.TempDir(), Nodes: 1, Brief: true, Set: []string{
+	kafka := apachekafka.StartForTest(t, "",
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found=true",
 		"offsets.topic.num.partitions=1", "group.share.max.record.lock.duration.ms=120000",
-	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer kafka.Close()
-	if _, err := kafka.AwaitReady(ctx); err != nil {
-		t.Fatal(err)
-	}
+	)
 
-	moveFromOpenKafka(mirrorTest{t}, kafka.Addr(0))
+	moveFromOpenKafka(mirrorTest{t}, kafka)
 }
 
 func moveFromOpenKafka(t mirrorTest, kafka string) {

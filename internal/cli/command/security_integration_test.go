@@ -18,25 +18,14 @@ import (
 func TestUserAndACLCommandsWorkWithApacheKafka(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
-	lib, err := apachekafka.Download(ctx, t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: t.TempDir(), Nodes: 1, Brief: true, Set: []string{
+	kafka := apachekafka.StartForTest(t, "",
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS",
 		"transaction.state.log.num.partitions=1", "transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1",
-	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer kafka.Close()
-	if _, err := kafka.AwaitReady(ctx); err != nil {
-		t.Fatal(err)
-	}
+	)
 	var out strings.Builder
 	run := func(line string) error {
 		env := cmdutil.Env{In: strings.NewReader("p"), Out: &out, Err: &out, Now: time.Now}
-		return runIn(ctx, env, line, "-b", strings.Join(kafka.Addrs(), ","))
+		return runIn(ctx, env, line, "-b", kafka)
 	}
 	const acls = " app --consume --group g"
 	// Kafka's brokers apply a change after the controller has acknowledged it.
@@ -63,6 +52,7 @@ func TestUserAndACLCommandsWorkWithApacheKafka(t *testing.T) {
 	if err := run("topic create t -p 1 --replication-factor 1"); err != nil {
 		t.Fatal(err)
 	}
+	var err error
 	for !strings.Contains(out.String(), `"end_offset":0`) && ctx.Err() == nil {
 		out.Reset()
 		err = run("topic describe t --json")
@@ -70,7 +60,7 @@ func TestUserAndACLCommandsWorkWithApacheKafka(t *testing.T) {
 	if text := out.String(); !strings.Contains(text, `"end_offset":0`) || strings.Contains(text, "dedup") {
 		t.Errorf("described topic = %q, %v; want its offsets and no idempotency keys", text, err)
 	}
-	checkMirrorCommandsWithKafka(mirrorTest{t}, kafka.Addr(0))
+	checkMirrorCommandsWithKafka(mirrorTest{t}, kafka)
 }
 
 // checkMirrorCommandsWithKafka runs the commands that depend on how Kafka lists its settings, users,

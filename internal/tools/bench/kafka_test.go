@@ -13,24 +13,9 @@ import (
 func TestEveryModeWorksWithApacheKafka(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
-	lib, err := apachekafka.Download(ctx, t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: t.TempDir(), Nodes: 1, Brief: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := kafka.Close(); err != nil {
-			t.Error(err)
-		}
-	}()
-	if _, err := kafka.AwaitReady(ctx); err != nil {
-		t.Fatal(err)
-	}
+	kafka := apachekafka.StartForTest(t, "")
 	for mode, load := range map[Mode]Load{Produce: {Records: 10_000}, EndToEnd: {Rate: 1000, Records: 500}, Consume: {Duration: 5 * time.Second}} {
-		cfg := testConfig(kafka.Addrs()...)
+		cfg := testConfig(kafka)
 		cfg.Mode, cfg.Load, cfg.Partitions, cfg.Producers, cfg.Consumers, cfg.FillBytes = mode, load, 6, 2, 2, 1<<20
 		r, err := measureOnce(ctx, cfg)
 		if err != nil {

@@ -3,7 +3,6 @@
 package verify
 
 import (
-	"context"
 	"strings"
 	"testing"
 	"time"
@@ -14,29 +13,11 @@ import (
 
 // startKafka runs a single node of Apache Kafka until the test ends, and returns its address.
 func startKafka(t *testing.T) []string {
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
-	defer cancel()
-	lib, err := apachekafka.Download(ctx, t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	kafka, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: t.TempDir(), Nodes: 1, Brief: true, Set: []string{
+	return []string{apachekafka.StartForTest(t, "",
 		"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1",
 		"transaction.state.log.num.partitions=3", "offsets.topic.num.partitions=3",
 		"share.coordinator.state.topic.num.partitions=3", "group.share.min.record.lock.duration.ms=1000",
-	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := kafka.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	if _, err := kafka.AwaitReady(ctx); err != nil {
-		t.Fatal(err)
-	}
-	return kafka.Addrs()
+	)}
 }
 
 func TestApacheKafkaPasses(t *testing.T) {

@@ -19,13 +19,11 @@ package main
 import (
 	"context"
 	_ "embed"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
-	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 	"github.com/oncemq/oncemq/test/internal/runner"
@@ -40,8 +38,6 @@ const recordHeader = `# What Apache Kafka 4.4 responds with SASL and its Standar
 # Callers have their rights on the cluster and on the names that start with "own-". Brackets hold
 # the entries of a response, #NAME is a topic ID, and +FIELD is a field that holds data.
 `
-
-const runTimeout = 5 * time.Minute
 
 // settings are those of both brokers.
 var settings = []string{"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1", "connections.max.reauth.ms=3600000",
@@ -77,7 +73,11 @@ func main() {
 }
 
 func run(ctx context.Context, write bool, out io.Writer) error {
-	got, err := probeKafka(ctx)
+	var got table
+	err := apachekafka.With(ctx, append(kafkaSettings, settings...), func(ctx context.Context, addr string) (err error) {
+		got, _, err = probe(ctx, addr)
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -96,28 +96,4 @@ func run(ctx context.Context, write bool, out io.Writer) error {
 	}
 	fmt.Fprintf(out, "Apache Kafka's %d outcomes match kafka.txt\n", len(got))
 	return nil
-}
-
-func probeKafka(ctx context.Context) (_ table, err error) {
-	ctx, cancel := context.WithTimeout(ctx, runTimeout)
-	defer cancel()
-	dir, err := os.MkdirTemp("", "oncemq-access-")
-	if err != nil {
-		return nil, fmt.Errorf("create working directory: %w", err)
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	lib, err := apachekafka.Download(ctx, dir)
-	if err != nil {
-		return nil, err
-	}
-	cluster, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: dir, Nodes: 1, Set: append(kafkaSettings, settings...)})
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, cluster.Close()) }()
-	if _, err := cluster.AwaitReady(ctx); err != nil {
-		return nil, err
-	}
-	got, _, err := probe(ctx, cluster.Addr(0))
-	return got, err
 }

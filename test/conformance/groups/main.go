@@ -122,16 +122,9 @@ func start(ctx context.Context, kafka bool, binary, dir string) (addr string, st
 	ctx, cancel := context.WithTimeout(ctx, 5*readyTimeout)
 	defer cancel()
 	if kafka {
-		lib, err := apachekafka.Download(ctx, dir)
+		cluster, err := apachekafka.StartReady(ctx, apachekafka.Config{Dir: dir, Nodes: 1, Set: append(kafkaSettings, settings...)})
 		if err != nil {
 			return "", nil, err
-		}
-		cluster, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: dir, Nodes: 1, Set: append(kafkaSettings, settings...)})
-		if err != nil {
-			return "", nil, err
-		}
-		if _, err := cluster.AwaitReady(ctx); err != nil {
-			return "", nil, errors.Join(err, cluster.Close())
 		}
 		return cluster.Addr(0), cluster.Close, nil
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -125,12 +126,8 @@ func (p *player) prepare(ctx context.Context) error {
 }
 
 func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	delay.Sleep(ctx, d)
+	return context.Cause(ctx)
 }
 
 // begin sends a request on a new connection. receive waits for the response, and closes it.

@@ -11,19 +11,8 @@
 package main
 
 import (
-	"context"
 	_ "embed"
-	"errors"
-	"flag"
-	"fmt"
-	"io"
-	"os"
-	"path/filepath"
-	"slices"
-	"time"
 
-	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
-	"github.com/oncemq/oncemq/test/internal/runner"
 	"github.com/oncemq/oncemq/test/internal/stepscript"
 )
 
@@ -46,60 +35,6 @@ var kafkaSettings = []string{
 	"share.coordinator.state.topic.num.partitions=1", "transaction.state.log.min.isr=1",
 }
 
-const runTimeout = 10 * time.Minute
+var suite = stepscript.Suite{Name: "shares", Scenarios: scenarios, Settings: settings, KafkaSettings: kafkaSettings, Play: play}
 
-func main() {
-	runner.Main("shares", func(args []string) (write bool, err error) {
-		flags := flag.NewFlagSet("shares", flag.ExitOnError)
-		flags.BoolVar(&write, "write", false, "write the outcomes to test/conformance/shares/scenarios.txt instead of comparing them")
-		err = runner.Parse(flags, args)
-		return write, err
-	}, run)
-}
-
-func run(ctx context.Context, write bool, out io.Writer) error {
-	s := stepscript.Parse(scenarios)
-	if write {
-		outcomes, err := playOnKafka(ctx, s, func(stepscript.Step) string { return unknown })
-		if err != nil {
-			return err
-		}
-		return os.WriteFile(filepath.Join("test", "conformance", "shares", "scenarios.txt"), []byte(s.Record(outcomes)), 0o644)
-	}
-
-	outcomes, err := playOnKafka(ctx, s, stepscript.Step.Kafka)
-	if err != nil {
-		return err
-	}
-	if err := s.Compare(outcomes, stepscript.Step.Kafka); err != nil {
-		return err
-	}
-	fmt.Fprintf(out, "Apache Kafka's %d outcomes match scenarios.txt\n", len(outcomes))
-	return nil
-}
-
-func playOnKafka(ctx context.Context, s stepscript.Script, want func(stepscript.Step) string) (_ []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, runTimeout)
-	defer cancel()
-
-	dir, err := os.MkdirTemp("", "oncemq-shares-")
-	if err != nil {
-		return nil, fmt.Errorf("create working directory: %w", err)
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-
-	lib, err := apachekafka.Download(ctx, dir)
-	if err != nil {
-		return nil, err
-	}
-	cluster, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: dir, Nodes: 1, Set: slices.Concat(kafkaSettings, settings), Brief: true})
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, cluster.Close()) }()
-
-	if _, err := cluster.AwaitReady(ctx); err != nil {
-		return nil, err
-	}
-	return play(ctx, cluster.Addr(0), s, want)
-}
+func main() { suite.Main() }

@@ -12,18 +12,8 @@
 package main
 
 import (
-	"context"
 	_ "embed"
-	"errors"
-	"flag"
-	"fmt"
-	"io"
-	"os"
-	"path/filepath"
-	"time"
 
-	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
-	"github.com/oncemq/oncemq/test/internal/runner"
 	"github.com/oncemq/oncemq/test/internal/stepscript"
 )
 
@@ -38,52 +28,6 @@ var settings = []string{
 
 var kafkaSettings = []string{"transaction.state.log.min.isr=1", "transaction.abort.timed.out.transaction.cleanup.interval.ms=100"}
 
-const runTimeout = 5 * time.Minute
+var suite = stepscript.Suite{Name: "transactions", Scenarios: scenarios, Settings: settings, KafkaSettings: kafkaSettings, Play: play}
 
-func main() {
-	runner.Main("transactions", func(args []string) (write bool, err error) {
-		flags := flag.NewFlagSet("transactions", flag.ExitOnError)
-		flags.BoolVar(&write, "write", false, "write the outcomes to test/conformance/transactions/scenarios.txt instead of comparing them")
-		err = runner.Parse(flags, args)
-		return write, err
-	}, run)
-}
-
-func run(ctx context.Context, write bool, out io.Writer) error {
-	s := stepscript.Parse(scenarios)
-	outcomes, err := playOnKafka(ctx, s)
-	if err != nil {
-		return err
-	}
-	if write {
-		return os.WriteFile(filepath.Join("test", "conformance", "transactions", "scenarios.txt"), []byte(s.Record(outcomes)), 0o644)
-	}
-	if err := s.Compare(outcomes, stepscript.Step.Kafka); err != nil {
-		return err
-	}
-	fmt.Fprintf(out, "Apache Kafka's %d outcomes match scenarios.txt\n", len(outcomes))
-	return nil
-}
-
-func playOnKafka(ctx context.Context, s stepscript.Script) (_ []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, runTimeout)
-	defer cancel()
-	dir, err := os.MkdirTemp("", "oncemq-transactions-")
-	if err != nil {
-		return nil, fmt.Errorf("create working directory: %w", err)
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	lib, err := apachekafka.Download(ctx, dir)
-	if err != nil {
-		return nil, err
-	}
-	cluster, err := apachekafka.Start(ctx, apachekafka.Config{Lib: lib, Dir: dir, Nodes: 1, Set: append(kafkaSettings, settings...)})
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, cluster.Close()) }()
-	if _, err := cluster.AwaitReady(ctx); err != nil {
-		return nil, err
-	}
-	return play(ctx, cluster.Addr(0), s)
-}
+func main() { suite.Main() }

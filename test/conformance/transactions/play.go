@@ -48,7 +48,7 @@ type player struct {
 }
 
 // play returns the outcome of each step.
-func play(ctx context.Context, addr string, s stepscript.Script) (outcomes []string, err error) {
+func play(ctx context.Context, addr string, s stepscript.Script, _ func(stepscript.Step) string) (outcomes []string, err error) {
 	p := new(player)
 	defer func() { p.close() }()
 	for _, st := range s.Steps {

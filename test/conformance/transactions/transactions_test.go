@@ -3,33 +3,12 @@
 package main
 
 import (
-	"strings"
 	"testing"
 
-	"github.com/oncemq/oncemq/oncemqtest"
 	"github.com/oncemq/oncemq/test/internal/stepscript"
 )
 
-func startOnceMQ(t *testing.T) (addr string) {
-	options := []oncemqtest.Option{oncemqtest.Setting("transactions.enable", "true")}
-	for _, setting := range settings {
-		name, value, _ := strings.Cut(setting, "=")
-		options = append(options, oncemqtest.Setting(name, value))
-	}
-	return oncemqtest.Start(t, options...).Addrs()[0]
-}
-
-func TestEdgeCasesAreAsInKafka(t *testing.T) {
-	s := stepscript.Parse(scenarios)
-	outcomes, err := play(t.Context(), startOnceMQ(t), s)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := s.Compare(outcomes, stepscript.Step.OnceMQ); err != nil {
-		t.Error(err)
-	}
-	t.Logf("%d steps", len(outcomes))
-}
+func TestEdgeCasesAreAsInKafka(t *testing.T) { suite.Test(t) }
 
 func TestCompareAcceptsOnlyListedDifferences(t *testing.T) {
 	for line, wantErr := range map[string]bool{
