@@ -16,6 +16,7 @@ linters:
     - forbidigo
     - funlen
     - godox
+    - govet
     - ineffassign
     - nolintlint
     - revive

@@ -13,7 +13,7 @@ CONCURRENT := ./producer $(addprefix ./internal/,base/loglimit base/memlimit bas
 	replication/partition replication/raftgroup security/audit security/oauth server/... \
 	storage/raftlog tools/localcluster transaction/txncalls transaction/txncoord)
 
-# `make lint` runs all of go vet, so the tests need not repeat a part of it for each set of flags.
+# golangci-lint runs all analyzers of go vet, so the tests need not repeat a part of it for each set of flags.
 GO_TEST = go test -vet=off
 FULL_TEST = $(GO_TEST) -tags integration
 SOAK_TEST = $(GO_TEST) -tags integration,soak -count 1
@@ -70,7 +70,7 @@ lint: export GOLANGCI_LINT_CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/oncem
 lint:
 	@! gofmt -l . | sed 's/$$/: not formatted/' | grep .
 	set -e; for module in $(MODULES); do (cd $$module && \
-		go mod tidy -diff && go vet -tags integration,soak,containers ./... && $(GOLANGCI_LINT) run ./...); done
+		go mod tidy -diff && $(GOLANGCI_LINT) run ./...); done
 	test/lint/scripts/check
 	$(FULL_TEST) -count 1 ./test/lint
 
