@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kbin"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/consumergroup/classic"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
@@ -148,7 +149,7 @@ func appendAssignment(b []byte, a assignment) []byte {
 
 // decodeKey returns the group and the key of a record of one of the kinds.
 func decodeKey(b []byte) (group string, k key, err error) {
-	r := kbin.Reader{Src: b}
+	r := fields.NewReader(b)
 	k.kind, group = kind(r.Int16()), r.String()
 	switch k.kind {
 	case headerKind:
@@ -157,7 +158,7 @@ func decodeKey(b []byte) (group string, k key, err error) {
 	default:
 		k.slot = slot(r.Int64())
 	}
-	if !r.Ok() || len(r.Src) > 0 || int64(k.slot) < 0 {
+	if !r.Done() || int64(k.slot) < 0 {
 		return "", key{}, fmt.Errorf("malformed key of record type %d", k.kind)
 	}
 	return group, k, nil
@@ -166,84 +167,78 @@ func decodeKey(b []byte) (group string, k key, err error) {
 // decodeValue returns a header, profile, progress, assignment or the []string of a regex. It
 // retains nothing of b.
 func decodeValue(k kind, b []byte) (any, error) {
-	r := &reader{Reader: kbin.Reader{Src: b}}
+	r := fields.NewReader(b)
 	if version := r.Int16(); version != valueVersion {
 		return nil, fmt.Errorf("unsupported record value version %d", version)
 	}
 	var value any
 	switch k {
 	case headerKind:
-		value = r.header()
+		value = readHeader(r)
 	case profileKind:
-		value = r.profile()
+		value = readProfile(r)
 	case progressKind:
-		value = r.progress()
+		value = readProgress(r)
 	case targetKind:
-		value = r.assignment()
+		value = readAssignment(r)
 	case regexKind:
-		value = newTopicList(r.names()).names
+		value = newTopicList(readNames(r)).names
 	}
-	if !r.Ok() || len(r.Src) > 0 || r.invalid {
+	if !r.Done() {
 		return nil, errors.New("malformed value")
 	}
 	return value, nil
 }
 
-// reader decodes values. invalid is set by anything that no coordinator would write.
-type reader struct {
-	kbin.Reader
-	invalid bool
-}
+// The functions below reject anything that no coordinator would write.
 
-func (r *reader) require(ok bool) { r.invalid = r.invalid || !ok }
-
-func (r *reader) header() header {
+func readHeader(r *fields.Reader) header {
 	h := header{epoch: Epoch(r.Int32()), assignmentEpoch: Epoch(r.Int32()), topicsHash: uint64(r.Int64())}
 	h.since = store.Stamped(store.Timestamp(r.Int64()))
-	r.require(h.epoch > 0 && h.assignmentEpoch > 0)
+	r.Require(h.epoch > 0 && h.assignmentEpoch > 0)
 	return h
 }
 
-func (r *reader) profile() (p profile) {
+func readProfile(r *fields.Reader) (p profile) {
 	for _, s := range []*string{&p.id, &p.instance, &p.rack, &p.clientID, &p.clientHost, &p.assignor, &p.regex} {
 		*s = r.CompactString()
-		r.require(len(*s) < 2*store.NameMax)
+		r.Require(len(*s) < 2*store.NameMax)
 	}
 	p.rebalanceTimeout, p.sessionTimeout = store.Millis(r.Int32()), store.Millis(r.Int32())
-	p.topics = newTopicList(r.names())
+	p.topics = newTopicList(readNames(r))
 	seen := map[string]bool{}
 	for n := r.CompactArrayLen(); n > 0 && r.Ok(); n-- {
 		protocol := classic.Protocol{Name: r.CompactString(), Metadata: bytes.Clone(r.CompactBytes())}
-		r.require(!seen[protocol.Name] && len(protocol.Name) <= store.NameMax && p.sessionTimeout > 0)
+		r.Require(!seen[protocol.Name] && len(protocol.Name) <= store.NameMax && p.sessionTimeout > 0)
 		p.protocols, seen[protocol.Name] = append(p.protocols, protocol), true
 	}
-	r.require(p.id != "")
+	r.Require(p.id != "")
 	return p
 }
 
-func (r *reader) progress() progress {
-	p := progress{epoch: Epoch(r.Int32()), previous: Epoch(r.Int32()), unreleased: r.Bool(), assigned: r.assignment(), revoking: r.assignment()}
-	r.require(!slices.ContainsFunc(p.revoking, func(one partition) bool {
+func readProgress(r *fields.Reader) progress {
+	p := progress{epoch: Epoch(r.Int32()), previous: Epoch(r.Int32()), unreleased: r.Bool(), assigned: readAssignment(r), revoking: readAssignment(r)}
+	r.Require(!slices.ContainsFunc(p.revoking, func(one partition) bool {
 		_, twice := p.assigned.find(one.byName())
 		return twice
 	}))
 	return p
 }
 
-func (r *reader) names() (names []string) {
+func readNames(r *fields.Reader) (names []string) {
 	for n := r.CompactArrayLen(); n > 0 && r.Ok(); n-- {
 		names = append(names, r.CompactString())
 	}
 	return names
 }
 
-func (r *reader) assignment() (a assignment) {
+func readAssignment(r *fields.Reader) (a assignment) {
 	for topics := r.CompactArrayLen(); topics > 0 && r.Ok(); topics-- {
 		topic := unique.Make(store.Topic{ID: r.Uuid(), Name: r.CompactString()})
-		r.require(len(topic.Value().Name) <= store.NameMax)
+		r.Require(len(topic.Value().Name) <= store.NameMax)
 		for n := r.CompactArrayLen(); n > 0 && r.Ok(); n-- {
 			p := partition{topic, int32(r.Uvarint()), Epoch(r.Uvarint())}
-			r.require(len(a) == 0 || comparePartitions(a[len(a)-1], p) < 0)
+			r.Require(len(a) == 0 || comparePartitions(a[len(a)-1], p) < 0)
 			a = append(a, p)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kbin"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/consumergroup/store"
 )
@@ -92,12 +93,12 @@ type loadedGroup struct {
 // Replay applies a log record for which IsRecord holds. It returns an error and changes nothing if
 // the record is corrupt; replay can continue with the next record.
 func (g *Groups) Replay(r store.Record) error {
-	key := kbin.Reader{Src: r.Key}
+	key := fields.NewReader(r.Key)
 	kind, name, id := key.Int16(), key.String(), ""
 	if kind != headerKind {
 		id = key.String()
 	}
-	if !key.Ok() || len(key.Src) > 0 {
+	if !key.Done() {
 		return fmt.Errorf("malformed key of record type %d", kind)
 	}
 
@@ -130,7 +131,7 @@ func (l *loadedGroup) apply(kind int16, id string, value []byte) error {
 		return nil
 	}
 
-	r := kbin.Reader{Src: value}
+	r := fields.NewReader(value)
 	defaults := settings.EarlierShareDefaults
 	if version := r.Int16(); kind == headerKind && version == currentHeaderVersion {
 		defaults = settings.CurrentShareDefaults
@@ -138,15 +139,15 @@ func (l *loadedGroup) apply(kind int16, id string, value []byte) error {
 		return fmt.Errorf("unsupported record value version %d", version)
 	}
 	if kind == originKind {
-		return l.readOrigin(id, &r)
+		return l.readOrigin(id, r)
 	}
 
 	// The other values start with an epoch.
 	p := profile{id: id, epoch: Epoch(r.Int32())}
 	if kind == memberKind {
-		p.read(&r)
+		p.read(r)
 	}
-	if !r.Ok() || len(r.Src) > 0 || p.epoch <= 0 {
+	if !r.Done() || p.epoch <= 0 {
 		return errMalformed
 	}
 
@@ -161,9 +162,9 @@ func (l *loadedGroup) apply(kind int16, id string, value []byte) error {
 
 var errMalformed = errors.New("malformed value")
 
-func (l *loadedGroup) readOrigin(topic string, r *kbin.Reader) error {
+func (l *loadedGroup) readOrigin(topic string, r *fields.Reader) error {
 	o := origin{topic: r.Uuid(), partitions: r.Int32(), written: store.Stamped(store.Timestamp(r.Int64()))}
-	if !r.Ok() || len(r.Src) > 0 || o.partitions < 0 {
+	if !r.Done() || o.partitions < 0 {
 		return errMalformed
 	}
 
@@ -172,7 +173,7 @@ func (l *loadedGroup) readOrigin(topic string, r *kbin.Reader) error {
 }
 
 // read decodes what follows the epoch in a member's record.
-func (p *profile) read(r *kbin.Reader) {
+func (p *profile) read(r *fields.Reader) {
 	p.previous = Epoch(r.Int32())
 	p.assigned = uint64(r.Int64())
 

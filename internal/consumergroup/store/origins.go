@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kbin"
+
+	"github.com/oncemq/oncemq/internal/base/fields"
 )
 
 // A consumer applies auto.offset.reset in a partition without a committed offset, and most clients
@@ -349,20 +351,20 @@ func (o origin) record(group, topic string) Record {
 
 // decodeOrigin decodes the record of an origin. For a tombstone, o is zero.
 func decodeOrigin(r Record) (group, topic string, o origin, err error) {
-	key := kbin.Reader{Src: r.Key[2:]}
+	key := fields.NewReader(r.Key[2:])
 	group = key.String()
 	topic = key.String()
-	if !key.Ok() || len(key.Src) > 0 {
+	if !key.Done() {
 		return "", "", o, errors.New("decode origin key: wrong length")
 	}
 	if r.Value == nil {
 		return group, topic, o, nil
 	}
 
-	value := kbin.Reader{Src: r.Value}
+	value := fields.NewReader(r.Value)
 	version := value.Int16()
 	o = origin{topic: value.Uuid(), partitions: value.Int32(), written: Timestamp(value.Int64())}
-	if version != originValueVersion || !value.Ok() || len(value.Src) > 0 || o.partitions < 0 {
+	if version != originValueVersion || !value.Done() || o.partitions < 0 {
 		return "", "", origin{}, fmt.Errorf("decode origin of group %.100q: invalid value or unsupported version %d", group, version)
 	}
 	return group, topic, o, nil

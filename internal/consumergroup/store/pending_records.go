@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kbin"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 )
@@ -50,19 +51,19 @@ func (p *pendingOffset) recordBytes() int {
 // decodePending decodes the record of a pending offset. The result has a group and an owner of its
 // own. For a tombstone it has only the fields of the key.
 func decodePending(r Record) (*pendingOffset, error) {
-	key := kbin.Reader{Src: r.Key[2:]}
+	key := fields.NewReader(r.Key[2:])
 	p := &pendingOffset{owner: &transaction{}}
 	p.group = &group{name: key.String()}
 	p.Partition = Partition{Topic: key.String(), Index: key.Int32()}
 	p.owner.Number = txn.Number(key.Int64())
-	if !key.Ok() || len(key.Src) > 0 {
+	if !key.Done() {
 		return nil, errors.New("decode pending offset key: wrong length")
 	}
 	if r.Value == nil {
 		return p, nil
 	}
 
-	value := kbin.Reader{Src: r.Value}
+	value := fields.NewReader(r.Value)
 	version := value.Int16()
 	p.owner.Pair = txn.Pair{ID: batch.ProducerID(value.Int64()), Epoch: batch.Epoch(value.Int16())}
 	p.owner.Coordinator = value.Int32()
@@ -73,7 +74,7 @@ func decodePending(r Record) (*pendingOffset, error) {
 		LeaderEpoch: value.Int32(),
 		Metadata:    value.CompactString(),
 	}
-	if version != pendingValueVersion || !value.Ok() || len(value.Src) > 0 {
+	if version != pendingValueVersion || !value.Done() {
 		return nil, fmt.Errorf("decode pending offset of group %.100q: wrong length or unsupported version %d",
 			p.group.name, version)
 	}

@@ -3,9 +3,11 @@ package dedupe
 import (
 	"cmp"
 	"encoding/binary"
+	"fmt"
 	"math"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
@@ -201,23 +203,24 @@ func AppendDigests(dst []byte, list []BatchDigest) []byte {
 // ParseDigests decodes all of src as written by AppendDigests. It rejects an out-of-range length,
 // negative fields and a zero digest. It does not retain src.
 func ParseDigests(src []byte) ([]BatchDigest, error) {
-	r := reader{what: "digests", src: src}
+	r := fields.NewReader(src)
 	n := len(src) / batchDigestBytes
 	if n < 1 || n > MaxDigestsPerEntry || len(src)%batchDigestBytes != 0 {
-		return nil, r.fail("invalid length %d", len(src))
+		return nil, fmt.Errorf("parse digests: invalid length %d", len(src))
 	}
 
 	list := make([]BatchDigest, n)
 	for i := range list {
 		s := batch.Identity{
-			ID:    batch.ProducerID(r.u64()),
-			Epoch: batch.Epoch(r.u16()),
-			First: batch.Sequence(r.u32()),
-			Last:  batch.Sequence(r.u32()),
+			ID:    batch.ProducerID(r.Uint64()),
+			Epoch: batch.Epoch(r.Uint16()),
+			First: batch.Sequence(r.Uint32()),
+			Last:  batch.Sequence(r.Uint32()),
 		}
-		b := BatchDigest{Identity: s, Last: batch.Offset(r.u64()), Digest: r.digest()}
+		b := BatchDigest{Identity: s, Last: batch.Offset(r.Uint64())}
+		r.Fill(b.Digest[:])
 		if s.ID < 0 || s.Epoch < 0 || s.First < 0 || s.Last < 0 || b.Last < -1 || b.Digest == (Digest{}) {
-			return nil, r.fail("invalid batch %+v", b)
+			return nil, fmt.Errorf("parse digests: invalid batch %+v", b)
 		}
 		list[i] = b
 	}

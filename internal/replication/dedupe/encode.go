@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
 // ErrUnknownRules means that a table or entry has a rules version that this build does not support.
 var ErrUnknownRules = errors.New("unsupported rules version")
+
+var errTruncatedTable = errors.New("parse producer state: truncated")
 
 // Encoded sizes in bytes.
 const (
@@ -17,10 +20,6 @@ const (
 	watermarkBytes = 4 + 4
 	producerBytes  = 8 + 2 + 4 + 8 + 1 // excluding its batches
 	batchBytes     = 4 + 4 + 8
-	// Rules2 adds these.
-	leaderStartBytes = 8
-	runBytes         = 4 + 4 + 1 // with the flags
-	extraBytes       = 8
 )
 
 // A producer's flags, besides those of its dropped batches.
@@ -111,89 +110,76 @@ func (p *producer) appendTo(dst []byte, id batch.ProducerID, rules uint16, x ext
 // retain src, and allocates in proportion to len(src) whatever the encoded counts say. The error
 // wraps ErrUnknownRules if the rules version is unsupported.
 func Parse(src []byte) (*Table, error) {
-	r := reader{what: "producer state", src: src}
-	if !r.has(tableBytes) {
-		return nil, r.fail("truncated header")
+	if len(src) < tableBytes {
+		return nil, errTruncatedTable
 	}
-	rules := r.u16()
+	r := fields.NewReader(src)
+	rules := r.Uint16()
 	if !SupportsRules(rules) {
 		return nil, fmt.Errorf("parse producer state with rules version %d: %w", rules, ErrUnknownRules)
 	}
 
 	t := New(rules, 0)
-	t.clock = int64(r.u64())
-	if t.clock < -1 {
-		return nil, r.fail("invalid clock %d", t.clock)
-	}
-	if rules >= Rules2 {
-		if !r.has(leaderStartBytes + 4 + 4) {
-			return nil, r.fail("truncated header")
-		}
-		t.leaderStart = batch.Offset(r.u64())
-		if t.leaderStart < 0 {
-			return nil, r.fail("invalid leader start %d", t.leaderStart)
-		}
+	err := t.parseHeader(r)
+	if err == nil {
+		err = t.parseProducers(r)
 	}
 
-	t.watermarks.floor = r.u32()
-	if err := t.parseWatermarks(&r); err != nil {
-		return nil, err
-	}
-	if err := t.parseProducers(&r); err != nil {
-		return nil, err
-	}
-
-	if r.at != len(src) {
-		return nil, r.fail("%d trailing bytes", len(src)-r.at)
+	switch {
+	case !r.Ok(): // err is then about the zeros that stand for the missing fields
+		return nil, errTruncatedTable
+	case err != nil:
+		return nil, fmt.Errorf("parse producer state: %w", err)
+	case !r.Done():
+		return nil, fmt.Errorf("parse producer state: %d trailing bytes", len(r.Src))
 	}
 	return t, nil
 }
 
-func (t *Table) parseWatermarks(r *reader) error {
-	n := r.u32()
-	if n > maxWatermarks || !r.has(int(n)*watermarkBytes+4) {
-		return r.fail("invalid watermark count %d: limit is %d, %d bytes remain", n, maxWatermarks, len(r.src)-r.at)
+// parseHeader decodes what lies between the rules version and the producer count.
+func (t *Table) parseHeader(r *fields.Reader) error {
+	t.clock = r.Int64()
+	if t.rules >= Rules2 {
+		t.leaderStart = batch.Offset(r.Int64())
+	}
+	if t.clock < -1 || t.leaderStart < 0 {
+		return fmt.Errorf("invalid clock %d or leader start %d", t.clock, t.leaderStart)
+	}
+
+	t.watermarks.floor = r.Uint32()
+	n := r.Count(watermarkBytes)
+	if n > maxWatermarks {
+		return fmt.Errorf("invalid watermark count %d: limit is %d", n, maxWatermarks)
 	}
 
 	t.watermarks.list = make([]watermark, n)
 	for i := range t.watermarks.list {
-		t.watermarks.list[i] = watermark{block: r.u32(), counter: r.u32()}
+		t.watermarks.list[i] = watermark{block: r.Uint32(), counter: r.Uint32()}
 	}
-	if err := t.watermarks.check(); err != nil {
-		return r.fail("%w", err)
-	}
-	return nil
+	return t.watermarks.check()
 }
 
-func (t *Table) parseProducers(r *reader) error {
-	// The count is checked against the remaining bytes before it sizes an allocation.
-	n := r.u32()
-	if uint64(n) > uint64(len(r.src)-r.at)/(producerBytes+batchBytes) {
-		return r.fail("invalid producer count %d: %d bytes remain", n, len(r.src)-r.at)
-	}
-	t.producers = newByID[producer](int(n))
+func (t *Table) parseProducers(r *fields.Reader) error {
+	n := r.Count(producerBytes + batchBytes)
+	t.producers = newByID[producer](n)
 
 	previous := batch.ProducerID(-1)
 	for range n {
-		if !r.has(producerBytes) {
-			return r.fail("truncated producer")
-		}
-		id := batch.ProducerID(r.u64())
+		id := batch.ProducerID(r.Int64())
 		if id <= previous {
-			return r.fail("producer IDs not ascending: %d after %d", id, previous)
+			return fmt.Errorf("producer IDs not ascending: %d after %d", id, previous)
 		}
 		previous = id
 
-		p, err := r.producer(id)
+		p, err := parseProducer(r, id)
 		if err == nil && t.rules >= Rules2 {
 			err = t.parseRunAndExtras(r, id, &p)
 		}
+		if err == nil {
+			err = t.check(id, &p)
+		}
 		if err != nil {
 			return err
-		}
-
-		if err := t.check(id, &p); err != nil {
-			return r.fail("%w", err)
 		}
 		*t.producers.add(id) = p
 	}
@@ -201,29 +187,25 @@ func (t *Table) parseProducers(r *reader) error {
 }
 
 // parseRunAndExtras decodes the fields that Rules2 and Rules4 add to a producer.
-func (t *Table) parseRunAndExtras(r *reader, id batch.ProducerID, p *producer) error {
-	if !r.has(runBytes) {
-		return r.fail("producer %d: truncated run", id)
-	}
-	p.run = run{length: r.u32(), recent: r.u32()}
+func (t *Table) parseRunAndExtras(r *fields.Reader, id batch.ProducerID, p *producer) error {
+	p.run = run{length: r.Uint32(), recent: r.Uint32()}
 
-	flags := r.src[r.at]
-	r.at++
+	flags := r.Uint8()
 	p.dropped = flags &^ flagDigests >> 1
 	if p.dropped>>p.n != 0 || flags&flagDigests != 0 && t.rules < Rules4 {
-		return r.fail("producer %d: invalid flags %#x", id, flags)
+		return fmt.Errorf("producer %d: invalid flags %#x", id, flags)
 	}
 
-	// Extras that are truncated stay zero, and AppendTo never writes extras that are all zero.
+	// AppendTo never writes extras that are all zero.
 	var x extras
 	hasExtras := flags&flagExtras != 0
-	if hasExtras && r.has(int(p.n)*extraBytes) {
+	if hasExtras {
 		for i := range int(p.n) {
-			x[int(p.n)-1-i] = int64(r.u64())
+			x[int(p.n)-1-i] = r.Int64()
 		}
 	}
 	if hasExtras && x == (extras{}) || !x.valid(p) {
-		return r.fail("producer %d: invalid append times or responses", id)
+		return fmt.Errorf("producer %d: invalid append times or responses", id)
 	}
 	t.setExtras(id, x)
 
@@ -234,70 +216,42 @@ func (t *Table) parseRunAndExtras(r *reader, id batch.ProducerID, p *producer) e
 }
 
 // parseDigests decodes the digests of a producer's window.
-func (t *Table) parseDigests(r *reader, id batch.ProducerID, p *producer) error {
-	if !r.has(int(p.n) * digestBytes) {
-		return r.fail("producer %d: truncated digests", id)
-	}
-
+func (t *Table) parseDigests(r *fields.Reader, id batch.ProducerID, p *producer) error {
 	var kept digests
 	for i := range int(p.n) {
-		*kept.of(p, i) = r.digest()
+		r.Fill(kept.of(p, i)[:])
 	}
 	if kept == (digests{}) {
-		return r.fail("producer %d: all digests are zero", id)
+		return fmt.Errorf("producer %d: all digests are zero", id)
 	}
 	t.setDigests(id, kept)
 	return nil
 }
 
-// reader decodes big-endian fields. Callers must check has before reading.
-type reader struct {
-	what string // name of the input, for errors
-	src  []byte
-	at   int
-}
-
-// has reports whether at least n bytes remain.
-func (r *reader) has(n int) bool { return len(r.src)-r.at >= n }
-
-func (r *reader) u16() uint16 { r.at += 2; return binary.BigEndian.Uint16(r.src[r.at-2:]) }
-func (r *reader) u32() uint32 { r.at += 4; return binary.BigEndian.Uint32(r.src[r.at-4:]) }
-func (r *reader) u64() uint64 { r.at += 8; return binary.BigEndian.Uint64(r.src[r.at-8:]) }
-
-func (r *reader) digest() Digest {
-	r.at += digestBytes
-	return Digest(r.src[r.at-digestBytes:])
-}
-
-func (r *reader) fail(format string, args ...any) error {
-	return fmt.Errorf("parse %s at byte %d: %w", r.what, r.at, fmt.Errorf(format, args...))
-}
-
-// producer decodes the fields after a producer's ID; the caller has checked has(producerBytes). It
-// rejects only what the producer type cannot represent. Table.check validates the rest.
-func (r *reader) producer(id batch.ProducerID) (producer, error) {
-	p := producer{epoch: batch.Epoch(r.u16())}
-	next := batch.Sequence(r.u32())
-	p.clock = int64(r.u64())
-	p.n = r.src[r.at]
-	r.at++
-	if p.n < 1 || p.n > windowMax || !r.has(int(p.n)*batchBytes) {
-		return p, r.fail("producer %d: invalid batch count %d", id, p.n)
+// parseProducer decodes the fields after a producer's ID. It rejects only what the producer type
+// cannot represent. Table.check validates the rest.
+func parseProducer(r *fields.Reader, id batch.ProducerID) (producer, error) {
+	p := producer{epoch: batch.Epoch(r.Uint16())}
+	next := batch.Sequence(r.Uint32())
+	p.clock = r.Int64()
+	p.n = r.Uint8()
+	if p.n < 1 || p.n > windowMax {
+		return p, fmt.Errorf("producer %d: invalid batch count %d", id, p.n)
 	}
 
 	for i := range int(p.n) {
-		first := batch.Sequence(r.u32())
+		first := batch.Sequence(r.Uint32())
 		if i == 0 {
 			p.first = first
 		} else if first != p.firstOf(i) {
-			return p, r.fail("producer %d: batch %d starts at sequence %d after %d", id, i, first, p.last[i-1])
+			return p, fmt.Errorf("producer %d: batch %d starts at sequence %d after %d", id, i, first, p.last[i-1])
 		}
-		p.last[i] = batch.Sequence(r.u32())
-		p.base[i] = batch.Offset(r.u64())
+		p.last[i] = batch.Sequence(r.Uint32())
+		p.base[i] = batch.Offset(r.Uint64())
 	}
 
 	if next != p.next() {
-		return p, r.fail("producer %d: next sequence %d after %d", id, next, p.last[p.n-1])
+		return p, fmt.Errorf("producer %d: next sequence %d after %d", id, next, p.last[p.n-1])
 	}
 	return p, nil
 }

@@ -12,6 +12,13 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
+// The sizes of the fields that Rules2 adds.
+const (
+	leaderStartBytes = 8
+	runBytes         = 4 + 4 + 1 // with the flags
+	extraBytes       = 8
+)
+
 // sample returns a table with a clock, a floor, a watermark and two producers.
 func sample() *Table {
 	t := New(Rules1, 2)

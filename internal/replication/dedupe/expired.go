@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
@@ -46,24 +47,21 @@ func AppendExpired(dst []byte, list []ExpiredProducer) []byte {
 // length that does not match the count, and negative fields. It does not retain src, and allocates
 // in proportion to len(src) whatever the count says.
 func ParseExpired(src []byte) ([]ExpiredProducer, error) {
-	r := reader{what: "expired producers", src: src}
-	if !r.has(4) {
-		return nil, r.fail("truncated count")
-	}
-	n := r.u32()
-	if n < 1 || n > MaxExpiredPerEntry || len(src)-r.at != int(n)*expiredBytes {
-		return nil, r.fail("invalid count %d for %d bytes", n, len(src)-r.at)
+	r := fields.NewReader(src)
+	n := r.Uint32()
+	if n < 1 || n > MaxExpiredPerEntry || len(r.Src) != int(n)*expiredBytes {
+		return nil, fmt.Errorf("parse expired producers: invalid count %d for %d bytes", n, len(r.Src))
 	}
 
 	list := make([]ExpiredProducer, n)
 	for i := range list {
 		f := ExpiredProducer{
-			ID:           batch.ProducerID(r.u64()),
-			Epoch:        batch.Epoch(r.u16()),
-			NextSequence: batch.Sequence(r.u32()),
+			ID:           batch.ProducerID(r.Uint64()),
+			Epoch:        batch.Epoch(r.Uint16()),
+			NextSequence: batch.Sequence(r.Uint32()),
 		}
 		if f.ID < 0 || f.Epoch < 0 || f.NextSequence < 0 {
-			return nil, r.fail("negative field: producer %d epoch %d next sequence %d", f.ID, f.Epoch, f.NextSequence)
+			return nil, fmt.Errorf("parse expired producers: negative field: producer %d epoch %d next sequence %d", f.ID, f.Epoch, f.NextSequence)
 		}
 		list[i] = f
 	}

@@ -2,8 +2,8 @@ package sharestate
 
 import (
 	"encoding/binary"
-	"math"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
@@ -60,20 +60,18 @@ func parseDeliveries(encoded share.Deliveries) (changes []Change) {
 		return nil
 	}
 
-	d := decoder{rest: []byte(encoded)}
-	d.require(d.number(formRuns) == formRuns)
-	next := d.offset()
-	at := d.offset()
+	r := fields.NewReader([]byte(encoded))
+	r.Require(r.Number(formRuns) == formRuns)
+	next := readOffset(r)
+	at := readOffset(r)
 
-	for len(d.rest) > 0 && d.require(at < next) {
-		c := Change{Range: share.Range{First: at, Next: at + batch.Offset(d.uvarint(uint64(next-at)))}}
-		c.Value.Status = Status(d.number(int(Finished)))
-		c.Value.Count = share.DeliveryCount(d.number(math.MaxInt16))
+	for len(r.Src) > 0 && r.Require(at < next) {
+		c := readSpanAt(r, at, next, Finished)
 		changes = append(changes, c)
 		at = c.Next
 	}
 
-	if d.failed || at != next {
+	if !r.Ok() || at != next {
 		return nil
 	}
 	return changes

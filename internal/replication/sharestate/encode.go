@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
 )
@@ -54,23 +55,23 @@ func (f *Frame) AppendTo(dst []byte) []byte {
 
 // ParseFrame decodes the output of Frame.AppendTo, and rejects all else. It does not retain b.
 func ParseFrame(b []byte) (Frame, error) {
-	d := decoder{rest: b}
-	form := d.number(formImport)
-	f := Frame{Position: share.Position{ID: d.id()}}
+	r := fields.NewReader(b)
+	form := r.Number(formImport)
+	f := Frame{Position: share.Position{ID: r.Uuid()}}
 
 	if form == formReset || form == formImport {
-		f.Start = d.offset()
-		f.Group = d.name()
+		f.Start = readOffset(r)
+		f.Group = readName(r)
 	}
 	if form == formImport {
-		f.Deliveries = share.Deliveries(d.take(len(d.rest)))
-		d.require(f.Exists() && ValidDeliveries(f.Deliveries))
+		f.Deliveries = share.Deliveries(r.Span(len(r.Src)))
+		r.Require(f.Exists() && f.Deliveries != "" && ValidDeliveries(f.Deliveries))
 	}
-	for form == formChanges && len(d.rest) > 0 {
-		f.Changes = append(f.Changes, d.span(Finished))
+	for form == formChanges && len(r.Src) > 0 {
+		f.Changes = append(f.Changes, readSpan(r, Finished))
 	}
 
-	if d.failed || !bytes.Equal(f.AppendTo(nil), b) {
+	if !r.Ok() || !bytes.Equal(f.AppendTo(nil), b) {
 		return Frame{}, errInvalid
 	}
 	return f, nil
@@ -94,22 +95,22 @@ func (s *State) AppendTo(dst []byte) []byte {
 // Parse decodes the output of State.AppendTo, and rejects all else. It does not retain b.
 func Parse(b []byte) (State, error) {
 	var s State
-	d := decoder{rest: b}
-	for len(d.rest) > 0 {
-		g := &Group{Name: d.name(), ID: d.id(), Next: d.offset()}
-		for n := d.number(len(d.rest)); n > 0 && !d.failed; n-- {
-			span := d.span(Exhausted)
-			d.require(span.Next <= g.Next)
+	r := fields.NewReader(b)
+	for len(r.Src) > 0 {
+		g := &Group{Name: readName(r), ID: r.Uuid(), Next: readOffset(r)}
+		for n := r.VarLength(math.MaxInt); n > 0 && r.Ok(); n-- {
+			span := readSpan(r, Exhausted)
+			r.Require(span.Next <= g.Next)
 			g.unfinished.Set(span.Range, span.Value)
 		}
 
-		d.require(g.Position().Exists())
-		d.require(len(s.groups) == 0 || s.groups[len(s.groups)-1].Name < g.Name)
+		r.Require(g.Position().Exists())
+		r.Require(len(s.groups) == 0 || s.groups[len(s.groups)-1].Name < g.Name)
 		s.groups = append(s.groups, g)
 	}
 
 	// Encoding it again finds spans that overlap or are out of order.
-	if d.failed || !bytes.Equal(s.AppendTo(nil), b) {
+	if !r.Ok() || !bytes.Equal(s.AppendTo(nil), b) {
 		return State{}, errInvalid
 	}
 	return s, nil
@@ -126,52 +127,25 @@ func appendSpan(dst []byte, span Span[Record]) []byte {
 	return binary.AppendUvarint(dst, uint64(span.Value.Count))
 }
 
-// decoder reads fields. After an invalid one it has no bytes left, and returns zero values.
-type decoder struct {
-	rest   []byte
-	failed bool
+func readOffset(r *fields.Reader) batch.Offset { return batch.Offset(r.Number(math.MaxInt64)) }
+
+func readName(r *fields.Reader) string {
+	name := string(r.Span(r.VarLength(math.MaxInt)))
+	r.Require(name != "")
+	return name
 }
 
-func (d *decoder) require(valid bool) bool {
-	if !valid {
-		*d = decoder{failed: true}
-	}
-	return valid
+// readSpanAt reads the length and the value of a span that starts at first and ends by limit.
+func readSpanAt(r *fields.Reader, first, limit batch.Offset, highest Status) (span Span[Record]) {
+	span.First = first
+	span.Next = first + batch.Offset(r.Number(int64(limit-first)))
+	span.Value.Status = Status(r.Number(int64(highest)))
+	span.Value.Count = share.DeliveryCount(r.Number(math.MaxInt16))
+	return span
 }
 
-func (d *decoder) uvarint(limit uint64) uint64 {
-	value, n := binary.Uvarint(d.rest)
-	if !d.require(n > 0 && value <= limit) {
-		return 0
-	}
-	d.rest = d.rest[n:]
-	return value
-}
-
-func (d *decoder) number(limit int) int { return int(d.uvarint(uint64(limit))) }
-
-func (d *decoder) offset() batch.Offset { return batch.Offset(d.uvarint(math.MaxInt64)) }
-
-func (d *decoder) take(n int) (b []byte) {
-	if d.require(n > 0 && n <= len(d.rest)) {
-		b, d.rest = d.rest[:n], d.rest[n:]
-	}
-	return b
-}
-
-func (d *decoder) name() string { return string(d.take(d.number(len(d.rest)))) }
-
-func (d *decoder) id() (id share.StateID) {
-	copy(id[:], d.take(len(id)))
-	return id
-}
-
-func (d *decoder) span(highest Status) (span Span[Record]) {
-	span.First = d.offset()
-	span.Next = span.First + batch.Offset(d.uvarint(uint64(math.MaxInt64-span.First)))
-	span.Value.Status = Status(d.number(int(highest)))
-	span.Value.Count = share.DeliveryCount(d.number(math.MaxInt16))
-
-	d.require(span.Len() > 0)
+func readSpan(r *fields.Reader, highest Status) Span[Record] {
+	span := readSpanAt(r, readOffset(r), math.MaxInt64, highest)
+	r.Require(span.Len() > 0)
 	return span
 }

@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/base/invariant"
 	"github.com/oncemq/oncemq/internal/base/raftid"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -198,46 +199,33 @@ func Decode(path string, b []byte, schema Schema) (Snapshot, error) {
 		return corruptf("invalid kind %d or auto_leave %d for group %d", b[18], b[19], snap.Group)
 	}
 	snap.Members.AutoLeave = b[19] == 1
-	rest := b[snapshotHeaderSize:]
+
+	r := fields.NewReader(b[snapshotHeaderSize:])
 	for _, ids := range []*[]uint64{
 		&snap.Members.Voters, &snap.Members.Learners, &snap.Members.Outgoing, &snap.Members.LearnersNext,
 	} {
-		var ok bool
-		if *ids, rest, ok = readIDs(rest); !ok {
-			return corruptf("truncated membership")
+		for n := r.Uint16(); n > 0 && r.Ok(); n-- {
+			*ids = append(*ids, r.Uint64())
 		}
 	}
-	if len(rest) < 16 {
-		return corruptf("truncated offsets")
+	snap.LogStart = batch.Offset(r.Int64())
+	snap.NextOffset = batch.Offset(r.Int64())
+	if !r.Ok() {
+		return corruptf("truncated membership or offsets")
 	}
-	snap.LogStart, snap.NextOffset = batch.Offset(be.Uint64(rest)), batch.Offset(be.Uint64(rest[8:]))
+
 	var err error
-	snap.Body = rest[16:]
+	snap.Body = r.Src
 	if format == sectionsFormat {
 		snap.Body, err = snap.readSections(snap.Body, schema)
 	}
 	if newer, ok := errors.AsType[unknownSectionError](err); ok {
-		return Snapshot{}, &seglog.NewerFormatError{File: path, Position: int64(len(b) - len(rest) + 16), Detail: newer.Error()}
+		return Snapshot{}, &seglog.NewerFormatError{File: path, Position: int64(len(b) - len(r.Src)), Detail: newer.Error()}
 	}
 	if err = cmp.Or(err, snap.validate()); err != nil {
 		return corruptf("%v", err)
 	}
 	return snap, nil
-}
-
-// readIDs reads one list of replica IDs from the start of b.
-func readIDs(b []byte) (ids []uint64, rest []byte, ok bool) {
-	if len(b) < 2 {
-		return nil, nil, false
-	}
-	n := int(binary.BigEndian.Uint16(b))
-	if b = b[2:]; len(b) < 8*n {
-		return nil, nil, false
-	}
-	for i := range n {
-		ids = append(ids, binary.BigEndian.Uint64(b[8*i:]))
-	}
-	return ids, b[8*n:], true
 }
 
 // WithoutState returns the snapshot without the parts that can be large.

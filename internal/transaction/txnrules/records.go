@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kbin"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
 	"github.com/oncemq/oncemq/internal/security"
@@ -42,7 +43,7 @@ func (k evictionMark) record() Record {
 
 // decode sets k to the value of a record, unless that is malformed.
 func (k *evictionMark) decode(value []byte) error {
-	b := kbin.Reader{Src: value}
+	b := fields.NewReader(value)
 	b.Int16() // the comparison checks the version
 	read := evictionMark{at: Timestamp(b.Int64())}
 	if value != nil && (!read.exists() || !bytes.Equal(read.record().Value, value)) {
@@ -124,19 +125,19 @@ func (t *transaction) appendTo(b []byte) []byte {
 // decode returns the ID of a record and its state, which is nil for a tombstone. It accepts only
 // what appendTo writes for a state that the rules can reach.
 func decode(r Record) (id string, _ *stored, _ error) {
-	key := kbin.Reader{Src: r.Key}
+	key := fields.NewReader(r.Key)
 	if kind := key.Int16(); kind != idType {
 		return "", nil, fmt.Errorf("unsupported record type %d", kind)
 	}
 	id = key.String()
-	if !key.Ok() || len(key.Src) > 0 || id == "" {
+	if !key.Done() || id == "" {
 		return "", nil, errors.New("malformed key of a transactional ID")
 	}
 	if r.Value == nil {
 		return id, nil, nil
 	}
 
-	b := kbin.Reader{Src: r.Value}
+	b := fields.NewReader(r.Value)
 	if version := b.Int16(); version != valueVersion {
 		return "", nil, fmt.Errorf("transactional ID %.100q: unsupported record value version %d", id, version)
 	}
@@ -144,18 +145,18 @@ func decode(r Record) (id string, _ *stored, _ error) {
 	flags := b.Int8()
 	s := &stored{
 		initialized: flags&flagInitialized != 0,
-		pair:        readPair(&b),
-		previous:    readPair(&b),
+		pair:        readPair(b),
+		previous:    readPair(b),
 		timeout:     time.Duration(b.Int32()) * time.Millisecond,
 		owner:       security.Principal(b.CompactString()),
 		issuedIn:    batch.Term(b.Uint32()),
 		changed:     Timestamp(b.Int64()),
 	}
 	if flags&flagOngoing != 0 {
-		s.ongoing = &ongoing{transaction: readTransaction(&b)}
+		s.ongoing = &ongoing{transaction: readTransaction(b)}
 	}
 	if flags&flagLast != 0 {
-		s.last = &ended{transaction: readTransaction(&b), pair: readPair(&b), verdict: Verdict(b.Int8())}
+		s.last = &ended{transaction: readTransaction(b), pair: readPair(b), verdict: Verdict(b.Int8())}
 	}
 
 	// Encoding it again reveals missing and trailing bytes, unknown flags and null values.
@@ -165,11 +166,11 @@ func decode(r Record) (id string, _ *stored, _ error) {
 	return id, s, nil
 }
 
-func readPair(b *kbin.Reader) txn.Pair {
+func readPair(b *fields.Reader) txn.Pair {
 	return txn.Pair{ID: batch.ProducerID(b.Int64()), Epoch: batch.Epoch(b.Int16())}
 }
 
-func readTransaction(b *kbin.Reader) transaction {
+func readTransaction(b *fields.Reader) transaction {
 	t := transaction{number: txn.Number(b.Int64()), started: Timestamp(b.Int64())}
 	for n := b.CompactArrayLen(); n > 0 && b.Ok(); n-- {
 		t.participants = append(t.participants, txn.Participant{Topic: b.Uuid(), Partition: b.Int32()})
