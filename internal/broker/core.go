@@ -108,18 +108,12 @@ func OpenCore(ctx context.Context, env node.Env, cfg CoreConfig) (*Core, error) 
 	// Partitions ask about their transactions while the node opens, but the coordinators need an
 	// open node. So the calls between them are created now, and started with the coordinators.
 	cfg.Node.Calls = leadercall.NewHub()
-	calls, err := txncalls.New(cfg.Node.Calls, env.Random)
-	if err != nil {
-		return nil, err
-	}
-	shares, err := sharecalls.New(cfg.Node.Calls, env.Random)
-	if err != nil {
-		return nil, err
-	}
+	calls := txncalls.New(cfg.Node.Calls)
+	shares := sharecalls.New(cfg.Node.Calls)
 	cfg.Node.Transactions = calls
 	cfg.Node.ShareGroups = shares
 	members := sharemembers.NewTable(cfg.Node.Calls)
-	cfg.Node.Calls.Handle(leadercall.Members, members.Receive)
+	cfg.Node.Calls.Handle(leadercall.Members, leadercall.ReadRoute, members.Receive)
 
 	n, err := node.Open(ctx, env, cfg.Node)
 	if err != nil {

@@ -60,7 +60,7 @@ func (w *conflictsWrite) run(ctx context.Context) error {
 	}
 
 	// The source's other batches wait for the write, so it must not wait for a replaced leader.
-	return w.withLeader(ctx, target, w.sendAll)
+	return w.cfg.Hub.WithLeader(ctx, target, w.sendAll)
 }
 
 // findPartition returns the partition of __dedup_conflicts, and creates its topic if necessary.

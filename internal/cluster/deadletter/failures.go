@@ -129,7 +129,7 @@ func (s *Service) WriteFailures(ctx context.Context, f Failures) (Written, error
 // writeBatch builds and commits a batch.
 func (s *Service) writeBatch(ctx context.Context, to destination, b *failureBatch) error {
 	partition := metadata.PartitionID{Topic: to.topic, Partition: to.index}
-	return s.withLeader(ctx, partition, func(ctx context.Context, leader int32) error {
+	return s.cfg.Hub.WithLeader(ctx, partition, func(ctx context.Context, leader int32) error {
 		claim, err := to.claim(ctx, &s.sending, int64(b.room))
 		if err != nil {
 			return err

@@ -3,23 +3,16 @@ package deadletter
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
-	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/base/memlimit"
-	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/record"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
-)
-
-var (
-	errNoLeader      = errors.New("no leader")
-	errLeaderChanged = errors.New("its leader has changed")
 )
 
 // destination is a partition that takes conflicts or dead letters. The zero topic stands for
@@ -114,55 +107,25 @@ func (c chunk) encode() []byte {
 
 // decodeChunk reverses encode. The chunk aliases b.
 func decodeChunk(b []byte) (chunk, error) {
-	if len(b) < chunkHeadBytes {
-		return chunk{}, peercall.ErrMalformed
-	}
+	r := fields.NewReader(b)
+	c := chunk{upload: uploadID{node: r.Int32(), number: r.Uint32()}}
+	index := r.Uint32()
+	c.to.index = int32(index &^ namesTopic)
+	c.size = int(r.Uint32())
+	c.offset = int(r.Uint32())
 
-	field := func(i int) uint32 { return binary.BigEndian.Uint32(b[4*i:]) }
-	c := chunk{
-		upload: uploadID{node: int32(field(0)), number: field(1)},
-		to:     destination{index: int32(field(2) &^ namesTopic)},
-		size:   int(field(3)),
-		offset: int(field(4)),
-		data:   b[chunkHeadBytes:],
+	if index&namesTopic != 0 {
+		c.to.topic = r.Uuid()
+		r.Require(!c.to.takesConflicts())
+	} else {
+		r.Require(c.to.index < ConflictsPartitions)
 	}
+	c.data = r.Src
 
-	valid := c.to.index < ConflictsPartitions
-	if field(2)&namesTopic != 0 {
-		n := copy(c.to.topic[:], c.data)
-		c.data = c.data[n:]
-		valid = n == len(c.to.topic) && !c.to.takesConflicts()
-	}
-
-	if !valid || c.size > metadata.ConflictBytesMax || c.offset+len(c.data) > c.size {
+	if !r.Ok() || c.size > metadata.ConflictBytesMax || c.offset+len(c.data) > c.size {
 		return chunk{}, peercall.ErrMalformed
 	}
 	return c, nil
-}
-
-// withLeader runs work with a partition's leader, and ends its context when that leader is replaced.
-func (s *Service) withLeader(ctx context.Context, p metadata.PartitionID, work func(context.Context, int32) error) error {
-	leader := s.cfg.Hub.Leader(p).Node
-	if leader == 0 {
-		return errNoLeader
-	}
-
-	var watcher sync.WaitGroup
-	defer watcher.Wait()
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	watcher.Go(func() {
-		replaced := func(l leadercall.Leader) bool { return l.Node != leader }
-		if _, err := s.cfg.Hub.WatchLeader(ctx, p, replaced); err == nil {
-			cancel(errLeaderChanged)
-		}
-	})
-
-	err := work(ctx, leader)
-	if err != nil && ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	return err
 }
 
 // send has a leader commit a batch. Without data it is a probe.

@@ -9,7 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
 
-// chunkExamples has the bytes that docs/design/formats.md describes. Release 0.3.0 has the first.
+// chunkExamples has the bytes that docs/design/formats.md describes.
 func chunkExamples() map[string]chunk {
 	id := uploadID{node: 1, number: 2}
 	return map[string]chunk{

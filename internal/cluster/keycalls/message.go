@@ -5,6 +5,10 @@ import (
 	"errors"
 	"math"
 
+	"github.com/twmb/franz-go/pkg/kbin"
+
+	"github.com/oncemq/oncemq/internal/base/fields"
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
@@ -23,9 +27,9 @@ var errMalformed = errors.New("malformed message about idempotency keys")
 
 // envelope starts every message.
 type envelope struct {
-	kind           int
-	sender, target int32
-	call           uint64
+	kind int
+	leadercall.Route
+	call uint64
 }
 
 type queryMessage struct {
@@ -43,19 +47,12 @@ func appendNumber[N ~uint8 | ~int | ~int32 | ~uint32 | ~int64](b []byte, n N) []
 	return binary.AppendUvarint(b, uint64(n))
 }
 
-func appendBool(b []byte, v bool) []byte {
-	if v {
-		return append(b, 1)
-	}
-	return append(b, 0)
-}
-
 // begin returns the start of a message, with room for about size more bytes.
 func (e envelope) begin(size int) []byte {
 	b := make([]byte, 0, 24+size)
 	b = appendNumber(b, e.kind)
-	b = appendNumber(b, e.sender)
-	b = appendNumber(b, e.target)
+	b = appendNumber(b, e.Sender)
+	b = appendNumber(b, e.Target)
 	return binary.BigEndian.AppendUint64(b, e.call)
 }
 
@@ -71,7 +68,7 @@ func (m queryMessage) encode(e envelope) []byte {
 
 	b = appendNumber(b, m.Agreement.Partitions)
 	b = appendNumber(b, m.Agreement.By)
-	b = appendBool(b, m.Agreement.IgnoreCase)
+	b = kbin.AppendBool(b, m.Agreement.IgnoreCase)
 	b = appendNumber(b, len(m.Agreement.Header))
 	b = append(b, m.Agreement.Header...)
 
@@ -86,13 +83,14 @@ func (m queryMessage) encode(e envelope) []byte {
 		b = append(b, key...)
 	}
 
-	// A query without a term must keep the bytes of cluster version 3.
+	// A partition sends no term until its log has key settings of cluster version 4, whatever the
+	// cluster's version is by now.
 	if m.Term == 0 {
 		return b
 	}
 	b = appendNumber(b, m.Term)
 	b = binary.AppendUvarint(b, m.Revision)
-	b = appendBool(b, m.Met)
+	b = kbin.AppendBool(b, m.Met)
 	b = append(b, m.Secret[:]...)
 	for i := range m.Fingerprints {
 		b = append(b, m.Fingerprints[i][:]...)
@@ -103,7 +101,7 @@ func (m queryMessage) encode(e envelope) []byte {
 func (m replyMessage) encode(e envelope) []byte {
 	b := e.begin(12 * len(m.Findings))
 	b = appendNumber(b, m.partition)
-	b = appendBool(b, m.OK)
+	b = kbin.AppendBool(b, m.OK)
 
 	b = appendNumber(b, len(m.Findings))
 	for _, f := range m.Findings {
@@ -115,137 +113,104 @@ func (m replyMessage) encode(e envelope) []byte {
 		}
 	}
 
-	// A reply without a term must keep the bytes of cluster version 3.
+	// A reply has a term under the same condition as a query, and only if it is OK.
 	if m.Term == 0 {
 		return b
 	}
 	b = appendNumber(b, m.Term)
-	b = appendBool(b, m.Unconfirmed)
+	b = kbin.AppendBool(b, m.Unconfirmed)
 	if m.ChecksumSecret != (keyrules.Secret{}) {
 		b = append(b, m.ChecksumSecret[:]...)
 	}
 	return b
 }
 
-// decoder reads the fields of a message. Its results mean nothing once failed is set.
-type decoder struct {
-	rest   []byte
-	failed bool
+func readPartition(d *fields.Reader) int32 {
+	return int32(d.Number(metadata.PartitionsPerTopicMax - 1))
 }
 
-func (d *decoder) require(ok bool) { d.failed = d.failed || !ok }
-
-// complete reports whether the message was valid and has been read to its end.
-func (d *decoder) complete() bool { return !d.failed && len(d.rest) == 0 }
-
-func (d *decoder) number(limit int64) int64 {
-	n, size := binary.Uvarint(d.rest)
-	d.require(size > 0 && n <= uint64(limit))
-	if d.failed {
-		return 0
-	}
-	d.rest = d.rest[size:]
-	return int64(n)
-}
-
-// length reads the length of a list whose elements have at least one byte each.
-func (d *decoder) length(limit int) int { return int(d.number(int64(min(limit, len(d.rest))))) }
-
-func (d *decoder) partition() int32 { return int32(d.number(metadata.PartitionsPerTopicMax - 1)) }
-
-func (d *decoder) term() batch.Term {
-	term := batch.Term(d.number(math.MaxUint32))
-	d.require(term > 0)
+func readTerm(d *fields.Reader) batch.Term {
+	term := batch.Term(d.Number(math.MaxUint32))
+	d.Require(term > 0)
 	return term
 }
 
-func (d *decoder) bytes(n int) []byte {
-	d.require(n <= len(d.rest))
-	if d.failed {
-		return make([]byte, n)
-	}
-	b := d.rest[:n:n]
-	d.rest = d.rest[n:]
-	return b
-}
-
-func (d *decoder) envelope() envelope {
+func readEnvelope(d *fields.Reader) envelope {
 	return envelope{
-		kind:   int(d.number(kindReply)),
-		sender: int32(d.number(math.MaxInt32)),
-		target: int32(d.number(math.MaxInt32)),
-		call:   binary.BigEndian.Uint64(d.bytes(8)),
+		kind:  int(d.Number(kindReply)),
+		Route: leadercall.Route{Sender: int32(d.Number(math.MaxInt32)), Target: int32(d.Number(math.MaxInt32))},
+		call:  d.Uint64(),
 	}
 }
 
-// query returns keys that alias the message.
-func (d *decoder) query() (m queryMessage) {
-	m.topic = [16]byte(d.bytes(16))
-	m.From = d.partition()
+// readQuery returns keys that alias the message.
+func readQuery(d *fields.Reader) (m queryMessage) {
+	m.topic = d.Uuid()
+	m.From = readPartition(d)
 	m.Agreement = keyrules.Agreement{
-		Partitions: int32(d.number(metadata.PartitionsPerTopicMax)),
-		By:         keyrules.By(d.number(math.MaxUint8)),
-		IgnoreCase: d.number(1) == 1,
-		Header:     string(d.bytes(d.length(keyrules.HeaderBytesMax))),
+		Partitions: int32(d.Number(metadata.PartitionsPerTopicMax)),
+		By:         keyrules.By(d.Number(math.MaxUint8)),
+		IgnoreCase: d.Number(1) == 1,
+		Header:     string(d.Span(d.VarLength(keyrules.HeaderBytesMax))),
 	}
 
-	m.partitions = make([]int32, d.length(metadata.PartitionsPerTopicMax))
+	m.partitions = make([]int32, d.VarLength(metadata.PartitionsPerTopicMax))
 	for i := range m.partitions {
-		m.partitions[i] = d.partition()
-		d.require(i == 0 || m.partitions[i] > m.partitions[i-1])
+		m.partitions[i] = readPartition(d)
+		d.Require(i == 0 || m.partitions[i] > m.partitions[i-1])
 	}
 
-	m.Keys = make([][]byte, d.length(keyround.QueryKeysMax))
+	m.Keys = make([][]byte, d.VarLength(keyround.QueryKeysMax))
 	room := keyround.QueryBytesMax
 	for i := range m.Keys {
-		m.Keys[i] = d.bytes(d.length(room))
+		m.Keys[i] = d.Span(d.VarLength(room))
 		room -= len(m.Keys[i])
 	}
 
-	if len(d.rest) == 0 {
+	if len(d.Src) == 0 {
 		return m
 	}
-	m.Term = d.term()
-	m.Revision = uint64(d.number(math.MaxInt64))
-	m.Met = d.number(1) == 1
-	m.Secret = keyrules.SecretID(d.bytes(len(m.Secret)))
+	m.Term = readTerm(d)
+	m.Revision = uint64(d.Number(math.MaxInt64))
+	m.Met = d.Number(1) == 1
+	d.Fill(m.Secret[:])
 	m.Fingerprints = make([]keyindex.Fingerprint, len(m.Keys))
 	for i := range m.Fingerprints {
-		m.Fingerprints[i] = keyindex.Fingerprint(d.bytes(len(keyindex.Fingerprint{})))
+		d.Fill(m.Fingerprints[i][:])
 	}
 	return m
 }
 
-func (d *decoder) reply() (m replyMessage) {
-	m.partition = d.partition()
-	m.OK = d.number(1) == 1
+func readReply(d *fields.Reader) (m replyMessage) {
+	m.partition = readPartition(d)
+	m.OK = d.Number(1) == 1
 
-	if n := d.length(keyround.QueryKeysMax); n > 0 {
-		d.require(m.OK)
+	if n := d.VarLength(keyround.QueryKeysMax); n > 0 {
+		d.Require(m.OK)
 		m.Findings = make([]keyround.Finding, n)
 	}
 	for i := range m.Findings {
 		f := &m.Findings[i]
-		f.Key = int32(d.number(keyround.QueryKeysMax - 1))
-		d.require(i == 0 || f.Key > m.Findings[i-1].Key)
+		f.Key = int32(d.Number(keyround.QueryKeysMax - 1))
+		d.Require(i == 0 || f.Key > m.Findings[i-1].Key)
 
-		f.State = keyround.State(d.number(int64(keyround.Stored)))
-		d.require(f.State != keyround.Free) // a reply omits the free keys
+		f.State = keyround.State(d.Number(int64(keyround.Stored)))
+		d.Require(f.State != keyround.Free) // a reply omits the free keys
 		if f.State == keyround.Stored {
-			f.Offset = batch.Offset(d.number(math.MaxInt64))
-			f.Checksum = binary.BigEndian.Uint32(d.bytes(4))
+			f.Offset = batch.Offset(d.Number(math.MaxInt64))
+			f.Checksum = d.Uint32()
 		}
 	}
 
-	if len(d.rest) > 0 {
-		m.Term = d.term()
-		m.Unconfirmed = d.number(1) == 1
-		d.require(m.OK)
-		d.require(!m.Unconfirmed || !m.HasStored())
+	if len(d.Src) > 0 {
+		m.Term = readTerm(d)
+		m.Unconfirmed = d.Number(1) == 1
+		d.Require(m.OK)
+		d.Require(!m.Unconfirmed || !m.HasStored())
 	}
-	if len(d.rest) > 0 {
-		m.ChecksumSecret = keyrules.Secret(d.bytes(len(m.ChecksumSecret)))
-		d.require(len(m.Findings) > 0 && m.ChecksumSecret != keyrules.Secret{})
+	if len(d.Src) > 0 {
+		d.Fill(m.ChecksumSecret[:])
+		d.Require(len(m.Findings) > 0 && m.ChecksumSecret != keyrules.Secret{})
 	}
 	return m
 }

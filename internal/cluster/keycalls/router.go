@@ -1,10 +1,13 @@
 package keycalls
 
 import (
+	"cmp"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/base/monotonic"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -28,7 +31,7 @@ type Router struct {
 
 	mu sync.Mutex
 	// calls are the open calls. A leader makes one at a time, and one for each partition it probes.
-	calls  *leadercall.Pending[call]
+	calls  map[uint64]*call
 	timer  *time.Timer // of the next check; nil once a check has found no calls
 	closed bool
 }
@@ -47,10 +50,10 @@ type call struct {
 	missing int
 }
 
-// New registers a Router with an attached Hub. See leadercall.NewPending for firstID.
-func New(hub *leadercall.Hub, checkKeys Checker, firstID uint64) *Router {
-	r := &Router{hub: hub, checkKeys: checkKeys, self: hub.Self(), calls: leadercall.NewPending[call](firstID)}
-	hub.Handle(leadercall.Keys, r.receive)
+// New registers a Router with an attached Hub.
+func New(hub *leadercall.Hub, checkKeys Checker) *Router {
+	r := &Router{hub: hub, checkKeys: checkKeys, self: hub.Self(), calls: map[uint64]*call{}}
+	hub.Handle(leadercall.Keys, func(d *fields.Reader) leadercall.Route { return readEnvelope(d).Route }, r.receive)
 	return r
 }
 
@@ -58,6 +61,7 @@ func New(hub *leadercall.Hub, checkKeys Checker, firstID uint64) *Router {
 func (r *Router) Query(topic [16]byte, q keyround.Query, to []int32, done func([]keyround.Reply)) {
 	now := monotonic.Now()
 	c := &call{
+		id:           r.hub.NewCallID(),
 		queryMessage: queryMessage{topic: topic, partitions: to, Query: q},
 		leaders:      make([]leadercall.Leader, len(to)),
 		began:        now,
@@ -98,7 +102,7 @@ func (r *Router) open(c *call) bool {
 		return false
 	}
 
-	c.id = r.calls.Add(c)
+	r.calls[c.id] = c
 	if r.timer == nil {
 		r.timer = time.AfterFunc(checkInterval, r.check)
 	}
@@ -133,7 +137,7 @@ func (r *Router) settle(c *call, i int, reply keyround.Reply) {
 	c.missing--
 	last := c.missing == 0
 	if last {
-		r.calls.Remove(c.id)
+		delete(r.calls, c.id)
 	}
 	r.mu.Unlock()
 
@@ -176,14 +180,14 @@ func (r *Router) sendQuery(c *call, node int32, partitions []int32) bool {
 	}
 
 	m := queryMessage{topic: c.topic, partitions: partitions, Query: c.Query}
-	e := envelope{kind: kindQuery, sender: r.self, target: node, call: c.id}
+	e := envelope{kind: kindQuery, Route: leadercall.Route{Sender: r.self, Target: node}, call: c.id}
 	return r.hub.Send(node, leadercall.Keys, m.encode(e))
 }
 
 func (r *Router) openCalls() []*call {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.calls.All()
+	return slices.SortedFunc(maps.Values(r.calls), func(a, b *call) int { return cmp.Compare(a.id, b.id) })
 }
 
 // check gives up on replies that will not come, and repeats queries that may have been lost.
@@ -207,7 +211,7 @@ func (r *Router) check() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.timer = nil
-	if r.calls.Len() > 0 {
+	if len(r.calls) > 0 {
 		r.timer = time.AfterFunc(checkInterval, r.check)
 	}
 }
@@ -228,60 +232,48 @@ func (r *Router) Close() {
 	}
 }
 
-// receive is a leadercall.Receiver.
-func (r *Router) receive(from int32, message []byte) error {
-	d := decoder{rest: message}
-	e := d.envelope()
-	if d.failed {
-		return errMalformed
-	}
-
-	if e.target != r.self {
-		route := leadercall.Route{Sender: e.sender, Target: e.target}
-		if !r.hub.Forward(from, route, leadercall.Keys, message) {
-			return errMalformed
-		}
-		return nil
-	}
-
+// receive handles a message for this node.
+func (r *Router) receive(message []byte) error {
+	d := fields.NewReader(message)
+	e := readEnvelope(d)
 	if e.kind == kindQuery {
-		return r.receiveQuery(e, &d)
+		return r.receiveQuery(e, d)
 	}
-	return r.receiveReply(e, &d)
+	return r.receiveReply(e, d)
 }
 
-func (r *Router) receiveQuery(e envelope, d *decoder) error {
-	m := d.query()
-	if !d.complete() {
+func (r *Router) receiveQuery(e envelope, d *fields.Reader) error {
+	m := readQuery(d)
+	if !d.Done() {
 		return errMalformed
 	}
 
 	// Each partition sends its own reply, so one that hangs holds back no other.
-	back := envelope{kind: kindReply, sender: r.self, target: e.sender, call: e.call}
+	back := envelope{kind: kindReply, Route: leadercall.Route{Sender: r.self, Target: e.Sender}, call: e.call}
 	for _, partition := range m.partitions {
 		r.checkKeys(m.topic, partition, m.Query, func(reply keyround.Reply) {
 			message := replyMessage{partition: partition, Reply: reply}.encode(back)
-			r.hub.Send(back.target, leadercall.Keys, message)
+			r.hub.Send(back.Target, leadercall.Keys, message)
 		})
 	}
 	return nil
 }
 
-func (r *Router) receiveReply(e envelope, d *decoder) error {
-	m := d.reply()
-	if !d.complete() {
+func (r *Router) receiveReply(e envelope, d *fields.Reader) error {
+	m := readReply(d)
+	if !d.Done() {
 		return errMalformed
 	}
 
 	r.mu.Lock()
-	c := r.calls.Get(e.call)
+	c := r.calls[e.call]
 	r.mu.Unlock()
 	if c == nil { // the reply is late
 		return nil
 	}
 
 	i, asked := slices.BinarySearch(c.partitions, m.partition)
-	if !asked || c.leaders[i].Node != e.sender {
+	if !asked || c.leaders[i].Node != e.Sender {
 		return errMalformed
 	}
 

@@ -10,12 +10,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/replication/keyround"
 	"github.com/oncemq/oncemq/internal/replication/keyrules"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
+	"github.com/oncemq/oncemq/internal/testutil/callnet"
 )
 
 var (
@@ -33,34 +35,27 @@ func replyOf(partition int32) keyround.Reply {
 	}}
 }
 
-type leader struct {
-	node int32
-	term batch.Term
-}
+type link = callnet.Link
 
-type link struct{ from, to int32 }
-
-// cluster is three nodes, which lead the partitions in turn. Messages arrive at once.
+// cluster is three nodes, which lead the partitions in turn.
 type cluster struct {
+	*callnet.Net
 	t       *testing.T
 	routers [4]*Router
 
-	mu           sync.Mutex
-	leaders      map[int32]leader
-	hung         map[int32]bool // by partition
-	late         []func()       // the replies of the hung partitions
-	down, silent map[link]bool
-	sent         map[link]int
+	mu   sync.Mutex
+	hung map[int32]bool // by partition
+	late []func()       // the replies of the hung partitions
 }
 
 func run(t *testing.T, test func(*cluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{t: t, leaders: map[int32]leader{}, hung: map[int32]bool{}, down: map[link]bool{}, silent: map[link]bool{}, sent: map[link]int{}}
+		c := &cluster{Net: callnet.New(t), t: t, hung: map[int32]bool{}}
 		for _, partition := range all {
-			c.leaders[partition] = leader{partition%3 + 1, 1}
+			c.lead(partition, partition%3+1, 1)
 		}
 		for id := int32(1); id <= 3; id++ {
-			c.routers[id] = newRouter(node{cluster: c, id: id}, 1)
+			c.open(id, 1)
 		}
 		test(c)
 		if open := c.routers[1].openCalls(); len(open) > 0 {
@@ -69,66 +64,37 @@ func run(t *testing.T, test func(*cluster)) {
 	})
 }
 
-func (c *cluster) change(f func()) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	f()
+func (c *cluster) lead(partition, node int32, term batch.Term) {
+	c.Lead(metadata.PartitionID{Topic: topic, Partition: partition}, node, term)
 }
 
-// host is all that a Router and its Hub use. The fakes embed a nil one for what a Router never calls.
-type host interface {
-	leadercall.Node
-	leadercall.Network
-	CheckKeys([16]byte, int32, keyround.Query, func(keyround.Reply))
-}
-
-func newRouter(h host, firstID uint64) *Router {
-	hub := leadercall.NewHub()
-	hub.Attach(h, h)
-	return New(hub, h.CheckKeys, firstID)
-}
-
-type node struct {
-	host
-	*cluster
-	id int32
-}
-
-func (n node) NodeID() int32 { return n.id }
-
-func (n node) Leader(_ [16]byte, partition int32) (int32, batch.Term) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.leaders[partition].node, n.leaders[partition].term
-}
-
-func (n node) CheckKeys(id [16]byte, partition int32, q keyround.Query, done func(keyround.Reply)) {
-	if id != topic || partition%3+1 != n.id || !reflect.DeepEqual(q, query) {
-		n.t.Errorf("node %d got %+v for partition %d of %x", n.id, q, partition, id)
-	}
-	if n.hung[partition] {
-		n.change(func() { n.late = append(n.late, func() { done(replyOf(partition)) }) })
-	} else {
-		done(replyOf(partition))
-	}
-}
-
-func (n node) NextHop(to int32) int32 {
-	if n.down[link{n.id, to}] {
-		return 6 - n.id - to
-	}
-	return to
-}
-
-func (n node) Send(to int32, kind leadercall.Kind, message []byte) bool {
-	l, lost := link{n.id, to}, false
-	n.change(func() { n.sent[l], lost = n.sent[l]+1, n.silent[l] || n.down[l] })
-	if !lost {
-		if err := n.routers[to].hub.Receive(n.id, kind, message); err != nil {
-			n.t.Error(err)
+// open gives a node a new process.
+func (c *cluster) open(node int32, firstID uint64) {
+	c.routers[node] = newRouter(c.Net, node, firstID, func(id [16]byte, partition int32, q keyround.Query, done func(keyround.Reply)) {
+		if id != topic || partition%3+1 != node || !reflect.DeepEqual(q, query) {
+			c.t.Errorf("node %d got %+v for partition %d of %x", node, q, partition, id)
 		}
-	}
-	return !n.down[l]
+		if !c.hung[partition] {
+			done(replyOf(partition))
+			return
+		}
+
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.late = append(c.late, func() { done(replyOf(partition)) })
+	})
+}
+
+func newRouter(net *callnet.Net, node int32, firstID uint64, checkKeys Checker) *Router {
+	hub := leadercall.NewHub()
+	n := net.Connect(node, hub)
+	hub.Attach(n, n, firstID)
+	return New(hub, checkKeys)
+}
+
+// fromNode2 passes a message to a Router, as if node 2 had sent it.
+func fromNode2(r *Router, message []byte) error {
+	return r.hub.Receive(2, uint8(leadercall.Keys), message)
 }
 
 // ask starts a call from node 1. The result waits for its end, and checks how long it took and which
@@ -161,8 +127,12 @@ func TestEachOtherNodeGetsOneQuery(t *testing.T) {
 	run(t, func(c *cluster) {
 		c.ask()(0)
 		c.ask(all...)(0)
-		if want := (map[link]int{{1, 2}: 1, {1, 3}: 1, {2, 1}: 2, {3, 1}: 2}); !reflect.DeepEqual(c.sent, want) {
-			c.t.Errorf("messages = %v, want %v", c.sent, want)
+		sent := map[link]int{}
+		for _, m := range c.Sent() {
+			sent[m.Link]++
+		}
+		if want := (map[link]int{{1, 2}: 1, {1, 3}: 1, {2, 1}: 2, {3, 1}: 2}); !reflect.DeepEqual(sent, want) {
+			c.t.Errorf("messages = %v, want %v", sent, want)
 		}
 	})
 }
@@ -186,31 +156,32 @@ func TestLateRepliesCountForNoOtherCall(t *testing.T) {
 		c.hung[0], c.hung[1] = true, true
 		c.ask(0, 1)(keyround.Timeout, 0, 1)
 		late := c.late
-		for _, r := range []*Router{c.routers[1], newRouter(node{cluster: c, id: 1}, 1000)} {
-			c.routers[1] = r
+		for range 2 { // in the same process, and after a restart
 			want := c.ask(0, 1)
 			for _, reply := range late {
 				reply()
 			}
 			want(keyround.Timeout, 0, 1)
+			c.open(1, 1000)
 		}
 	})
 }
 
 func TestCallToASilentNodeEndsWithItsLeadership(t *testing.T) {
 	run(t, func(c *cluster) {
-		c.silent[link{1, 2}] = true
+		c.SetSilent(link{1, 2})
 		want := c.ask(all...)
-		c.change(func() { c.leaders[1], c.leaders[4] = leader{3, 2}, leader{2, 2} })
+		c.lead(1, 3, 2)
+		c.lead(4, 2, 2)
 		want(checkInterval, 1, 4)
 	})
 }
 
 func TestUnknownOrUnreachableLeaderFailsAtOnce(t *testing.T) {
 	run(t, func(c *cluster) {
-		delete(c.leaders, 3)
+		c.lead(3, 0, 0)
 		c.ask(all...)(0, 3)
-		c.down[link{1, 2}], c.down[link{1, 3}] = true, true
+		c.SetDown(link{1, 2}, link{1, 3})
 		c.ask(all...)(0, 1, 2, 3, 4, 5)
 	})
 }
@@ -218,13 +189,13 @@ func TestUnknownOrUnreachableLeaderFailsAtOnce(t *testing.T) {
 func TestBrokenLinkIsBypassedAndLostMessagesAreRepeated(t *testing.T) {
 	for _, l := range []link{{1, 2}, {2, 1}} {
 		run(t, func(c *cluster) {
-			c.down[l] = true
+			c.SetDown(l)
 			c.ask(all...)(0)
 		})
 		run(t, func(c *cluster) {
-			c.silent[l] = true
+			c.SetSilent(l)
 			want := c.ask(all...)
-			c.change(func() { clear(c.silent) })
+			c.SetSilent()
 			want(repeatInterval)
 		})
 	}
@@ -240,7 +211,10 @@ func TestCloseEndsAllCalls(t *testing.T) {
 	})
 }
 
-var queryEnvelope, replyEnvelope = envelope{kindQuery, 2, 1, 1}, envelope{kindReply, 2, 1, 1}
+var (
+	route                        = leadercall.Route{Sender: 2, Target: 1}
+	queryEnvelope, replyEnvelope = envelope{kindQuery, route, 1}, envelope{kindReply, route, 1}
+)
 
 // malformedMessages are from node 2, while node 1 waits for partitions 1 and 2 in its first call.
 func malformedMessages() map[string][]byte {
@@ -261,8 +235,8 @@ func malformedMessages() map[string][]byte {
 		"trailing byte":             append(reply(true), 0),
 		"partition not asked":       replyMessage{4, replyOf(4)}.encode(replyEnvelope),
 		"partition of another node": replyMessage{2, replyOf(2)}.encode(replyEnvelope),
-		"unknown kind":              replyMessage{1, replyOf(1)}.encode(envelope{2, 2, 1, 1}),
-		"relayed twice":             replyMessage{1, replyOf(1)}.encode(envelope{kindReply, 4, 3, 1}),
+		"unknown kind":              replyMessage{1, replyOf(1)}.encode(envelope{2, route, 1}),
+		"relayed twice":             replyMessage{1, replyOf(1)}.encode(envelope{kindReply, leadercall.Route{Sender: 4, Target: 3}, 1}),
 		"repeated partition":        ask([]int32{0, 0}),
 		"negative partition":        ask([]int32{-1}),
 		"too many keys":             ask(nil, make([][]byte, keyround.QueryKeysMax+1)...),
@@ -277,13 +251,13 @@ func TestMalformedMessagesAreRejected(t *testing.T) {
 		c.hung[1], c.hung[2] = true, true
 		want := c.ask(1, 2)
 		for name, message := range malformedMessages() {
-			if c.routers[1].receive(2, message) == nil {
+			if fromNode2(c.routers[1], message) == nil {
 				c.t.Errorf("%s: accepted", name)
 			}
 		}
 		for _, message := range validMessages {
 			for n := range message {
-				if c.routers[1].receive(2, message[:n]) == nil {
+				if fromNode2(c.routers[1], message[:n]) == nil {
 					c.t.Errorf("the first %d bytes of %x were accepted", n, message)
 				}
 			}
@@ -329,10 +303,10 @@ func TestFieldsOfClusterVersion4FollowTheOthers(t *testing.T) {
 		}
 
 		var decoded any
-		if d := (decoder{rest: test.new}); d.envelope().kind == kindQuery {
-			decoded = d.query()
+		if d := fields.NewReader(test.new); readEnvelope(d).kind == kindQuery {
+			decoded = readQuery(d)
 		} else {
-			decoded = d.reply()
+			decoded = readReply(d)
 		}
 		if !reflect.DeepEqual(decoded, test.message) {
 			t.Errorf("message %+v is decoded as %+v", test.message, decoded)
@@ -369,24 +343,13 @@ func TestLargestMessagesFitIntoANotification(t *testing.T) {
 }
 
 func reencode(message []byte) (again []byte, valid bool) {
-	d := decoder{rest: message}
-	if e := d.envelope(); e.kind == kindQuery {
-		again = d.query().encode(e)
+	d := fields.NewReader(message)
+	if e := readEnvelope(d); e.kind == kindQuery {
+		again = readQuery(d).encode(e)
 	} else {
-		again = d.reply().encode(e)
+		again = readReply(d).encode(e)
 	}
-	return again, d.complete()
-}
-
-// lonely is a node whose messages are all lost.
-type lonely struct{ host }
-
-func (lonely) NodeID() int32                              { return 1 }
-func (lonely) Leader([16]byte, int32) (int32, batch.Term) { return 2, 1 }
-func (lonely) NextHop(node int32) int32                   { return node }
-func (lonely) Send(int32, leadercall.Kind, []byte) bool   { return true }
-func (lonely) CheckKeys(_ [16]byte, _ int32, _ keyround.Query, done func(keyround.Reply)) {
-	done(keyround.Reply{})
+	return again, d.Done()
 }
 
 func FuzzReceive(f *testing.F) {
@@ -399,9 +362,16 @@ func FuzzReceive(f *testing.F) {
 				t.Errorf("%x is encoded as %x, and then as %x", message, once, twice)
 			}
 		}
-		r, replies := newRouter(lonely{}, 1), make(chan keyround.Reply, 1)
+
+		// The node's own messages are all lost, and its partitions cannot be asked.
+		net := callnet.New(t)
+		net.Lead(metadata.PartitionID{Topic: topic, Partition: 1}, 2, 1)
+		r := newRouter(net, 1, 1, func(_ [16]byte, _ int32, _ keyround.Query, done func(keyround.Reply)) { done(keyround.Reply{}) })
+		net.SetSilent(link{1, 2})
+
+		replies := make(chan keyround.Reply, 1)
 		r.Query(topic, query, []int32{1}, func(all []keyround.Reply) { replies <- all[0] })
-		err := r.receive(2, message)
+		err := fromNode2(r, message)
 		r.Close()
 		reply := <-replies
 		if err != nil && reply.OK || slices.ContainsFunc(reply.Findings, func(f keyround.Finding) bool { return uint(f.Key) >= uint(len(query.Keys)) }) {

@@ -5,12 +5,14 @@ import (
 	"sync"
 )
 
-// Limits bound the requests of one operation that a node has in flight, and separately those that
+// limits bound the requests of one operation that a node has in flight, and separately those that
 // it serves for other nodes. Each request holds a goroutine.
-type Limits struct {
-	PerPartition int
-	Total        int
-}
+type limits struct{ perPartition, total int }
+
+// CallsMax is the total limit of an Endpoint.
+const CallsMax = 4 * 4096
+
+var defaultLimits = limits{perPartition: 4096, total: CallsMax}
 
 // admission counts requests in flight. The zero value is ready for concurrent use.
 type admission struct {
@@ -20,17 +22,17 @@ type admission struct {
 }
 
 // acquire reports whether a request is admitted. If so, release must follow.
-func (a *admission) acquire(t Target, limits Limits) bool {
+func (a *admission) acquire(t Target, l limits) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
 	inFlight := a.perTarget[t]
-	if inFlight >= limits.PerPartition {
+	if inFlight >= l.perPartition {
 		return false
 	}
 
 	// A partition's first request is exempt, so partitions that hang cannot stop the others.
-	if inFlight > 0 && a.perOp[t.Op] >= limits.Total {
+	if inFlight > 0 && a.perOp[t.Op] >= l.total {
 		return false
 	}
 

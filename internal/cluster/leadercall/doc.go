@@ -1,7 +1,7 @@
 // Package leadercall calls the leader of a partition, on whichever node that is.
 //
-// Each node has one Hub. The Hub finds leaders, sends through a third node while a link is down,
-// and hands what arrives to the feature that has registered for it.
+// Each node has one Hub. The Hub finds leaders, numbers calls, sends through a third node while a
+// link is down, and hands what arrives to the feature that has registered for it.
 //
 // A feature describes its messages in a Protocol, and gets an Endpoint that makes and serves its
 // calls. A call is a request and a reply, both one-way messages, which the transport combines into

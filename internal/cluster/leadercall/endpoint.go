@@ -2,12 +2,11 @@ package leadercall
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
-	"io"
 	"sync"
+	"time"
 
-	"github.com/oncemq/oncemq/internal/cluster/peercall"
+	"github.com/oncemq/oncemq/internal/base/fields"
 )
 
 // Errors of a call, which are all retriable. After the first two, the request may still take effect.
@@ -19,8 +18,13 @@ var (
 	ErrStopped       = errors.New("the node is starting or shutting down")
 )
 
-// routeBytes is the size of the Route that precedes a Message.
-const routeBytes = 8
+const (
+	// Timeout limits a call. It is above the 2 s that a node may take to confirm its metadata, and for
+	// which a coordinator lets a transaction's join wait for markers.
+	Timeout = 3 * time.Second
+	// leaderWait is the part of it for which a call waits for an election.
+	leaderWait = time.Second
+)
 
 // Handler runs a request, on a goroutine of its own. It must check that the node still leads the
 // partition, and return soon after ctx has ended.
@@ -36,11 +40,12 @@ type Endpoint[Q, R any] struct {
 	stop    context.CancelFunc
 	tasks   sync.WaitGroup
 
+	limits           limits
 	calling, serving admission
 
 	mu      sync.Mutex
-	started bool                 // between Start and Close
-	pending *Pending[call[Q, R]] // the calls to other nodes
+	started bool                   // between Start and Close
+	pending map[uint64]*call[Q, R] // the calls to other nodes, by ID
 }
 
 // call is a request that waits for its result.
@@ -56,17 +61,12 @@ type result[R any] struct {
 }
 
 // NewEndpoint registers a protocol with a Hub whose node is not open yet. Requests get ErrStopped
-// until Start. NewEndpoint fails only if random does.
-func NewEndpoint[Q, R any](hub *Hub, p *Protocol[Q, R], h Handler[Q, R], random io.Reader) (*Endpoint[Q, R], error) {
-	var firstID uint64
-	if err := binary.Read(random, binary.BigEndian, &firstID); err != nil {
-		return nil, err
-	}
-
-	e := &Endpoint[Q, R]{hub: hub, protocol: p, handler: h, pending: NewPending[call[Q, R]](firstID)}
+// until Start.
+func NewEndpoint[Q, R any](hub *Hub, p *Protocol[Q, R], h Handler[Q, R]) *Endpoint[Q, R] {
+	e := &Endpoint[Q, R]{hub: hub, protocol: p, handler: h, limits: defaultLimits, pending: map[uint64]*call[Q, R]{}}
 	e.running, e.stop = context.WithCancel(context.Background())
-	hub.Handle(p.Kind, e.receive)
-	return e, nil
+	hub.Handle(p.Kind, ReadRoute, e.receive)
+	return e
 }
 
 // Start lets the Handler and tasks run. It is called once, and Close must follow.
@@ -100,9 +100,9 @@ func (e *Endpoint[Q, R]) Go(task func()) bool {
 	return e.started
 }
 
-// WithTimeout starts the protocol's timeout, which thus also covers the work that prepares a call.
+// WithTimeout starts a call's Timeout, which thus also covers the work that prepares a call.
 func (e *Endpoint[Q, R]) WithTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, e.protocol.Timeout, ErrTimeout)
+	return context.WithTimeoutCause(ctx, Timeout, ErrTimeout)
 }
 
 // Call sends a request to its partition's leader, and waits for the reply until ctx ends or the
@@ -110,14 +110,14 @@ func (e *Endpoint[Q, R]) WithTimeout(ctx context.Context) (context.Context, cont
 // local leader's work.
 func (e *Endpoint[Q, R]) Call(ctx context.Context, request Q) (none R, _ error) {
 	target := e.protocol.TargetOf(request)
-	if !e.calling.acquire(target, e.protocol.Limits) {
+	if !e.calling.acquire(target, e.limits) {
 		return none, e.protocol.ErrBusy
 	}
 	defer e.calling.release(target)
 
 	// The channel is taken first, so that a change just after the lookup closes it.
 	changed := e.hub.node.Changed()
-	leader := e.hub.awaitLeader(ctx, target.Partition, e.protocol.LeaderWait)
+	leader := e.hub.awaitLeader(ctx, target.Partition)
 	c := &call[Q, R]{request: request, leader: leader, done: make(chan result[R], 1)}
 
 	switch leader.Node {
@@ -160,7 +160,10 @@ func (e *Endpoint[Q, R]) Call(ctx context.Context, request Q) (none R, _ error) 
 func (e *Endpoint[Q, R]) register(c *call[Q, R]) (id uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.pending.Add(c)
+
+	id = e.hub.NewCallID()
+	e.pending[id] = c
+	return id
 }
 
 // take unregisters a call, and returns nil if it is not registered.
@@ -168,36 +171,21 @@ func (e *Endpoint[Q, R]) take(id uint64) *call[Q, R] {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	c := e.pending.Get(id)
-	e.pending.Remove(id)
+	c := e.pending[id]
+	delete(e.pending, id)
 	return c
 }
 
 func (e *Endpoint[Q, R]) send(node int32, m Message[Q, R]) bool {
-	b := make([]byte, 0, 128)
-	b = binary.BigEndian.AppendUint32(b, uint32(e.hub.Self()))
-	b = binary.BigEndian.AppendUint32(b, uint32(node))
+	b := Route{Sender: e.hub.Self(), Target: node}.AppendTo(make([]byte, 0, 128))
 	return e.hub.Send(node, e.protocol.Kind, e.protocol.Append(b, m))
 }
 
-// receive is the protocol's Receiver.
-func (e *Endpoint[Q, R]) receive(from int32, b []byte) error {
-	if len(b) < routeBytes {
-		return peercall.ErrMalformed
-	}
-	route := Route{
-		Sender: int32(binary.BigEndian.Uint32(b)),
-		Target: int32(binary.BigEndian.Uint32(b[4:])),
-	}
-
-	if route.Target != e.hub.Self() {
-		if !e.hub.Forward(from, route, e.protocol.Kind, b) {
-			return peercall.ErrMalformed
-		}
-		return nil
-	}
-
-	m, err := e.protocol.Decode(b[routeBytes:])
+// receive handles a message for this node.
+func (e *Endpoint[Q, R]) receive(b []byte) error {
+	r := fields.NewReader(b)
+	route := ReadRoute(r)
+	m, err := e.protocol.Decode(r.Src)
 	if err != nil {
 		return err
 	}
@@ -229,7 +217,7 @@ func (e *Endpoint[Q, R]) deliver(sender int32, m Message[Q, R]) error {
 // serve starts the request of another node, which gets exactly one reply.
 func (e *Endpoint[Q, R]) serve(sender int32, id uint64, request Q) {
 	target := e.protocol.TargetOf(request)
-	if !e.serving.acquire(target, e.protocol.Limits) {
+	if !e.serving.acquire(target, e.limits) {
 		e.send(sender, Message[Q, R]{ID: id, IsReply: true, Err: e.protocol.ErrBusy})
 		return
 	}

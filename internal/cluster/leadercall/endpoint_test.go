@@ -8,7 +8,11 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
+
+const routeBytes = 8
 
 // wantAtOnce compares errors by their text, which is all that most keep between nodes.
 func wantAtOnce(t *testing.T, call <-chan outcome, want error) {
@@ -37,10 +41,10 @@ func TestCallTakesTheShortestWayToTheLeader(t *testing.T) {
 		"relayed reply":   {leader: 2, down: link{2, 1}, messages: 3},
 	} {
 		inCluster(t, func(t *testing.T, c *cluster) {
-			c.set(func() { c.down[tc.down] = true })
+			c.SetDown(tc.down)
 			wantServedBy(t, c.call(1, opWho, tc.leader), tc.leader)
-			if len(c.sent) != tc.messages {
-				t.Errorf("%s: %d messages, want %d", name, len(c.sent), tc.messages)
+			if len(c.Sent()) != tc.messages {
+				t.Errorf("%s: %d messages, want %d", name, len(c.Sent()), tc.messages)
 			}
 		})
 	}
@@ -48,7 +52,8 @@ func TestCallTakesTheShortestWayToTheLeader(t *testing.T) {
 
 func TestStandaloneNodeCallsOnlyItself(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		c.endpoints[1].hub.Attach(fakeNode{cluster: c, id: 1}, nil)
+		hub := c.endpoints[1].hub
+		hub.Attach(hub.node, nil, 0)
 		wantServedBy(t, c.call(1, opWho, 1), 1)
 		wantAtOnce(t, c.call(1, opWho, 2), ErrUnreachable)
 	})
@@ -57,10 +62,12 @@ func TestStandaloneNodeCallsOnlyItself(t *testing.T) {
 func TestCallEndsDespiteFaults(t *testing.T) {
 	const later = 300 * time.Millisecond
 	nothing := func(*cluster) {}
-	lose := func(c *cluster) { c.silent[link{1, 2}] = true }
-	isolate := func(c *cluster) { c.down = map[link]bool{{1, 2}: true, {1, 3}: true} }
-	isolateLeader := func(c *cluster) { c.down = map[link]bool{{1, 2}: true, {3, 2}: true} }
-	lead := func(l Leader) func(*cluster) { return func(c *cluster) { c.leaders[2] = l } }
+	lose := func(c *cluster) { c.SetSilent(link{1, 2}) }
+	isolate := func(c *cluster) { c.SetDown(link{1, 2}, link{1, 3}) }
+	isolateLeader := func(c *cluster) { c.SetDown(link{1, 2}, link{3, 2}) }
+	lead := func(l Leader) func(*cluster) {
+		return func(c *cluster) { c.Lead(metadata.PartitionID{Partition: 2}, l.Node, l.Term) }
+	}
 
 	for _, tc := range []struct {
 		name          string
@@ -70,21 +77,21 @@ func TestCallEndsDespiteFaults(t *testing.T) {
 		want          error
 		took          time.Duration
 	}{
-		{"lost request", 1, opWho, lose, nothing, ErrTimeout, testProtocol.Timeout},
+		{"lost request", 1, opWho, lose, nothing, ErrTimeout, Timeout},
 		{"no connection", 1, opWho, isolate, nothing, ErrUnreachable, 0},
-		{"third node has no connection", 1, opWho, isolateLeader, nothing, ErrTimeout, testProtocol.Timeout},
-		{"hung local leader", 2, opHang, nothing, nothing, ErrTimeout, testProtocol.Timeout},
+		{"third node has no connection", 1, opWho, isolateLeader, nothing, ErrTimeout, Timeout},
+		{"hung local leader", 2, opHang, nothing, nothing, ErrTimeout, Timeout},
 		{"new leader", 1, opWho, lose, lead(Leader{1, 2}), ErrLeaderChanged, later},
 		{"new term", 1, opWho, lose, lead(Leader{2, 2}), ErrLeaderChanged, later},
 		{"hung local leader is replaced", 2, opHang, nothing, lead(Leader{1, 2}), ErrLeaderChanged, later},
-		{"no leader", 1, opWho, lead(Leader{}), nothing, ErrNoLeader, testProtocol.LeaderWait},
+		{"no leader", 1, opWho, lead(Leader{}), nothing, ErrNoLeader, leaderWait},
 		{"election", 1, opWho, lead(Leader{}), lead(Leader{2, 2}), nil, later},
 	} {
 		inCluster(t, func(t *testing.T, c *cluster) {
-			c.set(func() { tc.before(c) })
+			tc.before(c)
 			call := c.call(tc.from, tc.op, 2)
 			<-time.After(later)
-			c.set(func() { tc.after(c) })
+			tc.after(c)
 
 			if got := <-call; !errors.Is(got.err, tc.want) || got.took != tc.took {
 				t.Errorf("%s: %v after %v, want %v after %v", tc.name, got.err, got.took, tc.want, tc.took)
@@ -123,9 +130,9 @@ func TestOnlyAStartedEndpointServes(t *testing.T) {
 
 func TestSilentNodeDelaysNoCallToOthers(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		c.set(func() { c.silent[link{1, 2}] = true })
+		c.SetSilent(link{1, 2})
 		for _, partition := range []int32{2, 5, 8} {
-			for range testProtocol.Limits.PerPartition {
+			for range testLimits.perPartition {
 				c.call(1, opWho, partition)
 			}
 			wantAtOnce(t, c.call(1, opWho, partition), testProtocol.ErrBusy)
@@ -140,7 +147,7 @@ func TestSilentNodeDelaysNoCallToOthers(t *testing.T) {
 func TestHungPartitionsLeaveRoomForOthers(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		for _, partition := range []int32{2, 5} {
-			for i := range testProtocol.Limits.PerPartition {
+			for i := range testLimits.perPartition {
 				if len(c.call(1, opHang, partition)) > 0 {
 					t.Errorf("request %d to partition %d was rejected", i, partition)
 				}
@@ -158,21 +165,25 @@ func TestHungPartitionsLeaveRoomForOthers(t *testing.T) {
 
 // replyToLast returns a reply of a node to the last request of node 1.
 func (c *cluster) replyToLast(sender byte, value int32) []byte {
-	id := binary.BigEndian.Uint64(c.sent[len(c.sent)-1][routeBytes+1:])
+	id := binary.BigEndian.Uint64(c.Sent()[len(c.Sent())-1].Body[routeBytes+1:])
 	route := []byte{0, 0, 0, sender, 0, 0, 0, 1}
 	return testProtocol.Append(route, Message[Target, int32]{ID: id, IsReply: true, Reply: value})
 }
 
+func (c *cluster) receive(node, from int32, message []byte) error {
+	return c.endpoints[node].hub.Receive(from, uint8(testProtocol.Kind), message)
+}
+
 func TestLateReplyCountsForNoOtherCall(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		c.set(func() { c.silent[link{1, 2}] = true })
+		c.SetSilent(link{1, 2})
 		<-c.call(1, opWho, 2)
 		late := c.replyToLast(2, 99)
 
 		for range 2 { // in the same process, and after a restart
 			call := c.call(1, opWho, 2)
 			for _, reply := range [][]byte{late, c.replyToLast(2, 2), c.replyToLast(2, 99)} {
-				if err := c.endpoints[1].receive(2, reply); err != nil {
+				if err := c.receive(1, 2, reply); err != nil {
 					t.Error(err)
 				}
 			}
@@ -184,13 +195,13 @@ func TestLateReplyCountsForNoOtherCall(t *testing.T) {
 
 func TestWrongReplyFailsItsCall(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		c.set(func() { c.silent[link{1, 2}] = true })
+		c.SetSilent(link{1, 2})
 		for name, tc := range map[string]struct {
 			sender byte
 			value  int32
 		}{"another sender": {3, 3}, "no result": {2, 0}} {
 			call := c.call(1, opWho, 2)
-			if c.endpoints[1].receive(int32(tc.sender), c.replyToLast(tc.sender, tc.value)) == nil {
+			if c.receive(1, int32(tc.sender), c.replyToLast(tc.sender, tc.value)) == nil {
 				t.Errorf("%s: accepted", name)
 			}
 			wantAtOnce(t, call, testProtocol.ErrMalformed)
@@ -201,7 +212,7 @@ func TestWrongReplyFailsItsCall(t *testing.T) {
 func TestMalformedMessagesAreRejected(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		<-c.call(1, opWho, 2)
-		request := c.sent[0]
+		request := c.Sent()[0].Body
 		if want := []byte{0, 0, 0, 1, 0, 0, 0, 2, byte(opWho)}; !bytes.HasPrefix(request, want) {
 			t.Fatalf("request = %x, want it to start with %x", request, want)
 		}
@@ -221,19 +232,19 @@ func TestMalformedMessagesAreRejected(t *testing.T) {
 			malformed = append(malformed, request[:n])
 		}
 		for _, message := range malformed {
-			if c.endpoints[2].receive(1, message) == nil {
+			if c.receive(2, 1, message) == nil {
 				t.Errorf("accepted %x", message)
 			}
 		}
 
-		if c.endpoints[3].receive(4, request) == nil {
+		if c.receive(3, 4, request) == nil {
 			t.Error("a message was forwarded for the second time")
 		}
 		if err := c.endpoints[2].hub.Receive(1, 200, request); err != nil {
 			t.Errorf("a message of an unknown kind: %v, want it to be ignored", err)
 		}
-		if len(c.sent) != 2 {
-			t.Errorf("%d messages were sent, want only those of the valid call", len(c.sent))
+		if len(c.Sent()) != 2 {
+			t.Errorf("%d messages were sent, want only those of the valid call", len(c.Sent()))
 		}
 	})
 }

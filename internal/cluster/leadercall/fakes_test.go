@@ -4,17 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/kafka/batch"
+	"github.com/oncemq/oncemq/internal/testutil/callnet"
 )
 
 // The operations of the test protocol, whose request is only a Target.
@@ -31,15 +30,11 @@ var testProtocol = &Protocol[Target, int32]{
 	Kind:   Transactions,
 	LastOp: opFailOther,
 
-	Timeout:    5 * time.Second,
-	LeaderWait: 2 * time.Second,
-	Limits:     Limits{PerPartition: 3, Total: 6},
-
 	TargetOf:      func(t Target) Target { return t },
 	AppendRequest: func(_ Target, b []byte) []byte { return b },
-	DecodeRequest: func(_ *Decoder, t Target) Target { return t },
+	DecodeRequest: func(_ *fields.Reader, t Target) Target { return t },
 	AppendReply:   func(node int32, b []byte) []byte { return kbin.AppendInt32(b, node) },
-	DecodeReply:   (*Decoder).Int32,
+	DecodeReply:   (*fields.Reader).Int32,
 	Answers:       func(node int32, _ Target) bool { return node != 0 },
 
 	Errors:       []error{2: errKnown},
@@ -47,35 +42,24 @@ var testProtocol = &Protocol[Target, int32]{
 	ErrMalformed: errors.New("malformed"),
 }
 
-type link struct{ from, to int32 }
+var testLimits = limits{perPartition: 3, total: 6}
 
-// cluster is three nodes whose messages arrive at once. At first, node n leads the partitions n,
-// n+3 and n+6. Change its fields only within set.
+type link = callnet.Link
+
+// cluster is three nodes. At first, node n leads the partitions n, n+3 and n+6.
 type cluster struct {
+	*callnet.Net
 	t         *testing.T
-	random    *rand.ChaCha8
 	endpoints [4]*Endpoint[Target, int32] // by node ID
-
-	mu           sync.Mutex
-	changed      chan struct{}
-	leaders      map[int32]Leader
-	down, silent map[link]bool
-	sent         [][]byte
+	opened    uint64
 }
 
 // inCluster runs a test in virtual time, and checks that its calls leave nothing behind.
 func inCluster(t *testing.T, test func(*testing.T, *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{
-			t:       t,
-			random:  rand.NewChaCha8([32]byte{}),
-			changed: make(chan struct{}),
-			leaders: map[int32]Leader{},
-			down:    map[link]bool{},
-			silent:  map[link]bool{},
-		}
+		c := &cluster{Net: callnet.New(t), t: t}
 		for i := range int32(9) {
-			c.leaders[i+1] = Leader{Node: i%3 + 1, Term: 1}
+			c.Lead(metadata.PartitionID{Partition: i + 1}, i%3+1, 1)
 		}
 		for id := int32(1); id <= 3; id++ {
 			c.open(id).Start()
@@ -83,11 +67,11 @@ func inCluster(t *testing.T, test func(*testing.T, *cluster)) {
 
 		test(t, c)
 
-		<-time.After(testProtocol.Timeout)
+		<-time.After(Timeout)
 		synctest.Wait()
 		var idle admission
 		for _, e := range c.endpoints[1:] {
-			left := e.pending.Len() + len(e.calling.perTarget) + len(e.serving.perTarget)
+			left := len(e.pending) + len(e.calling.perTarget) + len(e.serving.perTarget)
 			if left > 0 || e.calling.perOp != idle.perOp || e.serving.perOp != idle.perOp {
 				t.Errorf("node %d still counts calls after the timeout", e.hub.Self())
 			}
@@ -97,26 +81,16 @@ func inCluster(t *testing.T, test func(*testing.T, *cluster)) {
 
 // open gives a node a new process, which has not started yet.
 func (c *cluster) open(id int32) *Endpoint[Target, int32] {
-	n := fakeNode{cluster: c, id: id}
 	hub := NewHub()
-	hub.Attach(n, n)
+	n := c.Connect(id, hub)
+	c.opened++
+	hub.Attach(n, n, c.opened<<32)
 
-	e, err := NewEndpoint(hub, testProtocol, n.handle, c.random)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	e := NewEndpoint(hub, testProtocol, func(ctx context.Context, t Target) (int32, error) { return handle(ctx, id, t) })
+	e.limits = testLimits
 	c.t.Cleanup(e.Close)
 	c.endpoints[id] = e
 	return e
-}
-
-func (c *cluster) set(change func()) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	change()
-	close(c.changed)
-	c.changed = make(chan struct{})
 }
 
 // outcome is how a call has ended.
@@ -142,13 +116,7 @@ func (c *cluster) call(from int32, op Op, partition int32) <-chan outcome {
 	return ended
 }
 
-// fakeNode implements Node and Network.
-type fakeNode struct {
-	*cluster
-	id int32
-}
-
-func (n fakeNode) handle(ctx context.Context, t Target) (int32, error) {
+func handle(ctx context.Context, node int32, t Target) (int32, error) {
 	switch t.Op {
 	case opHang:
 		<-ctx.Done()
@@ -158,47 +126,5 @@ func (n fakeNode) handle(ctx context.Context, t Target) (int32, error) {
 	case opFailOther:
 		return 0, errors.New(strings.Repeat("x", 10*errorBytesMax))
 	}
-	return n.id, nil
-}
-
-func (n fakeNode) NodeID() int32 { return n.id }
-
-func (n fakeNode) Leader(_ [16]byte, partition int32) (int32, batch.Term) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.leaders[partition].Node, n.leaders[partition].Term
-}
-
-func (n fakeNode) Changed() <-chan struct{} {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.changed
-}
-
-func (n fakeNode) NextHop(to int32) int32 {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.down[link{n.id, to}] {
-		return 6 - n.id - to // the third node
-	}
-	return to
-}
-
-func (n fakeNode) Send(to int32, kind Kind, message []byte) bool {
-	n.mu.Lock()
-	n.sent = append(n.sent, message)
-	down := n.down[link{n.id, to}]
-	lost := down || n.silent[link{n.id, to}]
-	n.mu.Unlock()
-
-	if !lost {
-		if err := n.endpoints[to].hub.Receive(n.id, kind, message); err != nil {
-			n.t.Error(err)
-		}
-	}
-	return !down
-}
-
-func (n fakeNode) Call(ctx context.Context, to int32, method uint8, request []byte) ([]byte, error) {
-	return n.endpoints[to].hub.Method(method)(ctx, request)
+	return node, nil
 }

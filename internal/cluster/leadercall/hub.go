@@ -2,8 +2,13 @@ package leadercall
 
 import (
 	"context"
+	"sync/atomic"
 
+	"github.com/twmb/franz-go/pkg/kbin"
+
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/base/invariant"
+	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
 
@@ -22,17 +27,30 @@ type Network interface {
 	NextHop(node int32) int32
 	// Send passes a message to Hub.Receive on a connected node, or returns false. A message that it
 	// accepts may still be lost.
-	Send(node int32, kind Kind, message []byte) bool
-	// Call runs a Method of another node, through a third one if the link to it is down.
+	Send(node int32, kind uint8, message []byte) bool
+	// Call runs a method of another node, through a third one if the link to it is down.
 	Call(ctx context.Context, node int32, method uint8, request []byte) ([]byte, error)
 }
 
-// Receiver handles a message from a connected node, and may retain it. It must not block. An error
-// means that the message is malformed.
-type Receiver func(from int32, message []byte) error
+// Route names the first and the last node on a message's way. Every message contains one.
+type Route struct{ Sender, Target int32 }
+
+// AppendTo appends both nodes as u32.
+func (r Route) AppendTo(b []byte) []byte {
+	return kbin.AppendInt32(kbin.AppendInt32(b, r.Sender), r.Target)
+}
+
+// ReadRoute reverses Route.AppendTo.
+func ReadRoute(r *fields.Reader) Route { return Route{Sender: r.Int32(), Target: r.Int32()} }
+
+// receiver has the arguments of Hub.Handle.
+type receiver struct {
+	readRoute func(*fields.Reader) Route
+	receive   func([]byte) error
+}
 
 // Method serves a method of package peercall. It takes ownership of request.
-type Method func(ctx context.Context, request []byte) ([]byte, error)
+type Method = func(ctx context.Context, request []byte) ([]byte, error)
 
 // Hub connects the features of one node to those of the others. It exists before its node, because
 // messages arrive while the node opens. Attach, Handle and HandleMethod must precede the first
@@ -40,33 +58,41 @@ type Method func(ctx context.Context, request []byte) ([]byte, error)
 type Hub struct {
 	node      Node
 	network   Network
-	receivers map[Kind]Receiver
+	callID    atomic.Uint64
+	receivers map[Kind]receiver
 	methods   map[uint8]Method
 }
 
 // NewHub returns a Hub for one run of a node.
 func NewHub() *Hub {
-	return &Hub{receivers: map[Kind]Receiver{}, methods: map[uint8]Method{}}
+	return &Hub{receivers: map[Kind]receiver{}, methods: map[uint8]Method{}}
 }
 
 // Attach gives the Hub its node. The network is nil for a standalone node, which knows no leader
-// but itself.
-func (h *Hub) Attach(node Node, network Network) {
+// but itself. In a cluster, firstCallID must be random: the replies to an earlier process of the
+// node may still arrive.
+func (h *Hub) Attach(node Node, network Network, firstCallID uint64) {
 	h.node = node
 	h.network = network
+	h.callID.Store(firstCallID)
 }
+
+// NewCallID returns the ID that the replies to a call must carry.
+func (h *Hub) NewCallID() uint64 { return h.callID.Add(1) - 1 }
 
 // Self returns the ID of the local node.
 func (h *Hub) Self() int32 { return h.node.NodeID() }
 
-// Handle registers the only Receiver of a kind of message.
-func (h *Hub) Handle(kind Kind, r Receiver) {
+// Handle registers the only receiver of a kind of message, whose Route readRoute finds. receive gets
+// the whole messages for this node, and may retain them. It must not block. An error means that the
+// message is malformed.
+func (h *Hub) Handle(kind Kind, readRoute func(*fields.Reader) Route, receive func(message []byte) error) {
 	invariant.Check(kinds[kind] != "", "message kind has no row in leadercall.kinds")
-	invariant.Check(h.receivers[kind] == nil, "message kind has two receivers")
-	h.receivers[kind] = r
+	invariant.Check(h.receivers[kind].receive == nil, "message kind has two receivers")
+	h.receivers[kind] = receiver{readRoute: readRoute, receive: receive}
 }
 
-// MustHandleAll reports a bug if a Kind has no Receiver. Its calls would only time out.
+// MustHandleAll reports a bug if a Kind has no receiver. Its calls would only time out.
 func (h *Hub) MustHandleAll() {
 	invariant.Check(len(h.receivers) == len(kinds), "message kind in leadercall.kinds has no receiver")
 }
@@ -74,28 +100,29 @@ func (h *Hub) MustHandleAll() {
 // Send sends a message to another node, through a third one if the link to it is down. It does not
 // block, and returns false if it has sent nothing. A message that it accepts may still be lost.
 func (h *Hub) Send(node int32, kind Kind, message []byte) bool {
-	return h.network != nil && h.network.Send(h.network.NextHop(node), kind, message)
+	return h.network != nil && h.network.Send(h.network.NextHop(node), uint8(kind), message)
 }
 
-// Receive hands a message to its Receiver. Unknown kinds come from newer versions and are ignored.
-func (h *Hub) Receive(from int32, kind Kind, message []byte) error {
-	if receive := h.receivers[kind]; receive != nil {
-		return receive(from, message)
+// Receive hands a message from a connected node to its receiver, or forwards it to its target.
+// Unknown kinds come from newer versions and are ignored.
+func (h *Hub) Receive(from int32, kind uint8, message []byte) error {
+	to, known := h.receivers[Kind(kind)]
+	if !known {
+		return nil
 	}
-	return nil
-}
 
-// Route names the first and the last node on a message's way. Every message contains one.
-type Route struct{ Sender, Target int32 }
-
-// Forward passes on a received message whose target is another node. It returns false for one that
-// has been forwarded before, which could otherwise circle forever.
-func (h *Hub) Forward(from int32, route Route, kind Kind, message []byte) bool {
-	if from != route.Sender {
-		return false
+	r := fields.NewReader(message)
+	switch route := to.readRoute(r); {
+	case !r.Ok():
+		return peercall.ErrMalformed
+	case route.Target == h.Self():
+		return to.receive(message)
+	case route.Sender != from: // it has been forwarded before, and could circle forever
+		return peercall.ErrMalformed
+	default:
+		h.network.Send(route.Target, kind, message)
+		return nil
 	}
-	h.network.Send(route.Target, kind, message)
-	return true
 }
 
 // HandleMethod registers what serves a method that the node does not serve itself. A third node

@@ -3,10 +3,10 @@ package leadercall
 import (
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/base/loglimit"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 )
@@ -23,30 +23,39 @@ type Target struct {
 	Partition metadata.PartitionID
 }
 
+// AppendPartition appends a topic ID and a partition's index.
+func AppendPartition(b []byte, p metadata.PartitionID) []byte {
+	b = kbin.AppendUuid(b, p.Topic)
+	return kbin.AppendInt32(b, p.Partition)
+}
+
+// ReadPartition reverses AppendPartition.
+func ReadPartition(d *fields.Reader) metadata.PartitionID {
+	p := metadata.PartitionID{Topic: d.Uuid(), Partition: d.Int32()}
+	d.Require(p.Partition >= 0)
+	return p
+}
+
 // Protocol describes the calls of a feature, with requests of type Q and replies of type R. All
 // fields but Errors are required.
 type Protocol[Q, R any] struct {
 	Kind   Kind
 	LastOp Op
 
-	// Timeout limits a call, and LeaderWait is the part of it for which a call waits for an election.
-	Timeout    time.Duration
-	LeaderWait time.Duration
-	Limits     Limits
-
-	// The functions that append and decode leave out the Target, the call ID and the error.
+	// The functions that append and decode leave out the Target, the call ID and the error. Those
+	// that decode check nothing at the end, because Decode does.
 	TargetOf      func(Q) Target
 	AppendRequest func(Q, []byte) []byte
-	DecodeRequest func(*Decoder, Target) Q
+	DecodeRequest func(*fields.Reader, Target) Q
 	AppendReply   func(R, []byte) []byte
-	DecodeReply   func(*Decoder) R
+	DecodeReply   func(*fields.Reader) R
 	// Answers reports whether another node's reply has the results that a request asks for.
 	Answers func(R, Q) bool
 
 	// Errors are those that errors.Is still recognizes on the calling node. Others keep only their
 	// text. The index is the error's code, which is at least 2 and never changes.
 	Errors []error
-	// ErrBusy rejects a request above the Limits, and ErrMalformed an invalid message.
+	// ErrBusy rejects a request above the limits, and ErrMalformed an invalid message.
 	ErrBusy      error
 	ErrMalformed error
 }
@@ -94,24 +103,24 @@ func (p *Protocol[Q, R]) Append(b []byte, m Message[Q, R]) []byte {
 
 // Decode reverses Append, or fails with p.ErrMalformed.
 func (p *Protocol[Q, R]) Decode(b []byte) (Message[Q, R], error) {
-	d := &Decoder{Reader: kbin.Reader{Src: b}}
+	d := fields.NewReader(b)
 	op := Op(d.Enum(int(opReply), int(p.LastOp)))
-	m := Message[Q, R]{ID: uint64(d.Int64()), IsReply: op == opReply}
+	m := Message[Q, R]{ID: d.Uint64(), IsReply: op == opReply}
 
 	if m.IsReply {
 		m.Reply, m.Err = p.decodeResult(d)
 	} else {
-		m.Request = p.DecodeRequest(d, Target{Op: op, Partition: d.Partition()})
+		m.Request = p.DecodeRequest(d, Target{Op: op, Partition: ReadPartition(d)})
 	}
 
-	if !d.complete() {
+	if !d.Done() {
 		return Message[Q, R]{}, p.ErrMalformed
 	}
 	return m, nil
 }
 
 // decodeResult returns what the other node's Handler has returned.
-func (p *Protocol[Q, R]) decodeResult(d *Decoder) (none R, _ error) {
+func (p *Protocol[Q, R]) decodeResult(d *fields.Reader) (none R, _ error) {
 	code := d.Enum(codeSuccess, max(len(p.Errors)-1, codeOtherError))
 	if code == codeSuccess {
 		return p.DecodeReply(d), nil

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 
-	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metaclient"
 	"github.com/oncemq/oncemq/internal/cluster/peercall"
 	"github.com/oncemq/oncemq/internal/cluster/transport"
@@ -83,7 +82,7 @@ func (n *Node) peerNotified(from transport.NodeID, kind uint8, body []byte) {
 			n.relay.Receive(body)
 		}
 	default:
-		err = n.cfg.Calls.Receive(int32(from), leadercall.Kind(kind), body)
+		err = n.cfg.Calls.Receive(int32(from), kind, body)
 	}
 	if err != nil {
 		n.events.Warn("ignoring peer message in an unknown format", "peer", from, "error", err)

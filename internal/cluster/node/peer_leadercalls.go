@@ -19,8 +19,8 @@ func (n *Node) connectLeaderCalls() {
 		firstID = t.Process()
 	}
 
-	n.cfg.Calls.Attach(n, network)
-	n.keys.calls = keycalls.New(n.cfg.Calls, keyChecker(n.Partition), firstID)
+	n.cfg.Calls.Attach(n, network, firstID)
+	n.keys.calls = keycalls.New(n.cfg.Calls, keyChecker(n.Partition))
 }
 
 // callNetwork implements leadercall.Network.
@@ -31,8 +31,8 @@ type callNetwork struct {
 
 func (c callNetwork) NextHop(node int32) int32 { return int32(c.relay.NextHop(node)) }
 
-func (c callNetwork) Send(node int32, kind leadercall.Kind, message []byte) bool {
-	return c.transport.NotifyBulk(transport.NodeID(node), uint8(kind), message)
+func (c callNetwork) Send(node int32, kind uint8, message []byte) bool {
+	return c.transport.NotifyBulk(transport.NodeID(node), kind, message)
 }
 
 func (c callNetwork) Call(ctx context.Context, node int32, method uint8, request []byte) ([]byte, error) {

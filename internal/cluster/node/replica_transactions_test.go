@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -89,16 +90,11 @@ func TestLeaderCallMessagesAreRelayed(t *testing.T) {
 		// A message is only its route, and node 3 sends one back.
 		c := nodetest.StartClusterWith(t, 3, func(cfg *node.Config) {
 			hub := leadercall.NewHub()
-			hub.Handle(kind, func(from int32, message []byte) error {
-				route := leadercall.Route{Sender: int32(message[0]), Target: int32(message[1])}
-				if route.Target != hub.Self() {
-					hub.Forward(from, route, kind, message)
-					return nil
-				}
-
+			hub.Handle(kind, leadercall.ReadRoute, func(message []byte) error {
+				route := leadercall.ReadRoute(fields.NewReader(message))
 				received <- route
 				if route.Target == 3 {
-					hub.Send(2, kind, []byte{3, 2})
+					hub.Send(2, kind, leadercall.Route{Sender: 3, Target: 2}.AppendTo(nil))
 				}
 				return nil
 			})
@@ -114,7 +110,7 @@ func TestLeaderCallMessagesAreRelayed(t *testing.T) {
 
 		for _, link := range []string{"up", "down"} {
 			nodetest.Advance(5*time.Second + 2*peers.StatusInterval)
-			sent := sender.Send(3, kind, []byte{2, 3})
+			sent := sender.Send(3, kind, leadercall.Route{Sender: 2, Target: 3}.AppendTo(nil))
 			nodetest.Advance(time.Second)
 			if !sent || len(received) != 2 || (<-received).Sender != 2 || (<-received).Sender != 3 {
 				t.Fatalf("with the link %s: sent = %t, want a message from node 2 and one from node 3", link, sent)

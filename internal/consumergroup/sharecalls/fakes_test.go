@@ -6,7 +6,6 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -25,6 +24,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/share"
 	"github.com/oncemq/oncemq/internal/replication/partition"
 	"github.com/oncemq/oncemq/internal/replication/sharequeue"
+	"github.com/oncemq/oncemq/internal/testutil/callnet"
 )
 
 var (
@@ -46,7 +46,7 @@ func payments(i int32) metadata.PartitionID {
 type world struct {
 	t        *testing.T
 	services [3]*Service // by node ID
-	hubs     [3]*leadercall.Hub
+	net      *callnet.Net
 	broker   settings.Values
 
 	mu sync.Mutex
@@ -54,10 +54,7 @@ type world struct {
 	state      *metadata.State
 	views      [3]*metadata.View
 	refreshErr [3]error
-	leaders    map[metadata.PartitionID]int32
 	replicas   [partitionCount]fakeReplica
-	lose       bool // messages
-	sent       int
 	log        strings.Builder
 
 	// The coordinator takes delay for each call.
@@ -86,16 +83,17 @@ func inWorldAfter(t *testing.T, d time.Duration, test func(*testing.T, *world)) 
 		<-time.After(d)
 		w := &world{
 			t: t, broker: settings.Defaults(), state: metadata.New(),
-			leaders: map[metadata.PartitionID]int32{offsets: 2}, positions: map[stored]share.Position{},
+			net: callnet.New(t), positions: map[stored]share.Position{},
 		}
 		w.apply(&metadata.CreateCluster{ID: metadata.ID{9}, FirstProducerIDBlock: 1})
 		w.apply(&metadata.RegisterNode{Node: 1, Host: "a", Port: 1, Nonce: metadata.ID{9}})
 		w.apply(&metadata.Finalize{Version: metadata.Version4, Founders: []metadata.Founder{{Node: 1, Disk: metadata.ID{1}, Address: "a:2"}}})
 		w.apply(&metadata.CreateTopic{Name: "payments", ID: paymentsID, Partitions: slices.Repeat([][]int32{{1}}, partitionCount)})
 		w.createOffsets(offsetsID)
+		w.net.Lead(offsets, 2, 1)
 
 		for i := range int32(partitionCount) {
-			w.leaders[payments(i)] = 1
+			w.net.Lead(payments(i), 1, 1)
 			w.replicas[i] = fakeReplica{world: w, index: i, status: partition.Status{Ready: true}}
 		}
 		for id := int32(1); id <= 2; id++ {
@@ -109,13 +107,11 @@ func inWorldAfter(t *testing.T, d time.Duration, test func(*testing.T, *world)) 
 func (w *world) start(id int32) {
 	n := fakeNode{w, id}
 	w.views[id] = w.state.View()
-	w.hubs[id] = leadercall.NewHub()
-	w.hubs[id].Attach(n, n)
+	hub := leadercall.NewHub()
+	connected := w.net.Connect(id, hub)
+	hub.Attach(connected, connected, 0)
 
-	s, err := New(w.hubs[id], rand.NewChaCha8([32]byte{byte(id)}))
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	s := New(hub)
 	w.services[id] = s
 
 	s.Start(Parts{
@@ -216,18 +212,15 @@ func (w *world) report(p share.Position) result[share.Position] {
 	return await(func(done func(share.Position, error)) { w.host(0).Report("billing", p, done) })
 }
 
-// fakeNode implements Node and Coordinator, and what a leadercall.Hub needs.
+// fakeNode implements Node and Coordinator.
 type fakeNode struct {
 	*world
 	id int32
 }
 
-func (n fakeNode) NodeID() int32                       { return n.id }
 func (n fakeNode) Events() *slog.Logger                { return slog.New(slog.NewTextHandler(n.world, nil)) }
 func (n fakeNode) EffectiveSettings() *settings.Values { return &n.broker }
 func (n fakeNode) ClusterTime() time.Time              { return time.Now() }
-func (n fakeNode) Changed() <-chan struct{}            { return nil }
-func (n fakeNode) NextHop(to int32) int32              { return to }
 
 func (n fakeNode) Topics() *metadata.View {
 	defer n.lock()()
@@ -242,32 +235,9 @@ func (n fakeNode) Refresh(context.Context) error {
 	return n.refreshErr[n.id]
 }
 
-func (n fakeNode) Leader(topic [16]byte, index int32) (int32, batch.Term) {
-	defer n.lock()()
-	return n.leaders[metadata.PartitionID{Topic: topic, Partition: index}], 1
-}
-
-func (n fakeNode) Send(to int32, kind leadercall.Kind, message []byte) bool {
-	n.mu.Lock()
-	n.sent++
-	lose := n.lose
-	n.mu.Unlock()
-
-	if !lose {
-		if err := n.hubs[to].Receive(n.id, kind, message); err != nil {
-			n.t.Error(err)
-		}
-	}
-	return true
-}
-
-func (n fakeNode) Call(context.Context, int32, uint8, []byte) ([]byte, error) {
-	return nil, errors.ErrUnsupported
-}
-
 func (n fakeNode) replica(p metadata.PartitionID) (Replica, bool) {
 	defer n.lock()()
-	if p.Topic != paymentsID || n.leaders[p] != n.id {
+	if p.Topic != paymentsID || n.net.LeaderOf(p) != n.id {
 		return nil, false
 	}
 	return &n.replicas[p.Partition], true

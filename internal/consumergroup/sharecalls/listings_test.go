@@ -9,6 +9,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/share"
+	"github.com/oncemq/oncemq/internal/testutil/callnet"
 )
 
 // wantLags compares the series of a node, each as GROUP/PARTITION=LAG, and the number of unlisted ones.
@@ -29,7 +30,7 @@ func (w *world) wantLags(node int32, limit int, want string, unlisted int64) {
 // reset, and node 2 leads partition 1.
 func (w *world) addListedGroups() {
 	w.replicas[0].status.HighWatermark, w.replicas[1].status.HighWatermark = 10, 10
-	w.leaders[payments(1)] = 2
+	w.net.Lead(payments(1), 2, 1)
 	w.replicas[0].groups = []share.Progress{
 		{Group: "active", Position: share.Position{ID: aState, Start: 8}, Lag: 1},
 		{Group: "reset", Position: share.Position{ID: aState, Start: 10}},
@@ -43,8 +44,8 @@ func TestLeaderReportsTheGroupsOfWhichItHasNoState(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.set(w.addListedGroups)
 		w.wantLags(1, 10, "active/0=1 reset/0=0", 0)
-		if w.sent > 0 {
-			t.Errorf("%d messages were sent below cluster version 5", w.sent)
+		if len(w.net.Sent()) > 0 {
+			t.Errorf("%d messages were sent below cluster version 5", len(w.net.Sent()))
 		}
 
 		w.set(w.finalize)
@@ -53,7 +54,7 @@ func TestLeaderReportsTheGroupsOfWhichItHasNoState(t *testing.T) {
 		w.wantLags(1, 2, "active/0=1 reset/0=6", 1)
 
 		w.set(func() {
-			w.leaders[payments(1)] = 1
+			w.net.Lead(payments(1), 1, 1)
 			delete(w.positions, stored{"parked", 0})
 		})
 		w.wantLags(1, 10, "active/0=1 reset/0=6 parked/1=10", 0)
@@ -69,7 +70,7 @@ func TestLagOutlastsTheCoordinator(t *testing.T) {
 
 		// The partition's state may be newer than a listing from an earlier scrape.
 		w.set(func() {
-			w.lose = true
+			w.net.SetSilent(callnet.Link{1, 2})
 			w.replicas[0].status.HighWatermark = 12
 		})
 		began := time.Now()
@@ -90,7 +91,7 @@ func TestScrapeAllocatesNothingForThePairsBeyondItsLimit(t *testing.T) {
 
 		// The scrape reuses that listing, so no memory goes to a reply.
 		w.set(w.finalize)
-		w.set(func() { w.lose = true })
+		w.set(func() { w.net.SetSilent(callnet.Link{1, 2}) })
 		s := w.services[1]
 		s.listings.latest = map[metadata.PartitionID]share.Listing{s.coordinators()[0]: l}
 

@@ -50,8 +50,8 @@ func TestOnlyLeadersWithShareGroupsMakeCalls(t *testing.T) {
 			w.replicas[1].status.Ready = false
 		})
 		w.pass(3 * reportInterval)
-		if w.sent > 0 {
-			t.Errorf("%d messages were sent", w.sent)
+		if len(w.net.Sent()) > 0 {
+			t.Errorf("%d messages were sent", len(w.net.Sent()))
 		}
 
 		w.set(func() { w.replicas[1].status.Ready = true })

@@ -3,10 +3,10 @@ package sharecalls
 import (
 	"errors"
 	"math"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/base/settings"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
@@ -43,17 +43,10 @@ const (
 	hasCurrentDefaults
 )
 
-// callTimeout is above the 2 s that a node may take to confirm its metadata.
-const callTimeout = 3 * time.Second
-
 // protocol describes the calls. docs/design/formats.md has the layout of their messages.
 var protocol = &leadercall.Protocol[request, reply]{
 	Kind:   leadercall.Shares,
 	LastOp: opDefaults,
-
-	Timeout:    callTimeout,
-	LeaderWait: time.Second,
-	Limits:     leadercall.Limits{PerPartition: 4096, Total: 4 * 4096},
 
 	TargetOf:      request.target,
 	AppendRequest: request.appendTo,
@@ -119,14 +112,14 @@ func (q request) appendTo(b []byte) []byte {
 	return b
 }
 
-func decodeRequest(d *leadercall.Decoder, t leadercall.Target) request {
+func decodeRequest(d *fields.Reader, t leadercall.Target) request {
 	if t.Op == opList {
 		return request{op: t.Op, to: t.Partition, leader: d.Int32()}
 	}
 
 	q := request{op: t.Op, to: t.Partition, group: d.Text(math.MaxInt32)}
 	if q.asksForPosition() {
-		q.from = d.Partition()
+		q.from = leadercall.ReadPartition(d)
 		q.position = decodePosition(d)
 	}
 	if q.op == opJoin && len(d.Src) > 0 {
@@ -141,7 +134,7 @@ func appendPosition(b []byte, p share.Position) []byte {
 	return kbin.AppendInt64(b, int64(p.Start))
 }
 
-func decodePosition(d *leadercall.Decoder) share.Position {
+func decodePosition(d *fields.Reader) share.Position {
 	return share.Position{ID: d.Uuid(), Start: batch.Offset(d.Natural())}
 }
 
@@ -188,7 +181,7 @@ func appendListing(b []byte, l share.Listing) []byte {
 	return b
 }
 
-func decodeListing(d *leadercall.Decoder) share.Listing {
+func decodeListing(d *fields.Reader) share.Listing {
 	l := share.Listing{Unlisted: d.Natural()}
 	for range d.Length(len(d.Src) / share.ReaderBytes) {
 		r := share.Reader{Group: d.Text(math.MaxInt32), Topic: d.Uuid()}
@@ -200,7 +193,7 @@ func decodeListing(d *leadercall.Decoder) share.Listing {
 	return l
 }
 
-func decodeReply(d *leadercall.Decoder) (r reply) {
+func decodeReply(d *fields.Reader) (r reply) {
 	r.position = decodePosition(d)
 	r.lag = d.Natural()
 	r.locked = d.Natural()
@@ -227,7 +220,7 @@ func decodeReply(d *leadercall.Decoder) (r reply) {
 	return r
 }
 
-func (r *reply) decodeExtension(d *leadercall.Decoder) {
+func (r *reply) decodeExtension(d *fields.Reader) {
 	switch d.Enum(hasParked, hasListing) {
 	case hasParked:
 		r.parked = true

@@ -50,7 +50,7 @@ func (h *host) report(op leadercall.Op, group string, p share.Position, done fun
 }
 
 func (h *host) startCall(group, failure string, work func(context.Context) (reply, error), done func(reply, error)) {
-	start(h.Service, callTimeout, work, func(r reply, err error) {
+	start(h.Service, leadercall.Timeout, work, func(r reply, err error) {
 		if err != nil {
 			h.warn(failure, group, "error", err)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/share"
+	"github.com/oncemq/oncemq/internal/testutil/callnet"
 )
 
 const resetSetting = "share.auto.offset.reset"
@@ -75,14 +76,14 @@ func TestJoinWithAHungReadTimesOutAndProposesNothing(t *testing.T) {
 			w.replicas[0].add(time.Minute)
 			w.replicas[0].onRead = func() { <-time.After(time.Minute) }
 		})
-		if got := w.join(); !errors.Is(got.err, leadercall.ErrTimeout) || got.took != callTimeout {
-			t.Errorf("join = %+v, want a timeout after %v", got, callTimeout)
+		if got := w.join(); !errors.Is(got.err, leadercall.ErrTimeout) || got.took != leadercall.Timeout {
+			t.Errorf("join = %+v, want a timeout after %v", got, leadercall.Timeout)
 		}
 
-		sent := w.sent
+		sent := len(w.net.Sent())
 		w.pass(2 * time.Minute)
-		if w.sent != sent {
-			t.Errorf("%d messages followed the timeout", w.sent-sent)
+		if len(w.net.Sent()) != sent {
+			t.Errorf("%d messages followed the timeout", len(w.net.Sent())-sent)
 		}
 	})
 }
@@ -109,8 +110,8 @@ func TestDoubtIsAnErrorAndNeverNone(t *testing.T) {
 	for name, cause := range map[string]func(*world){
 		"failing coordinator":  func(w *world) { w.coordinatorErr = errInjected },
 		"slow coordinator":     func(w *world) { w.delay = time.Hour },
-		"no coordinator":       func(w *world) { w.leaders[offsets] = 0 },
-		"lost message":         func(w *world) { w.lose = true },
+		"no coordinator":       func(w *world) { w.net.Lead(offsets, 0, 1) },
+		"lost message":         func(w *world) { w.net.SetSilent(callnet.Link{1, 2}) },
 		"isolated coordinator": func(w *world) { w.refreshErr[2] = errInjected },
 		"unconfirmed deletion": func(w *world) {
 			w.deleteOffsets()
@@ -129,8 +130,8 @@ func TestDoubtIsAnErrorAndNeverNone(t *testing.T) {
 	} {
 		inWorld(t, func(t *testing.T, w *world) {
 			w.set(func() { cause(w) })
-			if got := w.report(share.Position{ID: aState}); got.err == nil || got.took > callTimeout {
-				t.Errorf("%s: report = %+v, want an error within %v", name, got, callTimeout)
+			if got := w.report(share.Position{ID: aState}); got.err == nil || got.took > leadercall.Timeout {
+				t.Errorf("%s: report = %+v, want an error within %v", name, got, leadercall.Timeout)
 			}
 		})
 	}

@@ -7,9 +7,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/gaps"
 	"github.com/oncemq/oncemq/internal/kafka/share"
+	"github.com/oncemq/oncemq/internal/testutil/callnet"
 )
 
 func allPayments() (all []metadata.PartitionID) {
@@ -53,7 +55,7 @@ func TestProgressComesFromConfirmedLeadersOnAnyNode(t *testing.T) {
 func TestProgressOfMorePartitionsThanTheLimitOfCalls(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.set(func() { w.addGroups(1) })
-		asked := slices.Repeat(allPayments(), protocol.Limits.Total/partitionCount+1)
+		asked := slices.Repeat(allPayments(), leadercall.CallsMax/partitionCount+1)
 		for i, got := range w.services[2].ShareProgress(t.Context(), "group-0", asked) {
 			if got.Err != nil || got.Lag != int64(asked[i].Partition) {
 				t.Fatalf("result %d = %+v, want the lag %d", i, got, asked[i].Partition)
@@ -67,8 +69,8 @@ func TestUnresponsiveNodeFailsOnlyItsOwnPartitions(t *testing.T) {
 		const last = partitionCount - 1
 		w.set(func() {
 			w.addGroups(1)
-			w.lose = true
-			w.leaders[payments(last)] = 2
+			w.net.SetSilent(callnet.Link{1, 2})
+			w.net.Lead(payments(last), 2, 1)
 		})
 
 		began := time.Now()
@@ -87,8 +89,8 @@ func TestNothingIsAskedBelowClusterVersion4(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.set(func() { w.views[2] = metadata.New().View() })
 		got := w.services[2].ShareProgress(t.Context(), "billing", allPayments()[:1])
-		if !errors.Is(got[0].Err, metadata.ErrNotFinalized) || w.sent > 0 {
-			t.Errorf("progress = %+v after %d messages, want ErrNotFinalized and none", got[0], w.sent)
+		if !errors.Is(got[0].Err, metadata.ErrNotFinalized) || len(w.net.Sent()) > 0 {
+			t.Errorf("progress = %+v after %d messages, want ErrNotFinalized and none", got[0], len(w.net.Sent()))
 		}
 	})
 }

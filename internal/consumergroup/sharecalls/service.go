@@ -2,8 +2,6 @@ package sharecalls
 
 import (
 	"context"
-	"fmt"
-	"io"
 	"log/slog"
 	"time"
 
@@ -107,16 +105,11 @@ type Service struct {
 
 // New registers a Service with the Hub of a node that is not open yet. No partition may get a request
 // about share groups before Start.
-func New(hub *leadercall.Hub, random io.Reader) (*Service, error) {
+func New(hub *leadercall.Hub) *Service {
 	s := &Service{hub: hub, reads: make(chan struct{}, readsMax)}
 	s.ages.lookups = make(chan struct{}, lookupsMax)
-
-	calls, err := leadercall.NewEndpoint(hub, protocol, s.execute, random)
-	if err != nil {
-		return nil, fmt.Errorf("number the share group calls: %w", err)
-	}
-	s.calls = calls
-	return s, nil
+	s.calls = leadercall.NewEndpoint(hub, protocol, s.execute)
+	return s
 }
 
 // Start connects the Service. It is called once, and Close must follow.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 )
 
@@ -35,9 +36,7 @@ type message struct {
 }
 
 func (m message) encode() []byte {
-	b := make([]byte, 0, messageBytes)
-	b = binary.BigEndian.AppendUint32(b, uint32(m.Sender))
-	b = binary.BigEndian.AppendUint32(b, uint32(m.Target))
+	b := m.Route.AppendTo(make([]byte, 0, messageBytes))
 	b = append(b, byte(m.op))
 	b = append(b, m.member[:]...)
 	b = binary.BigEndian.AppendUint64(b, m.serial)
@@ -45,15 +44,16 @@ func (m message) encode() []byte {
 }
 
 func parseMessage(b []byte) (message, error) {
-	if len(b) != messageBytes || op(b[8]) > opRejected {
+	r := fields.NewReader(b)
+	m := message{
+		Route:  leadercall.ReadRoute(r),
+		op:     op(r.Enum(0, int(opRejected))),
+		member: r.Uuid(),
+		serial: r.Uint64(),
+		pause:  time.Duration(r.Uint32()) * time.Millisecond,
+	}
+	if !r.Done() {
 		return message{}, errMalformed
 	}
-
-	return message{
-		Route:  leadercall.Route{Sender: int32(binary.BigEndian.Uint32(b)), Target: int32(binary.BigEndian.Uint32(b[4:]))},
-		op:     op(b[8]),
-		member: key(b[9:]),
-		serial: binary.BigEndian.Uint64(b[25:]),
-		pause:  time.Duration(binary.BigEndian.Uint32(b[33:])) * time.Millisecond,
-	}, nil
+	return m, nil
 }

@@ -19,7 +19,6 @@ const lease = 3 * time.Second
 type Network interface {
 	Self() int32
 	Send(node int32, kind leadercall.Kind, message []byte) bool
-	Forward(from int32, route leadercall.Route, kind leadercall.Kind, message []byte) bool
 }
 
 // key names a member on all nodes. It is a hash, so that messages have a fixed size.
@@ -161,15 +160,11 @@ func (m *Member) reservedElsewhere() bool {
 	return len(m.leases) > 0
 }
 
-// Receive implements leadercall.Receiver.
-func (t *Table) Receive(from int32, b []byte) error {
+// Receive handles a message for this node.
+func (t *Table) Receive(b []byte) error {
 	msg, err := parseMessage(b)
 	if err != nil {
 		return err
-	}
-	if msg.Target != t.network.Self() {
-		t.network.Forward(from, msg.Route, leadercall.Members, b)
-		return nil
 	}
 
 	t.mu.Lock()

@@ -47,8 +47,6 @@ func (n network) Send(node int32, _ leadercall.Kind, b []byte) bool {
 	return node != n.down
 }
 
-func (network) Forward(int32, leadercall.Route, leadercall.Kind, []byte) bool { return false }
-
 func run(t *testing.T, f func(*testing.T, *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{t: t, tables: map[int32]*Table{}, members: map[int32]*Member{}}
@@ -68,7 +66,7 @@ func (c *cluster) deliverOne(i int) {
 	m := c.inFlight[i]
 	c.inFlight = slices.Delete(c.inFlight, i, i+1)
 
-	if err := c.tables[m.Target].Receive(m.Sender, m.encode()); err != nil {
+	if err := c.tables[m.Target].Receive(m.encode()); err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -248,7 +246,7 @@ func TestOneOfSeveralReservationsWinsInAnyOrderOfMessages(t *testing.T) {
 func TestMalformedMessagesAreRejected(t *testing.T) {
 	valid := message{}.encode()
 	for _, b := range [][]byte{nil, valid[1:], append(valid, 0), message{op: opRejected + 1}.encode()} {
-		if NewTable(nil).Receive(1, b) == nil {
+		if NewTable(nil).Receive(b) == nil {
 			t.Errorf("%x is accepted", b)
 		}
 	}

@@ -5,8 +5,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/testutil/callnet"
 )
 
 // begin opens a transaction in a partition of payments. Its producer ID is its number.
@@ -74,7 +76,11 @@ func TestCheckRequestedDuringCheckRunsAgain(t *testing.T) {
 
 func TestCheckAbortsNothingInDoubtAndRetries(t *testing.T) {
 	for name, fault := range map[string]func(w *world, on bool){
-		"lost messages":    func(w *world, on bool) { w.lose = on },
+		"lost messages": func(w *world, on bool) {
+			if w.net.SetSilent(); on {
+				w.net.SetSilent(callnet.Link{1, 2})
+			}
+		},
 		"hung coordinator": func(w *world, on bool) { w.hung[coordinator(0)] = on },
 		"stale metadata": func(w *world, on bool) {
 			if w.view, w.confirmed = viewOf(w.t, paymentsID), nil; !on {
@@ -90,7 +96,7 @@ func TestCheckAbortsNothingInDoubtAndRetries(t *testing.T) {
 				w.pass(10 * time.Second)
 				w.wantMarkers(0)
 				w.set(func() { fault(w, false) })
-				w.pass(callTimeout + backoffMax)
+				w.pass(leadercall.Timeout + backoffMax)
 				w.wantMarkers(0, abort(1))
 			}, 1, 2)
 		})
@@ -115,11 +121,11 @@ func TestHungCoordinatorStopsNoOtherCheck(t *testing.T) {
 		w.services[1].Check(payments(0))
 		w.services[1].Check(payments(1))
 		w.wantMarkers(0, abort(3))
-		w.pass(callTimeout)
+		w.pass(leadercall.Timeout)
 		w.wantMarkers(0, abort(3), abort(2))
 
-		w.set(func() { w.leaders[payments(0)] = leader{} })
-		w.pass(callTimeout + backoffMax)
+		w.set(func() { w.net.Lead(partitionID(payments(0)), 0, 0) })
+		w.pass(leadercall.Timeout + backoffMax)
 		if checks := w.services[1].checks; len(checks) > 0 {
 			t.Errorf("a former leader still checks %v", checks)
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"testing"
@@ -13,8 +12,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
-	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/testutil/callnet"
 	"github.com/oncemq/oncemq/internal/transaction/txnrules"
 )
 
@@ -29,25 +28,16 @@ const partitionCount = 8
 func payments(i int32) txn.Participant    { return txn.Participant{Topic: paymentsID, Partition: i} }
 func coordinator(i int32) txn.Participant { return txn.Participant{Topic: stateID, Partition: i} }
 
-type leader struct {
-	node int32
-	term batch.Term
-}
-
 // world is a cluster of two nodes. At first, node 1 leads the topic payments, and node 2 leads
 // __transaction_state. Change its fields only within set.
 type world struct {
 	t        *testing.T
 	services [3]*Service // by node ID
-	hubs     [3]*leadercall.Hub
+	net      *callnet.Net
 
 	mu              sync.Mutex
-	changed         chan struct{}
-	view, confirmed *metadata.View // confirmed is nil if Refresh fails
-	leaders         map[txn.Participant]leader
+	view, confirmed *metadata.View           // confirmed is nil if Refresh fails
 	hung            map[txn.Participant]bool // their requests end only with the context
-	lose            bool                     // messages
-	sent            [][]byte
 
 	joinErr  error
 	joins    []txn.Join
@@ -82,21 +72,18 @@ func inWorld(t *testing.T, test func(*testing.T, *world), started ...int32) {
 	synctest.Test(t, func(t *testing.T) {
 		view := viewOf(t, paymentsID, stateID)
 		w := &world{
-			t: t, changed: make(chan struct{}), view: view, confirmed: view, leaders: map[txn.Participant]leader{},
+			t: t, net: callnet.New(t), view: view, confirmed: view,
 			hung: map[txn.Participant]bool{}, outcomes: map[txn.Number]txn.Outcome{}, open: map[txn.Participant][]txn.Open{},
 		}
 		for i := range int32(partitionCount) {
-			w.leaders[payments(i)], w.leaders[coordinator(i)] = leader{1, 1}, leader{2, 1}
+			w.net.Lead(partitionID(payments(i)), 1, 1)
+			w.net.Lead(partitionID(coordinator(i)), 2, 1)
 		}
-		for id := 1; id <= 2; id++ {
-			n := fakeNode{w, int32(id)}
-			w.hubs[id] = leadercall.NewHub()
-			w.hubs[id].Attach(n, n)
-
-			var err error
-			if w.services[id], err = New(w.hubs[id], rand.NewChaCha8([32]byte{byte(id)})); err != nil {
-				t.Fatal(err)
-			}
+		for id := int32(1); id <= 2; id++ {
+			hub := leadercall.NewHub()
+			n := w.net.Connect(id, hub)
+			hub.Attach(n, n, 0)
+			w.services[id] = New(hub)
 			defer w.services[id].Close()
 		}
 		for _, id := range started {
@@ -116,8 +103,6 @@ func (w *world) set(change func()) {
 	synctest.Wait()
 	w.mu.Lock()
 	change()
-	close(w.changed)
-	w.changed = make(chan struct{})
 	w.mu.Unlock()
 	synctest.Wait()
 }
@@ -152,7 +137,7 @@ func (w *world) mark(from int32, p txn.Participant, m txn.Marker) <-chan result 
 	return results
 }
 
-// fakeNode implements all Parts, and what a leadercall.Hub needs.
+// fakeNode implements all Parts.
 type fakeNode struct {
 	*world
 	id int32
@@ -163,7 +148,6 @@ func (w *world) lock() (unlock func()) {
 	return w.mu.Unlock
 }
 
-func (n fakeNode) NodeID() int32        { return n.id }
 func (n fakeNode) Events() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
 func (n fakeNode) Topics() *metadata.View {
@@ -180,41 +164,10 @@ func (n fakeNode) Refresh(context.Context) error {
 	return nil
 }
 
-func (n fakeNode) Leader(topic [16]byte, partition int32) (int32, batch.Term) {
-	defer n.lock()()
-	l := n.leaders[txn.Participant{Topic: topic, Partition: partition}]
-	return l.node, l.term
-}
-
-func (n fakeNode) Changed() <-chan struct{} {
-	defer n.lock()()
-	return n.changed
-}
-
-func (n fakeNode) NextHop(to int32) int32 { return to }
-
-func (n fakeNode) Send(to int32, kind leadercall.Kind, message []byte) bool {
-	n.mu.Lock()
-	n.sent = append(n.sent, message)
-	lose := n.lose
-	n.mu.Unlock()
-
-	if !lose {
-		if err := n.hubs[to].Receive(n.id, kind, message); err != nil {
-			n.t.Error(err)
-		}
-	}
-	return true
-}
-
-func (n fakeNode) Call(context.Context, int32, uint8, []byte) ([]byte, error) {
-	return nil, errors.ErrUnsupported
-}
-
 // reach fails unless the node leads a partition that does not hang.
 func (n fakeNode) reach(ctx context.Context, p txn.Participant) error {
 	n.mu.Lock()
-	hung, leads := n.hung[p], n.leaders[p].node == n.id
+	hung, leads := n.hung[p], n.net.LeaderOf(partitionID(p)) == n.id
 	n.mu.Unlock()
 	if hung {
 		<-ctx.Done()
@@ -282,5 +235,5 @@ func (n fakeNode) OpenTransactions(ctx context.Context, p txn.Participant) ([]tx
 
 func (n fakeNode) HasOpen(p txn.Participant) bool {
 	defer n.lock()()
-	return n.leaders[p].node == n.id && len(n.open[p]) > 0
+	return n.net.LeaderOf(partitionID(p)) == n.id && len(n.open[p]) > 0
 }

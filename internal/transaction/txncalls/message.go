@@ -3,10 +3,10 @@ package txncalls
 import (
 	"errors"
 	"math"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
 
+	"github.com/oncemq/oncemq/internal/base/fields"
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
@@ -23,21 +23,13 @@ const (
 	opResume
 )
 
-const (
-	// callTimeout is above the 2 s for which a coordinator lets a join wait for markers.
-	callTimeout = 3 * time.Second
-	// numbersMax is the most transactions of one outcome query.
-	numbersMax = 8192
-)
+// numbersMax is the most transactions of one outcome query.
+const numbersMax = 8192
 
 // protocol describes the calls. docs/design/formats.md has the layout of their messages.
 var protocol = &leadercall.Protocol[request, reply]{
 	Kind:   leadercall.Transactions,
 	LastOp: opResume,
-
-	Timeout:    callTimeout,
-	LeaderWait: time.Second,
-	Limits:     leadercall.Limits{PerPartition: 4096, Total: 4 * 4096},
 
 	TargetOf:      request.target,
 	AppendRequest: request.appendTo,
@@ -114,14 +106,14 @@ func (q request) appendTo(b []byte) []byte {
 	return b
 }
 
-func decodeRequest(d *leadercall.Decoder, t leadercall.Target) request {
+func decodeRequest(d *fields.Reader, t leadercall.Target) request {
 	q := request{op: t.Op, to: participant(t.Partition)}
 
 	switch q.op {
 	case opJoin:
 		q.join.ID = batch.ProducerID(d.Int64())
 		q.join.Epoch = batch.Epoch(d.Int16())
-		q.join.Participant = participant(d.Partition())
+		q.join.Participant = participant(leadercall.ReadPartition(d))
 		q.join.Add = d.Flag()
 		q.join.TransactionalID = d.Text(math.MaxInt32)
 
@@ -154,7 +146,7 @@ func (r reply) appendTo(b []byte) []byte {
 	return b
 }
 
-func decodeReply(d *leadercall.Decoder) (r reply) {
+func decodeReply(d *fields.Reader) (r reply) {
 	r.ref.Number = txn.Number(d.Int64())
 	r.ref.Coordinator = d.Int32()
 	r.token = txnrules.PauseToken(d.Int64())

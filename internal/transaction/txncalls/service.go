@@ -2,8 +2,6 @@ package txncalls
 
 import (
 	"context"
-	"fmt"
-	"io"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -67,15 +65,10 @@ type Service struct {
 }
 
 // New registers a Service with the Hub of a node that is not open yet. Its calls fail until Start.
-func New(hub *leadercall.Hub, random io.Reader) (*Service, error) {
+func New(hub *leadercall.Hub) *Service {
 	s := &Service{hub: hub, checks: map[txn.Participant]bool{}}
-
-	calls, err := leadercall.NewEndpoint(hub, protocol, s.execute, random)
-	if err != nil {
-		return nil, fmt.Errorf("number the transaction calls: %w", err)
-	}
-	s.calls = calls
-	return s, nil
+	s.calls = leadercall.NewEndpoint(hub, protocol, s.execute)
+	return s
 }
 
 // Start connects the Service, and runs the checks that were requested so far. It is called once,

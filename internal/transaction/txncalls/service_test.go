@@ -6,11 +6,12 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/oncemq/oncemq/internal/cluster/leadercall"
+	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/coordination"
 	"github.com/oncemq/oncemq/internal/kafka/txn"
+	"github.com/oncemq/oncemq/internal/testutil/callnet"
 )
 
 var (
@@ -41,8 +42,8 @@ func TestCallsReachLocalAndRemoteLeaders(t *testing.T) {
 			if _, err := s.ResumeCommits(t.Context(), pause); err == nil {
 				t.Errorf("resume with a wrong token from node %d succeeded", from)
 			}
-			if len(w.sent) != messages {
-				t.Errorf("node %d: %d messages, want %d", from, len(w.sent), messages)
+			if len(w.net.Sent()) != messages {
+				t.Errorf("node %d: %d messages, want %d", from, len(w.net.Sent()), messages)
 			}
 		}, 1, 2)
 	}
@@ -63,38 +64,33 @@ func TestErrorsKeepTheirKindAndText(t *testing.T) {
 	}, 1, 2)
 }
 
-func TestCallEndsOnceDespiteFaults(t *testing.T) {
-	const later = 300 * time.Millisecond
-	to := coordinatorOf(aJoin)
-	lose, hang := func(w *world) { w.lose = true }, func(w *world) { w.hung[to] = true }
-	lead := func(l leader) func(*world) { return func(w *world) { w.leaders[to] = l } }
-	nothing := func(*world) {}
-	for _, c := range []struct {
-		name          string
-		from          int32
-		before, after func(*world)
-		want          error
-		took          time.Duration
+// The tests of package leadercall cover lost messages and changes of the leader.
+func TestJoinFindsItsCoordinatorByConfirmedMetadata(t *testing.T) {
+	with, without := viewOf(t, paymentsID, stateID), viewOf(t)
+	for name, c := range map[string]struct {
+		confirmed *metadata.View
+		want      error
 	}{
-		{"lost request", 1, lose, nothing, leadercall.ErrTimeout, callTimeout},
-		{"hung local leader", 2, hang, nothing, leadercall.ErrTimeout, callTimeout},
-		{"new leader", 1, lose, lead(leader{1, 2}), leadercall.ErrLeaderChanged, later},
-		{"no leader", 1, lead(leader{}), nothing, leadercall.ErrNoLeader, time.Second},
-		{"election", 1, lead(leader{}), lead(leader{2, 2}), nil, later},
-		{"stale metadata", 1, func(w *world) { w.view = viewOf(w.t) }, nothing, nil, 0},
-		{"unconfirmed metadata", 1, func(w *world) { w.view, w.confirmed = viewOf(w.t), nil }, nothing, errInjected, 0},
-		{"no coordinators", 1, func(w *world) { w.view, w.confirmed = viewOf(w.t), viewOf(w.t) }, nothing, txn.ErrProducerID, 0},
+		"stale metadata":       {with, nil},
+		"unconfirmed metadata": {nil, errInjected},
+		"no coordinators":      {without, txn.ErrProducerID},
 	} {
 		inWorld(t, func(t *testing.T, w *world) {
-			w.set(func() { c.before(w) })
-			results := w.join(c.from, aJoin)
-			w.pass(later)
-			w.set(func() { c.after(w) })
-			if r := <-results; !errors.Is(r.err, c.want) || r.took != c.took {
-				t.Errorf("%s: %v after %v, want %v after %v", c.name, r.err, r.took, c.want, c.took)
+			w.set(func() { w.view, w.confirmed = without, c.confirmed })
+			if r := <-w.join(1, aJoin); !errors.Is(r.err, c.want) || r.took != 0 {
+				t.Errorf("%s: %v after %v, want %v at once", name, r.err, r.took, c.want)
 			}
 		}, 1, 2)
 	}
+}
+
+func TestJoinToAHungCoordinatorTimesOut(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.set(func() { w.hung[coordinatorOf(aJoin)] = true })
+		if r := <-w.join(2, aJoin); !errors.Is(r.err, leadercall.ErrTimeout) || r.took != leadercall.Timeout {
+			t.Errorf("join = %v after %v, want a timeout after %v", r.err, r.took, leadercall.Timeout)
+		}
+	}, 1, 2)
 }
 
 func TestStartingAndClosedNodesFailCallsAtOnce(t *testing.T) {
@@ -106,7 +102,7 @@ func TestStartingAndClosedNodesFailCallsAtOnce(t *testing.T) {
 		}
 		wantRetriable("call to a starting node", w.join(1, aJoin))
 		wantRetriable("call from a starting node", w.mark(2, payments(0), aMarker))
-		w.set(func() { w.lose = true })
+		w.net.SetSilent(callnet.Link{1, 2})
 		open := w.join(1, aJoin)
 		synctest.Wait()
 		w.services[1].Close()
