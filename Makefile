@@ -205,7 +205,7 @@ RELEASE_TESTS := TestRollbackAndUpgrade|TestDefaultsOfFifthRelease
 # under load. Needs the git history.
 soak-upgrade: tools
 	$(SOAK_TEST) -timeout 30m -run '$(RELEASE_TESTS)' ./test/e2e
-	go run ./test/chaos/lifecycle --from 0.5.0 --steps upgrade,backup
+	go run ./test/chaos/lifecycle --steps upgrade,rollback,backup
 
 soak-backup:
 	$(SOAK_TEST) -run TestBackupRestoresAndGrows ./test/e2e
@@ -267,7 +267,7 @@ soak-keys: tools
 			--clients none --producers 1 --partitions 1 --rate 10 \
 			--faults kill,kill-most,kill-all,pause,isolate,one-way,restart,transfer || exit; \
 	done
-	go run ./test/chaos/lifecycle --from 0.5.0 --steps upgrade,finalize
+	go run ./test/chaos/lifecycle --steps upgrade,finalize
 	go run ./test/bench/compare keys --check
 
 soak-producer:

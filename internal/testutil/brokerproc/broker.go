@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -75,6 +76,9 @@ type Config struct {
 	Wrapper []string
 	Env     []string  // NAME=VALUE, added to this process's environment
 	Output  io.Writer // if not nil, receives a copy of the process's output
+	// OnExit, if not nil, is called if the process exits by itself, before Done is closed. An exit
+	// after SIGKILL or SIGTERM from this package, or after ExpectExit, does not count.
+	OnExit func(*Broker)
 }
 
 func (cfg Config) arguments() []string {
@@ -107,6 +111,7 @@ type Broker struct {
 	started time.Time
 	output  tail
 	done    chan struct{}
+	mayExit atomic.Bool
 }
 
 // Start runs `serve` without waiting for readiness. The caller must kill or terminate the process.
@@ -135,6 +140,9 @@ func Start(cfg Config) (*Broker, error) {
 	}
 	go func() {
 		_ = b.cmd.Wait() // the outcome is in ProcessState
+		if cfg.OnExit != nil && !b.mayExit.Load() {
+			cfg.OnExit(b)
+		}
 		close(b.done)
 	}()
 	return b, nil
@@ -192,8 +200,14 @@ func (b *Broker) AwaitReady(ctx context.Context) (time.Duration, error) {
 	}
 }
 
+// ExpectExit keeps the exit of the process from calling Config.OnExit.
+func (b *Broker) ExpectExit() { b.mayExit.Store(true) }
+
 // Signal sends a signal to the process.
 func (b *Broker) Signal(sig syscall.Signal) error {
+	if sig == syscall.SIGKILL || sig == syscall.SIGTERM {
+		b.ExpectExit()
+	}
 	if err := b.cmd.Process.Signal(sig); err != nil {
 		return fmt.Errorf("send %v: %w", sig, err)
 	}
@@ -250,10 +264,19 @@ func (b *Broker) Terminate(ctx context.Context) (int, error) {
 	return b.Wait(ctx)
 }
 
+// Stop is Terminate for a process that must exit with 0.
+func (b *Broker) Stop(ctx context.Context) error {
+	code, err := b.Terminate(ctx)
+	if err == nil && code != 0 {
+		err = fmt.Errorf("exit code %d after SIGTERM:\n%s", code, b.Output())
+	}
+	return err
+}
+
 // Kill sends SIGKILL if the process is running, and waits for it to exit.
 func (b *Broker) Kill() error {
-	if err := b.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
-		return fmt.Errorf("kill: %w", err)
+	if err := b.Signal(syscall.SIGKILL); err != nil && !errors.Is(err, os.ErrProcessDone) {
+		return err
 	}
 	<-b.done
 	return nil

@@ -29,6 +29,7 @@ type ClusterConfig struct {
 	Args       []string // further arguments of serve, for all nodes
 	// Wrapper, if not nil, returns the Config.Wrapper of a node.
 	Wrapper func(node int) []string
+	OnExit  func(*Broker) // see Config.OnExit
 }
 
 // Rack returns the rack of a node under ClusterConfig.Racks.
@@ -68,7 +69,7 @@ func NewCluster(cfg ClusterConfig) (*Cluster, error) {
 	c := &Cluster{nodes: make([]*Broker, cfg.Nodes)}
 	var peers []string
 	for i := range cfg.Nodes {
-		node := Config{Binary: cfg.Binary, Data: filepath.Join(cfg.Dir, fmt.Sprintf("node-%d", i+1)), Set: cfg.Set, Args: cfg.Args}
+		node := Config{Binary: cfg.Binary, Data: filepath.Join(cfg.Dir, fmt.Sprintf("node-%d", i+1)), Set: cfg.Set, Args: cfg.Args, OnExit: cfg.OnExit}
 		if cfg.Racks {
 			node.Args = append(slices.Clip(node.Args), "--rack", Rack(i))
 		}
@@ -225,11 +226,7 @@ func (c *Cluster) Terminate(ctx context.Context) error {
 	var ends sync.WaitGroup
 	for i := range c.configs {
 		ends.Go(func() {
-			code, err := c.Node(i).Terminate(ctx)
-			if err == nil && code != 0 {
-				err = fmt.Errorf("exit code %d after SIGTERM:\n%s", code, c.Node(i).Output())
-			}
-			if err != nil {
+			if err := c.Node(i).Stop(ctx); err != nil {
 				errs[i] = fmt.Errorf("node %d: %w", i+1, err)
 			}
 		})
@@ -238,7 +235,8 @@ func (c *Cluster) Terminate(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// Close kills the nodes that are still running and closes the links.
+// Close kills the nodes that are still running and closes the links. A cluster without links may be
+// closed again.
 func (c *Cluster) Close() error {
 	var errs []error
 	for i := range c.configs {
@@ -252,5 +250,6 @@ func (c *Cluster) Close() error {
 	for _, log := range c.logs {
 		errs = append(errs, log.Close())
 	}
+	c.logs = nil
 	return errors.Join(errs...)
 }

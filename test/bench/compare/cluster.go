@@ -240,10 +240,5 @@ func (p *replicated) describe(ctx context.Context, node int) (partitions []kmsg.
 
 // withConn calls ask with a connection to a node.
 func (p *replicated) withConn(ctx context.Context, node int, ask func(*rawclient.Client) error) error {
-	conn, closeConn, err := harness.DialTo(ctx, p.nodes.Addr(node), waitTimeout)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
-	return ask(conn)
+	return harness.To(p.nodes.Addr(node), waitTimeout).With(ctx, ask)
 }

@@ -1,19 +1,19 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
+	"github.com/oncemq/oncemq/test/chaos/internal/clients"
 	"github.com/oncemq/oncemq/test/internal/harness"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
@@ -24,9 +24,6 @@ const (
 	responseTimeout, produceTimeout = 3 * time.Second, 2 * time.Second
 	// retryBackoff is the wait before retrying when a node is down or is not the leader.
 	retryBackoff = 10 * time.Millisecond
-	// defaultSettleTimeout limits the waits for startup, for full ISRs, and for all producers to
-	// confirm their recent batches.
-	defaultSettleTimeout = 60 * time.Second
 	// maxPause limits the time between faults.
 	maxPause = 1500 * time.Millisecond
 	// quietPeriod is the time without writes before the nodes are stopped and compared.
@@ -37,97 +34,71 @@ const (
 
 // Producer names in the history. The raw producers are numbered from 0.
 const (
-	franzName, kcatName, probeName, externalName = 1000, 2000, 3000, 4000
-	stormName                                    = 1 << 30 // above the names of producers that start over
-	franzClients                                 = 2
+	clientName, probeName = 1000, 3000
+	stormName             = 1 << 30 // above the names of producers that start over
 )
 
 // chaosTest is one run. The controller goroutine (run and its callees) owns all fields unless
 // noted. Producers, probes and consumers have their own goroutines.
 type chaosTest struct {
-	*harness.Harness
+	*chaos.Run
 	cfg           config
-	nodes         system
-	links         links     // nil with one node
-	security      *security // nil without --secure
+	nodes         chaos.Cluster
+	brokers       *brokerproc.Cluster // the same nodes; nil with --kafka
+	links         chaos.Links         // nil with one node
+	security      *security           // nil without --secure
 	routes        *routes
 	faults        *schedule
 	rng           *rand.Rand
-	kcat          string // path, or ""
 	producers     []producer
 	pool          *rawproducer.Pool
-	franz         []*franz
-	externals     []*externalClient
+	clients       []*clients.Producer
+	consumer      *harness.Consumer
 	probes        []*probe      // one for each partition, except that of stuckTopic
 	compacted     *compacted    // nil with --kafka
 	keyed         []*keyedTopic // empty without --keys
 	spread        *spreadTopic  // nil without --spread-keys
 	runs          runWatch      // valid after the load
 	outages       *outages
-	injected      map[kind]int
 	shutdownTimes []time.Duration // from SIGTERM to exit
 	phases        phases
 	elections     elections
-	failures      error // see fail
 	stormNames    int32 // used so far
 
 	badDisk atomic.Bool // the latest fault is one of storageKinds; read by any goroutine
-
-	settleTimeout time.Duration // longer with --kafka
 
 	mu         sync.Mutex
 	rejections rejections
 }
 
-func newChaosTest(cfg config, out io.Writer) *chaosTest {
+func newChaosTest(r *chaos.Run, cfg config) *chaosTest {
 	c := &chaosTest{
-		Harness:       harness.New(out, responseTimeout, retryBackoff),
-		cfg:           cfg,
-		settleTimeout: defaultSettleTimeout,
-		faults:        newSchedule(cfg.seed, cfg.faults),
-		rng:           rand.New(rand.NewPCG(cfg.seed, 1)),
-		outages:       newOutages(),
-		injected:      make(map[kind]int),
-		elections:     make(elections),
-		rejections:    make(rejections),
+		Run:        r,
+		cfg:        cfg,
+		faults:     newSchedule(r.Rand(0), cfg.faults),
+		rng:        r.Rand(1),
+		outages:    newOutages(),
+		elections:  make(elections),
+		rejections: make(rejections),
 	}
 	c.pool = newPool(c)
+	c.RetryBackoff = retryBackoff
 	if cfg.kafka {
 		c.Tolerate()
-		c.settleTimeout = kafkaSettleTimeout
+		c.Timeout = kafkaTimeout
 	}
 	return c
 }
 
-func run(ctx context.Context, cfg config, out io.Writer) (err error) {
-	if cfg.data != "" {
-		if _, err := os.Lstat(cfg.data); err == nil {
-			return fmt.Errorf("directory %s already exists", cfg.data)
-		}
-	}
-	dir, err := os.MkdirTemp("", "oncemq-cluster-")
-	if err != nil {
-		return fmt.Errorf("create working directory: %w", err)
-	}
-	c := newChaosTest(cfg, out)
-	if c.Data = cfg.data; c.Data == "" {
-		c.Data = filepath.Join(dir, "data")
-	}
-	defer func() {
-		if c.nodes != nil {
-			err = errors.Join(err, c.nodes.Close())
-		}
-		if err = c.Finish(err, ""); err == nil {
-			err = os.RemoveAll(dir)
-		}
-	}()
-	if err := c.prepare(ctx, dir); err != nil {
+func run(ctx context.Context, r *chaos.Run, cfg config) error {
+	c := newChaosTest(r, cfg)
+	if err := c.prepare(ctx); err != nil {
 		return err
 	}
 	if cfg.kafka {
-		return c.runKafka(ctx)
+		return c.UnderLoad(ctx, c.newLoad(), c.measureKafka, c.verify)
 	}
-	return c.Run(ctx, c.load, c.verify)
+	return c.UnderLoad(ctx, c.newLoad(), c.runFaults, c.verify)
 }
 
 // topicNames returns the names of the topics under test.
@@ -141,113 +112,57 @@ func (c *chaosTest) topicNames() []string {
 	return all
 }
 
-// dial opens a connection to a node.
-func (c *chaosTest) dial(ctx context.Context, node int) (conn *rawclient.Client, closeConn func(), err error) {
-	return c.dialAs(ctx, node, appUser, responseTimeout)
-}
+// dial returns the dialer of a node.
+func (c *chaosTest) dial(node int) harness.Dialer { return c.dialAs(node, appUser, responseTimeout) }
 
-// sleep waits for d, or until ctx is done.
-func (c *chaosTest) sleep(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-}
-
-// load runs all producers and consumers while faults are injected.
-func (c *chaosTest) load(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stop := make(chan struct{}) // closed to stop new batches
-	var senders, others sync.WaitGroup
-	others.Go(func() { c.routes.run(ctx) })
+// newLoad returns all producers and consumers.
+func (c *chaosTest) newLoad() *chaos.Load {
+	load := new(chaos.Load)
+	load.Add(c.routes.run)
 	if c.security != nil {
-		others.Go(func() { c.rotate(ctx) })
+		load.Add(c.rotate)
 		for node := range c.nodes.Nodes() {
-			others.Go(func() { c.runOutsider(ctx, node) })
+			load.Add(func(ctx context.Context) { c.runOutsider(ctx, node) })
 		}
 	}
-	reader := harness.NewConsumer(c.Harness, harness.CodeNotLeader)
-	reader.StorageFault = c.badDisk.Load
+
+	c.consumer = harness.NewConsumer(c.Harness, harness.CodeNotLeader)
+	c.consumer.StorageFault = c.badDisk.Load
 	for i := range c.Partitions {
-		others.Go(func() { c.consume(ctx, reader, i) })
+		load.Add(func(ctx context.Context) { c.consumer.Run(ctx, c.dialLeader(i), i) })
 	}
+
 	for _, p := range c.probes {
-		senders.Go(func() { p.run(ctx, stop) })
+		load.AddSender(p.run)
 	}
 	for _, p := range c.producers {
-		senders.Go(func() { p.Run(ctx, stop, func() int { return c.routes.leader(p.partition) }) })
+		load.AddSender(func(ctx context.Context, stop <-chan struct{}) {
+			p.Run(ctx, stop, func() int { return c.routes.leader(p.partition) })
+		})
 	}
+	for _, p := range c.clients {
+		load.AddSender(func(ctx context.Context, stop <-chan struct{}) { c.runClient(ctx, stop, p) })
+	}
+
 	if c.compacted != nil {
-		senders.Go(func() { c.compacted.run(ctx, stop) })
+		load.AddSender(c.compacted.run)
 	}
 	if c.cfg.keys {
-		others.Go(func() { c.runs.run(ctx, c) })
+		load.Add(func(ctx context.Context) { c.runs.run(ctx, c.Dir) })
 	}
 	for i, k := range c.keyed {
-		senders.Go(func() { k.run(ctx, stop, c.cfg.seed+uint64(i)+1) })
+		load.AddSender(func(ctx context.Context, stop <-chan struct{}) { k.run(ctx, stop, c.Seed+uint64(i)+1) })
 	}
 	if c.spread != nil {
-		senders.Go(func() { c.spread.run(ctx, stop) })
+		load.AddSender(c.spread.run)
 	}
-	for _, f := range c.externals {
-		senders.Go(func() { f.run(ctx, stop) })
-	}
-	for i := range franzClients {
-		f, err := newFranz(c, int32(franzName+i))
-		if err != nil {
-			cancel()
-			return err
-		}
-		c.franz = append(c.franz, f)
-		senders.Go(func() { f.run(ctx, stop) })
-	}
-	if c.kcat != "" {
-		senders.Go(func() { c.runKcat(ctx, stop) })
-	}
-	err := c.runFaults(ctx)
-	close(stop)
-	if err == nil {
-		err = c.drain(ctx, &senders)
-	}
-	cancel()
-	senders.Wait()
-	others.Wait()
-	reader.Report()
-	return err
-}
-
-// consume tails one partition from its leader.
-func (c *chaosTest) consume(ctx context.Context, reader *harness.Consumer, partition int) {
-	for ctx.Err() == nil {
-		conn, closeConn, err := c.dialLeader(ctx, partition)
-		if err == nil {
-			reader.FollowOne(conn, partition)
-			closeConn()
-		}
-		c.Backoff(ctx)
-	}
-}
-
-// drain waits until every batch that was sent has a response.
-func (c *chaosTest) drain(ctx context.Context, senders *sync.WaitGroup) error {
-	done := make(chan struct{})
-	go func() {
-		senders.Wait()
-		close(done)
-	}()
-	if _, err := await(ctx, c, done, c.settleTimeout); err != nil {
-		return c.notRecovered(ctx, fmt.Errorf("wait for the last responses: %w", err))
-	}
-	return nil
+	return load
 }
 
 // notRecovered turns the error of a wait for the cluster into a violation, so that the logs are
 // still checked.
 func (c *chaosTest) notRecovered(ctx context.Context, err error) error {
-	if c.cfg.kafka || ctx.Err() != nil || errors.Is(err, harness.ErrViolated) {
+	if ctx.Err() != nil || errors.Is(err, harness.ErrViolated) {
 		return err
 	}
 	c.Violate("%v", err)
@@ -261,9 +176,8 @@ func (c *chaosTest) runFaults(ctx context.Context) error {
 		return err
 	}
 	c.phases.begin(c.written())
-	for round := 1; time.Since(start) < c.cfg.duration || c.missing() != "" && round <= 3*len(c.cfg.faults); round++ {
-		pause := time.Duration(c.rng.Int64N(int64(maxPause)))
-		if err := c.wait(ctx, pause); err != nil {
+	for round := 1; time.Since(start) < c.cfg.duration || len(c.faults.Missing()) > 0 && round <= 3*len(c.cfg.faults); round++ {
+		if err := c.Wait(ctx, chaos.UpTo(c.rng, maxPause)); err != nil {
 			return err
 		}
 		if len(c.cfg.faults) == 0 {
@@ -273,20 +187,10 @@ func (c *chaosTest) runFaults(ctx context.Context) error {
 			return err
 		}
 	}
-	if missing := c.missing(); missing != "" {
-		c.fail("inconclusive: fault %s never took effect", missing)
+	if missing := c.faults.Missing(); len(missing) > 0 {
+		c.Fail("inconclusive: faults %v never took effect", missing)
 	}
 	return nil
-}
-
-// missing returns a selected kind of fault that has not occurred yet, or "".
-func (c *chaosTest) missing() kind {
-	for _, k := range c.cfg.faults {
-		if c.injected[k] == 0 {
-			return k
-		}
-	}
-	return ""
 }
 
 // runFault injects one fault, waits for the cluster to recover, and measures each partition's
@@ -310,17 +214,17 @@ func (c *chaosTest) runFault(ctx context.Context, round int) (err error) {
 	over := time.Now()
 	if !injected {
 		fmt.Fprintf(c.Out, "%d %s %v: no effect\n", round, start.Format(clockFormat), f)
-		if c.injected[f.kind] == 0 { // the run would otherwise need another whole round
+		if slices.Contains(c.faults.Missing(), f.kind) { // the run would otherwise need another whole round
 			c.repeat(f.kind)
 		}
 		return c.settle(ctx, over)
 	}
-	c.injected[f.kind]++
+	c.faults.Count(f.kind)
 	if err := c.settle(ctx, over); err != nil {
 		return err
 	}
-	for _, client := range c.externals {
-		client.checkProgress(over)
+	for _, client := range c.clients {
+		client.CheckProgress(over.Add(-c.Timeout))
 	}
 	worst, changes := c.measure(f, leaders, start, over), c.countElections(f, epochs)
 	fmt.Fprintf(c.Out, "%d %s %v: recovered %v later, longest outage %s; %d leader changes, %d batches acknowledged, %d resent\n",
@@ -331,14 +235,14 @@ func (c *chaosTest) runFault(ctx context.Context, round int) (err error) {
 // repeat schedules another fault of a kind that had no effect. A transfer needs a partition whose
 // preferred replica does not lead, so a selected fault that moves leaders comes before it.
 func (c *chaosTest) repeat(k kind) {
-	c.faults.repeat(k)
+	c.faults.Repeat(k)
 	if k != transfer {
 		return
 	}
 
 	for _, before := range []kind{restart, kill} {
 		if slices.Contains(c.cfg.faults, before) {
-			c.faults.repeat(before)
+			c.faults.Repeat(before)
 			return
 		}
 	}
@@ -360,56 +264,18 @@ func (c *chaosTest) pickNode(rng *rand.Rand) int {
 // settle waits until all nodes are ready and agree on the leaders, all replicas are in sync, and
 // all producers have confirmed their recent batches.
 func (c *chaosTest) settle(ctx context.Context, since time.Time) error {
-	generation := c.pool.Generation.Add(1)
-	waitCtx, cancel := context.WithTimeout(ctx, c.settleTimeout)
-	defer cancel()
-	if _, err := c.nodes.AwaitReady(waitCtx); err != nil {
+	c.pool.Generation.Add(1)
+	if err := c.AwaitReady(ctx, c.nodes); err != nil {
 		return c.notRecovered(ctx, err)
 	}
-	for !c.routes.settled(since) {
-		if waitCtx.Err() != nil {
-			c.Violate("cluster has not recovered %v after the fault: %s", c.settleTimeout, c.routes.why())
-			return harness.ErrViolated
-		}
-		if err := c.wait(ctx, pollInterval); err != nil {
-			return err
-		}
+
+	settled, err := c.Poll(ctx, c.Timeout, pollInterval, func() (bool, error) { return c.routes.settled(since), nil })
+	if !settled {
+		return c.notRecovered(ctx, cmp.Or(err, fmt.Errorf("cluster has not recovered %v after the fault: %s", c.Timeout, c.routes.why())))
 	}
-	for waiting := c.cfg.producers; waiting > 0; {
-		reached, err := await(ctx, c, c.pool.CaughtUp, c.settleTimeout)
-		if err != nil {
-			return c.notRecovered(ctx, fmt.Errorf("wait for %d producers to confirm their recent batches: %w", waiting, err))
-		}
-		if reached == generation {
-			waiting--
-		}
+
+	if err := c.AwaitConfirmed(ctx, c.pool, c.cfg.producers); err != nil {
+		return c.notRecovered(ctx, err)
 	}
 	return nil
-}
-
-// wait sleeps for d. It fails early on a violation or cancellation.
-func (c *chaosTest) wait(ctx context.Context, d time.Duration) error {
-	if _, err := await(ctx, c, (chan struct{})(nil), d); !errors.Is(err, errTimeout) {
-		return err
-	}
-	return nil
-}
-
-var errTimeout = errors.New("timed out")
-
-// await waits for a value. It fails on timeout, a violation or cancellation.
-func await[T any](ctx context.Context, c *chaosTest, values <-chan T, waitCtx time.Duration) (T, error) {
-	timer := time.NewTimer(waitCtx)
-	defer timer.Stop()
-	var none T
-	select {
-	case v := <-values:
-		return v, nil
-	case <-timer.C:
-		return none, errTimeout
-	case <-c.Violated():
-		return none, harness.ErrViolated
-	case <-ctx.Done():
-		return none, ctx.Err()
-	}
 }

@@ -5,9 +5,7 @@ package main
 import (
 	"cmp"
 	"encoding/binary"
-	"encoding/hex"
 	"errors"
-	"fmt"
 	"io"
 	"math/rand/v2"
 	"os"
@@ -21,10 +19,9 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
-	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 	"github.com/oncemq/oncemq/test/internal/fakebroker"
-	"github.com/oncemq/oncemq/test/internal/harness"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
@@ -32,49 +29,33 @@ import (
 // runs.
 func newFixture(t *testing.T) *chaosTest {
 	t.Helper()
-	c := newChaosTest(config{producers: 1, nodes: 3, seed: 1}, io.Discard)
-	c.Partitions = []*harness.Partition{{Topic: rawclient.Topic{Name: "t", ID: [16]byte{7}}, History: history.New(), Parse: parseValue}}
-	binary := filepath.Join(t.TempDir(), "binary")
-	if err := os.WriteFile(binary, []byte("#!/bin/sh\n"), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	cluster, err := brokerproc.StartCluster(brokerproc.ClusterConfig{Binary: binary, Dir: t.TempDir(), Nodes: 3})
+	c := newChaosTest(chaos.New("", io.Discard), config{producers: 1, nodes: 3})
+	c.AddTopic(rawclient.Topic{Name: "t", ID: [16]byte{7}}, 1)
+	cluster, err := brokerproc.NewCluster(brokerproc.ClusterConfig{Dir: t.TempDir(), Nodes: 3})
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.nodes = oncemq{cluster}
-	t.Cleanup(func() { _ = c.nodes.Close() })
+	c.nodes = chaos.OnceMQ{Cluster: cluster}
+	t.Cleanup(func() { _ = cluster.Close() })
 	c.routes = newRoutes(c)
 	c.producers = []producer{newProducer(c, 0)}
 	return c
 }
 
-// wantViolation requires a violation that contains the text, or none if the text is empty.
-func wantViolation(t *testing.T, c *chaosTest, problem string) {
-	t.Helper()
-	violations := c.Err()
-	if problem == "" && violations != nil {
-		t.Errorf("unexpected violation: %v", violations)
-	}
-	if problem != "" && (!errors.Is(violations, harness.ErrViolated) || !strings.Contains(violations.Error(), problem)) {
-		t.Errorf("violations = %v, want %q", violations, problem)
-	}
-}
-
 func TestParseFlags(t *testing.T) {
 	for _, args := range []string{"x", "--partitions 0", "--producers 65", "--nodes 0", "--rate -1", "--duration -1s", "--p99 -1s",
 		"--faults flood", "--faults kill,", "--nodes 1 --faults isolate",
-		"--nodes 2 --faults hung-disk", "--kafka --faults slow-disk", "--kafka --keys"} {
-		if _, err := parseFlags(strings.Fields(args)); err == nil {
+		"--nodes 2 --faults hung-disk", "--kafka --faults slow-disk", "--kafka --keys", "--kafka --binary oncemq"} {
+		if _, err := parseFlags(chaos.New("", io.Discard), strings.Fields(args)); err == nil {
 			t.Errorf("parseFlags(%q) succeeded, want an error", args)
 		}
 	}
-	cfg, err := parseFlags([]string{"--faults", "pause,kill,pause"})
-	if err != nil || cfg.seed == 0 || !slices.Equal(cfg.faults, []kind{pause, kill}) {
+	cfg, err := parseFlags(chaos.New("", io.Discard), []string{"--faults", "pause,kill,pause"})
+	if err != nil || !slices.Equal(cfg.faults, []kind{pause, kill}) {
 		t.Errorf("%+v, %v", cfg, err)
 	}
 	for args, want := range map[string]int{"": len(kinds), "--faults none": 0, "--nodes 1": 4, "--nodes 2": 9, "--kafka": 11} {
-		if cfg, err := parseFlags(strings.Fields(args)); err != nil || len(cfg.faults) != want {
+		if cfg, err := parseFlags(chaos.New("", io.Discard), strings.Fields(args)); err != nil || len(cfg.faults) != want {
 			t.Errorf("%q: faults %v, %v", args, cfg.faults, err)
 		}
 	}
@@ -84,7 +65,7 @@ func TestParseFlags(t *testing.T) {
 // seed gives the same faults.
 func TestSchedule(t *testing.T) {
 	leader := func(rng *rand.Rand) int { return rng.IntN(3) }
-	one, other := newSchedule(9, kinds), newSchedule(9, kinds)
+	one, other := newSchedule(rand.New(rand.NewPCG(9, 0)), kinds), newSchedule(rand.New(rand.NewPCG(9, 0)), kinds)
 	var nodes [3]int
 	for round := range 50 {
 		seen := make(map[kind]bool)
@@ -230,19 +211,6 @@ func TestReadReplica(t *testing.T) {
 	}
 }
 
-func TestParseValue(t *testing.T) {
-	want := history.Value{Producer: kcatName, Number: 3}
-	raw := history.AppendPayload(nil, want, kcatPayload)
-	for _, record := range [][]byte{raw, []byte(hex.EncodeToString(raw))} {
-		if got, err := parseValue(record); got != want || err != nil {
-			t.Errorf("parseValue = %v, %v", got, err)
-		}
-	}
-	if _, err := parseValue([]byte("abcd")); err == nil {
-		t.Error("parseValue accepted garbage")
-	}
-}
-
 // metadata returns a metadata response in which node i has broker ID i+1.
 func metadata(c *chaosTest, leader, epoch int32, replicas, inSync []int32) *kmsg.MetadataResponse {
 	a := kmsg.NewPtrMetadataResponse()
@@ -305,9 +273,9 @@ func TestRoutes(t *testing.T) {
 	if r.notPreferred() != noNode {
 		t.Error("notPreferred returned a partition that its preferred replica leads")
 	}
-	wantViolation(t, c, "")
+	fakebroker.WantError(t, c.Err(), "")
 	report(1, 2, 6, three)
-	wantViolation(t, c, "two leaders in epoch 6")
+	fakebroker.WantError(t, c.Err(), "two leaders in epoch 6")
 }
 
 func TestInvalidMetadataIsViolation(t *testing.T) {
@@ -328,7 +296,7 @@ func TestInvalidMetadataIsViolation(t *testing.T) {
 	a := metadata(c, 1, 1, three, three)
 	a.Topics[0].ErrorCode, a.Topics[0].Partitions = codeLeaderNotAvailable, nil
 	c.routes.update(0, time.Now(), a)
-	wantViolation(t, c, "")
+	fakebroker.WantError(t, c.Err(), "")
 }
 
 // The window holds two batches: the first acknowledged at offset 0, the second unacknowledged.
@@ -363,85 +331,7 @@ func TestConfirmChecksRetryResponses(t *testing.T) {
 			if err := p.Confirm(conn); !errors.Is(err, test.err) {
 				t.Errorf("Confirm = %v, want %v", err, test.err)
 			}
-			wantViolation(t, c, test.violation)
+			fakebroker.WantError(t, c.Err(), test.violation)
 		})
-	}
-}
-
-func TestKcatSequenceGapIsViolation(t *testing.T) {
-	k := &librdkafka{c: newFixture(t)}
-	if err := k.read(strings.NewReader("%7|1.5|ERRSEQ|kcat#producer-1| skipped sequence numbers\n")); err != nil || k.c.Err() == nil {
-		t.Errorf("read = %v, want nil and a violation", err)
-	}
-}
-
-func TestKcatReports(t *testing.T) {
-	c := newFixture(t)
-	k := &librdkafka{c: c, sent: make([][]history.SendID, 1), offsets: make([][]batch.Offset, 1), number: make([]int64, 1)}
-	k.invoke(0)
-	k.invoke(0)
-	const out = "% Auto-selecting\n% Message delivered to partition 0 (offset 4)\n% Message delivered to partition 0 (offset 5)\n"
-	if err := k.read(strings.NewReader(out)); err != nil || len(k.sent[0]) != 0 {
-		t.Errorf("read = %v with %d unmatched records, want nil and 0", err, len(k.sent[0]))
-	}
-	if err := k.read(strings.NewReader("% Message delivered to partition 0 (offset 6)\n")); err == nil {
-		t.Error("accepted a report for a record that was not sent")
-	}
-	wantViolation(t, c, "")
-	_ = k.read(strings.NewReader("% Delivery failed for message: Broker: Message sequence out of order\n"))
-	wantViolation(t, c, "failed a record")
-}
-
-func TestExternalClientReports(t *testing.T) {
-	c := newChaosTest(config{partitions: 1}, io.Discard)
-	c.AddTopic(rawclient.Topic{Name: "a"}, 1)
-	c.AddTopic(rawclient.Topic{Name: "b"}, 1)
-	f := &externalClient{c: c, number: make([]int64, 1)}
-	f.invoke(0)
-	f.invoke(0)
-	f.invoke(0)
-	for _, step := range []struct{ line, problem string }{
-		{"stored 1 7", ""},
-		{"stored 1 7", "unexpected report"},
-		{"stored 3 8", "unexpected report"},
-		{"hello", "unexpected report"},
-		{"stored 0 -1", ""},
-		{"failed 2 late", "failed a record: late"},
-	} {
-		if err := f.handleReport(step.line); (err == nil) != (step.problem == "") || err != nil && !strings.Contains(err.Error(), step.problem) {
-			t.Errorf("%q: %v, want %q", step.line, err, step.problem)
-		}
-	}
-	if f.unacked != 1 {
-		t.Errorf("unacked = %d, want 1", f.unacked)
-	}
-	// the acknowledged records are older and must not count
-	f.sent[2].at = f.sent[2].at.Add(time.Hour)
-	f.checkProgress(f.sent[2].at.Add(defaultSettleTimeout))
-	wantViolation(t, c, "")
-	f.checkProgress(f.sent[2].at.Add(defaultSettleTimeout + 1))
-	wantViolation(t, c, "no acknowledgment for a record")
-	if v := c.Partitions[1].History.Check(); v.Lost != 2 {
-		t.Errorf("result = %v, want 2 acknowledged records, lost because nothing was read", v)
-	}
-}
-
-// Reports may arrive in any order, but a wrong offset is still detected.
-func TestKcatReportsInAnyOrder(t *testing.T) {
-	for offsets, right := range map[[2]int]bool{{0, 1}: true, {1, 0}: true, {1, -1001}: true, {1, 1}: false, {2, 0}: false} {
-		c := newFixture(t)
-		k := &librdkafka{c: c, sent: make([][]history.SendID, 1), offsets: make([][]batch.Offset, 1), number: make([]int64, 1)}
-		k.invoke(0)
-		k.invoke(0)
-		for _, offset := range offsets {
-			if err := k.delivered(fmt.Sprintf("%% Message delivered to partition 0 (offset %d)", offset)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		h := c.Partitions[0].History
-		h.Read(history.Read{Records: []history.Record{{Offset: 0}, {Offset: 1, Value: history.Value{Number: 1}}}})
-		if v := h.Check(); v.OK() != right {
-			t.Errorf("reported offsets %v: result = %v", offsets, v)
-		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"math/rand/v2"
 	"path/filepath"
 	"time"
 
@@ -17,6 +16,8 @@ import (
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/testutil/keymodel"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 const (
@@ -36,14 +37,9 @@ type compacted struct {
 	removed int
 }
 
-func (c *chaosTest) createCompacted(ctx context.Context) error {
-	conn, closeConn, err := c.dialAs(ctx, 0, appUser, c.settleTimeout)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
+func (c *chaosTest) createCompacted(ctx context.Context) (err error) {
 	c.compacted = &compacted{c: c, removed: math.MaxInt}
-	c.compacted.topic, err = conn.CreateReplicatedTopic(compactedTopic, 1, int16(min(3, c.cfg.nodes)), map[string]string{
+	c.compacted.topic, err = c.createTopic(ctx, 0, compactedTopic, 1, map[string]string{
 		"cleanup.policy": "compact", "max.compaction.lag.ms": "1000", "delete.retention.ms": "1000",
 	})
 	return err
@@ -51,31 +47,26 @@ func (c *chaosTest) createCompacted(ctx context.Context) error {
 
 // run writes until stop is closed and its last batch is acknowledged. It tries the nodes in turn.
 func (k *compacted) run(ctx context.Context, stop <-chan struct{}) {
-	c, rng := k.c, rand.New(rand.NewPCG(k.c.cfg.seed, 2))
+	c, rng := k.c, k.c.Rand(2)
 	id, _, err := c.requestID(ctx, 0)
 	for ; err != nil && ctx.Err() == nil; c.Backoff(ctx) {
 		id, _, err = c.requestID(ctx, rng.IntN(c.cfg.nodes))
 	}
 	next := func() keymodel.Update { return k.model.Next(rng, id, compactedKeys, compactedValueBytes, time.Now()) }
-	u := next()
-	for node := 0; ctx.Err() == nil; node = (node + 1) % c.cfg.nodes {
-		conn, closeConn, err := c.dial(ctx, node)
-		if err != nil {
-			c.Backoff(ctx)
-			continue
-		}
-		for k.store(conn, u) {
-			select {
-			case <-stop:
-				closeConn()
-				return
-			case <-time.After(compactedInterval):
-				u = next()
+	u, node := next(), -1
+	inTurn := func(ctx context.Context) (*rawclient.Client, func(), error) {
+		node++
+		return c.dial(node % c.cfg.nodes)(ctx)
+	}
+
+	c.Reconnect(ctx, inTurn, func(conn *rawclient.Client) error {
+		for ; k.store(conn, u); u = next() {
+			if !chaos.Rest(ctx, stop, compactedInterval) {
+				return nil
 			}
 		}
-		closeConn()
-		c.Backoff(ctx)
-	}
+		return rawproducer.ErrRetry
+	})
 }
 
 // store sends a batch once, and reports whether it was acknowledged.

@@ -8,7 +8,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/faultdisk"
 )
 
@@ -71,13 +70,10 @@ func (c *chaosTest) partitionReads(partition int) diskTarget {
 	return diskTarget{faultdisk.Read, fmt.Sprintf(`^groups/%016x/.*\.log$`, partition+1), c.Partitions[partition].String()}
 }
 
-// cluster returns the OnceMQ cluster. It must not be called with --kafka.
-func (c *chaosTest) cluster() *brokerproc.Cluster { return c.nodes.(oncemq).Cluster }
-
 // holdRule adds a rule to the disks of the given nodes, and holds the fault once the rule has
 // matched an operation on each of them. started, if not nil, is called when the rules are in place.
 func (c *chaosTest) holdRule(ctx context.Context, f fault, rule faultdisk.Rule, started func() error, nodes ...int) (injected bool, err error) {
-	disks, ids := c.cluster().Disks, make(map[int]faultdisk.RuleID)
+	disks, ids := c.brokers.Disks, make(map[int]faultdisk.RuleID)
 	defer func() {
 		for node, id := range ids {
 			err = errors.Join(err, disks[node].Remove(id))
@@ -121,7 +117,7 @@ func (c *chaosTest) slowDisks(ctx context.Context, f fault) (injected bool, err 
 // startSlowly kills a node and restarts it while the reads of one partition's log hang.
 func (c *chaosTest) startSlowly(ctx context.Context, f *fault) (injected bool, err error) {
 	f.target = c.partitionReads(c.rng.IntN(len(c.probes)))
-	if err := c.nodes.Node(f.node).Kill(); err != nil {
+	if err := c.nodes.Process(f.node).Kill(); err != nil {
 		return false, err
 	}
 	return c.holdRule(ctx, *f, f.target.rule(faultdisk.Rule{Hang: true}), func() error { return c.nodes.Start(f.node) }, f.node)
@@ -130,12 +126,12 @@ func (c *chaosTest) startSlowly(ctx context.Context, f *fault) (injected bool, e
 // fillDisk fills a node's disk, which makes the node a follower of all its partitions. When the
 // space is freed, the node must notice.
 func (c *chaosTest) fillDisk(ctx context.Context, f fault) (injected bool, err error) {
-	disk := c.cluster().Disks[f.node]
+	disk := c.brokers.Disks[f.node]
 	reports := func(want float64) func() (bool, error) {
 		return func() (bool, error) {
 			ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 			defer cancel()
-			metrics, _ := c.cluster().Node(f.node).Metrics(ctx) // an error is no evidence
+			metrics, _ := c.brokers.Node(f.node).Metrics(ctx) // an error is no evidence
 			full, found := metrics.Sum("oncemq_disk_full")
 			return found && full == want, nil
 		}
@@ -154,11 +150,11 @@ func (c *chaosTest) fillDisk(ctx context.Context, f fault) (injected bool, err e
 		return injected, err
 	}
 	if !injected {
-		c.fail("%v: the node did not report a full disk within %v", f, effectTimeout)
+		c.Fail("%v: the node did not report a full disk within %v", f, effectTimeout)
 	}
-	recovered, err := c.poll(ctx, c.settleTimeout, reports(0))
+	recovered, err := c.Poll(ctx, c.Timeout, pollInterval, reports(0))
 	if !recovered && err == nil {
-		c.Violate("node %d still reports a full disk %v after space was freed", f.node+1, c.settleTimeout)
+		c.Violate("node %d still reports a full disk %v after space was freed", f.node+1, c.Timeout)
 	}
 	return injected, err
 }
@@ -166,7 +162,8 @@ func (c *chaosTest) fillDisk(ctx context.Context, f fault) (injected bool, err e
 // failSync fails a node's fsyncs and loses some of the bytes that they covered. The node must exit
 // by itself, and is restarted.
 func (c *chaosTest) failSync(ctx context.Context, f fault) (injected bool, err error) {
-	disk, node := c.cluster().Disks[f.node], c.cluster().Node(f.node)
+	disk, node := c.brokers.Disks[f.node], c.brokers.Node(f.node)
+	node.ExpectExit()
 	id, err := disk.Add(f.target.rule(faultdisk.Rule{Err: syscall.EIO, LoseWrites: true}))
 	if err != nil {
 		return false, err
@@ -182,5 +179,5 @@ func (c *chaosTest) failSync(ctx context.Context, f fault) (injected bool, err e
 	case code != exitStorageFailure || !strings.Contains(node.Output(), syscall.EIO.Error()):
 		c.Violate("node %d exited with status %d, want %d and the error of its fsync:\n%s", f.node+1, code, exitStorageFailure, node.Output())
 	}
-	return true, errors.Join(node.Kill(), disk.Remove(id), c.wait(ctx, f.duration), c.nodes.Start(f.node))
+	return true, errors.Join(node.Kill(), disk.Remove(id), c.Wait(ctx, f.duration), c.nodes.Start(f.node))
 }

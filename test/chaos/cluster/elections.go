@@ -40,7 +40,7 @@ func (c *chaosTest) countElections(f fault, before []int32) (sum int32) {
 	}
 	c.elections[f.kind] = max(c.elections[f.kind], most)
 	if limit := f.kind.electionLimit(); most > limit {
-		c.fail("%v: %v had %d leader changes, limit %d", f, c.Partitions[where], most, limit)
+		c.Fail("%v: %v had %d leader changes, limit %d", f, c.Partitions[where], most, limit)
 	}
 	return sum
 }

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"syscall"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
 	"github.com/oncemq/oncemq/internal/testutil/faultdisk"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 )
 
 // kind is a kind of fault, as named in --faults.
@@ -138,26 +138,19 @@ func (f fault) String() string {
 	return fmt.Sprintf("%s node %d for %v", f.kind, f.node+1, rounded(f.duration))
 }
 
-// schedule generates faults in rounds. Each round has every kind once, in random order.
+// schedule generates faults, with their targets and durations.
 type schedule struct {
-	rng   *rand.Rand
-	kinds []kind
-	bag   []kind
+	*chaos.Schedule[kind]
+	rng *rand.Rand
 }
 
-func newSchedule(seed uint64, kinds []kind) *schedule {
-	return &schedule{rng: rand.New(rand.NewPCG(seed, 0)), kinds: kinds}
+func newSchedule(rng *rand.Rand, kinds []kind) *schedule {
+	return &schedule{Schedule: chaos.NewSchedule(rng, kinds...), rng: rng}
 }
 
 // next returns the next fault. leader picks its target node.
 func (s *schedule) next(leader func(*rand.Rand) int) fault {
-	if len(s.bag) == 0 {
-		for _, i := range s.rng.Perm(len(s.kinds)) {
-			s.bag = append(s.bag, s.kinds[i])
-		}
-	}
-	f := fault{kind: s.bag[0], node: -1, partition: -1}
-	s.bag = s.bag[1:]
+	f := fault{kind: s.Next(), node: -1, partition: -1}
 	if f.kind.scheduledNode() {
 		f.node = leader(s.rng)
 	}
@@ -183,62 +176,55 @@ func (s *schedule) next(leader func(*rand.Rand) int) fault {
 		}
 	case largePackets:
 		f.duration = s.between(minFaultTime, maxFaultTime)
-		f.packetBytesMax, f.inbound = pick(s.rng, packetLimits), s.rng.IntN(3) == 0
+		f.packetBytesMax, f.inbound = chaos.Pick(s.rng, packetLimits...), s.rng.IntN(3) == 0
 	case retryStorm:
 		f.duration = s.between(minStormTime, maxStormTime)
 	case slowDisk, slowDisks:
 		f.duration = s.between(maxFaultTime/2, maxFaultTime)
-		f.syncDelay = s.between(minSyncDelay, pick(s.rng, []time.Duration{maxSyncDelay / 5, maxSyncDelay}))
+		f.syncDelay = s.between(minSyncDelay, chaos.Pick(s.rng, maxSyncDelay/5, maxSyncDelay))
 	case hungDisk:
-		f.duration, f.target = s.between(minFaultTime, maxFaultTime), pick(s.rng, hungTargets)
+		f.duration, f.target = s.between(minFaultTime, maxFaultTime), chaos.Pick(s.rng, hungTargets...)
 	case fullFollower:
 		f.duration = s.between(minFaultTime, maxFaultTime)
-		f.freeBytes = pick(s.rng, []int64{0, s.rng.Int64N(lowWaterBytes)})
+		f.freeBytes = chaos.Pick(s.rng, 0, s.rng.Int64N(lowWaterBytes))
 	case slowStart:
 		f.duration = s.between(minSlowStart, maxSlowStart)
 	case failedSync:
-		f.duration, f.target = s.between(0, time.Second), pick(s.rng, failedSyncTargets)
+		f.duration, f.target = s.between(0, time.Second), chaos.Pick(s.rng, failedSyncTargets...)
 	}
 	return f
 }
 
-// repeat makes k the next kind.
-func (s *schedule) repeat(k kind) { s.bag = slices.Insert(s.bag, 0, k) }
-
 func (s *schedule) between(least, most time.Duration) time.Duration {
-	return least + time.Duration(s.rng.Int64N(int64(most-least)))
+	return least + chaos.UpTo(s.rng, most-least)
 }
-
-func pick[T any](rng *rand.Rand, from []T) T { return from[rng.IntN(len(from))] }
 
 // inject causes a fault and then undoes it, leaving recovery to the cluster. It reports whether the
 // fault took effect.
 func (c *chaosTest) inject(ctx context.Context, f *fault) (injected bool, err error) {
+	target, hold := chaos.Some(c.nodes, f.node), c.For(f.duration)
 	switch f.kind {
 	case kill:
-		return true, c.killOne(ctx, *f)
-	case killMost, killAll:
-		return true, c.killSeveral(ctx, *f)
-	case pause:
-		if err := c.nodes.Node(f.node).Pause(); err != nil {
-			return false, err
+		if err := chaos.Kill(target).Inject(ctx, hold); err != nil || f.rekill == 0 {
+			return true, err
 		}
-		return true, errors.Join(c.wait(ctx, f.duration), c.nodes.Node(f.node).Resume())
-	case isolate, oneWay:
-		c.partitionNode(*f)
-		err := c.wait(ctx, f.duration)
-		c.links.Heal(f.node)
+		return true, errors.Join(c.Wait(ctx, f.rekill), chaos.Kill(target).Inject(ctx, c.For(0)))
+	case killMost, killAll:
+		return true, chaos.Kill(chaos.All(c.nodes, f.node)).Inject(ctx, hold)
+	case pause:
+		return true, chaos.Pause(target).Inject(ctx, hold)
+	case isolate, oneWay, slow:
+		err := c.disturb(*f).Inject(ctx, hold)
 		if f.reset {
 			c.links.Reset(f.node)
 		}
 		return true, err
-	case slow:
-		c.links.Slow(f.node, f.slowed)
-		err := c.wait(ctx, f.duration)
-		c.links.Heal(f.node)
-		return true, err
 	case restart:
-		return true, c.restartOne(ctx, f.node)
+		began := time.Now()
+		return true, c.Terminate(target, shutdownTimeout).Inject(ctx, func(context.Context) error {
+			c.shutdownTimes = append(c.shutdownTimes, time.Since(began))
+			return nil
+		})
 	case transfer:
 		return c.transferOne(ctx, f)
 	case largePackets:
@@ -259,26 +245,18 @@ func (c *chaosTest) inject(ctx context.Context, f *fault) (injected bool, err er
 	panic("unknown kind of fault: " + f.kind)
 }
 
-func (c *chaosTest) killOne(ctx context.Context, f fault) error {
-	if err := c.nodes.Node(f.node).Kill(); err != nil {
-		return err
-	}
-	if err := errors.Join(c.wait(ctx, f.duration), c.nodes.Start(f.node)); err != nil || f.rekill == 0 {
-		return err
-	}
-	if err := c.wait(ctx, f.rekill); err != nil {
-		return err
-	}
-	return errors.Join(c.nodes.Node(f.node).Kill(), c.nodes.Start(f.node))
-}
-
-// partitionNode partitions a node from the others, in one or both directions.
-func (c *chaosTest) partitionNode(f fault) {
-	if f.kind == isolate {
-		c.links.Isolate(f.node)
-		return
-	}
-	c.setOneWay(f, brokerproc.Condition{Cut: true})
+// disturb returns a fault of a node's links.
+func (c *chaosTest) disturb(f fault) chaos.Fault {
+	return chaos.Disturb(c.links, f.node, func(node int) {
+		switch f.kind {
+		case isolate:
+			c.links.Isolate(node)
+		case oneWay:
+			c.setOneWay(f, brokerproc.Condition{Cut: true})
+		case slow:
+			c.links.Slow(node, f.slowed)
+		}
+	})
 }
 
 // setOneWay applies a condition to the traffic from a node, or to it.
@@ -294,54 +272,6 @@ func (c *chaosTest) setOneWay(f fault, condition brokerproc.Condition) {
 	}
 }
 
-// killSeveral kills all nodes, or all but one, as close to simultaneously as possible.
-func (c *chaosTest) killSeveral(ctx context.Context, f fault) error {
-	var victims []int
-	for i := range c.nodes.Nodes() {
-		if f.kind == killAll || i != f.node {
-			victims = append(victims, i)
-		}
-	}
-	for _, i := range victims {
-		if err := c.nodes.Node(i).Signal(syscall.SIGKILL); err != nil {
-			return err
-		}
-	}
-	for _, i := range victims {
-		if err := c.nodes.Node(i).Kill(); err != nil {
-			return err
-		}
-	}
-	if err := c.wait(ctx, f.duration); err != nil {
-		return err
-	}
-	for _, i := range victims {
-		if err := c.nodes.Start(i); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// restartOne restarts a node gracefully. An unclean exit status is a violation.
-func (c *chaosTest) restartOne(ctx context.Context, node int) error {
-	waitCtx, cancel := context.WithTimeout(ctx, shutdownTimeout)
-	defer cancel()
-	start := time.Now()
-	code, err := c.nodes.Node(node).Terminate(waitCtx)
-	switch {
-	case ctx.Err() != nil:
-		return ctx.Err()
-	case err != nil:
-		c.Violate("node %d has not exited %v after SIGTERM: %v", node+1, shutdownTimeout, err)
-		return errors.Join(c.nodes.Node(node).Kill(), c.nodes.Start(node))
-	case code != c.nodes.CleanExitStatus():
-		c.Violate("node %d exited with status %d after SIGTERM:\n%s", node+1, code, c.nodes.Node(node).Output())
-	}
-	c.shutdownTimes = append(c.shutdownTimes, time.Since(start))
-	return c.nodes.Start(node)
-}
-
 // codeElectionNotNeeded means that the preferred replica already leads.
 const codeElectionNotNeeded = 84
 
@@ -353,7 +283,7 @@ func (c *chaosTest) transferOne(ctx context.Context, f *fault) (injected bool, e
 		return false, nil
 	}
 	p := c.Partitions[f.partition]
-	conn, closeConn, err := c.dial(ctx, c.rng.IntN(c.nodes.Nodes()))
+	conn, closeConn, err := c.dial(c.rng.IntN(c.nodes.Nodes()))(ctx)
 	if err != nil {
 		return false, err
 	}

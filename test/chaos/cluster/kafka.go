@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -15,38 +14,51 @@ import (
 
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 	"github.com/oncemq/oncemq/test/internal/harness"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
-const (
-	// kafkaSettleTimeout replaces defaultSettleTimeout, because a JVM starts slowly on a busy
-	// machine.
-	kafkaSettleTimeout = 3 * time.Minute
-)
+// kafkaTimeout replaces the run's timeout, because a JVM starts slowly on a busy machine.
+const kafkaTimeout = 3 * time.Minute
 
-// errKcatRecordFailed ends a kcat process whose reports can no longer be matched to records.
-var errKcatRecordFailed = errors.New("kcat failed a record")
+// kafkaNodes is an Apache Kafka cluster.
+type kafkaNodes struct{ *apachekafka.Cluster }
+
+// Process implements chaos.Cluster.
+func (k kafkaNodes) Process(node int) chaos.Process { return kafkaProcess{k.Node(node)} }
+
+type kafkaProcess struct{ *apachekafka.Process }
+
+// Stop implements chaos.Process.
+func (p kafkaProcess) Stop(ctx context.Context) error {
+	status, err := p.Terminate(ctx)
+	if err == nil && status != apachekafka.TerminatedStatus {
+		err = fmt.Errorf("exit code %d after SIGTERM:\n%s", status, p.Output())
+	}
+	return err
+}
 
 // startKafka downloads and starts Apache Kafka. It uses the defaults except for the replication
 // factors, min.insync.replicas (needed for any durability guarantee) and log.retention.ms (the raw
 // producers' timestamps are 0).
-func (c *chaosTest) startKafka(ctx context.Context, dir string) error {
-	lib, err := apachekafka.Download(ctx, filepath.Join(dir, "jars"))
+func (c *chaosTest) startKafka(ctx context.Context) error {
+	lib, err := apachekafka.Download(ctx, c.Path("jars"))
 	if err != nil {
 		return err
 	}
 	cluster, err := apachekafka.Start(ctx, apachekafka.Config{
-		Lib: lib, Dir: c.Data, Nodes: c.cfg.nodes, Links: c.cfg.nodes > 1,
+		Lib: lib, Dir: c.Path("kafka"), Nodes: c.cfg.nodes, Links: c.cfg.nodes > 1,
 		Set: []string{fmt.Sprintf("min.insync.replicas=%d", min(2, c.cfg.nodes)), "log.retention.ms=-1"},
 	})
 	if err != nil {
 		return err
 	}
+	c.CloseAtEnd(cluster.Close)
 	if c.nodes = (kafkaNodes{cluster}); cluster.Links != nil {
 		c.links = cluster.Links
 	}
-	return nil
+	return c.AwaitReady(ctx, cluster)
 }
 
 // controller returns the active controller, or noNode. Apache Kafka's metadata names an arbitrary
@@ -154,33 +166,17 @@ func (p *probe) reset(ctx context.Context) {
 	p.initProducerID(ctx)
 }
 
-// reset replaces a failed client and reports whether that succeeded.
-func (f *franz) reset() bool {
-	f.name += rawproducer.NameStep
-	producer, err := f.newProducer()
-	if err != nil {
-		f.c.Violate("%v", err)
-		return false
+// measureKafka is runFaults for Apache Kafka. If the run ends early, its error counts as a violation,
+// so that the results so far are printed.
+func (c *chaosTest) measureKafka(ctx context.Context) error {
+	err := c.runFaults(ctx)
+	if missing := c.faults.Missing(); err == nil && len(missing) > 0 {
+		err = fmt.Errorf("inconclusive: faults %v never took effect", missing)
 	}
-	f.producer.Close()
-	f.producer = producer
-	return true
-}
-
-// runKafka runs the load and prints the report. If the run ends early, it prints the results so far
-// and returns an error.
-func (c *chaosTest) runKafka(ctx context.Context) error {
-	err := c.load(ctx)
-	if ctx.Err() != nil {
+	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	if errors.Is(err, harness.ErrViolated) { // from settle
-		err = fmt.Errorf("cluster did not recover within %v: %s", c.settleTimeout, c.routes.why())
-	}
-	if missing := c.missing(); err == nil && missing != "" {
-		err = fmt.Errorf("inconclusive: fault %s never took effect", missing)
-	}
-	return errors.Join(err, c.verify(ctx))
+	return errors.Join(harness.ErrViolated, err)
 }
 
 // kafkaReport prints the results for Apache Kafka. No result is an error.
@@ -193,8 +189,8 @@ func (c *chaosTest) kafkaReport() error {
 	for _, f := range c.Findings() {
 		fmt.Fprintf(c.Out, "%d occurrences of what would be a violation for OnceMQ, first: %s\n", f.Count, f.First)
 	}
-	if c.failures != nil {
-		fmt.Fprintf(c.Out, "what would be failures for OnceMQ:\n%v\n", c.failures)
+	if failures := c.TakeFailures(); failures != nil {
+		fmt.Fprintf(c.Out, "what would be failures for OnceMQ:\n%v\n", failures)
 	}
 	fmt.Fprintln(c.Out, "measurement only; skipped: the data directory check, the byte-for-byte replica comparison "+
 		"and the outage limits")

@@ -4,12 +4,14 @@ package main
 
 import (
 	"errors"
+	"io"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 	"github.com/oncemq/oncemq/test/internal/fakebroker"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
@@ -24,20 +26,11 @@ func newKafkaFixture(t *testing.T) *chaosTest {
 	return c
 }
 
-func TestKafkaFlags(t *testing.T) {
-	if cfg, err := parseFlags([]string{"--kafka"}); err != nil || !cfg.kafka {
-		t.Errorf("%+v, %v", cfg, err)
-	}
-	if _, err := parseFlags([]string{"--kafka", "--binary", "oncemq"}); err == nil {
-		t.Error("parseFlags accepted --binary with --kafka")
-	}
-}
-
 func TestKafkaNeedsJavaAndMaven(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
-	t.Setenv("TMPDIR", t.TempDir())
-	var out strings.Builder
-	err := run(t.Context(), config{kafka: true, nodes: 3, partitions: 1, producers: 1}, &out)
+	r := chaos.New("", io.Discard)
+	r.Dir = t.TempDir()
+	err := run(t.Context(), r, config{kafka: true, nodes: 3, partitions: 1, producers: 1})
 	if err == nil || !strings.Contains(err.Error(), "java (17 or later) and mvn are needed for Apache Kafka") {
 		t.Errorf("%v", err)
 	}
@@ -77,7 +70,7 @@ func TestKafkaRejectionsAreCounted(t *testing.T) {
 			if startsOver := !p.HasID() && len(p.Unacked()) == 0 && p.Name() == rawproducer.NameStep; startsOver != test.startsOver {
 				t.Errorf("started over = %v, want %v", startsOver, test.startsOver)
 			}
-			wantViolation(t, c, "")
+			fakebroker.WantError(t, c.Err(), "")
 		})
 	}
 }
@@ -98,7 +91,7 @@ func TestKafkaOffsetMismatchIsCounted(t *testing.T) {
 	if c.Partitions[0].History.Check().Contradicted == 0 || len(c.Findings()) != 1 {
 		t.Errorf("%v, %v", c.Partitions[0].History.Check(), c.Findings())
 	}
-	wantViolation(t, c, "")
+	fakebroker.WantError(t, c.Err(), "")
 }
 
 func TestRejectionsString(t *testing.T) {

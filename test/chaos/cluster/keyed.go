@@ -17,6 +17,8 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 const (
@@ -50,11 +52,6 @@ type keyedTopic struct {
 
 // createKeyed creates the topics of --keys.
 func (c *chaosTest) createKeyed(ctx context.Context) error {
-	conn, closeConn, err := c.dialAs(ctx, 0, appUser, c.settleTimeout)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
 	for _, settings := range []map[string]string{
 		{"dedup.by": "header", "cleanup.policy": "compact", "max.compaction.lag.ms": "2000"},
 		{"dedup.by": "content", "segment.ms": "2000"},
@@ -62,7 +59,7 @@ func (c *chaosTest) createKeyed(ctx context.Context) error {
 		by := settings["dedup.by"]
 		k := &keyedTopic{compacted: by == "header", history: history.NewKeyHistory()}
 		k.race = race{c: c, name: "cluster-by-" + by, interval: keyInterval, newRecord: k.invoke}
-		if _, err := conn.CreateReplicatedTopic(k.name, 1, int16(min(3, c.cfg.nodes)), settings); err != nil {
+		if _, err := c.createTopic(ctx, 0, k.name, 1, settings); err != nil {
 			return err
 		}
 		c.keyed = append(c.keyed, k)
@@ -124,7 +121,7 @@ func (k *keyedTopic) read(ctx context.Context, from kgo.Offset) (read history.Re
 			}
 		}
 		for r := range fetches.RecordsAll() {
-			v, err := parseValue(r.Value)
+			v, err := harness.ParseValue(r.Value)
 			if err != nil {
 				k.c.Violate("%s: offset %d: %v", k.name, r.Offset, err)
 			}
@@ -140,7 +137,7 @@ func (k *keyedTopic) read(ctx context.Context, from kgo.Offset) (read history.Re
 
 // trim deletes the records that have been read, until stop is closed. Their keys must stay.
 func (k *keyedTopic) trim(ctx context.Context, stop <-chan struct{}, admin *kadm.Client) {
-	for k.c.sleepUnless(ctx, stop, trimInterval) {
+	for chaos.Rest(ctx, stop, trimInterval) {
 		var before kadm.Offsets
 		before.Add(kadm.Offset{Topic: k.name, At: k.position.Load()})
 		_, _ = admin.DeleteRecords(ctx, before) // a fault may fail it, and the next one deletes more
@@ -149,7 +146,7 @@ func (k *keyedTopic) trim(ctx context.Context, stop <-chan struct{}, admin *kadm
 
 // moveReplicas removes a replica and adds it again every moveInterval, until stop is closed.
 func (k *keyedTopic) moveReplicas(ctx context.Context, stop <-chan struct{}, admin *kadm.Client, rng *rand.Rand) {
-	for k.c.sleepUnless(ctx, stop, moveInterval) {
+	for chaos.Rest(ctx, stop, moveInterval) {
 		var nodes []int32
 		for _, node := range rng.Perm(k.c.cfg.nodes)[:3] {
 			nodes = append(nodes, int32(node+1))
@@ -171,15 +168,4 @@ func (k *keyedTopic) moveReplicas(ctx context.Context, stop <-chan struct{}, adm
 		}
 		k.moves++
 	}
-}
-
-// sleepUnless waits for d, and returns false if stop was closed or ctx was done first.
-func (c *chaosTest) sleepUnless(ctx context.Context, stop <-chan struct{}, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-stop:
-	case <-ctx.Done():
-	}
-	return false
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/storage/keyindex"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
@@ -33,10 +34,10 @@ type runWatch struct {
 
 // run lists the runs until ctx is done. Runs are immutable, so a larger one with the same first
 // offset is the result of a merge.
-func (w *runWatch) run(ctx context.Context, c *chaosTest) {
+func (w *runWatch) run(ctx context.Context, dir string) {
 	w.sizes = make(map[string]int64)
-	for ; ctx.Err() == nil; c.sleep(ctx, runWatchInterval) {
-		_ = filepath.WalkDir(c.Data, func(path string, entry fs.DirEntry, err error) error { // files come and go meanwhile
+	for ; ctx.Err() == nil; delay.Sleep(ctx, runWatchInterval) {
+		_ = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error { // files come and go meanwhile
 			if err == nil && strings.HasSuffix(path, ".keys") {
 				if info, err := entry.Info(); err == nil {
 					first, _, _ := strings.Cut(entry.Name(), "-")
@@ -63,7 +64,7 @@ func (k *keyedTopic) readBack(ctx context.Context) {
 	if n := len(k.tail.Records); n == 0 || k.tail.Records[n-1].Value != lastKey {
 		k.c.Violate("%s: the consumer got only to offset %d", k.name, k.tail.End)
 		// The run was cut short, and the unread records must not count as lost.
-		ctx, cancel := context.WithTimeout(ctx, k.c.settleTimeout/4)
+		ctx, cancel := context.WithTimeout(ctx, k.c.Timeout/4)
 		defer cancel()
 		if rest := k.read(ctx, kgo.NewOffset().At(int64(k.tail.End))); len(rest.Records) > 0 {
 			k.tail.Records, k.tail.End = append(k.tail.Records, rest.Records...), rest.End
@@ -72,7 +73,7 @@ func (k *keyedTopic) readBack(ctx context.Context) {
 		return
 	}
 	k.history.Read(k.tail)
-	ctx, cancel := context.WithTimeout(ctx, k.c.settleTimeout)
+	ctx, cancel := context.WithTimeout(ctx, k.c.Timeout)
 	defer cancel()
 	read := k.read(ctx, kgo.NewOffset().AtStart())
 	if read.End != k.tail.End {
@@ -119,15 +120,15 @@ func (c *chaosTest) checkKeyed() (sum history.Result) {
 			"%d producers killed, %d replicas moved, %d transfers of runs\n",
 			k.name, result.Records, duplicates, k.unplaced.Load(), gaps, k.kills.Load(), k.moves, transfers)
 		if k.unplaced.Load() == 0 || gaps == 0 {
-			c.fail("inconclusive: %s needs batches of only duplicates, and mixed batches", k.name)
+			c.Fail("inconclusive: %s needs batches of only duplicates, and mixed batches", k.name)
 		}
 		if long && c.cfg.nodes >= 3 && transfers == 0 {
-			c.fail("inconclusive: no key run of %s was transferred", k.name)
+			c.Fail("inconclusive: no key run of %s was transferred", k.name)
 		}
 	}
 	fmt.Fprintf(c.Out, "key runs seen: %d written, %d merged\n", c.runs.written, c.runs.merged)
 	if c.runs.written == 0 || long && c.runs.merged == 0 {
-		c.fail("inconclusive: too few key runs were written or merged")
+		c.Fail("inconclusive: too few key runs were written or merged")
 	}
 	return sum
 }
@@ -135,9 +136,9 @@ func (c *chaosTest) checkKeyed() (sum history.Result) {
 // transfers counts the snapshots with files that the topic's leaders have logged.
 func (k *keyedTopic) transfers() (n int) {
 	for node := range k.c.nodes.Nodes() {
-		log, err := os.ReadFile(k.c.nodes.Data(node) + ".log")
+		log, err := os.ReadFile(k.c.brokers.Config(node).Data + ".log")
 		if err != nil {
-			k.c.fail("count the transfers: %v", err)
+			k.c.Fail("count the transfers: %v", err)
 		}
 		for line := range strings.Lines(string(log)) {
 			if strings.Contains(line, "sending snapshot with") && strings.Contains(line, k.name) {

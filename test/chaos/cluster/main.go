@@ -51,9 +51,8 @@
 //
 // At the end all nodes must be serving and agree on the leaders. The logs are read back and checked
 // with internal/tools/verify/history, and the nodes are stopped with SIGTERM. Each data directory must
-// pass check-data, and all replicas of a partition must hold byte-identical batches. On a
-// violation, or if a selected fault never took effect, the command prints the seed, keeps the data
-// directories and exits with status 1.
+// pass check-data, and all replicas of a partition must hold byte-identical batches. Package
+// chaos says when else a run fails.
 //
 // One more topic is compacted all the time. Each of its replicas must end with the newest record of
 // every key, and without the values of deleted keys.
@@ -91,20 +90,18 @@
 // completes. It gets no disk faults, its data directories are not checked, and its replicas are not
 // compared.
 //
-// The seed fixes the random choices but not process scheduling, so it makes a violation likely to
-// recur, not certain. The proxies need Linux.
+// The proxies need Linux.
 package main
 
 import (
-	"context"
 	"errors"
-	"flag"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
+	"github.com/oncemq/oncemq/test/chaos/internal/clients"
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
@@ -118,9 +115,6 @@ type config struct {
 	rate        int
 	checkTiming bool
 	p99, worst  time.Duration
-	seed        uint64
-	data        string
-	binary      string
 	kafka       bool
 	secure      bool
 	keys        bool
@@ -133,71 +127,36 @@ type config struct {
 // diskFaults reports whether any selected fault needs the faultbroker binary.
 func (cfg config) diskFaults() bool { return slices.ContainsFunc(cfg.faults, kind.onDisk) }
 
-// clients lists the optional clients, which run as child processes. The raw producers and franz-go
-// always run.
-var clients = []string{"kcat", "sarama", "java"}
-
-func parseFlags(args []string) (config, error) {
-	var cfg config
-	flags := flag.NewFlagSet("cluster", flag.ContinueOnError)
-	flags.DurationVar(&cfg.duration, "duration", 90*time.Second, "minimum time to inject faults; each selected fault occurs at least once")
+func parseFlags(r *chaos.Run, args []string) (cfg config, err error) {
+	flags := r.Flags()
+	runner.AtLeast(flags, &cfg.duration, "duration", 90*time.Second, 0, "minimum time to inject faults; each selected fault occurs at least once")
 	faults := flags.String("faults", "all", "comma-separated faults to inject: "+strings.Join(names(kinds), ", ")+"; none; or all")
-	flags.IntVar(&cfg.nodes, "nodes", 3, "nodes, 1 to 9; fewer than 3 support only some faults")
-	flags.IntVar(&cfg.partitions, "partitions", 3, "partitions in each of the two topics, 1 to 64")
-	flags.IntVar(&cfg.producers, "producers", 6, "concurrent raw producers, 1 to 64")
-	flags.IntVar(&cfg.rate, "rate", 400, "total batches per second of the raw producers; 0: no limit")
+	runner.Between(flags, &cfg.nodes, "nodes", 3, 1, 9, "nodes, of which fewer than 3 support only some faults")
+	runner.Between(flags, &cfg.partitions, "partitions", 3, 1, 64, "partitions in each of the two topics")
+	runner.Between(flags, &cfg.producers, "producers", 6, 1, 64, "concurrent raw producers")
+	runner.AtLeast(flags, &cfg.rate, "rate", 400, 0, "total batches per second of the raw producers; 0: no limit")
 	flags.BoolVar(&cfg.checkTiming, "check-timing", false, "fail if an outage exceeds --p99 or --worst (default: only report outages)")
-	flags.DurationVar(&cfg.p99, "p99", 3*time.Second, "with --check-timing: limit on the p99 outage while a majority is up, given at least 100 samples; 0: no limit")
-	flags.DurationVar(&cfg.worst, "worst", 6*time.Second, "with --check-timing: limit on any outage while a majority is up, at least 10s for large-packets and slow-disks; 0: no limit")
-	flags.Uint64Var(&cfg.seed, "seed", 0, "random seed (default: generated and printed)")
-	flags.StringVar(&cfg.data, "data", "", "parent of the data directories, which must not exist (default: temporary, removed on success)")
+	runner.AtLeast(flags, &cfg.p99, "p99", 3*time.Second, 0, "with --check-timing: limit on the p99 outage while a majority is up, given at least 100 samples; 0: no limit")
+	runner.AtLeast(flags, &cfg.worst, "worst", 6*time.Second, 0, "with --check-timing: limit on any outage while a majority is up, at least 10s for large-packets and slow-disks; 0: no limit")
 	flags.BoolVar(&cfg.kafka, "kafka", false, "measure Apache Kafka 4.4.0 instead, without failing on violations; needs java and mvn")
 	flags.BoolVar(&cfg.secure, "secure", false, "use TLS, SASL, ACLs and peer TLS, and rotate the certificate and the cluster secret")
 	flags.BoolVar(&cfg.keys, "keys", false, "add two topics with idempotency keys, and racing producers that are killed and resend")
 	flags.StringVar(&cfg.spreadKeys, "spread-keys", "", "add a growing topic with this dedup.scope, whose keys go to random partitions: topic, or partition to see the check fail")
 	flags.BoolVar(&cfg.deadLetters, "dead-letter-conflicts", false, "with --spread-keys: give that topic dedup.conflict=dead-letter")
-	flags.StringVar(&cfg.placement, "placement", "spread", "with --spread-keys: that topic's dedup.placement, together or spread")
-	names := flags.String("clients", strings.Join(clients, ","), "comma-separated clients to run besides the raw producers and franz-go, or none")
-	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run; for disk faults, a build of faultbroker (default: build it)")
+	runner.OneOf(flags, &cfg.placement, "placement", "spread", []string{"together", "spread"}, "with --spread-keys: that topic's dedup.placement")
+	runner.SomeOf(flags, &cfg.clients, "clients", clients.Children, clients.Children, "clients to run besides the raw producers and franz-go")
 	if err := runner.Parse(flags, args); err != nil {
 		return cfg, err
 	}
-	for name, n := range map[string]int{"partitions": cfg.partitions, "producers": cfg.producers} {
-		if n < 1 || n > 64 {
-			return cfg, fmt.Errorf("--%s %d is outside 1 to 64", name, n)
-		}
-	}
-	if *names != "none" {
-		cfg.clients = strings.Split(*names, ",")
-	}
-	for _, name := range cfg.clients {
-		if !slices.Contains(clients, name) {
-			return cfg, fmt.Errorf("--clients: %q is not one of %s", name, strings.Join(clients, ", "))
-		}
-	}
-	if cfg.nodes < 1 || cfg.nodes > 9 {
-		return cfg, fmt.Errorf("--nodes %d is outside 1 to 9", cfg.nodes)
-	}
-	if cfg.kafka && (cfg.binary != "" || cfg.secure || cfg.keys || cfg.spreadKeys != "") {
+
+	if cfg.kafka && (r.Binary != "" || cfg.secure || cfg.keys || cfg.spreadKeys != "") {
 		return cfg, errors.New("--kafka cannot be combined with --binary, --secure, --keys or --spread-keys")
-	}
-	if cfg.placement != "together" && cfg.placement != "spread" {
-		return cfg, fmt.Errorf("--placement: %q is not together or spread", cfg.placement)
 	}
 	if (cfg.placement == "together" || cfg.deadLetters) && cfg.spreadKeys == "" {
 		return cfg, errors.New("--placement and --dead-letter-conflicts need --spread-keys")
 	}
-	if cfg.rate < 0 || cfg.duration < 0 || cfg.p99 < 0 || cfg.worst < 0 {
-		return cfg, fmt.Errorf("--rate, --duration, --p99 and --worst must be at least 0")
-	}
-	var err error
-	if cfg.faults, err = parseFaults(*faults, cfg.nodes, cfg.kafka); err != nil {
-		return cfg, err
-	}
-	if cfg.seed == 0 {
-		cfg.seed = uint64(time.Now().UnixNano())
-	}
-	return cfg, nil
+	cfg.faults, err = parseFaults(*faults, cfg.nodes, cfg.kafka)
+	return cfg, err
 }
 
 // parseFaults parses --faults. "all" selects every kind that the cluster allows.
@@ -230,8 +189,4 @@ func parseFaults(list string, nodes int, kafka bool) ([]kind, error) {
 	return chosen, nil
 }
 
-func main() {
-	runner.Main("cluster", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
-		return runner.Failed(cfg.seed, run(ctx, cfg, out))
-	})
-}
+func main() { chaos.Main("cluster", parseFlags, run) }

@@ -2,8 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -26,42 +24,22 @@ var packetLimits = []int{1400, 8900}
 // duration, and then until every partition has stored a record despite the fault. It reports
 // whether the fault took effect.
 func (c *chaosTest) hold(ctx context.Context, f fault, evidence func() (bool, error)) (injected bool, err error) {
-	if injected, err = c.poll(ctx, effectTimeout, evidence); !injected {
+	if injected, err = c.Poll(ctx, effectTimeout, pollInterval, evidence); !injected {
 		return false, err
 	}
-	if err := c.wait(ctx, f.duration); err != nil {
+	if err := c.Wait(ctx, f.duration); err != nil {
 		return true, err
 	}
 	since := time.Now()
 	var waiting []*probe
-	live, err := c.poll(ctx, livenessTimeout, func() (bool, error) {
+	live, err := c.Poll(ctx, livenessTimeout, pollInterval, func() (bool, error) {
 		waiting = slices.DeleteFunc(slices.Clone(c.probes), func(p *probe) bool { return p.storedSince(since) })
 		return len(waiting) == 0, nil
 	})
 	if !live && err == nil {
-		c.fail("%v: %v stored nothing for %v although a majority was healthy", f, waiting[0].at, livenessTimeout)
+		c.Fail("%v: %v stored nothing for %v although a majority was healthy", f, waiting[0].at, livenessTimeout)
 	}
 	return true, err
-}
-
-// poll waits until done returns true or an error. It returns false after timeout.
-func (c *chaosTest) poll(ctx context.Context, timeout time.Duration, done func() (bool, error)) (bool, error) {
-	for start := time.Now(); ; {
-		if ok, err := done(); ok || err != nil || time.Since(start) > timeout {
-			return ok && err == nil, err
-		}
-		if err := c.wait(ctx, pollInterval); err != nil {
-			return false, err
-		}
-	}
-}
-
-// fail records that the cluster was less available than it must be. Unlike after a violation the
-// run continues, and fails at its end.
-func (c *chaosTest) fail(format string, args ...any) {
-	err := fmt.Errorf(format, args...)
-	fmt.Fprintln(c.Out, "FAILURE:", err)
-	c.failures = errors.Join(c.failures, err)
 }
 
 // loseLargePackets loses the large packets that a node sends, or those that it receives.

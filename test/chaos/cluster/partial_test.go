@@ -10,16 +10,10 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 	"github.com/oncemq/oncemq/test/internal/fakebroker"
 	"github.com/oncemq/oncemq/test/internal/harness"
 )
-
-func wantError(t *testing.T, err error, problem string) {
-	t.Helper()
-	if (err == nil) != (problem == "") || err != nil && !strings.Contains(err.Error(), problem) {
-		t.Errorf("error = %v, want %q", err, problem)
-	}
-}
 
 // A fault is held until it has taken effect, its time is over and every partition has stored a
 // record after that.
@@ -37,7 +31,7 @@ func TestHoldNeedsEvidenceAndProgress(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c, start := newChaosTest(config{}, io.Discard), time.Now()
+				c, start := newChaosTest(chaos.New("", io.Discard), config{}), time.Now()
 				c.AddTopic(rawclient.Topic{Name: "t"}, 1)
 				p := &probe{at: c.Partitions[0]}
 				c.probes = []*probe{p}
@@ -48,7 +42,7 @@ func TestHoldNeedsEvidenceAndProgress(t *testing.T) {
 				if lasted := time.Since(start).Truncate(s); injected != test.injected || err != nil || lasted != test.lasted {
 					t.Errorf("hold = %t, %v after %v; want %t after %v", injected, err, lasted, test.injected, test.lasted)
 				}
-				wantError(t, c.failures, test.problem)
+				fakebroker.WantError(t, c.TakeFailures(), test.problem)
 			})
 		})
 	}
@@ -67,12 +61,11 @@ func TestLeaderChangesAreLimitedPerFault(t *testing.T) {
 		{slowDisks, 3, "t/0 had 3 leader changes, limit 2"},
 	} {
 		before := c.routes.epochs()
-		c.failures = nil
 		c.routes.update(0, time.Now(), metadata(c, 1, before[0]+test.changes, three, three))
 		if got := c.countElections(fault{kind: test.kind}, before); got != test.changes {
 			t.Errorf("%s: counted %d leader changes, want %d", test.kind, got, test.changes)
 		}
-		wantError(t, c.failures, test.problem)
+		fakebroker.WantError(t, c.TakeFailures(), test.problem)
 	}
 	if got, want := c.elections.String(), "slow-disks 3, hung-disk 7"; !strings.HasSuffix(got, want) {
 		t.Errorf("report = %q, want it to end with %q", got, want)
@@ -94,7 +87,7 @@ func TestOutageLimitDependsOnFault(t *testing.T) {
 		for range minPercentileSamples {
 			o.add(test.kind, ofLeader, test.outage)
 		}
-		wantError(t, o.checkLimits(3*time.Second, 6*time.Second), test.problem)
+		fakebroker.WantError(t, o.checkLimits(3*time.Second, 6*time.Second), test.problem)
 	}
 }
 
@@ -108,7 +101,7 @@ func TestStorageErrorIsValidOnlyWithBadDisk(t *testing.T) {
 		p.Begin(4, 0)
 		p.Next(0)
 		conn, _ := fakebroker.Client(t, fakebroker.Produced(harness.CodeStorage, -1))
-		wantError(t, p.SendUnacked(conn), "batch rejected")
-		wantViolation(t, c, violation)
+		fakebroker.WantError(t, p.SendUnacked(conn), "batch rejected")
+		fakebroker.WantError(t, c.Err(), violation)
 	}
 }

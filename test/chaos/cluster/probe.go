@@ -10,6 +10,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
@@ -50,18 +51,7 @@ func newProbe(c *chaosTest, partition int) *probe {
 func (p *probe) run(ctx context.Context, stop <-chan struct{}) {
 	defer p.closeConn()
 	p.initProducerID(ctx)
-	ticker := time.NewTicker(probeInterval)
-	defer ticker.Stop()
-	for {
-		p.storeOne(ctx)
-		select {
-		case <-ticker.C:
-		case <-stop:
-			return
-		case <-ctx.Done():
-			return
-		}
-	}
+	chaos.Every(ctx, stop, probeInterval, func() { p.storeOne(ctx) })
 }
 
 // initProducerID retries until the probe has a producer ID.

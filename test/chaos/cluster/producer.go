@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -49,7 +48,7 @@ type producer struct {
 
 func newProducer(c *chaosTest, name int32) producer {
 	partition := int(name) % len(c.Partitions)
-	rng := rand.New(rand.NewPCG(c.cfg.seed, 100+uint64(name)))
+	rng := c.Rand(100 + int(name))
 	p := c.pool.New(name, rng, c.Partitions[partition])
 	p.OnResponse = func(_ rawproducer.Attempt, code int16) {
 		if code != 0 && !c.retriable(code) {
@@ -71,7 +70,7 @@ func (c *chaosTest) retriable(code int16) bool {
 
 // requestID requests a producer ID from a node and checks it.
 func (c *chaosTest) requestID(ctx context.Context, node int) (batch.ProducerID, batch.Epoch, error) {
-	conn, closeConn, err := c.dialAs(ctx, node, appUser, idTimeout)
+	conn, closeConn, err := c.dialAs(node, appUser, idTimeout)(ctx)
 	if err != nil {
 		return -1, -1, err
 	}

@@ -11,9 +11,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/tools/verify"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 )
 
 const (
@@ -69,10 +71,8 @@ func (k *race) runRacers(ctx context.Context, stop <-chan struct{}, seed uint64,
 
 // newClient returns a client that retries forever. Its logins are not counted as evidence.
 func (k *race) newClient(more ...kgo.Opt) (*kgo.Client, error) {
-	o := verify.ClientOptions{
-		Brokers: k.c.nodes.Addrs(), BatchBytes: franzBatch, Buffered: racerBuffered,
-		RequestTimeout: clientTimeout, TimeoutOverhead: time.Second, Backoff: retryBackoff, MaxBackoff: 10 * retryBackoff,
-	}
+	o := k.c.clientOptions(racerBuffered)
+	o.MaxBackoff = 10 * retryBackoff
 	if s := k.c.security; s != nil {
 		o.Security = &clientsecurity.Config{Layers: clientsecurity.Layers{TLS: s.ca.ClientConfig(), SASL: s.mechanism(appUser)}}
 	}
@@ -82,7 +82,7 @@ func (k *race) newClient(more ...kgo.Opt) (*kgo.Client, error) {
 // repeat calls try until it succeeds. If ctx ends first, the last error is a violation.
 func (k *race) repeat(ctx context.Context, what string, try func() error) {
 	for err := try(); err != nil; err = try() {
-		if k.c.sleep(ctx, adminRetryInterval); ctx.Err() != nil {
+		if !delay.Sleep(ctx, adminRetryInterval) {
 			k.c.Violate("%s: failed to %s: %v", k.name, what, err)
 			return
 		}
@@ -105,10 +105,10 @@ type racer struct {
 // run lives one life after another until stop is closed.
 func (r *racer) run(ctx context.Context, stop <-chan struct{}) {
 	for running := true; running && ctx.Err() == nil; r.topic.kills.Add(1) {
-		life, kill := context.WithTimeout(ctx, time.Duration(r.rng.Int64N(int64(maxRacerLife))))
+		life, kill := context.WithTimeout(ctx, chaos.UpTo(r.rng, maxRacerLife))
 		r.withClient(func(client *kgo.Client) {
 			next := max(r.acked.Load()-r.rng.Int64N(maxForgotten), 0)
-			for r.topic.c.sleepUnless(life, stop, time.Duration(r.rng.Int64N(int64(maxRacerPause)))) {
+			for chaos.Rest(life, stop, chaos.UpTo(r.rng, maxRacerPause)) {
 				for _, key := range r.takeFailed() {
 					r.send(life, client, history.Value{Number: key})
 				}
@@ -139,9 +139,9 @@ func (r *racer) finish(ctx context.Context, last []history.Value) {
 // withClient calls use with a new client, in a random codec, idempotent or not, and with acks=all
 // or acks=1. It then closes the client's connections without waiting for the records in flight.
 func (r *racer) withClient(use func(*kgo.Client)) {
-	options := []kgo.Opt{kgo.ProducerBatchCompression(pick(r.rng, racerCodecs)), kgo.ProducerLinger(time.Millisecond)}
+	options := []kgo.Opt{kgo.ProducerBatchCompression(chaos.Pick(r.rng, racerCodecs...)), kgo.ProducerLinger(time.Millisecond)}
 	if r.rng.IntN(2) == 0 {
-		acks := pick(r.rng, []kgo.Acks{kgo.AllISRAcks(), kgo.LeaderAck()})
+		acks := chaos.Pick(r.rng, kgo.AllISRAcks(), kgo.LeaderAck())
 		options = append(options, kgo.DisableIdempotentWrite(), kgo.RequiredAcks(acks))
 	}
 	client, err := r.topic.newClient(append(options, r.topic.options...)...)

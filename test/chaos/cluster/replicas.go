@@ -4,31 +4,15 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 )
-
-// checkedData is the needed part of the output of `oncemq check-data --json`.
-type checkedData struct {
-	OK         bool     `json:"sound"`
-	Corruption []string `json:"damage"`
-	Partitions []struct {
-		Topic     string `json:"topic"`
-		Partition int32  `json:"partition"`
-		Directory string `json:"directory"`
-		OK        bool   `json:"sound"`
-		WhyNot    string `json:"why_not"`
-	} `json:"partitions"`
-}
 
 // compareReplicas checks that no data directory is corrupt and that all replicas of a partition
 // hold the same batches. The nodes must be stopped. It returns the total number of batches,
@@ -45,16 +29,13 @@ func (c *chaosTest) compareReplicas(ctx context.Context) (batches int, equal boo
 		checks[k.name] = k.checkReplica
 	}
 	for node := range c.nodes.Nodes() {
-		dir := c.nodes.Data(node)
-		found, err := checkData(ctx, c.Binary, dir)
+		dir := c.brokers.Config(node).Data
+		found, err := c.CheckData(ctx, dir)
 		if err != nil {
-			return 0, false, err
-		}
-		if !found.OK {
-			c.Violate("node %d: data directory is corrupt: %+v", node+1, found)
+			c.Violate("node %d: %v", node+1, err)
 			continue
 		}
-		for _, p := range found.Partitions {
+		for _, p := range found {
 			log, err := readReplica(filepath.Join(dir, p.Directory))
 			if err != nil {
 				return 0, false, fmt.Errorf("node %d: %w", node+1, err)
@@ -91,16 +72,6 @@ func (c *chaosTest) compareReplicas(ctx context.Context) (batches int, equal boo
 		}
 	}
 	return batches, equal, nil
-}
-
-// checkData runs `oncemq check-data`. Corruption is reported in the result, not as an error.
-func checkData(ctx context.Context, binary, dir string) (checkedData, error) {
-	var found checkedData
-	out, err := exec.CommandContext(ctx, binary, "check-data", "--json", dir).Output()
-	if bad := json.Unmarshal(out, &found); bad != nil {
-		return found, fmt.Errorf("check %s: %w", dir, errors.Join(err, bad))
-	}
-	return found, nil
 }
 
 // storedBatch is one batch of a replica's log.

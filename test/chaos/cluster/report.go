@@ -2,14 +2,14 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/internal/base/delay"
+	"github.com/oncemq/oncemq/test/chaos/internal/clients"
 	"github.com/oncemq/oncemq/test/internal/harness"
 	"github.com/oncemq/oncemq/test/internal/stats"
 )
@@ -17,8 +17,10 @@ import (
 // written returns the number of records acknowledged to the raw producers and franz-go.
 func (c *chaosTest) written() int64 {
 	n := c.pool.Records.Load()
-	for _, f := range c.franz {
-		n += f.stored.Load()
+	for _, p := range c.clients {
+		if p.Title == clients.Franz {
+			n += p.Acknowledged.Load()
+		}
 	}
 	return n
 }
@@ -31,24 +33,22 @@ func (c *chaosTest) finish(ctx context.Context) error {
 	polling.Go(func() { c.routes.run(ctx) })
 	defer polling.Wait()
 	defer cancel()
-	c.sleep(ctx, quietPeriod)
+	delay.Sleep(ctx, quietPeriod)
 	since := time.Now()
 	for !c.routes.settled(since) && ctx.Err() == nil {
-		if time.Since(since) > c.settleTimeout {
+		if time.Since(since) > c.Timeout {
 			c.Violate("cluster has not recovered at the end: %s", c.routes.why())
 			break
 		}
-		c.sleep(ctx, pollInterval)
+		delay.Sleep(ctx, pollInterval)
 	}
 	for node := range c.nodes.Nodes() {
 		if _, _, err := c.requestID(ctx, node); err != nil {
 			c.Violate("node %d issues no producer ID at the end: %v", node+1, err)
 		}
 	}
-	for i, p := range c.Partitions {
-		if err := c.withRetries(ctx, i, func(conn *rawclient.Client) error { return c.ReadBackOne(conn, p) }); err != nil {
-			return fmt.Errorf("read back %v: %w", p, err)
-		}
+	if err := c.ReadBackAll(ctx, c.dialLeader); err != nil {
+		return err
 	}
 	for _, k := range c.keyed {
 		k.readBack(ctx)
@@ -59,37 +59,18 @@ func (c *chaosTest) finish(ctx context.Context) error {
 	return nil
 }
 
-// withRetries calls work with new connections to a partition's leader until it succeeds or
-// settleTimeout passes.
-func (c *chaosTest) withRetries(ctx context.Context, partition int, work func(*rawclient.Client) error) error {
-	ctx, cancel := context.WithTimeout(ctx, c.settleTimeout)
-	defer cancel()
-	for {
-		conn, closeConn, err := c.dialLeader(ctx, partition)
-		if err == nil {
-			err = work(conn)
-			closeConn()
-		}
-		if err == nil || ctx.Err() != nil {
-			return err
-		}
-		c.Backoff(ctx)
-	}
-}
-
 // verify reads everything back, stops all nodes gracefully, compares their logs and checks the
 // histories.
 func (c *chaosTest) verify(ctx context.Context) error {
+	c.consumer.Report()
 	if err := c.finish(ctx); err != nil {
 		return err
 	}
-	waitCtx, cancel := context.WithTimeout(ctx, c.settleTimeout)
-	defer cancel()
 	if c.cfg.kafka {
 		return c.kafkaReport()
 	}
 	replicas := "the replicas were not compared"
-	if err := c.cluster().Terminate(waitCtx); err != nil {
+	if err := c.InTime(ctx, c.brokers.Terminate); err != nil {
 		c.Violate("%v", err)
 	} else if batches, equal, err := c.compareReplicas(ctx); err != nil {
 		c.Violate("%v", err)
@@ -107,14 +88,11 @@ func (c *chaosTest) verify(ctx context.Context) error {
 	if c.spread != nil {
 		sum = harness.Plus(sum, c.spread.check())
 	}
-	fmt.Fprintln(c.Out, sum)
-	if !sum.OK() {
-		return errors.Join(errors.New("history check failed"), c.failures)
-	}
+	c.Report(sum)
 	if !c.cfg.checkTiming || c.cfg.nodes < 3 { // with fewer nodes, losing one loses the majority
-		return c.failures
+		return nil
 	}
-	return errors.Join(c.failures, c.outages.checkLimits(c.cfg.p99, c.cfg.worst))
+	return c.outages.checkLimits(c.cfg.p99, c.cfg.worst)
 }
 
 // report prints the measurements, ending with the result of the replica comparison.
@@ -125,19 +103,15 @@ func (c *chaosTest) report(replicas string) {
 	if len(shutdownTimes) > 0 {
 		fmt.Fprintf(c.Out, "SIGTERM to exit: median %v, max %v\n", rounded(stats.Percentile(shutdownTimes, 50)), rounded(shutdownTimes[len(shutdownTimes)-1]))
 	}
-	for _, f := range c.externals {
-		fmt.Fprintf(c.Out, "%s: %d records acknowledged\n", f.title, len(f.sent)-f.unacked)
+	for _, p := range c.clients {
+		fmt.Fprintf(c.Out, "%s: %d records acknowledged\n", p.Title, p.Acknowledged.Load())
 	}
 	if k := c.compacted; k != nil && k.removed != math.MaxInt {
 		fmt.Fprintf(c.Out, "%s: %d records acknowledged, at least %d removed from each replica\n", compactedTopic, k.model.End(), k.removed)
 	}
-	var times string
-	for _, k := range c.cfg.faults {
-		times += fmt.Sprintf(", %s %d", k, c.injected[k])
-	}
 	fmt.Fprintf(c.Out, "records stored: %d; while healthy: %v, while a node was down, frozen or partitioned: %v\n",
 		c.written(), c.phases.healthy, c.phases.degraded)
-	fmt.Fprintf(c.Out, "seed %d%s; batches %d, resent %d, retriable errors %d, rejected and abandoned %d, gaps after a failed batch %d, "+
-		"producer IDs %d; %s\n", c.cfg.seed, times, c.pool.Batches.Load(), c.pool.Resent.Load(),
+	fmt.Fprintf(c.Out, "faults: %v; batches %d, resent %d, retriable errors %d, rejected and abandoned %d, gaps after a failed batch %d, "+
+		"producer IDs %d; %s\n", c.faults, c.pool.Batches.Load(), c.pool.Resent.Load(),
 		c.pool.Retriable.Load(), c.pool.Abandoned.Load(), c.pool.Gaps.Load(), c.pool.IDs(), replicas)
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 )
 
@@ -16,6 +17,11 @@ const rotationInterval = 11 * time.Second
 
 // rotation is the state of the cluster secret. Only rotate changes it.
 type rotation struct{ secret, next string }
+
+func (c *chaosTest) newSecret(ctx context.Context) (string, error) {
+	secret, err := c.Output(ctx, c.Command("secret", "new", "-")...)
+	return string(secret), err
+}
 
 // writeSecrets replaces the nodes' secret file, and returns its path. The first secret signs.
 func (s *security) writeSecrets(secrets ...string) string {
@@ -32,7 +38,7 @@ func (c *chaosTest) rotate(ctx context.Context) {
 		case c.cfg.nodes == 1:
 		case round%3 == 0:
 			var err error
-			if s.next, err = c.command(ctx, "secret", "new", "-"); err != nil {
+			if s.next, err = c.newSecret(ctx); err != nil {
 				if ctx.Err() == nil {
 					c.Violate("%v", err)
 				}
@@ -45,7 +51,7 @@ func (c *chaosTest) rotate(ctx context.Context) {
 			s.secret = s.next
 			s.writeSecrets(s.secret)
 		}
-		c.sleep(ctx, rotationInterval)
+		delay.Sleep(ctx, rotationInterval)
 	}
 }
 
@@ -64,7 +70,7 @@ var onlySecret = regexp.MustCompile(`cluster secrets loaded.* trusts=\[(\w+)\]`)
 func (c *chaosTest) countReloads() (certificates, secrets int, err error) {
 	trusted := map[string]bool{}
 	for node := range c.nodes.Nodes() {
-		log, err := os.ReadFile(c.nodes.Data(node) + ".log")
+		log, err := os.ReadFile(c.brokers.Config(node).Data + ".log")
 		if err != nil {
 			return 0, 0, fmt.Errorf("read node log: %w", err)
 		}

@@ -11,7 +11,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/internal/harness"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
@@ -63,9 +65,8 @@ func (r *routes) run(ctx context.Context) {
 	var polling sync.WaitGroup
 	for node := range r.views {
 		polling.Go(func() {
-			for ctx.Err() == nil {
-				r.follow(ctx, node)
-				r.c.sleep(ctx, pollInterval)
+			for dial := r.c.dialAs(node, appUser, pollTimeout); ctx.Err() == nil; delay.Sleep(ctx, pollInterval) {
+				_ = dial.With(ctx, func(conn *rawclient.Client) error { return r.follow(ctx, node, conn) }) // a fault may break it
 			}
 		})
 	}
@@ -73,20 +74,14 @@ func (r *routes) run(ctx context.Context) {
 }
 
 // follow polls one node until the connection fails.
-func (r *routes) follow(ctx context.Context, node int) {
-	conn, closeConn, err := r.c.dialAs(ctx, node, appUser, pollTimeout)
-	if err != nil {
-		return
-	}
-	defer closeConn()
-	for ctx.Err() == nil {
+func (r *routes) follow(ctx context.Context, node int, conn *rawclient.Client) error {
+	for ; ; delay.Sleep(ctx, pollInterval) {
 		at := time.Now()
 		resp, err := conn.Metadata(r.c.topicNames()...)
 		if err != nil {
-			return
+			return err
 		}
 		r.update(node, at, resp)
-		r.c.sleep(ctx, pollInterval)
 	}
 }
 
@@ -252,11 +247,13 @@ func (r *routes) why() string {
 	return r.problem
 }
 
-// dialLeader connects to a partition's leader.
-func (c *chaosTest) dialLeader(ctx context.Context, partition int) (conn *rawclient.Client, closeConn func(), err error) {
-	node := c.routes.leader(partition)
-	if node == noNode {
-		return nil, nil, rawproducer.ErrRetry
+// dialLeader returns a dialer of whichever node leads a partition.
+func (c *chaosTest) dialLeader(partition int) harness.Dialer {
+	return func(ctx context.Context) (*rawclient.Client, func(), error) {
+		node := c.routes.leader(partition)
+		if node == noNode {
+			return nil, nil, rawproducer.ErrRetry
+		}
+		return c.dial(node)(ctx)
 	}
-	return c.dial(ctx, node)
 }

@@ -6,7 +6,6 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
-	"os/exec"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -16,11 +15,12 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/clientsecurity"
 	"github.com/oncemq/oncemq/internal/testutil/testcert"
 	"github.com/oncemq/oncemq/internal/tools/verify"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
-	"github.com/oncemq/oncemq/test/internal/extproducer"
+	"github.com/oncemq/oncemq/test/chaos/internal/clients"
 	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
@@ -46,8 +46,9 @@ type security struct {
 	logins, connects atomic.Int64 // of franz-go
 }
 
-// prepareSecurity writes the nodes' credentials to dir, and returns their arguments.
-func (c *chaosTest) prepareSecurity(ctx context.Context, dir string) ([]string, error) {
+// prepareSecurity writes the nodes' credentials to the working directory, and returns their arguments.
+func (c *chaosTest) prepareSecurity(ctx context.Context) ([]string, error) {
+	dir := c.Dir
 	s := &security{dir: dir, ca: testcert.NewCA(), password: rand.Text()}
 	s.caFile, s.passwordFile = s.ca.Write(dir, "ca"), testcert.WriteFile(dir, "password", []byte(s.password))
 	c.security = s
@@ -61,56 +62,33 @@ func (c *chaosTest) prepareSecurity(ctx context.Context, dir string) ([]string, 
 		return args, nil
 	}
 	var err error
-	s.secret, err = c.command(ctx, "secret", "new", "-")
+	s.secret, err = c.newSecret(ctx)
 	return append(args, "--cluster-secret-file", s.writeSecrets(s.secret)), err
-}
-
-// command runs a command of the broker's binary and returns its output.
-func (c *chaosTest) command(ctx context.Context, args ...string) (string, error) {
-	var stderr strings.Builder
-	cmd := exec.CommandContext(ctx, c.Binary, args...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("oncemq %s: %w: %s", strings.Join(args, " "), err, &stderr)
-	}
-	return string(out), nil
 }
 
 // createUsers creates the users and their ACLs, as an operator would.
 func (c *chaosTest) createUsers(ctx context.Context) error {
 	s := c.security
-	properties := testcert.WriteFile(s.dir, "admin.properties", []byte(strings.Join(s.librdkafka(adminUser), "\n")))
+	properties := testcert.WriteFile(s.dir, "admin.properties", []byte(strings.Join(s.login(adminUser).Properties(), "\n")))
 	for _, args := range [][]string{
 		{"user", "create", appUser, "--password-file", s.passwordFile},
 		{"user", "create", outsiderUser, "--password-file", s.passwordFile},
 		{"acl", "allow", "User:" + appUser, "--operation", "create,write,read,alter,delete", "--topic-prefix", "cluster-"},
 		{"acl", "allow", "User:" + appUser, "--operation", "alter", "--cluster"}, // for ElectLeaders and moves
 	} {
-		if _, err := c.command(ctx, append(args, "-b", c.nodes.Addr(0), "--command-config", properties)...); err != nil {
+		if err := c.Oncemq(ctx, append(args, "-b", c.nodes.Addr(0), "--command-config", properties)...); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// librdkafka returns a user's properties, or nil without --secure.
-func (s *security) librdkafka(user string) []string {
+// login returns a user's credentials for a child process, or nil without --secure.
+func (s *security) login(user string) *clients.Login {
 	if s == nil {
 		return nil
 	}
-	return []string{
-		"security.protocol=SASL_SSL", "ssl.ca.location=" + s.caFile,
-		"sasl.mechanism=SCRAM-SHA-256", "sasl.username=" + user, "sasl.password=" + s.password,
-	}
-}
-
-// login returns the credentials of the external clients, or nil without --secure.
-func (s *security) login() *extproducer.Login {
-	if s == nil {
-		return nil
-	}
-	return &extproducer.Login{CAFile: s.caFile, User: appUser, Password: s.password}
+	return &clients.Login{CAFile: s.caFile, User: user, Password: s.password}
 }
 
 func (s *security) mechanism(user string) sasl.Mechanism {
@@ -193,19 +171,22 @@ func (c *chaosTest) logIn(ctx context.Context, conn *rawclient.Client, user stri
 	return err
 }
 
-// dialAs is connect for a connection that is closed by closeConn or when ctx is done.
-func (c *chaosTest) dialAs(ctx context.Context, node int, user string, timeout time.Duration) (conn *rawclient.Client, closeConn func(), err error) {
-	if conn, err = c.connect(ctx, node, user, timeout); err != nil {
-		return nil, nil, err
+// dialAs returns a dialer that calls connect.
+func (c *chaosTest) dialAs(node int, user string, timeout time.Duration) harness.Dialer {
+	return func(ctx context.Context) (*rawclient.Client, func(), error) {
+		conn, err := c.connect(ctx, node, user, timeout)
+		if err != nil {
+			return nil, nil, err
+		}
+		return conn, harness.CloseWith(ctx, conn), nil
 	}
-	return conn, harness.CloseWith(ctx, conn), nil
 }
 
 // runOutsider tries to produce at a node without the right to, until ctx is done. It reconnects at
 // once after a restart, when the node's ACLs are most likely to be stale.
 func (c *chaosTest) runOutsider(ctx context.Context, node int) {
 	for ; ctx.Err() == nil; c.Backoff(ctx) {
-		conn, closeConn, err := c.dialAs(ctx, node, outsiderUser, responseTimeout)
+		conn, closeConn, err := c.dialAs(node, outsiderUser, responseTimeout)(ctx)
 		if err != nil {
 			continue
 		}
@@ -220,7 +201,7 @@ func (c *chaosTest) runOutsider(ctx context.Context, node int) {
 			} else if !kerr.IsRetriable(kerr.ErrorForCode(result.Code)) {
 				c.Violate("node %d, %v: error code %d for a user without ACLs", node+1, p, result.Code)
 			}
-			c.sleep(ctx, outsiderInterval)
+			delay.Sleep(ctx, outsiderInterval)
 		}
 		closeConn()
 	}
@@ -231,12 +212,12 @@ func (c *chaosTest) reportSecurity() {
 	s := c.security
 	certificates, secrets, err := c.countReloads()
 	if err != nil {
-		c.fail("%v", err)
+		c.Fail("%v", err)
 	}
 	again := s.logins.Load() - s.connects.Load()
 	fmt.Fprintf(c.Out, "security: %d certificate reloads, %d cluster secrets replaced, at least %d re-authentications of franz-go, "+
 		"%d denials of the outsider\n", certificates, secrets, max(again, 0), s.denials.Load())
 	if certificates == 0 || secrets == 0 && c.cfg.nodes > 1 || again <= 0 || s.denials.Load() == 0 {
-		c.fail("inconclusive: a part of --secure never took effect; raise --duration")
+		c.Fail("inconclusive: a part of --secure never took effect; raise --duration")
 	}
 }

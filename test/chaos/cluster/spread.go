@@ -17,6 +17,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
@@ -46,11 +47,6 @@ func (s *spreadTopic) isAcknowledged(key int64) bool {
 }
 
 func (c *chaosTest) createSpread(ctx context.Context) error {
-	conn, closeConn, err := c.dialAs(ctx, 0, appUser, c.settleTimeout)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
 	anywhere := kgo.BasicConsistentPartitioner(func(string) func(*kgo.Record, int) int {
 		return func(r *kgo.Record, partitions int) int { return int(r.Partition) % partitions }
 	})
@@ -67,7 +63,7 @@ func (c *chaosTest) createSpread(ctx context.Context) error {
 	if c.cfg.deadLetters {
 		configs["dedup.conflict"] = "dead-letter"
 	}
-	_, err = conn.CreateReplicatedTopic(c.spread.name, spreadPartitionsFirst, int16(min(3, c.cfg.nodes)), configs)
+	_, err := c.createTopic(ctx, 0, c.spread.name, spreadPartitionsFirst, configs)
 	return err
 }
 
@@ -77,7 +73,7 @@ func (s *spreadTopic) invoke(key history.Value, rng *rand.Rand) (*kgo.Record, fu
 	if rng.IntN(conflictOneIn) == 0 && (!s.rejectsConflicts || s.isAcknowledged(key.Number)) {
 		key.Producer = 1 + rng.Int32N(otherPayloads)
 	}
-	record := verify.CopyRecord(s.name, rng.Int32(), pick(rng, []string{verify.KeyHeader, "Idempotency-Key"}), key)
+	record := verify.CopyRecord(s.name, rng.Int32(), chaos.Pick(rng, verify.KeyHeader, "Idempotency-Key"), key)
 	return record, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -96,9 +92,9 @@ func (s *spreadTopic) run(ctx context.Context, stop <-chan struct{}) {
 	defer client.Close()
 	var racing sync.WaitGroup
 	defer racing.Wait()
-	racing.Go(func() { s.runRacers(ctx, stop, ^s.c.cfg.seed) })
+	racing.Go(func() { s.runRacers(ctx, stop, ^s.c.Seed) })
 	interval := s.c.cfg.duration / spreadPartitionsLast
-	for n := spreadPartitionsFirst + 1; n <= spreadPartitionsLast && s.c.sleepUnless(ctx, stop, interval); n++ {
+	for n := spreadPartitionsFirst + 1; n <= spreadPartitionsLast && chaos.Rest(ctx, stop, interval); n++ {
 		s.repeat(ctx, fmt.Sprint("add partition ", n-1), func() error {
 			resp, err := kadm.NewClient(client).UpdatePartitions(ctx, n, s.name)
 			if errors.Is(resp.Error(), kerr.InvalidPartitions) { // an earlier attempt has added it
@@ -117,7 +113,7 @@ func (s *spreadTopic) readBack(ctx context.Context) error {
 		return err
 	}
 	defer client.Close()
-	reader := verify.NewTopicReader(client, s.name, s.c.settleTimeout)
+	reader := verify.NewTopicReader(client, s.name, s.c.Timeout)
 	if s.content, err = reader.Content(ctx, s.acknowledged); err != nil {
 		return err
 	}
@@ -156,10 +152,10 @@ func (s *spreadTopic) check() history.Result {
 		conflicts = int(s.rejected.Load())
 	}
 	if inGaps == 0 || inGaps == elsewhere || conflicts == 0 {
-		s.c.fail("inconclusive: %s needs conflicts, mixed batches and batches of only duplicates across partitions", s.name)
+		s.c.Fail("inconclusive: %s needs conflicts, mixed batches and batches of only duplicates across partitions", s.name)
 	}
 	if !slices.ContainsFunc(s.content.Logs[spreadPartitionsFirst:], func(r history.Read) bool { return len(r.Records) > 0 }) {
-		s.c.fail("inconclusive: no added partition of %s has stored a record", s.name)
+		s.c.Fail("inconclusive: no added partition of %s has stored a record", s.name)
 	}
 	return harness.WithPrefix(result, s.name)
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
@@ -54,7 +55,7 @@ func (c *chaosTest) retryStorm(ctx context.Context, f *fault) (injected bool, er
 		}
 		ids = append(ids, id)
 	}
-	if err := c.nodes.Node(f.node).Pause(); err != nil {
+	if err := c.nodes.Process(f.node).Pause(); err != nil {
 		return false, err
 	}
 	s.frozen.Store(true)
@@ -71,10 +72,10 @@ func (c *chaosTest) retryStorm(ctx context.Context, f *fault) (injected bool, er
 	}
 	injected, err = c.hold(ctx, *f, func() (bool, error) { return s.timeouts.Load() > 0, nil })
 	s.frozen.Store(false)
-	if err := errors.Join(err, c.nodes.Node(f.node).Resume()); err != nil {
+	if err := errors.Join(err, c.nodes.Process(f.node).Resume()); err != nil {
 		return injected, err
 	}
-	return injected, c.drain(ctx, &clients)
+	return injected, c.AwaitGroup(ctx, "the storm's last responses", &clients, c.Timeout)
 }
 
 // store sends one record until it is acknowledged or ctx is done.
@@ -84,7 +85,7 @@ func (s *storm) store(ctx context.Context, name int32, id batch.ProducerID, requ
 	req := rawclient.ProduceRequest(rawclient.ProduceVersion, p.Topic, p.Index, rawclient.Idempotent(id, 0, 0, value).Bytes())
 	req.TimeoutMillis = int32(requestTimeout.Milliseconds())
 	send := p.History.Invoke(name, 0, 1)
-	for ; ctx.Err() == nil; c.sleep(ctx, stormBackoff) {
+	for ; ctx.Err() == nil; delay.Sleep(ctx, stormBackoff) {
 		result, err := s.attempt(ctx, req)
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded), err == nil && result.Code == harness.CodeTimedOut:
@@ -105,7 +106,7 @@ func (s *storm) store(ctx context.Context, name int32, id batch.ProducerID, requ
 
 // attempt sends a request to the leader on a new connection.
 func (s *storm) attempt(ctx context.Context, req *kmsg.ProduceRequest) (rawclient.ProduceResult, error) {
-	conn, closeConn, err := s.c.dialAs(ctx, s.c.routes.leader(s.partition), appUser, stormTimeout)
+	conn, closeConn, err := s.c.dialAs(s.c.routes.leader(s.partition), appUser, stormTimeout)(ctx)
 	if err != nil {
 		return rawclient.ProduceResult{}, err
 	}

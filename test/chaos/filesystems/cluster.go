@@ -3,18 +3,20 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 const (
@@ -34,20 +36,19 @@ var settings = []string{
 
 // cluster is the nodes of one test, each with a disk of its own. Nodes are numbered from 0.
 type cluster struct {
+	*chaos.Run
 	config
-	name, dir string
-	kind      fileSystem
-	out       io.Writer
+	name string
+	kind fileSystem
 
-	began   time.Time
 	brokers *brokerproc.Cluster
 	disks   []*disk
 }
 
-// run starts the nodes on new disks, calls test, and removes all processes and mounts.
+// run starts the nodes on new disks, and calls test. It removes all processes and mounts, and after a
+// success also the images.
 func (c *cluster) run(ctx context.Context, nodes int, test func(context.Context, *cluster) error) (err error) {
-	c.began = time.Now()
-	c.brokers, err = brokerproc.NewCluster(brokerproc.ClusterConfig{Binary: c.binary, Dir: c.dir, Nodes: nodes, Set: settings})
+	c.brokers, err = c.NewCluster(ctx, brokerproc.ClusterConfig{Dir: c.name, Nodes: nodes, Set: settings})
 	if err != nil {
 		return err
 	}
@@ -56,10 +57,15 @@ func (c *cluster) run(ctx context.Context, nodes int, test func(context.Context,
 		for _, d := range c.disks {
 			err = errors.Join(err, d.unmount())
 		}
+		if err = cmp.Or(err, c.Err()); err != nil {
+			err = fmt.Errorf("%s: %w", c.name, err)
+		} else {
+			err = os.RemoveAll(c.Path(c.name))
+		}
 	}()
 
 	for node := range nodes {
-		d, err := newDisk(ctx, c.kind, c.brokers.Config(node).Data)
+		d, err := newDisk(ctx, c.Run, c.kind, c.brokers.Config(node).Data)
 		c.disks = append(c.disks, d)
 		if err != nil {
 			return err
@@ -75,9 +81,7 @@ func (c *cluster) run(ctx context.Context, nodes int, test func(context.Context,
 }
 
 // logf prints a line. Any goroutine may call it.
-func (c *cluster) logf(format string, args ...any) {
-	fmt.Fprintf(c.out, "%s %5.1f s: %s\n", c.name, time.Since(c.began).Seconds(), fmt.Sprintf(format, args...))
-}
+func (c *cluster) logf(format string, args ...any) { c.Logf(c.name+": "+format, args...) }
 
 // data returns a node's data directory. The root of its disk also has the files of the test.
 func (c *cluster) data(node int) string { return c.disks[node].path("data") }
@@ -90,10 +94,8 @@ func (c *cluster) start(node int) error {
 func (c *cluster) cutPower(nodes []int) error {
 	// The signal comes first, because a node must not see its disk fail. The wait for the exit comes
 	// last, because it would let the writes and syncs in progress complete.
-	for _, node := range nodes {
-		if err := c.brokers.Node(node).Signal(syscall.SIGKILL); err != nil {
-			return errors.Join(err, c.checkRunning())
-		}
+	if err := chaos.Some(chaos.OnceMQ{Cluster: c.brokers}, nodes...).Signal(syscall.SIGKILL); err != nil {
+		return err
 	}
 	for _, node := range nodes {
 		if err := c.disks[node].cutPower(); err != nil {
@@ -109,7 +111,7 @@ func (c *cluster) cutPower(nodes []int) error {
 
 // restorePower starts the nodes after cutPower, without waiting until they are ready.
 func (c *cluster) restorePower(nodes []int) error {
-	if err := newBootID(); err != nil {
+	if err := chaos.WriteBootID(bootIDPath); err != nil {
 		return err
 	}
 	for _, node := range nodes {
@@ -125,13 +127,11 @@ func (c *cluster) restorePower(nodes []int) error {
 
 // awaitHealthy waits until all nodes are ready and accept batches, and all replicas are in sync.
 func (c *cluster) awaitHealthy(ctx context.Context) error {
-	ready, cancel := context.WithTimeout(ctx, waitTimeout)
-	defer cancel()
-	if _, err := c.brokers.AwaitReady(ready); err != nil {
+	if err := c.AwaitReady(ctx, c.brokers); err != nil {
 		return err
 	}
 
-	return c.await(ctx, "wait for healthy nodes", func() (err error) {
+	return c.Await(ctx, "healthy nodes", func(ctx context.Context) (err error) {
 		for node := range c.disks {
 			err = errors.Join(err, c.checkGauges(ctx, node, 0,
 				"oncemq_disk_full", "oncemq_replicas_offline", "oncemq_replicas_corrupt", "oncemq_partitions_under_replicated"))
@@ -154,28 +154,16 @@ func (c *cluster) checkGauges(ctx context.Context, node int, want float64, names
 	return nil
 }
 
-// checkRunning fails if a node has exited.
-func (c *cluster) checkRunning() error {
-	for node := range c.disks {
-		if b := c.brokers.Node(node); b.Exited() {
-			return fmt.Errorf("node %d has exited:\n%s", node+1, b.Output())
-		}
-	}
-	return nil
-}
-
 // stopAndCheck stops the nodes, and fails if any has had corruption. In a cluster, a repair would
 // otherwise hide from the clients that a node has lost what it had synced.
 func (c *cluster) stopAndCheck(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
-	defer cancel()
-	if err := c.brokers.Terminate(ctx); err != nil {
+	if err := c.InTime(ctx, c.brokers.Terminate); err != nil {
 		return err
 	}
 
 	for node := range c.disks {
-		if out, err := exec.CommandContext(ctx, c.binary, "check-data", c.data(node)).CombinedOutput(); err != nil {
-			return fmt.Errorf("check-data of node %d: %w\n%s", node+1, err, out)
+		if _, err := c.CheckData(ctx, c.data(node)); err != nil {
+			return err
 		}
 
 		name := c.brokers.Config(node).Data + ".log"
@@ -192,40 +180,9 @@ func (c *cluster) stopAndCheck(ctx context.Context) error {
 	return nil
 }
 
-// await is like the function await, but fails at once if a node exits.
-func (c *cluster) await(ctx context.Context, what string, attempt func() error) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	return await(ctx, what, func() error {
-		if err := c.checkRunning(); err != nil {
-			cancel(err)
-			return errors.New("a node is down")
-		}
-		return attempt()
-	})
+// createTopic creates a topic with one partition, which every node has.
+func (c *cluster) createTopic(ctx context.Context, name string, configs map[string]string) (rawclient.Topic, error) {
+	return c.dial().CreateTopic(ctx, name, 1, len(c.disks), configs)
 }
 
-// await repeats attempt until it succeeds, for at most waitTimeout.
-func await(ctx context.Context, what string, attempt func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
-	defer cancel()
-	for {
-		err := attempt()
-		if err == nil {
-			return nil
-		}
-		if !sleep(ctx, pollInterval) {
-			return fmt.Errorf("%s: %w: %w", what, err, context.Cause(ctx))
-		}
-	}
-}
-
-// sleep waits for d, and reports false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
-}
+func (c *cluster) dial() harness.Dialer { return harness.To(c.brokers.Addr(0), waitTimeout) }

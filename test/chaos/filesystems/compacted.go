@@ -6,16 +6,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/keymodel"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 )
 
 const (
@@ -38,15 +39,9 @@ type compacted struct {
 }
 
 // newCompacted creates the topic.
-func newCompacted(c *cluster) (*compacted, error) {
-	conn, err := rawclient.Dial(c.brokers.Addr(0), rawclient.Options{Timeout: waitTimeout})
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close()
-
+func newCompacted(ctx context.Context, c *cluster) (_ *compacted, err error) {
 	k := &compacted{cluster: c}
-	k.topic, err = conn.CreateReplicatedTopic(compactedTopic, 1, int16(len(c.disks)), map[string]string{
+	k.topic, err = c.createTopic(ctx, compactedTopic, map[string]string{
 		"cleanup.policy":        "compact",
 		"max.compaction.lag.ms": "1000",
 		"delete.retention.ms":   fmt.Sprint(tombstoneRetention.Milliseconds()),
@@ -54,16 +49,18 @@ func newCompacted(c *cluster) (*compacted, error) {
 	if err != nil {
 		return nil, err
 	}
-	k.producer, _, err = conn.InitProducerID()
-	return k, err
+	return k, c.dial().With(ctx, func(conn *rawclient.Client) (err error) {
+		k.producer, _, err = conn.InitProducerID()
+		return err
+	})
 }
 
 // run writes until loading ends, and then checks the topic.
 func (k *compacted) run(ctx, loading context.Context) error {
 	leader := leaderConn{cluster: k.cluster}
 	defer leader.close()
-	rng := rand.New(rand.NewPCG(k.cluster.seed, 1))
-	for sleep(loading, compactedInterval) {
+	rng := k.cluster.Rand(1)
+	for delay.Sleep(loading, compactedInterval) {
 		valueBytes := smallValueBytes
 		if rng.IntN(largeOdds) == 0 {
 			valueBytes = largeValueBytes
@@ -86,16 +83,12 @@ func (k *compacted) run(ctx, loading context.Context) error {
 
 // store sends a batch until it is acknowledged.
 func (k *compacted) store(ctx context.Context, leader *leaderConn, u keymodel.Update) error {
-	var result rawclient.ProduceResult
-	err := leader.retry(ctx, func(conn *rawclient.Client) (code int16, err error) {
-		result, err = conn.Produce(rawclient.ProduceVersion, k.topic, 0, u.Bytes)
-		return result.Code, err
-	})
+	base, err := leader.produce(ctx, k.topic, u.Bytes)
 	if err != nil {
 		return fmt.Errorf("write offset %d: %w", u.Base, err)
 	}
 
-	err = k.model.Acknowledge(u, result.Base)
+	err = k.model.Acknowledge(u, base)
 	k.acknowledged.Store(int64(k.model.End()))
 	return err
 }
@@ -127,7 +120,7 @@ func (k *compacted) check(ctx context.Context) (removed int, err error) {
 				return p.ErrorCode, nil
 			}
 			if err := scan.Add(p.RecordBatches); err != nil {
-				return 0, finalError{err}
+				return 0, chaos.Final{Err: err}
 			}
 		}
 		return 0, nil
@@ -141,9 +134,6 @@ func (k *compacted) check(ctx context.Context) (removed int, err error) {
 	return scan.Removed(), nil
 }
 
-// finalError is an error that a retry must not hide.
-type finalError struct{ error }
-
 // leaderConn finds a partition's leader by trying the nodes in turn.
 type leaderConn struct {
 	cluster *cluster
@@ -151,22 +141,26 @@ type leaderConn struct {
 	conn    *rawclient.Client // nil while there is none
 }
 
-// retry repeats request until it succeeds, or returns a finalError or a fatal error code.
+// produce sends a batch to a topic's only partition until it is acknowledged, and returns its offset.
+func (l *leaderConn) produce(ctx context.Context, topic rawclient.Topic, raw []byte) (batch.Offset, error) {
+	var result rawclient.ProduceResult
+	err := l.retry(ctx, func(conn *rawclient.Client) (code int16, err error) {
+		result, err = conn.Produce(rawclient.ProduceVersion, topic, 0, raw)
+		return result.Code, err
+	})
+	return result.Base, err
+}
+
+// retry repeats request until it succeeds, or returns a chaos.Final error or a fatal error code.
 func (l *leaderConn) retry(ctx context.Context, request func(*rawclient.Client) (code int16, err error)) error {
-	var final error
-	err := await(ctx, "retry", func() error {
+	return l.cluster.Retry(ctx, "the leader", func(context.Context) error {
 		err := l.attempt(request)
-		if _, is := errors.AsType[finalError](err); is {
-			final = err
-			return nil
-		}
 		if err != nil {
 			l.close()
 			l.node = (l.node + 1) % l.cluster.brokers.Nodes()
 		}
 		return err
 	})
-	return errors.Join(err, final)
 }
 
 func (l *leaderConn) attempt(request func(*rawclient.Client) (code int16, err error)) (err error) {
@@ -181,7 +175,7 @@ func (l *leaderConn) attempt(request func(*rawclient.Client) (code int16, err er
 		return err
 	}
 	if err = kerr.ErrorForCode(code); !kerr.IsRetriable(err) {
-		return finalError{err}
+		return chaos.Final{Err: err}
 	}
 	return err
 }

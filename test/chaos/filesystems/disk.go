@@ -7,12 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 )
 
 // diskBytes is the size of each image. XFS needs at least 300 MB.
@@ -39,6 +40,7 @@ var fileSystems = map[string]fileSystem{
 
 // disk is a file system in an image file.
 type disk struct {
+	run   *chaos.Run
 	kind  fileSystem
 	image string
 	dir   string // the mount point
@@ -49,8 +51,8 @@ type disk struct {
 
 // newDisk creates an image with a file system, and mounts it on the new directory dir. The caller
 // must call unmount, also after an error.
-func newDisk(ctx context.Context, kind fileSystem, dir string) (*disk, error) {
-	d := &disk{kind: kind, image: dir + ".img", dir: dir}
+func newDisk(ctx context.Context, r *chaos.Run, kind fileSystem, dir string) (*disk, error) {
+	d := &disk{run: r, kind: kind, image: dir + ".img", dir: dir}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return d, err
 	}
@@ -63,9 +65,8 @@ func newDisk(ctx context.Context, kind fileSystem, dir string) (*disk, error) {
 	if err := errors.Join(image.Truncate(diskBytes), image.Close()); err != nil {
 		return d, err
 	}
-	mkfs := exec.CommandContext(ctx, "mkfs."+kind.name, slices.Concat([]string{"-q"}, kind.options, []string{d.image})...)
-	if out, err := mkfs.CombinedOutput(); err != nil {
-		return d, fmt.Errorf("%v: %w\n%s", mkfs, err, out)
+	if _, err := r.Output(ctx, slices.Concat([]string{"mkfs." + kind.name, "-q"}, kind.options, []string{d.image})...); err != nil {
+		return d, err
 	}
 
 	if err := d.mount(); err != nil {
@@ -102,7 +103,7 @@ func (d *disk) unmount() (err error) {
 		d.root = nil
 
 		// The kernel closes the files of a killed process's asynchronous writes in the background.
-		err = await(context.Background(), "unmount "+d.dir, func() error { return unix.Unmount(d.dir, 0) })
+		err = d.run.Retry(context.Background(), "the unmount of "+d.dir, func(context.Context) error { return unix.Unmount(d.dir, 0) })
 	}
 	if d.loop != nil {
 		err = errors.Join(err, d.loop.Close())

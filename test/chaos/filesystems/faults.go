@@ -8,6 +8,9 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/base/delay"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 )
 
 // maxPause limits the random waits before and during a fault.
@@ -34,7 +37,7 @@ func testFaults(ctx context.Context, c *cluster) error {
 	if c.kind.limitedInodes {
 		round = append(round, noInodes)
 	}
-	rng := rand.New(rand.NewPCG(c.seed, 0))
+	rng := c.Rand(0)
 	var cuts, fills int
 
 	err := c.underLoad(ctx, verifyWorkloads, func(ctx context.Context, l *load) error {
@@ -74,8 +77,8 @@ func testFaults(ctx context.Context, c *cluster) error {
 
 // inject injects a fault, ends it, and waits until the nodes have recovered.
 func (c *cluster) inject(ctx context.Context, f fault, nodes []int, rng *rand.Rand) error {
-	pause := func() time.Duration { return time.Duration(rng.Int64N(int64(maxPause))) }
-	sleep(ctx, pause())
+	pause := func() time.Duration { return chaos.UpTo(rng, maxPause) }
+	delay.Sleep(ctx, pause())
 	if len(nodes) == 1 {
 		c.logf("%s of node %d", f.name, nodes[0]+1)
 	} else {
@@ -93,7 +96,7 @@ func (c *cluster) inject(ctx context.Context, f fault, nodes []int, rng *rand.Ra
 			return err
 		}
 		if len(nodes) < len(c.disks) {
-			sleep(ctx, pause()) // the other nodes go on meanwhile
+			delay.Sleep(ctx, pause()) // the other nodes go on meanwhile
 		}
 		if err := c.restorePower(nodes); err != nil {
 			return err
@@ -101,7 +104,7 @@ func (c *cluster) inject(ctx context.Context, f fault, nodes []int, rng *rand.Ra
 	}
 
 	if f.fill != nil {
-		sleep(ctx, pause())
+		delay.Sleep(ctx, pause())
 		for _, node := range nodes {
 			if err := c.disks[node].free(); err != nil {
 				return err
@@ -123,7 +126,7 @@ func (c *cluster) fill(ctx context.Context, fill func(*disk) error, nodes []int,
 
 	// A node notices a lack of inodes only when it creates a file. Once the other nodes reject
 	// batches, it may have no reason to.
-	err := c.await(ctx, "wait for a full disk", func() (err error) {
+	err := c.Await(ctx, "a full disk", func(ctx context.Context) (err error) {
 		if err := fillAll(); err != nil {
 			return err
 		}
@@ -138,7 +141,7 @@ func (c *cluster) fill(ctx context.Context, fill func(*disk) error, nodes []int,
 		return err
 	}
 
-	for end := time.Now().Add(hold); time.Now().Before(end) && sleep(ctx, pollInterval); {
+	for end := time.Now().Add(hold); time.Now().Before(end) && delay.Sleep(ctx, pollInterval); {
 		if err := fillAll(); err != nil {
 			return err
 		}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"syscall"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/storage/vfs"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
@@ -40,7 +41,7 @@ func testFreeing(ctx context.Context, c *cluster) error {
 		return err
 	}
 
-	err = c.await(ctx, "wait for the space of the deleted topic", func() error {
+	err = c.Await(ctx, "the space of the deleted topic", func(ctx context.Context) error {
 		free, err := c.freeBytes()
 		if err == nil && free < before-freedSlack {
 			return fmt.Errorf("%d MiB are free, want about %d", free>>20, before>>20)
@@ -72,7 +73,7 @@ func (c *cluster) pauseWhileFreeing(ctx context.Context, before int64) (held int
 		if err := node.Signal(syscall.SIGSTOP); err != nil {
 			return 0, err
 		}
-		sleep(ctx, pollInterval) // the current step ends
+		delay.Sleep(ctx, pollInterval) // the current step ends
 
 		free, err := c.freeBytes()
 		if held = before - free; err != nil || shortened && held > 2*freedSlack {
@@ -106,12 +107,7 @@ func (c *cluster) awaitFirstStep(ctx context.Context, before int64) (bool, error
 
 // fillAndDelete creates a topic with one segment of freedBytes, and deletes it.
 func (c *cluster) fillAndDelete(ctx context.Context, name string) error {
-	conn, err := rawclient.Dial(c.brokers.Addr(0), rawclient.Options{Timeout: waitTimeout})
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	topic, err := conn.CreateReplicatedTopic(name, 1, 1, map[string]string{"segment.bytes": fmt.Sprint(2 * freedBytes)})
+	topic, err := c.createTopic(ctx, name, map[string]string{"segment.bytes": fmt.Sprint(2 * freedBytes)})
 	if err != nil {
 		return err
 	}
@@ -120,15 +116,11 @@ func (c *cluster) fillAndDelete(ctx context.Context, name string) error {
 	defer leader.close()
 	large := rawclient.Plain(make([]byte, 768<<10)).Bytes()
 	for written := 0; written < freedBytes; written += len(large) {
-		err := leader.retry(ctx, func(conn *rawclient.Client) (code int16, err error) {
-			result, err := conn.Produce(rawclient.ProduceVersion, topic, 0, large)
-			return result.Code, err
-		})
-		if err != nil {
+		if _, err := leader.produce(ctx, topic, large); err != nil {
 			return err
 		}
 	}
-	return conn.DeleteTopic(name)
+	return c.dial().With(ctx, func(conn *rawclient.Client) error { return conn.DeleteTopic(name) })
 }
 
 // freeBytes returns the free space of the first node's disk.

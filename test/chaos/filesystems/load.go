@@ -47,7 +47,7 @@ func (c *cluster) underLoad(ctx context.Context, workloads []verify.Options, fau
 	if err := brokerproc.EnableTransactions(ctx, c.brokers.Addrs()...); err != nil {
 		return err
 	}
-	compacted, err := newCompacted(c)
+	compacted, err := newCompacted(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func (c *cluster) underLoad(ctx context.Context, workloads []verify.Options, fau
 	if err != nil {
 		c.logf("stopping the load: %v", err)
 	}
-	if c.checkRunning() != nil {
+	if c.Err() != nil {
 		abort(errors.New("not checked, because a node is down"))
 	}
 
@@ -109,7 +109,7 @@ func (l *load) awaitProgress(ctx context.Context) error {
 	for what, count := range l.counters {
 		before[what] = count.Load()
 	}
-	err := l.cluster.await(ctx, "wait for progress", func() error {
+	err := l.cluster.Await(ctx, "progress", func(ctx context.Context) error {
 		for what, count := range l.counters {
 			if n := count.Load() - before[what]; n < progressRecords {
 				return fmt.Errorf("only %d records were %s", n, what)
@@ -132,7 +132,7 @@ func (c *cluster) verify(ctx, loading context.Context, o verify.Options, progres
 	o.Duration = maxLoadDuration
 	o.Rate = verifyRate
 	o.Timeout = waitTimeout
-	o.Seed = c.seed
+	o.Seed = c.Seed
 	o.Logf = func(format string, args ...any) { c.logf(o.Topic.Name+": "+format, args...) }
 	r, err := verify.Run(ctx, loading, o, progress)
 	if err != nil {

@@ -24,16 +24,11 @@ package main
 import (
 	"context"
 	"errors"
-	"flag"
-	"fmt"
-	"io"
-	"math/rand/v2"
 	"os"
-	"path/filepath"
-	"slices"
-	"strings"
+	"strconv"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 	"github.com/oncemq/oncemq/test/internal/runner"
 	"github.com/oncemq/oncemq/test/internal/smalldisk"
 )
@@ -43,127 +38,68 @@ const childVariable = "FILESYSTEMS_TEST_CHILD"
 
 // config holds the flags.
 type config struct {
-	fileSystems []fileSystem
-	nodes       []int
-	rounds      int
-	planted     bool
-	only        string
-	seed        uint64
-	binary      string
+	fileSystems, nodes []string
+	rounds             int
+	planted            bool
+	only               string
 }
 
-func main() { runner.Main("filesystems", parseFlags, run) }
+func main() { chaos.Main("filesystems", parseFlags, run) }
 
-func parseFlags(args []string) (config, error) {
-	var cfg config
-	flags := flag.NewFlagSet("filesystems", flag.ContinueOnError)
-	names := flags.String("types", "ext4,xfs,btrfs", "file systems to test")
-	nodes := flags.Int("nodes", 0, "number of nodes, 1 or 3 (default: both in turn)")
-	flags.IntVar(&cfg.rounds, "rounds", 4, "rounds of all faults, for each file system and number of nodes")
+func parseFlags(r *chaos.Run, args []string) (cfg config, err error) {
+	types, sizes := []string{"ext4", "xfs", "btrfs"}, []string{"1", "3"}
+	flags := r.Flags()
+	runner.SomeOf(flags, &cfg.fileSystems, "types", types, types, "file systems to test")
+	runner.SomeOf(flags, &cfg.nodes, "nodes", sizes, sizes, "numbers of nodes")
+	runner.AtLeast(flags, &cfg.rounds, "rounds", 4, 1, "rounds of all faults, for each file system and number of nodes")
 	flags.BoolVar(&cfg.planted, "planted", false, "build a broker that skips a sync, and require the checkers to find lost records")
-	flags.StringVar(&cfg.only, "only", "", "run only one test: faults, space, freeing or pages (default: all)")
-	flags.Uint64Var(&cfg.seed, "seed", uint64(rand.Uint32()), "random seed of the faults")
-	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build one)")
-	if err := runner.Parse(flags, args); err != nil {
-		return cfg, err
+	runner.OneOf(flags, &cfg.only, "only", "", []string{"faults", "space", "freeing", "pages"}, "run only this test")
+	if err = runner.Parse(flags, args); err == nil && cfg.planted && cfg.only != "" {
+		err = errors.New("--only cannot be combined with --planted")
 	}
 
-	for name := range strings.SplitSeq(*names, ",") {
-		kind, known := fileSystems[name]
-		if !known {
-			return cfg, fmt.Errorf("invalid value %q for --types: must be ext4, xfs or btrfs", name)
-		}
-		cfg.fileSystems = append(cfg.fileSystems, kind)
-	}
-	switch *nodes {
-	case 0:
-		cfg.nodes = []int{1, 3}
-	case 1, 3:
-		cfg.nodes = []int{*nodes}
-	default:
-		return cfg, errors.New("--nodes must be 1 or 3")
-	}
-	if !slices.Contains([]string{"", "faults", "space", "freeing", "pages"}, cfg.only) || cfg.planted && cfg.only != "" {
-		return cfg, errors.New("--only must be faults, space, freeing or pages, and cannot be combined with --planted")
-	}
-	if cfg.rounds < 1 {
-		return cfg, errors.New("--rounds must be at least 1")
-	}
-	return cfg, nil
-}
-
-func run(ctx context.Context, cfg config, out io.Writer) error {
 	// The variable alone could be inherited, and the test would then mount over the machine's boot ID.
 	if os.Getenv(childVariable) == "" || os.Getpid() != 1 {
-		status, err := smalldisk.ReexecAsRoot(ctx, os.Args[1:], childVariable+"=1")
-		if err != nil {
-			return err
-		}
-		return runner.Exit(status, nil)
+		r.Reexec = func(ctx context.Context) (int, error) { return smalldisk.ReexecAsRoot(ctx, args, childVariable+"=1") }
 	}
-
-	brokerproc.ClearEnv()
-	dir, err := os.MkdirTemp("", "oncemq-filesystems-")
-	if err != nil {
-		return fmt.Errorf("create working directory: %w", err)
-	}
-	fmt.Fprintf(out, "seed %d\n", cfg.seed)
-	if err := runIn(ctx, cfg, dir, out); err != nil {
-		return runner.Failed(cfg.seed, fmt.Errorf("%w\nimages and logs are kept in %s", err, dir))
-	}
-	return os.RemoveAll(dir)
+	return cfg, err
 }
 
-func runIn(ctx context.Context, cfg config, dir string, out io.Writer) (err error) {
-	if cfg.planted && cfg.binary == "" {
-		cfg.binary, err = skippedSync.Build(ctx, dir)
-	} else {
-		cfg.binary, err = runner.Binary(ctx, cfg.binary, dir)
-	}
-	if err != nil {
-		return err
-	}
-	if err := replaceBootID(filepath.Join(dir, "boot_id")); err != nil {
-		return err
-	}
-
-	body := testFaults
+func run(ctx context.Context, r *chaos.Run, cfg config) error {
+	r.Timeout = waitTimeout
+	r.RetryBackoff = pollInterval
+	build, faults := brokerproc.Build, testFaults
 	if cfg.planted {
-		body = testPlanted
+		build, faults = skippedSync.Build, testPlanted
 	}
-	for _, kind := range cfg.fileSystems {
-		// test runs one test on a new cluster.
-		test := func(name string, nodes int, body func(context.Context, *cluster) error) error {
-			name = fmt.Sprintf("%s-%s", kind.name, name)
-			c := &cluster{config: cfg, name: name, dir: filepath.Join(dir, name), kind: kind, out: out}
-			if err := c.run(ctx, nodes, body); err != nil {
-				return fmt.Errorf("%s: %w", name, err)
+	if err := r.Build(ctx, build); err != nil {
+		return err
+	}
+	if err := replaceBootID(r.Path("boot_id")); err != nil {
+		return err
+	}
+
+	var tests []chaos.Step
+	for _, fileSystem := range cfg.fileSystems {
+		// add adds a test on a new cluster, if the flags select it.
+		add := func(test, name string, nodes int, body func(context.Context, *cluster) error) {
+			c := &cluster{Run: r, config: cfg, name: fileSystem + "-" + name, kind: fileSystems[fileSystem]}
+			if cfg.selects(test) {
+				tests = append(tests, func(ctx context.Context) error { return c.run(ctx, nodes, body) })
 			}
-			return os.RemoveAll(c.dir)
 		}
 
-		for _, nodes := range cfg.nodes {
-			if cfg.selects("faults") {
-				err = test(fmt.Sprint(nodes), nodes, body)
-			}
-			if err != nil {
-				return err
-			}
+		for _, size := range cfg.nodes {
+			nodes, _ := strconv.Atoi(size) // the flag has only numbers
+			add("faults", size, nodes, faults)
 		}
-		if cfg.selects("space") {
-			err = test("space", 1, testSpace)
-		}
-		if err == nil && cfg.selects("freeing") {
-			err = test("freeing", 1, testFreeing)
-		}
-		if err == nil && cfg.selects("pages") && kind.checksumsData {
-			err = test("pages", 1, testPages)
-		}
-		if err != nil {
-			return err
+		add("space", "space", 1, testSpace)
+		add("freeing", "freeing", 1, testFreeing)
+		if fileSystems[fileSystem].checksumsData {
+			add("pages", "pages", 1, testPages)
 		}
 	}
-	return nil
+	return chaos.Steps(ctx, tests...)
 }
 
 // selects reports whether a test is to run.

@@ -5,7 +5,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -121,13 +120,9 @@ func (p *pageCase) fill(ctx context.Context, leader *leaderConn) error {
 
 // produce fails unless the record of an offset is stored at that offset.
 func (p *pageCase) produce(ctx context.Context, leader *leaderConn, offset batch.Offset) error {
-	var result rawclient.ProduceResult
-	err := leader.retry(ctx, func(conn *rawclient.Client) (_ int16, err error) {
-		result, err = conn.Produce(rawclient.ProduceVersion, p.topic, 0, rawclient.Plain(p.pagedRecord(offset)).Bytes())
-		return result.Code, err
-	})
-	if err == nil && result.Base != offset {
-		return fmt.Errorf("%s: a record got offset %d, want %d", p.name, result.Base, offset)
+	base, err := leader.produce(ctx, p.topic, rawclient.Plain(p.pagedRecord(offset)).Bytes())
+	if err == nil && base != offset {
+		return fmt.Errorf("%s: a record got offset %d, want %d", p.name, base, offset)
 	}
 	return err
 }
@@ -199,14 +194,11 @@ func (p *pageCase) checkServed(ctx context.Context, leader *leaderConn, first, n
 }
 
 // keptOffsets are the offsets that remain after a loss.
-type keptOffsets struct {
-	Begin batch.Offset `json:"begin_offset"`
-	End   batch.Offset `json:"end_offset"`
-}
+type keptOffsets struct{ Begin, End batch.Offset }
 
 // acceptLosses follows the advice of check-data for each case, and returns what its topic keeps.
 func (c *cluster) acceptLosses(ctx context.Context, cases []*pageCase) (map[string]keptOffsets, error) {
-	out, err := exec.CommandContext(ctx, c.binary, "check-data", c.data(0)).CombinedOutput()
+	out, err := exec.CommandContext(ctx, c.Binary, "check-data", c.data(0)).CombinedOutput()
 	exit, _ := errors.AsType[*exec.ExitError](err)
 	if exit == nil || exit.ExitCode() != exitCorrupt || strings.Contains(string(out), "fsck") {
 		return nil, fmt.Errorf("check-data = %w, want corruption that needs no repair of the file system:\n%s", err, out)
@@ -215,30 +207,24 @@ func (c *cluster) acceptLosses(ctx context.Context, cases []*pageCase) (map[stri
 	for _, p := range cases {
 		// Without a terminal, the command names the phrase and changes nothing.
 		args := []string{"accept-loss", c.data(0), p.name + "/0"}
-		out, _ := exec.CommandContext(ctx, c.binary, args...).CombinedOutput()
+		out, _ := exec.CommandContext(ctx, c.Binary, args...).CombinedOutput()
 		_, phrase, _ := strings.Cut(string(out), "--confirm '")
 		phrase, _, _ = strings.Cut(phrase, "'")
 
-		if out, err := exec.CommandContext(ctx, c.binary, append(args, "--confirm", phrase)...).CombinedOutput(); err != nil {
-			return nil, fmt.Errorf("accept-loss of %s: %w\n%s", p.name, err, out)
+		if err := c.Oncemq(ctx, append(args, "--confirm", phrase)...); err != nil {
+			return nil, err
 		}
 	}
 
-	var report struct {
-		Partitions []struct {
-			Topic string `json:"topic"`
-			keptOffsets
-		} `json:"partitions"`
-	}
-	out, err = exec.CommandContext(ctx, c.binary, "check-data", c.data(0), "--json").Output()
-	if err = errors.Join(err, json.Unmarshal(out, &report)); err != nil {
-		return nil, fmt.Errorf("check-data after accept-loss: %w\n%s", err, out)
+	replicas, err := c.CheckData(ctx, c.data(0))
+	if err != nil {
+		return nil, fmt.Errorf("after accept-loss: %w", err)
 	}
 
 	kept := map[string]keptOffsets{}
-	for _, p := range report.Partitions {
+	for _, p := range replicas {
 		if p.Topic != "" {
-			kept[p.Topic] = p.keptOffsets
+			kept[p.Topic] = keptOffsets{Begin: p.Begin, End: p.End}
 		}
 	}
 	return kept, nil

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 
 	"github.com/oncemq/oncemq/test/internal/planted"
 )
@@ -23,7 +22,7 @@ var skippedSync = planted.Bug{
 // testPlanted cuts the power of all nodes, which have the bug skippedSync. It fails unless the
 // checker of the plain topic finds lost records.
 func testPlanted(ctx context.Context, c *cluster) error {
-	rng := rand.New(rand.NewPCG(c.seed, 0))
+	rng := c.Rand(0)
 	err := c.underLoad(ctx, verifyWorkloads[:1], func(ctx context.Context, l *load) error {
 		for range c.rounds {
 			if err := c.inject(ctx, powerCut, rng.Perm(len(c.disks)), rng); err != nil {

@@ -3,13 +3,14 @@
 package main
 
 import (
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 )
 
 const (
@@ -100,8 +101,8 @@ func (d *disk) createControl() (err error) {
 	return errors.Join(err, d.control.Sync(), d.root.Sync())
 }
 
-// replaceBootID mounts a new file over the boot ID in this mount namespace, so that newBootID can
-// write it. With an unchanged ID, a node would take lost writes for corruption.
+// replaceBootID mounts a new file over the boot ID in this mount namespace, so that it can be
+// written. A running node has read its own.
 func replaceBootID(file string) error {
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		return err
@@ -109,12 +110,5 @@ func replaceBootID(file string) error {
 	if err := unix.Mount(file, bootIDPath, "", unix.MS_BIND, ""); err != nil {
 		return fmt.Errorf("replace the boot ID: %w", err)
 	}
-	return newBootID()
-}
-
-// newBootID changes the boot ID for the nodes that start next. A running node has read its own.
-func newBootID() error {
-	var id [16]byte
-	rand.Read(id[:])
-	return os.WriteFile(bootIDPath, fmt.Appendf(nil, "%x\n", id), 0o600)
+	return chaos.WriteBootID(bootIDPath)
 }

@@ -26,12 +26,7 @@ const (
 // for a write buffer. XFS then takes the file for preallocated, and no longer frees by itself what
 // it allocates ahead of the large ones.
 func testSpace(ctx context.Context, c *cluster) error {
-	conn, err := rawclient.Dial(c.brokers.Addr(0), rawclient.Options{Timeout: waitTimeout})
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	topic, err := conn.CreateReplicatedTopic("space", 1, 1, map[string]string{"segment.bytes": fmt.Sprint(spaceSegmentBytes)})
+	topic, err := c.createTopic(ctx, "space", map[string]string{"segment.bytes": fmt.Sprint(spaceSegmentBytes)})
 	if err != nil {
 		return err
 	}
@@ -47,11 +42,7 @@ func testSpace(ctx context.Context, c *cluster) error {
 		if i%24 >= 20 {
 			next = large
 		}
-		err := leader.retry(ctx, func(conn *rawclient.Client) (code int16, err error) {
-			result, err := conn.Produce(rawclient.ProduceVersion, topic, 0, next)
-			return result.Code, err
-		})
-		if err != nil {
+		if _, err := leader.produce(ctx, topic, next); err != nil {
 			return err
 		}
 		written += len(next)

@@ -70,7 +70,7 @@ type client struct {
 }
 
 func (c *chaosTest) newClient(stream int) *client {
-	return &client{c.brokers.Addrs(), c.random(stream), map[string]*rawclient.Client{}, map[*group]string{}}
+	return &client{c.brokers.Addrs(), c.Rand(stream), map[string]*rawclient.Client{}, map[*group]string{}}
 }
 
 func (c *client) close() {

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 	"github.com/oncemq/oncemq/test/internal/stats"
 )
 
@@ -55,9 +56,9 @@ func (c *chaosTest) commitThroughKills(parent context.Context) error {
 		return errors.New("inconclusive: no kill interrupted a commit")
 	}
 	slices.Sort(failover)
-	fmt.Fprintf(c.out, "%d kills: %d commits acknowledged, %d interrupted, %d reads; no offset regressed or was lost, no member was evicted\n",
+	c.Logf("%d kills: %d commits acknowledged, %d interrupted, %d reads; no offset regressed or was lost, no member was evicted",
 		c.kills, c.counters.commits.Load(), c.counters.unknown.Load(), c.counters.reads.Load())
-	fmt.Fprintf(c.out, "coordinator failover: median %d ms, max %d ms\n", stats.Median(failover).Milliseconds(), failover[len(failover)-1].Milliseconds())
+	c.Logf("coordinator failover: median %d ms, max %d ms", stats.Median(failover).Milliseconds(), failover[len(failover)-1].Milliseconds())
 	return nil
 }
 
@@ -98,7 +99,7 @@ func (c *chaosTest) readAndCommit(worker *client, g *group, p int) error {
 // killRepeatedly returns the failover time of the first consumer group's coordinator for each kill.
 // progress counts the requests that must succeed between two kills.
 func (c *chaosTest) killRepeatedly(ctx context.Context, admin *client, progress *atomic.Int64) (failover []time.Duration, err error) {
-	random := c.random(-1)
+	random := c.Rand(-1)
 	for range c.kills {
 		due := progress.Load() + 1 + random.Int64N(maxCommitsPerKill)
 		err := retry(ctx, func() error {
@@ -122,20 +123,20 @@ func (c *chaosTest) killRepeatedly(ctx context.Context, admin *client, progress 
 // kill kills and restarts a node. In a cluster, another node must take over before the restart.
 func (c *chaosTest) kill(ctx context.Context, admin *client, node int) (failover time.Duration, err error) {
 	startedAt := time.Now()
-	start := func() error { return c.brokers.Start(node) }
-	awaitResponse := func() error {
+	awaitResponse := func(ctx context.Context) error {
 		err := retry(ctx, func() error { return admin.read(c.all[0]) })
 		failover = time.Since(startedAt)
 		return err
 	}
-	steps := []func() error{c.brokers.Node(node).Kill, awaitResponse, start}
+
+	kill := chaos.Kill(chaos.Some(chaos.OnceMQ{Cluster: c.brokers}, node))
 	if c.nodes == 1 {
-		steps[1], steps[2] = start, awaitResponse
+		err = chaos.Steps(ctx, kill.Begin, kill.Heal, awaitResponse)
+	} else {
+		err = kill.Inject(ctx, awaitResponse)
 	}
-	for _, step := range steps {
-		if err := step(); err != nil {
-			return 0, err
-		}
+	if err != nil {
+		return 0, err
 	}
-	return failover, c.awaitReady(ctx)
+	return failover, c.AwaitReady(ctx, c.brokers)
 }

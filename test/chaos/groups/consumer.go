@@ -11,6 +11,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/oncemq/oncemq/internal/base/delay"
 )
 
 const (
@@ -123,7 +125,7 @@ func (c *chaosTest) runConsumers(parent context.Context, topicID [16]byte) error
 	if err := t.awaitSettled(ctx, admin, groups); err != nil {
 		return err
 	}
-	fmt.Fprintf(c.out, "all consumer groups stable after %.2f s; the longest heartbeat and commit of another group took %d ms\n",
+	c.Logf("all consumer groups stable after %.2f s; the longest heartbeat and commit of another group took %d ms",
 		time.Since(startedAt).Seconds(), time.Duration(longest.Load()).Milliseconds())
 
 	t.churning.Store(true)
@@ -137,7 +139,7 @@ func (c *chaosTest) runConsumers(parent context.Context, topicID [16]byte) error
 	if c.counters.unknown.Load() == 0 || t.leaves.Load() == 0 {
 		return errors.New("inconclusive: no kill interrupted a heartbeat, or no member left")
 	}
-	fmt.Fprintf(c.out, "%d kills: %d heartbeats, %d interrupted, %d members replaced, %d commits; no partition had two owners, no offset regressed or was lost\n",
+	c.Logf("%d kills: %d heartbeats, %d interrupted, %d members replaced, %d commits; no partition had two owners, no offset regressed or was lost",
 		c.kills, t.heartbeats.Load(), c.counters.unknown.Load(), t.leaves.Load(), c.counters.commits.Load())
 	return context.Cause(ctx)
 }
@@ -199,10 +201,8 @@ func (t *consumerTest) bystand(ctx context.Context, g *consumerGroup, longest *a
 		if settledAt != 0 && (m.epoch != settledAt || g.checkSettled() != nil) {
 			return fmt.Errorf("%s was rebalanced although its member did not change", g.name)
 		}
-		select {
-		case <-ctx.Done():
+		if !delay.Sleep(ctx, retryBackoff) {
 			return nil
-		case <-time.After(retryBackoff):
 		}
 	}
 }

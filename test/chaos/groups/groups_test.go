@@ -2,14 +2,19 @@
 
 package main
 
-import "testing"
+import (
+	"io"
+	"testing"
+
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
+)
 
 func TestFlags(t *testing.T) {
-	if cfg, err := parseFlags([]string{"--nodes", "3"}); err != nil || cfg.nodes != 3 || cfg.groups != 1000 || cfg.kills != 100 {
+	if cfg, err := parseFlags(chaos.New("", io.Discard), []string{"--nodes", "3"}); err != nil || cfg.nodes != 3 || cfg.groups != 1000 || cfg.kills != 100 {
 		t.Errorf("%+v, %v", cfg, err)
 	}
 	for _, args := range [][]string{{"--nodes", "2"}, {"--groups", "0"}, {"--members", "2"}, {"--kills", "0"}, {"--protocol", "share"}, {"surplus"}} {
-		if _, err := parseFlags(args); err == nil {
+		if _, err := parseFlags(chaos.New("", io.Discard), args); err == nil {
 			t.Errorf("parseFlags(%v) succeeded, want an error", args)
 		}
 	}

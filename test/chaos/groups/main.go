@@ -20,19 +20,18 @@ package main
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
-	"io"
-	"math/rand/v2"
-	"os"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
+	"github.com/oncemq/oncemq/test/internal/harness"
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
 const (
-	// waitTimeout limits each wait for the brokers.
+	// waitTimeout limits the wait for a response, and for a coordinator.
 	waitTimeout = time.Minute
 	// retryBackoff is the wait before a retry when no coordinator is available.
 	retryBackoff = 5 * time.Millisecond
@@ -44,30 +43,20 @@ const (
 // config holds the flags.
 type config struct {
 	nodes, groups, members, kills int
-	seed                          uint64
-	binary, protocol              string
+	protocol                      string
 }
 
-func parseFlags(args []string) (config, error) {
-	var cfg config
-	flags := flag.NewFlagSet("groups", flag.ContinueOnError)
-	flags.IntVar(&cfg.nodes, "nodes", 1, "nodes: 1, or at least 3")
-	flags.IntVar(&cfg.groups, "groups", 1000, "consumer groups, at least 1")
-	flags.IntVar(&cfg.members, "members", 3, "members per consumer group, at least 3; a broker accepts a quarter of ulimit -n as connections")
-	flags.IntVar(&cfg.kills, "kills", 100, "number of coordinator kills, at least 1")
-	flags.StringVar(&cfg.protocol, "protocol", "classic", "the members' group.protocol: classic or consumer")
-	flags.Uint64Var(&cfg.seed, "seed", uint64(time.Now().UnixNano()), "random seed for the committing members and the commits between kills")
-	flags.StringVar(&cfg.binary, "binary", "", "broker binary to run (default: build ./cmd/oncemq)")
-	if err := runner.Parse(flags, args); err != nil {
-		return cfg, err
+func parseFlags(r *chaos.Run, args []string) (cfg config, err error) {
+	flags := r.Flags()
+	runner.AtLeast(flags, &cfg.nodes, "nodes", 1, 1, "nodes, other than 2")
+	runner.AtLeast(flags, &cfg.groups, "groups", 1000, 1, "consumer groups")
+	runner.AtLeast(flags, &cfg.members, "members", 3, partitions, "members per consumer group; a broker accepts a quarter of ulimit -n as connections")
+	runner.AtLeast(flags, &cfg.kills, "kills", 100, 1, "number of coordinator kills")
+	runner.OneOf(flags, &cfg.protocol, "protocol", "classic", []string{"classic", "consumer"}, "the members' group.protocol")
+	if err = runner.Parse(flags, args); err == nil && cfg.nodes == 2 {
+		err = errors.New("--nodes must be 1 or at least 3")
 	}
-	if cfg.nodes != 1 && cfg.nodes < 3 || cfg.groups < 1 || cfg.members < partitions || cfg.kills < 1 {
-		return cfg, errors.New("--nodes must be 1 or at least 3, --members at least 3, --groups and --kills at least 1")
-	}
-	if cfg.protocol != "classic" && cfg.protocol != "consumer" {
-		return cfg, errors.New("--protocol must be classic or consumer")
-	}
-	return cfg, nil
+	return cfg, err
 }
 
 // partitions returns the number of partitions of the topic. Offsets are committed for the first few.
@@ -78,35 +67,21 @@ func (cfg config) partitions() int {
 	return partitions
 }
 
-func main() { runner.Main("groups", parseFlags, run) }
+func main() { chaos.Main("groups", parseFlags, run) }
 
 // chaosTest is one run.
 type chaosTest struct {
+	*chaos.Run
 	config
-	out      io.Writer
 	brokers  *brokerproc.Cluster
 	all      []*group
 	counters counters
 }
 
-func run(ctx context.Context, cfg config, out io.Writer) error {
-	dir, err := os.MkdirTemp("", "oncemq-groups-")
-	if err != nil {
-		return fmt.Errorf("create working directory: %w", err)
-	}
-	fmt.Fprintf(out, "seed %d, nodes: %d, consumer groups: %d, members per group: %d\n", cfg.seed, cfg.nodes, cfg.groups, cfg.members)
-	c := chaosTest{config: cfg, out: out}
-	if err := c.runIn(ctx, dir); err != nil {
-		return runner.Failed(cfg.seed, fmt.Errorf("%w\ndata and logs are kept in %s", err, dir))
-	}
-	return os.RemoveAll(dir)
-}
+func run(ctx context.Context, r *chaos.Run, cfg config) (err error) {
+	c := &chaosTest{Run: r, config: cfg}
+	c.Logf("nodes: %d, consumer groups: %d, members per group: %d", cfg.nodes, cfg.groups, cfg.members)
 
-func (c *chaosTest) runIn(ctx context.Context, dir string) (err error) {
-	binary, err := runner.Binary(ctx, c.binary, dir)
-	if err != nil {
-		return err
-	}
 	settings := []string{
 		"group.initial.rebalance.delay.ms=0", fmt.Sprint("max.connections=", c.groups*c.members+1000),
 		// a coordinator must move only when killed, because rebalancing members do not retry
@@ -120,11 +95,10 @@ func (c *chaosTest) runIn(ctx context.Context, dir string) (err error) {
 			fmt.Sprint("group.consumer.session.timeout.ms=", sessionTimeout.Milliseconds()),
 			fmt.Sprint("group.consumer.max.session.timeout.ms=", sessionTimeout.Milliseconds()))
 	}
-	c.brokers, err = brokerproc.StartCluster(brokerproc.ClusterConfig{Binary: binary, Dir: dir, Nodes: c.nodes, Set: settings})
+	c.brokers, err = c.StartCluster(ctx, brokerproc.ClusterConfig{Nodes: c.nodes, Set: settings})
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, c.brokers.Close()) }()
 	topicID, err := c.prepare(ctx, groups)
 	if err != nil {
 		return err
@@ -132,27 +106,18 @@ func (c *chaosTest) runIn(ctx context.Context, dir string) (err error) {
 	if c.protocol == "consumer" {
 		return c.runConsumers(ctx, topicID)
 	}
-	if err := c.rebalance(ctx); err != nil {
-		return err
-	}
-	return c.commitThroughKills(ctx)
+	return chaos.Steps(ctx, c.rebalance, c.commitThroughKills)
 }
 
 // prepare creates the topic and waits until every consumer group's coordinator has loaded its log.
 func (c *chaosTest) prepare(ctx context.Context, groups int) (topicID [16]byte, err error) {
-	if err := c.awaitReady(ctx); err != nil {
+	created, err := harness.To(c.brokers.Addr(0), waitTimeout).CreateTopic(ctx, topic, c.partitions(), -1, nil)
+	if err != nil {
 		return topicID, err
 	}
+
 	admin := c.newClient(0)
 	defer admin.close()
-	conn, err := admin.to(c.brokers.Addr(0))
-	if err != nil {
-		return topicID, err
-	}
-	created, err := conn.CreateReplicatedTopic(topic, int32(c.partitions()), -1, nil)
-	if err != nil {
-		return topicID, err
-	}
 	for i := range groups {
 		g := newGroup(fmt.Sprint("group-", i))
 		c.all = append(c.all, g)
@@ -162,18 +127,6 @@ func (c *chaosTest) prepare(ctx context.Context, groups int) (topicID [16]byte, 
 		g.formedAt = admin.coordinators[g]
 	}
 	return created.ID, nil
-}
-
-func (c *chaosTest) awaitReady(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
-	defer cancel()
-	_, err := c.brokers.AwaitReady(ctx)
-	return err
-}
-
-// random returns one of the seed's independent streams.
-func (c *chaosTest) random(stream int) *rand.Rand {
-	return rand.New(rand.NewPCG(c.seed, uint64(stream)))
 }
 
 // errRetriable marks errors caused by an unavailable coordinator. Any other error is a violation.
@@ -187,9 +140,7 @@ func retry(ctx context.Context, try func() error) error {
 		} else if time.Since(startedAt) > waitTimeout {
 			return fmt.Errorf("after %v still %w", waitTimeout, err)
 		}
-		select {
-		case <-time.After(retryBackoff):
-		case <-ctx.Done():
+		if !delay.Sleep(ctx, retryBackoff) {
 			return context.Cause(ctx)
 		}
 	}

@@ -66,7 +66,7 @@ func (c *chaosTest) rebalance(ctx context.Context) error {
 		if groups.Wait(); ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		fmt.Fprintf(c.out, "%s: all consumer groups stable after %.2f s, without errors\n", step.name, time.Since(startedAt).Seconds())
+		c.Logf("%s: all consumer groups stable after %.2f s, without errors", step.name, time.Since(startedAt).Seconds())
 	}
 	return nil
 }
@@ -76,7 +76,7 @@ func (c *chaosTest) rebalance(ctx context.Context) error {
 func (g *group) grow(ctx context.Context, by int) error {
 	old := g.members
 	for range by {
-		conn, _, err := harness.DialTo(ctx, g.formedAt, waitTimeout)
+		conn, _, err := harness.To(g.formedAt, waitTimeout)(ctx)
 		if err != nil {
 			return err
 		}

@@ -51,19 +51,19 @@ func (w *world) build(ctx context.Context) (err error) {
 	installed := make(chan error, 1)
 	go func() { installed <- w.installPackages(ctx) }()
 	if w.without == "keys" {
-		w.binary, err = keylessEdits.Build(ctx, w.dir)
+		err = w.Build(ctx, keylessEdits.Build)
 	} else {
-		w.binary, err = brokerproc.Build(ctx, w.dir)
+		err = w.Build(ctx, brokerproc.Build)
 	}
 	return errors.Join(err, <-installed)
 }
 
 func (w *world) installPackages(ctx context.Context) error {
-	w.python = w.path("venv/bin/python")
-	if _, err := output(ctx, "python3", "-m", "venv", w.path("venv")); err != nil {
+	w.python = w.Path("venv/bin/python")
+	if _, err := w.Output(ctx, "python3", "-m", "venv", w.Path("venv")); err != nil {
 		return err
 	}
-	_, err := output(ctx, w.python, "-m", "pip", "install", "-q", "-r", filepath.Join(exampleDir, "requirements.txt"))
+	_, err := w.Output(ctx, w.python, "-m", "pip", "install", "-q", "-r", filepath.Join(exampleDir, "requirements.txt"))
 	return err
 }
 
@@ -75,7 +75,7 @@ func (w *world) install(ctx context.Context) error {
 
 	for _, s := range []*site{w.prod, w.standby} {
 		for _, user := range []string{"relay", "worker"} {
-			if err := w.oncemq(ctx, "user", "create", user, "--password-file", w.path("password"), "--profile", s.name); err != nil {
+			if err := w.Oncemq(ctx, "user", "create", user, "--password-file", w.Path("password"), "--profile", s.name); err != nil {
 				return err
 			}
 		}
@@ -93,7 +93,7 @@ func (w *world) install(ctx context.Context) error {
 		"acl allow User:relay --operation write,read,describe,describe_configs --topic payments",
 		"acl allow User:worker --consume --topic payments,retry.chargers --group bookkeepers --group chargers",
 	} {
-		if err := w.oncemq(ctx, with(strings.Fields(command), "--profile", w.prod.name)...); err != nil {
+		if err := w.Oncemq(ctx, with(strings.Fields(command), "--profile", w.prod.name)...); err != nil {
 			return err
 		}
 	}
@@ -101,7 +101,7 @@ func (w *world) install(ctx context.Context) error {
 }
 
 func (w *world) createDatabases(ctx context.Context) error {
-	outboxSchema, err := output(ctx, w.command("outbox", "schema")...)
+	outboxSchema, err := w.Output(ctx, w.Command("outbox", "schema")...)
 	if err != nil {
 		return err
 	}
@@ -160,7 +160,7 @@ func (w *world) startApplication(ctx context.Context) error {
 		}
 		w.relayMetrics = append(w.relayMetrics, metricsAddr)
 		w.relays = append(w.relays, w.newService("relay"+n, false, func() []string {
-			return w.command("outbox", "run", "--db", w.shopDB.url, "--metrics-listen", metricsAddr, "--profile", w.active.name+"-relay")
+			return w.Command("outbox", "run", "--db", w.shopDB.url, "--metrics-listen", metricsAddr, "--profile", w.active.name+"-relay")
 		}))
 	}
 
@@ -170,7 +170,7 @@ func (w *world) startApplication(ctx context.Context) error {
 	if err := w.awaitProcessed(ctx, w.started); err != nil {
 		return err
 	}
-	w.logf("payments are being booked and charged")
+	w.Logf("payments are being booked and charged")
 	return nil
 }
 

@@ -9,6 +9,8 @@ import (
 	"slices"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 )
 
 // payment is a row of the shop, the ledger or the provider, or a record.
@@ -44,8 +46,8 @@ type group struct {
 }
 
 func (w *world) describeGroup(ctx context.Context, name string) (described group, err error) {
-	err = await(ctx, "a description of "+name, func(ctx context.Context) error {
-		described, err = oncemqObject[group](ctx, w, "group", "describe", name, "--profile", w.active.name)
+	err = w.Await(ctx, "a description of "+name, func(ctx context.Context) error {
+		described, err = chaos.Object[group](ctx, w.Run, "group", "describe", name, "--profile", w.active.name)
 		return err
 	})
 	return described, err
@@ -65,11 +67,11 @@ func (g group) finished() (count int) {
 // drain stops the shops, and waits until the relays and the groups have no work left. It does not
 // wait for the books to agree, so that a lost payment is a violation and not a timeout.
 func (w *world) drain(ctx context.Context) error {
-	w.logf("stopping the shops")
+	w.Logf("stopping the shops")
 	if err := stopAll(ctx, w.shops...); err != nil {
 		return err
 	}
-	err := w.shopDB.awaitNone(ctx, "the shops' last commits", "SELECT query FROM pg_stat_activity WHERE application_name = 'shop'")
+	err := w.awaitNone(ctx, "the shops' last commits", "SELECT query FROM pg_stat_activity WHERE application_name = 'shop'")
 	if err != nil {
 		return err
 	}
@@ -77,13 +79,13 @@ func (w *world) drain(ctx context.Context) error {
 	if err := w.awaitRelaysOnActiveSite(ctx); err != nil {
 		return err
 	}
-	err = w.shopDB.awaitNone(ctx, "the relays to send all rows", "SELECT idempotency_key FROM oncemq_outbox WHERE outcome IS NULL")
+	err = w.awaitNone(ctx, "the relays to send all rows", "SELECT idempotency_key FROM oncemq_outbox WHERE outcome IS NULL")
 	if err != nil {
 		return err
 	}
 
 	for _, name := range []string{bookkeeperGroup, chargerGroup} {
-		err := await(ctx, name+" to finish", func(ctx context.Context) error {
+		err := w.Await(ctx, name+" to finish", func(ctx context.Context) error {
 			described, err := w.describeGroup(ctx, name)
 			if err == nil && described.finished() < partitions {
 				return fmt.Errorf("%d partitions are finished, and the lag is %d", described.finished(), described.Lag)
@@ -117,7 +119,7 @@ func (w *world) readBooks(ctx context.Context) (books, error) {
 	if err != nil {
 		return b, err
 	}
-	return b, os.WriteFile(w.path("books.json"), text, 0o644)
+	return b, os.WriteFile(w.Path("books.json"), text, 0o644)
 }
 
 func (w *world) readLeftovers(ctx context.Context) ([]string, error) {
@@ -134,7 +136,7 @@ func (w *world) readLeftovers(ctx context.Context) ([]string, error) {
 		leftovers = append(leftovers, fmt.Sprint("dead letter ", deadLetter))
 	}
 
-	if err := w.oncemq(ctx, "outbox", "status", "--db", w.shopDB.url); err != nil {
+	if err := w.Oncemq(ctx, "outbox", "status", "--db", w.shopDB.url); err != nil {
 		leftovers = append(leftovers, err.Error())
 	}
 	return leftovers, nil
@@ -143,10 +145,10 @@ func (w *world) readLeftovers(ctx context.Context) ([]string, error) {
 // readTopic returns the payments of each partition in their order. A record that is no payment gets
 // fields that match none.
 func (w *world) readTopic(ctx context.Context, s *site, name string, flags ...string) ([]payment, error) {
-	records, err := oncemqJSON[struct {
+	records, err := chaos.Objects[struct {
 		Headers      []string
 		Key, Payload string
-	}](ctx, w, with([]string{"consume", name, "-e", "--profile", s.name}, flags...)...)
+	}](ctx, w.Run, with([]string{"consume", name, "-e", "--profile", s.name}, flags...)...)
 
 	payments := make([]payment, len(records))
 	for i, record := range records {

@@ -27,8 +27,8 @@ func (w *world) startServer(ctx context.Context, name string) (*pgtest.Server, e
 	if err != nil {
 		return nil, err
 	}
-	w.closers = append(w.closers, func() error {
-		return errors.Join(os.WriteFile(w.path(name+".log"), []byte(server.Log()), 0o644), server.Close())
+	w.CloseAtEnd(func() error {
+		return errors.Join(os.WriteFile(w.Path(name+".log"), []byte(server.Log()), 0o644), server.Close())
 	})
 	return server, nil
 }
@@ -82,10 +82,10 @@ func (db *database) keys(ctx context.Context, sql string, args ...any) (keySet, 
 	return keys, err
 }
 
-// awaitNone waits until a query with one column of text returns no row.
-func (db *database) awaitNone(ctx context.Context, what, sql string, args ...any) error {
-	return await(ctx, what, func(ctx context.Context) error {
-		rows, err := query(ctx, db, pgx.RowTo[string], sql, args...)
+// awaitNone waits until the shop's database has no row for a query with one column of text.
+func (w *world) awaitNone(ctx context.Context, what, sql string, args ...any) error {
+	return w.Await(ctx, what, func(ctx context.Context) error {
+		rows, err := query(ctx, &w.shopDB, pgx.RowTo[string], sql, args...)
 		if len(rows) > 0 {
 			return fmt.Errorf("%d rows are left, such as %s", len(rows), rows[0])
 		}

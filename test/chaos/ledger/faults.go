@@ -2,12 +2,13 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
-	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 )
 
 const (
@@ -20,14 +21,6 @@ const (
 	longPause = max(sessionTimeout, lockDuration) + 2*time.Second
 )
 
-// target is a program, a database server or a set of nodes.
-type target interface {
-	Kill() error
-	Restart(context.Context) error
-	Pause() error
-	Resume() error
-}
-
 // fault is a kind of fault. inject returns once its target runs again.
 type fault struct {
 	name   string
@@ -35,152 +28,116 @@ type fault struct {
 	inject func(context.Context, *rand.Rand) error
 }
 
+func (f *fault) String() string { return f.name }
+
 // lane injects the faults of one component, one at a time and in rounds that have each kind once.
 // All lanes run at once, so the faults of different components overlap.
 type lane struct {
 	component string
-	faults    []fault
+	faults    []*fault
 	// needsStandby is set for a component that does not run while a site is lost.
 	needsStandby bool
 
-	rng    *rand.Rand
-	round  []int          // the faults that are left in this round
-	counts map[string]int // by name
+	rng      *rand.Rand
+	schedule *chaos.Schedule[*fault]
 }
 
 // newLanes gives no lane more kinds of fault than it has phases, because a phase on overloaded CPUs
 // may have time for only one.
 func (w *world) newLanes() []*lane {
-	oneOf := func(services ...*service) picker {
-		return func(rng *rand.Rand) target { return services[rng.IntN(len(services))] }
-	}
 	oneNode := func(s **site) picker {
-		return func(rng *rand.Rand) target { return nodeSet{site: *s, indexes: []int{rng.IntN(nodes)}} }
+		return func(_ context.Context, rng *rand.Rand) (chaos.Target, error) {
+			return nodeSet{Nodes: chaos.Some(*s, rng.IntN(nodes)), run: w.Run}, nil
+		}
 	}
-	allNodes := func(*rand.Rand) target { return w.active.all() }
+	allNodes := func(context.Context, *rand.Rand) (chaos.Target, error) { return w.allOf(w.active), nil }
 
 	lanes := []*lane{
-		{component: "shop", faults: killAndPause(oneOf(w.shops...))},
-		{component: "shop's database", faults: killAndPause(func(*rand.Rand) target { return w.shopDB.server })},
+		{component: "shop", faults: w.killAndPause(oneOf(w.shops...))},
+		{component: "shop's database", faults: w.killAndPause(oneOf(w.shopDB.server))},
 		{component: "relay", faults: w.relayFaults()},
-		{component: "node", faults: append(killAndPause(oneNode(&w.active)), killFault("kill of all", allNodes))},
-		{component: "copier", faults: killAndPause(oneOf(w.copier)), needsStandby: true},
-		{component: "standby's node", faults: killAndPause(oneNode(&w.passive)), needsStandby: true},
-		{component: "bookkeeper", faults: workerFaults(oneOf(w.bookkeepers...))},
-		{component: "charger", faults: workerFaults(oneOf(w.chargers...))},
-		{component: "provider", faults: killAndPause(oneOf(w.provider))},
-		{component: "ledger's database", faults: killAndPause(func(*rand.Rand) target { return w.ledgerDB.server })},
+		{component: "node", faults: append(w.killAndPause(oneNode(&w.active)), w.shortFault("kill of all", chaos.Kill, allNodes))},
+		{component: "copier", faults: w.killAndPause(oneOf(w.copier)), needsStandby: true},
+		{component: "standby's node", faults: w.killAndPause(oneNode(&w.passive)), needsStandby: true},
+		{component: "bookkeeper", faults: w.workerFaults(w.bookkeepers)},
+		{component: "charger", faults: w.workerFaults(w.chargers)},
+		{component: "provider", faults: w.killAndPause(oneOf(w.provider))},
+		{component: "ledger's database", faults: w.killAndPause(oneOf(w.ledgerDB.server))},
 	}
 	for i, l := range lanes {
-		l.rng = rand.New(rand.NewPCG(w.seed, uint64(i)))
-		l.counts = map[string]int{}
+		l.rng = w.Rand(i)
+		l.schedule = chaos.NewSchedule(l.rng, l.faults...)
 	}
 	return lanes
 }
 
 // picker chooses the target of a fault.
-type picker func(*rand.Rand) target
+type picker func(context.Context, *rand.Rand) (chaos.Target, error)
 
-func killFault(name string, pick picker) fault {
-	return fault{name: name, length: maxFault, inject: func(ctx context.Context, rng *rand.Rand) error {
-		return kill(ctx, pick(rng), upTo(rng, maxFault))
+func oneOf[T chaos.Target](targets ...T) picker {
+	return func(_ context.Context, rng *rand.Rand) (chaos.Target, error) { return chaos.Pick(rng, targets...), nil }
+}
+
+// shortFault returns a fault that lasts up to maxFault.
+func (w *world) shortFault(name string, kind func(chaos.Target) chaos.Fault, pick picker) *fault {
+	return &fault{name: name, length: maxFault, inject: func(ctx context.Context, rng *rand.Rand) error {
+		target, err := pick(ctx, rng)
+		if err != nil {
+			return err
+		}
+		return w.InTime(ctx, func(ctx context.Context) error { return kind(target).Inject(ctx, w.For(chaos.UpTo(rng, maxFault))) })
 	}}
 }
 
-func killAndPause(pick picker) []fault {
-	return []fault{
-		killFault("kill", pick),
-		{name: "pause", length: maxFault, inject: func(ctx context.Context, rng *rand.Rand) error {
-			return pause(ctx, pick(rng), upTo(rng, maxFault))
-		}},
+func (w *world) killAndPause(pick picker) []*fault {
+	return []*fault{w.shortFault("kill", chaos.Kill, pick), w.shortFault("pause", chaos.Pause, pick)}
+}
+
+func (w *world) workerFaults(workers []*service) []*fault {
+	long := func(ctx context.Context, rng *rand.Rand) error {
+		return chaos.Pause(chaos.Pick(rng, workers...)).Inject(ctx, w.For(longPause))
 	}
-}
-
-func workerFaults(pick picker) []fault {
-	long := func(ctx context.Context, rng *rand.Rand) error { return pause(ctx, pick(rng), longPause) }
-	return append(killAndPause(pick), fault{name: "long pause", length: longPause, inject: long})
-}
-
-func kill(ctx context.Context, t target, downtime time.Duration) error {
-	if err := t.Kill(); err != nil {
-		return err
-	}
-	sleep(ctx, downtime)
-
-	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
-	defer cancel()
-	return t.Restart(ctx)
-}
-
-func pause(ctx context.Context, t target, length time.Duration) error {
-	if err := t.Pause(); err != nil {
-		return err
-	}
-	sleep(ctx, length)
-	return t.Resume()
-}
-
-func upTo(rng *rand.Rand, limit time.Duration) time.Duration {
-	return time.Duration(rng.Int64N(int64(limit)))
+	return append(w.killAndPause(oneOf(workers...)), &fault{name: "long pause", length: longPause, inject: long})
 }
 
 // injectFaults runs one phase of faults. All processes run again when it returns.
 func (w *world) injectFaults(ctx context.Context, length time.Duration) error {
-	w.logf("injecting faults while the clients use %s", w.active.name)
+	w.Logf("injecting faults while the clients use %s", w.active.name)
 	end := time.Now().Add(length)
 	if w.lanes == nil {
 		w.lanes = w.newLanes()
 	}
 
-	var lanes sync.WaitGroup
+	lanes, ctx := errgroup.WithContext(ctx)
 	for _, l := range w.lanes {
-		if l.needsStandby && w.passive == nil {
-			continue
+		if !l.needsStandby || w.passive != nil {
+			lanes.Go(func() error { return w.runLane(ctx, l, end) })
 		}
-		lanes.Go(func() {
-			if err := l.run(ctx, end, w.trace); err != nil {
-				w.abort(err)
-			}
-		})
 	}
-	lanes.Wait()
-
-	err := errors.Join(ctx.Err(), w.active.checkRunning())
-	if w.passive != nil {
-		err = errors.Join(err, w.passive.checkRunning())
-	}
-	return err
+	return lanes.Wait()
 }
 
-// run injects at least one fault, and further ones that fit before the end.
-func (l *lane) run(ctx context.Context, end time.Time, trace func(string)) error {
+// runLane injects at least one fault, and further ones that fit before the end.
+func (w *world) runLane(ctx context.Context, l *lane, end time.Time) error {
 	for first := true; ; first = false {
-		if len(l.round) == 0 {
-			l.round = l.rng.Perm(len(l.faults))
-		}
-		next := l.faults[l.round[0]]
-
 		// The calm does not come from the seed, or the timing would change the later choices.
-		calm := rand.N(maxCalm)
+		next, calm := l.schedule.Next(), rand.N(maxCalm)
 		if first {
 			calm /= firstCalmDivisor
 		} else if time.Until(end) < calm+next.length {
-			sleep(ctx, time.Until(end))
-			return nil
+			l.schedule.Repeat(next)
+			return w.Wait(ctx, time.Until(end))
 		}
-		sleep(ctx, calm)
-		if ctx.Err() != nil {
-			return nil
+		if err := w.Wait(ctx, calm); err != nil {
+			return err
 		}
 
 		name := l.component + ": " + next.name
-		trace(name + " begins")
+		w.trace(name + " begins")
 		if err := next.inject(ctx, l.rng); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		trace(name + " has ended")
-
-		l.round = slices.Delete(l.round, 0, 1)
-		l.counts[next.name]++
+		w.trace(name + " has ended")
+		l.schedule.Count(next)
 	}
 }

@@ -51,7 +51,7 @@ func (w *world) loseSite(ctx context.Context) error {
 		return err
 	}
 	w.tally.loss = loss{backlog: queue.Lag}
-	if err := w.prod.all().Kill(); err != nil {
+	if err := w.allOf(w.prod).Kill(); err != nil {
 		return err
 	}
 	return w.providerDB.exec(ctx, "ALTER TABLE charges DROP CONSTRAINT outage")
@@ -84,7 +84,7 @@ func (w *world) processedKeys(ctx context.Context) (booked, charged keySet, _ er
 }
 
 func (w *world) awaitSent(ctx context.Context, since time.Time, customers string) error {
-	return await(ctx, "the relays to send new payments", func(ctx context.Context) error {
+	return w.Await(ctx, "the relays to send new payments", func(ctx context.Context) error {
 		sent, err := w.sentKeys(ctx, since, customers)
 		if err == nil && len(sent) < enough {
 			return fmt.Errorf("%d are sent", len(sent))
@@ -94,7 +94,7 @@ func (w *world) awaitSent(ctx context.Context, since time.Time, customers string
 }
 
 func (w *world) awaitProcessed(ctx context.Context, since time.Time) error {
-	return await(ctx, "the workers to process new payments", func(ctx context.Context) error {
+	return w.Await(ctx, "the workers to process new payments", func(ctx context.Context) error {
 		sent, err := w.sentKeys(ctx, since, "")
 		if err != nil {
 			return err
@@ -136,7 +136,7 @@ func (w *world) measureLoss(ctx context.Context, ends []logEnd) error {
 	unprocessed := len(l.uncopied.without(booked).without(charged))
 	processed := len(l.uncopied.and(booked).and(charged))
 	copiedBacklog := len(copied.without(charged))
-	w.logf("prod is lost: %d sent payments are uncopied (%d processed, %d untouched), and the queue has %d (%d copied)",
+	w.Logf("prod is lost: %d sent payments are uncopied (%d processed, %d untouched), and the queue has %d (%d copied)",
 		len(l.uncopied), processed, unprocessed, l.backlog, copiedBacklog)
 	if min(unprocessed, processed, l.backlog, copiedBacklog) == 0 {
 		return errors.New("the loss of the site has left no payment in one of these states")

@@ -18,66 +18,35 @@ package main
 
 import (
 	"context"
-	"errors"
-	"flag"
-	"fmt"
-	"io"
-	"math/rand/v2"
-	"os"
+	"maps"
+	"slices"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 	"github.com/oncemq/oncemq/test/internal/runner"
 )
 
-func main() { runner.Main("ledger", parseFlags, run) }
+func main() { chaos.Main("ledger", parseFlags, run) }
 
 // config holds the flags.
 type config struct {
 	duration time.Duration
 	losses   int
-	seed     uint64
 	without  string
 }
 
-func parseFlags(args []string) (config, error) {
-	var cfg config
-	flags := flag.NewFlagSet("ledger", flag.ContinueOnError)
-	flags.DurationVar(&cfg.duration, "duration", 40*time.Second, "minimum time with faults; the runbook's steps add to it")
-	flags.IntVar(&cfg.losses, "losses", 1, "how often the first site is lost and returns")
-	flags.Uint64Var(&cfg.seed, "seed", uint64(rand.Uint32()), "random seed of the faults")
-	flags.StringVar(&cfg.without, "without", "", "remove a safeguard and require its violations: resend, keys or constraint")
-	if err := runner.Parse(flags, args); err != nil {
-		return cfg, err
-	}
-
-	if cfg.duration <= 0 || cfg.losses < 1 {
-		return cfg, errors.New("--duration and --losses must be positive")
-	}
-	if _, known := removals[cfg.without]; !known && cfg.without != "" {
-		return cfg, fmt.Errorf("invalid value %q for --without: must be resend, keys or constraint", cfg.without)
-	}
-	return cfg, nil
+func parseFlags(r *chaos.Run, args []string) (cfg config, err error) {
+	flags := r.Flags()
+	runner.AtLeast(flags, &cfg.duration, "duration", 40*time.Second, time.Millisecond, "minimum time with faults; the runbook's steps add to it")
+	runner.AtLeast(flags, &cfg.losses, "losses", 1, 1, "how often the first site is lost and returns")
+	runner.OneOf(flags, &cfg.without, "without", "", slices.Sorted(maps.Keys(removals)), "remove a safeguard and require its violations")
+	err = runner.Parse(flags, args)
+	return cfg, err
 }
 
-func run(ctx context.Context, cfg config, out io.Writer) error {
-	brokerproc.ClearEnv()
-	dir, err := os.MkdirTemp("", "oncemq-ledger-")
-	if err != nil {
-		return fmt.Errorf("create working directory: %w", err)
-	}
-	fmt.Fprintf(out, "seed %d\n", cfg.seed)
-
-	ctx, abort := context.WithCancelCause(ctx)
-	defer abort(nil)
-	w := &world{config: cfg, dir: dir, out: out, abort: abort, started: time.Now()}
-
-	err = w.play(ctx)
-	if cause := context.Cause(ctx); cause != nil {
-		err = cause // any other error is only its effect
-	}
-	if err = errors.Join(err, w.close()); err != nil {
-		return runner.Failed(cfg.seed, fmt.Errorf("%w\nthe logs, the nodes' data and the books are kept in %s", err, dir))
-	}
-	return os.RemoveAll(dir)
+func run(ctx context.Context, r *chaos.Run, cfg config) error {
+	r.Timeout = waitTimeout
+	r.RetryBackoff = pollInterval
+	w := &world{Run: r, config: cfg, started: time.Now()}
+	return w.play(ctx)
 }

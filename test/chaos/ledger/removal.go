@@ -48,6 +48,6 @@ func (w *world) judgeRemoval(ctx context.Context) error {
 	if want := removals[w.without]; !slices.Equal(found.kinds(), want) {
 		return fmt.Errorf("without the %s, the checker has found %q, want %q\n%v", w.without, found.kinds(), want, found)
 	}
-	w.logf("without the %s, the checker has found what it must among %d payments:\n%v", w.without, len(b.Payments), found)
+	w.Logf("without the %s, the checker has found what it must among %d payments:\n%v", w.without, len(b.Payments), found)
 	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strings"
 	"time"
 )
 
@@ -24,13 +23,13 @@ type tally struct {
 
 // trace appends a line to faults.log, with a time that can be compared with the other logs.
 func (w *world) trace(event string) {
-	file, err := os.OpenFile(w.path("faults.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	file, err := os.OpenFile(w.Path("faults.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err == nil {
 		_, err = fmt.Fprintln(file, time.Now().Format(time.StampMilli), event)
 		err = errors.Join(err, file.Close())
 	}
 	if err != nil {
-		w.abort(err)
+		w.Violate("%v", err)
 	}
 }
 
@@ -42,16 +41,16 @@ func (w *world) judge(ctx context.Context) error {
 	}
 	rebooked, ledgerErr := countInLogs(bookedAgain, w.bookkeepers...)
 	recharged, providerErr := countInLogs(chargedAgain, w.provider)
-	if err := errors.Join(ledgerErr, providerErr, w.prod.checkRunning(), w.standby.checkRunning()); err != nil {
+	if err := errors.Join(ledgerErr, providerErr); err != nil {
 		return err
 	}
 
-	fmt.Fprintf(w.out, "payments: %d committed, %d in the topic, %d booked, %d charged\n",
+	fmt.Fprintf(w.Out, "payments: %d committed, %d in the topic, %d booked, %d charged\n",
 		len(b.Payments), len(b.Records), len(b.Bookings), len(b.Charges))
-	fmt.Fprintf(w.out, "losses of the site: %d, with %d uncopied payments and %d in the queue\n", w.losses, w.tally.uncopied, w.tally.backlog)
-	fmt.Fprintf(w.out, "resent by the relays: %d\n", w.tally.resent)
-	fmt.Fprintf(w.out, "redelivered: %d to the ledger, %d to the provider\n", rebooked, recharged)
-	faultsErr := w.reportFaults()
+	fmt.Fprintf(w.Out, "losses of the site: %d, with %d uncopied payments and %d in the queue\n", w.losses, w.tally.uncopied, w.tally.backlog)
+	fmt.Fprintf(w.Out, "resent by the relays: %d\n", w.tally.resent)
+	fmt.Fprintf(w.Out, "redelivered: %d to the ledger, %d to the provider\n", rebooked, recharged)
+	w.reportFaults()
 
 	if found := check(b); len(found) > 0 {
 		return fmt.Errorf("the books disagree:\n%v", found)
@@ -59,27 +58,19 @@ func (w *world) judge(ctx context.Context) error {
 	if w.tally.resent <= w.tally.uncopied || rebooked == 0 || recharged == 0 {
 		return errors.New("the topic, the ledger or the provider never got a payment twice")
 	}
-	if faultsErr != nil {
-		return faultsErr
-	}
-	w.logf("the books agree")
+	w.Logf("the books agree")
 	return nil
 }
 
 // reportFaults prints the faults of each component, and fails if a kind never happened.
-func (w *world) reportFaults() (err error) {
-	fmt.Fprintln(w.out, "faults:")
+func (w *world) reportFaults() {
+	fmt.Fprintln(w.Out, "faults:")
 	for _, l := range w.lanes {
-		var counts []string
-		for _, f := range l.faults {
-			counts = append(counts, fmt.Sprint(f.name, " ", l.counts[f.name]))
-			if l.counts[f.name] == 0 {
-				err = errors.Join(err, fmt.Errorf("a fault never happened: %s: %s", l.component, f.name))
-			}
+		fmt.Fprintf(w.Out, "  %-18s %v\n", l.component, l.schedule)
+		if missing := l.schedule.Missing(); len(missing) > 0 {
+			w.Fail("inconclusive: faults never happened: %s: %v", l.component, missing)
 		}
-		fmt.Fprintf(w.out, "  %-18s %s\n", l.component, strings.Join(counts, ", "))
 	}
-	return err
 }
 
 func countInLogs(text string, services ...*service) (count int, _ error) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/apachekafka"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 )
 
 // restartDelay keeps a program whose database is down from using a whole CPU for its starts.
@@ -22,15 +23,15 @@ type service struct {
 	// supervised is set for the example's programs, which exit on errors by design. Any other
 	// program that exits by itself fails the run.
 	supervised bool
-	abort      func(error)
+	run        *chaos.Run
 
 	mu      sync.Mutex
 	process *apachekafka.Process // nil while the service is stopped
 }
 
 func (w *world) newService(name string, supervised bool, command func() []string) *service {
-	s := &service{name: name, log: w.path(name + ".log"), command: command, supervised: supervised, abort: w.abort}
-	w.closers = append(w.closers, s.Kill)
+	s := &service{name: name, log: w.Path(name + ".log"), command: command, supervised: supervised, run: w.Run}
+	w.CloseAtEnd(s.Kill)
 	return s
 }
 
@@ -64,9 +65,9 @@ func (s *service) supervise(process *apachekafka.Process, command []string) {
 		return // the test has stopped it
 	}
 	if !s.supervised {
-		s.abort(fmt.Errorf("%s has exited:\n%s", s.name, process.Output()))
+		s.run.Violate("%s has exited:\n%s", s.name, process.Output())
 	} else if err := s.spawn(command); err != nil {
-		s.abort(err)
+		s.run.Violate("%v", err)
 	}
 }
 
@@ -105,7 +106,7 @@ func (s *service) stop(ctx context.Context) error {
 
 // Pause sends SIGSTOP. If the program has just exited, Pause waits for its successor.
 func (s *service) Pause() error {
-	return await(context.Background(), s.name+" to run", func(context.Context) error {
+	return s.run.Await(context.Background(), s.name+" to run", func(context.Context) error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if err := s.process.Pause(); s.supervised {

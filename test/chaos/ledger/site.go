@@ -2,13 +2,13 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"strings"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 )
 
 const (
@@ -23,41 +23,32 @@ const (
 // name.
 type site struct {
 	name string
-	*brokerproc.Cluster
+	chaos.OnceMQ
 }
 
 func (w *world) startSites(ctx context.Context) (err error) {
-	w.logf("starting the clusters and the databases")
-	if err := os.WriteFile(w.path("password"), []byte(password), 0o600); err != nil {
+	w.Logf("starting the clusters and the databases")
+	if err := os.WriteFile(w.Path("password"), []byte(password), 0o600); err != nil {
 		return err
 	}
-	if w.prod, err = w.startSite("prod"); err != nil {
+	if w.prod, err = w.startSite(ctx, "prod"); err != nil {
 		return err
 	}
-	if w.standby, err = w.startSite("standby"); err != nil {
+	if w.standby, err = w.startSite(ctx, "standby"); err != nil {
 		return err
 	}
 	w.active = w.prod
 
-	for _, s := range []*site{w.prod, w.standby} {
-		if err := s.awaitReady(ctx); err != nil {
-			return err
-		}
-		if err := w.saveProfile(ctx, s, s.name, "admin"); err != nil {
-			return err
-		}
-	}
 	return nil
 }
 
-func (w *world) startSite(name string) (*site, error) {
-	cluster, err := brokerproc.StartCluster(brokerproc.ClusterConfig{
-		Binary: w.binary,
-		Dir:    w.path(name),
-		Nodes:  nodes,
+func (w *world) startSite(ctx context.Context, name string) (*site, error) {
+	cluster, err := w.StartCluster(ctx, brokerproc.ClusterConfig{
+		Dir:   name,
+		Nodes: nodes,
 		Args: []string{
 			"--peer-tls=off", "--sasl", "SCRAM-SHA-512",
-			"--bootstrap-user", "admin", "--bootstrap-password-file", w.path("password"),
+			"--bootstrap-user", "admin", "--bootstrap-password-file", w.Path("password"),
 		},
 		Set: []string{
 			"offsets.topic.num.partitions=3",
@@ -74,67 +65,29 @@ func (w *world) startSite(name string) (*site, error) {
 	if err != nil {
 		return nil, err
 	}
-	w.closers = append(w.closers, cluster.Close)
-	return &site{name: name, Cluster: cluster}, nil
+	s := &site{name: name, OnceMQ: chaos.OnceMQ{Cluster: cluster}}
+	return s, w.saveProfile(ctx, s, name, "admin")
 }
 
 // saveProfile waits until the user can log in.
 func (w *world) saveProfile(ctx context.Context, s *site, profile, user string) error {
-	return w.oncemq(ctx, "profile", "create", profile, "-b", s.bootstrap(), "--check",
-		"--user", user, "--password-file", w.path("password"))
+	return w.Oncemq(ctx, "profile", "create", profile, "-b", s.bootstrap(), "--check",
+		"--user", user, "--password-file", w.Path("password"))
 }
 
 func (s *site) bootstrap() string { return strings.Join(s.Addrs(), ",") }
 
-func (s *site) awaitReady(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
-	defer cancel()
-	if _, err := s.AwaitReady(ctx); err != nil {
-		return fmt.Errorf("%s: %w", s.name, err)
-	}
-	return nil
-}
-
-// checkRunning fails if a node has exited by itself. Call it between the site's faults.
-func (s *site) checkRunning() error {
-	for i := range nodes {
-		if node := s.Node(i); node.Exited() {
-			return fmt.Errorf("node %d of %s has exited:\n%s", i+1, s.name, node.Output())
-		}
-	}
-	return nil
-}
-
-// nodeSet is a target of faults that has some nodes of a site.
+// nodeSet is some nodes of a site, whose restart ends when the site is ready.
 type nodeSet struct {
-	site    *site
-	indexes []int
+	chaos.Nodes
+	run *chaos.Run
 }
 
-func (s *site) all() nodeSet { return nodeSet{site: s, indexes: []int{0, 1, 2}} }
-
-func (n nodeSet) each(action func(*brokerproc.Broker) error) (err error) {
-	for _, i := range n.indexes {
-		err = errors.Join(err, action(n.site.Node(i)))
-	}
-	return err
-}
-
-func (n nodeSet) Pause() error  { return n.each((*brokerproc.Broker).Pause) }
-func (n nodeSet) Resume() error { return n.each((*brokerproc.Broker).Resume) }
-
-func (n nodeSet) Kill() error {
-	if err := n.site.checkRunning(); err != nil {
-		return err
-	}
-	return n.each((*brokerproc.Broker).Kill)
-}
+func (w *world) allOf(s *site) nodeSet { return nodeSet{Nodes: chaos.All(s), run: w.Run} }
 
 func (n nodeSet) Restart(ctx context.Context) error {
-	for _, i := range n.indexes {
-		if err := n.site.Start(i); err != nil {
-			return err
-		}
+	if err := n.Nodes.Restart(ctx); err != nil {
+		return err
 	}
-	return n.site.awaitReady(ctx)
+	return n.run.AwaitReady(ctx, n.Cluster)
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 )
 
 // This file follows docs/standby.md. The numbers are those of its steps.
@@ -27,7 +29,7 @@ func (w *world) keepStandby(ctx context.Context) error {
 		if w.active == w.standby {
 			book = book.swapped
 		}
-		return w.command(with(book.copy, "--interval", "1s")...)
+		return w.Command(with(book.copy, "--interval", "1s")...)
 	})
 	return w.startCopying(ctx, w.standby)
 }
@@ -43,8 +45,8 @@ func (w *world) startCopying(ctx context.Context, destination *site) error {
 // awaitCheckpoint waits until the mirrors have no difference, and all that is acknowledged so far.
 func (w *world) awaitCheckpoint(ctx context.Context) error {
 	since := time.Now()
-	return await(ctx, "a checkpoint on "+w.passive.name, func(ctx context.Context) error {
-		mirrors, err := oncemqJSON[struct{ Checkpoint time.Time }](ctx, w, "mirror", "status", "--profile", w.passive.name)
+	return w.Await(ctx, "a checkpoint on "+w.passive.name, func(ctx context.Context) error {
+		mirrors, err := chaos.Objects[struct{ Checkpoint time.Time }](ctx, w.Run, "mirror", "status", "--profile", w.passive.name)
 		if err != nil {
 			return err
 		}
@@ -68,7 +70,7 @@ func (w *world) failOver(ctx context.Context) error {
 		return err
 	}
 
-	promotion, err := oncemqObject[struct{ Partitions []logEnd }](ctx, w, with(w.runbook.force, "--yes")...)
+	promotion, err := chaos.Object[struct{ Partitions []logEnd }](ctx, w.Run, with(w.runbook.force, "--yes")...)
 	if err != nil {
 		return err
 	}
@@ -88,8 +90,8 @@ func (w *world) failOver(ctx context.Context) error {
 
 // copyBack follows steps 1 to 5 of "Go back".
 func (w *world) copyBack(ctx context.Context) error {
-	w.logf("prod returns, and becomes the standby")
-	if err := w.prod.all().Restart(ctx); err != nil {
+	w.Logf("prod returns, and becomes the standby")
+	if err := w.allOf(w.prod).Restart(ctx); err != nil {
 		return err
 	}
 	if err := w.saveUncopied(ctx); err != nil {
@@ -132,11 +134,11 @@ func (w *world) saveUncopied(ctx context.Context) error {
 
 // switchBack follows steps 6 and 7 of "Go back". The shop keeps taking payments.
 func (w *world) switchBack(ctx context.Context) error {
-	w.logf("switching back to prod")
+	w.Logf("switching back to prod")
 	if err := stopAll(ctx, w.clients()...); err != nil {
 		return err
 	}
-	if err := w.oncemq(ctx, w.runbook.swapped.promote...); err != nil {
+	if err := w.Oncemq(ctx, w.runbook.swapped.promote...); err != nil {
 		return err
 	}
 	if err := w.copier.stop(ctx); err != nil {
@@ -158,13 +160,23 @@ func (w *world) switchBack(ctx context.Context) error {
 }
 
 func (w *world) deleteTopics(ctx context.Context, s *site) error {
-	return w.oncemq(ctx, slices.Concat([]string{"topic", "delete", "--yes", "--profile", s.name}, topics)...)
+	return w.Oncemq(ctx, slices.Concat([]string{"topic", "delete", "--yes", "--profile", s.name}, topics)...)
 }
 
 // revokeFurtherRights deletes the ACLs that let the copier write to prod.
 func (w *world) revokeFurtherRights(ctx context.Context) error {
 	for _, revoke := range w.runbook.revokeCopier {
-		if err := w.oncemq(ctx, with(revoke, "--yes")...); err != nil {
+		if err := w.Oncemq(ctx, with(revoke, "--yes")...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// oncemqAll runs commands until one fails.
+func (w *world) oncemqAll(ctx context.Context, commands ...[]string) error {
+	for _, args := range commands {
+		if err := w.Oncemq(ctx, args...); err != nil {
 			return err
 		}
 	}

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"path/filepath"
 	"strconv"
 	"strings"
 
@@ -11,10 +10,11 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
-// newQuotas are commands that need cluster version 3. The quotas are too high to delay the clients.
+// newQuotas are set between the two backups. They are too high to delay the clients.
 var newQuotas = [][]string{
 	{"quota", "set", "--default-ip", "connection_creation_rate=10000"},
 	{"quota", "set", "--default-user", "request_percentage=10000"},
@@ -23,13 +23,13 @@ var newQuotas = [][]string{
 // backUp takes a backup twice and restores it beside the running cluster. The restored logs enter
 // the histories, so they must be prefixes of the original ones.
 func (c *lifecycle) backUp(ctx context.Context) (string, error) {
-	dir := filepath.Join(c.Data, "backup")
-	if err := c.admin(ctx, nil, "backup", dir); err != nil {
+	dir := c.Path("backup")
+	if err := c.admin(ctx, "backup", dir); err != nil {
 		return "", err
 	}
 	// After upgrade without finalize, the backup spans two cluster versions.
 	for _, command := range append([][]string{{"cluster", "finalize", "--yes"}}, newQuotas...) {
-		if err := c.admin(ctx, nil, command...); err != nil {
+		if err := c.admin(ctx, command...); err != nil {
 			return "", err
 		}
 	}
@@ -45,7 +45,7 @@ func (c *lifecycle) backUp(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if err := c.admin(ctx, nil, "backup", dir); err != nil {
+	if err := c.admin(ctx, "backup", dir); err != nil {
 		return "", err
 	}
 	if err := c.restore(ctx, dir); err != nil {
@@ -78,7 +78,7 @@ func (c *lifecycle) backUp(ctx context.Context) (string, error) {
 // restore starts restoredNode from a backup, and checks that it is another cluster with the same
 // version and quotas.
 func (c *lifecycle) restore(ctx context.Context, dir string) error {
-	if err := c.oncemq(ctx, nil, "restore", dir, "--data", c.nodes.Config(restoredNode).Data); err != nil {
+	if err := c.Oncemq(ctx, "restore", dir, "--data", c.nodes.Config(restoredNode).Data); err != nil {
 		return err
 	}
 	if err := c.start(restoredNode, c.Binary); err != nil {
@@ -91,8 +91,8 @@ func (c *lifecycle) restore(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	var restored adminapi.Status
-	if err := c.oncemq(ctx, &restored, "cluster", "status", "-b", c.nodes.Addr(restoredNode)); err != nil {
+	restored, err := chaos.Object[adminapi.Status](ctx, c.Run, "cluster", "status", "-b", c.nodes.Addr(restoredNode))
+	if err != nil {
 		return err
 	}
 	if restored.ClusterID == original.ClusterID || restored.PartitionCount != original.PartitionCount {
@@ -102,8 +102,8 @@ func (c *lifecycle) restore(ctx context.Context, dir string) error {
 		return fmt.Errorf("cluster version %d is restored as %d, want %d for both", original.Version, restored.Version, metadata.VersionMax)
 	}
 	for _, command := range newQuotas {
-		var listed struct{ Quotas map[string]int }
-		if err := c.oncemq(ctx, &listed, "quota", "list", command[2], "-b", c.nodes.Addr(restoredNode)); err != nil {
+		listed, err := chaos.Object[struct{ Quotas map[string]int }](ctx, c.Run, "quota", "list", command[2], "-b", c.nodes.Addr(restoredNode))
+		if err != nil {
 			return err
 		}
 		if key, rate, _ := strings.Cut(command[3], "="); strconv.Itoa(listed.Quotas[key]) != rate {
@@ -115,13 +115,13 @@ func (c *lifecycle) restore(ctx context.Context, dir string) error {
 
 // checkRestoredGroup checks that a consumer group would resume between least and most.
 func (c *lifecycle) checkRestoredGroup(ctx context.Context, name string, least, most offsets) error {
-	var described struct {
+	described, err := chaos.Object[struct {
 		Partitions []struct {
-			Partition int          `json:"partition"`
+			Partition int
 			Committed batch.Offset `json:"committed_offset"`
-		} `json:"partitions"`
-	}
-	if err := c.oncemq(ctx, &described, "group", "describe", name, "-b", c.nodes.Addr(restoredNode)); err != nil {
+		}
+	}](ctx, c.Run, "group", "describe", name, "-b", c.nodes.Addr(restoredNode))
+	if err != nil {
 		return err
 	}
 	var restored offsets
@@ -138,7 +138,7 @@ func (c *lifecycle) checkRestoredGroup(ctx context.Context, name string, least, 
 
 // writeToRestored checks that a new idempotent producer continues the first partition at its end.
 func (c *lifecycle) writeToRestored(ctx context.Context, end batch.Offset) error {
-	conn, closeConn, err := harness.DialTo(ctx, c.nodes.Addr(restoredNode), requestTimeout)
+	conn, closeConn, err := harness.To(c.nodes.Addr(restoredNode), requestTimeout)(ctx)
 	if err != nil {
 		return err
 	}

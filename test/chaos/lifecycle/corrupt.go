@@ -35,7 +35,7 @@ func (c *lifecycle) corrupt(ctx context.Context) (string, error) {
 		}
 	}
 	for _, f := range flips {
-		if err := c.await(ctx, func() error { return c.checkPatched(ctx, f) }); err != nil {
+		if err := c.Await(ctx, "a patch", func(ctx context.Context) error { return c.checkPatched(ctx, f) }); err != nil {
 			return "", err
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
 const (
@@ -50,13 +51,22 @@ func (c *lifecycle) startGroups() error {
 	return nil
 }
 
+func (c *lifecycle) closeGroups() {
+	for _, g := range c.groups {
+		for _, stop := range g.members {
+			stop()
+		}
+		g.members = nil
+	}
+}
+
 // awaitGroups waits until the consumer groups have committed all that the topic holds now.
 func (c *lifecycle) awaitGroups(ctx context.Context) error {
 	ends, err := c.endOffsets(ctx, c.brokers())
 	if err != nil {
 		return err
 	}
-	return c.await(ctx, func() error {
+	return c.Await(ctx, "the groups", func(context.Context) error {
 		for _, g := range c.groups {
 			for partition, committed := range g.commits() {
 				if committed < ends[partition] {
@@ -96,12 +106,6 @@ func (g *group) replaceMember() error {
 	g.members[0]()
 	g.members = g.members[1:]
 	return g.addMember()
-}
-
-func (g *group) close() {
-	for _, stop := range g.members {
-		stop()
-	}
 }
 
 func (g *group) consume(ctx context.Context, client *kgo.Client) {
@@ -160,7 +164,7 @@ func (g *group) checkResume(_ context.Context, fetched map[string]map[int32]kgo.
 }
 
 func (g *group) deliver(r *kgo.Record) {
-	value, err := parseValue(r.Value)
+	value, err := harness.ParseValue(r.Value)
 	offset := batch.Offset(r.Offset)
 	g.mu.Lock()
 	defer g.mu.Unlock()

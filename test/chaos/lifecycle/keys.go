@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 )
 
 const (
@@ -22,16 +22,13 @@ const (
 	keyInterval   = 20 * time.Millisecond
 )
 
-// keyRace is the load on a topic with dedup.scope=topic that the old release has created.
+// keyRace is the load on a topic with dedup.scope=topic that the release has created.
 type keyRace struct {
 	c *lifecycle
 
 	mu           sync.Mutex
 	acknowledged []history.Copy
 }
-
-// racesKeys reports whether the run starts with a release that has dedup.scope=topic.
-func (cfg config) racesKeys() bool { return cfg.has("upgrade") && cfg.from.clusterVersion >= 3 }
 
 func (k *keyRace) newClient(more ...kgo.Opt) (*kgo.Client, error) {
 	return verify.NewClient(k.c.clientOptions(3*int(stepTimeout/keyInterval)), more...)
@@ -52,24 +49,15 @@ func (k *keyRace) run(ctx context.Context, stop <-chan struct{}) {
 	}
 	sendTo := func(partition int32, key int64) { k.send(ctx, producers[partition], partition, key) }
 
-	ticker := time.NewTicker(keyInterval)
-	defer ticker.Stop()
-	keys := int64(0)
-	for racing := true; racing; keys++ {
+	rng, keys := k.c.Rand(0), int64(0)
+	chaos.Every(ctx, stop, keyInterval, func() {
 		for partition := range int32(keyPartitions) {
 			sendTo(partition, keys)
 		}
 		// An earlier key meets leaders with another release or cluster version than its original.
-		sendTo(rand.Int32N(keyPartitions), rand.Int64N(keys+1))
-
-		select {
-		case <-ticker.C:
-		case <-stop:
-			racing = false
-		case <-ctx.Done():
-			return
-		}
-	}
+		keys++
+		sendTo(rng.Int32N(keyPartitions), rng.Int64N(keys))
+	})
 
 	for key := range keys {
 		sendTo(int32(key%keyPartitions), key)
@@ -104,7 +92,7 @@ func (k *keyRace) awaitMore(ctx context.Context) error {
 	}
 
 	want := count() + keyPartitions*int(3*time.Second/keyInterval)
-	return k.c.await(ctx, func() error {
+	return k.c.Await(ctx, "more keys", func(context.Context) error {
 		if got := count(); got < want {
 			return fmt.Errorf("%s has acknowledged %d copies, want %d", keyTopic, got, want)
 		}

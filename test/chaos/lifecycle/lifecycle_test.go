@@ -13,23 +13,23 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
-	"github.com/oncemq/oncemq/test/internal/harness"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 )
 
 func TestFlags(t *testing.T) {
-	if cfg, err := parseFlags(nil); err != nil || len(cfg.steps) != len(steps) {
+	if cfg, err := parseFlags(chaos.New("", io.Discard), nil); err != nil || len(cfg.steps) != len(steps) {
 		t.Errorf("default = %+v, %v, want all steps", cfg, err)
 	}
 	for _, line := range []string{"--steps upgrade,corrupt", "--steps grow,decommission --check-timing", "--steps backup"} {
-		if _, err := parseFlags(strings.Fields(line)); err != nil {
+		if _, err := parseFlags(chaos.New("", io.Discard), strings.Fields(line)); err != nil {
 			t.Errorf("%s: %v", line, err)
 		}
 	}
 	for _, line := range []string{
-		"--steps shrink", "--steps finalize", "--steps upgrade,grow", "--steps decommission",
+		"--steps shrink", "--steps finalize", "--steps rollback", "--steps decommission",
 		"--steps corrupt --check-timing", "--rate 0", "--preload 1", "--catchup-rate 0", "surplus",
 	} {
-		if _, err := parseFlags(strings.Fields(line)); err == nil {
+		if _, err := parseFlags(chaos.New("", io.Discard), strings.Fields(line)); err == nil {
 			t.Errorf("%s succeeded, want an error", line)
 		}
 	}
@@ -65,7 +65,7 @@ func TestGroupViolationsAreDetected(t *testing.T) {
 		{"offset out of range", fail(kerr.OffsetOutOfRange), true},
 		{"log truncation", fail(&kgo.ErrDataLoss{}), true},
 	} {
-		g := &group{c: &lifecycle{Harness: harness.New(io.Discard, 0, 0)}, committed: offsets{2}}
+		g := &group{c: &lifecycle{Run: chaos.New("", io.Discard)}, committed: offsets{2}}
 		for offset := range int64(3) {
 			deliver(offset)(g)
 		}

@@ -1,17 +1,15 @@
 package main
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
-	"os/exec"
 	"slices"
 	"strings"
 
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 )
 
 const (
@@ -28,10 +26,7 @@ func (c *lifecycle) start(node int, binary string, settings ...string) error {
 	return c.nodes.StartWith(node, func(cfg *brokerproc.Config) {
 		cfg.Binary, cfg.Founders = binary, cfg.Founders[:founders]
 		cfg.Set = append(settings, "log.segment.bytes=1048576", "disk.reserve.bytes=1048576",
-			"offsets.topic.num.partitions=4", "group.initial.rebalance.delay.ms=0")
-		if binary == c.Binary {
-			cfg.Set = append(cfg.Set, fmt.Sprint("replica.catchup.rate=", c.cfg.catchUpMiB<<20))
-		}
+			"offsets.topic.num.partitions=4", "group.initial.rebalance.delay.ms=0", fmt.Sprint("replica.catchup.rate=", c.cfg.catchUpMiB<<20))
 		switch {
 		case node == restoredNode:
 			cfg.Founders, cfg.Peer = nil, ""
@@ -43,17 +38,14 @@ func (c *lifecycle) start(node int, binary string, settings ...string) error {
 
 // release allows a node to exit.
 func (c *lifecycle) release(node int) {
+	c.nodes.Node(node).ExpectExit()
 	c.members = slices.DeleteFunc(slices.Clone(c.members), func(n int) bool { return n == node })
 }
 
 // stop sends SIGTERM to a node, which must exit with 0.
 func (c *lifecycle) stop(ctx context.Context, node int) error {
 	c.release(node)
-	code, err := c.nodes.Node(node).Terminate(ctx)
-	if err == nil && code != 0 {
-		err = fmt.Errorf("node %d exited with %d after SIGTERM", node+1, code)
-	}
-	return err
+	return c.nodes.Node(node).Stop(ctx)
 }
 
 func (c *lifecycle) awaitReady(ctx context.Context, nodes ...int) error {
@@ -93,33 +85,14 @@ func (c *lifecycle) brokers() string {
 	return strings.Join(addrs, ",")
 }
 
-// oncemq runs this build's command line. If result is not nil, it receives the output of --json.
-func (c *lifecycle) oncemq(ctx context.Context, result any, args ...string) error {
-	if result != nil {
-		args = append(args, "--json")
-	}
-	var stdout, stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, c.Binary, args...)
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	err := cmd.Run()
-	if err == nil && result != nil {
-		err = json.Unmarshal(stdout.Bytes(), result)
-	}
-	if err != nil {
-		return fmt.Errorf("oncemq %s: %w\n%s%s", strings.Join(args, " "), err, &stdout, &stderr)
-	}
-	return nil
-}
-
-// admin is oncemq for a command that talks to the cluster.
-func (c *lifecycle) admin(ctx context.Context, result any, args ...string) error {
-	return c.oncemq(ctx, result, append(args, "-b", c.brokers())...)
+// admin runs a command of this build that talks to the cluster.
+func (c *lifecycle) admin(ctx context.Context, args ...string) error {
+	return c.Oncemq(ctx, append(args, "-b", c.brokers())...)
 }
 
 // settled returns the cluster's status once it is safe to stop a node.
-func (c *lifecycle) settled(ctx context.Context) (s adminapi.Status, err error) {
-	err = c.admin(ctx, &s, "cluster", "status", "--wait")
-	return s, err
+func (c *lifecycle) settled(ctx context.Context) (adminapi.Status, error) {
+	return chaos.Object[adminapi.Status](ctx, c.Run, "cluster", "status", "--wait", "-b", c.brokers())
 }
 
 // statusOf returns a node's entry. Nodes that join at once get their IDs in any order.
@@ -144,14 +117,14 @@ func (o offsets) sum() (sum batch.Offset) {
 
 // endOffsets returns the topic's end offsets in the cluster of the given brokers.
 func (c *lifecycle) endOffsets(ctx context.Context, brokers string) (ends offsets, err error) {
-	err = c.await(ctx, func() error {
-		var described struct {
+	err = c.Await(ctx, "the end offsets", func(ctx context.Context) error {
+		described, err := chaos.Object[struct {
 			Partitions []struct {
-				Partition int           `json:"partition"`
+				Partition int
 				End       *batch.Offset `json:"end_offset"`
-			} `json:"partitions"`
-		}
-		if err := c.oncemq(ctx, &described, "topic", "describe", topic, "-b", brokers); err != nil {
+			}
+		}](ctx, c.Run, "topic", "describe", topic, "-b", brokers)
+		if err != nil {
 			return err
 		}
 		for _, p := range described.Partitions {

@@ -1,20 +1,13 @@
 package main
 
 import (
-	"bufio"
+	"cmp"
 	"context"
-	"encoding/hex"
-	"errors"
-	"fmt"
-	"io"
-	"os/exec"
-	"strings"
-	"sync"
 	"time"
 
 	"github.com/oncemq/oncemq/internal/tools/verify"
-	"github.com/oncemq/oncemq/internal/tools/verify/history"
-	"github.com/oncemq/oncemq/test/internal/kcat"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
+	"github.com/oncemq/oncemq/test/chaos/internal/clients"
 )
 
 // The producers' names in the histories.
@@ -32,14 +25,6 @@ const (
 	retryBackoff = 10 * time.Millisecond
 )
 
-// parseValue extracts a record's value, which kcat sends in hexadecimal.
-func parseValue(record []byte) (history.Value, error) {
-	if plain, err := hex.DecodeString(string(record)); err == nil {
-		record = plain
-	}
-	return history.ParsePayload(record)
-}
-
 // seeds returns what clients know of the cluster when they start: only the founders.
 func (c *lifecycle) seeds() []string { return c.nodes.Addrs()[:founders] }
 
@@ -50,117 +35,56 @@ func (c *lifecycle) clientOptions(buffered int) verify.ClientOptions {
 	}
 }
 
-// newFranz returns a producer that calls acknowledged in the order of each partition's records.
-func (c *lifecycle) newFranz(name int32, buffered int, acknowledged func(partition int32)) (*verify.Producer, error) {
-	return verify.NewProducer(name, c.clientOptions(buffered), func(t verify.Target, err error) {
-		if err != nil {
-			c.Violate("franz-go failed a record for %v: %v", t, err)
-			return
-		}
-		acknowledged(t.Partition)
-	})
+func (c *lifecycle) newProducer(client clients.Client, name int32, buffered int) *clients.Producer {
+	o := clients.Options{ClientOptions: c.clientOptions(buffered), BatchRecords: 20}
+	o.ID = client.Title
+	return &clients.Producer{Client: client, Options: o, Harness: c.Harness, Name: name, Partitions: c.Partitions}
 }
 
 // preload gives the moves something to copy.
 func (c *lifecycle) preload(ctx context.Context) error {
-	p, err := c.newFranz(preloaderName, 256, func(int32) {})
-	if err != nil {
-		return err
-	}
-	defer p.Close()
-	for i := range c.cfg.preloadMiB << 20 / preloadRecordBytes {
-		p.Send(ctx, c.Partitions[i%partitions].Target(), preloadRecordBytes)
-	}
-	return errors.Join(p.Flush(ctx), p.Err())
-}
-
-// pace calls send at --rate, with the partitions in turn, until stop is closed or ctx is done.
-func (c *lifecycle) pace(ctx context.Context, stop <-chan struct{}, send func(partition int)) {
-	ticker := time.NewTicker(time.Second / time.Duration(c.cfg.rate))
-	defer ticker.Stop()
-	for i := 0; ; i++ {
-		select {
-		case <-ticker.C:
-			send(i % partitions)
-		case <-stop:
-			return
-		case <-ctx.Done():
-			return
+	c.newProducer(clients.Client{Title: clients.Franz}, preloaderName, 256).Run(ctx, func(_ context.Context, send func(partition, size int)) {
+		for i := range c.cfg.preloadMiB << 20 / preloadRecordBytes {
+			send(i%partitions, preloadRecordBytes)
 		}
-	}
+	})
+	return cmp.Or(ctx.Err(), c.Err())
 }
 
-// produceWithFranz produces until stop is closed, and measures each record's latency. The buffer
-// outlasts any step, so a stalled partition does not hide its latency by slowing the producer.
-func (c *lifecycle) produceWithFranz(ctx context.Context, stop <-chan struct{}) {
-	p, err := c.newFranz(franzName, c.cfg.rate*int(stepTimeout.Seconds()), func(partition int32) {
-		c.latencies.acknowledged(partition, time.Now())
-	})
-	if err != nil {
-		c.Violate("franz-go: %v", err)
-		return
+// newLoad returns the producers, and what watches the moves.
+func (c *lifecycle) newLoad(ctx context.Context) (*chaos.Load, error) {
+	load := new(chaos.Load)
+	load.Add(c.watchMoves)
+	if c.keys != nil {
+		load.AddSender(c.keys.run)
 	}
-	defer p.Close()
-	c.pace(ctx, stop, func(partition int) {
-		c.latencies.sent(int32(partition), time.Now())
-		p.Send(ctx, c.Partitions[partition].Target(), recordBytes)
-	})
-	_ = p.Flush(ctx) // the caller checks ctx
+
+	// The buffer outlasts any step, so a stalled partition does not hide its latency by slowing the
+	// producer.
+	franz := c.newProducer(clients.Client{Title: clients.Franz}, franzName, c.cfg.rate*int(stepTimeout.Seconds()))
+	franz.OnAck = func(partition int32) { c.latencies.acknowledged(partition, time.Now()) }
+	load.AddSender(c.atRate(franz, recordBytes))
+	if !c.cfg.kcat {
+		return load, nil
+	}
+
+	kcat, err := clients.Prepare(ctx, "kcat", c.Dir)
+	load.AddSender(c.atRate(c.newProducer(kcat, kcatName, 0), recordBytes/2))
+	return load, err
 }
 
-// produceWithKcat produces until stop is closed. kcat's reports do not name their records, so these
-// count as acknowledged once there is a report for each.
-func (c *lifecycle) produceWithKcat(ctx context.Context, stop <-chan struct{}) {
-	cmd := exec.CommandContext(ctx, "kcat", kcat.Args(kcat.Options{
-		Brokers: strings.Join(c.seeds(), ","), Topic: topic, ClientID: "kcat", Debug: "eos",
-		RequestTimeout: requestTimeout, Backoff: retryBackoff, BatchRecords: 20, BatchBytes: batchBytes,
-	})...)
-	in, inErr := cmd.StdinPipe()
-	reports, outErr := cmd.StderrPipe()
-	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
-		c.Violate("start kcat: %v", err)
-		return
-	}
-	var sends [partitions][]history.SendID
-	var writer sync.WaitGroup
-	sent := 0
-	writer.Go(func() {
-		defer in.Close()
-		keys := kcat.Keys(partitions)
-		c.pace(ctx, stop, func(partition int) {
-			v := history.Value{Producer: kcatName, Number: int64(len(sends[partition]))}
-			sends[partition] = append(sends[partition], c.Partitions[partition].History.Invoke(v.Producer, v.Number, 1))
-			sent++
-			fmt.Fprintf(in, "%s\t%x\n", keys[partition], history.AppendPayload(nil, v, recordBytes/2))
+// atRate returns a sender that produces at --rate, to the partitions in turn.
+func (c *lifecycle) atRate(p *clients.Producer, size int) chaos.Sender {
+	return func(ctx context.Context, stop <-chan struct{}) {
+		p.Run(ctx, func(ctx context.Context, send func(partition, size int)) {
+			partition := 0
+			chaos.Every(ctx, stop, time.Second/time.Duration(c.cfg.rate), func() {
+				if p.OnAck != nil {
+					c.latencies.sent(int32(partition), time.Now())
+				}
+				send(partition, size)
+				partition = (partition + 1) % partitions
+			})
 		})
-	})
-	delivered, last := c.readKcat(reports)
-	writer.Wait()
-	if err := cmd.Wait(); err != nil || delivered != sent {
-		if ctx.Err() == nil {
-			c.Violate("kcat delivered %d of %d records and exited (%v) after: %s", delivered, sent, err, last)
-		}
-		return
 	}
-	for partition, ids := range sends {
-		for _, id := range ids {
-			c.Partitions[partition].History.Acknowledged(id)
-		}
-	}
-}
-
-// readKcat reads kcat's stderr until EOF. It returns the number of delivery reports, and the last
-// other line.
-func (c *lifecycle) readKcat(stderr io.Reader) (delivered int, last string) {
-	for lines := bufio.NewScanner(stderr); lines.Scan(); {
-		switch line := lines.Text(); {
-		case strings.HasPrefix(line, "% Message delivered"):
-			delivered++
-		case strings.HasPrefix(line, "% Delivery failed"), strings.Contains(line, "|ERRSEQ|"), strings.Contains(line, "|FATAL|"):
-			c.Violate("kcat: %s", line)
-		default:
-			last = line
-		}
-	}
-	return delivered, last
 }

@@ -7,9 +7,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/cluster/metadata"
 	"github.com/oncemq/oncemq/internal/kafka/adminapi"
 )
@@ -23,6 +23,7 @@ type step struct {
 
 var steps = []step{
 	{"upgrade", false, (*lifecycle).upgrade},
+	{"rollback", false, (*lifecycle).rollBack},
 	{"finalize", false, (*lifecycle).finalize},
 	{"replace", true, (*lifecycle).replaceDisks},
 	{"grow", true, (*lifecycle).grow},
@@ -36,59 +37,66 @@ const exitRejected = 5
 
 // idle lets the clients run without any operation.
 func (c *lifecycle) idle(ctx context.Context) (string, error) {
-	select {
-	case <-time.After(c.cfg.baseline):
-	case <-ctx.Done():
-	}
-	return "no operation", ctx.Err()
+	return "no operation", c.Wait(ctx, c.cfg.baseline)
 }
 
-// newSetting is a command that needs cluster version 4.
-var newSetting = []string{"topic", "alter", topic, "--config", "producer.sequence.reuse=reject"}
+// releaseVersion is the cluster version of a cluster that the last release has created.
+const releaseVersion = metadata.Version5
 
 func (c *lifecycle) upgrade(ctx context.Context) (string, error) {
-	// The release must have written producer state and commits for this build to read.
-	if err := c.awaitGroups(ctx); err != nil {
+	if err := c.rollTo(ctx, c.Binary); err != nil {
 		return "", err
 	}
-	for _, binary := range c.binaries[1:] {
-		if err := c.rollingRestart(ctx, binary); err != nil {
-			return "", err
-		}
+
+	// The settings of the release can change before the finalization.
+	if err := c.admin(ctx, "topic", "alter", topic, "--config", "producer.sequence.reuse=reject"); err != nil {
+		return "", err
 	}
-	version := c.cfg.from.clusterVersion
-	switch err := c.admin(ctx, nil, newSetting...); {
-	case version >= int16(metadata.Version4):
-		if err != nil {
-			return "", err
-		}
-	case err == nil || !strings.Contains(err.Error(), "oncemq cluster finalize"):
-		return "", errors.Join(fmt.Errorf("%v at cluster version %d: want the advice to finalize", newSetting, version), err)
+	return fmt.Sprint("all nodes run this build, at cluster version ", releaseVersion), c.checkVersion(ctx, releaseVersion, metadata.VersionMax)
+}
+
+// rollBack ends with this build again, which the later steps need.
+func (c *lifecycle) rollBack(ctx context.Context) (string, error) {
+	if err := c.rollTo(ctx, c.founding); err != nil {
+		return "", err
 	}
-	return fmt.Sprint("all nodes run this build, at cluster version ", version), c.checkVersion(ctx, version)
+	if err := c.checkVersion(ctx, releaseVersion, releaseVersion); err != nil {
+		return "", err
+	}
+	if err := c.rollTo(ctx, c.Binary); err != nil {
+		return "", err
+	}
+	return "all nodes have run the release, and run this build again", c.checkVersion(ctx, releaseVersion, metadata.VersionMax)
+}
+
+// rollTo changes the binary of all nodes, once the present one has written producer state and commits
+// for the other to read.
+func (c *lifecycle) rollTo(ctx context.Context, binary string) error {
+	if err := c.awaitGroups(ctx); err != nil {
+		return err
+	}
+	return c.rollingRestart(ctx, binary)
 }
 
 func (c *lifecycle) finalize(ctx context.Context) (string, error) {
-	if err := c.admin(ctx, nil, "cluster", "finalize", "--yes"); err != nil {
+	if err := c.admin(ctx, "cluster", "finalize", "--yes"); err != nil {
 		return "", err
 	}
-	if c.keys != nil { // they must also race under the new version
-		if err := c.keys.awaitMore(ctx); err != nil {
-			return "", err
-		}
+	if err := c.keys.awaitMore(ctx); err != nil { // they must also race under the new version
+		return "", err
 	}
-	return fmt.Sprint("cluster version ", metadata.VersionMax), c.checkVersion(ctx, int16(metadata.VersionMax))
+	return fmt.Sprint("cluster version ", metadata.VersionMax), c.checkVersion(ctx, metadata.VersionMax, metadata.VersionMax)
 }
 
-// checkVersion checks the cluster version, and that all nodes support the newest one.
-func (c *lifecycle) checkVersion(ctx context.Context, want int16) error {
+// checkVersion checks the cluster version, and the newest one that each node supports.
+func (c *lifecycle) checkVersion(ctx context.Context, want, supported metadata.Version) error {
 	s, err := c.settled(ctx)
 	if err != nil {
 		return err
 	}
-	old := func(n adminapi.Node) bool { return n.VersionMax == nil || *n.VersionMax < int16(metadata.VersionMax) }
-	if s.Version != want || len(s.Nodes) != founders || slices.ContainsFunc(s.Nodes, old) {
-		return fmt.Errorf("want cluster version %d and %d upgraded nodes, got %+v", want, founders, s)
+	other := func(n adminapi.Node) bool { return n.VersionMax == nil || *n.VersionMax != int16(supported) }
+	if s.Version != int16(want) || len(s.Nodes) != founders || slices.ContainsFunc(s.Nodes, other) {
+		return fmt.Errorf("want cluster version %d and %d nodes that support %d, got %+v", want, founders, supported, s)
 	}
 	return nil
 }
@@ -142,7 +150,7 @@ func (c *lifecycle) grow(ctx context.Context) (string, error) {
 		return "", err
 	}
 	var replicas []int
-	err := c.await(ctx, func() error {
+	err := c.Await(ctx, "the balance", func(ctx context.Context) error {
 		s, err := c.settled(ctx)
 		if err != nil {
 			return err
@@ -152,10 +160,7 @@ func (c *lifecycle) grow(ctx context.Context) (string, error) {
 			replicas = append(replicas, n.Replicas)
 		}
 		if len(replicas) != restoredNode || slices.Max(replicas)-slices.Min(replicas) > 2 {
-			select { // polling with processes would disturb the measurement
-			case <-time.After(time.Second):
-			case <-ctx.Done():
-			}
+			delay.Sleep(ctx, time.Second) // polling with processes would disturb the measurement
 			return fmt.Errorf("replicas per node are %v, want %d nodes with about the same", replicas, restoredNode)
 		}
 		return nil
@@ -167,7 +172,7 @@ func (c *lifecycle) decommission(ctx context.Context) (string, error) {
 	leaving := []int{0, 1}
 	for _, node := range leaving {
 		c.release(node)
-		if err := c.admin(ctx, nil, "node", "decommission", fmt.Sprint(node+1), "--yes"); err != nil {
+		if err := c.admin(ctx, "node", "decommission", fmt.Sprint(node+1), "--yes"); err != nil {
 			return "", err
 		}
 	}

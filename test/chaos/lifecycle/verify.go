@@ -2,17 +2,22 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
-	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
-// verify checks the histories and the data directories. The clients must have stopped.
+// verify checks the histories and the data directories. The producers must have stopped.
 func (c *lifecycle) verify(ctx context.Context) (string, error) {
+	if c.Err() == nil {
+		if err := c.awaitGroups(ctx); err != nil {
+			return "", err
+		}
+	}
+	c.closeGroups()
+
 	if _, err := c.settled(ctx); err != nil {
 		return "", err
 	}
@@ -55,26 +60,11 @@ func (c *lifecycle) verify(ctx context.Context) (string, error) {
 
 // readBack adds each partition's log to its history, from whichever of the nodes leads it.
 func (c *lifecycle) readBack(ctx context.Context, nodes ...int) error {
-	for _, p := range c.Partitions {
-		err := c.await(ctx, func() (errs error) {
-			for _, node := range nodes {
-				conn, closeConn, err := harness.DialTo(ctx, c.nodes.Addr(node), requestTimeout)
-				if err == nil {
-					err = c.ReadBackOne(conn, p)
-					closeConn()
-				}
-				if err == nil {
-					return nil
-				}
-				errs = errors.Join(errs, err)
-			}
-			return errs
-		})
-		if err != nil {
-			return fmt.Errorf("read %v: %w", p, err)
-		}
-	}
-	return nil
+	turn := 0
+	return c.ReadBackAll(ctx, func(int) harness.Dialer {
+		turn++
+		return harness.To(c.nodes.Addr(nodes[turn%len(nodes)]), requestTimeout)
+	})
 }
 
 // checkReplicas stops the nodes, and checks that each partition has three intact, complete copies.
@@ -84,17 +74,11 @@ func (c *lifecycle) checkReplicas(ctx context.Context, ends offsets) error {
 		if err := c.stop(ctx, node); err != nil {
 			return err
 		}
-		var checked struct {
-			Partitions []struct {
-				Topic     string       `json:"topic"`
-				Partition int          `json:"partition"`
-				End       batch.Offset `json:"end_offset"`
-			} `json:"partitions"`
-		}
-		if err := c.oncemq(ctx, &checked, "check-data", c.nodes.Config(node).Data); err != nil {
+		replicas, err := c.CheckData(ctx, c.nodes.Config(node).Data)
+		if err != nil {
 			return err
 		}
-		for _, p := range checked.Partitions {
+		for _, p := range replicas {
 			if p.Topic == topic && p.End == ends[p.Partition] {
 				copies[p.Partition]++
 			}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/storage/vfs"
-	"github.com/oncemq/oncemq/test/internal/runner"
 	"github.com/oncemq/oncemq/test/internal/smalldisk"
 )
 
@@ -21,18 +20,18 @@ const (
 	maxDiskBytes = 4 << 30
 )
 
-// runInNamespace re-executes this program in a private mount namespace and returns its outcome.
-func runInNamespace(ctx context.Context) error {
+// runInNamespace re-executes this program in a private mount namespace and returns its exit status.
+func runInNamespace(ctx context.Context) (int, error) {
 	dir, err := os.MkdirTemp("", "oncemq-disk-")
 	if err != nil {
-		return cannotMount(err)
+		return 0, cannotMount(err)
 	}
 
 	status, err := smalldisk.Reexec(ctx, os.Args[1:], mountPointVariable+"="+dir)
 	if err = errors.Join(err, os.Remove(dir)); err != nil {
-		return cannotMount(err)
+		return 0, cannotMount(err)
 	}
-	return runner.Exit(status, nil)
+	return status, nil
 }
 
 func cannotMount(err error) error {
@@ -45,14 +44,38 @@ type disk struct {
 	ballast string // path of a file that does not belong to the broker
 }
 
-func openDisk(dir string) (*disk, error) {
-	d := &disk{dir: dir, ballast: filepath.Join(dir, "ballast")}
-	_, total, err := d.space()
-	if err == nil && total > maxDiskBytes {
-		err = fmt.Errorf("the file system of %s has %s; the limit is %s",
-			dir, mebibytes(total), mebibytes(maxDiskBytes))
+// useSmallDisk puts the broker's data on the small file system. After a failure the data is copied to
+// the working directory, because a tmpfs disappears with this process.
+func (c *chaosTest) useSmallDisk() error {
+	dir := c.cfg.dir
+	if c.cfg.diskMiB > 0 {
+		dir = os.Getenv(mountPointVariable)
+		if err := smalldisk.Mount(dir, c.cfg.diskMiB); err != nil {
+			return cannotMount(err)
+		}
 	}
-	return d, err
+
+	c.disk = &disk{dir: dir, ballast: filepath.Join(dir, "ballast")}
+	_, total, err := c.disk.space()
+	if err != nil {
+		return err
+	}
+	if total > maxDiskBytes {
+		return fmt.Errorf("the file system of %s has %s; the limit is %s", dir, mebibytes(total), mebibytes(maxDiskBytes))
+	}
+
+	// A successful run removes its data directory, so that must be its own.
+	c.data = filepath.Join(dir, "data")
+	if err := os.Mkdir(c.data, 0o700); err != nil {
+		return err
+	}
+	c.AtEnd(func(failure error) error {
+		if failure != nil {
+			return os.CopyFS(c.Path("node-1"), os.DirFS(c.data))
+		}
+		return os.RemoveAll(c.data)
+	})
+	return nil
 }
 
 func (d *disk) space() (free, total int64, err error) { return vfs.OS().Space(d.dir) }

@@ -1,10 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/tools/verify"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
+	"github.com/oncemq/oncemq/test/chaos/internal/clients"
 	"github.com/oncemq/oncemq/test/internal/harness"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
@@ -12,8 +16,10 @@ import (
 const (
 	// fillTimeout limits the wait until the disk is full and every producer is rejected.
 	// resumeTimeout limits the wait until every producer writes again after space is freed.
-	fillTimeout   = 60 * time.Second
-	resumeTimeout = 20 * time.Second
+	fillTimeout               = 60 * time.Second
+	resumeTimeout             = 20 * time.Second
+	franzBuffered, franzBatch = 64, 64 << 10
+
 	// pollInterval is the time between checks of a condition in await.
 	pollInterval = 2 * time.Millisecond
 )
@@ -21,8 +27,9 @@ const (
 // diskFault fills the disk and frees it again, in rounds.
 type diskFault struct {
 	*chaosTest
-	producers []*pacedProducer
-	franz     *franz
+	producers  []*pacedProducer
+	franz      *clients.Producer
+	franzQuota quota
 }
 
 func newDiskFault(c *chaosTest) *diskFault {
@@ -30,7 +37,7 @@ func newDiskFault(c *chaosTest) *diskFault {
 	return &diskFault{chaosTest: c}
 }
 
-func (d *diskFault) setUp(ctx context.Context) (err error) {
+func (d *diskFault) setUp(ctx context.Context) error {
 	if err := d.startReady(ctx); err != nil {
 		return err
 	}
@@ -41,16 +48,30 @@ func (d *diskFault) setUp(ctx context.Context) (err error) {
 	for i := range d.cfg.producers {
 		p := newPacedProducer(d.chaosTest, int32(i))
 		d.producers = append(d.producers, p)
-		d.paced = append(d.paced, p.run)
+		d.load.Add(p.run)
 	}
-	if d.franz, err = newFranz(d.chaosTest, int32(d.cfg.producers)); err != nil {
-		return err
+
+	d.franz = &clients.Producer{Client: clients.Client{Title: clients.Franz}, Harness: d.Harness, Name: int32(d.cfg.producers), Partitions: d.Partitions}
+	d.franz.Options.ClientOptions = verify.ClientOptions{
+		Brokers: d.node.Addrs(), BatchBytes: franzBatch, Buffered: franzBuffered,
+		RequestTimeout: produceTimeout, TimeoutOverhead: responseTimeout - produceTimeout, Backoff: backoff,
 	}
-	d.paced = append(d.paced, d.franz.run)
+	d.load.Add(func(ctx context.Context) { d.franz.Run(ctx, d.paceFranz) })
 
 	// A full disk must not fail fetches, so a storage error is not retriable.
 	d.consumer = harness.NewConsumer(d.Harness, harness.CodeNotLeader)
 	return nil
+}
+
+// paceFranz sends to all partitions as much as the quota allows.
+func (d *diskFault) paceFranz(ctx context.Context, send func(partition, size int)) {
+	for rng := d.Rand(1 + d.cfg.producers); ctx.Err() == nil; {
+		if d.franzQuota.take(1) == 0 {
+			d.Backoff(ctx)
+			continue
+		}
+		send(rng.IntN(partitions), rng.IntN(maxPacedPayload))
+	}
 }
 
 // start uses small segments, so that a deletion frees space quickly.
@@ -70,31 +91,25 @@ func (d *diskFault) inject(ctx context.Context) error {
 // confirm verifies on separate connections that acknowledged batches are still deduplicated.
 func (d *diskFault) confirm(ctx context.Context) error {
 	for _, p := range d.producers {
-		if err := d.withConn(ctx, p.raw.VerifyAcked); err != nil {
+		if err := d.dial().With(ctx, p.raw.VerifyAcked); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (d *diskFault) report() (missing []string) {
-	fmt.Fprintf(d.Out, "disk filled %d times, franz-go records %d\n", d.cfg.rounds, d.franz.stored.Load())
+func (d *diskFault) report() {
+	fmt.Fprintf(d.Out, "disk filled %d times, franz-go records %d\n", d.cfg.rounds, d.franz.Acknowledged.Load())
 	if d.pool.Retriable.Load() == 0 {
-		return []string{"no batch was rejected"}
+		d.inconclusive("no batch was rejected")
 	}
-	return nil
 }
 
 // await lets the workload run until cond returns true.
 func (d *diskFault) await(ctx context.Context, timeout time.Duration, what string, cond func() bool) error {
-	for start := time.Now(); !cond(); {
-		if time.Since(start) > timeout {
-			return fmt.Errorf("wait for %s: %w after %v:\n%s\n%s",
-				what, errTimeout, timeout, d.state(), d.Broker.Output())
-		}
-		if err := d.runFor(ctx, pollInterval, nil); err != nil {
-			return fmt.Errorf("wait for %s: %w", what, err)
-		}
+	done, err := d.Poll(ctx, timeout, pollInterval, func() (bool, error) { return cond(), nil })
+	if !done {
+		return fmt.Errorf("wait for %s: %w:\n%s\n%s", what, cmp.Or(err, chaos.ErrTimeout), d.state(), d.broker().Output())
 	}
 	return nil
 }
@@ -107,5 +122,5 @@ func (d *diskFault) state() string {
 		text += fmt.Sprintf("\nproducer %d to %v: %d stored (%v), %d consecutive rejections",
 			p.name, p.partition, p.stored.Load(), &p.quota, p.consecutive.Load())
 	}
-	return text + fmt.Sprintf("\nfranz-go: %d stored (%v)", d.franz.stored.Load(), &d.franz.quota)
+	return text + fmt.Sprintf("\nfranz-go: %d stored (%v)", d.franz.Acknowledged.Load(), &d.franzQuota)
 }

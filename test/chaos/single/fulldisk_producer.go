@@ -48,7 +48,7 @@ type pacedProducer struct {
 func newPacedProducer(c *chaosTest, name int32) *pacedProducer {
 	p := &pacedProducer{
 		c: c, name: name, partition: c.Partitions[int(name)%len(c.Partitions)],
-		rng: rand.New(rand.NewPCG(c.cfg.seed, 1+uint64(name))),
+		rng: c.Rand(1 + int(name)),
 	}
 	p.raw = c.pool.New(name, p.rng, p.partition)
 	p.raw.OnResponse = p.count
@@ -68,7 +68,9 @@ func (p *pacedProducer) count(_ rawproducer.Attempt, code int16) {
 }
 
 // run produces until ctx is done.
-func (p *pacedProducer) run(ctx context.Context) { p.c.Reconnect(ctx, p.connection) }
+func (p *pacedProducer) run(ctx context.Context) {
+	p.c.Reconnect(ctx, p.c.dial(), func(conn *rawclient.Client) error { return p.connection(ctx, conn) })
+}
 
 // connection produces until conn fails.
 func (p *pacedProducer) connection(ctx context.Context, conn *rawclient.Client) error {

@@ -96,7 +96,7 @@ func (d *diskFault) allow(batches int64) {
 	for _, p := range d.producers {
 		p.quota.allow(batches)
 	}
-	d.franz.quota.allow(batches)
+	d.franzQuota.allow(batches)
 }
 
 // allStored reports whether every producer has used its quota and all of it is stored.
@@ -106,13 +106,13 @@ func (d *diskFault) allStored() bool {
 			return false
 		}
 	}
-	return d.franz.quota.used(d.franz.stored.Load())
+	return d.franzQuota.used(d.franz.Acknowledged.Load())
 }
 
 // prepareRound deletes the records of earlier rounds and, for byTopic, fills the second topic. The
 // producers are idle meanwhile.
 func (d *diskFault) prepareRound(ctx context.Context, mode fillMode) error {
-	conn, closeConn, err := d.Dial(ctx)
+	conn, closeConn, err := d.dial()(ctx)
 	if err != nil {
 		return err
 	}
@@ -162,7 +162,7 @@ func (d *diskFault) hasFree(bytes int64) func() bool {
 
 // addBallast takes all free space while the producers run.
 func (d *diskFault) addBallast(ctx context.Context, greedy bool) error {
-	if err := d.runFor(ctx, ballastDelay, nil); err != nil {
+	if err := d.Wait(ctx, ballastDelay); err != nil {
 		return err
 	}
 	if greedy {
@@ -187,17 +187,17 @@ func (d *diskFault) awaitFull(ctx context.Context) error {
 func (d *diskFault) whileFull(ctx context.Context) error {
 	end := time.Now().Add(d.cfg.hold)
 	for first := true; first || time.Now().Before(end); first = false {
-		if status, err := d.Broker.Probe(ctx, "/readyz"); err != nil || status != http.StatusOK {
+		if status, err := d.broker().Probe(ctx, "/readyz"); err != nil || status != http.StatusOK {
 			d.Violate("/readyz on a full disk = %d, %v", status, err)
 		}
-		if err := d.ReadBack(ctx); err != nil {
+		if err := d.readBack(ctx); err != nil {
 			d.Violate("read while the disk is full: %v", err)
 		}
 		if err := d.confirm(ctx); err != nil {
 			d.Violate("retry of stored batches on a full disk: %v", err)
 		}
 
-		if err := d.runFor(ctx, pollInterval, nil); err != nil {
+		if err := d.Wait(ctx, pollInterval); err != nil {
 			return fmt.Errorf("on a full disk: %w", err)
 		}
 	}
@@ -211,7 +211,7 @@ const startTimeout = 5 * time.Second
 // kill sends SIGKILL and restarts the broker on the full disk. If ballast has taken every byte,
 // startup cannot write. The broker must then wait, and work once there is space.
 func (d *diskFault) kill(ctx context.Context, mode fillMode) (started string, err error) {
-	if err := d.Broker.Kill(); err != nil {
+	if err := d.broker().Kill(); err != nil {
 		return "", err
 	}
 	for _, p := range d.producers {
@@ -227,18 +227,16 @@ func (d *diskFault) kill(ctx context.Context, mode fillMode) (started string, er
 		defer cancel()
 		waiting = limited
 	}
-	_, err = d.AwaitReady(waiting)
+	err = d.AwaitReady(waiting, d.node)
 	if err != nil && waiting.Err() != nil && d.hasFree(startupSpace+1)() {
-		_, err = d.AwaitReady(ctx) // there is enough space, so the start may just be slow
+		err = d.AwaitReady(ctx, d.node) // there is enough space, so the start may just be slow
 	}
 	if err == nil {
 		return ", killed and restarted", d.awaitFull(ctx)
 	}
 
-	select {
-	case <-d.Broker.Done():
+	if d.broker().Exited() {
 		return "", fmt.Errorf("broker exited during its start on a full disk: %w", err)
-	default:
 	}
 	free, _, spaceErr := d.disk.space()
 	if mode != byBallast || free > startupSpace || spaceErr != nil {
@@ -258,7 +256,7 @@ func (d *diskFault) free(ctx context.Context, mode fillMode) error {
 		}
 		// The producers took most of the space before the ballast did, so delete records too.
 	}
-	conn, closeConn, err := d.Dial(ctx)
+	conn, closeConn, err := d.dial()(ctx)
 	if err != nil {
 		return err
 	}

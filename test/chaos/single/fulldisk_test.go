@@ -11,16 +11,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
-	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 	"github.com/oncemq/oncemq/test/internal/fakebroker"
 	"github.com/oncemq/oncemq/test/internal/harness"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 func newPacedFixture() *pacedProducer {
-	c := newChaosTest(config{fault: "full-disk", producers: 1, seed: 1}, io.Discard)
-	c.Partitions = []*harness.Partition{{Topic: rawclient.Topic{Name: "t"}, History: history.New()}}
+	c := newChaosTest(chaos.New("", io.Discard), config{fault: "full-disk", producers: 1})
+	c.AddTopic(rawclient.Topic{Name: "t"}, 1)
 	p := newPacedProducer(c, 0)
 	p.raw.Begin(9, 0)
 	return p
@@ -89,7 +89,7 @@ func TestPipelinedResponsesAreChecked(t *testing.T) {
 			if got := p.consecutive.Load(); got != c.consecutive {
 				t.Errorf("consecutive rejections = %d, want %d", got, c.consecutive)
 			}
-			wantViolation(t, p.c.Err(), c.violation)
+			fakebroker.WantError(t, p.c.Err(), c.violation)
 		})
 	}
 }
@@ -126,7 +126,7 @@ func TestAckedBatchesAreVerified(t *testing.T) {
 			if n := <-requests; n != len(c.responses) {
 				t.Errorf("resent %d batches, want %d", n, len(c.responses))
 			}
-			wantViolation(t, p.c.Err(), c.violation)
+			fakebroker.WantError(t, p.c.Err(), c.violation)
 		})
 	}
 }

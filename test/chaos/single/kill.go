@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 	"github.com/oncemq/oncemq/test/internal/harness"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
@@ -46,7 +47,7 @@ func newKillFault(c *chaosTest) *killFault {
 	c.pool = newBurstPool(c)
 	return &killFault{
 		chaosTest:      c,
-		rng:            rand.New(rand.NewPCG(c.cfg.seed, 0)),
+		rng:            c.Rand(0),
 		acked:          make(chan struct{}),
 		duplicateAcked: make(chan struct{}),
 		trimmed:        make(chan struct{}),
@@ -67,7 +68,7 @@ func (k *killFault) setUp(ctx context.Context) error {
 	for i := range k.cfg.producers {
 		p := newBurstProducer(k, int32(i))
 		k.producers = append(k.producers, p)
-		k.senders = append(k.senders, func(ctx context.Context, stop <-chan struct{}) {
+		k.load.AddSender(func(ctx context.Context, stop <-chan struct{}) {
 			p.Run(ctx, stop, func() int { return 0 })
 		})
 	}
@@ -84,7 +85,7 @@ func (k *killFault) setUp(ctx context.Context) error {
 	}
 	k.addSender(newTrimmer(k).connection)
 	if k.disk != nil {
-		k.senders = append(k.senders, k.fillRepeatedly)
+		k.load.AddSender(k.fillRepeatedly)
 	}
 
 	k.consumer = harness.NewConsumer(k.Harness, harness.CodeNotLeader, harness.CodeStorage)
@@ -111,15 +112,15 @@ func (k *killFault) start() error {
 
 // fillRepeatedly fills the disk and frees it again until stop is closed.
 func (k *killFault) fillRepeatedly(ctx context.Context, stop <-chan struct{}) {
-	rng := rand.New(rand.NewPCG(k.cfg.seed, 5))
-	for pause(ctx, stop, rng, maxFreeTime) {
+	rng := k.Rand(5)
+	for chaos.Rest(ctx, stop, chaos.UpTo(rng, maxFreeTime)) {
 		if err := k.disk.fillWithBallast(0); err != nil {
 			k.Violate("%v", err)
 			return
 		}
 		k.stats.fills.Add(1)
 
-		pause(ctx, stop, rng, maxFullTime)
+		chaos.Rest(ctx, stop, chaos.UpTo(rng, maxFullTime))
 		if err := k.disk.removeBallast(); err != nil {
 			k.Violate("%v", err)
 			return
@@ -136,46 +137,39 @@ func (k *killFault) confirm(ctx context.Context) error {
 			}
 			return p.Confirm(conn)
 		}
-		if err := k.withRetries(ctx, confirm); err != nil {
-			return fmt.Errorf("confirm recent batches of producer %d: %w", p.Name(), err)
+		if err := k.withRetries(ctx, fmt.Sprint("the recent batches of producer ", p.Name()), confirm); err != nil {
+			return err
 		}
 	}
 
 	for _, t := range k.churns {
-		if err := k.withRetries(ctx, t.check); err != nil {
-			return fmt.Errorf("check %s: %w", t.topic.Name, err)
+		if err := k.withRetries(ctx, "the check of "+t.topic.Name, t.check); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// withRetries calls work with new connections until it succeeds or catchUpTimeout passes.
-func (k *killFault) withRetries(ctx context.Context, work func(*rawclient.Client) error) error {
-	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
-	defer cancel()
-
-	last := errors.New("broker unreachable")
-	k.Reconnect(ctx, func(_ context.Context, conn *rawclient.Client) error {
-		if last = work(conn); k.Err() != nil {
-			last = nil // Harness.Run reports the violation
-		}
-		return last
-	})
-	return last
+// withRetries calls work with new connections until it succeeds, or there is a violation.
+func (k *killFault) withRetries(ctx context.Context, what string, work func(*rawclient.Client) error) error {
+	err := k.Await(ctx, what, func(ctx context.Context) error { return k.dial().With(ctx, work) })
+	if errors.Is(err, harness.ErrViolated) {
+		return nil // the log is still read back
+	}
+	return err
 }
 
-func (k *killFault) report() (missing []string) {
+func (k *killFault) report() {
 	fmt.Fprintf(k.Out, "kills %d (%d during startup), flood batches %d, record deletions %d, topic deletions %d\n",
 		k.killed, k.early, k.stats.oneShots.Load(), k.stats.trims.Load(), k.stats.topics.Load())
 	if k.disk == nil {
-		return nil
+		return
 	}
 
 	fills := k.stats.fills.Load()
 	rejected := k.stats.outOfSpace.Load()
 	fmt.Fprintf(k.Out, "disk filled %d times, %d batches rejected as out of space\n", fills, rejected)
 	if fills == 0 || rejected == 0 {
-		return []string{"no batch arrived while the disk was full"}
+		k.inconclusive("no batch arrived while the disk was full")
 	}
-	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/oncemq/oncemq/internal/testutil/rawtest"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
@@ -55,7 +56,7 @@ type churn struct {
 func newChurn(k *killFault, i int) *churn {
 	return &churn{
 		k:        k,
-		rng:      rand.New(rand.NewPCG(k.cfg.seed, 4+uint64(i)<<32)),
+		rng:      k.Rand(100 + i),
 		topic:    rawclient.Topic{Name: fmt.Sprintf("churn-%d", i)},
 		ids:      make(map[[16]byte]struct{}),
 		producer: -1,
@@ -68,13 +69,11 @@ func (t *churn) connection(ctx context.Context, conn *rawclient.Client, stop <-c
 		return err
 	}
 	for {
-		if t.state == absent && !pause(ctx, stop, t.rng, maxChurnPause) {
+		if t.state == absent && !chaos.Rest(ctx, stop, chaos.UpTo(t.rng, maxChurnPause)) {
 			return ctx.Err()
 		}
-		select {
-		case <-t.k.Violated():
+		if t.k.Err() != nil {
 			return nil
-		default:
 		}
 		var err error
 		switch t.state {

@@ -9,6 +9,7 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 	"github.com/oncemq/oncemq/test/internal/harness"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
@@ -43,7 +44,7 @@ type oneShot struct {
 }
 
 func newFlood(k *killFault, name int32) *flood {
-	return &flood{k: k, p: k.Partitions[len(k.Partitions)-1], name: name, rng: rand.New(rand.NewPCG(k.cfg.seed, 3))}
+	return &flood{k: k, p: k.Partitions[len(k.Partitions)-1], name: name, rng: k.Rand(3)}
 }
 
 // connection sends one batch at a time until stop is closed and the last batch is acknowledged.
@@ -52,17 +53,13 @@ func (f *flood) connection(ctx context.Context, conn *rawclient.Client, stop <-c
 		if f.unacked != nil {
 			if stored, err := f.send(conn); err != nil {
 				return err
-			} else if !stored && !pause(ctx, nil, f.rng, limitBackoff) {
+			} else if !stored && !chaos.Rest(ctx, nil, chaos.UpTo(f.rng, limitBackoff)) {
 				return ctx.Err()
 			}
 			continue
 		}
-		select {
-		case <-stop:
+		if chaos.Stopped(ctx, stop) || f.k.Err() != nil {
 			return nil
-		case <-f.k.Violated():
-			return nil
-		default:
 		}
 		if err := f.nextBatch(conn); err != nil {
 			return err

@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"syscall"
 	"time"
+
+	"github.com/oncemq/oncemq/internal/base/delay"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 )
 
 // maxLoad limits the time under load before a kill, unless --duration is set. firstLoad is added
@@ -75,7 +78,7 @@ func (k *killFault) inject(ctx context.Context) error {
 // nextDelay picks the time before the next kill point. With --duration, the remaining kills are
 // spread over the time until end.
 func (k *killFault) nextDelay(when killPoint, end time.Time) time.Duration {
-	delay := time.Duration(k.rng.Int64N(int64(maxLoad)))
+	delay := chaos.UpTo(k.rng, maxLoad)
 	if k.killed == 0 {
 		delay += firstLoad
 	}
@@ -83,7 +86,7 @@ func (k *killFault) nextDelay(when killPoint, end time.Time) time.Duration {
 	switch {
 	case when == duringStartup:
 		median, _ := k.startups()
-		return time.Duration(k.rng.Int64N(int64(median)))
+		return chaos.UpTo(k.rng, median)
 	case k.cfg.duration > 0:
 		mean := float64(time.Until(end)) / float64(k.cfg.kills-k.killed)
 		return max(delay, time.Duration(2*k.rng.Float64()*mean))
@@ -93,7 +96,7 @@ func (k *killFault) nextDelay(when killPoint, end time.Time) time.Duration {
 
 // awaitKillPoint lets the workload run for delay and then waits for the kill point.
 func (k *killFault) awaitKillPoint(ctx context.Context, when killPoint, delay time.Duration) error {
-	if err := k.runFor(ctx, delay, nil); err != nil {
+	if err := k.Wait(ctx, delay); err != nil {
 		return err
 	}
 
@@ -101,7 +104,7 @@ func (k *killFault) awaitKillPoint(ctx context.Context, when killPoint, delay ti
 		afterAck: k.acked, afterRetry: k.duplicateAcked, afterTrim: k.trimmed, afterDelete: k.deleted,
 	}
 	if event := events[when]; event != nil {
-		return k.runFor(ctx, killPointTimeout, event)
+		return k.WaitUnless(ctx, killPointTimeout, event)
 	}
 	return nil
 }
@@ -109,15 +112,12 @@ func (k *killFault) awaitKillPoint(ctx context.Context, when killPoint, delay ti
 // kill sends SIGKILL, preceded by SIGTERM for duringShutdown.
 func (k *killFault) kill(when killPoint) error {
 	if when == duringShutdown {
-		if err := k.Broker.Signal(syscall.SIGTERM); err != nil {
+		if err := k.broker().Signal(syscall.SIGTERM); err != nil {
 			return err
 		}
-		select {
-		case <-time.After(time.Duration(k.rng.Int64N(int64(maxShutdownDelay)))):
-		case <-k.Broker.Done():
-		}
+		delay.SleepUnless(context.Background(), chaos.UpTo(k.rng, maxShutdownDelay), k.broker().Done())
 	}
-	return k.Broker.Kill()
+	return k.broker().Kill()
 }
 
 // awaitCaughtUp waits until the broker is ready and has confirmed every producer's recent batches.
@@ -125,14 +125,5 @@ func (k *killFault) awaitCaughtUp(ctx context.Context) error {
 	if err := k.awaitReady(ctx); err != nil {
 		return err
 	}
-	for waiting := k.cfg.producers; waiting > 0; {
-		generation, err := await(ctx, k.chaosTest, k.pool.CaughtUp, catchUpTimeout)
-		if err != nil {
-			return fmt.Errorf("wait for %d producers to confirm their recent batches: %w", waiting, err)
-		}
-		if generation == k.pool.Generation.Load() {
-			waiting--
-		}
-	}
-	return nil
+	return k.AwaitConfirmed(ctx, k.pool, k.cfg.producers)
 }

@@ -1,12 +1,9 @@
 package main
 
 import (
-	"context"
-	"math/rand/v2"
 	"slices"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 	"github.com/oncemq/oncemq/test/internal/harness"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
@@ -29,7 +26,7 @@ func retriable(code int16) bool { return slices.Contains(retriableCodes, code) }
 func newBurstPool(c *chaosTest) *rawproducer.Pool {
 	load := rawproducer.Load{
 		Nodes: 1, Burst: 50, CatchUp: true, DropOneIn: 400, DuplicateOneIn: 4,
-		Dial: func(ctx context.Context, _ int) (*rawclient.Client, func(), error) { return c.Dial(ctx) },
+		Dial: func(int) harness.Dialer { return c.dial() },
 	}
 	if c.cfg.rate > 0 {
 		load.Interval = time.Second * time.Duration(c.cfg.producers) / time.Duration(c.cfg.rate)
@@ -42,7 +39,7 @@ func newBurstPool(c *chaosTest) *rawproducer.Pool {
 
 // newBurstProducer returns a producer for all partitions that exist so far.
 func newBurstProducer(k *killFault, name int32) *rawproducer.Producer {
-	p := k.pool.New(name, rand.New(rand.NewPCG(k.cfg.seed, 1+uint64(name))), k.Partitions...)
+	p := k.pool.New(name, k.Rand(1+int(name)), k.Partitions...)
 	p.OnResponse = func(kind rawproducer.Attempt, code int16) {
 		switch {
 		case code == harness.CodeStorage:

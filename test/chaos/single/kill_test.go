@@ -5,7 +5,6 @@ package main
 import (
 	"errors"
 	"io"
-	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -14,14 +13,15 @@ import (
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/history"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 	"github.com/oncemq/oncemq/test/internal/fakebroker"
 	"github.com/oncemq/oncemq/test/internal/harness"
 	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 func newKillFixture() *killFault {
-	c := newChaosTest(config{fault: "kill", producers: 1, seed: 1}, io.Discard).fault.(*killFault)
-	c.Partitions = []*harness.Partition{{Topic: rawclient.Topic{Name: "t"}, History: history.New()}}
+	c := newChaosTest(chaos.New("", io.Discard), config{fault: "kill", producers: 1}).fault.(*killFault)
+	c.AddTopic(rawclient.Topic{Name: "t"}, 1)
 	c.producers = []*rawproducer.Producer{newBurstProducer(c, 0)}
 	return c
 }
@@ -70,7 +70,7 @@ func TestConfirmChecksRetryResponses(t *testing.T) {
 				if err := p.Confirm(fakeClient(t, test.responses...)); !errors.Is(err, test.err) {
 					t.Errorf("Confirm = %v, want %v", err, test.err)
 				}
-				wantViolation(t, c.Err(), test.violation)
+				fakebroker.WantError(t, c.Err(), test.violation)
 			})
 		})
 	}
@@ -92,17 +92,6 @@ func described(code int16, id byte) kmsg.Response {
 	topic.Topic, topic.ErrorCode, topic.TopicID = kmsg.StringPtr("churn-0"), code, [16]byte{id}
 	a.Topics = append(a.Topics, topic)
 	return a
-}
-
-// wantViolation requires a violation that contains the text, or none if the text is empty.
-func wantViolation(t *testing.T, violations error, violation string) {
-	t.Helper()
-	if violation == "" && violations != nil {
-		t.Errorf("unexpected violation: %v", violations)
-	}
-	if violation != "" && (!errors.Is(violations, harness.ErrViolated) || !strings.Contains(violations.Error(), violation)) {
-		t.Errorf("violations = %v, want %q", violations, violation)
-	}
 }
 
 func TestTrimChecksLogStartOffset(t *testing.T) {
@@ -128,7 +117,7 @@ func TestTrimChecksLogStartOffset(t *testing.T) {
 			if p.ConfirmedStart.Load() != test.kept {
 				t.Errorf("ConfirmedStart = %d, want %d", p.ConfirmedStart.Load(), test.kept)
 			}
-			wantViolation(t, c.Err(), test.violation)
+			fakebroker.WantError(t, c.Err(), test.violation)
 		})
 	}
 	c := newKillFixture()
@@ -159,7 +148,7 @@ func TestChurnDetectsViolations(t *testing.T) {
 			churn.state, churn.topic.ID, churn.stored = test.life, [16]byte{1}, 1
 			churn.ids[churn.topic.ID] = struct{}{}
 			_ = churn.check(fakeClient(t, test.responses...))
-			wantViolation(t, c.Err(), test.violation)
+			fakebroker.WantError(t, c.Err(), test.violation)
 		})
 	}
 }
@@ -187,7 +176,7 @@ func TestFloodKeepsBatchUntilAcked(t *testing.T) {
 			if (f.unacked != nil) != test.unacked {
 				t.Errorf("batch unacknowledged = %v, want %v", f.unacked != nil, test.unacked)
 			}
-			wantViolation(t, c.Err(), test.violation)
+			fakebroker.WantError(t, c.Err(), test.violation)
 		})
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/oncemq/oncemq/internal/kafka/batch"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
@@ -20,12 +21,12 @@ type trimmer struct {
 }
 
 func newTrimmer(k *killFault) *trimmer {
-	return &trimmer{k: k, rng: rand.New(rand.NewPCG(k.cfg.seed, 2))}
+	return &trimmer{k: k, rng: k.Rand(2)}
 }
 
 // connection deletes records until the connection fails or stop is closed.
 func (t *trimmer) connection(ctx context.Context, conn *rawclient.Client, stop <-chan struct{}) error {
-	for pause(ctx, stop, t.rng, maxTrimPause) {
+	for chaos.Rest(ctx, stop, chaos.UpTo(t.rng, maxTrimPause)) {
 		if err := t.trim(conn, t.k.Partitions[t.rng.IntN(len(t.k.Partitions))]); err != nil {
 			return err
 		}

@@ -7,12 +7,7 @@
 //
 // Idempotent producers write while a consumer tails the log. At the end the broker is restarted with
 // SIGTERM, raw producers resend their recent batches, and the whole log is read back and checked
-// with internal/tools/verify/history. On a violation the command prints the seed, keeps the data
-// directory and exits with status 1. It does the same after an inconclusive run, in which a fault
-// never took effect.
-//
-// The seed fixes the records and the faults, but not process scheduling, so it makes a violation
-// likely to recur, not certain.
+// with internal/tools/verify/history. Package chaos says when else a run fails.
 //
 // # Kills
 //
@@ -58,26 +53,6 @@
 // Linux, and root or unprivileged user namespaces. Elsewhere, pass one with --dir.
 package main
 
-import (
-	"context"
-	"io"
-	"os"
+import "github.com/oncemq/oncemq/test/chaos/internal/chaos"
 
-	"github.com/oncemq/oncemq/test/internal/runner"
-	"github.com/oncemq/oncemq/test/internal/smalldisk"
-)
-
-func main() {
-	runner.Main("single", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
-		if cfg.diskMiB > 0 {
-			cfg.dir = os.Getenv(mountPointVariable)
-			if cfg.dir == "" {
-				return runInNamespace(ctx)
-			}
-			if err := smalldisk.Mount(cfg.dir, cfg.diskMiB); err != nil {
-				return cannotMount(err)
-			}
-		}
-		return runner.Failed(cfg.seed, run(ctx, cfg, out))
-	})
-}
+func main() { chaos.Main("single", parseFlags, run) }

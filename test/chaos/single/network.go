@@ -2,22 +2,19 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/internal/tools/verify"
 	"github.com/oncemq/oncemq/internal/tools/verify/faultproxy"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 	"github.com/oncemq/oncemq/internal/tools/verify/wiretap"
-	"github.com/oncemq/oncemq/test/internal/extproducer"
+	"github.com/oncemq/oncemq/test/chaos/internal/clients"
 	"github.com/oncemq/oncemq/test/internal/harness"
 )
 
@@ -28,6 +25,11 @@ const (
 	roundTimeout, timeoutPerRecord = 2 * time.Minute, 5 * time.Millisecond
 	// maxDelay limits the proxy's delays, and maxFragment its fragments, in bytes.
 	maxDelay, maxFragment = 20 * time.Millisecond, 16
+	// requestTimeout is how long a client waits for a response before it reconnects.
+	requestTimeout = 500 * time.Millisecond
+	// batchRecords and batchBytes keep batches small, so that there are many for the proxy to lose.
+	batchRecords, batchBytes        = 20, 2048
+	bufferedRecords, maxLinePayload = 10_000, 150
 )
 
 // rates are the fault probabilities per request or response at --fault-rate 1. A hung connection
@@ -46,21 +48,24 @@ var rates = faultproxy.Rates{
 // networkFault runs client libraries through a faulty proxy, in rounds.
 type networkFault struct {
 	*chaosTest
-	kcat      string                         // path, if kcat is selected
-	programs  map[string]extproducer.Command // the selected external clients
+	libraries []clients.Client // those of --clients
 	proxy     *faultproxy.Proxy
 	tap       *wiretap.Tap
 	rounds    int
-	producers []*clientProducer // of all rounds
+	producers []*clients.Producer // of all rounds
 }
 
 func newNetworkFault(c *chaosTest) *networkFault {
-	return &networkFault{chaosTest: c, programs: make(map[string]extproducer.Command), tap: wiretap.New()}
+	return &networkFault{chaosTest: c, tap: wiretap.New()}
 }
 
 func (n *networkFault) setUp(ctx context.Context) error {
-	if err := n.findClients(ctx); err != nil {
-		return err
+	for _, name := range n.cfg.clients {
+		client, err := clients.Prepare(ctx, name, n.Dir)
+		if err != nil {
+			return err
+		}
+		n.libraries = append(n.libraries, client)
 	}
 	if err := n.startProxy(); err != nil {
 		return err
@@ -73,44 +78,18 @@ func (n *networkFault) setUp(ctx context.Context) error {
 		return err
 	}
 	n.tap.AddTopic(n.Partitions[0].Topic)
-	for _, p := range n.Partitions {
-		p.Parse = parseLine
-	}
 
 	n.consumer = harness.NewConsumer(n.Harness, harness.CodeNotLeader)
 	return nil
 }
 
-// findClients finds or builds the selected clients.
-func (n *networkFault) findClients(ctx context.Context) (err error) {
-	if slices.Contains(n.cfg.clients, "kcat") {
-		if n.kcat, err = exec.LookPath("kcat"); err != nil {
-			return errors.New("kcat is not installed: run `apt-get install kcat` (Debian, Ubuntu) or `brew install kcat` (macOS)")
-		}
-	}
-
-	for name, build := range programs {
-		if slices.Contains(n.cfg.clients, name) {
-			if n.programs[name], err = build(ctx, n.work); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-func (n *networkFault) startProxy() error {
-	kafka, err := brokerproc.FreeAddr()
-	if err != nil {
-		return err
-	}
-
+func (n *networkFault) startProxy() (err error) {
 	scaled := rates
 	for f := range scaled {
 		scaled[f] *= n.cfg.faultRate
 	}
 	n.proxy, err = faultproxy.Start(faultproxy.Options{
-		Broker: kafka, Seed: n.cfg.seed, Rates: scaled, MaxDelay: maxDelay, MaxFragmentBytes: maxFragment,
+		Broker: n.node.Addr(0), Seed: n.Seed, Rates: scaled, MaxDelay: maxDelay, MaxFragmentBytes: maxFragment,
 		OnRequest:  n.tap.Request,
 		OnResponse: func(conn uint64, frame []byte) { n.tap.Response(conn, frame) },
 	})
@@ -118,8 +97,8 @@ func (n *networkFault) startProxy() error {
 		return err
 	}
 
-	n.closers = append(n.closers, n.proxy)
-	n.BehindProxy(kafka, n.proxy.Addr())
+	n.CloseAtEnd(n.proxy.Close)
+	n.advertise = n.proxy.Addr()
 	return nil
 }
 
@@ -151,30 +130,40 @@ func (n *networkFault) round(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	for _, client := range n.cfg.clients {
-		p := &clientProducer{n: n, client: client, name: int32(len(n.producers)), count: n.cfg.records}
+	for _, client := range n.libraries {
+		p := &clients.Producer{Client: client, Harness: n.Harness, Name: int32(len(n.producers)), Partitions: n.Partitions}
+		p.Options = clients.Options{BatchRecords: batchRecords, OneNode: true, ClientOptions: verify.ClientOptions{
+			Brokers: []string{n.proxy.Addr()}, ID: fmt.Sprint(p.Title, "-", p.Name), BatchBytes: batchBytes, Buffered: bufferedRecords,
+			RequestTimeout: requestTimeout, TimeoutOverhead: requestTimeout, Backoff: backoff,
+		}}
 		n.producers = append(n.producers, p)
-		running.Go(func() { p.produce(ctx) })
+		running.Go(func() { n.produce(ctx, p) })
 	}
+	return n.AwaitGroup(ctx, "the clients", &running, roundTimeout+timeoutPerRecord*time.Duration(n.cfg.records))
+}
 
-	timeout := roundTimeout + timeoutPerRecord*time.Duration(n.cfg.records)
-	err := n.awaitGroup(ctx, &running, timeout)
-	if errors.Is(err, errTimeout) {
-		n.Violate("clients did not finish within %v", timeout) // checking the log may show why
-		return harness.ErrViolated
+// produce sends a round's records as fast as the client takes them.
+func (n *networkFault) produce(ctx context.Context, p *clients.Producer) {
+	rng := n.Rand(1 + int(p.Name))
+	p.Run(ctx, func(_ context.Context, send func(partition, size int)) {
+		for range n.cfg.records {
+			send(rng.IntN(partitions), rng.IntN(maxLinePayload))
+		}
+	})
+	if got := p.Acknowledged.Load(); got != int64(n.cfg.records) && ctx.Err() == nil {
+		n.Violate("%s reported %d of %d records as stored", p.Options.ID, got, n.cfg.records)
 	}
-	return err
 }
 
 // confirm checks the log against all requests and responses that the proxy has seen.
 func (n *networkFault) confirm(ctx context.Context) error {
-	conn, closeConn, err := n.Dial(ctx)
+	conn, closeConn, err := n.dial()(ctx)
 	if err != nil {
 		return err
 	}
 	defer closeConn()
 
-	var records int64
+	var records int
 	for _, p := range n.Partitions {
 		log, _, err := conn.ReadLog(rawclient.FetchVersion, p.Topic, p.Index)
 		if err != nil {
@@ -186,11 +175,11 @@ func (n *networkFault) confirm(ctx context.Context) error {
 
 		n.tap.CheckLog(p.Topic.Name, p.Index, log)
 		for _, b := range log {
-			records += int64(len(b.Records))
+			records += len(b.Records)
 		}
 	}
 
-	if want := int64(len(n.producers)) * n.cfg.records; records != want {
+	if want := len(n.producers) * n.cfg.records; records != want {
 		n.Violate("read %d records, want %d", records, want)
 	}
 	if problems, count := n.tap.Problems(); count > 0 {
@@ -207,50 +196,47 @@ func (n *networkFault) dump(p *harness.Partition, log []rawclient.Batch) error {
 			b.BaseOffset, len(b.Records), b.ProducerID, b.Epoch, b.Sequence, b.Term)
 	}
 
-	path := filepath.Join(n.work, fmt.Sprintf("%s-%d.txt", p.Topic.Name, p.Index))
+	path := n.Path(fmt.Sprintf("%s-%d.txt", p.Topic.Name, p.Index))
 	return os.WriteFile(path, []byte(text.String()), 0o600)
 }
 
 // report requires that every kind of fault occurred, and that each client resent a batch that was
 // already stored.
-func (n *networkFault) report() (missing []string) {
+func (n *networkFault) report() {
 	const advice = "raise --records or --fault-rate"
 	counts := n.proxy.Counts()
 	fmt.Fprintf(n.Out, "rounds %d, connections %d, faults: %v\n", n.rounds, n.proxy.Connections(), counts)
 	for f := range proxyFaults {
 		if counts[f] == 0 {
-			missing = append(missing, fmt.Sprintf("%v 0 (%s)", f, advice))
+			n.inconclusive("%v 0 (%s)", f, advice)
 		}
 	}
 
 	traffic := make(map[string]wiretap.Traffic)
 	withoutOffset := make(map[string]int64)
 	for _, p := range n.producers {
-		traffic[p.client] = addTraffic(traffic[p.client], n.tap.Traffic(p.String()))
-		withoutOffset[p.client] += p.withoutOffset
+		traffic[p.Title] = addTraffic(traffic[p.Title], n.tap.Traffic(p.Options.ID))
+		withoutOffset[p.Title] += p.WithoutOffset.Load()
 	}
 
 	for _, client := range slices.Sorted(maps.Keys(traffic)) {
 		t := traffic[client]
 		fmt.Fprintf(n.Out, "%s: %d batches, %d resends, of which deduplicated %d, sent ahead of a lost batch %d, "+
-			"retriable errors %d, records without an offset %d\n",
+			"retriable errors %d, reports without an offset %d\n",
 			client, t.Batches, t.Resent, t.Deduplicated, t.Early, t.Retriable, withoutOffset[client])
 		if t.Deduplicated == 0 {
-			missing = append(missing, fmt.Sprintf("%s resent no stored batch (%s)", client, advice))
+			n.inconclusive("%s resent no stored batch (%s)", client, advice)
 		}
 	}
-	return missing
 }
 
+// addTraffic adds up what the report has.
 func addTraffic(t, u wiretap.Traffic) wiretap.Traffic {
 	t.Batches += u.Batches
 	t.Resent += u.Resent
-	t.ResentStored += u.ResentStored
 	t.Deduplicated += u.Deduplicated
 	t.Early += u.Early
 	t.Retriable += u.Retriable
-	t.Contradicted += u.Contradicted
-	t.WithoutOffset += u.WithoutOffset
 	return t
 }
 

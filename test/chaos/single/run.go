@@ -3,16 +3,13 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"io"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/testutil/brokerproc"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 	"github.com/oncemq/oncemq/test/internal/harness"
-	"github.com/oncemq/oncemq/test/internal/runner"
+	"github.com/oncemq/oncemq/test/internal/rawproducer"
 )
 
 const (
@@ -34,8 +31,8 @@ type fault interface {
 	start() error
 	// confirm makes the fault's own checks on the restarted broker.
 	confirm(ctx context.Context) error
-	// report prints what was injected, and returns the effects that should have occurred but did not.
-	report() (missing []string)
+	// report prints what was injected, and fails the run if an effect is missing.
+	report()
 }
 
 // faultKinds has the values of --fault.
@@ -64,83 +61,67 @@ var faultKinds = map[string]struct {
 // chaosTest is one run. The controller goroutine (run and its callees) owns all fields unless
 // noted. The clients of the workload have their own goroutines.
 type chaosTest struct {
-	*harness.Harness
-	workload
+	*chaos.Run
 	cfg          config
 	fault        fault
-	work         string          // the working directory, which is kept after a failure
-	disk         *disk           // nil without a small disk
-	closers      []io.Closer     // closed after the broker has ended
-	startupTimes []time.Duration // of each start that was awaited with awaitReady
+	node         *brokerproc.Cluster // of one node
+	data         string              // on the small disk, or ""
+	advertise    string              // a proxy's address, or ""
+	disk         *disk               // nil without a small disk
+	startupTimes []time.Duration     // of each start that was awaited with awaitReady
+
+	// A fault chooses the clients whose checks hold under it. For example, a client library cannot tell
+	// that its producer may have expired, and producers without a quota would at once refill a disk
+	// that has been freed.
+	load     chaos.Load
+	pool     *rawproducer.Pool // nil without raw producers
+	consumer *harness.Consumer
 }
 
-func newChaosTest(cfg config, out io.Writer) *chaosTest {
+func newChaosTest(r *chaos.Run, cfg config) *chaosTest {
 	kind := faultKinds[cfg.fault]
-	c := &chaosTest{Harness: harness.New(out, responseTimeout, kind.backoff), cfg: cfg}
+	r.RetryBackoff = kind.backoff
+	c := &chaosTest{Run: r, cfg: cfg}
 	c.fault = kind.create(c)
 	return c
 }
 
-func run(ctx context.Context, cfg config, out io.Writer) (err error) {
-	c := newChaosTest(cfg, out)
-	if err := c.chooseDirectories(); err != nil {
-		return err
+func run(ctx context.Context, r *chaos.Run, cfg config) (err error) {
+	c := newChaosTest(r, cfg)
+	if cfg.diskMiB > 0 || cfg.dir != "" {
+		if err := c.useSmallDisk(); err != nil {
+			return err
+		}
 	}
-	defer func() { err = c.cleanUp(err) }()
-	fmt.Fprintf(out, "single node, fault %s: seed %d, data in %s\n", cfg.fault, cfg.seed, c.Data)
-
-	if c.Binary, err = runner.Binary(ctx, cfg.binary, c.work); err != nil {
+	if c.node, err = c.NewCluster(ctx, brokerproc.ClusterConfig{Nodes: 1}); err != nil {
 		return err
 	}
 	if err := c.fault.setUp(ctx); err != nil {
 		return err
 	}
-	return c.Run(ctx, c.load, c.verify)
+
+	var all []int
+	for i := range c.Partitions {
+		all = append(all, i)
+	}
+	c.load.Add(func(ctx context.Context) { c.consumer.Run(ctx, c.dial(), all...) })
+	return c.UnderLoad(ctx, &c.load, c.fault.inject, c.verify)
 }
 
-func (c *chaosTest) chooseDirectories() (err error) {
-	c.Data = c.cfg.data
-	if c.cfg.dir != "" {
-		if c.disk, err = openDisk(c.cfg.dir); err != nil {
-			return err
-		}
-		c.Data = filepath.Join(c.cfg.dir, "data")
-	}
+// broker returns the latest process.
+func (c *chaosTest) broker() *brokerproc.Broker { return c.node.Node(0) }
 
-	// A successful run removes its data directory, so that must be its own.
-	if _, err := os.Lstat(c.Data); err == nil {
-		return fmt.Errorf("data directory %s already exists", c.Data)
-	}
-
-	if c.work, err = os.MkdirTemp("", "oncemq-single-"); err != nil {
-		return fmt.Errorf("create working directory: %w", err)
-	}
-	c.Data = cmp.Or(c.Data, filepath.Join(c.work, "data"))
-	return nil
-}
-
-// cleanUp ends the broker, and removes all files unless the run has failed.
-func (c *chaosTest) cleanUp(failure error) error {
-	keepIn := ""
-	if c.disk != nil { // a tmpfs disappears with this process
-		keepIn = c.work
-	}
-	err := c.Finish(failure, keepIn)
-
-	for _, closer := range c.closers {
-		err = errors.Join(err, closer.Close())
-	}
-	if err != nil {
-		fmt.Fprintf(c.Out, "working directory kept: %s\n", c.work)
-		return err
-	}
-	return os.RemoveAll(c.work)
-}
+// dial returns a dialer that bypasses any proxy.
+func (c *chaosTest) dial() harness.Dialer { return harness.To(c.node.Addr(0), responseTimeout) }
 
 // startBroker starts the broker without time-based retention, because the raw producers' timestamps
 // are 0.
 func (c *chaosTest) startBroker(settings ...string) error {
-	return c.Start(append(settings, "log.retention.ms=-1"))
+	return c.node.StartWith(0, func(cfg *brokerproc.Config) {
+		cfg.Data = cmp.Or(c.data, cfg.Data)
+		cfg.Advertise = c.advertise
+		cfg.Set = append(settings, "log.retention.ms=-1")
+	})
 }
 
 // startReady starts the broker and waits until it is ready.
@@ -152,7 +133,10 @@ func (c *chaosTest) startReady(ctx context.Context) error {
 }
 
 func (c *chaosTest) awaitReady(ctx context.Context) error {
-	took, err := c.AwaitReady(ctx)
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+
+	took, err := c.broker().AwaitReady(ctx)
 	if err == nil {
 		c.startupTimes = append(c.startupTimes, took)
 	}

@@ -4,11 +4,12 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 )
 
 // A run over a perfect network has no violations but must still fail, because it tests nothing.
@@ -17,12 +18,15 @@ func TestRunWithoutFaultsIsInconclusive(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	var out strings.Builder
-	err := run(ctx, config{fault: "network", seed: 1, records: 500, clients: []string{"franz-go"}}, &out)
-	if !errors.Is(err, errInconclusive) {
-		t.Fatalf("run = %v, want %v\n%s", err, errInconclusive, out.String())
+	r := chaos.New("single", &out)
+	err := r.Do(func() error {
+		return run(ctx, r, config{fault: "network", records: 500, clients: []string{"franz-go"}})
+	})
+	if err == nil {
+		t.Fatalf("the run has succeeded:\n%s", out.String())
 	}
 	for f := range proxyFaults {
-		if want := fmt.Sprintf("\n  %v 0", f); !strings.Contains(err.Error(), want) {
+		if want := fmt.Sprintf("inconclusive: %v 0", f); !strings.Contains(err.Error(), want) {
 			t.Errorf("run = %v, want it to contain %q", err, want)
 		}
 	}

@@ -2,47 +2,23 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"strings"
 	"time"
 
-	"github.com/oncemq/oncemq/internal/tools/verify/history"
+	"github.com/oncemq/oncemq/test/chaos/internal/chaos"
 )
-
-var errInconclusive = errors.New("inconclusive")
 
 // verify restarts the broker gracefully, reads the log back, checks it and prints the results.
 func (c *chaosTest) verify(ctx context.Context) error {
-	if err := c.Stop(ctx); err != nil {
-		return err
-	}
-	if err := c.startReady(ctx); err != nil {
-		return err
-	}
+	c.consumer.Report()
+	stop := c.Terminate(chaos.All(chaos.OnceMQ{Cluster: c.node}), c.Timeout).Begin
 
 	// The last retries come first, so that the log shows any duplicate that they cause.
-	if err := c.fault.confirm(ctx); err != nil {
+	if err := chaos.Steps(ctx, stop, c.startReady, c.fault.confirm, c.readBack); err != nil {
 		return err
 	}
-	if err := c.ReadBack(ctx); err != nil {
-		return err
-	}
-	result := c.Check()
 
-	missing := c.fault.report()
-	c.printTotals(result)
-
-	switch {
-	case !result.OK():
-		return errors.New("history check failed")
-	case len(missing) > 0 && c.Err() == nil: // a violation ends the faults early
-		return fmt.Errorf("%w:\n  %s", errInconclusive, strings.Join(missing, "\n  "))
-	}
-	return nil
-}
-
-func (c *chaosTest) printTotals(result history.Result) {
+	c.fault.report()
 	if p := c.pool; p != nil {
 		fmt.Fprintf(c.Out, "raw producers: batches %d, records %d, resent %d, retriable errors %d, "+
 			"retries after expiry %d, producer IDs %d\n",
@@ -50,8 +26,17 @@ func (c *chaosTest) printTotals(result history.Result) {
 	}
 
 	median, longest := c.startups()
-	fmt.Fprintf(c.Out, "startup time p50 %v max %v, seed %d\n", rounded(median), rounded(longest), c.cfg.seed)
-	fmt.Fprintln(c.Out, result)
+	fmt.Fprintf(c.Out, "startup time p50 %v max %v\n", rounded(median), rounded(longest))
+	c.Report(c.Check())
+	return nil
+}
+
+// inconclusive fails a run in which a fault has lacked an effect, unless a violation has ended the
+// faults early.
+func (c *chaosTest) inconclusive(format string, args ...any) {
+	if c.Err() == nil {
+		c.Fail("inconclusive: "+format, args...)
+	}
 }
 
 func rounded(d time.Duration) time.Duration { return d.Round(100 * time.Microsecond) }

@@ -3,6 +3,7 @@ package fakebroker
 
 import (
 	"net"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -70,4 +71,12 @@ func Listed(offset int64) kmsg.Response {
 	topic.Partitions = append(topic.Partitions, p)
 	a.Topics = append(a.Topics, topic)
 	return a
+}
+
+// WantError requires an error that contains the text, or none if the text is empty.
+func WantError(t *testing.T, err error, text string) {
+	t.Helper()
+	if (err == nil) != (text == "") || err != nil && !strings.Contains(err.Error(), text) {
+		t.Errorf("error = %v, want %q", err, text)
+	}
 }

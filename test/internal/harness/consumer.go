@@ -2,6 +2,7 @@ package harness
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
 	"slices"
 	"sync/atomic"
@@ -45,27 +46,20 @@ func (r *Consumer) Position(partition int) batch.Offset {
 	return batch.Offset(r.cursor[partition].end.Load())
 }
 
-// Run consumes until ctx is done.
-func (r *Consumer) Run(ctx context.Context) { r.s.Reconnect(ctx, r.follow) }
-
 var errReconnect = errors.New("connection failed or partition unavailable")
 
-// follow consumes until the connection fails.
-func (r *Consumer) follow(_ context.Context, conn *rawclient.Client) error {
-	for {
-		for i, p := range r.s.Partitions {
-			if !r.poll(conn, p, &r.cursor[i]) {
-				return errReconnect
+// Run consumes some partitions over one connection at a time, until ctx is done. Different
+// partitions may be consumed concurrently.
+func (r *Consumer) Run(ctx context.Context, dial Dialer, partitions ...int) {
+	r.s.Reconnect(ctx, dial, func(conn *rawclient.Client) error {
+		for {
+			for _, i := range partitions {
+				if !r.poll(conn, r.s.Partitions[i], &r.cursor[i]) {
+					return errReconnect
+				}
 			}
 		}
-	}
-}
-
-// FollowOne consumes one partition until the connection fails or a fetch gets an error. Different
-// partitions may be followed concurrently.
-func (r *Consumer) FollowOne(conn *rawclient.Client, partition int) {
-	for r.poll(conn, r.s.Partitions[partition], &r.cursor[partition]) {
-	}
+	})
 }
 
 // poll fetches once and reports whether to keep using the connection.
@@ -127,25 +121,9 @@ func (r *Consumer) Report() {
 	}
 }
 
-// ReadBack adds the full contents of every partition to its history. No records may be deleted
+// ReadBack adds the full contents of one partition to its history. No records may be deleted
 // meanwhile.
-func (s *Harness) ReadBack(ctx context.Context) error {
-	conn, closeConn, err := s.Dial(ctx)
-	if err != nil {
-		return err
-	}
-	defer closeConn()
-	for _, p := range s.Partitions {
-		if err := s.ReadBackOne(conn, p); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// ReadBackOne adds the full contents of one partition to its history. No records may be deleted
-// meanwhile.
-func (s *Harness) ReadBackOne(conn *rawclient.Client, p *Partition) error {
+func (s *Harness) ReadBack(conn *rawclient.Client, p *Partition) error {
 	start, _, err := conn.Offsets(p.Topic, p.Index)
 	if err != nil {
 		return err
@@ -163,13 +141,17 @@ func (s *Harness) ReadBackOne(conn *rawclient.Client, p *Partition) error {
 
 // records appends the records at or after from to dst. A corrupt payload is a violation.
 func (s *Harness) records(p *Partition, dst []history.Record, from batch.Offset, batches []rawclient.Batch) []history.Record {
-	parse := p.Parse
-	if parse == nil {
-		parse = history.ParsePayload
-	}
-	return verify.AppendRecords(dst, batches, from, parse, func(offset batch.Offset, err error) {
+	return verify.AppendRecords(dst, batches, from, ParseValue, func(offset batch.Offset, err error) {
 		s.Violate("%v offset %d: %v", p, offset, err)
 	})
+}
+
+// ParseValue extracts a record's value. Line-based clients such as kcat send it in hexadecimal.
+func ParseValue(record []byte) (history.Value, error) {
+	if plain, err := hex.DecodeString(string(record)); err == nil {
+		record = plain
+	}
+	return history.ParsePayload(record)
 }
 
 // Check checks the histories of all partitions.

@@ -3,14 +3,8 @@
 package harness
 
 import (
-	"context"
-	"errors"
-	"io"
-	"os"
-	"path/filepath"
-	"strings"
+	"encoding/hex"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -19,22 +13,10 @@ import (
 	"github.com/oncemq/oncemq/test/internal/fakebroker"
 )
 
-func newTestHarness(out io.Writer) *Harness {
-	s := New(out, time.Second, time.Millisecond)
-	s.Partitions = []*Partition{{Topic: rawclient.Topic{Name: "t"}, History: history.New()}}
+func newTestHarness() *Harness {
+	s := New()
+	s.AddTopic(rawclient.Topic{Name: "t"}, 1)
 	return s
-}
-
-// wantViolation requires a violation that contains the text, or none if the text is empty.
-func wantViolation(t *testing.T, s *Harness, violation string) {
-	t.Helper()
-	violations := s.Err()
-	if violation == "" && violations != nil {
-		t.Errorf("unexpected violation: %v", violations)
-	}
-	if violation != "" && (!errors.Is(violations, ErrViolated) || !strings.Contains(violations.Error(), violation)) {
-		t.Errorf("violations = %v, want %q", violations, violation)
-	}
 }
 
 func fetched(code int16, highWatermark int64, records []byte) kmsg.Response {
@@ -61,13 +43,13 @@ func TestConsumerDetectsViolations(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			s := newTestHarness(io.Discard)
+			s := newTestHarness()
 			r := NewConsumer(s, CodeNotLeader)
 			conn, _ := fakebroker.Client(t, test.polls...)
 			for range test.polls {
 				r.poll(conn, s.Partitions[0], &r.cursor[0])
 			}
-			wantViolation(t, s, test.violation)
+			fakebroker.WantError(t, s.Err(), test.violation)
 		})
 	}
 }
@@ -86,91 +68,27 @@ func TestConsumerChecksLogStartOffset(t *testing.T) {
 		{"log start offset too high", 5, 5, []kmsg.Response{fakebroker.Fetched(6, 0, 6, nil)}, "log start offset is 6"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			s := newTestHarness(io.Discard)
+			s := newTestHarness()
 			s.Partitions[0].RequestedStart.Store(test.requested)
 			s.Partitions[0].ConfirmedStart.Store(test.kept)
 			r := NewConsumer(s, CodeNotLeader, CodeStorage)
 			conn, _ := fakebroker.Client(t, test.polls...)
 			for r.poll(conn, s.Partitions[0], &r.cursor[0]) && r.cursor[0].highWatermark == 0 {
 			}
-			wantViolation(t, s, test.violation)
+			fakebroker.WantError(t, s.Err(), test.violation)
 		})
 	}
 }
 
-// verify still runs after a violation, but not after another error from load.
-func TestRunVerifiesAfterViolation(t *testing.T) {
-	ended := errors.New("interrupted")
-	for _, test := range []struct {
-		name           string
-		load           error
-		broken         bool
-		verified, fine bool
-	}{
-		{"no violation", nil, false, true, true},
-		{"interrupted", ended, false, false, false},
-		{"violated", ErrViolated, true, true, false},
-		{"violated at the end", nil, true, true, false},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			s := newTestHarness(io.Discard)
-			verified := false
-			err := s.Run(t.Context(), func(context.Context) error {
-				if test.broken {
-					s.Violate("this")
-				}
-				return test.load
-			}, func(context.Context) error {
-				verified = true
-				return nil
-			})
-			if verified != test.verified || (err == nil) != test.fine {
-				t.Errorf("verified = %v, error = %v", verified, err)
-			}
-		})
+func TestParseValue(t *testing.T) {
+	want := history.Value{Producer: 2, Number: 3}
+	raw := history.AppendPayload(nil, want, 40)
+	for _, record := range [][]byte{raw, []byte(hex.EncodeToString(raw))} {
+		if got, err := ParseValue(record); got != want || err != nil {
+			t.Errorf("ParseValue = %v, %v", got, err)
+		}
+	}
+	if _, err := ParseValue([]byte("abcd")); err == nil {
+		t.Error("ParseValue accepted garbage")
 	}
 }
-
-// The data directory is removed on success, kept on failure, and copied if its file system is
-// temporary.
-func TestFinishKeepsDataOnFailure(t *testing.T) {
-	for _, test := range []struct {
-		name   string
-		err    error
-		keepIn string
-		kept   string // below the temporary directory
-	}{
-		{"right", nil, "keep", ""},
-		{"wrong", errTest, "", "data"},
-		{"failure on a temporary file system", errTest, "keep", "keep/kept"},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			dir := t.TempDir()
-			var out strings.Builder
-			s := newTestHarness(&out)
-			s.Data = filepath.Join(dir, "data")
-			if err := errors.Join(os.Mkdir(s.Data, 0o700), os.WriteFile(filepath.Join(s.Data, "file"), nil, 0o600)); err != nil {
-				t.Fatal(err)
-			}
-			keepIn := test.keepIn
-			if keepIn != "" {
-				keepIn = filepath.Join(dir, keepIn)
-			}
-			if err := s.Finish(test.err, keepIn); !errors.Is(err, test.err) {
-				t.Errorf("error %v", err)
-			}
-			if test.kept == "" {
-				if _, err := os.Stat(s.Data); !errors.Is(err, os.ErrNotExist) || out.Len() > 0 {
-					t.Errorf("%v, printed %q", err, out.String())
-				}
-				return
-			}
-			kept := filepath.Join(dir, test.kept)
-			if _, err := os.Stat(filepath.Join(kept, "file")); err != nil || out.String() != "data directory kept: "+kept+"\n" {
-				t.Errorf("%v, printed %q", err, out.String())
-			}
-		})
-	}
-}
-
-var errTest = errors.New("history check failed")

@@ -3,14 +3,12 @@
 package harness
 
 import (
-	"io"
 	"slices"
 	"testing"
-	"time"
 )
 
 func TestTolerateCountsViolations(t *testing.T) {
-	s := New(io.Discard, time.Second, time.Second)
+	s := New()
 	s.Tolerate()
 	s.Violate("%d times", 1)
 	s.Violate("once")

@@ -17,7 +17,6 @@
 package rawproducer
 
 import (
-	"context"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -57,9 +56,9 @@ type Config struct {
 
 // Load configures Producer.Run.
 type Load struct {
-	// Nodes is the cluster size, and Dial connects to a node, numbered from 0.
+	// Nodes is the cluster size, and Dial returns the dialer of a node, numbered from 0.
 	Nodes int
-	Dial  func(ctx context.Context, node int) (conn *rawclient.Client, closeConn func(), err error)
+	Dial  func(node int) harness.Dialer
 
 	// Each producer sends bursts of Burst batches, on average one batch per Interval (0: no limit).
 	Burst    int

@@ -5,9 +5,7 @@ package rawproducer
 import (
 	"context"
 	"errors"
-	"io"
 	"math/rand/v2"
-	"strings"
 	"testing"
 	"time"
 
@@ -26,7 +24,7 @@ const testExpiry = time.Hour
 
 // newProducer returns a producer with ID 4 for two partitions.
 func newProducer(seed uint64) *Producer {
-	h := harness.New(io.Discard, time.Second, time.Millisecond)
+	h := harness.New()
 	h.AddTopic(rawclient.Topic{Name: "t"}, 2)
 	pool := NewPool(h, Config{
 		MaxPayload:    100,
@@ -49,18 +47,12 @@ func fakeClient(t *testing.T, responses ...kmsg.Response) *rawclient.Client {
 // newSession returns a session whose side connection gets these responses.
 func newSession(t *testing.T, p *Producer, responses ...kmsg.Response) *session {
 	load := p.pool.cfg.Load
-	load.Dial = func(context.Context, int) (*rawclient.Client, func(), error) {
-		return fakeClient(t, responses...), func() {}, nil
+	load.Dial = func(int) harness.Dialer {
+		return func(context.Context) (*rawclient.Client, func(), error) {
+			return fakeClient(t, responses...), func() {}, nil
+		}
 	}
 	return &session{Producer: p, load: &load, side: make(map[int]sideConn)}
-}
-
-// wantViolation requires a violation that contains want, or none if want is empty.
-func wantViolation(t *testing.T, p *Producer, want string) {
-	t.Helper()
-	if err := p.pool.h.Err(); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
-		t.Errorf("violations = %v, want %q", err, want)
-	}
 }
 
 func TestProducerIDIsCheckedAfterEachFault(t *testing.T) {
@@ -81,7 +73,7 @@ func TestProducerIDIsCheckedAfterEachFault(t *testing.T) {
 			if err := newSession(t, p, &test.resp).renewID(t.Context(), true); (err != nil) != test.fails {
 				t.Errorf("renewID = %v, want failure: %v", err, test.fails)
 			}
-			wantViolation(t, p, test.violation)
+			fakebroker.WantError(t, p.pool.h.Err(), test.violation)
 		})
 	}
 }
@@ -118,7 +110,7 @@ func TestRetryAfterExpiryIsNotChecked(t *testing.T) {
 		if err := p.resend(fakeClient(t, fakebroker.Produced(0, 7)), []*Batch{b}); errors.Is(err, errLate) != late {
 			t.Errorf("late = %v: resend = %v", late, err)
 		}
-		wantViolation(t, p, violation)
+		fakebroker.WantError(t, p.pool.h.Err(), violation)
 	}
 }
 
@@ -197,7 +189,7 @@ func TestFailureOnOnePartitionDoesNotExplainGapOnAnother(t *testing.T) {
 	if err := p.SendUnacked(conn); !errors.Is(err, ErrInvalidResponse) {
 		t.Errorf("SendUnacked = %v, want %v", err, ErrInvalidResponse)
 	}
-	wantViolation(t, p, "t/1: error code 45")
+	fakebroker.WantError(t, p.pool.h.Err(), "t/1: error code 45")
 }
 
 func TestMalformedResponseIsViolation(t *testing.T) {
@@ -206,5 +198,5 @@ func TestMalformedResponseIsViolation(t *testing.T) {
 	if err := p.SendUnacked(fakeClient(t, kmsg.NewPtrProduceResponse())); !errors.Is(err, ErrInvalidResponse) {
 		t.Errorf("SendUnacked = %v, want %v", err, ErrInvalidResponse)
 	}
-	wantViolation(t, p, "one partition")
+	fakebroker.WantError(t, p.pool.h.Err(), "one partition")
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/oncemq/oncemq/internal/base/delay"
 	"github.com/oncemq/oncemq/internal/tools/verify/rawclient"
 )
 
@@ -53,7 +54,7 @@ type sideConn struct {
 // ended; violations go to the harness.
 func (p *Producer) runSession(ctx context.Context, stop <-chan struct{}, node int) error {
 	generation, load := p.pool.Generation.Load(), &p.pool.cfg.Load
-	conn, closeConn, err := load.Dial(ctx, node)
+	conn, closeConn, err := load.Dial(node)(ctx)
 	if err != nil {
 		return err
 	}
@@ -91,7 +92,7 @@ func (s *session) onAnyNode(ctx context.Context, use func(*rawclient.Client) err
 	side, ok := s.side[node]
 	if !ok {
 		var err error
-		if side.Client, side.close, err = s.load.Dial(ctx, node); err != nil {
+		if side.Client, side.close, err = s.load.Dial(node)(ctx); err != nil {
 			return err
 		}
 		s.side[node] = side
@@ -147,11 +148,7 @@ func (s *session) produce(ctx context.Context, stop <-chan struct{}) error {
 			if err := s.drainTo(0); err != nil {
 				return err
 			}
-			select {
-			case <-time.After(min(wait, maxIdle)):
-			case <-stop:
-			case <-ctx.Done():
-			}
+			delay.SleepUnless(ctx, min(wait, maxIdle), stop)
 			continue
 		}
 		if err := s.sendNext(ctx); err != nil {

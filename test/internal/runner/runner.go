@@ -9,7 +9,6 @@ package runner
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -70,25 +69,6 @@ func Exit(status int, err error) error {
 		return nil
 	}
 	return &exitError{status: status, err: err}
-}
-
-// Failed wraps a test failure with its seed. It returns nil for a nil error.
-func Failed(seed uint64, err error) error {
-	if err == nil {
-		return nil
-	}
-	return fmt.Errorf("FAILED, seed %d: %w", seed, err)
-}
-
-// Parse parses flags and rejects positional arguments.
-func Parse(flags *flag.FlagSet, args []string) error {
-	if err := flags.Parse(args); err != nil {
-		return err
-	}
-	if flags.NArg() != 0 {
-		return fmt.Errorf("unexpected argument %q", flags.Arg(0))
-	}
-	return nil
 }
 
 // Binary returns given if it is not empty. Otherwise it builds the broker into dir and returns its

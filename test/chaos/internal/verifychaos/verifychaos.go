@@ -73,7 +73,7 @@ func (t Test) run(ctx context.Context, cfg config, out io.Writer) error {
 	}
 	fmt.Fprintf(out, "seed %d, duration %v\n", cfg.seed, cfg.duration)
 	if err := t.runIn(ctx, cfg, dir, out); err != nil {
-		return runner.Failed(cfg.seed, fmt.Errorf("%w\ndata and logs are kept in %s", err, dir))
+		return fmt.Errorf("FAILED, seed %d: %w\ndata and logs are kept in %s", cfg.seed, err, dir)
 	}
 	return os.RemoveAll(dir)
 }
